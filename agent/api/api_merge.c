@@ -161,7 +161,7 @@ static void missing_write(struct json_w *w, const struct api_part *p)
     json_kv_cstr(w, "address", p->address);
     json_kv_cstr(w, "state", p->state);
     if (p->missed) {
-        row_show_fitness(w, p->fitness);
+        row_write_fitness_json(w, p->fitness);
     }
     json_kv_cstr(w, "version", "");
     json_w_end(w);

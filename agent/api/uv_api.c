@@ -116,7 +116,7 @@ bool api_proxy_run(struct api_call *c)
         api_fail(c, 503, "unfit",
                  "node '%s' is unfit, and its record of this run may be outdated: ask another node",
                  n->settings.node.name);
-    } else if (hop.p == NULL && runs_entry_node(n, id, owner)) {
+    } else if (hop.p == NULL && runs_get_entry_node_name(n, id, owner)) {
         api_proxy(c, owner);
     } else {
         runs_find_node_of_run(n, id, true, located, c);

@@ -210,7 +210,7 @@ static size_t absent_count(const struct api_call *c)
     struct roster_absent absent;
     size_t count = 0;
 
-    for (size_t pos = 0; roster_next_absent(c->api->node, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(c->api->node, &pos, &absent);) {
         count += lists_nodes(c) || is_lacking(c, &absent) ? 1 : 0;
     }
     return count;
@@ -223,7 +223,7 @@ static void absent_add(struct scatter *s)
     struct node *n = s->call->api->node;
     struct roster_absent absent;
 
-    for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
         if (absent.is_missing || s->call->route->merge == API_MERGE_NODES ||
             member_find(n, str_of(absent.name)) != NULL) {
             struct part *p = part_add(s, absent.name);
@@ -241,7 +241,7 @@ static void missing_add(struct scatter *s)
     const size_t known = s->n;
     struct roster_absent absent;
 
-    for (size_t pos = 0; roster_next_absent(s->call->api->node, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(s->call->api->node, &pos, &absent);) {
         if (!is_lacking(s->call, &absent)) {
             continue;
         }

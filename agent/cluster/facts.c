@@ -55,7 +55,7 @@ void facts_read_class(const struct route_fact *facts, size_t n, struct facts_cla
     *ret = c;
 }
 
-void facts_class_publish(const struct facts_class *from, struct route_candidate *to)
+void facts_copy_class_figures(const struct facts_class *from, struct route_candidate *to)
 {
     to->class_id = from->class_id;
     to->features = from->features;

@@ -65,6 +65,6 @@ struct facts_class {
 void facts_read_class(const struct route_fact *facts, size_t n, struct facts_class *ret);
 /* Copies a node's class, disk and device figures into `to`, which describes that node to the code
  * that chooses a node for a run. */
-void facts_class_publish(const struct facts_class *from, struct route_candidate *to);
+void facts_copy_class_figures(const struct facts_class *from, struct route_candidate *to);
 
 #endif

@@ -2,7 +2,7 @@
 
 #include "common/insist.h"
 
-const char *fitness_state_name(enum fitness f)
+const char *fitness_get_state_name(enum fitness f)
 {
     if (fitness_is_unfit(f)) {
         return "unfit";
@@ -10,7 +10,7 @@ const char *fitness_state_name(enum fitness f)
     return f == FITNESS_ACTIVE ? "active" : "catching_up";
 }
 
-const char *fitness_reason_name(enum fitness f)
+const char *fitness_get_reason_name(enum fitness f)
 {
     static const char *const names[] = { [FITNESS_DISK] = "disk",
                                          [FITNESS_CLOCK] = "clock",
@@ -67,7 +67,7 @@ static enum fitness choose_state(const struct fitness_core *c, const struct fitn
     return c->state;
 }
 
-bool fitness_step(struct fitness_core *c, const struct fitness_input *in)
+bool fitness_advance_state(struct fitness_core *c, const struct fitness_input *in)
 {
     REQUIRE(in->fault != FITNESS_CATCHING_UP && in->now_ms >= c->state_ms);
     if (in->fault != c->fault) {
@@ -94,7 +94,7 @@ bool fitness_is_skewed(int64_t difference_ms)
     return difference_ms > FITNESS_SKEW_MS || difference_ms < -FITNESS_SKEW_MS;
 }
 
-static bool is_steadier(const struct fitness_clock *a, const struct fitness_clock *b)
+static bool is_clock_steadier(const struct fitness_clock *a, const struct fitness_clock *b)
 {
     enum { PRECISION_MS = 1000 }; /* set_ms depends on a round trip, which each node measures */
 
@@ -121,7 +121,7 @@ const struct fitness_clock *fitness_pick_clock(const struct fitness_clock *v, si
         for (size_t k = 0; k < len; k++) {
             agreeing += !fitness_is_skewed(v[i].ahead_ms - v[k].ahead_ms);
         }
-        if (agreeing > most || (agreeing == most && is_steadier(&v[i], best))) {
+        if (agreeing > most || (agreeing == most && is_clock_steadier(&v[i], best))) {
             most = agreeing;
             best = &v[i];
         }
@@ -131,7 +131,7 @@ const struct fitness_clock *fitness_pick_clock(const struct fitness_clock *v, si
 
 /* ---- requests that fail ---- */
 
-static uint64_t weigh_blame(uint32_t id, const struct fitness_break *v, size_t len)
+static uint64_t score_broken_links(uint32_t id, const struct fitness_break *v, size_t len)
 {
     uint64_t outgoing = 0;
     uint64_t incoming = 0;
@@ -148,11 +148,11 @@ static uint64_t weigh_blame(uint32_t id, const struct fitness_break *v, size_t l
 bool fitness_is_unreachable(uint32_t id, const struct fitness_break *v, size_t len)
 {
     REQUIRE(len <= INT16_MAX);
-    const uint64_t own = weigh_blame(id, v, len);
+    const uint64_t own = score_broken_links(id, v, len);
 
     for (size_t i = 0; i < len; i++) {
-        if ((v[i].from == id && weigh_blame(v[i].to, v, len) < own) ||
-            (v[i].to == id && weigh_blame(v[i].from, v, len) < own)) {
+        if ((v[i].from == id && score_broken_links(v[i].to, v, len) < own) ||
+            (v[i].to == id && score_broken_links(v[i].from, v, len) < own)) {
             return true;
         }
     }

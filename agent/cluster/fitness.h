@@ -43,8 +43,8 @@ static inline bool fitness_is_unfit(enum fitness f)
 {
     return f >= FITNESS_DISK;
 }
-const char *fitness_state_name(enum fitness f);  /* "active", "catching_up" or "unfit" */
-const char *fitness_reason_name(enum fitness f); /* "disk", …; NULL unless unfit */
+const char *fitness_get_state_name(enum fitness f);  /* "active", "catching_up" or "unfit" */
+const char *fitness_get_reason_name(enum fitness f); /* "disk", …; NULL unless unfit */
 
 /* What the node knows at one moment. */
 struct fitness_input {
@@ -71,7 +71,7 @@ struct fitness_core {
 void fitness_init(struct fitness_core *c, uint64_t now_ms);
 /* Makes at most one transition. Returns true if the state has changed, or if catching up has begun
  * anew. */
-bool fitness_step(struct fitness_core *c, const struct fitness_input *in);
+bool fitness_advance_state(struct fitness_core *c, const struct fitness_input *in);
 
 /* ---- which node is at fault? Nodes with the same facts get the same answer. ---- */
 

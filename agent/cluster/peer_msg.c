@@ -29,7 +29,7 @@ const char *peer_says_name(enum peer_says s)
 
 /* ---- helpers for parsing and writing ---- */
 
-static int open_object(struct str text, struct json_doc **ret, struct err *e)
+static int parse_message_object(struct str text, struct json_doc **ret, struct err *e)
 {
     if (text.n > PEER_MSG_MAX) {
         return err_say(e, -EINVAL, "the peer's message is too large: %zu bytes", text.n);
@@ -208,7 +208,7 @@ int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
     struct bytes payload = { NULL, 0 };
     struct str document;
     uint64_t revision = 0;
-    int rc = open_object(text, &doc, e);
+    int rc = parse_message_object(text, &doc, e);
 
     if (rc != 0 || (rc = parse_run(json_root(doc), &o.run, e)) != 0) {
         return rc;
@@ -299,7 +299,7 @@ int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct peer_report r = { .uncharged = false };
-    int rc = open_object(text, &doc, e);
+    int rc = parse_message_object(text, &doc, e);
 
     if (rc != 0 || (rc = parse_run(json_root(doc), &r.run, e)) != 0) {
         return rc;
@@ -434,7 +434,7 @@ int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *
 {
     AUTO_JSON struct json_doc *doc = NULL;
     size_t n = 0;
-    int rc = open_object(text, &doc, e);
+    int rc = parse_message_object(text, &doc, e);
 
     if (rc != 0) {
         return rc;
@@ -469,7 +469,7 @@ int peer_link_parse(struct str text, struct peer_link *ret, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct peer_link link = { .files = false };
-    int rc = open_object(text, &doc, e);
+    int rc = parse_message_object(text, &doc, e);
 
     rc = rc == 0 ? fields_read(json_root(doc), link_fields, &link, true, "", e) : rc;
     if (rc == 0) {

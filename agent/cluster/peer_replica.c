@@ -15,7 +15,7 @@ _Static_assert(OUTPUT_INSIDE == 5, "wire");
 
 /* ---- the message ---- */
 
-static void add_bytes(struct buf *out, struct str s)
+static void write_sized_bytes(struct buf *out, struct str s)
 {
     (void)buf_add_le32(out, (uint32_t)s.n);
     (void)buf_addstr(out, s);
@@ -32,21 +32,21 @@ void peer_replica_add(struct buf *out, struct ulid id, unsigned flags, struct st
     flags = files != NULL ? flags | PEER_REPLICA_FILES : flags;
     (void)buf_add_u8(out, (uint8_t)flags);
     (void)buf_add(out, id.b, sizeof(id.b));
-    add_bytes(out, record);
+    write_sized_bytes(out, record);
     if ((flags & PEER_REPLICA_FULL) != 0) {
-        add_bytes(out, spec);
-        add_bytes(out, payload);
+        write_sized_bytes(out, spec);
+        write_sized_bytes(out, payload);
     }
     for (size_t i = 0; files != NULL && i < OUTPUT_INSIDE; i++) {
         if (files[i].p == NULL) {
             (void)buf_add_le32(out, ABSENT);
         } else {
-            add_bytes(out, (struct str){ files[i].p, files[i].n });
+            write_sized_bytes(out, (struct str){ files[i].p, files[i].n });
         }
     }
 }
 
-static struct str take_bytes(struct cur *c, size_t max)
+static struct str read_sized_bytes(struct cur *c, size_t max)
 {
     uint32_t n = cur_le32(c);
 
@@ -57,33 +57,34 @@ static struct str take_bytes(struct cur *c, size_t max)
     return cur_bytes(c, n);
 }
 
-static void take_files(struct cur *c, struct peer_replica_files *x)
+static void read_inline_output_files(struct cur *c, struct peer_replica_files *x)
 {
     for (size_t i = 0; i < OUTPUT_INSIDE && cur_ok(c); i++) {
         struct cur before = *c;
         if (cur_le32(c) != ABSENT) {
             *c = before;
-            x->v[i] = take_bytes(c, PEER_REPLICA_FILES_MAX);
+            x->v[i] = read_sized_bytes(c, PEER_REPLICA_FILES_MAX);
         }
     }
 }
 
 /* Reads one entry, without parsing its record. */
-static void take_entry(struct cur *c, struct job_replica *v, struct peer_replica_files *files)
+static void read_replica_entry(struct cur *c, struct job_replica *v,
+                               struct peer_replica_files *files)
 {
     unsigned flags = cur_u8(c);
 
     cur_copy(c, v->run.id.b, sizeof(v->run.id.b));
-    v->record = take_bytes(c, PEER_MSG_MAX);
+    v->record = read_sized_bytes(c, PEER_MSG_MAX);
     v->full = (flags & PEER_REPLICA_FULL) != 0;
     v->gone = (flags & PEER_REPLICA_GONE) != 0;
     files->has = (flags & PEER_REPLICA_FILES) != 0;
     if (v->full) {
-        v->spec = take_bytes(c, JOB_TEXT_MAX);
-        v->payload = take_bytes(c, PEER_REPLICA_PAYLOAD_MAX);
+        v->spec = read_sized_bytes(c, JOB_TEXT_MAX);
+        v->payload = read_sized_bytes(c, PEER_REPLICA_PAYLOAD_MAX);
     }
     if (files->has) {
-        take_files(c, files);
+        read_inline_output_files(c, files);
     }
 }
 
@@ -106,7 +107,7 @@ static int count_entries(struct cur c, size_t max, size_t *ret, struct err *e)
     while (cur_ok(&c) && cur_left(&c) != 0) {
         struct job_replica v = { .full = false };
         struct peer_replica_files files = { .has = false };
-        take_entry(&c, &v, &files);
+        read_replica_entry(&c, &v, &files);
         n++;
     }
     if (!cur_ok(&c)) {
@@ -135,7 +136,7 @@ int peer_replica_parse(struct str body, size_t max, struct peer_replicas *ret, s
         rc = x.v == NULL || x.files == NULL ? err_set(e, -ENOMEM, "records") : 0;
     }
     for (; rc == 0 && x.n < n; x.n++) {
-        take_entry(&c, &x.v[x.n], &x.files[x.n]);
+        read_replica_entry(&c, &x.v[x.n], &x.files[x.n]);
         struct ulid id = x.v[x.n].run.id;
         rc = record_parse(&x.v[x.n], &id, e);
     }

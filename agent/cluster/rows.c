@@ -30,7 +30,7 @@ static bool has_cold_start(const void *s)
 }
 
 /* "dev" has two numbers for each kind of device: the kind's hash, and how many devices are free. */
-static void kinds_write(struct json_w *w, const struct fields_row *f, const void *s)
+static void write_device_kinds(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const struct route_stock *stock = &((const struct row_load *)s)->stock;
 
@@ -42,7 +42,7 @@ static void kinds_write(struct json_w *w, const struct fields_row *f, const void
     json_w_end(w);
 }
 
-static int kinds_read(struct fields_reader *r, const struct json *list, void *s)
+static int read_device_kinds(struct fields_reader *r, const struct json *list, void *s)
 {
     struct route_stock *stock = &((struct row_load *)s)->stock;
     const struct json *v = json_at(list, 0);
@@ -98,8 +98,8 @@ static const struct fields_row load_fields[] = {
     LOAD(cold.mib_us, "mib", UINT, .max = ROUTE_COLD_MIB_MAX_US, WITH_COLD),
     LOAD(cold.runs, "colds", UINT, .max = ROUTE_COLD_RUNS_MAX, WITH_COLD),
     LOAD(stock.disk_bytes, "disk", UINT, .flags = FIELDS_OMIT),
-    LOAD(stock.kinds_len, "dev", CUSTOM, .flags = FIELDS_OMIT, .write = kinds_write,
-         .read = kinds_read),
+    LOAD(stock.kinds_len, "dev", CUSTOM, .flags = FIELDS_OMIT, .write = write_device_kinds,
+         .read = read_device_kinds),
     LOAD(draining, "drain", BOOL, .flags = FIELDS_OMIT),
     LOAD(workers, "work", CUSTOM, .write = workers_write, .read = workers_read),
     FIELDS_END,
@@ -162,16 +162,16 @@ static void counts_write(struct json_w *w, const uint64_t by_state[RUN_STATE_COU
     }
 }
 
-void row_show_fitness(struct json_w *w, enum fitness state)
+void row_write_fitness_json(struct json_w *w, enum fitness state)
 {
-    json_kv_cstr(w, "fitness", fitness_state_name(state));
+    json_kv_cstr(w, "fitness", fitness_get_state_name(state));
     if (fitness_is_unfit(state)) {
-        json_kv_cstr(w, "unfit_reason", fitness_reason_name(state));
+        json_kv_cstr(w, "unfit_reason", fitness_get_reason_name(state));
     }
 }
 
-void row_job_show(struct json_w *w, struct str name, const struct job *job,
-                  const uint64_t by_state[RUN_STATE_COUNT], int64_t last_us)
+void row_write_job_json(struct json_w *w, struct str name, const struct job *job,
+                        const uint64_t by_state[RUN_STATE_COUNT], int64_t last_us)
 {
     json_w_obj(w);
     json_kv_str(w, "name", name);
@@ -198,7 +198,7 @@ static const unsigned obstacle_bits[SETTINGS_OBSTACLES] = {
     [SETTINGS_GOSSIP_ON_LOOPBACK] = ROW_WARN_GOSSIP_ON_LOOPBACK,
 };
 
-unsigned row_warnings_of_settings(const struct settings *s, bool has_members)
+unsigned row_find_settings_warnings(const struct settings *s, bool has_members)
 {
     unsigned bits = 0;
 
@@ -304,7 +304,7 @@ static const struct fields_row published_fields[] = {
     FIELDS_END,
 };
 
-void row_published_show_runs(struct json_w *w, const struct row_published *t)
+void row_write_run_status(struct json_w *w, const struct row_published *t)
 {
     json_kv_obj(w, "runs");
     counts_write(w, t->by_state);
@@ -313,7 +313,7 @@ void row_published_show_runs(struct json_w *w, const struct row_published *t)
     fields_write_object(w, store_fields, t, FIELDS_EXTERNAL);
 }
 
-void row_published_show_images(struct json_w *w, const struct row_published *t)
+void row_write_image_status(struct json_w *w, const struct row_published *t)
 {
     json_w_key(w, "images");
     fields_write_object(w, images_fields, t, FIELDS_EXTERNAL);

@@ -93,7 +93,7 @@ enum row_warning {
 };
 /* Returns the warning bits for those settings that keep a node from working in a cluster. For
  * has_members, see settings_has_obstacle(). */
-unsigned row_warnings_of_settings(const struct settings *s, bool has_members);
+unsigned row_find_settings_warnings(const struct settings *s, bool has_members);
 struct row_warning_view {
     enum row_warning bit;
     enum problem_code code;
@@ -135,14 +135,14 @@ void row_failures_show(struct json_w *w, struct str text);
 
 /* These two functions write fields of the API's Status object into an open JSON object: the first
  * writes "runs" and "store", the second "images". */
-void row_published_show_runs(struct json_w *w, const struct row_published *t);
-void row_published_show_images(struct json_w *w, const struct row_published *t);
+void row_write_run_status(struct json_w *w, const struct row_published *t);
+void row_write_image_status(struct json_w *w, const struct row_published *t);
 /* Writes "fitness" and, for an unfit node, "unfit_reason" into an open Node object. */
-void row_show_fitness(struct json_w *w, enum fitness state);
+void row_write_fitness_json(struct json_w *w, enum fitness state);
 /* Appends a job with its counts to an open JSON array. `job` is NULL if the job is not registered,
  * or its document is not known. */
-void row_job_show(struct json_w *w, struct str name, const struct job *job,
-                  const uint64_t by_state[RUN_STATE_COUNT], int64_t last_us);
+void row_write_job_json(struct json_w *w, struct str name, const struct job *job,
+                        const uint64_t by_state[RUN_STATE_COUNT], int64_t last_us);
 
 /* -- capability -- */
 

@@ -73,7 +73,7 @@ static void write_file(void *arg)
     w->rc = sys_write_file_atomic(AT_FDCWD, w->path, buf_cstr(&w->text), w->text.len, 0600, NULL);
 }
 
-static void on_set_written(void *arg)
+static void on_awaited_nodes_written(void *arg)
 {
     const struct node *n = arg;
     struct fitness_awaited *a = get_awaited_set(n);
@@ -84,7 +84,7 @@ static void on_set_written(void *arg)
     }
 }
 
-static void store_set(struct node *n)
+static void store_awaited_nodes(struct node *n)
 {
     struct fitness_awaited *a = get_awaited_set(n);
     const struct awaited_node *node;
@@ -98,16 +98,16 @@ static void store_set(struct node *n)
     }
     if (buf_error(&a->write->text) == 0) {
         a->is_stored = true;
-        SCOPE_WORK(&a->write, write_file, on_set_written, n);
+        SCOPE_WORK(&a->write, write_file, on_awaited_nodes_written, n);
     }
 }
 
-static void release_write(void *p)
+static void release_file_write(void *p)
 {
     buf_release(&((struct file_write *)p)->text);
 }
 
-static void release_set(void *p)
+static void release_awaited_nodes(void *p)
 {
     struct fitness_awaited *a = p;
     struct awaited_node *node;
@@ -120,8 +120,8 @@ static void release_set(void *p)
 
 void fitness_awaited_load(struct node *n)
 {
-    struct fitness_awaited *a = base_alloc(&n->scope, sizeof *a, release_set);
-    struct file_write *w = base_alloc(&n->scope, sizeof *w, release_write);
+    struct fitness_awaited *a = base_alloc(&n->scope, sizeof *a, release_awaited_nodes);
+    struct file_write *w = base_alloc(&n->scope, sizeof *w, release_file_write);
     struct roster_absent absent;
 
     n->cluster->fitness->awaited = a;
@@ -132,7 +132,7 @@ void fitness_awaited_load(struct node *n)
     (void)snprintf(w->path, sizeof w->path, "%s/db/awaited", n->settings.node.data_dir);
     if (sys_read_file(AT_FDCWD, w->path, FILE_MAX, &w->text, NULL) != 0) {
         buf_reset(&w->text);
-        for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+        for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
             (void)buf_addf(&w->text, "%s\n", absent.name);
         }
     }
@@ -148,7 +148,7 @@ void fitness_awaited_load(struct node *n)
 
 /* After a long absence the table hides its rows, those of the roster too, until it is compared. And
  * a node that stopped while this node was not active has not passed its data on. */
-static bool has_nothing_new(const struct node *n, struct awaited_node *node)
+static bool node_has_no_new_data(const struct node *n, struct awaited_node *node)
 {
     const struct roster_node *listed = roster_find(n, node->id);
     const bool is_active = fitness_is_active(n);
@@ -172,13 +172,13 @@ void fitness_awaited_update(struct node *n)
         }
     }
     for (size_t pos = 0; (node = map_next(&a->nodes, &pos)) != NULL;) {
-        if (has_nothing_new(n, node)) {
+        if (node_has_no_new_data(n, node)) {
             mem_free(map_remove(&a->nodes, make_key(&node->id)));
             a->is_stored = false;
             pos = 0;
         }
     }
-    store_set(n);
+    store_awaited_nodes(n);
 }
 
 void fitness_awaited_limit_to_live(struct node *n)

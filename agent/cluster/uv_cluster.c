@@ -89,7 +89,7 @@ bool member_takes_duties(const struct node *n, const struct member *m)
     return state == FITNESS_ACTIVE || n->cluster->older_members != 0;
 }
 
-size_t member_ids(const struct node *n, uint32_t *ids, size_t cap)
+size_t member_list_working_ids(const struct node *n, uint32_t *ids, size_t cap)
 {
     size_t len = 0;
 
@@ -211,7 +211,7 @@ void member_set(struct node *n, const struct member *from)
 /* Hides a member after a TLS certificate was refused, so that runs and requests to claim a run's
  * key do not wait for it. Certificates get renewed, so the member is probed every REFUSED_MS.
  * The member's restart or death ends the hiding too. */
-void member_note_tls_refusal(struct node *n, struct str name, const char *why)
+void member_hide_after_tls_refusal(struct node *n, struct str name, const char *why)
 {
     struct member *m = find_member_by_name(n, name);
 
@@ -264,7 +264,8 @@ static enum fitness read_fitness(uint8_t announced)
     return announced <= FITNESS_REFUSED ? (enum fitness)announced : FITNESS_UNREACHABLE;
 }
 
-static void read_view(const struct node *n, struct member *m, const struct gossip_view *v)
+static void read_member_from_gossip(const struct node *n, struct member *m,
+                                    const struct gossip_view *v)
 {
     struct gossip_meta meta;
     const uint8_t *ip = v->addr.ip;
@@ -306,7 +307,7 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
     if (n->closing || v->self || v->name.n == 0 || v->name.n >= RUN_NODE_CAP) {
         return;
     }
-    read_view(n, &m, v);
+    read_member_from_gossip(n, &m, v);
     /* Tell the shared table about the change, unless the member has only become suspect. A suspect
      * member counts as alive, and reporting it as UP again would make writes wait for a member that
      * the table has already found too slow to confirm them. */
@@ -366,7 +367,7 @@ void cluster_set_gossip(struct node *n, const struct gossip *core)
     n->cluster->gossip = core;
 }
 
-const char *cluster_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX])
+const char *cluster_get_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX])
 {
     const struct settings_http *http = &n->settings.http;
     const char *said = http->advertise[0] != '\0' ? http->advertise : http->listen;
@@ -388,7 +389,7 @@ bool cluster_has_duplicate_name(const struct node *n)
     return n->cluster->gossip != NULL && gossip_has_twin(n->cluster->gossip);
 }
 
-bool cluster_has_outdated(const struct node *n)
+bool cluster_has_outdated_member(const struct node *n)
 {
     LIST_EACH (pos, &n->cluster->members) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
@@ -457,7 +458,7 @@ static void reload_settings(struct node *n)
     table_reload(n->table, n->settings.table.tombstone_ms, n->settings.table.bytes_per_s);
 }
 
-static void forget_caller(struct node *n, const void *arg)
+static void cancel_table_callbacks(struct node *n, const void *arg)
 {
     if (n->table != NULL) {
         table_forget(n->table, arg);
@@ -515,7 +516,7 @@ const struct node_part cluster_part = {
     .start = start_cluster,
     .tick = tick_cluster,
     .reload = reload_settings,
-    .forget = forget_caller,
+    .forget = cancel_table_callbacks,
     .close = close_calls,
     .release = release_cluster,
 };

@@ -44,7 +44,7 @@ struct member {
     uint64_t refused_ms; /* while hidden for a refused certificate: the next probe; else 0 */
     uint64_t gone_ms;    /* when the member stopped being alive; 0 while it is alive */
     struct gossip_fitness announced;
-    enum fitness fitness, fault; /* from `announced`; see fitness_fault_of_node() */
+    enum fitness fitness, fault; /* from `announced`; see fitness_get_own_fault() */
     bool is_cut_off;             /* hidden, because it has announced that */
     uint64_t unfit_ms;           /* since when it is unfit; else 0 */
 };
@@ -53,7 +53,7 @@ struct member {
  * certificate, its release or its state. m may be NULL. */
 bool member_is_alive(const struct member *m);
 /* May the member be sent a request that needs this enum protocol_level? */
-static inline bool member_takes_requests(const struct member *m, unsigned level)
+static inline bool member_accepts_request_level(const struct member *m, unsigned level)
 {
     return m->alive && !m->hidden && m->level >= level;
 }
@@ -74,7 +74,7 @@ void member_set(struct node *n, const struct member *m);
 /* Fills `ids` with the nodes that may be given work: the live members that take duties,
  * including this node. Members that see each other get the same set, so rendezvous hashing picks
  * the same node on all of them. Returns how many ids there are. `cap` must be above 0. */
-size_t member_ids(const struct node *n, uint32_t *ids, size_t cap);
+size_t member_list_working_ids(const struct node *n, uint32_t *ids, size_t cap);
 /* Returns a node's id: the first four bytes of the SHA-256 of its name. A run's id contains the id
  * of the node that accepted the run (its entry node). */
 uint32_t cluster_id_of(struct str name);
@@ -91,11 +91,11 @@ typedef void cluster_announce_fn(void *arg, const struct gossip_fitness *state);
 struct gossip_fitness cluster_set_announcer(struct node *n, cluster_announce_fn *fn, void *arg);
 /* Returns HOST:PORT of this node's API. If the node listens on all addresses, HOST is the address
  * that gossip advertises. */
-const char *cluster_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX]);
+const char *cluster_get_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX]);
 /* Does another node have the same name as this node? */
 bool cluster_has_duplicate_name(const struct node *n);
 /* Is a live member refused because its release is too old? */
-bool cluster_has_outdated(const struct node *n);
+bool cluster_has_outdated_member(const struct node *n);
 /* The message for a member whose release is too old. Its argument is the member's name. */
 #define MEMBER_OUTDATED_FORMAT \
     "node '%s' is refused: it runs a release before 0.4.0; upgrade that node"
@@ -109,7 +109,7 @@ void cluster_write_row(struct node *n, unsigned type, struct str key, struct str
 void cluster_on_mismatch(struct node *n, enum gossip_mismatch why);
 /* Returns the warnings about its own settings that this node publishes, as enum row_warning bits.
  */
-unsigned cluster_mismatch_warnings(const struct node *n);
+unsigned cluster_get_mismatch_warnings(const struct node *n);
 /* Appends a sentence to an open JSON array for each live member that this node cannot work with. */
 void cluster_mismatch_members_write(const struct node *n, struct json_w *w);
 
@@ -170,7 +170,7 @@ struct peer_fetch *peer_fetch_cancel(struct peer_fetch *f); /* accepts NULL; ret
 /* Receives one token: its name, and its line in the format of common/token.h. The line is not
  * validated here. */
 typedef void cluster_token_fn(void *arg, struct str name, struct str line);
-void cluster_token_each(const struct node *n, cluster_token_fn *fn, void *arg);
+void cluster_visit_tokens(const struct node *n, cluster_token_fn *fn, void *arg);
 /* cluster_token_put() and cluster_token_delete() return 0 if the change is in force: here at once,
  * on other nodes within seconds. fn(arg, status) is then called when the change is durable here,
  * unless query_forget() is called first. On -Exxx fn is not called; -ENOBUFS means that the table

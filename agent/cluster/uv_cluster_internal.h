@@ -36,16 +36,16 @@ struct cluster {
 };
 
 /* Hides a member after TLS with it has failed because of its certificate or ours. */
-void member_note_tls_refusal(struct node *n, struct str name, const char *why);
-/* After a probe of a member that member_note_tls_refusal() has hidden: schedules the next probe if
- * a certificate is still refused, and otherwise lets the member get requests again. */
+void member_hide_after_tls_refusal(struct node *n, struct str name, const char *why);
+/* After a probe of a member that member_hide_after_tls_refusal() has hidden: schedules the next
+ * probe if a certificate is still refused, and otherwise lets the member get requests again. */
 void member_update_refusal(struct node *n, struct str name, bool is_refused);
 
 void cluster_announce_fitness(struct node *n, const struct gossip_fitness *state);
 /* uv_reach.c: a request to the member may fail; a request as large as a probe has succeeded. */
 enum { CLUSTER_PROBE_BYTES = 2048 };
 void cluster_suspect_unreachable(struct node *n, const char *name);
-void cluster_confirm_reach(struct node *n, const char *name);
+void cluster_mark_member_reachable(struct node *n, const char *name);
 
 int peer_calls_start(struct node *n, struct err *e);
 int cluster_mismatch_start(struct node *n);

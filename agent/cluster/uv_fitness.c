@@ -66,7 +66,7 @@ bool fitness_has_stalled(const struct node *n)
            (stalled_ms != 0 && loop_now_ms(n->loop) - stalled_ms < BACKLOG_MS);
 }
 
-static void note_time(struct node *n)
+static void record_stall_or_clock_jump(struct node *n)
 {
     struct fitness_shell *f = get_fitness_state(n);
 
@@ -84,36 +84,36 @@ static void note_time(struct node *n)
 
 /* ---- queries ---- */
 
-enum fitness fitness_of_node(const struct node *n)
+enum fitness fitness_get_own_state(const struct node *n)
 {
     const enum fitness state = get_fitness_state(n)->core.state;
 
     return state == FITNESS_ACTIVE && was_node_absent(n) ? FITNESS_CATCHING_UP : state;
 }
 
-enum fitness fitness_fault_of_node(const struct node *n)
+enum fitness fitness_get_own_fault(const struct node *n)
 {
     return get_fitness_state(n)->core.fault;
 }
 
 bool fitness_may_work(const struct node *n)
 {
-    const enum fitness state = fitness_of_node(n);
+    const enum fitness state = fitness_get_own_state(n);
 
     return state == FITNESS_ACTIVE ||
            (state == FITNESS_DISK && get_fitness_state(n)->is_disk_full &&
             n->settings.store.replicas == 1);
 }
 
-uint64_t fitness_since_ms(const struct node *n)
+uint64_t fitness_get_state_start_ms(const struct node *n)
 {
     return get_fitness_state(n)->core.state_ms;
 }
 
-int64_t fitness_wall_us(const struct node *n)
+int64_t fitness_get_schedule_time_us(const struct node *n)
 {
     const bool is_doubted =
-        n->cluster->older_members != 0 || fitness_fault_of_node(n) == FITNESS_CLOCK;
+        n->cluster->older_members != 0 || fitness_get_own_fault(n) == FITNESS_CLOCK;
 
     return sys_wall_us() + (is_doubted ? table_clock_off_ms(table_core(n->table)) * 1000 : 0);
 }
@@ -121,7 +121,7 @@ int64_t fitness_wall_us(const struct node *n)
 bool fitness_is_cut_off(const struct node *n)
 {
     return n->cluster->announced.is_cut_off &&
-           loop_now_ms(n->loop) - fitness_since_ms(n) >= FITNESS_FAILOVER_MS;
+           loop_now_ms(n->loop) - fitness_get_state_start_ms(n) >= FITNESS_FAILOVER_MS;
 }
 
 static uint64_t get_longest_wait_ms(const struct node *n)
@@ -141,28 +141,29 @@ bool fitness_awaits_node(const struct node *n, uint32_t id)
            fitness_awaited_has(n, id);
 }
 
-uint64_t fitness_waited_ms(const struct node *n)
+uint64_t fitness_get_catch_up_age_ms(const struct node *n)
 {
     const uint64_t now = loop_now_ms(n->loop);
 
-    return now - fitness_since_ms(n) < MINUTE_MS ? now - get_fitness_state(n)->began_ms : 0;
+    return now - fitness_get_state_start_ms(n) < MINUTE_MS ? now - get_fitness_state(n)->began_ms
+                                                           : 0;
 }
 
-static struct table_comparison read_comparison(const struct node *n, const char *name)
+static struct table_comparison read_table_comparison(const struct node *n, const char *name)
 {
     return table_read_comparison(table_core(n->table), str_of(name));
 }
 
 static bool is_member_compared(const struct node *n, const char *name)
 {
-    return read_comparison(n, name).covered_ms >= get_fitness_state(n)->core.away_ms;
+    return read_table_comparison(n, name).covered_ms >= get_fitness_state(n)->core.away_ms;
 }
 
 /* ---- in words ---- */
 
 static void explain_wait(const struct node *n, struct buf *out)
 {
-    const uint64_t waited_ms = loop_now_ms(n->loop) - fitness_since_ms(n);
+    const uint64_t waited_ms = loop_now_ms(n->loop) - fitness_get_state_start_ms(n);
     const uint64_t longest_ms = get_longest_wait_ms(n);
     const char *name;
     char time[32];
@@ -204,7 +205,7 @@ static void explain_fault(const struct node *n, struct buf *out)
         return;
     case FITNESS_UNREACHABLE:
         (void)buf_addf(out, "other members cannot exchange requests with it at %s",
-                       cluster_own_address(n, text));
+                       cluster_get_own_address(n, text));
         return;
     case FITNESS_REFUSED:
         (void)buf_adds(out, "its cluster has a new authority, and has not admitted it");
@@ -219,9 +220,9 @@ static void explain_fault(const struct node *n, struct buf *out)
 const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP])
 {
     AUTO_BUF struct buf out = BUF_INIT(4 * FITNESS_TEXT_CAP);
-    const enum fitness state = fitness_of_node(n);
+    const enum fitness state = fitness_get_own_state(n);
 
-    if (fitness_is_unfit(state) || fitness_fault_of_node(n) != FITNESS_ACTIVE) {
+    if (fitness_is_unfit(state) || fitness_get_own_fault(n) != FITNESS_ACTIVE) {
         explain_fault(n, &out);
     } else if (state == FITNESS_CATCHING_UP) {
         explain_wait(n, &out);
@@ -236,7 +237,7 @@ static bool is_any_clock_skewed(const struct node *n)
 {
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && fitness_is_skewed(read_comparison(n, m->name).heard_ahead_ms)) {
+        if (m->alive && fitness_is_skewed(read_table_comparison(n, m->name).heard_ahead_ms)) {
             return true;
         }
     }
@@ -264,7 +265,7 @@ static bool is_clock_wrong(struct node *n)
                                    f->is_clock_outvoted };
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        const struct table_comparison c = read_comparison(n, m->name);
+        const struct table_comparison c = read_table_comparison(n, m->name);
         if (m->alive && m->level >= PROTOCOL_0_5 && is_due && asked++ < CLOCKS_MAX) {
             table_catch_up(n->table, str_of(m->name));
         }
@@ -346,18 +347,18 @@ static void count_comparisons(struct node *n, struct fitness_input *in)
         in->awaited++;
         if (is_member_compared(n, name)) {
             in->compared++;
-            in->compared_active |= read_comparison(n, name).was_current;
+            in->compared_active |= read_table_comparison(n, name).was_current;
         }
     }
     in->are_runs_compared = in->compared != 0 && are_parts_compared(n);
     in->may_find_members =
         !get_fitness_state(n)->is_returning &&
-        (roster_size(n) > 1 || roster_find_identity_problem(n) == ROSTER_NOT_JOINED);
+        (roster_count_replica_nodes(n) > 1 || roster_find_identity_problem(n) == ROSTER_NOT_JOINED);
 }
 
 /* Asks a few members, from a random position on, for the versions of their tables. A member that
  * was compared while it was catching up is asked again when it is active. */
-static void ask_members(struct node *n)
+static void request_table_versions(struct node *n)
 {
     struct fitness_shell *f = get_fitness_state(n);
     const struct roster *r = n->cluster->roster;
@@ -372,7 +373,7 @@ static void ask_members(struct node *n)
         const struct member *m = member_find(n, str_of(r->nodes[(first + i) % r->len]->name));
         if (m != NULL && m->alive &&
             (!is_member_compared(n, m->name) ||
-             (m->fitness == FITNESS_ACTIVE && !read_comparison(n, m->name).was_current))) {
+             (m->fitness == FITNESS_ACTIVE && !read_table_comparison(n, m->name).was_current))) {
             table_catch_up(n->table, str_of(m->name));
             f->asked_ms = now;
             asked++;
@@ -398,7 +399,7 @@ static void announce_state(struct node *n)
         .clock_set_ms = f->clock_set_ms,
     };
 
-    fitness_reach_probe(n, &next);
+    fitness_send_due_probes(n, &next);
     cluster_announce_fitness(n, &next);
 }
 
@@ -437,13 +438,13 @@ void fitness_update(struct node *n)
     struct fitness_input in = { .now_ms = loop_now_ms(n->loop), .was_away = was_node_absent(n) };
 
     fitness_awaited_update(n);
-    note_time(n);
+    record_stall_or_clock_jump(n);
     inspect_members(n, &in);
     in.fault = find_fault(n);
     if (before.state == FITNESS_CATCHING_UP) {
         count_comparisons(n, &in);
     }
-    const bool has_changed = fitness_step(&f->core, &in);
+    const bool has_changed = fitness_advance_state(&f->core, &in);
     if (in.fault != before.fault && in.fault != FITNESS_ACTIVE && base_may_warn(n)) {
         char text[FITNESS_TEXT_CAP];
         log_warn("this node has a fault: %s", fitness_explain(n, text));
@@ -458,7 +459,7 @@ void fitness_update(struct node *n)
         f->stepped_ms = loop_now_ms(n->loop);
     }
     if (f->core.state == FITNESS_CATCHING_UP) {
-        ask_members(n);
+        request_table_versions(n);
     }
     if (f->core.state == FITNESS_CATCHING_UP || !n->ready) {
         scope_timer_start(&n->scope, &f->timer, STEP_MS, 0, on_update_due, n);
@@ -484,7 +485,7 @@ void cluster_on_message(struct node *n, struct str from, struct str bytes)
     if (n->closing) {
         return;
     }
-    const enum fitness state = fitness_of_node(n);
+    const enum fitness state = fitness_get_own_state(n);
     fitness_reach_handle_message(n, from);
     table_on_message(n->table, from, bytes, state == FITNESS_ACTIVE);
     if (state == FITNESS_CATCHING_UP) {
@@ -506,7 +507,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
 
 /* ---- start and end ---- */
 
-static int start_part(struct node *n, struct err *e)
+static int start_fitness(struct node *n, struct err *e)
 {
     struct fitness_shell *f = base_new(sizeof *f, "the node's state");
 
@@ -523,15 +524,15 @@ static int start_part(struct node *n, struct err *e)
     return 0;
 }
 
-static void release_part(struct node *n)
+static void release_fitness(struct node *n)
 {
     n->cluster->fitness = mem_free(n->cluster->fitness);
 }
 
 const struct node_part fitness_part = {
-    .start = start_part,
+    .start = start_fitness,
     .ready = fitness_update,
     .tick = fitness_update,
     .member = on_member_changed,
-    .release = release_part,
+    .release = release_fitness,
 };

@@ -12,10 +12,10 @@ extern const struct node_part fitness_part;
 
 /* Returns FITNESS_CATCHING_UP from the first instant after a stall or a step of the clock, even
  * before the parts are notified. */
-enum fitness fitness_of_node(const struct node *n);
+enum fitness fitness_get_own_state(const struct node *n);
 static inline bool fitness_is_active(const struct node *n)
 {
-    return fitness_of_node(n) == FITNESS_ACTIVE;
+    return fitness_get_own_state(n) == FITNESS_ACTIVE;
 }
 /* May this node start its own runs and deliver their outboxes? Besides an active node, a node with
  * a full disk may if runs have no replicas, from which others could take them over. */
@@ -24,14 +24,15 @@ bool fitness_may_work(const struct node *n);
 void fitness_update(struct node *n);
 /* What is wrong with this node, even if it keeps its duties because no other node can take them.
  * FITNESS_ACTIVE: nothing. */
-enum fitness fitness_fault_of_node(const struct node *n);
+enum fitness fitness_get_own_fault(const struct node *n);
 /* Has this node been unfit for FITNESS_FAILOVER_MS in a way that makes the members ignore it? */
 bool fitness_is_cut_off(const struct node *n);
-uint64_t fitness_since_ms(const struct node *n); /* the loop's time at the last change of state */
+uint64_t fitness_get_state_start_ms(
+    const struct node *n); /* the loop's time at the last change of state */
 
 /* Returns the time for schedules: this machine's, or the majority's if this node may have to fire
  * although its clock is wrong. */
-int64_t fitness_wall_us(const struct node *n);
+int64_t fitness_get_schedule_time_us(const struct node *n);
 
 enum { FITNESS_TEXT_CAP = 512 };
 /* Says whom this node awaits, or what has failed, and what helps; "" if neither. Returns dst. */
@@ -41,7 +42,7 @@ const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP]);
 
 /* Has gossip had FITNESS_SEARCH_MS since this process started? For the steps before the node is
  * ready, which must not wait for absent nodes. */
-static inline bool fitness_has_searched(const struct node *n)
+static inline bool fitness_is_member_search_over(const struct node *n)
 {
     return loop_now_ms(n->loop) - n->started_ms >= FITNESS_SEARCH_MS;
 }
@@ -50,7 +51,7 @@ bool fitness_awaits_node(const struct node *n, uint32_t id);
 /* Ends all waits for other nodes, on an operator's word. A refused node goes on alone. */
 void fitness_end_waits(struct node *n);
 /* During the first minute of being active: the time since the node began to catch up. Else 0. */
-uint64_t fitness_waited_ms(const struct node *n);
+uint64_t fitness_get_catch_up_age_ms(const struct node *n);
 /* True for a moment after a stall, while requests from before it are read. */
 bool fitness_has_stalled(const struct node *n);
 

@@ -44,7 +44,7 @@ void fitness_reach_start(struct node *n);
 void fitness_reach_handle_message(struct node *n,
                                   struct str name); /* that member has sent a message */
 /* Sends the probes that are due, and fills in ret->unreached. */
-void fitness_reach_probe(struct node *n, struct gossip_fitness *ret);
+void fitness_send_due_probes(struct node *n, struct gossip_fitness *ret);
 bool fitness_reach_blames_node(const struct node *n);
 
 #endif

@@ -125,7 +125,8 @@ static bool is_cluster_found(const struct node *n, const char *address)
         return true;
     }
     const bool is_alone = r->len <= (is_renamed(r) ? 2U : 1U) && n->settings.gossip.join[0] == '\0';
-    return !has_duplicate_node(n) && (is_alone || sizes.has_matched || fitness_has_searched(n));
+    return !has_duplicate_node(n) &&
+           (is_alone || sizes.has_matched || fitness_is_member_search_over(n));
 }
 
 void roster_identity_tick(struct node *n)

@@ -83,7 +83,7 @@ static int store_keyring(struct cluster_keyring *k, const struct keyring_file *n
     return 0;
 }
 
-static void store_or_warn(struct cluster_keyring *k, const struct keyring_file *next)
+static void store_keyring_or_warn(struct cluster_keyring *k, const struct keyring_file *next)
 {
     struct err e = { .code = 0 };
 
@@ -94,7 +94,7 @@ static void store_or_warn(struct cluster_keyring *k, const struct keyring_file *
 
 /* Compares a member's stamp with this node's, like memcmp(). The result is also negative if the
  * member has published no stamp. */
-static int compare_stamp(const struct cluster_keyring *k, const struct member *m)
+static int compare_keyring_stamp(const struct cluster_keyring *k, const struct member *m)
 {
     struct table_row_view row;
 
@@ -140,7 +140,7 @@ static void peers_add_members(const struct node *n, struct keyring_file *f)
         LIST_EACH (pos, member_list(n)) {
             const struct member *m = LIST_ITEM(pos, struct member, link);
             const bool is_missing =
-                !m->alive && m->state != GOSSIP_LEFT && roster_name(n, m->id) != NULL;
+                !m->alive && m->state != GOSSIP_LEFT && roster_get_node_name(n, m->id) != NULL;
             if (wants_live != 0 ? is_node_live(m)
                                 : is_missing && f->peers_len < KEYRING_PEERS_MAX / 2) {
                 AUTO_BUF struct buf http = BUF_INIT(KEYRING_ADDRESS_CAP);
@@ -161,7 +161,7 @@ static bool is_only_member(const struct node *n)
     return true;
 }
 
-static void peers_remember(struct cluster_keyring *k)
+static void store_peer_addresses(struct cluster_keyring *k)
 {
     AUTO_FILE struct keyring_file next = k->file;
 
@@ -170,7 +170,7 @@ static void peers_remember(struct cluster_keyring *k)
     peers_add_members(k->node, &next);
     if (next.peers_len != k->file.peers_len ||
         memcmp(next.peers, k->file.peers, sizeof next.peers) != 0) {
-        store_or_warn(k, &next);
+        store_keyring_or_warn(k, &next);
     }
 }
 
@@ -196,7 +196,7 @@ static void on_fetch_data(void *arg, struct http_call *call, struct str data)
     f->len += data.n;
 }
 
-static void check_refusal(struct cluster_keyring *k, const char *why)
+static void detect_retired_keyring(struct cluster_keyring *k, const char *why)
 {
     struct node *n = k->node;
 
@@ -207,7 +207,7 @@ static void check_refusal(struct cluster_keyring *k, const char *why)
         /* Set in memory first: the refusal counts even if the disk fails. */
         memcpy(k->file.refused, k->file.ring.authorities[0].pin, KEYRING_PIN_CAP);
         AUTO_FILE struct keyring_file next = k->file;
-        store_or_warn(k, &next);
+        store_keyring_or_warn(k, &next);
         log_error(REFUSED_TEXT);
     } else if (is_only_member(n) && base_may_warn(n)) {
         log_warn("%s; if the cluster's authority was rotated meanwhile, " JOIN_ADVICE, why);
@@ -225,9 +225,9 @@ static void on_fetch_done(void *arg, struct http_call *call, int rc, int status,
     if (rc == 0 && status == 200 &&
         keyring_file_parse((struct str){ f->text, f->len }, &theirs, NULL) == 0 &&
         keyring_merge(&next.ring, &theirs.ring)) {
-        store_or_warn(k, &next);
+        store_keyring_or_warn(k, &next);
     } else if (rc == -EACCES) {
-        check_refusal(k, why);
+        detect_retired_keyring(k, why);
     }
     (void)scope_end(scope_of(f));
 }
@@ -311,13 +311,13 @@ static size_t count_awaited_nodes(const struct cluster_keyring *k, struct json_w
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->foreign && m->port != 0 && compare_stamp(k, m) != 0 && ++len != 0 &&
-            w != NULL) {
+        if (m->alive && !m->foreign && m->port != 0 && compare_keyring_stamp(k, m) != 0 &&
+            ++len != 0 && w != NULL) {
             json_w_cstr(w, m->name);
         }
     }
     for (size_t pos = 0;
-         k->file.ring.authorities_len == 2 && roster_next_absent(n, &pos, &absent);) {
+         k->file.ring.authorities_len == 2 && roster_next_absent_node(n, &pos, &absent);) {
         if (absent.is_missing && ++len != 0 && w != NULL) {
             json_w_cstr(w, absent.name);
         }
@@ -358,7 +358,7 @@ static void advance_rotation(struct cluster_keyring *k)
         return;
     }
     keyring_advance(&next.ring);
-    store_or_warn(k, &next);
+    store_keyring_or_warn(k, &next);
 }
 
 void cluster_keyring_status_write(const struct node *n, struct json_w *w)
@@ -403,7 +403,7 @@ int cluster_keyring_export(const struct node *n, struct buf *out)
     AUTO_FILE struct keyring_file f = { .ring = n->cluster->keyring->file.ring };
     char address[SETTINGS_TEXT_MAX];
 
-    peer_add_named(n, &f, n->settings.node.name, cluster_own_address(n, address));
+    peer_add_named(n, &f, n->settings.node.name, cluster_get_own_address(n, address));
     peers_add_members(n, &f);
     return keyring_file_write(out, &f);
 }
@@ -417,7 +417,7 @@ static void on_tokens_stored(void *arg, int status)
 
     next.tokens[0] = '\0';
     if (status == 0) {
-        store_or_warn(k, &next);
+        store_keyring_or_warn(k, &next);
     }
 }
 
@@ -472,7 +472,7 @@ static void tick_keyring(struct node *n)
     cluster_write_row(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (k->fetches == 0 && is_node_live(m) && compare_stamp(k, m) > 0) {
+        if (k->fetches == 0 && is_node_live(m) && compare_keyring_stamp(k, m) > 0) {
             fetch_keyring(k, m->host, m->port);
         }
     }
@@ -482,7 +482,7 @@ static void tick_keyring(struct node *n)
     }
     if (now >= k->peers_ms && !is_only_member(n)) {
         k->peers_ms = now + PEERS_MS;
-        peers_remember(k);
+        store_peer_addresses(k);
     }
     if (k->file.ring.step != KEYRING_STEADY && now >= k->changed_ms + STEP_MS &&
         fitness_is_active(n) && count_awaited_nodes(k, NULL) == 0) {

@@ -64,14 +64,14 @@ void cluster_mismatch_tick(struct node *n)
 
 /* ---- the warnings ---- */
 
-unsigned cluster_mismatch_warnings(const struct node *n)
+unsigned cluster_get_mismatch_warnings(const struct node *n)
 {
     static const unsigned gossip_bits[GOSSIP_MISMATCHES] = {
         [GOSSIP_MISMATCH_KEY] = ROW_WARN_GOSSIP_KEY,
         [GOSSIP_MISMATCH_LABEL] = ROW_WARN_GOSSIP_LABEL,
         [GOSSIP_MISMATCH_VSN] = ROW_WARN_GOSSIP_VSN,
     };
-    unsigned bits = row_warnings_of_settings(&n->settings, member_count(n) != 0);
+    unsigned bits = row_find_settings_warnings(&n->settings, member_count(n) != 0);
 
     for (size_t i = 0; i < GOSSIP_MISMATCHES; i++) {
         const struct cluster_refusals *r = &n->cluster->refusals[i];

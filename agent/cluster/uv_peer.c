@@ -95,11 +95,11 @@ static void on_call_done(void *arg, struct http_call *call, int rc, int status, 
         end.never = is_request_undelivered(rc);
     }
     if (rc == -EACCES) {
-        member_note_tls_refusal(c->node, str_of(c->peer), end.why);
+        member_hide_after_tls_refusal(c->node, str_of(c->peer), end.why);
     } else if (rc != 0) {
         cluster_suspect_unreachable(c->node, c->peer);
     } else if (c->is_large) {
-        cluster_confirm_reach(c->node, c->peer);
+        cluster_mark_member_reachable(c->node, c->peer);
     }
     finish_call(c, &end);
 }

@@ -94,7 +94,7 @@ static bool is_gossip_port_closed(const struct node *n, const char *name)
     return n->cluster->gossip != NULL && gossip_is_port_closed(n->cluster->gossip, str_of(name));
 }
 
-void cluster_confirm_reach(struct node *n, const char *name)
+void cluster_mark_member_reachable(struct node *n, const char *name)
 {
     struct probe *p = n->cluster->fitness != NULL ? find_probe(n, name) : NULL;
 
@@ -186,7 +186,7 @@ static void send_probe(struct probe *p, const struct http_target *to)
     http_call_send(call);
 }
 
-void fitness_reach_probe(struct node *n, struct gossip_fitness *ret)
+void fitness_send_due_probes(struct node *n, struct gossip_fitness *ret)
 {
     size_t named = 0;
 

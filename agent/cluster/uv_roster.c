@@ -72,19 +72,19 @@ uint64_t roster_get_disk_id(const struct node *n, uint32_t id)
     return node != NULL ? node->row.disk : 0;
 }
 
-const char *roster_name(const struct node *n, uint32_t id)
+const char *roster_get_node_name(const struct node *n, uint32_t id)
 {
     const struct roster_node *node = roster_find(n, id);
 
     return node != NULL ? node->name : NULL;
 }
 
-uint64_t roster_version(const struct node *n)
+uint64_t roster_get_version(const struct node *n)
 {
     return get_roster(n)->version;
 }
 
-uint64_t roster_fingerprint(const struct node *n)
+uint64_t roster_get_fingerprint(const struct node *n)
 {
     const struct roster *r = get_roster(n);
     uint64_t sum = 0;
@@ -99,7 +99,7 @@ uint64_t roster_fingerprint(const struct node *n)
     return sum;
 }
 
-size_t roster_size(const struct node *n)
+size_t roster_count_replica_nodes(const struct node *n)
 {
     return get_roster(n)->counted.len;
 }
@@ -129,7 +129,7 @@ size_t roster_choose_replica_nodes(const struct node *n, uint64_t key, uint32_t 
                              ret, want);
 }
 
-bool roster_next_absent(const struct node *n, size_t *pos, struct roster_absent *ret)
+bool roster_next_absent_node(const struct node *n, size_t *pos, struct roster_absent *ret)
 {
     const struct roster *r = get_roster(n);
 
@@ -168,12 +168,13 @@ const char *roster_list_unconfirmed_nodes(const struct node *n, char dst[ROSTER_
     return dst;
 }
 
-bool roster_keeps_drain(const struct node *n)
+bool roster_is_drain_persistent(const struct node *n)
 {
     return get_roster(n)->self->state == ROSTER_DRAINING;
 }
 
-void roster_report(struct node *n, enum roster_item kind, uint64_t version, uint64_t lacking)
+void roster_record_missing_replicas(struct node *n, enum roster_item kind, uint64_t version,
+                                    uint64_t lacking)
 {
     get_roster(n)->reports[kind].version = version;
     get_roster(n)->reports[kind].lacking = lacking;
@@ -376,7 +377,7 @@ static void add_self(struct node *n)
     r->self->id = n->id32;
     r->self->alive = r->self->has_row = true;
     r->self->row.disk = r->identity.disk;
-    roster_zone_of_labels(n->settings.node.labels, r->self->row.zone);
+    roster_copy_zone_label(n->settings.node.labels, r->self->row.zone);
     (void)buf_addf(&key, ROSTER_KEY_NODE "%s", r->self->name);
     if (table_get(table_core(n->table), TABLE_ROSTER, STR(""), buf_str(&key), &stored) &&
         roster_row_parse(stored.value, &row, NULL) == 0 && row.disk == r->identity.disk) {

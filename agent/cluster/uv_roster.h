@@ -31,26 +31,28 @@ bool roster_counts_replicas_on(const struct node *n, uint32_t id);
 size_t roster_choose_replica_nodes(const struct node *n, uint64_t key, uint32_t owner,
                                    uint32_t *ret, size_t want);
 /* Returns the number of nodes whose replicas count (roster_counts_replicas_on()). */
-size_t roster_size(const struct node *n);
+size_t roster_count_replica_nodes(const struct node *n);
 const char *roster_get_zone(const struct node *n, uint32_t id); /* "" for none */
 /* Returns a number above 0 that changes whenever the results of the functions above may change, and
  * when a member has a new disk. */
-uint64_t roster_version(const struct node *n);
+uint64_t roster_get_version(const struct node *n);
 /* Returns a hash of the nodes whose replicas count, with their zones and data directory ids. Nodes
  * that agree on all of these get the same hash. */
-uint64_t roster_fingerprint(const struct node *n);
+uint64_t roster_get_fingerprint(const struct node *n);
 /* The id of that node's data directory; 0: not known. */
 uint64_t roster_get_disk_id(const struct node *n, uint32_t id);
 /* Returns a node's name, even if gossip has forgotten the node. Returns NULL for an unknown id. */
-const char *roster_name(const struct node *n, uint32_t id);
+const char *roster_get_node_name(const struct node *n, uint32_t id);
 
 /* Records how many of this node's runs or images lack replicas, as counted under that version of
  * the roster. The Status and the metrics show the sum over all nodes. */
-void roster_report(struct node *n, enum roster_item kind, uint64_t version, uint64_t lacking);
+void roster_record_missing_replicas(struct node *n, enum roster_item kind, uint64_t version,
+                                    uint64_t lacking);
 /* Returns how many of this node's items lack replicas, or UINT64_MAX if they have not been counted
  * under the current version of the roster. */
 uint64_t roster_get_missing_replicas(const struct node *n, enum roster_item kind);
-/* The last figures from roster_report(): those of this node, and their sums over all live nodes. */
+/* The last figures from roster_record_missing_replicas(): those of this node, and their sums over
+ * all live nodes. */
 void roster_count_missing_here(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
 void roster_count_missing_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
 
@@ -63,7 +65,7 @@ struct roster_absent {
     uint64_t away_ms; /* time since the node went; at most the time since this process started */
 };
 /* Iterates over the unreachable nodes that have a row. Start with *pos = 0. */
-bool roster_next_absent(const struct node *n, size_t *pos, struct roster_absent *ret);
+bool roster_next_absent_node(const struct node *n, size_t *pos, struct roster_absent *ret);
 /* roster_list_unconfirmed_nodes() lists, as "a, b", the nodes that may lack a write which the
  * shared table has just confirmed: missing nodes whose replicas still count, and live nodes that
  * were too slow to confirm. The list ends with "..." if more do not fit, and is "" if there are
@@ -76,7 +78,7 @@ struct str roster_get_capabilities(const struct node *n, const char *name);
 /* Deletes the row of an unreachable node. Responds with {} when the deletion is durable. */
 void roster_remove(struct node *n, struct str name, answer_text_fn *fn, void *arg);
 /* Has roster_set_state() set this node to ROSTER_DRAINING, a drain that outlasts restarts? */
-bool roster_keeps_drain(const struct node *n);
+bool roster_is_drain_persistent(const struct node *n);
 
 /* ---- uv_identity.c: does this node belong to this cluster, under this name? ---- */
 

@@ -47,7 +47,7 @@ void roster_write_tick(struct node *n);
 int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,
                        struct err *e);
 /* Copies the value of the label `zone` from a list of labels; "" if there is no such label. */
-void roster_zone_of_labels(const char *labels, char ret[ROSTER_TEXT_CAP]);
+void roster_copy_zone_label(const char *labels, char ret[ROSTER_TEXT_CAP]);
 
 /* uv_identity.c: reads the file db/identity, or creates it. */
 int roster_identity_start(struct node *n, struct roster_identity *ret, struct err *e);

@@ -79,7 +79,7 @@ struct str roster_get_capabilities(const struct node *n, const char *name)
 
 /* ---- this node's row ---- */
 
-void roster_zone_of_labels(const char *labels, char ret[ROSTER_TEXT_CAP])
+void roster_copy_zone_label(const char *labels, char ret[ROSTER_TEXT_CAP])
 {
     struct str rest = str_of(labels);
     struct str label;
@@ -165,7 +165,7 @@ static bool are_replicas_complete(const struct node *n)
     return lacking[ROSTER_RUNS] == 0 && lacking[ROSTER_IMAGES] == 0;
 }
 
-static void write_for_absent(struct node *n, const struct roster_node *node)
+static void write_absent_node_row(struct node *n, const struct roster_node *node)
 {
     const int64_t now_us = sys_wall_us();
     struct roster_row row = node->row;
@@ -211,7 +211,7 @@ void roster_write_tick(struct node *n)
     }
     for (size_t i = r->len; i-- > 0;) { /* backwards, because a removal shifts the later nodes */
         if (!r->nodes[i]->alive) {
-            write_for_absent(n, r->nodes[i]);
+            write_absent_node_row(n, r->nodes[i]);
         }
     }
 }

@@ -19,7 +19,7 @@ static void on_token_row(void *arg, const struct table_row_view *row,
     }
 }
 
-void cluster_token_each(const struct node *n, cluster_token_fn *fn, void *arg)
+void cluster_visit_tokens(const struct node *n, cluster_token_fn *fn, void *arg)
 {
     struct table_walk walk = { .type = TABLE_TOKEN };
     struct table_row_view row;
@@ -74,7 +74,7 @@ int cluster_tokens_revoke_join(struct node *n, struct err *e)
 
     /* Copy the join tokens first, because the table must not change during an iteration. The
      * table's budget for tokens bounds the size of the copy. */
-    cluster_token_each(n, collect_join_token, &found);
+    cluster_visit_tokens(n, collect_join_token, &found);
     int rc =
         buf_error(&found) == 0 ? 0 : err_set(e, buf_error(&found), "cannot list the join tokens");
     for (size_t at = 0; rc == 0 && at < found.len; at += sizeof t) {

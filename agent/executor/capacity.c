@@ -268,7 +268,7 @@ struct route_candidate capacity_candidate(const struct capacity *r, const struct
     if (req != NULL && req->needs != NULL) {
         c.devices_taken = (uint8_t)inventory_choose(r->stock, req->needs, req->job, NULL);
     }
-    facts_class_publish(&r->class_of, &c);
+    facts_copy_class_figures(&r->class_of, &c);
     return c;
 }
 

@@ -41,7 +41,7 @@ struct iron_plan {
 
 int64_t iron_plan_now_us(const struct node *n)
 {
-    return fitness_wall_us(n);
+    return fitness_get_schedule_time_us(n);
 }
 
 /* ---- rows ---- */
@@ -74,7 +74,7 @@ int iron_plan_payload(const struct iron *x, const char *id, struct buf *out)
 void iron_plan_firings(const struct iron *x, const char *id, struct iron_firings *ret)
 {
     const struct triggers_tally_row row =
-        triggers_planner_read(&x->plan->planner, str_of(id), STR(NAME));
+        triggers_planner_read_tally(&x->plan->planner, str_of(id), STR(NAME));
 
     *ret = (struct iron_firings){
         .count = row.tally.fired,
@@ -116,7 +116,7 @@ static void submit_due(struct triggers_due *due, const struct trigger_schedule *
     if (job == NULL) {
         runs_firing_postpone(&due->firing, "there is no such code package");
     } else if (runs_is_job_paused(x->node, job->name) && due->times.missed != 0) {
-        triggers_due_end(due, TRIGGER_PAUSED);
+        triggers_finish_due_firing(due, TRIGGER_PAUSED);
     } else if (runs_is_job_paused(x->node, job->name)) {
         runs_firing_postpone(&due->firing, "");
     } else {
@@ -124,8 +124,8 @@ static void submit_due(struct triggers_due *due, const struct trigger_schedule *
         if (iron_plan_payload(x, s->id, &payload) != 0 || buf_error(&spec) != 0) {
             base_out_of_memory("a firing");
         }
-        (void)trigger_firing_key(STR("/2"), str_of(s->id), due->times.first_us, key);
-        triggers_due_submit(due, key, buf_str(&spec), buf_str(&payload));
+        (void)trigger_format_firing_key(STR("/2"), str_of(s->id), due->times.first_us, key);
+        triggers_submit_due_run(due, key, buf_str(&spec), buf_str(&payload));
     }
     job_free(job);
 }
@@ -149,7 +149,7 @@ static void plan(struct iron *x, const struct iron_schedule *s)
         .anchor_us = s->updated_us / SECOND_US * SECOND_US - 1,
         .since_us = s->updated_us / SECOND_US * SECOND_US - 1,
     };
-    struct trigger_set *set = trigger_set_of(&one);
+    struct trigger_set *set = trigger_make_single_schedule_set(&one);
 
     if (set == NULL ||
         triggers_planner_set_job(&x->plan->planner, str_of(s->id), set, &zone) != 0) {

@@ -7,8 +7,8 @@
  * what the members report, and grants permits while the limits allow it.
  *
  * Pure. The caller sets the time with lease_tick() before any other call, sends the reports that
- * lease_next_report() writes, and then reads changed verdicts with lease_next_news(). Functions
- * that return int give 0 or -ENOMEM.
+ * lease_next_report() writes, and then reads changed verdicts with lease_pop_changed_verdict().
+ * Functions that return int give 0 or -ENOMEM.
  */
 #ifndef AGENT_LEASE_LEASE_H
 #define AGENT_LEASE_LEASE_H
@@ -114,9 +114,9 @@ void lease_tick(struct lease *l, uint64_t now_ms);
 /* Returns when this process last resumed after a stall (a long gap between two calls of
  * lease_tick()), or 1 if it never stalled. The other members may have given up on whatever was
  * granted or accepted before that time. */
-uint64_t lease_resumed_ms(const struct lease *l);
+uint64_t lease_get_stall_end_ms(const struct lease *l);
 /* Returns when to call lease_tick() and lease_next_report() again; UINT64_MAX: there is no need. */
-uint64_t lease_deadline_ms(const struct lease *l);
+uint64_t lease_get_deadline_ms(const struct lease *l);
 
 /* ---- members ---- */
 
@@ -134,7 +134,7 @@ int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
 /* Allows or stops this node's reports to coordinators; none is sent until ready is true. Set it
  * once all of this node's attempts and recent starts have been entered. */
 void lease_set_ready(struct lease *l, bool ready);
-uint32_t lease_coordinator(const struct lease *l, const struct lease_job *job);
+uint32_t lease_get_coordinator(const struct lease *l, const struct lease_job *job);
 
 /* ---- tickets ---- */
 
@@ -146,19 +146,21 @@ enum {
 };
 /* Requests a permit, and gives up any permit that the attempt had. The lowest rank is served first.
  */
-int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsigned flags);
+int lease_request_permit(struct lease *l, const struct lease_use *use, uint64_t rank,
+                         unsigned flags);
 /* Takes a permit without a request, for an attempt that is already active. */
-int lease_hold(struct lease *l, const struct lease_use *use);
+int lease_hold_permit(struct lease *l, const struct lease_use *use);
 /* An ago_ms that is longer than any rate's period. */
 #define LEASE_LONG_AGO_MS UINT32_MAX
 /* Records that the attempt started ago_ms ago, so that it counts in its job's rates. Only the first
  * call for an attempt has an effect. */
-int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
-/* Like lease_started(), but called on the attempt's executor. An owner that restarts may place an
- * attempt a second time, so each executor's start counts. */
-int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
+int lease_record_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
+/* Like lease_record_start(), but called on the attempt's executor. An owner that restarts may place
+ * an attempt a second time, so each executor's start counts. */
+int lease_record_executor_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
 /* Call when the attempt may start again, because its owner has restarted or changed. An earlier
- * start moves to a ticket of its own, so that rates count both. lease_ask() does this itself. */
+ * start moves to a ticket of its own, so that rates count both. lease_request_permit() does this
+ * itself. */
 int lease_detach_start(struct lease *l, struct lease_id id);
 struct lease_left_start {
     struct lease_id id;
@@ -169,36 +171,39 @@ struct lease_left_start {
  * said good-bye. Pass them to lease_adopt_start(), so that the next coordinator learns of them.
  * Start with *pos NULL, and call no other function of the core meanwhile. Returns false at the end.
  */
-bool lease_next_left_start(const struct lease *l, const void **pos, struct lease_left_start *ret);
-/* Like lease_started(), but replaces an earlier time, which may have come from a record. */
+bool lease_next_start_of_departed_member(const struct lease *l, const void **pos,
+                                         struct lease_left_start *ret);
+/* Like lease_record_start(), but replaces an earlier time, which may have come from a record. */
 int lease_adopt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
 /* Records that the attempt may be running on `node`, which does not respond. The attempt counts
  * until that node has reported, or until the lease that began ago_ms ago has expired. */
-int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uint64_t ago_ms);
-/* If lease_doubt() has marked the attempt `like` as possibly running on a silent node, marks the
- * attempt `id` in the same way and for as long. Does nothing unless both have tickets. */
-void lease_doubt_like(struct lease *l, struct lease_id id, struct lease_id like);
+int lease_mark_possibly_running(struct lease *l, const struct lease_use *use, uint32_t node,
+                                uint64_t ago_ms);
+/* If lease_mark_possibly_running() has marked the attempt `like` as possibly running on a silent
+ * node, marks the attempt `id` in the same way and for as long. Does nothing unless both have
+ * tickets. */
+void lease_copy_possibly_running_mark(struct lease *l, struct lease_id id, struct lease_id like);
 /* Does the attempt hold an unused permit that was granted before this process last stalled? If so,
  * the caller must request a new permit. */
 bool lease_has_lapsed(const struct lease *l, struct lease_id id);
-/* Undoes lease_ask() and lease_hold(). ended: the attempt is over, so other nodes' tickets for it
- * stop counting too. `ended` is ignored while the attempt may be running on a silent node
- * (lease_doubt()). */
+/* Undoes lease_request_permit() and lease_hold_permit(). ended: the attempt is over, so other
+ * nodes' tickets for it stop counting too. `ended` is ignored while the attempt may be running on a
+ * silent node (lease_mark_possibly_running()). */
 void lease_release(struct lease *l, struct lease_id id, bool ended);
 
-/* Records an attempt that is on this machine, whichever node owns it. Call lease_observe() for each
- * such attempt, then lease_observed_all(). An attempt that was not observed since the previous
- * lease_observed_all() stops counting. */
-int lease_observe(struct lease *l, const struct lease_use *use, bool running);
-void lease_observed_all(struct lease *l);
-/* Should the caller list this machine's attempts with lease_observe() now? True if the next report
- * goes to another node, or answers this node's own request, as a coordinator, for fresh reports (a
- * new term). */
+/* Records an attempt that is on this machine, whichever node owns it. Call
+ * lease_observe_local_attempt() for each such attempt, then lease_finish_observations(). An attempt
+ * that was not observed since the previous lease_finish_observations() stops counting. */
+int lease_observe_local_attempt(struct lease *l, const struct lease_use *use, bool running);
+void lease_finish_observations(struct lease *l);
+/* Should the caller list this machine's attempts with lease_observe_local_attempt() now? True if
+ * the next report goes to another node, or answers this node's own request, as a coordinator, for
+ * fresh reports (a new term). */
 bool lease_wants_observations(const struct lease *l);
 
 /* Updates a job's limits. recheck: members may have attempts of the job that they have not
  * reported, so the coordinator needs new reports from all members before it grants. */
-void lease_job_changed(struct lease *l, const struct lease_job *spec, bool recheck);
+void lease_update_job_limits(struct lease *l, const struct lease_job *spec, bool recheck);
 /* Iterates over the names of the jobs that have tickets, in no particular order. Start with *pos 0;
  * returns NULL at the end. */
 const char *lease_next_job(const struct lease *l, size_t *pos);
@@ -207,13 +212,13 @@ void lease_job_drop(struct lease *l, const char *name);
 
 /* Takes the next attempt whose coordinator has changed its verdict, and gives that verdict. Returns
  * false if there is none. */
-bool lease_next_news(struct lease *l, struct lease_id *ret_id, enum lease_verdict *ret);
+bool lease_pop_changed_verdict(struct lease *l, struct lease_id *ret_id, enum lease_verdict *ret);
 /* Returns why this attempt has no permit. If it has no ticket, returns the last verdict that
  * applied to the whole job `name`. */
-struct lease_why lease_why(const struct lease *l, struct lease_id id, const char *name);
+struct lease_why lease_get_wait_reason(const struct lease *l, struct lease_id id, const char *name);
 /* Returns how many starts since the last call were not counted in a rate because LEASE_STARTS_MAX
  * was reached. */
-uint64_t lease_take_dropped(struct lease *l);
+uint64_t lease_pop_dropped_start_count(struct lease *l);
 
 /* ---- messages ---- */
 
@@ -221,7 +226,7 @@ uint64_t lease_take_dropped(struct lease *l);
  * is due. That node gets no further report until lease_handle_answer() is called for this one. */
 bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out);
 /* As a coordinator, processes a member's report and writes the response. -EINVAL, -ENOMEM. */
-int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf *answer);
+int lease_receive_report(struct lease *l, uint32_t from, struct str report, struct buf *answer);
 /* Processes the response to a report. Pass an empty `answer` if no response came. */
 void lease_handle_answer(struct lease *l, uint32_t to, struct str answer);
 /* Has everything that this node has to report about its attempts reached the coordinators? */

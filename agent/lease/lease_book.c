@@ -106,7 +106,7 @@ static void remove_from_counters(struct lease *l, struct lease_permit *p)
             c->starts_len -= p->starts[i].times;
         }
         if (p->held.runs != 0) {
-            lease_judge_wake(l, c);
+            lease_judge_wake_first_waiter(l, c);
         }
     }
     p->held = (struct lease_amount){ 0 };
@@ -151,7 +151,7 @@ static void sum_entries(struct lease_permit *p)
     }
 }
 
-void lease_book_count(struct lease *l, struct lease_permit *p)
+void lease_book_update_counters(struct lease *l, struct lease_permit *p)
 {
     const bool had_start = p->unstarted || p->starts[0].node.in || p->starts[1].node.in;
 
@@ -174,7 +174,7 @@ void lease_book_count(struct lease *l, struct lease_permit *p)
             list_push_back(&c->permits, &p->of_key);
         }
         if (i < LEASE_SCOPES && had_start) {
-            lease_judge_wake(l, c);
+            lease_judge_wake_first_waiter(l, c);
         }
     }
 }
@@ -186,7 +186,7 @@ static void permit_free_if_unused(struct lease *l, struct lease_permit *p)
         for (size_t i = 0; i < LEASE_COUNTERS; i++) {
             lease_counter_unref(l, p->counters[i]);
         }
-        (void)map_remove(&l->permits, lease_id_key(&p->id));
+        (void)map_remove(&l->permits, lease_make_id_key(&p->id));
         mem_free(p);
     }
 }
@@ -202,7 +202,7 @@ static struct lease_permit *permit_new(struct lease *l, const struct lease_id *i
     p->starts[0].node.tie = p->starts[1].node.tie = ++l->serial;
     list_init(&p->entries);
     list_init(&p->of_key);
-    return map_add(&l->permits, lease_id_key(&p->id), p) == 0 ? p : mem_free(p);
+    return map_add(&l->permits, lease_make_id_key(&p->id), p) == 0 ? p : mem_free(p);
 }
 
 /* Attaches the permit to the counters that the line names. */
@@ -265,17 +265,17 @@ void lease_book_drop(struct lease *l, struct lease_entry *e)
 {
     struct lease_permit *p = e->permit;
 
-    lease_judge_leave(l, e);
+    lease_judge_dequeue_request(l, e);
     list_remove(&e->of_permit);
     list_remove(&e->of_link);
     list_remove(&e->untold);
     list_remove(&e->doubt);
     mem_free(e);
-    lease_book_count(l, p);
+    lease_book_update_counters(l, p);
     permit_free_if_unused(l, p);
 }
 
-static void set_start(const struct lease *l, struct lease_entry *e, uint32_t ago_ms)
+static void set_start_rate_expiry(const struct lease *l, struct lease_entry *e, uint32_t ago_ms)
 {
     for (size_t i = 0; i < LEASE_SCOPES; i++) {
         const uint64_t length_ms = (uint64_t)e->limits[i].period_ms + LEASE_SLACK_MS;
@@ -304,7 +304,7 @@ static void entry_fill(struct lease *l, struct lease_entry *e, const struct leas
     e->amount = line->amount;
     e->quota = line->job.quota;
     memcpy(e->limits, line->job.limits, sizeof e->limits);
-    set_start(l, e, line->started_ago_ms);
+    set_start_rate_expiry(l, e, line->started_ago_ms);
     list_remove(&e->doubt);
     if ((e->state & LEASE_LINE_DOUBTS) != 0) {
         list_push_back(&l->doubts, &e->doubt);
@@ -312,7 +312,7 @@ static void entry_fill(struct lease *l, struct lease_entry *e, const struct leas
     if (is_repeated) {
         return;
     }
-    lease_judge_leave(l, e);
+    lease_judge_dequeue_request(l, e);
     if (wants || e->why.verdict != LEASE_REPLACED) {
         list_remove(&e->untold);
         e->why = (struct lease_why){ .verdict = LEASE_PENDING };
@@ -321,13 +321,14 @@ static void entry_fill(struct lease *l, struct lease_entry *e, const struct leas
     }
     if (wants) {
         e->permit->ended = false;
-        lease_judge_enter(l, e, line->rank);
+        lease_judge_enqueue_request(l, e, line->rank);
     }
 }
 
-int lease_book_take(struct lease *l, struct lease_link *from, const struct lease_line *line)
+int lease_book_apply_report_line(struct lease *l, struct lease_link *from,
+                                 const struct lease_line *line)
 {
-    struct lease_permit *p = map_get(&l->permits, lease_id_key(&line->id));
+    struct lease_permit *p = map_get(&l->permits, lease_make_id_key(&line->id));
     const bool is_gone = (line->state & LEASE_LINE_ALIVE) == 0;
 
     if (p == NULL && (is_gone || (p = permit_new(l, &line->id)) == NULL)) {
@@ -344,20 +345,21 @@ int lease_book_take(struct lease *l, struct lease_link *from, const struct lease
     if (ok && !is_gone) {
         entry_fill(l, e, line);
     }
-    lease_book_count(l, p);
+    lease_book_update_counters(l, p);
     permit_free_if_unused(l, p);
     return ok ? (line->state & LEASE_LINE_DOUBTS) != 0 : -ENOMEM;
 }
 
-void lease_book_confirmed(struct lease *l, const struct lease_link *link)
+void lease_book_drop_suspected_attempts(struct lease *l, const struct lease_link *link)
 {
     LIST_EACH_SAFE (pos, &l->doubts) {
         struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, doubt);
-        if (e->doubted == link->member.id && (link->in.shards & lease_bit(e->shard)) != 0) {
+        if (e->doubted == link->member.id &&
+            (link->in.shards & lease_get_shard_bit(e->shard)) != 0) {
             list_remove(&e->doubt);
             CODE_PROBE(lease_doubt_cleared);
             e->state &= (uint8_t)~LEASE_LINE_DOUBTS;
-            lease_book_count(l, e->permit);
+            lease_book_update_counters(l, e->permit);
         }
     }
 }
@@ -377,30 +379,30 @@ static unsigned get_still_valid_bits(const struct lease *l, const struct lease_e
            (link->member.said_goodbye || never_heard ? 0 : LEASE_LINE_HOLDS);
 }
 
-void lease_book_sweep(struct lease *l, struct lease_link *link)
+void lease_book_prune_absent_member(struct lease *l, struct lease_link *link)
 {
     LIST_EACH_SAFE (pos, &link->in.entries) {
         struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_link);
-        lease_judge_leave(l, e);
+        lease_judge_dequeue_request(l, e);
         e->state &= (uint8_t)get_still_valid_bits(l, e);
         if (may_start(e)) {
             /* The absent member may have started the attempt. Count it as started now, so that a
              * rate limit need not wait for the lease to expire. */
             e->state |= LEASE_LINE_STARTED;
-            set_start(l, e, 0);
+            set_start_rate_expiry(l, e, 0);
         }
         if ((e->state & LEASE_LINE_ALIVE & ~LEASE_LINE_STARTED) == 0 &&
             pick_max(e->counts_to_ms[0], e->counts_to_ms[1]) <= l->now_ms) {
             lease_book_drop(l, e);
         } else {
-            lease_book_count(l, e->permit);
+            lease_book_update_counters(l, e->permit);
         }
     }
 }
 
 /* Returns false if the entry has no start that still counts. */
-static bool read_start(const struct lease *l, const struct lease_entry *e,
-                       struct lease_left_start *ret)
+static bool read_counted_start(const struct lease *l, const struct lease_entry *e,
+                               struct lease_left_start *ret)
 {
     struct lease_counter *const *counters = e->permit->counters;
     const struct lease_counter *c =
@@ -419,7 +421,8 @@ static bool read_start(const struct lease *l, const struct lease_entry *e,
     return false;
 }
 
-bool lease_next_left_start(const struct lease *l, const void **pos, struct lease_left_start *ret)
+bool lease_next_start_of_departed_member(const struct lease *l, const void **pos,
+                                         struct lease_left_start *ret)
 {
     const struct lease_entry *last = *pos;
 
@@ -429,7 +432,7 @@ bool lease_next_left_start(const struct lease *l, const void **pos, struct lease
         for (struct list *k = last != NULL ? last->of_link.next : link->in.entries.next;
              link->member.said_goodbye && k != &link->in.entries; k = k->next) {
             *pos = LIST_ITEM(k, struct lease_entry, of_link);
-            if (read_start(l, *pos, ret)) {
+            if (read_counted_start(l, *pos, ret)) {
                 return true;
             }
         }

@@ -166,12 +166,12 @@ struct lease {
     uint64_t open;
 };
 
-static inline uint64_t lease_bit(size_t shard)
+static inline uint64_t lease_get_shard_bit(size_t shard)
 {
     return UINT64_C(1) << shard;
 }
 
-static inline struct str lease_id_key(const struct lease_id *id)
+static inline struct str lease_make_id_key(const struct lease_id *id)
 {
     _Static_assert(sizeof *id == sizeof id->run + sizeof id->attempt, "no padding");
     return (struct str){ (const char *)id, sizeof *id };
@@ -183,7 +183,7 @@ static inline bool lease_entry_waits(const struct lease_entry *e)
 }
 
 /* -- lease_ticket.c -- */
-uint8_t lease_shard_of(const struct lease_job *job);
+uint8_t lease_get_job_shard(const struct lease_job *job);
 /* Begins a new session of reports to the coordinator `link`, in which it gets all of this node's
  * tickets for its shards again. */
 void lease_tickets_resend(struct lease *l, struct lease_link *link);
@@ -199,28 +199,30 @@ void lease_tickets_release(struct lease *l);
 /* Applies one line of a member's report, which describes one attempt. Returns 1 if the line says
  * that the attempt may be running on a silent node, so that a new report from that node is needed.
  * Otherwise returns 0 or -ENOMEM. */
-int lease_book_take(struct lease *l, struct lease_link *from, const struct lease_line *line);
+int lease_book_apply_report_line(struct lease *l, struct lease_link *from,
+                                 const struct lease_line *line);
 void lease_book_drop(struct lease *l, struct lease_entry *e);
 /* Recomputes what the permit adds to its counters. Call it after the permit's entries have changed.
  */
-void lease_book_count(struct lease *l, struct lease_permit *p);
+void lease_book_update_counters(struct lease *l, struct lease_permit *p);
 /* Stops counting the attempts that other members only suspected to be running on the member `link`.
  * Call it when that member's own report is complete and current. */
-void lease_book_confirmed(struct lease *l, const struct lease_link *link);
+void lease_book_drop_suspected_attempts(struct lease *l, const struct lease_link *link);
 /* Cleans up what an absent member had reported. Drops what the member cannot be using; once its
  * lease has expired, only the starts that count in rate limits are kept. */
-void lease_book_sweep(struct lease *l, struct lease_link *link);
+void lease_book_prune_absent_member(struct lease *l, struct lease_link *link);
 void lease_counter_unref(struct lease *l, struct lease_counter *c); /* NULL is fine */
 
 /* -- lease_judge.c -- */
-void lease_judge_enter(struct lease *l, struct lease_entry *e, uint64_t rank);
-void lease_judge_leave(struct lease *l, struct lease_entry *e); /* does nothing unless e waits */
+void lease_judge_enqueue_request(struct lease *l, struct lease_entry *e, uint64_t rank);
+void lease_judge_dequeue_request(struct lease *l,
+                                 struct lease_entry *e); /* does nothing unless e waits */
 /* Sends e->why with the next response to the entry's member. */
 void lease_judge_queue_verdict(struct lease_entry *e);
 /* Schedules the first request that waits at this counter to be judged again. Call it when the
  * counter may be below its limit. */
-void lease_judge_wake(struct lease *l, struct lease_counter *c);
-void lease_judge(struct lease *l);
+void lease_judge_wake_first_waiter(struct lease *l, struct lease_counter *c);
+void lease_decide_waiting_requests(struct lease *l);
 
 /* -- lease_recount.c -- */
 

@@ -7,7 +7,7 @@
 
 enum { SAME_TIME_MS = 50 }; /* a member is not told if its expected wait grows by less than this */
 
-void lease_judge_enter(struct lease *l, struct lease_entry *e, uint64_t rank)
+void lease_judge_enqueue_request(struct lease *l, struct lease_entry *e, uint64_t rank)
 {
     struct lease_counter *job = e->permit->counters[LEASE_PER_JOB];
 
@@ -19,7 +19,7 @@ void lease_judge_enter(struct lease *l, struct lease_entry *e, uint64_t rank)
     l->waiting++;
 }
 
-void lease_judge_wake(struct lease *l, struct lease_counter *c)
+void lease_judge_wake_first_waiter(struct lease *l, struct lease_counter *c)
 {
     if (c->parked.root != NULL) {
         struct lease_entry *e = CONTAINER_OF(c->parked.root, struct lease_entry, turn);
@@ -34,13 +34,13 @@ void lease_judge_wake(struct lease *l, struct lease_counter *c)
 static void wake_next_waiter(struct lease *l, struct lease_entry *e)
 {
     if (e->counter != NULL) {
-        lease_judge_wake(l, e->counter);
+        lease_judge_wake_first_waiter(l, e->counter);
         lease_counter_unref(l, e->counter);
         e->counter = NULL;
     }
 }
 
-void lease_judge_leave(struct lease *l, struct lease_entry *e)
+void lease_judge_dequeue_request(struct lease *l, struct lease_entry *e)
 {
     if (lease_entry_waits(e)) {
         pq_remove(e->parked ? &e->counter->parked : &l->turns, &e->turn);
@@ -74,15 +74,16 @@ static struct lease_why make_verdict(enum lease_verdict v)
     return (struct lease_why){ .verdict = v };
 }
 
-static struct lease_why judge_shard(const struct lease *l, const struct lease_entry *e)
+static struct lease_why check_shard_open(const struct lease *l, const struct lease_entry *e)
 {
-    if ((l->open & lease_bit(e->shard)) != 0) {
+    if ((l->open & lease_get_shard_bit(e->shard)) != 0) {
         return make_verdict(LEASE_GRANTED);
     }
     LIST_EACH (pos, &l->links) {
         const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
         if (link->member.present && link != e->link &&
-            (link->in.confirmed != l->term || (link->in.shards & lease_bit(e->shard)) == 0)) {
+            (link->in.confirmed != l->term ||
+             (link->in.shards & lease_get_shard_bit(e->shard)) == 0)) {
             return (struct lease_why){ .verdict = LEASE_UNCONFIRMED, .node = link->member.id };
         }
     }
@@ -98,17 +99,19 @@ static bool needs_lease(const struct lease_entry *e)
 
 /* May the silent member have attempts in this shard that it has not reported to this node? They got
  * their permits from an earlier coordinator, or began before their job had limits. */
-static bool may_have_unreported(const struct lease *l, const struct lease_link *link, size_t shard)
+static bool may_have_unreported_attempts(const struct lease *l, const struct lease_link *link,
+                                         size_t shard)
 {
     const uint64_t limited_ms = l->shards[shard].limited_ms;
 
-    return (link->in.known_shards & lease_bit(shard)) == 0 ||
+    return (link->in.known_shards & lease_get_shard_bit(shard)) == 0 ||
            (limited_ms != 0 && link->absent_ms < limited_ms + l->cfg.lease_ms);
 }
 
 /* Returns a silent member that may run attempts which no present member knows, or NULL. That takes
  * as many silent members as a run has replicas. */
-static const struct lease_link *find_unreported(const struct lease *l, size_t shard)
+static const struct lease_link *find_member_with_unreported_attempts(const struct lease *l,
+                                                                     size_t shard)
 {
     const struct lease_link *found = NULL;
     uint64_t silent = 0;
@@ -119,24 +122,24 @@ static const struct lease_link *find_unreported(const struct lease *l, size_t sh
     LIST_EACH (pos, &l->links) {
         const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
         silent += link->has_lease ? 1 : 0;
-        found = link->has_lease && may_have_unreported(l, link, shard) ? link : found;
+        found = link->has_lease && may_have_unreported_attempts(l, link, shard) ? link : found;
     }
     return silent >= l->cfg.replicas ? found : NULL;
 }
 
-static struct lease_why judge_fence(const struct lease *l, const struct lease_entry *e)
+static struct lease_why check_silent_members(const struct lease *l, const struct lease_entry *e)
 {
     const struct lease_link *silent = l->shards[e->shard].silent;
 
     CODE_PROBE_IF(lease_waits_for_silent_coordinator, silent != NULL);
-    silent = silent != NULL ? silent : find_unreported(l, e->shard);
+    silent = silent != NULL ? silent : find_member_with_unreported_attempts(l, e->shard);
     return silent == NULL ? make_verdict(LEASE_GRANTED)
                           : (struct lease_why){ LEASE_EARLIER_COORDINATOR, silent->member.id,
                                                 silent->absent_ms + l->cfg.lease_ms };
 }
 
-static struct lease_why judge_scope(const struct lease *l, struct lease_counter *c,
-                                    const struct lease_limit *limit, bool per_key)
+static struct lease_why check_scope_limits(const struct lease *l, struct lease_counter *c,
+                                           const struct lease_limit *limit, bool per_key)
 {
     if (l->now_ms < c->yields_to_ms) {
         return (struct lease_why){ .verdict = LEASE_QUOTA, .until_ms = c->yields_to_ms };
@@ -163,8 +166,8 @@ static bool fits_limit(const struct lease_amount *held, const struct lease_amoun
            held->disk_bytes + more->disk_bytes <= most->disk_bytes;
 }
 
-static struct lease_why judge_at_counter(const struct lease *l, const struct lease_entry *e,
-                                         size_t which)
+static struct lease_why check_counter_limit(const struct lease *l, const struct lease_entry *e,
+                                            size_t which)
 {
     const struct lease_amount nothing = { 0 };
     struct lease_counter *c = e->permit->counters[which];
@@ -186,7 +189,7 @@ static struct lease_why judge_at_counter(const struct lease *l, const struct lea
         const bool overlaps = c->held.runs != 0 && (e->ask_flags & LEASE_REPLACES) == 0;
         return make_verdict(overlaps ? LEASE_KEY_CONCURRENCY : LEASE_GRANTED);
     }
-    return judge_scope(l, c, &e->limits[which], which == LEASE_PER_KEY);
+    return check_scope_limits(l, c, &e->limits[which], which == LEASE_PER_KEY);
 }
 
 /* ---- judging the waiting entries ---- */
@@ -237,39 +240,40 @@ static void replace_other_runs(const struct lease_permit *own)
     }
 }
 
-static void judge_entry(struct lease *l, struct lease_entry *e)
+static void decide_permit_request(struct lease *l, struct lease_entry *e)
 {
     static const size_t order[] = { LEASE_BY_RUN, LEASE_BY_SCHEDULE, LEASE_PER_KEY, LEASE_PER_JOB,
                                     LEASE_BY_QUOTA };
 
-    if (wait_at_counter(l, e, &l->shards[e->shard].gate, judge_shard(l, e)) ||
-        (needs_lease(e) && wait_at_counter(l, e, &l->shards[e->shard].fence, judge_fence(l, e)))) {
+    if (wait_at_counter(l, e, &l->shards[e->shard].gate, check_shard_open(l, e)) ||
+        (needs_lease(e) &&
+         wait_at_counter(l, e, &l->shards[e->shard].fence, check_silent_members(l, e)))) {
         return;
     }
     for (size_t i = 0; i < ARRAY_LEN(order); i++) {
         struct lease_counter *c = e->permit->counters[order[i]];
-        if (c != NULL && wait_at_counter(l, e, c, judge_at_counter(l, e, order[i]))) {
+        if (c != NULL && wait_at_counter(l, e, c, check_counter_limit(l, e, order[i]))) {
             return;
         }
     }
     if (e->permit->id.attempt == 0 && (e->ask_flags & LEASE_REPLACES) != 0) {
         replace_other_runs(e->permit);
     }
-    lease_judge_leave(l, e);
+    lease_judge_dequeue_request(l, e);
     e->state = (uint8_t)((e->state & ~LEASE_LINE_WANTS) | LEASE_LINE_HOLDS);
     e->permit->ended = false;
-    lease_book_count(l, e->permit);
+    lease_book_update_counters(l, e->permit);
     report_verdict(e, make_verdict(LEASE_GRANTED));
 }
 
-void lease_judge(struct lease *l)
+void lease_decide_waiting_requests(struct lease *l)
 {
     while (l->wakeups.root != NULL && l->wakeups.root->key <= l->now_ms) {
         struct lease_counter *c = CONTAINER_OF(l->wakeups.root, struct lease_counter, timer);
         pq_remove(&l->wakeups, &c->timer);
-        lease_judge_wake(l, c);
+        lease_judge_wake_first_waiter(l, c);
     }
     while (l->turns.root != NULL) {
-        judge_entry(l, CONTAINER_OF(l->turns.root, struct lease_entry, turn));
+        decide_permit_request(l, CONTAINER_OF(l->turns.root, struct lease_entry, turn));
     }
 }

@@ -48,7 +48,7 @@ static struct lease_link *link_find(const struct lease *l, uint32_t id)
 
 /* ---- terms ---- */
 
-static void open_shards(struct lease *l)
+static void open_confirmed_shards(struct lease *l)
 {
     l->open = UINT64_MAX;
     LIST_EACH (pos, &l->links) {
@@ -58,7 +58,7 @@ static void open_shards(struct lease *l)
         }
     }
     for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
-        lease_judge_wake(l, &l->shards[shard].gate);
+        lease_judge_wake_first_waiter(l, &l->shards[shard].gate);
     }
 }
 
@@ -125,15 +125,15 @@ static void choose_coordinators(struct lease *l)
         struct lease_link *first = pick_shard_coordinator(l, shard, true);
         l->shards[shard].silent = first->member.present ? NULL : first;
         struct lease_link *coordinator = pick_shard_coordinator(l, shard, false);
-        moved |= coordinator != l->shards[shard].coordinator ? lease_bit(shard) : 0;
+        moved |= coordinator != l->shards[shard].coordinator ? lease_get_shard_bit(shard) : 0;
         l->shards[shard].coordinator = coordinator;
-        lease_judge_wake(l, &l->shards[shard].fence);
+        lease_judge_wake_first_waiter(l, &l->shards[shard].fence);
     }
     LIST_EACH (pos, &l->links) {
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
         uint64_t shards = 0;
         for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
-            shards |= l->shards[shard].coordinator == link ? lease_bit(shard) : 0;
+            shards |= l->shards[shard].coordinator == link ? lease_get_shard_bit(shard) : 0;
         }
         link->in.known_shards &= link->member.present || link->has_lease ? ~moved : 0;
         if (shards != link->out.shards) {
@@ -144,7 +144,8 @@ static void choose_coordinators(struct lease *l)
 }
 
 /* Updates a member's state. Returns true if the member was present and no longer is. */
-static bool link_set(struct lease *l, struct lease_link *link, const struct lease_member *m)
+static bool update_link_member(struct lease *l, struct lease_link *link,
+                               const struct lease_member *m)
 {
     const bool is_lost = link->member.present && !m->present;
 
@@ -165,7 +166,7 @@ static bool link_set(struct lease *l, struct lease_link *link, const struct leas
     return is_lost;
 }
 
-static void choose_if_changed(struct lease *l)
+static void choose_coordinators_if_changed(struct lease *l)
 {
     uint64_t view = 0;
     uint64_t leases = 0;
@@ -201,7 +202,7 @@ int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
             rc = -ENOMEM;
         }
         if (link != NULL) {
-            lost += link_set(l, link, &v[i]);
+            lost += update_link_member(l, link, &v[i]);
             link->named = true;
             hint = link->link.next;
         }
@@ -210,12 +211,12 @@ int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
         struct lease_member m = link->member;
         m.present = m.id == l->cfg.self || (m.present && link->named);
-        lost += link_set(l, link, &m);
+        lost += update_link_member(l, link, &m);
         link->named = false;
         l->draining = m.id == l->cfg.self ? m.draining : l->draining;
     }
-    choose_if_changed(l);
-    lease_judge(l);
+    choose_coordinators_if_changed(l);
+    lease_decide_waiting_requests(l);
     return rc != 0 ? rc : lost;
 }
 
@@ -224,9 +225,9 @@ void lease_set_ready(struct lease *l, bool ready)
     l->ready = ready;
 }
 
-uint32_t lease_coordinator(const struct lease *l, const struct lease_job *job)
+uint32_t lease_get_coordinator(const struct lease *l, const struct lease_job *job)
 {
-    return l->shards[lease_shard_of(job)].coordinator->member.id;
+    return l->shards[lease_get_job_shard(job)].coordinator->member.id;
 }
 
 /* ---- the member reports ---- */
@@ -238,7 +239,8 @@ static uint64_t get_next_poll_ms(const struct lease *l, const struct lease_link 
         return link->in.poll_ms;
     }
     for (size_t shard = 0; l->waiting != 0 && shard < LEASE_SHARDS; shard++) {
-        if (l->shards[shard].gate.refs != 0 && (link->in.shards & lease_bit(shard)) == 0) {
+        if (l->shards[shard].gate.refs != 0 &&
+            (link->in.shards & lease_get_shard_bit(shard)) == 0) {
             return link->in.poll_ms;
         }
     }
@@ -388,14 +390,15 @@ static bool is_report_in_sequence(struct lease *l, struct lease_link *link,
     return true;
 }
 
-static int take_lines(struct lease *l, struct lease_link *link, const struct lease_report_head *h,
-                      struct cur *c)
+static int apply_report_lines(struct lease *l, struct lease_link *link,
+                              const struct lease_report_head *h, struct cur *c)
 {
     bool recheck = (h->flags & LEASE_REPORT_RECHECK) != 0;
     struct lease_line line;
 
     for (uint32_t i = 0; i < h->lines; i++) {
-        const int rc = lease_line_read(c, &line) ? lease_book_take(l, link, &line) : -EINVAL;
+        const int rc =
+            lease_line_read(c, &line) ? lease_book_apply_report_line(l, link, &line) : -EINVAL;
         if (rc < 0) {
             return rc;
         }
@@ -430,8 +433,8 @@ static void confirm_reported_shards(struct lease *l, struct lease_link *link,
     link->in.known_shards = is_confirmed ? h->shards : link->in.known_shards & h->shards;
     if (is_confirmed && !was_confirmed) {
         link->in.confirmed = l->term;
-        lease_book_confirmed(l, link);
-        open_shards(l);
+        lease_book_drop_suspected_attempts(l, link);
+        open_confirmed_shards(l);
     }
 }
 
@@ -458,7 +461,7 @@ static void answer_write(struct lease *l, struct lease_link *link, struct buf *o
     }
 }
 
-int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf *answer)
+int lease_receive_report(struct lease *l, uint32_t from, struct str report, struct buf *answer)
 {
     struct lease_link *link = link_find(l, from);
     struct lease_report_head h;
@@ -479,14 +482,14 @@ int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf 
     }
     link->in.seq = h.seq;
     link->in.heard_ms = l->now_ms;
-    const int rc = take_lines(l, link, &h, &c);
+    const int rc = apply_report_lines(l, link, &h, &c);
     if (rc != 0) {
         link->in.seq = 0;
         new_term(l);
         return rc;
     }
     confirm_reported_shards(l, link, &h);
-    lease_judge(l);
+    lease_decide_waiting_requests(l);
     answer_write(l, link, answer);
     return buf_error(answer);
 }
@@ -509,7 +512,7 @@ static void resume_after_stall(struct lease *l)
     new_term(l);
 }
 
-uint64_t lease_resumed_ms(const struct lease *l)
+uint64_t lease_get_stall_end_ms(const struct lease *l)
 {
     return l->resumed_ms;
 }
@@ -532,18 +535,18 @@ void lease_tick(struct lease *l, uint64_t now_ms)
         if (link->member.present || now_ms < link->sweep_ms) {
             continue;
         }
-        lease_book_sweep(l, link);
+        lease_book_prune_absent_member(l, link);
         link->sweep_ms = now_ms < lease_end_ms ? lease_end_ms : now_ms + SWEEP_MS;
         link->has_lease = link->has_lease && now_ms < lease_end_ms;
-        choose_if_changed(l);
+        choose_coordinators_if_changed(l);
         if (!link->has_lease && list_empty(&link->in.entries) && link->out.busy_session == 0) {
             link_free(l, link);
         }
     }
-    lease_judge(l);
+    lease_decide_waiting_requests(l);
 }
 
-uint64_t lease_deadline_ms(const struct lease *l)
+uint64_t lease_get_deadline_ms(const struct lease *l)
 {
     uint64_t at = l->expiries.root != NULL ? l->expiries.root->key : UINT64_MAX;
 

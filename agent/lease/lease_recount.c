@@ -45,7 +45,7 @@ static const char *recount_tickets(const struct lease *l)
     for (size_t i = 0; (job = map_next(&l->jobs, &i)) != NULL;) {
         RECOUNT(!list_empty(&job->tickets));
         of_jobs += recount_list(&job->tickets);
-        shards |= lease_bit(job->shard);
+        shards |= lease_get_shard_bit(job->shard);
     }
     for (; shards != 0; shards &= shards - 1) {
         RECOUNT_PART(recount_shard(l, (size_t)__builtin_ctzll(shards), &all));

@@ -13,7 +13,7 @@ enum { IN_USE = LEASE_LINE_WANTS | LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEAS
  * additions reach every number. */
 enum { DETACHED_STEP = 0x1000001 };
 
-uint8_t lease_shard_of(const struct lease_job *job)
+uint8_t lease_get_job_shard(const struct lease_job *job)
 {
     const char *name = job->quota_prefix[0] != '\0' ? job->quota_prefix : job->name;
 
@@ -22,7 +22,7 @@ uint8_t lease_shard_of(const struct lease_job *job)
 
 static struct ticket *find_ticket(const struct lease *l, const struct lease_id *id)
 {
-    return map_get(&l->tickets, lease_id_key(id));
+    return map_get(&l->tickets, lease_make_id_key(id));
 }
 
 static void job_free_if_unused(struct lease *l, struct job *job)
@@ -39,7 +39,7 @@ static struct job *job_get(struct lease *l, const struct lease_job *spec)
 
     if (job == NULL && (job = mem_zalloc(sizeof *job)) != NULL) {
         job->spec = *spec;
-        job->shard = lease_shard_of(spec);
+        job->shard = lease_get_job_shard(spec);
         list_init(&job->tickets);
         if (map_add(&l->jobs, str_of(job->spec.name), job) != 0) {
             job = mem_free(job);
@@ -49,7 +49,7 @@ static struct job *job_get(struct lease *l, const struct lease_job *spec)
 }
 
 /* Sets the ticket's schedule. Returns true if it changed. */
-static bool set_schedule(struct ticket *t, const struct lease_use *use)
+static bool set_ticket_schedule(struct ticket *t, const struct lease_use *use)
 {
     const struct str name =
         str_slice(str_of(use->schedule != NULL ? use->schedule : ""), 0, sizeof t->schedule - 1);
@@ -73,12 +73,12 @@ static struct ticket *find_or_add_ticket(struct lease *l, const struct lease_use
     if (t != NULL) {
         *t = (struct ticket){ .id = use->id, .job = job, .amount = use->amount };
     }
-    if (t == NULL || map_add(&l->tickets, lease_id_key(&t->id), t) != 0) {
+    if (t == NULL || map_add(&l->tickets, lease_make_id_key(&t->id), t) != 0) {
         job_free_if_unused(l, job);
         return mem_free(t);
     }
     (void)str_copy(t->key, sizeof t->key, str_slice(str_of(use->key), 0, sizeof t->key - 1));
-    (void)set_schedule(t, use);
+    (void)set_ticket_schedule(t, use);
     t->expiry.tie = ++l->serial;
     list_init(&t->changed);
     list_init(&t->news);
@@ -92,7 +92,7 @@ static void clear_changed_mark(struct lease *l, struct ticket *t)
 {
     list_remove(&t->changed);
     if (list_empty(&l->shards[t->job->shard].changed)) {
-        l->changed &= ~lease_bit(t->job->shard);
+        l->changed &= ~lease_get_shard_bit(t->job->shard);
         l->urgent &= l->changed;
     }
 }
@@ -104,8 +104,9 @@ static void mark_ticket_changed(struct lease *l, struct ticket *t)
     if (l->changed == 0) {
         l->lazy_ms = l->now_ms + LEASE_LAZY_MS;
     }
-    l->changed |= lease_bit(shard);
-    l->urgent |= (t->state & (LEASE_LINE_WANTS | LEASE_LINE_DOUBTS)) != 0 ? lease_bit(shard) : 0;
+    l->changed |= lease_get_shard_bit(shard);
+    l->urgent |=
+        (t->state & (LEASE_LINE_WANTS | LEASE_LINE_DOUBTS)) != 0 ? lease_get_shard_bit(shard) : 0;
     if (list_empty(&t->changed)) {
         list_push_back(&l->shards[shard].changed, &t->changed);
     }
@@ -117,8 +118,8 @@ static void set_state(struct lease *l, struct ticket *t, unsigned state)
 
     shard->asking -= (t->state & LEASE_LINE_WANTS) != 0;
     shard->asking += (state & LEASE_LINE_WANTS) != 0;
-    l->asking &= ~lease_bit(t->job->shard);
-    l->asking |= shard->asking != 0 ? lease_bit(t->job->shard) : 0;
+    l->asking &= ~lease_get_shard_bit(t->job->shard);
+    l->asking |= shard->asking != 0 ? lease_get_shard_bit(t->job->shard) : 0;
     l->starts -= (t->state & LEASE_LINE_STARTED) != 0;
     l->starts += (state & LEASE_LINE_STARTED) != 0;
     t->held_ms = (state & ~t->state & LEASE_LINE_HOLDS) != 0 ? l->now_ms : t->held_ms;
@@ -136,7 +137,7 @@ static void ticket_free(struct lease *l, struct ticket *t)
     list_remove(&t->news);
     list_remove(&t->observed);
     pq_remove(&l->expiries, &t->expiry);
-    (void)map_remove(&l->tickets, lease_id_key(&t->id));
+    (void)map_remove(&l->tickets, lease_make_id_key(&t->id));
     mem_free(t);
     job_free_if_unused(l, job);
 }
@@ -208,7 +209,8 @@ int lease_detach_start(struct lease *l, struct lease_id id)
     return 0;
 }
 
-int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsigned flags)
+int lease_request_permit(struct lease *l, const struct lease_use *use, uint64_t rank,
+                         unsigned flags)
 {
     struct ticket *t = lease_detach_start(l, use->id) == 0 ? find_or_add_ticket(l, use) : NULL;
 
@@ -219,7 +221,7 @@ int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsig
     t->rank = rank;
     t->ask_flags = (uint8_t)flags;
     t->amount = use->amount;
-    (void)set_schedule(t, use);
+    (void)set_ticket_schedule(t, use);
     t->why = (struct lease_why){ .verdict = LEASE_PENDING };
     list_remove(&t->news);
     update_ticket(l, t,
@@ -227,11 +229,11 @@ int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsig
     return 0;
 }
 
-int lease_hold(struct lease *l, const struct lease_use *use)
+int lease_hold_permit(struct lease *l, const struct lease_use *use)
 {
     struct ticket *t = find_or_add_ticket(l, use);
 
-    if (t != NULL && (set_schedule(t, use) || (t->state & LEASE_LINE_HOLDS) == 0)) {
+    if (t != NULL && (set_ticket_schedule(t, use) || (t->state & LEASE_LINE_HOLDS) == 0)) {
         update_ticket(l, t,
                       combine_state_bits(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS | LEASE_LINE_ENDED));
     }
@@ -260,12 +262,12 @@ static int record_start(struct lease *l, const struct lease_use *use, uint64_t a
     return 0;
 }
 
-int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+int lease_record_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
     return record_start(l, use, ago_ms, LEASE_LINE_STARTED);
 }
 
-int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+int lease_record_executor_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
     return record_start(l, use, ago_ms, LEASE_LINE_STARTED | LEASE_LINE_HERE);
 }
@@ -277,10 +279,11 @@ int lease_adopt_start(struct lease *l, const struct lease_use *use, uint64_t ago
     if (t != NULL && t->started_ms < (int64_t)l->now_ms - (int64_t)ago_ms) {
         set_state(l, t, combine_state_bits(t, 0, LEASE_LINE_STARTED));
     }
-    return lease_started(l, use, ago_ms);
+    return lease_record_start(l, use, ago_ms);
 }
 
-int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uint64_t ago_ms)
+int lease_mark_possibly_running(struct lease *l, const struct lease_use *use, uint32_t node,
+                                uint64_t ago_ms)
 {
     if (ago_ms >= l->cfg.lease_ms) {
         return 0;
@@ -292,12 +295,12 @@ int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uin
     }
     t->doubted = node;
     t->doubt_to_ms = l->now_ms + l->cfg.lease_ms - ago_ms;
-    (void)set_schedule(t, use);
+    (void)set_ticket_schedule(t, use);
     update_ticket(l, t, combine_state_bits(t, LEASE_LINE_DOUBTS, 0));
     return 0;
 }
 
-void lease_doubt_like(struct lease *l, struct lease_id id, struct lease_id like)
+void lease_copy_possibly_running_mark(struct lease *l, struct lease_id id, struct lease_id like)
 {
     struct ticket *t = find_ticket(l, &id);
     const struct ticket *other = find_ticket(l, &like);
@@ -332,7 +335,7 @@ void lease_release(struct lease *l, struct lease_id id, bool ended)
                       : combine_state_bits(t, 0, owned));
 }
 
-int lease_observe(struct lease *l, const struct lease_use *use, bool running)
+int lease_observe_local_attempt(struct lease *l, const struct lease_use *use, bool running)
 {
     struct ticket *t = find_or_add_ticket(l, use);
 
@@ -342,7 +345,7 @@ int lease_observe(struct lease *l, const struct lease_use *use, bool running)
     t->running = running;
     list_remove(&t->observed);
     list_push_back(&l->observed, &t->observed);
-    if (set_schedule(t, use) || (t->state & LEASE_LINE_OBSERVED) == 0 ||
+    if (set_ticket_schedule(t, use) || (t->state & LEASE_LINE_OBSERVED) == 0 ||
         memcmp(&t->amount, &use->amount, sizeof t->amount) != 0) {
         t->amount = use->amount;
         update_ticket(l, t, combine_state_bits(t, LEASE_LINE_OBSERVED, 0));
@@ -350,7 +353,7 @@ int lease_observe(struct lease *l, const struct lease_use *use, bool running)
     return 0;
 }
 
-void lease_observed_all(struct lease *l)
+void lease_finish_observations(struct lease *l)
 {
     while (!list_empty(&l->unobserved)) {
         struct ticket *t = LIST_ITEM(l->unobserved.next, struct ticket, observed);
@@ -371,7 +374,7 @@ void lease_tickets_expire(struct lease *l)
     }
 }
 
-uint64_t lease_take_dropped(struct lease *l)
+uint64_t lease_pop_dropped_start_count(struct lease *l)
 {
     const uint64_t dropped = l->dropped;
 
@@ -400,12 +403,12 @@ static void move_to_shard(struct lease *l, struct job *job, uint8_t to)
     lease_tickets_resend(l, former); /* so that the former coordinator forgets these tickets */
 }
 
-void lease_job_changed(struct lease *l, const struct lease_job *spec, bool recheck)
+void lease_update_job_limits(struct lease *l, const struct lease_job *spec, bool recheck)
 {
     struct job *job = map_get(&l->jobs, str_of(spec->name));
-    const uint8_t shard = lease_shard_of(spec);
+    const uint8_t shard = lease_get_job_shard(spec);
 
-    l->recheck |= recheck ? lease_bit(shard) : 0;
+    l->recheck |= recheck ? lease_get_shard_bit(shard) : 0;
     if (recheck && spec->exclusive) {
         l->shards[shard].limited_ms = l->now_ms;
     }
@@ -455,7 +458,7 @@ void lease_tickets_resend(struct lease *l, struct lease_link *link)
     link->out.session = ++l->serial;
     link->out.seq = 0;
     for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
-        if ((link->out.shards & lease_bit(shard)) == 0) {
+        if ((link->out.shards & lease_get_shard_bit(shard)) == 0) {
             continue;
         }
         LIST_EACH (pos, &l->shards[shard].tickets) {
@@ -529,7 +532,7 @@ void lease_ticket_apply_verdict(struct lease *l, const struct lease_link *from,
     }
 }
 
-bool lease_next_news(struct lease *l, struct lease_id *ret_id, enum lease_verdict *ret)
+bool lease_pop_changed_verdict(struct lease *l, struct lease_id *ret_id, enum lease_verdict *ret)
 {
     if (list_empty(&l->news)) {
         return false;
@@ -541,7 +544,7 @@ bool lease_next_news(struct lease *l, struct lease_id *ret_id, enum lease_verdic
     return true;
 }
 
-struct lease_why lease_why(const struct lease *l, struct lease_id id, const char *name)
+struct lease_why lease_get_wait_reason(const struct lease *l, struct lease_id id, const char *name)
 {
     const struct ticket *t = find_ticket(l, &id);
     const struct job *job = map_get(&l->jobs, str_of(name));

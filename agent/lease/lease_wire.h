@@ -57,7 +57,7 @@ struct lease_line {
     uint8_t ask_flags;
     uint32_t doubted;        /* with DOUBTS: the node on which the attempt may be running */
     uint32_t started_ago_ms; /* valid with STARTED */
-    uint64_t number, rank;   /* valid with WANTS; each lease_ask() gets a new number */
+    uint64_t number, rank;   /* valid with WANTS; each lease_request_permit() gets a new number */
     struct lease_amount amount;
     char key[LEASE_NAME_CAP];
     char schedule[LEASE_NAME_CAP];

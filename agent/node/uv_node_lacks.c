@@ -202,7 +202,7 @@ static void check_nat(struct query *q, const struct job *job)
         const struct member *m = LIST_ITEM(pos, struct member, link);
         struct row_published published;
         struct table_row_view row;
-        if (!member_takes_requests(m, 0)) {
+        if (!member_accepts_request_level(m, 0)) {
             continue;
         }
         len++;
@@ -367,7 +367,7 @@ void node_job_preview(struct node *n, const struct caller *caller, struct str na
     /* The parser below reports mistakes in the document's own triggers. */
     (void)triggers_draft_add(n, name, json_given(args->document, "triggers"));
     if (draft_others(n, args)) {
-        triggers_draft_add_priors(n, caller->tenant ? caller->prefix : "");
+        triggers_draft_add_preceding_jobs(n, caller->tenant ? caller->prefix : "");
         job = runs_job_parse(n, buf_str(&text), JOB_REGISTERED, name, NULL, q->problems, &q->error);
     } else {
         q->error.code = ANSWER_INVALID_DOCUMENT;

@@ -113,7 +113,7 @@ static void send_to(struct job_lock *x, uint32_t to, bool release)
         node_asked_for_job_lock(n, q, str_of(n->settings.node.name), buf_str(&body));
         return;
     }
-    const char *name = roster_name(n, to);
+    const char *name = roster_get_node_name(n, to);
     (void)peer_post(n, release ? &n->scope : scope_of(x), name != NULL ? name : "",
                     "/v1/peer/job-lock", &body, release ? NODE_LOCK_HOLD_MS : ASK_MS,
                     release ? NULL : on_peer_answer, x);

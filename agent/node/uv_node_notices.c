@@ -206,7 +206,7 @@ static bool belongs_to_cluster(struct node *n, struct str name)
 {
     struct roster_absent absent;
 
-    for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
         if (absent.is_missing && str_eqs(name, absent.name)) {
             return true;
         }

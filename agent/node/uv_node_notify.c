@@ -61,7 +61,7 @@ struct ask {
 
 static int64_t read_clock_s(const struct node *n)
 {
-    return fitness_wall_us(n) / 1000000;
+    return fitness_get_schedule_time_us(n) / 1000000;
 }
 
 static struct receiver read_receiver(const struct node *n)
@@ -114,13 +114,13 @@ static uint64_t weigh_node(uint32_t id, enum fitness state)
 /* Returns the sender's name, or "" if no node can send. */
 static const char *choose_sender(const struct node *n)
 {
-    uint64_t best = weigh_node(n->id32, fitness_of_node(n));
+    uint64_t best = weigh_node(n->id32, fitness_get_own_state(n));
     const char *name = best != 0 ? n->settings.node.name : "";
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         const uint64_t weight = weigh_node(m->id, m->fitness);
-        if (member_takes_requests(m, PROTOCOL_0_5) && weight > best) {
+        if (member_accepts_request_level(m, PROTOCOL_0_5) && weight > best) {
             best = weight;
             name = m->name;
         }
@@ -158,7 +158,7 @@ static void on_sent(void *arg, const char *failure, uint64_t retry_after_s)
 
     if (failure[0] == '\0') {
         r = (struct receiver){ .full_s = r.full_s, .sent_s = now_s };
-        (void)trigger_chat_take_token(&r.full_s, now_s, BURST, PERIOD_S);
+        (void)trigger_chat_consume_rate_token(&r.full_s, now_s, BURST, PERIOD_S);
         node_notices_mark_sent(x->notices);
     } else {
         if (r.failure[0] == '\0') {
@@ -187,7 +187,7 @@ static void add_short_failures(struct notifier *x)
 {
     AUTO_BUF struct buf list = BUF_INIT(QUERY_TEXT_MAX);
     struct json_w w;
-    const struct problem_sink sink = { problem_write, &w, fitness_wall_us(x->node) };
+    const struct problem_sink sink = { problem_write, &w, fitness_get_schedule_time_us(x->node) };
 
     json_w_begin(&w, &list);
     json_kv_bool(&w, "partial", true);
@@ -226,7 +226,8 @@ static void send_changes(struct notifier *x)
         write_receiver(n, &r);
     }
     /* The token is taken from a copy: only a delivered message uses one up. */
-    if (text.len != 0 && !is_early && trigger_chat_take_token(&r.full_s, now_s, BURST, PERIOD_S)) {
+    if (text.len != 0 && !is_early &&
+        trigger_chat_consume_rate_token(&r.full_s, now_s, BURST, PERIOD_S)) {
         callbacks_send_chat(n, x->round, &CALLBACKS_DEFAULT, buf_str(&text), on_sent, x);
     } else {
         await_next_round(x);
@@ -297,7 +298,7 @@ static void begin_round(void *arg)
     /* A new sender skips a round, in which the previous sender's last rows can arrive. */
     x->was_sender = is_sender(x->node);
     if (!was_sender) {
-        x->read_us = fitness_wall_us(x->node) - ROUND_MS * INT64_C(1000);
+        x->read_us = fitness_get_schedule_time_us(x->node) - ROUND_MS * INT64_C(1000);
     }
     if (!x->was_sender || (!was_sender && member_count(x->node) != 0)) {
         await_next_round(x);

@@ -60,10 +60,10 @@ static const struct {
 static void report_fitness(const struct node *n, const struct member *m,
                            const struct problem_sink *sink)
 {
-    const enum fitness state = m != NULL ? m->fitness : fitness_of_node(n);
-    const enum fitness fault = m != NULL ? m->fault : fitness_fault_of_node(n);
+    const enum fitness state = m != NULL ? m->fitness : fitness_get_own_state(n);
+    const enum fitness fault = m != NULL ? m->fault : fitness_get_own_fault(n);
     const enum fitness reason = fault != FITNESS_ACTIVE ? fault : state;
-    const uint64_t since_ms = m != NULL ? m->unfit_ms : fitness_since_ms(n);
+    const uint64_t since_ms = m != NULL ? m->unfit_ms : fitness_get_state_start_ms(n);
     const char *name = m != NULL ? m->name : n->settings.node.name;
     const char *verb = "is catching up";
     char text[FITNESS_TEXT_CAP];
@@ -76,7 +76,7 @@ static void report_fitness(const struct node *n, const struct member *m,
         p.at_us = convert_loop_time(n, since_ms) + table_clock_off_ms(table_core(n->table)) * 1000;
     }
     if (fitness_is_unfit(reason)) {
-        p.part = str_of(fitness_reason_name(reason));
+        p.part = str_of(fitness_get_reason_name(reason));
         verb = fitness_is_unfit(state) ? "is unfit" : "has a fault";
     }
     problem_report(sink, p, "%s %s: %s", name, verb,
@@ -161,7 +161,7 @@ static void report_paused_queues(struct node *n, const struct problem_sink *sink
 {
     struct job_job_counts c;
 
-    for (const void *pos = NULL; job_core_each(runs_queue(n), &pos, &c);) {
+    for (const void *pos = NULL; job_core_each(runs_get_queue(n), &pos, &c);) {
         if (c.queued != 0 && runs_is_job_paused(n, c.job)) {
             const struct problem p = { PROBLEM_QUEUE_PAUSED, .subject = str_of(c.job) };
             problem_report(sink, p, "%s is paused, and runs wait in its queue", c.job);
@@ -187,7 +187,7 @@ static void report_missing(struct node *n, const struct problem_sink *sink)
     struct roster_absent absent;
     int64_t last_us = INT64_MIN;
 
-    for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
         const int64_t at_us = sink->now_us - (int64_t)absent.away_ms * 1000;
         if (absent.is_missing) {
             problem_report(sink, make_node_problem(PROBLEM_NODE_MISSING, absent.name, at_us),
@@ -286,7 +286,7 @@ static const struct {
     { triggers_report_missed, NODE_PROBLEMS_CLUSTER },
     { runs_retention_report, NODE_PROBLEMS_OWN },
     { runs_firings_report, NODE_PROBLEMS_OWN },
-    { triggers_report_circles, NODE_PROBLEMS_OWN },
+    { triggers_report_cycles, NODE_PROBLEMS_OWN },
     { triggers_report_sensors, NODE_PROBLEMS_OWN },
     { triggers_report_refused_rows, NODE_PROBLEMS_OWN },
     { callbacks_report_refused, NODE_PROBLEMS_OWN },

@@ -416,7 +416,7 @@ static void show(struct node *n, struct json_w *w, const struct member *p, const
     json_kv_cstr(w, "address", p->port != 0 || p->hidden ? node_member_address(p, address) : "");
     json_kv_cstr(w, "state", state);
     if (member_is_alive(p) && p->level >= PROTOCOL_0_5) {
-        row_show_fitness(w, p->fitness);
+        row_write_fitness_json(w, p->fitness);
     }
     json_kv_str(w, "version", m->is != NULL ? m->is->version : STR(""));
     if (m->is != NULL) {
@@ -460,8 +460,8 @@ static void jobs_write(struct node *n, struct json_w *w, struct str owner)
         if (!str_starts(row.key, ROW_JOB) || row_job_published_parse(row.value, &t, NULL) != 0) {
             continue;
         }
-        row_job_show(w, str_slice(row.key, sizeof(ROW_JOB) - 1, row.key.n), NULL, t.by_state,
-                     t.last_us);
+        row_write_job_json(w, str_slice(row.key, sizeof(ROW_JOB) - 1, row.key.n), NULL, t.by_state,
+                           t.last_us);
     }
     json_w_end(w);
 }
@@ -471,14 +471,14 @@ static void published_write(struct node *n, struct json_w *w, struct str owner,
 {
     struct table_row_view row;
 
-    row_published_show_runs(w, t);
+    row_write_run_status(w, t);
     jobs_write(n, w, owner);
     json_kv_arr(w, "failures");
     if (table_get(table_core(n->table), TABLE_RUNS, owner, STR(ROW_FAILURES), &row)) {
         row_failures_show(w, row.value);
     }
     json_w_end(w);
-    row_published_show_images(w, t);
+    row_write_image_status(w, t);
     json_kv_arr(w, "warnings");
     row_warnings_write(w, t->warnings);
     if (t->jobs_left_out != 0) {

@@ -52,7 +52,7 @@ void node_risks_json(struct node *n, struct str wanted, struct json_w *w)
     size_t count = 0;
 
     json_kv_arr(w, "refused_schedules");
-    for (size_t pos = 0; triggers_refused_next(n, &pos, &refused);) {
+    for (size_t pos = 0; triggers_next_schedule_refusal(n, &pos, &refused);) {
         if (run_filter_has_job(wanted, refused.job) && count++ < REFUSED_MAX) {
             json_w_obj(w);
             json_kv_str(w, "job", refused.job);
@@ -79,7 +79,7 @@ static void member_metrics(struct node *n, struct buf *out)
     }
     telemetry_prom_family(out, missing, TELEMETRY_GAUGE,
                           "How long this node has seen a node of the roster missing.");
-    for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
         const struct telemetry_label label = { "node", str_of(absent.name) };
         if (absent.is_missing) {
             telemetry_prom_u64(out, missing, &label, 1, absent.away_ms / 1000);
@@ -110,7 +110,7 @@ void node_risks_metrics(struct node *n, struct buf *out)
     }
     telemetry_prom_family(out, refusing, TELEMETRY_GAUGE,
                           "1 for a schedule whose last run was refused when it was due.");
-    for (size_t pos = 0; triggers_refused_next(n, &pos, &refused);) {
+    for (size_t pos = 0; triggers_next_schedule_refusal(n, &pos, &refused);) {
         telemetry_job_labels(labels, refused.job);
         labels[TELEMETRY_JOB_LABELS] = (struct telemetry_label){ "schedule", refused.schedule };
         telemetry_prom_u64(out, refusing, labels, ARRAY_LEN(labels), 1);

@@ -66,14 +66,14 @@ static void brief_write(struct node *n, struct json_w *w)
     char address[SETTINGS_TEXT_MAX];
     char id[17];
 
-    job_core_counts(runs_queue(n), &counts);
+    job_core_counts(runs_get_queue(n), &counts);
     (void)snprintf(id, sizeof id, "%08x", n->id32);
     json_kv_cstr(w, "name", n->settings.node.name);
     json_kv_cstr(w, "id", id);
-    json_kv_cstr(w, "address", cluster_own_address(n, address));
+    json_kv_cstr(w, "address", cluster_get_own_address(n, address));
     json_kv_cstr(w, "state", state_of(n));
-    row_show_fitness(w, fitness_of_node(n));
-    if (roster_keeps_drain(n)) {
+    row_write_fitness_json(w, fitness_get_own_state(n));
+    if (roster_is_drain_persistent(n)) {
         json_kv_bool(w, "drain_kept", true);
     }
     json_kv_cstr(w, "version", version_number);
@@ -123,10 +123,10 @@ unsigned node_warnings(const struct node *n)
     bits |= cluster_has_duplicate_name(n) ? ROW_WARN_NAME : 0;
     bits |= executor_hello(n)->shared_ids ? ROW_WARN_SHARED_IDS : 0;
     bits |= triggers_sensors_have_outage(n) ? ROW_WARN_BROKER : 0;
-    bits |= cluster_has_outdated(n) ? ROW_WARN_OUTDATED : 0;
+    bits |= cluster_has_outdated_member(n) ? ROW_WARN_OUTDATED : 0;
     bits |= learn_is_broken(n) ? ROW_WARN_BROKEN : 0;
     bits |= certificate_warning(n);
-    bits |= cluster_mismatch_warnings(n);
+    bits |= cluster_get_mismatch_warnings(n);
     return bits | (job_store_is_full(n->store) ? ROW_WARN_FULL : 0);
 }
 
@@ -235,7 +235,7 @@ static void finish(struct query *q)
 
     if (c->wanted[0] == '\0') {
         node_published_set_images(&t, n);
-        row_published_show_images(w, &t);
+        row_write_image_status(w, &t);
         warnings_write(n, w);
     } else {
         json_kv_arr(w, "warnings");
@@ -266,7 +266,7 @@ static void job_write(struct json_w *w, const char *name, const struct job *job,
     static const struct job_store_job_stats none;
 
     stats = stats != NULL ? stats : &none;
-    row_job_show(w, str_of(name), job, stats->by_state, stats->last_us);
+    row_write_job_json(w, str_of(name), job, stats->by_state, stats->last_us);
 }
 
 static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t n, bool more)
@@ -333,7 +333,7 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
     }
     if (c->wanted[0] == '\0') {
         node_published_set_store(&t, stats);
-        row_published_show_runs(w, &t);
+        row_write_run_status(w, &t);
     } else {
         tenant_runs_write(w, jobs, jobs_n);
     }
@@ -349,7 +349,7 @@ static void finish_without_store(void *arg)
     const struct counts *c = q->state;
 
     if (c->wanted[0] == '\0') {
-        row_published_show_runs(&q->json, &(struct row_published){ .runs = 0 });
+        row_write_run_status(&q->json, &(struct row_published){ .runs = 0 });
     } else {
         tenant_runs_write(&q->json, NULL, 0);
     }
@@ -388,14 +388,14 @@ void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, 
     }
     node_risks_json(n, str_of(c->wanted), &q->json);
     json_w_key(&q->json, "quotas");
-    runs_quotas_json(n, prefix, &q->json);
+    runs_write_quotas_json(n, prefix, &q->json);
     json_w_end(&q->json);
     json_kv_arr(&q->json, "nodes");
     json_w_obj(&q->json);
     brief_write(n, &q->json);
     json_w_end(&q->json);
     json_w_end(&q->json);
-    if (job_store_is_stuck(n->store) && fitness_fault_of_node(n) == FITNESS_DISK) {
+    if (job_store_is_stuck(n->store) && fitness_get_own_fault(n) == FITNESS_DISK) {
         scope_defer_post(scope_of(q), &q->later, finish_without_store, q);
         return;
     }
@@ -495,13 +495,13 @@ void node_metrics(struct node *n, struct buf *out)
 
     telemetry_gauge_clear(n->metrics, TELEMETRY_QUEUE_DEPTH);
     telemetry_gauge_clear(n->metrics, TELEMETRY_RUNS_RUNNING);
-    while (job_core_each(runs_queue(n), &pos, &per_job)) {
+    while (job_core_each(runs_get_queue(n), &pos, &per_job)) {
         const char *job = per_job.job[0] != '\0' ? per_job.job : "(one-off)";
         const struct telemetry_labels *labels = TELEMETRY_LABELS(job);
         telemetry_gauge_add(n->metrics, TELEMETRY_QUEUE_DEPTH, labels, per_job.queued);
         telemetry_gauge_add(n->metrics, TELEMETRY_RUNS_RUNNING, labels, per_job.active);
     }
-    int64_t oldest_us = job_core_oldest_us(runs_queue(n));
+    int64_t oldest_us = job_core_oldest_us(runs_get_queue(n));
     int64_t waits = oldest_us == 0 ? 0 : sys_wall_us() - oldest_us;
     telemetry_gauge(n->metrics, TELEMETRY_QUEUE_OLDEST, TELEMETRY_NO_LABELS,
                     waits > 0 ? (uint64_t)waits : 0);

@@ -43,7 +43,7 @@ struct runs_core *runs_core_free(struct runs_core *c)
     }
     runs_core_peers_release(c);
     runs_core_claims_release(c);
-    runs_core_batched_release(&c->batched);
+    runs_core_release_batch_placements(&c->batched);
     job_core_free(c->jobs);
     return mem_free(c);
 }
@@ -56,8 +56,8 @@ static void release_peer_capacity(struct runs_core *c, const struct job_event *e
     struct run run;
 
     if (p != NULL && job_core_run(c->jobs, ev->id, &run) && run.attempt == ev->attempt) {
-        runs_core_peer_unreserve(p, capacity_reserve_of(&run.limits),
-                                 capacity_cores_of(&run.limits));
+        runs_core_return_peer_capacity(p, capacity_reserve_of(&run.limits),
+                                       capacity_cores_of(&run.limits));
         runs_core_learn_from_peer(c, &run, p, ev->result);
         p->blocked_ms = 0; /* the peer has a free slot now, even if it refused earlier */
         p->inventory_stale =
@@ -167,11 +167,11 @@ static void decide_placement(struct runs_core *c, const struct run *run,
         }
     }
     if (run != NULL) {
-        runs_core_claim_show(c, run->id, *ret_len);
+        runs_core_add_claimed_capacity(c, run->id, *ret_len);
     }
     runs_core_predict_costs(c, run, &req, *ret_len);
     if (run != NULL && req.batch_waiting != 0) {
-        runs_core_batched_count(c, run, *ret_len);
+        runs_core_count_batch_placements(c, run, *ret_len);
     }
     route_decide(&req, c->candidates, *ret_len, c->verdicts, ret);
 }
@@ -328,7 +328,7 @@ static bool is_still_placed(const struct runs_core *c, const struct job_event *e
 
 /* Each decision names the node until its worker is ready. Returns true for the first decision, and
  * then ever more rarely: the worker may be slow to start, or fail to. */
-static bool pace_start_ahead(struct runs_core *c, struct str job, struct str node)
+static bool is_worker_prestart_due(struct runs_core *c, struct str job, struct str node)
 {
     enum { PAUSE_MIN_MS = 100, PAUSE_MAX_MS = 60000 };
     struct runs_ahead *a = &c->ahead[route_kind_hash(job) % RUNS_AHEAD_JOBS];
@@ -350,11 +350,11 @@ static void record_choice(struct runs_core *c, const struct run *run,
 {
     const ptrdiff_t ahead = fx->decision.start_ahead;
 
-    runs_core_note_choice(c, run, (size_t)fx->decision.chosen, fx->candidates_len);
+    runs_core_record_chosen_node(c, run, (size_t)fx->decision.chosen, fx->candidates_len);
     if (req->batch_waiting != 0) {
-        runs_core_batched_add(c, run, (size_t)fx->decision.chosen);
+        runs_core_record_batch_placement(c, run, (size_t)fx->decision.chosen);
     }
-    if (ahead >= 0 && pace_start_ahead(c, req->job, c->candidates[ahead].node)) {
+    if (ahead >= 0 && is_worker_prestart_due(c, req->job, c->candidates[ahead].node)) {
         fx->start_ahead = c->candidates[ahead].node.p;
     }
 }
@@ -387,7 +387,7 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
     }
     if (fx->decision.chosen > 0) {
         struct runs_core_peer *p = c->peers[fx->decision.chosen - 1];
-        runs_core_peer_reserve(p, ev->request.memory_bytes, route_cores_of(&ev->request));
+        runs_core_reserve_peer_capacity(p, ev->request.memory_bytes, route_cores_of(&ev->request));
         fx->offer = p->name;
         return;
     }
@@ -413,7 +413,7 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
     }
     job_step(c->jobs, &answer, &fx->jobs);
     if (answer.type == JOB_EV_NO_ROOM && known) {
-        runs_core_claim_after_miss(c, &run, &ev->request, fx);
+        runs_core_update_unplaced_run_claim(c, &run, &ev->request, fx);
     }
     if (answer.type == JOB_EV_PLACED && !is_still_placed(c, &answer)) {
         fx->capacity_freed = capacity_release(c->capacity, answer.id, answer.attempt);
@@ -433,7 +433,8 @@ static void handle_offer_response(struct runs_core *c, const struct runs_event *
         job_step(c->jobs, &answer, &fx->jobs);
         fx->recall = !is_still_placed(c, &answer);
         if (fx->recall && p != NULL) {
-            runs_core_peer_unreserve(p, ev->request.memory_bytes, route_cores_of(&ev->request));
+            runs_core_return_peer_capacity(p, ev->request.memory_bytes,
+                                           route_cores_of(&ev->request));
         }
         return;
     }
@@ -444,7 +445,7 @@ static void handle_offer_response(struct runs_core *c, const struct runs_event *
     /* The peer has not taken the run. Undo the reservation, and send the peer no offers for a
      * while. Do not mark it as full: it publishes its load only on a change, so capacity that is
      * free again soon would go unnoticed. */
-    runs_core_peer_unreserve(p, ev->request.memory_bytes, route_cores_of(&ev->request));
+    runs_core_return_peer_capacity(p, ev->request.memory_bytes, route_cores_of(&ev->request));
     if (ev->offered == RUNS_OFFER_REFUSED) {
         uint64_t wait_ms = ev->peer.wait_us / 1000;
         wait_ms = wait_ms < RUNS_REFUSED_MIN_MS ? RUNS_REFUSED_MIN_MS : wait_ms;
@@ -470,7 +471,7 @@ static void handle_event(struct runs_core *c, const struct runs_event *ev, struc
         fx->capacity_freed = true;
         return;
     case RUNS_EV_PEER:
-        fx->capacity_freed = runs_core_peer_set(c, &ev->peer);
+        fx->capacity_freed = runs_core_update_peer(c, &ev->peer);
         return;
     case RUNS_EV_PROBED:
         runs_core_apply_probe(c, &ev->peer);
@@ -526,10 +527,10 @@ void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct run
     report_free_capacity(c);
 }
 
-uint64_t runs_core_deadline_ms(const struct runs_core *c)
+uint64_t runs_core_get_deadline_ms(const struct runs_core *c)
 {
     const uint64_t queue = job_deadline_ms(c->jobs);
-    const uint64_t claims = runs_core_claims_deadline_ms(c);
+    const uint64_t claims = runs_core_get_claims_deadline_ms(c);
 
     return queue < claims ? queue : claims;
 }

@@ -157,7 +157,7 @@ int runs_core_new(const struct runs_core_config *cfg, struct runs_core **ret); /
 struct runs_core *runs_core_free(struct runs_core *c);                         /* returns NULL */
 /* Handles one event. *fx is valid until the next step. */
 void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx);
-uint64_t runs_core_deadline_ms(const struct runs_core *c);
+uint64_t runs_core_get_deadline_ms(const struct runs_core *c);
 struct job_core *runs_core_jobs(struct runs_core *c); /* the queue, for read-only use */
 /* Returns the memory size of the largest node, this node included. Draining nodes count, because
  * they may resume. */
@@ -188,7 +188,8 @@ void runs_core_explain_no_node(const struct route_verdict *v, const struct route
 
 /* Gets the next new, renewed or ended claim on capacity that has to be sent to a peer. Returns
  * false if there is none. Call it after a step. */
-bool runs_core_claim_next(struct runs_core *c, char peer[RUN_NODE_CAP], struct peer_capacity *ret);
+bool runs_core_next_claim_to_send(struct runs_core *c, char peer[RUN_NODE_CAP],
+                                  struct peer_capacity *ret);
 
 /* -- learning (core_learn.c) -- */
 

@@ -28,7 +28,7 @@ static void remove_entry(struct runs_batched **link)
     mem_free(x);
 }
 
-void runs_core_batched_add(struct runs_core *c, const struct run *run, size_t candidate)
+void runs_core_record_batch_placement(struct runs_core *c, const struct run *run, size_t candidate)
 {
     struct runs_batched **list = find_list(c, candidate);
     struct runs_batched *x = mem_alloc(sizeof *x);
@@ -39,7 +39,7 @@ void runs_core_batched_add(struct runs_core *c, const struct run *run, size_t ca
     }
 }
 
-void runs_core_batched_count(struct runs_core *c, const struct run *run, size_t len)
+void runs_core_count_batch_placements(struct runs_core *c, const struct run *run, size_t len)
 {
     const struct ulid batch = run_batch(run);
 
@@ -58,7 +58,7 @@ void runs_core_batched_count(struct runs_core *c, const struct run *run, size_t 
     }
 }
 
-void runs_core_batched_release(struct runs_batched **list)
+void runs_core_release_batch_placements(struct runs_batched **list)
 {
     while (*list != NULL) {
         remove_entry(list);

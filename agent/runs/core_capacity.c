@@ -213,8 +213,8 @@ static size_t choose_claim_node(struct runs_core *c, struct runs_capacity_claim 
     return other;
 }
 
-void runs_core_claim_after_miss(struct runs_core *c, const struct run *run,
-                                const struct route_request *req, struct runs_effects *fx)
+void runs_core_update_unplaced_run_claim(struct runs_core *c, const struct run *run,
+                                         const struct route_request *req, struct runs_effects *fx)
 {
     const uint32_t priority =
         run->policy.priority < PRIORITY_MAX ? run->policy.priority : PRIORITY_MAX;
@@ -254,7 +254,7 @@ void runs_core_claim_after_miss(struct runs_core *c, const struct run *run,
 
 /* ---- while a claim exists ---- */
 
-void runs_core_claim_show(struct runs_core *c, struct ulid run, size_t len)
+void runs_core_add_claimed_capacity(struct runs_core *c, struct ulid run, size_t len)
 {
     const struct runs_capacity_claim *claim = find_claim(c, run);
 
@@ -326,7 +326,8 @@ bool runs_core_claims_tick(struct runs_core *c)
     return again;
 }
 
-bool runs_core_claim_next(struct runs_core *c, char peer[RUN_NODE_CAP], struct peer_capacity *ret)
+bool runs_core_next_claim_to_send(struct runs_core *c, char peer[RUN_NODE_CAP],
+                                  struct peer_capacity *ret)
 {
     if (c->ended_len != 0) {
         c->ended_len--;
@@ -346,7 +347,7 @@ bool runs_core_claim_next(struct runs_core *c, char peer[RUN_NODE_CAP], struct p
     return false;
 }
 
-uint64_t runs_core_claims_deadline_ms(const struct runs_core *c)
+uint64_t runs_core_get_claims_deadline_ms(const struct runs_core *c)
 {
     uint64_t first = capacity_claims_deadline_ms(capacity_claims(c->capacity));
 

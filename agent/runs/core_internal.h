@@ -81,23 +81,24 @@ void runs_core_predict_costs(struct runs_core *c, const struct run *run, struct 
                              size_t len);
 /* Makes, moves or ends the run's claim on capacity (core_capacity.c). Call it when the run has
  * found no capacity among the candidates. */
-void runs_core_claim_after_miss(struct runs_core *c, const struct run *run,
-                                const struct route_request *req, struct runs_effects *fx);
+void runs_core_update_unplaced_run_claim(struct runs_core *c, const struct run *run,
+                                         const struct route_request *req, struct runs_effects *fx);
 /* Adds the capacity that a peer keeps ready for this run to that peer's candidate. The peer does
  * not publish claimed capacity as free. */
-void runs_core_claim_show(struct runs_core *c, struct ulid run, size_t len);
+void runs_core_add_claimed_capacity(struct runs_core *c, struct ulid run, size_t len);
 void runs_core_on_claim_answer(struct runs_core *c, struct ulid run, const char *peer, bool ready);
 /* Ends and renews claims. Returns true if the queue should try to place runs again. */
 bool runs_core_claims_tick(struct runs_core *c);
-uint64_t runs_core_claims_deadline_ms(const struct runs_core *c);
+uint64_t runs_core_get_claims_deadline_ms(const struct runs_core *c);
 void runs_core_claims_release(struct runs_core *c);
 /* Records that a run of a batch goes to this candidate (core_batches.c). */
-void runs_core_batched_add(struct runs_core *c, const struct run *run, size_t candidate);
+void runs_core_record_batch_placement(struct runs_core *c, const struct run *run, size_t candidate);
 /* Counts the other active runs of the run's batch into candidates[0 … len - 1]. */
-void runs_core_batched_count(struct runs_core *c, const struct run *run, size_t len);
-void runs_core_batched_release(struct runs_batched **list);
+void runs_core_count_batch_placements(struct runs_core *c, const struct run *run, size_t len);
+void runs_core_release_batch_placements(struct runs_batched **list);
 /* Records that the last decision, among `len` candidates, sends the run to candidates[chosen]. */
-void runs_core_note_choice(struct runs_core *c, const struct run *run, size_t chosen, size_t len);
+void runs_core_record_chosen_node(struct runs_core *c, const struct run *run, size_t chosen,
+                                  size_t len);
 /* Adds the measurements of an attempt that has ended on a peer to what was learned about its job,
  * without waiting until the peer publishes them in the shared table. */
 void runs_core_learn_from_peer(struct runs_core *c, const struct run *run,
@@ -105,13 +106,14 @@ void runs_core_learn_from_peer(struct runs_core *c, const struct run *run,
 int runs_core_peers_init(struct runs_core *c); /* -ENOMEM */
 struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str name);
 /* Handles RUNS_EV_PEER. Returns true if the peer may have more free capacity than before. */
-bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p);
+bool runs_core_update_peer(struct runs_core *c, const struct runs_peer *p);
 void runs_core_apply_probe(struct runs_core *c, const struct runs_peer *p); /* RUNS_EV_PROBED */
-/* These two functions adjust this node's view of a peer's load: `take` when a run is offered to the
- * peer, `give` when the run no longer needs its capacity there. */
-void runs_core_peer_reserve(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli);
-void runs_core_peer_unreserve(struct runs_core_peer *p, uint64_t memory_bytes,
-                              uint32_t cores_milli);
+/* These two functions adjust this node's view of a peer's load: `reserve` when a run is offered to
+ * the peer, `return` when the run no longer needs its capacity there. */
+void runs_core_reserve_peer_capacity(struct runs_core_peer *p, uint64_t memory_bytes,
+                                     uint32_t cores_milli);
+void runs_core_return_peer_capacity(struct runs_core_peer *p, uint64_t memory_bytes,
+                                    uint32_t cores_milli);
 /* Marks the job's worker on the peer as idle, because it has just finished a run. */
 void runs_core_peer_set_idle_workers(const struct runs_core *c, struct runs_core_peer *p,
                                      struct str job);

@@ -50,7 +50,7 @@ void runs_core_predict_costs(struct runs_core *c, const struct run *run, struct 
     req->policy = c->policy;
     req->rng = &c->rng;
     for (size_t i = 1; i < len; i++) {
-        facts_class_publish(&c->peers[i - 1]->class_of, &c->candidates[i]);
+        facts_copy_class_figures(&c->peers[i - 1]->class_of, &c->candidates[i]);
     }
     if (run == NULL || c->learn == NULL) {
         return;
@@ -74,7 +74,8 @@ void runs_core_predict_costs(struct runs_core *c, const struct run *run, struct 
     }
 }
 
-void runs_core_note_choice(struct runs_core *c, const struct run *run, size_t chosen, size_t len)
+void runs_core_record_chosen_node(struct runs_core *c, const struct run *run, size_t chosen,
+                                  size_t len)
 {
     const struct route_candidate *there = &c->candidates[chosen];
     char name[ROUTE_JOB_CAP];
@@ -102,7 +103,7 @@ void runs_core_learn_from_peer(struct runs_core *c, const struct run *run,
     if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT) {
         return;
     }
-    facts_class_publish(&peer->class_of, &at);
+    facts_copy_class_figures(&peer->class_of, &at);
     o.ended_us = o.ended_us != 0 ? o.ended_us : c->now_us;
     if (learn_has_part(c->learn, run)) {
         route_learn_heard(c->learn, learn_name(run, true, name), learn_variant(run), &at, &o);

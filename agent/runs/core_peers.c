@@ -62,7 +62,7 @@ static void peer_free(struct runs_core_peer *p)
 {
     facts_free(p);
     images_free(p);
-    runs_core_batched_release(&p->batched);
+    runs_core_release_batch_placements(&p->batched);
     mem_free(p);
 }
 
@@ -207,7 +207,7 @@ static const struct route_workers *get_peer_workers(const struct runs_core *c,
     return fresh ? &p->fresh_workers : &p->workers;
 }
 
-bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
+bool runs_core_update_peer(struct runs_core *c, const struct runs_peer *p)
 {
     bool found;
     size_t at = find_peer_index(c, str_of(p->name), &found);
@@ -294,7 +294,8 @@ static void reserve_cpu(struct facts_cpu *cpu, uint32_t cores_milli)
         cpu->held_milli < UINT32_MAX - cores_milli ? cpu->held_milli + cores_milli : UINT32_MAX;
 }
 
-void runs_core_peer_reserve(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli)
+void runs_core_reserve_peer_capacity(struct runs_core_peer *p, uint64_t memory_bytes,
+                                     uint32_t cores_milli)
 {
     reserve_cpu(&p->probe_cpu, cores_milli);
     reserve_cpu(&p->p.cpu, cores_milli);
@@ -306,7 +307,8 @@ void runs_core_peer_reserve(struct runs_core_peer *p, uint64_t memory_bytes, uin
         p->p.memory_free_bytes > memory_bytes ? memory_bytes : p->p.memory_free_bytes;
 }
 
-void runs_core_peer_unreserve(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli)
+void runs_core_return_peer_capacity(struct runs_core_peer *p, uint64_t memory_bytes,
+                                    uint32_t cores_milli)
 {
     p->p.cpu.held_milli -= p->p.cpu.held_milli > cores_milli ? cores_milli : p->p.cpu.held_milli;
     p->probed_ms = 0; /* the probe's result is out of date now */

@@ -158,7 +158,7 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
         x->error.code = ANSWER_CONFLICT;
     } else if (x->current) {
         const struct runs_revise_args args = { &x->caller, run, spec, 0 };
-        runs_revise(n, scope_of(x), &args, on_document_revised, x);
+        runs_revise_document(n, scope_of(x), &args, on_document_revised, x);
         return;
     } else if (runs_may_repeat(n, &x->caller, run->job, spec, &x->error) &&
                (job = job_dup(spec)) == NULL) {
@@ -167,7 +167,7 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
     submit_new_run(x, job);
 }
 
-static void again_release(void *p)
+static void release_repeat_request(void *p)
 {
     json_free(((struct again *)p)->command);
 }
@@ -190,7 +190,7 @@ void runs_repeat_run(struct node *n, struct ulid id, const struct runs_again_arg
                      answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new_cancellable(n, NULL, arg);
-    struct again *x = base_alloc(scope_of(q), sizeof *x + args->term.n, again_release);
+    struct again *x = base_alloc(scope_of(q), sizeof *x + args->term.n, release_repeat_request);
 
     q->id = id;
     q->fn.run = fn;

@@ -107,7 +107,7 @@ static void cancel_run(struct cancelling *x, struct ulid id)
 
     r->id = id;
     x->out++;
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 static void cancel_next_runs(void *arg)
@@ -218,7 +218,7 @@ static void read_replicas(struct cancelling *x)
                                       x->replica, REPLICAS_PAGE, on_replicas_read, x));
 }
 
-static bool is_any_absent(const struct node *n)
+static bool is_any_member_absent(const struct node *n)
 {
     LIST_EACH (pos, member_list(n)) {
         if (!LIST_ITEM(pos, struct member, link)->alive) {
@@ -248,7 +248,7 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
     x->query = q;
     x->only_queued = only_queued;
     run_set_text(x->job, sizeof x->job, job);
-    if (is_any_absent(n)) {
+    if (is_any_member_absent(n)) {
         read_replicas(x);
     } else {
         cancel_own_runs(x);

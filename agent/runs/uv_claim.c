@@ -179,7 +179,7 @@ void runs_serve_key_claim(struct node *n, struct query *q, struct str from, stru
     const int rc = json_parse(body.p, body.n, NULL, &doc, &e);
 
     if (rc == 0 && json_root(doc)->type == JSON_ARRAY) {
-        runs_claims_take(n, q, json_root(doc));
+        runs_store_moved_claims(n, q, json_root(doc));
     } else if (rc == 0 && runs_claim_read(json_root(doc), &k, &e) == 0) {
         store_claim(n, scope_of(q), k.key, &k.claim, on_peer_claim_stored, q);
     } else {
@@ -206,8 +206,8 @@ static size_t choose_voters(const struct node *n, struct str key, uint32_t ret[R
     uint32_t order[ROSTER_NODES_MAX];
     size_t len = 0;
 
-    for (size_t seen = 0, want = RUNS_ARBITERS; len < RUNS_QUORUM && seen < roster_size(n);
-         want *= 4) {
+    for (size_t seen = 0, want = RUNS_ARBITERS;
+         len < RUNS_QUORUM && seen < roster_count_replica_nodes(n); want *= 4) {
         const size_t have = roster_choose_replica_nodes(n, rendezvous_key(key), 0, order, want);
         for (; seen < have && (seen < RUNS_ARBITERS || len < RUNS_QUORUM); seen++) {
             if (is_node_reachable(n, order[seen])) {
@@ -226,7 +226,7 @@ static bool is_node_slow(const struct node *n, uint32_t id)
 
 static bool is_only_member(const struct node *n)
 {
-    return list_empty(member_list(n)) && roster_size(n) <= 1;
+    return list_empty(member_list(n)) && roster_count_replica_nodes(n) <= 1;
 }
 
 /* Should the claim wait? A node that has just started may have an old roster, and may not know the
@@ -239,13 +239,14 @@ static bool awaits_members(struct node *n, struct str key)
     size_t live = 0;
     bool agrees = false;
 
-    if (fitness_has_searched(n) || (is_only_member(n) && !roster_next_absent(n, &pos, &absent) &&
-                                    roster_find_identity_problem(n) == ROSTER_NO_DOUBT)) {
+    if (fitness_is_member_search_over(n) ||
+        (is_only_member(n) && !roster_next_absent_node(n, &pos, &absent) &&
+         roster_find_identity_problem(n) == ROSTER_NO_DOUBT)) {
         return false;
     }
     LIST_EACH (l, member_list(n)) {
         const struct member *m = LIST_ITEM(l, struct member, link);
-        agrees = agrees || (m->alive && !runs_claims_may_lag(n, m->name));
+        agrees = agrees || (m->alive && !runs_may_have_unsent_claims(n, m->name));
     }
     for (size_t i = runs_get_key_arbiters(n, key, arbiters); i-- > 0;) {
         live += is_node_reachable(n, arbiters[i]);
@@ -255,7 +256,7 @@ static bool awaits_members(struct node *n, struct str key)
 
 static bool may_lack_claims(struct node *n, uint32_t id, const char *name)
 {
-    return runs_claims_may_lag(n, name) && !is_node_slow(n, id);
+    return runs_may_have_unsent_claims(n, name) && !is_node_slow(n, id);
 }
 
 static void add_lookup_nodes(struct claiming *x)

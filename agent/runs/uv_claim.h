@@ -39,8 +39,8 @@ int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err 
  * is not one of the key's arbiters, the claim is sent to them later. */
 void runs_claims_on_stored(struct node *n, struct str key);
 /* Might this node or live member have claims that it has not yet sent to their current arbiters? */
-bool runs_claims_may_lag(struct node *n, const char *name);
+bool runs_may_have_unsent_claims(struct node *n, const char *name);
 /* Stores an array of claims that another node moves here, and responds to the query. */
-void runs_claims_take(struct node *n, struct query *q, const struct json *claims);
+void runs_store_moved_claims(struct node *n, struct query *q, const struct json *claims);
 
 #endif

@@ -34,16 +34,16 @@ struct runs_claims_walk {
 
 /* ---- which nodes have moved their claims ---- */
 
-static void roster_check(struct node *n)
+static void detect_roster_change(struct node *n)
 {
     struct runs_claims *c = n->runs->claims;
 
-    if (c->version == roster_version(n)) {
+    if (c->version == roster_get_version(n)) {
         return;
     }
-    c->version = roster_version(n);
-    if (c->fingerprint != roster_fingerprint(n)) {
-        c->fingerprint = roster_fingerprint(n);
+    c->version = roster_get_version(n);
+    if (c->fingerprint != roster_get_fingerprint(n)) {
+        c->fingerprint = roster_get_fingerprint(n);
         c->is_due = true;
         c->next_ms = 0;
     }
@@ -59,11 +59,11 @@ bool runs_claims_are_placed(struct node *n)
 {
     const struct runs_claims *c = n->runs->claims;
 
-    roster_check(n);
+    detect_roster_change(n);
     return c->are_placed && !c->is_due;
 }
 
-bool runs_claims_may_lag(struct node *n, const char *name)
+bool runs_may_have_unsent_claims(struct node *n, const char *name)
 {
     struct table_row_view row;
     char text[TEXT_CAP];
@@ -71,7 +71,7 @@ bool runs_claims_may_lag(struct node *n, const char *name)
     if (base_is_self(n, str_of(name))) {
         return !runs_claims_are_placed(n);
     }
-    roster_check(n);
+    detect_roster_change(n);
     return !table_get(table_core(n->table), TABLE_RUNS, str_of(name), STR(ROW_KEY), &row) ||
            !str_eq(row.value, format_fingerprint(n->runs->claims, text));
 }
@@ -88,7 +88,7 @@ void runs_claims_on_stored(struct node *n, struct str key)
     n->runs->claims->is_due = n->runs->claims->is_due || !is_arbiter;
 }
 
-static size_t count_alive(const struct node *n, const uint32_t *arbiters, size_t len)
+static size_t count_live_arbiters(const struct node *n, const uint32_t *arbiters, size_t len)
 {
     size_t alive = 0;
 
@@ -116,7 +116,7 @@ static void on_claims_stored(void *arg, int status, const struct job_claim *clai
     }
 }
 
-void runs_claims_take(struct node *n, struct query *q, const struct json *claims)
+void runs_store_moved_claims(struct node *n, struct query *q, const struct json *claims)
 {
     struct job_store_key k;
     struct err e = { .code = 0 };
@@ -142,7 +142,7 @@ void runs_claims_take(struct node *n, struct query *q, const struct json *claims
         /* If too few of the key's arbiters are alive for a quorum, this node has to pass the claim
          * on when one is back, because the sender may be leaving. */
         n->runs->claims->is_due |=
-            len >= RUNS_QUORUM && count_alive(n, arbiters, len) < RUNS_QUORUM;
+            len >= RUNS_QUORUM && count_live_arbiters(n, arbiters, len) < RUNS_QUORUM;
         base_asked(
             job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim, on_claims_stored, q));
     }
@@ -162,7 +162,7 @@ static bool is_claim_for_node(const struct runs_claims_walk *w, size_t at, uint3
     return false;
 }
 
-static void mark_placed(struct runs_claims_walk *w, uint32_t arbiter)
+static void count_arbiter_confirmation(struct runs_claims_walk *w, uint32_t arbiter)
 {
     for (size_t i = 0; i < w->len; i++) {
         w->of[i].placed += is_claim_for_node(w, i, arbiter);
@@ -186,13 +186,13 @@ static uint64_t get_page_pause_ms(const struct runs_claims_walk *w)
 
 /* Have enough arbiters stored this claim? A leaving node cannot wait for missing arbiters, so for
  * it the live ones are enough. */
-static bool is_placed(const struct runs_claims_walk *w, size_t at)
+static bool is_claim_on_enough_arbiters(const struct runs_claims_walk *w, size_t at)
 {
     const size_t placed = w->of[at].placed;
 
     return placed >= RUNS_QUORUM || placed >= w->of[at].len ||
            (placed != 0 && runs_is_leaving(w->node) &&
-            placed >= count_alive(w->node, w->of[at].arbiters, w->of[at].len));
+            placed >= count_live_arbiters(w->node, w->of[at].arbiters, w->of[at].len));
 }
 
 static void finish_page(struct runs_claims_walk *w)
@@ -200,7 +200,7 @@ static void finish_page(struct runs_claims_walk *w)
     struct runs_claims *c = w->node->runs->claims;
 
     for (size_t i = 0; i < w->len; i++) {
-        w->has_failed |= !is_placed(w, i);
+        w->has_failed |= !is_claim_on_enough_arbiters(w, i);
     }
     if (w->len == JOB_STORE_KEYS_PAGE) {
         scope_timer_start(scope_of(w), &w->pause, get_page_pause_ms(w), 0, read_next_page, w);
@@ -226,7 +226,7 @@ static void on_page_sent(void *arg, const struct peer_call_end *end)
 
     (void)scope_end(scope_of(arg));
     if (end->rc == 0) {
-        mark_placed(s.walk, s.arbiter);
+        count_arbiter_confirmation(s.walk, s.arbiter);
     } else {
         s.walk->node->runs->claims->is_due = true;
     }
@@ -243,7 +243,7 @@ static void send_page(struct runs_claims_walk *w, uint32_t arbiter)
     struct json_w json;
 
     if (arbiter == n->id32) {
-        mark_placed(w, arbiter);
+        count_arbiter_confirmation(w, arbiter);
         return;
     }
     if (m == NULL) {
@@ -310,7 +310,7 @@ void runs_claims_tick(struct node *n)
     struct runs_claims *c = n->runs->claims;
     char text[TEXT_CAP];
 
-    roster_check(n);
+    detect_roster_change(n);
     if (c->walk != NULL && scope_timer_active(&c->walk->pause) && runs_is_leaving(n)) {
         scope_timer_stop(&c->walk->pause);
         read_next_page(c->walk);

@@ -25,7 +25,7 @@ struct deletion {
     char key[RUNS_TOMBSTONE_KEY_CAP];
 };
 
-static void refuse_for_store(struct query *q, int status)
+static void respond_with_store_error(struct query *q, int status)
 {
     q->error = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
     query_text(q);
@@ -100,7 +100,7 @@ static void on_closure_checked(void *arg, int status)
                      run_is_batch(&d->run) ? "the batch still has an unfinished run,"
                                            : "the run still has");
     } else if (status != 0) {
-        refuse_for_store(d->query, status);
+        respond_with_store_error(d->query, status);
     } else {
         write_tombstone(d);
     }
@@ -121,7 +121,7 @@ static void on_root_located(void *arg, const char *node, const struct run *root)
     }
 }
 
-static void check_pipeline(struct deletion *d)
+static void check_pipeline_ended(struct deletion *d)
 {
     runs_locate(d->query->node, scope_of(d), run_get_pipeline(&d->run), true, on_root_located, d);
 }
@@ -136,7 +136,7 @@ static void on_batch_located(void *arg, const char *node, const struct run *batc
                      "a run of a batch cannot be deleted alone: delete the whole batch, %s",
                      base_id_text(batch->id, id));
     } else {
-        check_pipeline(d);
+        check_pipeline_ended(d);
     }
 }
 
@@ -145,7 +145,7 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
     struct deletion *d = arg;
 
     if (status != 0) {
-        refuse_for_store(d->query, status);
+        respond_with_store_error(d->query, status);
         return;
     }
     d->run = *run;
@@ -154,7 +154,7 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
     } else if (run_is_of_batch(run)) {
         runs_locate(d->query->node, scope_of(d), run_batch(run), true, on_batch_located, d);
     } else {
-        check_pipeline(d);
+        check_pipeline_ended(d);
     }
 }
 
@@ -170,7 +170,7 @@ void runs_delete(struct node *n, const struct caller *caller, struct ulid id, an
     d->caller = *caller;
     if (runs_level_check(n, &needed, &e) != 0) {
         query_refuse(q, ANSWER_CONFLICT, "%s", err_text(&e));
-    } else if (!n->ready || fitness_of_node(n) == FITNESS_CATCHING_UP) {
+    } else if (!n->ready || fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
         query_refuse(q, ANSWER_STARTING, "the node's record of the run may be outdated: try again");
     } else {
         base_asked(job_store_get_known(n->store, scope_of(q), id, on_record_read, d));

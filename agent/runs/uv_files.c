@@ -46,7 +46,7 @@ int runs_peer_payload(struct node *n, struct str from, struct ulid id, uint64_t 
     return rc != 0 ? rc : body_open(&payload);
 }
 
-static bool is_file(struct str file)
+static bool is_output_file_name(struct str file)
 {
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
         if (str_eqs(file, files_output_names[i])) {
@@ -63,7 +63,7 @@ enum answer_code runs_peer_may_replicate(struct node *n, struct str file, uint64
     bool payload = str_eqs(file, "payload");
     struct answer_error e = { .code = ANSWER_OK };
 
-    if ((!payload && !is_file(file)) ||
+    if ((!payload && !is_output_file_name(file)) ||
         bytes > (payload ? s->http.max_body_bytes
                          : s->sandbox.output_bytes + s->sandbox.log_bytes + 64 * 1024 * 1024)) {
         e.code = ANSWER_CONFLICT;
@@ -92,7 +92,7 @@ enum answer_code runs_peer_may_put(struct node *n, struct str from, struct ulid 
         e.code = ANSWER_CONFLICT;
         (void)snprintf(e.detail, sizeof(e.detail),
                        "this attempt is not assigned to the requesting node");
-    } else if (!is_file(file) || bytes > most) {
+    } else if (!is_output_file_name(file) || bytes > most) {
         e.code = ANSWER_CONFLICT;
         (void)snprintf(e.detail, sizeof(e.detail), "invalid file name, or file too large: '%.64s'",
                        file.n != 0 ? file.p : "");
@@ -112,7 +112,7 @@ int runs_peer_put(struct node *n, struct str from, struct ulid id, uint32_t atte
     char name[32];
     int rc = -ESTALE;
 
-    if (r != NULL && r->attempt == attempt && is_file(file) &&
+    if (r != NULL && r->attempt == attempt && is_output_file_name(file) &&
         str_copy(name, sizeof(name), file) == 0) {
         sandbox_dir_name(id, attempt, dir);
         rc = files_output_move(n->dirs.outputs, dir, name, n->dirs.spool, spool_name);

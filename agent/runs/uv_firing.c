@@ -31,13 +31,13 @@ static struct firing_queue *get_queue(const struct runs_firing *f)
     return &f->node->runs->firings->queues[f->source->trigger];
 }
 
-static void move_firing(struct runs_firing *f, struct list *to)
+static void move_firing_to_list(struct runs_firing *f, struct list *to)
 {
     list_remove(&f->link);
     list_push_back(to, &f->link);
 }
 
-static void begin_tries(void *arg)
+static void try_ready_firings(void *arg)
 {
     struct node *n = arg;
 
@@ -46,7 +46,7 @@ static void begin_tries(void *arg)
         const size_t max = i == RUN_TRIGGER_AFTER ? AFTER_TRIES_MAX : TRIES_MAX;
         while (!list_empty(&q->ready) && q->trying_len < max && fitness_may_work(n)) {
             struct runs_firing *f = LIST_ITEM(q->ready.next, struct runs_firing, link);
-            move_firing(f, &q->trying);
+            move_firing_to_list(f, &q->trying);
             q->trying_len++;
             f->try_scope = scope_of(base_open(scope_of(f), 1, NULL));
             f->source->prepare(f);
@@ -54,17 +54,17 @@ static void begin_tries(void *arg)
     }
 }
 
-static void defer_tries(struct node *n)
+static void schedule_ready_firings(struct node *n)
 {
-    scope_defer_post(&n->scope, &n->runs->firings->begin, begin_tries, n);
+    scope_defer_post(&n->scope, &n->runs->firings->begin, try_ready_firings, n);
 }
 
-static void end_try(struct runs_firing *f)
+static void end_firing_try(struct runs_firing *f)
 {
     if (f->try_scope != NULL) {
         f->try_scope = scope_end(f->try_scope);
         get_queue(f)->trying_len--;
-        defer_tries(f->node);
+        schedule_ready_firings(f->node);
     }
 }
 
@@ -72,7 +72,7 @@ static void drop_firing(void *arg)
 {
     struct runs_firing *f = arg;
 
-    end_try(f);
+    end_firing_try(f);
     list_remove(&f->link);
     if (f->is_submitted) {
         runs_requests_forget(f->node, f);
@@ -88,7 +88,7 @@ void runs_firing_begin(struct runs_firing *f, const struct runs_firing_source *s
     f->since_ms = loop_now_ms(f->node->loop);
     list_push_back(&get_queue(f)->ready, &f->link);
     scope_hook_add(scope_of(f), &f->end, drop_firing, f);
-    defer_tries(f->node);
+    schedule_ready_firings(f->node);
 }
 
 /* ---- tries that fail ---- */
@@ -108,8 +108,8 @@ static void set_wait_reason(struct runs_firing *f, const char *why)
 static void requeue_firing(struct runs_firing *f, struct list *to)
 {
     f->again_ms = loop_now_ms(f->node->loop) + (f->refusals < SLOW_REFUSALS ? AGAIN_MS : SLOW_MS);
-    end_try(f);
-    move_firing(f, to);
+    end_firing_try(f);
+    move_firing_to_list(f, to);
     if (f->source->refused != NULL) {
         f->source->refused(f);
     }
@@ -135,7 +135,8 @@ bool runs_firing_check_admission(struct runs_firing *f)
 }
 
 /* Returns the reason with which the run fails, or RUN_REASON_NONE if the refusal may pass. */
-static enum run_reason judge_refusal(const struct runs_firing *f, const struct answer_error *error)
+static enum run_reason refusal_to_failure_reason(const struct runs_firing *f,
+                                                 const struct answer_error *error)
 {
     static const uint8_t reasons[ANSWER_INTERNAL + 1] = {
         [ANSWER_UNKNOWN_IMAGE] = RUN_REASON_IMAGE,
@@ -165,7 +166,7 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
         f->source->finish(f, run);
         return;
     }
-    const enum run_reason failure = judge_refusal(f, error);
+    const enum run_reason failure = refusal_to_failure_reason(f, error);
     const bool is_repeated = f->failure != RUN_REASON_NONE;
     f->refusals++;
     if (failure == RUN_REASON_NONE) {
@@ -207,13 +208,13 @@ void runs_firings_tick(struct node *n)
             if (f->again_ms > loop_now_ms(n->loop)) {
                 continue;
             }
-            move_firing(f, &q->ready);
+            move_firing_to_list(f, &q->ready);
             if (--left == 0) {
                 break;
             }
         }
         if (!list_empty(&q->ready)) {
-            defer_tries(n);
+            schedule_ready_firings(n);
         }
     }
 }

@@ -64,7 +64,7 @@ static struct str get_own_day_row(const struct node *n, char key[HISTORY_KEY_CAP
 
 /* ---- old rows ---- */
 
-static bool forget_oldest(struct node *n)
+static bool delete_oldest_day_row(struct node *n)
 {
     struct table_walk walk = { .type = TABLE_HISTORY };
     struct table_row_view row;
@@ -97,8 +97,8 @@ static void compact_old_days(struct node *n)
     uint32_t first = 0;
     size_t len = 0;
 
-    (void)rendezvous_pick(rendezvous_key(STR("history")), ids, member_ids(n, ids, MEMBER_IDS_MAX),
-                          &first, 1);
+    (void)rendezvous_pick(rendezvous_key(STR("history")), ids,
+                          member_list_working_ids(n, ids, MEMBER_IDS_MAX), &first, 1);
     if (first != n->id32 || table_clock_off_ms(table_core(n->table)) != 0) {
         return;
     }
@@ -148,7 +148,7 @@ static void write_own_row(struct node *n)
     const struct str key = get_own_day_row(n, text, &d);
     int rc = day_put(n, key, &d);
 
-    for (size_t i = 0; rc == -EDQUOT && i < TIDY_MAX && forget_oldest(n); i++) {
+    for (size_t i = 0; rc == -EDQUOT && i < TIDY_MAX && delete_oldest_day_row(n); i++) {
         rc = day_put(n, key, &d);
     }
     if (rc != 0 && base_may_warn(n)) {
@@ -187,7 +187,7 @@ static void on_run_ended(struct node *n, const struct run *run)
 
 /* ---- for the API ---- */
 
-static int add_days(struct node *n, struct history_sum *sum)
+static int add_days_to_sum(struct node *n, struct history_sum *sum)
 {
     struct table_walk walk = { .type = TABLE_HISTORY };
     struct table_row_view row;
@@ -207,7 +207,7 @@ static int add_days(struct node *n, struct history_sum *sum)
     return rc;
 }
 
-int runs_history_peak(struct node *n, double *ret)
+int runs_get_peak_hour_load(struct node *n, double *ret)
 {
     enum { WEEK = HISTORY_FINE_DAYS * HISTORY_QUARTERS };
     const int64_t now_us = sys_wall_us();
@@ -216,7 +216,7 @@ int runs_history_peak(struct node *n, double *ret)
     struct history_sum *sum = NULL;
 
     int rc = history_sum_new(last > WEEK ? last - WEEK : 0, last, 1, &sum);
-    rc = rc == 0 ? add_days(n, sum) : rc;
+    rc = rc == 0 ? add_days_to_sum(n, sum) : rc;
     if (rc == 0) {
         *ret = history_sum_peak(sum, now_us - up_us, now_us);
     }
@@ -224,8 +224,8 @@ int runs_history_peak(struct node *n, double *ret)
     return rc;
 }
 
-int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
-                 struct err *e)
+int runs_write_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
+                       struct err *e)
 {
     enum { QUARTER_MS = HISTORY_QUARTER_S * 1000, KEPT = HISTORY_DAYS * HISTORY_QUARTERS };
     const int64_t last = get_quarter_hour(sys_wall_us());
@@ -247,7 +247,7 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
         return err_say(e, -EINVAL, "step: a response has %d steps at most; choose a longer step",
                        HISTORY_BUCKETS_MAX);
     }
-    rc = rc == 0 ? add_days(n, sum) : rc;
+    rc = rc == 0 ? add_days_to_sum(n, sum) : rc;
     if (rc == 0) {
         history_sum_write(sum, w);
     }

@@ -17,7 +17,7 @@
     "image entrypoint command env user secrets network egress services require memory cpus disk timeout"
 
 /* Returns false after it has sent an error response. */
-static bool check_members(struct request *r, struct str document)
+static bool check_document_fields(struct request *r, struct str document)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e = { 0 };
@@ -68,7 +68,7 @@ bool request_make_install(struct request *r, const struct runs_submit_args *s)
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "%s", err_text(&e));
         return false;
     }
-    if (!choose_name(r, s->job, name) || !check_members(r, s->document)) {
+    if (!choose_name(r, s->job, name) || !check_document_fields(r, s->document)) {
         return false;
     }
     struct job *job =

@@ -90,7 +90,7 @@ static void on_pause_row(void *arg, const struct table_row_view *row,
     struct job_event ev = { .type = JOB_EV_PAUSE,
                             .job = job,
                             .paused = row != NULL && is_row_paused(row->value) };
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 int runs_pause_start(struct node *n)
@@ -189,7 +189,7 @@ void runs_pause(struct node *n, const struct caller *caller, struct str job, boo
     log_info("the queue of job '%.*s' %s", STR_ARG(job), paused ? "is paused" : "goes on");
 }
 
-static void answer_with_batch(void *arg)
+static void respond_with_batch_record(void *arg)
 {
     struct query *q = arg;
 
@@ -207,13 +207,13 @@ static void on_batch_written(void *arg, int status)
     if (status != 0 && status != -ENOENT) {
         q->error = answer_of_store(status, ANSWER_INTERNAL, "batch");
     }
-    scope_defer_post(scope_of(q), &q->later, answer_with_batch, q);
+    scope_defer_post(scope_of(q), &q->later, respond_with_batch_record, q);
 }
 
 /* Refuses to pause or resume a batch that is not active here. The error says either that the id is
  * unknown, or that no such batch is at work (it has ended, or belongs to another node). */
-static void on_idle_batch(void *arg, const struct answer_error *error, const struct run *run,
-                          bool replayed)
+static void refuse_inactive_batch(void *arg, const struct answer_error *error,
+                                  const struct run *run, bool replayed)
 {
     static const struct answer_error idle = { .code = ANSWER_CONFLICT,
                                               .detail = "no batch with this id is in progress" };
@@ -231,7 +231,7 @@ void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid i
     q->id = id;
     q->fn.run = fn;
     if (!job_core_run(queue_of(n), id, &batch) || !run_is_batch(&batch) || run_is_ended(&batch)) {
-        runs_get(n, id, on_idle_batch, q);
+        runs_get(n, id, refuse_inactive_batch, q);
         return;
     }
     /* The row's key does not say which tenant owns the batch, so the rows of all tenants count

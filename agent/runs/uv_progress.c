@@ -51,7 +51,7 @@ static void write_progress(void *arg)
     } else {
         struct job_event ev = { .type = JOB_EV_PROGRESS, .id = q->id, .run = &run };
         run.progress = x->progress;
-        runs_step_job(n, &ev);
+        runs_process_job_event(n, &ev);
         query_text(q);
     }
 }

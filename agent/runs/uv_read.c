@@ -50,7 +50,7 @@ void runs_refresh_record(struct node *n, struct run *run)
     *run = now; /* the queue's record is newer: the store gets some changes with a delay */
 }
 
-static void answer_run(struct query *q, int status, const struct run *run)
+static void respond_with_run_record(struct query *q, int status, const struct run *run)
 {
     if (status != 0) {
         const struct answer_error e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
@@ -70,7 +70,7 @@ static void on_tombstone_read(void *arg, int status, const struct run *tombstone
     struct query *q = arg;
 
     if (status != 0) {
-        answer_run(q, -ENOENT, NULL);
+        respond_with_run_record(q, -ENOENT, NULL);
         return;
     }
     query_answer_run(q, &deleted, NULL, false);
@@ -94,13 +94,13 @@ static void on_run_read(void *arg, int status, const struct run *run, bool own)
     if (own || !executor_remote_attempt(q->node, q->id, &here) ||
         (status == 0 && run_is_ended(run) &&
          (run->epoch >= here.epoch || job_replica_cmp(run, &here) > 0))) {
-        answer_run(q, status, run);
+        respond_with_run_record(q, status, run);
         return;
     }
     if (run_is_ended(&here)) {
         run_before_end(&here); /* only the owner knows whether that attempt was the run's last */
     }
-    answer_run(q, 0, &here);
+    respond_with_run_record(q, 0, &here);
 }
 
 void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
@@ -168,7 +168,7 @@ void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn 
 
 /* ---- where runs are ---- */
 
-bool runs_entry_node(struct node *n, struct ulid id, char dst[RUN_NODE_CAP])
+bool runs_get_entry_node_name(struct node *n, struct ulid id, char dst[RUN_NODE_CAP])
 {
     const struct member *m = member_by_id(n, ulid_node(id));
 

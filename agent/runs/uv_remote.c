@@ -78,7 +78,8 @@ static struct runs_remote *find_matching_attempt(struct node *n, struct str peer
                                                                                              : NULL;
 }
 
-bool runs_is_elsewhere(struct node *n, struct ulid id, uint32_t attempt, char dst[RUN_NODE_CAP])
+bool runs_is_attempt_on_other_node(struct node *n, struct ulid id, uint32_t attempt,
+                                   char dst[RUN_NODE_CAP])
 {
     const struct runs_remote *r = runs_remote_find(n, id);
 
@@ -158,7 +159,7 @@ static void finish_remote_attempt(struct runs_remote *r, const struct job_result
 
     memcpy(peer, r->peer, sizeof(peer));
     remote_free(r);
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 /* Ends an attempt as lost. Its program may still be running, even if the peer does not know the
@@ -200,7 +201,7 @@ static void handle_offer_accepted(struct runs_remote *r)
     r->state = REMOTE_TAKEN;
     r->heard_ms = loop_now_ms(n->loop);
     runs_end_placement(TAKE(r->placing));
-    if (runs_step(n, &ev).recall) {
+    if (runs_process_event(n, &ev).recall) {
         send_cancel(n, r->peer, r->id, r->epoch, r->attempt);
         remote_free(r);
     }
@@ -222,9 +223,9 @@ static void handle_offer_refused(struct runs_remote *r, const struct peer_answer
         ev.peer.memory_free_bytes = a->memory_free_bytes;
         ev.peer.wait_us = a->wait_us;
     }
-    (void)runs_step(n, &ev);
+    (void)runs_process_event(n, &ev);
     remote_free(r);
-    runs_place_again(p);
+    runs_retry_placement(p);
 }
 
 /* Handles an offer that got no response. The peer may have accepted it, so this attempt is given
@@ -243,7 +244,7 @@ static void handle_offer_unanswered(struct runs_remote *r, const char *why)
     (void)str_copy(peer, sizeof(peer), str_of(r->peer));
     send_cancel(n, peer, r->id, r->epoch, r->attempt);
     handle_offer_accepted(r);
-    (void)runs_step(n, &slow); /* prefer other peers for a while */
+    (void)runs_process_event(n, &slow); /* prefer other peers for a while */
     r = runs_remote_find(n, id);
     if (r != NULL) {
         give_up_attempt(r, why, 0);
@@ -270,8 +271,8 @@ static void on_offer_response(void *arg, const struct peer_call_end *end)
     }
 }
 
-void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run *run,
-                       const struct job *job, struct str payload, const char *peer)
+void runs_offer_run_to_peer(struct node *n, struct runs_placing *p, const struct run *run,
+                            const struct job *job, struct str payload, const char *peer)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct runs_remote *old = runs_remote_find(n, run->id);
@@ -368,7 +369,7 @@ void runs_serve_start_report(struct node *n, struct query *q, struct str from, s
         struct run now;
         r->progress = report.run.progress;
         r->started = true;
-        runs_step_job(n, &ev);
+        runs_process_job_event(n, &ev);
         if (is_news && job_core_run(queue_of(n), ev.id, &now)) {
             now.progress = report.run.progress;
             feed_progress(n, &now);
@@ -598,7 +599,7 @@ void runs_remote_recover(struct node *n, const struct run *run)
     r->started = run->state == RUN_RUNNING;
     r->stop = run->cancel_asked != 0;
     r->heard_ms = 0;
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 void runs_remote_adopt(struct node *n, const struct run *run)

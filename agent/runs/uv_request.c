@@ -114,7 +114,7 @@ void request_succeed(struct request *r, const struct run *run)
     request_end(r);
 }
 
-void request_fail_reused(struct request *r)
+void request_fail_key_reused(struct request *r)
 {
     request_fail(r, ANSWER_KEY_REUSED, 0, NULL,
                  "the Idempotency-Key was used for another request within %d hours",
@@ -243,7 +243,7 @@ static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, 
         e.code = ANSWER_STARTING;
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail, "this node is starting");
-    } else if (fitness_is_unfit(fitness_of_node(n)) && !job_store_is_full(n->store)) {
+    } else if (fitness_is_unfit(fitness_get_own_state(n)) && !job_store_is_full(n->store)) {
         char why[FITNESS_TEXT_CAP];
         e.code = ANSWER_DRAINING;
         e.retry_after_s = RETRY_AFTER_DRAIN_S;
@@ -316,7 +316,7 @@ static void answer_submit(struct request *r, const struct job_effect *fx)
         struct run known = *r->known;
         request_succeed(r, &known);
     } else if (r->key_reused) {
-        request_fail_reused(r);
+        request_fail_key_reused(r);
     } else {
         request_fail_store(r, fx->status);
     }
@@ -329,7 +329,7 @@ static void on_replicas_confirmed(void *arg, bool in_time)
     request_succeed(r, &r->run);
 }
 
-static void answer_change(struct request *r, const struct job_effect *fx)
+static void answer_run_change_request(struct request *r, const struct job_effect *fx)
 {
     if (fx->status == 0 && r->confirm) {
         r->run = *fx->run;
@@ -363,7 +363,7 @@ void runs_apply_answer_effect(struct node *n, const struct job_effect *fx)
     if (r->op == REQUEST_SUBMIT) {
         answer_submit(r, fx);
     } else {
-        answer_change(r, fx);
+        answer_run_change_request(r, fx);
     }
 }
 
@@ -389,14 +389,14 @@ static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled cou
     if (status != 0) {
         request_fail_store(r, status);
     } else if (job_core_run(queue_of(r->node), r->id, &r->run) && !run_is_ended(&r->run)) {
-        runs_step_job(r->node, &ev);
+        runs_process_job_event(r->node, &ev);
     } else {
         base_asked(job_store_get_known(r->node->store, scope_of(r), r->id, on_orphan_record, r));
     }
 }
 
 /* A failover can give a batch and one of its runs different owners. A client's cancel is relayed to
- * the run's owner; the batch's cancel travels in a record (take_over_cancel() in
+ * the run's owner; the batch's cancel travels in a record (apply_cancel_from_peer_record() in
  * replicas/uv_replica_node.c). */
 static void send_cancel_to_owner(struct node *n, const struct run *replica)
 {
@@ -416,7 +416,7 @@ static void on_replica_to_cancel(void *arg, int status, const struct run *run, b
     char id[ULID_TEXT_CAP];
 
     if (status == 0 && (own || run_is_ended(run))) {
-        runs_step_job(r->node, &ev);
+        runs_process_job_event(r->node, &ev);
     } else if (status == 0 && runs_cancel_is_orphan(r->node, run)) {
         runs_cancel_orphans(r->node, scope_of(r), &run, 1, true, on_orphan_cancelled, r);
     } else {
@@ -436,7 +436,7 @@ static void on_run_to_cancel(void *arg, int status, const struct run *run, const
         base_asked(
             job_store_get_known(r->node->store, scope_of(r), r->id, on_replica_to_cancel, r));
     } else {
-        runs_step_job(r->node, &ev);
+        runs_process_job_event(r->node, &ev);
     }
 }
 

@@ -66,7 +66,7 @@ void request_succeed(struct request *r, const struct run *run);
 void request_fail(struct request *r, enum answer_code code, unsigned retry_after_s,
                   const struct job_problems *problems, const char *fmt, ...)
     __attribute__((format(printf, 5, 6)));
-void request_fail_reused(struct request *r);
+void request_fail_key_reused(struct request *r);
 void request_fail_store(struct request *r, int status); /* status: the store's or the queue's */
 /* Like request_fail(), but responds later from the loop. Use it for errors that are known at once.
  */
@@ -76,13 +76,14 @@ void request_refuse(struct request *r, const struct answer_error *error);
 bool request_may_wait(struct request *r, const char *job);
 
 /* Resolves the image of r->run, sets the run's learned limits, and checks that a node could take
- * it. A submit then claims its idempotency key, and a retry continues with runs_retry_placeable().
+ * it. A submit then claims its idempotency key, and a retry continues with
+ * runs_continue_placeable_retry().
  */
 void request_find_image(struct request *r);
-void runs_retry_placeable(struct request *r);
+void runs_continue_placeable_retry(struct request *r);
 /* Retries run number `index` of a batch, with the batch's revision and image. */
-void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index, answer_run_fn *fn,
-                        void *arg);
+void runs_retry_batch_run(struct node *n, const struct run *batch, uint32_t index,
+                          answer_run_fn *fn, void *arg);
 
 /* Submits a new run that repeats `earlier`, with the document `job`, whose ownership passes to this
  * function. The document and the idempotency key in *s are ignored. */
@@ -96,8 +97,9 @@ struct runs_line {
 };
 /* Submits run number `index` of a batch; the image and the replica nodes are the batch's. fn may be
  * called at once. */
-void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,
-                         const struct runs_line *line, answer_run_fn *fn, void *arg);
+void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t index,
+                           uint32_t attempt, const struct runs_line *line, answer_run_fn *fn,
+                           void *arg);
 
 /* -- uv_revise.c -- */
 
@@ -114,8 +116,8 @@ bool request_make_install(struct request *r, const struct runs_submit_args *s);
 /* Builds the document that the run would have had at that revision; fn owns the result. A one-off
  * keeps its document. *args is copied, and fn is called from the loop. */
 typedef void runs_revised_fn(void *arg, const struct answer_error *error, struct job *document);
-void runs_revise(struct node *n, struct scope *scope, const struct runs_revise_args *args,
-                 runs_revised_fn *fn, void *arg);
+void runs_revise_document(struct node *n, struct scope *scope, const struct runs_revise_args *args,
+                          runs_revised_fn *fn, void *arg);
 
 /* -- uv_rights.c -- */
 

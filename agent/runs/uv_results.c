@@ -17,7 +17,7 @@ enum { PAGE = 2000, ANSWER_MS = 5000 };
 
 static void add_holder(struct runs_holders *h, uint32_t node)
 {
-    if (node != 0 && !runs_ids_have(h->named, h->named_len, node)) {
+    if (node != 0 && !runs_id_list_contains(h->named, h->named_len, node)) {
         h->named[h->named_len++] = node;
     }
 }
@@ -50,7 +50,7 @@ const struct member *runs_holders_next(const struct node *n, struct runs_holders
     LIST_EACH (l, member_list(n)) {
         const struct member *m = LIST_ITEM(l, struct member, link);
         if (m->alive && !m->hidden && m->id > h->last_other && (next == NULL || m->id < next->id) &&
-            !runs_ids_have(h->named, h->named_len, m->id)) {
+            !runs_id_list_contains(h->named, h->named_len, m->id)) {
             next = m;
         }
     }
@@ -72,7 +72,7 @@ struct listing {
     void *arg;
 };
 
-static bool is_live(const struct runs_result *r)
+static bool is_run_live(const struct runs_result *r)
 {
     return r->attempt != 0 && (BIT(r->state) & RUN_STATES_LIVE) != 0;
 }
@@ -81,13 +81,13 @@ static bool is_live(const struct runs_result *r)
 static void merge_result(struct runs_result *known, struct runs_result r)
 {
     if (known->state != RUN_SUCCEEDED && (r.state == RUN_SUCCEEDED || r.attempt > known->attempt ||
-                                          (r.attempt == known->attempt && is_live(known)))) {
+                                          (r.attempt == known->attempt && is_run_live(known)))) {
         *known = r;
     }
 }
 
 /* Returns how many runs in these states the batch counts beyond those that were found. */
-static uint64_t count_lacking(const struct listing *x, uint32_t states)
+static uint64_t count_missing_runs(const struct listing *x, uint32_t states)
 {
     uint64_t lacking = run_batch_sum(x->batch, states);
 
@@ -105,8 +105,8 @@ static void finish_listing(struct listing *x, uint64_t lacking)
 
     for (uint32_t i = 0; i < x->batch->batch_len; i++) {
         struct runs_result *r = &x->v[i];
-        has_live = has_live || is_live(r);
-        if (is_live(r) || (x->batch->state == RUN_SUCCEEDED && r->state != RUN_SUCCEEDED)) {
+        has_live = has_live || is_run_live(r);
+        if (is_run_live(r) || (x->batch->state == RUN_SUCCEEDED && r->state != RUN_SUCCEEDED)) {
             *r = (struct runs_result){ .attempt = 0 };
         }
     }
@@ -131,9 +131,9 @@ static void continue_listing(struct listing *x)
         read_page(x);
         return;
     }
-    uint64_t lacking = count_lacking(x, BIT(RUN_SUCCEEDED));
+    uint64_t lacking = count_missing_runs(x, BIT(RUN_SUCCEEDED));
     if (lacking == 0 && x->batch->state != RUN_SUCCEEDED) {
-        lacking = count_lacking(x, BIT(RUN_SUCCEEDED) | RUN_STATES_FAILED);
+        lacking = count_missing_runs(x, BIT(RUN_SUCCEEDED) | RUN_STATES_FAILED);
     }
     for (const struct member *m;
          lacking != 0 && (m = runs_holders_next(x->node, &x->holders)) != NULL;) {

@@ -132,9 +132,9 @@ static void on_runs_deleted(void *arg, int status, const struct job_store_gone *
 static void request_deletions(struct node *n)
 {
     AUTO_BUF struct buf tenants = BUF_INIT((size_t)TOKEN_ENTRIES_MAX * TOKEN_PREFIX_CAP);
-    const bool trusts_clock = fitness_of_node(n) != FITNESS_CATCHING_UP &&
-                              fitness_of_node(n) != FITNESS_CLOCK &&
-                              fitness_fault_of_node(n) != FITNESS_CLOCK;
+    const bool trusts_clock = fitness_get_own_state(n) != FITNESS_CATCHING_UP &&
+                              fitness_get_own_state(n) != FITNESS_CLOCK &&
+                              fitness_get_own_fault(n) != FITNESS_CLOCK;
     const int64_t now_us = trusts_clock ? sys_wall_us() : 0; /* at time 0 nothing is old */
 
     base_tenants_write(n, &tenants);
@@ -178,7 +178,7 @@ struct image_uses {
     struct digest known[USES_KNOWN]; /* ring of the images that were marked last */
 };
 
-static bool is_known(const struct image_uses *u, const struct digest *d)
+static bool is_digest_known(const struct image_uses *u, const struct digest *d)
 {
     for (size_t i = 0; i < u->len && i < USES_KNOWN; i++) {
         if (digest_eq(&u->known[i], d)) {
@@ -195,7 +195,7 @@ static void on_unfinished_page(void *arg, int status, const struct run *runs, si
     for (size_t i = 0; i < len; i++) {
         const struct image_ref ref = { .digest = runs[i].image_digest };
         if (runs[i].state == RUN_QUEUED && ref.digest.algo != DIGEST_NONE &&
-            !is_known(u, &ref.digest)) {
+            !is_digest_known(u, &ref.digest)) {
             u->known[u->len++ % USES_KNOWN] = ref.digest;
             supply_keep_for(u->node, &runs[i]);
         }

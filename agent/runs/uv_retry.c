@@ -24,11 +24,11 @@ static void enqueue_retry(struct request *r, const struct run *run, const struct
     };
 
     next.is_reopened = r->is_reopening;
-    runs_step_job(r->node, &ev);
+    runs_process_job_event(r->node, &ev);
 }
 
 /* Copies those fields of a record that come from the run's document and its image. */
-static void take_document(struct run *to, const struct run *from)
+static void copy_document_fields(struct run *to, const struct run *from)
 {
     const struct run_policy of_batch = { .concurrency = to->policy.concurrency,
                                          .priority = from->policy.priority };
@@ -45,7 +45,7 @@ static void take_document(struct run *to, const struct run *from)
     memcpy(to->requirement, from->requirement, sizeof to->requirement);
 }
 
-static void on_record_again(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_record_reread(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct request *r = arg;
     struct node *n = r->node;
@@ -59,7 +59,7 @@ static void on_record_again(void *arg, int status, const struct run *run, const 
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
     } else if (request_may_wait(r, run->job)) {
         now = *run;
-        take_document(&now, &r->run);
+        copy_document_fields(&now, &r->run);
         docs_put(&n->runs->docs, str_of(base_id_text(id, key)), r->doc);
         enqueue_retry(r, &now, run);
         if (!job_core_run(queue_of(n), id, &now)) { /* the queue has refused it */
@@ -68,9 +68,9 @@ static void on_record_again(void *arg, int status, const struct run *run, const 
     }
 }
 
-void runs_retry_placeable(struct request *r)
+void runs_continue_placeable_retry(struct request *r)
 {
-    base_asked(job_store_get_record(r->node->store, scope_of(r), r->id, on_record_again, r));
+    base_asked(job_store_get_record(r->node->store, scope_of(r), r->id, on_record_reread, r));
 }
 
 static void on_document_revised(void *arg, const struct answer_error *error, struct job *job)
@@ -92,12 +92,12 @@ static void on_document_revised(void *arg, const struct answer_error *error, str
         base_out_of_memory("a job document");
     }
     job_make_run(job, r->id, r->run.created_us, &made);
-    take_document(&r->run, &made);
+    copy_document_fields(&r->run, &made);
     if (r->follows_batch) {
         r->run.image_digest = r->batch_image;
         learn_size(r->node, &r->run);
-        runs_quota_size(r->node, &r->run);
-        runs_retry_placeable(r);
+        runs_quota_cap_learned_memory(r->node, &r->run);
+        runs_continue_placeable_retry(r);
     } else {
         request_find_image(r);
     }
@@ -109,7 +109,7 @@ static void change_revision(struct request *r, const struct run *run, const stru
     const struct runs_revise_args args = { &r->caller, run, spec, r->batch_revision };
 
     r->run = *run;
-    runs_revise(r->node, scope_of(r), &args, on_document_revised, r);
+    runs_revise_document(r->node, scope_of(r), &args, on_document_revised, r);
 }
 
 /* Refuses the retry of a run that this node does not own: only the owner can change a run. The
@@ -248,8 +248,8 @@ void runs_retry(struct node *n, const struct caller *caller, struct ulid id, boo
     begin_retry(r);
 }
 
-void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index, answer_run_fn *fn,
-                        void *arg)
+void runs_retry_batch_run(struct node *n, const struct run *batch, uint32_t index,
+                          answer_run_fn *fn, void *arg)
 {
     struct request *r = request_new(n, REQUEST_RETRY, fn, arg);
 

@@ -30,7 +30,7 @@ struct revising {
     void *arg;
 };
 
-static void revising_release(void *p)
+static void release_revision_request(void *p)
 {
     struct revising *x = p;
 
@@ -67,7 +67,8 @@ static struct job *apply_trigger_options(struct revising *x, const struct job *j
     return apply_options(x, job, &options);
 }
 
-static bool caller_may_keep(struct revising *x, const struct job *old_base, const struct job *job)
+static bool may_caller_keep_overrides(struct revising *x, const struct job *old_base,
+                                      const struct job *job)
 {
     AUTO_BUF struct buf options = BUF_INIT(JOB_TEXT_MAX);
     struct err e = { .code = 0 };
@@ -89,7 +90,7 @@ static struct job *build_revised_document(struct revising *x, const struct job *
     struct job *base = old_base != NULL ? apply_trigger_options(x, job) : NULL;
     struct job *revised = NULL;
 
-    if (base != NULL && caller_may_keep(x, old_base, job)) {
+    if (base != NULL && may_caller_keep_overrides(x, old_base, job)) {
         job_options_between(old_base, x->document, true, &options);
         revised = apply_options(x, base, &options);
     }
@@ -167,10 +168,10 @@ static void on_old_revision_read(void *arg, int status, const struct job *job, b
                                  on_new_revision_read, x));
 }
 
-void runs_revise(struct node *n, struct scope *scope, const struct runs_revise_args *a,
-                 runs_revised_fn *fn, void *arg)
+void runs_revise_document(struct node *n, struct scope *scope, const struct runs_revise_args *a,
+                          runs_revised_fn *fn, void *arg)
 {
-    struct revising *x = base_open(scope, sizeof *x, revising_release);
+    struct revising *x = base_open(scope, sizeof *x, release_revision_request);
 
     x->node = n;
     x->caller = *a->caller;

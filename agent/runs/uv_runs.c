@@ -17,7 +17,7 @@
 
 enum { SETTLE_MS = 15000 }; /* time in which an absent peer may be just starting */
 
-struct job_core *runs_queue(const struct node *n)
+struct job_core *runs_get_queue(const struct node *n)
 {
     return queue_of(n);
 }
@@ -39,7 +39,7 @@ static void on_unconfirmed_deleted(void *arg, int status)
 /* Deletes a never-started run whose payload is missing, and returns true if it does. No client was
  * told that such a run is accepted: release 0.1.0 leaves these records when it is stopped during a
  * submit. A client that retries with the same key finds the key free again. */
-static bool forget_unconfirmed(struct node *n, const struct run *run)
+static bool delete_unconfirmed_run(struct node *n, const struct run *run)
 {
     char id[ULID_TEXT_CAP];
 
@@ -61,10 +61,10 @@ static void on_page_loaded(void *arg, int status, const struct run *runs, size_t
 
     for (size_t i = 0; status == 0 && i < len; i++) {
         struct job_event ev = { .type = JOB_EV_RECOVER, .id = runs[i].id, .run = &runs[i] };
-        if (forget_unconfirmed(n, &runs[i])) {
+        if (delete_unconfirmed_run(n, &runs[i])) {
             continue;
         }
-        runs_step_job(n, &ev);
+        runs_process_job_event(n, &ev);
         if (run_is_batch(&runs[i])) {
             runs_batch_recover(n, &runs[i]);
         } else {
@@ -83,8 +83,8 @@ static void on_runs_loaded(void *arg, int status)
         log_error("the unfinished runs could not be read: %s", err_name(status));
         n->on_broken(n->arg, "the store could not be read");
     } else {
-        runs_compare_begin(n);
-        runs_failover_return(n);
+        runs_begin_replica_comparison(n);
+        runs_failover_confirm_ownership(n);
     }
 }
 
@@ -109,18 +109,18 @@ static void suspend_queue(struct node *n)
 {
     struct job_event ev = { .type = JOB_EV_SUSPEND, .paused = !fitness_may_work(n) };
 
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 static void on_executor_ready(struct node *n)
 {
     struct runs_event ev = { .type = RUNS_EV_CAPACITY };
 
-    (void)runs_step(n, &ev);
+    (void)runs_process_event(n, &ev);
     suspend_queue(n);
     learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1,
                       runs_core_get_largest_capacity(n->runs->core));
-    if (roster_keeps_drain(n) && !n->draining) {
+    if (roster_is_drain_persistent(n) && !n->draining) {
         log_info("this node is still drained: 'agent drain %s --resume' ends that",
                  n->settings.node.name);
         runs_set_draining(n, true);
@@ -132,7 +132,7 @@ static void on_attempts_adopted(struct node *n)
 {
     struct job_event ev = { .type = JOB_EV_RECOVERED };
 
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
     if (!n->ready) {
         n->ready = true;
         BASE_NOTIFY(n, ready, n);
@@ -154,7 +154,7 @@ static void on_attempt_started(struct node *n, struct ulid run, uint32_t attempt
                             .started_us = at_us,
                             .node = n->settings.node.name };
 
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 static void on_attempt_ended(struct node *n, struct ulid run, uint32_t attempt,
@@ -166,7 +166,7 @@ static void on_attempt_ended(struct node *n, struct ulid run, uint32_t attempt,
                             .result = result,
                             .node = n->settings.node.name };
 
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 static void on_attempt_returned(struct node *n, struct ulid run, uint32_t attempt)
@@ -176,7 +176,7 @@ static void on_attempt_returned(struct node *n, struct ulid run, uint32_t attemp
                             .attempt = attempt,
                             .lapsed = runs_lease_has_lapsed(n, run, attempt) };
 
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 static bool find_queued_run(struct node *n, struct ulid run, struct run *ret)
@@ -208,16 +208,16 @@ static const struct executor_owner as_owner = {
     .started = on_attempt_started,
     .ended = on_attempt_ended,
     .returned = on_attempt_returned,
-    .capacity = runs_capacity_freed,
+    .capacity = runs_on_capacity_freed,
     .removed = runs_retention_continue,
     .knows = find_queued_run,
     .has = has_run_for_executor,
-    .permits = runs_lease_permits,
+    .permits = runs_lease_may_begin_attempt,
     .announce_start = announce_start,
     .remote_attempt_taken = runs_lease_detach_start,
-    .remote_attempt_began = runs_lease_started,
-    .remote_attempt_ended = runs_linked_keep,
-    .link_payload = runs_linked_take,
+    .remote_attempt_began = runs_lease_record_start,
+    .remote_attempt_ended = runs_keep_output_for_linking,
+    .link_payload = runs_use_kept_output_as_payload,
     .quota = runs_quota_get_limits,
 };
 
@@ -234,7 +234,7 @@ void runs_set_draining(struct node *n, bool draining)
     }
     n->draining = draining;
     n->runs->drained = false;
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 void runs_drain(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg)
@@ -246,7 +246,7 @@ void runs_drain(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *
     n->runs->on_drained = fn;
     n->runs->drained_arg = arg;
     executor_drain(n, grace_ms);
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 /* ---- start and end ---- */
@@ -276,10 +276,10 @@ static int start_runs(struct node *n, struct err *e)
     list_init(&r->remotes.list);
     list_init(&r->remotes.end_waits);
     list_init(&r->copies.list);
-    r->copies.on_event = runs_step_job;
+    r->copies.on_event = runs_process_job_event;
     r->copies.on_refused = runs_failover_on_record_refused;
     r->copies.on_missing = runs_duplicate_check;
-    r->copies.take_over = runs_failover_take_id;
+    r->copies.take_over = runs_failover_adopt_by_id;
     r->copies.is_taking_over = runs_failover_is_adopting;
     r->report_claims = runs_capacity_publish;
     runs_place_init(n);
@@ -288,10 +288,10 @@ static int start_runs(struct node *n, struct err *e)
     runs_senders_init(n);
     runs_failover_init(n);
     runs_repair_init(n);
-    runs_ahead_init(n);
+    runs_early_payloads_init(n);
     runs_claims_init(n);
     runs_lease_init(n);
-    r->leases->on_event = runs_step_job;
+    r->leases->on_event = runs_process_job_event;
     r->leases->has_failed_over = runs_failover_has_failed_over;
     r->leases->overlap_news = runs_overlap_handle_verdict;
     r->leases->read_starts = runs_limits_read_starts;
@@ -320,7 +320,7 @@ static void tick_runs(struct node *n)
     runs_senders_tick(n);
     runs_repair_tick(n);
     runs_leave_tick(n);
-    runs_ahead_tick(n);
+    runs_early_payloads_tick(n);
     runs_remote_tick(n);
     runs_submits_tick(n);
     runs_firings_tick(n);
@@ -332,7 +332,7 @@ static void tick_runs(struct node *n)
     runs_lease_tick(n);
     runs_quota_tick(n);
     if (n->runs->drained) {
-        runs_settle_later(n);
+        runs_schedule_capacity_check(n);
     }
 }
 
@@ -348,7 +348,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
     struct runs_event ev = { .type = RUNS_EV_PEER,
                              .peer = { .name = m->name, .state = runs_find_peer_state(m) } };
 
-    (void)runs_step(n, &ev);
+    (void)runs_process_event(n, &ev);
     if (!m->alive) {
         runs_remote_on_peer_gone(n, m->name);
     }
@@ -361,10 +361,10 @@ static void on_member_changed(struct node *n, const struct member_news *news)
         runs_failover_on_member_gone(n, m->id);
     }
     if (news->came) {
-        runs_rows_replay(n, str_of(m->name));
+        runs_replay_member_rows(n, str_of(m->name));
         runs_claims_on_member_joined(n);
         runs_replication_on_member(n, m->id, true);
-        runs_replica_node_check(n, m);
+        runs_ask_owner_about_replicas(n, m);
     }
     if (n->ready) {
         runs_replaced_tick(n);
@@ -381,28 +381,28 @@ static void on_fitness_changed(struct node *n)
         return;
     }
     suspend_queue(n);
-    if (fitness_of_node(n) == FITNESS_CATCHING_UP) {
-        runs_compare_begin(n);
+    if (fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
+        runs_begin_replica_comparison(n);
     }
     n->runs->copies.changed = true;
     runs_lease_tick(n);
     runs_firings_tick(n);
 }
 
-static bool is_compared(struct node *n)
+static bool are_runs_reconciled(struct node *n)
 {
-    return runs_tombstones_are_applied(n) && runs_compare_is_done(n);
+    return runs_tombstones_are_applied(n) && runs_is_replica_comparison_done(n);
 }
 
 static void on_job_changed(struct node *n, const struct job_news *news)
 {
-    runs_job_changed(n, str_of(news->job->name));
+    runs_drop_cached_document(n, str_of(news->job->name));
 }
 
 static void on_job_gone(struct node *n, const char *name)
 {
     runs_pause_drop(n, name);
-    runs_job_changed(n, str_of(name));
+    runs_drop_cached_document(n, str_of(name));
 }
 
 static void release_runs(struct node *n)
@@ -428,7 +428,7 @@ const struct node_part runs_part = {
     .reload = reload_settings,
     .fitness = on_fitness_changed,
     .ready = runs_tombstones_tick,
-    .is_compared = is_compared,
+    .is_compared = are_runs_reconciled,
     .member = on_member_changed,
     .job = on_job_changed,
     .job_gone = on_job_gone,

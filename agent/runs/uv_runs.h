@@ -37,7 +37,7 @@ struct runs_above {
 void runs_set_trigger_hooks(struct node *n, const struct runs_above *above);
 /* Sends the record that job_store_change_outbox() has just written to the run's replica nodes. Set
  * with_output if they may still lack the run's end and its files. */
-void runs_outbox_changed(struct node *n, const struct run *run, bool with_output);
+void runs_replicate_changed_outbox(struct node *n, const struct run *run, bool with_output);
 /* Calls each() for this node's runs whose outbox has that level, in the order of
  * job_store_outboxes(), until each() returns false. Then calls done(), which may be NULL. A failed
  * read is retried. */
@@ -55,8 +55,8 @@ void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid 
 
 /* ---- uv_submit.c ---- */
 
-/* The arguments of a submit. The strings are borrowed from the caller; runs_submit_keep() makes a
- * copy that outlives the call. */
+/* The arguments of a submit. The strings are borrowed from the caller; runs_copy_submit_args()
+ * makes a copy that outlives the call. */
 struct runs_submit_args {
     struct str job; /* a registered job's name, or empty: a one-off */
     /* for a one-off its JSON document; for a registered job the run's options, which may be empty
@@ -102,8 +102,8 @@ struct runs_submit_args {
 void runs_submit(struct node *n, const struct runs_submit_args *submit, answer_run_fn *fn,
                  void *arg);
 /* Returns a deep copy of *submit, allocated in the scope. */
-struct runs_submit_args *runs_submit_keep(struct scope *scope,
-                                          const struct runs_submit_args *submit);
+struct runs_submit_args *runs_copy_submit_args(struct scope *scope,
+                                               const struct runs_submit_args *submit);
 /* Calls fn with this error. Like every response, that happens later, from the loop. */
 void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn *fn, void *arg);
 struct ulid runs_new_id(struct node *n, int64_t now_us);
@@ -219,33 +219,35 @@ void runs_quota_put(struct node *n, const char *prefix, struct str document, ans
 void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, void *arg);
 /* Writes a JSON array of the quotas that can apply to jobs with this prefix, each with its usage.
  */
-void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w);
+void runs_write_quotas_json(const struct node *n, const char *prefix, struct json_w *w);
 
 /* ---- uv_history.c ---- */
 
 extern const struct node_part history_part;
 /* Writes the ended runs and busy slots of the whole cluster over time. step_ms 0 gives about a
  * hundred steps. Returns 0, -EINVAL (e names `since` or `step`) or -ENOMEM. */
-int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
-                 struct err *e);
+int runs_write_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
+                       struct err *e);
 /* Gets the mean number of running attempts in the cluster's busiest hour of the last seven days.
  * -ENOMEM. */
-int runs_history_peak(struct node *n, double *ret);
+int runs_get_peak_hour_load(struct node *n, double *ret);
 
 /* ---- uv_overlap.c: for schedules with `overlap` ---- */
 
-/* Receives the result of runs_overlap_ask(). Status 0: the schedule may fire, and counts as having
- * a run until the scope ends. -EBUSY: some node has an unfinished run of the schedule. -ETIMEDOUT:
- * the job's coordinator has not responded. */
+/* Receives the result of runs_overlap_request_permit(). Status 0: the schedule may fire, and counts
+ * as having a run until the scope ends. -EBUSY: some node has an unfinished run of the schedule.
+ * -ETIMEDOUT: the job's coordinator has not responded. */
 typedef void runs_overlap_fn(void *arg, int status);
 /* Asks the job's coordinator whether the schedule may fire. With `replace`, the schedule's
  * unfinished runs are cancelled, and the status is never -EBUSY. */
-void runs_overlap_ask(struct node *n, struct scope *scope, const char *job, const char *schedule,
-                      bool replace, runs_overlap_fn *fn, void *arg);
+void runs_overlap_request_permit(struct node *n, struct scope *scope, const char *job,
+                                 const char *schedule, bool replace, runs_overlap_fn *fn,
+                                 void *arg);
 /* These report that this node owns an unfinished run of the schedule, and that it no longer does.
  * `end` is the final record if the run has ended, and otherwise NULL. */
-void runs_overlap_hold(struct node *n, struct ulid run, const char *job, const char *schedule);
-void runs_overlap_release(struct node *n, struct ulid run, const struct run *end);
+void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
+                              const char *schedule);
+void runs_overlap_release_permit(struct node *n, struct ulid run, const struct run *end);
 
 /* ---- uv_explain.c ---- */
 
@@ -266,10 +268,11 @@ bool runs_can_place_job(struct node *n, const struct job *job, char *why);
 struct str runs_get_member_fact(const struct node *n, const char *member, const char *fact);
 
 /* Returns true if the run's attempt is on another node, and copies that node's name into dst. */
-bool runs_is_elsewhere(struct node *n, struct ulid id, uint32_t attempt, char dst[RUN_NODE_CAP]);
+bool runs_is_attempt_on_other_node(struct node *n, struct ulid id, uint32_t attempt,
+                                   char dst[RUN_NODE_CAP]);
 /* Copies the name of the node that accepted the run (its entry node) into dst. Returns false if
  * that is this node, or is not a live member. */
-bool runs_entry_node(struct node *n, struct ulid id, char dst[RUN_NODE_CAP]);
+bool runs_get_entry_node_name(struct node *n, struct ulid id, char dst[RUN_NODE_CAP]);
 /* Is the run in this node's queue? */
 bool runs_is_mine(struct node *n, struct ulid id);
 /* Finds the node to ask about a run whose entry node is gone or no longer owns it. The response is
@@ -316,7 +319,7 @@ int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, stru
 
 /* ---- the queue as a whole ---- */
 
-struct job_core *runs_queue(const struct node *n); /* for read-only use */
+struct job_core *runs_get_queue(const struct node *n); /* for read-only use */
 /* Starts or ends draining. While draining, the node accepts no new runs. Waiting runs go to other
  * nodes, and running ones continue. */
 void runs_set_draining(struct node *n, bool draining);

@@ -1,8 +1,8 @@
 /*
  * uv_runs_internal - what the files of runs/ share.
  *
- * Only runs_step() steps the core, and never from inside another step: the result of an effect is
- * fed back to the core later, from the loop.
+ * Only runs_process_event() steps the core, and never from inside another step: the result of an
+ * effect is fed back to the core later, from the loop.
  */
 #ifndef AGENT_RUNS_UV_RUNS_INTERNAL_H
 #define AGENT_RUNS_UV_RUNS_INTERNAL_H
@@ -36,7 +36,7 @@ struct runs {
     struct scope_timer tick;
     struct scope_timer resume; /* polls until roster_may_resume() allows loading the stored runs */
     struct scope_defer settle;
-    bool stepping;       /* inside runs_step() */
+    bool stepping;       /* inside runs_process_event() */
     bool capacity_freed; /* the queue is to be notified in the next round of the loop */
     bool stopping;       /* the process ends after this drain */
     bool drained;
@@ -44,7 +44,8 @@ struct runs {
     uint64_t confirm_ms;     /* when they were asked for that; 0: not yet */
     void (*on_drained)(void *arg);
     void *drained_arg;
-    /* Sends capacity claims after each step. A pointer, because uv_capacity.c calls runs_step(). */
+    /* Sends capacity claims after each step. A pointer, because uv_capacity.c calls
+     * runs_process_event(). */
     void (*report_claims)(struct node *n);
 
     struct list placing;     /* uv_place.c: runs that are being placed */
@@ -74,7 +75,7 @@ struct runs {
         struct map by_run;
         size_t pending;    /* entries of ended runs that are still to be sent */
         unsigned yielding; /* writes in flight of winning records that replace this node's own */
-        unsigned outbox_scans; /* that runs_compare_begin() has under way */
+        unsigned outbox_scans; /* that runs_begin_replica_comparison() has under way */
         bool changed;          /* uv_repair.c has to check the replicas of the stored runs again */
         /* Replication does not call the queue or the failover directly. It uses these hooks.
          * on_event passes JOB_EV_STORED and JOB_EV_REPLICA_NODES to the queue. */
@@ -135,10 +136,10 @@ struct runs_outcome {
 };
 /* Passes one event to the core, and carries out the effects. Sets the current times in *ev first.
  */
-struct runs_outcome runs_step(struct node *n, struct runs_event *ev);
-void runs_step_job(struct node *n, struct job_event *ev);
-void runs_settle_later(struct node *n);
-void runs_capacity_freed(struct node *n);
+struct runs_outcome runs_process_event(struct node *n, struct runs_event *ev);
+void runs_process_job_event(struct node *n, struct job_event *ev);
+void runs_schedule_capacity_check(struct node *n);
+void runs_on_capacity_freed(struct node *n);
 
 /* -- uv_absent.c -- */
 /* Returns the name of a missing or departed node that could take such a run, or NULL. */
@@ -181,13 +182,13 @@ void runs_batch_add_progress(const struct node *n,
 /* Handles JOB_FX_PLACE. */
 void runs_place(struct node *n, const struct run *run);
 /* Handles JOB_FX_LAUNCH, which follows the decision to place the run on this node. */
-void runs_place_launch(struct node *n, const struct run *run);
+void runs_launch_placed_run(struct node *n, const struct run *run);
 void runs_place_init(struct node *n);
 /* Abandons the placement of a run that another node owns now. */
 void runs_cancel_placement(struct node *n, struct ulid id);
 /* Places the run again after an offer has failed. */
 struct runs_placing;
-void runs_place_again(struct runs_placing *p);
+void runs_retry_placement(struct runs_placing *p);
 void runs_end_placement(struct runs_placing *p); /* a peer has accepted the run; frees p */
 
 /* -- uv_submit.c -- */
@@ -198,7 +199,7 @@ void runs_apply_accept_effect(struct node *n, const struct job_effect *fx);
 void runs_apply_answer_effect(struct node *n, const struct job_effect *fx);
 void runs_submits_tick(struct node *n); /* retries the submits that wait for gossip */
 /* Drops the cached document of a job that has a new revision or was deleted. */
-void runs_job_changed(struct node *n, struct str name);
+void runs_drop_cached_document(struct node *n, struct str name);
 
 /* -- uv_remote.c: this node's runs that have an attempt on a peer -- */
 enum runs_remote_state { REMOTE_OFFERED, REMOTE_TAKEN };
@@ -225,8 +226,8 @@ struct runs_remote {
     uint32_t cores_milli;
     struct run_progress progress; /* from the peer's last report */
 };
-void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run *run,
-                       const struct job *job, struct str payload, const char *peer);
+void runs_offer_run_to_peer(struct node *n, struct runs_placing *p, const struct run *run,
+                            const struct job *job, struct str payload, const char *peer);
 struct runs_remote *runs_remote_find(const struct node *n, struct ulid id);
 /* Cancels an attempt on a peer. Returns false if no peer has that attempt. */
 bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt);
@@ -297,10 +298,11 @@ void runs_set_wait_detail(const struct node *n, struct run *run);
 /* Returns the limits of the job's quota on active runs, memory and disk; QUOTA_NONE: no limit. */
 struct job_amount runs_quota_get_limits(const struct node *n, const char *job);
 /* Caps a learned memory limit (one that no document set) at the quota and at sandbox.memory_max. */
-void runs_quota_size(const struct node *n, struct run *run);
+void runs_quota_cap_learned_memory(const struct node *n, struct run *run);
 /* The first function says whether the run needs more than its whole quota, the second whether the
  * job's quota has reached its limit of waiting runs. If so, they write a sentence into dst. */
-bool runs_quota_exceeded(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP]);
+bool runs_is_larger_than_quota(const struct node *n, const struct run *run,
+                               char dst[RUN_DETAIL_CAP]);
 bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETAIL_CAP]);
 
 /* -- uv_explain.c -- */
@@ -317,7 +319,7 @@ void runs_retention_drop_replica(struct node *n, const struct run *run);
 
 /* -- uv_rows.c: reads the peers' rows, and publishes this node's load -- */
 int runs_rows_start(struct node *n);
-void runs_rows_replay(struct node *n, struct str name);
+void runs_replay_member_rows(struct node *n, struct str name);
 enum runs_peer_state runs_find_peer_state(const struct member *m);
 void runs_rows_tick(struct node *n);
 

@@ -45,7 +45,7 @@ static void on_record_written(void *arg, int status)
         runs_replication_on_stored(w->node, w->run);
     }
     (void)scope_end(scope_of(w));
-    runs_step_job(w->node, &ev);
+    runs_process_job_event(w->node, &ev);
 }
 
 static void on_end_written(void *arg, int status, const struct run *run, const struct job *spec)
@@ -60,7 +60,7 @@ static void on_end_written(void *arg, int status, const struct run *run, const s
 
 /* Sends an ended run's record, whose outbox has changed, to its replica nodes. If the run was
  * retried meanwhile, its outbox is replicated when it ends again instead. */
-void runs_outbox_changed(struct node *n, const struct run *run, bool with_output)
+void runs_replicate_changed_outbox(struct node *n, const struct run *run, bool with_output)
 {
     if (run_is_ended(run)) {
         (with_output ? runs_replication_on_stored : runs_replication_send_outbox)(n, run);
@@ -104,7 +104,7 @@ static bool has_unsynced_files(const struct node *n, const struct run *run)
 
 /* Writes the record of a run that is retried with another revision of its job, together with the
  * new document, which uv_retry.c has just put into the cache. */
-static void store_revised(struct writing *w, const struct job_effect *fx)
+static void store_revised_run(struct writing *w, const struct job_effect *fx)
 {
     struct doc *doc = runs_get_cached_document(w->node, w->id);
 
@@ -146,7 +146,7 @@ static void store_run(struct node *n, const struct job_effect *fx)
     } else if (run_is_ended(fx->run)) {
         store_end(w);
     } else if (fx->former != NULL && fx->former->revision != fx->run->revision) {
-        store_revised(w, fx);
+        store_revised_run(w, fx);
     } else {
         base_asked(
             job_store_put_run(n->store, scope_of(w), fx->run, fx->former, on_record_written, w));
@@ -183,7 +183,7 @@ static void apply_effect(struct node *n, const struct job_effect *fx)
         runs_place(n, fx->run);
         return;
     case JOB_FX_LAUNCH:
-        runs_place_launch(n, fx->run);
+        runs_launch_placed_run(n, fx->run);
         return;
     case JOB_FX_STOP:
         if (!runs_batch_stop(n, fx->id) && !runs_remote_stop(n, fx->id, fx->attempt)) {
@@ -200,11 +200,11 @@ static void apply_effect(struct node *n, const struct job_effect *fx)
         docs_drop(&n->runs->docs, str_of(base_id_text(fx->id, id)));
         return;
     case JOB_FX_PERMIT:
-        runs_lease_permit(n, fx);
+        runs_lease_apply_permit_effect(n, fx);
         return;
     case JOB_FX_DRAINED:
         n->runs->drained = true;
-        runs_settle_later(n);
+        runs_schedule_capacity_check(n);
         return;
     }
 }
@@ -215,12 +215,12 @@ static void on_tick(void *n)
 {
     struct job_event ev = { .type = JOB_EV_TICK };
 
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 static void schedule_tick(struct runs *r)
 {
-    uint64_t deadline = runs_core_deadline_ms(r->core);
+    uint64_t deadline = runs_core_get_deadline_ms(r->core);
     uint64_t now = loop_now_ms(r->node->loop);
 
     if (deadline == UINT64_MAX) {
@@ -231,7 +231,7 @@ static void schedule_tick(struct runs *r)
                       r->node);
 }
 
-struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
+struct runs_outcome runs_process_event(struct node *n, struct runs_event *ev)
 {
     struct runs *r = n->runs;
     struct runs_outcome said = { .recall = false };
@@ -261,7 +261,7 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
     }
     r->stepping = false;
     if (fx.capacity_freed) {
-        runs_capacity_freed(n);
+        runs_on_capacity_freed(n);
     }
     if (fx.claim_lost) {
         telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("room_claims"), 1);
@@ -271,14 +271,14 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
     return said;
 }
 
-void runs_step_job(struct node *n, struct job_event *ev)
+void runs_process_job_event(struct node *n, struct job_event *ev)
 {
     struct runs_event event = { .type = RUNS_EV_JOB, .job = *ev };
     struct lease_job limits;
 
     if (ev->run != NULL) {
         event.job.paused = runs_is_job_paused(n, ev->run->job);
-        event.job.limits = runs_limits_of(n, ev->run->job, ev->run, &limits);
+        event.job.limits = runs_get_job_limits(n, ev->run->job, ev->run, &limits);
     }
     if (ev->type == JOB_EV_ENDED && ev->result->reason == RUN_REASON_OOM) {
         struct run run;
@@ -286,7 +286,7 @@ void runs_step_job(struct node *n, struct job_event *ev)
             event.job.memory_max_bytes = executor_memory_max(n, run.job);
         }
     }
-    (void)runs_step(n, &event);
+    (void)runs_process_event(n, &event);
 }
 
 static void on_rows_confirmed(void *arg, int status)
@@ -295,7 +295,7 @@ static void on_rows_confirmed(void *arg, int status)
 
     if (!n->closing) {
         n->runs->are_rows_confirmed = true;
-        runs_settle_later(n);
+        runs_schedule_capacity_check(n);
     }
 }
 
@@ -322,7 +322,7 @@ static void check_capacity_and_drain(void *arg)
 
     if (r->capacity_freed) {
         r->capacity_freed = false;
-        runs_step_job(n, &freed);
+        runs_process_job_event(n, &freed);
     }
     if (r->drained && r->on_drained != NULL && executor_is_drained(n) && confirm_last_rows(n) &&
         runs_lease_may_stop(n)) {
@@ -330,13 +330,13 @@ static void check_capacity_and_drain(void *arg)
     }
 }
 
-void runs_settle_later(struct node *n)
+void runs_schedule_capacity_check(struct node *n)
 {
     scope_defer_post(&n->scope, &n->runs->settle, check_capacity_and_drain, n);
 }
 
-void runs_capacity_freed(struct node *n)
+void runs_on_capacity_freed(struct node *n)
 {
     n->runs->capacity_freed = true;
-    runs_settle_later(n);
+    runs_schedule_capacity_check(n);
 }

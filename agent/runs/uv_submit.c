@@ -46,7 +46,7 @@ static void enqueue_run(struct request *r)
     if (map_add(&n->runs->requests.submits, ulid_key(&r->id), r) != 0) {
         base_out_of_memory("a submit");
     }
-    runs_step_job(n, &ev); /* may free r */
+    runs_process_job_event(n, &ev); /* may free r */
 }
 
 struct payload_job {
@@ -159,7 +159,7 @@ static void on_key_claimed(void *arg, enum answer_code code, const struct run *r
         r->replayed = true;
         request_succeed(r, &known);
     } else if (code == ANSWER_KEY_REUSED) {
-        request_fail_reused(r);
+        request_fail_key_reused(r);
     } else if (code == ANSWER_KEY_IN_FLIGHT) {
         request_fail(r, code, 0, NULL, "a run %s is being accepted by another node; try again",
                      r->run.trigger == RUN_TRIGGER_API ? "with this Idempotency-Key"
@@ -185,7 +185,7 @@ static void claim_idempotency_key(struct request *r)
 }
 
 /* Does the run start the image's own program, and is that a 32-bit program? */
-static bool is_32_bit(const struct request *r)
+static bool is_32_bit_program(const struct request *r)
 {
     const struct image_programs *p = supply_programs_get(r->node, &r->run.image_digest);
     const struct job *j = r->doc->job;
@@ -235,11 +235,11 @@ static bool check_run_can_be_placed(struct request *r)
     struct route_verdict verdict;
     char why[ERR_TEXT_MAX];
 
-    if (runs_quota_exceeded(r->node, &r->run, why)) {
+    if (runs_is_larger_than_quota(r->node, &r->run, why)) {
         request_fail(r, ANSWER_OVER_QUOTA, 0, NULL, "%s", why);
         return false;
     }
-    if (is_32_bit(r)) {
+    if (is_32_bit_program(r)) {
         request_fail(r, ANSWER_NO_MATCH, 0, NULL,
                      "the program of image '%s' is a 32-bit one, which no sandbox runs",
                      r->run.image);
@@ -278,7 +278,7 @@ static void await_image_inspection(struct request *r)
         r->programs.fn = on_image_inspected;
         supply_programs_wait(r->node, &r->programs);
     } else if (check_run_can_be_placed(r)) {
-        (r->op == REQUEST_RETRY ? runs_retry_placeable : claim_idempotency_key)(r);
+        (r->op == REQUEST_RETRY ? runs_continue_placeable_retry : claim_idempotency_key)(r);
     }
 }
 
@@ -287,7 +287,7 @@ static void await_image_inspection(struct request *r)
 static void continue_with_image(struct request *r)
 {
     learn_size(r->node, &r->run);
-    runs_quota_size(r->node, &r->run);
+    runs_quota_cap_learned_memory(r->node, &r->run);
     await_image_inspection(r);
 }
 
@@ -435,7 +435,8 @@ static void choose_profile(struct request *r)
 }
 
 /* Keeps in r the header that the job's profile_key names. */
-static void take_headers(struct request *r, const struct job *job, const struct runs_submit_args *s)
+static void copy_profile_key_header(struct request *r, const struct job *job,
+                                    const struct runs_submit_args *s)
 {
     const struct http1_head head = { .headers = s->headers, .headers_len = s->headers_len };
     char folded[JOB_PROFILE_KEY_MAX + 1];
@@ -516,7 +517,7 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
     run_set_text(r->run.entry_node, sizeof r->run.entry_node, str_of(n->settings.node.name));
     r->run.trigger = (uint8_t)s->trigger;
     memcpy(r->run.cause, r->cause, sizeof r->run.cause);
-    runs_replication_choose(n, &r->run);
+    runs_replication_choose_nodes(n, &r->run);
     r->run.scheduled_us = s->scheduled_us;
     if (!apply_start_delay(r, now_us)) {
         return;
@@ -598,7 +599,7 @@ static struct waiting_submit *create_waiting_submit(struct request *r,
     rest.payload = STR(""); /* the request has its own copy of the payload and the cause */
     rest.cause = (struct run_cause){ .end = NULL };
     h->request = r;
-    h->submit = runs_submit_keep(scope_of(r), &rest);
+    h->submit = runs_copy_submit_args(scope_of(r), &rest);
     list_init(&h->link);
     list_init(&h->others);
     return h;
@@ -611,7 +612,7 @@ static void apply_submit_options(struct request *r, const struct runs_submit_arg
     const struct job *job = r->doc->job;
     struct err e = { 0 };
 
-    take_headers(r, job, s);
+    copy_profile_key_header(r, job, s);
     if (s->trigger == RUN_TRIGGER_API && s->document.n != 0 &&
         !base_caller_could_apply(r->node, &s->caller, job) &&
         job_callers_check(job, s->document, &e) != 0) {
@@ -660,7 +661,7 @@ static void on_job_read(void *arg, int status, const struct job *job, bool creat
     doc_unref(doc);
 }
 
-void runs_job_changed(struct node *n, struct str name)
+void runs_drop_cached_document(struct node *n, struct str name)
 {
     docs_drop(&n->runs->requests.jobs, name);
     /* A read in flight may return the old revision. It still serves the submits that wait for it,
@@ -716,7 +717,7 @@ static void payload_copy(struct request *r, struct str payload)
     }
 }
 
-static void cause_write(struct request *r, const struct runs_submit_args *s)
+static void write_run_cause(struct request *r, const struct runs_submit_args *s)
 {
     struct run_cause cause = s->cause;
 
@@ -733,8 +734,8 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
         REQUIRE(str_copy(r->spool_name, sizeof r->spool_name, s->spool_name) == 0);
     }
     REQUIRE(str_copy(r->key, sizeof r->key, s->idempotency_key) == 0);
-    cause_write(r, s);
-    r->linked = runs_linked_find(s);
+    write_run_cause(r, s);
+    r->linked = runs_find_payload_source_output(s);
     if (s->callback_url.n != 0) {
         r->callback_url = mem_strndup(s->callback_url.p, s->callback_url.n);
         if (r->callback_url == NULL) {
@@ -784,7 +785,7 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
     if (s->debug != RUN_DEBUG_NONE) {
         job_debug_cause(earlier, s->caller.name, r->cause);
     } else {
-        cause_write(r, s);
+        write_run_cause(r, s);
     }
     payload_copy(r, s->payload);
     if (runs_check_admission(n, s->payload_bytes, &error) == ANSWER_OK) {
@@ -795,8 +796,9 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
     }
 }
 
-void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,
-                         const struct runs_line *line, answer_run_fn *fn, void *arg)
+void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t index,
+                           uint32_t attempt, const struct runs_line *line, answer_run_fn *fn,
+                           void *arg)
 {
     struct request *r = request_new(n, REQUEST_SUBMIT, fn, arg);
     const struct job *job = line->doc->job;
@@ -820,7 +822,7 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     r->run.image_digest = batch->image_digest;
     memcpy(r->run.cause, batch->cause, sizeof r->run.cause);
     memcpy(r->run.entry_node, batch->entry_node, sizeof r->run.entry_node);
-    runs_replication_choose(n, &r->run);
+    runs_replication_choose_nodes(n, &r->run);
     payload_copy(r, (struct str){ job->payload, job->payload_len });
     r->run.payload_bytes = job->payload_len;
     if (line->file.offset != 0) {
@@ -830,7 +832,7 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     }
     choose_profile(r);
     learn_size(n, &r->run);
-    runs_quota_size(n, &r->run);
+    runs_quota_cap_learned_memory(n, &r->run);
     if (apply_start_delay(r, now_us)) {
         keep_payload(r);
     }

@@ -4,7 +4,7 @@
 #include "agent/runs/uv_runs.h"
 
 /* Copies s to *at, which is zeroed memory, and advances *at past a terminating NUL. */
-static struct str text_keep(char **at, struct str s)
+static struct str copy_text_to_block(char **at, struct str s)
 {
     char *p = *at;
 
@@ -15,8 +15,8 @@ static struct str text_keep(char **at, struct str s)
     return (struct str){ p, s.n };
 }
 
-struct runs_submit_args *runs_submit_keep(struct scope *scope,
-                                          const struct runs_submit_args *submit)
+struct runs_submit_args *runs_copy_submit_args(struct scope *scope,
+                                               const struct runs_submit_args *submit)
 {
     struct runs_submit_args *s = base_alloc(scope, sizeof *s, NULL);
     struct str *const texts[] = { &s->job,
@@ -51,14 +51,14 @@ struct runs_submit_args *runs_submit_keep(struct scope *scope,
         base_alloc(scope, s->headers_len * sizeof *headers + bytes, NULL);
     char *at = (char *)(headers + s->headers_len);
     for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
-        *texts[i] = text_keep(&at, *texts[i]);
+        *texts[i] = copy_text_to_block(&at, *texts[i]);
     }
     for (size_t i = 0; i < s->cause.wildcards_len; i++) {
-        s->cause.wildcards[i] = text_keep(&at, s->cause.wildcards[i]);
+        s->cause.wildcards[i] = copy_text_to_block(&at, s->cause.wildcards[i]);
     }
     for (size_t i = 0; i < s->headers_len; i++) {
-        headers[i].name = text_keep(&at, s->headers[i].name);
-        headers[i].value = text_keep(&at, s->headers[i].value);
+        headers[i].name = copy_text_to_block(&at, s->headers[i].name);
+        headers[i].value = copy_text_to_block(&at, s->headers[i].value);
     }
     s->headers = headers;
     if (s->cause.end != NULL) {

@@ -20,7 +20,7 @@ static const char *format_duration(uint64_t ms, char dst[TIME_CAP])
 
 static const char *get_node_name(const struct node *n, uint32_t id)
 {
-    const char *name = roster_name(n, id);
+    const char *name = roster_get_node_name(n, id);
 
     return name != NULL ? name : "?";
 }
@@ -33,7 +33,7 @@ static void add_silent_node(const struct node *n, struct buf *out)
     struct roster_absent absent;
     char time[TIME_CAP];
 
-    for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
         if (absent.is_missing && absent.away_ms < lease_ms) {
             (void)buf_addf(out, "; attempts on node '%s', which is missing, count for %s more",
                            absent.name, format_duration(lease_ms - absent.away_ms, time));
@@ -106,7 +106,7 @@ static bool explain_fitness_wait(const struct node *n, const struct run *run, st
 
     if (!fitness_may_work(n)) {
         (void)buf_addf(out, "waits for node '%s', which is %s: %s", n->settings.node.name,
-                       fitness_is_unfit(fitness_of_node(n)) ? "unfit" : "catching up",
+                       fitness_is_unfit(fitness_get_own_state(n)) ? "unfit" : "catching up",
                        fitness_explain(n, text));
     } else if (awaited != 0) {
         (void)buf_addf(out,
@@ -121,12 +121,12 @@ enum run_waits runs_explain_wait(const struct node *n, const struct run *run,
                                  char dst[RUN_DETAIL_CAP])
 {
     enum run_waits waits = job_core_waits_for(queue_of(n), run->id);
-    const struct lease_why why =
-        lease_why(n->runs->leases->core, (struct lease_id){ run->id, run->attempt }, run->job);
+    const struct lease_why why = lease_get_wait_reason(
+        n->runs->leases->core, (struct lease_id){ run->id, run->attempt }, run->job);
     AUTO_BUF struct buf out = BUF_INIT(4 * RUN_DETAIL_CAP);
     struct lease_job job;
 
-    (void)runs_limits_of(n, run->job, run, &job);
+    (void)runs_get_job_limits(n, run->job, run, &job);
     if (waits != RUN_WAITS_NOTHING && waits != RUN_WAITS_DELAY &&
         explain_fitness_wait(n, run, &out)) {
         waits = RUN_WAITS_NODE;
@@ -140,7 +140,7 @@ enum run_waits runs_explain_wait(const struct node *n, const struct run *run,
         break;
     case RUN_WAITS_OVERLAP:
         (void)buf_addf(&out, "waits for the end of an earlier run of its schedule '%s'",
-                       runs_limits_schedule(n, run));
+                       runs_find_overlap_schedule(n, run));
         add_silent_node(n, &out);
         break;
     case RUN_WAITS_KEY_CONCURRENCY:

@@ -278,7 +278,7 @@ static void walk(struct node *n)
     struct walk w = { .node = n };
 
     n->supply->replicas_due = false;
-    r->version = roster_version(n);
+    r->version = roster_get_version(n);
     list_init(&w.items);
     map_init(&w.by_id, SIZE_MAX, sys_random_u64(), sys_random_u64());
     supply_each_named(n, named_came, &w);
@@ -300,7 +300,7 @@ static void walk(struct node *n)
 
 static bool is_due(const struct node *n)
 {
-    return n->supply->replicas_due || n->supply->replicas->version != roster_version(n);
+    return n->supply->replicas_due || n->supply->replicas->version != roster_get_version(n);
 }
 
 static void walk_if_due(struct node *n)
@@ -328,7 +328,7 @@ void supply_replicas_tick(struct node *n)
      * predate the last push, so that it does not finish leaving too early. */
     const bool outdated =
         (!current || n->supply->replicas_due) && !roster_counts_replicas_on(n, n->id32);
-    roster_report(n, ROSTER_IMAGES, outdated ? 0 : r->version, r->lacking);
+    roster_record_missing_replicas(n, ROSTER_IMAGES, outdated ? 0 : r->version, r->lacking);
     supply_repair_tick(n);
 }
 

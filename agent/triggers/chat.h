@@ -20,7 +20,8 @@ void trigger_chat_write_body(struct buf *out, struct str target, struct str text
 
 /* Takes a token from a bucket of `burst` tokens that gains one per period. *full_s is the bucket's
  * state: the time at which it is full. Returns false if it is empty. */
-bool trigger_chat_take_token(int64_t *full_s, int64_t now_s, int64_t burst, int64_t period_s);
+bool trigger_chat_consume_rate_token(int64_t *full_s, int64_t now_s, int64_t burst,
+                                     int64_t period_s);
 
 /* What the chat call-backs of one job have been sent. */
 struct trigger_chat_job {

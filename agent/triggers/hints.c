@@ -16,7 +16,7 @@ static const char *find_hint(const struct hint *rows, size_t n, struct str word)
     return "";
 }
 
-const char *trigger_hint_condition(struct str word)
+const char *trigger_get_condition_hint(struct str word)
 {
     static const char body[] = "; the body is `payload`";
     static const char size[] = "; write size(payload.list)";
@@ -50,7 +50,7 @@ const char *trigger_hint_condition(struct str word)
     return find_hint(rows, ARRAY_LEN(rows), word);
 }
 
-const char *trigger_hint_sender(struct str word)
+const char *trigger_get_sender_hint(struct str word)
 {
     static const char github[] = "; it signs as \"github\" does";
     static const char standard[] = "; it signs as \"standard\" says";
@@ -82,7 +82,7 @@ const char *trigger_hint_sender(struct str word)
     return find_hint(rows, ARRAY_LEN(rows), word);
 }
 
-const char *trigger_hint_cron(struct str word)
+const char *trigger_get_cron_hint(struct str word)
 {
     static const struct hint rows[] = {
         { "every", "; write @every 5m" },
@@ -101,7 +101,7 @@ const char *trigger_hint_cron(struct str word)
     return find_hint(rows, ARRAY_LEN(rows), word);
 }
 
-const char *trigger_hint_list(struct str word)
+const char *trigger_suggest_list_name(struct str word)
 {
     static const struct hint rows[] = {
         { "cron", "schedules" }, { "timer", "schedules" },    { "webhook", "hooks" },

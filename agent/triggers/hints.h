@@ -9,12 +9,12 @@
 #include "common/buf.h"
 #include "common/str.h"
 
-const char *trigger_hint_condition(struct str word); /* for AND, body, startsWith, … */
-const char *trigger_hint_sender(struct str word);    /* for gitea, svix, …: the `verify` to use */
-const char *trigger_hint_cron(struct str word);      /* for daily, every, … */
+const char *trigger_get_condition_hint(struct str word); /* for AND, body, startsWith, … */
+const char *trigger_get_sender_hint(struct str word); /* for gitea, svix, …: the `verify` to use */
+const char *trigger_get_cron_hint(struct str word);   /* for daily, every, … */
 /* For a word such as "cron" or "webhooks", returns the member of `triggers` that is meant, or NULL.
  */
-const char *trigger_hint_list(struct str word);
+const char *trigger_suggest_list_name(struct str word);
 /* Appends a hint for a time zone name such as PST or UTC+2. Returns false if there is no hint for
  * the name. */
 bool trigger_hint_zone(struct str name, struct buf *out);

@@ -54,7 +54,7 @@ static void read_times(struct trigger_schedule *s, struct str job, const struct 
     s->earlier_times = json_count(stored, "earlier_times");
     if (strcmp(s->common.id, s->common.name) != 0) { /* `H` keeps its value */
         struct trigger_cron cron;
-        const uint64_t hash = trigger_hash(job, str_of(s->common.id));
+        const uint64_t hash = trigger_hash_schedule_name(job, str_of(s->common.id));
         if (trigger_cron_parse(str_of(s->text), hash, &cron, &zone, NULL) == 0) {
             s->cron = cron;
         }
@@ -157,8 +157,8 @@ static int list_candidates(const struct trigger_revision *r, size_t kind, struct
     return 0;
 }
 
-static bool is_match(enum rule rule, size_t kind, const struct candidate *a,
-                     const struct candidate *b, bool is_same_position)
+static bool do_triggers_match(enum rule rule, size_t kind, const struct candidate *a,
+                              const struct candidate *b, bool is_same_position)
 {
     const bool is_same_name = strcmp(a->trigger->name, b->trigger->name) == 0;
 
@@ -185,7 +185,7 @@ static void match_by_rule(enum rule rule, size_t kind, struct candidates *old,
         for (size_t i = 0; i < now->len; i++) {
             for (size_t k = 0; now->v[i].match == NULL && k < old->len; k++) {
                 if (old->v[k].match == NULL && (i == k) == (pass == 0) &&
-                    is_match(rule, kind, &old->v[k], &now->v[i], i == k)) {
+                    do_triggers_match(rule, kind, &old->v[k], &now->v[i], i == k)) {
                     old->v[k].match = now->v[i].trigger;
                     now->v[i].match = old->v[k].trigger;
                 }
@@ -264,8 +264,9 @@ static void write_new_id(const struct trigger_set *old, const struct trigger_set
     json_kv_cstr(w, "id", id);
 }
 
-static int write_kind(const struct trigger_revision *old, const struct trigger_revision *now,
-                      size_t kind, bool by_default_id, struct json_w *w)
+static int write_trigger_ids_of_kind(const struct trigger_revision *old,
+                                     const struct trigger_revision *now, size_t kind,
+                                     bool by_default_id, struct json_w *w)
 {
     unsigned number = TRIGGER_PER_JOB_MAX;
     struct candidates before;
@@ -307,7 +308,8 @@ void trigger_ids_write(const struct trigger_revision *old, const struct trigger_
 
     json_w_begin(&w, out);
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
-        if (now->set->lists[k].len != 0 && write_kind(old, now, k, by_default_id, &w) != 0) {
+        if (now->set->lists[k].len != 0 &&
+            write_trigger_ids_of_kind(old, now, k, by_default_id, &w) != 0) {
             out->error = -ENOMEM;
         }
     }

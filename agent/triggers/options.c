@@ -62,14 +62,14 @@ static char *join_strings(struct trigger_doc *d, const struct json *v, const cha
     return text;
 }
 
-static bool is_method(struct str s)
+static bool is_http_method(struct str s)
 {
     return str_among(s, "GET HEAD POST PUT PATCH DELETE OPTIONS *");
 }
 
 static void read_methods(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
 {
-    o->methods = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_method) : NULL;
+    o->methods = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_http_method) : NULL;
     if (o->methods == NULL) {
         trigger_doc_add_problem(
             d, "methods",
@@ -84,7 +84,7 @@ static void read_methods(struct trigger_doc *d, const struct json *v, struct tri
 }
 
 /* Accepts an origin only in the form in which browsers send it, because no other would match. */
-static bool is_origin(struct str s)
+static bool is_valid_origin(struct str s)
 {
     const ptrdiff_t colon = str_find(s, ':');
 
@@ -105,7 +105,7 @@ static bool is_origin(struct str s)
 static void read_origins(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
 {
     o->new_member = "origins";
-    o->origins = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_origin) : NULL;
+    o->origins = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_valid_origin) : NULL;
     if (o->origins == NULL) {
         trigger_doc_add_problem(d, "origins",
                                 "must be a list of 1 to %d strings: \"https://example.org\" (lower "
@@ -334,7 +334,7 @@ struct str trigger_payload(const struct trigger *t)
     return o != NULL && o->payload != NULL ? str_of(o->payload) : (struct str){ 0 };
 }
 
-uint64_t trigger_reply_ms(const struct trigger *t)
+uint64_t trigger_get_reply_wait_ms(const struct trigger *t)
 {
     const struct trigger_options *o = t->options;
 
@@ -349,7 +349,7 @@ const char *trigger_list_methods(const struct trigger *t)
     return t->options != NULL && t->options->methods != NULL ? t->options->methods : "POST";
 }
 
-bool trigger_takes_method(const struct trigger *t, struct str method)
+bool trigger_accepts_method(const struct trigger *t, struct str method)
 {
     return str_matches(method, str_of(trigger_list_methods(t)));
 }

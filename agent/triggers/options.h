@@ -48,12 +48,12 @@ void trigger_run_env(const struct trigger *t, struct json_w *w);
 
 /* Returns how long a web hook's sender waits for the run's output as the response; 0 if the hook
  * does not reply with output. */
-uint64_t trigger_reply_ms(const struct trigger *t);
+uint64_t trigger_get_reply_wait_ms(const struct trigger *t);
 
 /* Returns the methods that a web hook accepts, separated by spaces. */
 const char *trigger_list_methods(const struct trigger *t);
 /* Does a web hook start runs for requests of this method? */
-bool trigger_takes_method(const struct trigger *t, struct str method);
+bool trigger_accepts_method(const struct trigger *t, struct str method);
 bool trigger_is_function_url(const struct trigger *t);
 
 /* Returns the "payload" option for the trigger's runs; empty if it is not set. */

@@ -114,7 +114,7 @@ const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
 /* Returns the schedule's tally, with the times of a pause that no firing has followed yet. */
 struct trigger_tally trigger_plan_count(struct trigger_plan *p, struct str job, struct str id);
 /* Returns when a schedule was created, or 0 if that is unknown. */
-int64_t trigger_plan_created_us(const struct trigger_plan *p, struct str job, struct str id);
+int64_t trigger_plan_get_creation_us(const struct trigger_plan *p, struct str job, struct str id);
 /* Returns the next planned time of a schedule, or 0 if there is none. */
 int64_t trigger_plan_next_us(const struct trigger_plan *p, struct str job, struct str id);
 /* Returns how many firings the schedule's run_times still allows; UINT64_MAX if it has no such
@@ -124,7 +124,7 @@ size_t trigger_plan_len(const struct trigger_plan *p);
 
 /* The idempotency key of a firing: "schedule:<job>:<id>:<planned time in microseconds>". */
 enum { TRIGGER_FIRING_KEY_CAP = 180 };
-char *trigger_firing_key(struct str job, struct str id, int64_t planned_us,
-                         char dst[TRIGGER_FIRING_KEY_CAP]);
+char *trigger_format_firing_key(struct str job, struct str id, int64_t planned_us,
+                                char dst[TRIGGER_FIRING_KEY_CAP]);
 
 #endif

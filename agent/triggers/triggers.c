@@ -19,13 +19,13 @@ static const char *const overlap_names[] = { "allow", "forbid", "replace" };
 static const char *const catch_up_names[] = { "none", "one", "all" };
 static const char *const on_names[] = { "succeeded", "failed", "ended", "missed" };
 
-const char *trigger_after_on_name(enum trigger_after_on v)
+const char *trigger_after_get_outcome_name(enum trigger_after_on v)
 {
     REQUIRE((size_t)v < ARRAY_LEN(on_names));
     return on_names[v];
 }
 
-uint64_t trigger_hash(struct str job, struct str name)
+uint64_t trigger_hash_schedule_name(struct str job, struct str name)
 {
     /* The hash's seeds are constants, so that every node and every release gets the same value. */
     uint64_t h = map_hash(0x7472696767657273, 0x6a6f626e616d6573, job.p, job.n);
@@ -150,7 +150,7 @@ void trigger_doc_read_name(struct trigger_doc *d, const struct json *m, const ch
 {
     struct str s;
 
-    if (!json_str(m, &s) || !trigger_name_ok(s)) {
+    if (!json_str(m, &s) || !trigger_is_valid_name(s)) {
         trigger_doc_add_problem(d, member, "must be letters, digits, '.', '_', '-', at most %d",
                                 TRIGGER_NAME_MAX);
     } else {
@@ -225,7 +225,7 @@ static void read_schedule_member(struct trigger_doc *d, const struct json *m,
         text->every = m;
     } else if (str_eqs(m->key, "time_zone")) {
         trigger_doc_read_text(d, m, "time_zone", x->zone, sizeof x->zone);
-        if (!trigger_zone_name_ok(str_of(x->zone))) {
+        if (!trigger_is_valid_zone_name(str_of(x->zone))) {
             AUTO_BUF struct buf hint = BUF_INIT(256);
             bool is = trigger_hint_zone(str_of(x->zone), &hint);
             trigger_doc_add_problem(d, "time_zone", "is not a time zone's name%s",
@@ -300,10 +300,10 @@ static void read_schedule_expression(struct trigger_doc *d, const struct schedul
                                 "is missing: a schedule needs its times, such as \"0 3 * * *\"");
         return;
     }
-    int rc =
-        ms == 0 && t->every != NULL
-            ? 0
-            : trigger_cron_parse(text, trigger_hash(d->job, str_of(x->name)), &s->cron, &zone, &e);
+    int rc = ms == 0 && t->every != NULL
+                 ? 0
+                 : trigger_cron_parse(text, trigger_hash_schedule_name(d->job, str_of(x->name)),
+                                      &s->cron, &zone, &e);
     if (!record_parse_result(d, member, rc, &e)) {
         return;
     }
@@ -342,7 +342,7 @@ static size_t count_text_bytes(const char *text, const char *before)
     return before != NULL && strcmp(text, before) == 0 ? 0 : strlen(text) + 1;
 }
 
-static const char *text_keep(char **at, const char *text, const char *before)
+static const char *copy_text_to_block(char **at, const char *text, const char *before)
 {
     size_t n = count_text_bytes(text, before);
     char *kept = *at;
@@ -375,9 +375,9 @@ bool trigger_pack_schedules(struct trigger_set *set)
         const struct trigger_draft *x = &drafts[i];
         struct trigger_schedule *s = &packed[i];
         *s = x->s;
-        s->common.name = text_keep(&at, x->name, NULL);
-        s->zone = text_keep(&at, x->zone, i != 0 ? s[-1].zone : NULL);
-        s->text = text_keep(&at, x->text, i != 0 ? s[-1].text : NULL);
+        s->common.name = copy_text_to_block(&at, x->name, NULL);
+        s->zone = copy_text_to_block(&at, x->zone, i != 0 ? s[-1].zone : NULL);
+        s->text = copy_text_to_block(&at, x->text, i != 0 ? s[-1].text : NULL);
     }
     mem_free(set->schedules);
     set->schedules = packed;
@@ -915,7 +915,8 @@ static void read_triggers(struct trigger_doc *d, const struct json *v)
             read_list(d, m, kind, lists[kind]);
         } else {
             (void)str_copy(d->where, sizeof d->where, STR("triggers"));
-            trigger_doc_report_unknown(d, m, best != NULL ? best : trigger_hint_list(m->key));
+            trigger_doc_report_unknown(d, m,
+                                       best != NULL ? best : trigger_suggest_list_name(m->key));
         }
     }
 }
@@ -944,7 +945,7 @@ int trigger_set_parse(const struct trigger_kind *const *kinds, const struct json
     return 0;
 }
 
-struct trigger_set *trigger_set_of(const struct trigger_schedule *schedule)
+struct trigger_set *trigger_make_single_schedule_set(const struct trigger_schedule *schedule)
 {
     struct trigger_set *s = mem_zalloc(sizeof *s);
 

@@ -190,7 +190,7 @@ int trigger_set_parse(const struct trigger_kind *const *kinds, const struct json
                       struct str job, struct trigger_set **ret, struct trigger_problems *problems);
 /* Makes a set of one schedule that belongs to no document. The schedule's strings must outlive the
  * set. Returns NULL when out of memory. */
-struct trigger_set *trigger_set_of(const struct trigger_schedule *schedule);
+struct trigger_set *trigger_make_single_schedule_set(const struct trigger_schedule *schedule);
 struct trigger_set *trigger_set_ref(struct trigger_set *s);   /* returns s */
 struct trigger_set *trigger_set_unref(struct trigger_set *s); /* NULL is fine; returns NULL */
 
@@ -201,9 +201,9 @@ struct trigger *trigger_find(const struct trigger_set *s, size_t kind, struct st
 
 /* The hash of a job's and a schedule's name that seeds `H` in cron expressions. It is the same on
  * every node. */
-uint64_t trigger_hash(struct str job, struct str name);
+uint64_t trigger_hash_schedule_name(struct str job, struct str name);
 
-const char *trigger_after_on_name(enum trigger_after_on v);
+const char *trigger_after_get_outcome_name(enum trigger_after_on v);
 /* Returns a copy of a->when that outlives the document, or NULL when out of memory. */
 struct trigger_when *trigger_after_copy_when(const struct trigger_after *a);
 /* Returns a part of the trigger that release 0.4.0 rejects, such as "each", or NULL. */

@@ -114,7 +114,7 @@ int trigger_get_time(const struct json *v, const char *name, int64_t *ret_us, st
     return 0;
 }
 
-bool trigger_name_ok(struct str name)
+bool trigger_is_valid_name(struct str name)
 {
     if (name.n == 0 || name.n > 63) {
         return false;

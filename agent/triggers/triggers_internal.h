@@ -40,6 +40,6 @@ int trigger_get_choice(const struct json *v, const char *name, const char *const
                        size_t *ret, struct err *e);
 int trigger_get_time(const struct json *v, const char *name, int64_t *ret_us, struct err *e);
 /* A valid name has 1 to 63 letters, digits, '.', '_' or '-', and begins with a letter or digit. */
-bool trigger_name_ok(struct str name);
+bool trigger_is_valid_name(struct str name);
 
 #endif

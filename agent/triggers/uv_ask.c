@@ -33,7 +33,7 @@ static void list_entry(struct node *n, const struct trigger_entry *x, struct jso
             t.item = t.common = trigger_at(x->set, k, i);
             write_trigger_head(&t, w);
             t.kind->list(&t, w);
-            triggers_last_write(&t, w);
+            triggers_write_last_run(&t, w);
             if (t.common->options != NULL) {
                 json_w_key(w, "options");
                 json_w_raw(w, str_of(t.common->options->text));
@@ -83,7 +83,7 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
     }
     json_w_end(&w);
     json_kv_bool(&w, "more", shown < len);
-    json_kv_cstr(&w, "zones", trigger_zone_version());
+    json_kv_cstr(&w, "zones", trigger_get_zone_data_version());
     json_w_end(&w);
     mem_free(sorted);
     query_text(q);
@@ -91,7 +91,7 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
 
 /* ---- helpers for submits ---- */
 
-void triggers_hash(struct str text, uint8_t ret[32])
+void triggers_hash_request(struct str text, uint8_t ret[32])
 {
     struct digest d;
 
@@ -101,8 +101,8 @@ void triggers_hash(struct str text, uint8_t ret[32])
     memcpy(ret, d.b, 32);
 }
 
-void triggers_refuse(struct node *n, enum answer_code code, const char *why, answer_run_fn *fn,
-                     void *arg)
+void triggers_refuse_request(struct node *n, enum answer_code code, const char *why,
+                             answer_run_fn *fn, void *arg)
 {
     struct answer_error error = { .code = code };
 
@@ -161,7 +161,7 @@ void triggers_test(struct node *n, struct str trigger, const struct triggers_inp
     struct err e = { 0 };
     struct json_w w;
 
-    enum answer_code code = triggers_resolve(n, trigger, false, &t, &e);
+    enum answer_code code = triggers_resolve_name(n, trigger, false, &t, &e);
     if (code != ANSWER_OK) {
         query_refuse(q, code, "%s", err_text(&e));
         return;

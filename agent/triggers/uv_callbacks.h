@@ -88,9 +88,10 @@ void callbacks_test_chat(struct node *n, struct str job, answer_text_fn *fn, voi
  * limit is 1 to 1,000. */
 void callbacks_list(struct node *n, struct str job, struct str state, size_t limit,
                     answer_text_fn *fn, void *arg);
-bool callbacks_is_here(const struct node *n, struct str id);
-const char *callbacks_job_of(const struct node *n, struct str id); /* "": unknown id, or no job */
-bool callbacks_is_state_name(struct str state); /* is it "waiting", "delivered", …? */
+bool callbacks_has_delivery(const struct node *n, struct str id);
+const char *callbacks_get_delivery_job(const struct node *n,
+                                       struct str id); /* "": unknown id, or no job */
+bool callbacks_is_state_name(struct str state);        /* is it "waiting", "delivered", …? */
 /* Sends a delivery now, whatever its state, with a fresh count of tries. Responds with the
  * delivery, or with ANSWER_CONFLICT if it is being sent. */
 void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *arg);

@@ -59,7 +59,7 @@ bool triggers_draft_add(struct node *n, struct str name, const struct json *trig
     return is_valid;
 }
 
-void triggers_draft_add_priors(struct node *n, const char *prefix)
+void triggers_draft_add_preceding_jobs(struct node *n, const char *prefix)
 {
     struct triggers *draft = n->triggers;
 

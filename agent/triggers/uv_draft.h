@@ -15,7 +15,7 @@ void triggers_draft_begin(struct node *n);
 bool triggers_draft_add(struct node *n, struct str name, const struct json *triggers);
 /* Adds the registered jobs that the draft's jobs come after, directly or not, as far as their names
  * begin with the prefix. */
-void triggers_draft_add_priors(struct node *n, const char *prefix);
+void triggers_draft_add_preceding_jobs(struct node *n, const char *prefix);
 void triggers_draft_end(struct node *n);
 
 #endif

@@ -96,7 +96,7 @@ void triggers_list_times(struct node *n, struct str trigger, struct str from, st
     struct query *q = query_new(n, fn, arg);
     struct triggers_one t;
     struct err e = { 0 };
-    enum answer_code code = triggers_resolve(n, trigger, false, &t, &e);
+    enum answer_code code = triggers_resolve_name(n, trigger, false, &t, &e);
 
     if (code == ANSWER_OK && write_times(&t, from, to, &q->text, &e) != 0) {
         code = ANSWER_INVALID_OPTIONS;
@@ -126,14 +126,14 @@ void triggers_fire(struct node *n, const struct caller *caller, struct str trigg
 {
     struct triggers_one t;
     struct err e = { 0 };
-    enum answer_code code = triggers_resolve(n, trigger, false, &t, &e);
+    enum answer_code code = triggers_resolve_name(n, trigger, false, &t, &e);
     int64_t planned_us = sys_wall_us();
 
     if (code == ANSWER_OK && at.n != 0 && parse_planned_time(&t, at, &planned_us, &e) != 0) {
         code = ANSWER_INVALID_OPTIONS;
     }
     if (code != ANSWER_OK) {
-        triggers_refuse(n, code, err_text(&e), fn, arg);
+        triggers_refuse_request(n, code, err_text(&e), fn, arg);
         return;
     }
     enum run_trigger run = (enum run_trigger)t.kind->run;

@@ -88,7 +88,8 @@ static void ref_drop(struct trigger_ref *r)
 
 /* Returns how many index entries the job's triggers need: one for each topic filter, reading, event
  * type or preceding job. Unless refs is NULL, also fills them in and links them into the index. */
-static size_t refs_make(struct triggers *t, struct trigger_entry *x, struct trigger_ref *refs)
+static size_t make_index_entries(struct triggers *t, struct trigger_entry *x,
+                                 struct trigger_ref *refs)
 {
     size_t len = 0;
 
@@ -111,7 +112,7 @@ static size_t refs_make(struct triggers *t, struct trigger_entry *x, struct trig
 
 void triggers_index_add(struct triggers *t, struct trigger_entry *x)
 {
-    x->refs_len = refs_make(t, x, NULL);
+    x->refs_len = make_index_entries(t, x, NULL);
     if (x->refs_len == 0) {
         return;
     }
@@ -119,7 +120,7 @@ void triggers_index_add(struct triggers *t, struct trigger_entry *x)
     if (x->refs == NULL) {
         base_out_of_memory("the index of triggers");
     }
-    (void)refs_make(t, x, x->refs);
+    (void)make_index_entries(t, x, x->refs);
 }
 
 void triggers_index_drop(struct trigger_entry *x)
@@ -151,8 +152,8 @@ const struct trigger_set *triggers_find(const struct node *n, struct str job)
     return x != NULL ? x->set : NULL;
 }
 
-enum answer_code triggers_resolve(struct node *n, struct str text, bool whole,
-                                  struct triggers_one *ret, struct err *e)
+enum answer_code triggers_resolve_name(struct node *n, struct str text, bool whole,
+                                       struct triggers_one *ret, struct err *e)
 {
     struct str rest = text;
     struct str job;

@@ -130,7 +130,8 @@ static void add_skips(struct node *n, const struct firing *f, const char *mark)
                              NULL, NULL, NULL);
 }
 
-static bool has_mark(const struct node *n, const struct firing *f, uint32_t node, const char *mark)
+static bool has_skip_mark(const struct node *n, const struct firing *f, uint32_t node,
+                          const char *mark)
 {
     const struct skips s = read_skips(n, f->key, f->created_us, node);
 
@@ -146,9 +147,10 @@ void triggers_count_skipped_step(struct node *n, const struct triggers_follower 
     (void)format_id_key(f.key, step->job, RUN_TRIGGER_AFTER, t);
     (void)snprintf(mark, sizeof mark, "%08x ",
                    (uint32_t)map_hash(0, 0, step->key, strlen(step->key)));
-    bool is_counted = has_mark(n, &f, n->id32, mark);
+    bool is_counted = has_skip_mark(n, &f, n->id32, mark);
     LIST_EACH (l, member_list(n)) {
-        is_counted = is_counted || has_mark(n, &f, LIST_ITEM(l, struct member, link)->id, mark);
+        is_counted =
+            is_counted || has_skip_mark(n, &f, LIST_ITEM(l, struct member, link)->id, mark);
     }
     if (!is_counted) {
         add_skips(n, &f, mark);
@@ -201,7 +203,7 @@ static struct str get_last_run_id(const struct node *n, struct str key)
     return known && str_cmp(row.value, here) > 0 ? row.value : here;
 }
 
-void triggers_last_write(const struct triggers_one *t, struct json_w *w)
+void triggers_write_last_run(const struct triggers_one *t, struct json_w *w)
 {
     char key[KEY_CAP];
     struct str run =

@@ -31,7 +31,7 @@ static struct json_doc *read_row(const struct node *n, struct str key, struct ta
     return doc;
 }
 
-static void publish_run(struct node *n, const struct run *run)
+static void publish_missed_run(struct node *n, const struct run *run)
 {
     AUTO_BUF struct buf value = BUF_INIT(ROW_MAX);
     const struct run_missed missed = run_read_missed(run);
@@ -54,7 +54,7 @@ static void publish_run(struct node *n, const struct run *run)
 
 /* Ends the job's problem if this run, which has succeeded, was a user's answer to it, or came so
  * much later that the problem has been seen. */
-static void end_problem(struct node *n, const struct run *run)
+static void clear_problem_after_success(struct node *n, const struct run *run)
 {
     static const uint8_t no_hash[sizeof run->request_hash];
     struct table_row_view row;
@@ -75,19 +75,19 @@ static void end_problem(struct node *n, const struct run *run)
     }
 }
 
-void triggers_missed_note_end(struct node *n, const struct run *run)
+void triggers_missed_on_run_end(struct node *n, const struct run *run)
 {
     if (n->closing || run->job[0] == '\0' || run->debug != RUN_DEBUG_NONE) {
         return;
     }
     if (run->reason == RUN_REASON_MISSED) {
-        publish_run(n, run);
+        publish_missed_run(n, run);
     } else if (run->state == RUN_SUCCEEDED) {
-        end_problem(n, run);
+        clear_problem_after_success(n, run);
     }
 }
 
-void triggers_missed_list(const struct triggers_one *t, struct json_w *w)
+void triggers_write_last_missed(const struct triggers_one *t, struct json_w *w)
 {
     struct table_row_view row;
     char key[KEY_CAP];

@@ -36,7 +36,7 @@ static void on_change_written(void *arg, int status, const struct run *run, cons
         return;
     }
     if (run != NULL) {
-        runs_outbox_changed(x->node, run, false);
+        runs_replicate_changed_outbox(x->node, run, false);
     }
     (void)scope_end(scope_of(x));
     if (x->fn != NULL) {

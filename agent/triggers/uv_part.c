@@ -54,7 +54,7 @@ static void store_end(struct node *n, struct scope *scope, const struct run *run
     base_asked(job_store_end_run(n->store, scope, run, entries, len, on_end_stored, x));
 }
 
-static void take_outbox(struct node *n, const struct run *run)
+static void load_run_outbox(struct node *n, const struct run *run)
 {
     pipelines_track_run(n, run);
     triggers_after_load_outbox(n, run, true);
@@ -65,7 +65,7 @@ static void on_forgotten_run_read(void *arg, int status, const struct run *run,
                                   const struct job *spec)
 {
     if (status == 0) {
-        take_outbox(arg, run);
+        load_run_outbox(arg, run);
     }
 }
 
@@ -90,11 +90,11 @@ static bool replace_pipeline(struct node *n, struct ulid run)
 }
 
 static const struct runs_above above = {
-    .restart_step = triggers_after_restart,
+    .restart_step = triggers_after_restart_step,
     .replace_pipeline = replace_pipeline,
     .store_end = store_end,
     .add_callback = callbacks_add,
-    .is_output_taken = triggers_after_takes_output,
+    .is_output_taken = triggers_has_follower_reading_output,
 };
 
 static int start_triggers(struct node *n, struct err *e)
@@ -151,7 +151,7 @@ const struct node_part triggers_part = {
     .run_let_go = triggers_forget_run,
     .run_deleted = triggers_deliveries_delete,
     .adopted = on_run_adopted,
-    .next_firing = triggers_next_firing,
+    .next_firing = triggers_find_next_firing,
     .drained = triggers_close,
     .close = close_triggers,
     .release = triggers_free,
@@ -178,7 +178,7 @@ const struct node_part callbacks_part = {
     .job = on_job_applied,
     .check = callbacks_check,
     .run_let_go = forget_run,
-    .adopted = take_outbox,
+    .adopted = load_run_outbox,
     .close = callbacks_close,
     .release = callbacks_free,
 };

@@ -147,7 +147,7 @@ void triggers_pause(struct node *n, const struct caller *caller, struct str trig
     char key[KEY_CAP];
     struct err e = { 0 };
 
-    enum answer_code code = triggers_resolve(n, trigger, true, &t, &e);
+    enum answer_code code = triggers_resolve_name(n, trigger, true, &t, &e);
     if (code != ANSWER_OK) {
         query_refuse(q, code, "%s", err_text(&e));
         return;

@@ -25,7 +25,7 @@ struct triggers_due {
 struct triggers_planner_ops {
     /* Writes the key of the row of a schedule's tally. */
     struct str (*format_key)(char dst[TABLE_KEY_MAX + 1], struct str job, struct str id);
-    /* Calls triggers_due_submit(), triggers_due_end() or runs_firing_postpone(). */
+    /* Calls triggers_submit_due_run(), triggers_finish_due_firing() or runs_firing_postpone(). */
     void (*submit)(struct triggers_due *due, const struct trigger_schedule *s);
     /* The rest may be NULL. Returns the job to start, if the plan knows it by another name. */
     const char *(*find_job)(void *arg, const char *planned_job);
@@ -55,22 +55,22 @@ int triggers_planner_set_job(struct triggers_planner *p, struct str job, struct 
 /* Reads a schedule's row again, because it has changed. */
 void triggers_planner_merge_row(struct triggers_planner *p, struct str job, struct str id);
 /* Like trigger_plan_count(), at the current time. */
-struct trigger_tally triggers_planner_count(struct triggers_planner *p, struct str job,
-                                            struct str id);
+struct trigger_tally triggers_planner_compute_tally(struct triggers_planner *p, struct str job,
+                                                    struct str id);
 
 struct triggers_tally_row {
     struct trigger_tally tally;
     int64_t fired_us, written_us;
 };
 /* Returns a schedule's row; all zero if there is none. */
-struct triggers_tally_row triggers_planner_read(const struct triggers_planner *p, struct str job,
-                                                struct str id);
-int triggers_planner_write(struct triggers_planner *p, struct str job, struct str id,
-                           const struct trigger_tally *tally, struct err *e);
+struct triggers_tally_row triggers_planner_read_tally(const struct triggers_planner *p,
+                                                      struct str job, struct str id);
+int triggers_planner_write_tally(struct triggers_planner *p, struct str job, struct str id,
+                                 const struct trigger_tally *tally, struct err *e);
 
 /* Submits the run with this idempotency key, these options and this payload. */
-void triggers_due_submit(struct triggers_due *due, const char *key, struct str options,
-                         struct str payload);
-void triggers_due_end(struct triggers_due *due, enum trigger_outcome outcome);
+void triggers_submit_due_run(struct triggers_due *due, const char *key, struct str options,
+                             struct str payload);
+void triggers_finish_due_firing(struct triggers_due *due, enum trigger_outcome outcome);
 
 #endif

@@ -12,7 +12,7 @@ void triggers_report_missed(struct node *n, const struct problem_sink *sink);
 /* Reports the `after` triggers that name a job which does not exist. */
 void triggers_report_unknown_jobs(struct node *n, const struct problem_sink *sink);
 /* Reports the jobs that this node has not started because they come after each other. */
-void triggers_report_circles(struct node *n, const struct problem_sink *sink);
+void triggers_report_cycles(struct node *n, const struct problem_sink *sink);
 /* Reports the sensors that this node knows cannot fire. */
 void triggers_report_sensors(struct node *n, const struct problem_sink *sink);
 /* Reports each receiver that has not accepted this node's newest call-back of a job. */

@@ -112,7 +112,8 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
 }
 
 /* Checks that all members understand the triggers. */
-static int check_level(const struct node *n, const struct trigger_set *set, struct err *e)
+static int check_members_support_triggers(const struct node *n, const struct trigger_set *set,
+                                          struct err *e)
 {
     for (size_t i = 0; i < set->after_len; i++) {
         const struct job_level needed = { PROTOCOL_0_5,
@@ -136,8 +137,8 @@ static int check_level(const struct node *n, const struct trigger_set *set, stru
 }
 
 /* Checks that the run overrides in the trigger options would be accepted at submit. */
-static int check_runs(struct node *n, const struct job *job, const struct trigger_set *set,
-                      struct job_problems *problems)
+static int check_run_overrides(struct node *n, const struct job *job, const struct trigger_set *set,
+                               struct job_problems *problems)
 {
     struct job_problems *found = mem_zalloc(sizeof *found);
     int rc = found == NULL ? -ENOMEM : 0;
@@ -174,7 +175,7 @@ int triggers_check(struct node *n, struct job *job, struct job_problems *problem
     int rc = found == NULL ? -ENOMEM : triggers_normalize_schedules(job);
     rc = rc == 0 ? parse_trigger_set(job, &set, found) : rc;
     rc = rc == 0 ? parse_trigger_options(job, set, found) : rc;
-    rc = rc == 0 ? check_runs(n, job, set, problems) : rc;
+    rc = rc == 0 ? check_run_overrides(n, job, set, problems) : rc;
     for (size_t i = 0; rc == -EINVAL && i < found->n; i++) {
         job_problem_add(problems, found->items[i].field, found->items[i].detail);
     }
@@ -185,7 +186,9 @@ int triggers_check(struct node *n, struct job *job, struct job_problems *problem
     }
     if (rc == 0 || rc == -EINVAL) {
         rc = job_problems_say(problems, e);
-        rc = rc == 0 && set != NULL && job->revision == 0 ? check_level(n, set, e) : rc;
+        rc = rc == 0 && set != NULL && job->revision == 0
+                 ? check_members_support_triggers(n, set, e)
+                 : rc;
     } else {
         rc = err_set(e, rc, "triggers");
     }
@@ -213,8 +216,8 @@ static bool has_key(const struct trigger_set *set, size_t kind, const char *key)
 }
 
 /* Removes the rows that all kinds have, for the triggers of one kind that `now` lacks. */
-static void drop_removed(struct node *n, const struct trigger_entry *before,
-                         const struct trigger_set *now, size_t kind)
+static void drop_rows_of_removed_triggers(struct node *n, const struct trigger_entry *before,
+                                          const struct trigger_set *now, size_t kind)
 {
     struct triggers_one t = { .node = n, .job = before, .kind = triggers_kinds[kind] };
 
@@ -237,7 +240,7 @@ static void notify_job_changed(struct node *n, const struct trigger_entry *befor
 {
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         if (before != NULL && now != NULL) {
-            drop_removed(n, before, now->set, k);
+            drop_rows_of_removed_triggers(n, before, now->set, k);
         }
         if (now != NULL) {
             triggers_pause_apply(n, now, k, INT64_MIN);
@@ -250,7 +253,7 @@ static void notify_job_changed(struct node *n, const struct trigger_entry *befor
 
 /* Removes a job's entry from the map and the index, without notifying the kinds. Returns NULL if
  * there is no entry. */
-static struct trigger_entry *entry_take(struct triggers *t, struct str name)
+static struct trigger_entry *detach_job_entry(struct triggers *t, struct str name)
 {
     struct trigger_entry *x = map_remove(&t->jobs, name);
 
@@ -292,7 +295,7 @@ void triggers_update_job(struct node *n, const struct job *job)
         return;
     }
     struct trigger_entry *now = entry_new(job);
-    struct trigger_entry *before = entry_take(t, str_of(job->name));
+    struct trigger_entry *before = detach_job_entry(t, str_of(job->name));
     if (now != NULL && map_add(&t->jobs, str_of(now->name), now) != 0) {
         log_error("job '%s': there are too many jobs with triggers", job->name);
         entry_free(now);
@@ -312,7 +315,7 @@ void triggers_update_job(struct node *n, const struct job *job)
 
 void triggers_drop(struct node *n, struct str name)
 {
-    struct trigger_entry *before = entry_take(n->triggers, name);
+    struct trigger_entry *before = detach_job_entry(n->triggers, name);
 
     if (before != NULL) {
         triggers_pause_drop(n, name);
@@ -326,7 +329,7 @@ void triggers_drop(struct node *n, struct str name)
 void triggers_on_run_end(struct node *n, const struct run *run)
 {
     triggers_schedule_on_run_end(n, run->id, run);
-    triggers_missed_note_end(n, run);
+    triggers_missed_on_run_end(n, run);
 }
 
 static void on_pause_row(void *arg, const struct table_row_view *row,

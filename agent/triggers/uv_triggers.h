@@ -73,12 +73,13 @@ uint64_t triggers_count_firings(const struct node *n, const char *job, const cha
  * job need not exist yet. */
 int triggers_restore_firings(struct node *n, const char *job, const char *schedule, uint64_t count,
                              struct err *e);
-/* triggers_refused_next() iterates over the active schedules whose last run was refused; start with
- * *pos = 0. The texts are valid until the next event of the loop. */
+/* triggers_next_schedule_refusal() iterates over the active schedules whose last run was refused;
+ * start with *pos = 0. The texts are valid until the next event of the loop. */
 struct triggers_refused {
     struct str job, schedule, reason;
 };
-bool triggers_refused_next(const struct node *n, size_t *pos, struct triggers_refused *ret);
+bool triggers_next_schedule_refusal(const struct node *n, size_t *pos,
+                                    struct triggers_refused *ret);
 /* Writes the MQTT metrics; nothing if no broker is configured. */
 void triggers_write_sensor_metrics(struct node *n, struct buf *out);
 /* Is the connection to the MQTT broker down for any topic filter that this node owns? */
@@ -87,8 +88,8 @@ bool triggers_sensors_have_outage(const struct node *n);
 bool triggers_sensors_have_broker(const struct node *n);
 /* Can this node take the measurement that a sensor names, such as "load1"? */
 bool triggers_sensors_have_reading(struct node *n, const char *name);
-void triggers_next_firing(struct node *n, const char *job,
-                          int64_t *at_us); /* see struct node_part */
+void triggers_find_next_firing(struct node *n, const char *job,
+                               int64_t *at_us); /* see struct node_part */
 /* Appends a warning if the job's i-th schedule is probably a mistake: it runs far too often, or
  * never. */
 void triggers_write_schedule_warning(struct node *n, struct str job, size_t i, struct buf *out);
@@ -123,7 +124,7 @@ struct triggers_hook_rules {
 struct triggers_hook_rules triggers_hook_find_rules(const struct node *n,
                                                     const struct triggers_hook_call *call);
 /* Records the refusal of a call whose body was too large to be read. */
-void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *call);
+void triggers_record_oversized_hook(struct node *n, const struct triggers_hook_call *call);
 /* Does the hook exist, and is the token its secret? For handshakes that have no signature. */
 bool triggers_verify_hook_token(struct node *n, struct str job, struct str hook, struct str token);
 /* Returns the name of the hook's secret, or "" if the hook has none or does not exist. */

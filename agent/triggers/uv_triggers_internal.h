@@ -112,8 +112,8 @@ struct triggers_one {
 /* Looks up "job", "job/name" or "job/kind/name". A job's name alone means all of its triggers if
  * `whole` is set, and otherwise its only trigger. Fails with ANSWER_UNKNOWN_TRIGGER,
  * ANSWER_AMBIGUOUS or ANSWER_STARTING, and a message in e. */
-enum answer_code triggers_resolve(struct node *n, struct str text, bool whole,
-                                  struct triggers_one *ret, struct err *e);
+enum answer_code triggers_resolve_name(struct node *n, struct str text, bool whole,
+                                       struct triggers_one *ret, struct err *e);
 
 /* Returns what keys the pause and the last run of a trigger whose runs have this enum run_trigger.
  * That is its id, or for `after` the name that it had before any edit changed the order of its
@@ -143,10 +143,10 @@ void triggers_pause_drop(struct node *n, struct str job);
 /* -- uv_ask.c -- */
 
 /* Computes runs_submit_args.request_hash, by which a repeated submit is recognised. */
-void triggers_hash(struct str text, uint8_t ret[32]);
+void triggers_hash_request(struct str text, uint8_t ret[32]);
 /* Calls fn with an error instead of a run. */
-void triggers_refuse(struct node *n, enum answer_code code, const char *why, answer_run_fn *fn,
-                     void *arg);
+void triggers_refuse_request(struct node *n, enum answer_code code, const char *why,
+                             answer_run_fn *fn, void *arg);
 
 /* Writes the result of a test: whether the trigger would fire, and why or why not. */
 void triggers_write_verdict(struct json_w *w, const struct triggers_one *t, bool would,
@@ -225,7 +225,8 @@ size_t triggers_after_make_entries(struct node *n, const struct run *run,
  * earlier: an earlier agent process or another node may have done part of this work. */
 void triggers_after_load_outbox(struct node *n, const struct run *run, bool earlier);
 /* See runs_above.restart_step. */
-void triggers_after_restart(struct node *n, const struct run *step, answer_run_fn *fn, void *arg);
+void triggers_after_restart_step(struct node *n, const struct run *step, answer_run_fn *fn,
+                                 void *arg);
 void triggers_after_list(const struct triggers_one *t, struct json_w *w);
 void triggers_after_test(const struct triggers_one *t, const struct triggers_input *in,
                          struct json_w *w);
@@ -235,11 +236,11 @@ void triggers_schedule_release_pipeline(struct node *n, struct ulid root);
 /* Does the `overlap` of this run's schedule apply to the run's pipeline? */
 bool triggers_schedule_covers_pipeline(const struct node *n, struct ulid run);
 /* See runs_above.is_output_taken. */
-bool triggers_after_takes_output(const struct node *n, const char *job, bool files);
+bool triggers_has_follower_reading_output(const struct node *n, const char *job, bool files);
 /* Writes a row of a fan-in (an `after` trigger that waits for several jobs). Fan-in jobs queued
  * from now on start only when the row is durable: otherwise, after a power cut, the runs that
  * started such a job could be counted again for its next start. */
-int triggers_after_write(struct node *n, struct str key, struct str value, struct err *e);
+int triggers_write_fan_in_row(struct node *n, struct str key, struct str value, struct err *e);
 
 /* -- uv_fan.c --
  * A "fan-in" is an `after` trigger that waits for several jobs. In each "round" it counts one ended
@@ -259,8 +260,8 @@ struct triggers_follower {
 };
 /* Fills in f->key, job, place and prior for the trigger of x with that `place`. The
  * caller has set run, attempt, user_retries and end. */
-void triggers_follower_name(const struct trigger_entry *x, size_t place, const char *prior,
-                            struct triggers_follower *f);
+void triggers_fill_follower_identity(const struct trigger_entry *x, size_t place, const char *prior,
+                                     struct triggers_follower *f);
 
 enum triggers_fan_verdict {
     TRIGGERS_FAN_COUNTED, /* the run is counted; other jobs have yet to end */
@@ -300,16 +301,17 @@ void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t pla
 
 /* -- uv_refused.c -- */
 /* Publishes why the run of the schedule with this id was refused. NULL removes the reason. */
-void triggers_refused_note(struct node *n, const char *job, const char *id, const char *why);
+void triggers_publish_schedule_refusal(struct node *n, const char *job, const char *id,
+                                       const char *why);
 /* Writes a schedule's "problem" member for a list, if its last run was refused. */
-void triggers_refused_list(const struct triggers_one *t, struct json_w *w);
+void triggers_write_schedule_refusal(const struct triggers_one *t, struct json_w *w);
 /* Does the schedule exist and have a next firing (so it is not paused)? Defined in uv_schedules.c.
  */
 bool triggers_schedule_is_active(const struct node *n, struct str job, struct str schedule);
 
 /* -- uv_last.c -- */
 /* Writes a trigger's "last" member for a list, if it has started a run. */
-void triggers_last_write(const struct triggers_one *t, struct json_w *w);
+void triggers_write_last_run(const struct triggers_one *t, struct json_w *w);
 /* Returns when the trigger last started a run; 0: never. */
 int64_t triggers_get_last_us(const struct triggers_one *t);
 /* Counts a firing of a sensor that the user has asked to skip. */
@@ -323,9 +325,9 @@ void triggers_last_drop(const struct triggers_one *t);
 void triggers_drop_skips(const struct triggers_one *t);
 
 /* -- uv_missed.c -- */
-void triggers_missed_note_end(struct node *n, const struct run *run);
+void triggers_missed_on_run_end(struct node *n, const struct run *run);
 /* Writes a schedule's "last_missed" member for a list, if it has had a missed run. */
-void triggers_missed_list(const struct triggers_one *t, struct json_w *w);
+void triggers_write_last_missed(const struct triggers_one *t, struct json_w *w);
 void triggers_missed_drop(struct node *n, const char *job, const char *id);
 
 #endif

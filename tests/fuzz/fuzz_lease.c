@@ -27,10 +27,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         const struct str message = cur_bytes(&c, cur_le16(&c));
         lease_tick(l, now_ms);
         buf_reset(&answer);
-        (void)lease_receive(l, 2, message, &answer);
+        (void)lease_receive_report(l, 2, message, &answer);
         for (int i = 0; i < 8 && lease_next_report(l, &to, &report); i++) {
             buf_reset(&answer);
-            if (to == 1 && lease_receive(l, 1, buf_str(&report), &answer) != 0) {
+            if (to == 1 && lease_receive_report(l, 1, buf_str(&report), &answer) != 0) {
                 abort();
             }
             lease_handle_answer(l, to, to == 1 ? buf_str(&answer) : message);

@@ -30,7 +30,7 @@ static bool is_active(struct virtual_host *h)
 {
     struct virtual_host *was = virtual_be(h);
     const bool active = virtual_node_is_ready(h) && h->hung_until_us <= virtual_now_us() &&
-                        fitness_of_node(h->node) == FITNESS_ACTIVE;
+                        fitness_get_own_state(h->node) == FITNESS_ACTIVE;
 
     (void)virtual_be(was);
     return active;
@@ -509,7 +509,7 @@ void firing_end_fault(void)
 bool firing_has_recovered(void)
 {
     for (struct virtual_host *h = virtual_hosts; h < virtual_hosts + virtual_hosts_len; h++) {
-        if (!is_active(h) || roster_size(h->node) != virtual_hosts_len) {
+        if (!is_active(h) || roster_count_replica_nodes(h->node) != virtual_hosts_len) {
             return false;
         }
         for (uint32_t i = 0; i < virtual_hosts_len; i++) {

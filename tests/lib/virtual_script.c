@@ -108,7 +108,7 @@ void script_begin(const struct script_cluster *opt)
     }
     for (size_t i = 0; i < opt->nodes; i++) {
         const struct node *n = virtual_hosts[i].node;
-        SCRIPT_AWAIT(runs_failover_knows_members(n) && roster_size(n) == opt->nodes);
+        SCRIPT_AWAIT(runs_failover_knows_members(n) && roster_count_replica_nodes(n) == opt->nodes);
     }
 }
 
@@ -152,7 +152,7 @@ void script_take_over(size_t host, struct ulid id)
 {
     struct virtual_host *was = virtual_be(&virtual_hosts[host]);
 
-    runs_failover_take_id(virtual_hosts[host].node, id);
+    runs_failover_adopt_by_id(virtual_hosts[host].node, id);
     (void)virtual_be(was);
     SCRIPT_AWAIT(script_owns_run(host, id));
 }

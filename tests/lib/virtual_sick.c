@@ -37,7 +37,7 @@ static void check_healthy_nodes(void)
     for (struct virtual_host *h = virtual_hosts; h < virtual_hosts + virtual_hosts_len; h++) {
         struct virtual_host *was = virtual_be(h);
         if (virtual_node_is_ready(h) && (faulty_hosts >> h->i & 1) == 0 &&
-            fitness_is_unfit(fitness_of_node(h->node))) {
+            fitness_is_unfit(fitness_get_own_state(h->node))) {
             virtual_check(false, "%s is healthy, but unfit: %s", h->name,
                           fitness_explain(h->node, text));
         }
@@ -48,7 +48,8 @@ static void check_healthy_nodes(void)
 static bool is_active(struct virtual_host *h)
 {
     struct virtual_host *was = virtual_be(h);
-    const bool active = virtual_node_is_ready(h) && fitness_of_node(h->node) == FITNESS_ACTIVE;
+    const bool active =
+        virtual_node_is_ready(h) && fitness_get_own_state(h->node) == FITNESS_ACTIVE;
 
     (void)virtual_be(was);
     return active;
@@ -122,7 +123,7 @@ static void await_revision(void)
 static void await_cluster(void)
 {
     for (struct virtual_host *h = virtual_hosts; h < virtual_hosts + virtual_hosts_len; h++) {
-        SCRIPT_AWAIT(is_active(h) && roster_size(h->node) == virtual_hosts_len);
+        SCRIPT_AWAIT(is_active(h) && roster_count_replica_nodes(h->node) == virtual_hosts_len);
         for (uint32_t i = 0; i < virtual_hosts_len; i++) {
             SCRIPT_AWAIT(virtual_node_sees(h, &virtual_hosts[i]));
         }

@@ -26,12 +26,12 @@ void cluster_keyring_status_write(const struct node *n, struct json_w *w)
     fail();
 }
 
-enum fitness fitness_of_node(const struct node *n)
+enum fitness fitness_get_own_state(const struct node *n)
 {
     return FITNESS_ACTIVE;
 }
 
-enum fitness fitness_fault_of_node(const struct node *n)
+enum fitness fitness_get_own_fault(const struct node *n)
 {
     return FITNESS_ACTIVE;
 }
@@ -41,7 +41,7 @@ const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP])
     return "";
 }
 
-uint64_t fitness_since_ms(const struct node *n)
+uint64_t fitness_get_state_start_ms(const struct node *n)
 {
     return 0;
 }

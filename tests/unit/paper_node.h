@@ -365,8 +365,8 @@ bool executor_remote_attempt(struct node *n, struct ulid run, struct run *ret)
     return false; /* it executes no other node's runs */
 }
 
-int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
-                 struct err *e)
+int runs_write_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
+                       struct err *e)
 {
     return err_say(e, -EINVAL, "this node has no history");
 }
@@ -393,7 +393,7 @@ void learn_profiles_json(struct node *node, struct str wanted, bool classes, str
     json_w_end(w);
 }
 
-int runs_history_peak(struct node *node, double *ret)
+int runs_get_peak_hour_load(struct node *node, double *ret)
 {
     *ret = 0;
     return 0;
@@ -478,7 +478,7 @@ enum answer_code runs_check_admission(struct node *node, uint64_t payload_bytes,
 
 #include "tests/unit/paper_hooks.h"
 
-void triggers_hook_too_large(struct node *node, const struct triggers_hook_call *call)
+void triggers_record_oversized_hook(struct node *node, const struct triggers_hook_call *call)
 {
     keep(paper_of(node)->name, sizeof(paper_of(node)->name), call->job);
 }
@@ -652,7 +652,7 @@ void callbacks_list(struct node *node, struct str job, struct str state, size_t 
     text_pend(n, "{\"callbacks\":[],\"more\":false}", fn, arg);
 }
 
-bool callbacks_is_here(const struct node *node, struct str id)
+bool callbacks_has_delivery(const struct node *node, struct str id)
 {
     return id.n != 0;
 }
@@ -701,7 +701,7 @@ static void (*paper_tokens_changed)(void *arg);
 static void *paper_tokens_arg;
 static int paper_token_refusal; /* of the next write */
 
-void cluster_token_each(const struct node *node, cluster_token_fn *fn, void *arg)
+void cluster_visit_tokens(const struct node *node, cluster_token_fn *fn, void *arg)
 {
     for (size_t i = 0; i < ARRAY_LEN(paper_tokens); i++) {
         if (paper_tokens[i].name[0] != '\0') {
@@ -854,7 +854,8 @@ void node_peer_asks(struct node *node, enum node_ask ask, struct str from, struc
               arg);
 }
 
-bool runs_is_elsewhere(struct node *node, struct ulid id, uint32_t attempt, char dst[RUN_NODE_CAP])
+bool runs_is_attempt_on_other_node(struct node *node, struct ulid id, uint32_t attempt,
+                                   char dst[RUN_NODE_CAP])
 {
     struct paper *n = paper_of(node);
     keep(dst, RUN_NODE_CAP, STR("other"));
@@ -886,7 +887,7 @@ void runs_find_node_of_run(struct node *node, struct ulid id, bool far, answer_t
     fn(arg, NULL, STR(""));
 }
 
-bool runs_entry_node(struct node *node, struct ulid id, char dst[RUN_NODE_CAP])
+bool runs_get_entry_node_name(struct node *node, struct ulid id, char dst[RUN_NODE_CAP])
 {
     struct paper *n = paper_of(node);
     keep(dst, RUN_NODE_CAP, STR("other"));

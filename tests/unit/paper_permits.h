@@ -27,10 +27,10 @@ static inline void permits_take(struct lease *l, const struct job_effect *fx,
     };
 
     if (fx->permit == JOB_PERMIT_ASK) {
-        assert_int_equal(lease_ask(l, &use, fx->rank, fx->yields ? LEASE_YIELDS : 0), 0);
+        assert_int_equal(lease_request_permit(l, &use, fx->rank, fx->yields ? LEASE_YIELDS : 0), 0);
     } else if (fx->permit == JOB_PERMIT_HOLD || fx->permit == JOB_PERMIT_STARTED) {
-        assert_int_equal(lease_hold(l, &use), 0);
-        assert_int_equal(fx->permit == JOB_PERMIT_STARTED ? lease_started(l, &use, 0) : 0, 0);
+        assert_int_equal(lease_hold_permit(l, &use), 0);
+        assert_int_equal(fx->permit == JOB_PERMIT_STARTED ? lease_record_start(l, &use, 0) : 0, 0);
     } else {
         lease_release(l, use.id, fx->permit == JOB_PERMIT_ENDED);
     }
@@ -57,10 +57,10 @@ static inline bool permits_next(struct lease *l, uint64_t now_ms, struct job_eve
 
     lease_tick(l, now_ms);
     for (; lease_next_report(l, &to, &report); buf_reset(&report), buf_reset(&answer)) {
-        assert_int_equal(lease_receive(l, to, buf_str(&report), &answer), 0);
+        assert_int_equal(lease_receive_report(l, to, buf_str(&report), &answer), 0);
         lease_handle_answer(l, to, buf_str(&answer));
     }
-    if (!lease_next_news(l, &id, &verdict)) {
+    if (!lease_pop_changed_verdict(l, &id, &verdict)) {
         return false;
     }
     *ret = (struct job_event){

@@ -16,7 +16,7 @@ void roster_set_state(struct node *node, enum roster_state s)
     paper_roster_state = s;
 }
 
-bool roster_keeps_drain(const struct node *node)
+bool roster_is_drain_persistent(const struct node *node)
 {
     return paper_roster_state == ROSTER_DRAINING;
 }
@@ -31,7 +31,7 @@ const char *roster_describe_identity_problem(enum roster_doubt doubt)
     return "";
 }
 
-bool roster_next_absent(const struct node *node, size_t *pos, struct roster_absent *ret)
+bool roster_next_absent_node(const struct node *node, size_t *pos, struct roster_absent *ret)
 {
     return false;
 }

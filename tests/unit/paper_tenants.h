@@ -27,7 +27,7 @@ int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *
     return 0;
 }
 
-void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w)
+void runs_write_quotas_json(const struct node *n, const char *prefix, struct json_w *w)
 {
     json_w_raw(w, STR("[]"));
 }
@@ -43,7 +43,7 @@ void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, v
     text_pend(paper_of(n), "{}", fn, arg);
 }
 
-const char *callbacks_job_of(const struct node *n, struct str id)
+const char *callbacks_get_delivery_job(const struct node *n, struct str id)
 {
     return "";
 }

@@ -20,7 +20,7 @@ static void start_node(size_t awaited)
 static enum fitness step_after(uint64_t ms)
 {
     in.now_ms += ms;
-    (void)fitness_step(&core, &in);
+    (void)fitness_advance_state(&core, &in);
     in.was_away = false;
     return core.state;
 }

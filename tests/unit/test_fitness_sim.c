@@ -8,7 +8,7 @@
 
 static enum fitness read_state(size_t host)
 {
-    return fitness_of_node(virtual_hosts[host].node);
+    return fitness_get_own_state(virtual_hosts[host].node);
 }
 
 static void restart_beside_wrong_clock(uint32_t nodes)
@@ -178,7 +178,7 @@ SCENARIO(a_refused_member_returns_although_dead_members_had_all_probes)
         m.alive = m.is_cut_off = false;
         member_set(n, &m);
     }
-    member_note_tls_refusal(n, STR("n2"), "its certificate has ended");
+    member_hide_after_tls_refusal(n, STR("n2"), "its certificate has ended");
     (void)virtual_be(was);
     SCRIPT_AWAIT(!member_find(n, STR("n2"))->hidden);
     virtual_cluster_stop();

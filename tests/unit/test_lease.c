@@ -56,7 +56,7 @@ static void ask(size_t run)
 {
     const struct lease_use use = use_of(run);
 
-    assert_int_equal(lease_ask(w.nodes[w.runs[run].node], &use, run, 0), 0);
+    assert_int_equal(lease_request_permit(w.nodes[w.runs[run].node], &use, run, 0), 0);
 }
 
 static size_t submit(size_t node, size_t job, uint64_t length_ms)
@@ -87,7 +87,7 @@ static void start(size_t run)
     a->state = RUNNING;
     a->started_ms = w.now_ms;
     a->ends_ms += w.now_ms;
-    assert_int_equal(lease_started(w.nodes[a->node], &use, 0), 0);
+    assert_int_equal(lease_record_start(w.nodes[a->node], &use, 0), 0);
     for (size_t i = 0; i < w.len; i++) {
         recent += w.runs[i].job == a->job && w.runs[i].state >= RUNNING &&
                   w.runs[i].started_ms + limit->period_ms > w.now_ms;
@@ -119,8 +119,8 @@ static void boot(size_t node)
         if (a->node == node && a->state == WAITING) {
             ask(i);
         } else if (a->node == node) {
-            assert_int_equal(a->state == RUNNING ? lease_hold(w.nodes[node], &use) : 0, 0);
-            assert_int_equal(lease_started(w.nodes[node], &use, w.now_ms - a->started_ms), 0);
+            assert_int_equal(a->state == RUNNING ? lease_hold_permit(w.nodes[node], &use) : 0, 0);
+            assert_int_equal(lease_record_start(w.nodes[node], &use, w.now_ms - a->started_ms), 0);
         }
     }
     lease_set_ready(w.nodes[node], true);
@@ -148,7 +148,7 @@ static void carry(size_t from, size_t to)
     }
     if (!c->is_lost) {
         assert_int_equal(
-            lease_receive(w.nodes[to], (uint32_t)from + 1, buf_str(&c->bytes), &answer), 0);
+            lease_receive_report(w.nodes[to], (uint32_t)from + 1, buf_str(&c->bytes), &answer), 0);
         assert_no_miscount(lease_recount(w.nodes[to]));
     }
     buf_reset(&c->bytes);
@@ -178,7 +178,7 @@ static void step_node(size_t node)
     for (size_t other = 0; other < NODES; other++) {
         carry(node, other);
     }
-    while (lease_next_news(l, &id, &verdict)) {
+    while (lease_pop_changed_verdict(l, &id, &verdict)) {
         w.cancels += verdict == LEASE_REPLACED;
         if (verdict == LEASE_GRANTED && id.attempt != 0) {
             start((size_t)ulid_behind((struct ulid){ { 0 } }, id.run));
@@ -342,7 +342,7 @@ TEST(the_oldest_run_goes_first_also_at_a_new_coordinator)
         (void)submit(i * 3 % NODES, 0, 300);
     }
     pass(1000);
-    boot(lease_coordinator(w.nodes[0], &w.jobs[0]) - 1);
+    boot(lease_get_coordinator(w.nodes[0], &w.jobs[0]) - 1);
     pass(30000);
     for (size_t i = 1; i < 20; i++) {
         assert_true(w.runs[i].started_ms > w.runs[i - 1].started_ms);
@@ -354,15 +354,16 @@ SCENARIO(permits_of_a_silent_node_and_of_a_silent_coordinator_wait_for_the_lease
 {
     for (size_t offset = 0; offset < 2; offset++) {
         begin(2, (struct lease_limit){ .concurrency = 1 });
-        const size_t silent = (lease_coordinator(w.nodes[0], &w.jobs[0]) - 1 + offset) % NODES;
+        const size_t silent = (lease_get_coordinator(w.nodes[0], &w.jobs[0]) - 1 + offset) % NODES;
         const size_t first = submit(silent, 0, 3000);
         pass(2000);
         assert_int_equal(w.runs[first].state, RUNNING);
         split(1U << silent);
         const size_t next = submit((silent + 2) % NODES, 0, 100);
         pass(LEASE_MS - NOTICE_MS);
-        assert_int_equal(lease_why(w.nodes[w.runs[next].node], use_of(next).id, "job-0").verdict,
-                         offset == 0 ? LEASE_EARLIER_COORDINATOR : LEASE_CONCURRENCY);
+        assert_int_equal(
+            lease_get_wait_reason(w.nodes[w.runs[next].node], use_of(next).id, "job-0").verdict,
+            offset == 0 ? LEASE_EARLIER_COORDINATOR : LEASE_CONCURRENCY);
         pass(3 * (uint64_t)NOTICE_MS);
         assert_int_equal(w.runs[next].state, ENDED);
         end();
@@ -384,7 +385,7 @@ static void check_wait_for_silent(size_t silent)
 TEST(a_restarted_coordinator_waits_for_a_silent_member_that_has_not_reported)
 {
     begin(2, (struct lease_limit){ .concurrency = 1 });
-    const size_t coordinator = lease_coordinator(w.nodes[0], &w.jobs[0]) - 1;
+    const size_t coordinator = lease_get_coordinator(w.nodes[0], &w.jobs[0]) - 1;
     const size_t member = (coordinator + 1) % NODES;
     (void)submit(member, 0, 8000);
     pass(2000);
@@ -396,7 +397,7 @@ TEST(a_restarted_coordinator_waits_for_a_silent_member_that_has_not_reported)
 TEST(a_report_from_before_the_coordinators_drain_is_not_enough)
 {
     begin(2, (struct lease_limit){ .concurrency = 1 });
-    const size_t coordinator = lease_coordinator(w.nodes[0], &w.jobs[0]) - 1;
+    const size_t coordinator = lease_get_coordinator(w.nodes[0], &w.jobs[0]) - 1;
     const size_t member = (coordinator + 1) % NODES;
     (void)submit(member, 0, 100);
     pass(2000);
@@ -412,7 +413,7 @@ TEST(a_report_from_before_the_coordinators_drain_is_not_enough)
 TEST(a_silent_member_that_has_reported_no_permit_delays_no_run)
 {
     begin(2, (struct lease_limit){ .concurrency = 1 });
-    const size_t coordinator = lease_coordinator(w.nodes[0], &w.jobs[0]) - 1;
+    const size_t coordinator = lease_get_coordinator(w.nodes[0], &w.jobs[0]) - 1;
     (void)submit(coordinator, 0, 100);
     pass(2000);
     split(1U << (coordinator + 1) % NODES);
@@ -425,20 +426,21 @@ TEST(a_silent_member_that_has_reported_no_permit_delays_no_run)
 SCENARIO(a_doubt_ends_when_the_doubted_node_reports)
 {
     begin(3, (struct lease_limit){ .concurrency = 1 });
-    const size_t owner = lease_coordinator(w.nodes[0], &w.jobs[0]) - 1;
+    const size_t owner = lease_get_coordinator(w.nodes[0], &w.jobs[0]) - 1;
     const size_t executor = (owner + 1) % NODES;
     const struct lease_use lost = { { { { 9 } }, 1 }, &w.jobs[0], "", { .runs = 1 }, "" };
 
     split(1U << executor);
-    assert_int_equal(lease_observe(w.nodes[executor], &lost, true), 0);
-    lease_observed_all(w.nodes[executor]);
-    assert_int_equal(lease_doubt(w.nodes[owner], &lost, (uint32_t)executor + 1, 0), 0);
+    assert_int_equal(lease_observe_local_attempt(w.nodes[executor], &lost, true), 0);
+    lease_finish_observations(w.nodes[executor]);
+    assert_int_equal(lease_mark_possibly_running(w.nodes[owner], &lost, (uint32_t)executor + 1, 0),
+                     0);
     const size_t next = submit(owner, 0, 100);
     pass(3000);
     split(0);
     pass(3000);
     assert_int_equal(w.runs[next].state, WAITING); /* the attempt is still there */
-    lease_observed_all(w.nodes[executor]);
+    lease_finish_observations(w.nodes[executor]);
     pass(1000);
     assert_int_equal(w.runs[next].state, ENDED);
     end();
@@ -455,7 +457,8 @@ TEST(attempts_of_one_schedule_take_turns)
     w.schedule = "day";
     const size_t of_other_schedule = submit(2, 0, 100);
     pass(1500);
-    assert_int_equal(lease_why(w.nodes[1], use_of(next).id, "job-0").verdict, LEASE_OVERLAP);
+    assert_int_equal(lease_get_wait_reason(w.nodes[1], use_of(next).id, "job-0").verdict,
+                     LEASE_OVERLAP);
     assert_int_equal(w.runs[of_other_job].state, ENDED);
     assert_int_equal(w.runs[of_other_schedule].state, ENDED);
     pass(4000);
@@ -468,9 +471,9 @@ SCENARIO(an_attempt_that_began_on_two_nodes_counts_twice_in_a_rate)
     begin(6, (struct lease_limit){ .starts = 3, .period_ms = 10000 });
     const struct lease_use twice = { { { { 9 } }, 1 }, &w.jobs[0], "", { .runs = 1 }, "" };
 
-    assert_int_equal(lease_started(w.nodes[0], &twice, 0), 0);
-    assert_int_equal(lease_started_here(w.nodes[1], &twice, 0), 0);
-    assert_int_equal(lease_started_here(w.nodes[2], &twice, 0), 0);
+    assert_int_equal(lease_record_start(w.nodes[0], &twice, 0), 0);
+    assert_int_equal(lease_record_executor_start(w.nodes[1], &twice, 0), 0);
+    assert_int_equal(lease_record_executor_start(w.nodes[2], &twice, 0), 0);
     const size_t third = submit(3, 0, 100);
     const size_t fourth = submit(3, 0, 100);
     pass(9000);
@@ -492,10 +495,10 @@ static struct lease_use make_overlap_use(size_t run)
 /* Makes a node other than the coordinator own an unfinished run, and returns that node. */
 static size_t hold_scheduled_run(void)
 {
-    const size_t owner = lease_coordinator(w.nodes[0], &w.jobs[0]) % NODES;
+    const size_t owner = lease_get_coordinator(w.nodes[0], &w.jobs[0]) % NODES;
     const struct lease_use use = make_overlap_use(0);
 
-    assert_int_equal(lease_hold(w.nodes[owner], &use), 0);
+    assert_int_equal(lease_hold_permit(w.nodes[owner], &use), 0);
     pass(2000);
     return owner;
 }
@@ -504,7 +507,7 @@ static void fire_to_replace(size_t firing)
 {
     const struct lease_use use = make_overlap_use(firing);
 
-    assert_int_equal(lease_ask(w.nodes[0], &use, 0, LEASE_REPLACES), 0);
+    assert_int_equal(lease_request_permit(w.nodes[0], &use, 0, LEASE_REPLACES), 0);
 }
 
 TEST(a_run_is_replaced_although_messages_are_lost)

@@ -10,7 +10,8 @@ static size_t find_coordinator(size_t host)
 {
     const struct lease_job job = { .name = "job" };
 
-    return script_host_of(lease_coordinator(virtual_hosts[host].node->runs->leases->core, &job));
+    return script_host_of(
+        lease_get_coordinator(virtual_hosts[host].node->runs->leases->core, &job));
 }
 
 static void apply_on_host(size_t host, const char *limit)
@@ -73,7 +74,7 @@ SCENARIO(an_attempt_on_an_unreachable_node_keeps_its_permit_for_one_lease)
     }
     struct script_answer answer;
     script_cancel(owner, id, &answer);
-    SCRIPT_AWAIT(fitness_of_node(virtual_hosts[executor].node) == FITNESS_UNREACHABLE);
+    SCRIPT_AWAIT(fitness_get_own_state(virtual_hosts[executor].node) == FITNESS_UNREACHABLE);
     (void)script_accept(owner, "");
     script_pass(55);
     assert_int_equal(script_seen.starts, 1);

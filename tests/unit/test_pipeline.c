@@ -31,7 +31,7 @@ static struct run make_run(const char *job, int number, enum run_state state)
 static void add_run(struct pipeline_view *v, const struct run *run, uint32_t from)
 {
     assert_int_equal(pipeline_add_record(v, run, from), 0);
-    pipeline_judge(v);
+    pipeline_compute_state(v);
 }
 
 static void add_step(struct pipeline_view *v, const char *job, int number, enum run_state state,
@@ -69,9 +69,9 @@ TEST(a_missing_record_is_awaited_and_then_fails_the_pipeline)
 {
     AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);
 
-    assert_int_equal(pipeline_judge_join(&v, &join), PIPELINE_JOIN_UNKNOWN);
+    assert_int_equal(pipeline_compute_join_state(&v, &join), PIPELINE_JOIN_UNKNOWN);
     v.is_exhaustive = true;
-    assert_int_equal(pipeline_judge_join(&v, &join), PIPELINE_JOIN_LOST);
+    assert_int_equal(pipeline_compute_join_state(&v, &join), PIPELINE_JOIN_LOST);
     assert_int_equal(v.outcome, RUN_FAILED);
 }
 
@@ -80,12 +80,12 @@ TEST(only_its_owner_can_say_that_a_branch_is_unfinished)
     AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);
 
     add_step(&v, "c", 2, RUN_RUNNING, OTHER);
-    assert_int_equal(pipeline_judge_join(&v, &join), PIPELINE_JOIN_UNKNOWN);
+    assert_int_equal(pipeline_compute_join_state(&v, &join), PIPELINE_JOIN_UNKNOWN);
     add_step(&v, "c", 2, RUN_QUEUED, OWNER);
-    assert_int_equal(pipeline_judge_join(&v, &join), PIPELINE_JOIN_EARLY);
+    assert_int_equal(pipeline_compute_join_state(&v, &join), PIPELINE_JOIN_EARLY);
     add_step(&v, "c", 2, RUN_SUCCEEDED, OWNER);
     add_step(&v, "c", 2, RUN_RUNNING, OTHER);
-    assert_int_equal(pipeline_judge_join(&v, &join), PIPELINE_JOIN_READY);
+    assert_int_equal(pipeline_compute_join_state(&v, &join), PIPELINE_JOIN_READY);
 }
 
 TEST(an_end_outlasts_deleted_records_and_stale_replicas)
@@ -128,11 +128,11 @@ TEST(too_many_steps_fail_the_pipeline)
         const struct run run = make_run("c", i, RUN_SUCCEEDED);
         assert_int_equal(pipeline_add_record(&v, &run, OWNER), 0);
     }
-    pipeline_judge(&v);
+    pipeline_compute_state(&v);
     assert_int_equal(v.outcome, RUN_SUCCEEDED);
     add_step(&v, "c", PIPELINE_STEPS_MAX, RUN_SUCCEEDED, OWNER);
     assert_int_equal(v.outcome, RUN_FAILED);
-    assert_non_null(strstr(pipeline_explain_lack(&v), "1,000"));
+    assert_non_null(strstr(pipeline_explain_missing_records(&v), "1,000"));
 }
 
 TEST(a_full_outbox_keeps_the_entry_of_its_pipeline)

@@ -120,7 +120,7 @@ static void send_claims(struct world *w)
     char peer[RUN_NODE_CAP];
     struct peer_capacity claim;
 
-    while (runs_core_claim_next(w->node[0]->core, peer, &claim)) {
+    while (runs_core_next_claim_to_send(w->node[0]->core, peer, &claim)) {
         AUTO_BUF struct buf text = BUF_INIT(PEER_MSG_MAX);
         w->messages++;
         peer_capacity_write(&text, &claim);
@@ -187,7 +187,7 @@ static void pass(struct world *w, uint64_t ms)
             }
         }
         for (unsigned n = 0; n < 2; n++) {
-            if (runs_core_deadline_ms(w->node[n]->core) <= now) {
+            if (runs_core_get_deadline_ms(w->node[n]->core) <= now) {
                 step(w, n, (struct runs_event){ .job = { .type = JOB_EV_TICK } });
             }
         }
@@ -318,7 +318,7 @@ TEST_WITH_FIXTURE(a_claim_goes_where_least_is_missing_and_moves_on_when_it_is_no
     for (unsigned s = 0; s < 400; s++, f->now_ms += 1000) {
         runs_case_job(f, (struct job_event){ .type = JOB_EV_CAPACITY });
         runs_case_place(f, id, 900, "b");
-        while (runs_core_claim_next(f->core, peer, &claim)) {
+        while (runs_core_next_claim_to_send(f->core, peer, &claim)) {
             const size_t n = strlen(seen);
             if (claim.lease_ms != 0 && (n == 0 || seen[n - 1] != peer[0]) && n + 1 < sizeof seen) {
                 seen[n] = peer[0];

@@ -64,17 +64,17 @@ TEST(a_missing_node_keeps_its_place_while_the_observer_is_off)
     start_nodes(0, 1);
     pass_seconds(REPAIR_S / 2);
     const struct node *n = virtual_hosts[0].node;
-    const uint64_t version = roster_version(n);
+    const uint64_t version = roster_get_version(n);
     virtual_hosts[0].hung_until_us = virtual_now_us() + (uint64_t)100 * SECOND_US;
     pass_seconds(101);
     assert_true(roster_counts_replicas_on(n, id_of(1)));
-    assert_int_equal(roster_version(n), version);
+    assert_int_equal(roster_get_version(n), version);
     fitness_end_waits(virtual_hosts[0].node);
     pass_seconds(1);
     assert_true(roster_counts_replicas_on(n, id_of(1)));
     pass_seconds(REPAIR_S);
     assert_false(roster_counts_replicas_on(n, id_of(1)));
-    assert_int_not_equal(roster_version(n), version);
+    assert_int_not_equal(roster_get_version(n), version);
 
     virtual_node_lose_disk(&virtual_hosts[1]);
     start_nodes(1, 2);
@@ -95,7 +95,7 @@ TEST(a_missing_node_is_forgotten_a_day_after_the_repair)
     assert_int_equal(roster_get_state(h->node, id_of(1)), ROSTER_SERVING);
     h->wall_off_us += (int64_t)2 * 3600 * SECOND_US;
     pass_seconds(3);
-    assert_null(roster_name(h->node, id_of(1)));
+    assert_null(roster_get_node_name(h->node, id_of(1)));
     virtual_cluster_stop();
 }
 

@@ -190,7 +190,8 @@ TEST(an_executor_that_restarts_does_not_begin_an_attempt_with_an_old_permit)
     for (unsigned i = 0; run.state == RUN_QUEUED; i++) {
         assert_true(i < 100000);
         virtual_run(virtual_now_us() + STEP_US);
-        (void)(seen.answers != 0 && job_core_run(runs_queue(owner->node), seen.accepted.id, &run));
+        (void)(seen.answers != 0 &&
+               job_core_run(runs_get_queue(owner->node), seen.accepted.id, &run));
     }
     assert_string_equal(run.node, "n1");
     virtual_node_kill(executor, true);
@@ -300,7 +301,7 @@ TEST(a_restarted_coordinator_waits_while_a_run_without_a_replica_is_silent)
 
     begin(1, "");
     struct virtual_host *coordinator =
-        host_of(lease_coordinator(virtual_hosts[0].node->runs->leases->core, &job));
+        host_of(lease_get_coordinator(virtual_hosts[0].node->runs->leases->core, &job));
     struct virtual_host *owner = &virtual_hosts[(coordinator->i + 1) % NODES];
     (void)snprintf(more, sizeof more, ",\"concurrency\":1,\"prefer\":[\"node.name=%s\"]",
                    owner->name);
@@ -325,7 +326,7 @@ static bool has_run(const struct virtual_host *h, struct ulid id)
 {
     struct run run;
 
-    return h->node != NULL && job_core_run(runs_queue(h->node), id, &run);
+    return h->node != NULL && job_core_run(runs_get_queue(h->node), id, &run);
 }
 
 /* The owner is not the coordinator, whose last start would be lost with it. */
@@ -335,7 +336,7 @@ TEST(a_start_counts_that_began_and_ended_while_its_owner_was_down)
 
     begin(2, "");
     const struct virtual_host *coordinator =
-        host_of(lease_coordinator(virtual_hosts[0].node->runs->leases->core, &job));
+        host_of(lease_get_coordinator(virtual_hosts[0].node->runs->leases->core, &job));
     struct virtual_host *owner = &virtual_hosts[(coordinator->i + 1) % NODES];
     char more[128];
     (void)snprintf(more, sizeof more, RATE ",\"require\":[\"node.name=%s\"]", owner->name);

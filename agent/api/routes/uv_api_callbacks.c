@@ -29,7 +29,7 @@ void api_callback_list(struct api_call *c)
 
 static void retry_here(struct api_call *c)
 {
-    if (!api_tenant_sees(c, callbacks_job_of(c->api->node, str_of(c->param)))) {
+    if (!api_tenant_sees(c, callbacks_get_delivery_job(c->api->node, str_of(c->param)))) {
         api_fail(c, 404, "unknown_callback", "there is no call-back '%.60s' here", c->param);
         return;
     }
@@ -53,7 +53,7 @@ void api_callback_retry(struct api_call *c)
 {
     struct ulid run;
 
-    if (!api_is_hop(c) && !callbacks_is_here(c->api->node, str_of(c->param)) &&
+    if (!api_is_hop(c) && !callbacks_has_delivery(c->api->node, str_of(c->param)) &&
         ulid_parse(str_slice(str_of(c->param), 0, ULID_TEXT_LEN), &run) == 0) {
         runs_find_node_of_run(c->api->node, run, true, owner_found, c);
     } else {

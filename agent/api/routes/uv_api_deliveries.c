@@ -28,7 +28,8 @@ static void owner_found(void *arg, const struct answer_error *error, struct str 
     struct ulid id;
 
     if ((error == NULL && name.n != 0 && str_copy(node, sizeof node, name) == 0) ||
-        (ulid_parse(str_of(c->param), &id) == 0 && runs_entry_node(c->api->node, id, node) &&
+        (ulid_parse(str_of(c->param), &id) == 0 &&
+         runs_get_entry_node_name(c->api->node, id, node) &&
          !base_is_self(c->api->node, str_of(node)))) {
         api_proxy(c, node);
     } else {

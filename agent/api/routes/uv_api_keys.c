@@ -74,7 +74,7 @@ static bool is_within_rate(struct api_call *c)
 static bool has_fresh_token(const struct api_call *c)
 {
     const struct node *n = c->api->node;
-    const int64_t up_us = (int64_t)(loop_now_ms(n->loop) - fitness_since_ms(n)) * 1000;
+    const int64_t up_us = (int64_t)(loop_now_ms(n->loop) - fitness_get_state_start_ms(n)) * 1000;
     const struct token *t = NULL;
     char text[TOKEN_TEXT_CAP] = "";
     uint8_t hash[TOKEN_HASH_BYTES];
@@ -109,7 +109,7 @@ bool api_join_may(struct api_call *c)
     /* A node that is not in sync with its cluster may not have received the join token yet. Send a
      * 503, because a 401 would stop the joining node's retries. */
     if (roster_find_identity_problem(n) != ROSTER_NO_DOUBT ||
-        (fitness_of_node(n) == FITNESS_CATCHING_UP && !has_fresh_token(c)) ||
+        (fitness_get_own_state(n) == FITNESS_CATCHING_UP && !has_fresh_token(c)) ||
         (cluster_get_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
         http_res_header(c->req, "Retry-After", "1");
         api_fail(c, 503, "starting",

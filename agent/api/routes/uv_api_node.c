@@ -67,7 +67,7 @@ void api_health(struct api_call *c)
 void api_ready(struct api_call *c)
 {
     const enum roster_doubt doubt = roster_find_identity_problem(c->api->node);
-    const enum fitness state = fitness_of_node(c->api->node);
+    const enum fitness state = fitness_get_own_state(c->api->node);
     char why[FITNESS_TEXT_CAP];
 
     if (doubt > ROSTER_NOT_JOINED) {
@@ -79,7 +79,7 @@ void api_ready(struct api_call *c)
         api_fail(c, 503, "not_joined", "%s", roster_describe_identity_problem(doubt));
     } else if (c->api->node->draining) {
         api_fail(c, 503, "draining", "this node takes no new runs");
-    } else if (fitness_is_unfit(state) || fitness_fault_of_node(c->api->node) == FITNESS_DISK) {
+    } else if (fitness_is_unfit(state) || fitness_get_own_fault(c->api->node) == FITNESS_DISK) {
         api_fail(c, 503, "unfit", "this node is unfit: %s", fitness_explain(c->api->node, why));
     } else if (state == FITNESS_CATCHING_UP) {
         api_fail(c, 503, "catching_up", "this node is catching up: %s",
@@ -234,7 +234,7 @@ static bool param_is_self(struct api_call *c)
     if (base_is_self(c->api->node, str_of(c->param))) {
         return true;
     }
-    for (size_t pos = 0; roster_next_absent(c->api->node, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(c->api->node, &pos, &absent);) {
         if (strcmp(absent.name, c->param) == 0) {
             api_fail(c, 404, "unknown_node", "node '%s' %s", absent.name,
                      absent.is_missing ? "is missing" : "has left");
@@ -293,7 +293,8 @@ static void drain_body(void *arg, struct http_req *req, int status, struct str b
                  "this node is leaving the cluster; restart it to cancel the leave");
         return;
     }
-    if (keep ? roster_get_state(n, n->id32) < ROSTER_LEAVING : !draining && roster_keeps_drain(n)) {
+    if (keep ? roster_get_state(n, n->id32) < ROSTER_LEAVING
+             : !draining && roster_is_drain_persistent(n)) {
         roster_set_state(n, keep ? ROSTER_DRAINING : ROSTER_SERVING);
     }
     runs_set_draining(n, draining);
@@ -315,7 +316,7 @@ void api_node_activate(struct api_call *c)
     if (api_proxy_node(c) || !param_is_self(c)) {
         return;
     }
-    if (fitness_is_unfit(fitness_of_node(n)) && fitness_of_node(n) != FITNESS_REFUSED) {
+    if (fitness_is_unfit(fitness_get_own_state(n)) && fitness_get_own_state(n) != FITNESS_REFUSED) {
         api_fail(c, 409, "conflict", "node '%s' waits for no other node, but is unfit: %s",
                  n->settings.node.name, fitness_explain(n, why));
         return;

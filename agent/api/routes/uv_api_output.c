@@ -438,7 +438,8 @@ static bool peer_ask(struct follow *f)
     char since[TIME_TEXT_CAP];
     struct http_target to;
     AUTO_BUF struct buf target = BUF_INIT(1024);
-    if (f->remote_attempt || !runs_is_elsewhere(c->api->node, f->sel.id, f->sel.attempt, peer) ||
+    if (f->remote_attempt ||
+        !runs_is_attempt_on_other_node(c->api->node, f->sel.id, f->sel.attempt, peer) ||
         !peer_find_target(c->api->node, str_of(peer), &to)) {
         return false;
     }
@@ -480,7 +481,7 @@ void api_fail_output_lost(struct api_call *c)
     AUTO_BUF struct buf missing = BUF_INIT(API_JSON_MAX);
     struct roster_absent absent;
 
-    for (size_t pos = 0; roster_next_absent(c->api->node, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(c->api->node, &pos, &absent);) {
         if (absent.is_missing) {
             (void)buf_addf(&missing, "%s%s", missing.len == 0 ? "; missing now: " : ", ",
                            absent.name);

@@ -12,7 +12,7 @@ void api_quota_list(struct api_call *c)
     }
     json_w_begin(&w, &b);
     json_w_key(&w, "quotas");
-    runs_quotas_json(c->api->node, c->caller.prefix, &w);
+    runs_write_quotas_json(c->api->node, c->caller.prefix, &w);
     json_w_end(&w);
     api_send_json(c, 200, &b);
 }

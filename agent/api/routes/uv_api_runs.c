@@ -109,8 +109,8 @@ void api_history(struct api_call *c)
                  ? api_query_since(c->head->query, now_us, &since_us, &e)
                  : err_say(&e, -EINVAL, "query parameter 'step' is not a duration");
     json_w_init(&w, &b, false);
-    rc = rc == 0 ? runs_history(c->api->node, since_us != 0 ? since_us : now_us - day_us, step_ms,
-                                &w, &e)
+    rc = rc == 0 ? runs_write_history(c->api->node, since_us != 0 ? since_us : now_us - day_us,
+                                      step_ms, &w, &e)
                  : rc;
     if (rc == 0) {
         api_send_json(c, 200, &b);
@@ -191,7 +191,7 @@ void api_run_samples(struct api_call *c)
     if (!api_param_attempt(c, &id, &attempt)) {
         return;
     }
-    if (runs_is_elsewhere(c->api->node, id, attempt, peer)) {
+    if (runs_is_attempt_on_other_node(c->api->node, id, attempt, peer)) {
         api_proxy(c, peer); /* while the attempt runs, its samples are on its executor */
     } else {
         executor_samples(c->api->node, id, attempt, api_answer_text, c);

@@ -52,7 +52,7 @@ static int tokens_gather(struct api *a, struct token_table **ret)
         g.rc = token_table_add(g.table, token_table_at(a->file_tokens, i), NULL);
     }
     if (g.rc == 0) {
-        cluster_token_each(a->node, gather_row, &g);
+        cluster_visit_tokens(a->node, gather_row, &g);
     }
     if (g.rc != 0) {
         g.table = token_table_free(g.table);

@@ -249,7 +249,7 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
     call.client = trigger_url_find_client(&sent, str_of(call.from),
                                           c->api->node->settings.http.trusted_proxies);
     if (status == -EFBIG) {
-        triggers_hook_too_large(c->api->node, &call);
+        triggers_record_oversized_hook(c->api->node, &call);
     }
     if (!event_ok(c, status)) {
         return;

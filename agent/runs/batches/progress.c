@@ -61,7 +61,7 @@ uint32_t progress_room(const struct progress *p)
     return capacity < most - live ? capacity : most - live;
 }
 
-uint32_t progress_ahead(const struct progress *p)
+uint32_t progress_count_startable_runs(const struct progress *p)
 {
     const uint32_t to_come = p->counts[PROGRESS_MISSING] + p->counts[PROGRESS_AGAIN];
     const uint32_t live = progress_live(p);

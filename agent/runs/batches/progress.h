@@ -29,7 +29,7 @@ void progress_set(struct progress *p, uint32_t index, uint8_t state);
 uint32_t progress_room(const struct progress *p);
 /* Like progress_room(), but without the limit PROGRESS_WAITING_MAX, and counting only runs that are
  * still to begin. */
-uint32_t progress_ahead(const struct progress *p);
+uint32_t progress_count_startable_runs(const struct progress *p);
 /* Returns the index of the next run to begin, or p->len if none is left. */
 uint32_t progress_next(struct progress *p);
 uint32_t progress_live(const struct progress *p); /* runs that have begun and not ended */

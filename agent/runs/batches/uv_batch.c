@@ -93,7 +93,7 @@ static struct runs_batch *find_batch(const struct node *n, struct ulid id)
     return map_get(n->runs->batches.by_id, ulid_key(&id));
 }
 
-static void lines_forget(struct runs_batch *b)
+static void free_parsed_lines(struct runs_batch *b)
 {
     for (uint32_t i = 0; i < b->len; i++) {
         b->v[i].doc = doc_unref(b->v[i].doc);
@@ -116,7 +116,7 @@ static void batch_release(void *p)
 {
     struct runs_batch *b = p;
 
-    lines_forget(b);
+    free_parsed_lines(b);
     doc_unref(b->doc);
     progress_release(&b->progress);
 }
@@ -161,7 +161,7 @@ static void report_batch_end(struct runs_batch *b, enum run_reason why, const ch
         result.usage = reported.usage;
     }
     (void)scope_end(scope_of(b));
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 static void finish_batch(struct runs_batch *b)
@@ -187,7 +187,7 @@ struct then_firing {
     struct runs_batch *batch;
 };
 
-static void finish_then_job(struct runs_firing *firing, const struct run *run)
+static void finish_follow_up_firing(struct runs_firing *firing, const struct run *run)
 {
     struct runs_batch *b = ((struct then_firing *)firing)->batch;
 
@@ -197,14 +197,14 @@ static void finish_then_job(struct runs_firing *firing, const struct run *run)
     schedule_advance(b);
 }
 
-static void prepare_then_job(struct runs_firing *firing)
+static void submit_follow_up_job(struct runs_firing *firing)
 {
     const struct runs_batch *b = ((struct then_firing *)firing)->batch;
     char id[ULID_TEXT_CAP];
     char key[JOB_STORE_KEY_MAX + 1];
 
     if (b->cancelled) {
-        finish_then_job(firing, NULL);
+        finish_follow_up_firing(firing, NULL);
         return;
     }
     (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id),
@@ -224,8 +224,8 @@ static void prepare_then_job(struct runs_firing *firing)
 
 static void on_all_runs_ended(struct runs_batch *b)
 {
-    static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, prepare_then_job,
-                                                      finish_then_job, NULL };
+    static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, submit_follow_up_job,
+                                                      finish_follow_up_firing, NULL };
 
     b->ended = true;
     if (b->rules.then[0] == '\0' || b->cancelled || !progress_is_good(&b->progress)) {
@@ -389,7 +389,7 @@ static const struct runs_line *get_parsed_line(struct runs_batch *b, uint32_t in
         return &b->v[index - b->first];
     }
     if (!b->is_reading) {
-        lines_forget(b);
+        free_parsed_lines(b);
         start_reading(b, index, lines_read, on_lines_read);
     }
     return NULL;
@@ -446,11 +446,11 @@ static void submit_line_run(struct runs_batch *b, uint32_t index, const struct r
     b->making++;
     scope_hook_add(scope_of(b), &a->forget, forget_submit_request, a);
     if (a->otherwise == PROGRESS_AGAIN) {
-        runs_retry_batched(b->node, &b->run, index, on_run_submitted, a);
+        runs_retry_batch_run(b->node, &b->run, index, on_run_submitted, a);
     } else {
         INSIST(line != NULL);
         uint32_t attempt = index < b->anew && b->tried < RUN_ATTEMPT_MAX ? b->tried + 1 : 1;
-        runs_submit_batched(b->node, &b->run, index, attempt, line, on_run_submitted, a);
+        runs_submit_batch_run(b->node, &b->run, index, attempt, line, on_run_submitted, a);
     }
 }
 
@@ -462,7 +462,7 @@ static bool is_run_live(const struct runs_batch *b, uint32_t index)
 }
 
 /* Is the run live, and not known to be stopping? */
-static bool lacks_cancel(const struct runs_batch *b, uint32_t index)
+static bool run_needs_cancel(const struct runs_batch *b, uint32_t index)
 {
     struct run now;
 
@@ -475,7 +475,7 @@ static void cancel_remaining_runs(struct runs_batch *b)
 {
     b->swept = true;
     for (uint32_t i = 0; i < b->progress.len; i++) {
-        if (lacks_cancel(b, i)) {
+        if (run_needs_cancel(b, i)) {
             cancel_line_run(b, i);
         }
     }
@@ -514,7 +514,7 @@ static void submit_next_runs(struct runs_batch *b)
     }
 }
 
-static void note_state(struct runs_batch *b, uint32_t index, uint8_t state, int64_t ended_us)
+static void record_run_state(struct runs_batch *b, uint32_t index, uint8_t state, int64_t ended_us)
 {
     progress_set(&b->progress, index, state);
     b->last_end_us = ended_us > b->last_end_us ? ended_us : b->last_end_us;
@@ -530,7 +530,7 @@ static void on_run_changed(void *arg, const struct run *run)
         return; /* only a run's owner knows whether another attempt follows */
     }
     if (b->ready && run->batch_index <= b->progress.len) {
-        note_state(b, run->batch_index - 1, run->state, run->ended_us);
+        record_run_state(b, run->batch_index - 1, run->state, run->ended_us);
         schedule_advance(b);
     }
 }
@@ -557,7 +557,7 @@ static void on_states_checked(void *arg, int status, const struct job_store_batc
     b->swept = false; /* cancel again: the first cancel misses a run that is still failing over */
     for (size_t i = 0; status == 0 && i < len; i++) {
         if ((BIT(v[i].state) & RUN_STATES_ENDED) != 0 && is_run_lost(b, v[i].index)) {
-            note_state(b, v[i].index, (uint8_t)v[i].state, v[i].ended_us);
+            record_run_state(b, v[i].index, (uint8_t)v[i].state, v[i].ended_us);
         }
     }
     schedule_advance(b);
@@ -572,7 +572,7 @@ static void check_run_states(struct runs_batch *b)
     }
     b->check_ms = now + CHECK_MS;
     for (uint32_t i = 0; i < b->progress.len && !b->checking; i++) {
-        b->checking = is_run_lost(b, i) || (b->swept && lacks_cancel(b, i));
+        b->checking = is_run_lost(b, i) || (b->swept && run_needs_cancel(b, i));
     }
     if (b->checking) {
         base_asked(job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,
@@ -604,7 +604,7 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
             /* The times alone would not do: an end has the clock of its executor. */
             state = PROGRESS_AGAIN;
         }
-        note_state(b, v[i].index, state, v[i].ended_us);
+        record_run_state(b, v[i].index, state, v[i].ended_us);
     }
     b->ready = true;
     schedule_advance(b);
@@ -682,9 +682,9 @@ static bool mark_batch_running(struct runs_batch *b)
                             .node = n->settings.node.name };
     struct run now;
 
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
     ev.type = JOB_EV_STARTED;
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
     b->placed = job_core_run(queue_of(n), b->run.id, &now) && now.state == RUN_RUNNING;
     return b->placed;
 }
@@ -738,8 +738,9 @@ uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run)
 {
     const struct runs_batch *b = run_is_of_batch(run) ? find_batch(n, run_batch(run)) : NULL;
 
-    return b != NULL && b->ready ? b->progress.counts[RUN_QUEUED] + progress_ahead(&b->progress)
-                                 : 0;
+    return b != NULL && b->ready
+               ? b->progress.counts[RUN_QUEUED] + progress_count_startable_runs(&b->progress)
+               : 0;
 }
 
 bool runs_batch_awaits_run(const struct node *n, struct ulid id, uint32_t index)
@@ -759,7 +760,7 @@ void runs_batch_recover(struct node *n, const struct run *run)
         return;
     }
     if (!n->ready) {
-        runs_step_job(n, &ev);
+        runs_process_job_event(n, &ev);
     }
     struct runs_batch *b = batch_new(n, run);
     b->placed = run->state == RUN_RUNNING;
@@ -799,7 +800,7 @@ void runs_batch_add_progress(const struct node *n, struct run *run)
 
 /* ---- the demand of batches, for autoscalers ---- */
 
-static int demand_has(const struct runs_batch *b, uint32_t index, struct run *ret)
+static int find_run_in_demand(const struct runs_batch *b, uint32_t index, struct run *ret)
 {
     return b->progress.states[index] != RUN_QUEUED
                ? -ENOENT
@@ -812,12 +813,13 @@ static int demand_has(const struct runs_batch *b, uint32_t index, struct run *re
  * that run back. */
 static void demand_add_lines(struct runs_batch *b, struct job_demand *d)
 {
-    const uint32_t ahead = b->progress.counts[RUN_QUEUED] != 0 ? progress_ahead(&b->progress) : 0;
+    const uint32_t ahead =
+        b->progress.counts[RUN_QUEUED] != 0 ? progress_count_startable_runs(&b->progress) : 0;
     struct run run;
     int has = -ENOENT;
 
     for (uint32_t i = ahead != 0 ? progress_next(&b->progress) : 0; i > 0 && has < 0; i--) {
-        has = demand_has(b, i - 1, &run);
+        has = find_run_in_demand(b, i - 1, &run);
     }
     if (has == 1) {
         job_demand_add(d, &run, ahead);
@@ -831,7 +833,7 @@ static void demand_subtract_runs(const struct runs_batch *b, struct job_demand *
     struct run run;
 
     for (uint32_t i = 0; i < b->progress.len; i++) {
-        if (demand_has(b, i, &run) == 1) {
+        if (find_run_in_demand(b, i, &run) == 1) {
             job_demand_subtract(d, &run);
         }
     }

@@ -17,7 +17,7 @@ enum {
 
 static void send_due_reports(void *arg);
 
-struct lease *runs_lease(struct node *n)
+struct lease *runs_get_lease_core(struct node *n)
 {
     struct runs_leases *x = n->runs->leases;
 
@@ -29,13 +29,13 @@ struct lease *runs_lease(struct node *n)
 struct lease *runs_refresh_lease(struct node *n)
 {
     loop_update_time(n->loop);
-    return runs_lease(n);
+    return runs_get_lease_core(n);
 }
 
 /* ---- the queue and the executor ---- */
 
-unsigned runs_lease_use(const struct node *n, const struct run *run, struct lease_job *job,
-                        struct lease_use *ret)
+unsigned runs_lease_describe_usage(const struct node *n, const struct run *run,
+                                   struct lease_job *job, struct lease_use *ret)
 {
     const struct job_amount a = job_amount_of(run);
 
@@ -43,11 +43,11 @@ unsigned runs_lease_use(const struct node *n, const struct run *run, struct leas
                                .job = job,
                                .key = run->profile,
                                .amount = { a.runs, a.memory_bytes, a.disk_bytes },
-                               .schedule = runs_limits_schedule(n, run) };
-    return runs_limits_of(n, run->job, run, job);
+                               .schedule = runs_find_overlap_schedule(n, run) };
+    return runs_get_job_limits(n, run->job, run, job);
 }
 
-void runs_lease_started(struct node *n, const struct run *run)
+void runs_lease_record_start(struct node *n, const struct run *run)
 {
     /* started_us is by the executor's clock, so a start on another node counts from now. */
     const bool is_here = base_is_self(n, str_of(run->node));
@@ -56,8 +56,8 @@ void runs_lease_started(struct node *n, const struct run *run)
     struct lease_job job;
     struct lease_use use;
 
-    if (runs_lease_use(n, run, &job, &use) != 0) {
-        runs_lease_asked((is_here ? lease_started_here : lease_started)(
+    if (runs_lease_describe_usage(n, run, &job, &use) != 0) {
+        runs_lease_check_allocation((is_here ? lease_record_executor_start : lease_record_start)(
             runs_refresh_lease(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
     }
 }
@@ -67,55 +67,57 @@ void runs_lease_detach_start(struct node *n, const struct run *run)
     struct lease_job job;
     struct lease_use use;
 
-    if (runs_lease_use(n, run, &job, &use) != 0) {
-        runs_lease_asked(lease_detach_start(runs_lease(n), use.id));
+    if (runs_lease_describe_usage(n, run, &job, &use) != 0) {
+        runs_lease_check_allocation(lease_detach_start(runs_get_lease_core(n), use.id));
     }
 }
 
-void runs_lease_hold(struct node *n, const struct run *run, bool started)
+void runs_lease_hold_permit(struct node *n, const struct run *run, bool started)
 {
     struct lease_job job;
     struct lease_use use;
 
-    (void)runs_lease_use(n, run, &job, &use);
-    runs_lease_asked(lease_hold(runs_lease(n), &use));
+    (void)runs_lease_describe_usage(n, run, &job, &use);
+    runs_lease_check_allocation(lease_hold_permit(runs_get_lease_core(n), &use));
     if (started) {
-        runs_lease_started(n, run);
+        runs_lease_record_start(n, run);
     }
 }
 
-void runs_lease_doubt(struct node *n, const struct run *run, const char *where, uint64_t silent_ms)
+void runs_lease_mark_possibly_running(struct node *n, const struct run *run, const char *where,
+                                      uint64_t silent_ms)
 {
     struct lease_job job;
     struct lease_use use;
 
-    if (runs_lease_use(n, run, &job, &use) != 0 && job.exclusive) {
-        runs_lease_asked(lease_doubt(runs_lease(n), &use, cluster_id_of(str_of(where)), silent_ms));
+    if (runs_lease_describe_usage(n, run, &job, &use) != 0 && job.exclusive) {
+        runs_lease_check_allocation(lease_mark_possibly_running(
+            runs_get_lease_core(n), &use, cluster_id_of(str_of(where)), silent_ms));
     }
 }
 
-void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lost)
+void runs_lease_count_adopted_starts(struct node *n, const struct run *replica, bool is_lost)
 {
     const int64_t ago_ms = (sys_wall_us() - replica->queued_us) / 1000;
     struct lease_job job;
     struct lease_use use;
 
-    if (run_is_batch(replica) || runs_lease_use(n, replica, &job, &use) == 0) {
+    if (run_is_batch(replica) || runs_lease_describe_usage(n, replica, &job, &use) == 0) {
         return;
     }
     if (is_lost && replica->state == RUN_PREPARING) {
-        runs_lease_asked(lease_started(runs_refresh_lease(n), &use, 0));
+        runs_lease_check_allocation(lease_record_start(runs_refresh_lease(n), &use, 0));
     }
     /* A replica has no record of earlier attempts. The previous attempt started before the current
      * one was queued, so count its start at that time. */
     if (--use.id.attempt != 0) {
-        runs_lease_asked(
-            lease_started(runs_refresh_lease(n), &use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
+        runs_lease_check_allocation(
+            lease_record_start(runs_refresh_lease(n), &use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
     }
 }
 
-/* Returns the lease core with its clock updated. Unlike runs_lease() it schedules no report, so the
- * caller may only read. */
+/* Returns the lease core with its clock updated. Unlike runs_get_lease_core() it schedules no
+ * report, so the caller may only read. */
 static const struct lease *get_updated_lease(struct node *n)
 {
     lease_tick(n->runs->leases->core, loop_now_ms(n->loop));
@@ -127,45 +129,46 @@ bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt)
     return lease_has_lapsed(get_updated_lease(n), (struct lease_id){ run, attempt });
 }
 
-bool runs_lease_permits(struct node *n, const struct run *run, uint64_t taken_ms)
+bool runs_lease_may_begin_attempt(struct node *n, const struct run *run, uint64_t taken_ms)
 {
     struct lease_job job;
 
-    return taken_ms >= lease_resumed_ms(get_updated_lease(n)) ||
-           runs_limits_of(n, run->job, run, &job) == 0;
+    return taken_ms >= lease_get_stall_end_ms(get_updated_lease(n)) ||
+           runs_get_job_limits(n, run->job, run, &job) == 0;
 }
 
 bool runs_lease_coordinates_rate(const struct node *n, const struct run *run)
 {
     struct lease_job job;
 
-    (void)runs_limits_of(n, run->job, run, &job);
+    (void)runs_get_job_limits(n, run->job, run, &job);
     return (job.limits[LEASE_PER_JOB].starts | job.limits[LEASE_PER_KEY].starts) != 0 &&
-           lease_coordinator(n->runs->leases->core, &job) == n->id32;
+           lease_get_coordinator(n->runs->leases->core, &job) == n->id32;
 }
 
-void runs_lease_permit(struct node *n, const struct job_effect *fx)
+void runs_lease_apply_permit_effect(struct node *n, const struct job_effect *fx)
 {
     struct lease_job job;
     struct lease_use use;
 
     switch (fx->permit) {
     case JOB_PERMIT_ASK:
-        if ((runs_lease_use(n, fx->run, &job, &use) & JOB_LIMITED_BY_QUOTA) != 0) {
+        if ((runs_lease_describe_usage(n, fx->run, &job, &use) & JOB_LIMITED_BY_QUOTA) != 0) {
             n->runs->leases->observe = true; /* the memory of attempts here may have grown */
         }
-        runs_lease_asked(lease_ask(runs_lease(n), &use, fx->rank, fx->yields ? LEASE_YIELDS : 0));
+        runs_lease_check_allocation(lease_request_permit(runs_get_lease_core(n), &use, fx->rank,
+                                                         fx->yields ? LEASE_YIELDS : 0));
         return;
     case JOB_PERMIT_HOLD:
     case JOB_PERMIT_STARTED:
-        runs_lease_hold(n, fx->run, fx->permit == JOB_PERMIT_STARTED);
+        runs_lease_hold_permit(n, fx->run, fx->permit == JOB_PERMIT_STARTED);
         return;
     case JOB_PERMIT_RETURN:
         n->runs->leases->observe = true;
-        lease_release(runs_lease(n), (struct lease_id){ fx->id, fx->attempt }, false);
+        lease_release(runs_get_lease_core(n), (struct lease_id){ fx->id, fx->attempt }, false);
         return;
     case JOB_PERMIT_ENDED:
-        lease_release(runs_lease(n), (struct lease_id){ fx->id, fx->attempt }, true);
+        lease_release(runs_get_lease_core(n), (struct lease_id){ fx->id, fx->attempt }, true);
         return;
     }
 }
@@ -180,18 +183,18 @@ static void observe_local_attempts(struct runs_leases *x)
     while (executor_each_attempt(x->node, &pos, &here)) {
         /* Skip attempts without limits. If the job has only rates, also skip attempts that have
          * started. */
-        if (runs_lease_use(x->node, here.run, &job, &use) == 0 ||
+        if (runs_lease_describe_usage(x->node, here.run, &job, &use) == 0 ||
             (here.running && !job.exclusive)) {
             continue;
         }
         use.amount.memory_bytes += here.grown_bytes;
-        runs_lease_asked(lease_observe(x->core, &use, here.running));
+        runs_lease_check_allocation(lease_observe_local_attempt(x->core, &use, here.running));
         /* Mark it as started long ago: the attempt may have started before its job had limits. */
         if (here.running) {
-            runs_lease_asked(lease_started(x->core, &use, LEASE_LONG_AGO_MS));
+            runs_lease_check_allocation(lease_record_start(x->core, &use, LEASE_LONG_AGO_MS));
         }
     }
-    lease_observed_all(x->core);
+    lease_finish_observations(x->core);
     x->observe = false;
 }
 
@@ -214,7 +217,7 @@ static void report_verdicts(struct runs_leases *x)
     enum lease_verdict verdict;
     struct lease_id id;
 
-    while (lease_next_news(x->core, &id, &verdict)) {
+    while (lease_pop_changed_verdict(x->core, &id, &verdict)) {
         struct job_event ev = {
             .type = JOB_EV_PERMIT, .id = id.run, .attempt = id.attempt, .waits_for = waits[verdict]
         };
@@ -237,7 +240,7 @@ static void on_report_response(void *arg, const struct peer_call_end *end)
 {
     const struct call *c = arg;
 
-    lease_handle_answer(runs_lease(c->node), c->to, end->rc == 0 ? end->text : STR(""));
+    lease_handle_answer(runs_get_lease_core(c->node), c->to, end->rc == 0 ? end->text : STR(""));
     report_verdicts(c->node->runs->leases);
     (void)scope_end(scope_of(arg));
 }
@@ -255,13 +258,14 @@ static void send_report(struct runs_leases *x, uint32_t to, const struct buf *re
                   c);
         return;
     }
-    const bool ok = to == n->id32 && lease_receive(x->core, to, buf_str(report), &answer) == 0;
+    const bool ok =
+        to == n->id32 && lease_receive_report(x->core, to, buf_str(report), &answer) == 0;
     lease_handle_answer(x->core, to, ok ? buf_str(&answer) : STR(""));
 }
 
 void runs_serve_permits(struct node *n, struct query *q, struct str from, struct str body)
 {
-    const int rc = lease_receive(runs_refresh_lease(n), cluster_id_of(from), body, &q->text);
+    const int rc = lease_receive_report(runs_refresh_lease(n), cluster_id_of(from), body, &q->text);
 
     if (rc != 0) {
         query_refuse(q, rc == -EINVAL ? ANSWER_BAD_JSON : ANSWER_INTERNAL,
@@ -273,13 +277,14 @@ void runs_serve_permits(struct node *n, struct query *q, struct str from, struct
 
 /* May the lease core begin its work? Only when this node knows all members, and the core has a
  * record (ticket) of every attempt that this node has started. */
-static bool is_ready(struct node *n)
+static bool is_lease_core_ready(struct node *n)
 {
     const uint64_t age_ms = loop_now_ms(n->loop) - n->started_ms;
     /* The limits may be outdated. But all coordinators wait for this node's report. */
-    const bool is_catching_up = fitness_of_node(n) == FITNESS_CATCHING_UP &&
-                                (fitness_has_stalled(n) ||
-                                 loop_now_ms(n->loop) - fitness_since_ms(n) < FITNESS_FAILOVER_MS);
+    const bool is_catching_up =
+        fitness_get_own_state(n) == FITNESS_CATCHING_UP &&
+        (fitness_has_stalled(n) ||
+         loop_now_ms(n->loop) - fitness_get_state_start_ms(n) < FITNESS_FAILOVER_MS);
 
     return n->ready && !n->loading && n->runs->leases->knows_members &&
            runs_limits_are_settled(n) && !is_catching_up &&
@@ -295,7 +300,7 @@ static void send_due_reports(void *arg)
     uint32_t to;
 
     lease_tick(x->core, now);
-    lease_set_ready(x->core, is_ready(n));
+    lease_set_ready(x->core, is_lease_core_ready(n));
     for (bool is_fresh = false;; buf_reset(&report)) {
         if (!is_fresh && (x->observe || lease_wants_observations(x->core))) {
             observe_local_attempts(x);
@@ -307,7 +312,7 @@ static void send_due_reports(void *arg)
         send_report(x, to, &report);
     }
     report_verdicts(x);
-    const uint64_t at = lease_deadline_ms(x->core);
+    const uint64_t at = lease_get_deadline_ms(x->core);
     if (at == UINT64_MAX) {
         scope_timer_stop(&x->timer);
     } else {
@@ -323,7 +328,7 @@ bool runs_lease_may_stop(struct node *n)
     if (x->stop_ms == 0) {
         x->stop_ms = now;
         observe_local_attempts(x);
-        (void)runs_lease(n);
+        (void)runs_get_lease_core(n);
     }
     return lease_is_flushed(x->core) || list_empty(member_list(n)) || now >= x->stop_ms + STOP_MS;
 }
@@ -345,20 +350,20 @@ static struct lease_member make_lease_member(struct node *n, const struct member
 
 /* Reports the starts of members that have left from now on. The runs' records have these starts
  * too, but by another machine's clock, and without earlier attempts. */
-static void adopt_left_starts(struct runs_leases *x)
+static void adopt_starts_of_departed_members(struct runs_leases *x)
 {
     struct lease_left_start start;
     struct lease_job job;
 
-    for (const void *pos = NULL; lease_next_left_start(x->core, &pos, &start);) {
+    for (const void *pos = NULL; lease_next_start_of_departed_member(x->core, &pos, &start);) {
         const struct lease_use use = { .id = start.id, .job = &job, .key = start.key };
-        if (runs_limits_of(x->node, start.job, NULL, &job) != 0) {
-            runs_lease_asked(lease_adopt_start(x->core, &use, start.ago_ms));
+        if (runs_get_job_limits(x->node, start.job, NULL, &job) != 0) {
+            runs_lease_check_allocation(lease_adopt_start(x->core, &use, start.ago_ms));
         }
     }
 }
 
-static void notify_members(struct runs_leases *x)
+static void update_lease_members(struct runs_leases *x)
 {
     struct node *n = x->node;
     struct lease_member v[MEMBER_IDS_MAX];
@@ -371,23 +376,23 @@ static void notify_members(struct runs_leases *x)
     LIST_EACH (pos, member_list(n)) {
         v[len++] = make_lease_member(n, LIST_ITEM(pos, struct member, link));
     }
-    for (size_t pos = 0; len < ARRAY_LEN(v) && roster_next_absent(n, &pos, &absent);) {
+    for (size_t pos = 0; len < ARRAY_LEN(v) && roster_next_absent_node(n, &pos, &absent);) {
         if (member_find(n, str_of(absent.name)) == NULL) {
-            const bool is_unmet = !fitness_has_searched(n);
+            const bool is_unmet = !fitness_is_member_search_over(n);
             v[len++] = (struct lease_member){ .id = cluster_id_of(str_of(absent.name)),
                                               .present = is_unmet && absent.counts,
                                               .said_goodbye = is_unmet || !absent.is_missing };
         }
     }
-    const int lost = lease_set_members(runs_lease(n), v, len);
-    runs_lease_asked(lost < 0 ? lost : 0);
+    const int lost = lease_set_members(runs_get_lease_core(n), v, len);
+    runs_lease_check_allocation(lost < 0 ? lost : 0);
     uint64_t goodbyes = 0;
     for (size_t i = 0; i < len; i++) {
         goodbyes += v[i].said_goodbye ? v[i].id : 0;
     }
     if (goodbyes != x->goodbyes) {
         x->goodbyes = goodbyes;
-        adopt_left_starts(x);
+        adopt_starts_of_departed_members(x);
     }
     if (lost != 0) {
         x->read_starts(n);
@@ -402,7 +407,7 @@ static void stop_limited_attempts(struct node *n)
     struct lease_job job;
 
     for (const void *pos = NULL; executor_each_attempt(n, &pos, &here);) {
-        if (here.running && runs_limits_of(n, here.run->job, here.run, &job) != 0 &&
+        if (here.running && runs_get_job_limits(n, here.run->job, here.run, &job) != 0 &&
             job.exclusive) {
             executor_stop(n, here.run->id, here.run->attempt);
         }
@@ -412,7 +417,7 @@ static void stop_limited_attempts(struct node *n)
 void runs_lease_tick(struct node *n)
 {
     struct runs_leases *x = n->runs->leases;
-    const uint64_t dropped = lease_take_dropped(x->core);
+    const uint64_t dropped = lease_pop_dropped_start_count(x->core);
 
     if (dropped != 0) {
         telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("rate_starts"),
@@ -425,7 +430,7 @@ void runs_lease_tick(struct node *n)
         stop_limited_attempts(n);
     }
     lease_configure(x->core, n->settings.cluster.lease_ms, n->settings.store.replicas);
-    notify_members(x);
+    update_lease_members(x);
     x->observe = true;
 }
 
@@ -443,7 +448,7 @@ void runs_lease_init(struct node *n)
     n->runs->leases = x;
     x->node = n;
     list_init(&x->firings);
-    runs_lease_asked(lease_new(&cfg, &x->core));
+    runs_lease_check_allocation(lease_new(&cfg, &x->core));
 }
 
 void runs_lease_free(struct node *n)

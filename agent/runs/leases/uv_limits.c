@@ -37,8 +37,8 @@ static struct limited *find_limited_job(const struct node *n, struct str name)
     return map_get(&n->runs->limits->jobs, name);
 }
 
-unsigned runs_limits_of(const struct node *n, const char *job, const struct run *run,
-                        struct lease_job *ret)
+unsigned runs_get_job_limits(const struct node *n, const char *job, const struct run *run,
+                             struct lease_job *ret)
 {
     const struct limited *x = find_limited_job(n, str_of(job));
     struct lease_limit *key = &ret->limits[LEASE_PER_KEY];
@@ -70,7 +70,7 @@ unsigned runs_limits_of(const struct node *n, const char *job, const struct run 
            (prefix != NULL ? JOB_LIMITED_BY_QUOTA : 0U);
 }
 
-const char *runs_limits_schedule(const struct node *n, const struct run *run)
+const char *runs_find_overlap_schedule(const struct node *n, const struct run *run)
 {
     const struct limited *x =
         run->trigger == RUN_TRIGGER_SCHEDULE ? find_limited_job(n, str_of(run->job)) : NULL;
@@ -90,7 +90,7 @@ const char *runs_limits_schedule(const struct node *n, const struct run *run)
 
 /* ---- reading past starts from the store ---- */
 
-static uint32_t longest_period_ms(const struct limited *x)
+static uint32_t get_longest_rate_period_ms(const struct limited *x)
 {
     const uint32_t key = x->limits[LEASE_PER_KEY].period_ms;
     const uint32_t whole = x->limits[LEASE_PER_JOB].period_ms;
@@ -118,8 +118,9 @@ static void on_starts_read(void *arg, int status, const struct job_start *v, siz
                                        .job = &job,
                                        .key = v[i].profile };
         const uint64_t ago_ms = now_us > v[i].at_us ? (uint64_t)(now_us - v[i].at_us) / 1000 : 0;
-        if (member_by_id(n, v[i].owner) == NULL && runs_limits_of(n, v[i].job, NULL, &job) != 0) {
-            runs_lease_asked(lease_started(runs_refresh_lease(n), &use, ago_ms));
+        if (member_by_id(n, v[i].owner) == NULL &&
+            runs_get_job_limits(n, v[i].job, NULL, &job) != 0) {
+            runs_lease_check_allocation(lease_record_start(runs_refresh_lease(n), &use, ago_ms));
         }
     }
     all->reading = false;
@@ -140,15 +141,15 @@ static void read_next_starts(void *arg)
         return;
     }
     if (all->reading || list_empty(&all->unread) || !n->ready) {
-        (void)runs_lease(n); /* makes the lease core check whether it is ready now */
+        (void)runs_get_lease_core(n); /* makes the lease core check whether it is ready now */
         return;
     }
     const uint32_t period_ms =
-        longest_period_ms(LIST_ITEM(all->unread.next, struct limited, unread));
+        get_longest_rate_period_ms(LIST_ITEM(all->unread.next, struct limited, unread));
     (void)buf_addc(&names, ' ');
     LIST_EACH_SAFE (pos, &all->unread) {
         struct limited *x = LIST_ITEM(pos, struct limited, unread);
-        if (longest_period_ms(x) == period_ms) {
+        if (get_longest_rate_period_ms(x) == period_ms) {
             (void)buf_addf(&names, "%s ", x->name);
             list_remove(&x->unread);
         }
@@ -161,7 +162,7 @@ static void read_next_starts(void *arg)
 
 static void schedule_starts_read(struct runs_limits *all, struct limited *x)
 {
-    if (longest_period_ms(x) != 0 && list_empty(&x->unread)) {
+    if (get_longest_rate_period_ms(x) != 0 && list_empty(&x->unread)) {
         list_push_back(&all->unread, &x->unread);
     }
 }
@@ -193,19 +194,19 @@ static void notify_limits_changed(struct node *n, const char *job)
     struct lease_job spec;
     struct job_event ev = { .type = JOB_EV_LIMITS,
                             .job = spec.name,
-                            .limits = runs_limits_of(n, job, NULL, &spec) };
+                            .limits = runs_get_job_limits(n, job, NULL, &spec) };
     const void *pos = NULL;
     struct run run;
 
     if (ev.limits == 0) {
-        lease_job_drop(runs_lease(n), job);
+        lease_job_drop(runs_get_lease_core(n), job);
     }
     /* Needed even without limits: the lease core keeps its records (tickets) for a schedule's
      * `overlap`, and they may move to another coordinator. */
-    lease_job_changed(runs_lease(n), &spec, true);
+    lease_update_job_limits(runs_get_lease_core(n), &spec, true);
     if (ev.limits != 0) {
         while (job_core_each_active(queue_of(n), job, &pos, &run)) {
-            runs_lease_hold(n, &run, run.state == RUN_RUNNING);
+            runs_lease_hold_permit(n, &run, run.state == RUN_RUNNING);
         }
         runs_replaced_recount(n, &spec);
         all->settled_ms = loop_now_ms(n->loop) + SETTLE_MS;
@@ -226,7 +227,7 @@ static void on_quota_changed(struct node *n, const char *prefix)
     for (const void *pos = NULL; job_core_each(queue_of(n), &pos, &queued);) {
         (void)buf_add(&names, queued.job, strlen(queued.job) + 1);
     }
-    for (size_t pos = 0; (job = lease_next_job(runs_lease(n), &pos)) != NULL;) {
+    for (size_t pos = 0; (job = lease_next_job(runs_get_lease_core(n), &pos)) != NULL;) {
         if (!job_core_has_job(queue_of(n), job)) {
             (void)buf_add(&names, job, strlen(job) + 1);
         }
@@ -340,8 +341,8 @@ static bool apply_job_row(struct node *n, const struct table_row_view *row)
         struct lease_job spec;
         char name[RUN_JOB_CAP];
         (void)str_copy(name, sizeof name, row->key);
-        (void)runs_limits_of(n, name, NULL, &spec);
-        lease_job_changed(runs_lease(n), &spec, false);
+        (void)runs_get_job_limits(n, name, NULL, &spec);
+        lease_update_job_limits(runs_get_lease_core(n), &spec, false);
     }
     return differs && has_past;
 }

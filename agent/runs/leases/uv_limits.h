@@ -21,11 +21,11 @@ void runs_limits_free(struct node *n);
 void runs_limits_tick(struct node *n);
 /* Gets a job's limits into *ret, and returns its JOB_LIMITED* flags (0: no limits). `run` may be
  * NULL; otherwise its record supplies the limits if this node lacks the job's document. */
-unsigned runs_limits_of(const struct node *n, const char *job, const struct run *run,
-                        struct lease_job *ret);
+unsigned runs_get_job_limits(const struct node *n, const char *job, const struct run *run,
+                             struct lease_job *ret);
 /* Returns the name of the schedule that fired the run, if that schedule has an `overlap`; otherwise
  * "". The result is valid until the job's document changes. */
-const char *runs_limits_schedule(const struct node *n, const struct run *run);
+const char *runs_find_overlap_schedule(const struct node *n, const struct run *run);
 /* Reads past attempt starts from this node's store, including its replicas, so that rate limits
  * keep counting the runs of a member that has gone. Call it when a member has gone. */
 void runs_limits_read_starts(struct node *n);
@@ -69,41 +69,43 @@ void runs_lease_free(struct node *n);
 void runs_lease_tick(struct node *n); /* also call it when a member has changed */
 /* Returns the lease core with its clock updated. The caller's changes to it are reported to the
  * coordinators soon. */
-struct lease *runs_lease(struct node *n);
-/* Like runs_lease(), but updates the loop's cached time first. Use it to tell the core how long ago
- * an attempt started: with a stale time, a rate limit would stop counting that start too soon. */
+struct lease *runs_get_lease_core(struct node *n);
+/* Like runs_get_lease_core(), but updates the loop's cached time first. Use it to tell the core how
+ * long ago an attempt started: with a stale time, a rate limit would stop counting that start too
+ * soon. */
 struct lease *runs_refresh_lease(struct node *n);
 /* Describes in *ret what an attempt counts against its limits. *job is filled in too, and has to
- * outlive *ret. Returns the same flags as runs_limits_of(). */
-unsigned runs_lease_use(const struct node *n, const struct run *run, struct lease_job *job,
-                        struct lease_use *ret);
+ * outlive *ret. Returns the same flags as runs_get_job_limits(). */
+unsigned runs_lease_describe_usage(const struct node *n, const struct run *run,
+                                   struct lease_job *job, struct lease_use *ret);
 /* Carries out the queue's effect JOB_FX_PERMIT: requests, holds or returns an attempt's permit. */
-void runs_lease_permit(struct node *n, const struct job_effect *fx);
-void runs_lease_hold(struct node *n, const struct run *run, bool started);
+void runs_lease_apply_permit_effect(struct node *n, const struct job_effect *fx);
+void runs_lease_hold_permit(struct node *n, const struct run *run, bool started);
 /* Counts the attempt's start in its job's rates. Both its owner and its executor report the start.
  */
-void runs_lease_started(struct node *n, const struct run *run);
+void runs_lease_record_start(struct node *n, const struct run *run);
 /* Lets an attempt that has started here before count a second start (lease_detach_start()). */
 void runs_lease_detach_start(struct node *n, const struct run *run);
 /* Keeps counting an attempt against its job's limits while it may still be running on node `where`,
  * which has not reported its end. */
-void runs_lease_doubt(struct node *n, const struct run *run, const char *where, uint64_t silent_ms);
+void runs_lease_mark_possibly_running(struct node *n, const struct run *run, const char *where,
+                                      uint64_t silent_ms);
 /* Keeps a run's starts counted in rates after a failover. `replica` is the record from before the
  * failover. The previous attempt's start always counts. With is_lost the current attempt counts
  * too, because its node cannot say whether it has started. */
-void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lost);
+void runs_lease_count_adopted_starts(struct node *n, const struct run *replica, bool is_lost);
 /* Has the permit of an unstarted attempt lapsed, because this process has stalled since it was
  * granted? */
 bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt);
 /* May the executor begin an attempt that it accepted at taken_ms? Not if the job has limits and
  * this process has stalled or restarted since. */
-bool runs_lease_permits(struct node *n, const struct run *run, uint64_t taken_ms);
+bool runs_lease_may_begin_attempt(struct node *n, const struct run *run, uint64_t taken_ms);
 /* Does the run's job have a rate that this node coordinates? Then no other node has its permits. */
 bool runs_lease_coordinates_rate(const struct node *n, const struct run *run);
 /* May the process exit? True once the coordinators have this node's last reports, or after a
  * timeout. */
 bool runs_lease_may_stop(struct node *n);
-static inline void runs_lease_asked(int rc)
+static inline void runs_lease_check_allocation(int rc)
 {
     if (rc != 0) {
         base_out_of_memory("a permit");

@@ -28,7 +28,7 @@ struct firing {
 static struct lease_use make_lease_use(const struct node *n, struct ulid run, const char *job,
                                        const char *schedule, struct lease_job *spec)
 {
-    (void)runs_limits_of(n, job, NULL, spec);
+    (void)runs_get_job_limits(n, job, NULL, spec);
     return (struct lease_use){ .id = { run, 0 }, .job = spec, .key = schedule, .amount.runs = 1 };
 }
 
@@ -37,7 +37,7 @@ static void release_firing_permit(void *arg)
     struct firing *f = arg;
 
     list_remove(&f->link);
-    lease_release(runs_lease(f->node), f->id, true);
+    lease_release(runs_get_lease_core(f->node), f->id, true);
 }
 
 static void answer_firing(struct firing *f, int status)
@@ -52,8 +52,8 @@ static void on_verdict_timeout(void *arg)
     answer_firing(arg, -ETIMEDOUT);
 }
 
-void runs_overlap_ask(struct node *n, struct scope *scope, const char *job, const char *schedule,
-                      bool replace, runs_overlap_fn *fn, void *arg)
+void runs_overlap_request_permit(struct node *n, struct scope *scope, const char *job,
+                                 const char *schedule, bool replace, runs_overlap_fn *fn, void *arg)
 {
     struct firing *f = base_alloc(scope, sizeof *f, NULL);
     struct lease_job spec;
@@ -64,25 +64,28 @@ void runs_overlap_ask(struct node *n, struct scope *scope, const char *job, cons
     list_push_back(&n->runs->leases->firings, &f->link);
     scope_hook_add(scope, &f->leave, release_firing_permit, f);
     scope_timer_start(scope, &f->timer, ANSWER_MS, 0, on_verdict_timeout, f);
-    runs_lease_asked(lease_ask(runs_lease(n), &use, 0, replace ? LEASE_REPLACES : 0));
+    runs_lease_check_allocation(
+        lease_request_permit(runs_get_lease_core(n), &use, 0, replace ? LEASE_REPLACES : 0));
 }
 
-void runs_overlap_hold(struct node *n, struct ulid run, const char *job, const char *schedule)
+void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
+                              const char *schedule)
 {
     struct lease_job spec;
     const struct lease_use use = make_lease_use(n, run, job, schedule, &spec);
 
-    runs_lease_asked(lease_hold(runs_lease(n), &use));
+    runs_lease_check_allocation(lease_hold_permit(runs_get_lease_core(n), &use));
 }
 
-void runs_overlap_release(struct node *n, struct ulid run, const struct run *end)
+void runs_overlap_release_permit(struct node *n, struct ulid run, const struct run *end)
 {
     const struct lease_id id = { run, 0 };
 
     if (end != NULL && end->reason == RUN_REASON_NODE_LOST) {
-        lease_doubt_like(runs_lease(n), id, (struct lease_id){ run, end->attempt });
+        lease_copy_possibly_running_mark(runs_get_lease_core(n), id,
+                                         (struct lease_id){ run, end->attempt });
     }
-    lease_release(runs_lease(n), id, end != NULL);
+    lease_release(runs_get_lease_core(n), id, end != NULL);
 }
 
 static void on_run_cancelled(void *arg, const struct answer_error *error, const struct run *run,

@@ -109,7 +109,8 @@ struct quota runs_get_quota_usage(const struct node *n, const char *job)
 
 /* ---- runs ---- */
 
-bool runs_quota_exceeded(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP])
+bool runs_is_larger_than_quota(const struct node *n, const struct run *run,
+                               char dst[RUN_DETAIL_CAP])
 {
     const struct runs_quota *x = find_job_quota(n, run->job);
     const struct job_amount want = job_amount_of(run);
@@ -128,7 +129,7 @@ bool runs_quota_exceeded(const struct node *n, const struct run *run, char dst[R
     return true;
 }
 
-void runs_quota_size(const struct node *n, struct run *run)
+void runs_quota_cap_learned_memory(const struct node *n, struct run *run)
 {
     const uint64_t most = executor_memory_max(n, run->job);
     struct run_limits *l = &run->limits;
@@ -279,7 +280,7 @@ static bool do_prefixes_overlap(const char *a, const char *b)
     return str_starts(str_of(a), b) || str_starts(str_of(b), a);
 }
 
-void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w)
+void runs_write_quotas_json(const struct node *n, const char *prefix, struct json_w *w)
 {
     gather_quota_usage(n);
     json_w_arr(w);
@@ -300,7 +301,7 @@ void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w
 }
 
 /* Returns -EBUSY, with the reason in e, if no quota with this prefix can be added. */
-static int capacity_check(const struct node *n, const char *prefix, struct err *e)
+static int check_quota_can_be_added(const struct node *n, const char *prefix, struct err *e)
 {
     const struct runs_quotas *all = n->runs->quotas;
 
@@ -330,7 +331,7 @@ void runs_quota_put(struct node *n, const char *prefix, struct str document, ans
                            "a prefix must be the beginning of a job's name, at most %d bytes",
                            QUOTA_PREFIX_MAX);
 
-    rc = rc == 0 ? capacity_check(n, prefix, &e) : rc;
+    rc = rc == 0 ? check_quota_can_be_added(n, prefix, &e) : rc;
     if (rc == 0) {
         quota_row_write(&row, &most);
         rc = buf_error(&row);

@@ -36,7 +36,7 @@ static void forget_replaced_attempt(struct replaced *x)
 
 void runs_replaced_add(struct node *n, const struct run *run, const char *where, uint64_t silent_ms)
 {
-    runs_lease_doubt(n, run, where, silent_ms);
+    runs_lease_mark_possibly_running(n, run, where, silent_ms);
     if (n->runs->replaced.len == REPLACED_MAX) {
         telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("replaced_attempts"),
                         1);
@@ -50,7 +50,7 @@ void runs_replaced_add(struct node *n, const struct run *run, const char *where,
                            .since_ms = loop_now_ms(n->loop) - silent_ms };
     (void)str_copy(x->where, sizeof x->where, str_of(where));
     memcpy(x->job, run->job, sizeof x->job);
-    (void)str_copy(x->schedule, sizeof x->schedule, str_of(runs_limits_schedule(n, run)));
+    (void)str_copy(x->schedule, sizeof x->schedule, str_of(runs_find_overlap_schedule(n, run)));
     memcpy(x->key, run->profile, sizeof x->key);
     list_push_back(&n->runs->replaced.list, &x->link);
     n->runs->replaced.len++;
@@ -71,8 +71,8 @@ void runs_replaced_recount(struct node *n, const struct lease_job *job)
             .schedule = x->schedule,
         };
         if (ago_ms < n->settings.cluster.lease_ms && strcmp(x->job, job->name) == 0) {
-            runs_lease_asked(
-                lease_doubt(runs_lease(n), &use, cluster_id_of(str_of(x->where)), ago_ms));
+            runs_lease_check_allocation(lease_mark_possibly_running(
+                runs_get_lease_core(n), &use, cluster_id_of(str_of(x->where)), ago_ms));
         }
     }
 }

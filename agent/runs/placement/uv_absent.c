@@ -17,7 +17,7 @@ static bool could_node_take_run(const struct route_request *request, const char 
     struct facts_class class_of;
 
     facts_read_class(offer->facts, offer->facts_len, &class_of);
-    facts_class_publish(&class_of, &candidate);
+    facts_copy_class_figures(&class_of, &candidate);
     return route_could_take(request, &candidate);
 }
 
@@ -38,7 +38,7 @@ const char *runs_find_fitting_absent_node(const struct node *n, const struct rou
 {
     struct roster_absent absent;
 
-    for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
         if (do_saved_capabilities_fit(n, request, absent.name)) {
             return absent.name;
         }

@@ -18,7 +18,7 @@ static void on_claim_response(void *arg, const struct peer_call_end *end)
 
     ev.ready =
         end->rc == 0 && peer_answer_parse(end->text, &a, NULL) == 0 && a.says == PEER_SAYS_TAKEN;
-    (void)runs_step(x->node, &ev);
+    (void)runs_process_event(x->node, &ev);
     (void)scope_end(scope_of(x));
 }
 
@@ -27,7 +27,7 @@ void runs_capacity_publish(struct node *n)
     struct peer_capacity claim;
     struct asked next = { .node = n };
 
-    while (runs_core_claim_next(n->runs->core, next.peer, &claim)) {
+    while (runs_core_next_claim_to_send(n->runs->core, next.peer, &claim)) {
         AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
         struct asked *x = base_open(&n->scope, sizeof *x, NULL);
         next.run = claim.id;
@@ -47,7 +47,7 @@ void runs_serve_capacity_claim(struct node *n, struct query *q, struct str from,
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
-    (void)runs_step(n, &(struct runs_event){ .type = RUNS_EV_CLAIM, .claim = &claim });
+    (void)runs_process_event(n, &(struct runs_event){ .type = RUNS_EV_CLAIM, .claim = &claim });
     executor_say(q, capacity_claim_ready(executor_capacity(n), claim.id) ? PEER_SAYS_TAKEN
                                                                          : PEER_SAYS_BUSY);
 }

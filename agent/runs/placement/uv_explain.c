@@ -128,7 +128,7 @@ static bool is_queued_here(const struct node *n, struct ulid id, struct run *ret
 
 /* Writes the response for a run that has no placement decision to show, with the reason in
  * `detail`. */
-static void waits_write(struct buf *out, const char *basis, const char *detail)
+static void write_no_decision_response(struct buf *out, const char *basis, const char *detail)
 {
     struct json_w w;
 
@@ -167,34 +167,37 @@ static bool explain_wait_for_node(struct node *n, const struct run *run, const s
 
 /* Explains a run that is queued here. The values of "basis" are part of the API, and differ in part
  * from the names of enum run_waits. */
-static void waiting_write(struct node *n, const struct run *run, const struct job *spec,
-                          struct buf *out)
+static void explain_queued_run(struct node *n, const struct run *run, const struct job *spec,
+                               struct buf *out)
 {
     char why[RUN_DETAIL_CAP];
     char when[TIME_TEXT_CAP];
     const enum run_waits waits = runs_explain_wait(n, run, why);
 
     if (why[0] != '\0') {
-        waits_write(out, run_waits_name(waits == RUN_WAITS_KEY_RATE ? RUN_WAITS_RATE : waits), why);
+        write_no_decision_response(
+            out, run_waits_name(waits == RUN_WAITS_KEY_RATE ? RUN_WAITS_RATE : waits), why);
     } else if (waits == RUN_WAITS_PAUSE) {
-        waits_write(out, "paused",
-                    runs_is_job_paused(n, run->job) ? "waits until its job is resumed"
-                                                    : "waits until its batch is resumed");
+        write_no_decision_response(out, "paused",
+                                   runs_is_job_paused(n, run->job)
+                                       ? "waits until its job is resumed"
+                                       : "waits until its batch is resumed");
     } else if (waits == RUN_WAITS_DELAY) {
         (void)snprintf(why, sizeof why, "%s %s",
                        run_is_put_off(run) ? "is put off until" : "is tried again at",
                        time_format(run->retry_at_us, when));
-        waits_write(out, "delay", why);
+        write_no_decision_response(out, "delay", why);
     } else if (spec != NULL && explain_wait_for_node(n, run, spec, why)) {
-        waits_write(out, "absent", why);
+        write_no_decision_response(out, "absent", why);
     } else if (spec != NULL) {
         preview_placement(n, run, spec, false, out); /* shows which capacity the run lacks */
     } else {
-        waits_write(out, "none", "is not placed yet");
+        write_no_decision_response(out, "none", "is not placed yet");
     }
 }
 
-static void on_placement_run(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_run_to_explain_read(void *arg, int status, const struct run *run,
+                                   const struct job *spec)
 {
     struct query *q = arg;
     const char *text = status == 0 ? find_decision(q->node, q->id, q->attempt) : NULL;
@@ -208,7 +211,7 @@ static void on_placement_run(void *arg, int status, const struct run *run, const
                                      ? text
                                      : "{\"basis\":\"forgotten\",\"node\":null,\"candidates\":[]}");
     } else if (is_queued_here(q->node, q->id, &now)) {
-        waiting_write(q->node, &now, spec, &q->text);
+        explain_queued_run(q->node, &now, spec, &q->text);
     } else if (text != NULL) {
         (void)buf_adds(&q->text, text);
     } else { /* not decided yet, or too long ago to be remembered */
@@ -236,8 +239,8 @@ void runs_explain_placement(struct node *n, struct ulid id, uint32_t attempt, an
     q->id = id;
     q->attempt = attempt;
     base_asked(is_queued_here(n, id, &now)
-                   ? job_store_get_run(n->store, scope_of(q), id, on_placement_run, q)
-                   : job_store_get_record(n->store, scope_of(q), id, on_placement_run, q));
+                   ? job_store_get_run(n->store, scope_of(q), id, on_run_to_explain_read, q)
+                   : job_store_get_record(n->store, scope_of(q), id, on_run_to_explain_read, q));
 }
 
 /* ---- placement of a job ---- */
@@ -256,7 +259,7 @@ static const struct decision *find_last_decision(const struct runs_decisions *al
 }
 
 /* Gives the run the usual size of its job's runs. Returns false if that is not known. */
-static bool set_usual_size(struct node *n, struct run *run)
+static bool set_typical_run_size(struct node *n, struct run *run)
 {
     const struct str job = str_of(run->job);
     const struct route_posterior *model =
@@ -282,7 +285,7 @@ static void preview_job_placement(struct query *q, const struct job *job)
 
     job_make_run(job, id, sys_wall_us(), run);
     image_find(n, run);
-    const bool size_is_usual = set_usual_size(n, run);
+    const bool size_is_usual = set_typical_run_size(n, run);
     learn_size(n, run);
     preview_placement(n, run, job, size_is_usual, &q->text);
     mem_free(run);

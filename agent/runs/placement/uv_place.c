@@ -67,7 +67,7 @@ static struct str get_payload(const struct runs_placing *p)
     return bytes;
 }
 
-void runs_place_launch(struct node *n, const struct run *run)
+void runs_launch_placed_run(struct node *n, const struct run *run)
 {
     const struct runs_placing *p = find_placement(n, run->id);
 
@@ -75,7 +75,7 @@ void runs_place_launch(struct node *n, const struct run *run)
     executor_begin(n, run, p->doc, get_payload(p));
 }
 
-static void placing_release(void *arg)
+static void release_placement(void *arg)
 {
     struct runs_placing *p = arg;
 
@@ -89,7 +89,7 @@ static void end_document_read(struct runs_placing *p)
     p->is_reading = false;
 }
 
-static void placing_unlink(void *arg)
+static void unlink_placement(void *arg)
 {
     struct runs_placing *p = arg;
 
@@ -112,7 +112,7 @@ static void end_placement_with_event(struct runs_placing *p, enum job_event_type
                             .result = &result };
 
     (void)scope_end(scope_of(p));
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 /* Ends the placement because no node takes the run now (JOB_EV_NO_ROOM) or ever (JOB_EV_REFUSED).
@@ -131,7 +131,7 @@ static void requeue_run(struct runs_placing *p, struct job_event ev)
     ev.id = p->run.id;
     ev.attempt = p->run.attempt;
     (void)scope_end(scope_of(p));
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
 }
 
 /* ---- waiting for the inspection of the image's programs ---- */
@@ -139,7 +139,7 @@ static void requeue_run(struct runs_placing *p, struct job_event ev)
 /* May this run wait here for its image's inspection? A waiting run occupies one of JOB_PLACING_MAX
  * placements. So only one run per image may wait, and such runs get at most half of the placements.
  * The rest wait in the queue. */
-static bool may_wait(const struct runs_placing *p)
+static bool may_wait_for_inspection(const struct runs_placing *p)
 {
     unsigned others = 0;
 
@@ -164,7 +164,7 @@ static void on_image_inspected(struct supply_wait *w)
 
     w->fn = NULL;
     place_run(p);
-    runs_capacity_freed(n); /* wakes the other runs of this image, which wait in the queue */
+    runs_on_capacity_freed(n); /* wakes the other runs of this image, which wait in the queue */
 }
 
 /* Should the run wait for its image's inspection? Once one run's wait has timed out, no other run
@@ -222,7 +222,7 @@ static void on_probe_response(void *arg, const struct peer_call_end *end)
                                            .memory_free_bytes = a.memory_free_bytes,
                                            .wait_us = a.wait_us,
                                            .workers = &a.workers } };
-        (void)runs_step(n, &ev);
+        (void)runs_process_event(n, &ev);
     }
     struct runs_placing *p = find_placement(n, x->run);
     if (p != NULL && p->number == x->number && p->probe_rounds == x->round &&
@@ -310,17 +310,17 @@ static void decide_placement(struct runs_placing *p)
     if (send_needed_probes(p, &ev)) {
         return;
     }
-    struct runs_outcome said = runs_step(n, &ev);
+    struct runs_outcome said = runs_process_event(n, &ev);
     if (said.ask_absent) {
         ev.absent = runs_find_fitting_absent_node(n, &ev.request) != NULL ? RUNS_ABSENT_FITS
                                                                           : RUNS_ABSENT_NONE;
-        said = runs_step(n, &ev);
+        said = runs_process_event(n, &ev);
     }
     if (said.start_ahead[0] != '\0') {
         start_worker_ahead(p, said.start_ahead);
     }
     if (said.offer[0] != '\0') {
-        runs_remote_offer(n, p, &p->run, p->doc->job, get_payload(p), said.offer);
+        runs_offer_run_to_peer(n, p, &p->run, p->doc->job, get_payload(p), said.offer);
     } else {
         (void)scope_end(scope_of(p)); /* the run was launched, is queued again, or has ended */
     }
@@ -337,7 +337,7 @@ static void place_run(struct runs_placing *p)
         requeue_run(p, (struct job_event){ .lapsed = true });
     } else if (!awaits_image_inspection(p)) {
         decide_placement(p);
-    } else if (may_wait(p)) {
+    } else if (may_wait_for_inspection(p)) {
         p->programs.fn = on_image_inspected;
         supply_programs_wait(p->node, &p->programs);
     } else {
@@ -362,7 +362,7 @@ static void try_placement(void *arg)
         abandon_placement(p, JOB_EV_NO_ROOM, "");
     } else if (run_read_refusal(&p->run, NULL) != RUN_REASON_NONE) {
         end_placement_with_event(p, JOB_EV_REFUSED, run_read_refusal(&p->run, why), why);
-    } else if (runs_quota_exceeded(n, &p->run, why)) {
+    } else if (runs_is_larger_than_quota(n, &p->run, why)) {
         end_placement_with_event(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
     } else if (runs_is_batch_paused(n, &p->run)) {
         requeue_run(p, (struct job_event){ .paused = true });
@@ -371,7 +371,7 @@ static void try_placement(void *arg)
     }
 }
 
-void runs_place_again(struct runs_placing *p)
+void runs_retry_placement(struct runs_placing *p)
 {
     p->tries++;
     scope_defer_post(scope_of(p), &p->later, try_placement, p);
@@ -424,12 +424,12 @@ void runs_place(struct node *n, const struct run *run)
         runs_batch_place(n, run);
         return;
     }
-    struct runs_placing *p = base_open(&n->scope, sizeof *p, placing_release);
+    struct runs_placing *p = base_open(&n->scope, sizeof *p, release_placement);
 
     p->node = n;
     p->run = *run;
     p->number = ++n->runs->placings;
-    scope_hook_add(scope_of(p), &p->unlink, placing_unlink, p);
+    scope_hook_add(scope_of(p), &p->unlink, unlink_placement, p);
     list_push_back(&n->runs->placing, &p->link);
     p->doc = runs_get_cached_document(n, run->id);
     /* Skip the store if the document and the payload are in memory, but only while no other run

@@ -55,7 +55,7 @@ static void on_load_row(struct node *n, const struct table_row_view *row)
         ev.peer.stock = l.stock;
         ev.peer.workers = &l.workers;
         ev.peer.age_ms = get_row_age(row);
-        (void)runs_step(n, &ev);
+        (void)runs_process_event(n, &ev);
     }
 }
 
@@ -69,7 +69,7 @@ static void on_capability_row(struct node *n, const struct table_row_view *row)
         ev.peer.size = c->size;
         ev.peer.facts = c->facts;
         ev.peer.facts_len = c->facts_len;
-        (void)runs_step(n, &ev);
+        (void)runs_process_event(n, &ev);
     }
     row_capability_release(c);
     mem_free(c);
@@ -84,7 +84,7 @@ static void on_images_row(struct node *n, const struct table_row_view *row)
         ev.peer.has = RUNS_PEER_HAS_IMAGES;
         ev.peer.images = images;
         ev.peer.images_len = row_ready_parse(row->value, images, ARRAY_LEN(images));
-        (void)runs_step(n, &ev);
+        (void)runs_process_event(n, &ev);
     }
 }
 
@@ -116,7 +116,7 @@ static void on_member_row(void *arg, const struct table_row_view *row,
 static const unsigned reported[] = { TABLE_CAPABILITY, TABLE_LOAD, TABLE_IMAGE };
 
 /* Feeds a member's existing rows to the core, when the member has joined or returned. */
-void runs_rows_replay(struct node *n, struct str name)
+void runs_replay_member_rows(struct node *n, struct str name)
 {
     struct table_row_view row;
 

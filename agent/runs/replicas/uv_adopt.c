@@ -29,7 +29,7 @@ struct adopting {
     uint32_t defers_to[PEER_MSG_CHECK_MAX];
 };
 
-static struct adopting *adopting_new(struct node *n, runs_adopted_fn *fn, void *arg)
+static struct adopting *create_adoption(struct node *n, runs_adopted_fn *fn, void *arg)
 {
     struct adopting *a = base_open(&n->scope, sizeof *a, NULL);
 
@@ -58,7 +58,7 @@ static void count_adoption(void *arg, bool adopted)
 
 /* Adopts the runs of which no member has a later record. If a member has not responded, ended runs
  * are left for later; unfinished runs cannot wait. */
-static void adopt_unknown(struct adopting *a)
+static void adopt_runs_without_newer_record(struct adopting *a)
 {
     a->pending = 1;
     for (size_t i = 0; i < a->len; i++) {
@@ -88,7 +88,7 @@ static void on_check_response(void *arg, const struct peer_call_end *end)
         a->v[i].known = a->v[i].known || (said[i].known && ulid_eq(said[i].id, a->v[i].id));
     }
     if (--a->pending == 0) {
-        adopt_unknown(a);
+        adopt_runs_without_newer_record(a);
     }
 }
 
@@ -120,7 +120,7 @@ static void ask_members_about_runs(struct adopting *a)
         }
     }
     if (--a->pending == 0) {
-        adopt_unknown(a);
+        adopt_runs_without_newer_record(a);
     }
 }
 
@@ -132,7 +132,7 @@ static void ask_members_about_runs(struct adopting *a)
 static uint32_t find_better_adopter(const struct node *n, const struct run *run)
 {
     if (!run_is_ended(run) || runs_is_leaving(n) ||
-        runs_ids_have(run->replica_nodes, run->replica_nodes_len, n->id32)) {
+        runs_id_list_contains(run->replica_nodes, run->replica_nodes_len, n->id32)) {
         return 0;
     }
     for (size_t i = 0; i < run->replica_nodes_len; i++) {
@@ -146,7 +146,7 @@ static uint32_t find_better_adopter(const struct node *n, const struct run *run)
 void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
                              runs_adopted_fn *fn, void *arg)
 {
-    struct adopting *a = adopting_new(n, fn, arg);
+    struct adopting *a = create_adoption(n, fn, arg);
 
     REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
     a->len = len;
@@ -158,7 +158,7 @@ void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
         CODE_PROBE_IF(
             failover_from_surplus_replica_in_leave,
             runs_is_leaving(n) && a->ended[i] &&
-                !runs_ids_have(runs[i].replica_nodes, runs[i].replica_nodes_len, n->id32));
+                !runs_id_list_contains(runs[i].replica_nodes, runs[i].replica_nodes_len, n->id32));
         a->defers_to[i] = find_better_adopter(n, &runs[i]);
     }
     ask_members_about_runs(a);
@@ -166,7 +166,7 @@ void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
 
 void runs_adopt_disowned(struct node *n, const struct peer_about *runs, size_t len)
 {
-    struct adopting *a = adopting_new(n, NULL, NULL);
+    struct adopting *a = create_adoption(n, NULL, NULL);
 
     REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
     a->len = len;
@@ -176,8 +176,8 @@ void runs_adopt_disowned(struct node *n, const struct peer_about *runs, size_t l
 
 /* ---- runs of a leaving owner ---- */
 
-void runs_adopt_ask(struct node *n, struct scope *scope, uint32_t member,
-                    const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg)
+void runs_request_adoption(struct node *n, struct scope *scope, uint32_t member,
+                           const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     const char *name = member_name(n, member);
@@ -186,7 +186,7 @@ void runs_adopt_ask(struct node *n, struct scope *scope, uint32_t member,
     peer_post(n, scope, name != NULL ? name : "", "/v1/peer/adopt", &body, ANSWER_MS, fn, arg);
 }
 
-static void answer_adopted(void *arg, size_t adopted)
+static void answer_adoption_request(void *arg, size_t adopted)
 {
     struct query *q = arg;
 
@@ -208,12 +208,12 @@ void runs_serve_adopt(struct node *n, struct query *q, struct str from, struct s
         query_refuse(q, ANSWER_DRAINING, "this node is leaving, too");
         return;
     }
-    struct adopting *a = adopting_new(n, answer_adopted, q);
+    struct adopting *a = create_adoption(n, answer_adoption_request, q);
     a->owner_asked = true;
     for (a->len = 0; a->len < len; a->len++) {
         a->v[a->len].id = asked[a->len].id;
         a->v[a->len].attempt = asked[a->len].attempt;
         a->owners[a->len] = cluster_id_of(from);
     }
-    adopt_unknown(a);
+    adopt_runs_without_newer_record(a);
 }

@@ -42,7 +42,7 @@ static struct ahead *find_early_payload(const struct node *n, struct ulid id)
     return NULL;
 }
 
-static struct ahead *touch_early_payload(struct node *n, struct ulid id)
+static struct ahead *add_or_renew_early_payload(struct node *n, struct ulid id)
 {
     struct ahead *a = find_early_payload(n, id);
 
@@ -84,17 +84,17 @@ static void on_run_looked_up(void *arg, int status, const struct run *run, bool 
     (void)scope_end(scope_of(a));
 }
 
-static bool is_due(const struct node *n, const struct ahead *a)
+static bool is_early_payload_expired(const struct node *n, const struct ahead *a)
 {
     return a->storing == 0 &&
            (n->runs->ahead.len > AHEAD_MAX || loop_now_ms(n->loop) - a->since_ms >= WAIT_MS);
 }
 
-void runs_ahead_tick(struct node *n)
+void runs_early_payloads_tick(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->runs->ahead.list) {
         struct ahead *a = LIST_ITEM(pos, struct ahead, link);
-        if (is_due(n, a)) {
+        if (is_early_payload_expired(n, a)) {
             unlist_early_payload(a);
             base_asked(job_store_get_known(n->store, scope_of(a), a->id, on_run_looked_up, a));
         }
@@ -103,21 +103,21 @@ void runs_ahead_tick(struct node *n)
 
 /* ---- arriving payloads and records ---- */
 
-int runs_ahead_put(struct node *n, struct ulid id, const char *spool_name)
+int runs_keep_early_payload(struct node *n, struct ulid id, const char *spool_name)
 {
     char name[ULID_TEXT_CAP];
 
-    (void)touch_early_payload(n, id);
+    (void)add_or_renew_early_payload(n, id);
     return renameat(n->dirs.spool, spool_name, n->dirs.ahead, base_id_text(id, name)) == 0 ? 0
                                                                                            : -errno;
 }
 
-void runs_ahead_begin_store(struct node *n, struct ulid id)
+void runs_begin_storing_early_payload(struct node *n, struct ulid id)
 {
-    touch_early_payload(n, id)->storing++;
+    add_or_renew_early_payload(n, id)->storing++;
 }
 
-bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t bytes)
+bool runs_link_early_payload(const struct node_dirs *dirs, struct ulid id, uint64_t bytes)
 {
     char name[ULID_TEXT_CAP];
     struct stat st;
@@ -135,7 +135,7 @@ bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t byte
     return true;
 }
 
-void runs_ahead_end_store(struct node *n, struct ulid id, bool good)
+void runs_end_storing_early_payload(struct node *n, struct ulid id, bool good)
 {
     struct ahead *a = find_early_payload(n, id);
     char name[ULID_TEXT_CAP];
@@ -155,11 +155,11 @@ static void track_leftover_file(void *arg, const char *name)
     struct ulid id;
 
     if (ulid_parse(str_of(name), &id) == 0) {
-        touch_early_payload(arg, id)->since_ms = 0; /* due at the first tick */
+        add_or_renew_early_payload(arg, id)->since_ms = 0; /* due at the first tick */
     }
 }
 
-void runs_ahead_init(struct node *n)
+void runs_early_payloads_init(struct node *n)
 {
     list_init(&n->runs->ahead.list);
     files_names(n->dirs.ahead, track_leftover_file, n);
@@ -169,7 +169,7 @@ int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, stru
                           const char *spool_name)
 {
     char dir[SANDBOX_DIR_CAP];
-    int rc = str_eqs(file, "payload") ? runs_ahead_put(n, id, spool_name) : -EINVAL;
+    int rc = str_eqs(file, "payload") ? runs_keep_early_payload(n, id, spool_name) : -EINVAL;
 
     for (size_t i = 0; i < OUTPUT_FILES && rc == -EINVAL; i++) {
         if (str_eqs(file, files_output_names[i])) {

@@ -23,7 +23,7 @@ struct confirming {
 };
 
 /* Also sends the run's last change at once, if that change still waits for others to join it. */
-static bool check_confirmed(const struct node *n, struct ulid id)
+static bool check_replicas_confirmed(const struct node *n, struct ulid id)
 {
     struct runs_replication *c = runs_replication_find(n, id);
     bool awaited = false;
@@ -36,7 +36,7 @@ static bool check_confirmed(const struct node *n, struct ulid id)
             return true;
         }
         if (c->to[i].dirty) {
-            runs_send_mark(&c->to[i], true);
+            runs_queue_replica_send(&c->to[i], true);
         }
         awaited = true;
     }
@@ -47,7 +47,7 @@ static void poll_confirmations(void *arg)
 {
     struct confirming *x = arg;
 
-    while (x->len != 0 && check_confirmed(x->node, x->ids[x->len - 1])) {
+    while (x->len != 0 && check_replicas_confirmed(x->node, x->ids[x->len - 1])) {
         x->len--;
     }
     if (x->len != 0 && loop_now_ms(x->node->loop) < x->until_ms) {
@@ -133,7 +133,7 @@ static void on_cancels_stored(void *arg, int status)
     struct orphans *x = arg;
     struct node *n = x->node;
     uint32_t live[MEMBER_IDS_MAX];
-    const size_t live_len = member_ids(n, live, MEMBER_IDS_MAX);
+    const size_t live_len = member_list_working_ids(n, live, MEMBER_IDS_MAX);
     size_t taken = 0;
 
     if (status != 0) {

@@ -11,7 +11,7 @@ static bool compare_outbox(struct node *n, const struct run *run)
 {
     if (run_is_ended(run)) {
         runs_replication_send_outbox(n, run);
-        runs_replication_compare(runs_replication_find(n, run->id));
+        runs_replication_verify_ownership(runs_replication_find(n, run->id));
     }
     return true;
 }
@@ -21,19 +21,19 @@ static void end_scan(struct node *n)
     n->runs->copies.outbox_scans--;
 }
 
-void runs_compare_begin(struct node *n)
+void runs_begin_replica_comparison(struct node *n)
 {
     LIST_EACH (pos, &n->runs->copies.list) {
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (!c->ended) {
-            runs_replication_compare(c);
+            runs_replication_verify_ownership(c);
         }
     }
     n->runs->copies.outbox_scans++;
     runs_outbox_scan(n, JOB_OUTBOX_OPEN, compare_outbox, end_scan);
 }
 
-bool runs_compare_is_done(struct node *n)
+bool runs_is_replica_comparison_done(struct node *n)
 {
     if (n->runs->copies.outbox_scans != 0 || n->runs->copies.yielding != 0) {
         return false;

@@ -41,7 +41,7 @@ static void end_check(void *arg, enum answer_code code, const struct run *other)
         log_warn("run %s is deleted: run %s was started in its place while this node was away",
                  base_id_text(x.id, ids[0]), base_id_text(other->id, ids[1]));
         runs_replication_delete(c, &run);
-        runs_step_job(x.node, &fenced);
+        runs_process_job_event(x.node, &fenced);
         runs_cancel_placement(x.node, x.id);
         runs_batch_forget(x.node, x.id);
         BASE_NOTIFY(x.node, run_let_go, x.node, x.id);

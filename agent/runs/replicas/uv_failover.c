@@ -159,7 +159,7 @@ static void on_run_adopted(void *arg, int status)
     if (x->doc != NULL) {
         docs_put(&n->runs->docs, str_of(id), x->doc);
     }
-    runs_replication_own(n, &x->run);
+    runs_replicate_adopted_run(n, &x->run);
     runs_replication_on_adopted(n, &x->run, &x->before);
     const struct member *there = member_find(n, str_of(x->run.node));
     if (run_is_batch(&x->run)) {
@@ -174,13 +174,13 @@ static void on_run_adopted(void *arg, int status)
         }
     }
     CODE_PROBE_IF(failover_attempt_goes_on_here, ev.here);
-    runs_lease_taken_over(n, &x->before, !ev.here && !ev.elsewhere);
+    runs_lease_count_adopted_starts(n, &x->before, !ev.here && !ev.elsewhere);
     ev.node = x->run.node;
     if (ev.elsewhere && !run_is_batch(&x->run)) {
         CODE_PROBE(failover_attempt_goes_on_at_peer);
         runs_remote_adopt(n, &x->run);
     }
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
     runs_batch_recover(n, &x->run);
     BASE_NOTIFY(n, adopted, n, &x->run);
     finish_failover(x);
@@ -236,9 +236,9 @@ static void take_over_unfinished_run(const struct node *n, struct run *run)
 {
     struct run chosen = *run;
 
-    runs_replication_choose(n, &chosen);
+    runs_replication_choose_nodes(n, &chosen);
     if (chosen.replica_nodes_len < RUN_REPLICA_NODES_MAX &&
-        !runs_ids_have(chosen.replica_nodes, chosen.replica_nodes_len, run_owner(run))) {
+        !runs_id_list_contains(chosen.replica_nodes, chosen.replica_nodes_len, run_owner(run))) {
         /* List the old owner as a replica node, so that it gets the new record when it returns.
          */
         chosen.replica_nodes[chosen.replica_nodes_len++] = run_owner(run);
@@ -338,7 +338,7 @@ bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, uint32_
     return true;
 }
 
-void runs_failover_take_id(struct node *n, struct ulid id)
+void runs_failover_adopt_by_id(struct node *n, struct ulid id)
 {
     (void)runs_failover_adopt(n, id, 0, 0, NULL, NULL);
 }
@@ -425,7 +425,7 @@ static bool stays_with_owner(const struct node *n, const struct run *run)
            (m != NULL && m->alive && !m->hidden && run->state != RUN_QUEUED && !run_is_batch(run));
 }
 
-bool runs_failover_is_alive(const struct node *n, uint32_t owner)
+bool runs_failover_owner_keeps_runs(const struct node *n, uint32_t owner)
 {
     return does_member_keep_runs(n, find_member_by_id(n, owner));
 }
@@ -485,7 +485,7 @@ static uint32_t choose_successor(struct node *n, const struct run *run)
         (n->runs->stopping && !runs_is_leaving(n)) || is_failover_late(n, run)) {
         return 0;
     }
-    size_t len = member_ids(n, live, MEMBER_IDS_MAX);
+    size_t len = member_list_working_ids(n, live, MEMBER_IDS_MAX);
     uint32_t successor = job_replica_successor(run, live, len);
     /* All live replica nodes are draining: the first of them takes the run over. */
     for (size_t i = 0;
@@ -499,7 +499,7 @@ static uint32_t choose_successor(struct node *n, const struct run *run)
 /* Should this replica be deleted? Yes if the run may have ended so long ago that its final record
  * has been deleted everywhere, and its owner has been gone too long to be waited for. Otherwise the
  * run would be shown as unfinished for ever. */
-static bool is_given_up(struct node *n, const struct run *run)
+static bool is_replica_expired(struct node *n, const struct run *run)
 {
     const struct member *p = find_member_by_id(n, run_owner(run));
     uint64_t since = p != NULL && p->gone_ms != 0 ? p->gone_ms : n->started_ms;
@@ -551,12 +551,12 @@ static void on_replica_chunk(void *arg, int status, const struct run *runs, size
             CODE_PROBE(failover_owner_seems_back);
             failovers[i] = 0; /* a later scan decides */
         } else if (failovers[i] == n->id32 && has_just_died(n, run_owner(&runs[i]))) {
-            runs_failover_take_id(n, runs[i].id);
+            runs_failover_adopt_by_id(n, runs[i].id);
         } else if (failovers[i] == n->id32) {
             doubtful = doubtful != NULL ? doubtful : base_new(len * sizeof *doubtful, "replicas");
             doubtful[doubtful_len++] = runs[i];
-        } else if (is_given_up(n, &runs[i])) {
-            runs_failover_forget(n, runs[i].id);
+        } else if (is_replica_expired(n, &runs[i])) {
+            runs_failover_delete_replica(n, runs[i].id);
         }
     }
     if (h->owner == 0) {
@@ -578,9 +578,9 @@ static void on_replica_chunk(void *arg, int status, const struct run *runs, size
     }
 }
 
-bool runs_failover_is_clear(const struct node *n)
+bool runs_failover_may_node_stop(const struct node *n)
 {
-    return n->runs->failovers->clear == roster_version(n) && n->runs->failovers->len == 0;
+    return n->runs->failovers->clear == roster_get_version(n) && n->runs->failovers->len == 0;
 }
 
 static void scan_chunk(struct node *n)
@@ -603,7 +603,7 @@ static void start_replica_scan(struct node *n, uint32_t owner)
     h->after_owner = 0;
     h->after = (struct ulid){ { 0 } };
     h->orphans = 0;
-    h->scan_version = roster_version(n);
+    h->scan_version = roster_get_version(n);
     scan_chunk(n);
 }
 
@@ -615,7 +615,7 @@ static void continue_scan(struct node *n)
     }
 }
 
-static bool is_scanning(const struct node *n)
+static bool is_scanning_replicas(const struct node *n)
 {
     const struct runs_failovers *h = n->runs->failovers;
 
@@ -625,7 +625,7 @@ static bool is_scanning(const struct node *n)
 void runs_failover_on_member_gone(struct node *n, uint32_t owner)
 {
     n->runs->failovers->clear = n->runs->failovers->scan_version = 0;
-    if (fitness_is_active(n) && !is_scanning(n)) {
+    if (fitness_is_active(n) && !is_scanning_replicas(n)) {
         find_or_add_owner(n, owner)->scanned_ms = loop_now_ms(n->loop);
         start_replica_scan(n, owner);
     }
@@ -636,7 +636,7 @@ bool runs_failover_has_failed_over(struct node *n, const struct member *m)
     struct runs_owner *o = find_or_add_owner(n, m->id);
     const bool is_done = !has_owner_returned(n, m->id) &&
                          o->scanned_ms >= get_failover_time_ms(m) &&
-                         !(is_scanning(n) && n->runs->failovers->owner == m->id);
+                         !(is_scanning_replicas(n) && n->runs->failovers->owner == m->id);
 
     if (is_done || roster_get_state(n, m->id) == ROSTER_REMOVED ||
         loop_now_ms(n->loop) >= get_failover_time_ms(m) + FAILOVER_MS) {
@@ -648,7 +648,7 @@ bool runs_failover_has_failed_over(struct node *n, const struct member *m)
 /* Asks one owner, the one that was asked longest ago, what became of its runs that have replicas
  * here. A former replica node of a run still has a replica, but gets no updates. By asking it
  * learns that the run has ended, and so will not restart the run when the owner dies. */
-static void ask_owners(struct node *n, uint64_t now)
+static void ask_next_owner_about_runs(struct node *n, uint64_t now)
 {
     const struct member *next = NULL;
     uint64_t oldest_ms = now;
@@ -662,7 +662,7 @@ static void ask_owners(struct node *n, uint64_t now)
         }
     }
     if (next != NULL) {
-        runs_replica_node_check(n, next);
+        runs_ask_owner_about_replicas(n, next);
     }
 }
 
@@ -672,14 +672,14 @@ void runs_failover_tick(struct node *n)
 {
     uint64_t now = loop_now_ms(n->loop);
 
-    if (is_scanning(n) || now < n->runs->failovers->tick_ms) {
+    if (is_scanning_replicas(n) || now < n->runs->failovers->tick_ms) {
         return;
     }
     n->runs->failovers->tick_ms = now + TICK_MS;
     if (!fitness_is_active(n) && !runs_is_leaving(n)) {
         return;
     }
-    ask_owners(n, now);
+    ask_next_owner_about_runs(n, now);
     if ((now >= n->runs->failovers->strangers_ms && runs_failover_knows_members(n)) ||
         (runs_is_leaving(n) && !list_empty(member_list(n)))) {
         n->runs->failovers->strangers_ms = now + STRANGERS_MS;
@@ -745,12 +745,12 @@ void runs_failover_yield_run(struct node *n, const struct job_replica *v)
         const struct runs_remote *r = runs_remote_find(n, stands->id);
         if (r != NULL && !runs_is_leaving(n)) {
             /* keep counting the attempt against its limits: the new owner may not know of it */
-            runs_lease_doubt(n, &now, r->peer, 0);
+            runs_lease_mark_possibly_running(n, &now, r->peer, 0);
         }
         if (!n->ready && executor_has_launched(n, now.id, now.attempt)) {
             /* Count the attempt against rate limits: it may have started and ended while this node
              * was down. */
-            runs_lease_started(n, &now);
+            runs_lease_record_start(n, &now);
         }
         if (run_is_ended(stands)) {
             /* Stop the attempt on the peer: the run has ended, so no new owner will adopt it. */
@@ -758,7 +758,7 @@ void runs_failover_yield_run(struct node *n, const struct job_replica *v)
         }
     }
     runs_remote_drop(n, stands->id);
-    runs_step_job(n, &ev);
+    runs_process_job_event(n, &ev);
     runs_cancel_placement(n, stands->id);
     executor_let_go(n, stands->id);
     runs_batch_forget(n, stands->id);
@@ -794,7 +794,7 @@ struct yielding {
     struct job_replica v;
 };
 
-static void yielding_release(void *p)
+static void release_yield_request(void *p)
 {
     buf_release(&((struct yielding *)p)->record);
 }
@@ -823,7 +823,7 @@ static void on_yield_stored(void *arg, int status)
 
 void runs_failover_on_record_refused(struct node *n, const struct run *stands)
 {
-    struct yielding *y = base_open(&n->scope, sizeof(*y), yielding_release);
+    struct yielding *y = base_open(&n->scope, sizeof(*y), release_yield_request);
     struct json_w w;
 
     y->node = n;
@@ -838,9 +838,9 @@ void runs_failover_on_record_refused(struct node *n, const struct run *stands)
     base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yield_stored, y));
 }
 
-void runs_failover_forget(struct node *n, struct ulid id)
+void runs_failover_delete_replica(struct node *n, struct ulid id)
 {
-    struct yielding *y = base_open(&n->scope, sizeof(*y), yielding_release);
+    struct yielding *y = base_open(&n->scope, sizeof(*y), release_yield_request);
     char name[ULID_TEXT_CAP];
 
     y->node = n;
@@ -854,15 +854,15 @@ void runs_failover_forget(struct node *n, struct ulid id)
 
 static void on_return_timer(void *n)
 {
-    runs_failover_return(n);
+    runs_failover_confirm_ownership(n);
 }
 
-void runs_failover_return(struct node *n)
+void runs_failover_confirm_ownership(struct node *n)
 {
     struct runs_failovers *h = n->runs->failovers;
 
     if ((runs_replication_is_settled(n) && n->runs->copies.yielding == 0) ||
-        fitness_has_searched(n)) {
+        fitness_is_member_search_over(n)) {
         executor_adopt(n);
     } else {
         scope_timer_start(&n->scope, &h->back, RETURN_TICK_MS, 0, on_return_timer, n);

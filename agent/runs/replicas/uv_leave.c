@@ -89,7 +89,8 @@ static uint32_t choose_successor(struct node *n, const struct run *run, const ui
     uint32_t id = 0;
 
     for (size_t i = 0; i < run->replica_nodes_len && id == 0; i++) {
-        id = runs_ids_have(successors, len, run->replica_nodes[i]) ? run->replica_nodes[i] : 0;
+        id = runs_id_list_contains(successors, len, run->replica_nodes[i]) ? run->replica_nodes[i]
+                                                                           : 0;
     }
     if (id == 0 && runs_get_replica_nodes(n, run->id, run_batch(run), run_get_pipeline(run),
                                           successors, len, &id, 1) == 1) {
@@ -98,8 +99,8 @@ static uint32_t choose_successor(struct node *n, const struct run *run, const ui
     return id != 0 && runs_replication_is_confirmed(n, run->id, id) ? id : 0;
 }
 
-static void ask_successors(struct runs_leave *l, const struct peer_about *runs, uint32_t *to,
-                           size_t len)
+static void ask_successors_to_adopt(struct runs_leave *l, const struct peer_about *runs,
+                                    uint32_t *to, size_t len)
 {
     for (size_t first = 0; first < len; first++) {
         if (to[first] == 0) {
@@ -115,11 +116,12 @@ static void ask_successors(struct runs_leave *l, const struct peer_about *runs, 
             }
         }
         l->calls++;
-        runs_adopt_ask(l->node, scope_of(h), h->successor, h->v, h->len, on_handed_over, h);
+        runs_request_adoption(l->node, scope_of(h), h->successor, h->v, h->len, on_handed_over, h);
     }
 }
 
-static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successors, size_t count)
+static void hand_over_unfinished_runs(struct runs_leave *l, const uint32_t *successors,
+                                      size_t count)
 {
     struct node *n = l->node;
     const bool batches = runs_count_under_replicated(n) == 0 && !has_unfinished_lines(n);
@@ -144,7 +146,7 @@ static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successor
             remote->held = true;
         }
     }
-    ask_successors(l, runs, to, len);
+    ask_successors_to_adopt(l, runs, to, len);
 }
 
 /* ---- what other members still need from this node ---- */
@@ -184,13 +186,13 @@ static void on_missing_replicas_report(void *arg, const struct peer_call_end *en
     l->elsewhere = --l->calls == 0 ? l->adding : l->elsewhere;
 }
 
-static void ask_members(struct runs_leave *l)
+static void request_missing_replica_counts(struct runs_leave *l)
 {
     AUTO_BUF struct buf body = BUF_INIT(16);
     struct node *n = l->node;
 
     (void)buf_adds(&body, "{}");
-    l->asked = roster_version(n);
+    l->asked = roster_get_version(n);
     l->adding = 0;
     l->unconfirmed = false;
     LIST_EACH (pos, member_list(n)) {
@@ -256,7 +258,7 @@ void runs_leave_progress(const struct node *n, struct runs_leave_progress *ret)
         ret->ended = l->ended;
         ret->safe = l->safe;
         ret->unfinished_runs = count_unfinished_runs(n);
-        ret->ended_runs = runs_repair_progress(n);
+        ret->ended_runs = runs_get_last_under_replicated_count(n);
         ret->replicas = l->elsewhere;
         ret->images = images != UINT64_MAX ? images : 0;
     }
@@ -292,7 +294,7 @@ static const char *explain_leave_wait(const struct runs_leave *l, size_t success
 
     return successors == 0 ? "the leave waits for a missing member"
            : !l->drained   ? "the leave waits for the runs that are executing on this node"
-           : !runs_failover_is_clear(n) ? "the leave waits for the runs of an absent owner"
+           : !runs_failover_may_node_stop(n) ? "the leave waits for the runs of an absent owner"
            : !runs_claims_are_placed(n)
                ? "the leave waits until other nodes have its idempotency keys"
            : l->asked == 0  ? "the leave waits for the hand-over"
@@ -312,7 +314,8 @@ void runs_leave_tick(struct node *n)
     const uint64_t ended = runs_count_under_replicated(n);
     const uint64_t images = roster_get_missing_replicas(n, ROSTER_IMAGES);
     const bool is_empty = l->drained && count_unfinished_runs(n) == 0 && ended == 0 &&
-                          images == 0 && runs_failover_is_clear(n) && runs_claims_are_placed(n);
+                          images == 0 && runs_failover_may_node_stop(n) &&
+                          runs_claims_are_placed(n);
 
     if (loop_now_ms(n->loop) >= l->say_ms) {
         log_remaining_work(l, explain_leave_wait(l, count));
@@ -323,9 +326,9 @@ void runs_leave_tick(struct node *n)
         }
     } else if (!is_empty) {
         l->asked = 0;
-        hand_over_unfinished(l, successors, count);
-    } else if (l->asked != roster_version(n) || l->unconfirmed || !l->has_rows) {
-        ask_members(l);
+        hand_over_unfinished_runs(l, successors, count);
+    } else if (l->asked != roster_get_version(n) || l->unconfirmed || !l->has_rows) {
+        request_missing_replica_counts(l);
     } else {
         finish_leave(l, true);
     }

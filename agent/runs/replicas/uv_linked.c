@@ -68,7 +68,7 @@ static void keep_file(struct node *n, const struct run *run, uint32_t owner, boo
     char dir[SANDBOX_DIR_CAP];
 
     if (bytes <= JOB_BODY_MAX || n->runs->ahead.kept_outputs >= KEPT_MAX ||
-        !runs_is_output_taken(n, run, files)) {
+        !runs_is_output_read_by_follower(n, run, files)) {
         return;
     }
     sandbox_dir_name(run->id, run->attempt, dir);
@@ -86,13 +86,14 @@ static void keep_file(struct node *n, const struct run *run, uint32_t owner, boo
     scope_timer_start(scope_of(k), &k->expiry, KEEP_MS, 0, expire_kept_files, k);
 }
 
-void runs_linked_keep(struct node *n, const struct run *run, const char *owner)
+void runs_keep_output_for_linking(struct node *n, const struct run *run, const char *owner)
 {
     keep_file(n, run, cluster_id_of(str_of(owner)), false);
     keep_file(n, run, cluster_id_of(str_of(owner)), true);
 }
 
-void runs_linked_take(struct node *n, const struct peer_offer *offer, const char *owner)
+void runs_use_kept_output_as_payload(struct node *n, const struct peer_offer *offer,
+                                     const char *owner)
 {
     char kept[NAME_CAP];
     char id[ULID_TEXT_CAP];
@@ -105,7 +106,7 @@ void runs_linked_take(struct node *n, const struct peer_offer *offer, const char
 
 /* ---- the owner ---- */
 
-struct peer_link runs_linked_find(const struct runs_submit_args *s)
+struct peer_link runs_find_payload_source_output(const struct runs_submit_args *s)
 {
     const struct run *source = s->is_output || s->is_files ? s->cause.end : NULL;
 

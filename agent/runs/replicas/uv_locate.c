@@ -157,7 +157,7 @@ static void on_owner_response(void *arg, const struct peer_call_end *end)
                                (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
 }
 
-static void report_unstored(struct settling *x, bool is_coming)
+static void report_run_not_stored(struct settling *x, bool is_coming)
 {
     (void)scope_end(scope_of(x));
     x->fn(x->arg, is_coming ? "" : NULL, NULL);
@@ -167,9 +167,9 @@ static void on_entry_node(void *arg, const struct peer_call_end *end)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
-    report_unstored(arg, end->rc == 0 &&
-                             json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
-                             !str_eqs(json_slice(json_root(doc), "have"), "none"));
+    report_run_not_stored(arg, end->rc == 0 &&
+                                   json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
+                                   !str_eqs(json_slice(json_root(doc), "have"), "none"));
 }
 
 /* No node has shown a record. But the run's entry node may still be waiting for dead arbiters or
@@ -182,8 +182,8 @@ static void ask_entry_node(struct settling *x)
     if (entry != NULL) {
         ask_member(n, scope_of(x), entry->name, x->run.id, on_entry_node, x);
     } else {
-        report_unstored(x, runs_claim_is_pending(n, x->run.id) ||
-                               runs_replication_is_accepting(n, x->run.id));
+        report_run_not_stored(x, runs_claim_is_pending(n, x->run.id) ||
+                                     runs_replication_is_accepting(n, x->run.id));
     }
 }
 

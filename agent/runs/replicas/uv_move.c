@@ -78,7 +78,7 @@ static void drop_surplus_replicas(struct node *n, const struct item *x)
         const bool may_return =
             roster_counts_replicas_on(n, id) && !runs_is_mine(n, run_batch(&now));
         if ((m == NULL && !may_return) ||
-            runs_ids_have(now.replica_nodes, now.replica_nodes_len, id)) {
+            runs_id_list_contains(now.replica_nodes, now.replica_nodes_len, id)) {
             continue;
         }
         if (m != NULL && id != ulid_node(now.id)) {
@@ -129,7 +129,7 @@ static bool sends_large_files(const struct item *x)
     return x->move.kind == RUNS_MOVE_HAND_OVER || x->move.kind == RUNS_MOVE_SEND_FILES;
 }
 
-static void on_files_noted(void *arg, int status)
+static void on_file_confirmations_stored(void *arg, int status)
 {
     const struct item *x = arg;
 
@@ -141,7 +141,7 @@ static void on_files_noted(void *arg, int status)
 }
 
 /* Stores which node has confirmed each run's large files, so that they are sent only once. */
-static void note_files_sent(struct moving *m)
+static void store_file_confirmations(struct moving *m)
 {
     for (size_t i = 0; i < m->len; i++) {
         struct item *x = &m->v[i];
@@ -150,7 +150,7 @@ static void note_files_sent(struct moving *m)
         if (x->active && sends_large_files(x) && has_files) {
             m->pending++;
             base_asked(job_store_note_files_sent(m->node->store, scope_of(m), x->run.id,
-                                                 x->move.to[0], on_files_noted, x));
+                                                 x->move.to[0], on_file_confirmations_stored, x));
         }
     }
 }
@@ -190,7 +190,7 @@ static void hand_over_runs(struct moving *m, size_t first)
         }
     }
     m->pending++;
-    runs_adopt_ask(m->node, scope_of(m), h->successor, about, h->len, on_handed_over, h);
+    runs_request_adoption(m->node, scope_of(m), h->successor, about, h->len, on_handed_over, h);
 }
 
 /* ---- waiting for the confirmations ---- */
@@ -209,7 +209,7 @@ static uint32_t find_unconfirmed_target(struct node *n, struct item *x)
             return id;
         }
         x->active = x->active && x->move.kind == RUNS_MOVE_REPLICATE &&
-                    runs_ids_have(x->run.replica_nodes, x->run.replica_nodes_len, id);
+                    runs_id_list_contains(x->run.replica_nodes, x->run.replica_nodes_len, id);
     }
     return 0;
 }
@@ -240,7 +240,7 @@ static void poll_confirmations(void *arg)
     }
     scope_timer_stop(&m->poll);
     store_replica_nodes(m);
-    note_files_sent(m);
+    store_file_confirmations(m);
     for (size_t i = 0; i < m->len; i++) {
         if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_HAND_OVER) {
             hand_over_runs(m, i);
@@ -255,8 +255,8 @@ static uint64_t count_bytes_to_send(const struct node *n, const struct item *x)
 {
     const struct run *r = &x->run;
     const uint64_t output = r->output_bytes + r->log_bytes + r->files_bytes;
-    const bool is_whole = sends_large_files(x) || runs_is_output_taken(n, r, false) ||
-                          runs_is_output_taken(n, r, true);
+    const bool is_whole = sends_large_files(x) || runs_is_output_read_by_follower(n, r, false) ||
+                          runs_is_output_read_by_follower(n, r, true);
     const uint64_t most = is_whole ? UINT64_MAX : n->settings.store.replicate_output_bytes;
 
     return (RECORD_BYTES + r->payload_bytes + (output < most ? output : most)) * x->move.to_len;

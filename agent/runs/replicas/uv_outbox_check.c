@@ -25,7 +25,7 @@ struct check {
     bool is_old[PEER_MSG_CHECK_MAX];
 };
 
-static bool is_overdue(const struct run *run, int64_t now_us)
+static bool has_overdue_entry(const struct run *run, int64_t now_us)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
@@ -64,7 +64,7 @@ static void on_owner_response(void *arg, const struct peer_call_end *end)
     }
     for (size_t i = 0; i < len; i++) {
         if (!said[i].known && x->is_old[i] && ulid_eq(said[i].id, x->v[i].id)) {
-            runs_failover_forget(x->node, x->v[i].id);
+            runs_failover_delete_replica(x->node, x->v[i].id);
         }
     }
     read_page(x);
@@ -86,7 +86,7 @@ static void on_page_read(void *arg, int status, const struct run *runs, size_t l
     for (size_t i = 0; i < len && owner != NULL; i++) {
         const struct run *run = &runs[i];
         x->last = run->id;
-        if (run_is_ended(run) && is_overdue(run, now_us)) {
+        if (run_is_ended(run) && has_overdue_entry(run, now_us)) {
             x->is_old[x->len] = run->ended_us < now_us - GIVE_UP_US - (int64_t)keep_ms * 1000;
             x->v[x->len++] =
                 (struct peer_about){ run->id, run->epoch, run->attempt, .known = false };

@@ -77,7 +77,7 @@ static void add_replica_node(struct node *n, struct ulid id)
 
 /* Adds replica nodes to unfinished runs that have too few. A missing replica node is not waited
  * for, because the run could not fail over meanwhile. */
-static void repair_unfinished(struct node *n)
+static void repair_unfinished_runs(struct node *n)
 {
     uint32_t good[MEMBER_IDS_MAX];
     struct ulid ids[UNFINISHED_MAX];
@@ -93,7 +93,7 @@ static void repair_unfinished(struct node *n)
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->alive && !m->hidden && m->draining && roster_counts_replicas_on(n, m->id) &&
-            !runs_ids_have(good, takers, m->id)) {
+            !runs_id_list_contains(good, takers, m->id)) {
             good[good_len++] = m->id;
         }
     }
@@ -108,7 +108,7 @@ static void repair_unfinished(struct node *n)
         }
         for (unsigned i = 0; i < c->n; i++) {
             if (runs_replication_is_listed(&c->to[i]) &&
-                runs_ids_have(good, good_len, c->to[i].id)) {
+                runs_id_list_contains(good, good_len, c->to[i].id)) {
                 replica_nodes[chosen++] = c->to[i].id;
                 confirmed += c->to[i].has || c->run != NULL ? 1 : 0;
             }
@@ -127,7 +127,7 @@ static void repair_unfinished(struct node *n)
 
 /* ---- what an ended run needs ---- */
 
-static void view_make(struct node *n, struct view *v)
+static void make_cluster_view(struct node *n, struct view *v)
 {
     const struct runs_repair *r = n->runs->repair;
     const uint64_t now = loop_now_ms(n->loop);
@@ -163,7 +163,7 @@ static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job
         const bool counts = id != n->id32 && roster_counts_replicas_on(n, id);
         have += counts ? 1 : 0;
         all_answer = all_answer && (!counts || member_by_id(n, id) != NULL);
-        if (counts && !runs_ids_have(v->ids, len, id)) {
+        if (counts && !runs_id_list_contains(v->ids, len, id)) {
             v->ids[len++] = id;
         }
     }
@@ -171,12 +171,13 @@ static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job
     ret->to_len = (uint8_t)runs_get_replica_nodes(n, p->id, p->batch, p->pipeline, v->ids, len,
                                                   ret->to, (size_t)n->settings.store.replicas - 1);
     /* A batch that has failed over without this run looks it up in its new owner's store. */
-    if (runs_ids_have(v->ids, len, p->batch_owner) && ret->to_len < RUN_REPLICA_NODES_MAX &&
-        !runs_ids_have(ret->to, ret->to_len, p->batch_owner)) {
+    if (runs_id_list_contains(v->ids, len, p->batch_owner) && ret->to_len < RUN_REPLICA_NODES_MAX &&
+        !runs_id_list_contains(ret->to, ret->to_len, p->batch_owner)) {
         ret->to[ret->to_len++] = p->batch_owner;
     }
     for (size_t i = 0; i < ret->to_len; i++) {
-        differs = differs || !runs_ids_have(p->replica_nodes, p->replica_nodes_len, ret->to[i]);
+        differs =
+            differs || !runs_id_list_contains(p->replica_nodes, p->replica_nodes_len, ret->to[i]);
     }
     w->lacking += have < ret->to_len ? 1 : 0;
     return differs && (all_answer || have < ret->to_len || runs_is_mine(n, p->batch));
@@ -201,7 +202,7 @@ static bool plan_replica_repair(struct walk *w, const struct view *v, const stru
 {
     struct node *n = w->node;
     const struct runs_repair *r = n->runs->repair;
-    const bool is_away = !runs_failover_is_alive(n, p->owner);
+    const bool is_away = !runs_failover_owner_keeps_runs(n, p->owner);
     const bool has_batch = is_away && !ulid_eq(p->id, p->batch) && runs_is_mine(n, p->batch);
     const bool is_gone =
         has_batch || (is_away && (v->leaving || !roster_counts_replicas_on(n, p->owner)));
@@ -228,7 +229,8 @@ static bool plan_run_repair(struct walk *w, struct view *v, const struct job_pla
                             struct runs_move *ret)
 {
     *ret = (struct runs_move){ .id = p->id, .kind = RUNS_MOVE_ADOPT };
-    if (p->unsent_files && !p->owner_lost_disk && runs_failover_is_alive(w->node, p->owner)) {
+    if (p->unsent_files && !p->owner_lost_disk &&
+        runs_failover_owner_keeps_runs(w->node, p->owner)) {
         w->lacking++;
         ret->kind = RUNS_MOVE_SEND_FILES;
         ret->to[ret->to_len++] = p->owner;
@@ -334,7 +336,7 @@ static void continue_walk(void *arg)
     struct view view;
     size_t len = 0;
 
-    view_make(w->node, &view);
+    make_cluster_view(w->node, &view);
     for (; w->at < w->page.len && !is_chunk_full(moves, len); w->at++) {
         if (plan_run_repair(w, &view, &w->page.v[w->at], &moves[len])) {
             w->todo++;
@@ -402,8 +404,8 @@ static void walk_begin(struct node *n)
     w->node = n;
     w->disks = disks;
     r->walk = w;
-    r->counted = r->counted && r->version == roster_version(n) && !n->runs->copies.changed;
-    r->version = roster_version(n);
+    r->counted = r->counted && r->version == roster_get_version(n) && !n->runs->copies.changed;
+    r->version = roster_get_version(n);
     r->unsettled = true;
     n->runs->copies.changed = false;
     LIST_EACH (pos, member_list(n)) {
@@ -426,17 +428,18 @@ static void walk_begin(struct node *n)
 
 static bool is_count_current(const struct node *n)
 {
-    return n->runs->repair->version == roster_version(n) && !n->runs->copies.changed;
+    return n->runs->repair->version == roster_get_version(n) && !n->runs->copies.changed;
 }
 
-uint64_t runs_repair_progress(const struct node *n)
+uint64_t runs_get_last_under_replicated_count(const struct node *n)
 {
     return n->runs->repair->ended + n->runs->repair->unfinished;
 }
 
 uint64_t runs_count_under_replicated(const struct node *n)
 {
-    return n->runs->repair->counted && is_count_current(n) ? runs_repair_progress(n) : UINT64_MAX;
+    return n->runs->repair->counted && is_count_current(n) ? runs_get_last_under_replicated_count(n)
+                                                           : UINT64_MAX;
 }
 
 void runs_repair_tick(struct node *n)
@@ -446,10 +449,11 @@ void runs_repair_tick(struct node *n)
 
     r->unfinished = 0;
     if (!list_empty(&n->runs->copies.list)) {
-        repair_unfinished(n);
+        repair_unfinished_runs(n);
     }
     if (r->counted) {
-        roster_report(n, ROSTER_RUNS, r->version, runs_repair_progress(n));
+        roster_record_missing_replicas(n, ROSTER_RUNS, r->version,
+                                       runs_get_last_under_replicated_count(n));
     }
     if (r->walk == NULL && (r->unsettled || !is_count_current(n)) &&
         (is_urgent || loop_now_ms(n->loop) >= r->not_before_ms)) {

@@ -52,7 +52,7 @@ static void replicas_release(void *p)
 /* Cancels this node's run if a record from a former owner, or from the owner of the run's batch,
  * has a cancel: a client was promised that cancel, so it binds this node too. It does not apply if
  * the run was retried since, which began yet another epoch. */
-static void take_over_cancel(struct node *n, const struct job_replica *v)
+static void apply_cancel_from_peer_record(struct node *n, const struct job_replica *v)
 {
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = v->run.id };
     struct run now;
@@ -60,7 +60,7 @@ static void take_over_cancel(struct node *n, const struct job_replica *v)
     if (v->run.cancel_asked && job_core_run(queue_of(n), v->run.id, &now) && !now.cancel_asked &&
         now.epoch <= v->run.epoch + (v->own ? 0 : 1)) {
         CODE_PROBE(failover_cancel_of_former_owner);
-        runs_step_job(n, &ev);
+        runs_process_job_event(n, &ev);
     }
 }
 
@@ -109,7 +109,8 @@ static void on_replicas_stored(void *arg, int status)
     for (size_t i = 0; i < x->job->copies.n; i++) {
         const struct job_replica *v = &x->job->copies.v[i];
         if (is_payload_sent_ahead(v)) {
-            runs_ahead_end_store(n, v->run.id, status == 0 && v->said != JOB_REPLICA_WANTED);
+            runs_end_storing_early_payload(n, v->run.id,
+                                           status == 0 && v->said != JOB_REPLICA_WANTED);
         }
     }
     for (size_t i = 0; status == 0 && i < x->job->copies.n; i++) {
@@ -126,10 +127,10 @@ static void on_replicas_stored(void *arg, int status)
             (v->restored && runs_replication_lacks_end(n, &v->run))) {
             runs_failover_yield_run(n, v);
         } else if (v->said == JOB_REPLICA_REFUSED) {
-            take_over_cancel(n, v);
+            apply_cancel_from_peer_record(n, v);
             return_end_to_owner(n, v, x->from);
         } else if (v->own) {
-            take_over_cancel(n, v);
+            apply_cancel_from_peer_record(n, v);
         }
         if (v->dropped && run_is_ended(&v->run)) {
             log_debug("the surplus replica of run %s is dropped", base_id_text(v->run.id, id));
@@ -148,7 +149,7 @@ static void link_files_on_pool(void *p)
         struct job_replica *v = &x->copies.v[i];
         if (is_payload_sent_ahead(v)) {
             /* If the payload is missing, the response asks for both record and payload again. */
-            v->full = runs_ahead_link(&x->dirs, v->run.id, v->run.payload_bytes);
+            v->full = runs_link_early_payload(&x->dirs, v->run.id, v->run.payload_bytes);
         }
     }
     x->rc = sys_fsync_dir(x->dirs.copies);
@@ -219,7 +220,7 @@ void runs_serve_replicate(struct node *n, struct query *q, struct str from, stru
         v->has_large_files = runs_has_large_files(n, &v->run);
         files = files || is_payload_sent_ahead(v);
         if (is_payload_sent_ahead(v)) {
-            runs_ahead_begin_store(n, v->run.id);
+            runs_begin_storing_early_payload(n, v->run.id);
         }
     }
     if (files) {
@@ -243,7 +244,7 @@ struct check_one {
     size_t at;
 };
 
-static void answer_check(struct checking *x)
+static void answer_run_states_when_read(struct checking *x)
 {
     if (--x->pending == 0) {
         peer_about_write(&x->query->text, x->v, x->n);
@@ -283,7 +284,7 @@ static void on_checked_record(void *arg, int status, const struct run *run, bool
     if (status == 0 && !older) {
         runs_replication_send(x->node, run, x->replica_node);
     }
-    answer_check(x);
+    answer_run_states_when_read(x);
 }
 
 void runs_serve_run_states(struct node *n, struct query *q, struct str from, struct str body)
@@ -312,7 +313,7 @@ void runs_serve_run_states(struct node *n, struct query *q, struct str from, str
         x->pending++;
         base_asked(job_store_get_known(n->store, scope_of(q), x->v[i].id, on_checked_record, one));
     }
-    answer_check(x);
+    answer_run_states_when_read(x);
 }
 
 struct asked {
@@ -348,7 +349,7 @@ static void on_check_response(void *arg, const struct peer_call_end *end)
                 continue;
             }
             if (!a.successor && runs_failover_is_late(n, cluster_id_of(str_of(a.owner)), v[i].id)) {
-                runs_failover_forget(n, v[i].id);
+                runs_failover_delete_replica(n, v[i].id);
             } else {
                 v[disowned++] = v[i];
             }
@@ -428,7 +429,7 @@ static void check_next_replicas(struct node *n, const char *owner, struct ulid a
                                   PEER_MSG_CHECK_MAX, on_replicas_read, a));
 }
 
-void runs_replica_node_check(struct node *n, const struct member *owner)
+void runs_ask_owner_about_replicas(struct node *n, const struct member *owner)
 {
     runs_note_owner_asked(n, owner->id, loop_now_ms(n->loop));
     check_next_replicas(n, owner->name, (struct ulid){ { 0 } });

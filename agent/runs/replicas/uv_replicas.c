@@ -87,7 +87,7 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
         return 0;
     }
     const size_t first = roster_choose_replica_nodes(n, hash, n->id32, ret, want);
-    while (have < first && runs_ids_have(candidates, len, ret[have])) {
+    while (have < first && runs_id_list_contains(candidates, len, ret[have])) {
         have++;
     }
     if (have == want) {
@@ -98,7 +98,8 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
     const size_t all = roster_choose_replica_nodes(n, hash, n->id32, order, MEMBER_IDS_MAX);
     for (int any_zone = 0; any_zone <= 1; any_zone++) {
         for (size_t i = 0; i < all && have < want; i++) {
-            if (runs_ids_have(candidates, len, order[i]) && !runs_ids_have(ret, have, order[i]) &&
+            if (runs_id_list_contains(candidates, len, order[i]) &&
+                !runs_id_list_contains(ret, have, order[i]) &&
                 (any_zone != 0 || !is_zone_taken(n, order[i], ret, have))) {
                 ret[have++] = order[i];
             }
@@ -118,7 +119,7 @@ size_t runs_get_replica_nodes(const struct node *n, struct ulid id, struct ulid 
     want = want < RUN_REPLICA_NODES_MAX ? want : RUN_REPLICA_NODES_MAX;
     if (!ulid_eq(id, batch) && job_core_run(queue_of(n), batch, &run)) {
         for (size_t i = 0; i < run.replica_nodes_len && have < want; i++) {
-            if (runs_ids_have(candidates, len, run.replica_nodes[i])) {
+            if (runs_id_list_contains(candidates, len, run.replica_nodes[i])) {
                 ret[have++] = run.replica_nodes[i];
             }
         }
@@ -126,7 +127,7 @@ size_t runs_get_replica_nodes(const struct node *n, struct ulid id, struct ulid 
     const size_t more =
         have < want ? runs_replicas_pick(n, pipeline, candidates, len, picked, want) : 0;
     for (size_t i = 0; i < more && have < want; i++) {
-        if (!runs_ids_have(ret, have, picked[i])) {
+        if (!runs_id_list_contains(ret, have, picked[i])) {
             ret[have++] = picked[i];
         }
     }

@@ -13,7 +13,7 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_runs_internal.h"
 
-static inline bool runs_ids_have(const uint32_t *ids, size_t len, uint32_t id)
+static inline bool runs_id_list_contains(const uint32_t *ids, size_t len, uint32_t id)
 {
     for (size_t i = 0; i < len; i++) {
         if (ids[i] == id) {
@@ -51,7 +51,8 @@ static inline bool runs_has_large_files(const struct node *n, const struct run *
                                   n->settings.store.replicate_output_bytes;
 }
 /* Has the run an output (or result files) that a follower reads? */
-static inline bool runs_is_output_taken(const struct node *n, const struct run *r, bool files)
+static inline bool runs_is_output_read_by_follower(const struct node *n, const struct run *r,
+                                                   bool files)
 {
     return (files ? r->files_bytes : r->output_bytes) != 0 && !n->closing &&
            n->runs->above->is_output_taken(n, r->job, files);
@@ -70,7 +71,7 @@ void runs_repair_tick(struct node *n);
 uint64_t runs_count_under_replicated(const struct node *n);
 /* Like runs_count_under_replicated(), but returns the last count even if it is out of date. It is
  * used to show progress. */
-uint64_t runs_repair_progress(const struct node *n);
+uint64_t runs_get_last_under_replicated_count(const struct node *n);
 
 /* -- uv_move.c -- */
 
@@ -108,8 +109,8 @@ void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
  * reported as unknown. */
 void runs_adopt_disowned(struct node *n, const struct peer_about *runs, size_t len);
 /* Asks a member to adopt these runs of this node. The member must have their replicas. */
-void runs_adopt_ask(struct node *n, struct scope *scope, uint32_t member,
-                    const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg);
+void runs_request_adoption(struct node *n, struct scope *scope, uint32_t member,
+                           const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg);
 
 /* -- uv_leave.c -- */
 

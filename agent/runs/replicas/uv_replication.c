@@ -70,13 +70,13 @@ static struct runs_replication_at *find_or_add_replica_node(struct runs_replicat
     for (int alive = 0; alive <= 1; alive++) {
         for (unsigned k = 0; k < c->n && h == NULL; k++) {
             const bool is_alive = member_by_id(c->node, c->to[k].id) != NULL;
-            if (is_alive == (alive != 0) && !runs_ids_have(keep, keep_len, c->to[k].id)) {
+            if (is_alive == (alive != 0) && !runs_id_list_contains(keep, keep_len, c->to[k].id)) {
                 h = &c->to[k];
             }
         }
     }
     if (h != NULL) {
-        runs_send_unmark(h);
+        runs_dequeue_replica_send(h);
         *h = (struct runs_replication_at){ .copy = c, .id = replica_node, .has = has };
         list_init(&h->link);
     }
@@ -91,7 +91,8 @@ static void sync_replica_nodes(struct runs_replication *c, const struct run *run
                                        run->replica_nodes_len);
     }
     for (unsigned i = 0; i < c->n; i++) {
-        c->to[i].is_listed = runs_ids_have(run->replica_nodes, run->replica_nodes_len, c->to[i].id);
+        c->to[i].is_listed =
+            runs_id_list_contains(run->replica_nodes, run->replica_nodes_len, c->to[i].id);
     }
 }
 
@@ -117,7 +118,7 @@ void runs_replication_free(struct runs_replication *c)
     struct node *n = c->node;
 
     for (unsigned i = 0; i < c->n; i++) {
-        runs_send_unmark(&c->to[i]);
+        runs_dequeue_replica_send(&c->to[i]);
     }
     if (c->ended) {
         n->runs->copies.pending--;
@@ -148,14 +149,14 @@ static void serialize_record(struct runs_replication *c, const struct run *run)
     c->epoch = run->epoch;
     c->attempt = run->attempt;
     c->ended_us = run->ended_us;
-    c->is_output_taken = runs_is_output_taken(c->node, run, false);
-    c->are_files_taken = runs_is_output_taken(c->node, run, true);
+    c->is_output_taken = runs_is_output_read_by_follower(c->node, run, false);
+    c->are_files_taken = runs_is_output_read_by_follower(c->node, run, true);
 }
 
 static void mark_all_for_sending(struct runs_replication *c, bool soon)
 {
     for (unsigned i = 0; i < c->n; i++) {
-        runs_send_mark(&c->to[i], soon);
+        runs_queue_replica_send(&c->to[i], soon);
     }
 }
 
@@ -414,10 +415,10 @@ void runs_replication_on_failure(struct runs_replication_at *h)
         h->comparison = RUNS_COMPARISON_FAILED;
     }
     if (c->run == NULL) {
-        runs_send_mark(h, false); /* resend when the node is reachable again */
+        runs_queue_replica_send(h, false); /* resend when the node is reachable again */
         return;
     }
-    runs_send_unmark(h);
+    runs_dequeue_replica_send(h);
     uint32_t next = runs_replication_next_node(c, h->id);
     if (next != 0) {
         CODE_PROBE(replica_node_replaced_in_acceptance);
@@ -428,11 +429,11 @@ void runs_replication_on_failure(struct runs_replication_at *h)
         for (unsigned i = at; i + 1 < c->n; i++) {
             /* the copy keeps `sending`, so a pending response still matches */
             struct runs_replication_at moved = c->to[i + 1];
-            runs_send_unmark(&c->to[i + 1]);
+            runs_dequeue_replica_send(&c->to[i + 1]);
             c->to[i] = moved;
             list_init(&c->to[i].link);
             if (moved.dirty) {
-                runs_send_mark(&c->to[i], true);
+                runs_queue_replica_send(&c->to[i], true);
             }
         }
         c->n--;
@@ -441,13 +442,13 @@ void runs_replication_on_failure(struct runs_replication_at *h)
     write_replica_nodes(c, c->run);
     serialize_record(c, c->run);
     if (next != 0) {
-        runs_send_mark(h, true);
+        runs_queue_replica_send(h, true);
     } else {
         decide_acceptance(c);
     }
 }
 
-void runs_replication_choose(const struct node *n, struct run *run)
+void runs_replication_choose_nodes(const struct node *n, struct run *run)
 {
     run->replica_nodes_len = (uint8_t)rank_replica_nodes(n, run, run->replica_nodes,
                                                          (size_t)n->settings.store.replicas - 1);
@@ -577,7 +578,7 @@ void runs_replication_on_recovered(struct node *n, const struct run *run)
     }
 }
 
-void runs_replication_compare(struct runs_replication *c)
+void runs_replication_verify_ownership(struct runs_replication *c)
 {
     struct run now;
 
@@ -590,11 +591,11 @@ void runs_replication_compare(struct runs_replication *c)
     for (unsigned i = 0; i < c->n && c->record.len != 0; i++) {
         c->is_doubted = true;
         c->to[i].comparison = RUNS_COMPARISON_ASKED;
-        runs_send_mark(&c->to[i], true);
+        runs_queue_replica_send(&c->to[i], true);
     }
 }
 
-void runs_replication_own(struct node *n, const struct run *run)
+void runs_replicate_adopted_run(struct node *n, const struct run *run)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
 
@@ -629,7 +630,7 @@ void runs_replication_send(struct node *n, const struct run *run, uint32_t repli
             serialize_record(c, &now);
         }
         if (c->record.len != 0) {
-            runs_send_mark(h, true);
+            runs_queue_replica_send(h, true);
         }
     }
 }
@@ -724,12 +725,12 @@ bool runs_replication_move(struct node *n, const struct run *run, const uint32_t
     c->moving = true;
     for (size_t i = 0; i < len; i++) {
         const bool has = to[i] == run_owner(run) ||
-                         runs_ids_have(run->replica_nodes, run->replica_nodes_len, to[i]);
+                         runs_id_list_contains(run->replica_nodes, run->replica_nodes_len, to[i]);
         struct runs_replication_at *h = find_or_add_replica_node(c, to[i], has, to, len);
         INSIST(h != NULL);
         h->whole = whole;
         h->files = whole ? h->files & 1 : h->files;
-        runs_send_mark(h, true);
+        runs_queue_replica_send(h, true);
     }
     return true;
 }
@@ -769,7 +770,7 @@ void runs_replication_drop(struct node *n, const struct run *run, uint32_t repli
         find_or_add_replica_node(c, replica_node, true, run->replica_nodes, run->replica_nodes_len);
     if (h != NULL) {
         h->has = h->drop = true;
-        runs_send_mark(h, true);
+        runs_queue_replica_send(h, true);
     }
 }
 
@@ -827,10 +828,10 @@ void runs_replication_on_member(struct node *n, uint32_t id, bool came)
             h = &c->to[c->n - 1];
         }
         if (h != NULL && c->record.len != 0) {
-            runs_send_mark(h, true);
+            runs_queue_replica_send(h, true);
         }
     }
-    runs_send_kick(n, id);
+    runs_resume_sending_to_node(n, id);
 }
 
 bool runs_replication_is_settled(const struct node *n)

@@ -91,7 +91,7 @@ struct runs_replication {
 /* Is the node one of the run's replica nodes, which take the run over when its owner dies? */
 bool runs_replication_is_listed(const struct runs_replication_at *h);
 /* Chooses the replica nodes of a new run, and writes them into its record. */
-void runs_replication_choose(const struct node *n, struct run *run);
+void runs_replication_choose_nodes(const struct node *n, struct run *run);
 /* Are enough members alive to give a new run store.replicas_min replicas? */
 bool runs_has_enough_replica_nodes(const struct node *n);
 /* Sends a new run to its replica nodes while the store writes it. JOB_EV_STORED follows when both
@@ -114,10 +114,10 @@ void runs_replication_send_outbox(struct node *n, const struct run *run);
 void runs_replication_on_recovered(struct node *n, const struct run *run);
 /* Sends the record to the replica nodes, whose responses show whether this node still owns the run.
  * c may be NULL. */
-void runs_replication_compare(struct runs_replication *c);
+void runs_replication_verify_ownership(struct runs_replication *c);
 /* Starts replication for a run that this node has taken over: sends its
  * record, document and payload to its replica nodes. */
-void runs_replication_own(struct node *n, const struct run *run);
+void runs_replicate_adopted_run(struct node *n, const struct run *run);
 /* Is `end` the final record of a run that this node's queue has as unfinished? Then this node's
  * disk was restored from a backup. */
 bool runs_replication_lacks_end(const struct node *n, const struct run *end);
@@ -164,42 +164,44 @@ void runs_replication_free(struct runs_replication *c);
 void runs_senders_init(struct node *n);
 void runs_senders_free(struct node *n);
 void runs_senders_tick(struct node *n); /* frees the idle senders to nodes that are forgotten */
-void runs_send_mark(struct runs_replication_at *h, bool soon); /* queues the record for sending */
-void runs_send_kick(struct node *n, uint32_t replica_node);
+void runs_queue_replica_send(struct runs_replication_at *h,
+                             bool soon); /* queues the record for sending */
+void runs_resume_sending_to_node(struct node *n, uint32_t replica_node);
 /* Records how long a request to a member took, which was sent at since_ms and has now completed or
  * failed. A slow member (slow disk, or hanging) is remembered for a minute. */
 void runs_send_took(struct node *n, uint32_t replica_node, uint64_t since_ms);
 /* Moves the nodes that lately took longer than most_ms to the end of `ids`. Returns the number of
  * the remaining, quick nodes. */
 size_t runs_send_quick(const struct node *n, uint32_t *ids, size_t len, uint64_t most_ms);
-void runs_send_unmark(struct runs_replication_at *h);
+void runs_dequeue_replica_send(struct runs_replication_at *h);
 
 /* -- uv_linked.c -- */
 /* Keeps the large output of a remote attempt for a while, if a job takes it as its payload. */
-void runs_linked_keep(struct node *n, const struct run *run, const char *owner);
+void runs_keep_output_for_linking(struct node *n, const struct run *run, const char *owner);
 /* Makes such an output the payload of an offered run, if it is still kept. */
-void runs_linked_take(struct node *n, const struct peer_offer *offer, const char *owner);
+void runs_use_kept_output_as_payload(struct node *n, const struct peer_offer *offer,
+                                     const char *owner);
 /* Names the large output that a submit's payload is. `bytes` is 0 if there is none. */
-struct peer_link runs_linked_find(const struct runs_submit_args *s);
+struct peer_link runs_find_payload_source_output(const struct runs_submit_args *s);
 
 /* -- uv_ahead.c -- */
-void runs_ahead_init(struct node *n);
-void runs_ahead_tick(struct node *n);
+void runs_early_payloads_init(struct node *n);
+void runs_early_payloads_tick(struct node *n);
 /* Keeps spool/`spool_name` as the payload of a run whose record is to follow. Returns 0 or -Exxx.
  */
-int runs_ahead_put(struct node *n, struct ulid id, const char *spool_name);
+int runs_keep_early_payload(struct node *n, struct ulid id, const char *spool_name);
 /* Call these two functions before and after the store writes a record whose payload was sent ahead
  * of it. `good`: the write succeeded. */
-void runs_ahead_begin_store(struct node *n, struct ulid id);
-void runs_ahead_end_store(struct node *n, struct ulid id, bool good);
+void runs_begin_storing_early_payload(struct node *n, struct ulid id);
+void runs_end_storing_early_payload(struct node *n, struct ulid id, bool good);
 /* Links a payload that was sent ahead into db/copies. Call it on a pool thread, between
- * runs_ahead_begin_store() and runs_ahead_end_store(). Returns false if the payload is missing or
- * incomplete. */
-bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t bytes);
+ * runs_begin_storing_early_payload() and runs_end_storing_early_payload(). Returns false if the
+ * payload is missing or incomplete. */
+bool runs_link_early_payload(const struct node_dirs *dirs, struct ulid id, uint64_t bytes);
 
 /* -- uv_replica_node.c -- */
 /* Asks an owner what became of its runs of which this node has unfinished replicas. */
-void runs_replica_node_check(struct node *n, const struct member *owner);
+void runs_ask_owner_about_replicas(struct node *n, const struct member *owner);
 /* Asks each node failovers[i], which should have taken over runs[i], what became of that run;
  * entries that are 0 or this node are skipped. Such a node may lack its replica, because its disk
  * was full or is new. Then this node takes the run over. */
@@ -211,8 +213,8 @@ void runs_replica_node_ask_successors(struct node *n, const struct run *runs,
 void runs_outbox_check(struct node *n, uint32_t owner);
 
 /* -- uv_compare.c -- */
-void runs_compare_begin(struct node *n);
-bool runs_compare_is_done(struct node *n);
+void runs_begin_replica_comparison(struct node *n);
+bool runs_is_replica_comparison_done(struct node *n);
 
 /* -- uv_duplicate.c -- */
 /* Call when this node was away, and a replica node turns out not to have the run. */
@@ -244,7 +246,7 @@ void runs_note_owner_reported(struct node *n, uint32_t id);
 void runs_note_owner_contact(struct node *n, uint32_t id); /* that node has just sent records */
 /* Call after a start. Waits until the replica nodes of the unfinished runs have confirmed or
  * refused this node's records, then continues with executor_adopt(). */
-void runs_failover_return(struct node *n);
+void runs_failover_confirm_ownership(struct node *n);
 /* These give up a run because another node's record of it wins. runs_failover_on_record_refused()
  * first stores that record, *stands; for runs_failover_yield_run() the store already has it. */
 void runs_failover_on_record_refused(struct node *n, const struct run *stands);
@@ -253,7 +255,7 @@ void runs_failover_yield_run(struct node *n, const struct job_replica *v);
  * run is older than store.retention, and its owner has not reported to this node for as long. */
 bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id);
 /* Takes over an unfinished run from its replica on this node. */
-void runs_failover_take_id(struct node *n, struct ulid id);
+void runs_failover_adopt_by_id(struct node *n, struct ulid id);
 typedef void runs_failover_fn(void *arg, bool adopted);
 /* Takes over a run of that owner, which may also be an ended run. Returns true if fn will be called
  * with the result, and false if the run is already being taken over. `released` is the attempt that
@@ -261,7 +263,7 @@ typedef void runs_failover_fn(void *arg, bool adopted);
 bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, uint32_t released,
                          runs_failover_fn *fn, void *arg);
 /* Does that owner keep its runs? Not if it is dead, or has been unfit for FITNESS_FAILOVER_MS. */
-bool runs_failover_is_alive(const struct node *n, uint32_t owner);
+bool runs_failover_owner_keeps_runs(const struct node *n, uint32_t owner);
 /* Might the owner only be restarting? True if it has just announced its stop, or has sent records
  * since gossip declared it dead. */
 bool runs_failover_may_restart(const struct node *n, uint32_t owner);
@@ -269,9 +271,9 @@ bool runs_failover_may_restart(const struct node *n, uint32_t owner);
 bool runs_failover_knows_members(const struct node *n);
 /* May a leaving node stop, as far as failovers go? True if it has no replica of an unfinished run
  * whose owner is absent, and is not taking any run over. */
-bool runs_failover_is_clear(const struct node *n);
+bool runs_failover_may_node_stop(const struct node *n);
 bool runs_failover_is_adopting(const struct node *n,
                                struct ulid id); /* is the run being taken over? */
-void runs_failover_forget(struct node *n, struct ulid id);
+void runs_failover_delete_replica(struct node *n, struct ulid id);
 
 #endif

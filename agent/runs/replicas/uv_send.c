@@ -90,7 +90,7 @@ size_t runs_send_quick(const struct node *n, uint32_t *ids, size_t len, uint64_t
     return len;
 }
 
-void runs_send_mark(struct runs_replication_at *h, bool soon)
+void runs_queue_replica_send(struct runs_replication_at *h, bool soon)
 {
     struct node *n = h->copy->node;
 
@@ -105,7 +105,7 @@ void runs_send_mark(struct runs_replication_at *h, bool soon)
     }
 }
 
-void runs_send_unmark(struct runs_replication_at *h)
+void runs_dequeue_replica_send(struct runs_replication_at *h)
 {
     list_remove(&h->link);
     h->dirty = false;
@@ -192,7 +192,7 @@ static int open_file_to_send(struct sender *s, const struct runs_replication *c,
 /* Goes on with this run's files before those of later runs, whose payloads may be links to them. */
 static void move_to_queue_front(struct sender *s, struct runs_replication_at *h)
 {
-    runs_send_mark(h, true);
+    runs_queue_replica_send(h, true);
     list_remove(&h->link);
     list_push_front(&s->queue, &h->link);
 }
@@ -255,8 +255,8 @@ static struct peer_link find_link(const struct runs_replication_at *h, unsigned 
 }
 
 /* Asks the replica node, once, to link a file. Returns false if the file has to be sent. */
-static bool ask_to_link(struct sender *s, struct runs_replication_at *h, const struct member *m,
-                        unsigned bit)
+static bool ask_replica_to_link_file(struct sender *s, struct runs_replication_at *h,
+                                     const struct member *m, unsigned bit)
 {
     AUTO_BUF struct buf body = BUF_INIT(4096);
     const struct peer_link link = find_link(h, bit);
@@ -288,7 +288,7 @@ static void send_file(struct sender *s, struct runs_replication_at *h, const str
     while ((bits & 1u << bit) == 0) {
         bit++;
     }
-    if (ask_to_link(s, h, m, bit)) {
+    if (ask_replica_to_link_file(s, h, m, bit)) {
         return;
     }
     AUTO_FD int fd = open_file_to_send(s, h->copy, bit, &bytes);
@@ -325,7 +325,7 @@ static void skip_nodes_without_run(struct node *n, struct ulid id)
 
     for (unsigned i = 0; (c = runs_replication_find(n, id)) != NULL && i < c->n; i++) {
         if (!c->to[i].has) {
-            runs_send_unmark(&c->to[i]);
+            runs_dequeue_replica_send(&c->to[i]);
             runs_replication_on_ack(&c->to[i]); /* the last call frees c */
         }
     }
@@ -359,12 +359,12 @@ static void on_document_read(void *arg, int status, const struct run *run, const
      * and is not in the store yet, the next send repeats the read. */
     for (unsigned i = 0; i < c->n; i++) {
         if (c->to[i].dirty) {
-            runs_send_mark(&c->to[i], doc != NULL);
+            runs_queue_replica_send(&c->to[i], doc != NULL);
         }
     }
 }
 
-static void ask_document(struct runs_replication *c)
+static void request_run_document(struct runs_replication *c)
 {
     struct asking *a = base_open(&c->node->scope, sizeof(*a), NULL);
 
@@ -408,7 +408,7 @@ static bool add_full_entry(struct runs_replication_at *h, struct buf *out)
     struct doc *doc = docs_get(&n->runs->docs, str_of(base_id_text(c->id, id)));
     if (doc == NULL) {
         if (!c->asking) {
-            ask_document(c);
+            request_run_document(c);
         }
         return false;
     }
@@ -445,7 +445,7 @@ static bool add_needed_entry(struct runs_replication_at *h, struct buf *out)
 static void send_pending_records(struct sender *s);
 
 /* A response to an earlier record may date from before this node was away. */
-static void note_comparison(struct runs_replication_at *h, bool is_ours)
+static void record_ownership_check(struct runs_replication_at *h, bool is_ours)
 {
     if (h->comparison == RUNS_COMPARISON_NONE) {
         return;
@@ -470,7 +470,7 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
     if (a != NULL && a->said == JOB_REPLICA_WANTED && h->comparison != RUNS_COMPARISON_NONE) {
         n->runs->copies.on_missing(n, a->id, s->id);
     }
-    note_comparison(h, !has_lost);
+    record_ownership_check(h, !has_lost);
     if (a != NULL && a->said == JOB_REPLICA_WANTED && !h->copy->gone) {
         /* The node already got the full entry and still wants it: the payload is missing there, and
          * perhaps here too. Pause before sending it again. */
@@ -480,7 +480,7 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
         CODE_PROBE(replica_wanted_in_full);
         h->has = false;
         h->files = 0;
-        runs_send_mark(h, true);
+        runs_queue_replica_send(h, true);
         return;
     }
     if (has_lost) {
@@ -495,7 +495,7 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
     }
     if (h->dirty) {
         h->has = true;
-        runs_send_mark(h, true);
+        runs_queue_replica_send(h, true);
         if (h->copy->run == NULL) {
             return;
         }
@@ -609,7 +609,7 @@ void runs_senders_init(struct node *n)
     list_init(&n->runs->senders.list);
 }
 
-void runs_send_kick(struct node *n, uint32_t replica_node)
+void runs_resume_sending_to_node(struct node *n, uint32_t replica_node)
 {
     find_or_add_sender(n, replica_node)->not_before_ms = 0;
     schedule_sending(n);

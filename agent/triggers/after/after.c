@@ -74,8 +74,8 @@ bool trigger_after_same(const struct trigger_after *a, const struct trigger_afte
     return same;
 }
 
-enum trigger_after_on trigger_after_classify(const struct run *run,
-                                             const struct run_outbox_entry *end)
+enum trigger_after_on trigger_after_classify_run_end(const struct run *run,
+                                                     const struct run_outbox_entry *end)
 {
     if (end->end == RUN_SUCCEEDED) {
         return TRIGGER_AFTER_SUCCEEDED;

@@ -15,8 +15,8 @@
 /* Does the trigger wait for this outcome of this job, alone or as part of a fan-in? */
 bool trigger_after_wants(const struct trigger_after *a, const char *job, enum trigger_after_on end);
 /* Returns how the run had ended when it got this outbox entry. */
-enum trigger_after_on trigger_after_classify(const struct run *run,
-                                             const struct run_outbox_entry *end);
+enum trigger_after_on trigger_after_classify_run_end(const struct run *run,
+                                                     const struct run_outbox_entry *end);
 /* Returns the trigger with this `place`, or NULL. set may be NULL. */
 const struct trigger_after *trigger_after_find(const struct trigger_set *set, size_t place);
 

@@ -113,20 +113,20 @@ static void entry_release(struct open_entry *x)
     }
 }
 
-static void on_completion_noted(void *arg, const struct run *run)
+static void on_fan_in_completion_stored(void *arg, const struct run *run)
 {
     entry_release(arg);
 }
 
 /* Records in the outbox entry (as tries = 1) that its run was the last that a fan-in waited for. A
  * delayed start needs this, because later runs may overwrite the fan-in's rows in the table. */
-static void note_completed(struct open_entry *x)
+static void record_fan_in_completed(struct open_entry *x)
 {
     if (x != NULL && x->entry.kind == RUN_OUTBOX_FOLLOWER && x->entry.tries == 0) {
         x->entry.tries = 1;
         x->users++;
         triggers_outbox_change(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
-                               on_completion_noted, x);
+                               on_fan_in_completion_stored, x);
     }
 }
 
@@ -139,10 +139,10 @@ static bool does_trigger_follow(struct node *n, const struct trigger_ref *r, con
     const struct trigger_after *a = &r->entry->set->after[r->i];
 
     if (a->of_pipeline != (end->role == RUN_ROLE_ENDING) ||
-        !trigger_after_wants(a, run->job, trigger_after_classify(run, end))) {
+        !trigger_after_wants(a, run->job, trigger_after_classify_run_end(run, end))) {
         return false;
     }
-    if (triggers_is_in_circle(n, run->job, r->entry->name)) {
+    if (triggers_is_in_cycle(n, run->job, r->entry->name)) {
         r->entry->circle = r->group->text;
         return false;
     }
@@ -150,8 +150,8 @@ static bool does_trigger_follow(struct node *n, const struct trigger_ref *r, con
 }
 
 /* origin: "" if the run is in no pipeline. */
-static enum run_outbox_role choose_role(struct node *n, const char *origin,
-                                        const struct trigger_after *a)
+static enum run_outbox_role choose_outbox_entry_role(struct node *n, const char *origin,
+                                                     const struct trigger_after *a)
 {
     if (a->jobs_len == 1) {
         return RUN_ROLE_SINGLE;
@@ -189,8 +189,8 @@ static size_t make_outbox_entries(struct node *n, const struct run *prior,
                 return len + 1;
             }
             ret[len].kind = RUN_OUTBOX_FOLLOWER;
-            ret[len].role = (uint8_t)choose_role(n, is_root ? prior->job : step.origin,
-                                                 &r->entry->set->after[r->i]);
+            ret[len].role = (uint8_t)choose_outbox_entry_role(n, is_root ? prior->job : step.origin,
+                                                              &r->entry->set->after[r->i]);
             ret[len++].place = triggers_hash_follower(r);
         }
     }
@@ -211,7 +211,7 @@ size_t triggers_after_make_entries(struct node *n, const struct run *run,
 
 /* ---- starting jobs ---- */
 
-static void following_end(struct following *f)
+static void end_follower_start(struct following *f)
 {
     entry_release(f->entry);
     list_remove(&f->link);
@@ -228,7 +228,7 @@ static void release_uncounted_entries(struct node *n, const struct trigger_entry
         if (f->what.place == place && strcmp(f->what.job, job) == 0 &&
             (x == NULL || trigger_after_find(x->set, place) == NULL ||
              !triggers_fan_counts_run(n, x, &f->what))) {
-            following_end(f);
+            end_follower_start(f);
         }
     }
 }
@@ -238,13 +238,13 @@ static void finish_pending_start(struct following *f)
 {
     const struct trigger_entry *x = triggers_find_entry(f->node, str_of(f->what.job));
 
-    following_end(f);
+    end_follower_start(f);
     if (f->role == RUN_ROLE_ROUND && x != NULL) {
         release_uncounted_entries(f->node, x, f->what.job, f->what.place);
     }
 }
 
-static void note_outcome(struct following *f, enum pipeline_outcome outcome)
+static void record_outcome_in_entry(struct following *f, enum pipeline_outcome outcome)
 {
     if (f->entry != NULL && outcome > f->entry->entry.status) {
         f->entry->entry.status = (uint16_t)outcome;
@@ -268,7 +268,7 @@ static void skip_start(struct following *f, enum pipeline_outcome outcome, const
     if (f->retry != NULL) {
         answer_retry(f->retry, NULL, why);
     }
-    note_outcome(f, outcome);
+    record_outcome_in_entry(f, outcome);
     finish_pending_start(f);
 }
 
@@ -279,7 +279,8 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
     if (f->retry != NULL) {
         answer_retry(f->retry, run, "its job is gone");
     }
-    note_outcome(f, run != NULL && run_is_step(run) ? PIPELINE_STARTED : PIPELINE_NO_STEP);
+    record_outcome_in_entry(f,
+                            run != NULL && run_is_step(run) ? PIPELINE_STARTED : PIPELINE_NO_STEP);
     finish_pending_start(f);
 }
 
@@ -293,7 +294,7 @@ static void on_start_refused(struct runs_firing *firing)
     if (f->retry != NULL) {
         skip_start(f, PIPELINE_NO_STEP, firing->why);
     } else if (f->role == RUN_ROLE_ROUND) {
-        note_completed(f->entry);
+        record_fan_in_completed(f->entry);
     }
 }
 
@@ -315,7 +316,7 @@ static void on_skip_durable(void *arg, int status)
 }
 
 /* Keeps the outbox entry open until the count of a skip is durable. */
-static void await_count(struct open_entry *x)
+static void await_durable_skip_count(struct open_entry *x)
 {
     if (x != NULL) {
         x->users++;
@@ -326,7 +327,7 @@ static void await_count(struct open_entry *x)
 }
 
 /* If the trigger is paused, counts the end as skipped. Only the run's owner may do so. */
-static bool count_if_paused(const struct following *f)
+static bool count_skip_if_paused(const struct following *f)
 {
     const struct trigger_after *a = find_after_trigger(f->node, &f->what);
 
@@ -378,7 +379,7 @@ static void submit_follower(struct following *f, const struct run *prior)
     } else if (f->role == RUN_ROLE_ENDING) {
         attach_pipeline_summary(f, &summary, &end, &s);
     }
-    triggers_hash(s.idempotency_key, s.request_hash);
+    triggers_hash_request(s.idempotency_key, s.request_hash);
     runs_firing_submit(&f->firing, &s);
 }
 
@@ -400,8 +401,8 @@ static void on_preceding_run_read(void *arg, int status, const struct run *run,
     struct following *f = arg;
 
     const bool is_adopted = status == -ENOENT && f->entry != NULL; /* by another node */
-    if (is_adopted || count_if_paused(f)) {
-        await_count(f->entry);
+    if (is_adopted || count_skip_if_paused(f)) {
+        await_durable_skip_count(f->entry);
         skip_start(f, is_adopted ? PIPELINE_NO_STEP : PIPELINE_PAUSED, "its trigger is paused");
         return;
     }
@@ -505,19 +506,20 @@ static void make_join_key(struct following *f, const struct trigger_after *a)
     struct triggers_follower join = { .run = f->step.root,
                                       .user_retries = pipeline_count_repeats(f->view, a) };
 
-    triggers_follower_name(triggers_find_entry(f->node, str_of(f->what.job)), a->place, "", &join);
+    triggers_fill_follower_identity(triggers_find_entry(f->node, str_of(f->what.job)), a->place, "",
+                                    &join);
     memcpy(f->what.key, join.key, sizeof f->what.key);
 }
 
 static void prepare_join(struct following *f, const struct trigger_after *a)
 {
-    const enum pipeline_join join = pipeline_judge_join(f->view, a);
+    const enum pipeline_join join = pipeline_compute_join_state(f->view, a);
     uint8_t hash[32];
 
     if (f->retry == NULL) {
         make_join_key(f, a);
     }
-    triggers_hash(str_of(f->what.key), hash);
+    triggers_hash_request(str_of(f->what.key), hash);
     if (f->retry == NULL && pipeline_has_request(f->view, hash)) {
         skip_start(f, PIPELINE_STARTED, "");
     } else if (join == PIPELINE_JOIN_EARLY) {
@@ -526,9 +528,10 @@ static void prepare_join(struct following *f, const struct trigger_after *a)
     } else if (join == PIPELINE_JOIN_UNKNOWN) {
         runs_firing_postpone(&f->firing, "a missing node may have another step of its pipeline");
     } else if (join == PIPELINE_JOIN_LOST && f->retry != NULL) {
-        skip_start(f, PIPELINE_NO_STEP, pipeline_explain_lack(f->view));
+        skip_start(f, PIPELINE_NO_STEP, pipeline_explain_missing_records(f->view));
     } else {
-        f->input_error = join == PIPELINE_JOIN_LOST ? pipeline_explain_lack(f->view) : NULL;
+        f->input_error =
+            join == PIPELINE_JOIN_LOST ? pipeline_explain_missing_records(f->view) : NULL;
         prepare_input(f, a);
     }
 }
@@ -597,7 +600,7 @@ static void on_row_durable(void *arg, int status)
     }
 }
 
-int triggers_after_write(struct node *n, struct str key, struct str value, struct err *e)
+int triggers_write_fan_in_row(struct node *n, struct str key, struct str value, struct err *e)
 {
     int rc = triggers_write_row(n, TABLE_SCHEDULE, key, value, on_row_durable, n, e);
 
@@ -607,8 +610,8 @@ int triggers_after_write(struct node *n, struct str key, struct str value, struc
 
 /* ---- processing entries ---- */
 
-static struct following *following_new(struct node *n, const struct triggers_follower *what,
-                                       struct open_entry *entry)
+static struct following *create_follower_start(struct node *n, const struct triggers_follower *what,
+                                               struct open_entry *entry)
 {
     struct following *f = base_open(&n->scope, sizeof *f, NULL);
 
@@ -631,20 +634,20 @@ static void queue_follower(struct following *f)
     list_push_back(&a->waiting, &f->link);
 }
 
-static void fan_count(struct following *f, const struct trigger_entry *job)
+static void count_run_toward_fan_in(struct following *f, const struct trigger_entry *job)
 {
     enum triggers_fan_verdict verdict = TRIGGERS_FAN_START;
 
     if (f->entry->entry.tries != 0) {
         triggers_fan_set_start_key(f->node, job, &f->what);
-    } else if (!triggers_fan_has_seen_run(f->node, job, &f->what) && count_if_paused(f)) {
+    } else if (!triggers_fan_has_seen_run(f->node, job, &f->what) && count_skip_if_paused(f)) {
         verdict = TRIGGERS_FAN_SURPLUS;
     } else {
         verdict = triggers_fan_record_end(f->node, job, &f->what, f->entry->earlier);
     }
     if (verdict == TRIGGERS_FAN_SURPLUS) {
-        await_count(f->entry);
-        following_end(f);
+        await_durable_skip_count(f->entry);
+        end_follower_start(f);
     } else if (verdict == TRIGGERS_FAN_START) {
         queue_follower(f);
     } else {
@@ -666,9 +669,9 @@ static void on_held_record(void *arg, int status, const struct run *run, const s
     }
     list_remove(&f->link);
     if (status != -ENOENT && after != NULL && after->jobs_len > 1) {
-        fan_count(f, triggers_find_entry(a->node, str_of(f->what.job)));
+        count_run_toward_fan_in(f, triggers_find_entry(a->node, str_of(f->what.job)));
     } else {
-        following_end(f); /* another node has the run now, or the document has changed */
+        end_follower_start(f); /* another node has the run now, or the document has changed */
     }
     count_held_entries(a);
     begin_ready_firings(a->node);
@@ -698,16 +701,17 @@ static void pass_end_to_trigger(struct open_entry *x, const struct run *prior,
     struct triggers_follower what = { .run = x->key.run,
                                       .attempt = x->entry.attempt,
                                       .user_retries = x->entry.user_retries,
-                                      .end = trigger_after_classify(prior, &x->entry) };
+                                      .end = trigger_after_classify_run_end(prior, &x->entry) };
     const struct trigger_after *after = &r->entry->set->after[r->i];
 
-    triggers_follower_name(r->entry, after->place, prior->job, &what);
-    struct following *f = following_new(n, &what, x);
+    triggers_fill_follower_identity(r->entry, after->place, prior->job, &what);
+    struct following *f = create_follower_start(n, &what, x);
     const struct run_step step = pipeline_make_step(prior);
     /* The trigger may have been edited since, and a RUN_OUTBOX_AFTER entry has no role. */
     const bool keeps_role =
         after->of_pipeline || (x->entry.role != RUN_ROLE_SINGLE && after->jobs_len > 1);
-    f->role = keeps_role ? (enum run_outbox_role)x->entry.role : choose_role(n, step.origin, after);
+    f->role = keeps_role ? (enum run_outbox_role)x->entry.role
+                         : choose_outbox_entry_role(n, step.origin, after);
     if (f->role == RUN_ROLE_SINGLE || f->role == RUN_ROLE_JOIN) {
         f->step = step;
         f->step.after = after->place;
@@ -717,7 +721,7 @@ static void pass_end_to_trigger(struct open_entry *x, const struct run *prior,
     } else if (!list_empty(&a->held) || !fitness_may_work(n)) {
         list_push_back(&a->held, &f->link);
     } else {
-        fan_count(f, r->entry);
+        count_run_toward_fan_in(f, r->entry);
     }
 }
 
@@ -766,8 +770,8 @@ static void on_followers_recorded(void *arg, const struct run *run)
     entry_release(x);
 }
 
-static void entry_take(struct node *n, const struct run *run, const struct run_outbox_entry *entry,
-                       bool earlier)
+static void open_outbox_entry(struct node *n, const struct run *run,
+                              const struct run_outbox_entry *entry, bool earlier)
 {
     struct triggers_after *a = get_after_state(n);
     struct run_outbox_entry named[TRIGGERS_AFTER_ENTRIES_MAX];
@@ -816,13 +820,14 @@ void triggers_after_load_outbox(struct node *n, const struct run *run, bool earl
         const struct run_outbox_entry *entry = &run->outbox.entries[i];
         if (entry->state == RUN_OUTBOX_WAITING && entry->role != RUN_ROLE_PIPELINE &&
             (entry->kind == RUN_OUTBOX_AFTER || entry->kind == RUN_OUTBOX_FOLLOWER)) {
-            entry_take(n, run, entry, earlier);
+            open_outbox_entry(n, run, entry, earlier);
         }
     }
     begin_ready_firings(n);
 }
 
-void triggers_after_restart(struct node *n, const struct run *step, answer_run_fn *fn, void *arg)
+void triggers_after_restart_step(struct node *n, const struct run *step, answer_run_fn *fn,
+                                 void *arg)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     const struct run_step place = run_read_step(step);
@@ -837,7 +842,7 @@ void triggers_after_restart(struct node *n, const struct run *step, answer_run_f
     memcpy(what.job, step->job, sizeof what.job);
     what.end = a != NULL && a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
     (void)snprintf(what.key, sizeof what.key, "after:again:%s", base_id_text(step->id, id));
-    struct following *f = following_new(n, &what, NULL);
+    struct following *f = create_follower_start(n, &what, NULL);
     f->retry = query_new(n, NULL, arg);
     f->retry->fn.run = fn;
     f->role = RUN_ROLE_JOIN; /* also after one job: the input comes from the newest steps */
@@ -848,7 +853,7 @@ void triggers_after_restart(struct node *n, const struct run *step, answer_run_f
 
 /* Starts a fan-in's job after a row from another node has shown that all its jobs have ended, and
  * the latest of those runs is this node's. */
-static void fan_start(struct node *n, const struct triggers_follower *start)
+static void start_fan_in_job(struct node *n, const struct triggers_follower *start)
 {
     struct following *f = NULL;
 
@@ -859,7 +864,7 @@ static void fan_start(struct node *n, const struct triggers_follower *start)
             f = counted;
         }
     }
-    f = f != NULL ? f : following_new(n, start, NULL);
+    f = f != NULL ? f : create_follower_start(n, start, NULL);
     f->role = RUN_ROLE_ROUND;
     memcpy(f->what.key, start->key, sizeof f->what.key);
     queue_follower(f);
@@ -877,7 +882,7 @@ void triggers_after_on_row(void *arg, const struct table_row_view *row,
                                         : NULL;
 
     if (x != NULL && triggers_fan_complete_round(n, x, place, &start)) {
-        fan_start(n, &start);
+        start_fan_in_job(n, &start);
     } else if (x != NULL) {
         release_uncounted_entries(n, x, x->name, place);
     }
@@ -953,7 +958,7 @@ const struct trigger_kind triggers_kind_after = {
     .run = RUN_TRIGGER_AFTER,
     .read = trigger_read_after,
     .forget = trigger_forget_after,
-    .check = triggers_check_circles,
+    .check = triggers_check_cycles,
     .own_size = sizeof(struct triggers_after),
     .start = start_after_triggers,
     .loaded = scan_open_outboxes,

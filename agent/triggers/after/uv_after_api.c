@@ -5,7 +5,7 @@ void triggers_after_list(const struct triggers_one *t, struct json_w *w)
 {
     const struct trigger_after *a = t->item;
 
-    json_kv_cstr(w, "on", trigger_after_on_name(a->on));
+    json_kv_cstr(w, "on", trigger_after_get_outcome_name(a->on));
     json_kv_bool(w, "paused", a->common.paused);
     triggers_write_skips(t, w);
     json_kv_arr(w, "jobs");

@@ -141,7 +141,7 @@ static int copy_part(struct copying *job, char piece[TRIGGER_INPUT_PIECE])
     return flush_input(job, TRIGGER_INPUT_PIECE);
 }
 
-static void remove_fetched(struct copying *job)
+static void remove_fetched_file(struct copying *job)
 {
     if (job->fetched[0] != '\0') {
         files_remove(job->dirs.spool, job->fetched);
@@ -160,7 +160,7 @@ static int copy_source(struct copying *job, char piece[TRIGGER_INPUT_PIECE])
     }
     for (; job->part < s->parts_len; job->part++) {
         const int rc = s->parts[job->part].attempt != 0 ? copy_part(job, piece) : 0;
-        remove_fetched(job);
+        remove_fetched_file(job);
         if (rc != 0) {
             return rc;
         }
@@ -260,7 +260,7 @@ static void release_copy_job(void *p)
 {
     struct copying *job = p;
 
-    remove_fetched(job);
+    remove_fetched_file(job);
     fd_close(job->fd);
     trigger_input_release(&job->input);
     trigger_when_free(job->when);
@@ -285,17 +285,18 @@ static void report_missing_input(struct making *m, int rc, struct ulid run, cons
     m->fn(m->arg);
 }
 
-static void report_limit(struct making *m, uint64_t number, const char *what, uint64_t limit)
+static void report_limit_exceeded(struct making *m, uint64_t number, const char *what,
+                                  uint64_t limit)
 {
     (void)err_say(&m->result.error, -ENODATA, "%" PRIu64 " %s: the limit is %" PRIu64, number, what,
                   limit);
     m->fn(m->arg);
 }
 
-static void report_size(struct making *m, uint64_t bytes)
+static void report_payload_too_large(struct making *m, uint64_t bytes)
 {
-    report_limit(m, bytes, "bytes are more than a payload may have (http.max_body_bytes)",
-                 m->job->bytes_max);
+    report_limit_exceeded(m, bytes, "bytes are more than a payload may have (http.max_body_bytes)",
+                          m->job->bytes_max);
 }
 
 static void fetch_part(struct making *m);
@@ -318,9 +319,10 @@ static void on_parts_copied(void *arg)
     } else if (job->input.form == TRIGGER_INPUT_VALUES) {
         SCOPE_WORK(&m->job, evaluate_condition, on_condition_evaluated, m);
     } else if (job->input.items > RUN_BATCH_MAX) {
-        report_limit(m, job->input.items, "items are more than a batch may have", RUN_BATCH_MAX);
+        report_limit_exceeded(m, job->input.items, "items are more than a batch may have",
+                              RUN_BATCH_MAX);
     } else if (job->bytes > job->bytes_max) {
-        report_size(m, job->bytes);
+        report_payload_too_large(m, job->bytes);
     } else {
         m->result.bytes = job->bytes;
         m->fn(m->arg);
@@ -384,7 +386,7 @@ static uint64_t sum_bytes(const struct copying *job)
     return bytes;
 }
 
-static void begin_pass(struct making *m, enum trigger_input_form form)
+static void begin_copying_parts(struct making *m, enum trigger_input_form form)
 {
     trigger_input_release(&m->job->input);
     trigger_input_init(&m->job->input, form, m->job->sources_len > 1, &m->rules);
@@ -406,9 +408,9 @@ static void begin_payload(struct making *m)
         m->result.spool[0] = '\0';
         m->fn(m->arg);
     } else if (m->form == TRIGGER_INPUT_BYTES && bytes > job->bytes_max) {
-        report_size(m, bytes);
+        report_payload_too_large(m, bytes);
     } else {
-        begin_pass(m, m->form);
+        begin_copying_parts(m, m->form);
     }
 }
 
@@ -435,10 +437,11 @@ static void begin_condition(struct making *m)
     } else if (!trigger_when_reads_variable(m->job->when, WHEN_PAYLOAD)) {
         SCOPE_WORK(&m->job, evaluate_condition, on_condition_evaluated, m);
     } else if (sum_bytes(m->job) > TRIGGER_INPUT_VALUES_MAX) {
-        report_limit(m, sum_bytes(m->job), "bytes of output are more than \"when\" may read",
-                     TRIGGER_INPUT_VALUES_MAX);
+        report_limit_exceeded(m, sum_bytes(m->job),
+                              "bytes of output are more than \"when\" may read",
+                              TRIGGER_INPUT_VALUES_MAX);
     } else {
-        begin_pass(m, TRIGGER_INPUT_VALUES);
+        begin_copying_parts(m, TRIGGER_INPUT_VALUES);
     }
 }
 
@@ -559,7 +562,7 @@ static void release_payload_builder(void *p)
     }
 }
 
-static void choose_form(struct making *m, const struct trigger_after *a)
+static void choose_payload_format(struct making *m, const struct trigger_after *a)
 {
     if (a->each) {
         m->form = a->files ? TRIGGER_INPUT_FILES : TRIGGER_INPUT_LINES;
@@ -589,7 +592,7 @@ struct triggers_payload *triggers_payload_make(struct node *n, struct scope *sco
                           .job = job,
                           .fn = fn,
                           .arg = arg };
-    choose_form(m, a);
+    choose_payload_format(m, a);
     (void)snprintf(m->result.spool, sizeof m->result.spool, "after-%" PRIu64, args->number);
     memcpy(job->spool, m->result.spool, sizeof job->spool);
     job->dirs = n->dirs;

@@ -63,8 +63,8 @@ static struct str get_round_run_ids(const struct ends *e, const char *at)
     return (struct str){ at, strcspn(at, ";") };
 }
 
-void triggers_follower_name(const struct trigger_entry *x, size_t place, const char *prior,
-                            struct triggers_follower *f)
+void triggers_fill_follower_identity(const struct trigger_entry *x, size_t place, const char *prior,
+                                     struct triggers_follower *f)
 {
     char id[ULID_TEXT_CAP];
     char retries[16] = "";
@@ -106,14 +106,14 @@ static void row_put(struct node *n, const struct trigger_entry *x, size_t place,
     struct err err = { 0 };
 
     n->triggers->recording = true;
-    if (triggers_after_write(n, format_row_key(key, x, place, k), str_of(value), &err) != 0) {
+    if (triggers_write_fan_in_row(n, format_row_key(key, x, place, k), str_of(value), &err) != 0) {
         log_warn("cannot store which runs job '%s' still waits for: %s", x->name, err_text(&err));
     }
     n->triggers->recording = false;
 }
 
-static void ends_read(const struct node *n, const struct trigger_entry *x, size_t place,
-                      struct ends *e)
+static void read_fan_in_run_ends(const struct node *n, const struct trigger_entry *x, size_t place,
+                                 struct ends *e)
 {
     const struct trigger_after *a = trigger_after_find(x->set, place);
     struct table_row_view row;
@@ -134,7 +134,7 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
             continue;
         }
         o->end = a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
-        triggers_follower_name(x, place, a->jobs[k], o);
+        triggers_fill_follower_identity(x, place, a->jobs[k], o);
         e->count.seen |= UINT64_C(1) << k;
         e->count.runs[k] = o->run;
         if (row.clock >= latest) {
@@ -190,7 +190,7 @@ bool triggers_fan_complete_round(struct node *n, const struct trigger_entry *x, 
     char text[END_CAP];
     struct ends e;
 
-    ends_read(n, x, place, &e);
+    read_fan_in_run_ends(n, x, place, &e);
     if (e.count.seen != (UINT64_C(1) << len) - 1 || !e.ours[a->rows[e.last]]) {
         return false;
     }
@@ -212,7 +212,7 @@ void triggers_fan_set_start_key(struct node *n, const struct trigger_entry *x,
     struct triggers_follower start;
     struct ends e;
 
-    ends_read(n, x, f->place, &e);
+    read_fan_in_run_ends(n, x, f->place, &e);
     const char *over = find_fired_run(&e, f->run);
     if (over != NULL) {
         make_start_key(get_round_run_ids(&e, over), f);
@@ -227,7 +227,7 @@ bool triggers_fan_counts_run(const struct node *n, const struct trigger_entry *x
 {
     struct ends e;
 
-    ends_read(n, x, f->place, &e);
+    read_fan_in_run_ends(n, x, f->place, &e);
     for (size_t k = 0; k < trigger_after_find(x->set, f->place)->jobs_len; k++) {
         if ((e.count.seen >> k & 1) != 0 && ulid_eq(e.v[k].run, f->run)) {
             return true;
@@ -241,7 +241,7 @@ uint64_t triggers_fan_read_counted(const struct node *n, const struct trigger_en
 {
     struct ends e;
 
-    ends_read(n, x, place, &e);
+    read_fan_in_run_ends(n, x, place, &e);
     return e.count.seen;
 }
 
@@ -250,7 +250,7 @@ bool triggers_fan_has_seen_run(const struct node *n, const struct trigger_entry 
 {
     struct ends e;
 
-    ends_read(n, x, f->place, &e);
+    read_fan_in_run_ends(n, x, f->place, &e);
     return find_fired_run(&e, f->run) != NULL || triggers_fan_counts_run(n, x, f);
 }
 
@@ -263,7 +263,7 @@ enum triggers_fan_verdict triggers_fan_record_end(struct node *n, const struct t
     char value[END_CAP + sizeof n->settings.node.name];
     struct ends e;
 
-    ends_read(n, x, f->place, &e);
+    read_fan_in_run_ends(n, x, f->place, &e);
     const char *over = find_fired_run(&e, f->run);
     /* The fan-in has already fired, and this run, the last one that it waited for, is reported
      * again. Submit the job again with the same idempotency key: the run's node may have died

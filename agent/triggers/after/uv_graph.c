@@ -43,8 +43,8 @@ static bool has_path_to_start(struct triggers *t, const char *job, const char *s
     return found;
 }
 
-void triggers_check_circles(struct node *n, const char *job, const struct trigger_set *set,
-                            struct job_problems *problems)
+void triggers_check_cycles(struct node *n, const char *job, const struct trigger_set *set,
+                           struct job_problems *problems)
 {
     n->triggers->walks++;
     for (size_t i = 0; i < set->after_len; i++) {
@@ -66,18 +66,18 @@ void triggers_check_circles(struct node *n, const char *job, const struct trigge
     }
 }
 
-bool triggers_is_in_circle(struct node *n, const char *prior, const char *job)
+bool triggers_is_in_cycle(struct node *n, const char *prior, const char *job)
 {
     n->triggers->walks++;
     return has_path_to_start(n->triggers, prior, job);
 }
 
-void triggers_report_circles(struct node *n, const struct problem_sink *sink)
+void triggers_report_cycles(struct node *n, const struct problem_sink *sink)
 {
     struct trigger_entry *x;
 
     for (size_t pos = 0; (x = map_next(&n->triggers->jobs, &pos)) != NULL;) {
-        if (x->circle != NULL && triggers_is_in_circle(n, x->circle, x->name)) {
+        if (x->circle != NULL && triggers_is_in_cycle(n, x->circle, x->name)) {
             problem_report(sink,
                            (struct problem){ PROBLEM_AFTER_CIRCLE, .subject = str_of(x->name) },
                            "%s is not started after %s: their \"after\" triggers form a cycle",
@@ -125,7 +125,8 @@ static size_t count_triggers(const struct trigger_set *set)
     return len;
 }
 
-bool triggers_is_reached(const struct node *n, const char *origin, const struct trigger_after *a)
+bool triggers_is_reached_by_walk(const struct node *n, const char *origin,
+                                 const struct trigger_after *a)
 {
     const bool may_be_round = a->jobs_len > 1 && !a->payload && a->when == NULL;
 
@@ -139,15 +140,15 @@ bool triggers_is_reached(const struct node *n, const char *origin, const struct 
     return !a->of_pipeline;
 }
 
-static void reach_followers(struct node *n, const char *origin, const char *job,
-                            struct list *reached)
+static void add_reachable_followers(struct node *n, const char *origin, const char *job,
+                                    struct list *reached)
 {
     const struct list *followers = get_followers(n, job);
 
     LIST_EACH (l, followers) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         if (r->entry->walk != n->triggers->walks &&
-            triggers_is_reached(n, origin, &r->entry->set->after[r->i])) {
+            triggers_is_reached_by_walk(n, origin, &r->entry->set->after[r->i])) {
             r->entry->walk = n->triggers->walks;
             r->entry->is_awaited = true;
             list_push_back(reached, &r->entry->behind);
@@ -161,9 +162,10 @@ void triggers_walk_followers(struct node *n, const char *origin, triggers_walk_f
 
     list_init(&reached);
     n->triggers->walks++;
-    reach_followers(n, origin, origin, &reached);
+    add_reachable_followers(n, origin, origin, &reached);
     LIST_EACH (l, &reached) {
-        reach_followers(n, origin, LIST_ITEM(l, struct trigger_entry, behind)->name, &reached);
+        add_reachable_followers(n, origin, LIST_ITEM(l, struct trigger_entry, behind)->name,
+                                &reached);
     }
     LIST_EACH_SAFE (l, &reached) {
         list_remove(l);
@@ -176,7 +178,7 @@ void triggers_walk_followers(struct node *n, const char *origin, triggers_walk_f
 bool triggers_is_join(struct node *n, const char *origin, const struct trigger_after *a)
 {
     triggers_walk_followers(n, origin, NULL, NULL);
-    return triggers_is_reached(n, origin, a);
+    return triggers_is_reached_by_walk(n, origin, a);
 }
 
 const char *triggers_find_join_origin(struct node *n, const struct trigger_after *a)
@@ -230,7 +232,7 @@ bool triggers_has_pipeline_follower(const struct node *n, const char *job)
     return false;
 }
 
-bool triggers_after_takes_output(const struct node *n, const char *job, bool files)
+bool triggers_has_follower_reading_output(const struct node *n, const char *job, bool files)
 {
     const struct trigger_group *g = triggers_find_group(n, TRIGGER_AFTER, false, job);
 

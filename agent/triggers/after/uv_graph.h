@@ -5,10 +5,10 @@
 #include "agent/triggers/uv_triggers_internal.h"
 
 /* Adds a problem if these triggers of the job would form a cycle that runs for ever. */
-void triggers_check_circles(struct node *n, const char *job, const struct trigger_set *set,
-                            struct job_problems *problems);
+void triggers_check_cycles(struct node *n, const char *job, const struct trigger_set *set,
+                           struct job_problems *problems);
 /* Would starting job after prior form such a cycle? Two documents can be applied at one time. */
-bool triggers_is_in_circle(struct node *n, const char *prior, const char *job);
+bool triggers_is_in_cycle(struct node *n, const char *prior, const char *job);
 
 /* Calls fn (may be NULL) for each job that single triggers and joins lead to from `origin`, the
  * nearest first. fn must not begin another walk. */
@@ -16,7 +16,8 @@ typedef void triggers_walk_fn(void *arg, struct trigger_entry *job, const char *
 void triggers_walk_followers(struct node *n, const char *origin, triggers_walk_fn *fn, void *arg);
 /* Has the last walk reached this trigger? A fan-in is reached, and is then a join, if all its jobs
  * are reached. Unless it reads their results, none but the origin may have a second trigger. */
-bool triggers_is_reached(const struct node *n, const char *origin, const struct trigger_after *a);
+bool triggers_is_reached_by_walk(const struct node *n, const char *origin,
+                                 const struct trigger_after *a);
 bool triggers_is_join(struct node *n, const char *origin, const struct trigger_after *a);
 
 /* Returns the `place` that outbox entries have for this trigger. */

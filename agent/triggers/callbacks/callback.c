@@ -120,7 +120,7 @@ static int read_secret_name(const struct json *v, char dst[TRIGGER_NAME_MAX + 1]
 {
     struct str s;
 
-    if (!json_str(v, &s) || !trigger_name_ok(s)) {
+    if (!json_str(v, &s) || !trigger_is_valid_name(s)) {
         return err_say(e, -EINVAL,
                        "must be the name of a secret: letters, digits, '.', '_', '-', at most %d",
                        TRIGGER_NAME_MAX);

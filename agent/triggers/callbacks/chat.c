@@ -15,7 +15,7 @@ enum {
 
 /* Takes one character off *rest, and returns it or its replacement. The services have no escape
  * syntax in common, so special characters are replaced by similar ones. */
-static struct str take_character(struct str *rest)
+static struct str consume_sanitized_character(struct str *rest)
 {
     static const char *const replacements[][2] = {
         { "`", "'" },  { "@", "＠" },  { "<", "‹" },     { ">", "›" },
@@ -43,7 +43,7 @@ void trigger_chat_quote(struct buf *out, struct str text)
 {
     (void)buf_adds(out, text.n != 0 ? "`" : "`-");
     for (size_t len = 0; text.n != 0 && len + 4 + sizeof "`...`" <= TRIGGER_CHAT_QUOTE_MAX;) {
-        const struct str c = take_character(&text);
+        const struct str c = consume_sanitized_character(&text);
         (void)buf_addstr(out, c);
         len += c.n;
     }
@@ -104,7 +104,8 @@ static bool has_elapsed(int64_t since_s, int64_t wait_s, int64_t now_s)
     return since_s <= now_s - wait_s || since_s > now_s + HOUR_S;
 }
 
-bool trigger_chat_take_token(int64_t *full_s, int64_t now_s, int64_t burst, int64_t period_s)
+bool trigger_chat_consume_rate_token(int64_t *full_s, int64_t now_s, int64_t burst,
+                                     int64_t period_s)
 {
     if (*full_s < now_s || *full_s > now_s + (burst + 1) * period_s) {
         *full_s = now_s;
@@ -123,10 +124,11 @@ bool trigger_chat_admit_end(struct trigger_chat_job *job, enum run_state end, bo
         job->failed_s = 0;
     }
     if ((BIT(end) & RUN_STATES_FAILED) == 0) {
-        return is_wanted && trigger_chat_take_token(&job->others_full_s, now_s, JOB_BURST, HOUR_S);
+        return is_wanted &&
+               trigger_chat_consume_rate_token(&job->others_full_s, now_s, JOB_BURST, HOUR_S);
     }
     if (!is_wanted || !has_elapsed(job->failed_s, REMIND_S, now_s) ||
-        !trigger_chat_take_token(&job->failures_full_s, now_s, JOB_BURST, HOUR_S)) {
+        !trigger_chat_consume_rate_token(&job->failures_full_s, now_s, JOB_BURST, HOUR_S)) {
         return false;
     }
     job->failed_s = now_s;

@@ -80,7 +80,7 @@ int callbacks_add(struct node *n, struct job *job, const char *url, const char *
 
 /* ---- startup and shutdown ---- */
 
-static void trust_release(void *p)
+static void release_tls_context(void *p)
 {
     (void)tls_context_unref(((struct callbacks_trust *)p)->tls);
 }
@@ -97,7 +97,7 @@ static void init_callbacks(struct callbacks *c, struct node *n, uint64_t k0, uin
     list_init(&c->blocked);
     list_init(&c->flights);
     list_init(&c->unread);
-    c->trust = base_alloc(&n->scope, sizeof *c->trust, trust_release);
+    c->trust = base_alloc(&n->scope, sizeof *c->trust, release_tls_context);
     (void)str_copy(c->trust->path, sizeof c->trust->path, str_of(n->settings.outbound.bundle));
     c->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
 }

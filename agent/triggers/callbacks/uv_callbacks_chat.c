@@ -44,8 +44,8 @@ static void write_row(struct node *n, const char *key, const struct trigger_chat
     }
 }
 
-bool callbacks_chat_admit(struct node *n, const struct run *run, const struct run_outbox_entry *end,
-                          bool is_wanted)
+bool callbacks_chat_admit_message(struct node *n, const struct run *run,
+                                  const struct run_outbox_entry *end, bool is_wanted)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     char key[KEY_CAP];
@@ -69,7 +69,7 @@ bool callbacks_chat_admit(struct node *n, const struct run *run, const struct ru
     };
     struct trigger_chat_job job = before;
     const bool is_sent = trigger_chat_admit_end(&job, (enum run_state)end->end, is_wanted,
-                                                fitness_wall_us(n) / 1000000);
+                                                fitness_get_schedule_time_us(n) / 1000000);
     if (is_sent || job.failed_s != before.failed_s) {
         write_row(n, key, &job, run->revision, is_sent ? id : "");
     }
@@ -77,7 +77,7 @@ bool callbacks_chat_admit(struct node *n, const struct run *run, const struct ru
     return is_sent;
 }
 
-void callbacks_chat_reopen(struct node *n, const char *job)
+void callbacks_chat_clear_failure_state(struct node *n, const char *job)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     char key[KEY_CAP];

@@ -177,7 +177,7 @@ void callbacks_delivery_forget(struct callbacks_delivery *d)
 
 /* If the table of deliveries is full, frees the one that finished first. Returns false if none can
  * be freed. */
-static bool make_room(struct callbacks *c)
+static bool evict_finished_delivery_if_full(struct callbacks *c)
 {
     if (c->ids.len < CALLBACKS_MAX) {
         return true;
@@ -204,7 +204,7 @@ bool callbacks_delivery_admit(struct callbacks *c, struct callbacks_delivery *d)
                       1);
 }
 
-void callbacks_delivery_wait(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us)
+void callbacks_schedule_delivery(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us)
 {
     d->entry.state = RUN_OUTBOX_WAITING;
     d->entry.at_us = due_us;
@@ -218,7 +218,7 @@ void callbacks_delivery_finish(struct callbacks *c, struct callbacks_delivery *d
                                enum run_outbox_state state)
 {
     if (d->is_chat && state != RUN_OUTBOX_DELIVERED) {
-        callbacks_chat_reopen(c->node, d->job);
+        callbacks_chat_clear_failure_state(c->node, d->job);
     }
     d->entry.state = (uint8_t)state;
     d->entry.at_us = sys_wall_us();
@@ -271,7 +271,7 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
     const char *url = to->url[0] != '\0' ? to->url : label;
 
     (void)snprintf(label, sizeof label, CALLBACKS_SECRET_SCHEME "%s", to->url_secret);
-    if (waits ? !make_room(c) : c->ids.len == CALLBACKS_MAX) {
+    if (waits ? !evict_finished_delivery_if_full(c) : c->ids.len == CALLBACKS_MAX) {
         return NULL;
     }
     struct callbacks_delivery *d = mem_zalloc(sizeof *d);
@@ -303,7 +303,7 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
         base_out_of_memory("a call-back");
     }
     if (waits) {
-        callbacks_delivery_wait(c, d, entry->at_us != 0 ? entry->at_us : sys_wall_us());
+        callbacks_schedule_delivery(c, d, entry->at_us != 0 ? entry->at_us : sys_wall_us());
     } else {
         list_push_back(&c->over, &d->link);
     }
@@ -332,7 +332,7 @@ void callbacks_on_job_applied(struct node *n, const char *job)
     }
 }
 
-void callbacks_deliveries_retain(struct callbacks *c)
+void callbacks_free_expired_deliveries(struct callbacks *c)
 {
     int64_t before = sys_wall_us() - (int64_t)c->node->settings.store.retention_ms * 1000;
 
@@ -394,12 +394,12 @@ void callbacks_list(struct node *n, struct str job, struct str state, size_t lim
     query_text(q);
 }
 
-bool callbacks_is_here(const struct node *n, struct str id)
+bool callbacks_has_delivery(const struct node *n, struct str id)
 {
     return map_get(&n->callbacks->ids, id) != NULL;
 }
 
-const char *callbacks_job_of(const struct node *n, struct str id)
+const char *callbacks_get_delivery_job(const struct node *n, struct str id)
 {
     const struct callbacks_delivery *d = map_get(&n->callbacks->ids, id);
 
@@ -440,7 +440,7 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
     heap_remove(&c->due, &d->due);
     callbacks_free_disabled(c, callbacks_find_disabled(c, d->job, d->url));
     d->entry.tries = 0;
-    callbacks_delivery_wait(c, d, sys_wall_us());
+    callbacks_schedule_delivery(c, d, sys_wall_us());
     callbacks_delivery_save(d);
     json_w_init(&w, &q->text, false);
     write_delivery_json(d, &w);

@@ -133,7 +133,7 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
                                                   const struct trigger_callback *to);
 /* Writes the delivery's entry to the run's outbox. */
 void callbacks_delivery_save(struct callbacks_delivery *d);
-void callbacks_delivery_wait(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us);
+void callbacks_schedule_delivery(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us);
 void callbacks_delivery_finish(struct callbacks *c, struct callbacks_delivery *d,
                                enum run_outbox_state state);
 /* Frees the delivery. It must not be in flight. */
@@ -142,7 +142,7 @@ void callbacks_delivery_forget(struct callbacks_delivery *d);
  * reason. */
 int callbacks_parse(const char *text, struct trigger_callbacks *ret, char field[64], struct err *e);
 /* Frees the deliveries that finished longer ago than store.retention. */
-void callbacks_deliveries_retain(struct callbacks *c);
+void callbacks_free_expired_deliveries(struct callbacks *c);
 struct callbacks_off *callbacks_find_disabled(const struct callbacks *c, const char *job,
                                               const char *url);
 void callbacks_disable_receiver(struct callbacks *c, const struct callbacks_delivery *d);
@@ -160,10 +160,10 @@ int callbacks_resolve_url(struct node *n, struct trigger_callback *to, struct tr
 
 /* Records this end of a run, and returns whether its job's chat call-backs get it. is_wanted: one
  * of them asks for such ends. */
-bool callbacks_chat_admit(struct node *n, const struct run *run, const struct run_outbox_entry *end,
-                          bool is_wanted);
+bool callbacks_chat_admit_message(struct node *n, const struct run *run,
+                                  const struct run_outbox_entry *end, bool is_wanted);
 /* Lets the job's next failure be sent, because a message was not delivered. */
-void callbacks_chat_reopen(struct node *n, const char *job);
+void callbacks_chat_clear_failure_state(struct node *n, const char *job);
 
 /* -- uv_callbacks_send.c -- */
 

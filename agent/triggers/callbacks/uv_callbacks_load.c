@@ -49,7 +49,8 @@ static size_t make_receiver_entries(struct node *n, const struct run *run,
     for (size_t i = 0; i < list->n; i++) {
         chats_on |= list->items[i].is_chat ? list->items[i].on : 0;
     }
-    const bool may_chat = chats_on != 0 && callbacks_chat_admit(n, run, end, (chats_on & bit) != 0);
+    const bool may_chat =
+        chats_on != 0 && callbacks_chat_admit_message(n, run, end, (chats_on & bit) != 0);
     for (size_t i = 0; i < list->n; i++) {
         if ((list->items[i].on & bit) != 0 && (may_chat || !list->items[i].is_chat)) {
             ret[len] = *end;
@@ -114,8 +115,9 @@ static void add_receivers(struct callbacks *c, const struct run *run,
                            on_receivers_added, x);
 }
 
-static void take_entry(struct callbacks *c, const struct run *run,
-                       const struct run_outbox_entry *entry, const struct trigger_callbacks *list)
+static void load_entry_as_delivery(struct callbacks *c, const struct run *run,
+                                   const struct run_outbox_entry *entry,
+                                   const struct trigger_callbacks *list)
 {
     const bool waits = entry->state == RUN_OUTBOX_WAITING;
     char id[CALLBACKS_DELIVERY_ID_CAP];
@@ -150,7 +152,7 @@ static void load_run_deliveries(struct callbacks *c, const struct run *run, cons
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *entry = &run->outbox.entries[i];
         if (entry->kind == RUN_OUTBOX_CALLBACK) {
-            take_entry(c, run, entry, list);
+            load_entry_as_delivery(c, run, entry, list);
         } else if (entry->kind == RUN_OUTBOX_RECEIVERS && entry->state == RUN_OUTBOX_WAITING) {
             add_receivers(c, run, entry, list);
         }
@@ -201,7 +203,7 @@ static void restore_disabled_receivers(struct callbacks *c)
 
 /* ---- reading documents ---- */
 
-static void ask_document(void *arg);
+static void request_run_document(void *arg);
 
 static void read_next_documents(struct callbacks *c)
 {
@@ -209,7 +211,7 @@ static void read_next_documents(struct callbacks *c)
         struct reading *x = LIST_ITEM(c->unread.next, struct reading, link);
         list_remove(&x->link);
         c->reads++;
-        ask_document(x);
+        request_run_document(x);
     }
     if (c->reads == 0 && c->scanned && !c->loaded) {
         c->loaded = true;
@@ -220,7 +222,7 @@ static void read_next_documents(struct callbacks *c)
 
 static void on_document_read(void *arg, int status, const struct run *run, const struct job *spec);
 
-static void ask_document(void *arg)
+static void request_run_document(void *arg)
 {
     struct reading *x = arg;
 
@@ -256,7 +258,7 @@ static void on_document_read(void *arg, int status, const struct run *run, const
     if (status == -EBADMSG) { /* corrupt: read only the record, and mark its entries as failed */
         base_asked(job_store_get_record(c->node->store, scope_of(x), x->id, on_record_read, x));
     } else {
-        scope_timer_start(scope_of(x), &x->again, READ_AGAIN_MS, 0, ask_document, x);
+        scope_timer_start(scope_of(x), &x->again, READ_AGAIN_MS, 0, request_run_document, x);
     }
 }
 
@@ -292,7 +294,7 @@ static void on_receivers_added(void *arg, const struct run *run)
 
 /* Should this outbox entry be loaded as a delivery? A finished call-back is needed only for lists,
  * so it never displaces another delivery. */
-static bool is_wanted(const struct callbacks *c, const struct run_outbox_entry *entry)
+static bool should_load_entry(const struct callbacks *c, const struct run_outbox_entry *entry)
 {
     if (entry->state == RUN_OUTBOX_WAITING) {
         return entry->kind == RUN_OUTBOX_CALLBACK || entry->kind == RUN_OUTBOX_RECEIVERS;
@@ -306,7 +308,7 @@ void callbacks_load_outbox(struct node *n, const struct run *run)
     bool wanted = false;
 
     for (size_t i = 0; i < run->outbox.len; i++) {
-        wanted = wanted || is_wanted(c, &run->outbox.entries[i]);
+        wanted = wanted || should_load_entry(c, &run->outbox.entries[i]);
     }
     struct doc *doc = wanted ? runs_get_cached_document(n, run->id) : NULL;
     if (doc != NULL) {
@@ -332,7 +334,7 @@ static void on_all_scanned(struct node *n)
 static bool on_open_outbox(struct node *n, const struct run *run)
 {
     /* Resend the outbox to the replicas: the previous process may have ended before they had it. */
-    runs_outbox_changed(n, run, true);
+    runs_replicate_changed_outbox(n, run, true);
     callbacks_load_outbox(n, run);
     return true;
 }

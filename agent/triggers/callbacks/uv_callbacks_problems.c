@@ -27,7 +27,7 @@ static int compare_deliveries(const void *x, const void *y)
 }
 
 /* A delivery that is no longer tried counts until its job is changed or deleted. */
-static bool is_relevant(const struct node *n, const struct callbacks_delivery *d)
+static bool should_report_delivery(const struct node *n, const struct callbacks_delivery *d)
 {
     struct table_row_view row;
     struct job *job = NULL;
@@ -77,7 +77,7 @@ void callbacks_report_refused(struct node *n, const struct problem_sink *sink)
     for (size_t i = 0; i < len; i++) {
         const bool is_newest = i == 0 || compare_receivers(tried[i - 1], tried[i]) != 0;
         if (is_newest && tried[i]->entry.state != RUN_OUTBOX_DELIVERED &&
-            is_relevant(n, tried[i])) {
+            should_report_delivery(n, tried[i])) {
             report_delivery(tried[i], sink);
         }
     }

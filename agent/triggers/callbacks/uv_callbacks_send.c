@@ -40,7 +40,7 @@ static void apply_response_status(struct callbacks *c, struct callbacks_delivery
         callbacks_delivery_finish(c, d, RUN_OUTBOX_FAILED);
         log_warn("call-back %s to %s has failed: %s", d->id, d->url, d->detail);
     } else {
-        callbacks_delivery_wait(c, d, sys_wall_us() + (int64_t)wait_ms * 1000);
+        callbacks_schedule_delivery(c, d, sys_wall_us() + (int64_t)wait_ms * 1000);
     }
 }
 
@@ -412,7 +412,7 @@ static bool is_receiver_disabled(const struct callbacks *c, const struct callbac
 
 static void on_timer(void *arg)
 {
-    callbacks_deliveries_retain(arg);
+    callbacks_free_expired_deliveries(arg);
     send_due_deliveries(arg);
 }
 
@@ -421,7 +421,7 @@ void callbacks_schedule_sending(struct callbacks *c)
     scope_timer_start(&c->node->scope, &c->timer, 0, 0, on_timer, c);
 }
 
-static void timer_set(struct callbacks *c, int64_t now_us)
+static void arm_delivery_timer(struct callbacks *c, int64_t now_us)
 {
     const struct heap_node *first = heap_min(&c->due);
     uint64_t ms = TICK_MS;
@@ -435,7 +435,7 @@ static void timer_set(struct callbacks *c, int64_t now_us)
 
 /* Has the time for a delivery's next try come? A time further ahead than any retry wait also counts
  * as due, because the clock must have been set back. */
-static bool is_due(int64_t due_us, int64_t now_us)
+static bool is_delivery_due(int64_t due_us, int64_t now_us)
 {
     return due_us <= now_us || due_us - now_us > INT64_C(2) * TRIGGER_CALLBACK_WAIT_MAX_S * 1000000;
 }
@@ -463,7 +463,7 @@ static enum obstacle try_delivery(struct callbacks *c, struct callbacks_delivery
     return OBSTACLE_NONE;
 }
 
-static void send_blocked(struct callbacks *c)
+static void retry_blocked_deliveries(struct callbacks *c)
 {
     /* The list can be long, and most of it waits for the same host or tenant. */
     const uint64_t *full_host = NULL;
@@ -493,11 +493,11 @@ static void send_due_deliveries(struct callbacks *c)
         return;
     }
     if (c->may_unblock) {
-        send_blocked(c);
+        retry_blocked_deliveries(c);
     }
     while (c->flying.used < CALLBACKS_FLYING) {
         struct heap_node *first = heap_min(&c->due);
-        if (first == NULL || !is_due((int64_t)first->key, now_us)) {
+        if (first == NULL || !is_delivery_due((int64_t)first->key, now_us)) {
             break;
         }
         struct callbacks_delivery *d = CONTAINER_OF(first, struct callbacks_delivery, due);
@@ -506,7 +506,7 @@ static void send_due_deliveries(struct callbacks *c)
             list_push_back(&c->blocked, &d->link);
         }
     }
-    timer_set(c, now_us);
+    arm_delivery_timer(c, now_us);
 }
 
 bool callbacks_may_connect(void *arg, const struct sockaddr *to)

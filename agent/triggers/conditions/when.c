@@ -38,7 +38,7 @@ static uint16_t fail_too_deep(struct parse *p)
     return fail_parse(p, "too deep (at most 16 levels)");
 }
 
-static struct str take_name(struct parse *p);
+static struct str consume_name(struct parse *p);
 
 /* Fails with `expected`, plus a hint if the next token looks like another language's syntax. */
 static uint16_t fail_with_syntax_hint(struct parse *p, const char *expected)
@@ -48,7 +48,7 @@ static uint16_t fail_with_syntax_hint(struct parse *p, const char *expected)
     const char *hint = sign == '='   ? "; write == for equal"
                        : sign == '$' ? "; the body is `payload`"
                        : sign == '(' ? "; write payload.ref starts_with 'refs/'"
-                                     : trigger_hint_condition(take_name(&at));
+                                     : trigger_get_condition_hint(consume_name(&at));
     char text[160];
 
     (void)snprintf(text, sizeof text, "%s%s", expected, hint);
@@ -87,7 +87,7 @@ static bool is_name_char(char c)
 }
 
 /* Consumes `sign` if it comes next, whatever follows it. */
-static bool take_sign(struct parse *p, const char *sign)
+static bool consume_symbol(struct parse *p, const char *sign)
 {
     size_t n = strlen(sign);
 
@@ -100,11 +100,11 @@ static bool take_sign(struct parse *p, const char *sign)
 }
 
 /* Consumes `word` if it comes next and is not the prefix of a longer name. */
-static bool take_word(struct parse *p, const char *word)
+static bool consume_keyword(struct parse *p, const char *word)
 {
     const char *from = p->p;
 
-    if (!take_sign(p, word)) {
+    if (!consume_symbol(p, word)) {
         return false;
     }
     if (p->p < p->end && is_name_char(*p->p)) {
@@ -115,7 +115,7 @@ static bool take_word(struct parse *p, const char *word)
 }
 
 /* Consumes a quoted string, and returns it without quotes and escapes. */
-static bool take_text(struct parse *p, struct str *ret)
+static bool consume_quoted_string(struct parse *p, struct str *ret)
 {
     skip_blanks(p);
     char quote = p->p < p->end ? *p->p : '\0';
@@ -139,7 +139,7 @@ static bool take_text(struct parse *p, struct str *ret)
     return true;
 }
 
-static struct str take_name(struct parse *p)
+static struct str consume_name(struct parse *p)
 {
     const char *from = p->p;
 
@@ -198,7 +198,7 @@ static void step_add(struct parse *p, uint16_t *last, enum op op, struct str tex
 }
 
 /* Does `at` follow a comparison operator, or begin a list element? */
-static bool is_compared(const struct parse *p, const char *at)
+static bool is_at_compared_value(const struct parse *p, const char *at)
 {
     while (at > p->w->text && at[-1] == ' ') {
         at--;
@@ -209,11 +209,11 @@ static bool is_compared(const struct parse *p, const char *at)
 /* Fails at the column of an unknown variable, and lists the known ones. */
 static uint16_t fail_unknown_name(struct parse *p, struct str name)
 {
-    const char *hint = trigger_hint_condition(name);
+    const char *hint = trigger_get_condition_hint(name);
     char known[128] = "";
     size_t n = 0;
 
-    if (hint[0] == '\0' && is_compared(p, name.p)) {
+    if (hint[0] == '\0' && is_at_compared_value(p, name.p)) {
         hint = "; text must be in quotes";
     }
 
@@ -232,7 +232,7 @@ static uint16_t fail_unknown_name(struct parse *p, struct str name)
 /* Parses a variable and its steps: .member, ['member'] or [0]. */
 static uint16_t parse_path(struct parse *p)
 {
-    struct str name = take_name(p);
+    struct str name = consume_name(p);
     uint16_t which = 0;
 
     while (p->names[which] != NULL && !str_eqs(name, p->names[which])) {
@@ -248,21 +248,21 @@ static uint16_t parse_path(struct parse *p)
         uint64_t index;
         if (*p->p == '.') {
             p->p++;
-            text = take_name(p);
+            text = consume_name(p);
             if (text.n == 0) {
                 return fail_parse(p, "a member's name is missing after the dot");
             }
             step_add(p, &last, OP_MEMBER, text, 0);
         } else if (*p->p == '[') {
             p->p++;
-            if (take_text(p, &text)) {
+            if (consume_quoted_string(p, &text)) {
                 step_add(p, &last, OP_MEMBER, text, 0);
-            } else if (str_u64_in(take_name(p), 0, 65534, &index) == 0) {
+            } else if (str_u64_in(consume_name(p), 0, 65534, &index) == 0) {
                 step_add(p, &last, OP_INDEX, (struct str){ 0 }, (uint16_t)index);
             } else {
                 return fail_parse(p, "expected a quoted name or an index inside [ ]");
             }
-            if (!take_sign(p, "]")) {
+            if (!consume_symbol(p, "]")) {
                 return fail_parse(p, "] is missing");
             }
         } else {
@@ -304,7 +304,7 @@ static uint16_t parse_function_call(struct parse *p, enum op op)
     p->depth++;
     uint16_t inner = parse_operand(p);
     p->depth--;
-    if (p->rc == 0 && !take_sign(p, ")")) {
+    if (p->rc == 0 && !consume_symbol(p, ")")) {
         return fail_parse(p, ") is missing");
     }
     return node_new(p, op, inner, NONE);
@@ -317,7 +317,7 @@ static uint16_t operand_read(struct parse *p)
     if (p->p == p->end) {
         return fail_parse(p, "a value is missing at the end");
     }
-    if (take_text(p, &text)) {
+    if (consume_quoted_string(p, &text)) {
         return make_literal(p, (struct json){ .type = JSON_STRING, .u.s = text });
     }
     if ((*p->p >= '0' && *p->p <= '9') || *p->p == '-' || *p->p == '+') {
@@ -326,19 +326,19 @@ static uint16_t operand_read(struct parse *p)
     if (*p->p == '/') {
         return parse_json_pointer(p);
     }
-    if (take_word(p, "true")) {
+    if (consume_keyword(p, "true")) {
         return make_literal(p, (struct json){ .type = JSON_BOOL, .u.b = true });
     }
-    if (take_word(p, "false")) {
+    if (consume_keyword(p, "false")) {
         return make_literal(p, (struct json){ .type = JSON_BOOL });
     }
-    if (take_word(p, "null")) {
+    if (consume_keyword(p, "null")) {
         return make_literal(p, (struct json){ .type = JSON_NULL });
     }
-    if (take_sign(p, "exists(")) {
+    if (consume_symbol(p, "exists(")) {
         return parse_function_call(p, OP_EXISTS);
     }
-    if (take_sign(p, "size(")) {
+    if (consume_symbol(p, "size(")) {
         return parse_function_call(p, OP_SIZE);
     }
     return is_name_char(*p->p) ? parse_path(p)
@@ -361,7 +361,7 @@ static uint16_t parse_list(struct parse *p)
     uint16_t l = node_new(p, OP_LIST, NONE, NONE);
     uint16_t last = NONE;
 
-    if (!take_sign(p, "[")) {
+    if (!consume_symbol(p, "[")) {
         return fail_parse(p, "`in` needs a list: ['a', 'b']");
     }
     do {
@@ -375,8 +375,8 @@ static uint16_t parse_list(struct parse *p)
             get_node(p, last)->next = wrap;
         }
         last = wrap;
-    } while (p->rc == 0 && take_sign(p, ","));
-    return p->rc == 0 && !take_sign(p, "]") ? fail_parse(p, "] is missing") : l;
+    } while (p->rc == 0 && consume_symbol(p, ","));
+    return p->rc == 0 && !consume_symbol(p, "]") ? fail_parse(p, "] is missing") : l;
 }
 
 static uint16_t comparison_read(struct parse *p, const char **ret_end)
@@ -399,22 +399,22 @@ static uint16_t comparison_read(struct parse *p, const char **ret_end)
     uint16_t left = parse_operand(p);
 
     *ret_end = p->p;
-    if (p->rc == 0 && take_word(p, "in")) {
+    if (p->rc == 0 && consume_keyword(p, "in")) {
         uint16_t l = parse_list(p);
         *ret_end = p->p;
         return node_new(p, OP_IN, left, l);
     }
     for (size_t i = 0; p->rc == 0 && i < ARRAY_LEN(ops); i++) {
-        if (ops[i].word ? take_word(p, ops[i].text) : take_sign(p, ops[i].text)) {
+        if (ops[i].word ? consume_keyword(p, ops[i].text) : consume_symbol(p, ops[i].text)) {
             uint16_t right = parse_operand(p);
             *ret_end = p->p;
             return node_new(p, ops[i].op, left, right);
         }
     }
-    if (p->rc == 0 && take_sign(p, "=~")) {
+    if (p->rc == 0 && consume_symbol(p, "=~")) {
         return fail_parse(p, "patterns are not supported: use contains, starts_with, ends_with");
     }
-    if (p->rc == 0 && take_sign(p, "=")) {
+    if (p->rc == 0 && consume_symbol(p, "=")) {
         return fail_parse(p, "write == for equal");
     }
     return node_new(p, OP_TRUTH, left, NONE);
@@ -442,15 +442,16 @@ static uint16_t parse_unary(struct parse *p)
         return fail_too_deep(p);
     }
     skip_blanks(p);
-    negated = take_word(p, "not") || (p->p < p->end && *p->p == '!' &&
-                                      (p->p + 1 == p->end || p->p[1] != '=') && take_sign(p, "!"));
+    negated = consume_keyword(p, "not") ||
+              (p->p < p->end && *p->p == '!' && (p->p + 1 == p->end || p->p[1] != '=') &&
+               consume_symbol(p, "!"));
     p->depth++;
     if (negated) {
         uint16_t inner = parse_unary(p);
         i = node_new(p, OP_NOT, inner, NONE);
-    } else if (take_sign(p, "(")) {
+    } else if (consume_symbol(p, "(")) {
         i = parse_or(p);
-        if (p->rc == 0 && !take_sign(p, ")")) {
+        if (p->rc == 0 && !consume_symbol(p, ")")) {
             (void)fail_parse(p, ") is missing");
         }
     } else {
@@ -464,7 +465,7 @@ static uint16_t parse_and(struct parse *p)
 {
     uint16_t left = parse_unary(p);
 
-    while (p->rc == 0 && (take_word(p, "and") || take_sign(p, "&&"))) {
+    while (p->rc == 0 && (consume_keyword(p, "and") || consume_symbol(p, "&&"))) {
         uint16_t right = parse_unary(p);
         left = node_new(p, OP_AND, left, right);
     }
@@ -475,7 +476,7 @@ static uint16_t parse_or(struct parse *p)
 {
     uint16_t left = parse_and(p);
 
-    while (p->rc == 0 && (take_word(p, "or") || take_sign(p, "||"))) {
+    while (p->rc == 0 && (consume_keyword(p, "or") || consume_symbol(p, "||"))) {
         uint16_t right = parse_and(p);
         left = node_new(p, OP_OR, left, right);
     }

@@ -157,7 +157,7 @@ static bool contains_value(struct trigger_when_eval *ev, const struct json *a, c
             if (!charge_comparison(ev, item, b)) {
                 break;
             }
-            if (trigger_value_equal(item, b)) {
+            if (trigger_are_values_equal(item, b)) {
                 return true;
             }
         }
@@ -175,8 +175,8 @@ static bool has_prefix_or_suffix(const struct json *a, const struct json *b, boo
 
 /* Notes v if it is compared with a number, and says nothing about that number: it cannot be
  * ordered, or it is a text by which devices report that they have no reading. */
-static void note_no_number(struct trigger_when_eval *ev, enum op op, const struct json *v,
-                           const struct json *other)
+static void record_non_numeric_operand(struct trigger_when_eval *ev, enum op op,
+                                       const struct json *v, const struct json *other)
 {
     int order;
 
@@ -185,7 +185,7 @@ static void note_no_number(struct trigger_when_eval *ev, enum op op, const struc
         return;
     }
     if (op >= OP_LT && op <= OP_GE
-            ? !trigger_value_order(v, other, &order)
+            ? !trigger_compare_values(v, other, &order)
             : v->type == JSON_STRING && str_among(v->u.s, "unavailable unknown")) {
         ev->no_number = v;
     }
@@ -199,8 +199,8 @@ static bool is_in_list(struct trigger_when_eval *ev, const struct json *v, uint1
         if (item == NULL || !charge_comparison(ev, v, item)) {
             continue;
         }
-        note_no_number(ev, OP_EQ, v, item);
-        if (trigger_value_equal(v, item)) {
+        record_non_numeric_operand(ev, OP_EQ, v, item);
+        if (trigger_are_values_equal(v, item)) {
             return true;
         }
     }
@@ -214,17 +214,17 @@ static bool compare_values(struct trigger_when_eval *ev, enum op op, const struc
 
     switch (op) {
     case OP_EQ:
-        return trigger_value_equal(a, b);
+        return trigger_are_values_equal(a, b);
     case OP_NE:
-        return !trigger_value_equal(a, b);
+        return !trigger_are_values_equal(a, b);
     case OP_LT:
-        return trigger_value_order(a, b, &o) && o < 0;
+        return trigger_compare_values(a, b, &o) && o < 0;
     case OP_LE:
-        return trigger_value_order(a, b, &o) && o <= 0;
+        return trigger_compare_values(a, b, &o) && o <= 0;
     case OP_GT:
-        return trigger_value_order(a, b, &o) && o > 0;
+        return trigger_compare_values(a, b, &o) && o > 0;
     case OP_GE:
-        return trigger_value_order(a, b, &o) && o >= 0;
+        return trigger_compare_values(a, b, &o) && o >= 0;
     case OP_CONTAINS:
         return contains_value(ev, a, b);
     case OP_STARTS:
@@ -294,25 +294,25 @@ bool trigger_when_eval_node(struct trigger_when_eval *ev, uint16_t i)
     if (b == NULL || !charge_comparison(ev, a, b)) {
         return false;
     }
-    note_no_number(ev, (enum op)n->op, a, b);
-    note_no_number(ev, (enum op)n->op, b, a);
+    record_non_numeric_operand(ev, (enum op)n->op, a, b);
+    record_non_numeric_operand(ev, (enum op)n->op, b, a);
     return compare_values(ev, (enum op)n->op, a, b);
 }
 
 /* Is operand i a text, or a list that has one? */
-static bool has_text(const struct trigger_when *w, uint16_t i)
+static bool has_string_literal(const struct trigger_when *w, uint16_t i)
 {
     const struct trigger_when_node *n = &w->nodes[i];
 
     for (uint16_t k = n->op == OP_LIST ? n->a : NONE; k != NONE; k = w->nodes[k].next) {
-        if (has_text(w, w->nodes[k].a)) {
+        if (has_string_literal(w, w->nodes[k].a)) {
             return true;
         }
     }
     return n->op == OP_LITERAL && n->value.type == JSON_STRING;
 }
 
-static bool reads_no_number(struct trigger_when_eval *ev, uint16_t i)
+static bool is_non_numeric_operand(struct trigger_when_eval *ev, uint16_t i)
 {
     return ev->w->nodes[i].op == OP_PATH && resolve_path(ev, &ev->w->nodes[i]) == ev->no_number;
 }
@@ -326,8 +326,8 @@ static bool lacks_number(struct trigger_when_eval ev, bool holds)
     for (uint16_t i = 0; i < ev.w->n; i++) {
         const struct trigger_when_node *n = &ev.w->nodes[i];
         if (n->op >= OP_EQ && n->op <= OP_ENDS &&
-            (reads_no_number(&ev, n->a) || reads_no_number(&ev, n->b))) {
-            if (has_text(ev.w, n->a) || has_text(ev.w, n->b)) {
+            (is_non_numeric_operand(&ev, n->a) || is_non_numeric_operand(&ev, n->b))) {
+            if (has_string_literal(ev.w, n->a) || has_string_literal(ev.w, n->b)) {
                 return false;
             }
             is_read = true;

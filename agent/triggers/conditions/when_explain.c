@@ -9,7 +9,7 @@ static bool is_comparison(enum op op)
     return op >= OP_TRUTH && op <= OP_ENDS;
 }
 
-static bool is_looked_up(enum op op)
+static bool is_path_lookup(enum op op)
 {
     return op == OP_PATH || op == OP_EXISTS || op == OP_SIZE;
 }
@@ -66,8 +66,8 @@ bool trigger_when_part(const struct trigger_when *w, const struct json *const *v
         return false;
     }
     const struct trigger_when_node *n = &w->nodes[*at];
-    bool left = is_looked_up((enum op)w->nodes[n->a].op);
-    bool right = n->b != NONE && is_looked_up((enum op)w->nodes[n->b].op);
+    bool left = is_path_lookup((enum op)w->nodes[n->a].op);
+    bool right = n->b != NONE && is_path_lookup((enum op)w->nodes[n->b].op);
     if (left) {
         describe_operand(&ev, n->a, !right, &found);
     }
@@ -90,7 +90,7 @@ static bool are_comparable(enum op op, const struct json *a, const struct json *
     int order;
 
     if (op >= OP_LT && op <= OP_GE) {
-        return trigger_value_order(a, b, &order);
+        return trigger_compare_values(a, b, &order);
     }
     return op == OP_CONTAINS                  ? lists || a->type == JSON_STRING
            : op == OP_STARTS || op == OP_ENDS ? a->type == JSON_STRING
@@ -130,9 +130,9 @@ bool trigger_when_decide(const struct trigger_when *w, const struct json *const 
     const bool holds = trigger_when_eval_node(&ev, w->root);
     const struct trigger_when_node *n = &w->nodes[ev.decider];
 
-    *ret_blame = is_looked_up((enum op)w->nodes[n->a].op)                   ? w->nodes[n->a].text
-                 : n->b != NONE && is_looked_up((enum op)w->nodes[n->b].op) ? w->nodes[n->b].text
-                                                                            : (struct str){ 0 };
+    *ret_blame = is_path_lookup((enum op)w->nodes[n->a].op)                   ? w->nodes[n->a].text
+                 : n->b != NONE && is_path_lookup((enum op)w->nodes[n->b].op) ? w->nodes[n->b].text
+                                                                              : (struct str){ 0 };
     *budget = ev.budget;
     return holds && ev.budget >= 0;
 }

@@ -75,9 +75,9 @@ bool trigger_when_eval_node(struct trigger_when_eval *ev, uint16_t i);
 
 /* Are two JSON values equal? Numbers compare with numbers and with strings that are wholly a
  * number. Strings compare with strings, byte by byte. Integers of up to 64 bits compare exactly. */
-bool trigger_value_equal(const struct json *a, const struct json *b);
+bool trigger_are_values_equal(const struct json *a, const struct json *b);
 /* Sets *ret to -1, 0 or 1 if a is less than, equal to or greater than b. Returns false if the two
  * values have no order. */
-bool trigger_value_order(const struct json *a, const struct json *b, int *ret);
+bool trigger_compare_values(const struct json *a, const struct json *b, int *ret);
 
 #endif

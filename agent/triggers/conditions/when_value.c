@@ -86,7 +86,7 @@ static bool compare_as_numbers(const struct json *a, const struct json *b, int *
     return true;
 }
 
-bool trigger_value_equal(const struct json *a, const struct json *b)
+bool trigger_are_values_equal(const struct json *a, const struct json *b)
 {
     int order;
 
@@ -100,7 +100,7 @@ bool trigger_value_equal(const struct json *a, const struct json *b)
            (a->type == JSON_STRING && str_eq(a->u.s, b->u.s));
 }
 
-bool trigger_value_order(const struct json *a, const struct json *b, int *ret)
+bool trigger_compare_values(const struct json *a, const struct json *b, int *ret)
 {
     if (compare_as_numbers(a, b, ret)) {
         return true;

@@ -12,7 +12,7 @@ bool trigger_form_is(struct str content_type)
     return str_ieqs(str_trim(type), "application/x-www-form-urlencoded");
 }
 
-bool trigger_form_next(struct str *rest, struct str *ret_name, struct str *ret_value)
+bool trigger_form_next_field(struct str *rest, struct str *ret_name, struct str *ret_value)
 {
     struct str pair;
 
@@ -46,7 +46,7 @@ int trigger_form_get_field(struct str form, const char *name, struct buf *out)
     struct str key;
     struct str value;
 
-    while (trigger_form_next(&form, &key, &value)) {
+    while (trigger_form_next_field(&form, &key, &value)) {
         if (str_eqs(key, name)) {
             trigger_form_decode(value, out);
             return buf_error(out);
@@ -64,7 +64,7 @@ void trigger_form_to_json(struct str form, struct json_w *w)
 
     json_w_obj(w);
     for (size_t seen = 0; seen < TRIGGER_FORM_PAIRS_MAX && n < TRIGGER_FORM_FIELDS_MAX &&
-                          trigger_form_next(&form, &names[n], &value);
+                          trigger_form_next_field(&form, &names[n], &value);
          seen++) {
         bool again = false;
         for (size_t i = 0; i < n; i++) {

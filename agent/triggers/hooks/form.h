@@ -20,7 +20,7 @@ enum { TRIGGER_FORM_PAIRS_MAX = 65536 }; /* the same, if repeated names count to
 /* Is the Content-Type that of a URL-encoded form? Parameters such as charset are ignored. */
 bool trigger_form_is(struct str content_type);
 /* Takes the next "name=value" off *rest; both stay encoded. */
-bool trigger_form_next(struct str *rest, struct str *ret_name, struct str *ret_value);
+bool trigger_form_next_field(struct str *rest, struct str *ret_name, struct str *ret_value);
 /* Appends the decoded bytes of a field's name or value. */
 void trigger_form_decode(struct str s, struct buf *out);
 /* Appends the decoded value of the first field of that name. Returns 0, -ENOENT or the buffer's

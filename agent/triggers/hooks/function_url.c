@@ -50,7 +50,7 @@ static bool parse_address(struct str text, struct egress_net *ret)
     return str_find(text, '/') < 0 && egress_net_parse(text, ret, NULL) == 0;
 }
 
-static bool is_proxy(struct str address, const char *proxies)
+static bool is_trusted_proxy(struct str address, const char *proxies)
 {
     struct egress_net host;
     struct egress_net net;
@@ -73,7 +73,7 @@ struct str trigger_url_find_client(const struct trigger_hook_request *req, struc
     struct str client = strip_port(from);
     struct egress_net unused;
 
-    if (!is_proxy(client, proxies)) {
+    if (!is_trusted_proxy(client, proxies)) {
         return STR("");
     }
     /* Read from the end: each proxy appends its own peer, and the caller writes the beginning. */
@@ -83,7 +83,7 @@ struct str trigger_url_find_client(const struct trigger_hook_request *req, struc
             const ptrdiff_t comma = str_rfind(rest, ',');
             const size_t at = comma < 0 ? 0 : (size_t)comma + 1;
             const struct str hop = strip_port(str_trim(str_slice(rest, at, SIZE_MAX)));
-            if (!is_proxy(client, proxies) || !parse_address(hop, &unused)) {
+            if (!is_trusted_proxy(client, proxies) || !parse_address(hop, &unused)) {
                 return client;
             }
             client = hop;
@@ -181,8 +181,8 @@ static bool join_parameter_values(struct str query, struct str at, struct buf *o
     struct str value;
 
     trigger_form_decode(at, &wanted);
-    for (size_t i = 0; i < TRIGGER_FORM_FIELDS_MAX && trigger_form_next(&query, &name, &value);
-         i++) {
+    for (size_t i = 0;
+         i < TRIGGER_FORM_FIELDS_MAX && trigger_form_next_field(&query, &name, &value); i++) {
         buf_reset(&other);
         trigger_form_decode(name, &other);
         if (str_eq(buf_str(&other), buf_str(&wanted))) {
@@ -207,8 +207,8 @@ static void write_parameters(struct json_w *w, struct str query)
     struct str unused;
 
     json_kv_obj(w, "queryStringParameters");
-    for (size_t i = 0; i < TRIGGER_FORM_FIELDS_MAX && trigger_form_next(&rest, &name, &unused);
-         i++) {
+    for (size_t i = 0;
+         i < TRIGGER_FORM_FIELDS_MAX && trigger_form_next_field(&rest, &name, &unused); i++) {
         buf_reset(&key);
         buf_reset(&values);
         trigger_form_decode(name, &key);
@@ -317,7 +317,7 @@ void trigger_url_event(const struct trigger_url_args *a, struct buf *out)
 
 /* May a handler, or a proxy before the node, identify the caller by this lower-case header? A
  * signature that the node has verified is left out, because senders sign each retry anew. */
-static bool is_credential(const struct trigger_url_args *a, struct str name)
+static bool is_credential_header(const struct trigger_url_args *a, struct str name)
 {
     if (str_matches(name, STR("*signature* *hmac*"))) {
         return a->with_secrets;
@@ -342,7 +342,7 @@ int trigger_url_hash_credentials(const struct trigger_url_args *a, struct buf *o
     REQUIRE(a->req->headers_len <= HTTP1_HEADERS_MAX);
     for (size_t i = 0; i < a->req->headers_len; i++) {
         const struct http1_header *h = &a->req->headers[i];
-        const bool counts = is_credential(a, lowercase_text(h->name, &line));
+        const bool counts = is_credential_header(a, lowercase_text(h->name, &line));
         if (buf_addf(&line, ":%.*s", STR_ARG(h->value)) != 0 ||
             (counts && digest_of(DIGEST_SHA256, line.data, line.len, &credentials[len++]) != 0)) {
             return -ENOMEM;
@@ -395,7 +395,7 @@ int trigger_url_event_body(struct str event, struct buf *out)
 
 /* ---- the response ---- */
 
-static bool is_token(struct str name)
+static bool is_http_token(struct str name)
 {
     bool is = name.n != 0;
 
@@ -435,10 +435,10 @@ static int header_add(struct trigger_url_response *r, struct str name, const str
         json_w_value(&w, v);
         value = buf_str(&text);
     }
-    if (!is_token(name) || !is_header_value(value) || v->type == JSON_OBJECT ||
+    if (!is_http_token(name) || !is_header_value(value) || v->type == JSON_OBJECT ||
         v->type == JSON_ARRAY) {
         return err_say(e, -EINVAL, "the header '%.*s' has no valid name or value",
-                       STR_ARG(is_token(name) ? str_slice(name, 0, 60) : STR("?")));
+                       STR_ARG(is_http_token(name) ? str_slice(name, 0, 60) : STR("?")));
     }
     if (v->type == JSON_NULL || str_matches(lowercase_text(name, &low), left_out)) {
         return buf_error(&low);

@@ -33,7 +33,7 @@ static int refuse_request(struct err *e, const char *why)
 }
 
 /* Takes the next non-empty line off a secret, trimmed. Returns false at the end. */
-static bool take_secret_line(struct str *rest, struct str *ret)
+static bool consume_secret_line(struct str *rest, struct str *ret)
 {
     while (str_split(rest, '\n', ret)) {
         *ret = str_trim(*ret);
@@ -114,7 +114,7 @@ static int mac_matches(const struct scheme *s, struct str secret, const struct s
     unsigned tried = 0;
     int rc = 0;
 
-    while (rc == 0 && take_secret_line(&secret, &line) && tried++ < TRIGGER_HOOK_SECRETS_MAX) {
+    while (rc == 0 && consume_secret_line(&secret, &line) && tried++ < TRIGGER_HOOK_SECRETS_MAX) {
         if (str_starts(line, "whpk_") && s->standard) {
             continue;
         }
@@ -141,7 +141,7 @@ static int text_matches(struct str secret, struct str text, bool *ret)
     struct str k = { (const char *)key, sizeof key };
 
     int rc = hmac_of(HMAC_SHA256, k, &text, 1, a);
-    while (rc == 0 && take_secret_line(&secret, &line)) {
+    while (rc == 0 && consume_secret_line(&secret, &line)) {
         rc = hmac_of(HMAC_SHA256, k, &line, 1, b);
         *ret = rc == 0 && (mem_equal_ct(a, b, HMAC_SHA256_BYTES) || *ret);
     }
@@ -203,8 +203,8 @@ static int check_mac(const struct scheme *s, struct str secret, struct str value
 }
 
 /* Verifies the form's `payload` field: Gitea signs the JSON in that field, not the whole form. */
-static int check_form(struct scheme *s, struct str secret, struct str value,
-                      const struct trigger_hook_request *req, struct err *e)
+static int verify_form_payload_field(struct scheme *s, struct str secret, struct str value,
+                                     const struct trigger_hook_request *req, struct err *e)
 {
     AUTO_BUF struct buf payload = BUF_INIT(req->body.n + 1);
 
@@ -227,7 +227,7 @@ static int verify_github(struct str secret, const struct trigger_hook_request *r
     int rc = check_mac(&s, secret, value, e);
     if (rc == -EACCES && value.n != 0 &&
         trigger_form_is(trigger_hook_header(req, "Content-Type"))) {
-        rc = check_form(&s, secret, value, req, e);
+        rc = verify_form_payload_field(&s, secret, value, req, e);
     }
     return rc;
 }
@@ -290,7 +290,7 @@ static bool ed25519_matches(struct str secret, struct str text, struct str conte
     if (base64_read(text, signature, sizeof signature, &n) != 0 || n != sizeof signature) {
         return false;
     }
-    while (take_secret_line(&secret, &line)) {
+    while (consume_secret_line(&secret, &line)) {
         if (str_starts(line, "whpk_") &&
             base64_read(str_slice(line, 5, line.n), key, sizeof key, &n) == 0 && n == 32) {
             ok = digest_ed25519_ok(key, signature, content) || ok;
@@ -327,8 +327,8 @@ static int check_ed25519(const struct scheme *s, struct str secret, struct str h
 
 /* Verifies a Standard Webhooks signature. Svix, where the scheme comes from, and its customers name
  * the headers svix-id and so on. */
-static int verify_standard(const struct trigger_hook_rule *r, struct str secret,
-                           const struct trigger_hook_request *req, struct err *e)
+static int verify_standard_webhook(const struct trigger_hook_rule *r, struct str secret,
+                                   const struct trigger_hook_request *req, struct err *e)
 {
     bool svix = trigger_hook_header(req, "webhook-id").n == 0;
     struct str id = trigger_hook_header(req, svix ? "svix-id" : "webhook-id");
@@ -387,7 +387,7 @@ static int verify_hmac(const struct trigger_hook_rule *r, struct str secret,
     return rc;
 }
 
-static int verify_text(struct str secret, struct str text, struct err *e)
+static int verify_plain_token(struct str secret, struct str text, struct err *e)
 {
     bool ok = false;
     int rc = text_matches(secret, text, &ok);
@@ -438,10 +438,10 @@ static int verify_basic(struct str secret, const struct trigger_hook_request *re
 static int verify_gitlab(const struct trigger_hook_rule *r, struct str secret,
                          const struct trigger_hook_request *req, struct err *e)
 {
-    int rc = verify_text(secret, trigger_hook_header(req, "X-Gitlab-Token"), e);
+    int rc = verify_plain_token(secret, trigger_hook_header(req, "X-Gitlab-Token"), e);
 
     return rc == -EACCES && trigger_hook_header(req, "webhook-signature").n != 0
-               ? verify_standard(r, secret, req, e)
+               ? verify_standard_webhook(r, secret, req, e)
                : rc;
 }
 
@@ -462,7 +462,7 @@ static int verify_graph(struct str secret, const struct trigger_hook_request *re
     for (const struct json *one = all->child; rc == 0 && one != NULL; one = one->next) {
         struct str state = { 0 };
         (void)json_str(json_get(one, "clientState"), &state);
-        rc = verify_text(secret, state, e);
+        rc = verify_plain_token(secret, state, e);
     }
     return rc;
 }
@@ -470,7 +470,7 @@ static int verify_graph(struct str secret, const struct trigger_hook_request *re
 /* GitLab, bearer and basic senders send the secret itself, which a node must never reveal in a
  * response. So a test call for these kinds is signed with Stripe's scheme, in this header. */
 #define TEST_HEADER "Agent-Signature"
-static bool sends_secret(const struct trigger_hook_rule *r)
+static bool is_secret_sent_verbatim(const struct trigger_hook_rule *r)
 {
     return r->kind == TRIGGER_HOOK_GITLAB || r->kind == TRIGGER_HOOK_BEARER ||
            r->kind == TRIGGER_HOOK_BASIC;
@@ -481,7 +481,7 @@ static int verify_request(const struct trigger_hook_rule *r, struct str secret,
 {
     const struct str test = trigger_hook_header(req, TEST_HEADER);
 
-    if (sends_secret(r) && test.n != 0) {
+    if (is_secret_sent_verbatim(r) && test.n != 0) {
         return verify_stripe(r, secret, test, req, e);
     }
     switch (r->kind) {
@@ -496,11 +496,11 @@ static int verify_request(const struct trigger_hook_rule *r, struct str secret,
     case TRIGGER_HOOK_SLACK:
         return verify_slack(r, secret, req, e);
     case TRIGGER_HOOK_STANDARD:
-        return verify_standard(r, secret, req, e);
+        return verify_standard_webhook(r, secret, req, e);
     case TRIGGER_HOOK_HMAC:
         return verify_hmac(r, secret, req, e);
     case TRIGGER_HOOK_BEARER:
-        return verify_text(secret, get_credentials(req, "Bearer "), e);
+        return verify_plain_token(secret, get_credentials(req, "Bearer "), e);
     case TRIGGER_HOOK_BASIC:
         return verify_basic(secret, req, e);
     case TRIGGER_HOOK_SHOPIFY:
@@ -518,7 +518,7 @@ int trigger_hook_verify(const struct trigger_hook_rule *r, struct str secret,
     struct str rest = secret;
     struct str line;
 
-    if (r->kind != TRIGGER_HOOK_NONE && !take_secret_line(&rest, &line)) {
+    if (r->kind != TRIGGER_HOOK_NONE && !consume_secret_line(&rest, &line)) {
         return err_say(e, -EINVAL, "the secret is empty");
     }
     return verify_request(r, secret, req, e);
@@ -527,7 +527,7 @@ int trigger_hook_verify(const struct trigger_hook_rule *r, struct str secret,
 int trigger_hook_verify_token(const struct trigger_hook_rule *r, struct str secret,
                               struct str token, struct err *e)
 {
-    return r->kind == TRIGGER_HOOK_NONE ? 0 : verify_text(secret, token, e);
+    return r->kind == TRIGGER_HOOK_NONE ? 0 : verify_plain_token(secret, token, e);
 }
 
 /* ---- signing ---- */
@@ -541,7 +541,7 @@ static int sign_mac(const struct scheme *s, struct str secret, struct buf *out, 
     struct keys keys;
     struct str line;
 
-    if (!take_secret_line(&secret, &line) || str_starts(line, "whpk_")) {
+    if (!consume_secret_line(&secret, &line) || str_starts(line, "whpk_")) {
         return err_say(e, -EINVAL, "nothing to sign with: the secret is a public key");
     }
     int rc = derive_hmac_keys(s, line, &keys);
@@ -561,8 +561,8 @@ static int sign_mac(const struct scheme *s, struct str secret, struct buf *out, 
     return rc == 0 ? 0 : err_set(e, rc, "secret");
 }
 
-static int sign_timed(const struct trigger_hook_rule *r, struct str secret, struct str id,
-                      struct str t, struct str body, struct buf *out, struct err *e)
+static int sign_with_timestamp(const struct trigger_hook_rule *r, struct str secret, struct str id,
+                               struct str t, struct str body, struct buf *out, struct err *e)
 {
     struct scheme s = { .algo = HMAC_SHA256 };
 
@@ -572,12 +572,12 @@ static int sign_timed(const struct trigger_hook_rule *r, struct str secret, stru
                              .pieces = { STR("v0:"), t, STR(":"), body },
                              .chunks_len = 4 };
         buf_addf(out, "X-Slack-Request-Timestamp: %.*s\r\nX-Slack-Signature: ", STR_ARG(t));
-    } else if (r->kind == TRIGGER_HOOK_STRIPE || sends_secret(r)) {
+    } else if (r->kind == TRIGGER_HOOK_STRIPE || is_secret_sent_verbatim(r)) {
         s = (struct scheme){ .algo = HMAC_SHA256,
                              .prefix = STR("v1="),
                              .pieces = { t, STR("."), body },
                              .chunks_len = 3 };
-        buf_addf(out, "%s: t=%.*s,", sends_secret(r) ? TEST_HEADER : "Stripe-Signature",
+        buf_addf(out, "%s: t=%.*s,", is_secret_sent_verbatim(r) ? TEST_HEADER : "Stripe-Signature",
                  STR_ARG(t));
     } else {
         s = (struct scheme){ .algo = HMAC_SHA256,
@@ -619,7 +619,7 @@ int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, stru
     struct str line = { 0 };
 
     (void)snprintf(text, sizeof text, "%lld", (long long)now_s);
-    if (!take_secret_line(&rest, &line) && r->kind != TRIGGER_HOOK_NONE) {
+    if (!consume_secret_line(&rest, &line) && r->kind != TRIGGER_HOOK_NONE) {
         return err_say(e, -EINVAL, "nothing to sign with: the secret is empty");
     }
     switch (r->kind) {
@@ -641,7 +641,7 @@ int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, stru
     }
     case TRIGGER_HOOK_GITLAB:
         buf_addf(out, "Idempotency-Key: %.*s\r\n", STR_ARG(id));
-        return sign_timed(r, secret, id, str_of(text), body, out, e);
+        return sign_with_timestamp(r, secret, id, str_of(text), body, out, e);
     case TRIGGER_HOOK_GRAPH:
         return err_say(e, -EINVAL,
                        "nothing to sign: the body itself holds the secret, as "
@@ -651,7 +651,7 @@ int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, stru
     case TRIGGER_HOOK_STRIPE:
     case TRIGGER_HOOK_SLACK:
     case TRIGGER_HOOK_STANDARD:
-        return sign_timed(r, secret, id, str_of(text), body, out, e);
+        return sign_with_timestamp(r, secret, id, str_of(text), body, out, e);
     case TRIGGER_HOOK_HMAC:
         return sign_generic(r, secret, id, str_of(text), body, out, e);
     }

@@ -90,7 +90,7 @@ struct trigger_hook_rule {
 int trigger_hook_rule_parse(const struct json *v, struct trigger_hook_rule *ret, struct err *e);
 /* Writes the rule in normalized form, which trigger_hook_rule_parse() can read. */
 void trigger_hook_rule_to_json(struct json_w *w, const struct trigger_hook_rule *r);
-const char *trigger_hook_kind_name(enum trigger_hook_kind kind);
+const char *trigger_hook_get_kind_name(enum trigger_hook_kind kind);
 
 /* A web hook request as received. */
 struct trigger_hook_request {

@@ -16,7 +16,7 @@ static const char *const kinds[] = {
     [TRIGGER_HOOK_GRAPH] = "graph",
 };
 
-const char *trigger_hook_kind_name(enum trigger_hook_kind kind)
+const char *trigger_hook_get_kind_name(enum trigger_hook_kind kind)
 {
     REQUIRE((size_t)kind < ARRAY_LEN(kinds));
     return kinds[kind];
@@ -95,7 +95,7 @@ static int read_hmac_member(const struct json *m, struct trigger_hook_rule *r, s
 }
 
 /* Is the header among the signed parts? An unsigned timestamp could be forged. */
-static bool is_signed(const struct trigger_hook_rule *r, const char *header)
+static bool is_header_signed(const struct trigger_hook_rule *r, const char *header)
 {
     for (size_t i = 0; i < r->parts_len; i++) {
         if (r->parts[i].kind == TRIGGER_PART_HEADER && str_ieqs(str_of(r->parts[i].text), header)) {
@@ -123,7 +123,7 @@ static int check_rule_complete(const struct trigger_hook_rule *r, struct err *e)
     if (!body) {
         return err_say(e, -EINVAL, "signed must have the part \"body\"");
     }
-    if (r->time_header[0] != '\0' && !is_signed(r, r->time_header)) {
+    if (r->time_header[0] != '\0' && !is_header_signed(r, r->time_header)) {
         return err_say(e, -EINVAL, "time_header must be among the parts of signed");
     }
     return 0;
@@ -143,7 +143,7 @@ int trigger_hook_rule_parse(const struct json *v, struct trigger_hook_rule *ret,
     rc = trigger_get_choice(kind, "kind", kinds, ARRAY_LEN(kinds), &i, e);
     if (rc == -EINVAL && json_str(kind, &written)) {
         const struct err said = e != NULL ? *e : (struct err){ 0 };
-        rc = err_say(e, rc, "%s%s", err_text(&said), trigger_hint_sender(written));
+        rc = err_say(e, rc, "%s%s", err_text(&said), trigger_get_sender_hint(written));
     }
     r.kind = (enum trigger_hook_kind)i;
     for (const struct json *m = v->type == JSON_OBJECT ? v->child : NULL; rc == 0 && m != NULL;
@@ -186,7 +186,7 @@ static void part_to_json(struct json_w *w, const struct trigger_hook_part *p)
 void trigger_hook_rule_to_json(struct json_w *w, const struct trigger_hook_rule *r)
 {
     json_w_obj(w);
-    json_kv_cstr(w, "kind", trigger_hook_kind_name(r->kind));
+    json_kv_cstr(w, "kind", trigger_hook_get_kind_name(r->kind));
     if (r->tolerance_s != TRIGGER_HOOK_TOLERANCE_S) {
         json_kv_u64(w, "tolerance", r->tolerance_s);
     }

@@ -15,7 +15,7 @@ static bool is_utf16(struct str s)
 }
 
 /* Appends s, and escapes only the characters that have a meaning in a form. */
-static void add_encoded(struct str s, struct buf *out)
+static void append_form_encoded(struct str s, struct buf *out)
 {
     for (size_t i = 0; i < s.n; i++) {
         const char c = s.p[i];
@@ -44,7 +44,7 @@ static int parse_multipart(struct str body, struct multipart *parts,
             wanted = event == MULTIPART_PART && got.n != 0 && !parts->is_file;
         }
         if (wanted && (event == MULTIPART_PART || event == MULTIPART_BYTES)) {
-            add_encoded(got, &form);
+            append_form_encoded(got, &form);
             (void)buf_adds(&form, event == MULTIPART_PART ? "=" : "");
         }
     }

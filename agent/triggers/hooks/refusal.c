@@ -5,8 +5,8 @@
 
 enum { PART_SHOWN_MAX = 200 };
 
-void trigger_refusal_tell_sender(struct str blame, const struct err *payload,
-                                 char dst[ERR_TEXT_MAX])
+void trigger_explain_refusal_to_sender(struct str blame, const struct err *payload,
+                                       char dst[ERR_TEXT_MAX])
 {
     struct str part = str_slice(blame, 0, PART_SHOWN_MAX);
     bool of_payload =
@@ -22,9 +22,10 @@ void trigger_refusal_tell_sender(struct str blame, const struct err *payload,
                    part.n != 0 ? " does not have the required value" : "");
 }
 
-void trigger_refusal_tell_owner(const struct trigger_when *when, const struct json *const *values,
-                                const struct json *const *shown, const struct err *payload,
-                                char dst[ERR_TEXT_MAX])
+void trigger_explain_refusal_to_owner(const struct trigger_when *when,
+                                      const struct json *const *values,
+                                      const struct json *const *shown, const struct err *payload,
+                                      char dst[ERR_TEXT_MAX])
 {
     AUTO_BUF struct buf text = BUF_INIT(TRIGGER_WHEN_NODES_MAX * (TRIGGER_WHEN_FOUND_MAX + 2));
     struct trigger_when_part part;

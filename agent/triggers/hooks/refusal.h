@@ -7,12 +7,13 @@
 /* Writes the message for the sender. It names `blame`, the path from trigger_when_decide(), but no
  * value. payload is the error from parsing the payload, which is named instead if it is the cause.
  */
-void trigger_refusal_tell_sender(struct str blame, const struct err *payload,
-                                 char dst[ERR_TEXT_MAX]);
+void trigger_explain_refusal_to_sender(struct str blame, const struct err *payload,
+                                       char dst[ERR_TEXT_MAX]);
 /* Writes the message for the delivery log: every false comparison with its values. `shown` are the
  * same variables as `values`, without their secrets. */
-void trigger_refusal_tell_owner(const struct trigger_when *when, const struct json *const *values,
-                                const struct json *const *shown, const struct err *payload,
-                                char dst[ERR_TEXT_MAX]);
+void trigger_explain_refusal_to_owner(const struct trigger_when *when,
+                                      const struct json *const *values,
+                                      const struct json *const *shown, const struct err *payload,
+                                      char dst[ERR_TEXT_MAX]);
 
 #endif

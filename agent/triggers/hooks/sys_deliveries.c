@@ -64,7 +64,7 @@ int trigger_deliveries_open(const char *dir, struct deliveries_db **ret, struct 
     int rc = sys_sqlite_open(dir, &file, true, &db->db.c, e);
     /* The log of deliveries is not worth an fsync per transaction. */
     if (rc == 0 && (rc = sys_sqlite_exec(&db->db, "PRAGMA synchronous=NORMAL")) != 0) {
-        (void)err_say(e, rc, "%s", trigger_deliveries_error(db));
+        (void)err_say(e, rc, "%s", trigger_deliveries_get_error(db));
     }
     if (rc != 0) {
         trigger_deliveries_close(db);
@@ -83,7 +83,7 @@ struct deliveries_db *trigger_deliveries_close(struct deliveries_db *db)
     return NULL;
 }
 
-const char *trigger_deliveries_error(const struct deliveries_db *db)
+const char *trigger_deliveries_get_error(const struct deliveries_db *db)
 {
     return err_text(&db->db.error);
 }

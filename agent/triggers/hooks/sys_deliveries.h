@@ -3,7 +3,7 @@
  * days. Only one thread may use it at a time.
  *
  * Writes survive a crash of the process, but a power cut may lose the last ones. Functions return 0
- * or -Exxx as sys_sqlite_error() does; trigger_deliveries_error() has the message.
+ * or -Exxx as sys_sqlite_error() does; trigger_deliveries_get_error() has the message.
  */
 #ifndef AGENT_TRIGGERS_HOOKS_SYS_DELIVERIES_H
 #define AGENT_TRIGGERS_HOOKS_SYS_DELIVERIES_H
@@ -75,6 +75,6 @@ int trigger_deliveries_list(struct deliveries_db *db, struct str job, struct str
 /* Reads one delivery with headers, query and body. Returns -ENOENT if there is none. */
 int trigger_deliveries_get(struct deliveries_db *db, struct str id, deliveries_each_fn *each,
                            void *arg);
-const char *trigger_deliveries_error(const struct deliveries_db *db);
+const char *trigger_deliveries_get_error(const struct deliveries_db *db);
 
 #endif

@@ -112,8 +112,8 @@ static void submit_run(struct arrival *a)
         s.idempotency_key =
             triggers_make_delivery_key(key, "hook", s.job, a->delivery->hook, buf_str(&a->known));
     }
-    triggers_hash(buf_str(&a->known), s.request_hash);
-    triggers_delivery_for_run(a->delivery, a->event != NULL, &delivery);
+    triggers_hash_request(buf_str(&a->known), s.request_hash);
+    triggers_write_delivery_for_run(a->delivery, a->event != NULL, &delivery);
     s.delivery = buf_error(&delivery) == 0 ? buf_str(&delivery) : STR("");
     runs_submit(a->query->node, &s, on_run_submitted, a);
 }
@@ -130,7 +130,7 @@ void triggers_submit_delivery(struct node *n, const struct triggers_arrival *in,
         static const char why[] = "too many large web hooks are in progress; try again later";
         triggers_deliveries_add(triggers_get_deliveries(n), in->delivery, DELIVERY_FAILED, NULL,
                                 why);
-        triggers_refuse(n, ANSWER_QUEUE_FULL, why, fn, arg);
+        triggers_refuse_request(n, ANSWER_QUEUE_FULL, why, fn, arg);
         return;
     }
     struct query *q = query_new(n, NULL, arg);
@@ -153,7 +153,7 @@ void triggers_submit_delivery(struct node *n, const struct triggers_arrival *in,
         (void)buf_addc(&a->known, '\n');
         (void)buf_addstr(&a->known, in->known.beside);
         if (!in->known.alone) {
-            triggers_hash(in->delivery->row.body, hash);
+            triggers_hash_request(in->delivery->row.body, hash);
             (void)buf_add(&a->known, hash, sizeof hash);
         }
         (void)buf_addstr(&a->known, in->identity);

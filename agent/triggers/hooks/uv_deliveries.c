@@ -95,7 +95,7 @@ static void bind_row_strings(struct delivery *d, size_t body_len)
     d->row.body = (struct str){ d->body, body_len };
 }
 
-static void headers_keep(const struct triggers_hook_call *call, struct buf *out)
+static void copy_delivery_headers(const struct triggers_hook_call *call, struct buf *out)
 {
     struct http1_header all[3 + HTTP1_HEADERS_MAX];
     struct trigger_hook_request req = { .headers = all };
@@ -136,7 +136,7 @@ struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hoo
     (void)snprintf(d->sender, sizeof d->sender, "%s%s%.*s", call->from,
                    behind.n != 0 ? " for " : "", STR_ARG(behind));
     if (whole) {
-        headers_keep(call, &d->headers);
+        copy_delivery_headers(call, &d->headers);
         (void)buf_addstr(&d->query, call->query);
     }
     if (buf_error(&d->headers) != 0) {
@@ -159,7 +159,7 @@ void triggers_delivery_free(struct delivery *d)
     }
 }
 
-void triggers_delivery_renew(struct node *n, struct delivery *d)
+void triggers_prepare_redelivery(struct node *n, struct delivery *d)
 {
     (void)snprintf(d->detail, sizeof d->detail, "%s once more", d->id);
     d->run[0] = '\0';
@@ -244,7 +244,7 @@ static void write_rows_on_pool(void *p)
     job->rc = trigger_deliveries_add(job->db, rows, job->len, &job->limits);
 }
 
-static void write_release(void *p)
+static void release_write_job(void *p)
 {
     struct write_job *job = p;
 
@@ -263,7 +263,8 @@ static void on_rows_written(void *arg)
     unsigned hidden = 0;
 
     if (w->job->rc != 0 && log_limit_ok(&x->limit, loop_now_ms(x->node->loop), &hidden)) {
-        log_warn("received web hooks could not be recorded: %s", trigger_deliveries_error(x->db));
+        log_warn("received web hooks could not be recorded: %s",
+                 trigger_deliveries_get_error(x->db));
     }
     for (size_t i = 0; i < w->job->len; i++) {
         x->unwritten--;
@@ -282,7 +283,7 @@ static void flush_deliveries(void *arg)
 
     while (!list_empty(&x->waiting)) {
         struct writing *w = base_open(scope_of(x), sizeof *w, NULL);
-        struct write_job *job = base_alloc(scope_of(w), sizeof *job, write_release);
+        struct write_job *job = base_alloc(scope_of(w), sizeof *job, release_write_job);
         *w = (struct writing){ x, job };
         job->db = x->db;
         buf_init(&job->tenants, TENANTS_BYTES_MAX);
@@ -417,7 +418,7 @@ static void find_row_on_pool(void *p)
                               : -ENOENT;
 }
 
-static void read_release(void *p)
+static void release_read_job(void *p)
 {
     struct read_job *job = p;
 
@@ -456,12 +457,12 @@ static void on_rows_read(void *arg)
     (void)scope_end(scope_of(r));
 }
 
-static struct reading *reading_new(struct deliveries *x, struct query *q)
+static struct reading *create_read_request(struct deliveries *x, struct query *q)
 {
     struct reading *r = base_open(scope_of(x), sizeof *r, NULL);
 
     r->query = q;
-    r->job = base_alloc(scope_of(r), sizeof *r->job, read_release);
+    r->job = base_alloc(scope_of(r), sizeof *r->job, release_read_job);
     r->job->db = x->db;
     buf_init(&r->job->text, QUERY_TEXT_MAX);
     json_w_init(&r->job->w, &r->job->text, false);
@@ -473,7 +474,7 @@ void triggers_list_deliveries(struct node *n, struct str job, struct str hook, s
                               answer_text_fn *fn, void *arg)
 {
     struct deliveries *x = triggers_get_deliveries(n);
-    struct reading *r = reading_new(x, query_new(n, fn, arg));
+    struct reading *r = create_read_request(x, query_new(n, fn, arg));
 
     (void)str_copy(r->job->job, sizeof r->job->job, job);
     (void)str_copy(r->job->hook, sizeof r->job->hook, hook);
@@ -484,7 +485,7 @@ void triggers_list_deliveries(struct node *n, struct str job, struct str hook, s
 static void find_delivery(struct deliveries *x, struct query *q, struct str id,
                           deliveries_again_fn *again)
 {
-    struct reading *r = reading_new(x, q);
+    struct reading *r = create_read_request(x, q);
 
     r->again = again;
     if (str_copy(r->job->id, sizeof r->job->id, id) != 0 || id.n == 0) {

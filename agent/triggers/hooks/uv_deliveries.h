@@ -52,7 +52,7 @@ struct deliveries *triggers_deliveries_start(struct node *n);
 struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hook_call *call,
                                        bool whole);
 /* Gives the delivery a new id and time, for a redelivery. */
-void triggers_delivery_renew(struct node *n, struct delivery *d);
+void triggers_prepare_redelivery(struct node *n, struct delivery *d);
 struct delivery *triggers_delivery_from_row(const struct delivery_row *r); /* copies the row */
 void triggers_delivery_free(struct delivery *d);
 /* Sets the result and queues the delivery for writing. Takes ownership of d. run is the run's id,
@@ -71,7 +71,7 @@ void triggers_repeat_delivery(struct deliveries *x, const struct caller *caller,
 
 /* Appends the JSON object that the run's document keeps about the delivery. is_wrapped: the run's
  * payload is a function URL event that contains the body. */
-void triggers_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out);
+void triggers_write_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out);
 /* Called when this node adopts a run. If a web hook started the run, its delivery is added to this
  * node's log in the background. */
 void triggers_list_adopted_delivery(struct node *n, const struct run *run);

@@ -14,7 +14,7 @@
 /* A delivery's headers or query are not replicated with its run if they are longer than this. */
 enum { HEADERS_MAX = 16 * 1024, QUERY_MAX = 4096 };
 
-void triggers_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out)
+void triggers_write_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out)
 {
     const bool has_headers = d->row.headers.n <= HEADERS_MAX;
     const bool has_query = d->row.query.n <= QUERY_MAX;
@@ -52,7 +52,7 @@ struct deliveries_adopting {
     struct ulid ids[DELIVERIES_MAX];
 };
 
-static void job_release(void *p)
+static void release_payload_job(void *p)
 {
     struct payload_job *job = p;
 
@@ -99,7 +99,7 @@ static void on_payload_read(void *arg)
 }
 
 /* Rebuilds a delivery, without its body, from the JSON text in its run's document. Returns NULL if
- * text is not from triggers_delivery_for_run(). */
+ * text is not from triggers_write_delivery_for_run(). */
 static struct delivery *delivery_parse(const struct run *run, const char *text, bool *ret_wrapped)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -142,7 +142,7 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
         read_next_run(a);
         return;
     }
-    a->job = base_alloc(scope_of(a), sizeof *a->job, job_release);
+    a->job = base_alloc(scope_of(a), sizeof *a->job, release_payload_job);
     *a->job = (struct payload_job){
         .dirs = a->node->dirs, .id = run->id, .delivery = d, .is_wrapped = is_wrapped
     };

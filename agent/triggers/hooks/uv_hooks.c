@@ -157,10 +157,10 @@ struct triggers_hook_rules triggers_hook_find_rules(const struct node *n,
     const struct trigger *t = &h->common;
     return (struct triggers_hook_rules){
         .is_open = h->rule.kind == TRIGGER_HOOK_NONE,
-        .serves = trigger_takes_method(t, call->method) &&
+        .serves = trigger_accepts_method(t, call->method) &&
                   (call->path.n == 0 || trigger_is_function_url(t)),
         .is_function_url = trigger_is_function_url(t),
-        .wait_ms = trigger_reply_ms(t),
+        .wait_ms = trigger_get_reply_wait_ms(t),
         .methods = trigger_list_methods(t),
         .origins = t->options != NULL ? t->options->origins : NULL,
     };
@@ -265,7 +265,7 @@ static enum answer_code hook_check(struct node *n, const struct trigger_hook *h,
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
     struct err e = { 0 };
     int rc = h == NULL ? err_say(&e, -ENOENT, "there is no such hook")
-             : !trigger_takes_method(&h->common, call->method)
+             : !trigger_accepts_method(&h->common, call->method)
                  ? err_say(&e, -EACCES, "its \"methods\" do not name %.*s", STR_ARG(call->method))
                  : read_hook_secret(n, h, &secret, &e);
 
@@ -311,11 +311,10 @@ static bool answer_handshake(struct node *n, const struct trigger_hook *h,
 /* Returns ANSWER_OK if a verified delivery should start a run. Otherwise detail[ERR_TEXT_MAX] gets
  * the message for the sender, and seen[ERR_TEXT_MAX] the message for the delivery log. problem is
  * the error from parsing the payload. */
-static enum answer_code hook_judge(const struct trigger_hook *h, const struct json *payload,
-                                   const struct err *problem,
-                                   const struct trigger_hook_request *req,
-                                   const struct triggers_input *in, const struct delivery *d,
-                                   char *detail, char *seen)
+static enum answer_code check_delivery_starts_run(
+    const struct trigger_hook *h, const struct json *payload, const struct err *problem,
+    const struct trigger_hook_request *req, const struct triggers_input *in,
+    const struct delivery *d, char *detail, char *seen)
 {
     const char *why = NULL;
     struct sight s;
@@ -341,8 +340,8 @@ static enum answer_code hook_judge(const struct trigger_hook *h, const struct js
         AUTO_JSON struct json_doc *headers = parse_json_text(&d->headers);
         AUTO_JSON struct json_doc *query = build_query_json(d->row.query);
         const struct json *const shown[] = { payload, get_root(headers), get_root(query) };
-        trigger_refusal_tell_sender(blame, problem, detail);
-        trigger_refusal_tell_owner(h->when, s.values, shown, problem, seen);
+        trigger_explain_refusal_to_sender(blame, problem, detail);
+        trigger_explain_refusal_to_owner(h->when, s.values, shown, problem, seen);
     }
     release_variables(&s);
     return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
@@ -395,7 +394,8 @@ static void write_identity(const struct trigger_hook *h, const struct triggers_h
                                            .path = call->path,
                                            .query = call->query };
 
-    if ((trigger_is_function_url(&h->common) || (is_open && trigger_reply_ms(&h->common) != 0)) &&
+    if ((trigger_is_function_url(&h->common) ||
+         (is_open && trigger_get_reply_wait_ms(&h->common) != 0)) &&
         trigger_url_hash_credentials(&args, out) != 0) {
         base_out_of_memory("a hook");
     }
@@ -419,8 +419,8 @@ static void add_detail(struct delivery *d, const char *text)
 
 /* Writes the values that "id_from" names to id, and returns the size that "size_from" names, or 0.
  * The delivery's detail says what was not found. */
-static uint64_t follow_pointers(const struct trigger_options *o, const struct json *payload,
-                                struct delivery *d, struct buf *id)
+static uint64_t extract_id_and_size(const struct trigger_options *o, const struct json *payload,
+                                    struct delivery *d, struct buf *id)
 {
     uint64_t size = 0;
 
@@ -469,21 +469,21 @@ static void accept_hook(struct node *n, const struct trigger_hook *h,
     if (!is_open_url(h) && answer_handshake(n, h, &req, detail)) {
         triggers_deliveries_add(get_hooks_state(n)->deliveries, d, DELIVERY_IGNORED, NULL,
                                 "the sender's handshake was answered; it starts no run");
-        triggers_refuse(n, ANSWER_ECHO, detail, fn, arg);
+        triggers_refuse_request(n, ANSWER_ECHO, detail, fn, arg);
         return;
     }
     if (needs_payload(h)) {
         doc = parse_body(&in, &e);
     }
     const struct json *payload = get_root(doc);
-    enum answer_code code = hook_judge(h, payload, &e, &req, &in, d, detail, seen);
+    enum answer_code code = check_delivery_starts_run(h, payload, &e, &req, &in, d, detail, seen);
     if (code != ANSWER_OK) {
         triggers_deliveries_add(get_hooks_state(n)->deliveries, d, DELIVERY_IGNORED, NULL, seen);
-        triggers_refuse(n, code, detail, fn, arg);
+        triggers_refuse_request(n, code, detail, fn, arg);
         return;
     }
-    const uint64_t size = follow_pointers(h->common.options, payload, d, &id);
-    trigger_variables_of_hook(h, &req, d->row.query, size, &document);
+    const uint64_t size = extract_id_and_size(h->common.options, payload, d, &id);
+    trigger_write_hook_variables(h, &req, d->row.query, size, &document);
     if (trigger_is_function_url(&h->common)) {
         build_url_event(n, h, call, &req, d, &event);
     }
@@ -524,7 +524,7 @@ void triggers_receive_hook(struct node *n, const struct triggers_hook_call *call
     enum answer_code code = ANSWER_OK;
 
     if (!n->triggers->loaded) { /* the hook may be in a document that is not loaded yet */
-        triggers_refuse(n, ANSWER_STARTING, "this node is starting", fn, arg);
+        triggers_refuse_request(n, ANSWER_STARTING, "this node is starting", fn, arg);
         return;
     }
     code = hook_check(n, h, call, &req, &query);
@@ -534,7 +534,7 @@ void triggers_receive_hook(struct node *n, const struct triggers_hook_call *call
         accept_hook(n, h, call, triggers_delivery_new(n, &kept, true), true, fn, arg);
         return;
     }
-    triggers_refuse(
+    triggers_refuse_request(
         n, code,
         code == ANSWER_REPLAYED
             ? "the signed time is too far from now: a replay, or a clock is wrong"
@@ -556,10 +556,11 @@ static void redeliver_hook(struct node *n, struct delivery *d, answer_run_fn *fn
                                        .from = d->sender };
 
     if (h == NULL || d->row.result == DELIVERY_REFUSED) {
-        triggers_refuse(n, h == NULL ? ANSWER_UNKNOWN_TRIGGER : ANSWER_CONFLICT,
-                        h == NULL ? "the job has no such hook any more"
-                                  : "the delivery failed verification, so its body was not stored",
-                        fn, arg);
+        triggers_refuse_request(
+            n, h == NULL ? ANSWER_UNKNOWN_TRIGGER : ANSWER_CONFLICT,
+            h == NULL ? "the job has no such hook any more"
+                      : "the delivery failed verification, so its body was not stored",
+            fn, arg);
         triggers_delivery_free(d);
         return;
     }
@@ -577,11 +578,11 @@ static void redeliver_hook(struct node *n, struct delivery *d, answer_run_fn *fn
     call.method = call.method.n != 0 ? call.method : STR("POST");
     call.path = trigger_hook_header(&kept, DELIVERY_PATH);
     call.client = trigger_hook_header(&kept, DELIVERY_CLIENT);
-    triggers_delivery_renew(n, d);
+    triggers_prepare_redelivery(n, d);
     accept_hook(n, h, &call, d, false, fn, arg);
 }
 
-void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *call)
+void triggers_record_oversized_hook(struct node *n, const struct triggers_hook_call *call)
 {
     record_refusal(n, hook_find(n, call->job, call->hook), call,
                    "the body is larger than http.max_event_bytes");
@@ -624,7 +625,7 @@ static void hook_list(const struct triggers_one *t, struct json_w *w)
 {
     const struct trigger_hook *h = t->item;
 
-    json_kv_cstr(w, "verify", trigger_hook_kind_name(h->rule.kind));
+    json_kv_cstr(w, "verify", trigger_hook_get_kind_name(h->rule.kind));
     json_w_key(w, "rule");
     trigger_hook_rule_to_json(w, &h->rule);
     json_kv_bool(w, "paused", h->common.paused);
@@ -817,7 +818,7 @@ static bool is_event_wanted(struct events *x, const char *job, const struct trig
     }
     if (!is_spent && x->ignored_len < EVENT_IGNORED_MAX) {
         x->ignored_len++;
-        trigger_refusal_tell_sender(blame, &x->problem, detail);
+        trigger_explain_refusal_to_sender(blame, &x->problem, detail);
         json_w_obj(&x->ignored_w);
         json_kv_cstr(&x->ignored_w, "job", job);
         json_kv_cstr(&x->ignored_w, "name", t->name);
@@ -835,7 +836,7 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
     const char *type = trigger_event_get(ev, "datacontenttype");
     char key[JOB_STORE_KEY_MAX + 1];
 
-    trigger_variables_of_event(t, ev, &document);
+    trigger_write_event_variables(t, ev, &document);
     /* An event is identified by its source and its id (CloudEvents 1.0, 3.1). */
     (void)buf_adds(&name, trigger_event_get(ev, "source"));
     (void)buf_addc(&name, '\n');
@@ -855,7 +856,7 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
                    str_of(trigger_event_get(ev, "tracestate")), &s.cause.trace);
     run_payload_read(str_of(type[0] == '\0' && ev->data_is_typed_json ? "application/json" : type),
                      STR(""), &s.cause.payload);
-    triggers_hash(s.payload, s.request_hash);
+    triggers_hash_request(s.payload, s.request_hash);
     x->waiting++;
     x->runs++;
     runs_submit(x->node, &s, on_event_run, x);
@@ -863,7 +864,7 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
 
 /* Matches the current event against a group of triggers with the same type filter, and submits
  * their runs. */
-static void match_group(struct events *x, const struct trigger_group *g)
+static void submit_matching_group_runs(struct events *x, const struct trigger_group *g)
 {
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
@@ -879,19 +880,19 @@ static void match_group(struct events *x, const struct trigger_group *g)
     }
 }
 
-static void match_triggers(struct events *x)
+static void submit_matching_trigger_runs(struct events *x)
 {
     const char *type = trigger_event_get(x->now, "type");
     const struct trigger_group *same = triggers_find_group(x->node, TRIGGER_EVENTS, false, type);
 
     if (same != NULL) {
-        match_group(x, same);
+        submit_matching_group_runs(x, same);
     }
     LIST_EACH (l, &x->node->triggers->texts[TRIGGER_EVENTS][true].all) {
         const struct trigger_group *g = LIST_ITEM(l, struct trigger_group, link);
         size_t len = strlen(g->text);
         if (len == 0 || strncmp(g->text, type, len - 1) == 0) {
-            match_group(x, g);
+            submit_matching_group_runs(x, g);
         }
     }
 }
@@ -924,7 +925,7 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
         x->now = &events[k];
         x->is_seen = false;
         x->problem = (struct err){ .code = 0 };
-        match_triggers(x);
+        submit_matching_trigger_runs(x);
         release_variables(&x->sight);
     }
     if (x->matched > x->runs) {

@@ -63,7 +63,7 @@ static void add_parameters(struct variables *v, struct str query)
     struct str name;
     struct str value;
 
-    for (size_t i = 0; i < TRIGGER_PARAMETERS_MAX && trigger_form_next(&query, &name, &value);
+    for (size_t i = 0; i < TRIGGER_PARAMETERS_MAX && trigger_form_next_field(&query, &name, &value);
          i++) {
         buf_reset(&text);
         trigger_form_decode(name, &text);
@@ -76,8 +76,9 @@ static void add_parameters(struct variables *v, struct str query)
     }
 }
 
-void trigger_variables_of_hook(const struct trigger_hook *h, const struct trigger_hook_request *req,
-                               struct str query, uint64_t size, struct buf *out)
+void trigger_write_hook_variables(const struct trigger_hook *h,
+                                  const struct trigger_hook_request *req, struct str query,
+                                  uint64_t size, struct buf *out)
 {
     struct variables v;
 
@@ -99,8 +100,8 @@ void trigger_variables_of_hook(const struct trigger_hook *h, const struct trigge
     end_variables(&v, size);
 }
 
-void trigger_variables_of_event(const struct trigger_event *t, const struct trigger_cloudevent *ev,
-                                struct buf *out)
+void trigger_write_event_variables(const struct trigger_event *t,
+                                   const struct trigger_cloudevent *ev, struct buf *out)
 {
     struct variables v;
 

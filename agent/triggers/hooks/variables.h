@@ -17,9 +17,10 @@ enum {
 /* Appends overrides with variables for the headers that the hook lists, for the query (HOOK_QUERY),
  * and for each parameter (HOOK_QUERY_NAME). query must have its secrets removed. Appends nothing if
  * there are no variables and no options. size is that of the run's input; 0: unknown. */
-void trigger_variables_of_hook(const struct trigger_hook *h, const struct trigger_hook_request *req,
-                               struct str query, uint64_t size, struct buf *out);
-void trigger_variables_of_event(const struct trigger_event *t, const struct trigger_cloudevent *ev,
-                                struct buf *out);
+void trigger_write_hook_variables(const struct trigger_hook *h,
+                                  const struct trigger_hook_request *req, struct str query,
+                                  uint64_t size, struct buf *out);
+void trigger_write_event_variables(const struct trigger_event *t,
+                                   const struct trigger_cloudevent *ev, struct buf *out);
 
 #endif

@@ -193,7 +193,7 @@ static uint32_t count_repeats(const struct pipeline_step *s)
 }
 
 /* Returns true if the step has work left. */
-static bool judge_step(struct pipeline_view *v, struct pipeline_step *s)
+static bool update_step_status(struct pipeline_view *v, struct pipeline_step *s)
 {
     const struct run *run = &s->run;
     bool has_work = !run_is_ended(run);
@@ -239,7 +239,7 @@ static bool is_unchanged_since_cancel(const struct pipeline_view *v)
            v->retries == e->user_retries && v->steps[v->len - 1].run.created_us <= e->at_us;
 }
 
-void pipeline_judge(struct pipeline_view *v)
+void pipeline_compute_state(struct pipeline_view *v)
 {
     bool has_owned_work = false;
     bool has_held = false;
@@ -255,7 +255,7 @@ void pipeline_judge(struct pipeline_view *v)
     v->is_current = true;
     for (size_t i = 0; i < v->len; i++) {
         struct pipeline_step *s = &v->steps[i];
-        const bool has_work = judge_step(v, s);
+        const bool has_work = update_step_status(v, s);
         has_owned_work = has_owned_work || (has_work && s->is_from_owner);
         v->is_current = v->is_current && (!has_work || s->is_from_owner);
         has_held = has_held || (!s->is_replaced && pipeline_has_held_entry(&s->run));
@@ -273,7 +273,7 @@ void pipeline_judge(struct pipeline_view *v)
     v->state = choose_state(v, has_owned_work);
 }
 
-const char *pipeline_explain_lack(const struct pipeline_view *v)
+const char *pipeline_explain_missing_records(const struct pipeline_view *v)
 {
     return v->is_over_limit ? "a pipeline has at most 1,000 steps"
                             : "the record of a step is gone (store.retention, or lost disks)";
@@ -281,14 +281,16 @@ const char *pipeline_explain_lack(const struct pipeline_view *v)
 
 /* ---- joins ---- */
 
-bool pipeline_is_fitting_end(const struct trigger_after *a, const struct run *run)
+bool pipeline_run_end_matches_trigger(const struct trigger_after *a, const struct run *run)
 {
     const struct run_outbox_entry end = run_outbox_entry_of(run, RUN_OUTBOX_FOLLOWER, 0);
 
-    return run_is_ended(run) && trigger_after_wants(a, run->job, trigger_after_classify(run, &end));
+    return run_is_ended(run) &&
+           trigger_after_wants(a, run->job, trigger_after_classify_run_end(run, &end));
 }
 
-enum pipeline_join pipeline_judge_join(const struct pipeline_view *v, const struct trigger_after *a)
+enum pipeline_join pipeline_compute_join_state(const struct pipeline_view *v,
+                                               const struct trigger_after *a)
 {
     bool is_unfit = false;
     bool is_missing = false;
@@ -297,7 +299,7 @@ enum pipeline_join pipeline_judge_join(const struct pipeline_view *v, const stru
         const struct pipeline_step *s = pipeline_find_newest(v, a->jobs[k]);
         if (s == NULL) {
             is_missing = true;
-        } else if (!pipeline_is_fitting_end(a, &s->run)) {
+        } else if (!pipeline_run_end_matches_trigger(a, &s->run)) {
             if (s->is_from_owner) {
                 return PIPELINE_JOIN_EARLY;
             }

@@ -39,11 +39,11 @@ struct pipeline_step {
 /* The winning records of a pipeline's runs. A batch is one step. */
 struct pipeline_view {
     struct ulid id;
-    struct pipeline_step *steps; /* after pipeline_judge(): the root, then the oldest first */
+    struct pipeline_step *steps; /* pipeline_compute_state() sorts: root, then oldest first */
     size_t len, cap;
     bool is_over_limit;
     bool is_exhaustive; /* no other node can have further records */
-    /* set by pipeline_judge() */
+    /* set by pipeline_compute_state() */
     const struct run *root;               /* NULL: not found */
     const struct run_outbox_entry *entry; /* the root's RUN_ROLE_PIPELINE; or NULL */
     const struct run *failed;             /* the first step that did not succeed; or NULL */
@@ -59,7 +59,7 @@ struct pipeline_view {
 
 /* Adds a record that the node with id `from` has, unless the view has a better record. -ENOMEM. */
 int pipeline_add_record(struct pipeline_view *v, const struct run *run, uint32_t from);
-void pipeline_judge(struct pipeline_view *v);
+void pipeline_compute_state(struct pipeline_view *v);
 void pipeline_release(struct pipeline_view *v);
 
 /* These return NULL if there is no such step. */
@@ -79,7 +79,7 @@ bool pipeline_has_held_entry(const struct run *run);
 /* Returns the root and origin for a follower of `prior`; all zero if `prior` is in no pipeline. */
 struct run_step pipeline_make_step(const struct run *prior);
 /* Has the run ended in a way that the trigger waits for? */
-bool pipeline_is_fitting_end(const struct trigger_after *a, const struct run *run);
+bool pipeline_run_end_matches_trigger(const struct trigger_after *a, const struct run *run);
 
 enum pipeline_join {
     PIPELINE_JOIN_READY,   /* each job's newest step has a fitting end */
@@ -87,13 +87,13 @@ enum pipeline_join {
     PIPELINE_JOIN_UNKNOWN, /* a node that may know more has not responded */
     PIPELINE_JOIN_LOST,    /* a record that the join needs is gone */
 };
-enum pipeline_join pipeline_judge_join(const struct pipeline_view *v,
-                                       const struct trigger_after *a);
+enum pipeline_join pipeline_compute_join_state(const struct pipeline_view *v,
+                                               const struct trigger_after *a);
 /* Returns how often users have repeated the steps that a join waits for. */
 uint32_t pipeline_count_repeats(const struct pipeline_view *v, const struct trigger_after *a);
 /* Has a step been submitted with this runs_submit_args.request_hash? */
 bool pipeline_has_request(const struct pipeline_view *v, const uint8_t hash[32]);
 /* Returns why records are missing from the view. */
-const char *pipeline_explain_lack(const struct pipeline_view *v);
+const char *pipeline_explain_missing_records(const struct pipeline_view *v);
 
 #endif

@@ -80,7 +80,7 @@ void pipelines_send_result(void *arg, const struct pipelines_result *result)
 
 /* ---- sending ---- */
 
-static void send_waiting(void *arg);
+static void send_waiting_commands(void *arg);
 
 static void on_command_result(void *arg, const struct answer_error *error, struct str text)
 {
@@ -95,7 +95,7 @@ static void on_command_result(void *arg, const struct answer_error *error, struc
         all->result.changed += json_count(json_root(doc), "changed");
     }
     all->in_flight--;
-    send_waiting(all);
+    send_waiting_commands(all);
 }
 
 static void on_response(void *arg, const struct peer_call_end *end)
@@ -146,7 +146,7 @@ static void send_command(struct sending *s)
     }
 }
 
-static void send_waiting(void *arg)
+static void send_waiting_commands(void *arg)
 {
     struct pipelines_commands *all = arg;
 
@@ -169,7 +169,7 @@ struct pipelines_commands *pipelines_begin_commands(struct node *n, struct scope
 
     *all = (struct pipelines_commands){ .node = n, .fn = fn, .arg = arg };
     list_init(&all->waiting);
-    scope_defer_post(scope_of(all), &all->begin, send_waiting, all);
+    scope_defer_post(scope_of(all), &all->begin, send_waiting_commands, all);
     return all;
 }
 
@@ -195,7 +195,7 @@ void pipelines_add_cancels_of_submitted(struct pipelines_commands *all,
         pipelines_add_command(all, all->node->id32, &command);
         LIST_EACH (pos, member_list(all->node)) {
             const struct member *m = LIST_ITEM(pos, struct member, link);
-            if (member_takes_requests(m, PROTOCOL_0_5)) {
+            if (member_accepts_request_level(m, PROTOCOL_0_5)) {
                 pipelines_add_command(all, m->id, &command);
             }
         }

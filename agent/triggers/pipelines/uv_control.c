@@ -101,7 +101,7 @@ static void reopen_entries(void *arg, int status, const struct run *run, const s
 
 /* ---- the runs that a step has submitted ---- */
 
-static void find_submitted(struct control *x);
+static void find_child_runs_to_cancel(struct control *x);
 
 static void on_page_cancelled(void *arg, const struct pipelines_result *result)
 {
@@ -112,7 +112,7 @@ static void on_page_cancelled(void *arg, const struct pipelines_result *result)
     if (ulid_is_zero(x->cursor)) {
         finish_command(x, 0);
     } else {
-        find_submitted(x);
+        find_child_runs_to_cancel(x);
     }
 }
 
@@ -144,7 +144,7 @@ static void cancel_page(void *arg, const struct answer_error *error,
     x->cursor = found->more ? found->runs[found->n - 1].id : (struct ulid){ { 0 } };
 }
 
-static void find_submitted(struct control *x)
+static void find_child_runs_to_cancel(struct control *x)
 {
     const struct run_filter filter = { .parent = x->command.run,
                                        .parent_batch_len = x->command.batch_len,
@@ -232,7 +232,7 @@ static void on_deadline(void *arg)
                                              : "the pipeline's first run has not stopped yet");
 }
 
-static void change_entry(struct control *x)
+static void request_pipeline_entry_change(struct control *x)
 {
     x->wait = base_scope(scope_of(x));
     scope_timer_start(x->wait, &x->deadline, STORE_MS, 0, on_deadline, x);
@@ -267,7 +267,7 @@ static void begin_retry(struct control *x)
         finish_command(x, 0);
     } else {
         pipelines_hold_open(x->node, scope_of(x), v->id);
-        (v->entry != NULL ? change_entry : retry_steps)(x);
+        (v->entry != NULL ? request_pipeline_entry_change : retry_steps)(x);
     }
 }
 
@@ -286,7 +286,7 @@ static void on_view_read(void *arg, const struct pipeline_view *v)
     } else if (v->root == NULL || run_owner(v->root) != x->node->id32) {
         query_refuse(x->query, ANSWER_STARTING, "the pipeline is moving to another node");
     } else {
-        (is_cancel ? change_entry : begin_retry)(x);
+        (is_cancel ? request_pipeline_entry_change : begin_retry)(x);
     }
 }
 
@@ -322,7 +322,7 @@ void pipelines_serve_command(struct node *n, struct query *q, struct str from, s
         base_asked(job_store_get_record(n->store, scope_of(x), c->run, reopen_entries, x));
         break;
     case PIPELINES_CANCEL_SUBMITTED:
-        find_submitted(x);
+        find_child_runs_to_cancel(x);
         break;
     case PIPELINES_VERBS:
         query_refuse(q, ANSWER_BAD_JSON, "the pipeline command is malformed");

@@ -18,7 +18,7 @@ struct describing {
     struct json_w *w; /* NULL: nothing is written */
 };
 
-static bool is_visible(const struct describing *x, const char *job)
+static bool is_job_visible(const struct describing *x, const char *job)
 {
     return str_starts(str_of(job), x->prefix);
 }
@@ -26,7 +26,7 @@ static bool is_visible(const struct describing *x, const char *job)
 static void write_jobs(const struct describing *x, const struct trigger_after *a)
 {
     for (size_t k = 0; k < a->jobs_len; k++) {
-        if (is_visible(x, a->jobs[k])) {
+        if (is_job_visible(x, a->jobs[k])) {
             json_w_cstr(x->w, a->jobs[k]);
         }
     }
@@ -43,7 +43,7 @@ static void write_step(const struct describing *x, const struct pipeline_step *s
     json_kv_arr(x->w, "after");
     if (s->follower != 0 && a != NULL && (a->jobs_len > 1 || s->run.trigger == RUN_TRIGGER_API)) {
         write_jobs(x, a);
-    } else if (parent != NULL && is_visible(x, parent->run.job)) {
+    } else if (parent != NULL && is_job_visible(x, parent->run.job)) {
         json_w_cstr(x->w, parent->run.job);
     }
     json_w_end(x->w);
@@ -73,7 +73,7 @@ static const char *explain_skip(const struct describing *x, const struct trigger
     for (size_t k = 0; k < a->jobs_len; k++) {
         const struct pipeline_step *s = pipeline_find_newest(x->view, a->jobs[k]);
         const struct trigger_entry *prior = triggers_find_entry(x->node, str_of(a->jobs[k]));
-        if (s != NULL ? run_is_ended(&s->run) && !pipeline_is_fitting_end(a, &s->run)
+        if (s != NULL ? run_is_ended(&s->run) && !pipeline_run_end_matches_trigger(a, &s->run)
                       : prior == NULL || !prior->is_awaited) {
             (void)snprintf(dst, DETAIL_CAP, "%s %s", a->jobs[k],
                            s == NULL                       ? "has no run"
@@ -85,7 +85,7 @@ static const char *explain_skip(const struct describing *x, const struct trigger
     if (x->is_running) {
         return NULL;
     }
-    return x->view->lacks_step ? pipeline_explain_lack(x->view) : "it was not started";
+    return x->view->lacks_step ? pipeline_explain_missing_records(x->view) : "it was not started";
 }
 
 static void describe_job(void *arg, struct trigger_entry *job, const char *origin)
@@ -100,20 +100,20 @@ static void describe_job(void *arg, struct trigger_entry *job, const char *origi
     }
     x->len++;
     for (size_t i = 0; why != NULL && i < job->set->after_len; i++) {
-        if (triggers_is_reached(x->node, origin, &job->set->after[i])) {
+        if (triggers_is_reached_by_walk(x->node, origin, &job->set->after[i])) {
             why = explain_skip(x, job, &job->set->after[i], text);
         }
     }
     job->is_awaited = why == NULL;
-    x->awaits_other_job = x->awaits_other_job || (why == NULL && !is_visible(x, job->name));
-    if (x->w == NULL || !is_visible(x, job->name)) {
+    x->awaits_other_job = x->awaits_other_job || (why == NULL && !is_job_visible(x, job->name));
+    if (x->w == NULL || !is_job_visible(x, job->name)) {
         return;
     }
     json_w_obj(x->w);
     json_kv_cstr(x->w, "job", job->name);
     json_kv_arr(x->w, "after");
     for (size_t i = 0; i < job->set->after_len; i++) {
-        if (triggers_is_reached(x->node, origin, &job->set->after[i])) {
+        if (triggers_is_reached_by_walk(x->node, origin, &job->set->after[i])) {
             write_jobs(x, &job->set->after[i]);
         }
     }
@@ -149,11 +149,12 @@ static void write_failure(const struct describing *x)
     char text[DETAIL_CAP];
 
     if (failed == NULL || x->view->is_over_limit) {
-        json_kv_cstr(x->w, "detail", pipeline_explain_lack(x->view));
+        json_kv_cstr(x->w, "detail", pipeline_explain_missing_records(x->view));
         return;
     }
     (void)snprintf(text, sizeof text, "%s %s",
-                   failed->job[0] != '\0' && is_visible(x, failed->job) ? failed->job : "a step",
+                   failed->job[0] != '\0' && is_job_visible(x, failed->job) ? failed->job
+                                                                            : "a step",
                    failed->state == RUN_CANCELLED   ? "was cancelled"
                    : failed->state == RUN_TIMED_OUT ? "timed out"
                                                     : "failed");
@@ -168,7 +169,7 @@ void pipelines_describe(struct node *n, const struct pipeline_view *v, enum run_
 
     json_w_begin(&w, out);
     json_kv_ulid(&w, "id", v->id);
-    json_kv_cstr(&w, "job", is_visible(&x, v->root->job) ? v->root->job : "");
+    json_kv_cstr(&w, "job", is_job_visible(&x, v->root->job) ? v->root->job : "");
     json_kv_cstr(&w, "state", run_state_name(state));
     if (x.is_running && (v->is_cancelled || pipelines_is_cancelled(n, v->id))) {
         json_kv_bool(&w, "cancel_asked", true);
@@ -182,7 +183,7 @@ void pipelines_describe(struct node *n, const struct pipeline_view *v, enum run_
     }
     json_kv_arr(&w, "steps");
     for (size_t i = 0; i < v->len; i++) {
-        if (is_visible(&x, v->steps[i].run.job)) {
+        if (is_job_visible(&x, v->steps[i].run.job)) {
             write_step(&x, &v->steps[i]);
         }
     }

@@ -24,7 +24,7 @@ static bool check_trigger(struct search *x, const struct trigger_after *a)
             list_push_back(&x->needed, &job->behind);
         }
     }
-    return pipeline_judge_join(x->view, a) == PIPELINE_JOIN_READY;
+    return pipeline_compute_join_state(x->view, a) == PIPELINE_JOIN_READY;
 }
 
 static void check_early_joins(struct search *x, const struct run *run)

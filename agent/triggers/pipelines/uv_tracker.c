@@ -77,7 +77,7 @@ static struct tracker *ensure_tracker(struct node *n, struct ulid root)
     return t;
 }
 
-static void note_root(struct tracker *t, const struct run *root)
+static void update_tracker_from_root(struct tracker *t, const struct run *root)
 {
     const struct run_outbox_entry *e = root != NULL ? run_find_pipeline_entry(root) : NULL;
 
@@ -134,7 +134,7 @@ static void on_entry_written(void *arg, const struct run *root)
 {
     struct tracker *t = arg;
 
-    note_root(t, root);
+    update_tracker_from_root(t, root);
     t->request = t->request == t->writing ? PIPELINES_WAKE : t->request;
     if (root != NULL) {
         triggers_after_load_outbox(t->node, root, false);
@@ -174,7 +174,7 @@ static void open_entry(struct tracker *t)
     write_entries(t, &e, 1);
 }
 
-static bool has_ending(const struct run *root, const struct run_outbox_entry *ending)
+static bool has_pipeline_end_entry(const struct run *root, const struct run_outbox_entry *ending)
 {
     for (size_t i = 0; i < root->outbox.len; i++) {
         const struct run_outbox_entry *e = &root->outbox.entries[i];
@@ -212,7 +212,7 @@ static void close_entry(void *arg, bool is_replicated)
                                       .ended_us = e[0].at_us };
     const bool is_followed =
         !v->keeps_cancel && triggers_has_pipeline_follower(t->node, v->root->job);
-    write_entries(t, e, is_followed && !has_ending(v->root, &e[1]) ? 2 : 1);
+    write_entries(t, e, is_followed && !has_pipeline_end_entry(v->root, &e[1]) ? 2 : 1);
 }
 
 /* A step whose end no replica has could run again after a failover, beside the clean-up. */
@@ -277,7 +277,7 @@ static void check_foreign_root(struct tracker *t)
     const struct pipeline_view *v = t->view;
     const struct pipelines_command wake = { PIPELINES_WAKE, .run = t->root };
 
-    note_root(t, NULL);
+    update_tracker_from_root(t, NULL);
     t->request = PIPELINES_WAKE;
     if (v->root == NULL || v->state != RUN_RUNNING) {
         end_check(t, v->root != NULL || v->is_exhaustive);
@@ -301,7 +301,7 @@ static void on_view_read(void *arg, const struct pipeline_view *v)
         check_foreign_root(t);
         return;
     }
-    note_root(t, v->root);
+    update_tracker_from_root(t, v->root);
     for (size_t i = 0; i < v->len; i++) {
         if (runs_is_mine(t->node, v->steps[i].run.id)) {
             t->unfinished = v->steps[i].run.id;
@@ -382,7 +382,7 @@ void pipelines_wake_tracker(struct node *n, struct ulid root)
     }
 }
 
-static struct tracker *note_change(struct node *n, const struct run *run)
+static struct tracker *record_run_change(struct node *n, const struct run *run)
 {
     if (n->closing || run_is_of_batch(run) ||
         (!run_is_step(run) && run_find_pipeline_entry(run) == NULL)) {
@@ -396,10 +396,10 @@ static struct tracker *note_change(struct node *n, const struct run *run)
 
 void pipelines_track_run(struct node *n, const struct run *run)
 {
-    struct tracker *t = note_change(n, run);
+    struct tracker *t = record_run_change(n, run);
 
     if (t != NULL && ulid_eq(t->root, run->id)) {
-        note_root(t, run);
+        update_tracker_from_root(t, run);
     }
 }
 
@@ -448,7 +448,7 @@ void pipelines_observe_entry(struct node *n, struct scope *scope, struct ulid ro
 static void on_run_changed(void *n, const struct run *run)
 {
     if (run->state == RUN_QUEUED || run_is_ended(run)) {
-        (void)note_change(n, run);
+        (void)record_run_change(n, run);
     }
 }
 
@@ -457,7 +457,7 @@ static void on_run_disowned(struct node *n, struct ulid run)
     struct tracker *t = n->closing ? NULL : find_tracker(n, run);
 
     if (t != NULL) {
-        note_root(t, NULL);
+        update_tracker_from_root(t, NULL);
         wake_tracker(t);
     }
 }
@@ -484,7 +484,7 @@ static void release_state(void *p)
     map_release(&((struct pipelines *)p)->trackers);
 }
 
-static int start_part(struct node *n, struct err *e)
+static int start_pipelines(struct node *n, struct err *e)
 {
     struct pipelines *p = base_alloc(&n->scope, sizeof *p, release_state);
 
@@ -499,7 +499,7 @@ static int start_part(struct node *n, struct err *e)
 }
 
 const struct node_part pipelines_part = {
-    .start = start_part,
+    .start = start_pipelines,
     .ready = load_pipelines,
     .run_recovered = pipelines_track_run,
     .run_let_go = on_run_disowned,

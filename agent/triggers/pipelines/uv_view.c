@@ -40,7 +40,7 @@ static void end_round(struct reading *x)
 {
     struct pipeline_view *v = &x->view;
 
-    pipeline_judge(v);
+    pipeline_compute_state(v);
     if (v->lacks_step && v->is_exhaustive && v->len != x->former_len) {
         x->former_len = v->len;
         read_store(x);
@@ -49,7 +49,7 @@ static void end_round(struct reading *x)
     }
 }
 
-static void ask_member(struct asking *a, uint64_t first);
+static void ask_member_for_steps(struct asking *a, uint64_t first);
 
 static void on_page_read(void *arg, const struct peer_call_end *end)
 {
@@ -69,13 +69,13 @@ static void on_page_read(void *arg, const struct peer_call_end *end)
     x->view.is_exhaustive = x->view.is_exhaustive && is_good;
     x->view.is_over_limit = x->view.is_over_limit || json_flag(page, "over_limit");
     if (is_good && json_count(page, "next") != 0) {
-        ask_member(a, json_count(page, "next"));
+        ask_member_for_steps(a, json_count(page, "next"));
     } else if (--x->pending == 0) {
         end_round(x);
     }
 }
 
-static void ask_member(struct asking *a, uint64_t first)
+static void ask_member_for_steps(struct asking *a, uint64_t first)
 {
     AUTO_BUF struct buf body = BUF_INIT(REQUEST_MAX);
     struct json_w w;
@@ -88,21 +88,21 @@ static void ask_member(struct asking *a, uint64_t first)
               on_page_read, a);
 }
 
-static void ask_members(struct reading *x)
+static void ask_members_for_steps(struct reading *x)
 {
     struct roster_absent absent;
 
-    for (size_t pos = 0; roster_next_absent(x->node, &pos, &absent);) {
+    for (size_t pos = 0; roster_next_absent_node(x->node, &pos, &absent);) {
         x->view.is_exhaustive = x->view.is_exhaustive && !absent.counts;
     }
     LIST_EACH (pos, member_list(x->node)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (member_takes_requests(m, PROTOCOL_0_5)) {
+        if (member_accepts_request_level(m, PROTOCOL_0_5)) {
             struct asking *a = base_alloc(scope_of(x), sizeof *a, NULL);
             *a = (struct asking){ .reading = x, .id = m->id };
             memcpy(a->name, m->name, sizeof a->name);
             x->pending++;
-            ask_member(a, 0);
+            ask_member_for_steps(a, 0);
         } else if (m->hidden && roster_counts_replicas_on(x->node, m->id)) {
             x->view.is_exhaustive = false;
         }
@@ -126,11 +126,11 @@ static void on_stored_steps(void *arg, int status, const struct run *runs, size_
     }
     x->view.is_exhaustive = status == 0;
     x->view.is_over_limit = x->view.is_over_limit || more;
-    pipeline_judge(&x->view);
+    pipeline_compute_state(&x->view);
     if (is_local && !x->view.lacks_step) {
         x->fn(x->arg, &x->view);
     } else {
-        ask_members(x);
+        ask_members_for_steps(x);
     }
 }
 

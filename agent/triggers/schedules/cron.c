@@ -126,8 +126,8 @@ static bool parse_special_day(enum trigger_field field, struct str part, struct 
 }
 
 /* Parses one element of a comma-separated list, and sets its values in *bits. */
-static int part_read(enum trigger_field field, struct str part, uint64_t hash, uint64_t *bits,
-                     struct err *e)
+static int parse_list_element(enum trigger_field field, struct str part, uint64_t hash,
+                              uint64_t *bits, struct err *e)
 {
     const struct field *f = &fields[field];
     struct str range = part;
@@ -186,7 +186,8 @@ static int field_read(enum trigger_field field, struct str text, uint64_t hash,
     uint64_t bits = 0;
 
     while (str_split(&rest, ',', &part)) {
-        int rc = parse_special_day(field, part, c) ? 0 : part_read(field, part, hash, &bits, e);
+        int rc =
+            parse_special_day(field, part, c) ? 0 : parse_list_element(field, part, hash, &bits, e);
         if (rc != 0) {
             return rc;
         }
@@ -218,7 +219,7 @@ struct str trigger_cron_trim(struct str s)
     return s;
 }
 
-bool trigger_cron_take_word(struct str *rest, struct str *ret)
+bool trigger_cron_consume_word(struct str *rest, struct str *ret)
 {
     size_t i = 0;
     size_t from;
@@ -256,7 +257,7 @@ static int check_date_exists(const struct trigger_cron *c, struct err *e)
 }
 
 /* Does the word look like a user name or a program, which follow the time in a crontab line? */
-static bool is_program(struct str s)
+static bool looks_like_crontab_command(struct str s)
 {
     int unused;
 
@@ -284,7 +285,7 @@ static int reject_foreign_syntax(const struct str *words, size_t n, struct str t
                        "at(2026-11-26T12:00:00)",
                        STR_ARG(text));
     }
-    if (n > TRIGGER_FIELDS - 1 && is_program(words[TRIGGER_FIELDS - 1])) {
+    if (n > TRIGGER_FIELDS - 1 && looks_like_crontab_command(words[TRIGGER_FIELDS - 1])) {
         return reject_crontab_line(text, e);
     }
     if (n == TRIGGER_FIELDS && str_eqs(words[TRIGGER_DAY], "?")) {
@@ -305,7 +306,7 @@ static int fields_read(struct str text, uint64_t hash, struct trigger_cron *ret,
     uint64_t bits[TRIGGER_FIELDS] = { [TRIGGER_SECOND] = 1 };
     size_t n = 0;
 
-    while (n < ARRAY_LEN(words) && trigger_cron_take_word(&rest, &words[n])) {
+    while (n < ARRAY_LEN(words) && trigger_cron_consume_word(&rest, &words[n])) {
         n++;
     }
     int rc = reject_foreign_syntax(words, n, text, e);
@@ -317,7 +318,7 @@ static int fields_read(struct str text, uint64_t hash, struct trigger_cron *ret,
                        "'%.*s' has %zu%s field%s: minute, hour, day of month, month, day of week, "
                        "with seconds before them if wanted%s",
                        STR_ARG(text), n, n > TRIGGER_FIELDS ? " or more" : "", n == 1 ? "" : "s",
-                       n != 0 ? trigger_hint_cron(words[0]) : "");
+                       n != 0 ? trigger_get_cron_hint(words[0]) : "");
     }
     size_t skip = TRIGGER_FIELDS - n;
     for (size_t i = skip; i < TRIGGER_FIELDS; i++) {
@@ -378,7 +379,7 @@ static int macro_read(struct str text, uint64_t hash, struct trigger_cron *ret, 
     struct str rest = text;
     struct str name;
 
-    (void)trigger_cron_take_word(&rest, &name);
+    (void)trigger_cron_consume_word(&rest, &name);
     rest = trigger_cron_trim(rest);
     if (str_ieqs(name, "@every")) {
         return parse_every_macro(rest, ret, e);
@@ -409,11 +410,11 @@ int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
     }
     if (str_starts(s, "CRON_TZ=") || str_starts(s, "TZ=")) {
         struct str first;
-        (void)trigger_cron_take_word(&s, &first);
+        (void)trigger_cron_consume_word(&s, &first);
         size_t from = (size_t)str_find(first, '=') + 1;
         zone = str_slice(first, from, first.n);
         s = trigger_cron_trim(s);
-        if (!trigger_zone_name_ok(zone)) {
+        if (!trigger_is_valid_zone_name(zone)) {
             return err_say(e, -EINVAL, "'%.*s' is not a time zone's name", STR_ARG(zone));
         }
     }

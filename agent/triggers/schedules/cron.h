@@ -58,9 +58,9 @@ struct trigger_cron {
     };
 };
 
-/* Parses an expression. hash seeds `H` (see trigger_hash()). *ret_zone is the name after CRON_TZ=,
- * as a slice of text, or empty. On -EINVAL, e names the field and its allowed values, or says why
- * the time never occurs. */
+/* Parses an expression. hash seeds `H` (see trigger_hash_schedule_name()). *ret_zone is the name
+ * after CRON_TZ=, as a slice of text, or empty. On -EINVAL, e names the field and its allowed
+ * values, or says why the time never occurs. */
 int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
                        struct str *ret_zone, struct err *e);
 

@@ -93,7 +93,7 @@ static void rewrite_list_element(enum trigger_field f, struct str part, struct b
 }
 
 /* Replaces weekday numbers as Quartz and AWS count them (1 is Sunday) with names. */
-static void name_weekdays(struct str word, struct buf *out)
+static void replace_weekday_numbers(struct str word, struct buf *out)
 {
     static const char *const names[] = { "SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT" };
 
@@ -119,7 +119,7 @@ static void rewrite_field(enum trigger_field f, struct str word, bool from_one, 
         return;
     }
     if (f == TRIGGER_WEEKDAY && from_one) {
-        name_weekdays(word, &named);
+        replace_weekday_numbers(word, &named);
         word = buf_str(&named);
     }
     const bool open = str_ends(word, ","); /* keep a trailing comma, for the parser to refuse */
@@ -142,7 +142,7 @@ struct line {
 static void line_split(struct str text, struct line *l)
 {
     l->n = 0;
-    while (l->n < WORDS_MAX && trigger_cron_take_word(&text, &l->words[l->n])) {
+    while (l->n < WORDS_MAX && trigger_cron_consume_word(&text, &l->words[l->n])) {
         l->n++;
     }
 }
@@ -232,7 +232,7 @@ static void join_words(struct str s, struct buf *out)
 {
     struct str w;
 
-    for (bool more = false; trigger_cron_take_word(&s, &w); more = true) {
+    for (bool more = false; trigger_cron_consume_word(&s, &w); more = true) {
         (void)buf_adds(out, more ? " " : "");
         (void)buf_addstr(out, w);
     }
@@ -283,7 +283,7 @@ static void rewrite_cron(struct str text, const struct trigger_zone *z, struct b
 
     join_words(text, &before);
     if (str_starts(rest, "CRON_TZ=") || str_starts(rest, "TZ=")) {
-        (void)trigger_cron_take_word(&rest, &zone);
+        (void)trigger_cron_consume_word(&rest, &zone);
         (void)buf_addstr(&after, zone);
         (void)buf_adds(&after, trigger_cron_trim(rest).n != 0 ? " " : "");
     }
@@ -358,7 +358,7 @@ void trigger_cron_trap(struct str text, struct buf *out)
     struct line l;
 
     if (str_starts(text, "CRON_TZ=") || str_starts(text, "TZ=")) {
-        (void)trigger_cron_take_word(&text, &zone);
+        (void)trigger_cron_consume_word(&text, &zone);
     }
     line_split(text, &l);
     if ((l.n != TRIGGER_FIELDS && l.n != TRIGGER_FIELDS - 1) || str_starts(text, "@")) {

@@ -156,7 +156,7 @@ static int64_t pick_later(int64_t a_us, int64_t b_us)
     return a_us > b_us ? a_us : b_us;
 }
 
-static bool is_used_up(const struct entry *e)
+static bool has_reached_firing_limit(const struct entry *e)
 {
     return e->s->times != 0 && e->tally.fired >= e->s->times;
 }
@@ -168,7 +168,7 @@ static void plan_next_time(struct trigger_plan *p, struct entry *e)
     int64_t next;
 
     e->planned_us = INT64_MAX;
-    if (!e->s->common.paused && !is_used_up(e) &&
+    if (!e->s->common.paused && !has_reached_firing_limit(e) &&
         trigger_schedule_next(e->s, e->zone, after_us, &next)) {
         e->planned_us = next;
     }
@@ -178,7 +178,7 @@ static void plan_next_time(struct trigger_plan *p, struct entry *e)
 }
 
 /* Is the time so far in the future that it came from a wrong clock? */
-static bool is_ahead(const struct trigger_plan *p, int64_t at_us)
+static bool is_too_far_in_future(const struct trigger_plan *p, int64_t at_us)
 {
     return at_us > add_us(p->now_us, TRIGGER_PLAN_AHEAD_MS);
 }
@@ -189,7 +189,7 @@ static void forget_wrong_clock(struct trigger_plan *p, struct entry *e)
                                &e->skipped_us,    &e->backlog_us, &e->failed_us };
 
     for (size_t i = 0; i < ARRAY_LEN(times); i++) {
-        *times[i] = is_ahead(p, *times[i]) ? p->now_us : *times[i];
+        *times[i] = is_too_far_in_future(p, *times[i]) ? p->now_us : *times[i];
     }
     plan_next_time(p, e);
 }
@@ -198,7 +198,7 @@ void trigger_plan_set_time(struct trigger_plan *p, int64_t now_us, uint64_t wait
 {
     p->now_us = now_us;
     p->waited_ms = waited_ms < TRIGGER_PLAN_WAITED_MAX_MS ? waited_ms : TRIGGER_PLAN_WAITED_MAX_MS;
-    if (!is_ahead(p, p->latest_us)) {
+    if (!is_too_far_in_future(p, p->latest_us)) {
         p->latest_us = pick_later(p->latest_us, now_us);
         return;
     }
@@ -212,11 +212,11 @@ void trigger_plan_set_time(struct trigger_plan *p, int64_t now_us, uint64_t wait
 }
 
 /* Adds the times up to until_us that are not counted yet to e->skipped. */
-static void count_skipped(struct entry *e, int64_t until_us)
+static void count_skipped_times(struct entry *e, int64_t until_us)
 {
     const int64_t after_us = pick_later(e->tally.last_us, pick_later(e->since_us, e->skipped_us));
 
-    if (until_us > after_us && !is_used_up(e)) {
+    if (until_us > after_us && !has_reached_firing_limit(e)) {
         e->skipped += trigger_schedule_count(e->s, e->zone, after_us, until_us);
         e->skipped_us = until_us;
     }
@@ -228,7 +228,8 @@ static uint64_t sum_tally(const struct trigger_tally *t)
 }
 
 /* Counts the times that edits have skipped, and that are not in the tally yet. */
-static uint64_t count_edited(const struct trigger_tally *t, const struct trigger_schedule *s)
+static uint64_t count_times_skipped_by_edits(const struct trigger_tally *t,
+                                             const struct trigger_schedule *s)
 {
     return t->last_us <= s->since_us && s->earlier_times > sum_tally(t)
                ? s->earlier_times - sum_tally(t)
@@ -238,7 +239,7 @@ static uint64_t count_edited(const struct trigger_tally *t, const struct trigger
 uint64_t trigger_tally_count_times(const struct trigger_tally *t, const struct trigger_schedule *s,
                                    const struct trigger_zone *zone, int64_t until_us)
 {
-    const uint64_t counted = sum_tally(t) + count_edited(t, s);
+    const uint64_t counted = sum_tally(t) + count_times_skipped_by_edits(t, s);
 
     if (s->times != 0 && t->fired >= s->times) {
         return counted;
@@ -303,14 +304,14 @@ const struct trigger_schedule *trigger_plan_find_active(const struct trigger_pla
 {
     const struct entry *e = find_entry(p, str_of(f->job), str_of(f->id));
 
-    return e != NULL && e->is_firing && !e->s->common.paused && !is_used_up(e) &&
+    return e != NULL && e->is_firing && !e->s->common.paused && !has_reached_firing_limit(e) &&
                    f->first_us > e->resumed_us
                ? e->s
                : NULL;
 }
 
 /* Finds the times from the planned time up to now_us that are not made up for. */
-static void choose_missed(const struct entry *e, int64_t now_us, struct trigger_firing *f)
+static void find_times_to_skip(const struct entry *e, int64_t now_us, struct trigger_firing *f)
 {
     const int64_t after_us = e->planned_us - 1;
     unsigned kept = e->s->catch_up == TRIGGER_CATCH_UP_ALL ? TRIGGER_CATCH_UP_MAX : 1;
@@ -327,7 +328,7 @@ static void choose_missed(const struct entry *e, int64_t now_us, struct trigger_
 }
 
 /* Does "catch_up": "all" have more than one time to fire? */
-static bool is_behind(const struct entry *e, int64_t now_us)
+static bool has_catch_up_backlog(const struct entry *e, int64_t now_us)
 {
     int64_t next;
 
@@ -352,9 +353,9 @@ void trigger_plan_choose(const struct trigger_plan *p, struct trigger_firing *f)
     f->missed = 0;
     f->backlog_us = is_in_backlog ? e->backlog_us : 0;
     if (!is_in_backlog && is_late) {
-        choose_missed(e, judged_us, f);
+        find_times_to_skip(e, judged_us, f);
     }
-    if (!is_in_backlog && (is_late || is_behind(e, p->now_us))) {
+    if (!is_in_backlog && (is_late || has_catch_up_backlog(e, p->now_us))) {
         f->backlog_us = p->now_us;
     }
     f->chosen_us = f->last_us;
@@ -376,8 +377,8 @@ static void count_firing(const struct trigger_plan *p, struct entry *e,
     const uint64_t times = f->missed != 0 ? f->missed : 1;
     struct trigger_tally *t = &e->tally;
 
-    count_skipped(e, e->resumed_us);
-    t->paused += f->last_us > e->s->since_us ? count_edited(t, e->s) : 0;
+    count_skipped_times(e, e->resumed_us);
+    t->paused += f->last_us > e->s->since_us ? count_times_skipped_by_edits(t, e->s) : 0;
     /* If a pause came while the firing was in flight, its times are counted again later. */
     t->paused += f->first_us > e->skipped_us ? e->skipped : 0;
     e->skipped = 0;
@@ -427,8 +428,8 @@ const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
         e->tally.overlapped_in_row >
             trigger_schedule_count(e->s, e->zone, f->first_us, e->tally.last_us);
     raise_fired_count(&e->tally, e->tally.fired + was_skipped);
-    const bool is_news =
-        outcome != TRIGGER_ABANDONED && f->first_us > e->tally.last_us && !is_ahead(p, f->last_us);
+    const bool is_news = outcome != TRIGGER_ABANDONED && f->first_us > e->tally.last_us &&
+                         !is_too_far_in_future(p, f->last_us);
     if (is_news) {
         count_firing(p, e, f, outcome);
     }
@@ -442,7 +443,7 @@ const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
 }
 
 /* Two nodes may both count a time while a schedule changes its owner. A run wins over a skip. */
-static bool is_newer(const struct trigger_tally *a, const struct trigger_tally *b)
+static bool is_tally_newer(const struct trigger_tally *a, const struct trigger_tally *b)
 {
     if (a->last_us != b->last_us) {
         return a->last_us > b->last_us;
@@ -459,16 +460,16 @@ const struct trigger_tally *trigger_plan_hear(struct trigger_plan *p, struct str
         return NULL;
     }
     const uint64_t fired = tally->fired > e->tally.fired ? tally->fired : e->tally.fired;
-    if (is_ahead(p, tally->last_us)) {
+    if (is_too_far_in_future(p, tally->last_us)) {
         e->since_us = e->tally.last_us == 0 ? p->now_us : e->since_us;
-    } else if (is_newer(tally, &e->tally)) {
+    } else if (is_tally_newer(tally, &e->tally)) {
         e->tally = *tally;
         e->skipped = 0;
         e->skipped_us = 0;
     }
     raise_fired_count(&e->tally, fired);
     plan_next_time(p, e);
-    return is_newer(&e->tally, tally) ? &e->tally : NULL;
+    return is_tally_newer(&e->tally, tally) ? &e->tally : NULL;
 }
 
 /* ---- jobs and members ---- */
@@ -489,17 +490,18 @@ static void entry_init(const struct trigger_plan *p, struct plan_job *j, size_t 
     } else {
         e->since_us = p->now_us;
     }
-    if (!is_ahead(p, s->since_us)) {
+    if (!is_too_far_in_future(p, s->since_us)) {
         e->since_us = old != NULL ? pick_later(e->since_us, s->since_us) : s->since_us;
     }
-    e->resumed_us = is_ahead(p, s->common.resumed_us) ? p->now_us : s->common.resumed_us;
+    e->resumed_us =
+        is_too_far_in_future(p, s->common.resumed_us) ? p->now_us : s->common.resumed_us;
     e->skipped = 0;
     e->skipped_us = 0;
     heap_node_init(&e->due);
     e->s = s;
     e->job = j;
     e->zone = zone;
-    e->hash = trigger_hash(str_of(j->name), str_of(s->common.id));
+    e->hash = trigger_hash_schedule_name(str_of(j->name), str_of(s->common.id));
 }
 
 /* Creates a job and its entries, without planning them. Returns 0 or -ENOMEM. */
@@ -575,9 +577,9 @@ struct trigger_tally trigger_plan_count(struct trigger_plan *p, struct str job, 
     struct trigger_tally tally = { .last_us = 0 };
 
     if (e != NULL) {
-        count_skipped(e, e->s->common.paused ? p->now_us : e->resumed_us);
+        count_skipped_times(e, e->s->common.paused ? p->now_us : e->resumed_us);
         tally = e->tally;
-        tally.paused += e->skipped + count_edited(&e->tally, e->s);
+        tally.paused += e->skipped + count_times_skipped_by_edits(&e->tally, e->s);
     }
     return tally;
 }
@@ -589,7 +591,7 @@ int64_t trigger_plan_deadline_us(const struct trigger_plan *p)
     return n == NULL ? INT64_MAX : heap_key_to_time(n->key);
 }
 
-int64_t trigger_plan_created_us(const struct trigger_plan *p, struct str job, struct str id)
+int64_t trigger_plan_get_creation_us(const struct trigger_plan *p, struct str job, struct str id)
 {
     const struct entry *e = find_entry(p, job, id);
 
@@ -617,8 +619,8 @@ size_t trigger_plan_len(const struct trigger_plan *p)
     return p->len;
 }
 
-char *trigger_firing_key(struct str job, struct str id, int64_t planned_us,
-                         char dst[TRIGGER_FIRING_KEY_CAP])
+char *trigger_format_firing_key(struct str job, struct str id, int64_t planned_us,
+                                char dst[TRIGGER_FIRING_KEY_CAP])
 {
     (void)snprintf(dst, TRIGGER_FIRING_KEY_CAP, "schedule:%.*s:%.*s:%lld", STR_ARG(job),
                    STR_ARG(id), (long long)planned_us);

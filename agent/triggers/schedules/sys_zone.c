@@ -56,7 +56,7 @@ static int unpack_builtin_zones(char **ret, size_t *ret_n)
 }
 
 /* Takes the next zone off the built-in data. Returns false at the end. */
-static bool take_builtin_zone(struct str *rest, struct str *ret_name, struct str *ret_bytes)
+static bool read_next_builtin_zone(struct str *rest, struct str *ret_name, struct str *ret_bytes)
 {
     struct str line;
     uint64_t n;
@@ -89,7 +89,7 @@ static void suggest_zone_names(struct str name, struct str pack, struct err *e)
     ptrdiff_t slash = str_rfind(name, '/');
     struct str city = str_slice(name, (size_t)(slash + 1), name.n);
 
-    while (take_builtin_zone(&pack, &other, &bytes)) {
+    while (read_next_builtin_zone(&pack, &other, &bytes)) {
         ptrdiff_t at = str_rfind(other, '/');
         unsigned whole = str_distance(name, other);
         unsigned part = str_distance(city, str_slice(other, (size_t)(at + 1), other.n));
@@ -133,7 +133,7 @@ static int load_builtin_zone(struct str name, struct trigger_zone **ret, struct 
         (void)snprintf(version, sizeof version, "%.*s (built in)", STR_ARG(str_slice(line, 0, 24)));
     }
     struct str walk = rest;
-    while (take_builtin_zone(&walk, &other, &bytes)) {
+    while (read_next_builtin_zone(&walk, &other, &bytes)) {
         if (str_eq(other, name)) {
             return trigger_zone_parse(name, bytes.p, bytes.n, ret, e);
         }
@@ -225,7 +225,7 @@ int trigger_zone_find(struct str name, const struct trigger_zone **ret, struct e
         *ret = trigger_zone_utc();
         return 0;
     }
-    if (!trigger_zone_name_ok(name)) {
+    if (!trigger_is_valid_zone_name(name)) {
         return err_say(e, -ENOENT, "'%.*s' is not a time zone's name, such as Europe/Berlin",
                        STR_ARG(str_slice(name, 0, TRIGGER_ZONE_NAME_MAX)));
     }
@@ -299,7 +299,7 @@ void trigger_zones_free_replaced(void)
     }
 }
 
-const char *trigger_zone_version(void)
+const char *trigger_get_zone_data_version(void)
 {
     return version[0] != '\0' ? version : "none in use";
 }

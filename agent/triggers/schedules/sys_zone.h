@@ -17,6 +17,6 @@ size_t trigger_zones_refresh(void);
 /* Frees the zones that trigger_zones_refresh() has replaced. No pointers to them may be left. */
 void trigger_zones_free_replaced(void);
 /* Which data is in use: "2026a (host)", "2026a (built in)". */
-const char *trigger_zone_version(void);
+const char *trigger_get_zone_data_version(void);
 
 #endif

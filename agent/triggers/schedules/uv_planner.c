@@ -17,20 +17,21 @@ static void on_plan_timer(void *arg);
 
 static void update_time(struct triggers_planner *p)
 {
-    trigger_plan_set_time(p->plan, fitness_wall_us(p->node), fitness_waited_ms(p->node));
+    trigger_plan_set_time(p->plan, fitness_get_schedule_time_us(p->node),
+                          fitness_get_catch_up_age_ms(p->node));
 }
 
 static void update_members(struct triggers_planner *p)
 {
     uint32_t ids[MEMBERS_MAX];
 
-    trigger_plan_set_members(p->plan, ids, member_ids(p->node, ids, MEMBERS_MAX));
+    trigger_plan_set_members(p->plan, ids, member_list_working_ids(p->node, ids, MEMBERS_MAX));
 }
 
 void triggers_planner_wake(struct triggers_planner *p)
 {
     const int64_t at = trigger_plan_deadline_us(p->plan);
-    const int64_t now = fitness_wall_us(p->node);
+    const int64_t now = fitness_get_schedule_time_us(p->node);
 
     if (at == INT64_MAX) {
         scope_timer_stop(&p->timer);
@@ -44,8 +45,8 @@ void triggers_planner_wake(struct triggers_planner *p)
 /* ---- rows. Their "missed" includes "overlapped", as release 0.4.0 and the metric count it. ----
  */
 
-struct triggers_tally_row triggers_planner_read(const struct triggers_planner *p, struct str job,
-                                                struct str id)
+struct triggers_tally_row triggers_planner_read_tally(const struct triggers_planner *p,
+                                                      struct str job, struct str id)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct triggers_tally_row r = { .fired_us = 0 };
@@ -63,7 +64,7 @@ struct triggers_tally_row triggers_planner_read(const struct triggers_planner *p
     /* A node that has missed a deletion can bring back the row of the deleted schedule. */
     int64_t existed_us = r.tally.last_us;
     (void)json_int(json_get(v, "created_us"), &existed_us);
-    if (existed_us != 0 && existed_us < trigger_plan_created_us(p->plan, job, id)) {
+    if (existed_us != 0 && existed_us < trigger_plan_get_creation_us(p->plan, job, id)) {
         return (struct triggers_tally_row){ .fired_us = 0 };
     }
     (void)json_int(json_get(v, "fired_us"), &r.fired_us);
@@ -76,15 +77,15 @@ struct triggers_tally_row triggers_planner_read(const struct triggers_planner *p
     return r;
 }
 
-static void write_nonzero(struct json_w *w, const char *key, uint64_t count)
+static void write_count_if_nonzero(struct json_w *w, const char *key, uint64_t count)
 {
     if (count != 0) {
         json_kv_u64(w, key, count);
     }
 }
 
-int triggers_planner_write(struct triggers_planner *p, struct str job, struct str id,
-                           const struct trigger_tally *tally, struct err *e)
+int triggers_planner_write_tally(struct triggers_planner *p, struct str job, struct str id,
+                                 const struct trigger_tally *tally, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(512);
     char key[TABLE_KEY_MAX + 1];
@@ -92,19 +93,20 @@ int triggers_planner_write(struct triggers_planner *p, struct str job, struct st
 
     json_w_begin(&w, &text);
     json_kv_int(&w, "planned_us", tally->last_us);
-    const int64_t created_us = trigger_plan_created_us(p->plan, job, id);
+    const int64_t created_us = trigger_plan_get_creation_us(p->plan, job, id);
     if (tally->last_us < created_us) { /* as when a clock that was ahead has dated the schedule */
         json_kv_int(&w, "created_us", created_us);
     }
     json_kv_u64(&w, "count", tally->fired);
     json_kv_u64(&w, "missed", tally->missed + tally->overlapped);
-    write_nonzero(&w, "paused", tally->paused);
-    write_nonzero(&w, "overlapped", tally->overlapped);
-    write_nonzero(&w, "in_row", tally->overlapped_in_row);
+    write_count_if_nonzero(&w, "paused", tally->paused);
+    write_count_if_nonzero(&w, "overlapped", tally->overlapped);
+    write_count_if_nonzero(&w, "in_row", tally->overlapped_in_row);
     if (p->ops->records_time) {
-        const struct triggers_tally_row before = triggers_planner_read(p, job, id);
+        const struct triggers_tally_row before = triggers_planner_read_tally(p, job, id);
         json_kv_int(&w, "fired_us",
-                    tally->fired > before.tally.fired ? fitness_wall_us(p->node) : before.fired_us);
+                    tally->fired > before.tally.fired ? fitness_get_schedule_time_us(p->node)
+                                                      : before.fired_us);
     }
     json_w_end(&w);
     base_asked(buf_error(&text));
@@ -117,12 +119,12 @@ void triggers_planner_merge_row(struct triggers_planner *p, struct str job, stru
     if (p->is_recording) {
         return;
     }
-    const struct triggers_tally_row row = triggers_planner_read(p, job, id);
+    const struct triggers_tally_row row = triggers_planner_read_tally(p, job, id);
     if (row.written_us != 0) {
         update_time(p);
         const struct trigger_tally *newer = trigger_plan_hear(p->plan, job, id, &row.tally);
         if (newer != NULL && fitness_is_active(p->node)) {
-            (void)triggers_planner_write(p, job, id, newer, NULL);
+            (void)triggers_planner_write_tally(p, job, id, newer, NULL);
         }
         triggers_planner_wake(p);
     }
@@ -130,7 +132,7 @@ void triggers_planner_merge_row(struct triggers_planner *p, struct str job, stru
 
 /* ---- firings ---- */
 
-void triggers_due_end(struct triggers_due *due, enum trigger_outcome outcome)
+void triggers_finish_due_firing(struct triggers_due *due, enum trigger_outcome outcome)
 {
     struct triggers_planner *p = due->planner;
     const struct trigger_firing *f = &due->times;
@@ -139,7 +141,8 @@ void triggers_due_end(struct triggers_due *due, enum trigger_outcome outcome)
     update_time(p);
     const struct trigger_tally *tally = trigger_plan_finish(p->plan, f, outcome);
     p->is_recording = true;
-    if (tally != NULL && triggers_planner_write(p, str_of(f->job), str_of(f->id), tally, &e) != 0) {
+    if (tally != NULL &&
+        triggers_planner_write_tally(p, str_of(f->job), str_of(f->id), tally, &e) != 0) {
         log_warn("the last firing of schedule '%s' of job '%s' could not be stored: %s", due->name,
                  due->job, err_text(&e));
     }
@@ -148,8 +151,8 @@ void triggers_due_end(struct triggers_due *due, enum trigger_outcome outcome)
     triggers_planner_wake(p);
 }
 
-void triggers_due_submit(struct triggers_due *due, const char *key, struct str options,
-                         struct str payload)
+void triggers_submit_due_run(struct triggers_due *due, const char *key, struct str options,
+                             struct str payload)
 {
     const struct trigger_firing *f = &due->times;
     struct runs_submit_args s = {
@@ -164,7 +167,7 @@ void triggers_due_submit(struct triggers_due *due, const char *key, struct str o
     };
     char other_key[TRIGGER_FIRING_KEY_CAP + 16];
 
-    triggers_hash(s.idempotency_key, s.request_hash);
+    triggers_hash_request(s.idempotency_key, s.request_hash);
     if (due->wrong_keys != 0) {
         (void)snprintf(other_key, sizeof other_key, "%s:%u", key, due->wrong_keys);
         s.idempotency_key = str_of(other_key);
@@ -181,11 +184,11 @@ static void on_overlap_verdict(void *arg, int status)
                     : trigger_plan_find_due(due->planner->plan, &due->times);
 
     if (s == NULL) {
-        triggers_due_end(due, TRIGGER_ABANDONED);
+        triggers_finish_due_firing(due, TRIGGER_ABANDONED);
     } else if (status == -EBUSY && due->times.waits_for_pipeline) {
         runs_firing_postpone(&due->firing, "");
     } else if (status == -EBUSY) {
-        triggers_due_end(due, TRIGGER_OVERLAPPED);
+        triggers_finish_due_firing(due, TRIGGER_OVERLAPPED);
     } else if (status != 0) {
         runs_firing_postpone(&due->firing, "the job's coordinator does not answer");
     } else {
@@ -205,8 +208,8 @@ static void on_key_found(void *arg, enum answer_code code, const struct run *run
     } else if (run != NULL) {
         on_overlap_verdict(due, 0);
     } else {
-        runs_overlap_ask(due->firing.node, due->firing.try_scope, f->job, f->id,
-                         f->overlap == TRIGGER_OVERLAP_REPLACE, on_overlap_verdict, due);
+        runs_overlap_request_permit(due->firing.node, due->firing.try_scope, f->job, f->id,
+                                    f->overlap == TRIGGER_OVERLAP_REPLACE, on_overlap_verdict, due);
     }
 }
 
@@ -220,7 +223,7 @@ static void prepare_firing(struct runs_firing *firing)
     update_members(p);
     const struct trigger_schedule *s = trigger_plan_find_due(p->plan, f);
     if (s == NULL) {
-        triggers_due_end(due, TRIGGER_ABANDONED);
+        triggers_finish_due_firing(due, TRIGGER_ABANDONED);
         return;
     }
     (void)str_copy(due->name, sizeof due->name, str_of(s->common.name));
@@ -241,9 +244,10 @@ static void prepare_firing(struct runs_firing *firing)
         runs_firing_postpone(firing, "");
     } else {
         char key[TRIGGER_FIRING_KEY_CAP];
-        runs_find_key(p->node, firing->try_scope,
-                      str_of(trigger_firing_key(str_of(f->job), str_of(f->id), f->first_us, key)),
-                      on_key_found, due);
+        runs_find_key(
+            p->node, firing->try_scope,
+            str_of(trigger_format_firing_key(str_of(f->job), str_of(f->id), f->first_us, key)),
+            on_key_found, due);
     }
 }
 
@@ -254,11 +258,12 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
     struct triggers_due *due = (struct triggers_due *)firing;
 
     if (run == NULL) {
-        triggers_due_end(due, TRIGGER_ABANDONED);
+        triggers_finish_due_firing(due, TRIGGER_ABANDONED);
         return;
     }
     const struct run_missed missed = run_read_missed(run);
-    if (missed.last_us > fitness_wall_us(firing->node) + TRIGGER_PLAN_AHEAD_MS * INT64_C(1000) ||
+    if (missed.last_us >
+            fitness_get_schedule_time_us(firing->node) + TRIGGER_PLAN_AHEAD_MS * INT64_C(1000) ||
         (missed.count != 0 &&
          run->created_us > sys_wall_us() + TRIGGER_PLAN_AHEAD_MS * INT64_C(1000))) {
         due->wrong_keys++; /* a clock that was ahead stored this missed run: use a new key */
@@ -271,7 +276,7 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
     if (due->planner->ops->accepted != NULL) {
         due->planner->ops->accepted(due, run);
     }
-    triggers_due_end(due, has_failed ? TRIGGER_FAILED : TRIGGER_ACCEPTED);
+    triggers_finish_due_firing(due, has_failed ? TRIGGER_FAILED : TRIGGER_ACCEPTED);
 }
 
 static void report_refusal(struct runs_firing *firing)
@@ -323,8 +328,8 @@ int triggers_planner_set_job(struct triggers_planner *p, struct str job, struct 
     return rc;
 }
 
-struct trigger_tally triggers_planner_count(struct triggers_planner *p, struct str job,
-                                            struct str id)
+struct trigger_tally triggers_planner_compute_tally(struct triggers_planner *p, struct str job,
+                                                    struct str id)
 {
     update_time(p);
     return trigger_plan_count(p->plan, job, id);

@@ -16,7 +16,8 @@ static struct str format_row_key(char dst[KEY_CAP], const char *job, const char 
     return str_of(dst);
 }
 
-void triggers_refused_note(struct node *n, const char *job, const char *id, const char *why)
+void triggers_publish_schedule_refusal(struct node *n, const char *job, const char *id,
+                                       const char *why)
 {
     char key[KEY_CAP];
 
@@ -28,7 +29,7 @@ void triggers_refused_note(struct node *n, const char *job, const char *id, cons
     }
 }
 
-void triggers_refused_list(const struct triggers_one *t, struct json_w *w)
+void triggers_write_schedule_refusal(const struct triggers_one *t, struct json_w *w)
 {
     struct table_row_view row;
     char key[KEY_CAP];
@@ -39,7 +40,7 @@ void triggers_refused_list(const struct triggers_one *t, struct json_w *w)
     }
 }
 
-bool triggers_refused_next(const struct node *n, size_t *pos, struct triggers_refused *ret)
+bool triggers_next_schedule_refusal(const struct node *n, size_t *pos, struct triggers_refused *ret)
 {
     struct table_walk walk = { .type = TABLE_FIRED, .at = *pos };
     struct table_row_view row;

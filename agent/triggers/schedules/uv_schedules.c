@@ -56,7 +56,8 @@ static struct str format_key(char dst[TABLE_KEY_MAX + 1], struct str job, struct
 
 uint64_t triggers_count_firings(const struct node *n, const char *job, const char *schedule)
 {
-    return triggers_planner_read(&get_schedules_state(n)->planner, str_of(job), str_of(schedule))
+    return triggers_planner_read_tally(&get_schedules_state(n)->planner, str_of(job),
+                                       str_of(schedule))
         .tally.fired;
 }
 
@@ -64,13 +65,14 @@ int triggers_restore_firings(struct node *n, const char *job, const char *schedu
                              struct err *e)
 {
     struct triggers_planner *p = &get_schedules_state(n)->planner;
-    struct trigger_tally tally = triggers_planner_read(p, str_of(job), str_of(schedule)).tally;
+    struct trigger_tally tally =
+        triggers_planner_read_tally(p, str_of(job), str_of(schedule)).tally;
 
     if (count <= tally.fired) {
         return 0;
     }
     tally.fired = count;
-    return triggers_planner_write(p, str_of(job), str_of(schedule), &tally, e);
+    return triggers_planner_write_tally(p, str_of(job), str_of(schedule), &tally, e);
 }
 
 void triggers_schedules_on_row(void *arg, const struct table_row_view *row,
@@ -93,21 +95,21 @@ static void drop_active_run(struct triggers_schedules *t, struct active *a)
     mem_free(a);
 }
 
-/* Sets a->schedule to the schedule that fired the run: the one whose trigger_firing_key() hashes to
- * the run's request hash. */
+/* Sets a->schedule to the schedule that fired the run: the one whose trigger_format_firing_key()
+ * hashes to the run's request hash. */
 static void find_active_run(struct node *n, struct active *a, const struct trigger_set *set)
 {
     struct run run;
 
-    if (a->schedule[0] != '\0' || !job_core_run(runs_queue(n), a->id, &run)) {
+    if (a->schedule[0] != '\0' || !job_core_run(runs_get_queue(n), a->id, &run)) {
         return;
     }
     for (size_t i = 0; i < set->schedules_len; i++) {
         const struct str name = str_of(set->schedules[i].common.id);
         char key[TRIGGER_FIRING_KEY_CAP];
         uint8_t hash[32];
-        triggers_hash(str_of(trigger_firing_key(str_of(a->job), name, run.scheduled_us, key)),
-                      hash);
+        triggers_hash_request(
+            str_of(trigger_format_firing_key(str_of(a->job), name, run.scheduled_us, key)), hash);
         if (memcmp(hash, run.request_hash, sizeof hash) == 0) {
             (void)str_copy(a->schedule, sizeof a->schedule, name);
         }
@@ -115,8 +117,8 @@ static void find_active_run(struct node *n, struct active *a, const struct trigg
 }
 
 /* Returns the run's schedule if that restricts `overlap`, or NULL. */
-static const struct trigger_schedule *find_restriction(const struct trigger_set *set,
-                                                       const struct active *a)
+static const struct trigger_schedule *find_schedule_with_overlap_rule(const struct trigger_set *set,
+                                                                      const struct active *a)
 {
     for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
         if (strcmp(set->schedules[i].common.id, a->schedule) == 0) {
@@ -132,9 +134,9 @@ static void report_active_run(struct node *n, struct active *a, const struct tri
     if (set != NULL) {
         find_active_run(n, a, set);
     }
-    const struct trigger_schedule *s = find_restriction(set, a);
+    const struct trigger_schedule *s = find_schedule_with_overlap_rule(set, a);
     if (s != NULL && (!a->has_pipeline || s->overlap_of_pipeline || runs_is_mine(n, a->id))) {
-        runs_overlap_hold(n, a->id, a->job, a->schedule);
+        runs_overlap_hold_permit(n, a->id, a->job, a->schedule);
     }
 }
 
@@ -178,7 +180,7 @@ void triggers_schedule_release_pipeline(struct node *n, struct ulid root)
     struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&root));
 
     if (a != NULL && a->has_pipeline && !runs_is_mine(n, root)) {
-        runs_overlap_release(n, root, &(const struct run){ .reason = RUN_REASON_EXIT });
+        runs_overlap_release_permit(n, root, &(const struct run){ .reason = RUN_REASON_EXIT });
         drop_active_run(get_schedules_state(n), a);
     }
 }
@@ -187,32 +189,34 @@ bool triggers_schedule_covers_pipeline(const struct node *n, struct ulid run)
 {
     const struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&run));
     const struct trigger_schedule *s =
-        a != NULL ? find_restriction(triggers_find(n, str_of(a->job)), a) : NULL;
+        a != NULL ? find_schedule_with_overlap_rule(triggers_find(n, str_of(a->job)), a) : NULL;
 
     return s != NULL && s->overlap_of_pipeline;
 }
 
-static void submit_due(struct triggers_due *due, const struct trigger_schedule *s)
+static void submit_due_run(struct triggers_due *due, const struct trigger_schedule *s)
 {
     const struct trigger_firing *f = &due->times;
     char key[TRIGGER_FIRING_KEY_CAP];
 
-    triggers_due_submit(due, trigger_firing_key(str_of(f->job), str_of(f->id), f->first_us, key),
-                        trigger_run_options(&s->common), trigger_payload(&s->common));
+    triggers_submit_due_run(
+        due, trigger_format_firing_key(str_of(f->job), str_of(f->id), f->first_us, key),
+        trigger_run_options(&s->common), trigger_payload(&s->common));
 }
 
 static void on_run_accepted(const struct triggers_due *due, const struct run *run)
 {
     triggers_track_scheduled_run(due->firing.node, run);
     if (due->firing.failure == RUN_REASON_NONE || due->firing.waits_for_job) {
-        triggers_refused_note(due->firing.node, due->job, due->times.id, NULL);
+        triggers_publish_schedule_refusal(due->firing.node, due->job, due->times.id, NULL);
     }
 }
 
 static void on_run_refused(const struct triggers_due *due)
 {
     if (due->firing.failure != RUN_REASON_NONE || runs_firing_is_overdue(&due->firing)) {
-        triggers_refused_note(due->firing.node, due->job, due->times.id, due->firing.why);
+        triggers_publish_schedule_refusal(due->firing.node, due->job, due->times.id,
+                                          due->firing.why);
     }
 }
 
@@ -223,7 +227,7 @@ void triggers_schedule_on_run_end(struct node *n, struct ulid run, const struct 
 
     if (a != NULL && !n->closing &&
         !(end != NULL && a->has_pipeline && triggers_schedule_covers_pipeline(n, run))) {
-        runs_overlap_release(n, run, end);
+        runs_overlap_release_permit(n, run, end);
         drop_active_run(t, a);
     }
 }
@@ -236,7 +240,7 @@ void triggers_forget_run(struct node *n, struct ulid run)
 static void on_overlap_changed(struct node *n, const char *job, const struct trigger_set *set)
 {
     bool has_overlap = false;
-    bool may_have_runs = job_core_has_job(runs_queue(n), job);
+    bool may_have_runs = job_core_has_job(runs_get_queue(n), job);
 
     for (size_t i = 0; i < set->schedules_len; i++) {
         has_overlap = has_overlap || set->schedules[i].overlap != TRIGGER_OVERLAP_ALLOW;
@@ -291,8 +295,8 @@ static const struct trigger_zone *find_zone_or_utc(const char *job, const char *
 uint64_t triggers_count_times(const struct node *n, const char *job,
                               const struct trigger_schedule *s, int64_t until_us)
 {
-    const struct triggers_tally_row row =
-        triggers_planner_read(&get_schedules_state(n)->planner, str_of(job), str_of(s->common.id));
+    const struct triggers_tally_row row = triggers_planner_read_tally(
+        &get_schedules_state(n)->planner, str_of(job), str_of(s->common.id));
 
     return trigger_tally_count_times(&row.tally, s, find_zone_or_utc(job, s->zone), until_us);
 }
@@ -329,7 +333,7 @@ void triggers_zones_tick(struct node *n)
     }
     trigger_zones_free_replaced();
     log_info("the rules of %zu time zones have changed; time zones: %s", changed,
-             trigger_zone_version());
+             trigger_get_zone_data_version());
 }
 
 static void check_zones(void *n)
@@ -354,13 +358,13 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
         if (now == NULL || trigger_find_id(now->set, TRIGGER_SCHEDULES, str_of(id)) == NULL) {
             (void)table_remove(n->table, TABLE_SCHEDULE,
                                format_key(key, str_of(before->name), str_of(id)), NULL, NULL, NULL);
-            triggers_refused_note(n, before->name, id, NULL);
+            triggers_publish_schedule_refusal(n, before->name, id, NULL);
             triggers_missed_drop(n, before->name, id);
         }
     }
 }
 
-void triggers_next_firing(struct node *n, const char *job, int64_t *at_us)
+void triggers_find_next_firing(struct node *n, const char *job, int64_t *at_us)
 {
     const struct trigger_set *set = triggers_find(n, str_of(job));
 
@@ -407,7 +411,8 @@ static void write_next_times(const struct triggers_one *t, struct json_w *w)
 }
 
 /* Is the registered schedule paused, or has it made all of its `run_times`? */
-static bool is_stopped(const struct node *n, struct str job, const struct trigger_schedule *s)
+static bool is_schedule_stopped(const struct node *n, struct str job,
+                                const struct trigger_schedule *s)
 {
     return s->common.paused ||
            trigger_plan_left(get_schedules_state(n)->planner.plan, job, str_of(s->common.id)) == 0;
@@ -420,14 +425,15 @@ static bool has_only_past_times(const struct node *n, struct str job,
     int64_t next_us;
 
     if (n->triggers->real == NULL) {
-        return !is_stopped(n, job, s) && trigger_plan_next_us(get_schedules_state(n)->planner.plan,
-                                                              job, str_of(s->common.id)) == 0;
+        return !is_schedule_stopped(n, job, s) &&
+               trigger_plan_next_us(get_schedules_state(n)->planner.plan, job,
+                                    str_of(s->common.id)) == 0;
     }
     /* A draft's schedule is not planned. It continues the registered one of its name. */
     const struct trigger_entry *x = map_get(&n->triggers->real->jobs, job);
     for (size_t i = 0; x != NULL && i < x->set->schedules_len; i++) {
         const struct trigger_schedule *old = &x->set->schedules[i];
-        if (strcmp(old->common.name, s->common.name) == 0 && is_stopped(n, job, old)) {
+        if (strcmp(old->common.name, s->common.name) == 0 && is_schedule_stopped(n, job, old)) {
             return false;
         }
     }
@@ -448,7 +454,7 @@ void triggers_write_schedule_warning(struct node *n, struct str job, size_t i, s
 static void describe_schedule(const struct triggers_one *t, struct json_w *w)
 {
     const struct trigger_schedule *s = t->item;
-    const struct trigger_tally tally = triggers_planner_count(
+    const struct trigger_tally tally = triggers_planner_compute_tally(
         &get_schedules_state(t->node)->planner, str_of(t->job->name), str_of(s->common.id));
 
     json_kv_cstr(w, "cron", s->text);
@@ -458,13 +464,13 @@ static void describe_schedule(const struct triggers_one *t, struct json_w *w)
     json_kv_u64(w, "fired", tally.fired);
     json_kv_u64(w, "missed", tally.missed);
     json_kv_u64(w, "skipped", tally.overlapped + tally.paused);
-    triggers_missed_list(t, w);
-    triggers_refused_list(t, w);
+    triggers_write_last_missed(t, w);
+    triggers_write_schedule_refusal(t, w);
 }
 
 static void report_skips(const struct triggers_one *t, const struct problem_sink *sink)
 {
-    const struct triggers_tally_row row = triggers_planner_read(
+    const struct triggers_tally_row row = triggers_planner_read_tally(
         &get_schedules_state(t->node)->planner, str_of(t->job->name), str_of(t->common->id));
     const unsigned long long skips = row.tally.overlapped_in_row;
     const struct problem p = { PROBLEM_SCHEDULE_SKIPPED, .subject = str_of(t->job->name),
@@ -482,7 +488,7 @@ void triggers_report_schedules(struct node *n, const struct problem_sink *sink)
     struct triggers_one t = { .node = n, .kind = &triggers_kind_schedules };
     struct triggers_refused r;
 
-    for (size_t pos = 0; triggers_refused_next(n, &pos, &r);) {
+    for (size_t pos = 0; triggers_next_schedule_refusal(n, &pos, &r);) {
         const struct problem p = { PROBLEM_SCHEDULE_REFUSED, .subject = r.job, .part = r.schedule };
         problem_report(sink, p, "%.*s is not started by its schedule %.*s: %.*s", STR_ARG(r.job),
                        STR_ARG(r.schedule), STR_ARG(r.reason));
@@ -519,11 +525,11 @@ struct figures {
     uint64_t missed;
 };
 
-static void figures_read(struct node *n, struct str job, const struct trigger *t,
-                         struct figures *ret)
+static void read_schedule_metrics(struct node *n, struct str job, const struct trigger *t,
+                                  struct figures *ret)
 {
     const struct triggers_planner *p = &get_schedules_state(n)->planner;
-    const struct trigger_tally tally = triggers_planner_read(p, job, str_of(t->id)).tally;
+    const struct trigger_tally tally = triggers_planner_read_tally(p, job, str_of(t->id)).tally;
 
     telemetry_job_labels(ret->labels, job);
     ret->labels[TELEMETRY_JOB_LABELS] = (struct telemetry_label){ "schedule", str_of(t->name) };
@@ -553,7 +559,7 @@ void triggers_write_schedule_metrics(struct node *n, struct buf *out)
     AUTO_MEM struct figures *all = base_new(METRICS_MAX * sizeof *all, "the metrics of schedules");
     for (size_t at = 0; len < METRICS_MAX && (x = map_next(&n->triggers->jobs, &at)) != NULL;) {
         for (size_t i = 0; i < x->set->schedules_len && len < METRICS_MAX; i++) {
-            figures_read(n, str_of(x->name), &x->set->schedules[i].common, &all[len++]);
+            read_schedule_metrics(n, str_of(x->name), &x->set->schedules[i].common, &all[len++]);
         }
     }
     telemetry_prom_family(out, "agent_schedules", TELEMETRY_GAUGE, "Schedules of all jobs.");
@@ -580,7 +586,7 @@ void triggers_write_schedule_metrics(struct node *n, struct buf *out)
 static int start_schedules(struct node *n, void *arg, struct err *e)
 {
     static const struct triggers_planner_ops ops = { .format_key = format_key,
-                                                     .submit = submit_due,
+                                                     .submit = submit_due_run,
                                                      .accepted = on_run_accepted,
                                                      .refused = on_run_refused };
     struct triggers_schedules *t = arg;
@@ -601,7 +607,7 @@ static void on_jobs_loaded(struct node *n)
     triggers_planner_wake(&t->planner);
     if (trigger_plan_len(t->planner.plan) != 0) {
         log_info("%zu schedules; time zones: %s", trigger_plan_len(t->planner.plan),
-                 trigger_zone_version());
+                 trigger_get_zone_data_version());
     }
 }
 

@@ -125,7 +125,7 @@ static bool is_letter(char c)
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
 }
 
-static bool take_char(struct str *s, char c)
+static bool consume_char(struct str *s, char c)
 {
     if (s->n == 0 || s->p[0] != c) {
         return false;
@@ -134,7 +134,7 @@ static bool take_char(struct str *s, char c)
     return true;
 }
 
-static bool take_number(struct str *s, int max, int *ret)
+static bool consume_number(struct str *s, int max, int *ret)
 {
     int v = 0;
     size_t i = 0;
@@ -151,11 +151,11 @@ static bool take_number(struct str *s, int max, int *ret)
 }
 
 /* Skips a zone abbreviation such as "CET" or "<+0330>". */
-static bool take_abbreviation(struct str *s)
+static bool skip_abbreviation(struct str *s)
 {
     size_t i = 0;
 
-    if (take_char(s, '<')) {
+    if (consume_char(s, '<')) {
         ptrdiff_t end = str_find(*s, '>');
         if (end < 1) {
             return false;
@@ -171,18 +171,19 @@ static bool take_abbreviation(struct str *s)
 }
 
 /* Parses [+-]hh[:mm[:ss]] into seconds. */
-static bool take_time(struct str *s, int hours_max, int32_t *ret)
+static bool parse_rule_time(struct str *s, int hours_max, int32_t *ret)
 {
     int hour = 0;
     int minute = 0;
     int second = 0;
-    bool negative = take_char(s, '-');
+    bool negative = consume_char(s, '-');
 
     if (!negative) {
-        (void)take_char(s, '+');
+        (void)consume_char(s, '+');
     }
-    if (!take_number(s, hours_max, &hour) || (take_char(s, ':') && !take_number(s, 59, &minute)) ||
-        (take_char(s, ':') && !take_number(s, 59, &second))) {
+    if (!consume_number(s, hours_max, &hour) ||
+        (consume_char(s, ':') && !consume_number(s, 59, &minute)) ||
+        (consume_char(s, ':') && !consume_number(s, 59, &second))) {
         return false;
     }
     int32_t v = hour * 3600 + minute * 60 + second;
@@ -190,26 +191,26 @@ static bool take_time(struct str *s, int hours_max, int32_t *ret)
     return true;
 }
 
-static bool take_date(struct str *s, struct rule_date *ret)
+static bool parse_rule_date(struct str *s, struct rule_date *ret)
 {
     struct rule_date d = { .kind = RULE_DAY, .time_s = 2 * 3600 };
 
-    if (take_char(s, 'M')) {
+    if (consume_char(s, 'M')) {
         d.kind = RULE_MONTH;
-        if (!take_number(s, 12, &d.month) || d.month < 1 || !take_char(s, '.') ||
-            !take_number(s, 5, &d.week) || d.week < 1 || !take_char(s, '.') ||
-            !take_number(s, 6, &d.weekday)) {
+        if (!consume_number(s, 12, &d.month) || d.month < 1 || !consume_char(s, '.') ||
+            !consume_number(s, 5, &d.week) || d.week < 1 || !consume_char(s, '.') ||
+            !consume_number(s, 6, &d.weekday)) {
             return false;
         }
-    } else if (take_char(s, 'J')) {
+    } else if (consume_char(s, 'J')) {
         d.kind = RULE_JULIAN;
-        if (!take_number(s, 365, &d.day) || d.day < 1) {
+        if (!consume_number(s, 365, &d.day) || d.day < 1) {
             return false;
         }
-    } else if (!take_number(s, 365, &d.day)) {
+    } else if (!consume_number(s, 365, &d.day)) {
         return false;
     }
-    if (take_char(s, '/') && !take_time(s, 167, &d.time_s)) {
+    if (consume_char(s, '/') && !parse_rule_time(s, 167, &d.time_s)) {
         return false;
     }
     *ret = d;
@@ -221,20 +222,20 @@ static int rule_parse(struct str s, struct rule *ret, struct err *e)
     struct str all = s;
     struct rule r = { .any = true };
 
-    if (!take_abbreviation(&s) || !take_time(&s, 24, &r.std_s)) {
+    if (!skip_abbreviation(&s) || !parse_rule_time(&s, 24, &r.std_s)) {
         return err_say(e, -EBADMSG, "'%.*s' is not a POSIX time zone", STR_ARG(all));
     }
     r.std_s = -r.std_s; /* POSIX counts west as positive */
     if (s.n != 0) {
         r.dst = true;
         r.dst_s = r.std_s + 3600;
-        bool ok = take_abbreviation(&s);
+        bool ok = skip_abbreviation(&s);
         if (ok && s.n != 0 && s.p[0] != ',') {
-            ok = take_time(&s, 24, &r.dst_s);
+            ok = parse_rule_time(&s, 24, &r.dst_s);
             r.dst_s = -r.dst_s;
         }
-        if (!ok || !take_char(&s, ',') || !take_date(&s, &r.start) || !take_char(&s, ',') ||
-            !take_date(&s, &r.end) || s.n != 0) {
+        if (!ok || !consume_char(&s, ',') || !parse_rule_date(&s, &r.start) ||
+            !consume_char(&s, ',') || !parse_rule_date(&s, &r.end) || s.n != 0) {
             return err_say(e, -EBADMSG, "'%.*s' is not a POSIX time zone", STR_ARG(all));
         }
     }
@@ -380,7 +381,7 @@ static int block_read(struct cur *c, const struct tzif_head *h, size_t size, str
 }
 
 /* Drops the transitions that leave the offset as it is, such as a new abbreviation. */
-static void drop_idle_changes(struct trigger_zone *z)
+static void drop_same_offset_transitions(struct trigger_zone *z)
 {
     size_t kept = 0;
     int32_t before = z->first_s;
@@ -464,7 +465,7 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
         mem_free(z);
         return rc;
     }
-    drop_idle_changes(z);
+    drop_same_offset_transitions(z);
     *ret = z;
     return 0;
 }
@@ -481,7 +482,7 @@ const struct trigger_zone *trigger_zone_utc(void)
     return &utc;
 }
 
-bool trigger_zone_name_ok(struct str name)
+bool trigger_is_valid_zone_name(struct str name)
 {
     char before = '/';
 

@@ -41,7 +41,7 @@ struct trigger_zone;
 
 /* Is the name, such as "Europe/Berlin", safe as a path below a zoneinfo directory? It may have
  * letters, digits, '_', '+', '-' and '/', and no empty component. */
-bool trigger_zone_name_ok(struct str name);
+bool trigger_is_valid_zone_name(struct str name);
 
 /* Parses a TZif file; its bytes are not needed afterwards. Returns 0, -E2BIG, -ENOMEM, or -EBADMSG
  * with the reason in e: not TZif, corrupt, or with leap seconds, which Linux's clock does not

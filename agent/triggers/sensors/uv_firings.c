@@ -43,7 +43,7 @@ static size_t count_bytes(const struct sensor_firing *f)
 }
 
 /* Does the firing, which all->bytes includes, fit into its tenant's share of `capacity`? */
-static bool fits_share(const struct sensor_firing *f, uint64_t capacity)
+static bool fits_tenant_share(const struct sensor_firing *f, uint64_t capacity)
 {
     const uint64_t more = count_bytes(f);
     const uint64_t used = f->all->bytes - more;
@@ -252,10 +252,10 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
     end_firing((struct sensor_firing *)firing);
 }
 
-static void keep_refused(struct runs_firing *firing);
+static void store_refused_firing(struct runs_firing *firing);
 
 static const struct runs_firing_source source = { RUN_TRIGGER_SENSOR, prepare_firing, finish_firing,
-                                                  keep_refused };
+                                                  store_refused_firing };
 
 /* Ends a firing for which there is no space, and counts it in a missed run of its sensor. That run
  * has the first such message as its payload. */
@@ -277,14 +277,14 @@ static void count_as_missed(struct sensor_firing *f)
     list_push_back(&f->all->overflows, &f->overflow_link);
 }
 
-static void keep_refused(struct runs_firing *firing)
+static void store_refused_firing(struct runs_firing *firing)
 {
     struct sensor_firing *f = (struct sensor_firing *)firing;
 
     if (firing->failure != RUN_REASON_NONE || f->is_kept || f->missed.count != 0) {
         return;
     }
-    f->is_kept = fits_share(f, WAITING_BYTES_MAX) && store_firing(f);
+    f->is_kept = fits_tenant_share(f, WAITING_BYTES_MAX) && store_firing(f);
     if (!f->is_kept) {
         count_as_missed(f);
     }
@@ -310,7 +310,7 @@ void trigger_sensor_fire(struct trigger_sensor_firings *all, const struct trigge
 {
     struct sensor_firing *f = create_firing(all, m);
 
-    if (!fits_share(f, BYTES_MAX)) {
+    if (!fits_tenant_share(f, BYTES_MAX)) {
         runs_firing_begin(&f->firing, &source);
         count_as_missed(f);
     } else if (changes_state && store_firing(f)) {
@@ -371,7 +371,7 @@ void trigger_sensor_firings_adopt(struct trigger_sensor_firings *all)
     struct table_walk walk = { .type = TABLE_FIRING };
     struct table_row_view row;
     uint32_t ids[MEMBERS_MAX];
-    const size_t len = member_ids(n, ids, MEMBERS_MAX);
+    const size_t len = member_list_working_ids(n, ids, MEMBERS_MAX);
 
     while (table_next(table_core(n->table), &walk, &row)) {
         uint32_t successor = 0;

@@ -111,8 +111,8 @@ static bool has_room(struct trigger_mqtt *m, size_t payload_n)
 
 /* Is the message a duplicate? A broker that missed the acknowledgement resends it with DUP set
  * (MQTT 3.1.1, 4.4). The lock must be held. */
-static bool is_repeated(struct trigger_mqtt *m, const MQTTAsync_message *msg, const char *topic,
-                        size_t topic_n, size_t payload_n)
+static bool is_duplicate_message(struct trigger_mqtt *m, const MQTTAsync_message *msg,
+                                 const char *topic, size_t topic_n, size_t payload_n)
 {
     struct packet p = { .id = msg->msgid };
 
@@ -147,7 +147,7 @@ static int on_message_arrived(void *arg, char *topic, int topic_len, MQTTAsync_m
         }
     }
     (void)pthread_mutex_lock(&m->lock);
-    if (copy != NULL && is_repeated(m, msg, topic, topic_n, payload_n)) {
+    if (copy != NULL && is_duplicate_message(m, msg, topic, topic_n, payload_n)) {
         /* Drop the duplicate: the sensors have seen this message. */
     } else if (copy != NULL && has_room(m, payload_n)) {
         list_push_back(&m->queue, &copy->link);

@@ -29,7 +29,7 @@ enum {
     TICK_MS = 1000,      /* interval for own readings, `for` timers and filter ownership */
     REPORTED_MAX = 2000, /* most sensor states published per tick */
     AT_ONCE_MAX = 16,    /* changes of state per tick that do not wait for the next tick */
-    RETURN_TICKS = 3,    /* see is_returning() */
+    RETURN_TICKS = 3,    /* see awaits_returning_nodes() */
     OLD_DAYS = 7,        /* days after which the row of a deleted sensor is removed */
     OLD_BYTES = 1024 * 1024,
     PASSWORD_MAX = 4096,
@@ -69,7 +69,7 @@ struct filter {
     char text[TRIGGER_TOPIC_MAX + 1];
 };
 
-static void note_loss(struct filter *f, const char *why)
+static void record_message_loss(struct filter *f, const char *why)
 {
     if (f != NULL) {
         f->loss = why;
@@ -117,8 +117,8 @@ static void fire_sensor(struct triggers_sensors *s, struct trigger_stream *x,
 }
 
 /* Counts the firings that `every` has suppressed. */
-static void count_limited(struct triggers_sensors *s, struct trigger_stream *x,
-                          const struct trigger_sensor_def *def)
+static void count_suppressed_firings(struct triggers_sensors *s, struct trigger_stream *x,
+                                     const struct trigger_sensor_def *def)
 {
     for (; x->state.limited != 0; x->state.limited--) {
         triggers_count_skip(s->node, x->job, &def->common);
@@ -144,8 +144,9 @@ static void apply_reading(struct str job, const struct trigger_sensor_def *def,
     bool unused = false;
 
     if (x == NULL) {
-        note_loss(map_get(&s->mine, str_of(def->mqtt)),
-                  "a message was dropped, because its node tracks 100,000 topics already");
+        record_message_loss(
+            map_get(&s->mine, str_of(def->mqtt)),
+            "a message was dropped, because its node tracks 100,000 topics already");
         return;
     }
     trigger_stream_reset_stale(x, &def->common);
@@ -159,7 +160,7 @@ static void apply_reading(struct str job, const struct trigger_sensor_def *def,
                                       holds, rearm, missing)) {
         fire_sensor(s, x, def, p->payload);
     }
-    count_limited(s, x, def);
+    count_suppressed_firings(s, x, def);
     if (x->state.state != TRIGGER_SENSOR_PENDING) {
         buf_release(&x->last);
     } else if (holds) {
@@ -207,7 +208,7 @@ static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
             fire_sensor(s, x, def, buf_str(&x->last));
             buf_release(&x->last);
         }
-        count_limited(s, x, def);
+        count_suppressed_firings(s, x, def);
         reported = trigger_stream_publish(&s->streams, x, &def->rule);
     }
     return reported;
@@ -494,26 +495,27 @@ static size_t keep_members_with_broker(const struct node *n, uint32_t *ids, size
     return kept;
 }
 
-static void check_losses(struct filter *f)
+static void detect_lost_messages(struct filter *f)
 {
     const struct trigger_mqtt_counters before = f->counted;
 
     trigger_mqtt_counters(f->mqtt, &f->counted);
     if (f->counted.dropped != before.dropped) {
-        note_loss(f, "a message of more than 1 MiB was dropped");
+        record_message_loss(f, "a message of more than 1 MiB was dropped");
     } else if (f->counted.refused != before.refused) {
-        note_loss(f, "messages were dropped, because they came faster than the node read them");
+        record_message_loss(
+            f, "messages were dropped, because they came faster than the node read them");
     }
 }
 
 /* Nodes that return together do not see each other at once, so each would read a part of the
  * messages that have queued up. A node therefore waits for the others, for a few ticks at most. */
-static bool is_returning(const struct triggers_sensors *s)
+static bool awaits_returning_nodes(const struct triggers_sensors *s)
 {
     uint32_t ids[MEMBERS_MAX];
 
     return s->duty_ticks <= RETURN_TICKS &&
-           member_ids(s->node, ids, MEMBERS_MAX) < roster_size(s->node);
+           member_list_working_ids(s->node, ids, MEMBERS_MAX) < roster_count_replica_nodes(s->node);
 }
 
 /* Decides whether this node owns the group's topic filter, and if so subscribes to it. ids: the
@@ -533,9 +535,9 @@ static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_
     if (f != NULL) {
         f->ours = own;
         f->used = true;
-        check_losses(f);
+        detect_lost_messages(f);
         (void)trigger_mqtt_subscribe(f->mqtt, g->text, qos);
-    } else if (own && !is_returning(s)) {
+    } else if (own && !awaits_returning_nodes(s)) {
         filter_open(s, g->text, qos);
     }
 }
@@ -544,11 +546,11 @@ static void update_subscriptions(struct triggers_sensors *s)
 {
     uint32_t ids[MEMBERS_MAX];
 
-    if (fitness_of_node(s->node) == FITNESS_CATCHING_UP) {
+    if (fitness_get_own_state(s->node) == FITNESS_CATCHING_UP) {
         return;
     }
     const size_t len =
-        keep_members_with_broker(s->node, ids, member_ids(s->node, ids, MEMBERS_MAX));
+        keep_members_with_broker(s->node, ids, member_list_working_ids(s->node, ids, MEMBERS_MAX));
     LIST_EACH (l, &s->filters) {
         LIST_ITEM(l, struct filter, link)->used = false;
     }
@@ -603,7 +605,7 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
         !fitness_is_active(n) || n->settings.mqtt.url[0] == '\0') {
         return;
     }
-    size_t len = keep_members_with_broker(n, ids, member_ids(n, ids, MEMBERS_MAX));
+    size_t len = keep_members_with_broker(n, ids, member_list_working_ids(n, ids, MEMBERS_MAX));
     for (size_t i = 0; i < now->set->sensors_len; i++) {
         const char *filter = now->set->sensors[i].mqtt;
         if (filter[0] != '\0' && !has_session(s, filter)) {
@@ -624,7 +626,7 @@ static bool take_node_reading(struct node *n, const char *name, double *ret)
     struct job_counts counts;
 
     if (strcmp(name, "runs.queued") == 0 || strcmp(name, "runs.running") == 0) {
-        job_core_counts(runs_queue(n), &counts);
+        job_core_counts(runs_get_queue(n), &counts);
         *ret = (double)(strcmp(name, "runs.queued") == 0 ? counts.queued : counts.running);
         return true;
     }
@@ -850,9 +852,9 @@ static bool lacks_session(const struct triggers_sensors *s, const char *filter)
     uint32_t ids[MEMBERS_MAX];
 
     return s->filters_len >= SESSIONS_MAX &&
-           owns_filter(
-               filter, s->node, ids,
-               keep_members_with_broker(s->node, ids, member_ids(s->node, ids, MEMBERS_MAX)));
+           owns_filter(filter, s->node, ids,
+                       keep_members_with_broker(
+                           s->node, ids, member_list_working_ids(s->node, ids, MEMBERS_MAX)));
 }
 
 static void describe_sensor(const struct triggers_one *t, struct json_w *w)

@@ -140,7 +140,8 @@ static void row_write(const struct trigger_streams *ss, const struct trigger_str
     json_w_end(&w);
 }
 
-static bool is_reported(const struct trigger_stream *x, const struct trigger_sensor_rule *rule)
+static bool is_state_published(const struct trigger_stream *x,
+                               const struct trigger_sensor_rule *rule)
 {
     const struct trigger_sensor *a = &x->state;
     const struct trigger_sensor *b = &x->reported;
@@ -158,7 +159,7 @@ bool trigger_stream_publish(struct trigger_streams *ss, struct trigger_stream *x
                                    (rule->every_ms == 0 || !x->state.fired));
     struct err e = { 0 };
 
-    if (is_new ? !x->has_row : is_reported(x, rule)) {
+    if (is_new ? !x->has_row : is_state_published(x, rule)) {
         return false;
     }
     x->reported = x->state;
