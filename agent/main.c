@@ -42,7 +42,7 @@ static int scan(const struct settings *s, const char *dir, struct json_w *w, str
     struct hardware_cdi *files = NULL;
     struct err why = { 0 };
 
-    if ((fd < 0 ? err_set(&why, -errno, "open %s", dir) : sandbox_disk_try(fd, &why)) < 0) {
+    if ((fd < 0 ? err_set(&why, -errno, "cannot open %s", dir) : sandbox_disk_try(fd, &why)) < 0) {
         json_kv_cstr(w, "no_disks", err_text(&why));
     }
     if (sandbox_cgroup_try(s, &why) != 0) {

@@ -526,7 +526,7 @@ int conf_parse(const struct conf_table *t, const char *name, struct str text, vo
     if (seen == NULL) {
         own = mem_zalloc(sizeof *own);
         if (own == NULL) {
-            return err_set(e, -ENOMEM, "read %s", name);
+            return err_set(e, -ENOMEM, "cannot read %s", name);
         }
         seen = own;
     }
@@ -550,7 +550,7 @@ int conf_parse(const struct conf_table *t, const char *name, struct str text, vo
         return rd.error;
     }
     if (r == -2) {
-        return err_set(e, -ENOMEM, "read %s", name);
+        return err_set(e, -ENOMEM, "cannot read %s", name);
     }
     if (r != 0) {
         return err_say(e, -EINVAL, "%s:%u: malformed line", name, rd.line);

@@ -470,7 +470,7 @@ int settings_reload(struct settings *s, const struct settings *next, size_t *ret
     AUTO_MEM struct settings *mixed = mem_dup(s, sizeof *s);
     size_t taken = 0;
     if (mixed == NULL) {
-        return err_set(e, -ENOMEM, "reload");
+        return err_set(e, -ENOMEM, "cannot reload the settings");
     }
     for (size_t i = 0; i < settings_table.keys_len; i++) {
         const struct conf_key *k = &settings_table.keys[i];

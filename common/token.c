@@ -394,7 +394,7 @@ int token_table_parse(const char *name, struct str text, struct token_table **re
     }
     table = mem_zalloc(sizeof(*table));
     if (table == NULL) {
-        return err_set(e, -ENOMEM, "read %s", name);
+        return err_set(e, -ENOMEM, "cannot read %s", name);
     }
     text = text_unmarked(text);
     while (str_split(&text, '\n', &line)) {

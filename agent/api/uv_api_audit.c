@@ -31,7 +31,7 @@ int api_audit_start(struct api *a, struct err *e)
     a->trail.unchecked = a->node->settings.audit.max_bytes;
     const int rc = sys_mkdirs(AT_FDCWD, path, 0700, e);
     a->trail.dir = rc == 0 ? sys_open_dir(AT_FDCWD, path, false) : rc;
-    return rc == 0 && a->trail.dir < 0 ? err_set(e, a->trail.dir, "open '%s'", path) : rc;
+    return rc == 0 && a->trail.dir < 0 ? err_set(e, a->trail.dir, "cannot open '%s'", path) : rc;
 }
 
 /* ---- which requests ---- */

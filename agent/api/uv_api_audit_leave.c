@@ -78,7 +78,7 @@ static void on_chunk_answered(void *arg, const struct peer_call_end *end)
         (void)err_say(&e, end->rc, "node '%s' answered the audit trail with %d; see its log",
                       l->receiver, end->status);
     } else {
-        (void)err_set(&e, end->rc, "send the audit trail to node '%s'", l->receiver);
+        (void)err_set(&e, end->rc, "cannot send the audit trail to node '%s'", l->receiver);
     }
     count_failure(a, &e);
 }
@@ -92,7 +92,7 @@ static void send_chunk(struct api *a)
     struct err e = { .code = 0 };
 
     if (rc < 0) {
-        (void)err_set(&e, rc, "move db/audit/%s", l->cursor.name);
+        (void)err_set(&e, rc, "cannot move db/audit/%s", l->cursor.name);
         count_failure(a, &e);
     } else if (rc == 0) {
         end_hand_over(a, &e, false);
@@ -107,7 +107,7 @@ static void send_chunk(struct api *a)
                       "the other nodes run release 0.4.0, which takes no audit trail");
         end_hand_over(a, &e, false);
     } else {
-        (void)err_say(&e, -ENOENT, "no other node serves");
+        (void)err_say(&e, -ENOENT, "no other node serves, so none can take the audit trail");
         end_hand_over(a, &e, true);
     }
 }
@@ -125,7 +125,7 @@ static void begin_round(void *arg)
     int rc = api_trail_flush(&a->trail, a->node->settings.audit.max_bytes);
     rc = rc < 0 ? rc : api_trail_close_acts(a->trail.dir, api_audit_make_id(a, sys_wall_us()));
     if (rc < 0) {
-        (void)err_set(&e, rc, "write to db/audit");
+        (void)err_set(&e, rc, "cannot write to db/audit");
         count_failure(a, &e);
     } else {
         send_chunk(a);

@@ -54,7 +54,7 @@ static int dirs_open(struct node *n, struct err *e)
         }
         *dirs[i].fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
         if (*dirs[i].fd < 0) {
-            return err_set(e, -errno, "open '%s'", path);
+            return err_set(e, -errno, "cannot open '%s'", path);
         }
     }
     files_sweep(n->dirs.spool);

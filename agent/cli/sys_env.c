@@ -44,7 +44,7 @@ int cli_config_path(struct buf *ret, const char *below, const char *context, str
     int rc = buf_addf(ret, "%s%s/agent%s%s%s", config != NULL ? config : home,
                       config != NULL ? "" : "/.config", context != NULL ? "/contexts/" : "",
                       context != NULL ? context : "", below);
-    return rc == 0 ? 0 : err_set(e, -ENAMETOOLONG, "the path of ~/.config/agent");
+    return rc == 0 ? 0 : err_set(e, -ENAMETOOLONG, "cannot build the path of ~/.config/agent");
 }
 
 /* Stores one variable in *to. A relative AGENT_CA is resolved against dir. */

@@ -106,7 +106,7 @@ int cli_open_input(const char *file, int *ret_fd, struct err *e)
     bool is_stdin = strcmp(file, "-") == 0;
     int fd = is_stdin ? fd_dup(STDIN_FILENO, 3) : open(file, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
-        return err_set(e, is_stdin ? fd : -errno, "open '%s'", is_stdin ? "stdin" : file);
+        return err_set(e, is_stdin ? fd : -errno, "cannot open '%s'", is_stdin ? "stdin" : file);
     }
     *ret_fd = fd;
     return 0;
@@ -127,7 +127,7 @@ int cli_read_input(const char *file, struct buf *out, struct err *e)
         }
         ssize_t n = cli_read(fd, p, CHUNK);
         if (n < 0) {
-            return err_set(e, (int)n, "read '%s'", file);
+            return err_set(e, (int)n, "cannot read '%s'", file);
         }
         if (n == 0) {
             return 0;

@@ -69,7 +69,7 @@ int cli_http_new(const struct cli_ctx *ctx, struct cli_http **ret, struct err *e
     int rc = h != NULL ? uv_loop_init(&h->uv) : -ENOMEM;
     if (rc != 0) {
         mem_free(h);
-        return err_set(e, rc, "cannot open a connection");
+        return err_set(e, rc, "cannot open a connection to the node");
     }
     const struct http_client_options options = {
         .connect_timeout_ms = CLI_CONNECT_MS,

@@ -36,7 +36,7 @@ static int parse_message_object(struct str text, struct json_doc **ret, struct e
     }
     int rc = json_parse(text.p, text.n, NULL, ret, e);
     if (rc == 0 && json_root(*ret)->type != JSON_OBJECT) {
-        rc = err_say(e, -EINVAL, "the message is not an object");
+        rc = err_say(e, -EINVAL, "another node sent invalid data: the message is not an object");
     }
     return rc == -E2BIG ? -EINVAL : rc;
 }
@@ -46,12 +46,13 @@ static int parse_run(const struct json *root, struct run *ret, struct err *e)
     const struct json *v = json_get(root, "run");
 
     if (v == NULL) {
-        return err_say(e, -EINVAL, "the message has no run");
+        return err_say(e, -EINVAL, "another node sent invalid data: the message has no run");
     }
     int rc = run_from_json(v, ret, e);
     if (rc == 0 && (ulid_is_zero(ret->id) || ret->attempt < 1 || ret->epoch < 1 ||
                     ret->attempt > RUN_ATTEMPT_MAX)) {
-        rc = err_say(e, -EINVAL, "the run's epoch or attempt is out of range");
+        rc = err_say(e, -EINVAL,
+                     "another node sent invalid data: the run's epoch or attempt is out of range");
     }
     return rc;
 }
@@ -67,7 +68,8 @@ static int decode_base64_field(const struct json *obj, const char *key, size_t m
         return 0;
     }
     if (!json_str(v, &s) || s.n / 4 * 3 > max + 3) {
-        return err_say(e, -EINVAL, "'%s' is not a string, or is too long", key);
+        return err_say(e, -EINVAL,
+                       "another node sent invalid data: '%s' is not a string, or is too long", key);
     }
     int rc = base64_decode(s, &ret->p, &ret->n);
     return rc == 0 ? 0 : err_set(e, rc, "'%s'", key);
@@ -198,7 +200,9 @@ static int parse_document(struct str text, struct job **ret, struct err *e)
         return rc;
     }
     job_to_text(*ret, &again);
-    return buf_error(&again) == 0 ? 0 : err_set(e, buf_error(&again), "the offered document");
+    return buf_error(&again) == 0 ? 0
+                                  : err_set(e, buf_error(&again),
+                                            "cannot read the job document that another node sent");
 }
 
 int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
@@ -214,13 +218,17 @@ int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
         return rc;
     }
     if (o.run.state != RUN_QUEUED) {
-        return err_say(e, -EINVAL, "the offered run is not queued");
+        return err_say(
+            e, -EINVAL,
+            "another node sent an invalid run to execute: the offered run is not queued");
     }
     if (o.run.image_digest.algo == DIGEST_NONE) {
-        return err_say(e, -EINVAL, "the offered run has no image");
+        return err_say(e, -EINVAL,
+                       "another node sent an invalid run to execute: the offered run has no image");
     }
     if (!json_str(json_get(json_root(doc), "document"), &document)) {
-        return err_say(e, -EINVAL, "the offer has no document");
+        return err_say(e, -EINVAL,
+                       "another node sent an invalid run to execute: the offer has no document");
     }
     rc = parse_document(document, &o.job, e);
     if (rc == 0) {
@@ -229,8 +237,9 @@ int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
         rc = decode_base64_field(json_root(doc), "payload", PEER_MSG_PAYLOAD_MAX, &payload, e);
     }
     if (rc == 0 && payload.p != NULL && payload.n != o.run.payload_bytes) {
-        rc = err_say(e, -EINVAL, "the payload has %zu bytes, not %llu", payload.n,
-                     (unsigned long long)o.run.payload_bytes);
+        rc = err_say(e, -EINVAL,
+                     "another node sent invalid data: the payload has %zu bytes, not %llu",
+                     payload.n, (unsigned long long)o.run.payload_bytes);
     }
     if (rc == 0 && json_get(json_root(doc), "link") != NULL) {
         rc = fields_read(json_get(json_root(doc), "link"), link_fields, &o.link, true, "", e);
@@ -283,7 +292,9 @@ static int parse_samples(const struct json *root, struct bytes *ret, struct err 
         return 0;
     }
     if (!json_str(v, &s) || s.n > PEER_MSG_SAMPLES_MAX) {
-        return err_say(e, -EINVAL, "the run's samples are not a string, or are too long");
+        return err_say(
+            e, -EINVAL,
+            "another node sent invalid data: the run's samples are not a string, or are too long");
     }
     /* Check that the samples are valid JSON, because clients get them unchanged. */
     int rc = json_parse(s.p, s.n, &(struct json_limits){ .nodes_max = SAMPLES_NODES_MAX }, &doc, e);
@@ -292,7 +303,9 @@ static int parse_samples(const struct json *root, struct bytes *ret, struct err 
     }
     ret->p = mem_strndup(s.p, s.n);
     ret->n = s.n;
-    return ret->p == NULL ? err_set(e, -ENOMEM, "samples") : 0;
+    return ret->p == NULL
+               ? err_set(e, -ENOMEM, "cannot read the usage samples that another node sent")
+               : 0;
 }
 
 int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
@@ -305,7 +318,9 @@ int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
         return rc;
     }
     if (r.run.state != RUN_RUNNING && !run_is_ended(&r.run)) {
-        return err_say(e, -EINVAL, "the reported run is neither running nor ended");
+        return err_say(
+            e, -EINVAL,
+            "another node sent invalid data: the reported run is neither running nor ended");
     }
     const struct json *root = json_root(doc);
     r.uncharged = json_flag(root, "innocent");
@@ -396,7 +411,10 @@ int peer_capacity_parse(struct str text, struct peer_capacity *ret, struct err *
 
     for (size_t i = 0; rc == 0 && i < r.devices_len; i++) {
         if (!needs_is_kind(str_of(r.devices[i].kind))) {
-            rc = err_say(e, -EINVAL, "devices[%zu] of the claim is not a valid device kind", i);
+            rc = err_say(
+                e, -EINVAL,
+                "another node sent invalid data: devices[%zu] of the claim is not a valid device kind",
+                i);
         }
     }
     if (rc == 0) {
@@ -441,15 +459,18 @@ int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *
     }
     const struct json *runs = json_get(json_root(doc), "runs");
     if (runs == NULL || runs->type != JSON_ARRAY) {
-        return err_say(e, -EINVAL, "the message has no runs");
+        return err_say(e, -EINVAL, "another node sent invalid data: the message has no runs");
     }
     if (runs->count > max) {
-        return err_say(e, -E2BIG, "too many runs in one message: %zu", runs->count);
+        return err_say(e, -E2BIG,
+                       "another node sent invalid data: too many runs in one message: %zu",
+                       runs->count);
     }
     JSON_EACH (item, runs) {
         struct peer_about a = { .known = false };
         if (fields_read(item, about_fields, &a, true, "", NULL) != 0) {
-            return err_say(e, -EINVAL, "runs[%zu] is not a run's attempt", n);
+            return err_say(e, -EINVAL,
+                           "another node sent invalid data: runs[%zu] is not a run's attempt", n);
         }
         v[n++] = a;
     }

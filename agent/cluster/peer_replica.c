@@ -95,7 +95,9 @@ static int record_parse(struct job_replica *v, const struct ulid *id, struct err
 
     rc = rc == 0 ? run_from_json(json_root(doc), &v->run, e) : rc;
     if (rc == 0 && !ulid_eq(v->run.id, *id)) {
-        rc = err_say(e, -EINVAL, "a replica's record does not match its run id");
+        rc = err_say(
+            e, -EINVAL,
+            "another node sent invalid replicas of runs: a replica's record does not match its run id");
     }
     return rc == -E2BIG ? -EINVAL : rc;
 }
@@ -111,10 +113,17 @@ static int count_entries(struct cur c, size_t max, size_t *ret, struct err *e)
         n++;
     }
     if (!cur_ok(&c)) {
-        return err_say(e, -EINVAL, "record %zu is cut short, or too long", n);
+        return err_say(
+            e, -EINVAL,
+            "another node sent invalid replicas of runs: record %zu is cut short, or too long", n);
     }
     *ret = n;
-    return n > max ? err_say(e, -E2BIG, "more than %zu records in one message", max) : 0;
+    return n > max
+               ? err_say(
+                     e, -E2BIG,
+                     "another node sent invalid replicas of runs: more than %zu records in one message",
+                     max)
+               : 0;
 }
 
 int peer_replica_parse(struct str body, size_t max, struct peer_replicas *ret, struct err *e)
@@ -126,14 +135,17 @@ int peer_replica_parse(struct str body, size_t max, struct peer_replicas *ret, s
     cur_init(&c, body.p, body.n);
     struct str head = cur_bytes(&c, sizeof(magic));
     if (!cur_ok(&c) || memcmp(head.p, magic, sizeof(magic)) != 0) {
-        return err_say(e, -EINVAL,
-                       "the replication message is malformed, or has an unknown version");
+        return err_say(
+            e, -EINVAL,
+            "cannot use what another node sent: the replication message is malformed, or has an unknown version");
     }
     int rc = count_entries(c, max, &n, e);
     if (rc == 0 && n != 0) {
         x.v = mem_calloc(n, sizeof(*x.v));
         x.files = mem_calloc(n, sizeof(*x.files));
-        rc = x.v == NULL || x.files == NULL ? err_set(e, -ENOMEM, "records") : 0;
+        rc = x.v == NULL || x.files == NULL
+                 ? err_set(e, -ENOMEM, "cannot read the run records that another node sent")
+                 : 0;
     }
     for (; rc == 0 && x.n < n; x.n++) {
         read_replica_entry(&c, &x.v[x.n], &x.files[x.n]);
@@ -191,7 +203,9 @@ static int parse_answer_entry(const struct json *item, struct peer_replica_answe
     memset(ret, 0, sizeof(*ret));
     if (!json_str(json_get(item, "id"), &id) || ulid_parse(id, &ret->id) != 0 ||
         !json_str(json_get(item, "said"), &said)) {
-        return err_say(e, -EINVAL, "an entry of the replication response has no run id");
+        return err_say(
+            e, -EINVAL,
+            "another node sent invalid data: an entry of the replication response has no run id");
     }
     ret->said = str_eqs(said, "wanted") ? JOB_REPLICA_WANTED : JOB_REPLICA_REFUSED;
     if (ret->said == JOB_REPLICA_WANTED) {
@@ -199,8 +213,9 @@ static int parse_answer_entry(const struct json *item, struct peer_replica_answe
     }
     int rc = run_from_json(json_get(item, "run"), &ret->stands, e);
     return rc == 0 && !ulid_eq(ret->stands.id, ret->id)
-               ? err_say(e, -EINVAL,
-                         "a record in the replication response does not match its run id")
+               ? err_say(
+                     e, -EINVAL,
+                     "another node sent invalid data: a record in the replication response does not match its run id")
                : rc;
 }
 
@@ -219,11 +234,12 @@ int peer_replica_answer_parse(struct str text, size_t max, struct peer_replica_a
     const struct json *others = json_get(json_root(doc), "others");
     if (!json_int(json_get(json_root(doc), "v"), &version) || version != 1 || others == NULL ||
         others->type != JSON_ARRAY || others->count > max) {
-        return err_say(e, -EINVAL,
-                       "the replication response is malformed, or has an unknown version");
+        return err_say(
+            e, -EINVAL,
+            "cannot use what another node sent: the replication response is malformed, or has an unknown version");
     }
     if (others->count != 0 && (v = mem_calloc(others->count, sizeof(*v))) == NULL) {
-        return err_set(e, -ENOMEM, "an answer about records");
+        return err_set(e, -ENOMEM, "cannot read another node's replication response");
     }
     JSON_EACH (item, others) {
         rc = rc == 0 && v != NULL ? parse_answer_entry(item, &v[n], e) : rc;

@@ -630,7 +630,7 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
     }
     const struct json *v = json_get(json_root(doc), "document");
     if (v == NULL) {
-        return err_say(e, -EINVAL, "the job's row has no document");
+        return err_say(e, -EINVAL, "a stored job is invalid: the job's row has no document");
     }
     json_w_init(&w, &document, false);
     json_w_value(&w, v);
@@ -644,12 +644,12 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
         job_take_trigger_options(job, json_get(json_root(doc), "trigger_options")) != 0 ||
         job_take_callers(job, json_get(json_root(doc), "callers")) != 0) {
         job_free(job);
-        return err_set(e, -ENOMEM, "the job's row");
+        return err_set(e, -ENOMEM, "cannot load a stored job");
     }
     job_take_rates(job, json_root(doc));
     if (!str_eqs(name, job->name)) {
         job_free(job);
-        return err_say(e, -EINVAL, "the job's row is for another name");
+        return err_say(e, -EINVAL, "a stored job is invalid: the job's row is for another name");
     }
     job->revision = head.revision;
     job->created_us = head.created_us;

@@ -423,7 +423,7 @@ void cluster_write_row(struct node *n, unsigned type, struct str key, struct str
     struct err e = { .code = 0 };
 
     if (table_write_node(n->table, type, key, value, &e) != 0 && base_may_warn(n)) {
-        log_warn("cannot publish a row to the cluster: %s", err_text(&e));
+        log_warn("cannot publish a change of shared state to the cluster: %s", err_text(&e));
     }
 }
 

@@ -41,7 +41,7 @@ int roster_identity_start(struct node *n, struct roster_identity *ret, struct er
     }
     roster_identity_write(&after, &id);
     if (buf_error(&after) != 0) {
-        return err_set(e, -ENOMEM, "make '%s'", path);
+        return err_set(e, -ENOMEM, "cannot make '%s'", path);
     }
     /* A failed write is only a warning, because a node has to start even on a full disk. At its
      * next start the node then seems to have a new disk. */

@@ -78,7 +78,7 @@ int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct 
         return err_say(e, rc, "secret '%.*s' was sealed with another key (secrets.key_file)",
                        STR_ARG(name));
     }
-    return rc < 0 ? err_set(e, rc, "secret '%.*s'", STR_ARG(name)) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot decrypt secret '%.*s'", STR_ARG(name)) : 0;
 }
 
 static bool is_ascii_text(struct str s)

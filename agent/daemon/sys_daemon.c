@@ -213,7 +213,8 @@ static int data_dir_resolve(struct settings *s, struct err *e)
     }
     char *real = realpath(said, NULL);
     if (real == NULL || str_copy(s->node.data_dir, sizeof(s->node.data_dir), str_of(real)) != 0) {
-        rc = err_set(e, real == NULL ? -errno : -ENAMETOOLONG, "find '%s' (node.data_dir)", said);
+        rc = err_set(e, real == NULL ? -errno : -ENAMETOOLONG, "cannot find '%s' (node.data_dir)",
+                     said);
     }
     free(real);
     return rc;
@@ -305,7 +306,7 @@ static int open_agent_fds(const struct settings *s, struct sandbox_launcher_conf
     }
     fds[DAEMON_FD_STATUS] = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     if (fds[DAEMON_FD_STATUS] < 0) {
-        return err_set(e, -errno, "cannot create an eventfd");
+        return err_set(e, -errno, "cannot create an eventfd to start the agent process");
     }
     config->listen_fds_len = DAEMON_FD_GOSSIP_UDP;
     if (s->gossip.listen[0] != '\0') {
@@ -367,7 +368,8 @@ static int start(const struct daemon_options *opt, struct settings *s,
         config->reload_arg = opt;
     }
     config->agent_argv = agent_argv(opt);
-    return config->agent_argv == NULL ? err_set(e, -ENOMEM, "the agent's arguments") : 0;
+    return config->agent_argv == NULL ? err_set(e, -ENOMEM, "cannot copy the agent's arguments")
+                                      : 0;
 }
 
 int daemon_serve(const struct daemon_options *opt)

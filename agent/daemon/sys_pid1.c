@@ -60,7 +60,9 @@ int daemon_leave_pid1(struct err *e)
     if (child > 0) {
         _exit(supervise(child, &signals));
     }
-    const int rc = child < 0 ? err_set(e, -errno, "cannot start the launcher") : 0;
+    const int rc =
+        child < 0 ? err_set(e, -errno, "cannot start the launcher, the process that starts runs")
+                  : 0;
     (void)sigprocmask(SIG_SETMASK, &before, NULL);
     return rc;
 }

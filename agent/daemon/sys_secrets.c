@@ -113,7 +113,7 @@ static int files_read(const struct daemon_vault *v, int root, struct daemon_secr
         }
         AUTO_FD int fd = sys_open_beneath(root, v->path[i], O_RDONLY | O_NONBLOCK, 0, SYS_IN_ROOT);
         if (fd < 0) {
-            return err_set(e, fd, "%s: open '%s'", names[i], v->path[i]);
+            return err_set(e, fd, "%s: cannot open '%s'", names[i], v->path[i]);
         }
         ssize_t n = 0;
         char block[16384];
@@ -127,7 +127,7 @@ static int files_read(const struct daemon_vault *v, int root, struct daemon_secr
         }
         mem_wipe(block, sizeof(block));
         if (n < 0) {
-            return err_set(e, (int)n, "%s: read '%s'", names[i], v->path[i]);
+            return err_set(e, (int)n, "%s: cannot read '%s'", names[i], v->path[i]);
         }
         if (ret->items[i].len == 0) {
             return err_say(e, -EINVAL, "%s: '%s' is empty", names[i], v->path[i]);
@@ -171,8 +171,9 @@ static int memory_parse(struct str body, struct daemon_secrets *ret, struct err 
         uint32_t n = cur_le32(&c);
         struct str item = cur_bytes(&c, n);
         if (!cur_ok(&c)) {
-            return err_say(e, -EBADMSG,
-                           "the launcher's memory file of certificates and keys is truncated");
+            return err_say(
+                e, -EBADMSG,
+                "the certificates and keys that the agent process received are truncated");
         }
         int rc = buf_addstr(&ret->items[i], item);
         if (rc != 0) {
@@ -356,8 +357,9 @@ int daemon_files_check(const struct settings *s, struct err *e)
     AUTO_MEM struct daemon_vault *v = mem_zalloc(sizeof(*v));
     AUTO_FD int root = open("/", O_PATH | O_DIRECTORY | O_CLOEXEC);
     daemon_secrets_init(&secrets);
-    int rc =
-        v != NULL && root >= 0 ? vault_paths(v, s, e) : err_set(e, -ENOMEM, "cannot inspect files");
+    int rc = v != NULL && root >= 0
+                 ? vault_paths(v, s, e)
+                 : err_set(e, -ENOMEM, "cannot inspect files that the settings name");
     rc = rc == 0 ? files_read(v, root, &secrets, e) : rc;
     rc = rc == 0 ? daemon_secrets_check(&secrets, s, e) : rc;
     return rc == 0 ? own_files_check(s, e) : rc;
@@ -372,7 +374,7 @@ static int vault_memory(struct daemon_vault *v, int *ret_fd, struct err *e)
     (void)snprintf(path, sizeof(path), "/proc/self/fd/%d", v->memory);
     if (v->memory < 0 || fchmod(v->memory, 0400) != 0 ||
         (*ret_fd = open(path, O_RDONLY | O_CLOEXEC)) < 0) {
-        return err_set(e, -errno, "cannot create a memory file for certificates and keys");
+        return err_set(e, -errno, "cannot prepare certificates and keys for the agent process");
     }
     return memory_write(v->memory, &v->secrets, e);
 }

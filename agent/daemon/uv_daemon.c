@@ -246,7 +246,7 @@ static int tokens_load(const struct daemon *d, const struct settings *s, struct 
 
     if (rc == 0 && *ret == NULL && d->settings.cluster.managed &&
         (*ret = token_table_new()) == NULL) {
-        return err_set(e, -ENOMEM, "cannot store tokens");
+        return err_set(e, -ENOMEM, "cannot store the API's tokens");
     }
     return rc;
 }

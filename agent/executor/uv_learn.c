@@ -132,7 +132,7 @@ int learn_start(struct node *n, struct err *e)
     n->executor->learn = base_new(sizeof(struct learn), "what runs teach");
     int rc = route_learn_new(&cfg, &n->executor->learn->model);
     if (rc != 0) {
-        return err_set(e, rc, "what runs teach");
+        return err_set(e, rc, "cannot start learning the jobs' resource use");
     }
     while (table_next(table_core(n->table), &walk, &row)) {
         row_take(n, &row);

@@ -117,7 +117,7 @@ static void log_note(const struct gossip_effect *fx)
         log_warn("gossip: the list of members is full: others are ignored");
         break;
     case GOSSIP_NOTE_REFUTED:
-        log_warn("gossip: '%.*s' suspected this node; refuted", STR_ARG(name));
+        log_warn("gossip: '%.*s' suspected this node of being down; refuted", STR_ARG(name));
         break;
     case GOSSIP_NOTE_UDP_DEAF:
         log_warn("gossip: member '%.*s' answers by TCP, not by UDP: is UDP let through?",
@@ -429,11 +429,13 @@ static int shell_new(const struct gossip_options *opt, struct gossip_shell **ret
         (void)snprintf(s->found_file, sizeof(s->found_file), "%s/" GOSSIP_FOUND_FILE,
                        opt->data_dir);
         int n = snprintf(s->file, sizeof(s->file), "%s/members", opt->data_dir);
-        rc = n >= (int)sizeof(s->file) ? err_say(e, -ENAMETOOLONG, "gossip: the path is too long")
-                                       : 0;
+        rc = n >= (int)sizeof(s->file)
+                 ? err_say(e, -ENAMETOOLONG,
+                           "gossip: the path of the saved list of members is too long")
+                 : 0;
     }
     if (rc == 0 && (rc = gossip_sock_bound(opt->udp_fd, &bound, &s->family)) != 0) {
-        (void)err_set(e, rc, "gossip's socket");
+        (void)err_set(e, rc, "cannot set up gossip's socket (gossip.listen)");
     }
     if (rc == 0) {
         rc = core_start(s, opt, &bound, e);

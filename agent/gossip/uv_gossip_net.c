@@ -68,7 +68,7 @@ int gossip_net_start(struct gossip_shell *s, int udp_fd, int tcp_fd, struct err 
     if (rc != 0) {
         (void)close(udp_fd);
         (void)close(tcp_fd);
-        return err_set(e, rc, "gossip's socket");
+        return err_set(e, rc, "cannot set up gossip's socket (gossip.listen)");
     }
     loop_hold(&s->owner);
     s->udp.data = s;
@@ -77,7 +77,7 @@ int gossip_net_start(struct gossip_shell *s, int udp_fd, int tcp_fd, struct err 
         (void)close(udp_fd);
         (void)close(tcp_fd);
         loop_handle_close(&s->owner, (uv_handle_t *)&s->udp);
-        return err_set(e, rc, "gossip's socket");
+        return err_set(e, rc, "cannot set up gossip's socket (gossip.listen)");
     }
     loop_hold(&s->owner);
     s->listener.data = s;
@@ -99,7 +99,7 @@ int gossip_net_start(struct gossip_shell *s, int udp_fd, int tcp_fd, struct err 
     if (rc != 0) {
         loop_handle_close(&s->owner, (uv_handle_t *)&s->udp);
         loop_handle_close(&s->owner, (uv_handle_t *)&s->listener);
-        return err_set(e, rc, "gossip's socket");
+        return err_set(e, rc, "cannot set up gossip's socket (gossip.listen)");
     }
     return 0;
 }

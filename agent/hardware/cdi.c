@@ -207,9 +207,10 @@ static void check_name(struct report *r, struct cdi_name *n,
         len != 0 && n->rival == NULL ? hardware_cdi_lacking(n, sources, len) : NULL;
     n->dropped = member != NULL;
     if (n->dropped) {
-        add_problem(r, n->file,
-                    "the name '%s' is left out: it stands for '%s'%s, but has other '%s'", n->name,
-                    sources[0]->name, len > 1 ? " and more" : "", member);
+        add_problem(
+            r, n->file,
+            "the name '%s' is left out: it stands for '%s'%s, but differs in the field '%s'",
+            n->name, sources[0]->name, len > 1 ? " and more" : "", member);
     }
 }
 

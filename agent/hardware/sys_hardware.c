@@ -447,7 +447,7 @@ int hardware_probe(struct hardware_facts *ret, const struct hardware_options *op
     root = open(opt->root != NULL ? opt->root : "/", O_PATH | O_DIRECTORY | O_CLOEXEC);
     proc = root < 0 ? -1 : openat(root, "proc/self", O_PATH | O_DIRECTORY | O_CLOEXEC);
     if (proc < 0) {
-        return err_set(e, -ENOENT, "open /proc");
+        return err_set(e, -ENOENT, "cannot open /proc to detect the node's hardware");
     }
     r = probe_affinity(&f, e);
     if (r != 0) {

@@ -39,7 +39,7 @@ static int keep_members(struct json_w *w, const struct job *old, struct err *e)
     job_to_json(&shown, old);
     json_w_end(&shown);
     if (buf_error(&text) != 0 || json_parse(text.data, text.len, NULL, &doc, NULL) != 0) {
-        return err_set(e, -ENOMEM, "the job's document");
+        return err_set(e, -ENOMEM, "cannot build the job's document");
     }
     JSON_EACH (v, json_root(doc)) {
         if (!str_among(v->key, uploaded)) {
@@ -157,7 +157,8 @@ int iron_upload_document(const struct iron_project *p, const struct json *data, 
     if (rc == 0 && buf_error(out) == -ENOBUFS) {
         return err_say(e, -EINVAL, "the code's settings take more than %zu bytes", out->max);
     }
-    return rc == 0 && buf_error(out) != 0 ? err_set(e, -ENOMEM, "the job's document") : rc;
+    return rc == 0 && buf_error(out) != 0 ? err_set(e, -ENOMEM, "cannot build the job's document")
+                                          : rc;
 }
 
 /* ---- from a job to an IronWorker code package ---- */

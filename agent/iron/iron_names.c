@@ -60,7 +60,7 @@ int iron_job_name(const struct iron_project *p, struct str code, char dst[RUN_JO
         text[n++] = '-';
     }
     if (digest_of(DIGEST_SHA256, code.p, code.n, &hash) != 0) {
-        return err_set(e, -ENOMEM, "the name of a code");
+        return err_set(e, -ENOMEM, "cannot derive a job's name from the code's name");
     }
     str_hex(text + n, hash.b, HASH_BYTES);
     return str_copy(dst, RUN_JOB_CAP, str_of(text));
@@ -120,7 +120,7 @@ static int split(struct str command, struct buf *words, struct err *e)
     if (quote != '\0') {
         return err_say(e, -EINVAL, "command: the quote %c is not closed", quote);
     }
-    return buf_error(words) != 0 ? err_set(e, -ENOMEM, "command") : 0;
+    return buf_error(words) != 0 ? err_set(e, -ENOMEM, "cannot read the command") : 0;
 }
 
 int iron_command_write(struct json_w *w, struct str command, struct err *e)

@@ -364,7 +364,7 @@ int route_learn_put(struct route_learn *l, struct str key, struct str value, str
     }
     const bool known = map_get(&l->rows, key) != NULL;
     if ((rc = route_learn_entry(l, &row, &entry)) != 0) {
-        return err_set(e, rc, "a profile row");
+        return err_set(e, rc, "cannot store a job's resource profile");
     }
     const uint64_t runs = entry->row.runs;
     const bool is_behind =

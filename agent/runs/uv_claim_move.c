@@ -122,8 +122,10 @@ void runs_store_moved_claims(struct node *n, struct query *q, const struct json 
     struct err e = { .code = 0 };
 
     if (claims->count == 0 || claims->count > JOB_STORE_KEYS_PAGE) {
-        query_refuse(q, ANSWER_BAD_JSON, "expected an array of 1 to %d claims of idempotency keys",
-                     JOB_STORE_KEYS_PAGE);
+        query_refuse(
+            q, ANSWER_BAD_JSON,
+            "another node sent invalid data: expected an array of 1 to %d claims of idempotency keys",
+            JOB_STORE_KEYS_PAGE);
         return;
     }
     JSON_EACH (v, claims) {

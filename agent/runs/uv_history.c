@@ -252,7 +252,7 @@ int runs_write_history(struct node *n, int64_t since_us, uint64_t step_ms, struc
         history_sum_write(sum, w);
     }
     history_sum_free(sum);
-    return rc == 0 ? 0 : err_set(e, rc, "cannot sum up the history");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot sum up the history of runs");
 }
 
 /* ---- start and end ---- */

@@ -302,7 +302,7 @@ static int start_runs(struct node *n, struct err *e)
     int rc = runs_limits_start(n);
     rc = rc == 0 ? runs_core_new(&core, &r->core) : rc;
     if (rc != 0) {
-        return err_set(e, rc, "cannot create the queue");
+        return err_set(e, rc, "cannot create the queue of runs");
     }
     runs_core_set_learn(r->core, learn_model(n));
     runs_core_set_policy(r->core, (enum route_policy)n->settings.routing.policy);

@@ -125,7 +125,7 @@ static void begin_purge(struct purge *p)
     p->tombstone = base_alloc(scope_of(p), sizeof *p->tombstone, NULL);
     if (json_parse(row.value.p, row.value.n, NULL, &doc, &e) != 0 ||
         run_from_json(json_root(doc), p->tombstone, &e) != 0) {
-        log_error("the tombstone of run %s cannot be read: %s", p->key, err_text(&e));
+        log_error("the record that run %s was deleted cannot be read: %s", p->key, err_text(&e));
         end_purge(p);
         return;
     }

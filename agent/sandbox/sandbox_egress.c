@@ -17,11 +17,14 @@ int sandbox_egress_check(const struct sandbox_egress *g, struct err *e)
                        g->nets_len, SANDBOX_EGRESS_MAX);
     }
     if (!g->limited && g->nets_len != 0) {
-        return err_say(e, -EINVAL, "the sandbox has egress rules, but its egress filter is off");
+        return err_say(
+            e, -EINVAL,
+            "internal error: the sandbox has egress rules, but its egress filter is off");
     }
     for (size_t i = 0; i < g->nets_len; i++) {
         if (!egress_net_ok(&g->nets[i])) {
-            return err_say(e, -EINVAL, "destination %zu of the sandbox is out of range", i + 1);
+            return err_say(e, -EINVAL,
+                           "internal error: destination %zu of the sandbox is out of range", i + 1);
         }
     }
     return 0;

@@ -161,7 +161,9 @@ static int data_check(const struct sandbox_spec *s, struct err *e)
     if ((job.n != 0 && !str_is_name(job)) || s->mounts_len > NEEDS_MOUNTS_MAX ||
         str_of(s->devices).n > SANDBOX_DEVICES_MAX ||
         (files.n != 0 && !sandbox_spec_makes_layer(s) && needs_place_problem(files) != NULL)) {
-        return err_say(e, -EINVAL, "the sandbox's job, mounts, devices or files are out of range");
+        return err_say(
+            e, -EINVAL,
+            "internal error: the sandbox's job, mounts, devices or files are out of range");
     }
     for (size_t i = 0; i < s->mounts_len; i++) {
         if (!mount_ok(s, &s->mounts[i])) {
@@ -188,7 +190,7 @@ const char *sandbox_spec_named_payload(const struct sandbox_spec *s)
 static int links_check(const struct sandbox_spec *s, struct err *e)
 {
     if (s->secret_links_len > (s->secrets ? SANDBOX_SECRETS_MAX : 0)) {
-        return err_say(e, -EINVAL, "the sandbox has more links than secrets");
+        return err_say(e, -EINVAL, "internal error: the sandbox has more links than secrets");
     }
     for (size_t i = 0; i < s->secret_links_len; i++) {
         struct str path = str_of(s->secret_links[i]);
@@ -221,7 +223,7 @@ static int sockets_check(const struct sandbox_spec *s, struct err *e)
 int sandbox_spec_check(const struct sandbox_spec *s, struct err *e)
 {
     if (ulid_is_zero(s->run) || s->attempt < 1 || s->attempt > SANDBOX_ATTEMPT_MAX) {
-        return err_say(e, -EINVAL, "the sandbox's run or attempt is out of range");
+        return err_say(e, -EINVAL, "internal error: the sandbox's run or attempt is out of range");
     }
     if (s->argv_len < 1 || s->argv_len > SANDBOX_ARGS_MAX) {
         return err_say(e, -EINVAL, "no command, or more than %d arguments", SANDBOX_ARGS_MAX);
@@ -382,7 +384,7 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
     }
     add_links_and_ports(out, s);
     if (buf_error(out) == -ENOMEM) {
-        return err_set(e, -ENOMEM, "cannot encode the sandbox's spec");
+        return err_set(e, -ENOMEM, "cannot encode the sandbox's spec (the run's settings)");
     }
     if (buf_error(out) < 0 || out->len - before > SANDBOX_SPEC_MAX) {
         return err_say(e, -E2BIG, "arguments and environment take more than %d KiB",
@@ -557,7 +559,7 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
     struct sandbox_spec s = { 0 };
     cur_init(&c, p, n);
     if (n > SANDBOX_SPEC_MAX || cur_le32(&c) != SPEC_MAGIC || cur_le32(&c) != SPEC_VERSION) {
-        return err_say(e, -EINVAL, "the sandbox's spec has an unknown format");
+        return err_say(e, -EINVAL, "internal error: the sandbox's spec has an unknown format");
     }
     cur_copy(&c, s.run.b, sizeof(s.run.b));
     s.attempt = cur_le32(&c);
@@ -576,14 +578,14 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
     if (!cur_ok(&c) || (flags & ~(uint32_t)SPEC_KNOWN) != 0 || s.argv_len < 1 ||
         s.argv_len > SANDBOX_ARGS_MAX || s.env_len > SANDBOX_ENV_MAX || s.layers_len < 1 ||
         s.layers_len > SANDBOX_LAYERS_MAX) {
-        return err_say(e, -EINVAL, "the sandbox's spec is broken");
+        return err_say(e, -EINVAL, "internal error: the sandbox's spec is broken");
     }
     s.door = (enum sandbox_door)(flags % SPEC_GROWS / SPEC_DOOR);
     int rc = decode_body(&c, flags, &s);
     if (rc < 0) {
-        err_set(e, rc, "cannot decode the sandbox's spec");
+        err_set(e, rc, "cannot decode the sandbox's spec (the run's settings)");
     } else if (!cur_done(&c)) {
-        rc = err_say(e, -EINVAL, "the sandbox's spec is broken");
+        rc = err_say(e, -EINVAL, "internal error: the sandbox's spec is broken");
     } else {
         rc = sandbox_spec_check(&s, e);
     }

@@ -70,7 +70,7 @@ int sandbox_door_open(struct sandbox_job *job, struct err *e)
         return err_set(e, -errno, "cannot store the worker's socket");
     }
     const int rc = sys_send_fds(job->fd[SPAWN_FD_SOCK], &report, sizeof(report), fds, 2);
-    return rc < 0 ? err_set(e, rc, "cannot hand the worker's socket over") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot pass the worker's socket to the agent process") : 0;
 }
 
 void sandbox_door_serve(int dial_fd)

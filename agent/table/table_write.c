@@ -255,7 +255,7 @@ static int write_row(struct table *t, const struct table_type_info *i, unsigned 
     }
     struct table_row *r = s != NULL ? prepare_row(t, type, flags, key, value) : NULL;
     if (r == NULL) {
-        return err_set(e, -ENOMEM, "write %s '%.*s'", i->name, STR_ARG(key));
+        return err_set(e, -ENOMEM, "cannot write %s '%.*s'", i->name, STR_ARG(key));
     }
     r->clock = date_write(t, old);
     publish(t, s, r, old);
@@ -491,8 +491,10 @@ static int put_owned(struct table *t, unsigned type, struct str key, struct str 
     const struct table_type_info *i = table_type_info(type);
 
     if (i == NULL || i->ownership == TABLE_OF_CLUSTER) {
-        return err_say(e, -EINVAL,
-                       "row type %u of the shared table is not for rows of single nodes", type);
+        return err_say(
+            e, -EINVAL,
+            "internal error: row type %u of the shared table is not for rows of single nodes",
+            type);
     }
     struct table_staged *g = i->interval_ms != 0 ? staged_find(t, type, key) : NULL;
     if (g == NULL && i->yields) {
@@ -504,7 +506,7 @@ static int put_owned(struct table *t, unsigned type, struct str key, struct str 
         make_room(t, i, type, key, value);
         int rc = check_budget(t, i, type, key, value, own_row(t, i, type, key), e);
         rc = rc != 0 ? rc : staged_set(t, g, value);
-        return rc == -ENOMEM ? err_set(e, rc, "write %s '%.*s'", i->name, STR_ARG(key)) : rc;
+        return rc == -ENOMEM ? err_set(e, rc, "cannot write %s '%.*s'", i->name, STR_ARG(key)) : rc;
     }
     uint64_t before = t->own[table_kind_of(i)] != NULL ? t->own[table_kind_of(i)]->version : 0;
     int rc = write_row(t, i, type, key, value, 0, e);
@@ -535,7 +537,8 @@ int table_put(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type, 
     table_begin(t, now_ms, wall_ms);
     table_check_clock(t);
     if (i == NULL || i->ownership != TABLE_OF_CLUSTER) {
-        rc = err_say(e, -EINVAL, "row type %u of the shared table is not for cluster-wide rows",
+        rc = err_say(e, -EINVAL,
+                     "internal error: row type %u of the shared table is not for cluster-wide rows",
                      type);
     } else {
         rc = write_row(t, i, type, key, value, 0, e);

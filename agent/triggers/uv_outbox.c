@@ -28,8 +28,9 @@ static void on_change_written(void *arg, int status, const struct run *run, cons
 
     if (status != 0 && status != -ENOENT) {
         if (!x->warned) {
-            log_error("the outbox of run %s could not be written: %s; trying again",
-                      base_id_text(x->id, id), err_name(status));
+            log_error(
+                "the pending call-backs and job starts of run %s could not be written: %s; trying again",
+                base_id_text(x->id, id), err_name(status));
         }
         x->warned = true;
         scope_timer_start(scope_of(x), &x->again, AGAIN_MS, 0, change_write, x);

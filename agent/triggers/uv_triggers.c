@@ -190,7 +190,7 @@ int triggers_check(struct node *n, struct job *job, struct job_problems *problem
                  ? check_members_support_triggers(n, set, e)
                  : rc;
     } else {
-        rc = err_set(e, rc, "triggers");
+        rc = err_set(e, rc, "cannot start the triggers");
     }
     trigger_set_unref(set);
     mem_free(found);

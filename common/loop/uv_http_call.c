@@ -174,7 +174,7 @@ void http_call_deadline(struct http_call *call, uint64_t ms)
     if (ms == 0) {
         http_client_due_clear(call->client, &call->due);
     } else if (!http_client_due(call->client, &call->due, ms)) {
-        http_call_fail(call, -ENOMEM, "out of memory for a deadline");
+        http_call_fail(call, -ENOMEM, "out of memory for an HTTP request's timer");
     }
 }
 
@@ -283,7 +283,8 @@ void http_call_send(struct http_call *call)
         return;
     }
     if (c->closing) {
-        http_call_fail(call, -ECANCELED, "the client is being closed");
+        http_call_fail(call, -ECANCELED,
+                       "the request was cancelled because the HTTP client is being closed");
         return;
     }
     call->place = http_client_place(c, call);
@@ -418,7 +419,7 @@ static void file_next(struct http_call *call)
         http_call_fail(call, -EIO, "%s:%u: the file to send is shorter than its declared size",
                        call->host, call->port);
     } else if (rc != 0 && rc != -EAGAIN) {
-        http_call_fail(call, rc, "%s:%u: read the file that was to be sent: %s", call->host,
+        http_call_fail(call, rc, "%s:%u: cannot read the file that was to be sent: %s", call->host,
                        call->port, uv_strerror(rc));
     }
 }

@@ -222,7 +222,8 @@ void http_client_close(struct http_client *c, void (*on_closed)(void *arg), void
     c->closed_arg = arg;
     LIST_EACH_SAFE (it, &c->calls) {
         struct http_call *call = LIST_ITEM(it, struct http_call, all_link);
-        http_call_fail(call, -ECANCELED, "the client is being closed");
+        http_call_fail(call, -ECANCELED,
+                       "the request was cancelled because the HTTP client is being closed");
     }
     LIST_EACH_SAFE (it, &c->links) {
         http_link_break(LIST_ITEM(it, struct http_link, all_link));

@@ -436,7 +436,7 @@ int http_server_start(uv_loop_t *loop, int fd, const struct http_server_options 
     int rc = server_listen(s, fd);
     if (rc != 0) {
         http_server_close(s, 0, NULL, NULL);
-        return err_say(e, rc, "start HTTP server: %s", uv_strerror(rc));
+        return err_say(e, rc, "cannot start HTTP server: %s", uv_strerror(rc));
     }
     *ret = s;
     return 0;

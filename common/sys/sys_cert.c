@@ -78,7 +78,7 @@ static int bio_to_buf(BIO *out, int written, struct buf *dst, struct err *e)
     long n = out != NULL ? BIO_get_mem_data(out, &p) : 0;
     int rc = written == 1 && n > 0 ? buf_add(dst, p, (size_t)n) : -ENOMEM;
     (void)BIO_free(out);
-    return rc == 0 ? 0 : err_set(e, rc, "cannot write PEM");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot encode a certificate or key as PEM");
 }
 
 static int cert_write(X509 *cert, struct buf *dst, struct err *e)

@@ -122,7 +122,7 @@ int sys_child_output(const char *program, unsigned seconds, struct buf *out, str
     int rc = pid < 0 ? -errno : 0;
     (void)fd_close(ends[1]);
     if (rc != 0) {
-        return err_set(e, rc, "start '%s'", program);
+        return err_set(e, rc, "cannot start '%s'", program);
     }
     rc = read_to_end(from, sys_mono_ms() + seconds * UINT64_C(1000), out);
     if (rc != 0) {

@@ -58,7 +58,7 @@ int sys_read_file(int dirfd, const char *name, size_t max, struct buf *out, stru
     enum { CHUNK = 16 * 1024 };
     AUTO_FD int fd = open_file(dirfd, name, O_RDONLY, 0);
     if (fd < 0) {
-        return err_set(e, fd, "open '%s'", name);
+        return err_set(e, fd, "cannot open '%s'", name);
     }
     size_t total = 0;
     for (;;) {
@@ -68,7 +68,7 @@ int sys_read_file(int dirfd, const char *name, size_t max, struct buf *out, stru
         char piece[CHUNK];
         ssize_t got = sys_read(fd, piece, want);
         if (got < 0) {
-            return err_set(e, (int)got, "read '%s'", name);
+            return err_set(e, (int)got, "cannot read '%s'", name);
         }
         if (got == 0) {
             return 0;
@@ -79,7 +79,7 @@ int sys_read_file(int dirfd, const char *name, size_t max, struct buf *out, stru
         total += (size_t)got;
         int r = buf_add(out, piece, (size_t)got);
         if (r != 0) {
-            return err_set(e, r, "read '%s'", name);
+            return err_set(e, r, "cannot read '%s'", name);
         }
     }
 }
@@ -198,7 +198,7 @@ int sys_write_file_atomic(int dirfd, const char *name, const void *data, size_t 
     }
     if (r != 0) {
         (void)unlinkat(dir, temporary, 0);
-        return err_set(e, r, "write '%s'", name);
+        return err_set(e, r, "cannot write '%s'", name);
     }
     r = sys_fsync_dir(dir);
     return r != 0 ? err_set(e, r, "cannot flush the directory of '%s'", name) : 0;

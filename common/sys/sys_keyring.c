@@ -33,7 +33,7 @@ int sys_keyring_authority(struct keyring_authority *ret, struct err *e)
     (void)str_copy(ret->key, sizeof ret->key, buf_str(&key));
     return sys_cert_pin(buf_str(&cert), ret->pin, sizeof ret->pin)
                ? 0
-               : err_set(e, -ENOMEM, "cannot create an authority");
+               : err_set(e, -ENOMEM, "cannot create the cluster's certificate authority");
 }
 
 int sys_keyring_new(struct keyring *ret, struct err *e)
@@ -68,7 +68,7 @@ int sys_keyring_write(const char *data_dir, const struct keyring_file *f, struct
 
     (void)snprintf(path, sizeof path, "%s/db/keyring", data_dir);
     int rc = keyring_file_write(&text, f) != 0
-                 ? err_set(e, -ENOMEM, "write '%s'", path)
+                 ? err_set(e, -ENOMEM, "cannot write '%s'", path)
                  : sys_write_file_atomic(AT_FDCWD, path, text.data, text.len, 0600, e);
     if (rc == 0) {
         (void)snprintf(path, sizeof path, "%s/db/secrets.key", data_dir);

@@ -84,7 +84,7 @@ int sys_netlink_call(int fd, const struct buf *messages, struct err *e)
     bool acked = false;
     int rc = send_all(fd, messages);
     if (rc < 0) {
-        return err_set(e, rc, "netlink");
+        return err_set(e, rc, "cannot exchange network settings with the kernel (netlink)");
     }
     for (;;) {
         ssize_t n = recv(fd, answer, sizeof(answer), MSG_DONTWAIT);
@@ -102,7 +102,9 @@ int sys_netlink_call(int fd, const struct buf *messages, struct err *e)
     if (rc == 0 && !acked) {
         rc = -EPROTO;
     }
-    return rc == 0 ? 0 : err_set(e, rc, "netlink%s%s", text[0] != '\0' ? ": " : "", text);
+    return rc == 0 ? 0
+                   : err_set(e, rc, "a network request to the kernel failed: netlink%s%s",
+                             text[0] != '\0' ? ": " : "", text);
 }
 
 int sys_netlink_dump(int fd, const struct buf *message,

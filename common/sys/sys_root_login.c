@@ -30,7 +30,7 @@ int sys_root_login_read(const char *data_dir, struct sys_root_login *ret, struct
     (void)snprintf(path, sizeof path, PATH_FORMAT, data_dir);
     AUTO_FD int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0 || fstat(fd, &st) != 0) {
-        return err_set(e, -errno, "open '%s'", path);
+        return err_set(e, -errno, "cannot open '%s'", path);
     }
     if (st.st_uid != 0 || (st.st_mode & 077) != 0) {
         return err_say(e, -EPERM, "'%s' is open to others than root: restart the agent", path);
@@ -60,7 +60,7 @@ static int write_if_changed(const char *path, const struct settings *s,
         (void)buf_addf(&ca, "%s/", dir);
     }
     if (buf_adds(&ca, given) != 0) {
-        return err_set(e, buf_error(&ca), "write '%s'", path);
+        return err_set(e, buf_error(&ca), "cannot write '%s'", path);
     }
     if (strcmp(had->listen, s->http.listen) == 0 && strcmp(had->node, s->node.name) == 0 &&
         strcmp(had->user, s->node.user) == 0 && str_eqs(buf_str(&ca), had->ca)) {

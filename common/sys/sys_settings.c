@@ -41,7 +41,7 @@ static int files_add(struct files *f, const char *path, struct err *e)
 {
     char *copy = mem_strdup(path);
     if (copy == NULL) {
-        return err_set(e, -ENOMEM, "read '%s'", path);
+        return err_set(e, -ENOMEM, "cannot read '%s'", path);
     }
     buf_init(&f->texts[f->len], CONF_FILE_MAX);
     f->paths[f->len++] = copy;
@@ -102,7 +102,7 @@ static int list_entries(DIR *dir, const char *dir_path, struct files *f, struct 
         errno = 0;
         const struct dirent *entry = readdir(dir);
         if (entry == NULL) {
-            return errno == 0 ? 0 : err_set(e, -errno, "read '%s'", dir_path);
+            return errno == 0 ? 0 : err_set(e, -errno, "cannot read '%s'", dir_path);
         }
         if (entry->d_name[0] == '.' || !str_ends(str_of(entry->d_name), ".conf")) {
             continue;
@@ -144,7 +144,7 @@ static int list_conf_d(int root, const char *path, struct files *f, struct err *
     }
     DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
     if (dir == NULL) {
-        return err_set(e, fd < 0 ? fd : -errno, "open '%s'", dir_path);
+        return err_set(e, fd < 0 ? fd : -errno, "cannot open '%s'", dir_path);
     }
     (void)fd_take(&fd);
     int r = list_entries(dir, dir_path, f, e);
@@ -161,7 +161,7 @@ static int read_regular(int root, const char *path, struct buf *text, struct err
     struct stat st;
 
     if (fd < 0 || fstat(fd, &st) < 0) {
-        return err_set(e, fd < 0 ? fd : -errno, "open '%s'", path);
+        return err_set(e, fd < 0 ? fd : -errno, "cannot open '%s'", path);
     }
     if (!S_ISREG(st.st_mode)) {
         return err_say(e, -EINVAL, "'%s' is not a regular file", path);
@@ -170,13 +170,13 @@ static int read_regular(int root, const char *path, struct buf *text, struct err
         char piece[4096];
         ssize_t got = sys_read(fd, piece, sizeof piece);
         if (got <= 0) {
-            return got == 0 ? 0 : err_set(e, (int)got, "read '%s'", path);
+            return got == 0 ? 0 : err_set(e, (int)got, "cannot read '%s'", path);
         }
         int r = buf_add(text, piece, (size_t)got);
         if (r != 0) {
             return r == -ENOBUFS
                        ? err_say(e, -EFBIG, "'%s' is larger than %d bytes", path, CONF_FILE_MAX)
-                       : err_set(e, r, "read '%s'", path);
+                       : err_set(e, r, "cannot read '%s'", path);
         }
     }
 }
@@ -234,7 +234,7 @@ int sys_settings_load(const char *path, const char *const *overrides, size_t ove
 {
     AUTO_MEM struct settings *s = mem_alloc(sizeof *s);
     if (s == NULL) {
-        return err_set(e, -ENOMEM, "read '%s'", path != NULL ? path : "");
+        return err_set(e, -ENOMEM, "cannot read '%s'", path != NULL ? path : "");
     }
     int r = sys_settings_read(AT_FDCWD, path, overrides, overrides_len, s, e);
     if (r != 0) {
@@ -290,5 +290,5 @@ int sys_settings_db_dir(const struct settings *s, struct err *e)
         data >= 0 && fchmod(data, 0711) == 0 && (mkdirat(data, "db", 0700) == 0 || errno == EEXIST);
     return is_there && fchownat(data, "db", uid, gid, AT_SYMLINK_NOFOLLOW) == 0
                ? 0
-               : err_set(e, -errno, "make '%s/db'", s->node.data_dir);
+               : err_set(e, -errno, "cannot make '%s/db'", s->node.data_dir);
 }

@@ -273,7 +273,7 @@ static int make(const struct sys_sqlite_file *f, struct err *e)
         (void)unlink(log);
         r = sys_write_file_atomic(AT_FDCWD, f->name, bytes, (size_t)n, 0644, e);
     } else if (r == 0) {
-        r = err_set(e, -ENOMEM, "make %s", f->name);
+        r = err_set(e, -ENOMEM, "cannot make %s", f->name);
     }
     sqlite3_free(bytes);
     (void)sqlite3_close(c);

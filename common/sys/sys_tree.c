@@ -275,12 +275,12 @@ int sys_remove_tree(int dirfd, const char *name, struct err *e)
         return 0;
     }
     if (r < 0) {
-        return err_set(e, r, "remove '%s'", name);
+        return err_set(e, r, "cannot remove '%s'", name);
     }
     /* A path with slashes may cross mounts. A plain name must not be a mount point. */
     AUTO_FD int fd = open_to_empty(dirfd, name, strchr(name, '/') == NULL);
     if (fd < 0) {
-        return fd == -ENOENT ? 0 : err_set(e, fd, "remove '%s'", name);
+        return fd == -ENOENT ? 0 : err_set(e, fd, "cannot remove '%s'", name);
     }
     struct tree t = { .fd = -1 };
     r = tree_push(&t, fd, ".");
@@ -296,5 +296,5 @@ int sys_remove_tree(int dirfd, const char *name, struct err *e)
         level_close(&t.levels[--t.depth]);
     }
     mem_free(t.levels);
-    return r == 0 ? 0 : err_set(e, r, "remove '%s'", name);
+    return r == 0 ? 0 : err_set(e, r, "cannot remove '%s'", name);
 }

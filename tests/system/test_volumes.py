@@ -231,7 +231,7 @@ def test_what_a_job_writes_to_a_volume_is_not_its_disk(node):
 
 @pytest.mark.parametrize("name, why", [
     ("foreign", "it holds files of user 1234, which jobs could not change: add owner="),
-    ("sockets", "it holds the socket 'docker.sock'"), ("gone", "find '"),
+    ("sockets", "it holds the socket 'docker.sock'"), ("gone", "cannot find '"),
     ("inner", "it lies below the volume 'outer'"), ("etc", "'/etc' would show jobs '/etc'")])
 def test_a_volume_that_cannot_be_given_is_out(node, name, why):
     await_log(node, f"volume '{name}' is unavailable: {why}")

@@ -418,8 +418,9 @@ CASE(a_name_whose_edits_would_be_lost_is_left_out)
                                    "- {name: all, containerEdits: {mounts: [" MOUNT("/m") "]}}\n");
     assert_string_equal(names(), "x,0");
     assert_int_equal(problems()->count, 2);
-    problem_says(0, "a.yaml", "'y' is left out: it stands for 'x', but has other 'env'");
-    problem_says(1, "a.yaml", "'all' is left out: it stands for 'x', but has other 'mounts'");
+    problem_says(0, "a.yaml", "'y' is left out: it stands for 'x', but differs in the field 'env'");
+    problem_says(1, "a.yaml",
+                 "'all' is left out: it stands for 'x', but differs in the field 'mounts'");
 }
 
 /* ---- several files ---- */

@@ -165,7 +165,7 @@ TEST_IN_PLACE(files_are_read_whole_or_not)
     assert_int_equal(sys_read_file(p->fd, "big", 39999, &b, &e), -EFBIG);
     assert_string_equal(err_text(&e), "'big' is larger than 39999 bytes");
     assert_int_equal(sys_read_file(p->fd, "none", 1, &b, &e), -ENOENT);
-    assert_string_equal(err_text(&e), "open 'none': No such file or directory");
+    assert_string_equal(err_text(&e), "cannot open 'none': No such file or directory");
     AUTO_BUF struct buf little = BUF_INIT(10);
     assert_int_equal(sys_read_file(p->fd, "big", 40000, &little, &e), -ENOBUFS);
     buf_reset(&b);

@@ -52,7 +52,7 @@ static void work_read(void *job)
     struct reading *r = job;
     r->fd = runs_results_open(&r->dirs, r->id, r->attempt, r->bytes);
     if (r->fd < 0) {
-        r->rc = err_set(&r->why, r->fd, "cannot open them");
+        r->rc = err_set(&r->why, r->fd, "cannot open the run's result files");
     } else if (r->wanted == WANTED_LIST) {
         r->rc = list_write(r);
     } else if (r->wanted == WANTED_FILE) {

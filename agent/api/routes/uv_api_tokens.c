@@ -177,7 +177,7 @@ int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e)
 {
     a->file_tokens = tokens;
     if (tokens != NULL && tokens_gather(a, &a->tokens) != 0) {
-        return err_set(e, -ENOMEM, "cannot gather the tokens");
+        return err_set(e, -ENOMEM, "cannot load the API's tokens");
     }
     a->node->tokens = a->tokens;
     a->node->tenant_check = api_tenant_check_job;

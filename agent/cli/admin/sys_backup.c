@@ -87,7 +87,7 @@ int cli_backup_put(struct backup *b, const void *p, size_t n, struct err *e)
     digest_ctx_update(b->hash, p, n);
     b->bytes += n;
     int rc = sys_write_full(b->out, p, n);
-    return rc == 0 ? 0 : err_set(e, rc, "write '%s'", b->file);
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write '%s'", b->file);
 }
 
 int cli_backup_put_padding(struct backup *b, uint64_t size, struct err *e)
@@ -193,7 +193,7 @@ static int put_database(struct backup *b, const char *path, const char *name, st
     sqlite3 *to = NULL;
     AUTO_FD int fd = make_file(1, b->copy, O_RDWR);
     if (fd < 0) {
-        return err_set(e, fd, "make '%s'", b->copy);
+        return err_set(e, fd, "cannot make '%s'", b->copy);
     }
     int rc = sqlite3_open_v2(path, &from, SQLITE_OPEN_READWRITE | SQLITE_OPEN_NOMUTEX, NULL);
     rc = rc == SQLITE_OK
@@ -226,10 +226,10 @@ static int put_one(struct backup *b, int dirfd, const char *dir, const char *bas
         return 0;
     }
     if ((size_t)snprintf(name, sizeof(name), "%s/%s", dir, base) >= sizeof(name)) {
-        return err_set(e, -ENAMETOOLONG, "read '%s'", base);
+        return err_set(e, -ENAMETOOLONG, "cannot read '%s'", base);
     }
     if (fstatat(dirfd, base, &st, AT_SYMLINK_NOFOLLOW) != 0) {
-        return errno == ENOENT ? 0 : err_set(e, -errno, "read '%s'", name);
+        return errno == ENOENT ? 0 : err_set(e, -errno, "cannot read '%s'", name);
     }
     if (S_ISDIR(st.st_mode)) {
         return put_tree(b, dirfd, name, depth, e);
@@ -241,7 +241,7 @@ static int put_one(struct backup *b, int dirfd, const char *dir, const char *bas
     }
     AUTO_FD int fd = openat(dirfd, base, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
     if (fd < 0) {
-        return errno == ENOENT ? 0 : err_set(e, -errno, "read '%s'", name);
+        return errno == ENOENT ? 0 : err_set(e, -errno, "cannot read '%s'", name);
     }
     b->own_key = b->own_key || strcmp(name, "db/secrets.key") == 0;
     return put_file(b, name, fd, e);
@@ -258,7 +258,7 @@ static int put_tree(struct backup *b, int dirfd, const char *name, unsigned dept
     DIR *dir = fd >= 0 && depth < BACKUP_DEPTH ? fdopendir(fd) : NULL;
     if (dir == NULL) {
         (void)fd_close(fd);
-        return fd == -ENOENT ? 0 : err_set(e, fd < 0 ? fd : -ELOOP, "read '%s'", name);
+        return fd == -ENOENT ? 0 : err_set(e, fd < 0 ? fd : -ELOOP, "cannot read '%s'", name);
     }
     int rc = 0;
     for (struct dirent *d = NULL; rc == 0 && (d = readdir(dir)) != NULL;) {
@@ -324,7 +324,7 @@ static int put_runs(struct backup *b, int data, const char *name,
     DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
     if (dir == NULL) {
         (void)fd_close(fd);
-        return fd == -ENOENT ? 0 : err_set(e, fd < 0 ? fd : -ENOMEM, "read '%s'", name);
+        return fd == -ENOENT ? 0 : err_set(e, fd < 0 ? fd : -ENOMEM, "cannot read '%s'", name);
     }
     int rc = 0;
     for (struct dirent *d = NULL; rc == 0 && (d = readdir(dir)) != NULL;) {
@@ -344,7 +344,7 @@ static int put_keys(struct backup *b, struct err *e)
             continue;
         }
         AUTO_FD int fd = open(path, O_RDONLY | O_CLOEXEC);
-        rc = fd < 0 ? err_set(e, -errno, "open '%s'", path) : put_file(b, name, fd, e);
+        rc = fd < 0 ? err_set(e, -errno, "cannot open '%s'", path) : put_file(b, name, fd, e);
     }
     return rc;
 }
@@ -355,7 +355,7 @@ static int put_node(struct backup *b, const struct cli_args *a, struct err *e)
     const char *data = b->settings.node.data_dir;
     AUTO_FD int dir = open(data, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (dir < 0) {
-        return err_set(e, -errno, "open '%s' (node.data_dir)", data);
+        return err_set(e, -errno, "cannot open '%s' (node.data_dir)", data);
     }
     (void)snprintf(text, sizeof(text), "node %s\nagent %s\n", b->settings.node.name,
                    version_number);
@@ -389,7 +389,7 @@ static int write_all(struct backup *b, struct cli_ctx *ctx, struct err *e)
     digest_ctx_final(b->hash, &d);
     rc = cli_backup_put_entry(b, BACKUP_LAST, str_of(digest_hex(&d, text)), e);
     rc = rc == 0 ? cli_backup_put(b, end, sizeof(end), e) : rc;
-    return rc == 0 && fsync(b->out) != 0 ? err_set(e, -errno, "write '%s'", b->file) : rc;
+    return rc == 0 && fsync(b->out) != 0 ? err_set(e, -errno, "cannot write '%s'", b->file) : rc;
 }
 
 static int backup(struct backup *b, struct cli_ctx *ctx, struct err *e)
@@ -412,13 +412,13 @@ static int backup(struct backup *b, struct cli_ctx *ctx, struct err *e)
     clean_on_signals();
     b->out = make_file(0, b->file, O_WRONLY);
     if (b->out < 0) {
-        return err_set(e, b->out, "make '%s'", b->file);
+        return err_set(e, b->out, "cannot make '%s'", b->file);
     }
     rc = write_all(b, ctx, e);
     /* Give the finished archive its name. link(), unlike rename(), never replaces an existing file.
      */
     if (rc == 0 && link(b->file, to) != 0) {
-        rc = err_set(e, -errno, "name it '%s'", to);
+        rc = err_set(e, -errno, "cannot give the finished backup its name '%s'", to);
     }
     (void)unlink(b->file);
     made[0] = NULL;

@@ -288,7 +288,9 @@ int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *sum
 {
     struct saving s = { .ctx = ctx, .file = file };
     size_t counts[BACKUP_KINDS] = { 0 };
-    int rc = digest_ctx_new(DIGEST_SHA256, &s.hash) == 0 ? 0 : err_set(e, -ENOMEM, "begin");
+    int rc = digest_ctx_new(DIGEST_SHA256, &s.hash) == 0
+                 ? 0
+                 : err_set(e, -ENOMEM, "cannot begin the backup");
 
     map_init(&s.blobs, BLOBS_MAX, sys_random_u64(), sys_random_u64());
     /* Save the kinds of records in reverse, jobs first: whatever a saved job needs existed before

@@ -68,7 +68,7 @@ static int ca_lock(struct ca *ca, struct err *e)
         return err_set(e, -errno, "cannot open '%s' ('agent ca init' makes an authority)",
                        ca->path);
     }
-    return flock(ca->dir, LOCK_EX) == 0 ? 0 : err_set(e, -errno, "lock '%s'", ca->path);
+    return flock(ca->dir, LOCK_EX) == 0 ? 0 : err_set(e, -errno, "cannot lock '%s'", ca->path);
 }
 
 static int ca_open(struct ca *ca, struct err *e)
@@ -192,7 +192,7 @@ static int issued_write(const struct ca *ca, const char *out_dir, const struct s
     int rc = sys_mkdirs(AT_FDCWD, out_dir, 0700, e);
     AUTO_FD int dir = rc == 0 ? open(out_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC) : -1;
     if (rc != 0 || dir < 0) {
-        return rc != 0 ? rc : err_set(e, -errno, "open '%s'", out_dir);
+        return rc != 0 ? rc : err_set(e, -errno, "cannot open '%s'", out_dir);
     }
     (void)snprintf(file, sizeof(file), "%s.key", name);
     rc = sys_write_file_atomic(dir, file, key->data, key->len, 0600, e);
@@ -370,7 +370,7 @@ static int rotate_finish(struct ca *ca, struct err *e)
     rc = rc == 0 ? list_write(ca, e) : rc;
     rc = rc == 0 ? crl_write(ca, e) : rc;
     if (rc == 0 && unlinkat(ca->dir, "old.key", 0) != 0) {
-        rc = err_set(e, -errno, "remove '%s/old.key'", ca->path);
+        rc = err_set(e, -errno, "cannot remove '%s/old.key'", ca->path);
     }
     if (rc == 0) {
         (void)buf_addf(&ca->ctx->out,

@@ -43,7 +43,7 @@ int cli_keyring_read(const struct settings *s, struct keyring_file *ret, struct 
 
     (void)snprintf(path, sizeof path, "%s/db/keyring", s->node.data_dir);
     if (access(path, F_OK) != 0) {
-        return err_set(e, -errno, "open '%s'", path);
+        return err_set(e, -errno, "cannot open '%s'", path);
     }
     memcpy(job.data_dir, s->node.data_dir, sizeof job.data_dir);
     const int rc = sys_child_call(s->node.user, read_as_user, &job, &text, e);

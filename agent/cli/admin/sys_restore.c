@@ -35,7 +35,7 @@ static int get(struct restore *r, void *p, size_t n, struct err *e)
 {
     ssize_t got = sys_read_full(r->in, p, n);
     if (got != (ssize_t)n) {
-        return got < 0 ? err_set(e, (int)got, "read '%s'", r->file)
+        return got < 0 ? err_set(e, (int)got, "cannot read '%s'", r->file)
                        : err_say(e, -EBADMSG, "'%s' is cut short", r->file);
     }
     return 0;
@@ -61,7 +61,7 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
         bool made = mkdirat(dir, path, 0700) == 0;
         if ((!made && errno != EEXIST) ||
             (made && fchownat(dir, path, r->uid, r->gid, AT_SYMLINK_NOFOLLOW) != 0)) {
-            return err_set(e, -errno, "make '%s'", path);
+            return err_set(e, -errno, "cannot make '%s'", path);
         }
         *p = '/';
     }
@@ -72,7 +72,7 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
         return 0;
     }
     if (fd < 0 || (!key && fchown(fd, r->uid, r->gid) != 0)) {
-        int rc = err_set(e, -errno, "make '%s'", base);
+        int rc = err_set(e, -errno, "cannot make '%s'", base);
         (void)fd_close(fd);
         return rc;
     }
@@ -93,7 +93,7 @@ static int take(struct restore *r, const struct backup_entry *entry, struct err 
         if (rc == 0) {
             digest_ctx_update(r->hash, r->buf, whole);
             int w = fd >= 0 ? sys_write_full(fd, r->buf, n) : 0;
-            rc = w == 0 ? 0 : err_set(e, w, "write '%s'", entry->name);
+            rc = w == 0 ? 0 : err_set(e, w, "cannot write '%s'", entry->name);
         }
         left -= n;
     }
@@ -101,7 +101,7 @@ static int take(struct restore *r, const struct backup_entry *entry, struct err 
      * together, in unpack(). */
     bool key = strncmp(entry->name, "keys/", 5) == 0;
     if (rc == 0 && key && fd >= 0 && fsync(fd) != 0) {
-        rc = err_set(e, -errno, "write '%s'", entry->name);
+        rc = err_set(e, -errno, "cannot write '%s'", entry->name);
     }
     r->entries++;
     r->keys_seen += key ? 1 : 0;
@@ -136,7 +136,7 @@ static int pass(struct restore *r, struct err *e)
     char block[BACKUP_BLOCK];
     struct backup_entry entry = { .size = 0 };
     if (lseek(r->in, 0, SEEK_SET) < 0) {
-        return err_set(e, -errno, "read '%s'", r->file);
+        return err_set(e, -errno, "cannot read '%s'", r->file);
     }
     digest_ctx_reset(r->hash);
     r->entries = r->keys_seen = 0;
@@ -204,7 +204,7 @@ static int place_free(const char *data, bool *ret_disk, struct err *e)
         return 0;
     }
     if (!*ret_disk && errno != ENOTEMPTY && errno != EEXIST) {
-        return err_set(e, -errno, "use '%s'", data);
+        return err_set(e, -errno, "cannot use '%s' as the directory to restore into", data);
     }
     AUTO_FD int dir = sys_open_dir(AT_FDCWD, data, false);
     pid_t holder = dir >= 0 ? sys_lock_holder(dir, "lock") : 0;
@@ -238,15 +238,15 @@ static int unpack(struct restore *r, struct err *e)
     int rc = place_free(data, &disk, e);
     (void)snprintf(part, sizeof(part), "%s%s", data, disk ? "/restore" : ".restore");
     if (rc == 0 && mkdir(part, 0711) != 0) {
-        return err_set(e, -errno, "make '%s'", part);
+        return err_set(e, -errno, "cannot make '%s'", part);
     }
     r->dir = rc == 0 ? sys_open_dir(AT_FDCWD, part, false) : -1;
     rc = rc == 0 ? pass(r, e) : rc;
     if (rc == 0 && syncfs(r->dir) != 0) {
-        rc = err_set(e, -errno, "write '%s'", part);
+        rc = err_set(e, -errno, "cannot write '%s'", part);
     }
     if (rc == 0 && (disk ? move_up(r->dir, data) : rename(part, data)) != 0) {
-        rc = err_set(e, -errno, "name it '%s'", data);
+        rc = err_set(e, -errno, "cannot move the restored data to '%s'", data);
     }
     if ((rc != 0 || disk) && r->dir >= 0) {
         (void)sys_remove_tree(AT_FDCWD, part, NULL);
@@ -258,10 +258,10 @@ static int unpack(struct restore *r, struct err *e)
 static int verify(struct restore *r, struct err *e)
 {
     if (digest_ctx_new(DIGEST_SHA256, &r->hash) != 0) {
-        return err_set(e, -ENOMEM, "read '%s'", r->file);
+        return err_set(e, -ENOMEM, "cannot read '%s'", r->file);
     }
     r->in = open(r->file, O_RDONLY | O_CLOEXEC);
-    return r->in >= 0 ? pass(r, e) : err_set(e, -errno, "open '%s'", r->file);
+    return r->in >= 0 ? pass(r, e) : err_set(e, -errno, "cannot open '%s'", r->file);
 }
 
 static int load_settings(struct restore *r, const struct cli_args *a, struct err *e)

@@ -82,7 +82,7 @@ static int append(const char *file, const struct token *t, struct err *e)
     bool made = access(file, F_OK) != 0;
     AUTO_FD int fd = open(file, O_RDWR | O_APPEND | O_CREAT | O_CLOEXEC, 0640);
     if (fd < 0 || fstat(fd, &st) != 0) {
-        return err_set(e, -errno, "open '%s'", file);
+        return err_set(e, -errno, "cannot open '%s'", file);
     }
     if (made && geteuid() == 0 && sys_user_find("agent", &uid, &gid, NULL) == 0 &&
         fchown(fd, (uid_t)-1, gid) != 0) {
@@ -93,7 +93,7 @@ static int append(const char *file, const struct token *t, struct err *e)
     }
     token_line_write(&line, t);
     int rc = sys_write_full(fd, line.data, line.len);
-    return rc == 0 ? 0 : err_set(e, rc, "write '%s'", file);
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write '%s'", file);
 }
 
 static void print(struct cli_ctx *ctx, const char *text, const struct token *t)

@@ -153,7 +153,9 @@ static int next_lines(struct batch *b, struct buf *body, struct err *e)
             write_words(a, line, body);
         }
     }
-    return buf_error(body) == 0 ? 0 : err_set(e, buf_error(body), "the lines");
+    return buf_error(body) == 0
+               ? 0
+               : err_set(e, buf_error(body), "cannot build the lines of the batch");
 }
 
 /* Builds the request body for --count: {"count": 100, "payload_base64": …}. */
@@ -168,7 +170,7 @@ static int one_line(struct batch *b, struct buf *body, struct err *e)
     int rc = write_number(&w, a, "count", "count", e);
     rc = rc == 0 ? cli_read_payload(a, "", &payload, e) : rc;
     if (rc == 0 && base64_encode(&coded, payload.data, payload.len) != 0) {
-        rc = err_set(e, buf_error(&coded), "the payload");
+        rc = err_set(e, buf_error(&coded), "cannot encode the payload");
     }
     if (coded.len != 0) {
         json_kv_str(&w, "payload_base64", buf_str(&coded));

@@ -95,7 +95,8 @@ static int show_stream(struct showing s, const struct json *run, const char *str
         char *bytes = NULL;
         size_t n = 0;
         rc = base64_decode(coded, &bytes, &n);
-        rc = rc == 0 ? show(&s, (struct str){ bytes, n }, e) : err_set(e, rc, "a run's result");
+        rc = rc == 0 ? show(&s, (struct str){ bytes, n }, e)
+                     : err_set(e, rc, "cannot decode a run's result");
         mem_free(bytes);
     } else {
         rc = show(&s, member(run, stream, ""), e);

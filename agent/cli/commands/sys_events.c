@@ -96,7 +96,9 @@ static int line_came(struct reader *r, struct str line, struct err *e)
 static int data_came(void *arg, struct str data, struct err *e)
 {
     struct reader *r = arg;
-    int rc = buf_addstr(&r->line, data) != 0 ? err_set(e, -EMSGSIZE, "an event") : 0;
+    int rc = buf_addstr(&r->line, data) != 0
+                 ? err_set(e, -EMSGSIZE, "cannot read an event from the node")
+                 : 0;
     const char *end;
 
     while (rc == 0 && r->line.len != 0 && (end = memchr(r->line.data, '\n', r->line.len)) != NULL) {

@@ -24,7 +24,7 @@ static int open_dir(const char *context, int *ret_fd, struct err *e)
     int rc = cli_config_path(&path, "/.", context, e);
     rc = rc == 0 ? sys_mkdirs(AT_FDCWD, buf_cstr(&path), 0700, e) : rc;
     *ret_fd = rc == 0 ? sys_open_dir(AT_FDCWD, buf_cstr(&path), false) : -1;
-    return rc == 0 && *ret_fd < 0 ? err_set(e, *ret_fd, "open '%s'", buf_cstr(&path)) : rc;
+    return rc == 0 && *ret_fd < 0 ? err_set(e, *ret_fd, "cannot open '%s'", buf_cstr(&path)) : rc;
 }
 
 /* Makes the named context (saved login) the one that later commands use. With "", they use none. */
@@ -206,7 +206,8 @@ static int list_names(struct buf *names, struct err *e)
     int rc = cli_config_path(&path, "/contexts", NULL, e);
     DIR *dir = rc == 0 ? opendir(buf_cstr(&path)) : NULL;
     if (dir == NULL) {
-        return rc != 0 || errno == ENOENT ? rc : err_set(e, -errno, "open '%s'", buf_cstr(&path));
+        return rc != 0 || errno == ENOENT ? rc
+                                          : err_set(e, -errno, "cannot open '%s'", buf_cstr(&path));
     }
     while ((entry = readdir(dir)) != NULL) { /* NOLINT(concurrency-mt-unsafe) */
         char name[CLI_CONTEXT_CAP] = "";
@@ -295,7 +296,7 @@ static int forget(struct cli_ctx *ctx, const char *name, struct err *e)
     buf_reset(&path);
     rc = rc == 0 ? cli_config_path(&path, "/contexts/.", NULL, e) : rc;
     dir = rc == 0 ? sys_open_dir(AT_FDCWD, buf_cstr(&path), false) : -1;
-    rc = rc == 0 && dir < 0 ? err_set(e, dir, "open '%s'", buf_cstr(&path)) : rc;
+    rc = rc == 0 && dir < 0 ? err_set(e, dir, "cannot open '%s'", buf_cstr(&path)) : rc;
     rc = rc == 0 ? sys_remove_tree(dir, name, e) : rc;
     if (rc == 0) {
         (void)buf_addf(&ctx->out, "context/%s removed\n", name);

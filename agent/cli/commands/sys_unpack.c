@@ -61,7 +61,7 @@ static int root_open(struct unpacking *u, struct err *e)
         }
         u->root = open(u->dir, O_PATH | O_DIRECTORY | O_CLOEXEC);
     }
-    return u->root >= 0 ? 0 : err_set(e, -errno, "open '%s'", u->dir);
+    return u->root >= 0 ? 0 : err_set(e, -errno, "cannot open '%s'", u->dir);
 }
 
 static int entry_begin(struct unpacking *u, const struct image_tar_entry *x, struct err *e)

@@ -415,10 +415,10 @@ int cli_catch_signals(struct err *e)
     const sigset_t set = get_stop_signals();
 
     if (sigprocmask(SIG_BLOCK, &set, NULL) != 0 || signal(SIGPIPE, SIG_IGN) == SIG_ERR) {
-        return err_set(e, -errno, "cannot block signals");
+        return err_set(e, -errno, "cannot watch for Ctrl-C while waiting");
     }
     const int fd = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
-    return fd >= 0 ? fd : err_set(e, -errno, "signalfd");
+    return fd >= 0 ? fd : err_set(e, -errno, "cannot watch for Ctrl-C while waiting");
 }
 
 void cli_unblock_signals(void)

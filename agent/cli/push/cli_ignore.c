@@ -357,7 +357,7 @@ int cli_ignore_add(struct cli_ignore *ig, size_t dir_len, struct str file, struc
         return err_say(e, -E2BIG, "the patterns have over %d bytes", CLI_IGNORE_BYTES_MAX);
     }
     const bool ok = buf_error(&ig->patterns) == 0 && buf_error(&ig->rules) == 0;
-    return ok ? 0 : err_set(e, -ENOMEM, "cannot read the patterns");
+    return ok ? 0 : err_set(e, -ENOMEM, "cannot read the patterns of the ignore file");
 }
 
 void cli_ignore_leave(struct cli_ignore *ig, size_t dir_len)

@@ -198,7 +198,7 @@ int cli_archive_open(const char *path, struct cli_archive **ret, struct err *e)
     AUTO_ARCHIVE struct cli_archive *a = mem_zalloc(sizeof(*a));
     struct stat st;
     if (a == NULL) {
-        return err_set(e, -ENOMEM, "open '%s'", path);
+        return err_set(e, -ENOMEM, "cannot open '%s'", path);
     }
     map_init(&a->members, MEMBERS_MAX, sys_random_u64(), sys_random_u64());
     a->fd = -1;
@@ -207,7 +207,7 @@ int cli_archive_open(const char *path, struct cli_archive **ret, struct err *e)
         return rc;
     }
     if (fstat(a->fd, &st) != 0) {
-        return err_set(e, -errno, "open '%s'", path);
+        return err_set(e, -errno, "cannot open '%s'", path);
     }
     /* A character device such as /dev/null counts as a stream, unless it is a terminal. */
     bool stream =
@@ -230,10 +230,10 @@ static int dir_member(const struct cli_archive *a, const char *name, struct cli_
     struct stat st;
     AUTO_FD int fd = sys_open_beneath(a->fd, name, O_RDONLY | O_NONBLOCK, 0, 0);
     if (fd < 0 || fstat(fd, &st) != 0) {
-        return err_set(e, fd < 0 ? fd : -errno, "cannot open '%s' of the layout", name);
+        return err_set(e, fd < 0 ? fd : -errno, "cannot open '%s' of the OCI layout", name);
     }
     if (!S_ISREG(st.st_mode)) {
-        return err_say(e, -EINVAL, "'%s' of the layout is not a file", name);
+        return err_say(e, -EINVAL, "'%s' of the OCI layout is not a file", name);
     }
     *ret = (struct cli_member){ .fd = fd_take(&fd), .size = (uint64_t)st.st_size };
     return 0;

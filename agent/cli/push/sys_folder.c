@@ -103,7 +103,7 @@ static int scan_subdir(struct scan *s, int dir, const char *name, bool only_if_f
     int rc = 0;
 
     if (fd < 0 && !(only_if_filled && errno == EACCES)) {
-        return err_set(e, -errno, "open '%s'", s->filter.path + s->filter.top_len);
+        return err_set(e, -errno, "cannot open '%s'", s->filter.path + s->filter.top_len);
     }
     if (s->depth == DEPTH_MAX) {
         return err_say(e, -E2BIG, "directories are nested more than %d deep", DEPTH_MAX);
@@ -199,7 +199,7 @@ static int scan_dir(struct scan *s, int dir, size_t dir_len, struct cli_verdict 
     AUTO_MEM const char **sorted = n >= 0 ? mem_calloc((size_t)n + 1, sizeof *sorted) : NULL;
 
     if (sorted == NULL) {
-        return err_set(e, n < 0 ? (int)n : -ENOMEM, "list './%.*s'",
+        return err_set(e, n < 0 ? (int)n : -ENOMEM, "cannot list './%.*s'",
                        (int)(dir_len - s->filter.top_len), s->filter.path + s->filter.top_len);
     }
     for (size_t i = 0, at = 0; i < (size_t)n; i++) {

@@ -104,7 +104,7 @@ static int entry_begin(struct reader *r, const struct cli_entry *x, struct err *
                        : str_ends(path, ".py") ? python_mtime(r->fd, &head.mtime_s)
                                                : 0;
         if (rc != 0) {
-            return err_set(e, rc, "read '%s'", path.p);
+            return err_set(e, rc, "cannot read '%s'", path.p);
         }
     }
     (void)buf_addstr(&name, r->layer.at);
@@ -114,7 +114,9 @@ static int entry_begin(struct reader *r, const struct cli_entry *x, struct err *
     if (name.len != 0) { /* no header for the image's root: it keeps the base's mode */
         ustar_head(&head, &r->due);
     }
-    return buf_error(&name) == 0 ? 0 : err_set(e, buf_error(&name), "pack '%s'", path.p);
+    return buf_error(&name) == 0
+               ? 0
+               : err_set(e, buf_error(&name), "cannot pack '%s' for the push", path.p);
 }
 
 /* Finishes the current entry, and queues the next entry's header or the end of the tar file. */
@@ -150,7 +152,7 @@ static ssize_t content_read(struct reader *r, void *p, size_t n, struct err *e)
     const ssize_t got = sys_read(r->fd, p, r->left < n ? (size_t)r->left : n);
 
     if (got <= 0) {
-        return got == 0 ? changed(path, e) : err_set(e, (int)got, "read '%s'", path.p);
+        return got == 0 ? changed(path, e) : err_set(e, (int)got, "cannot read '%s'", path.p);
     }
     r->left -= (uint64_t)got;
     return got;

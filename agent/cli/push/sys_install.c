@@ -80,7 +80,7 @@ static int submit_run(const struct step_args *x, const struct image_ref *image,
     const int rc =
         cli_call(x->to->ctx, "POST", buf_cstr(&target), buf_str(&document), &run, NULL, e);
     if (rc == 0 && str_copy(id, ULID_TEXT_CAP, json_slice(json_root(run), "id")) != 0) {
-        return err_say(e, -EPROTO, "the node's answer has no run");
+        return err_say(e, -EPROTO, "the node's answer does not name the install run");
     }
     return rc;
 }
@@ -168,7 +168,8 @@ static int push_result(struct cli_upload *to, const char *id, struct image_blob 
     int status = 0;
 
     if (file < 0 || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
-        return file < 0 ? file : err_set(e, -ENOMEM, "cannot hash the layer");
+        return file < 0 ? file
+                        : err_set(e, -ENOMEM, "cannot hash the layer of installed dependencies");
     }
     cli_target(&target, "/v1/runs/", str_of(id), "/files.tar");
     const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
@@ -223,7 +224,7 @@ static int name_result(const struct step_args *x, const struct json *base, struc
         (void)buf_addstr(&all, json_slice(v, "manifest"));
     }
     if (buf_error(&all) != 0 || digest_of(DIGEST_SHA256, all.data, all.len, &key) != 0) {
-        return err_set(e, -ENOMEM, "cannot hash the inputs");
+        return err_set(e, -ENOMEM, "cannot hash the inputs of the install step");
     }
     (void)snprintf(ref->tag, sizeof ref->tag, "%s" IMAGE_INSTALL_TAG "%.*s", x->tag_prefix,
                    IMAGE_INSTALL_TAG_DIGITS, digest_hex(&key, text));

@@ -416,7 +416,7 @@ static int push_saved_one(struct push *p, const struct image_saved *image, struc
     struct image_descriptor config;
     AUTO_MEM struct image_descriptor *layers = mem_calloc(image->layers.n + 1, sizeof(*layers));
     if (layers == NULL) {
-        return err_set(e, -ENOMEM, "push");
+        return err_set(e, -ENOMEM, "cannot push the image");
     }
     int rc = measure(p, image->config, false, &config, e);
     for (size_t i = 0; i < image->layers.n && rc == 0; i++) {

@@ -43,7 +43,7 @@ static int gunzip(struct unzip *u, struct err *e)
 {
     z_stream z = { .next_in = u->in, .avail_in = (uInt)u->len };
     if (inflateInit2(&z, 15 + 16) != Z_OK) {
-        return err_set(e, -ENOMEM, "gunzip");
+        return err_set(e, -ENOMEM, "cannot decompress the gzip archive");
     }
     int rc = 0;
     bool inside = true; /* within a gzip member, not between two */
@@ -83,7 +83,7 @@ static int unzstd(struct unzip *u, struct err *e)
 {
     ZSTD_DCtx *z = ZSTD_createDCtx();
     if (z == NULL) {
-        return err_set(e, -ENOMEM, "unzstd");
+        return err_set(e, -ENOMEM, "cannot decompress the zstd archive");
     }
     (void)ZSTD_DCtx_setParameter(z, ZSTD_d_windowLogMax, WINDOW_LOG_MAX);
     int rc = 0;

@@ -126,7 +126,7 @@ static int take(struct str s, char **ret, struct err *e)
         return err_say(e, -EINVAL, "its user, password or token is too long or contains NUL");
     }
     *ret = mem_strndup(s.n > 0 ? s.p : "", s.n);
-    return *ret == NULL ? err_set(e, -ENOMEM, "cannot read a login") : 0;
+    return *ret == NULL ? err_set(e, -ENOMEM, "cannot read a login for a registry") : 0;
 }
 
 /* Copies a user and a password into *l. By Docker's convention, the user name "<token>" means that

@@ -343,10 +343,10 @@ int image_token_parse(struct str text, char dst[IMAGE_SECRET_MAX], struct err *e
         (void)json_str(json_get(json_root(doc), names[i]), &token);
     }
     if (token.n == 0) {
-        return err_say(e, -EINVAL, "the answer holds no token");
+        return err_say(e, -EINVAL, "the registry's answer holds no token");
     }
     if (!plain_text(token) || str_copy(dst, IMAGE_SECRET_MAX, token) < 0) {
-        return err_say(e, -EINVAL, "the token cannot be used");
+        return err_say(e, -EINVAL, "the registry's token cannot be used");
     }
     return 0;
 }

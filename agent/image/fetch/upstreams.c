@@ -43,7 +43,7 @@ static int take_upstream(struct str text, struct image_upstream *u, struct err *
                        STR_ARG(str_slice(prefix, 0, 80)));
     }
     int r = str_copy(u->prefix, sizeof(u->prefix), all ? STR("") : prefix);
-    return r < 0 ? err_set(e, r, "an upstream's name")
+    return r < 0 ? err_set(e, r, "cannot store an upstream's name")
                  : take_mirrors(str_slice(text, (size_t)equals + 1, text.n), u, e);
 }
 

@@ -715,7 +715,7 @@ int image_fetcher_new(struct loop *l, struct image_store *store, struct http_cli
     uint64_t key[2];
     struct image_fetcher *f = scope_open(scope_of(store), sizeof(*f), fetcher_release);
     if (f == NULL) {
-        return err_set(e, -ENOMEM, "cannot start fetching");
+        return err_set(e, -ENOMEM, "cannot start fetching images");
     }
     opt = opt != NULL ? opt : &none;
     f->store = store;

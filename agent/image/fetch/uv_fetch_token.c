@@ -95,11 +95,12 @@ static int take(struct image_token *t, struct err *e)
 {
     char token[IMAGE_SECRET_MAX];
     int r = buf_error(&t->answer);
-    r = r < 0 ? err_set(e, r, "cannot read a token")
+    r = r < 0 ? err_set(e, r, "cannot read a token from the registry")
               : image_token_parse(buf_str(&t->answer), token, e);
     char *copy = r < 0 ? NULL : mem_strdup(token);
     if (copy == NULL) {
-        return r == 0 || r == -ENOMEM ? err_set(e, -ENOMEM, "cannot read a token") : -EACCES;
+        return r == 0 || r == -ENOMEM ? err_set(e, -ENOMEM, "cannot read a token from the registry")
+                                      : -EACCES;
     }
     mem_free(t->origin->token);
     t->origin->token = copy;
@@ -144,7 +145,7 @@ static int token_send(struct image_token *t, struct err *e)
     t->call = http_call_new(t->fetcher->client, &to, post ? "POST" : "GET", t->place.path,
                             ANSWER_MAX, &ev);
     if (t->call == NULL) {
-        return err_set(e, -ENOMEM, "cannot ask for a token");
+        return err_set(e, -ENOMEM, "cannot ask for a token from the registry");
     }
     if (post) {
         http_call_header(t->call, "Content-Type", "application/x-www-form-urlencoded");
@@ -164,7 +165,7 @@ int image_token_start(struct image_fetcher *f, struct image_origin *o, const str
 {
     struct image_token *t = mem_zalloc(sizeof(*t));
     if (t == NULL) {
-        return err_set(e, -ENOMEM, "cannot ask for a token");
+        return err_set(e, -ENOMEM, "cannot ask for a token from the registry");
     }
     t->fetcher = f;
     t->origin = o;
@@ -177,7 +178,7 @@ int image_token_start(struct image_fetcher *f, struct image_origin *o, const str
         r = image_url_parse(str_of(c->realm), &t->place, e);
         image_token_form(&t->form, c, o->repository, o->identity);
         r = r == 0 && buf_error(&t->form) < 0
-                ? err_set(e, buf_error(&t->form), "cannot ask for a token")
+                ? err_set(e, buf_error(&t->form), "cannot ask for a token from the registry")
                 : r;
     } else {
         r = image_token_url(c, o->repository, o->user, &t->place, e);

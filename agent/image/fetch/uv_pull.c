@@ -430,7 +430,7 @@ int image_puller_new(struct loop *l, struct image_store *store,
     const struct image_fetcher_options fetcher = { .fetches_max = PULLS_MAX };
     struct image_puller *p = scope_open(scope_of(store), sizeof(*p), puller_release);
     if (p == NULL) {
-        return err_set(e, -ENOMEM, "cannot start pulling");
+        return err_set(e, -ENOMEM, "cannot start pulling images");
     }
     list_init(&p->jobs);
     int r = setup_read(&p->setup, opt, e);

@@ -75,7 +75,7 @@ static int emit(struct inflater *f, const void *p, size_t n, struct err *e)
     }
     digest_ctx_update(f->digest, p, n);
     int r = sys_write_full(f->out_fd, p, n);
-    return r < 0 ? err_set(e, r, "cannot write the layer's stream") : 0;
+    return r < 0 ? err_set(e, r, "cannot pass on the decompressed image layer") : 0;
 }
 
 static int copy_plain(struct inflater *f, struct err *e)

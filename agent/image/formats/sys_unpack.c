@@ -165,7 +165,7 @@ static int make_or_replace(struct unpack *u, const char *base, struct err *e)
         }
     }
     if (r < 0) {
-        return err_set(e, r, "make '%s'", u->path);
+        return err_set(e, r, "cannot make '%s' of the layer", u->path);
     }
     /* If this directory replaces a whiteout (a marker that deletes the path in lower layers), mark
      * it as opaque. Otherwise the deleted directory's content would show through. */
@@ -336,7 +336,7 @@ static int unpack_hardlink(struct unpack *u, const char *base, struct err *e)
             return 0;
         }
     }
-    return err_set(e, -errno, "hard link '%s' to '%s'", u->path, target);
+    return err_set(e, -errno, "cannot make the layer's hard link '%s' to '%s'", u->path, target);
 }
 
 /* ---- whiteouts: entries named ".wh.NAME", which delete NAME from lower layers ---- */
@@ -367,7 +367,9 @@ static int whiteout(struct unpack *u, struct str parent, const char *base, struc
     }
     struct stat st;
     if (errno != EEXIST || fstatat(u->tree.parent, name, &st, AT_SYMLINK_NOFOLLOW) < 0) {
-        return err_set(e, -errno, "cannot create the whiteout '%s'", u->path);
+        return err_set(e, -errno,
+                       "cannot create the whiteout '%s' (a layer's mark for a deleted file)",
+                       u->path);
     }
     if (!S_ISDIR(st.st_mode)) {
         return 0; /* this layer's own file of that name already hides the lower one */
@@ -402,7 +404,7 @@ static int check_path(struct unpack *u, struct err *e)
         return err_say(e, -EINVAL, "'%.*s' is outside of the layer", STR_ARG(u->entry->path));
     }
     if (r < 0) {
-        return err_set(e, r, "an entry's name");
+        return err_set(e, r, "cannot use an entry's name in the layer");
     }
     if (depth > u->tree.limits->depth_max) {
         return err_say(e, -E2BIG, "a path with %u components; at most %u are allowed", depth,
@@ -469,12 +471,12 @@ static int unpack_data(struct unpack *u, struct str data, struct err *e)
     }
     /* Seeking over a gap leaves a hole in a sparse file. */
     if (u->entry->at != u->file_at && lseek(u->file, (off_t)u->entry->at, SEEK_SET) < 0) {
-        return err_set(e, -errno, "write '%s'", u->path);
+        return err_set(e, -errno, "cannot write '%s' of the layer", u->path);
     }
     u->file_at = u->entry->at + data.n;
     int r = sys_write_full(u->file, data.p, data.n);
     if (r < 0) {
-        return err_set(e, r, "write '%s'", u->path);
+        return err_set(e, r, "cannot write '%s' of the layer", u->path);
     }
     INSIST(data.n <= u->file_left);
     u->file_left -= data.n;
@@ -509,7 +511,7 @@ static int unpack_all(struct unpack *u, int in_fd, struct image_tar *tar, char *
     for (;;) {
         ssize_t n = sys_read(in_fd, bytes, READ_SIZE);
         if (n < 0) {
-            return err_set(e, (int)n, "cannot read the layer's stream");
+            return err_set(e, (int)n, "cannot read the decompressed image layer");
         }
         if (n == 0) {
             return image_tar_finish(tar, e);

@@ -58,7 +58,7 @@ int image_mend_layer(int root_dirfd, uint64_t *ret_mended, struct err *e)
     *ret_mended = 0;
     FTS *tree = fchdir(root_dirfd) < 0 ? NULL : fts_open(tops, FTS_PHYSICAL, NULL);
     if (tree == NULL) {
-        return err_set(e, -errno, "cannot enter the layer");
+        return err_set(e, -errno, "cannot enter the layer's directory");
     }
     errno = 0;
     for (const FTSENT *at; rc >= 0 && (at = fts_read(tree)) != NULL; errno = 0) {

@@ -152,7 +152,7 @@ static int walk_mkdir(struct walk *w, int dir, const char *part, bool whiteout, 
         return err_set(e, -errno, "cannot replace the whiteout of '%s'", part);
     }
     if (mkdirat(dir, part, 0755) < 0) {
-        return err_set(e, -errno, "cannot create directory '%s' for an entry", part);
+        return err_set(e, -errno, "cannot create directory '%s' for an entry of the layer", part);
     }
     if (timed) {
         restore_mtime(dir, st.st_mtim);
@@ -182,7 +182,7 @@ static int walk_component(struct walk *w, const char *part, struct err *e)
     }
     int r = missing || whiteout ? walk_mkdir(w, dir, part, whiteout, e) : 0;
     if (r == 0 && walk_push(w, part) < 0) {
-        r = err_set(e, -ENAMETOOLONG, "cannot create the directories of an entry");
+        r = err_set(e, -ENAMETOOLONG, "cannot create the directories of an entry of the layer");
     }
     if (r == 0 && whiteout) {
         r = image_tree_add_opaque(w->tree, str_of(w->done), e);

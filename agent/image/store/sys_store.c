@@ -42,7 +42,7 @@ static int open_database(struct image_store *s, struct err *e)
     char path[4096];
     int n = snprintf(path, sizeof(path), "%s/db", s->opt.data_dir);
     if (n < 0 || n >= (int)sizeof(path)) {
-        return err_set(e, -ENAMETOOLONG, "the data directory");
+        return err_set(e, -ENAMETOOLONG, "cannot open the image store in the data directory");
     }
     int r = sys_mkdirs(AT_FDCWD, path, 0700, e);
     return r < 0 ? r : image_db_open(&s->db, path, e);

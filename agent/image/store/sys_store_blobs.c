@@ -38,7 +38,7 @@ int image_blobs_init(struct image_store *s, struct err *e)
     /* Without O_NOFOLLOW, because root may have made the directory a symbolic link. */
     s->blobs = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (s->blobs < 0) {
-        return err_set(e, -errno, "open '%s'", path);
+        return err_set(e, -errno, "cannot open '%s'", path);
     }
     /* Discard the uploads that an earlier agent process left unfinished. */
     r = sys_remove_tree(s->blobs, "uploads", e);
@@ -50,7 +50,7 @@ int image_blobs_init(struct image_store *s, struct err *e)
         return r;
     }
     s->uploads = sys_open_dir(s->blobs, "uploads", false);
-    return s->uploads < 0 ? err_set(e, s->uploads, "open '%s/uploads'", path) : 0;
+    return s->uploads < 0 ? err_set(e, s->uploads, "cannot open '%s/uploads'", path) : 0;
 }
 
 int image_upload_create(struct image_store *s, char ret_name[IMAGE_UPLOAD_NAME_CAP], int *ret_fd,
@@ -156,7 +156,7 @@ int image_upload_commit(struct image_store *s, const char *name, int fd, const s
     blob_name(d, dir, path);
     digest_format(d, text);
     if (fsync(fd) < 0) {
-        return err_set(e, -errno, "cannot sync a blob");
+        return err_set(e, -errno, "cannot sync a blob of an image to disk");
     }
     int r = blob_dir(s, dir, &dirfd, e);
     if (r < 0) {
@@ -167,7 +167,7 @@ int image_upload_commit(struct image_store *s, const char *name, int fd, const s
     pthread_mutex_lock(&s->lock);
     bool named = renameat(s->uploads, name, s->blobs, path) == 0;
     if (!named) {
-        r = err_set(e, -errno, "cannot rename a blob into place");
+        r = err_set(e, -errno, "cannot rename a blob into place in the image store");
     }
     if (r == 0) {
         r = sys_fsync_dir(dirfd);
@@ -199,7 +199,7 @@ int image_blob_write(struct image_store *s, const struct digest *d, const void *
     }
     r = sys_write_full(fd, p, n);
     if (r < 0) {
-        err_set(e, r, "cannot write a blob");
+        err_set(e, r, "cannot write a blob of an image to disk");
     } else {
         r = image_upload_commit(s, name, fd, d, n, NULL, e);
     }
@@ -402,7 +402,7 @@ static int count_kept_bytes(struct image_store *s, const char *prefix, uint64_t 
 {
     if (!s->has_is_kept && sqlite3_create_function(s->db.handle, "is_kept", 1, SQLITE_UTF8, s,
                                                    answer_is_kept, NULL, NULL) != SQLITE_OK) {
-        return err_set(e, -ENOMEM, "measure the image store");
+        return err_set(e, -ENOMEM, "cannot measure the image store");
     }
     s->has_is_kept = true;
     sqlite3_stmt AUTO_QUERY *q = image_db_query(

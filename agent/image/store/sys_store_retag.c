@@ -57,7 +57,9 @@ static int retag(struct image_store *s, const struct image_tag_change *c, bool *
     int64_t repo = image_db_repo(&s->db, c->ref.repository, false, NULL);
 
     if (repo < 0) {
-        return repo == -ENOENT ? 0 : err_set(e, (int)repo, "find '%s'", c->ref.repository);
+        return repo == -ENOENT
+                   ? 0
+                   : err_set(e, (int)repo, "cannot look up the repository '%s'", c->ref.repository);
     }
     if (c->ref.digest.algo != DIGEST_NONE && deleted_since(s, repo, c)) {
         return 0;

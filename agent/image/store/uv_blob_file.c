@@ -89,7 +89,7 @@ void image_blob_file_write(void *file)
     if (f->rc == 0 && f->chunk.len > 0) {
         f->rc = sys_pwrite_full(f->fd, f->chunk.data, f->chunk.len, f->size);
         if (f->rc < 0) {
-            err_set(&f->error, f->rc, "cannot write a blob");
+            err_set(&f->error, f->rc, "cannot write a blob of an image to disk");
             return;
         }
         digest_ctx_update(f->hash, f->chunk.data, f->chunk.len);

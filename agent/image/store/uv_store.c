@@ -49,7 +49,7 @@ static void op_work(void *job)
     struct store_op *op = job;
     op->run(op);
     if (op->status < 0 && op->error.code == 0) {
-        err_set(&op->error, op->status, "image store");
+        err_set(&op->error, op->status, "an operation of the image store failed");
     }
 }
 

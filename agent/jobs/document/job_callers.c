@@ -108,7 +108,7 @@ int job_callers_check(const struct job *j, struct str text, struct err *e)
     int rc = job_json_parse(text, &doc, NULL);
 
     if (rc != 0 || json_root(doc)->type != JSON_OBJECT) {
-        return rc == -ENOMEM ? err_set(e, rc, "the options of a run") : 0;
+        return rc == -ENOMEM ? err_set(e, rc, "cannot read the options of a run") : 0;
     }
     JSON_EACH (v, json_root(doc)) {
         struct str unused;

@@ -22,7 +22,7 @@ static int set_command(struct job *j, const struct job_debug_args *d, struct err
         job_parse_command(&p, d->command);
     }
     if (p.r != 0 || (j->command.n == 0 && job_list_add(&j->command, str_of(d->shell)) != 0)) {
-        return err_set(e, -ENOMEM, "the command");
+        return err_set(e, -ENOMEM, "cannot build the command");
     }
     return job_problems_say(&problems, e);
 }

@@ -397,7 +397,8 @@ static int check_length(const struct job *j, struct err *e)
         return err_say(e, -E2BIG, "the job document has over %d bytes with its defaults filled in",
                        JOB_TEXT_MAX / 2);
     }
-    return buf_error(&text) == 0 ? 0 : err_set(e, buf_error(&text), "job document");
+    return buf_error(&text) == 0 ? 0
+                                 : err_set(e, buf_error(&text), "cannot process the job document");
 }
 
 static int parse_tree(struct job_parse *p, const struct json *root, struct err *e)
@@ -414,7 +415,7 @@ static int parse_tree(struct job_parse *p, const struct json *root, struct err *
         check_whole(p);
     }
     if (p->r != 0) {
-        return err_set(e, p->r, "job document");
+        return err_set(e, p->r, "cannot process the job document");
     }
     int r = job_problems_say(p->problems, e);
     return r != 0 || p->stored ? r : check_length(p->j, e);
@@ -495,7 +496,7 @@ int job_parse(struct str text, enum job_mode mode, struct str name, const struct
     }
     struct job *j = base != NULL ? job_dup(base) : mem_zalloc(sizeof *j);
     if (j == NULL) {
-        return err_set(e, -ENOMEM, "job document");
+        return err_set(e, -ENOMEM, "cannot process the job document");
     }
     if (base == NULL) {
         defaults(j, &settings->sandbox);
@@ -533,7 +534,7 @@ int job_parse_stored(struct str text, struct job **ret_job, struct err *e)
     bool named = json_str(json_get(json_root(doc), "name"), &name);
     struct job *j = mem_zalloc(sizeof *j);
     if (j == NULL) {
-        return err_set(e, -ENOMEM, "job document");
+        return err_set(e, -ENOMEM, "cannot process the job document");
     }
     struct job_parse p = {
         .stored = true,

@@ -386,7 +386,7 @@ int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db 
     struct job_db *db = mem_zalloc(sizeof *db);
 
     if (db == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the store");
+        return err_set(e, -ENOMEM, "cannot open the store of runs");
     }
     db->sql = (struct sys_sqlite){
         .name = "store", .sql = statements, .st = db->st, .len = JOB_ST_COUNT_

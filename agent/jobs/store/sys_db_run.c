@@ -41,7 +41,9 @@ static int head_get(struct job_db *db, const struct ulid *id, struct head *ret)
     if (r != 0) {
         return r;
     }
-    return !found ? -ENOENT : bad ? err_say(&db->sql.error, -EBADMSG, "store: a run's row") : 0;
+    return !found ? -ENOENT
+           : bad  ? err_say(&db->sql.error, -EBADMSG, "store: a run's row is invalid")
+                  : 0;
 }
 
 /* Estimates the disk space of an ended run; 0 for any other run. The formula may change, because

@@ -546,13 +546,13 @@ static int lane_init(struct job_store *s, struct store_lane *l, bool writes, str
     r = uv_mutex_init(&l->mutex);
     if (r != 0) {
         l->db = job_db_close(l->db);
-        return err_set(e, r, "cannot open the store");
+        return err_set(e, r, "cannot open the store of runs");
     }
     r = uv_cond_init(&l->cond);
     if (r != 0) {
         uv_mutex_destroy(&l->mutex);
         l->db = job_db_close(l->db);
-        return err_set(e, r, "cannot open the store");
+        return err_set(e, r, "cannot open the store of runs");
     }
     return 0;
 }
@@ -582,7 +582,7 @@ static int lane_start(struct store_lane *l, struct err *e)
 
     if (r != 0) {
         l->joined = true;
-        return err_set(e, r, "cannot start the store");
+        return err_set(e, r, "cannot start the store of runs");
     }
     loop_hold(o);
     r = uv_thread_create(&l->thread, lane_main, l);
@@ -600,7 +600,7 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
     struct job_store *s = mem_zalloc(sizeof *s);
 
     if (s == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the store");
+        return err_set(e, -ENOMEM, "cannot open the store of runs");
     }
     s->cfg = *cfg;
     atomic_init(&s->min_free_bytes, cfg->min_free_bytes);
@@ -610,7 +610,7 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
     map_init(&s->lazy_of, s->max_pending, sys_random_u64(), sys_random_u64());
     loop_defer_init(&s->fail_defer, failed_run);
     s->dirfd = sys_open_dir(AT_FDCWD, cfg->dir, false);
-    int r = s->dirfd < 0 ? err_set(e, s->dirfd, "open '%s'", cfg->dir) : 0;
+    int r = s->dirfd < 0 ? err_set(e, s->dirfd, "cannot open '%s'", cfg->dir) : 0;
     r = r != 0 ? r : lane_init(s, &s->lanes[STORE_WRITER], true, e);
     r = r != 0 ? r : lane_init(s, &s->lanes[STORE_READER], false, e);
     r = r != 0 ? r : job_store_bodies_open(cfg->dir, &s->bodies, e);

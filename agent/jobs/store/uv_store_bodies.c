@@ -311,7 +311,7 @@ int job_store_bodies_open(const char *dir, struct job_bodies **ret, struct err *
     struct job_bodies *b = mem_zalloc(sizeof *b);
 
     if (b == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the store");
+        return err_set(e, -ENOMEM, "cannot open the store of runs");
     }
     const int r = job_db_open(dir, false, 0, &b->db, e);
     if (r != 0) {

@@ -62,7 +62,7 @@ static void finish_probe(struct job_store *s, struct store_request *q)
     if (q->status == 0 && h->failure.code != -EBADMSG) {
         h->failure.code = 0;
     } else if (h->failure.code == 0 && q->status != -ENOBUFS && q->status != -ECANCELED) {
-        (void)err_set(&h->failure, q->status, "write %s", h->path);
+        (void)err_set(&h->failure, q->status, "cannot write %s", h->path);
     }
 }
 

@@ -269,7 +269,8 @@ void runs_serve_permits(struct node *n, struct query *q, struct str from, struct
 
     if (rc != 0) {
         query_refuse(q, rc == -EINVAL ? ANSWER_BAD_JSON : ANSWER_INTERNAL,
-                     "the report of permits cannot be taken: %s", err_name(rc));
+                     "another node's report of its use of limits cannot be applied: %s",
+                     err_name(rc));
     } else {
         query_text(q);
     }
@@ -424,7 +425,8 @@ void runs_lease_tick(struct node *n)
                         dropped);
     }
     if (dropped != 0 && base_may_warn(n)) {
-        log_warn("rates can be exceeded: this node remembers %d starts already", LEASE_STARTS_MAX);
+        log_warn("rate limits can be exceeded: this node remembers %d starts already",
+                 LEASE_STARTS_MAX);
     }
     if (fitness_is_cut_off(n)) {
         stop_limited_attempts(n);

@@ -110,7 +110,7 @@ static void on_starts_read(void *arg, int status, const struct job_start *v, siz
     struct lease_job job;
 
     if (status != 0) {
-        log_error("rates count only new starts, as the earlier ones could not be read: %s",
+        log_error("rate limits count only new starts, as the earlier ones could not be read: %s",
                   err_name(status));
     }
     for (size_t i = 0; i < len; i++) {

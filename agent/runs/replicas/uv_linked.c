@@ -173,7 +173,8 @@ static void on_output_linked(void *arg)
                                    x->job->temporary);
     }
     if (rc != 0) {
-        query_refuse(x->query, ANSWER_CONFLICT, "the output cannot be linked: %s", err_name(rc));
+        query_refuse(x->query, ANSWER_CONFLICT,
+                     "the run's output cannot be hard-linked for its replica: %s", err_name(rc));
     } else {
         executor_say(x->query, PEER_SAYS_KEPT);
     }

@@ -206,11 +206,14 @@ void runs_serve_replicate(struct node *n, struct query *q, struct str from, stru
     int rc = peer_replica_parse((struct str){ job->body, body.n }, PEER_REPLICA_BATCH_MAX,
                                 &job->copies, &e);
     if (rc == 0 && (rc = rows_make(job)) != 0) {
-        (void)err_set(&e, rc, "a record's output");
+        (void)err_set(&e, rc, "cannot keep the output of a run that another node replicated");
     }
     if (rc != 0 || job->copies.n == 0) {
-        query_refuse(q, ANSWER_BAD_JSON, "%s",
-                     rc != 0 ? err_text(&e) : "the replication request has no valid records");
+        query_refuse(
+            q, ANSWER_BAD_JSON, "%s",
+            rc != 0
+                ? err_text(&e)
+                : "another node sent invalid data: the replication request has no valid records");
         return;
     }
     runs_note_owner_contact(n, cluster_id_of(from));

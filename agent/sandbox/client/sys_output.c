@@ -133,14 +133,15 @@ int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, 
     uint8_t bytes[SANDBOX_RECORD_SIZE];
     ssize_t n = body_pread(part_of(o, SANDBOX_PART_EXIT), bytes, sizeof(bytes), 0);
     if (n < 0) {
-        return err_set(e, (int)n, "cannot read the run's file 'exit'");
+        return err_set(e, (int)n,
+                       "cannot tell how the run ended: cannot read the run's file 'exit'");
     }
     /* A record begins with its magic number. A zero is left over from a recycled directory. */
     if (n == 0 || bytes[0] == 0) {
-        return err_set(e, -ENOENT, "the run's file 'exit' is empty");
+        return err_set(e, -ENOENT, "cannot tell how the run ended: the run's file 'exit' is empty");
     }
     int rc = sandbox_record_decode(bytes, (size_t)n, ret);
-    return rc < 0 ? err_set(e, rc, "the run's exit record") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot decode the run's exit record") : 0;
 }
 
 bool sandbox_output_note(struct sandbox_output *o, enum sandbox_note_kind kind,
@@ -386,7 +387,7 @@ int sandbox_output_seek(struct sandbox_output *o, enum sandbox_stream s, int64_t
     int64_t wall;
     uint64_t offset;
     if (!body_exists(&o->parts[SANDBOX_PART_INDEX])) {
-        return err_set(e, -ENOENT, "cannot open the run's index");
+        return err_set(e, -ENOENT, "cannot open the index of the run's log");
     }
     for (uint64_t i = 0; i < n && index_read(o, i, &got, &wall, &offset); i++) {
         if (got == s && wall >= wall_us) {

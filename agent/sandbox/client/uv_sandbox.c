@@ -242,7 +242,7 @@ static void report_inventory(struct sandbox_client *c, int fd)
         return;
     }
     if (sandbox_inventory_read(fd, &doc, &e) < 0) {
-        log_warn("ignoring the node's unreadable inventory: %s", e.text);
+        log_warn("ignoring the node's unreadable inventory of volumes and devices: %s", e.text);
         return;
     }
     c->events->inventory(c->arg, doc);
@@ -381,7 +381,7 @@ int sandbox_client_start(struct loop *l, int fd, const struct sandbox_client_eve
     struct sandbox_client *c = mem_zalloc(sizeof(*c));
     if (c == NULL) {
         fd_close(fd);
-        return err_set(e, -ENOMEM, "cannot start the launcher's client");
+        return err_set(e, -ENOMEM, "cannot connect to the launcher, the process that starts runs");
     }
     int rc = fd_set_nonblock(fd, 1);
     if (rc == 0) {
@@ -391,7 +391,7 @@ int sandbox_client_start(struct loop *l, int fd, const struct sandbox_client_eve
     if (rc < 0) {
         fd_close(fd);
         mem_free(c);
-        return err_set(e, rc, "cannot watch the launcher's socket");
+        return err_set(e, rc, "cannot connect to the launcher, the process that starts runs");
     }
     c->fd = fd;
     c->events = events;
@@ -430,12 +430,12 @@ static int seal_spec(const struct sandbox_spec *spec, int *ret, struct err *e)
     }
     AUTO_FD int fd = memfd_create("spec", MFD_CLOEXEC | MFD_ALLOW_SEALING);
     if (fd < 0) {
-        return err_set(e, -errno, "cannot create a memory file");
+        return err_set(e, -errno, "cannot pass a run to its sandbox: cannot create a memory file");
     }
     rc = sys_write_full(fd, blob.data, blob.len);
     if (rc < 0 ||
         fcntl(fd, F_ADD_SEALS, F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE) < 0) {
-        return err_set(e, rc < 0 ? rc : -errno, "cannot seal the sandbox's spec");
+        return err_set(e, rc < 0 ? rc : -errno, "cannot pass the run's settings to its sandbox");
     }
     *ret = fd_take(&fd);
     return 0;
@@ -447,11 +447,11 @@ static int seal_secrets(struct str secrets, int *ret, struct err *e)
 {
     AUTO_FD int fd = memfd_create("secrets", MFD_CLOEXEC | MFD_ALLOW_SEALING);
     if (fd < 0) {
-        return err_set(e, -errno, "cannot create a memory file");
+        return err_set(e, -errno, "cannot pass a run to its sandbox: cannot create a memory file");
     }
     int rc = sys_write_full(fd, secrets.p, secrets.n);
     if (rc < 0 || fcntl(fd, F_ADD_SEALS, F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW) < 0) {
-        return err_set(e, rc < 0 ? rc : -errno, "cannot seal the run's secrets");
+        return err_set(e, rc < 0 ? rc : -errno, "cannot pass the run's secrets to its sandbox");
     }
     *ret = fd_take(&fd);
     return 0;
@@ -475,12 +475,14 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
     }
     AUTO_FD int payload_fd = payload != NULL ? body_open(payload) : -1;
     if (payload != NULL && payload_fd < 0) {
-        return err_set(e, payload_fd, "cannot create a memory file for the payload");
+        return err_set(e, payload_fd, "cannot pass the run's payload to its sandbox");
     }
     const int fds[FDS] = { fd, payload != NULL ? payload_fd : secrets_fd,
                            payload != NULL ? secrets_fd : -1 };
     rc = client_send_fds(c, &m, fds);
-    return rc < 0 ? err_set(e, rc, "cannot send a request to the launcher") : 0;
+    return rc < 0 ? err_set(e, rc,
+                            "cannot send a request to the launcher, the process that starts runs")
+                  : 0;
 }
 
 static int client_ask_run(struct sandbox_client *c, enum sandbox_msg_type type, struct ulid run,

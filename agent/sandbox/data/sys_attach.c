@@ -167,7 +167,7 @@ static int attach_mount(const struct attach *a, const struct attachments_part *p
 
     if (rc == 0 &&
         (rc = sandbox_mount_place(p->fd, sandbox_attachments_flags(p), map, place)) < 0) {
-        err_set(e, rc, "mount");
+        err_set(e, rc, "cannot mount it in the sandbox");
     }
     if (rc == 0 && p->gives_top) {
         (void)sandbox_walk_give_empty(p->fd, a->uid, a->gid);
@@ -240,7 +240,7 @@ int sandbox_attachments_attach(const struct sandbox_job *job, struct err *e)
     }
     (void)umask(mask);
     if (rc == 0 && o->has_dev && (rc = sandbox_mount_add("/dev", MOUNT_ATTR_RDONLY)) < 0) {
-        err_set(e, rc, "cannot make /dev read-only");
+        err_set(e, rc, "cannot make /dev read-only in the sandbox");
     }
     return rc;
 }

@@ -311,7 +311,8 @@ static int host_main(void *arg)
 
     if (sandbox_keyed_setns(v->job->fd[SPAWN_FD_HOST_MOUNTS], CLONE_NEWNS) < 0 ||
         fchdir(v->job->fd[SPAWN_FD_HOST_ROOT]) < 0 || sandbox_keyed_chroot(".") < 0) {
-        rc = err_set(v->e, -errno, "cannot enter the host's mounts");
+        rc = err_set(v->e, -errno,
+                     "cannot enter the host's mounts to open the run's volumes and devices");
     }
     for (size_t i = 0; rc == 0 && i < o->len; i++) {
         if (o->parts[i].source != NULL && o->parts[i].kind != PART_LINK) {

@@ -73,7 +73,8 @@ int sandbox_disk_format(int file, const struct ext4_shape *shape, uint32_t owner
     for (uint32_t i = 0; rc == 0 && sandbox_ext4_block(&v, i, block, &at); i++) {
         rc = sys_pwrite_full(file, block, sizeof(block), at);
     }
-    return rc < 0 ? err_set(e, rc, "cannot write an empty file system") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot write an empty file system for a run's disk or cache")
+                  : 0;
 }
 
 static int unnamed_file(int dir, struct err *e)
@@ -97,7 +98,9 @@ static int unnamed_file(int dir, struct err *e)
 static int nodes_open(struct err *e)
 {
     int fd = sandbox_mount_detached("tmpfs", MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC);
-    return fd < 0 ? err_set(e, fd, "cannot mount a tmpfs for loop devices") : fd;
+    return fd < 0
+               ? err_set(e, fd, "cannot mount a tmpfs for loop devices for a run's disk or cache")
+               : fd;
 }
 
 static int node_open(int nodes, mode_t type, dev_t device, int access)
@@ -112,7 +115,7 @@ static int node_open(int nodes, mode_t type, dev_t device, int access)
 static int control_open(int nodes, struct err *e)
 {
     int fd = node_open(nodes, S_IFCHR, makedev(MISC_MAJOR, LOOP_CONTROL_MINOR), O_RDWR);
-    return fd < 0 ? err_set(e, fd, "open /dev/loop-control") : fd;
+    return fd < 0 ? err_set(e, fd, "cannot open /dev/loop-control for a run's disk or cache") : fd;
 }
 
 /* Opens a loop device by name. Its minor number comes from sysfs, because with the module's
@@ -153,17 +156,19 @@ static int loop_take(int nodes, int file, struct err *e)
         char name[24];
         const int number = ioctl(control, LOOP_CTL_GET_FREE);
         if (number < 0) {
-            return err_set(e, -errno, "cannot find a free loop device");
+            return err_set(e, -errno, "cannot find a free loop device for a run's disk or cache");
         }
         snprintf(name, sizeof(name), "loop%d", number);
         AUTO_FD int loop = loop_open(nodes, sys_dir, name, O_RDWR);
         rc = loop < 0 ? loop : ioctl(loop, LOOP_CONFIGURE, &config) < 0 ? -errno : 0;
         if (rc == 0) {
             const int held = openat(nodes, device_name, O_RDONLY | O_CLOEXEC);
-            return held < 0 ? err_set(e, -errno, "cannot hold a loop device") : held;
+            return held < 0
+                       ? err_set(e, -errno, "cannot hold a loop device for a run's disk or cache")
+                       : held;
         }
     }
-    return err_set(e, rc, "cannot set up a loop device");
+    return err_set(e, rc, "cannot set up a loop device for a run's disk or cache");
 }
 
 /* Returns the name of the next loop device that has a backing file, and puts that file's path in
@@ -199,7 +204,8 @@ static int ext4_mount(int nodes, bool durable, struct err *e)
         sandbox_keyed_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) == 0;
     const unsigned flags = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOATIME;
     int fd = made ? sandbox_keyed_fsmount(fs, FSMOUNT_CLOEXEC, flags) : -1;
-    fd = fd < 0 ? err_set(e, -errno, "cannot mount an ext4 file system") : fd;
+    fd = fd < 0 ? err_set(e, -errno, "cannot mount an ext4 file system for a run's disk or cache")
+                : fd;
     (void)!fchdir(here);
     return fd;
 }

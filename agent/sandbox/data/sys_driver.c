@@ -154,7 +154,8 @@ static int update_cache(struct driver *d, struct err *e)
     (void)buf_adds(&d->folders, SANDBOX_DRIVER_LIBRARIES "\n");
     (void)replace_file(d->root, "/etc/ld.so.conf.d/00-devices.conf", buf_str(&d->folders));
     const int rc = replace_file(d->root, "/etc/ld.so.cache", buf_str(&new));
-    return rc < 0 ? err_set(e, rc, "write /etc/ld.so.cache") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot write /etc/ld.so.cache for the run's driver libraries")
+                  : 0;
 }
 
 /* ---- the application profile ---- */
@@ -180,7 +181,7 @@ static int write_profile(const struct driver *d, const struct attachments *o, st
                    "%#llx]}], \"rules\": [{\"pattern\": [], \"profile\": \"run\"}]}\n",
                    cards);
     const int rc = cards != 0 ? replace_file(d->root, path, str_of(text)) : 0;
-    return rc < 0 ? err_set(e, rc, "write %s", path) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot write %s for the run's driver libraries", path) : 0;
 }
 
 int sandbox_driver_install(const struct sandbox_job *job, struct err *e)

@@ -16,6 +16,6 @@ int sandbox_inventory_read(int fd, struct json_doc **ret, struct err *e)
     }
     AUTO_MEM char *text = mem_alloc((size_t)st.st_size + 1);
     ssize_t n = text == NULL ? -ENOMEM : sys_pread_full(fd, text, (size_t)st.st_size, 0);
-    return n < 0 ? err_set(e, (int)n, "cannot read the node's inventory")
+    return n < 0 ? err_set(e, (int)n, "cannot read the node's inventory of volumes and devices")
                  : json_parse(text, (size_t)n, &limits, ret, e);
 }

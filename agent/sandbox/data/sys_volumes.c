@@ -165,7 +165,7 @@ static void examine(struct found *all, size_t n, struct found *f, const struct v
     }
     AUTO_FD int dir = sys_open_dir(AT_FDCWD, f->path, true);
     if (dir < 0) {
-        err_set(&f->out, dir, "open '%.200s'", f->path);
+        err_set(&f->out, dir, "cannot open '%.200s'", f->path);
     } else if (choose_ids(f, dir, host) == 0 && (f->ids == MOUNT_IDS_PLAIN || f->v.read_only)) {
         (void)find_socket(dir, host, &f->out);
     }
@@ -177,7 +177,7 @@ static void resolve(struct found *f)
     char said[PATH_MAX];
     (void)str_copy(said, sizeof(said), f->v.path);
     if (realpath(said, f->path) == NULL) {
-        err_set(&f->out, -errno, "find '%.200s'", said);
+        err_set(&f->out, -errno, "cannot find '%.200s'", said);
         f->path[0] = '\0';
     }
 }

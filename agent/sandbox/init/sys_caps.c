@@ -18,7 +18,7 @@ static int caps_set(uint64_t permitted, struct err *e)
         d[i].effective = d[i].permitted;
     }
     if (syscall(SYS_capset, &h, d) < 0) {
-        return err_set(e, -errno, "cannot set capabilities");
+        return err_set(e, -errno, "cannot set capabilities of a sandbox's process");
     }
     return 0;
 }
@@ -47,7 +47,9 @@ int sandbox_caps_bound(uint64_t keep, struct err *e)
             if (errno == EINVAL) {
                 break; /* past the kernel's last capability */
             }
-            return err_set(e, -errno, "cannot drop capability %d from the bounding set", cap);
+            return err_set(e, -errno,
+                           "cannot drop capability %d from the bounding set of a sandbox's process",
+                           cap);
         }
     }
     return 0;
@@ -56,7 +58,7 @@ int sandbox_caps_bound(uint64_t keep, struct err *e)
 int sandbox_caps_drop_all(struct err *e)
 {
     if (prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) < 0) {
-        return err_set(e, -errno, "cannot clear ambient capabilities");
+        return err_set(e, -errno, "cannot clear ambient capabilities of a sandbox's process");
     }
     return caps_set(0, e);
 }

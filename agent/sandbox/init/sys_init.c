@@ -138,7 +138,7 @@ static int open_pipe(int fds[2], struct err *e)
 {
     int rc = fd_pipe(fds);
     if (rc < 0 || fchmod(fds[1], 0666) < 0) {
-        return err_set(e, rc < 0 ? rc : -errno, "cannot create a pipe");
+        return err_set(e, rc < 0 ? rc : -errno, "cannot create a pipe for a run's sandbox");
     }
     (void)fcntl(fds[1], F_SETPIPE_SZ, PIPE_BYTES); /* a smaller pipe is only slower */
     return fd_set_nonblock(fds[0], 1);
@@ -164,7 +164,7 @@ static int init_build(struct init *in, struct err *e)
 {
     struct sandbox_job *job = in->job;
     if (sandbox_keyed_unshare(CLONE_NEWCGROUP) < 0) {
-        return err_set(e, -errno, "cannot create a cgroup namespace");
+        return err_set(e, -errno, "cannot create a cgroup namespace for a run's sandbox");
     }
     if (job->spec.limits.network == SANDBOX_NETWORK_HOST &&
         (job->box->host_netns < 0 || sandbox_keyed_setns(job->box->host_netns, CLONE_NEWNET) < 0)) {
@@ -198,7 +198,7 @@ static int init_build(struct init *in, struct err *e)
         rc = open_pipe(job->err_pipe, e);
     }
     if (rc == 0 && (rc = fd_pipe(job->exec_pipe)) < 0) {
-        err_set(e, rc, "cannot create a pipe");
+        err_set(e, rc, "cannot create a pipe for a run's sandbox");
     }
     if (rc == 0 && job->spec.door == SANDBOX_DOOR_TERMINAL) {
         rc = sandbox_terminal_open(job, e);
@@ -225,7 +225,8 @@ int sandbox_init_confine(uint32_t id, struct err *e)
 {
     if (setgroups(0, NULL) < 0 || setresgid(id, id, id) < 0 || setresuid(id, id, id) < 0 ||
         prctl(PR_SET_DUMPABLE, 0, 0, 0, 0) < 0) {
-        return err_set(e, -errno, "cannot become init's user");
+        return err_set(e, -errno,
+                       "cannot switch the sandbox's init process to its unprivileged user");
     }
     return sandbox_caps_drop_all(e);
 }
@@ -271,7 +272,7 @@ static int init_clone(struct init *in, struct err *e)
     struct sandbox_job *job = in->job;
     const bool one = job->spec.process_one;
     if (one && socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, job->turn) < 0) {
-        return err_set(e, -errno, "cannot create a socket pair");
+        return err_set(e, -errno, "cannot create a socket pair for a run's sandbox");
     }
     if (one && sandbox_keyed_unshare(CLONE_NEWPID) < 0) {
         return err_set(e, -errno, "cannot create the job's pid namespace");
@@ -286,7 +287,7 @@ static int init_clone(struct init *in, struct err *e)
     in->filter_key = has_results(in) ? sandbox_seccomp_key() : 0;
     in->child = clone(sandbox_job_main, stack + sizeof(stack), CLONE_VM | SIGCHLD, job);
     if (in->child < 0) {
-        return err_set(e, -errno, "cannot clone the job's process");
+        return err_set(e, -errno, "cannot create the job's process");
     }
     if (one && (rc = init_take_turns(in, e)) < 0) {
         return rc;
@@ -303,7 +304,9 @@ static int init_clone(struct init *in, struct err *e)
             (void)close(*theirs[i]); /* not set to -1: the job's process shares this memory */
         }
     }
-    return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ? err_set(e, -errno, "prctl") : 0;
+    return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0
+               ? err_set(e, -errno, "cannot forbid new privileges in the sandbox (prctl)")
+               : 0;
 }
 
 /* Waits until the job's exec has succeeded (end of file) or an error is reported. Until then the
@@ -743,7 +746,9 @@ static int init_open_signals(struct init *in, struct err *e)
     sigaddset(&wanted, INIT_SIGNAL);
     sigprocmask(SIG_SETMASK, &all, NULL);
     in->signals = signalfd(-1, &wanted, SFD_CLOEXEC | SFD_NONBLOCK);
-    return in->signals < 0 ? err_set(e, -errno, "cannot create a signal descriptor") : 0;
+    return in->signals < 0
+               ? err_set(e, -errno, "cannot create a signal descriptor for a run's sandbox")
+               : 0;
 }
 
 /* Builds the sandbox as root, then drops privileges and clones the job's process. */

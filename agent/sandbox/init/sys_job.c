@@ -308,14 +308,16 @@ static int job_descriptors(struct sandbox_job *job, struct err *e)
     }
     for (int i = 0; i < JOB_FDS; i++) {
         if (high[i] >= 0 && dup3(high[i], i, i < JOB_FD_EXEC ? 0 : O_CLOEXEC) < 0) {
-            return err_set(e, -errno, "cannot set up stdin, stdout and stderr");
+            return err_set(e, -errno,
+                           "cannot set up stdin, stdout and stderr for the job's command");
         }
         if (high[i] < 0) {
             (void)close(i);
         }
     }
     return syscall(SYS_close_range, JOB_FDS, ~0u, 0) < 0
-               ? err_set(e, -errno, "cannot close descriptors")
+               ? err_set(e, -errno,
+                         "cannot close inherited files before starting the job's command")
                : 0;
 }
 
@@ -325,7 +327,7 @@ int sandbox_job_enter(int userns, struct err *e)
     sandbox_seccomp_set_key(0);
     (void)close(userns);
     if (rc < 0) {
-        return err_set(e, rc, "cannot enter the user namespace");
+        return err_set(e, rc, "cannot enter the user namespace of the run's sandbox");
     }
     if (setresgid(0, 0, 0) < 0 || setresuid(0, 0, 0) < 0 || setgroups(0, NULL) < 0) {
         return err_set(e, -errno, "cannot become root inside the sandbox");
@@ -377,7 +379,7 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
         rc = enter_workdir(workdir, e);
     }
     if (rc == 0 && job->box->strict && prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0) {
-        rc = err_set(e, -errno, "prctl");
+        rc = err_set(e, -errno, "cannot forbid new privileges in the sandbox (prctl)");
     }
     if (rc == 0) {
         rc = sandbox_caps_bound(caps, e);
@@ -423,7 +425,8 @@ static void job_await_run(struct sandbox_job *job, const struct sandbox_user *u,
         job_be_batch(false);
     }
     if (got != (ssize_t)sizeof(job->start) || fds[START_FD_SPEC] < 0) {
-        err_set(e, got < 0 ? (int)got : -ECANCELED, "cannot wait for the run");
+        err_set(e, got < 0 ? (int)got : -ECANCELED,
+                "the prepared sandbox did not receive the run to start");
         job_fail(got == 0 || got == -ECONNRESET ? 0 : 125, e);
     }
 }
@@ -434,7 +437,7 @@ static int job_take_spec(struct sandbox_job *job, int fd, struct err *e)
 {
     struct sandbox_spec run;
     ssize_t n = sys_pread_full(fd, job->run_spec, sizeof(job->run_spec), 0);
-    int rc = n < 0 ? err_set(e, (int)n, "cannot read the sandbox's spec")
+    int rc = n < 0 ? err_set(e, (int)n, "cannot read the sandbox's spec (the run's settings)")
                    : sandbox_spec_decode(job->run_spec, (size_t)n, &run, e);
     if (rc == 0 && strcmp(run.hostname, job->spec.hostname) != 0) {
         char hosts[SANDBOX_HOSTS_CAP];
@@ -450,7 +453,7 @@ static int job_take_spec(struct sandbox_job *job, int fd, struct err *e)
         rc = rc == 0 ? sys_pwrite_full(JOB_FD_HOSTS, hosts, len, 0) : rc;
         if (rc < 0) {
             sandbox_spec_release(&run);
-            return err_set(e, rc, "cannot write the host's name");
+            return err_set(e, rc, "cannot write the sandbox's host name");
         }
     }
     if (rc == 0) {
@@ -465,7 +468,7 @@ static int copy_payload(int from, int to, uint64_t bytes, struct err *e)
     for (off_t at = 0; (uint64_t)at < bytes;) {
         const ssize_t n = sendfile(to, from, &at, (size_t)(bytes - (uint64_t)at));
         if (n <= 0) {
-            return err_set(e, n < 0 ? -errno : -EIO, "cannot copy the payload");
+            return err_set(e, n < 0 ? -errno : -EIO, "cannot copy the payload in the sandbox");
         }
     }
     return 0;
@@ -481,7 +484,7 @@ static int name_payload(const struct sandbox_job *job, int fd, struct err *e)
     }
     (void)unlink(path); /* the image may have a file of this name */
     AUTO_FD int named = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0444);
-    return named < 0 ? err_set(e, -errno, "cannot give the payload its file name")
+    return named < 0 ? err_set(e, -errno, "cannot give the payload its file name in the sandbox")
                      : copy_payload(fd, named, job->start.payload_bytes, e);
 }
 
@@ -494,7 +497,7 @@ static int job_take_payload(struct sandbox_job *job, int fd, struct err *e)
     }
     if (job->start.has_payload != 0 && job->spec.door != SANDBOX_DOOR_TERMINAL &&
         dup3(JOB_FD_PAYLOAD_IN, 0, 0) < 0) {
-        return err_set(e, -errno, "cannot open the payload");
+        return err_set(e, -errno, "cannot open the payload in the sandbox");
     }
     return name_payload(job, fd, e);
 }
@@ -508,7 +511,7 @@ static int job_be_nice(int nice, struct err *e)
     if (rc == 0 && nice > getpriority(PRIO_PROCESS, 0)) { /* we may have inherited a higher value */
         rc = setpriority(PRIO_PROCESS, 0, nice);
     }
-    return rc < 0 ? err_set(e, -errno, "cannot set nice to %d", nice) : 0;
+    return rc < 0 ? err_set(e, -errno, "cannot set the run's CPU priority (nice) to %d", nice) : 0;
 }
 
 static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
@@ -527,7 +530,7 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
     rc = rc == 0 ? job_be_nice(job->spec.limits.nice, &e) : rc;
     char **env = rc == 0 ? make_env(&job->spec, u) : NULL;
     if (rc == 0 && env == NULL) {
-        rc = err_set(&e, -ENOMEM, "cannot create the environment");
+        rc = err_set(&e, -ENOMEM, "cannot create the environment for the job's command");
     }
     if (rc == 0 && job->spec.secrets) {
         rc = sandbox_secrets_env(&job->secret_env, env, &e);

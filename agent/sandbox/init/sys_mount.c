@@ -47,26 +47,26 @@ static int mount_mask(const char *path, const char *null, const char *empty, str
 {
     struct stat st;
     if (lstat(path, &st) < 0) {
-        return errno == ENOENT ? 0 : err_set(e, -errno, "cannot inspect '%s'", path);
+        return errno == ENOENT ? 0 : err_set(e, -errno, "cannot inspect '%s' in the sandbox", path);
     }
     if (S_ISLNK(st.st_mode) || mask_needless(&st)) {
         return 0; /* a link's target is masked under its own name */
     }
     int rc = mount_bind(S_ISDIR(st.st_mode) ? empty : null, path);
-    return rc < 0 ? err_set(e, rc, "mask '%s'", path) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot hide '%s' in the sandbox", path) : 0;
 }
 
 static int mount_readonly(const char *path, struct err *e)
 {
     if (access(path, F_OK) < 0) {
-        return errno == ENOENT ? 0 : err_set(e, -errno, "cannot inspect '%s'", path);
+        return errno == ENOENT ? 0 : err_set(e, -errno, "cannot inspect '%s' in the sandbox", path);
     }
     int rc = mount_bind(path, path);
     if (rc == 0) {
         rc = sandbox_mount_add(path, MOUNT_ATTR_RDONLY | MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV |
                                          MOUNT_ATTR_NOEXEC);
     }
-    return rc < 0 ? err_set(e, rc, "cannot make '%s' read-only", path) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot make '%s' read-only in the sandbox", path) : 0;
 }
 
 /* ---- a slot's prepared mounts ---- */
@@ -77,15 +77,15 @@ static int make_device(const char *path, unsigned major_number, unsigned minor_n
     dev_t dev = makedev(major_number, minor_number);
     struct stat st;
     if (mknod(path, S_IFCHR | 0666, dev) < 0 || chmod(path, 0666) < 0) {
-        return err_set(e, -errno, "cannot create device '%s'", path);
+        return err_set(e, -errno, "cannot create device '%s' in the sandbox", path);
     }
     AUTO_FD int fd = open(path, O_RDWR | O_CLOEXEC | O_NOFOLLOW);
     if (fd < 0 || fstat(fd, &st) < 0) {
-        return err_set(e, -errno, "cannot open device '%s'", path);
+        return err_set(e, -errno, "cannot open device '%s' in the sandbox", path);
     }
     return S_ISCHR(st.st_mode) && st.st_rdev == dev
                ? 0
-               : err_say(e, -EINVAL, "'%s' is the wrong device", path);
+               : err_say(e, -EINVAL, "'%s' is the wrong device for the sandbox's /dev", path);
 }
 
 /* Mounts a devpts instance for this slot alone. A terminal disappears with the processes that hold
@@ -126,11 +126,12 @@ int sandbox_mount_own_dev(const struct slot_box *box, struct err *e)
         rc = make_device(devices[i].path, 1, devices[i].minor_number, e);
     }
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(links); i++) {
-        rc = symlink(links[i][0], links[i][1]) < 0 ? err_set(e, -errno, "link '%s'", links[i][1])
-                                                   : 0;
+        rc = symlink(links[i][0], links[i][1]) < 0
+                 ? err_set(e, -errno, "cannot create the link '%s' in the sandbox", links[i][1])
+                 : 0;
     }
     if (rc == 0 && (mkdir("dev/pts", 0755) < 0 || mkdir("dev/shm", 0755) < 0)) {
-        rc = err_set(e, -errno, "cannot create directories of /dev");
+        rc = err_set(e, -errno, "cannot create directories of /dev in the sandbox");
     }
     return rc == 0 ? prepare_terminals(box, e) : rc;
 }
@@ -140,7 +141,7 @@ static int prepare_dev(const struct slot_box *box, struct err *e)
 {
     int rc = sandbox_mount_own_dev(box, e);
     if (rc == 0 && (rc = sandbox_mount_add("dev", MOUNT_ATTR_RDONLY)) < 0) {
-        err_set(e, rc, "cannot make /dev read-only");
+        err_set(e, rc, "cannot make /dev read-only in the sandbox");
     }
     return rc;
 }
@@ -183,7 +184,7 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
     static const char *const dirs[] = { "l", "u", "r", "b", "dev", "sys", "m" };
     if (sandbox_keyed_unshare(CLONE_NEWNS | (sandbox_plan_has_groups(base) ? CLONE_NEWCGROUP : 0)) <
         0) {
-        return err_set(e, -errno, "cannot create a mount namespace");
+        return err_set(e, -errno, "cannot create a mount namespace for a run's sandbox");
     }
     for (size_t i = 0; i < ARRAY_LEN(not_ours); i++) {
         (void)sandbox_keyed_umount2(not_ours[i], MNT_DETACH | UMOUNT_NOFOLLOW);
@@ -198,20 +199,20 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
         char to[32];
         snprintf(to, sizeof(to), "slot/%s", moved[i]);
         if (mkdir(to, 0755) < 0 || sandbox_keyed_mount(moved[i], to, NULL, MS_MOVE, NULL) < 0) {
-            return err_set(e, -errno, "move '%s'", moved[i]);
+            return err_set(e, -errno, "cannot move '%s' while building the sandbox", moved[i]);
         }
     }
     if (chdir("slot") < 0 || sandbox_keyed_mount(".", "/", NULL, MS_MOVE, NULL) < 0 ||
         sandbox_keyed_chroot(".") < 0 || chdir("/") < 0) {
-        return err_set(e, -errno, "cannot enter the slot's root");
+        return err_set(e, -errno, "cannot enter the directory in which sandboxes are built");
     }
     for (size_t i = 0; i < ARRAY_LEN(dirs); i++) {
         if (mkdir(dirs[i], 0755) < 0) {
-            return err_set(e, -errno, "make '%s'", dirs[i]);
+            return err_set(e, -errno, "cannot make '%s' while building the sandbox", dirs[i]);
         }
     }
     if (sandbox_keyed_setns(box->netns, CLONE_NEWNET) < 0) {
-        return err_set(e, -errno, "cannot enter the slot's network namespace");
+        return err_set(e, -errno, "cannot enter the sandbox's network namespace");
     }
     rc = prepare_dev(box, e);
     rc = rc == 0 ? prepare_sys(e) : rc;
@@ -226,7 +227,7 @@ int sandbox_mount_attach_layer(const struct slot_box *box, const char *hex, unsi
     snprintf(from, sizeof(from), "layers/%s", hex);
     snprintf(to, sizeof(to), "l/%u", n);
     if (mkdir(to, 0755) < 0 && errno != EEXIST) {
-        return err_set(e, -errno, "make '%s'", to);
+        return err_set(e, -errno, "cannot make '%s' while building the sandbox", to);
     }
     const int map = box->root_id != box->storage_id ? box->idmap : -1;
     return sandbox_mount_attach(from, map, to, e);
@@ -269,7 +270,7 @@ static int step_secrets(const struct slot_box *box, const struct plan_step *s, s
 static int step_dir(const struct plan_step *s, struct err *e)
 {
     if (mkdir(s->path, s->mode) < 0) {
-        return err_set(e, -errno, "cannot create directory '%s'", s->path);
+        return err_set(e, -errno, "cannot create directory '%s' in the sandbox", s->path);
     }
     return 0;
 }
@@ -278,16 +279,16 @@ static int step_file(const struct plan_step *s, struct err *e)
 {
     AUTO_FD int fd = open(s->path, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, s->mode);
     if (fd < 0) {
-        return err_set(e, -errno, "cannot create file '%s'", s->path);
+        return err_set(e, -errno, "cannot create file '%s' in the sandbox", s->path);
     }
     int rc = sys_write_full(fd, s->text, strlen(s->text));
-    return rc < 0 ? err_set(e, rc, "write '%s'", s->path) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot write '%s' while building the sandbox", s->path) : 0;
 }
 
 static int step_link(const struct plan_step *s, struct err *e)
 {
     if (symlink(s->text, s->path) < 0) {
-        return err_set(e, -errno, "link '%s'", s->path);
+        return err_set(e, -errno, "cannot create the link '%s' in the sandbox", s->path);
     }
     return 0;
 }
@@ -359,7 +360,7 @@ int sandbox_mount_proc(int empty, struct err *e)
 static int step_seal(const struct plan_step *s, struct err *e)
 {
     int rc = sandbox_mount_add(s->path, MOUNT_ATTR_RDONLY);
-    return rc < 0 ? err_set(e, rc, "cannot make '%s' read-only", s->path) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot make '%s' read-only in the sandbox", s->path) : 0;
 }
 
 /* Moves the new root on top of the namespace's root, and so above all mounts. A job that may call
@@ -394,7 +395,8 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
         return mount_at("overlay", s->path, MS_NODEV | (s->nosuid ? MS_NOSUID : 0), s->text, e);
     case PLAN_MOVE:
         return sandbox_keyed_mount(s->text, s->path, NULL, MS_MOVE, NULL) < 0
-                   ? err_set(e, -errno, "cannot move '%s' to '%s'", s->text, s->path)
+                   ? err_set(e, -errno, "cannot move '%s' to '%s' while building the sandbox",
+                             s->text, s->path)
                    : 0;
     case PLAN_PROC:
         return mount_at("proc", s->path, MS_NOSUID | MS_NODEV | MS_NOEXEC, NULL, e);
@@ -409,12 +411,12 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
         return mount_readonly(s->path, e);
     case PLAN_HOSTNAME:
         return sandbox_keyed_sethostname(s->text, strlen(s->text)) < 0
-                   ? err_set(e, -errno, "cannot set the host name")
+                   ? err_set(e, -errno, "cannot set the host name in the sandbox")
                    : 0;
     case PLAN_ROOT:
         return step_root(s, e);
     default:
-        return err_say(e, -EINVAL, "unknown step in the sandbox's set-up");
+        return err_say(e, -EINVAL, "internal error: unknown step in the sandbox's set-up");
     }
 }
 
@@ -431,7 +433,7 @@ static int become_maker(uint32_t id, struct err *e)
     (void)setfsgid(id);
     (void)setfsuid(id);
     if ((uint32_t)setfsuid((uid_t)-1) != id || (uint32_t)setfsgid((gid_t)-1) != id) {
-        return err_say(e, -EPERM, "cannot make files as %u", id);
+        return err_say(e, -EPERM, "cannot switch to user id %u to create the sandbox's files", id);
     }
     return 0;
 }

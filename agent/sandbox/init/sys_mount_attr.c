@@ -55,7 +55,8 @@ int sandbox_mount_attach(const char *from, int userns, const char *to, struct er
     AUTO_FD int fd = sandbox_keyed_open_tree(
         AT_FDCWD, from, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_SYMLINK_NOFOLLOW);
     if (fd < 0) {
-        return err_set(e, errno == ENOENT ? -ESTALE : -errno, "clone '%.19s'", from);
+        return err_set(e, errno == ENOENT ? -ESTALE : -errno,
+                       "cannot clone the mount '%.19s' for the sandbox", from);
     }
     if (userns >= 0) {
         a.attr_set |= MOUNT_ATTR_IDMAP;
@@ -66,7 +67,7 @@ int sandbox_mount_attach(const char *from, int userns, const char *to, struct er
         return err_set(e, -errno, "cannot map the owners of files in '%.19s'", from);
     }
     if (sandbox_keyed_move_mount(fd, "", AT_FDCWD, to, MOVE_MOUNT_F_EMPTY_PATH) < 0) {
-        return err_set(e, -errno, "attach '%.19s'", from);
+        return err_set(e, -errno, "cannot attach the mount '%.19s' to the sandbox", from);
     }
     int rc = set ? 0 : add_by_remount(to, flags);
     if (rc < 0) {

@@ -222,8 +222,10 @@ static int put_directory(struct pack *p, int dir, const char *name, const struct
         return 0;
     }
     if (p->depth == DEPTH_MAX || n >= NAME_BYTES_MAX) {
-        return err_say(p->e, -E2BIG, "left results more than %d directories or %d bytes deep",
-                       DEPTH_MAX, NAME_BYTES_MAX);
+        return err_say(
+            p->e, -E2BIG,
+            "left results more than %d directories deep, or with a path of over %d bytes",
+            DEPTH_MAX, NAME_BYTES_MAX);
     }
     memcpy(p->path + n, "/", 2);
     int rc = put_head(p, USTAR_DIR, st, STR(""));

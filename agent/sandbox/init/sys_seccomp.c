@@ -621,12 +621,13 @@ int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e)
     size_t n = 0;
     int rc = find_ranges(kind, ranges, &n);
     if (rc < 0) {
-        return err_set(e, rc, "cannot build the seccomp filter");
+        return err_set(e, rc, "cannot build the seccomp filter that limits the job's system calls");
     }
     size_t len = ARRAY_LEN(prologue);
     struct sock_filter *code = mem_calloc(len + 2 * n - 1 + (size_t)GATES * GATE, sizeof(*code));
     if (code == NULL) {
-        return err_set(e, -ENOMEM, "cannot build the seccomp filter");
+        return err_set(e, -ENOMEM,
+                       "cannot build the seccomp filter that limits the job's system calls");
     }
     memcpy(code, prologue, sizeof(prologue));
     len += put_ranges(ranges, n, code + len);
@@ -638,7 +639,8 @@ int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e)
 int sandbox_filter_load(const struct sock_fprog *filter, struct err *e)
 {
     return syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, 0, filter) < 0
-               ? err_set(e, -errno, "cannot load the seccomp filter")
+               ? err_set(e, -errno,
+                         "cannot load the seccomp filter that limits the job's system calls")
                : 0;
 }
 

@@ -105,7 +105,7 @@ int sandbox_secrets_search(const struct sandbox_secret_parts *parts, int fd, uin
     }
     void *content = mmap(NULL, size, PROT_READ, MAP_PRIVATE, fd, 0);
     if (content == MAP_FAILED) {
-        return err_set(e, -errno, "read '/%.150s'", path);
+        return err_set(e, -errno, "cannot read '/%.150s' to check it for secrets", path);
     }
     for (size_t i = 0; rc == 0 && i < parts->parts_len; i++) {
         const struct str part = parts->parts[i].text;

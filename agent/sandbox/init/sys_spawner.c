@@ -149,7 +149,7 @@ static int spawner_decode(struct spawner *s, struct sandbox_job *job, struct err
     }
     ssize_t n = sys_pread_full(job->fd[SPAWN_FD_SPEC], s->spec, (size_t)st.st_size, 0);
     if (n < 0) {
-        return err_set(e, (int)n, "cannot read the sandbox's spec");
+        return err_set(e, (int)n, "cannot read the sandbox's spec (the run's settings)");
     }
     s->spec_len = (size_t)n;
     int rc = sandbox_spec_decode(s->spec, (size_t)n, &job->spec, e);
@@ -247,7 +247,7 @@ static void spawner_build(struct spawner *s, struct sandbox_job *job)
         s->tcp_empty = false;
         s->had_door = job->spec.door != SANDBOX_NO_DOOR || job->spec.ports_len != 0;
         r.pid = pid;
-        rc = pid < 0 ? err_set(&e, (int)pid, "cannot clone the sandbox's first process") : 0;
+        rc = pid < 0 ? err_set(&e, (int)pid, "cannot create the sandbox's first process") : 0;
     }
     if (rc == 0) {
         (void)sys_send_fds(s->box->sock, &r, sizeof(r), &pidfd, 1);
@@ -374,7 +374,8 @@ static int box_write(const struct slot_box *box, const int fds[SPAWNER_FDS], str
     if (rc == 0) {
         rc = sys_write_full(fd, box->resolv_conf, f.resolv_len);
     }
-    return rc < 0 ? err_set(e, rc, "cannot write the spawner's configuration") : fd_take(&fd);
+    return rc < 0 ? err_set(e, rc, "cannot configure the process that creates sandboxes")
+                  : fd_take(&fd);
 }
 
 int sandbox_spawner_exec(const struct slot_box *box, int exe_tree, struct err *e)
@@ -402,13 +403,14 @@ int sandbox_spawner_exec(const struct slot_box *box, int exe_tree, struct err *e
     }
     for (size_t i = 0; i < SPAWNER_FDS; i++) {
         if (high[i] >= 0 && dup2(high[i], SPAWNER_FD + (int)i) < 0) {
-            return err_set(e, -errno, "cannot pass descriptors to the spawner");
+            return err_set(e, -errno,
+                           "cannot pass open files to the process that creates sandboxes");
         }
     }
     (void)syscall(SYS_close_range, 3, SPAWNER_FD - 1, 0);
     (void)syscall(SYS_close_range, SPAWNER_FD + SPAWNER_FDS, ~0u, 0);
     (void)syscall(SYS_execveat, SPAWNER_FD + SPAWNER_EXE, empty, argv, env, AT_EMPTY_PATH);
-    return err_set(e, -errno, "cannot start the spawner");
+    return err_set(e, -errno, "cannot start the process that creates sandboxes");
 }
 
 /* Reads the struct slot_box back from the memory file, and marks all descriptors close-on-exec. */
@@ -458,8 +460,9 @@ static int spawner_prepare(const struct slot_box *box, struct sandbox_plan *plan
     struct buf AUTO_BUF nat = BUF_INIT(16384);
     struct buf AUTO_BUF groups = BUF_INIT(65536);
     sandbox_resolv_nat(str_of(box->resolv_conf), &nat);
-    int rc = buf_error(&nat) < 0 ? err_set(e, buf_error(&nat), "cannot write resolv.conf")
-                                 : sys_read_file(AT_FDCWD, "/proc/self/cgroup", 65535, &groups, e);
+    int rc = buf_error(&nat) < 0
+                 ? err_set(e, buf_error(&nat), "cannot write resolv.conf for sandboxes")
+                 : sys_read_file(AT_FDCWD, "/proc/self/cgroup", 65535, &groups, e);
     if (rc < 0) {
         return rc;
     }

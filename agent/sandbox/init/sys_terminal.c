@@ -54,7 +54,7 @@ int sandbox_terminal_open(struct sandbox_job *job, struct err *e)
     rc = rc == 0 && fchmod(job->in_pipe[0], 0666) < 0 ? -errno : rc;
     rc = rc == 0 ? fd_set_nonblock(job->in_pipe[1], 1) : rc;
     rc = rc == 0 && job->spec.pty ? open_pty(job) : rc;
-    return rc < 0 ? err_set(e, rc, "cannot create the terminal") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot create the terminal of the debug run") : 0;
 }
 
 void sandbox_terminal_polls(const struct sandbox_job *job, struct pollfd p[TERMINAL_POLLS])

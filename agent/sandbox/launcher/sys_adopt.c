@@ -235,7 +235,7 @@ static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *
     }
     s->state = SLOT_ADOPTED;
     if (sandbox_launcher_watch(l, &s->init, WATCH_SLOT_INIT, pidfd, s, EPOLLIN) < 0) {
-        log_error("slot %u: cannot watch its sandbox", s->box.slot);
+        log_error("slot %u: cannot watch its sandbox for the end of the run", s->box.slot);
     }
     if (worker) {
         sandbox_door_adopt(s);

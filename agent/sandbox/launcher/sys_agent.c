@@ -50,11 +50,11 @@ static int agent_drop_rights(const struct launcher *l, struct err *e)
     }
     if (setgroups(1, &gid) < 0 || setresgid(gid, gid, gid) < 0 ||
         setresuid(l->agent_uid, l->agent_uid, l->agent_uid) < 0) {
-        return err_set(e, -errno, "cannot become user %u", l->agent_uid);
+        return err_set(e, -errno, "cannot become user %u to start the agent process", l->agent_uid);
     }
     if (prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) < 0 ||
         prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0) {
-        return err_set(e, -errno, "cannot drop privileges");
+        return err_set(e, -errno, "cannot drop privileges to start the agent process");
     }
     return 0;
 }
@@ -68,17 +68,17 @@ static int agent_descriptors(const struct launcher *l, int sock, struct err *e)
     for (size_t i = 0; i <= n; i++) {
         high[i] = fd_dup(i == 0 ? sock : l->config->listen_fds[i - 1], 600);
         if (high[i] < 0) {
-            return err_set(e, high[i], "cannot pass a descriptor");
+            return err_set(e, high[i], "cannot pass a descriptor to start the agent process");
         }
     }
     int exe = fd_dup(l->exe, 600);
     for (size_t i = 0; i <= n; i++) {
         if (dup2(high[i], SANDBOX_AGENT_FD + (int)i) < 0) {
-            return err_set(e, -errno, "cannot pass a descriptor");
+            return err_set(e, -errno, "cannot pass a descriptor to start the agent process");
         }
     }
     if (exe < 0 || syscall(SYS_close_range, SANDBOX_LISTEN_FD + n, 599u, 0) < 0) {
-        return err_set(e, -errno, "cannot close descriptors");
+        return err_set(e, -errno, "cannot close descriptors to start the agent process");
     }
     (void)syscall(SYS_close_range, 600u, ~0u, 4 /* CLOSE_RANGE_CLOEXEC */);
     return exe;
@@ -90,11 +90,11 @@ static void agent_child(struct launcher *l, int sock, pid_t parent)
     sigset_t none;
     int exe = -1;
     int rc = setns(l->host_mnt, CLONE_NEWNS) < 0
-                 ? err_set(&e, -errno, "cannot enter the host's mounts")
+                 ? err_set(&e, -errno, "cannot enter the host's mounts to start the agent process")
                  : 0;
     /* setns() leaves any chroot, so return to the root that the launcher was started with. */
     if (rc == 0 && (fchdir(l->host_root) < 0 || chroot(".") < 0)) {
-        rc = err_set(&e, -errno, "cannot enter the host's root");
+        rc = err_set(&e, -errno, "cannot enter the host's root to start the agent process");
     }
     if (rc == 0) {
         rc = exe = agent_descriptors(l, sock, &e);
@@ -162,7 +162,7 @@ int sandbox_agent_fork(struct launcher *l, struct err *e)
     pid_t parent = getpid();
     int rc = sys_seqpacket_pair(sock);
     if (rc < 0) {
-        return err_set(e, rc, "cannot create a socket pair");
+        return err_set(e, rc, "cannot create a socket pair to start the agent process");
     }
     (void)fd_set_nonblock(sock[0], 1);
     pid_t pid = fork();
@@ -353,7 +353,7 @@ static int run_start(struct launcher *l, struct waiting_run *m, const struct san
     const bool fresh = sandbox_slot_layered(&o) || !sandbox_pool_has_kind(spec);
     struct slot *s = sandbox_pool_choose(l, spec, fresh ? NULL : sandbox_pool_key(l, spec));
     if (s == NULL) {
-        return err_say(e, -EAGAIN, "no slot is free");
+        return err_say(e, -EAGAIN, "no slot is free: all of this node's sandboxes are in use");
     }
     *ret = s;
     int rc = sandbox_slot_start(s, &o, e);
@@ -384,7 +384,8 @@ static int run_request(struct launcher *l, struct waiting_run *m, struct err *e)
     } else if (l->stopping) {
         rc = err_say(e, -ESHUTDOWN, "the node is stopping");
     } else if (spec.secrets != (m->secrets_fd >= 0)) {
-        rc = err_say(e, -EINVAL, "the sandbox's spec and its secrets do not belong together");
+        rc = err_say(e, -EINVAL,
+                     "internal error: the sandbox's spec and its secrets do not belong together");
     } else if (spec.secrets) {
         struct sandbox_secret_at files[SANDBOX_SECRETS_MAX];
         size_t files_len;
@@ -393,7 +394,9 @@ static int run_request(struct launcher *l, struct waiting_run *m, struct err *e)
     for (size_t i = 0; rc == 0 && i < spec.layers_len; i++) {
         char hex[DIGEST_TEXT_CAP];
         if (faccessat(l->layers, digest_hex(&spec.layers[i], hex), F_OK, 0) < 0) {
-            rc = err_say(e, -ESTALE, "layer %zu is not unpacked here", i + 1);
+            rc = err_say(e, -ESTALE,
+                         "the image's layer %zu is not unpacked here, so the run cannot start",
+                         i + 1);
         }
     }
     struct slot *s = NULL;

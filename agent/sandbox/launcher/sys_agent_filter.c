@@ -350,7 +350,7 @@ int sandbox_agent_confine(struct err *e)
     (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
     if (ctx == NULL || sigaction(SIGSYS, &sa, NULL) < 0) {
         seccomp_release(ctx);
-        return err_set(e, -ENOMEM, "cannot create the agent process's filter");
+        return err_set(e, -ENOMEM, "cannot create the agent process's filter of system calls");
     }
     int rc = seccomp_attr_set(ctx, SCMP_FLTATR_CTL_OPTIMIZE, 2);
     rc = rc == 0 ? seccomp_attr_set(ctx, SCMP_FLTATR_CTL_TSYNC, 1) : rc;
@@ -361,5 +361,5 @@ int sandbox_agent_confine(struct err *e)
     rc = rc == 0 ? add_judged(ctx) : rc;
     rc = rc == 0 ? seccomp_load(ctx) : rc;
     seccomp_release(ctx);
-    return rc < 0 ? err_set(e, rc, "cannot load the agent process's filter") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot load the agent process's filter of system calls") : 0;
 }

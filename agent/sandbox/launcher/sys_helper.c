@@ -236,7 +236,9 @@ static void helpers_next(struct launcher *l)
         if (a.rc < 0) {
             struct err e;
             l->unfinished = l->unfinished || a.rc != -EBUSY;
-            err_set(&e, a.rc, a.rc == -EBUSY ? "a live sandbox uses it" : "start a helper process");
+            err_set(&e, a.rc,
+                    a.rc == -EBUSY ? "a live sandbox uses it"
+                                   : "cannot start the process that unpacks or removes files");
             sandbox_text(a.text, e.text);
             helper_notify(l, w, &a);
             helper_free(w);

@@ -16,11 +16,14 @@ static int try_overlay(int userns, struct err *e)
     static const char options[] = "lowerdir=slot/l,upperdir=slot/u,workdir=slot/w,volatile,"
                                   "index=off,xino=off,metacopy=off";
     if (mount("tmpfs", "slot", "tmpfs", MS_NOSUID | MS_NODEV, "size=64k,nr_inodes=32") < 0) {
-        return err_set(e, -errno, "cannot mount a tmpfs");
+        return err_set(e, -errno, "cannot mount a tmpfs to test the sandbox's file systems");
     }
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(dirs); i++) {
-        rc = mkdir(dirs[i], 0755) < 0 ? err_set(e, -errno, "make '%s'", dirs[i]) : 0;
+        rc =
+            mkdir(dirs[i], 0755) < 0
+                ? err_set(e, -errno, "cannot make '%s' to test the sandbox's file systems", dirs[i])
+                : 0;
     }
     rc = rc == 0 ? sandbox_mount_attach("layers", userns, "slot/l", e) : rc;
     if (rc == 0 && mount("overlay", "slot/m", "overlay", MS_NOSUID | MS_NODEV, options) < 0) {

@@ -63,7 +63,7 @@ static int lock_directory(struct launcher *l, int data, const char *path, struct
                        (int)holder);
     }
     if (rc != 0) {
-        return err_set(e, rc, "lock '%s/%s'", path, SANDBOX_LOCK);
+        return err_set(e, rc, "cannot lock '%s/%s'", path, SANDBOX_LOCK);
     }
     const char *said = l->config->data_dir_said;
     l->tag = tag_of(data, fd, path, said != NULL ? said : path);
@@ -85,9 +85,9 @@ static int open_folder(int data, const char *path, const char *name, bool movabl
                        path, name, path);
     }
     int fd = openat(data, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | (link ? 0 : O_NOFOLLOW));
-    return fd < 0
-               ? err_set(e, -errno, "open '%s/%s'%s", path, name, link ? ", a symbolic link" : "")
-               : fd;
+    return fd < 0 ? err_set(e, -errno, "cannot open '%s/%s'%s", path, name,
+                            link ? ", a symbolic link" : "")
+                  : fd;
 }
 
 /* Creates data_dir and its folders, with owners that keep the agent process from forging
@@ -108,7 +108,7 @@ static int make_directories(struct launcher *l, struct err *e)
     int rc = sys_mkdirs(AT_FDCWD, path, 0711, e);
     AUTO_FD int data = rc == 0 ? open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC) : -1;
     if (rc < 0 || data < 0 || fchmod(data, 0711) < 0) {
-        return rc < 0 ? rc : err_set(e, -errno, "open '%s' (node.data_dir)", path);
+        return rc < 0 ? rc : err_set(e, -errno, "cannot open '%s' (node.data_dir)", path);
     }
     if ((rc = lock_directory(l, data, path, e)) != 0 ||
         (rc = sandbox_recent_open(l, data, e)) != 0) {
@@ -118,14 +118,14 @@ static int make_directories(struct launcher *l, struct err *e)
         uid_t uid = dirs[i].agents ? l->agent_uid : 0;
         gid_t gid = dirs[i].agents ? l->agent_gid : 0;
         if (mkdirat(data, dirs[i].name, dirs[i].mode) < 0 && errno != EEXIST) {
-            return err_set(e, -errno, "make '%s/%s'", path, dirs[i].name);
+            return err_set(e, -errno, "cannot make '%s/%s'", path, dirs[i].name);
         }
         AUTO_FD int fd = open_folder(data, path, dirs[i].name, dirs[i].movable, e);
         if (fd < 0) {
             return fd;
         }
         if (fchown(fd, uid, gid) < 0 || fchmod(fd, dirs[i].mode) < 0) {
-            return err_set(e, -errno, "open '%s/%s'", path, dirs[i].name);
+            return err_set(e, -errno, "cannot open '%s/%s'", path, dirs[i].name);
         }
         if (strcmp(dirs[i].name, "spool") == 0) {
             l->spool = fd_take(&fd);
@@ -133,7 +133,7 @@ static int make_directories(struct launcher *l, struct err *e)
             /* The agent lists and opens runs through its group, which the set-gid bit passes on to
              * new files. */
             if (fchown(fd, 0, l->agent_gid) < 0 || fchmod(fd, 02750) < 0) {
-                return err_set(e, -errno, "open '%s/runs'", path);
+                return err_set(e, -errno, "cannot open '%s/runs'", path);
             }
             l->runs = fd_take(&fd);
         } else if (strcmp(dirs[i].name, "layers") == 0) {
@@ -158,7 +158,8 @@ static int own_mounts(struct launcher *l, int *ret_data, struct err *e)
     if (unshare(CLONE_NEWNS) < 0 || (data = open(data_dir, O_PATH | O_DIRECTORY | O_CLOEXEC)) < 0 ||
         (own = open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC)) < 0 ||
         setns(own, CLONE_NEWNS) < 0 || mount(NULL, "/", NULL, MS_REC | MS_PRIVATE, NULL) < 0) {
-        return err_set(e, -errno, "cannot create the launcher's mount namespace");
+        return err_set(e, -errno,
+                       "cannot set up sandboxing: cannot create the launcher's mount namespace");
     }
     *ret_data = fd_take(&data);
     return 0;
@@ -177,7 +178,7 @@ static int enter_empty_root(struct launcher *l, struct err *e)
     }
     snprintf(path, sizeof(path), "/proc/self/fd/%d/slots", data);
     if (mount("tmpfs", path, "tmpfs", MS_NOSUID | MS_NODEV, "size=64k,nr_inodes=64,mode=755") < 0) {
-        return err_set(e, -errno, "cannot mount the launcher's root");
+        return err_set(e, -errno, "cannot set up sandboxing: cannot mount the launcher's root");
     }
     for (size_t i = 0; i < ARRAY_LEN(kept); i++) {
         char from[64];
@@ -185,25 +186,26 @@ static int enter_empty_root(struct launcher *l, struct err *e)
         snprintf(to, sizeof(to), "%s/%s", path, kept[i]);
         if (mkdir(to, 0755) < 0 || mount(from, to, NULL, MS_BIND, NULL) < 0 ||
             mount(NULL, to, NULL, MS_REMOUNT | MS_BIND | MS_NOSUID | MS_NODEV, NULL) < 0) {
-            return err_set(e, -errno, "bind '%s'", from);
+            return err_set(e, -errno, "cannot bind '%s' to set up sandboxing", from);
         }
     }
     snprintf(to, sizeof(to), "%s/proc", path);
     if (mkdir(to, 0755) < 0 || mount("/proc", to, NULL, MS_BIND, NULL) < 0) {
-        return err_set(e, -errno, "bind /proc");
+        return err_set(e, -errno, "cannot bind /proc to set up sandboxing");
     }
     /* The binary that spawners are executed from. Each spawner uses its own clone of this mount
      * (sys_slot_make.c). */
     snprintf(to, sizeof(to), "%s/exe", path);
     AUTO_FD int file = open(to, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0444);
     if (file < 0 || move_mount(l->exe_tree, "", AT_FDCWD, to, MOVE_MOUNT_F_EMPTY_PATH) < 0) {
-        return err_set(e, -errno, "cannot attach the launcher's own program");
+        return err_set(e, -errno,
+                       "cannot set up sandboxing: cannot attach the launcher's own program");
     }
     l->exe_tree = fd_close(l->exe_tree);
     snprintf(to, sizeof(to), "%s/slot", path);
     if (mkdir(to, 0755) < 0 || chdir(path) < 0 || syscall(SYS_pivot_root, ".", ".") < 0 ||
         umount2(".", MNT_DETACH) < 0 || chdir("/") < 0) {
-        return err_set(e, -errno, "cannot enter the launcher's root");
+        return err_set(e, -errno, "cannot set up sandboxing: cannot enter the launcher's root");
     }
     return 0;
 }
@@ -233,15 +235,16 @@ static int host_descriptors(struct launcher *l, struct err *e)
                       : -1;
     l->exe_tree = open_tree(AT_FDCWD, "/proc/self/exe", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC);
     if (l->exe_tree < 0) {
-        return err_set(e, -errno, "cannot clone the mount of /proc/self/exe");
+        return err_set(e, -errno,
+                       "cannot set up sandboxing: cannot clone the mount of /proc/self/exe");
     }
     int rc = l->exe < 0 || l->host_mnt < 0 || l->host_root < 0 || l->host_uts < 0
-                 ? err_set(e, -errno, "open /proc/self")
+                 ? err_set(e, -errno, "cannot open /proc/self to set up sandboxing")
                  : 0;
     telemetry_disks_below(l->host_root);
     sandbox_launcher_resolv(l);
     if (rc == 0 && (rc = sys_boot_id(l->boot_id)) < 0) {
-        err_set(e, rc, "cannot read the boot id");
+        err_set(e, rc, "cannot read the boot id of the kernel");
     }
     return rc;
 }
@@ -260,10 +263,10 @@ static int start_loop(struct launcher *l, struct err *e)
     l->epoll = epoll_create1(EPOLL_CLOEXEC);
     int fd = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
     if (l->epoll < 0 || fd < 0) {
-        return err_set(e, -errno, "cannot start the launcher's loop");
+        return err_set(e, -errno, "cannot start the event loop of the process that starts runs");
     }
     int rc = sandbox_launcher_watch(l, &l->signals, WATCH_SIGNALS, fd, l, EPOLLIN);
-    return rc < 0 ? err_set(e, rc, "cannot watch signals") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot watch signals in the process that starts runs") : 0;
 }
 
 static void log_cgroups(const struct launcher *l)

@@ -110,7 +110,7 @@ int sandbox_layers_sync(int layers, struct err *e)
     DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
     int rc = 1;
     if (d == NULL) {
-        rc = err_set(e, fd < 0 ? fd : -errno, "cannot list the layers to sync");
+        rc = err_set(e, fd < 0 ? fd : -errno, "cannot list the image layers to write to disk");
         fd_close(fd);
         return rc;
     }

@@ -331,7 +331,7 @@ static void remove_at(struct launcher *l, const char *path)
         int rc = -errno;
         (void)answer_of(l, rc, line);
         if (say(l->resctrl, SAID_REMOVE)) {
-            log_warn("resctrl: remove '/%s': %s %s", path, err_name(rc), line);
+            log_warn("resctrl: cannot remove '/%s': %s %s", path, err_name(rc), line);
         }
     }
 }
@@ -559,7 +559,7 @@ static void group_failed(struct launcher *l, int rc)
     case RDT_CLASS:
     case RDT_BROKEN:
         if (say(r, SAID_MAKE)) {
-            log_warn("resctrl: make a monitoring group: %s %s", err_name(rc), line);
+            log_warn("resctrl: cannot make a monitoring group: %s %s", err_name(rc), line);
         }
         break;
     }
@@ -676,7 +676,7 @@ static void move_failed(struct launcher *l, int rc)
     if (answer_of(l, rc, line) == RDT_GONE) {
         gone(r, rc);
     } else if (rc != -ESRCH && say(r, SAID_TASK)) { /* a process's death is reported elsewhere */
-        log_warn("resctrl: move a run's processes: %s %s", err_name(rc), line);
+        log_warn("resctrl: cannot move a run's processes: %s %s", err_name(rc), line);
     }
 }
 

@@ -35,7 +35,8 @@ static int payload_take(int given, uint64_t *ret_bytes, struct err *e)
     const int seals = fcntl(given, F_GET_SEALS);
     struct stat st;
     if (seals < 0 || (seals & SEALS) != SEALS || fstat(given, &st) < 0 || st.st_size > GIVEN_MAX) {
-        return err_say(e, -EINVAL, "the payload is not a sealed memory file of up to %d bytes",
+        return err_say(e, -EINVAL,
+                       "internal error: the payload is not a sealed memory file of up to %d bytes",
                        GIVEN_MAX);
     }
     *ret_bytes = (uint64_t)st.st_size;
@@ -76,7 +77,7 @@ int sandbox_rundir_payload_link(int dir, int payload, const char *named, struct 
     if (fchmod(payload, 0444) < 0 || mkdirat(dir, "in", 0755) < 0 ||
         mkdirat(dir, "in/run", 0755) < 0 || mkdirat(dir, "in/run/agent", 0755) < 0 ||
         linkat(AT_FDCWD, file, dir, "in/run/agent/payload", AT_SYMLINK_FOLLOW) < 0) {
-        return err_set(e, -errno, "cannot link the run's payload");
+        return err_set(e, -errno, "cannot put the run's payload at /run/agent/payload");
     }
     snprintf(second, sizeof(second), "in%s", named != NULL ? named : "");
     if (named != NULL && (mkdirat(dir, "in" SANDBOX_PAYLOAD_DIR, 0755) < 0 ||

@@ -132,7 +132,7 @@ static int scan_main(const struct launcher *l, int file, struct err *e)
 
     keep_only(fds, ARRAY_LEN(fds));
     if (setns(fds[HOST_MOUNTS], CLONE_NEWNS) < 0 || fchdir(fds[HOST_ROOT]) < 0 || chroot(".") < 0) {
-        return err_set(e, -errno, "cannot enter the host's mounts");
+        return err_set(e, -errno, "cannot enter the host's mounts to inspect volumes and devices");
     }
     const struct volume_host host = { .data_dir = l->settings->node.data_dir,
                                       .storage_id = (uint32_t)l->settings->sandbox.uid_base,
@@ -149,7 +149,7 @@ static int scan_main(const struct launcher *l, int file, struct err *e)
     json_w_end(&w);
     rc =
         buf_error(&text) < 0 ? buf_error(&text) : sys_write_full(fds[FILE_FD], text.data, text.len);
-    return rc < 0 ? err_set(e, rc, "cannot write the inventory") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot write the inventory of volumes and devices") : 0;
 }
 
 /* ---- in the launcher ---- */
@@ -227,7 +227,7 @@ int sandbox_scan_start(struct launcher *l, struct err *e)
 {
     l->scan.settings = mem_dup(l->settings, sizeof(*l->settings));
     if (l->scan.settings == NULL) {
-        return err_set(e, -ENOMEM, "cannot store the settings");
+        return err_set(e, -ENOMEM, "cannot store the settings for inspecting volumes and devices");
     }
     scan_begin(l);
     return 0;

@@ -26,7 +26,7 @@ int sandbox_secrets_check(int fd, struct sandbox_secret_at v[SANDBOX_SECRETS_MAX
     }
     if (sys_pread_full(fd, head, sizeof(head), 0) != (ssize_t)sizeof(head) ||
         sandbox_secrets_decode(head, (uint64_t)st.st_size, v, ret_n) < 0) {
-        return err_say(e, -EINVAL, "the list of the run's secrets is broken");
+        return err_say(e, -EINVAL, "internal error: the list of the run's secrets is broken");
     }
     return 0;
 }

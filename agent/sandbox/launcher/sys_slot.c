@@ -427,11 +427,11 @@ static void slot_cloned(struct slot *s, const struct slot_report *r, int pidfd)
         (void)sandbox_rundir_state_write(s->run_dir, &s->file);
     }
     if (sandbox_launcher_watch(s->l, &s->init, WATCH_SLOT_INIT, pidfd, s, EPOLLIN) < 0) {
-        log_error("slot %u: cannot watch its sandbox", s->box.slot);
+        log_error("slot %u: cannot watch its sandbox for the end of the run", s->box.slot);
     }
     if (s->job.fd >= 0 &&
         sandbox_launcher_watch(s->l, &s->job, WATCH_SLOT_BOX, s->job.fd, s, EPOLLIN) < 0) {
-        log_error("slot %u: cannot watch its sandbox", s->box.slot);
+        log_error("slot %u: cannot watch its sandbox for the end of the run", s->box.slot);
     }
     if (s->pend_spec >= 0 && !s->tells_prepared) {
         slot_start_pending(s);
@@ -508,7 +508,8 @@ void sandbox_slot_on_spawner(struct slot *s)
     siginfo_t si;
     (void)waitid(P_PIDFD, (id_t)s->spawner.fd, &si, WEXITED | WNOHANG);
     if (s->state != SLOT_ENDING) {
-        log_warn("slot %u: its spawner ended", s->box.slot);
+        log_warn("slot %u: its spawner ended (the process that creates its sandboxes)",
+                 s->box.slot);
     }
     if (waits_for_clone(s)) {
         sandbox_slot_on_sock(s); /* a CLONED report may still be queued */

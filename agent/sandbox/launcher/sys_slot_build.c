@@ -104,7 +104,7 @@ static int build_send(struct slot *s, const struct run_order *o, struct err *e)
                                .payload_layer = sandbox_slot_layered(o) ? 1 : 0 };
     int rc = sys_seqpacket_pair(sock);
     if (rc < 0) {
-        return err_set(e, rc, "cannot create a socket pair");
+        return err_set(e, rc, "cannot create a socket pair for a run's sandbox");
     }
     if (o != NULL) {
         sandbox_dir_name(o->spec->run, o->spec->attempt, r.dir);
@@ -132,7 +132,9 @@ static int build_send(struct slot *s, const struct run_order *o, struct err *e)
     if (rc < 0) {
         fd_close(sock[0]);
         s->outfitted = false;
-        return err_set(e, rc, "cannot send a request to slot %u's spawner", s->box.slot);
+        return err_set(e, rc,
+                       "cannot send a request to the process that creates sandboxes (slot %u)",
+                       s->box.slot);
     }
     /* Keep the sandbox's socket, but do not add it to epoll until the spawner reports CLONED, which
      * may be after the sandbox's first report. */

@@ -37,7 +37,7 @@ static void spawner_child(struct slot *s, int sock)
     s->box.sock = sock;
     s->box.memory_dir = s->dirs.fd[CG_MEMORY];
     AUTO_FD int exe = open_tree(AT_FDCWD, "exe", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC);
-    int rc = exe < 0 ? err_set(&e, -errno, "cannot clone the mount of the program") : 0;
+    int rc = exe < 0 ? err_set(&e, -errno, "cannot mount the agent's program for a sandbox") : 0;
     if (rc == 0) {
         rc = sandbox_cgroup_join(&s->dirs, &e);
     }
@@ -85,7 +85,7 @@ int sandbox_slot_make(struct slot *s, struct err *e)
         rc = sandbox_cgroup_open(&l->cg, s->box.slot, &s->dirs, e);
     }
     if (rc == 0 && (rc = sys_seqpacket_pair(sock)) < 0) {
-        err_set(e, rc, "cannot create a socket pair");
+        err_set(e, rc, "cannot create a socket pair for a run's sandbox");
     }
     if (rc < 0) {
         return rc;
@@ -98,7 +98,8 @@ int sandbox_slot_make(struct slot *s, struct err *e)
     int pidfd = pid > 0 ? sys_pidfd_open(pid) : -1;
     if (pidfd < 0) {
         fd_close(sock[0]);
-        return err_set(e, pid < 0 ? -errno : pidfd, "cannot start slot %u's spawner", s->box.slot);
+        return err_set(e, pid < 0 ? -errno : pidfd,
+                       "cannot start the process that creates sandboxes (slot %u)", s->box.slot);
     }
     (void)fd_set_nonblock(sock[0], 1);
     s->spawner_pid = pid;
@@ -112,7 +113,8 @@ int sandbox_slot_make(struct slot *s, struct err *e)
         s->spawner_pid = 0;
         s->state = SLOT_EMPTY;
         fd_close(sock[0]); /* the spawner exits on end of file */
-        return err_set(e, rc, "cannot watch slot %u's spawner", s->box.slot);
+        return err_set(e, rc, "cannot watch the process that creates sandboxes (slot %u)",
+                       s->box.slot);
     }
     rc = sandbox_launcher_watch(l, &s->sock, WATCH_SLOT_SOCK, sock[0], s, EPOLLIN);
     if (rc == 0 && l->cg.version == 1) {
@@ -122,5 +124,7 @@ int sandbox_slot_make(struct slot *s, struct err *e)
         (void)telemetry_open(&dirs, &s->fds, NULL);
         sandbox_slot_watch_oom(s);
     }
-    return rc < 0 ? err_set(e, rc, "cannot watch slot %u's spawner", s->box.slot) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot watch the process that creates sandboxes (slot %u)",
+                            s->box.slot)
+                  : 0;
 }

@@ -92,11 +92,12 @@ static int child_confine(const struct unpack *u, const char *root, uint32_t id, 
             ? -errno
             : sandbox_mount_add("slot", MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC);
     if (rc < 0 || chdir("slot") < 0 || chroot(".") < 0) {
-        return err_set(e, rc < 0 ? rc : -errno, "cannot enter the directory to unpack into");
+        return err_set(e, rc < 0 ? rc : -errno,
+                       "cannot enter the directory to unpack an image layer into");
     }
     if (setns(u->l->storage_userns, CLONE_NEWUSER) < 0 || setgroups(0, NULL) < 0 ||
         setresgid(id, id, id) < 0 || setresuid(id, id, id) < 0) {
-        return err_set(e, -errno, "cannot enter the storage ids' user namespace");
+        return err_set(e, -errno, "cannot enter the user namespace for unpacking an image layer");
     }
     for (int cap = 0; id == 0 && cap <= 63; cap++) {
         if ((caps & (UINT64_C(1) << cap)) == 0) {
@@ -108,7 +109,7 @@ static int child_confine(const struct unpack *u, const char *root, uint32_t id, 
     /* Ask to be killed with the helper process only now: changing user ids undoes that request. */
     if (syscall(SYS_capset, &h, d) < 0 || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ||
         prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0) < 0) {
-        return err_set(e, -errno, "cannot drop privileges");
+        return err_set(e, -errno, "cannot drop privileges to unpack an image layer");
     }
     /* No signal comes if the helper process had already died, so check its pidfd. getppid() cannot
      * tell, because it is always 0 in a new pid namespace. */
@@ -179,7 +180,7 @@ static void child_tar(struct unpack *u)
         e.code = rc;
     }
     if (rc == 0 && (rc = sys_write_full(u->opaque, opaque.data, opaque.len)) < 0) {
-        err_set(&e, rc, "cannot report opaque directories");
+        err_set(&e, rc, "cannot report the directories that an image layer replaces");
     }
     if (rc == 0 && sys_write_full(u->index, index.data, index.len) == 0) {
         a.index_len = index.len; /* the layer is usable without an index, too */
@@ -258,7 +259,9 @@ static int run_children(struct unpack *u, struct child_answer a[2], struct err *
     }
     child_end(u, 0, first, "decompressing", &a[0]);
     child_end(u, 1, second, "unpacking", &a[1]);
-    return second < 0 ? err_set(e, (int)second, "cannot start the unpacking processes") : 0;
+    return second < 0
+               ? err_set(e, (int)second, "cannot start the processes that unpack an image layer")
+               : 0;
 }
 
 /* Returns the result of an unpack, given those of the decompressing child (a[0]) and the extracting
@@ -286,7 +289,8 @@ static int mark_opaque(const struct unpack *u, int root, uint64_t len, struct er
 {
     static char paths[OPAQUE_MAX + 1];
     if (len > OPAQUE_MAX || sys_pread_full(u->opaque, paths, (size_t)len, 0) != (ssize_t)len) {
-        return err_say(e, -EBADMSG, "the list of opaque directories is broken");
+        return err_say(e, -EBADMSG,
+                       "the list of directories that an image layer replaces is damaged");
     }
     paths[len] = '\0';
     for (size_t at = 0; at < len; at += strlen(paths + at) + 1) {
@@ -296,7 +300,8 @@ static int mark_opaque(const struct unpack *u, int root, uint64_t len, struct er
             continue; /* a later entry of the layer removed the directory */
         }
         if (fd < 0 || fsetxattr(fd, "trusted.overlay.opaque", "y", 1, 0) < 0) {
-            return err_set(e, fd < 0 ? fd : -errno, "cannot mark an opaque directory");
+            return err_set(e, fd < 0 ? fd : -errno,
+                           "cannot mark a directory that an image layer replaces (opaque)");
         }
     }
     return 0;
@@ -375,13 +380,13 @@ static int prepare(struct unpack *u, struct err *e)
     u->opaque = memfd_create("opaque", MFD_CLOEXEC);
     u->index = memfd_create("index", MFD_CLOEXEC);
     if (u->result < 0 || u->opaque < 0 || u->index < 0 || pipe2(u->pipe, O_CLOEXEC) < 0) {
-        return err_set(e, -errno, "cannot prepare to unpack");
+        return err_set(e, -errno, "cannot prepare to unpack an image layer");
     }
     (void)fcntl(u->pipe[0], F_SETPIPE_SZ, 1 << 20);
     int rc = sys_remove_tree(u->l->layers, u->tmp, e);
     if (rc == 0 && (mkdirat(u->l->layers, u->tmp, 0755) < 0 ||
                     fchownat(u->l->layers, u->tmp, id, id, AT_SYMLINK_NOFOLLOW) < 0)) {
-        rc = err_set(e, -errno, "make '%s'", u->tmp);
+        rc = err_set(e, -errno, "cannot make '%s' to unpack an image layer", u->tmp);
     }
     /* Mark the directory as unsynced now, while it is empty and the mark's fsync has none of the
      * layer's files to wait for. */

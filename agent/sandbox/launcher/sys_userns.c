@@ -137,16 +137,18 @@ static int userns_parent(pid_t pid, int sock, const struct userns_ids *ids, int 
     }
     rc = userns_map(pid, ids);
     if (rc < 0) {
-        return err_set(e, rc, "cannot map ids %u to %u", ids->inside, ids->outside);
+        return err_set(e, rc, "cannot map ids %u to %u for a sandbox's users", ids->inside,
+                       ids->outside);
     }
     rc = write(sock, "", 1) == 1 ? step_result(sock) : -EIO;
     if (rc < 0) {
-        return err_set(e, rc, "cannot create a network namespace");
+        return err_set(e, rc, "cannot create a network namespace for a run's sandbox");
     }
     AUTO_FD int userns = ns_open(pid, "user");
     AUTO_FD int netns = ret_netns != NULL ? ns_open(pid, "net") : -1;
     if (userns < 0 || (ret_netns != NULL && netns < 0)) {
-        return err_set(e, userns < 0 ? userns : netns, "cannot open a slot's namespaces");
+        return err_set(e, userns < 0 ? userns : netns,
+                       "cannot open the user and network namespaces for a run's sandbox");
     }
     *ret_userns = fd_take(&userns);
     if (ret_netns != NULL) {
@@ -160,14 +162,14 @@ int sandbox_userns_make(const struct userns_ids *ids, uint64_t pids_max, int *re
 {
     int sock[2];
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sock) < 0) {
-        return err_set(e, -errno, "cannot create a socket pair");
+        return err_set(e, -errno, "cannot create a socket pair for a run's sandbox");
     }
     pid_t pid = fork();
     if (pid < 0) {
         int rc = -errno;
         fd_close(sock[0]);
         fd_close(sock[1]);
-        return err_set(e, rc, "fork");
+        return err_set(e, rc, "cannot start the process that creates a sandbox's namespaces");
     }
     if (pid == 0) {
         fd_close(sock[0]);
@@ -201,10 +203,12 @@ int sandbox_userns_netns(int userns, int *ret_netns, struct err *e)
 {
     int sock[2];
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sock) < 0) {
-        return err_set(e, -errno, "cannot create a socket pair");
+        return err_set(e, -errno, "cannot create a socket pair for a run's sandbox");
     }
     pid_t pid = fork();
-    int rc = pid < 0 ? err_set(e, -errno, "fork") : 0;
+    int rc =
+        pid < 0 ? err_set(e, -errno, "cannot start the process that creates a sandbox's namespaces")
+                : 0;
     if (pid == 0) {
         fd_close(sock[0]);
         netns_child(sock[1], userns);
@@ -212,11 +216,11 @@ int sandbox_userns_netns(int userns, int *ret_netns, struct err *e)
     fd_close(sock[1]);
     const int made = rc == 0 ? step_result(sock[0]) : 0;
     if (made < 0) {
-        rc = err_set(e, made, "cannot create a network namespace");
+        rc = err_set(e, made, "cannot create a network namespace for a run's sandbox");
     }
     if (rc == 0) {
         int fd = ns_open(pid, "net");
-        rc = fd < 0 ? err_set(e, fd, "cannot open a slot's network namespace") : 0;
+        rc = fd < 0 ? err_set(e, fd, "cannot open the network namespace for a run's sandbox") : 0;
         *ret_netns = fd < 0 ? -1 : fd;
     }
     fd_close(sock[0]);

@@ -74,7 +74,7 @@ static int link_make(struct nat *n, const char *name, int netns, struct err *e)
     netlink_unnest(&m);
     netlink_end(&m);
     int rc = sandbox_nat_call(n, &m, n->route, e);
-    return rc < 0 ? err_prefix(e, "make the interface '%s' (veth)", name) : 0;
+    return rc < 0 ? err_prefix(e, "cannot make the interface '%s' (veth)", name) : 0;
 }
 
 static void take_index(void *arg, const struct nlmsghdr *h)
@@ -110,7 +110,7 @@ static int inside_setup(struct nat *n, const struct slot_nat *sn, const struct n
     sandbox_nat_message(n, &m);
     sandbox_nat_add_sandbox_setup(&m, index, n->forward6, a);
     rc = sandbox_nat_call(n, &m, sn->route, e);
-    return rc < 0 ? err_prefix(e, "set up the sandbox's interface") : 0;
+    return rc < 0 ? err_prefix(e, "cannot set up the sandbox's interface") : 0;
 }
 
 static int outside_setup(struct nat *n, struct nat_addrs *a, struct err *e)
@@ -130,7 +130,7 @@ static int outside_setup(struct nat *n, struct nat_addrs *a, struct err *e)
     (void)sys_write_text(AT_FDCWD, path, "0");
     sandbox_nat_filter(n, index);
     int rc = sandbox_nat_assign_addresses(n->route, &n->plan, index, n->forward6, a, e);
-    return rc < 0 ? err_prefix(e, "set up the interface '%s'", a->link) : 0;
+    return rc < 0 ? err_prefix(e, "cannot set up the interface '%s'", a->link) : 0;
 }
 
 static void add_port(struct nft_common *c, const char *addr)
@@ -177,7 +177,8 @@ static int nat_fill(struct launcher *l, struct nat *n, struct err *e)
     n->route = sys_netlink_open(NETLINK_ROUTE);
     n->nft = sys_netlink_open(NETLINK_NETFILTER);
     if (n->own < 0 || n->route < 0 || n->nft < 0) {
-        return err_set(e, n->nft < 0 ? n->nft : -EIO, "cannot open netlink");
+        return err_set(e, n->nft < 0 ? n->nft : -EIO,
+                       "cannot set up the runs' network: cannot open a netlink socket");
     }
     AUTO_FD int fs = fsopen("sysfs", FSOPEN_CLOEXEC);
     if (fs >= 0 && fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) == 0) {
@@ -197,7 +198,7 @@ static struct nat *nat_get(struct launcher *l, struct err *e)
     }
     n = mem_zalloc(sizeof(*n));
     if (n == NULL) {
-        err_set(e, -ENOMEM, "network");
+        err_set(e, -ENOMEM, "cannot set up the run's network");
         return NULL;
     }
     n->route = n->nft = n->own = n->sysfs = n->gate = n->news.fd = -1;
@@ -305,7 +306,7 @@ static int slot_make(struct nat *n, struct slot *s, struct err *e)
     sandbox_nat_addrs(&n->plan, s->box.slot, &a);
     s->nat = sn;
     if (sn == NULL) {
-        return err_set(e, -ENOMEM, "network");
+        return err_set(e, -ENOMEM, "cannot set up the run's network");
     }
     int rc = sandbox_userns_netns(s->box.userns, &sn->netns, e);
     if (rc == 0 && (rc = slot_sockets(n, sn)) < 0) {
@@ -352,7 +353,7 @@ static int slot_rules(struct nat *n, struct slot *s, const struct sandbox_egress
     sn->limited = g->limited;
     sn->nets_len = 0;
     if (slot_remember(sn, g->nets, g->nets_len) < 0) {
-        return err_set(e, -ENOMEM, "cannot store the run's destinations");
+        return err_set(e, -ENOMEM, "cannot store the run's egress rules");
     }
     sandbox_nat_message(n, &m);
     sandbox_nft_begin(&m);
@@ -404,7 +405,8 @@ int sandbox_nat_run(struct slot *s, const struct sandbox_spec *spec, struct err 
     int rc = sandbox_tcp_end_leftovers(&sn->tcp, sn->dns_tcp >= 0);
     if (rc < 0) {
         sandbox_nat_slot_drop(s);
-        return err_set(e, -EAGAIN, "cannot end the sockets of the slot's last run");
+        return err_set(e, -EAGAIN,
+                       "cannot close the connections that the sandbox's previous run left");
     }
     sn->zone = sn->zone == UINT16_MAX || sn->zone == 0 ? 1 : (uint16_t)(sn->zone + 1);
     rc = slot_rules(n, s, &spec->egress, e);
@@ -414,7 +416,7 @@ int sandbox_nat_run(struct slot *s, const struct sandbox_spec *spec, struct err 
     }
     if (rc < 0) {
         sandbox_nat_slot_drop(s);
-        return err_prefix(e, "set the run's network rules");
+        return err_prefix(e, "cannot set the run's network rules");
     }
     sandbox_nat_icmp_discard(sn);
     sn->rules = true;

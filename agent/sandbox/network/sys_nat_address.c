@@ -122,7 +122,9 @@ static int reserve_subnet(int route, const struct nat_plan *p, unsigned index, u
         add_reservation(&m, RTM_NEWROUTE, index, family, is_ip4 ? a->host4 : a->host6);
         const int rc = sys_netlink_call(route, &out, &why);
         if (rc != -EEXIST) {
-            return rc < 0 ? err_say(e, rc, "reserve a subnet: %s", why.text) : 0;
+            return rc < 0 ? err_say(e, rc, "cannot reserve a subnet for the run's network: %s",
+                                    why.text)
+                          : 0;
         }
     }
     return err_say(e, -EADDRNOTAVAIL,

@@ -182,7 +182,7 @@ static int table_first(struct nat *n, struct err *e)
         n->common.owned = false;
         rc = table_make(n, 0, e);
     }
-    return rc < 0 ? err_prefix(e, "make the table '%s' (nf_tables)", n->plan.table) : 0;
+    return rc < 0 ? err_prefix(e, "cannot make the table '%s' (nf_tables)", n->plan.table) : 0;
 }
 
 /* Limits each slot to a share of the machine's connection tracking table, so that one job cannot
@@ -327,7 +327,8 @@ int sandbox_nat_table_again(struct launcher *l, struct nat *n, struct err *e)
     sandbox_nft_commit(&m, &n->plan);
     rc = rc == 0 ? sandbox_nat_call(n, &m, n->nft, e) : rc;
     n->table = rc == 0;
-    return rc < 0 ? err_prefix(e, "make the table '%s' (nf_tables) again", n->plan.table) : 0;
+    return rc < 0 ? err_prefix(e, "cannot make the table '%s' (nf_tables) again", n->plan.table)
+                  : 0;
 }
 
 void sandbox_nat_check(struct launcher *l)

@@ -244,7 +244,8 @@ static void evaluate_condition(void *p)
     write_records(job, &records);
     job->rc = json_parse(outputs.p, outputs.n, &limits, &payload, &job->input.error);
     if (job->rc == 0 && json_parse(records.data, records.len, &limits, &run, NULL) != 0) {
-        job->rc = err_set(&job->input.error, -ENOMEM, "cannot read the records");
+        job->rc =
+            err_set(&job->input.error, -ENOMEM, "cannot read the records of the preceding runs");
     }
     if (job->rc == 0) {
         const struct json *const values[] = { json_root(payload), json_root(run) };

@@ -267,7 +267,7 @@ int trigger_callback_sign(struct str secret, struct str id, int64_t now_s, struc
             }
         }
         if (buf_error(&headers) != 0) {
-            return err_set(e, buf_error(&headers), "sign");
+            return err_set(e, buf_error(&headers), "cannot sign the callback");
         }
     }
     if (made == 0) {

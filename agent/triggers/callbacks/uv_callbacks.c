@@ -39,7 +39,7 @@ int callbacks_check(struct node *n, struct job *job, struct job_problems *proble
     }
     mem_free(list);
     if (rc == -ENOMEM) {
-        return err_set(e, rc, "callbacks");
+        return err_set(e, rc, "cannot process the callbacks");
     }
     return rc == 0 ? runs_level_check(n, &needed, e) : report_field_problem(problems, field, e);
 }
@@ -71,7 +71,7 @@ int callbacks_add(struct node *n, struct job *job, const char *url, const char *
     (void)buf_addc(&text, ']');
     char *whole = buf_take(&text);
     if (whole == NULL) {
-        return err_set(e, -ENOMEM, "callbacks");
+        return err_set(e, -ENOMEM, "cannot process the callbacks");
     }
     mem_free(job->callbacks);
     job->callbacks = whole;

@@ -141,7 +141,8 @@ static int check_required_attributes(const struct trigger_cloudevent *ev, struct
         return err_say(e, -EINVAL, "specversion '%s' is not 1.0",
                        trigger_event_get(ev, "specversion"));
     }
-    return buf_error(&ev->data) != 0 ? err_set(e, buf_error(&ev->data), "event data") : 0;
+    return buf_error(&ev->data) != 0 ? err_set(e, buf_error(&ev->data), "cannot read event data")
+                                     : 0;
 }
 
 static bool type_is_json(const char *type)
@@ -250,7 +251,7 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
     }
     if (rc != 0) {
         trigger_event_release(&ev);
-        return rc == -ENOMEM ? err_set(e, rc, "event") : rc;
+        return rc == -ENOMEM ? err_set(e, rc, "cannot read the event") : rc;
     }
     *ret = ev;
     return 0;
@@ -321,7 +322,7 @@ int trigger_event_from_json(const struct json *v, struct trigger_cloudevent *ret
     rc = rc == 0 ? check_required_attributes(&ev, e) : rc;
     if (rc != 0) {
         trigger_event_release(&ev);
-        return rc == -EINVAL ? rc : err_set(e, rc, "event");
+        return rc == -EINVAL ? rc : err_set(e, rc, "cannot read the event");
     }
     *ret = ev;
     return 0;

@@ -176,11 +176,11 @@ static int check_sent_signatures(const struct scheme *s, struct str secret, cons
     bool ok = false;
 
     if (sent->n == 0) {
-        return refuse_request(e, "no signature of the expected form");
+        return refuse_request(e, "the request has no signature of the expected form");
     }
     int rc = mac_matches(s, secret, sent, &ok);
     if (rc != 0) {
-        return err_set(e, rc, "secret");
+        return err_set(e, rc, "cannot use the hook's secret");
     }
     return ok ? 0 : refuse_request(e, "the signature does not match");
 }
@@ -209,7 +209,7 @@ static int verify_form_payload_field(struct scheme *s, struct str secret, struct
     AUTO_BUF struct buf payload = BUF_INIT(req->body.n + 1);
 
     if (trigger_form_get_field(req->body, "payload", &payload) == -ENOMEM) {
-        return err_set(e, -ENOMEM, "signature");
+        return err_set(e, -ENOMEM, "cannot check the request's signature");
     }
     s->pieces[0] = buf_str(&payload);
     return check_mac(s, secret, value, e);
@@ -317,7 +317,7 @@ static int check_ed25519(const struct scheme *s, struct str secret, struct str h
             buf_addstr(&content, s->pieces[i]);
         }
         if (buf_error(&content) != 0) {
-            return err_set(e, -ENOMEM, "signature");
+            return err_set(e, -ENOMEM, "cannot check the request's signature");
         }
         tried++;
         ok = ed25519_matches(secret, str_slice(one, 4, one.n), buf_str(&content));
@@ -393,7 +393,7 @@ static int verify_plain_token(struct str secret, struct str text, struct err *e)
     int rc = text_matches(secret, text, &ok);
 
     if (rc != 0) {
-        return err_set(e, rc, "secret");
+        return err_set(e, rc, "cannot use the hook's secret");
     }
     return ok ? 0 : refuse_request(e, "the token does not match");
 }
@@ -418,7 +418,7 @@ static int verify_basic(struct str secret, const struct trigger_hook_request *re
     bool ok = false;
 
     if (base64_read(get_credentials(req, "Basic "), text, sizeof text, &n) != 0) {
-        return refuse_request(e, "no name and password of the expected form");
+        return refuse_request(e, "the request has no name and password of the expected form");
     }
     struct str pair = { text, n };
     ptrdiff_t colon = str_find(pair, ':');
@@ -428,7 +428,7 @@ static int verify_basic(struct str secret, const struct trigger_hook_request *re
     }
     mem_wipe(text, sizeof text);
     if (rc != 0) {
-        return err_set(e, rc, "secret");
+        return err_set(e, rc, "cannot use the hook's secret");
     }
     return ok ? 0 : refuse_request(e, "the name and password do not match");
 }
@@ -457,7 +457,7 @@ static int verify_graph(struct str secret, const struct trigger_hook_request *re
     int rc = 0;
 
     if (all == NULL || all->type != JSON_ARRAY || all->count == 0) {
-        return refuse_request(e, "no notifications with a clientState");
+        return refuse_request(e, "the request has no notifications with a clientState");
     }
     for (const struct json *one = all->child; rc == 0 && one != NULL; one = one->next) {
         struct str state = { 0 };
@@ -558,7 +558,7 @@ static int sign_mac(const struct scheme *s, struct str secret, struct buf *out, 
     }
     mem_wipe(&keys, sizeof keys);
     buf_adds(out, "\r\n");
-    return rc == 0 ? 0 : err_set(e, rc, "secret");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot use the hook's secret");
 }
 
 static int sign_with_timestamp(const struct trigger_hook_rule *r, struct str secret, struct str id,

@@ -56,7 +56,7 @@ int trigger_deliveries_open(const char *dir, struct deliveries_db **ret, struct 
     struct deliveries_db *db = mem_zalloc(sizeof *db);
 
     if (db == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the deliveries");
+        return err_set(e, -ENOMEM, "cannot open the database of received web hooks");
     }
     db->db = (struct sys_sqlite){
         .name = "deliveries.db", .sql = statements, .st = db->st, .len = ST_COUNT_

@@ -325,7 +325,8 @@ void pipelines_serve_command(struct node *n, struct query *q, struct str from, s
         find_child_runs_to_cancel(x);
         break;
     case PIPELINES_VERBS:
-        query_refuse(q, ANSWER_BAD_JSON, "the pipeline command is malformed");
+        query_refuse(q, ANSWER_BAD_JSON,
+                     "another node sent invalid data: the pipeline command is malformed");
         break;
     }
 }

@@ -126,7 +126,7 @@ static int load_builtin_zone(struct str name, struct trigger_zone **ret, struct 
     int rc = unpack_builtin_zones(&all, &n);
 
     if (rc != 0) {
-        return err_set(e, rc, "built-in time zones");
+        return err_set(e, rc, "cannot load the built-in time zones");
     }
     struct str rest = { all, n };
     if (str_split(&rest, '\n', &line)) {
@@ -236,12 +236,12 @@ int trigger_zone_find(struct str name, const struct trigger_zone **ret, struct e
     }
     k = mem_zalloc(sizeof *k);
     if (k == NULL) {
-        return err_set(e, -ENOMEM, "time zone '%.*s'", STR_ARG(name));
+        return err_set(e, -ENOMEM, "cannot read time zone '%.*s'", STR_ARG(name));
     }
     (void)str_copy(k->name, sizeof k->name, name);
     int rc = load_zone(k, e);
     if (rc == 0 && (rc = map_add(&zones, str_of(k->name), k)) != 0) {
-        (void)err_set(e, rc, "time zone '%s'", k->name);
+        (void)err_set(e, rc, "cannot read time zone '%s'", k->name);
     }
     if (rc != 0) {
         trigger_zone_free(k->zone);

@@ -597,7 +597,7 @@ static int start_schedules(struct node *n, void *arg, struct err *e)
     list_init(&t->actives);
     scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, check_zones, n);
     const int rc = triggers_planner_init(&t->planner, SCHEDULES_MAX);
-    return rc == 0 ? 0 : err_set(e, rc, "the plan of schedules");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot create the plan of schedules");
 }
 
 static void on_jobs_loaded(struct node *n)

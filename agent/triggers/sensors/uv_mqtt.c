@@ -564,7 +564,7 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
     }
     m = mem_zalloc(sizeof *m);
     if (m == NULL) {
-        return err_set(e, -ENOMEM, "mqtt");
+        return err_set(e, -ENOMEM, "cannot create the MQTT client");
     }
     m->opt = *opt;
     m->again_ms = AGAIN_MIN_MS;
