@@ -116,3 +116,27 @@ SCENARIO(both_starts_count_when_a_restarted_owner_places_an_attempt_on_the_same_
     SCRIPT_AWAIT(script_seen.starts == 3);
     virtual_cluster_stop();
 }
+
+SCENARIO(a_start_counts_when_a_successor_with_an_older_replica_replaces_its_record)
+{
+    script_begin(&(struct script_cluster){ test_seed("lease"), 3, 3, 1 });
+    script_pass(2);
+    const size_t owner = find_coordinator(0);
+    const size_t stale = (owner + 1) % 3;
+    const size_t current = (owner + 2) % 3;
+    apply_on_host(owner, "\"rate\":\"1/60s\"");
+    (void)script_accept(owner, "");
+    const struct ulid id = script_accept(owner, "").id;
+    script_pass(55);
+    script_intercept(owner, stale, "replicate", VIRTUAL_RESET);
+    SCRIPT_AWAIT(script_record(current, id).state == RUN_RUNNING);
+    const uint64_t started_us = virtual_now_us();
+    script_power_off(owner);
+    script_take_over(stale, id);
+    apply_on_host(stale, "\"rate\":\"1/60s\"");
+    (void)script_accept(stale, "");
+    virtual_run(started_us + 50000000);
+    assert_int_equal(script_seen.starts, 2);
+    SCRIPT_AWAIT(script_seen.starts == 3);
+    virtual_cluster_stop();
+}

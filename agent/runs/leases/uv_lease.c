@@ -96,9 +96,16 @@ void runs_lease_mark_possibly_running(struct node *n, const struct run *run, con
     }
 }
 
+static void count_start_at(struct node *n, const struct lease_use *use, int64_t at_us)
+{
+    const int64_t ago_ms = (sys_wall_us() - at_us) / 1000;
+
+    runs_lease_check_allocation(
+        lease_record_start(runs_refresh_lease(n), use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
+}
+
 void runs_lease_count_adopted_starts(struct node *n, const struct run *replica, bool is_lost)
 {
-    const int64_t ago_ms = (sys_wall_us() - replica->queued_us) / 1000;
     struct lease_job job;
     struct lease_use use;
 
@@ -106,13 +113,14 @@ void runs_lease_count_adopted_starts(struct node *n, const struct run *replica, 
         return;
     }
     if (is_lost && replica->state == RUN_PREPARING) {
-        runs_lease_check_allocation(lease_record_start(runs_refresh_lease(n), &use, 0));
+        count_start_at(n, &use, sys_wall_us());
+    } else if (is_lost && replica->state == RUN_RUNNING) {
+        count_start_at(n, &use, replica->started_us);
     }
     /* A replica has no record of earlier attempts. The previous attempt started before the current
      * one was queued, so count its start at that time. */
     if (--use.id.attempt != 0) {
-        runs_lease_check_allocation(
-            lease_record_start(runs_refresh_lease(n), &use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
+        count_start_at(n, &use, replica->queued_us);
     }
 }
 

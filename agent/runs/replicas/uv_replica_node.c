@@ -14,6 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/code_probe.h"
@@ -117,6 +118,10 @@ static void on_replicas_stored(void *arg, int status)
         const struct job_replica *v = &x->job->copies.v[i];
         if (v->doubled) {
             telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
+        }
+        if (v->former != 0 && (v->run.state == RUN_QUEUED || v->run.attempt > v->stands.attempt)) {
+            /* The new owner's replica may have been too old to have this attempt's start. */
+            runs_lease_count_adopted_starts(n, &v->stands, true);
         }
         if (v->former != 0 && v->former != n->id32) {
             /* the former owner may not know that it was replaced */
