@@ -104,7 +104,7 @@ struct job_replica {
     /* if `said` is KEPT and the owner changed: the previous owner, which must be notified */
     uint32_t former;
     /* If `said` is REFUSED: the stored record that wins. If it is DEMOTED: this node's own record,
-     * which lost. */
+     * which lost. With `former`: the replica that was replaced. */
     struct run stands;
 };
 

@@ -127,12 +127,17 @@ SCENARIO(a_start_counts_when_a_successor_with_an_older_replica_replaces_its_reco
     apply_on_host(owner, "\"rate\":\"1/60s\"");
     (void)script_accept(owner, "");
     const struct ulid id = script_accept(owner, "").id;
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_finish(owner);
     script_pass(55);
     script_intercept(owner, stale, "replicate", VIRTUAL_RESET);
     SCRIPT_AWAIT(script_record(current, id).state == RUN_RUNNING);
     const uint64_t started_us = virtual_now_us();
     script_power_off(owner);
     script_take_over(stale, id);
+    SCRIPT_AWAIT(script_record(current, id).epoch == 2);
+    struct script_answer answer;
+    script_cancel(stale, id, &answer); /* it would keep the next permit, waiting for its node */
     apply_on_host(stale, "\"rate\":\"1/60s\"");
     (void)script_accept(stale, "");
     virtual_run(started_us + 50000000);
