@@ -198,6 +198,11 @@ int cli_show_list(struct cli_ctx *ctx, const char *target,
     }
     view(&ctx->view, json_root(doc));
     int code = cli_print(ctx, CLI_EXIT_OK);
+    AUTO_BUF struct buf silent = BUF_INIT(8192);
+    cli_silent_nodes(&silent, json_root(doc));
+    if (silent.len != 0) {
+        (void)cli_fail(0, "warning: entries of %s may be missing", buf_cstr(&silent));
+    }
     (void)json_bool(json_get(json_root(doc), "more"), &more);
     if (more && code == CLI_EXIT_OK && !cli_args_has(&ctx->args, "limit")) {
         (void)cli_fail(0, "there are more than these: %s", advice);

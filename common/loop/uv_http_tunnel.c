@@ -49,6 +49,7 @@ void http_tunnel_read(struct http_link *l, const char *p, size_t n)
                        err_text(&e));
     } else {
         http_link_lost(l, -ECONNREFUSED, "connect to %s: the proxy answers %d%s", name, status,
-                       status == 401 || status == 407 ? " (check the account in https_proxy)" : "");
+                       status == 401 || status == 407 ? " (check the account in the proxy URL)"
+                                                      : "");
     }
 }
