@@ -98,8 +98,8 @@ static void explain_quota_wait(const struct node *n, const struct run *run, stru
     }
 }
 
-/* Returns true, with a sentence, if the run waits because its owner's data may be outdated. */
-static bool explain_fitness_wait(const struct node *n, const struct run *run, struct buf *out)
+/* Returns true, with a sentence, if the run's owner lacks current data or the run's image. */
+static bool explain_node_wait(const struct node *n, const struct run *run, struct buf *out)
 {
     const uint32_t awaited = runs_find_awaited_replica(n, run->id);
     char text[FITNESS_TEXT_CAP];
@@ -113,6 +113,9 @@ static bool explain_fitness_wait(const struct node *n, const struct run *run, st
                        "waits for node '%s', which may have taken it over: 'agent nodes "
                        "activate %s' ends the wait",
                        get_node_name(n, awaited), n->settings.node.name);
+    } else if (supply_awaits_missing_node(n, run)) {
+        (void)buf_adds(out, "waits for its image, which no live node has: start the missing nodes, "
+                            "or push the image again");
     }
     return out->len != 0;
 }
@@ -127,8 +130,7 @@ enum run_waits runs_explain_wait(const struct node *n, const struct run *run,
     struct lease_job job;
 
     (void)runs_get_job_limits(n, run->job, run, &job);
-    if (waits != RUN_WAITS_NOTHING && waits != RUN_WAITS_DELAY &&
-        explain_fitness_wait(n, run, &out)) {
+    if (waits != RUN_WAITS_NOTHING && waits != RUN_WAITS_DELAY && explain_node_wait(n, run, &out)) {
         waits = RUN_WAITS_NODE;
     }
     switch (waits) {

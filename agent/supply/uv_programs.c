@@ -202,7 +202,7 @@ const struct image_programs *supply_programs_get(struct node *n, const struct di
     return p;
 }
 
-bool supply_has(struct node *n, const struct digest *d)
+bool supply_has(const struct node *n, const struct digest *d)
 {
     AUTO_FD int fd = image_store_blob_open(n->images, d, NULL);
 

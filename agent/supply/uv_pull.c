@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/supply/uv_supply_internal.h"
 #include "common/insist.h"
 #include "common/log.h"
@@ -102,6 +103,35 @@ static void sources_find(const struct node *n, const char *first, const char *re
             source_add(n, s, p);
         }
     }
+}
+
+static bool is_any_node_missing(const struct node *n)
+{
+    struct roster_absent absent;
+
+    for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
+        if (absent.is_missing) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool supply_awaits_missing_node(const struct node *n, const struct run *run)
+{
+    const struct digest *d = &run->image_digest;
+    struct sources s = { .n = 0 };
+    struct image_ref ref;
+    struct digest tagged;
+
+    if (d->algo == DIGEST_NONE || !is_any_node_missing(n) || supply_has(n, d) ||
+        image_ref_parse(str_of(run->image), &ref, NULL) != 0 ||
+        supply_has_upstream(n, ref.repository) || somebody_has(n, ref.repository, d)) {
+        return false;
+    }
+    /* Members need not report an image that has no tag, so a fetch has to try them. */
+    sources_find(n, "", ref.repository, d, &s);
+    return s.n == 0 || (supply_tag(n, ref.repository, ref.tag, &tagged) && digest_eq(&tagged, d));
 }
 
 int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,

@@ -49,7 +49,7 @@ void supply_unpacked(struct node *n, const struct digest *diff_id, int rc, const
 /* ---- information about images ---- */
 
 /* Is this manifest or index in the store? Costs one openat(). */
-bool supply_has(struct node *n, const struct digest *d);
+bool supply_has(const struct node *n, const struct digest *d);
 /* Is the image unpacked and ready, so that an attempt could start at once? */
 bool supply_is_warm(struct node *n, const struct digest *d);
 /* Returns the total size of an image's blobs, from this node's memory or the shared table; 0 if
@@ -75,6 +75,8 @@ bool supply_known(struct node *n, const struct image_ref *ref, struct digest *re
 /* Does a live member have the image that ref names? Sets *ret to its digest if so. Use this after
  * -ENOENT from the calls above. */
 bool supply_in_cluster(struct node *n, const struct image_ref *ref, struct digest *ret);
+/* Must the run wait, because only missing nodes can have its image? */
+bool supply_awaits_missing_node(const struct node *n, const struct run *run);
 /* Gets the digest that the cluster's tag names. Returns false if there is no such tag. */
 bool supply_tag(const struct node *n, const char *repository, const char *tag, struct digest *ret);
 uint64_t supply_tag_count(const struct node *n); /* tags in the whole cluster */

@@ -150,3 +150,22 @@ def test_a_push_is_told_from_a_pull_through_an_upstream(make_node):
         r["key"]: r["value"].get("pushed", False)
         for r in node.http("GET", "/v1/table?type=tag").json()["rows"]
     } == {"pulled:1": False, "pushed:1": True})
+
+
+def test_a_run_waits_while_only_a_missing_node_has_its_image(bare_cluster):
+    c = bare_cluster("holder", "owner", store__replicas=1)
+    holder, owner = c["holder"], c["owner"]
+    digest = push(holder, "app:1", "app")
+    faults.put_job(holder, "app", {"image": "app:1", "command": ["cat", "/version"]})
+    c.knows("app")
+    owner.cli("pause", "app")
+    run = wait_until("the image is known", lambda: owner.cli(
+        "submit", "app", check=False).stdout.decode().strip())
+    holder.stop()
+    wait_until("the holder is missing", lambda: b"node_missing" in owner.cli("status").stdout)
+    assert b"holder" in owner.cli("audit").stderr
+    assert not holds(owner, "app", digest)
+    owner.cli("resume", "app")
+    wait_until("the run says why", lambda: b"for its image" in owner.cli("explain", run).stdout)
+    holder.start()
+    assert owner.cli("output", "-f", run).stdout == b"app"
