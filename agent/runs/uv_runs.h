@@ -55,7 +55,7 @@ void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid 
 
 /* ---- uv_submit.c ---- */
 
-/* The arguments of a submit. The strings are borrowed from the caller; runs_copy_submit_args()
+/* The arguments of a submit. The strings are borrowed from the caller; runs_submit_keep()
  * makes a copy that outlives the call. */
 struct runs_submit_args {
     struct str job; /* a registered job's name, or empty: a one-off */
@@ -102,8 +102,8 @@ struct runs_submit_args {
 void runs_submit(struct node *n, const struct runs_submit_args *submit, answer_run_fn *fn,
                  void *arg);
 /* Returns a deep copy of *submit, allocated in the scope. */
-struct runs_submit_args *runs_copy_submit_args(struct scope *scope,
-                                               const struct runs_submit_args *submit);
+struct runs_submit_args *runs_submit_keep(struct scope *scope,
+                                          const struct runs_submit_args *submit);
 /* Calls fn with this error. Like every response, that happens later, from the loop. */
 void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn *fn, void *arg);
 struct ulid runs_new_id(struct node *n, int64_t now_us);

@@ -599,7 +599,7 @@ static struct waiting_submit *create_waiting_submit(struct request *r,
     rest.payload = STR(""); /* the request has its own copy of the payload and the cause */
     rest.cause = (struct run_cause){ .end = NULL };
     h->request = r;
-    h->submit = runs_copy_submit_args(scope_of(r), &rest);
+    h->submit = runs_submit_keep(scope_of(r), &rest);
     list_init(&h->link);
     list_init(&h->others);
     return h;

@@ -15,8 +15,8 @@ static struct str copy_text_to_block(char **at, struct str s)
     return (struct str){ p, s.n };
 }
 
-struct runs_submit_args *runs_copy_submit_args(struct scope *scope,
-                                               const struct runs_submit_args *submit)
+struct runs_submit_args *runs_submit_keep(struct scope *scope,
+                                          const struct runs_submit_args *submit)
 {
     struct runs_submit_args *s = base_alloc(scope, sizeof *s, NULL);
     struct str *const texts[] = { &s->job,
