@@ -364,8 +364,10 @@ static void try_placement(void *arg)
         end_placement_with_event(p, JOB_EV_REFUSED, run_read_refusal(&p->run, why), why);
     } else if (runs_is_larger_than_quota(n, &p->run, why)) {
         end_placement_with_event(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
-    } else if (runs_is_batch_paused(n, &p->run) || supply_awaits_missing_node(n, &p->run)) {
+    } else if (runs_is_batch_paused(n, &p->run)) {
         requeue_run(p, (struct job_event){ .paused = true });
+    } else if (supply_awaits_missing_node(n, &p->run)) {
+        abandon_placement(p, JOB_EV_NO_ROOM, "");
     } else {
         place_run(p);
     }
