@@ -324,7 +324,15 @@ static void on_unmatched_record(void *arg, int status, const struct run *run, bo
 static void answer_unmatched_report(struct query *q, struct str from, const struct run *run)
 {
     struct unmatched_report *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct run now;
 
+    /* This node has lost the placement in a crash. It counts the start too, because the executor
+     * forgets the start when it restarts. */
+    if (run->started_us != 0 && job_core_run(queue_of(q->node), run->id, &now) &&
+        now.state == RUN_QUEUED && now.attempt == run->attempt) {
+        runs_lease_record_start(q->node, &now);
+        runs_lease_detach_start(q->node, &now);
+    }
     *x = (struct unmatched_report){ q, run->epoch, run->attempt, cluster_id_of(from) };
     base_asked(job_store_get_known(q->node->store, scope_of(q), run->id, on_unmatched_record, x));
 }

@@ -83,13 +83,21 @@ SCENARIO(an_attempt_on_an_unreachable_node_keeps_its_permit_for_one_lease)
     virtual_cluster_stop();
 }
 
-SCENARIO(both_starts_count_when_a_restarted_owner_places_an_attempt_on_the_same_node_again)
+struct lost_placement {
+    size_t owner, executor;
+    struct ulid id;
+    uint64_t started_us;
+};
+
+/* An owner crashes before it has stored a placement, restarts, and has the attempt stopped. Its
+ * requests for permits are still refused when this returns. */
+static struct lost_placement lose_placement(const char *rate)
 {
     script_begin(&(struct script_cluster){ test_seed("lease"), 2, 1, 1 });
     script_pass(2);
     const size_t executor = find_coordinator(0);
     const size_t owner = 1 - executor;
-    apply_on_host(executor, "\"rate\":\"2/60s\"");
+    apply_on_host(executor, rate);
     script_intercept(owner, executor, "lease", VIRTUAL_RESET);
     const struct ulid id = script_accept(owner, "").id;
     script_pass(1);
@@ -107,11 +115,33 @@ SCENARIO(both_starts_count_when_a_restarted_owner_places_an_attempt_on_the_same_
     virtual_node_start(&virtual_hosts[owner]);
     SCRIPT_AWAIT(!virtual_boxes_have(&virtual_hosts[executor], id, true));
     script_pass(2);
-    script_intercept(owner, executor, NULL, VIRTUAL_DELIVERED);
+    return (struct lost_placement){ owner, executor, id, started_us };
+}
+
+SCENARIO(the_start_of_a_lost_placement_counts_after_its_executor_has_restarted)
+{
+    const struct lost_placement x = lose_placement("\"rate\":\"1/60s\"");
+
+    script_power_off(x.executor);
+    virtual_node_start(&virtual_hosts[x.executor]);
+    script_intercept(x.owner, x.executor, NULL, VIRTUAL_DELIVERED);
+    virtual_run(x.started_us + 59000000);
+    assert_int_equal(script_seen.starts, 1);
     SCRIPT_AWAIT(script_seen.starts == 2);
-    assert_int_equal(script_record(owner, id).attempt, 1);
-    (void)script_accept(owner, "");
-    virtual_run(started_us + 59000000);
+    virtual_cluster_stop();
+}
+
+SCENARIO(both_starts_count_when_a_restarted_owner_places_an_attempt_on_the_same_node_again)
+{
+    const struct lost_placement x = lose_placement("\"rate\":\"2/60s\"");
+
+    script_power_off(x.owner); /* now only the executor knows the first start */
+    virtual_node_start(&virtual_hosts[x.owner]);
+    script_intercept(x.owner, x.executor, NULL, VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    assert_int_equal(script_record(x.owner, x.id).attempt, 1);
+    (void)script_accept(x.owner, "");
+    virtual_run(x.started_us + 59000000);
     assert_int_equal(script_seen.starts, 2);
     SCRIPT_AWAIT(script_seen.starts == 3);
     virtual_cluster_stop();
