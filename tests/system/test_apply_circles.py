@@ -22,7 +22,7 @@ def test_a_circle_changes_no_job(node):
     for last in job("b", "a"), job("b", ["absent", "stays"]), tidy:
         for options in ("--dry-run",), ():
             code, said = apply(node, [job("a", "b"), last], *options)
-            assert code == 1 and "a circle; no job was changed" in said
+            assert code == 1 and "a cycle; no job was changed" in said
     assert list_revisions(node) == {"stays": 1}
 
 

@@ -131,7 +131,7 @@ def test_one_place_for_address_authority_and_token(node, tmp_path):
     assert p.returncode == 2 and str(file.parent / "ca.pem").encode() in p.stderr
     file.write_text("\nAGENT_ADRR=x\n")
     p = agent(None, "runs", env=home)
-    assert p.returncode == 2 and f"{file}: line 2: AGENT_ADDR=".encode() in p.stderr
+    assert p.returncode == 2 and f"{file}: line 2: expected AGENT_ADDR=".encode() in p.stderr
 
 
 def test_next_times_fit_on_a_terminal(node_with_image):

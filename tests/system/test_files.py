@@ -139,7 +139,7 @@ def test_unpacking_trusts_no_name_of_the_node(node, left, tmp_path, name, link):
         threading.Thread(target=server.handle_request, daemon=True).start()
         p = node.cli("files", left["id"], "--to", tmp_path / "to", "--node",
                      f"127.0.0.1:{server.server_port}", check=False)
-    assert p.returncode == 1 and f"make '{name}'".encode() in p.stderr
+    assert p.returncode == 1 and f"cannot create '{name}'".encode() in p.stderr
     assert sorted(p.name for p in tmp_path.rglob("*")) == ["d", "to"]
 
 

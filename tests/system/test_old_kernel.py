@@ -118,4 +118,5 @@ def test_a_directory_that_no_run_could_use(make_node):
                   "mount -t overlay none -o lowerdir=m,upperdir=u2,workdir=w2 $D; cd /")
     node.start(wait=False)
     assert node.process.wait(20) == 1
-    assert "no run can start: mount an overlay over the file system of node.data_dir" in node.log()
+    assert ("no run can start: cannot mount an overlay over the file system of node.data_dir"
+            in node.log())
