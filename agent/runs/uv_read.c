@@ -52,7 +52,7 @@ void runs_refresh_record(struct node *n, struct run *run)
 
 static void respond_with_run_record(struct query *q, int status, const struct run *run)
 {
-    if (status != 0) {
+    if (status != 0 || run == NULL) {
         const struct answer_error e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
         query_answer_run(q, &e, NULL, false);
         return;
