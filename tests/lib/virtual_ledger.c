@@ -3,12 +3,13 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/runs/uv_runs_internal.h"
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/map.h"
 
 enum {
-    RUNS_MAX = 4096,
+    SUBMITS_MAX = 4096,
     EXECUTIONS_MAX = 8192,
     SILENCES_MAX = 128,
     SECOND_US = 1000000,
@@ -20,8 +21,9 @@ enum {
 
 static struct {
     uint64_t lease_us;
-    struct ledger_run runs[RUNS_MAX];
+    struct ledger_run runs[SUBMITS_MAX];
     struct virtual_execution executions[EXECUTIONS_MAX];
+    bool was_replaced[EXECUTIONS_MAX]; /* is_replaced() at the end of each execution */
     struct ledger_silence silences[SILENCES_MAX];
     uint32_t runs_len, executions_len, silences_len;
     struct map by_id;
@@ -51,6 +53,25 @@ static void note_execution(struct ledger_run *run, const struct virtual_executio
     run->completed = run->completed || x->completed;
 }
 
+/* Does an owner continue an earlier attempt, while no owner waits for x? So it is after a split,
+ * when the owner that began x has yielded the run. The result of x is then discarded. */
+static bool is_replaced(const struct virtual_execution *x)
+{
+    bool has_earlier_attempt = false;
+
+    for (uint32_t i = 0; i < virtual_hosts_len; i++) {
+        const struct virtual_host *h = &virtual_hosts[i];
+        struct run run;
+        if (virtual_node_is_ready(h) && job_core_run(queue_of(h->node), x->run, &run)) {
+            if (run.attempt >= x->attempt) {
+                return false;
+            }
+            has_earlier_attempt = true;
+        }
+    }
+    return has_earlier_attempt;
+}
+
 static void on_ended(const struct virtual_execution *x)
 {
     struct ledger_run *run = run_of(x);
@@ -58,6 +79,7 @@ static void on_ended(const struct virtual_execution *x)
 
     log_debug("%s %s", describe(x, text), x->completed ? "is complete" : "is cut short");
     virtual_check(ledger.executions_len < EXECUTIONS_MAX, "there are too many executions");
+    ledger.was_replaced[ledger.executions_len] = is_replaced(x);
     ledger.executions[ledger.executions_len++] = *x;
     if (run != NULL) {
         note_execution(run, x);
@@ -80,7 +102,7 @@ void ledger_stop(void)
 
 struct ledger_run *ledger_submit(const char *job, const struct virtual_host *entry)
 {
-    INSIST(ledger.runs_len < RUNS_MAX);
+    INSIST(ledger.runs_len < SUBMITS_MAX);
     struct ledger_run *run = &ledger.runs[ledger.runs_len++];
 
     *run = (struct ledger_run){ .job = job, .entry = entry, .submitted_us = virtual_now_us() };
@@ -340,7 +362,8 @@ static void check_stopped(const struct virtual_execution *x, const struct virtua
 static void check_pair(const struct virtual_execution *first, const struct virtual_execution *last)
 {
     check_stopped(first, last, first->began_us > last->began_us ? first->began_us : last->began_us);
-    if (first->completed && last->attempt < first->attempt && last->began_us < first->began_us) {
+    if (first->completed && !ledger.was_replaced[first - ledger.executions] &&
+        last->attempt < first->attempt && last->began_us < first->began_us) {
         check_stopped(last, first, first->ended_us);
     }
 }

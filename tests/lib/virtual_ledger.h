@@ -13,7 +13,7 @@
  *   - Order: if run A was confirmed a second before run B was submitted (plus what the clock of
  *     A's node is ahead of B's), A begins first. Excepted is an A that may have failed over.
  *   - Two executions of one run do not both go on when all nodes have been reachable for 15 s,
- *     nor does an execution whose successor is complete.
+ *     nor does an execution whose successor is complete, unless the successor's owner had yielded.
  *   - A run executes no older document than the one that was confirmed before its submit, and does
  *     not begin while its job is paused.
  */
