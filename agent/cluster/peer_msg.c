@@ -431,6 +431,7 @@ static const struct fields_row about_fields[] = {
     NEEDED(peer_about, attempt, UINT, .max = RUN_ATTEMPT_MAX),
     FIELD(peer_about, known, "known", BOOL),
     FIELD(peer_about, outbox, "outbox", UINT, .flags = FIELDS_OMIT),
+    FIELD(peer_about, open_round, "open_round", UINT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 

@@ -146,6 +146,9 @@ struct peer_about {
     /* Before an adoption: the version of the replica's outbox. A record of the preceding epoch
      * counts as known if its outbox is newer. 0: not compared. Since PROTOCOL_0_5. */
     uint32_t outbox;
+    /* About a replica: its job_replica_get_open_round(). A record that ends this round counts as
+     * known, whatever its epoch. 0: not compared. Since PROTOCOL_0_5. */
+    uint32_t open_round;
 };
 void peer_about_write(struct buf *out, const struct peer_about *v, size_t n);
 /* Parses up to `max` attempts into v. Returns 0, -E2BIG if there are more, or -EINVAL. */

@@ -73,6 +73,16 @@ static unsigned rank_of(const struct run *r)
     return r->state == RUN_CANCELLED ? 2 : 1;
 }
 
+uint32_t job_replica_get_open_round(const struct run *r)
+{
+    return r->ends_stand && !run_is_ended(r) ? (uint32_t)round_of(r) : 0;
+}
+
+bool job_replica_ends_round(const struct run *r, uint32_t open_round)
+{
+    return open_round != 0 && rank_of(r) != 0 && round_of(r) >= open_round;
+}
+
 bool job_replica_is_same_end(const struct run *a, const struct run *b)
 {
     return run_is_ended(a) && a->state == b->state && a->ended_us == b->ended_us &&

@@ -40,6 +40,11 @@ uint32_t job_replica_successor(const struct run *r, const uint32_t *live, size_t
 /* Do both records of a run say that the same attempt ended, in the same state and at the same time?
  * Their owners may differ. */
 bool job_replica_is_same_end(const struct run *a, const struct run *b);
+/* A run's first round is 1, and each retry by a user begins the next. Returns the round of an
+ * unfinished record; 0 if the run has ended, or is merged by epoch first. */
+uint32_t job_replica_get_open_round(const struct run *r);
+/* Does the record's end win over all unfinished records of that round, whatever their epoch? */
+bool job_replica_ends_round(const struct run *r, uint32_t open_round);
 /* Are there enough nodes to accept a run? alive: the members that could keep a replica, not
  * counting the owner. replicas_min: the required number of replicas, counting the owner's record.
  */

@@ -296,6 +296,40 @@ SCENARIO(a_cancel_at_the_former_owner_binds_the_new_owner)
     virtual_cluster_stop();
 }
 
+SCENARIO(a_stale_replica_of_a_later_epoch_does_not_revive_a_cancelled_run)
+{
+    struct script_answer cancel;
+
+    begin_cluster(3, 2, ONLY_ON("n0"));
+    const struct run run = start_run();
+    const size_t successor = script_host_of(run.replica_nodes[0]);
+    const size_t stale = 3 - successor;
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    script_intercept(0, 2, "replicate", VIRTUAL_HELD);
+    script_cancel(0, run.id, &cancel);
+    SCRIPT_AWAIT(script_record(0, run.id).state == RUN_CANCELLED);
+    script_pass(20); /* the request that has only the cancel, without the end, times out */
+    script_power_off(0);
+    SCRIPT_AWAIT(script_record(stale, run.id).epoch == 2);
+    script_power_off(stale);
+    script_intercept(0, 1, NULL, VIRTUAL_DELIVERED);
+    script_intercept(0, 2, NULL, VIRTUAL_DELIVERED);
+    virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(script_record(successor, run.id).state == RUN_CANCELLED);
+    assert_int_equal(script_record(successor, run.id).epoch, 1);
+    script_pass(30);
+    script_power_off(successor); /* forgets that the stale replica still lacks the end */
+    virtual_node_start(&virtual_hosts[successor]);
+    script_pass(10);
+    /* An adoption would not be refused at once, and so would be seen. */
+    script_intercept(stale, 0, "replicate", VIRTUAL_HELD);
+    script_intercept(stale, successor, "replicate", VIRTUAL_HELD);
+    virtual_node_start(&virtual_hosts[stale]);
+    SCRIPT_AWAIT(script_record(stale, run.id).epoch != 2);
+    assert_int_equal(script_record(stale, run.id).state, RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
 /* A cancel at the second replica node takes the batch over, while the first takes over its run. */
 SCENARIO(a_cancelled_batch_ends_although_another_node_owns_its_run)
 {

@@ -151,7 +151,8 @@ void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
     REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
     a->len = len;
     for (size_t i = 0; i < len; i++) {
-        a->v[i] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, .known = false };
+        a->v[i] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt,
+                                       .open_round = job_replica_get_open_round(&runs[i]) };
         a->owners[i] = run_owner(&runs[i]);
         a->ended[i] = run_is_ended(&runs[i]);
         a->v[i].outbox = a->ended[i] ? runs[i].outbox.version : 0;

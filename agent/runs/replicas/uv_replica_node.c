@@ -275,8 +275,9 @@ static void on_checked_record(void *arg, int status, const struct run *run, bool
     /* A read error, or a record that is still being written, must not be reported as unknown. But
      * after a lost or restored disk this node's record may be older than the replica. That is
      * reported as unknown, so that the replica node takes the run over. */
-    bool older =
-        status == 0 && run->epoch < x->v[one->at].epoch && !has_newer_outbox(run, &x->v[one->at]);
+    bool older = status == 0 && run->epoch < x->v[one->at].epoch &&
+                 !has_newer_outbox(run, &x->v[one->at]) &&
+                 !job_replica_ends_round(run, x->v[one->at].open_round);
     /* Two owners with the same epoch may each have given the run up to the other. Report it as
      * unknown, so that the asking node takes it over. */
     older = older || (status == 0 && !own && !run_is_ended(run) &&
@@ -394,8 +395,8 @@ static void ask_about_replicas(struct asked *a, const struct run *runs, size_t l
     a->successor = failovers != NULL;
     for (size_t i = 0; i < len; i++) {
         if (failovers == NULL || failovers[i] == successor) {
-            v[n++] =
-                (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, .known = false };
+            v[n++] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt,
+                                          .open_round = job_replica_get_open_round(&runs[i]) };
         }
     }
     peer_about_write(&body, v, n);
