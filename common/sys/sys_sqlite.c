@@ -188,6 +188,9 @@ static int harden(sqlite3 *c, const struct sys_sqlite_file *f)
         { SQLITE_DBCONFIG_ENABLE_VIEW, 0 },
         { SQLITE_DBCONFIG_DQS_DML, 0 },
         { SQLITE_DBCONFIG_DQS_DDL, 0 },
+        /* Query plans do not depend on parameters. Otherwise SQLite compiles a statement again at
+         * each use if a parameter meets GLOB or the condition of a partial index. */
+        { SQLITE_DBCONFIG_ENABLE_QPSG, 1 },
     };
     int rc = SQLITE_OK;
 

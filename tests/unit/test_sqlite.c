@@ -70,6 +70,33 @@ TEST_IN_DIR(steps_are_taken_once)
     }
 }
 
+TEST_IN_DIR(a_statement_is_compiled_once_whatever_its_parameters)
+{
+    static const char *const indexed[] = {
+        "CREATE TABLE a(x INTEGER); CREATE INDEX positive ON a(x) WHERE x > 0;"
+        "INSERT INTO a VALUES(1), (2), (3);"
+    };
+    const struct sys_sqlite_file f = file_of(indexed, 1);
+    sqlite3 *c = NULL;
+    sqlite3_stmt *st = NULL;
+    assert_int_equal(sys_sqlite_open(dir, &f, true, &c, NULL), 0);
+    assert_int_equal(
+        sqlite3_prepare_v2(c, "SELECT x FROM a WHERE x > ? AND x > 0 ORDER BY x", -1, &st, NULL),
+        SQLITE_OK);
+    int first_steps = 0;
+    for (int x = 0; x < 3; x++) {
+        (void)sqlite3_bind_int(st, 1, x);
+        assert_int_equal(sqlite3_step(st), SQLITE_ROW);
+        const int taken = sqlite3_stmt_status(st, SQLITE_STMTSTATUS_VM_STEP, 1);
+        first_steps = x == 0 ? taken : first_steps;
+        assert_true(taken <= first_steps); /* the search begins at the parameter */
+        (void)sqlite3_reset(st);
+    }
+    assert_int_equal(sqlite3_stmt_status(st, SQLITE_STMTSTATUS_REPREPARE, 0), 0);
+    (void)sqlite3_finalize(st);
+    (void)sqlite3_close(c);
+}
+
 /* A file that was removed may have left its log: that is no part of the new one. */
 TEST_IN_DIR(a_new_file_is_whole_and_its_own)
 {
