@@ -1,9 +1,12 @@
 /* A failing disk: SQLite's writes and every sync end with EIO. Reads come from the page cache. */
 #include <errno.h>
+#include <fcntl.h>
 #include <sqlite3.h>
+#include <stdarg.h>
 #include <unistd.h>
 
 #include "common/insist.h"
+#include "common/sys/sys_sqlite.h"
 #include "tests/lib/virtual.h"
 
 static int check_disk(void)
@@ -34,12 +37,29 @@ static ssize_t write_page(int fd, const void *p, size_t n, off_t offset)
     return check_disk() == 0 ? pwrite(fd, p, n, offset) : -1;
 }
 
-void virtual_disk_set(struct virtual_host *h, enum virtual_disk disk)
+/* All hosts are one process, whose file locks never conflict. Taking them would only cost time. */
+static int control_file(int fd, int command, ...)
 {
+    va_list ap;
+
+    va_start(ap, command);
+    void *arg = va_arg(ap, void *);
+    va_end(ap);
+    return command == F_SETLK ? 0 : fcntl(fd, command, arg);
+}
+
+__attribute__((constructor)) static void set_up_sqlite(void)
+{
+    sys_sqlite_init();
     sqlite3_vfs *vfs = sqlite3_vfs_find(NULL);
 
     INSIST(vfs->xSetSystemCall(vfs, "pwrite", (sqlite3_syscall_ptr)write_page) == SQLITE_OK);
     INSIST(vfs->xSetSystemCall(vfs, "pwrite64", (sqlite3_syscall_ptr)write_page) == SQLITE_OK);
+    INSIST(vfs->xSetSystemCall(vfs, "fcntl", (sqlite3_syscall_ptr)control_file) == SQLITE_OK);
+}
+
+void virtual_disk_set(struct virtual_host *h, enum virtual_disk disk)
+{
     h->disk = disk;
 }
 

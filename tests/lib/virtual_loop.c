@@ -70,8 +70,10 @@ void virtual_trace_add(const void *p, size_t n)
 {
     const unsigned char *b = p;
 
-    for (size_t i = 0; i < n; i++) {
-        world.trace = (world.trace ^ b[i]) * 1099511628211u;
+    for (size_t i = 0; i < n; i += sizeof world.trace) {
+        uint64_t word = 0;
+        memcpy(&word, b + i, n - i < sizeof word ? n - i : sizeof word);
+        world.trace = (world.trace ^ (world.trace >> 32) ^ word) * 1099511628211u;
     }
 }
 
