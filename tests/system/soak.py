@@ -160,7 +160,7 @@ class Load(threading.Thread):
     def __init__(self, nodes, rate, rng):
         super().__init__(daemon=True)
         self.nodes, self.rate, self.rng = nodes, rate, rng
-        self.accepted, self.split_keys, self.given_up = {}, 0, 0
+        self.accepted, self.split_keys, self.given_up = {}, 0, []
         self.stop = threading.Event()
         self.lock = threading.Lock()
         self.open = 0
@@ -169,7 +169,7 @@ class Load(threading.Thread):
         rng = random.Random(seed)
         body = f"{rng.choice((0.02, 0.1, 0.4, 1.5))}\n".encode()
         job = "data" if i % 4 == 3 else "work"
-        end = time.monotonic() + 90
+        end, answers = time.monotonic() + 90, collections.Counter()
         try:
             while time.monotonic() < end:
                 node = rng.choice(self.nodes)
@@ -182,9 +182,10 @@ class Load(threading.Thread):
                     with self.lock:
                         self.accepted[r.json()["id"]] = i
                     return
+                answers[r.body[:300] if r is not None else b"no answer"] += 1
                 time.sleep(0.1)
             with self.lock:
-                self.given_up += 1
+                self.given_up.append(f"submit {i} was not accepted: {answers.most_common(2)}")
         finally:
             with self.lock:
                 self.open -= 1
@@ -463,12 +464,13 @@ def soak(seconds, seed, rate, logs=None):
             "taken over": sum(r["epoch"] > 1 for r in found.values()),
             "ends that did not stand": sum(r["merged"] for r in found.values()),
             "keys with two runs (splits)": sum(n > 1 for n in keys.values()),
-            "not accepted in 90 s": load.given_up,
+            "not accepted in 90 s": len(load.given_up),
         }
         counts = [sum(n.layer.counts()[i] for n in nodes) for i in range(3)]
         report["fsyncs; failed; wall clock read"] = "; ".join(f"{n:,}" for n in counts)
         details = [*(f"lost: {r}" for r in lost[:10]), *(f"torn: {t}" for t in torn[:10]),
-                   *(f"failed: {json.dumps(r)}" for r in failed[:5])]
+                   *(f"failed: {json.dumps(r)}" for r in failed[:5]),
+                   *load.given_up[::len(load.given_up) // 5 + 1]]
         if lost:
             for node in nodes:
                 told = [json.loads(node.http("GET", f"/v1/runs/{r}").body) for r in lost[:3]]
