@@ -56,8 +56,9 @@ LIBS_mixed = -Wl,-Bstatic $(filter-out -lm,$(LIBS)) -Wl,-Bdynamic -lm -lpthread 
 $(foreach f,san tsan cov clang,$(eval $(call flavour,$f)))
 # It calls functions of an enum as functions of unsigned. C allows that, and clang 19 reports it.
 $(B)/san/common/fields.o: private CFLAGS_san += -fno-sanitize=function
-# Tests spend most of their time in these few files: text, JSON, hashes and maps.
-HOT := $(wildcard $(patsubst %,common/%*.c,buf cur heap ids json map mem rendezvous rng str))
+# Tests spend most of their time in these few files: text, JSON, hashes, maps and the recounts.
+HOT := $(wildcard $(patsubst %,common/%*.c,buf cur heap ids json map mem rendezvous rng str)) \
+	agent/table/table_recount.c agent/lease/lease_recount.c
 $(foreach f,san tsan,$(eval $(HOT:%.c=$(B)/$f/%.o): private CFLAGS_$f += -O2))
 
 # ---------------------------------------------------------------- sources

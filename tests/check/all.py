@@ -26,6 +26,10 @@ import second_try
 from plans import Step
 
 QUICK_SECONDS = 80  # make quick begins no system test later than this after its build
+# Compilers and analyzers take an eighth less time with huge pages and a larger cache in malloc().
+# Steps that run the product keep the defaults.
+TUNED_MALLOC = "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=16777216:glibc.malloc.tcache_count=1000"
+TUNED_TARGETS = ("build-", "check-tidy", "check-cppcheck")
 
 
 def counts_from(path):
@@ -63,9 +67,11 @@ class Runner:
             os.remove(path)
         # Other flags would make the build of whoever runs make quick begin anew.
         werror = [] if self.args.plan == "quick" else ["WERROR=1"]
+        tuning = {"GLIBC_TUNABLES": TUNED_MALLOC} if make_args.startswith(TUNED_TARGETS) else {}
         with subprocess.Popen([*self.args.make.split(), "--no-print-directory", *werror, "-k",
                                f"-j{self.args.jobs}", "-Otarget", f"B={self.args.build}",
                                *shlex.split(make_args)], stdin=subprocess.DEVNULL,
+                              env={**os.environ, **tuning},
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as p:
             text = p.stdout.read().decode(errors="replace").rstrip()
             _, status, used = os.wait4(p.pid, 0)

@@ -13,6 +13,7 @@ directory of their own.
     node_modules the folder with the npm packages of tests/package.json
 """
 import contextlib
+import gc
 import http.client
 import itertools
 import json
@@ -47,6 +48,7 @@ PREFIX = f"agent-test-{os.getpid()}-"  # of this session: another one may run be
 for _sig in (signal.SIGINT, signal.SIGQUIT):
     if signal.getsignal(_sig) == signal.SIG_IGN:
         signal.signal(_sig, signal.SIG_DFL)
+gc.set_threshold(20000)  # with the default, a quarter of collecting the tests is garbage collection
 ENDED = ("succeeded", "failed", "timed_out", "cancelled", "lost")
 
 

@@ -6,6 +6,7 @@ import mmap
 import json
 import os
 import pathlib
+import re
 import signal
 import socket
 import sqlite3
@@ -195,10 +196,11 @@ def in_groups_of(node, pid):
 
 def groups_left(node):
     """Directories of the node's cgroups, in every hierarchy."""
-    out = []
+    out, own = [], group(node)
     for top, dirs, _ in os.walk("/sys/fs/cgroup"):
-        if group(node) in dirs:
-            out.append(os.path.join(top, group(node)))
+        if own in dirs:
+            out.append(os.path.join(top, own))
+        dirs[:] = [d for d in dirs if not re.fullmatch("agent-[0-9a-f]{8}", d)]  # other nodes'
     return out
 
 
