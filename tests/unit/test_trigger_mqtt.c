@@ -159,6 +159,20 @@ TEST(a_flood_does_not_delay_what_comes_after_it)
     end(&w);
 }
 
+/* The broker has its acknowledgement, and will not send the message to the next node. */
+TEST(a_message_that_has_arrived_is_handled_before_the_close)
+{
+    struct world w;
+
+    begin(&w);
+    publish(&w, "end", 3);
+    while (looked_at(&w) == 0) {
+        uv_sleep(1);
+    }
+    end(&w);
+    assert_int_equal(w.messages, 1);
+}
+
 /* Does the client send anything within a moment? */
 static bool sends_soon(struct world *w)
 {

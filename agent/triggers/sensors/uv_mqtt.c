@@ -357,6 +357,20 @@ static void on_connection_stable(struct loop_timer *t)
     (void)uv_async_send(&m->wake);
 }
 
+static void deliver_messages(struct trigger_mqtt *m, struct list *messages)
+{
+    LIST_EACH_SAFE (l, messages) {
+        struct message *x = LIST_ITEM(l, struct message, link);
+        if (!m->owner.closing) {
+            m->opt.on_message(m->opt.arg, (struct str){ x->bytes, x->topic_n },
+                              (struct str){ x->bytes + x->topic_n, x->payload_n },
+                              x->retained && !m->renewed);
+        }
+        mem_free(x);
+    }
+    list_init(messages);
+}
+
 static void on_loop_wakeup(uv_async_t *h)
 {
     struct trigger_mqtt *m = CONTAINER_OF(h, struct trigger_mqtt, wake);
@@ -396,15 +410,7 @@ static void on_loop_wakeup(uv_async_t *h)
     if (is_denied && !m->owner.closing && !loop_timer_active(&m->again)) {
         loop_timer_start(&m->again, AGAIN_MAX_MS, 0);
     }
-    LIST_EACH_SAFE (l, &taken) {
-        struct message *x = LIST_ITEM(l, struct message, link);
-        if (!m->owner.closing) {
-            m->opt.on_message(m->opt.arg, (struct str){ x->bytes, x->topic_n },
-                              (struct str){ x->bytes + x->topic_n, x->payload_n },
-                              x->retained && !m->renewed);
-        }
-        mem_free(x);
-    }
+    deliver_messages(m, &taken);
 }
 
 static void on_client_closed(struct loop_owner *o)
@@ -413,9 +419,6 @@ static void on_client_closed(struct loop_owner *o)
     void (*fn)(void *arg) = m->on_closed;
     void *arg = m->closed_arg;
 
-    LIST_EACH_SAFE (l, &m->queue) {
-        mem_free(LIST_ITEM(l, struct message, link));
-    }
     LIST_EACH_SAFE (l, &m->topics) {
         mem_free(LIST_ITEM(l, struct topic, link));
     }
@@ -612,6 +615,7 @@ void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), vo
     (void)MQTTAsync_disconnect(m->client, &d);
     /* No callback runs after this. */
     MQTTAsync_destroy(&m->client);
+    deliver_messages(m, &m->queue); /* paho has acknowledged these */
     loop_owner_close(&m->owner);
     if (m->looking) {
         (void)uv_cancel((uv_req_t *)&m->lookup);

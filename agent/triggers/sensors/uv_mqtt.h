@@ -62,8 +62,8 @@ int trigger_mqtt_check(const char *url, struct err *e);
 /* Begins to connect. Returns 0, -EINVAL (bad url), -ENOMEM or -EIO. */
 int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mqtt **ret,
                        struct err *e);
-/* Disconnects and frees m; the broker keeps the session. Blocks for some milliseconds. on_closed is
- * called later from the loop. */
+/* Disconnects and frees m; the broker keeps the session. Blocks for some milliseconds, and calls
+ * on_message for what has arrived. on_closed is called later from the loop. */
 void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), void *arg);
 /* Subscribes to a filter, now and after reconnects. Repeating a filter can only raise its QoS.
  * Returns 0, -ENOBUFS (too many filters) or -ENOMEM. */

@@ -808,6 +808,12 @@ static void close_sessions(void *own)
 {
     struct triggers_sensors *s = own;
 
+    LIST_EACH (l, &s->filters) { /* first, because their last messages may fire sensors */
+        struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt != NULL) {
+            filter_close(f);
+        }
+    }
     trigger_sensor_firings_store(&s->firings, true);
     LIST_EACH (l, &s->streams.all) {
         struct trigger_stream *x = LIST_ITEM(l, struct trigger_stream, link);
@@ -817,11 +823,7 @@ static void close_sessions(void *own)
         }
     }
     LIST_EACH (l, &s->filters) {
-        struct filter *f = LIST_ITEM(l, struct filter, link);
-        if (f->mqtt != NULL) {
-            (void)map_remove(&s->mine, str_of(f->text));
-            filter_close(f);
-        }
+        (void)map_remove(&s->mine, str_of(LIST_ITEM(l, struct filter, link)->text));
     }
 }
 
