@@ -338,7 +338,8 @@ int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *f
 int cli_show_pages(struct cli_ctx *ctx, const struct cli_pages *p);
 int cli_show_list(struct cli_ctx *ctx, const char *target,
                   void (*view)(struct cli_view *v, const struct json *root), const char *advice);
-void cli_warn_of_partial(const struct json *root);
+/* Warns that `items`, such as "runs", may be missing if the response's "partial" names nodes. */
+void cli_warn_of_partial(const struct json *root, const char *items);
 
 /* POSTs to /v1/runs/RUN/VERB (plus /current with --current) and prints the run. Returns false after
  * it has printed the error, in which the run is called `shown`. */

@@ -7,19 +7,16 @@
 
 enum { PAGE = 1000 };
 
-/* Warns that a list of runs may be incomplete, if the response's "partial" names nodes whose runs
- * it lacks. */
-void cli_warn_of_partial(const struct json *root)
+void cli_warn_of_partial(const struct json *root, const char *items)
 {
-    AUTO_BUF struct buf names = BUF_INIT(1024);
+    AUTO_BUF struct buf names = BUF_INIT(8192);
     struct str name;
     for (size_t i = 0; json_str(json_at(json_get(root, "partial"), i), &name); i++) {
         (void)buf_adds(&names, i > 0 ? ", " : "");
         cli_text_safe(&names, name);
     }
     if (names.len != 0) {
-        (void)cli_fail(0, "warning: %s of %s may be missing%s",
-                       json_get(root, "revisions") != NULL ? "revisions" : "runs", buf_cstr(&names),
+        (void)cli_fail(0, "warning: %s of %s may be missing%s", items, buf_cstr(&names),
                        cli_json_null(root, "left_out")
                            ? ""
                            : ": an earlier release does not support this filter");
@@ -82,7 +79,7 @@ int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *f
         }
         const struct json *root = json_root(doc);
         if (!warned && json_first(root, "partial") != NULL) {
-            cli_warn_of_partial(root);
+            cli_warn_of_partial(root, json_get(root, "revisions") != NULL ? "revisions" : "runs");
             warned = true;
         }
         const size_t dropped = filter_page(ctx, p, root);
@@ -198,11 +195,7 @@ int cli_show_list(struct cli_ctx *ctx, const char *target,
     }
     view(&ctx->view, json_root(doc));
     int code = cli_print(ctx, CLI_EXIT_OK);
-    AUTO_BUF struct buf silent = BUF_INIT(8192);
-    cli_silent_nodes(&silent, json_root(doc));
-    if (silent.len != 0) {
-        (void)cli_fail(0, "warning: entries of %s may be missing", buf_cstr(&silent));
-    }
+    cli_warn_of_partial(json_root(doc), "entries");
     (void)json_bool(json_get(json_root(doc), "more"), &more);
     if (more && code == CLI_EXIT_OK && !cli_args_has(&ctx->args, "limit")) {
         (void)cli_fail(0, "there are more than these: %s", advice);

@@ -5,12 +5,7 @@
 
 static void view(struct cli_view *v, const struct json *root)
 {
-    AUTO_BUF struct buf silent = BUF_INIT(8192);
-
-    cli_silent_nodes(&silent, root);
-    if (silent.len != 0) {
-        (void)cli_fail(0, "warning: caches of %s may be missing", buf_cstr(&silent));
-    }
+    cli_warn_of_partial(root, "caches");
     cli_view_caches(v, root);
 }
 

@@ -180,7 +180,7 @@ static int target_run(struct cli_ctx *ctx, struct buf *target, const char *optio
 
 static void view_counts(struct cli_view *v, const struct json *root)
 {
-    cli_warn_of_partial(root);
+    cli_warn_of_partial(root, "runs");
     cli_view_counts(v, json_get(root, "counts"));
 }
 

@@ -72,12 +72,7 @@ static int stop_one(struct cli_ctx *ctx, const char *word)
 
 static void view(struct cli_view *v, const struct json *root)
 {
-    AUTO_BUF struct buf silent = BUF_INIT(8192);
-
-    cli_silent_nodes(&silent, root);
-    if (silent.len != 0) {
-        (void)cli_fail(0, "warning: workers of %s may be missing", buf_cstr(&silent));
-    }
+    cli_warn_of_partial(root, "workers");
     cli_view_workers(v, root);
 }
 
