@@ -330,6 +330,30 @@ SCENARIO(a_stale_replica_of_a_later_epoch_does_not_revive_a_cancelled_run)
     virtual_cluster_stop();
 }
 
+SCENARIO(an_owner_that_yields_tells_a_replica_node_that_the_new_owner_does_not_know)
+{
+    struct ulid ids[8];
+
+    begin_cluster(3, 2, ONLY_ON("n0"));
+    for (size_t len = 0; len < ARRAY_LEN(ids);) {
+        const struct run run = script_accept(0, "");
+        ids[len] = run.id;
+        len += script_host_of(run.replica_nodes[0]) == 1 ? 1 : 0;
+    }
+    script_pass(5);
+    script_power_off(1);
+    script_pass(20); /* n2 becomes the replica node */
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    script_intercept(2, 0, "copies", VIRTUAL_HELD); /* n2 would find out within a minute */
+    virtual_node_start(&virtual_hosts[1]);
+    script_pass(5);
+    for (size_t i = 0; i < ARRAY_LEN(ids); i++) {
+        script_take_over(1, ids[i]);
+        SCRIPT_AWAIT(script_record(2, ids[i]).epoch == 2);
+    }
+    virtual_cluster_stop();
+}
+
 /* A cancel at the second replica node takes the batch over, while the first takes over its run. */
 SCENARIO(a_cancelled_batch_ends_although_another_node_owns_its_run)
 {

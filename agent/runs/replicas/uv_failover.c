@@ -722,6 +722,21 @@ static bool is_sending_files(const struct runs_replication *c)
     return false;
 }
 
+/* Informs the replica nodes of this node's losing record. The winning owner may not know them, and
+ * they would take the run over if this node died. */
+static void forward_winning_record(struct node *n, const struct run *winner, const struct run *own)
+{
+    for (size_t i = 0; i < own->replica_nodes_len; i++) {
+        const uint32_t id = own->replica_nodes[i];
+        const bool is_left_behind =
+            !run_is_ended(own) &&
+            !runs_id_list_contains(winner->replica_nodes, winner->replica_nodes_len, id);
+        if (id != run_owner(winner) && (winner->epoch < own->epoch || is_left_behind)) {
+            runs_replication_send(n, winner, id);
+        }
+    }
+}
+
 void runs_failover_yield_run(struct node *n, const struct job_replica *v)
 {
     const struct run *stands = &v->run;
@@ -771,15 +786,8 @@ void runs_failover_yield_run(struct node *n, const struct job_replica *v)
     if (c != NULL && (c->run == NULL || c->stored) && !is_sending_files(c)) {
         runs_replication_free(c);
     }
-    /* Forward the winning final record to the nodes that this node had chosen as the run's replica
-     * nodes. Their records have a later epoch, and the winning record's owner may not know these
-     * nodes. */
-    for (size_t i = 0; v->said == JOB_REPLICA_DEMOTED && stands->epoch < v->stands.epoch &&
-                       i < v->stands.replica_nodes_len;
-         i++) {
-        if (v->stands.replica_nodes[i] != run_owner(stands)) {
-            runs_replication_send(n, stands, v->stands.replica_nodes[i]);
-        }
+    if (v->said == JOB_REPLICA_DEMOTED) {
+        forward_winning_record(n, stands, &v->stands);
     }
     n->runs->copies.changed =
         n->runs->copies.changed || v->has_large_files || (is_same_end && runs_is_leaving(n));
