@@ -7,8 +7,8 @@
  * what the members report, and grants permits while the limits allow it.
  *
  * Pure. The caller sets the time with lease_tick() before any other call, sends the reports that
- * lease_next_report() writes, and then reads changed verdicts with lease_pop_changed_verdict().
- * Functions that return int give 0 or -ENOMEM.
+ * lease_write_next_report() writes, and then reads changed verdicts with
+ * lease_pop_changed_verdict(). Functions that return int give 0 or -ENOMEM.
  */
 #ifndef AGENT_LEASE_LEASE_H
 #define AGENT_LEASE_LEASE_H
@@ -115,7 +115,8 @@ void lease_tick(struct lease *l, uint64_t now_ms);
  * lease_tick()), or 1 if it never stalled. The other members may have given up on whatever was
  * granted or accepted before that time. */
 uint64_t lease_get_stall_end_ms(const struct lease *l);
-/* Returns when to call lease_tick() and lease_next_report() again; UINT64_MAX: there is no need. */
+/* Returns when to call lease_tick() and lease_write_next_report() again; UINT64_MAX: there is no
+ * need. */
 uint64_t lease_get_deadline_ms(const struct lease *l);
 
 /* ---- members ---- */
@@ -133,7 +134,7 @@ struct lease_member {
 int lease_set_members(struct lease *l, const struct lease_member *v, size_t len);
 /* Allows or stops this node's reports to coordinators; none is sent until ready is true. Set it
  * once all of this node's attempts and recent starts have been entered. */
-void lease_set_ready(struct lease *l, bool ready);
+void lease_set_ready_to_report(struct lease *l, bool ready);
 uint32_t lease_get_coordinator(const struct lease *l, const struct lease_job *job);
 
 /* ---- tickets ---- */
@@ -149,32 +150,34 @@ enum {
 int lease_request_permit(struct lease *l, const struct lease_use *use, uint64_t rank,
                          unsigned flags);
 /* Takes a permit without a request, for an attempt that is already active. */
-int lease_hold_permit(struct lease *l, const struct lease_use *use);
+int lease_hold_permit_for_active_attempt(struct lease *l, const struct lease_use *use);
 /* An ago_ms that is longer than any rate's period. */
 #define LEASE_LONG_AGO_MS UINT32_MAX
 /* Records that the attempt started ago_ms ago, so that it counts in its job's rates. Only the first
  * call for an attempt has an effect. */
-int lease_record_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
-/* Like lease_record_start(), but called on the attempt's executor. An owner that restarts may place
- * an attempt a second time, so each executor's start counts. */
+int lease_record_attempt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
+/* Like lease_record_attempt_start(), but called on the attempt's executor. An owner that restarts
+ * may place an attempt a second time, so each executor's start counts. */
 int lease_record_executor_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
 /* Call when the attempt may start again, because its owner has restarted or changed. An earlier
  * start moves to a ticket of its own, so that rates count both. lease_request_permit() does this
  * itself. */
-int lease_detach_start(struct lease *l, struct lease_id id);
+int lease_move_start_to_own_ticket(struct lease *l, struct lease_id id);
 struct lease_left_start {
     struct lease_id id;
     char job[LEASE_NAME_CAP], key[LEASE_NAME_CAP];
     uint64_t ago_ms;
 };
 /* Iterates over the starts that still count, and that members reported to this node before they
- * said good-bye. Pass them to lease_adopt_start(), so that the next coordinator learns of them.
- * Start with *pos NULL, and call no other function of the core meanwhile. Returns false at the end.
+ * said good-bye. Pass them to lease_overwrite_start_time(), so that the next coordinator learns of
+ * them. Start with *pos NULL, and call no other function of the core meanwhile. Returns false at
+ * the end.
  */
-bool lease_next_start_of_departed_member(const struct lease *l, const void **pos,
-                                         struct lease_left_start *ret);
-/* Like lease_record_start(), but replaces an earlier time, which may have come from a record. */
-int lease_adopt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
+bool lease_iterate_departed_member_starts(const struct lease *l, const void **pos,
+                                          struct lease_left_start *ret);
+/* Like lease_record_attempt_start(), but replaces an earlier time, which may have come from a
+ * record. */
+int lease_overwrite_start_time(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
 /* Records that the attempt may be running on `node`, which does not respond. The attempt counts
  * until that node has reported, or until the lease that began ago_ms ago has expired. */
 int lease_mark_possibly_running(struct lease *l, const struct lease_use *use, uint32_t node,
@@ -185,30 +188,31 @@ int lease_mark_possibly_running(struct lease *l, const struct lease_use *use, ui
 void lease_copy_possibly_running_mark(struct lease *l, struct lease_id id, struct lease_id like);
 /* Does the attempt hold an unused permit that was granted before this process last stalled? If so,
  * the caller must request a new permit. */
-bool lease_has_lapsed(const struct lease *l, struct lease_id id);
-/* Undoes lease_request_permit() and lease_hold_permit(). ended: the attempt is over, so other
- * nodes' tickets for it stop counting too. `ended` is ignored while the attempt may be running on a
- * silent node (lease_mark_possibly_running()). */
-void lease_release(struct lease *l, struct lease_id id, bool ended);
+bool lease_has_permit_expired(const struct lease *l, struct lease_id id);
+/* Undoes lease_request_permit() and lease_hold_permit_for_active_attempt(). ended: the attempt is
+ * over, so other nodes' tickets for it stop counting too. `ended` is ignored while the attempt may
+ * be running on a silent node (lease_mark_possibly_running()). */
+void lease_release_permit(struct lease *l, struct lease_id id, bool ended);
 
 /* Records an attempt that is on this machine, whichever node owns it. Call
- * lease_observe_local_attempt() for each such attempt, then lease_finish_observations(). An attempt
- * that was not observed since the previous lease_finish_observations() stops counting. */
-int lease_observe_local_attempt(struct lease *l, const struct lease_use *use, bool running);
-void lease_finish_observations(struct lease *l);
-/* Should the caller list this machine's attempts with lease_observe_local_attempt() now? True if
+ * lease_record_local_attempt() for each such attempt, then lease_end_local_attempt_list(). An
+ * attempt that was not observed since the previous lease_end_local_attempt_list() stops counting.
+ */
+int lease_record_local_attempt(struct lease *l, const struct lease_use *use, bool running);
+void lease_end_local_attempt_list(struct lease *l);
+/* Should the caller list this machine's attempts with lease_record_local_attempt() now? True if
  * the next report goes to another node, or answers this node's own request, as a coordinator, for
  * fresh reports (a new term). */
-bool lease_wants_observations(const struct lease *l);
+bool lease_needs_local_attempt_list(const struct lease *l);
 
 /* Updates a job's limits. recheck: members may have attempts of the job that they have not
  * reported, so the coordinator needs new reports from all members before it grants. */
 void lease_update_job_limits(struct lease *l, const struct lease_job *spec, bool recheck);
 /* Iterates over the names of the jobs that have tickets, in no particular order. Start with *pos 0;
  * returns NULL at the end. */
-const char *lease_next_job(const struct lease *l, size_t *pos);
+const char *lease_get_next_job_name(const struct lease *l, size_t *pos);
 /* Drops the tickets of a job's attempts, because the job no longer has limits. */
-void lease_job_drop(struct lease *l, const char *name);
+void lease_drop_job_tickets(struct lease *l, const char *name);
 
 /* Takes the next attempt whose coordinator has changed its verdict, and gives that verdict. Returns
  * false if there is none. */
@@ -223,13 +227,14 @@ uint64_t lease_pop_dropped_start_count(struct lease *l);
 /* ---- messages ---- */
 
 /* Writes a report that is due for the node *ret_to, which may be this node. Returns false if none
- * is due. That node gets no further report until lease_handle_answer() is called for this one. */
-bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out);
+ * is due. That node gets no further report until lease_handle_report_response() is called for this
+ * one. */
+bool lease_write_next_report(struct lease *l, uint32_t *ret_to, struct buf *out);
 /* As a coordinator, processes a member's report and writes the response. -EINVAL, -ENOMEM. */
 int lease_receive_report(struct lease *l, uint32_t from, struct str report, struct buf *answer);
 /* Processes the response to a report. Pass an empty `answer` if no response came. */
-void lease_handle_answer(struct lease *l, uint32_t to, struct str answer);
+void lease_handle_report_response(struct lease *l, uint32_t to, struct str answer);
 /* Has everything that this node has to report about its attempts reached the coordinators? */
-bool lease_is_flushed(const struct lease *l);
+bool lease_are_reports_delivered(const struct lease *l);
 
 #endif

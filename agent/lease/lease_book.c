@@ -13,7 +13,8 @@
 
 /* Finds or creates a counter, and returns a new reference to it. Returns NULL if memory runs out.
  */
-static struct lease_counter *counter_get(struct lease *l, char kind, struct str a, struct str b)
+static struct lease_counter *find_or_add_counter(struct lease *l, char kind, struct str a,
+                                                 struct str b)
 {
     char name[2 + 2 * LEASE_NAME_CAP] = { kind, (char)a.n };
     const size_t len = 2 + a.n + b.n;
@@ -47,8 +48,8 @@ void lease_counter_unref(struct lease *l, struct lease_counter *c)
 
 /* Gets a new reference to each counter (of run, schedule, profile_key value, job and quota) in
  * which the reported attempt counts. */
-static int acquire_counters(struct lease *l, const struct lease_line *line,
-                            struct lease_counter *ret[LEASE_COUNTERS])
+static int ref_limit_counters(struct lease *l, const struct lease_line *line,
+                              struct lease_counter *ret[LEASE_COUNTERS])
 {
     const struct str job = str_of(line->job.name);
     const struct str none = STR("");
@@ -68,7 +69,8 @@ static int acquire_counters(struct lease *l, const struct lease_line *line,
     };
 
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
-        ret[i] = names[i].has ? counter_get(l, names[i].kind, names[i].a, names[i].b) : NULL;
+        ret[i] =
+            names[i].has ? find_or_add_counter(l, names[i].kind, names[i].a, names[i].b) : NULL;
         if (names[i].has && ret[i] == NULL) {
             while (i-- > 0) {
                 lease_counter_unref(l, ret[i]);
@@ -86,7 +88,7 @@ static uint64_t pick_max(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-static void remove_from_counters(struct lease *l, struct lease_permit *p)
+static void remove_permit_from_counters(struct lease *l, struct lease_permit *p)
 {
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
         struct lease_counter *c = p->counters[i];
@@ -106,7 +108,7 @@ static void remove_from_counters(struct lease *l, struct lease_permit *p)
             c->starts_len -= p->starts[i].times;
         }
         if (p->held.runs != 0) {
-            lease_judge_wake_first_waiter(l, c);
+            lease_wake_first_waiter(l, c);
         }
     }
     p->held = (struct lease_amount){ 0 };
@@ -114,7 +116,7 @@ static void remove_from_counters(struct lease *l, struct lease_permit *p)
     list_remove(&p->of_key);
 }
 
-static bool may_start(const struct lease_entry *e)
+static bool may_attempt_still_start(const struct lease_entry *e)
 {
     return (e->state & (LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED)) != 0 &&
            (e->state & LEASE_LINE_STARTED) == 0;
@@ -122,7 +124,7 @@ static bool may_start(const struct lease_entry *e)
 
 /* Combines all members' reports of the attempt into the resources that its permit holds, and the
  * starts that it counts as in rate limits. */
-static void sum_entries(struct lease_permit *p)
+static void merge_reported_usage(struct lease_permit *p)
 {
     uint32_t executors = 0;
 
@@ -134,7 +136,7 @@ static void sum_entries(struct lease_permit *p)
         executors += (e->state & LEASE_LINE_HERE) != 0 ? 1 : 0;
         /* An attempt that may still start counts as a start, even if another member has reported
          * one: that start may belong to an earlier placement. */
-        p->unstarted = p->unstarted || may_start(e);
+        p->unstarted = p->unstarted || may_attempt_still_start(e);
         if (!p->ended &&
             (e->state & (LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS)) != 0) {
             p->held.runs = pick_max(p->held.runs, e->amount.runs);
@@ -151,12 +153,12 @@ static void sum_entries(struct lease_permit *p)
     }
 }
 
-void lease_book_update_counters(struct lease *l, struct lease_permit *p)
+void lease_update_permit_counters(struct lease *l, struct lease_permit *p)
 {
     const bool had_start = p->unstarted || p->starts[0].node.in || p->starts[1].node.in;
 
-    remove_from_counters(l, p);
-    sum_entries(p);
+    remove_permit_from_counters(l, p);
+    merge_reported_usage(p);
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
         struct lease_counter *c = p->counters[i];
         if (c == NULL) {
@@ -174,7 +176,7 @@ void lease_book_update_counters(struct lease *l, struct lease_permit *p)
             list_push_back(&c->permits, &p->of_key);
         }
         if (i < LEASE_SCOPES && had_start) {
-            lease_judge_wake_first_waiter(l, c);
+            lease_wake_first_waiter(l, c);
         }
     }
 }
@@ -182,11 +184,11 @@ void lease_book_update_counters(struct lease *l, struct lease_permit *p)
 static void permit_free_if_unused(struct lease *l, struct lease_permit *p)
 {
     if (list_empty(&p->entries)) {
-        remove_from_counters(l, p);
+        remove_permit_from_counters(l, p);
         for (size_t i = 0; i < LEASE_COUNTERS; i++) {
             lease_counter_unref(l, p->counters[i]);
         }
-        (void)map_remove(&l->permits, lease_make_id_key(&p->id));
+        (void)map_remove(&l->permits, lease_make_attempt_key(&p->id));
         mem_free(p);
     }
 }
@@ -202,14 +204,15 @@ static struct lease_permit *permit_new(struct lease *l, const struct lease_id *i
     p->starts[0].node.tie = p->starts[1].node.tie = ++l->serial;
     list_init(&p->entries);
     list_init(&p->of_key);
-    return map_add(&l->permits, lease_make_id_key(&p->id), p) == 0 ? p : mem_free(p);
+    return map_add(&l->permits, lease_make_attempt_key(&p->id), p) == 0 ? p : mem_free(p);
 }
 
 /* Attaches the permit to the counters that the line names. */
-static int permit_bind(struct lease *l, struct lease_permit *p, const struct lease_line *line)
+static int attach_permit_to_counters(struct lease *l, struct lease_permit *p,
+                                     const struct lease_line *line)
 {
     struct lease_counter *counters[LEASE_COUNTERS];
-    const int rc = acquire_counters(l, line, counters);
+    const int rc = ref_limit_counters(l, line, counters);
 
     if (rc != 0) {
         return rc;
@@ -222,7 +225,7 @@ static int permit_bind(struct lease *l, struct lease_permit *p, const struct lea
         counters[LEASE_BY_SCHEDULE]->refs++;
     }
     if (memcmp(counters, p->counters, sizeof counters) != 0) {
-        remove_from_counters(l, p);
+        remove_permit_from_counters(l, p);
     }
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
         lease_counter_unref(l, p->counters[i]);
@@ -233,7 +236,8 @@ static int permit_bind(struct lease *l, struct lease_permit *p, const struct lea
 
 /* ---- entries ---- */
 
-static struct lease_entry *entry_find(const struct lease_permit *p, const struct lease_link *link)
+static struct lease_entry *find_reported_ticket(const struct lease_permit *p,
+                                                const struct lease_link *link)
 {
     LIST_EACH (pos, &p->entries) {
         struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_permit);
@@ -244,8 +248,8 @@ static struct lease_entry *entry_find(const struct lease_permit *p, const struct
     return NULL;
 }
 
-static struct lease_entry *entry_new(struct lease *l, struct lease_permit *p,
-                                     struct lease_link *link)
+static struct lease_entry *create_reported_ticket(struct lease *l, struct lease_permit *p,
+                                                  struct lease_link *link)
 {
     struct lease_entry *e = mem_zalloc(sizeof *e);
 
@@ -261,21 +265,21 @@ static struct lease_entry *entry_new(struct lease *l, struct lease_permit *p,
     return e;
 }
 
-void lease_book_drop(struct lease *l, struct lease_entry *e)
+void lease_drop_reported_ticket(struct lease *l, struct lease_entry *e)
 {
     struct lease_permit *p = e->permit;
 
-    lease_judge_dequeue_request(l, e);
+    lease_dequeue_permit_request(l, e);
     list_remove(&e->of_permit);
     list_remove(&e->of_link);
     list_remove(&e->untold);
     list_remove(&e->doubt);
     mem_free(e);
-    lease_book_update_counters(l, p);
+    lease_update_permit_counters(l, p);
     permit_free_if_unused(l, p);
 }
 
-static void set_start_rate_expiry(const struct lease *l, struct lease_entry *e, uint32_t ago_ms)
+static void set_rate_window_end(const struct lease *l, struct lease_entry *e, uint32_t ago_ms)
 {
     for (size_t i = 0; i < LEASE_SCOPES; i++) {
         const uint64_t length_ms = (uint64_t)e->limits[i].period_ms + LEASE_SLACK_MS;
@@ -285,7 +289,8 @@ static void set_start_rate_expiry(const struct lease *l, struct lease_entry *e, 
     }
 }
 
-static void entry_fill(struct lease *l, struct lease_entry *e, const struct lease_line *line)
+static void update_ticket_from_report(struct lease *l, struct lease_entry *e,
+                                      const struct lease_line *line)
 {
     const bool wants = (line->state & LEASE_LINE_WANTS) != 0;
     /* The same request may come again: the member has not received the verdict yet, or something
@@ -304,7 +309,7 @@ static void entry_fill(struct lease *l, struct lease_entry *e, const struct leas
     e->amount = line->amount;
     e->quota = line->job.quota;
     memcpy(e->limits, line->job.limits, sizeof e->limits);
-    set_start_rate_expiry(l, e, line->started_ago_ms);
+    set_rate_window_end(l, e, line->started_ago_ms);
     list_remove(&e->doubt);
     if ((e->state & LEASE_LINE_DOUBTS) != 0) {
         list_push_back(&l->doubts, &e->doubt);
@@ -312,45 +317,44 @@ static void entry_fill(struct lease *l, struct lease_entry *e, const struct leas
     if (is_repeated) {
         return;
     }
-    lease_judge_dequeue_request(l, e);
+    lease_dequeue_permit_request(l, e);
     if (wants || e->why.verdict != LEASE_REPLACED) {
         list_remove(&e->untold);
         e->why = (struct lease_why){ .verdict = LEASE_PENDING };
     } else {
-        lease_judge_queue_verdict(e); /* the verdict may have been lost with the last session */
+        lease_queue_verdict(e); /* the verdict may have been lost with the last session */
     }
     if (wants) {
         e->permit->ended = false;
-        lease_judge_enqueue_request(l, e, line->rank);
+        lease_enqueue_permit_request(l, e, line->rank);
     }
 }
 
-int lease_book_apply_report_line(struct lease *l, struct lease_link *from,
-                                 const struct lease_line *line)
+int lease_apply_report_line(struct lease *l, struct lease_link *from, const struct lease_line *line)
 {
-    struct lease_permit *p = map_get(&l->permits, lease_make_id_key(&line->id));
+    struct lease_permit *p = map_get(&l->permits, lease_make_attempt_key(&line->id));
     const bool is_gone = (line->state & LEASE_LINE_ALIVE) == 0;
 
     if (p == NULL && (is_gone || (p = permit_new(l, &line->id)) == NULL)) {
         return is_gone ? 0 : -ENOMEM;
     }
-    struct lease_entry *e = entry_find(p, from);
+    struct lease_entry *e = find_reported_ticket(p, from);
     p->ended = p->ended || (line->state & LEASE_LINE_ENDED) != 0;
     if (is_gone && e != NULL) {
-        lease_book_drop(l, e);
+        lease_drop_reported_ticket(l, e);
         return 0;
     }
-    const bool ok =
-        is_gone || (permit_bind(l, p, line) == 0 && (e != NULL || (e = entry_new(l, p, from))));
+    const bool ok = is_gone || (attach_permit_to_counters(l, p, line) == 0 &&
+                                (e != NULL || (e = create_reported_ticket(l, p, from))));
     if (ok && !is_gone) {
-        entry_fill(l, e, line);
+        update_ticket_from_report(l, e, line);
     }
-    lease_book_update_counters(l, p);
+    lease_update_permit_counters(l, p);
     permit_free_if_unused(l, p);
     return ok ? (line->state & LEASE_LINE_DOUBTS) != 0 : -ENOMEM;
 }
 
-void lease_book_drop_suspected_attempts(struct lease *l, const struct lease_link *link)
+void lease_drop_suspected_attempts(struct lease *l, const struct lease_link *link)
 {
     LIST_EACH_SAFE (pos, &l->doubts) {
         struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, doubt);
@@ -359,14 +363,14 @@ void lease_book_drop_suspected_attempts(struct lease *l, const struct lease_link
             list_remove(&e->doubt);
             CODE_PROBE(lease_doubt_cleared);
             e->state &= (uint8_t)~LEASE_LINE_DOUBTS;
-            lease_book_update_counters(l, e->permit);
+            lease_update_permit_counters(l, e->permit);
         }
     }
 }
 
 /* Returns the mask of LEASE_LINE_… bits that may still be true of the entry, now that the member
  * that reported it is absent. */
-static unsigned get_still_valid_bits(const struct lease *l, const struct lease_entry *e)
+static unsigned get_flags_valid_while_absent(const struct lease *l, const struct lease_entry *e)
 {
     const struct lease_link *link = e->link;
     const bool never_heard = e->why.verdict == LEASE_GRANTED && !list_empty(&e->untold);
@@ -379,30 +383,30 @@ static unsigned get_still_valid_bits(const struct lease *l, const struct lease_e
            (link->member.said_goodbye || never_heard ? 0 : LEASE_LINE_HOLDS);
 }
 
-void lease_book_prune_absent_member(struct lease *l, struct lease_link *link)
+void lease_prune_absent_member(struct lease *l, struct lease_link *link)
 {
     LIST_EACH_SAFE (pos, &link->in.entries) {
         struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_link);
-        lease_judge_dequeue_request(l, e);
-        e->state &= (uint8_t)get_still_valid_bits(l, e);
-        if (may_start(e)) {
+        lease_dequeue_permit_request(l, e);
+        e->state &= (uint8_t)get_flags_valid_while_absent(l, e);
+        if (may_attempt_still_start(e)) {
             /* The absent member may have started the attempt. Count it as started now, so that a
              * rate limit need not wait for the lease to expire. */
             e->state |= LEASE_LINE_STARTED;
-            set_start_rate_expiry(l, e, 0);
+            set_rate_window_end(l, e, 0);
         }
         if ((e->state & LEASE_LINE_ALIVE & ~LEASE_LINE_STARTED) == 0 &&
             pick_max(e->counts_to_ms[0], e->counts_to_ms[1]) <= l->now_ms) {
-            lease_book_drop(l, e);
+            lease_drop_reported_ticket(l, e);
         } else {
-            lease_book_update_counters(l, e->permit);
+            lease_update_permit_counters(l, e->permit);
         }
     }
 }
 
 /* Returns false if the entry has no start that still counts. */
-static bool read_counted_start(const struct lease *l, const struct lease_entry *e,
-                               struct lease_left_start *ret)
+static bool read_rate_limited_start(const struct lease *l, const struct lease_entry *e,
+                                    struct lease_left_start *ret)
 {
     struct lease_counter *const *counters = e->permit->counters;
     const struct lease_counter *c =
@@ -410,7 +414,7 @@ static bool read_counted_start(const struct lease *l, const struct lease_entry *
 
     for (size_t i = 0; c != NULL && i < LEASE_SCOPES; i++) {
         if (e->counts_to_ms[i] > l->now_ms) {
-            const size_t key_at = 2 + (size_t)(uint8_t)c->name.p[1]; /* see counter_get() */
+            const size_t key_at = 2 + (size_t)(uint8_t)c->name.p[1]; /* see find_or_add_counter() */
             ret->id = e->permit->id;
             ret->ago_ms = l->now_ms + e->limits[i].period_ms + LEASE_SLACK_MS - e->counts_to_ms[i];
             (void)str_copy(ret->job, sizeof ret->job, (struct str){ c->name.p + 2, key_at - 2 });
@@ -421,8 +425,8 @@ static bool read_counted_start(const struct lease *l, const struct lease_entry *
     return false;
 }
 
-bool lease_next_start_of_departed_member(const struct lease *l, const void **pos,
-                                         struct lease_left_start *ret)
+bool lease_iterate_departed_member_starts(const struct lease *l, const void **pos,
+                                          struct lease_left_start *ret)
 {
     const struct lease_entry *last = *pos;
 
@@ -432,7 +436,7 @@ bool lease_next_start_of_departed_member(const struct lease *l, const void **pos
         for (struct list *k = last != NULL ? last->of_link.next : link->in.entries.next;
              link->member.said_goodbye && k != &link->in.entries; k = k->next) {
             *pos = LIST_ITEM(k, struct lease_entry, of_link);
-            if (read_counted_start(l, *pos, ret)) {
+            if (read_rate_limited_start(l, *pos, ret)) {
                 return true;
             }
         }

@@ -171,13 +171,13 @@ static inline uint64_t lease_get_shard_bit(size_t shard)
     return UINT64_C(1) << shard;
 }
 
-static inline struct str lease_make_id_key(const struct lease_id *id)
+static inline struct str lease_make_attempt_key(const struct lease_id *id)
 {
     _Static_assert(sizeof *id == sizeof id->run + sizeof id->attempt, "no padding");
     return (struct str){ (const char *)id, sizeof *id };
 }
 
-static inline bool lease_entry_waits(const struct lease_entry *e)
+static inline bool lease_is_request_queued(const struct lease_entry *e)
 {
     return e->turn.in;
 }
@@ -193,35 +193,35 @@ uint32_t lease_tickets_write(struct lease *l, uint64_t shards, struct buf *out);
 void lease_ticket_apply_verdict(struct lease *l, const struct lease_link *from,
                                 const struct lease_wire_verdict *v);
 void lease_tickets_expire(struct lease *l);
-void lease_tickets_release(struct lease *l);
+void lease_free_tickets(struct lease *l);
 
 /* -- lease_book.c -- */
 /* Applies one line of a member's report, which describes one attempt. Returns 1 if the line says
  * that the attempt may be running on a silent node, so that a new report from that node is needed.
  * Otherwise returns 0 or -ENOMEM. */
-int lease_book_apply_report_line(struct lease *l, struct lease_link *from,
-                                 const struct lease_line *line);
-void lease_book_drop(struct lease *l, struct lease_entry *e);
+int lease_apply_report_line(struct lease *l, struct lease_link *from,
+                            const struct lease_line *line);
+void lease_drop_reported_ticket(struct lease *l, struct lease_entry *e);
 /* Recomputes what the permit adds to its counters. Call it after the permit's entries have changed.
  */
-void lease_book_update_counters(struct lease *l, struct lease_permit *p);
+void lease_update_permit_counters(struct lease *l, struct lease_permit *p);
 /* Stops counting the attempts that other members only suspected to be running on the member `link`.
  * Call it when that member's own report is complete and current. */
-void lease_book_drop_suspected_attempts(struct lease *l, const struct lease_link *link);
+void lease_drop_suspected_attempts(struct lease *l, const struct lease_link *link);
 /* Cleans up what an absent member had reported. Drops what the member cannot be using; once its
  * lease has expired, only the starts that count in rate limits are kept. */
-void lease_book_prune_absent_member(struct lease *l, struct lease_link *link);
+void lease_prune_absent_member(struct lease *l, struct lease_link *link);
 void lease_counter_unref(struct lease *l, struct lease_counter *c); /* NULL is fine */
 
 /* -- lease_judge.c -- */
-void lease_judge_enqueue_request(struct lease *l, struct lease_entry *e, uint64_t rank);
-void lease_judge_dequeue_request(struct lease *l,
-                                 struct lease_entry *e); /* does nothing unless e waits */
+void lease_enqueue_permit_request(struct lease *l, struct lease_entry *e, uint64_t rank);
+void lease_dequeue_permit_request(struct lease *l,
+                                  struct lease_entry *e); /* does nothing unless e waits */
 /* Sends e->why with the next response to the entry's member. */
-void lease_judge_queue_verdict(struct lease_entry *e);
+void lease_queue_verdict(struct lease_entry *e);
 /* Schedules the first request that waits at this counter to be judged again. Call it when the
  * counter may be below its limit. */
-void lease_judge_wake_first_waiter(struct lease *l, struct lease_counter *c);
+void lease_wake_first_waiter(struct lease *l, struct lease_counter *c);
 void lease_decide_waiting_requests(struct lease *l);
 
 /* -- lease_recount.c -- */

@@ -7,7 +7,7 @@
 
 enum { SAME_TIME_MS = 50 }; /* a member is not told if its expected wait grows by less than this */
 
-void lease_judge_enqueue_request(struct lease *l, struct lease_entry *e, uint64_t rank)
+void lease_enqueue_permit_request(struct lease *l, struct lease_entry *e, uint64_t rank)
 {
     struct lease_counter *job = e->permit->counters[LEASE_PER_JOB];
 
@@ -19,7 +19,7 @@ void lease_judge_enqueue_request(struct lease *l, struct lease_entry *e, uint64_
     l->waiting++;
 }
 
-void lease_judge_wake_first_waiter(struct lease *l, struct lease_counter *c)
+void lease_wake_first_waiter(struct lease *l, struct lease_counter *c)
 {
     if (c->parked.root != NULL) {
         struct lease_entry *e = CONTAINER_OF(c->parked.root, struct lease_entry, turn);
@@ -34,15 +34,15 @@ void lease_judge_wake_first_waiter(struct lease *l, struct lease_counter *c)
 static void wake_next_waiter(struct lease *l, struct lease_entry *e)
 {
     if (e->counter != NULL) {
-        lease_judge_wake_first_waiter(l, e->counter);
+        lease_wake_first_waiter(l, e->counter);
         lease_counter_unref(l, e->counter);
         e->counter = NULL;
     }
 }
 
-void lease_judge_dequeue_request(struct lease *l, struct lease_entry *e)
+void lease_dequeue_permit_request(struct lease *l, struct lease_entry *e)
 {
-    if (lease_entry_waits(e)) {
+    if (lease_is_request_queued(e)) {
         pq_remove(e->parked ? &e->counter->parked : &l->turns, &e->turn);
         e->parked = false;
         l->waiting--;
@@ -50,7 +50,7 @@ void lease_judge_dequeue_request(struct lease *l, struct lease_entry *e)
     }
 }
 
-void lease_judge_queue_verdict(struct lease_entry *e)
+void lease_queue_verdict(struct lease_entry *e)
 {
     if (list_empty(&e->untold)) {
         e->link->in.poll_ms = list_empty(&e->link->in.untold) ? 0 : e->link->in.poll_ms;
@@ -63,7 +63,7 @@ static void report_verdict(struct lease_entry *e, struct lease_why why)
     if (why.verdict != e->why.verdict || why.verdict == LEASE_REPLACED || why.node != e->why.node ||
         why.until_ms > e->why.until_ms + SAME_TIME_MS) {
         e->why = why;
-        lease_judge_queue_verdict(e);
+        lease_queue_verdict(e);
     }
 }
 
@@ -74,7 +74,7 @@ static struct lease_why make_verdict(enum lease_verdict v)
     return (struct lease_why){ .verdict = v };
 }
 
-static struct lease_why check_shard_open(const struct lease *l, const struct lease_entry *e)
+static struct lease_why check_shard_can_grant(const struct lease *l, const struct lease_entry *e)
 {
     if ((l->open & lease_get_shard_bit(e->shard)) != 0) {
         return make_verdict(LEASE_GRANTED);
@@ -92,7 +92,7 @@ static struct lease_why check_shard_open(const struct lease *l, const struct lea
 
 /* Must this request wait until the lease of a former coordinator that went silent has expired? Not
  * for a job with only rate limits, and not for a schedule's firing, which would be missed. */
-static bool needs_lease(const struct lease_entry *e)
+static bool must_await_lease_expiry(const struct lease_entry *e)
 {
     return e->permit->counters[LEASE_BY_RUN] != NULL;
 }
@@ -127,7 +127,8 @@ static const struct lease_link *find_member_with_unreported_attempts(const struc
     return silent >= l->cfg.replicas ? found : NULL;
 }
 
-static struct lease_why check_silent_members(const struct lease *l, const struct lease_entry *e)
+static struct lease_why check_unresponsive_members(const struct lease *l,
+                                                   const struct lease_entry *e)
 {
     const struct lease_link *silent = l->shards[e->shard].silent;
 
@@ -138,8 +139,8 @@ static struct lease_why check_silent_members(const struct lease *l, const struct
                                                 silent->absent_ms + l->cfg.lease_ms };
 }
 
-static struct lease_why check_scope_limits(const struct lease *l, struct lease_counter *c,
-                                           const struct lease_limit *limit, bool per_key)
+static struct lease_why check_concurrency_and_rate(const struct lease *l, struct lease_counter *c,
+                                                   const struct lease_limit *limit, bool per_key)
 {
     if (l->now_ms < c->yields_to_ms) {
         return (struct lease_why){ .verdict = LEASE_QUOTA, .until_ms = c->yields_to_ms };
@@ -189,15 +190,15 @@ static struct lease_why check_counter_limit(const struct lease *l, const struct 
         const bool overlaps = c->held.runs != 0 && (e->ask_flags & LEASE_REPLACES) == 0;
         return make_verdict(overlaps ? LEASE_KEY_CONCURRENCY : LEASE_GRANTED);
     }
-    return check_scope_limits(l, c, &e->limits[which], which == LEASE_PER_KEY);
+    return check_concurrency_and_rate(l, c, &e->limits[which], which == LEASE_PER_KEY);
 }
 
 /* ---- judging the waiting entries ---- */
 
 /* Makes the entry wait at the counter c, and returns true, if `why` is a refusal or an entry of an
  * earlier rank waits there. Returns false if the entry passes this counter. */
-static bool wait_at_counter(struct lease *l, struct lease_entry *e, struct lease_counter *c,
-                            struct lease_why why)
+static bool queue_request_if_blocked(struct lease *l, struct lease_entry *e,
+                                     struct lease_counter *c, struct lease_why why)
 {
     const bool is_behind = c->parked.root != NULL && pq_is_before(c->parked.root, &e->turn);
 
@@ -222,7 +223,7 @@ static bool wait_at_counter(struct lease *l, struct lease_entry *e, struct lease
     return true;
 }
 
-static void replace_other_runs(const struct lease_permit *own)
+static void mark_overlapping_runs_replaced(const struct lease_permit *own)
 {
     const struct lease_counter *schedule = own->counters[LEASE_PER_KEY];
 
@@ -245,24 +246,25 @@ static void decide_permit_request(struct lease *l, struct lease_entry *e)
     static const size_t order[] = { LEASE_BY_RUN, LEASE_BY_SCHEDULE, LEASE_PER_KEY, LEASE_PER_JOB,
                                     LEASE_BY_QUOTA };
 
-    if (wait_at_counter(l, e, &l->shards[e->shard].gate, check_shard_open(l, e)) ||
-        (needs_lease(e) &&
-         wait_at_counter(l, e, &l->shards[e->shard].fence, check_silent_members(l, e)))) {
+    if (queue_request_if_blocked(l, e, &l->shards[e->shard].gate, check_shard_can_grant(l, e)) ||
+        (must_await_lease_expiry(e) &&
+         queue_request_if_blocked(l, e, &l->shards[e->shard].fence,
+                                  check_unresponsive_members(l, e)))) {
         return;
     }
     for (size_t i = 0; i < ARRAY_LEN(order); i++) {
         struct lease_counter *c = e->permit->counters[order[i]];
-        if (c != NULL && wait_at_counter(l, e, c, check_counter_limit(l, e, order[i]))) {
+        if (c != NULL && queue_request_if_blocked(l, e, c, check_counter_limit(l, e, order[i]))) {
             return;
         }
     }
     if (e->permit->id.attempt == 0 && (e->ask_flags & LEASE_REPLACES) != 0) {
-        replace_other_runs(e->permit);
+        mark_overlapping_runs_replaced(e->permit);
     }
-    lease_judge_dequeue_request(l, e);
+    lease_dequeue_permit_request(l, e);
     e->state = (uint8_t)((e->state & ~LEASE_LINE_WANTS) | LEASE_LINE_HOLDS);
     e->permit->ended = false;
-    lease_book_update_counters(l, e->permit);
+    lease_update_permit_counters(l, e->permit);
     report_verdict(e, make_verdict(LEASE_GRANTED));
 }
 
@@ -271,7 +273,7 @@ void lease_decide_waiting_requests(struct lease *l)
     while (l->wakeups.root != NULL && l->wakeups.root->key <= l->now_ms) {
         struct lease_counter *c = CONTAINER_OF(l->wakeups.root, struct lease_counter, timer);
         pq_remove(&l->wakeups, &c->timer);
-        lease_judge_wake_first_waiter(l, c);
+        lease_wake_first_waiter(l, c);
     }
     while (l->turns.root != NULL) {
         decide_permit_request(l, CONTAINER_OF(l->turns.root, struct lease_entry, turn));

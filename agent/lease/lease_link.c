@@ -35,7 +35,7 @@ static uint64_t pick_later_time(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-static struct lease_link *link_find(const struct lease *l, uint32_t id)
+static struct lease_link *find_member_link(const struct lease *l, uint32_t id)
 {
     LIST_EACH (pos, &l->links) {
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
@@ -48,7 +48,7 @@ static struct lease_link *link_find(const struct lease *l, uint32_t id)
 
 /* ---- terms ---- */
 
-static void open_confirmed_shards(struct lease *l)
+static void allow_grants_in_confirmed_shards(struct lease *l)
 {
     l->open = UINT64_MAX;
     LIST_EACH (pos, &l->links) {
@@ -58,11 +58,11 @@ static void open_confirmed_shards(struct lease *l)
         }
     }
     for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
-        lease_judge_wake_first_waiter(l, &l->shards[shard].gate);
+        lease_wake_first_waiter(l, &l->shards[shard].gate);
     }
 }
 
-static void new_term(struct lease *l)
+static void begin_new_term(struct lease *l)
 {
     l->term++;
     l->open = 0;
@@ -73,7 +73,7 @@ static void new_term(struct lease *l)
 
 /* ---- members ---- */
 
-static struct lease_link *link_new(struct lease *l, uint32_t id)
+static struct lease_link *create_member_link(struct lease *l, uint32_t id)
 {
     struct lease_link *link = mem_zalloc(sizeof *link);
 
@@ -87,10 +87,10 @@ static struct lease_link *link_new(struct lease *l, uint32_t id)
     return link;
 }
 
-static void link_free(struct lease *l, struct lease_link *link)
+static void free_member_link(struct lease *l, struct lease_link *link)
 {
     LIST_EACH_SAFE (pos, &link->in.entries) {
-        lease_book_drop(l, LIST_ITEM(pos, struct lease_entry, of_link));
+        lease_drop_reported_ticket(l, LIST_ITEM(pos, struct lease_entry, of_link));
     }
     list_remove(&link->link);
     mem_free(link);
@@ -127,7 +127,7 @@ static void choose_coordinators(struct lease *l)
         struct lease_link *coordinator = pick_shard_coordinator(l, shard, false);
         moved |= coordinator != l->shards[shard].coordinator ? lease_get_shard_bit(shard) : 0;
         l->shards[shard].coordinator = coordinator;
-        lease_judge_wake_first_waiter(l, &l->shards[shard].fence);
+        lease_wake_first_waiter(l, &l->shards[shard].fence);
     }
     LIST_EACH (pos, &l->links) {
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
@@ -144,8 +144,8 @@ static void choose_coordinators(struct lease *l)
 }
 
 /* Updates a member's state. Returns true if the member was present and no longer is. */
-static bool update_link_member(struct lease *l, struct lease_link *link,
-                               const struct lease_member *m)
+static bool update_member_presence(struct lease *l, struct lease_link *link,
+                                   const struct lease_member *m)
 {
     const bool is_lost = link->member.present && !m->present;
 
@@ -182,7 +182,7 @@ static void choose_coordinators_if_changed(struct lease *l)
     }
     if (view != l->view) {
         l->view_ms = l->now_ms;
-        new_term(l);
+        begin_new_term(l);
     }
     l->view = view;
     l->leases = leases;
@@ -197,12 +197,12 @@ int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
     for (size_t i = 0; i < len; i++) {
         struct lease_link *link =
             hint != &l->links ? LIST_ITEM(hint, struct lease_link, link) : NULL;
-        link = link != NULL && link->member.id == v[i].id ? link : link_find(l, v[i].id);
-        if (link == NULL && v[i].present && (link = link_new(l, v[i].id)) == NULL) {
+        link = link != NULL && link->member.id == v[i].id ? link : find_member_link(l, v[i].id);
+        if (link == NULL && v[i].present && (link = create_member_link(l, v[i].id)) == NULL) {
             rc = -ENOMEM;
         }
         if (link != NULL) {
-            lost += update_link_member(l, link, &v[i]);
+            lost += update_member_presence(l, link, &v[i]);
             link->named = true;
             hint = link->link.next;
         }
@@ -211,7 +211,7 @@ int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
         struct lease_member m = link->member;
         m.present = m.id == l->cfg.self || (m.present && link->named);
-        lost += update_link_member(l, link, &m);
+        lost += update_member_presence(l, link, &m);
         link->named = false;
         l->draining = m.id == l->cfg.self ? m.draining : l->draining;
     }
@@ -220,7 +220,7 @@ int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
     return rc != 0 ? rc : lost;
 }
 
-void lease_set_ready(struct lease *l, bool ready)
+void lease_set_ready_to_report(struct lease *l, bool ready)
 {
     l->ready = ready;
 }
@@ -268,7 +268,7 @@ static uint64_t get_next_report_ms(const struct lease *l, const struct lease_lin
     return pick_later_time(at, link->out.retry_ms);
 }
 
-static struct lease_link *find_due_link(const struct lease *l)
+static struct lease_link *find_link_with_due_report(const struct lease *l)
 {
     LIST_EACH (pos, &l->links) {
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
@@ -279,17 +279,17 @@ static struct lease_link *find_due_link(const struct lease *l)
     return NULL;
 }
 
-bool lease_wants_observations(const struct lease *l)
+bool lease_needs_local_attempt_list(const struct lease *l)
 {
-    const struct lease_link *link = find_due_link(l);
+    const struct lease_link *link = find_link_with_due_report(l);
 
     return link != NULL && (link->member.id != l->cfg.self || link->out.echoed != l->term);
 }
 
-bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out)
+bool lease_write_next_report(struct lease *l, uint32_t *ret_to, struct buf *out)
 {
     AUTO_BUF struct buf lines = BUF_INIT(LEASE_MESSAGE_MAX);
-    struct lease_link *link = find_due_link(l);
+    struct lease_link *link = find_link_with_due_report(l);
 
     if (link == NULL) {
         return false;
@@ -313,7 +313,7 @@ bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out)
     link->out.echoed = h.echo;
     link->out.busy_session = h.session;
     link->out.sent_ms = l->now_ms;
-    lease_report_head_write(out, &h);
+    lease_write_report_header(out, &h);
     /* If this fails, the report has fewer lines than its head says, and the coordinator refuses it.
      */
     (void)buf_addstr(out, buf_str(&lines));
@@ -321,9 +321,9 @@ bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out)
     return true;
 }
 
-void lease_handle_answer(struct lease *l, uint32_t to, struct str answer)
+void lease_handle_report_response(struct lease *l, uint32_t to, struct str answer)
 {
-    struct lease_link *link = link_find(l, to);
+    struct lease_link *link = find_member_link(l, to);
     struct lease_answer_head h;
     struct lease_wire_verdict v;
     struct cur c;
@@ -335,7 +335,7 @@ void lease_handle_answer(struct lease *l, uint32_t to, struct str answer)
         return;
     }
     cur_init(&c, answer.p, answer.n);
-    const bool came = lease_answer_head_read(&c, &h);
+    const bool came = lease_read_response_header(&c, &h);
     bool ok = came && (h.flags & LEASE_ANSWER_REFUSED) == 0;
     for (uint32_t i = 0; ok && i < h.verdicts && (ok = lease_verdict_read(&c, &v)); i++) {
         lease_ticket_apply_verdict(l, link, &v);
@@ -352,7 +352,7 @@ void lease_handle_answer(struct lease *l, uint32_t to, struct str answer)
                     (link->out.contended && h.term != link->out.echoed);
 }
 
-bool lease_is_flushed(const struct lease *l)
+bool lease_are_reports_delivered(const struct lease *l)
 {
     LIST_EACH (pos, &l->links) {
         if (LIST_ITEM(pos, struct lease_link, link)->out.busy_session != 0) {
@@ -386,7 +386,7 @@ static bool is_report_in_sequence(struct lease *l, struct lease_link *link,
     while (!list_empty(&link->in.untold)) {
         list_remove(link->in.untold.next);
     }
-    new_term(l);
+    begin_new_term(l);
     return true;
 }
 
@@ -398,14 +398,14 @@ static int apply_report_lines(struct lease *l, struct lease_link *link,
 
     for (uint32_t i = 0; i < h->lines; i++) {
         const int rc =
-            lease_line_read(c, &line) ? lease_book_apply_report_line(l, link, &line) : -EINVAL;
+            lease_read_report_line(c, &line) ? lease_apply_report_line(l, link, &line) : -EINVAL;
         if (rc < 0) {
             return rc;
         }
         recheck = recheck || rc == 1;
     }
     if (recheck) {
-        new_term(l);
+        begin_new_term(l);
     }
     return 0;
 }
@@ -421,7 +421,7 @@ static void confirm_reported_shards(struct lease *l, struct lease_link *link,
         LIST_EACH_SAFE (pos, &link->in.entries) {
             struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_link);
             if (e->session != link->in.sessions) {
-                lease_book_drop(l, e);
+                lease_drop_reported_ticket(l, e);
             }
         }
     }
@@ -433,12 +433,12 @@ static void confirm_reported_shards(struct lease *l, struct lease_link *link,
     link->in.known_shards = is_confirmed ? h->shards : link->in.known_shards & h->shards;
     if (is_confirmed && !was_confirmed) {
         link->in.confirmed = l->term;
-        lease_book_drop_suspected_attempts(l, link);
-        open_confirmed_shards(l);
+        lease_drop_suspected_attempts(l, link);
+        allow_grants_in_confirmed_shards(l);
     }
 }
 
-static void answer_write(struct lease *l, struct lease_link *link, struct buf *out)
+static void write_report_response(struct lease *l, struct lease_link *link, struct buf *out)
 {
     struct lease_answer_head h = { .term = l->term };
 
@@ -450,7 +450,7 @@ static void answer_write(struct lease *l, struct lease_link *link, struct buf *o
         h.verdicts++;
     }
     h.flags |= l->waiting != 0 ? LEASE_ANSWER_CONTENDED : 0;
-    lease_answer_head_write(out, &h);
+    lease_write_response_header(out, &h);
     for (uint32_t i = 0; i < h.verdicts; i++) {
         struct lease_entry *e = LIST_ITEM(link->in.untold.next, struct lease_entry, untold);
         const uint64_t wait_ms = pick_later_time(e->why.until_ms, l->now_ms) - l->now_ms;
@@ -463,12 +463,12 @@ static void answer_write(struct lease *l, struct lease_link *link, struct buf *o
 
 int lease_receive_report(struct lease *l, uint32_t from, struct str report, struct buf *answer)
 {
-    struct lease_link *link = link_find(l, from);
+    struct lease_link *link = find_member_link(l, from);
     struct lease_report_head h;
     struct cur c;
 
     cur_init(&c, report.p, report.n);
-    if (!lease_report_head_read(&c, &h)) {
+    if (!lease_read_report_header(&c, &h)) {
         return -EINVAL;
     }
     if (link != NULL && (h.flags & LEASE_REPORT_POLL) != 0) {
@@ -477,7 +477,8 @@ int lease_receive_report(struct lease *l, uint32_t from, struct str report, stru
         link->out.retry_ms = 0;
     }
     if (link == NULL || !link->member.present || !is_report_in_sequence(l, link, &h)) {
-        lease_answer_head_write(answer, &(struct lease_answer_head){ LEASE_ANSWER_REFUSED, 0, 0 });
+        lease_write_response_header(answer,
+                                    &(struct lease_answer_head){ LEASE_ANSWER_REFUSED, 0, 0 });
         return buf_error(answer);
     }
     link->in.seq = h.seq;
@@ -485,12 +486,12 @@ int lease_receive_report(struct lease *l, uint32_t from, struct str report, stru
     const int rc = apply_report_lines(l, link, &h, &c);
     if (rc != 0) {
         link->in.seq = 0;
-        new_term(l);
+        begin_new_term(l);
         return rc;
     }
     confirm_reported_shards(l, link, &h);
     lease_decide_waiting_requests(l);
-    answer_write(l, link, answer);
+    write_report_response(l, link, answer);
     return buf_error(answer);
 }
 
@@ -509,7 +510,7 @@ static void resume_after_stall(struct lease *l)
             lease_tickets_resend(l, link);
         }
     }
-    new_term(l);
+    begin_new_term(l);
 }
 
 uint64_t lease_get_stall_end_ms(const struct lease *l)
@@ -535,12 +536,12 @@ void lease_tick(struct lease *l, uint64_t now_ms)
         if (link->member.present || now_ms < link->sweep_ms) {
             continue;
         }
-        lease_book_prune_absent_member(l, link);
+        lease_prune_absent_member(l, link);
         link->sweep_ms = now_ms < lease_end_ms ? lease_end_ms : now_ms + SWEEP_MS;
         link->has_lease = link->has_lease && now_ms < lease_end_ms;
         choose_coordinators_if_changed(l);
         if (!link->has_lease && list_empty(&link->in.entries) && link->out.busy_session == 0) {
-            link_free(l, link);
+            free_member_link(l, link);
         }
     }
     lease_decide_waiting_requests(l);
@@ -588,7 +589,7 @@ int lease_new(const struct lease_config *cfg, struct lease **ret)
         list_init(&l->shards[shard].tickets);
         list_init(&l->shards[shard].changed);
     }
-    if (link_new(l, cfg->self) == NULL) {
+    if (create_member_link(l, cfg->self) == NULL) {
         lease_free(l);
         return -ENOMEM;
     }
@@ -607,9 +608,9 @@ struct lease *lease_free(struct lease *l)
     if (l == NULL) {
         return NULL;
     }
-    lease_tickets_release(l);
+    lease_free_tickets(l);
     LIST_EACH_SAFE (pos, &l->links) {
-        link_free(l, LIST_ITEM(pos, struct lease_link, link));
+        free_member_link(l, LIST_ITEM(pos, struct lease_link, link));
     }
     map_release(&l->permits);
     map_release(&l->counters);

@@ -73,18 +73,18 @@ struct book_totals {
     size_t at_shards; /* entries that wait at a shard's gate or fence */
 };
 
-static uint64_t weigh_counter(const struct lease_counter *c)
+static uint64_t get_counter_checksum_factor(const struct lease_counter *c)
 {
     return 2 * c->timer.tie + 1;
 }
 
-static void add_permit(const struct lease_permit *p, struct checksums *sum)
+static void add_permit_to_checksums(const struct lease_permit *p, struct checksums *sum)
 {
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
         if (p->counters[i] == NULL) {
             continue;
         }
-        const uint64_t weight = weigh_counter(p->counters[i]);
+        const uint64_t weight = get_counter_checksum_factor(p->counters[i]);
         sum->refs += weight;
         sum->runs += weight * p->held.runs;
         sum->memory_bytes += weight * p->held.memory_bytes;
@@ -107,22 +107,22 @@ static const char *recount_permit(const struct lease_permit *p, struct book_tota
     LIST_EACH (pos, &p->entries) {
         const struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_permit);
         RECOUNT(e->permit == p);
-        RECOUNT(lease_entry_waits(e) == ((e->state & LEASE_LINE_WANTS) != 0));
+        RECOUNT(lease_is_request_queued(e) == ((e->state & LEASE_LINE_WANTS) != 0));
         is_held = is_held || ((e->state & holding) != 0 && e->amount.runs != 0);
         all->entries++;
-        all->waiting += lease_entry_waits(e);
-        all->turns += lease_entry_waits(e) && !e->parked;
+        all->waiting += lease_is_request_queued(e);
+        all->turns += lease_is_request_queued(e) && !e->parked;
         all->doubts += !list_empty(&e->doubt);
         all->untold += !list_empty(&e->untold);
         if (e->counter != NULL && e->counter->name.n == 0) {
             all->at_shards++;
         } else if (e->counter != NULL) {
-            all->sum.refs += weigh_counter(e->counter);
-            all->sum.parked += weigh_counter(e->counter) * e->parked;
+            all->sum.refs += get_counter_checksum_factor(e->counter);
+            all->sum.parked += get_counter_checksum_factor(e->counter) * e->parked;
         }
     }
     RECOUNT((p->held.runs != 0) == (is_held && !p->ended));
-    add_permit(p, &all->sum);
+    add_permit_to_checksums(p, &all->sum);
     return NULL;
 }
 
@@ -132,7 +132,7 @@ static const char *recount_counters(const struct lease *l, const struct checksum
     const struct lease_counter *c;
 
     for (size_t i = 0; (c = map_next(&l->counters, &i)) != NULL;) {
-        const uint64_t weight = weigh_counter(c);
+        const uint64_t weight = get_counter_checksum_factor(c);
         RECOUNT(c->refs != 0);
         counters.refs += weight * c->refs;
         counters.runs += weight * c->held.runs;
@@ -156,7 +156,7 @@ static const char *recount_counters(const struct lease *l, const struct checksum
     return NULL;
 }
 
-static const char *recount_book(const struct lease *l)
+static const char *recount_coordinator_state(const struct lease *l)
 {
     struct book_totals all = { .entries = 0 };
     const struct lease_permit *p;
@@ -187,5 +187,5 @@ static const char *recount_book(const struct lease *l)
 const char *lease_recount(const struct lease *l)
 {
     RECOUNT_PART(recount_tickets(l));
-    return recount_book(l);
+    return recount_coordinator_state(l);
 }

@@ -22,7 +22,7 @@ uint8_t lease_get_job_shard(const struct lease_job *job)
 
 static struct ticket *find_ticket(const struct lease *l, const struct lease_id *id)
 {
-    return map_get(&l->tickets, lease_make_id_key(id));
+    return map_get(&l->tickets, lease_make_attempt_key(id));
 }
 
 static void job_free_if_unused(struct lease *l, struct job *job)
@@ -33,7 +33,7 @@ static void job_free_if_unused(struct lease *l, struct job *job)
     }
 }
 
-static struct job *job_get(struct lease *l, const struct lease_job *spec)
+static struct job *find_or_add_job(struct lease *l, const struct lease_job *spec)
 {
     struct job *job = map_get(&l->jobs, str_of(spec->name));
 
@@ -65,7 +65,7 @@ static struct ticket *find_or_add_ticket(struct lease *l, const struct lease_use
     if (t != NULL) {
         return t;
     }
-    struct job *job = job_get(l, use->job);
+    struct job *job = find_or_add_job(l, use->job);
     if (job == NULL) {
         return NULL;
     }
@@ -73,7 +73,7 @@ static struct ticket *find_or_add_ticket(struct lease *l, const struct lease_use
     if (t != NULL) {
         *t = (struct ticket){ .id = use->id, .job = job, .amount = use->amount };
     }
-    if (t == NULL || map_add(&l->tickets, lease_make_id_key(&t->id), t) != 0) {
+    if (t == NULL || map_add(&l->tickets, lease_make_attempt_key(&t->id), t) != 0) {
         job_free_if_unused(l, job);
         return mem_free(t);
     }
@@ -88,7 +88,7 @@ static struct ticket *find_or_add_ticket(struct lease *l, const struct lease_use
     return t;
 }
 
-static void clear_changed_mark(struct lease *l, struct ticket *t)
+static void mark_ticket_unchanged(struct lease *l, struct ticket *t)
 {
     list_remove(&t->changed);
     if (list_empty(&l->shards[t->job->shard].changed)) {
@@ -112,7 +112,7 @@ static void mark_ticket_changed(struct lease *l, struct ticket *t)
     }
 }
 
-static void set_state(struct lease *l, struct ticket *t, unsigned state)
+static void set_ticket_state(struct lease *l, struct ticket *t, unsigned state)
 {
     struct lease_shard *shard = &l->shards[t->job->shard];
 
@@ -130,14 +130,14 @@ static void ticket_free(struct lease *l, struct ticket *t)
 {
     struct job *job = t->job;
 
-    set_state(l, t, 0);
-    clear_changed_mark(l, t);
+    set_ticket_state(l, t, 0);
+    mark_ticket_unchanged(l, t);
     list_remove(&t->of_job);
     list_remove(&t->of_shard);
     list_remove(&t->news);
     list_remove(&t->observed);
     pq_remove(&l->expiries, &t->expiry);
-    (void)map_remove(&l->tickets, lease_make_id_key(&t->id));
+    (void)map_remove(&l->tickets, lease_make_attempt_key(&t->id));
     mem_free(t);
     job_free_if_unused(l, job);
 }
@@ -164,7 +164,7 @@ static void update_ticket(struct lease *l, struct ticket *t, unsigned state)
     if ((state & IN_USE) == 0 && start_to_ms <= l->now_ms) {
         state &= ~(unsigned)(LEASE_LINE_STARTED | LEASE_LINE_HERE);
     }
-    set_state(l, t, state);
+    set_ticket_state(l, t, state);
     if ((state & LEASE_LINE_ALIVE) == 0 && !t->reported) {
         ticket_free(l, t);
         return;
@@ -187,7 +187,7 @@ static unsigned combine_state_bits(const struct ticket *t, unsigned set, unsigne
 
 /* ---- calls from the run's owner and its executor ---- */
 
-int lease_detach_start(struct lease *l, struct lease_id id)
+int lease_move_start_to_own_ticket(struct lease *l, struct lease_id id)
 {
     const unsigned start_bits = LEASE_LINE_STARTED | LEASE_LINE_HERE;
     struct ticket *t = find_ticket(l, &id);
@@ -212,7 +212,8 @@ int lease_detach_start(struct lease *l, struct lease_id id)
 int lease_request_permit(struct lease *l, const struct lease_use *use, uint64_t rank,
                          unsigned flags)
 {
-    struct ticket *t = lease_detach_start(l, use->id) == 0 ? find_or_add_ticket(l, use) : NULL;
+    struct ticket *t =
+        lease_move_start_to_own_ticket(l, use->id) == 0 ? find_or_add_ticket(l, use) : NULL;
 
     if (t == NULL) {
         return -ENOMEM;
@@ -229,7 +230,7 @@ int lease_request_permit(struct lease *l, const struct lease_use *use, uint64_t 
     return 0;
 }
 
-int lease_hold_permit(struct lease *l, const struct lease_use *use)
+int lease_hold_permit_for_active_attempt(struct lease *l, const struct lease_use *use)
 {
     struct ticket *t = find_or_add_ticket(l, use);
 
@@ -240,8 +241,8 @@ int lease_hold_permit(struct lease *l, const struct lease_use *use)
     return t != NULL ? 0 : -ENOMEM;
 }
 
-static int record_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms,
-                        unsigned state)
+static int record_attempt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms,
+                                unsigned state)
 {
     const int64_t started_ms = (int64_t)l->now_ms - (int64_t)ago_ms;
 
@@ -262,24 +263,24 @@ static int record_start(struct lease *l, const struct lease_use *use, uint64_t a
     return 0;
 }
 
-int lease_record_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+int lease_record_attempt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
-    return record_start(l, use, ago_ms, LEASE_LINE_STARTED);
+    return record_attempt_start(l, use, ago_ms, LEASE_LINE_STARTED);
 }
 
 int lease_record_executor_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
-    return record_start(l, use, ago_ms, LEASE_LINE_STARTED | LEASE_LINE_HERE);
+    return record_attempt_start(l, use, ago_ms, LEASE_LINE_STARTED | LEASE_LINE_HERE);
 }
 
-int lease_adopt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+int lease_overwrite_start_time(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
     struct ticket *t = find_ticket(l, &use->id);
 
     if (t != NULL && t->started_ms < (int64_t)l->now_ms - (int64_t)ago_ms) {
-        set_state(l, t, combine_state_bits(t, 0, LEASE_LINE_STARTED));
+        set_ticket_state(l, t, combine_state_bits(t, 0, LEASE_LINE_STARTED));
     }
-    return lease_record_start(l, use, ago_ms);
+    return lease_record_attempt_start(l, use, ago_ms);
 }
 
 int lease_mark_possibly_running(struct lease *l, const struct lease_use *use, uint32_t node,
@@ -312,7 +313,7 @@ void lease_copy_possibly_running_mark(struct lease *l, struct lease_id id, struc
     }
 }
 
-bool lease_has_lapsed(const struct lease *l, struct lease_id id)
+bool lease_has_permit_expired(const struct lease *l, struct lease_id id)
 {
     const struct ticket *t = find_ticket(l, &id);
 
@@ -320,7 +321,7 @@ bool lease_has_lapsed(const struct lease *l, struct lease_id id)
            t->held_ms < l->resumed_ms;
 }
 
-void lease_release(struct lease *l, struct lease_id id, bool ended)
+void lease_release_permit(struct lease *l, struct lease_id id, bool ended)
 {
     const unsigned owned = LEASE_LINE_WANTS | LEASE_LINE_HOLDS;
     struct ticket *t = find_ticket(l, &id);
@@ -335,7 +336,7 @@ void lease_release(struct lease *l, struct lease_id id, bool ended)
                       : combine_state_bits(t, 0, owned));
 }
 
-int lease_observe_local_attempt(struct lease *l, const struct lease_use *use, bool running)
+int lease_record_local_attempt(struct lease *l, const struct lease_use *use, bool running)
 {
     struct ticket *t = find_or_add_ticket(l, use);
 
@@ -353,7 +354,7 @@ int lease_observe_local_attempt(struct lease *l, const struct lease_use *use, bo
     return 0;
 }
 
-void lease_finish_observations(struct lease *l)
+void lease_end_local_attempt_list(struct lease *l)
 {
     while (!list_empty(&l->unobserved)) {
         struct ticket *t = LIST_ITEM(l->unobserved.next, struct ticket, observed);
@@ -384,7 +385,7 @@ uint64_t lease_pop_dropped_start_count(struct lease *l)
 
 /* ---- limits that change ---- */
 
-static void move_to_shard(struct lease *l, struct job *job, uint8_t to)
+static void move_job_to_shard(struct lease *l, struct job *job, uint8_t to)
 {
     struct lease_link *former = l->shards[job->shard].coordinator;
     const uint8_t from = job->shard;
@@ -393,10 +394,10 @@ static void move_to_shard(struct lease *l, struct job *job, uint8_t to)
         struct ticket *t = LIST_ITEM(pos, struct ticket, of_job);
         const uint8_t state = t->state;
         job->shard = from;
-        set_state(l, t, 0);
-        clear_changed_mark(l, t);
+        set_ticket_state(l, t, 0);
+        mark_ticket_unchanged(l, t);
         job->shard = to;
-        set_state(l, t, state);
+        set_ticket_state(l, t, state);
         list_remove(&t->of_shard);
         list_push_back(&l->shards[to].tickets, &t->of_shard);
     }
@@ -417,7 +418,7 @@ void lease_update_job_limits(struct lease *l, const struct lease_job *spec, bool
     }
     job->spec = *spec;
     if (job->shard != shard) {
-        move_to_shard(l, job, shard);
+        move_job_to_shard(l, job, shard);
     }
     /* The last update_ticket() may free the job, so check for the end of its list before each call.
      */
@@ -429,14 +430,14 @@ void lease_update_job_limits(struct lease *l, const struct lease_job *spec, bool
     }
 }
 
-const char *lease_next_job(const struct lease *l, size_t *pos)
+const char *lease_get_next_job_name(const struct lease *l, size_t *pos)
 {
     const struct job *job = map_next(&l->jobs, pos);
 
     return job != NULL ? job->spec.name : NULL;
 }
 
-void lease_job_drop(struct lease *l, const char *name)
+void lease_drop_job_tickets(struct lease *l, const char *name)
 {
     struct job *job = map_get(&l->jobs, str_of(name));
 
@@ -488,7 +489,7 @@ static void ticket_write(const struct lease *l, const struct ticket *t, struct b
 
     memcpy(line.key, t->key, sizeof line.key);
     memcpy(line.schedule, t->schedule, sizeof line.schedule);
-    lease_line_write(out, &line);
+    lease_write_report_line(out, &line);
 }
 
 uint32_t lease_tickets_write(struct lease *l, uint64_t shards, struct buf *out)
@@ -499,7 +500,7 @@ uint32_t lease_tickets_write(struct lease *l, uint64_t shards, struct buf *out)
         const struct lease_shard *shard = &l->shards[__builtin_ctzll(l->changed & shards)];
         struct ticket *t = LIST_ITEM(shard->changed.next, struct ticket, changed);
         ticket_write(l, t, out);
-        clear_changed_mark(l, t);
+        mark_ticket_unchanged(l, t);
         t->reported = true;
         if ((t->state & LEASE_LINE_ALIVE) == 0) {
             ticket_free(l, t);
@@ -525,7 +526,7 @@ void lease_ticket_apply_verdict(struct lease *l, const struct lease_link *from,
         (struct lease_why){ v->verdict, v->node, v->wait_ms != 0 ? l->now_ms + v->wait_ms : 0 };
     if (v->verdict == LEASE_GRANTED) {
         /* no report is needed: the coordinator knows this already */
-        set_state(l, t, combine_state_bits(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS));
+        set_ticket_state(l, t, combine_state_bits(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS));
     } else if (v->verdict == LEASE_UNCONFIRMED || v->verdict == LEASE_RATE ||
                v->verdict == LEASE_EARLIER_COORDINATOR) {
         t->job->why = t->why;
@@ -563,7 +564,7 @@ struct lease_why lease_get_wait_reason(const struct lease *l, struct lease_id id
     return why;
 }
 
-void lease_tickets_release(struct lease *l)
+void lease_free_tickets(struct lease *l)
 {
     for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
         LIST_EACH_SAFE (pos, &l->shards[shard].tickets) {

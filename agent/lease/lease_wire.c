@@ -22,33 +22,33 @@ static bool text_read(struct cur *c, char dst[LEASE_NAME_CAP])
     return str_find(text, '\0') < 0 && str_copy(dst, LEASE_NAME_CAP, text) == 0;
 }
 
-static void id_write(struct buf *out, const struct lease_id *id)
+static void write_attempt_id(struct buf *out, const struct lease_id *id)
 {
     (void)buf_add(out, id->run.b, sizeof id->run.b);
     (void)buf_add_le32(out, id->attempt);
 }
 
-static void id_read(struct cur *c, struct lease_id *ret)
+static void read_attempt_id(struct cur *c, struct lease_id *ret)
 {
     cur_copy(c, ret->run.b, sizeof ret->run.b);
     ret->attempt = cur_le32(c);
 }
 
-static void amount_write(struct buf *out, const struct lease_amount *a)
+static void write_resource_amount(struct buf *out, const struct lease_amount *a)
 {
     (void)buf_add_le64(out, a->runs);
     (void)buf_add_le64(out, a->memory_bytes);
     (void)buf_add_le64(out, a->disk_bytes);
 }
 
-static void amount_read(struct cur *c, struct lease_amount *ret)
+static void read_resource_amount(struct cur *c, struct lease_amount *ret)
 {
     ret->runs = cur_le64(c);
     ret->memory_bytes = cur_le64(c);
     ret->disk_bytes = cur_le64(c);
 }
 
-void lease_report_head_write(struct buf *out, const struct lease_report_head *h)
+void lease_write_report_header(struct buf *out, const struct lease_report_head *h)
 {
     const uint64_t numbers[] = {
         h->boot, h->session, h->seq, h->shards, h->view, h->echo, h->term
@@ -62,7 +62,7 @@ void lease_report_head_write(struct buf *out, const struct lease_report_head *h)
     }
 }
 
-bool lease_report_head_read(struct cur *c, struct lease_report_head *ret)
+bool lease_read_report_header(struct cur *c, struct lease_report_head *ret)
 {
     uint64_t *const numbers[] = { &ret->boot, &ret->session, &ret->seq, &ret->shards,
                                   &ret->view, &ret->echo,    &ret->term };
@@ -76,9 +76,9 @@ bool lease_report_head_read(struct cur *c, struct lease_report_head *ret)
     return cur_ok(c) && version == VERSION && ret->lines <= LEASE_LINES_MAX;
 }
 
-void lease_line_write(struct buf *out, const struct lease_line *line)
+void lease_write_report_line(struct buf *out, const struct lease_line *line)
 {
-    id_write(out, &line->id);
+    write_attempt_id(out, &line->id);
     (void)buf_add_u8(out, line->state);
     if ((line->state & LEASE_LINE_ALIVE) == 0) {
         return;
@@ -89,11 +89,11 @@ void lease_line_write(struct buf *out, const struct lease_line *line)
     (void)buf_add_le32(out, line->started_ago_ms);
     (void)buf_add_le64(out, line->number);
     (void)buf_add_le64(out, line->rank);
-    amount_write(out, &line->amount);
+    write_resource_amount(out, &line->amount);
     text_write(out, line->key);
     text_write(out, line->job.name);
     text_write(out, line->job.quota_prefix);
-    amount_write(out, &line->job.quota);
+    write_resource_amount(out, &line->job.quota);
     for (size_t i = 0; i < LEASE_SCOPES; i++) {
         (void)buf_add_le32(out, line->job.limits[i].concurrency);
         (void)buf_add_le32(out, line->job.limits[i].starts);
@@ -103,10 +103,10 @@ void lease_line_write(struct buf *out, const struct lease_line *line)
     text_write(out, line->schedule);
 }
 
-bool lease_line_read(struct cur *c, struct lease_line *ret)
+bool lease_read_report_line(struct cur *c, struct lease_line *ret)
 {
     memset(ret, 0, sizeof *ret);
-    id_read(c, &ret->id);
+    read_attempt_id(c, &ret->id);
     ret->state = cur_u8(c);
     if ((ret->state & LEASE_LINE_ALIVE) == 0) {
         return cur_ok(c);
@@ -117,12 +117,12 @@ bool lease_line_read(struct cur *c, struct lease_line *ret)
     ret->started_ago_ms = cur_le32(c);
     ret->number = cur_le64(c);
     ret->rank = cur_le64(c);
-    amount_read(c, &ret->amount);
+    read_resource_amount(c, &ret->amount);
     if (!text_read(c, ret->key) || !text_read(c, ret->job.name) ||
         !text_read(c, ret->job.quota_prefix)) {
         return false;
     }
-    amount_read(c, &ret->job.quota);
+    read_resource_amount(c, &ret->job.quota);
     for (size_t i = 0; i < LEASE_SCOPES; i++) {
         ret->job.limits[i].concurrency = cur_le32(c);
         ret->job.limits[i].starts = cur_le32(c);
@@ -134,7 +134,7 @@ bool lease_line_read(struct cur *c, struct lease_line *ret)
            ret->amount.disk_bytes <= BYTES_MAX;
 }
 
-void lease_answer_head_write(struct buf *out, const struct lease_answer_head *h)
+void lease_write_response_header(struct buf *out, const struct lease_answer_head *h)
 {
     (void)buf_add_u8(out, VERSION);
     (void)buf_add_u8(out, h->flags);
@@ -142,7 +142,7 @@ void lease_answer_head_write(struct buf *out, const struct lease_answer_head *h)
     (void)buf_add_le64(out, h->term);
 }
 
-bool lease_answer_head_read(struct cur *c, struct lease_answer_head *ret)
+bool lease_read_response_header(struct cur *c, struct lease_answer_head *ret)
 {
     const uint8_t version = cur_u8(c);
 
@@ -154,7 +154,7 @@ bool lease_answer_head_read(struct cur *c, struct lease_answer_head *ret)
 
 void lease_verdict_write(struct buf *out, const struct lease_wire_verdict *v)
 {
-    id_write(out, &v->id);
+    write_attempt_id(out, &v->id);
     (void)buf_add_le64(out, v->number);
     (void)buf_add_u8(out, (uint8_t)v->verdict);
     (void)buf_add_le32(out, v->node);
@@ -163,7 +163,7 @@ void lease_verdict_write(struct buf *out, const struct lease_wire_verdict *v)
 
 bool lease_verdict_read(struct cur *c, struct lease_wire_verdict *ret)
 {
-    id_read(c, &ret->id);
+    read_attempt_id(c, &ret->id);
     ret->number = cur_le64(c);
     const uint8_t verdict = cur_u8(c);
     ret->verdict = verdict < LEASE_VERDICTS ? (enum lease_verdict)verdict : LEASE_PENDING;

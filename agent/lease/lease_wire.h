@@ -85,12 +85,12 @@ struct lease_wire_verdict {
     uint32_t wait_ms;
 };
 
-void lease_report_head_write(struct buf *out, const struct lease_report_head *h);
-bool lease_report_head_read(struct cur *c, struct lease_report_head *ret);
-void lease_line_write(struct buf *out, const struct lease_line *line);
-bool lease_line_read(struct cur *c, struct lease_line *ret);
-void lease_answer_head_write(struct buf *out, const struct lease_answer_head *h);
-bool lease_answer_head_read(struct cur *c, struct lease_answer_head *ret);
+void lease_write_report_header(struct buf *out, const struct lease_report_head *h);
+bool lease_read_report_header(struct cur *c, struct lease_report_head *ret);
+void lease_write_report_line(struct buf *out, const struct lease_line *line);
+bool lease_read_report_line(struct cur *c, struct lease_line *ret);
+void lease_write_response_header(struct buf *out, const struct lease_answer_head *h);
+bool lease_read_response_header(struct cur *c, struct lease_answer_head *ret);
 void lease_verdict_write(struct buf *out, const struct lease_wire_verdict *v);
 bool lease_verdict_read(struct cur *c, struct lease_wire_verdict *ret);
 

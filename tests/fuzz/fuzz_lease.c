@@ -21,19 +21,19 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (lease_new(&cfg, &l) != 0 || lease_set_members(l, members, 2) != 0) {
         abort();
     }
-    lease_set_ready(l, true);
+    lease_set_ready_to_report(l, true);
     cur_init(&c, data, size);
     for (uint64_t now_ms = 1; cur_left(&c) != 0 && cur_ok(&c); now_ms += 300) {
         const struct str message = cur_bytes(&c, cur_le16(&c));
         lease_tick(l, now_ms);
         buf_reset(&answer);
         (void)lease_receive_report(l, 2, message, &answer);
-        for (int i = 0; i < 8 && lease_next_report(l, &to, &report); i++) {
+        for (int i = 0; i < 8 && lease_write_next_report(l, &to, &report); i++) {
             buf_reset(&answer);
             if (to == 1 && lease_receive_report(l, 1, buf_str(&report), &answer) != 0) {
                 abort();
             }
-            lease_handle_answer(l, to, to == 1 ? buf_str(&answer) : message);
+            lease_handle_report_response(l, to, to == 1 ? buf_str(&answer) : message);
             buf_reset(&report);
         }
     }

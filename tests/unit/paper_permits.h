@@ -14,7 +14,7 @@ static inline struct lease *permits_new(uint64_t now_ms)
 
     assert_int_equal(lease_new(&cfg, &l), 0);
     lease_tick(l, now_ms);
-    lease_set_ready(l, true);
+    lease_set_ready_to_report(l, true);
     return l;
 }
 
@@ -29,10 +29,11 @@ static inline void permits_take(struct lease *l, const struct job_effect *fx,
     if (fx->permit == JOB_PERMIT_ASK) {
         assert_int_equal(lease_request_permit(l, &use, fx->rank, fx->yields ? LEASE_YIELDS : 0), 0);
     } else if (fx->permit == JOB_PERMIT_HOLD || fx->permit == JOB_PERMIT_STARTED) {
-        assert_int_equal(lease_hold_permit(l, &use), 0);
-        assert_int_equal(fx->permit == JOB_PERMIT_STARTED ? lease_record_start(l, &use, 0) : 0, 0);
+        assert_int_equal(lease_hold_permit_for_active_attempt(l, &use), 0);
+        assert_int_equal(
+            fx->permit == JOB_PERMIT_STARTED ? lease_record_attempt_start(l, &use, 0) : 0, 0);
     } else {
-        lease_release(l, use.id, fx->permit == JOB_PERMIT_ENDED);
+        lease_release_permit(l, use.id, fx->permit == JOB_PERMIT_ENDED);
     }
 }
 
@@ -56,9 +57,9 @@ static inline bool permits_next(struct lease *l, uint64_t now_ms, struct job_eve
     uint32_t to;
 
     lease_tick(l, now_ms);
-    for (; lease_next_report(l, &to, &report); buf_reset(&report), buf_reset(&answer)) {
+    for (; lease_write_next_report(l, &to, &report); buf_reset(&report), buf_reset(&answer)) {
         assert_int_equal(lease_receive_report(l, to, buf_str(&report), &answer), 0);
-        lease_handle_answer(l, to, buf_str(&answer));
+        lease_handle_report_response(l, to, buf_str(&answer));
     }
     if (!lease_pop_changed_verdict(l, &id, &verdict)) {
         return false;

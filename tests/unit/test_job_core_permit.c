@@ -144,7 +144,7 @@ static void limits_changed(size_t job)
     lease_update_job_limits(w.lease, spec, true);
     while (job_core_each_active(w.queue, spec->name, &pos, &r)) {
         const struct lease_use use = { { r.id, r.attempt }, spec, r.profile, { .runs = 1 }, "" };
-        assert_int_equal(lease_hold_permit(w.lease, &use), 0);
+        assert_int_equal(lease_hold_permit_for_active_attempt(w.lease, &use), 0);
     }
     feed((struct job_event){ .type = JOB_EV_LIMITS, .job = spec->name, .limits = limits_of(spec) });
 }

@@ -87,7 +87,7 @@ static void start(size_t run)
     a->state = RUNNING;
     a->started_ms = w.now_ms;
     a->ends_ms += w.now_ms;
-    assert_int_equal(lease_record_start(w.nodes[a->node], &use, 0), 0);
+    assert_int_equal(lease_record_attempt_start(w.nodes[a->node], &use, 0), 0);
     for (size_t i = 0; i < w.len; i++) {
         recent += w.runs[i].job == a->job && w.runs[i].state >= RUNNING &&
                   w.runs[i].started_ms + limit->period_ms > w.now_ms;
@@ -119,11 +119,14 @@ static void boot(size_t node)
         if (a->node == node && a->state == WAITING) {
             ask(i);
         } else if (a->node == node) {
-            assert_int_equal(a->state == RUNNING ? lease_hold_permit(w.nodes[node], &use) : 0, 0);
-            assert_int_equal(lease_record_start(w.nodes[node], &use, w.now_ms - a->started_ms), 0);
+            assert_int_equal(
+                a->state == RUNNING ? lease_hold_permit_for_active_attempt(w.nodes[node], &use) : 0,
+                0);
+            assert_int_equal(
+                lease_record_attempt_start(w.nodes[node], &use, w.now_ms - a->started_ms), 0);
         }
     }
-    lease_set_ready(w.nodes[node], true);
+    lease_set_ready_to_report(w.nodes[node], true);
 }
 
 static bool is_cut(size_t a, size_t b)
@@ -142,8 +145,8 @@ static void carry(size_t from, size_t to)
     c->is_lost |= from != to && (is_cut(from, to) || rng_below(&w.rng, 100) < w.loss);
     if (c->is_answer) {
         c->is_on = false;
-        lease_handle_answer(w.nodes[from], (uint32_t)to + 1,
-                            c->is_lost ? STR("") : buf_str(&c->bytes));
+        lease_handle_report_response(w.nodes[from], (uint32_t)to + 1,
+                                     c->is_lost ? STR("") : buf_str(&c->bytes));
         return;
     }
     if (!c->is_lost) {
@@ -165,7 +168,7 @@ static void step_node(size_t node)
     struct lease_id id;
     uint32_t to;
 
-    for (; lease_next_report(l, &to, &report); buf_reset(&report)) {
+    for (; lease_write_next_report(l, &to, &report); buf_reset(&report)) {
         struct call *c = &w.calls[node][to - 1];
         assert_false(c->is_on);
         buf_reset(&c->bytes);
@@ -196,7 +199,7 @@ static void pass(uint64_t ms)
         for (size_t i = 0; i < w.len; i++) {
             if (w.runs[i].state == RUNNING && w.runs[i].ends_ms <= w.now_ms) {
                 w.runs[i].state = ENDED;
-                lease_release(w.nodes[w.runs[i].node], use_of(i).id, true);
+                lease_release_permit(w.nodes[w.runs[i].node], use_of(i).id, true);
             }
         }
         for (size_t node = 0; node < NODES; node++) {
@@ -431,8 +434,8 @@ SCENARIO(a_doubt_ends_when_the_doubted_node_reports)
     const struct lease_use lost = { { { { 9 } }, 1 }, &w.jobs[0], "", { .runs = 1 }, "" };
 
     split(1U << executor);
-    assert_int_equal(lease_observe_local_attempt(w.nodes[executor], &lost, true), 0);
-    lease_finish_observations(w.nodes[executor]);
+    assert_int_equal(lease_record_local_attempt(w.nodes[executor], &lost, true), 0);
+    lease_end_local_attempt_list(w.nodes[executor]);
     assert_int_equal(lease_mark_possibly_running(w.nodes[owner], &lost, (uint32_t)executor + 1, 0),
                      0);
     const size_t next = submit(owner, 0, 100);
@@ -440,7 +443,7 @@ SCENARIO(a_doubt_ends_when_the_doubted_node_reports)
     split(0);
     pass(3000);
     assert_int_equal(w.runs[next].state, WAITING); /* the attempt is still there */
-    lease_finish_observations(w.nodes[executor]);
+    lease_end_local_attempt_list(w.nodes[executor]);
     pass(1000);
     assert_int_equal(w.runs[next].state, ENDED);
     end();
@@ -471,7 +474,7 @@ SCENARIO(an_attempt_that_began_on_two_nodes_counts_twice_in_a_rate)
     begin(6, (struct lease_limit){ .starts = 3, .period_ms = 10000 });
     const struct lease_use twice = { { { { 9 } }, 1 }, &w.jobs[0], "", { .runs = 1 }, "" };
 
-    assert_int_equal(lease_record_start(w.nodes[0], &twice, 0), 0);
+    assert_int_equal(lease_record_attempt_start(w.nodes[0], &twice, 0), 0);
     assert_int_equal(lease_record_executor_start(w.nodes[1], &twice, 0), 0);
     assert_int_equal(lease_record_executor_start(w.nodes[2], &twice, 0), 0);
     const size_t third = submit(3, 0, 100);
@@ -498,7 +501,7 @@ static size_t hold_scheduled_run(void)
     const size_t owner = lease_get_coordinator(w.nodes[0], &w.jobs[0]) % NODES;
     const struct lease_use use = make_overlap_use(0);
 
-    assert_int_equal(lease_hold_permit(w.nodes[owner], &use), 0);
+    assert_int_equal(lease_hold_permit_for_active_attempt(w.nodes[owner], &use), 0);
     pass(2000);
     return owner;
 }

@@ -57,8 +57,9 @@ void runs_lease_record_start(struct node *n, const struct run *run)
     struct lease_use use;
 
     if (runs_lease_describe_usage(n, run, &job, &use) != 0) {
-        runs_lease_check_allocation((is_here ? lease_record_executor_start : lease_record_start)(
-            runs_refresh_lease(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
+        runs_lease_check_allocation(
+            (is_here ? lease_record_executor_start : lease_record_attempt_start)(
+                runs_refresh_lease(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
     }
 }
 
@@ -68,7 +69,7 @@ void runs_lease_detach_start(struct node *n, const struct run *run)
     struct lease_use use;
 
     if (runs_lease_describe_usage(n, run, &job, &use) != 0) {
-        runs_lease_check_allocation(lease_detach_start(runs_get_lease_core(n), use.id));
+        runs_lease_check_allocation(lease_move_start_to_own_ticket(runs_get_lease_core(n), use.id));
     }
 }
 
@@ -78,7 +79,7 @@ void runs_lease_hold_permit(struct node *n, const struct run *run, bool started)
     struct lease_use use;
 
     (void)runs_lease_describe_usage(n, run, &job, &use);
-    runs_lease_check_allocation(lease_hold_permit(runs_get_lease_core(n), &use));
+    runs_lease_check_allocation(lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
     if (started) {
         runs_lease_record_start(n, run);
     }
@@ -101,7 +102,7 @@ static void count_start_at(struct node *n, const struct lease_use *use, int64_t 
     const int64_t ago_ms = (sys_wall_us() - at_us) / 1000;
 
     runs_lease_check_allocation(
-        lease_record_start(runs_refresh_lease(n), use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
+        lease_record_attempt_start(runs_refresh_lease(n), use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
 }
 
 void runs_lease_count_adopted_starts(struct node *n, const struct run *replica, bool is_lost)
@@ -134,7 +135,7 @@ static const struct lease *get_updated_lease(struct node *n)
 
 bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt)
 {
-    return lease_has_lapsed(get_updated_lease(n), (struct lease_id){ run, attempt });
+    return lease_has_permit_expired(get_updated_lease(n), (struct lease_id){ run, attempt });
 }
 
 bool runs_lease_may_begin_attempt(struct node *n, const struct run *run, uint64_t taken_ms)
@@ -173,10 +174,12 @@ void runs_lease_apply_permit_effect(struct node *n, const struct job_effect *fx)
         return;
     case JOB_PERMIT_RETURN:
         n->runs->leases->observe = true;
-        lease_release(runs_get_lease_core(n), (struct lease_id){ fx->id, fx->attempt }, false);
+        lease_release_permit(runs_get_lease_core(n), (struct lease_id){ fx->id, fx->attempt },
+                             false);
         return;
     case JOB_PERMIT_ENDED:
-        lease_release(runs_get_lease_core(n), (struct lease_id){ fx->id, fx->attempt }, true);
+        lease_release_permit(runs_get_lease_core(n), (struct lease_id){ fx->id, fx->attempt },
+                             true);
         return;
     }
 }
@@ -196,13 +199,14 @@ static void observe_local_attempts(struct runs_leases *x)
             continue;
         }
         use.amount.memory_bytes += here.grown_bytes;
-        runs_lease_check_allocation(lease_observe_local_attempt(x->core, &use, here.running));
+        runs_lease_check_allocation(lease_record_local_attempt(x->core, &use, here.running));
         /* Mark it as started long ago: the attempt may have started before its job had limits. */
         if (here.running) {
-            runs_lease_check_allocation(lease_record_start(x->core, &use, LEASE_LONG_AGO_MS));
+            runs_lease_check_allocation(
+                lease_record_attempt_start(x->core, &use, LEASE_LONG_AGO_MS));
         }
     }
-    lease_finish_observations(x->core);
+    lease_end_local_attempt_list(x->core);
     x->observe = false;
 }
 
@@ -248,7 +252,8 @@ static void on_report_response(void *arg, const struct peer_call_end *end)
 {
     const struct call *c = arg;
 
-    lease_handle_answer(runs_get_lease_core(c->node), c->to, end->rc == 0 ? end->text : STR(""));
+    lease_handle_report_response(runs_get_lease_core(c->node), c->to,
+                                 end->rc == 0 ? end->text : STR(""));
     report_verdicts(c->node->runs->leases);
     (void)scope_end(scope_of(arg));
 }
@@ -268,7 +273,7 @@ static void send_report(struct runs_leases *x, uint32_t to, const struct buf *re
     }
     const bool ok =
         to == n->id32 && lease_receive_report(x->core, to, buf_str(report), &answer) == 0;
-    lease_handle_answer(x->core, to, ok ? buf_str(&answer) : STR(""));
+    lease_handle_report_response(x->core, to, ok ? buf_str(&answer) : STR(""));
 }
 
 void runs_serve_permits(struct node *n, struct query *q, struct str from, struct str body)
@@ -309,13 +314,13 @@ static void send_due_reports(void *arg)
     uint32_t to;
 
     lease_tick(x->core, now);
-    lease_set_ready(x->core, is_lease_core_ready(n));
+    lease_set_ready_to_report(x->core, is_lease_core_ready(n));
     for (bool is_fresh = false;; buf_reset(&report)) {
-        if (!is_fresh && (x->observe || lease_wants_observations(x->core))) {
+        if (!is_fresh && (x->observe || lease_needs_local_attempt_list(x->core))) {
             observe_local_attempts(x);
             is_fresh = true;
         }
-        if (!lease_next_report(x->core, &to, &report)) {
+        if (!lease_write_next_report(x->core, &to, &report)) {
             break;
         }
         send_report(x, to, &report);
@@ -339,7 +344,8 @@ bool runs_lease_may_stop(struct node *n)
         observe_local_attempts(x);
         (void)runs_get_lease_core(n);
     }
-    return lease_is_flushed(x->core) || list_empty(member_list(n)) || now >= x->stop_ms + STOP_MS;
+    return lease_are_reports_delivered(x->core) || list_empty(member_list(n)) ||
+           now >= x->stop_ms + STOP_MS;
 }
 
 /* ---- members ---- */
@@ -364,10 +370,10 @@ static void adopt_starts_of_departed_members(struct runs_leases *x)
     struct lease_left_start start;
     struct lease_job job;
 
-    for (const void *pos = NULL; lease_next_start_of_departed_member(x->core, &pos, &start);) {
+    for (const void *pos = NULL; lease_iterate_departed_member_starts(x->core, &pos, &start);) {
         const struct lease_use use = { .id = start.id, .job = &job, .key = start.key };
         if (runs_get_job_limits(x->node, start.job, NULL, &job) != 0) {
-            runs_lease_check_allocation(lease_adopt_start(x->core, &use, start.ago_ms));
+            runs_lease_check_allocation(lease_overwrite_start_time(x->core, &use, start.ago_ms));
         }
     }
 }

@@ -120,7 +120,8 @@ static void on_starts_read(void *arg, int status, const struct job_start *v, siz
         const uint64_t ago_ms = now_us > v[i].at_us ? (uint64_t)(now_us - v[i].at_us) / 1000 : 0;
         if (member_by_id(n, v[i].owner) == NULL &&
             runs_get_job_limits(n, v[i].job, NULL, &job) != 0) {
-            runs_lease_check_allocation(lease_record_start(runs_refresh_lease(n), &use, ago_ms));
+            runs_lease_check_allocation(
+                lease_record_attempt_start(runs_refresh_lease(n), &use, ago_ms));
         }
     }
     all->reading = false;
@@ -199,7 +200,7 @@ static void notify_limits_changed(struct node *n, const char *job)
     struct run run;
 
     if (ev.limits == 0) {
-        lease_job_drop(runs_get_lease_core(n), job);
+        lease_drop_job_tickets(runs_get_lease_core(n), job);
     }
     /* Needed even without limits: the lease core keeps its records (tickets) for a schedule's
      * `overlap`, and they may move to another coordinator. */
@@ -227,7 +228,7 @@ static void on_quota_changed(struct node *n, const char *prefix)
     for (const void *pos = NULL; job_core_each(queue_of(n), &pos, &queued);) {
         (void)buf_add(&names, queued.job, strlen(queued.job) + 1);
     }
-    for (size_t pos = 0; (job = lease_next_job(runs_get_lease_core(n), &pos)) != NULL;) {
+    for (size_t pos = 0; (job = lease_get_next_job_name(runs_get_lease_core(n), &pos)) != NULL;) {
         if (!job_core_has_job(queue_of(n), job)) {
             (void)buf_add(&names, job, strlen(job) + 1);
         }

@@ -84,7 +84,8 @@ void runs_lease_hold_permit(struct node *n, const struct run *run, bool started)
 /* Counts the attempt's start in its job's rates. Both its owner and its executor report the start.
  */
 void runs_lease_record_start(struct node *n, const struct run *run);
-/* Lets an attempt that has started here before count a second start (lease_detach_start()). */
+/* Lets an attempt that has started here before count a second start
+ * (lease_move_start_to_own_ticket()). */
 void runs_lease_detach_start(struct node *n, const struct run *run);
 /* Keeps counting an attempt against its job's limits while it may still be running on node `where`,
  * which has not reported its end. */

@@ -37,7 +37,7 @@ static void release_firing_permit(void *arg)
     struct firing *f = arg;
 
     list_remove(&f->link);
-    lease_release(runs_get_lease_core(f->node), f->id, true);
+    lease_release_permit(runs_get_lease_core(f->node), f->id, true);
 }
 
 static void answer_firing(struct firing *f, int status)
@@ -74,7 +74,7 @@ void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
     struct lease_job spec;
     const struct lease_use use = make_lease_use(n, run, job, schedule, &spec);
 
-    runs_lease_check_allocation(lease_hold_permit(runs_get_lease_core(n), &use));
+    runs_lease_check_allocation(lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
 }
 
 void runs_overlap_release_permit(struct node *n, struct ulid run, const struct run *end)
@@ -85,7 +85,7 @@ void runs_overlap_release_permit(struct node *n, struct ulid run, const struct r
         lease_copy_possibly_running_mark(runs_get_lease_core(n), id,
                                          (struct lease_id){ run, end->attempt });
     }
-    lease_release(runs_get_lease_core(n), id, end != NULL);
+    lease_release_permit(runs_get_lease_core(n), id, end != NULL);
 }
 
 static void on_run_cancelled(void *arg, const struct answer_error *error, const struct run *run,
