@@ -106,7 +106,7 @@ bool api_proxy_run(struct api_call *c)
     struct ulid id;
     if (c->route->reach != API_REACH_RUN || (hop.p != NULL && !str_eqs(hop, "1")) ||
         ulid_parse_any(str_of(c->param), &id) != 0 ||
-        (runs_is_mine(n, id) && !fitness_is_cut_off(n))) {
+        (runs_is_mine(n, id) && !fitness_is_node_isolated(n))) {
         return false;
     }
     if (str_eqs(c->head->method, "DELETE") && !runs_level_reached(n, PROTOCOL_0_5)) {

@@ -55,8 +55,8 @@ static const struct member *choose_receiver(const struct api *a, unsigned level)
 
     LIST_EACH (pos, member_list(a->node)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (len < FAILURES_MAX && member_accepts_request_level(m, level) &&
-            roster_counts_replicas_on(a->node, m->id)) {
+        if (len < FAILURES_MAX && member_supports_protocol_level(m, level) &&
+            roster_is_valid_replica_node(a->node, m->id)) {
             found[len++] = m;
         }
     }

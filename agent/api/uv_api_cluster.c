@@ -114,7 +114,7 @@ static void part_ask(struct part *p)
     char target[HTTP1_TARGET_MAX + 1];
     struct http_target to;
     char token[1024];
-    if (!peer_find_target(c->api->node, str_of(p->node), &to) ||
+    if (!peer_find_address(c->api->node, str_of(p->node), &to) ||
         str_copy(target, sizeof(target), s->target != NULL ? str_of(s->target) : c->head->target) !=
             0 ||
         target[0] != '/') {

@@ -100,7 +100,7 @@ bool api_peer_is_member(struct api_call *c)
         return false;
     }
     if (!http_req_is_tls(c->req) || base_is_self(c->api->node, from) ||
-        peer_find_target(c->api->node, from, &target)) {
+        peer_find_address(c->api->node, from, &target)) {
         return true;
     }
     /* A node that has just joined will be known in a moment, so ask it to retry. */

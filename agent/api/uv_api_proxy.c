@@ -223,7 +223,7 @@ void api_proxy(struct api_call *c, const char *node)
 void api_proxy_instead(struct api_call *c, const char *node, const char *const *headers)
 {
     struct http_target to;
-    if (!peer_find_target(c->api->node, str_of(node), &to)) {
+    if (!peer_find_address(c->api->node, str_of(node), &to)) {
         api_fail(c, 502, "node_unreachable", "node '%s' is not reachable now", node);
         return;
     }
@@ -241,7 +241,7 @@ bool api_proxy_node(struct api_call *c)
 {
     struct http_target to;
     if (base_is_self(c->api->node, str_of(c->param)) || api_is_hop(c) ||
-        !peer_find_target(c->api->node, str_of(c->param), &to)) {
+        !peer_find_address(c->api->node, str_of(c->param), &to)) {
         return false;
     }
     api_proxy(c, c->param);
@@ -293,7 +293,7 @@ void api_proxy_reply(struct api_call *c, struct str node, const char *target,
                                              .arg = p,
                                              .scope = c->scope };
     struct http_target to;
-    if (p == NULL || !peer_find_target(n, node, &to) ||
+    if (p == NULL || !peer_find_address(n, node, &to) ||
         (p->up = http_call_new(peer_get_stream_client(n), &to, "GET", target, UINT64_MAX,
                                &events)) == NULL) {
         on_refused(c);

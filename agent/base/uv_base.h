@@ -144,7 +144,7 @@ struct node {
                         struct job_problems *problems, struct err *e);
 
     /* This machine's identity, hardware and metrics. */
-    uint32_t id32; /* the node's id: a hash of its name (cluster_id_of()) */
+    uint32_t id32; /* the node's id: a hash of its name (cluster_hash_node_name()) */
     char class_id[HARDWARE_CLASS_LEN + 1];
     struct hardware_facts facts;
     struct telemetry_metrics *metrics;

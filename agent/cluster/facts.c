@@ -22,7 +22,7 @@ static uint64_t parse_bounded_number(struct str value, uint64_t max)
     return str_u64(value, &v) == 0 && v <= max ? v : 0;
 }
 
-void facts_read_class(const struct route_fact *facts, size_t n, struct facts_class *ret)
+void facts_read_machine_class(const struct route_fact *facts, size_t n, struct facts_class *ret)
 {
     struct facts_class c = { .isa = 0 };
 
@@ -55,7 +55,7 @@ void facts_read_class(const struct route_fact *facts, size_t n, struct facts_cla
     *ret = c;
 }
 
-void facts_copy_class_figures(const struct facts_class *from, struct route_candidate *to)
+void facts_copy_class_to_candidate(const struct facts_class *from, struct route_candidate *to)
 {
     to->class_id = from->class_id;
     to->features = from->features;
@@ -97,8 +97,8 @@ static void add_labels(struct facts *f)
     }
 }
 
-void facts_make(const struct settings *s, const struct hardware_facts *machine,
-                const char *class_id, struct facts *ret)
+void facts_build_for_node(const struct settings *s, const struct hardware_facts *machine,
+                          const char *class_id, struct facts *ret)
 {
     ret->len = 0;
     (void)snprintf(ret->labels, sizeof ret->labels, "%s", s->node.labels);

@@ -48,8 +48,8 @@ struct facts {
 };
 /* Builds this node's facts: capabilities, labels and the few values that users select nodes by. The
  * strings point into the arguments and into *ret. */
-void facts_make(const struct settings *s, const struct hardware_facts *machine,
-                const char *class_id, struct facts *ret);
+void facts_build_for_node(const struct settings *s, const struct hardware_facts *machine,
+                          const char *class_id, struct facts *ret);
 
 /* The properties that decide how fast a node's runs are. The strings point into the facts. */
 struct facts_class {
@@ -62,9 +62,9 @@ struct facts_class {
     uint32_t disk_mib_per_s;
     bool has_devices;
 };
-void facts_read_class(const struct route_fact *facts, size_t n, struct facts_class *ret);
+void facts_read_machine_class(const struct route_fact *facts, size_t n, struct facts_class *ret);
 /* Copies a node's class, disk and device figures into `to`, which describes that node to the code
  * that chooses a node for a run. */
-void facts_copy_class_figures(const struct facts_class *from, struct route_candidate *to);
+void facts_copy_class_to_candidate(const struct facts_class *from, struct route_candidate *to);
 
 #endif

@@ -47,7 +47,7 @@ static bool has_caught_up(const struct fitness_core *c, const struct fitness_inp
     return in->are_runs_compared && (in->compared_active || has_majority);
 }
 
-static enum fitness choose_state(const struct fitness_core *c, const struct fitness_input *in)
+static enum fitness choose_next_state(const struct fitness_core *c, const struct fitness_input *in)
 {
     const bool yields = c->fault != FITNESS_ACTIVE && in->has_stand_in;
     const uint64_t stable_ms = in->now_ms - c->fault_ms;
@@ -74,7 +74,7 @@ bool fitness_advance_state(struct fitness_core *c, const struct fitness_input *i
         c->fault = in->fault;
         c->fault_ms = in->now_ms;
     }
-    const enum fitness next = choose_state(c, in);
+    const enum fitness next = choose_next_state(c, in);
     const bool has_changed = next != c->state;
     const bool begins = next == FITNESS_CATCHING_UP && (has_changed || in->was_away);
     if (has_changed) {
@@ -89,12 +89,12 @@ bool fitness_advance_state(struct fitness_core *c, const struct fitness_input *i
 
 /* ---- clocks ---- */
 
-bool fitness_is_skewed(int64_t difference_ms)
+bool fitness_is_clock_skewed(int64_t difference_ms)
 {
     return difference_ms > FITNESS_SKEW_MS || difference_ms < -FITNESS_SKEW_MS;
 }
 
-static bool is_clock_steadier(const struct fitness_clock *a, const struct fitness_clock *b)
+static bool is_clock_more_reliable(const struct fitness_clock *a, const struct fitness_clock *b)
 {
     enum { PRECISION_MS = 1000 }; /* set_ms depends on a round trip, which each node measures */
 
@@ -110,7 +110,7 @@ static bool is_clock_steadier(const struct fitness_clock *a, const struct fitnes
     return a->id < b->id;
 }
 
-const struct fitness_clock *fitness_pick_clock(const struct fitness_clock *v, size_t len)
+const struct fitness_clock *fitness_pick_trusted_clock(const struct fitness_clock *v, size_t len)
 {
     const struct fitness_clock *best = v;
     size_t most = 0;
@@ -119,9 +119,9 @@ const struct fitness_clock *fitness_pick_clock(const struct fitness_clock *v, si
     for (size_t i = 0; i < len; i++) {
         size_t agreeing = 0;
         for (size_t k = 0; k < len; k++) {
-            agreeing += !fitness_is_skewed(v[i].ahead_ms - v[k].ahead_ms);
+            agreeing += !fitness_is_clock_skewed(v[i].ahead_ms - v[k].ahead_ms);
         }
-        if (agreeing > most || (agreeing == most && is_clock_steadier(&v[i], best))) {
+        if (agreeing > most || (agreeing == most && is_clock_more_reliable(&v[i], best))) {
             most = agreeing;
             best = &v[i];
         }
@@ -145,7 +145,7 @@ static uint64_t score_broken_links(uint32_t id, const struct fitness_break *v, s
     return (outgoing + incoming) << 48 | is_cut_off << 47 | incoming << 32 | id;
 }
 
-bool fitness_is_unreachable(uint32_t id, const struct fitness_break *v, size_t len)
+bool fitness_is_node_unreachable(uint32_t id, const struct fitness_break *v, size_t len)
 {
     REQUIRE(len <= INT16_MAX);
     const uint64_t own = score_broken_links(id, v, len);

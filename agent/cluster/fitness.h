@@ -84,8 +84,8 @@ struct fitness_clock {
 };
 /* Returns the clock to trust: that with which most agree, then a synchronised clock, then a clock
  * that is not outvoted, then that which has run steadily for longest. len must be above 0. */
-const struct fitness_clock *fitness_pick_clock(const struct fitness_clock *v, size_t len);
-bool fitness_is_skewed(int64_t difference_ms);
+const struct fitness_clock *fitness_pick_trusted_clock(const struct fitness_clock *v, size_t len);
+bool fitness_is_clock_skewed(int64_t difference_ms);
 
 /* Requests from one node to another fail. */
 struct fitness_break {
@@ -95,6 +95,6 @@ struct fitness_break {
 /* Does node `id` have to step back? Of the two nodes of a break, that is the node with more breaks,
  * then a target that is cut off already, then the target of more breaks, then the node with the
  * greater id. */
-bool fitness_is_unreachable(uint32_t id, const struct fitness_break *v, size_t len);
+bool fitness_is_node_unreachable(uint32_t id, const struct fitness_break *v, size_t len);
 
 #endif

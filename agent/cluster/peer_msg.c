@@ -21,7 +21,7 @@ static const char *const says_names[] = {
 };
 _Static_assert(ARRAY_LEN(says_names) == PEER_SAYS_COUNT, "every answer has its word");
 
-const char *peer_says_name(enum peer_says s)
+const char *peer_get_answer_code_name(enum peer_says s)
 {
     REQUIRE((size_t)s < ARRAY_LEN(says_names));
     return says_names[s];
@@ -75,7 +75,7 @@ static int decode_base64_field(const struct json *obj, const char *key, size_t m
     return rc == 0 ? 0 : err_set(e, rc, "'%s'", key);
 }
 
-static void bytes_write(struct json_w *w, const char *key, const void *p, size_t n)
+static void write_base64_field(struct json_w *w, const char *key, const void *p, size_t n)
 {
     struct buf *out = w->out;
 
@@ -91,7 +91,7 @@ static bool has_capacity_fields(const void *s)
     return ((const struct peer_answer *)s)->says <= PEER_SAYS_DRAINING;
 }
 
-static void workers_write(struct json_w *w, const struct fields_row *f, const void *s)
+static void write_workers_field(struct json_w *w, const struct fields_row *f, const void *s)
 {
     char text[ROUTE_WORKERS_TEXT_CAP];
 
@@ -99,7 +99,7 @@ static void workers_write(struct json_w *w, const struct fields_row *f, const vo
     json_kv_cstr(w, f->name.p, text);
 }
 
-static int workers_read(struct fields_reader *r, const struct json *v, void *s)
+static int read_workers_field(struct fields_reader *r, const struct json *v, void *s)
 {
     if (v->type == JSON_STRING) {
         route_workers_parse(v->u.s, &((struct peer_answer *)s)->workers);
@@ -111,15 +111,15 @@ static int workers_read(struct fields_reader *r, const struct json *v, void *s)
 #define WITH_ROOM .flags = FIELDS_OMIT, .has = has_capacity_fields
 
 static const struct fields_row answer_fields[] = {
-    ANSWER(says, "answer", ENUM, FIELDS_NAMES(peer_says_name, PEER_SAYS_COUNT),
+    ANSWER(says, "answer", ENUM, FIELDS_NAMES(peer_get_answer_code_name, PEER_SAYS_COUNT),
            .flags = FIELDS_REQUIRED),
     ANSWER(slots_free, "slots_free", UINT, WITH_ROOM),
     ANSWER(cpu.held_milli, "cpu_held_milli", UINT, WITH_ROOM),
     ANSWER(cpu.light_slots, "light_slots", UINT, WITH_ROOM),
     ANSWER(memory_free_bytes, "memory_free_bytes", UINT, WITH_ROOM),
     ANSWER(wait_us, "wait_us", UINT, WITH_ROOM),
-    ANSWER(workers.len, "workers", CUSTOM, .flags = FIELDS_OMIT, .write = workers_write,
-           .read = workers_read),
+    ANSWER(workers.len, "workers", CUSTOM, .flags = FIELDS_OMIT, .write = write_workers_field,
+           .read = read_workers_field),
     FIELDS_END,
 };
 
@@ -159,14 +159,15 @@ static const struct fields_row link_fields[] = {
     FIELDS_END,
 };
 
-void peer_offer_write(struct buf *out, const struct run *run, const struct job *job,
-                      struct str payload)
+void peer_write_run_offer(struct buf *out, const struct run *run, const struct job *job,
+                          struct str payload)
 {
-    peer_offer_write_linked(out, run, job, payload, NULL);
+    peer_write_offer_with_payload_link(out, run, job, payload, NULL);
 }
 
-void peer_offer_write_linked(struct buf *out, const struct run *run, const struct job *job,
-                             struct str payload, const struct peer_link *link)
+void peer_write_offer_with_payload_link(struct buf *out, const struct run *run,
+                                        const struct job *job, struct str payload,
+                                        const struct peer_link *link)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
     struct json_w w;
@@ -178,7 +179,7 @@ void peer_offer_write_linked(struct buf *out, const struct run *run, const struc
     json_kv_str(&w, "document", buf_str(&text));
     json_kv_u64(&w, "revision", job->revision);
     if (payload.p != NULL) {
-        bytes_write(&w, "payload", payload.p, payload.n);
+        write_base64_field(&w, "payload", payload.p, payload.n);
     }
     if (link != NULL) {
         json_w_key(&w, "link");
@@ -191,7 +192,7 @@ void peer_offer_write_linked(struct buf *out, const struct run *run, const struc
 }
 
 /* Like job_parse_stored(), but also checks that the document can be serialized again. */
-static int parse_document(struct str text, struct job **ret, struct err *e)
+static int parse_job_document(struct str text, struct job **ret, struct err *e)
 {
     AUTO_BUF struct buf again = BUF_INIT(JOB_TEXT_MAX);
     int rc = job_parse_stored(text, ret, e);
@@ -205,7 +206,7 @@ static int parse_document(struct str text, struct job **ret, struct err *e)
                                             "cannot read the job document that another node sent");
 }
 
-int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
+int peer_parse_run_offer(struct str text, struct peer_offer *ret, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct peer_offer o = { .job = NULL };
@@ -230,7 +231,7 @@ int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
         return err_say(e, -EINVAL,
                        "another node sent an invalid run to execute: the offer has no document");
     }
-    rc = parse_document(document, &o.job, e);
+    rc = parse_job_document(document, &o.job, e);
     if (rc == 0) {
         (void)json_uint(json_get(json_root(doc), "revision"), UINT32_MAX, &revision);
         o.job->revision = (uint32_t)revision;
@@ -248,14 +249,14 @@ int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
     o.payload = payload.p;
     o.payload_len = payload.n;
     if (rc != 0) {
-        peer_offer_release(&o);
+        peer_free_run_offer(&o);
         return rc == -ENOMEM ? rc : -EINVAL;
     }
     *ret = o;
     return 0;
 }
 
-void peer_offer_release(struct peer_offer *o)
+void peer_free_run_offer(struct peer_offer *o)
 {
     o->job = job_free(o->job);
     o->payload = mem_free(o->payload);
@@ -263,7 +264,7 @@ void peer_offer_release(struct peer_offer *o)
 
 /* ---- the `started` and `end` messages: an executor reports on an attempt ---- */
 
-void peer_report_write(struct buf *out, const struct peer_report *r)
+void peer_write_attempt_report(struct buf *out, const struct peer_report *r)
 {
     struct json_w w;
 
@@ -276,13 +277,13 @@ void peer_report_write(struct buf *out, const struct peer_report *r)
     }
     for (size_t i = 0; i < OUTPUT_INSIDE; i++) {
         if (r->files[i].p != NULL) {
-            bytes_write(&w, files_output_names[i], r->files[i].p, r->files[i].n);
+            write_base64_field(&w, files_output_names[i], r->files[i].p, r->files[i].n);
         }
     }
     json_w_end(&w);
 }
 
-static int parse_samples(const struct json *root, struct bytes *ret, struct err *e)
+static int parse_usage_samples(const struct json *root, struct bytes *ret, struct err *e)
 {
     const struct json *v = json_get(root, "samples");
     AUTO_JSON struct json_doc *doc = NULL;
@@ -308,7 +309,7 @@ static int parse_samples(const struct json *root, struct bytes *ret, struct err 
                : 0;
 }
 
-int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
+int peer_parse_attempt_report(struct str text, struct peer_report *ret, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct peer_report r = { .uncharged = false };
@@ -324,19 +325,19 @@ int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
     }
     const struct json *root = json_root(doc);
     r.uncharged = json_flag(root, "innocent");
-    rc = parse_samples(root, &r.samples, e);
+    rc = parse_usage_samples(root, &r.samples, e);
     for (size_t i = 0; rc == 0 && i < OUTPUT_INSIDE; i++) {
         rc = decode_base64_field(root, files_output_names[i], FILES_GATHER_MAX, &r.files[i], e);
     }
     if (rc != 0) {
-        peer_report_release(&r);
+        peer_free_attempt_report(&r);
         return rc == -ENOMEM ? rc : -EINVAL;
     }
     *ret = r;
     return 0;
 }
 
-void peer_report_release(struct peer_report *r)
+void peer_free_attempt_report(struct peer_report *r)
 {
     r->samples.p = mem_free(r->samples.p);
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
@@ -344,7 +345,7 @@ void peer_report_release(struct peer_report *r)
     }
 }
 
-void peer_report_result(const struct peer_report *r, struct job_result *ret)
+void peer_convert_report_to_result(const struct peer_report *r, struct job_result *ret)
 {
     const struct run *run = &r->run;
 
@@ -399,12 +400,12 @@ static const struct fields_row room_fields[] = {
     FIELDS_END,
 };
 
-void peer_capacity_write(struct buf *out, const struct peer_capacity *r)
+void peer_write_capacity_claim(struct buf *out, const struct peer_capacity *r)
 {
     fields_format(out, room_fields, r);
 }
 
-int peer_capacity_parse(struct str text, struct peer_capacity *ret, struct err *e)
+int peer_parse_capacity_claim(struct str text, struct peer_capacity *ret, struct err *e)
 {
     struct peer_capacity r = { .devices_len = 0 };
     int rc = fields_parse(text, room_fields, &r, NULL, "the claim", e);
@@ -435,7 +436,7 @@ static const struct fields_row about_fields[] = {
     FIELDS_END,
 };
 
-void peer_about_write(struct buf *out, const struct peer_about *v, size_t n)
+void peer_write_attempt_list(struct buf *out, const struct peer_about *v, size_t n)
 {
     struct json_w w;
 
@@ -448,8 +449,8 @@ void peer_about_write(struct buf *out, const struct peer_about *v, size_t n)
     json_w_end(&w);
 }
 
-int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *ret_n,
-                     struct err *e)
+int peer_parse_attempt_list(struct str text, struct peer_about *v, size_t max, size_t *ret_n,
+                            struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     size_t n = 0;
@@ -479,7 +480,7 @@ int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *
     return 0;
 }
 
-void peer_link_write(struct buf *out, const struct peer_link *link)
+void peer_write_file_link_request(struct buf *out, const struct peer_link *link)
 {
     struct json_w w;
 
@@ -487,7 +488,7 @@ void peer_link_write(struct buf *out, const struct peer_link *link)
     fields_write_object(&w, link_fields, link, FIELDS_INTERNAL);
 }
 
-int peer_link_parse(struct str text, struct peer_link *ret, struct err *e)
+int peer_parse_file_link_request(struct str text, struct peer_link *ret, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct peer_link link = { .files = false };

@@ -49,7 +49,7 @@ enum peer_says {
     PEER_SAYS_UNKNOWN, /* the node does not know the run */
     PEER_SAYS_COUNT
 };
-const char *peer_says_name(enum peer_says s); /* for example "taken" */
+const char *peer_get_answer_code_name(enum peer_says s); /* for example "taken" */
 
 struct peer_answer {
     enum peer_says says;
@@ -75,8 +75,8 @@ struct peer_link {
     uint32_t attempt;
     bool files;
 };
-void peer_link_write(struct buf *out, const struct peer_link *link);
-int peer_link_parse(struct str text, struct peer_link *ret, struct err *e);
+void peer_write_file_link_request(struct buf *out, const struct peer_link *link);
+int peer_parse_file_link_request(struct str text, struct peer_link *ret, struct err *e);
 
 struct peer_offer {
     struct run run; /* queued; epoch and attempt are set */
@@ -89,14 +89,15 @@ struct peer_offer {
     struct peer_link link; /* the output that the payload is; `bytes` is 0 if there is none */
 };
 /* If payload.p is NULL, the offer does not include the payload. */
-void peer_offer_write(struct buf *out, const struct run *run, const struct job *job,
-                      struct str payload);
+void peer_write_run_offer(struct buf *out, const struct run *run, const struct job *job,
+                          struct str payload);
 /* The same with peer_offer.link, which may be NULL. Older releases ignore it. */
-void peer_offer_write_linked(struct buf *out, const struct run *run, const struct job *job,
-                             struct str payload, const struct peer_link *link);
+void peer_write_offer_with_payload_link(struct buf *out, const struct run *run,
+                                        const struct job *job, struct str payload,
+                                        const struct peer_link *link);
 /* Returns 0, -EINVAL or -ENOMEM. */
-int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e);
-void peer_offer_release(struct peer_offer *o);
+int peer_parse_run_offer(struct str text, struct peer_offer *ret, struct err *e);
+void peer_free_run_offer(struct peer_offer *o);
 
 /* ---- the `started` and `end` messages: an executor reports on an attempt ---- */
 
@@ -108,12 +109,12 @@ struct peer_report {
     struct bytes files[OUTPUT_FILES];
 };
 /* Writes an `end` message, or a `started` message, which has no samples and no files. */
-void peer_report_write(struct buf *out, const struct peer_report *r);
+void peer_write_attempt_report(struct buf *out, const struct peer_report *r);
 /* Returns 0, -EINVAL or -ENOMEM. On success the run is either running (`started`) or has ended. */
-int peer_report_parse(struct str text, struct peer_report *ret, struct err *e);
-void peer_report_release(struct peer_report *r);
+int peer_parse_attempt_report(struct str text, struct peer_report *ret, struct err *e);
+void peer_free_attempt_report(struct peer_report *r);
 /* Converts an `end` message into the result that the queue takes. ret->detail points into *r. */
-void peer_report_result(const struct peer_report *r, struct job_result *ret);
+void peer_convert_report_to_result(const struct peer_report *r, struct job_result *ret);
 
 /* ---- the `room` message: a run that has waited long reserves capacity on a node ---- */
 
@@ -128,9 +129,9 @@ struct peer_capacity {
     size_t devices_len;
     struct needs_device devices[NEEDS_KINDS_MAX];
 };
-void peer_capacity_write(struct buf *out, const struct peer_capacity *r);
-int peer_capacity_parse(struct str text, struct peer_capacity *ret,
-                        struct err *e); /* -EINVAL, -ENOMEM */
+void peer_write_capacity_claim(struct buf *out, const struct peer_capacity *r);
+int peer_parse_capacity_claim(struct str text, struct peer_capacity *ret,
+                              struct err *e); /* -EINVAL, -ENOMEM */
 
 /* ---- the `about` message: the attempts to cancel or check ---- */
 
@@ -150,9 +151,9 @@ struct peer_about {
      * known, whatever its epoch. 0: not compared. Since PROTOCOL_0_5. */
     uint32_t open_round;
 };
-void peer_about_write(struct buf *out, const struct peer_about *v, size_t n);
+void peer_write_attempt_list(struct buf *out, const struct peer_about *v, size_t n);
 /* Parses up to `max` attempts into v. Returns 0, -E2BIG if there are more, or -EINVAL. */
-int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *ret_n,
-                     struct err *e);
+int peer_parse_attempt_list(struct str text, struct peer_about *v, size_t max, size_t *ret_n,
+                            struct err *e);
 
 #endif

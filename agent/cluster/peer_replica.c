@@ -15,38 +15,38 @@ _Static_assert(OUTPUT_INSIDE == 5, "wire");
 
 /* ---- the message ---- */
 
-static void write_sized_bytes(struct buf *out, struct str s)
+static void write_length_prefixed(struct buf *out, struct str s)
 {
     (void)buf_add_le32(out, (uint32_t)s.n);
     (void)buf_addstr(out, s);
 }
 
-void peer_replica_begin(struct buf *out)
+void peer_replica_begin_message(struct buf *out)
 {
     (void)buf_add(out, magic, sizeof(magic));
 }
 
-void peer_replica_add(struct buf *out, struct ulid id, unsigned flags, struct str record,
-                      struct str spec, struct str payload, const struct bytes *files)
+void peer_replica_add_to_message(struct buf *out, struct ulid id, unsigned flags, struct str record,
+                                 struct str spec, struct str payload, const struct bytes *files)
 {
     flags = files != NULL ? flags | PEER_REPLICA_FILES : flags;
     (void)buf_add_u8(out, (uint8_t)flags);
     (void)buf_add(out, id.b, sizeof(id.b));
-    write_sized_bytes(out, record);
+    write_length_prefixed(out, record);
     if ((flags & PEER_REPLICA_FULL) != 0) {
-        write_sized_bytes(out, spec);
-        write_sized_bytes(out, payload);
+        write_length_prefixed(out, spec);
+        write_length_prefixed(out, payload);
     }
     for (size_t i = 0; files != NULL && i < OUTPUT_INSIDE; i++) {
         if (files[i].p == NULL) {
             (void)buf_add_le32(out, ABSENT);
         } else {
-            write_sized_bytes(out, (struct str){ files[i].p, files[i].n });
+            write_length_prefixed(out, (struct str){ files[i].p, files[i].n });
         }
     }
 }
 
-static struct str read_sized_bytes(struct cur *c, size_t max)
+static struct str read_length_prefixed(struct cur *c, size_t max)
 {
     uint32_t n = cur_le32(c);
 
@@ -63,7 +63,7 @@ static void read_inline_output_files(struct cur *c, struct peer_replica_files *x
         struct cur before = *c;
         if (cur_le32(c) != ABSENT) {
             *c = before;
-            x->v[i] = read_sized_bytes(c, PEER_REPLICA_FILES_MAX);
+            x->v[i] = read_length_prefixed(c, PEER_REPLICA_FILES_MAX);
         }
     }
 }
@@ -75,20 +75,20 @@ static void read_replica_entry(struct cur *c, struct job_replica *v,
     unsigned flags = cur_u8(c);
 
     cur_copy(c, v->run.id.b, sizeof(v->run.id.b));
-    v->record = read_sized_bytes(c, PEER_MSG_MAX);
+    v->record = read_length_prefixed(c, PEER_MSG_MAX);
     v->full = (flags & PEER_REPLICA_FULL) != 0;
     v->gone = (flags & PEER_REPLICA_GONE) != 0;
     files->has = (flags & PEER_REPLICA_FILES) != 0;
     if (v->full) {
-        v->spec = read_sized_bytes(c, JOB_TEXT_MAX);
-        v->payload = read_sized_bytes(c, PEER_REPLICA_PAYLOAD_MAX);
+        v->spec = read_length_prefixed(c, JOB_TEXT_MAX);
+        v->payload = read_length_prefixed(c, PEER_REPLICA_PAYLOAD_MAX);
     }
     if (files->has) {
         read_inline_output_files(c, files);
     }
 }
 
-static int record_parse(struct job_replica *v, const struct ulid *id, struct err *e)
+static int parse_run_record(struct job_replica *v, const struct ulid *id, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     int rc = json_parse(v->record.p, v->record.n, NULL, &doc, e);
@@ -102,7 +102,7 @@ static int record_parse(struct job_replica *v, const struct ulid *id, struct err
     return rc == -E2BIG ? -EINVAL : rc;
 }
 
-static int count_entries(struct cur c, size_t max, size_t *ret, struct err *e)
+static int count_replicas_in_message(struct cur c, size_t max, size_t *ret, struct err *e)
 {
     size_t n = 0;
 
@@ -139,7 +139,7 @@ int peer_replica_parse(struct str body, size_t max, struct peer_replicas *ret, s
             e, -EINVAL,
             "cannot use what another node sent: the replication message is malformed, or has an unknown version");
     }
-    int rc = count_entries(c, max, &n, e);
+    int rc = count_replicas_in_message(c, max, &n, e);
     if (rc == 0 && n != 0) {
         x.v = mem_calloc(n, sizeof(*x.v));
         x.files = mem_calloc(n, sizeof(*x.files));
@@ -150,7 +150,7 @@ int peer_replica_parse(struct str body, size_t max, struct peer_replicas *ret, s
     for (; rc == 0 && x.n < n; x.n++) {
         read_replica_entry(&c, &x.v[x.n], &x.files[x.n]);
         struct ulid id = x.v[x.n].run.id;
-        rc = record_parse(&x.v[x.n], &id, e);
+        rc = parse_run_record(&x.v[x.n], &id, e);
     }
     if (rc != 0) {
         peer_replicas_release(&x);

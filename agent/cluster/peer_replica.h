@@ -35,11 +35,11 @@ enum {
 /* The flags of an entry. The response uses the values of enum job_replica_said. */
 enum { PEER_REPLICA_FULL = 1, PEER_REPLICA_GONE = 2, PEER_REPLICA_FILES = 4 };
 
-void peer_replica_begin(struct buf *out);
+void peer_replica_begin_message(struct buf *out);
 /* Appends an entry. If `files` is NULL, no files are included. `spec` and `payload` are written
  * only with PEER_REPLICA_FULL. */
-void peer_replica_add(struct buf *out, struct ulid id, unsigned flags, struct str record,
-                      struct str spec, struct str payload, const struct bytes *files);
+void peer_replica_add_to_message(struct buf *out, struct ulid id, unsigned flags, struct str record,
+                                 struct str spec, struct str payload, const struct bytes *files);
 
 struct peer_replica_files {
     bool has;

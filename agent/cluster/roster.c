@@ -79,7 +79,7 @@ struct rank {
     uint32_t id;
 };
 
-static bool is_ranked_before(const struct rank *a, const struct rank *b)
+static bool is_node_ranked_before(const struct rank *a, const struct rank *b)
 {
     if (a->copies != b->copies) {
         return a->copies < b->copies;
@@ -106,7 +106,7 @@ size_t roster_rank_nodes(const struct roster_nodes *nodes, uint64_t key, uint32_
             const struct rank r = { .copies = nodes->zones != NULL ? copies[nodes->zones[i]] : 0,
                                     .weight = rendezvous_weight(key, nodes->ids[i]),
                                     .id = nodes->ids[i] };
-            if (!taken[i] && (at == SIZE_MAX || is_ranked_before(&r, &best))) {
+            if (!taken[i] && (at == SIZE_MAX || is_node_ranked_before(&r, &best))) {
                 best = r;
                 at = i;
             }

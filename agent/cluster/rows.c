@@ -24,7 +24,7 @@ static uint32_t round_to_two_digits(uint32_t v)
     return v / unit * unit;
 }
 
-static bool has_cold_start(const void *s)
+static bool has_cold_start_samples(const void *s)
 {
     return ((const struct row_load *)s)->cold.runs != 0;
 }
@@ -60,7 +60,7 @@ static int read_device_kinds(struct fields_reader *r, const struct json *list, v
 
 /* Writes the field "work", which lists the node's workers. It is the row's last field, and gets as
  * many workers as fit into the space that the other fields have left. */
-static void workers_write(struct json_w *w, const struct fields_row *f, const void *s)
+static void write_workers_field(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const size_t used = w->out->len + strlen(",\"work\":\"\"}");
     char text[ROUTE_WORKERS_TEXT_CAP];
@@ -73,7 +73,7 @@ static void workers_write(struct json_w *w, const struct fields_row *f, const vo
     }
 }
 
-static int workers_read(struct fields_reader *r, const struct json *v, void *s)
+static int read_workers_field(struct fields_reader *r, const struct json *v, void *s)
 {
     if (v->type == JSON_STRING) {
         route_workers_parse(v->u.s, &((struct row_load *)s)->workers);
@@ -82,7 +82,7 @@ static int workers_read(struct fields_reader *r, const struct json *v, void *s)
 }
 
 #define LOAD(...) FIELD(row_load, __VA_ARGS__)
-#define WITH_COLD .flags = FIELDS_OMIT, .has = has_cold_start
+#define WITH_COLD .flags = FIELDS_OMIT, .has = has_cold_start_samples
 
 static const struct fields_row load_fields[] = {
     LOAD(slots_free, "free", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_REQUIRED),
@@ -101,11 +101,11 @@ static const struct fields_row load_fields[] = {
     LOAD(stock.kinds_len, "dev", CUSTOM, .flags = FIELDS_OMIT, .write = write_device_kinds,
          .read = read_device_kinds),
     LOAD(draining, "drain", BOOL, .flags = FIELDS_OMIT),
-    LOAD(workers, "work", CUSTOM, .write = workers_write, .read = workers_read),
+    LOAD(workers, "work", CUSTOM, .write = write_workers_field, .read = read_workers_field),
     FIELDS_END,
 };
 
-void row_load_write(struct buf *out, const struct row_load *l)
+void row_write_node_load(struct buf *out, const struct row_load *l)
 {
     struct row_load sent = *l;
 
@@ -116,12 +116,12 @@ void row_load_write(struct buf *out, const struct row_load *l)
     fields_format(out, load_fields, &sent);
 }
 
-void row_load_write_after(struct buf *out, const struct row_load *l, struct str before)
+void row_write_node_load_if_changed(struct buf *out, const struct row_load *l, struct str before)
 {
     struct row_load steady = *l;
     struct row_load said;
 
-    if (l->workers.len != 0 && before.n != 0 && row_load_parse(before, &said, NULL) == 0) {
+    if (l->workers.len != 0 && before.n != 0 && row_parse_node_load(before, &said, NULL) == 0) {
         for (size_t i = 0; i < steady.workers.len; i++) {
             struct route_worker *now = &steady.workers.v[i];
             const struct route_worker *then = route_workers_find(&said.workers, now->job);
@@ -129,16 +129,16 @@ void row_load_write_after(struct buf *out, const struct row_load *l, struct str 
                 now->wait_ms = then->wait_ms;
             }
         }
-        row_load_write(out, &steady);
+        row_write_node_load(out, &steady);
         if (str_eq(buf_str(out), before)) {
             return;
         }
         buf_reset(out);
     }
-    row_load_write(out, l);
+    row_write_node_load(out, l);
 }
 
-int row_load_parse(struct str text, struct row_load *ret, struct err *e)
+int row_parse_node_load(struct str text, struct row_load *ret, struct err *e)
 {
     struct row_load l = { .cold = { .base_us = UINT32_MAX, .mib_us = UINT32_MAX } };
     int rc = fields_parse(text, load_fields, &l, NULL, "the load row", e);
@@ -155,7 +155,7 @@ int row_load_parse(struct str text, struct row_load *ret, struct err *e)
 
 /* ---- runs ---- */
 
-static void counts_write(struct json_w *w, const uint64_t by_state[RUN_STATE_COUNT])
+static void write_run_counts_by_state(struct json_w *w, const uint64_t by_state[RUN_STATE_COUNT])
 {
     for (int s = 0; s < RUN_STATE_COUNT; s++) {
         json_kv_u64(w, run_state_name((enum run_state)s), by_state[s]);
@@ -183,7 +183,7 @@ void row_write_job_json(struct json_w *w, struct str name, const struct job *job
         json_w_null(w);
         json_kv_null(w, "image");
     }
-    counts_write(w, by_state);
+    write_run_counts_by_state(w, by_state);
     json_kv_time(w, "last_run", last_us);
     json_w_end(w);
 }
@@ -247,7 +247,7 @@ static const struct row_warning_view warnings[] = {
       "a node is refused because its gossip.vsn differs from this node's" },
 };
 
-bool row_warnings_next(unsigned bits, size_t *pos, struct row_warning_view *ret)
+bool row_get_next_warning(unsigned bits, size_t *pos, struct row_warning_view *ret)
 {
     while (*pos < ARRAY_LEN(warnings) && (bits & warnings[*pos].bit) == 0) {
         ++*pos;
@@ -268,7 +268,7 @@ void row_warnings_write(struct json_w *w, unsigned bits)
 {
     struct row_warning_view warning;
 
-    for (size_t pos = 0; row_warnings_next(bits, &pos, &warning);) {
+    for (size_t pos = 0; row_get_next_warning(bits, &pos, &warning);) {
         json_w_cstr(w, warning.text);
     }
 }
@@ -307,7 +307,7 @@ static const struct fields_row published_fields[] = {
 void row_write_run_status(struct json_w *w, const struct row_published *t)
 {
     json_kv_obj(w, "runs");
-    counts_write(w, t->by_state);
+    write_run_counts_by_state(w, t->by_state);
     json_w_end(w);
     json_w_key(w, "store");
     fields_write_object(w, store_fields, t, FIELDS_EXTERNAL);
@@ -319,12 +319,12 @@ void row_write_image_status(struct json_w *w, const struct row_published *t)
     fields_write_object(w, images_fields, t, FIELDS_EXTERNAL);
 }
 
-void row_published_write(struct buf *out, const struct row_published *t)
+void row_write_node_stats(struct buf *out, const struct row_published *t)
 {
     fields_format(out, published_fields, t);
 }
 
-int row_published_parse(struct str text, struct row_published *ret, struct err *e)
+int row_parse_node_stats(struct str text, struct row_published *ret, struct err *e)
 {
     struct row_published t = { 0 };
     int rc = fields_parse(text, published_fields, &t, NULL, "the row of runs", e);
@@ -342,12 +342,12 @@ static const struct fields_row job_published_fields[] = {
     FIELDS_END,
 };
 
-void row_job_published_write(struct buf *out, const struct row_job_published *t)
+void row_write_job_stats(struct buf *out, const struct row_job_published *t)
 {
     fields_format(out, job_published_fields, t);
 }
 
-int row_job_published_parse(struct str text, struct row_job_published *ret, struct err *e)
+int row_parse_job_stats(struct str text, struct row_job_published *ret, struct err *e)
 {
     struct row_job_published t = { 0 };
     int rc = fields_parse(text, job_published_fields, &t, NULL, "the row of a job's runs", e);
@@ -358,7 +358,7 @@ int row_job_published_parse(struct str text, struct row_job_published *ret, stru
     return rc;
 }
 
-static void failure_write(struct json_w *w, const struct run *r, bool sizes)
+static void write_failed_run(struct json_w *w, const struct run *r, bool sizes)
 {
     json_w_obj(w);
     json_kv_ulid(w, "id", r->id);
@@ -394,7 +394,7 @@ static void failure_write(struct json_w *w, const struct run *r, bool sizes)
 
 /* Writes the failed runs as a JSON array, with their output and memory sizes if `sizes` is set.
  * Returns how many runs fitted into the row. */
-static size_t failures_write(struct buf *out, const struct run *runs, size_t n, bool sizes)
+static size_t write_failed_runs(struct buf *out, const struct run *runs, size_t n, bool sizes)
 {
     size_t reported = 0;
 
@@ -403,7 +403,7 @@ static size_t failures_write(struct buf *out, const struct run *runs, size_t n, 
         AUTO_BUF struct buf one = BUF_INIT(ROW_FAILURES_BYTES);
         struct json_w w;
         json_w_init(&w, &one, false);
-        failure_write(&w, &runs[i], sizes);
+        write_failed_run(&w, &runs[i], sizes);
         if (buf_error(&one) == 0 && out->len + one.len + 2 <= ROW_FAILURES_BYTES) {
             (void)buf_addf(out, "%s", reported++ != 0 ? "," : "");
             (void)buf_addstr(out, buf_str(&one));
@@ -413,20 +413,20 @@ static size_t failures_write(struct buf *out, const struct run *runs, size_t n, 
     return reported;
 }
 
-void row_failures_write(struct buf *out, const struct run *runs, size_t n)
+void row_write_failed_runs(struct buf *out, const struct run *runs, size_t n)
 {
     size_t wanted = n < ROW_FAILURES_MAX ? n : ROW_FAILURES_MAX;
 
     buf_reset(out);
     /* With long names not all runs fit. Then leave out each run's output and memory sizes, rather
      * than whole runs. */
-    if (failures_write(out, runs, n, true) < wanted) {
+    if (write_failed_runs(out, runs, n, true) < wanted) {
         buf_reset(out);
-        (void)failures_write(out, runs, n, false);
+        (void)write_failed_runs(out, runs, n, false);
     }
 }
 
-void row_failures_show(struct json_w *w, struct str text)
+void row_append_failed_runs_json(struct json_w *w, struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     size_t n = 0;
@@ -446,17 +446,17 @@ void row_failures_show(struct json_w *w, struct str text)
 
 /* ---- capability ---- */
 
-static void slots_write(struct json_w *w, const struct fields_row *f, const void *s)
+static void write_slot_count(struct json_w *w, const struct fields_row *f, const void *s)
 {
     json_kv_u64(w, f->name.p, facts_count_slots(&((const struct row_capability *)s)->size, 0, 0));
 }
 
-static bool has_cpu_room(const void *s)
+static bool has_cpu_capacity_field(const void *s)
 {
     return ((const struct row_capability *)s)->size.cpu_room_milli != 0;
 }
 
-static void facts_write(struct json_w *w, const struct fields_row *f, const void *s)
+static void write_node_facts(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const struct row_capability *c = s;
 
@@ -468,7 +468,7 @@ static void facts_write(struct json_w *w, const struct fields_row *f, const void
     json_w_end(w);
 }
 
-static int facts_read(struct fields_reader *r, const struct json *v, void *s)
+static int read_node_facts(struct fields_reader *r, const struct json *v, void *s)
 {
     struct row_capability *c = s;
 
@@ -492,16 +492,16 @@ static const struct fields_row capability_fields[] = {
     CAPABILITY(class_id, "class", STR),
     CAPABILITY(brand, "brand", STR),
     CAPABILITY(size.slots, "slots", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_REQUIRED,
-               .write = slots_write),
+               .write = write_slot_count),
     CAPABILITY(size.slots, "slots_max", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_OMIT,
-               .has = has_cpu_room),
+               .has = has_cpu_capacity_field),
     CAPABILITY(size.cpu_room_milli, "cpu_room_milli", UINT, .flags = FIELDS_OMIT),
     CAPABILITY(size.memory_bytes, "memory_bytes", UINT, .flags = FIELDS_REQUIRED),
     CAPABILITY(size.cpu_milli, "cpu_milli", UINT, .flags = FIELDS_REQUIRED),
     CAPABILITY(price_milli, "price_milli", UINT, .max = SETTINGS_PRICE_MAX_MILLI,
                .flags = FIELDS_OMIT),
-    CAPABILITY(facts, "facts", CUSTOM, .flags = FIELDS_REQUIRED, .write = facts_write,
-               .read = facts_read),
+    CAPABILITY(facts, "facts", CUSTOM, .flags = FIELDS_REQUIRED, .write = write_node_facts,
+               .read = read_node_facts),
     FIELDS_END,
 };
 
@@ -535,7 +535,7 @@ static int compare_hashes(const void *a, const void *b)
     return x < y ? -1 : x > y;
 }
 
-void row_ready_write(struct buf *out, uint64_t *images, size_t n, size_t max)
+void row_write_ready_images(struct buf *out, uint64_t *images, size_t n, size_t max)
 {
     qsort(images, n, sizeof(*images), compare_hashes);
     for (size_t i = 0; i < n && (i + 1) * 16 <= max; i++) {
@@ -543,7 +543,7 @@ void row_ready_write(struct buf *out, uint64_t *images, size_t n, size_t max)
     }
 }
 
-size_t row_ready_parse(struct str text, uint64_t *images, size_t cap)
+size_t row_parse_ready_images(struct str text, uint64_t *images, size_t cap)
 {
     size_t n = 0;
 
@@ -555,13 +555,13 @@ size_t row_ready_parse(struct str text, uint64_t *images, size_t cap)
     return n;
 }
 
-static void programs_write(struct json_w *w, const struct fields_row *f, const void *s)
+static void write_image_programs(struct json_w *w, const struct fields_row *f, const void *s)
 {
     json_w_keystr(w, f->name);
     image_programs_write(w, &((const struct row_tag *)s)->programs, true);
 }
 
-static int programs_read(struct fields_reader *r, const struct json *v, void *s)
+static int read_image_programs(struct fields_reader *r, const struct json *v, void *s)
 {
     return image_programs_parse(v, &((struct row_tag *)s)->programs, NULL);
 }
@@ -571,16 +571,16 @@ static const struct fields_row tag_fields[] = {
     FIELD(row_tag, pushed_us, "pushed_us", INT),
     FIELD(row_tag, bytes, "bytes", UINT, .flags = FIELDS_OMIT),
     FIELD(row_tag, programs, "programs", CUSTOM, FIELDS_IF(row_tag, has_programs, 1),
-          .write = programs_write, .read = programs_read),
+          .write = write_image_programs, .read = read_image_programs),
     FIELDS_END,
 };
 
-void row_tag_write(struct buf *out, const struct row_tag *t)
+void row_write_image_tag(struct buf *out, const struct row_tag *t)
 {
     fields_format(out, tag_fields, t);
 }
 
-int row_tag_parse(struct str text, struct row_tag *ret, struct err *e)
+int row_parse_image_tag(struct str text, struct row_tag *ret, struct err *e)
 {
     struct row_tag t = { 0 };
     int rc = fields_parse(text, tag_fields, &t, NULL, "the image row", e);
@@ -659,7 +659,7 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
     return 0;
 }
 
-bool row_job_halved(struct str text)
+bool row_job_lacks_profile_key(struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
@@ -671,7 +671,7 @@ bool row_job_halved(struct str text)
            json_get(document, "profile_key") == NULL;
 }
 
-uint64_t row_image_hash(const struct digest *d)
+uint64_t row_hash_image_digest(const struct digest *d)
 {
     uint64_t v = 0;
 

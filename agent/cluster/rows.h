@@ -49,12 +49,12 @@ struct row_load {
 enum { ROW_LOAD_BYTES = 512 };
 /* Writes the load row into an empty buffer. It lists as many of l->workers, from the first on, as
  * fit. */
-void row_load_write(struct buf *out, const struct row_load *l);
-/* Like row_load_write(), but repeats `before`, the row that was last published, if only the waiting
- * times for busy workers have changed. Those times count down continuously, and would cause a new
- * row at every tick. */
-void row_load_write_after(struct buf *out, const struct row_load *l, struct str before);
-int row_load_parse(struct str text, struct row_load *ret, struct err *e); /* -EINVAL */
+void row_write_node_load(struct buf *out, const struct row_load *l);
+/* Like row_write_node_load(), but repeats `before`, the row that was last published, if only the
+ * waiting times for busy workers have changed. Those times count down continuously, and would cause
+ * a new row at every tick. */
+void row_write_node_load_if_changed(struct buf *out, const struct row_load *l, struct str before);
+int row_parse_node_load(struct str text, struct row_load *ret, struct err *e); /* -EINVAL */
 
 /* -- runs: the figures that GET /v1/status shows for a member -- */
 
@@ -101,7 +101,7 @@ struct row_warning_view {
     const char *text;
 };
 /* Iterates over the known warnings among `bits`. Start with *pos = 0. */
-bool row_warnings_next(unsigned bits, size_t *pos, struct row_warning_view *ret);
+bool row_get_next_warning(unsigned bits, size_t *pos, struct row_warning_view *ret);
 /* Appends a sentence for each set bit to an open JSON array. */
 void row_warnings_write(struct json_w *w, unsigned bits);
 
@@ -116,22 +116,22 @@ struct row_published {
     uint64_t lacking[ROSTER_ITEMS]; /* the node's runs and images that have too few replicas */
     unsigned jobs_left_out;         /* jobs whose counts did not fit into the rows */
 };
-void row_published_write(struct buf *out, const struct row_published *t);
-int row_published_parse(struct str text, struct row_published *ret, struct err *e); /* -EINVAL */
+void row_write_node_stats(struct buf *out, const struct row_published *t);
+int row_parse_node_stats(struct str text, struct row_published *ret, struct err *e); /* -EINVAL */
 
 struct row_job_published {
     uint64_t by_state[RUN_STATE_COUNT];
     int64_t last_us; /* when the job's newest run was created */
 };
-void row_job_published_write(struct buf *out, const struct row_job_published *t);
-int row_job_published_parse(struct str text, struct row_job_published *ret,
-                            struct err *e); /* -EINVAL */
+void row_write_job_stats(struct buf *out, const struct row_job_published *t);
+int row_parse_job_stats(struct str text, struct row_job_published *ret,
+                        struct err *e); /* -EINVAL */
 
 /* Writes the first failed runs into an empty buffer: as many as fit, at most ROW_FAILURES_MAX. */
-void row_failures_write(struct buf *out, const struct run *runs, size_t n);
+void row_write_failed_runs(struct buf *out, const struct run *runs, size_t n);
 /* Appends the runs of a failures row to an open JSON array, each as a Run with only the published
  * fields. Invalid entries are skipped. */
-void row_failures_show(struct json_w *w, struct str text);
+void row_append_failed_runs_json(struct json_w *w, struct str text);
 
 /* These two functions write fields of the API's Status object into an open JSON object: the first
  * writes "runs" and "store", the second "images". */
@@ -166,12 +166,12 @@ void row_capability_release(struct row_capability *c);
 
 /* Returns the first eight bytes of an image's digest, which suffice to say that a node has the
  * image. */
-uint64_t row_image_hash(const struct digest *d);
+uint64_t row_hash_image_digest(const struct digest *d);
 /* Writes as many image hashes as fit into `max` bytes, in hex. It sorts `images` first, so that the
  * same images give the same row, which then is not written again. */
-void row_ready_write(struct buf *out, uint64_t *images, size_t n, size_t max);
+void row_write_ready_images(struct buf *out, uint64_t *images, size_t n, size_t max);
 /* Parses up to `cap` image hashes, skipping invalid ones. Returns how many it stored. */
-size_t row_ready_parse(struct str text, uint64_t *images, size_t cap);
+size_t row_parse_ready_images(struct str text, uint64_t *images, size_t cap);
 
 struct row_tag {
     struct digest digest;
@@ -181,8 +181,8 @@ struct row_tag {
     bool has_programs;
     struct image_programs programs;
 };
-void row_tag_write(struct buf *out, const struct row_tag *t);
-int row_tag_parse(struct str text, struct row_tag *ret, struct err *e); /* -EINVAL */
+void row_write_image_tag(struct buf *out, const struct row_tag *t);
+int row_parse_image_tag(struct str text, struct row_tag *ret, struct err *e); /* -EINVAL */
 
 /* -- job -- */
 
@@ -192,6 +192,6 @@ void row_job_write(struct buf *out, const struct job *job);
 int row_job_parse(struct str name, struct str text, struct job **ret, struct err *e);
 /* Is this a faulty row of release 0.2.0, which even other nodes of that release refuse? In such a
  * row the document has a concurrency_per_key, but the profile_key is only outside the document. */
-bool row_job_halved(struct str text);
+bool row_job_lacks_profile_key(struct str text);
 
 #endif

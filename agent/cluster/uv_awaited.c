@@ -42,14 +42,14 @@ static struct fitness_awaited *get_awaited_set(const struct node *n)
     return n->cluster->fitness->awaited;
 }
 
-static struct str make_key(const uint32_t *id)
+static struct str make_node_id_key(const uint32_t *id)
 {
     return (struct str){ (const char *)id, sizeof *id };
 }
 
-static void add_node(struct fitness_awaited *a, uint32_t id, struct str name)
+static void add_awaited_node(struct fitness_awaited *a, uint32_t id, struct str name)
 {
-    struct awaited_node *node = map_get(&a->nodes, make_key(&id));
+    struct awaited_node *node = map_get(&a->nodes, make_node_id_key(&id));
 
     if (node != NULL) {
         node->is_excused = false;
@@ -58,7 +58,7 @@ static void add_node(struct fitness_awaited *a, uint32_t id, struct str name)
     node = base_new(sizeof *node, "an awaited node");
     node->id = id;
     (void)str_copy(node->name, sizeof node->name, name);
-    if (map_add(&a->nodes, make_key(&node->id), node) != 0) {
+    if (map_add(&a->nodes, make_node_id_key(&node->id), node) != 0) {
         base_out_of_memory("an awaited node");
     }
     a->is_stored = false;
@@ -66,7 +66,7 @@ static void add_node(struct fitness_awaited *a, uint32_t id, struct str name)
 
 /* ---- the file ---- */
 
-static void write_file(void *arg)
+static void write_awaited_nodes_file(void *arg)
 {
     struct file_write *w = arg;
 
@@ -98,11 +98,11 @@ static void store_awaited_nodes(struct node *n)
     }
     if (buf_error(&a->write->text) == 0) {
         a->is_stored = true;
-        SCOPE_WORK(&a->write, write_file, on_awaited_nodes_written, n);
+        SCOPE_WORK(&a->write, write_awaited_nodes_file, on_awaited_nodes_written, n);
     }
 }
 
-static void release_file_write(void *p)
+static void free_write_buffer(void *p)
 {
     buf_release(&((struct file_write *)p)->text);
 }
@@ -118,10 +118,10 @@ static void release_awaited_nodes(void *p)
     map_release(&a->nodes);
 }
 
-void fitness_awaited_load(struct node *n)
+void fitness_load_awaited_nodes(struct node *n)
 {
     struct fitness_awaited *a = base_alloc(&n->scope, sizeof *a, release_awaited_nodes);
-    struct file_write *w = base_alloc(&n->scope, sizeof *w, release_file_write);
+    struct file_write *w = base_alloc(&n->scope, sizeof *w, free_write_buffer);
     struct roster_absent absent;
 
     n->cluster->fitness->awaited = a;
@@ -138,7 +138,7 @@ void fitness_awaited_load(struct node *n)
     }
     for (struct str rest = buf_str(&w->text), name; str_split(&rest, '\n', &name);) {
         if (name.n != 0 && name.n < RUN_NODE_CAP && !base_is_self(n, name)) {
-            add_node(a, cluster_id_of(name), name);
+            add_awaited_node(a, cluster_hash_node_name(name), name);
         }
     }
     a->is_stored = a->nodes.len == 0;
@@ -150,7 +150,7 @@ void fitness_awaited_load(struct node *n)
  * a node that stopped while this node was not active has not passed its data on. */
 static bool node_has_no_new_data(const struct node *n, struct awaited_node *node)
 {
-    const struct roster_node *listed = roster_find(n, node->id);
+    const struct roster_node *listed = roster_find_node(n, node->id);
     const bool is_active = fitness_is_active(n);
 
     if (listed == NULL) {
@@ -160,7 +160,7 @@ static bool node_has_no_new_data(const struct node *n, struct awaited_node *node
     return !listed->alive && (!listed->counts || (listed->said_goodbye && is_active));
 }
 
-void fitness_awaited_update(struct node *n)
+void fitness_update_awaited_nodes(struct node *n)
 {
     struct fitness_awaited *a = get_awaited_set(n);
     const struct roster *r = n->cluster->roster;
@@ -168,12 +168,12 @@ void fitness_awaited_update(struct node *n)
 
     for (size_t i = 0; i < r->len; i++) {
         if (r->nodes[i] != r->self && r->nodes[i]->alive) {
-            add_node(a, r->nodes[i]->id, str_of(r->nodes[i]->name));
+            add_awaited_node(a, r->nodes[i]->id, str_of(r->nodes[i]->name));
         }
     }
     for (size_t pos = 0; (node = map_next(&a->nodes, &pos)) != NULL;) {
         if (node_has_no_new_data(n, node)) {
-            mem_free(map_remove(&a->nodes, make_key(&node->id)));
+            mem_free(map_remove(&a->nodes, make_node_id_key(&node->id)));
             a->is_stored = false;
             pos = 0;
         }
@@ -181,7 +181,7 @@ void fitness_awaited_update(struct node *n)
     store_awaited_nodes(n);
 }
 
-void fitness_awaited_limit_to_live(struct node *n)
+void fitness_await_only_live_nodes(struct node *n)
 {
     struct awaited_node *node;
 
@@ -191,7 +191,7 @@ void fitness_awaited_limit_to_live(struct node *n)
     }
 }
 
-const char *fitness_awaited_next(const struct node *n, size_t *pos)
+const char *fitness_get_next_awaited_node(const struct node *n, size_t *pos)
 {
     const struct awaited_node *node;
 
@@ -201,9 +201,9 @@ const char *fitness_awaited_next(const struct node *n, size_t *pos)
     return node != NULL ? node->name : NULL;
 }
 
-bool fitness_awaited_has(const struct node *n, uint32_t id)
+bool fitness_is_in_awaited_set(const struct node *n, uint32_t id)
 {
-    const struct awaited_node *node = map_get(&get_awaited_set(n)->nodes, make_key(&id));
+    const struct awaited_node *node = map_get(&get_awaited_set(n)->nodes, make_node_id_key(&id));
 
     return node != NULL && !node->is_excused;
 }

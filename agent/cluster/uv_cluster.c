@@ -51,21 +51,21 @@ static const struct member *find_member_by_id(const struct node *n, uint32_t id)
     return NULL;
 }
 
-const struct member *member_by_id(const struct node *n, uint32_t id)
+const struct member *member_find_live_by_id(const struct node *n, uint32_t id)
 {
     const struct member *m = find_member_by_id(n, id);
 
     return m != NULL && m->alive && !m->hidden ? m : NULL;
 }
 
-const char *member_name(const struct node *n, uint32_t id)
+const char *member_get_name(const struct node *n, uint32_t id)
 {
     const struct member *m = find_member_by_id(n, id);
 
     return m != NULL ? m->name : NULL;
 }
 
-uint32_t cluster_id_of(struct str name)
+uint32_t cluster_hash_node_name(struct str name)
 {
     struct digest d = { .algo = DIGEST_NONE };
 
@@ -79,7 +79,7 @@ bool member_is_alive(const struct member *m)
            (!m->hidden || m->refused_ms != 0 || m->outdated || m->is_cut_off);
 }
 
-bool member_takes_duties(const struct node *n, const struct member *m)
+bool member_can_take_work(const struct node *n, const struct member *m)
 {
     const unsigned state = m != NULL ? m->announced.state : n->cluster->announced.state;
 
@@ -89,17 +89,17 @@ bool member_takes_duties(const struct node *n, const struct member *m)
     return state == FITNESS_ACTIVE || n->cluster->older_members != 0;
 }
 
-size_t member_list_working_ids(const struct node *n, uint32_t *ids, size_t cap)
+size_t member_list_schedulable_ids(const struct node *n, uint32_t *ids, size_t cap)
 {
     size_t len = 0;
 
     REQUIRE(cap > 0);
-    if (member_takes_duties(n, NULL)) {
+    if (member_can_take_work(n, NULL)) {
         ids[len++] = n->id32;
     }
     LIST_EACH (pos, &n->cluster->members) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (len < cap && m->alive && !m->hidden && member_takes_duties(n, m)) {
+        if (len < cap && m->alive && !m->hidden && member_can_take_work(n, m)) {
             ids[len++] = m->id;
         }
     }
@@ -176,7 +176,7 @@ static struct member *add_member(struct node *n, const struct member *from)
     }
     struct member *m = base_new(sizeof *m, "a member");
     (void)str_copy(m->name, sizeof m->name, str_of(from->name));
-    m->id = cluster_id_of(str_of(m->name));
+    m->id = cluster_hash_node_name(str_of(m->name));
     list_push_back(&c->members, &m->link);
     if (map_add(&c->names, str_of(m->name), m) != 0) {
         base_out_of_memory("a member");
@@ -184,7 +184,7 @@ static struct member *add_member(struct node *n, const struct member *from)
     return m;
 }
 
-void member_set(struct node *n, const struct member *from)
+void member_add_or_update(struct node *n, const struct member *from)
 {
     struct member *m = find_member_by_name(n, str_of(from->name));
     bool is_new = m == NULL;
@@ -226,7 +226,7 @@ void member_hide_after_tls_refusal(struct node *n, struct str name, const char *
     report_member_change(n, m, &was);
 }
 
-void member_update_refusal(struct node *n, struct str name, bool is_refused)
+void member_update_tls_refusal(struct node *n, struct str name, bool is_refused)
 {
     struct member *m = find_member_by_name(n, name);
 
@@ -253,13 +253,13 @@ static void tick_cluster(struct node *n)
             cluster_suspect_unreachable(n, m->name);
         }
     }
-    cluster_mismatch_tick(n);
+    cluster_check_secrets_decryptable(n);
 }
 
 /* ---- events from gossip ---- */
 
 /* A reason that only a newer release knows is shown as "unreachable". */
-static enum fitness read_fitness(uint8_t announced)
+static enum fitness decode_fitness_state(uint8_t announced)
 {
     return announced <= FITNESS_REFUSED ? (enum fitness)announced : FITNESS_UNREACHABLE;
 }
@@ -288,19 +288,20 @@ static void read_member_from_gossip(const struct node *n, struct member *m,
     m->tls = meta.tls;
     m->level = meta.level;
     m->outdated = meta.level < PROTOCOL_OLDEST;
-    m->foreign =
-        meta.cluster != 0 && roster_cluster_hash(n) != 0 && meta.cluster != roster_cluster_hash(n);
+    m->foreign = meta.cluster != 0 && roster_hash_cluster_id(n) != 0 &&
+                 meta.cluster != roster_hash_cluster_id(n);
     /* A node with TLS sends nothing unencrypted, so a member without TLS gets no runs or replicas.
      */
     m->hidden = m->outdated || m->foreign || (n->tls != NULL && !m->tls);
     m->announced = meta.fitness;
-    m->fitness = read_fitness(meta.fitness.state);
-    m->fault = read_fitness(meta.fitness.fault);
+    m->fitness = decode_fitness_state(meta.fitness.state);
+    m->fault = decode_fitness_state(meta.fitness.fault);
     m->is_cut_off = !m->hidden && m->alive && meta.fitness.is_cut_off;
     m->hidden |= m->is_cut_off;
 }
 
-void cluster_on_member(struct node *n, enum gossip_change change, const struct gossip_view *v)
+void cluster_on_member_changed(struct node *n, enum gossip_change change,
+                               const struct gossip_view *v)
 {
     struct member m;
 
@@ -328,13 +329,14 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
     if (change != GOSSIP_REAPED) {
         /* keep what the member's load row last said */
         m.draining = known != NULL && known->alive && known->draining;
-        member_set(n, &m);
+        member_add_or_update(n, &m);
     } else if (known != NULL) {
         remove_member(n, known);
     }
 }
 
-struct gossip_fitness cluster_set_announcer(struct node *n, cluster_announce_fn *fn, void *arg)
+struct gossip_fitness cluster_set_fitness_callback(struct node *n, cluster_announce_fn *fn,
+                                                   void *arg)
 {
     n->cluster->announce = fn;
     n->cluster->announce_arg = arg;
@@ -362,7 +364,7 @@ void cluster_announce_fitness(struct node *n, const struct gossip_fitness *state
     }
 }
 
-void cluster_set_gossip(struct node *n, const struct gossip *core)
+void cluster_set_gossip_state(struct node *n, const struct gossip *core)
 {
     n->cluster->gossip = core;
 }
@@ -402,14 +404,14 @@ bool cluster_has_outdated_member(const struct node *n)
 
 /* ---- the table ---- */
 
-static void on_load_row(void *arg, const struct table_row_view *row,
-                        const struct table_row_view *old)
+static void on_load_row_changed(void *arg, const struct table_row_view *row,
+                                const struct table_row_view *old)
 {
     struct node *n = arg;
     struct member *m = row != NULL ? find_member_by_name(n, row->owner) : NULL;
     struct row_load l;
 
-    if (m == NULL || row_load_parse(row->value, &l, NULL) != 0) {
+    if (m == NULL || row_parse_node_load(row->value, &l, NULL) != 0) {
         return;
     }
     if (m->draining != l.draining) {
@@ -418,7 +420,7 @@ static void on_load_row(void *arg, const struct table_row_view *row,
     m->draining = l.draining;
 }
 
-void cluster_write_row(struct node *n, unsigned type, struct str key, struct str value)
+void cluster_publish_node_row(struct node *n, unsigned type, struct str key, struct str value)
 {
     struct err e = { .code = 0 };
 
@@ -446,11 +448,11 @@ static int start_cluster(struct node *n, struct err *e)
     map_init(&n->cluster->names, MEMBERS_MAX, sys_random_u64(), sys_random_u64());
     (void)snprintf(dir, sizeof dir, "%s/db", n->settings.node.data_dir);
     int rc = table_start(&opt, &n->table, e);
-    rc = rc == 0 ? table_watch(n->table, &n->scope, TABLE_LOAD, on_load_row, n) : rc;
-    rc = rc == 0 ? cluster_tokens_start(n) : rc;
-    rc = rc == 0 ? cluster_secrets_start(n, e) : rc;
-    rc = rc == 0 ? cluster_mismatch_start(n) : rc;
-    return rc == 0 ? peer_calls_start(n, e) : rc;
+    rc = rc == 0 ? table_watch(n->table, &n->scope, TABLE_LOAD, on_load_row_changed, n) : rc;
+    rc = rc == 0 ? cluster_start_token_watch(n) : rc;
+    rc = rc == 0 ? cluster_load_secret_keys(n, e) : rc;
+    rc = rc == 0 ? cluster_start_mismatch_checks(n) : rc;
+    return rc == 0 ? peer_start_http_clients(n, e) : rc;
 }
 
 static void reload_settings(struct node *n)
@@ -465,9 +467,9 @@ static void cancel_table_callbacks(struct node *n, const void *arg)
     }
 }
 
-/* The steps of closing, in reverse order: close_calls() closes the HTTP client for short requests,
- * then the client for long requests closes, then the table. Each step calls the next when it has
- * nothing pending. */
+/* The steps of closing, in reverse order: close_http_clients() closes the HTTP client for short
+ * requests, then the client for long requests closes, then the table. Each step calls the next when
+ * it has nothing pending. */
 static void on_table_closed(void *arg)
 {
     struct base_closing *x = arg;
@@ -476,7 +478,7 @@ static void on_table_closed(void *arg)
     base_closed(x);
 }
 
-static void on_streams_closed(void *arg)
+static void on_stream_client_closed(void *arg)
 {
     struct base_closing *x = arg;
 
@@ -484,20 +486,20 @@ static void on_streams_closed(void *arg)
     table_close(x->node->table, on_table_closed, x);
 }
 
-static void on_calls_closed(void *arg)
+static void on_request_client_closed(void *arg)
 {
     struct base_closing *x = arg;
 
     x->node->cluster->http = NULL;
-    http_client_close(x->node->cluster->streams, on_streams_closed, x);
+    http_client_close(x->node->cluster->streams, on_stream_client_closed, x);
 }
 
-static void close_calls(struct node *n, void (*done)(struct node *n))
+static void close_http_clients(struct node *n, void (*done)(struct node *n))
 {
-    http_client_close(n->cluster->http, on_calls_closed, base_closing_new(n, done));
+    http_client_close(n->cluster->http, on_request_client_closed, base_closing_new(n, done));
 }
 
-static void release_cluster(struct node *n)
+static void free_cluster_state(struct node *n)
 {
     struct cluster *c = n->cluster;
 
@@ -517,6 +519,6 @@ const struct node_part cluster_part = {
     .tick = tick_cluster,
     .reload = reload_settings,
     .forget = cancel_table_callbacks,
-    .close = close_calls,
-    .release = release_cluster,
+    .close = close_http_clients,
+    .release = free_cluster_state,
 };

@@ -28,7 +28,7 @@ enum {
 
 struct member {
     struct list link;
-    uint32_t id; /* cluster_id_of(name); member_set() fills it in */
+    uint32_t id; /* cluster_hash_node_name(name); member_add_or_update() fills it in */
     char name[RUN_NODE_CAP];
     char host[64]; /* a literal IP address */
     uint16_t port;
@@ -53,42 +53,44 @@ struct member {
  * certificate, its release or its state. m may be NULL. */
 bool member_is_alive(const struct member *m);
 /* May the member be sent a request that needs this enum protocol_level? */
-static inline bool member_accepts_request_level(const struct member *m, unsigned level)
+static inline bool member_supports_protocol_level(const struct member *m, unsigned level)
 {
     return m->alive && !m->hidden && m->level >= level;
 }
 /* May schedules, coordination and runs be given to that member, or for NULL to this node? All nodes
  * must choose alike, so the announced state counts only when every member can read it. */
-bool member_takes_duties(const struct node *n, const struct member *m);
+bool member_can_take_work(const struct node *n, const struct member *m);
 
 /* Returns the other members in no particular order, as a list of struct member (by `link`). */
 const struct list *member_list(const struct node *n);
 size_t member_count(const struct node *n);
 const struct member *member_find(const struct node *n, struct str name);
 /* Finds a member by its id. Returns NULL if the member is unknown, not alive, or hidden. */
-const struct member *member_by_id(const struct node *n, uint32_t id);
+const struct member *member_find_live_by_id(const struct node *n, uint32_t id);
 /* Returns the name of the member with this id, or NULL if it is unknown. */
-const char *member_name(const struct node *n, uint32_t id);
+const char *member_get_name(const struct node *n, uint32_t id);
 /* Adds or updates a member, and notifies the node's parts. m->host must be a literal address. */
-void member_set(struct node *n, const struct member *m);
+void member_add_or_update(struct node *n, const struct member *m);
 /* Fills `ids` with the nodes that may be given work: the live members that take duties,
  * including this node. Members that see each other get the same set, so rendezvous hashing picks
  * the same node on all of them. Returns how many ids there are. `cap` must be above 0. */
-size_t member_list_working_ids(const struct node *n, uint32_t *ids, size_t cap);
+size_t member_list_schedulable_ids(const struct node *n, uint32_t *ids, size_t cap);
 /* Returns a node's id: the first four bytes of the SHA-256 of its name. A run's id contains the id
  * of the node that accepted the run (its entry node). */
-uint32_t cluster_id_of(struct str name);
+uint32_t cluster_hash_node_name(struct str name);
 
 /* Gossip calls these when a member has changed, and when a message for the shared table arrives. */
-void cluster_on_member(struct node *n, enum gossip_change change, const struct gossip_view *v);
-void cluster_on_message(struct node *n, struct str from, struct str bytes);
+void cluster_on_member_changed(struct node *n, enum gossip_change change,
+                               const struct gossip_view *v);
+void cluster_on_table_message(struct node *n, struct str from, struct str bytes);
 /* Sets the gossip state that is read for the node's warnings. Pass NULL before that state is freed.
  */
-void cluster_set_gossip(struct node *n, const struct gossip *core);
+void cluster_set_gossip_state(struct node *n, const struct gossip *core);
 /* Sets the function that puts this node's state into gossip's metadata. Returns the current state,
  * with which gossip has to start. */
 typedef void cluster_announce_fn(void *arg, const struct gossip_fitness *state);
-struct gossip_fitness cluster_set_announcer(struct node *n, cluster_announce_fn *fn, void *arg);
+struct gossip_fitness cluster_set_fitness_callback(struct node *n, cluster_announce_fn *fn,
+                                                   void *arg);
 /* Returns HOST:PORT of this node's API. If the node listens on all addresses, HOST is the address
  * that gossip advertises. */
 const char *cluster_get_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX]);
@@ -101,7 +103,7 @@ bool cluster_has_outdated_member(const struct node *n);
     "node '%s' is refused: it runs a release before 0.4.0; upgrade that node"
 
 /* Publishes a row of this node in the shared table. A failure is only logged. */
-void cluster_write_row(struct node *n, unsigned type, struct str key, struct str value);
+void cluster_publish_node_row(struct node *n, unsigned type, struct str key, struct str value);
 
 /* ---- uv_mismatch.c: settings with which nodes refuse each other ---- */
 
@@ -111,13 +113,13 @@ void cluster_on_mismatch(struct node *n, enum gossip_mismatch why);
  */
 unsigned cluster_get_mismatch_warnings(const struct node *n);
 /* Appends a sentence to an open JSON array for each live member that this node cannot work with. */
-void cluster_mismatch_members_write(const struct node *n, struct json_w *w);
+void cluster_write_member_mismatches(const struct node *n, struct json_w *w);
 
 /* ---- uv_peer.c: requests to members ---- */
 
 /* Finds a member's address, and returns false if it is unknown. ret->host stays valid until the
  * next event. */
-bool peer_find_target(const struct node *n, struct str name, struct http_target *ret);
+bool peer_find_address(const struct node *n, struct str name, struct http_target *ret);
 /* Adds the header that names this node, which every request to a member carries. */
 void peer_add_node_header(const struct node *n, struct http_call *call);
 /* Returns the HTTP client for requests that may take long. */
@@ -181,7 +183,7 @@ int cluster_token_put(struct node *n, struct str name, struct str line, cluster_
 int cluster_token_delete(struct node *n, struct str name, cluster_written_fn *fn, void *arg,
                          struct err *e);
 /* Removes the scope `join` from all tokens, and deletes the tokens that had no other scope. */
-int cluster_tokens_revoke_join(struct node *n, struct err *e);
+int cluster_revoke_join_tokens(struct node *n, struct err *e);
 /* Calls changed(arg) after every change of a token, on any node. There is only one watcher; NULL
  * removes it. */
 void cluster_token_watch(struct node *n, void (*changed)(void *arg), void *arg);

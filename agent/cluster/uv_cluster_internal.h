@@ -39,7 +39,7 @@ struct cluster {
 void member_hide_after_tls_refusal(struct node *n, struct str name, const char *why);
 /* After a probe of a member that member_hide_after_tls_refusal() has hidden: schedules the next
  * probe if a certificate is still refused, and otherwise lets the member get requests again. */
-void member_update_refusal(struct node *n, struct str name, bool is_refused);
+void member_update_tls_refusal(struct node *n, struct str name, bool is_refused);
 
 void cluster_announce_fitness(struct node *n, const struct gossip_fitness *state);
 /* uv_reach.c: a request to the member may fail; a request as large as a probe has succeeded. */
@@ -47,17 +47,17 @@ enum { CLUSTER_PROBE_BYTES = 2048 };
 void cluster_suspect_unreachable(struct node *n, const char *name);
 void cluster_mark_member_reachable(struct node *n, const char *name);
 
-int peer_calls_start(struct node *n, struct err *e);
-int cluster_mismatch_start(struct node *n);
-void cluster_mismatch_tick(struct node *n);
-int cluster_tokens_start(struct node *n);
-int cluster_secrets_start(struct node *n, struct err *e);
+int peer_start_http_clients(struct node *n, struct err *e);
+int cluster_start_mismatch_checks(struct node *n);
+void cluster_check_secrets_decryptable(struct node *n);
+int cluster_start_token_watch(struct node *n);
+int cluster_load_secret_keys(struct node *n, struct err *e);
 /* Sets the keys that seal secrets. cluster_secret_derive() uses the first key of `derive`. */
 void cluster_secrets_set_keys(struct node *n, const struct seal_keys *keys,
                               const struct seal_keys *derive);
 /* Returns the index in secrets_keys of the key that decrypts the secret, or -Exxx. */
 int cluster_find_secret_key(const struct node *n, struct str name, struct str sealed);
-size_t cluster_secrets_count_old(const struct node *n);
+size_t cluster_count_secrets_with_old_key(const struct node *n);
 /* Re-encrypts a limited number of the secrets that still use an old key with the current (first)
  * key. Only one member at a time should call this. */
 void cluster_secrets_reseal(struct node *n);

@@ -29,12 +29,12 @@ static struct fitness_shell *get_fitness_state(const struct node *n)
 
 /* ---- stalls and steps of the clock ---- */
 
-static int64_t read_clock_base(void)
+static int64_t read_wall_clock_offset(void)
 {
     return sys_wall_us() / 1000 - (int64_t)sys_mono_ms();
 }
 
-static bool is_step_overdue(const struct node *n)
+static bool is_fitness_update_overdue(const struct node *n)
 {
     return loop_now_ms(n->loop) - get_fitness_state(n)->stepped_ms >= FITNESS_STALL_MS;
 }
@@ -42,10 +42,11 @@ static bool is_step_overdue(const struct node *n)
 /* A machine that was suspended sees only a jump of its wall clock. */
 static bool has_clock_jumped(const struct node *n)
 {
-    return llabs(read_clock_base() - get_fitness_state(n)->clock_base_ms) >= FITNESS_STALL_MS;
+    return llabs(read_wall_clock_offset() - get_fitness_state(n)->clock_base_ms) >=
+           FITNESS_STALL_MS;
 }
 
-static uint64_t read_own_death(const struct node *n)
+static uint64_t read_declared_dead_counter(const struct node *n)
 {
     return n->cluster->gossip != NULL ? gossip_read_own_death(n->cluster->gossip) : 0;
 }
@@ -54,15 +55,15 @@ static bool was_node_absent(const struct node *n)
 {
     const struct fitness_shell *f = get_fitness_state(n);
 
-    return f->has_joined || read_own_death(n) > f->death ||
-           (f->has_members && (is_step_overdue(n) || has_clock_jumped(n)));
+    return f->has_joined || read_declared_dead_counter(n) > f->death ||
+           (f->has_members && (is_fitness_update_overdue(n) || has_clock_jumped(n)));
 }
 
-bool fitness_has_stalled(const struct node *n)
+bool fitness_has_process_stalled(const struct node *n)
 {
     const uint64_t stalled_ms = get_fitness_state(n)->stalled_ms;
 
-    return is_step_overdue(n) ||
+    return is_fitness_update_overdue(n) ||
            (stalled_ms != 0 && loop_now_ms(n->loop) - stalled_ms < BACKLOG_MS);
 }
 
@@ -70,15 +71,15 @@ static void record_stall_or_clock_jump(struct node *n)
 {
     struct fitness_shell *f = get_fitness_state(n);
 
-    if (is_step_overdue(n)) {
+    if (is_fitness_update_overdue(n)) {
         f->stalled_ms = loop_now_ms(n->loop);
     }
-    if (fitness_is_skewed(read_clock_base() - f->clock_base_ms)) {
+    if (fitness_is_clock_skewed(read_wall_clock_offset() - f->clock_base_ms)) {
         f->is_clock_outvoted = false;
         f->clock_set_ms = (uint64_t)sys_wall_us() / 1000;
     }
-    f->death = read_own_death(n);
-    f->clock_base_ms = read_clock_base();
+    f->death = read_declared_dead_counter(n);
+    f->clock_base_ms = read_wall_clock_offset();
     f->stepped_ms = loop_now_ms(n->loop);
 }
 
@@ -96,7 +97,7 @@ enum fitness fitness_get_own_fault(const struct node *n)
     return get_fitness_state(n)->core.fault;
 }
 
-bool fitness_may_work(const struct node *n)
+bool fitness_may_start_runs(const struct node *n)
 {
     const enum fitness state = fitness_get_own_state(n);
 
@@ -118,7 +119,7 @@ int64_t fitness_get_schedule_time_us(const struct node *n)
     return sys_wall_us() + (is_doubted ? table_clock_off_ms(table_core(n->table)) * 1000 : 0);
 }
 
-bool fitness_is_cut_off(const struct node *n)
+bool fitness_is_node_isolated(const struct node *n)
 {
     return n->cluster->announced.is_cut_off &&
            loop_now_ms(n->loop) - fitness_get_state_start_ms(n) >= FITNESS_FAILOVER_MS;
@@ -138,7 +139,7 @@ static uint64_t get_longest_wait_ms(const struct node *n)
 bool fitness_awaits_node(const struct node *n, uint32_t id)
 {
     return loop_now_ms(n->loop) - get_fitness_state(n)->began_ms < get_longest_wait_ms(n) &&
-           fitness_awaited_has(n, id);
+           fitness_is_in_awaited_set(n, id);
 }
 
 uint64_t fitness_get_catch_up_age_ms(const struct node *n)
@@ -149,19 +150,19 @@ uint64_t fitness_get_catch_up_age_ms(const struct node *n)
                                                            : 0;
 }
 
-static struct table_comparison read_table_comparison(const struct node *n, const char *name)
+static struct table_comparison read_table_sync_state(const struct node *n, const char *name)
 {
     return table_read_comparison(table_core(n->table), str_of(name));
 }
 
-static bool is_member_compared(const struct node *n, const char *name)
+static bool is_table_synced_with_member(const struct node *n, const char *name)
 {
-    return read_table_comparison(n, name).covered_ms >= get_fitness_state(n)->core.away_ms;
+    return read_table_sync_state(n, name).covered_ms >= get_fitness_state(n)->core.away_ms;
 }
 
 /* ---- in words ---- */
 
-static void explain_wait(const struct node *n, struct buf *out)
+static void explain_catch_up_wait(const struct node *n, struct buf *out)
 {
     const uint64_t waited_ms = loop_now_ms(n->loop) - fitness_get_state_start_ms(n);
     const uint64_t longest_ms = get_longest_wait_ms(n);
@@ -169,8 +170,8 @@ static void explain_wait(const struct node *n, struct buf *out)
     char time[32];
     size_t len = 0;
 
-    for (size_t pos = 0; (name = fitness_awaited_next(n, &pos)) != NULL;) {
-        if (!is_member_compared(n, name) && len++ < NAMED_MAX) {
+    for (size_t pos = 0; (name = fitness_get_next_awaited_node(n, &pos)) != NULL;) {
+        if (!is_table_synced_with_member(n, name) && len++ < NAMED_MAX) {
             (void)buf_addf(out, "%s'%s'", len == 1 ? "it waits for " : ", ", name);
         }
     }
@@ -217,7 +218,7 @@ static void explain_fault(const struct node *n, struct buf *out)
     }
 }
 
-const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP])
+const char *fitness_explain_state(const struct node *n, char dst[FITNESS_TEXT_CAP])
 {
     AUTO_BUF struct buf out = BUF_INIT(4 * FITNESS_TEXT_CAP);
     const enum fitness state = fitness_get_own_state(n);
@@ -225,7 +226,7 @@ const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP])
     if (fitness_is_unfit(state) || fitness_get_own_fault(n) != FITNESS_ACTIVE) {
         explain_fault(n, &out);
     } else if (state == FITNESS_CATCHING_UP) {
-        explain_wait(n, &out);
+        explain_catch_up_wait(n, &out);
     }
     (void)snprintf(dst, FITNESS_TEXT_CAP, "%s", buf_cstr(&out));
     return dst;
@@ -237,7 +238,7 @@ static bool is_any_clock_skewed(const struct node *n)
 {
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && fitness_is_skewed(read_table_comparison(n, m->name).heard_ahead_ms)) {
+        if (m->alive && fitness_is_clock_skewed(read_table_sync_state(n, m->name).heard_ahead_ms)) {
             return true;
         }
     }
@@ -265,7 +266,7 @@ static bool is_clock_wrong(struct node *n)
                                    f->is_clock_outvoted };
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        const struct table_comparison c = read_table_comparison(n, m->name);
+        const struct table_comparison c = read_table_sync_state(n, m->name);
         if (m->alive && m->level >= PROTOCOL_0_5 && is_due && asked++ < CLOCKS_MAX) {
             table_catch_up(n->table, str_of(m->name));
         }
@@ -279,13 +280,13 @@ static bool is_clock_wrong(struct node *n)
     if (len == 1) {
         return f->is_clock_outvoted;
     }
-    f->clock_ahead_ms = -fitness_pick_clock(v, len)->ahead_ms;
-    const bool is_wrong = fitness_is_skewed(f->clock_ahead_ms);
+    f->clock_ahead_ms = -fitness_pick_trusted_clock(v, len)->ahead_ms;
+    const bool is_wrong = fitness_is_clock_skewed(f->clock_ahead_ms);
     f->is_clock_outvoted = is_wrong && (f->is_clock_outvoted || f->core.state == FITNESS_CLOCK);
     return is_wrong;
 }
 
-static enum fitness find_fault(struct node *n)
+static enum fitness find_node_fault(struct node *n)
 {
     struct fitness_shell *f = get_fitness_state(n);
     const enum disk_fault disk = disk_find_fault(n);
@@ -302,13 +303,13 @@ static enum fitness find_fault(struct node *n)
     if (is_clock_wrong(n)) {
         return FITNESS_CLOCK;
     }
-    if (fitness_reach_blames_node(n)) {
+    if (fitness_is_own_node_unreachable(n)) {
         return FITNESS_UNREACHABLE;
     }
     return disk == DISK_FULL ? FITNESS_DISK : FITNESS_ACTIVE;
 }
 
-static void inspect_members(struct node *n, struct fitness_input *in)
+static void summarize_member_fitness(struct node *n, struct fitness_input *in)
 {
     struct fitness_shell *f = get_fitness_state(n);
 
@@ -324,7 +325,7 @@ static void inspect_members(struct node *n, struct fitness_input *in)
     }
 }
 
-static bool are_parts_compared(struct node *n)
+static bool are_subsystems_synced(struct node *n)
 {
     for (const struct node_part *const *part = n->parts; *part != NULL; part++) {
         if ((*part)->is_compared != NULL && !(*part)->is_compared(n)) {
@@ -334,7 +335,7 @@ static bool are_parts_compared(struct node *n)
     return true;
 }
 
-static void count_comparisons(struct node *n, struct fitness_input *in)
+static void count_synced_members(struct node *n, struct fitness_input *in)
 {
     const char *name;
 
@@ -343,14 +344,14 @@ static void count_comparisons(struct node *n, struct fitness_input *in)
     if (n->cluster->gossip == NULL) {
         return;
     }
-    for (size_t pos = 0; (name = fitness_awaited_next(n, &pos)) != NULL;) {
+    for (size_t pos = 0; (name = fitness_get_next_awaited_node(n, &pos)) != NULL;) {
         in->awaited++;
-        if (is_member_compared(n, name)) {
+        if (is_table_synced_with_member(n, name)) {
             in->compared++;
-            in->compared_active |= read_table_comparison(n, name).was_current;
+            in->compared_active |= read_table_sync_state(n, name).was_current;
         }
     }
-    in->are_runs_compared = in->compared != 0 && are_parts_compared(n);
+    in->are_runs_compared = in->compared != 0 && are_subsystems_synced(n);
     in->may_find_members =
         !get_fitness_state(n)->is_returning &&
         (roster_count_replica_nodes(n) > 1 || roster_find_identity_problem(n) == ROSTER_NOT_JOINED);
@@ -372,8 +373,8 @@ static void request_table_versions(struct node *n)
     for (size_t i = 0; i < r->len && asked < ASKED_MAX; i++) {
         const struct member *m = member_find(n, str_of(r->nodes[(first + i) % r->len]->name));
         if (m != NULL && m->alive &&
-            (!is_member_compared(n, m->name) ||
-             (m->fitness == FITNESS_ACTIVE && !read_table_comparison(n, m->name).was_current))) {
+            (!is_table_synced_with_member(n, m->name) ||
+             (m->fitness == FITNESS_ACTIVE && !read_table_sync_state(n, m->name).was_current))) {
             table_catch_up(n->table, str_of(m->name));
             f->asked_ms = now;
             asked++;
@@ -403,14 +404,14 @@ static void announce_state(struct node *n)
     cluster_announce_fitness(n, &next);
 }
 
-static void enter_state(struct node *n, const struct fitness_core *before)
+static void enter_fitness_state(struct node *n, const struct fitness_core *before)
 {
     struct fitness_shell *f = get_fitness_state(n);
     const uint64_t now = loop_now_ms(n->loop);
     char text[FITNESS_TEXT_CAP];
 
     if (before->state == FITNESS_ACTIVE) {
-        fitness_awaited_limit_to_live(n);
+        fitness_await_only_live_nodes(n);
     }
     if (f->core.state == FITNESS_CATCHING_UP) {
         f->began_ms = now;
@@ -418,7 +419,7 @@ static void enter_state(struct node *n, const struct fitness_core *before)
         f->are_waits_ended &= before->state == FITNESS_REFUSED;
     } else if (f->core.state != FITNESS_ACTIVE) {
         log_warn("this node is unfit, and other nodes take its duties: %s",
-                 fitness_explain(n, text));
+                 fitness_explain_state(n, text));
     } else if (f->has_been_active || f->has_members || now - f->began_ms >= FITNESS_SEARCH_MS) {
         log_info("this node is active, after catching up for %s",
                  str_fmt_duration(text, sizeof text, (now - f->began_ms) * 1000));
@@ -437,20 +438,20 @@ void fitness_update(struct node *n)
     const struct fitness_core before = f->core;
     struct fitness_input in = { .now_ms = loop_now_ms(n->loop), .was_away = was_node_absent(n) };
 
-    fitness_awaited_update(n);
+    fitness_update_awaited_nodes(n);
     record_stall_or_clock_jump(n);
-    inspect_members(n, &in);
-    in.fault = find_fault(n);
+    summarize_member_fitness(n, &in);
+    in.fault = find_node_fault(n);
     if (before.state == FITNESS_CATCHING_UP) {
-        count_comparisons(n, &in);
+        count_synced_members(n, &in);
     }
     const bool has_changed = fitness_advance_state(&f->core, &in);
     if (in.fault != before.fault && in.fault != FITNESS_ACTIVE && base_may_warn(n)) {
         char text[FITNESS_TEXT_CAP];
-        log_warn("this node has a fault: %s", fitness_explain(n, text));
+        log_warn("this node has a fault: %s", fitness_explain_state(n, text));
     }
     if (f->core.state != before.state) {
-        enter_state(n, &before);
+        enter_fitness_state(n, &before);
     }
     announce_state(n);
     if (has_changed) {
@@ -471,7 +472,7 @@ static void schedule_update(struct node *n)
     scope_defer_post(&n->scope, &get_fitness_state(n)->soon, on_update_due, n);
 }
 
-void fitness_end_waits(struct node *n)
+void fitness_stop_awaiting_nodes(struct node *n)
 {
     struct fitness_shell *f = get_fitness_state(n);
 
@@ -480,13 +481,13 @@ void fitness_end_waits(struct node *n)
     schedule_update(n);
 }
 
-void cluster_on_message(struct node *n, struct str from, struct str bytes)
+void cluster_on_table_message(struct node *n, struct str from, struct str bytes)
 {
     if (n->closing) {
         return;
     }
     const enum fitness state = fitness_get_own_state(n);
-    fitness_reach_handle_message(n, from);
+    fitness_record_message_from_member(n, from);
     table_on_message(n->table, from, bytes, state == FITNESS_ACTIVE);
     if (state == FITNESS_CATCHING_UP) {
         schedule_update(n);
@@ -507,32 +508,32 @@ static void on_member_changed(struct node *n, const struct member_news *news)
 
 /* ---- start and end ---- */
 
-static int start_fitness(struct node *n, struct err *e)
+static int start_fitness_checks(struct node *n, struct err *e)
 {
     struct fitness_shell *f = base_new(sizeof *f, "the node's state");
 
     n->cluster->fitness = f;
     f->began_ms = f->stepped_ms = loop_now_ms(n->loop);
-    f->clock_base_ms = read_clock_base();
+    f->clock_base_ms = read_wall_clock_offset();
     f->clock_set_ms = (uint64_t)sys_wall_us() / 1000;
     fitness_init(&f->core, f->began_ms);
-    fitness_awaited_load(n);
-    fitness_reach_start(n);
+    fitness_load_awaited_nodes(n);
+    fitness_init_reachability(n);
     n->cluster->announced =
         (struct gossip_fitness){ .state = FITNESS_CATCHING_UP, .clock_set_ms = f->clock_set_ms };
     schedule_update(n);
     return 0;
 }
 
-static void release_fitness(struct node *n)
+static void free_fitness_state(struct node *n)
 {
     n->cluster->fitness = mem_free(n->cluster->fitness);
 }
 
 const struct node_part fitness_part = {
-    .start = start_fitness,
+    .start = start_fitness_checks,
     .ready = fitness_update,
     .tick = fitness_update,
     .member = on_member_changed,
-    .release = release_fitness,
+    .release = free_fitness_state,
 };

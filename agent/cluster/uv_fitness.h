@@ -19,14 +19,14 @@ static inline bool fitness_is_active(const struct node *n)
 }
 /* May this node start its own runs and deliver their outboxes? Besides an active node, a node with
  * a full disk may if runs have no replicas, from which others could take them over. */
-bool fitness_may_work(const struct node *n);
+bool fitness_may_start_runs(const struct node *n);
 /* Notifies the parts now if the state has changed. Call it only directly from the loop. */
 void fitness_update(struct node *n);
 /* What is wrong with this node, even if it keeps its duties because no other node can take them.
  * FITNESS_ACTIVE: nothing. */
 enum fitness fitness_get_own_fault(const struct node *n);
 /* Has this node been unfit for FITNESS_FAILOVER_MS in a way that makes the members ignore it? */
-bool fitness_is_cut_off(const struct node *n);
+bool fitness_is_node_isolated(const struct node *n);
 uint64_t fitness_get_state_start_ms(
     const struct node *n); /* the loop's time at the last change of state */
 
@@ -36,7 +36,7 @@ int64_t fitness_get_schedule_time_us(const struct node *n);
 
 enum { FITNESS_TEXT_CAP = 512 };
 /* Says whom this node awaits, or what has failed, and what helps; "" if neither. Returns dst. */
-const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP]);
+const char *fitness_explain_state(const struct node *n, char dst[FITNESS_TEXT_CAP]);
 
 /* ---- catching up ---- */
 
@@ -49,10 +49,10 @@ static inline bool fitness_is_member_search_over(const struct node *n)
 /* May that node have data from the time when this node was away, and is it still waited for? */
 bool fitness_awaits_node(const struct node *n, uint32_t id);
 /* Ends all waits for other nodes, on an operator's word. A refused node goes on alone. */
-void fitness_end_waits(struct node *n);
+void fitness_stop_awaiting_nodes(struct node *n);
 /* During the first minute of being active: the time since the node began to catch up. Else 0. */
 uint64_t fitness_get_catch_up_age_ms(const struct node *n);
 /* True for a moment after a stall, while requests from before it are read. */
-bool fitness_has_stalled(const struct node *n);
+bool fitness_has_process_stalled(const struct node *n);
 
 #endif

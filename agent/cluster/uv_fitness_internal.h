@@ -22,29 +22,29 @@ struct fitness_shell {
     bool has_been_active;
     bool is_returning; /* the last catching up began after the node had been active */
     bool is_disk_full;
-    bool are_waits_ended, ignores_refusal; /* by fitness_end_waits() */
+    bool are_waits_ended, ignores_refusal; /* by fitness_stop_awaiting_nodes() */
     struct fitness_awaited *awaited;
     struct fitness_reach *reach;
 };
 
 /* ---- uv_awaited.c: the nodes that may have newer data than this node ---- */
 
-void fitness_awaited_load(struct node *n);
+void fitness_load_awaited_nodes(struct node *n);
 /* Adds the live members, drops the nodes that can have nothing new, and stores a changed set. */
-void fitness_awaited_update(struct node *n);
+void fitness_update_awaited_nodes(struct node *n);
 /* Makes this node wait only for the members that are alive now. */
-void fitness_awaited_limit_to_live(struct node *n);
+void fitness_await_only_live_nodes(struct node *n);
 /* Iterates over the names of the nodes that this node waits for. Start with *pos = 0. */
-const char *fitness_awaited_next(const struct node *n, size_t *pos);
-bool fitness_awaited_has(const struct node *n, uint32_t id);
+const char *fitness_get_next_awaited_node(const struct node *n, size_t *pos);
+bool fitness_is_in_awaited_set(const struct node *n, uint32_t id);
 
 /* ---- uv_reach.c: members that gossip, but do not respond to requests ---- */
 
-void fitness_reach_start(struct node *n);
-void fitness_reach_handle_message(struct node *n,
-                                  struct str name); /* that member has sent a message */
+void fitness_init_reachability(struct node *n);
+void fitness_record_message_from_member(struct node *n,
+                                        struct str name); /* that member has sent a message */
 /* Sends the probes that are due, and fills in ret->unreached. */
 void fitness_send_due_probes(struct node *n, struct gossip_fitness *ret);
-bool fitness_reach_blames_node(const struct node *n);
+bool fitness_is_own_node_unreachable(const struct node *n);
 
 #endif

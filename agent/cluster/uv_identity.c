@@ -15,7 +15,7 @@ static bool table_is_empty(const struct node *n)
     return sizes.rows == 0 && sizes.tombstones == 0;
 }
 
-int roster_identity_start(struct node *n, struct roster_identity *ret, struct err *e)
+int roster_load_or_create_identity(struct node *n, struct roster_identity *ret, struct err *e)
 {
     AUTO_BUF struct buf before = BUF_INIT(ROSTER_ROW_BYTES);
     AUTO_BUF struct buf after = BUF_INIT(ROSTER_ROW_BYTES);
@@ -55,11 +55,11 @@ int roster_identity_start(struct node *n, struct roster_identity *ret, struct er
 
 /* ---- finding the cluster ---- */
 
-uint32_t roster_cluster_hash(const struct node *n)
+uint32_t roster_hash_cluster_id(const struct node *n)
 {
     const char *id = n->cluster->roster->identity.cluster;
 
-    return id[0] != '\0' ? cluster_id_of(str_of(id)) | 1 : 0;
+    return id[0] != '\0' ? cluster_hash_node_name(str_of(id)) | 1 : 0;
 }
 
 static bool is_data_of_other_cluster(const struct node *n)
@@ -69,13 +69,13 @@ static bool is_data_of_other_cluster(const struct node *n)
     return wanted[0] != '\0' && strcmp(wanted, n->cluster->roster->identity.cluster) != 0;
 }
 
-static bool joins_only_others(const struct node *n)
+static bool join_list_excludes_self(const struct node *n)
 {
     return n->cluster->gossip != NULL && n->settings.gossip.join[0] != '\0' &&
            !gossip_joins_self(n->cluster->gossip);
 }
 
-static bool sees_only_foreign_nodes(const struct node *n)
+static bool are_all_members_of_other_cluster(const struct node *n)
 {
     bool foreign = false;
 
@@ -91,7 +91,7 @@ static bool sees_only_foreign_nodes(const struct node *n)
 
 /* Was the data directory last used under another name? This stops mattering once the node's own row
  * has an address. */
-static bool is_renamed(const struct roster *r)
+static bool is_node_renamed(const struct roster *r)
 {
     return r->identity.former_name[0] != '\0' && r->self->row.address[0] == '\0';
 }
@@ -101,7 +101,7 @@ static bool has_duplicate_node(const struct node *n)
     const struct roster *r = n->cluster->roster;
     const struct member *former = member_find(n, str_of(r->identity.former_name));
 
-    return cluster_has_duplicate_name(n) || (is_renamed(r) && former != NULL && former->alive);
+    return cluster_has_duplicate_name(n) || (is_node_renamed(r) && former != NULL && former->alive);
 }
 
 /* A node with a new address or name may be a clone: it may run on a copy of another node's data
@@ -109,7 +109,7 @@ static bool has_duplicate_node(const struct node *n)
 static bool is_cluster_found(const struct node *n, const char *address)
 {
     const struct roster *r = n->cluster->roster;
-    const bool is_first_start = r->self->row.address[0] == '\0' && !is_renamed(r);
+    const bool is_first_start = r->self->row.address[0] == '\0' && !is_node_renamed(r);
     struct table_sizes sizes;
 
     table_sizes(table_core(n->table), &sizes);
@@ -117,19 +117,20 @@ static bool is_cluster_found(const struct node *n, const char *address)
         return true;
     }
     if (is_first_start) {
-        return sizes.has_matched || !r->identity.began_empty || !joins_only_others(n);
+        return sizes.has_matched || !r->identity.began_empty || !join_list_excludes_self(n);
     }
     /* Members compare their shared tables only with the node that they know under this name, so a
      * node whose table has matched a member's is not a clone. */
-    if (sizes.has_matched && !is_renamed(r)) {
+    if (sizes.has_matched && !is_node_renamed(r)) {
         return true;
     }
-    const bool is_alone = r->len <= (is_renamed(r) ? 2U : 1U) && n->settings.gossip.join[0] == '\0';
+    const bool is_alone =
+        r->len <= (is_node_renamed(r) ? 2U : 1U) && n->settings.gossip.join[0] == '\0';
     return !has_duplicate_node(n) &&
            (is_alone || sizes.has_matched || fitness_is_member_search_over(n));
 }
 
-void roster_identity_tick(struct node *n)
+void roster_verify_identity(struct node *n)
 {
     struct roster *r = n->cluster->roster;
     char address[GOSSIP_ADDR_TEXT_CAP];
@@ -142,7 +143,7 @@ void roster_identity_tick(struct node *n)
         (void)gossip_find(n->cluster->gossip, str_of(n->settings.node.name), &self);
     }
     r->found = is_cluster_found(n, gossip_addr_format(&self.addr, address));
-    if (r->found && is_renamed(r)) {
+    if (r->found && is_node_renamed(r)) {
         (void)roster_remove_rows(n, r->identity.former_name, NULL, NULL, NULL);
     }
     if (r->found) {
@@ -155,7 +156,7 @@ enum roster_doubt roster_find_identity_problem(const struct node *n)
     if (is_data_of_other_cluster(n)) {
         return ROSTER_DISK_OF_OTHER_CLUSTER;
     }
-    if (joins_only_others(n) && sees_only_foreign_nodes(n)) {
+    if (join_list_excludes_self(n) && are_all_members_of_other_cluster(n)) {
         return ROSTER_JOINS_OTHER_CLUSTER;
     }
     if (n->cluster->roster->found) {
@@ -183,11 +184,11 @@ const char *roster_describe_identity_problem(enum roster_doubt doubt)
     return texts[doubt];
 }
 
-bool roster_may_resume(struct node *n)
+bool roster_may_resume_stored_runs(struct node *n)
 {
     const struct roster *r = n->cluster->roster;
 
-    roster_identity_tick(n);
+    roster_verify_identity(n);
     return !is_data_of_other_cluster(n) &&
-           (r->found || (r->self->row.address[0] == '\0' && !is_renamed(r)));
+           (r->found || (r->self->row.address[0] == '\0' && !is_node_renamed(r)));
 }

@@ -47,11 +47,11 @@ struct cluster_keyring {
     void *change_arg;
 };
 
-static void file_wipe(struct keyring_file *f)
+static void wipe_keyring_buffer(struct keyring_file *f)
 {
     mem_wipe(f, sizeof *f);
 }
-#define AUTO_FILE __attribute__((cleanup(file_wipe)))
+#define AUTO_FILE __attribute__((cleanup(wipe_keyring_buffer)))
 
 static bool is_node_live(const struct member *m)
 {
@@ -76,7 +76,7 @@ static int store_keyring(struct cluster_keyring *k, const struct keyring_file *n
         if (k->on_change != NULL) {
             k->on_change(k->change_arg);
         }
-        cluster_write_row(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
+        cluster_publish_node_row(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
         log_info("audit: the cluster's keys are at version %llu (%s)",
                  (unsigned long long)next->ring.version, keyring_step_name(next->ring.step));
     }
@@ -94,7 +94,7 @@ static void store_keyring_or_warn(struct cluster_keyring *k, const struct keyrin
 
 /* Compares a member's stamp with this node's, like memcmp(). The result is also negative if the
  * member has published no stamp. */
-static int compare_keyring_stamp(const struct cluster_keyring *k, const struct member *m)
+static int compare_keyring_version(const struct cluster_keyring *k, const struct member *m)
 {
     struct table_row_view row;
 
@@ -106,7 +106,7 @@ static int compare_keyring_stamp(const struct cluster_keyring *k, const struct m
 
 /* ---- the members' addresses ---- */
 
-static void peer_add(struct keyring_file *f, const struct keyring_peer *p)
+static void add_peer_address(struct keyring_file *f, const struct keyring_peer *p)
 {
     for (size_t i = 0; i < f->peers_len; i++) {
         if (strcmp(f->peers[i].http, p->http) == 0) {
@@ -118,8 +118,8 @@ static void peer_add(struct keyring_file *f, const struct keyring_peer *p)
     }
 }
 
-static void peer_add_named(const struct node *n, struct keyring_file *f, const char *name,
-                           const char *http)
+static void add_peer_address_by_name(const struct node *n, struct keyring_file *f, const char *name,
+                                     const char *http)
 {
     struct keyring_peer p = { .http = "" };
     struct gossip_view v;
@@ -128,13 +128,13 @@ static void peer_add_named(const struct node *n, struct keyring_file *f, const c
     if (n->cluster->gossip != NULL && gossip_find(n->cluster->gossip, str_of(name), &v)) {
         (void)snprintf(p.gossip, sizeof p.gossip, "%s", gossip_addr_format(&v.addr, text));
         (void)snprintf(p.http, sizeof p.http, "%s", http);
-        peer_add(f, &p);
+        add_peer_address(f, &p);
     }
 }
 
 /* Adds the addresses of the members to the keyring file `f`. Missing members are included, as they
  * may be behind a network split, but get at most half of the entries. */
-static void peers_add_members(const struct node *n, struct keyring_file *f)
+static void add_member_addresses(const struct node *n, struct keyring_file *f)
 {
     for (int wants_live = 0; wants_live < 2; wants_live++) {
         LIST_EACH (pos, member_list(n)) {
@@ -145,7 +145,7 @@ static void peers_add_members(const struct node *n, struct keyring_file *f)
                                 : is_missing && f->peers_len < KEYRING_PEERS_MAX / 2) {
                 AUTO_BUF struct buf http = BUF_INIT(KEYRING_ADDRESS_CAP);
                 outbound_address_write(&http, m->host, m->port);
-                peer_add_named(n, f, m->name, buf_cstr(&http));
+                add_peer_address_by_name(n, f, m->name, buf_cstr(&http));
             }
         }
     }
@@ -167,7 +167,7 @@ static void store_peer_addresses(struct cluster_keyring *k)
 
     memset(next.peers, 0, sizeof next.peers);
     next.peers_len = 0;
-    peers_add_members(k->node, &next);
+    add_member_addresses(k->node, &next);
     if (next.peers_len != k->file.peers_len ||
         memcmp(next.peers, k->file.peers, sizeof next.peers) != 0) {
         store_keyring_or_warn(k, &next);
@@ -182,7 +182,7 @@ struct fetch {
     char text[KEYRING_TEXT_MAX];
 };
 
-static void fetch_wipe(void *p)
+static void wipe_fetch_buffer(void *p)
 {
     mem_wipe(p, sizeof(struct fetch));
 }
@@ -235,7 +235,7 @@ static void on_fetch_done(void *arg, struct http_call *call, int rc, int status,
 static void fetch_keyring(struct cluster_keyring *k, const char *host, uint16_t port)
 {
     struct node *n = k->node;
-    struct fetch *f = base_open(&n->scope, sizeof *f, fetch_wipe);
+    struct fetch *f = base_open(&n->scope, sizeof *f, wipe_fetch_buffer);
     const struct http_target to = { host, port, n->tls, KEYRING_TLS_NAME };
     const struct http_call_events events = {
         .on_data = on_fetch_data, .on_done = on_fetch_done, .arg = f, .scope = scope_of(f)
@@ -252,7 +252,7 @@ static void fetch_keyring(struct cluster_keyring *k, const char *host, uint16_t 
     http_call_send(call);
 }
 
-static bool has_live_member_at(const struct node *n, const char *host, uint16_t port)
+static bool has_live_member_at_address(const struct node *n, const char *host, uint16_t port)
 {
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
@@ -291,7 +291,7 @@ static void fetch_from_next_addresses(struct cluster_keyring *k)
 
     while (k->fetches < FETCHES_MAX && (place = get_fetch_address(k, k->turn++)).n != 0) {
         if (outbound_host_parse(place, SETTINGS_HTTP_PORT, host, sizeof host, &port) == 0 &&
-            !has_live_member_at(k->node, host, port)) {
+            !has_live_member_at_address(k->node, host, port)) {
             fetch_keyring(k, host, port);
         }
     }
@@ -303,7 +303,7 @@ static void fetch_from_next_addresses(struct cluster_keyring *k)
 /* Counts the nodes that the key rotation's next step waits for, because their keyring's version
  * differs from ours, and writes their names if w is not NULL. A rotation of the certificate
  * authority also waits for missing nodes, which could not catch up later. */
-static size_t count_awaited_nodes(const struct cluster_keyring *k, struct json_w *w)
+static size_t count_nodes_blocking_rotation(const struct cluster_keyring *k, struct json_w *w)
 {
     const struct node *n = k->node;
     struct roster_absent absent;
@@ -311,7 +311,7 @@ static size_t count_awaited_nodes(const struct cluster_keyring *k, struct json_w
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->foreign && m->port != 0 && compare_keyring_stamp(k, m) != 0 &&
+        if (m->alive && !m->foreign && m->port != 0 && compare_keyring_version(k, m) != 0 &&
             ++len != 0 && w != NULL) {
             json_w_cstr(w, m->name);
         }
@@ -335,7 +335,7 @@ int cluster_keyring_rotate(struct node *n, bool with_authority, struct err *e)
         return err_say(e, -EBUSY, "a rotation is under way: see 'agent key show'");
     }
     int rc = sys_keyring_new(&fresh.ring, e);
-    rc = rc == 0 && with_authority ? cluster_tokens_revoke_join(n, e) : rc;
+    rc = rc == 0 && with_authority ? cluster_revoke_join_tokens(n, e) : rc;
     if (rc != 0) {
         return rc;
     }
@@ -352,7 +352,7 @@ static void advance_rotation(struct cluster_keyring *k)
     struct err e = { .code = 0 };
 
     if (next.ring.step == KEYRING_STAGED && next.ring.authorities_len == 2 &&
-        cluster_tokens_revoke_join(k->node, &e) != 0) {
+        cluster_revoke_join_tokens(k->node, &e) != 0) {
         log_warn("the rotation waits until join tokens can be revoked: %s", err_text(&e));
         k->changed_ms = loop_now_ms(k->node->loop);
         return;
@@ -372,9 +372,9 @@ void cluster_keyring_status_write(const struct node *n, struct json_w *w)
     json_kv_cstr(w, "step", keyring_step_name(r->step));
     json_kv_cstr(w, "pin", r->authorities[0].pin);
     json_kv_str(w, "authorities", buf_str(&trusted));
-    json_kv_u64(w, "secrets_to_seal", cluster_secrets_count_old(n));
+    json_kv_u64(w, "secrets_to_seal", cluster_count_secrets_with_old_key(n));
     json_kv_arr(w, "waits_for");
-    (void)count_awaited_nodes(k, w);
+    (void)count_nodes_blocking_rotation(k, w);
     json_w_end(w);
 }
 
@@ -403,8 +403,8 @@ int cluster_keyring_export(const struct node *n, struct buf *out)
     AUTO_FILE struct keyring_file f = { .ring = n->cluster->keyring->file.ring };
     char address[SETTINGS_TEXT_MAX];
 
-    peer_add_named(n, &f, n->settings.node.name, cluster_get_own_address(n, address));
-    peers_add_members(n, &f);
+    add_peer_address_by_name(n, &f, n->settings.node.name, cluster_get_own_address(n, address));
+    add_member_addresses(n, &f);
     return keyring_file_write(out, &f);
 }
 
@@ -424,7 +424,7 @@ static void on_tokens_stored(void *arg, int status)
 /* Moves the API tokens that the keyring file holds into the shared table. Tokens that the table has
  * ever had are skipped, so a token that was revoked before the file could be rewritten stays
  * revoked. */
-static int tokens_store(struct cluster_keyring *k, struct err *e)
+static int move_tokens_to_table(struct cluster_keyring *k, struct err *e)
 {
     struct table_shell *table = k->node->table;
     struct token t;
@@ -448,7 +448,8 @@ static void reseal_secrets_if_responsible(struct node *n)
     const struct cluster_keyring *k = n->cluster->keyring;
 
     if (!n->cluster->has_old_secret || !fitness_is_active(n) ||
-        (k != NULL && (k->file.ring.step != KEYRING_STEADY || count_awaited_nodes(k, NULL) != 0))) {
+        (k != NULL &&
+         (k->file.ring.step != KEYRING_STEADY || count_nodes_blocking_rotation(k, NULL) != 0))) {
         return;
     }
     LIST_EACH (pos, member_list(n)) {
@@ -460,7 +461,7 @@ static void reseal_secrets_if_responsible(struct node *n)
     cluster_secrets_reseal(n);
 }
 
-static void tick_keyring(struct node *n)
+static void sync_keyring_with_members(struct node *n)
 {
     struct cluster_keyring *k = n->cluster->keyring;
     const uint64_t now = loop_now_ms(n->loop);
@@ -469,10 +470,10 @@ static void tick_keyring(struct node *n)
     if (k == NULL || disk_is_stalled(n)) { /* most of what follows ends in store_keyring() */
         return;
     }
-    cluster_write_row(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
+    cluster_publish_node_row(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (k->fetches == 0 && is_node_live(m) && compare_keyring_stamp(k, m) > 0) {
+        if (k->fetches == 0 && is_node_live(m) && compare_keyring_version(k, m) > 0) {
             fetch_keyring(k, m->host, m->port);
         }
     }
@@ -485,12 +486,12 @@ static void tick_keyring(struct node *n)
         store_peer_addresses(k);
     }
     if (k->file.ring.step != KEYRING_STEADY && now >= k->changed_ms + STEP_MS &&
-        fitness_is_active(n) && count_awaited_nodes(k, NULL) == 0) {
+        fitness_is_active(n) && count_nodes_blocking_rotation(k, NULL) == 0) {
         advance_rotation(k);
     }
 }
 
-static int start_keyring(struct node *n, struct err *e)
+static int load_keyring(struct node *n, struct err *e)
 {
     if (!n->settings.cluster.managed) {
         return 0;
@@ -507,10 +508,10 @@ static int start_keyring(struct node *n, struct err *e)
     if (cluster_keyring_is_refused(n)) {
         log_error(REFUSED_TEXT);
     }
-    return tokens_store(k, e);
+    return move_tokens_to_table(k, e);
 }
 
-static void release_keyring(struct node *n)
+static void free_keyring(struct node *n)
 {
     if (n->cluster->keyring != NULL) {
         mem_wipe(n->cluster->keyring, sizeof *n->cluster->keyring);
@@ -518,6 +519,6 @@ static void release_keyring(struct node *n)
     }
 }
 
-const struct node_part cluster_keyring_part = { .start = start_keyring,
-                                                .tick = tick_keyring,
-                                                .release = release_keyring };
+const struct node_part cluster_keyring_part = { .start = load_keyring,
+                                                .tick = sync_keyring_with_members,
+                                                .release = free_keyring };

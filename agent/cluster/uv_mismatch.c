@@ -31,20 +31,20 @@ void cluster_on_mismatch(struct node *n, enum gossip_mismatch why)
 
 /* ---- secrets ---- */
 
-static void on_secret_row(void *arg, const struct table_row_view *row,
-                          const struct table_row_view *old)
+static void on_secret_row_changed(void *arg, const struct table_row_view *row,
+                                  const struct table_row_view *old)
 {
     struct node *n = arg;
 
     n->cluster->secrets_checked = false;
 }
 
-int cluster_mismatch_start(struct node *n)
+int cluster_start_mismatch_checks(struct node *n)
 {
-    return table_watch(n->table, &n->scope, TABLE_SECRET, on_secret_row, n);
+    return table_watch(n->table, &n->scope, TABLE_SECRET, on_secret_row_changed, n);
 }
 
-void cluster_mismatch_tick(struct node *n)
+void cluster_check_secrets_decryptable(struct node *n)
 {
     struct cluster *c = n->cluster;
     struct table_walk walk = { .type = TABLE_SECRET };
@@ -101,7 +101,7 @@ static const char *explain_mismatch(const struct node *n, const struct member *m
                               : NULL;
 }
 
-void cluster_mismatch_members_write(const struct node *n, struct json_w *w)
+void cluster_write_member_mismatches(const struct node *n, struct json_w *w)
 {
     char text[RUN_NODE_CAP + 192];
     size_t found = 0;

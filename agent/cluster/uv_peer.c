@@ -15,7 +15,7 @@ enum {
     ANSWER_MAX = 256 * 1024,
 };
 
-bool peer_find_target(const struct node *n, struct str name, struct http_target *ret)
+bool peer_find_address(const struct node *n, struct str name, struct http_target *ret)
 {
     const struct member *m = member_find(n, name);
 
@@ -51,7 +51,7 @@ struct peer_call {
     void *arg;
 };
 
-static void call_release(void *p)
+static void free_response_buffer(void *p)
 {
     buf_release(&((struct peer_call *)p)->answer);
 }
@@ -115,7 +115,7 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
                             const char *target, const struct buf *body, uint64_t deadline_ms,
                             peer_call_fn *fn, void *arg)
 {
-    struct peer_call *c = base_open(scope, sizeof(*c), call_release);
+    struct peer_call *c = base_open(scope, sizeof(*c), free_response_buffer);
     const struct http_call_events events = {
         .on_data = on_call_data, .on_done = on_call_done, .arg = c, .scope = scope_of(c)
     };
@@ -129,7 +129,7 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
     };
     (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
     buf_init(&c->answer, ANSWER_MAX);
-    if (scope_ended(scope) || !peer_find_target(n, str_of(peer), &to)) {
+    if (scope_ended(scope) || !peer_find_address(n, str_of(peer), &to)) {
         scope_defer_post(scope_of(c), &c->unreachable, fail_unreachable_call, c);
         return c;
     }
@@ -179,7 +179,7 @@ static void finish_fetch(struct peer_fetch *f, int rc, const char *why)
     f->fn(f->arg, rc, why);
 }
 
-static void on_fetch_written(void *arg, const struct receiver_result *result)
+static void on_download_written(void *arg, const struct receiver_result *result)
 {
     struct peer_fetch *f = arg;
     char why[256] = "";
@@ -235,7 +235,7 @@ static void fail_unreachable_fetch(void *f)
 
 /* Each download has a temporary name of its own: a pool thread may still be removing the file of a
  * failed download when the next one begins. */
-static void start_receiver(struct node *n, struct peer_fetch *f)
+static void start_file_receiver(struct node *n, struct peer_fetch *f)
 {
     struct cluster *c = n->cluster;
     char temporary[32];
@@ -243,7 +243,7 @@ static void start_receiver(struct node *n, struct peer_fetch *f)
                                         .name = temporary,
                                         .syncs = true,
                                         .on_drain = fetch_resume,
-                                        .on_done = on_fetch_written,
+                                        .on_done = on_download_written,
                                         .arg = f };
 
     (void)snprintf(temporary, sizeof(temporary), "fetch-%llu", (unsigned long long)c->fetches++);
@@ -266,11 +266,11 @@ struct peer_fetch *peer_fetch_start(struct node *n, struct scope *scope, const c
 
     *f = (struct peer_fetch){ .left = bytes, .dirfd = dirfd, .fn = fn, .arg = arg };
     REQUIRE(bytes != 0 && str_copy(f->name, sizeof(f->name), str_of(name)) == 0);
-    if (scope_ended(scope) || !peer_find_target(n, str_of(peer), &to)) {
+    if (scope_ended(scope) || !peer_find_address(n, str_of(peer), &to)) {
         scope_defer_post(scope_of(f), &f->unreachable, fail_unreachable_fetch, f);
         return f;
     }
-    start_receiver(n, f);
+    start_file_receiver(n, f);
     f->http = http_call_new(n->cluster->streams, &to, "GET", target, bytes, &events);
     if (f->http == NULL) {
         base_out_of_memory("a payload");
@@ -294,7 +294,7 @@ struct http_call *peer_put_file(struct node *n, const char *peer, const char *ta
     enum { PUT_ANSWER_MAX = 64 * 1024 };
     struct http_target to;
 
-    if (!peer_find_target(n, str_of(peer), &to)) {
+    if (!peer_find_address(n, str_of(peer), &to)) {
         (void)fd_close(fd);
         return NULL;
     }
@@ -312,7 +312,7 @@ struct http_call *peer_put_file(struct node *n, const char *peer, const char *ta
 
 /* ---- start and end ---- */
 
-int peer_calls_start(struct node *n, struct err *e)
+int peer_start_http_clients(struct node *n, struct err *e)
 {
     const struct http_client_options streams = { .per_host_max = STREAMS_PER_HOST };
     int rc = http_client_start(n->loop, NULL, &n->cluster->http, e);

@@ -6,7 +6,7 @@
  *
  * A probe needs neither a disk nor a slot, and its failure counts only while the member
  * gossips. So a member that is busy, stalled or dead is not named. All nodes see the
- * same metadata, from which fitness_is_unreachable() picks the node that steps back.
+ * same metadata, from which fitness_is_node_unreachable() picks the node that steps back.
  *
  * A refused certificate is a response. It fails the requests of both nodes alike, so as a failure
  * it could make the node with the good certificate step back.
@@ -40,7 +40,7 @@ struct fitness_reach {
     struct probe probes[PROBES_MAX];
 };
 
-void fitness_reach_start(struct node *n)
+void fitness_init_reachability(struct node *n)
 {
     n->cluster->fitness->reach = base_alloc(&n->scope, sizeof(struct fitness_reach), NULL);
 }
@@ -58,7 +58,7 @@ static struct probe *find_probe(const struct node *n, const char *name)
 }
 
 /* Returns an unused probe, else the probe of a dead member, else NULL. */
-static struct probe *find_spare_probe(const struct node *n)
+static struct probe *find_free_probe_slot(const struct node *n)
 {
     struct probe *v = n->cluster->fitness->reach->probes;
     struct probe *spare = find_probe(n, "");
@@ -80,7 +80,7 @@ void cluster_suspect_unreachable(struct node *n, const char *name)
         (m->hidden && !m->is_cut_off && m->refused_ms == 0) || find_probe(n, name) != NULL) {
         return;
     }
-    struct probe *p = find_spare_probe(n);
+    struct probe *p = find_free_probe_slot(n);
     if (p != NULL) {
         *p = (struct probe){ .node = n, .boot = m->boot, .sent_ms = loop_now_ms(n->loop) };
         p->sent_ms -= PROBE_MS;
@@ -103,7 +103,7 @@ void cluster_mark_member_reachable(struct node *n, const char *name)
     }
 }
 
-void fitness_reach_handle_message(struct node *n, struct str name)
+void fitness_record_message_from_member(struct node *n, struct str name)
 {
     const struct member *m = member_find(n, name);
     struct probe *p = m != NULL ? find_probe(n, m->name) : NULL;
@@ -115,7 +115,7 @@ void fitness_reach_handle_message(struct node *n, struct str name)
     }
 }
 
-static void probe_control_members(struct node *n)
+static void probe_other_members(struct node *n)
 {
     unsigned left = CONTROLS;
 
@@ -139,7 +139,7 @@ static void on_probe_response(void *arg, struct http_call *call, int rc, int sta
     /* A revoked certificate fails a new handshake, and gets 403 on an older connection. */
     const bool is_refused = rc == -EACCES || (rc == 0 && status == 403);
     if (rc == 0 || is_refused) {
-        member_update_refusal(n, str_of(p->name), is_refused);
+        member_update_tls_refusal(n, str_of(p->name), is_refused);
     }
     if (m == NULL || is_refused || (rc == 0 && !is_gossip_port_closed(n, p->name))) {
         *p = (struct probe){ .node = NULL };
@@ -151,11 +151,11 @@ static void on_probe_response(void *arg, struct http_call *call, int rc, int sta
         n->cluster->gossip != NULL && gossip_health(n->cluster->gossip) != 0;
     const bool is_running = (m->state == GOSSIP_ALIVE && !is_gossip_slow) || p->is_heard;
     p->is_heard = false;
-    if (!is_running || fitness_has_stalled(n) || p->failures == FAILURES_MIN) {
+    if (!is_running || fitness_has_process_stalled(n) || p->failures == FAILURES_MIN) {
         return;
     }
     if (++p->failures == 1) {
-        probe_control_members(n);
+        probe_other_members(n);
     } else if (p->failures == FAILURES_MIN) {
         log_warn("member '%s' gossips, but does not respond to requests: %s", p->name,
                  rc == 0 ? "its gossip port takes no TCP connections" : err_name(rc));
@@ -205,7 +205,7 @@ void fitness_send_due_probes(struct node *n, struct gossip_fitness *ret)
             p->failures = 0;
         }
         if (m->alive && !p->is_sent && loop_now_ms(n->loop) - p->sent_ms >= PROBE_MS &&
-            peer_find_target(n, str_of(p->name), &to)) {
+            peer_find_address(n, str_of(p->name), &to)) {
             send_probe(p, &to);
         }
         if (p->failures == FAILURES_MIN && named < GOSSIP_UNREACHED_MAX) {
@@ -219,7 +219,7 @@ static size_t add_broken_links(const struct node *n, uint32_t from,
                                size_t len)
 {
     for (size_t i = 0; i < GOSSIP_UNREACHED_MAX && said->unreached[i] != 0; i++) {
-        const struct roster_node *to = roster_find(n, said->unreached[i]);
+        const struct roster_node *to = roster_find_node(n, said->unreached[i]);
         if (len < BREAKS_MAX && to != NULL && to->alive) {
             const bool is_cut_off =
                 to->id == n->id32 ? n->cluster->announced.is_cut_off : to->is_cut_off;
@@ -229,7 +229,7 @@ static size_t add_broken_links(const struct node *n, uint32_t from,
     return len;
 }
 
-bool fitness_reach_blames_node(const struct node *n)
+bool fitness_is_own_node_unreachable(const struct node *n)
 {
     struct fitness_break v[BREAKS_MAX];
     size_t len = add_broken_links(n, n->id32, &n->cluster->announced, v, 0);
@@ -240,5 +240,5 @@ bool fitness_reach_blames_node(const struct node *n)
             len = add_broken_links(n, m->id, &m->announced, v, len);
         }
     }
-    return len != 0 && fitness_is_unreachable(n->id32, v, len);
+    return len != 0 && fitness_is_node_unreachable(n->id32, v, len);
 }

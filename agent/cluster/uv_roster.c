@@ -29,7 +29,7 @@ static size_t find_node_index(const struct roster *r, uint32_t id)
     return low;
 }
 
-struct roster_node *roster_find(const struct node *n, uint32_t id)
+struct roster_node *roster_find_node(const struct node *n, uint32_t id)
 {
     const struct roster *r = get_roster(n);
     const size_t at = find_node_index(r, id);
@@ -39,9 +39,9 @@ struct roster_node *roster_find(const struct node *n, uint32_t id)
 
 /* ---- queries ---- */
 
-enum roster_state roster_get_state(const struct node *n, uint32_t id)
+enum roster_state roster_get_node_state(const struct node *n, uint32_t id)
 {
-    const struct roster_node *node = roster_find(n, id);
+    const struct roster_node *node = roster_find_node(n, id);
 
     if (node == NULL || node->state != ROSTER_SERVING) {
         return node != NULL ? node->state : ROSTER_REMOVED;
@@ -51,30 +51,30 @@ enum roster_state roster_get_state(const struct node *n, uint32_t id)
     return draining ? ROSTER_DRAINING : ROSTER_SERVING;
 }
 
-bool roster_counts_replicas_on(const struct node *n, uint32_t id)
+bool roster_is_valid_replica_node(const struct node *n, uint32_t id)
 {
-    const struct roster_node *node = roster_find(n, id);
+    const struct roster_node *node = roster_find_node(n, id);
 
     return node != NULL && node->counts;
 }
 
 const char *roster_get_zone(const struct node *n, uint32_t id)
 {
-    const struct roster_node *node = roster_find(n, id);
+    const struct roster_node *node = roster_find_node(n, id);
 
     return node != NULL ? node->row.zone : "";
 }
 
 uint64_t roster_get_disk_id(const struct node *n, uint32_t id)
 {
-    const struct roster_node *node = roster_find(n, id);
+    const struct roster_node *node = roster_find_node(n, id);
 
     return node != NULL ? node->row.disk : 0;
 }
 
 const char *roster_get_node_name(const struct node *n, uint32_t id)
 {
-    const struct roster_node *node = roster_find(n, id);
+    const struct roster_node *node = roster_find_node(n, id);
 
     return node != NULL ? node->name : NULL;
 }
@@ -105,7 +105,8 @@ size_t roster_count_replica_nodes(const struct node *n)
 }
 
 /* Returns a zone's number: the position of the zone's first node among the nodes whose replicas
- * count (roster_counts_replicas_on()). Returns SIZE_MAX for "" and for a zone without such a node.
+ * count (roster_is_valid_replica_node()). Returns SIZE_MAX for "" and for a zone without such a
+ * node.
  */
 static size_t get_zone_number(const struct roster *r, const char *zone)
 {
@@ -187,7 +188,7 @@ uint64_t roster_get_missing_replicas(const struct node *n, enum roster_item kind
     return r->reports[kind].version == r->version ? r->reports[kind].lacking : UINT64_MAX;
 }
 
-void roster_count_missing_here(const struct node *n, uint64_t ret[ROSTER_ITEMS])
+void roster_count_local_missing_replicas(const struct node *n, uint64_t ret[ROSTER_ITEMS])
 {
     for (size_t kind = 0; kind < ROSTER_ITEMS; kind++) {
         const uint64_t lacking = get_roster(n)->reports[kind].lacking;
@@ -195,17 +196,17 @@ void roster_count_missing_here(const struct node *n, uint64_t ret[ROSTER_ITEMS])
     }
 }
 
-void roster_count_missing_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS])
+void roster_count_all_missing_replicas(const struct node *n, uint64_t ret[ROSTER_ITEMS])
 {
     struct table_row_view row;
     struct row_published reported;
 
-    roster_count_missing_here(n, ret);
+    roster_count_local_missing_replicas(n, ret);
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->alive &&
             table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(""), &row) &&
-            row_published_parse(row.value, &reported, NULL) == 0) {
+            row_parse_node_stats(row.value, &reported, NULL) == 0) {
             ret[ROSTER_RUNS] += reported.lacking[ROSTER_RUNS];
             ret[ROSTER_IMAGES] += reported.lacking[ROSTER_IMAGES];
         }
@@ -214,7 +215,7 @@ void roster_count_missing_in_cluster(const struct node *n, uint64_t ret[ROSTER_I
 
 /* ---- changes ---- */
 
-static void advance_version(struct roster *r)
+static void increment_roster_version(struct roster *r)
 {
     r->version++;
     r->counted = (struct roster_nodes){ .ids = r->ids };
@@ -229,7 +230,7 @@ static void advance_version(struct roster *r)
     }
 }
 
-void roster_update(struct node *n, struct roster_node *node)
+void roster_update_node_state(struct node *n, struct roster_node *node)
 {
     const bool has_left = node->row.state == ROSTER_LEAVING && node->said_goodbye;
     const enum roster_state state = has_left ? ROSTER_REMOVED : node->row.state;
@@ -245,7 +246,7 @@ void roster_update(struct node *n, struct roster_node *node)
     if (state != node->state || counts != node->counts) {
         node->state = state;
         node->counts = counts;
-        advance_version(get_roster(n));
+        increment_roster_version(get_roster(n));
     }
 }
 
@@ -254,8 +255,8 @@ void roster_update(struct node *n, struct roster_node *node)
 static struct roster_node *find_or_add_node(struct node *n, struct str name)
 {
     struct roster *r = get_roster(n);
-    const uint32_t id = cluster_id_of(name);
-    struct roster_node *node = roster_find(n, id);
+    const uint32_t id = cluster_hash_node_name(name);
+    struct roster_node *node = roster_find_node(n, id);
 
     if (node != NULL || name.n == 0 || name.n >= RUN_NODE_CAP) {
         return node;
@@ -288,24 +289,24 @@ static void remove_node(struct roster *r, struct roster_node *node)
     }
     r->len--;
     mem_free(node);
-    advance_version(r);
+    increment_roster_version(r);
 }
 
-static void on_roster_row(void *arg, const struct table_row_view *row,
-                          const struct table_row_view *old)
+static void on_roster_row_changed(void *arg, const struct table_row_view *row,
+                                  const struct table_row_view *old)
 {
     struct node *n = arg;
     const struct str key = row != NULL ? row->key : old->key;
     const struct str name = str_slice(key, strlen(ROSTER_KEY_NODE), key.n);
     struct roster_row said = { .state = ROSTER_SERVING };
 
-    /* Ignore the table's version of this node's own row: roster_write_tick() overwrites it. */
+    /* Ignore the table's version of this node's own row: roster_refresh_rows() overwrites it. */
     if (!str_starts(key, ROSTER_KEY_NODE) || str_eqs(name, get_roster(n)->self->name) ||
         (row != NULL && roster_row_parse(row->value, &said, NULL) != 0)) {
         return;
     }
     struct roster_node *node =
-        row != NULL ? find_or_add_node(n, name) : roster_find(n, cluster_id_of(name));
+        row != NULL ? find_or_add_node(n, name) : roster_find_node(n, cluster_hash_node_name(name));
     if (node == NULL || node == get_roster(n)->self) {
         return;
     }
@@ -316,9 +317,9 @@ static void on_roster_row(void *arg, const struct table_row_view *row,
     const bool moved = said.disk != node->row.disk || strcmp(said.zone, node->row.zone) != 0;
     node->row = said;
     node->has_row = row != NULL;
-    roster_update(n, node);
+    roster_update_node_state(n, node);
     if (moved) {
-        advance_version(get_roster(n));
+        increment_roster_version(get_roster(n));
     }
 }
 
@@ -327,7 +328,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
     const struct member *m = news->member;
     struct roster_node *node = m->alive && (!m->hidden || m->is_cut_off)
                                    ? find_or_add_node(n, str_of(m->name))
-                                   : roster_find(n, m->id);
+                                   : roster_find_node(n, m->id);
 
     if (node == NULL || node == get_roster(n)->self) {
         return;
@@ -336,10 +337,10 @@ static void on_member_changed(struct node *n, const struct member_news *news)
     node->said_goodbye = m->state == GOSSIP_LEFT;
     node->is_cut_off = m->is_cut_off;
     node->missing_ms = m->alive && !m->is_cut_off ? 0 : node->missing_ms;
-    roster_update(n, node);
+    roster_update_node_state(n, node);
 }
 
-static void tick_roster(struct node *n)
+static void refresh_roster(struct node *n)
 {
     struct roster *r = get_roster(n);
     const uint64_t now = loop_now_ms(n->loop);
@@ -352,20 +353,20 @@ static void tick_roster(struct node *n)
             continue;
         }
         node->missing_ms += passed;
-        roster_update(n, node);
+        roster_update_node_state(n, node);
         if (!node->has_row && member_find(n, str_of(node->name)) == NULL) {
             remove_node(r, node);
         }
     }
-    roster_identity_tick(n);
-    roster_write_tick(n);
+    roster_verify_identity(n);
+    roster_refresh_rows(n);
 }
 
 /* ---- start and end ---- */
 
 /* Adds this node to the roster. If its stored row is for the same data directory, the address and
  * the state ROSTER_DRAINING are restored from the row, but ROSTER_LEAVING is not. */
-static void add_self(struct node *n)
+static void add_self_to_roster(struct node *n)
 {
     struct roster *r = get_roster(n);
     AUTO_BUF struct buf key = BUF_INIT(TABLE_KEY_MAX + 1);
@@ -384,28 +385,28 @@ static void add_self(struct node *n)
         r->self->row.state = row.state == ROSTER_DRAINING ? ROSTER_DRAINING : ROSTER_SERVING;
         memcpy(r->self->row.address, row.address, sizeof row.address);
     }
-    roster_update(n, r->self);
+    roster_update_node_state(n, r->self);
 }
 
-static int start_roster(struct node *n, struct err *e)
+static int init_roster(struct node *n, struct err *e)
 {
     struct roster *r = base_new(sizeof *r, "the roster");
     struct table_walk walk = { .type = TABLE_ROSTER };
     struct table_row_view row;
 
     n->cluster->roster = r;
-    int rc = roster_identity_start(n, &r->identity, e);
+    int rc = roster_load_or_create_identity(n, &r->identity, e);
     if (rc != 0) {
         return rc;
     }
-    add_self(n);
+    add_self_to_roster(n);
     while (table_next(table_core(n->table), &walk, &row)) {
-        on_roster_row(n, &row, &row);
+        on_roster_row_changed(n, &row, &row);
     }
-    return table_watch(n->table, &n->scope, TABLE_ROSTER, on_roster_row, n);
+    return table_watch(n->table, &n->scope, TABLE_ROSTER, on_roster_row_changed, n);
 }
 
-static void release_roster(struct node *n)
+static void free_roster(struct node *n)
 {
     struct roster *r = get_roster(n);
 
@@ -416,8 +417,8 @@ static void release_roster(struct node *n)
 }
 
 const struct node_part roster_part = {
-    .start = start_roster,
-    .tick = tick_roster,
+    .start = init_roster,
+    .tick = refresh_roster,
     .member = on_member_changed,
-    .release = release_roster,
+    .release = free_roster,
 };

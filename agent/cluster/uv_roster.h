@@ -15,22 +15,22 @@
 extern const struct node_part roster_part;
 
 /* Returns the state of a member or of this node. An unknown id gives ROSTER_REMOVED. */
-enum roster_state roster_get_state(const struct node *n, uint32_t id);
+enum roster_state roster_get_node_state(const struct node *n, uint32_t id);
 /* Sets this node's state and sends it to the live members at once. A restart clears ROSTER_LEAVING,
  * but not ROSTER_DRAINING. The members turn LEAVING into REMOVED when the node announces in gossip
  * that it stops. */
-void roster_set_state(struct node *n, enum roster_state s);
+void roster_set_own_state(struct node *n, enum roster_state s);
 
 /* Does a replica on that node count? Yes, unless the node is leaving, removed, unknown, or has been
  * missing for longer than cluster.repair_after. */
-bool roster_counts_replicas_on(const struct node *n, uint32_t id);
+bool roster_is_valid_replica_node(const struct node *n, uint32_t id);
 /* Chooses up to `want` replica nodes for the hash `key`, and returns how many it chose. They are
- * taken by rendezvous hashing from the nodes whose replicas count (roster_counts_replicas_on()),
+ * taken by rendezvous hashing from the nodes whose replicas count (roster_is_valid_replica_node()),
  * preferring distinct values of the label `zone`. `owner` (0: none) is left out, and its zone is
  * treated as already used. */
 size_t roster_choose_replica_nodes(const struct node *n, uint64_t key, uint32_t owner,
                                    uint32_t *ret, size_t want);
-/* Returns the number of nodes whose replicas count (roster_counts_replicas_on()). */
+/* Returns the number of nodes whose replicas count (roster_is_valid_replica_node()). */
 size_t roster_count_replica_nodes(const struct node *n);
 const char *roster_get_zone(const struct node *n, uint32_t id); /* "" for none */
 /* Returns a number above 0 that changes whenever the results of the functions above may change, and
@@ -53,8 +53,8 @@ void roster_record_missing_replicas(struct node *n, enum roster_item kind, uint6
 uint64_t roster_get_missing_replicas(const struct node *n, enum roster_item kind);
 /* The last figures from roster_record_missing_replicas(): those of this node, and their sums over
  * all live nodes. */
-void roster_count_missing_here(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
-void roster_count_missing_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
+void roster_count_local_missing_replicas(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
+void roster_count_all_missing_replicas(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
 
 /* ---- nodes that are unreachable ---- */
 
@@ -76,8 +76,8 @@ const char *roster_list_unconfirmed_nodes(const struct node *n, char dst[ROSTER_
  * none. */
 struct str roster_get_capabilities(const struct node *n, const char *name);
 /* Deletes the row of an unreachable node. Responds with {} when the deletion is durable. */
-void roster_remove(struct node *n, struct str name, answer_text_fn *fn, void *arg);
-/* Has roster_set_state() set this node to ROSTER_DRAINING, a drain that outlasts restarts? */
+void roster_remove_node(struct node *n, struct str name, answer_text_fn *fn, void *arg);
+/* Has roster_set_own_state() set this node to ROSTER_DRAINING, a drain that outlasts restarts? */
 bool roster_is_drain_persistent(const struct node *n);
 
 /* ---- uv_identity.c: does this node belong to this cluster, under this name? ---- */
@@ -96,8 +96,8 @@ const char *roster_describe_identity_problem(
 /* May this node resume the runs in its store? False while they may belong to another node. That is
  * so when this node has a new name or address and may be a clone of another node (its twin), when
  * it has found such a twin, or when its data directory is from another cluster. */
-bool roster_may_resume(struct node *n);
+bool roster_may_resume_stored_runs(struct node *n);
 /* Returns the hash of the cluster's id that gossip carries, or 0 if no id is set. */
-uint32_t roster_cluster_hash(const struct node *n);
+uint32_t roster_hash_cluster_id(const struct node *n);
 
 #endif

@@ -15,8 +15,8 @@ struct roster_node {
     bool is_cut_off;     /* alive, but its replicas cannot be read, as if it were missing */
     bool said_goodbye;   /* the node has announced in gossip that it stops */
     uint64_t missing_ms; /* how long this process has seen the node not alive */
-    /* roster_update() derives the next two fields from those above. When either changes, the roster
-     * gets a new version. */
+    /* roster_update_node_state() derives the next two fields from those above. When either changes,
+     * the roster gets a new version. */
     enum roster_state state;
     bool counts;
 };
@@ -28,7 +28,7 @@ struct roster {
     struct roster_node *nodes[ROSTER_NODES_MAX]; /* ordered by id; this node is among them */
     size_t len;
     uint64_t version;
-    /* The nodes whose replicas count (roster_counts_replicas_on()). */
+    /* The nodes whose replicas count (roster_is_valid_replica_node()). */
     uint32_t ids[ROSTER_NODES_MAX];
     uint16_t zones[ROSTER_NODES_MAX];
     struct roster_nodes counted;
@@ -38,20 +38,20 @@ struct roster {
     uint64_t looked_ms, written_ms;
 };
 
-struct roster_node *roster_find(const struct node *n, uint32_t id);
+struct roster_node *roster_find_node(const struct node *n, uint32_t id);
 /* Recomputes the node's `state` and `counts`. Call it after changing the node's other fields. */
-void roster_update(struct node *n, struct roster_node *node);
+void roster_update_node_state(struct node *n, struct roster_node *node);
 
 /* uv_roster_write.c */
-void roster_write_tick(struct node *n);
+void roster_refresh_rows(struct node *n);
 int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,
                        struct err *e);
 /* Copies the value of the label `zone` from a list of labels; "" if there is no such label. */
 void roster_copy_zone_label(const char *labels, char ret[ROSTER_TEXT_CAP]);
 
 /* uv_identity.c: reads the file db/identity, or creates it. */
-int roster_identity_start(struct node *n, struct roster_identity *ret, struct err *e);
+int roster_load_or_create_identity(struct node *n, struct roster_identity *ret, struct err *e);
 /* Sets roster.found once this node has found its cluster and no clone of itself. */
-void roster_identity_tick(struct node *n);
+void roster_verify_identity(struct node *n);
 
 #endif

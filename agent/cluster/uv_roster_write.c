@@ -41,8 +41,8 @@ static void write_row_if_changed(struct node *n, struct str key, struct str valu
     }
 }
 
-static void put_row(struct node *n, const char *name, const struct roster_row *row,
-                    table_done_fn *done)
+static void write_node_row(struct node *n, const char *name, const struct roster_row *row,
+                           table_done_fn *done)
 {
     AUTO_BUF struct buf out = BUF_INIT(ROSTER_ROW_BYTES);
     char key[KEY_CAP];
@@ -99,13 +99,13 @@ static void on_state_written(void *arg, int status)
 {
 }
 
-void roster_set_state(struct node *n, enum roster_state s)
+void roster_set_own_state(struct node *n, enum roster_state s)
 {
     struct roster_node *self = n->cluster->roster->self;
 
     self->row.state = s;
-    roster_update(n, self);
-    put_row(n, self->name, &self->row, on_state_written);
+    roster_update_node_state(n, self);
+    write_node_row(n, self->name, &self->row, on_state_written);
 }
 
 /* ---- the rows of other nodes ---- */
@@ -134,9 +134,9 @@ int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, vo
     return table_remove(n->table, TABLE_ROSTER, str_of(node), done, arg, e);
 }
 
-void roster_remove(struct node *n, struct str name, answer_text_fn *fn, void *arg)
+void roster_remove_node(struct node *n, struct str name, answer_text_fn *fn, void *arg)
 {
-    const struct roster_node *node = roster_find(n, cluster_id_of(name));
+    const struct roster_node *node = roster_find_node(n, cluster_hash_node_name(name));
     struct query *q = query_new(n, fn, arg);
     struct err e = { .code = 0 };
 
@@ -161,7 +161,7 @@ static bool are_replicas_complete(const struct node *n)
 {
     uint64_t lacking[ROSTER_ITEMS];
 
-    roster_count_missing_in_cluster(n, lacking);
+    roster_count_all_missing_replicas(n, lacking);
     return lacking[ROSTER_RUNS] == 0 && lacking[ROSTER_IMAGES] == 0;
 }
 
@@ -192,10 +192,10 @@ static void write_absent_node_row(struct node *n, const struct roster_node *node
                are_replicas_complete(n)) {
         row.repaired_us = now_us;
     }
-    put_row(n, node->name, &row, NULL);
+    write_node_row(n, node->name, &row, NULL);
 }
 
-void roster_write_tick(struct node *n)
+void roster_refresh_rows(struct node *n)
 {
     struct roster *r = n->cluster->roster;
     const uint64_t now = loop_now_ms(n->loop);
@@ -205,7 +205,7 @@ void roster_write_tick(struct node *n)
     }
     r->written_ms = now;
     write_capabilities(n, r->self->name);
-    put_row(n, r->self->name, &r->self->row, NULL);
+    write_node_row(n, r->self->name, &r->self->row, NULL);
     if (!should_write_for_absent_nodes(n)) {
         return;
     }

@@ -27,7 +27,7 @@ void cluster_secrets_set_keys(struct node *n, const struct seal_keys *keys,
     n->cluster->secrets_checked = false;
 }
 
-static int key_make(const char *path, struct seal_keys *ret, struct err *e)
+static int create_key_file(const char *path, struct seal_keys *ret, struct err *e)
 {
     char text[SEAL_KEYS_TEXT_CAP];
 
@@ -39,7 +39,7 @@ static int key_make(const char *path, struct seal_keys *ret, struct err *e)
     return rc;
 }
 
-int cluster_secrets_start(struct node *n, struct err *e)
+int cluster_load_secret_keys(struct node *n, struct err *e)
 {
     char own[SETTINGS_PATH_MAX + 24];
     const char *path = n->settings.secrets.key_file;
@@ -55,7 +55,7 @@ int cluster_secrets_start(struct node *n, struct err *e)
     }
     int rc = sys_keyring_read_seal_keys(path, &keys, &why);
     if (rc == -ENOENT && path == own) {
-        rc = key_make(path, &keys, e);
+        rc = create_key_file(path, &keys, e);
     } else if (rc == -EBADMSG) {
         rc = err_say(e, rc, "%s", err_text(&why));
     } else if (rc != 0) {
@@ -132,7 +132,7 @@ static int seal_secret(const struct node *n, struct str name, struct str value, 
     return seal_close(n->cluster->secrets_keys.v[0], nonce, name, value, out);
 }
 
-size_t cluster_secrets_count_old(const struct node *n)
+size_t cluster_count_secrets_with_old_key(const struct node *n)
 {
     struct table_walk walk = { .type = TABLE_SECRET };
     struct table_row_view row;
@@ -176,7 +176,7 @@ void cluster_secrets_reseal(struct node *n)
 }
 
 /* Returns an upper bound for the total size of the job's secrets after decryption. */
-static size_t sum_sealed_sizes(struct node *n, const struct job *job)
+static size_t sum_encrypted_secret_sizes(struct node *n, const struct job *job)
 {
     size_t sum = 1;
 
@@ -209,7 +209,8 @@ uint64_t cluster_hash_job_secrets(struct node *n, const struct job *job)
 /* Converts a secret into the value of an environment variable: UTF-8 without a byte-order mark or a
  * final line break. Appends the text to `texts`, which must have enough space, and points *bytes at
  * it. */
-static int make_variable(struct str name, struct str *bytes, struct buf *texts, struct err *e)
+static int convert_secret_to_env_value(struct str name, struct str *bytes, struct buf *texts,
+                                       struct err *e)
 {
     const size_t from = texts->len;
 
@@ -247,7 +248,7 @@ int cluster_collect_job_secrets(struct node *n, const struct job *job,
     }
     /* Reserve the final size now: a buffer that grows leaves unwiped copies of the secrets behind.
      */
-    size_t room = sum_sealed_sizes(n, job);
+    size_t room = sum_encrypted_secret_sizes(n, job);
     /* converting UTF-16 to UTF-8 grows a text by at most half */
     const size_t recoded = room * 3 / 2;
     if (buf_reserve(&plain, room + recoded) == NULL ||
@@ -270,7 +271,7 @@ int cluster_collect_job_secrets(struct node *n, const struct job *job,
             (void)snprintf(variables[i], sizeof variables[i], SANDBOX_SECRET_ENV "%.*s",
                            STR_ARG(env));
             v[i].file = str_of(variables[i]);
-            rc = make_variable(name, &v[i].bytes, &plain, e);
+            rc = convert_secret_to_env_value(name, &v[i].bytes, &plain, e);
         }
     }
     rc = rc == 0 ? sandbox_secrets_encode(v, len, out, e) : rc;

@@ -5,8 +5,8 @@
 #include "common/log.h"
 #include "common/token.h"
 
-static void on_token_row(void *arg, const struct table_row_view *row,
-                         const struct table_row_view *old)
+static void on_token_row_changed(void *arg, const struct table_row_view *row,
+                                 const struct table_row_view *old)
 {
     struct node *n = arg;
     const char *what = row == NULL ? "is revoked" : old == NULL ? "is known here" : "has changed";
@@ -67,7 +67,7 @@ static int remove_join_scope(struct node *n, struct token *t, struct err *e)
     return cluster_token_put(n, str_of(t->name), str_trim(buf_str(&line)), NULL, NULL, e);
 }
 
-int cluster_tokens_revoke_join(struct node *n, struct err *e)
+int cluster_revoke_join_tokens(struct node *n, struct err *e)
 {
     AUTO_BUF struct buf found = BUF_INIT(SIZE_MAX / 2);
     struct token t;
@@ -90,7 +90,7 @@ void cluster_token_watch(struct node *n, void (*changed)(void *arg), void *arg)
     n->cluster->tokens_arg = arg;
 }
 
-int cluster_tokens_start(struct node *n)
+int cluster_start_token_watch(struct node *n)
 {
-    return table_watch(n->table, &n->scope, TABLE_TOKEN, on_token_row, n);
+    return table_watch(n->table, &n->scope, TABLE_TOKEN, on_token_row_changed, n);
 }

@@ -118,7 +118,7 @@ static void iron_closed(void *arg)
     }
     struct gossip_shell *gossip = d->gossip;
     d->gossip = NULL;
-    cluster_set_gossip(d->node, NULL);
+    cluster_set_gossip_state(d->node, NULL);
     gossip_shell_close(gossip, gossip_closed, d);
 }
 
@@ -582,7 +582,7 @@ static void on_member(void *arg, enum gossip_change change, const struct gossip_
 {
     const struct daemon *d = arg;
 
-    cluster_on_member(d->node, change, m);
+    cluster_on_member_changed(d->node, change, m);
 }
 
 static void on_mismatch(void *arg, enum gossip_mismatch why)
@@ -597,7 +597,7 @@ static void on_message(void *arg, struct str from, uint8_t channel, struct str b
     const struct daemon *d = arg;
 
     if (channel == GOSSIP_CHANNEL_TABLE) {
-        cluster_on_message(d->node, from, bytes);
+        cluster_on_table_message(d->node, from, bytes);
     }
 }
 
@@ -651,12 +651,12 @@ static int gossip_start(struct daemon *d, struct err *e)
     (void)snprintf(dir, sizeof(dir), "%s/db", d->settings.node.data_dir);
     gossip_settings(d, &settings);
     http_place(&d->settings, &opt.meta);
-    opt.meta.cluster = roster_cluster_hash(d->node);
-    opt.meta.fitness = cluster_set_announcer(d->node, announce_fitness, d);
+    opt.meta.cluster = roster_hash_cluster_id(d->node);
+    opt.meta.fitness = cluster_set_fitness_callback(d->node, announce_fitness, d);
     table_set_send(d->node->table, to_member, d);
     int rc = gossip_shell_start(&opt, &d->gossip, e);
     if (rc == 0) {
-        cluster_set_gossip(d->node, gossip_shell_core(d->gossip));
+        cluster_set_gossip_state(d->node, gossip_shell_core(d->gossip));
     }
     buf_wipe(&d->gossip_keys);
     return rc;

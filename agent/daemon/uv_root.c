@@ -20,7 +20,7 @@ static void publish_hash(void *arg)
     char hex[HEX_LEN + 1];
 
     str_hex(hex, r->hash, sizeof r->hash);
-    cluster_write_row(r->node, TABLE_RUNS, STR(ROW_KEY), str_of(hex));
+    cluster_publish_node_row(r->node, TABLE_RUNS, STR(ROW_KEY), str_of(hex));
 }
 
 void daemon_root_start(struct daemon_root *r, struct node *n)

@@ -48,7 +48,7 @@ void capacity_set(struct capacity *r, const struct facts_size *size, const struc
     if (r->facts_len != 0) {
         memcpy(r->facts, facts, r->facts_len * sizeof r->facts[0]);
     }
-    facts_read_class(r->facts, r->facts_len, &r->class_of);
+    facts_read_machine_class(r->facts, r->facts_len, &r->class_of);
 }
 
 uint64_t capacity_reserve_of(const struct run_limits *l)
@@ -268,7 +268,7 @@ struct route_candidate capacity_candidate(const struct capacity *r, const struct
     if (req != NULL && req->needs != NULL) {
         c.devices_taken = (uint8_t)inventory_choose(r->stock, req->needs, req->job, NULL);
     }
-    facts_copy_class_figures(&r->class_of, &c);
+    facts_copy_class_to_candidate(&r->class_of, &c);
     return c;
 }
 

@@ -129,7 +129,7 @@ static void notify_new_owner(struct attempt *a)
         owner->started(n, a->run.id, a->run.attempt, (enum run_start)a->run.start,
                        a->run.started_us);
     } else if (!a->working) { /* while a pool job runs, wait: its completion calls this again */
-        peer_report_result(&end, &result);
+        peer_convert_report_to_result(&end, &result);
         attempt_keep_output(a, &result);
         executor_samples_keep(a);
         attempt_free(a);
@@ -240,7 +240,7 @@ static bool may_begin(struct attempt *a)
     struct node *n = a->node;
     struct err e = { .code = 0 };
     char id[ULID_TEXT_CAP];
-    bool stopping = attempt_is_own(a) ? n->draining || !fitness_may_work(n)
+    bool stopping = attempt_is_own(a) ? n->draining || !fitness_may_start_runs(n)
                                       : n->executor->remote_attempts_stop_ms != 0;
 
     if (a->stop || stopping) {

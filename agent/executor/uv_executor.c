@@ -133,7 +133,7 @@ static void publish_capabilities(struct node *n, const struct facts_size *size)
     row_capability_write(&out, c);
     mem_free(c);
     if (buf_error(&out) == 0) {
-        cluster_write_row(n, TABLE_CAPABILITY, STR(""), buf_str(&out));
+        cluster_publish_node_row(n, TABLE_CAPABILITY, STR(""), buf_str(&out));
     }
 }
 
@@ -196,7 +196,7 @@ static int start(struct node *n, struct err *e)
     buf_init(&x->strays, SANDBOX_KEEP_MAX);
     buf_init(&x->unfinished, SANDBOX_KEEP_MAX);
     map_init(&x->by_run, SIZE_MAX, sys_random_u64(), sys_random_u64());
-    facts_make(&n->settings, &n->facts, n->class_id, &x->facts);
+    facts_build_for_node(&n->settings, &n->facts, n->class_id, &x->facts);
     x->own_facts = x->facts.len;
     int rc = capacity_new(n->settings.node.name, sys_random_u64(), sys_random_u64(), &x->capacity);
     rc = rc == 0 ? learn_start(n, e) : err_set(e, rc, "cannot set up the capacity for runs");

@@ -120,7 +120,7 @@ int learn_start(struct node *n, struct err *e)
     struct table_row_view row;
     char name[RUN_NODE_CAP];
 
-    facts_read_class(n->executor->facts.v, n->executor->facts.len, &own);
+    facts_read_machine_class(n->executor->facts.v, n->executor->facts.len, &own);
     run_set_text(name, sizeof name, str_of(n->settings.node.name));
     const struct route_learn_config cfg = {
         .node = name,

@@ -30,7 +30,7 @@ static struct fleet fleet_of(const struct node *n)
         struct row_capability *c = &f.rows[f.len];
         if (lives && row_capability_parse(row.value, c, NULL) == 0) {
             struct facts_class class;
-            facts_read_class(c->facts, c->facts_len, &class);
+            facts_read_machine_class(c->facts, c->facts_len, &class);
             f.nodes[f.len++] = (struct route_advice_node){ .name = row.owner,
                                                            .class_id = c->class_id,
                                                            .brand = c->brand,

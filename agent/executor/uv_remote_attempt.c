@@ -99,7 +99,7 @@ static void note_write(const struct attempt *a, struct buf *out)
         run.reason = RUN_REASON_NONE;
     }
     (void)body_bytes(&a->payload, &payload);
-    peer_offer_write(&offer, &run, a->doc->job, payload);
+    peer_write_run_offer(&offer, &run, a->doc->job, payload);
     (void)buf_addf(out, "%s\n", a->owner);
     (void)buf_addstr(out, buf_str(&offer));
     if (buf_error(&offer) != 0 || buf_error(out) != 0) {
@@ -486,7 +486,7 @@ static enum peer_says room_for(struct node *n, const struct peer_offer *o)
     }
     /* Refuse if this process has just been stalled for seconds: the owner may have given up on this
      * offer already. */
-    if (fitness_has_stalled(n) || !fitness_is_active(n) ||
+    if (fitness_has_process_stalled(n) || !fitness_is_active(n) ||
         n->executor->remote_attempts >= REMOTE_ATTEMPTS_MAX || job_store_is_full(n->store) ||
         job_store_is_stuck(n->store) || is_own(n, &o->run) || is_withdrawn(n->executor, &o->run)) {
         return PEER_SAYS_BUSY;
@@ -503,7 +503,7 @@ void executor_offered(struct node *n, struct query *q, struct str from, struct s
     struct err e = { .code = 0 };
     char owner[RUN_NODE_CAP];
 
-    if (peer_offer_parse(body, &o, &e) != 0 || str_copy(owner, sizeof owner, from) != 0) {
+    if (peer_parse_run_offer(body, &o, &e) != 0 || str_copy(owner, sizeof owner, from) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
@@ -522,7 +522,7 @@ void executor_offered(struct node *n, struct query *q, struct str from, struct s
             executor_say(q, says);
         }
     }
-    peer_offer_release(&o);
+    peer_free_run_offer(&o);
 }
 
 /* ---- cancelling, and the owner's checks ---- */
@@ -576,7 +576,7 @@ void executor_cancelled(struct node *n, struct query *q, struct str from, struct
     struct err e = { .code = 0 };
     size_t len = 0;
 
-    if (peer_about_parse(body, &about, 1, &len, &e) != 0 || len != 1) {
+    if (peer_parse_attempt_list(body, &about, 1, &len, &e) != 0 || len != 1) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
@@ -602,7 +602,7 @@ void executor_checked(struct node *n, struct query *q, struct str from, struct s
     struct err e = { .code = 0 };
     size_t len = 0;
 
-    if (peer_about_parse(body, v, PEER_MSG_CHECK_MAX, &len, &e) != 0) {
+    if (peer_parse_attempt_list(body, v, PEER_MSG_CHECK_MAX, &len, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
     } else {
         for (size_t i = 0; i < len; i++) {
@@ -616,7 +616,7 @@ void executor_checked(struct node *n, struct query *q, struct str from, struct s
                 v[i].epoch = a->run.epoch; /* tell the sender that a newer owner exists */
             }
         }
-        peer_about_write(&q->text, v, len);
+        peer_write_attempt_list(&q->text, v, len);
         query_text(q);
     }
     mem_free(v);
@@ -659,7 +659,7 @@ static void load_one(void *arg, const char *name, struct str text)
 
     if (!str_split(&text, '\n', &owner) || owner.n == 0 ||
         str_copy(from, sizeof from, owner) != 0 || base_is_self(n, owner) ||
-        peer_offer_parse(text, &o, &e) != 0) {
+        peer_parse_run_offer(text, &o, &e) != 0) {
         /* Remove a note file that cannot be used: a crash truncated it before the offer was
          * accepted, or this node owns the run now. */
         files_remove(n->dirs.remote_attempts, name);
@@ -671,7 +671,7 @@ static void load_one(void *arg, const char *name, struct str text)
                             route_cores_of(&req), capacity_cache_of(&req));
         remote_attempt_new(n, &o, from, ATTEMPT_BACK)->taken_ms = 0;
     }
-    peer_offer_release(&o);
+    peer_free_run_offer(&o);
 }
 
 int remote_attempts_load(struct node *n)

@@ -69,7 +69,7 @@ static void report_running(struct attempt *a, peer_call_fn *fn)
     struct peer_report r = { .run = a->run };
 
     if (a->call == NULL && !a->unwanted) {
-        peer_report_write(&body, &r);
+        peer_write_attempt_report(&body, &r);
         a->call =
             peer_post(a->node, scope_of(a), a->owner, "/v1/peer/started", &body, STARTED_MS, fn, a);
     }
@@ -267,6 +267,6 @@ void report_end(struct attempt *a)
                              .uncharged = a->report.uncharged,
                              .samples = a->report.samples };
     memcpy(r.files, a->report.files, sizeof(r.files));
-    peer_report_write(&body, &r);
+    peer_write_attempt_report(&body, &r);
     a->call = peer_post(a->node, scope_of(a), a->owner, "/v1/peer/end", &body, END_MS, on_end, a);
 }

@@ -198,7 +198,7 @@ static bool pass_progress(struct iron_call *c, struct str node)
     char target[IRON_TARGET_MAX];
     struct http_target to;
 
-    if ((hop.p != NULL && !str_eqs(hop, "1")) || !peer_find_target(c->node, node, &to) ||
+    if ((hop.p != NULL && !str_eqs(hop, "1")) || !peer_find_address(c->node, node, &to) ||
         str_copy(target, sizeof target, c->head->path) != 0) {
         return false;
     }

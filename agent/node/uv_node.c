@@ -63,7 +63,7 @@ int node_start(const struct node_options *opt, struct node **ret, struct err *e)
     n->arg = opt->arg;
     n->parts = parts;
     n->started_ms = loop_now_ms(opt->loop);
-    n->id32 = cluster_id_of(str_of(n->settings.node.name));
+    n->id32 = cluster_hash_node_name(str_of(n->settings.node.name));
     n->warnings = (struct log_limit){ .period_ms = 60000, .burst = 5 };
     list_init(&n->queries);
     loop_owner_init(&n->owner, opt->loop, owner_closed);

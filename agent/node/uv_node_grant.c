@@ -120,7 +120,7 @@ void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, s
     const char *job = json_text(json_root(doc), "job");
     const uint64_t ticket = json_count(json_root(doc), "ticket");
     const bool release = json_flag(json_root(doc), "release");
-    const uint32_t member = cluster_id_of(from);
+    const uint32_t member = cluster_hash_node_name(from);
     struct grant *g = find(n, job, member);
 
     if (n->closing || (g != NULL && ticket < g->ticket)) {

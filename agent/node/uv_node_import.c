@@ -37,7 +37,7 @@ static bool table_lacks(const struct node *n, const struct job *job)
         return false;
     }
     const bool later = job->revision > reported->revision && job->updated_us > reported->updated_us;
-    const bool halved = job->revision == reported->revision && row_job_halved(row.value);
+    const bool halved = job->revision == reported->revision && row_job_lacks_profile_key(row.value);
     job_free(reported);
     return later || halved;
 }

@@ -202,12 +202,12 @@ static void check_nat(struct query *q, const struct job *job)
         const struct member *m = LIST_ITEM(pos, struct member, link);
         struct row_published published;
         struct table_row_view row;
-        if (!member_accepts_request_level(m, 0)) {
+        if (!member_supports_protocol_level(m, 0)) {
             continue;
         }
         len++;
         if (table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(""), &row) &&
-            row_published_parse(row.value, &published, NULL) == 0 && published.lacks_nat) {
+            row_parse_node_stats(row.value, &published, NULL) == 0 && published.lacks_nat) {
             unable = m->name;
             unable_len++;
         }

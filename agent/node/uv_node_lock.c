@@ -149,7 +149,7 @@ static void ask_next(struct job_lock *x)
 
 static bool can_grant(const struct node *n, uint32_t id)
 {
-    const struct member *m = member_by_id(n, id);
+    const struct member *m = member_find_live_by_id(n, id);
 
     return id == n->id32 ||
            (m != NULL && m->alive && !table_is_late(table_core(n->table), str_of(m->name)));

@@ -120,7 +120,7 @@ static const char *choose_sender(const struct node *n)
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         const uint64_t weight = weigh_node(m->id, m->fitness);
-        if (member_accepts_request_level(m, PROTOCOL_0_5) && weight > best) {
+        if (member_supports_protocol_level(m, PROTOCOL_0_5) && weight > best) {
             best = weight;
             name = m->name;
         }

@@ -80,7 +80,7 @@ static void report_fitness(const struct node *n, const struct member *m,
         verb = fitness_is_unfit(state) ? "is unfit" : "has a fault";
     }
     problem_report(sink, p, "%s %s: %s", name, verb,
-                   m != NULL ? reasons[reason].text : fitness_explain(n, text));
+                   m != NULL ? reasons[reason].text : fitness_explain_state(n, text));
 }
 
 /* ---- this node ---- */
@@ -99,7 +99,7 @@ static void report_warnings(const struct node *n, const char *node, unsigned bit
     const bool is_own = strcmp(node, n->settings.node.name) == 0;
     struct row_warning_view w;
 
-    for (size_t pos = 0; row_warnings_next(bits, &pos, &w);) {
+    for (size_t pos = 0; row_get_next_warning(bits, &pos, &w);) {
         struct problem p =
             make_node_problem(w.code, node, is_own ? node_published_since_us(n, w.bit) : 0);
         p.part = str_of(w.part);
@@ -136,7 +136,7 @@ static void report_doubt(struct node *n, const struct problem_sink *sink)
 
 static void report_mismatch(struct node *n, const struct problem_sink *sink)
 {
-    AUTO_JSON struct json_doc *doc = capture_json(n, json_w_arr, cluster_mismatch_members_write);
+    AUTO_JSON struct json_doc *doc = capture_json(n, json_w_arr, cluster_write_member_mismatches);
     const char *name = n->settings.node.name;
     struct str first;
 
@@ -230,7 +230,7 @@ static void report_published_warnings(struct node *n, const struct problem_sink 
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (!member_is_alive(m) ||
             !table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(""), &row) ||
-            row_published_parse(row.value, &t, NULL) != 0) {
+            row_parse_node_stats(row.value, &t, NULL) != 0) {
             continue;
         }
         report_warnings(n, m->name, t.warnings, sink);

@@ -92,9 +92,9 @@ static void on_failures(void *arg, int status, struct job_store_found *found)
     if (status != 0) {
         return;
     }
-    row_failures_write(&out, found->runs, found->n);
+    row_write_failed_runs(&out, found->runs, found->n);
     if (buf_error(&out) == 0) {
-        cluster_write_row(n, TABLE_RUNS, STR(ROW_FAILURES), buf_str(&out));
+        cluster_publish_node_row(n, TABLE_RUNS, STR(ROW_FAILURES), buf_str(&out));
     }
 }
 
@@ -144,7 +144,7 @@ static void job_row(const struct job_store_job_stats *job, char key[JOB_KEY_CAP]
     memcpy(t.by_state, job->by_state, sizeof(t.by_state));
     (void)snprintf(key, JOB_KEY_CAP, "%s%s", ROW_JOB, job->job);
     buf_reset(value);
-    row_job_published_write(value, &t);
+    row_write_job_stats(value, &t);
 }
 
 /* Publishes the rows of the jobs that ran last, as many as fit. Returns how many it published. */
@@ -165,7 +165,7 @@ static size_t report_jobs(struct node *n, const struct job_store_job_stats *jobs
     jobs_forget(n, jobs, reported); /* remove old rows first, to free their space */
     for (size_t i = 0; i < reported; i++) {
         job_row(&jobs[i], key, &value);
-        cluster_write_row(n, TABLE_RUNS, str_of(key), buf_str(&value));
+        cluster_publish_node_row(n, TABLE_RUNS, str_of(key), buf_str(&value));
     }
     return reported;
 }
@@ -208,12 +208,12 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
     t->lacks_nat = n->status->lacks_nat;
     node_published_set_store(t, stats);
     node_published_set_images(t, n);
-    roster_count_missing_here(n, t->lacking);
+    roster_count_local_missing_replicas(n, t->lacking);
     load_read(t->load_centi);
     t->jobs_left_out = (unsigned)(jobs_len - report_jobs(n, jobs, jobs_len));
-    row_published_write(&out, t);
+    row_write_node_stats(&out, t);
     if (buf_error(&out) == 0) {
-        cluster_write_row(n, TABLE_RUNS, STR(""), buf_str(&out));
+        cluster_publish_node_row(n, TABLE_RUNS, STR(""), buf_str(&out));
     }
     report_failures(n, stats);
 }
@@ -239,7 +239,7 @@ void node_published_tick(struct node *n)
         n->status->lacks_nat = node_lacks_nat(n);
     }
     job_store_counters(n->store, &store);
-    roster_count_missing_here(n, lacking);
+    roster_count_local_missing_replicas(n, lacking);
     if (memcmp(lacking, n->status->row.lacking, sizeof lacking) == 0 &&
         n->status->commits == store.commits && n->status->images_stamp == supply_stamp(n) &&
         n->status->row.warnings == node_warnings(n) &&
@@ -284,9 +284,9 @@ static void rows_read(struct node *n, struct str owner, struct member_rows *m)
         }
     }
     m->has_load = row_of(n, TABLE_LOAD, owner, STR(""), m, &row) &&
-                  row_load_parse(row.value, &m->load, NULL) == 0;
+                  row_parse_node_load(row.value, &m->load, NULL) == 0;
     m->has_reported = row_of(n, TABLE_RUNS, owner, STR(""), m, &row) &&
-                      row_published_parse(row.value, &m->reported, NULL) == 0;
+                      row_parse_node_stats(row.value, &m->reported, NULL) == 0;
 }
 
 static void rows_release(struct member_rows *m)
@@ -410,7 +410,7 @@ static void show(struct node *n, struct json_w *w, const struct member *p, const
     int64_t up_us = sys_wall_us() - m->reported.started_us;
     char id[17];
 
-    (void)snprintf(id, sizeof(id), "%08x", cluster_id_of(str_of(p->name)));
+    (void)snprintf(id, sizeof(id), "%08x", cluster_hash_node_name(str_of(p->name)));
     json_kv_cstr(w, "name", p->name);
     json_kv_cstr(w, "id", id);
     json_kv_cstr(w, "address", p->port != 0 || p->hidden ? node_member_address(p, address) : "");
@@ -457,7 +457,7 @@ static void jobs_write(struct node *n, struct json_w *w, struct str owner)
 
     json_kv_arr(w, "jobs");
     while (table_next(table_core(n->table), &walk, &row)) {
-        if (!str_starts(row.key, ROW_JOB) || row_job_published_parse(row.value, &t, NULL) != 0) {
+        if (!str_starts(row.key, ROW_JOB) || row_parse_job_stats(row.value, &t, NULL) != 0) {
             continue;
         }
         row_write_job_json(w, str_slice(row.key, sizeof(ROW_JOB) - 1, row.key.n), NULL, t.by_state,
@@ -475,7 +475,7 @@ static void published_write(struct node *n, struct json_w *w, struct str owner,
     jobs_write(n, w, owner);
     json_kv_arr(w, "failures");
     if (table_get(table_core(n->table), TABLE_RUNS, owner, STR(ROW_FAILURES), &row)) {
-        row_failures_show(w, row.value);
+        row_append_failed_runs_json(w, row.value);
     }
     json_w_end(w);
     row_write_image_status(w, t);

@@ -15,7 +15,7 @@ void node_risks_report(struct node *n, const struct problem_sink *sink)
     };
     uint64_t lacking[ROSTER_ITEMS];
 
-    roster_count_missing_in_cluster(n, lacking);
+    roster_count_all_missing_replicas(n, lacking);
     for (size_t i = 0; i < ROSTER_ITEMS; i++) {
         const struct problem p = { PROBLEM_REPLICAS_LACKING, .part = str_of(kinds[i]) };
         if (lacking[i] != 0) {
@@ -35,7 +35,7 @@ static void lacking_write(struct node *n, struct json_w *w)
 {
     uint64_t lacking[ROSTER_ITEMS];
 
-    roster_count_missing_in_cluster(n, lacking);
+    roster_count_all_missing_replicas(n, lacking);
     json_kv_obj(w, "lacking_replicas");
     for (size_t i = 0; i < ROSTER_ITEMS; i++) {
         json_kv_u64(w, kinds[i], lacking[i]);
@@ -101,7 +101,7 @@ void node_risks_metrics(struct node *n, struct buf *out)
     uint64_t lacking[ROSTER_ITEMS];
 
     member_metrics(n, out);
-    roster_count_missing_in_cluster(n, lacking);
+    roster_count_all_missing_replicas(n, lacking);
     telemetry_prom_family(out, short_of, TELEMETRY_GAUGE,
                           "Runs and images of the whole cluster that have too few replicas.");
     for (size_t i = 0; i < ROSTER_ITEMS; i++) {

@@ -137,7 +137,7 @@ static void warnings_write(struct node *n, struct json_w *w)
 
     json_kv_arr(w, "warnings");
     row_warnings_write(w, node_warnings(n));
-    cluster_mismatch_members_write(n, w);
+    cluster_write_member_mismatches(n, w);
     if (doubt != ROSTER_NO_DOUBT && !(doubt == ROSTER_NOT_JOINED && is_early)) {
         json_w_cstr(w, roster_describe_identity_problem(doubt));
     }

@@ -88,7 +88,7 @@ struct runs_peer {
     struct route_stock stock;            /* LOAD */
     const struct route_workers *workers; /* LOAD; NULL: the peer lists no workers */
     uint64_t age_ms;
-    const uint64_t *images; /* IMAGES: row_image_hash() of the peer's images, in any order */
+    const uint64_t *images; /* IMAGES: row_hash_image_digest() of the peer's images, in any order */
     size_t images_len;
 };
 
@@ -113,7 +113,7 @@ enum runs_event_type {
 
 /* An image, and its state on this node. */
 struct runs_image {
-    uint64_t hash;               /* row_image_hash() */
+    uint64_t hash;               /* row_hash_image_digest() */
     bool warm;                   /* a run of this image could start at once */
     bool here;                   /* the image is in this node's store, unpacked or not */
     struct route_cold_line cold; /* what cold starts of such an image cost here */

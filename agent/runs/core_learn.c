@@ -50,7 +50,7 @@ void runs_core_predict_costs(struct runs_core *c, const struct run *run, struct 
     req->policy = c->policy;
     req->rng = &c->rng;
     for (size_t i = 1; i < len; i++) {
-        facts_copy_class_figures(&c->peers[i - 1]->class_of, &c->candidates[i]);
+        facts_copy_class_to_candidate(&c->peers[i - 1]->class_of, &c->candidates[i]);
     }
     if (run == NULL || c->learn == NULL) {
         return;
@@ -103,7 +103,7 @@ void runs_core_learn_from_peer(struct runs_core *c, const struct run *run,
     if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT) {
         return;
     }
-    facts_copy_class_figures(&peer->class_of, &at);
+    facts_copy_class_to_candidate(&peer->class_of, &at);
     o.ended_us = o.ended_us != 0 ? o.ended_us : c->now_us;
     if (learn_has_part(c->learn, run)) {
         route_learn_heard(c->learn, learn_name(run, true, name), learn_variant(run), &at, &o);

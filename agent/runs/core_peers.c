@@ -164,7 +164,7 @@ static void copy_peer_facts(struct runs_core_peer *to, const struct runs_peer *f
     to->facts_text = text;
     to->p.size = from->size;
     to->p.id = from->id;
-    facts_read_class(facts, n, &to->class_of);
+    facts_read_machine_class(facts, n, &to->class_of);
 }
 
 static int compare_hashes(const void *a, const void *b)

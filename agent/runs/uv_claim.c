@@ -147,7 +147,7 @@ static void post_claim(struct node *n, struct scope *scope, uint32_t to, const c
                        const struct job_claim *c, peer_call_fn *fn, void *arg)
 {
     AUTO_BUF struct buf body = BUF_INIT(4096);
-    const char *name = member_name(n, to);
+    const char *name = member_get_name(n, to);
     struct json_w w;
 
     json_w_init(&w, &body, false);
@@ -196,7 +196,7 @@ size_t runs_get_key_arbiters(const struct node *n, struct str key, uint32_t ret[
 
 static bool is_node_reachable(const struct node *n, uint32_t id)
 {
-    return id == n->id32 || member_by_id(n, id) != NULL;
+    return id == n->id32 || member_find_live_by_id(n, id) != NULL;
 }
 
 /* Gets the nodes that are asked to grant the key: its live arbiters and, if they are too few for a

@@ -93,7 +93,7 @@ static size_t count_live_arbiters(const struct node *n, const uint32_t *arbiters
     size_t alive = 0;
 
     for (size_t i = 0; i < len; i++) {
-        alive += arbiters[i] == n->id32 || member_by_id(n, arbiters[i]) != NULL ? 1 : 0;
+        alive += arbiters[i] == n->id32 || member_find_live_by_id(n, arbiters[i]) != NULL ? 1 : 0;
     }
     return alive;
 }
@@ -240,7 +240,7 @@ static void on_page_sent(void *arg, const struct peer_call_end *end)
 static void send_page(struct runs_claims_walk *w, uint32_t arbiter)
 {
     struct node *n = w->node;
-    const struct member *m = member_by_id(n, arbiter);
+    const struct member *m = member_find_live_by_id(n, arbiter);
     AUTO_BUF struct buf body = BUF_INIT(PAGE_BYTES);
     struct json_w json;
 
@@ -324,8 +324,9 @@ void runs_claims_tick(struct node *n)
         c->walk->node = n;
         read_page(c->walk, STR(""));
     }
-    cluster_write_row(n, TABLE_RUNS, STR(ROW_KEY),
-                      runs_claims_are_placed(n) ? format_fingerprint(c, text) : STR("moving"));
+    cluster_publish_node_row(n, TABLE_RUNS, STR(ROW_KEY),
+                             runs_claims_are_placed(n) ? format_fingerprint(c, text)
+                                                       : STR("moving"));
 }
 
 void runs_claims_on_member_joined(struct node *n)

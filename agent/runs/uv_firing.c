@@ -44,7 +44,7 @@ static void try_ready_firings(void *arg)
     for (size_t i = 0; i < RUN_TRIGGER_COUNT; i++) {
         struct firing_queue *q = &n->runs->firings->queues[i];
         const size_t max = i == RUN_TRIGGER_AFTER ? AFTER_TRIES_MAX : TRIES_MAX;
-        while (!list_empty(&q->ready) && q->trying_len < max && fitness_may_work(n)) {
+        while (!list_empty(&q->ready) && q->trying_len < max && fitness_may_start_runs(n)) {
             struct runs_firing *f = LIST_ITEM(q->ready.next, struct runs_firing, link);
             move_firing_to_list(f, &q->trying);
             q->trying_len++;

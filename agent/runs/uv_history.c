@@ -98,7 +98,7 @@ static void compact_old_days(struct node *n)
     size_t len = 0;
 
     (void)rendezvous_pick(rendezvous_key(STR("history")), ids,
-                          member_list_working_ids(n, ids, MEMBER_IDS_MAX), &first, 1);
+                          member_list_schedulable_ids(n, ids, MEMBER_IDS_MAX), &first, 1);
     if (first != n->id32 || table_clock_off_ms(table_core(n->table)) != 0) {
         return;
     }

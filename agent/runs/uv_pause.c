@@ -129,7 +129,7 @@ static uint64_t count_queued_runs(const struct node *n, const char *job)
         const struct member *m = LIST_ITEM(l, struct member, link);
         if (m->alive &&
             table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), str_of(key), &row) &&
-            row_job_published_parse(row.value, &reported, NULL) == 0) {
+            row_parse_job_stats(row.value, &reported, NULL) == 0) {
             sum += reported.by_state[RUN_QUEUED];
         }
     }

@@ -170,7 +170,7 @@ void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn 
 
 bool runs_get_entry_node_name(struct node *n, struct ulid id, char dst[RUN_NODE_CAP])
 {
-    const struct member *m = member_by_id(n, ulid_node(id));
+    const struct member *m = member_find_live_by_id(n, ulid_node(id));
 
     return m != NULL && str_copy(dst, RUN_NODE_CAP, str_of(m->name)) == 0;
 }

@@ -125,7 +125,7 @@ static void send_cancel(struct node *n, const char *peer, struct ulid id, uint32
     c->node = n;
     c->about = (struct peer_about){ .id = id, .epoch = epoch, .attempt = attempt };
     (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
-    peer_about_write(&body, &c->about, 1);
+    peer_write_attempt_list(&body, &c->about, 1);
     peer_post(n, scope_of(c), peer, "/v1/peer/cancel", &body, CANCEL_MS, on_cancel_response, c);
 }
 
@@ -285,7 +285,7 @@ void runs_offer_run_to_peer(struct node *n, struct runs_placing *p, const struct
     _Static_assert((int)JOB_BODY_MAX <= PEER_MSG_PAYLOAD_MAX, "a row fits into an offer");
     /* The peer links or downloads a large payload itself. */
     const struct runs_replication *c = runs_replication_find(n, run->id);
-    peer_offer_write_linked(&body, run, job, payload, c != NULL ? c->linked : NULL);
+    peer_write_offer_with_payload_link(&body, run, job, payload, c != NULL ? c->linked : NULL);
     struct runs_remote *r = remote_new(n, run, peer);
     r->placing = p;
     r->state = REMOTE_OFFERED;
@@ -311,7 +311,7 @@ static void on_unmatched_record(void *arg, int status, const struct run *run, bo
 
     if (status == 0 && !own && run->epoch > x->epoch && run->attempt == x->attempt &&
         (run->state == RUN_PREPARING || run->state == RUN_RUNNING) &&
-        cluster_id_of(str_of(run->node)) == x->executor) {
+        cluster_hash_node_name(str_of(run->node)) == x->executor) {
         CODE_PROBE(failover_report_to_former_owner);
         query_refuse(x->query, ANSWER_STARTING, "another node owns this run now");
     } else {
@@ -333,7 +333,7 @@ static void answer_unmatched_report(struct query *q, struct str from, const stru
         runs_lease_record_start(q->node, &now);
         runs_lease_detach_start(q->node, &now);
     }
-    *x = (struct unmatched_report){ q, run->epoch, run->attempt, cluster_id_of(from) };
+    *x = (struct unmatched_report){ q, run->epoch, run->attempt, cluster_hash_node_name(from) };
     base_asked(job_store_get_known(q->node->store, scope_of(q), run->id, on_unmatched_record, x));
 }
 
@@ -360,7 +360,7 @@ void runs_serve_start_report(struct node *n, struct query *q, struct str from, s
     struct peer_report report;
     struct err e = { .code = 0 };
 
-    if (peer_report_parse(body, &report, &e) != 0) {
+    if (peer_parse_attempt_report(body, &report, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
@@ -390,7 +390,7 @@ void runs_serve_start_report(struct node *n, struct query *q, struct str from, s
     } else {
         answer_unmatched_report(q, from, &report.run);
     }
-    peer_report_release(&report);
+    peer_free_attempt_report(&report);
 }
 
 /* The state for storing a peer's report that an attempt has ended. The output is staged in the
@@ -410,7 +410,7 @@ struct end_write {
 
 static void release_end_job(void *p)
 {
-    peer_report_release(&((struct end_job *)p)->report);
+    peer_free_attempt_report(&((struct end_job *)p)->report);
 }
 
 static void write_output_on_pool(void *p)
@@ -536,7 +536,7 @@ static void on_output_written(void *arg)
         if (samples->p != NULL) {
             executor_samples_put(n, id, run->attempt, (struct str){ samples->p, samples->n });
         }
-        peer_report_result(&x->job->report, &result);
+        peer_convert_report_to_result(&x->job->report, &result);
         if (result.reason == RUN_REASON_CANCELLED && !r->stop) {
             /* An earlier owner got no response to its offer, took the attempt for lost and
              * cancelled it. No user has cancelled the run, so the attempt counts as lost. */
@@ -553,7 +553,7 @@ void runs_serve_end_report(struct node *n, struct query *q, struct str from, str
     struct peer_report report;
     struct err e = { .code = 0 };
 
-    if (peer_report_parse(body, &report, &e) != 0) {
+    if (peer_parse_attempt_report(body, &report, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
@@ -658,7 +658,7 @@ static void on_check_response(void *arg, const struct peer_call_end *end)
 
     (void)scope_end(scope_of(arg));
     if (v == NULL || end->rc != 0 ||
-        peer_about_parse(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) != 0) {
+        peer_parse_attempt_list(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) != 0) {
         len = 0; /* the next check asks again */
     }
     for (size_t i = 0; i < len; i++) {
@@ -703,7 +703,7 @@ static void check_silent_attempts(struct node *n, const char *peer)
         struct check *c = base_open(&n->scope, sizeof(*c), NULL);
         c->node = n;
         (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
-        peer_about_write(&body, v, len);
+        peer_write_attempt_list(&body, v, len);
         peer_post(n, scope_of(c), peer, "/v1/peer/check", &body, CHECK_ANSWER_MS, on_check_response,
                   c);
     }

@@ -248,7 +248,7 @@ static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, 
         e.code = ANSWER_DRAINING;
         e.retry_after_s = RETRY_AFTER_DRAIN_S;
         (void)snprintf(e.detail, sizeof e.detail, "this node is unfit: %.200s",
-                       fitness_explain(n, why));
+                       fitness_explain_state(n, why));
     } else if (n->draining && !passes_drain) {
         e.code = ANSWER_DRAINING;
         e.retry_after_s = RETRY_AFTER_DRAIN_S;

@@ -39,11 +39,11 @@ const struct member *runs_holders_next(const struct node *n, struct runs_holders
 
     while (h->next < h->named_len) {
         const uint32_t node = h->named[h->next++];
-        const struct member *m = member_by_id(n, node);
+        const struct member *m = member_find_live_by_id(n, node);
         if (m != NULL) {
             return m;
         }
-        if (node != n->id32 && roster_get_state(n, node) != ROSTER_REMOVED) {
+        if (node != n->id32 && roster_get_node_state(n, node) != ROSTER_REMOVED) {
             h->awaited = h->missing++ == 0 ? node : 0;
         }
     }
@@ -169,7 +169,7 @@ static void on_own_page(void *arg, int status, const struct job_store_batched *v
 static bool merge_page(struct listing *x, struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    struct runs_result r = { .node = cluster_id_of(str_of(x->peer)) };
+    struct runs_result r = { .node = cluster_hash_node_name(str_of(x->peer)) };
 
     if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0) {
         return false;

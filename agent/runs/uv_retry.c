@@ -129,7 +129,7 @@ static void on_replica_read(void *arg, int status, const struct run *run, const 
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL,
                      "the node that owned run %s is missing: retry its batch", id);
     } else {
-        const char *owner = member_name(r->node, run_owner(run));
+        const char *owner = member_get_name(r->node, run_owner(run));
         request_fail(r, ANSWER_CONFLICT, 0, NULL,
                      "only the node that owns run %s can retry it, and that node%s%s%s is not "
                      "there: start it again, or submit the job again",

@@ -97,7 +97,7 @@ static void load_stored_runs(void *arg)
     enum { AGAIN_MS = 100 };
     struct node *n = arg;
 
-    if (roster_may_resume(n)) {
+    if (roster_may_resume_stored_runs(n)) {
         base_asked(
             job_store_load_unfinished(n->store, &n->scope, on_page_loaded, on_runs_loaded, n));
     } else {
@@ -107,7 +107,7 @@ static void load_stored_runs(void *arg)
 
 static void suspend_queue(struct node *n)
 {
-    struct job_event ev = { .type = JOB_EV_SUSPEND, .paused = !fitness_may_work(n) };
+    struct job_event ev = { .type = JOB_EV_SUSPEND, .paused = !fitness_may_start_runs(n) };
 
     runs_process_job_event(n, &ev);
 }

@@ -34,7 +34,8 @@ struct runs {
     struct runs_claims *claims;   /* uv_claim.h */
     struct runs_firings *firings; /* uv_firing.h */
     struct scope_timer tick;
-    struct scope_timer resume; /* polls until roster_may_resume() allows loading the stored runs */
+    struct scope_timer
+        resume; /* polls until roster_may_resume_stored_runs() allows loading the stored runs */
     struct scope_defer settle;
     bool stepping;       /* inside runs_process_event() */
     bool capacity_freed; /* the queue is to be notified in the next round of the loop */

@@ -104,10 +104,10 @@ static bool explain_node_wait(const struct node *n, const struct run *run, struc
     const uint32_t awaited = runs_find_awaited_replica(n, run->id);
     char text[FITNESS_TEXT_CAP];
 
-    if (!fitness_may_work(n)) {
+    if (!fitness_may_start_runs(n)) {
         (void)buf_addf(out, "waits for node '%s', which is %s: %s", n->settings.node.name,
                        fitness_is_unfit(fitness_get_own_state(n)) ? "unfit" : "catching up",
-                       fitness_explain(n, text));
+                       fitness_explain_state(n, text));
     } else if (awaited != 0) {
         (void)buf_addf(out,
                        "waits for node '%s', which may have taken it over: 'agent nodes "

@@ -63,7 +63,7 @@ static void platforms_find(struct node *n, struct image_base_request *r)
         AUTO_MEM struct row_capability *is = base_new(sizeof *is, "a node's capabilities");
         struct facts_class class;
         if (row.key.n == 0 && row_capability_parse(row.value, is, NULL) == 0) {
-            facts_read_class(is->facts, is->facts_len, &class);
+            facts_read_machine_class(is->facts, is->facts_len, &class);
             platform_add(r, class.arch, class.isa);
             row_capability_release(is);
         }

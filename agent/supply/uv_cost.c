@@ -25,7 +25,8 @@ static uint64_t published_bytes(const struct node *n, const struct digest *d)
     uint64_t bytes = 0;
 
     while (t != NULL && bytes == 0 && table_next(table_core(n->table), &walk, &row)) {
-        if (row.key.n != 0 && row_tag_parse(row.value, t, NULL) == 0 && digest_eq(&t->digest, d)) {
+        if (row.key.n != 0 && row_parse_image_tag(row.value, t, NULL) == 0 &&
+            digest_eq(&t->digest, d)) {
             bytes = t->bytes;
         }
     }
@@ -36,7 +37,7 @@ static uint64_t published_bytes(const struct node *n, const struct digest *d)
 uint64_t supply_bytes(struct node *n, const struct digest *d)
 {
     const struct supply_image *img = supply_find(n, d);
-    struct supply_size *known = &n->supply->sizes[row_image_hash(d) % SUPPLY_SIZES_MAX];
+    struct supply_size *known = &n->supply->sizes[row_hash_image_digest(d) % SUPPLY_SIZES_MAX];
     uint64_t now = loop_now_ms(n->loop);
 
     if (img != NULL) {

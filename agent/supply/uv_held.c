@@ -3,7 +3,8 @@
  * image is identified by the hash of "repository@digest".
  *
  * This node's images are read from its store. Other members publish theirs in TABLE_HELD rows: one
- * row for each value of a hash's first six bits, with the hashes in row_ready_write()'s format.
+ * row for each value of a hash's first six bits, with the hashes in row_write_ready_images()'s
+ * format.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -175,11 +176,11 @@ void supply_held_publish(struct node *n, uint64_t *hashes, size_t len)
             log_warn("this node holds too many images to tell the cluster of all: some count as "
                      "lacking replicas");
         }
-        row_ready_write(&value, hashes + first, at - first, row_max);
+        row_write_ready_images(&value, hashes + first, at - first, row_max);
         if (buf_error(&value) != 0) {
             base_out_of_memory("the list of images");
         }
-        cluster_write_row(n, TABLE_HELD, row_key(key, row), buf_str(&value));
+        cluster_publish_node_row(n, TABLE_HELD, row_key(key, row), buf_str(&value));
     }
 }
 

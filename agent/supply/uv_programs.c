@@ -151,7 +151,7 @@ static bool table_has(const struct node *n, const struct digest *d, struct image
     *ret_pending = false;
     while (t != NULL && !found && table_next(table_core(n->table), &walk, &row)) {
         if (row.key.n == 0 || base_is_self(n, row.owner) ||
-            row_tag_parse(row.value, t, NULL) != 0 || !digest_eq(&t->digest, d)) {
+            row_parse_image_tag(row.value, t, NULL) != 0 || !digest_eq(&t->digest, d)) {
             continue;
         }
         if (t->has_programs) {

@@ -46,11 +46,11 @@ static void publish_ready(struct node *n)
         if (!img->pinned && img->refs == 0 && !supply_has(n, &img->resolved->digest)) {
             supply_forget(n, img); /* the image has left the store */
         } else if (len < ARRAY_LEN(images)) {
-            images[len++] = row_image_hash(&img->resolved->digest);
+            images[len++] = row_hash_image_digest(&img->resolved->digest);
         }
     }
-    row_ready_write(&out, images, len, READY_MAX);
-    cluster_write_row(n, TABLE_IMAGE, STR(""), buf_str(&out));
+    row_write_ready_images(&out, images, len, READY_MAX);
+    cluster_publish_node_row(n, TABLE_IMAGE, STR(""), buf_str(&out));
 }
 
 /* Builds the row key "repository:tag" for an image in the store's list. Returns false if the image
@@ -142,8 +142,8 @@ static void row_write(struct node *n, const struct published_tag *x,
     if (programs != NULL) {
         t.programs = *programs;
     }
-    row_tag_write(&out, &t);
-    cluster_write_row(n, TABLE_IMAGE, str_of(x->tag.key), buf_str(&out));
+    row_write_image_tag(&out, &t);
+    cluster_publish_node_row(n, TABLE_IMAGE, str_of(x->tag.key), buf_str(&out));
 }
 
 static void unread_drop(struct supply_published *reported, struct published_tag *x)

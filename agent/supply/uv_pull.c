@@ -31,14 +31,14 @@ static bool has_it(const struct node *n, const char *owner, const char *reposito
     }
     while (table_next(table_core(n->table), &walk, &row)) {
         if (row.key.n != 0) {
-            if (row_tag_parse(row.value, &t, NULL) == 0 && digest_eq(&t.digest, d)) {
+            if (row_parse_image_tag(row.value, &t, NULL) == 0 && digest_eq(&t.digest, d)) {
                 return true;
             }
             continue;
         }
-        size_t len = row_ready_parse(row.value, ready, ARRAY_LEN(ready));
+        size_t len = row_parse_ready_images(row.value, ready, ARRAY_LEN(ready));
         for (size_t i = 0; i < len; i++) {
-            if (ready[i] == row_image_hash(d)) {
+            if (ready[i] == row_hash_image_digest(d)) {
                 return true;
             }
         }
@@ -68,7 +68,7 @@ static void source_add(const struct node *n, struct sources *s, const struct mem
     struct http_target to;
 
     if (s->n < IMAGE_SOURCES_MAX && p->alive && !p->hidden &&
-        peer_find_target(n, str_of(p->name), &to)) {
+        peer_find_address(n, str_of(p->name), &to)) {
         s->v[s->n++] =
             (struct image_source){ .target = to, .headers = &s->identity, .headers_len = 1 };
     }

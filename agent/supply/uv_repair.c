@@ -201,7 +201,7 @@ void supply_repair_tick(struct node *n)
     const uint64_t now_ms = loop_now_ms(n->loop);
     unsigned tries = 0;
 
-    if (!roster_counts_replicas_on(n, n->id32)) {
+    if (!roster_is_valid_replica_node(n, n->id32)) {
         return;
     }
     LIST_EACH (pos, &r->wanted) {

@@ -132,7 +132,7 @@ struct replica_nodes {
 
 static struct replica_nodes holders_find(const struct node *n, const struct item *x)
 {
-    const bool self = x->here && roster_counts_replicas_on(n, n->id32);
+    const bool self = x->here && roster_is_valid_replica_node(n, n->id32);
     struct replica_nodes h = { .live = self, .first = self ? n->id32 : 0 };
 
     LIST_EACH (pos, member_list(n)) {
@@ -142,8 +142,8 @@ static struct replica_nodes holders_find(const struct node *n, const struct item
             continue;
         }
         h.source = live ? m : h.source;
-        h.at_leaving = h.at_leaving || (live && !roster_counts_replicas_on(n, m->id));
-        if (roster_counts_replicas_on(n, m->id)) {
+        h.at_leaving = h.at_leaving || (live && !roster_is_valid_replica_node(n, m->id));
+        if (roster_is_valid_replica_node(n, m->id)) {
             h.live += live;
             h.first = live && (h.first == 0 || m->id < h.first) ? m->id : h.first;
         }
@@ -173,7 +173,7 @@ static struct verdict judge(const struct node *n, const struct item *x,
         ids[0] = h->first;
     }
     for (size_t i = 0; i < len; i++) {
-        const struct member *m = member_by_id(n, ids[i]);
+        const struct member *m = member_find_live_by_id(n, ids[i]);
         if (ids[i] == n->id32) {
             v.is_replica = true;
             v.is_first = !live_before;
@@ -196,7 +196,7 @@ static bool counts_here(const struct node *n, const struct item *x, const struct
     if (!x->here) {
         return v->is_first && h->source == NULL && x->ref.tag[0] != '\0' && !x->can_be_pulled;
     }
-    if (!roster_counts_replicas_on(n, n->id32)) {
+    if (!roster_is_valid_replica_node(n, n->id32)) {
         return x->can_be_pulled ? h->live == 0 : v->lacks;
     }
     return v->lacks && h->first == n->id32 && !x->can_be_pulled;
@@ -327,7 +327,7 @@ void supply_replicas_tick(struct node *n)
     /* Report how many images lack replicas. A leaving node reports version 0 while that count may
      * predate the last push, so that it does not finish leaving too early. */
     const bool outdated =
-        (!current || n->supply->replicas_due) && !roster_counts_replicas_on(n, n->id32);
+        (!current || n->supply->replicas_due) && !roster_is_valid_replica_node(n, n->id32);
     roster_record_missing_replicas(n, ROSTER_IMAGES, outdated ? 0 : r->version, r->lacking);
     supply_repair_tick(n);
 }

@@ -57,7 +57,8 @@ static bool held_parse(struct str value, struct tag_state *ret)
 {
     struct row_tag t;
 
-    if (row_tag_parse(value, &t, NULL) != 0 || t.pushed_us < 0 || t.pushed_us > INT64_MAX / 2) {
+    if (row_parse_image_tag(value, &t, NULL) != 0 || t.pushed_us < 0 ||
+        t.pushed_us > INT64_MAX / 2) {
         return false;
     }
     *ret = (struct tag_state){ .digest = t.digest, .since_us = t.pushed_us };

@@ -34,15 +34,15 @@ static void offer(struct str s)
     struct peer_offer o;
     struct peer_offer again;
 
-    if (peer_offer_parse(s, &o, NULL) != 0) {
+    if (peer_parse_run_offer(s, &o, NULL) != 0) {
         return;
     }
     INSIST(o.run.state == RUN_QUEUED && o.run.attempt >= 1);
-    peer_offer_write(&out, &o.run, o.job, (struct str){ o.payload, o.payload_len });
-    INSIST(buf_error(&out) == 0 && peer_offer_parse(buf_str(&out), &again, NULL) == 0);
+    peer_write_run_offer(&out, &o.run, o.job, (struct str){ o.payload, o.payload_len });
+    INSIST(buf_error(&out) == 0 && peer_parse_run_offer(buf_str(&out), &again, NULL) == 0);
     INSIST(again.payload_len == o.payload_len && ulid_eq(again.run.id, o.run.id));
-    peer_offer_release(&again);
-    peer_offer_release(&o);
+    peer_free_run_offer(&again);
+    peer_free_run_offer(&o);
 }
 
 static void report(struct str s)
@@ -51,14 +51,14 @@ static void report(struct str s)
     struct peer_report r;
     struct peer_report again;
 
-    if (peer_report_parse(s, &r, NULL) != 0) {
+    if (peer_parse_attempt_report(s, &r, NULL) != 0) {
         return;
     }
-    peer_report_write(&out, &r);
-    INSIST(buf_error(&out) == 0 && peer_report_parse(buf_str(&out), &again, NULL) == 0);
+    peer_write_attempt_report(&out, &r);
+    INSIST(buf_error(&out) == 0 && peer_parse_attempt_report(buf_str(&out), &again, NULL) == 0);
     INSIST(again.files[0].n == r.files[0].n && again.uncharged == r.uncharged);
-    peer_report_release(&again);
-    peer_report_release(&r);
+    peer_free_attempt_report(&again);
+    peer_free_attempt_report(&r);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -76,14 +76,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     report(s);
     copies(s);
     (void)peer_answer_parse(s, &answer, NULL);
-    (void)peer_link_parse(s, &(struct peer_link){ .files = false }, NULL);
-    (void)peer_about_parse(s, about, 4, &n, NULL);
+    (void)peer_parse_file_link_request(s, &(struct peer_link){ .files = false }, NULL);
+    (void)peer_parse_attempt_list(s, about, 4, &n, NULL);
     INSIST(n <= 4);
-    if (row_load_parse(s, &load, NULL) == 0) {
+    if (row_parse_node_load(s, &load, NULL) == 0) {
         INSIST(load.cold.base_us <= ROUTE_COLD_BASE_MAX_US &&
                load.cold.mib_us <= ROUTE_COLD_MIB_MAX_US);
     }
-    (void)row_tag_parse(s, &tag, NULL);
+    (void)row_parse_image_tag(s, &tag, NULL);
     (void)roster_row_parse(s, &(struct roster_row){ .disk = 0 }, NULL);
     (void)roster_identity_parse(s, &(struct roster_identity){ .disk = 0 }, NULL);
     (void)supply_tag_state_parse(s, &(struct tag_state){ .since_us = 0 });

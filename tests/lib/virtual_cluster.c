@@ -69,7 +69,7 @@ static void on_member(void *arg, enum gossip_change change, const struct gossip_
 {
     const struct virtual_host *h = arg;
 
-    cluster_on_member(h->node, change, m);
+    cluster_on_member_changed(h->node, change, m);
 }
 
 static void on_message(void *arg, struct str from, uint8_t channel, struct str bytes)
@@ -77,7 +77,7 @@ static void on_message(void *arg, struct str from, uint8_t channel, struct str b
     const struct virtual_host *h = arg;
 
     if (channel == GOSSIP_CHANNEL_TABLE) {
-        cluster_on_message(h->node, from, bytes);
+        cluster_on_table_message(h->node, from, bytes);
     }
 }
 
@@ -122,8 +122,8 @@ static void start_gossip(struct virtual_host *h)
                                         .tcp_fd = -1,
                                         .meta = { .level = PROTOCOL_CURRENT,
                                                   .http_port = 8080,
-                                                  .cluster = roster_cluster_hash(h->node),
-                                                  .fitness = cluster_set_announcer(
+                                                  .cluster = roster_hash_cluster_id(h->node),
+                                                  .fitness = cluster_set_fitness_callback(
                                                       h->node, announce_fitness, h),
                                                   .boot = all.seats[h->i].life },
                                         .on_member = on_member,
@@ -134,7 +134,7 @@ static void start_gossip(struct virtual_host *h)
     table_set_send(h->node->table, send_to_member, h);
     const int rc = gossip_shell_start(&opt, &h->gossip, &e);
     virtual_check(rc == 0, "%s does not gossip: %s", h->name, err_text(&e));
-    cluster_set_gossip(h->node, gossip_shell_core(h->gossip));
+    cluster_set_gossip_state(h->node, gossip_shell_core(h->gossip));
 }
 
 /* ---- lives ---- */
@@ -259,7 +259,7 @@ static void end(struct virtual_host *h)
     all.seats[h->i].ready = false;
     all.seats[h->i].open = 2;
     virtual_wire_hang_up(h);
-    cluster_set_gossip(h->node, NULL);
+    cluster_set_gossip_state(h->node, NULL);
     gossip_shell_close(h->gossip, closed, h);
     h->gossip = NULL;
     node_close(h->node, on_node_closed, h);

@@ -415,7 +415,7 @@ static void activate_minority(struct virtual_host *const *hosts, uint32_t len)
     pass_seconds(3);
     for (uint32_t i = 0; i < len; i++) {
         struct virtual_host *was = virtual_be(hosts[i]);
-        fitness_end_waits(hosts[i]->node);
+        fitness_stop_awaiting_nodes(hosts[i]->node);
         (void)virtual_be(was);
     }
 }

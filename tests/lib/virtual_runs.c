@@ -133,7 +133,7 @@ static void on_sent(const struct virtual_host *from, const struct virtual_host *
 {
     struct peer_offer o;
 
-    if (strcmp(target, "/v1/peer/offer") == 0 && peer_offer_parse(body, &o, NULL) == 0) {
+    if (strcmp(target, "/v1/peer/offer") == 0 && peer_parse_run_offer(body, &o, NULL) == 0) {
         log_debug("%s offers attempt %u of run %s (epoch %u)", from->name, o.run.attempt,
                   name_of(find(o.run.id)), o.run.epoch);
         remember(find(o.run.id), &(struct begun){ .epoch = o.run.epoch,
@@ -141,7 +141,7 @@ static void on_sent(const struct virtual_host *from, const struct virtual_host *
                                                   .owner = from->i,
                                                   .executor = to->i,
                                                   .life = virtual_node_life(from) });
-        peer_offer_release(&o);
+        peer_free_run_offer(&o);
     }
 }
 
@@ -309,7 +309,8 @@ static void on_free(void *arg, const struct answer_error *error, struct str text
     calm.pending--;
     if (error != NULL || peer_answer_parse(text, &a, NULL) != 0 ||
         a.slots_free != virtual_jobs.slots) {
-        log_debug("%s: %s, %u slots are free", q->host->name, peer_says_name(a.says), a.slots_free);
+        log_debug("%s: %s, %u slots are free", q->host->name, peer_get_answer_code_name(a.says),
+                  a.slots_free);
         calm.why = "a node holds room for something";
     }
 }
@@ -402,7 +403,7 @@ static void ask(struct virtual_host *h, struct tracked *x)
     *q = (struct question){ .host = h, .x = x };
     if (x != NULL) {
         const struct peer_about about = { .id = x->id, .epoch = 1, .attempt = 1 };
-        peer_about_write(&body, &about, 1);
+        peer_write_attempt_list(&body, &about, 1);
     }
     calm.pending++;
     node_peer_asks(h->node, x != NULL ? NODE_ASK_WHERE : NODE_ASK_PROBE, STR("client"),

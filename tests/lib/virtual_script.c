@@ -122,7 +122,7 @@ size_t script_host_of(uint32_t node_id)
 {
     size_t host = 0;
 
-    while (cluster_id_of(str_of(virtual_hosts[host].name)) != node_id) {
+    while (cluster_hash_node_name(str_of(virtual_hosts[host].name)) != node_id) {
         host++;
         REQUIRE(host < SCRIPT_HOSTS);
     }

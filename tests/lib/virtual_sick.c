@@ -39,7 +39,7 @@ static void check_healthy_nodes(void)
         if (virtual_node_is_ready(h) && (faulty_hosts >> h->i & 1) == 0 &&
             fitness_is_unfit(fitness_get_own_state(h->node))) {
             virtual_check(false, "%s is healthy, but unfit: %s", h->name,
-                          fitness_explain(h->node, text));
+                          fitness_explain_state(h->node, text));
         }
         (void)virtual_be(was);
     }

@@ -36,7 +36,7 @@ enum fitness fitness_get_own_fault(const struct node *n)
     return FITNESS_ACTIVE;
 }
 
-const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP])
+const char *fitness_explain_state(const struct node *n, char dst[FITNESS_TEXT_CAP])
 {
     return "";
 }
@@ -46,12 +46,12 @@ uint64_t fitness_get_state_start_ms(const struct node *n)
     return 0;
 }
 
-bool fitness_is_cut_off(const struct node *n)
+bool fitness_is_node_isolated(const struct node *n)
 {
     return false;
 }
 
-void fitness_end_waits(struct node *n)
+void fitness_stop_awaiting_nodes(struct node *n)
 {
 }
 

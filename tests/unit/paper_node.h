@@ -894,7 +894,7 @@ bool runs_get_entry_node_name(struct node *node, struct ulid id, char dst[RUN_NO
     return n->foreign;
 }
 
-bool peer_find_target(const struct node *node, struct str name, struct http_target *ret)
+bool peer_find_address(const struct node *node, struct str name, struct http_target *ret)
 {
     struct paper *n = paper_of(node);
     *ret = (struct http_target){ .host = "127.0.0.1", .port = n->peer_port };

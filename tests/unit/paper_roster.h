@@ -6,12 +6,12 @@
 
 static enum roster_state paper_roster_state;
 
-enum roster_state roster_get_state(const struct node *node, uint32_t id)
+enum roster_state roster_get_node_state(const struct node *node, uint32_t id)
 {
     return paper_roster_state;
 }
 
-void roster_set_state(struct node *node, enum roster_state s)
+void roster_set_own_state(struct node *node, enum roster_state s)
 {
     paper_roster_state = s;
 }
@@ -46,7 +46,7 @@ void node_absent_status(struct node *node, const struct roster_absent *absent, s
 {
 }
 
-void roster_remove(struct node *node, struct str name, answer_text_fn *fn, void *arg)
+void roster_remove_node(struct node *node, struct str name, answer_text_fn *fn, void *arg)
 {
     fn(arg, &(struct answer_error){ .code = ANSWER_UNKNOWN_NODE }, STR(""));
 }

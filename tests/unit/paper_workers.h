@@ -14,7 +14,7 @@ const struct member *member_find(const struct node *n, struct str name)
     return NULL;
 }
 
-const struct member *member_by_id(const struct node *n, uint32_t id)
+const struct member *member_find_live_by_id(const struct node *n, uint32_t id)
 {
     return NULL;
 }

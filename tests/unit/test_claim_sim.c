@@ -126,7 +126,7 @@ static void repeat_key_beside_hidden_owner(bool is_cut_off)
     owner.hidden = true;
     owner.is_cut_off = is_cut_off;
     owner.fitness = is_cut_off ? FITNESS_DISK : FITNESS_ACTIVE;
-    member_set(virtual_hosts[1].node, &owner);
+    member_add_or_update(virtual_hosts[1].node, &owner);
     (void)virtual_be(was);
     SCRIPT_AWAIT(first.came && second.came);
     assert_int_not_equal(first.code, ANSWER_OK);

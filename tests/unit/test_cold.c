@@ -112,8 +112,8 @@ TEST(rows)
     struct row_tag t = { .pushed_us = 5, .bytes = 77 };
     struct row_tag tag;
 
-    row_load_write(&b, &l);
-    assert_int_equal(row_load_parse(buf_str(&b), &back, NULL), 0);
+    row_write_node_load(&b, &l);
+    assert_int_equal(row_parse_node_load(buf_str(&b), &back, NULL), 0);
     assert_int_equal(back.cold.base_us, 120000); /* two digits: not a new row for every run */
     assert_int_equal(back.cold.mib_us, 7800);
     assert_int_equal(back.cold.runs, 42);
@@ -126,24 +126,24 @@ TEST(rows)
         "{\"free\":1,\"mem\":2,\"wait\":3,\"cold\":\"x\",\"mib\":1,\"colds\":1}",
     };
     for (size_t i = 0; i < sizeof others / sizeof others[0]; i++) {
-        assert_int_equal(row_load_parse(str_of(others[i]), &back, NULL), 0);
+        assert_int_equal(row_parse_node_load(str_of(others[i]), &back, NULL), 0);
         assert_int_equal(back.slots_free, 1);
         assert_int_equal(back.cold.runs, 0);
     }
     /* A node that has measured nothing says nothing. */
     buf_reset(&b);
     l.cold.runs = 0;
-    row_load_write(&b, &l);
+    row_write_node_load(&b, &l);
     assert_null(strstr(buf_cstr(&b), "cold"));
 
     buf_reset(&b);
     t.digest.algo = DIGEST_SHA256;
-    row_tag_write(&b, &t);
-    assert_int_equal(row_tag_parse(buf_str(&b), &tag, NULL), 0);
+    row_write_image_tag(&b, &t);
+    assert_int_equal(row_parse_image_tag(buf_str(&b), &tag, NULL), 0);
     assert_int_equal(tag.bytes, 77);
     buf_reset(&b);
     t.bytes = 0;
-    row_tag_write(&b, &t);
-    assert_int_equal(row_tag_parse(buf_str(&b), &tag, NULL), 0);
+    row_write_image_tag(&b, &t);
+    assert_int_equal(row_parse_image_tag(buf_str(&b), &tag, NULL), 0);
     assert_int_equal(tag.bytes, 0);
 }

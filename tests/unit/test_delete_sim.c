@@ -153,9 +153,9 @@ SCENARIO(a_late_replica_does_not_bring_the_run_back)
     assert_int_equal(delete_run(0, run.id), ANSWER_OK);
     json_w_init(&w, &record, false);
     run_to_record(&w, &run);
-    peer_replica_begin(&message);
-    peer_replica_add(&message, run.id, PEER_REPLICA_FULL, buf_str(&record), STR("{}"), STR(""),
-                     NULL);
+    peer_replica_begin_message(&message);
+    peer_replica_add_to_message(&message, run.id, PEER_REPLICA_FULL, buf_str(&record), STR("{}"),
+                                STR(""), NULL);
     struct node *owner = virtual_hosts[0].node;
     struct virtual_host *was = virtual_be(&virtual_hosts[0]);
     peer_post(owner, &owner->scope, "n1", "/v1/peer/replicate", &message,

@@ -99,10 +99,10 @@ TEST(the_majority_then_a_synchronised_clock_then_the_oldest_is_trusted)
                                  { .id = 2, .ahead_ms = 7200000, .set_ms = 1000 },
                                  { .id = 3, .ahead_ms = 7230000, .set_ms = 5000 } };
 
-    assert_int_equal(fitness_pick_clock(v, 2)->id, 2);
+    assert_int_equal(fitness_pick_trusted_clock(v, 2)->id, 2);
     v[0].is_synchronised = true;
-    assert_int_equal(fitness_pick_clock(v, 2)->id, 1);
-    assert_int_equal(fitness_pick_clock(v, 3)->id, 2);
+    assert_int_equal(fitness_pick_trusted_clock(v, 2)->id, 1);
+    assert_int_equal(fitness_pick_trusted_clock(v, 3)->id, 2);
 }
 
 TEST(of_each_break_one_node_steps_back_and_never_all)
@@ -119,7 +119,7 @@ TEST(of_each_break_one_node_steps_back_and_never_all)
             }
         }
         for (uint32_t id = 0; id < NODES; id++) {
-            unfit |= (unsigned)fitness_is_unreachable(id, v, len) << id;
+            unfit |= (unsigned)fitness_is_node_unreachable(id, v, len) << id;
         }
         assert_int_not_equal(unfit, (1U << NODES) - 1);
         for (size_t i = 0; i < len; i++) {
@@ -134,7 +134,7 @@ TEST(the_node_with_the_closed_port_steps_back)
 
     for (size_t len = 1; len <= ARRAY_LEN(v); len++) {
         for (uint32_t id = 1; id <= 3; id++) {
-            assert_int_equal(fitness_is_unreachable(id, v, len), id == 1);
+            assert_int_equal(fitness_is_node_unreachable(id, v, len), id == 1);
         }
     }
 }

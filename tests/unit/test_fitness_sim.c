@@ -52,7 +52,7 @@ SCENARIO(a_recovered_run_waits_for_its_replica_node_while_its_owner_is_active)
     SCRIPT_AWAIT(read_state(0) == FITNESS_ACTIVE);
     script_pass(60);
     assert_int_equal(script_seen.starts, 1);
-    fitness_end_waits(virtual_hosts[0].node);
+    fitness_stop_awaiting_nodes(virtual_hosts[0].node);
     SCRIPT_AWAIT(script_seen.starts == 2);
     virtual_cluster_stop();
 }
@@ -172,11 +172,11 @@ SCENARIO(a_refused_member_returns_although_dead_members_had_all_probes)
     for (unsigned i = 0; i < 32; i++) {
         struct member m = { .alive = true, .hidden = true, .is_cut_off = true };
         (void)snprintf(m.name, sizeof m.name, "dead%u", i);
-        member_set(n, &m);
+        member_add_or_update(n, &m);
         cluster_suspect_unreachable(n, m.name);
         m.state = GOSSIP_DEAD;
         m.alive = m.is_cut_off = false;
-        member_set(n, &m);
+        member_add_or_update(n, &m);
     }
     member_hide_after_tls_refusal(n, STR("n2"), "its certificate has ended");
     (void)virtual_be(was);

@@ -19,7 +19,7 @@ static void set(struct node *n, unsigned i, bool alive)
                         .hidden = true };
 
     (void)snprintf(p.name, sizeof p.name, "n%u", i);
-    member_set(n, &p);
+    member_add_or_update(n, &p);
 }
 
 static bool is_known(const struct node *n, unsigned i)
@@ -116,8 +116,9 @@ TEST(ids_lead_to_names)
     for (unsigned i = 0; i < 10; i++) {
         set(s.n, i, i % 2 == 0);
     }
-    assert_string_equal(member_name(s.n, cluster_id_of(STR("n3"))), "n3"); /* gone, but known */
-    assert_null(member_name(s.n, cluster_id_of(STR("n10"))));
+    assert_string_equal(member_get_name(s.n, cluster_hash_node_name(STR("n3"))),
+                        "n3"); /* gone, but known */
+    assert_null(member_get_name(s.n, cluster_hash_node_name(STR("n10"))));
     some_free(&s);
 }
 
@@ -138,11 +139,11 @@ TEST(a_new_start_is_noticed)
 
     some_new(&s);
     s.n->parts = parts;
-    member_set(s.n, &p);
-    member_set(s.n, &p);
+    member_add_or_update(s.n, &p);
+    member_add_or_update(s.n, &p);
     assert_int_equal(came, 1);
     p.boot = 2;
-    member_set(s.n, &p);
+    member_add_or_update(s.n, &p);
     assert_int_equal(came, 2);
     some_free(&s);
 }
@@ -191,7 +192,7 @@ TEST(old_members_are_named)
     struct some s;
 
     some_new(&s);
-    member_set(s.n, &p);
+    member_add_or_update(s.n, &p);
     assert_int_equal(level_check(s.n, &plain, NULL, &e), 0);
     assert_int_equal(level_check(s.n, &sized, &sized, &e), 0);
     assert_int_equal(level_check(s.n, &sized, &plain, &e), -EBUSY);
@@ -200,12 +201,12 @@ TEST(old_members_are_named)
                         "nodes of an earlier release do not know \"size\": upgrade old");
     assert_false(runs_level_reached(s.n, PROTOCOL_CURRENT));
     p.level = PROTOCOL_CURRENT;
-    member_set(s.n, &p);
+    member_add_or_update(s.n, &p);
     assert_true(runs_level_reached(s.n, PROTOCOL_CURRENT));
     assert_int_equal(level_check(s.n, &sized, NULL, &e), 0);
     p.level = PROTOCOL_OLDEST;
     p.state = GOSSIP_LEFT;
-    member_set(s.n, &p);
+    member_add_or_update(s.n, &p);
     assert_int_equal(level_check(s.n, &sized, NULL, &e), 0);
     some_free(&s);
 }
@@ -230,7 +231,7 @@ TEST(a_refused_run_comes_again_before_its_holder_answers)
     s.runs.copies.on_event = count_refusal;
     list_init(&s.runs.copies.list);
     map_init(&s.runs.copies.by_run, 16, 1, 2);
-    member_set(s.n, &slow);
+    member_add_or_update(s.n, &slow);
     run.replica_nodes[0] = member_find(s.n, STR("slow"))->id;
     for (unsigned i = 1; i <= 3; i++) {
         runs_replication_accept(s.n, &run, i, &(struct peer_link){ .bytes = 0 });

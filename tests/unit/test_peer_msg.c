@@ -38,30 +38,30 @@ TEST(an_offer_comes_through)
                      0);
     run.payload_bytes = 5;
     run.policy.retries_max = 4;
-    peer_offer_write(&text, &run, job, (struct str){ "\0ab\xff\n", 5 });
-    assert_int_equal(peer_offer_parse(buf_str(&text), &o, &e), 0);
+    peer_write_run_offer(&text, &run, job, (struct str){ "\0ab\xff\n", 5 });
+    assert_int_equal(peer_parse_run_offer(buf_str(&text), &o, &e), 0);
     assert_true(ulid_eq(o.run.id, run.id));
     assert_int_equal(o.run.policy.retries_max, 4);
     assert_string_equal(o.job->env.v[0], "K=\xc3\xa4\n");
     assert_true(o.has_payload);
     assert_memory_equal(o.payload, "\0ab\xff\n", 5);
-    peer_offer_release(&o);
+    peer_free_run_offer(&o);
     /* A length that is not the run's. */
     run.payload_bytes = 6;
     buf_reset(&text);
-    peer_offer_write(&text, &run, job, (struct str){ "12345", 5 });
-    assert_int_equal(peer_offer_parse(buf_str(&text), &o, &e), -EINVAL);
+    peer_write_run_offer(&text, &run, job, (struct str){ "12345", 5 });
+    assert_int_equal(peer_parse_run_offer(buf_str(&text), &o, &e), -EINVAL);
     /* To be fetched. */
     buf_reset(&text);
-    peer_offer_write(&text, &run, job, (struct str){ NULL, 0 });
-    assert_int_equal(peer_offer_parse(buf_str(&text), &o, &e), 0);
+    peer_write_run_offer(&text, &run, job, (struct str){ NULL, 0 });
+    assert_int_equal(peer_parse_run_offer(buf_str(&text), &o, &e), 0);
     assert_false(o.has_payload);
-    peer_offer_release(&o);
+    peer_free_run_offer(&o);
     /* One that is not queued, one without a digest. */
     run_move(&run, RUN_PLACED, 1);
     buf_reset(&text);
-    peer_offer_write(&text, &run, job, (struct str){ NULL, 0 });
-    assert_int_equal(peer_offer_parse(buf_str(&text), &o, &e), -EINVAL);
+    peer_write_run_offer(&text, &run, job, (struct str){ NULL, 0 });
+    assert_int_equal(peer_parse_run_offer(buf_str(&text), &o, &e), -EINVAL);
     job_free(job);
 }
 
@@ -101,11 +101,11 @@ TEST(every_accepted_document_can_be_offered)
     memset(job->callbacks, ' ', JOB_TRIGGERS_MAX);
     memcpy(job->callbacks, "[]", 2);
     job->callbacks[JOB_TRIGGERS_MAX] = '\0';
-    peer_offer_write(&text, &run, job, (struct str){ NULL, 0 });
+    peer_write_run_offer(&text, &run, job, (struct str){ NULL, 0 });
     assert_int_equal(buf_error(&text), 0);
-    assert_int_equal(peer_offer_parse(buf_str(&text), &o, NULL), 0);
+    assert_int_equal(peer_parse_run_offer(buf_str(&text), &o, NULL), 0);
     assert_int_equal(o.job->command.n, job->command.n);
-    peer_offer_release(&o);
+    peer_free_run_offer(&o);
     job_free(job);
 }
 
@@ -119,8 +119,9 @@ TEST(a_report_comes_through)
     struct job_result result;
     struct err e = { .code = 0 };
 
-    peer_report_write(&text, &r);
-    assert_int_equal(peer_report_parse(buf_str(&text), &got, &e), -EINVAL); /* still queued */
+    peer_write_attempt_report(&text, &r);
+    assert_int_equal(peer_parse_attempt_report(buf_str(&text), &got, &e),
+                     -EINVAL); /* still queued */
     run_move(&r.run, RUN_PLACED, 1);
     run_move(&r.run, RUN_PREPARING, 2);
     run_move(&r.run, RUN_RUNNING, 3);
@@ -131,19 +132,19 @@ TEST(a_report_comes_through)
     r.samples = (struct bytes){ samples, strlen(samples) };
     r.files[0] = (struct bytes){ out, sizeof(out) };
     buf_reset(&text);
-    peer_report_write(&text, &r);
-    assert_int_equal(peer_report_parse(buf_str(&text), &got, &e), 0);
+    peer_write_attempt_report(&text, &r);
+    assert_int_equal(peer_parse_attempt_report(buf_str(&text), &got, &e), 0);
     assert_int_equal(got.files[0].n, sizeof(out));
     assert_memory_equal(got.files[0].p, out, sizeof(out));
     assert_null(got.files[1].p);
     assert_string_equal(got.samples.p, samples);
-    peer_report_result(&got, &result);
+    peer_convert_report_to_result(&got, &result);
     assert_int_equal(result.exit_code, 42);
     assert_int_equal(result.reason, RUN_REASON_EXIT);
     assert_true(result.uncharged);
     assert_string_equal(result.detail, "why");
     assert_int_equal(result.started_us, 3);
-    peer_report_release(&got);
+    peer_free_attempt_report(&got);
 }
 
 TEST(answers_and_questions_come_through)
@@ -167,13 +168,13 @@ TEST(answers_and_questions_come_through)
     assert_int_equal(peer_answer_parse(STR("{\"answer\":\"perhaps\"}"), &got, &e), -EINVAL);
     assert_int_equal(peer_answer_parse(STR("[]"), &got, &e), -EINVAL);
     buf_reset(&text);
-    peer_about_write(&text, v, 2);
-    assert_int_equal(peer_about_parse(buf_str(&text), back, 2, &n, &e), 0);
+    peer_write_attempt_list(&text, v, 2);
+    assert_int_equal(peer_parse_attempt_list(buf_str(&text), back, 2, &n, &e), 0);
     assert_int_equal(n, 2);
     assert_true(back[0].known);
     assert_int_equal(back[1].attempt, 4);
-    assert_int_equal(peer_about_parse(buf_str(&text), back, 1, &n, &e), -E2BIG);
-    assert_int_equal(peer_about_parse(STR("{\"runs\":[{\"id\":\"x\"}]}"), back, 2, &n, &e),
+    assert_int_equal(peer_parse_attempt_list(buf_str(&text), back, 1, &n, &e), -E2BIG);
+    assert_int_equal(peer_parse_attempt_list(STR("{\"runs\":[{\"id\":\"x\"}]}"), back, 2, &n, &e),
                      -EINVAL);
 }
 

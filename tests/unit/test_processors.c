@@ -80,9 +80,9 @@ TEST_WITH_FIXTURE(slots_without_a_processor_are_sent_separately)
 
     assert_int_equal(capacity_hold(f->room, guest(1), 1, 1, 5500, RUN_CACHE_DEFAULT), 0);
     capacity_load_of(f->room, 0, &load);
-    row_load_write(&out, &(struct row_load){ .slots_free = load.slots_free, .cpu = load.cpu });
+    row_write_node_load(&out, &(struct row_load){ .slots_free = load.slots_free, .cpu = load.cpu });
     assert_non_null(strstr(buf_cstr(&out), "\"free\":2,"));
-    assert_int_equal(row_load_parse(buf_str(&out), &row, NULL), 0);
+    assert_int_equal(row_parse_node_load(buf_str(&out), &row, NULL), 0);
     assert_true(row.slots_free == 63 && row.cpu.held_milli == 5500);
 
     buf_reset(&out);

@@ -263,10 +263,12 @@ static void message(struct buf *out, struct run *r)
     r->replica_nodes[0] = 5;
     r->replica_nodes[1] = UINT32_MAX;
     record(&text, r);
-    peer_replica_begin(out);
-    peer_replica_add(out, r->id, PEER_REPLICA_FULL, buf_str(&text), STR("{}"), STR("pay"), NULL);
-    peer_replica_add(out, r->id, 0, buf_str(&text), STR(""), STR(""), files);
-    peer_replica_add(out, r->id, PEER_REPLICA_GONE, buf_str(&text), STR(""), STR(""), NULL);
+    peer_replica_begin_message(out);
+    peer_replica_add_to_message(out, r->id, PEER_REPLICA_FULL, buf_str(&text), STR("{}"),
+                                STR("pay"), NULL);
+    peer_replica_add_to_message(out, r->id, 0, buf_str(&text), STR(""), STR(""), files);
+    peer_replica_add_to_message(out, r->id, PEER_REPLICA_GONE, buf_str(&text), STR(""), STR(""),
+                                NULL);
 }
 
 TEST(records_survive_the_way)

@@ -225,7 +225,7 @@ static void tell_of_first(enum gossip_state state, enum gossip_change change)
     m.meta.p = (const char *)text;
     for (size_t i = 1; i < NODES; i++) {
         struct virtual_host *was = virtual_be(&virtual_hosts[i]);
-        cluster_on_member(virtual_hosts[i].node, change, &m);
+        cluster_on_member_changed(virtual_hosts[i].node, change, &m);
         (void)virtual_be(was);
     }
 }

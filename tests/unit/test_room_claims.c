@@ -123,8 +123,8 @@ static void send_claims(struct world *w)
     while (runs_core_next_claim_to_send(w->node[0]->core, peer, &claim)) {
         AUTO_BUF struct buf text = BUF_INIT(PEER_MSG_MAX);
         w->messages++;
-        peer_capacity_write(&text, &claim);
-        assert_int_equal(peer_capacity_parse(buf_str(&text), &claim, NULL), 0);
+        peer_write_capacity_claim(&text, &claim);
+        assert_int_equal(peer_parse_capacity_claim(buf_str(&text), &claim, NULL), 0);
         if (!w->cut) {
             step(w, 1, (struct runs_event){ .type = RUNS_EV_CLAIM, .claim = &claim });
             step(w, 0,
@@ -416,8 +416,8 @@ TEST(a_malformed_claim_is_refused)
     struct peer_capacity claim;
 
     assert_int_equal(
-        peer_capacity_parse(STR(HEAD "\"lease_ms\":1,\"memory_bytes\":1}"), &claim, NULL), 0);
+        peer_parse_capacity_claim(STR(HEAD "\"lease_ms\":1,\"memory_bytes\":1}"), &claim, NULL), 0);
     for (size_t i = 0; i < ARRAY_LEN(bad); i++) {
-        assert_int_equal(peer_capacity_parse(str_of(bad[i]), &claim, NULL), -EINVAL);
+        assert_int_equal(peer_parse_capacity_claim(str_of(bad[i]), &claim, NULL), -EINVAL);
     }
 }

@@ -48,7 +48,7 @@ static void begin(size_t nodes)
 
 static uint32_t id_of(size_t host)
 {
-    return cluster_id_of(str_of(virtual_hosts[host].name));
+    return cluster_hash_node_name(str_of(virtual_hosts[host].name));
 }
 
 /* ---- the roster ---- */
@@ -67,19 +67,19 @@ TEST(a_missing_node_keeps_its_place_while_the_observer_is_off)
     const uint64_t version = roster_get_version(n);
     virtual_hosts[0].hung_until_us = virtual_now_us() + (uint64_t)100 * SECOND_US;
     pass_seconds(101);
-    assert_true(roster_counts_replicas_on(n, id_of(1)));
+    assert_true(roster_is_valid_replica_node(n, id_of(1)));
     assert_int_equal(roster_get_version(n), version);
-    fitness_end_waits(virtual_hosts[0].node);
+    fitness_stop_awaiting_nodes(virtual_hosts[0].node);
     pass_seconds(1);
-    assert_true(roster_counts_replicas_on(n, id_of(1)));
+    assert_true(roster_is_valid_replica_node(n, id_of(1)));
     pass_seconds(REPAIR_S);
-    assert_false(roster_counts_replicas_on(n, id_of(1)));
+    assert_false(roster_is_valid_replica_node(n, id_of(1)));
     assert_int_not_equal(roster_get_version(n), version);
 
     virtual_node_lose_disk(&virtual_hosts[1]);
     start_nodes(1, 2);
     pass_seconds(8);
-    assert_true(roster_counts_replicas_on(n, id_of(1)));
+    assert_true(roster_is_valid_replica_node(n, id_of(1)));
     assert_true(roster_get_disk_id(n, id_of(1)) != disk && roster_get_disk_id(n, id_of(1)) != 0);
     virtual_cluster_stop();
 }
@@ -92,7 +92,7 @@ TEST(a_missing_node_is_forgotten_a_day_after_the_repair)
     pass_seconds(150);
     h->wall_off_us += (int64_t)23 * 3600 * SECOND_US;
     pass_seconds(3);
-    assert_int_equal(roster_get_state(h->node, id_of(1)), ROSTER_SERVING);
+    assert_int_equal(roster_get_node_state(h->node, id_of(1)), ROSTER_SERVING);
     h->wall_off_us += (int64_t)2 * 3600 * SECOND_US;
     pass_seconds(3);
     assert_null(roster_get_node_name(h->node, id_of(1)));
@@ -158,7 +158,7 @@ TEST(a_run_waits_for_its_only_node_until_that_returns_or_is_removed)
     pass_seconds(10);
     submit_for_n1(&run);
     struct virtual_host *was = virtual_be(&virtual_hosts[0]);
-    roster_remove(virtual_hosts[0].node, STR("n1"), on_removed, NULL);
+    roster_remove_node(virtual_hosts[0].node, STR("n1"), on_removed, NULL);
     (void)virtual_be(was);
     pass_seconds(10);
     assert_int_equal(state_now(&run), RUN_FAILED);
@@ -262,7 +262,7 @@ TEST(claims_move_at_the_rate_of_repairs_but_not_in_a_leave)
     assert_false(has_moved_claims(0));
 
     struct virtual_host *was = virtual_be(&virtual_hosts[0]);
-    roster_set_state(virtual_hosts[0].node, ROSTER_LEAVING);
+    roster_set_own_state(virtual_hosts[0].node, ROSTER_LEAVING);
     (void)virtual_be(was);
     pass_seconds(5);
     assert_true(has_moved_claims(0));

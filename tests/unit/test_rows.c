@@ -30,11 +30,11 @@ TEST(what_was_told_is_read)
     struct row_published r;
 
     memset(&r, 0, sizeof(r));
-    row_published_write(&out, &t);
+    row_write_node_stats(&out, &t);
     assert_int_equal(buf_error(&out), 0);
     /* The largest numbers fit into a row. */
     assert_in_range(out.len, 1, table_type_info(TABLE_RUNS)->value_max);
-    assert_int_equal(row_published_parse(buf_str(&out), &r, NULL), 0);
+    assert_int_equal(row_parse_node_stats(buf_str(&out), &r, NULL), 0);
     assert_memory_equal(r.by_state, t.by_state, sizeof(t.by_state));
     assert_memory_equal(r.load_centi, t.load_centi, sizeof(t.load_centi));
     assert_true(r.started_us == t.started_us && r.jobs == t.jobs && r.kept_bytes == t.kept_bytes &&
@@ -44,8 +44,8 @@ TEST(what_was_told_is_read)
     const struct row_job_published job = { .by_state = { 1, 2, 3, 4, 5, 6, 7, 8, 9 },
                                            .last_us = 77 };
     struct row_job_published read;
-    row_job_published_write(&out, &job);
-    assert_int_equal(row_job_published_parse(buf_str(&out), &read, NULL), 0);
+    row_write_job_stats(&out, &job);
+    assert_int_equal(row_parse_job_stats(buf_str(&out), &read, NULL), 0);
     assert_memory_equal(read.by_state, job.by_state, sizeof(job.by_state));
     assert_int_equal(read.last_us, 77);
     buf_release(&out);
@@ -58,7 +58,7 @@ TEST(images_in_another_order_are_the_same_row)
     struct buf out[2] = { BUF_INIT(4096), BUF_INIT(4096) };
 
     for (size_t i = 0; i < 2; i++) {
-        row_ready_write(&out[i], images[i], 3, 4096);
+        row_write_ready_images(&out[i], images[i], 3, 4096);
     }
     assert_int_equal(out[0].len, 48);
     assert_true(str_eq(buf_str(&out[0]), buf_str(&out[1])));
@@ -83,23 +83,24 @@ TEST(other_versions_are_read)
     struct row_load load;
 
     assert_int_equal(
-        row_published_parse(STR("{\"states\":[1,2,3,4,5,6,7,8,9,10,11],\"x\":{}}"), &t, NULL), 0);
+        row_parse_node_stats(STR("{\"states\":[1,2,3,4,5,6,7,8,9,10,11],\"x\":{}}"), &t, NULL), 0);
     assert_int_equal(t.by_state[RUN_STATE_COUNT - 1], 9);
     assert_int_equal(t.started_us, 0);
-    assert_int_equal(
-        row_published_parse(STR("{\"states\":[1,\"a\",-3],\"load\":7,\"store\":[null]}"), &t, NULL),
-        0);
+    assert_int_equal(row_parse_node_stats(
+                         STR("{\"states\":[1,\"a\",-3],\"load\":7,\"store\":[null]}"), &t, NULL),
+                     0);
     assert_true(t.by_state[0] == 1 && t.by_state[1] == 0 && t.by_state[2] == 0 && t.runs == 0);
     for (size_t i = 0; i < ARRAY_LEN(bad); i++) {
-        assert_int_equal(row_published_parse(str_of(bad[i]), &t, NULL), -EINVAL);
-        assert_int_equal(row_job_published_parse(str_of(bad[i]), &job, NULL), -EINVAL);
+        assert_int_equal(row_parse_node_stats(str_of(bad[i]), &t, NULL), -EINVAL);
+        assert_int_equal(row_parse_job_stats(str_of(bad[i]), &job, NULL), -EINVAL);
     }
     /* The load row of release 0.1.0. */
-    assert_int_equal(row_load_parse(STR("{\"free\":3,\"mem\":4096,\"wait\":5,\"run\":1,\"act\":2,"
-                                        "\"sens\":2," /* an unknown member is ignored */
-                                        "\"q\":6}"),
-                                    &load, NULL),
-                     0);
+    assert_int_equal(
+        row_parse_node_load(STR("{\"free\":3,\"mem\":4096,\"wait\":5,\"run\":1,\"act\":2,"
+                                "\"sens\":2," /* an unknown member is ignored */
+                                "\"q\":6}"),
+                            &load, NULL),
+        0);
     assert_true(load.slots_free == 3 && load.queued == 6 && !load.draining);
 }
 
@@ -129,7 +130,7 @@ static size_t shown(struct str text, struct buf *out)
     buf_reset(out);
     json_w_init(&w, out, false);
     json_w_arr(&w);
-    row_failures_show(&w, text);
+    row_append_failed_runs_json(&w, text);
     json_w_end(&w);
     assert_int_equal(json_parse(out->data, out->len, NULL, &doc, NULL), 0);
     n = json_root(doc)->count;
@@ -148,7 +149,7 @@ TEST(failures_fit_and_are_shown)
             runs[i] = failed_run(i, len);
         }
         buf_reset(&row);
-        row_failures_write(&row, runs, ARRAY_LEN(runs));
+        row_write_failed_runs(&row, runs, ARRAY_LEN(runs));
         assert_int_equal(buf_error(&row), 0);
         /* Three; two with the longest names. A one-off has its image instead. */
         assert_in_range(shown(buf_str(&row), &out), len <= 50 ? 3 : 2, ROW_FAILURES_MAX);
@@ -156,7 +157,7 @@ TEST(failures_fit_and_are_shown)
     }
     assert_non_null(strstr(buf_cstr(&out), "\"exit_code\":3"));
     buf_reset(&row);
-    row_failures_write(&row, runs, 0);
+    row_write_failed_runs(&row, runs, 0);
     assert_int_equal(shown(buf_str(&row), &out), 0);
     assert_int_equal(shown(STR("[{\"id\":\"x\"},7,null,{\"id\":5}]"), &out), 0);
     assert_int_equal(shown(STR("{\"id\":1}"), &out), 0);
@@ -176,7 +177,7 @@ TEST(a_long_failure_is_left_out)
         runs[i] = failed_run(i, i == 1 ? 0 : 5);
     }
     memset(runs[1].image, '\x01', sizeof(runs[1].image) - 1); /* six bytes each as JSON */
-    row_failures_write(&row, runs, ARRAY_LEN(runs));
+    row_write_failed_runs(&row, runs, ARRAY_LEN(runs));
     assert_int_equal(buf_error(&row), 0);
     assert_int_equal(shown(buf_str(&row), &out), 2);
     buf_release(&row);
@@ -207,12 +208,12 @@ TEST(a_limit_by_key_is_told_with_the_key)
     struct buf row = BUF_INIT(8192);
     struct job *job = NULL;
 
-    assert_true(row_job_halved(STR(BESIDE DOCUMENT "}}")));
+    assert_true(row_job_lacks_profile_key(STR(BESIDE DOCUMENT "}}")));
     assert_int_equal(row_job_parse(STR("j"), STR(BESIDE DOCUMENT "}}"), &job, NULL), 0);
     assert_int_equal(job->policy.concurrency_per_key, 3);
     assert_string_equal(job->profile_key, "/who");
     row_job_write(&row, job);
-    assert_false(row_job_halved(buf_str(&row)));
+    assert_false(row_job_lacks_profile_key(buf_str(&row)));
     job_free(job);
     /* A run's copy of such a document has no key: the limit is in the run's record. */
     assert_int_equal(job_parse_stored(STR(DOCUMENT "}"), &job, NULL), 0);

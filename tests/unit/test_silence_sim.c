@@ -399,7 +399,7 @@ static void tell_first_is_dead(struct virtual_host *h)
 
     gossip_meta_write(&meta, text, &m.meta.n);
     m.meta.p = (const char *)text;
-    cluster_on_member(h->node, GOSSIP_DIED, &m);
+    cluster_on_member_changed(h->node, GOSSIP_DIED, &m);
     (void)virtual_be(was);
 }
 

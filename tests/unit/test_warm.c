@@ -50,7 +50,7 @@ TEST(the_load_row_names_as_many_jobs_as_fit)
     struct row_load read;
 
     assert_int_equal(ROW_LOAD_BYTES, table_type_info(TABLE_LOAD)->value_max);
-    row_load_write(&out, &l);
+    row_write_node_load(&out, &l);
     assert_null(strstr(buf_cstr(&out), "work"));
     for (uint32_t i = 0; i < ROUTE_WORKERS_MAX; i++) {
         l.workers.v[l.workers.len++] = (struct route_worker){ 1000 - i, 320, 0 };
@@ -59,9 +59,9 @@ TEST(the_load_row_names_as_many_jobs_as_fit)
         l.stock.kinds_len = kinds;
         memset(l.stock.kinds, 0xff, sizeof l.stock.kinds);
         buf_reset(&out);
-        row_load_write(&out, &l);
+        row_write_node_load(&out, &l);
         assert_int_equal(buf_error(&out), 0);
-        assert_int_equal(row_load_parse(buf_str(&out), &read, NULL), 0);
+        assert_int_equal(row_parse_node_load(buf_str(&out), &read, NULL), 0);
         assert_true(read.workers.len == ROUTE_WORKERS_MAX ||
                     (kinds != 0 && out.len + ROUTE_WORKER_TEXT_LEN > ROW_LOAD_BYTES));
         assert_int_equal(route_workers_find(&read.workers, 1000)->init_ms, 320);
@@ -74,9 +74,9 @@ static bool is_the_same_row(const struct row_load *before, const struct row_load
     AUTO_BUF struct buf b = BUF_INIT(ROW_LOAD_BYTES);
     AUTO_BUF struct buf plain = BUF_INIT(ROW_LOAD_BYTES);
 
-    row_load_write(&a, before);
-    row_load_write(&plain, now);
-    row_load_write_after(&b, now, buf_str(&a));
+    row_write_node_load(&a, before);
+    row_write_node_load(&plain, now);
+    row_write_node_load_if_changed(&b, now, buf_str(&a));
     const bool same = str_eq(buf_str(&a), buf_str(&b));
     assert_true(same || str_eq(buf_str(&plain), buf_str(&b)));
     return same;

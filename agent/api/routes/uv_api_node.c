@@ -80,10 +80,11 @@ void api_ready(struct api_call *c)
     } else if (c->api->node->draining) {
         api_fail(c, 503, "draining", "this node takes no new runs");
     } else if (fitness_is_unfit(state) || fitness_get_own_fault(c->api->node) == FITNESS_DISK) {
-        api_fail(c, 503, "unfit", "this node is unfit: %s", fitness_explain(c->api->node, why));
+        api_fail(c, 503, "unfit", "this node is unfit: %s",
+                 fitness_explain_state(c->api->node, why));
     } else if (state == FITNESS_CATCHING_UP) {
         api_fail(c, 503, "catching_up", "this node is catching up: %s",
-                 fitness_explain(c->api->node, why));
+                 fitness_explain_state(c->api->node, why));
     } else {
         api_send_text(c, 200, "text/plain; charset=utf-8", STR("ready\n"));
     }
@@ -254,7 +255,7 @@ void api_node_get(struct api_call *c)
 
 void api_node_delete(struct api_call *c)
 {
-    roster_remove(c->api->node, str_of(c->param), api_answer_text, c);
+    roster_remove_node(c->api->node, str_of(c->param), api_answer_text, c);
 }
 
 static void drain_body(void *arg, struct http_req *req, int status, struct str body)
@@ -288,14 +289,14 @@ static void drain_body(void *arg, struct http_req *req, int status, struct str b
         }
     }
     struct node *n = c->api->node;
-    if (!draining && roster_get_state(n, n->id32) == ROSTER_LEAVING) {
+    if (!draining && roster_get_node_state(n, n->id32) == ROSTER_LEAVING) {
         api_fail(c, 409, "conflict",
                  "this node is leaving the cluster; restart it to cancel the leave");
         return;
     }
-    if (keep ? roster_get_state(n, n->id32) < ROSTER_LEAVING
+    if (keep ? roster_get_node_state(n, n->id32) < ROSTER_LEAVING
              : !draining && roster_is_drain_persistent(n)) {
-        roster_set_state(n, keep ? ROSTER_DRAINING : ROSTER_SERVING);
+        roster_set_own_state(n, keep ? ROSTER_DRAINING : ROSTER_SERVING);
     }
     runs_set_draining(n, draining);
     self_send(c);
@@ -318,10 +319,10 @@ void api_node_activate(struct api_call *c)
     }
     if (fitness_is_unfit(fitness_get_own_state(n)) && fitness_get_own_state(n) != FITNESS_REFUSED) {
         api_fail(c, 409, "conflict", "node '%s' waits for no other node, but is unfit: %s",
-                 n->settings.node.name, fitness_explain(n, why));
+                 n->settings.node.name, fitness_explain_state(n, why));
         return;
     }
-    fitness_end_waits(n);
+    fitness_stop_awaiting_nodes(n);
     self_send(c);
 }
 
@@ -338,7 +339,7 @@ void api_node_leave(struct api_call *c)
         api_fail(c, 403, "forbidden", "this node cannot leave");
         return;
     }
-    if (fitness_is_cut_off(c->api->node)) {
+    if (fitness_is_node_isolated(c->api->node)) {
         api_fail(
             c, 409, "conflict",
             "node '%s' is unfit and cannot hand its data over: mend it, or stop it and run 'agent nodes rm %s'",

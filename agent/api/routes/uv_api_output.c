@@ -440,7 +440,7 @@ static bool peer_ask(struct follow *f)
     AUTO_BUF struct buf target = BUF_INIT(1024);
     if (f->remote_attempt ||
         !runs_is_attempt_on_other_node(c->api->node, f->sel.id, f->sel.attempt, peer) ||
-        !peer_find_target(c->api->node, str_of(peer), &to)) {
+        !peer_find_address(c->api->node, str_of(peer), &to)) {
         return false;
     }
     ulid_format(f->sel.id, id);

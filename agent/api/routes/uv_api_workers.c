@@ -72,7 +72,7 @@ static bool worker_here(struct api_call *c, struct ulid *ret)
         if (worker_write(c, *ret, &worker) && token_sees(c, buf_str(&worker))) {
             return true;
         }
-        const struct member *m = member_by_id(c->api->node, ulid_node(*ret));
+        const struct member *m = member_find_live_by_id(c->api->node, ulid_node(*ret));
         if (m != NULL && !api_is_hop(c)) {
             api_proxy(c, m->name);
             return false;

@@ -81,7 +81,7 @@ void executor_note_write(struct executor_worker *w)
     run.state = RUN_QUEUED;
     run.reason = RUN_REASON_NONE;
     run.limits = w->limits;
-    peer_offer_write(&offer, &run, w->pool->doc->job, (struct str){ NULL, 0 });
+    peer_write_run_offer(&offer, &run, w->pool->doc->job, (struct str){ NULL, 0 });
     head_write(w, &note);
     (void)buf_add(&note, no_extensions, sizeof no_extensions);
     (void)buf_add(&note, w->function.region, sizeof w->function.region);
@@ -157,7 +157,7 @@ static void load_one(void *arg, const char *name, struct str text)
     }
     const uint64_t secrets = cur_le64(&c);
     if (!whole || ulid_parse(str_of(name), &id) != 0 ||
-        peer_offer_parse(cur_bytes(&c, cur_left(&c)), &o, NULL) != 0) {
+        peer_parse_run_offer(cur_bytes(&c, cur_left(&c)), &o, NULL) != 0) {
         files_remove(n->dirs.workers, name);
         return;
     }
@@ -182,7 +182,7 @@ static void load_one(void *arg, const char *name, struct str text)
     sandbox_dir_name(id, 1, dir);
     (void)buf_add(&n->executor->unfinished, dir, sizeof dir);
     doc_unref(doc);
-    peer_offer_release(&o);
+    peer_free_run_offer(&o);
 }
 
 int executor_workers_load(struct node *n)

@@ -93,7 +93,7 @@ void runs_lease_mark_possibly_running(struct node *n, const struct run *run, con
 
     if (runs_lease_describe_usage(n, run, &job, &use) != 0 && job.exclusive) {
         runs_lease_check_allocation(lease_mark_possibly_running(
-            runs_get_lease_core(n), &use, cluster_id_of(str_of(where)), silent_ms));
+            runs_get_lease_core(n), &use, cluster_hash_node_name(str_of(where)), silent_ms));
     }
 }
 
@@ -262,7 +262,7 @@ static void send_report(struct runs_leases *x, uint32_t to, const struct buf *re
 {
     AUTO_BUF struct buf answer = BUF_INIT(LEASE_MESSAGE_MAX);
     struct node *n = x->node;
-    const struct member *m = member_by_id(n, to);
+    const struct member *m = member_find_live_by_id(n, to);
 
     if (m != NULL) {
         struct call *c = base_open(&n->scope, sizeof *c, NULL);
@@ -278,7 +278,8 @@ static void send_report(struct runs_leases *x, uint32_t to, const struct buf *re
 
 void runs_serve_permits(struct node *n, struct query *q, struct str from, struct str body)
 {
-    const int rc = lease_receive_report(runs_refresh_lease(n), cluster_id_of(from), body, &q->text);
+    const int rc =
+        lease_receive_report(runs_refresh_lease(n), cluster_hash_node_name(from), body, &q->text);
 
     if (rc != 0) {
         query_refuse(q, rc == -EINVAL ? ANSWER_BAD_JSON : ANSWER_INTERNAL,
@@ -297,7 +298,7 @@ static bool is_lease_core_ready(struct node *n)
     /* The limits may be outdated. But all coordinators wait for this node's report. */
     const bool is_catching_up =
         fitness_get_own_state(n) == FITNESS_CATCHING_UP &&
-        (fitness_has_stalled(n) ||
+        (fitness_has_process_stalled(n) ||
          loop_now_ms(n->loop) - fitness_get_state_start_ms(n) < FITNESS_FAILOVER_MS);
 
     return n->ready && !n->loading && n->runs->leases->knows_members &&
@@ -357,9 +358,9 @@ static struct lease_member make_lease_member(struct node *n, const struct member
     return (struct lease_member){
         .id = m->id,
         .present = is_silent ? !n->runs->leases->has_failed_over(n, m) : !m->hidden,
-        .draining = !member_takes_duties(n, m),
+        .draining = !member_can_take_work(n, m),
         .said_goodbye = m->state == GOSSIP_LEFT || m->level < PROTOCOL_OLDEST ||
-                        roster_get_state(n, m->id) == ROSTER_REMOVED,
+                        roster_get_node_state(n, m->id) == ROSTER_REMOVED,
     };
 }
 
@@ -387,14 +388,14 @@ static void update_lease_members(struct runs_leases *x)
 
     v[len++] = (struct lease_member){ .id = n->id32,
                                       .present = true,
-                                      .draining = !member_takes_duties(n, NULL) };
+                                      .draining = !member_can_take_work(n, NULL) };
     LIST_EACH (pos, member_list(n)) {
         v[len++] = make_lease_member(n, LIST_ITEM(pos, struct member, link));
     }
     for (size_t pos = 0; len < ARRAY_LEN(v) && roster_next_absent_node(n, &pos, &absent);) {
         if (member_find(n, str_of(absent.name)) == NULL) {
             const bool is_unmet = !fitness_is_member_search_over(n);
-            v[len++] = (struct lease_member){ .id = cluster_id_of(str_of(absent.name)),
+            v[len++] = (struct lease_member){ .id = cluster_hash_node_name(str_of(absent.name)),
                                               .present = is_unmet && absent.counts,
                                               .said_goodbye = is_unmet || !absent.is_missing };
         }
@@ -442,7 +443,7 @@ void runs_lease_tick(struct node *n)
         log_warn("rate limits can be exceeded: this node remembers %d starts already",
                  LEASE_STARTS_MAX);
     }
-    if (fitness_is_cut_off(n)) {
+    if (fitness_is_node_isolated(n)) {
         stop_limited_attempts(n);
     }
     lease_configure(x->core, n->settings.cluster.lease_ms, n->settings.store.replicas);

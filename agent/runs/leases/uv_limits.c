@@ -118,7 +118,7 @@ static void on_starts_read(void *arg, int status, const struct job_start *v, siz
                                        .job = &job,
                                        .key = v[i].profile };
         const uint64_t ago_ms = now_us > v[i].at_us ? (uint64_t)(now_us - v[i].at_us) / 1000 : 0;
-        if (member_by_id(n, v[i].owner) == NULL &&
+        if (member_find_live_by_id(n, v[i].owner) == NULL &&
             runs_get_job_limits(n, v[i].job, NULL, &job) != 0) {
             runs_lease_check_allocation(
                 lease_record_attempt_start(runs_refresh_lease(n), &use, ago_ms));

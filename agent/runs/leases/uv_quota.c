@@ -222,7 +222,7 @@ static void publish_usage(struct node *n, struct runs_quota *x)
     } else if (!has_row || memcmp(&x->row, &x->here, sizeof x->row) != 0) {
         x->row = x->here;
         quota_row_write(&out, &x->row);
-        cluster_write_row(n, TABLE_QUOTA_USE, str_of(x->prefix), buf_str(&out));
+        cluster_publish_node_row(n, TABLE_QUOTA_USE, str_of(x->prefix), buf_str(&out));
     }
 }
 

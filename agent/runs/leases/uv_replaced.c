@@ -72,7 +72,7 @@ void runs_replaced_recount(struct node *n, const struct lease_job *job)
         };
         if (ago_ms < n->settings.cluster.lease_ms && strcmp(x->job, job->name) == 0) {
             runs_lease_check_allocation(lease_mark_possibly_running(
-                runs_get_lease_core(n), &use, cluster_id_of(str_of(x->where)), ago_ms));
+                runs_get_lease_core(n), &use, cluster_hash_node_name(str_of(x->where)), ago_ms));
         }
     }
 }
@@ -96,7 +96,7 @@ void runs_replaced_tick(struct node *n)
             forget_replaced_attempt(x);
         } else if (m != NULL && m->alive && !m->hidden && !x->is_reported) {
             AUTO_BUF struct buf body = BUF_INIT(4096);
-            peer_about_write(&body, &x->about, 1);
+            peer_write_attempt_list(&body, &x->about, 1);
             x->is_reported = true;
             peer_post(n, scope_of(x), x->where, "/v1/peer/cancel", &body, ANSWER_MS,
                       on_cancel_response, x);

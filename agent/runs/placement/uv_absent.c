@@ -16,8 +16,8 @@ static bool could_node_take_run(const struct route_request *request, const char 
                                          .facts_len = offer->facts_len };
     struct facts_class class_of;
 
-    facts_read_class(offer->facts, offer->facts_len, &class_of);
-    facts_copy_class_figures(&class_of, &candidate);
+    facts_read_machine_class(offer->facts, offer->facts_len, &class_of);
+    facts_copy_class_to_candidate(&class_of, &candidate);
     return route_could_take(request, &candidate);
 }
 

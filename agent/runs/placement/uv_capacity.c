@@ -32,7 +32,7 @@ void runs_capacity_publish(struct node *n)
         struct asked *x = base_open(&n->scope, sizeof *x, NULL);
         next.run = claim.id;
         *x = next;
-        peer_capacity_write(&body, &claim);
+        peer_write_capacity_claim(&body, &claim);
         peer_post(n, scope_of(x), x->peer, "/v1/peer/room", &body, RUNS_CLAIM_LEASE_MS,
                   on_claim_response, x);
     }
@@ -43,7 +43,7 @@ void runs_serve_capacity_claim(struct node *n, struct query *q, struct str from,
     struct peer_capacity claim;
     struct err e = { .code = 0 };
 
-    if (peer_capacity_parse(body, &claim, &e) != 0) {
+    if (peer_parse_capacity_claim(body, &claim, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }

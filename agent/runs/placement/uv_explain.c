@@ -59,7 +59,7 @@ static void preview_placement(struct node *n, const struct run *run, const struc
     request.size_is_usual = size_is_usual;
     /* Pretend that this node has the image, because the explanation is about run times. A peer is
      * charged a cold start only if it has not published that it has the image. */
-    const struct runs_image image = { .hash = row_image_hash(&run->image_digest),
+    const struct runs_image image = { .hash = row_hash_image_digest(&run->image_digest),
                                       .warm = true,
                                       .here = true };
     runs_core_what_if(n->runs->core, run, &request, &image, &fx);

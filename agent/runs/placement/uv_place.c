@@ -256,7 +256,7 @@ static void start_worker_ahead(const struct runs_placing *p, const char *node)
     }
     struct run without_payload = p->run;
     without_payload.payload_bytes = 0;
-    peer_offer_write(&body, &without_payload, p->doc->job, STR(""));
+    peer_write_run_offer(&body, &without_payload, p->doc->job, STR(""));
     send_probe(p, node, 0, &body);
 }
 
@@ -303,7 +303,7 @@ static void decide_placement(struct runs_placing *p)
     runs_workers_request(n, p->doc->job, &ev.request);
     ev.request.batch_waiting = runs_batch_count_waiting(n, &p->run);
     ev.request.image_bytes = supply_bytes(n, image);
-    ev.image.hash = row_image_hash(image);
+    ev.image.hash = row_hash_image_digest(image);
     ev.image.warm = supply_is_warm(n, image);
     ev.image.here = ev.image.warm || supply_has(n, image);
     ev.image.cold = supply_cold(n, ev.image.here ? ROUTE_COLD_HERE : ROUTE_COLD_AWAY);
@@ -351,7 +351,7 @@ static void try_placement(void *arg)
     struct node *n = p->node;
     char why[RUN_DETAIL_CAP];
 
-    if (!fitness_may_work(n)) {
+    if (!fitness_may_start_runs(n)) {
         fitness_update(n); /* suspends the queue, which would else release the run again */
         requeue_run(p, (struct job_event){ .lapsed = true });
     } else if (run_is_put_off(&p->run) && p->run.retry_at_us > sys_wall_us()) {

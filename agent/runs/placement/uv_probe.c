@@ -8,7 +8,7 @@ static void start_asked_worker(struct node *n, struct str body)
 {
     struct peer_offer o;
 
-    if (str_eqs(body, "{}") || peer_offer_parse(body, &o, NULL) != 0) {
+    if (str_eqs(body, "{}") || peer_parse_run_offer(body, &o, NULL) != 0) {
         return;
     }
     struct doc *doc = doc_new(TAKE(o.job));
@@ -17,7 +17,7 @@ static void start_asked_worker(struct node *n, struct str body)
     }
     executor_start_worker_ahead(n, &o.run, doc);
     doc_unref(doc);
-    peer_offer_release(&o);
+    peer_free_run_offer(&o);
 }
 
 void runs_serve_load(struct node *n, struct query *q, struct str from, struct str body)

@@ -43,7 +43,7 @@ static void on_load_row(struct node *n, const struct table_row_view *row)
     struct runs_event ev;
     struct row_load l;
 
-    if (prepare_peer_event(n, row->owner, &ev) && row_load_parse(row->value, &l, NULL) == 0) {
+    if (prepare_peer_event(n, row->owner, &ev) && row_parse_node_load(row->value, &l, NULL) == 0) {
         ev.peer.has = RUNS_PEER_HAS_LOAD;
         ev.peer.slots_free = l.slots_free;
         ev.peer.cpu = l.cpu;
@@ -83,7 +83,7 @@ static void on_images_row(struct node *n, const struct table_row_view *row)
     if (row->key.n == 0 && prepare_peer_event(n, row->owner, &ev)) {
         ev.peer.has = RUNS_PEER_HAS_IMAGES;
         ev.peer.images = images;
-        ev.peer.images_len = row_ready_parse(row->value, images, ARRAY_LEN(images));
+        ev.peer.images_len = row_parse_ready_images(row->value, images, ARRAY_LEN(images));
         (void)runs_process_event(n, &ev);
     }
 }
@@ -167,8 +167,8 @@ void runs_rows_tick(struct node *n)
     executor_workers_publish(n, &l.workers);
     const bool has_row = table_get(table_core(n->table), TABLE_LOAD, str_of(n->settings.node.name),
                                    STR(""), &before);
-    row_load_write_after(&out, &l, has_row ? before.value : STR(""));
-    cluster_write_row(n, TABLE_LOAD, STR(""), buf_str(&out));
+    row_write_node_load_if_changed(&out, &l, has_row ? before.value : STR(""));
+    cluster_publish_node_row(n, TABLE_LOAD, STR(""), buf_str(&out));
 }
 
 int runs_rows_start(struct node *n)

@@ -79,7 +79,8 @@ static void on_check_response(void *arg, const struct peer_call_end *end)
     struct peer_about said[PEER_MSG_CHECK_MAX];
     size_t len = 0;
 
-    if (end->rc != 0 || peer_about_parse(end->text, said, PEER_MSG_CHECK_MAX, &len, NULL) != 0 ||
+    if (end->rc != 0 ||
+        peer_parse_attempt_list(end->text, said, PEER_MSG_CHECK_MAX, &len, NULL) != 0 ||
         len != a->len) {
         a->unanswered = true;
         len = 0;
@@ -105,7 +106,7 @@ static void ask_member_about_runs(struct adopting *a, const struct member *m)
         asked[i].epoch += m->id == a->owners[i] || m->id == a->defers_to[i] ? 0 : 1;
         asked[i].outbox = asked[i].epoch != a->v[i].epoch ? asked[i].outbox : 0;
     }
-    peer_about_write(&body, asked, a->len);
+    peer_write_attempt_list(&body, asked, a->len);
     a->pending++;
     peer_post(a->node, scope_of(a), m->name, "/v1/peer/copies", &body, CHECK_MS, on_check_response,
               a);
@@ -127,8 +128,8 @@ static void ask_members_about_runs(struct adopting *a)
 /* Returns the live replica node that should adopt an ended run instead of this node, or 0. That
  * applies if the run's record no longer lists this node: the replica here may then lack the run's
  * output, and may show sent call-backs as unsent. A leaving node gets 0 and adopts the run itself,
- * because the other node would first wait until roster_counts_replicas_on() is false for the absent
- * owner. */
+ * because the other node would first wait until roster_is_valid_replica_node() is false for the
+ * absent owner. */
 static uint32_t find_better_adopter(const struct node *n, const struct run *run)
 {
     if (!run_is_ended(run) || runs_is_leaving(n) ||
@@ -136,7 +137,7 @@ static uint32_t find_better_adopter(const struct node *n, const struct run *run)
         return 0;
     }
     for (size_t i = 0; i < run->replica_nodes_len; i++) {
-        if (member_by_id(n, run->replica_nodes[i]) != NULL) {
+        if (member_find_live_by_id(n, run->replica_nodes[i]) != NULL) {
             return run->replica_nodes[i];
         }
     }
@@ -181,9 +182,9 @@ void runs_request_adoption(struct node *n, struct scope *scope, uint32_t member,
                            const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-    const char *name = member_name(n, member);
+    const char *name = member_get_name(n, member);
 
-    peer_about_write(&body, runs, len);
+    peer_write_attempt_list(&body, runs, len);
     peer_post(n, scope, name != NULL ? name : "", "/v1/peer/adopt", &body, ANSWER_MS, fn, arg);
 }
 
@@ -201,7 +202,7 @@ void runs_serve_adopt(struct node *n, struct query *q, struct str from, struct s
     struct err e = { .code = 0 };
     size_t len = 0;
 
-    if (peer_about_parse(body, asked, PEER_MSG_CHECK_MAX, &len, &e) != 0) {
+    if (peer_parse_attempt_list(body, asked, PEER_MSG_CHECK_MAX, &len, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
@@ -214,7 +215,7 @@ void runs_serve_adopt(struct node *n, struct query *q, struct str from, struct s
     for (a->len = 0; a->len < len; a->len++) {
         a->v[a->len].id = asked[a->len].id;
         a->v[a->len].attempt = asked[a->len].attempt;
-        a->owners[a->len] = cluster_id_of(from);
+        a->owners[a->len] = cluster_hash_node_name(from);
     }
     adopt_runs_without_newer_record(a);
 }

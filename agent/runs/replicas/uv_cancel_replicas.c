@@ -29,7 +29,7 @@ static bool check_replicas_confirmed(const struct node *n, struct ulid id)
     bool awaited = false;
 
     for (unsigned i = 0; c != NULL && i < c->n; i++) {
-        if (member_by_id(n, c->to[i].id) == NULL) {
+        if (member_find_live_by_id(n, c->to[i].id) == NULL) {
             continue;
         }
         if (!c->to[i].dirty && !c->to[i].sending) {
@@ -91,7 +91,7 @@ struct orphans {
 bool runs_cancel_is_orphan(const struct node *n, const struct run *replica)
 {
     return !run_is_ended(replica) && run_owner(replica) != n->id32 &&
-           member_by_id(n, run_owner(replica)) == NULL;
+           member_find_live_by_id(n, run_owner(replica)) == NULL;
 }
 
 static void orphans_release(void *p)
@@ -133,7 +133,7 @@ static void on_cancels_stored(void *arg, int status)
     struct orphans *x = arg;
     struct node *n = x->node;
     uint32_t live[MEMBER_IDS_MAX];
-    const size_t live_len = member_list_working_ids(n, live, MEMBER_IDS_MAX);
+    const size_t live_len = member_list_schedulable_ids(n, live, MEMBER_IDS_MAX);
     size_t taken = 0;
 
     if (status != 0) {

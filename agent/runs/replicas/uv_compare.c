@@ -44,7 +44,7 @@ bool runs_is_replica_comparison_done(struct node *n)
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         for (unsigned i = 0; i < c->n; i++) {
             if (c->to[i].comparison == RUNS_COMPARISON_ASKED &&
-                member_by_id(n, c->to[i].id) != NULL) {
+                member_find_live_by_id(n, c->to[i].id) != NULL) {
                 return false;
             }
         }

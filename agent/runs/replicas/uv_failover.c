@@ -226,7 +226,7 @@ static void take_over_ended_run(const struct node *n, struct run *run)
     memset(run->replica_nodes, 0, sizeof run->replica_nodes);
     for (size_t i = 0; i < before.replica_nodes_len; i++) {
         if (before.replica_nodes[i] != n->id32 &&
-            roster_counts_replicas_on(n, before.replica_nodes[i])) {
+            roster_is_valid_replica_node(n, before.replica_nodes[i])) {
             run->replica_nodes[run->replica_nodes_len++] = before.replica_nodes[i];
         }
     }
@@ -390,7 +390,7 @@ void runs_note_owner_contact(struct node *n, uint32_t id)
 
 static const struct member *find_member_by_id(const struct node *n, uint32_t id)
 {
-    const char *name = member_name(n, id);
+    const char *name = member_get_name(n, id);
 
     return name != NULL ? member_find(n, str_of(name)) : NULL;
 }
@@ -485,13 +485,13 @@ static uint32_t choose_successor(struct node *n, const struct run *run)
         (n->runs->stopping && !runs_is_leaving(n)) || is_failover_late(n, run)) {
         return 0;
     }
-    size_t len = member_list_working_ids(n, live, MEMBER_IDS_MAX);
+    size_t len = member_list_schedulable_ids(n, live, MEMBER_IDS_MAX);
     uint32_t successor = job_replica_successor(run, live, len);
     /* All live replica nodes are draining: the first of them takes the run over. */
     for (size_t i = 0;
          n->draining && !runs_is_leaving(n) && successor == 0 && i < run->replica_nodes_len; i++) {
         const uint32_t id = run->replica_nodes[i];
-        successor = id == n->id32 || member_by_id(n, id) != NULL ? id : 0;
+        successor = id == n->id32 || member_find_live_by_id(n, id) != NULL ? id : 0;
     }
     return successor != 0 ? successor : n->id32;
 }
@@ -523,7 +523,7 @@ static bool has_just_died(struct node *n, uint32_t owner)
 {
     const struct runs_owner *o = find_or_add_owner(n, owner);
 
-    return roster_counts_replicas_on(n, owner) && (o->reported_ms != 0 || o->heard_ms != 0);
+    return roster_is_valid_replica_node(n, owner) && (o->reported_ms != 0 || o->heard_ms != 0);
 }
 
 /* Handles one chunk of the replicas that a scan has read. The runs of an owner that has just died
@@ -638,7 +638,7 @@ bool runs_failover_has_failed_over(struct node *n, const struct member *m)
                          o->scanned_ms >= get_failover_time_ms(m) &&
                          !(is_scanning_replicas(n) && n->runs->failovers->owner == m->id);
 
-    if (is_done || roster_get_state(n, m->id) == ROSTER_REMOVED ||
+    if (is_done || roster_get_node_state(n, m->id) == ROSTER_REMOVED ||
         loop_now_ms(n->loop) >= get_failover_time_ms(m) + FAILOVER_MS) {
         o->failed_over_ms = get_lost_ms(m); /* later scans do not undo it */
     }
@@ -742,7 +742,7 @@ void runs_failover_yield_run(struct node *n, const struct job_replica *v)
     const struct run *stands = &v->run;
     struct job_event ev = { .type = JOB_EV_FENCED, .id = stands->id };
     struct runs_replication *c = runs_replication_find(n, stands->id);
-    const char *name = member_name(n, run_owner(stands));
+    const char *name = member_get_name(n, run_owner(stands));
     const bool is_same_end =
         v->said == JOB_REPLICA_DEMOTED && job_replica_is_same_end(stands, &v->stands);
     char id[ULID_TEXT_CAP];

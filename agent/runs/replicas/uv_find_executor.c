@@ -52,7 +52,7 @@ static void on_member_response(void *arg, const struct peer_call_end *end)
     struct peer_about said[PEER_MSG_CHECK_MAX];
     size_t len = 0;
 
-    if (end->rc != 0 || peer_about_parse(end->text, said, s->asked_len, &len, NULL) != 0) {
+    if (end->rc != 0 || peer_parse_attempt_list(end->text, said, s->asked_len, &len, NULL) != 0) {
         len = 0;
     }
     for (size_t i = 0; i < len; i++) {
@@ -85,10 +85,10 @@ static void start_round(void *arg)
         attempts[s->asked_len] = x->about;
         s->asked[s->asked_len++] = x;
     }
-    peer_about_write(&body, attempts, s->asked_len);
+    peer_write_attempt_list(&body, attempts, s->asked_len);
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (member_accepts_request_level(m, PROTOCOL_0_5)) {
+        if (member_supports_protocol_level(m, PROTOCOL_0_5)) {
             struct call *c = base_open(&n->scope, sizeof *c, NULL);
             c->searches = s;
             memcpy(c->member, m->name, sizeof c->member);

@@ -197,7 +197,7 @@ static void request_missing_replica_counts(struct runs_leave *l)
     l->unconfirmed = false;
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && roster_counts_replicas_on(n, m->id)) {
+        if (m->alive && !m->hidden && roster_is_valid_replica_node(n, m->id)) {
             l->calls++;
             peer_post(n, &n->scope, m->name, "/v1/peer/lacking", &body, ASK_MS,
                       on_missing_replicas_report, l);
@@ -212,7 +212,7 @@ void runs_serve_missing_replicas(struct node *n, struct query *q, struct str fro
     const uint64_t lacking = runs_count_under_replicated(n);
     struct json_w w;
 
-    if (lacking == UINT64_MAX || roster_counts_replicas_on(n, cluster_id_of(from))) {
+    if (lacking == UINT64_MAX || roster_is_valid_replica_node(n, cluster_hash_node_name(from))) {
         query_refuse(q, ANSWER_STARTING, "the replicas are being counted");
         return;
     }
@@ -233,15 +233,15 @@ static size_t count_unfinished_runs(const struct node *n)
     return counts.live;
 }
 
-/* Is there a missing node that the roster has not given up yet (roster_counts_replicas_on()), and
- * that could take everything over when it returns? */
+/* Is there a missing node that the roster has not given up yet (roster_is_valid_replica_node()),
+ * and that could take everything over when it returns? */
 static bool awaits_member(const struct node *n)
 {
     uint32_t ids[MEMBER_IDS_MAX];
     const size_t len = roster_choose_replica_nodes(n, 0, n->id32, ids, MEMBER_IDS_MAX);
 
     for (size_t i = 0; i < len; i++) {
-        if (member_by_id(n, ids[i]) == NULL) {
+        if (member_find_live_by_id(n, ids[i]) == NULL) {
             return true;
         }
     }
@@ -347,7 +347,7 @@ void runs_leave(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *
         l = n->runs->leave = base_alloc(&n->scope, sizeof *l, NULL);
         *l = (struct runs_leave){ .node = n, .fn = fn, .arg = arg };
         l->say_ms = loop_now_ms(n->loop) + SAY_MS;
-        roster_set_state(n, ROSTER_LEAVING);
+        roster_set_own_state(n, ROSTER_LEAVING);
     }
     if (!l->drained) {
         runs_drain(n, grace_ms, on_drained, l);

@@ -88,8 +88,8 @@ static void keep_file(struct node *n, const struct run *run, uint32_t owner, boo
 
 void runs_keep_output_for_linking(struct node *n, const struct run *run, const char *owner)
 {
-    keep_file(n, run, cluster_id_of(str_of(owner)), false);
-    keep_file(n, run, cluster_id_of(str_of(owner)), true);
+    keep_file(n, run, cluster_hash_node_name(str_of(owner)), false);
+    keep_file(n, run, cluster_hash_node_name(str_of(owner)), true);
 }
 
 void runs_use_kept_output_as_payload(struct node *n, const struct peer_offer *offer,
@@ -98,7 +98,7 @@ void runs_use_kept_output_as_payload(struct node *n, const struct peer_offer *of
     char kept[NAME_CAP];
     char id[ULID_TEXT_CAP];
 
-    format_kept_file_name(cluster_id_of(str_of(owner)), &offer->link, kept);
+    format_kept_file_name(cluster_hash_node_name(str_of(owner)), &offer->link, kept);
     if (linkat(n->dirs.spool, kept, n->dirs.spool, base_id_text(offer->run.id, id), 0) == 0) {
         log_debug("the payload of run %s is linked from %s", id, kept);
     }
@@ -197,7 +197,7 @@ void runs_serve_link(struct node *n, struct query *q, struct str from, struct st
     struct peer_link link;
     struct err e = { .code = 0 };
 
-    if (peer_link_parse(body, &link, &e) != 0) {
+    if (peer_parse_file_link_request(body, &link, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
@@ -206,6 +206,6 @@ void runs_serve_link(struct node *n, struct query *q, struct str from, struct st
     *x->job = (struct link_job){ .spool = n->dirs.spool, .outputs = n->dirs.outputs, .link = link };
     (void)snprintf(x->job->temporary, NAME_CAP, "linking-%llx",
                    (unsigned long long)sys_random_u64());
-    format_kept_file_name(cluster_id_of(from), &link, x->job->kept);
+    format_kept_file_name(cluster_hash_node_name(from), &link, x->job->kept);
     base_asked(job_store_get_known(n->store, scope_of(x), link.source, on_source_record, x));
 }

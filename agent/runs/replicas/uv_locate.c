@@ -67,7 +67,7 @@ static void ask_member(struct node *n, struct scope *scope, const char *name, st
     const struct peer_about about = { .id = id };
     AUTO_BUF struct buf body = BUF_INIT(4096);
 
-    peer_about_write(&body, &about, 1);
+    peer_write_attempt_list(&body, &about, 1);
     peer_post(n, scope, name, "/v1/peer/where", &body, WHERE_MS, fn, arg);
 }
 
@@ -103,7 +103,7 @@ static void on_local_record(void *arg, int status, const struct run *run, bool o
     struct node *n = x->node;
 
     if (status == 0) {
-        const struct member *p = own ? NULL : member_by_id(n, run_owner(run));
+        const struct member *p = own ? NULL : member_find_live_by_id(n, run_owner(run));
         report_location(x, p != NULL ? p->name : "", run);
     } else if (status == -ENOENT && x->far) {
         ask_all_members(x);
@@ -177,7 +177,7 @@ static void on_entry_node(void *arg, const struct peer_call_end *end)
 static void ask_entry_node(struct settling *x)
 {
     struct node *n = x->node;
-    const struct member *entry = member_by_id(n, ulid_node(x->run.id));
+    const struct member *entry = member_find_live_by_id(n, ulid_node(x->run.id));
 
     if (entry != NULL) {
         ask_member(n, scope_of(x), entry->name, x->run.id, on_entry_node, x);
@@ -215,7 +215,7 @@ static void on_run_located(void *arg, const char *name, const struct run *run)
     }
     (void)str_copy(x->name, sizeof(x->name), str_of(name));
     x->run = *run;
-    const struct member *owner = member_by_id(n, run_owner(run));
+    const struct member *owner = member_find_live_by_id(n, run_owner(run));
     bool may_go = run->state == RUN_QUEUED && run->placed_us == 0 && run->epoch == 1;
     if (may_go && owner != NULL) {
         ask_member(n, scope_of(x), owner->name, run->id, on_owner_response, x);

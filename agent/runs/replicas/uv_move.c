@@ -74,9 +74,9 @@ static void drop_surplus_replicas(struct node *n, const struct item *x)
     copy_run_with_targets(x, &now);
     for (size_t i = 0; i < x->run.replica_nodes_len; i++) {
         const uint32_t id = x->run.replica_nodes[i];
-        const struct member *m = member_by_id(n, id);
+        const struct member *m = member_find_live_by_id(n, id);
         const bool may_return =
-            roster_counts_replicas_on(n, id) && !runs_is_mine(n, run_batch(&now));
+            roster_is_valid_replica_node(n, id) && !runs_is_mine(n, run_batch(&now));
         if ((m == NULL && !may_return) ||
             runs_id_list_contains(now.replica_nodes, now.replica_nodes_len, id)) {
             continue;
@@ -205,7 +205,7 @@ static uint32_t find_unconfirmed_target(struct node *n, struct item *x)
         if (runs_replication_is_confirmed(n, x->run.id, id)) {
             continue;
         }
-        if (member_by_id(n, id) != NULL) {
+        if (member_find_live_by_id(n, id) != NULL) {
             return id;
         }
         x->active = x->active && x->move.kind == RUNS_MOVE_REPLICATE &&

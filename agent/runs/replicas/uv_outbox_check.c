@@ -57,7 +57,8 @@ static void on_owner_response(void *arg, const struct peer_call_end *end)
     struct peer_about said[PEER_MSG_CHECK_MAX];
     size_t len = 0;
 
-    if (end->rc != 0 || peer_about_parse(end->text, said, PEER_MSG_CHECK_MAX, &len, NULL) != 0 ||
+    if (end->rc != 0 ||
+        peer_parse_attempt_list(end->text, said, PEER_MSG_CHECK_MAX, &len, NULL) != 0 ||
         len != x->len) {
         (void)scope_end(scope_of(x));
         return;
@@ -78,7 +79,7 @@ static void on_page_read(void *arg, int status, const struct run *runs, size_t l
     const uint64_t keep_ms = keep->retention_ms > keep->retention_failed_ms
                                  ? keep->retention_ms
                                  : keep->retention_failed_ms;
-    const char *owner = member_name(x->node, x->owner);
+    const char *owner = member_get_name(x->node, x->owner);
     const int64_t now_us = sys_wall_us();
 
     x->more = more && owner != NULL;
@@ -96,7 +97,7 @@ static void on_page_read(void *arg, int status, const struct run *runs, size_t l
         read_page(x);
         return;
     }
-    peer_about_write(&body, x->v, x->len);
+    peer_write_attempt_list(&body, x->v, x->len);
     peer_post(x->node, scope_of(x), owner, "/v1/peer/copies", &body, ANSWER_MS, on_owner_response,
               x);
 }

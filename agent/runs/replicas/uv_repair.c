@@ -92,7 +92,7 @@ static void repair_unfinished_runs(struct node *n)
     }
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && m->draining && roster_counts_replicas_on(n, m->id) &&
+        if (m->alive && !m->hidden && m->draining && roster_is_valid_replica_node(n, m->id) &&
             !runs_id_list_contains(good, takers, m->id)) {
             good[good_len++] = m->id;
         }
@@ -146,7 +146,7 @@ static void make_cluster_view(struct node *n, struct view *v)
 }
 
 /* Returns true if an ended run of this node should get the replica nodes in *ret. A current replica
- * node stays eligible while roster_counts_replicas_on() is true for it, even if it is missing or
+ * node stays eligible while roster_is_valid_replica_node() is true for it, even if it is missing or
  * draining. A run with enough replicas moves only when all its nodes are reachable: a missing node
  * could not be notified, and may have adopted the run. */
 static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job_placement *p,
@@ -160,9 +160,9 @@ static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job
 
     for (size_t i = 0; i < p->replica_nodes_len; i++) {
         const uint32_t id = p->replica_nodes[i];
-        const bool counts = id != n->id32 && roster_counts_replicas_on(n, id);
+        const bool counts = id != n->id32 && roster_is_valid_replica_node(n, id);
         have += counts ? 1 : 0;
-        all_answer = all_answer && (!counts || member_by_id(n, id) != NULL);
+        all_answer = all_answer && (!counts || member_find_live_by_id(n, id) != NULL);
         if (counts && !runs_id_list_contains(v->ids, len, id)) {
             v->ids[len++] = id;
         }
@@ -187,7 +187,8 @@ static bool is_first_replica_node(const struct node *n, const struct job_placeme
 {
     for (size_t i = 0; i < p->replica_nodes_len; i++) {
         const uint32_t id = p->replica_nodes[i];
-        if (id == n->id32 || (member_by_id(n, id) != NULL && roster_counts_replicas_on(n, id))) {
+        if (id == n->id32 ||
+            (member_find_live_by_id(n, id) != NULL && roster_is_valid_replica_node(n, id))) {
             return id == n->id32;
         }
     }
@@ -195,7 +196,7 @@ static bool is_first_replica_node(const struct node *n, const struct job_placeme
 }
 
 /* Returns true if this node should adopt the ended run of this replica. A missing owner keeps its
- * ended runs while roster_counts_replicas_on() is true for it, except runs that still have
+ * ended runs while roster_is_valid_replica_node() is true for it, except runs that still have
  * call-backs or `after` jobs to deliver, steps of such runs, and runs whose unfinished batch has
  * failed over to this node. */
 static bool plan_replica_repair(struct walk *w, const struct view *v, const struct job_placement *p)
@@ -205,7 +206,7 @@ static bool plan_replica_repair(struct walk *w, const struct view *v, const stru
     const bool is_away = !runs_failover_owner_keeps_runs(n, p->owner);
     const bool has_batch = is_away && !ulid_eq(p->id, p->batch) && runs_is_mine(n, p->batch);
     const bool is_gone =
-        has_batch || (is_away && (v->leaving || !roster_counts_replicas_on(n, p->owner)));
+        has_batch || (is_away && (v->leaving || !roster_is_valid_replica_node(n, p->owner)));
 
     if (!is_gone && !p->owner_lost_disk && !(is_away && (p->open_outbox || p->open_root))) {
         return false;
@@ -369,7 +370,7 @@ static void on_disk_ids_stored(void *arg, int status)
     }
     (void)buf_adds(&body, "{}");
     for (size_t i = 0; i < w->disks_len; i++) {
-        const char *name = member_name(n, w->disks[i].node);
+        const char *name = member_get_name(n, w->disks[i].node);
         if (w->disks[i].adopted_from && name != NULL) {
             peer_post(n, &n->scope, name, "/v1/peer/recheck", &body, RECHECK_MS, NULL, NULL);
         }
@@ -390,7 +391,7 @@ static void on_confirmations_cleared(void *arg, int status)
  * member refuses the records of the runs that it has adopted. */
 void runs_serve_recheck(struct node *n, struct query *q, struct str from, struct str body)
 {
-    base_asked(job_store_forget_replica_node(n->store, scope_of(q), cluster_id_of(from),
+    base_asked(job_store_forget_replica_node(n->store, scope_of(q), cluster_hash_node_name(from),
                                              on_confirmations_cleared, q));
 }
 
@@ -411,10 +412,10 @@ static void walk_begin(struct node *n)
     LIST_EACH (pos, member_list(n)) {
         const uint32_t id = LIST_ITEM(pos, struct member, link)->id;
         disks[len] = (struct job_disk){ .node = id, .disk = roster_get_disk_id(n, id) };
-        len +=
-            disks[len].disk != 0 && member_by_id(n, id) != NULL && roster_counts_replicas_on(n, id)
-                ? 1
-                : 0;
+        len += disks[len].disk != 0 && member_find_live_by_id(n, id) != NULL &&
+                       roster_is_valid_replica_node(n, id)
+                   ? 1
+                   : 0;
     }
     w->disks_len = len;
     if (len == 0) {

@@ -201,7 +201,7 @@ void runs_serve_replicate(struct node *n, struct query *q, struct str from, stru
     struct err e = { .code = 0 };
     bool files = false;
 
-    *x = (struct holding){ .query = q, .job = job, .from = cluster_id_of(from) };
+    *x = (struct holding){ .query = q, .job = job, .from = cluster_hash_node_name(from) };
     job->dirs = n->dirs;
     buf_init(&job->rows, 2 * PEER_MSG_MAX);
     job->body = mem_dup(body.n != 0 ? body.p : "", body.n + 1);
@@ -221,7 +221,7 @@ void runs_serve_replicate(struct node *n, struct query *q, struct str from, stru
                 : "another node sent invalid data: the replication request has no valid records");
         return;
     }
-    runs_note_owner_contact(n, cluster_id_of(from));
+    runs_note_owner_contact(n, cluster_hash_node_name(from));
     for (size_t i = 0; i < job->copies.n; i++) {
         struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;
@@ -255,7 +255,7 @@ struct check_one {
 static void answer_run_states_when_read(struct checking *x)
 {
     if (--x->pending == 0) {
-        peer_about_write(&x->query->text, x->v, x->n);
+        peer_write_attempt_list(&x->query->text, x->v, x->n);
         query_text(x->query);
     }
 }
@@ -301,13 +301,13 @@ void runs_serve_run_states(struct node *n, struct query *q, struct str from, str
     struct checking *x = base_alloc(scope_of(q), sizeof(*x), NULL);
     struct err e = { .code = 0 };
 
-    if (peer_about_parse(body, x->v, PEER_MSG_CHECK_MAX, &x->n, &e) != 0) {
+    if (peer_parse_attempt_list(body, x->v, PEER_MSG_CHECK_MAX, &x->n, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
     x->node = n;
     x->query = q;
-    x->replica_node = cluster_id_of(from);
+    x->replica_node = cluster_hash_node_name(from);
     x->pending = 1;
     for (size_t i = 0; i < x->n; i++) {
         struct run now;
@@ -338,7 +338,7 @@ static void check_next_replicas(struct node *n, const char *owner, struct ulid a
 static void note_report_complete(struct node *n, const struct asked *a)
 {
     if (!a->successor) {
-        runs_note_owner_reported(n, cluster_id_of(str_of(a->owner)));
+        runs_note_owner_reported(n, cluster_hash_node_name(str_of(a->owner)));
     }
 }
 
@@ -351,13 +351,14 @@ static void on_check_response(void *arg, const struct peer_call_end *end)
 
     (void)scope_end(scope_of(arg));
     if (v != NULL && end->rc == 0 &&
-        peer_about_parse(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) == 0) {
+        peer_parse_attempt_list(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) == 0) {
         size_t disowned = 0;
         for (size_t i = 0; i < len; i++) {
             if (v[i].known) {
                 continue;
             }
-            if (!a.successor && runs_failover_is_late(n, cluster_id_of(str_of(a.owner)), v[i].id)) {
+            if (!a.successor &&
+                runs_failover_is_late(n, cluster_hash_node_name(str_of(a.owner)), v[i].id)) {
                 runs_failover_delete_replica(n, v[i].id);
             } else {
                 v[disowned++] = v[i];
@@ -374,7 +375,7 @@ static void on_check_response(void *arg, const struct peer_call_end *end)
             note_report_complete(n, &a);
         }
     } else if (!a.successor) {
-        runs_note_owner_asked(n, cluster_id_of(str_of(a.owner)),
+        runs_note_owner_asked(n, cluster_hash_node_name(str_of(a.owner)),
                               loop_now_ms(n->loop) - RUNS_ASK_MS + RUNS_ASK_AGAIN_MS);
     }
     mem_free(v);
@@ -399,7 +400,7 @@ static void ask_about_replicas(struct asked *a, const struct run *runs, size_t l
                                           .open_round = job_replica_get_open_round(&runs[i]) };
         }
     }
-    peer_about_write(&body, v, n);
+    peer_write_attempt_list(&body, v, n);
     peer_post(a->node, scope_of(a), a->owner, "/v1/peer/copies", &body, ASK_ANSWER_MS,
               on_check_response, a);
     mem_free(v);
@@ -434,8 +435,8 @@ static void check_next_replicas(struct node *n, const char *owner, struct ulid a
 {
     struct asked *a = create_check_request(n, owner);
 
-    base_asked(job_store_replicas(n->store, scope_of(a), cluster_id_of(str_of(owner)), after,
-                                  PEER_MSG_CHECK_MAX, on_replicas_read, a));
+    base_asked(job_store_replicas(n->store, scope_of(a), cluster_hash_node_name(str_of(owner)),
+                                  after, PEER_MSG_CHECK_MAX, on_replicas_read, a));
 }
 
 void runs_ask_owner_about_replicas(struct node *n, const struct member *owner)
@@ -449,7 +450,7 @@ void runs_replica_node_ask_successors(struct node *n, const struct run *runs,
                                       const uint32_t *failovers, size_t len)
 {
     for (size_t i = 0; i < len; i++) {
-        const struct member *p = member_by_id(n, failovers[i]);
+        const struct member *p = member_find_live_by_id(n, failovers[i]);
         bool asked = p == NULL;
         for (size_t k = 0; k < i && !asked; k++) {
             asked = failovers[k] == failovers[i];
@@ -502,7 +503,7 @@ void runs_serve_location(struct node *n, struct query *q, struct str from, struc
     struct err e = { .code = 0 };
     size_t len = 0;
 
-    if (peer_about_parse(body, &about, 1, &len, &e) != 0 || len != 1) {
+    if (peer_parse_attempt_list(body, &about, 1, &len, &e) != 0 || len != 1) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }

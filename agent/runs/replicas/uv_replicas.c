@@ -9,7 +9,7 @@
 static bool is_node_usable(const struct node *n, const struct member *m)
 {
     return m->alive && !m->hidden && !fitness_is_unfit(m->fitness) &&
-           roster_counts_replicas_on(n, m->id);
+           roster_is_valid_replica_node(n, m->id);
 }
 
 size_t runs_count_replica_candidates(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])

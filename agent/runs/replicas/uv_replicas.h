@@ -59,7 +59,7 @@ static inline bool runs_is_output_read_by_follower(const struct node *n, const s
 }
 static inline bool runs_is_leaving(const struct node *n)
 {
-    return roster_get_state(n, n->id32) == ROSTER_LEAVING;
+    return roster_get_node_state(n, n->id32) == ROSTER_LEAVING;
 }
 
 /* -- uv_repair.c -- */

@@ -69,7 +69,7 @@ static struct runs_replication_at *find_or_add_replica_node(struct runs_replicat
     has = has && h == NULL; /* a node that was told to drop its replica may have done so */
     for (int alive = 0; alive <= 1; alive++) {
         for (unsigned k = 0; k < c->n && h == NULL; k++) {
-            const bool is_alive = member_by_id(c->node, c->to[k].id) != NULL;
+            const bool is_alive = member_find_live_by_id(c->node, c->to[k].id) != NULL;
             if (is_alive == (alive != 0) && !runs_id_list_contains(keep, keep_len, c->to[k].id)) {
                 h = &c->to[k];
             }
@@ -365,7 +365,7 @@ void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq
     /* The replica nodes were chosen before the run's idempotency key was claimed, which takes time.
      * Replace those that have died since, because no further event will report them. */
     for (unsigned i = 0; i < c->n;) {
-        if (member_by_id(n, c->to[i].id) == NULL) {
+        if (member_find_live_by_id(n, c->to[i].id) == NULL) {
             runs_replication_on_failure(&c->to[i]);
         } else {
             i++;
@@ -486,7 +486,7 @@ static bool lacks_replica_nodes(const struct node *n, const struct run *run)
     size_t have = 0;
 
     for (size_t i = 0; i < run->replica_nodes_len; i++) {
-        if (roster_counts_replicas_on(n, run->replica_nodes[i])) {
+        if (roster_is_valid_replica_node(n, run->replica_nodes[i])) {
             good[have++] = run->replica_nodes[i];
         }
     }
@@ -640,7 +640,7 @@ void runs_replication_on_adopted(struct node *n, const struct run *run, const st
     for (size_t i = 0; i <= before->replica_nodes_len; i++) {
         const uint32_t id =
             i < before->replica_nodes_len ? before->replica_nodes[i] : run_owner(before);
-        if (member_by_id(n, id) == NULL) {
+        if (member_find_live_by_id(n, id) == NULL) {
             continue;
         }
         runs_replication_send(n, run, id);
@@ -664,7 +664,7 @@ size_t runs_replication_count_unsent(const struct node *n)
         for (unsigned i = 0; i < c->n && c->run == NULL && !c->gone && !untold; i++) {
             const struct runs_replication_at *h = &c->to[i];
             untold = (h->dirty || h->sending) && (c->adopted || !h->has) &&
-                     member_by_id(n, h->id) != NULL;
+                     member_find_live_by_id(n, h->id) != NULL;
         }
         len += untold ? 1 : 0;
     }
@@ -684,8 +684,8 @@ void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_
         return;
     }
     for (size_t i = 0; i < run.replica_nodes_len; i++) {
-        const struct member *m = member_by_id(n, run.replica_nodes[i]);
-        if (m != NULL && roster_counts_replicas_on(n, m->id)) {
+        const struct member *m = member_find_live_by_id(n, run.replica_nodes[i]);
+        if (m != NULL && roster_is_valid_replica_node(n, m->id)) {
             good[len++] = m->id;
         }
     }

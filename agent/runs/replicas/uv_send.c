@@ -264,7 +264,7 @@ static bool ask_replica_to_link_file(struct sender *s, struct runs_replication_a
     if (link.bytes <= JOB_BODY_MAX || (h->link_asked & 1u << bit) != 0 || m->level < PROTOCOL_0_5) {
         return false;
     }
-    peer_link_write(&body, &link);
+    peer_write_file_link_request(&body, &link);
     h->link_asked |= (uint8_t)(1u << bit);
     h->sending = true;
     s->putting = link.run;
@@ -388,7 +388,8 @@ static void add_entry(struct runs_replication_at *h, unsigned flags, struct str 
     inside = inside && bodies_open_output(&c->node->dirs, c->id, c->attempt, &o, NULL) == 0 &&
              files_output_gather(o, files, sent) == 0;
     sandbox_output_free(o);
-    peer_replica_add(out, c->id, flags, buf_str(&c->record), spec, payload, inside ? files : NULL);
+    peer_replica_add_to_message(out, c->id, flags, buf_str(&c->record), spec, payload,
+                                inside ? files : NULL);
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
         mem_free(files[i].p);
     }
@@ -430,8 +431,8 @@ static bool add_needed_entry(struct runs_replication_at *h, struct buf *out)
     struct runs_replication *c = h->copy;
 
     if (c->gone || h->drop) {
-        peer_replica_add(out, c->id, PEER_REPLICA_GONE, buf_str(&c->record), STR(""), STR(""),
-                         NULL);
+        peer_replica_add_to_message(out, c->id, PEER_REPLICA_GONE, buf_str(&c->record), STR(""),
+                                    STR(""), NULL);
     } else if (!h->has) {
         return add_full_entry(h, out);
     } else {
@@ -544,7 +545,7 @@ static void on_records_response(void *arg, const struct peer_call_end *end)
 static void send_pending_records(struct sender *s)
 {
     struct node *n = s->node;
-    const struct member *p = member_by_id(n, s->id);
+    const struct member *p = member_find_live_by_id(n, s->id);
     uint64_t now = loop_now_ms(n->loop);
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
 
@@ -558,7 +559,7 @@ static void send_pending_records(struct sender *s)
         }
         return;
     }
-    peer_replica_begin(&body);
+    peer_replica_begin_message(&body);
     struct list later;
     list_init(&later);
     while (!list_empty(&s->queue) && s->batch_len < PEER_REPLICA_BATCH_MAX &&
@@ -624,7 +625,7 @@ void runs_senders_tick(struct node *n)
     LIST_EACH_SAFE (pos, &n->runs->senders.list) {
         struct sender *s = LIST_ITEM(pos, struct sender, link);
         if (list_empty(&s->queue) && s->call == NULL && !s->is_putting &&
-            member_name(n, s->id) == NULL) {
+            member_get_name(n, s->id) == NULL) {
             list_remove(&s->link);
             mem_free(s);
         }

@@ -491,8 +491,8 @@ static void prepare_input(struct following *f, const struct trigger_after *a)
         runs_find_key(n, f->firing.try_scope, str_of(f->what.key), on_key_found, f);
     } else if (!triggers_payload_is_needed(a) || a->common.paused || f->input_error != NULL) {
         read_preceding_run(f);
-    } else if (f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
-               roster_get_state(n, f->awaited) != ROSTER_REMOVED) {
+    } else if (f->awaited != 0 && member_find_live_by_id(n, f->awaited) == NULL &&
+               roster_get_node_state(n, f->awaited) != ROSTER_REMOVED) {
         runs_firing_postpone(&f->firing, NULL);
     } else if (runs_firing_check_admission(&f->firing)) {
         make_payload(f, a);
@@ -664,7 +664,7 @@ static void on_held_record(void *arg, int status, const struct run *run, const s
     const struct trigger_after *after = find_after_trigger(f->node, &f->what);
 
     a->is_checking = false;
-    if (!fitness_may_work(a->node)) {
+    if (!fitness_may_start_runs(a->node)) {
         return;
     }
     list_remove(&f->link);
@@ -683,7 +683,7 @@ static void count_held_entries(void *arg)
 {
     struct triggers_after *a = arg;
 
-    if (!list_empty(&a->held) && !a->is_checking && fitness_may_work(a->node)) {
+    if (!list_empty(&a->held) && !a->is_checking && fitness_may_start_runs(a->node)) {
         struct following *f = LIST_ITEM(a->held.next, struct following, link);
         a->is_checking = true;
         base_asked(
@@ -718,7 +718,7 @@ static void pass_end_to_trigger(struct open_entry *x, const struct run *prior,
     }
     if (f->role != RUN_ROLE_ROUND) {
         queue_follower(f);
-    } else if (!list_empty(&a->held) || !fitness_may_work(n)) {
+    } else if (!list_empty(&a->held) || !fitness_may_start_runs(n)) {
         list_push_back(&a->held, &f->link);
     } else {
         count_run_toward_fan_in(f, r->entry);

@@ -489,7 +489,7 @@ static void send_due_deliveries(struct callbacks *c)
     if (!c->loaded) {
         return; /* it is not known yet which receivers are switched off */
     }
-    if (!fitness_may_work(c->node)) {
+    if (!fitness_may_start_runs(c->node)) {
         return;
     }
     if (c->may_unblock) {

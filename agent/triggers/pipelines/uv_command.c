@@ -127,7 +127,7 @@ static void send_command(struct sending *s)
 {
     AUTO_BUF struct buf body = BUF_INIT(COMMAND_MAX);
     struct node *n = s->all->node;
-    const struct member *m = member_by_id(n, s->to);
+    const struct member *m = member_find_live_by_id(n, s->to);
 
     write_command(&s->command, &body);
     if (m != NULL) {
@@ -195,7 +195,7 @@ void pipelines_add_cancels_of_submitted(struct pipelines_commands *all,
         pipelines_add_command(all, all->node->id32, &command);
         LIST_EACH (pos, member_list(all->node)) {
             const struct member *m = LIST_ITEM(pos, struct member, link);
-            if (member_accepts_request_level(m, PROTOCOL_0_5)) {
+            if (member_supports_protocol_level(m, PROTOCOL_0_5)) {
                 pipelines_add_command(all, m->id, &command);
             }
         }

@@ -195,7 +195,7 @@ static void on_replicated(void *arg, bool in_time)
     if (x->command.verb == PIPELINES_RETRY && has_step_to_retry(x->view)) {
         retry_steps(x);
     } else if (run_is_ended(x->view->root) &&
-               roster_get_state(x->node, x->node->id32) == ROSTER_LEAVING) {
+               roster_get_node_state(x->node, x->node->id32) == ROSTER_LEAVING) {
         /* The successor may have adopted the root before this change. */
         query_refuse(x->query, ANSWER_STARTING,
                      "the pipeline is being handed over; send the request again");

@@ -329,7 +329,7 @@ static void begin_checks(void *arg)
     while (!list_empty(&p->due) && p->checks < CHECKS_MAX) {
         struct tracker *t = LIST_ITEM(p->due.next, struct tracker, link);
         list_remove(&t->link);
-        if (!n->triggers->loaded || !fitness_may_work(n) ||
+        if (!n->triggers->loaded || !fitness_may_start_runs(n) ||
             runs_find_awaited_replica(n, t->root) != 0) {
             scope_timer_start(scope_of(t), &t->again, AGAIN_MS, 0, wake_tracker, t);
         } else if (t->is_open && !t->is_cancelled && t->request == PIPELINES_WAKE &&

@@ -97,13 +97,13 @@ static void ask_members_for_steps(struct reading *x)
     }
     LIST_EACH (pos, member_list(x->node)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (member_accepts_request_level(m, PROTOCOL_0_5)) {
+        if (member_supports_protocol_level(m, PROTOCOL_0_5)) {
             struct asking *a = base_alloc(scope_of(x), sizeof *a, NULL);
             *a = (struct asking){ .reading = x, .id = m->id };
             memcpy(a->name, m->name, sizeof a->name);
             x->pending++;
             ask_member_for_steps(a, 0);
-        } else if (m->hidden && roster_counts_replicas_on(x->node, m->id)) {
+        } else if (m->hidden && roster_is_valid_replica_node(x->node, m->id)) {
             x->view.is_exhaustive = false;
         }
     }

@@ -25,7 +25,7 @@ static void update_members(struct triggers_planner *p)
 {
     uint32_t ids[MEMBERS_MAX];
 
-    trigger_plan_set_members(p->plan, ids, member_list_working_ids(p->node, ids, MEMBERS_MAX));
+    trigger_plan_set_members(p->plan, ids, member_list_schedulable_ids(p->node, ids, MEMBERS_MAX));
 }
 
 void triggers_planner_wake(struct triggers_planner *p)

@@ -371,7 +371,7 @@ void trigger_sensor_firings_adopt(struct trigger_sensor_firings *all)
     struct table_walk walk = { .type = TABLE_FIRING };
     struct table_row_view row;
     uint32_t ids[MEMBERS_MAX];
-    const size_t len = member_list_working_ids(n, ids, MEMBERS_MAX);
+    const size_t len = member_list_schedulable_ids(n, ids, MEMBERS_MAX);
 
     while (table_next(table_core(n->table), &walk, &row)) {
         uint32_t successor = 0;
@@ -382,7 +382,7 @@ void trigger_sensor_firings_adopt(struct trigger_sensor_firings *all)
         const bool is_alive = writer != NULL && writer->alive && !writer->hidden;
         if (base_is_self(n, row.writer)) {
             adopt_row(all, &row, false);
-        } else if (!(is_alive && member_takes_duties(n, writer)) &&
+        } else if (!(is_alive && member_can_take_work(n, writer)) &&
                    rendezvous_pick(rendezvous_key(row.writer), ids, len, &successor, 1) == 1 &&
                    successor == n->id32) {
             adopt_row(all, &row, is_alive);

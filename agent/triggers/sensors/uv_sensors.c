@@ -487,7 +487,7 @@ static size_t keep_members_with_broker(const struct node *n, uint32_t *ids, size
     size_t kept = 0;
 
     for (size_t i = 0; i < len; i++) {
-        const char *name = member_name(n, ids[i]);
+        const char *name = member_get_name(n, ids[i]);
         if (name == NULL || !str_eqs(runs_get_member_fact(n, name, FACT_MQTT), "false")) {
             ids[kept++] = ids[i];
         }
@@ -514,8 +514,8 @@ static bool awaits_returning_nodes(const struct triggers_sensors *s)
 {
     uint32_t ids[MEMBERS_MAX];
 
-    return s->duty_ticks <= RETURN_TICKS &&
-           member_list_working_ids(s->node, ids, MEMBERS_MAX) < roster_count_replica_nodes(s->node);
+    return s->duty_ticks <= RETURN_TICKS && member_list_schedulable_ids(s->node, ids, MEMBERS_MAX) <
+                                                roster_count_replica_nodes(s->node);
 }
 
 /* Decides whether this node owns the group's topic filter, and if so subscribes to it. ids: the
@@ -549,8 +549,8 @@ static void update_subscriptions(struct triggers_sensors *s)
     if (fitness_get_own_state(s->node) == FITNESS_CATCHING_UP) {
         return;
     }
-    const size_t len =
-        keep_members_with_broker(s->node, ids, member_list_working_ids(s->node, ids, MEMBERS_MAX));
+    const size_t len = keep_members_with_broker(
+        s->node, ids, member_list_schedulable_ids(s->node, ids, MEMBERS_MAX));
     LIST_EACH (l, &s->filters) {
         LIST_ITEM(l, struct filter, link)->used = false;
     }
@@ -605,7 +605,7 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
         !fitness_is_active(n) || n->settings.mqtt.url[0] == '\0') {
         return;
     }
-    size_t len = keep_members_with_broker(n, ids, member_list_working_ids(n, ids, MEMBERS_MAX));
+    size_t len = keep_members_with_broker(n, ids, member_list_schedulable_ids(n, ids, MEMBERS_MAX));
     for (size_t i = 0; i < now->set->sensors_len; i++) {
         const char *filter = now->set->sensors[i].mqtt;
         if (filter[0] != '\0' && !has_session(s, filter)) {
@@ -680,7 +680,7 @@ static void on_poll_timer(void *arg)
         trigger_sensor_firings_adopt(&s->firings);
     }
     s->published = 0;
-    s->duty_ticks = member_takes_duties(s->node, NULL) ? s->duty_ticks + 1 : 0;
+    s->duty_ticks = member_can_take_work(s->node, NULL) ? s->duty_ticks + 1 : 0;
     trigger_sensor_firings_store(&s->firings, false);
     if (s->node->settings.mqtt.url[0] != '\0') {
         update_subscriptions(s);
@@ -856,7 +856,7 @@ static bool lacks_session(const struct triggers_sensors *s, const char *filter)
     return s->filters_len >= SESSIONS_MAX &&
            owns_filter(filter, s->node, ids,
                        keep_members_with_broker(
-                           s->node, ids, member_list_working_ids(s->node, ids, MEMBERS_MAX)));
+                           s->node, ids, member_list_schedulable_ids(s->node, ids, MEMBERS_MAX)));
 }
 
 static void describe_sensor(const struct triggers_one *t, struct json_w *w)
