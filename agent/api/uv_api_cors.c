@@ -9,7 +9,7 @@ bool api_hook_admit_origin(struct api_call *c)
 
     (void)str_split(&names, '/', &call.job);
     (void)str_split(&names, '/', &call.hook);
-    const char *listed = triggers_hook_find_rules(c->api->node, &call).origins;
+    const char *listed = triggers_get_hook_http_options(c->api->node, &call).origins;
     if (origin.n == 0 || listed == NULL || !str_matches(origin, str_of(listed))) {
         return false;
     }

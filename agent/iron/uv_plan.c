@@ -74,12 +74,12 @@ int iron_plan_payload(const struct iron *x, const char *id, struct buf *out)
 void iron_plan_firings(const struct iron *x, const char *id, struct iron_firings *ret)
 {
     const struct triggers_tally_row row =
-        triggers_planner_read_tally(&x->plan->planner, str_of(id), STR(NAME));
+        triggers_read_firing_counts(&x->plan->planner, str_of(id), STR(NAME));
 
     *ret = (struct iron_firings){
         .count = row.tally.fired,
         .last_us = row.fired_us,
-        .next_us = trigger_plan_next_us(x->plan->planner.plan, str_of(id), STR(NAME)),
+        .next_us = trigger_plan_get_next_firing_us(x->plan->planner.plan, str_of(id), STR(NAME)),
     };
 }
 
@@ -136,7 +136,7 @@ static void submit_due(struct triggers_due *due, const struct trigger_schedule *
  * schedule is planned as "every minute, one run", and is never too late. */
 static void plan(struct iron *x, const struct iron_schedule *s)
 {
-    const struct trigger_zone *zone = trigger_zone_utc();
+    const struct trigger_zone *zone = trigger_get_utc_zone();
     const struct trigger_schedule one = {
         .common = { .name = NAME, .id = NAME, .paused = s->cancelled },
         .cron = { .kind = TRIGGER_CRON_EVERY,
@@ -152,7 +152,7 @@ static void plan(struct iron *x, const struct iron_schedule *s)
     struct trigger_set *set = trigger_make_single_schedule_set(&one);
 
     if (set == NULL ||
-        triggers_planner_set_job(&x->plan->planner, str_of(s->id), set, &zone) != 0) {
+        triggers_plan_job_schedules(&x->plan->planner, str_of(s->id), set, &zone) != 0) {
         base_out_of_memory("a schedule");
     }
     trigger_set_unref(set);
@@ -178,7 +178,7 @@ static void schedule_came(void *arg, const struct table_row_view *row,
         plan(x, &e->s);
     } else {
         mem_free(e);
-        (void)triggers_planner_set_job(&x->plan->planner, id, NULL, NULL);
+        (void)triggers_plan_job_schedules(&x->plan->planner, id, NULL, NULL);
     }
 }
 
@@ -187,8 +187,8 @@ static void last_came(void *arg, const struct table_row_view *row, const struct 
     struct iron *x = arg;
 
     if (!x->stopped && row != NULL && str_starts(row->key, LAST)) {
-        triggers_planner_merge_row(&x->plan->planner, str_slice(row->key, strlen(LAST), SIZE_MAX),
-                                   STR(NAME));
+        triggers_merge_firing_counts(&x->plan->planner, str_slice(row->key, strlen(LAST), SIZE_MAX),
+                                     STR(NAME));
     }
 }
 
@@ -208,7 +208,7 @@ static bool is_over(const struct iron *x, const struct iron_schedule *s)
         return true;
     }
     if (s->updated_us >= before_us ||
-        trigger_plan_next_us(x->plan->planner.plan, str_of(s->id), STR(NAME)) != 0) {
+        trigger_plan_get_next_firing_us(x->plan->planner.plan, str_of(s->id), STR(NAME)) != 0) {
         return false;
     }
     iron_plan_firings(x, s->id, &firings);

@@ -174,8 +174,8 @@ static int restore_schedules(const struct restoring *x, const struct job *job, s
     for (size_t i = 0; rc == 0 && set != NULL && i < set->schedules_len; i++) {
         const struct trigger *t = &set->schedules[i].common;
         if (!x->check_only) {
-            rc = triggers_restore_firings(q->node, job->name, t->id, json_count(x->fired, t->name),
-                                          e);
+            rc = triggers_restore_firing_count(q->node, job->name, t->id,
+                                               json_count(x->fired, t->name), e);
         }
         if (rc != 0 || t->paused_by_document) {
             continue;

@@ -113,7 +113,7 @@ static void check_jobs(struct query *q, const struct trigger_set *set,
     for (size_t i = 0; set != NULL && i < set->after_len; i++) {
         const struct trigger_after *a = &set->after[i];
         if (a->jobs_len > 1 && (a->payload || a->when != NULL) &&
-            triggers_find_join_origin(q->node, a) == NULL) {
+            triggers_find_join_root_job(q->node, a) == NULL) {
             lack(
                 q,
                 "after[%zu] reads the results of several jobs but is no join, so its runs will fail",
@@ -139,7 +139,7 @@ static void write_notes(struct query *q, const struct trigger_set *set)
             json_kv_arr(&q->json, "notes");
             has_notes = true;
         }
-        const char *origin = triggers_find_join_origin(q->node, a);
+        const char *origin = triggers_find_join_root_job(q->node, a);
         if (origin != NULL) {
             lack(q, "after[%zu] is a join: it waits for the steps that follow the same run of '%s'",
                  i, origin);
@@ -172,7 +172,7 @@ static void check_sensors(struct query *q, const struct trigger_set *set)
         const struct trigger_sensor_def *s = &set->sensors[i];
         if (s->mqtt[0] != '\0' && !triggers_sensors_have_broker(q->node)) {
             lack(q, "nobody listens to '%s': no node has a broker (mqtt.url)", s->mqtt);
-        } else if (s->node[0] != '\0' && !triggers_sensors_have_reading(q->node, s->node)) {
+        } else if (s->node[0] != '\0' && !triggers_is_node_metric_available(q->node, s->node)) {
             lack(q, "this node has no reading '%s'", s->node);
         }
     }
@@ -340,12 +340,12 @@ static bool draft_others(struct node *n, const struct node_preview_args *deploy)
 
     for (const struct json *v = deploy->applied; v != NULL; v = v->next) {
         if (++len > OTHERS_MAX ||
-            !triggers_draft_add(n, json_slice(v, "name"), json_given(v, "triggers"))) {
+            !triggers_draft_add_job(n, json_slice(v, "name"), json_given(v, "triggers"))) {
             return false;
         }
     }
     for (const struct json *v = deploy->deleted; v != NULL; v = v->next) {
-        if (++len > OTHERS_MAX || !json_str(v, &name) || !triggers_draft_add(n, name, NULL)) {
+        if (++len > OTHERS_MAX || !json_str(v, &name) || !triggers_draft_add_job(n, name, NULL)) {
             return false;
         }
     }
@@ -363,9 +363,9 @@ void node_job_preview(struct node *n, const struct caller *caller, struct str na
     q->problems = base_new(sizeof *q->problems, "a job document");
     json_w_init(&w, &text, false);
     json_w_value(&w, args->document);
-    triggers_draft_begin(n);
+    triggers_draft_init(n);
     /* The parser below reports mistakes in the document's own triggers. */
-    (void)triggers_draft_add(n, name, json_given(args->document, "triggers"));
+    (void)triggers_draft_add_job(n, name, json_given(args->document, "triggers"));
     if (draft_others(n, args)) {
         triggers_draft_add_preceding_jobs(n, caller->tenant ? caller->prefix : "");
         job = runs_job_parse(n, buf_str(&text), JOB_REGISTERED, name, NULL, q->problems, &q->error);
@@ -381,6 +381,6 @@ void node_job_preview(struct node *n, const struct caller *caller, struct str na
     } else {
         query_text(q);
     }
-    triggers_draft_end(n);
+    triggers_draft_free(n);
     job_free(job);
 }

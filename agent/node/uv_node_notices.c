@@ -149,9 +149,9 @@ static void list_notice(struct notice *x, struct str detail, struct str help)
 
     x->is_listed = true;
     if (!x->state.is_open) { /* an open problem keeps its text, and so causes no writes */
-        trigger_chat_quote(&text, detail);
+        trigger_chat_quote_text(&text, detail);
         (void)buf_adds(&text, ". Try ");
-        trigger_chat_quote(&text, help);
+        trigger_chat_quote_text(&text, help);
         (void)str_copy(x->text, sizeof x->text, buf_str(&text));
     }
 }
@@ -237,7 +237,7 @@ void node_notices_update(struct node_notices *all, int64_t now_s)
     for (size_t i = 0; i < all->len; i++) {
         struct notice *x = all->items[i];
         const bool exists = x->is_listed || (x->state.is_open && !is_covered(all, x));
-        if (trigger_chat_observe_problem(&x->state, exists, now_s)) {
+        if (trigger_chat_update_problem_state(&x->state, exists, now_s)) {
             write_notice(all->node, x);
         } else {
             delete_notice(all->node, x);

@@ -70,7 +70,7 @@ static struct receiver read_receiver(const struct node *n)
     struct receiver r = { 0 };
     struct table_row_view row;
 
-    if (callbacks_has_default(n) &&
+    if (callbacks_has_default_receiver(n) &&
         table_get(table_core(n->table), TABLE_NOTICE, STR(""), STR(RECEIVER_KEY), &row) &&
         json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == 0) {
         const struct json *v = json_root(doc);
@@ -291,7 +291,7 @@ static void begin_round(void *arg)
     struct notifier *x = arg;
     const bool was_sender = x->was_sender;
 
-    if (!callbacks_has_default(x->node)) {
+    if (!callbacks_has_default_receiver(x->node)) {
         x->was_sender = false;
         return;
     }
@@ -353,7 +353,7 @@ static int start(struct node *n, struct err *e)
     struct notifier *x = base_alloc(&n->scope, sizeof *x, NULL);
 
     x->node = n;
-    if (callbacks_has_default(n)) {
+    if (callbacks_has_default_receiver(n)) {
         await_next_round(x);
     }
     return table_watch(n->table, &n->scope, TABLE_SECRET, on_secret_row, x);
@@ -395,7 +395,7 @@ void node_notify_set(struct node *n, struct str url, answer_text_fn *fn, void *a
 
 void node_notify_delete(struct node *n, answer_text_fn *fn, void *arg)
 {
-    if (!callbacks_has_default(n)) {
+    if (!callbacks_has_default_receiver(n)) {
         query_refuse(query_new(n, fn, arg), ANSWER_UNKNOWN_CALLBACK,
                      "there is no default receiver");
         return;
@@ -410,7 +410,7 @@ void node_notify_show(struct node *n, answer_text_fn *fn, void *arg)
     const struct receiver r = read_receiver(n);
 
     json_w_begin(&q->json, &q->text);
-    json_kv_bool(&q->json, "set", callbacks_has_default(n));
+    json_kv_bool(&q->json, "set", callbacks_has_default_receiver(n));
     json_kv_cstr(&q->json, "sender", choose_sender(n));
     json_kv_time(&q->json, "sent_at", r.sent_s * 1000000);
     json_kv_cstr(&q->json, "detail", r.failure);

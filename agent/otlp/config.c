@@ -20,7 +20,7 @@ int otlp_endpoint_parse(struct str url, struct otlp_endpoint *ret, struct err *e
             e, -EINVAL,
             "otlp.endpoint must not contain credentials or a query: use otlp.headers_file");
     }
-    if (trigger_callback_url(url, &u, e) != 0) {
+    if (trigger_callback_parse_url(url, &u, e) != 0) {
         (void)err_prefix(e, "otlp.endpoint");
         return -EINVAL;
     }

@@ -40,7 +40,7 @@ enum {
 #define TRIGGER_DEFAULT_SECRET "_notify"
 
 struct trigger_callback {
-    char url[TRIGGER_URL_MAX + 1];         /* accepted by trigger_callback_url(), or "" */
+    char url[TRIGGER_URL_MAX + 1];         /* accepted by trigger_callback_parse_url(), or "" */
     char url_secret[TRIGGER_NAME_MAX + 1]; /* without url: the secret that has the URL */
     char secret[TRIGGER_NAME_MAX + 1];     /* name of the signing secret; "": unsigned */
     unsigned on;
@@ -64,7 +64,7 @@ struct trigger_url {
 /* Parses a receiver's URL: http or https, a host, and optionally a port, path and query, all in
  * printable ASCII. A user or a fragment is not allowed. Returns 0, or -EINVAL with a message in e.
  */
-int trigger_callback_url(struct str text, struct trigger_url *ret, struct err *e);
+int trigger_callback_parse_url(struct str text, struct trigger_url *ret, struct err *e);
 
 /* Parses [{"url" or "url_secret", "secret", "format", "on"}]. On -EINVAL, field
  * names the bad member ("callbacks[1].url") and e has the reason. */
@@ -77,14 +77,14 @@ enum trigger_callback_verdict {
     TRIGGER_CALLBACK_GONE, /* 410: do not send to this receiver again */
     TRIGGER_CALLBACK_AGAIN,
 };
-enum trigger_callback_verdict trigger_callback_judge(int status);
+enum trigger_callback_verdict trigger_callback_classify_status(int status);
 
 /* Computes the wait after failed try number `tries` (1, 2, …): 5 s, 5 min, 30 min, then 2, 5, 10,
  * 14, 20 and 24 h. `random` (any 64 bits) adds up to 10 % of jitter either way. The wait is at
  * least retry_after_s (0: the response had no Retry-After). Returns false when no tries are left.
  */
-bool trigger_callback_next(unsigned tries, uint64_t random, uint64_t retry_after_s,
-                           uint64_t *ret_ms);
+bool trigger_callback_get_retry_delay(unsigned tries, uint64_t random, uint64_t retry_after_s,
+                                      uint64_t *ret_ms);
 
 /* Appends the value of the webhook-signature header: "v1,<base64>" for each line of the secret (the
  * new key and the one being rotated out), separated by spaces. A line that could be either the key
@@ -96,6 +96,6 @@ int trigger_callback_sign(struct str secret, struct str id, int64_t now_s, struc
  * networks, the ranges for documentation, benchmarks and multicast (IANA's special-purpose
  * registries, RFC 6890), and any of these embedded in an IPv6 address (mapped, NAT64, 6to4). kind
  * is EGRESS_IP4 or EGRESS_IP6. */
-bool trigger_callback_public(enum egress_kind kind, const uint8_t *addr);
+bool trigger_is_public_address(enum egress_kind kind, const uint8_t *addr);
 
 #endif

@@ -8,11 +8,11 @@
 
 enum {
     TRIGGER_CHAT_TEXT_MAX = 2000, /* bytes of a message; Discord takes 2,000 characters */
-    TRIGGER_CHAT_QUOTE_MAX = 300, /* bytes that trigger_chat_quote() appends */
+    TRIGGER_CHAT_QUOTE_MAX = 300, /* bytes that trigger_chat_quote_text() appends */
 };
 
 /* Appends untrusted text as inline code, in which it can neither format nor mention. */
-void trigger_chat_quote(struct buf *out, struct str text);
+void trigger_chat_quote_text(struct buf *out, struct str text);
 /* Appends the message for a run that has ended. */
 void trigger_chat_describe_run(struct buf *out, const struct run *run);
 /* Appends the JSON body for the receiver whose URL has this path and query. */
@@ -29,8 +29,8 @@ struct trigger_chat_job {
     int64_t failures_full_s, others_full_s; /* two buckets, so that successes hide no failure */
 };
 /* Records a run's end, and returns whether to send it. is_wanted: a call-back asks for it. */
-bool trigger_chat_admit_end(struct trigger_chat_job *job, enum run_state end, bool is_wanted,
-                            int64_t now_s);
+bool trigger_chat_should_send_run_end(struct trigger_chat_job *job, enum run_state end,
+                                      bool is_wanted, int64_t now_s);
 
 /* What the default receiver has been sent about one problem. */
 struct trigger_chat_problem {
@@ -42,6 +42,7 @@ struct trigger_chat_problem {
     uint64_t ends;
 };
 /* Records whether the problem is in the list now. Returns false if its state can be deleted. */
-bool trigger_chat_observe_problem(struct trigger_chat_problem *p, bool is_listed, int64_t now_s);
+bool trigger_chat_update_problem_state(struct trigger_chat_problem *p, bool is_listed,
+                                       int64_t now_s);
 
 #endif

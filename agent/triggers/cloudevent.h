@@ -51,7 +51,7 @@ struct trigger_cloudevent {
  * levels. */
 extern const struct json_limits trigger_event_limits;
 
-enum trigger_event_mode trigger_event_mode_of(struct str content_type);
+enum trigger_event_mode trigger_event_get_content_mode(struct str content_type);
 /* Parses an event in binary mode from a request's headers and body. Returns 0, -EINVAL (e names the
  * attribute) or -ENOMEM. */
 int trigger_event_from_headers(const struct http1_header *headers, size_t n, struct str body,
@@ -61,7 +61,7 @@ int trigger_event_from_json(const struct json *v, struct trigger_cloudevent *ret
 void trigger_event_release(struct trigger_cloudevent *ev);
 
 /* Returns the value of an attribute, or "" if the event does not have it. */
-const char *trigger_event_get(const struct trigger_cloudevent *ev, const char *name);
+const char *trigger_event_get_attribute(const struct trigger_cloudevent *ev, const char *name);
 /* Does the event match the trigger's type, source and subject? The trigger's `when` is not checked.
  */
 bool trigger_event_matches(const struct trigger_event *t, const struct trigger_cloudevent *ev);

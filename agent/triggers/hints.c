@@ -101,7 +101,7 @@ const char *trigger_get_cron_hint(struct str word)
     return find_hint(rows, ARRAY_LEN(rows), word);
 }
 
-const char *trigger_suggest_list_name(struct str word)
+const char *trigger_suggest_kind_name(struct str word)
 {
     static const struct hint rows[] = {
         { "cron", "schedules" }, { "timer", "schedules" },    { "webhook", "hooks" },
@@ -117,7 +117,7 @@ const char *trigger_suggest_list_name(struct str word)
 /* Appends the hint for a time zone that is written as an offset, such as "UTC+2", "GMT-03:30" or
  * "+02:00". Returns false if s is no offset. Whole hours have an Etc/GMT zone, whose sign is
  * inverted. */
-static bool add_offset_hint(struct str s, struct buf *out)
+static bool add_utc_offset_hint(struct str s, struct buf *out)
 {
     uint64_t hours;
 
@@ -149,7 +149,7 @@ static bool add_offset_hint(struct str s, struct buf *out)
     return true;
 }
 
-bool trigger_hint_zone(struct str name, struct buf *out)
+bool trigger_add_time_zone_hint(struct str name, struct buf *out)
 {
     static const struct hint rows[] = {
         { "PST", "America/Los_Angeles" },
@@ -187,5 +187,5 @@ bool trigger_hint_zone(struct str name, struct buf *out)
             return true;
         }
     }
-    return add_offset_hint(name, out);
+    return add_utc_offset_hint(name, out);
 }

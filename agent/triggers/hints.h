@@ -14,9 +14,9 @@ const char *trigger_get_sender_hint(struct str word); /* for gitea, svix, …: t
 const char *trigger_get_cron_hint(struct str word);   /* for daily, every, … */
 /* For a word such as "cron" or "webhooks", returns the member of `triggers` that is meant, or NULL.
  */
-const char *trigger_suggest_list_name(struct str word);
+const char *trigger_suggest_kind_name(struct str word);
 /* Appends a hint for a time zone name such as PST or UTC+2. Returns false if there is no hint for
  * the name. */
-bool trigger_hint_zone(struct str name, struct buf *out);
+bool trigger_add_time_zone_hint(struct str name, struct buf *out);
 
 #endif

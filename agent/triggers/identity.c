@@ -14,10 +14,10 @@ static const char *const lists[] = {
 #undef MEMBER
 };
 
-struct trigger *trigger_find_id(const struct trigger_set *s, size_t kind, struct str id)
+struct trigger *trigger_find_by_id(const struct trigger_set *s, size_t kind, struct str id)
 {
     for (size_t i = 0; s != NULL && i < s->lists[kind].len; i++) {
-        struct trigger *t = trigger_at(s, kind, i);
+        struct trigger *t = trigger_get_by_index(s, kind, i);
         if (str_eqs(id, t->id)) {
             return t;
         }
@@ -27,8 +27,8 @@ struct trigger *trigger_find_id(const struct trigger_set *s, size_t kind, struct
 
 /* ---- reading ---- */
 
-static void append_ids(const struct trigger_set *set, size_t kind, const struct json *stored,
-                       struct buf *out)
+static void append_trigger_ids(const struct trigger_set *set, size_t kind,
+                               const struct json *stored, struct buf *out)
 {
     for (size_t i = 0; i < set->lists[kind].len; i++) {
         const char *id = json_text(json_at(stored, i), "id");
@@ -37,14 +37,14 @@ static void append_ids(const struct trigger_set *set, size_t kind, const struct 
         } else if (kind == TRIGGER_AFTER) {
             (void)buf_addf(out, "%zu", i);
         } else {
-            (void)buf_adds(out, trigger_at(set, kind, i)->name);
+            (void)buf_adds(out, trigger_get_by_index(set, kind, i)->name);
         }
         (void)buf_addc(out, '\0');
     }
 }
 
-static void read_times(struct trigger_schedule *s, struct str job, const struct json *stored,
-                       int64_t applied_us)
+static void read_schedule_timestamps(struct trigger_schedule *s, struct str job,
+                                     const struct json *stored, int64_t applied_us)
 {
     struct str zone;
 
@@ -61,7 +61,7 @@ static void read_times(struct trigger_schedule *s, struct str job, const struct 
     }
 }
 
-static void read_rows(struct trigger_after *a, const struct json *stored)
+static void read_fan_in_row_numbers(struct trigger_after *a, const struct json *stored)
 {
     uint64_t place = 0;
 
@@ -80,7 +80,7 @@ int trigger_ids_read(struct trigger_set *set, struct str job, const struct json 
     AUTO_BUF struct buf texts = BUF_INIT(TEXT_MAX);
 
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
-        append_ids(set, k, json_get(ids, lists[k]), &texts);
+        append_trigger_ids(set, k, json_get(ids, lists[k]), &texts);
     }
     if (buf_addc(&texts, '\0') != 0 || (set->id_texts = buf_take(&texts)) == NULL) {
         return -ENOMEM;
@@ -88,7 +88,7 @@ int trigger_ids_read(struct trigger_set *set, struct str job, const struct json 
     const char *id = set->id_texts;
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         for (size_t i = 0; i < set->lists[k].len; i++, id += strlen(id) + 1) {
-            struct trigger *t = trigger_at(set, k, i);
+            struct trigger *t = trigger_get_by_index(set, k, i);
             t->id = id;
             t->created_us = created_us;
             (void)json_int(json_get(json_at(json_get(ids, lists[k]), i), "created_us"),
@@ -96,10 +96,11 @@ int trigger_ids_read(struct trigger_set *set, struct str job, const struct json 
         }
     }
     for (size_t i = 0; i < set->schedules_len; i++) {
-        read_times(&set->schedules[i], job, json_at(json_get(ids, "schedules"), i), applied_us);
+        read_schedule_timestamps(&set->schedules[i], job, json_at(json_get(ids, "schedules"), i),
+                                 applied_us);
     }
     for (size_t i = 0; i < set->after_len; i++) {
-        read_rows(&set->after[i], json_at(json_get(ids, "after"), i));
+        read_fan_in_row_numbers(&set->after[i], json_at(json_get(ids, "after"), i));
     }
     return 0;
 }
@@ -122,14 +123,15 @@ struct candidates {
     struct candidate v[TRIGGER_PER_JOB_MAX];
 };
 
-static int list_candidates(const struct trigger_revision *r, size_t kind, struct candidates *ret)
+static int list_triggers_to_match(const struct trigger_revision *r, size_t kind,
+                                  struct candidates *ret)
 {
     AUTO_BUF struct buf text = BUF_INIT(TEXT_MAX);
     struct json_w w;
 
     for (ret->len = 0; ret->len < r->set->lists[kind].len; ret->len++) {
         const struct json *item = json_at(json_get(r->triggers, lists[kind]), ret->len);
-        const struct trigger *t = trigger_at(r->set, kind, ret->len);
+        const struct trigger *t = trigger_get_by_index(r->set, kind, ret->len);
         const char *options = t->options != NULL ? t->options->text : "";
         struct candidate *c = &ret->v[ret->len];
         *c = (struct candidate){ .trigger = t,
@@ -178,8 +180,8 @@ static bool do_triggers_match(enum rule rule, size_t kind, const struct candidat
 }
 
 /* Matches the remaining triggers by one rule: first those that have kept their position. */
-static void match_by_rule(enum rule rule, size_t kind, struct candidates *old,
-                          struct candidates *now)
+static void match_triggers_by_rule(enum rule rule, size_t kind, struct candidates *old,
+                                   struct candidates *now)
 {
     for (int pass = 0; pass < 2; pass++) {
         for (size_t i = 0; i < now->len; i++) {
@@ -195,8 +197,9 @@ static void match_by_rule(enum rule rule, size_t kind, struct candidates *old,
 }
 
 /* Writes the times that a schedule keeps. Those that are left out count from the new revision. */
-static void write_times(const struct trigger_revision *revision, const struct trigger_schedule *old,
-                        const struct trigger_schedule *now, struct json_w *w)
+static void write_schedule_timestamps(const struct trigger_revision *revision,
+                                      const struct trigger_schedule *old,
+                                      const struct trigger_schedule *now, struct json_w *w)
 {
     const bool is_interval =
         old->cron.kind == TRIGGER_CRON_EVERY && now->cron.kind == old->cron.kind;
@@ -223,8 +226,8 @@ static void write_times(const struct trigger_revision *revision, const struct tr
 }
 
 /* If a fan-in still waits for the same jobs, in any order, writes which row each of them has. */
-static void write_rows(const struct trigger_after *old, const struct trigger_after *now,
-                       struct json_w *w)
+static void write_fan_in_row_numbers(const struct trigger_after *old,
+                                     const struct trigger_after *now, struct json_w *w)
 {
     uint8_t rows[TRIGGER_AFTER_JOBS_MAX];
     bool is_taken[TRIGGER_AFTER_JOBS_MAX] = { false };
@@ -257,8 +260,8 @@ static void write_new_id(const struct trigger_set *old, const struct trigger_set
     char id[ID_CAP];
 
     (void)str_copy(id, sizeof id, str_of(t->id));
-    while (trigger_find_id(old, kind, str_of(id)) != NULL ||
-           (strcmp(id, t->id) != 0 && trigger_find_id(now, kind, str_of(id)) != NULL)) {
+    while (trigger_find_by_id(old, kind, str_of(id)) != NULL ||
+           (strcmp(id, t->id) != 0 && trigger_find_by_id(now, kind, str_of(id)) != NULL)) {
         (void)snprintf(id, sizeof id, "%u", (*number)++);
     }
     json_kv_cstr(w, "id", id);
@@ -272,12 +275,13 @@ static int write_trigger_ids_of_kind(const struct trigger_revision *old,
     struct candidates before;
     struct candidates after;
 
-    if (list_candidates(old, kind, &before) != 0 || list_candidates(now, kind, &after) != 0) {
+    if (list_triggers_to_match(old, kind, &before) != 0 ||
+        list_triggers_to_match(now, kind, &after) != 0) {
         return -ENOMEM;
     }
     for (enum rule rule = BY_NAME; rule <= BY_DEFAULT_ID; rule++) {
         if ((rule == BY_DEFAULT_ID) == by_default_id) {
-            match_by_rule(rule, kind, &before, &after);
+            match_triggers_by_rule(rule, kind, &before, &after);
         }
     }
     json_kv_arr(w, lists[kind]);
@@ -291,9 +295,11 @@ static int write_trigger_ids_of_kind(const struct trigger_revision *old,
         }
         json_kv_int(w, "created_us", c->match != NULL ? c->match->created_us : now->applied_us);
         if (c->match != NULL && kind == TRIGGER_SCHEDULES) {
-            write_times(old, (const struct trigger_schedule *)c->match, &now->set->schedules[i], w);
+            write_schedule_timestamps(old, (const struct trigger_schedule *)c->match,
+                                      &now->set->schedules[i], w);
         } else if (c->match != NULL && kind == TRIGGER_AFTER && !by_default_id) {
-            write_rows((const struct trigger_after *)c->match, &now->set->after[i], w);
+            write_fan_in_row_numbers((const struct trigger_after *)c->match, &now->set->after[i],
+                                     w);
         }
         json_w_end(w);
     }

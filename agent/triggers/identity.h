@@ -37,6 +37,6 @@ void trigger_ids_write(const struct trigger_revision *old, const struct trigger_
                        bool by_default_id, struct buf *out);
 
 /* Finds a trigger by kind and id. Returns NULL if there is none, or if s is NULL. */
-struct trigger *trigger_find_id(const struct trigger_set *s, size_t kind, struct str id);
+struct trigger *trigger_find_by_id(const struct trigger_set *s, size_t kind, struct str id);
 
 #endif

@@ -69,7 +69,7 @@ struct trigger_kind {
     /* Writes the trigger's JSON members for the API's list of triggers, after "job", "kind" and
      * "name". */
     void (*list)(const struct triggers_one *t, struct json_w *w);
-    /* Writes whether the input would fire the trigger, using triggers_write_verdict(). */
+    /* Writes whether the input would fire the trigger, using triggers_write_test_result(). */
     void (*test)(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w);
 };
 
@@ -78,7 +78,7 @@ struct trigger_kind {
 /* Records a problem with a member of the current trigger; "" means the trigger as a whole. */
 void trigger_doc_add_problem(struct trigger_doc *d, const char *member, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
-void trigger_doc_reject_member(struct trigger_doc *d, const struct json *m);
+void trigger_doc_reject_field(struct trigger_doc *d, const struct json *m);
 /* Each of these parses the JSON member m, and records a problem if it is invalid. */
 void trigger_doc_read_name(struct trigger_doc *d, const struct json *m, const char *member,
                            char dst[TRIGGER_NAME_MAX + 1]);
@@ -92,8 +92,8 @@ void trigger_doc_read_condition(struct trigger_doc *d, const struct json *m, con
 
 /* ---- parsers of the kinds, in triggers.c ---- */
 
-/* A schedule during parsing. trigger_pack_schedules() turns it into a struct trigger_schedule whose
- * strings are owned by the set. */
+/* A schedule during parsing. trigger_compact_schedules() turns it into a struct trigger_schedule
+ * whose strings are owned by the set. */
 struct trigger_draft {
     struct trigger_schedule s;
     char name[TRIGGER_NAME_MAX + 1];
@@ -101,14 +101,14 @@ struct trigger_draft {
     char text[TRIGGER_CRON_TEXT_MAX + 1];
 };
 void trigger_read_schedule(struct trigger_doc *d, const struct json *v, void *item);
-bool trigger_pack_schedules(struct trigger_set *set);
+bool trigger_compact_schedules(struct trigger_set *set);
 void trigger_read_hook(struct trigger_doc *d, const struct json *v, void *item);
-void trigger_forget_hook(void *item);
+void trigger_free_hook_fields(void *item);
 void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item);
-void trigger_forget_sensor(void *item);
+void trigger_free_sensor_fields(void *item);
 void trigger_read_event(struct trigger_doc *d, const struct json *v, void *item);
-void trigger_forget_event(void *item);
-void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item);
-void trigger_forget_after(void *item);
+void trigger_free_event_fields(void *item);
+void trigger_read_after_trigger(struct trigger_doc *d, const struct json *v, void *item);
+void trigger_free_after_trigger_fields(void *item);
 
 #endif

@@ -11,7 +11,8 @@
 
 enum { REPLY_MS = 3000, REPLY_MAX_MS = 30000, LIST_MAX = 32, ORIGIN_MAX = 280 };
 
-static void read_payload(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+static void read_payload_option(struct trigger_doc *d, const struct json *v,
+                                struct trigger_options *o)
 {
     struct str s;
 
@@ -23,7 +24,8 @@ static void read_payload(struct trigger_doc *d, const struct json *v, struct tri
     d->no_memory = d->no_memory || o->payload == NULL;
 }
 
-static void read_reply(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+static void read_reply_option(struct trigger_doc *d, const struct json *v,
+                              struct trigger_options *o)
 {
     struct str s = { 0 };
 
@@ -34,7 +36,8 @@ static void read_reply(struct trigger_doc *d, const struct json *v, struct trigg
     }
 }
 
-static void read_wait(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+static void read_reply_timeout_option(struct trigger_doc *d, const struct json *v,
+                                      struct trigger_options *o)
 {
     trigger_doc_read_duration(d, v, "wait", 1000, REPLY_MAX_MS, &o->wait_ms);
 }
@@ -67,7 +70,8 @@ static bool is_http_method(struct str s)
     return str_among(s, "GET HEAD POST PUT PATCH DELETE OPTIONS *");
 }
 
-static void read_methods(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+static void read_allowed_methods(struct trigger_doc *d, const struct json *v,
+                                 struct trigger_options *o)
 {
     o->methods = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_http_method) : NULL;
     if (o->methods == NULL) {
@@ -102,7 +106,8 @@ static bool is_valid_origin(struct str s)
            !str_matches(s, STR("http:*:80 https:*:443"));
 }
 
-static void read_origins(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+static void read_allowed_origins(struct trigger_doc *d, const struct json *v,
+                                 struct trigger_options *o)
 {
     o->new_member = "origins";
     o->origins = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_valid_origin) : NULL;
@@ -114,7 +119,8 @@ static void read_origins(struct trigger_doc *d, const struct json *v, struct tri
     }
 }
 
-static void read_id_from(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+static void read_id_pointer_option(struct trigger_doc *d, const struct json *v,
+                                   struct trigger_options *o)
 {
     o->new_member = "id_from";
     o->id_from = join_strings(d, v, "\n", json_pointer_is_valid);
@@ -127,7 +133,8 @@ static void read_id_from(struct trigger_doc *d, const struct json *v, struct tri
     }
 }
 
-static void read_size_from(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+static void read_size_pointer_option(struct trigger_doc *d, const struct json *v,
+                                     struct trigger_options *o)
 {
     o->new_member = "size_from";
     o->size_from = v->type == JSON_STRING ? join_strings(d, v, "", json_pointer_is_valid) : NULL;
@@ -138,7 +145,8 @@ static void read_size_from(struct trigger_doc *d, const struct json *v, struct t
     }
 }
 
-static void read_format(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+static void read_format_option(struct trigger_doc *d, const struct json *v,
+                               struct trigger_options *o)
 {
     struct str s = { 0 };
 
@@ -149,7 +157,7 @@ static void read_format(struct trigger_doc *d, const struct json *v, struct trig
 }
 
 /* Refuses variables named HOOK_…: a hook passes its headers to the run under such names. */
-static void read_env(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+static void read_env_option(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
 {
     JSON_EACH (m, v) {
         if (str_starts(m->key, "HOOK_")) {
@@ -169,23 +177,23 @@ static const struct {
     bool of_run; /* the option overrides a setting of the run, and goes into trigger_options.run */
     void (*read)(struct trigger_doc *d, const struct json *v, struct trigger_options *o);
 } rows[] = {
-    { "payload", BIT(TRIGGER_SCHEDULES), false, read_payload },
+    { "payload", BIT(TRIGGER_SCHEDULES), false, read_payload_option },
     { "args", CALLED, true, NULL },
     { "command", CALLED, true, NULL },
-    { "env", CALLED, true, read_env },
+    { "env", CALLED, true, read_env_option },
     { "labels", CALLED, true, NULL },
     { "memory", CALLED, true, NULL },
     { "cpus", CALLED, true, NULL },
     { "timeout", CALLED, true, NULL },
     { "priority", CALLED, true, NULL },
     { "require", CALLED, true, NULL },
-    { "reply", BIT(TRIGGER_HOOKS), false, read_reply },
-    { "wait", BIT(TRIGGER_HOOKS), false, read_wait },
-    { "methods", BIT(TRIGGER_HOOKS), false, read_methods },
-    { "origins", BIT(TRIGGER_HOOKS), false, read_origins },
-    { "id_from", BIT(TRIGGER_HOOKS), false, read_id_from },
-    { "size_from", BIT(TRIGGER_HOOKS), false, read_size_from },
-    { "format", BIT(TRIGGER_HOOKS), false, read_format },
+    { "reply", BIT(TRIGGER_HOOKS), false, read_reply_option },
+    { "wait", BIT(TRIGGER_HOOKS), false, read_reply_timeout_option },
+    { "methods", BIT(TRIGGER_HOOKS), false, read_allowed_methods },
+    { "origins", BIT(TRIGGER_HOOKS), false, read_allowed_origins },
+    { "id_from", BIT(TRIGGER_HOOKS), false, read_id_pointer_option },
+    { "size_from", BIT(TRIGGER_HOOKS), false, read_size_pointer_option },
+    { "format", BIT(TRIGGER_HOOKS), false, read_format_option },
     { "delay", BIT(TRIGGER_HOOKS), true, NULL }, /* hooks only: a schedule sets its own times */
 };
 
@@ -209,7 +217,7 @@ static void read_option(struct trigger_doc *d, size_t kind, const struct json *v
         }
         best = str_nearer(v->key, best, rows[i].name);
     }
-    trigger_doc_report_unknown(d, v, best);
+    trigger_doc_report_unknown_field(d, v, best);
 }
 
 /* Parses all options of one trigger. */
@@ -269,7 +277,7 @@ static void report_unknown_trigger(struct trigger_doc *d, struct str key)
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         for (size_t i = 0; i < d->set->lists[k].len; i++) {
             (void)snprintf(names[next], NAME_CAP, "%.15s/%s", d->set->kinds[k]->name,
-                           trigger_at(d->set, k, i)->name);
+                           trigger_get_by_index(d->set, k, i)->name);
             if (str_nearer(key, best, names[next]) == names[next]) {
                 best = names[next];
                 next = 1 - next;
@@ -327,7 +335,7 @@ void trigger_options_release(struct trigger_set *set)
     set->options_len = 0;
 }
 
-struct str trigger_payload(const struct trigger *t)
+struct str trigger_get_payload_option(const struct trigger *t)
 {
     const struct trigger_options *o = t->options;
 
@@ -359,15 +367,15 @@ bool trigger_is_function_url(const struct trigger *t)
     return t->options != NULL && t->options->is_function_url;
 }
 
-struct str trigger_run_options(const struct trigger *t)
+struct str trigger_get_run_overrides(const struct trigger *t)
 {
     return t->options != NULL ? str_of(t->options->run) : (struct str){ 0 };
 }
 
-void trigger_run_env(const struct trigger *t, struct json_w *w)
+void trigger_begin_run_overrides_json(const struct trigger *t, struct json_w *w)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    struct str text = trigger_run_options(t);
+    struct str text = trigger_get_run_overrides(t);
     const struct json *env = NULL;
 
     json_w_obj(w);

@@ -41,10 +41,10 @@ void trigger_options_release(struct trigger_set *set);
 
 /* Returns the overrides for the trigger's runs, for runs_submit_args.document; empty if there are
  * none. */
-struct str trigger_run_options(const struct trigger *t);
+struct str trigger_get_run_overrides(const struct trigger *t);
 /* Writes the overrides for the trigger's runs as an unfinished JSON document with the "env" object
  * left open. The caller may add variables, and then calls json_w_end() twice. */
-void trigger_run_env(const struct trigger *t, struct json_w *w);
+void trigger_begin_run_overrides_json(const struct trigger *t, struct json_w *w);
 
 /* Returns how long a web hook's sender waits for the run's output as the response; 0 if the hook
  * does not reply with output. */
@@ -57,6 +57,6 @@ bool trigger_accepts_method(const struct trigger *t, struct str method);
 bool trigger_is_function_url(const struct trigger *t);
 
 /* Returns the "payload" option for the trigger's runs; empty if it is not set. */
-struct str trigger_payload(const struct trigger *t);
+struct str trigger_get_payload_option(const struct trigger *t);
 
 #endif

@@ -51,13 +51,14 @@ struct trigger_tally {
 };
 
 /* Counts the times in the tally, and the later ones up to until_us. */
-uint64_t trigger_tally_count_times(const struct trigger_tally *t, const struct trigger_schedule *s,
-                                   const struct trigger_zone *zone, int64_t until_us);
+uint64_t trigger_count_occurrences_with_tally(const struct trigger_tally *t,
+                                              const struct trigger_schedule *s,
+                                              const struct trigger_zone *zone, int64_t until_us);
 
 struct trigger_firing {
     char job[TRIGGER_NAME_MAX + 1];
     char id[TRIGGER_NAME_MAX + 1]; /* of the schedule */
-    /* The rest is set by trigger_plan_choose(). */
+    /* The rest is set by trigger_plan_choose_firing_times(). */
     int64_t first_us, last_us; /* planned times; they differ only if several are missed */
     uint64_t missed;           /* the number of missed times; 0: an ordinary run */
     /* ALLOW for a time that is made up for: its run waits for the earlier runs in the queue */
@@ -85,42 +86,47 @@ void trigger_plan_set_time(struct trigger_plan *p, int64_t now_us, uint64_t wait
 /* Replaces a job's schedules; set may be NULL. The plan keeps a reference to the set; call this
  * again when its `paused` flags change. zones has one zone per schedule; they must outlive the
  * plan. With -ENOMEM or -ENOBUFS (over the limit) nothing has changed. */
-int trigger_plan_set_job(struct trigger_plan *p, struct str job, struct trigger_set *set,
-                         const struct trigger_zone *const *zones);
+int trigger_plan_set_job_schedules(struct trigger_plan *p, struct str job, struct trigger_set *set,
+                                   const struct trigger_zone *const *zones);
 /* Sets the ids of the members that fire schedules, members_max at most. */
 void trigger_plan_set_members(struct trigger_plan *p, const uint32_t *ids, size_t len);
 /* Takes in a tally that some node has published. If it has overwritten a newer tally, returns that
  * to be published again; otherwise NULL. */
-const struct trigger_tally *trigger_plan_hear(struct trigger_plan *p, struct str job, struct str id,
-                                              const struct trigger_tally *tally);
+const struct trigger_tally *trigger_plan_merge_firing_counts(struct trigger_plan *p, struct str job,
+                                                             struct str id,
+                                                             const struct trigger_tally *tally);
 
-/* Returns the wall-clock time at which trigger_plan_take_due() has work, or INT64_MAX. */
-int64_t trigger_plan_deadline_us(const struct trigger_plan *p);
+/* Returns the wall-clock time at which trigger_plan_pop_due_firing() has work, or INT64_MAX. */
+int64_t trigger_plan_get_deadline_us(const struct trigger_plan *p);
 /* Finds a schedule that this node has to fire. It is not returned again before its finish. */
-bool trigger_plan_take_due(struct trigger_plan *p, struct trigger_firing *ret);
+bool trigger_plan_pop_due_firing(struct trigger_plan *p, struct trigger_firing *ret);
 /* Returns the firing's schedule if it is still due and this node's, or else NULL. */
-const struct trigger_schedule *trigger_plan_find_due(const struct trigger_plan *p,
-                                                     const struct trigger_firing *f);
+const struct trigger_schedule *trigger_plan_find_due_schedule(const struct trigger_plan *p,
+                                                              const struct trigger_firing *f);
 /* The same for a chosen time, even if another node has the schedule or has counted the time. */
-const struct trigger_schedule *trigger_plan_find_active(const struct trigger_plan *p,
-                                                        const struct trigger_firing *f);
-/* Decides which times the firing is for. Requires that trigger_plan_find_due() finds it. */
-void trigger_plan_choose(const struct trigger_plan *p, struct trigger_firing *f);
+const struct trigger_schedule *trigger_plan_find_active_schedule(const struct trigger_plan *p,
+                                                                 const struct trigger_firing *f);
+/* Decides which times the firing is for. Requires that trigger_plan_find_due_schedule() finds it.
+ */
+void trigger_plan_choose_firing_times(const struct trigger_plan *p, struct trigger_firing *f);
 /* Counts the firing's times. Returns the tally to publish, or NULL if it has not changed. */
-const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
-                                                const struct trigger_firing *f,
-                                                enum trigger_outcome outcome);
+const struct trigger_tally *trigger_plan_finish_firing(struct trigger_plan *p,
+                                                       const struct trigger_firing *f,
+                                                       enum trigger_outcome outcome);
 
 /* Returns the schedule's tally, with the times of a pause that no firing has followed yet. */
-struct trigger_tally trigger_plan_count(struct trigger_plan *p, struct str job, struct str id);
+struct trigger_tally trigger_plan_get_firing_counts(struct trigger_plan *p, struct str job,
+                                                    struct str id);
 /* Returns when a schedule was created, or 0 if that is unknown. */
 int64_t trigger_plan_get_creation_us(const struct trigger_plan *p, struct str job, struct str id);
 /* Returns the next planned time of a schedule, or 0 if there is none. */
-int64_t trigger_plan_next_us(const struct trigger_plan *p, struct str job, struct str id);
+int64_t trigger_plan_get_next_firing_us(const struct trigger_plan *p, struct str job,
+                                        struct str id);
 /* Returns how many firings the schedule's run_times still allows; UINT64_MAX if it has no such
  * limit. */
-uint64_t trigger_plan_left(const struct trigger_plan *p, struct str job, struct str id);
-size_t trigger_plan_len(const struct trigger_plan *p);
+uint64_t trigger_plan_count_remaining_firings(const struct trigger_plan *p, struct str job,
+                                              struct str id);
+size_t trigger_plan_count_schedules(const struct trigger_plan *p);
 
 /* The idempotency key of a firing: "schedule:<job>:<id>:<planned time in microseconds>". */
 enum { TRIGGER_FIRING_KEY_CAP = 180 };

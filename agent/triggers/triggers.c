@@ -62,7 +62,7 @@ static bool record_parse_result(struct trigger_doc *d, const char *member, int r
     return rc == 0;
 }
 
-void trigger_doc_report_unknown(struct trigger_doc *d, const struct json *m, const char *best)
+void trigger_doc_report_unknown_field(struct trigger_doc *d, const struct json *m, const char *best)
 {
     char name[32];
 
@@ -128,7 +128,7 @@ static const struct {
                         { "map", "each" } },
 };
 
-void trigger_doc_reject_member(struct trigger_doc *d, const struct json *m)
+void trigger_doc_reject_field(struct trigger_doc *d, const struct json *m)
 {
     const char *best = NULL;
     const char *is = NULL;
@@ -140,7 +140,7 @@ void trigger_doc_reject_member(struct trigger_doc *d, const struct json *m)
             is = members[d->kind][i].is;
         }
     }
-    trigger_doc_report_unknown(d, m, is != NULL ? is : best);
+    trigger_doc_report_unknown_field(d, m, is != NULL ? is : best);
 }
 
 /* ---- members that several kinds have ---- */
@@ -167,7 +167,7 @@ void trigger_doc_read_condition(struct trigger_doc *d, const struct json *m, con
     if (!json_str(m, &s)) {
         trigger_doc_add_problem(d, member, "must be a condition, not %s", json_type_name(m->type));
     } else if (*ret == NULL) {
-        (void)record_parse_result(d, member, trigger_when_new(s, names, ret, &e), &e);
+        (void)record_parse_result(d, member, trigger_compile_condition(s, names, ret, &e), &e);
     }
 }
 
@@ -176,17 +176,18 @@ void trigger_doc_read_duration(struct trigger_doc *d, const struct json *m, cons
 {
     struct err e = { 0 };
 
-    (void)record_parse_result(d, member, trigger_get_duration(m, member, min, max, ret, &e), &e);
+    (void)record_parse_result(d, member, trigger_parse_duration_field(m, member, min, max, ret, &e),
+                              &e);
 }
 
 /* Returns the index of m's value in names. */
-static size_t get_choice(struct trigger_doc *d, const struct json *m, const char *member,
-                         const char *const *names, size_t n)
+static size_t read_enum_field(struct trigger_doc *d, const struct json *m, const char *member,
+                              const char *const *names, size_t n)
 {
     struct err e = { 0 };
     size_t i = 0;
 
-    (void)record_parse_result(d, member, trigger_get_choice(m, member, names, n, &i, &e), &e);
+    (void)record_parse_result(d, member, trigger_parse_enum_field(m, member, names, n, &i, &e), &e);
     return i;
 }
 
@@ -196,7 +197,8 @@ void trigger_doc_read_text(struct trigger_doc *d, const struct json *m, const ch
     struct err e = { 0 };
     struct str s;
 
-    if (record_parse_result(d, member, trigger_get_text(m, member, 1, cap - 1, &s, &e), &e)) {
+    if (record_parse_result(d, member, trigger_parse_string_field(m, member, 1, cap - 1, &s, &e),
+                            &e)) {
         (void)str_copy(dst, cap, s);
     }
 }
@@ -210,8 +212,8 @@ struct schedule_text {
     const struct json *every;
 };
 
-static void read_schedule_member(struct trigger_doc *d, const struct json *m,
-                                 struct trigger_draft *x, struct schedule_text *text)
+static void read_schedule_field(struct trigger_doc *d, const struct json *m,
+                                struct trigger_draft *x, struct schedule_text *text)
 {
     struct trigger_schedule *s = &x->s;
     struct err e = { 0 };
@@ -227,39 +229,41 @@ static void read_schedule_member(struct trigger_doc *d, const struct json *m,
         trigger_doc_read_text(d, m, "time_zone", x->zone, sizeof x->zone);
         if (!trigger_is_valid_zone_name(str_of(x->zone))) {
             AUTO_BUF struct buf hint = BUF_INIT(256);
-            bool is = trigger_hint_zone(str_of(x->zone), &hint);
+            bool is = trigger_add_time_zone_hint(str_of(x->zone), &hint);
             trigger_doc_add_problem(d, "time_zone", "is not a time zone's name%s",
                                     is ? buf_cstr(&hint) : ", such as Europe/Berlin");
         }
     } else if (str_eqs(m->key, "overlap_of")) {
         s->has_overlap_of = true;
         s->overlap_of_pipeline =
-            get_choice(d, m, "overlap_of", overlap_of_names, ARRAY_LEN(overlap_of_names)) == 1;
+            read_enum_field(d, m, "overlap_of", overlap_of_names, ARRAY_LEN(overlap_of_names)) == 1;
     } else if (str_eqs(m->key, "overlap")) {
-        s->overlap = (enum trigger_overlap)get_choice(d, m, "overlap", overlap_names,
-                                                      ARRAY_LEN(overlap_names));
+        s->overlap = (enum trigger_overlap)read_enum_field(d, m, "overlap", overlap_names,
+                                                           ARRAY_LEN(overlap_names));
     } else if (str_eqs(m->key, "catch_up")) {
-        s->catch_up = (enum trigger_catch_up)get_choice(d, m, "catch_up", catch_up_names,
-                                                        ARRAY_LEN(catch_up_names));
+        s->catch_up = (enum trigger_catch_up)read_enum_field(d, m, "catch_up", catch_up_names,
+                                                             ARRAY_LEN(catch_up_names));
     } else if (str_eqs(m->key, "jitter")) {
         trigger_doc_read_duration(d, m, "jitter", 0, DAY_MS, &ms);
         s->jitter_ms = (uint32_t)ms;
     } else if (str_eqs(m->key, "start_deadline")) {
         trigger_doc_read_duration(d, m, "start_deadline", 1000, 366 * DAY_MS, &s->deadline_ms);
     } else if (str_eqs(m->key, "start_at")) {
-        (void)record_parse_result(d, "start_at", trigger_get_time(m, "start_at", &s->start_us, &e),
-                                  &e);
+        (void)record_parse_result(d, "start_at",
+                                  trigger_parse_time_field(m, "start_at", &s->start_us, &e), &e);
     } else if (str_eqs(m->key, "end_at")) {
-        (void)record_parse_result(d, "end_at", trigger_get_time(m, "end_at", &s->end_us, &e), &e);
+        (void)record_parse_result(d, "end_at",
+                                  trigger_parse_time_field(m, "end_at", &s->end_us, &e), &e);
     } else if (str_eqs(m->key, "run_times")) {
         (void)record_parse_result(
-            d, "run_times", trigger_get_count(m, "run_times", 1, INT64_MAX, &s->times, &e), &e);
+            d, "run_times", trigger_parse_count_field(m, "run_times", 1, INT64_MAX, &s->times, &e),
+            &e);
     } else if (str_eqs(m->key, "paused")) {
-        (void)record_parse_result(d, "paused", trigger_get_bool(m, "paused", &s->common.paused, &e),
-                                  &e);
+        (void)record_parse_result(d, "paused",
+                                  trigger_parse_bool_field(m, "paused", &s->common.paused, &e), &e);
         s->common.paused_by_document = s->common.paused;
     } else {
-        trigger_doc_reject_member(d, m);
+        trigger_doc_reject_field(d, m);
     }
 }
 
@@ -281,7 +285,8 @@ static void read_schedule_expression(struct trigger_doc *d, const struct schedul
     }
     if (t->cron != NULL) {
         if (!record_parse_result(
-                d, "cron", trigger_get_text(t->cron, "cron", 1, TRIGGER_CRON_TEXT_MAX, &text, &e),
+                d, "cron",
+                trigger_parse_string_field(t->cron, "cron", 1, TRIGGER_CRON_TEXT_MAX, &text, &e),
                 &e)) {
             return;
         }
@@ -321,7 +326,7 @@ void trigger_read_schedule(struct trigger_doc *d, const struct json *v, void *it
     struct schedule_text text = { 0 };
 
     JSON_EACH (m, v) {
-        read_schedule_member(d, m, x, &text);
+        read_schedule_field(d, m, x, &text);
     }
     read_schedule_expression(d, &text, x);
     if (x->zone[0] == '\0') {
@@ -354,7 +359,7 @@ static const char *copy_text_to_block(char **at, const char *text, const char *b
 
 /* Converts the schedules as parsed (struct trigger_draft) to compact ones, with all strings in one
  * allocation. Returns false when out of memory. */
-bool trigger_pack_schedules(struct trigger_set *set)
+bool trigger_compact_schedules(struct trigger_set *set)
 {
     const struct trigger_draft *drafts = set->lists[TRIGGER_SCHEDULES].items;
     size_t size = 1;
@@ -444,7 +449,7 @@ void trigger_read_hook(struct trigger_doc *d, const struct json *v, void *item)
         } else if (str_eqs(m->key, "headers")) {
             read_hook_headers(d, m, h);
         } else {
-            trigger_doc_reject_member(d, m);
+            trigger_doc_reject_field(d, m);
         }
     }
     if (!verified) {
@@ -460,11 +465,11 @@ void trigger_read_hook(struct trigger_doc *d, const struct json *v, void *item)
     }
 }
 
-void trigger_forget_hook(void *item)
+void trigger_free_hook_fields(void *item)
 {
     struct trigger_hook *h = item;
 
-    trigger_when_free(h->when);
+    trigger_free_condition(h->when);
     for (size_t i = 0; i < h->headers_len; i++) {
         mem_free(h->headers[i]);
     }
@@ -474,7 +479,7 @@ void trigger_forget_hook(void *item)
 /* ---- sensors ---- */
 
 /* Strips the prefix of a shared subscription, "$share/GROUP/FILTER", and returns FILTER. */
-static struct str strip_share_prefix(struct str filter)
+static struct str strip_mqtt_share_prefix(struct str filter)
 {
     const size_t levels = str_starts(filter, "$share/") ? 2 : 0;
     struct str unused;
@@ -485,13 +490,14 @@ static struct str strip_share_prefix(struct str filter)
     return filter;
 }
 
-size_t trigger_topic_wildcards(struct str filter, struct str topic, struct str *ret, size_t max)
+size_t trigger_extract_topic_wildcards(struct str filter, struct str topic, struct str *ret,
+                                       size_t max)
 {
     struct str f;
     struct str t;
     size_t n = 0;
 
-    filter = strip_share_prefix(filter);
+    filter = strip_mqtt_share_prefix(filter);
     while (n < max && str_split(&filter, '/', &f)) {
         if (str_eqs(f, "#")) {
             ret[n++] = topic;
@@ -511,7 +517,7 @@ bool trigger_topic_matches(struct str filter, struct str topic)
     struct str t;
     bool more;
 
-    filter = strip_share_prefix(filter);
+    filter = strip_mqtt_share_prefix(filter);
     if (topic.n != 0 && topic.p[0] == '$' && (filter.n == 0 || filter.p[0] != '$')) {
         return false;
     }
@@ -547,7 +553,7 @@ bool trigger_topic_matches(struct str filter, struct str topic)
     return levels_t == 0;
 }
 
-int trigger_topic_check(struct str filter, struct err *e)
+int trigger_check_topic_filter(struct str filter, struct err *e)
 {
     if (filter.n == 0 || filter.n > TRIGGER_TOPIC_MAX || !str_is_utf8(filter)) {
         return err_say(e, -EINVAL, "a topic filter has 1 to %d bytes of UTF-8", TRIGGER_TOPIC_MAX);
@@ -580,7 +586,8 @@ void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item
         } else if (str_eqs(m->key, "mqtt")) {
             trigger_doc_read_text(d, m, "mqtt", s->mqtt, sizeof s->mqtt);
             if (s->mqtt[0] != '\0') {
-                (void)record_parse_result(d, "mqtt", trigger_topic_check(str_of(s->mqtt), &e), &e);
+                (void)record_parse_result(d, "mqtt",
+                                          trigger_check_topic_filter(str_of(s->mqtt), &e), &e);
             }
         } else if (str_eqs(m->key, "node")) {
             trigger_doc_read_name(d, m, "node", s->node);
@@ -596,16 +603,18 @@ void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item
         } else if (str_eqs(m->key, "every")) {
             trigger_doc_read_duration(d, m, "every", 0, 366 * DAY_MS, &s->rule.every_ms);
         } else if (str_eqs(m->key, "qos")) {
-            (void)record_parse_result(d, "qos", trigger_get_count(m, "qos", 0, 1, &qos, &e), &e);
+            (void)record_parse_result(d, "qos", trigger_parse_count_field(m, "qos", 0, 1, &qos, &e),
+                                      &e);
         } else {
-            trigger_doc_reject_member(d, m);
+            trigger_doc_reject_field(d, m);
         }
     }
     s->qos = (unsigned)qos;
     if (s->mqtt[0] != '\0' && s->rearm == NULL && str_eqs(str_trim(when), "true")) {
         /* The condition "true" would never rearm the sensor. Use it as `rearm` too, so that the
          * sensor fires on every message. */
-        (void)record_parse_result(d, "when", trigger_when_new(when, names, &s->rearm, &e), &e);
+        (void)record_parse_result(d, "when", trigger_compile_condition(when, names, &s->rearm, &e),
+                                  &e);
     }
     s->rule.has_rearm = s->rearm != NULL;
     if ((s->mqtt[0] != '\0') == (s->node[0] != '\0')) {
@@ -618,12 +627,12 @@ void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item
     }
 }
 
-void trigger_forget_sensor(void *item)
+void trigger_free_sensor_fields(void *item)
 {
     struct trigger_sensor_def *s = item;
 
-    trigger_when_free(s->when);
-    trigger_when_free(s->rearm);
+    trigger_free_condition(s->when);
+    trigger_free_condition(s->rearm);
 }
 
 /* ---- events, after ---- */
@@ -645,7 +654,7 @@ void trigger_read_event(struct trigger_doc *d, const struct json *v, void *item)
         } else if (str_eqs(m->key, "when")) {
             trigger_doc_read_condition(d, m, "when", names, &t->when);
         } else {
-            trigger_doc_reject_member(d, m);
+            trigger_doc_reject_field(d, m);
         }
     }
     if (t->type[0] == '\0' && t->source[0] == '\0' && t->subject[0] == '\0' && t->when == NULL) {
@@ -654,12 +663,13 @@ void trigger_read_event(struct trigger_doc *d, const struct json *v, void *item)
     }
 }
 
-void trigger_forget_event(void *item)
+void trigger_free_event_fields(void *item)
 {
-    trigger_when_free(((struct trigger_event *)item)->when);
+    trigger_free_condition(((struct trigger_event *)item)->when);
 }
 
-static void read_after_jobs(struct trigger_doc *d, const struct json *m, struct trigger_after *a)
+static void read_preceding_job_names(struct trigger_doc *d, const struct json *m,
+                                     struct trigger_after *a)
 {
     bool one = m->type == JSON_STRING;
     const struct json *item = one ? m : m->type == JSON_ARRAY ? m->child : NULL;
@@ -679,8 +689,8 @@ static void read_after_jobs(struct trigger_doc *d, const struct json *m, struct 
     }
 }
 
-static void read_after_pipeline(struct trigger_doc *d, const struct json *m,
-                                struct trigger_after *a)
+static void read_preceding_pipeline_name(struct trigger_doc *d, const struct json *m,
+                                         struct trigger_after *a)
 {
     a->of_pipeline = true;
     a->jobs_len = 1;
@@ -690,7 +700,7 @@ static void read_after_pipeline(struct trigger_doc *d, const struct json *m,
     }
 }
 
-static void read_after_batch(struct trigger_doc *d, const struct json *v, struct trigger_after *a)
+static void read_batch_rules(struct trigger_doc *d, const struct json *v, struct trigger_after *a)
 {
     struct batch_rules rules;
     struct err e = { 0 };
@@ -708,7 +718,8 @@ static void read_after_batch(struct trigger_doc *d, const struct json *v, struct
 }
 
 /* Records a problem for members that cannot work together. */
-static void check_after(struct trigger_doc *d, const struct json *v, const struct trigger_after *a)
+static void check_after_trigger_fields(struct trigger_doc *d, const struct json *v,
+                                       const struct trigger_after *a)
 {
     if (a->jobs_len == 0 && d->problems->n == 0) {
         trigger_doc_add_problem(d, "job", "is missing: name the job that this job follows");
@@ -746,15 +757,16 @@ static void check_after(struct trigger_doc *d, const struct json *v, const struc
 
 static const char *const after_variables[] = { "payload", "run", NULL };
 
-struct trigger_when *trigger_after_copy_when(const struct trigger_after *a)
+struct trigger_when *trigger_after_copy_condition(const struct trigger_after *a)
 {
     struct trigger_when *copy = NULL;
 
-    (void)trigger_when_new(str_of(trigger_when_get_text(a->when)), after_variables, &copy, NULL);
+    (void)trigger_compile_condition(str_of(trigger_get_condition_text(a->when)), after_variables,
+                                    &copy, NULL);
     return copy;
 }
 
-void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item)
+void trigger_read_after_trigger(struct trigger_doc *d, const struct json *v, void *item)
 {
     static const char *const payloads[] = { "none", "output", "files", "json" };
     static const char *const items[] = { "line", "file" };
@@ -763,39 +775,40 @@ void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item)
     a->on = TRIGGER_AFTER_SUCCEEDED;
     JSON_EACH (m, v) {
         if (str_eqs(m->key, "job") || str_eqs(m->key, "jobs")) {
-            read_after_jobs(d, m, a);
+            read_preceding_job_names(d, m, a);
         } else if (str_eqs(m->key, "pipeline")) {
-            read_after_pipeline(d, m, a);
+            read_preceding_pipeline_name(d, m, a);
         } else if (str_eqs(m->key, "on")) {
-            a->on = (enum trigger_after_on)get_choice(d, m, "on", on_names, ARRAY_LEN(on_names));
+            a->on =
+                (enum trigger_after_on)read_enum_field(d, m, "on", on_names, ARRAY_LEN(on_names));
         } else if (str_eqs(m->key, "payload")) {
-            const size_t choice = get_choice(d, m, "payload", payloads, ARRAY_LEN(payloads));
+            const size_t choice = read_enum_field(d, m, "payload", payloads, ARRAY_LEN(payloads));
             a->files = choice == 2;
             a->json = choice == 3;
             a->payload = choice == 1 || a->files || a->json;
         } else if (str_eqs(m->key, "each")) {
-            a->files = get_choice(d, m, "each", items, ARRAY_LEN(items)) == 1;
+            a->files = read_enum_field(d, m, "each", items, ARRAY_LEN(items)) == 1;
             a->each = a->payload = true;
         } else if (str_eqs(m->key, "batch")) {
-            read_after_batch(d, m, a);
+            read_batch_rules(d, m, a);
         } else if (str_eqs(m->key, "when")) {
             trigger_doc_read_condition(d, m, "when", after_variables, &a->when);
         } else {
-            trigger_doc_reject_member(d, m);
+            trigger_doc_reject_field(d, m);
         }
     }
-    check_after(d, v, a);
+    check_after_trigger_fields(d, v, a);
 }
 
-void trigger_forget_after(void *item)
+void trigger_free_after_trigger_fields(void *item)
 {
     struct trigger_after *a = item;
 
-    trigger_when_free(a->when);
+    trigger_free_condition(a->when);
     mem_free(a->batch);
 }
 
-const char *trigger_after_find_new_member(const struct trigger_after *a)
+const char *trigger_find_field_needing_upgrade(const struct trigger_after *a)
 {
     const struct {
         bool is_used;
@@ -819,7 +832,7 @@ const char *trigger_after_find_new_member(const struct trigger_after *a)
 
 /* ---- lists ---- */
 
-struct trigger *trigger_at(const struct trigger_set *s, size_t kind, size_t i)
+struct trigger *trigger_get_by_index(const struct trigger_set *s, size_t kind, size_t i)
 {
     const struct trigger_list *list = &s->lists[kind];
 
@@ -829,7 +842,7 @@ struct trigger *trigger_at(const struct trigger_set *s, size_t kind, size_t i)
 struct trigger *trigger_find(const struct trigger_set *s, size_t kind, struct str name)
 {
     for (size_t i = 0; s != NULL && i < s->lists[kind].len; i++) {
-        struct trigger *t = trigger_at(s, kind, i);
+        struct trigger *t = trigger_get_by_index(s, kind, i);
         if (str_eqs(name, t->name)) {
             return t;
         }
@@ -838,14 +851,14 @@ struct trigger *trigger_find(const struct trigger_set *s, size_t kind, struct st
 }
 
 /* Records a problem if two triggers of one kind have the same name. */
-static void check_names(struct trigger_doc *d, size_t kind, const char *member)
+static void check_names_unique(struct trigger_doc *d, size_t kind, const char *member)
 {
     const struct trigger_set *s = d->set;
 
     for (size_t i = 1; i < s->lists[kind].len; i++) {
-        const char *name = trigger_at(s, kind, i)->name;
+        const char *name = trigger_get_by_index(s, kind, i)->name;
         for (size_t j = 0; j < i; j++) {
-            if (strcmp(name, trigger_at(s, kind, j)->name) == 0) {
+            if (strcmp(name, trigger_get_by_index(s, kind, j)->name) == 0) {
                 (void)snprintf(d->where, sizeof d->where, "triggers.%s[%zu]", member, i);
                 trigger_doc_add_problem(d, "name", "'%s' appears twice", name);
                 return;
@@ -854,7 +867,8 @@ static void check_names(struct trigger_doc *d, size_t kind, const char *member)
     }
 }
 
-static void read_list(struct trigger_doc *d, const struct json *v, size_t kind, const char *member)
+static void read_triggers_of_kind(struct trigger_doc *d, const struct json *v, size_t kind,
+                                  const char *member)
 {
     const struct trigger_kind *k = d->set->kinds[kind];
     struct trigger_list *list = &d->set->lists[kind];
@@ -872,7 +886,7 @@ static void read_list(struct trigger_doc *d, const struct json *v, size_t kind, 
         return;
     }
     JSON_EACH (m, v) {
-        struct trigger *t = trigger_at(d->set, kind, list->len);
+        struct trigger *t = trigger_get_by_index(d->set, kind, list->len);
         char *name = (char *)t + k->name_at;
         (void)snprintf(d->where, sizeof d->where, "triggers.%s[%zu]", member, list->len);
         if (!k->unnamed) {
@@ -888,7 +902,7 @@ static void read_list(struct trigger_doc *d, const struct json *v, size_t kind, 
         }
     }
     if (!k->unnamed) {
-        check_names(d, kind, member);
+        check_names_unique(d, kind, member);
     }
 }
 
@@ -912,16 +926,16 @@ static void read_triggers(struct trigger_doc *d, const struct json *v)
             best = str_nearer(m->key, best, lists[kind++]);
         }
         if (kind < TRIGGER_KINDS_LEN) {
-            read_list(d, m, kind, lists[kind]);
+            read_triggers_of_kind(d, m, kind, lists[kind]);
         } else {
             (void)str_copy(d->where, sizeof d->where, STR("triggers"));
-            trigger_doc_report_unknown(d, m,
-                                       best != NULL ? best : trigger_suggest_list_name(m->key));
+            trigger_doc_report_unknown_field(
+                d, m, best != NULL ? best : trigger_suggest_kind_name(m->key));
         }
     }
 }
 
-int trigger_set_parse(const struct trigger_kind *const *kinds, const struct json *triggers,
+int trigger_parse_set(const struct trigger_kind *const *kinds, const struct json *triggers,
                       struct str job, struct trigger_set **ret, struct trigger_problems *problems)
 {
     struct trigger_doc d = { .problems = problems, .job = job };
@@ -973,7 +987,7 @@ struct trigger_set *trigger_set_unref(struct trigger_set *s)
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         for (size_t i = 0; s->kinds != NULL && s->kinds[k]->forget != NULL && i < s->lists[k].len;
              i++) {
-            s->kinds[k]->forget(trigger_at(s, k, i));
+            s->kinds[k]->forget(trigger_get_by_index(s, k, i));
         }
         mem_free(s->lists[k].items);
     }

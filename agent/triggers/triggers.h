@@ -186,7 +186,7 @@ struct trigger_problems {
  * the job's name, which seeds `H` in cron expressions. Returns 0 and *ret with one reference,
  * -EINVAL with at least one entry in *problems, or -ENOMEM. Zone names are only checked for syntax;
  * the caller looks them up (sys_zone.h). */
-int trigger_set_parse(const struct trigger_kind *const *kinds, const struct json *triggers,
+int trigger_parse_set(const struct trigger_kind *const *kinds, const struct json *triggers,
                       struct str job, struct trigger_set **ret, struct trigger_problems *problems);
 /* Makes a set of one schedule that belongs to no document. The schedule's strings must outlive the
  * set. Returns NULL when out of memory. */
@@ -195,7 +195,7 @@ struct trigger_set *trigger_set_ref(struct trigger_set *s);   /* returns s */
 struct trigger_set *trigger_set_unref(struct trigger_set *s); /* NULL is fine; returns NULL */
 
 /* Returns the i-th trigger of a kind (enum trigger_kind_number). */
-struct trigger *trigger_at(const struct trigger_set *s, size_t kind, size_t i);
+struct trigger *trigger_get_by_index(const struct trigger_set *s, size_t kind, size_t i);
 /* Finds a trigger by kind and name. Returns NULL if there is none, or if s is NULL. */
 struct trigger *trigger_find(const struct trigger_set *s, size_t kind, struct str name);
 
@@ -205,17 +205,18 @@ uint64_t trigger_hash_schedule_name(struct str job, struct str name);
 
 const char *trigger_after_get_outcome_name(enum trigger_after_on v);
 /* Returns a copy of a->when that outlives the document, or NULL when out of memory. */
-struct trigger_when *trigger_after_copy_when(const struct trigger_after *a);
+struct trigger_when *trigger_after_copy_condition(const struct trigger_after *a);
 /* Returns a part of the trigger that release 0.4.0 rejects, such as "each", or NULL. */
-const char *trigger_after_find_new_member(const struct trigger_after *a);
+const char *trigger_find_field_needing_upgrade(const struct trigger_after *a);
 
 /* Does the topic of a message match an MQTT topic filter ('+' one level, '#' the rest; topics that
  * begin with '$' only match filters that do)? */
 bool trigger_topic_matches(struct str filter, struct str topic);
 /* For a topic that matches the filter, stores the parts of the topic that the filter's '+' and '#'
  * stand for. Returns their number, at most max. */
-size_t trigger_topic_wildcards(struct str filter, struct str topic, struct str *ret, size_t max);
+size_t trigger_extract_topic_wildcards(struct str filter, struct str topic, struct str *ret,
+                                       size_t max);
 /* Validates a topic filter (MQTT 3.1.1, section 4.7). Returns 0, or -EINVAL with the reason. */
-int trigger_topic_check(struct str filter, struct err *e);
+int trigger_check_topic_filter(struct str filter, struct err *e);
 
 #endif

@@ -10,8 +10,8 @@ static int report_wrong_type(const char *name, const char *wanted, const struct 
     return err_say(e, -EINVAL, "%s must be %s, not %s", name, wanted, json_type_name(v->type));
 }
 
-int trigger_get_text(const struct json *v, const char *name, size_t min, size_t max,
-                     struct str *ret, struct err *e)
+int trigger_parse_string_field(const struct json *v, const char *name, size_t min, size_t max,
+                               struct str *ret, struct err *e)
 {
     struct str s;
 
@@ -30,8 +30,8 @@ int trigger_get_text(const struct json *v, const char *name, size_t min, size_t 
     return 0;
 }
 
-int trigger_get_duration(const struct json *v, const char *name, uint64_t min_ms, uint64_t max_ms,
-                         uint64_t *ret_ms, struct err *e)
+int trigger_parse_duration_field(const struct json *v, const char *name, uint64_t min_ms,
+                                 uint64_t max_ms, uint64_t *ret_ms, struct err *e)
 {
     struct str s;
     double d;
@@ -56,8 +56,8 @@ int trigger_get_duration(const struct json *v, const char *name, uint64_t min_ms
     return 0;
 }
 
-int trigger_get_count(const struct json *v, const char *name, uint64_t min, uint64_t max,
-                      uint64_t *ret, struct err *e)
+int trigger_parse_count_field(const struct json *v, const char *name, uint64_t min, uint64_t max,
+                              uint64_t *ret, struct err *e)
 {
     int64_t i;
 
@@ -72,13 +72,13 @@ int trigger_get_count(const struct json *v, const char *name, uint64_t min, uint
     return 0;
 }
 
-int trigger_get_bool(const struct json *v, const char *name, bool *ret, struct err *e)
+int trigger_parse_bool_field(const struct json *v, const char *name, bool *ret, struct err *e)
 {
     return json_bool(v, ret) ? 0 : report_wrong_type(name, "true or false", v, e);
 }
 
-int trigger_get_choice(const struct json *v, const char *name, const char *const *names, size_t n,
-                       size_t *ret, struct err *e)
+int trigger_parse_enum_field(const struct json *v, const char *name, const char *const *names,
+                             size_t n, size_t *ret, struct err *e)
 {
     AUTO_BUF struct buf all = BUF_INIT(256);
     struct str s = { 0 };
@@ -100,7 +100,7 @@ int trigger_get_choice(const struct json *v, const char *name, const char *const
                    STR_ARG(str_slice(s, 0, 60)));
 }
 
-int trigger_get_time(const struct json *v, const char *name, int64_t *ret_us, struct err *e)
+int trigger_parse_time_field(const struct json *v, const char *name, int64_t *ret_us, struct err *e)
 {
     struct str s;
 

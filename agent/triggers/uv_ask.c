@@ -15,7 +15,7 @@ enum {
 
 /* ---- listing ---- */
 
-static void write_trigger_head(const struct triggers_one *t, struct json_w *w)
+static void begin_trigger_json(const struct triggers_one *t, struct json_w *w)
 {
     json_w_obj(w);
     json_kv_cstr(w, "job", t->job->name);
@@ -23,15 +23,15 @@ static void write_trigger_head(const struct triggers_one *t, struct json_w *w)
     json_kv_cstr(w, "name", t->common->name);
 }
 
-static void list_entry(struct node *n, const struct trigger_entry *x, struct json_w *w)
+static void write_job_triggers_json(struct node *n, const struct trigger_entry *x, struct json_w *w)
 {
     struct triggers_one t = { .node = n, .job = x };
 
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         t.kind = x->set->kinds[k];
         for (size_t i = 0; i < x->set->lists[k].len; i++) {
-            t.item = t.common = trigger_at(x->set, k, i);
-            write_trigger_head(&t, w);
+            t.item = t.common = trigger_get_by_index(x->set, k, i);
+            begin_trigger_json(&t, w);
             t.kind->list(&t, w);
             triggers_write_last_run(&t, w);
             if (t.common->options != NULL) {
@@ -79,7 +79,7 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
     json_w_obj(&w);
     json_kv_arr(&w, "triggers");
     while (shown < len && shown < LIST_JOBS_MAX && q->text.len < LIST_BYTES) {
-        list_entry(n, sorted[shown++], &w);
+        write_job_triggers_json(n, sorted[shown++], &w);
     }
     json_w_end(&w);
     json_kv_bool(&w, "more", shown < len);
@@ -112,8 +112,8 @@ void triggers_refuse_request(struct node *n, enum answer_code code, const char *
 
 /* ---- testing ---- */
 
-void triggers_write_verdict(struct json_w *w, const struct triggers_one *t, bool would,
-                            const char *why)
+void triggers_write_test_result(struct json_w *w, const struct triggers_one *t, bool would,
+                                const char *why)
 {
     bool paused = t->common->paused;
 
@@ -122,8 +122,8 @@ void triggers_write_verdict(struct json_w *w, const struct triggers_one *t, bool
     json_kv_cstr(w, "detail", would && paused ? "its condition holds, but it is paused" : why);
 }
 
-void triggers_write_condition_parts(struct json_w *w, const struct trigger_when *when,
-                                    const struct json *const *values, const struct err *payload)
+void triggers_write_comparison_results(struct json_w *w, const struct trigger_when *when,
+                                       const struct json *const *values, const struct err *payload)
 {
     struct trigger_when_part part;
     int64_t budget = TRIGGER_WHEN_BUDGET;
@@ -136,7 +136,7 @@ void triggers_write_condition_parts(struct json_w *w, const struct trigger_when 
         json_kv_cstr(w, "payload_problem", err_text(payload));
     }
     json_kv_arr(w, "parts");
-    while (trigger_when_part(when, values, &budget, &next, &part)) {
+    while (trigger_explain_next_comparison(when, values, &budget, &next, &part)) {
         json_w_obj(w);
         json_kv_str(w, "condition", part.text);
         json_kv_bool(w, "holds", part.holds);
@@ -153,8 +153,8 @@ void triggers_write_condition_parts(struct json_w *w, const struct trigger_when 
     json_w_end(w);
 }
 
-void triggers_test(struct node *n, struct str trigger, const struct triggers_input *in,
-                   answer_text_fn *fn, void *arg)
+void triggers_test_trigger(struct node *n, struct str trigger, const struct triggers_input *in,
+                           answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
     struct triggers_one t;
@@ -167,7 +167,7 @@ void triggers_test(struct node *n, struct str trigger, const struct triggers_inp
         return;
     }
     json_w_init(&w, &q->text, false);
-    write_trigger_head(&t, &w);
+    begin_trigger_json(&t, &w);
     t.kind->test(&t, in, &w);
     json_w_end(&w);
     query_text(q);

@@ -44,23 +44,25 @@ void callbacks_free(struct node *n);
 /* Checks that the document's call-backs are valid and that this node may send to their addresses.
  * Returns 0, -EINVAL (with an entry in problems and a message in e), -EBUSY (a member is too old
  * for them) or -ENOMEM. */
-int callbacks_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e);
+int callbacks_check_document(struct node *n, struct job *job, struct job_problems *problems,
+                             struct err *e);
 /* Adds a call-back to a document. url and secret ("": unsigned) are untrusted input. Returns the
- * same errors as callbacks_check(). */
-int callbacks_add(struct node *n, struct job *job, const char *url, const char *secret,
-                  struct job_problems *problems, struct err *e);
+ * same errors as callbacks_check_document(). */
+int callbacks_add_to_document(struct node *n, struct job *job, const char *url, const char *secret,
+                              struct job_problems *problems, struct err *e);
 /* Loads the call-backs from the store. Nothing is sent until all of them are loaded. */
 void callbacks_load(struct node *n);
-void callbacks_resume(struct node *n); /* sends what has waited for the node to become active */
+void callbacks_resume_sending(
+    struct node *n); /* sends what has waited for the node to become active */
 /* Fills in the call-back entries for the outbox of a run that has just ended. Returns their number.
  */
-size_t callbacks_make_entries(struct node *n, const struct run *run,
-                              struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX]);
+size_t callbacks_make_outbox_entries(struct node *n, const struct run *run,
+                                     struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX]);
 /* Makes this node list and send the run's call-backs. The run's record must be in this node's
  * store. */
 void callbacks_load_outbox(struct node *n, const struct run *run);
 /* Forgets the run's deliveries, because another node owns the run from now on. */
-void callbacks_forget_run(struct node *n, struct ulid run);
+void callbacks_drop_run_deliveries(struct node *n, struct ulid run);
 /* Turns the job's receivers that had answered 410 Gone back on. Called when the job is applied on
  * this node. */
 void callbacks_on_job_applied(struct node *n, const char *job);
@@ -70,7 +72,7 @@ void callbacks_write_metrics(struct node *n, struct buf *out);
 
 #define CALLBACKS_DEFAULT \
     ((struct trigger_callback){ .url_secret = TRIGGER_DEFAULT_SECRET, .is_chat = true })
-bool callbacks_has_default(const struct node *n);
+bool callbacks_has_default_receiver(const struct node *n);
 /* Returns 0, -EINVAL (no URL) or -EPERM (not public). The message has no part of the URL. */
 int callbacks_check_secret_url(const struct node *n, struct str url, struct err *e);
 /* failure: why the receiver has not accepted the message, or "". */

@@ -5,7 +5,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-void triggers_draft_begin(struct node *n)
+void triggers_draft_init(struct node *n)
 {
     struct triggers *draft = base_new(sizeof *draft, "a draft of triggers");
 
@@ -18,7 +18,7 @@ void triggers_draft_begin(struct node *n)
 }
 
 /* Takes over one reference to the set. */
-static void add_entry(struct triggers *draft, const char *name, struct trigger_set *set)
+static void add_job_to_draft(struct triggers *draft, const char *name, struct trigger_set *set)
 {
     struct trigger_entry *x = base_new(sizeof *x, "a draft of triggers");
 
@@ -26,14 +26,14 @@ static void add_entry(struct triggers *draft, const char *name, struct trigger_s
     list_init(&x->behind);
     x->set = set;
     if (map_add(&draft->jobs, str_of(x->name), x) == 0) {
-        triggers_index_add(draft, x);
+        triggers_index_add_job(draft, x);
     } else {
         trigger_set_unref(set);
         mem_free(x);
     }
 }
 
-bool triggers_draft_add(struct node *n, struct str name, const struct json *triggers)
+bool triggers_draft_add_job(struct node *n, struct str name, const struct json *triggers)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
     struct job *job = base_new(sizeof *job, "a draft of triggers");
@@ -53,7 +53,7 @@ bool triggers_draft_add(struct node *n, struct str name, const struct json *trig
         job_name_ok(name) && str_copy(job->name, sizeof job->name, name) == 0 &&
         triggers_normalize_schedules(job) == 0 && triggers_parse(job, &set, NULL) == 0;
     if (is_valid) {
-        add_entry(n->triggers, job->name, set);
+        add_job_to_draft(n->triggers, job->name, set);
     }
     job_free(job);
     return is_valid;
@@ -68,19 +68,19 @@ void triggers_draft_add_preceding_jobs(struct node *n, const char *prefix)
         const struct str name = str_of(LIST_ITEM(pos, struct trigger_group, link)->text);
         const struct trigger_entry *x = map_get(&draft->real->jobs, name);
         if (x != NULL && str_starts(name, prefix)) {
-            add_entry(draft, x->name, trigger_set_ref(x->set));
+            add_job_to_draft(draft, x->name, trigger_set_ref(x->set));
         }
     }
 }
 
-void triggers_draft_end(struct node *n)
+void triggers_draft_free(struct node *n)
 {
     struct triggers *draft = n->triggers;
     struct trigger_entry *x;
 
     n->triggers = draft->real;
     for (size_t pos = 0; (x = map_next(&draft->jobs, &pos)) != NULL;) {
-        triggers_index_drop(x);
+        triggers_index_remove_job(x);
         trigger_set_unref(x->set);
         mem_free(x);
     }

@@ -34,14 +34,16 @@ static int parse_time(struct str s, const struct trigger_zone *zone, bool is_end
                        STR_ARG(s));
     }
     const int64_t days = is_date && is_end ? 1 : 0;
-    *ret_us = trigger_zone_local(zone, local_us / SECOND_US + days * 86400).first * SECOND_US +
+    *ret_us = trigger_zone_resolve_local_time(zone, local_us / SECOND_US + days * 86400).first *
+                  SECOND_US +
               local_us % SECOND_US - days;
     return 0;
 }
 
 /* Finds the zone of the schedule t, and parses the time at which a backfill begins. */
-static int parse_start(const struct triggers_one *t, struct str text,
-                       const struct trigger_zone **ret_zone, int64_t *ret_us, struct err *e)
+static int parse_backfill_start(const struct triggers_one *t, struct str text,
+                                const struct trigger_zone **ret_zone, int64_t *ret_us,
+                                struct err *e)
 {
     const struct trigger_schedule *s = t->item;
 
@@ -57,8 +59,8 @@ static int parse_start(const struct triggers_one *t, struct str text,
     return rc;
 }
 
-static int write_times(const struct triggers_one *t, struct str from, struct str to,
-                       struct buf *out, struct err *e)
+static int write_backfill_times(const struct triggers_one *t, struct str from, struct str to,
+                                struct buf *out, struct err *e)
 {
     const int64_t now_us = sys_wall_us();
     const struct trigger_zone *zone = NULL;
@@ -68,7 +70,8 @@ static int write_times(const struct triggers_one *t, struct str from, struct str
     size_t count = 0;
     struct json_w w;
 
-    if (parse_start(t, from, &zone, &at_us, e) != 0 || parse_time(to, zone, true, &to_us, e) != 0) {
+    if (parse_backfill_start(t, from, &zone, &at_us, e) != 0 ||
+        parse_time(to, zone, true, &to_us, e) != 0) {
         return -EINVAL;
     }
     if (to_us < at_us) {
@@ -77,7 +80,7 @@ static int write_times(const struct triggers_one *t, struct str from, struct str
     json_w_begin(&w, out);
     json_kv_arr(&w, "times");
     at_us--;
-    while (trigger_schedule_next(t->item, zone, at_us, &at_us) && at_us <= to_us &&
+    while (trigger_find_next_occurrence(t->item, zone, at_us, &at_us) && at_us <= to_us &&
            at_us <= now_us) {
         if (++count > BACKFILL_TIMES_MAX) {
             return err_say(e, -EINVAL, "the range has more than %d times: end it before %s",
@@ -90,15 +93,15 @@ static int write_times(const struct triggers_one *t, struct str from, struct str
     return 0;
 }
 
-void triggers_list_times(struct node *n, struct str trigger, struct str from, struct str to,
-                         answer_text_fn *fn, void *arg)
+void triggers_list_past_schedule_times(struct node *n, struct str trigger, struct str from,
+                                       struct str to, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
     struct triggers_one t;
     struct err e = { 0 };
     enum answer_code code = triggers_resolve_name(n, trigger, false, &t, &e);
 
-    if (code == ANSWER_OK && write_times(&t, from, to, &q->text, &e) != 0) {
+    if (code == ANSWER_OK && write_backfill_times(&t, from, to, &q->text, &e) != 0) {
         code = ANSWER_INVALID_OPTIONS;
     }
     if (code != ANSWER_OK) {
@@ -112,7 +115,7 @@ static int parse_planned_time(const struct triggers_one *t, struct str at, int64
                               struct err *e)
 {
     const struct trigger_zone *zone = NULL;
-    const int rc = parse_start(t, at, &zone, ret_us, e);
+    const int rc = parse_backfill_start(t, at, &zone, ret_us, e);
 
     if (rc == 0 && at.n == DATE_LEN) {
         return err_say(e, -EINVAL, "'%.*s' has no time of day: give a whole day as a range",
@@ -121,8 +124,8 @@ static int parse_planned_time(const struct triggers_one *t, struct str at, int64
     return rc;
 }
 
-void triggers_fire(struct node *n, const struct caller *caller, struct str trigger, struct str at,
-                   struct str payload, answer_run_fn *fn, void *arg)
+void triggers_fire_manually(struct node *n, const struct caller *caller, struct str trigger,
+                            struct str at, struct str payload, answer_run_fn *fn, void *arg)
 {
     struct triggers_one t;
     struct err e = { 0 };
@@ -139,8 +142,9 @@ void triggers_fire(struct node *n, const struct caller *caller, struct str trigg
     enum run_trigger run = (enum run_trigger)t.kind->run;
     struct runs_submit_args s = { .job = str_of(t.job->name),
                                   .caller = *caller,
-                                  .payload = payload.n != 0 ? payload : trigger_payload(t.common),
-                                  .document = trigger_run_options(t.common),
+                                  .payload = payload.n != 0 ? payload
+                                                            : trigger_get_payload_option(t.common),
+                                  .document = trigger_get_run_overrides(t.common),
                                   .trigger = run,
                                   .cause = { .trigger = str_of(t.common->name) },
                                   .scheduled_us = run == RUN_TRIGGER_SCHEDULE ? planned_us : 0 };

@@ -36,7 +36,8 @@ void triggers_index_release(struct triggers *t)
     }
 }
 
-static struct trigger_group *group_get(struct trigger_groups *groups, const char *text)
+static struct trigger_group *find_or_add_trigger_group(struct trigger_groups *groups,
+                                                       const char *text)
 {
     struct trigger_group *g = map_get(&groups->map, str_of(text));
 
@@ -55,8 +56,8 @@ static struct trigger_group *group_get(struct trigger_groups *groups, const char
     return g;
 }
 
-static void ref_add(struct trigger_ref *r, struct trigger_group *g, struct trigger_entry *x,
-                    size_t i)
+static void add_trigger_to_group(struct trigger_ref *r, struct trigger_group *g,
+                                 struct trigger_entry *x, size_t i)
 {
     *r = (struct trigger_ref){ .entry = x, .i = i };
     list_init(&r->link);
@@ -70,7 +71,7 @@ static void ref_add(struct trigger_ref *r, struct trigger_group *g, struct trigg
     list_push_back(&g->refs, &r->link);
 }
 
-static void ref_drop(struct trigger_ref *r)
+static void remove_trigger_from_group(struct trigger_ref *r)
 {
     struct trigger_group *g = r->group;
 
@@ -98,10 +99,12 @@ static size_t make_index_entries(struct triggers *t, struct trigger_entry *x,
         for (size_t i = 0; kind->text != NULL && i < x->set->lists[k].len; i++) {
             bool pattern = false;
             const char *text;
-            for (size_t n = 0; (text = kind->text(trigger_at(x->set, k, i), n, &pattern)) != NULL;
+            for (size_t n = 0;
+                 (text = kind->text(trigger_get_by_index(x->set, k, i), n, &pattern)) != NULL;
                  n++) {
                 if (refs != NULL) {
-                    ref_add(&refs[len], group_get(&t->texts[k][pattern], text), x, i);
+                    add_trigger_to_group(
+                        &refs[len], find_or_add_trigger_group(&t->texts[k][pattern], text), x, i);
                 }
                 len++;
             }
@@ -110,7 +113,7 @@ static size_t make_index_entries(struct triggers *t, struct trigger_entry *x,
     return len;
 }
 
-void triggers_index_add(struct triggers *t, struct trigger_entry *x)
+void triggers_index_add_job(struct triggers *t, struct trigger_entry *x)
 {
     x->refs_len = make_index_entries(t, x, NULL);
     if (x->refs_len == 0) {
@@ -123,10 +126,10 @@ void triggers_index_add(struct triggers *t, struct trigger_entry *x)
     (void)make_index_entries(t, x, x->refs);
 }
 
-void triggers_index_drop(struct trigger_entry *x)
+void triggers_index_remove_job(struct trigger_entry *x)
 {
     for (size_t i = 0; i < x->refs_len; i++) {
-        ref_drop(&x->refs[i]);
+        remove_trigger_from_group(&x->refs[i]);
     }
     x->refs_len = 0;
     x->refs = mem_free(x->refs);
@@ -140,14 +143,14 @@ const struct trigger_group *triggers_find_group(const struct node *n, enum trigg
 
 /* ---- by name ---- */
 
-struct trigger_entry *triggers_find_entry(const struct node *n, struct str job)
+struct trigger_entry *triggers_find_indexed_job(const struct node *n, struct str job)
 {
     return map_get(&n->triggers->jobs, job);
 }
 
 const struct trigger_set *triggers_find(const struct node *n, struct str job)
 {
-    const struct trigger_entry *x = triggers_find_entry(n, job);
+    const struct trigger_entry *x = triggers_find_indexed_job(n, job);
 
     return x != NULL ? x->set : NULL;
 }
@@ -165,7 +168,7 @@ enum answer_code triggers_resolve_name(struct node *n, struct str text, bool who
         return ANSWER_STARTING;
     }
     (void)str_split(&rest, '/', &job);
-    const struct trigger_entry *x = triggers_find_entry(n, job);
+    const struct trigger_entry *x = triggers_find_indexed_job(n, job);
     if (x == NULL) {
         (void)err_say(e, -ENOENT, "there is no job '%.*s' with triggers", STR_ARG(job));
         return ANSWER_UNKNOWN_TRIGGER;
@@ -181,7 +184,7 @@ enum answer_code triggers_resolve_name(struct node *n, struct str text, bool who
     }
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         for (size_t i = 0; i < x->set->lists[k].len; i++) {
-            const struct trigger *t = trigger_at(x->set, k, i);
+            const struct trigger *t = trigger_get_by_index(x->set, k, i);
             bool named = rest.n == 0 ? job.n == text.n : str_eqs(rest, t->name);
             if (named && (kind.n == 0 || str_eqs(kind, x->set->kinds[k]->name))) {
                 /* The `after` triggers that follow one job share its name, and so their pause. */

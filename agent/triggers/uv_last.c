@@ -34,13 +34,13 @@ static struct str format_row_key(char dst[KEY_CAP], const char *job, unsigned ki
                                  const struct trigger *t)
 {
     (void)snprintf(dst, KEY_CAP, "%s/%s/%s", job, run_trigger_name((enum run_trigger)kind),
-                   triggers_get_key(kind, t));
+                   triggers_get_table_key(kind, t));
     return str_of(dst);
 }
 
 static void write_pending_rows(struct node *n, size_t most);
 
-static struct firing *get_firing(struct node *n, struct str key)
+static struct firing *find_or_add_pending_row(struct node *n, struct str key)
 {
     struct firings *all = n->firings;
     struct firing *f = map_get(&all->by_key, key);
@@ -69,8 +69,9 @@ static void on_run_changed(void *arg, const struct run *run)
     for (size_t k = 0; set != NULL && k < TRIGGER_KINDS_LEN; k++) {
         const struct trigger *t = trigger_find(set, k, json_slice(json_root(cause), "trigger"));
         if (t != NULL && set->kinds[k]->run == run->trigger) {
-            ulid_format(run->id,
-                        get_firing(n, format_row_key(key, run->job, run->trigger, t))->run);
+            ulid_format(
+                run->id,
+                find_or_add_pending_row(n, format_row_key(key, run->job, run->trigger, t))->run);
         }
     }
 }
@@ -78,14 +79,14 @@ static void on_run_changed(void *arg, const struct run *run)
 /* ---- skipped firings ---- */
 
 /* The key has the id even for `after`, whose triggers may share a name. */
-static struct str format_id_key(char dst[KEY_CAP], const char *job, unsigned kind,
-                                const struct trigger *t)
+static struct str format_trigger_id_key(char dst[KEY_CAP], const char *job, unsigned kind,
+                                        const struct trigger *t)
 {
     (void)snprintf(dst, KEY_CAP, "%s/%s/%s", job, run_trigger_name((enum run_trigger)kind), t->id);
     return str_of(dst);
 }
 
-static struct str format_skips_key(char dst[KEY_CAP], const char *key, uint32_t node)
+static struct str format_skip_count_key(char dst[KEY_CAP], const char *key, uint32_t node)
 {
     (void)snprintf(dst, KEY_CAP, "%.200s/%u", key, node);
     return str_of(dst);
@@ -98,8 +99,8 @@ struct skips {
     char marks[MARKS_MAX * MARK_LEN + 1];
 };
 
-static struct skips read_skips(const struct node *n, const char *key, int64_t created_us,
-                               uint32_t node)
+static struct skips read_skip_count(const struct node *n, const char *key, int64_t created_us,
+                                    uint32_t node)
 {
     struct skips s = { .count = 0 };
     char name[KEY_CAP];
@@ -108,8 +109,8 @@ static struct skips read_skips(const struct node *n, const char *key, int64_t cr
     struct str time;
     uint64_t row_us = 0;
 
-    if (table_get(table_core(n->table), TABLE_FIRED, STR(""), format_skips_key(name, key, node),
-                  &row) &&
+    if (table_get(table_core(n->table), TABLE_FIRED, STR(""),
+                  format_skip_count_key(name, key, node), &row) &&
         str_split(&row.value, ' ', &count) && str_split(&row.value, ' ', &time) &&
         str_u64(time, &row_us) == 0 && (int64_t)row_us >= created_us) {
         (void)str_u64(count, &s.count);
@@ -118,22 +119,22 @@ static struct skips read_skips(const struct node *n, const char *key, int64_t cr
     return s;
 }
 
-static void add_skips(struct node *n, const struct firing *f, const char *mark)
+static void increase_skip_count(struct node *n, const struct firing *f, const char *mark)
 {
-    const struct skips s = read_skips(n, f->key, f->created_us, n->id32);
+    const struct skips s = read_skip_count(n, f->key, f->created_us, n->id32);
     char name[KEY_CAP];
     char row[SKIPS_ROW_CAP];
 
     (void)snprintf(row, sizeof row, "%llu %lld %.*s%.*s", (unsigned long long)s.count + f->skips,
                    (long long)f->created_us, MARK_LEN, mark, (MARKS_MAX - 1) * MARK_LEN, s.marks);
-    (void)triggers_write_row(n, TABLE_FIRED, format_skips_key(name, f->key, n->id32), str_of(row),
-                             NULL, NULL, NULL);
+    (void)triggers_write_row(n, TABLE_FIRED, format_skip_count_key(name, f->key, n->id32),
+                             str_of(row), NULL, NULL, NULL);
 }
 
-static bool has_skip_mark(const struct node *n, const struct firing *f, uint32_t node,
-                          const char *mark)
+static bool is_skip_already_counted(const struct node *n, const struct firing *f, uint32_t node,
+                                    const char *mark)
 {
-    const struct skips s = read_skips(n, f->key, f->created_us, node);
+    const struct skips s = read_skip_count(n, f->key, f->created_us, node);
 
     return strstr(s.marks, mark) != NULL;
 }
@@ -144,47 +145,49 @@ void triggers_count_skipped_step(struct node *n, const struct triggers_follower 
     struct firing f = { .skips = 1, .created_us = t->created_us };
     char mark[MARK_LEN + 1];
 
-    (void)format_id_key(f.key, step->job, RUN_TRIGGER_AFTER, t);
+    (void)format_trigger_id_key(f.key, step->job, RUN_TRIGGER_AFTER, t);
     (void)snprintf(mark, sizeof mark, "%08x ",
                    (uint32_t)map_hash(0, 0, step->key, strlen(step->key)));
-    bool is_counted = has_skip_mark(n, &f, n->id32, mark);
+    bool is_counted = is_skip_already_counted(n, &f, n->id32, mark);
     LIST_EACH (l, member_list(n)) {
-        is_counted =
-            is_counted || has_skip_mark(n, &f, LIST_ITEM(l, struct member, link)->id, mark);
+        is_counted = is_counted ||
+                     is_skip_already_counted(n, &f, LIST_ITEM(l, struct member, link)->id, mark);
     }
     if (!is_counted) {
-        add_skips(n, &f, mark);
+        increase_skip_count(n, &f, mark);
     }
 }
 
-void triggers_count_skip(struct node *n, const char *job, const struct trigger *t)
+void triggers_count_skipped_firing(struct node *n, const char *job, const struct trigger *t)
 {
     char key[KEY_CAP];
 
     if (n->closing) {
         return;
     }
-    struct firing *f = get_firing(n, format_id_key(key, job, RUN_TRIGGER_SENSOR, t));
+    struct firing *f =
+        find_or_add_pending_row(n, format_trigger_id_key(key, job, RUN_TRIGGER_SENSOR, t));
     f->skips++;
     f->created_us = t->created_us;
     if (n->firings->skips_written++ < WRITE_MAX) {
-        add_skips(n, f, "");
+        increase_skip_count(n, f, "");
         f->skips = 0;
     }
 }
 
-void triggers_write_skips(const struct triggers_one *t, struct json_w *w)
+void triggers_write_skip_count(const struct triggers_one *t, struct json_w *w)
 {
     const struct node *n = t->node;
     char key[KEY_CAP];
-    const struct firing *f =
-        map_get(&n->firings->by_key, format_id_key(key, t->job->name, t->kind->run, t->common));
+    const struct firing *f = map_get(
+        &n->firings->by_key, format_trigger_id_key(key, t->job->name, t->kind->run, t->common));
     uint64_t count =
-        read_skips(n, key, t->common->created_us, n->id32).count + (f != NULL ? f->skips : 0);
+        read_skip_count(n, key, t->common->created_us, n->id32).count + (f != NULL ? f->skips : 0);
 
     LIST_EACH (l, member_list(n)) {
         count +=
-            read_skips(n, key, t->common->created_us, LIST_ITEM(l, struct member, link)->id).count;
+            read_skip_count(n, key, t->common->created_us, LIST_ITEM(l, struct member, link)->id)
+                .count;
     }
     json_kv_u64(w, "skipped", count);
 }
@@ -218,7 +221,7 @@ void triggers_write_last_run(const struct triggers_one *t, struct json_w *w)
     }
 }
 
-int64_t triggers_get_last_us(const struct triggers_one *t)
+int64_t triggers_get_last_run_time_us(const struct triggers_one *t)
 {
     char key[KEY_CAP];
     const struct str run =
@@ -228,7 +231,7 @@ int64_t triggers_get_last_us(const struct triggers_one *t)
     return ulid_parse(run, &id) == 0 ? (int64_t)ulid_ms(id) * 1000 : 0;
 }
 
-static void firing_free(struct firings *all, struct firing *f)
+static void free_pending_row(struct firings *all, struct firing *f)
 {
     (void)map_remove(&all->by_key, str_of(f->key));
     list_remove(&f->link);
@@ -243,17 +246,17 @@ static void write_pending_rows(struct node *n, size_t most)
             return;
         }
         if (f->skips != 0) {
-            add_skips(n, f, "");
+            increase_skip_count(n, f, "");
         }
         if (f->run[0] != '\0' && str_eqs(get_last_run_id(n, str_of(f->key)), f->run)) {
             (void)triggers_write_row(n, TABLE_FIRED, str_of(f->key), str_of(f->run), NULL, NULL,
                                      NULL);
         }
-        firing_free(n->firings, f);
+        free_pending_row(n->firings, f);
     }
 }
 
-static void tick_last_runs(struct node *n)
+static void flush_pending_rows_if_due(struct node *n)
 {
     if (loop_now_ms(n->loop) >= n->firings->write_ms) {
         n->firings->write_ms = loop_now_ms(n->loop) + WRITE_MS;
@@ -262,7 +265,7 @@ static void tick_last_runs(struct node *n)
     }
 }
 
-void triggers_last_drop(const struct triggers_one *t)
+void triggers_delete_last_run_row(const struct triggers_one *t)
 {
     char key[KEY_CAP];
     struct firing *f = map_get(&t->node->firings->by_key,
@@ -274,22 +277,22 @@ void triggers_last_drop(const struct triggers_one *t)
     (void)table_remove(t->node->table, TABLE_FIRED, str_of(key), NULL, NULL, NULL);
 }
 
-void triggers_drop_skips(const struct triggers_one *t)
+void triggers_delete_skip_count(const struct triggers_one *t)
 {
     struct node *n = t->node;
     char key[KEY_CAP];
     char name[KEY_CAP];
-    struct firing *f =
-        map_get(&n->firings->by_key, format_id_key(key, t->job->name, t->kind->run, t->common));
+    struct firing *f = map_get(&n->firings->by_key,
+                               format_trigger_id_key(key, t->job->name, t->kind->run, t->common));
 
     if (f != NULL) {
         f->skips = 0;
     }
-    (void)table_remove(n->table, TABLE_FIRED, format_skips_key(name, key, n->id32), NULL, NULL,
+    (void)table_remove(n->table, TABLE_FIRED, format_skip_count_key(name, key, n->id32), NULL, NULL,
                        NULL);
 }
 
-static void on_job_gone(struct node *n, const char *job)
+static void on_job_deleted(struct node *n, const char *job)
 {
     AUTO_BUF struct buf keys = BUF_INIT(WAITING_MAX * KEY_CAP);
     struct table_walk walk = { .type = TABLE_FIRED };
@@ -301,7 +304,7 @@ static void on_job_gone(struct node *n, const char *job)
     LIST_EACH_SAFE (l, &n->firings->waiting) {
         struct firing *f = LIST_ITEM(l, struct firing, link);
         if (str_starts(str_of(f->key), prefix)) {
-            firing_free(n->firings, f);
+            free_pending_row(n->firings, f);
         }
     }
     while (table_next(table_core(n->table), &walk, &row)) {
@@ -314,7 +317,7 @@ static void on_job_gone(struct node *n, const char *job)
     }
 }
 
-static int start_last_runs(struct node *n, struct err *e)
+static int start_last_run_tracking(struct node *n, struct err *e)
 {
     struct firings *all = base_new(sizeof *all, "the triggers' last runs");
 
@@ -325,23 +328,23 @@ static int start_last_runs(struct node *n, struct err *e)
     return 0;
 }
 
-static void flush_and_close(struct node *n, void (*done)(struct node *n))
+static void close_last_run_tracking(struct node *n, void (*done)(struct node *n))
 {
     n->firings->watch = watch_end(n->firings->watch);
     write_pending_rows(n, WAITING_MAX);
     done(n);
 }
 
-static void release_last_runs(struct node *n)
+static void free_last_run_tracking(struct node *n)
 {
     map_release(&n->firings->by_key);
     n->firings = mem_free(n->firings);
 }
 
 const struct node_part triggers_last_part = {
-    .start = start_last_runs,
-    .tick = tick_last_runs,
-    .job_gone = on_job_gone,
-    .close = flush_and_close,
-    .release = release_last_runs,
+    .start = start_last_run_tracking,
+    .tick = flush_pending_rows_if_due,
+    .job_gone = on_job_deleted,
+    .close = close_last_run_tracking,
+    .release = free_last_run_tracking,
 };

@@ -15,13 +15,14 @@ enum {
     SHOWN_MS = 10 * 60 * 1000, /* for so long the job's regular runs do not end the problem */
 };
 
-static struct str format_key(char dst[KEY_CAP], const char *job, const char *id)
+static struct str format_missed_run_key(char dst[KEY_CAP], const char *job, const char *id)
 {
     (void)snprintf(dst, KEY_CAP, "%s/missed%s%s", job, id[0] != '\0' ? ":" : "", id);
     return str_of(dst);
 }
 
-static struct json_doc *read_row(const struct node *n, struct str key, struct table_row_view *row)
+static struct json_doc *read_missed_run_row(const struct node *n, struct str key,
+                                            struct table_row_view *row)
 {
     struct json_doc *doc = NULL;
 
@@ -43,11 +44,11 @@ static void publish_missed_run(struct node *n, const struct run *run)
     json_kv_ulid(&w, "run", run->id);
     run_write_missed(&w, &missed);
     json_w_end(&w);
-    (void)triggers_write_row(n, TABLE_FIRED, format_key(key, run->job, ""), buf_str(&value), NULL,
-                             NULL, NULL);
+    (void)triggers_write_row(n, TABLE_FIRED, format_missed_run_key(key, run->job, ""),
+                             buf_str(&value), NULL, NULL, NULL);
     if (run->trigger == RUN_TRIGGER_SCHEDULE) {
         (void)triggers_write_row(n, TABLE_FIRED,
-                                 format_key(key, run->job, run_read_trigger_id(run, id)),
+                                 format_missed_run_key(key, run->job, run_read_trigger_id(run, id)),
                                  buf_str(&value), NULL, NULL, NULL);
     }
 }
@@ -59,7 +60,8 @@ static void clear_problem_after_success(struct node *n, const struct run *run)
     static const uint8_t no_hash[sizeof run->request_hash];
     struct table_row_view row;
     char key[KEY_CAP];
-    AUTO_JSON struct json_doc *doc = read_row(n, format_key(key, run->job, ""), &row);
+    AUTO_JSON struct json_doc *doc =
+        read_missed_run_row(n, format_missed_run_key(key, run->job, ""), &row);
     int64_t last_us = 0;
 
     if (doc == NULL || run->queued_us / 1000 < row.written_ms) {
@@ -75,7 +77,7 @@ static void clear_problem_after_success(struct node *n, const struct run *run)
     }
 }
 
-void triggers_missed_on_run_end(struct node *n, const struct run *run)
+void triggers_update_missed_run_status(struct node *n, const struct run *run)
 {
     if (n->closing || run->job[0] == '\0' || run->debug != RUN_DEBUG_NONE) {
         return;
@@ -87,26 +89,27 @@ void triggers_missed_on_run_end(struct node *n, const struct run *run)
     }
 }
 
-void triggers_write_last_missed(const struct triggers_one *t, struct json_w *w)
+void triggers_write_last_missed_run(const struct triggers_one *t, struct json_w *w)
 {
     struct table_row_view row;
     char key[KEY_CAP];
     AUTO_JSON struct json_doc *doc =
-        read_row(t->node, format_key(key, t->job->name, t->common->id), &row);
+        read_missed_run_row(t->node, format_missed_run_key(key, t->job->name, t->common->id), &row);
 
     if (doc != NULL) {
         json_kv_value(w, "last_missed", json_root(doc));
     }
 }
 
-void triggers_missed_drop(struct node *n, const char *job, const char *id)
+void triggers_delete_missed_run_row(struct node *n, const char *job, const char *id)
 {
     char key[KEY_CAP];
 
-    (void)table_remove(n->table, TABLE_FIRED, format_key(key, job, id), NULL, NULL, NULL);
+    (void)table_remove(n->table, TABLE_FIRED, format_missed_run_key(key, job, id), NULL, NULL,
+                       NULL);
 }
 
-void triggers_report_missed(struct node *n, const struct problem_sink *sink)
+void triggers_report_missed_runs(struct node *n, const struct problem_sink *sink)
 {
     struct table_walk walk = { .type = TABLE_FIRED };
     struct table_row_view row;

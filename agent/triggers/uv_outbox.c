@@ -19,7 +19,7 @@ struct change {
     struct run_outbox_entry entries[];
 };
 
-static void change_write(void *arg);
+static void write_outbox_change(void *arg);
 
 static void on_change_written(void *arg, int status, const struct run *run, const struct job *spec)
 {
@@ -33,7 +33,7 @@ static void on_change_written(void *arg, int status, const struct run *run, cons
                 base_id_text(x->id, id), err_name(status));
         }
         x->warned = true;
-        scope_timer_start(scope_of(x), &x->again, AGAIN_MS, 0, change_write, x);
+        scope_timer_start(scope_of(x), &x->again, AGAIN_MS, 0, write_outbox_change, x);
         return;
     }
     if (run != NULL) {
@@ -45,7 +45,7 @@ static void on_change_written(void *arg, int status, const struct run *run, cons
     }
 }
 
-static void change_write(void *arg)
+static void write_outbox_change(void *arg)
 {
     struct change *x = arg;
 
@@ -53,7 +53,7 @@ static void change_write(void *arg)
                                        x->len, on_change_written, x));
 }
 
-void triggers_outbox_change(struct node *n, struct scope *scope, struct ulid id,
+void triggers_update_outbox(struct node *n, struct scope *scope, struct ulid id,
                             enum job_outbox_change how, const struct run_outbox_entry *entries,
                             size_t len, triggers_outbox_fn *fn, void *arg)
 {
@@ -61,5 +61,5 @@ void triggers_outbox_change(struct node *n, struct scope *scope, struct ulid id,
 
     *x = (struct change){ .node = n, .id = id, .how = how, .fn = fn, .arg = arg, .len = len };
     memcpy(x->entries, entries, len * sizeof entries[0]);
-    change_write(x);
+    write_outbox_change(x);
 }

@@ -21,7 +21,7 @@ typedef void triggers_outbox_fn(void *arg, const struct run *run);
 /* Changes a run's outbox durably, and sends the record to the replicas. A write that fails is
  * repeated until it succeeds or the scope ends, so callers wait for fn before they change the same
  * entry again. fn may be NULL. */
-void triggers_outbox_change(struct node *n, struct scope *scope, struct ulid id,
+void triggers_update_outbox(struct node *n, struct scope *scope, struct ulid id,
                             enum job_outbox_change how, const struct run_outbox_entry *entries,
                             size_t len, triggers_outbox_fn *fn, void *arg);
 

@@ -16,7 +16,8 @@ struct ending {
 
 /* A run's end is stored: begins the call-backs and following jobs in its outbox, then calls
  * x->fn(). That order matters, because fn() drops the run's document from memory. */
-static void on_end_stored(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_ended_run_stored(void *arg, int status, const struct run *run,
+                                const struct job *spec)
 {
     const struct ending *x = arg;
     char id[ULID_TEXT_CAP];
@@ -36,8 +37,8 @@ static void on_end_stored(void *arg, int status, const struct run *run, const st
     x->fn(x->arg, status, run, spec);
 }
 
-static void store_end(struct node *n, struct scope *scope, const struct run *run,
-                      job_store_run_fn *fn, void *arg)
+static void store_ended_run_with_outbox(struct node *n, struct scope *scope, const struct run *run,
+                                        job_store_run_fn *fn, void *arg)
 {
     struct run_outbox_entry entries[TRIGGERS_AFTER_ENTRIES_MAX + TRIGGER_CALLBACKS_MAX];
     struct ending *x = base_alloc(scope, sizeof *x, NULL);
@@ -48,10 +49,10 @@ static void store_end(struct node *n, struct scope *scope, const struct run *run
     /* Debug runs and the single runs of a batch get no outbox entries. A batch triggers call-backs
      * and following jobs only when it ends as a whole. */
     if (!run_is_of_batch(run) && run->debug == RUN_DEBUG_NONE) {
-        len = triggers_after_make_entries(n, run, entries);
-        len += callbacks_make_entries(n, run, entries + len);
+        len = triggers_after_make_outbox_entries(n, run, entries);
+        len += callbacks_make_outbox_entries(n, run, entries + len);
     }
-    base_asked(job_store_end_run(n->store, scope, run, entries, len, on_end_stored, x));
+    base_asked(job_store_end_run(n->store, scope, run, entries, len, on_ended_run_stored, x));
 }
 
 static void load_run_outbox(struct node *n, const struct run *run)
@@ -61,8 +62,8 @@ static void load_run_outbox(struct node *n, const struct run *run)
     callbacks_load_outbox(n, run);
 }
 
-static void on_forgotten_run_read(void *arg, int status, const struct run *run,
-                                  const struct job *spec)
+static void on_run_read_for_outbox_reload(void *arg, int status, const struct run *run,
+                                          const struct job *spec)
 {
     if (status == 0) {
         load_run_outbox(arg, run);
@@ -71,29 +72,29 @@ static void on_forgotten_run_read(void *arg, int status, const struct run *run,
 
 /* Forgets the run's call-backs, and reloads its outbox if the store still has the run: after a
  * restore, this node may get the run's end back from a replica. */
-static void forget_run(struct node *n, struct ulid run)
+static void drop_and_reload_run_callbacks(struct node *n, struct ulid run)
 {
-    callbacks_forget_run(n, run);
-    base_asked(job_store_get_record(n->store, &n->scope, run, on_forgotten_run_read, n));
+    callbacks_drop_run_deliveries(n, run);
+    base_asked(job_store_get_record(n->store, &n->scope, run, on_run_read_for_outbox_reload, n));
 }
 
 /* ---- triggers ---- */
 
-static bool replace_pipeline(struct node *n, struct ulid run)
+static bool cancel_overlapping_pipeline(struct node *n, struct ulid run)
 {
-    const bool is_covered = triggers_schedule_covers_pipeline(n, run);
+    const bool is_covered = triggers_has_pipeline_overlap_rule(n, run);
 
     if (is_covered) {
-        pipelines_request_change(n, run, PIPELINES_CANCEL);
+        pipelines_request_cancel_or_retry(n, run, PIPELINES_CANCEL);
     }
     return is_covered;
 }
 
 static const struct runs_above above = {
     .restart_step = triggers_after_restart_step,
-    .replace_pipeline = replace_pipeline,
-    .store_end = store_end,
-    .add_callback = callbacks_add,
+    .replace_pipeline = cancel_overlapping_pipeline,
+    .store_end = store_ended_run_with_outbox,
+    .add_callback = callbacks_add_to_document,
     .is_output_taken = triggers_has_follower_reading_output,
 };
 
@@ -121,9 +122,9 @@ static void on_job_changed(struct node *n, const struct job_news *news)
     }
 }
 
-static void on_job_gone(struct node *n, const char *name)
+static void on_job_deleted(struct node *n, const char *name)
 {
-    triggers_drop(n, str_of(name));
+    triggers_remove_job(n, str_of(name));
 }
 
 static void close_triggers(struct node *n, void (*done)(struct node *n))
@@ -135,20 +136,20 @@ static void close_triggers(struct node *n, void (*done)(struct node *n))
 static void on_run_adopted(struct node *n, const struct run *run)
 {
     triggers_track_scheduled_run(n, run);
-    triggers_list_adopted_delivery(n, run);
+    triggers_log_delivery_of_adopted_run(n, run);
 }
 
 const struct node_part triggers_part = {
     .start = start_triggers,
     .ready = triggers_load,
-    .reload = triggers_zones_tick,
+    .reload = triggers_reload_time_zones,
     .fitness = on_fitness_changed,
     .job = on_job_changed,
-    .job_gone = on_job_gone,
-    .check = triggers_check,
+    .job_gone = on_job_deleted,
+    .check = triggers_check_document,
     .run_recovered = triggers_track_scheduled_run,
     .run_ended = triggers_on_run_end,
-    .run_let_go = triggers_forget_run,
+    .run_let_go = triggers_untrack_scheduled_run,
     .run_deleted = triggers_deliveries_delete,
     .adopted = on_run_adopted,
     .next_firing = triggers_find_next_firing,
@@ -159,7 +160,7 @@ const struct node_part triggers_part = {
 
 /* ---- call-backs ---- */
 
-static int callbacks_begin(struct node *n, struct err *e)
+static int start_callbacks(struct node *n, struct err *e)
 {
     return callbacks_start(n, sys_random_u64(), sys_random_u64(), e);
 }
@@ -172,12 +173,12 @@ static void on_job_applied(struct node *n, const struct job_news *news)
 }
 
 const struct node_part callbacks_part = {
-    .start = callbacks_begin,
+    .start = start_callbacks,
     .ready = callbacks_load,
-    .fitness = callbacks_resume,
+    .fitness = callbacks_resume_sending,
     .job = on_job_applied,
-    .check = callbacks_check,
-    .run_let_go = forget_run,
+    .check = callbacks_check_document,
+    .run_let_go = drop_and_reload_run_callbacks,
     .adopted = load_run_outbox,
     .close = callbacks_close,
     .release = callbacks_free,

@@ -26,7 +26,8 @@ static char *format_pause_key(char dst[KEY_CAP], const char *job, const struct t
     if (kind == NULL) {
         (void)snprintf(dst, KEY_CAP, "%s", job);
     } else {
-        (void)snprintf(dst, KEY_CAP, "%s/%s/%s", job, kind->name, triggers_get_key(kind->run, t));
+        (void)snprintf(dst, KEY_CAP, "%s/%s/%s", job, kind->name,
+                       triggers_get_table_key(kind->run, t));
     }
     return dst;
 }
@@ -36,7 +37,7 @@ struct pause {
     int64_t since_us, despite_us;
 };
 
-static struct pause read_pause(const struct node *n, const char *key)
+static struct pause read_pause_state(const struct node *n, const char *key)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct pause p = { .is_paused = false };
@@ -51,19 +52,19 @@ static struct pause read_pause(const struct node *n, const char *key)
     return p;
 }
 
-void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t kind,
-                          int64_t after_us)
+void triggers_load_paused_flags(const struct node *n, struct trigger_entry *x, size_t kind,
+                                int64_t after_us)
 {
-    const struct pause whole = read_pause(n, x->name);
+    const struct pause whole = read_pause_state(n, x->name);
     char key[KEY_CAP];
 
     for (size_t i = 0; i < x->set->lists[kind].len; i++) {
-        struct trigger *t = trigger_at(x->set, kind, i);
+        struct trigger *t = trigger_get_by_index(x->set, kind, i);
         if (t->created_us <= after_us) {
             continue;
         }
         const struct pause one =
-            read_pause(n, format_pause_key(key, x->name, x->set->kinds[kind], t));
+            read_pause_state(n, format_pause_key(key, x->name, x->set->kinds[kind], t));
         const bool is_excepted =
             one.despite_us != 0 &&
             one.despite_us == (whole.is_paused ? whole.since_us : whole.despite_us);
@@ -75,7 +76,7 @@ void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t 
     }
 }
 
-void triggers_pause_drop_one(const struct triggers_one *t)
+void triggers_delete_trigger_pause(const struct triggers_one *t)
 {
     char key[KEY_CAP];
 
@@ -84,7 +85,7 @@ void triggers_pause_drop_one(const struct triggers_one *t)
                        NULL);
 }
 
-void triggers_pause_drop(struct node *n, struct str job)
+void triggers_delete_job_pauses(struct node *n, struct str job)
 {
     AUTO_BUF struct buf keys = BUF_INIT(KEYS_MAX);
     struct table_walk walk = { .type = TABLE_PAUSE };
@@ -107,27 +108,28 @@ void triggers_pause_drop(struct node *n, struct str job)
 /* ---- for the API ---- */
 
 /* Returns why a resume would leave the trigger paused, or NULL. */
-static const char *check_resume(const struct triggers_one *t)
+static const char *explain_why_still_paused(const struct triggers_one *t)
 {
     if (t->kind != NULL && t->common->paused_by_document) {
         return "the job's document pauses this schedule: remove \"paused\" there";
     }
-    if (t->kind != NULL && read_pause(t->node, t->job->name).is_paused &&
+    if (t->kind != NULL && read_pause_state(t->node, t->job->name).is_paused &&
         !runs_level_reached(t->node, PROTOCOL_0_5)) {
         return "all triggers of the job are paused, and an older member can only resume them all";
     }
     return NULL;
 }
 
-static void write_pause(const struct triggers_one *t, const char *key, bool paused, struct buf *out)
+static void write_pause_state(const struct triggers_one *t, const char *key, bool paused,
+                              struct buf *out)
 {
-    const struct pause whole = read_pause(t->node, t->job->name);
+    const struct pause whole = read_pause_state(t->node, t->job->name);
     const bool was_paused = t->kind != NULL ? t->common->paused : whole.is_paused;
     struct pause p = { paused, sys_wall_us(), !paused && whole.is_paused ? whole.since_us : 0 };
     struct json_w w;
 
     if (!paused && !was_paused && fitness_is_active(t->node)) {
-        p = read_pause(t->node, key); /* a new time would skip the firings that wait */
+        p = read_pause_state(t->node, key); /* a new time would skip the firings that wait */
     }
     json_w_begin(&w, out);
     json_kv_bool(&w, "paused", paused);
@@ -138,8 +140,8 @@ static void write_pause(const struct triggers_one *t, const char *key, bool paus
     json_w_end(&w);
 }
 
-void triggers_pause(struct node *n, const struct caller *caller, struct str trigger, bool paused,
-                    answer_text_fn *fn, void *arg)
+void triggers_set_paused(struct node *n, const struct caller *caller, struct str trigger,
+                         bool paused, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
     AUTO_BUF struct buf value = BUF_INIT(128);
@@ -152,11 +154,11 @@ void triggers_pause(struct node *n, const struct caller *caller, struct str trig
         query_refuse(q, code, "%s", err_text(&e));
         return;
     }
-    if (!paused && check_resume(&t) != NULL) {
-        query_refuse(q, ANSWER_CONFLICT, "%s", check_resume(&t));
+    if (!paused && explain_why_still_paused(&t) != NULL) {
+        query_refuse(q, ANSWER_CONFLICT, "%s", explain_why_still_paused(&t));
         return;
     }
-    write_pause(&t, format_pause_key(key, t.job->name, t.kind, t.common), paused, &value);
+    write_pause_state(&t, format_pause_key(key, t.job->name, t.kind, t.common), paused, &value);
     int rc = base_rows_admit(n, caller->prefix, TABLE_PAUSE, str_of(key), value.len, &e);
     rc = rc == 0 ? table_write(n->table, TABLE_PAUSE, str_of(key), buf_str(&value), query_written,
                                q, &e)

@@ -49,13 +49,13 @@ struct triggers_planner {
 int triggers_planner_init(struct triggers_planner *p, size_t max);
 /* Fires what is due, soon. */
 void triggers_planner_wake(struct triggers_planner *p);
-/* Like trigger_plan_set_job(); also reads the schedules' tallies. */
-int triggers_planner_set_job(struct triggers_planner *p, struct str job, struct trigger_set *set,
-                             const struct trigger_zone *const *zones);
+/* Like trigger_plan_set_job_schedules(); also reads the schedules' tallies. */
+int triggers_plan_job_schedules(struct triggers_planner *p, struct str job, struct trigger_set *set,
+                                const struct trigger_zone *const *zones);
 /* Reads a schedule's row again, because it has changed. */
-void triggers_planner_merge_row(struct triggers_planner *p, struct str job, struct str id);
-/* Like trigger_plan_count(), at the current time. */
-struct trigger_tally triggers_planner_compute_tally(struct triggers_planner *p, struct str job,
+void triggers_merge_firing_counts(struct triggers_planner *p, struct str job, struct str id);
+/* Like trigger_plan_get_firing_counts(), at the current time. */
+struct trigger_tally triggers_compute_firing_counts(struct triggers_planner *p, struct str job,
                                                     struct str id);
 
 struct triggers_tally_row {
@@ -63,9 +63,9 @@ struct triggers_tally_row {
     int64_t fired_us, written_us;
 };
 /* Returns a schedule's row; all zero if there is none. */
-struct triggers_tally_row triggers_planner_read_tally(const struct triggers_planner *p,
+struct triggers_tally_row triggers_read_firing_counts(const struct triggers_planner *p,
                                                       struct str job, struct str id);
-int triggers_planner_write_tally(struct triggers_planner *p, struct str job, struct str id,
+int triggers_write_firing_counts(struct triggers_planner *p, struct str job, struct str id,
                                  const struct trigger_tally *tally, struct err *e);
 
 /* Submits the run with this idempotency key, these options and this payload. */

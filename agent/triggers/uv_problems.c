@@ -19,7 +19,7 @@ static struct json_doc *describe_trigger(const struct triggers_one *t)
     return doc;
 }
 
-static void report_sensor(const struct triggers_one *t, const struct problem_sink *sink)
+static void report_sensor_problem(const struct triggers_one *t, const struct problem_sink *sink)
 {
     AUTO_JSON struct json_doc *doc = describe_trigger(t);
     const char *why = doc != NULL ? json_text(json_root(doc), "problem") : "";
@@ -32,7 +32,7 @@ static void report_sensor(const struct triggers_one *t, const struct problem_sin
     }
 }
 
-void triggers_report_sensors(struct node *n, const struct problem_sink *sink)
+void triggers_report_sensor_problems(struct node *n, const struct problem_sink *sink)
 {
     struct triggers_one t = { .node = n, .kind = &triggers_kind_sensors };
 
@@ -40,7 +40,7 @@ void triggers_report_sensors(struct node *n, const struct problem_sink *sink)
         for (size_t i = 0; i < t.job->set->sensors_len; i++) {
             t.item = &t.job->set->sensors[i];
             t.common = &t.job->set->sensors[i].common;
-            report_sensor(&t, sink);
+            report_sensor_problem(&t, sink);
         }
     }
 }

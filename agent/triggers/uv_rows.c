@@ -9,7 +9,8 @@
 enum { RECOUNT_MS = 1000, REPORT_MS = 3600 * 1000 };
 
 /* Returns the tenant's cache entry. A new one replaces the entry with the oldest count. */
-static struct triggers_row_usage *find_usage(struct node *n, const char *tenant, unsigned type)
+static struct triggers_row_usage *find_tenant_usage(struct node *n, const char *tenant,
+                                                    unsigned type)
 {
     struct triggers_row_usage *all = n->triggers->row_usages;
     struct triggers_row_usage *oldest = all;
@@ -25,7 +26,7 @@ static struct triggers_row_usage *find_usage(struct node *n, const char *tenant,
     return oldest;
 }
 
-static bool admit_row(struct node *n, unsigned type, struct str key, size_t bytes)
+static bool row_fits_tenant_quota(struct node *n, unsigned type, struct str key, size_t bytes)
 {
     const struct table *t = table_core(n->table);
     const uint64_t capacity = table_type_info(type)->rows_bytes;
@@ -44,7 +45,7 @@ static bool admit_row(struct node *n, unsigned type, struct str key, size_t byte
         return true;
     }
     const uint64_t more = exists ? bytes - row.value.n : key.n + bytes;
-    struct triggers_row_usage *u = find_usage(n, tenant, type);
+    struct triggers_row_usage *u = find_tenant_usage(n, tenant, type);
     if (now_ms >= u->valid_until_ms) {
         u->bytes = base_rows_count_bytes(n, tenant, type);
         u->valid_until_ms = now_ms + RECOUNT_MS;
@@ -62,7 +63,7 @@ static bool admit_row(struct node *n, unsigned type, struct str key, size_t byte
 int triggers_write_row(struct node *n, unsigned type, struct str key, struct str value,
                        table_done_fn *done, void *arg, struct err *e)
 {
-    if (!admit_row(n, type, key, value.n)) {
+    if (!row_fits_tenant_quota(n, type, key, value.n)) {
         return err_say(e, -EDQUOT, "the job's tenant has its share of the rows of the type %s",
                        table_type_info(type)->name);
     }

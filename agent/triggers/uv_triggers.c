@@ -34,7 +34,7 @@ static int parse_trigger_set(const struct job *job, struct trigger_set **ret,
         (void)snprintf(problems->items[0].detail, sizeof problems->items[0].detail, "too large");
         return rc == -ENOMEM ? rc : -EINVAL;
     }
-    return trigger_set_parse(triggers_kinds, json_root(doc), str_of(job->name), ret, problems);
+    return trigger_parse_set(triggers_kinds, json_root(doc), str_of(job->name), ret, problems);
 }
 
 /* Parses the job's "trigger_options" into set, which was parsed from the same document. */
@@ -50,8 +50,8 @@ static int parse_trigger_options(const struct job *job, struct trigger_set *set,
 
 /* Parses a stored job's triggers with their options and ids. Options that are invalid are ignored,
  * because they may be a newer agent's. */
-static int load_set(const struct job *job, struct trigger_set **ret,
-                    struct trigger_problems *problems)
+static int load_trigger_set(const struct job *job, struct trigger_set **ret,
+                            struct trigger_problems *problems)
 {
     AUTO_JSON struct json_doc *ids = NULL;
     const char *text = job->trigger_ids != NULL ? job->trigger_ids : "{}";
@@ -72,7 +72,7 @@ int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *
     struct trigger_problems problems = { .n = 0 };
 
     *ret = NULL;
-    const int rc = job->triggers != NULL ? load_set(job, ret, &problems) : 0;
+    const int rc = job->triggers != NULL ? load_trigger_set(job, ret, &problems) : 0;
     return rc == 0 ? 0 : err_set(e, rc, "cannot read the triggers");
 }
 
@@ -95,7 +95,7 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
     if (rc == 0) {
         const struct trigger_revision before = { .triggers = json_root(old_doc),
                                                  .set = old_set,
-                                                 .count_times = triggers_count_times,
+                                                 .count_times = triggers_count_past_occurrences,
                                                  .node = n,
                                                  .job = job->name };
         const struct trigger_revision now = { .triggers = json_root(doc),
@@ -117,7 +117,7 @@ static int check_members_support_triggers(const struct node *n, const struct tri
 {
     for (size_t i = 0; i < set->after_len; i++) {
         const struct job_level needed = { PROTOCOL_0_5,
-                                          trigger_after_find_new_member(&set->after[i]) };
+                                          trigger_find_field_needing_upgrade(&set->after[i]) };
         if (needed.field != NULL) {
             return runs_level_check(n, &needed, e);
         }
@@ -163,7 +163,8 @@ static int check_run_overrides(struct node *n, const struct job *job, const stru
     return rc;
 }
 
-int triggers_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e)
+int triggers_check_document(struct node *n, struct job *job, struct job_problems *problems,
+                            struct err *e)
 {
     struct trigger_problems *found = NULL;
     struct trigger_set *set = NULL;
@@ -197,7 +198,7 @@ int triggers_check(struct node *n, struct job *job, struct job_problems *problem
     return rc;
 }
 
-static void entry_free(struct trigger_entry *x)
+static void free_job_triggers(struct trigger_entry *x)
 {
     if (x != NULL) {
         trigger_set_unref(x->set);
@@ -205,10 +206,12 @@ static void entry_free(struct trigger_entry *x)
     }
 }
 
-static bool has_key(const struct trigger_set *set, size_t kind, const char *key)
+static bool has_trigger_with_key(const struct trigger_set *set, size_t kind, const char *key)
 {
     for (size_t i = 0; i < set->lists[kind].len; i++) {
-        if (strcmp(triggers_get_key(set->kinds[kind]->run, trigger_at(set, kind, i)), key) == 0) {
+        if (strcmp(
+                triggers_get_table_key(set->kinds[kind]->run, trigger_get_by_index(set, kind, i)),
+                key) == 0) {
             return true;
         }
     }
@@ -222,13 +225,13 @@ static void drop_rows_of_removed_triggers(struct node *n, const struct trigger_e
     struct triggers_one t = { .node = n, .job = before, .kind = triggers_kinds[kind] };
 
     for (size_t i = 0; i < before->set->lists[kind].len; i++) {
-        t.common = trigger_at(before->set, kind, i);
-        if (!has_key(now, kind, triggers_get_key(t.kind->run, t.common))) {
-            triggers_pause_drop_one(&t);
-            triggers_last_drop(&t);
+        t.common = trigger_get_by_index(before->set, kind, i);
+        if (!has_trigger_with_key(now, kind, triggers_get_table_key(t.kind->run, t.common))) {
+            triggers_delete_trigger_pause(&t);
+            triggers_delete_last_run_row(&t);
         }
-        if (trigger_find_id(now, kind, str_of(t.common->id)) == NULL) {
-            triggers_drop_skips(&t);
+        if (trigger_find_by_id(now, kind, str_of(t.common->id)) == NULL) {
+            triggers_delete_skip_count(&t);
         }
     }
 }
@@ -243,7 +246,7 @@ static void notify_job_changed(struct node *n, const struct trigger_entry *befor
             drop_rows_of_removed_triggers(n, before, now->set, k);
         }
         if (now != NULL) {
-            triggers_pause_apply(n, now, k, INT64_MIN);
+            triggers_load_paused_flags(n, now, k, INT64_MIN);
         }
         if (triggers_kinds[k]->changed != NULL) {
             triggers_kinds[k]->changed(n, before, now);
@@ -253,23 +256,23 @@ static void notify_job_changed(struct node *n, const struct trigger_entry *befor
 
 /* Removes a job's entry from the map and the index, without notifying the kinds. Returns NULL if
  * there is no entry. */
-static struct trigger_entry *detach_job_entry(struct triggers *t, struct str name)
+static struct trigger_entry *unregister_job_triggers(struct triggers *t, struct str name)
 {
     struct trigger_entry *x = map_remove(&t->jobs, name);
 
     if (x != NULL) {
-        triggers_index_drop(x);
+        triggers_index_remove_job(x);
     }
     return x;
 }
 
 /* Parses a job's triggers into a new entry. Returns NULL if this release cannot parse them,
  * although an earlier release or another node has accepted them. */
-static struct trigger_entry *entry_new(const struct job *job)
+static struct trigger_entry *create_job_triggers(const struct job *job)
 {
     struct trigger_problems *problems = mem_zalloc(sizeof *problems);
     struct trigger_entry *x = mem_zalloc(sizeof *x);
-    int rc = problems == NULL || x == NULL ? -ENOMEM : load_set(job, &x->set, problems);
+    int rc = problems == NULL || x == NULL ? -ENOMEM : load_trigger_set(job, &x->set, problems);
 
     if (rc == -ENOMEM) {
         base_out_of_memory("a job's triggers");
@@ -291,18 +294,18 @@ void triggers_update_job(struct node *n, const struct job *job)
     struct triggers *t = n->triggers;
 
     if (job->triggers == NULL) {
-        triggers_drop(n, str_of(job->name));
+        triggers_remove_job(n, str_of(job->name));
         return;
     }
-    struct trigger_entry *now = entry_new(job);
-    struct trigger_entry *before = detach_job_entry(t, str_of(job->name));
+    struct trigger_entry *now = create_job_triggers(job);
+    struct trigger_entry *before = unregister_job_triggers(t, str_of(job->name));
     if (now != NULL && map_add(&t->jobs, str_of(now->name), now) != 0) {
         log_error("job '%s': there are too many jobs with triggers", job->name);
-        entry_free(now);
+        free_job_triggers(now);
         now = NULL;
     }
     if (now != NULL) {
-        triggers_index_add(t, now);
+        triggers_index_add_job(t, now);
         notify_job_changed(n, before, now);
     } else if (before != NULL) {
         /* The new triggers are unusable here, so stop the old schedules, but nothing else. The rows
@@ -310,17 +313,17 @@ void triggers_update_job(struct node *n, const struct job *job)
          * the document. */
         triggers_kind_schedules.changed(n, before, NULL);
     }
-    entry_free(before);
+    free_job_triggers(before);
 }
 
-void triggers_drop(struct node *n, struct str name)
+void triggers_remove_job(struct node *n, struct str name)
 {
-    struct trigger_entry *before = detach_job_entry(n->triggers, name);
+    struct trigger_entry *before = unregister_job_triggers(n->triggers, name);
 
     if (before != NULL) {
-        triggers_pause_drop(n, name);
+        triggers_delete_job_pauses(n, name);
         notify_job_changed(n, before, NULL);
-        entry_free(before);
+        free_job_triggers(before);
     }
 }
 
@@ -329,11 +332,11 @@ void triggers_drop(struct node *n, struct str name)
 void triggers_on_run_end(struct node *n, const struct run *run)
 {
     triggers_schedule_on_run_end(n, run->id, run);
-    triggers_missed_on_run_end(n, run);
+    triggers_update_missed_run_status(n, run);
 }
 
-static void on_pause_row(void *arg, const struct table_row_view *row,
-                         const struct table_row_view *old)
+static void on_pause_row_changed(void *arg, const struct table_row_view *row,
+                                 const struct table_row_view *old)
 {
     struct node *n = arg;
     const struct table_row_view *any = row != NULL ? row : old;
@@ -342,13 +345,13 @@ static void on_pause_row(void *arg, const struct table_row_view *row,
         return;
     }
     ptrdiff_t slash = str_find(any->key, '/');
-    struct trigger_entry *x =
-        triggers_find_entry(n, str_slice(any->key, 0, slash < 0 ? any->key.n : (size_t)slash));
+    struct trigger_entry *x = triggers_find_indexed_job(
+        n, str_slice(any->key, 0, slash < 0 ? any->key.n : (size_t)slash));
     /* A row is removed only with its trigger, which this node may still have and must not resume.
      * So a removal concerns only a newer trigger with the same id. */
     const int64_t after_us = row != NULL ? INT64_MIN : (old->written_ms + 1) * 1000;
     for (size_t k = 0; x != NULL && k < TRIGGER_KINDS_LEN; k++) {
-        triggers_pause_apply(n, x, k, after_us);
+        triggers_load_paused_flags(n, x, k, after_us);
         if (triggers_kinds[k]->changed != NULL) {
             triggers_kinds[k]->changed(n, NULL, x);
         }
@@ -406,9 +409,10 @@ static void read_jobs(void *arg)
 
 void triggers_load(struct node *n)
 {
-    if (table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_schedules_on_row, n) != 0 ||
-        table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_after_on_row, n) != 0 ||
-        table_watch(n->table, &n->scope, TABLE_PAUSE, on_pause_row, n) != 0) {
+    if (table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_on_schedule_row_changed, n) !=
+            0 ||
+        table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_on_fan_in_row_changed, n) != 0 ||
+        table_watch(n->table, &n->scope, TABLE_PAUSE, on_pause_row_changed, n) != 0) {
         base_out_of_memory("a watch of the table");
     }
     n->loading = true;
@@ -464,8 +468,8 @@ void triggers_free(struct node *n)
         mem_free(t->own[k]);
     }
     while ((x = map_next(&t->jobs, &pos)) != NULL) {
-        triggers_index_drop(x);
-        entry_free(x);
+        triggers_index_remove_job(x);
+        free_job_triggers(x);
     }
     triggers_index_release(t);
     n->triggers = mem_free(t);

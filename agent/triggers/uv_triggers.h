@@ -32,17 +32,18 @@ void triggers_free(struct node *n);
  * triggers form no cycle. Also rewrites its schedules into the form that every release reads.
  * Returns 0, -EINVAL (problems has as many as fit, e the first), -EBUSY (a member's release is too
  * old for these triggers) or -ENOMEM. */
-int triggers_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e);
+int triggers_check_document(struct node *n, struct job *job, struct job_problems *problems,
+                            struct err *e);
 /* Parses a document's triggers. *ret has one reference, or is NULL if the job has no triggers.
  * Returns 0, -EINVAL or -ENOMEM. */
 int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e);
 /* Sets job->trigger_ids, by which the triggers of a new revision continue those of `old`, which
  * may be NULL. job->updated_us must be set. */
 void triggers_assign_ids(const struct node *n, const struct job *old, struct job *job);
-/* triggers_update_job() installs the triggers of a job's newest revision; triggers_drop() removes a
- * job's triggers. */
+/* triggers_update_job() installs the triggers of a job's newest revision; triggers_remove_job()
+ * removes a job's triggers. */
 void triggers_update_job(struct node *n, const struct job *job);
-void triggers_drop(struct node *n, struct str name);
+void triggers_remove_job(struct node *n, struct str name);
 /* Tracks an unfinished run that a schedule started, for the schedule's `overlap` rule. Called when
  * this node becomes a run's owner: the run is new, adopted from another owner, or from before a
  * restart. */
@@ -50,9 +51,9 @@ void triggers_track_scheduled_run(struct node *n, const struct run *run);
 /* Stops tracking a run for its schedule's `overlap` rule. Called when the run's end is durable. */
 void triggers_on_run_end(struct node *n, const struct run *run);
 /* Like triggers_on_run_end(), for a run that another node has taken over. */
-void triggers_forget_run(struct node *n, struct ulid run);
-/* Implements triggers_on_run_end() and triggers_forget_run(). end is the ended run's record, or
- * NULL when the run went to another node. */
+void triggers_untrack_scheduled_run(struct node *n, struct ulid run);
+/* Implements triggers_on_run_end() and triggers_untrack_scheduled_run(). end is the ended run's
+ * record, or NULL when the run went to another node. */
 void triggers_schedule_on_run_end(struct node *n, struct ulid run, const struct run *end);
 
 /* Returns the compiled triggers of a job, or NULL if it has none. The set is valid until the next
@@ -60,7 +61,7 @@ void triggers_schedule_on_run_end(struct node *n, struct ulid run, const struct 
 const struct trigger_set *triggers_find(const struct node *n, struct str job);
 
 /* Returns the nearest job in whose pipelines this fan-in is a join, or NULL. */
-const char *triggers_find_join_origin(struct node *n, const struct trigger_after *a);
+const char *triggers_find_join_root_job(struct node *n, const struct trigger_after *a);
 
 /* ---- for the API ---- */
 
@@ -71,8 +72,8 @@ void triggers_write_schedule_metrics(struct node *n, struct buf *out);
 uint64_t triggers_count_firings(const struct node *n, const char *job, const char *schedule);
 /* Records that the schedule has fired `count` times, unless more firings are recorded already. The
  * job need not exist yet. */
-int triggers_restore_firings(struct node *n, const char *job, const char *schedule, uint64_t count,
-                             struct err *e);
+int triggers_restore_firing_count(struct node *n, const char *job, const char *schedule,
+                                  uint64_t count, struct err *e);
 /* triggers_next_schedule_refusal() iterates over the active schedules whose last run was refused;
  * start with *pos = 0. The texts are valid until the next event of the loop. */
 struct triggers_refused {
@@ -83,11 +84,11 @@ bool triggers_next_schedule_refusal(const struct node *n, size_t *pos,
 /* Writes the MQTT metrics; nothing if no broker is configured. */
 void triggers_write_sensor_metrics(struct node *n, struct buf *out);
 /* Is the connection to the MQTT broker down for any topic filter that this node owns? */
-bool triggers_sensors_have_outage(const struct node *n);
+bool triggers_is_mqtt_broker_down(const struct node *n);
 /* Is an MQTT broker configured on this node or on any known member? */
 bool triggers_sensors_have_broker(const struct node *n);
 /* Can this node take the measurement that a sensor names, such as "load1"? */
-bool triggers_sensors_have_reading(struct node *n, const char *name);
+bool triggers_is_node_metric_available(struct node *n, const char *name);
 void triggers_find_next_firing(struct node *n, const char *job,
                                int64_t *at_us); /* see struct node_part */
 /* Appends a warning if the job's i-th schedule is probably a mistake: it runs far too often, or
@@ -116,13 +117,13 @@ void triggers_receive_hook(struct node *n, const struct triggers_hook_call *call
 struct triggers_hook_rules {
     bool is_open;         /* anybody may call the hook: "verify" is "none" */
     bool serves;          /* the hook accepts the call's method and path */
-    bool is_function_url; /* the output is a result for trigger_url_response() */
+    bool is_function_url; /* the output is a result for trigger_url_build_response() */
     uint64_t wait_ms;     /* how long the sender waits for the output; 0: it gets the run's id */
     const char *methods;  /* separated by spaces */
     const char *origins;  /* the same; NULL: none */
 };
-struct triggers_hook_rules triggers_hook_find_rules(const struct node *n,
-                                                    const struct triggers_hook_call *call);
+struct triggers_hook_rules triggers_get_hook_http_options(const struct node *n,
+                                                          const struct triggers_hook_call *call);
 /* Records the refusal of a call whose body was too large to be read. */
 void triggers_record_oversized_hook(struct node *n, const struct triggers_hook_call *call);
 /* Does the hook exist, and is the token its secret? For handshakes that have no signature. */
@@ -160,20 +161,20 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
 /* Pauses or resumes one trigger, or all triggers of a job ("JOB"). A pause applies on all nodes and
  * survives restarts. Firings missed during a pause are not made up for. Responds with {} when the
  * change is durable. */
-void triggers_pause(struct node *n, const struct caller *caller, struct str trigger, bool paused,
-                    answer_text_fn *fn, void *arg);
+void triggers_set_paused(struct node *n, const struct caller *caller, struct str trigger,
+                         bool paused, answer_text_fn *fn, void *arg);
 /* Submits a run for the trigger now, ignoring its condition and any pause. payload is the run's
  * payload. `at`, unless empty, is the planned time of a schedule's run, in the past. */
-void triggers_fire(struct node *n, const struct caller *caller, struct str trigger, struct str at,
-                   struct str payload, answer_run_fn *fn, void *arg);
+void triggers_fire_manually(struct node *n, const struct caller *caller, struct str trigger,
+                            struct str at, struct str payload, answer_run_fn *fn, void *arg);
 /* Responds with {"times": […]}: a schedule's past times in a range that includes both ends. */
-void triggers_list_times(struct node *n, struct str trigger, struct str from, struct str to,
-                         answer_text_fn *fn, void *arg);
-/* The input of triggers_test(), a dry run that starts nothing and checks no signature. The response
- * is {"would_fire", "paused", "detail", …}: "parts" has the values that each comparison saw, and
- * "payload_problem" says why the payload could not be parsed. body is the hook's payload, the
- * sensor's reading, the event (structured, or binary with its headers), or {"job", "state"} of the
- * preceding job. A schedule needs no input and reports its next times. */
+void triggers_list_past_schedule_times(struct node *n, struct str trigger, struct str from,
+                                       struct str to, answer_text_fn *fn, void *arg);
+/* The input of triggers_test_trigger(), a dry run that starts nothing and checks no signature. The
+ * response is {"would_fire", "paused", "detail", …}: "parts" has the values that each comparison
+ * saw, and "payload_problem" says why the payload could not be parsed. body is the hook's payload,
+ * the sensor's reading, the event (structured, or binary with its headers), or {"job", "state"} of
+ * the preceding job. A schedule needs no input and reports its next times. */
 struct triggers_input {
     struct str body;
     struct str topic; /* topic of a sensor's message; may be empty */
@@ -181,7 +182,7 @@ struct triggers_input {
     const struct http1_header *headers;
     size_t headers_len;
 };
-void triggers_test(struct node *n, struct str trigger, const struct triggers_input *in,
-                   answer_text_fn *fn, void *arg);
+void triggers_test_trigger(struct node *n, struct str trigger, const struct triggers_input *in,
+                           answer_text_fn *fn, void *arg);
 
 #endif

@@ -93,10 +93,10 @@ void triggers_index_init(struct triggers *t, uint64_t k0, uint64_t k1);
 void triggers_index_release(struct triggers *t);
 /* Indexes a job's triggers; x->set and x->name must be set. Running out of memory ends the process,
  * as it does for all documents. */
-void triggers_index_add(struct triggers *t, struct trigger_entry *x);
-void triggers_index_drop(struct trigger_entry *x);
+void triggers_index_add_job(struct triggers *t, struct trigger_entry *x);
+void triggers_index_remove_job(struct trigger_entry *x);
 /* Returns a job's entry, or NULL if the job has no triggers. */
-struct trigger_entry *triggers_find_entry(const struct node *n, struct str job);
+struct trigger_entry *triggers_find_indexed_job(const struct node *n, struct str job);
 /* Returns the group of all triggers of that kind with the index key `text`, or NULL if there are
  * none. */
 const struct trigger_group *triggers_find_group(const struct node *n, enum trigger_kind_number kind,
@@ -118,7 +118,7 @@ enum answer_code triggers_resolve_name(struct node *n, struct str text, bool who
 /* Returns what keys the pause and the last run of a trigger whose runs have this enum run_trigger.
  * That is its id, or for `after` the name that it had before any edit changed the order of its
  * jobs. */
-static inline const char *triggers_get_key(unsigned run, const struct trigger *t)
+static inline const char *triggers_get_table_key(unsigned run, const struct trigger *t)
 {
     return run == RUN_TRIGGER_AFTER ? trigger_after_get_job((const struct trigger_after *)t, 0)
                                     : t->id;
@@ -134,11 +134,11 @@ int triggers_normalize_schedules(struct job *job);
 
 /* Sets `paused` and resumed_us of the job's triggers of one kind from the shared table, if they
  * were created after after_us. */
-void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t kind,
-                          int64_t after_us);
-void triggers_pause_drop_one(const struct triggers_one *t);
+void triggers_load_paused_flags(const struct node *n, struct trigger_entry *x, size_t kind,
+                                int64_t after_us);
+void triggers_delete_trigger_pause(const struct triggers_one *t);
 /* Removes the pause rows of a deleted job. */
-void triggers_pause_drop(struct node *n, struct str job);
+void triggers_delete_job_pauses(struct node *n, struct str job);
 
 /* -- uv_ask.c -- */
 
@@ -149,27 +149,28 @@ void triggers_refuse_request(struct node *n, enum answer_code code, const char *
                              answer_run_fn *fn, void *arg);
 
 /* Writes the result of a test: whether the trigger would fire, and why or why not. */
-void triggers_write_verdict(struct json_w *w, const struct triggers_one *t, bool would,
-                            const char *why);
+void triggers_write_test_result(struct json_w *w, const struct triggers_one *t, bool would,
+                                const char *why);
 /* Writes "parts" of a test's result: the values that each comparison of the condition saw. when may
  * be NULL. payload: the error from parsing the payload, or NULL. */
-void triggers_write_condition_parts(struct json_w *w, const struct trigger_when *when,
-                                    const struct json *const *values, const struct err *payload);
+void triggers_write_comparison_results(struct json_w *w, const struct trigger_when *when,
+                                       const struct json *const *values, const struct err *payload);
 
 /* -- uv_unparsable.c; `known` is a map that uv_sensors.c owns -- */
 
-void triggers_unparsable_init(struct map *known, uint64_t k0, uint64_t k1);
-void triggers_unparsable_release(struct map *known);
+void triggers_init_parse_problems(struct map *known, uint64_t k0, uint64_t k1);
+void triggers_free_parse_problems(struct map *known);
 /* Checks whether the sensor's condition can be applied to a message, and writes or removes the
  * shared table's row that reports such a problem. */
-void triggers_unparsable_check_message(struct map *known, struct node *n, const char *job,
-                                       const struct trigger_sensor_def *def, struct str topic,
-                                       const struct json *const *values);
+void triggers_check_message_parsable(struct map *known, struct node *n, const char *job,
+                                     const struct trigger_sensor_def *def, struct str topic,
+                                     const struct json *const *values);
 /* Forgets which of a job's sensors got messages that their conditions could not be applied to.
  * Called when the job's document is replaced. */
-void triggers_unparsable_forget(struct map *known, struct node *n, const struct trigger_entry *job);
+void triggers_clear_parse_problems(struct map *known, struct node *n,
+                                   const struct trigger_entry *job);
 /* Writes the sensor's "problem" member. Returns false if it has no problem. */
-bool triggers_unparsable_list(const struct triggers_one *t, struct json_w *w);
+bool triggers_write_parse_problem(const struct triggers_one *t, struct json_w *w);
 
 /* -- uv_arrivals.c -- */
 
@@ -201,40 +202,40 @@ void triggers_submit_delivery(struct node *n, const struct triggers_arrival *in,
 /* -- uv_hooks.c -- */
 
 struct deliveries *triggers_get_deliveries(const struct node *n);
-struct triggers_arrivals *triggers_get_arrivals(const struct node *n);
+struct triggers_arrivals *triggers_get_hook_body_quota(const struct node *n);
 
 /* -- uv_schedules.c, uv_after.c -- */
 
 /* Reloads the host's time zone files that have changed, and replans all schedules if any rules
  * differ. */
-void triggers_zones_tick(struct node *n);
+void triggers_reload_time_zones(struct node *n);
 /* Counts all times at which the schedule was due, whatever became of them. */
-uint64_t triggers_count_times(const struct node *n, const char *job,
-                              const struct trigger_schedule *s, int64_t until_us);
+uint64_t triggers_count_past_occurrences(const struct node *n, const char *job,
+                                         const struct trigger_schedule *s, int64_t until_us);
 
 /* Watchers of TABLE_SCHEDULE, with the node as arg. The first handles schedules' last firings
  * ("JOB/SCHEDULE"). The second handles the ended runs that an `after` trigger with several jobs has
  * counted ("JOB/after:…"). */
-table_watch_fn triggers_schedules_on_row, triggers_after_on_row;
+table_watch_fn triggers_on_schedule_row_changed, triggers_on_fan_in_row_changed;
 enum { TRIGGERS_AFTER_ENTRIES_MAX = RUN_OUTBOX_FOLLOWERS_MAX + 2 };
 /* Fills in the outbox entries for the jobs that follow a run that has just ended. Returns their
  * number. */
-size_t triggers_after_make_entries(struct node *n, const struct run *run,
-                                   struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX]);
+size_t triggers_after_make_outbox_entries(struct node *n, const struct run *run,
+                                          struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX]);
 /* Starts the jobs that the run's outbox names. The run's record must be in this node's store.
  * earlier: an earlier agent process or another node may have done part of this work. */
 void triggers_after_load_outbox(struct node *n, const struct run *run, bool earlier);
 /* See runs_above.restart_step. */
 void triggers_after_restart_step(struct node *n, const struct run *step, answer_run_fn *fn,
                                  void *arg);
-void triggers_after_list(const struct triggers_one *t, struct json_w *w);
-void triggers_after_test(const struct triggers_one *t, const struct triggers_input *in,
-                         struct json_w *w);
+void triggers_describe_after_trigger(const struct triggers_one *t, struct json_w *w);
+void triggers_test_after_trigger(const struct triggers_one *t, const struct triggers_input *in,
+                                 struct json_w *w);
 /* For `overlap_of: pipeline`: count a schedule's run as unfinished between these two calls. */
-void triggers_schedule_hold_pipeline(struct node *n, const struct run *root);
-void triggers_schedule_release_pipeline(struct node *n, struct ulid root);
+void triggers_track_scheduled_pipeline(struct node *n, const struct run *root);
+void triggers_untrack_scheduled_pipeline(struct node *n, struct ulid root);
 /* Does the `overlap` of this run's schedule apply to the run's pipeline? */
-bool triggers_schedule_covers_pipeline(const struct node *n, struct ulid run);
+bool triggers_has_pipeline_overlap_rule(const struct node *n, struct ulid run);
 /* See runs_above.is_output_taken. */
 bool triggers_has_follower_reading_output(const struct node *n, const char *job, bool files);
 /* Writes a row of a fan-in (an `after` trigger that waits for several jobs). Fan-in jobs queued
@@ -272,32 +273,33 @@ enum triggers_fan_verdict {
 };
 /* Counts the ended run f->run for the fan-in that waits for it. earlier: an earlier agent process
  * or another node may have counted it already. */
-enum triggers_fan_verdict triggers_fan_record_end(struct node *n, const struct trigger_entry *x,
-                                                  struct triggers_follower *f, bool earlier);
+enum triggers_fan_verdict triggers_record_fan_in_run_end(struct node *n,
+                                                         const struct trigger_entry *x,
+                                                         struct triggers_follower *f, bool earlier);
 /* Sets the idempotency key f->key for an ended run that is already known to be the last one that
  * its fan-in waited for. */
-void triggers_fan_set_start_key(struct node *n, const struct trigger_entry *x,
-                                struct triggers_follower *f);
+void triggers_set_fan_in_idempotency_key(struct node *n, const struct trigger_entry *x,
+                                         struct triggers_follower *f);
 /* Is the ended run f->run among those that the fan-in has counted since it last fired? */
-bool triggers_fan_counts_run(const struct node *n, const struct trigger_entry *x,
-                             const struct triggers_follower *f);
+bool triggers_is_run_in_pending_fan_in(const struct node *n, const struct trigger_entry *x,
+                                       const struct triggers_follower *f);
 /* The same, for this round or a past one. */
-bool triggers_fan_has_seen_run(const struct node *n, const struct trigger_entry *x,
-                               const struct triggers_follower *f);
+bool triggers_has_fan_in_seen_run(const struct node *n, const struct trigger_entry *x,
+                                  const struct triggers_follower *f);
 /* Returns a bit for each of the trigger's jobs that the current round has counted. */
-uint64_t triggers_fan_read_counted(const struct node *n, const struct trigger_entry *x,
-                                   size_t place);
+uint64_t triggers_get_fan_in_ended_jobs(const struct node *n, const struct trigger_entry *x,
+                                        size_t place);
 /* Finds the job and place for a row key "JOB/after:PLACE:…". Returns NULL if the row
  * belongs to no fan-in. */
-const struct trigger_entry *triggers_fan_find_by_row(const struct node *n, struct str key,
-                                                     size_t *ret_place);
+const struct trigger_entry *triggers_find_fan_in_by_row_key(const struct node *n, struct str key,
+                                                            size_t *ret_place);
 /* Returns true if all jobs of the fan-in have ended and this node wrote the row of the latest of
  * those runs. It has then marked the runs as used, and the caller must start the job that *ret
  * describes. */
-bool triggers_fan_complete_round(struct node *n, const struct trigger_entry *x, size_t place,
-                                 struct triggers_follower *ret);
+bool triggers_try_complete_fan_in(struct node *n, const struct trigger_entry *x, size_t place,
+                                  struct triggers_follower *ret);
 /* Removes the rows of a fan-in that no longer exists. */
-void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t place);
+void triggers_delete_fan_in_rows(struct node *n, const struct trigger_entry *x, size_t place);
 
 /* -- uv_refused.c -- */
 /* Publishes why the run of the schedule with this id was refused. NULL removes the reason. */
@@ -313,21 +315,21 @@ bool triggers_schedule_is_active(const struct node *n, struct str job, struct st
 /* Writes a trigger's "last" member for a list, if it has started a run. */
 void triggers_write_last_run(const struct triggers_one *t, struct json_w *w);
 /* Returns when the trigger last started a run; 0: never. */
-int64_t triggers_get_last_us(const struct triggers_one *t);
+int64_t triggers_get_last_run_time_us(const struct triggers_one *t);
 /* Counts a firing of a sensor that the user has asked to skip. */
-void triggers_count_skip(struct node *n, const char *job, const struct trigger *t);
+void triggers_count_skipped_firing(struct node *n, const char *job, const struct trigger *t);
 /* The same for `after`. A step that recurs after a crash or a failover is counted once. */
 void triggers_count_skipped_step(struct node *n, const struct triggers_follower *step,
                                  const struct trigger *t);
 /* Writes that count as the trigger's "skipped" member for a list. */
-void triggers_write_skips(const struct triggers_one *t, struct json_w *w);
-void triggers_last_drop(const struct triggers_one *t);
-void triggers_drop_skips(const struct triggers_one *t);
+void triggers_write_skip_count(const struct triggers_one *t, struct json_w *w);
+void triggers_delete_last_run_row(const struct triggers_one *t);
+void triggers_delete_skip_count(const struct triggers_one *t);
 
 /* -- uv_missed.c -- */
-void triggers_missed_on_run_end(struct node *n, const struct run *run);
+void triggers_update_missed_run_status(struct node *n, const struct run *run);
 /* Writes a schedule's "last_missed" member for a list, if it has had a missed run. */
-void triggers_write_last_missed(const struct triggers_one *t, struct json_w *w);
-void triggers_missed_drop(struct node *n, const char *job, const char *id);
+void triggers_write_last_missed_run(const struct triggers_one *t, struct json_w *w);
+void triggers_delete_missed_run_row(struct node *n, const char *job, const char *id);
 
 #endif

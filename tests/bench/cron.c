@@ -31,7 +31,7 @@ static int measure(const char *text, const struct trigger_zone *zone, uint64_t r
     for (uint64_t i = 0; i < rounds; i++) {
         int64_t at = 0;
         int64_t from = start + (int64_t)rng_below(&rng, (uint64_t)10 * 365 * 86400);
-        sum += trigger_cron_next(&cron, zone, start, from, &at) ? at & 1 : 0;
+        sum += trigger_cron_find_next_time(&cron, zone, start, from, &at) ? at & 1 : 0;
     }
     double us = (double)(sys_mono_us() - begun) / (double)rounds;
     printf("%-32s %8.3f us%s\n", text, us, sum < 0 ? "!" : "");

@@ -13,13 +13,13 @@ static void convert(struct trigger_input *in, enum trigger_input_form form, stru
     enum { MARK = 3 };
 
     trigger_input_init(in, form, true, &(struct batch_rules){ 0 });
-    trigger_input_begin_source(in, "job", true, 0);
-    trigger_input_begin_part(in, 7);
+    trigger_input_begin_source_job(in, "job", true, 0);
+    trigger_input_begin_run_output(in, 7);
     for (size_t at = 0, n = MARK; at < bytes.n; at += n, n = step) {
-        trigger_input_feed(in, str_slice(bytes, at, n));
+        trigger_input_feed_bytes(in, str_slice(bytes, at, n));
     }
-    trigger_input_end_part(in, true);
-    trigger_input_end_source(in);
+    trigger_input_end_run_output(in, true);
+    trigger_input_end_source_job(in);
     trigger_input_finish(in);
 }
 

@@ -17,7 +17,7 @@ static void check_quote(struct str text)
 {
     AUTO_BUF struct buf out = BUF_INIT(TRIGGER_CHAT_QUOTE_MAX);
 
-    trigger_chat_quote(&out, text);
+    trigger_chat_quote_text(&out, text);
     INSIST(buf_error(&out) == 0 && str_is_utf8(buf_str(&out)));
     INSIST(strcspn(buf_cstr(&out) + 1, "`@<>&\\\r\n") == out.len - 2);
 }
@@ -29,7 +29,7 @@ static void check(struct str text)
     struct trigger_url two;
     struct err e = { 0 };
 
-    if (trigger_callback_url(text, &u, &e) != 0) {
+    if (trigger_callback_parse_url(text, &u, &e) != 0) {
         INSIST(err_text(&e)[0] != '\0');
         return;
     }
@@ -44,7 +44,7 @@ static void check(struct str text)
     if ((size_t)n > TRIGGER_URL_MAX) {
         return; /* the port was left out before */
     }
-    INSIST(trigger_callback_url((struct str){ whole, (size_t)n }, &two, &e) == 0);
+    INSIST(trigger_callback_parse_url((struct str){ whole, (size_t)n }, &two, &e) == 0);
     INSIST(two.tls == u.tls && two.port == u.port && strcmp(two.host, u.host) == 0 &&
            str_eq(two.target, u.target));
 }

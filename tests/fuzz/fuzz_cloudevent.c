@@ -55,8 +55,8 @@ static void again(const struct trigger_cloudevent *ev)
     INSIST(trigger_event_from_json(json_root(doc), &two, &e) == 0);
     INSIST(two.attributes_len == ev->attributes_len && two.data.len == ev->data.len);
     for (size_t i = 0; i < ev->attributes_len; i++) {
-        INSIST(strcmp(trigger_event_get(&two, ev->attributes[i].name), ev->attributes[i].value) ==
-               0);
+        INSIST(strcmp(trigger_event_get_attribute(&two, ev->attributes[i].name),
+                      ev->attributes[i].value) == 0);
     }
     INSIST(ev->data.len == 0 || memcmp(ev->data.data, two.data.data, ev->data.len) == 0);
     trigger_event_release(&two);
@@ -66,9 +66,10 @@ static void check(const struct trigger_cloudevent *ev)
 {
     static const struct trigger_event any = { .type = "*" };
 
-    INSIST(strcmp(trigger_event_get(ev, "specversion"), "1.0") == 0);
-    INSIST(trigger_event_get(ev, "id")[0] != '\0' && trigger_event_get(ev, "source")[0] != '\0' &&
-           trigger_event_get(ev, "type")[0] != '\0');
+    INSIST(strcmp(trigger_event_get_attribute(ev, "specversion"), "1.0") == 0);
+    INSIST(trigger_event_get_attribute(ev, "id")[0] != '\0' &&
+           trigger_event_get_attribute(ev, "source")[0] != '\0' &&
+           trigger_event_get_attribute(ev, "type")[0] != '\0');
     INSIST(ev->attributes_len <= TRIGGER_EVENT_ATTRIBUTES_MAX);
     INSIST(trigger_event_matches(&any, ev));
     again(ev);

@@ -12,9 +12,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static void clocks(const struct trigger_zone *z, int64_t t)
 {
-    struct trigger_offset o = trigger_zone_offset(z, t);
+    struct trigger_offset o = trigger_zone_get_utc_offset(z, t);
     INSIST(o.since <= t && t < o.until);
-    struct trigger_local l = trigger_zone_local(z, t + o.seconds);
+    struct trigger_local l = trigger_zone_resolve_local_time(z, t + o.seconds);
     INSIST(l.n >= 1 && (l.first == t || l.last == t || l.n == 2));
 }
 
@@ -24,7 +24,7 @@ static void zone_file(const uint8_t *data, size_t size)
 
     if (trigger_zone_parse(STR("fuzz"), data, size, &z, NULL) == 0) {
         for (int64_t t = -4000000000; t < 8000000000; t += 98765432) {
-            struct trigger_offset o = trigger_zone_offset(z, t);
+            struct trigger_offset o = trigger_zone_get_utc_offset(z, t);
             INSIST(o.since <= t && t < o.until);
         }
         trigger_zone_free(z);
@@ -40,11 +40,11 @@ static void plain(struct str line, uint64_t hash, const struct trigger_zone *z)
     struct trigger_cron b = { 0 };
     struct str name;
 
-    trigger_plain_cron(line, z, &once);
+    trigger_normalize_cron(line, z, &once);
     if (buf_error(&once) != 0) {
         return;
     }
-    trigger_plain_cron(buf_str(&once), z, &twice);
+    trigger_normalize_cron(buf_str(&once), z, &twice);
     INSIST(str_eq(buf_str(&once), buf_str(&twice)));
     if (trigger_cron_parse(line, hash, &a, &name, NULL) == 0 &&
         trigger_cron_parse(buf_str(&once), hash, &b, &name, NULL) == 0) {
@@ -58,7 +58,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct str rest = { (const char *)data, size };
     struct str rule;
     struct trigger_zone *made = NULL;
-    const struct trigger_zone *z = trigger_zone_utc();
+    const struct trigger_zone *z = trigger_get_utc_zone();
     struct trigger_cron c;
     struct str name;
 
@@ -76,11 +76,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         for (int i = 0; i < 20; i++) {
             int64_t next = 0;
             int64_t again = 0;
-            if (!trigger_cron_next(&c, z, 1795000000, t, &next)) {
+            if (!trigger_cron_find_next_time(&c, z, 1795000000, t, &next)) {
                 break;
             }
             INSIST(next > t);
-            INSIST(trigger_cron_next(&c, z, 1795000000, next - 1, &again) && again == next);
+            INSIST(trigger_cron_find_next_time(&c, z, 1795000000, next - 1, &again) &&
+                   again == next);
             t = next;
         }
     }

@@ -106,15 +106,15 @@ static void said(const struct trigger_hook_rule *r, struct str secret,
     AUTO_JSON struct json_doc *typed = NULL;
     AUTO_BUF struct buf answer = BUF_INIT(512);
 
-    int rc =
-        trigger_payload_parse(req->body, trigger_hook_header(req, "Content-Type"), &typed, NULL);
+    int rc = trigger_payload_parse(req->body, trigger_hook_get_header(req, "Content-Type"), &typed,
+                                   NULL);
     INSIST((rc == 0) == (typed != NULL));
     (void)trigger_form_parse(req->body, NULL, &doc);
     const struct json *payload = doc != NULL ? json_root(doc) : NULL;
-    struct trigger_hook_known k = trigger_hook_known(r, req, payload);
+    struct trigger_hook_known k = trigger_hook_identify_delivery(r, req, payload);
     INSIST(k.id.n == 0 || k.id.p != NULL);
     (void)trigger_hook_is_ping(req);
-    INSIST(!trigger_hook_handshake(r, secret, req, &answer) || answer.len != 0);
+    INSIST(!trigger_hook_answer_handshake(r, secret, req, &answer) || answer.len != 0);
 }
 
 /* An event is JSON and gives its body back; no header of a response has a line break. */
@@ -130,18 +130,18 @@ static void as_function_url(struct str secret, const struct trigger_hook_request
         are_names = are_names && str_is_printable(req->headers[i].name) &&
                     memchr(req->headers[i].value.p, 0, req->headers[i].value.n) == NULL;
     }
-    trigger_hook_query(str_is_printable(req->body) ? req->body : STR(""), secret, &query);
+    trigger_hook_redact_query(str_is_printable(req->body) ? req->body : STR(""), secret, &query);
     const struct trigger_url_args args = { .req = req,
                                            .with_secrets = true,
                                            .method = STR("POST"),
                                            .query = buf_str(&query),
-                                           .client = trigger_url_find_client(req, STR("10.0.0.1:5"),
-                                                                             "10.0.0.0/8,::/1"),
+                                           .client = trigger_url_find_client_ip(
+                                               req, STR("10.0.0.1:5"), "10.0.0.0/8,::/1"),
                                            .at_us = 1 };
-    trigger_url_event(&args, &event);
-    INSIST(!are_names || (trigger_url_event_body(buf_str(&event), &body) == 0 &&
+    trigger_url_write_request_event(&args, &event);
+    INSIST(!are_names || (trigger_url_extract_event_body(buf_str(&event), &body) == 0 &&
                           str_eq(buf_str(&body), req->body)));
-    if (trigger_url_response(req->body, STR("/"), &response, NULL) == 0) {
+    if (trigger_url_build_response(req->body, STR("/"), &response, NULL) == 0) {
         const struct str all = buf_str(&response.headers);
         INSIST(response.status >= 200 && response.status <= 599);
         INSIST(str_find(all, '\r') < 0 && str_find(all, '\n') < 0);

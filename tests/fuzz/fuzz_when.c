@@ -15,7 +15,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct json_doc *doc = NULL;
     struct err e = { 0 };
 
-    if (trigger_when_new((struct str){ (const char *)data, size }, names, &w, &e) != 0) {
+    if (trigger_compile_condition((struct str){ (const char *)data, size }, names, &w, &e) != 0) {
         INSIST(err_text(&e)[0] != '\0');
         return 0;
     }
@@ -23,26 +23,28 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const struct json *there[] = { json_root(doc), json_get(json_root(doc), "a") };
     const struct json *nothing[] = { NULL, NULL };
     bool missing = false;
-    const bool first = trigger_when_holds(w, there, NULL);
-    const bool for_sensor = trigger_when_holds(w, there, &missing);
+    const bool first = trigger_eval_condition(w, there, NULL);
+    const bool for_sensor = trigger_eval_condition(w, there, &missing);
     INSIST(for_sensor == (first && !missing));
-    (void)trigger_when_holds(w, nothing, &missing);
+    (void)trigger_eval_condition(w, nothing, &missing);
     struct str blame;
-    INSIST(trigger_when_decide(w, there, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame) == first &&
+    INSIST(trigger_eval_with_reason(w, there, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame) == first &&
            blame.n <= size);
-    (void)trigger_when_decide(w, nothing, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame);
+    (void)trigger_eval_with_reason(w, nothing, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame);
     INSIST(blame.n <= size);
     size_t next = 0;
     size_t parts = 0;
     struct trigger_when_part part;
-    while (trigger_when_part(w, there, &(int64_t){ TRIGGER_WHEN_BUDGET }, &next, &part)) {
+    while (trigger_explain_next_comparison(w, there, &(int64_t){ TRIGGER_WHEN_BUDGET }, &next,
+                                           &part)) {
         INSIST(part.text.n != 0 && part.text.n <= size);
         parts++;
     }
     INSIST(parts != 0);
     /* What no comparison can be made with, no part has met. */
-    INSIST(trigger_when_judges(w, there, &part) || (part.text.n != 0 && part.text.n <= size));
+    INSIST(trigger_is_condition_applicable(w, there, &part) ||
+           (part.text.n != 0 && part.text.n <= size));
     json_free(doc);
-    trigger_when_free(w);
+    trigger_free_condition(w);
     return 0;
 }

@@ -118,7 +118,7 @@ void virtual_broker_publish(struct virtual_message *m)
 
 /* ---- uv_mqtt.h ---- */
 
-int trigger_mqtt_check(const char *url, struct err *e)
+int trigger_mqtt_check_url(const char *url, struct err *e)
 {
     REQUIRE(strcmp(url, VIRTUAL_BROKER) == 0);
     return 0;
@@ -169,7 +169,7 @@ void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter)
     (void)trigger_mqtt_subscribe(m, "", 0);
 }
 
-void trigger_mqtt_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)
+void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)
 {
     *ret = (struct trigger_mqtt_counters){ .received = m->received,
                                            .connected = m->session->client == m };

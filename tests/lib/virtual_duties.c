@@ -210,8 +210,8 @@ void duties_add_triggers(struct virtual_host *h)
     for (unsigned job = WITHDRAWN; job < LIMITED; job++) {
         all.jobs[job].withdrawn_us = 0;
         register_jobs(h, job, job + 1);
-        triggers_pause(begin_write(h), CALLER_NODE, str_of(all.jobs[job].name), false, on_written,
-                       NULL);
+        triggers_set_paused(begin_write(h), CALLER_NODE, str_of(all.jobs[job].name), false,
+                            on_written, NULL);
         virtual_check(await_write(), "%s does not resume a trigger", h->name);
     }
 }
@@ -221,7 +221,7 @@ void duties_withdraw_triggers(struct virtual_host *h)
     for (unsigned job = WITHDRAWN; job < LIMITED; job++) {
         const struct str name = str_of(all.jobs[job].name);
         if (job % 2 == 0) {
-            triggers_pause(begin_write(h), CALLER_NODE, name, true, on_written, NULL);
+            triggers_set_paused(begin_write(h), CALLER_NODE, name, true, on_written, NULL);
         } else {
             node_job_delete(begin_write(h), name, 0, on_applied, NULL);
         }

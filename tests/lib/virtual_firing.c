@@ -310,7 +310,7 @@ static void write_pause(const char *job, const char *name, bool paused)
 
     if (n != NULL) {
         log_debug("client: %s %s", paused ? "pauses" : "resumes", name);
-        triggers_pause(n, CALLER_NODE, str_of(name), paused, on_written, NULL);
+        triggers_set_paused(n, CALLER_NODE, str_of(name), paused, on_written, NULL);
     }
     finish_write(job);
 }

@@ -138,12 +138,12 @@ def test_openapi_has_every_member_of_a_trigger():
     schemas = json.loads((TOP / "agent/api/openapi.json").read_text())["components"]["schemas"]
     source = (TOP / "agent/triggers/triggers.c").read_text()
     rules = (TOP / "agent/triggers/hooks/hook_rule.c").read_text()
-    for name, text, function in (("ScheduleTrigger", source, "read_schedule_member"),
+    for name, text, function in (("ScheduleTrigger", source, "read_schedule_field"),
                                  ("HookTrigger", source, "trigger_read_hook"),
                                  ("SensorTrigger", source, "trigger_read_sensor"),
                                  ("EventTrigger", source, "trigger_read_event"),
-                                 ("AfterTrigger", source, "trigger_read_after"),
-                                 ("HookRule", rules, "read_hmac_member|trigger_hook_rule_parse")):
+                                 ("AfterTrigger", source, "trigger_read_after_trigger"),
+                                 ("HookRule", rules, "read_hmac_option|trigger_hook_rule_parse")):
         bodies = re.findall(rf"^\w[^;\n]*\b(?:{function})\([^;{{]*\n{{\n(.*?)^}}", text,
                             re.M | re.S)
         known = set(re.findall(r'str_eqs\(m->key, "(\w+)"\)', "".join(bodies)))

@@ -2,14 +2,14 @@
 #ifndef TESTS_UNIT_PAPER_FIRE_H
 #define TESTS_UNIT_PAPER_FIRE_H
 
-void triggers_list_times(struct node *node, struct str trigger, struct str from, struct str to,
-                         answer_text_fn *fn, void *arg)
+void triggers_list_past_schedule_times(struct node *node, struct str trigger, struct str from,
+                                       struct str to, answer_text_fn *fn, void *arg)
 {
     text_pend(paper_of(node), "{\"times\":[]}", fn, arg);
 }
 
-void triggers_fire(struct node *node, const struct caller *caller, struct str trigger,
-                   struct str at, struct str payload, answer_run_fn *fn, void *arg)
+void triggers_fire_manually(struct node *node, const struct caller *caller, struct str trigger,
+                            struct str at, struct str payload, answer_run_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     struct pending *p = pend(n, KIND_RUN, arg);

@@ -12,8 +12,8 @@ void triggers_receive_hook(struct node *node, const struct triggers_hook_call *c
     p->fn.run = fn;
 }
 
-struct triggers_hook_rules triggers_hook_find_rules(const struct node *n,
-                                                    const struct triggers_hook_call *call)
+struct triggers_hook_rules triggers_get_hook_http_options(const struct node *n,
+                                                          const struct triggers_hook_call *call)
 {
     return (struct triggers_hook_rules){
         .is_open = str_eqs(call->hook, "open"),

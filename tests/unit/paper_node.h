@@ -537,8 +537,8 @@ void triggers_list(struct node *node, struct str job, answer_text_fn *fn, void *
     text_pend(n, "{\"triggers\":[]}", fn, arg);
 }
 
-void triggers_test(struct node *node, struct str trigger, const struct triggers_input *in,
-                   answer_text_fn *fn, void *arg)
+void triggers_test_trigger(struct node *node, struct str trigger, const struct triggers_input *in,
+                           answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     keep(n->name, sizeof(n->name), trigger);
@@ -548,8 +548,8 @@ void triggers_test(struct node *node, struct str trigger, const struct triggers_
 
 #include "tests/unit/paper_fire.h"
 
-void triggers_pause(struct node *node, const struct caller *caller, struct str trigger, bool paused,
-                    answer_text_fn *fn, void *arg)
+void triggers_set_paused(struct node *node, const struct caller *caller, struct str trigger,
+                         bool paused, answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     keep(n->name, sizeof(n->name), trigger);

@@ -45,15 +45,15 @@ static void check_batch(enum trigger_input_form form, struct str succeeded, stru
     struct trigger_input in;
 
     trigger_input_init(&in, form, false, &(struct batch_rules){ 0 });
-    trigger_input_begin_source(&in, "job", true, 0);
+    trigger_input_begin_source_job(&in, "job", true, 0);
     for (uint32_t i = 0; i < ARRAY_LEN(parts); i++) {
-        trigger_input_begin_part(&in, i);
+        trigger_input_begin_run_output(&in, i);
         for (size_t at = 0; at < parts[i].n; at += 4) {
-            trigger_input_feed(&in, str_slice(parts[i], at, 4));
+            trigger_input_feed_bytes(&in, str_slice(parts[i], at, 4));
         }
-        trigger_input_end_part(&in, i == 0);
+        trigger_input_end_run_output(&in, i == 0);
     }
-    trigger_input_end_source(&in);
+    trigger_input_end_source_job(&in);
     trigger_input_finish(&in);
     const char *got = in.error.code != 0 ? err_text(&in.error) : buf_cstr(&in.out);
     if (strstr(got, expected) == NULL) {

@@ -163,7 +163,8 @@ TEST(a_condition_on_a_long_payload)
     struct json_w w;
     struct trigger_hook h = { .when = NULL };
     struct err e = { 0 };
-    assert_int_equal(trigger_when_new(STR("payload.ref == 'main'"), names, &h.when, &e), 0);
+    assert_int_equal(trigger_compile_condition(STR("payload.ref == 'main'"), names, &h.when, &e),
+                     0);
     (void)buf_adds(&body, "{\"ref\":\"main\",\"files\":[0");
     for (int i = 0; i < 100000; i++) {
         (void)buf_addf(&body, ",\"src/file/%08d.c\"", i);
@@ -175,7 +176,7 @@ TEST(a_condition_on_a_long_payload)
     json_w_obj(&w);
     triggers_kind_hooks.test(&one, &in, &w);
     assert_non_null(strstr(buf_cstr(&answer), "\"would_fire\":true"));
-    (void)trigger_when_free(h.when);
+    (void)trigger_free_condition(h.when);
 }
 
 static void on_text(void *arg, const struct answer_error *error, struct str text)

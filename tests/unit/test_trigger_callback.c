@@ -103,7 +103,7 @@ TEST(urls)
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         struct trigger_url u;
         struct err e = { 0 };
-        if (trigger_callback_url(str_of(rows[i].text), &u, &e) != 0) {
+        if (trigger_callback_parse_url(str_of(rows[i].text), &u, &e) != 0) {
             fail_msg("%s: %s", rows[i].text, err_text(&e));
         }
         assert_int_equal(u.tls, rows[i].tls);
@@ -115,9 +115,11 @@ TEST(urls)
     struct trigger_url u;
     memset(longest, 'a', sizeof longest);
     memcpy(longest, "http://h/", 9);
-    assert_int_equal(trigger_callback_url((struct str){ longest, TRIGGER_URL_MAX }, &u, NULL), 0);
-    assert_int_equal(trigger_callback_url((struct str){ longest, TRIGGER_URL_MAX + 1 }, &u, NULL),
-                     -EINVAL);
+    assert_int_equal(trigger_callback_parse_url((struct str){ longest, TRIGGER_URL_MAX }, &u, NULL),
+                     0);
+    assert_int_equal(
+        trigger_callback_parse_url((struct str){ longest, TRIGGER_URL_MAX + 1 }, &u, NULL),
+        -EINVAL);
 }
 
 /* Standard Webhooks' section "Retry schedule". */
@@ -133,7 +135,7 @@ TEST(the_schedule)
         uint64_t least = UINT64_MAX;
         uint64_t most = 0;
         for (int i = 0; i < 2000; i++) {
-            assert_true(trigger_callback_next(tries, rng_u64(&r), 0, &ms));
+            assert_true(trigger_callback_get_retry_delay(tries, rng_u64(&r), 0, &ms));
             assert_true(ms >= planned * 9 / 10 && ms <= planned * 11 / 10);
             least = ms < least ? ms : least;
             most = ms > most ? ms : most;
@@ -142,26 +144,26 @@ TEST(the_schedule)
         assert_true(least < planned * 92 / 100 && most > planned * 108 / 100);
     }
     ms = 17;
-    assert_false(trigger_callback_next(TRIGGER_CALLBACK_TRIES, 0, 0, &ms));
+    assert_false(trigger_callback_get_retry_delay(TRIGGER_CALLBACK_TRIES, 0, 0, &ms));
     assert_int_equal(ms, 17);
     /* Retry-After only ever makes it later, and by a day at most. */
-    assert_true(trigger_callback_next(1, 0, 600, &ms));
+    assert_true(trigger_callback_get_retry_delay(1, 0, 600, &ms));
     assert_int_equal(ms, 600000);
-    assert_true(trigger_callback_next(4, 0, 1, &ms));
+    assert_true(trigger_callback_get_retry_delay(4, 0, 1, &ms));
     assert_true(ms >= 6480000);
-    assert_true(trigger_callback_next(1, 0, UINT64_MAX, &ms));
+    assert_true(trigger_callback_get_retry_delay(1, 0, UINT64_MAX, &ms));
     assert_int_equal(ms, 86400000);
 }
 
 TEST(verdicts)
 {
-    assert_int_equal(trigger_callback_judge(200), TRIGGER_CALLBACK_DELIVERED);
-    assert_int_equal(trigger_callback_judge(204), TRIGGER_CALLBACK_DELIVERED);
-    assert_int_equal(trigger_callback_judge(299), TRIGGER_CALLBACK_DELIVERED);
-    assert_int_equal(trigger_callback_judge(410), TRIGGER_CALLBACK_GONE);
+    assert_int_equal(trigger_callback_classify_status(200), TRIGGER_CALLBACK_DELIVERED);
+    assert_int_equal(trigger_callback_classify_status(204), TRIGGER_CALLBACK_DELIVERED);
+    assert_int_equal(trigger_callback_classify_status(299), TRIGGER_CALLBACK_DELIVERED);
+    assert_int_equal(trigger_callback_classify_status(410), TRIGGER_CALLBACK_GONE);
     for (const int *s = (const int[]){ 0, 199, 300, 302, 404, 408, 429, 500, 503, -1 }; *s >= 0;
          s++) {
-        assert_int_equal(trigger_callback_judge(*s), TRIGGER_CALLBACK_AGAIN);
+        assert_int_equal(trigger_callback_classify_status(*s), TRIGGER_CALLBACK_AGAIN);
     }
 }
 
@@ -273,7 +275,7 @@ TEST(addresses)
         uint8_t addr[16];
         bool four = egress_ip4_parse(str_of(rows[i].text), addr) == 0;
         assert_true(four || egress_ip6_parse(str_of(rows[i].text), addr) == 0);
-        if (trigger_callback_public(four ? EGRESS_IP4 : EGRESS_IP6, addr) != rows[i].open) {
+        if (trigger_is_public_address(four ? EGRESS_IP4 : EGRESS_IP6, addr) != rows[i].open) {
             fail_msg("%s is %s", rows[i].text, rows[i].open ? "closed" : "open");
         }
     }
@@ -299,9 +301,9 @@ TEST(an_event_of_ours)
     json_w_end(&w);
     assert_int_equal(json_parse(out.data, out.len, NULL, &doc, &e), 0);
     assert_int_equal(trigger_event_from_json(json_root(doc), &ev, &e), 0);
-    assert_string_equal(trigger_event_get(&ev, "type"), "agent.run.failed");
-    assert_string_equal(trigger_event_get(&ev, "source"), "/v1/nodes/a");
-    assert_string_equal(trigger_event_get(&ev, "job"), "");
+    assert_string_equal(trigger_event_get_attribute(&ev, "type"), "agent.run.failed");
+    assert_string_equal(trigger_event_get_attribute(&ev, "source"), "/v1/nodes/a");
+    assert_string_equal(trigger_event_get_attribute(&ev, "job"), "");
     assert_string_equal(buf_cstr(&ev.data), "7");
     trigger_event_release(&ev);
 }
@@ -343,7 +345,7 @@ TEST(quoted_header_values)
         struct trigger_cloudevent ev = { 0 };
         struct err e = { 0 };
         assert_int_equal(event_with_note(str_of(rows[i][0]), &ev, &e), 0);
-        assert_string_equal(trigger_event_get(&ev, "note"), rows[i][1]);
+        assert_string_equal(trigger_event_get_attribute(&ev, "note"), rows[i][1]);
         trigger_event_release(&ev);
     }
 }
@@ -361,13 +363,13 @@ TEST(long_attributes)
 
     memset(text, 'a', sizeof text - 1);
     assert_int_equal(event_with_note((struct str){ text, 60000 }, &ev, &e), 0);
-    assert_int_equal(strlen(trigger_event_get(&ev, "note")), 60000);
+    assert_int_equal(strlen(trigger_event_get_attribute(&ev, "note")), 60000);
     trigger_event_release(&ev);
     assert_int_equal(event_with_note(str_of(text), &ev, &e), -EINVAL);
     assert_non_null(strstr(err_text(&e), "over 65536 bytes"));
     assert_int_equal(json_parse(more, sizeof more - 1, &trigger_event_limits, &doc, &e), 0);
     assert_int_equal(trigger_event_from_json(json_root(doc), &ev, &e), 0);
-    assert_string_equal(trigger_event_get(&ev, "averyveryverylongattributename"), "x");
+    assert_string_equal(trigger_event_get_attribute(&ev, "averyveryverylongattributename"), "x");
     assert_string_equal(buf_cstr(&ev.data), "[18446744073709551615,1234567890.12345678901]");
     trigger_event_release(&ev);
 }
@@ -378,12 +380,13 @@ TEST(types_of_events)
     struct trigger_cloudevent ev = { 0 };
     struct err e = { 0 };
 
-    assert_int_equal(trigger_event_mode_of(STR("application/CloudEvents+json; charset=UTF-8")),
-                     TRIGGER_EVENT_STRUCTURED);
-    assert_int_equal(trigger_event_mode_of(STR("application/cloudevents+xml")),
+    assert_int_equal(
+        trigger_event_get_content_mode(STR("application/CloudEvents+json; charset=UTF-8")),
+        TRIGGER_EVENT_STRUCTURED);
+    assert_int_equal(trigger_event_get_content_mode(STR("application/cloudevents+xml")),
                      TRIGGER_EVENT_OTHER);
-    assert_int_equal(trigger_event_mode_of(STR("application/json")), TRIGGER_EVENT_BINARY);
-    assert_int_equal(trigger_event_mode_of(STR("")), TRIGGER_EVENT_BINARY);
+    assert_int_equal(trigger_event_get_content_mode(STR("application/json")), TRIGGER_EVENT_BINARY);
+    assert_int_equal(trigger_event_get_content_mode(STR("")), TRIGGER_EVENT_BINARY);
     assert_int_equal(
         trigger_event_from_headers(&json, 1, STR("{\"specversion\":\"1.0\"}"), &ev, &e), -EINVAL);
     assert_non_null(strstr(err_text(&e), "send it as application/cloudevents+json"));

@@ -17,7 +17,7 @@ TEST(quoted_text_cannot_mention_or_format)
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
         AUTO_BUF struct buf out = BUF_INIT(TRIGGER_CHAT_QUOTE_MAX);
-        trigger_chat_quote(&out, str_of(cases[i][0]));
+        trigger_chat_quote_text(&out, str_of(cases[i][0]));
         assert_string_equal(buf_cstr(&out), cases[i][1]);
     }
 }
@@ -28,7 +28,7 @@ TEST(a_long_text_is_cut_between_characters)
     char text[500];
 
     memset(text, '@', sizeof text);
-    trigger_chat_quote(&out, (struct str){ text, sizeof text });
+    trigger_chat_quote_text(&out, (struct str){ text, sizeof text });
     assert_true(str_ends(buf_str(&out), "＠...`"));
 }
 
@@ -40,8 +40,8 @@ static unsigned count_callbacks(int64_t run_every_s, int64_t failing_s, int64_t 
 
     for (int64_t t = 0; t < WEEK_S; t += run_every_s) {
         const bool fails = t % period_s < failing_s;
-        sent +=
-            trigger_chat_admit_end(&job, fails ? RUN_FAILED : RUN_SUCCEEDED, fails, START_S + t);
+        sent += trigger_chat_should_send_run_end(&job, fails ? RUN_FAILED : RUN_SUCCEEDED, fails,
+                                                 START_S + t);
     }
     return sent;
 }
@@ -53,7 +53,7 @@ static unsigned count_notices(int64_t failing_s, int64_t period_s, bool is_trans
 
     for (int64_t t = 0; t < WEEK_S; t += 2) {
         p.is_transient = is_transient;
-        if (!trigger_chat_observe_problem(&p, t % period_s < failing_s, START_S + t)) {
+        if (!trigger_chat_update_problem_state(&p, t % period_s < failing_s, START_S + t)) {
             p = (struct trigger_chat_problem){ 0 };
         }
         sent += p.is_start_unsent || p.is_end_unsent;
@@ -79,18 +79,19 @@ TEST(other_ends_and_a_wrong_clock_hide_no_failure)
     struct trigger_chat_job job = { 0 };
 
     for (int i = 0; i < 20; i++) {
-        (void)trigger_chat_admit_end(&job, i < 10 ? RUN_SUCCEEDED : RUN_CANCELLED, true, START_S);
+        (void)trigger_chat_should_send_run_end(&job, i < 10 ? RUN_SUCCEEDED : RUN_CANCELLED, true,
+                                               START_S);
     }
-    assert_true(trigger_chat_admit_end(&job, RUN_FAILED, true, START_S));
-    assert_true(trigger_chat_admit_end(&job, RUN_FAILED, true, START_S - WEEK_S));
+    assert_true(trigger_chat_should_send_run_end(&job, RUN_FAILED, true, START_S));
+    assert_true(trigger_chat_should_send_run_end(&job, RUN_FAILED, true, START_S - WEEK_S));
 }
 
 TEST(an_unsent_problem_is_kept_after_its_end)
 {
     struct trigger_chat_problem p = { 0 };
 
-    assert_true(trigger_chat_observe_problem(&p, true, START_S));
-    assert_true(trigger_chat_observe_problem(&p, false, START_S + 1));
-    assert_true(trigger_chat_observe_problem(&p, false, START_S + WEEK_S));
+    assert_true(trigger_chat_update_problem_state(&p, true, START_S));
+    assert_true(trigger_chat_update_problem_state(&p, false, START_S + 1));
+    assert_true(trigger_chat_update_problem_state(&p, false, START_S + WEEK_S));
     assert_true(p.is_start_unsent && p.is_end_unsent);
 }

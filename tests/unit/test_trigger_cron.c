@@ -54,7 +54,7 @@ static void fires(const char *expression, const struct trigger_zone *z, const ch
     for (; *list != NULL; list++) {
         char text[TIME_TEXT_CAP];
         int64_t next = 0;
-        assert_true(trigger_cron_next(&c, z, 0, t, &next));
+        assert_true(trigger_cron_find_next_time(&c, z, 0, t, &next));
         if (next != at(*list)) {
             fail_msg("%s: %s, expected %s", expression, time_format(next * 1000000, text), *list);
         }
@@ -65,7 +65,7 @@ static void fires(const char *expression, const struct trigger_zone *z, const ch
 
 TEST(plain_expressions)
 {
-    const struct trigger_zone *utc = trigger_zone_utc();
+    const struct trigger_zone *utc = trigger_get_utc_zone();
 
     fires("*/15 * * * *", utc, "2026-01-01T00:00:00Z",
           LIST("2026-01-01T00:15:00Z", "2026-01-01T00:30:00Z"));
@@ -103,7 +103,7 @@ TEST(plain_expressions)
 
 TEST(days_by_the_end_and_the_weeks_of_a_month)
 {
-    const struct trigger_zone *utc = trigger_zone_utc();
+    const struct trigger_zone *utc = trigger_get_utc_zone();
 
     fires("0 0 L * *", utc, "2027-12-31T12:00:00Z",
           LIST("2028-01-31T00:00:00Z", "2028-02-29T00:00:00Z", "2028-03-31T00:00:00Z"));
@@ -163,7 +163,7 @@ TEST(lines_of_elsewhere)
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         AUTO_BUF struct buf out = BUF_INIT(512);
-        trigger_plain_cron(str_of(rows[i][0]), z, &out);
+        trigger_normalize_cron(str_of(rows[i][0]), z, &out);
         assert_string_equal(buf_cstr(&out), rows[i][1]);
     }
     trigger_zone_free(z);
@@ -191,7 +191,7 @@ TEST(traps_are_named)
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         AUTO_BUF struct buf out = BUF_INIT(512);
-        trigger_cron_trap(str_of(rows[i][0]), &out);
+        trigger_warn_of_cron_mistake(str_of(rows[i][0]), &out);
         if (rows[i][1] == NULL ? out.len != 0 : strstr(buf_cstr(&out), rows[i][1]) == NULL) {
             fail_msg("%s: %s", rows[i][0], buf_cstr(&out));
         }
@@ -217,12 +217,13 @@ TEST(times_of_elsewhere)
     int64_t us;
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
-        assert_int_equal(trigger_plain_time(str_of(rows[i][0]), z, &us), rows[i][1] != NULL);
+        assert_int_equal(trigger_parse_time_in_zone(str_of(rows[i][0]), z, &us),
+                         rows[i][1] != NULL);
         if (rows[i][1] != NULL) {
             assert_int_equal(us / 1000000, at(rows[i][1]));
         }
     }
-    assert_false(trigger_plain_time(STR("2027-01-01T10:00:00"), NULL, &us));
+    assert_false(trigger_parse_time_in_zone(STR("2027-01-01T10:00:00"), NULL, &us));
     trigger_zone_free(z);
 }
 
@@ -231,16 +232,17 @@ TEST(every_and_at)
     struct trigger_cron c = cron("@every 90s");
     int64_t t = 0;
 
-    assert_true(trigger_cron_next(&c, trigger_zone_utc(), 1000, 1000, &t));
+    assert_true(trigger_cron_find_next_time(&c, trigger_get_utc_zone(), 1000, 1000, &t));
     assert_int_equal(t, 1090);
-    assert_true(trigger_cron_next(&c, trigger_zone_utc(), 1000, 1089, &t));
+    assert_true(trigger_cron_find_next_time(&c, trigger_get_utc_zone(), 1000, 1089, &t));
     assert_int_equal(t, 1090);
-    assert_true(trigger_cron_next(&c, trigger_zone_utc(), 1000, 5, &t));
+    assert_true(trigger_cron_find_next_time(&c, trigger_get_utc_zone(), 1000, 5, &t));
     assert_int_equal(t, 1000);
     c = cron("@at 2026-11-26T12:00:00+01:00");
-    assert_true(trigger_cron_next(&c, trigger_zone_utc(), 0, at("2026-11-26T10:59:59Z"), &t));
+    assert_true(
+        trigger_cron_find_next_time(&c, trigger_get_utc_zone(), 0, at("2026-11-26T10:59:59Z"), &t));
     assert_int_equal(t, at("2026-11-26T11:00:00Z"));
-    assert_false(trigger_cron_next(&c, trigger_zone_utc(), 0, t, &t));
+    assert_false(trigger_cron_find_next_time(&c, trigger_get_utc_zone(), 0, t, &t));
 }
 
 /* cron(8) of Debian, "Special considerations". Berlin 2026: 29 March and 25 October. */
@@ -372,7 +374,7 @@ TEST(zones_that_are_none)
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         AUTO_BUF struct buf out = BUF_INIT(256);
-        bool is = trigger_hint_zone(str_of(rows[i][0]), &out);
+        bool is = trigger_add_time_zone_hint(str_of(rows[i][0]), &out);
         if (is != (rows[i][1] != NULL) || (is && strstr(buf_cstr(&out), rows[i][1]) == NULL)) {
             fail_msg("'%s': %s", rows[i][0], buf_cstr(&out));
         }
@@ -456,22 +458,22 @@ TEST(calendar_round_trips)
     for (int i = 0; i < 20000; i++) {
         int64_t t =
             (int64_t)rng_below(&r, UINT64_C(8000) * 366 * 86400) - INT64_C(2000) * 365 * 86400;
-        struct trigger_civil c = trigger_civil_of(t);
+        struct trigger_civil c = trigger_convert_seconds_to_date(t);
         assert_true(c.month >= 1 && c.month <= 12 && c.day >= 1 &&
-                    c.day <= trigger_month_days(c.year, c.month));
-        assert_int_equal(trigger_civil_seconds(&c), t);
+                    c.day <= trigger_count_days_in_month(c.year, c.month));
+        assert_int_equal(trigger_convert_date_to_seconds(&c), t);
     }
-    assert_int_equal(trigger_civil_weekday(at("2026-11-26T00:00:00Z")), 4);
-    assert_int_equal(trigger_civil_weekday(-1), 3);
+    assert_int_equal(trigger_get_weekday(at("2026-11-26T00:00:00Z")), 4);
+    assert_int_equal(trigger_get_weekday(-1), 3);
 }
 
 /* By brute force: does the clock show a time that the fields name, at this instant? */
 static bool shows(const struct trigger_cron *c, const struct trigger_zone *z, int64_t t)
 {
-    int64_t wall = t + trigger_zone_offset(z, t).seconds;
-    struct trigger_civil f = trigger_civil_of(wall);
+    int64_t wall = t + trigger_zone_get_utc_offset(z, t).seconds;
+    struct trigger_civil f = trigger_convert_seconds_to_date(wall);
     bool day = (c->days & BIT(f.day)) != 0;
-    bool weekday = (c->weekdays & BIT(trigger_civil_weekday(wall))) != 0;
+    bool weekday = (c->weekdays & BIT(trigger_get_weekday(wall))) != 0;
 
     return f.second == 0 && (c->minutes >> f.minute & 1) != 0 && (c->hours & BIT(f.hour)) != 0 &&
            (c->months & BIT(f.month)) != 0 &&
@@ -533,7 +535,7 @@ TEST(intervals_agree_with_the_clock)
                 continue;
             }
             int64_t next = 0;
-            assert_true(trigger_cron_next(&c, z, 0, expected, &next));
+            assert_true(trigger_cron_find_next_time(&c, z, 0, expected, &next));
             if (next != t) {
                 fail_msg("%s: %lld, expected %lld", text, (long long)next, (long long)t);
             }

@@ -19,8 +19,8 @@ TEST(an_event_gives_its_body_back)
         const struct trigger_url_args args = {
             .req = &req, .method = STR("POST"), .from = STR("[::1]:5"), .at_us = 1583348638390000
         };
-        trigger_url_event(&args, &event);
-        assert_int_equal(trigger_url_event_body(buf_str(&event), &body), 0);
+        trigger_url_write_request_event(&args, &event);
+        assert_int_equal(trigger_url_extract_event_body(buf_str(&event), &body), 0);
         assert_true(str_eq(buf_str(&body), bodies[i]));
         assert_non_null(strstr(event.data, i == 2 ? "Encoded\":true" : "Encoded\":false"));
         assert_non_null(strstr(event.data, "\"x-a\":\"1,2\""));
@@ -47,7 +47,7 @@ TEST(only_trusted_proxies_name_the_client)
         const struct http1_header header = { STR("x-forwarded-for"), str_of(cases[i].forwarded) };
         const struct trigger_hook_request req = { .headers = &header, .headers_len = 1 };
         assert_true(
-            str_eqs(trigger_url_find_client(&req, str_of(cases[i].from), "10.0.0.0/8,fd00::1"),
+            str_eqs(trigger_url_find_client_ip(&req, str_of(cases[i].from), "10.0.0.0/8,fd00::1"),
                     cases[i].client));
     }
 }
@@ -77,7 +77,7 @@ TEST(a_result_is_a_response_or_its_body)
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
         struct trigger_url_response r;
         struct err e = { 0 };
-        const int rc = trigger_url_response(cases[i].result, STR("/h"), &r, &e);
+        const int rc = trigger_url_build_response(cases[i].result, STR("/h"), &r, &e);
         assert_int_equal(rc, cases[i].status != 0 ? 0 : -EINVAL);
         assert_true(rc != 0 ? err_text(&e)[0] != '\0'
                             : r.status == cases[i].status &&

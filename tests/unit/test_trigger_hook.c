@@ -472,7 +472,7 @@ TEST(deliveries_are_known_by)
         struct trigger_hook_rule r = rule(rows[i].kind);
         const struct trigger_hook_request req = { .headers = rows[i].headers, .headers_len = 3 };
         assert_int_equal(json_parse(rows[i].body, strlen(rows[i].body), NULL, &doc, NULL), 0);
-        struct trigger_hook_known k = trigger_hook_known(&r, &req, json_root(doc));
+        struct trigger_hook_known k = trigger_hook_identify_delivery(&r, &req, json_root(doc));
         if (!str_eqs(k.id, rows[i].id) || !str_eqs(k.beside, rows[i].beside) ||
             k.alone != rows[i].alone) {
             fail_msg("row %zu: '%.*s' '%.*s'", i, STR_ARG(k.id), STR_ARG(k.beside));
@@ -528,7 +528,7 @@ TEST(handshakes)
         const struct trigger_hook_request req = { .headers = &h,
                                                   .headers_len = 1,
                                                   .body = str_of(rows[i].body) };
-        bool is = trigger_hook_handshake(&r, STR("s3cret\nolder"), &req, &out);
+        bool is = trigger_hook_answer_handshake(&r, STR("s3cret\nolder"), &req, &out);
         if (is != (rows[i].answer[0] != '\0') || strcmp(buf_cstr(&out), rows[i].answer) != 0) {
             fail_msg("row %zu: '%s'", i, buf_cstr(&out));
         }
@@ -560,9 +560,10 @@ TEST(forms)
         json_w_value(&w, json_root(doc));
         assert_string_equal(buf_cstr(&out), rows[i].json);
     }
-    assert_true(trigger_form_is(STR("Application/X-WWW-Form-Urlencoded; charset=utf-8")));
-    assert_false(trigger_form_is(STR("application/json")));
-    assert_false(trigger_form_is(STR("")));
+    assert_true(
+        trigger_is_form_content_type(STR("Application/X-WWW-Form-Urlencoded; charset=utf-8")));
+    assert_false(trigger_is_form_content_type(STR("application/json")));
+    assert_false(trigger_is_form_content_type(STR("")));
 }
 
 /* What is kept of a delivery holds no secret of its sender. */
@@ -583,18 +584,18 @@ TEST(headers_and_queries_without_secrets)
     struct json_w w;
 
     json_w_init(&w, &out, false);
-    trigger_hook_headers(&req, false, &w);
+    trigger_hook_write_headers_json(&req, false, &w);
     assert_string_equal(buf_cstr(&out), "{\"x-event-key\":\"repo:push\",\"idempotency-key\":\"k\","
                                         "\"x-hub-signature-256\":\"sha256=0\"}");
     buf_reset(&out);
     json_w_init(&w, &out, false);
-    trigger_hook_headers(&req, true, &w);
+    trigger_hook_write_headers_json(&req, true, &w);
     assert_non_null(strstr(buf_cstr(&out), "\"x-gitlab-token\":\"x\""));
     buf_reset(&out);
-    trigger_hook_query(STR("a=1&access_token=x&&key=y&b&monkey=2"), STR(""), &out);
+    trigger_hook_redact_query(STR("a=1&access_token=x&&key=y&b&monkey=2"), STR(""), &out);
     assert_string_equal(buf_cstr(&out), "a=1&b&monkey=2");
     buf_reset(&out);
-    trigger_hook_query(STR("%74oken=x&API_KEY=y&pwd=z&k=o%6Cd&n=1&x=a+b&y=a%2Bb&old"),
-                       STR("a+b\nold\n"), &out);
+    trigger_hook_redact_query(STR("%74oken=x&API_KEY=y&pwd=z&k=o%6Cd&n=1&x=a+b&y=a%2Bb&old"),
+                              STR("a+b\nold\n"), &out);
     assert_string_equal(buf_cstr(&out), "n=1");
 }

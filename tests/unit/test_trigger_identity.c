@@ -24,7 +24,7 @@ static struct parsed parse_list(const char *list, const char *items, const struc
     }
     assert_int_equal(json_parse(text, strlen(text), NULL, &p.doc, NULL), 0);
     assert_int_equal(
-        trigger_set_parse(triggers_kinds, json_root(p.doc), STR("job"), &p.set, &problems), 0);
+        trigger_parse_set(triggers_kinds, json_root(p.doc), STR("job"), &p.set, &problems), 0);
     assert_int_equal(trigger_ids_read(p.set, STR("job"), ids, OLD_US, applied_us), 0);
     return p;
 }
@@ -48,13 +48,14 @@ static void check_edit(const char *list, const char *from, const char *to, bool 
     buf_reset(&text);
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         for (size_t i = 0; i < p[2].set->lists[k].len; i++) {
-            (void)buf_addf(&text, "%s%s", i != 0 ? " " : "", trigger_at(p[2].set, k, i)->id);
+            (void)buf_addf(&text, "%s%s", i != 0 ? " " : "",
+                           trigger_get_by_index(p[2].set, k, i)->id);
             if (k != TRIGGER_SCHEDULES) {
                 continue;
             }
             const struct trigger_schedule *s = &p[2].set->schedules[i];
             const struct trigger_schedule *old =
-                (struct trigger_schedule *)trigger_find_id(p[0].set, k, str_of(s->common.id));
+                (struct trigger_schedule *)trigger_find_by_id(p[0].set, k, str_of(s->common.id));
             (void)buf_addf(&text, "%s%s", s->anchor_us == NEW_US ? "+" : "",
                            s->since_us == NEW_US ? "!" : "");
             assert_true(s->anchor_us == NEW_US || s->cron.minutes == old->cron.minutes);

@@ -132,7 +132,7 @@ static uint64_t looked_at(struct world *w)
 {
     struct trigger_mqtt_counters c;
 
-    trigger_mqtt_counters(w->mqtt, &c);
+    trigger_mqtt_get_counters(w->mqtt, &c);
     return c.received + c.refused;
 }
 
@@ -326,7 +326,7 @@ TEST(what_the_broker_refuses_is_said)
         peer_turn(&w.peer, 1);
     }
     assert_string_equal(w.why, "it refuses the subscription");
-    trigger_mqtt_counters(w.mqtt, &c);
+    trigger_mqtt_get_counters(w.mqtt, &c);
     assert_false(c.connected);
     (void)close(w.fd);
     do {

@@ -19,7 +19,7 @@ static struct trigger_set *set_of(const char *text)
     struct trigger_problems problems;
 
     assert_int_equal(json_parse(text, strlen(text), NULL, &doc, NULL), 0);
-    assert_int_equal(trigger_set_parse(triggers_kinds, json_root(doc), STR("j"), &set, &problems),
+    assert_int_equal(trigger_parse_set(triggers_kinds, json_root(doc), STR("j"), &set, &problems),
                      0);
     return set;
 }
@@ -49,10 +49,12 @@ TEST(a_schedule_has_a_payload)
                                   &problems),
                      0);
     const struct trigger *t = trigger_find(set, TRIGGER_SCHEDULES, STR("nightly"));
-    assert_true(str_eqs(trigger_payload(t), "{\n}"));
+    assert_true(str_eqs(trigger_get_payload_option(t), "{\n}"));
     assert_string_equal(t->options->text, "{\"payload\":\"{\\n}\"}");
-    assert_int_equal(trigger_payload(trigger_find(set, TRIGGER_SCHEDULES, STR("0"))).n, 0);
-    assert_int_equal(trigger_payload(trigger_find(set, TRIGGER_EVENTS, STR("hot"))).n, 0);
+    assert_int_equal(trigger_get_payload_option(trigger_find(set, TRIGGER_SCHEDULES, STR("0"))).n,
+                     0);
+    assert_int_equal(trigger_get_payload_option(trigger_find(set, TRIGGER_EVENTS, STR("hot"))).n,
+                     0);
     trigger_set_unref(set);
 }
 
@@ -70,10 +72,10 @@ TEST(runs_have_options)
                      &problems),
         0);
     const struct trigger *t = trigger_find(set, TRIGGER_SCHEDULES, STR("0"));
-    assert_true(str_eqs(trigger_run_options(t), "{\"args\":[\"--full\"]}"));
-    assert_int_equal(trigger_run_options(trigger_find(set, TRIGGER_EVENTS, STR("hot"))).n, 0);
+    assert_true(str_eqs(trigger_get_run_overrides(t), "{\"args\":[\"--full\"]}"));
+    assert_int_equal(trigger_get_run_overrides(trigger_find(set, TRIGGER_EVENTS, STR("hot"))).n, 0);
     json_w_init(&w, &env, false);
-    trigger_run_env(trigger_find(set, TRIGGER_HOOKS, STR("push")), &w);
+    trigger_begin_run_overrides_json(trigger_find(set, TRIGGER_HOOKS, STR("push")), &w);
     json_kv_cstr(&w, "HOOK_X", "1");
     json_w_end(&w);
     json_w_end(&w);
@@ -125,7 +127,8 @@ TEST(what_is_known_is_taken)
 
     assert_int_equal(read_options(set, "{\"schedule/0\":{\"new\":1,\"payload\":\"x\"}}", &problems),
                      -EINVAL);
-    assert_int_equal(trigger_payload(trigger_at(set, TRIGGER_SCHEDULES, 0)).n, 1);
+    assert_int_equal(trigger_get_payload_option(trigger_get_by_index(set, TRIGGER_SCHEDULES, 0)).n,
+                     1);
     trigger_set_unref(set);
 }
 

@@ -23,7 +23,7 @@ static struct trigger_set *set_of(const char *text)
     if (json_parse(text, strlen(text), NULL, &doc, &e) != 0) {
         fail_msg("%s", err_text(&e));
     }
-    if (trigger_set_parse(triggers_kinds, json_root(doc), STR("report"), &set, &problems) != 0) {
+    if (trigger_parse_set(triggers_kinds, json_root(doc), STR("report"), &set, &problems) != 0) {
         fail_msg("%s: %s", problems.items[0].field, problems.items[0].detail);
     }
     return set;
@@ -43,11 +43,11 @@ static const struct trigger_tally *tally;
 
 static int put(struct trigger_plan *p, struct trigger_set *set, int64_t now)
 {
-    const struct trigger_zone *zones[] = { trigger_zone_utc(), trigger_zone_utc(),
-                                           trigger_zone_utc() };
+    const struct trigger_zone *zones[] = { trigger_get_utc_zone(), trigger_get_utc_zone(),
+                                           trigger_get_utc_zone() };
 
     trigger_plan_set_time(p, now, 0);
-    return trigger_plan_set_job(p, STR("report"), set, zones);
+    return trigger_plan_set_job_schedules(p, STR("report"), set, zones);
 }
 
 static struct trigger_set *apply(const char *schedules, int64_t anchor)
@@ -72,11 +72,11 @@ static int job(struct trigger_plan *p, const char *schedules, int64_t anchor)
 static bool tick_after(struct trigger_plan *p, int64_t now, uint64_t waited_ms)
 {
     trigger_plan_set_time(p, now, waited_ms);
-    if (!trigger_plan_take_due(p, &firing)) {
+    if (!trigger_plan_pop_due_firing(p, &firing)) {
         return false;
     }
-    assert_non_null(trigger_plan_find_due(p, &firing));
-    trigger_plan_choose(p, &firing);
+    assert_non_null(trigger_plan_find_due_schedule(p, &firing));
+    trigger_plan_choose_firing_times(p, &firing);
     return true;
 }
 
@@ -87,28 +87,29 @@ static bool tick(struct trigger_plan *p, int64_t now)
 
 static void finish(struct trigger_plan *p, enum trigger_outcome outcome)
 {
-    tally = trigger_plan_finish(p, &firing, outcome);
+    tally = trigger_plan_finish_firing(p, &firing, outcome);
     assert_non_null(tally);
 }
 
 static void hear(struct trigger_plan *p, int64_t now, int64_t last)
 {
     trigger_plan_set_time(p, now, 0);
-    trigger_plan_hear(p, STR("report"), STR("0"), &(struct trigger_tally){ .last_us = last });
+    trigger_plan_merge_firing_counts(p, STR("report"), STR("0"),
+                                     &(struct trigger_tally){ .last_us = last });
 }
 
 static int64_t next(const struct trigger_plan *p)
 {
-    return trigger_plan_next_us(p, STR("report"), STR("0"));
+    return trigger_plan_get_next_firing_us(p, STR("report"), STR("0"));
 }
 
 TEST(it_fires_in_time_and_once)
 {
     struct trigger_plan *p = plan_new(1);
 
-    assert_int_equal(trigger_plan_deadline_us(p), INT64_MAX);
+    assert_int_equal(trigger_plan_get_deadline_us(p), INT64_MAX);
     assert_int_equal(job(p, "{\"cron\":\"* * * * *\"}", T0), 0);
-    assert_int_equal(trigger_plan_deadline_us(p), T0 + 60 * S);
+    assert_int_equal(trigger_plan_get_deadline_us(p), T0 + 60 * S);
     assert_false(tick(p, T0 + 59 * S));
     assert_true(tick(p, T0 + 60 * S));
     assert_int_equal(firing.first_us, T0 + 60 * S);
@@ -216,7 +217,7 @@ TEST(counting_and_searching_times_agree_with_walking_them)
         apply("{\"cron\":\"3,17,59 */7 * * * *\"},{\"cron\":\"*/9 5 1 * * *\"},"
               "{\"run_every\":77,\"end_at\":\"2026-11-26T02:00:00Z\"}",
               T0);
-    const struct trigger_zone *utc = trigger_zone_utc();
+    const struct trigger_zone *utc = trigger_get_utc_zone();
 
     for (int64_t i = 0; i < 600; i++) {
         const struct trigger_schedule *s = &set->schedules[i % 3];
@@ -224,13 +225,14 @@ TEST(counting_and_searching_times_agree_with_walking_them)
         const int64_t until = after + i * 13 * S;
         int64_t last[2] = { after, after };
         uint64_t count = 0;
-        for (int64_t t = after; trigger_schedule_next(s, utc, t, &t) && t <= until; count++) {
+        for (int64_t t = after; trigger_find_next_occurrence(s, utc, t, &t) && t <= until;
+             count++) {
             last[1] = last[0];
             last[0] = t;
         }
-        assert_int_equal(trigger_schedule_count(s, utc, after, until), count);
-        assert_int_equal(trigger_schedule_find_last(s, utc, after, until, 0), last[0]);
-        assert_int_equal(trigger_schedule_find_last(s, utc, after, until, 1), last[1]);
+        assert_int_equal(trigger_count_occurrences(s, utc, after, until), count);
+        assert_int_equal(trigger_find_nth_last_occurrence(s, utc, after, until, 0), last[0]);
+        assert_int_equal(trigger_find_nth_last_occurrence(s, utc, after, until, 1), last[1]);
     }
     trigger_set_unref(set);
 }
@@ -243,7 +245,7 @@ TEST(a_firing_that_would_overlap_is_skipped_and_not_tried_again)
     assert_true(tick(p, T0 + 60 * S));
     finish(p, TRIGGER_OVERLAPPED);
     assert_int_equal(tally->overlapped_in_row, 1);
-    assert_int_equal(trigger_plan_deadline_us(p), T0 + 120 * S);
+    assert_int_equal(trigger_plan_get_deadline_us(p), T0 + 120 * S);
     assert_true(tick(p, T0 + 120 * S));
     finish(p, TRIGGER_ACCEPTED);
     assert_int_equal(tally->overlapped, 1);
@@ -260,9 +262,9 @@ TEST(let_go_again)
     set->schedules[1].common.resumed_us = T0 + 5400 * S;
     assert_int_equal(put(p, set, T0 + 5400 * S), 0);
     assert_int_equal(next(p), T0 + 3600 * S);
-    assert_int_equal(trigger_plan_next_us(p, STR("report"), STR("1")), T0 + 7200 * S);
-    assert_int_equal(trigger_plan_count(p, STR("report"), STR("0")).paused, 0);
-    assert_int_equal(trigger_plan_count(p, STR("report"), STR("1")).paused, 1);
+    assert_int_equal(trigger_plan_get_next_firing_us(p, STR("report"), STR("1")), T0 + 7200 * S);
+    assert_int_equal(trigger_plan_get_firing_counts(p, STR("report"), STR("0")).paused, 0);
+    assert_int_equal(trigger_plan_get_firing_counts(p, STR("report"), STR("1")).paused, 1);
     trigger_set_unref(set);
     trigger_plan_free(p);
 }
@@ -311,7 +313,7 @@ TEST(a_job_that_cannot_start_for_long_fails_seldom)
     }
     assert_int_equal(tally->fired, TRIGGER_PLAN_FAILURES);
     trigger_plan_set_time(p, now + 3600 * S, 0);
-    trigger_plan_choose(p, &firing);
+    trigger_plan_choose_firing_times(p, &firing);
     assert_false(firing.waits_for_job);
     assert_int_equal(firing.missed, 3600);
     trigger_plan_free(p);
@@ -326,10 +328,10 @@ TEST(replaced_at_the_limit)
     assert_int_equal(trigger_plan_new(&cfg, &p), 0);
     assert_int_equal(job(p, "{\"cron\":\"@daily\"},{\"cron\":\"@weekly\"}", T0), 0);
     assert_int_equal(job(p, "{\"cron\":\"@hourly\"},{\"cron\":\"@weekly\"}", T0), 0);
-    assert_int_equal(trigger_plan_deadline_us(p), T0 + 3600 * S);
+    assert_int_equal(trigger_plan_get_deadline_us(p), T0 + 3600 * S);
     assert_int_equal(
         job(p, "{\"cron\":\"@daily\"},{\"cron\":\"@daily\"},{\"cron\":\"@daily\"}", T0), -ENOBUFS);
-    assert_int_equal(trigger_plan_len(p), 2);
+    assert_int_equal(trigger_plan_count_schedules(p), 2);
     trigger_plan_free(p);
 }
 
@@ -342,22 +344,22 @@ TEST(bounds_of_a_schedule)
                          "\"run_times\":2}",
                          T0),
                      0);
-    assert_int_equal(trigger_plan_left(p, STR("report"), STR("0")), 2);
+    assert_int_equal(trigger_plan_count_remaining_firings(p, STR("report"), STR("0")), 2);
     tick(p, T0 + 3600 * S);
     assert_int_equal(firing.first_us, T0 + 3600 * S);
     finish(p, TRIGGER_ACCEPTED);
-    assert_int_equal(trigger_plan_left(p, STR("report"), STR("0")), 1);
+    assert_int_equal(trigger_plan_count_remaining_firings(p, STR("report"), STR("0")), 1);
     tick(p, T0 + 4200 * S);
     finish(p, TRIGGER_ACCEPTED);
-    assert_int_equal(trigger_plan_deadline_us(p), INT64_MAX);
+    assert_int_equal(trigger_plan_get_deadline_us(p), INT64_MAX);
     assert_int_equal(job(p, "{\"cron\":\"@daily\",\"end_at\":\"2026-11-26T12:00:00Z\"}", T0), 0);
-    assert_int_equal(trigger_plan_deadline_us(p), INT64_MAX);
+    assert_int_equal(trigger_plan_get_deadline_us(p), INT64_MAX);
     assert_int_equal(job(p, "{\"cron\":\"@daily\",\"paused\":true}", T0), 0);
-    assert_int_equal(trigger_plan_deadline_us(p), INT64_MAX);
+    assert_int_equal(trigger_plan_get_deadline_us(p), INT64_MAX);
     assert_int_equal(job(p, "{\"start_at\":\"2026-11-26T12:00:00Z\"}", T0), 0);
-    assert_int_equal(trigger_plan_deadline_us(p), T0 + 43200 * S);
+    assert_int_equal(trigger_plan_get_deadline_us(p), T0 + 43200 * S);
     assert_int_equal(put(p, NULL, T0), 0);
-    assert_int_equal(trigger_plan_len(p), 0);
+    assert_int_equal(trigger_plan_count_schedules(p), 0);
     trigger_plan_free(p);
 }
 
@@ -368,8 +370,8 @@ TEST(jitter_spreads_and_stays)
 
     assert_int_equal(job(p, "{\"cron\":\"@daily\",\"jitter\":\"10m\"}", T0), 0);
     assert_int_equal(job(q, "{\"cron\":\"@daily\",\"jitter\":\"10m\"}", T0), 0);
-    int64_t due = trigger_plan_deadline_us(p);
-    assert_int_equal(due, trigger_plan_deadline_us(q));
+    int64_t due = trigger_plan_get_deadline_us(p);
+    assert_int_equal(due, trigger_plan_get_deadline_us(q));
     assert_true(due >= T0 + 86400 * S && due <= T0 + 87000 * S);
     tick(p, due);
     assert_int_equal(firing.first_us, T0 + 86400 * S);
@@ -391,10 +393,10 @@ TEST(no_memory_changes_nothing)
             break;
         }
         assert_int_equal(rc, -ENOMEM);
-        assert_int_equal(trigger_plan_len(p), 1);
-        assert_int_equal(trigger_plan_deadline_us(p), T0 + 3600 * S);
+        assert_int_equal(trigger_plan_count_schedules(p), 1);
+        assert_int_equal(trigger_plan_get_deadline_us(p), T0 + 3600 * S);
     }
-    assert_int_equal(trigger_plan_len(p), 2);
+    assert_int_equal(trigger_plan_count_schedules(p), 2);
     trigger_set_unref(set);
     trigger_plan_free(p);
 }
@@ -505,7 +507,7 @@ TEST(bad_documents_are_named)
         struct err e = { 0 };
         assert_int_equal(
             json_parse(bad_documents[i].text, strlen(bad_documents[i].text), NULL, &doc, &e), 0);
-        int rc = trigger_set_parse(triggers_kinds, json_root(doc), STR("report"), &set, &problems);
+        int rc = trigger_parse_set(triggers_kinds, json_root(doc), STR("report"), &set, &problems);
         if (rc != -EINVAL || problems.n != 1 ||
             strcmp(problems.items[0].field, bad_documents[i].field) != 0 ||
             strstr(problems.items[0].detail, bad_documents[i].says) == NULL) {
@@ -531,7 +533,7 @@ TEST(near_names_are_known)
                        schedules[i]);
         assert_int_equal(json_parse(text, strlen(text), NULL, &doc, NULL), 0);
         assert_int_equal(
-            trigger_set_parse(triggers_kinds, json_root(doc), STR("j"), &set, &problems), -EINVAL);
+            trigger_parse_set(triggers_kinds, json_root(doc), STR("j"), &set, &problems), -EINVAL);
         assert_null(strstr(problems.items[0].detail, "not a known field"));
     }
 }
@@ -558,7 +560,7 @@ TEST(a_whole_document)
         struct err e = { 0 };
         assert_int_equal(json_parse(text, sizeof text - 1, NULL, &doc, &e), 0);
         mem_fail_after(fault, 1);
-        int rc = trigger_set_parse(triggers_kinds, json_root(doc), STR("report"), &set, &problems);
+        int rc = trigger_parse_set(triggers_kinds, json_root(doc), STR("report"), &set, &problems);
         mem_fail_after(-1, 0);
         if (rc != 0) {
             assert_int_equal(rc, -ENOMEM);
@@ -589,7 +591,7 @@ TEST(a_firing_heard_under_a_wrong_clock_is_forgotten_without_a_tick)
     assert_int_equal(job(p, "{\"cron\":\"* * * * *\"}", T0), 0);
     hear(p, T0 + 3600 * S, T0 + 3600 * S);
     tick(p, T0 + 10 * S);
-    assert_int_equal(trigger_plan_deadline_us(p), T0 + 60 * S);
+    assert_int_equal(trigger_plan_get_deadline_us(p), T0 + 60 * S);
     trigger_plan_free(p);
 }
 

@@ -33,11 +33,11 @@ static bool holds(const char *text, bool *missing)
     assert_int_equal(json_parse("81.5", 4, NULL, &value, &e), 0);
     assert_int_equal(json_parse("{\"x-github-event\":\"push\"}", 25, NULL, &headers, &e), 0);
     const struct json *values[] = { json_root(doc), json_root(value), NULL, json_root(headers) };
-    if (trigger_when_new(str_of(text), names, &w, &e) != 0) {
+    if (trigger_compile_condition(str_of(text), names, &w, &e) != 0) {
         fail_msg("%s: %s", text, err_text(&e));
     }
-    bool r = trigger_when_holds(w, values, missing);
-    trigger_when_free(w);
+    bool r = trigger_eval_condition(w, values, missing);
+    trigger_free_condition(w);
     return r;
 }
 
@@ -203,15 +203,16 @@ static void parts(const char *text, struct buf *out)
     size_t next = 0;
 
     assert_int_equal(json_parse(document, strlen(document), &limits, &doc, &e), 0);
-    assert_int_equal(trigger_when_new(str_of(text), names, &w, &e), 0);
+    assert_int_equal(trigger_compile_condition(str_of(text), names, &w, &e), 0);
     const struct json *values[] = { json_root(doc), NULL, NULL, NULL };
     buf_reset(out);
-    while (trigger_when_part(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &next, &part)) {
+    while (trigger_explain_next_comparison(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &next,
+                                           &part)) {
         (void)buf_addf(out, "%d %.*s: %s\n", part.holds, STR_ARG(part.text), part.found);
     }
-    assert_false(trigger_when_decide(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame));
+    assert_false(trigger_eval_with_reason(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame));
     (void)buf_addstr(out, blame);
-    trigger_when_free(w);
+    trigger_free_condition(w);
 }
 
 TEST(each_part_tells_what_it_met)
@@ -279,12 +280,13 @@ TEST(finding_the_blamed_part_makes_each_comparison_once)
             (void)buf_adds(&text, joined[i]);
         }
         (void)buf_adds(&text, last[i]);
-        assert_int_equal(trigger_when_new(buf_str(&text), names, &w, NULL), 0);
+        assert_int_equal(trigger_compile_condition(buf_str(&text), names, &w, NULL), 0);
         searches = 0;
-        assert_false(trigger_when_decide(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame));
+        assert_false(
+            trigger_eval_with_reason(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame));
         assert_int_equal(searches, PARTS);
         assert_true(str_eqs(blame, blamed[i]));
-        trigger_when_free(w);
+        trigger_free_condition(w);
     }
 }
 
@@ -314,14 +316,14 @@ TEST(what_no_comparison_can_be_made_with)
         struct trigger_when *w = NULL;
         struct trigger_when_part part = { .holds = true };
         assert_int_equal(json_parse(document, strlen(document), &limits, &doc, NULL), 0);
-        assert_int_equal(trigger_when_new(str_of(rows[i].text), names, &w, NULL), 0);
+        assert_int_equal(trigger_compile_condition(str_of(rows[i].text), names, &w, NULL), 0);
         const struct json *values[] = { json_root(doc), &value, NULL, NULL };
-        bool judges = trigger_when_judges(w, values, &part);
+        bool judges = trigger_is_condition_applicable(w, values, &part);
         if (judges != (rows[i].found == NULL) ||
             (!judges && strstr(part.found, rows[i].found) == NULL)) {
             fail_msg("%s: %s", rows[i].text, part.found);
         }
-        trigger_when_free(w);
+        trigger_free_condition(w);
     }
 }
 
@@ -363,7 +365,7 @@ TEST(bad_conditions_are_named)
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         struct trigger_when *w = NULL;
         struct err e = { 0 };
-        int rc = trigger_when_new(str_of(rows[i].text), names, &w, &e);
+        int rc = trigger_compile_condition(str_of(rows[i].text), names, &w, &e);
         if (rc != -EINVAL || strstr(err_text(&e), rows[i].says) == NULL) {
             fail_msg("'%s': %d, %s", rows[i].text, rc, err_text(&e));
         }
@@ -382,13 +384,14 @@ TEST(long_conditions_end)
         n += 2;
     }
     text[n - 1] = '1';
-    assert_int_equal(trigger_when_new((struct str){ text, n }, names, &w, &e), -EINVAL);
+    assert_int_equal(trigger_compile_condition((struct str){ text, n }, names, &w, &e), -EINVAL);
     for (long fault = 0;; fault++) {
         mem_fail_after(fault, 1);
-        int rc = trigger_when_new(STR("payload.n in [1, 12] and value > 80"), names, &w, &e);
+        int rc =
+            trigger_compile_condition(STR("payload.n in [1, 12] and value > 80"), names, &w, &e);
         mem_fail_after(-1, 0);
         if (rc == 0) {
-            trigger_when_free(w);
+            trigger_free_condition(w);
             break;
         }
         assert_int_equal(rc, -ENOMEM);
@@ -402,13 +405,14 @@ TEST(a_sensor_goes_off_once_per_crossing)
     struct trigger_sensor s = { 0 };
     struct trigger_sensor_rule r = { .has_rearm = true };
 
-    assert_true(trigger_sensor_reading(&s, &r, 1000, true, false, false));
-    assert_false(trigger_sensor_reading(&s, &r, 2000, true, false, false));
-    assert_false(trigger_sensor_reading(&s, &r, 3000, false, false, false)); /* between both */
-    assert_false(trigger_sensor_reading(&s, &r, 4000, true, false, false));
-    assert_false(trigger_sensor_reading(&s, &r, 5000, false, true, false));
+    assert_true(trigger_sensor_process_reading(&s, &r, 1000, true, false, false));
+    assert_false(trigger_sensor_process_reading(&s, &r, 2000, true, false, false));
+    assert_false(
+        trigger_sensor_process_reading(&s, &r, 3000, false, false, false)); /* between both */
+    assert_false(trigger_sensor_process_reading(&s, &r, 4000, true, false, false));
+    assert_false(trigger_sensor_process_reading(&s, &r, 5000, false, true, false));
     assert_int_equal(s.state, TRIGGER_SENSOR_IDLE);
-    assert_true(trigger_sensor_reading(&s, &r, 6000, true, false, false));
+    assert_true(trigger_sensor_process_reading(&s, &r, 6000, true, false, false));
 }
 
 /* With a `rearm` that always holds. */
@@ -417,15 +421,16 @@ TEST(a_sensor_may_go_off_at_each_reading)
     struct trigger_sensor s = { 0 };
     struct trigger_sensor_rule r = { .has_rearm = true };
 
-    trigger_sensor_learn(&s, &r, true, true, false);
+    trigger_sensor_update_without_firing(&s, &r, true, true, false);
     for (uint64_t i = 0; i < 6; i++) {
-        assert_true(trigger_sensor_reading(&s, &r, 1000 + i, true, true, false));
-        assert_false(trigger_sensor_reading(&s, &r, 1000 + i, false, true, false));
-        assert_true(trigger_sensor_is_new(&s, &r, 1000 + i)); /* there is nothing to keep */
+        assert_true(trigger_sensor_process_reading(&s, &r, 1000 + i, true, true, false));
+        assert_false(trigger_sensor_process_reading(&s, &r, 1000 + i, false, true, false));
+        assert_true(
+            trigger_sensor_is_in_initial_state(&s, &r, 1000 + i)); /* there is nothing to keep */
     }
     r.every_ms = 1000;
-    assert_false(trigger_sensor_reading(&s, &r, 1500, true, true, false));
-    assert_true(trigger_sensor_reading(&s, &r, 2500, true, true, false));
+    assert_false(trigger_sensor_process_reading(&s, &r, 1500, true, true, false));
+    assert_true(trigger_sensor_process_reading(&s, &r, 2500, true, true, false));
 }
 
 /* A state that was there before anybody listened may have set the job off already. */
@@ -434,16 +439,17 @@ TEST(an_old_reading_is_a_state_and_no_crossing)
     struct trigger_sensor s = { 0 };
     struct trigger_sensor_rule r = { .for_ms = 30000 };
 
-    trigger_sensor_learn(&s, &r, false, false, true); /* nothing known */
+    trigger_sensor_update_without_firing(&s, &r, false, false, true); /* nothing known */
     assert_int_equal(s.state, TRIGGER_SENSOR_IDLE);
-    trigger_sensor_learn(&s, &r, true, false, false);
+    trigger_sensor_update_without_firing(&s, &r, true, false, false);
     assert_int_equal(s.state, TRIGGER_SENSOR_SPENT);
-    trigger_sensor_learn(&s, &r, false, false, false);
+    trigger_sensor_update_without_firing(&s, &r, false, false, false);
     assert_int_equal(s.state, TRIGGER_SENSOR_IDLE);
-    assert_false(trigger_sensor_reading(&s, &r, 1000, true, false, false));
-    trigger_sensor_learn(&s, &r, true, false, false); /* as it was: its time goes on */
+    assert_false(trigger_sensor_process_reading(&s, &r, 1000, true, false, false));
+    trigger_sensor_update_without_firing(&s, &r, true, false,
+                                         false); /* as it was: its time goes on */
     assert_int_equal(s.state, TRIGGER_SENSOR_PENDING);
-    trigger_sensor_learn(&s, &r, false, false, false);
+    trigger_sensor_update_without_firing(&s, &r, false, false, false);
     assert_int_equal(s.state, TRIGGER_SENSOR_IDLE);
 }
 
@@ -452,9 +458,9 @@ TEST(it_has_to_hold_for_a_time)
     struct trigger_sensor s = { 0 };
     struct trigger_sensor_rule r = { .for_ms = 30000 };
 
-    assert_false(trigger_sensor_reading(&s, &r, 1000, true, false, false));
-    assert_false(trigger_sensor_reading(&s, &r, 20000, false, false, false));
-    assert_false(trigger_sensor_reading(&s, &r, 21000, true, false, false));
+    assert_false(trigger_sensor_process_reading(&s, &r, 1000, true, false, false));
+    assert_false(trigger_sensor_process_reading(&s, &r, 20000, false, false, false));
+    assert_false(trigger_sensor_process_reading(&s, &r, 21000, true, false, false));
     assert_false(trigger_sensor_tick(&s, &r, 50999));
     assert_true(trigger_sensor_tick(&s, &r, 51000));
     assert_false(trigger_sensor_tick(&s, &r, 90000));
@@ -465,25 +471,26 @@ TEST(debounce_limit_and_missing)
     struct trigger_sensor s = { 0 };
     struct trigger_sensor_rule r = { .debounce_ms = 100, .every_ms = 10000 };
 
-    assert_true(trigger_sensor_reading(&s, &r, 1000, true, false, false));
-    assert_false(trigger_sensor_reading(&s, &r, 1050, false, false, false));
+    assert_true(trigger_sensor_process_reading(&s, &r, 1000, true, false, false));
+    assert_false(trigger_sensor_process_reading(&s, &r, 1050, false, false, false));
     assert_int_equal(s.debounced, 1);
     assert_int_equal(s.state, TRIGGER_SENSOR_SPENT);
-    assert_false(trigger_sensor_reading(&s, &r, 2000, false, false, true)); /* nothing known */
+    assert_false(
+        trigger_sensor_process_reading(&s, &r, 2000, false, false, true)); /* nothing known */
     assert_int_equal(s.state, TRIGGER_SENSOR_SPENT);
-    assert_false(trigger_sensor_reading(&s, &r, 2000, false, false, false));
-    assert_false(trigger_sensor_reading(&s, &r, 3000, true, false, false));
+    assert_false(trigger_sensor_process_reading(&s, &r, 2000, false, false, false));
+    assert_false(trigger_sensor_process_reading(&s, &r, 3000, true, false, false));
     assert_int_equal(s.limited, 1);
-    assert_false(trigger_sensor_reading(&s, &r, 12000, false, false, false));
-    assert_true(trigger_sensor_reading(&s, &r, 13000, true, false, false));
-    assert_false(trigger_sensor_is_new(&s, &r, 90000)); /* spent */
+    assert_false(trigger_sensor_process_reading(&s, &r, 12000, false, false, false));
+    assert_true(trigger_sensor_process_reading(&s, &r, 13000, true, false, false));
+    assert_false(trigger_sensor_is_in_initial_state(&s, &r, 90000)); /* spent */
     /* A clock that went back is no time passed. */
-    assert_false(trigger_sensor_reading(&s, &r, 500, false, false, false));
+    assert_false(trigger_sensor_process_reading(&s, &r, 500, false, false, false));
     assert_int_equal(s.state, TRIGGER_SENSOR_SPENT); /* debounced */
-    assert_false(trigger_sensor_reading(&s, &r, 14000, false, false, false));
-    assert_false(trigger_sensor_is_new(&s, &r, 14099));
-    assert_false(trigger_sensor_is_new(&s, &r, 22999));
-    assert_true(trigger_sensor_is_new(&s, &r, 23000));
+    assert_false(trigger_sensor_process_reading(&s, &r, 14000, false, false, false));
+    assert_false(trigger_sensor_is_in_initial_state(&s, &r, 14099));
+    assert_false(trigger_sensor_is_in_initial_state(&s, &r, 22999));
+    assert_true(trigger_sensor_is_in_initial_state(&s, &r, 23000));
 }
 
 TEST(wildcards_are_told)
@@ -503,7 +510,8 @@ TEST(wildcards_are_told)
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         struct str v[2];
         struct buf told = BUF_INIT(64);
-        size_t n = trigger_topic_wildcards(str_of(rows[i].filter), str_of(rows[i].topic), v, 2);
+        size_t n =
+            trigger_extract_topic_wildcards(str_of(rows[i].filter), str_of(rows[i].topic), v, 2);
         for (size_t k = 0; k < n; k++) {
             (void)buf_addf(&told, "%.*s;", STR_ARG(v[k]));
         }
@@ -541,7 +549,7 @@ TEST(topics_match)
     }
     assert_true(trigger_topic_matches(STR("$share/g/a/+"), STR("a/b")));
     struct err e = { 0 };
-    assert_int_equal(trigger_topic_check(STR("a/#/b"), &e), -EINVAL);
-    assert_int_equal(trigger_topic_check(STR("a+/b"), &e), -EINVAL);
-    assert_int_equal(trigger_topic_check(STR("a/+/#"), &e), 0);
+    assert_int_equal(trigger_check_topic_filter(STR("a/#/b"), &e), -EINVAL);
+    assert_int_equal(trigger_check_topic_filter(STR("a+/b"), &e), -EINVAL);
+    assert_int_equal(trigger_check_topic_filter(STR("a/+/#"), &e), 0);
 }

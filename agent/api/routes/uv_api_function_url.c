@@ -55,7 +55,8 @@ static void work_read(void *job)
     if (r->rc == -ENOBUFS) {
         (void)err_say(&r->error, r->rc, "it has over %d bytes", TRIGGER_URL_RESULT_MAX);
     } else if (r->rc == 0) {
-        r->rc = trigger_url_response(buf_str(&result), str_of(r->of.path), &r->response, &r->error);
+        r->rc = trigger_url_build_response(buf_str(&result), str_of(r->of.path), &r->response,
+                                           &r->error);
     }
 }
 

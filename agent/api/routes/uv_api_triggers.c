@@ -123,7 +123,7 @@ static struct triggers_hook_rules find_rules(const struct api_call *c)
 {
     const struct triggers_hook_call call = call_of(c);
 
-    return triggers_hook_find_rules(c->api->node, &call);
+    return triggers_get_hook_http_options(c->api->node, &call);
 }
 
 /* Does the request go to the handler of an open function URL, which answers challenges itself? */
@@ -246,8 +246,8 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
     call.headers_len = api_headers_of(c->head, headers);
     const struct trigger_hook_request sent = { .headers = headers,
                                                .headers_len = call.headers_len };
-    call.client = trigger_url_find_client(&sent, str_of(call.from),
-                                          c->api->node->settings.http.trusted_proxies);
+    call.client = trigger_url_find_client_ip(&sent, str_of(call.from),
+                                             c->api->node->settings.http.trusted_proxies);
     if (status == -EFBIG) {
         triggers_record_oversized_hook(c->api->node, &call);
     }
@@ -365,7 +365,8 @@ static int events_read(struct api_call *c, struct str body, struct trigger_cloud
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct http1_header headers[HTTP1_HEADERS_MAX];
-    enum trigger_event_mode mode = trigger_event_mode_of(http1_header(c->head, "Content-Type"));
+    enum trigger_event_mode mode =
+        trigger_event_get_content_mode(http1_header(c->head, "Content-Type"));
     size_t n = 0;
     int made = 0;
     int rc;
@@ -431,7 +432,8 @@ static void events_body(void *arg, struct http_req *req, int status, struct str 
 
 void api_event_post(struct api_call *c)
 {
-    if (trigger_event_mode_of(http1_header(c->head, "Content-Type")) == TRIGGER_EVENT_OTHER) {
+    if (trigger_event_get_content_mode(http1_header(c->head, "Content-Type")) ==
+        TRIGGER_EVENT_OTHER) {
         api_fail(c, 415, "unsupported_media_type",
                  "events come as application/cloudevents+json, application/cloudevents-batch+json, "
                  "or with ce-* headers");
@@ -536,7 +538,7 @@ static void test_body(void *arg, struct http_req *req, int status, struct str bo
     }
     in.topic = str_of(topic);
     in.headers_len = test_headers_of(c->head, headers);
-    triggers_test(c->api->node, str_of(c->param), &in, test_came, c);
+    triggers_test_trigger(c->api->node, str_of(c->param), &in, test_came, c);
 }
 
 void api_trigger_test(struct api_call *c)
@@ -549,8 +551,8 @@ static void fire_body(void *arg, struct http_req *req, int status, struct str bo
     struct api_call *c = arg;
 
     if (event_ok(c, status)) {
-        triggers_fire(c->api->node, &c->caller, str_of(c->param), STR(""), body, api_answer_hook,
-                      c);
+        triggers_fire_manually(c->api->node, &c->caller, str_of(c->param), STR(""), body,
+                               api_answer_hook, c);
     }
 }
 
@@ -577,8 +579,8 @@ void api_trigger_times(struct api_call *c)
 
     if (api_query_known(c, names) && read_query_time(c, "from", from) &&
         read_query_time(c, "to", to)) {
-        triggers_list_times(c->api->node, str_of(c->param), str_of(from), str_of(to),
-                            api_answer_text, c);
+        triggers_list_past_schedule_times(c->api->node, str_of(c->param), str_of(from), str_of(to),
+                                          api_answer_text, c);
     }
 }
 
@@ -589,8 +591,8 @@ static void on_backfill_body(void *arg, struct http_req *req, int status, struct
     char at[QUERY_TIME_CAP];
 
     if (event_ok(c, status) && api_query_known(c, names) && read_query_time(c, "at", at)) {
-        triggers_fire(c->api->node, &c->caller, str_of(c->param), str_of(at), body, api_answer_hook,
-                      c);
+        triggers_fire_manually(c->api->node, &c->caller, str_of(c->param), str_of(at), body,
+                               api_answer_hook, c);
     }
 }
 
@@ -602,12 +604,12 @@ void api_trigger_backfill(struct api_call *c)
 
 void api_trigger_pause(struct api_call *c)
 {
-    triggers_pause(c->api->node, &c->caller, str_of(c->param), true, api_answer_text, c);
+    triggers_set_paused(c->api->node, &c->caller, str_of(c->param), true, api_answer_text, c);
 }
 
 void api_trigger_resume(struct api_call *c)
 {
-    triggers_pause(c->api->node, &c->caller, str_of(c->param), false, api_answer_text, c);
+    triggers_set_paused(c->api->node, &c->caller, str_of(c->param), false, api_answer_text, c);
 }
 
 /* ---- secrets ---- */

@@ -5,7 +5,7 @@
 _Static_assert(TRIGGER_AFTER_JOBS_MAX < 64, "one bit for each job of a fan-in");
 
 /* Returns the bits of the job's positions in a->jobs. A document may name a job twice. */
-static uint64_t get_job_position_bits(const struct trigger_after *a, const char *job)
+static uint64_t get_job_index_mask(const struct trigger_after *a, const char *job)
 {
     uint64_t bits = 0;
 
@@ -17,13 +17,15 @@ static uint64_t get_job_position_bits(const struct trigger_after *a, const char 
     return bits;
 }
 
-bool trigger_after_wants(const struct trigger_after *a, const char *job, enum trigger_after_on end)
+bool trigger_after_matches_outcome(const struct trigger_after *a, const char *job,
+                                   enum trigger_after_on end)
 {
     return (a->on == end || (a->on == TRIGGER_AFTER_ENDED && end != TRIGGER_AFTER_MISSED)) &&
-           get_job_position_bits(a, job) != 0;
+           get_job_index_mask(a, job) != 0;
 }
 
-const struct trigger_after *trigger_after_find(const struct trigger_set *set, size_t place)
+const struct trigger_after *trigger_after_find_by_position(const struct trigger_set *set,
+                                                           size_t place)
 {
     for (size_t i = 0; set != NULL && i < set->after_len; i++) {
         if (set->after[i].place == place) {
@@ -33,10 +35,10 @@ const struct trigger_after *trigger_after_find(const struct trigger_set *set, si
     return NULL;
 }
 
-enum trigger_after_came trigger_after_end(const struct trigger_after *a, const char *job,
-                                          struct ulid run, struct trigger_after_count *c)
+enum trigger_after_came trigger_after_record_run_end(const struct trigger_after *a, const char *job,
+                                                     struct ulid run, struct trigger_after_count *c)
 {
-    const uint64_t bits = get_job_position_bits(a, job);
+    const uint64_t bits = get_job_index_mask(a, job);
     enum trigger_after_came came = TRIGGER_AFTER_COUNTED;
 
     for (size_t k = 0; k < a->jobs_len; k++) {
@@ -64,7 +66,8 @@ const char *trigger_after_get_job(const struct trigger_after *a, size_t row)
     return a->jobs[at != NULL ? (size_t)(at - a->rows) : row];
 }
 
-bool trigger_after_same(const struct trigger_after *a, const struct trigger_after *b)
+bool trigger_after_has_same_dependencies(const struct trigger_after *a,
+                                         const struct trigger_after *b)
 {
     bool same = a->on == b->on && a->jobs_len == b->jobs_len;
 

@@ -11,12 +11,12 @@
 /* Enough for TRIGGER_INPUT_VALUES, where an escaped byte takes six. */
 enum { OUT_MAX = 16 * TRIGGER_INPUT_VALUES_MAX };
 
-static bool is_json(const struct trigger_input *in)
+static bool is_json_format(const struct trigger_input *in)
 {
     return in->form == TRIGGER_INPUT_JSON || in->form == TRIGGER_INPUT_VALUES;
 }
 
-static void check_memory(struct trigger_input *in, const struct buf *b)
+static void record_allocation_failure(struct trigger_input *in, const struct buf *b)
 {
     if (buf_error(b) != 0 && in->error.code == 0) {
         (void)err_set(&in->error, -ENOMEM, "cannot create the payload");
@@ -32,7 +32,7 @@ static void write_zeros(struct trigger_input *in, size_t n)
     (void)buf_add(&in->out, zeros, n);
 }
 
-static void write_folder(struct trigger_input *in)
+static void write_tar_directory(struct trigger_input *in)
 {
     const struct ustar_entry folder = {
         .type = USTAR_DIR, .name = str_of(in->folder), .mode = 0755, .mtime_s = in->mtime_s
@@ -41,7 +41,7 @@ static void write_folder(struct trigger_input *in)
     ustar_head(&folder, &in->out);
 }
 
-static void write_entry(struct trigger_input *in, const struct image_tar_entry *from)
+static void write_file_header(struct trigger_input *in, const struct image_tar_entry *from)
 {
     struct ustar_entry to = { .type = USTAR_FILE,
                               .link = from->link,
@@ -58,7 +58,7 @@ static void write_entry(struct trigger_input *in, const struct image_tar_entry *
     if (in->form == TRIGGER_INPUT_TAR) {
         buf_reset(&in->text);
         (void)buf_addf(&in->text, "%s%s", in->folder, from->path.p);
-        check_memory(in, &in->text);
+        record_allocation_failure(in, &in->text);
         to.name = buf_str(&in->text);
         ustar_head(&to, &in->out);
     } else if (to.type == USTAR_FILE) {
@@ -67,7 +67,7 @@ static void write_entry(struct trigger_input *in, const struct image_tar_entry *
     }
 }
 
-static void feed_tar(struct trigger_input *in, struct str piece, bool is_first)
+static void convert_tar_bytes(struct trigger_input *in, struct str piece, bool is_first)
 {
     struct err e = { 0 };
     int rc = is_first ? image_tar_new(&in->tar) : 0;
@@ -78,7 +78,7 @@ static void feed_tar(struct trigger_input *in, struct str piece, bool is_first)
         rc = image_tar_feed(in->tar, piece.p, piece.n, &used, &data, &e);
         piece = str_slice(piece, used, SIZE_MAX);
         if (rc == IMAGE_TAR_ENTRY) {
-            write_entry(in, image_tar_entry(in->tar));
+            write_file_header(in, image_tar_entry(in->tar));
         } else if (rc == IMAGE_TAR_DATA) {
             const struct image_tar_entry *entry = image_tar_entry(in->tar);
             (void)buf_addstr(&in->out, data);
@@ -97,7 +97,7 @@ static void feed_tar(struct trigger_input *in, struct str piece, bool is_first)
 
 /* ---- lines ---- */
 
-static void end_line(struct trigger_input *in)
+static void finish_batch_line(struct trigger_input *in)
 {
     struct str line = buf_str(&in->text);
     const size_t cr = str_ends(line, "\r") ? 1 : 0;
@@ -112,12 +112,12 @@ static void end_line(struct trigger_input *in)
     } else if (str_trim(line).n != 0 && ++in->items <= RUN_BATCH_MAX) {
         batch_text_line(line, &in->out);
     }
-    check_memory(in, &in->text);
+    record_allocation_failure(in, &in->text);
     buf_reset(&in->text);
     in->line_bytes = 0;
 }
 
-static void feed_lines(struct trigger_input *in, struct str piece)
+static void split_into_batch_lines(struct trigger_input *in, struct str piece)
 {
     while (piece.n != 0 && in->error.code == 0) {
         const ptrdiff_t newline = str_find(piece, '\n');
@@ -127,7 +127,7 @@ static void feed_lines(struct trigger_input *in, struct str piece)
         }
         in->line_bytes += n;
         if (newline >= 0) {
-            end_line(in);
+            finish_batch_line(in);
         }
         piece = str_slice(piece, n + 1, SIZE_MAX);
     }
@@ -135,28 +135,28 @@ static void feed_lines(struct trigger_input *in, struct str piece)
 
 /* ---- JSON ---- */
 
-static void refuse_json(struct trigger_input *in)
+static void report_invalid_json(struct trigger_input *in)
 {
     (void)err_say(&in->error, -ENODATA, "its output is not one JSON value: see byte %" PRIu64,
                   in->json.offset + 1);
 }
 
-static void end_json(struct trigger_input *in, bool has_succeeded)
+static void finish_json_part(struct trigger_input *in, bool has_succeeded)
 {
     if (in->part_bytes == 0 && !has_succeeded) {
         (void)buf_adds(&in->out, "null");
     } else if (in->part_bytes == 0) {
         (void)err_say(&in->error, -ENODATA, "its output is empty, which is not JSON");
     } else if (!json_check_finish(&in->json)) {
-        refuse_json(in);
+        report_invalid_json(in);
     }
 }
 
-static void end_value(struct trigger_input *in)
+static void write_part_as_json_value(struct trigger_input *in)
 {
     struct json_w w;
 
-    check_memory(in, &in->text);
+    record_allocation_failure(in, &in->text);
     if (json_check_feed(&in->json, buf_str(&in->text)) && json_check_finish(&in->json)) {
         (void)buf_addstr(&in->out, buf_str(&in->text));
         return;
@@ -181,7 +181,7 @@ void trigger_input_init(struct trigger_input *in, enum trigger_input_form form, 
     buf_init(&in->text, TRIGGER_INPUT_VALUES_MAX);
     if (form == TRIGGER_INPUT_LINES || form == TRIGGER_INPUT_FILES) {
         batch_rules_line(rules, &in->out);
-    } else if (is_json(in) && is_join) {
+    } else if (is_json_format(in) && is_join) {
         (void)buf_addc(&in->out, '{');
     }
 }
@@ -193,39 +193,39 @@ void trigger_input_release(struct trigger_input *in)
     in->tar = image_tar_free(in->tar);
 }
 
-void trigger_input_begin_source(struct trigger_input *in, const char *job, bool is_batch,
-                                int64_t ended_us)
+void trigger_input_begin_source_job(struct trigger_input *in, const char *job, bool is_batch,
+                                    int64_t ended_us)
 {
     in->is_batch = is_batch;
     in->mtime_s = (uint64_t)ended_us / 1000000;
-    if (in->is_join && is_json(in)) { /* a job's name needs no escapes */
+    if (in->is_join && is_json_format(in)) { /* a job's name needs no escapes */
         (void)buf_addf(&in->out, "%s\"%s\":", in->needs_comma ? "," : "", job);
     } else if (in->is_join && in->form == TRIGGER_INPUT_TAR) {
         in->job_folder_len = (size_t)snprintf(in->folder, sizeof in->folder, "%.63s/", job);
-        write_folder(in);
+        write_tar_directory(in);
     }
-    if (is_batch && is_json(in)) {
+    if (is_batch && is_json_format(in)) {
         (void)buf_addc(&in->out, '[');
     }
     in->needs_comma = false;
 }
 
-void trigger_input_begin_part(struct trigger_input *in, uint32_t index)
+void trigger_input_begin_run_output(struct trigger_input *in, uint32_t index)
 {
     in->part_bytes = in->line = 0;
     in->json = (struct json_check){ 0 };
     buf_reset(&in->text);
-    if (is_json(in) && in->needs_comma) {
+    if (is_json_format(in) && in->needs_comma) {
         (void)buf_addc(&in->out, ',');
     } else if (in->is_batch && in->form == TRIGGER_INPUT_TAR) {
         (void)snprintf(in->folder + in->job_folder_len, sizeof in->folder - in->job_folder_len,
                        "%05u/", index);
-        write_folder(in);
+        write_tar_directory(in);
     }
     in->needs_comma = true;
 }
 
-void trigger_input_feed(struct trigger_input *in, struct str piece)
+void trigger_input_feed_bytes(struct trigger_input *in, struct str piece)
 {
     const bool is_first = in->part_bytes == 0;
     const struct str text = is_first ? text_unmarked(piece) : piece;
@@ -237,22 +237,22 @@ void trigger_input_feed(struct trigger_input *in, struct str piece)
     if (in->form == TRIGGER_INPUT_BYTES) {
         (void)buf_addstr(&in->out, piece);
     } else if (in->form == TRIGGER_INPUT_TAR || in->form == TRIGGER_INPUT_FILES) {
-        feed_tar(in, piece, is_first);
+        convert_tar_bytes(in, piece, is_first);
     } else if (is_first && text_is_utf16(piece)) {
         (void)err_say(&in->error, -ENODATA, "its output is UTF-16; write UTF-8");
     } else if (in->form == TRIGGER_INPUT_LINES) {
-        feed_lines(in, text);
+        split_into_batch_lines(in, text);
     } else if (in->form == TRIGGER_INPUT_VALUES) {
         (void)buf_addstr(&in->text, text);
     } else if (json_check_feed(&in->json, text)) {
         (void)buf_addstr(&in->out, text);
     } else {
-        refuse_json(in);
+        report_invalid_json(in);
     }
-    check_memory(in, &in->out);
+    record_allocation_failure(in, &in->out);
 }
 
-void trigger_input_end_part(struct trigger_input *in, bool has_succeeded)
+void trigger_input_end_run_output(struct trigger_input *in, bool has_succeeded)
 {
     if (in->error.code != 0) {
         return;
@@ -260,18 +260,18 @@ void trigger_input_end_part(struct trigger_input *in, bool has_succeeded)
     if (in->tar != NULL) {
         (void)err_say(&in->error, -ENODATA, "its files are incomplete");
     } else if (in->form == TRIGGER_INPUT_LINES) {
-        end_line(in);
+        finish_batch_line(in);
     } else if (in->form == TRIGGER_INPUT_JSON) {
-        end_json(in, has_succeeded);
+        finish_json_part(in, has_succeeded);
     } else if (in->form == TRIGGER_INPUT_VALUES) {
-        end_value(in);
+        write_part_as_json_value(in);
     }
-    check_memory(in, &in->out);
+    record_allocation_failure(in, &in->out);
 }
 
-void trigger_input_end_source(struct trigger_input *in)
+void trigger_input_end_source_job(struct trigger_input *in)
 {
-    if (in->is_batch && is_json(in)) {
+    if (in->is_batch && is_json_format(in)) {
         (void)buf_addc(&in->out, ']');
     }
     in->needs_comma = true;
@@ -279,10 +279,10 @@ void trigger_input_end_source(struct trigger_input *in)
 
 void trigger_input_finish(struct trigger_input *in)
 {
-    if (in->is_join && is_json(in)) {
+    if (in->is_join && is_json_format(in)) {
         (void)buf_addc(&in->out, '}');
     } else if (in->form == TRIGGER_INPUT_TAR) {
         write_zeros(in, USTAR_END);
     }
-    check_memory(in, &in->out);
+    record_allocation_failure(in, &in->out);
 }

@@ -14,7 +14,7 @@
 #include "common/json_check.h"
 
 enum {
-    TRIGGER_INPUT_PIECE = 64 * 1024,        /* the most bytes for one trigger_input_feed() */
+    TRIGGER_INPUT_PIECE = 64 * 1024,        /* the most bytes for one trigger_input_feed_bytes() */
     TRIGGER_INPUT_VALUES_MAX = 1024 * 1024, /* bytes of all parts for TRIGGER_INPUT_VALUES */
 };
 
@@ -50,13 +50,13 @@ struct trigger_input {
 void trigger_input_init(struct trigger_input *in, enum trigger_input_form form, bool is_join,
                         const struct batch_rules *rules);
 void trigger_input_release(struct trigger_input *in); /* accepts a zeroed struct */
-void trigger_input_begin_source(struct trigger_input *in, const char *job, bool is_batch,
-                                int64_t ended_us);
-void trigger_input_begin_part(struct trigger_input *in, uint32_t index);
+void trigger_input_begin_source_job(struct trigger_input *in, const char *job, bool is_batch,
+                                    int64_t ended_us);
+void trigger_input_begin_run_output(struct trigger_input *in, uint32_t index);
 /* A byte-order mark must be whole in the part's first piece. */
-void trigger_input_feed(struct trigger_input *in, struct str piece);
-void trigger_input_end_part(struct trigger_input *in, bool has_succeeded);
-void trigger_input_end_source(struct trigger_input *in);
+void trigger_input_feed_bytes(struct trigger_input *in, struct str piece);
+void trigger_input_end_run_output(struct trigger_input *in, bool has_succeeded);
+void trigger_input_end_source_job(struct trigger_input *in);
 void trigger_input_finish(struct trigger_input *in);
 
 #endif

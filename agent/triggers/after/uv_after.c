@@ -44,7 +44,7 @@ struct triggers_after {
     struct log_limit limit;
 };
 
-static struct triggers_after *get_after_state(const struct node *n)
+static struct triggers_after *get_after_trigger_state(const struct node *n)
 {
     return n->triggers->own[TRIGGER_AFTER];
 }
@@ -84,38 +84,38 @@ struct following {
 
 /* ---- outbox entries ---- */
 
-static struct str get_entry_key(const struct open_entry *x)
+static struct str get_outbox_entry_key(const struct open_entry *x)
 {
     return (struct str){ (const char *)&x->key, sizeof x->key };
 }
 
-static void scan_open_outboxes(struct node *n);
+static void scan_pending_outboxes(struct node *n);
 
-static void on_entry_marked(void *arg, const struct run *run)
+static void on_outbox_entry_delivered(void *arg, const struct run *run)
 {
     struct open_entry *x = arg;
-    struct triggers_after *a = get_after_state(x->node);
+    struct triggers_after *a = get_after_trigger_state(x->node);
 
-    (void)map_remove(a->entries, get_entry_key(x));
+    (void)map_remove(a->entries, get_outbox_entry_key(x));
     (void)scope_end(scope_of(x));
     if (a->has_more && a->entries->len <= WAITING_MAX / 2) {
         a->has_more = false;
-        scan_open_outboxes(a->node);
+        scan_pending_outboxes(a->node);
     }
 }
 
-static void entry_release(struct open_entry *x)
+static void unref_outbox_entry(struct open_entry *x)
 {
     if (x != NULL && --x->users == 0) {
         x->entry.state = RUN_OUTBOX_DELIVERED;
-        triggers_outbox_change(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
-                               on_entry_marked, x);
+        triggers_update_outbox(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
+                               on_outbox_entry_delivered, x);
     }
 }
 
 static void on_fan_in_completion_stored(void *arg, const struct run *run)
 {
-    entry_release(arg);
+    unref_outbox_entry(arg);
 }
 
 /* Records in the outbox entry (as tries = 1) that its run was the last that a fan-in waited for. A
@@ -125,7 +125,7 @@ static void record_fan_in_completed(struct open_entry *x)
     if (x != NULL && x->entry.kind == RUN_OUTBOX_FOLLOWER && x->entry.tries == 0) {
         x->entry.tries = 1;
         x->users++;
-        triggers_outbox_change(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
+        triggers_update_outbox(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
                                on_fan_in_completion_stored, x);
     }
 }
@@ -133,13 +133,13 @@ static void record_fan_in_completed(struct open_entry *x)
 /* ---- making entries ---- */
 
 /* Does trigger r wait for this end of the run, by the current documents? */
-static bool does_trigger_follow(struct node *n, const struct trigger_ref *r, const struct run *run,
-                                const struct run_outbox_entry *end)
+static bool does_trigger_match_run_end(struct node *n, const struct trigger_ref *r,
+                                       const struct run *run, const struct run_outbox_entry *end)
 {
     const struct trigger_after *a = &r->entry->set->after[r->i];
 
     if (a->of_pipeline != (end->role == RUN_ROLE_ENDING) ||
-        !trigger_after_wants(a, run->job, trigger_after_classify_run_end(run, end))) {
+        !trigger_after_matches_outcome(a, run->job, trigger_after_classify_run_end(run, end))) {
         return false;
     }
     if (triggers_is_in_cycle(n, run->job, r->entry->name)) {
@@ -156,7 +156,8 @@ static enum run_outbox_role choose_outbox_entry_role(struct node *n, const char 
     if (a->jobs_len == 1) {
         return RUN_ROLE_SINGLE;
     }
-    return origin[0] != '\0' && triggers_is_join(n, origin, a) ? RUN_ROLE_JOIN : RUN_ROLE_ROUND;
+    return origin[0] != '\0' && triggers_is_pipeline_join(n, origin, a) ? RUN_ROLE_JOIN
+                                                                        : RUN_ROLE_ROUND;
 }
 
 /* Makes an outbox entry for each job that follows `prior`, and returns their number. If there are
@@ -175,13 +176,13 @@ static size_t make_outbox_entries(struct node *n, const struct run *prior,
     size_t len = 0;
 
     if (is_root) {
-        ret[len++] = pipelines_make_entry(n, prior);
+        ret[len++] = pipelines_make_root_outbox_entry(n, prior);
     }
     for (int pass = 0; g != NULL && pass < 2; pass++) {
         LIST_EACH (l, &g->refs) {
             const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
             if ((r->entry->set->after[r->i].jobs_len > 1) != (pass == 0) ||
-                !does_trigger_follow(n, r, prior, rest)) {
+                !does_trigger_match_run_end(n, r, prior, rest)) {
                 continue;
             }
             ret[len] = *rest;
@@ -197,8 +198,8 @@ static size_t make_outbox_entries(struct node *n, const struct run *prior,
     return len;
 }
 
-size_t triggers_after_make_entries(struct node *n, const struct run *run,
-                                   struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
+size_t triggers_after_make_outbox_entries(struct node *n, const struct run *run,
+                                          struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
 {
     const struct run_outbox_entry rest = run_outbox_entry_of(run, RUN_OUTBOX_AFTER, 0);
 
@@ -211,24 +212,24 @@ size_t triggers_after_make_entries(struct node *n, const struct run *run,
 
 /* ---- starting jobs ---- */
 
-static void end_follower_start(struct following *f)
+static void free_pending_start(struct following *f)
 {
-    entry_release(f->entry);
+    unref_outbox_entry(f->entry);
     list_remove(&f->link);
     (void)scope_end(scope_of(f));
 }
 
 /* Releases the entries of `counted` whose runs the job's fan-in with this `place`
  * no longer counts. With x NULL it releases all entries of that fan-in. */
-static void release_uncounted_entries(struct node *n, const struct trigger_entry *x,
-                                      const char *job, size_t place)
+static void unref_stale_fan_in_entries(struct node *n, const struct trigger_entry *x,
+                                       const char *job, size_t place)
 {
-    LIST_EACH_SAFE (l, &get_after_state(n)->counted) {
+    LIST_EACH_SAFE (l, &get_after_trigger_state(n)->counted) {
         struct following *f = LIST_ITEM(l, struct following, link);
         if (f->what.place == place && strcmp(f->what.job, job) == 0 &&
-            (x == NULL || trigger_after_find(x->set, place) == NULL ||
-             !triggers_fan_counts_run(n, x, &f->what))) {
-            end_follower_start(f);
+            (x == NULL || trigger_after_find_by_position(x->set, place) == NULL ||
+             !triggers_is_run_in_pending_fan_in(n, x, &f->what))) {
+            free_pending_start(f);
         }
     }
 }
@@ -236,15 +237,15 @@ static void release_uncounted_entries(struct node *n, const struct trigger_entry
 /* Finishes a pending start, because the job has started or never will. */
 static void finish_pending_start(struct following *f)
 {
-    const struct trigger_entry *x = triggers_find_entry(f->node, str_of(f->what.job));
+    const struct trigger_entry *x = triggers_find_indexed_job(f->node, str_of(f->what.job));
 
-    end_follower_start(f);
+    free_pending_start(f);
     if (f->role == RUN_ROLE_ROUND && x != NULL) {
-        release_uncounted_entries(f->node, x, f->what.job, f->what.place);
+        unref_stale_fan_in_entries(f->node, x, f->what.job, f->what.place);
     }
 }
 
-static void record_outcome_in_entry(struct following *f, enum pipeline_outcome outcome)
+static void record_outcome_in_outbox(struct following *f, enum pipeline_outcome outcome)
 {
     if (f->entry != NULL && outcome > f->entry->entry.status) {
         f->entry->entry.status = (uint16_t)outcome;
@@ -252,7 +253,7 @@ static void record_outcome_in_entry(struct following *f, enum pipeline_outcome o
 }
 
 /* Responds to a user's retry with the new run, or with why there is none. */
-static void answer_retry(struct query *q, const struct run *run, const char *why)
+static void answer_retry_request(struct query *q, const struct run *run, const char *why)
 {
     struct answer_error error = { .code = ANSWER_CONFLICT };
 
@@ -263,12 +264,12 @@ static void answer_retry(struct query *q, const struct run *run, const char *why
 }
 
 /* Finishes a pending start without a new run. */
-static void skip_start(struct following *f, enum pipeline_outcome outcome, const char *why)
+static void skip_follower_run(struct following *f, enum pipeline_outcome outcome, const char *why)
 {
     if (f->retry != NULL) {
-        answer_retry(f->retry, NULL, why);
+        answer_retry_request(f->retry, NULL, why);
     }
-    record_outcome_in_entry(f, outcome);
+    record_outcome_in_outbox(f, outcome);
     finish_pending_start(f);
 }
 
@@ -277,10 +278,10 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
     struct following *f = (struct following *)firing;
 
     if (f->retry != NULL) {
-        answer_retry(f->retry, run, "its job is gone");
+        answer_retry_request(f->retry, run, "its job is gone");
     }
-    record_outcome_in_entry(f,
-                            run != NULL && run_is_step(run) ? PIPELINE_STARTED : PIPELINE_NO_STEP);
+    record_outcome_in_outbox(f,
+                             run != NULL && run_is_step(run) ? PIPELINE_STARTED : PIPELINE_NO_STEP);
     finish_pending_start(f);
 }
 
@@ -292,7 +293,7 @@ static void on_start_refused(struct runs_firing *firing)
     f->view = NULL;
     f->input_error = NULL;
     if (f->retry != NULL) {
-        skip_start(f, PIPELINE_NO_STEP, firing->why);
+        skip_follower_run(f, PIPELINE_NO_STEP, firing->why);
     } else if (f->role == RUN_ROLE_ROUND) {
         record_fan_in_completed(f->entry);
     }
@@ -303,15 +304,16 @@ static void on_start_refused(struct runs_firing *firing)
 static const struct trigger_after *find_after_trigger(const struct node *n,
                                                       const struct triggers_follower *o)
 {
-    const struct trigger_after *a = trigger_after_find(triggers_find(n, str_of(o->job)), o->place);
+    const struct trigger_after *a =
+        trigger_after_find_by_position(triggers_find(n, str_of(o->job)), o->place);
 
-    return a != NULL && trigger_after_wants(a, o->prior, o->end) ? a : NULL;
+    return a != NULL && trigger_after_matches_outcome(a, o->prior, o->end) ? a : NULL;
 }
 
-static void on_skip_durable(void *arg, int status)
+static void on_skip_count_stored(void *arg, int status)
 {
     if (!scope_ended(scope_of(arg))) {
-        entry_release(arg);
+        unref_outbox_entry(arg);
     }
 }
 
@@ -320,7 +322,7 @@ static void await_durable_skip_count(struct open_entry *x)
 {
     if (x != NULL) {
         x->users++;
-        if (table_confirm(x->node->table, on_skip_durable, x) != 0) {
+        if (table_confirm(x->node->table, on_skip_count_stored, x) != 0) {
             x->users--;
         }
     }
@@ -355,7 +357,7 @@ static void attach_pipeline_summary(const struct following *f, struct buf *summa
 
 /* Submits the following run. prior is the preceding run's record, or NULL if that run was retried
  * or deleted. */
-static void submit_follower(struct following *f, const struct run *prior)
+static void submit_follower_run(struct following *f, const struct run *prior)
 {
     const struct trigger_after *a = find_after_trigger(f->node, &f->what);
     AUTO_BUF struct buf summary = BUF_INIT(SUMMARY_MAX);
@@ -373,7 +375,7 @@ static void submit_follower(struct following *f, const struct run *prior)
         run_trace_onward(prior, &s.cause.trace);
     }
     if (f->payload != NULL) {
-        triggers_payload_attach(f->payload, &s);
+        triggers_attach_payload_to_submit(f->payload, &s);
     } else if (f->input_error != NULL) {
         s.cause.input_error = str_of(f->input_error);
     } else if (f->role == RUN_ROLE_ENDING) {
@@ -383,14 +385,14 @@ static void submit_follower(struct following *f, const struct run *prior)
     runs_firing_submit(&f->firing, &s);
 }
 
-static bool hold_if_cancelled(struct following *f)
+static bool skip_if_pipeline_cancelled(struct following *f)
 {
     const bool is_held = !ulid_is_zero(f->step.root) && f->retry == NULL &&
                          (pipelines_is_cancelled(f->node, f->step.root) ||
                           (f->view != NULL && f->view->is_cancelled));
 
     if (is_held) {
-        skip_start(f, PIPELINE_HELD, "");
+        skip_follower_run(f, PIPELINE_HELD, "");
     }
     return is_held;
 }
@@ -403,10 +405,11 @@ static void on_preceding_run_read(void *arg, int status, const struct run *run,
     const bool is_adopted = status == -ENOENT && f->entry != NULL; /* by another node */
     if (is_adopted || count_skip_if_paused(f)) {
         await_durable_skip_count(f->entry);
-        skip_start(f, is_adopted ? PIPELINE_NO_STEP : PIPELINE_PAUSED, "its trigger is paused");
+        skip_follower_run(f, is_adopted ? PIPELINE_NO_STEP : PIPELINE_PAUSED,
+                          "its trigger is paused");
         return;
     }
-    if (hold_if_cancelled(f)) {
+    if (skip_if_pipeline_cancelled(f)) {
         return;
     }
     const struct trigger_after *a = find_after_trigger(f->node, &f->what);
@@ -418,7 +421,7 @@ static void on_preceding_run_read(void *arg, int status, const struct run *run,
     /* Is the record still that of the attempt that ended? A fan-in's rows give no attempt (0). */
     bool same = status == 0 && run_is_ended(run) &&
                 (f->what.attempt == 0 || f->what.attempt == run->attempt);
-    submit_follower(f, same ? run : NULL);
+    submit_follower_run(f, same ? run : NULL);
 }
 
 /* Reads the preceding run's record, so that the new run can be told how it ended, and then submits.
@@ -436,11 +439,11 @@ static void on_payload_built(void *arg)
     const int rc = f->payload->error.code;
 
     if (f->payload->is_skipped) {
-        skip_start(f, PIPELINE_FALSE, "its condition is false");
+        skip_follower_run(f, PIPELINE_FALSE, "its condition is false");
         return;
     }
     if (rc != 0 && f->retry != NULL) {
-        skip_start(f, PIPELINE_NO_STEP, err_text(&f->payload->error));
+        skip_follower_run(f, PIPELINE_NO_STEP, err_text(&f->payload->error));
         return;
     }
     if (rc == 0 || rc == -ENODATA ||
@@ -453,7 +456,7 @@ static void on_payload_built(void *arg)
 }
 
 /* A paused start is no skip if an earlier process has submitted its run. */
-static void on_key_found(void *arg, enum answer_code code, const struct run *run)
+static void on_idempotency_key_checked(void *arg, enum answer_code code, const struct run *run)
 {
     struct following *f = arg;
 
@@ -470,17 +473,17 @@ static void make_payload(struct following *f, const struct trigger_after *a)
 {
     struct triggers_payload_args args = { a,
                                           { { f->what.run, f->what.attempt, NULL } },
-                                          ++get_after_state(f->node)->files };
+                                          ++get_after_trigger_state(f->node)->files };
 
     for (size_t k = 0; f->role == RUN_ROLE_JOIN && k < a->jobs_len; k++) {
-        const struct run *source = &pipeline_find_newest(f->view, a->jobs[k])->run;
+        const struct run *source = &pipeline_find_newest_step(f->view, a->jobs[k])->run;
         args.sources[k] = (struct triggers_source){ source->id, source->attempt, source };
     }
     f->payload = triggers_payload_make(f->node, f->firing.try_scope, &args, on_payload_built, f);
 }
 
 /* Continues with a start that its pipeline allows. */
-static void prepare_input(struct following *f, const struct trigger_after *a)
+static void prepare_follower_input(struct following *f, const struct trigger_after *a)
 {
     struct node *n = f->node;
 
@@ -488,7 +491,7 @@ static void prepare_input(struct following *f, const struct trigger_after *a)
         f->input_error = "the awaited runs are not steps of one pipeline, so they cannot be joined";
     }
     if (a->common.paused && f->entry != NULL && f->entry->earlier) {
-        runs_find_key(n, f->firing.try_scope, str_of(f->what.key), on_key_found, f);
+        runs_find_key(n, f->firing.try_scope, str_of(f->what.key), on_idempotency_key_checked, f);
     } else if (!triggers_payload_is_needed(a) || a->common.paused || f->input_error != NULL) {
         read_preceding_run(f);
     } else if (f->awaited != 0 && member_find_live_by_id(n, f->awaited) == NULL &&
@@ -504,14 +507,15 @@ static void prepare_input(struct following *f, const struct trigger_after *a)
 static void make_join_key(struct following *f, const struct trigger_after *a)
 {
     struct triggers_follower join = { .run = f->step.root,
-                                      .user_retries = pipeline_count_repeats(f->view, a) };
+                                      .user_retries =
+                                          pipeline_count_dependency_retries(f->view, a) };
 
-    triggers_fill_follower_identity(triggers_find_entry(f->node, str_of(f->what.job)), a->place, "",
-                                    &join);
+    triggers_fill_follower_identity(triggers_find_indexed_job(f->node, str_of(f->what.job)),
+                                    a->place, "", &join);
     memcpy(f->what.key, join.key, sizeof f->what.key);
 }
 
-static void prepare_join(struct following *f, const struct trigger_after *a)
+static void prepare_join_step(struct following *f, const struct trigger_after *a)
 {
     const enum pipeline_join join = pipeline_compute_join_state(f->view, a);
     uint8_t hash[32];
@@ -520,37 +524,37 @@ static void prepare_join(struct following *f, const struct trigger_after *a)
         make_join_key(f, a);
     }
     triggers_hash_request(str_of(f->what.key), hash);
-    if (f->retry == NULL && pipeline_has_request(f->view, hash)) {
-        skip_start(f, PIPELINE_STARTED, "");
+    if (f->retry == NULL && pipeline_has_step_with_request_hash(f->view, hash)) {
+        skip_follower_run(f, PIPELINE_STARTED, "");
     } else if (join == PIPELINE_JOIN_EARLY) {
-        skip_start(f, PIPELINE_EARLY,
-                   "an earlier step did not end in the state that the trigger requires");
+        skip_follower_run(f, PIPELINE_EARLY,
+                          "an earlier step did not end in the state that the trigger requires");
     } else if (join == PIPELINE_JOIN_UNKNOWN) {
         runs_firing_postpone(&f->firing, "a missing node may have another step of its pipeline");
     } else if (join == PIPELINE_JOIN_LOST && f->retry != NULL) {
-        skip_start(f, PIPELINE_NO_STEP, pipeline_explain_missing_records(f->view));
+        skip_follower_run(f, PIPELINE_NO_STEP, pipeline_explain_missing_records(f->view));
     } else {
         f->input_error =
             join == PIPELINE_JOIN_LOST ? pipeline_explain_missing_records(f->view) : NULL;
-        prepare_input(f, a);
+        prepare_follower_input(f, a);
     }
 }
 
 /* v is NULL if the start needs no view of its pipeline. */
-static void prepare_start(void *arg, const struct pipeline_view *v)
+static void prepare_follower_run(void *arg, const struct pipeline_view *v)
 {
     struct following *f = arg;
     const struct trigger_after *a = find_after_trigger(f->node, &f->what);
 
     f->view = v;
     if (a == NULL) {
-        skip_start(f, PIPELINE_NO_STEP, "its trigger is gone");
+        skip_follower_run(f, PIPELINE_NO_STEP, "its trigger is gone");
     } else if (v != NULL && v->root == NULL && !v->is_exhaustive) {
         runs_firing_postpone(&f->firing, "the first run of its pipeline is on a missing node");
     } else if (v != NULL && v->root == NULL && f->role == RUN_ROLE_ENDING) {
-        skip_start(f, PIPELINE_NO_STEP, "");
-    } else if (!hold_if_cancelled(f)) {
-        (v != NULL && f->role == RUN_ROLE_JOIN ? prepare_join : prepare_input)(f, a);
+        skip_follower_run(f, PIPELINE_NO_STEP, "");
+    } else if (!skip_if_pipeline_cancelled(f)) {
+        (v != NULL && f->role == RUN_ROLE_JOIN ? prepare_join_step : prepare_follower_input)(f, a);
     }
 }
 
@@ -563,10 +567,10 @@ static void prepare_firing(struct runs_firing *firing)
     if (runs_find_awaited_replica(n, f->what.run) != 0) {
         runs_firing_postpone(firing, "a missing node may have started it");
     } else if (ulid_is_zero(root) ||
-               (f->role == RUN_ROLE_SINGLE && pipelines_is_open_here(n, root))) {
-        prepare_start(f, NULL);
+               (f->role == RUN_ROLE_SINGLE && pipelines_is_running_locally(n, root))) {
+        prepare_follower_run(f, NULL);
     } else {
-        pipelines_read_view(n, firing->try_scope, root, prepare_start, f);
+        pipelines_read_steps_and_state(n, firing->try_scope, root, prepare_follower_run, f);
     }
 }
 
@@ -576,9 +580,9 @@ static void begin_ready_firings(struct node *n)
     static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, prepare_firing,
                                                       finish_firing, on_start_refused };
 
-    LIST_EACH_SAFE (l, &get_after_state(n)->waiting) {
+    LIST_EACH_SAFE (l, &get_after_trigger_state(n)->waiting) {
         struct following *f = LIST_ITEM(l, struct following, link);
-        if (f->rows > get_after_state(n)->rows_durable) {
+        if (f->rows > get_after_trigger_state(n)->rows_durable) {
             return;
         }
         list_remove(l);
@@ -590,28 +594,28 @@ static void begin_ready_firings(struct node *n)
 /* Submits the jobs that waited for a fan-in's row. The members have confirmed the row, so they will
  * not count its runs again even if this node dies after starting the job. status is ignored: a disk
  * error must not hold the job back. */
-static void on_row_durable(void *arg, int status)
+static void on_fan_in_row_stored(void *arg, int status)
 {
     struct node *n = arg;
 
     if (!n->closing) {
-        get_after_state(n)->rows_durable++;
+        get_after_trigger_state(n)->rows_durable++;
         begin_ready_firings(n);
     }
 }
 
 int triggers_write_fan_in_row(struct node *n, struct str key, struct str value, struct err *e)
 {
-    int rc = triggers_write_row(n, TABLE_SCHEDULE, key, value, on_row_durable, n, e);
+    int rc = triggers_write_row(n, TABLE_SCHEDULE, key, value, on_fan_in_row_stored, n, e);
 
-    get_after_state(n)->rows_written += rc == 0 ? 1 : 0;
+    get_after_trigger_state(n)->rows_written += rc == 0 ? 1 : 0;
     return rc;
 }
 
 /* ---- processing entries ---- */
 
-static struct following *create_follower_start(struct node *n, const struct triggers_follower *what,
-                                               struct open_entry *entry)
+static struct following *create_pending_start(struct node *n, const struct triggers_follower *what,
+                                              struct open_entry *entry)
 {
     struct following *f = base_open(&n->scope, sizeof *f, NULL);
 
@@ -625,9 +629,9 @@ static struct following *create_follower_start(struct node *n, const struct trig
     return f;
 }
 
-static void queue_follower(struct following *f)
+static void queue_follower_run(struct following *f)
 {
-    struct triggers_after *a = get_after_state(f->node);
+    struct triggers_after *a = get_after_trigger_state(f->node);
 
     f->rows = f->role == RUN_ROLE_ROUND ? a->rows_written : 0;
     list_remove(&f->link);
@@ -639,28 +643,29 @@ static void count_run_toward_fan_in(struct following *f, const struct trigger_en
     enum triggers_fan_verdict verdict = TRIGGERS_FAN_START;
 
     if (f->entry->entry.tries != 0) {
-        triggers_fan_set_start_key(f->node, job, &f->what);
-    } else if (!triggers_fan_has_seen_run(f->node, job, &f->what) && count_skip_if_paused(f)) {
+        triggers_set_fan_in_idempotency_key(f->node, job, &f->what);
+    } else if (!triggers_has_fan_in_seen_run(f->node, job, &f->what) && count_skip_if_paused(f)) {
         verdict = TRIGGERS_FAN_SURPLUS;
     } else {
-        verdict = triggers_fan_record_end(f->node, job, &f->what, f->entry->earlier);
+        verdict = triggers_record_fan_in_run_end(f->node, job, &f->what, f->entry->earlier);
     }
     if (verdict == TRIGGERS_FAN_SURPLUS) {
         await_durable_skip_count(f->entry);
-        end_follower_start(f);
+        free_pending_start(f);
     } else if (verdict == TRIGGERS_FAN_START) {
-        queue_follower(f);
+        queue_follower_run(f);
     } else {
-        list_push_back(&get_after_state(f->node)->counted, &f->link);
+        list_push_back(&get_after_trigger_state(f->node)->counted, &f->link);
     }
 }
 
-static void count_held_entries(void *arg);
+static void count_deferred_runs_for_fan_in(void *arg);
 
-static void on_held_record(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_deferred_run_read(void *arg, int status, const struct run *run,
+                                 const struct job *spec)
 {
     struct following *f = arg;
-    struct triggers_after *a = get_after_state(f->node);
+    struct triggers_after *a = get_after_trigger_state(f->node);
     const struct trigger_after *after = find_after_trigger(f->node, &f->what);
 
     a->is_checking = false;
@@ -669,35 +674,35 @@ static void on_held_record(void *arg, int status, const struct run *run, const s
     }
     list_remove(&f->link);
     if (status != -ENOENT && after != NULL && after->jobs_len > 1) {
-        count_run_toward_fan_in(f, triggers_find_entry(a->node, str_of(f->what.job)));
+        count_run_toward_fan_in(f, triggers_find_indexed_job(a->node, str_of(f->what.job)));
     } else {
-        end_follower_start(f); /* another node has the run now, or the document has changed */
+        free_pending_start(f); /* another node has the run now, or the document has changed */
     }
-    count_held_entries(a);
+    count_deferred_runs_for_fan_in(a);
     begin_ready_firings(a->node);
 }
 
 /* Counts the ended runs in `held` for their fan-ins, one at a time and in order, once the shared
  * table has caught up. A run that has failed over meanwhile is counted by its new owner. */
-static void count_held_entries(void *arg)
+static void count_deferred_runs_for_fan_in(void *arg)
 {
     struct triggers_after *a = arg;
 
     if (!list_empty(&a->held) && !a->is_checking && fitness_may_start_runs(a->node)) {
         struct following *f = LIST_ITEM(a->held.next, struct following, link);
         a->is_checking = true;
-        base_asked(
-            job_store_get_record(a->node->store, scope_of(f), f->what.run, on_held_record, f));
+        base_asked(job_store_get_record(a->node->store, scope_of(f), f->what.run,
+                                        on_deferred_run_read, f));
     }
 }
 
 /* Passes an ended run to one `after` trigger: queues its job, or counts the run for a fan-in.
  * Counting is put off while the shared table may be stale: the fan-in may have fired already. */
-static void pass_end_to_trigger(struct open_entry *x, const struct run *prior,
-                                const struct trigger_ref *r)
+static void pass_ended_run_to_trigger(struct open_entry *x, const struct run *prior,
+                                      const struct trigger_ref *r)
 {
     struct node *n = x->node;
-    struct triggers_after *a = get_after_state(n);
+    struct triggers_after *a = get_after_trigger_state(n);
     struct triggers_follower what = { .run = x->key.run,
                                       .attempt = x->entry.attempt,
                                       .user_retries = x->entry.user_retries,
@@ -705,7 +710,7 @@ static void pass_end_to_trigger(struct open_entry *x, const struct run *prior,
     const struct trigger_after *after = &r->entry->set->after[r->i];
 
     triggers_fill_follower_identity(r->entry, after->place, prior->job, &what);
-    struct following *f = create_follower_start(n, &what, x);
+    struct following *f = create_pending_start(n, &what, x);
     const struct run_step step = pipeline_make_step(prior);
     /* The trigger may have been edited since, and a RUN_OUTBOX_AFTER entry has no role. */
     const bool keeps_role =
@@ -717,7 +722,7 @@ static void pass_end_to_trigger(struct open_entry *x, const struct run *prior,
         f->step.after = after->place;
     }
     if (f->role != RUN_ROLE_ROUND) {
-        queue_follower(f);
+        queue_follower_run(f);
     } else if (!list_empty(&a->held) || !fitness_may_start_runs(n)) {
         list_push_back(&a->held, &f->link);
     } else {
@@ -727,7 +732,8 @@ static void pass_end_to_trigger(struct open_entry *x, const struct run *prior,
 
 /* Does the outbox have a RUN_OUTBOX_FOLLOWER entry of that attempt for trigger r, or for any
  * trigger if r is NULL? */
-static bool has_own_entry(const struct run *run, uint32_t attempt, const struct trigger_ref *r)
+static bool has_follower_outbox_entry(const struct run *run, uint32_t attempt,
+                                      const struct trigger_ref *r)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
@@ -750,10 +756,10 @@ static void process_outbox_entry(struct open_entry *x, const struct run *run)
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const bool is_meant = x->entry.kind == RUN_OUTBOX_FOLLOWER
                                   ? x->entry.place == triggers_hash_follower(r)
-                                  : !has_own_entry(run, x->entry.attempt, r);
+                                  : !has_follower_outbox_entry(run, x->entry.attempt, r);
         if ((is_meant || x->entry.role == RUN_ROLE_ENDING) &&
-            does_trigger_follow(x->node, r, run, &x->entry)) {
-            pass_end_to_trigger(x, run, r);
+            does_trigger_match_run_end(x->node, r, run, &x->entry)) {
+            pass_ended_run_to_trigger(x, run, r);
         }
     }
 }
@@ -767,13 +773,13 @@ static void on_followers_recorded(void *arg, const struct run *run)
         process_outbox_entry(x, run);
         triggers_after_load_outbox(x->node, run, x->earlier);
     }
-    entry_release(x);
+    unref_outbox_entry(x);
 }
 
-static void open_outbox_entry(struct node *n, const struct run *run,
+static void load_outbox_entry(struct node *n, const struct run *run,
                               const struct run_outbox_entry *entry, bool earlier)
 {
-    struct triggers_after *a = get_after_state(n);
+    struct triggers_after *a = get_after_trigger_state(n);
     struct run_outbox_entry named[TRIGGERS_AFTER_ENTRIES_MAX];
     struct open_entry *x = base_open(&n->scope, sizeof *x, NULL);
     unsigned hidden = 0;
@@ -784,8 +790,8 @@ static void open_outbox_entry(struct node *n, const struct run *run,
                               .entry = *entry,
                               .users = 1,
                               .earlier = earlier };
-    const bool is_taken = map_get(a->entries, get_entry_key(x)) != NULL;
-    if (is_taken || map_add(a->entries, get_entry_key(x), x) != 0) {
+    const bool is_taken = map_get(a->entries, get_outbox_entry_key(x)) != NULL;
+    if (is_taken || map_add(a->entries, get_outbox_entry_key(x), x) != 0) {
         a->has_more = a->has_more || !is_taken;
         if (!is_taken && log_limit_ok(&a->limit, loop_now_ms(n->loop), &hidden)) {
             log_error("the jobs after a run of '%s' are started later: %d others wait already",
@@ -794,33 +800,34 @@ static void open_outbox_entry(struct node *n, const struct run *run,
         (void)scope_end(scope_of(x));
         return;
     }
-    if (pipeline_is_step_entry(entry) &&
+    if (pipeline_is_step_outbox_entry(entry) &&
         (run_is_step(run) || run_find_pipeline_entry(run) != NULL)) {
-        pipelines_hold_open(n, scope_of(x), run_get_pipeline(run));
+        pipelines_defer_completion(n, scope_of(x), run_get_pipeline(run));
     }
     /* A run that ended before the documents were loaded gets its per-job entries now. */
-    const size_t len = entry->kind == RUN_OUTBOX_AFTER && !has_own_entry(run, entry->attempt, NULL)
-                           ? make_outbox_entries(n, run, entry, named)
-                           : 0;
+    const size_t len =
+        entry->kind == RUN_OUTBOX_AFTER && !has_follower_outbox_entry(run, entry->attempt, NULL)
+            ? make_outbox_entries(n, run, entry, named)
+            : 0;
     if (len != 0) {
-        triggers_outbox_change(n, scope_of(x), run->id, JOB_OUTBOX_ADD, named, len,
+        triggers_update_outbox(n, scope_of(x), run->id, JOB_OUTBOX_ADD, named, len,
                                on_followers_recorded, x);
         return;
     }
     process_outbox_entry(x, run);
-    entry_release(x);
+    unref_outbox_entry(x);
 }
 
 void triggers_after_load_outbox(struct node *n, const struct run *run, bool earlier)
 {
     if (!n->triggers->loaded || n->closing) {
-        return; /* scan_open_outboxes() finds the run in the store later */
+        return; /* scan_pending_outboxes() finds the run in the store later */
     }
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *entry = &run->outbox.entries[i];
         if (entry->state == RUN_OUTBOX_WAITING && entry->role != RUN_ROLE_PIPELINE &&
             (entry->kind == RUN_OUTBOX_AFTER || entry->kind == RUN_OUTBOX_FOLLOWER)) {
-            open_outbox_entry(n, run, entry, earlier);
+            load_outbox_entry(n, run, entry, earlier);
         }
     }
     begin_ready_firings(n);
@@ -832,7 +839,7 @@ void triggers_after_restart_step(struct node *n, const struct run *step, answer_
     AUTO_JSON struct json_doc *doc = NULL;
     const struct run_step place = run_read_step(step);
     const struct trigger_after *a =
-        trigger_after_find(triggers_find(n, str_of(step->job)), place.after);
+        trigger_after_find_by_position(triggers_find(n, str_of(step->job)), place.after);
     struct triggers_follower what = { .place = place.after };
     char id[ULID_TEXT_CAP];
 
@@ -842,12 +849,12 @@ void triggers_after_restart_step(struct node *n, const struct run *step, answer_
     memcpy(what.job, step->job, sizeof what.job);
     what.end = a != NULL && a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
     (void)snprintf(what.key, sizeof what.key, "after:again:%s", base_id_text(step->id, id));
-    struct following *f = create_follower_start(n, &what, NULL);
+    struct following *f = create_pending_start(n, &what, NULL);
     f->retry = query_new(n, NULL, arg);
     f->retry->fn.run = fn;
     f->role = RUN_ROLE_JOIN; /* also after one job: the input comes from the newest steps */
     f->step = place;
-    queue_follower(f);
+    queue_follower_run(f);
     begin_ready_firings(n);
 }
 
@@ -857,34 +864,34 @@ static void start_fan_in_job(struct node *n, const struct triggers_follower *sta
 {
     struct following *f = NULL;
 
-    LIST_EACH (l, &get_after_state(n)->counted) {
+    LIST_EACH (l, &get_after_trigger_state(n)->counted) {
         struct following *counted = LIST_ITEM(l, struct following, link);
         if (ulid_eq(counted->what.run, start->run) && counted->what.place == start->place &&
             strcmp(counted->what.job, start->job) == 0) {
             f = counted;
         }
     }
-    f = f != NULL ? f : create_follower_start(n, start, NULL);
+    f = f != NULL ? f : create_pending_start(n, start, NULL);
     f->role = RUN_ROLE_ROUND;
     memcpy(f->what.key, start->key, sizeof f->what.key);
-    queue_follower(f);
+    queue_follower_run(f);
     begin_ready_firings(n);
 }
 
-void triggers_after_on_row(void *arg, const struct table_row_view *row,
-                           const struct table_row_view *old)
+void triggers_on_fan_in_row_changed(void *arg, const struct table_row_view *row,
+                                    const struct table_row_view *old)
 {
     struct node *n = arg;
     struct triggers_follower start;
     size_t place = 0;
     const struct trigger_entry *x = row != NULL && n->triggers->loaded && !n->triggers->recording
-                                        ? triggers_fan_find_by_row(n, row->key, &place)
+                                        ? triggers_find_fan_in_by_row_key(n, row->key, &place)
                                         : NULL;
 
-    if (x != NULL && triggers_fan_complete_round(n, x, place, &start)) {
+    if (x != NULL && triggers_try_complete_fan_in(n, x, place, &start)) {
         start_fan_in_job(n, &start);
     } else if (x != NULL) {
-        release_uncounted_entries(n, x, x->name, place);
+        unref_stale_fan_in_entries(n, x, x->name, place);
     }
 }
 
@@ -896,15 +903,16 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
 {
     for (size_t i = 0; before != NULL && i < before->set->after_len; i++) {
         const struct trigger_after *a = &before->set->after[i];
-        const struct trigger_after *b = now != NULL ? trigger_after_find(now->set, a->place) : NULL;
-        if (a->jobs_len > 1 && (b == NULL || !trigger_after_same(a, b))) {
-            triggers_fan_drop(n, before, a->place);
-            release_uncounted_entries(n, NULL, before->name, a->place);
+        const struct trigger_after *b =
+            now != NULL ? trigger_after_find_by_position(now->set, a->place) : NULL;
+        if (a->jobs_len > 1 && (b == NULL || !trigger_after_has_same_dependencies(a, b))) {
+            triggers_delete_fan_in_rows(n, before, a->place);
+            unref_stale_fan_in_entries(n, NULL, before->name, a->place);
         }
     }
 }
 
-static const char *get_index_text(const void *item, size_t k, bool *ret_pattern)
+static const char *get_trigger_index_key(const void *item, size_t k, bool *ret_pattern)
 {
     const struct trigger_after *a = item;
 
@@ -916,22 +924,22 @@ static const char *get_index_text(const void *item, size_t k, bool *ret_pattern)
 
 static void on_fitness_changed(struct node *n)
 {
-    count_held_entries(get_after_state(n));
+    count_deferred_runs_for_fan_in(get_after_trigger_state(n));
     begin_ready_firings(n);
 }
 
-static bool on_open_outbox(struct node *n, const struct run *run)
+static bool on_pending_outbox_found(struct node *n, const struct run *run)
 {
     triggers_after_load_outbox(n, run, true);
     return true;
 }
 
-static void scan_open_outboxes(struct node *n)
+static void scan_pending_outboxes(struct node *n)
 {
-    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_open_outbox, NULL);
+    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_pending_outbox_found, NULL);
 }
 
-static void entries_release(void *p)
+static void free_outbox_entry_map(void *p)
 {
     map_release(p);
 }
@@ -941,7 +949,7 @@ static int start_after_triggers(struct node *n, void *arg, struct err *e)
     struct triggers_after *a = arg;
 
     a->node = n;
-    a->entries = base_alloc(&n->scope, sizeof *a->entries, entries_release);
+    a->entries = base_alloc(&n->scope, sizeof *a->entries, free_outbox_entry_map);
     map_init(a->entries, WAITING_MAX, sys_random_u64(), sys_random_u64());
     list_init(&a->held);
     list_init(&a->counted);
@@ -956,15 +964,15 @@ const struct trigger_kind triggers_kind_after = {
     .name_at = offsetof(struct trigger_after, jobs),
     .unnamed = true,
     .run = RUN_TRIGGER_AFTER,
-    .read = trigger_read_after,
-    .forget = trigger_forget_after,
+    .read = trigger_read_after_trigger,
+    .forget = trigger_free_after_trigger_fields,
     .check = triggers_check_cycles,
     .own_size = sizeof(struct triggers_after),
     .start = start_after_triggers,
-    .loaded = scan_open_outboxes,
+    .loaded = scan_pending_outboxes,
     .fitness = on_fitness_changed,
     .changed = on_job_changed,
-    .text = get_index_text,
-    .list = triggers_after_list,
-    .test = triggers_after_test,
+    .text = get_trigger_index_key,
+    .list = triggers_describe_after_trigger,
+    .test = triggers_test_after_trigger,
 };

@@ -1,13 +1,13 @@
 /* Lists and tests `after` triggers, for the API. */
 #include "agent/triggers/uv_triggers_internal.h"
 
-void triggers_after_list(const struct triggers_one *t, struct json_w *w)
+void triggers_describe_after_trigger(const struct triggers_one *t, struct json_w *w)
 {
     const struct trigger_after *a = t->item;
 
     json_kv_cstr(w, "on", trigger_after_get_outcome_name(a->on));
     json_kv_bool(w, "paused", a->common.paused);
-    triggers_write_skips(t, w);
+    triggers_write_skip_count(t, w);
     json_kv_arr(w, "jobs");
     for (size_t i = 0; i < a->jobs_len; i++) {
         json_w_cstr(w, a->jobs[i]);
@@ -17,8 +17,9 @@ void triggers_after_list(const struct triggers_one *t, struct json_w *w)
         json_kv_cstr(w, "waits_for", a->of_pipeline ? "pipeline" : "run");
         return;
     }
-    json_kv_cstr(w, "waits_for", triggers_find_join_origin(t->node, a) != NULL ? "join" : "round");
-    const uint64_t counted = triggers_fan_read_counted(t->node, t->job, a->place);
+    json_kv_cstr(w, "waits_for",
+                 triggers_find_join_root_job(t->node, a) != NULL ? "join" : "round");
+    const uint64_t counted = triggers_get_fan_in_ended_jobs(t->node, t->job, a->place);
     json_kv_arr(w, "awaited");
     for (size_t i = 0; i < a->jobs_len; i++) {
         if ((counted >> i & 1) == 0) {
@@ -28,8 +29,8 @@ void triggers_after_list(const struct triggers_one *t, struct json_w *w)
     json_w_end(w);
 }
 
-void triggers_after_test(const struct triggers_one *t, const struct triggers_input *in,
-                         struct json_w *w)
+void triggers_test_after_trigger(const struct triggers_one *t, const struct triggers_input *in,
+                                 struct json_w *w)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     const struct trigger_after *a = t->item;
@@ -47,8 +48,8 @@ void triggers_after_test(const struct triggers_one *t, const struct triggers_inp
     const enum trigger_after_on how = str_eqs(state, "succeeded") ? TRIGGER_AFTER_SUCCEEDED
                                       : str_eqs(state, "missed")  ? TRIGGER_AFTER_MISSED
                                                                   : TRIGGER_AFTER_FAILED;
-    const bool end = trigger_after_wants(a, a->jobs[0], how);
-    triggers_write_verdict(
+    const bool end = trigger_after_matches_outcome(a, a->jobs[0], how);
+    triggers_write_test_result(
         w, t, named && end && state.n != 0,
         state.n == 0 ? "the input must give the other job's final state: {\"state\": \"succeeded\"}"
         : !named     ? "the trigger does not follow that job"

@@ -64,7 +64,7 @@ struct making {
     void *arg;
 };
 
-static struct source *get_source(struct copying *job)
+static struct source *get_current_source_run(struct copying *job)
 {
     return &job->sources[job->source];
 }
@@ -76,9 +76,9 @@ struct part {
     uint64_t bytes;
 };
 
-static struct part get_part(struct copying *job)
+static struct part get_current_output(struct copying *job)
 {
-    const struct source *s = get_source(job);
+    const struct source *s = get_current_source_run(job);
     const struct runs_result *r = &s->parts[job->part];
 
     return (struct part){ ulid_plus(s->record.id, run_is_batch(&s->record) ? job->part + 1 : 0),
@@ -87,7 +87,7 @@ static struct part get_part(struct copying *job)
 
 /* ---- on a pool thread ---- */
 
-static int open_part(const struct copying *job, const struct part *part)
+static int open_run_output(const struct copying *job, const struct part *part)
 {
     if (job->fetched[0] != '\0') {
         const int fd = openat(job->dirs.spool, job->fetched, O_RDONLY | O_CLOEXEC);
@@ -98,7 +98,7 @@ static int open_part(const struct copying *job, const struct part *part)
 }
 
 /* Moves the converted bytes to the payload's file, if there are at least `least`. */
-static int flush_input(struct copying *job, size_t least)
+static int flush_payload_buffer(struct copying *job, size_t least)
 {
     struct buf *out = &job->input.out;
     int rc = job->input.error.code;
@@ -116,29 +116,30 @@ static int flush_input(struct copying *job, size_t least)
 }
 
 /* Returns -ENOENT, before anything is written, if the part is not here. */
-static int copy_part(struct copying *job, char piece[TRIGGER_INPUT_PIECE])
+static int copy_run_output(struct copying *job, char piece[TRIGGER_INPUT_PIECE])
 {
-    const struct part part = get_part(job);
-    AUTO_FD int from = part.bytes != 0 ? open_part(job, &part) : -1;
+    const struct part part = get_current_output(job);
+    AUTO_FD int from = part.bytes != 0 ? open_run_output(job, &part) : -1;
 
     if (part.bytes != 0 && from < 0) {
         return from;
     }
-    trigger_input_begin_part(&job->input, job->part);
+    trigger_input_begin_run_output(&job->input, job->part);
     for (uint64_t left = part.bytes; left != 0;) {
         const size_t n = left < TRIGGER_INPUT_PIECE ? (size_t)left : TRIGGER_INPUT_PIECE;
         if (sys_pread_full(from, piece, n, part.bytes - left) != (ssize_t)n) {
             return -EIO;
         }
-        trigger_input_feed(&job->input, (struct str){ piece, n });
-        const int rc = flush_input(job, TRIGGER_INPUT_PIECE);
+        trigger_input_feed_bytes(&job->input, (struct str){ piece, n });
+        const int rc = flush_payload_buffer(job, TRIGGER_INPUT_PIECE);
         if (rc != 0) {
             return rc;
         }
         left -= n;
     }
-    trigger_input_end_part(&job->input, get_source(job)->parts[job->part].state == RUN_SUCCEEDED);
-    return flush_input(job, TRIGGER_INPUT_PIECE);
+    trigger_input_end_run_output(&job->input, get_current_source_run(job)->parts[job->part].state ==
+                                                  RUN_SUCCEEDED);
+    return flush_payload_buffer(job, TRIGGER_INPUT_PIECE);
 }
 
 static void remove_fetched_file(struct copying *job)
@@ -149,33 +150,33 @@ static void remove_fetched_file(struct copying *job)
     }
 }
 
-static int copy_source(struct copying *job, char piece[TRIGGER_INPUT_PIECE])
+static int copy_source_outputs(struct copying *job, char piece[TRIGGER_INPUT_PIECE])
 {
-    const struct source *s = get_source(job);
+    const struct source *s = get_current_source_run(job);
 
     if (!job->is_source_open) {
-        trigger_input_begin_source(&job->input, s->record.job, run_is_batch(&s->record),
-                                   s->record.ended_us);
+        trigger_input_begin_source_job(&job->input, s->record.job, run_is_batch(&s->record),
+                                       s->record.ended_us);
         job->is_source_open = true;
     }
     for (; job->part < s->parts_len; job->part++) {
-        const int rc = s->parts[job->part].attempt != 0 ? copy_part(job, piece) : 0;
+        const int rc = s->parts[job->part].attempt != 0 ? copy_run_output(job, piece) : 0;
         remove_fetched_file(job);
         if (rc != 0) {
             return rc;
         }
     }
-    trigger_input_end_source(&job->input);
+    trigger_input_end_source_job(&job->input);
     job->is_source_open = false;
     job->part = 0;
     job->source++;
     return 0;
 }
 
-static bool link_only_part(struct copying *job)
+static bool hard_link_single_output(struct copying *job)
 {
     const int dirs[] = { job->dirs.runs, job->dirs.answers, job->dirs.outputs };
-    const struct part part = get_part(job);
+    const struct part part = get_current_output(job);
     char dir[SANDBOX_DIR_CAP];
     int rc = -ENOENT;
 
@@ -192,29 +193,29 @@ static bool link_only_part(struct copying *job)
     return rc == 0;
 }
 
-static void copy_parts(void *p)
+static void copy_outputs_to_payload(void *p)
 {
     struct copying *job = p;
 
     if (job->input.form == TRIGGER_INPUT_BYTES && job->sources[0].parts_len == 1 &&
-        link_only_part(job)) {
-        job->bytes = get_part(job).bytes;
+        hard_link_single_output(job)) {
+        job->bytes = get_current_output(job).bytes;
         job->rc = 0;
         return;
     }
     AUTO_MEM char *piece = mem_alloc(TRIGGER_INPUT_PIECE);
     job->rc = piece == NULL ? -ENOMEM : 0;
     while (job->rc == 0 && job->source < job->sources_len) {
-        job->rc = copy_source(job, piece);
+        job->rc = copy_source_outputs(job, piece);
     }
     if (job->rc == 0) {
         trigger_input_finish(&job->input);
-        job->rc = flush_input(job, 1);
+        job->rc = flush_payload_buffer(job, 1);
     }
 }
 
 /* Writes the condition's variable `run`. */
-static void write_records(const struct copying *job, struct buf *out)
+static void write_source_runs_json(const struct copying *job, struct buf *out)
 {
     struct json_w w;
 
@@ -241,7 +242,7 @@ static void evaluate_condition(void *p)
     AUTO_JSON struct json_doc *payload = NULL;
     AUTO_JSON struct json_doc *run = NULL;
 
-    write_records(job, &records);
+    write_source_runs_json(job, &records);
     job->rc = json_parse(outputs.p, outputs.n, &limits, &payload, &job->input.error);
     if (job->rc == 0 && json_parse(records.data, records.len, &limits, &run, NULL) != 0) {
         job->rc =
@@ -249,22 +250,23 @@ static void evaluate_condition(void *p)
     }
     if (job->rc == 0) {
         const struct json *const values[] = { json_root(payload), json_root(run) };
-        job->holds = trigger_when_holds(job->when, values, NULL);
+        job->holds = trigger_eval_condition(job->when, values, NULL);
         struct trigger_when_part part;
-        if (!job->holds && job->input.has_text && !trigger_when_judges(job->when, values, &part)) {
+        if (!job->holds && job->input.has_text &&
+            !trigger_is_condition_applicable(job->when, values, &part)) {
             job->rc = err_say(&job->input.error, -ENODATA, "it is not JSON");
         }
     }
 }
 
-static void release_copy_job(void *p)
+static void free_copy_state(void *p)
 {
     struct copying *job = p;
 
     remove_fetched_file(job);
     fd_close(job->fd);
     trigger_input_release(&job->input);
-    trigger_when_free(job->when);
+    trigger_free_condition(job->when);
     for (uint32_t i = 0; i < job->sources_len; i++) {
         mem_free(job->sources[i].parts);
     }
@@ -300,21 +302,21 @@ static void report_payload_too_large(struct making *m, uint64_t bytes)
                           m->job->bytes_max);
 }
 
-static void fetch_part(struct making *m);
+static void fetch_output_from_peer(struct making *m);
 static void on_condition_evaluated(void *arg);
 
-static void on_parts_copied(void *arg)
+static void on_outputs_copied(void *arg)
 {
     struct making *m = arg;
     struct copying *job = m->job;
 
     if (job->rc == -ENOENT) {
-        const struct source *s = get_source(job);
+        const struct source *s = get_current_source_run(job);
         runs_holders_init(&m->holders, &s->record, s->parts[job->part].node);
         m->fetch_error.code = 0;
-        fetch_part(m);
+        fetch_output_from_peer(m);
     } else if (job->input.error.code == -ENODATA) {
-        report_missing_input(m, -ENODATA, get_part(job).run, err_text(&job->input.error));
+        report_missing_input(m, -ENODATA, get_current_output(job).run, err_text(&job->input.error));
     } else if (job->rc != 0) {
         report_error(m, job->rc, "copy the payload");
     } else if (job->input.form == TRIGGER_INPUT_VALUES) {
@@ -330,26 +332,26 @@ static void on_parts_copied(void *arg)
     }
 }
 
-static void on_part_fetched(void *arg, int rc, const char *why)
+static void on_output_fetched(void *arg, int rc, const char *why)
 {
     struct making *m = arg;
 
     if (rc == 0) {
-        SCOPE_WORK(&m->job, copy_parts, on_parts_copied, m);
+        SCOPE_WORK(&m->job, copy_outputs_to_payload, on_outputs_copied, m);
         return;
     }
     if (rc != -ENOENT && m->fetch_error.code != -EAGAIN) {
         /* A node that does not respond is about to be missing, or to respond again. */
         (void)err_say(&m->fetch_error, rc == -EPROTO ? rc : -EAGAIN, "%s", why);
     }
-    fetch_part(m);
+    fetch_output_from_peer(m);
 }
 
 /* Asks the next node that may have the current part. */
-static void fetch_part(struct making *m)
+static void fetch_output_from_peer(struct making *m)
 {
     struct copying *job = m->job;
-    const struct part part = get_part(job);
+    const struct part part = get_current_output(job);
     const struct member *peer = runs_holders_next(m->node, &m->holders);
     char id[ULID_TEXT_CAP];
     char target[128];
@@ -360,7 +362,7 @@ static void fetch_part(struct making *m)
                        job->files ? "files" : "stdout", base_id_text(part.run, id), part.attempt,
                        part.bytes);
         (void)peer_fetch_start(m->node, scope_of(m), peer->name, target, m->spool_dir, job->fetched,
-                               part.bytes, on_part_fetched, m);
+                               part.bytes, on_output_fetched, m);
     } else if (m->holders.missing != 0) {
         m->result.awaited = m->fetch_error.code == 0 ? m->holders.awaited : 0;
         report_missing_input(m, -EAGAIN, part.run, "its result is on a node that is missing");
@@ -375,7 +377,7 @@ static void fetch_part(struct making *m)
 
 /* ---- the passes ---- */
 
-static uint64_t sum_bytes(const struct copying *job)
+static uint64_t sum_output_bytes(const struct copying *job)
 {
     uint64_t bytes = 0;
 
@@ -387,20 +389,20 @@ static uint64_t sum_bytes(const struct copying *job)
     return bytes;
 }
 
-static void begin_copying_parts(struct making *m, enum trigger_input_form form)
+static void begin_copying_outputs(struct making *m, enum trigger_input_form form)
 {
     trigger_input_release(&m->job->input);
     trigger_input_init(&m->job->input, form, m->job->sources_len > 1, &m->rules);
     m->job->source = 0;
-    SCOPE_WORK(&m->job, copy_parts, on_parts_copied, m);
+    SCOPE_WORK(&m->job, copy_outputs_to_payload, on_outputs_copied, m);
 }
 
-static void begin_payload(struct making *m)
+static void begin_building_payload(struct making *m)
 {
     struct copying *job = m->job;
 
     job->files = m->result.is_files;
-    const uint64_t bytes = sum_bytes(job);
+    const uint64_t bytes = sum_output_bytes(job);
     if (m->form == TRIGGER_INPUT_TAR && job->sources_len == 1 &&
         !run_is_batch(&job->sources[0].record) && bytes != 0) {
         m->form = TRIGGER_INPUT_BYTES;
@@ -411,7 +413,7 @@ static void begin_payload(struct making *m)
     } else if (m->form == TRIGGER_INPUT_BYTES && bytes > job->bytes_max) {
         report_payload_too_large(m, bytes);
     } else {
-        begin_copying_parts(m, m->form);
+        begin_copying_outputs(m, m->form);
     }
 }
 
@@ -424,56 +426,56 @@ static void on_condition_evaluated(void *arg)
                       "\"when\" cannot read the output: %s", err_text(&m->job->input.error));
         m->fn(m->arg);
     } else if (m->job->holds) {
-        begin_payload(m);
+        begin_building_payload(m);
     } else {
         m->result.is_skipped = true;
         m->fn(m->arg);
     }
 }
 
-static void begin_condition(struct making *m)
+static void begin_condition_check(struct making *m)
 {
     if (m->job->when == NULL) {
-        begin_payload(m);
-    } else if (!trigger_when_reads_variable(m->job->when, WHEN_PAYLOAD)) {
+        begin_building_payload(m);
+    } else if (!trigger_condition_uses_variable(m->job->when, WHEN_PAYLOAD)) {
         SCOPE_WORK(&m->job, evaluate_condition, on_condition_evaluated, m);
-    } else if (sum_bytes(m->job) > TRIGGER_INPUT_VALUES_MAX) {
-        report_limit_exceeded(m, sum_bytes(m->job),
+    } else if (sum_output_bytes(m->job) > TRIGGER_INPUT_VALUES_MAX) {
+        report_limit_exceeded(m, sum_output_bytes(m->job),
                               "bytes of output are more than \"when\" may read",
                               TRIGGER_INPUT_VALUES_MAX);
     } else {
-        begin_copying_parts(m, TRIGGER_INPUT_VALUES);
+        begin_copying_outputs(m, TRIGGER_INPUT_VALUES);
     }
 }
 
 /* ---- listing the parts ---- */
 
-static void read_source(struct making *m);
+static void read_source_run(struct making *m);
 
-static void continue_with_next_source(struct making *m)
+static void continue_with_next_source_run(struct making *m)
 {
     if (++m->job->source < m->job->sources_len) {
-        read_source(m);
+        read_source_run(m);
     } else {
-        begin_condition(m);
+        begin_condition_check(m);
     }
 }
 
-static void on_batch_listed(void *arg, const struct err *e, uint32_t awaited)
+static void on_batch_results_listed(void *arg, const struct err *e, uint32_t awaited)
 {
     struct making *m = arg;
 
     m->result.awaited = awaited;
     if (e->code != 0) {
-        report_missing_input(m, e->code, get_source(m->job)->record.id, err_text(e));
+        report_missing_input(m, e->code, get_current_source_run(m->job)->record.id, err_text(e));
     } else {
-        continue_with_next_source(m);
+        continue_with_next_source_run(m);
     }
 }
 
-static void list_parts(struct making *m)
+static void list_source_outputs(struct making *m)
 {
-    struct source *s = get_source(m->job);
+    struct source *s = get_current_source_run(m->job);
     const struct run *r = &s->record;
 
     s->parts_len = run_is_batch(r) ? r->batch_len : 1;
@@ -481,18 +483,18 @@ static void list_parts(struct making *m)
     if (s->parts == NULL) {
         report_error(m, -ENOMEM, "list the payload's parts");
     } else if (run_is_batch(r)) {
-        runs_list_results(m->node, scope_of(m), r, s->parts, on_batch_listed, m);
+        runs_list_results(m->node, scope_of(m), r, s->parts, on_batch_results_listed, m);
     } else {
         s->parts[0] = (struct runs_result){ r->output_bytes, r->files_bytes, 0,
                                             (uint16_t)r->attempt, r->state };
-        continue_with_next_source(m);
+        continue_with_next_source_run(m);
     }
 }
 
 static void on_attempts_read(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct making *m = arg;
-    struct source *s = get_source(m->job);
+    struct source *s = get_current_source_run(m->job);
 
     if (status != 0 && status != -ENOENT) {
         report_error(m, status, "read the preceding run");
@@ -501,7 +503,7 @@ static void on_attempts_read(void *arg, int status, const struct run *runs, size
     for (size_t i = 0; i < len; i++) {
         if (runs[i].attempt == s->attempt) {
             s->record = runs[i];
-            list_parts(m);
+            list_source_outputs(m);
             return;
         }
     }
@@ -513,14 +515,14 @@ static void on_document_read(void *arg, int status, const struct job *spec, bool
                              bool changed)
 {
     struct making *m = arg;
-    const struct source *s = get_source(m->job);
+    const struct source *s = get_current_source_run(m->job);
 
     if (status == 0 && spec != NULL && m->wants_payload && m->form == TRIGGER_INPUT_BYTES &&
         !run_is_batch(&s->record)) {
         run_payload_read(str_of(spec->output_type), STR(""), &m->result.said);
     }
     if (s->record.attempt == s->attempt) {
-        list_parts(m);
+        list_source_outputs(m);
     } else if (run_is_batch(&s->record)) {
         report_missing_input(m, -ENODATA, s->record.id,
                              "this batch was retried before its output was read");
@@ -530,10 +532,10 @@ static void on_document_read(void *arg, int status, const struct job *spec, bool
     }
 }
 
-static void on_source_read(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_source_run_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct making *m = arg;
-    struct source *s = get_source(m->job);
+    struct source *s = get_current_source_run(m->job);
 
     if (status == 0) {
         s->record = s->has_record ? s->record : *run;
@@ -546,10 +548,10 @@ static void on_source_read(void *arg, int status, const struct run *run, const s
     }
 }
 
-static void read_source(struct making *m)
+static void read_source_run(struct making *m)
 {
-    base_asked(job_store_get_run(m->node->store, scope_of(m), get_source(m->job)->record.id,
-                                 on_source_read, m));
+    base_asked(job_store_get_run(m->node->store, scope_of(m),
+                                 get_current_source_run(m->job)->record.id, on_source_run_read, m));
 }
 
 /* ---- functions for uv_after.c ---- */
@@ -583,8 +585,8 @@ struct triggers_payload *triggers_payload_make(struct node *n, struct scope *sco
 {
     const struct trigger_after *a = args->after;
     struct making *m = base_open(scope, sizeof *m, release_payload_builder);
-    struct copying *job = base_alloc(scope_of(m), sizeof *job + a->jobs_len * sizeof(struct source),
-                                     release_copy_job);
+    struct copying *job =
+        base_alloc(scope_of(m), sizeof *job + a->jobs_len * sizeof(struct source), free_copy_state);
 
     *m = (struct making){ .node = n,
                           .spool_dir = n->dirs.spool,
@@ -599,7 +601,7 @@ struct triggers_payload *triggers_payload_make(struct node *n, struct scope *sco
     job->dirs = n->dirs;
     job->fd = -1;
     job->bytes_max = n->settings.http.max_body_bytes;
-    if (a->when != NULL && (job->when = trigger_after_copy_when(a)) == NULL) {
+    if (a->when != NULL && (job->when = trigger_after_copy_condition(a)) == NULL) {
         base_out_of_memory("a condition");
     }
     for (; job->sources_len < a->jobs_len; job->sources_len++) {
@@ -612,7 +614,7 @@ struct triggers_payload *triggers_payload_make(struct node *n, struct scope *sco
         s->record.id = from->run;
         s->attempt = from->attempt;
     }
-    read_source(m);
+    read_source_run(m);
     return &m->result;
 }
 
@@ -621,7 +623,8 @@ bool triggers_payload_is_needed(const struct trigger_after *after)
     return after->payload || after->when != NULL;
 }
 
-void triggers_payload_attach(struct triggers_payload *payload, struct runs_submit_args *submit)
+void triggers_attach_payload_to_submit(struct triggers_payload *payload,
+                                       struct runs_submit_args *submit)
 {
     struct making *m = (struct making *)payload;
 

@@ -43,6 +43,7 @@ struct triggers_payload *triggers_payload_make(struct node *n, struct scope *sco
 /* Does the trigger read anything of the preceding runs? */
 bool triggers_payload_is_needed(const struct trigger_after *after);
 /* Gives the payload, or its error, to a submit. The submit must follow at once. */
-void triggers_payload_attach(struct triggers_payload *payload, struct runs_submit_args *submit);
+void triggers_attach_payload_to_submit(struct triggers_payload *payload,
+                                       struct runs_submit_args *submit);
 
 #endif

@@ -37,7 +37,7 @@ struct ends {
     char over[OVER_CAP + PAST_CAP];
 };
 
-static char *format_end(struct ulid run, char dst[END_CAP])
+static char *format_ended_run_id(struct ulid run, char dst[END_CAP])
 {
     dst[0] = ' ';
     ulid_format(run, dst + 1);
@@ -46,16 +46,16 @@ static char *format_end(struct ulid run, char dst[END_CAP])
 
 /* Finds a run in e->over, among those for which the fan-in has already fired, or returns NULL. A
  * run counts once, however often it is retried. */
-static const char *find_fired_run(const struct ends *e, struct ulid run)
+static const char *find_run_in_past_rounds(const struct ends *e, struct ulid run)
 {
     char text[END_CAP];
 
-    return strstr(e->over, format_end(run, text));
+    return strstr(e->over, format_ended_run_id(run, text));
 }
 
 /* Returns the ids of all runs that fired the fan-in together with the one at `at`, a result of
- * find_fired_run(). */
-static struct str get_round_run_ids(const struct ends *e, const char *at)
+ * find_run_in_past_rounds(). */
+static struct str get_fan_in_round_run_ids(const struct ends *e, const char *at)
 {
     while (at != e->over && at[-1] != ';') {
         at--;
@@ -86,8 +86,8 @@ static struct str format_row_key(char dst[TRIGGERS_KEY_CAP], const struct trigge
     return str_of(dst);
 }
 
-static bool row_get(const struct node *n, const struct trigger_entry *x, size_t place, size_t k,
-                    struct ends *e, struct table_row_view *row)
+static bool read_fan_in_row(const struct node *n, const struct trigger_entry *x, size_t place,
+                            size_t k, struct ends *e, struct table_row_view *row)
 {
     char key[TRIGGERS_KEY_CAP];
 
@@ -99,8 +99,8 @@ static bool row_get(const struct node *n, const struct trigger_entry *x, size_t 
     return true;
 }
 
-static void row_put(struct node *n, const struct trigger_entry *x, size_t place, size_t k,
-                    const char *value)
+static void write_fan_in_row(struct node *n, const struct trigger_entry *x, size_t place, size_t k,
+                             const char *value)
 {
     char key[TRIGGERS_KEY_CAP];
     struct err err = { 0 };
@@ -115,22 +115,22 @@ static void row_put(struct node *n, const struct trigger_entry *x, size_t place,
 static void read_fan_in_run_ends(const struct node *n, const struct trigger_entry *x, size_t place,
                                  struct ends *e)
 {
-    const struct trigger_after *a = trigger_after_find(x->set, place);
+    const struct trigger_after *a = trigger_after_find_by_position(x->set, place);
     struct table_row_view row;
     uint64_t latest = 0;
 
     memset(e, 0, sizeof *e);
-    if (row_get(n, x, place, OVER, e, &row)) {
+    if (read_fan_in_row(n, x, place, OVER, e, &row)) {
         (void)str_copy(e->over, OVER_CAP, row.value);
     }
-    if (row_get(n, x, place, PAST, e, &row)) {
+    if (read_fan_in_row(n, x, place, PAST, e, &row)) {
         (void)str_copy(e->over + strlen(e->over), PAST_CAP, row.value);
     }
     for (size_t k = 0; k < a->jobs_len; k++) {
         struct triggers_follower *o = &e->v[k];
-        if (!row_get(n, x, place, a->rows[k], e, &row) ||
+        if (!read_fan_in_row(n, x, place, a->rows[k], e, &row) ||
             ulid_parse(str_slice(row.value, 1, ULID_TEXT_LEN), &o->run) != 0 ||
-            find_fired_run(e, o->run) != NULL) {
+            find_run_in_past_rounds(e, o->run) != NULL) {
             continue;
         }
         o->end = a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
@@ -147,7 +147,7 @@ static void read_fan_in_run_ends(const struct node *n, const struct trigger_entr
 /* Sets f->key, the idempotency key of the run that the fan-in starts; `over` lists the ids of the
  * runs that it waited for. After an outage two nodes may each believe that they have the latest of
  * those. Both derive the key from the lowest id, so the job starts once. */
-static void make_start_key(struct str over, struct triggers_follower *f)
+static void make_idempotency_key(struct str over, struct triggers_follower *f)
 {
     struct str lowest = { 0 };
     struct str id;
@@ -163,8 +163,8 @@ static void make_start_key(struct str over, struct triggers_follower *f)
 /* Writes the row that lists the runs of the fan-in's earlier firings, dropping the oldest if it is
  * full. The row is needed because an ended run can be reported again after the firing: its node
  * died before it marked the outbox entry, or two nodes each ended the run. */
-static void store_fired_round(struct node *n, const struct trigger_entry *x, size_t place,
-                              const struct ends *e)
+static void store_completed_fan_in_round(struct node *n, const struct trigger_entry *x,
+                                         size_t place, const struct ends *e)
 {
     struct str rest = str_of(e->over);
     struct str round;
@@ -177,15 +177,15 @@ static void store_fired_round(struct node *n, const struct trigger_entry *x, siz
         }
     }
     if (len != 0) {
-        row_put(n, x, place, PAST, past);
+        write_fan_in_row(n, x, place, PAST, past);
     }
 }
 
-bool triggers_fan_complete_round(struct node *n, const struct trigger_entry *x, size_t place,
-                                 struct triggers_follower *ret)
+bool triggers_try_complete_fan_in(struct node *n, const struct trigger_entry *x, size_t place,
+                                  struct triggers_follower *ret)
 {
     AUTO_BUF struct buf over = BUF_INIT(OVER_CAP);
-    const struct trigger_after *a = trigger_after_find(x->set, place);
+    const struct trigger_after *a = trigger_after_find_by_position(x->set, place);
     const size_t len = a->jobs_len;
     char text[END_CAP];
     struct ends e;
@@ -195,40 +195,40 @@ bool triggers_fan_complete_round(struct node *n, const struct trigger_entry *x, 
         return false;
     }
     for (size_t i = 0; i < len; i++) {
-        (void)buf_adds(&over, format_end(e.v[(e.last + i) % len].run, text));
+        (void)buf_adds(&over, format_ended_run_id(e.v[(e.last + i) % len].run, text));
     }
     *ret = e.v[e.last];
-    make_start_key(buf_str(&over), ret);
-    store_fired_round(n, x, place, &e);
-    row_put(n, x, place, OVER, buf_cstr(&over));
+    make_idempotency_key(buf_str(&over), ret);
+    store_completed_fan_in_round(n, x, place, &e);
+    write_fan_in_row(n, x, place, OVER, buf_cstr(&over));
     return true;
 }
 
 /* Sets the idempotency key f->key for a run that was the last one its fan-in waited for. If the
  * rows no longer list that run, f->key stays as it is, derived from the run's own id. */
-void triggers_fan_set_start_key(struct node *n, const struct trigger_entry *x,
-                                struct triggers_follower *f)
+void triggers_set_fan_in_idempotency_key(struct node *n, const struct trigger_entry *x,
+                                         struct triggers_follower *f)
 {
     struct triggers_follower start;
     struct ends e;
 
     read_fan_in_run_ends(n, x, f->place, &e);
-    const char *over = find_fired_run(&e, f->run);
+    const char *over = find_run_in_past_rounds(&e, f->run);
     if (over != NULL) {
-        make_start_key(get_round_run_ids(&e, over), f);
-    } else if (triggers_fan_counts_run(n, x, f) &&
-               triggers_fan_complete_round(n, x, f->place, &start)) {
+        make_idempotency_key(get_fan_in_round_run_ids(&e, over), f);
+    } else if (triggers_is_run_in_pending_fan_in(n, x, f) &&
+               triggers_try_complete_fan_in(n, x, f->place, &start)) {
         memcpy(f->key, start.key, sizeof f->key);
     }
 }
 
-bool triggers_fan_counts_run(const struct node *n, const struct trigger_entry *x,
-                             const struct triggers_follower *f)
+bool triggers_is_run_in_pending_fan_in(const struct node *n, const struct trigger_entry *x,
+                                       const struct triggers_follower *f)
 {
     struct ends e;
 
     read_fan_in_run_ends(n, x, f->place, &e);
-    for (size_t k = 0; k < trigger_after_find(x->set, f->place)->jobs_len; k++) {
+    for (size_t k = 0; k < trigger_after_find_by_position(x->set, f->place)->jobs_len; k++) {
         if ((e.count.seen >> k & 1) != 0 && ulid_eq(e.v[k].run, f->run)) {
             return true;
         }
@@ -236,8 +236,8 @@ bool triggers_fan_counts_run(const struct node *n, const struct trigger_entry *x
     return false;
 }
 
-uint64_t triggers_fan_read_counted(const struct node *n, const struct trigger_entry *x,
-                                   size_t place)
+uint64_t triggers_get_fan_in_ended_jobs(const struct node *n, const struct trigger_entry *x,
+                                        size_t place)
 {
     struct ends e;
 
@@ -245,32 +245,34 @@ uint64_t triggers_fan_read_counted(const struct node *n, const struct trigger_en
     return e.count.seen;
 }
 
-bool triggers_fan_has_seen_run(const struct node *n, const struct trigger_entry *x,
-                               const struct triggers_follower *f)
+bool triggers_has_fan_in_seen_run(const struct node *n, const struct trigger_entry *x,
+                                  const struct triggers_follower *f)
 {
     struct ends e;
 
     read_fan_in_run_ends(n, x, f->place, &e);
-    return find_fired_run(&e, f->run) != NULL || triggers_fan_counts_run(n, x, f);
+    return find_run_in_past_rounds(&e, f->run) != NULL ||
+           triggers_is_run_in_pending_fan_in(n, x, f);
 }
 
-enum triggers_fan_verdict triggers_fan_record_end(struct node *n, const struct trigger_entry *x,
-                                                  struct triggers_follower *f, bool earlier)
+enum triggers_fan_verdict triggers_record_fan_in_run_end(struct node *n,
+                                                         const struct trigger_entry *x,
+                                                         struct triggers_follower *f, bool earlier)
 {
-    const struct trigger_after *a = trigger_after_find(x->set, f->place);
+    const struct trigger_after *a = trigger_after_find_by_position(x->set, f->place);
     struct triggers_follower start;
     char text[END_CAP];
     char value[END_CAP + sizeof n->settings.node.name];
     struct ends e;
 
     read_fan_in_run_ends(n, x, f->place, &e);
-    const char *over = find_fired_run(&e, f->run);
+    const char *over = find_run_in_past_rounds(&e, f->run);
     /* The fan-in has already fired, and this run, the last one that it waited for, is reported
      * again. Submit the job again with the same idempotency key: the run's node may have died
      * between recording the firing and starting the job. */
-    if (over != NULL && get_round_run_ids(&e, over).p == over &&
+    if (over != NULL && get_fan_in_round_run_ids(&e, over).p == over &&
         (earlier || f->user_retries == 0)) {
-        make_start_key(get_round_run_ids(&e, over), f);
+        make_idempotency_key(get_fan_in_round_run_ids(&e, over), f);
         return TRIGGERS_FAN_START;
     }
     bool is_late = over != NULL;
@@ -279,7 +281,8 @@ enum triggers_fan_verdict triggers_fan_record_end(struct node *n, const struct t
         is_late = is_late || (earlier && strcmp(a->jobs[k], f->prior) == 0 &&
                               memcmp(e.v[k].run.b, f->run.b, sizeof f->run.b) > 0);
     }
-    if (is_late || trigger_after_end(a, f->prior, f->run, &e.count) == TRIGGER_AFTER_AGAIN) {
+    if (is_late ||
+        trigger_after_record_run_end(a, f->prior, f->run, &e.count) == TRIGGER_AFTER_AGAIN) {
         if (!is_late) {
             triggers_count_skipped_step(n, f, &a->common);
         }
@@ -288,21 +291,22 @@ enum triggers_fan_verdict triggers_fan_record_end(struct node *n, const struct t
     /* The value includes this node's name, because the table ignores a write of an unchanged value.
      * So a node that has adopted the run becomes the row's writer, and starts the job in place of
      * the former owner. */
-    (void)snprintf(value, sizeof value, "%s %s", format_end(f->run, text), n->settings.node.name);
+    (void)snprintf(value, sizeof value, "%s %s", format_ended_run_id(f->run, text),
+                   n->settings.node.name);
     for (size_t k = 0; k < a->jobs_len; k++) {
         if (strcmp(a->jobs[k], f->prior) == 0) {
-            row_put(n, x, f->place, a->rows[k], value);
+            write_fan_in_row(n, x, f->place, a->rows[k], value);
         }
     }
-    if (!triggers_fan_complete_round(n, x, f->place, &start)) {
+    if (!triggers_try_complete_fan_in(n, x, f->place, &start)) {
         return TRIGGERS_FAN_COUNTED;
     }
     memcpy(f->key, start.key, sizeof f->key);
     return TRIGGERS_FAN_START;
 }
 
-const struct trigger_entry *triggers_fan_find_by_row(const struct node *n, struct str key,
-                                                     size_t *ret_place)
+const struct trigger_entry *triggers_find_fan_in_by_row_key(const struct node *n, struct str key,
+                                                            size_t *ret_place)
 {
     struct str job;
     struct str text;
@@ -312,8 +316,9 @@ const struct trigger_entry *triggers_fan_find_by_row(const struct node *n, struc
         !str_split(&key, ':', &text) || str_u64(text, &place) != 0) {
         return NULL;
     }
-    const struct trigger_entry *x = triggers_find_entry(n, job);
-    const struct trigger_after *a = x != NULL ? trigger_after_find(x->set, place) : NULL;
+    const struct trigger_entry *x = triggers_find_indexed_job(n, job);
+    const struct trigger_after *a =
+        x != NULL ? trigger_after_find_by_position(x->set, place) : NULL;
     if (a == NULL || a->jobs_len == 1) {
         return NULL;
     }
@@ -321,7 +326,7 @@ const struct trigger_entry *triggers_fan_find_by_row(const struct node *n, struc
     return x;
 }
 
-void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t place)
+void triggers_delete_fan_in_rows(struct node *n, const struct trigger_entry *x, size_t place)
 {
     char key[TRIGGERS_KEY_CAP];
 

@@ -24,7 +24,7 @@ static bool visit_preceding_job(struct triggers *t, const char *job, const char 
 
 /* Does a chain of `after` triggers lead from `job` back to `start`? The search visits each job
  * once, however many chains lead to it. */
-static bool has_path_to_start(struct triggers *t, const char *job, const char *start)
+static bool has_path_to_start_job(struct triggers *t, const char *job, const char *start)
 {
     struct list behind;
 
@@ -49,7 +49,7 @@ void triggers_check_cycles(struct node *n, const char *job, const struct trigger
     n->triggers->walks++;
     for (size_t i = 0; i < set->after_len; i++) {
         for (size_t k = 0; k < set->after[i].jobs_len; k++) {
-            if (has_path_to_start(n->triggers, set->after[i].jobs[k], job)) {
+            if (has_path_to_start_job(n->triggers, set->after[i].jobs[k], job)) {
                 char field[64];
                 char detail[160];
                 (void)snprintf(field, sizeof field, "triggers.after[%zu].%s", i,
@@ -69,7 +69,7 @@ void triggers_check_cycles(struct node *n, const char *job, const struct trigger
 bool triggers_is_in_cycle(struct node *n, const char *prior, const char *job)
 {
     n->triggers->walks++;
-    return has_path_to_start(n->triggers, prior, job);
+    return has_path_to_start_job(n->triggers, prior, job);
 }
 
 void triggers_report_cycles(struct node *n, const struct problem_sink *sink)
@@ -125,13 +125,13 @@ static size_t count_triggers(const struct trigger_set *set)
     return len;
 }
 
-bool triggers_is_reached_by_walk(const struct node *n, const char *origin,
-                                 const struct trigger_after *a)
+bool triggers_was_visited_in_traversal(const struct node *n, const char *origin,
+                                       const struct trigger_after *a)
 {
     const bool may_be_round = a->jobs_len > 1 && !a->payload && a->when == NULL;
 
     for (size_t k = 0; k < a->jobs_len; k++) {
-        const struct trigger_entry *x = triggers_find_entry(n, str_of(a->jobs[k]));
+        const struct trigger_entry *x = triggers_find_indexed_job(n, str_of(a->jobs[k]));
         if (strcmp(a->jobs[k], origin) != 0 && (x == NULL || x->walk != n->triggers->walks ||
                                                 (may_be_round && count_triggers(x->set) > 1))) {
             return false;
@@ -148,7 +148,7 @@ static void add_reachable_followers(struct node *n, const char *origin, const ch
     LIST_EACH (l, followers) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         if (r->entry->walk != n->triggers->walks &&
-            triggers_is_reached_by_walk(n, origin, &r->entry->set->after[r->i])) {
+            triggers_was_visited_in_traversal(n, origin, &r->entry->set->after[r->i])) {
             r->entry->walk = n->triggers->walks;
             r->entry->is_awaited = true;
             list_push_back(reached, &r->entry->behind);
@@ -175,22 +175,22 @@ void triggers_walk_followers(struct node *n, const char *origin, triggers_walk_f
     }
 }
 
-bool triggers_is_join(struct node *n, const char *origin, const struct trigger_after *a)
+bool triggers_is_pipeline_join(struct node *n, const char *origin, const struct trigger_after *a)
 {
     triggers_walk_followers(n, origin, NULL, NULL);
-    return triggers_is_reached_by_walk(n, origin, a);
+    return triggers_was_visited_in_traversal(n, origin, a);
 }
 
-const char *triggers_find_join_origin(struct node *n, const struct trigger_after *a)
+const char *triggers_find_join_root_job(struct node *n, const struct trigger_after *a)
 {
     const char *origins[ORIGINS_MAX] = { a->jobs[0] };
     size_t len = 1;
 
     for (size_t at = 0; at < len; at++) {
-        if (triggers_is_join(n, origins[at], a)) {
+        if (triggers_is_pipeline_join(n, origins[at], a)) {
             return origins[at];
         }
-        const struct trigger_entry *x = triggers_find_entry(n, str_of(origins[at]));
+        const struct trigger_entry *x = triggers_find_indexed_job(n, str_of(origins[at]));
         for (size_t i = 0; x != NULL && i < x->set->after_len && len < ORIGINS_MAX; i++) {
             origins[len++] = x->set->after[i].jobs[0];
         }

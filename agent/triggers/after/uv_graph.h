@@ -16,9 +16,9 @@ typedef void triggers_walk_fn(void *arg, struct trigger_entry *job, const char *
 void triggers_walk_followers(struct node *n, const char *origin, triggers_walk_fn *fn, void *arg);
 /* Has the last walk reached this trigger? A fan-in is reached, and is then a join, if all its jobs
  * are reached. Unless it reads their results, none but the origin may have a second trigger. */
-bool triggers_is_reached_by_walk(const struct node *n, const char *origin,
-                                 const struct trigger_after *a);
-bool triggers_is_join(struct node *n, const char *origin, const struct trigger_after *a);
+bool triggers_was_visited_in_traversal(const struct node *n, const char *origin,
+                                       const struct trigger_after *a);
+bool triggers_is_pipeline_join(struct node *n, const char *origin, const struct trigger_after *a);
 
 /* Returns the `place` that outbox entries have for this trigger. */
 uint32_t triggers_hash_follower(const struct trigger_ref *r);

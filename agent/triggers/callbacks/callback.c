@@ -50,7 +50,7 @@ static int parse_host_port(struct str place, struct trigger_url *u, struct err *
     return 0;
 }
 
-int trigger_callback_url(struct str text, struct trigger_url *ret, struct err *e)
+int trigger_callback_parse_url(struct str text, struct trigger_url *ret, struct err *e)
 {
     struct trigger_url u = { 0 };
     struct str rest;
@@ -101,12 +101,12 @@ static int read_outcome_filter(const struct json *v, unsigned *ret, struct err *
     int rc = 0;
 
     if (v->type != JSON_ARRAY) {
-        rc = trigger_get_choice(v, "on", names, ARRAY_LEN(names), &which, e);
+        rc = trigger_parse_enum_field(v, "on", names, ARRAY_LEN(names), &which, e);
         *ret = rc == 0 ? bits[which] : *ret;
         return rc;
     }
     for (const struct json *m = v->child; rc == 0 && m != NULL; m = m->next) {
-        rc = trigger_get_choice(m, "on", names, ARRAY_LEN(names), &which, e);
+        rc = trigger_parse_enum_field(m, "on", names, ARRAY_LEN(names), &which, e);
         on |= rc == 0 ? bits[which] : 0;
     }
     if (rc == 0 && on == 0) {
@@ -143,8 +143,8 @@ static int read_callback(const struct json *v, struct trigger_callback *c, const
     for (const struct json *m = v->child; rc == 0 && m != NULL; m = m->next) {
         if (str_eqs(m->key, "url")) {
             *ret_member = "url";
-            rc = trigger_get_text(m, "url", 1, TRIGGER_URL_MAX, &s, e);
-            rc = rc == 0 ? trigger_callback_url(s, &url, e) : rc;
+            rc = trigger_parse_string_field(m, "url", 1, TRIGGER_URL_MAX, &s, e);
+            rc = rc == 0 ? trigger_callback_parse_url(s, &url, e) : rc;
             rc = rc == 0 ? str_copy(c->url, sizeof c->url, s) : rc;
         } else if (str_eqs(m->key, "secret")) {
             *ret_member = "secret";
@@ -156,7 +156,7 @@ static int read_callback(const struct json *v, struct trigger_callback *c, const
             static const char *const formats[] = { "cloudevent", "chat" };
             size_t format = 0;
             *ret_member = "format";
-            rc = trigger_get_choice(m, "format", formats, ARRAY_LEN(formats), &format, e);
+            rc = trigger_parse_enum_field(m, "format", formats, ARRAY_LEN(formats), &format, e);
             c->is_chat = format == 1;
             c->has_format = true;
         } else if (str_eqs(m->key, "on")) {
@@ -205,7 +205,7 @@ int trigger_callbacks_parse(const struct json *v, struct trigger_callbacks *ret,
 
 /* ---- deliveries ---- */
 
-enum trigger_callback_verdict trigger_callback_judge(int status)
+enum trigger_callback_verdict trigger_callback_classify_status(int status)
 {
     if (status >= 200 && status < 300) {
         return TRIGGER_CALLBACK_DELIVERED;
@@ -213,8 +213,8 @@ enum trigger_callback_verdict trigger_callback_judge(int status)
     return status == 410 ? TRIGGER_CALLBACK_GONE : TRIGGER_CALLBACK_AGAIN;
 }
 
-bool trigger_callback_next(unsigned tries, uint64_t random, uint64_t retry_after_s,
-                           uint64_t *ret_ms)
+bool trigger_callback_get_retry_delay(unsigned tries, uint64_t random, uint64_t retry_after_s,
+                                      uint64_t *ret_ms)
 {
     static const uint32_t waits_s[] = { 5, 300, 1800, 7200, 18000, 36000, 50400, 72000, 86400 };
     uint64_t least =
@@ -320,7 +320,7 @@ static bool is_public_ipv4(const uint8_t *addr)
     return !is_in_any_network(closed, ARRAY_LEN(closed), EGRESS_IP4, addr);
 }
 
-bool trigger_callback_public(enum egress_kind kind, const uint8_t *addr)
+bool trigger_is_public_address(enum egress_kind kind, const uint8_t *addr)
 {
     static const struct net global = { { 0x20 }, 3 }; /* 2000::/3: all global unicast addresses */
     static const struct net closed[] = {

@@ -39,7 +39,7 @@ static struct str consume_sanitized_character(struct str *rest)
     return is_valid && !is_control ? c : STR(" ");
 }
 
-void trigger_chat_quote(struct buf *out, struct str text)
+void trigger_chat_quote_text(struct buf *out, struct str text)
 {
     (void)buf_adds(out, text.n != 0 ? "`" : "`-");
     for (size_t len = 0; text.n != 0 && len + 4 + sizeof "`...`" <= TRIGGER_CHAT_QUOTE_MAX;) {
@@ -57,7 +57,7 @@ void trigger_chat_describe_run(struct buf *out, const struct run *run)
 
     (void)buf_adds(out, run->job[0] != '\0' ? "Job " : "A one-off run");
     if (run->job[0] != '\0') {
-        trigger_chat_quote(out, str_of(run->job));
+        trigger_chat_quote_text(out, str_of(run->job));
     }
     if (!is_failure) {
         (void)buf_adds(out, run->state == RUN_SUCCEEDED ? " succeeded" : " was cancelled");
@@ -70,7 +70,7 @@ void trigger_chat_describe_run(struct buf *out, const struct run *run)
     }
     if (is_failure && run->detail[0] != '\0') {
         (void)buf_adds(out, ": ");
-        trigger_chat_quote(out, str_of(run->detail));
+        trigger_chat_quote_text(out, str_of(run->detail));
     }
     ulid_format(run->id, id);
     (void)buf_addf(out, ". See `agent inspect %s`", id);
@@ -99,7 +99,7 @@ void trigger_chat_write_body(struct buf *out, struct str target, struct str text
 /* ---- limits ---- */
 
 /* A time that is far in the future came from a wrong clock, and must not silence a receiver. */
-static bool has_elapsed(int64_t since_s, int64_t wait_s, int64_t now_s)
+static bool has_period_elapsed(int64_t since_s, int64_t wait_s, int64_t now_s)
 {
     return since_s <= now_s - wait_s || since_s > now_s + HOUR_S;
 }
@@ -117,8 +117,8 @@ bool trigger_chat_consume_rate_token(int64_t *full_s, int64_t now_s, int64_t bur
     return true;
 }
 
-bool trigger_chat_admit_end(struct trigger_chat_job *job, enum run_state end, bool is_wanted,
-                            int64_t now_s)
+bool trigger_chat_should_send_run_end(struct trigger_chat_job *job, enum run_state end,
+                                      bool is_wanted, int64_t now_s)
 {
     if (end == RUN_SUCCEEDED) {
         job->failed_s = 0;
@@ -127,7 +127,7 @@ bool trigger_chat_admit_end(struct trigger_chat_job *job, enum run_state end, bo
         return is_wanted &&
                trigger_chat_consume_rate_token(&job->others_full_s, now_s, JOB_BURST, HOUR_S);
     }
-    if (!is_wanted || !has_elapsed(job->failed_s, REMIND_S, now_s) ||
+    if (!is_wanted || !has_period_elapsed(job->failed_s, REMIND_S, now_s) ||
         !trigger_chat_consume_rate_token(&job->failures_full_s, now_s, JOB_BURST, HOUR_S)) {
         return false;
     }
@@ -136,7 +136,7 @@ bool trigger_chat_admit_end(struct trigger_chat_job *job, enum run_state end, bo
 }
 
 /* How long the list must contradict is_open. A problem that keeps returning is slower to end. */
-static int64_t choose_delay_s(const struct trigger_chat_problem *p)
+static int64_t choose_debounce_delay_s(const struct trigger_chat_problem *p)
 {
     static const int32_t delays_s[] = { 600, HOUR_S, 12 * HOUR_S };
 
@@ -146,14 +146,15 @@ static int64_t choose_delay_s(const struct trigger_chat_problem *p)
     return delays_s[(p->ends < ARRAY_LEN(delays_s) ? p->ends : ARRAY_LEN(delays_s)) - 1];
 }
 
-bool trigger_chat_observe_problem(struct trigger_chat_problem *p, bool is_listed, int64_t now_s)
+bool trigger_chat_update_problem_state(struct trigger_chat_problem *p, bool is_listed,
+                                       int64_t now_s)
 {
     if (is_listed == p->is_open) {
         p->differs_s = 0;
     } else if (p->differs_s == 0) {
         p->differs_s = now_s;
     }
-    if (p->differs_s != 0 && has_elapsed(p->differs_s, choose_delay_s(p), now_s)) {
+    if (p->differs_s != 0 && has_period_elapsed(p->differs_s, choose_debounce_delay_s(p), now_s)) {
         if (is_listed) {
             p->is_start_unsent = p->is_start_unsent || !p->is_end_unsent;
         } else {
@@ -165,5 +166,5 @@ bool trigger_chat_observe_problem(struct trigger_chat_problem *p, bool is_listed
         p->differs_s = 0;
     }
     return is_listed || p->is_open || p->is_end_unsent ||
-           !has_elapsed(p->ended_s, REMEMBER_S, now_s);
+           !has_period_elapsed(p->ended_s, REMEMBER_S, now_s);
 }

@@ -15,7 +15,8 @@ static int report_field_problem(struct job_problems *problems, const char *field
     return job_problems_say(problems, e);
 }
 
-int callbacks_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e)
+int callbacks_check_document(struct node *n, struct job *job, struct job_problems *problems,
+                             struct err *e)
 {
     struct trigger_callbacks *list;
     char field[64] = "callbacks";
@@ -44,8 +45,8 @@ int callbacks_check(struct node *n, struct job *job, struct job_problems *proble
     return rc == 0 ? runs_level_check(n, &needed, e) : report_field_problem(problems, field, e);
 }
 
-int callbacks_add(struct node *n, struct job *job, const char *url, const char *secret,
-                  struct job_problems *problems, struct err *e)
+int callbacks_add_to_document(struct node *n, struct job *job, const char *url, const char *secret,
+                              struct job_problems *problems, struct err *e)
 {
     struct buf text = BUF_INIT(JOB_TRIGGERS_MAX);
     struct json_w w;
@@ -75,7 +76,7 @@ int callbacks_add(struct node *n, struct job *job, const char *url, const char *
     }
     mem_free(job->callbacks);
     job->callbacks = whole;
-    return callbacks_check(n, job, problems, e);
+    return callbacks_check_document(n, job, problems, e);
 }
 
 /* ---- startup and shutdown ---- */
@@ -111,7 +112,7 @@ int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
                                               .response_timeout_ms = UINT_MAX,
                                               .user_agent = "agent",
                                               .outbound = &n->settings.outbound,
-                                              .may_connect = callbacks_may_connect,
+                                              .may_connect = callbacks_is_address_allowed,
                                               .arg = n };
     const char *ca = n->settings.callbacks.ca_file;
     struct callbacks *c = mem_zalloc(sizeof *c);
@@ -147,7 +148,7 @@ void callbacks_free(struct node *n)
         mem_free(d);
     }
     LIST_EACH_SAFE (l, &c->off_list) {
-        callbacks_free_disabled(c, LIST_ITEM(l, struct callbacks_off, link));
+        callbacks_free_disabled_receiver(c, LIST_ITEM(l, struct callbacks_off, link));
     }
     map_release(&c->ids);
     map_release(&c->runs);

@@ -10,8 +10,8 @@
 enum { ROW_MAX = 256, TESTS_MAX = 16, KEY_CAP = RUN_JOB_CAP + 8 };
 
 /* Returns the job's row, parsed into *doc, or NULL. Writes its key in either case. */
-static const struct json *read_row(const struct node *n, const char *job, char key[KEY_CAP],
-                                   struct json_doc **doc)
+static const struct json *read_rate_limit_row(const struct node *n, const char *job,
+                                              char key[KEY_CAP], struct json_doc **doc)
 {
     struct table_row_view row;
 
@@ -24,8 +24,9 @@ static const struct json *read_row(const struct node *n, const char *job, char k
     return json_root(*doc);
 }
 
-static void write_row(struct node *n, const char *key, const struct trigger_chat_job *job,
-                      uint64_t revision, const char *sent)
+static void write_rate_limit_row(struct node *n, const char *key,
+                                 const struct trigger_chat_job *job, uint64_t revision,
+                                 const char *sent)
 {
     AUTO_BUF struct buf value = BUF_INIT(ROW_MAX);
     struct err e = { 0 };
@@ -57,7 +58,7 @@ bool callbacks_chat_admit_message(struct node *n, const struct run *run,
     }
     (void)snprintf(id, sizeof id, "%s.%u.%u", base_id_text(run->id, run_id), end->attempt,
                    end->end);
-    const struct json *v = read_row(n, run->job, key, &doc);
+    const struct json *v = read_rate_limit_row(n, run->job, key, &doc);
     if (strcmp(json_text(v, "sent"), id) == 0) {
         return true; /* the row was stored before a crash, and the run's end was not */
     }
@@ -68,10 +69,10 @@ bool callbacks_chat_admit_message(struct node *n, const struct run *run,
         .others_full_s = (int64_t)json_count(v, "others_full_s"),
     };
     struct trigger_chat_job job = before;
-    const bool is_sent = trigger_chat_admit_end(&job, (enum run_state)end->end, is_wanted,
-                                                fitness_get_schedule_time_us(n) / 1000000);
+    const bool is_sent = trigger_chat_should_send_run_end(
+        &job, (enum run_state)end->end, is_wanted, fitness_get_schedule_time_us(n) / 1000000);
     if (is_sent || job.failed_s != before.failed_s) {
-        write_row(n, key, &job, run->revision, is_sent ? id : "");
+        write_rate_limit_row(n, key, &job, run->revision, is_sent ? id : "");
     }
     n->callbacks->suppressed_total += is_wanted && !is_sent;
     return is_sent;
@@ -81,14 +82,14 @@ void callbacks_chat_clear_failure_state(struct node *n, const char *job)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     char key[KEY_CAP];
-    const struct json *v = read_row(n, job, key, &doc);
+    const struct json *v = read_rate_limit_row(n, job, key, &doc);
     const struct trigger_chat_job limits = {
         .failures_full_s = (int64_t)json_count(v, "failures_full_s"),
         .others_full_s = (int64_t)json_count(v, "others_full_s"),
     };
 
     if (json_count(v, "failed_s") != 0) {
-        write_row(n, key, &limits, json_count(v, "revision"), "");
+        write_rate_limit_row(n, key, &limits, json_count(v, "revision"), "");
     }
 }
 
@@ -102,7 +103,7 @@ struct test {
     char tenant[TOKEN_TENANT_MAX + 1];
 };
 
-static void release_test(void *arg)
+static void release_test_request_slot(void *arg)
 {
     share_give(&((struct test *)arg)->claim);
 }
@@ -161,14 +162,14 @@ static bool read_receivers(const struct node *n, struct str name, struct trigger
 void callbacks_test_chat(struct node *n, struct str job, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    struct test *t = base_alloc(scope_of(q), sizeof *t, release_test);
+    struct test *t = base_alloc(scope_of(q), sizeof *t, release_test_request_slot);
 
     t->query = q;
     (void)str_copy(t->tenant, sizeof t->tenant, str_of(base_tenant_of(n, job)));
     json_w_begin(&q->json, &q->text);
     json_kv_arr(&q->json, "receivers");
     if (job.n == 0) {
-        t->list.n = callbacks_has_default(n);
+        t->list.n = callbacks_has_default_receiver(n);
         t->list.items[0] = CALLBACKS_DEFAULT;
     } else if (!read_receivers(n, job, &t->list)) {
         query_refuse(q, ANSWER_UNKNOWN_JOB, "there is no job '%.*s'", STR_ARG(job));
@@ -184,7 +185,7 @@ void callbacks_test_chat(struct node *n, struct str job, answer_text_fn *fn, voi
     }
 }
 
-bool callbacks_has_default(const struct node *n)
+bool callbacks_has_default_receiver(const struct node *n)
 {
     return table_get(table_core(n->table), TABLE_SECRET, STR(""), STR(TRIGGER_DEFAULT_SECRET),
                      NULL);

@@ -27,7 +27,7 @@ static const char *get_state_name(unsigned state)
 
 /* Writes the JSON member "detail", which says why the delivery failed. The outbox stores no
  * message, so after a restart or a failover it is derived from the HTTP status. */
-static void write_detail_json(const struct callbacks_delivery *d, struct json_w *w)
+static void write_failure_reason_json(const struct callbacks_delivery *d, struct json_w *w)
 {
     const struct run_outbox_entry *e = &d->entry;
     char text[32] = "";
@@ -70,14 +70,14 @@ static void write_delivery_json(const struct callbacks_delivery *d, struct json_
     } else {
         json_w_null(w);
     }
-    write_detail_json(d, w);
+    write_failure_reason_json(d, w);
     json_kv_time(w, "created_at", d->entry.ended_us);
     json_kv_time(w, "next_at", waits && d->flight == NULL ? d->entry.at_us : 0);
     json_kv_time(w, "done_at", waits ? 0 : d->entry.at_us);
     json_w_end(w);
 }
 
-static struct str format_disabled_key(struct buf *b, const char *job, const char *url)
+static struct str format_disabled_receiver_key(struct buf *b, const char *job, const char *url)
 {
     (void)buf_addf(b, "%s\n%s", job, url);
     if (buf_error(b) != 0) {
@@ -86,15 +86,15 @@ static struct str format_disabled_key(struct buf *b, const char *job, const char
     return buf_str(b);
 }
 
-struct callbacks_off *callbacks_find_disabled(const struct callbacks *c, const char *job,
-                                              const char *url)
+struct callbacks_off *callbacks_find_disabled_receiver(const struct callbacks *c, const char *job,
+                                                       const char *url)
 {
     AUTO_BUF struct buf key = BUF_INIT(TRIGGER_URL_MAX + RUN_JOB_CAP + 2);
 
-    return map_get(&c->offs, format_disabled_key(&key, job, url));
+    return map_get(&c->offs, format_disabled_receiver_key(&key, job, url));
 }
 
-void callbacks_free_disabled(struct callbacks *c, struct callbacks_off *o)
+void callbacks_free_disabled_receiver(struct callbacks *c, struct callbacks_off *o)
 {
     if (o != NULL) {
         (void)map_remove(&c->offs, str_of(o->key));
@@ -113,12 +113,13 @@ void callbacks_disable_receiver(struct callbacks *c, const struct callbacks_deli
     if (d->job[0] == '\0' || d->revision == 0) {
         return;
     }
-    callbacks_free_disabled(c, callbacks_find_disabled(c, d->job, d->url));
+    callbacks_free_disabled_receiver(c, callbacks_find_disabled_receiver(c, d->job, d->url));
     if (c->offs.len == CALLBACKS_OFFS_MAX) {
-        callbacks_free_disabled(c, LIST_ITEM(c->off_list.next, struct callbacks_off, link));
+        callbacks_free_disabled_receiver(c,
+                                         LIST_ITEM(c->off_list.next, struct callbacks_off, link));
     }
     struct callbacks_off *o = mem_zalloc(sizeof *o);
-    (void)format_disabled_key(&key, d->job, d->url);
+    (void)format_disabled_receiver_key(&key, d->job, d->url);
     if (o == NULL || (o->key = buf_take(&key)) == NULL) {
         base_out_of_memory("a call-back");
     }
@@ -147,12 +148,12 @@ void callbacks_delivery_save(struct callbacks_delivery *d)
     d->dirty = d->saving != NULL;
     if (d->saving == NULL) {
         d->saving = scope_of(base_open(&n->scope, 1, NULL));
-        triggers_outbox_change(n, d->saving, d->run, JOB_OUTBOX_MARK, &d->entry, 1,
+        triggers_update_outbox(n, d->saving, d->run, JOB_OUTBOX_MARK, &d->entry, 1,
                                on_delivery_saved, d);
     }
 }
 
-void callbacks_delivery_forget(struct callbacks_delivery *d)
+void callbacks_delivery_free(struct callbacks_delivery *d)
 {
     struct callbacks *c = d->c;
 
@@ -185,7 +186,7 @@ static bool evict_finished_delivery_if_full(struct callbacks *c)
     LIST_EACH (l, &c->over) {
         struct callbacks_delivery *d = LIST_ITEM(l, struct callbacks_delivery, link);
         if (d->saving == NULL) {
-            callbacks_delivery_forget(d);
+            callbacks_delivery_free(d);
             return true;
         }
     }
@@ -318,7 +319,7 @@ void callbacks_on_job_applied(struct node *n, const char *job)
         struct callbacks_off *o = LIST_ITEM(l, struct callbacks_off, link);
         size_t len = strlen(job);
         if (strncmp(o->key, job, len) == 0 && o->key[len] == '\n') {
-            callbacks_free_disabled(c, o);
+            callbacks_free_disabled_receiver(c, o);
         }
     }
     /* Change the job's GONE deliveries to FAILED. Otherwise they would switch the receiver off
@@ -342,7 +343,7 @@ void callbacks_free_expired_deliveries(struct callbacks *c)
             return;
         }
         if (d->saving == NULL) {
-            callbacks_delivery_forget(d);
+            callbacks_delivery_free(d);
         }
     }
 }
@@ -438,7 +439,7 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
         return;
     }
     heap_remove(&c->due, &d->due);
-    callbacks_free_disabled(c, callbacks_find_disabled(c, d->job, d->url));
+    callbacks_free_disabled_receiver(c, callbacks_find_disabled_receiver(c, d->job, d->url));
     d->entry.tries = 0;
     callbacks_schedule_delivery(c, d, sys_wall_us());
     callbacks_delivery_save(d);

@@ -137,16 +137,17 @@ void callbacks_schedule_delivery(struct callbacks *c, struct callbacks_delivery 
 void callbacks_delivery_finish(struct callbacks *c, struct callbacks_delivery *d,
                                enum run_outbox_state state);
 /* Frees the delivery. It must not be in flight. */
-void callbacks_delivery_forget(struct callbacks_delivery *d);
+void callbacks_delivery_free(struct callbacks_delivery *d);
 /* Parses the text of a document's "callbacks". On -EINVAL, field names the bad member and e has the
  * reason. */
 int callbacks_parse(const char *text, struct trigger_callbacks *ret, char field[64], struct err *e);
 /* Frees the deliveries that finished longer ago than store.retention. */
 void callbacks_free_expired_deliveries(struct callbacks *c);
-struct callbacks_off *callbacks_find_disabled(const struct callbacks *c, const char *job,
-                                              const char *url);
+struct callbacks_off *callbacks_find_disabled_receiver(const struct callbacks *c, const char *job,
+                                                       const char *url);
 void callbacks_disable_receiver(struct callbacks *c, const struct callbacks_delivery *d);
-void callbacks_free_disabled(struct callbacks *c, struct callbacks_off *o); /* NULL is fine */
+void callbacks_free_disabled_receiver(struct callbacks *c,
+                                      struct callbacks_off *o); /* NULL is fine */
 
 /* -- uv_callbacks_url.c -- */
 
@@ -167,7 +168,7 @@ void callbacks_chat_clear_failure_state(struct node *n, const char *job);
 
 /* -- uv_callbacks_send.c -- */
 
-bool callbacks_may_connect(void *arg, const struct sockaddr *to);
+bool callbacks_is_address_allowed(void *arg, const struct sockaddr *to);
 /* Makes the next loop turn send the due deliveries, as far as the limits allow. */
 void callbacks_schedule_sending(struct callbacks *c);
 

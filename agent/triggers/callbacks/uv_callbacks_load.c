@@ -36,10 +36,10 @@ static struct trigger_callbacks *parse_receivers(const struct run *run, const st
 
 /* Copies the outbox entry `end` for each receiver that wants this outcome (success or failure)
  * reported, unless it is a chat that has had enough messages. Returns the number of copies. */
-static size_t make_receiver_entries(struct node *n, const struct run *run,
-                                    const struct trigger_callbacks *list,
-                                    const struct run_outbox_entry *end,
-                                    struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
+static size_t make_outbox_entry_per_receiver(struct node *n, const struct run *run,
+                                             const struct trigger_callbacks *list,
+                                             const struct run_outbox_entry *end,
+                                             struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
 {
     const unsigned bit =
         end->end == RUN_SUCCEEDED ? TRIGGER_CALLBACK_SUCCEEDED : TRIGGER_CALLBACK_FAILED;
@@ -61,8 +61,8 @@ static size_t make_receiver_entries(struct node *n, const struct run *run,
     return len;
 }
 
-size_t callbacks_make_entries(struct node *n, const struct run *run,
-                              struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
+size_t callbacks_make_outbox_entries(struct node *n, const struct run *run,
+                                     struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
 {
     const struct run_outbox_entry unread = run_outbox_entry_of(run, RUN_OUTBOX_RECEIVERS, 0);
     struct doc *doc = runs_get_cached_document(n, run->id);
@@ -72,7 +72,7 @@ size_t callbacks_make_entries(struct node *n, const struct run *run,
         ret[len++] = unread;
     } else if (doc->job->callbacks != NULL) {
         struct trigger_callbacks *list = parse_receivers(run, doc->job);
-        len = make_receiver_entries(n, run, list, &unread, ret);
+        len = make_outbox_entry_per_receiver(n, run, list, &unread, ret);
         mem_free(list);
     }
     doc_unref(doc);
@@ -81,12 +81,12 @@ size_t callbacks_make_entries(struct node *n, const struct run *run,
 
 /* ---- runs whose document is in memory ---- */
 
-static void mark_outbox_entry(struct callbacks *c, struct ulid id, struct run_outbox_entry entry,
-                              enum run_outbox_state state)
+static void set_outbox_entry_state(struct callbacks *c, struct ulid id,
+                                   struct run_outbox_entry entry, enum run_outbox_state state)
 {
     entry.state = (uint8_t)state;
     entry.at_us = sys_wall_us();
-    triggers_outbox_change(c->node, &c->node->scope, id, JOB_OUTBOX_MARK, &entry, 1, NULL, NULL);
+    triggers_update_outbox(c->node, &c->node->scope, id, JOB_OUTBOX_MARK, &entry, 1, NULL, NULL);
 }
 
 /* A RUN_OUTBOX_RECEIVERS entry, the placeholder for a run whose document was not in memory, while
@@ -98,20 +98,20 @@ struct adding {
 
 static void on_receivers_added(void *arg, const struct run *run);
 
-static void add_receivers(struct callbacks *c, const struct run *run,
-                          const struct run_outbox_entry *entry,
-                          const struct trigger_callbacks *list)
+static void add_receivers_to_outbox(struct callbacks *c, const struct run *run,
+                                    const struct run_outbox_entry *entry,
+                                    const struct trigger_callbacks *list)
 {
     struct run_outbox_entry entries[TRIGGER_CALLBACKS_MAX];
-    const size_t len = make_receiver_entries(c->node, run, list, entry, entries);
+    const size_t len = make_outbox_entry_per_receiver(c->node, run, list, entry, entries);
 
     if (len == 0) {
-        mark_outbox_entry(c, run->id, *entry, RUN_OUTBOX_DELIVERED);
+        set_outbox_entry_state(c, run->id, *entry, RUN_OUTBOX_DELIVERED);
         return;
     }
     struct adding *x = base_open(&c->node->scope, sizeof *x, NULL);
     *x = (struct adding){ .c = c, .entry = *entry };
-    triggers_outbox_change(c->node, scope_of(x), run->id, JOB_OUTBOX_ADD, entries, len,
+    triggers_update_outbox(c->node, scope_of(x), run->id, JOB_OUTBOX_ADD, entries, len,
                            on_receivers_added, x);
 }
 
@@ -132,7 +132,7 @@ static void load_entry_as_delivery(struct callbacks *c, const struct run *run,
         return;
     }
     c->dropped_total++;
-    mark_outbox_entry(c, run->id, *entry, RUN_OUTBOX_FAILED);
+    set_outbox_entry_state(c, run->id, *entry, RUN_OUTBOX_FAILED);
     if (!log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
         return;
     }
@@ -154,7 +154,7 @@ static void load_run_deliveries(struct callbacks *c, const struct run *run, cons
         if (entry->kind == RUN_OUTBOX_CALLBACK) {
             load_entry_as_delivery(c, run, entry, list);
         } else if (entry->kind == RUN_OUTBOX_RECEIVERS && entry->state == RUN_OUTBOX_WAITING) {
-            add_receivers(c, run, entry, list);
+            add_receivers_to_outbox(c, run, entry, list);
         }
     }
     mem_free(list);
@@ -195,7 +195,8 @@ static void restore_disabled_receivers(struct callbacks *c)
         if (all[i]->entry.state == RUN_OUTBOX_GONE) {
             callbacks_disable_receiver(c, all[i]);
         } else if (all[i]->entry.state == RUN_OUTBOX_DELIVERED) {
-            callbacks_free_disabled(c, callbacks_find_disabled(c, all[i]->job, all[i]->url));
+            callbacks_free_disabled_receiver(
+                c, callbacks_find_disabled_receiver(c, all[i]->job, all[i]->url));
         }
     }
     mem_free(all);
@@ -262,7 +263,7 @@ static void on_document_read(void *arg, int status, const struct run *run, const
     }
 }
 
-static void read_document(struct callbacks *c, struct ulid id)
+static void queue_document_read(struct callbacks *c, struct ulid id)
 {
     struct reading *x = base_open(&c->node->scope, sizeof *x, NULL);
 
@@ -272,10 +273,10 @@ static void read_document(struct callbacks *c, struct ulid id)
     read_next_documents(c);
 }
 
-static void on_receivers_marked(void *arg, const struct run *run)
+static void on_outbox_state_stored(void *arg, const struct run *run)
 {
     if (run != NULL) {
-        read_document(arg, run->id);
+        queue_document_read(arg, run->id);
     }
 }
 
@@ -287,14 +288,15 @@ static void on_receivers_added(void *arg, const struct run *run)
     (void)scope_end(scope_of(x));
     if (run != NULL) {
         x->entry.state = RUN_OUTBOX_DELIVERED;
-        triggers_outbox_change(n, &n->scope, run->id, JOB_OUTBOX_MARK, &x->entry, 1,
-                               on_receivers_marked, x->c);
+        triggers_update_outbox(n, &n->scope, run->id, JOB_OUTBOX_MARK, &x->entry, 1,
+                               on_outbox_state_stored, x->c);
     }
 }
 
 /* Should this outbox entry be loaded as a delivery? A finished call-back is needed only for lists,
  * so it never displaces another delivery. */
-static bool should_load_entry(const struct callbacks *c, const struct run_outbox_entry *entry)
+static bool should_load_outbox_entry(const struct callbacks *c,
+                                     const struct run_outbox_entry *entry)
 {
     if (entry->state == RUN_OUTBOX_WAITING) {
         return entry->kind == RUN_OUTBOX_CALLBACK || entry->kind == RUN_OUTBOX_RECEIVERS;
@@ -308,30 +310,30 @@ void callbacks_load_outbox(struct node *n, const struct run *run)
     bool wanted = false;
 
     for (size_t i = 0; i < run->outbox.len; i++) {
-        wanted = wanted || should_load_entry(c, &run->outbox.entries[i]);
+        wanted = wanted || should_load_outbox_entry(c, &run->outbox.entries[i]);
     }
     struct doc *doc = wanted ? runs_get_cached_document(n, run->id) : NULL;
     if (doc != NULL) {
         load_run_deliveries(c, run, doc->job);
     } else if (wanted) {
-        read_document(c, run->id);
+        queue_document_read(c, run->id);
     }
     doc_unref(doc);
 }
 
-static bool on_finished_outbox(struct node *n, const struct run *run)
+static bool on_finished_outbox_found(struct node *n, const struct run *run)
 {
     callbacks_load_outbox(n, run);
     return ++n->callbacks->called < CALLBACKS_MAX;
 }
 
-static void on_all_scanned(struct node *n)
+static void on_all_outboxes_scanned(struct node *n)
 {
     n->callbacks->scanned = true;
     read_next_documents(n->callbacks);
 }
 
-static bool on_open_outbox(struct node *n, const struct run *run)
+static bool on_pending_outbox_found(struct node *n, const struct run *run)
 {
     /* Resend the outbox to the replicas: the previous process may have ended before they had it. */
     runs_replicate_changed_outbox(n, run, true);
@@ -339,12 +341,12 @@ static bool on_open_outbox(struct node *n, const struct run *run)
     return true;
 }
 
-static void on_open_scanned(struct node *n)
+static void on_pending_outboxes_scanned(struct node *n)
 {
-    runs_outbox_scan(n, JOB_OUTBOX_CALLED, on_finished_outbox, on_all_scanned);
+    runs_outbox_scan(n, JOB_OUTBOX_CALLED, on_finished_outbox_found, on_all_outboxes_scanned);
 }
 
 void callbacks_load(struct node *n)
 {
-    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_open_outbox, on_open_scanned);
+    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_pending_outbox_found, on_pending_outboxes_scanned);
 }

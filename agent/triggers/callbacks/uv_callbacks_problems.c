@@ -42,7 +42,8 @@ static bool should_report_delivery(const struct node *n, const struct callbacks_
     return counts;
 }
 
-static void report_delivery(const struct callbacks_delivery *d, const struct problem_sink *sink)
+static void report_failed_delivery(const struct callbacks_delivery *d,
+                                   const struct problem_sink *sink)
 {
     const unsigned status = d->entry.state == RUN_OUTBOX_OFF ? 410 : d->entry.status;
     char answer[32] = "no answer came";
@@ -60,7 +61,7 @@ static void report_delivery(const struct callbacks_delivery *d, const struct pro
                    d->detail[0] != '\0' ? d->detail : answer);
 }
 
-void callbacks_report_refused(struct node *n, const struct problem_sink *sink)
+void callbacks_report_failing_receivers(struct node *n, const struct problem_sink *sink)
 {
     const struct map *all = &n->callbacks->ids;
     const size_t size = sizeof(struct callbacks_delivery *);
@@ -78,7 +79,7 @@ void callbacks_report_refused(struct node *n, const struct problem_sink *sink)
         const bool is_newest = i == 0 || compare_receivers(tried[i - 1], tried[i]) != 0;
         if (is_newest && tried[i]->entry.state != RUN_OUTBOX_DELIVERED &&
             should_report_delivery(n, tried[i])) {
-            report_delivery(tried[i], sink);
+            report_failed_delivery(tried[i], sink);
         }
     }
     mem_free(tried);

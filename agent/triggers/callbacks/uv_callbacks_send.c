@@ -21,12 +21,12 @@ static void send_due_deliveries(struct callbacks *c);
 static void apply_response_status(struct callbacks *c, struct callbacks_delivery *d,
                                   const struct callbacks_request *f, bool final)
 {
-    enum trigger_callback_verdict verdict = trigger_callback_judge(f->status);
+    enum trigger_callback_verdict verdict = trigger_callback_classify_status(f->status);
     uint64_t wait_ms = 0;
 
     if (verdict == TRIGGER_CALLBACK_DELIVERED) {
         d->detail[0] = '\0';
-        callbacks_free_disabled(c, callbacks_find_disabled(c, d->job, d->url));
+        callbacks_free_disabled_receiver(c, callbacks_find_disabled_receiver(c, d->job, d->url));
         callbacks_delivery_finish(c, d, RUN_OUTBOX_DELIVERED);
     } else if (verdict == TRIGGER_CALLBACK_GONE && f->to.url_secret[0] == '\0') {
         callbacks_disable_receiver(c, d);
@@ -35,8 +35,8 @@ static void apply_response_status(struct callbacks *c, struct callbacks_delivery
                  "job is applied again",
                  d->id, d->url, d->job);
     } else if (final || verdict == TRIGGER_CALLBACK_GONE ||
-               !trigger_callback_next(d->entry.tries, sys_random_u64(), f->retry_after_s,
-                                      &wait_ms)) {
+               !trigger_callback_get_retry_delay(d->entry.tries, sys_random_u64(), f->retry_after_s,
+                                                 &wait_ms)) {
         callbacks_delivery_finish(c, d, RUN_OUTBOX_FAILED);
         log_warn("call-back %s to %s has failed: %s", d->id, d->url, d->detail);
     } else {
@@ -53,7 +53,7 @@ static void request_end(struct callbacks_request *f)
     f->c->may_unblock = true;
 }
 
-void callbacks_forget_run(struct node *n, struct ulid run)
+void callbacks_drop_run_deliveries(struct node *n, struct ulid run)
 {
     struct callbacks *c = n->callbacks;
     struct callbacks_delivery *d;
@@ -62,19 +62,20 @@ void callbacks_forget_run(struct node *n, struct ulid run)
         if (d->flight != NULL) {
             request_end(d->flight);
         }
-        callbacks_delivery_forget(d);
+        callbacks_delivery_free(d);
         callbacks_schedule_sending(c);
     }
 }
 
 /* Finishes one try. final: do not retry. detail: why the try failed. */
-static void finish_try(struct callbacks_request *f, bool final, const char *detail)
+static void finish_delivery_attempt(struct callbacks_request *f, bool final, const char *detail)
 {
     struct callbacks *c = f->c;
     struct callbacks_delivery *d = f->d;
 
     if (d == NULL) {
-        const bool is_delivered = trigger_callback_judge(f->status) == TRIGGER_CALLBACK_DELIVERED;
+        const bool is_delivered =
+            trigger_callback_classify_status(f->status) == TRIGGER_CALLBACK_DELIVERED;
         (void)scope_end(scope_of(f));
         f->fn(f->arg, is_delivered ? "" : detail, f->retry_after_s);
         return;
@@ -125,7 +126,7 @@ static void on_request_done(void *arg, struct http_call *call, int rc, int statu
         (void)snprintf(detail, sizeof detail, "%s", why != NULL ? why : err_name(rc));
     }
     /* A forbidden address (-EPERM) is final, because retrying would not help. */
-    finish_try(f, f->status == 0 && rc == -EPERM, detail);
+    finish_delivery_attempt(f, f->status == 0 && rc == -EPERM, detail);
 }
 
 /* Adds the headers that receivers written for OpenFaaS expect, and the run's trace context. */
@@ -189,7 +190,7 @@ static void send_request(void *arg)
     int rc = buf_error(&f->body->text);
 
     if (f->error.code != 0) {
-        finish_try(f, f->error.code == -EPERM, err_text(&f->error));
+        finish_delivery_attempt(f, f->error.code == -EPERM, err_text(&f->error));
         return;
     }
     if (f->url.tls && c->tls == NULL) {
@@ -197,7 +198,7 @@ static void send_request(void *arg)
     }
     rc = rc == 0 ? sign_request(f, now_s, &signature, &e) : rc;
     if (rc != 0) {
-        finish_try(f, false, e.code != 0 ? err_text(&e) : err_name(rc));
+        finish_delivery_attempt(f, false, e.code != 0 ? err_text(&e) : err_name(rc));
         return;
     }
     (void)snprintf(target, sizeof target, "%s%.*s",
@@ -228,7 +229,7 @@ static void send_request(void *arg)
 
 /* ---- the body ---- */
 
-static void load_ca_on_pool(void *p)
+static void load_ca_in_thread(void *p)
 {
     struct callbacks_trust *job = p;
 
@@ -245,7 +246,7 @@ static void on_ca_loaded(void *arg)
 
 /* Builds the body, a CloudEvent. Receivers identify an event by source and id, so the source is the
  * run's entry node, whichever node sends. */
-static void build_body_on_pool(void *p)
+static void build_body_in_thread(void *p)
 {
     struct callbacks_body *job = p;
     char source[RUN_NODE_CAP + 16];
@@ -272,12 +273,12 @@ static void build_body_on_pool(void *p)
     json_w_end(&w);
 }
 
-static void body_job_release(void *p)
+static void free_request_body(void *p)
 {
     buf_release(&((struct callbacks_body *)p)->text);
 }
 
-static void release_request(void *p)
+static void wipe_request_url(void *p)
 {
     struct callbacks_request *f = p;
 
@@ -296,24 +297,24 @@ static void prepare_request(struct callbacks_request *f, struct str message)
         trigger_chat_write_body(&f->body->text, f->url.target, message);
     }
     if (f->url.tls && c->tls == NULL && c->trust != NULL) {
-        SCOPE_WORK_IN(&c->queue, &c->trust, load_ca_on_pool, on_ca_loaded, c);
+        SCOPE_WORK_IN(&c->queue, &c->trust, load_ca_in_thread, on_ca_loaded, c);
     }
-    SCOPE_WORK_IN(&c->queue, &f->body, build_body_on_pool, send_request, f);
+    SCOPE_WORK_IN(&c->queue, &f->body, build_body_in_thread, send_request, f);
 }
 
 void callbacks_send_chat(struct node *n, struct scope *scope, const struct trigger_callback *to,
                          struct str text, callbacks_sent_fn *fn, void *arg)
 {
-    struct callbacks_request *f = base_open(scope, sizeof *f, release_request);
+    struct callbacks_request *f = base_open(scope, sizeof *f, wipe_request_url);
 
     *f = (struct callbacks_request){ .c = n->callbacks, .fn = fn, .arg = arg, .to = *to };
-    f->body = base_alloc(scope_of(f), sizeof *f->body, body_job_release);
+    f->body = base_alloc(scope_of(f), sizeof *f->body, free_request_body);
     (void)snprintf(f->body->id, sizeof f->body->id, "%016llx",
                    (unsigned long long)sys_random_u64());
     prepare_request(f, text);
 }
 
-static void body_make(struct callbacks_request *f)
+static void build_request_body(struct callbacks_request *f)
 {
     AUTO_BUF struct buf message = BUF_INIT(TRIGGER_CHAT_TEXT_MAX);
 
@@ -344,7 +345,7 @@ static void on_attempts_read(void *arg, int status, const struct run *runs, size
             *run = runs[i];
         }
     }
-    body_make(f);
+    build_request_body(f);
 }
 
 static void on_record_read(void *arg, int status, const struct run *run, const struct job *spec)
@@ -352,18 +353,18 @@ static void on_record_read(void *arg, int status, const struct run *run, const s
     struct callbacks_request *f = arg;
 
     if (status == -ENOENT) {
-        callbacks_forget_run(f->c->node, f->d->run);
+        callbacks_drop_run_deliveries(f->c->node, f->d->run);
         return;
     }
     if (status != 0) {
-        finish_try(f, false, "its run could not be read from the store");
+        finish_delivery_attempt(f, false, "its run could not be read from the store");
         return;
     }
-    f->body = base_alloc(scope_of(f), sizeof *f->body, body_job_release);
+    f->body = base_alloc(scope_of(f), sizeof *f->body, free_request_body);
     f->body->run = *run;
     memcpy(f->body->id, f->d->id, sizeof f->body->id);
     if (run->attempt == f->d->entry.attempt) {
-        body_make(f);
+        build_request_body(f);
     } else { /* a user has retried the run since */
         base_asked(
             job_store_attempts(f->c->node->store, scope_of(f), run->id, on_attempts_read, f));
@@ -384,7 +385,7 @@ static unsigned count_requests_to_host(const struct callbacks *c, uint64_t place
 
 static void request_begin(struct callbacks *c, struct callbacks_delivery *d)
 {
-    struct callbacks_request *f = base_open(&c->node->scope, sizeof *f, release_request);
+    struct callbacks_request *f = base_open(&c->node->scope, sizeof *f, wipe_request_url);
 
     f->c = c;
     f->d = d;
@@ -405,12 +406,12 @@ static void request_begin(struct callbacks *c, struct callbacks_delivery *d)
 static bool is_receiver_disabled(const struct callbacks *c, const struct callbacks_delivery *d)
 {
     const struct callbacks_off *o =
-        d->entry.tries == 0 ? callbacks_find_disabled(c, d->job, d->url) : NULL;
+        d->entry.tries == 0 ? callbacks_find_disabled_receiver(c, d->job, d->url) : NULL;
 
     return o != NULL && o->revision >= d->revision;
 }
 
-static void on_timer(void *arg)
+static void on_delivery_timer(void *arg)
 {
     callbacks_free_expired_deliveries(arg);
     send_due_deliveries(arg);
@@ -418,7 +419,7 @@ static void on_timer(void *arg)
 
 void callbacks_schedule_sending(struct callbacks *c)
 {
-    scope_timer_start(&c->node->scope, &c->timer, 0, 0, on_timer, c);
+    scope_timer_start(&c->node->scope, &c->timer, 0, 0, on_delivery_timer, c);
 }
 
 static void arm_delivery_timer(struct callbacks *c, int64_t now_us)
@@ -430,7 +431,7 @@ static void arm_delivery_timer(struct callbacks *c, int64_t now_us)
         int64_t left = (int64_t)first->key - now_us;
         ms = left <= 0 ? 0 : left / 1000 + 1 < TICK_MS ? (uint64_t)left / 1000 + 1 : TICK_MS;
     }
-    scope_timer_start(&c->node->scope, &c->timer, ms, 0, on_timer, c);
+    scope_timer_start(&c->node->scope, &c->timer, ms, 0, on_delivery_timer, c);
 }
 
 /* Has the time for a delivery's next try come? A time further ahead than any retry wait also counts
@@ -509,7 +510,7 @@ static void send_due_deliveries(struct callbacks *c)
     arm_delivery_timer(c, now_us);
 }
 
-bool callbacks_may_connect(void *arg, const struct sockaddr *to)
+bool callbacks_is_address_allowed(void *arg, const struct sockaddr *to)
 {
     const struct node *n = arg;
     const struct sockaddr_in *four = (const struct sockaddr_in *)(const void *)to;
@@ -519,11 +520,11 @@ bool callbacks_may_connect(void *arg, const struct sockaddr *to)
         return true;
     }
     return to->sa_family == AF_INET6
-               ? trigger_callback_public(EGRESS_IP6, six->sin6_addr.s6_addr)
-               : trigger_callback_public(EGRESS_IP4, (const uint8_t *)&four->sin_addr.s_addr);
+               ? trigger_is_public_address(EGRESS_IP6, six->sin6_addr.s6_addr)
+               : trigger_is_public_address(EGRESS_IP4, (const uint8_t *)&four->sin_addr.s_addr);
 }
 
-void callbacks_resume(struct node *n)
+void callbacks_resume_sending(struct node *n)
 {
     send_due_deliveries(n->callbacks);
 }

@@ -9,16 +9,16 @@ int callbacks_check_url(const struct node *n, struct str url, struct err *e)
     uint8_t addr[16];
     struct str host;
     bool closed = false;
-    int rc = trigger_callback_url(url, &u, e);
+    int rc = trigger_callback_parse_url(url, &u, e);
 
     if (rc != 0 || n->settings.callbacks.allow_private) {
         return rc;
     }
     host = str_of(u.host);
     if (egress_ip4_parse(host, addr) == 0) {
-        closed = !trigger_callback_public(EGRESS_IP4, addr);
+        closed = !trigger_is_public_address(EGRESS_IP4, addr);
     } else if (egress_ip6_parse(host, addr) == 0) {
-        closed = !trigger_callback_public(EGRESS_IP6, addr);
+        closed = !trigger_is_public_address(EGRESS_IP6, addr);
     } else {
         closed = str_eqs(host, "localhost") || str_ends(host, ".localhost");
     }
@@ -51,5 +51,5 @@ int callbacks_resolve_url(struct node *n, struct trigger_callback *to, struct tr
         }
         (void)str_copy(to->url, sizeof to->url, url);
     }
-    return trigger_callback_url(str_of(to->url), ret, e);
+    return trigger_callback_parse_url(str_of(to->url), ret, e);
 }

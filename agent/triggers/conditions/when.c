@@ -32,7 +32,7 @@ static uint16_t fail_parse(struct parse *p, const char *what)
     return NONE;
 }
 
-static uint16_t fail_too_deep(struct parse *p)
+static uint16_t fail_nesting_too_deep(struct parse *p)
 {
     _Static_assert(TRIGGER_WHEN_DEPTH_MAX == 16, "the sentence");
     return fail_parse(p, "too deep (at most 16 levels)");
@@ -55,7 +55,7 @@ static uint16_t fail_with_syntax_hint(struct parse *p, const char *expected)
     return fail_parse(p, text);
 }
 
-static uint16_t node_new(struct parse *p, enum op op, uint16_t a, uint16_t b)
+static uint16_t add_syntax_node(struct parse *p, enum op op, uint16_t a, uint16_t b)
 {
     if (p->rc != 0) {
         return NONE;
@@ -68,7 +68,7 @@ static uint16_t node_new(struct parse *p, enum op op, uint16_t a, uint16_t b)
     return p->w->n++;
 }
 
-static struct trigger_when_node *get_node(struct parse *p, uint16_t i)
+static struct trigger_when_node *get_syntax_node(struct parse *p, uint16_t i)
 {
     return i == NONE ? &p->none : &p->w->nodes[i];
 }
@@ -151,9 +151,9 @@ static struct str consume_name(struct parse *p)
 
 static uint16_t make_literal(struct parse *p, struct json value)
 {
-    uint16_t i = node_new(p, OP_LITERAL, NONE, NONE);
+    uint16_t i = add_syntax_node(p, OP_LITERAL, NONE, NONE);
 
-    get_node(p, i)->value = value;
+    get_syntax_node(p, i)->value = value;
     return i;
 }
 
@@ -188,17 +188,18 @@ static uint16_t parse_number(struct parse *p)
     return make_literal(p, value);
 }
 
-static void step_add(struct parse *p, uint16_t *last, enum op op, struct str text, uint16_t index)
+static void add_path_segment(struct parse *p, uint16_t *last, enum op op, struct str text,
+                             uint16_t index)
 {
-    uint16_t i = node_new(p, op, index, NONE);
+    uint16_t i = add_syntax_node(p, op, index, NONE);
 
-    get_node(p, i)->text = text;
-    get_node(p, *last)->next = i;
+    get_syntax_node(p, i)->text = text;
+    get_syntax_node(p, *last)->next = i;
     *last = i;
 }
 
 /* Does `at` follow a comparison operator, or begin a list element? */
-static bool is_at_compared_value(const struct parse *p, const char *at)
+static bool follows_comparison_operator(const struct parse *p, const char *at)
 {
     while (at > p->w->text && at[-1] == ' ') {
         at--;
@@ -213,7 +214,7 @@ static uint16_t fail_unknown_name(struct parse *p, struct str name)
     char known[128] = "";
     size_t n = 0;
 
-    if (hint[0] == '\0' && is_at_compared_value(p, name.p)) {
+    if (hint[0] == '\0' && follows_comparison_operator(p, name.p)) {
         hint = "; text must be in quotes";
     }
 
@@ -241,7 +242,7 @@ static uint16_t parse_path(struct parse *p)
     if (p->names[which] == NULL) {
         return fail_unknown_name(p, name);
     }
-    uint16_t first = node_new(p, OP_PATH, which, NONE);
+    uint16_t first = add_syntax_node(p, OP_PATH, which, NONE);
     uint16_t last = first;
     while (p->rc == 0 && p->p < p->end) {
         struct str text;
@@ -252,13 +253,13 @@ static uint16_t parse_path(struct parse *p)
             if (text.n == 0) {
                 return fail_parse(p, "a member's name is missing after the dot");
             }
-            step_add(p, &last, OP_MEMBER, text, 0);
+            add_path_segment(p, &last, OP_MEMBER, text, 0);
         } else if (*p->p == '[') {
             p->p++;
             if (consume_quoted_string(p, &text)) {
-                step_add(p, &last, OP_MEMBER, text, 0);
+                add_path_segment(p, &last, OP_MEMBER, text, 0);
             } else if (str_u64_in(consume_name(p), 0, 65534, &index) == 0) {
-                step_add(p, &last, OP_INDEX, (struct str){ 0 }, (uint16_t)index);
+                add_path_segment(p, &last, OP_INDEX, (struct str){ 0 }, (uint16_t)index);
             } else {
                 return fail_parse(p, "expected a quoted name or an index inside [ ]");
             }
@@ -275,7 +276,7 @@ static uint16_t parse_path(struct parse *p)
 /* Parses a JSON pointer such as /member/0. In a token, ~1 stands for / and ~0 for ~. */
 static uint16_t parse_json_pointer(struct parse *p)
 {
-    uint16_t first = node_new(p, OP_PATH, 0, NONE);
+    uint16_t first = add_syntax_node(p, OP_PATH, 0, NONE);
     uint16_t last = first;
 
     while (p->rc == 0 && p->p < p->end && *p->p == '/') {
@@ -288,7 +289,7 @@ static uint16_t parse_json_pointer(struct parse *p)
             }
             *p->out++ = c;
         }
-        step_add(p, &last, OP_TOKEN, (struct str){ from, (size_t)(p->out - from) }, 0);
+        add_path_segment(p, &last, OP_TOKEN, (struct str){ from, (size_t)(p->out - from) }, 0);
     }
     return first;
 }
@@ -299,7 +300,7 @@ static uint16_t parse_operand(struct parse *p);
 static uint16_t parse_function_call(struct parse *p, enum op op)
 {
     if (p->depth == TRIGGER_WHEN_DEPTH_MAX) {
-        return fail_too_deep(p);
+        return fail_nesting_too_deep(p);
     }
     p->depth++;
     uint16_t inner = parse_operand(p);
@@ -307,10 +308,10 @@ static uint16_t parse_function_call(struct parse *p, enum op op)
     if (p->rc == 0 && !consume_symbol(p, ")")) {
         return fail_parse(p, ") is missing");
     }
-    return node_new(p, op, inner, NONE);
+    return add_syntax_node(p, op, inner, NONE);
 }
 
-static uint16_t operand_read(struct parse *p)
+static uint16_t parse_operand_node(struct parse *p)
 {
     struct str text = { 0 };
 
@@ -349,16 +350,16 @@ static uint16_t parse_operand(struct parse *p)
 {
     skip_blanks(p);
     const char *from = p->p;
-    uint16_t i = operand_read(p);
+    uint16_t i = parse_operand_node(p);
 
-    get_node(p, i)->text = (struct str){ from, (size_t)(p->p - from) };
+    get_syntax_node(p, i)->text = (struct str){ from, (size_t)(p->p - from) };
     return i;
 }
 
 /* Parses a list: [a, b]. */
 static uint16_t parse_list(struct parse *p)
 {
-    uint16_t l = node_new(p, OP_LIST, NONE, NONE);
+    uint16_t l = add_syntax_node(p, OP_LIST, NONE, NONE);
     uint16_t last = NONE;
 
     if (!consume_symbol(p, "[")) {
@@ -368,18 +369,18 @@ static uint16_t parse_list(struct parse *p)
         uint16_t item = parse_operand(p);
         /* Wrap each element in a node of its own, because a path already uses `next` for its steps.
          */
-        uint16_t wrap = node_new(p, OP_LIST, item, NONE);
+        uint16_t wrap = add_syntax_node(p, OP_LIST, item, NONE);
         if (last == NONE) {
-            get_node(p, l)->a = wrap;
+            get_syntax_node(p, l)->a = wrap;
         } else {
-            get_node(p, last)->next = wrap;
+            get_syntax_node(p, last)->next = wrap;
         }
         last = wrap;
     } while (p->rc == 0 && consume_symbol(p, ","));
     return p->rc == 0 && !consume_symbol(p, "]") ? fail_parse(p, "] is missing") : l;
 }
 
-static uint16_t comparison_read(struct parse *p, const char **ret_end)
+static uint16_t parse_comparison_node(struct parse *p, const char **ret_end)
 {
     static const struct {
         const char *text;
@@ -402,13 +403,13 @@ static uint16_t comparison_read(struct parse *p, const char **ret_end)
     if (p->rc == 0 && consume_keyword(p, "in")) {
         uint16_t l = parse_list(p);
         *ret_end = p->p;
-        return node_new(p, OP_IN, left, l);
+        return add_syntax_node(p, OP_IN, left, l);
     }
     for (size_t i = 0; p->rc == 0 && i < ARRAY_LEN(ops); i++) {
         if (ops[i].word ? consume_keyword(p, ops[i].text) : consume_symbol(p, ops[i].text)) {
             uint16_t right = parse_operand(p);
             *ret_end = p->p;
-            return node_new(p, ops[i].op, left, right);
+            return add_syntax_node(p, ops[i].op, left, right);
         }
     }
     if (p->rc == 0 && consume_symbol(p, "=~")) {
@@ -417,7 +418,7 @@ static uint16_t comparison_read(struct parse *p, const char **ret_end)
     if (p->rc == 0 && consume_symbol(p, "=")) {
         return fail_parse(p, "write == for equal");
     }
-    return node_new(p, OP_TRUTH, left, NONE);
+    return add_syntax_node(p, OP_TRUTH, left, NONE);
 }
 
 static uint16_t parse_comparison(struct parse *p)
@@ -425,9 +426,9 @@ static uint16_t parse_comparison(struct parse *p)
     skip_blanks(p);
     const char *from = p->p;
     const char *end = from;
-    uint16_t i = comparison_read(p, &end);
+    uint16_t i = parse_comparison_node(p, &end);
 
-    get_node(p, i)->text = (struct str){ from, (size_t)(end - from) };
+    get_syntax_node(p, i)->text = (struct str){ from, (size_t)(end - from) };
     return i;
 }
 
@@ -439,7 +440,7 @@ static uint16_t parse_unary(struct parse *p)
     bool negated;
 
     if (p->depth == TRIGGER_WHEN_DEPTH_MAX) {
-        return fail_too_deep(p);
+        return fail_nesting_too_deep(p);
     }
     skip_blanks(p);
     negated = consume_keyword(p, "not") ||
@@ -448,7 +449,7 @@ static uint16_t parse_unary(struct parse *p)
     p->depth++;
     if (negated) {
         uint16_t inner = parse_unary(p);
-        i = node_new(p, OP_NOT, inner, NONE);
+        i = add_syntax_node(p, OP_NOT, inner, NONE);
     } else if (consume_symbol(p, "(")) {
         i = parse_or(p);
         if (p->rc == 0 && !consume_symbol(p, ")")) {
@@ -467,7 +468,7 @@ static uint16_t parse_and(struct parse *p)
 
     while (p->rc == 0 && (consume_keyword(p, "and") || consume_symbol(p, "&&"))) {
         uint16_t right = parse_unary(p);
-        left = node_new(p, OP_AND, left, right);
+        left = add_syntax_node(p, OP_AND, left, right);
     }
     return left;
 }
@@ -478,13 +479,13 @@ static uint16_t parse_or(struct parse *p)
 
     while (p->rc == 0 && (consume_keyword(p, "or") || consume_symbol(p, "||"))) {
         uint16_t right = parse_and(p);
-        left = node_new(p, OP_OR, left, right);
+        left = add_syntax_node(p, OP_OR, left, right);
     }
     return left;
 }
 
-int trigger_when_new(struct str text, const char *const *names, struct trigger_when **ret,
-                     struct err *e)
+int trigger_compile_condition(struct str text, const char *const *names, struct trigger_when **ret,
+                              struct err *e)
 {
     if (text.n == 0 || text.n > TRIGGER_WHEN_TEXT_MAX || !str_is_utf8(text)) {
         return err_say(e, -EINVAL, "a condition has 1 to %d bytes of UTF-8", TRIGGER_WHEN_TEXT_MAX);
@@ -513,7 +514,7 @@ int trigger_when_new(struct str text, const char *const *names, struct trigger_w
         (void)fail_with_syntax_hint(&p, "`and`, `or` or the end is expected");
     }
     if (p.rc != 0) {
-        trigger_when_free(w);
+        trigger_free_condition(w);
         return p.rc;
     }
     /* Shrink to the nodes in use: there are many conditions, and most are short. */
@@ -522,7 +523,7 @@ int trigger_when_new(struct str text, const char *const *names, struct trigger_w
     return 0;
 }
 
-struct trigger_when *trigger_when_free(struct trigger_when *w)
+struct trigger_when *trigger_free_condition(struct trigger_when *w)
 {
     if (w != NULL) {
         mem_free(w->text);
@@ -530,12 +531,12 @@ struct trigger_when *trigger_when_free(struct trigger_when *w)
     return mem_free(w);
 }
 
-const char *trigger_when_get_text(const struct trigger_when *w)
+const char *trigger_get_condition_text(const struct trigger_when *w)
 {
     return w->text;
 }
 
-bool trigger_when_reads_variable(const struct trigger_when *w, size_t variable)
+bool trigger_condition_uses_variable(const struct trigger_when *w, size_t variable)
 {
     for (size_t i = 0; i < w->n; i++) {
         if (w->nodes[i].op == OP_PATH && w->nodes[i].a == variable) {

@@ -47,19 +47,20 @@ struct trigger_when;
 /* Compiles a condition; text is copied. names is the NULL-terminated list of variables that may
  * begin a path, and JSON pointers refer to the first. Returns 0, -EINVAL (e has the reason and the
  * column) or -ENOMEM. */
-int trigger_when_new(struct str text, const char *const *names, struct trigger_when **ret,
-                     struct err *e);
-struct trigger_when *trigger_when_free(struct trigger_when *w); /* NULL is fine; returns NULL */
-const char *trigger_when_get_text(const struct trigger_when *w);
+int trigger_compile_condition(struct str text, const char *const *names, struct trigger_when **ret,
+                              struct err *e);
+struct trigger_when *trigger_free_condition(
+    struct trigger_when *w); /* NULL is fine; returns NULL */
+const char *trigger_get_condition_text(const struct trigger_when *w);
 /* Does the condition use the variable with this index in `names`? */
-bool trigger_when_reads_variable(const struct trigger_when *w, size_t variable);
+bool trigger_condition_uses_variable(const struct trigger_when *w, size_t variable);
 
 /* Evaluates a condition with a full budget. values has one entry for each name given to
- * trigger_when_new(), in that order, or NULL for a missing value. *missing (optional) is set if an
- * operand was missing, if a value such as 'unavailable' stood for a number, or if the budget ran
- * out. The result is false whenever *missing is set. */
-bool trigger_when_holds(const struct trigger_when *w, const struct json *const *values,
-                        bool *missing);
+ * trigger_compile_condition(), in that order, or NULL for a missing value. *missing (optional) is
+ * set if an operand was missing, if a value such as 'unavailable' stood for a number, or if the
+ * budget ran out. The result is false whenever *missing is set. */
+bool trigger_eval_condition(const struct trigger_when *w, const struct json *const *values,
+                            bool *missing);
 
 /* ---- explaining a result (when_explain.c) ---- */
 
@@ -73,18 +74,18 @@ struct trigger_when_part {
 };
 /* Iterates over the comparisons and evaluates each; start with *at = 0. Returns false at the end,
  * or when *budget is used up. */
-bool trigger_when_part(const struct trigger_when *w, const struct json *const *values,
-                       int64_t *budget, size_t *at, struct trigger_when_part *ret);
+bool trigger_explain_next_comparison(const struct trigger_when *w, const struct json *const *values,
+                                     int64_t *budget, size_t *at, struct trigger_when_part *ret);
 /* Returns true if at least one comparison can be applied to these values. Otherwise (`value > 80`
  * gets 'warm', an object or nothing) *ret describes the first comparison. */
-bool trigger_when_judges(const struct trigger_when *w, const struct json *const *values,
-                         struct trigger_when_part *ret);
-/* Evaluates the condition like trigger_when_holds(), and finds in the same pass the first
+bool trigger_is_condition_applicable(const struct trigger_when *w, const struct json *const *values,
+                                     struct trigger_when_part *ret);
+/* Evaluates the condition like trigger_eval_condition(), and finds in the same pass the first
  * comparison that is responsible for the result. *ret_blame is the path that this comparison reads,
  * such as "payload.ref", or empty if it reads none. It reveals neither side's value, so it may be
  * shown to a web hook's sender. *budget is reduced; below 0 it is used up, and the result is false.
  */
-bool trigger_when_decide(const struct trigger_when *w, const struct json *const *values,
-                         int64_t *budget, struct str *ret_blame);
+bool trigger_eval_with_reason(const struct trigger_when *w, const struct json *const *values,
+                              int64_t *budget, struct str *ret_blame);
 
 #endif

@@ -3,7 +3,7 @@
 #include "common/insist.h"
 
 /* Charges `bytes` plus one step to the budget. Returns false when the budget is used up. */
-static bool charge_budget(struct trigger_when_eval *ev, size_t bytes)
+static bool consume_eval_budget(struct trigger_when_eval *ev, size_t bytes)
 {
     ev->budget -= ev->budget >= 0 ? (int64_t)(bytes + TRIGGER_WHEN_STEP) : 0;
     return ev->budget >= 0;
@@ -11,19 +11,19 @@ static bool charge_budget(struct trigger_when_eval *ev, size_t bytes)
 
 /* Charges the budget for comparing two values. Two strings cost the shorter length; a string beside
  * another type is parsed as a number and costs its full length. */
-static bool charge_comparison(struct trigger_when_eval *ev, const struct json *a,
-                              const struct json *b)
+static bool consume_comparison_budget(struct trigger_when_eval *ev, const struct json *a,
+                                      const struct json *b)
 {
     const size_t x = a->type == JSON_STRING ? a->u.s.n : 0;
     const size_t y = b->type == JSON_STRING ? b->u.s.n : 0;
 
-    return charge_budget(ev, a->type != b->type ? x + y : x < y ? x : y);
+    return consume_eval_budget(ev, a->type != b->type ? x + y : x < y ? x : y);
 }
 
 /* Looks up a member of an object. In `headers` the lookup ignores case, and relies on the JSON
  * parser's keys being NUL-terminated. */
-static const struct json *find_member(struct trigger_when_eval *ev, const struct json *v,
-                                      struct str key)
+static const struct json *find_object_member(struct trigger_when_eval *ev, const struct json *v,
+                                             struct str key)
 {
     bool any_case = ev->w->headers != NONE && v == ev->values[ev->w->headers];
 
@@ -31,7 +31,7 @@ static const struct json *find_member(struct trigger_when_eval *ev, const struct
         return NULL;
     }
     JSON_EACH (m, v) {
-        if (!charge_budget(ev, m->key.n == key.n ? key.n : 0)) {
+        if (!consume_eval_budget(ev, m->key.n == key.n ? key.n : 0)) {
             break;
         }
         if (any_case ? str_ieqs(key, m->key.p) : str_eq(m->key, key)) {
@@ -41,10 +41,11 @@ static const struct json *find_member(struct trigger_when_eval *ev, const struct
     return NULL;
 }
 
-static const struct json *find_element(struct trigger_when_eval *ev, const struct json *v,
-                                       uint64_t i)
+static const struct json *find_array_element(struct trigger_when_eval *ev, const struct json *v,
+                                             uint64_t i)
 {
-    return v->type == JSON_ARRAY && i < v->count && charge_budget(ev, (size_t)i * TRIGGER_WHEN_STEP)
+    return v->type == JSON_ARRAY && i < v->count &&
+                   consume_eval_budget(ev, (size_t)i * TRIGGER_WHEN_STEP)
                ? json_at(v, (size_t)i)
                : NULL;
 }
@@ -58,11 +59,11 @@ static const struct json *resolve_path(struct trigger_when_eval *ev,
         const struct trigger_when_node *step = &ev->w->nodes[i];
         uint64_t index;
         if (step->op == OP_INDEX) {
-            v = find_element(ev, v, step->a);
+            v = find_array_element(ev, v, step->a);
         } else if (step->op == OP_TOKEN && v->type == JSON_ARRAY) {
-            v = str_u64(step->text, &index) == 0 ? find_element(ev, v, index) : NULL;
+            v = str_u64(step->text, &index) == 0 ? find_array_element(ev, v, index) : NULL;
         } else {
-            v = find_member(ev, v, step->text);
+            v = find_object_member(ev, v, step->text);
         }
     }
     return v;
@@ -89,8 +90,7 @@ static bool is_truthy(const struct json *v)
     return json_real(v, &d) && d != 0;
 }
 
-const struct json *trigger_when_eval_operand(struct trigger_when_eval *ev, uint16_t i,
-                                             struct json *made)
+const struct json *trigger_eval_operand(struct trigger_when_eval *ev, uint16_t i, struct json *made)
 {
     const struct trigger_when_node *n = &ev->w->nodes[i];
     struct json inner_made;
@@ -105,13 +105,13 @@ const struct json *trigger_when_eval_operand(struct trigger_when_eval *ev, uint1
         return v;
     case OP_EXISTS: {
         bool missing = ev->missing;
-        v = trigger_when_eval_operand(ev, n->a, &inner_made);
+        v = trigger_eval_operand(ev, n->a, &inner_made);
         ev->missing = missing; /* a value that exists() does not find does not count as missing */
         *made = (struct json){ .type = JSON_BOOL, .u.b = v != NULL };
         return made;
     }
     case OP_SIZE:
-        v = trigger_when_eval_operand(ev, n->a, &inner_made);
+        v = trigger_eval_operand(ev, n->a, &inner_made);
         if (v == NULL ||
             (v->type != JSON_STRING && v->type != JSON_ARRAY && v->type != JSON_OBJECT)) {
             return NULL;
@@ -146,15 +146,15 @@ const struct json *trigger_when_eval_operand(struct trigger_when_eval *ev, uint1
 static bool contains_value(struct trigger_when_eval *ev, const struct json *a, const struct json *b)
 {
     if (a->type == JSON_STRING && b->type == JSON_STRING) {
-        return b->u.s.n == 0 || (charge_budget(ev, a->u.s.n) &&
+        return b->u.s.n == 0 || (consume_eval_budget(ev, a->u.s.n) &&
                                  memmem(a->u.s.p, a->u.s.n, b->u.s.p, b->u.s.n) != NULL);
     }
     if (a->type == JSON_OBJECT && b->type == JSON_STRING) {
-        return find_member(ev, a, b->u.s) != NULL;
+        return find_object_member(ev, a, b->u.s) != NULL;
     }
     if (a->type == JSON_ARRAY) {
         JSON_EACH (item, a) {
-            if (!charge_comparison(ev, item, b)) {
+            if (!consume_comparison_budget(ev, item, b)) {
                 break;
             }
             if (trigger_are_values_equal(item, b)) {
@@ -195,8 +195,8 @@ static bool is_in_list(struct trigger_when_eval *ev, const struct json *v, uint1
 {
     for (uint16_t i = ev->w->nodes[list_at].a; i != NONE; i = ev->w->nodes[i].next) {
         struct json made;
-        const struct json *item = trigger_when_eval_operand(ev, ev->w->nodes[i].a, &made);
-        if (item == NULL || !charge_comparison(ev, v, item)) {
+        const struct json *item = trigger_eval_operand(ev, ev->w->nodes[i].a, &made);
+        if (item == NULL || !consume_comparison_budget(ev, v, item)) {
             continue;
         }
         record_non_numeric_operand(ev, OP_EQ, v, item);
@@ -254,20 +254,20 @@ static bool compare_values(struct trigger_when_eval *ev, enum op op, const struc
  * side's unless the right side changes the result. */
 static bool eval_and_or(struct trigger_when_eval *ev, const struct trigger_when_node *n)
 {
-    const bool left = trigger_when_eval_node(ev, n->a);
+    const bool left = trigger_eval_syntax_node(ev, n->a);
     const uint16_t left_decider = ev->decider;
 
     if (left == (n->op == OP_OR)) {
         return left;
     }
-    const bool right = trigger_when_eval_node(ev, n->b);
+    const bool right = trigger_eval_syntax_node(ev, n->b);
     if (right == left) {
         ev->decider = left_decider;
     }
     return right;
 }
 
-bool trigger_when_eval_node(struct trigger_when_eval *ev, uint16_t i)
+bool trigger_eval_syntax_node(struct trigger_when_eval *ev, uint16_t i)
 {
     const struct trigger_when_node *n = &ev->w->nodes[i];
     struct json made_a;
@@ -277,11 +277,11 @@ bool trigger_when_eval_node(struct trigger_when_eval *ev, uint16_t i)
         return eval_and_or(ev, n);
     }
     if (n->op == OP_NOT) {
-        return !trigger_when_eval_node(ev, n->a);
+        return !trigger_eval_syntax_node(ev, n->a);
     }
     ev->decider = i;
-    const struct json *a = trigger_when_eval_operand(ev, n->a, &made_a);
-    if (!charge_budget(ev, 0) || a == NULL) {
+    const struct json *a = trigger_eval_operand(ev, n->a, &made_a);
+    if (!consume_eval_budget(ev, 0) || a == NULL) {
         return false;
     }
     if (n->op == OP_TRUTH) {
@@ -290,8 +290,8 @@ bool trigger_when_eval_node(struct trigger_when_eval *ev, uint16_t i)
     if (n->op == OP_IN) {
         return is_in_list(ev, a, n->b);
     }
-    const struct json *b = trigger_when_eval_operand(ev, n->b, &made_b);
-    if (b == NULL || !charge_comparison(ev, a, b)) {
+    const struct json *b = trigger_eval_operand(ev, n->b, &made_b);
+    if (b == NULL || !consume_comparison_budget(ev, a, b)) {
         return false;
     }
     record_non_numeric_operand(ev, (enum op)n->op, a, b);
@@ -319,7 +319,7 @@ static bool is_non_numeric_operand(struct trigger_when_eval *ev, uint16_t i)
 
 /* Does the evaluation's no_number count as a missing value? Not if the condition also compares that
  * value with a text, or holds because of another comparison. */
-static bool lacks_number(struct trigger_when_eval ev, bool holds)
+static bool is_numeric_operand_missing(struct trigger_when_eval ev, bool holds)
 {
     bool is_read = false;
 
@@ -335,19 +335,20 @@ static bool lacks_number(struct trigger_when_eval ev, bool holds)
     }
     if (holds) {
         ev.no_number = NULL;
-        (void)trigger_when_eval_node(&ev, ev.decider);
+        (void)trigger_eval_syntax_node(&ev, ev.decider);
     }
     return is_read && ev.no_number != NULL;
 }
 
-bool trigger_when_holds(const struct trigger_when *w, const struct json *const *values,
-                        bool *missing)
+bool trigger_eval_condition(const struct trigger_when *w, const struct json *const *values,
+                            bool *missing)
 {
     struct trigger_when_eval ev = { .w = w, .values = values, .budget = TRIGGER_WHEN_BUDGET };
-    bool r = trigger_when_eval_node(&ev, w->root);
+    bool r = trigger_eval_syntax_node(&ev, w->root);
 
     if (missing != NULL) {
-        *missing = ev.missing || ev.budget < 0 || (ev.no_number != NULL && lacks_number(ev, r));
+        *missing = ev.missing || ev.budget < 0 ||
+                   (ev.no_number != NULL && is_numeric_operand_missing(ev, r));
         return r && !*missing;
     }
     return r && ev.budget >= 0;

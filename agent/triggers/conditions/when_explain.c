@@ -37,7 +37,7 @@ static void describe_operand(struct trigger_when_eval *ev, uint16_t i, bool alon
 {
     const struct trigger_when_node *n = &ev->w->nodes[i];
     struct json made;
-    const struct json *v = trigger_when_eval_operand(ev, i, &made);
+    const struct json *v = trigger_eval_operand(ev, i, &made);
 
     (void)buf_adds(out, out->len != 0 ? ", " : "");
     if (v != NULL) {
@@ -53,8 +53,8 @@ static void describe_operand(struct trigger_when_eval *ev, uint16_t i, bool alon
                                                    : "there is no such member");
 }
 
-bool trigger_when_part(const struct trigger_when *w, const struct json *const *values,
-                       int64_t *budget, size_t *at, struct trigger_when_part *ret)
+bool trigger_explain_next_comparison(const struct trigger_when *w, const struct json *const *values,
+                                     int64_t *budget, size_t *at, struct trigger_when_part *ret)
 {
     struct trigger_when_eval ev = { .w = w, .values = values, .budget = *budget };
     AUTO_BUF struct buf found = BUF_INIT(4096);
@@ -75,7 +75,7 @@ bool trigger_when_part(const struct trigger_when *w, const struct json *const *v
         describe_operand(&ev, n->b, !left, &found);
     }
     *ret = (struct trigger_when_part){ .text = n->text,
-                                       .holds = trigger_when_eval_node(&ev, (uint16_t)*at) };
+                                       .holds = trigger_eval_syntax_node(&ev, (uint16_t)*at) };
     (void)str_copy(ret->found, sizeof ret->found,
                    str_slice(buf_str(&found), 0, TRIGGER_WHEN_FOUND_MAX));
     (*at)++;
@@ -97,8 +97,8 @@ static bool are_comparable(enum op op, const struct json *a, const struct json *
                                               : !lists;
 }
 
-bool trigger_when_judges(const struct trigger_when *w, const struct json *const *values,
-                         struct trigger_when_part *ret)
+bool trigger_is_condition_applicable(const struct trigger_when *w, const struct json *const *values,
+                                     struct trigger_when_part *ret)
 {
     struct trigger_when_eval ev = { .w = w, .values = values, .budget = TRIGGER_WHEN_BUDGET };
     int64_t budget = TRIGGER_WHEN_BUDGET;
@@ -112,22 +112,22 @@ bool trigger_when_judges(const struct trigger_when *w, const struct json *const 
         if (!is_comparison(op)) {
             continue;
         }
-        const struct json *a = trigger_when_eval_operand(&ev, n->a, &made_a);
+        const struct json *a = trigger_eval_operand(&ev, n->a, &made_a);
         const struct json *b =
-            op == OP_TRUTH || op == OP_IN ? a : trigger_when_eval_operand(&ev, n->b, &made_b);
+            op == OP_TRUTH || op == OP_IN ? a : trigger_eval_operand(&ev, n->b, &made_b);
         if (op == OP_TRUTH || (a != NULL && b != NULL && are_comparable(op, a, b))) {
             return true;
         }
     }
-    (void)trigger_when_part(w, values, &budget, &first, ret);
+    (void)trigger_explain_next_comparison(w, values, &budget, &first, ret);
     return false;
 }
 
-bool trigger_when_decide(const struct trigger_when *w, const struct json *const *values,
-                         int64_t *budget, struct str *ret_blame)
+bool trigger_eval_with_reason(const struct trigger_when *w, const struct json *const *values,
+                              int64_t *budget, struct str *ret_blame)
 {
     struct trigger_when_eval ev = { .w = w, .values = values, .budget = *budget };
-    const bool holds = trigger_when_eval_node(&ev, w->root);
+    const bool holds = trigger_eval_syntax_node(&ev, w->root);
     const struct trigger_when_node *n = &w->nodes[ev.decider];
 
     *ret_blame = is_path_lookup((enum op)w->nodes[n->a].op)                   ? w->nodes[n->a].text

@@ -66,10 +66,10 @@ struct trigger_when_eval {
 
 /* Returns the value of operand node i, or NULL if it is missing. *made is storage for a computed
  * value. */
-const struct json *trigger_when_eval_operand(struct trigger_when_eval *ev, uint16_t i,
-                                             struct json *made);
+const struct json *trigger_eval_operand(struct trigger_when_eval *ev, uint16_t i,
+                                        struct json *made);
 /* Evaluates node i, which is a comparison, `and`, `or` or `not`. */
-bool trigger_when_eval_node(struct trigger_when_eval *ev, uint16_t i);
+bool trigger_eval_syntax_node(struct trigger_when_eval *ev, uint16_t i);
 
 /* ---- comparing values (when_value.c) ---- */
 

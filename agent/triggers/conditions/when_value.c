@@ -13,7 +13,7 @@ struct number {
     uint64_t size; /* the absolute value, if `whole` is set */
 };
 
-static struct number convert_double(double d)
+static struct number make_number_from_double(double d)
 {
     double size = fabs(d);
     bool whole = size < 0x1p64 && size - floor(size) <= 0;
@@ -22,7 +22,7 @@ static struct number convert_double(double d)
 }
 
 /* Parses a string that is wholly a decimal number: "19.99", "+85", "085", " 7 ", "-1.5e3". */
-static bool number_read(struct str s, struct number *ret)
+static bool parse_decimal_number(struct str s, struct number *ret)
 {
     char text[NUMBER_MAX + 1];
     char *end;
@@ -37,7 +37,7 @@ static bool number_read(struct str s, struct number *ret)
     if (*end != '\0' || !isfinite(d)) {
         return false;
     }
-    *ret = convert_double(d);
+    *ret = make_number_from_double(d);
     if (str_u64(str_slice(s, text[0] == '-' || text[0] == '+', s.n), &size) == 0) {
         ret->whole = true;
         ret->size = size;
@@ -54,12 +54,12 @@ static bool convert_json_number(const struct json *v, struct number *ret)
         return true;
     }
     if (v->type == JSON_REAL) {
-        if (v->u.text == NULL || !number_read(str_of(v->u.text), ret)) {
-            *ret = convert_double(v->u.d);
+        if (v->u.text == NULL || !parse_decimal_number(str_of(v->u.text), ret)) {
+            *ret = make_number_from_double(v->u.d);
         }
         return true;
     }
-    return v->type == JSON_STRING && number_read(v->u.s, ret);
+    return v->type == JSON_STRING && parse_decimal_number(v->u.s, ret);
 }
 
 static int compare_numbers(struct number a, struct number b)

@@ -14,7 +14,7 @@ const struct json_limits trigger_event_limits = {
     .depth_max = 128, .big_numbers = true, .keep_numbers = true, .nodes_max = 256 * 1024
 };
 
-enum trigger_event_mode trigger_event_mode_of(struct str content_type)
+enum trigger_event_mode trigger_event_get_content_mode(struct str content_type)
 {
     ptrdiff_t end = str_find(content_type, ';');
     struct str type = str_trim(str_slice(content_type, 0, end < 0 ? content_type.n : (size_t)end));
@@ -53,14 +53,14 @@ static const struct trigger_attribute *find_attribute(const struct trigger_cloud
     return NULL;
 }
 
-const char *trigger_event_get(const struct trigger_cloudevent *ev, const char *name)
+const char *trigger_event_get_attribute(const struct trigger_cloudevent *ev, const char *name)
 {
     const struct trigger_attribute *a = find_attribute(ev, name);
 
     return a != NULL ? a->value : "";
 }
 
-static bool is_valid_name(struct str name)
+static bool is_valid_attribute_name(struct str name)
 {
     for (size_t i = 0; i < name.n; i++) {
         char c = name.p[i];
@@ -73,7 +73,7 @@ static bool is_valid_name(struct str name)
 
 /* Is the value valid for a string attribute? It must be UTF-8 without control characters
  * (CloudEvents 1.0, 2.1). */
-static bool is_valid_value(struct str value)
+static bool is_valid_attribute_value(struct str value)
 {
     for (size_t i = 0; i < value.n; i++) {
         if ((unsigned char)value.p[i] < 0x20 || value.p[i] == 0x7f) {
@@ -89,11 +89,11 @@ static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct 
     if (str_eqs(name, "data")) { /* a ce-data header: the name is reserved for the event's data */
         return err_say(e, -EINVAL, "'data' is not an attribute's name");
     }
-    if (!is_valid_name(name)) {
+    if (!is_valid_attribute_name(name)) {
         return err_say(e, -EINVAL, "'%.*s' is not an attribute's name: a-z and 0-9, at most %d",
                        STR_ARG(str_slice(name, 0, 40)), TRIGGER_EVENT_NAME_MAX);
     }
-    if (!is_valid_value(value)) {
+    if (!is_valid_attribute_value(value)) {
         return err_say(e, -EINVAL, "attribute '%.*s' is not UTF-8 text, or has control characters",
                        STR_ARG(name));
     }
@@ -133,19 +133,19 @@ static int check_required_attributes(const struct trigger_cloudevent *ev, struct
     static const char *const needed[] = { "specversion", "id", "source", "type" };
 
     for (size_t i = 0; i < ARRAY_LEN(needed); i++) {
-        if (trigger_event_get(ev, needed[i])[0] == '\0') {
+        if (trigger_event_get_attribute(ev, needed[i])[0] == '\0') {
             return err_say(e, -EINVAL, "attribute '%s' is missing", needed[i]);
         }
     }
-    if (strcmp(trigger_event_get(ev, "specversion"), "1.0") != 0) {
+    if (strcmp(trigger_event_get_attribute(ev, "specversion"), "1.0") != 0) {
         return err_say(e, -EINVAL, "specversion '%s' is not 1.0",
-                       trigger_event_get(ev, "specversion"));
+                       trigger_event_get_attribute(ev, "specversion"));
     }
     return buf_error(&ev->data) != 0 ? err_set(e, buf_error(&ev->data), "cannot read event data")
                                      : 0;
 }
 
-static bool type_is_json(const char *type)
+static bool is_json_content_type(const char *type)
 {
     struct str t = str_of(type);
     ptrdiff_t end = str_find(t, ';');
@@ -176,8 +176,8 @@ static struct str unquote_value(struct str value, char *dst)
 /* Adds an attribute from a header, whose value may be quoted and is percent-encoded (HTTP protocol
  * binding, 3.1.3.2). Some libraries encode nothing, so a percent sign without hex digits is
  * literal, and a value that is not UTF-8 is read as Latin-1, as in early HTTP. */
-static int header_add(struct trigger_cloudevent *ev, struct str name, struct str value,
-                      struct err *e)
+static int add_attribute_from_header(struct trigger_cloudevent *ev, struct str name,
+                                     struct str value, struct err *e)
 {
     AUTO_MEM char *quoted = mem_alloc(value.n + 1);
     AUTO_BUF struct buf plain = BUF_INIT(2 * value.n + 1);
@@ -238,12 +238,12 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
         if (str_eqs(lower, "content-type")) {
             rc = attribute_add(&ev, STR("datacontenttype"), headers[i].value, e);
         } else if (str_starts(lower, "ce-")) {
-            rc = header_add(&ev, str_slice(lower, 3, lower.n), headers[i].value, e);
+            rc = add_attribute_from_header(&ev, str_slice(lower, 3, lower.n), headers[i].value, e);
         }
     }
     if (rc == 0) {
         (void)buf_addstr(&ev.data, body);
-        ev.data_is_json = type_is_json(trigger_event_get(&ev, "datacontenttype"));
+        ev.data_is_json = is_json_content_type(trigger_event_get_attribute(&ev, "datacontenttype"));
         rc = check_required_attributes(&ev, e);
         rc = rc != 0 && find_attribute(&ev, "specversion") == NULL
                  ? explain_wrong_content_type(body, e)
@@ -267,7 +267,8 @@ static int add_json_member(struct trigger_cloudevent *ev, const struct json *m, 
     char text[24];
 
     if (str_eqs(m->key, "data")) {
-        if (json_str(m, &s) && !type_is_json(trigger_event_get(ev, "datacontenttype"))) {
+        if (json_str(m, &s) &&
+            !is_json_content_type(trigger_event_get_attribute(ev, "datacontenttype"))) {
             return buf_addstr(&ev->data, s);
         }
         json_w_init(&w, &ev->data, false);
@@ -342,9 +343,9 @@ static bool matches_filter(const char *filter, const char *value)
 
 bool trigger_event_matches(const struct trigger_event *t, const struct trigger_cloudevent *ev)
 {
-    return matches_filter(t->type, trigger_event_get(ev, "type")) &&
-           matches_filter(t->source, trigger_event_get(ev, "source")) &&
-           matches_filter(t->subject, trigger_event_get(ev, "subject"));
+    return matches_filter(t->type, trigger_event_get_attribute(ev, "type")) &&
+           matches_filter(t->source, trigger_event_get_attribute(ev, "source")) &&
+           matches_filter(t->subject, trigger_event_get_attribute(ev, "subject"));
 }
 
 void trigger_event_to_json(const struct trigger_cloudevent *ev, struct json_w *w)

@@ -4,7 +4,7 @@
 
 #include "common/insist.h"
 
-bool trigger_form_is(struct str content_type)
+bool trigger_is_form_content_type(struct str content_type)
 {
     struct str type = { 0 };
 

@@ -18,7 +18,7 @@ enum { TRIGGER_FORM_FIELDS_MAX = 256 };  /* further fields are ignored */
 enum { TRIGGER_FORM_PAIRS_MAX = 65536 }; /* the same, if repeated names count too */
 
 /* Is the Content-Type that of a URL-encoded form? Parameters such as charset are ignored. */
-bool trigger_form_is(struct str content_type);
+bool trigger_is_form_content_type(struct str content_type);
 /* Takes the next "name=value" off *rest; both stay encoded. */
 bool trigger_form_next_field(struct str *rest, struct str *ret_name, struct str *ret_value);
 /* Appends the decoded bytes of a field's name or value. */

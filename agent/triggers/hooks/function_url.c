@@ -67,8 +67,8 @@ static bool is_trusted_proxy(struct str address, const char *proxies)
     return false;
 }
 
-struct str trigger_url_find_client(const struct trigger_hook_request *req, struct str from,
-                                   const char *proxies)
+struct str trigger_url_find_client_ip(const struct trigger_hook_request *req, struct str from,
+                                      const char *proxies)
 {
     struct str client = strip_port(from);
     struct egress_net unused;
@@ -93,7 +93,7 @@ struct str trigger_url_find_client(const struct trigger_hook_request *req, struc
     return client;
 }
 
-static struct str choose_address(const struct trigger_url_args *a)
+static struct str choose_client_address(const struct trigger_url_args *a)
 {
     return a->client.n != 0 ? a->client : strip_port(a->from);
 }
@@ -101,10 +101,10 @@ static struct str choose_address(const struct trigger_url_args *a)
 /* Writes the headers that Lambda adds. A trusted proxy's own scheme and port take precedence. */
 static void write_forwarded_headers(struct json_w *w, const struct trigger_url_args *a)
 {
-    const struct str host = trigger_hook_header(a->req, "Host");
+    const struct str host = trigger_hook_get_header(a->req, "Host");
     const ptrdiff_t colon = str_rfind(host, ':');
-    struct str scheme = trigger_hook_header(a->req, "X-Forwarded-Proto");
-    struct str port = trigger_hook_header(a->req, "X-Forwarded-Port");
+    struct str scheme = trigger_hook_get_header(a->req, "X-Forwarded-Proto");
+    struct str port = trigger_hook_get_header(a->req, "X-Forwarded-Port");
 
     if (a->client.n == 0 || scheme.n == 0) {
         scheme = str_of(a->is_tls ? "https" : "http");
@@ -113,7 +113,7 @@ static void write_forwarded_headers(struct json_w *w, const struct trigger_url_a
         const struct str usual = str_of(str_eqs(scheme, "https") ? "443" : "80");
         port = colon > str_find(host, ']') ? str_slice(host, (size_t)colon + 1, SIZE_MAX) : usual;
     }
-    json_kv_str(w, "x-forwarded-for", choose_address(a));
+    json_kv_str(w, "x-forwarded-for", choose_client_address(a));
     json_kv_str(w, "x-forwarded-proto", scheme);
     json_kv_str(w, "x-forwarded-port", port);
 }
@@ -121,7 +121,7 @@ static void write_forwarded_headers(struct json_w *w, const struct trigger_url_a
 /* ---- the request ---- */
 
 /* Does the handler get the request's header of this lower-case name? */
-static bool is_header_passed_on(const struct trigger_url_args *a, struct str name)
+static bool is_header_forwarded(const struct trigger_url_args *a, struct str name)
 {
     if (str_among(name, "forwarded x-forwarded-host x-real-ip")) {
         return a->client.n != 0;
@@ -130,7 +130,7 @@ static bool is_header_passed_on(const struct trigger_url_args *a, struct str nam
     return !str_matches(name, STR(":* connection cookie expect keep-alive te trailer "
                                   "transfer-encoding upgrade x_forwarded* x-forwarded_* "
                                   "x-forwarded-for x-forwarded-proto x-forwarded-port")) &&
-           (a->with_secrets || !trigger_hook_is_secret(name));
+           (a->with_secrets || !trigger_hook_is_secret_header(name));
 }
 
 /* Writes "headers". The values of a repeated header are joined with commas. */
@@ -142,7 +142,7 @@ static void write_headers(struct json_w *w, const struct trigger_url_args *a)
 
     json_kv_obj(w, "headers");
     for (size_t i = 0; i < a->req->headers_len; i++) {
-        bool skip = !is_header_passed_on(a, lowercase_text(all[i].name, &name));
+        bool skip = !is_header_forwarded(a, lowercase_text(all[i].name, &name));
         buf_reset(&value);
         for (size_t k = 0; !skip && k < a->req->headers_len; k++) {
             if (str_ieqs(all[k].name, buf_cstr(&name))) {
@@ -160,7 +160,7 @@ static void write_headers(struct json_w *w, const struct trigger_url_args *a)
 
 static void write_cookies(struct json_w *w, const struct trigger_url_args *a)
 {
-    struct str rest = trigger_hook_header(a->req, "Cookie");
+    struct str rest = trigger_hook_get_header(a->req, "Cookie");
 
     if (a->with_secrets && rest.n != 0) {
         json_kv_arr(w, "cookies");
@@ -198,7 +198,7 @@ static bool join_parameter_values(struct str query, struct str at, struct buf *o
 
 /* Writes "queryStringParameters". Parameters that are not UTF-8, or beyond TRIGGER_FORM_FIELDS_MAX,
  * appear only in rawQueryString. */
-static void write_parameters(struct json_w *w, struct str query)
+static void write_query_parameters(struct json_w *w, struct str query)
 {
     AUTO_BUF struct buf key = BUF_INIT(query.n + 1);
     AUTO_BUF struct buf values = BUF_INIT(query.n + 1);
@@ -221,7 +221,7 @@ static void write_parameters(struct json_w *w, struct str query)
 }
 
 /* Writes "time" in the form "12/Mar/2020:19:03:58 +0000", and "timeEpoch". */
-static void write_time(struct json_w *w, int64_t at_us)
+static void write_request_time(struct json_w *w, int64_t at_us)
 {
     static const char months[] = "JanFebMarAprMayJunJulAugSepOctNovDec";
     char iso[TIME_TEXT_CAP];
@@ -235,9 +235,10 @@ static void write_time(struct json_w *w, int64_t at_us)
     json_kv_int(w, "timeEpoch", at_us / 1000);
 }
 
-static void write_context(struct json_w *w, const struct trigger_url_args *a, struct str path)
+static void write_request_context(struct json_w *w, const struct trigger_url_args *a,
+                                  struct str path)
 {
-    const struct str host = trigger_hook_header(a->req, "Host");
+    const struct str host = trigger_hook_get_header(a->req, "Host");
     struct str rest = host;
     struct str label = STR("");
 
@@ -251,13 +252,13 @@ static void write_context(struct json_w *w, const struct trigger_url_args *a, st
     json_kv_str(w, "method", a->method);
     json_kv_str(w, "path", path);
     json_kv_cstr(w, "protocol", "HTTP/1.1");
-    json_kv_str(w, "sourceIp", choose_address(a));
-    json_kv_str(w, "userAgent", trigger_hook_header(a->req, "User-Agent"));
+    json_kv_str(w, "sourceIp", choose_client_address(a));
+    json_kv_str(w, "userAgent", trigger_hook_get_header(a->req, "User-Agent"));
     json_w_end(w);
     json_kv_str(w, "requestId", a->id);
     json_kv_cstr(w, "routeKey", "$default");
     json_kv_cstr(w, "stage", "$default");
-    write_time(w, a->at_us);
+    write_request_time(w, a->at_us);
     json_w_end(w);
 }
 
@@ -278,7 +279,7 @@ static bool has_control_character(struct str text)
 static void write_body(struct json_w *w, const struct trigger_hook_request *req)
 {
     AUTO_BUF struct buf text = BUF_INIT(SIZE_MAX / 2);
-    struct str rest = lowercase_text(trigger_hook_header(req, "Content-Type"), &text);
+    struct str rest = lowercase_text(trigger_hook_get_header(req, "Content-Type"), &text);
     struct str type = STR("");
 
     (void)str_split(&rest, ';', &type);
@@ -295,7 +296,7 @@ static void write_body(struct json_w *w, const struct trigger_hook_request *req)
     json_kv_bool(w, "isBase64Encoded", req->body.n != 0 && !is_text);
 }
 
-void trigger_url_event(const struct trigger_url_args *a, struct buf *out)
+void trigger_url_write_request_event(const struct trigger_url_args *a, struct buf *out)
 {
     const struct str path = a->path.n != 0 ? a->path : STR("/");
     struct json_w w;
@@ -308,9 +309,9 @@ void trigger_url_event(const struct trigger_url_args *a, struct buf *out)
     write_cookies(&w, a);
     write_headers(&w, a);
     if (a->query.n != 0) {
-        write_parameters(&w, a->query);
+        write_query_parameters(&w, a->query);
     }
-    write_context(&w, a, path);
+    write_request_context(&w, a, path);
     write_body(&w, a->req);
     json_w_end(&w);
 }
@@ -322,7 +323,7 @@ static bool is_credential_header(const struct trigger_url_args *a, struct str na
     if (str_matches(name, STR("*signature* *hmac*"))) {
         return a->with_secrets;
     }
-    return trigger_hook_is_secret(name) ||
+    return trigger_hook_is_secret_header(name) ||
            (!str_ends(name, "user-agent") &&
             str_matches(name, STR("*key* *session* *jwt* *oidc* *cert* *user* *email* *identity* "
                                   "*principal* *account* *tenant* *client-id*")));
@@ -384,7 +385,7 @@ static int body_read(const struct json *o, struct buf *out, struct err *e)
     return 0;
 }
 
-int trigger_url_event_body(struct str event, struct buf *out)
+int trigger_url_extract_event_body(struct str event, struct buf *out)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
@@ -406,7 +407,7 @@ static bool is_http_token(struct str name)
     return is;
 }
 
-static bool is_header_value(struct str value)
+static bool is_valid_header_value(struct str value)
 {
     bool is = true;
 
@@ -417,8 +418,8 @@ static bool is_header_value(struct str value)
 }
 
 /* Adds a response header, unless a handler may not set it. v is a string, a number or a boolean. */
-static int header_add(struct trigger_url_response *r, struct str name, const struct json *v,
-                      struct str cookie_path, struct err *e)
+static int add_response_header(struct trigger_url_response *r, struct str name,
+                               const struct json *v, struct str cookie_path, struct err *e)
 {
     const struct str left_out =
         STR("connection content-length date keep-alive proxy-* server te trailer "
@@ -435,7 +436,7 @@ static int header_add(struct trigger_url_response *r, struct str name, const str
         json_w_value(&w, v);
         value = buf_str(&text);
     }
-    if (!is_http_token(name) || !is_header_value(value) || v->type == JSON_OBJECT ||
+    if (!is_http_token(name) || !is_valid_header_value(value) || v->type == JSON_OBJECT ||
         v->type == JSON_ARRAY) {
         return err_say(e, -EINVAL, "the header '%.*s' has no valid name or value",
                        STR_ARG(is_http_token(name) ? str_slice(name, 0, 60) : STR("?")));
@@ -456,8 +457,8 @@ static int header_add(struct trigger_url_response *r, struct str name, const str
 
 /* Reads a result's statusCode, headers and cookies. A header's value may be a list, as in streamed
  * responses from Rust handlers. */
-static int head_read(const struct json *o, struct str cookie_path, struct trigger_url_response *r,
-                     struct err *e)
+static int read_status_and_headers(const struct json *o, struct str cookie_path,
+                                   struct trigger_url_response *r, struct err *e)
 {
     const struct json *status = json_given(o, "statusCode");
     const struct json *headers = json_given(o, "headers");
@@ -480,11 +481,11 @@ static int head_read(const struct json *o, struct str cookie_path, struct trigge
         const bool is_list = m->type == JSON_ARRAY;
         for (const struct json *v = is_list ? m->child : m; rc == 0 && v != NULL;
              v = is_list ? v->next : NULL) {
-            rc = header_add(r, m->key, v, cookie_path, e);
+            rc = add_response_header(r, m->key, v, cookie_path, e);
         }
     }
     for (const struct json *v = json_first(o, "cookies"); rc == 0 && v != NULL; v = v->next) {
-        rc = header_add(r, STR("Set-Cookie"), v, cookie_path, e);
+        rc = add_response_header(r, STR("Set-Cookie"), v, cookie_path, e);
     }
     return rc;
 }
@@ -498,8 +499,8 @@ void trigger_url_response_release(struct trigger_url_response *r)
 /* Converts a handler's result to a response. A handler that streams writes status and headers as
  * JSON, then eight NULs, then the body's bytes. Any other result without statusCode is the body
  * itself. */
-int trigger_url_response(struct str result, struct str cookie_path,
-                         struct trigger_url_response *ret, struct err *e)
+int trigger_url_build_response(struct str result, struct str cookie_path,
+                               struct trigger_url_response *ret, struct err *e)
 {
     static const char gap[8] = { 0 };
     const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
@@ -516,12 +517,12 @@ int trigger_url_response(struct str result, struct str cookie_path,
     }
     const struct json *o = parsed == 0 ? json_root(doc) : NULL;
     if (o != NULL && o->type == JSON_OBJECT && found != NULL) {
-        const int rc = head_read(o, cookie_path, ret, e);
+        const int rc = read_status_and_headers(o, cookie_path, ret, e);
         return rc != 0 ? rc
                        : buf_addstr(&ret->body, str_slice(result, head_len + sizeof gap, SIZE_MAX));
     }
     if (json_given(o, "statusCode") != NULL) {
-        const int rc = head_read(o, cookie_path, ret, e);
+        const int rc = read_status_and_headers(o, cookie_path, ret, e);
         return rc != 0 ? rc : body_read(o, &ret->body, e);
     }
     if (o != NULL && found == NULL) {

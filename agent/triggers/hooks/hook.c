@@ -87,7 +87,7 @@ struct sent {
 };
 
 /* Decodes and adds one signature. A value that does not have the scheme's format is ignored. */
-static void add_sent_signature(const struct scheme *s, struct str value, struct sent *sent)
+static void add_received_signature(const struct scheme *s, struct str value, struct sent *sent)
 {
     size_t len = hmac_len(s->algo);
     size_t n = 0;
@@ -105,8 +105,8 @@ static void add_sent_signature(const struct scheme *s, struct str value, struct 
 
 /* Sets *ret if any sent signature matches under any line of the secret. Does not stop at the first
  * match, so the timing reveals nothing. */
-static int mac_matches(const struct scheme *s, struct str secret, const struct sent *sent,
-                       bool *ret)
+static int compare_hmac_signatures(const struct scheme *s, struct str secret,
+                                   const struct sent *sent, bool *ret)
 {
     uint8_t own[HMAC_BYTES_MAX];
     struct keys keys;
@@ -132,7 +132,7 @@ static int mac_matches(const struct scheme *s, struct str secret, const struct s
 
 /* Sets *ret if text equals a line of the secret. It compares hashes, so that the timing does not
  * reveal the length. */
-static int text_matches(struct str secret, struct str text, bool *ret)
+static int compare_token_with_secret(struct str secret, struct str text, bool *ret)
 {
     uint8_t key[32] = "agent: equal?";
     uint8_t a[HMAC_BYTES_MAX];
@@ -152,8 +152,9 @@ static int text_matches(struct str secret, struct str text, bool *ret)
 
 /* Checks a signed Unix time. Returns -ESTALE if it is outside the tolerance, or -EACCES if text is
  * not a time. */
-static int check_time(const struct trigger_hook_rule *r, const struct trigger_hook_request *req,
-                      struct str text, struct err *e)
+static int check_signed_timestamp(const struct trigger_hook_rule *r,
+                                  const struct trigger_hook_request *req, struct str text,
+                                  struct err *e)
 {
     uint64_t t;
 
@@ -170,22 +171,23 @@ static int check_time(const struct trigger_hook_rule *r, const struct trigger_ho
 
 /* ---- the senders ---- */
 
-static int check_sent_signatures(const struct scheme *s, struct str secret, const struct sent *sent,
-                                 struct err *e)
+static int check_received_signatures(const struct scheme *s, struct str secret,
+                                     const struct sent *sent, struct err *e)
 {
     bool ok = false;
 
     if (sent->n == 0) {
         return refuse_request(e, "the request has no signature of the expected form");
     }
-    int rc = mac_matches(s, secret, sent, &ok);
+    int rc = compare_hmac_signatures(s, secret, sent, &ok);
     if (rc != 0) {
         return err_set(e, rc, "cannot use the hook's secret");
     }
     return ok ? 0 : refuse_request(e, "the signature does not match");
 }
 
-static int check_mac(const struct scheme *s, struct str secret, struct str value, struct err *e)
+static int check_hmac_signature(const struct scheme *s, struct str secret, struct str value,
+                                struct err *e)
 {
     struct sent sent = { .n = 0 };
     struct str one;
@@ -193,13 +195,13 @@ static int check_mac(const struct scheme *s, struct str secret, struct str value
     if (value.n == 0) {
         return refuse_request(e, "the request has no signature: the sender has no secret set");
     }
-    add_sent_signature(s, value, &sent);
+    add_received_signature(s, value, &sent);
     /* During a key rotation some senders send several signatures: v1=…,v1=… */
     bool several = sent.n == 0 && str_find(s->prefix, ',') < 0;
     while (several && str_split(&value, ',', &one)) {
-        add_sent_signature(s, str_trim(one), &sent);
+        add_received_signature(s, str_trim(one), &sent);
     }
-    return check_sent_signatures(s, secret, &sent, e);
+    return check_received_signatures(s, secret, &sent, e);
 }
 
 /* Verifies the form's `payload` field: Gitea signs the JSON in that field, not the whole form. */
@@ -212,7 +214,7 @@ static int verify_form_payload_field(struct scheme *s, struct str secret, struct
         return err_set(e, -ENOMEM, "cannot check the request's signature");
     }
     s->pieces[0] = buf_str(&payload);
-    return check_mac(s, secret, value, e);
+    return check_hmac_signature(s, secret, value, e);
 }
 
 static int verify_github(struct str secret, const struct trigger_hook_request *req, struct err *e)
@@ -220,13 +222,13 @@ static int verify_github(struct str secret, const struct trigger_hook_request *r
     struct scheme s = {
         .algo = HMAC_SHA256, .prefix = STR("sha256="), .pieces = { req->body }, .chunks_len = 1
     };
-    struct str value = trigger_hook_header(req, "X-Hub-Signature-256");
+    struct str value = trigger_hook_get_header(req, "X-Hub-Signature-256");
 
     /* Bitbucket sends the signature in a header without the -256. */
-    value = value.n != 0 ? value : trigger_hook_header(req, "X-Hub-Signature");
-    int rc = check_mac(&s, secret, value, e);
+    value = value.n != 0 ? value : trigger_hook_get_header(req, "X-Hub-Signature");
+    int rc = check_hmac_signature(&s, secret, value, e);
     if (rc == -EACCES && value.n != 0 &&
-        trigger_form_is(trigger_hook_header(req, "Content-Type"))) {
+        trigger_is_form_content_type(trigger_hook_get_header(req, "Content-Type"))) {
         rc = verify_form_payload_field(&s, secret, value, req, e);
     }
     return rc;
@@ -238,20 +240,21 @@ static int verify_shopify(struct str secret, const struct trigger_hook_request *
         .algo = HMAC_SHA256, .base64 = true, .pieces = { req->body }, .chunks_len = 1
     };
 
-    return check_mac(&s, secret, trigger_hook_header(req, "X-Shopify-Hmac-Sha256"), e);
+    return check_hmac_signature(&s, secret, trigger_hook_get_header(req, "X-Shopify-Hmac-Sha256"),
+                                e);
 }
 
 static int verify_slack(const struct trigger_hook_rule *r, struct str secret,
                         const struct trigger_hook_request *req, struct err *e)
 {
-    struct str t = trigger_hook_header(req, "X-Slack-Request-Timestamp");
+    struct str t = trigger_hook_get_header(req, "X-Slack-Request-Timestamp");
     struct scheme s = { .algo = HMAC_SHA256,
                         .prefix = STR("v0="),
                         .pieces = { STR("v0:"), t, STR(":"), req->body },
                         .chunks_len = 4 };
-    int rc = check_mac(&s, secret, trigger_hook_header(req, "X-Slack-Signature"), e);
+    int rc = check_hmac_signature(&s, secret, trigger_hook_get_header(req, "X-Slack-Signature"), e);
 
-    return rc != 0 ? rc : check_time(r, req, t, e);
+    return rc != 0 ? rc : check_signed_timestamp(r, req, t, e);
 }
 
 /* Verifies a signature in Stripe's format. rest is the signature header's value:
@@ -271,10 +274,10 @@ static int verify_stripe(const struct trigger_hook_rule *r, struct str secret, s
         if (str_starts(one, "t=") && s.pieces[0].n == 0) {
             s.pieces[0] = str_slice(one, 2, one.n);
         }
-        add_sent_signature(&s, one, &sent);
+        add_received_signature(&s, one, &sent);
     }
-    int rc = check_sent_signatures(&s, secret, &sent, e);
-    return rc != 0 ? rc : check_time(r, req, s.pieces[0], e);
+    int rc = check_received_signatures(&s, secret, &sent, e);
+    return rc != 0 ? rc : check_signed_timestamp(r, req, s.pieces[0], e);
 }
 
 /* Verifies one base64 Ed25519 signature ("v1a") of content against the secret's public keys,
@@ -330,10 +333,10 @@ static int check_ed25519(const struct scheme *s, struct str secret, struct str h
 static int verify_standard_webhook(const struct trigger_hook_rule *r, struct str secret,
                                    const struct trigger_hook_request *req, struct err *e)
 {
-    bool svix = trigger_hook_header(req, "webhook-id").n == 0;
-    struct str id = trigger_hook_header(req, svix ? "svix-id" : "webhook-id");
-    struct str t = trigger_hook_header(req, svix ? "svix-timestamp" : "webhook-timestamp");
-    struct str header = trigger_hook_header(req, svix ? "svix-signature" : "webhook-signature");
+    bool svix = trigger_hook_get_header(req, "webhook-id").n == 0;
+    struct str id = trigger_hook_get_header(req, svix ? "svix-id" : "webhook-id");
+    struct str t = trigger_hook_get_header(req, svix ? "svix-timestamp" : "webhook-timestamp");
+    struct str header = trigger_hook_get_header(req, svix ? "svix-signature" : "webhook-signature");
     struct scheme s = { .algo = HMAC_SHA256,
                         .base64 = true,
                         .standard = true,
@@ -349,13 +352,13 @@ static int verify_standard_webhook(const struct trigger_hook_rule *r, struct str
             e, "the headers webhook-id, webhook-timestamp and webhook-signature are required");
     }
     while (str_split(&rest, ' ', &one)) {
-        add_sent_signature(&s, one, &sent);
+        add_received_signature(&s, one, &sent);
     }
-    int rc = check_sent_signatures(&s, secret, &sent, e);
+    int rc = check_received_signatures(&s, secret, &sent, e);
     if (rc == -EACCES && memmem(secret.p, secret.n, "whpk_", 5) != NULL) {
         rc = check_ed25519(&s, secret, header, e);
     }
-    return rc != 0 ? rc : check_time(r, req, t, e);
+    return rc != 0 ? rc : check_signed_timestamp(r, req, t, e);
 }
 
 static void build_hmac_scheme(const struct trigger_hook_rule *r,
@@ -366,7 +369,7 @@ static void build_hmac_scheme(const struct trigger_hook_rule *r,
         const struct trigger_hook_part *p = &r->parts[i];
         s->pieces[s->chunks_len++] = p->kind == TRIGGER_PART_BODY ? req->body
                                      : p->kind == TRIGGER_PART_HEADER
-                                         ? trigger_hook_header(req, p->text)
+                                         ? trigger_hook_get_header(req, p->text)
                                          : str_of(p->text);
     }
     if (s->chunks_len == 0) {
@@ -380,9 +383,9 @@ static int verify_hmac(const struct trigger_hook_rule *r, struct str secret,
     struct scheme s;
 
     build_hmac_scheme(r, req, &s);
-    int rc = check_mac(&s, secret, trigger_hook_header(req, r->header), e);
+    int rc = check_hmac_signature(&s, secret, trigger_hook_get_header(req, r->header), e);
     if (rc == 0 && r->time_header[0] != '\0') {
-        rc = check_time(r, req, trigger_hook_header(req, r->time_header), e);
+        rc = check_signed_timestamp(r, req, trigger_hook_get_header(req, r->time_header), e);
     }
     return rc;
 }
@@ -390,7 +393,7 @@ static int verify_hmac(const struct trigger_hook_rule *r, struct str secret,
 static int verify_plain_token(struct str secret, struct str text, struct err *e)
 {
     bool ok = false;
-    int rc = text_matches(secret, text, &ok);
+    int rc = compare_token_with_secret(secret, text, &ok);
 
     if (rc != 0) {
         return err_set(e, rc, "cannot use the hook's secret");
@@ -401,7 +404,7 @@ static int verify_plain_token(struct str secret, struct str text, struct err *e)
 /* Returns what follows the scheme ("Bearer " or "Basic ") in the Authorization header. */
 static struct str get_credentials(const struct trigger_hook_request *req, const char *scheme)
 {
-    struct str value = trigger_hook_header(req, "Authorization");
+    struct str value = trigger_hook_get_header(req, "Authorization");
     size_t n = strlen(scheme);
 
     return value.n > n && str_ieqs(str_slice(value, 0, n), scheme)
@@ -411,7 +414,8 @@ static struct str get_credentials(const struct trigger_hook_request *req, const 
 
 /* Verifies HTTP Basic authentication. A line of the secret is either NAME:PASSWORD, or only a
  * password that is valid with any name. */
-static int verify_basic(struct str secret, const struct trigger_hook_request *req, struct err *e)
+static int verify_basic_auth(struct str secret, const struct trigger_hook_request *req,
+                             struct err *e)
 {
     char text[SECRET_BYTES_MAX];
     size_t n = 0;
@@ -422,9 +426,9 @@ static int verify_basic(struct str secret, const struct trigger_hook_request *re
     }
     struct str pair = { text, n };
     ptrdiff_t colon = str_find(pair, ':');
-    int rc = text_matches(secret, pair, &ok);
+    int rc = compare_token_with_secret(secret, pair, &ok);
     if (rc == 0 && !ok && colon >= 0) {
-        rc = text_matches(secret, str_slice(pair, (size_t)colon + 1, n), &ok);
+        rc = compare_token_with_secret(secret, str_slice(pair, (size_t)colon + 1, n), &ok);
     }
     mem_wipe(text, sizeof text);
     if (rc != 0) {
@@ -438,16 +442,17 @@ static int verify_basic(struct str secret, const struct trigger_hook_request *re
 static int verify_gitlab(const struct trigger_hook_rule *r, struct str secret,
                          const struct trigger_hook_request *req, struct err *e)
 {
-    int rc = verify_plain_token(secret, trigger_hook_header(req, "X-Gitlab-Token"), e);
+    int rc = verify_plain_token(secret, trigger_hook_get_header(req, "X-Gitlab-Token"), e);
 
-    return rc == -EACCES && trigger_hook_header(req, "webhook-signature").n != 0
+    return rc == -EACCES && trigger_hook_get_header(req, "webhook-signature").n != 0
                ? verify_standard_webhook(r, secret, req, e)
                : rc;
 }
 
 /* Verifies a request from Microsoft Graph, which sends the secret in the body, as the clientState
  * of each notification. */
-static int verify_graph(struct str secret, const struct trigger_hook_request *req, struct err *e)
+static int verify_microsoft_graph(struct str secret, const struct trigger_hook_request *req,
+                                  struct err *e)
 {
     const struct json_limits limits = { .big_numbers = true };
     AUTO_JSON struct json_doc *doc = NULL;
@@ -479,7 +484,7 @@ static bool is_secret_sent_verbatim(const struct trigger_hook_rule *r)
 static int verify_request(const struct trigger_hook_rule *r, struct str secret,
                           const struct trigger_hook_request *req, struct err *e)
 {
-    const struct str test = trigger_hook_header(req, TEST_HEADER);
+    const struct str test = trigger_hook_get_header(req, TEST_HEADER);
 
     if (is_secret_sent_verbatim(r) && test.n != 0) {
         return verify_stripe(r, secret, test, req, e);
@@ -492,7 +497,7 @@ static int verify_request(const struct trigger_hook_rule *r, struct str secret,
     case TRIGGER_HOOK_GITLAB:
         return verify_gitlab(r, secret, req, e);
     case TRIGGER_HOOK_STRIPE:
-        return verify_stripe(r, secret, trigger_hook_header(req, "Stripe-Signature"), req, e);
+        return verify_stripe(r, secret, trigger_hook_get_header(req, "Stripe-Signature"), req, e);
     case TRIGGER_HOOK_SLACK:
         return verify_slack(r, secret, req, e);
     case TRIGGER_HOOK_STANDARD:
@@ -502,11 +507,11 @@ static int verify_request(const struct trigger_hook_rule *r, struct str secret,
     case TRIGGER_HOOK_BEARER:
         return verify_plain_token(secret, get_credentials(req, "Bearer "), e);
     case TRIGGER_HOOK_BASIC:
-        return verify_basic(secret, req, e);
+        return verify_basic_auth(secret, req, e);
     case TRIGGER_HOOK_SHOPIFY:
         return verify_shopify(secret, req, e);
     case TRIGGER_HOOK_GRAPH:
-        return verify_graph(secret, req, e);
+        return verify_microsoft_graph(secret, req, e);
     }
     INSIST(false); /* the switch covers every kind */
     return -EACCES;
@@ -534,7 +539,8 @@ int trigger_hook_verify_token(const struct trigger_hook_rule *r, struct str secr
 
 /* Appends a signature for each candidate key of the secret's first line, and ends the header line.
  */
-static int sign_mac(const struct scheme *s, struct str secret, struct buf *out, struct err *e)
+static int append_hmac_signatures(const struct scheme *s, struct str secret, struct buf *out,
+                                  struct err *e)
 {
     uint8_t mac[HMAC_BYTES_MAX];
     char hex[2 * HMAC_BYTES_MAX + 1];
@@ -590,11 +596,11 @@ static int sign_with_timestamp(const struct trigger_hook_rule *r, struct str sec
                  "webhook-id: %.*s\r\nwebhook-timestamp: %.*s\r\nwebhook-signature: ", STR_ARG(id),
                  STR_ARG(t));
     }
-    return sign_mac(&s, secret, out, e);
+    return append_hmac_signatures(&s, secret, out, e);
 }
 
-static int sign_generic(const struct trigger_hook_rule *r, struct str secret, struct str id,
-                        struct str t, struct str body, struct buf *out, struct err *e)
+static int sign_generic_hmac(const struct trigger_hook_rule *r, struct str secret, struct str id,
+                             struct str t, struct str body, struct buf *out, struct err *e)
 {
     struct http1_header headers[2] = { { str_of(r->id_header), id },
                                        { str_of(r->time_header), t } };
@@ -608,7 +614,7 @@ static int sign_generic(const struct trigger_hook_rule *r, struct str secret, st
         }
     }
     buf_addf(out, "%s: ", r->header);
-    return sign_mac(&s, secret, out, e);
+    return append_hmac_signatures(&s, secret, out, e);
 }
 
 int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, struct str id,
@@ -630,14 +636,14 @@ int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, stru
             .algo = HMAC_SHA256, .prefix = STR("sha256="), .pieces = { body }, .chunks_len = 1
         };
         buf_addf(out, "X-GitHub-Delivery: %.*s\r\nX-Hub-Signature-256: ", STR_ARG(id));
-        return sign_mac(&s, secret, out, e);
+        return append_hmac_signatures(&s, secret, out, e);
     }
     case TRIGGER_HOOK_SHOPIFY: {
         const struct scheme s = {
             .algo = HMAC_SHA256, .base64 = true, .pieces = { body }, .chunks_len = 1
         };
         buf_addf(out, "X-Shopify-Event-Id: %.*s\r\nX-Shopify-Hmac-Sha256: ", STR_ARG(id));
-        return sign_mac(&s, secret, out, e);
+        return append_hmac_signatures(&s, secret, out, e);
     }
     case TRIGGER_HOOK_GITLAB:
         buf_addf(out, "Idempotency-Key: %.*s\r\n", STR_ARG(id));
@@ -653,7 +659,7 @@ int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, stru
     case TRIGGER_HOOK_STANDARD:
         return sign_with_timestamp(r, secret, id, str_of(text), body, out, e);
     case TRIGGER_HOOK_HMAC:
-        return sign_generic(r, secret, id, str_of(text), body, out, e);
+        return sign_generic_hmac(r, secret, id, str_of(text), body, out, e);
     }
     INSIST(false); /* the switch covers every kind */
     return -EINVAL;

@@ -100,7 +100,7 @@ struct trigger_hook_request {
     int64_t now_s; /* wall clock */
 };
 /* Returns the value of the first header of that name, or an empty slice. */
-struct str trigger_hook_header(const struct trigger_hook_request *req, const char *name);
+struct str trigger_hook_get_header(const struct trigger_hook_request *req, const char *name);
 
 /* Verifies a request. Returns 0, -EACCES (signature missing or wrong), -ESTALE (validly signed, but
  * the time is outside the tolerance: a replay or a wrong clock), -ENOMEM, or -EINVAL (the secret
@@ -114,9 +114,9 @@ int trigger_hook_verify_token(const struct trigger_hook_rule *r, struct str secr
 
 /* ---- identifying a verified delivery: hook_sender.c ---- */
 
-/* Does trigger_hook_known() need the parsed payload to identify a delivery under this rule? If not,
- * NULL may be passed as its payload. */
-bool trigger_hook_reads_body(const struct trigger_hook_rule *r);
+/* Does trigger_hook_identify_delivery() need the parsed payload to identify a delivery under this
+ * rule? If not, NULL may be passed as its payload. */
+bool trigger_hook_is_id_in_body(const struct trigger_hook_rule *r);
 
 /* The values that identify a delivery, for detecting repeats. They point into the request and the
  * payload. */
@@ -125,20 +125,21 @@ struct trigger_hook_known {
     struct str beside; /* distinguishes two events that share an id */
     bool alone;        /* the id suffices; otherwise a repeat must also have the same body */
 };
-struct trigger_hook_known trigger_hook_known(const struct trigger_hook_rule *r,
-                                             const struct trigger_hook_request *req,
-                                             const struct json *payload);
+struct trigger_hook_known trigger_hook_identify_delivery(const struct trigger_hook_rule *r,
+                                                         const struct trigger_hook_request *req,
+                                                         const struct json *payload);
 /* Writes the headers as a JSON object with lower-case names. If a name is repeated, the first
  * header wins. Headers that hold a secret, and the queries of URLs such as Referer, are written
  * only if `all` is set. */
-void trigger_hook_headers(const struct trigger_hook_request *req, bool all, struct json_w *w);
+void trigger_hook_write_headers_json(const struct trigger_hook_request *req, bool all,
+                                     struct json_w *w);
 /* Appends the query without parameters that hold a secret: by their name, or because they contain
  * a line of the hook's own secret. */
-void trigger_hook_query(struct str query, struct str secret, struct buf *out);
+void trigger_hook_redact_query(struct str query, struct str secret, struct buf *out);
 /* Appends the query without those parameters that contain a line of the hook's own secret. */
 void trigger_hook_strip_secret(struct str query, struct str secret, struct buf *out);
 /* Does the header's name suggest that it holds a secret? */
-bool trigger_hook_is_secret(struct str name);
+bool trigger_hook_is_secret_header(struct str name);
 /* Is the request only a connection test (a ping), which should start no run? */
 bool trigger_hook_is_ping(const struct trigger_hook_request *req);
 
@@ -147,8 +148,8 @@ bool trigger_hook_is_ping(const struct trigger_hook_request *req);
 /* Returns true if a verified delivery is a handshake, by which a sender checks the endpoint before
  * it sends events. out, which must be empty, then gets the expected response: a JSON object or
  * plain text. secret is as for trigger_hook_verify(). */
-bool trigger_hook_handshake(const struct trigger_hook_rule *r, struct str secret,
-                            const struct trigger_hook_request *req, struct buf *out);
+bool trigger_hook_answer_handshake(const struct trigger_hook_rule *r, struct str secret,
+                                   const struct trigger_hook_request *req, struct buf *out);
 
 /* Appends the header lines ("Name: value\r\n" each) that a sender of this kind would send with
  * body. Used by `hook test` and to sign call-backs. id and now_s are the delivery's id and time.

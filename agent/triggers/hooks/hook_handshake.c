@@ -7,7 +7,7 @@
 #include "common/insist.h"
 
 /* Slack sends {"type":"url_verification","challenge":"3eZb"} and expects 3eZb back. */
-static void answer_slack(const struct json *root, struct buf *out)
+static void answer_slack_challenge(const struct json *root, struct buf *out)
 {
     if (str_eqs(json_slice(root, "type"), "url_verification")) {
         (void)buf_addstr(out, json_slice(root, "challenge"));
@@ -16,10 +16,10 @@ static void answer_slack(const struct json *root, struct buf *out)
 
 /* Twitch sends {"challenge":"pogo","subscription":{…}}, marked by a header, and expects pogo back.
  */
-static void answer_twitch(const struct trigger_hook_request *req, const struct json *root,
-                          struct buf *out)
+static void answer_twitch_challenge(const struct trigger_hook_request *req, const struct json *root,
+                                    struct buf *out)
 {
-    if (str_eqs(trigger_hook_header(req, "Twitch-Eventsub-Message-Type"),
+    if (str_eqs(trigger_hook_get_header(req, "Twitch-Eventsub-Message-Type"),
                 "webhook_callback_verification")) {
         (void)buf_addstr(out, json_slice(root, "challenge"));
     }
@@ -45,9 +45,9 @@ static struct str find_signing_secret(const struct trigger_hook_rule *r, struct 
 
 /* Zoom sends {"event":"endpoint.url_validation","payload":{"plainToken":"q"}} and expects q and its
  * HMAC back. */
-static void answer_zoom(const struct trigger_hook_rule *r, struct str secret,
-                        const struct trigger_hook_request *req, const struct json *root,
-                        struct buf *out)
+static void answer_zoom_challenge(const struct trigger_hook_rule *r, struct str secret,
+                                  const struct trigger_hook_request *req, const struct json *root,
+                                  struct buf *out)
 {
     struct str token = json_slice(json_get(root, "payload"), "plainToken");
     uint8_t mac[HMAC_BYTES_MAX];
@@ -68,7 +68,7 @@ static void answer_zoom(const struct trigger_hook_rule *r, struct str secret,
 /* Azure Event Grid expects the code back that it sends in
  * [{"eventType":"Microsoft.EventGrid.SubscriptionValidationEvent","data":{"validationCode":"5"}}]
  */
-static void answer_event_grid(const struct json *root, struct buf *out)
+static void answer_event_grid_challenge(const struct json *root, struct buf *out)
 {
     const struct json *one = root->type == JSON_ARRAY ? root->child : NULL;
     struct str code = json_slice(json_get(one, "data"), "validationCode");
@@ -83,8 +83,8 @@ static void answer_event_grid(const struct json *root, struct buf *out)
     json_w_end(&w);
 }
 
-bool trigger_hook_handshake(const struct trigger_hook_rule *r, struct str secret,
-                            const struct trigger_hook_request *req, struct buf *out)
+bool trigger_hook_answer_handshake(const struct trigger_hook_rule *r, struct str secret,
+                                   const struct trigger_hook_request *req, struct buf *out)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
@@ -95,18 +95,18 @@ bool trigger_hook_handshake(const struct trigger_hook_rule *r, struct str secret
     const struct json *root = json_root(doc);
     switch (r->kind) {
     case TRIGGER_HOOK_SLACK:
-        answer_slack(root, out);
+        answer_slack_challenge(root, out);
         break;
     case TRIGGER_HOOK_HMAC:
-        answer_twitch(req, root, out);
+        answer_twitch_challenge(req, root, out);
         if (out->len == 0) {
-            answer_zoom(r, secret, req, root, out);
+            answer_zoom_challenge(r, secret, req, root, out);
         }
         break;
     case TRIGGER_HOOK_NONE:
     case TRIGGER_HOOK_BASIC:
     case TRIGGER_HOOK_BEARER:
-        answer_event_grid(root, out);
+        answer_event_grid_challenge(root, out);
         break;
     case TRIGGER_HOOK_GITHUB:
     case TRIGGER_HOOK_GITLAB:

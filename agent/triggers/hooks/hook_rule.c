@@ -26,7 +26,7 @@ static int read_header_name(const struct json *v, const char *name,
                             char dst[TRIGGER_HOOK_HEADER_MAX + 1], struct err *e)
 {
     struct str s;
-    int rc = trigger_get_text(v, name, 1, TRIGGER_HOOK_HEADER_MAX, &s, e);
+    int rc = trigger_parse_string_field(v, name, 1, TRIGGER_HOOK_HEADER_MAX, &s, e);
 
     for (size_t i = 0; rc == 0 && i < s.n; i++) {
         char c = s.p[i];
@@ -48,7 +48,7 @@ static int read_signed_parts(const struct json *v, struct trigger_hook_rule *r, 
     JSON_EACH (item, v) {
         struct trigger_hook_part *p = &r->parts[r->parts_len];
         struct str s;
-        int rc = trigger_get_text(item, "signed", 1, TRIGGER_HOOK_PART_MAX, &s, e);
+        int rc = trigger_parse_string_field(item, "signed", 1, TRIGGER_HOOK_PART_MAX, &s, e);
         if (rc != 0) {
             return rc;
         }
@@ -65,7 +65,7 @@ static int read_signed_parts(const struct json *v, struct trigger_hook_rule *r, 
     return 0;
 }
 
-static int read_hmac_member(const struct json *m, struct trigger_hook_rule *r, struct err *e)
+static int read_hmac_option(const struct json *m, struct trigger_hook_rule *r, struct err *e)
 {
     size_t i = 0;
     struct str s;
@@ -75,17 +75,18 @@ static int read_hmac_member(const struct json *m, struct trigger_hook_rule *r, s
         return read_header_name(m, "header", r->header, e);
     }
     if (str_eqs(m->key, "algorithm")) {
-        rc = trigger_get_choice(m, "algorithm", algo_names, ARRAY_LEN(algo_names), &i, e);
+        rc = trigger_parse_enum_field(m, "algorithm", algo_names, ARRAY_LEN(algo_names), &i, e);
         r->algo = (enum hmac_algo)i;
         return rc;
     }
     if (str_eqs(m->key, "encoding")) {
-        rc = trigger_get_choice(m, "encoding", encoding_names, ARRAY_LEN(encoding_names), &i, e);
+        rc = trigger_parse_enum_field(m, "encoding", encoding_names, ARRAY_LEN(encoding_names), &i,
+                                      e);
         r->base64 = i == 1;
         return rc;
     }
     if (str_eqs(m->key, "prefix")) {
-        rc = trigger_get_text(m, "prefix", 0, TRIGGER_HOOK_PREFIX_MAX, &s, e);
+        rc = trigger_parse_string_field(m, "prefix", 0, TRIGGER_HOOK_PREFIX_MAX, &s, e);
         return rc == 0 ? str_copy(r->prefix, sizeof r->prefix, s) : rc;
     }
     if (str_eqs(m->key, "signed")) {
@@ -140,7 +141,7 @@ int trigger_hook_rule_parse(const struct json *v, struct trigger_hook_rule *ret,
     if (kind == NULL) {
         return err_say(e, -EINVAL, "kind is missing");
     }
-    rc = trigger_get_choice(kind, "kind", kinds, ARRAY_LEN(kinds), &i, e);
+    rc = trigger_parse_enum_field(kind, "kind", kinds, ARRAY_LEN(kinds), &i, e);
     if (rc == -EINVAL && json_str(kind, &written)) {
         const struct err said = e != NULL ? *e : (struct err){ 0 };
         rc = err_say(e, rc, "%s%s", err_text(&said), trigger_get_sender_hint(written));
@@ -150,8 +151,8 @@ int trigger_hook_rule_parse(const struct json *v, struct trigger_hook_rule *ret,
          m = m->next) {
         uint64_t ms = 0;
         if (str_eqs(m->key, "tolerance")) {
-            rc = trigger_get_duration(m, "tolerance", 1000,
-                                      TRIGGER_HOOK_TOLERANCE_MAX_S * UINT64_C(1000), &ms, e);
+            rc = trigger_parse_duration_field(
+                m, "tolerance", 1000, TRIGGER_HOOK_TOLERANCE_MAX_S * UINT64_C(1000), &ms, e);
             r.tolerance_s = (uint32_t)(ms / 1000);
         } else if (str_eqs(m->key, "id_header")) {
             rc = read_header_name(m, "id_header", r.id_header, e);
@@ -159,7 +160,7 @@ int trigger_hook_rule_parse(const struct json *v, struct trigger_hook_rule *ret,
             rc = read_header_name(m, "time_header", r.time_header, e);
         } else if (!str_eqs(m->key, "kind")) {
             rc = r.kind == TRIGGER_HOOK_HMAC
-                     ? read_hmac_member(m, &r, e)
+                     ? read_hmac_option(m, &r, e)
                      : err_say(e, -EINVAL, "'%.*s' is for the kind \"hmac\" only",
                                STR_ARG(str_slice(m->key, 0, 40)));
         }
@@ -171,7 +172,7 @@ int trigger_hook_rule_parse(const struct json *v, struct trigger_hook_rule *ret,
     return rc;
 }
 
-static void part_to_json(struct json_w *w, const struct trigger_hook_part *p)
+static void write_signed_part_json(struct json_w *w, const struct trigger_hook_part *p)
 {
     char text[TRIGGER_HOOK_PART_MAX + 8] = "header:";
 
@@ -204,7 +205,7 @@ void trigger_hook_rule_to_json(struct json_w *w, const struct trigger_hook_rule 
         if (r->parts_len != 0) {
             json_kv_arr(w, "signed");
             for (size_t i = 0; i < r->parts_len; i++) {
-                part_to_json(w, &r->parts[i]);
+                write_signed_part_json(w, &r->parts[i]);
             }
             json_w_end(w);
         }

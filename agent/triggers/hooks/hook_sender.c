@@ -4,7 +4,7 @@
 #include "agent/triggers/hooks/hook.h"
 #include "common/insist.h"
 
-struct str trigger_hook_header(const struct trigger_hook_request *req, const char *name)
+struct str trigger_hook_get_header(const struct trigger_hook_request *req, const char *name)
 {
     for (size_t i = 0; i < req->headers_len; i++) {
         if (str_ieqs(req->headers[i].name, name)) {
@@ -14,7 +14,7 @@ struct str trigger_hook_header(const struct trigger_hook_request *req, const cha
     return (struct str){ 0 };
 }
 
-bool trigger_hook_reads_body(const struct trigger_hook_rule *r)
+bool trigger_hook_is_id_in_body(const struct trigger_hook_rule *r)
 {
     return r->kind == TRIGGER_HOOK_STRIPE || r->kind == TRIGGER_HOOK_SLACK ||
            r->kind == TRIGGER_HOOK_BASIC;
@@ -36,14 +36,14 @@ static const struct {
     { "X-Gitlab-Event-UUID", NULL },
 };
 
-struct trigger_hook_known trigger_hook_known(const struct trigger_hook_rule *r,
-                                             const struct trigger_hook_request *req,
-                                             const struct json *payload)
+struct trigger_hook_known trigger_hook_identify_delivery(const struct trigger_hook_rule *r,
+                                                         const struct trigger_hook_request *req,
+                                                         const struct json *payload)
 {
     struct trigger_hook_known k = { 0 };
 
     if (r->id_header[0] != '\0') {
-        k.id = trigger_hook_header(req, r->id_header);
+        k.id = trigger_hook_get_header(req, r->id_header);
         return k;
     }
     if (r->kind == TRIGGER_HOOK_STRIPE || r->kind == TRIGGER_HOOK_SLACK) {
@@ -52,9 +52,9 @@ struct trigger_hook_known trigger_hook_known(const struct trigger_hook_rule *r,
         return k;
     }
     for (size_t i = 0; k.id.n == 0 && i < ARRAY_LEN(known_headers); i++) {
-        k.id = trigger_hook_header(req, known_headers[i].id);
+        k.id = trigger_hook_get_header(req, known_headers[i].id);
         k.beside = known_headers[i].beside != NULL
-                       ? trigger_hook_header(req, known_headers[i].beside)
+                       ? trigger_hook_get_header(req, known_headers[i].beside)
                        : k.beside;
     }
     if (k.id.n == 0 && json_get(payload, "notificationId") != NULL &&
@@ -78,7 +78,7 @@ static bool contains_ignoring_case(struct str name, const char *part)
     return false;
 }
 
-bool trigger_hook_is_secret(struct str name)
+bool trigger_hook_is_secret_header(struct str name)
 {
     static const char *const parts[] = { "auth",    "token",  "secret", "passw",     "credential",
                                          "api-key", "apikey", "cookie", "access-key" };
@@ -91,7 +91,8 @@ bool trigger_hook_is_secret(struct str name)
     return str_ieqs(name, "key") || str_ieqs(name, "sig") || str_ieqs(name, "code");
 }
 
-void trigger_hook_headers(const struct trigger_hook_request *req, bool all, struct json_w *w)
+void trigger_hook_write_headers_json(const struct trigger_hook_request *req, bool all,
+                                     struct json_w *w)
 {
     json_w_obj(w);
     for (size_t i = 0; i < req->headers_len; i++) {
@@ -109,7 +110,7 @@ void trigger_hook_headers(const struct trigger_hook_request *req, bool all, stru
         if (!all && query_at >= 0 && str_matches(str_of(low), STR("referer *-uri *-url *-path"))) {
             value.n = (size_t)query_at;
         }
-        if (!again && (all || !trigger_hook_is_secret(name))) {
+        if (!again && (all || !trigger_hook_is_secret_header(name))) {
             json_kv_str(w, low, value);
         }
     }
@@ -124,7 +125,7 @@ static bool is_secret_parameter(struct str name)
     static const char *const whole[] = { "pass", "pwd", "pw", "pin", "jwt", "otp" };
     static const char *const parts[] = { "_key",      "-key",       "accesskey", "privatekey",
                                          "signature", "passphrase", "hmac" };
-    bool is = trigger_hook_is_secret(name);
+    bool is = trigger_hook_is_secret_header(name);
 
     for (size_t i = 0; i < ARRAY_LEN(whole); i++) {
         is = is || str_ieqs(name, whole[i]);
@@ -146,7 +147,8 @@ static bool contains_secret_line(struct str text, struct str secret)
     return found;
 }
 
-static void filter_query(struct str query, struct str secret, bool checks_names, struct buf *out)
+static void remove_secret_parameters(struct str query, struct str secret, bool checks_names,
+                                     struct buf *out)
 {
     AUTO_BUF struct buf plain = BUF_INIT(query.n + 1);
     struct str pair;
@@ -166,20 +168,20 @@ static void filter_query(struct str query, struct str secret, bool checks_names,
     }
 }
 
-void trigger_hook_query(struct str query, struct str secret, struct buf *out)
+void trigger_hook_redact_query(struct str query, struct str secret, struct buf *out)
 {
-    filter_query(query, secret, true, out);
+    remove_secret_parameters(query, secret, true, out);
 }
 
 void trigger_hook_strip_secret(struct str query, struct str secret, struct buf *out)
 {
-    filter_query(query, secret, false, out);
+    remove_secret_parameters(query, secret, false, out);
 }
 
 /* ---- pings ---- */
 
 bool trigger_hook_is_ping(const struct trigger_hook_request *req)
 {
-    return str_eqs(trigger_hook_header(req, "X-GitHub-Event"), "ping") ||
-           str_eqs(trigger_hook_header(req, "X-Event-Key"), "diagnostics:ping"); /* Bitbucket */
+    return str_eqs(trigger_hook_get_header(req, "X-GitHub-Event"), "ping") ||
+           str_eqs(trigger_hook_get_header(req, "X-Event-Key"), "diagnostics:ping"); /* Bitbucket */
 }

@@ -70,7 +70,7 @@ int trigger_payload_parse(struct str body, struct str type, struct json_doc **re
     /* Try JSON first, whatever the Content-Type says. */
     struct multipart parts;
     const bool multipart = multipart_init(&parts, type, UINT_MAX, NULL) == 0;
-    bool form = trigger_form_is(type);
+    bool form = trigger_is_form_content_type(type);
     int rc = json_parse(body.p + mark, body.n - mark, &limits, ret, form || multipart ? NULL : e);
     if (rc == 0) {
         return 0;

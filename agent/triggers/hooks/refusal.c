@@ -40,8 +40,9 @@ void trigger_explain_refusal_to_owner(const struct trigger_when *when,
     if (unread) {
         (void)buf_addf(&text, ": %s", err_text(payload));
     }
-    while (trigger_when_part(when, values, &budget, &next, &part) &&
-           trigger_when_part(when, shown, &stripped_budget, &stripped_next, &stripped)) {
+    while (
+        trigger_explain_next_comparison(when, values, &budget, &next, &part) &&
+        trigger_explain_next_comparison(when, shown, &stripped_budget, &stripped_next, &stripped)) {
         bool said = unread && str_ends(str_of(part.found), "there is none");
         if (!part.holds && !said && part.found[0] != '\0') {
             (void)buf_addf(&text, ": %s",

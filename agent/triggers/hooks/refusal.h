@@ -4,8 +4,9 @@
 
 #include "agent/triggers/conditions/when.h"
 
-/* Writes the message for the sender. It names `blame`, the path from trigger_when_decide(), but no
- * value. payload is the error from parsing the payload, which is named instead if it is the cause.
+/* Writes the message for the sender. It names `blame`, the path from trigger_eval_with_reason(),
+ * but no value. payload is the error from parsing the payload, which is named instead if it is the
+ * cause.
  */
 void trigger_explain_refusal_to_sender(struct str blame, const struct err *payload,
                                        char dst[ERR_TEXT_MAX]);

@@ -143,8 +143,8 @@ static size_t find_tenant(struct str tenants, struct str job)
 }
 
 /* Deletes deliveries until the pool holds at most `limit`. v is sorted, oldest first. */
-static int trim_pool(struct deliveries_db *db, struct usage *v, size_t len, size_t tenants,
-                     enum pool pool, uint64_t limit)
+static int trim_deliveries_to_limit(struct deliveries_db *db, struct usage *v, size_t len,
+                                    size_t tenants, enum pool pool, uint64_t limit)
 {
     AUTO_MEM uint64_t *held = mem_calloc(tenants, sizeof *held);
     uint64_t used = 0;
@@ -189,8 +189,8 @@ static int enforce_limits(struct deliveries_db *db, const struct delivery_limits
     int rc = sys_sqlite_end(&u);
     rc = rc == 0 ? buf_error(&all) : rc;
     for (enum pool pool = 0; rc == 0 && pool < POOLS; pool++) {
-        rc = trim_pool(db, (void *)all.data, all.len / sizeof(struct usage), tenants, pool,
-                       most[pool]);
+        rc = trim_deliveries_to_limit(db, (void *)all.data, all.len / sizeof(struct usage), tenants,
+                                      pool, most[pool]);
     }
     return rc;
 }

@@ -45,7 +45,7 @@ struct arrival {
     char tenant[TOKEN_PREFIX_CAP];
 };
 
-static void arrival_release(void *p)
+static void free_incoming_delivery(void *p)
 {
     struct arrival *a = p;
 
@@ -98,12 +98,12 @@ static void submit_run(struct arrival *a)
         .cause = { .trigger = str_of(a->delivery->hook), .token = str_of(a->delivery->asked_by) }
     };
 
-    run_trace_read(trigger_hook_header(&req, "traceparent"),
-                   trigger_hook_header(&req, "tracestate"), &s.cause.trace);
-    run_payload_read(a->event != NULL ? STR("application/json")
-                                      : trigger_hook_header(&req, "Content-Type"),
-                     a->event != NULL ? STR("") : trigger_hook_header(&req, "Content-Disposition"),
-                     &s.cause.payload);
+    run_trace_read(trigger_hook_get_header(&req, "traceparent"),
+                   trigger_hook_get_header(&req, "tracestate"), &s.cause.trace);
+    run_payload_read(
+        a->event != NULL ? STR("application/json") : trigger_hook_get_header(&req, "Content-Type"),
+        a->event != NULL ? STR("") : trigger_hook_get_header(&req, "Content-Disposition"),
+        &s.cause.payload);
     a->runs++;
     if (buf_error(&a->known) != 0) {
         base_out_of_memory("a hook");
@@ -121,7 +121,7 @@ static void submit_run(struct arrival *a)
 void triggers_submit_delivery(struct node *n, const struct triggers_arrival *in, answer_run_fn *fn,
                               void *arg)
 {
-    struct triggers_arrivals *all = triggers_get_arrivals(n);
+    struct triggers_arrivals *all = triggers_get_hook_body_quota(n);
     const char *tenant = base_tenant_of(n, str_of(in->delivery->job));
     struct share_claim claim = { .pool = NULL };
 
@@ -134,7 +134,7 @@ void triggers_submit_delivery(struct node *n, const struct triggers_arrival *in,
         return;
     }
     struct query *q = query_new(n, NULL, arg);
-    struct arrival *a = base_alloc(scope_of(q), sizeof *a, arrival_release);
+    struct arrival *a = base_alloc(scope_of(q), sizeof *a, free_incoming_delivery);
     uint8_t hash[32];
 
     a->query = q;

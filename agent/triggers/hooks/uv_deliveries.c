@@ -82,7 +82,7 @@ static char *copy_text(struct str s)
 }
 
 /* Points the strings of d->row at the delivery's own buffers. */
-static void bind_row_strings(struct delivery *d, size_t body_len)
+static void point_row_at_delivery_buffers(struct delivery *d, size_t body_len)
 {
     d->row.id = str_of(d->id);
     d->row.job = str_of(d->job);
@@ -114,7 +114,7 @@ static void copy_delivery_headers(const struct triggers_hook_call *call, struct 
         all[req.headers_len++] = call->headers[i];
     }
     json_w_init(&w, out, false);
-    trigger_hook_headers(&req, false, &w);
+    trigger_hook_write_headers_json(&req, false, &w);
 }
 
 struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hook_call *call,
@@ -123,7 +123,8 @@ struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hoo
     const struct trigger_hook_request req = { .headers = call->headers,
                                               .headers_len = call->headers_len };
     struct str behind = str_slice(
-        call->client.n != 0 ? call->client : trigger_hook_header(&req, "X-Forwarded-For"), 0, 60);
+        call->client.n != 0 ? call->client : trigger_hook_get_header(&req, "X-Forwarded-For"), 0,
+        60);
     struct delivery *d = base_new(sizeof *d, "a web hook");
 
     list_init(&d->link);
@@ -144,7 +145,7 @@ struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hoo
     }
     d->body = copy_text(whole ? call->body : STR(""));
     d->row.bytes = call->body.n;
-    bind_row_strings(d, whole ? call->body.n : 0);
+    point_row_at_delivery_buffers(d, whole ? call->body.n : 0);
     return d;
 }
 
@@ -165,7 +166,7 @@ void triggers_prepare_redelivery(struct node *n, struct delivery *d)
     d->run[0] = '\0';
     d->row.at_us = sys_wall_us();
     ulid_format(runs_new_id(n, d->row.at_us), d->id);
-    bind_row_strings(d, d->row.body.n);
+    point_row_at_delivery_buffers(d, d->row.body.n);
 }
 
 struct delivery *triggers_delivery_from_row(const struct delivery_row *r)
@@ -188,7 +189,7 @@ struct delivery *triggers_delivery_from_row(const struct delivery_row *r)
         base_out_of_memory("a web hook");
     }
     d->body = copy_text(r->body);
-    bind_row_strings(d, r->body.n);
+    point_row_at_delivery_buffers(d, r->body.n);
     return d;
 }
 
@@ -213,7 +214,7 @@ static void write_summary_json(const struct delivery_row *r, struct json_w *w)
     json_kv_u64(w, "bytes", r->bytes);
 }
 
-static void write_full_json(const struct delivery *d, struct json_w *w)
+static void write_full_delivery_json(const struct delivery *d, struct json_w *w)
 {
     struct str body = str_slice(d->row.body, 0, DELIVERIES_SHOWN_MAX);
     AUTO_BUF struct buf text = BUF_INIT(2 * DELIVERIES_SHOWN_MAX);
@@ -233,7 +234,7 @@ static void write_full_json(const struct delivery *d, struct json_w *w)
 
 /* ---- writing ---- */
 
-static void write_rows_on_pool(void *p)
+static void write_rows_in_thread(void *p)
 {
     struct write_job *job = p;
     struct delivery_row rows[WRITE_ROWS_MAX];
@@ -244,7 +245,7 @@ static void write_rows_on_pool(void *p)
     job->rc = trigger_deliveries_add(job->db, rows, job->len, &job->limits);
 }
 
-static void release_write_job(void *p)
+static void free_write_task(void *p)
 {
     struct write_job *job = p;
 
@@ -283,7 +284,7 @@ static void flush_deliveries(void *arg)
 
     while (!list_empty(&x->waiting)) {
         struct writing *w = base_open(scope_of(x), sizeof *w, NULL);
-        struct write_job *job = base_alloc(scope_of(w), sizeof *job, release_write_job);
+        struct write_job *job = base_alloc(scope_of(w), sizeof *job, free_write_task);
         *w = (struct writing){ x, job };
         job->db = x->db;
         buf_init(&job->tenants, TENANTS_BYTES_MAX);
@@ -300,7 +301,7 @@ static void flush_deliveries(void *arg)
             list_remove(x->waiting.next);
         }
         x->writes++;
-        SCOPE_WORK_IN(&x->queue, &w->job, write_rows_on_pool, on_rows_written, w);
+        SCOPE_WORK_IN(&x->queue, &w->job, write_rows_in_thread, on_rows_written, w);
     }
 }
 
@@ -318,7 +319,7 @@ void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum deli
     if (detail[0] != '\0') {
         (void)str_copy(d->detail, sizeof d->detail, str_of(detail));
     }
-    bind_row_strings(d, d->row.body.n);
+    point_row_at_delivery_buffers(d, d->row.body.n);
     if (x->db == NULL || x->unwritten >= WAITING_MAX ||
         x->unwritten_bytes + d->row.body.n > WAITING_BYTES_MAX ||
         job_store_is_full(x->node->store)) {
@@ -390,7 +391,7 @@ static void on_row_listed(void *arg, const struct delivery_row *row)
     }
 }
 
-static void list_rows_on_pool(void *p)
+static void list_rows_in_thread(void *p)
 {
     struct read_job *job = p;
 
@@ -410,7 +411,7 @@ static void on_row_found(void *arg, const struct delivery_row *row)
     ((struct read_job *)arg)->found = triggers_delivery_from_row(row);
 }
 
-static void find_row_on_pool(void *p)
+static void find_row_in_thread(void *p)
 {
     struct read_job *job = p;
 
@@ -418,7 +419,7 @@ static void find_row_on_pool(void *p)
                               : -ENOENT;
 }
 
-static void release_read_job(void *p)
+static void free_read_task(void *p)
 {
     struct read_job *job = p;
 
@@ -447,7 +448,7 @@ static void on_rows_read(void *arg)
         query_refuse(q, code, "%s", why);
     } else {
         if (job->found != NULL) {
-            write_full_json(job->found, &job->w);
+            write_full_delivery_json(job->found, &job->w);
         }
         const struct buf empty = q->text;
         q->text = job->text;
@@ -462,7 +463,7 @@ static struct reading *create_read_request(struct deliveries *x, struct query *q
     struct reading *r = base_open(scope_of(x), sizeof *r, NULL);
 
     r->query = q;
-    r->job = base_alloc(scope_of(r), sizeof *r->job, release_read_job);
+    r->job = base_alloc(scope_of(r), sizeof *r->job, free_read_task);
     r->job->db = x->db;
     buf_init(&r->job->text, QUERY_TEXT_MAX);
     json_w_init(&r->job->w, &r->job->text, false);
@@ -479,7 +480,7 @@ void triggers_list_deliveries(struct node *n, struct str job, struct str hook, s
     (void)str_copy(r->job->job, sizeof r->job->job, job);
     (void)str_copy(r->job->hook, sizeof r->job->hook, hook);
     r->job->limit = limit;
-    SCOPE_WORK_IN(&x->queue, &r->job, list_rows_on_pool, on_rows_read, r);
+    SCOPE_WORK_IN(&x->queue, &r->job, list_rows_in_thread, on_rows_read, r);
 }
 
 static void find_delivery(struct deliveries *x, struct query *q, struct str id,
@@ -491,7 +492,7 @@ static void find_delivery(struct deliveries *x, struct query *q, struct str id,
     if (str_copy(r->job->id, sizeof r->job->id, id) != 0 || id.n == 0) {
         (void)str_copy(r->job->id, sizeof r->job->id, STR("-")); /* an id that matches no row */
     }
-    SCOPE_WORK_IN(&x->queue, &r->job, find_row_on_pool, on_rows_read, r);
+    SCOPE_WORK_IN(&x->queue, &r->job, find_row_in_thread, on_rows_read, r);
 }
 
 void triggers_get_delivery(struct node *n, struct str id, answer_text_fn *fn, void *arg)
@@ -511,14 +512,14 @@ void triggers_repeat_delivery(struct deliveries *x, const struct caller *caller,
 
 /* ---- startup and shutdown ---- */
 
-static void deliveries_release(void *p)
+static void close_delivery_database(void *p)
 {
     (void)trigger_deliveries_close(((struct deliveries *)p)->db);
 }
 
-struct deliveries *triggers_deliveries_start(struct node *n)
+struct deliveries *triggers_open_delivery_log(struct node *n)
 {
-    struct deliveries *x = base_open(&n->scope, sizeof *x, deliveries_release);
+    struct deliveries *x = base_open(&n->scope, sizeof *x, close_delivery_database);
     char dir[SETTINGS_PATH_MAX + 16];
     struct err e = { 0 };
 

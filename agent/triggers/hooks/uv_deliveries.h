@@ -45,7 +45,7 @@ struct delivery {
 
 /* Opens the log. If the database cannot be opened, a warning is logged and no deliveries are
  * stored. The log ends with the node's scope, and then writes what is still waiting. */
-struct deliveries *triggers_deliveries_start(struct node *n);
+struct deliveries *triggers_open_delivery_log(struct node *n);
 
 /* Creates the delivery for a request. With `whole` it keeps the headers (except secret ones), the
  * query and the body. The caller must have removed the secrets from the query. */
@@ -74,6 +74,6 @@ void triggers_repeat_delivery(struct deliveries *x, const struct caller *caller,
 void triggers_write_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out);
 /* Called when this node adopts a run. If a web hook started the run, its delivery is added to this
  * node's log in the background. */
-void triggers_list_adopted_delivery(struct node *n, const struct run *run);
+void triggers_log_delivery_of_adopted_run(struct node *n, const struct run *run);
 
 #endif

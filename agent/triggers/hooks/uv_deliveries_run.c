@@ -52,7 +52,7 @@ struct deliveries_adopting {
     struct ulid ids[DELIVERIES_MAX];
 };
 
-static void release_payload_job(void *p)
+static void free_payload_read_task(void *p)
 {
     struct payload_job *job = p;
 
@@ -60,7 +60,7 @@ static void release_payload_job(void *p)
     triggers_delivery_free(job->delivery);
 }
 
-static void read_payload_on_pool(void *p)
+static void read_payload_in_thread(void *p)
 {
     struct payload_job *job = p;
     AUTO_BODY struct body payload = { .form = BODY_NONE };
@@ -72,7 +72,7 @@ static void read_payload_on_pool(void *p)
     if (job->rc == 0 && job->is_wrapped) {
         AUTO_BUF struct buf event = job->bytes;
         buf_init(&job->bytes, DELIVERIES_BYTES_MAX + 1);
-        job->rc = trigger_url_event_body(buf_str(&event), &job->bytes);
+        job->rc = trigger_url_extract_event_body(buf_str(&event), &job->bytes);
         job->delivery->row.bytes = job->bytes.len;
     }
 }
@@ -142,12 +142,12 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
         read_next_run(a);
         return;
     }
-    a->job = base_alloc(scope_of(a), sizeof *a->job, release_payload_job);
+    a->job = base_alloc(scope_of(a), sizeof *a->job, free_payload_read_task);
     *a->job = (struct payload_job){
         .dirs = a->node->dirs, .id = run->id, .delivery = d, .is_wrapped = is_wrapped
     };
     buf_init(&a->job->bytes, DELIVERIES_BYTES_MAX + 1);
-    SCOPE_WORK(&a->job, read_payload_on_pool, on_payload_read, a);
+    SCOPE_WORK(&a->job, read_payload_in_thread, on_payload_read, a);
 }
 
 static void read_next_run(struct deliveries_adopting *a)
@@ -160,7 +160,7 @@ static void read_next_run(struct deliveries_adopting *a)
     base_asked(job_store_get_run(a->node->store, scope_of(a), a->ids[--a->len], on_run_read, a));
 }
 
-void triggers_list_adopted_delivery(struct node *n, const struct run *run)
+void triggers_log_delivery_of_adopted_run(struct node *n, const struct run *run)
 {
     struct deliveries_adopting *a = n->triggers->adopting;
     size_t oldest = 0;

@@ -39,7 +39,7 @@ static struct json_doc *parse_body(const struct triggers_input *in, struct err *
                                               .headers_len = in->headers_len };
     struct json_doc *doc = NULL;
 
-    (void)trigger_payload_parse(in->body, trigger_hook_header(&req, "Content-Type"), &doc, e);
+    (void)trigger_payload_parse(in->body, trigger_hook_get_header(&req, "Content-Type"), &doc, e);
     return doc;
 }
 
@@ -51,7 +51,7 @@ static struct json_doc *build_headers_json(const struct triggers_input *call)
     struct json_w w;
 
     json_w_init(&w, &text, false);
-    trigger_hook_headers(&req, true, &w);
+    trigger_hook_write_headers_json(&req, true, &w);
     return parse_json_text(&text);
 }
 
@@ -105,7 +105,7 @@ static struct sight bind_event_vars(const struct trigger_cloudevent *ev, struct 
     return s;
 }
 
-static void release_variables(struct sight *s)
+static void free_condition_variables(struct sight *s)
 {
     for (size_t i = 0; i < ARRAY_LEN(s->docs); i++) {
         s->docs[i] = json_free(s->docs[i]);
@@ -113,9 +113,9 @@ static void release_variables(struct sight *s)
 }
 
 /* Evaluates a condition with these variables. A NULL condition always holds. */
-static bool eval_when(const struct trigger_when *when, const struct sight *s)
+static bool eval_condition(const struct trigger_when *when, const struct sight *s)
 {
-    return when == NULL || trigger_when_holds(when, s->values, NULL);
+    return when == NULL || trigger_eval_condition(when, s->values, NULL);
 }
 
 /* ---- hooks ---- */
@@ -136,7 +136,7 @@ struct deliveries *triggers_get_deliveries(const struct node *n)
     return get_hooks_state(n)->deliveries;
 }
 
-struct triggers_arrivals *triggers_get_arrivals(const struct node *n)
+struct triggers_arrivals *triggers_get_hook_body_quota(const struct node *n)
 {
     return &get_hooks_state(n)->arrivals;
 }
@@ -146,8 +146,8 @@ static const struct trigger_hook *hook_find(const struct node *n, struct str job
     return (const struct trigger_hook *)trigger_find(triggers_find(n, job), TRIGGER_HOOKS, hook);
 }
 
-struct triggers_hook_rules triggers_hook_find_rules(const struct node *n,
-                                                    const struct triggers_hook_call *call)
+struct triggers_hook_rules triggers_get_hook_http_options(const struct node *n,
+                                                          const struct triggers_hook_call *call)
 {
     const struct trigger_hook *h = hook_find(n, call->job, call->hook);
 
@@ -167,7 +167,7 @@ struct triggers_hook_rules triggers_hook_find_rules(const struct node *n,
 }
 
 /* The handler of a function URL that anybody may call gets pings and handshakes too. */
-static bool is_open_url(const struct trigger_hook *h)
+static bool is_public_function_url(const struct trigger_hook *h)
 {
     return h->rule.kind == TRIGGER_HOOK_NONE && trigger_is_function_url(&h->common);
 }
@@ -258,9 +258,9 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
 
 /* Verifies a request. Returns ANSWER_OK and sets ret_query to the query without secrets, or returns
  * the error code for the response. */
-static enum answer_code hook_check(struct node *n, const struct trigger_hook *h,
-                                   const struct triggers_hook_call *call,
-                                   const struct trigger_hook_request *req, struct buf *ret_query)
+static enum answer_code verify_hook(struct node *n, const struct trigger_hook *h,
+                                    const struct triggers_hook_call *call,
+                                    const struct trigger_hook_request *req, struct buf *ret_query)
 {
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
     struct err e = { 0 };
@@ -271,7 +271,7 @@ static enum answer_code hook_check(struct node *n, const struct trigger_hook *h,
 
     rc = rc == 0 ? trigger_hook_verify(&h->rule, buf_str(&secret), req, &e) : rc;
     if (rc == 0) {
-        trigger_hook_query(call->query, buf_str(&secret), ret_query);
+        trigger_hook_redact_query(call->query, buf_str(&secret), ret_query);
     }
     buf_wipe(&secret);
     if (rc == 0) {
@@ -302,7 +302,7 @@ static bool answer_handshake(struct node *n, const struct trigger_hook *h,
 
     bool is = req->body.n <= TRIGGER_HOOK_HANDSHAKE_MAX &&
               read_hook_secret(n, h, &secret, NULL) == 0 &&
-              trigger_hook_handshake(&h->rule, buf_str(&secret), req, &out) &&
+              trigger_hook_answer_handshake(&h->rule, buf_str(&secret), req, &out) &&
               str_copy(detail, ERR_TEXT_MAX, buf_str(&out)) == 0;
     buf_wipe(&secret);
     return is;
@@ -319,7 +319,7 @@ static enum answer_code check_delivery_starts_run(
     const char *why = NULL;
     struct sight s;
 
-    if (!is_open_url(h) && trigger_hook_is_ping(req)) {
+    if (!is_public_function_url(h) && trigger_hook_is_ping(req)) {
         why = "a ping: the connection works, and no run is started for it";
     } else if (h->common.paused) {
         why = "the hook is paused";
@@ -332,7 +332,7 @@ static enum answer_code check_delivery_starts_run(
     s = bind_hook_vars(payload, in);
     struct str blame;
     int64_t budget = TRIGGER_WHEN_BUDGET;
-    bool wanted = trigger_when_decide(h->when, s.values, &budget, &blame);
+    bool wanted = trigger_eval_with_reason(h->when, s.values, &budget, &blame);
     if (budget < 0) {
         (void)str_copy(detail, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
         (void)str_copy(seen, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
@@ -343,21 +343,21 @@ static enum answer_code check_delivery_starts_run(
         trigger_explain_refusal_to_sender(blame, problem, detail);
         trigger_explain_refusal_to_owner(h->when, s.values, shown, problem, seen);
     }
-    release_variables(&s);
+    free_condition_variables(&s);
     return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
 }
 
 /* Builds the JSON event that a function URL's handler gets (function_url.h). With verify "none" it
  * includes secret headers, because the handler has to authenticate the caller itself. */
-static void build_url_event(struct node *n, const struct trigger_hook *h,
-                            const struct triggers_hook_call *call,
-                            const struct trigger_hook_request *req, const struct delivery *d,
-                            struct buf *out)
+static void build_function_url_event(struct node *n, const struct trigger_hook *h,
+                                     const struct triggers_hook_call *call,
+                                     const struct trigger_hook_request *req,
+                                     const struct delivery *d, struct buf *out)
 {
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
     AUTO_BUF struct buf query = BUF_INIT(call->query.n + 1);
 
-    if (is_open_url(h)) {
+    if (is_public_function_url(h)) {
         (void)buf_addstr(&query, call->query);
     } else if (read_hook_secret(n, h, &secret, NULL) == 0) {
         trigger_hook_strip_secret(call->query, buf_str(&secret), &query);
@@ -379,13 +379,13 @@ static void build_url_event(struct node *n, const struct trigger_hook *h,
                                            .id = d->row.id,
                                            .at_us = d->row.at_us };
 
-    trigger_url_event(&args, out);
+    trigger_url_write_request_event(&args, out);
 }
 
 /* Appends what a repeat must share with the first request, besides its id and body. That concerns
  * hooks that respond to many callers: function URLs, and open hooks that reply with the output. */
-static void write_identity(const struct trigger_hook *h, const struct triggers_hook_call *call,
-                           const struct trigger_hook_request *req, struct buf *out)
+static void write_dedup_key(const struct trigger_hook *h, const struct triggers_hook_call *call,
+                            const struct trigger_hook_request *req, struct buf *out)
 {
     const bool is_open = h->rule.kind == TRIGGER_HOOK_NONE;
     const struct trigger_url_args args = { .req = req,
@@ -401,15 +401,15 @@ static void write_identity(const struct trigger_hook *h, const struct triggers_h
     }
 }
 
-static bool needs_payload(const struct trigger_hook *h)
+static bool needs_parsed_payload(const struct trigger_hook *h)
 {
     const struct trigger_options *o = h->common.options;
 
-    return h->when != NULL || trigger_hook_reads_body(&h->rule) ||
+    return h->when != NULL || trigger_hook_is_id_in_body(&h->rule) ||
            (o != NULL && (o->id_from != NULL || o->size_from != NULL));
 }
 
-static void add_detail(struct delivery *d, const char *text)
+static void append_delivery_detail(struct delivery *d, const char *text)
 {
     const size_t len = strlen(d->detail);
 
@@ -433,11 +433,11 @@ static uint64_t extract_id_and_size(const struct trigger_options *o, const struc
     }
     if (rc != 0) {
         buf_reset(id);
-        add_detail(d, rc == -ENOENT ? "id_from finds no id in the body"
-                                    : "the id at id_from is too long");
+        append_delivery_detail(d, rc == -ENOENT ? "id_from finds no id in the body"
+                                                : "the id at id_from is too long");
     }
     if (o->size_from != NULL && !trigger_payload_read_size(payload, o->size_from, &size)) {
-        add_detail(d, "size_from finds no number of bytes in the body");
+        append_delivery_detail(d, "size_from finds no number of bytes in the body");
     }
     return size;
 }
@@ -466,13 +466,13 @@ static void accept_hook(struct node *n, const struct trigger_hook *h,
     char detail[ERR_TEXT_MAX];
     char seen[ERR_TEXT_MAX];
 
-    if (!is_open_url(h) && answer_handshake(n, h, &req, detail)) {
+    if (!is_public_function_url(h) && answer_handshake(n, h, &req, detail)) {
         triggers_deliveries_add(get_hooks_state(n)->deliveries, d, DELIVERY_IGNORED, NULL,
                                 "the sender's handshake was answered; it starts no run");
         triggers_refuse_request(n, ANSWER_ECHO, detail, fn, arg);
         return;
     }
-    if (needs_payload(h)) {
+    if (needs_parsed_payload(h)) {
         doc = parse_body(&in, &e);
     }
     const struct json *payload = get_root(doc);
@@ -485,7 +485,7 @@ static void accept_hook(struct node *n, const struct trigger_hook *h,
     const uint64_t size = extract_id_and_size(h->common.options, payload, d, &id);
     trigger_write_hook_variables(h, &req, d->row.query, size, &document);
     if (trigger_is_function_url(&h->common)) {
-        build_url_event(n, h, call, &req, d, &event);
+        build_function_url_event(n, h, call, &req, d, &event);
     }
     if (buf_error(&document) == -ENOMEM || buf_error(&event) != 0) {
         base_out_of_memory("a hook");
@@ -496,15 +496,15 @@ static void accept_hook(struct node *n, const struct trigger_hook *h,
         .event = buf_str(&event),
         .headers = call->headers,
         .headers_len = call->headers_len,
-        .automatic = trigger_hook_header(&req, "X-Slack-Retry-Num").n != 0,
+        .automatic = trigger_hook_get_header(&req, "X-Slack-Retry-Num").n != 0,
     };
     if (known && id.len != 0) {
         arrival.known.id = buf_str(&id);
     } else if (known) {
-        arrival.known = trigger_hook_known(&h->rule, &req, payload);
+        arrival.known = trigger_hook_identify_delivery(&h->rule, &req, payload);
     }
     if (arrival.known.id.n != 0) {
-        write_identity(h, call, &req, &identity);
+        write_dedup_key(h, call, &req, &identity);
         arrival.identity = buf_str(&identity);
         /* Where many callers get responses, the body counts too: it may hold their credentials. */
         arrival.known.alone = arrival.known.alone || (id.len != 0 && identity.len == 0);
@@ -527,7 +527,7 @@ void triggers_receive_hook(struct node *n, const struct triggers_hook_call *call
         triggers_refuse_request(n, ANSWER_STARTING, "this node is starting", fn, arg);
         return;
     }
-    code = hook_check(n, h, call, &req, &query);
+    code = verify_hook(n, h, call, &req, &query);
     if (code == ANSWER_OK) {
         struct triggers_hook_call kept = *call;
         kept.query = buf_str(&query);
@@ -574,10 +574,10 @@ static void redeliver_hook(struct node *n, struct delivery *d, answer_run_fn *fn
     }
     const struct trigger_hook_request kept = { .headers = headers,
                                                .headers_len = call.headers_len };
-    call.method = trigger_hook_header(&kept, DELIVERY_METHOD);
+    call.method = trigger_hook_get_header(&kept, DELIVERY_METHOD);
     call.method = call.method.n != 0 ? call.method : STR("POST");
-    call.path = trigger_hook_header(&kept, DELIVERY_PATH);
-    call.client = trigger_hook_header(&kept, DELIVERY_CLIENT);
+    call.path = trigger_hook_get_header(&kept, DELIVERY_PATH);
+    call.client = trigger_hook_get_header(&kept, DELIVERY_CLIENT);
     triggers_prepare_redelivery(n, d);
     accept_hook(n, h, &call, d, false, fn, arg);
 }
@@ -621,7 +621,7 @@ int triggers_hook_sign(struct node *n, struct str job, struct str hook, struct s
     return rc;
 }
 
-static void hook_list(const struct triggers_one *t, struct json_w *w)
+static void describe_hook(const struct triggers_one *t, struct json_w *w)
 {
     const struct trigger_hook *h = t->item;
 
@@ -632,8 +632,8 @@ static void hook_list(const struct triggers_one *t, struct json_w *w)
     write_refusal_json(t, w);
 }
 
-static void hook_test(const struct triggers_one *t, const struct triggers_input *in,
-                      struct json_w *w)
+static void test_hook_trigger(const struct triggers_one *t, const struct triggers_input *in,
+                              struct json_w *w)
 {
     const struct trigger_hook *h = t->item;
     const struct trigger_hook_request req = { .headers = in->headers,
@@ -641,23 +641,23 @@ static void hook_test(const struct triggers_one *t, const struct triggers_input 
     struct err e = { 0 };
     AUTO_JSON struct json_doc *doc = parse_body(in, &e);
     struct sight s = bind_hook_vars(get_root(doc), in);
-    bool ping = !is_open_url(h) && trigger_hook_is_ping(&req);
-    bool wanted = !ping && eval_when(h->when, &s);
+    bool ping = !is_public_function_url(h) && trigger_hook_is_ping(&req);
+    bool wanted = !ping && eval_condition(h->when, &s);
 
-    triggers_write_verdict(w, t, wanted,
-                           wanted ? "its condition holds (the signature was not checked)"
-                           : ping ? "a ping starts no run"
-                                  : "its condition does not hold");
-    triggers_write_condition_parts(w, h->when, s.values, wanted ? NULL : &e);
-    release_variables(&s);
+    triggers_write_test_result(w, t, wanted,
+                               wanted ? "its condition holds (the signature was not checked)"
+                               : ping ? "a ping starts no run"
+                                      : "its condition does not hold");
+    triggers_write_comparison_results(w, h->when, s.values, wanted ? NULL : &e);
+    free_condition_variables(&s);
 }
 
-static int hook_start(struct node *n, void *state, struct err *e)
+static int start_hooks(struct node *n, void *state, struct err *e)
 {
     struct hooks *x = state;
 
     x->refusals = (struct log_limit){ .period_ms = 10000, .burst = 20 };
-    x->deliveries = triggers_deliveries_start(n);
+    x->deliveries = triggers_open_delivery_log(n);
     return 0;
 }
 
@@ -667,12 +667,12 @@ const struct trigger_kind triggers_kind_hooks = {
     .name_at = offsetof(struct trigger_hook, name),
     .run = RUN_TRIGGER_HOOK,
     .read = trigger_read_hook,
-    .forget = trigger_forget_hook,
+    .forget = trigger_free_hook_fields,
     .own_size = sizeof(struct hooks),
-    .start = hook_start,
+    .start = start_hooks,
     .changed = on_job_changed,
-    .list = hook_list,
-    .test = hook_test,
+    .list = describe_hook,
+    .test = test_hook_trigger,
 };
 
 /* ---- events ---- */
@@ -708,13 +708,13 @@ struct events {
     size_t ignored_len;
 };
 
-static void events_release(void *p)
+static void free_event_request(void *p)
 {
     buf_release(&((struct events *)p)->ignored);
     buf_release(&((struct events *)p)->spent);
 }
 
-static void answer_events(struct events *x)
+static void send_events_response(struct events *x)
 {
     struct query *q = x->query;
 
@@ -729,8 +729,8 @@ static void answer_events(struct events *x)
     query_text(q);
 }
 
-static void on_event_run(void *arg, const struct answer_error *error, const struct run *run,
-                         bool replayed)
+static void on_event_run_submitted(void *arg, const struct answer_error *error,
+                                   const struct run *run, bool replayed)
 {
     struct events *x = arg;
     char id[ULID_TEXT_CAP];
@@ -747,11 +747,11 @@ static void on_event_run(void *arg, const struct answer_error *error, const stru
     }
     json_w_end(&x->w);
     if (--x->waiting == 0) {
-        answer_events(x);
+        send_events_response(x);
     }
 }
 
-static struct spending *get_tenant_budget(struct events *x, const char *job)
+static struct spending *get_tenant_eval_budget(struct events *x, const char *job)
 {
     const size_t len = x->spent.len / sizeof(struct spending);
 
@@ -772,10 +772,10 @@ static struct spending *get_tenant_budget(struct events *x, const char *job)
 
 /* Returns whether the trigger's condition holds for the current event. The evaluation is limited to
  * the budget that the job's tenant has left; *ret_is_spent says that it ran out. */
-static bool eval_event_when(struct events *x, const char *job, const struct trigger_event *t,
-                            struct str *ret_blame, bool *ret_is_spent)
+static bool eval_event_condition(struct events *x, const char *job, const struct trigger_event *t,
+                                 struct str *ret_blame, bool *ret_is_spent)
 {
-    struct spending *own = get_tenant_budget(x, job);
+    struct spending *own = get_tenant_eval_budget(x, job);
     const int64_t left =
         own->prefix[0] == '\0'
             ? x->budget
@@ -787,7 +787,7 @@ static bool eval_event_when(struct events *x, const char *job, const struct trig
         x->is_seen = true;
         x->sight = bind_event_vars(x->now, &x->problem);
     }
-    const bool holds = trigger_when_decide(t->when, x->sight.values, &budget, ret_blame);
+    const bool holds = trigger_eval_with_reason(t->when, x->sight.values, &budget, ret_blame);
     own->bytes += left - (budget > 0 ? budget : 0);
     x->budget -= left - (budget > 0 ? budget : 0);
     *ret_is_spent = budget < 0;
@@ -813,7 +813,7 @@ static bool is_event_wanted(struct events *x, const char *job, const struct trig
     struct str blame;
     bool is_spent = false;
 
-    if (t->when == NULL || eval_event_when(x, job, t, &blame, &is_spent)) {
+    if (t->when == NULL || eval_event_condition(x, job, t, &blame, &is_spent)) {
         return true;
     }
     if (!is_spent && x->ignored_len < EVENT_IGNORED_MAX) {
@@ -828,19 +828,19 @@ static bool is_event_wanted(struct events *x, const char *job, const struct trig
     return false;
 }
 
-static void event_submit(struct events *x, struct str job, const struct trigger_event *t,
-                         const struct trigger_cloudevent *ev)
+static void submit_event_run(struct events *x, struct str job, const struct trigger_event *t,
+                             const struct trigger_cloudevent *ev)
 {
     AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
     AUTO_BUF struct buf name = BUF_INIT(TRIGGER_EVENT_TEXT_MAX + 1);
-    const char *type = trigger_event_get(ev, "datacontenttype");
+    const char *type = trigger_event_get_attribute(ev, "datacontenttype");
     char key[JOB_STORE_KEY_MAX + 1];
 
     trigger_write_event_variables(t, ev, &document);
     /* An event is identified by its source and its id (CloudEvents 1.0, 3.1). */
-    (void)buf_adds(&name, trigger_event_get(ev, "source"));
+    (void)buf_adds(&name, trigger_event_get_attribute(ev, "source"));
     (void)buf_addc(&name, '\n');
-    (void)buf_adds(&name, trigger_event_get(ev, "id"));
+    (void)buf_adds(&name, trigger_event_get_attribute(ev, "id"));
     if (buf_error(&document) != 0) {
         base_out_of_memory("an event");
     }
@@ -852,19 +852,19 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
                                   .cause = { .trigger = str_of(t->name) },
                                   .idempotency_key = triggers_make_delivery_key(
                                       key, "event", job, t->name, buf_str(&name)) };
-    run_trace_read(str_of(trigger_event_get(ev, "traceparent")),
-                   str_of(trigger_event_get(ev, "tracestate")), &s.cause.trace);
+    run_trace_read(str_of(trigger_event_get_attribute(ev, "traceparent")),
+                   str_of(trigger_event_get_attribute(ev, "tracestate")), &s.cause.trace);
     run_payload_read(str_of(type[0] == '\0' && ev->data_is_typed_json ? "application/json" : type),
                      STR(""), &s.cause.payload);
     triggers_hash_request(s.payload, s.request_hash);
     x->waiting++;
     x->runs++;
-    runs_submit(x->node, &s, on_event_run, x);
+    runs_submit(x->node, &s, on_event_run_submitted, x);
 }
 
 /* Matches the current event against a group of triggers with the same type filter, and submits
  * their runs. */
-static void submit_matching_group_runs(struct events *x, const struct trigger_group *g)
+static void submit_runs_for_event_type(struct events *x, const struct trigger_group *g)
 {
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
@@ -875,24 +875,24 @@ static void submit_matching_group_runs(struct events *x, const struct trigger_gr
         }
         x->matched++;
         if (x->runs < EVENT_RUNS_MAX) {
-            event_submit(x, str_of(r->entry->name), t, x->now);
+            submit_event_run(x, str_of(r->entry->name), t, x->now);
         }
     }
 }
 
 static void submit_matching_trigger_runs(struct events *x)
 {
-    const char *type = trigger_event_get(x->now, "type");
+    const char *type = trigger_event_get_attribute(x->now, "type");
     const struct trigger_group *same = triggers_find_group(x->node, TRIGGER_EVENTS, false, type);
 
     if (same != NULL) {
-        submit_matching_group_runs(x, same);
+        submit_runs_for_event_type(x, same);
     }
     LIST_EACH (l, &x->node->triggers->texts[TRIGGER_EVENTS][true].all) {
         const struct trigger_group *g = LIST_ITEM(l, struct trigger_group, link);
         size_t len = strlen(g->text);
         if (len == 0 || strncmp(g->text, type, len - 1) == 0) {
-            submit_matching_group_runs(x, g);
+            submit_runs_for_event_type(x, g);
         }
     }
 }
@@ -907,7 +907,7 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
         query_refuse(q, ANSWER_STARTING, "this node is starting");
         return;
     }
-    struct events *x = base_alloc(scope_of(q), sizeof *x, events_release);
+    struct events *x = base_alloc(scope_of(q), sizeof *x, free_event_request);
     x->node = n;
     x->query = q;
     x->wanted = wanted;
@@ -926,7 +926,7 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
         x->is_seen = false;
         x->problem = (struct err){ .code = 0 };
         submit_matching_trigger_runs(x);
-        release_variables(&x->sight);
+        free_condition_variables(&x->sight);
     }
     if (x->matched > x->runs) {
         log_warn("events matched %zu triggers: %zu over the limit start no run", x->matched,
@@ -934,11 +934,11 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
     }
     x->waiting--;
     if (x->waiting == 0) {
-        answer_events(x);
+        send_events_response(x);
     }
 }
 
-static const char *get_event_index_text(const void *item, size_t k, bool *ret_pattern)
+static const char *get_event_index_key(const void *item, size_t k, bool *ret_pattern)
 {
     const char *type = ((const struct trigger_event *)item)->type;
     size_t len = strlen(type);
@@ -947,14 +947,14 @@ static const char *get_event_index_text(const void *item, size_t k, bool *ret_pa
     return k == 0 ? type : NULL;
 }
 
-static void event_list(const struct triggers_one *t, struct json_w *w)
+static void describe_event_trigger(const struct triggers_one *t, struct json_w *w)
 {
     json_kv_cstr(w, "type", ((const struct trigger_event *)t->item)->type);
     json_kv_bool(w, "paused", t->common->paused);
 }
 
-static void event_test(const struct triggers_one *t, const struct triggers_input *in,
-                       struct json_w *w)
+static void test_event_trigger(const struct triggers_one *t, const struct triggers_input *in,
+                               struct json_w *w)
 {
     const struct trigger_hook_request req = { .headers = in->headers,
                                               .headers_len = in->headers_len };
@@ -963,26 +963,26 @@ static void event_test(const struct triggers_one *t, const struct triggers_input
     struct err e = { 0 };
     int rc;
 
-    if (trigger_hook_header(&req, "ce-type").p != NULL) {
+    if (trigger_hook_get_header(&req, "ce-type").p != NULL) {
         rc = trigger_event_from_headers(in->headers, in->headers_len, in->body, &ev, &e);
     } else {
         rc = trigger_payload_parse(in->body, STR(""), &doc, &e);
         rc = rc == 0 ? trigger_event_from_json(json_root(doc), &ev, &e) : rc;
     }
     if (rc != 0) {
-        triggers_write_verdict(w, t, false, err_text(&e));
+        triggers_write_test_result(w, t, false, err_text(&e));
         return;
     }
     const struct trigger_event *own = t->item;
     struct sight s = bind_event_vars(&ev, &e);
     bool fits = trigger_event_matches(own, &ev);
-    bool wanted = fits && eval_when(own->when, &s);
-    triggers_write_verdict(w, t, wanted,
-                           wanted ? "its filters and its condition hold"
-                           : fits ? "its condition does not hold"
-                                  : "its type, source or subject does not match");
-    triggers_write_condition_parts(w, own->when, s.values, wanted ? NULL : &e);
-    release_variables(&s);
+    bool wanted = fits && eval_condition(own->when, &s);
+    triggers_write_test_result(w, t, wanted,
+                               wanted ? "its filters and its condition hold"
+                               : fits ? "its condition does not hold"
+                                      : "its type, source or subject does not match");
+    triggers_write_comparison_results(w, own->when, s.values, wanted ? NULL : &e);
+    free_condition_variables(&s);
     trigger_event_release(&ev);
 }
 
@@ -992,8 +992,8 @@ const struct trigger_kind triggers_kind_events = {
     .name_at = offsetof(struct trigger_event, name),
     .run = RUN_TRIGGER_EVENT,
     .read = trigger_read_event,
-    .forget = trigger_forget_event,
-    .text = get_event_index_text,
-    .list = event_list,
-    .test = event_test,
+    .forget = trigger_free_event_fields,
+    .text = get_event_index_key,
+    .list = describe_event_trigger,
+    .test = test_event_trigger,
 };

@@ -17,14 +17,14 @@ struct variables {
 };
 _Static_assert((int)TRIGGER_EVENT_ATTRIBUTES_MAX <= (int)TRIGGER_PARAMETERS_MAX, "their names fit");
 
-static void begin_variables(struct variables *v, const struct trigger *t, struct buf *out)
+static void begin_env_object(struct variables *v, const struct trigger *t, struct buf *out)
 {
     v->len = 0;
     json_w_init(&v->w, out, false);
-    trigger_run_env(t, &v->w);
+    trigger_begin_run_overrides_json(t, &v->w);
 }
 
-static void end_variables(struct variables *v, uint64_t size)
+static void end_env_object(struct variables *v, uint64_t size)
 {
     json_w_end(&v->w);
     if (size != 0) {
@@ -57,7 +57,7 @@ static void add_variable(struct variables *v, const char *prefix, struct str nam
     json_kv_str(&v->w, dst, value);
 }
 
-static void add_parameters(struct variables *v, struct str query)
+static void add_query_variables(struct variables *v, struct str query)
 {
     AUTO_BUF struct buf text = BUF_INIT(query.n + 1);
     struct str name;
@@ -83,21 +83,21 @@ void trigger_write_hook_variables(const struct trigger_hook *h,
     struct variables v;
 
     if (h->headers_len == 0 && query.n == 0 && size == 0) {
-        (void)buf_addstr(out, trigger_run_options(&h->common));
+        (void)buf_addstr(out, trigger_get_run_overrides(&h->common));
         return;
     }
-    begin_variables(&v, &h->common, out);
+    begin_env_object(&v, &h->common, out);
     for (size_t i = 0; i < h->headers_len; i++) {
-        const struct str value = trigger_hook_header(req, h->headers[i]);
+        const struct str value = trigger_hook_get_header(req, h->headers[i]);
         if (value.p != NULL) {
             add_variable(&v, "HOOK_", str_of(h->headers[i]), value);
         }
     }
     if (query.n != 0) {
         add_variable(&v, "HOOK_QUERY", STR(""), query);
-        add_parameters(&v, query);
+        add_query_variables(&v, query);
     }
-    end_variables(&v, size);
+    end_env_object(&v, size);
 }
 
 void trigger_write_event_variables(const struct trigger_event *t,
@@ -105,9 +105,9 @@ void trigger_write_event_variables(const struct trigger_event *t,
 {
     struct variables v;
 
-    begin_variables(&v, &t->common, out);
+    begin_env_object(&v, &t->common, out);
     for (size_t i = 0; i < ev->attributes_len; i++) {
         add_variable(&v, "CE_", str_of(ev->attributes[i].name), str_of(ev->attributes[i].value));
     }
-    end_variables(&v, 0);
+    end_env_object(&v, 0);
 }

@@ -10,7 +10,8 @@
 
 /* ---- finding steps ---- */
 
-const struct pipeline_step *pipeline_find_run(const struct pipeline_view *v, struct ulid id)
+const struct pipeline_step *pipeline_find_step_by_run_id(const struct pipeline_view *v,
+                                                         struct ulid id)
 {
     for (size_t i = 0; i < v->len; i++) {
         if (ulid_eq(v->steps[i].run.id, id)) {
@@ -20,7 +21,8 @@ const struct pipeline_step *pipeline_find_run(const struct pipeline_view *v, str
     return NULL;
 }
 
-const struct pipeline_step *pipeline_find_newest(const struct pipeline_view *v, const char *job)
+const struct pipeline_step *pipeline_find_newest_step(const struct pipeline_view *v,
+                                                      const char *job)
 {
     for (size_t i = v->len; i > 0; i--) {
         if (strcmp(v->steps[i - 1].run.job, job) == 0) {
@@ -31,8 +33,8 @@ const struct pipeline_step *pipeline_find_newest(const struct pipeline_view *v, 
 }
 
 /* parent may be NULL. */
-static const struct pipeline_step *find_child(const struct pipeline_view *v, uint32_t follower,
-                                              const struct ulid *parent)
+static const struct pipeline_step *find_child_step(const struct pipeline_view *v, uint32_t follower,
+                                                   const struct ulid *parent)
 {
     for (size_t i = 0; i < v->len; i++) {
         const struct pipeline_step *s = &v->steps[i];
@@ -43,18 +45,20 @@ static const struct pipeline_step *find_child(const struct pipeline_view *v, uin
     return NULL;
 }
 
-const struct pipeline_step *pipeline_find_follower(const struct pipeline_view *v, uint32_t follower)
+const struct pipeline_step *pipeline_find_follower_step(const struct pipeline_view *v,
+                                                        uint32_t follower)
 {
-    return find_child(v, follower, NULL);
+    return find_child_step(v, follower, NULL);
 }
 
-bool pipeline_is_step_entry(const struct run_outbox_entry *e)
+bool pipeline_is_step_outbox_entry(const struct run_outbox_entry *e)
 {
     return (e->kind == RUN_OUTBOX_FOLLOWER || e->kind == RUN_OUTBOX_AFTER) &&
            (e->role == RUN_ROLE_SINGLE || e->role == RUN_ROLE_JOIN);
 }
 
-enum pipeline_outcome pipeline_find_outcome(const struct pipeline_view *v, uint32_t follower)
+enum pipeline_outcome pipeline_find_follower_outcome(const struct pipeline_view *v,
+                                                     uint32_t follower)
 {
     unsigned outcome = PIPELINE_NO_STEP;
 
@@ -62,8 +66,8 @@ enum pipeline_outcome pipeline_find_outcome(const struct pipeline_view *v, uint3
         const struct run *run = &v->steps[i].run;
         for (size_t k = 0; k < run->outbox.len; k++) {
             const struct run_outbox_entry *e = &run->outbox.entries[k];
-            if (pipeline_is_step_entry(e) && e->place == follower && e->attempt == run->attempt &&
-                e->status > outcome && e->status <= PIPELINE_HELD) {
+            if (pipeline_is_step_outbox_entry(e) && e->place == follower &&
+                e->attempt == run->attempt && e->status > outcome && e->status <= PIPELINE_HELD) {
                 outcome = e->status;
             }
         }
@@ -71,7 +75,7 @@ enum pipeline_outcome pipeline_find_outcome(const struct pipeline_view *v, uint3
     return (enum pipeline_outcome)outcome;
 }
 
-const struct run_outbox_entry *pipeline_find_entry(const struct run *run, uint32_t follower)
+const struct run_outbox_entry *pipeline_find_outbox_entry(const struct run *run, uint32_t follower)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
@@ -82,11 +86,12 @@ const struct run_outbox_entry *pipeline_find_entry(const struct run *run, uint32
     return NULL;
 }
 
-bool pipeline_has_held_entry(const struct run *run)
+bool pipeline_has_cancelled_follower(const struct run *run)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
-        if (pipeline_is_step_entry(e) && e->status == PIPELINE_HELD && e->end == RUN_SUCCEEDED) {
+        if (pipeline_is_step_outbox_entry(e) && e->status == PIPELINE_HELD &&
+            e->end == RUN_SUCCEEDED) {
             return true;
         }
     }
@@ -106,7 +111,7 @@ struct run_step pipeline_make_step(const struct run *prior)
 
 /* ---- collecting records ---- */
 
-static void fill_step(struct pipeline_step *s, const struct run *run, bool is_from_owner)
+static void fill_step_from_run(struct pipeline_step *s, const struct run *run, bool is_from_owner)
 {
     AUTO_JSON struct json_doc *cause = NULL;
 
@@ -119,9 +124,9 @@ static void fill_step(struct pipeline_step *s, const struct run *run, bool is_fr
     }
 }
 
-int pipeline_add_record(struct pipeline_view *v, const struct run *run, uint32_t from)
+int pipeline_add_run_record(struct pipeline_view *v, const struct run *run, uint32_t from)
 {
-    const struct pipeline_step *known = pipeline_find_run(v, run->id);
+    const struct pipeline_step *known = pipeline_find_step_by_run_id(v, run->id);
     const bool is_from_owner = run_owner(run) == from;
 
     if (known != NULL) {
@@ -130,7 +135,7 @@ int pipeline_add_record(struct pipeline_view *v, const struct run *run, uint32_t
                                    run_owner(run) == run_owner(&known->run) &&
                                    (is_from_owner || known->is_from_owner);
         if (owner_decides ? is_from_owner : job_replica_cmp(run, &known->run) > 0) {
-            fill_step(&v->steps[known - v->steps], run, is_from_owner);
+            fill_step_from_run(&v->steps[known - v->steps], run, is_from_owner);
         }
         return 0;
     }
@@ -147,11 +152,11 @@ int pipeline_add_record(struct pipeline_view *v, const struct run *run, uint32_t
         v->steps = steps;
         v->cap = cap;
     }
-    fill_step(&v->steps[v->len++], run, is_from_owner);
+    fill_step_from_run(&v->steps[v->len++], run, is_from_owner);
     return 0;
 }
 
-void pipeline_release(struct pipeline_view *v)
+void pipeline_free_steps(struct pipeline_view *v)
 {
     v->steps = mem_free(v->steps);
     v->len = v->cap = 0;
@@ -171,9 +176,9 @@ static int compare_steps(const void *left, const void *right)
 /* A job with two triggers can run twice, and so can its followers. Those steps all count. */
 static bool has_newer_step(const struct pipeline_view *v, const struct pipeline_step *s)
 {
-    const struct pipeline_step *parent = pipeline_find_run(v, s->parent);
+    const struct pipeline_step *parent = pipeline_find_step_by_run_id(v, s->parent);
     const struct run_outbox_entry *e =
-        parent != NULL ? pipeline_find_entry(&parent->run, s->follower) : NULL;
+        parent != NULL ? pipeline_find_outbox_entry(&parent->run, s->follower) : NULL;
     const bool ignores_parent =
         (e != NULL && e->role == RUN_ROLE_JOIN) || (parent != NULL && parent->is_replaced);
 
@@ -187,7 +192,7 @@ static bool has_newer_step(const struct pipeline_view *v, const struct pipeline_
     return false;
 }
 
-static uint32_t count_repeats(const struct pipeline_step *s)
+static uint32_t count_step_retries(const struct pipeline_step *s)
 {
     return s->run.user_retries + (s->is_replaced ? 1U : 0U);
 }
@@ -199,18 +204,18 @@ static bool update_step_status(struct pipeline_view *v, struct pipeline_step *s)
     bool has_work = !run_is_ended(run);
 
     s->is_replaced = has_newer_step(v, s);
-    v->retries += count_repeats(s);
+    v->retries += count_step_retries(s);
     if (v->failed == NULL && !s->is_replaced && !has_work && run->state != RUN_SUCCEEDED) {
         v->failed = run;
     }
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
-        if (!pipeline_is_step_entry(e)) {
+        if (!pipeline_is_step_outbox_entry(e)) {
             continue;
         }
         has_work = has_work || e->state == RUN_OUTBOX_WAITING;
         if (e->kind == RUN_OUTBOX_FOLLOWER && e->status == PIPELINE_STARTED &&
-            find_child(v, e->place, e->role == RUN_ROLE_JOIN ? NULL : &run->id) == NULL) {
+            find_child_step(v, e->place, e->role == RUN_ROLE_JOIN ? NULL : &run->id) == NULL) {
             v->lacks_step = true;
         }
     }
@@ -218,7 +223,7 @@ static bool update_step_status(struct pipeline_view *v, struct pipeline_step *s)
 }
 
 /* An end stands until a step is repeated. Records that retention deletes change nothing. */
-static enum run_state choose_state(const struct pipeline_view *v, bool has_owned_work)
+static enum run_state choose_pipeline_state(const struct pipeline_view *v, bool has_owned_work)
 {
     const struct run_outbox_entry *e = v->entry;
 
@@ -258,7 +263,7 @@ void pipeline_compute_state(struct pipeline_view *v)
         const bool has_work = update_step_status(v, s);
         has_owned_work = has_owned_work || (has_work && s->is_from_owner);
         v->is_current = v->is_current && (!has_work || s->is_from_owner);
-        has_held = has_held || (!s->is_replaced && pipeline_has_held_entry(&s->run));
+        has_held = has_held || (!s->is_replaced && pipeline_has_cancelled_follower(&s->run));
     }
     v->retries = v->retries < UINT16_MAX ? v->retries : UINT16_MAX;
     v->has_work = has_owned_work || !v->is_current;
@@ -270,7 +275,7 @@ void pipeline_compute_state(struct pipeline_view *v)
     v->outcome = v->is_cancelled || v->keeps_cancel || has_held ? RUN_CANCELLED
                  : v->failed != NULL || v->lacks_step           ? RUN_FAILED
                                                                 : RUN_SUCCEEDED;
-    v->state = choose_state(v, has_owned_work);
+    v->state = choose_pipeline_state(v, has_owned_work);
 }
 
 const char *pipeline_explain_missing_records(const struct pipeline_view *v)
@@ -286,7 +291,7 @@ bool pipeline_run_end_matches_trigger(const struct trigger_after *a, const struc
     const struct run_outbox_entry end = run_outbox_entry_of(run, RUN_OUTBOX_FOLLOWER, 0);
 
     return run_is_ended(run) &&
-           trigger_after_wants(a, run->job, trigger_after_classify_run_end(run, &end));
+           trigger_after_matches_outcome(a, run->job, trigger_after_classify_run_end(run, &end));
 }
 
 enum pipeline_join pipeline_compute_join_state(const struct pipeline_view *v,
@@ -296,7 +301,7 @@ enum pipeline_join pipeline_compute_join_state(const struct pipeline_view *v,
     bool is_missing = false;
 
     for (size_t k = 0; k < a->jobs_len; k++) {
-        const struct pipeline_step *s = pipeline_find_newest(v, a->jobs[k]);
+        const struct pipeline_step *s = pipeline_find_newest_step(v, a->jobs[k]);
         if (s == NULL) {
             is_missing = true;
         } else if (!pipeline_run_end_matches_trigger(a, &s->run)) {
@@ -315,20 +320,21 @@ enum pipeline_join pipeline_compute_join_state(const struct pipeline_view *v,
     return v->lacks_step && !is_unfit ? PIPELINE_JOIN_LOST : PIPELINE_JOIN_EARLY;
 }
 
-uint32_t pipeline_count_repeats(const struct pipeline_view *v, const struct trigger_after *a)
+uint32_t pipeline_count_dependency_retries(const struct pipeline_view *v,
+                                           const struct trigger_after *a)
 {
     uint32_t repeats = 0;
 
     for (size_t i = 0; i < v->len; i++) {
         for (size_t k = 0; k < a->jobs_len; k++) {
             repeats +=
-                strcmp(v->steps[i].run.job, a->jobs[k]) == 0 ? count_repeats(&v->steps[i]) : 0;
+                strcmp(v->steps[i].run.job, a->jobs[k]) == 0 ? count_step_retries(&v->steps[i]) : 0;
         }
     }
     return repeats;
 }
 
-bool pipeline_has_request(const struct pipeline_view *v, const uint8_t hash[32])
+bool pipeline_has_step_with_request_hash(const struct pipeline_view *v, const uint8_t hash[32])
 {
     for (size_t i = 0; i < v->len; i++) {
         if (memcmp(v->steps[i].run.request_hash, hash, sizeof v->steps[i].run.request_hash) == 0) {

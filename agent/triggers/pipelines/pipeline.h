@@ -58,24 +58,27 @@ struct pipeline_view {
 };
 
 /* Adds a record that the node with id `from` has, unless the view has a better record. -ENOMEM. */
-int pipeline_add_record(struct pipeline_view *v, const struct run *run, uint32_t from);
+int pipeline_add_run_record(struct pipeline_view *v, const struct run *run, uint32_t from);
 void pipeline_compute_state(struct pipeline_view *v);
-void pipeline_release(struct pipeline_view *v);
+void pipeline_free_steps(struct pipeline_view *v);
 
 /* These return NULL if there is no such step. */
-const struct pipeline_step *pipeline_find_run(const struct pipeline_view *v, struct ulid id);
-const struct pipeline_step *pipeline_find_newest(const struct pipeline_view *v, const char *job);
-const struct pipeline_step *pipeline_find_follower(const struct pipeline_view *v,
-                                                   uint32_t follower);
+const struct pipeline_step *pipeline_find_step_by_run_id(const struct pipeline_view *v,
+                                                         struct ulid id);
+const struct pipeline_step *pipeline_find_newest_step(const struct pipeline_view *v,
+                                                      const char *job);
+const struct pipeline_step *pipeline_find_follower_step(const struct pipeline_view *v,
+                                                        uint32_t follower);
 /* Returns the highest outcome of the entries for that follower. */
-enum pipeline_outcome pipeline_find_outcome(const struct pipeline_view *v, uint32_t follower);
+enum pipeline_outcome pipeline_find_follower_outcome(const struct pipeline_view *v,
+                                                     uint32_t follower);
 
 /* May this entry start a step of its run's pipeline? */
-bool pipeline_is_step_entry(const struct run_outbox_entry *e);
+bool pipeline_is_step_outbox_entry(const struct run_outbox_entry *e);
 /* Returns the run's first entry for that follower, or NULL. */
-const struct run_outbox_entry *pipeline_find_entry(const struct run *run, uint32_t follower);
+const struct run_outbox_entry *pipeline_find_outbox_entry(const struct run *run, uint32_t follower);
 /* Has a cancel held back a follower of this run's success? */
-bool pipeline_has_held_entry(const struct run *run);
+bool pipeline_has_cancelled_follower(const struct run *run);
 /* Returns the root and origin for a follower of `prior`; all zero if `prior` is in no pipeline. */
 struct run_step pipeline_make_step(const struct run *prior);
 /* Has the run ended in a way that the trigger waits for? */
@@ -90,9 +93,10 @@ enum pipeline_join {
 enum pipeline_join pipeline_compute_join_state(const struct pipeline_view *v,
                                                const struct trigger_after *a);
 /* Returns how often users have repeated the steps that a join waits for. */
-uint32_t pipeline_count_repeats(const struct pipeline_view *v, const struct trigger_after *a);
+uint32_t pipeline_count_dependency_retries(const struct pipeline_view *v,
+                                           const struct trigger_after *a);
 /* Has a step been submitted with this runs_submit_args.request_hash? */
-bool pipeline_has_request(const struct pipeline_view *v, const uint8_t hash[32]);
+bool pipeline_has_step_with_request_hash(const struct pipeline_view *v, const uint8_t hash[32]);
 /* Returns why records are missing from the view. */
 const char *pipeline_explain_missing_records(const struct pipeline_view *v);
 

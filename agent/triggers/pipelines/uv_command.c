@@ -98,7 +98,7 @@ static void on_command_result(void *arg, const struct answer_error *error, struc
     send_waiting_commands(all);
 }
 
-static void on_response(void *arg, const struct peer_call_end *end)
+static void on_command_response(void *arg, const struct peer_call_end *end)
 {
     struct answer_error error = { .code = ANSWER_STARTING, .retry_after_s = 1 };
     AUTO_JSON struct json_doc *doc = NULL;
@@ -118,7 +118,7 @@ static void on_response(void *arg, const struct peer_call_end *end)
     on_command_result(arg, end->rc != 0 ? &error : NULL, end->text);
 }
 
-static void forget_result(void *arg)
+static void detach_result_callback(void *arg)
 {
     query_forget(((struct sending *)arg)->all->node, arg);
 }
@@ -132,11 +132,12 @@ static void send_command(struct sending *s)
     write_command(&s->command, &body);
     if (m != NULL) {
         peer_post(n, scope_of(s), m->name, "/v1/peer/pipeline", &body,
-                  s->command.verb == PIPELINES_WAKE ? WAKE_MS : RESPONSE_MS, on_response, s);
+                  s->command.verb == PIPELINES_WAKE ? WAKE_MS : RESPONSE_MS, on_command_response,
+                  s);
         return;
     }
     struct query *q = query_new(n, on_command_result, s);
-    scope_hook_add(scope_of(s), &s->forget, forget_result, s);
+    scope_hook_add(scope_of(s), &s->forget, detach_result_callback, s);
     if (s->to == n->id32) {
         pipelines_serve_command(n, q, str_of(n->settings.node.name), buf_str(&body));
     } else {
@@ -162,8 +163,8 @@ static void send_waiting_commands(void *arg)
     }
 }
 
-struct pipelines_commands *pipelines_begin_commands(struct node *n, struct scope *scope,
-                                                    pipelines_result_fn *fn, void *arg)
+struct pipelines_commands *pipelines_create_command_queue(struct node *n, struct scope *scope,
+                                                          pipelines_result_fn *fn, void *arg)
 {
     struct pipelines_commands *all = base_open(scope, sizeof *all, NULL);
 
@@ -182,8 +183,8 @@ void pipelines_add_command(struct pipelines_commands *all, uint32_t to,
     list_push_back(&all->waiting, &s->link);
 }
 
-void pipelines_add_cancels_of_submitted(struct pipelines_commands *all,
-                                        const struct pipeline_view *v)
+void pipelines_queue_child_run_cancels(struct pipelines_commands *all,
+                                       const struct pipeline_view *v)
 {
     for (size_t i = 0; i < v->len; i++) {
         const struct run *run = &v->steps[i].run;

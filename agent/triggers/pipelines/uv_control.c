@@ -57,7 +57,7 @@ static void on_step_changed(void *arg, const struct answer_error *error, const s
     }
 }
 
-static void on_entries_reopened(void *arg, const struct run *run)
+static void on_outbox_entries_reopened(void *arg, const struct run *run)
 {
     struct control *x = arg;
 
@@ -69,7 +69,8 @@ static void on_entries_reopened(void *arg, const struct run *run)
     await_step_replica(x);
 }
 
-static void reopen_entries(void *arg, int status, const struct run *run, const struct job *spec)
+static void reopen_outbox_entries(void *arg, int status, const struct run *run,
+                                  const struct job *spec)
 {
     struct control *x = arg;
     struct run_outbox_entry entries[RUN_OUTBOX_MAX];
@@ -81,7 +82,7 @@ static void reopen_entries(void *arg, int status, const struct run *run, const s
     }
     for (size_t i = 0; i < run->outbox.len; i++) {
         struct run_outbox_entry e = run->outbox.entries[i];
-        if (pipeline_is_step_entry(&e) && e.attempt == run->attempt &&
+        if (pipeline_is_step_outbox_entry(&e) && e.attempt == run->attempt &&
             (e.status == PIPELINE_HELD || e.status == PIPELINE_EARLY)) {
             e.state = RUN_OUTBOX_WAITING;
             e.status = PIPELINE_NO_STEP;
@@ -89,21 +90,21 @@ static void reopen_entries(void *arg, int status, const struct run *run, const s
         }
     }
     if (x->command.follower != 0 && run_is_ended(run) && len < ARRAY_LEN(entries) &&
-        pipeline_find_entry(run, x->command.follower) == NULL) {
+        pipeline_find_outbox_entry(run, x->command.follower) == NULL) {
         entries[len] = run_outbox_entry_of(run, RUN_OUTBOX_FOLLOWER, x->command.follower);
         const struct trigger_after *a =
             triggers_find_follower(x->node, run->job, x->command.follower);
         entries[len++].role = a != NULL && a->jobs_len > 1 ? RUN_ROLE_JOIN : RUN_ROLE_SINGLE;
     }
-    triggers_outbox_change(x->node, scope_of(x), run->id, JOB_OUTBOX_PUT, entries, len,
-                           on_entries_reopened, x);
+    triggers_update_outbox(x->node, scope_of(x), run->id, JOB_OUTBOX_PUT, entries, len,
+                           on_outbox_entries_reopened, x);
 }
 
 /* ---- the runs that a step has submitted ---- */
 
 static void find_child_runs_to_cancel(struct control *x);
 
-static void on_page_cancelled(void *arg, const struct pipelines_result *result)
+static void on_child_runs_cancelled(void *arg, const struct pipelines_result *result)
 {
     struct control *x = arg;
 
@@ -123,8 +124,8 @@ static bool is_submitted_by_parent(const struct run *run)
            strstr(run->cause, ",\"state\":\"") == NULL;
 }
 
-static void cancel_page(void *arg, const struct answer_error *error,
-                        const struct job_store_found *found)
+static void cancel_child_runs(void *arg, const struct answer_error *error,
+                              const struct job_store_found *found)
 {
     struct control *x = arg;
 
@@ -133,7 +134,7 @@ static void cancel_page(void *arg, const struct answer_error *error,
         return;
     }
     struct pipelines_commands *all =
-        pipelines_begin_commands(x->node, scope_of(x), on_page_cancelled, x);
+        pipelines_create_command_queue(x->node, scope_of(x), on_child_runs_cancelled, x);
     for (size_t i = 0; i < found->n; i++) {
         const struct run *run = &found->runs[i];
         const struct pipelines_command cancel = { PIPELINES_CANCEL, .run = run->id };
@@ -151,21 +152,21 @@ static void find_child_runs_to_cancel(struct control *x)
                                        .after = x->cursor,
                                        .limit = SUBMITTED_PAGE };
 
-    runs_find(x->node, &filter, cancel_page, x);
+    runs_find(x->node, &filter, cancel_child_runs, x);
 }
 
 /* ---- the whole pipeline ---- */
 
-static bool needs_retry(const struct pipeline_step *s)
+static bool step_needs_retry(const struct pipeline_step *s)
 {
     return !s->is_replaced && run_is_ended(&s->run) &&
-           (s->run.state != RUN_SUCCEEDED || pipeline_has_held_entry(&s->run));
+           (s->run.state != RUN_SUCCEEDED || pipeline_has_cancelled_follower(&s->run));
 }
 
 static bool has_step_to_retry(const struct pipeline_view *v)
 {
     for (size_t i = 0; i < v->len; i++) {
-        if (needs_retry(&v->steps[i])) {
+        if (step_needs_retry(&v->steps[i])) {
             return true;
         }
     }
@@ -175,20 +176,20 @@ static bool has_step_to_retry(const struct pipeline_view *v)
 static void retry_steps(struct control *x)
 {
     struct pipelines_commands *all =
-        pipelines_begin_commands(x->node, scope_of(x), pipelines_send_result, x->query);
+        pipelines_create_command_queue(x->node, scope_of(x), pipelines_send_result, x->query);
     struct pipelines_command command = x->command;
 
     for (size_t i = 0; i < x->view->len; i++) {
         const struct run *run = &x->view->steps[i].run;
         command.run = run->id;
         command.verb = run->state == RUN_SUCCEEDED ? PIPELINES_REOPEN_STEP : PIPELINES_RETRY_STEP;
-        if (needs_retry(&x->view->steps[i])) {
+        if (step_needs_retry(&x->view->steps[i])) {
             pipelines_add_command(all, run_owner(run), &command);
         }
     }
 }
 
-static void on_replicated(void *arg, bool in_time)
+static void on_root_run_replicated(void *arg, bool in_time)
 {
     struct control *x = arg;
 
@@ -204,25 +205,26 @@ static void on_replicated(void *arg, bool in_time)
     }
 }
 
-static void cancel_after_end(struct control *x)
+static void cancel_children_of_ended_pipeline(struct control *x)
 {
-    pipelines_add_cancels_of_submitted(
-        pipelines_begin_commands(x->node, scope_of(x), pipelines_send_result, x->query), x->view);
+    pipelines_queue_child_run_cancels(
+        pipelines_create_command_queue(x->node, scope_of(x), pipelines_send_result, x->query),
+        x->view);
 }
 
-static void on_entry_written(void *arg)
+static void on_pipeline_state_stored(void *arg)
 {
     struct control *x = arg;
 
     x->wait = scope_end(x->wait);
     if (x->command.verb == PIPELINES_CANCEL && !pipelines_is_cancelled(x->node, x->command.run)) {
-        cancel_after_end(x);
+        cancel_children_of_ended_pipeline(x);
         return;
     }
-    runs_await_replicas(x->node, scope_of(x), &x->command.run, 1, on_replicated, x);
+    runs_await_replicas(x->node, scope_of(x), &x->command.run, 1, on_root_run_replicated, x);
 }
 
-static void on_deadline(void *arg)
+static void on_command_timeout(void *arg)
 {
     struct control *x = arg;
 
@@ -232,27 +234,28 @@ static void on_deadline(void *arg)
                                              : "the pipeline's first run has not stopped yet");
 }
 
-static void request_pipeline_entry_change(struct control *x)
+static void request_pipeline_state_change(struct control *x)
 {
     x->wait = base_scope(scope_of(x));
-    scope_timer_start(x->wait, &x->deadline, STORE_MS, 0, on_deadline, x);
-    pipelines_observe_entry(x->node, x->wait, x->command.run, on_entry_written, x);
-    pipelines_request_change(x->node, x->command.run, x->command.verb);
+    scope_timer_start(x->wait, &x->deadline, STORE_MS, 0, on_command_timeout, x);
+    pipelines_watch_stored_state(x->node, x->wait, x->command.run, on_pipeline_state_stored, x);
+    pipelines_request_cancel_or_retry(x->node, x->command.run, x->command.verb);
 }
 
 /* A cancel also reaches what ended steps have submitted, and holds awaited steps back. */
-static bool may_change_steps(const struct control *x)
+static bool may_caller_change_steps(const struct control *x)
 {
     const char *prefix = x->command.caller.prefix;
     const bool is_cancel = x->command.verb == PIPELINES_CANCEL;
 
     for (size_t i = 0; i < x->view->len; i++) {
         const struct pipeline_step *s = &x->view->steps[i];
-        if ((is_cancel || needs_retry(s)) && !str_starts(str_of(s->run.job), prefix)) {
+        if ((is_cancel || step_needs_retry(s)) && !str_starts(str_of(s->run.job), prefix)) {
             return false;
         }
     }
-    return !is_cancel || prefix[0] == '\0' || !pipelines_awaits_other_job(x->node, x->view, prefix);
+    return !is_cancel || prefix[0] == '\0' ||
+           !pipelines_awaits_job_outside_prefix(x->node, x->view, prefix);
 }
 
 static void begin_retry(struct control *x)
@@ -266,31 +269,31 @@ static void begin_retry(struct control *x)
     } else if (!has_target) {
         finish_command(x, 0);
     } else {
-        pipelines_hold_open(x->node, scope_of(x), v->id);
-        (v->entry != NULL ? request_pipeline_entry_change : retry_steps)(x);
+        pipelines_defer_completion(x->node, scope_of(x), v->id);
+        (v->entry != NULL ? request_pipeline_state_change : retry_steps)(x);
     }
 }
 
-static void on_view_read(void *arg, const struct pipeline_view *v)
+static void on_pipeline_read(void *arg, const struct pipeline_view *v)
 {
     struct control *x = arg;
     const bool is_cancel = x->command.verb == PIPELINES_CANCEL;
 
     x->view = v;
-    if (!may_change_steps(x)) {
+    if (!may_caller_change_steps(x)) {
         query_refuse(x->query, ANSWER_FORBIDDEN,
                      "that would change a step whose job does not begin with '%s'",
                      x->command.caller.prefix);
     } else if (is_cancel && v->state != RUN_RUNNING) {
-        cancel_after_end(x);
+        cancel_children_of_ended_pipeline(x);
     } else if (v->root == NULL || run_owner(v->root) != x->node->id32) {
         query_refuse(x->query, ANSWER_STARTING, "the pipeline is moving to another node");
     } else {
-        (is_cancel ? request_pipeline_entry_change : begin_retry)(x);
+        (is_cancel ? request_pipeline_state_change : begin_retry)(x);
     }
 }
 
-static void forget_requests(void *arg)
+static void detach_request_callbacks(void *arg)
 {
     query_forget(((struct control *)arg)->node, arg);
 }
@@ -302,7 +305,7 @@ void pipelines_serve_command(struct node *n, struct query *q, struct str from, s
 
     x->node = n;
     x->query = q;
-    scope_hook_add(scope_of(q), &x->forget, forget_requests, x);
+    scope_hook_add(scope_of(q), &x->forget, detach_request_callbacks, x);
     switch (pipelines_parse_command(body, &x->command) ? c->verb : PIPELINES_VERBS) {
     case PIPELINES_WAKE:
         pipelines_wake_tracker(n, c->run);
@@ -310,7 +313,7 @@ void pipelines_serve_command(struct node *n, struct query *q, struct str from, s
         break;
     case PIPELINES_CANCEL:
     case PIPELINES_RETRY:
-        pipelines_read_view(n, scope_of(x), c->run, on_view_read, x);
+        pipelines_read_steps_and_state(n, scope_of(x), c->run, on_pipeline_read, x);
         break;
     case PIPELINES_CANCEL_STEP:
         runs_cancel(n, c->run, on_step_changed, x);
@@ -319,7 +322,7 @@ void pipelines_serve_command(struct node *n, struct query *q, struct str from, s
         runs_retry(n, &c->caller, c->run, c->current, on_step_changed, x);
         break;
     case PIPELINES_REOPEN_STEP:
-        base_asked(job_store_get_record(n->store, scope_of(x), c->run, reopen_entries, x));
+        base_asked(job_store_get_record(n->store, scope_of(x), c->run, reopen_outbox_entries, x));
         break;
     case PIPELINES_CANCEL_SUBMITTED:
         find_child_runs_to_cancel(x);

@@ -23,7 +23,7 @@ static bool is_job_visible(const struct describing *x, const char *job)
     return str_starts(str_of(job), x->prefix);
 }
 
-static void write_jobs(const struct describing *x, const struct trigger_after *a)
+static void write_dependency_names(const struct describing *x, const struct trigger_after *a)
 {
     for (size_t k = 0; k < a->jobs_len; k++) {
         if (is_job_visible(x, a->jobs[k])) {
@@ -35,14 +35,14 @@ static void write_jobs(const struct describing *x, const struct trigger_after *a
 static void write_step(const struct describing *x, const struct pipeline_step *s)
 {
     const struct trigger_after *a =
-        trigger_after_find(triggers_find(x->node, str_of(s->run.job)), s->place.after);
-    const struct pipeline_step *parent = pipeline_find_run(x->view, s->parent);
+        trigger_after_find_by_position(triggers_find(x->node, str_of(s->run.job)), s->place.after);
+    const struct pipeline_step *parent = pipeline_find_step_by_run_id(x->view, s->parent);
 
     json_w_obj(x->w);
     json_kv_cstr(x->w, "job", s->run.job);
     json_kv_arr(x->w, "after");
     if (s->follower != 0 && a != NULL && (a->jobs_len > 1 || s->run.trigger == RUN_TRIGGER_API)) {
-        write_jobs(x, a);
+        write_dependency_names(x, a);
     } else if (parent != NULL && is_job_visible(x, parent->run.job)) {
         json_w_cstr(x->w, parent->run.job);
     }
@@ -58,11 +58,11 @@ static void write_step(const struct describing *x, const struct pipeline_step *s
 }
 
 /* Returns why the trigger will start no step, or NULL if it may. */
-static const char *explain_skip(const struct describing *x, const struct trigger_entry *job,
-                                const struct trigger_after *a, char dst[DETAIL_CAP])
+static const char *explain_skipped_step(const struct describing *x, const struct trigger_entry *job,
+                                        const struct trigger_after *a, char dst[DETAIL_CAP])
 {
     const enum pipeline_outcome outcome =
-        pipeline_find_outcome(x->view, run_outbox_follower(str_of(job->name), a->place));
+        pipeline_find_follower_outcome(x->view, run_outbox_follower(str_of(job->name), a->place));
 
     if (outcome == PIPELINE_FALSE || outcome == PIPELINE_PAUSED) {
         return outcome == PIPELINE_FALSE ? "its condition was false" : "its trigger was paused";
@@ -71,8 +71,8 @@ static const char *explain_skip(const struct describing *x, const struct trigger
         return "the pipeline was cancelled";
     }
     for (size_t k = 0; k < a->jobs_len; k++) {
-        const struct pipeline_step *s = pipeline_find_newest(x->view, a->jobs[k]);
-        const struct trigger_entry *prior = triggers_find_entry(x->node, str_of(a->jobs[k]));
+        const struct pipeline_step *s = pipeline_find_newest_step(x->view, a->jobs[k]);
+        const struct trigger_entry *prior = triggers_find_indexed_job(x->node, str_of(a->jobs[k]));
         if (s != NULL ? run_is_ended(&s->run) && !pipeline_run_end_matches_trigger(a, &s->run)
                       : prior == NULL || !prior->is_awaited) {
             (void)snprintf(dst, DETAIL_CAP, "%s %s", a->jobs[k],
@@ -88,20 +88,20 @@ static const char *explain_skip(const struct describing *x, const struct trigger
     return x->view->lacks_step ? pipeline_explain_missing_records(x->view) : "it was not started";
 }
 
-static void describe_job(void *arg, struct trigger_entry *job, const char *origin)
+static void describe_unstarted_job(void *arg, struct trigger_entry *job, const char *origin)
 {
     struct describing *x = arg;
     char text[DETAIL_CAP];
     const char *why = "";
 
     job->is_awaited = false;
-    if (x->len >= PIPELINE_STEPS_MAX || pipeline_find_newest(x->view, job->name) != NULL) {
+    if (x->len >= PIPELINE_STEPS_MAX || pipeline_find_newest_step(x->view, job->name) != NULL) {
         return;
     }
     x->len++;
     for (size_t i = 0; why != NULL && i < job->set->after_len; i++) {
-        if (triggers_is_reached_by_walk(x->node, origin, &job->set->after[i])) {
-            why = explain_skip(x, job, &job->set->after[i], text);
+        if (triggers_was_visited_in_traversal(x->node, origin, &job->set->after[i])) {
+            why = explain_skipped_step(x, job, &job->set->after[i], text);
         }
     }
     job->is_awaited = why == NULL;
@@ -113,8 +113,8 @@ static void describe_job(void *arg, struct trigger_entry *job, const char *origi
     json_kv_cstr(x->w, "job", job->name);
     json_kv_arr(x->w, "after");
     for (size_t i = 0; i < job->set->after_len; i++) {
-        if (triggers_is_reached_by_walk(x->node, origin, &job->set->after[i])) {
-            write_jobs(x, &job->set->after[i]);
+        if (triggers_was_visited_in_traversal(x->node, origin, &job->set->after[i])) {
+            write_dependency_names(x, &job->set->after[i]);
         }
     }
     json_w_end(x->w);
@@ -125,25 +125,26 @@ static void describe_job(void *arg, struct trigger_entry *job, const char *origi
     json_w_end(x->w);
 }
 
-static void describe_jobs(struct describing *x)
+static void describe_unstarted_jobs(struct describing *x)
 {
     for (size_t i = 0; i < x->view->len; i++) {
         const struct pipeline_step *s = &x->view->steps[i];
         if (s->follower == 0 && !s->is_replaced && s->run.debug == RUN_DEBUG_NONE) {
-            triggers_walk_followers(x->node, s->run.job, describe_job, x);
+            triggers_walk_followers(x->node, s->run.job, describe_unstarted_job, x);
         }
     }
 }
 
-bool pipelines_awaits_other_job(struct node *n, const struct pipeline_view *v, const char *prefix)
+bool pipelines_awaits_job_outside_prefix(struct node *n, const struct pipeline_view *v,
+                                         const char *prefix)
 {
     struct describing x = { n, v, prefix, .is_running = true };
 
-    describe_jobs(&x);
+    describe_unstarted_jobs(&x);
     return x.awaits_other_job;
 }
 
-static void write_failure(const struct describing *x)
+static void write_failure_reason(const struct describing *x)
 {
     const struct run *failed = x->view->failed;
     char text[DETAIL_CAP];
@@ -175,7 +176,7 @@ void pipelines_describe(struct node *n, const struct pipeline_view *v, enum run_
         json_kv_bool(&w, "cancel_asked", true);
     }
     if (state == RUN_FAILED) {
-        write_failure(&x);
+        write_failure_reason(&x);
     }
     json_kv_time(&w, "created_at", v->root->created_us);
     if (!x.is_running) {
@@ -187,7 +188,7 @@ void pipelines_describe(struct node *n, const struct pipeline_view *v, enum run_
             write_step(&x, &v->steps[i]);
         }
     }
-    describe_jobs(&x);
+    describe_unstarted_jobs(&x);
     json_w_end(&w);
     json_w_end(&w);
 }

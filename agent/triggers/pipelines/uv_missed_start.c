@@ -14,12 +14,12 @@ struct search {
 };
 
 /* Returns true if the trigger has all its ends. Otherwise notes the jobs that it lacks. */
-static bool check_trigger(struct search *x, const struct trigger_after *a)
+static bool check_dependencies_ended(struct search *x, const struct trigger_after *a)
 {
     for (size_t k = 0; k < a->jobs_len; k++) {
-        struct trigger_entry *job = triggers_find_entry(x->node, str_of(a->jobs[k]));
+        struct trigger_entry *job = triggers_find_indexed_job(x->node, str_of(a->jobs[k]));
         if (job != NULL && job->walk != x->node->triggers->walks &&
-            pipeline_find_newest(x->view, job->name) == NULL) {
+            pipeline_find_newest_step(x->view, job->name) == NULL) {
             job->walk = x->node->triggers->walks;
             list_push_back(&x->needed, &job->behind);
         }
@@ -27,34 +27,35 @@ static bool check_trigger(struct search *x, const struct trigger_after *a)
     return pipeline_compute_join_state(x->view, a) == PIPELINE_JOIN_READY;
 }
 
-static void check_early_joins(struct search *x, const struct run *run)
+static void check_unstarted_joins(struct search *x, const struct run *run)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
         if (e->role != RUN_ROLE_JOIN || e->attempt != run->attempt || e->status != PIPELINE_EARLY ||
-            pipeline_find_follower(x->view, e->place) != NULL ||
-            pipeline_find_outcome(x->view, e->place) != PIPELINE_EARLY) {
+            pipeline_find_follower_step(x->view, e->place) != NULL ||
+            pipeline_find_follower_outcome(x->view, e->place) != PIPELINE_EARLY) {
             continue;
         }
         const struct trigger_after *a = triggers_find_follower(x->node, run->job, e->place);
-        if (a != NULL && check_trigger(x, a)) {
+        if (a != NULL && check_dependencies_ended(x, a)) {
             x->prior = run;
             x->follower = e->place;
         }
     }
 }
 
-static void check_needed_job(struct search *x, const struct trigger_entry *job)
+static void check_join_dependency(struct search *x, const struct trigger_entry *job)
 {
     for (size_t i = 0; i < job->set->after_len; i++) {
         const struct trigger_after *a = &job->set->after[i];
         const uint32_t follower = run_outbox_follower(str_of(job->name), a->place);
-        if (a->of_pipeline || !check_trigger(x, a)) {
+        if (a->of_pipeline || !check_dependencies_ended(x, a)) {
             continue;
         }
         /* A full outbox may have dropped the entry. */
-        const struct run *prior = &pipeline_find_newest(x->view, a->jobs[0])->run;
-        if (pipeline_find_entry(prior, follower) == NULL && prior->outbox.len < RUN_OUTBOX_MAX) {
+        const struct run *prior = &pipeline_find_newest_step(x->view, a->jobs[0])->run;
+        if (pipeline_find_outbox_entry(prior, follower) == NULL &&
+            prior->outbox.len < RUN_OUTBOX_MAX) {
             x->prior = prior;
             x->follower = follower;
         }
@@ -69,12 +70,12 @@ const struct run *pipelines_find_missed_start(struct node *n, const struct pipel
     list_init(&x.needed);
     n->triggers->walks++;
     for (size_t i = 0; !v->lacks_step && i < v->len; i++) {
-        check_early_joins(&x, &v->steps[i].run);
+        check_unstarted_joins(&x, &v->steps[i].run);
     }
     while (!list_empty(&x.needed)) {
         struct trigger_entry *job = LIST_ITEM(x.needed.next, struct trigger_entry, behind);
         list_remove(&job->behind);
-        check_needed_job(&x, job);
+        check_join_dependency(&x, job);
     }
     *ret_follower = x.follower;
     return x.prior;

@@ -11,8 +11,8 @@
 typedef void pipelines_view_fn(void *arg, const struct pipeline_view *v);
 /* Reads and judges a pipeline's records. The members are asked too, unless this node has owned all
  * of the runs from their start. The view has its own scope, a child of `scope`. */
-void pipelines_read_view(struct node *n, struct scope *scope, struct ulid root,
-                         pipelines_view_fn *fn, void *arg);
+void pipelines_read_steps_and_state(struct node *n, struct scope *scope, struct ulid root,
+                                    pipelines_view_fn *fn, void *arg);
 
 /* -- uv_describe.c -- */
 
@@ -20,7 +20,8 @@ void pipelines_read_view(struct node *n, struct scope *scope, struct ulid root,
 void pipelines_describe(struct node *n, const struct pipeline_view *v, enum run_state state,
                         const char *prefix, struct buf *out);
 /* Is a job without that prefix still awaited? */
-bool pipelines_awaits_other_job(struct node *n, const struct pipeline_view *v, const char *prefix);
+bool pipelines_awaits_job_outside_prefix(struct node *n, const struct pipeline_view *v,
+                                         const char *prefix);
 
 /* -- uv_missed_start.c -- */
 
@@ -57,34 +58,35 @@ typedef void pipelines_result_fn(void *arg, const struct pipelines_result *resul
 /* Commands whose results are awaited together. Add them before returning to the loop; fn is called
  * from the loop, also if there are none. */
 struct pipelines_commands;
-struct pipelines_commands *pipelines_begin_commands(struct node *n, struct scope *scope,
-                                                    pipelines_result_fn *fn, void *arg);
+struct pipelines_commands *pipelines_create_command_queue(struct node *n, struct scope *scope,
+                                                          pipelines_result_fn *fn, void *arg);
 /* `to` is a member or this node. */
 void pipelines_add_command(struct pipelines_commands *all, uint32_t to,
                            const struct pipelines_command *command);
-void pipelines_add_cancels_of_submitted(struct pipelines_commands *all,
-                                        const struct pipeline_view *v);
+void pipelines_queue_child_run_cancels(struct pipelines_commands *all,
+                                       const struct pipeline_view *v);
 bool pipelines_parse_command(struct str text, struct pipelines_command *ret);
 pipelines_result_fn pipelines_send_result; /* arg is the command's query */
 
 /* -- uv_tracker.c -- */
 
 /* Returns the entry that makes a run that has just ended the root of a running pipeline. */
-struct run_outbox_entry pipelines_make_entry(const struct node *n, const struct run *root);
+struct run_outbox_entry pipelines_make_root_outbox_entry(const struct node *n,
+                                                         const struct run *root);
 /* Does this node track a pipeline with this root? */
 bool pipelines_is_tracked(const struct node *n, struct ulid root);
 /* Does this node own the root of this running pipeline? Then pipelines_is_cancelled() knows. */
-bool pipelines_is_open_here(const struct node *n, struct ulid root);
+bool pipelines_is_running_locally(const struct node *n, struct ulid root);
 bool pipelines_is_cancelled(const struct node *n, struct ulid root);
 /* Reports a record of this node's own, which has been stored, loaded or adopted. */
 void pipelines_track_run(struct node *n, const struct run *run);
 void pipelines_wake_tracker(struct node *n, struct ulid root);
 /* Keeps the pipeline from ending at this node until the scope ends. */
-void pipelines_hold_open(struct node *n, struct scope *scope, struct ulid root);
+void pipelines_defer_completion(struct node *n, struct scope *scope, struct ulid root);
 /* Has the tracker store a cancel (PIPELINES_CANCEL), or reopen the pipeline (PIPELINES_RETRY). */
-void pipelines_request_change(struct node *n, struct ulid root, enum pipelines_verb verb);
+void pipelines_request_cancel_or_retry(struct node *n, struct ulid root, enum pipelines_verb verb);
 /* Calls fn whenever this node has written the pipeline's entry, until the scope ends. */
-void pipelines_observe_entry(struct node *n, struct scope *scope, struct ulid root, scope_fn *fn,
-                             void *arg);
+void pipelines_watch_stored_state(struct node *n, struct scope *scope, struct ulid root,
+                                  scope_fn *fn, void *arg);
 
 #endif

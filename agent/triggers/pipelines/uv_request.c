@@ -21,22 +21,23 @@ struct request {
     enum run_state state;
 };
 
-static void read_view(void *arg);
+static void read_pipeline(void *arg);
 
-static void poll_state(void *arg)
+static void poll_pipeline_state(void *arg)
 {
     struct request *r = arg;
 
     if (loop_now_ms(r->node->loop) >= r->until_ms ||
-        !pipelines_is_open_here(r->node, r->command.run)) {
-        read_view(r);
+        !pipelines_is_running_locally(r->node, r->command.run)) {
+        read_pipeline(r);
     }
 }
 
-static void on_root_changed(void *arg, const struct run *run)
+static void on_root_run_changed(void *arg, const struct run *run)
 {
-    if (run_is_ended(run) && !pipelines_is_open_here(((struct request *)arg)->node, run->id)) {
-        read_view(arg);
+    if (run_is_ended(run) &&
+        !pipelines_is_running_locally(((struct request *)arg)->node, run->id)) {
+        read_pipeline(arg);
     }
 }
 
@@ -59,12 +60,12 @@ static void on_command_result(void *arg, const struct pipelines_result *result)
                                                            : "the pipeline has no step to retry");
     } else {
         r->command.verb = PIPELINES_VERBS;
-        read_view(r);
+        read_pipeline(r);
     }
 }
 
 /* Were this run's followers started without a root? */
-static bool has_unlinked_followers(const struct pipeline_view *v)
+static bool has_followers_outside_pipeline(const struct pipeline_view *v)
 {
     for (size_t i = 0; v->entry == NULL && i < v->root->outbox.len; i++) {
         if (v->root->outbox.entries[i].kind == RUN_OUTBOX_FOLLOWER) {
@@ -74,7 +75,7 @@ static bool has_unlinked_followers(const struct pipeline_view *v)
     return false;
 }
 
-static void on_view_read(void *arg, const struct pipeline_view *v)
+static void on_pipeline_read(void *arg, const struct pipeline_view *v)
 {
     struct request *r = arg;
     struct node *n = r->node;
@@ -84,33 +85,33 @@ static void on_view_read(void *arg, const struct pipeline_view *v)
         refuse_request(r, v->is_exhaustive ? ANSWER_UNKNOWN_RUN : ANSWER_STARTING,
                        v->is_exhaustive ? "the pipeline's first run is not kept any more"
                                         : "the pipeline's first run is on a missing node");
-    } else if (has_unlinked_followers(v) ||
+    } else if (has_followers_outside_pipeline(v) ||
                (v->entry == NULL && !runs_level_reached(n, PROTOCOL_0_5))) {
         refuse_request(r, ANSWER_CONFLICT,
                        "runs form no pipeline if they end while a node has release 0.4.0");
     } else if (r->command.verb != PIPELINES_VERBS) {
-        pipelines_add_command(pipelines_begin_commands(n, scope_of(r), on_command_result, r),
+        pipelines_add_command(pipelines_create_command_queue(n, scope_of(r), on_command_result, r),
                               run_owner(v->root), &r->command);
     } else if (v->state == RUN_RUNNING && loop_now_ms(n->loop) < r->until_ms) {
         if (!v->has_work && !pipelines_is_tracked(n, v->id)) {
             pipelines_wake_tracker(n, v->id);
         }
         r->reading = scope_end(r->reading);
-        scope_timer_start(scope_of(r), &r->poll, POLL_MS, POLL_MS, poll_state, r);
+        scope_timer_start(scope_of(r), &r->poll, POLL_MS, POLL_MS, poll_pipeline_state, r);
     } else {
         pipelines_describe(n, v, v->state, r->command.caller.prefix, &r->query->text);
         query_answer(r->query);
     }
 }
 
-static void read_view(void *arg)
+static void read_pipeline(void *arg)
 {
     struct request *r = arg;
 
     scope_timer_stop(&r->poll);
     (void)scope_end(r->reading);
     r->reading = base_scope(scope_of(r));
-    pipelines_read_view(r->node, r->reading, r->command.run, on_view_read, r);
+    pipelines_read_steps_and_state(r->node, r->reading, r->command.run, on_pipeline_read, r);
 }
 
 static void on_run_read(void *arg, const struct answer_error *error, const struct run *run,
@@ -124,10 +125,10 @@ static void on_run_read(void *arg, const struct answer_error *error, const struc
     }
     r->command.run = run_get_pipeline(run);
     if (r->until_ms != 0) {
-        pipelines_observe_entry(r->node, scope_of(r), r->command.run, read_view, r);
-        r->watch = watch_run(r->node, &r->command.run, on_root_changed, r);
+        pipelines_watch_stored_state(r->node, scope_of(r), r->command.run, read_pipeline, r);
+        r->watch = watch_run(r->node, &r->command.run, on_root_run_changed, r);
     }
-    read_view(r);
+    read_pipeline(r);
 }
 
 static void end_request(void *arg)

@@ -53,14 +53,14 @@ struct observer {
     void *arg;
 };
 
-static struct pipelines *get_state(const struct node *n)
+static struct pipelines *get_pipelines_state(const struct node *n)
 {
     return n->triggers->pipelines;
 }
 
 static struct tracker *find_tracker(const struct node *n, struct ulid root)
 {
-    return map_get(&get_state(n)->trackers, ulid_key(&root));
+    return map_get(&get_pipelines_state(n)->trackers, ulid_key(&root));
 }
 
 static struct tracker *ensure_tracker(struct node *n, struct ulid root)
@@ -72,7 +72,7 @@ static struct tracker *ensure_tracker(struct node *n, struct ulid root)
         t->node = n;
         t->root = root;
         list_init(&t->link);
-        base_asked(map_add(&get_state(n)->trackers, ulid_key(&t->root), t));
+        base_asked(map_add(&get_pipelines_state(n)->trackers, ulid_key(&t->root), t));
     }
     return t;
 }
@@ -84,40 +84,40 @@ static void update_tracker_from_root(struct tracker *t, const struct run *root)
     t->is_open = e != NULL && e->state == RUN_OUTBOX_WAITING;
     t->is_cancelled = t->is_open && e->tries != 0;
     if (t->is_open) {
-        triggers_schedule_hold_pipeline(t->node, root);
+        triggers_track_scheduled_pipeline(t->node, root);
     }
 }
 
 /* ---- beginning and ending checks ---- */
 
-static void begin_checks(void *arg);
+static void begin_due_pipeline_checks(void *arg);
 
 static void wake_tracker(void *arg)
 {
     struct tracker *t = arg;
-    struct pipelines *p = get_state(t->node);
+    struct pipelines *p = get_pipelines_state(t->node);
 
     t->is_changed = true;
     if (t->check == NULL && list_empty(&t->link)) {
         list_push_back(&p->due, &t->link);
-        scope_defer_post(&t->node->scope, &p->begin, begin_checks, t->node);
+        scope_defer_post(&t->node->scope, &p->begin, begin_due_pipeline_checks, t->node);
     }
 }
 
 /* is_done: the tracker is not needed any more, unless something has changed meanwhile. */
-static void end_check(struct tracker *t, bool is_done)
+static void end_pipeline_check(struct tracker *t, bool is_done)
 {
-    struct pipelines *p = get_state(t->node);
+    struct pipelines *p = get_pipelines_state(t->node);
 
     t->check = scope_end(t->check);
     p->checks--;
-    scope_defer_post(&t->node->scope, &p->begin, begin_checks, t->node);
+    scope_defer_post(&t->node->scope, &p->begin, begin_due_pipeline_checks, t->node);
     if (t->is_changed) {
         wake_tracker(t);
     } else if (!is_done) {
         scope_timer_start(scope_of(t), &t->again, AGAIN_MS, 0, wake_tracker, t);
     } else if (t->holds == 0) {
-        triggers_schedule_release_pipeline(t->node, t->root);
+        triggers_untrack_scheduled_pipeline(t->node, t->root);
         (void)map_remove(&p->trackers, ulid_key(&t->root));
         (void)scope_end(scope_of(t));
     }
@@ -125,12 +125,12 @@ static void end_check(struct tracker *t, bool is_done)
 
 static void on_commands_done(void *arg, const struct pipelines_result *result)
 {
-    end_check(arg, false);
+    end_pipeline_check(arg, false);
 }
 
 /* ---- writing the root's entry ---- */
 
-static void on_entry_written(void *arg, const struct run *root)
+static void on_pipeline_state_stored(void *arg, const struct run *root)
 {
     struct tracker *t = arg;
 
@@ -138,7 +138,7 @@ static void on_entry_written(void *arg, const struct run *root)
     t->request = t->request == t->writing ? PIPELINES_WAKE : t->request;
     if (root != NULL) {
         triggers_after_load_outbox(t->node, root, false);
-        LIST_EACH_SAFE (l, &get_state(t->node)->observers) {
+        LIST_EACH_SAFE (l, &get_pipelines_state(t->node)->observers) {
             const struct observer *o = LIST_ITEM(l, struct observer, link);
             if (ulid_eq(o->root, t->root) && t->request == PIPELINES_WAKE) {
                 o->fn(o->arg);
@@ -146,24 +146,26 @@ static void on_entry_written(void *arg, const struct run *root)
         }
     }
     t->is_changed = t->is_changed || t->is_open;
-    end_check(t, root != NULL);
+    end_pipeline_check(t, root != NULL);
 }
 
-static void write_entries(struct tracker *t, const struct run_outbox_entry *entries, size_t len)
+static void write_root_outbox_entries(struct tracker *t, const struct run_outbox_entry *entries,
+                                      size_t len)
 {
     t->writing = t->request;
-    triggers_outbox_change(t->node, t->check, t->root, JOB_OUTBOX_PUT, entries, len,
-                           on_entry_written, t);
+    triggers_update_outbox(t->node, t->check, t->root, JOB_OUTBOX_PUT, entries, len,
+                           on_pipeline_state_stored, t);
 }
 
-static void open_entry(struct tracker *t)
+static void mark_pipeline_running(struct tracker *t)
 {
     const struct pipeline_view *v = t->view;
     struct run_outbox_entry e =
-        v->entry != NULL ? *v->entry : pipelines_make_entry(t->node, v->root);
+        v->entry != NULL ? *v->entry : pipelines_make_root_outbox_entry(t->node, v->root);
 
     if (t->request == PIPELINES_CANCEL && v->entry != NULL && v->state != RUN_RUNNING) {
-        write_entries(t, &e, 0); /* the end came first, and its followers may have started */
+        write_root_outbox_entries(t, &e,
+                                  0); /* the end came first, and its followers may have started */
         return;
     }
     e.state = RUN_OUTBOX_WAITING;
@@ -171,7 +173,7 @@ static void open_entry(struct tracker *t)
     if (t->request == PIPELINES_RETRY && v->state == RUN_CANCELLED) {
         e.status++;
     }
-    write_entries(t, &e, 1);
+    write_root_outbox_entries(t, &e, 1);
 }
 
 static bool has_pipeline_end_entry(const struct run *root, const struct run_outbox_entry *ending)
@@ -187,7 +189,7 @@ static bool has_pipeline_end_entry(const struct run *root, const struct run_outb
 
 /* The end has a number, which only users' retries increase. It is part of the followers' keys, so
  * an end that a failover repeats starts them once. */
-static void close_entry(void *arg, bool is_replicated)
+static void mark_pipeline_ended(void *arg, bool is_replicated)
 {
     struct tracker *t = arg;
     const struct pipeline_view *v = t->view;
@@ -195,7 +197,7 @@ static void close_entry(void *arg, bool is_replicated)
 
     if (t->is_changed || t->holds != 0 ||
         (!is_replicated && t->replica_waits++ < REPLICA_WAITS_MAX)) {
-        end_check(t, false);
+        end_pipeline_check(t, false);
         return;
     }
     e[0].state = RUN_OUTBOX_DELIVERED;
@@ -212,7 +214,7 @@ static void close_entry(void *arg, bool is_replicated)
                                       .ended_us = e[0].at_us };
     const bool is_followed =
         !v->keeps_cancel && triggers_has_pipeline_follower(t->node, v->root->job);
-    write_entries(t, e, is_followed && !has_pipeline_end_entry(v->root, &e[1]) ? 2 : 1);
+    write_root_outbox_entries(t, e, is_followed && !has_pipeline_end_entry(v->root, &e[1]) ? 2 : 1);
 }
 
 /* A step whose end no replica has could run again after a failover, beside the clean-up. */
@@ -221,14 +223,14 @@ static void await_replicas(void *arg, const struct pipelines_result *result)
     struct tracker *t = arg;
 
     if (result->error.code != ANSWER_OK) {
-        end_check(t, false);
+        end_pipeline_check(t, false);
         return;
     }
     struct ulid *ids = base_alloc(t->check, t->view->len * sizeof *ids, NULL);
     for (size_t i = 0; i < t->view->len; i++) {
         ids[i] = t->view->steps[i].run.id;
     }
-    runs_await_replicas(t->node, t->check, ids, t->view->len, close_entry, t);
+    runs_await_replicas(t->node, t->check, ids, t->view->len, mark_pipeline_ended, t);
 }
 
 /* ---- a check ---- */
@@ -236,7 +238,7 @@ static void await_replicas(void *arg, const struct pipelines_result *result)
 static void cancel_steps(struct tracker *t)
 {
     struct pipelines_commands *all =
-        pipelines_begin_commands(t->node, t->check, on_commands_done, t);
+        pipelines_create_command_queue(t->node, t->check, on_commands_done, t);
 
     for (size_t i = 0; i < t->view->len; i++) {
         const struct run *run = &t->view->steps[i].run;
@@ -254,25 +256,28 @@ static void end_pipeline(struct tracker *t)
 
     if (prior != NULL) {
         reopen.run = prior->id;
-        pipelines_add_command(pipelines_begin_commands(t->node, t->check, on_commands_done, t),
-                              run_owner(prior), &reopen);
+        pipelines_add_command(
+            pipelines_create_command_queue(t->node, t->check, on_commands_done, t),
+            run_owner(prior), &reopen);
         return;
     }
-    struct pipelines_commands *all = pipelines_begin_commands(t->node, t->check, await_replicas, t);
+    struct pipelines_commands *all =
+        pipelines_create_command_queue(t->node, t->check, await_replicas, t);
     if (t->is_cancelled) {
-        pipelines_add_cancels_of_submitted(all, t->view);
+        pipelines_queue_child_run_cancels(all, t->view);
     }
 }
 
-static void on_owner_woken(void *arg, const struct pipelines_result *result)
+static void on_root_owner_notified(void *arg, const struct pipelines_result *result)
 {
     struct tracker *t = arg;
     const struct run_outbox_entry *e = t->view->entry;
 
-    end_check(t, result->error.code == ANSWER_OK && e != NULL && e->state == RUN_OUTBOX_WAITING);
+    end_pipeline_check(t, result->error.code == ANSWER_OK && e != NULL &&
+                              e->state == RUN_OUTBOX_WAITING);
 }
 
-static void check_foreign_root(struct tracker *t)
+static void check_pipeline_owned_by_peer(struct tracker *t)
 {
     const struct pipeline_view *v = t->view;
     const struct pipelines_command wake = { PIPELINES_WAKE, .run = t->root };
@@ -280,25 +285,26 @@ static void check_foreign_root(struct tracker *t)
     update_tracker_from_root(t, NULL);
     t->request = PIPELINES_WAKE;
     if (v->root == NULL || v->state != RUN_RUNNING) {
-        end_check(t, v->root != NULL || v->is_exhaustive);
+        end_pipeline_check(t, v->root != NULL || v->is_exhaustive);
         return;
     }
     if (!v->steps[0].is_from_owner) { /* until the root has failed over too */
-        triggers_schedule_hold_pipeline(t->node, v->root);
-        end_check(t, false);
+        triggers_track_scheduled_pipeline(t->node, v->root);
+        end_pipeline_check(t, false);
         return;
     }
-    pipelines_add_command(pipelines_begin_commands(t->node, t->check, on_owner_woken, t),
-                          run_owner(v->root), &wake);
+    pipelines_add_command(
+        pipelines_create_command_queue(t->node, t->check, on_root_owner_notified, t),
+        run_owner(v->root), &wake);
 }
 
-static void on_view_read(void *arg, const struct pipeline_view *v)
+static void on_pipeline_read(void *arg, const struct pipeline_view *v)
 {
     struct tracker *t = arg;
 
     t->view = v;
     if (v->root == NULL || run_owner(v->root) != t->node->id32 || !v->steps[0].is_from_owner) {
-        check_foreign_root(t);
+        check_pipeline_owned_by_peer(t);
         return;
     }
     update_tracker_from_root(t, v->root);
@@ -311,20 +317,20 @@ static void on_view_read(void *arg, const struct pipeline_view *v)
     const bool may_write =
         run_is_ended(v->root) || (v->entry != NULL && t->request != PIPELINES_CANCEL);
     if (may_write && (t->request != PIPELINES_WAKE || (!t->is_open && v->state == RUN_RUNNING))) {
-        open_entry(t);
+        mark_pipeline_running(t);
     } else if (v->has_work && pipelines_is_cancelled(t->node, t->root)) {
         cancel_steps(t);
     } else if (!t->is_open || v->has_work || (v->lacks_step && !v->is_exhaustive)) {
-        end_check(t, v->state != RUN_RUNNING);
+        end_pipeline_check(t, v->state != RUN_RUNNING);
     } else {
         end_pipeline(t);
     }
 }
 
-static void begin_checks(void *arg)
+static void begin_due_pipeline_checks(void *arg)
 {
     struct node *n = arg;
-    struct pipelines *p = get_state(n);
+    struct pipelines *p = get_pipelines_state(n);
 
     while (!list_empty(&p->due) && p->checks < CHECKS_MAX) {
         struct tracker *t = LIST_ITEM(p->due.next, struct tracker, link);
@@ -340,7 +346,7 @@ static void begin_checks(void *arg)
             t->is_changed = false;
             t->check = base_scope(scope_of(t));
             p->checks++;
-            pipelines_read_view(n, t->check, t->root, on_view_read, t);
+            pipelines_read_steps_and_state(n, t->check, t->root, on_pipeline_read, t);
         }
     }
 }
@@ -352,7 +358,7 @@ bool pipelines_is_tracked(const struct node *n, struct ulid root)
     return find_tracker(n, root) != NULL;
 }
 
-bool pipelines_is_open_here(const struct node *n, struct ulid root)
+bool pipelines_is_running_locally(const struct node *n, struct ulid root)
 {
     const struct tracker *t = find_tracker(n, root);
 
@@ -366,7 +372,8 @@ bool pipelines_is_cancelled(const struct node *n, struct ulid root)
     return t != NULL && (t->is_cancelled || t->request == PIPELINES_CANCEL);
 }
 
-struct run_outbox_entry pipelines_make_entry(const struct node *n, const struct run *root)
+struct run_outbox_entry pipelines_make_root_outbox_entry(const struct node *n,
+                                                         const struct run *root)
 {
     return (struct run_outbox_entry){ .kind = RUN_OUTBOX_FOLLOWER,
                                       .role = RUN_ROLE_PIPELINE,
@@ -403,7 +410,7 @@ void pipelines_track_run(struct node *n, const struct run *run)
     }
 }
 
-void pipelines_request_change(struct node *n, struct ulid root, enum pipelines_verb verb)
+void pipelines_request_cancel_or_retry(struct node *n, struct ulid root, enum pipelines_verb verb)
 {
     struct tracker *t = ensure_tracker(n, root);
 
@@ -411,7 +418,7 @@ void pipelines_request_change(struct node *n, struct ulid root, enum pipelines_v
     wake_tracker(t);
 }
 
-static void release_hold(void *arg)
+static void allow_pipeline_end(void *arg)
 {
     struct tracker *t = arg;
 
@@ -420,12 +427,13 @@ static void release_hold(void *arg)
     }
 }
 
-void pipelines_hold_open(struct node *n, struct scope *scope, struct ulid root)
+void pipelines_defer_completion(struct node *n, struct scope *scope, struct ulid root)
 {
     struct tracker *t = ensure_tracker(n, root);
 
     t->holds++;
-    scope_hook_add(scope, base_alloc(scope, sizeof(struct scope_hook), NULL), release_hold, t);
+    scope_hook_add(scope, base_alloc(scope, sizeof(struct scope_hook), NULL), allow_pipeline_end,
+                   t);
 }
 
 static void unlink_observer(void *arg)
@@ -433,13 +441,13 @@ static void unlink_observer(void *arg)
     list_remove(&((struct observer *)arg)->link);
 }
 
-void pipelines_observe_entry(struct node *n, struct scope *scope, struct ulid root, scope_fn *fn,
-                             void *arg)
+void pipelines_watch_stored_state(struct node *n, struct scope *scope, struct ulid root,
+                                  scope_fn *fn, void *arg)
 {
     struct observer *o = base_alloc(scope, sizeof *o, NULL);
 
     *o = (struct observer){ .root = root, .fn = fn, .arg = arg };
-    list_push_back(&get_state(n)->observers, &o->link);
+    list_push_back(&get_pipelines_state(n)->observers, &o->link);
     scope_hook_add(scope, &o->end, unlink_observer, o);
 }
 
@@ -452,7 +460,7 @@ static void on_run_changed(void *n, const struct run *run)
     }
 }
 
-static void on_run_disowned(struct node *n, struct ulid run)
+static void on_run_ownership_lost(struct node *n, struct ulid run)
 {
     struct tracker *t = n->closing ? NULL : find_tracker(n, run);
 
@@ -462,13 +470,13 @@ static void on_run_disowned(struct node *n, struct ulid run)
     }
 }
 
-static bool load_run(struct node *n, const struct run *run)
+static bool track_loaded_run(struct node *n, const struct run *run)
 {
     pipelines_track_run(n, run);
     return true;
 }
 
-static void end_loading(struct node *n)
+static void on_pipelines_loaded(struct node *n)
 {
     n->triggers->is_loading_pipelines = false;
 }
@@ -476,17 +484,17 @@ static void end_loading(struct node *n)
 static void load_pipelines(struct node *n)
 {
     n->triggers->is_loading_pipelines = true;
-    runs_outbox_scan(n, JOB_OUTBOX_OPEN, load_run, end_loading);
+    runs_outbox_scan(n, JOB_OUTBOX_OPEN, track_loaded_run, on_pipelines_loaded);
 }
 
-static void release_state(void *p)
+static void free_tracker_map(void *p)
 {
     map_release(&((struct pipelines *)p)->trackers);
 }
 
-static int start_pipelines(struct node *n, struct err *e)
+static int start_pipeline_tracking(struct node *n, struct err *e)
 {
-    struct pipelines *p = base_alloc(&n->scope, sizeof *p, release_state);
+    struct pipelines *p = base_alloc(&n->scope, sizeof *p, free_tracker_map);
 
     map_init(&p->trackers, INT32_MAX, n->id32, n->started_ms);
     list_init(&p->due);
@@ -499,8 +507,8 @@ static int start_pipelines(struct node *n, struct err *e)
 }
 
 const struct node_part pipelines_part = {
-    .start = start_pipelines,
+    .start = start_pipeline_tracking,
     .ready = load_pipelines,
     .run_recovered = pipelines_track_run,
-    .run_let_go = on_run_disowned,
+    .run_let_go = on_run_ownership_lost,
 };

@@ -27,23 +27,23 @@ struct asking {
     char name[RUN_NODE_CAP];
 };
 
-static void add_record(struct reading *x, const struct run *run, uint32_t from)
+static void add_run_to_view(struct reading *x, const struct run *run, uint32_t from)
 {
-    if (pipeline_add_record(&x->view, run, from) != 0) {
+    if (pipeline_add_run_record(&x->view, run, from) != 0) {
         base_out_of_memory("the steps of a pipeline");
     }
 }
 
-static void read_store(struct reading *x);
+static void read_stored_steps(struct reading *x);
 
-static void end_round(struct reading *x)
+static void finish_or_repeat_step_query(struct reading *x)
 {
     struct pipeline_view *v = &x->view;
 
     pipeline_compute_state(v);
     if (v->lacks_step && v->is_exhaustive && v->len != x->former_len) {
         x->former_len = v->len;
-        read_store(x);
+        read_stored_steps(x);
     } else {
         x->fn(x->arg, v);
     }
@@ -51,7 +51,7 @@ static void end_round(struct reading *x)
 
 static void ask_member_for_steps(struct asking *a, uint64_t first);
 
-static void on_page_read(void *arg, const struct peer_call_end *end)
+static void on_member_steps_received(void *arg, const struct peer_call_end *end)
 {
     struct asking *a = arg;
     struct reading *x = a->reading;
@@ -63,7 +63,7 @@ static void on_page_read(void *arg, const struct peer_call_end *end)
     for (const struct json *v = json_first(page, "runs"); is_good && v != NULL; v = v->next) {
         is_good = run_from_json(v, &run, NULL) == 0 && ulid_eq(run_get_pipeline(&run), x->view.id);
         if (is_good) {
-            add_record(x, &run, a->id);
+            add_run_to_view(x, &run, a->id);
         }
     }
     x->view.is_exhaustive = x->view.is_exhaustive && is_good;
@@ -71,7 +71,7 @@ static void on_page_read(void *arg, const struct peer_call_end *end)
     if (is_good && json_count(page, "next") != 0) {
         ask_member_for_steps(a, json_count(page, "next"));
     } else if (--x->pending == 0) {
-        end_round(x);
+        finish_or_repeat_step_query(x);
     }
 }
 
@@ -85,7 +85,7 @@ static void ask_member_for_steps(struct asking *a, uint64_t first)
     json_kv_u64(&w, "first", first);
     json_w_end(&w);
     peer_post(a->reading->node, scope_of(a), a->name, "/v1/peer/steps", &body, RESPONSE_MS,
-              on_page_read, a);
+              on_member_steps_received, a);
 }
 
 static void ask_members_for_steps(struct reading *x)
@@ -108,11 +108,12 @@ static void ask_members_for_steps(struct reading *x)
         }
     }
     if (x->pending == 0) {
-        end_round(x);
+        finish_or_repeat_step_query(x);
     }
 }
 
-static void on_stored_steps(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_stored_steps_read(void *arg, int status, const struct run *runs, size_t len,
+                                 bool more)
 {
     struct reading *x = arg;
     const uint32_t self = x->node->id32;
@@ -121,7 +122,7 @@ static void on_stored_steps(void *arg, int status, const struct run *runs, size_
     for (size_t i = 0; status == 0 && i < len; i++) {
         struct run run = runs[i];
         runs_refresh_record(x->node, &run);
-        add_record(x, &run, self);
+        add_run_to_view(x, &run, self);
         is_local = is_local && run.owner == 0 && run_owner(&run) == self;
     }
     x->view.is_exhaustive = status == 0;
@@ -134,25 +135,26 @@ static void on_stored_steps(void *arg, int status, const struct run *runs, size_
     }
 }
 
-static void read_store(struct reading *x)
+static void read_stored_steps(struct reading *x)
 {
-    base_asked(job_store_read_steps(x->node->store, scope_of(x), x->view.id, on_stored_steps, x));
+    base_asked(
+        job_store_read_steps(x->node->store, scope_of(x), x->view.id, on_stored_steps_read, x));
 }
 
-static void release_reading(void *p)
+static void free_pipeline_view(void *p)
 {
-    pipeline_release(p);
+    pipeline_free_steps(p);
 }
 
-void pipelines_read_view(struct node *n, struct scope *scope, struct ulid root,
-                         pipelines_view_fn *fn, void *arg)
+void pipelines_read_steps_and_state(struct node *n, struct scope *scope, struct ulid root,
+                                    pipelines_view_fn *fn, void *arg)
 {
-    struct reading *x = base_open(scope, sizeof *x, release_reading);
+    struct reading *x = base_open(scope, sizeof *x, free_pipeline_view);
 
     *x = (struct reading){
         .view.id = root, .node = n, .fn = fn, .arg = arg, .former_len = SIZE_MAX
     };
-    read_store(x);
+    read_stored_steps(x);
 }
 
 /* ---- the other side ---- */
@@ -162,7 +164,7 @@ struct serving {
     uint64_t first;
 };
 
-static void send_page(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void send_page_of_steps(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     const struct serving *x = arg;
     struct query *q = x->query;
@@ -198,5 +200,5 @@ void pipelines_serve_steps(struct node *n, struct query *q, struct str from, str
     }
     struct serving *x = base_alloc(scope_of(q), sizeof *x, NULL);
     *x = (struct serving){ q, json_count(json_root(doc), "first") };
-    base_asked(job_store_read_steps(n->store, scope_of(q), q->id, send_page, x));
+    base_asked(job_store_read_steps(n->store, scope_of(q), q->id, send_page_of_steps, x));
 }

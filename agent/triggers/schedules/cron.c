@@ -43,7 +43,7 @@ static int report_field_error(const struct field *f, struct str part, const char
                                              : ", sun to sat");
 }
 
-static bool value_read(const struct field *f, struct str s, int *ret)
+static bool parse_field_value(const struct field *f, struct str s, int *ret)
 {
     uint64_t v;
 
@@ -67,18 +67,18 @@ bool trigger_cron_parse_range(enum trigger_field field, struct str s, int *ret_l
     ptrdiff_t dash = str_find(s, '-');
 
     if (dash < 0) {
-        return value_read(f, s, ret_low) && (*ret_high = *ret_low, true);
+        return parse_field_value(f, s, ret_low) && (*ret_high = *ret_low, true);
     }
-    return value_read(f, str_slice(s, 0, (size_t)dash), ret_low) &&
-           value_read(f, str_slice(s, (size_t)dash + 1, s.n), ret_high);
+    return parse_field_value(f, str_slice(s, 0, (size_t)dash), ret_low) &&
+           parse_field_value(f, str_slice(s, (size_t)dash + 1, s.n), ret_high);
 }
 
-int trigger_cron_get_min(enum trigger_field f)
+int trigger_cron_get_field_min(enum trigger_field f)
 {
     return fields[f].min;
 }
 
-int trigger_cron_get_max(enum trigger_field f)
+int trigger_cron_get_field_max(enum trigger_field f)
 {
     return f == TRIGGER_WEEKDAY ? 6 : fields[f].max;
 }
@@ -99,12 +99,12 @@ static bool parse_special_day(enum trigger_field field, struct str part, struct 
     uint64_t n = 0;
     int v = 0;
 
-    if (field == TRIGGER_WEEKDAY && last == 'l' && value_read(f, front, &v)) {
+    if (field == TRIGGER_WEEKDAY && last == 'l' && parse_field_value(f, front, &v)) {
         c->nth[TRIGGER_CRON_LAST_WEEK] |= (uint8_t)BIT(v % 7);
         return true;
     }
     if (field == TRIGGER_WEEKDAY && sharp > 0 &&
-        value_read(f, str_slice(part, 0, (size_t)sharp), &v) &&
+        parse_field_value(f, str_slice(part, 0, (size_t)sharp), &v) &&
         str_u64_in(str_slice(part, (size_t)sharp + 1, part.n), 1, 5, &n) == 0) {
         c->nth[n - 1] |= (uint8_t)BIT(v % 7);
         return true;
@@ -118,7 +118,7 @@ static bool parse_special_day(enum trigger_field field, struct str part, struct 
         c->before_end |= BIT(n);
         return true;
     }
-    if (last == 'w' && (str_ieqs(front, "l") || value_read(f, front, &v))) {
+    if (last == 'w' && (str_ieqs(front, "l") || parse_field_value(f, front, &v))) {
         c->workdays |= BIT(v);
         return true;
     }
@@ -133,7 +133,7 @@ static int parse_list_element(enum trigger_field field, struct str part, uint64_
     struct str range = part;
     uint64_t step = 1;
     int low = f->min;
-    int high = trigger_cron_get_max(field);
+    int high = trigger_cron_get_field_max(field);
     ptrdiff_t slash = str_find(part, '/');
 
     if (slash >= 0) {
@@ -178,8 +178,8 @@ static int parse_list_element(enum trigger_field field, struct str part, uint64_
     return 0;
 }
 
-static int field_read(enum trigger_field field, struct str text, uint64_t hash,
-                      struct trigger_cron *c, uint64_t *ret, struct err *e)
+static int parse_field(enum trigger_field field, struct str text, uint64_t hash,
+                       struct trigger_cron *c, uint64_t *ret, struct err *e)
 {
     struct str rest = text;
     struct str part;
@@ -208,7 +208,7 @@ static bool is_blank(char c)
     return c == ' ' || (c >= '\t' && c <= '\r');
 }
 
-struct str trigger_cron_trim(struct str s)
+struct str trigger_cron_trim_spaces(struct str s)
 {
     while (s.n != 0 && is_blank(s.p[0])) {
         s = str_slice(s, 1, s.n);
@@ -250,7 +250,7 @@ static int check_date_exists(const struct trigger_cron *c, struct err *e)
     for (int month = 1; month <= 12; month++) {
         if ((c->months & BIT(month)) != 0 && c->months == BIT(month)) {
             return err_say(e, -EINVAL, "never fires: month %d has %d days at most", month,
-                           month == 2 ? 29 : trigger_month_days(2024, month));
+                           month == 2 ? 29 : trigger_count_days_in_month(2024, month));
         }
     }
     return err_say(e, -EINVAL, "never fires: no month named here has such a day");
@@ -263,8 +263,8 @@ static bool looks_like_crontab_command(struct str s)
 
     return strchr("/.~$\"'[(", s.p[0]) != NULL ||
            (lowercase_char(s.p[0]) >= 'a' && lowercase_char(s.p[0]) <= 'z' && s.n > 1 &&
-            !value_read(&fields[TRIGGER_WEEKDAY], str_slice(s, 0, 3), &unused) && s.p[1] != '(' &&
-            s.p[1] != '/');
+            !parse_field_value(&fields[TRIGGER_WEEKDAY], str_slice(s, 0, 3), &unused) &&
+            s.p[1] != '(' && s.p[1] != '/');
 }
 
 static int reject_crontab_line(struct str text, struct err *e)
@@ -276,7 +276,8 @@ static int reject_crontab_line(struct str text, struct err *e)
 }
 
 /* Refuses, with a specific message, syntax of other tools that is unsupported or ambiguous here. */
-static int reject_foreign_syntax(const struct str *words, size_t n, struct str text, struct err *e)
+static int reject_unsupported_syntax(const struct str *words, size_t n, struct str text,
+                                     struct err *e)
 {
     if (str_starts(text, "cron(") || str_starts(text, "rate(") || str_starts(text, "at(")) {
         return err_say(e, -EINVAL,
@@ -298,7 +299,7 @@ static int reject_foreign_syntax(const struct str *words, size_t n, struct str t
     return 0;
 }
 
-static int fields_read(struct str text, uint64_t hash, struct trigger_cron *ret, struct err *e)
+static int parse_fields(struct str text, uint64_t hash, struct trigger_cron *ret, struct err *e)
 {
     struct trigger_cron c = { .kind = TRIGGER_CRON_FIELDS };
     struct str words[TRIGGER_FIELDS + 1];
@@ -309,7 +310,7 @@ static int fields_read(struct str text, uint64_t hash, struct trigger_cron *ret,
     while (n < ARRAY_LEN(words) && trigger_cron_consume_word(&rest, &words[n])) {
         n++;
     }
-    int rc = reject_foreign_syntax(words, n, text, e);
+    int rc = reject_unsupported_syntax(words, n, text, e);
     if (rc != 0) {
         return rc;
     }
@@ -323,7 +324,7 @@ static int fields_read(struct str text, uint64_t hash, struct trigger_cron *ret,
     size_t skip = TRIGGER_FIELDS - n;
     for (size_t i = skip; i < TRIGGER_FIELDS; i++) {
         /* Shift the hash, so that `H` gives a different number in each field. */
-        rc = field_read((enum trigger_field)i, words[i - skip], hash >> (8 * i), &c, &bits[i], e);
+        rc = parse_field((enum trigger_field)i, words[i - skip], hash >> (8 * i), &c, &bits[i], e);
         if (rc != 0) {
             return rc;
         }
@@ -369,7 +370,7 @@ static int parse_at_macro(struct str text, struct trigger_cron *ret, struct err 
     return 0;
 }
 
-static int macro_read(struct str text, uint64_t hash, struct trigger_cron *ret, struct err *e)
+static int parse_macro(struct str text, uint64_t hash, struct trigger_cron *ret, struct err *e)
 {
     static const char *const macros[][2] = {
         { "@yearly", "0 0 1 1 *" }, { "@annually", "0 0 1 1 *" }, { "@monthly", "0 0 1 * *" },
@@ -380,7 +381,7 @@ static int macro_read(struct str text, uint64_t hash, struct trigger_cron *ret, 
     struct str name;
 
     (void)trigger_cron_consume_word(&rest, &name);
-    rest = trigger_cron_trim(rest);
+    rest = trigger_cron_trim_spaces(rest);
     if (str_ieqs(name, "@every")) {
         return parse_every_macro(rest, ret, e);
     }
@@ -390,7 +391,7 @@ static int macro_read(struct str text, uint64_t hash, struct trigger_cron *ret, 
     for (size_t i = 0; i < ARRAY_LEN(macros); i++) {
         if (str_ieqs(name, macros[i][0])) {
             return rest.n != 0 ? reject_crontab_line(text, e)
-                               : fields_read(str_of(macros[i][1]), hash, ret, e);
+                               : parse_fields(str_of(macros[i][1]), hash, ret, e);
         }
     }
     return err_say(
@@ -402,7 +403,7 @@ static int macro_read(struct str text, uint64_t hash, struct trigger_cron *ret, 
 int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
                        struct str *ret_zone, struct err *e)
 {
-    struct str s = trigger_cron_trim(text);
+    struct str s = trigger_cron_trim_spaces(text);
     struct str zone = { 0 };
 
     if (s.n == 0 || s.n > TRIGGER_CRON_TEXT_MAX) {
@@ -413,7 +414,7 @@ int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
         (void)trigger_cron_consume_word(&s, &first);
         size_t from = (size_t)str_find(first, '=') + 1;
         zone = str_slice(first, from, first.n);
-        s = trigger_cron_trim(s);
+        s = trigger_cron_trim_spaces(s);
         if (!trigger_is_valid_zone_name(zone)) {
             return err_say(e, -EINVAL, "'%.*s' is not a time zone's name", STR_ARG(zone));
         }
@@ -421,7 +422,7 @@ int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
     if (s.n == 0) {
         return err_say(e, -EINVAL, "the cron expression is missing after the time zone");
     }
-    int rc = s.p[0] == '@' ? macro_read(s, hash, ret, e) : fields_read(s, hash, ret, e);
+    int rc = s.p[0] == '@' ? parse_macro(s, hash, ret, e) : parse_fields(s, hash, ret, e);
     if (rc == 0) {
         *ret_zone = zone;
     }
@@ -457,8 +458,8 @@ static bool workday_matches(const struct trigger_cron *c, int day, int weekday, 
 static bool day_matches(const struct trigger_cron *c, const struct trigger_civil *t)
 {
     const struct trigger_civil midnight = { .year = t->year, .month = t->month, .day = t->day };
-    const int w = trigger_civil_weekday(trigger_civil_seconds(&midnight));
-    const int days = trigger_month_days(t->year, t->month);
+    const int w = trigger_get_weekday(trigger_convert_date_to_seconds(&midnight));
+    const int days = trigger_count_days_in_month(t->year, t->month);
     const uint8_t last = t->day > days - 7 ? c->nth[TRIGGER_CRON_LAST_WEEK] : 0;
     bool day = (c->days & BIT(t->day)) != 0 || (c->before_end & BIT(days - t->day)) != 0 ||
                (c->workdays != 0 && workday_matches(c, t->day, w, days));
@@ -478,7 +479,7 @@ static int find_next_set_bit(uint64_t bits, int from)
 static void advance_day(struct trigger_civil *t)
 {
     t->hour = t->minute = t->second = 0;
-    if (++t->day > trigger_month_days(t->year, t->month)) {
+    if (++t->day > trigger_count_days_in_month(t->year, t->month)) {
         t->day = 1;
         if (++t->month > 12) {
             t->month = 1;
@@ -516,17 +517,17 @@ static bool find_time_in_day(const struct trigger_cron *c, struct trigger_civil 
 /* Finds the first wall-clock time after `after` that matches the fields. */
 static bool find_next_wall_time(const struct trigger_cron *c, int64_t after, int64_t *ret)
 {
-    struct trigger_civil t = trigger_civil_of(after + 1);
+    struct trigger_civil t = trigger_convert_seconds_to_date(after + 1);
     int last = t.year + TRIGGER_CRON_YEARS;
 
     while (t.year <= last) {
         if ((c->months & BIT(t.month)) == 0) {
-            t.day = trigger_month_days(t.year, t.month);
+            t.day = trigger_count_days_in_month(t.year, t.month);
             advance_day(&t);
         } else if (!day_matches(c, &t) || !find_time_in_day(c, &t)) {
             advance_day(&t);
         } else {
-            *ret = trigger_civil_seconds(&t);
+            *ret = trigger_convert_date_to_seconds(&t);
             return true;
         }
     }
@@ -539,7 +540,7 @@ static bool find_next_wall_time(const struct trigger_cron *c, int64_t after, int
 static bool find_next_wildcard_time(const struct trigger_cron *c, const struct trigger_zone *z,
                                     int64_t after, int64_t *ret)
 {
-    struct trigger_offset o = trigger_zone_offset(z, after);
+    struct trigger_offset o = trigger_zone_get_utc_offset(z, after);
     int64_t limit = after + (int64_t)TRIGGER_CRON_YEARS * 366 * 86400;
     int64_t wall = after + o.seconds;
 
@@ -552,7 +553,7 @@ static bool find_next_wildcard_time(const struct trigger_cron *c, const struct t
             return false;
         }
         int64_t change = o.until;
-        o = trigger_zone_offset(z, change);
+        o = trigger_zone_get_utc_offset(z, change);
         wall = change + o.seconds - 1;
     }
     return false;
@@ -563,10 +564,10 @@ static bool find_next_wildcard_time(const struct trigger_cron *c, const struct t
 static bool find_next_fixed_time(const struct trigger_cron *c, const struct trigger_zone *z,
                                  int64_t after, int64_t *ret)
 {
-    int64_t wall = after + trigger_zone_offset(z, after).seconds;
+    int64_t wall = after + trigger_zone_get_utc_offset(z, after).seconds;
 
     while (find_next_wall_time(c, wall, &wall)) {
-        struct trigger_local l = trigger_zone_local(z, wall);
+        struct trigger_local l = trigger_zone_resolve_local_time(z, wall);
         bool skipped = l.n == 0;
         if (l.first > after && !(skipped && l.step >= CORRECTION_S)) {
             *ret = l.first;
@@ -581,8 +582,8 @@ static bool find_next_fixed_time(const struct trigger_cron *c, const struct trig
     return false;
 }
 
-bool trigger_cron_next(const struct trigger_cron *c, const struct trigger_zone *z, int64_t anchor_s,
-                       int64_t after_s, int64_t *ret_s)
+bool trigger_cron_find_next_time(const struct trigger_cron *c, const struct trigger_zone *z,
+                                 int64_t anchor_s, int64_t after_s, int64_t *ret_s)
 {
     switch ((enum trigger_cron_kind)c->kind) {
     case TRIGGER_CRON_EVERY: {

@@ -67,7 +67,7 @@ int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
 /* Computes the first instant after after_s at which the expression fires. @every counts from
  * anchor_s, the moment at which the schedule was made, which is the same on every node. Returns
  * false if there is no such instant. */
-bool trigger_cron_next(const struct trigger_cron *c, const struct trigger_zone *z, int64_t anchor_s,
-                       int64_t after_s, int64_t *ret_s);
+bool trigger_cron_find_next_time(const struct trigger_cron *c, const struct trigger_zone *z,
+                                 int64_t anchor_s, int64_t after_s, int64_t *ret_s);
 
 #endif

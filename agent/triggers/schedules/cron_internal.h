@@ -20,14 +20,14 @@ enum trigger_field {
 };
 
 /* Trims all white space that crontabs may contain, form feeds included. */
-struct str trigger_cron_trim(struct str s);
+struct str trigger_cron_trim_spaces(struct str s);
 /* Takes the next word off *rest. Returns false at the end. */
 bool trigger_cron_consume_word(struct str *rest, struct str *ret);
 /* Parses "a-b" or "a", with numbers or names; b may be less than a. Returns false if s is neither.
  */
 bool trigger_cron_parse_range(enum trigger_field f, struct str s, int *ret_low, int *ret_high);
 /* The least and the greatest value of a field; 0 and 6 for weekdays. */
-int trigger_cron_get_min(enum trigger_field f);
-int trigger_cron_get_max(enum trigger_field f);
+int trigger_cron_get_field_min(enum trigger_field f);
+int trigger_cron_get_field_max(enum trigger_field f);
 
 #endif

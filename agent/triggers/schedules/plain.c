@@ -8,11 +8,11 @@ enum { WORDS_MAX = TRIGGER_FIELDS + 2 };
 
 /* ---- times ---- */
 
-bool trigger_plain_time(struct str text, const struct trigger_zone *z, int64_t *ret_us)
+bool trigger_parse_time_in_zone(struct str text, const struct trigger_zone *z, int64_t *ret_us)
 {
     enum { DATE = 11, MINUTES = 16 }; /* lengths of "2027-01-01T" and "2027-01-01T10:00" */
     AUTO_BUF struct buf b = BUF_INIT(64);
-    struct str s = trigger_cron_trim(text);
+    struct str s = trigger_cron_trim_spaces(text);
     size_t at = DATE;
     int64_t us;
 
@@ -31,8 +31,9 @@ bool trigger_plain_time(struct str text, const struct trigger_zone *z, int64_t *
     if (buf_error(&b) != 0 || time_parse(buf_str(&b), &us) != 0 || (offset.n == 0 && z == NULL)) {
         return false;
     }
-    *ret_us =
-        offset.n != 0 ? us : trigger_zone_local(z, us / 1000000).first * 1000000 + us % 1000000;
+    *ret_us = offset.n != 0
+                  ? us
+                  : trigger_zone_resolve_local_time(z, us / 1000000).first * 1000000 + us % 1000000;
     return true;
 }
 
@@ -43,8 +44,8 @@ bool trigger_plain_time(struct str text, const struct trigger_zone *z, int64_t *
 static void rewrite_wrapping_range(enum trigger_field f, struct str range, uint64_t step,
                                    struct buf *out)
 {
-    const int first = trigger_cron_get_min(f);
-    const int last = trigger_cron_get_max(f);
+    const int first = trigger_cron_get_field_min(f);
+    const int last = trigger_cron_get_field_max(f);
     const size_t dash = (size_t)str_find(range, '-');
     const struct str from = str_slice(range, 0, dash);
     const struct str to = str_slice(range, dash + 1, range.n);
@@ -83,9 +84,10 @@ static void rewrite_list_element(enum trigger_field f, struct str part, struct b
     if (!trigger_cron_parse_range(f, range, &low, &high) ||
         (slash >= 0 && str_u64_in(str_slice(part, (size_t)slash + 1, part.n), 1, 99, &step) != 0)) {
         (void)buf_addstr(out, part);
-    } else if (slash >= 0 && str_find(range, '-') < 0 && low <= trigger_cron_get_max(f)) {
-        (void)buf_addf(out, "%.*s-%d/%u", STR_ARG(range), trigger_cron_get_max(f), (unsigned)step);
-    } else if (low > high && ends && low <= trigger_cron_get_max(f)) {
+    } else if (slash >= 0 && str_find(range, '-') < 0 && low <= trigger_cron_get_field_max(f)) {
+        (void)buf_addf(out, "%.*s-%d/%u", STR_ARG(range), trigger_cron_get_field_max(f),
+                       (unsigned)step);
+    } else if (low > high && ends && low <= trigger_cron_get_field_max(f)) {
         rewrite_wrapping_range(f, range, step, out);
     } else {
         (void)buf_addstr(out, part);
@@ -109,7 +111,8 @@ static void replace_weekday_numbers(struct str word, struct buf *out)
     }
 }
 
-static void rewrite_field(enum trigger_field f, struct str word, bool from_one, struct buf *out)
+static void rewrite_cron_field(enum trigger_field f, struct str word, bool from_one,
+                               struct buf *out)
 {
     AUTO_BUF struct buf named = BUF_INIT(512);
     struct str part;
@@ -139,7 +142,7 @@ struct line {
     bool from_one; /* weekday numbers count from Sunday as 1 */
 };
 
-static void line_split(struct str text, struct line *l)
+static void split_into_words(struct str text, struct line *l)
 {
     l->n = 0;
     while (l->n < WORDS_MAX && trigger_cron_consume_word(&text, &l->words[l->n])) {
@@ -154,7 +157,7 @@ static bool is_star_or_char(struct str s, char c)
 
 /* Determines which fields the words are, and drops a year field. Returns false if the line cannot
  * be rewritten field by field. */
-static bool identify_fields(struct line *l, bool aws)
+static bool identify_cron_fields(struct line *l, bool aws)
 {
     l->first = l->n == TRIGGER_FIELDS - 1 || aws ? TRIGGER_MINUTE : TRIGGER_SECOND;
     l->from_one = aws;
@@ -198,7 +201,7 @@ static bool rewrite_aws_rate(struct str s, struct buf *out)
     struct line l;
     uint64_t n;
 
-    line_split(s, &l);
+    split_into_words(s, &l);
     if (l.n != 2 || str_u64_in(l.words[0], 1, 99999, &n) != 0) {
         return false;
     }
@@ -215,12 +218,13 @@ static bool rewrite_aws_rate(struct str s, struct buf *out)
     return false;
 }
 
-static bool rewrite_at_time(struct str s, const struct trigger_zone *z, struct buf *out)
+static bool rewrite_at_macro(struct str s, const struct trigger_zone *z, struct buf *out)
 {
     char text[TIME_TEXT_CAP];
     int64_t us;
 
-    if (time_parse(trigger_cron_trim(s), &us) == 0 || !trigger_plain_time(s, z, &us)) {
+    if (time_parse(trigger_cron_trim_spaces(s), &us) == 0 ||
+        !trigger_parse_time_in_zone(s, z, &us)) {
         return false;
     }
     (void)buf_addf(out, "@at %s", time_format(us, text));
@@ -238,26 +242,26 @@ static void join_words(struct str s, struct buf *out)
     }
 }
 
-static void rewrite_line(struct str s, const struct trigger_zone *z, struct buf *out)
+static void rewrite_cron_line(struct str s, const struct trigger_zone *z, struct buf *out)
 {
     struct str in = s;
     struct line l;
     const bool aws = extract_parenthesized(s, "cron(", &in);
 
-    line_split(in, &l);
+    split_into_words(in, &l);
     if ((extract_parenthesized(s, "rate(", &in) && rewrite_aws_rate(in, out)) ||
-        (extract_parenthesized(s, "at(", &in) && rewrite_at_time(in, z, out)) ||
-        (l.n == 2 && str_ieqs(l.words[0], "@at") && rewrite_at_time(l.words[1], z, out))) {
+        (extract_parenthesized(s, "at(", &in) && rewrite_at_macro(in, z, out)) ||
+        (l.n == 2 && str_ieqs(l.words[0], "@at") && rewrite_at_macro(l.words[1], z, out))) {
         return;
     }
     if ((aws && (l.n != TRIGGER_FIELDS || !is_star_or_char(l.words[TRIGGER_FIELDS - 1], '?'))) ||
-        !identify_fields(&l, aws)) {
+        !identify_cron_fields(&l, aws)) {
         join_words(s, out);
         return;
     }
     for (size_t i = 0; i < l.n; i++) {
         (void)buf_adds(out, i != 0 ? " " : "");
-        rewrite_field((enum trigger_field)(l.first + i), l.words[i], l.from_one, out);
+        rewrite_cron_field((enum trigger_field)(l.first + i), l.words[i], l.from_one, out);
     }
 }
 
@@ -277,7 +281,7 @@ static void rewrite_cron(struct str text, const struct trigger_zone *z, struct b
 {
     AUTO_BUF struct buf before = BUF_INIT(SIZE_MAX / 2);
     AUTO_BUF struct buf after = BUF_INIT(SIZE_MAX / 2);
-    struct str rest = trigger_cron_trim(text);
+    struct str rest = trigger_cron_trim_spaces(text);
     struct str zone;
     bool blank = true;
 
@@ -285,9 +289,9 @@ static void rewrite_cron(struct str text, const struct trigger_zone *z, struct b
     if (str_starts(rest, "CRON_TZ=") || str_starts(rest, "TZ=")) {
         (void)trigger_cron_consume_word(&rest, &zone);
         (void)buf_addstr(&after, zone);
-        (void)buf_adds(&after, trigger_cron_trim(rest).n != 0 ? " " : "");
+        (void)buf_adds(&after, trigger_cron_trim_spaces(rest).n != 0 ? " " : "");
     }
-    rewrite_line(trigger_cron_trim(rest), z, &after);
+    rewrite_cron_line(trigger_cron_trim_spaces(rest), z, &after);
     for (size_t i = 0; i < text.n; i++) {
         blank = blank && (unsigned char)text.p[i] >= ' ';
     }
@@ -300,7 +304,7 @@ static void rewrite_cron(struct str text, const struct trigger_zone *z, struct b
     }
 }
 
-void trigger_plain_cron(struct str text, const struct trigger_zone *z, struct buf *out)
+void trigger_normalize_cron(struct str text, const struct trigger_zone *z, struct buf *out)
 {
     AUTO_BUF struct buf spaced = BUF_INIT(SIZE_MAX / 2);
 
@@ -325,7 +329,7 @@ static void warn_of_large_step(enum trigger_field f, struct str word, struct buf
         [TRIGGER_HOUR] = { "day", "h" },
     };
     const ptrdiff_t slash = str_find(word, '/');
-    const int span = trigger_cron_get_max(f) - trigger_cron_get_min(f) + 1;
+    const int span = trigger_cron_get_field_max(f) - trigger_cron_get_field_min(f) + 1;
     uint64_t step;
 
     if (slash > 0 && str_find(word, ',') < 0 &&
@@ -352,7 +356,7 @@ static void warn_of_both_day_fields(const struct line *l, struct buf *out)
     }
 }
 
-void trigger_cron_trap(struct str text, struct buf *out)
+void trigger_warn_of_cron_mistake(struct str text, struct buf *out)
 {
     struct str zone;
     struct line l;
@@ -360,7 +364,7 @@ void trigger_cron_trap(struct str text, struct buf *out)
     if (str_starts(text, "CRON_TZ=") || str_starts(text, "TZ=")) {
         (void)trigger_cron_consume_word(&text, &zone);
     }
-    line_split(text, &l);
+    split_into_words(text, &l);
     if ((l.n != TRIGGER_FIELDS && l.n != TRIGGER_FIELDS - 1) || str_starts(text, "@")) {
         return;
     }

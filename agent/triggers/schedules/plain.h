@@ -20,13 +20,13 @@
 
 /* Appends the rewritten expression, or the original if it needs no change or is invalid. z is the
  * zone of an `@at` time without an offset; NULL if unknown. */
-void trigger_plain_cron(struct str text, const struct trigger_zone *z, struct buf *out);
+void trigger_normalize_cron(struct str text, const struct trigger_zone *z, struct buf *out);
 /* Appends a warning if the expression probably does not do what was meant: it runs 60 times a
  * minute, or "every 90 minutes" runs hourly. Otherwise appends nothing. */
-void trigger_cron_trap(struct str text, struct buf *out);
+void trigger_warn_of_cron_mistake(struct str text, struct buf *out);
 
 /* Parses a time that has a UTC offset, or else is local time in zone z. Returns false if text is no
  * such time. */
-bool trigger_plain_time(struct str text, const struct trigger_zone *z, int64_t *ret_us);
+bool trigger_parse_time_in_zone(struct str text, const struct trigger_zone *z, int64_t *ret_us);
 
 #endif

@@ -62,7 +62,7 @@ static int64_t heap_key_to_time(uint64_t key)
     return (int64_t)(key ^ UINT64_C(1) << 63);
 }
 
-static int64_t add_us(int64_t t, uint64_t ms)
+static int64_t add_ms_saturating(int64_t t, uint64_t ms)
 {
     int64_t r;
 
@@ -94,7 +94,7 @@ static void job_free(struct trigger_plan *p, struct plan_job *j)
     mem_free(j);
 }
 
-static void job_drop(struct trigger_plan *p, struct plan_job *j)
+static void remove_job_from_plan(struct trigger_plan *p, struct plan_job *j)
 {
     p->len -= j->n;
     (void)map_remove(&p->jobs, str_of(j->name));
@@ -108,7 +108,7 @@ struct trigger_plan *trigger_plan_free(struct trigger_plan *p)
         return NULL;
     }
     LIST_EACH_SAFE (l, &p->all) {
-        job_drop(p, LIST_ITEM(l, struct plan_job, link));
+        remove_job_from_plan(p, LIST_ITEM(l, struct plan_job, link));
     }
     map_release(&p->jobs);
     heap_release(&p->heap);
@@ -131,15 +131,15 @@ static int64_t compute_due_us(const struct entry *e, int64_t planned_us)
 }
 
 /* Is it too late now for the firing planned at that time? */
-static bool is_too_late(const struct entry *e, int64_t planned_us, int64_t now_us)
+static bool is_too_late_to_fire(const struct entry *e, int64_t planned_us, int64_t now_us)
 {
     uint64_t late_ms = e->s->deadline_ms != 0 ? e->s->deadline_ms : TRIGGER_PLAN_LATE_MS;
 
-    return now_us > add_us(compute_due_us(e, planned_us), late_ms);
+    return now_us > add_ms_saturating(compute_due_us(e, planned_us), late_ms);
 }
 
 /* Sets the time at which the entry is checked next; INT64_MAX: never. */
-static void set_next_check(struct trigger_plan *p, struct entry *e, int64_t at_us)
+static void set_next_check_time(struct trigger_plan *p, struct entry *e, int64_t at_us)
 {
     if (at_us == INT64_MAX) {
         heap_remove(&p->heap, &e->due);
@@ -151,7 +151,7 @@ static void set_next_check(struct trigger_plan *p, struct entry *e, int64_t at_u
     }
 }
 
-static int64_t pick_later(int64_t a_us, int64_t b_us)
+static int64_t pick_later_time(int64_t a_us, int64_t b_us)
 {
     return a_us > b_us ? a_us : b_us;
 }
@@ -162,28 +162,29 @@ static bool has_reached_firing_limit(const struct entry *e)
 }
 
 /* Plans the schedule's first time that is neither counted nor skipped. */
-static void plan_next_time(struct trigger_plan *p, struct entry *e)
+static void plan_next_firing(struct trigger_plan *p, struct entry *e)
 {
-    const int64_t after_us = pick_later(e->tally.last_us, pick_later(e->since_us, e->resumed_us));
+    const int64_t after_us =
+        pick_later_time(e->tally.last_us, pick_later_time(e->since_us, e->resumed_us));
     int64_t next;
 
     e->planned_us = INT64_MAX;
     if (!e->s->common.paused && !has_reached_firing_limit(e) &&
-        trigger_schedule_next(e->s, e->zone, after_us, &next)) {
+        trigger_find_next_occurrence(e->s, e->zone, after_us, &next)) {
         e->planned_us = next;
     }
-    set_next_check(p, e,
-                   e->planned_us == INT64_MAX || e->is_firing ? INT64_MAX
-                                                              : compute_due_us(e, e->planned_us));
+    set_next_check_time(
+        p, e,
+        e->planned_us == INT64_MAX || e->is_firing ? INT64_MAX : compute_due_us(e, e->planned_us));
 }
 
 /* Is the time so far in the future that it came from a wrong clock? */
 static bool is_too_far_in_future(const struct trigger_plan *p, int64_t at_us)
 {
-    return at_us > add_us(p->now_us, TRIGGER_PLAN_AHEAD_MS);
+    return at_us > add_ms_saturating(p->now_us, TRIGGER_PLAN_AHEAD_MS);
 }
 
-static void forget_wrong_clock(struct trigger_plan *p, struct entry *e)
+static void clamp_future_timestamps(struct trigger_plan *p, struct entry *e)
 {
     int64_t *const times[] = { &e->tally.last_us, &e->since_us,   &e->resumed_us,
                                &e->skipped_us,    &e->backlog_us, &e->failed_us };
@@ -191,7 +192,7 @@ static void forget_wrong_clock(struct trigger_plan *p, struct entry *e)
     for (size_t i = 0; i < ARRAY_LEN(times); i++) {
         *times[i] = is_too_far_in_future(p, *times[i]) ? p->now_us : *times[i];
     }
-    plan_next_time(p, e);
+    plan_next_firing(p, e);
 }
 
 void trigger_plan_set_time(struct trigger_plan *p, int64_t now_us, uint64_t waited_ms)
@@ -199,57 +200,60 @@ void trigger_plan_set_time(struct trigger_plan *p, int64_t now_us, uint64_t wait
     p->now_us = now_us;
     p->waited_ms = waited_ms < TRIGGER_PLAN_WAITED_MAX_MS ? waited_ms : TRIGGER_PLAN_WAITED_MAX_MS;
     if (!is_too_far_in_future(p, p->latest_us)) {
-        p->latest_us = pick_later(p->latest_us, now_us);
+        p->latest_us = pick_later_time(p->latest_us, now_us);
         return;
     }
     p->latest_us = now_us;
     LIST_EACH (l, &p->all) {
         struct plan_job *j = LIST_ITEM(l, struct plan_job, link);
         for (size_t i = 0; i < j->n; i++) {
-            forget_wrong_clock(p, &j->entries[i]);
+            clamp_future_timestamps(p, &j->entries[i]);
         }
     }
 }
 
 /* Adds the times up to until_us that are not counted yet to e->skipped. */
-static void count_skipped_times(struct entry *e, int64_t until_us)
+static void count_skipped_firings(struct entry *e, int64_t until_us)
 {
-    const int64_t after_us = pick_later(e->tally.last_us, pick_later(e->since_us, e->skipped_us));
+    const int64_t after_us =
+        pick_later_time(e->tally.last_us, pick_later_time(e->since_us, e->skipped_us));
 
     if (until_us > after_us && !has_reached_firing_limit(e)) {
-        e->skipped += trigger_schedule_count(e->s, e->zone, after_us, until_us);
+        e->skipped += trigger_count_occurrences(e->s, e->zone, after_us, until_us);
         e->skipped_us = until_us;
     }
 }
 
-static uint64_t sum_tally(const struct trigger_tally *t)
+static uint64_t sum_firing_counts(const struct trigger_tally *t)
 {
     return t->fired + t->missed + t->overlapped + t->paused;
 }
 
 /* Counts the times that edits have skipped, and that are not in the tally yet. */
-static uint64_t count_times_skipped_by_edits(const struct trigger_tally *t,
-                                             const struct trigger_schedule *s)
+static uint64_t count_firings_skipped_by_edits(const struct trigger_tally *t,
+                                               const struct trigger_schedule *s)
 {
-    return t->last_us <= s->since_us && s->earlier_times > sum_tally(t)
-               ? s->earlier_times - sum_tally(t)
+    return t->last_us <= s->since_us && s->earlier_times > sum_firing_counts(t)
+               ? s->earlier_times - sum_firing_counts(t)
                : 0;
 }
 
-uint64_t trigger_tally_count_times(const struct trigger_tally *t, const struct trigger_schedule *s,
-                                   const struct trigger_zone *zone, int64_t until_us)
+uint64_t trigger_count_occurrences_with_tally(const struct trigger_tally *t,
+                                              const struct trigger_schedule *s,
+                                              const struct trigger_zone *zone, int64_t until_us)
 {
-    const uint64_t counted = sum_tally(t) + count_times_skipped_by_edits(t, s);
+    const uint64_t counted = sum_firing_counts(t) + count_firings_skipped_by_edits(t, s);
 
     if (s->times != 0 && t->fired >= s->times) {
         return counted;
     }
-    return counted + trigger_schedule_count(s, zone, pick_later(t->last_us, s->since_us), until_us);
+    return counted +
+           trigger_count_occurrences(s, zone, pick_later_time(t->last_us, s->since_us), until_us);
 }
 
 /* ---- firing ---- */
 
-static bool is_owned_here(const struct trigger_plan *p, const struct entry *e)
+static bool is_schedule_owned_locally(const struct trigger_plan *p, const struct entry *e)
 {
     uint32_t first;
 
@@ -258,7 +262,8 @@ static bool is_owned_here(const struct trigger_plan *p, const struct entry *e)
             first == p->cfg.node);
 }
 
-static struct entry *find_entry(const struct trigger_plan *p, struct str job, struct str id)
+static struct entry *find_planned_schedule(const struct trigger_plan *p, struct str job,
+                                           struct str id)
 {
     struct plan_job *j = map_get(&p->jobs, job);
 
@@ -270,39 +275,39 @@ static struct entry *find_entry(const struct trigger_plan *p, struct str job, st
     return NULL;
 }
 
-bool trigger_plan_take_due(struct trigger_plan *p, struct trigger_firing *ret)
+bool trigger_plan_pop_due_firing(struct trigger_plan *p, struct trigger_firing *ret)
 {
     struct heap_node *n;
 
     while ((n = heap_min(&p->heap)) != NULL && heap_key_to_time(n->key) <= p->now_us) {
         struct entry *e = CONTAINER_OF(n, struct entry, due);
-        if (is_owned_here(p, e)) {
+        if (is_schedule_owned_locally(p, e)) {
             *ret = (struct trigger_firing){ .missed = 0 };
             (void)str_copy(ret->job, sizeof ret->job, str_of(e->job->name));
             (void)str_copy(ret->id, sizeof ret->id, str_of(e->s->common.id));
             e->is_firing = true;
-            set_next_check(p, e, INT64_MAX);
+            set_next_check_time(p, e, INT64_MAX);
             return true;
         }
-        set_next_check(p, e, add_us(p->now_us, TRIGGER_PLAN_RECHECK_MS));
+        set_next_check_time(p, e, add_ms_saturating(p->now_us, TRIGGER_PLAN_RECHECK_MS));
     }
     return false;
 }
 
-const struct trigger_schedule *trigger_plan_find_due(const struct trigger_plan *p,
-                                                     const struct trigger_firing *f)
+const struct trigger_schedule *trigger_plan_find_due_schedule(const struct trigger_plan *p,
+                                                              const struct trigger_firing *f)
 {
-    const struct entry *e = find_entry(p, str_of(f->job), str_of(f->id));
+    const struct entry *e = find_planned_schedule(p, str_of(f->job), str_of(f->id));
     const bool is_due = e != NULL && e->is_firing && e->planned_us != INT64_MAX &&
                         compute_due_us(e, e->planned_us) <= p->now_us;
 
-    return is_due && is_owned_here(p, e) ? e->s : NULL;
+    return is_due && is_schedule_owned_locally(p, e) ? e->s : NULL;
 }
 
-const struct trigger_schedule *trigger_plan_find_active(const struct trigger_plan *p,
-                                                        const struct trigger_firing *f)
+const struct trigger_schedule *trigger_plan_find_active_schedule(const struct trigger_plan *p,
+                                                                 const struct trigger_firing *f)
 {
-    const struct entry *e = find_entry(p, str_of(f->job), str_of(f->id));
+    const struct entry *e = find_planned_schedule(p, str_of(f->job), str_of(f->id));
 
     return e != NULL && e->is_firing && !e->s->common.paused && !has_reached_firing_limit(e) &&
                    f->first_us > e->resumed_us
@@ -311,19 +316,20 @@ const struct trigger_schedule *trigger_plan_find_active(const struct trigger_pla
 }
 
 /* Finds the times from the planned time up to now_us that are not made up for. */
-static void find_times_to_skip(const struct entry *e, int64_t now_us, struct trigger_firing *f)
+static void find_firings_to_skip(const struct entry *e, int64_t now_us, struct trigger_firing *f)
 {
     const int64_t after_us = e->planned_us - 1;
     unsigned kept = e->s->catch_up == TRIGGER_CATCH_UP_ALL ? TRIGGER_CATCH_UP_MAX : 1;
 
     if (e->s->catch_up == TRIGGER_CATCH_UP_NONE &&
-        is_too_late(e, trigger_schedule_find_last(e->s, e->zone, after_us, now_us, 0), now_us)) {
+        is_too_late_to_fire(e, trigger_find_nth_last_occurrence(e->s, e->zone, after_us, now_us, 0),
+                            now_us)) {
         kept = 0;
     }
-    const int64_t last_us = trigger_schedule_find_last(e->s, e->zone, after_us, now_us, kept);
+    const int64_t last_us = trigger_find_nth_last_occurrence(e->s, e->zone, after_us, now_us, kept);
     if (last_us != after_us) {
         f->last_us = last_us;
-        f->missed = trigger_schedule_count(e->s, e->zone, after_us, last_us);
+        f->missed = trigger_count_occurrences(e->s, e->zone, after_us, last_us);
     }
 }
 
@@ -333,27 +339,27 @@ static bool has_catch_up_backlog(const struct entry *e, int64_t now_us)
     int64_t next;
 
     return e->s->catch_up == TRIGGER_CATCH_UP_ALL &&
-           trigger_schedule_next(e->s, e->zone, e->planned_us, &next) &&
-           add_us(next, e->s->jitter_ms) <= now_us;
+           trigger_find_next_occurrence(e->s, e->zone, e->planned_us, &next) &&
+           add_ms_saturating(next, e->s->jitter_ms) <= now_us;
 }
 
-void trigger_plan_choose(const struct trigger_plan *p, struct trigger_firing *f)
+void trigger_plan_choose_firing_times(const struct trigger_plan *p, struct trigger_firing *f)
 {
-    const struct entry *e = find_entry(p, str_of(f->job), str_of(f->id));
+    const struct entry *e = find_planned_schedule(p, str_of(f->job), str_of(f->id));
 
     REQUIRE(e != NULL && e->planned_us != INT64_MAX);
     const int64_t judged_us =
         e->s->deadline_ms != 0 ? p->now_us : p->now_us - (int64_t)p->waited_ms * 1000;
-    const bool is_late = is_too_late(e, e->planned_us, judged_us);
+    const bool is_late = is_too_late_to_fire(e, e->planned_us, judged_us);
     /* A backlog is judged once, or the time that it takes would make a second missed run. */
-    const bool is_in_backlog =
-        e->planned_us <= e->backlog_us && p->now_us < add_us(e->backlog_us, TRIGGER_PLAN_LATE_MS);
+    const bool is_in_backlog = e->planned_us <= e->backlog_us &&
+                               p->now_us < add_ms_saturating(e->backlog_us, TRIGGER_PLAN_LATE_MS);
 
     f->first_us = f->last_us = e->planned_us;
     f->missed = 0;
     f->backlog_us = is_in_backlog ? e->backlog_us : 0;
     if (!is_in_backlog && is_late) {
-        find_times_to_skip(e, judged_us, f);
+        find_firings_to_skip(e, judged_us, f);
     }
     if (!is_in_backlog && (is_late || has_catch_up_backlog(e, p->now_us))) {
         f->backlog_us = p->now_us;
@@ -368,7 +374,7 @@ void trigger_plan_choose(const struct trigger_plan *p, struct trigger_firing *f)
     f->waits_for_pipeline = f->missed == 0 && takes_turn && e->s->overlap_of_pipeline;
     f->overlap = f->waits_for_pipeline ? TRIGGER_OVERLAP_FORBID : f->overlap;
     f->waits_for_job = e->failures >= TRIGGER_PLAN_FAILURES &&
-                       p->now_us < add_us(e->failed_us, TRIGGER_PLAN_FAILURE_PERIOD_MS);
+                       p->now_us < add_ms_saturating(e->failed_us, TRIGGER_PLAN_FAILURE_PERIOD_MS);
 }
 
 static void count_firing(const struct trigger_plan *p, struct entry *e,
@@ -377,8 +383,8 @@ static void count_firing(const struct trigger_plan *p, struct entry *e,
     const uint64_t times = f->missed != 0 ? f->missed : 1;
     struct trigger_tally *t = &e->tally;
 
-    count_skipped_times(e, e->resumed_us);
-    t->paused += f->last_us > e->s->since_us ? count_times_skipped_by_edits(t, e->s) : 0;
+    count_skipped_firings(e, e->resumed_us);
+    t->paused += f->last_us > e->s->since_us ? count_firings_skipped_by_edits(t, e->s) : 0;
     /* If a pause came while the firing was in flight, its times are counted again later. */
     t->paused += f->first_us > e->skipped_us ? e->skipped : 0;
     e->skipped = 0;
@@ -414,11 +420,11 @@ static void raise_fired_count(struct trigger_tally *t, uint64_t fired)
     t->fired = fired;
 }
 
-const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
-                                                const struct trigger_firing *f,
-                                                enum trigger_outcome outcome)
+const struct trigger_tally *trigger_plan_finish_firing(struct trigger_plan *p,
+                                                       const struct trigger_firing *f,
+                                                       enum trigger_outcome outcome)
 {
-    struct entry *e = find_entry(p, str_of(f->job), str_of(f->id));
+    struct entry *e = find_planned_schedule(p, str_of(f->job), str_of(f->id));
 
     if (e == NULL || !e->is_firing) {
         return NULL;
@@ -426,7 +432,7 @@ const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
     const bool was_skipped =
         outcome == TRIGGER_ACCEPTED && f->missed == 0 && f->first_us <= e->tally.last_us &&
         e->tally.overlapped_in_row >
-            trigger_schedule_count(e->s, e->zone, f->first_us, e->tally.last_us);
+            trigger_count_occurrences(e->s, e->zone, f->first_us, e->tally.last_us);
     raise_fired_count(&e->tally, e->tally.fired + was_skipped);
     const bool is_news = outcome != TRIGGER_ABANDONED && f->first_us > e->tally.last_us &&
                          !is_too_far_in_future(p, f->last_us);
@@ -434,16 +440,16 @@ const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
         count_firing(p, e, f, outcome);
     }
     e->is_firing = false;
-    plan_next_time(p, e);
+    plan_next_firing(p, e);
     if (outcome == TRIGGER_ABANDONED && e->planned_us != INT64_MAX &&
         compute_due_us(e, e->planned_us) <= p->now_us) {
-        set_next_check(p, e, add_us(p->now_us, TRIGGER_PLAN_RECHECK_MS));
+        set_next_check_time(p, e, add_ms_saturating(p->now_us, TRIGGER_PLAN_RECHECK_MS));
     }
     return is_news || was_skipped ? &e->tally : NULL;
 }
 
 /* Two nodes may both count a time while a schedule changes its owner. A run wins over a skip. */
-static bool is_tally_newer(const struct trigger_tally *a, const struct trigger_tally *b)
+static bool are_firing_counts_newer(const struct trigger_tally *a, const struct trigger_tally *b)
 {
     if (a->last_us != b->last_us) {
         return a->last_us > b->last_us;
@@ -451,10 +457,11 @@ static bool is_tally_newer(const struct trigger_tally *a, const struct trigger_t
     return a->fired + a->missed > b->fired + b->missed;
 }
 
-const struct trigger_tally *trigger_plan_hear(struct trigger_plan *p, struct str job, struct str id,
-                                              const struct trigger_tally *tally)
+const struct trigger_tally *trigger_plan_merge_firing_counts(struct trigger_plan *p, struct str job,
+                                                             struct str id,
+                                                             const struct trigger_tally *tally)
 {
-    struct entry *e = find_entry(p, job, id);
+    struct entry *e = find_planned_schedule(p, job, id);
 
     if (e == NULL) {
         return NULL;
@@ -462,24 +469,24 @@ const struct trigger_tally *trigger_plan_hear(struct trigger_plan *p, struct str
     const uint64_t fired = tally->fired > e->tally.fired ? tally->fired : e->tally.fired;
     if (is_too_far_in_future(p, tally->last_us)) {
         e->since_us = e->tally.last_us == 0 ? p->now_us : e->since_us;
-    } else if (is_tally_newer(tally, &e->tally)) {
+    } else if (are_firing_counts_newer(tally, &e->tally)) {
         e->tally = *tally;
         e->skipped = 0;
         e->skipped_us = 0;
     }
     raise_fired_count(&e->tally, fired);
-    plan_next_time(p, e);
-    return is_tally_newer(&e->tally, tally) ? &e->tally : NULL;
+    plan_next_firing(p, e);
+    return are_firing_counts_newer(&e->tally, tally) ? &e->tally : NULL;
 }
 
 /* ---- jobs and members ---- */
 
 /* Initialises the entry of j's i-th schedule, with the state that it had in the old revision. */
-static void entry_init(const struct trigger_plan *p, struct plan_job *j, size_t i,
-                       const struct trigger_zone *zone)
+static void init_planned_schedule(const struct trigger_plan *p, struct plan_job *j, size_t i,
+                                  const struct trigger_zone *zone)
 {
     const struct trigger_schedule *s = &j->set->schedules[i];
-    const struct entry *old = find_entry(p, str_of(j->name), str_of(s->common.id));
+    const struct entry *old = find_planned_schedule(p, str_of(j->name), str_of(s->common.id));
     struct entry *e = &j->entries[i];
 
     if (old != NULL && old->s->common.created_us < s->common.created_us) {
@@ -491,7 +498,7 @@ static void entry_init(const struct trigger_plan *p, struct plan_job *j, size_t 
         e->since_us = p->now_us;
     }
     if (!is_too_far_in_future(p, s->since_us)) {
-        e->since_us = old != NULL ? pick_later(e->since_us, s->since_us) : s->since_us;
+        e->since_us = old != NULL ? pick_later_time(e->since_us, s->since_us) : s->since_us;
     }
     e->resumed_us =
         is_too_far_in_future(p, s->common.resumed_us) ? p->now_us : s->common.resumed_us;
@@ -519,7 +526,7 @@ static int job_new(struct trigger_plan *p, struct str job, struct trigger_set *s
     j->set = trigger_set_ref(set);
     list_init(&j->link);
     for (size_t i = 0; rc == 0 && i < n; i++) {
-        entry_init(p, j, i, zones[i]);
+        init_planned_schedule(p, j, i, zones[i]);
         j->n = i + 1;
         /* Allocate the heap slot now, so that planning cannot fail later. */
         rc = heap_push(&p->heap, &j->entries[i].due, UINT64_MAX);
@@ -532,8 +539,8 @@ static int job_new(struct trigger_plan *p, struct str job, struct trigger_set *s
     return 0;
 }
 
-int trigger_plan_set_job(struct trigger_plan *p, struct str job, struct trigger_set *set,
-                         const struct trigger_zone *const *zones)
+int trigger_plan_set_job_schedules(struct trigger_plan *p, struct str job, struct trigger_set *set,
+                                   const struct trigger_zone *const *zones)
 {
     struct plan_job *old = map_get(&p->jobs, job);
     size_t others = p->len - (old != NULL ? old->n : 0);
@@ -545,7 +552,7 @@ int trigger_plan_set_job(struct trigger_plan *p, struct str job, struct trigger_
         rc = job_new(p, job, set, zones, &j);
     }
     if (rc == 0 && old != NULL) {
-        job_drop(p, old);
+        remove_job_from_plan(p, old);
     }
     if (rc == 0 && j != NULL) {
         rc = map_add(&p->jobs, str_of(j->name), j);
@@ -559,7 +566,7 @@ int trigger_plan_set_job(struct trigger_plan *p, struct str job, struct trigger_
     list_push_back(&p->all, &j->link);
     p->len += j->n;
     for (size_t i = 0; i < j->n; i++) {
-        plan_next_time(p, &j->entries[i]);
+        plan_next_firing(p, &j->entries[i]);
     }
     return 0;
 }
@@ -571,20 +578,21 @@ void trigger_plan_set_members(struct trigger_plan *p, const uint32_t *ids, size_
     p->members_len = len;
 }
 
-struct trigger_tally trigger_plan_count(struct trigger_plan *p, struct str job, struct str id)
+struct trigger_tally trigger_plan_get_firing_counts(struct trigger_plan *p, struct str job,
+                                                    struct str id)
 {
-    struct entry *e = find_entry(p, job, id);
+    struct entry *e = find_planned_schedule(p, job, id);
     struct trigger_tally tally = { .last_us = 0 };
 
     if (e != NULL) {
-        count_skipped_times(e, e->s->common.paused ? p->now_us : e->resumed_us);
+        count_skipped_firings(e, e->s->common.paused ? p->now_us : e->resumed_us);
         tally = e->tally;
-        tally.paused += e->skipped + count_times_skipped_by_edits(&e->tally, e->s);
+        tally.paused += e->skipped + count_firings_skipped_by_edits(&e->tally, e->s);
     }
     return tally;
 }
 
-int64_t trigger_plan_deadline_us(const struct trigger_plan *p)
+int64_t trigger_plan_get_deadline_us(const struct trigger_plan *p)
 {
     const struct heap_node *n = heap_min(&p->heap);
 
@@ -593,28 +601,29 @@ int64_t trigger_plan_deadline_us(const struct trigger_plan *p)
 
 int64_t trigger_plan_get_creation_us(const struct trigger_plan *p, struct str job, struct str id)
 {
-    const struct entry *e = find_entry(p, job, id);
+    const struct entry *e = find_planned_schedule(p, job, id);
 
     return e != NULL ? e->s->common.created_us : 0;
 }
 
-int64_t trigger_plan_next_us(const struct trigger_plan *p, struct str job, struct str id)
+int64_t trigger_plan_get_next_firing_us(const struct trigger_plan *p, struct str job, struct str id)
 {
-    const struct entry *e = find_entry(p, job, id);
+    const struct entry *e = find_planned_schedule(p, job, id);
 
     return e == NULL || e->planned_us == INT64_MAX ? 0 : e->planned_us;
 }
 
-uint64_t trigger_plan_left(const struct trigger_plan *p, struct str job, struct str id)
+uint64_t trigger_plan_count_remaining_firings(const struct trigger_plan *p, struct str job,
+                                              struct str id)
 {
-    const struct entry *e = find_entry(p, job, id);
+    const struct entry *e = find_planned_schedule(p, job, id);
 
     return e == NULL || e->s->times == 0  ? UINT64_MAX
            : e->tally.fired < e->s->times ? e->s->times - e->tally.fired
                                           : 0;
 }
 
-size_t trigger_plan_len(const struct trigger_plan *p)
+size_t trigger_plan_count_schedules(const struct trigger_plan *p)
 {
     return p->len;
 }

@@ -139,7 +139,7 @@ static int load_builtin_zone(struct str name, struct trigger_zone **ret, struct 
         }
     }
     AUTO_BUF struct buf hint = BUF_INIT(256);
-    if (trigger_hint_zone(name, &hint)) {
+    if (trigger_add_time_zone_hint(name, &hint)) {
         return err_say(e, -ENOENT, "there is no time zone '%.*s'%s", STR_ARG(name),
                        buf_cstr(&hint));
     }
@@ -148,7 +148,7 @@ static int load_builtin_zone(struct str name, struct trigger_zone **ret, struct 
 }
 
 /* Sets `version` from the first line of tzdata.zi, if the distribution ships that file. */
-static void read_host_version(int dirfd)
+static void read_host_tzdata_version(int dirfd)
 {
     AUTO_FD int fd = openat(dirfd, "tzdata.zi", O_RDONLY | O_CLOEXEC);
     char head[64] = "";
@@ -173,7 +173,7 @@ static bool is_same_file(const struct stat *a, const struct stat *b)
 
 /* Finds the first of the host's directories that has the zone's file, and stats the file. Returns a
  * descriptor of that directory, or -1. */
-static int find_host_file(const char *name, struct stat *ret)
+static int find_host_zone_file(const char *name, struct stat *ret)
 {
     for (size_t i = 0; i < ARRAY_LEN(directories); i++) {
         int dirfd = open(directories[i], O_PATH | O_DIRECTORY | O_CLOEXEC);
@@ -191,13 +191,13 @@ static int find_host_file(const char *name, struct stat *ret)
 static int load_host_zone(const char *name, struct kept *ret, struct err *e)
 {
     AUTO_BUF struct buf bytes = BUF_INIT(TRIGGER_ZONE_FILE_MAX);
-    AUTO_FD int dirfd = find_host_file(name, &ret->file);
+    AUTO_FD int dirfd = find_host_zone_file(name, &ret->file);
 
     if (dirfd < 0 || sys_read_file(dirfd, name, TRIGGER_ZONE_FILE_MAX, &bytes, NULL) != 0) {
         return -ENOENT;
     }
     if (version[0] == '\0') {
-        read_host_version(dirfd);
+        read_host_tzdata_version(dirfd);
     }
     ret->content = map_hash(0, 0, bytes.data, bytes.len);
     return trigger_zone_parse(str_of(name), bytes.data, bytes.len, &ret->zone, e);
@@ -222,7 +222,7 @@ static int load_zone(struct kept *k, struct err *e)
 int trigger_zone_find(struct str name, const struct trigger_zone **ret, struct err *e)
 {
     if (str_eqs(name, "UTC")) {
-        *ret = trigger_zone_utc();
+        *ret = trigger_get_utc_zone();
         return 0;
     }
     if (!trigger_is_valid_zone_name(name)) {
@@ -280,9 +280,9 @@ size_t trigger_zones_refresh(void)
 
     while ((k = map_next(&zones, &pos)) != NULL) {
         struct stat now;
-        AUTO_FD int dirfd = find_host_file(k->name, &now);
+        AUTO_FD int dirfd = find_host_zone_file(k->name, &now);
         if (dirfd >= 0 && !is_same_file(&now, &k->file)) {
-            read_host_version(dirfd);
+            read_host_tzdata_version(dirfd);
             changed += reload_zone(k);
         }
     }

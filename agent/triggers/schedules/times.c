@@ -2,8 +2,8 @@
 
 enum { SECOND_US = 1000000 };
 
-bool trigger_schedule_next(const struct trigger_schedule *s, const struct trigger_zone *z,
-                           int64_t after_us, int64_t *ret_us)
+bool trigger_find_next_occurrence(const struct trigger_schedule *s, const struct trigger_zone *z,
+                                  int64_t after_us, int64_t *ret_us)
 {
     int64_t next_s;
     int64_t anchor = s->start_us != 0 ? s->start_us : s->anchor_us;
@@ -19,22 +19,22 @@ bool trigger_schedule_next(const struct trigger_schedule *s, const struct trigge
          * it back by whole intervals instead of waiting for it. */
         anchor_s -= ((anchor_s - after_s - 1) / s->cron.every_s + 1) * s->cron.every_s;
     }
-    if (!trigger_cron_next(&s->cron, z, anchor_s, after_s, &next_s)) {
+    if (!trigger_cron_find_next_time(&s->cron, z, anchor_s, after_s, &next_s)) {
         return false;
     }
     *ret_us = next_s * 1000000;
     return s->end_us == 0 || *ret_us <= s->end_us;
 }
 
-uint64_t trigger_schedule_count(const struct trigger_schedule *s, const struct trigger_zone *z,
-                                int64_t after_us, int64_t until_us)
+uint64_t trigger_count_occurrences(const struct trigger_schedule *s, const struct trigger_zone *z,
+                                   int64_t after_us, int64_t until_us)
 {
     const int64_t end_us = s->end_us != 0 && s->end_us < until_us ? s->end_us : until_us;
     uint64_t count = 0;
     int64_t t = after_us;
 
     for (unsigned i = 0; i < TRIGGER_COUNTED_MINUTES_MAX && t < end_us &&
-                         trigger_schedule_next(s, z, t, &t) && t <= end_us;
+                         trigger_find_next_occurrence(s, z, t, &t) && t <= end_us;
          i++) {
         if (s->cron.kind == TRIGGER_CRON_EVERY) {
             return (uint64_t)((end_us - t) / SECOND_US / s->cron.every_s) + 1;
@@ -54,35 +54,37 @@ uint64_t trigger_schedule_count(const struct trigger_schedule *s, const struct t
 }
 
 /* Has the period more than `count` times? */
-static bool has_more_times(const struct trigger_schedule *s, const struct trigger_zone *z,
-                           int64_t after_us, int64_t until_us, unsigned count)
+static bool has_more_occurrences_than(const struct trigger_schedule *s,
+                                      const struct trigger_zone *z, int64_t after_us,
+                                      int64_t until_us, unsigned count)
 {
     for (unsigned i = 0; i <= count; i++) {
-        if (!trigger_schedule_next(s, z, after_us, &after_us) || after_us > until_us) {
+        if (!trigger_find_next_occurrence(s, z, after_us, &after_us) || after_us > until_us) {
             return false;
         }
     }
     return true;
 }
 
-int64_t trigger_schedule_find_last(const struct trigger_schedule *s, const struct trigger_zone *z,
-                                   int64_t after_us, int64_t until_us, unsigned later)
+int64_t trigger_find_nth_last_occurrence(const struct trigger_schedule *s,
+                                         const struct trigger_zone *z, int64_t after_us,
+                                         int64_t until_us, unsigned later)
 {
     int64_t low = after_us;
     int64_t high = until_us;
 
-    if (!has_more_times(s, z, low, until_us, later)) {
+    if (!has_more_occurrences_than(s, z, low, until_us, later)) {
         return after_us;
     }
     while (high - low >
            SECOND_US) { /* a binary search: the time is after low, and not after high */
         const int64_t middle = low + (high - low) / 2;
-        if (has_more_times(s, z, middle, until_us, later)) {
+        if (has_more_occurrences_than(s, z, middle, until_us, later)) {
             low = middle;
         } else {
             high = middle;
         }
     }
-    (void)trigger_schedule_next(s, z, low, &high);
+    (void)trigger_find_next_occurrence(s, z, low, &high);
     return high;
 }

@@ -26,7 +26,7 @@ static const struct trigger_zone *find_schedule_zone(const struct json *schedule
     return trigger_zone_find(name, &z, NULL) == 0 ? z : NULL;
 }
 
-static void write_schedule(struct json_w *w, const struct json *schedule)
+static void write_normalized_schedule(struct json_w *w, const struct json *schedule)
 {
     const struct trigger_zone *z = find_schedule_zone(schedule);
 
@@ -38,10 +38,10 @@ static void write_schedule(struct json_w *w, const struct json *schedule)
         int64_t us;
         json_w_keystr(w, m->key);
         if (str_eqs(m->key, "cron") && json_str(m, &s)) {
-            trigger_plain_cron(s, z, &plain);
+            trigger_normalize_cron(s, z, &plain);
             json_w_str(w, buf_str(&plain));
         } else if (time && json_str(m, &s) && time_parse(s, &us) != 0 &&
-                   trigger_plain_time(s, z, &us)) {
+                   trigger_parse_time_in_zone(s, z, &us)) {
             json_w_time(w, us);
         } else {
             json_w_value(w, m);
@@ -53,12 +53,12 @@ static void write_schedule(struct json_w *w, const struct json *schedule)
     json_w_end(w);
 }
 
-static void write_schedules(struct json_w *w, const struct json *list)
+static void write_normalized_schedules(struct json_w *w, const struct json *list)
 {
     json_w_arr(w);
     JSON_EACH (schedule, list) {
         if (schedule->type == JSON_OBJECT) {
-            write_schedule(w, schedule);
+            write_normalized_schedule(w, schedule);
         } else {
             json_w_value(w, schedule);
         }
@@ -81,7 +81,7 @@ int triggers_normalize_schedules(struct job *job)
     JSON_EACH (m, json_root(doc)) {
         json_w_keystr(&w, m->key);
         if (str_eqs(m->key, "schedules") && m->type == JSON_ARRAY) {
-            write_schedules(&w, m);
+            write_normalized_schedules(&w, m);
         } else {
             json_w_value(&w, m);
         }

@@ -15,13 +15,13 @@ enum {
 
 static void on_plan_timer(void *arg);
 
-static void update_time(struct triggers_planner *p)
+static void update_plan_clock(struct triggers_planner *p)
 {
     trigger_plan_set_time(p->plan, fitness_get_schedule_time_us(p->node),
                           fitness_get_catch_up_age_ms(p->node));
 }
 
-static void update_members(struct triggers_planner *p)
+static void update_plan_members(struct triggers_planner *p)
 {
     uint32_t ids[MEMBERS_MAX];
 
@@ -30,7 +30,7 @@ static void update_members(struct triggers_planner *p)
 
 void triggers_planner_wake(struct triggers_planner *p)
 {
-    const int64_t at = trigger_plan_deadline_us(p->plan);
+    const int64_t at = trigger_plan_get_deadline_us(p->plan);
     const int64_t now = fitness_get_schedule_time_us(p->node);
 
     if (at == INT64_MAX) {
@@ -45,7 +45,7 @@ void triggers_planner_wake(struct triggers_planner *p)
 /* ---- rows. Their "missed" includes "overlapped", as release 0.4.0 and the metric count it. ----
  */
 
-struct triggers_tally_row triggers_planner_read_tally(const struct triggers_planner *p,
+struct triggers_tally_row triggers_read_firing_counts(const struct triggers_planner *p,
                                                       struct str job, struct str id)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -84,7 +84,7 @@ static void write_count_if_nonzero(struct json_w *w, const char *key, uint64_t c
     }
 }
 
-int triggers_planner_write_tally(struct triggers_planner *p, struct str job, struct str id,
+int triggers_write_firing_counts(struct triggers_planner *p, struct str job, struct str id,
                                  const struct trigger_tally *tally, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(512);
@@ -103,7 +103,7 @@ int triggers_planner_write_tally(struct triggers_planner *p, struct str job, str
     write_count_if_nonzero(&w, "overlapped", tally->overlapped);
     write_count_if_nonzero(&w, "in_row", tally->overlapped_in_row);
     if (p->ops->records_time) {
-        const struct triggers_tally_row before = triggers_planner_read_tally(p, job, id);
+        const struct triggers_tally_row before = triggers_read_firing_counts(p, job, id);
         json_kv_int(&w, "fired_us",
                     tally->fired > before.tally.fired ? fitness_get_schedule_time_us(p->node)
                                                       : before.fired_us);
@@ -114,17 +114,18 @@ int triggers_planner_write_tally(struct triggers_planner *p, struct str job, str
                               buf_str(&text), NULL, NULL, e);
 }
 
-void triggers_planner_merge_row(struct triggers_planner *p, struct str job, struct str id)
+void triggers_merge_firing_counts(struct triggers_planner *p, struct str job, struct str id)
 {
     if (p->is_recording) {
         return;
     }
-    const struct triggers_tally_row row = triggers_planner_read_tally(p, job, id);
+    const struct triggers_tally_row row = triggers_read_firing_counts(p, job, id);
     if (row.written_us != 0) {
-        update_time(p);
-        const struct trigger_tally *newer = trigger_plan_hear(p->plan, job, id, &row.tally);
+        update_plan_clock(p);
+        const struct trigger_tally *newer =
+            trigger_plan_merge_firing_counts(p->plan, job, id, &row.tally);
         if (newer != NULL && fitness_is_active(p->node)) {
-            (void)triggers_planner_write_tally(p, job, id, newer, NULL);
+            (void)triggers_write_firing_counts(p, job, id, newer, NULL);
         }
         triggers_planner_wake(p);
     }
@@ -138,11 +139,11 @@ void triggers_finish_due_firing(struct triggers_due *due, enum trigger_outcome o
     const struct trigger_firing *f = &due->times;
     struct err e = { 0 };
 
-    update_time(p);
-    const struct trigger_tally *tally = trigger_plan_finish(p->plan, f, outcome);
+    update_plan_clock(p);
+    const struct trigger_tally *tally = trigger_plan_finish_firing(p->plan, f, outcome);
     p->is_recording = true;
     if (tally != NULL &&
-        triggers_planner_write_tally(p, str_of(f->job), str_of(f->id), tally, &e) != 0) {
+        triggers_write_firing_counts(p, str_of(f->job), str_of(f->id), tally, &e) != 0) {
         log_warn("the last firing of schedule '%s' of job '%s' could not be stored: %s", due->name,
                  due->job, err_text(&e));
     }
@@ -180,8 +181,8 @@ static void on_overlap_verdict(void *arg, int status)
     struct triggers_due *due = arg;
     /* A granted firing goes on, because another owner may have skipped the time on its account. */
     const struct trigger_schedule *s =
-        status == 0 ? trigger_plan_find_active(due->planner->plan, &due->times)
-                    : trigger_plan_find_due(due->planner->plan, &due->times);
+        status == 0 ? trigger_plan_find_active_schedule(due->planner->plan, &due->times)
+                    : trigger_plan_find_due_schedule(due->planner->plan, &due->times);
 
     if (s == NULL) {
         triggers_finish_due_firing(due, TRIGGER_ABANDONED);
@@ -198,7 +199,7 @@ static void on_overlap_verdict(void *arg, int status)
 
 /* A run that an earlier owner has submitted for this very time is neither replaced nor a reason to
  * skip the time. Submitting finds that run. */
-static void on_key_found(void *arg, enum answer_code code, const struct run *run)
+static void on_idempotency_key_checked(void *arg, enum answer_code code, const struct run *run)
 {
     struct triggers_due *due = arg;
     const struct trigger_firing *f = &due->times;
@@ -219,9 +220,9 @@ static void prepare_firing(struct runs_firing *firing)
     struct triggers_planner *p = due->planner;
     struct trigger_firing *f = &due->times;
 
-    update_time(p);
-    update_members(p);
-    const struct trigger_schedule *s = trigger_plan_find_due(p->plan, f);
+    update_plan_clock(p);
+    update_plan_members(p);
+    const struct trigger_schedule *s = trigger_plan_find_due_schedule(p->plan, f);
     if (s == NULL) {
         triggers_finish_due_firing(due, TRIGGER_ABANDONED);
         return;
@@ -236,7 +237,7 @@ static void prepare_firing(struct runs_firing *firing)
         p->ops->submit(due, s); /* the failed run is for the time that was just refused */
         return;
     }
-    trigger_plan_choose(p->plan, f);
+    trigger_plan_choose_firing_times(p->plan, f);
     firing->waits_for_job = f->waits_for_job;
     if (f->overlap == TRIGGER_OVERLAP_ALLOW) {
         p->ops->submit(due, s);
@@ -247,7 +248,7 @@ static void prepare_firing(struct runs_firing *firing)
         runs_find_key(
             p->node, firing->try_scope,
             str_of(trigger_format_firing_key(str_of(f->job), str_of(f->id), f->first_us, key)),
-            on_key_found, due);
+            on_idempotency_key_checked, due);
     }
 }
 
@@ -279,7 +280,7 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
     triggers_finish_due_firing(due, has_failed ? TRIGGER_FAILED : TRIGGER_ACCEPTED);
 }
 
-static void report_refusal(struct runs_firing *firing)
+static void report_refused_firing(struct runs_firing *firing)
 {
     const struct triggers_due *due = (struct triggers_due *)firing;
 
@@ -291,7 +292,7 @@ static void report_refusal(struct runs_firing *firing)
 static void on_plan_timer(void *arg)
 {
     static const struct runs_firing_source source = { RUN_TRIGGER_SCHEDULE, prepare_firing,
-                                                      finish_firing, report_refusal };
+                                                      finish_firing, report_refused_firing };
     struct triggers_planner *p = arg;
     struct trigger_firing f;
 
@@ -299,9 +300,9 @@ static void on_plan_timer(void *arg)
         scope_timer_start(p->scope, &p->timer, INACTIVE_MS, 0, on_plan_timer, p);
         return;
     }
-    update_time(p);
-    update_members(p);
-    for (size_t i = 0; i < DUE_AT_ONCE && trigger_plan_take_due(p->plan, &f); i++) {
+    update_plan_clock(p);
+    update_plan_members(p);
+    for (size_t i = 0; i < DUE_AT_ONCE && trigger_plan_pop_due_firing(p->plan, &f); i++) {
         struct triggers_due *due = base_open(p->scope, sizeof *due, NULL);
         due->planner = p;
         due->times = f;
@@ -316,23 +317,23 @@ static void on_plan_timer(void *arg)
 
 /* ---- schedules ---- */
 
-int triggers_planner_set_job(struct triggers_planner *p, struct str job, struct trigger_set *set,
-                             const struct trigger_zone *const *zones)
+int triggers_plan_job_schedules(struct triggers_planner *p, struct str job, struct trigger_set *set,
+                                const struct trigger_zone *const *zones)
 {
-    update_time(p);
-    const int rc = trigger_plan_set_job(p->plan, job, set, zones);
+    update_plan_clock(p);
+    const int rc = trigger_plan_set_job_schedules(p->plan, job, set, zones);
     for (size_t i = 0; rc == 0 && set != NULL && i < set->schedules_len; i++) {
-        triggers_planner_merge_row(p, job, str_of(set->schedules[i].common.id));
+        triggers_merge_firing_counts(p, job, str_of(set->schedules[i].common.id));
     }
     triggers_planner_wake(p);
     return rc;
 }
 
-struct trigger_tally triggers_planner_compute_tally(struct triggers_planner *p, struct str job,
+struct trigger_tally triggers_compute_firing_counts(struct triggers_planner *p, struct str job,
                                                     struct str id)
 {
-    update_time(p);
-    return trigger_plan_count(p->plan, job, id);
+    update_plan_clock(p);
+    return trigger_plan_get_firing_counts(p->plan, job, id);
 }
 
 int triggers_planner_init(struct triggers_planner *p, size_t max)

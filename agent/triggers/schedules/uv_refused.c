@@ -53,7 +53,7 @@ bool triggers_next_schedule_refusal(const struct node *n, size_t *pos, struct tr
         if (!str_starts(rest, INFIX) || !triggers_schedule_is_active(n, job, id)) {
             continue;
         }
-        const struct trigger *t = trigger_find_id(triggers_find(n, job), TRIGGER_SCHEDULES, id);
+        const struct trigger *t = trigger_find_by_id(triggers_find(n, job), TRIGGER_SCHEDULES, id);
         if (t != NULL) {
             *ret = (struct triggers_refused){ job, str_of(t->name), row.value };
             *pos = walk.at;

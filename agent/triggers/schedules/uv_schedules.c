@@ -48,7 +48,7 @@ static void on_fitness_changed(struct node *n)
 
 /* ---- tallies, published in the shared table ---- */
 
-static struct str format_key(char dst[TABLE_KEY_MAX + 1], struct str job, struct str id)
+static struct str format_schedule_key(char dst[TABLE_KEY_MAX + 1], struct str job, struct str id)
 {
     (void)snprintf(dst, TABLE_KEY_MAX + 1, "%.*s/%.*s", STR_ARG(job), STR_ARG(id));
     return str_of(dst);
@@ -56,33 +56,33 @@ static struct str format_key(char dst[TABLE_KEY_MAX + 1], struct str job, struct
 
 uint64_t triggers_count_firings(const struct node *n, const char *job, const char *schedule)
 {
-    return triggers_planner_read_tally(&get_schedules_state(n)->planner, str_of(job),
+    return triggers_read_firing_counts(&get_schedules_state(n)->planner, str_of(job),
                                        str_of(schedule))
         .tally.fired;
 }
 
-int triggers_restore_firings(struct node *n, const char *job, const char *schedule, uint64_t count,
-                             struct err *e)
+int triggers_restore_firing_count(struct node *n, const char *job, const char *schedule,
+                                  uint64_t count, struct err *e)
 {
     struct triggers_planner *p = &get_schedules_state(n)->planner;
     struct trigger_tally tally =
-        triggers_planner_read_tally(p, str_of(job), str_of(schedule)).tally;
+        triggers_read_firing_counts(p, str_of(job), str_of(schedule)).tally;
 
     if (count <= tally.fired) {
         return 0;
     }
     tally.fired = count;
-    return triggers_planner_write_tally(p, str_of(job), str_of(schedule), &tally, e);
+    return triggers_write_firing_counts(p, str_of(job), str_of(schedule), &tally, e);
 }
 
-void triggers_schedules_on_row(void *arg, const struct table_row_view *row,
-                               const struct table_row_view *old)
+void triggers_on_schedule_row_changed(void *arg, const struct table_row_view *row,
+                                      const struct table_row_view *old)
 {
     struct str id = row != NULL ? row->key : STR("");
     struct str job;
 
     if (str_find(id, ':') < 0 && str_split(&id, '/', &job)) {
-        triggers_planner_merge_row(&get_schedules_state(arg)->planner, job, id);
+        triggers_merge_firing_counts(&get_schedules_state(arg)->planner, job, id);
     }
 }
 
@@ -97,7 +97,7 @@ static void drop_active_run(struct triggers_schedules *t, struct active *a)
 
 /* Sets a->schedule to the schedule that fired the run: the one whose trigger_format_firing_key()
  * hashes to the run's request hash. */
-static void find_active_run(struct node *n, struct active *a, const struct trigger_set *set)
+static void find_schedule_of_run(struct node *n, struct active *a, const struct trigger_set *set)
 {
     struct run run;
 
@@ -132,7 +132,7 @@ static const struct trigger_schedule *find_schedule_with_overlap_rule(const stru
 static void report_active_run(struct node *n, struct active *a, const struct trigger_set *set)
 {
     if (set != NULL) {
-        find_active_run(n, a, set);
+        find_schedule_of_run(n, a, set);
     }
     const struct trigger_schedule *s = find_schedule_with_overlap_rule(set, a);
     if (s != NULL && (!a->has_pipeline || s->overlap_of_pipeline || runs_is_mine(n, a->id))) {
@@ -160,7 +160,7 @@ void triggers_track_scheduled_run(struct node *n, const struct run *run)
     }
 }
 
-void triggers_schedule_hold_pipeline(struct node *n, const struct run *root)
+void triggers_track_scheduled_pipeline(struct node *n, const struct run *root)
 {
     struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&root->id));
 
@@ -175,7 +175,7 @@ void triggers_schedule_hold_pipeline(struct node *n, const struct run *root)
     }
 }
 
-void triggers_schedule_release_pipeline(struct node *n, struct ulid root)
+void triggers_untrack_scheduled_pipeline(struct node *n, struct ulid root)
 {
     struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&root));
 
@@ -185,7 +185,7 @@ void triggers_schedule_release_pipeline(struct node *n, struct ulid root)
     }
 }
 
-bool triggers_schedule_covers_pipeline(const struct node *n, struct ulid run)
+bool triggers_has_pipeline_overlap_rule(const struct node *n, struct ulid run)
 {
     const struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&run));
     const struct trigger_schedule *s =
@@ -201,7 +201,7 @@ static void submit_due_run(struct triggers_due *due, const struct trigger_schedu
 
     triggers_submit_due_run(
         due, trigger_format_firing_key(str_of(f->job), str_of(f->id), f->first_us, key),
-        trigger_run_options(&s->common), trigger_payload(&s->common));
+        trigger_get_run_overrides(&s->common), trigger_get_payload_option(&s->common));
 }
 
 static void on_run_accepted(const struct triggers_due *due, const struct run *run)
@@ -226,18 +226,18 @@ void triggers_schedule_on_run_end(struct node *n, struct ulid run, const struct 
     struct active *a = map_get(&t->active, ulid_key(&run));
 
     if (a != NULL && !n->closing &&
-        !(end != NULL && a->has_pipeline && triggers_schedule_covers_pipeline(n, run))) {
+        !(end != NULL && a->has_pipeline && triggers_has_pipeline_overlap_rule(n, run))) {
         runs_overlap_release_permit(n, run, end);
         drop_active_run(t, a);
     }
 }
 
-void triggers_forget_run(struct node *n, struct ulid run)
+void triggers_untrack_scheduled_run(struct node *n, struct ulid run)
 {
     triggers_schedule_on_run_end(n, run, NULL);
 }
 
-static void on_overlap_changed(struct node *n, const char *job, const struct trigger_set *set)
+static void on_overlap_rule_changed(struct node *n, const char *job, const struct trigger_set *set)
 {
     bool has_overlap = false;
     bool may_have_runs = job_core_has_job(runs_get_queue(n), job);
@@ -259,11 +259,11 @@ static void on_overlap_changed(struct node *n, const char *job, const struct tri
 
 /* ---- documents ---- */
 
-static void check_schedules(struct node *n, const char *job, const struct trigger_set *set,
-                            struct job_problems *problems)
+static void check_schedule_time_zones(struct node *n, const char *job,
+                                      const struct trigger_set *set, struct job_problems *problems)
 {
     if (set->schedules_len != 0) {
-        triggers_zones_tick(n);
+        triggers_reload_time_zones(n);
     }
     for (size_t i = 0; i < set->schedules_len; i++) {
         const struct trigger_zone *zone;
@@ -281,7 +281,7 @@ static void check_schedules(struct node *n, const char *job, const struct trigge
 static const struct trigger_zone *find_zone_or_utc(const char *job, const char *name)
 {
     static const char right[] = "right/";
-    const struct trigger_zone *zone = trigger_zone_utc();
+    const struct trigger_zone *zone = trigger_get_utc_zone();
 
     if (trigger_zone_find(str_of(name), &zone, NULL) != 0 &&
         (!str_starts(str_of(name), right) ||
@@ -292,16 +292,17 @@ static const struct trigger_zone *find_zone_or_utc(const char *job, const char *
     return zone;
 }
 
-uint64_t triggers_count_times(const struct node *n, const char *job,
-                              const struct trigger_schedule *s, int64_t until_us)
+uint64_t triggers_count_past_occurrences(const struct node *n, const char *job,
+                                         const struct trigger_schedule *s, int64_t until_us)
 {
-    const struct triggers_tally_row row = triggers_planner_read_tally(
+    const struct triggers_tally_row row = triggers_read_firing_counts(
         &get_schedules_state(n)->planner, str_of(job), str_of(s->common.id));
 
-    return trigger_tally_count_times(&row.tally, s, find_zone_or_utc(job, s->zone), until_us);
+    return trigger_count_occurrences_with_tally(&row.tally, s, find_zone_or_utc(job, s->zone),
+                                                until_us);
 }
 
-static void plan_job(struct triggers_schedules *t, const struct trigger_entry *x)
+static void plan_job_schedules(struct triggers_schedules *t, const struct trigger_entry *x)
 {
     const struct trigger_zone *zones[TRIGGER_PER_JOB_MAX];
     const struct trigger_set *set = x->set;
@@ -309,7 +310,7 @@ static void plan_job(struct triggers_schedules *t, const struct trigger_entry *x
     for (size_t i = 0; i < set->schedules_len; i++) {
         zones[i] = find_zone_or_utc(x->name, set->schedules[i].zone);
     }
-    int rc = triggers_planner_set_job(&t->planner, str_of(x->name), x->set, zones);
+    int rc = triggers_plan_job_schedules(&t->planner, str_of(x->name), x->set, zones);
     if (rc != 0) {
         log_error("job '%s' is not planned: %s", x->name,
                   rc == -ENOBUFS ? "there are too many schedules" : err_name(rc));
@@ -317,7 +318,7 @@ static void plan_job(struct triggers_schedules *t, const struct trigger_entry *x
 }
 
 /* Replans all schedules if the host's time zone rules have changed. */
-void triggers_zones_tick(struct node *n)
+void triggers_reload_time_zones(struct node *n)
 {
     const struct trigger_entry *x;
     size_t pos = 0;
@@ -328,7 +329,7 @@ void triggers_zones_tick(struct node *n)
     }
     while ((x = map_next(&n->triggers->jobs, &pos)) != NULL) {
         if (x->set->schedules_len != 0) {
-            plan_job(get_schedules_state(n), x);
+            plan_job_schedules(get_schedules_state(n), x);
         }
     }
     trigger_zones_free_replaced();
@@ -336,9 +337,9 @@ void triggers_zones_tick(struct node *n)
              trigger_get_zone_data_version());
 }
 
-static void check_zones(void *n)
+static void on_zone_reload_timer(void *n)
 {
-    triggers_zones_tick(n);
+    triggers_reload_time_zones(n);
 }
 
 /* Replans the job, and removes the rows of schedules that it no longer has. */
@@ -346,20 +347,21 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
                            const struct trigger_entry *now)
 {
     if (now != NULL) {
-        on_overlap_changed(n, now->name, now->set);
-        plan_job(get_schedules_state(n), now);
+        on_overlap_rule_changed(n, now->name, now->set);
+        plan_job_schedules(get_schedules_state(n), now);
     } else {
-        (void)triggers_planner_set_job(&get_schedules_state(n)->planner, str_of(before->name), NULL,
-                                       NULL);
+        (void)triggers_plan_job_schedules(&get_schedules_state(n)->planner, str_of(before->name),
+                                          NULL, NULL);
     }
     for (size_t i = 0; before != NULL && i < before->set->schedules_len; i++) {
         const char *id = before->set->schedules[i].common.id;
         char key[TABLE_KEY_MAX + 1];
-        if (now == NULL || trigger_find_id(now->set, TRIGGER_SCHEDULES, str_of(id)) == NULL) {
+        if (now == NULL || trigger_find_by_id(now->set, TRIGGER_SCHEDULES, str_of(id)) == NULL) {
             (void)table_remove(n->table, TABLE_SCHEDULE,
-                               format_key(key, str_of(before->name), str_of(id)), NULL, NULL, NULL);
+                               format_schedule_key(key, str_of(before->name), str_of(id)), NULL,
+                               NULL, NULL);
             triggers_publish_schedule_refusal(n, before->name, id, NULL);
-            triggers_missed_drop(n, before->name, id);
+            triggers_delete_missed_run_row(n, before->name, id);
         }
     }
 }
@@ -370,8 +372,8 @@ void triggers_find_next_firing(struct node *n, const char *job, int64_t *at_us)
 
     for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
         const struct trigger_schedule *s = &set->schedules[i];
-        const int64_t at = trigger_plan_next_us(get_schedules_state(n)->planner.plan, str_of(job),
-                                                str_of(s->common.id));
+        const int64_t at = trigger_plan_get_next_firing_us(get_schedules_state(n)->planner.plan,
+                                                           str_of(job), str_of(s->common.id));
         if (at != 0 && at < *at_us && !s->common.paused) {
             *at_us = at;
         }
@@ -381,21 +383,22 @@ void triggers_find_next_firing(struct node *n, const char *job, int64_t *at_us)
 /* ---- for the API ---- */
 
 /* Writes the schedule's next times, both in UTC and in its own zone. */
-static void write_next_times(const struct triggers_one *t, struct json_w *w)
+static void write_next_firing_times(const struct triggers_one *t, struct json_w *w)
 {
     const struct trigger_schedule *s = t->item;
-    const struct trigger_zone *zone = trigger_zone_utc();
+    const struct trigger_zone *zone = trigger_get_utc_zone();
     const struct trigger_plan *plan = get_schedules_state(t->node)->planner.plan;
-    int64_t at = trigger_plan_next_us(plan, str_of(t->job->name), str_of(s->common.id));
-    uint64_t left = trigger_plan_left(plan, str_of(t->job->name), str_of(s->common.id));
+    int64_t at = trigger_plan_get_next_firing_us(plan, str_of(t->job->name), str_of(s->common.id));
+    uint64_t left =
+        trigger_plan_count_remaining_firings(plan, str_of(t->job->name), str_of(s->common.id));
 
     (void)trigger_zone_find(str_of(s->zone), &zone, NULL);
     json_kv_arr(w, "next");
     for (uint64_t i = 0; i < NEXT_SHOWN && i < left && at != 0; i++) {
         char text[TIME_TEXT_CAP];
-        struct trigger_offset o = trigger_zone_offset(zone, at / 1000000);
+        struct trigger_offset o = trigger_zone_get_utc_offset(zone, at / 1000000);
         int minutes = (o.seconds < 0 ? -o.seconds : o.seconds) / 60;
-        struct trigger_civil c = trigger_civil_of(at / 1000000 + o.seconds);
+        struct trigger_civil c = trigger_convert_seconds_to_date(at / 1000000 + o.seconds);
         json_w_obj(w);
         json_kv_time(w, "at", at);
         (void)snprintf(text, sizeof text, "%04d-%02d-%02dT%02d:%02d:%02d%c%02d:%02d",
@@ -403,7 +406,7 @@ static void write_next_times(const struct triggers_one *t, struct json_w *w)
                        o.seconds < 0 ? '-' : '+', minutes / 60 % 100, minutes % 60);
         json_kv_cstr(w, "local", text);
         json_w_end(w);
-        if (!trigger_schedule_next(s, zone, at, &at)) {
+        if (!trigger_find_next_occurrence(s, zone, at, &at)) {
             at = 0;
         }
     }
@@ -415,19 +418,20 @@ static bool is_schedule_stopped(const struct node *n, struct str job,
                                 const struct trigger_schedule *s)
 {
     return s->common.paused ||
-           trigger_plan_left(get_schedules_state(n)->planner.plan, job, str_of(s->common.id)) == 0;
+           trigger_plan_count_remaining_firings(get_schedules_state(n)->planner.plan, job,
+                                                str_of(s->common.id)) == 0;
 }
 
 static bool has_only_past_times(const struct node *n, struct str job,
                                 const struct trigger_schedule *s)
 {
-    const struct trigger_zone *zone = trigger_zone_utc();
+    const struct trigger_zone *zone = trigger_get_utc_zone();
     int64_t next_us;
 
     if (n->triggers->real == NULL) {
         return !is_schedule_stopped(n, job, s) &&
-               trigger_plan_next_us(get_schedules_state(n)->planner.plan, job,
-                                    str_of(s->common.id)) == 0;
+               trigger_plan_get_next_firing_us(get_schedules_state(n)->planner.plan, job,
+                                               str_of(s->common.id)) == 0;
     }
     /* A draft's schedule is not planned. It continues the registered one of its name. */
     const struct trigger_entry *x = map_get(&n->triggers->real->jobs, job);
@@ -438,14 +442,14 @@ static bool has_only_past_times(const struct node *n, struct str job,
         }
     }
     (void)trigger_zone_find(str_of(s->zone), &zone, NULL);
-    return !s->common.paused && !trigger_schedule_next(s, zone, s->since_us, &next_us);
+    return !s->common.paused && !trigger_find_next_occurrence(s, zone, s->since_us, &next_us);
 }
 
 void triggers_write_schedule_warning(struct node *n, struct str job, size_t i, struct buf *out)
 {
     const struct trigger_schedule *s = &triggers_find(n, job)->schedules[i];
 
-    trigger_cron_trap(str_of(s->text), out);
+    trigger_warn_of_cron_mistake(str_of(s->text), out);
     if (out->len == 0 && has_only_past_times(n, job, s)) {
         (void)buf_adds(out, "all of its times are past: it does not run");
     }
@@ -454,36 +458,36 @@ void triggers_write_schedule_warning(struct node *n, struct str job, size_t i, s
 static void describe_schedule(const struct triggers_one *t, struct json_w *w)
 {
     const struct trigger_schedule *s = t->item;
-    const struct trigger_tally tally = triggers_planner_compute_tally(
+    const struct trigger_tally tally = triggers_compute_firing_counts(
         &get_schedules_state(t->node)->planner, str_of(t->job->name), str_of(s->common.id));
 
     json_kv_cstr(w, "cron", s->text);
     json_kv_cstr(w, "time_zone", s->zone);
     json_kv_bool(w, "paused", s->common.paused);
-    write_next_times(t, w);
+    write_next_firing_times(t, w);
     json_kv_u64(w, "fired", tally.fired);
     json_kv_u64(w, "missed", tally.missed);
     json_kv_u64(w, "skipped", tally.overlapped + tally.paused);
-    triggers_write_last_missed(t, w);
+    triggers_write_last_missed_run(t, w);
     triggers_write_schedule_refusal(t, w);
 }
 
-static void report_skips(const struct triggers_one *t, const struct problem_sink *sink)
+static void report_skipped_firings(const struct triggers_one *t, const struct problem_sink *sink)
 {
-    const struct triggers_tally_row row = triggers_planner_read_tally(
+    const struct triggers_tally_row row = triggers_read_firing_counts(
         &get_schedules_state(t->node)->planner, str_of(t->job->name), str_of(t->common->id));
     const unsigned long long skips = row.tally.overlapped_in_row;
     const struct problem p = { PROBLEM_SCHEDULE_SKIPPED, .subject = str_of(t->job->name),
                                .part = str_of(t->common->name), .at_us = row.written_us };
 
-    if (skips != 0 && triggers_get_last_us(t) <= row.written_us) {
+    if (skips != 0 && triggers_get_last_run_time_us(t) <= row.written_us) {
         problem_report(
             sink, p, "%s has skipped %llu time%s of its schedule %s: an earlier run had not ended",
             t->job->name, skips, skips == 1 ? "" : "s", t->common->name);
     }
 }
 
-void triggers_report_schedules(struct node *n, const struct problem_sink *sink)
+void triggers_report_schedule_problems(struct node *n, const struct problem_sink *sink)
 {
     struct triggers_one t = { .node = n, .kind = &triggers_kind_schedules };
     struct triggers_refused r;
@@ -497,7 +501,7 @@ void triggers_report_schedules(struct node *n, const struct problem_sink *sink)
         for (size_t i = 0; i < t.job->set->schedules_len; i++) {
             t.common = &t.job->set->schedules[i].common;
             if (t.job->set->schedules[i].overlap == TRIGGER_OVERLAP_FORBID && !t.common->paused) {
-                report_skips(&t, sink);
+                report_skipped_firings(&t, sink);
             }
         }
     }
@@ -505,14 +509,16 @@ void triggers_report_schedules(struct node *n, const struct problem_sink *sink)
 
 bool triggers_schedule_is_active(const struct node *n, struct str job, struct str schedule)
 {
-    return trigger_plan_next_us(get_schedules_state(n)->planner.plan, job, schedule) != 0;
+    return trigger_plan_get_next_firing_us(get_schedules_state(n)->planner.plan, job, schedule) !=
+           0;
 }
 
 static void test_schedule(const struct triggers_one *t, const struct triggers_input *in,
                           struct json_w *w)
 {
-    triggers_write_verdict(w, t, true, "a schedule fires at its planned times, whatever the input");
-    write_next_times(t, w);
+    triggers_write_test_result(w, t, true,
+                               "a schedule fires at its planned times, whatever the input");
+    write_next_firing_times(t, w);
 }
 
 /* ---- metrics ---- */
@@ -529,16 +535,17 @@ static void read_schedule_metrics(struct node *n, struct str job, const struct t
                                   struct figures *ret)
 {
     const struct triggers_planner *p = &get_schedules_state(n)->planner;
-    const struct trigger_tally tally = triggers_planner_read_tally(p, job, str_of(t->id)).tally;
+    const struct trigger_tally tally = triggers_read_firing_counts(p, job, str_of(t->id)).tally;
 
     telemetry_job_labels(ret->labels, job);
     ret->labels[TELEMETRY_JOB_LABELS] = (struct telemetry_label){ "schedule", str_of(t->name) };
-    ret->next_us = trigger_plan_next_us(p->plan, job, str_of(t->id));
+    ret->next_us = trigger_plan_get_next_firing_us(p->plan, job, str_of(t->id));
     ret->last_us = tally.last_us;
     ret->missed = tally.missed + tally.overlapped;
 }
 
-static void time_write(struct buf *out, const char *name, const struct figures *f, int64_t at_us)
+static void write_timestamp_metric(struct buf *out, const char *name, const struct figures *f,
+                                   int64_t at_us)
 {
     if (at_us > 0) {
         telemetry_prom_seconds(out, name, f->labels, ARRAY_LEN(f->labels), (uint64_t)at_us);
@@ -564,15 +571,15 @@ void triggers_write_schedule_metrics(struct node *n, struct buf *out)
     }
     telemetry_prom_family(out, "agent_schedules", TELEMETRY_GAUGE, "Schedules of all jobs.");
     telemetry_prom_u64(out, "agent_schedules", NULL, 0,
-                       trigger_plan_len(get_schedules_state(n)->planner.plan));
+                       trigger_plan_count_schedules(get_schedules_state(n)->planner.plan));
     telemetry_prom_family(out, last, TELEMETRY_GAUGE,
                           "When the schedule was last due, whether it fired or missed.");
     for (size_t i = 0; i < len; i++) {
-        time_write(out, last, &all[i], all[i].last_us);
+        write_timestamp_metric(out, last, &all[i], all[i].last_us);
     }
     telemetry_prom_family(out, next, TELEMETRY_GAUGE, "When the schedule is due next.");
     for (size_t i = 0; i < len; i++) {
-        time_write(out, next, &all[i], all[i].next_us);
+        write_timestamp_metric(out, next, &all[i], all[i].next_us);
     }
     telemetry_prom_family(out, missed, TELEMETRY_COUNTER,
                           "Times at which the schedule was due and no node started a run.");
@@ -585,7 +592,7 @@ void triggers_write_schedule_metrics(struct node *n, struct buf *out)
 
 static int start_schedules(struct node *n, void *arg, struct err *e)
 {
-    static const struct triggers_planner_ops ops = { .format_key = format_key,
+    static const struct triggers_planner_ops ops = { .format_key = format_schedule_key,
                                                      .submit = submit_due_run,
                                                      .accepted = on_run_accepted,
                                                      .refused = on_run_refused };
@@ -595,7 +602,7 @@ static int start_schedules(struct node *n, void *arg, struct err *e)
     /* no limit here: the run queue bounds the active runs */
     map_init(&t->active, SIZE_MAX, sys_random_u64(), sys_random_u64());
     list_init(&t->actives);
-    scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, check_zones, n);
+    scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, on_zone_reload_timer, n);
     const int rc = triggers_planner_init(&t->planner, SCHEDULES_MAX);
     return rc == 0 ? 0 : err_set(e, rc, "cannot create the plan of schedules");
 }
@@ -605,13 +612,13 @@ static void on_jobs_loaded(struct node *n)
     struct triggers_schedules *t = get_schedules_state(n);
 
     triggers_planner_wake(&t->planner);
-    if (trigger_plan_len(t->planner.plan) != 0) {
-        log_info("%zu schedules; time zones: %s", trigger_plan_len(t->planner.plan),
+    if (trigger_plan_count_schedules(t->planner.plan) != 0) {
+        log_info("%zu schedules; time zones: %s", trigger_plan_count_schedules(t->planner.plan),
                  trigger_get_zone_data_version());
     }
 }
 
-static void release_schedules(void *arg)
+static void free_schedules_state(void *arg)
 {
     struct triggers_schedules *t = arg;
 
@@ -628,11 +635,11 @@ const struct trigger_kind triggers_kind_schedules = {
     .name_at = offsetof(struct trigger_draft, name),
     .run = RUN_TRIGGER_SCHEDULE,
     .read = trigger_read_schedule,
-    .pack = trigger_pack_schedules,
-    .check = check_schedules,
+    .pack = trigger_compact_schedules,
+    .check = check_schedule_time_zones,
     .own_size = sizeof(struct triggers_schedules),
     .start = start_schedules,
-    .release = release_schedules,
+    .release = free_schedules_state,
     .loaded = on_jobs_loaded,
     .fitness = on_fitness_changed,
     .changed = on_job_changed,

@@ -50,7 +50,7 @@ static bool is_leap_year(int64_t year)
     return (year % 4 == 0 && year % 100 != 0) || year % 400 == 0;
 }
 
-int trigger_month_days(int year, int month)
+int trigger_count_days_in_month(int year, int month)
 {
     static const int days[] = { 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31 };
 
@@ -78,13 +78,13 @@ static int64_t count_days_since_epoch(int64_t year, int month, int day)
     return era * 146097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719468;
 }
 
-int64_t trigger_civil_seconds(const struct trigger_civil *c)
+int64_t trigger_convert_date_to_seconds(const struct trigger_civil *c)
 {
     return count_days_since_epoch(c->year, c->month, c->day) * DAY_S + (int64_t)c->hour * 3600 +
            (int64_t)c->minute * 60 + c->second;
 }
 
-struct trigger_civil trigger_civil_of(int64_t local_s)
+struct trigger_civil trigger_convert_seconds_to_date(int64_t local_s)
 {
     int64_t days = floor_div(local_s, DAY_S);
     int64_t rest = local_s - days * DAY_S;
@@ -106,7 +106,7 @@ struct trigger_civil trigger_civil_of(int64_t local_s)
     };
 }
 
-int trigger_civil_weekday(int64_t local_s)
+int trigger_get_weekday(int64_t local_s)
 {
     int64_t d = (floor_div(local_s, DAY_S) + 4) % 7; /* 1970 began on a Thursday */
 
@@ -217,7 +217,7 @@ static bool parse_rule_date(struct str *s, struct rule_date *ret)
     return true;
 }
 
-static int rule_parse(struct str s, struct rule *ret, struct err *e)
+static int parse_posix_tz_rule(struct str s, struct rule *ret, struct err *e)
 {
     struct str all = s;
     struct rule r = { .any = true };
@@ -252,9 +252,9 @@ static int64_t compute_dst_change(const struct rule_date *d, int64_t year)
     switch (d->kind) {
     case RULE_MONTH: {
         days = count_days_since_epoch(year, d->month, 1);
-        int first = trigger_civil_weekday(days * DAY_S);
+        int first = trigger_get_weekday(days * DAY_S);
         int day = (d->weekday - first + 7) % 7 + (d->week - 1) * 7;
-        while (day >= trigger_month_days((int)year, d->month)) {
+        while (day >= trigger_count_days_in_month((int)year, d->month)) {
             day -= 7;
         }
         days += day;
@@ -281,7 +281,7 @@ static struct trigger_offset compute_rule_offset(const struct rule *r, int64_t i
     if (!r->dst) {
         return o;
     }
-    int64_t year = trigger_civil_of(instant + r->std_s).year;
+    int64_t year = trigger_convert_seconds_to_date(instant + r->std_s).year;
     /* Walk the changes of three years in time order. Within a year, start or end may come first. */
     for (int64_t y = year - 1; y <= year + 1; y++) {
         struct change c[2] = {
@@ -310,7 +310,7 @@ struct tzif_head {
     uint32_t isutcnt, isstdcnt, leapcnt, timecnt, typecnt, charcnt;
 };
 
-static bool head_read(struct cur *c, struct tzif_head *ret)
+static bool read_tzif_header(struct cur *c, struct tzif_head *ret)
 {
     bool magic = str_eqs(cur_bytes(c, 4), "TZif");
 
@@ -325,14 +325,14 @@ static bool head_read(struct cur *c, struct tzif_head *ret)
     return magic && cur_ok(c);
 }
 
-static bool are_counts_valid(const struct tzif_head *h)
+static bool are_tzif_counts_valid(const struct tzif_head *h)
 {
     return h->timecnt <= TRANSITIONS_MAX && h->typecnt >= 1 && h->typecnt <= 256 &&
            h->charcnt <= 4096 && h->leapcnt <= 1024 && h->isutcnt <= 256 && h->isstdcnt <= 256;
 }
 
 /* Returns the size of a data block whose times have `size` bytes each. */
-static size_t compute_block_size(const struct tzif_head *h, size_t size)
+static size_t compute_tzif_block_size(const struct tzif_head *h, size_t size)
 {
     return (size_t)h->timecnt * (size + 1) + (size_t)h->typecnt * 6 + h->charcnt +
            (size_t)h->leapcnt * (size + 4) + h->isstdcnt + h->isutcnt;
@@ -340,8 +340,8 @@ static size_t compute_block_size(const struct tzif_head *h, size_t size)
 
 /* Reads the changes and the initial offset from one data block. The caller has checked the header's
  * counts. */
-static int block_read(struct cur *c, const struct tzif_head *h, size_t size, struct trigger_zone *z,
-                      struct err *e)
+static int read_tzif_block(struct cur *c, const struct tzif_head *h, size_t size,
+                           struct trigger_zone *z, struct err *e)
 {
     struct {
         int32_t seconds;
@@ -429,7 +429,7 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
         return err_say(e, -E2BIG, "time zone '%.*s': over %d bytes", STR_ARG(name),
                        TRIGGER_ZONE_FILE_MAX);
     }
-    if (!head_read(&c, &h) || !are_counts_valid(&h)) {
+    if (!read_tzif_header(&c, &h) || !are_tzif_counts_valid(&h)) {
         return report_broken_zone(name, "not a TZif file", e);
     }
     if (h.leapcnt != 0) {
@@ -438,8 +438,8 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
     if (h.version >= '2') {
         /* Skip the first block, which is for readers of 32-bit times. The second block has all the
          * data. */
-        cur_skip(&c, compute_block_size(&h, 4));
-        if (!head_read(&c, &h) || !are_counts_valid(&h)) {
+        cur_skip(&c, compute_tzif_block_size(&h, 4));
+        if (!read_tzif_header(&c, &h) || !are_tzif_counts_valid(&h)) {
             return report_broken_zone(name, "a broken TZif file", e);
         }
         size = 8;
@@ -449,7 +449,7 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
     if (rc != 0) {
         return rc;
     }
-    rc = block_read(&c, &h, size, z, e);
+    rc = read_tzif_block(&c, &h, size, z, e);
     if (rc == 0 && size == 8) {
         struct str rest = cur_bytes(&c, cur_left(&c));
         if (rest.n < 2 || rest.p[0] != '\n' || rest.p[rest.n - 1] != '\n') {
@@ -459,7 +459,7 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
         }
     }
     if (rc == 0 && footer.n != 0) {
-        rc = rule_parse(footer, &z->rule, e);
+        rc = parse_posix_tz_rule(footer, &z->rule, e);
     }
     if (rc != 0) {
         mem_free(z);
@@ -475,7 +475,7 @@ struct trigger_zone *trigger_zone_free(struct trigger_zone *z)
     return mem_free(z);
 }
 
-const struct trigger_zone *trigger_zone_utc(void)
+const struct trigger_zone *trigger_get_utc_zone(void)
 {
     static const struct trigger_zone utc = { .name = "UTC" };
 
@@ -502,7 +502,7 @@ bool trigger_is_valid_zone_name(struct str name)
 
 /* ---- look-ups ---- */
 
-struct trigger_offset trigger_zone_offset(const struct trigger_zone *z, int64_t instant)
+struct trigger_offset trigger_zone_get_utc_offset(const struct trigger_zone *z, int64_t instant)
 {
     struct trigger_offset o = {
         .seconds = z->first_s,
@@ -538,11 +538,11 @@ struct trigger_offset trigger_zone_offset(const struct trigger_zone *z, int64_t 
     return o;
 }
 
-struct trigger_local trigger_zone_local(const struct trigger_zone *z, int64_t local_s)
+struct trigger_local trigger_zone_resolve_local_time(const struct trigger_zone *z, int64_t local_s)
 {
     struct trigger_local l = { .n = 0 };
     int64_t at = local_s - SPAN_S;
-    struct trigger_offset o = trigger_zone_offset(z, at);
+    struct trigger_offset o = trigger_zone_get_utc_offset(z, at);
 
     /* Walk the periods of constant offset that could contain this local time; there are only a few.
      */
@@ -561,7 +561,7 @@ struct trigger_local trigger_zone_local(const struct trigger_zone *z, int64_t lo
         if (o.until == INT64_MAX || o.until > local_s + SPAN_S) {
             break;
         }
-        struct trigger_offset next = trigger_zone_offset(z, o.until);
+        struct trigger_offset next = trigger_zone_get_utc_offset(z, o.until);
         if (l.n == 0 && local_s >= o.until + o.seconds && local_s < o.until + next.seconds) {
             /* The local time falls into the gap that the change skips. */
             l.first = o.until;

@@ -31,11 +31,11 @@ struct trigger_civil {
 
 /* Convert between calendar fields and "local seconds", the seconds since 1970 on a wall clock
  * without a zone. Out-of-range hours, minutes and seconds carry over. */
-int64_t trigger_civil_seconds(const struct trigger_civil *c);
-struct trigger_civil trigger_civil_of(int64_t local_s);
+int64_t trigger_convert_date_to_seconds(const struct trigger_civil *c);
+struct trigger_civil trigger_convert_seconds_to_date(int64_t local_s);
 /* Returns the weekday, from 0 (Sunday) to 6 (Saturday). */
-int trigger_civil_weekday(int64_t local_s);
-int trigger_month_days(int year, int month);
+int trigger_get_weekday(int64_t local_s);
+int trigger_count_days_in_month(int year, int month);
 
 struct trigger_zone;
 
@@ -50,7 +50,7 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
                        struct err *e);
 struct trigger_zone *trigger_zone_free(struct trigger_zone *z); /* NULL is fine; returns NULL */
 /* Returns the built-in zone "UTC". */
-const struct trigger_zone *trigger_zone_utc(void);
+const struct trigger_zone *trigger_get_utc_zone(void);
 
 /* The UTC offset at some instant, and the period in which that offset applies. */
 struct trigger_offset {
@@ -59,7 +59,7 @@ struct trigger_offset {
     int64_t since; /* the start of the period; INT64_MIN: none */
     int64_t until; /* the instant at which the next offset begins; INT64_MAX: never */
 };
-struct trigger_offset trigger_zone_offset(const struct trigger_zone *z, int64_t instant);
+struct trigger_offset trigger_zone_get_utc_offset(const struct trigger_zone *z, int64_t instant);
 
 /* The instants at which the clock shows a given wall-clock time. */
 struct trigger_local {
@@ -69,6 +69,6 @@ struct trigger_local {
     int64_t step;  /* size of the clock change in seconds, positive either way; 0 if n == 1 */
     int64_t after; /* if n != 1: the first local time after the skipped or repeated period */
 };
-struct trigger_local trigger_zone_local(const struct trigger_zone *z, int64_t local_s);
+struct trigger_local trigger_zone_resolve_local_time(const struct trigger_zone *z, int64_t local_s);
 
 #endif

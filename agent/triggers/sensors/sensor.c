@@ -25,18 +25,19 @@ static bool should_rearm(const struct trigger_sensor_rule *r, bool holds, bool r
     return r->has_rearm ? rearm : !holds;
 }
 
-static void rearm_if_spent(struct trigger_sensor *s, bool rearm)
+static void rearm_if_fired(struct trigger_sensor *s, bool rearm)
 {
     if (s->state == TRIGGER_SENSOR_SPENT && rearm) {
         s->state = TRIGGER_SENSOR_IDLE;
     }
 }
 
-void trigger_sensor_learn(struct trigger_sensor *s, const struct trigger_sensor_rule *r, bool holds,
-                          bool rearm, bool missing)
+void trigger_sensor_update_without_firing(struct trigger_sensor *s,
+                                          const struct trigger_sensor_rule *r, bool holds,
+                                          bool rearm, bool missing)
 {
     if (missing) {
-        rearm_if_spent(s, r->has_rearm && rearm);
+        rearm_if_fired(s, r->has_rearm && rearm);
         return;
     }
     if (s->state == TRIGGER_SENSOR_IDLE) {
@@ -47,14 +48,14 @@ void trigger_sensor_learn(struct trigger_sensor *s, const struct trigger_sensor_
     }
 }
 
-bool trigger_sensor_reading(struct trigger_sensor *s, const struct trigger_sensor_rule *r,
-                            uint64_t now_ms, bool holds, bool rearm, bool missing)
+bool trigger_sensor_process_reading(struct trigger_sensor *s, const struct trigger_sensor_rule *r,
+                                    uint64_t now_ms, bool holds, bool rearm, bool missing)
 {
     if (s->seen && now_ms < s->last_ms) {
         now_ms = s->last_ms;
     }
     if (missing) {
-        rearm_if_spent(s, r->has_rearm && rearm);
+        rearm_if_fired(s, r->has_rearm && rearm);
         return false;
     }
     if (s->seen && now_ms - s->last_ms < r->debounce_ms) {
@@ -64,7 +65,7 @@ bool trigger_sensor_reading(struct trigger_sensor *s, const struct trigger_senso
     s->seen = true;
     s->last_ms = now_ms;
     const bool armed = should_rearm(r, holds, rearm);
-    rearm_if_spent(s, armed);
+    rearm_if_fired(s, armed);
     if (s->state == TRIGGER_SENSOR_IDLE && holds) {
         s->state = TRIGGER_SENSOR_PENDING;
         s->pending_ms = now_ms;
@@ -72,12 +73,12 @@ bool trigger_sensor_reading(struct trigger_sensor *s, const struct trigger_senso
         s->state = TRIGGER_SENSOR_IDLE;
     }
     const bool off = trigger_sensor_tick(s, r, now_ms);
-    rearm_if_spent(s, armed);
+    rearm_if_fired(s, armed);
     return off;
 }
 
-bool trigger_sensor_is_new(const struct trigger_sensor *s, const struct trigger_sensor_rule *r,
-                           uint64_t now_ms)
+bool trigger_sensor_is_in_initial_state(const struct trigger_sensor *s,
+                                        const struct trigger_sensor_rule *r, uint64_t now_ms)
 {
     return s->state == TRIGGER_SENSOR_IDLE &&
            (!s->seen || (now_ms >= s->last_ms && now_ms - s->last_ms >= r->debounce_ms)) &&

@@ -53,17 +53,18 @@ struct trigger_sensor {
 
 /* Feeds one reading, given as the results of the condition (holds) and the rearm condition.
  * missing: an operand was missing. Returns true if the sensor fires. */
-bool trigger_sensor_reading(struct trigger_sensor *s, const struct trigger_sensor_rule *r,
-                            uint64_t now_ms, bool holds, bool rearm, bool missing);
+bool trigger_sensor_process_reading(struct trigger_sensor *s, const struct trigger_sensor_rule *r,
+                                    uint64_t now_ms, bool holds, bool rearm, bool missing);
 /* Feeds a reading from before the subscription began. The sensor may have fired for it already, so
  * it updates the state but never fires. */
-void trigger_sensor_learn(struct trigger_sensor *s, const struct trigger_sensor_rule *r, bool holds,
-                          bool rearm, bool missing);
+void trigger_sensor_update_without_firing(struct trigger_sensor *s,
+                                          const struct trigger_sensor_rule *r, bool holds,
+                                          bool rearm, bool missing);
 /* Advances time without a reading. Returns true if the sensor fires because for_ms has passed. */
 bool trigger_sensor_tick(struct trigger_sensor *s, const struct trigger_sensor_rule *r,
                          uint64_t now_ms);
 /* Is the state equivalent to the initial state? Then it may be discarded. */
-bool trigger_sensor_is_new(const struct trigger_sensor *s, const struct trigger_sensor_rule *r,
-                           uint64_t now_ms);
+bool trigger_sensor_is_in_initial_state(const struct trigger_sensor *s,
+                                        const struct trigger_sensor_rule *r, uint64_t now_ms);
 
 #endif

@@ -10,7 +10,7 @@
 
 /* Reads a /proc/pressure file ("some avg10=0.12 avg60=…"): the number after `name` in the line that
  * begins with `line`. */
-static bool read_pressure(const char *file, const char *line, const char *name, double *ret)
+static bool read_proc_pressure(const char *file, const char *line, const char *name, double *ret)
 {
     char text[512];
     char path[64];
@@ -54,7 +54,7 @@ static bool read_temperature(double *ret)
     return true;
 }
 
-bool trigger_take_reading(const char *name, double *ret)
+bool trigger_read_system_metric(const char *name, double *ret)
 {
     struct str s = str_of(name);
     ptrdiff_t dot = str_find(s, '.');
@@ -79,7 +79,7 @@ bool trigger_take_reading(const char *name, double *ret)
         bool some = strstr(name, "_some_") != NULL;
         const char *average = strrchr(name, '_') + 1;
         return str_copy(file, sizeof file, str_slice(s, 0, (size_t)dot)) == 0 &&
-               read_pressure(file, some ? "some" : "full", average, ret);
+               read_proc_pressure(file, some ? "some" : "full", average, ret);
     }
     return false;
 }

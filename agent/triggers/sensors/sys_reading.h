@@ -8,6 +8,6 @@
 #include <stdbool.h>
 
 /* Takes the measurement with this name. Returns false if this machine has no such reading. */
-bool trigger_take_reading(const char *name, double *ret);
+bool trigger_read_system_metric(const char *name, double *ret);
 
 #endif

@@ -37,7 +37,7 @@ struct sensor_firing {
     char bytes[];
 };
 
-static size_t count_bytes(const struct sensor_firing *f)
+static size_t get_firing_size(const struct sensor_firing *f)
 {
     return sizeof *f + f->topic.n + f->payload.n;
 }
@@ -45,7 +45,7 @@ static size_t count_bytes(const struct sensor_firing *f)
 /* Does the firing, which all->bytes includes, fit into its tenant's share of `capacity`? */
 static bool fits_tenant_share(const struct sensor_firing *f, uint64_t capacity)
 {
-    const uint64_t more = count_bytes(f);
+    const uint64_t more = get_firing_size(f);
     const uint64_t used = f->all->bytes - more;
     uint64_t held = 0;
 
@@ -58,7 +58,7 @@ static bool fits_tenant_share(const struct sensor_firing *f, uint64_t capacity)
     }
     LIST_EACH (l, &f->all->all) {
         const struct sensor_firing *other = LIST_ITEM(l, struct sensor_firing, link);
-        held += other != f && str_starts(str_of(other->job), tenant) ? count_bytes(other) : 0;
+        held += other != f && str_starts(str_of(other->job), tenant) ? get_firing_size(other) : 0;
     }
     return share_admits(capacity, used, held, more);
 }
@@ -91,29 +91,29 @@ static struct sensor_firing *create_firing(struct trigger_sensor_firings *all,
     }
     list_init(&f->overflow_link);
     list_push_back(&all->all, &f->link);
-    all->bytes += count_bytes(f);
+    all->bytes += get_firing_size(f);
     return f;
 }
 
 /* ---- rows ---- */
 
-static bool get_row(const struct sensor_firing *f, struct table_row_view *ret)
+static bool get_firing_row(const struct sensor_firing *f, struct table_row_view *ret)
 {
     return table_get(table_core(f->all->node->table), TABLE_FIRING, STR(""), str_of(f->row), ret);
 }
 
 /* Is the firing's row still there? Another node may have finished the firing, and the slot may
  * have a new firing by now. */
-static bool has_row(const struct sensor_firing *f)
+static bool is_firing_still_stored(const struct sensor_firing *f)
 {
     char head[KEY_CAP + 16];
     struct table_row_view row;
 
     (void)snprintf(head, sizeof head, "{\"key\":\"%s\"", f->key);
-    return f->row[0] != '\0' && get_row(f, &row) && str_starts(row.value, head);
+    return f->row[0] != '\0' && get_firing_row(f, &row) && str_starts(row.value, head);
 }
 
-static int write_row(const struct sensor_firing *f, bool with_payload)
+static int write_firing_row(const struct sensor_firing *f, bool with_payload)
 {
     AUTO_BUF struct buf value = BUF_INIT(ROW_MAX);
     struct json_w w;
@@ -138,14 +138,14 @@ static int write_row(const struct sensor_firing *f, bool with_payload)
                        NULL, NULL);
 }
 
-static void choose_slot(struct sensor_firing *f)
+static void choose_free_row_key(struct sensor_firing *f)
 {
     struct trigger_sensor_firings *all = f->all;
 
     for (;; all->free_slot++) {
         f->slot = all->free_slot;
         (void)snprintf(f->row, sizeof f->row, "%u/%u", all->node->id32, f->slot);
-        if (map_get(&all->by_row, str_of(f->row)) == NULL && !get_row(f, NULL)) {
+        if (map_get(&all->by_row, str_of(f->row)) == NULL && !get_firing_row(f, NULL)) {
             return;
         }
     }
@@ -160,9 +160,9 @@ static bool store_firing(struct sensor_firing *f)
         return true;
     }
     if (is_new) {
-        choose_slot(f);
+        choose_free_row_key(f);
     }
-    f->is_stored = write_row(f, true) == 0 || write_row(f, false) == 0;
+    f->is_stored = write_firing_row(f, true) == 0 || write_firing_row(f, false) == 0;
     if (is_new && f->is_stored) {
         base_asked(map_add(&f->all->by_row, str_of(f->row), f));
     } else if (is_new) {
@@ -175,13 +175,13 @@ static void end_firing(struct sensor_firing *f)
 {
     struct trigger_sensor_firings *all = f->all;
 
-    if (has_row(f)) {
+    if (is_firing_still_stored(f)) {
         (void)table_remove(all->node->table, TABLE_FIRING, str_of(f->row), NULL, NULL, NULL);
     }
     if (map_remove(&all->by_row, str_of(f->row)) != NULL && f->slot < all->free_slot) {
         all->free_slot = f->slot;
     }
-    all->bytes -= count_bytes(f);
+    all->bytes -= get_firing_size(f);
     list_remove(&f->link);
     list_remove(&f->overflow_link);
     (void)scope_end(scope_of(f));
@@ -192,10 +192,11 @@ static void end_firing(struct sensor_firing *f)
 /* Returns NULL if the firing's sensor is deleted, or another node has finished the firing. */
 static const struct trigger_sensor_def *find_sensor(const struct sensor_firing *f)
 {
-    const struct trigger *t = trigger_find_id(triggers_find(f->firing.node, str_of(f->job)),
-                                              TRIGGER_SENSORS, str_of(f->sensor));
+    const struct trigger *t = trigger_find_by_id(triggers_find(f->firing.node, str_of(f->job)),
+                                                 TRIGGER_SENSORS, str_of(f->sensor));
 
-    if (t == NULL || t->created_us > f->created_us || (f->row[0] != '\0' && !has_row(f))) {
+    if (t == NULL || t->created_us > f->created_us ||
+        (f->row[0] != '\0' && !is_firing_still_stored(f))) {
         return NULL;
     }
     return (const struct trigger_sensor_def *)t;
@@ -212,7 +213,7 @@ static void skip_firing(void *arg, enum answer_code code, const struct run *run)
         return;
     }
     if (def != NULL && run == NULL) {
-        triggers_count_skip(f->firing.node, f->job, &def->common);
+        triggers_count_skipped_firing(f->firing.node, f->job, &def->common);
     }
     end_firing(f);
 }
@@ -239,8 +240,8 @@ static void prepare_firing(struct runs_firing *firing)
         s.cause.refusal = RUN_REASON_SANDBOX;
         s.cause.refusal_detail = STR("the message was too large to be kept when its node stopped");
     }
-    s.cause.wildcards_len = trigger_topic_wildcards(str_of(def->mqtt), f->topic, s.cause.wildcards,
-                                                    ARRAY_LEN(s.cause.wildcards));
+    s.cause.wildcards_len = trigger_extract_topic_wildcards(
+        str_of(def->mqtt), f->topic, s.cause.wildcards, ARRAY_LEN(s.cause.wildcards));
     memcpy(f->name, def->name, sizeof f->name);
     if (runs_firing_check_admission(firing)) {
         runs_firing_submit(firing, &s);
@@ -259,7 +260,7 @@ static const struct runs_firing_source source = { RUN_TRIGGER_SENSOR, prepare_fi
 
 /* Ends a firing for which there is no space, and counts it in a missed run of its sensor. That run
  * has the first such message as its payload. */
-static void count_as_missed(struct sensor_firing *f)
+static void count_firing_as_missed(struct sensor_firing *f)
 {
     LIST_EACH (l, &f->all->overflows) {
         struct sensor_firing *sum = LIST_ITEM(l, struct sensor_firing, overflow_link);
@@ -286,21 +287,21 @@ static void store_refused_firing(struct runs_firing *firing)
     }
     f->is_kept = fits_tenant_share(f, WAITING_BYTES_MAX) && store_firing(f);
     if (!f->is_kept) {
-        count_as_missed(f);
+        count_firing_as_missed(f);
     }
 }
 
 /* status is ignored: a disk error must not hold the run back. */
-static void on_rows_confirmed(void *arg, int status)
+static void on_rows_replicated(void *arg, int status)
 {
     runs_firing_begin(arg, &source);
 }
 
-static void confirm_rows(void *arg)
+static void await_row_replication(void *arg)
 {
     struct sensor_firing *f = arg;
 
-    if (table_confirm(f->all->node->table, on_rows_confirmed, f) != 0) {
+    if (table_confirm(f->all->node->table, on_rows_replicated, f) != 0) {
         runs_firing_begin(&f->firing, &source);
     }
 }
@@ -312,9 +313,9 @@ void trigger_sensor_fire(struct trigger_sensor_firings *all, const struct trigge
 
     if (!fits_tenant_share(f, BYTES_MAX)) {
         runs_firing_begin(&f->firing, &source);
-        count_as_missed(f);
+        count_firing_as_missed(f);
     } else if (changes_state && store_firing(f)) {
-        scope_defer_post(scope_of(f), &f->confirm, confirm_rows, f);
+        scope_defer_post(scope_of(f), &f->confirm, await_row_replication, f);
     } else {
         runs_firing_begin(&f->firing, &source);
     }
@@ -334,8 +335,8 @@ void trigger_sensor_firings_store(struct trigger_sensor_firings *all, bool is_cl
 /* ---- rows that others have left ---- */
 
 /* is_writer_alive: leave a firing to the row's writer if that knows more than the row says. */
-static void adopt_row(struct trigger_sensor_firings *all, const struct table_row_view *row,
-                      bool is_writer_alive)
+static void adopt_stored_firing(struct trigger_sensor_firings *all,
+                                const struct table_row_view *row, bool is_writer_alive)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct str payload = row->value;
@@ -381,11 +382,11 @@ void trigger_sensor_firings_adopt(struct trigger_sensor_firings *all)
         const struct member *writer = member_find(n, row.writer);
         const bool is_alive = writer != NULL && writer->alive && !writer->hidden;
         if (base_is_self(n, row.writer)) {
-            adopt_row(all, &row, false);
+            adopt_stored_firing(all, &row, false);
         } else if (!(is_alive && member_can_take_work(n, writer)) &&
                    rendezvous_pick(rendezvous_key(row.writer), ids, len, &successor, 1) == 1 &&
                    successor == n->id32) {
-            adopt_row(all, &row, is_alive);
+            adopt_stored_firing(all, &row, is_alive);
         }
     }
 }

@@ -94,7 +94,7 @@ struct trigger_mqtt {
  * held. Handing the message back to paho is no option: paho would retry it only when the next one
  * arrives, and delay all later ones. So the loop gets WAIT_LIMIT_MS per wake-up to drain the queue.
  */
-static bool has_room(struct trigger_mqtt *m, size_t payload_n)
+static bool wait_for_queue_space(struct trigger_mqtt *m, size_t payload_n)
 {
     while (m->queue_len >= TRIGGER_MQTT_QUEUE_MAX ||
            m->queue_bytes + payload_n > TRIGGER_MQTT_QUEUE_BYTES) {
@@ -149,7 +149,7 @@ static int on_message_arrived(void *arg, char *topic, int topic_len, MQTTAsync_m
     (void)pthread_mutex_lock(&m->lock);
     if (copy != NULL && is_duplicate_message(m, msg, topic, topic_n, payload_n)) {
         /* Drop the duplicate: the sensors have seen this message. */
-    } else if (copy != NULL && has_room(m, payload_n)) {
+    } else if (copy != NULL && wait_for_queue_space(m, payload_n)) {
         list_push_back(&m->queue, &copy->link);
         m->queue_len++;
         m->queue_bytes += payload_n;
@@ -254,14 +254,15 @@ static void subscribe_topic(struct trigger_mqtt *m, const struct topic *t)
     opt.onFailure = on_subscribe_failure;
     opt.context = m;
     m->asked++;
-    /* Without a connection this fails, and subscribe_all() repeats it after the next connect. */
+    /* Without a connection this fails, and subscribe_all_topics() repeats it after the next
+     * connect. */
     (void)MQTTAsync_subscribe(m->client, t->filter, (int)t->qos, &opt);
 }
 
 /* Subscribes to all filters after a connect. That makes the broker resend all retained messages
  * (MQTT 3.1.1, 3.8.4), so it is skipped if the broker kept the session and has granted all our
  * requests. */
-static void subscribe_all(struct trigger_mqtt *m, bool session, unsigned granted_len)
+static void subscribe_all_topics(struct trigger_mqtt *m, bool session, unsigned granted_len)
 {
     bool whole = granted_len >= m->asked;
 
@@ -323,7 +324,7 @@ static const char *explain_outage(const struct trigger_mqtt *m, bool is_denied, 
                                         : "it cannot be reached";
 }
 
-static void report_state(struct trigger_mqtt *m, bool is_connected, const char *why)
+static void report_connection_state(struct trigger_mqtt *m, bool is_connected, const char *why)
 {
     if (!m->said || m->said_connected != is_connected || (!is_connected && m->said_why != why)) {
         m->said = true;
@@ -402,10 +403,10 @@ static void on_loop_wakeup(uv_async_t *h)
         m->again_ms = m->again_ms * 2 < AGAIN_MAX_MS ? m->again_ms * 2 : AGAIN_MAX_MS;
     }
     if (fresh && !m->owner.closing) {
-        subscribe_all(m, session, granted_len);
+        subscribe_all_topics(m, session, granted_len);
     }
     if (!m->owner.closing && !(is_connected && awaits_suback(m))) {
-        report_state(m, is_connected, explain_outage(m, is_denied, refusal, fault));
+        report_connection_state(m, is_connected, explain_outage(m, is_denied, refusal, fault));
     }
     if (is_denied && !m->owner.closing && !loop_timer_active(&m->again)) {
         loop_timer_start(&m->again, AGAIN_MAX_MS, 0);
@@ -492,7 +493,7 @@ static void resolve_host(struct loop_timer *t)
     m->denied = false;
     (void)pthread_mutex_unlock(&m->lock);
     if (is_denied) { /* retry the subscriptions: the broker's permissions may have changed */
-        subscribe_all(m, false, 0);
+        subscribe_all_topics(m, false, 0);
         return;
     }
     if (m->is_proxy_unusable ||
@@ -523,7 +524,7 @@ static int convert_broker_url(const char *url, char dst[URL_CAP], struct err *e)
     return n < URL_CAP ? 0 : err_say(e, -EINVAL, "mqtt.url is longer than %d bytes", URL_CAP);
 }
 
-int trigger_mqtt_check(const char *url, struct err *e)
+int trigger_mqtt_check_url(const char *url, struct err *e)
 {
     char text[URL_CAP];
 
@@ -676,7 +677,7 @@ void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter)
     }
 }
 
-void trigger_mqtt_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)
+void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)
 {
     (void)pthread_mutex_lock(&m->lock);
     *ret = m->counters;

@@ -58,7 +58,7 @@ struct trigger_mqtt_counters {
 };
 
 /* Returns 0 if url is mqtt://HOST[:PORT] or mqtts://HOST[:PORT], else -EINVAL. */
-int trigger_mqtt_check(const char *url, struct err *e);
+int trigger_mqtt_check_url(const char *url, struct err *e);
 /* Begins to connect. Returns 0, -EINVAL (bad url), -ENOMEM or -EIO. */
 int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mqtt **ret,
                        struct err *e);
@@ -69,6 +69,6 @@ void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), vo
  * Returns 0, -ENOBUFS (too many filters) or -ENOMEM. */
 int trigger_mqtt_subscribe(struct trigger_mqtt *m, const char *filter, unsigned qos);
 void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter);
-void trigger_mqtt_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret);
+void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret);
 
 #endif

@@ -29,7 +29,7 @@ enum {
     TICK_MS = 1000,      /* interval for own readings, `for` timers and filter ownership */
     REPORTED_MAX = 2000, /* most sensor states published per tick */
     AT_ONCE_MAX = 16,    /* changes of state per tick that do not wait for the next tick */
-    RETURN_TICKS = 3,    /* see awaits_returning_nodes() */
+    RETURN_TICKS = 3,    /* see should_await_restarting_nodes() */
     OLD_DAYS = 7,        /* days after which the row of a deleted sensor is removed */
     OLD_BYTES = 1024 * 1024,
     PASSWORD_MAX = 4096,
@@ -95,7 +95,8 @@ static const struct trigger_sensor_def *find_sensor_definition(const struct trig
 {
     const struct trigger_set *set = triggers_find(s->node, str_of(job));
 
-    return (const struct trigger_sensor_def *)trigger_find_id(set, TRIGGER_SENSORS, str_of(sensor));
+    return (const struct trigger_sensor_def *)trigger_find_by_id(set, TRIGGER_SENSORS,
+                                                                 str_of(sensor));
 }
 
 /* Begins a sensor's firing. Its row is stored together with the row of the sensor's state, so a
@@ -112,7 +113,7 @@ static void fire_sensor(struct triggers_sensors *s, struct trigger_stream *x,
     table_begin_group(s->node->table);
     trigger_sensor_fire(&s->firings, &m,
                         x->state.state == TRIGGER_SENSOR_SPENT || def->rule.every_ms != 0);
-    (void)trigger_stream_publish(&s->streams, x, &def->rule);
+    (void)trigger_stream_publish_state(&s->streams, x, &def->rule);
     table_end_group(s->node->table);
 }
 
@@ -121,7 +122,7 @@ static void count_suppressed_firings(struct triggers_sensors *s, struct trigger_
                                      const struct trigger_sensor_def *def)
 {
     for (; x->state.limited != 0; x->state.limited--) {
-        triggers_count_skip(s->node, x->job, &def->common);
+        triggers_count_skipped_firing(s->node, x->job, &def->common);
     }
 }
 
@@ -134,12 +135,12 @@ struct passing {
     bool old;                         /* a retained message from before this node subscribed */
 };
 
-static void apply_reading(struct str job, const struct trigger_sensor_def *def,
-                          const struct passing *p)
+static void apply_sensor_reading(struct str job, const struct trigger_sensor_def *def,
+                                 const struct passing *p)
 {
     struct triggers_sensors *s = p->s;
     struct trigger_stream *x =
-        trigger_stream_get(&s->streams, job, str_of(def->common.id), p->place);
+        trigger_stream_find_or_add(&s->streams, job, str_of(def->common.id), p->place);
     bool missing = false;
     bool unused = false;
 
@@ -149,15 +150,16 @@ static void apply_reading(struct str job, const struct trigger_sensor_def *def,
             "a message was dropped, because its node tracks 100,000 topics already");
         return;
     }
-    trigger_stream_reset_stale(x, &def->common);
-    bool holds = trigger_when_holds(def->when, p->values, &missing);
-    bool rearm = def->rearm != NULL && trigger_when_holds(def->rearm, p->values, &unused);
+    trigger_stream_reset_if_stale(x, &def->common);
+    bool holds = trigger_eval_condition(def->when, p->values, &missing);
+    bool rearm = def->rearm != NULL && trigger_eval_condition(def->rearm, p->values, &unused);
     x->heard = true;
     x->crossing = x->state.state == TRIGGER_SENSOR_PENDING ? x->crossing : 0;
     if (p->old) {
-        trigger_sensor_learn(&x->state, &def->rule, holds, rearm, missing);
-    } else if (trigger_sensor_reading(&x->state, &def->rule, trigger_streams_now_ms(&s->streams),
-                                      holds, rearm, missing)) {
+        trigger_sensor_update_without_firing(&x->state, &def->rule, holds, rearm, missing);
+    } else if (trigger_sensor_process_reading(&x->state, &def->rule,
+                                              trigger_streams_get_time_ms(&s->streams), holds,
+                                              rearm, missing)) {
         fire_sensor(s, x, def, p->payload);
     }
     count_suppressed_firings(s, x, def);
@@ -171,15 +173,15 @@ static void apply_reading(struct str job, const struct trigger_sensor_def *def,
         }
     }
     /* The filter's next owner needs the state before the next message. */
-    if (s->published < AT_ONCE_MAX && trigger_stream_publish(&s->streams, x, &def->rule)) {
+    if (s->published < AT_ONCE_MAX && trigger_stream_publish_state(&s->streams, x, &def->rule)) {
         s->published++;
         (void)table_confirm(s->node->table, NULL, NULL);
     }
 }
 
 /* Does this node evaluate the sensor for this place (a topic or a node)? */
-static bool owns_stream(const struct triggers_sensors *s, const struct trigger_sensor_def *def,
-                        struct str place)
+static bool is_sensor_evaluated_locally(const struct triggers_sensors *s,
+                                        const struct trigger_sensor_def *def, struct str place)
 {
     return def->mqtt[0] != '\0' ? map_get(&s->mine, str_of(def->mqtt)) != NULL
                                 : str_eqs(place, s->node->settings.node.name);
@@ -189,19 +191,19 @@ static bool owns_stream(const struct triggers_sensors *s, const struct trigger_s
  * `for` has elapsed, and publishes the state. Frees the stream if its sensor is gone or belongs to
  * another node, or if it is back in the initial state. Returns true if a row was written or
  * removed. */
-static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
+static bool tick_sensor_state(struct triggers_sensors *s, struct trigger_stream *x)
 {
     const struct trigger_sensor_def *def = find_sensor_definition(s, x->job, x->sensor);
-    uint64_t now = trigger_streams_now_ms(&s->streams);
+    uint64_t now = trigger_streams_get_time_ms(&s->streams);
     bool reported = false;
 
     if (def != NULL) {
-        trigger_stream_reset_stale(x, &def->common);
+        trigger_stream_reset_if_stale(x, &def->common);
     }
-    if (def != NULL && !owns_stream(s, def, x->place)) {
+    if (def != NULL && !is_sensor_evaluated_locally(s, def, x->place)) {
         trigger_stream_free(&s->streams, x);
-    } else if (def == NULL || trigger_sensor_is_new(&x->state, &def->rule, now)) {
-        reported = trigger_stream_publish(&s->streams, x, NULL);
+    } else if (def == NULL || trigger_sensor_is_in_initial_state(&x->state, &def->rule, now)) {
+        reported = trigger_stream_publish_state(&s->streams, x, NULL);
         trigger_stream_free(&s->streams, x);
     } else {
         if (!def->common.paused && trigger_sensor_tick(&x->state, &def->rule, now)) {
@@ -209,14 +211,14 @@ static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
             buf_release(&x->last);
         }
         count_suppressed_firings(s, x, def);
-        reported = trigger_stream_publish(&s->streams, x, &def->rule);
+        reported = trigger_stream_publish_state(&s->streams, x, &def->rule);
     }
     return reported;
 }
 
-/* Calls check_stream() for the sensors' states, round-robin. Those not reached because of
+/* Calls tick_sensor_state() for the sensors' states, round-robin. Those not reached because of
  * REPORTED_MAX come first at the next tick. */
-static void check_streams(struct triggers_sensors *s)
+static void tick_sensor_states(struct triggers_sensors *s)
 {
     size_t reported = 0;
 
@@ -224,7 +226,7 @@ static void check_streams(struct triggers_sensors *s)
         struct list *first = s->streams.all.next;
         list_remove(first);
         list_push_back(&s->streams.all, first);
-        reported += check_stream(s, LIST_ITEM(first, struct trigger_stream, link));
+        reported += tick_sensor_state(s, LIST_ITEM(first, struct trigger_stream, link));
     }
 }
 
@@ -241,24 +243,24 @@ static void load_published_state(struct triggers_sensors *s, struct str key,
     }
     const struct trigger_set *set = triggers_find(s->node, name.job);
     const struct trigger_sensor_def *def =
-        (const struct trigger_sensor_def *)trigger_find_id(set, TRIGGER_SENSORS, name.sensor);
-    if (def == NULL || !owns_stream(s, def, name.place)) {
+        (const struct trigger_sensor_def *)trigger_find_by_id(set, TRIGGER_SENSORS, name.sensor);
+    if (def == NULL || !is_sensor_evaluated_locally(s, def, name.place)) {
         return;
     }
-    x = trigger_stream_get(&s->streams, name.job, name.sensor, name.place);
+    x = trigger_stream_find_or_add(&s->streams, name.job, name.sensor, name.place);
     if (x == NULL) {
         return;
     }
-    trigger_stream_reset_stale(x, &def->common);
+    trigger_stream_reset_if_stale(x, &def->common);
     if (!x->heard) {
-        trigger_stream_load_row(&s->streams, x, row);
+        trigger_stream_load_state(&s->streams, x, row);
     }
 }
 
 /* Takes over a sensor state that another node has published: a topic filter's previous owner may
  * publish its last changes after this node has taken the filter over. */
-static void on_state_row(void *arg, const struct table_row_view *row,
-                         const struct table_row_view *old)
+static void on_state_row_changed(void *arg, const struct table_row_view *row,
+                                 const struct table_row_view *old)
 {
     struct node *n = arg;
     struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
@@ -286,7 +288,7 @@ static void load_published_states(struct triggers_sensors *s)
     while (table_next(table_core(table), &walk, &row)) {
         load_published_state(s, row.key, &row);
         if (row.written_ms < old_ms && trigger_stream_parse_key(row.key, &name) &&
-            trigger_find_id(triggers_find(s->node, name.job), TRIGGER_SENSORS, name.sensor) ==
+            trigger_find_by_id(triggers_find(s->node, name.job), TRIGGER_SENSORS, name.sensor) ==
                 NULL) {
             (void)buf_addstr(&old, row.key);
             (void)buf_addc(&old, '\0');
@@ -310,10 +312,10 @@ static void pass_message_to_sensor(const struct trigger_group *g, const struct p
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const struct trigger_sensor_def *def = &r->entry->set->sensors[r->i];
         if (!def->common.paused) {
-            apply_reading(str_of(r->entry->name), def, p);
+            apply_sensor_reading(str_of(r->entry->name), def, p);
             if (def->mqtt[0] != '\0') {
-                triggers_unparsable_check_message(&p->s->unparsable, p->s->node, r->entry->name,
-                                                  def, p->place, p->values);
+                triggers_check_message_parsable(&p->s->unparsable, p->s->node, r->entry->name, def,
+                                                p->place, p->values);
             }
         }
     }
@@ -345,7 +347,7 @@ static void build_message_variables(struct heard *h, const struct node *n, struc
     h->values[3] = &h->node;
 }
 
-static void on_message(void *arg, struct str topic, struct str payload, bool old)
+static void on_mqtt_message(void *arg, struct str topic, struct str payload, bool old)
 {
     struct filter *f = arg;
     struct node *n = f->s->node;
@@ -362,7 +364,7 @@ static void on_message(void *arg, struct str topic, struct str payload, bool old
     }
 }
 
-static void on_broker_state(void *arg, bool connected, const char *why)
+static void on_broker_state_changed(void *arg, bool connected, const char *why)
 {
     struct filter *f = arg;
     const char *url = f->s->node->settings.mqtt.url;
@@ -377,7 +379,7 @@ static void on_broker_state(void *arg, bool connected, const char *why)
 
 /* ---- ownership of topic filters ---- */
 
-static void on_filter_closed(void *arg)
+static void on_mqtt_session_closed(void *arg)
 {
     struct filter *f = arg;
     struct node *n = f->s->node;
@@ -388,20 +390,21 @@ static void on_filter_closed(void *arg)
     loop_drop(&n->owner);
 }
 
-static void filter_close(struct filter *f)
+static void close_mqtt_session(struct filter *f)
 {
     struct trigger_mqtt *mqtt = f->mqtt;
     struct trigger_mqtt_counters c;
 
-    trigger_mqtt_counters(mqtt, &c);
+    trigger_mqtt_get_counters(mqtt, &c);
     f->s->past.received += c.received;
     f->s->past.dropped += c.dropped;
     f->s->past.refused += c.refused;
     f->mqtt = NULL;
-    trigger_mqtt_close(mqtt, on_filter_closed, f);
+    trigger_mqtt_close(mqtt, on_mqtt_session_closed, f);
 }
 
-static bool owns_filter(const char *filter, const struct node *n, const uint32_t *ids, size_t len)
+static bool owns_topic_filter(const char *filter, const struct node *n, const uint32_t *ids,
+                              size_t len)
 {
     uint32_t first = 0;
 
@@ -409,7 +412,7 @@ static bool owns_filter(const char *filter, const struct node *n, const uint32_t
            first == n->id32;
 }
 
-static void filter_open(struct triggers_sensors *s, const char *text, unsigned qos)
+static void open_mqtt_session(struct triggers_sensors *s, const char *text, unsigned qos)
 {
     const struct settings_mqtt *m = &s->node->settings.mqtt;
     char client_id[CLIENT_ID_CAP];
@@ -433,8 +436,8 @@ static void filter_open(struct triggers_sensors *s, const char *text, unsigned q
                                         .cert_file = m->cert_file,
                                         .key_file = m->key_file,
                                         .outbound = &s->node->settings.outbound,
-                                        .on_message = on_message,
-                                        .on_state = on_broker_state,
+                                        .on_message = on_mqtt_message,
+                                        .on_state = on_broker_state_changed,
                                         .arg = f };
     int rc = trigger_mqtt_start(&opt, &f->mqtt, &e);
     if (rc != 0) {
@@ -456,7 +459,7 @@ static void filter_open(struct triggers_sensors *s, const char *text, unsigned q
     log_info("subscribed to '%s'", text);
 }
 
-bool triggers_sensors_have_outage(const struct node *n)
+bool triggers_is_mqtt_broker_down(const struct node *n)
 {
     const struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
 
@@ -499,7 +502,7 @@ static void detect_lost_messages(struct filter *f)
 {
     const struct trigger_mqtt_counters before = f->counted;
 
-    trigger_mqtt_counters(f->mqtt, &f->counted);
+    trigger_mqtt_get_counters(f->mqtt, &f->counted);
     if (f->counted.dropped != before.dropped) {
         record_message_loss(f, "a message of more than 1 MiB was dropped");
     } else if (f->counted.refused != before.refused) {
@@ -510,7 +513,7 @@ static void detect_lost_messages(struct filter *f)
 
 /* Nodes that return together do not see each other at once, so each would read a part of the
  * messages that have queued up. A node therefore waits for the others, for a few ticks at most. */
-static bool awaits_returning_nodes(const struct triggers_sensors *s)
+static bool should_await_restarting_nodes(const struct triggers_sensors *s)
 {
     uint32_t ids[MEMBERS_MAX];
 
@@ -523,7 +526,7 @@ static bool awaits_returning_nodes(const struct triggers_sensors *s)
 static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_group *g,
                                const uint32_t *ids, size_t len)
 {
-    bool own = owns_filter(g->text, s->node, ids, len);
+    bool own = owns_topic_filter(g->text, s->node, ids, len);
     struct filter *f = map_get(&s->mine, str_of(g->text));
     unsigned qos = 0; /* the highest QoS that any sensor of the group asks for */
 
@@ -537,8 +540,8 @@ static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_
         f->used = true;
         detect_lost_messages(f);
         (void)trigger_mqtt_subscribe(f->mqtt, g->text, qos);
-    } else if (own && !awaits_returning_nodes(s)) {
-        filter_open(s, g->text, qos);
+    } else if (own && !should_await_restarting_nodes(s)) {
+        open_mqtt_session(s, g->text, qos);
     }
 }
 
@@ -576,11 +579,11 @@ static void update_subscriptions(struct triggers_sensors *s)
         if (!f->leaving) {
             log_info("no longer subscribed to '%s': another node is", f->text);
         }
-        filter_close(f);
+        close_mqtt_session(f);
     }
 }
 
-static bool has_session(const struct triggers_sensors *s, const char *text)
+static bool has_mqtt_session(const struct triggers_sensors *s, const char *text)
 {
     LIST_EACH (l, &s->filters) {
         if (strcmp(LIST_ITEM(l, struct filter, link)->text, text) == 0) {
@@ -599,7 +602,7 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
     uint32_t ids[MEMBERS_MAX];
 
     if (before != NULL) {
-        triggers_unparsable_forget(&s->unparsable, n, before);
+        triggers_clear_parse_problems(&s->unparsable, n, before);
     }
     if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
         !fitness_is_active(n) || n->settings.mqtt.url[0] == '\0') {
@@ -608,7 +611,7 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
     size_t len = keep_members_with_broker(n, ids, member_list_schedulable_ids(n, ids, MEMBERS_MAX));
     for (size_t i = 0; i < now->set->sensors_len; i++) {
         const char *filter = now->set->sensors[i].mqtt;
-        if (filter[0] != '\0' && !has_session(s, filter)) {
+        if (filter[0] != '\0' && !has_mqtt_session(s, filter)) {
             subscribe_if_owner(s, triggers_find_group(n, TRIGGER_SENSORS, true, filter), ids, len);
         }
     }
@@ -621,7 +624,7 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
 
 /* Takes one of this node's measurements, such as "runs.queued". Returns false if there is none of
  * that name. */
-static bool take_node_reading(struct node *n, const char *name, double *ret)
+static bool read_node_metric(struct node *n, const char *name, double *ret)
 {
     struct job_counts counts;
 
@@ -630,25 +633,25 @@ static bool take_node_reading(struct node *n, const char *name, double *ret)
         *ret = (double)(strcmp(name, "runs.queued") == 0 ? counts.queued : counts.running);
         return true;
     }
-    return trigger_take_reading(name, ret);
+    return trigger_read_system_metric(name, ret);
 }
 
-bool triggers_sensors_have_reading(struct node *n, const char *name)
+bool triggers_is_node_metric_available(struct node *n, const char *name)
 {
     double value;
 
-    return take_node_reading(n, name, &value);
+    return read_node_metric(n, name, &value);
 }
 
 /* Takes one of this node's readings, and passes it to the group of sensors that watch it. */
-static void poll_node_reading(struct triggers_sensors *s, const struct trigger_group *g)
+static void poll_node_metric(struct triggers_sensors *s, const struct trigger_group *g)
 {
     const char *name = g->text;
     AUTO_BUF struct buf text = BUF_INIT(1024);
     struct json_w w;
     double value = 0;
 
-    if (!fitness_is_active(s->node) || !take_node_reading(s->node, name, &value)) {
+    if (!fitness_is_active(s->node) || !read_node_metric(s->node, name, &value)) {
         return;
     }
     struct json number = { .type = JSON_REAL, .u.d = value };
@@ -673,10 +676,10 @@ static void on_poll_timer(void *arg)
         return;
     }
     LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][false].all) {
-        poll_node_reading(s, LIST_ITEM(l, struct trigger_group, link));
+        poll_node_metric(s, LIST_ITEM(l, struct trigger_group, link));
     }
     if (fitness_is_active(s->node)) {
-        check_streams(s);
+        tick_sensor_states(s);
         trigger_sensor_firings_adopt(&s->firings);
     }
     s->published = 0;
@@ -710,7 +713,7 @@ static int client_certificate_check(const struct settings_mqtt *m, struct err *e
 }
 
 /* Reads the broker's password file, and checks the TLS files and the URL. */
-static int mqtt_read(struct triggers_sensors *s, struct err *e)
+static int load_mqtt_settings(struct triggers_sensors *s, struct err *e)
 {
     const struct settings_mqtt *m = &s->node->settings.mqtt;
     AUTO_BUF struct buf password = BUF_INIT(PASSWORD_MAX - 1);
@@ -738,7 +741,7 @@ static int mqtt_read(struct triggers_sensors *s, struct err *e)
         }
     }
     const int rc = m->cert_file[0] != '\0' ? client_certificate_check(m, e) : 0;
-    return rc == 0 ? trigger_mqtt_check(m->url, e) : rc;
+    return rc == 0 ? trigger_mqtt_check_url(m->url, e) : rc;
 }
 
 static int start_sensors(struct node *n, void *own, struct err *e)
@@ -750,11 +753,11 @@ static int start_sensors(struct node *n, void *own, struct err *e)
     s->node = n;
     trigger_streams_init(&s->streams, n, k0, k1);
     map_init(&s->mine, SESSIONS_MAX, k0, k1);
-    triggers_unparsable_init(&s->unparsable, k0, k1);
+    triggers_init_parse_problems(&s->unparsable, k0, k1);
     s->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
     trigger_sensor_firings_init(&s->firings, n);
     list_init(&s->filters);
-    int rc = mqtt_read(s, e);
+    int rc = load_mqtt_settings(s, e);
     if (rc == 0) {
         scope_timer_start(&n->scope, &s->timer, TICK_MS, TICK_MS, on_poll_timer, s);
     }
@@ -763,7 +766,7 @@ static int start_sensors(struct node *n, void *own, struct err *e)
 
 static void on_jobs_loaded(struct node *n)
 {
-    if (table_watch(n->table, &n->scope, TABLE_SENSOR, on_state_row, n) != 0) {
+    if (table_watch(n->table, &n->scope, TABLE_SENSOR, on_state_row_changed, n) != 0) {
         base_out_of_memory("a watch of the table");
     }
     load_published_states(n->triggers->own[TRIGGER_SENSORS]);
@@ -783,7 +786,7 @@ void triggers_write_sensor_metrics(struct node *n, struct buf *out)
         struct trigger_mqtt_counters one = { .connected = true };
         const struct filter *f = LIST_ITEM(l, struct filter, link);
         if (f->mqtt != NULL) {
-            trigger_mqtt_counters(f->mqtt, &one);
+            trigger_mqtt_get_counters(f->mqtt, &one);
         }
         c.connected = c.connected && one.connected;
         c.received += one.received;
@@ -804,22 +807,22 @@ void triggers_write_sensor_metrics(struct node *n, struct buf *out)
         (unsigned long long)c.refused);
 }
 
-static void close_sessions(void *own)
+static void close_mqtt_sessions(void *own)
 {
     struct triggers_sensors *s = own;
 
     LIST_EACH (l, &s->filters) { /* first, because their last messages may fire sensors */
         struct filter *f = LIST_ITEM(l, struct filter, link);
         if (f->mqtt != NULL) {
-            filter_close(f);
+            close_mqtt_session(f);
         }
     }
     trigger_sensor_firings_store(&s->firings, true);
     LIST_EACH (l, &s->streams.all) {
         struct trigger_stream *x = LIST_ITEM(l, struct trigger_stream, link);
         const struct trigger_sensor_def *def = find_sensor_definition(s, x->job, x->sensor);
-        if (def != NULL && owns_stream(s, def, x->place)) {
-            (void)trigger_stream_publish(&s->streams, x, &def->rule);
+        if (def != NULL && is_sensor_evaluated_locally(s, def, x->place)) {
+            (void)trigger_stream_publish_state(&s->streams, x, &def->rule);
         }
     }
     LIST_EACH (l, &s->filters) {
@@ -827,20 +830,20 @@ static void close_sessions(void *own)
     }
 }
 
-static void release_sensors(void *own)
+static void free_sensors_state(void *own)
 {
     struct triggers_sensors *s = own;
 
     trigger_sensor_firings_release(&s->firings);
     trigger_streams_release(&s->streams);
     map_release(&s->mine);
-    triggers_unparsable_release(&s->unparsable);
+    triggers_free_parse_problems(&s->unparsable);
     mem_wipe(s->password, sizeof s->password);
 }
 
 /* ---- documents, and the API ---- */
 
-static const char *get_index_text(const void *item, size_t k, bool *ret_pattern)
+static const char *get_trigger_index_key(const void *item, size_t k, bool *ret_pattern)
 {
     const struct trigger_sensor_def *def = item;
 
@@ -849,14 +852,15 @@ static const char *get_index_text(const void *item, size_t k, bool *ret_pattern)
 }
 
 /* Does this node own the topic filter without having a session left for it? */
-static bool lacks_session(const struct triggers_sensors *s, const char *filter)
+static bool is_over_mqtt_session_limit(const struct triggers_sensors *s, const char *filter)
 {
     uint32_t ids[MEMBERS_MAX];
 
     return s->filters_len >= SESSIONS_MAX &&
-           owns_filter(filter, s->node, ids,
-                       keep_members_with_broker(
-                           s->node, ids, member_list_schedulable_ids(s->node, ids, MEMBERS_MAX)));
+           owns_topic_filter(
+               filter, s->node, ids,
+               keep_members_with_broker(s->node, ids,
+                                        member_list_schedulable_ids(s->node, ids, MEMBERS_MAX)));
 }
 
 static void describe_sensor(const struct triggers_one *t, struct json_w *w)
@@ -868,16 +872,16 @@ static void describe_sensor(const struct triggers_one *t, struct json_w *w)
 
     json_kv_cstr(w, mqtt ? "mqtt" : "node", mqtt ? def->mqtt : def->node);
     json_kv_bool(w, "paused", def->common.paused);
-    triggers_write_skips(t, w);
+    triggers_write_skip_count(t, w);
     if (f != NULL && f->why != NULL) {
         json_kv_cstr(w, "problem", f->why);
     } else if (f != NULL && f->loss != NULL &&
                loop_now_ms(t->node->loop) - f->loss_ms < LOSS_SHOWN_MS) {
         json_kv_cstr(w, "problem", f->loss);
-    } else if (f == NULL && mqtt && lacks_session(s, def->mqtt)) {
+    } else if (f == NULL && mqtt && is_over_mqtt_session_limit(s, def->mqtt)) {
         json_kv_cstr(w, "problem", "its node has 1,024 topic filters already");
     } else if (mqtt) {
-        (void)triggers_unparsable_list(t, w);
+        (void)triggers_write_parse_problem(t, w);
     }
 }
 
@@ -891,19 +895,20 @@ static void test_sensor(const struct triggers_one *t, const struct triggers_inpu
 
     if (def->mqtt[0] != '\0' && in->topic.n != 0 &&
         !trigger_topic_matches(str_of(def->mqtt), in->topic)) {
-        triggers_write_verdict(w, t, false, "its topic filter does not match");
+        triggers_write_test_result(w, t, false, "its topic filter does not match");
         return;
     }
     build_message_variables(&h, t->node, in->topic, in->body);
-    bool holds = trigger_when_holds(def->when, h.values, &missing);
-    triggers_write_verdict(w, t, holds,
-                           missing ? "its condition uses a value that the input lacks"
-                           : holds ? "its condition holds (for, rearm and every were not checked)"
+    bool holds = trigger_eval_condition(def->when, h.values, &missing);
+    triggers_write_test_result(w, t, holds,
+                               missing ? "its condition uses a value that the input lacks"
+                               : holds
+                                   ? "its condition holds (for, rearm and every were not checked)"
                                    : "its condition does not hold");
     json_kv_bool(w, "rearms",
-                 def->rearm != NULL ? trigger_when_holds(def->rearm, h.values, &unused)
+                 def->rearm != NULL ? trigger_eval_condition(def->rearm, h.values, &unused)
                                     : !holds && !missing);
-    triggers_write_condition_parts(w, def->when, h.values, NULL);
+    triggers_write_comparison_results(w, def->when, h.values, NULL);
     json_free(h.doc);
 }
 
@@ -913,14 +918,14 @@ const struct trigger_kind triggers_kind_sensors = {
     .name_at = offsetof(struct trigger_sensor_def, name),
     .run = RUN_TRIGGER_SENSOR,
     .read = trigger_read_sensor,
-    .forget = trigger_forget_sensor,
+    .forget = trigger_free_sensor_fields,
     .own_size = sizeof(struct triggers_sensors),
     .start = start_sensors,
-    .close = close_sessions,
-    .release = release_sensors,
+    .close = close_mqtt_sessions,
+    .release = free_sensors_state,
     .loaded = on_jobs_loaded,
     .changed = on_job_changed,
-    .text = get_index_text,
+    .text = get_trigger_index_key,
     .list = describe_sensor,
     .test = test_sensor,
 };

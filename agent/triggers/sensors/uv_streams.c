@@ -11,8 +11,8 @@ enum {
     PAYLOAD_MAX = 1024, /* longest pending reading that is stored in a row */
 };
 
-/* Added to the loop's clock in trigger_streams_now_ms(), so that past times stay positive. It is
- * longer than any duration that a sensor may have. */
+/* Added to the loop's clock in trigger_streams_get_time_ms(), so that past times stay positive. It
+ * is longer than any duration that a sensor may have. */
 #define PAST_MS (UINT64_C(400) * 24 * 3600 * 1000)
 
 static const char *const states[] = {
@@ -37,7 +37,7 @@ void trigger_streams_release(struct trigger_streams *ss)
     map_release(&ss->map);
 }
 
-uint64_t trigger_streams_now_ms(const struct trigger_streams *ss)
+uint64_t trigger_streams_get_time_ms(const struct trigger_streams *ss)
 {
     return PAST_MS + loop_now_ms(ss->node->loop);
 }
@@ -62,8 +62,8 @@ static void log_stream_overflow(struct trigger_streams *ss, const char *what, co
     }
 }
 
-struct trigger_stream *trigger_stream_get(struct trigger_streams *ss, struct str job,
-                                          struct str sensor, struct str place)
+struct trigger_stream *trigger_stream_find_or_add(struct trigger_streams *ss, struct str job,
+                                                  struct str sensor, struct str place)
 {
     AUTO_BUF struct buf key = BUF_INIT(job.n + sensor.n + place.n + 2);
 
@@ -92,7 +92,7 @@ struct trigger_stream *trigger_stream_get(struct trigger_streams *ss, struct str
     return x;
 }
 
-void trigger_stream_reset_stale(struct trigger_stream *x, const struct trigger *sensor)
+void trigger_stream_reset_if_stale(struct trigger_stream *x, const struct trigger *sensor)
 {
     if (x->created_us < sensor->created_us) {
         x->created_us = sensor->created_us;
@@ -104,23 +104,24 @@ void trigger_stream_reset_stale(struct trigger_stream *x, const struct trigger *
 
 /* ---- rows ---- */
 
-static int64_t stream_time_to_wall(const struct trigger_streams *ss, uint64_t ms)
+static int64_t convert_to_wall_time(const struct trigger_streams *ss, uint64_t ms)
 {
-    return sys_wall_us() - (int64_t)(trigger_streams_now_ms(ss) - ms) * 1000;
+    return sys_wall_us() - (int64_t)(trigger_streams_get_time_ms(ss) - ms) * 1000;
 }
 
 /* Converts a wall-clock time to the streams' clock. A time in the future becomes now. */
-static uint64_t wall_to_stream_time(const struct trigger_streams *ss, int64_t wall_us)
+static uint64_t convert_to_monotonic_time(const struct trigger_streams *ss, int64_t wall_us)
 {
     int64_t ago_ms = (sys_wall_us() - wall_us) / 1000;
 
-    return trigger_streams_now_ms(ss) - (ago_ms <= 0                  ? 0
-                                         : (uint64_t)ago_ms > PAST_MS ? PAST_MS
-                                                                      : (uint64_t)ago_ms);
+    return trigger_streams_get_time_ms(ss) - (ago_ms <= 0                  ? 0
+                                              : (uint64_t)ago_ms > PAST_MS ? PAST_MS
+                                                                           : (uint64_t)ago_ms);
 }
 
-static void row_write(const struct trigger_streams *ss, const struct trigger_stream *x,
-                      const struct trigger_sensor_rule *rule, struct buf *out)
+static void write_sensor_state_json(const struct trigger_streams *ss,
+                                    const struct trigger_stream *x,
+                                    const struct trigger_sensor_rule *rule, struct buf *out)
 {
     struct json_w w;
 
@@ -128,10 +129,10 @@ static void row_write(const struct trigger_streams *ss, const struct trigger_str
     json_kv_cstr(&w, "state", states[x->state.state]);
     json_kv_int(&w, "created_us", x->created_us);
     if (rule->every_ms != 0 && x->state.fired) {
-        json_kv_int(&w, "fired_us", stream_time_to_wall(ss, x->state.fired_ms));
+        json_kv_int(&w, "fired_us", convert_to_wall_time(ss, x->state.fired_ms));
     }
     if (x->state.state == TRIGGER_SENSOR_PENDING) {
-        json_kv_int(&w, "since_us", stream_time_to_wall(ss, x->state.pending_ms));
+        json_kv_int(&w, "since_us", convert_to_wall_time(ss, x->state.pending_ms));
         json_kv_u64(&w, "crossing", x->crossing);
         if (x->last.len <= PAYLOAD_MAX && str_is_utf8(buf_str(&x->last))) {
             json_kv_str(&w, "payload", buf_str(&x->last));
@@ -151,8 +152,8 @@ static bool is_state_published(const struct trigger_stream *x,
            (rule->every_ms == 0 || (a->fired == b->fired && a->fired_ms == b->fired_ms));
 }
 
-bool trigger_stream_publish(struct trigger_streams *ss, struct trigger_stream *x,
-                            const struct trigger_sensor_rule *rule)
+bool trigger_stream_publish_state(struct trigger_streams *ss, struct trigger_stream *x,
+                                  const struct trigger_sensor_rule *rule)
 {
     AUTO_BUF struct buf value = BUF_INIT(ROW_MAX);
     bool is_new = rule == NULL || (x->state.state == TRIGGER_SENSOR_IDLE &&
@@ -168,7 +169,7 @@ bool trigger_stream_publish(struct trigger_streams *ss, struct trigger_stream *x
         x->has_row = false;
         return true;
     }
-    row_write(ss, x, rule, &value);
+    write_sensor_state_json(ss, x, rule, &value);
     x->has_row =
         buf_error(&value) == 0 && triggers_write_row(ss->node, TABLE_SENSOR, str_of(x->key),
                                                      buf_str(&value), NULL, NULL, &e) == 0;
@@ -187,8 +188,8 @@ bool trigger_stream_parse_key(struct str key, struct trigger_stream_name *ret)
     return ok;
 }
 
-void trigger_stream_load_row(struct trigger_streams *ss, struct trigger_stream *x,
-                             const struct table_row_view *row)
+void trigger_stream_load_state(struct trigger_streams *ss, struct trigger_stream *x,
+                               const struct table_row_view *row)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct trigger_sensor *s = &x->state;
@@ -205,11 +206,12 @@ void trigger_stream_load_row(struct trigger_streams *ss, struct trigger_stream *
         for (size_t i = 0; i < ARRAY_LEN(states); i++) {
             s->state = str_eqs(text, states[i]) ? (enum trigger_sensor_state)i : s->state;
         }
-        s->pending_ms = json_int(json_get(root, "since_us"), &us) ? wall_to_stream_time(ss, us) : 0;
+        s->pending_ms =
+            json_int(json_get(root, "since_us"), &us) ? convert_to_monotonic_time(ss, us) : 0;
         (void)json_int(json_get(root, "created_us"), &x->created_us); /* 0.4.0 writes none */
         x->crossing = json_count(root, "crossing");
         s->fired = json_int(json_get(root, "fired_us"), &us);
-        s->fired_ms = s->fired ? wall_to_stream_time(ss, us) : 0;
+        s->fired_ms = s->fired ? convert_to_monotonic_time(ss, us) : 0;
         if (json_str(json_get(root, "payload"), &text) && buf_addstr(&x->last, text) != 0) {
             base_out_of_memory("a sensor's reading");
         }

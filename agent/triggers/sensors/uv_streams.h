@@ -47,19 +47,19 @@ void trigger_streams_init(struct trigger_streams *ss, struct node *n, uint64_t k
 void trigger_streams_release(struct trigger_streams *ss);
 /* The streams' clock. It is monotonic, and offset from 0 so that times before the process started
  * are positive. */
-uint64_t trigger_streams_now_ms(const struct trigger_streams *ss);
+uint64_t trigger_streams_get_time_ms(const struct trigger_streams *ss);
 
 /* Finds or creates a stream. Returns NULL if this node has too many streams. */
-struct trigger_stream *trigger_stream_get(struct trigger_streams *ss, struct str job,
-                                          struct str sensor, struct str place);
+struct trigger_stream *trigger_stream_find_or_add(struct trigger_streams *ss, struct str job,
+                                                  struct str sensor, struct str place);
 /* Resets the state if it is that of a deleted sensor, whose id `sensor` has now. */
-void trigger_stream_reset_stale(struct trigger_stream *x, const struct trigger *sensor);
+void trigger_stream_reset_if_stale(struct trigger_stream *x, const struct trigger *sensor);
 /* Frees the stream, but leaves its row in the table. */
 void trigger_stream_free(struct trigger_streams *ss, struct trigger_stream *x);
 /* Writes the stream's row if the state has changed. With rule NULL (the sensor is gone) it removes
  * the row. Returns false if there was nothing to publish. */
-bool trigger_stream_publish(struct trigger_streams *ss, struct trigger_stream *x,
-                            const struct trigger_sensor_rule *rule);
+bool trigger_stream_publish_state(struct trigger_streams *ss, struct trigger_stream *x,
+                                  const struct trigger_sensor_rule *rule);
 
 /* The parts of a row's key. trigger_stream_parse_key() returns false if the key has another form.
  */
@@ -69,7 +69,7 @@ struct trigger_stream_name {
 bool trigger_stream_parse_key(struct str key, struct trigger_stream_name *ret);
 /* Sets the stream's state from a row that another process published. With row NULL it resets the
  * state. */
-void trigger_stream_load_row(struct trigger_streams *ss, struct trigger_stream *x,
-                             const struct table_row_view *row);
+void trigger_stream_load_state(struct trigger_streams *ss, struct trigger_stream *x,
+                               const struct table_row_view *row);
 
 #endif

@@ -27,21 +27,21 @@ static struct str format_row_key(char dst[KEY_CAP], const char *job, const char 
     return str_of(dst);
 }
 
-static bool get_row(const struct node *n, struct str key, struct table_row_view *row)
+static bool get_problem_row(const struct node *n, struct str key, struct table_row_view *row)
 {
     return table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), key, row);
 }
 
-static void row_drop(struct node *n, struct str key)
+static void delete_problem_row(struct node *n, struct str key)
 {
     struct table_row_view row;
 
-    if (get_row(n, key, &row)) {
+    if (get_problem_row(n, key, &row)) {
         (void)table_remove(n->table, TABLE_SCHEDULE, key, NULL, NULL, NULL);
     }
 }
 
-static struct unparsable *find_or_add_entry(struct map *known, struct str key)
+static struct unparsable *find_or_add_sensor(struct map *known, struct str key)
 {
     struct unparsable *x = map_get(known, key);
 
@@ -52,12 +52,12 @@ static struct unparsable *find_or_add_entry(struct map *known, struct str key)
     return x;
 }
 
-void triggers_unparsable_init(struct map *known, uint64_t k0, uint64_t k1)
+void triggers_init_parse_problems(struct map *known, uint64_t k0, uint64_t k1)
 {
     map_init(known, SENSORS_MAX, k0, k1);
 }
 
-void triggers_unparsable_release(struct map *known)
+void triggers_free_parse_problems(struct map *known)
 {
     struct unparsable *x;
 
@@ -67,21 +67,21 @@ void triggers_unparsable_release(struct map *known)
     map_release(known);
 }
 
-void triggers_unparsable_check_message(struct map *known, struct node *n, const char *job,
-                                       const struct trigger_sensor_def *def, struct str topic,
-                                       const struct json *const *values)
+void triggers_check_message_parsable(struct map *known, struct node *n, const char *job,
+                                     const struct trigger_sensor_def *def, struct str topic,
+                                     const struct json *const *values)
 {
     char key[KEY_CAP];
     char text[TRIGGER_WHEN_FOUND_MAX + 2 * TOPIC_SHOWN_MAX];
     struct trigger_when_part part;
-    struct unparsable *x = find_or_add_entry(known, format_row_key(key, job, def->name));
+    struct unparsable *x = find_or_add_sensor(known, format_row_key(key, job, def->name));
 
     if (x == NULL || x->judged) {
         return;
     }
-    if (trigger_when_judges(def->when, values, &part)) {
+    if (trigger_is_condition_applicable(def->when, values, &part)) {
         x->judged = true;
-        row_drop(n, str_of(x->key));
+        delete_problem_row(n, str_of(x->key));
     } else if (!x->reported) {
         x->reported = true;
         topic = str_slice(topic, 0, TOPIC_SHOWN_MAX);
@@ -92,21 +92,22 @@ void triggers_unparsable_check_message(struct map *known, struct node *n, const 
     }
 }
 
-void triggers_unparsable_forget(struct map *known, struct node *n, const struct trigger_entry *job)
+void triggers_clear_parse_problems(struct map *known, struct node *n,
+                                   const struct trigger_entry *job)
 {
     for (size_t i = 0; i < job->set->sensors_len; i++) {
         char key[KEY_CAP];
         (void)format_row_key(key, job->name, job->set->sensors[i].name);
         mem_free(map_remove(known, str_of(key)));
-        row_drop(n, str_of(key));
+        delete_problem_row(n, str_of(key));
     }
 }
 
-bool triggers_unparsable_list(const struct triggers_one *t, struct json_w *w)
+bool triggers_write_parse_problem(const struct triggers_one *t, struct json_w *w)
 {
     struct table_row_view row;
     char key[KEY_CAP];
-    bool is = get_row(t->node, format_row_key(key, t->job->name, t->common->name), &row);
+    bool is = get_problem_row(t->node, format_row_key(key, t->job->name, t->common->name), &row);
 
     if (is) {
         json_kv_str(w, "problem", row.value);
