@@ -106,13 +106,13 @@ bool api_proxy_run(struct api_call *c)
     struct ulid id;
     if (c->route->reach != API_REACH_RUN || (hop.p != NULL && !str_eqs(hop, "1")) ||
         ulid_parse_any(str_of(c->param), &id) != 0 ||
-        (runs_is_mine(n, id) && !fitness_is_node_isolated(n))) {
+        (runs_is_in_local_queue(n, id) && !fitness_is_node_isolated(n))) {
         return false;
     }
-    if (str_eqs(c->head->method, "DELETE") && !runs_level_reached(n, PROTOCOL_0_5)) {
+    if (str_eqs(c->head->method, "DELETE") && !runs_cluster_supports_protocol(n, PROTOCOL_0_5)) {
         return false; /* release 0.4.0 lacks the route, and the handler here says what to do */
     }
-    if (runs_is_mine(n, id)) {
+    if (runs_is_in_local_queue(n, id)) {
         api_fail(c, 503, "unfit",
                  "node '%s' is unfit, and its record of this run may be outdated: ask another node",
                  n->settings.node.name);

@@ -147,7 +147,7 @@ static void payload_send(struct api_call *c, struct str from)
     if (!api_param_run(c, &id)) {
         return;
     }
-    int fd = runs_peer_payload(c->api->node, from, id, &bytes);
+    int fd = runs_open_payload_for_peer(c->api->node, from, id, &bytes);
     if (fd < 0) {
         api_fail(c, 404, "unknown_run", "no such run is assigned to the requesting node");
         return;
@@ -174,8 +174,8 @@ static void result_send(struct api_call *c, bool files)
         api_fail(c, 400, "bad_request", "the query parameters 'attempt' and 'bytes' are required");
         return;
     }
-    const int fd = (files ? runs_results_open : bodies_open_stdout)(&c->api->node->dirs, id,
-                                                                    (uint32_t)attempt, bytes);
+    const int fd = (files ? runs_open_result_archive
+                          : bodies_open_stdout)(&c->api->node->dirs, id, (uint32_t)attempt, bytes);
     if (fd == -ENOENT) {
         api_fail(c, 404, "not_found", "this node does not have the whole file");
     } else if (fd < 0) {
@@ -202,9 +202,9 @@ static void put_done(struct api_call *c, int rc, const struct api_payload *file)
         const char *name = file->name;
         rc = name[0] == '\0' ? 0
              : p->copy
-                 ? runs_peer_replica_put(c->api->node, p->id, p->attempt, str_of(p->file), name)
-                 : runs_peer_put(c->api->node, str_of(p->from), p->id, p->attempt, str_of(p->file),
-                                 name);
+                 ? runs_store_replica_file(c->api->node, p->id, p->attempt, str_of(p->file), name)
+                 : runs_store_output_upload(c->api->node, str_of(p->from), p->id, p->attempt,
+                                            str_of(p->file), name);
     }
     if (rc == -ESTALE) {
         api_fail(c, 409, "conflict", "this attempt is no longer assigned to the requesting node");
@@ -240,9 +240,9 @@ static void file_take(struct api_call *c, struct str from, bool copy)
     p->attempt = (uint32_t)attempt;
     p->copy = copy;
     enum answer_code may =
-        copy ? runs_peer_may_replicate(c->api->node, str_of(p->file), c->head->length, &error)
-             : runs_peer_may_put(c->api->node, from, p->id, p->attempt, str_of(p->file),
-                                 c->head->length, &error);
+        copy ? runs_check_replica_upload(c->api->node, str_of(p->file), c->head->length, &error)
+             : runs_check_output_upload(c->api->node, from, p->id, p->attempt, str_of(p->file),
+                                        c->head->length, &error);
     if (may != ANSWER_OK) {
         api_fail_node(c, &error);
         return;

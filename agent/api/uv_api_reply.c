@@ -90,7 +90,7 @@ void api_reply_send(struct api_call *c, const struct run *run, bool replayed,
     if (api_refuse_deleted(c, run)) {
         return;
     }
-    if (!replayed || runs_is_mine(c->api->node, run->id)) {
+    if (!replayed || runs_is_in_local_queue(c->api->node, run->id)) {
         reply_here(c, run, reply);
         return;
     }

@@ -100,7 +100,7 @@ void api_socket_go(struct api_call *c)
         api_fail(c, 403, "forbidden",
                  "a run can only start the jobs in its \"submits\", and read or cancel their runs");
     } else if (api_param_run(c, &id)) {
-        runs_get_anywhere(c->api->node, id, run_came, c);
+        runs_get_record_from_any_node(c->api->node, id, run_came, c);
     }
 }
 

@@ -36,13 +36,13 @@ bool api_wait(struct api_call *c, const struct run *run, const struct api_waiter
     }
     c->on_change = waiter->on_change;
     c->on_stop = waiter->on_stop;
-    if (!run_is_ended(run) && runs_is_mine(n, run->id)) {
+    if (!run_is_ended(run) && runs_is_in_local_queue(n, run->id)) {
         return true; /* the queue still has the run, so the watch will see its end */
     }
     if (waiter->catch_up != NULL) {
         waiter->catch_up(c);
     } else {
-        runs_get_anywhere(n, run->id, on_read_again, c);
+        runs_get_record_from_any_node(n, run->id, on_read_again, c);
     }
     return true;
 }
@@ -63,7 +63,8 @@ void api_wait_if_preferred(struct api_call *c, void (*answer)(struct api_call *c
     struct ulid id;
 
     if (wait_s > 0 && !c->api->closing && ulid_parse_any(str_of(c->param), &id) == 0 &&
-        runs_is_mine(n, id) && (c->watch = watch_run(n, &id, answer_if_ended, c)) != NULL) {
+        runs_is_in_local_queue(n, id) &&
+        (c->watch = watch_run(n, &id, answer_if_ended, c)) != NULL) {
         c->on_stop = answer;
         api_due_set(c, (uint64_t)wait_s * 1000, answer);
     } else {

@@ -181,7 +181,7 @@ static void hand_over(struct daemon *d, uint64_t grace_ms)
         log_info("leaving the cluster: no new runs; those that run get %llu ms",
                  (unsigned long long)grace_ms);
     }
-    runs_leave(d->node, grace_ms, on_runs_handed_over, d);
+    runs_leave_cluster(d->node, grace_ms, on_runs_handed_over, d);
 }
 
 /* Handles the first stop signal if the setting cluster.leave_on_stop is on: the node begins, or
@@ -212,7 +212,7 @@ static void on_term(uv_signal_t *h, int signum)
     log_info("%s: no new runs; those that run get %llu ms",
              signum == SIGTERM ? "SIGTERM" : "SIGINT",
              (unsigned long long)d->settings.sandbox.grace_ms);
-    runs_drain(d->node, d->settings.sandbox.grace_ms, on_drained, d);
+    runs_drain_node(d->node, d->settings.sandbox.grace_ms, on_drained, d);
 }
 
 /* Begins to leave the cluster, for POST /v1/nodes/{node}/leave. *grace_ms is the time that running

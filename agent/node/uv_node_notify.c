@@ -382,7 +382,7 @@ void node_notify_set(struct node *n, struct str url, answer_text_fn *fn, void *a
         query_refuse(query_new(n, fn, arg), ANSWER_INVALID_DOCUMENT, "%s", err_text(&e));
         return;
     }
-    if (runs_level_check(n, &needed, &e) != 0) {
+    if (runs_check_protocol_level(n, &needed, &e) != 0) {
         query_refuse(query_new(n, fn, arg), ANSWER_CONFLICT, "%s", err_text(&e));
         return;
     }

@@ -25,7 +25,7 @@ int runs_core_new(const struct runs_core_config *cfg, struct runs_core **ret)
         rc = job_core_new(&cfg->jobs, &c->jobs);
     }
     if (rc != 0) {
-        runs_core_peers_release(c);
+        runs_core_free_peers(c);
         mem_free(c);
         return rc;
     }
@@ -41,8 +41,8 @@ struct runs_core *runs_core_free(struct runs_core *c)
     if (c == NULL) {
         return NULL;
     }
-    runs_core_peers_release(c);
-    runs_core_claims_release(c);
+    runs_core_free_peers(c);
+    runs_core_free_claims(c);
     runs_core_release_batch_placements(&c->batched);
     job_core_free(c->jobs);
     return mem_free(c);
@@ -58,7 +58,7 @@ static void release_peer_capacity(struct runs_core *c, const struct job_event *e
     if (p != NULL && job_core_run(c->jobs, ev->id, &run) && run.attempt == ev->attempt) {
         runs_core_return_peer_capacity(p, capacity_reserve_of(&run.limits),
                                        capacity_cores_of(&run.limits));
-        runs_core_learn_from_peer(c, &run, p, ev->result);
+        runs_core_record_peer_measurements(c, &run, p, ev->result);
         p->blocked_ms = 0; /* the peer has a free slot now, even if it refused earlier */
         p->inventory_stale =
             p->inventory_stale || run.limits.on_disk || ev->result->usage.devices[0] != '\0';
@@ -176,8 +176,9 @@ static void decide_placement(struct runs_core *c, const struct run *run,
     route_decide(&req, c->candidates, *ret_len, c->verdicts, ret);
 }
 
-void runs_core_what_if(struct runs_core *c, const struct run *run, struct route_request *request,
-                       const struct runs_image *image, struct runs_effects *ret)
+void runs_core_preview_placement(struct runs_core *c, const struct run *run,
+                                 struct route_request *request, const struct runs_image *image,
+                                 struct runs_effects *ret)
 {
     struct rng before = c->rng;
 
@@ -189,8 +190,8 @@ void runs_core_what_if(struct runs_core *c, const struct run *run, struct route_
     ret->verdicts = c->verdicts;
 }
 
-size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
-                          const struct runs_event *place, size_t max, const char **ret)
+size_t runs_core_choose_peers_to_probe(struct runs_core *c, const struct run *run,
+                                       const struct runs_event *place, size_t max, const char **ret)
 {
     struct route_request req = place->request;
     struct rng before = c->rng;
@@ -219,8 +220,8 @@ size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
     return n;
 }
 
-bool runs_core_possible(struct runs_core *c, const struct route_request *request,
-                        struct route_verdict *verdict)
+bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request *request,
+                                struct route_verdict *verdict)
 {
     const struct runs_image anywhere = { .warm = true, .here = true };
     struct route_decision decision;
@@ -242,8 +243,8 @@ bool runs_core_possible(struct runs_core *c, const struct route_request *request
     return decision.possible;
 }
 
-static const char *explain_no_node(const struct route_verdict *v, const struct route_request *req,
-                                   struct err *e)
+static const char *explain_why_no_node_fits(const struct route_verdict *v,
+                                            const struct route_request *req, struct err *e)
 {
     char lack[ROUTE_LACK_CAP];
     struct str r;
@@ -297,12 +298,12 @@ static const char *explain_no_node(const struct route_verdict *v, const struct r
     return err_text(e);
 }
 
-void runs_core_explain_no_node(const struct route_verdict *v, const struct route_request *req,
-                               char *dst)
+void runs_core_explain_why_no_node_fits(const struct route_verdict *v,
+                                        const struct route_request *req, char *dst)
 {
     struct err e = { .code = 0 };
 
-    (void)snprintf(dst, ERR_TEXT_MAX, "%s", explain_no_node(v, req, &e));
+    (void)snprintf(dst, ERR_TEXT_MAX, "%s", explain_why_no_node_fits(v, req, &e));
 }
 
 /* Is any candidate draining? Such a node might take the run later. */
@@ -318,7 +319,7 @@ static bool is_any_node_draining(const struct runs_core *c, size_t n)
 
 /* Is the attempt still placed? False if the run was cancelled meanwhile: it has then ended or is
  * queued again, and does not need the capacity that was reserved for it. */
-static bool is_still_placed(const struct runs_core *c, const struct job_event *ev)
+static bool is_attempt_still_placed(const struct runs_core *c, const struct job_event *ev)
 {
     struct run run;
 
@@ -345,8 +346,8 @@ static bool is_worker_prestart_due(struct runs_core *c, struct str job, struct s
     return true;
 }
 
-static void record_choice(struct runs_core *c, const struct run *run,
-                          const struct route_request *req, struct runs_effects *fx)
+static void record_placement_choice(struct runs_core *c, const struct run *run,
+                                    const struct route_request *req, struct runs_effects *fx)
 {
     const ptrdiff_t ahead = fx->decision.start_ahead;
 
@@ -383,7 +384,7 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
         fx->decision.chosen = -1; /* too many peers have refused although they seemed free */
     }
     if (known && fx->decision.chosen >= 0) {
-        record_choice(c, &run, &ev->request, fx);
+        record_placement_choice(c, &run, &ev->request, fx);
     }
     if (fx->decision.chosen > 0) {
         struct runs_core_peer *p = c->peers[fx->decision.chosen - 1];
@@ -408,14 +409,14 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
         answer.node = c->candidates[0].node.p;
     } else if (no_match) {
         answer.type = JOB_EV_REFUSED;
-        refusal.detail = explain_no_node(&fx->verdicts[0], &ev->request, &why);
+        refusal.detail = explain_why_no_node_fits(&fx->verdicts[0], &ev->request, &why);
         answer.result = &refusal;
     }
     job_step(c->jobs, &answer, &fx->jobs);
     if (answer.type == JOB_EV_NO_ROOM && known) {
         runs_core_update_unplaced_run_claim(c, &run, &ev->request, fx);
     }
-    if (answer.type == JOB_EV_PLACED && !is_still_placed(c, &answer)) {
+    if (answer.type == JOB_EV_PLACED && !is_attempt_still_placed(c, &answer)) {
         fx->capacity_freed = capacity_release(c->capacity, answer.id, answer.attempt);
     }
 }
@@ -431,7 +432,7 @@ static void handle_offer_response(struct runs_core *c, const struct runs_event *
         answer.node = ev->peer.name;
         answer.elsewhere = true;
         job_step(c->jobs, &answer, &fx->jobs);
-        fx->recall = !is_still_placed(c, &answer);
+        fx->recall = !is_attempt_still_placed(c, &answer);
         if (fx->recall && p != NULL) {
             runs_core_return_peer_capacity(p, ev->request.memory_bytes,
                                            route_cores_of(&ev->request));
@@ -457,7 +458,8 @@ static void handle_offer_response(struct runs_core *c, const struct runs_event *
     }
 }
 
-static void handle_event(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
+static void dispatch_event(struct runs_core *c, const struct runs_event *ev,
+                           struct runs_effects *fx)
 {
     switch (ev->type) {
     case RUNS_EV_JOB:
@@ -474,7 +476,7 @@ static void handle_event(struct runs_core *c, const struct runs_event *ev, struc
         fx->capacity_freed = runs_core_update_peer(c, &ev->peer);
         return;
     case RUNS_EV_PROBED:
-        runs_core_apply_probe(c, &ev->peer);
+        runs_core_apply_probe_result(c, &ev->peer);
         return;
     case RUNS_EV_OFFERED:
         handle_offer_response(c, ev, fx);
@@ -507,7 +509,8 @@ static void report_free_capacity(const struct runs_core *c)
     capacity_set_queue(c->capacity, &queue);
 }
 
-void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
+void runs_core_handle_event(struct runs_core *c, const struct runs_event *ev,
+                            struct runs_effects *fx)
 {
     fx->jobs.n = 0;
     fx->capacity_freed = false;
@@ -522,7 +525,7 @@ void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct run
     }
     c->now_us = ev->job.now_us;
     const bool freed = runs_core_claims_tick(c);
-    handle_event(c, ev, fx);
+    dispatch_event(c, ev, fx);
     fx->capacity_freed = runs_core_claims_tick(c) || freed || fx->capacity_freed;
     report_free_capacity(c);
 }
@@ -535,12 +538,12 @@ uint64_t runs_core_get_deadline_ms(const struct runs_core *c)
     return queue < claims ? queue : claims;
 }
 
-struct job_core *runs_core_jobs(struct runs_core *c)
+struct job_core *runs_core_get_queue(struct runs_core *c)
 {
     return c->jobs;
 }
 
-bool runs_core_settled(const struct runs_core *c, uint64_t now_ms)
+bool runs_core_is_peer_discovery_done(const struct runs_core *c, uint64_t now_ms)
 {
     return c->settled_ms != 0 && now_ms >= c->settled_ms;
 }

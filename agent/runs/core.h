@@ -156,35 +156,37 @@ struct runs_effects {
 int runs_core_new(const struct runs_core_config *cfg, struct runs_core **ret); /* -ENOMEM */
 struct runs_core *runs_core_free(struct runs_core *c);                         /* returns NULL */
 /* Handles one event. *fx is valid until the next step. */
-void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx);
+void runs_core_handle_event(struct runs_core *c, const struct runs_event *ev,
+                            struct runs_effects *fx);
 uint64_t runs_core_get_deadline_ms(const struct runs_core *c);
-struct job_core *runs_core_jobs(struct runs_core *c); /* the queue, for read-only use */
+struct job_core *runs_core_get_queue(struct runs_core *c); /* the queue, for read-only use */
 /* Returns the memory size of the largest node, this node included. Draining nodes count, because
  * they may resume. */
 uint64_t runs_core_get_largest_capacity(const struct runs_core *c);
 /* Gets what the core knows about a peer. Returns false if the peer is unknown. ret->facts and
  * ret->images remain owned by the core. */
-bool runs_core_peer(const struct runs_core *c, struct str name, struct runs_peer *ret);
-size_t runs_core_peers_len(const struct runs_core *c);
+bool runs_core_get_peer_state(const struct runs_core *c, struct str name, struct runs_peer *ret);
+size_t runs_core_count_peers(const struct runs_core *c);
 /* Iterates over the peers in the order of their names. Start with *pos = 0. */
-bool runs_core_peer_next(const struct runs_core *c, size_t *pos, struct runs_peer *ret);
+bool runs_core_get_next_peer(const struct runs_core *c, size_t *pos, struct runs_peer *ret);
 /* Has settle_ms passed, so that all existing peers can be assumed to be known? */
-bool runs_core_settled(const struct runs_core *c, uint64_t now_ms);
+bool runs_core_is_peer_discovery_done(const struct runs_core *c, uint64_t now_ms);
 /* Could this node or a known peer ever take such a run? If not, *verdict says why this node cannot.
  * If the nodes only lack a volume or a device, which may be added later, it returns true with the
  * verdict ROUTE_NO_VOLUME or ROUTE_NO_DEVICE; a true result has these verdicts in no other case. */
-bool runs_core_possible(struct runs_core *c, const struct route_request *request,
-                        struct route_verdict *verdict);
+bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request *request,
+                                struct route_verdict *verdict);
 
 /* Chooses the peers to probe for their current load before RUNS_EV_PLACE. Probes are needed if the
  * decision would now pick a peer that was not probed lately, or wait for such a peer's worker.
  * Stores up to `max` names in ret, valid until the next step, and returns their number. */
-size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
-                          const struct runs_event *place, size_t max, const char **ret);
+size_t runs_core_choose_peers_to_probe(struct runs_core *c, const struct run *run,
+                                       const struct runs_event *place, size_t max,
+                                       const char **ret);
 /* Writes a sentence into dst[ERR_TEXT_MAX] that says why no node can take the run, based on this
  * node's verdict. */
-void runs_core_explain_no_node(const struct route_verdict *v, const struct route_request *req,
-                               char *dst);
+void runs_core_explain_why_no_node_fits(const struct route_verdict *v,
+                                        const struct route_request *req, char *dst);
 
 /* Gets the next new, renewed or ended claim on capacity that has to be sent to a peer. Returns
  * false if there is none. Call it after a step. */
@@ -195,13 +197,14 @@ bool runs_core_next_claim_to_send(struct runs_core *c, char peer[RUN_NODE_CAP],
 
 /* Sets the learned run times that placement uses; NULL: none. The caller keeps ownership of
  * `learn`, which must outlive the core. */
-void runs_core_set_learn(struct runs_core *c, struct route_learn *learn);
+void runs_core_set_run_time_model(struct runs_core *c, struct route_learn *learn);
 void runs_core_set_policy(struct runs_core *c, enum route_policy policy);
 /* Copies the state of this node's workers, for the decisions that follow. */
 void runs_core_set_workers(struct runs_core *c, const struct route_workers *workers);
 /* Computes what RUNS_EV_PLACE would decide now for such a run, without acting on it. The arrays in
  * *ret belong to the core and are valid until the next step. */
-void runs_core_what_if(struct runs_core *c, const struct run *run, struct route_request *request,
-                       const struct runs_image *image, struct runs_effects *ret);
+void runs_core_preview_placement(struct runs_core *c, const struct run *run,
+                                 struct route_request *request, const struct runs_image *image,
+                                 struct runs_effects *ret);
 
 #endif

@@ -15,12 +15,12 @@ struct runs_batched {
     uint64_t placed_ms;
 };
 
-static struct runs_batched **find_list(struct runs_core *c, size_t candidate)
+static struct runs_batched **get_node_batch_placements(struct runs_core *c, size_t candidate)
 {
     return candidate == 0 ? &c->batched : &c->peers[candidate - 1]->batched;
 }
 
-static void remove_entry(struct runs_batched **link)
+static void remove_batch_placement(struct runs_batched **link)
 {
     struct runs_batched *x = *link;
 
@@ -30,7 +30,7 @@ static void remove_entry(struct runs_batched **link)
 
 void runs_core_record_batch_placement(struct runs_core *c, const struct run *run, size_t candidate)
 {
-    struct runs_batched **list = find_list(c, candidate);
+    struct runs_batched **list = get_node_batch_placements(c, candidate);
     struct runs_batched *x = mem_alloc(sizeof *x);
 
     if (x != NULL) { /* without the entry, the node only gets one run more */
@@ -44,10 +44,10 @@ void runs_core_count_batch_placements(struct runs_core *c, const struct run *run
     const struct ulid batch = run_batch(run);
 
     for (size_t i = 0; i < len; i++) {
-        for (struct runs_batched **link = find_list(c, i); *link != NULL;) {
+        for (struct runs_batched **link = get_node_batch_placements(c, i); *link != NULL;) {
             struct runs_batched *x = *link;
             if (ulid_eq(x->run, run->id) || !job_core_is_active(c->jobs, x->run)) {
-                remove_entry(link);
+                remove_batch_placement(link);
                 continue;
             }
             if (ulid_eq(x->batch, batch)) {
@@ -61,6 +61,6 @@ void runs_core_count_batch_placements(struct runs_core *c, const struct run *run
 void runs_core_release_batch_placements(struct runs_batched **list)
 {
     while (*list != NULL) {
-        remove_entry(list);
+        remove_batch_placement(list);
     }
 }

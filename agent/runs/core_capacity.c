@@ -60,7 +60,7 @@ static bool withdraw_claim(struct runs_core *c, struct runs_capacity_claim *clai
     return false;
 }
 
-static bool claim_end(struct runs_core *c, struct runs_capacity_claim *claim)
+static bool remove_claim(struct runs_core *c, struct runs_capacity_claim *claim)
 {
     const bool freed = withdraw_claim(c, claim);
     size_t i = 0;
@@ -85,7 +85,7 @@ static struct runs_capacity_claim *claim_add(struct runs_core *c, struct ulid ru
         if (c->claims[c->claims_len - 1]->capacity.since_us <= since_us) {
             return NULL;
         }
-        fx->capacity_freed = claim_end(c, c->claims[c->claims_len - 1]) || fx->capacity_freed;
+        fx->capacity_freed = remove_claim(c, c->claims[c->claims_len - 1]) || fx->capacity_freed;
     }
     struct runs_capacity_claim *claim = mem_zalloc(sizeof *claim);
     if (claim == NULL) {
@@ -111,7 +111,7 @@ static bool is_claim_on_node(const struct runs_core *c, const struct runs_capaci
 }
 
 /* Could the candidate take the run once other runs have ended? */
-static bool may_claim(const struct runs_core *c, size_t i)
+static bool can_claim_capacity_on_node(const struct runs_core *c, size_t i)
 {
     const enum route_verdict_kind kind = c->verdicts[i].kind;
 
@@ -160,13 +160,13 @@ static uint64_t estimate_node_shortfall(const struct runs_core *c, const struct 
 /* Returns the index of the best candidate to claim capacity on, other than `except`: the one with
  * the fewest `fails`, then the smallest estimate_node_shortfall(). Returns `len` if there is none.
  */
-static size_t find_best_candidate(const struct runs_core *c, const struct route_request *req,
-                                  size_t len, size_t except)
+static size_t find_best_node_to_claim(const struct runs_core *c, const struct route_request *req,
+                                      size_t len, size_t except)
 {
     size_t best = len;
 
     for (size_t i = 0; i < len; i++) {
-        if (i == except || !may_claim(c, i)) {
+        if (i == except || !can_claim_capacity_on_node(c, i)) {
             continue;
         }
         if (best == len || c->candidates[i].fails < c->candidates[best].fails ||
@@ -178,7 +178,7 @@ static size_t find_best_candidate(const struct runs_core *c, const struct route_
     return best;
 }
 
-static void claim_fill(struct peer_capacity *capacity, const struct route_request *req)
+static void set_claimed_resources(struct peer_capacity *capacity, const struct route_request *req)
 {
     capacity->memory_bytes = req->memory_bytes;
     capacity->disk_bytes = req->disk_bytes;
@@ -199,13 +199,13 @@ static size_t choose_claim_node(struct runs_core *c, struct runs_capacity_claim 
     while (at < len && !is_claim_on_node(c, claim, at)) {
         at++;
     }
-    if (at == len || !may_claim(c, at)) {
-        return find_best_candidate(c, req, len, len);
+    if (at == len || !can_claim_capacity_on_node(c, at)) {
+        return find_best_node_to_claim(c, req, len, len);
     }
     if (c->now_ms < claim->move_ms) {
         return at;
     }
-    const size_t other = find_best_candidate(c, req, len, at);
+    const size_t other = find_best_node_to_claim(c, req, len, at);
     if (other == len || c->candidates[other].fails > c->candidates[at].fails) {
         return at;
     }
@@ -231,18 +231,19 @@ void runs_core_update_unplaced_run_claim(struct runs_core *c, const struct run *
     /* If placement passed over free capacity to wait for a better node, claim that node. */
     const ptrdiff_t hold = fx->decision.hold;
     const size_t at = fx->decision.waits_for_batch ? len /* no other job is overtaking the run */
-                      : hold >= 0 ? (may_claim(c, (size_t)hold) ? (size_t)hold : len)
-                      : is_new    ? find_best_candidate(c, req, len, len)
-                                  : choose_claim_node(c, claim, req, len);
+                      : hold >= 0
+                          ? (can_claim_capacity_on_node(c, (size_t)hold) ? (size_t)hold : len)
+                      : is_new ? find_best_node_to_claim(c, req, len, len)
+                               : choose_claim_node(c, claim, req, len);
     if (at == len) {
-        fx->capacity_freed = (!is_new && claim_end(c, claim)) || fx->capacity_freed;
+        fx->capacity_freed = (!is_new && remove_claim(c, claim)) || fx->capacity_freed;
         return;
     }
     if (is_new && (claim = claim_add(c, run->id, c->now_us - (int64_t)(waited_ms - due_ms) * 1000,
                                      fx)) == NULL) {
         return;
     }
-    claim_fill(&claim->capacity, req);
+    set_claimed_resources(&claim->capacity, req);
     claim->missed_ms = c->now_ms;
     if (is_new || !is_claim_on_node(c, claim, at)) {
         fx->capacity_freed = (!is_new && withdraw_claim(c, claim)) || fx->capacity_freed;
@@ -303,7 +304,7 @@ bool runs_core_claims_tick(struct runs_core *c)
     for (size_t i = c->claims_len; i-- > 0;) {
         struct runs_capacity_claim *claim = c->claims[i];
         if (is_claim_obsolete(c, claim)) {
-            again = claim_end(c, claim) || again;
+            again = remove_claim(c, claim) || again;
         } else if (claim->peer[0] == '\0' && c->now_ms >= claim->renew_ms) {
             (void)capacity_claim(c->capacity, &claim->capacity, true,
                                  c->now_ms); /* if this fails, the next renewal tries again */
@@ -357,7 +358,7 @@ uint64_t runs_core_get_claims_deadline_ms(const struct runs_core *c)
     return first;
 }
 
-void runs_core_claims_release(struct runs_core *c)
+void runs_core_free_claims(struct runs_core *c)
 {
     while (c->claims_len != 0) {
         mem_free(c->claims[--c->claims_len]);

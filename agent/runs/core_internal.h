@@ -90,7 +90,7 @@ void runs_core_on_claim_answer(struct runs_core *c, struct ulid run, const char 
 /* Ends and renews claims. Returns true if the queue should try to place runs again. */
 bool runs_core_claims_tick(struct runs_core *c);
 uint64_t runs_core_get_claims_deadline_ms(const struct runs_core *c);
-void runs_core_claims_release(struct runs_core *c);
+void runs_core_free_claims(struct runs_core *c);
 /* Records that a run of a batch goes to this candidate (core_batches.c). */
 void runs_core_record_batch_placement(struct runs_core *c, const struct run *run, size_t candidate);
 /* Counts the other active runs of the run's batch into candidates[0 … len - 1]. */
@@ -101,13 +101,15 @@ void runs_core_record_chosen_node(struct runs_core *c, const struct run *run, si
                                   size_t len);
 /* Adds the measurements of an attempt that has ended on a peer to what was learned about its job,
  * without waiting until the peer publishes them in the shared table. */
-void runs_core_learn_from_peer(struct runs_core *c, const struct run *run,
-                               const struct runs_core_peer *peer, const struct job_result *result);
+void runs_core_record_peer_measurements(struct runs_core *c, const struct run *run,
+                                        const struct runs_core_peer *peer,
+                                        const struct job_result *result);
 int runs_core_peers_init(struct runs_core *c); /* -ENOMEM */
 struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str name);
 /* Handles RUNS_EV_PEER. Returns true if the peer may have more free capacity than before. */
 bool runs_core_update_peer(struct runs_core *c, const struct runs_peer *p);
-void runs_core_apply_probe(struct runs_core *c, const struct runs_peer *p); /* RUNS_EV_PROBED */
+void runs_core_apply_probe_result(struct runs_core *c,
+                                  const struct runs_peer *p); /* RUNS_EV_PROBED */
 /* These two functions adjust this node's view of a peer's load: `reserve` when a run is offered to
  * the peer, `return` when the run no longer needs its capacity there. */
 void runs_core_reserve_peer_capacity(struct runs_core_peer *p, uint64_t memory_bytes,
@@ -117,6 +119,6 @@ void runs_core_return_peer_capacity(struct runs_core_peer *p, uint64_t memory_by
 /* Marks the job's worker on the peer as idle, because it has just finished a run. */
 void runs_core_peer_set_idle_workers(const struct runs_core *c, struct runs_core_peer *p,
                                      struct str job);
-void runs_core_peers_release(struct runs_core *c);
+void runs_core_free_peers(struct runs_core *c);
 
 #endif

@@ -3,7 +3,7 @@
 #include "agent/routing/failures.h"
 #include "agent/runs/core_internal.h"
 
-void runs_core_set_learn(struct runs_core *c, struct route_learn *learn)
+void runs_core_set_run_time_model(struct runs_core *c, struct route_learn *learn)
 {
     c->learn = learn;
 }
@@ -92,8 +92,9 @@ void runs_core_record_chosen_node(struct runs_core *c, const struct run *run, si
     }
 }
 
-void runs_core_learn_from_peer(struct runs_core *c, const struct run *run,
-                               const struct runs_core_peer *peer, const struct job_result *result)
+void runs_core_record_peer_measurements(struct runs_core *c, const struct run *run,
+                                        const struct runs_core_peer *peer,
+                                        const struct job_result *result)
 {
     struct route_candidate at = { .node = str_of(peer->name) };
     struct route_observation o;

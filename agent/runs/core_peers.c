@@ -42,7 +42,7 @@ struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str
     return found ? c->peers[at] : NULL;
 }
 
-static void facts_free(struct runs_core_peer *p)
+static void free_peer_facts(struct runs_core_peer *p)
 {
     p->facts = mem_free(p->facts);
     p->facts_text = mem_free(p->facts_text);
@@ -51,7 +51,7 @@ static void facts_free(struct runs_core_peer *p)
     p->class_of = (struct facts_class){ .isa = 0 };
 }
 
-static void images_free(struct runs_core_peer *p)
+static void free_peer_images(struct runs_core_peer *p)
 {
     p->images = mem_free(p->images);
     p->p.images = NULL;
@@ -60,13 +60,13 @@ static void images_free(struct runs_core_peer *p)
 
 static void peer_free(struct runs_core_peer *p)
 {
-    facts_free(p);
-    images_free(p);
+    free_peer_facts(p);
+    free_peer_images(p);
     runs_core_release_batch_placements(&p->batched);
     mem_free(p);
 }
 
-void runs_core_peers_release(struct runs_core *c)
+void runs_core_free_peers(struct runs_core *c)
 {
     for (size_t i = 0; i < c->peers_len; i++) {
         peer_free(c->peers[i]);
@@ -76,7 +76,7 @@ void runs_core_peers_release(struct runs_core *c)
     mem_free(c->verdicts);
 }
 
-static int peers_grow(struct runs_core *c)
+static int grow_peer_arrays(struct runs_core *c)
 {
     size_t cap = c->peers_cap == 0 ? PEERS_FIRST : 2 * c->peers_cap;
     struct runs_core_peer **peers = mem_calloc(cap, sizeof(struct runs_core_peer *));
@@ -104,12 +104,13 @@ static int peers_grow(struct runs_core *c)
 
 int runs_core_peers_init(struct runs_core *c)
 {
-    return peers_grow(c);
+    return grow_peer_arrays(c);
 }
 
 static struct runs_core_peer *peer_add(struct runs_core *c, struct str name, size_t at)
 {
-    if (c->peers_len == RUNS_PEERS_MAX || (c->peers_len == c->peers_cap && peers_grow(c) != 0)) {
+    if (c->peers_len == RUNS_PEERS_MAX ||
+        (c->peers_len == c->peers_cap && grow_peer_arrays(c) != 0)) {
         return NULL;
     }
     struct runs_core_peer *p = mem_zalloc(sizeof(*p));
@@ -157,7 +158,7 @@ static void copy_peer_facts(struct runs_core_peer *to, const struct runs_peer *f
         }
         at += f->name.n + f->value.n;
     }
-    facts_free(to);
+    free_peer_facts(to);
     to->facts = facts;
     to->p.facts = facts;
     to->p.facts_len = n;
@@ -187,7 +188,7 @@ static void copy_peer_images(struct runs_core_peer *to, const struct runs_peer *
         memcpy(images, from->images, n * sizeof(*images));
         qsort(images, n, sizeof(*images), compare_hashes);
     }
-    images_free(to);
+    free_peer_images(to);
     to->images = images;
     to->p.images = images;
     to->p.images_len = n;
@@ -262,7 +263,7 @@ bool runs_core_update_peer(struct runs_core *c, const struct runs_peer *p)
     return more && p->state == RUNS_PEER_ALIVE;
 }
 
-void runs_core_apply_probe(struct runs_core *c, const struct runs_peer *p)
+void runs_core_apply_probe_result(struct runs_core *c, const struct runs_peer *p)
 {
     struct runs_core_peer *peer = runs_core_peer_find(c, str_of(p->name));
 
@@ -371,19 +372,19 @@ size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t i
 
 /* ---- read access ---- */
 
-static void peer_read(const struct runs_core *c, const struct runs_core_peer *p,
-                      struct runs_peer *ret)
+static void copy_peer_state(const struct runs_core *c, const struct runs_core_peer *p,
+                            struct runs_peer *ret)
 {
     *ret = p->p;
     ret->age_ms = c->now_ms > p->seen_ms ? c->now_ms - p->seen_ms : 0;
 }
 
-bool runs_core_peer(const struct runs_core *c, struct str name, struct runs_peer *ret)
+bool runs_core_get_peer_state(const struct runs_core *c, struct str name, struct runs_peer *ret)
 {
     const struct runs_core_peer *p = runs_core_peer_find(c, name);
 
     if (p != NULL) {
-        peer_read(c, p, ret);
+        copy_peer_state(c, p, ret);
     }
     return p != NULL;
 }
@@ -399,16 +400,16 @@ uint64_t runs_core_get_largest_capacity(const struct runs_core *c)
     return most;
 }
 
-size_t runs_core_peers_len(const struct runs_core *c)
+size_t runs_core_count_peers(const struct runs_core *c)
 {
     return c->peers_len;
 }
 
-bool runs_core_peer_next(const struct runs_core *c, size_t *pos, struct runs_peer *ret)
+bool runs_core_get_next_peer(const struct runs_core *c, size_t *pos, struct runs_peer *ret)
 {
     if (*pos >= c->peers_len) {
         return false;
     }
-    peer_read(c, c->peers[(*pos)++], ret);
+    copy_peer_state(c, c->peers[(*pos)++], ret);
     return true;
 }

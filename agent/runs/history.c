@@ -15,7 +15,7 @@ static uint64_t pick_max(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-void history_join(struct history_quarter *to, const struct history_quarter *more)
+void history_merge_periods(struct history_quarter *to, const struct history_quarter *more)
 {
     for (size_t f = 0; f < HISTORY_FIGURES; f++) {
         to->v[f] = f < HISTORY_SLOTS ? to->v[f] + more->v[f] : pick_max(to->v[f], more->v[f]);
@@ -37,7 +37,7 @@ void history_day_write(const struct history_day *d, struct buf *out)
         struct history_quarter q = { { 0 } };
         unsigned present = 0;
         for (size_t i = 0; i < step; i++) {
-            history_join(&q, &d->quarters[at + i]);
+            history_merge_periods(&q, &d->quarters[at + i]);
         }
         for (size_t f = 0; f < HISTORY_FIGURES; f++) {
             present |= q.v[f] != 0 ? BIT(f) : 0;
@@ -78,7 +78,7 @@ int history_day_read(struct str row, struct history_day *ret)
     return 0;
 }
 
-struct str history_key(const char *node, int64_t day, char dst[HISTORY_KEY_CAP])
+struct str history_format_day_key(const char *node, int64_t day, char dst[HISTORY_KEY_CAP])
 {
     char when[TIME_TEXT_CAP];
 
@@ -87,7 +87,7 @@ struct str history_key(const char *node, int64_t day, char dst[HISTORY_KEY_CAP])
     return str_of(dst);
 }
 
-int history_key_day(struct str key, int64_t *ret)
+int history_parse_day_from_key(struct str key, int64_t *ret)
 {
     int64_t us;
 
@@ -122,7 +122,7 @@ struct history_sum {
     struct history_quarter quarters[];
 };
 
-int history_sum_new(int64_t first, int64_t last, uint32_t step, struct history_sum **ret)
+int history_create_summary(int64_t first, int64_t last, uint32_t step, struct history_sum **ret)
 {
     REQUIRE(step != 0 && first >= 0 && first <= last);
     const size_t buckets = (size_t)(last / step - first / step + 1);
@@ -140,7 +140,7 @@ int history_sum_new(int64_t first, int64_t last, uint32_t step, struct history_s
     return 0;
 }
 
-struct history_sum *history_sum_free(struct history_sum *s)
+struct history_sum *history_free_summary(struct history_sum *s)
 {
     for (size_t i = 0; s != NULL && i < s->classes_len; i++) {
         mem_free(s->classes[i]);
@@ -148,13 +148,13 @@ struct history_sum *history_sum_free(struct history_sum *s)
     return mem_free(s);
 }
 
-bool history_sum_covers(const struct history_sum *s, int64_t day)
+bool history_is_day_in_summary_range(const struct history_sum *s, int64_t day)
 {
     return (day + 1) * HISTORY_QUARTERS > s->first &&
            day * HISTORY_QUARTERS < s->first + (int64_t)s->len;
 }
 
-int history_sum_add(struct history_sum *s, int64_t day, const struct history_day *d)
+int history_add_day_to_summary(struct history_sum *s, int64_t day, const struct history_day *d)
 {
     size_t k = 0;
 
@@ -187,7 +187,7 @@ int history_sum_add(struct history_sum *s, int64_t day, const struct history_day
     return 0;
 }
 
-double history_sum_peak(const struct history_sum *s, int64_t started_us, int64_t now_us)
+double history_get_peak_hour_load(const struct history_sum *s, int64_t started_us, int64_t now_us)
 {
     enum { HOUR = 3600 / HISTORY_QUARTER_S };
     size_t first = 0;
@@ -209,13 +209,13 @@ double history_sum_peak(const struct history_sum *s, int64_t started_us, int64_t
     return (double)most_ms * 1000 / (double)(is_short ? span_us : HOUR * QUARTER_US);
 }
 
-static void bucket_write(const struct history_sum *s, size_t at, struct json_w *w)
+static void write_time_bucket_json(const struct history_sum *s, size_t at, struct json_w *w)
 {
     struct history_quarter all = { { 0 } };
     struct use uses[HISTORY_CLASSES_MAX] = { { 0 } };
 
     for (size_t i = at; i < at + s->step; i++) {
-        history_join(&all, &s->quarters[i]);
+        history_merge_periods(&all, &s->quarters[i]);
         for (size_t k = 0; k < s->classes_len; k++) {
             uses[k].busy_ms += s->classes[k]->quarters[i].busy_ms;
             uses[k].slots = pick_max(uses[k].slots, s->classes[k]->quarters[i].slots);
@@ -240,7 +240,7 @@ static void bucket_write(const struct history_sum *s, size_t at, struct json_w *
     json_w_end(w);
 }
 
-void history_sum_write(const struct history_sum *s, struct json_w *w)
+void history_write_summary_json(const struct history_sum *s, struct json_w *w)
 {
     json_w_obj(w);
     json_kv_u64(w, "step_seconds", s->step * HISTORY_QUARTER_S);
@@ -251,7 +251,7 @@ void history_sum_write(const struct history_sum *s, struct json_w *w)
     json_w_end(w);
     json_kv_arr(w, "buckets");
     for (size_t at = 0; at < s->len; at += s->step) {
-        bucket_write(s, at, w);
+        write_time_bucket_json(s, at, w);
     }
     json_w_end(w);
     json_w_end(w);

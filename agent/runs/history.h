@@ -34,7 +34,7 @@ struct history_quarter {
     uint64_t v[HISTORY_FIGURES];
 };
 /* Adds the figures of another period of the same node to *to. */
-void history_join(struct history_quarter *to, const struct history_quarter *more);
+void history_merge_periods(struct history_quarter *to, const struct history_quarter *more);
 
 struct history_day {
     char class_id[HISTORY_TEXT_CAP];
@@ -47,21 +47,22 @@ int history_day_read(struct str row, struct history_day *ret); /* -EBADMSG */
 
 /* A row's key: "NODE/2027-01-01". Days and quarters are counted from 1970, in UTC. */
 enum { HISTORY_KEY_CAP = RUN_NODE_CAP + 12 };
-struct str history_key(const char *node, int64_t day, char dst[HISTORY_KEY_CAP]);
-int history_key_day(struct str key, int64_t *ret); /* -EINVAL */
+struct str history_format_day_key(const char *node, int64_t day, char dst[HISTORY_KEY_CAP]);
+int history_parse_day_from_key(struct str key, int64_t *ret); /* -EINVAL */
 
 /* Builds the response to GET /v1/history: the quarters from `first` to `last`, in buckets of `step`
- * quarters that begin at multiples of `step`. history_sum_new() returns 0, -E2BIG (too many
+ * quarters that begin at multiples of `step`. history_create_summary() returns 0, -E2BIG (too many
  * buckets) or -ENOMEM. */
 struct history_sum;
-int history_sum_new(int64_t first, int64_t last, uint32_t step, struct history_sum **ret);
-struct history_sum *history_sum_free(struct history_sum *s);
-bool history_sum_covers(const struct history_sum *s, int64_t day);
-int history_sum_add(struct history_sum *s, int64_t day, const struct history_day *d); /* -ENOMEM */
-void history_sum_write(const struct history_sum *s, struct json_w *w);
+int history_create_summary(int64_t first, int64_t last, uint32_t step, struct history_sum **ret);
+struct history_sum *history_free_summary(struct history_sum *s);
+bool history_is_day_in_summary_range(const struct history_sum *s, int64_t day);
+int history_add_day_to_summary(struct history_sum *s, int64_t day,
+                               const struct history_day *d); /* -ENOMEM */
+void history_write_summary_json(const struct history_sum *s, struct json_w *w);
 /* Returns the mean number of busy slots in the busiest hour, or in the whole history if that is
  * shorter. If this node's start, started_us, is in the first recorded quarter, the history begins
  * then. */
-double history_sum_peak(const struct history_sum *s, int64_t started_us, int64_t now_us);
+double history_get_peak_hour_load(const struct history_sum *s, int64_t started_us, int64_t now_us);
 
 #endif

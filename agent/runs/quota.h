@@ -25,9 +25,9 @@ struct quota {
 int quota_parse(struct str text, struct quota *ret, struct err *e);
 /* Writes the fields "runs", "queued", "memory_bytes" and "disk_bytes"; null where there is no
  * limit. */
-void quota_members_write(struct json_w *w, const struct quota *q);
+void quota_write_json_fields(struct json_w *w, const struct quota *q);
 /* These write and parse a quota as a row of the shared table: a JSON object with the fields of
- * quota_members_write(). A missing field is read as `absent`. */
+ * quota_write_json_fields(). A missing field is read as `absent`. */
 void quota_row_write(struct buf *out, const struct quota *q);
 int quota_row_parse(struct str text, uint64_t absent, struct quota *ret);
 /* Returns true if adding `want` to `used` would exceed a limit, and describes that limit in dst: "2

@@ -25,10 +25,10 @@ struct again {
     struct answer_error error;
 };
 
-static void set_refusal(struct again *x, enum answer_code code, const char *fmt, ...)
+static void set_error_response(struct again *x, enum answer_code code, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 
-static void set_refusal(struct again *x, enum answer_code code, const char *fmt, ...)
+static void set_error_response(struct again *x, enum answer_code code, const char *fmt, ...)
 {
     va_list ap;
 
@@ -41,7 +41,7 @@ static void set_refusal(struct again *x, enum answer_code code, const char *fmt,
 /* Shares the earlier run's payload with the new run. A payload in the database is read into *row. A
  * payload file gets a hard link, `name`: the file never changes, and stays until both runs are
  * deleted. */
-static int payload_share(struct node *n, struct ulid from, struct body *row, char name[64])
+static int reuse_original_payload(struct node *n, struct ulid from, struct body *row, char name[64])
 {
     char old[ULID_TEXT_CAP];
     char new[ULID_TEXT_CAP];
@@ -70,13 +70,13 @@ static void make_debug_document(struct again *x, struct job *job)
     struct err e = { .code = 0 };
 
     if (!base_caller_could_apply(n, &x->caller, job)) {
-        set_refusal(x, ANSWER_FORBIDDEN,
-                    "the run's document uses settings that this token may not apply");
+        set_error_response(x, ANSWER_FORBIDDEN,
+                           "the run's document uses settings that this token may not apply");
     } else if (run_is_batch(&x->run)) {
-        set_refusal(x, ANSWER_CONFLICT, "this is a batch: debug one of its runs");
+        set_error_response(x, ANSWER_CONFLICT, "this is a batch: debug one of its runs");
     } else if (job_make_debug(job, &debug, &e) != 0) {
-        set_refusal(x, e.code == -ENOMEM ? ANSWER_INTERNAL : ANSWER_INVALID_OPTIONS, "%s",
-                    err_text(&e));
+        set_error_response(x, e.code == -ENOMEM ? ANSWER_INTERNAL : ANSWER_INVALID_OPTIONS, "%s",
+                           err_text(&e));
     }
 }
 
@@ -95,12 +95,13 @@ static void submit_new_run(struct again *x, struct job *job)
         make_debug_document(x, job);
     }
     if (x->error.code == ANSWER_OK && run->payload_bytes != 0 &&
-        (rc = payload_share(q->node, run->id, &payload, name)) != 0) {
-        set_refusal(x, ANSWER_CONFLICT, "the run's payload is not here any more: %s", err_name(rc));
+        (rc = reuse_original_payload(q->node, run->id, &payload, name)) != 0) {
+        set_error_response(x, ANSWER_CONFLICT, "the run's payload is not here any more: %s",
+                           err_name(rc));
     }
     if (job == NULL || x->error.code != ANSWER_OK) {
         job_free(job);
-        runs_refuse(q->node, &x->error, q->fn.run, q->arg);
+        runs_refuse_request(q->node, &x->error, q->fn.run, q->arg);
         query_free(q);
         return;
     }
@@ -133,7 +134,7 @@ static void on_document_revised(void *arg, const struct answer_error *error, str
     struct again *x = arg;
 
     if (error != NULL) {
-        set_refusal(x, error->code, "%s", error->detail);
+        set_error_response(x, error->code, "%s", error->detail);
     }
     submit_new_run(x, job);
 }
@@ -151,16 +152,17 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
     }
     x->run = *run;
     if (spec == NULL) {
-        set_refusal(x, ANSWER_CONFLICT, "the job's document is not in the store any more");
+        set_error_response(x, ANSWER_CONFLICT, "the job's document is not in the store any more");
     } else if (run->debug != RUN_DEBUG_NONE) {
-        set_refusal(x, ANSWER_CONFLICT, "this is a debug run: name the run that it was made from");
+        set_error_response(x, ANSWER_CONFLICT,
+                           "this is a debug run: name the run that it was made from");
     } else if (run_lacks_input(run, x->error.detail)) {
         x->error.code = ANSWER_CONFLICT;
     } else if (x->current) {
         const struct runs_revise_args args = { &x->caller, run, spec, 0 };
         runs_revise_document(n, scope_of(x), &args, on_document_revised, x);
         return;
-    } else if (runs_may_repeat(n, &x->caller, run->job, spec, &x->error) &&
+    } else if (runs_may_caller_repeat_run(n, &x->caller, run->job, spec, &x->error) &&
                (job = job_dup(spec)) == NULL) {
         base_out_of_memory("a job document");
     }
@@ -172,7 +174,7 @@ static void release_repeat_request(void *p)
     json_free(((struct again *)p)->command);
 }
 
-static struct json_doc *command_copy(const struct json *command)
+static struct json_doc *copy_command_json(const struct json *command)
 {
     AUTO_BUF struct buf text = BUF_INIT(COMMAND_TEXT_MAX);
     struct json_doc *copy = NULL;
@@ -199,7 +201,7 @@ void runs_repeat_run(struct node *n, struct ulid id, const struct runs_again_arg
     x->delay_ms = args->delay_ms;
     x->current = args->current;
     x->debug = args->debug;
-    x->command = args->command != NULL ? command_copy(args->command) : NULL;
+    x->command = args->command != NULL ? copy_command_json(args->command) : NULL;
     if (args->term.n != 0) {
         x->term = (struct str){ memcpy(x + 1, args->term.p, args->term.n), args->term.n };
     }

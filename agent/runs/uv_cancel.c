@@ -83,9 +83,9 @@ static void on_run_cancelled(void *arg, const struct answer_error *error, const 
 
 /* Returns the round in which to cancel the run, or ROUND_OVER to leave it alone. An active batch
  * cancels its own runs. */
-static enum round choose_cancel_round(const struct cancelling *x, struct ulid id)
+static enum round choose_cancel_phase(const struct cancelling *x, struct ulid id)
 {
-    const struct job_core *queue = queue_of(x->query->node);
+    const struct job_core *queue = get_run_queue(x->query->node);
     struct run run;
     struct run batch;
 
@@ -134,7 +134,7 @@ static void cancel_next_runs(void *arg)
     for (size_t looks = 0; looks < LOOKS_MAX && x->out + x->chunk_len < CHUNK && x->at < x->len;
          looks++) {
         struct ulid id = x->ids[x->at++];
-        enum round its = choose_cancel_round(x, id);
+        enum round its = choose_cancel_phase(x, id);
         if (its <= x->round) {
             cancel_run(x, id);
         } else if (its != ROUND_OVER) {
@@ -154,7 +154,7 @@ static int compare_by_age(const void *a, const void *b)
 
 static void cancel_own_runs(struct cancelling *x)
 {
-    const struct job_core *queue = queue_of(x->query->node);
+    const struct job_core *queue = get_run_queue(x->query->node);
     struct job_counts counts;
 
     job_core_counts(queue, &counts);
@@ -199,7 +199,7 @@ static void on_replicas_read(void *arg, int status, const struct run *runs, size
     for (size_t i = 0; i < len; i++) {
         x->replica = runs[i].id;
         x->replica_owner = run_owner(&runs[i]);
-        if (strcmp(runs[i].job, x->job) == 0 && runs_cancel_is_orphan(n, &runs[i]) &&
+        if (strcmp(runs[i].job, x->job) == 0 && runs_is_orphaned_replica(n, &runs[i]) &&
             (!x->only_queued || (runs[i].state == RUN_QUEUED && !run_is_of_batch(&runs[i])))) {
             meant[meant_len++] = &runs[i];
         }

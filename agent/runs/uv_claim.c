@@ -138,13 +138,13 @@ static void store_claim(struct node *n, struct scope *scope, const char *key,
                         const struct job_claim *c, job_store_claim_fn *fn, void *arg)
 {
     if (c->how == JOB_CLAIM_ASK || c->how == JOB_CLAIM_SET) {
-        runs_claims_on_stored(n, str_of(key));
+        runs_on_claim_stored(n, str_of(key));
     }
     base_asked(job_store_claim(n->store, scope, str_of(key), c, fn, arg));
 }
 
-static void post_claim(struct node *n, struct scope *scope, uint32_t to, const char *key,
-                       const struct job_claim *c, peer_call_fn *fn, void *arg)
+static void send_claim_to_peer(struct node *n, struct scope *scope, uint32_t to, const char *key,
+                               const struct job_claim *c, peer_call_fn *fn, void *arg)
 {
     AUTO_BUF struct buf body = BUF_INIT(4096);
     const char *name = member_get_name(n, to);
@@ -221,7 +221,7 @@ static size_t choose_voters(const struct node *n, struct str key, uint32_t ret[R
 
 static bool is_node_slow(const struct node *n, uint32_t id)
 {
-    return runs_send_quick(n, &id, 1, RUNS_CLAIM_ANSWER_MS - 1) == 0;
+    return runs_sort_slow_nodes_last(n, &id, 1, RUNS_CLAIM_ANSWER_MS - 1) == 0;
 }
 
 static bool is_only_member(const struct node *n)
@@ -231,7 +231,7 @@ static bool is_only_member(const struct node *n)
 
 /* Should the claim wait? A node that has just started may have an old roster, and may not know the
  * live members yet. */
-static bool awaits_members(struct node *n, struct str key)
+static bool should_await_member_discovery(struct node *n, struct str key)
 {
     uint32_t arbiters[RUNS_ARBITERS];
     struct roster_absent absent;
@@ -254,24 +254,24 @@ static bool awaits_members(struct node *n, struct str key)
     return !agrees || live < RUNS_QUORUM;
 }
 
-static bool may_lack_claims(struct node *n, uint32_t id, const char *name)
+static bool may_node_have_unsent_claims(struct node *n, uint32_t id, const char *name)
 {
     return runs_may_have_unsent_claims(n, name) && !is_node_slow(n, id);
 }
 
-static void add_lookup_nodes(struct claiming *x)
+static void add_non_voting_nodes(struct claiming *x)
 {
     struct node *n = x->node;
     uint32_t lagging[MEMBER_IDS_MAX];
     uint32_t first[LOOKS_MAX];
     size_t len = 0;
 
-    if (is_only_member(n) || may_lack_claims(n, n->id32, n->settings.node.name)) {
+    if (is_only_member(n) || may_node_have_unsent_claims(n, n->id32, n->settings.node.name)) {
         lagging[len++] = n->id32;
     }
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && may_lack_claims(n, m->id, m->name)) {
+        if (m->alive && !m->hidden && may_node_have_unsent_claims(n, m->id, m->name)) {
             lagging[len++] = m->id;
         }
     }
@@ -289,7 +289,7 @@ static void add_lookup_nodes(struct claiming *x)
 /* Fills x->questions with the nodes to ask: the voters, which are to grant the key, slow ones last,
  * and then the nodes that are only checked for an earlier claim. A node without members has no
  * voters. It only checks its own store for a claim from the time when it had members. */
-static void choose_nodes(struct claiming *x)
+static void choose_nodes_to_query(struct claiming *x)
 {
     uint32_t voters[RUNS_ARBITERS];
     const size_t len = is_only_member(x->node) ? 0 : choose_voters(x->node, str_of(x->key), voters);
@@ -303,21 +303,22 @@ static void choose_nodes(struct claiming *x)
         }
     }
     x->voters = x->claim.how == JOB_CLAIM_LOOK ? 0 : x->len;
-    add_lookup_nodes(x);
+    add_non_voting_nodes(x);
 }
 
 /* ---- messages whose response is not awaited ---- */
 
-static void on_outcome_stored(void *arg, int status, const struct job_claim *claim)
+static void on_claim_outcome_stored(void *arg, int status, const struct job_claim *claim)
 {
 }
 
-static void report_outcome(struct node *n, uint32_t to, const char *key, const struct job_claim *c)
+static void send_claim_outcome(struct node *n, uint32_t to, const char *key,
+                               const struct job_claim *c)
 {
     if (to == n->id32) {
-        store_claim(n, &n->scope, key, c, on_outcome_stored, n);
+        store_claim(n, &n->scope, key, c, on_claim_outcome_stored, n);
     } else {
-        post_claim(n, &n->scope, to, key, c, NULL, NULL);
+        send_claim_to_peer(n, &n->scope, to, key, c, NULL, NULL);
     }
 }
 
@@ -329,17 +330,17 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run)
 
     if (str_copy(name, sizeof(name), key) == 0) {
         for (size_t i = choose_voters(n, key, voters); i-- > 0;) {
-            report_outcome(n, voters[i], name, &c);
+            send_claim_outcome(n, voters[i], name, &c);
         }
     }
 }
 
 /* ---- another run has the key ---- */
 
-static void begin_round(void *arg);
+static void begin_voting_round(void *arg);
 static void find_winning_run(void *arg);
 
-static void claim_end(struct claiming *x, enum answer_code code, const struct run *run)
+static void finish_claim(struct claiming *x, enum answer_code code, const struct run *run)
 {
     (void)scope_end(scope_of(x));
     x->fn(x->arg, code, run);
@@ -356,17 +357,17 @@ static void on_run_located(void *arg, const char *name, const struct run *run)
     }
     const uint64_t waited_ms = loop_now_ms(n->loop) - x->waits_since_ms;
     if (run != NULL) {
-        claim_end(x, ANSWER_OK, run);
+        finish_claim(x, ANSWER_OK, run);
     } else if (name == NULL && age_us > (int64_t)STRANDED_MS * 1000 &&
                waited_ms >= STRANDED_WAITS_MS && x->rounds < ROUNDS_MAX) {
         CODE_PROBE(claim_stranded);
         x->claim.instead_of = x->theirs.run;
-        begin_round(x);
+        begin_voting_round(x);
     } else if (waited_ms < WAITS_MS) {
         scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, find_winning_run, x);
     } else {
         CODE_PROBE(claim_wait_ends);
-        claim_end(x, ANSWER_KEY_IN_FLIGHT, NULL);
+        finish_claim(x, ANSWER_KEY_IN_FLIGHT, NULL);
     }
 }
 
@@ -376,15 +377,15 @@ static void find_winning_run(void *arg)
 
     if (x->claim.how != JOB_CLAIM_LOOK &&
         memcmp(x->theirs.hash, x->claim.hash, sizeof(x->claim.hash)) != 0) {
-        claim_end(x, ANSWER_KEY_REUSED, NULL);
+        finish_claim(x, ANSWER_KEY_REUSED, NULL);
     } else {
-        runs_locate_accepted(x->node, scope_of(x), x->theirs.run, on_run_located, x);
+        runs_locate_accepted_run(x->node, scope_of(x), x->theirs.run, on_run_located, x);
     }
 }
 
 /* ---- a round of requests ---- */
 
-static void end_round(struct claiming *x)
+static void end_voting_round(struct claiming *x)
 {
     scope_timer_stop(&x->again);
     x->round = scope_end(x->round);
@@ -406,21 +407,21 @@ static void report_claim_won(void *arg)
 {
     struct claiming *x = arg;
 
-    end_round(x);
+    end_voting_round(x);
     if (x->voters != 0 && x->rounds < ROUNDS_MAX &&
         loop_now_ms(x->node->loop) - x->round_ms > STRANDED_MS / 2) {
         /* This node or its disk has stalled, and another may have taken the key as stranded. */
         x->claim.at_us = sys_wall_us();
-        begin_round(x);
+        begin_voting_round(x);
         return;
     }
     for (size_t i = 0; i < x->voters; i++) {
         if (x->questions[i].reply == REPLY_PENDING) {
             CODE_PROBE(claim_won_before_last_arbiter);
-            report_outcome(x->node, x->questions[i].node, x->key, &x->claim);
+            send_claim_outcome(x->node, x->questions[i].node, x->key, &x->claim);
         }
     }
-    claim_end(x, ANSWER_OK, NULL);
+    finish_claim(x, ANSWER_OK, NULL);
 }
 
 static void report_claim_lost(struct claiming *x)
@@ -429,10 +430,10 @@ static void report_claim_lost(struct claiming *x)
                                     .run = x->claim.run,
                                     .at_us = x->claim.at_us };
 
-    end_round(x);
+    end_voting_round(x);
     for (size_t i = 0; i < x->voters; i++) {
         if (x->questions[i].reply == REPLY_GRANTED || x->questions[i].reply == REPLY_PENDING) {
-            report_outcome(x->node, x->questions[i].node, x->key, &drop);
+            send_claim_outcome(x->node, x->questions[i].node, x->key, &drop);
         }
     }
     find_winning_run(x);
@@ -458,7 +459,7 @@ static bool has_quorum(const struct claiming *x)
 /* Continues a round of requests in which no response has named another run so far. The voters are
  * asked to grant the key only after all read-only requests have ended, so that an old claim that is
  * moving to an arbiter does not meet a new claim there. */
-static void continue_round(struct claiming *x)
+static void continue_voting_round(struct claiming *x)
 {
     const size_t granted = count_votes(x, REPLY_GRANTED);
     bool waits = false;
@@ -484,11 +485,11 @@ static void continue_round(struct claiming *x)
         x->node->runs->claims->short_of_quorum += !has_quorum(x);
         report_claim_won(x);
     } else if (x->rounds < ROUNDS_MAX) {
-        end_round(x);
-        begin_round(x);
+        end_voting_round(x);
+        begin_voting_round(x);
     } else {
         CODE_PROBE(claim_without_arbiter);
-        claim_end(x, ANSWER_STARTING, NULL);
+        finish_claim(x, ANSWER_STARTING, NULL);
     }
 }
 
@@ -497,14 +498,14 @@ static void handle_vote(struct question *q, const struct job_claim *answer)
 {
     struct claiming *x = q->claiming;
 
-    runs_send_took(x->node, q->node, q->asked_ms);
+    runs_record_peer_latency(x->node, q->node, q->asked_ms);
     q->reply = answer != NULL && answer->granted ? REPLY_GRANTED : REPLY_OTHER;
     if (answer != NULL && answer->is_known && !ulid_eq(answer->run, x->claim.run) &&
         !ulid_eq(answer->run, x->claim.instead_of)) {
         x->theirs = *answer;
         report_claim_lost(x);
     } else {
-        continue_round(x);
+        continue_voting_round(x);
     }
 }
 
@@ -537,35 +538,35 @@ static void request_vote(struct question *q, enum job_claim_how how)
     if (q->node == x->node->id32) {
         store_claim(x->node, x->round, x->key, &c, on_local_vote, q);
     } else {
-        post_claim(x->node, x->round, q->node, x->key, &c, on_peer_vote, q);
+        send_claim_to_peer(x->node, x->round, q->node, x->key, &c, on_peer_vote, q);
     }
 }
 
-static void on_round_begun(void *x)
+static void on_voting_round_begun(void *x)
 {
-    continue_round(x);
+    continue_voting_round(x);
 }
 
-static void begin_round(void *arg)
+static void begin_voting_round(void *arg)
 {
     struct claiming *x = arg;
 
-    if (awaits_members(x->node, str_of(x->key))) {
-        scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, begin_round, x);
+    if (should_await_member_discovery(x->node, str_of(x->key))) {
+        scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, begin_voting_round, x);
         return;
     }
     x->rounds++;
     x->round_ms = loop_now_ms(x->node->loop);
     x->round = base_scope(scope_of(x));
-    choose_nodes(x);
+    choose_nodes_to_query(x);
     for (size_t i = x->voters; i < x->len; i++) {
         request_vote(&x->questions[i], JOB_CLAIM_LOOK);
     }
     if (x->len ==
         0) { /* no node can be asked; fn must not be called from inside runs_claim_key() */
-        scope_timer_start(scope_of(x), &x->again, 0, 0, on_round_begun, x);
+        scope_timer_start(scope_of(x), &x->again, 0, 0, on_voting_round_begun, x);
     } else {
-        continue_round(x);
+        continue_voting_round(x);
     }
 }
 
@@ -585,8 +586,8 @@ static void unlink_claim(void *x)
     list_remove(&((struct claiming *)x)->link);
 }
 
-static struct claiming *open_claim(struct node *n, struct scope *scope, struct str key,
-                                   runs_claim_fn *fn, void *arg)
+static struct claiming *create_claim(struct node *n, struct scope *scope, struct str key,
+                                     runs_claim_fn *fn, void *arg)
 {
     struct claiming *x = base_open(scope, sizeof(*x), NULL);
 
@@ -600,32 +601,32 @@ static struct claiming *open_claim(struct node *n, struct scope *scope, struct s
     return x;
 }
 
-void runs_find_key(struct node *n, struct scope *scope, struct str key, runs_claim_fn *fn,
-                   void *arg)
+void runs_find_by_idempotency_key(struct node *n, struct scope *scope, struct str key,
+                                  runs_claim_fn *fn, void *arg)
 {
-    begin_round(open_claim(n, scope, key, fn, arg));
+    begin_voting_round(create_claim(n, scope, key, fn, arg));
 }
 
-void runs_find_other_key_holder(struct node *n, struct scope *scope, struct str key,
-                                struct ulid run, runs_claim_fn *fn, void *arg)
+void runs_find_other_run_with_key(struct node *n, struct scope *scope, struct str key,
+                                  struct ulid run, runs_claim_fn *fn, void *arg)
 {
-    struct claiming *x = open_claim(n, scope, key, fn, arg);
+    struct claiming *x = create_claim(n, scope, key, fn, arg);
 
     x->claim.instead_of = run;
-    begin_round(x);
+    begin_voting_round(x);
 }
 
 bool runs_claim_key(struct node *n, struct scope *scope, struct str key, struct ulid run,
                     const uint8_t hash[32], runs_claim_fn *fn, void *arg)
 {
-    if (is_only_member(n) && !n->runs->claims->may_have_claims && runs_claims_are_placed(n) &&
-        !awaits_members(n, key)) {
+    if (is_only_member(n) && !n->runs->claims->may_have_claims && runs_are_claims_replicated(n) &&
+        !should_await_member_discovery(n, key)) {
         return false;
     }
-    struct claiming *x = open_claim(n, scope, key, fn, arg);
+    struct claiming *x = create_claim(n, scope, key, fn, arg);
     x->claim.how = JOB_CLAIM_ASK;
     x->claim.run = run;
     memcpy(x->claim.hash, hash, sizeof(x->claim.hash));
-    begin_round(x);
+    begin_voting_round(x);
     return true;
 }

@@ -37,7 +37,7 @@ int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err 
 
 /* Notes that a claim of this idempotency or event key is written to this node's store. If this node
  * is not one of the key's arbiters, the claim is sent to them later. */
-void runs_claims_on_stored(struct node *n, struct str key);
+void runs_on_claim_stored(struct node *n, struct str key);
 /* Might this node or live member have claims that it has not yet sent to their current arbiters? */
 bool runs_may_have_unsent_claims(struct node *n, const char *name);
 /* Stores an array of claims that another node moves here, and responds to the query. */

@@ -55,7 +55,7 @@ static struct str format_fingerprint(const struct runs_claims *c, char dst[TEXT_
     return str_of(dst);
 }
 
-bool runs_claims_are_placed(struct node *n)
+bool runs_are_claims_replicated(struct node *n)
 {
     const struct runs_claims *c = n->runs->claims;
 
@@ -69,14 +69,14 @@ bool runs_may_have_unsent_claims(struct node *n, const char *name)
     char text[TEXT_CAP];
 
     if (base_is_self(n, str_of(name))) {
-        return !runs_claims_are_placed(n);
+        return !runs_are_claims_replicated(n);
     }
     detect_roster_change(n);
     return !table_get(table_core(n->table), TABLE_RUNS, str_of(name), STR(ROW_KEY), &row) ||
            !str_eq(row.value, format_fingerprint(n->runs->claims, text));
 }
 
-void runs_claims_on_stored(struct node *n, struct str key)
+void runs_on_claim_stored(struct node *n, struct str key)
 {
     uint32_t arbiters[RUNS_ARBITERS];
     bool is_arbiter = false;
@@ -139,7 +139,7 @@ void runs_store_moved_claims(struct node *n, struct query *q, const struct json 
     JSON_EACH (v, claims) {
         uint32_t arbiters[RUNS_ARBITERS];
         (void)runs_claim_read(v, &k, NULL);
-        runs_claims_on_stored(n, str_of(k.key));
+        runs_on_claim_stored(n, str_of(k.key));
         const size_t len = runs_get_key_arbiters(n, str_of(k.key), arbiters);
         /* If too few of the key's arbiters are alive for a quorum, this node has to pass the claim
          * on when one is back, because the sender may be leaving. */
@@ -152,7 +152,7 @@ void runs_store_moved_claims(struct node *n, struct query *q, const struct json 
 
 /* ---- sending ---- */
 
-static void read_page(struct runs_claims_walk *w, struct str after);
+static void read_claim_page(struct runs_claims_walk *w, struct str after);
 
 static bool is_claim_for_node(const struct runs_claims_walk *w, size_t at, uint32_t arbiter)
 {
@@ -171,11 +171,11 @@ static void count_arbiter_confirmation(struct runs_claims_walk *w, uint32_t arbi
     }
 }
 
-static void read_next_page(void *arg)
+static void read_next_claim_page(void *arg)
 {
     struct runs_claims_walk *w = arg;
 
-    read_page(w, str_of(w->page[w->len - 1].key));
+    read_claim_page(w, str_of(w->page[w->len - 1].key));
 }
 
 /* Returns the pause before the next page. A leaving node sends as fast as it can. */
@@ -183,7 +183,7 @@ static uint64_t get_page_pause_ms(const struct runs_claims_walk *w)
 {
     const uint64_t per_s = w->node->settings.cluster.repair_bytes_per_s;
 
-    return runs_is_leaving(w->node) ? 0 : w->bytes * 1000 / per_s;
+    return runs_is_node_leaving(w->node) ? 0 : w->bytes * 1000 / per_s;
 }
 
 /* Have enough arbiters stored this claim? A leaving node cannot wait for missing arbiters, so for
@@ -193,11 +193,11 @@ static bool is_claim_on_enough_arbiters(const struct runs_claims_walk *w, size_t
     const size_t placed = w->of[at].placed;
 
     return placed >= RUNS_QUORUM || placed >= w->of[at].len ||
-           (placed != 0 && runs_is_leaving(w->node) &&
+           (placed != 0 && runs_is_node_leaving(w->node) &&
             placed >= count_live_arbiters(w->node, w->of[at].arbiters, w->of[at].len));
 }
 
-static void finish_page(struct runs_claims_walk *w)
+static void finish_claim_page(struct runs_claims_walk *w)
 {
     struct runs_claims *c = w->node->runs->claims;
 
@@ -205,10 +205,10 @@ static void finish_page(struct runs_claims_walk *w)
         w->has_failed |= !is_claim_on_enough_arbiters(w, i);
     }
     if (w->len == JOB_STORE_KEYS_PAGE) {
-        scope_timer_start(scope_of(w), &w->pause, get_page_pause_ms(w), 0, read_next_page, w);
+        scope_timer_start(scope_of(w), &w->pause, get_page_pause_ms(w), 0, read_next_claim_page, w);
     } else if (w->which == JOB_STORE_CLAIMS) {
         w->which = JOB_STORE_RUN_KEYS;
-        read_page(w, STR(""));
+        read_claim_page(w, STR(""));
     } else {
         c->are_placed = !w->has_failed;
         c->next_ms = c->is_due && c->next_ms == 0 ? 0 : loop_now_ms(w->node->loop) + AGAIN_MS;
@@ -222,7 +222,7 @@ struct sending {
     uint32_t arbiter;
 };
 
-static void on_page_sent(void *arg, const struct peer_call_end *end)
+static void on_claim_page_sent(void *arg, const struct peer_call_end *end)
 {
     const struct sending s = *(struct sending *)arg;
 
@@ -233,11 +233,11 @@ static void on_page_sent(void *arg, const struct peer_call_end *end)
         s.walk->node->runs->claims->is_due = true;
     }
     if (--s.walk->pending == 0) {
-        finish_page(s.walk);
+        finish_claim_page(s.walk);
     }
 }
 
-static void send_page(struct runs_claims_walk *w, uint32_t arbiter)
+static void send_claim_page(struct runs_claims_walk *w, uint32_t arbiter)
 {
     struct node *n = w->node;
     const struct member *m = member_find_live_by_id(n, arbiter);
@@ -264,10 +264,10 @@ static void send_page(struct runs_claims_walk *w, uint32_t arbiter)
     *s = (struct sending){ w, arbiter };
     w->pending++;
     w->bytes += body.len;
-    peer_post(n, scope_of(s), m->name, "/v1/peer/claim", &body, SEND_MS, on_page_sent, s);
+    peer_post(n, scope_of(s), m->name, "/v1/peer/claim", &body, SEND_MS, on_claim_page_sent, s);
 }
 
-static void on_page_read(void *arg, int status, const struct job_store_key *keys, size_t len)
+static void on_claim_page_read(void *arg, int status, const struct job_store_key *keys, size_t len)
 {
     struct runs_claims_walk *w = arg;
     struct runs_claims *c = w->node->runs->claims;
@@ -290,43 +290,43 @@ static void on_page_read(void *arg, int status, const struct job_store_key *keys
                 k++;
             }
             if (k == sent_len) {
-                send_page(w, sent[sent_len++]);
+                send_claim_page(w, sent[sent_len++]);
             }
         }
     }
     if (w->pending == 0) {
-        finish_page(w);
+        finish_claim_page(w);
     }
 }
 
-static void read_page(struct runs_claims_walk *w, struct str after)
+static void read_claim_page(struct runs_claims_walk *w, struct str after)
 {
     base_asked(job_store_keys(w->node->store, scope_of(w), w->which, after, sys_wall_us(),
-                              on_page_read, w));
+                              on_claim_page_read, w));
 }
 
 /* ---- hooks that uv_runs.c calls ---- */
 
-void runs_claims_tick(struct node *n)
+void runs_rebalance_claims(struct node *n)
 {
     struct runs_claims *c = n->runs->claims;
     char text[TEXT_CAP];
 
     detect_roster_change(n);
-    if (c->walk != NULL && scope_timer_active(&c->walk->pause) && runs_is_leaving(n)) {
+    if (c->walk != NULL && scope_timer_active(&c->walk->pause) && runs_is_node_leaving(n)) {
         scope_timer_stop(&c->walk->pause);
-        read_next_page(c->walk);
+        read_next_claim_page(c->walk);
     }
     if (c->is_due && c->walk == NULL && loop_now_ms(n->loop) >= c->next_ms) {
         c->is_due = c->are_placed = c->has_skipped = false;
         c->next_ms = UINT64_MAX;
         c->walk = base_open(&n->scope, sizeof *c->walk, NULL);
         c->walk->node = n;
-        read_page(c->walk, STR(""));
+        read_claim_page(c->walk, STR(""));
     }
     cluster_publish_node_row(n, TABLE_RUNS, STR(ROW_KEY),
-                             runs_claims_are_placed(n) ? format_fingerprint(c, text)
-                                                       : STR("moving"));
+                             runs_are_claims_replicated(n) ? format_fingerprint(c, text)
+                                                           : STR("moving"));
 }
 
 void runs_claims_on_member_joined(struct node *n)

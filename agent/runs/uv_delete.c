@@ -88,11 +88,11 @@ static void write_tombstone(struct deletion *d)
     }
 }
 
-static void on_closure_checked(void *arg, int status)
+static void on_deletability_checked(void *arg, int status)
 {
     struct deletion *d = arg;
 
-    if (runs_is_mine(d->query->node, d->run.id)) { /* it has just been retried */
+    if (runs_is_in_local_queue(d->query->node, d->run.id)) { /* it has just been retried */
         query_refuse(d->query, ANSWER_CONFLICT, NOT_ENDED);
     } else if (status == -EBUSY) {
         query_refuse(d->query, ANSWER_CONFLICT,
@@ -106,7 +106,7 @@ static void on_closure_checked(void *arg, int status)
     }
 }
 
-static void on_root_located(void *arg, const char *node, const struct run *root)
+static void on_pipeline_root_located(void *arg, const char *node, const struct run *root)
 {
     struct deletion *d = arg;
     const struct run_outbox_entry *entry = root != NULL ? run_find_pipeline_entry(root) : NULL;
@@ -117,13 +117,14 @@ static void on_root_located(void *arg, const char *node, const struct run *root)
                      "the run's pipeline has not ended: wait for it, or cancel it first");
     } else {
         base_asked(job_store_check_closed(d->query->node->store, scope_of(d), &d->run,
-                                          on_closure_checked, d));
+                                          on_deletability_checked, d));
     }
 }
 
 static void check_pipeline_ended(struct deletion *d)
 {
-    runs_locate(d->query->node, scope_of(d), run_get_pipeline(&d->run), true, on_root_located, d);
+    runs_locate_run(d->query->node, scope_of(d), run_get_pipeline(&d->run), true,
+                    on_pipeline_root_located, d);
 }
 
 static void on_batch_located(void *arg, const char *node, const struct run *batch)
@@ -152,7 +153,7 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
     if (!run_is_ended(run)) {
         query_refuse(d->query, ANSWER_CONFLICT, NOT_ENDED);
     } else if (run_is_of_batch(run)) {
-        runs_locate(d->query->node, scope_of(d), run_batch(run), true, on_batch_located, d);
+        runs_locate_run(d->query->node, scope_of(d), run_batch(run), true, on_batch_located, d);
     } else {
         check_pipeline_ended(d);
     }
@@ -168,7 +169,7 @@ void runs_delete(struct node *n, const struct caller *caller, struct ulid id, an
 
     d->query = q;
     d->caller = *caller;
-    if (runs_level_check(n, &needed, &e) != 0) {
+    if (runs_check_protocol_level(n, &needed, &e) != 0) {
         query_refuse(q, ANSWER_CONFLICT, "%s", err_text(&e));
     } else if (!n->ready || fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
         query_refuse(q, ANSWER_STARTING, "the node's record of the run may be outdated: try again");

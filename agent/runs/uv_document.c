@@ -51,7 +51,7 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
     if (rc == 0 && ((rc = normalize_image_name(n, job, base, problems, &e)) != 0 ||
                     (rc = capacity_document_check(job, problems, &e)) != 0 ||
                     (rc = check_document(n, job, problems, &e)) != 0 ||
-                    (rc = runs_level_check(n, &level, &e)) != 0)) {
+                    (rc = runs_check_protocol_level(n, &level, &e)) != 0)) {
         job = job_free(job);
     }
     if (rc != 0) {

@@ -10,8 +10,8 @@
 #include "common/insist.h"
 #include "common/sys/sys.h"
 
-int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
-                      uint64_t bytes)
+int runs_open_result_archive(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                             uint64_t bytes)
 {
     const int dirs[] = { from->runs, from->outputs };
     char dir[SANDBOX_DIR_CAP];
@@ -30,12 +30,12 @@ int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t att
 /* Returns the run's entry if its current attempt is on the peer `from`, and otherwise NULL. */
 static struct runs_remote *find_attempt_on_peer(struct node *n, struct str from, struct ulid id)
 {
-    struct runs_remote *r = runs_remote_find(n, id);
+    struct runs_remote *r = runs_find_remote_attempt(n, id);
 
     return r != NULL && str_eqs(from, r->peer) ? r : NULL;
 }
 
-int runs_peer_payload(struct node *n, struct str from, struct ulid id, uint64_t *ret_bytes)
+int runs_open_payload_for_peer(struct node *n, struct str from, struct ulid id, uint64_t *ret_bytes)
 {
     AUTO_BODY struct body payload = { .form = BODY_NONE };
     const int rc = find_attempt_on_peer(n, from, id) != NULL
@@ -56,8 +56,8 @@ static bool is_output_file_name(struct str file)
     return false;
 }
 
-enum answer_code runs_peer_may_replicate(struct node *n, struct str file, uint64_t bytes,
-                                         struct answer_error *ret)
+enum answer_code runs_check_replica_upload(struct node *n, struct str file, uint64_t bytes,
+                                           struct answer_error *ret)
 {
     const struct settings *s = &n->settings;
     bool payload = str_eqs(file, "payload");
@@ -76,9 +76,9 @@ enum answer_code runs_peer_may_replicate(struct node *n, struct str file, uint64
     return e.code;
 }
 
-enum answer_code runs_peer_may_put(struct node *n, struct str from, struct ulid id,
-                                   uint32_t attempt, struct str file, uint64_t bytes,
-                                   struct answer_error *ret)
+enum answer_code runs_check_output_upload(struct node *n, struct str from, struct ulid id,
+                                          uint32_t attempt, struct str file, uint64_t bytes,
+                                          struct answer_error *ret)
 {
     const struct runs_remote *r = find_attempt_on_peer(n, from, id);
     const struct settings_sandbox *s = &n->settings.sandbox;
@@ -104,8 +104,8 @@ enum answer_code runs_peer_may_put(struct node *n, struct str from, struct ulid 
     return e.code;
 }
 
-int runs_peer_put(struct node *n, struct str from, struct ulid id, uint32_t attempt,
-                  struct str file, const char *spool_name)
+int runs_store_output_upload(struct node *n, struct str from, struct ulid id, uint32_t attempt,
+                             struct str file, const char *spool_name)
 {
     const struct runs_remote *r = find_attempt_on_peer(n, from, id);
     char dir[SANDBOX_DIR_CAP];

@@ -26,7 +26,7 @@ struct runs_firings {
     struct log_limit limit;
 };
 
-static struct firing_queue *get_queue(const struct runs_firing *f)
+static struct firing_queue *get_firing_queue(const struct runs_firing *f)
 {
     return &f->node->runs->firings->queues[f->source->trigger];
 }
@@ -59,11 +59,11 @@ static void schedule_ready_firings(struct node *n)
     scope_defer_post(&n->scope, &n->runs->firings->begin, try_ready_firings, n);
 }
 
-static void end_firing_try(struct runs_firing *f)
+static void end_submit_attempt(struct runs_firing *f)
 {
     if (f->try_scope != NULL) {
         f->try_scope = scope_end(f->try_scope);
-        get_queue(f)->trying_len--;
+        get_firing_queue(f)->trying_len--;
         schedule_ready_firings(f->node);
     }
 }
@@ -72,10 +72,10 @@ static void drop_firing(void *arg)
 {
     struct runs_firing *f = arg;
 
-    end_firing_try(f);
+    end_submit_attempt(f);
     list_remove(&f->link);
     if (f->is_submitted) {
-        runs_requests_forget(f->node, f);
+        runs_detach_request_callbacks(f->node, f);
     }
 }
 
@@ -86,7 +86,7 @@ void runs_firing_begin(struct runs_firing *f, const struct runs_firing_source *s
     }
     f->source = source;
     f->since_ms = loop_now_ms(f->node->loop);
-    list_push_back(&get_queue(f)->ready, &f->link);
+    list_push_back(&get_firing_queue(f)->ready, &f->link);
     scope_hook_add(scope_of(f), &f->end, drop_firing, f);
     schedule_ready_firings(f->node);
 }
@@ -108,7 +108,7 @@ static void set_wait_reason(struct runs_firing *f, const char *why)
 static void requeue_firing(struct runs_firing *f, struct list *to)
 {
     f->again_ms = loop_now_ms(f->node->loop) + (f->refusals < SLOW_REFUSALS ? AGAIN_MS : SLOW_MS);
-    end_firing_try(f);
+    end_submit_attempt(f);
     move_firing_to_list(f, to);
     if (f->source->refused != NULL) {
         f->source->refused(f);
@@ -121,14 +121,14 @@ void runs_firing_postpone(struct runs_firing *f, const char *why)
         set_wait_reason(f, why);
     }
     f->failure = RUN_REASON_NONE;
-    requeue_firing(f, &get_queue(f)->postponed);
+    requeue_firing(f, &get_firing_queue(f)->postponed);
 }
 
 bool runs_firing_check_admission(struct runs_firing *f)
 {
     struct answer_error error;
 
-    if (runs_admits_trigger(f->node, f->source->trigger, &error) != ANSWER_OK) {
+    if (runs_check_trigger_admission(f->node, f->source->trigger, &error) != ANSWER_OK) {
         runs_firing_postpone(f, error.detail);
     }
     return error.code == ANSWER_OK;
@@ -156,8 +156,8 @@ static enum run_reason refusal_to_failure_reason(const struct runs_firing *f,
     return (enum run_reason)reasons[error->code];
 }
 
-static void on_submitted(void *arg, const struct answer_error *error, const struct run *run,
-                         bool replayed)
+static void on_run_submitted(void *arg, const struct answer_error *error, const struct run *run,
+                             bool replayed)
 {
     struct runs_firing *f = arg;
 
@@ -176,8 +176,8 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
     f->failure = failure;
     f->is_key_taken = error->code == ANSWER_KEY_REUSED;
     run_set_text(f->why, sizeof f->why, str_of(error->detail));
-    requeue_firing(f, f->waits_for_job || is_repeated ? &get_queue(f)->postponed
-                                                      : &get_queue(f)->ready);
+    requeue_firing(f, f->waits_for_job || is_repeated ? &get_firing_queue(f)->postponed
+                                                      : &get_firing_queue(f)->ready);
 }
 
 void runs_firing_submit(struct runs_firing *f, const struct runs_submit_args *args)
@@ -195,10 +195,10 @@ void runs_firing_submit(struct runs_firing *f, const struct runs_submit_args *ar
         s.idempotency_key = f->is_key_taken ? STR("") : s.idempotency_key;
     }
     f->is_submitted = true;
-    runs_submit(f->node, &s, on_submitted, f);
+    runs_submit(f->node, &s, on_run_submitted, f);
 }
 
-void runs_firings_tick(struct node *n)
+void runs_retry_due_firings(struct node *n)
 {
     for (size_t i = 0; i < RUN_TRIGGER_COUNT; i++) {
         struct firing_queue *q = &n->runs->firings->queues[i];
@@ -228,8 +228,8 @@ bool runs_firing_is_overdue(const struct runs_firing *f)
 
 /* Reports the first overdue firing of each job that is not yet in `jobs`. A job that cannot start
  * is left out, because its failed run is in the list. */
-static void report_firings(const struct list *firings, struct map *jobs,
-                           const struct problem_sink *sink)
+static void report_overdue_firings(const struct list *firings, struct map *jobs,
+                                   const struct problem_sink *sink)
 {
     LIST_EACH (l, firings) {
         struct runs_firing *f = LIST_ITEM(l, struct runs_firing, link);
@@ -252,15 +252,15 @@ static void report_firings(const struct list *firings, struct map *jobs,
     }
 }
 
-void runs_firings_report(struct node *n, const struct problem_sink *sink)
+void runs_report_overdue_firings(struct node *n, const struct problem_sink *sink)
 {
     for (size_t i = 0; i < RUN_TRIGGER_COUNT; i++) {
         const struct firing_queue *q = &n->runs->firings->queues[i];
         struct map jobs;
         map_init(&jobs, PROBLEMS_MAX + 1, n->id32, (uint64_t)sink->now_us);
-        report_firings(&q->postponed, &jobs, sink);
-        report_firings(&q->ready, &jobs, sink);
-        report_firings(&q->trying, &jobs, sink);
+        report_overdue_firings(&q->postponed, &jobs, sink);
+        report_overdue_firings(&q->ready, &jobs, sink);
+        report_overdue_firings(&q->trying, &jobs, sink);
         map_release(&jobs);
     }
 }

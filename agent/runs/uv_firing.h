@@ -60,17 +60,19 @@ bool runs_firing_is_overdue(const struct runs_firing *f);
 
 /* Finds the run that has this idempotency key anywhere in the cluster, without claiming the key. fn
  * gets ANSWER_OK with the run or NULL, or ANSWER_KEY_IN_FLIGHT. */
-void runs_find_key(struct node *n, struct scope *scope, struct str key,
-                   void (*fn)(void *arg, enum answer_code code, const struct run *run), void *arg);
+void runs_find_by_idempotency_key(struct node *n, struct scope *scope, struct str key,
+                                  void (*fn)(void *arg, enum answer_code code,
+                                             const struct run *run),
+                                  void *arg);
 /* The same, but the claims of `run` do not count. */
-void runs_find_other_key_holder(
+void runs_find_other_run_with_key(
     struct node *n, struct scope *scope, struct str key, struct ulid run,
     void (*fn)(void *arg, enum answer_code code, const struct run *other), void *arg);
 
 /* Reports each trigger whose firings wait on this node. */
-void runs_firings_report(struct node *n, const struct problem_sink *sink);
+void runs_report_overdue_firings(struct node *n, const struct problem_sink *sink);
 void runs_firings_init(struct node *n);
 /* Begins the tries that are due. */
-void runs_firings_tick(struct node *n);
+void runs_retry_due_firings(struct node *n);
 
 #endif

@@ -30,7 +30,7 @@ static int64_t get_quarter_hour(int64_t us)
     return us > 0 ? us / 1000000 / HISTORY_QUARTER_S : 0;
 }
 
-static bool day_get(const struct node *n, struct str key, struct history_day *ret)
+static bool read_day_row(const struct node *n, struct str key, struct history_day *ret)
 {
     struct table_row_view row;
 
@@ -38,7 +38,7 @@ static bool day_get(const struct node *n, struct str key, struct history_day *re
            history_day_read(row.value, ret) == 0;
 }
 
-static int day_put(struct node *n, struct str key, const struct history_day *d)
+static int write_day_row(struct node *n, struct str key, const struct history_day *d)
 {
     AUTO_BUF struct buf row = BUF_INIT(HISTORY_ROW_MAX);
 
@@ -55,10 +55,11 @@ static struct str get_own_day_row(const struct node *n, char key[HISTORY_KEY_CAP
     const struct history *h = n->history;
 
     *ret = (struct history_day){ .thin = false };
-    (void)day_get(n, history_key(n->settings.node.name, h->quarter / HISTORY_QUARTERS, key), ret);
+    (void)read_day_row(
+        n, history_format_day_key(n->settings.node.name, h->quarter / HISTORY_QUARTERS, key), ret);
     run_set_text(ret->class_id, sizeof ret->class_id, str_of(n->class_id));
     run_set_text(ret->brand, sizeof ret->brand, str_of(n->facts.brand));
-    history_join(&ret->quarters[h->quarter % HISTORY_QUARTERS], &h->unwritten);
+    history_merge_periods(&ret->quarters[h->quarter % HISTORY_QUARTERS], &h->unwritten);
     return str_of(key);
 }
 
@@ -73,7 +74,7 @@ static bool delete_oldest_day_row(struct node *n)
     int64_t day;
 
     while (table_next(table_core(n->table), &walk, &row)) {
-        if (history_key_day(row.key, &day) == 0 && day < oldest) {
+        if (history_parse_day_from_key(row.key, &day) == 0 && day < oldest) {
             oldest = day;
             (void)str_copy(key, sizeof key, row.key);
         }
@@ -104,7 +105,7 @@ static void compact_old_days(struct node *n)
     }
     while (len < TIDY_MAX && table_next(table_core(n->table), &walk, &row)) {
         int64_t day;
-        if (history_key_day(row.key, &day) != 0 || today - day <= HISTORY_FINE_DAYS) {
+        if (history_parse_day_from_key(row.key, &day) != 0 || today - day <= HISTORY_FINE_DAYS) {
             continue;
         }
         due[len].goes = today - day > HISTORY_DAYS;
@@ -115,9 +116,9 @@ static void compact_old_days(struct node *n)
     for (size_t i = 0; i < len; i++) {
         if (due[i].goes) {
             (void)table_remove(n->table, TABLE_HISTORY, str_of(due[i].key), NULL, NULL, NULL);
-        } else if (day_get(n, str_of(due[i].key), &d)) {
+        } else if (read_day_row(n, str_of(due[i].key), &d)) {
             d.thin = true;
-            (void)day_put(n, str_of(due[i].key), &d);
+            (void)write_day_row(n, str_of(due[i].key), &d);
         }
     }
 }
@@ -131,25 +132,25 @@ static void sample_usage(struct node *n)
     struct history_quarter now = { .v[HISTORY_SLOTS] = capacity_slots(executor_capacity(n)) };
     struct job_counts counts;
 
-    job_core_counts(queue_of(n), &counts);
+    job_core_counts(get_run_queue(n), &counts);
     now.v[HISTORY_QUEUED] = counts.queued;
     if (busy_ms > h->busy_ms) {
         now.v[HISTORY_BUSY_MS] = busy_ms - h->busy_ms;
         h->busy_ms = busy_ms;
     }
-    history_join(&h->unwritten, &now);
+    history_merge_periods(&h->unwritten, &now);
 }
 
 /* Writes this node's row. The table ignores the write if the row has not changed. */
-static void write_own_row(struct node *n)
+static void publish_node_history(struct node *n)
 {
     char text[HISTORY_KEY_CAP];
     struct history_day d;
     const struct str key = get_own_day_row(n, text, &d);
-    int rc = day_put(n, key, &d);
+    int rc = write_day_row(n, key, &d);
 
     for (size_t i = 0; rc == -EDQUOT && i < TIDY_MAX && delete_oldest_day_row(n); i++) {
-        rc = day_put(n, key, &d);
+        rc = write_day_row(n, key, &d);
     }
     if (rc != 0 && base_may_warn(n)) {
         log_warn("the history lacks this node's last minute: %s", err_name(rc));
@@ -157,7 +158,7 @@ static void write_own_row(struct node *n)
     n->history->unwritten = (struct history_quarter){ { 0 } };
 }
 
-static void tick_history(struct node *n)
+static void update_history(struct node *n)
 {
     struct history *h = n->history;
     const uint64_t now = loop_now_ms(n->loop);
@@ -166,7 +167,7 @@ static void tick_history(struct node *n)
     sample_usage(n);
     if (now >= h->write_ms || quarter != h->quarter) {
         uint64_t pause = member_count(n) * 1000;
-        write_own_row(n);
+        publish_node_history(n);
         h->quarter = quarter;
         h->write_ms = now + (pause < WRITE_MIN_MS   ? WRITE_MIN_MS
                              : pause < WRITE_MAX_MS ? pause
@@ -187,7 +188,7 @@ static void on_run_ended(struct node *n, const struct run *run)
 
 /* ---- for the API ---- */
 
-static int add_days_to_sum(struct node *n, struct history_sum *sum)
+static int add_days_to_summary(struct node *n, struct history_sum *sum)
 {
     struct table_walk walk = { .type = TABLE_HISTORY };
     struct table_row_view row;
@@ -197,11 +198,11 @@ static int add_days_to_sum(struct node *n, struct history_sum *sum)
 
     sample_usage(n);
     (void)get_own_day_row(n, own, &d);
-    int rc = history_sum_add(sum, n->history->quarter / HISTORY_QUARTERS, &d);
+    int rc = history_add_day_to_summary(sum, n->history->quarter / HISTORY_QUARTERS, &d);
     while (rc == 0 && table_next(table_core(n->table), &walk, &row)) {
-        if (!str_eqs(row.key, own) && history_key_day(row.key, &day) == 0 &&
-            history_sum_covers(sum, day) && history_day_read(row.value, &d) == 0) {
-            rc = history_sum_add(sum, day, &d);
+        if (!str_eqs(row.key, own) && history_parse_day_from_key(row.key, &day) == 0 &&
+            history_is_day_in_summary_range(sum, day) && history_day_read(row.value, &d) == 0) {
+            rc = history_add_day_to_summary(sum, day, &d);
         }
     }
     return rc;
@@ -215,12 +216,12 @@ int runs_get_peak_hour_load(struct node *n, double *ret)
     const int64_t last = get_quarter_hour(now_us);
     struct history_sum *sum = NULL;
 
-    int rc = history_sum_new(last > WEEK ? last - WEEK : 0, last, 1, &sum);
-    rc = rc == 0 ? add_days_to_sum(n, sum) : rc;
+    int rc = history_create_summary(last > WEEK ? last - WEEK : 0, last, 1, &sum);
+    rc = rc == 0 ? add_days_to_summary(n, sum) : rc;
     if (rc == 0) {
-        *ret = history_sum_peak(sum, now_us - up_us, now_us);
+        *ret = history_get_peak_hour_load(sum, now_us - up_us, now_us);
     }
-    history_sum_free(sum);
+    history_free_summary(sum);
     return rc;
 }
 
@@ -242,16 +243,16 @@ int runs_write_history(struct node *n, int64_t since_us, uint64_t step_ms, struc
     if (step_ms % QUARTER_MS != 0 || step_ms / QUARTER_MS > KEPT) {
         return err_say(e, -EINVAL, "step: must be a multiple of 15m, up to %dd", HISTORY_DAYS);
     }
-    int rc = history_sum_new(first, last, (uint32_t)(step_ms / QUARTER_MS), &sum);
+    int rc = history_create_summary(first, last, (uint32_t)(step_ms / QUARTER_MS), &sum);
     if (rc == -E2BIG) {
         return err_say(e, -EINVAL, "step: a response has %d steps at most; choose a longer step",
                        HISTORY_BUCKETS_MAX);
     }
-    rc = rc == 0 ? add_days_to_sum(n, sum) : rc;
+    rc = rc == 0 ? add_days_to_summary(n, sum) : rc;
     if (rc == 0) {
-        history_sum_write(sum, w);
+        history_write_summary_json(sum, w);
     }
-    history_sum_free(sum);
+    history_free_summary(sum);
     return rc == 0 ? 0 : err_set(e, rc, "cannot sum up the history of runs");
 }
 
@@ -270,19 +271,19 @@ static int start_history(struct node *n, struct err *e)
 static void close_history(struct node *n, void (*done)(struct node *n))
 {
     sample_usage(n);
-    write_own_row(n);
+    publish_node_history(n);
     done(n);
 }
 
-static void release_history(struct node *n)
+static void free_history(struct node *n)
 {
     n->history = mem_free(n->history);
 }
 
 const struct node_part history_part = {
     .start = start_history,
-    .tick = tick_history,
+    .tick = update_history,
     .run_ended = on_run_ended,
     .close = close_history,
-    .release = release_history,
+    .release = free_history,
 };

@@ -39,7 +39,7 @@ static bool check_document_fields(struct request *r, struct str document)
 }
 
 /* Returns false after it has sent an error response. */
-static bool choose_name(struct request *r, struct str job, char name[RUN_JOB_CAP])
+static bool make_install_job_name(struct request *r, struct str job, char name[RUN_JOB_CAP])
 {
     if (snprintf(name, RUN_JOB_CAP, "%.*s" SUFFIX, STR_ARG(job)) > STR_NAME_MAX) {
         request_fail(r, ANSWER_INVALID_DOCUMENT, 0, NULL,
@@ -56,7 +56,7 @@ static bool choose_name(struct request *r, struct str job, char name[RUN_JOB_CAP
     return true;
 }
 
-bool request_make_install(struct request *r, const struct runs_submit_args *s)
+bool request_parse_install_document(struct request *r, const struct runs_submit_args *s)
 {
     static const struct job_level level = { PROTOCOL_0_5, "code.install" };
     AUTO_MEM struct job_problems *problems = base_new(sizeof *problems, "a job document");
@@ -64,11 +64,11 @@ bool request_make_install(struct request *r, const struct runs_submit_args *s)
     struct err e = { 0 };
     char name[RUN_JOB_CAP];
 
-    if (runs_level_check(r->node, &level, &e) != 0) {
+    if (runs_check_protocol_level(r->node, &level, &e) != 0) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "%s", err_text(&e));
         return false;
     }
-    if (!choose_name(r, s->job, name) || !check_document_fields(r, s->document)) {
+    if (!make_install_job_name(r, s->job, name) || !check_document_fields(r, s->document)) {
         return false;
     }
     struct job *job =

@@ -12,7 +12,7 @@ static bool has_older_release(const struct member *p, enum protocol_level level)
     return !p->hidden && p->state != GOSSIP_LEFT && p->level < level;
 }
 
-bool runs_level_reached(const struct node *n, enum protocol_level level)
+bool runs_cluster_supports_protocol(const struct node *n, enum protocol_level level)
 {
     LIST_EACH (l, member_list(n)) {
         if (has_older_release(LIST_ITEM(l, struct member, link), level)) {
@@ -22,7 +22,7 @@ bool runs_level_reached(const struct node *n, enum protocol_level level)
     return true;
 }
 
-int runs_level_check(const struct node *n, const struct job_level *needed, struct err *e)
+int runs_check_protocol_level(const struct node *n, const struct job_level *needed, struct err *e)
 {
     enum { NAMED_MAX = 8 };
     struct buf AUTO_BUF names = BUF_INIT(NAMED_MAX * (RUN_NODE_CAP + 2) + 16);

@@ -15,7 +15,7 @@ struct scan {
     bool warned;
 };
 
-static void scan_read(void *arg);
+static void read_outbox_page(void *arg);
 
 static void on_page_read(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
@@ -28,7 +28,7 @@ static void on_page_read(void *arg, int status, const struct run *runs, size_t l
                 err_name(status));
         }
         x->warned = true;
-        scope_timer_start(scope_of(x), &x->again, AGAIN_MS, 0, scan_read, x);
+        scope_timer_start(scope_of(x), &x->again, AGAIN_MS, 0, read_outbox_page, x);
         return;
     }
     for (size_t i = 0; i < len; i++) {
@@ -40,7 +40,7 @@ static void on_page_read(void *arg, int status, const struct run *runs, size_t l
         }
     }
     if (more) {
-        scan_read(x);
+        read_outbox_page(x);
         return;
     }
     (void)scope_end(scope_of(x));
@@ -49,7 +49,7 @@ static void on_page_read(void *arg, int status, const struct run *runs, size_t l
     }
 }
 
-static void scan_read(void *arg)
+static void read_outbox_page(void *arg)
 {
     struct scan *x = arg;
 
@@ -67,5 +67,5 @@ void runs_outbox_scan(struct node *n, enum job_outbox_level level, runs_outbox_e
                         .each = each,
                         .done = done,
                         .ended_us = level == JOB_OUTBOX_OPEN ? -1 : INT64_MAX };
-    scan_read(x);
+    read_outbox_page(x);
 }

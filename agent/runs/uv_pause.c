@@ -76,8 +76,8 @@ void runs_explain_pause(const struct node *n, struct run *run)
     }
 }
 
-static void on_pause_row(void *arg, const struct table_row_view *row,
-                         const struct table_row_view *old)
+static void on_pause_row_changed(void *arg, const struct table_row_view *row,
+                                 const struct table_row_view *old)
 {
     const struct str key = row != NULL ? row->key : old != NULL ? old->key : STR("");
     struct node *n = arg;
@@ -93,12 +93,12 @@ static void on_pause_row(void *arg, const struct table_row_view *row,
     runs_process_job_event(n, &ev);
 }
 
-int runs_pause_start(struct node *n)
+int runs_watch_pause_rows(struct node *n)
 {
-    return table_watch(n->table, &n->scope, TABLE_PAUSE, on_pause_row, n);
+    return table_watch(n->table, &n->scope, TABLE_PAUSE, on_pause_row_changed, n);
 }
 
-void runs_pause_drop(struct node *n, const char *job)
+void runs_drop_job_pause(struct node *n, const char *job)
 {
     struct table_row_view row;
     char key[KEY_CAP];
@@ -121,7 +121,7 @@ static uint64_t count_queued_runs(const struct node *n, const char *job)
     uint64_t sum = 0;
     char key[sizeof(ROW_JOB) + RUN_JOB_CAP];
 
-    while (job_core_each(queue_of(n), &pos, &here)) {
+    while (job_core_each(get_run_queue(n), &pos, &here)) {
         sum += strcmp(here.job, job) == 0 ? here.queued : 0;
     }
     (void)snprintf(key, sizeof key, ROW_JOB "%s", job);
@@ -157,8 +157,8 @@ static void on_pause_written(void *arg, int status)
     query_text(q);
 }
 
-void runs_pause(struct node *n, const struct caller *caller, struct str job, bool paused,
-                answer_text_fn *fn, void *arg)
+void runs_set_job_paused(struct node *n, const struct caller *caller, struct str job, bool paused,
+                         answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
     AUTO_BUF struct buf value = BUF_INIT(128);
@@ -200,7 +200,7 @@ static void respond_with_batch_record(void *arg)
     }
 }
 
-static void on_batch_written(void *arg, int status)
+static void on_batch_pause_written(void *arg, int status)
 {
     struct query *q = arg;
 
@@ -230,7 +230,8 @@ void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid i
 
     q->id = id;
     q->fn.run = fn;
-    if (!job_core_run(queue_of(n), id, &batch) || !run_is_batch(&batch) || run_is_ended(&batch)) {
+    if (!job_core_run(get_run_queue(n), id, &batch) || !run_is_batch(&batch) ||
+        run_is_ended(&batch)) {
         runs_get(n, id, refuse_inactive_batch, q);
         return;
     }
@@ -240,11 +241,12 @@ void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid i
     const struct str value = STR("{\"paused\":true}");
     int rc = base_rows_admit(n, share, TABLE_PAUSE, format_batch_key(key, id), value.n, NULL);
     if (rc == 0) {
-        rc = paused
-                 ? table_write(n->table, TABLE_PAUSE, str_of(key), value, on_batch_written, q, NULL)
-                 : table_remove(n->table, TABLE_PAUSE, str_of(key), on_batch_written, q, NULL);
+        rc = paused ? table_write(n->table, TABLE_PAUSE, str_of(key), value, on_batch_pause_written,
+                                  q, NULL)
+                    : table_remove(n->table, TABLE_PAUSE, str_of(key), on_batch_pause_written, q,
+                                   NULL);
     }
     if (rc != 0) {
-        on_batch_written(q, rc);
+        on_batch_pause_written(q, rc);
     }
 }

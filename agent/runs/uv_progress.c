@@ -43,7 +43,7 @@ static void write_progress(void *arg)
     struct node *n = q->node;
     struct run run;
 
-    if (!job_core_run(queue_of(n), q->id, &run)) {
+    if (!job_core_run(get_run_queue(n), q->id, &run)) {
         base_asked(job_store_set_progress(n->store, scope_of(q), q->id, &x->progress,
                                           on_progress_stored, x));
     } else if (run_is_ended(&run)) {

@@ -17,9 +17,9 @@ struct doc *runs_get_cached_document(struct node *n, struct ulid id)
 /* ---- runs ---- */
 
 /* Adds what the stored record lacks: what the run waits for, and its current progress. */
-static void add_live_details(const struct node *n, struct run *run)
+static void add_wait_reason_and_progress(const struct node *n, struct run *run)
 {
-    const struct runs_remote *remote = runs_remote_find(n, run->id);
+    const struct runs_remote *remote = runs_find_remote_attempt(n, run->id);
     const struct run_progress recorded = run->progress; /* set by runs_set_progress() */
 
     executor_say_progress(n, run);
@@ -30,7 +30,7 @@ static void add_live_details(const struct node *n, struct run *run)
         run->progress = recorded;
     }
     runs_explain_pause(n, run);
-    runs_batch_add_progress(n, run);
+    runs_batch_add_progress_to_record(n, run);
     runs_set_wait_detail(n, run);
 }
 
@@ -38,7 +38,7 @@ void runs_refresh_record(struct node *n, struct run *run)
 {
     struct run now;
 
-    if (run_is_ended(run) || !job_core_run(queue_of(n), run->id, &now)) {
+    if (run_is_ended(run) || !job_core_run(get_run_queue(n), run->id, &now)) {
         return;
     }
     if (run_is_ended(&now)) {
@@ -46,7 +46,7 @@ void runs_refresh_record(struct node *n, struct run *run)
     }
     now.merged = run->merged;
     now.outbox = run->outbox;
-    add_live_details(n, &now);
+    add_wait_reason_and_progress(n, &now);
     *run = now; /* the queue's record is newer: the store gets some changes with a delay */
 }
 
@@ -138,7 +138,7 @@ static void on_runs_found(void *arg, int status, struct job_store_found *found)
 
     for (size_t i = 0; i < found->n; i++) {
         if (!run_is_ended(&found->runs[i])) {
-            add_live_details(q->node, &found->runs[i]);
+            add_wait_reason_and_progress(q->node, &found->runs[i]);
         }
     }
     if (status != 0) {
@@ -175,9 +175,9 @@ bool runs_get_entry_node_name(struct node *n, struct ulid id, char dst[RUN_NODE_
     return m != NULL && str_copy(dst, RUN_NODE_CAP, str_of(m->name)) == 0;
 }
 
-bool runs_is_mine(struct node *n, struct ulid id)
+bool runs_is_in_local_queue(struct node *n, struct ulid id)
 {
     struct run run;
 
-    return job_core_run(queue_of(n), id, &run);
+    return job_core_run(get_run_queue(n), id, &run);
 }

@@ -29,12 +29,12 @@ enum {
     MISSING_MS = 30000, /* attempts on a peer that is not a live member for this long are lost */
 };
 
-struct runs_remote *runs_remote_find(const struct node *n, struct ulid id)
+struct runs_remote *runs_find_remote_attempt(const struct node *n, struct ulid id)
 {
     return map_get(&n->runs->remotes.by_run, ulid_key(&id));
 }
 
-static void remote_unlink(void *arg)
+static void unlink_remote_attempt(void *arg)
 {
     struct runs_remote *r = arg;
 
@@ -42,7 +42,8 @@ static void remote_unlink(void *arg)
     list_remove(&r->link);
 }
 
-static struct runs_remote *remote_new(struct node *n, const struct run *run, const char *peer)
+static struct runs_remote *create_remote_attempt(struct node *n, const struct run *run,
+                                                 const char *peer)
 {
     struct runs_remote *r = base_open(&n->scope, sizeof(*r), NULL);
 
@@ -57,14 +58,14 @@ static struct runs_remote *remote_new(struct node *n, const struct run *run, con
     };
     (void)str_copy(r->peer, sizeof(r->peer), str_of(peer));
     list_push_back(&n->runs->remotes.list, &r->link);
-    scope_hook_add(scope_of(r), &r->unlink, remote_unlink, r);
+    scope_hook_add(scope_of(r), &r->unlink, unlink_remote_attempt, r);
     if (map_add(&n->runs->remotes.by_run, ulid_key(&r->id), r) != 0) {
         base_out_of_memory("a run on a peer");
     }
     return r;
 }
 
-static void remote_free(struct runs_remote *r)
+static void free_remote_attempt(struct runs_remote *r)
 {
     (void)scope_end(scope_of(r));
 }
@@ -72,7 +73,7 @@ static void remote_free(struct runs_remote *r)
 static struct runs_remote *find_matching_attempt(struct node *n, struct str peer, struct ulid id,
                                                  uint32_t epoch, uint32_t attempt)
 {
-    struct runs_remote *r = runs_remote_find(n, id);
+    struct runs_remote *r = runs_find_remote_attempt(n, id);
 
     return r != NULL && r->epoch == epoch && r->attempt == attempt && str_eqs(peer, r->peer) ? r
                                                                                              : NULL;
@@ -81,7 +82,7 @@ static struct runs_remote *find_matching_attempt(struct node *n, struct str peer
 bool runs_is_attempt_on_other_node(struct node *n, struct ulid id, uint32_t attempt,
                                    char dst[RUN_NODE_CAP])
 {
-    const struct runs_remote *r = runs_remote_find(n, id);
+    const struct runs_remote *r = runs_find_remote_attempt(n, id);
 
     if (r == NULL || r->state != REMOTE_TAKEN || (attempt != 0 && r->attempt != attempt)) {
         return false;
@@ -129,9 +130,9 @@ static void send_cancel(struct node *n, const char *peer, struct ulid id, uint32
     peer_post(n, scope_of(c), peer, "/v1/peer/cancel", &body, CANCEL_MS, on_cancel_response, c);
 }
 
-bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt)
+bool runs_stop_remote_attempt(struct node *n, struct ulid id, uint32_t attempt)
 {
-    struct runs_remote *r = runs_remote_find(n, id);
+    struct runs_remote *r = runs_find_remote_attempt(n, id);
 
     if (r == NULL || r->attempt != attempt) {
         return false;
@@ -158,7 +159,7 @@ static void finish_remote_attempt(struct runs_remote *r, const struct job_result
                             .result = result };
 
     memcpy(peer, r->peer, sizeof(peer));
-    remote_free(r);
+    free_remote_attempt(r);
     runs_process_job_event(n, &ev);
 }
 
@@ -177,8 +178,8 @@ static void give_up_attempt(struct runs_remote *r, const char *why, uint64_t sil
         .detail = detail,
     };
 
-    if (job_core_run(queue_of(r->node), r->id, &run) && run.attempt == r->attempt) {
-        runs_replaced_add(r->node, &run, r->peer, silent_ms);
+    if (job_core_run(get_run_queue(r->node), r->id, &run) && run.attempt == r->attempt) {
+        runs_add_replaced_attempt(r->node, &run, r->peer, silent_ms);
     }
     (void)snprintf(detail, sizeof(detail), "%s: %s", r->peer, why);
     log_warn("run %s, attempt %u: %s", base_id_text(r->id, id), r->attempt, detail);
@@ -203,7 +204,7 @@ static void handle_offer_accepted(struct runs_remote *r)
     runs_end_placement(TAKE(r->placing));
     if (runs_process_event(n, &ev).recall) {
         send_cancel(n, r->peer, r->id, r->epoch, r->attempt);
-        remote_free(r);
+        free_remote_attempt(r);
     }
 }
 
@@ -224,7 +225,7 @@ static void handle_offer_refused(struct runs_remote *r, const struct peer_answer
         ev.peer.wait_us = a->wait_us;
     }
     (void)runs_process_event(n, &ev);
-    remote_free(r);
+    free_remote_attempt(r);
     runs_retry_placement(p);
 }
 
@@ -245,7 +246,7 @@ static void handle_offer_unanswered(struct runs_remote *r, const char *why)
     send_cancel(n, peer, r->id, r->epoch, r->attempt);
     handle_offer_accepted(r);
     (void)runs_process_event(n, &slow); /* prefer other peers for a while */
-    r = runs_remote_find(n, id);
+    r = runs_find_remote_attempt(n, id);
     if (r != NULL) {
         give_up_attempt(r, why, 0);
     }
@@ -275,18 +276,18 @@ void runs_offer_run_to_peer(struct node *n, struct runs_placing *p, const struct
                             const struct job *job, struct str payload, const char *peer)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-    struct runs_remote *old = runs_remote_find(n, run->id);
+    struct runs_remote *old = runs_find_remote_attempt(n, run->id);
 
     if (old != NULL) {
         /* the entry is left over from an earlier attempt, so no offer is open */
         INSIST(old->placing == NULL);
-        remote_free(old);
+        free_remote_attempt(old);
     }
     _Static_assert((int)JOB_BODY_MAX <= PEER_MSG_PAYLOAD_MAX, "a row fits into an offer");
     /* The peer links or downloads a large payload itself. */
     const struct runs_replication *c = runs_replication_find(n, run->id);
     peer_write_offer_with_payload_link(&body, run, job, payload, c != NULL ? c->linked : NULL);
-    struct runs_remote *r = remote_new(n, run, peer);
+    struct runs_remote *r = create_remote_attempt(n, run, peer);
     r->placing = p;
     r->state = REMOTE_OFFERED;
     r->offer =
@@ -305,7 +306,7 @@ struct unmatched_report {
     uint32_t epoch, attempt, executor;
 };
 
-static void on_unmatched_record(void *arg, int status, const struct run *run, bool own)
+static void on_untracked_run_read(void *arg, int status, const struct run *run, bool own)
 {
     const struct unmatched_report *x = arg;
 
@@ -321,20 +322,20 @@ static void on_unmatched_record(void *arg, int status, const struct run *run, bo
 
 /* Responds to a report on an attempt that this node does not track. If a successor has taken the
  * attempt over, the executor must keep the attempt until that successor asks for it. */
-static void answer_unmatched_report(struct query *q, struct str from, const struct run *run)
+static void answer_untracked_attempt_report(struct query *q, struct str from, const struct run *run)
 {
     struct unmatched_report *x = base_alloc(scope_of(q), sizeof *x, NULL);
     struct run now;
 
     /* This node has lost the placement in a crash. It counts the start too, because the executor
      * forgets the start when it restarts. */
-    if (run->started_us != 0 && job_core_run(queue_of(q->node), run->id, &now) &&
+    if (run->started_us != 0 && job_core_run(get_run_queue(q->node), run->id, &now) &&
         now.state == RUN_QUEUED && now.attempt == run->attempt) {
         runs_lease_record_start(q->node, &now);
-        runs_lease_detach_start(q->node, &now);
+        runs_lease_prepare_attempt_restart(q->node, &now);
     }
     *x = (struct unmatched_report){ q, run->epoch, run->attempt, cluster_hash_node_name(from) };
-    base_asked(job_store_get_known(q->node->store, scope_of(q), run->id, on_unmatched_record, x));
+    base_asked(job_store_get_known(q->node->store, scope_of(q), run->id, on_untracked_run_read, x));
 }
 
 /* Finds the entry for a peer's report. A report on an attempt whose offer is still open means that
@@ -378,7 +379,7 @@ void runs_serve_start_report(struct node *n, struct query *q, struct str from, s
         r->progress = report.run.progress;
         r->started = true;
         runs_process_job_event(n, &ev);
-        if (is_news && job_core_run(queue_of(n), ev.id, &now)) {
+        if (is_news && job_core_run(get_run_queue(n), ev.id, &now)) {
             now.progress = report.run.progress;
             feed_progress(n, &now);
         }
@@ -388,7 +389,7 @@ void runs_serve_start_report(struct node *n, struct query *q, struct str from, s
     } else if (n->runs->leave != NULL) {
         query_refuse(q, ANSWER_STARTING, "%s", handed_over);
     } else {
-        answer_unmatched_report(q, from, &report.run);
+        answer_untracked_attempt_report(q, from, &report.run);
     }
     peer_free_attempt_report(&report);
 }
@@ -408,12 +409,12 @@ struct end_write {
     struct end_job *job;
 };
 
-static void release_end_job(void *p)
+static void free_end_report(void *p)
 {
     peer_free_attempt_report(&((struct end_job *)p)->report);
 }
 
-static void write_output_on_pool(void *p)
+static void write_output_in_thread(void *p)
 {
     struct end_job *x = p;
 
@@ -427,7 +428,7 @@ static void write_output_on_pool(void *p)
 /* Hands a small output to the store, which writes it with the run's record. Returns false if the
  * output has to be written as files, for example because some files were uploaded ahead of the
  * report. */
-static bool stage_output(struct node *n, const struct end_job *x)
+static bool stage_output_in_store(struct node *n, const struct end_job *x)
 {
     AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);
     const struct run *run = &x->report.run;
@@ -466,7 +467,7 @@ struct end_wait {
     struct query *query;
 };
 
-static void unlink_end_wait(void *arg)
+static void unlink_waiting_end_report(void *arg)
 {
     list_remove(&((struct end_wait *)arg)->link);
 }
@@ -476,14 +477,14 @@ static void answer_when_durable(struct node *n, struct query *q, struct ulid id)
 {
     struct run now;
 
-    if (!job_core_run(queue_of(n), id, &now)) {
+    if (!job_core_run(get_run_queue(n), id, &now)) {
         executor_say(q, PEER_SAYS_KEPT); /* the run has already ended durably */
     } else if (run_is_ended(&now)) {
         struct end_wait *w = base_alloc(scope_of(q), sizeof *w, NULL);
         q->id = id;
         w->query = q;
         list_push_back(&n->runs->remotes.end_waits, &w->link);
-        scope_hook_add(scope_of(q), &w->unlink, unlink_end_wait, w);
+        scope_hook_add(scope_of(q), &w->unlink, unlink_waiting_end_report, w);
     } else {
         /* The run is queued again. That change went to the store earlier, so write the record once
          * more: when this write is durable, the earlier one is too. */
@@ -529,7 +530,7 @@ static void on_output_written(void *arg)
         query_refuse(x->query, rc == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
                      "the run's files could not be stored: %s", err_name(rc));
     } else if (r == NULL) {
-        answer_unmatched_report(x->query, str_of(x->peer), run);
+        answer_untracked_attempt_report(x->query, str_of(x->peer), run);
     } else {
         struct ulid id = run->id;
         const struct bytes *samples = &x->job->report.samples;
@@ -557,11 +558,11 @@ void runs_serve_end_report(struct node *n, struct query *q, struct str from, str
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
-    struct end_job *job = base_alloc(scope_of(q), sizeof(*job), release_end_job);
+    struct end_job *job = base_alloc(scope_of(q), sizeof(*job), free_end_report);
     job->report = report;
     const struct run *run = &job->report.run;
     struct runs_remote *r = run_is_ended(run) ? find_reported_attempt(n, from, run) : NULL;
-    if (n->runs->leave != NULL && (r != NULL ? r->held : !runs_is_mine(n, run->id))) {
+    if (n->runs->leave != NULL && (r != NULL ? r->held : !runs_is_in_local_queue(n, run->id))) {
         query_refuse(q, ANSWER_STARTING, "%s", handed_over);
         return;
     }
@@ -570,12 +571,12 @@ void runs_serve_end_report(struct node *n, struct query *q, struct str from, str
         if (r != NULL) {
             query_refuse(q, ANSWER_STARTING,
                          "the attempt's result is still being stored; try again");
-        } else if (job_core_run(queue_of(n), run->id, &now) && run_is_ended(&now) &&
+        } else if (job_core_run(get_run_queue(n), run->id, &now) && run_is_ended(&now) &&
                    now.epoch == run->epoch && now.attempt == run->attempt) {
             /* a repeated report of an end that is not durable yet, as when the disk is full */
             answer_when_durable(n, q, run->id);
         } else {
-            answer_unmatched_report(q, from, run);
+            answer_untracked_attempt_report(q, from, run);
         }
         return;
     }
@@ -585,16 +586,16 @@ void runs_serve_end_report(struct node *n, struct query *q, struct str from, str
     memcpy(x->peer, r->peer, sizeof(x->peer));
     job->dirs = n->dirs;
     sandbox_dir_name(run->id, run->attempt, job->dir);
-    if (stage_output(n, job)) {
+    if (stage_output_in_store(n, job)) {
         on_output_written(x);
     } else {
-        SCOPE_WORK(&x->job, write_output_on_pool, on_output_written, x);
+        SCOPE_WORK(&x->job, write_output_in_thread, on_output_written, x);
     }
 }
 
 /* ---- after a restart, and when peers go ---- */
 
-void runs_remote_recover(struct node *n, const struct run *run)
+void runs_recover_remote_attempt(struct node *n, const struct run *run)
 {
     struct job_event ev = { .type = JOB_EV_HELD, .id = run->id, .attempt = run->attempt };
     bool there = run->state == RUN_PREPARING || run->state == RUN_RUNNING;
@@ -602,7 +603,7 @@ void runs_remote_recover(struct node *n, const struct run *run)
     if (!there || run->node[0] == '\0' || base_is_self(n, str_of(run->node))) {
         return;
     }
-    struct runs_remote *r = remote_new(n, run, run->node);
+    struct runs_remote *r = create_remote_attempt(n, run, run->node);
     r->state = REMOTE_TAKEN;
     r->started = run->state == RUN_RUNNING;
     r->stop = run->cancel_asked != 0;
@@ -610,10 +611,10 @@ void runs_remote_recover(struct node *n, const struct run *run)
     runs_process_job_event(n, &ev);
 }
 
-void runs_remote_adopt(struct node *n, const struct run *run)
+void runs_adopt_remote_attempt(struct node *n, const struct run *run)
 {
-    if (runs_remote_find(n, run->id) == NULL) {
-        struct runs_remote *r = remote_new(n, run, run->node);
+    if (runs_find_remote_attempt(n, run->id) == NULL) {
+        struct runs_remote *r = create_remote_attempt(n, run, run->node);
         r->state = REMOTE_TAKEN;
         r->started = run->state == RUN_RUNNING;
         r->stop = run->cancel_asked != 0;
@@ -623,14 +624,14 @@ void runs_remote_adopt(struct node *n, const struct run *run)
     }
 }
 
-void runs_remote_drop(struct node *n, struct ulid id)
+void runs_untrack_remote_attempt(struct node *n, struct ulid id)
 {
-    struct runs_remote *r = runs_remote_find(n, id);
+    struct runs_remote *r = runs_find_remote_attempt(n, id);
 
     /* refuse pending end reports: the executor repeats them to the new owner once that asks */
     answer_waiting_reports(n, id, false);
     if (r != NULL) {
-        remote_free(r);
+        free_remote_attempt(r);
     }
 }
 
@@ -649,7 +650,7 @@ struct check {
     char peer[RUN_NODE_CAP];
 };
 
-static void on_check_response(void *arg, const struct peer_call_end *end)
+static void on_attempt_states_response(void *arg, const struct peer_call_end *end)
 {
     struct check c = *(struct check *)arg;
     struct node *n = c.node;
@@ -681,7 +682,7 @@ static void on_check_response(void *arg, const struct peer_call_end *end)
 }
 
 /* Asks one peer about those of its attempts that it has not mentioned for CHECK_MS. */
-static void check_silent_attempts(struct node *n, const char *peer)
+static void query_unreported_attempts(struct node *n, const char *peer)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct peer_about *v = mem_calloc(PEER_MSG_CHECK_MAX, sizeof(*v));
@@ -704,13 +705,13 @@ static void check_silent_attempts(struct node *n, const char *peer)
         c->node = n;
         (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
         peer_write_attempt_list(&body, v, len);
-        peer_post(n, scope_of(c), peer, "/v1/peer/check", &body, CHECK_ANSWER_MS, on_check_response,
-                  c);
+        peer_post(n, scope_of(c), peer, "/v1/peer/check", &body, CHECK_ANSWER_MS,
+                  on_attempt_states_response, c);
     }
     mem_free(v);
 }
 
-void runs_remote_tick(struct node *n)
+void runs_check_remote_attempts(struct node *n)
 {
     uint64_t now = loop_now_ms(n->loop);
 
@@ -738,7 +739,7 @@ void runs_remote_tick(struct node *n)
     LIST_EACH (pos, member_list(n)) {
         const struct member *p = LIST_ITEM(pos, struct member, link);
         if (p->alive) {
-            check_silent_attempts(n, p->name);
+            query_unreported_attempts(n, p->name);
         }
     }
 }

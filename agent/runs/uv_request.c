@@ -121,7 +121,7 @@ void request_fail_key_reused(struct request *r)
                  JOB_STORE_KEY_HOURS);
 }
 
-void request_fail_store(struct request *r, int status)
+void request_fail_with_store_error(struct request *r, int status)
 {
     const unsigned long long most = r->node->settings.store.max_queued;
 
@@ -131,7 +131,7 @@ void request_fail_store(struct request *r, int status)
         request_fail(r, ANSWER_DISK_FULL, 0, NULL, "the disk of this node is full");
         return;
     case -ENOBUFS:
-        /* Pool: the queue. request_may_wait() limits each tenant to its share. */
+        /* Pool: the queue. request_check_queue_limits() limits each tenant to its share. */
         request_fail(r, ANSWER_QUEUE_FULL, RETRY_AFTER_S, NULL,
                      "this node's queue is full (store.max_queued is %llu)", most);
         return;
@@ -170,7 +170,7 @@ struct refusal {
     struct answer_error error;
 };
 
-static void deliver_refusal(void *arg)
+static void send_deferred_error(void *arg)
 {
     const struct refusal *x = arg;
 
@@ -183,10 +183,11 @@ void request_refuse(struct request *r, const struct answer_error *error)
 
     x->request = r;
     x->error = *error;
-    scope_defer_post(scope_of(r), &r->later, deliver_refusal, x);
+    scope_defer_post(scope_of(r), &r->later, send_deferred_error, x);
 }
 
-void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn *fn, void *arg)
+void runs_refuse_request(struct node *n, const struct answer_error *error, answer_run_fn *fn,
+                         void *arg)
 {
     request_refuse(request_new(n, REQUEST_SUBMIT, fn, arg), error);
 }
@@ -195,24 +196,25 @@ void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn
 
 /* Returns the prefix of the job's tenant if that tenant has used up its share of store.max_queued,
  * and otherwise NULL. */
-static const char *find_tenant_over_share(const struct node *n, const char *job)
+static const char *find_tenant_over_queue_limit(const struct node *n, const char *job)
 {
     const uint64_t most = n->settings.store.max_queued;
-    const uint64_t waiting = job_core_queue_len(queue_of(n));
+    const uint64_t waiting = job_core_queue_len(get_run_queue(n));
     const char *prefix =
         share_admits(most, waiting, waiting, 1) ? "" : base_tenant_of(n, str_of(job));
     struct job_job_counts counts;
     uint64_t held = 0;
 
-    for (const void *pos = NULL; prefix[0] != '\0' && job_core_each(queue_of(n), &pos, &counts);) {
+    for (const void *pos = NULL;
+         prefix[0] != '\0' && job_core_each(get_run_queue(n), &pos, &counts);) {
         held += str_starts(str_of(counts.job), prefix) ? counts.queued : 0;
     }
     return prefix[0] == '\0' || share_admits(most, waiting, held, 1) ? NULL : prefix;
 }
 
-bool request_may_wait(struct request *r, const char *job)
+bool request_check_queue_limits(struct request *r, const char *job)
 {
-    const char *tenant = find_tenant_over_share(r->node, job);
+    const char *tenant = find_tenant_over_queue_limit(r->node, job);
     char why[RUN_DETAIL_CAP];
 
     if (tenant != NULL) { /* Pool: the queue is shared between tenants by prefix. */
@@ -232,7 +234,7 @@ static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, 
 {
     struct sys_space space;
     struct answer_error e = { .code = ANSWER_OK };
-    const size_t waiting = job_core_queue_len(queue_of(n));
+    const size_t waiting = job_core_queue_len(get_run_queue(n));
     const enum roster_doubt doubt = roster_find_identity_problem(n);
 
     if (doubt > ROSTER_NOT_JOINED) {
@@ -254,8 +256,8 @@ static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, 
         e.retry_after_s = RETRY_AFTER_DRAIN_S;
         (void)snprintf(e.detail, sizeof e.detail, "this node is draining");
     } else if (n->runs->requests.by_token.len > RUNS_REQUESTS_MAX) {
-        /* Pool: all requests, and the whole queue. The API and request_may_wait() enforce the
-         * tenants' shares. */
+        /* Pool: all requests, and the whole queue. The API and request_check_queue_limits() enforce
+         * the tenants' shares. */
         e.code = ANSWER_QUEUE_FULL;
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail,
@@ -288,8 +290,8 @@ enum answer_code runs_check_admission(struct node *n, uint64_t payload_bytes,
     return check_admission(n, payload_bytes, false, ret);
 }
 
-enum answer_code runs_admits_trigger(struct node *n, enum run_trigger trigger,
-                                     struct answer_error *ret)
+enum answer_code runs_check_trigger_admission(struct node *n, enum run_trigger trigger,
+                                              struct answer_error *ret)
 {
     return check_admission(
         n, 0, trigger == RUN_TRIGGER_AFTER && !n->runs->stopping && n->runs->leave == NULL, ret);
@@ -297,7 +299,7 @@ enum answer_code runs_admits_trigger(struct node *n, enum run_trigger trigger,
 
 /* ---- results from the queue ---- */
 
-static void answer_submit(struct request *r, const struct job_effect *fx)
+static void answer_submit_request(struct request *r, const struct job_effect *fx)
 {
     char id[ULID_TEXT_CAP];
 
@@ -307,7 +309,7 @@ static void answer_submit(struct request *r, const struct job_effect *fx)
         /* the run keeps its idempotency key, so request_end() must not release it */
         r->claimed = false;
         runs_explain_pause(r->node, &reported);
-        runs_batch_add_progress(r->node, &reported);
+        runs_batch_add_progress_to_record(r->node, &reported);
         request_succeed(r, &reported);
         return;
     }
@@ -318,7 +320,7 @@ static void answer_submit(struct request *r, const struct job_effect *fx)
     } else if (r->key_reused) {
         request_fail_key_reused(r);
     } else {
-        request_fail_store(r, fx->status);
+        request_fail_with_store_error(r, fx->status);
     }
 }
 
@@ -349,11 +351,11 @@ static void answer_run_change_request(struct request *r, const struct job_effect
                      "the run has had %d attempts, which is the limit: submit a new run",
                      RUN_ATTEMPT_MAX);
     } else {
-        request_fail_store(r, fx->status);
+        request_fail_with_store_error(r, fx->status);
     }
 }
 
-void runs_apply_answer_effect(struct node *n, const struct job_effect *fx)
+void runs_respond_to_request(struct node *n, const struct job_effect *fx)
 {
     struct request *r = request_find(n, fx->token);
 
@@ -361,7 +363,7 @@ void runs_apply_answer_effect(struct node *n, const struct job_effect *fx)
         return;
     }
     if (r->op == REQUEST_SUBMIT) {
-        answer_submit(r, fx);
+        answer_submit_request(r, fx);
     } else {
         answer_run_change_request(r, fx);
     }
@@ -369,12 +371,12 @@ void runs_apply_answer_effect(struct node *n, const struct job_effect *fx)
 
 /* ---- cancel, which reads the run's record first ---- */
 
-static void on_orphan_record(void *arg, int status, const struct run *run, bool own)
+static void on_orphan_record_read(void *arg, int status, const struct run *run, bool own)
 {
     struct request *r = arg;
 
     if (status != 0) {
-        request_fail_store(r, status);
+        request_fail_with_store_error(r, status);
         return;
     }
     r->run = *run;
@@ -387,11 +389,12 @@ static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled cou
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = r->id, .token = r->token };
 
     if (status != 0) {
-        request_fail_store(r, status);
-    } else if (job_core_run(queue_of(r->node), r->id, &r->run) && !run_is_ended(&r->run)) {
+        request_fail_with_store_error(r, status);
+    } else if (job_core_run(get_run_queue(r->node), r->id, &r->run) && !run_is_ended(&r->run)) {
         runs_process_job_event(r->node, &ev);
     } else {
-        base_asked(job_store_get_known(r->node->store, scope_of(r), r->id, on_orphan_record, r));
+        base_asked(
+            job_store_get_known(r->node->store, scope_of(r), r->id, on_orphan_record_read, r));
     }
 }
 
@@ -404,12 +407,12 @@ static void send_cancel_to_owner(struct node *n, const struct run *replica)
 
     CODE_PROBE(failover_cancel_of_batch_sent);
     cancelled.cancel_asked = 1;
-    runs_replication_send(n, &cancelled, run_owner(replica));
+    runs_replication_send_record(n, &cancelled, run_owner(replica));
 }
 
 /* Continues a cancel after the store had no run of this node with that id. If there is a replica
  * whose owner is absent, that is cancelled. This node may also have adopted the run just now. */
-static void on_replica_to_cancel(void *arg, int status, const struct run *run, bool own)
+static void on_replica_read_for_cancel(void *arg, int status, const struct run *run, bool own)
 {
     struct request *r = arg;
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = r->id, .token = r->token };
@@ -417,7 +420,7 @@ static void on_replica_to_cancel(void *arg, int status, const struct run *run, b
 
     if (status == 0 && (own || run_is_ended(run))) {
         runs_process_job_event(r->node, &ev);
-    } else if (status == 0 && runs_cancel_is_orphan(r->node, run)) {
+    } else if (status == 0 && runs_is_orphaned_replica(r->node, run)) {
         runs_cancel_orphans(r->node, scope_of(r), &run, 1, true, on_orphan_cancelled, r);
     } else {
         if (status == 0 && !r->confirm && run_is_of_batch(run)) {
@@ -427,14 +430,15 @@ static void on_replica_to_cancel(void *arg, int status, const struct run *run, b
     }
 }
 
-static void on_run_to_cancel(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_run_read_for_cancel(void *arg, int status, const struct run *run,
+                                   const struct job *spec)
 {
     struct request *r = arg;
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = r->id, .token = r->token };
 
     if (status == -ENOENT) {
         base_asked(
-            job_store_get_known(r->node->store, scope_of(r), r->id, on_replica_to_cancel, r));
+            job_store_get_known(r->node->store, scope_of(r), r->id, on_replica_read_for_cancel, r));
     } else {
         runs_process_job_event(r->node, &ev);
     }
@@ -446,7 +450,7 @@ void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 
     r->id = id;
     r->confirm = fn != NULL;
-    base_asked(job_store_get_record(n->store, scope_of(r), id, on_run_to_cancel, r));
+    base_asked(job_store_get_record(n->store, scope_of(r), id, on_run_read_for_cancel, r));
 }
 
 /* ---- start and end ---- */
@@ -468,7 +472,7 @@ void runs_requests_init(struct node *n)
     list_init(&r->requests.gossip_waits);
 }
 
-void runs_requests_forget(struct node *n, const void *arg)
+void runs_detach_request_callbacks(struct node *n, const void *arg)
 {
     LIST_EACH (pos, &n->runs->requests.list) {
         struct request *r = LIST_ITEM(pos, struct request, link);

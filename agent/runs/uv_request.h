@@ -67,20 +67,21 @@ void request_fail(struct request *r, enum answer_code code, unsigned retry_after
                   const struct job_problems *problems, const char *fmt, ...)
     __attribute__((format(printf, 5, 6)));
 void request_fail_key_reused(struct request *r);
-void request_fail_store(struct request *r, int status); /* status: the store's or the queue's */
+void request_fail_with_store_error(struct request *r,
+                                   int status); /* status: the store's or the queue's */
 /* Like request_fail(), but responds later from the loop. Use it for errors that are known at once.
  */
 void request_refuse(struct request *r, const struct answer_error *error);
 /* Do the job's quota and its tenant's share of the queue allow one more waiting run? Returns false
  * after it has sent an error response and freed the request. */
-bool request_may_wait(struct request *r, const char *job);
+bool request_check_queue_limits(struct request *r, const char *job);
 
 /* Resolves the image of r->run, sets the run's learned limits, and checks that a node could take
  * it. A submit then claims its idempotency key, and a retry continues with
- * runs_continue_placeable_retry().
+ * runs_resume_retry_after_node_check().
  */
 void request_find_image(struct request *r);
-void runs_continue_placeable_retry(struct request *r);
+void runs_resume_retry_after_node_check(struct request *r);
 /* Retries run number `index` of a batch, with the batch's revision and image. */
 void runs_retry_batch_run(struct node *n, const struct run *batch, uint32_t index,
                           answer_run_fn *fn, void *arg);
@@ -111,7 +112,7 @@ struct runs_revise_args {
 };
 /* Parses the document of an install into r->doc (uv_install.c). Returns false after
  * it has sent an error response. */
-bool request_make_install(struct request *r, const struct runs_submit_args *s);
+bool request_parse_install_document(struct request *r, const struct runs_submit_args *s);
 
 /* Builds the document that the run would have had at that revision; fn owns the result. A one-off
  * keeps its document. *args is copied, and fn is called from the loop. */
@@ -124,16 +125,16 @@ void runs_revise_document(struct node *n, struct scope *scope, const struct runs
 /* Like runs_check_admission(). A draining node admits the followers of its runs, and places them
  * elsewhere.
  */
-enum answer_code runs_admits_trigger(struct node *n, enum run_trigger trigger,
-                                     struct answer_error *ret);
+enum answer_code runs_check_trigger_admission(struct node *n, enum run_trigger trigger,
+                                              struct answer_error *ret);
 /* May the caller run this earlier document of the job `name` again? If not, *ret says why. */
-bool runs_may_repeat(const struct node *n, const struct caller *caller, const char *name,
-                     const struct job *old, struct answer_error *ret);
+bool runs_may_caller_repeat_run(const struct node *n, const struct caller *caller, const char *name,
+                                const struct job *old, struct answer_error *ret);
 
 /* -- uv_cancel_replicas.c -- */
 
 /* Is this the replica of an unfinished run whose owner is absent (an orphan)? */
-bool runs_cancel_is_orphan(const struct node *n, const struct run *replica);
+bool runs_is_orphaned_replica(const struct node *n, const struct run *replica);
 /* Cancels orphans: unfinished runs whose owner is absent, given by their replicas here. This node
  * takes over and counts the runs for which it is the first live replica node, or all of them with
  * any_replica. The runs of batches are not counted. */

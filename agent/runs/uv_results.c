@@ -15,25 +15,25 @@ enum { PAGE = 2000, ANSWER_MS = 5000 };
 
 /* ---- whom to ask ---- */
 
-static void add_holder(struct runs_holders *h, uint32_t node)
+static void add_result_node(struct runs_holders *h, uint32_t node)
 {
     if (node != 0 && !runs_id_list_contains(h->named, h->named_len, node)) {
         h->named[h->named_len++] = node;
     }
 }
 
-void runs_holders_init(struct runs_holders *h, const struct run *run, uint32_t first)
+void runs_init_result_node_iterator(struct runs_holders *h, const struct run *run, uint32_t first)
 {
     *h = (struct runs_holders){ .named_len = 0 };
-    add_holder(h, first);
-    add_holder(h, run_owner(run));
-    add_holder(h, ulid_node(run->id));
+    add_result_node(h, first);
+    add_result_node(h, run_owner(run));
+    add_result_node(h, ulid_node(run->id));
     for (size_t i = 0; i < run->replica_nodes_len; i++) {
-        add_holder(h, run->replica_nodes[i]);
+        add_result_node(h, run->replica_nodes[i]);
     }
 }
 
-const struct member *runs_holders_next(const struct node *n, struct runs_holders *h)
+const struct member *runs_get_next_result_node(const struct node *n, struct runs_holders *h)
 {
     const struct member *next = NULL;
 
@@ -97,7 +97,7 @@ static uint64_t count_missing_runs(const struct listing *x, uint32_t states)
     return lacking;
 }
 
-static void finish_listing(struct listing *x, uint64_t lacking)
+static void finish_listing_results(struct listing *x, uint64_t lacking)
 {
     struct err e = { 0 };
     uint32_t awaited = 0;
@@ -122,13 +122,13 @@ static void finish_listing(struct listing *x, uint64_t lacking)
     x->fn(x->arg, &e, awaited);
 }
 
-static void read_page(struct listing *x);
+static void read_result_page(struct listing *x);
 
-static void continue_listing(struct listing *x)
+static void continue_listing_results(struct listing *x)
 {
     x->from += x->count;
     if (x->from < x->batch->batch_len) {
-        read_page(x);
+        read_result_page(x);
         return;
     }
     uint64_t lacking = count_missing_runs(x, BIT(RUN_SUCCEEDED));
@@ -136,18 +136,19 @@ static void continue_listing(struct listing *x)
         lacking = count_missing_runs(x, BIT(RUN_SUCCEEDED) | RUN_STATES_FAILED);
     }
     for (const struct member *m;
-         lacking != 0 && (m = runs_holders_next(x->node, &x->holders)) != NULL;) {
+         lacking != 0 && (m = runs_get_next_result_node(x->node, &x->holders)) != NULL;) {
         if (m->level >= PROTOCOL_0_5) {
             memcpy(x->peer, m->name, sizeof x->peer);
             x->from = 0;
-            read_page(x);
+            read_result_page(x);
             return;
         }
     }
-    finish_listing(x, lacking);
+    finish_listing_results(x, lacking);
 }
 
-static void on_own_page(void *arg, int status, const struct job_store_batched *v, size_t len)
+static void on_local_results_read(void *arg, int status, const struct job_store_batched *v,
+                                  size_t len)
 {
     struct listing *x = arg;
     struct err e = { 0 };
@@ -162,11 +163,11 @@ static void on_own_page(void *arg, int status, const struct job_store_batched *v
                      (struct runs_result){ v[i].output_bytes, v[i].files_bytes, v[i].owner,
                                            (uint16_t)v[i].attempt, (uint8_t)v[i].state });
     }
-    continue_listing(x);
+    continue_listing_results(x);
 }
 
 /* Returns false if the response is malformed. */
-static bool merge_page(struct listing *x, struct str text)
+static bool merge_result_page(struct listing *x, struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct runs_result r = { .node = cluster_hash_node_name(str_of(x->peer)) };
@@ -194,18 +195,18 @@ static bool merge_page(struct listing *x, struct str text)
     return true;
 }
 
-static void on_peer_page(void *arg, const struct peer_call_end *end)
+static void on_peer_results_received(void *arg, const struct peer_call_end *end)
 {
     struct listing *x = arg;
 
-    if (end->rc != 0 || !merge_page(x, end->text)) {
+    if (end->rc != 0 || !merge_result_page(x, end->text)) {
         x->lacks_answer = true;
         x->from = x->batch->batch_len;
     }
-    continue_listing(x);
+    continue_listing_results(x);
 }
 
-static void read_page(struct listing *x)
+static void read_result_page(struct listing *x)
 {
     AUTO_BUF struct buf body = BUF_INIT(128);
     const struct ulid after = ulid_plus(x->batch->id, x->from);
@@ -213,7 +214,8 @@ static void read_page(struct listing *x)
 
     x->count = x->batch->batch_len - x->from < PAGE ? x->batch->batch_len - x->from : PAGE;
     if (x->peer[0] == '\0') {
-        base_asked(job_store_batched(x->node->store, scope_of(x), after, x->count, on_own_page, x));
+        base_asked(job_store_batched(x->node->store, scope_of(x), after, x->count,
+                                     on_local_results_read, x));
         return;
     }
     json_w_begin(&w, &body);
@@ -221,7 +223,7 @@ static void read_page(struct listing *x)
     json_kv_u64(&w, "count", x->count);
     json_w_end(&w);
     (void)peer_post(x->node, scope_of(x), x->peer, "/v1/peer/results", &body, ANSWER_MS,
-                    on_peer_page, x);
+                    on_peer_results_received, x);
 }
 
 void runs_list_results(struct node *n, struct scope *scope, const struct run *batch,
@@ -230,13 +232,13 @@ void runs_list_results(struct node *n, struct scope *scope, const struct run *ba
     struct listing *x = base_alloc(scope, sizeof *x, NULL);
 
     *x = (struct listing){ .node = n, .batch = batch, .v = v, .fn = fn, .arg = arg };
-    runs_holders_init(&x->holders, batch, 0);
-    read_page(x);
+    runs_init_result_node_iterator(&x->holders, batch, 0);
+    read_result_page(x);
 }
 
 /* ---- POST /v1/peer/results ---- */
 
-static void send_page(void *arg, int status, const struct job_store_batched *v, size_t len)
+static void send_result_page(void *arg, int status, const struct job_store_batched *v, size_t len)
 {
     struct query *q = arg;
 
@@ -266,5 +268,6 @@ void runs_serve_results(struct node *n, struct query *q, struct str from, struct
         query_refuse(q, ANSWER_BAD_JSON, "the fields 'after' and 'count' are required");
         return;
     }
-    base_asked(job_store_batched(n->store, scope_of(q), after, (uint32_t)count, send_page, q));
+    base_asked(
+        job_store_batched(n->store, scope_of(q), after, (uint32_t)count, send_result_page, q));
 }

@@ -17,9 +17,9 @@ struct runs_holders {
     uint32_t awaited; /* that node, if there is exactly one; else 0 */
 };
 /* `first` is a node to ask before all others, or 0. */
-void runs_holders_init(struct runs_holders *h, const struct run *run, uint32_t first);
+void runs_init_result_node_iterator(struct runs_holders *h, const struct run *run, uint32_t first);
 /* Returns the next live member, or NULL. */
-const struct member *runs_holders_next(const struct node *n, struct runs_holders *h);
+const struct member *runs_get_next_result_node(const struct node *n, struct runs_holders *h);
 
 /* What one ended attempt has left. */
 struct runs_result {

@@ -39,7 +39,7 @@ struct outputs_gone {
     struct job_store_gone v[];
 };
 
-static void remove_outputs_on_pool(void *p)
+static void remove_outputs_in_thread(void *p)
 {
     const struct outputs_gone *x = p;
     char name[SANDBOX_DIR_CAP];
@@ -63,12 +63,12 @@ static void outputs_remove(struct node *n, const struct job_store_gone *gone, si
     x->dir = n->dirs.outputs;
     x->n = len;
     memcpy(x->v, gone, len * sizeof(x->v[0]));
-    scope_work_last(x, remove_outputs_on_pool);
+    scope_work_last(x, remove_outputs_in_thread);
 }
 
 /* Removes an attempt's directory if it exists. The check saves the launcher a process for each
  * missing directory, and most runs that never started have none. */
-static void directory_remove(struct node *n, struct ulid run, uint32_t attempt)
+static void remove_attempt_dir(struct node *n, struct ulid run, uint32_t attempt)
 {
     char name[SANDBOX_DIR_CAP];
     struct run remote_attempt;
@@ -97,7 +97,7 @@ void runs_retention_remove_files(struct node *n, const struct job_store_gone *go
         }
         files_remove(n->dirs.copies, name);
         for (uint32_t a = 1; a <= gone[i].attempts; a++) {
-            directory_remove(n, gone[i].id, a);
+            remove_attempt_dir(n, gone[i].id, a);
             executor_samples_name(gone[i].id, a, samples);
             files_remove(n->dirs.samples, samples);
         }
@@ -126,10 +126,10 @@ static void on_runs_deleted(void *arg, int status, const struct job_store_gone *
     job_store_counters(n->store, &counters);
     n->runs->retention->commits = counters.commits;
     n->runs->retention->more = more;
-    runs_retention_continue(n);
+    runs_delete_next_expired_runs(n);
 }
 
-static void request_deletions(struct node *n)
+static void request_expired_run_deletion(struct node *n)
 {
     AUTO_BUF struct buf tenants = BUF_INIT((size_t)TOKEN_ENTRIES_MAX * TOKEN_PREFIX_CAP);
     const bool trusts_clock = fitness_get_own_state(n) != FITNESS_CATCHING_UP &&
@@ -146,14 +146,14 @@ static void request_deletions(struct node *n)
 
 /* Asks the store to delete the next ended runs, if it has more, but only after the files of the
  * previous ones are removed. So the list of removals stays short, and other work gets its turn. */
-void runs_retention_continue(struct node *n)
+void runs_delete_next_expired_runs(struct node *n)
 {
     if (n->runs->retention->more && !n->runs->retention->asking && !executor_is_removing(n)) {
-        request_deletions(n);
+        request_expired_run_deletion(n);
     }
 }
 
-void runs_retention_report(struct node *n, const struct problem_sink *sink)
+void runs_report_retention_over_limit(struct node *n, const struct problem_sink *sink)
 {
     const char *name = n->settings.node.name;
     struct job_store_counters counters;
@@ -188,7 +188,8 @@ static bool is_digest_known(const struct image_uses *u, const struct digest *d)
     return false;
 }
 
-static void on_unfinished_page(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_unfinished_run_page_read(void *arg, int status, const struct run *runs, size_t len,
+                                        bool more)
 {
     struct image_uses *u = arg;
 
@@ -202,7 +203,7 @@ static void on_unfinished_page(void *arg, int status, const struct run *runs, si
     }
 }
 
-static void on_unfinished_loaded(void *arg, int status)
+static void on_unfinished_runs_loaded(void *arg, int status)
 {
     (void)scope_end(scope_of(arg));
 }
@@ -213,7 +214,7 @@ static void keep_needed_images(struct node *n)
     struct job_counts counts;
     struct image_uses *u;
 
-    job_core_counts(queue_of(n), &counts);
+    job_core_counts(get_run_queue(n), &counts);
     if (counts.queued == 0 ||
         (n->runs->retention->uses_ms != 0 && now - n->runs->retention->uses_ms < USES_MS) ||
         (u = scope_open(&n->scope, sizeof(*u), NULL)) == NULL) {
@@ -221,13 +222,13 @@ static void keep_needed_images(struct node *n)
     }
     n->runs->retention->uses_ms = now;
     u->node = n;
-    base_asked(job_store_load_unfinished(n->store, scope_of(u), on_unfinished_page,
-                                         on_unfinished_loaded, u));
+    base_asked(job_store_load_unfinished(n->store, scope_of(u), on_unfinished_run_page_read,
+                                         on_unfinished_runs_loaded, u));
 }
 
 /* Runs retention once a second. If the store has written nothing for a minute, runs can only expire
  * by age, and once a minute is enough. */
-static void on_timer(void *arg)
+static void on_retention_timer(void *arg)
 {
     struct runs_retention *x = arg;
     struct node *n = x->node;
@@ -244,7 +245,7 @@ static void on_timer(void *arg)
     }
     if (!x->asking && !executor_is_removing(n) &&
         (minute || x->more || now - x->busy_ms < MINUTE_MS)) {
-        request_deletions(n);
+        request_expired_run_deletion(n);
     }
     if (minute) {
         x->minute_ms = now;
@@ -261,5 +262,5 @@ void runs_retention_init(struct node *n)
 
     n->runs->retention = x;
     x->node = n;
-    scope_timer_start(&n->scope, &x->timer, FIRST_MS, EVERY_MS, on_timer, x);
+    scope_timer_start(&n->scope, &x->timer, FIRST_MS, EVERY_MS, on_retention_timer, x);
 }

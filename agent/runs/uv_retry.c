@@ -54,21 +54,21 @@ static void on_record_reread(void *arg, int status, const struct run *run, const
     struct run now;
 
     if (status != 0) {
-        request_fail_store(r, status == -ENOENT ? -ESTALE : status);
-    } else if (!run_is_ended(run) || job_core_run(queue_of(n), id, &now)) {
+        request_fail_with_store_error(r, status == -ENOENT ? -ESTALE : status);
+    } else if (!run_is_ended(run) || job_core_run(get_run_queue(n), id, &now)) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
-    } else if (request_may_wait(r, run->job)) {
+    } else if (request_check_queue_limits(r, run->job)) {
         now = *run;
         copy_document_fields(&now, &r->run);
         docs_put(&n->runs->docs, str_of(base_id_text(id, key)), r->doc);
         enqueue_retry(r, &now, run);
-        if (!job_core_run(queue_of(n), id, &now)) { /* the queue has refused it */
+        if (!job_core_run(get_run_queue(n), id, &now)) { /* the queue has refused it */
             docs_drop(&n->runs->docs, str_of(key));
         }
     }
 }
 
-void runs_continue_placeable_retry(struct request *r)
+void runs_resume_retry_after_node_check(struct request *r)
 {
     base_asked(job_store_get_record(r->node->store, scope_of(r), r->id, on_record_reread, r));
 }
@@ -97,14 +97,14 @@ static void on_document_revised(void *arg, const struct answer_error *error, str
         r->run.image_digest = r->batch_image;
         learn_size(r->node, &r->run);
         runs_quota_cap_learned_memory(r->node, &r->run);
-        runs_continue_placeable_retry(r);
+        runs_resume_retry_after_node_check(r);
     } else {
         request_find_image(r);
     }
 }
 
 /* Moves the run to another revision. */
-static void change_revision(struct request *r, const struct run *run, const struct job *spec)
+static void change_job_revision(struct request *r, const struct run *run, const struct job *spec)
 {
     const struct runs_revise_args args = { &r->caller, run, spec, r->batch_revision };
 
@@ -141,7 +141,7 @@ static void on_replica_read(void *arg, int status, const struct run *run, const 
 /* Should the retry change the run's document? Not if the queue will refuse the retry anyway. A run
  * of a batch follows its batch, unless the run itself was moved to a later revision. A run that
  * was accepted as failed has no image yet. */
-static bool wants_other_document(const struct request *r, const struct run *run)
+static bool should_change_job_revision(const struct request *r, const struct run *run)
 {
     if (!run_is_ended(run) || run->state == RUN_SUCCEEDED) {
         return false;
@@ -170,7 +170,7 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
     if (status == -ENOENT) {
         base_asked(job_store_get_replica(r->node->store, scope_of(r), r->id, on_replica_read, r));
     } else if (status != 0) {
-        request_fail_store(r, status);
+        request_fail_with_store_error(r, status);
     } else if (spec == NULL) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL,
                      "the job's document is not in the store any more");
@@ -180,11 +180,11 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
         r->node->runs->above->restart_step(r->node, run, on_step_restarted, r);
     } else if (run_lacks_input(run, refusal.detail)) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "%s", refusal.detail);
-    } else if (wants_other_document(r, run)) {
-        change_revision(r, run, spec);
-    } else if (!runs_may_repeat(r->node, &r->caller, run->job, spec, &refusal)) {
+    } else if (should_change_job_revision(r, run)) {
+        change_job_revision(r, run, spec);
+    } else if (!runs_may_caller_repeat_run(r->node, &r->caller, run->job, spec, &refusal)) {
         request_fail(r, refusal.code, 0, NULL, "%s", refusal.detail);
-    } else if (!run_is_ended(run) || request_may_wait(r, run->job)) {
+    } else if (!run_is_ended(run) || request_check_queue_limits(r, run->job)) {
         enqueue_retry(r, run, NULL);
     }
 }
@@ -201,7 +201,7 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
         gone -= v[i].state == RUN_SUCCEEDED && !is_later_retry ? 1 : 0;
     }
     if (status != 0) {
-        request_fail_store(r, status);
+        request_fail_with_store_error(r, status);
     } else if (gone != 0) {
         request_fail(
             r, ANSWER_CONFLICT, 0, NULL,
@@ -212,7 +212,8 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
     }
 }
 
-static void on_run_or_batch(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_run_or_batch_read(void *arg, int status, const struct run *run,
+                                 const struct job *spec)
 {
     struct request *r = arg;
 
@@ -232,7 +233,7 @@ static void begin_retry(struct request *r)
     if (runs_check_admission(r->node, 0, &error) != ANSWER_OK) {
         request_refuse(r, &error);
     } else {
-        base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run_or_batch, r));
+        base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run_or_batch_read, r));
     }
 }
 
@@ -296,7 +297,7 @@ static void on_batch_read(void *arg, int status, const struct run *batch, const 
         r->is_reopening = true;
         begin_retry(r);
     } else if (status == 0 && batch->state == RUN_RUNNING && x->tries++ < REOPEN_TRIES &&
-               !job_core_is_active(queue_of(n), batch->id)) { /* its end is being stored */
+               !job_core_is_active(get_run_queue(n), batch->id)) { /* its end is being stored */
         scope_timer_start(scope_of(x), &x->again, REOPEN_AGAIN_MS, 0, read_batch, x);
     } else {
         on_batch_reopened(x, NULL, NULL, false);

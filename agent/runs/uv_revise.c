@@ -108,7 +108,7 @@ static void finish_revision(struct revising *x, struct job *revised)
     x->fn(x->arg, revised == NULL ? &x->error : NULL, revised);
 }
 
-static void keep_document(void *arg)
+static void finish_with_unchanged_document(void *arg)
 {
     struct revising *x = arg;
 
@@ -145,7 +145,7 @@ static void on_new_revision_read(void *arg, int status, const struct job *job, b
     if (status != 0) {
         refuse_revision(x, status, "is deleted");
     } else if (job->revision == x->run.revision) {
-        keep_document(x);
+        finish_with_unchanged_document(x);
     } else if (x->old == NULL && (status = derive_old_revision(x, job)) != 0) {
         refuse_revision(x, status,
                         "has no record of the run's revision on this node: submit the job again");
@@ -181,14 +181,14 @@ void runs_revise_document(struct node *n, struct scope *scope, const struct runs
     x->fn = fn;
     x->arg = arg;
     if (x->run.job[0] == '\0') {
-        scope_defer_post(scope_of(x), &x->later, keep_document, x);
+        scope_defer_post(scope_of(x), &x->later, finish_with_unchanged_document, x);
     } else {
         base_asked(job_store_get_job(n->store, scope_of(x), str_of(x->run.job), x->run.revision,
                                      on_old_revision_read, x));
     }
 }
 
-bool runs_is_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX])
+bool runs_is_revision_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX])
 {
     struct table_row_view row;
     struct job *now = NULL;

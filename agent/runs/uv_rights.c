@@ -8,13 +8,13 @@
 #include "agent/cluster/rows.h"
 #include "agent/runs/uv_request.h"
 
-static struct str get_repository(const struct job *job)
+static struct str get_image_repository(const struct job *job)
 {
     return (struct str){ job->image, strcspn(job->image, ":@") };
 }
 
-bool runs_may_repeat(const struct node *n, const struct caller *caller, const char *name,
-                     const struct job *old, struct answer_error *ret)
+bool runs_may_caller_repeat_run(const struct node *n, const struct caller *caller, const char *name,
+                                const struct job *old, struct answer_error *ret)
 {
     struct job_problems problems;
     struct table_row_view row;
@@ -32,7 +32,7 @@ bool runs_may_repeat(const struct node *n, const struct caller *caller, const ch
         base_out_of_memory("a job document");
     }
     bool may = caller_grants_hold(old, now, &what);
-    if (may && (now == NULL || !str_eq(get_repository(now), get_repository(old))) &&
+    if (may && (now == NULL || !str_eq(get_image_repository(now), get_image_repository(old))) &&
         !base_tenant_fits(n, caller, old, &problems, ret)) {
         (void)err_say(&what, -EPERM, "the image '%s'", old->image);
         may = false;

@@ -19,7 +19,7 @@ enum { SETTLE_MS = 15000 }; /* time in which an absent peer may be just starting
 
 struct job_core *runs_get_queue(const struct node *n)
 {
-    return queue_of(n);
+    return get_run_queue(n);
 }
 
 void runs_set_trigger_hooks(struct node *n, const struct runs_above *above)
@@ -29,7 +29,7 @@ void runs_set_trigger_hooks(struct node *n, const struct runs_above *above)
 
 /* ---- recovering the stored runs after a restart ---- */
 
-static void on_unconfirmed_deleted(void *arg, int status)
+static void on_unconfirmed_run_deleted(void *arg, int status)
 {
     if (status != 0) {
         log_error("a run that was not accepted is still in the store: %s", err_name(status));
@@ -51,11 +51,11 @@ static bool delete_unconfirmed_run(struct node *n, const struct run *run)
         return false;
     }
     log_warn("run %s is dropped: this node was stopped before it had accepted the run", id);
-    base_asked(job_store_forget(n->store, &n->scope, run->id, on_unconfirmed_deleted, n));
+    base_asked(job_store_forget(n->store, &n->scope, run->id, on_unconfirmed_run_deleted, n));
     return true;
 }
 
-static void on_page_loaded(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_run_page_loaded(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct node *n = arg;
 
@@ -68,9 +68,9 @@ static void on_page_loaded(void *arg, int status, const struct run *runs, size_t
         if (run_is_batch(&runs[i])) {
             runs_batch_recover(n, &runs[i]);
         } else {
-            runs_remote_recover(n, &runs[i]);
+            runs_recover_remote_attempt(n, &runs[i]);
         }
-        runs_replication_on_recovered(n, &runs[i]);
+        runs_replicate_recovered_run(n, &runs[i]);
         BASE_NOTIFY(n, run_recovered, n, &runs[i]);
     }
 }
@@ -99,7 +99,7 @@ static void load_stored_runs(void *arg)
 
     if (roster_may_resume_stored_runs(n)) {
         base_asked(
-            job_store_load_unfinished(n->store, &n->scope, on_page_loaded, on_runs_loaded, n));
+            job_store_load_unfinished(n->store, &n->scope, on_run_page_loaded, on_runs_loaded, n));
     } else {
         scope_timer_start(&n->scope, &n->runs->resume, AGAIN_MS, 0, load_stored_runs, n);
     }
@@ -118,7 +118,7 @@ static void on_executor_ready(struct node *n)
 
     (void)runs_process_event(n, &ev);
     suspend_queue(n);
-    learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1,
+    learn_set_cluster(n, runs_core_count_peers(n->runs->core) + 1,
                       runs_core_get_largest_capacity(n->runs->core));
     if (roster_is_drain_persistent(n) && !n->draining) {
         log_info("this node is still drained: 'agent drain %s --resume' ends that",
@@ -169,33 +169,33 @@ static void on_attempt_ended(struct node *n, struct ulid run, uint32_t attempt,
     runs_process_job_event(n, &ev);
 }
 
-static void on_attempt_returned(struct node *n, struct ulid run, uint32_t attempt)
+static void on_attempt_returned_to_queue(struct node *n, struct ulid run, uint32_t attempt)
 {
     struct job_event ev = { .type = JOB_EV_NO_ROOM,
                             .id = run,
                             .attempt = attempt,
-                            .lapsed = runs_lease_has_lapsed(n, run, attempt) };
+                            .lapsed = runs_has_permit_expired(n, run, attempt) };
 
     runs_process_job_event(n, &ev);
 }
 
 static bool find_queued_run(struct node *n, struct ulid run, struct run *ret)
 {
-    return job_core_run(queue_of(n), run, ret);
+    return job_core_run(get_run_queue(n), run, ret);
 }
 
-static bool has_run_for_executor(struct node *n, struct ulid run)
+static bool is_run_owned_or_being_adopted(struct node *n, struct ulid run)
 {
     struct run now;
 
-    return job_core_run(queue_of(n), run, &now) || runs_failover_is_adopting(n, run);
+    return job_core_run(get_run_queue(n), run, &now) || runs_failover_is_adopting(n, run);
 }
 
 /* A successor counts a start for a replica that says `preparing`. */
-static void announce_start(struct node *n, struct scope *scope, const struct run *run,
-                           runs_confirmed_fn *fn, void *arg)
+static void replicate_before_attempt_start(struct node *n, struct scope *scope,
+                                           const struct run *run, runs_confirmed_fn *fn, void *arg)
 {
-    if (run->replica_nodes_len != 0 && runs_lease_coordinates_rate(n, run)) {
+    if (run->replica_nodes_len != 0 && runs_is_rate_limit_coordinator(n, run)) {
         runs_await_replicas(n, scope, &run->id, 1, fn, arg);
     } else {
         fn(arg, true);
@@ -207,17 +207,17 @@ static const struct executor_owner as_owner = {
     .adopted = on_attempts_adopted,
     .started = on_attempt_started,
     .ended = on_attempt_ended,
-    .returned = on_attempt_returned,
+    .returned = on_attempt_returned_to_queue,
     .capacity = runs_on_capacity_freed,
-    .removed = runs_retention_continue,
+    .removed = runs_delete_next_expired_runs,
     .knows = find_queued_run,
-    .has = has_run_for_executor,
+    .has = is_run_owned_or_being_adopted,
     .permits = runs_lease_may_begin_attempt,
-    .announce_start = announce_start,
-    .remote_attempt_taken = runs_lease_detach_start,
+    .announce_start = replicate_before_attempt_start,
+    .remote_attempt_taken = runs_lease_prepare_attempt_restart,
     .remote_attempt_began = runs_lease_record_start,
-    .remote_attempt_ended = runs_keep_output_for_linking,
-    .link_payload = runs_use_kept_output_as_payload,
+    .remote_attempt_ended = runs_cache_output_for_next_job,
+    .link_payload = runs_use_cached_output_as_payload,
     .quota = runs_quota_get_limits,
 };
 
@@ -237,7 +237,7 @@ void runs_set_draining(struct node *n, bool draining)
     runs_process_job_event(n, &ev);
 }
 
-void runs_drain(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg)
+void runs_drain_node(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg)
 {
     struct job_event ev = { .type = JOB_EV_DRAIN, .drain_ms = grace_ms };
 
@@ -251,7 +251,7 @@ void runs_drain(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *
 
 /* ---- start and end ---- */
 
-static int start_runs(struct node *n, struct err *e)
+static int start_runs_subsystem(struct node *n, struct err *e)
 {
     enum { DOCS_MAX = 4096 };
     struct runs *r = base_new(sizeof *r, "the runs");
@@ -278,11 +278,11 @@ static int start_runs(struct node *n, struct err *e)
     list_init(&r->copies.list);
     r->copies.on_event = runs_process_job_event;
     r->copies.on_refused = runs_failover_on_record_refused;
-    r->copies.on_missing = runs_duplicate_check;
+    r->copies.on_missing = runs_check_for_duplicate_run;
     r->copies.take_over = runs_failover_adopt_by_id;
     r->copies.is_taking_over = runs_failover_is_adopting;
-    r->report_claims = runs_capacity_publish;
-    runs_place_init(n);
+    r->report_claims = runs_send_capacity_claims;
+    runs_init_placements(n);
     runs_requests_init(n);
     runs_firings_init(n);
     runs_senders_init(n);
@@ -292,10 +292,10 @@ static int start_runs(struct node *n, struct err *e)
     runs_claims_init(n);
     runs_lease_init(n);
     r->leases->on_event = runs_process_job_event;
-    r->leases->has_failed_over = runs_failover_has_failed_over;
+    r->leases->has_failed_over = runs_is_member_failover_done;
     r->leases->overlap_news = runs_overlap_handle_verdict;
-    r->leases->read_starts = runs_limits_read_starts;
-    runs_replaced_init(n);
+    r->leases->read_starts = runs_limits_load_start_times;
+    runs_init_replaced_attempts(n);
     runs_decisions_init(n);
     runs_retention_init(n);
     runs_batches_init(n);
@@ -304,15 +304,15 @@ static int start_runs(struct node *n, struct err *e)
     if (rc != 0) {
         return err_set(e, rc, "cannot create the queue of runs");
     }
-    runs_core_set_learn(r->core, learn_model(n));
+    runs_core_set_run_time_model(r->core, learn_model(n));
     runs_core_set_policy(r->core, (enum route_policy)n->settings.routing.policy);
     executor_set_owner(n, &as_owner);
-    rc = runs_pause_start(n);
+    rc = runs_watch_pause_rows(n);
     rc = rc == 0 ? runs_tombstones_start(n) : rc;
-    return rc == 0 ? runs_rows_start(n) : rc;
+    return rc == 0 ? runs_watch_peer_rows(n) : rc;
 }
 
-static void tick_runs(struct node *n)
+static void tick_runs_subsystem(struct node *n)
 {
     runs_tombstones_tick(n);
     runs_failover_tick(n);
@@ -320,14 +320,14 @@ static void tick_runs(struct node *n)
     runs_senders_tick(n);
     runs_repair_tick(n);
     runs_leave_tick(n);
-    runs_early_payloads_tick(n);
-    runs_remote_tick(n);
-    runs_submits_tick(n);
-    runs_firings_tick(n);
-    runs_rows_tick(n);
-    runs_claims_tick(n);
+    runs_expire_early_payloads(n);
+    runs_check_remote_attempts(n);
+    runs_retry_waiting_submits(n);
+    runs_retry_due_firings(n);
+    runs_publish_node_load(n);
+    runs_rebalance_claims(n);
     runs_batches_tick(n);
-    runs_replaced_tick(n);
+    runs_cancel_replaced_attempts(n);
     runs_limits_tick(n);
     runs_lease_tick(n);
     runs_quota_tick(n);
@@ -339,7 +339,7 @@ static void tick_runs(struct node *n)
 static void reload_settings(struct node *n)
 {
     runs_core_set_policy(n->runs->core, (enum route_policy)n->settings.routing.policy);
-    job_core_set_max_queued(queue_of(n), n->settings.store.max_queued);
+    job_core_set_max_queued(get_run_queue(n), n->settings.store.max_queued);
 }
 
 static void on_member_changed(struct node *n, const struct member_news *news)
@@ -353,7 +353,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
         runs_remote_on_peer_gone(n, m->name);
     }
     if (news->went) {
-        runs_replication_on_member(n, m->id, false);
+        runs_replication_on_member_changed(n, m->id, false);
     }
     n->runs->copies.changed =
         n->runs->copies.changed || news->came || news->went || m->unfit_ms != 0;
@@ -363,11 +363,11 @@ static void on_member_changed(struct node *n, const struct member_news *news)
     if (news->came) {
         runs_replay_member_rows(n, str_of(m->name));
         runs_claims_on_member_joined(n);
-        runs_replication_on_member(n, m->id, true);
+        runs_replication_on_member_changed(n, m->id, true);
         runs_ask_owner_about_replicas(n, m);
     }
     if (n->ready) {
-        runs_replaced_tick(n);
+        runs_cancel_replaced_attempts(n);
         runs_lease_tick(n);
     }
 }
@@ -386,7 +386,7 @@ static void on_fitness_changed(struct node *n)
     }
     n->runs->copies.changed = true;
     runs_lease_tick(n);
-    runs_firings_tick(n);
+    runs_retry_due_firings(n);
 }
 
 static bool are_runs_reconciled(struct node *n)
@@ -399,13 +399,13 @@ static void on_job_changed(struct node *n, const struct job_news *news)
     runs_drop_cached_document(n, str_of(news->job->name));
 }
 
-static void on_job_gone(struct node *n, const char *name)
+static void on_job_deleted(struct node *n, const char *name)
 {
-    runs_pause_drop(n, name);
+    runs_drop_job_pause(n, name);
     runs_drop_cached_document(n, str_of(name));
 }
 
-static void release_runs(struct node *n)
+static void free_runs_subsystem(struct node *n)
 {
     struct runs *r = n->runs;
 
@@ -423,16 +423,16 @@ static void release_runs(struct node *n)
 }
 
 const struct node_part runs_part = {
-    .start = start_runs,
-    .tick = tick_runs,
+    .start = start_runs_subsystem,
+    .tick = tick_runs_subsystem,
     .reload = reload_settings,
     .fitness = on_fitness_changed,
     .ready = runs_tombstones_tick,
     .is_compared = are_runs_reconciled,
     .member = on_member_changed,
     .job = on_job_changed,
-    .job_gone = on_job_gone,
+    .job_gone = on_job_deleted,
     .run_ended = runs_drop_batch_pause,
-    .forget = runs_requests_forget,
-    .release = release_runs,
+    .forget = runs_detach_request_callbacks,
+    .release = free_runs_subsystem,
 };

@@ -105,7 +105,8 @@ void runs_submit(struct node *n, const struct runs_submit_args *submit, answer_r
 struct runs_submit_args *runs_submit_keep(struct scope *scope,
                                           const struct runs_submit_args *submit);
 /* Calls fn with this error. Like every response, that happens later, from the loop. */
-void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn *fn, void *arg);
+void runs_refuse_request(struct node *n, const struct answer_error *error, answer_run_fn *fn,
+                         void *arg);
 struct ulid runs_new_id(struct node *n, int64_t now_us);
 /* Cancels a run. Responds with its record after the cancel, or with ANSWER_CONFLICT if the run has
  * ended. */
@@ -129,7 +130,7 @@ struct runs_again_args {
 void runs_repeat_run(struct node *n, struct ulid id, const struct runs_again_args *args,
                      answer_run_fn *fn, void *arg);
 /* Would a new submit get another revision or another image than this run has? `why` says which. */
-bool runs_is_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX]);
+bool runs_is_revision_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX]);
 /* Would this node accept a run with a payload of this size (disk, queue, draining)? Called before a
  * request's body is read. Returns ANSWER_OK, or an error code with details in *ret (may be NULL).
  */
@@ -146,9 +147,9 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
  * protocol level that the document needs (job_level_raise()); e then names the field and the
  * members. */
 struct job_level;
-int runs_level_check(const struct node *n, const struct job_level *needed, struct err *e);
+int runs_check_protocol_level(const struct node *n, const struct job_level *needed, struct err *e);
 /* Are all members at this protocol level or above? */
-bool runs_level_reached(const struct node *n, enum protocol_level level);
+bool runs_cluster_supports_protocol(const struct node *n, enum protocol_level level);
 
 /* ---- uv_cancel.c ---- */
 
@@ -177,8 +178,8 @@ void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn 
 /* Opens the tar file with an attempt's results, which according to its record has `bytes` bytes.
  * Returns the descriptor, or -ENOENT if the file is not here or a power cut has truncated it. May
  * be called on a pool thread. */
-int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
-                      uint64_t bytes);
+int runs_open_result_archive(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                             uint64_t bytes);
 /* Returns a new reference to the run's document, or NULL if the document is not cached in memory.
  */
 struct doc *runs_get_cached_document(struct node *n, struct ulid id);
@@ -199,14 +200,14 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *submit,
 /* ---- uv_pause.c ---- */
 
 /* Pauses or resumes the job's queue on every node. Responds with {"paused": true, "queued": 12}. */
-void runs_pause(struct node *n, const struct caller *caller, struct str job, bool paused,
-                answer_text_fn *fn, void *arg);
+void runs_set_job_paused(struct node *n, const struct caller *caller, struct str job, bool paused,
+                         answer_text_fn *fn, void *arg);
 bool runs_is_job_paused(const struct node *n, const char *job);
 /* Pauses or resumes one batch that this node owns. Responds with the batch. */
 void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid id, bool paused,
                       answer_run_fn *fn, void *arg);
 /* Does this node execute the batch, and has yet to create the run with that index? */
-bool runs_batch_awaits_run(const struct node *n, struct ulid id, uint32_t index);
+bool runs_is_batch_run_yet_to_create(const struct node *n, struct ulid id, uint32_t index);
 /* Is this batch, or the batch that this run belongs to, paused? */
 bool runs_is_batch_paused(const struct node *n, const struct run *run);
 
@@ -274,48 +275,52 @@ bool runs_is_attempt_on_other_node(struct node *n, struct ulid id, uint32_t atte
  * that is this node, or is not a live member. */
 bool runs_get_entry_node_name(struct node *n, struct ulid id, char dst[RUN_NODE_CAP]);
 /* Is the run in this node's queue? */
-bool runs_is_mine(struct node *n, struct ulid id);
+bool runs_is_in_local_queue(struct node *n, struct ulid id);
 /* Finds the node to ask about a run whose entry node is gone or no longer owns it. The response is
  * that node's name; it is empty for this node, or if no node has the run. With `far`, all members
  * are asked if this node has no record of the run. */
 void runs_find_node_of_run(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg);
 
 /* The record of a run, from whichever node has one. */
-void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
+void runs_get_record_from_any_node(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
 
 /* ---- handlers for requests of other nodes (agent/cluster/peer_msg.h has the bodies) ---- */
 
 void runs_serve_start_report(struct node *n, struct query *q, struct str from, struct str body);
 void runs_serve_end_report(struct node *n, struct query *q, struct str from, struct str body);
 void runs_serve_capacity_claim(struct node *n, struct query *q, struct str from, struct str body);
-void runs_serve_load(struct node *n, struct query *q, struct str from, struct str body);
-void runs_serve_replicate(struct node *n, struct query *q, struct str from, struct str body);
-void runs_serve_link(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_load_probe(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_replication_request(struct node *n, struct query *q, struct str from,
+                                    struct str body);
+void runs_serve_file_link_request(struct node *n, struct query *q, struct str from,
+                                  struct str body);
 void runs_serve_run_states(struct node *n, struct query *q, struct str from, struct str body);
-void runs_serve_location(struct node *n, struct query *q, struct str from, struct str body);
-void runs_serve_adopt(struct node *n, struct query *q, struct str from, struct str body);
-void runs_serve_missing_replicas(struct node *n, struct query *q, struct str from, struct str body);
-void runs_serve_recheck(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_run_location(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_adoption_request(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_missing_replica_count(struct node *n, struct query *q, struct str from,
+                                      struct str body);
+void runs_serve_replica_recheck(struct node *n, struct query *q, struct str from, struct str body);
 void runs_serve_key_claim(struct node *n, struct query *q, struct str from, struct str body);
-void runs_serve_permits(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_permit_report(struct node *n, struct query *q, struct str from, struct str body);
 /* Opens the payload of a run that this node has given to the member `from`, and gets its length.
  * Returns a descriptor that the caller must close, or -ENOENT if that member has no such run. */
-int runs_peer_payload(struct node *n, struct str from, struct ulid id, uint64_t *ret_bytes);
+int runs_open_payload_for_peer(struct node *n, struct str from, struct ulid id,
+                               uint64_t *ret_bytes);
 /* May the member `from` upload this file of an attempt? Returns ANSWER_OK, or an error code with
  * details in *ret. */
-enum answer_code runs_peer_may_put(struct node *n, struct str from, struct ulid id,
-                                   uint32_t attempt, struct str file, uint64_t bytes,
-                                   struct answer_error *ret);
-/* Stores an attempt's file that runs_peer_may_put() has allowed, after its upload. spool_name is a
- * durable file in spool/, which is always moved or removed. Returns 0 or -Exxx. */
-int runs_peer_put(struct node *n, struct str from, struct ulid id, uint32_t attempt,
-                  struct str file, const char *spool_name);
-/* Like runs_peer_may_put() and runs_peer_put(), these allow and store an upload, but of a replica's
- * file that arrives ahead of its record: "payload", "stdout" and so on. */
-enum answer_code runs_peer_may_replicate(struct node *n, struct str file, uint64_t bytes,
-                                         struct answer_error *ret);
-int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, struct str file,
-                          const char *spool_name);
+enum answer_code runs_check_output_upload(struct node *n, struct str from, struct ulid id,
+                                          uint32_t attempt, struct str file, uint64_t bytes,
+                                          struct answer_error *ret);
+/* Stores an attempt's file that runs_check_output_upload() has allowed, after its upload.
+ * spool_name is a durable file in spool/, which is always moved or removed. Returns 0 or -Exxx. */
+int runs_store_output_upload(struct node *n, struct str from, struct ulid id, uint32_t attempt,
+                             struct str file, const char *spool_name);
+/* Like runs_check_output_upload() and runs_store_output_upload(), these allow and store an upload,
+ * but of a replica's file that arrives ahead of its record: "payload", "stdout" and so on. */
+enum answer_code runs_check_replica_upload(struct node *n, struct str file, uint64_t bytes,
+                                           struct answer_error *ret);
+int runs_store_replica_file(struct node *n, struct ulid id, uint32_t attempt, struct str file,
+                            const char *spool_name);
 
 /* ---- the queue as a whole ---- */
 
@@ -329,22 +334,22 @@ void runs_write_claim_metrics(const struct node *n, struct buf *out);
 /* Drains the node before it stops: no new attempt starts, and running attempts are stopped after
  * grace_ms. fn is called when nothing runs here any more. Queued runs stay in the store for the
  * next start. */
-void runs_drain(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg);
-/* Drains like runs_drain(), and hands every run and image over to other nodes. fn is called when
- * nothing depends on this node any more, or when no member is left that could take over. A second
- * call only changes the grace period. */
-void runs_leave(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg);
+void runs_drain_node(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg);
+/* Drains like runs_drain_node(), and hands every run and image over to other nodes. fn is called
+ * when nothing depends on this node any more, or when no member is left that could take over. A
+ * second call only changes the grace period. */
+void runs_leave_cluster(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg);
 struct runs_leave_progress {
     bool leaving;
-    bool ended; /* the call-back of runs_leave() was called */
+    bool ended; /* the call-back of runs_leave_cluster() was called */
     bool safe;  /* the leave has ended, and nothing depends on this node */
     uint64_t unfinished_runs, ended_runs, images;
     uint64_t replicas; /* replicas of other nodes' runs that have no replacement yet */
 };
-void runs_leave_progress(const struct node *n, struct runs_leave_progress *ret);
+void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *ret);
 
 struct problem_sink;
 /* Reports it if this node keeps more than store.retention_bytes. */
-void runs_retention_report(struct node *n, const struct problem_sink *sink);
+void runs_report_retention_over_limit(struct node *n, const struct problem_sink *sink);
 
 #endif

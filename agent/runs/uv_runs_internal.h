@@ -122,9 +122,9 @@ struct runs {
     struct runs_tombstones *tombstones; /* uv_tombstones.c */
 };
 
-static inline struct job_core *queue_of(const struct node *n)
+static inline struct job_core *get_run_queue(const struct node *n)
 {
-    return runs_core_jobs(n->runs->core);
+    return runs_core_get_queue(n->runs->core);
 }
 
 /* -- uv_step.c -- */
@@ -148,21 +148,21 @@ const char *runs_find_fitting_absent_node(const struct node *n,
                                           const struct route_request *request);
 
 /* -- uv_capacity.c -- */
-void runs_capacity_publish(struct node *n);
+void runs_send_capacity_claims(struct node *n);
 
 /* -- uv_pause.c -- */
-int runs_pause_start(struct node *n);
+int runs_watch_pause_rows(struct node *n);
 void runs_drop_batch_pause(struct node *n, const struct run *run);
 /* If the run's job or batch is paused, says so in run->detail. */
 void runs_explain_pause(const struct node *n, struct run *run);
 /* Removes the pause of a job that was deleted. */
-void runs_pause_drop(struct node *n, const char *job);
+void runs_drop_job_pause(struct node *n, const char *job);
 
 /* -- uv_batch.c -- */
 void runs_batches_init(struct node *n);
 void runs_batches_tick(struct node *n);
 /* Handles JOB_FX_PLACE for a batch: starts it on this node. */
-void runs_batch_place(struct node *n, const struct run *run);
+void runs_start_batch(struct node *n, const struct run *run);
 /* Returns how many runs of this run's batch could start now, with lines that are not runs yet; 0 if
  * the run belongs to no batch of this node. */
 uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run);
@@ -170,21 +170,21 @@ uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run);
 void runs_batch_recover(struct node *n, const struct run *run);
 /* Cancels an active batch and its runs. Returns false if there is no such batch. */
 bool runs_batch_stop(struct node *n, struct ulid id);
-void runs_batch_forget(struct node *n, struct ulid id);
+void runs_stop_tracking_batch(struct node *n, struct ulid id);
 /* The two functions below add to the demand for autoscalers (uv_demand.c): the batch lines that are
  * not runs yet, and the runs that are being placed. */
 struct job_demand;
-void runs_batches_add_demand(struct node *n, struct job_demand *d);
+void runs_add_batch_resource_demand(struct node *n, struct job_demand *d);
 void runs_add_placement_demand(const struct node *n, struct job_demand *d);
-void runs_batch_add_progress(const struct node *n,
-                             struct run *run); /* adds the batch's progress to *run */
+void runs_batch_add_progress_to_record(const struct node *n,
+                                       struct run *run); /* adds the batch's progress to *run */
 
 /* -- uv_place.c -- */
 /* Handles JOB_FX_PLACE. */
-void runs_place(struct node *n, const struct run *run);
+void runs_place_run(struct node *n, const struct run *run);
 /* Handles JOB_FX_LAUNCH, which follows the decision to place the run on this node. */
 void runs_launch_placed_run(struct node *n, const struct run *run);
-void runs_place_init(struct node *n);
+void runs_init_placements(struct node *n);
 /* Abandons the placement of a run that another node owns now. */
 void runs_cancel_placement(struct node *n, struct ulid id);
 /* Places the run again after an offer has failed. */
@@ -195,10 +195,10 @@ void runs_end_placement(struct runs_placing *p); /* a peer has accepted the run;
 /* -- uv_submit.c -- */
 void runs_requests_init(struct node *n);
 void runs_requests_free(struct node *n);
-void runs_requests_forget(struct node *n, const void *arg);
-void runs_apply_accept_effect(struct node *n, const struct job_effect *fx);
-void runs_apply_answer_effect(struct node *n, const struct job_effect *fx);
-void runs_submits_tick(struct node *n); /* retries the submits that wait for gossip */
+void runs_detach_request_callbacks(struct node *n, const void *arg);
+void runs_store_and_replicate_new_run(struct node *n, const struct job_effect *fx);
+void runs_respond_to_request(struct node *n, const struct job_effect *fx);
+void runs_retry_waiting_submits(struct node *n); /* retries the submits that wait for gossip */
 /* Drops the cached document of a job that has a new revision or was deleted. */
 void runs_drop_cached_document(struct node *n, struct str name);
 
@@ -229,38 +229,38 @@ struct runs_remote {
 };
 void runs_offer_run_to_peer(struct node *n, struct runs_placing *p, const struct run *run,
                             const struct job *job, struct str payload, const char *peer);
-struct runs_remote *runs_remote_find(const struct node *n, struct ulid id);
+struct runs_remote *runs_find_remote_attempt(const struct node *n, struct ulid id);
 /* Cancels an attempt on a peer. Returns false if no peer has that attempt. */
-bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt);
+bool runs_stop_remote_attempt(struct node *n, struct ulid id, uint32_t attempt);
 /* Call at a start, before JOB_EV_RECOVERED. Tracks the run's attempt if the store says that it is
  * on a peer. */
-void runs_remote_recover(struct node *n, const struct run *run);
+void runs_recover_remote_attempt(struct node *n, const struct run *run);
 /* Handles JOB_FX_ENDED: tells the executors that wait for it that the run's end is durable. */
 void runs_remote_on_run_ended(struct node *n, const struct run *run);
 void runs_remote_on_peer_gone(struct node *n, const char *peer);
-void runs_remote_tick(struct node *n);
+void runs_check_remote_attempts(struct node *n);
 /* After a failover: tracks the attempt on run->node, and sends that node the new epoch at the next
  * tick. */
-void runs_remote_adopt(struct node *n, const struct run *run);
+void runs_adopt_remote_attempt(struct node *n, const struct run *run);
 /* Stops tracking the attempt of a run that another node owns now. The peer will report to that
  * node. */
-void runs_remote_drop(struct node *n, struct ulid id);
+void runs_untrack_remote_attempt(struct node *n, struct ulid id);
 
 /* -- uv_locate.c -- */
-/* Receives the result of runs_locate(). `name` is the node to ask about the run: "" for this node,
- * NULL if no node has the run. `run` is the best record that was found, or NULL. */
+/* Receives the result of runs_locate_run(). `name` is the node to ask about the run: "" for this
+ * node, NULL if no node has the run. `run` is the best record that was found, or NULL. */
 typedef void runs_locate_fn(void *arg, const char *name, const struct run *run);
 /* Finds the node that has a run. With `far`, all members are asked if this node has no record. */
-void runs_locate(struct node *n, struct scope *scope, struct ulid id, bool far, runs_locate_fn *fn,
-                 void *arg);
-/* Like runs_locate(), for a repeated request that will get this run as its response. If fn gets a
- * name but no run, the run is still being accepted and may yet be refused. */
-void runs_locate_accepted(struct node *n, struct scope *scope, struct ulid id, runs_locate_fn *fn,
-                          void *arg);
+void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, bool far,
+                     runs_locate_fn *fn, void *arg);
+/* Like runs_locate_run(), for a repeated request that will get this run as its response. If fn gets
+ * a name but no run, the run is still being accepted and may yet be refused. */
+void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid id,
+                              runs_locate_fn *fn, void *arg);
 
 /* Is this node in a cluster whose nodes it may not all know yet, because it has just started or a
  * peer has just gone? */
-bool runs_await_nodes(struct node *n);
+bool runs_may_have_undiscovered_nodes(struct node *n);
 /* An owner's response to POST /v1/peer/where while it has neither accepted nor refused the run. */
 #define RUNS_ACCEPTING "accepting"
 
@@ -282,11 +282,11 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run);
 /* Is this node asking the arbiters for a key for that run? */
 bool runs_claim_is_pending(const struct node *n, struct ulid run);
 void runs_claims_init(struct node *n);
-void runs_claims_tick(struct node *n);
+void runs_rebalance_claims(struct node *n);
 void runs_claims_on_member_joined(struct node *n);
 /* Has every claimed key that this node knows reached its arbiters, the nodes that the current
  * roster names to record that key? */
-bool runs_claims_are_placed(struct node *n);
+bool runs_are_claims_replicated(struct node *n);
 
 /* -- uv_waits.c -- */
 /* Returns what a queued run waits for. If that is a limit, dst gets a sentence; otherwise "". */
@@ -313,19 +313,20 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
 
 /* -- uv_retain.c: ended runs beyond retention, and their files -- */
 void runs_retention_init(struct node *n);
-void runs_retention_continue(struct node *n);
+void runs_delete_next_expired_runs(struct node *n);
 void runs_retention_remove_files(struct node *n, const struct job_store_gone *gone, size_t len);
 /* Removes the files of a replica that the store has dropped. */
 void runs_retention_drop_replica(struct node *n, const struct run *run);
 
 /* -- uv_rows.c: reads the peers' rows, and publishes this node's load -- */
-int runs_rows_start(struct node *n);
+int runs_watch_peer_rows(struct node *n);
 void runs_replay_member_rows(struct node *n, struct str name);
 enum runs_peer_state runs_find_peer_state(const struct member *m);
-void runs_rows_tick(struct node *n);
+void runs_publish_node_load(struct node *n);
 
 /* -- uv_probe.c -- */
 /* Sets request->has_worker. If the job has a worker, also gives the core this node's workers. */
-void runs_workers_request(struct node *n, const struct job *job, struct route_request *request);
+void runs_add_workers_to_placement(struct node *n, const struct job *job,
+                                   struct route_request *request);
 
 #endif

@@ -42,13 +42,14 @@ static void on_record_written(void *arg, int status)
     if (status != 0) {
         log_error("a run's record could not be written: %s", err_name(status));
     } else if (w->run != NULL) {
-        runs_replication_on_stored(w->node, w->run);
+        runs_replicate_changed_record(w->node, w->run);
     }
     (void)scope_end(scope_of(w));
     runs_process_job_event(w->node, &ev);
 }
 
-static void on_end_written(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_final_record_written(void *arg, int status, const struct run *run,
+                                    const struct job *spec)
 {
     struct writing *w = arg;
 
@@ -63,11 +64,11 @@ static void on_end_written(void *arg, int status, const struct run *run, const s
 void runs_replicate_changed_outbox(struct node *n, const struct run *run, bool with_output)
 {
     if (run_is_ended(run)) {
-        (with_output ? runs_replication_on_stored : runs_replication_send_outbox)(n, run);
+        (with_output ? runs_replicate_changed_record : runs_replication_send_outbox)(n, run);
     }
 }
 
-static void sync_output_on_pool(void *p)
+static void sync_output_in_thread(void *p)
 {
     const struct sync_job *job = p;
     char dir[SANDBOX_DIR_CAP];
@@ -83,11 +84,11 @@ static void sync_output_on_pool(void *p)
 
 /* Writes the final record of an ended run. If the node closes before this write, the next start
  * recovers the result from the attempt's exit record. */
-static void store_end(void *arg)
+static void store_final_record(void *arg)
 {
     struct writing *w = arg;
 
-    w->node->runs->above->store_end(w->node, scope_of(w), w->run, on_end_written, w);
+    w->node->runs->above->store_end(w->node, scope_of(w), w->run, on_final_record_written, w);
 }
 
 /* Has the run ended with output files on this node that still need a sync? They must be durable
@@ -123,11 +124,11 @@ static void store_run(struct node *n, const struct job_effect *fx)
     bool is_final = fx->seq != 0 && (run_is_ended(fx->run) || fx->former != NULL);
 
     if (fx->accept) {
-        runs_apply_accept_effect(n, fx);
+        runs_store_and_replicate_new_run(n, fx);
         return;
     }
     if (!is_final) {
-        runs_replication_on_stored(n, fx->run);
+        runs_replicate_changed_record(n, fx->run);
     }
     if (fx->seq == 0) {
         base_asked(job_store_put_run(n->store, NULL, fx->run, fx->former, NULL, NULL));
@@ -142,9 +143,9 @@ static void store_run(struct node *n, const struct job_effect *fx)
     if (has_unsynced_files(n, fx->run)) {
         w->sync = base_alloc(scope_of(w), sizeof *w->sync, NULL);
         *w->sync = (struct sync_job){ n->dirs, w->id, fx->run->attempt };
-        SCOPE_WORK(&w->sync, sync_output_on_pool, store_end, w);
+        SCOPE_WORK(&w->sync, sync_output_in_thread, store_final_record, w);
     } else if (run_is_ended(fx->run)) {
-        store_end(w);
+        store_final_record(w);
     } else if (fx->former != NULL && fx->former->revision != fx->run->revision) {
         store_revised_run(w, fx);
     } else {
@@ -168,7 +169,7 @@ static void announce_run_end(struct node *n, const struct run *run)
               run_reason_name((enum run_reason)run->reason));
 }
 
-static void apply_effect(struct node *n, const struct job_effect *fx)
+static void apply_queue_effect(struct node *n, const struct job_effect *fx)
 {
     char id[ULID_TEXT_CAP];
 
@@ -177,16 +178,16 @@ static void apply_effect(struct node *n, const struct job_effect *fx)
         store_run(n, fx);
         return;
     case JOB_FX_ANSWER:
-        runs_apply_answer_effect(n, fx);
+        runs_respond_to_request(n, fx);
         return;
     case JOB_FX_PLACE:
-        runs_place(n, fx->run);
+        runs_place_run(n, fx->run);
         return;
     case JOB_FX_LAUNCH:
         runs_launch_placed_run(n, fx->run);
         return;
     case JOB_FX_STOP:
-        if (!runs_batch_stop(n, fx->id) && !runs_remote_stop(n, fx->id, fx->attempt)) {
+        if (!runs_batch_stop(n, fx->id) && !runs_stop_remote_attempt(n, fx->id, fx->attempt)) {
             executor_stop(n, fx->id, fx->attempt);
         }
         return;
@@ -246,7 +247,7 @@ struct runs_outcome runs_process_event(struct node *n, struct runs_event *ev)
     r->stepping = true;
     ev->job.now_ms = loop_now_ms(n->loop);
     ev->job.now_us = sys_wall_us();
-    runs_core_step(r->core, ev, &fx);
+    runs_core_handle_event(r->core, ev, &fx);
     if (fx.decided) {
         runs_decision_keep(n, ev, &fx);
         telemetry_count(n->metrics, TELEMETRY_ROUTE_DECISIONS_TOTAL,
@@ -257,7 +258,7 @@ struct runs_outcome runs_process_event(struct node *n, struct runs_event *ev)
     said.recall = fx.recall;
     said.ask_absent = fx.ask_absent;
     for (size_t i = 0; i < fx.jobs.n; i++) {
-        apply_effect(n, &fx.jobs.v[i]);
+        apply_queue_effect(n, &fx.jobs.v[i]);
     }
     r->stepping = false;
     if (fx.capacity_freed) {
@@ -282,14 +283,14 @@ void runs_process_job_event(struct node *n, struct job_event *ev)
     }
     if (ev->type == JOB_EV_ENDED && ev->result->reason == RUN_REASON_OOM) {
         struct run run;
-        if (job_core_run(queue_of(n), ev->id, &run)) {
+        if (job_core_run(get_run_queue(n), ev->id, &run)) {
             event.job.memory_max_bytes = executor_memory_max(n, run.job);
         }
     }
     (void)runs_process_event(n, &event);
 }
 
-static void on_rows_confirmed(void *arg, int status)
+static void on_table_flushed(void *arg, int status)
 {
     struct node *n = arg;
 
@@ -301,7 +302,7 @@ static void on_rows_confirmed(void *arg, int status)
 
 /* Sends a drained node's last rows to the members, which would otherwise repeat its last firings.
  * Returns false while the node has to wait. The time limit is for a disk that hangs. */
-static bool confirm_last_rows(struct node *n)
+static bool flush_table_before_stop(struct node *n)
 {
     struct runs *r = n->runs;
     const uint64_t now = loop_now_ms(n->loop);
@@ -309,7 +310,7 @@ static bool confirm_last_rows(struct node *n)
     if (r->confirm_ms == 0) {
         r->confirm_ms = now;
         BASE_NOTIFY(n, drained, n);
-        r->are_rows_confirmed = table_confirm(n->table, on_rows_confirmed, n) != 0;
+        r->are_rows_confirmed = table_confirm(n->table, on_table_flushed, n) != 0;
     }
     return r->are_rows_confirmed || now - r->confirm_ms > 2 * (uint64_t)TABLE_CONFIRM_MS;
 }
@@ -324,8 +325,8 @@ static void check_capacity_and_drain(void *arg)
         r->capacity_freed = false;
         runs_process_job_event(n, &freed);
     }
-    if (r->drained && r->on_drained != NULL && executor_is_drained(n) && confirm_last_rows(n) &&
-        runs_lease_may_stop(n)) {
+    if (r->drained && r->on_drained != NULL && executor_is_drained(n) &&
+        flush_table_before_stop(n) && runs_lease_may_process_exit(n)) {
         TAKE(r->on_drained)(r->drained_arg);
     }
 }

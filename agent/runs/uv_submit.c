@@ -2,16 +2,15 @@
  * Accepts a run. Each step calls the next one, at once or from a call-back. The file has the steps
  * in reverse order.
  *
- *   runs_submit     checks admission; gets the job's document from the cache or the store
- *   with_job        applies the submit's options to the document
- *   with_document   builds the run's record: limits, replica nodes, payload, profile
- *   on_image        finds the image's digest, here or in the cluster
- *   placeable       waits for the image's requirements; could any node ever take the run?
- *   claim           claims the idempotency key in the whole cluster
- *   keep_payload    makes a large payload durable; a small one is stored with the record
- *   enqueue         gives the run to the queue, which emits STORE
- *   runs_apply_accept_effect  writes the run to the store and the replica nodes; the response
- * follows
+ *   runs_submit                       checks admission; gets the job's document
+ *   apply_submit_options              applies the submit's options to the document
+ *   build_run_record                  sets limits, replica nodes, payload and profile
+ *   on_image_resolved                 has the image's digest, from here or from the cluster
+ *   await_image_inspection            then checks: could any node ever take the run?
+ *   claim_idempotency_key             claims the key in the whole cluster
+ *   store_payload                     stores a large payload; a small one goes with the record
+ *   enqueue_run                       gives the run to the queue, which emits STORE
+ *   runs_store_and_replicate_new_run  writes the run here and to replicas; the response follows
  */
 #include <errno.h>
 #include <stdio.h>
@@ -38,7 +37,7 @@ static void enqueue_run(struct request *r)
     struct job_event ev = { .type = JOB_EV_SUBMIT, .run = &r->run, .token = r->token };
     char key[ULID_TEXT_CAP];
 
-    if (!request_may_wait(r, r->run.job)) {
+    if (!request_check_queue_limits(r, r->run.job)) {
         return;
     }
     ulid_format(r->id, key);
@@ -74,7 +73,7 @@ static void payload_release(void *p)
     mem_free(job->bytes);
 }
 
-static int copy_from_batch(const struct payload_job *job)
+static int copy_payload_from_batch(const struct payload_job *job)
 {
     AUTO_BODY struct body lines = { .form = BODY_NONE };
     const int rc = bodies_open_payload(&job->dirs, job->batch, &lines);
@@ -83,12 +82,12 @@ static int copy_from_batch(const struct payload_job *job)
     return fd < 0 ? fd : files_copy_range(job->spool, fd, job->offset, job->len, job->from);
 }
 
-static void store_payload_on_pool(void *p)
+static void store_payload_in_thread(void *p)
 {
     struct payload_job *job = p;
     AUTO_BUF struct buf bytes = BUF_INIT(JOB_BODY_MAX);
 
-    if (job->offset != 0 && (job->rc = copy_from_batch(job)) != 0) {
+    if (job->offset != 0 && (job->rc = copy_payload_from_batch(job)) != 0) {
         return;
     }
     if (job->id[0] != '\0') {
@@ -106,7 +105,7 @@ static void on_payload_stored(void *arg)
     struct request *r = arg;
 
     if (r->keeping->rc != 0) {
-        request_fail_store(r, r->keeping->rc);
+        request_fail_with_store_error(r, r->keeping->rc);
         return;
     }
     if (r->keeping->id[0] == '\0') {
@@ -119,7 +118,7 @@ static void on_payload_stored(void *arg)
     enqueue_run(r);
 }
 
-static void keep_payload(struct request *r)
+static void store_payload(struct request *r)
 {
     const bool is_small = r->run.payload_bytes <= JOB_BODY_MAX;
 
@@ -144,7 +143,7 @@ static void keep_payload(struct request *r)
         (void)snprintf(r->keeping->from, sizeof r->keeping->from, "item-%llu",
                        (unsigned long long)r->token);
     }
-    SCOPE_WORK(&r->keeping, store_payload_on_pool, on_payload_stored, r);
+    SCOPE_WORK(&r->keeping, store_payload_in_thread, on_payload_stored, r);
 }
 
 static void on_key_claimed(void *arg, enum answer_code code, const struct run *run)
@@ -153,7 +152,7 @@ static void on_key_claimed(void *arg, enum answer_code code, const struct run *r
 
     if (code == ANSWER_OK && run == NULL) {
         r->claimed = true;
-        keep_payload(r);
+        store_payload(r);
     } else if (code == ANSWER_OK) {
         struct run known = *run;
         r->replayed = true;
@@ -180,7 +179,7 @@ static void claim_idempotency_key(struct request *r)
     }
     if (r->key[0] == '\0' || !runs_claim_key(r->node, scope_of(r), str_of(r->key), r->id,
                                              r->run.request_hash, on_key_claimed, r)) {
-        keep_payload(r);
+        store_payload(r);
     }
 }
 
@@ -194,15 +193,16 @@ static bool is_32_bit_program(const struct request *r)
            (p->entrypoint || !j->has_command);
 }
 
-bool runs_await_nodes(struct node *n)
+bool runs_may_have_undiscovered_nodes(struct node *n)
 {
-    return !runs_core_settled(n->runs->core, loop_now_ms(n->loop)) &&
+    return !runs_core_is_peer_discovery_done(n->runs->core, loop_now_ms(n->loop)) &&
            (n->settings.gossip.join[0] != '\0' || !list_empty(member_list(n)));
 }
 
 /* Retries `step` at the next tick, because gossip may be about to bring what the step lacks.
  * Returns false if the request has used up its tries. */
-static bool await_gossip(struct request *r, void (*step)(struct request *r), unsigned tries_max)
+static bool retry_after_gossip(struct request *r, void (*step)(struct request *r),
+                               unsigned tries_max)
 {
     r->tries = r->again == step ? r->tries + 1 : 1;
     r->again = step;
@@ -213,7 +213,7 @@ static bool await_gossip(struct request *r, void (*step)(struct request *r), uns
     return true;
 }
 
-void runs_submits_tick(struct node *n)
+void runs_retry_waiting_submits(struct node *n)
 {
     struct list now;
 
@@ -247,18 +247,19 @@ static bool check_run_can_be_placed(struct request *r)
     }
     capacity_request_of(&r->run, r->doc->job, texts, &req);
     supply_programs_request(r->node, &r->run, r->doc->job, &req);
-    if (r->doc->job->wait_for_node || runs_core_possible(r->node->runs->core, &req, &verdict) ||
+    if (r->doc->job->wait_for_node ||
+        runs_core_can_any_node_run(r->node->runs->core, &req, &verdict) ||
         runs_find_fitting_absent_node(r->node, &req) != NULL) {
         return true;
     }
-    if (runs_await_nodes(r->node)) {
-        if (!await_gossip(r, await_image_inspection, NODE_TRIES)) {
+    if (runs_may_have_undiscovered_nodes(r->node)) {
+        if (!retry_after_gossip(r, await_image_inspection, NODE_TRIES)) {
             request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
                          "no node that is known now can run this; another one may be starting");
         }
         return false;
     }
-    runs_core_explain_no_node(&verdict, &req, why);
+    runs_core_explain_why_no_node_fits(&verdict, &req, why);
     request_fail(r, ANSWER_NO_MATCH, 0, NULL, "%s", why);
     return false;
 }
@@ -278,13 +279,13 @@ static void await_image_inspection(struct request *r)
         r->programs.fn = on_image_inspected;
         supply_programs_wait(r->node, &r->programs);
     } else if (check_run_can_be_placed(r)) {
-        (r->op == REQUEST_RETRY ? runs_continue_placeable_retry : claim_idempotency_key)(r);
+        (r->op == REQUEST_RETRY ? runs_resume_retry_after_node_check : claim_idempotency_key)(r);
     }
 }
 
 /* Continues a submit whose image digest is known. The run's learned limits are set only now,
  * because they are learned per variant of the job, and the variant depends on that digest. */
-static void continue_with_image(struct request *r)
+static void continue_submit_with_image(struct request *r)
 {
     learn_size(r->node, &r->run);
     runs_quota_cap_learned_memory(r->node, &r->run);
@@ -309,12 +310,12 @@ static void on_image_resolved(void *arg, int status, struct image_resolved *imag
     if (status == -ENOENT && image_ref_parse(str_of(r->run.image), &ref, NULL) == 0 &&
         supply_in_cluster(r->node, &ref, &newest)) {
         r->run.image_digest = newest;
-        continue_with_image(r);
+        continue_submit_with_image(r);
         return;
     }
     /* The image may have been pushed to another node just now. */
-    if (status == -ENOENT && runs_core_peers_len(r->node->runs->core) != 0 &&
-        await_gossip(r, find_image, IMAGE_TRIES)) {
+    if (status == -ENOENT && runs_core_count_peers(r->node->runs->core) != 0 &&
+        retry_after_gossip(r, find_image, IMAGE_TRIES)) {
         return;
     }
     if (!here) {
@@ -336,7 +337,7 @@ static void on_image_resolved(void *arg, int status, struct image_resolved *imag
     }
     r->run.image_digest = image->digest;
     image_resolved_free(image);
-    continue_with_image(r);
+    continue_submit_with_image(r);
 }
 
 static void find_image(struct request *r)
@@ -346,7 +347,7 @@ static void find_image(struct request *r)
 
     rc = rc == 0 ? supply_lookup(r->node, scope_of(r), &ref, on_image_resolved, r) : rc;
     if (rc != 0) {
-        request_fail_store(r, rc);
+        request_fail_with_store_error(r, rc);
     }
 }
 
@@ -361,12 +362,12 @@ void request_find_image(struct request *r)
         return;
     }
     if (supply_known(n, &ref, &r->run.image_digest)) {
-        continue_with_image(r);
+        continue_submit_with_image(r);
         return;
     }
     int rc = supply_resolve(n, scope_of(r), &ref, on_image_resolved, r);
     if (rc != 0) {
-        request_fail_store(r, rc);
+        request_fail_with_store_error(r, rc);
     }
 }
 
@@ -399,7 +400,7 @@ static bool add_callback(struct request *r)
     return rc == 0;
 }
 
-static void add_delivery(struct request *r, struct str delivery)
+static void add_hook_delivery_to_document(struct request *r, struct str delivery)
 {
     struct job *job = job_dup(r->doc->job);
 
@@ -416,7 +417,7 @@ static void add_delivery(struct request *r, struct str delivery)
 
 /* Sets the run's profile key, the value by which the job's measurements are kept apart. It comes
  * from a request header or from a small payload. */
-static void choose_profile(struct request *r)
+static void choose_profile_key(struct request *r)
 {
     struct node *n = r->node;
     AUTO_BUF struct buf file = BUF_INIT(JOB_PROFILE_PAYLOAD_MAX);
@@ -539,10 +540,10 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
         r->run.payload_bytes = r->inline_payload_len;
     }
     if (!s->is_batch) {
-        choose_profile(r);
+        choose_profile_key(r);
     }
     if (s->delivery.n != 0) {
-        add_delivery(r, s->delivery);
+        add_hook_delivery_to_document(r, s->delivery);
     }
     if (r->callback_url != NULL && !add_callback(r)) {
         return;
@@ -556,7 +557,7 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
     } else if (s->image.algo == DIGEST_NONE || digest_eq(&s->image, &no_image)) {
         request_find_image(r);
     } else {
-        continue_with_image(r);
+        continue_submit_with_image(r);
     }
 }
 
@@ -636,7 +637,7 @@ static void resume_waiting_submit(struct waiting_submit *h, int status, struct d
     } else if (status == -ENOENT) {
         request_fail(r, ANSWER_UNKNOWN_JOB, 0, NULL, "there is no job '%s'", h->submit->job.p);
     } else {
-        request_fail_store(r, status);
+        request_fail_with_store_error(r, status);
     }
 }
 
@@ -692,7 +693,7 @@ static void continue_submit(void *arg)
     if (h->request->doc != NULL) {
         apply_submit_options(h->request, h->submit);
     } else if (h->submit->is_install
-                   ? request_make_install(h->request, h->submit)
+                   ? request_parse_install_document(h->request, h->submit)
                    : parse_document(h->request, h->submit->document, JOB_ONE_OFF, NULL)) {
         build_run_record(h->request, h->submit);
     }
@@ -747,7 +748,7 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
         }
     }
     payload_copy(r, s->payload);
-    if (runs_admits_trigger(n, s->trigger, &error) != ANSWER_OK) {
+    if (runs_check_trigger_admission(n, s->trigger, &error) != ANSWER_OK) {
         request_refuse(r, &error);
         return;
     }
@@ -830,11 +831,11 @@ void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t ind
         r->batch_offset = line->file.offset;
         run_add_file_name(&r->run, line->file.name);
     }
-    choose_profile(r);
+    choose_profile_key(r);
     learn_size(n, &r->run);
     runs_quota_cap_learned_memory(n, &r->run);
     if (apply_start_delay(r, now_us)) {
-        keep_payload(r);
+        store_payload(r);
     }
 }
 
@@ -862,10 +863,10 @@ static void on_run_accepted(void *arg, int status, bool replayed, const struct r
     /* If the submit repeats an earlier one with the same idempotency key, nothing was written, and
      * -EEXIST makes the queue forget the new run. Otherwise JOB_EV_STORED follows when the replica
      * nodes have the run too. */
-    runs_replication_accepted(a.node, a.id, replayed ? -EEXIST : status);
+    runs_replication_on_new_run_stored(a.node, a.id, replayed ? -EEXIST : status);
 }
 
-void runs_apply_accept_effect(struct node *n, const struct job_effect *fx)
+void runs_store_and_replicate_new_run(struct node *n, const struct job_effect *fx)
 {
     struct request *r = map_remove(&n->runs->requests.submits, ulid_key(&fx->run->id));
     struct accepting *a = base_open(&n->scope, sizeof *a, NULL);
@@ -881,7 +882,7 @@ void runs_apply_accept_effect(struct node *n, const struct job_effect *fx)
             n->store, key, (struct str){ r->inline_payload, r->inline_payload_len }, false));
         r->inline_payload = mem_free(r->inline_payload);
     }
-    runs_replication_accept(n, fx->run, fx->seq, &r->linked);
+    runs_replicate_new_run(n, fx->run, fx->seq, &r->linked);
     base_asked(job_store_accept_run(n->store, scope_of(a), fx->run,
                                     r->has_spec ? r->doc->job : NULL, str_of(r->key),
                                     on_run_accepted, a));

@@ -34,7 +34,7 @@ struct purge {
 };
 
 static void begin_waiting_purges(struct node *n);
-static void delete_chunk(struct purge *p);
+static void delete_next_runs(struct purge *p);
 
 static void end_purge(struct purge *p)
 {
@@ -46,20 +46,20 @@ static void end_purge(struct purge *p)
 
 /* Drops the run from this node's memory, as if another owner's ended record had won. The queue has
  * the run if this node missed its end, or if a retry has crossed the deletion. */
-static void release_run(struct node *n, const struct run *tombstone, struct ulid id)
+static void drop_run_from_memory(struct node *n, const struct run *tombstone, struct ulid id)
 {
     struct job_replica v = { .run = *tombstone, .said = JOB_REPLICA_DEMOTED };
     char text[ULID_TEXT_CAP];
 
     v.run.id = id;
     v.run.batch_index += (uint32_t)ulid_behind(tombstone->id, id);
-    if (job_core_run(queue_of(n), id, &v.stands)) {
+    if (job_core_run(get_run_queue(n), id, &v.stands)) {
         CODE_PROBE(deleted_run_in_queue);
         v.stands.replica_nodes_len = 0; /* they have the tombstone from the table */
     } else {
         v.stands = v.run;
     }
-    runs_failover_yield_run(n, &v);
+    runs_give_up_ownership(n, &v);
     docs_drop(&n->runs->docs, str_of(base_id_text(id, text)));
 }
 
@@ -76,8 +76,8 @@ static void retry_purge(struct purge *p, int status)
     list_push_back(&p->node->runs->tombstones->waiting, &p->link);
 }
 
-static void on_chunk_deleted(void *arg, int status, const struct job_store_gone *gone, size_t len,
-                             bool more)
+static void on_runs_deleted(void *arg, int status, const struct job_store_gone *gone, size_t len,
+                            bool more)
 {
     struct purge *p = arg;
     struct node *n = p->node;
@@ -88,27 +88,27 @@ static void on_chunk_deleted(void *arg, int status, const struct job_store_gone 
         return; /* the table may be closed; the next start does the rest */
     }
     for (size_t i = 0; i < len; i++) {
-        release_run(n, p->tombstone, gone[i].id);
+        drop_run_from_memory(n, p->tombstone, gone[i].id);
     }
     table_apply_end(n->table);
     if (status != 0) {
         retry_purge(p, status);
     } else if (more) {
-        delete_chunk(p);
+        delete_next_runs(p);
     } else {
         end_purge(p);
         begin_waiting_purges(n);
     }
 }
 
-static void delete_chunk(struct purge *p)
+static void delete_next_runs(struct purge *p)
 {
     struct node *n = p->node;
 
     n->runs->tombstones->active++;
     table_apply_begin(n->table);
     base_asked(job_store_delete_runs(n->store, scope_of(p), p->tombstone, p->deleted_us,
-                                     on_chunk_deleted, p));
+                                     on_runs_deleted, p));
 }
 
 static void begin_purge(struct purge *p)
@@ -132,7 +132,7 @@ static void begin_purge(struct purge *p)
     p->tombstone->is_deleted = true;
     p->deleted_us = row.written_ms * 1000;
     BASE_NOTIFY(n, run_deleted, n, p->tombstone);
-    delete_chunk(p);
+    delete_next_runs(p);
 }
 
 static void begin_waiting_purges(struct node *n)
@@ -162,8 +162,8 @@ bool runs_tombstones_are_applied(const struct node *n)
     return n->runs->tombstones->active == 0 && list_empty(&n->runs->tombstones->waiting);
 }
 
-static void on_tombstone_row(void *arg, const struct table_row_view *row,
-                             const struct table_row_view *old)
+static void on_tombstone_row_changed(void *arg, const struct table_row_view *row,
+                                     const struct table_row_view *old)
 {
     if (row != NULL) {
         runs_tombstones_apply(arg, row->key, NULL);
@@ -216,5 +216,5 @@ int runs_tombstones_start(struct node *n)
         runs_tombstones_apply(n, row.key, NULL);
     }
     all->expire_ms = list_empty(&all->waiting) ? loop_now_ms(n->loop) + EXPIRE_EVERY_MS : 0;
-    return table_watch(n->table, &n->scope, TABLE_DELETED, on_tombstone_row, n);
+    return table_watch(n->table, &n->scope, TABLE_DELETED, on_tombstone_row_changed, n);
 }

@@ -27,7 +27,7 @@ static const char *get_node_name(const struct node *n, uint32_t id)
 
 /* Appends to `out` a remark about a missing node whose lease (cluster.lease) has not expired yet,
  * if there is one. Its attempts still count, and may be what fills the limit. */
-static void add_silent_node(const struct node *n, struct buf *out)
+static void explain_unresponsive_node(const struct node *n, struct buf *out)
 {
     const uint64_t lease_ms = n->settings.cluster.lease_ms;
     struct roster_absent absent;
@@ -69,7 +69,7 @@ static void explain_lease_wait(const struct node *n, const struct lease_why *why
             get_node_name(n, why->node));
     } else {
         (void)buf_adds(out, "waits for its earlier attempt, which may still be running");
-        add_silent_node(n, out);
+        explain_unresponsive_node(n, out);
     }
 }
 
@@ -123,7 +123,7 @@ static bool explain_node_wait(const struct node *n, const struct run *run, struc
 enum run_waits runs_explain_wait(const struct node *n, const struct run *run,
                                  char dst[RUN_DETAIL_CAP])
 {
-    enum run_waits waits = job_core_waits_for(queue_of(n), run->id);
+    enum run_waits waits = job_core_waits_for(get_run_queue(n), run->id);
     const struct lease_why why = lease_get_wait_reason(
         n->runs->leases->core, (struct lease_id){ run->id, run->attempt }, run->job);
     AUTO_BUF struct buf out = BUF_INIT(4 * RUN_DETAIL_CAP);
@@ -142,18 +142,18 @@ enum run_waits runs_explain_wait(const struct node *n, const struct run *run,
         break;
     case RUN_WAITS_OVERLAP:
         (void)buf_addf(&out, "waits for the end of an earlier run of its schedule '%s'",
-                       runs_find_overlap_schedule(n, run));
-        add_silent_node(n, &out);
+                       runs_find_schedule_with_overlap_rule(n, run));
+        explain_unresponsive_node(n, &out);
         break;
     case RUN_WAITS_KEY_CONCURRENCY:
         (void)buf_addf(&out, "waits for its concurrency_per_key of %u, with the key '%s'",
                        job.limits[LEASE_PER_KEY].concurrency, run->profile);
-        add_silent_node(n, &out);
+        explain_unresponsive_node(n, &out);
         break;
     case RUN_WAITS_CONCURRENCY:
         (void)buf_addf(&out, "waits for its job's concurrency of %u",
                        job.limits[LEASE_PER_JOB].concurrency);
-        add_silent_node(n, &out);
+        explain_unresponsive_node(n, &out);
         break;
     case RUN_WAITS_KEY_RATE:
     case RUN_WAITS_RATE:

@@ -107,7 +107,7 @@ void triggers_refuse_request(struct node *n, enum answer_code code, const char *
     struct answer_error error = { .code = code };
 
     (void)snprintf(error.detail, sizeof error.detail, "%s", why);
-    runs_refuse(n, &error, fn, arg);
+    runs_refuse_request(n, &error, fn, arg);
 }
 
 /* ---- testing ---- */

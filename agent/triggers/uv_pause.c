@@ -114,7 +114,7 @@ static const char *explain_why_still_paused(const struct triggers_one *t)
         return "the job's document pauses this schedule: remove \"paused\" there";
     }
     if (t->kind != NULL && read_pause_state(t->node, t->job->name).is_paused &&
-        !runs_level_reached(t->node, PROTOCOL_0_5)) {
+        !runs_cluster_supports_protocol(t->node, PROTOCOL_0_5)) {
         return "all triggers of the job are paused, and an older member can only resume them all";
     }
     return NULL;

@@ -101,7 +101,7 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
         const struct trigger_revision now = { .triggers = json_root(doc),
                                               .set = set,
                                               .applied_us = job->updated_us };
-        trigger_ids_write(&before, &now, !runs_level_reached(n, PROTOCOL_0_5), &ids);
+        trigger_ids_write(&before, &now, !runs_cluster_supports_protocol(n, PROTOCOL_0_5), &ids);
         rc = buf_error(&ids) == 0 && (job->trigger_ids = buf_take(&ids)) != NULL ? 0 : -ENOMEM;
     }
     if (rc == -ENOMEM) {
@@ -119,18 +119,19 @@ static int check_members_support_triggers(const struct node *n, const struct tri
         const struct job_level needed = { PROTOCOL_0_5,
                                           trigger_find_field_needing_upgrade(&set->after[i]) };
         if (needed.field != NULL) {
-            return runs_level_check(n, &needed, e);
+            return runs_check_protocol_level(n, &needed, e);
         }
     }
     for (size_t i = 0; i < set->schedules_len; i++) {
         if (set->schedules[i].has_overlap_of) {
-            return runs_level_check(n, &(struct job_level){ PROTOCOL_0_5, "overlap_of" }, e);
+            return runs_check_protocol_level(n, &(struct job_level){ PROTOCOL_0_5, "overlap_of" },
+                                             e);
         }
     }
     for (size_t i = 0; i < set->options_len; i++) {
         const struct job_level needed = { PROTOCOL_0_5, set->options[i].new_member };
         if (needed.field != NULL) {
-            return runs_level_check(n, &needed, e);
+            return runs_check_protocol_level(n, &needed, e);
         }
     }
     return 0;

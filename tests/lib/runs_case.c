@@ -42,8 +42,8 @@ void runs_case_step(struct runs_case *c, struct runs_event ev)
 {
     ev.job.now_ms = c->now_ms;
     ev.job.now_us = (int64_t)c->now_ms * 1000 + 1700000000000000;
-    runs_core_step(c->core, &ev, &c->fx);
-    assert_no_miscount(job_core_recount(runs_core_jobs(c->core)));
+    runs_core_handle_event(c->core, &ev, &c->fx);
+    assert_no_miscount(job_core_recount(runs_core_get_queue(c->core)));
     assert_no_miscount(capacity_recount(c->room));
 }
 

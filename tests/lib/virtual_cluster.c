@@ -302,7 +302,7 @@ void virtual_node_leave(struct virtual_host *h)
 {
     struct virtual_host *was = virtual_be(h);
 
-    runs_drain(h->node, DRAIN_MS, drained, h);
+    runs_drain_node(h->node, DRAIN_MS, drained, h);
     (void)virtual_be(was);
 }
 
@@ -311,7 +311,7 @@ static void handed_over(void *arg)
     struct virtual_host *h = arg;
     struct runs_leave_progress p;
 
-    runs_leave_progress(h->node, &p);
+    runs_get_leave_progress(h->node, &p);
     virtual_check(p.safe, "%s ends, but something depends on it", h->name);
     drained(h);
 }
@@ -320,7 +320,7 @@ void virtual_node_hand_over(struct virtual_host *h)
 {
     struct virtual_host *was = virtual_be(h);
 
-    runs_leave(h->node, UINT64_MAX, handed_over, h);
+    runs_leave_cluster(h->node, UINT64_MAX, handed_over, h);
     (void)virtual_be(was);
 }
 

@@ -62,7 +62,7 @@ static bool is_replaced(const struct virtual_execution *x)
     for (uint32_t i = 0; i < virtual_hosts_len; i++) {
         const struct virtual_host *h = &virtual_hosts[i];
         struct run run;
-        if (virtual_node_is_ready(h) && job_core_run(queue_of(h->node), x->run, &run)) {
+        if (virtual_node_is_ready(h) && job_core_run(get_run_queue(h->node), x->run, &run)) {
             if (run.attempt >= x->attempt) {
                 return false;
             }

@@ -241,7 +241,7 @@ static void set_paused(bool paused)
 {
     char name[] = WRITTEN;
 
-    runs_pause(begin_write(), CALLER_NODE, str_of(name), paused, on_written, name);
+    runs_set_job_paused(begin_write(), CALLER_NODE, str_of(name), paused, on_written, name);
     await_write();
 }
 

@@ -19,7 +19,7 @@ void virtual_recount(struct virtual_host *h)
     if (h == NULL || h->node == NULL || h->node->closing) {
         return;
     }
-    const struct job_core *queue = queue_of(h->node);
+    const struct job_core *queue = get_run_queue(h->node);
     const struct lease *lease = h->node->runs->leases->core;
     const struct table *table = table_core(h->node->table);
 

@@ -157,7 +157,7 @@ static void on_began(const struct virtual_host *h, struct ulid run, uint32_t att
     struct run guest;
     bool is_guest = h->node != NULL && executor_remote_attempt(h->node, run, &guest);
     /* An heir may still be the executor of what another heir had offered it. */
-    bool own = !is_guest && virtual_node_is_ready(h) && runs_is_mine(h->node, run);
+    bool own = !is_guest && virtual_node_is_ready(h) && runs_is_in_local_queue(h->node, run);
 
     /* The offer that this node took, the last one that has not begun. When all have, it is the same
      * attempt again. Two owners may have offered it the same number: the guest says whose it is. */
@@ -226,7 +226,7 @@ struct virtual_host *virtual_run_speaker(struct ulid id)
 {
     for (uint32_t i = 0; i < virtual_hosts_len; i++) {
         struct virtual_host *h = &virtual_hosts[i];
-        if (virtual_node_is_ready(h) && runs_is_mine(h->node, id)) {
+        if (virtual_node_is_ready(h) && runs_is_in_local_queue(h->node, id)) {
             return h;
         }
     }
@@ -257,7 +257,7 @@ static void look_at(struct tracked *x)
 
     for (uint32_t i = 0; i < virtual_hosts_len && n < ARRAY_LEN(v); i++) {
         const struct virtual_host *h = &virtual_hosts[i];
-        if (!virtual_node_is_ready(h) || !runs_is_mine(h->node, x->id)) {
+        if (!virtual_node_is_ready(h) || !runs_is_in_local_queue(h->node, x->id)) {
             continue;
         }
         for (size_t k = 0; k < n; k++) {

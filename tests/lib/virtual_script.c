@@ -108,7 +108,7 @@ void script_begin(const struct script_cluster *opt)
     }
     for (size_t i = 0; i < opt->nodes; i++) {
         const struct node *n = virtual_hosts[i].node;
-        SCRIPT_AWAIT(runs_failover_knows_members(n) && roster_count_replica_nodes(n) == opt->nodes);
+        SCRIPT_AWAIT(runs_is_membership_settled(n) && roster_count_replica_nodes(n) == opt->nodes);
     }
 }
 

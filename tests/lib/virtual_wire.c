@@ -268,7 +268,7 @@ static int open_file(const struct exchange *x, struct str rest, uint64_t *ret_by
     INSIST(str_split(&rest, '/', &kind) && str_split(&rest, '?', &piece) &&
            ulid_parse(piece, &id) == 0);
     if (str_eqs(kind, "payload")) {
-        return runs_peer_payload(x->to->node, str_of(x->from->name), id, ret_bytes);
+        return runs_open_payload_for_peer(x->to->node, str_of(x->from->name), id, ret_bytes);
     }
     INSIST(str_eqs(kind, "stdout") && str_split(&rest, '&', &piece) &&
            str_u64(str_slice(piece, strlen("attempt="), SIZE_MAX), &attempt) == 0 &&
@@ -305,14 +305,14 @@ static void put(struct exchange *x, struct str rest, bool copy)
     INSIST(str_split(&rest, '&', &piece) && str_u64(str_slice(piece, 8, SIZE_MAX), &attempt) == 0);
     struct str file = str_slice(rest, 5, SIZE_MAX);
     enum answer_code may =
-        copy ? runs_peer_may_replicate(n, file, x->body.len, &error)
-             : runs_peer_may_put(n, from, id, (uint32_t)attempt, file, x->body.len, &error);
+        copy ? runs_check_replica_upload(n, file, x->body.len, &error)
+             : runs_check_output_upload(n, from, id, (uint32_t)attempt, file, x->body.len, &error);
     if (may == ANSWER_OK) {
         (void)snprintf(name, sizeof name, "put-%u", number++);
         AUTO_FD int fd = openat(n->dirs.spool, name, O_WRONLY | O_CREAT | O_CLOEXEC, 0444);
         INSIST(fd >= 0 && sys_write_full(fd, x->body.data, x->body.len) == 0);
-        rc = copy ? runs_peer_replica_put(n, id, (uint32_t)attempt, file, name)
-                  : runs_peer_put(n, from, id, (uint32_t)attempt, file, name);
+        rc = copy ? runs_store_replica_file(n, id, (uint32_t)attempt, file, name)
+                  : runs_store_output_upload(n, from, id, (uint32_t)attempt, file, name);
     }
     log_debug("%s of %zu bytes: %s, %s", x->target, x->body.len, answer_code_name(may),
               err_name(rc));

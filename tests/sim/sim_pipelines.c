@@ -433,8 +433,8 @@ static bool has_recovered(void)
 {
     for (const struct virtual_host *h = virtual_hosts; h < virtual_hosts + virtual_hosts_len; h++) {
         uint32_t takers[MEMBER_IDS_MAX];
-        if (!virtual_node_is_ready(h) || !runs_failover_knows_members(h->node) ||
-            runs_count_replica_candidates(h->node, takers) + 1 != virtual_hosts_len ||
+        if (!virtual_node_is_ready(h) || !runs_is_membership_settled(h->node) ||
+            runs_list_replica_candidates(h->node, takers) + 1 != virtual_hosts_len ||
             runs_count_under_replicated(h->node) != 0) {
             return false;
         }

@@ -27,7 +27,7 @@ void supply_fetch(struct node *n, const struct image_ref *ref, answer_text_fn *f
     fail();
 }
 
-void runs_leave_progress(const struct node *n, struct runs_leave_progress *ret)
+void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *ret)
 {
     *ret = (struct runs_leave_progress){ .leaving = false };
 }

@@ -10,7 +10,7 @@ void runs_delete(struct node *n, const struct caller *caller, struct ulid id, an
     fn(arg, NULL, STR("{}"));
 }
 
-bool runs_level_reached(const struct node *n, enum protocol_level level)
+bool runs_cluster_supports_protocol(const struct node *n, enum protocol_level level)
 {
     return true;
 }

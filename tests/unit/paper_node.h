@@ -238,7 +238,7 @@ void runs_repeat_run(struct node *node, struct ulid id, const struct runs_again_
     runs_get(node, id, fn, arg);
 }
 
-void runs_get_anywhere(struct node *node, struct ulid id, answer_run_fn *fn, void *arg)
+void runs_get_record_from_any_node(struct node *node, struct ulid id, answer_run_fn *fn, void *arg)
 {
     runs_get(node, id, fn, arg);
 }
@@ -248,8 +248,8 @@ void runs_list_attempts(struct node *node, struct ulid id, answer_runs_fn *fn, v
     fn(arg, NULL, NULL, 0, false);
 }
 
-int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t attempt,
-                      uint64_t bytes)
+int runs_open_result_archive(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                             uint64_t bytes)
 {
     return -ENOENT;
 }
@@ -259,8 +259,8 @@ int node_caches(struct node *n, struct str job, struct str name, bool forget, st
     return buf_adds(out, "{\"caches\":[]}");
 }
 
-void runs_pause(struct node *n, const struct caller *caller, struct str job, bool paused,
-                answer_text_fn *fn, void *arg)
+void runs_set_job_paused(struct node *n, const struct caller *caller, struct str job, bool paused,
+                         answer_text_fn *fn, void *arg)
 {
 }
 
@@ -276,7 +276,7 @@ void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid i
     runs_get(n, id, fn, arg);
 }
 
-bool runs_batch_awaits_run(const struct node *n, struct ulid id, uint32_t index)
+bool runs_is_batch_run_yet_to_create(const struct node *n, struct ulid id, uint32_t index)
 {
     return false;
 }
@@ -816,9 +816,9 @@ void query_forget(struct node *node, const void *arg)
 
 /* ---- the cluster that the paper node is in: its one peer, "other", is itself ---- */
 
-enum answer_code runs_peer_may_put(struct node *node, struct str from, struct ulid id,
-                                   uint32_t attempt, struct str file, uint64_t bytes,
-                                   struct answer_error *ret)
+enum answer_code runs_check_output_upload(struct node *node, struct str from, struct ulid id,
+                                          uint32_t attempt, struct str file, uint64_t bytes,
+                                          struct answer_error *ret)
 {
     bool good = str_eqs(from, "other") && attempt == 1 && str_eqs(file, "stdout");
     *ret =
@@ -826,15 +826,16 @@ enum answer_code runs_peer_may_put(struct node *node, struct str from, struct ul
     return ret->code;
 }
 
-int runs_peer_put(struct node *node, struct str from, struct ulid id, uint32_t attempt,
-                  struct str file, const char *spool_name)
+int runs_store_output_upload(struct node *node, struct str from, struct ulid id, uint32_t attempt,
+                             struct str file, const char *spool_name)
 {
     struct paper *n = paper_of(node);
     keep(n->spool_name, sizeof(n->spool_name), str_of(spool_name));
     return 0;
 }
 
-int runs_peer_payload(struct node *node, struct str from, struct ulid id, uint64_t *ret_bytes)
+int runs_open_payload_for_peer(struct node *node, struct str from, struct ulid id,
+                               uint64_t *ret_bytes)
 {
     struct paper *n = paper_of(node);
     if (!str_eqs(from, "other") || n->spool_name[0] == '\0') {
@@ -862,20 +863,20 @@ bool runs_is_attempt_on_other_node(struct node *node, struct ulid id, uint32_t a
     return n->elsewhere;
 }
 
-enum answer_code runs_peer_may_replicate(struct node *node, struct str file, uint64_t bytes,
-                                         struct answer_error *ret)
+enum answer_code runs_check_replica_upload(struct node *node, struct str file, uint64_t bytes,
+                                           struct answer_error *ret)
 {
     *ret = (struct answer_error){ .code = str_eqs(file, "payload") ? ANSWER_OK : ANSWER_CONFLICT };
     return ret->code;
 }
 
-int runs_peer_replica_put(struct node *node, struct ulid id, uint32_t attempt, struct str file,
-                          const char *spool_name)
+int runs_store_replica_file(struct node *node, struct ulid id, uint32_t attempt, struct str file,
+                            const char *spool_name)
 {
     return 0;
 }
 
-bool runs_is_mine(struct node *node, struct ulid id)
+bool runs_is_in_local_queue(struct node *node, struct ulid id)
 {
     struct paper *n = paper_of(node);
     return !n->foreign;

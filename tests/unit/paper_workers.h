@@ -68,7 +68,7 @@ void executor_run_token(const struct node *n, struct ulid run, uint32_t attempt,
     dst[0] = '\0';
 }
 
-bool runs_is_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX])
+bool runs_is_revision_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX])
 {
     return false;
 }

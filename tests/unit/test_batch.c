@@ -94,27 +94,28 @@ TEST(as_many_as_may)
             .stop_failed = rng_below(&rng, 2) == 0 ? 0 : 1 + (uint32_t)rng_below(&rng, 9),
         };
         assert_int_equal(progress_init(&p, len, &rules), 0);
-        while (!progress_is_over(&p)) {
-            p.stopped = p.stopped || progress_is_enough(&p);
-            for (uint32_t room = progress_room(&p); room > 0; room--) {
-                uint32_t i = progress_next(&p);
+        while (!progress_has_batch_ended(&p)) {
+            p.stopped = p.stopped || progress_is_stop_rule_met(&p);
+            for (uint32_t room = progress_count_free_run_slots(&p); room > 0; room--) {
+                uint32_t i = progress_find_next_run_to_start(&p);
                 if (i == len) {
                     break;
                 }
                 begun[i]++;
-                progress_set(&p, i, RUN_QUEUED);
+                progress_set_run_state(&p, i, RUN_QUEUED);
             }
-            assert_true(rules.concurrency == 0 || progress_live(&p) <= rules.concurrency);
+            assert_true(rules.concurrency == 0 ||
+                        progress_count_unfinished_runs(&p) <= rules.concurrency);
             assert_true(p.counts[RUN_QUEUED] <= PROGRESS_WAITING_MAX);
             uint32_t i = (uint32_t)rng_below(&rng, len);
             if (p.states[i] == RUN_QUEUED) {
-                progress_set(&p, i, RUN_RUNNING);
+                progress_set_run_state(&p, i, RUN_RUNNING);
             } else if (p.states[i] == RUN_RUNNING) {
-                progress_set(&p, i, rng_below(&rng, 9) == 0 ? RUN_FAILED : RUN_SUCCEEDED);
+                progress_set_run_state(&p, i, rng_below(&rng, 9) == 0 ? RUN_FAILED : RUN_SUCCEEDED);
             }
         }
         struct run batch = { .batch_len = len };
-        progress_report(&p, &batch);
+        progress_copy_counts_to_record(&p, &batch);
         uint64_t sum = 0;
         for (uint32_t i = 0; i < len; i++) {
             assert_true(begun[i] == 1 || (begun[i] == 0 && p.stopped));
@@ -123,7 +124,7 @@ TEST(as_many_as_may)
             sum += *run_batch_count(&batch, (enum run_state)s);
         }
         assert_int_equal(sum, len);
-        assert_int_equal(progress_is_good(&p), p.counts[RUN_SUCCEEDED] == len);
+        assert_int_equal(progress_has_batch_succeeded(&p), p.counts[RUN_SUCCEEDED] == len);
         progress_release(&p);
     }
 }
@@ -133,13 +134,13 @@ TEST(what_failed_begins_again)
     struct progress p;
 
     assert_int_equal(progress_init(&p, 3, &(struct batch_rules){ 0 }), 0);
-    progress_set(&p, 0, RUN_SUCCEEDED);
-    progress_set(&p, 2, RUN_SUCCEEDED);
-    progress_set(&p, 1, PROGRESS_AGAIN);
-    assert_int_equal(progress_next(&p), 1);
-    assert_false(progress_is_over(&p));
-    progress_set(&p, 1, RUN_SUCCEEDED);
-    assert_int_equal(progress_next(&p), 3);
-    assert_true(progress_is_over(&p) && progress_is_good(&p));
+    progress_set_run_state(&p, 0, RUN_SUCCEEDED);
+    progress_set_run_state(&p, 2, RUN_SUCCEEDED);
+    progress_set_run_state(&p, 1, PROGRESS_AGAIN);
+    assert_int_equal(progress_find_next_run_to_start(&p), 1);
+    assert_false(progress_has_batch_ended(&p));
+    progress_set_run_state(&p, 1, RUN_SUCCEEDED);
+    assert_int_equal(progress_find_next_run_to_start(&p), 3);
+    assert_true(progress_has_batch_ended(&p) && progress_has_batch_succeeded(&p));
     progress_release(&p);
 }

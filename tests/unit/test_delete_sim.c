@@ -67,7 +67,7 @@ static void assert_deleted(size_t host, struct ulid id)
 
     assert_true(ulid_eq(replayed.id, id) && replayed.is_deleted);
     assert_int_equal(script_record(host, id).epoch, 0);
-    assert_false(runs_is_mine(virtual_hosts[host].node, id));
+    assert_false(runs_is_in_local_queue(virtual_hosts[host].node, id));
 }
 
 SCENARIO(the_key_of_a_lone_nodes_deleted_run_holds_after_a_restart_and_a_join)

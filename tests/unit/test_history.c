@@ -31,7 +31,7 @@ TEST(a_day_comes_back_and_half_a_row_is_none)
     for (size_t n = 0; n < row.len; n++) {
         assert_int_equal(history_day_read((struct str){ row.data, n }, &again), -EBADMSG);
     }
-    assert_int_equal(history_key_day(history_key("a", DAY, key), &day), 0);
+    assert_int_equal(history_parse_day_from_key(history_format_day_key("a", DAY, key), &day), 0);
     assert_string_equal(key, "a/2027-01-01");
     assert_int_equal(day, DAY);
 }
@@ -48,8 +48,8 @@ TEST(a_thin_day_keeps_its_sums)
     assert_in_range(row.len, 1, 100);
     assert_int_equal(history_day_read(buf_str(&row), &thin), 0);
     for (size_t i = 0; i < HISTORY_QUARTERS; i++) {
-        history_join(&sums[0], &d.quarters[i]);
-        history_join(&sums[1], &thin.quarters[i]);
+        history_merge_periods(&sums[0], &d.quarters[i]);
+        history_merge_periods(&sums[1], &thin.quarters[i]);
     }
     assert_memory_equal(&sums[0], &sums[1], sizeof sums[0]);
 }
@@ -62,18 +62,19 @@ TEST(a_bucket_over_midnight)
     struct history_sum *s = NULL;
     struct json_w w;
 
-    assert_int_equal(history_sum_new(FIRST, FIRST + HISTORY_BUCKETS_MAX, 1, &s), -E2BIG);
-    assert_int_equal(history_sum_new(FIRST, FIRST, 5, &s), 0);
-    assert_true(history_sum_covers(s, DAY - 1) && !history_sum_covers(s, DAY + 1));
-    assert_int_equal(history_sum_add(s, DAY - 1, &d), 0);
-    assert_int_equal(history_sum_add(s, DAY, &d), 0);
-    assert_int_equal(history_sum_add(s, DAY, &d), 0);
+    assert_int_equal(history_create_summary(FIRST, FIRST + HISTORY_BUCKETS_MAX, 1, &s), -E2BIG);
+    assert_int_equal(history_create_summary(FIRST, FIRST, 5, &s), 0);
+    assert_true(history_is_day_in_summary_range(s, DAY - 1) &&
+                !history_is_day_in_summary_range(s, DAY + 1));
+    assert_int_equal(history_add_day_to_summary(s, DAY - 1, &d), 0);
+    assert_int_equal(history_add_day_to_summary(s, DAY, &d), 0);
+    assert_int_equal(history_add_day_to_summary(s, DAY, &d), 0);
     json_w_init(&w, &text, false);
-    history_sum_write(s, &w);
+    history_write_summary_json(s, &w);
     assert_non_null(strstr(text.data, "\"2026-12-31T23:00:00.000000Z\",\"succeeded\":5774,"));
     assert_non_null(strstr(text.data, "\"busy_seconds\":{\"c1\":42000"));
     assert_non_null(strstr(text.data, "\"slots\":{\"c1\":16},\"queued_max\":95}]"));
-    history_sum_free(s);
+    history_free_summary(s);
 }
 
 TEST(the_peak_is_of_the_busiest_hour_or_of_a_shorter_history)
@@ -85,14 +86,15 @@ TEST(the_peak_is_of_the_busiest_hour_or_of_a_shorter_history)
 
     d.quarters[8].v[HISTORY_SLOTS] = 100;
     d.quarters[8].v[HISTORY_BUSY_MS] = 3600000;
-    assert_int_equal(history_sum_new(FIRST, FIRST + HISTORY_QUARTERS, 1, &s), 0);
-    assert_int_equal(history_sum_add(s, DAY, &d), 0);
-    assert_int_equal((int)history_sum_peak(s, began_us + minute_us, began_us + 3 * minute_us), 30);
+    assert_int_equal(history_create_summary(FIRST, FIRST + HISTORY_QUARTERS, 1, &s), 0);
+    assert_int_equal(history_add_day_to_summary(s, DAY, &d), 0);
+    assert_int_equal(
+        (int)history_get_peak_hour_load(s, began_us + minute_us, began_us + 3 * minute_us), 30);
     /* A later restart does not shorten the history. */
     const int64_t restart_us = began_us + 29 * minute_us;
-    assert_int_equal((int)history_sum_peak(s, restart_us, restart_us + minute_us), 2);
+    assert_int_equal((int)history_get_peak_hour_load(s, restart_us, restart_us + minute_us), 2);
     d.quarters[11] = d.quarters[12] = d.quarters[8];
-    assert_int_equal(history_sum_add(s, DAY, &d), 0);
-    assert_int_equal((int)history_sum_peak(s, restart_us, began_us + 600 * minute_us), 3);
-    history_sum_free(s);
+    assert_int_equal(history_add_day_to_summary(s, DAY, &d), 0);
+    assert_int_equal((int)history_get_peak_hour_load(s, restart_us, began_us + 600 * minute_us), 3);
+    history_free_summary(s);
 }

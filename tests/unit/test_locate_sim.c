@@ -61,7 +61,7 @@ TEST(every_run_is_found_among_more_members_than_are_asked_at_once)
     assert_int_equal(accepted, NODES);
     struct virtual_host *was = virtual_be(&virtual_hosts[0]);
     for (size_t i = 0; i < NODES; i++) {
-        runs_get_anywhere(virtual_hosts[0].node, runs[i], on_found, NULL);
+        runs_get_record_from_any_node(virtual_hosts[0].node, runs[i], on_found, NULL);
     }
     (void)virtual_be(was);
     pass_seconds(3);

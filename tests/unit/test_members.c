@@ -155,16 +155,16 @@ TEST(who_is_slow_comes_last)
 
     some_new(&s);
     s.uv.time = 10000;
-    runs_send_took(s.n, 3, 9900);
-    assert_int_equal(runs_send_quick(s.n, ids, 4, RUNS_SLOW_MS), 4);
-    runs_send_took(s.n, 2, 9000);
-    runs_send_took(s.n, 2, 9900); /* once is enough for a while */
-    assert_int_equal(runs_send_quick(s.n, ids, 4, 2000), 4);
-    assert_int_equal(runs_send_quick(s.n, ids, 4, RUNS_SLOW_MS), 3);
+    runs_record_peer_latency(s.n, 3, 9900);
+    assert_int_equal(runs_sort_slow_nodes_last(s.n, ids, 4, RUNS_SLOW_MS), 4);
+    runs_record_peer_latency(s.n, 2, 9000);
+    runs_record_peer_latency(s.n, 2, 9900); /* once is enough for a while */
+    assert_int_equal(runs_sort_slow_nodes_last(s.n, ids, 4, 2000), 4);
+    assert_int_equal(runs_sort_slow_nodes_last(s.n, ids, 4, RUNS_SLOW_MS), 3);
     assert_int_equal(ids[3], 2);
     assert_int_equal(ids[0] + ids[1] + ids[2], 1 + 3 + 4);
     s.uv.time += 10 * 60 * 1000;
-    assert_int_equal(runs_send_quick(s.n, ids, 4, RUNS_SLOW_MS), 4);
+    assert_int_equal(runs_sort_slow_nodes_last(s.n, ids, 4, RUNS_SLOW_MS), 4);
     some_free(&s);
 }
 
@@ -179,7 +179,7 @@ static int level_check(const struct node *n, const struct job *j, const struct j
     struct job_level level = { 0 };
 
     job_fields_raise_level(coming, &level, j, base);
-    return runs_level_check(n, &level, e);
+    return runs_check_protocol_level(n, &level, e);
 }
 
 /* A field that an older node passes over is no field: the document waits for its upgrade. */
@@ -199,10 +199,10 @@ TEST(old_members_are_named)
     assert_int_equal(level_check(s.n, &sized, NULL, &e), -EBUSY);
     assert_string_equal(err_text(&e),
                         "nodes of an earlier release do not know \"size\": upgrade old");
-    assert_false(runs_level_reached(s.n, PROTOCOL_CURRENT));
+    assert_false(runs_cluster_supports_protocol(s.n, PROTOCOL_CURRENT));
     p.level = PROTOCOL_CURRENT;
     member_add_or_update(s.n, &p);
-    assert_true(runs_level_reached(s.n, PROTOCOL_CURRENT));
+    assert_true(runs_cluster_supports_protocol(s.n, PROTOCOL_CURRENT));
     assert_int_equal(level_check(s.n, &sized, NULL, &e), 0);
     p.level = PROTOCOL_OLDEST;
     p.state = GOSSIP_LEFT;
@@ -234,10 +234,10 @@ TEST(a_refused_run_comes_again_before_its_holder_answers)
     member_add_or_update(s.n, &slow);
     run.replica_nodes[0] = member_find(s.n, STR("slow"))->id;
     for (unsigned i = 1; i <= 3; i++) {
-        runs_replication_accept(s.n, &run, i, &(struct peer_link){ .bytes = 0 });
-        assert_true(runs_replication_is_accepting(s.n, run.id));
+        runs_replicate_new_run(s.n, &run, i, &(struct peer_link){ .bytes = 0 });
+        assert_true(runs_is_acceptance_pending(s.n, run.id));
         assert_int_equal(s.runs.copies.pending, 0);
-        runs_replication_accepted(s.n, run.id, -ENOSPC);
+        runs_replication_on_new_run_stored(s.n, run.id, -ENOSPC);
         assert_int_equal(refusals, i);
         assert_true(runs_replication_find(s.n, run.id)->gone);
         assert_int_equal(s.runs.copies.pending, 1);

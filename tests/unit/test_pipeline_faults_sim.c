@@ -143,7 +143,7 @@ SCENARIO(a_refused_retry_leaves_the_pipeline_cancelled)
     assert_int_equal(cancel_pipeline(root), ANSWER_OK);
     assert_int_equal(await_end(0, root), RUN_CANCELLED);
     (void)virtual_be(&virtual_hosts[0]);
-    runs_drain(virtual_hosts[0].node, 0, on_drained, NULL);
+    runs_drain_node(virtual_hosts[0].node, 0, on_drained, NULL);
     assert_int_not_equal(retry_pipeline(root), ANSWER_OK);
     assert_int_equal(await_end(0, root), RUN_CANCELLED);
     virtual_cluster_stop();

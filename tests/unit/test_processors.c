@@ -153,7 +153,7 @@ TEST_WITH_FIXTURE(the_owner_counts_the_cores_that_it_sends_to_a_peer)
                                          .elsewhere = true,
                                          .result = &done });
     struct runs_peer known;
-    assert_true(runs_core_peer(f->core, STR("n2"), &known));
+    assert_true(runs_core_get_peer_state(f->core, STR("n2"), &known));
     assert_int_equal(known.cpu.held_milli, 4000);
 }
 

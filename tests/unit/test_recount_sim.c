@@ -33,7 +33,7 @@ static struct node *start_busy_node(void)
 
 TEST(the_queue_finds_a_miscount)
 {
-    struct job_core *c = queue_of(start_busy_node());
+    struct job_core *c = get_run_queue(start_busy_node());
     struct job_queue *q = job_core_queue(c, STR("job"));
 
     ASSERT_FOUND(job_core_recount(c), c->n_waiting);

@@ -101,7 +101,7 @@ static const struct run *read_record(size_t i)
     struct virtual_host *was = virtual_be(&virtual_hosts[2]);
 
     seen.record.attempt = 0;
-    runs_get_anywhere(virtual_hosts[2].node, seen.runs[i], on_record, NULL);
+    runs_get_record_from_any_node(virtual_hosts[2].node, seen.runs[i], on_record, NULL);
     (void)virtual_be(was);
     while (seen.record.attempt == 0) {
         virtual_run(virtual_now_us() + 1000);

@@ -82,7 +82,7 @@ static void place(struct world *w, unsigned n, struct ulid id)
     struct runs_case *f = w->node[n];
     struct run run;
 
-    assert_true(job_core_run(runs_core_jobs(f->core), id, &run));
+    assert_true(job_core_run(runs_core_get_queue(f->core), id, &run));
     struct runs_event ev = { .type = RUNS_EV_PLACE,
                              .job = { .id = id, .attempt = 1 },
                              .peer = { .name = "b" },

@@ -126,7 +126,7 @@ static enum run_state state_now(struct run *run)
 {
     struct virtual_host *was = virtual_be(&virtual_hosts[0]);
 
-    runs_get_anywhere(virtual_hosts[0].node, run->id, on_waiting, run);
+    runs_get_record_from_any_node(virtual_hosts[0].node, run->id, on_waiting, run);
     (void)virtual_be(was);
     pass_seconds(1);
     return (enum run_state)run->state;
@@ -245,7 +245,7 @@ TEST(keys_hold_when_all_their_first_arbiters_are_replaced)
 static bool has_moved_claims(size_t host)
 {
     struct virtual_host *was = virtual_be(&virtual_hosts[host]);
-    const bool placed = runs_claims_are_placed(virtual_hosts[host].node);
+    const bool placed = runs_are_claims_replicated(virtual_hosts[host].node);
 
     (void)virtual_be(was);
     return placed;

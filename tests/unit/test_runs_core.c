@@ -74,7 +74,7 @@ TEST_WITH_FIXTURE(learned_need_is_what_is_reserved)
     /* The limit itself has to be there. */
     req.memory_limit_bytes = 1001;
     struct route_verdict v;
-    assert_false(runs_core_possible(f->core, &req, &v));
+    assert_false(runs_core_can_any_node_run(f->core, &req, &v));
     assert_int_equal(v.kind, ROUTE_TOO_MUCH_MEMORY);
 }
 
@@ -132,7 +132,7 @@ TEST_WITH_FIXTURE(what_can_never_fit_is_refused_with_a_reason)
 
     struct route_verdict v;
     const struct route_request req = { .memory_bytes = 5000 };
-    assert_false(runs_core_possible(f->core, &req, &v));
+    assert_false(runs_core_can_any_node_run(f->core, &req, &v));
     assert_int_equal(v.kind, ROUTE_TOO_MUCH_MEMORY);
 }
 

@@ -14,7 +14,7 @@ static int setup(void **state)
     static struct fixture f;
 
     f = (struct fixture){ runs_case_new(1, 0), learners_new("n1", "own", 0) };
-    runs_core_set_learn(f.c->core, f.learn);
+    runs_core_set_run_time_model(f.c->core, f.learn);
     *state = &f;
     return 0;
 }

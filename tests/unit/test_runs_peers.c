@@ -157,7 +157,7 @@ TEST_WITH_FIXTURE(what_finds_no_room_here_goes_to_a_peer)
     assert_string_equal(f->fx.offer, "n2");
     assert_int_equal(f->fx.jobs.n, 0);
     /* What is on offer counts already. */
-    assert_true(runs_core_peer(f->core, STR("n2"), &p));
+    assert_true(runs_core_get_peer_state(f->core, STR("n2"), &p));
     assert_int_equal(p.slots_free, 1);
     assert_int_equal(p.memory_free_bytes, 3900);
     offered(f, id, "n2", RUNS_OFFER_ACCEPTED, 0);
@@ -173,7 +173,7 @@ TEST_WITH_FIXTURE(what_finds_no_room_here_goes_to_a_peer)
                                          .elsewhere = true,
                                          .result = &done });
     assert_true(f->fx.capacity_freed);
-    assert_true(runs_core_peer(f->core, STR("n2"), &p));
+    assert_true(runs_core_get_peer_state(f->core, STR("n2"), &p));
     assert_int_equal(p.slots_free, 2);
 }
 
@@ -220,7 +220,7 @@ TEST_WITH_FIXTURE(requirements_and_images_choose)
     assert_int_equal(runs_case_effect(f, JOB_FX_STORE)->run->reason, RUN_REASON_NO_MATCH);
     const struct route_request req = { .memory_bytes = 3000 };
     struct route_verdict v;
-    assert_true(runs_core_possible(f->core, &req, &v));
+    assert_true(runs_core_can_any_node_run(f->core, &req, &v));
     assert_int_equal(v.kind, ROUTE_FIT); /* not here, but there */
 }
 
@@ -263,7 +263,7 @@ TEST_WITH_FIXTURE(a_run_cancelled_during_its_offer_ends_when_the_peer_has_stoppe
     assert_false(f->fx.recall);
     assert_int_equal(runs_case_effect(f, JOB_FX_STORE)->run->state, RUN_PREPARING);
     assert_non_null(runs_case_effect(f, JOB_FX_STOP));
-    assert_true(runs_core_peer(f->core, STR("n2"), &p));
+    assert_true(runs_core_get_peer_state(f->core, STR("n2"), &p));
     assert_int_equal(p.slots_free, 1);
     runs_case_job(f, (struct job_event){ .type = JOB_EV_ENDED,
                                          .id = id,
@@ -272,7 +272,7 @@ TEST_WITH_FIXTURE(a_run_cancelled_during_its_offer_ends_when_the_peer_has_stoppe
                                          .elsewhere = true,
                                          .result = &stopped });
     assert_int_equal(runs_case_effect(f, JOB_FX_STORE)->run->state, RUN_CANCELLED);
-    assert_true(runs_core_peer(f->core, STR("n2"), &p));
+    assert_true(runs_core_get_peer_state(f->core, STR("n2"), &p));
     assert_int_equal(p.slots_free, 2);
 }
 
@@ -290,7 +290,7 @@ TEST_WITH_FIXTURE(an_accepted_offer_is_recalled_if_its_run_has_ended)
                          .type = JOB_EV_REFUSED, .id = id, .attempt = 1, .result = &refusal });
     offered(f, id, "n2", RUNS_OFFER_ACCEPTED, 0);
     assert_true(f->fx.recall);
-    assert_true(runs_core_peer(f->core, STR("n2"), &p));
+    assert_true(runs_core_get_peer_state(f->core, STR("n2"), &p));
     assert_int_equal(p.slots_free, 2);
 }
 
@@ -306,11 +306,11 @@ TEST_WITH_FIXTURE(peers_that_drain_or_go_get_nothing)
                                            .peer = { .name = "n2", .state = RUNS_PEER_DRAINING } });
     runs_case_step(f, (struct runs_event){ .type = RUNS_EV_PEER,
                                            .peer = { .name = "n3", .state = RUNS_PEER_GONE } });
-    assert_int_equal(runs_core_peers_len(f->core), 1);
-    assert_true(runs_core_peer_next(f->core, &pos, &p));
+    assert_int_equal(runs_core_count_peers(f->core), 1);
+    assert_true(runs_core_get_next_peer(f->core, &pos, &p));
     assert_string_equal(p.name, "n2");
     assert_int_equal(p.slots_free, 2); /* only what was given has changed */
-    assert_false(runs_core_peer_next(f->core, &pos, &p));
+    assert_false(runs_core_get_next_peer(f->core, &pos, &p));
     runs_case_place(f, runs_case_submit(f, 100), 100, NULL);
     struct ulid id = runs_case_submit(f, 100);
     runs_case_place(f, id, 100, NULL);
@@ -332,7 +332,7 @@ TEST_WITH_FIXTURE(nothing_is_refused_before_peers_are_known)
     runs_case_place(f, id, 100, "big");
     assert_null(runs_case_effect(f, JOB_FX_STORE));
     f->now_ms += 9999;
-    assert_false(runs_core_settled(f->core, f->now_ms));
+    assert_false(runs_core_is_peer_discovery_done(f->core, f->now_ms));
     runs_case_job(f, (struct job_event){ .type = JOB_EV_TICK });
     runs_case_place(f, id, 100, "big");
     assert_null(runs_case_effect(f, JOB_FX_STORE));
@@ -341,7 +341,7 @@ TEST_WITH_FIXTURE(nothing_is_refused_before_peers_are_known)
     assert_non_null(runs_case_effect(f, JOB_FX_PLACE));
     runs_case_place(f, id, 100, "big");
     assert_int_equal(runs_case_effect(f, JOB_FX_STORE)->run->reason, RUN_REASON_NO_MATCH);
-    assert_true(runs_core_settled(f->core, f->now_ms));
+    assert_true(runs_core_is_peer_discovery_done(f->core, f->now_ms));
     /* The only one that could take it is started again meanwhile. */
     peer(f, "p1", 0);
     id = runs_case_submit(f, 100);
@@ -390,7 +390,7 @@ TEST_WITH_FIXTURE(who_was_killed_with_all_of_this_node_goes_to_a_larger_one)
         ev.type = JOB_EV_ENDED;
         ev.result = &oom;
         runs_case_job(f, ev);
-        assert_true(job_core_run(runs_core_jobs(f->core), id, &run));
+        assert_true(job_core_run(runs_core_get_queue(f->core), id, &run));
         if (attempt <= ARRAY_LEN(limits)) {
             assert_int_equal(run.state, RUN_QUEUED);
             assert_int_equal(run.limits.memory_bytes, limits[attempt - 1]);
@@ -410,7 +410,7 @@ TEST_WITH_FIXTURE(peers_are_in_the_order_of_their_names)
     }
     struct runs_peer p;
     char last[16] = "";
-    for (size_t pos = 0; runs_core_peer_next(f->core, &pos, &p);) {
+    for (size_t pos = 0; runs_core_get_next_peer(f->core, &pos, &p);) {
         assert_true(strcmp(last, p.name) < 0);
         (void)str_copy(last, sizeof(last), str_of(p.name));
     }
@@ -460,7 +460,7 @@ TEST_WITH_FIXTURE(a_payload_moves_only_when_that_pays)
     capacity_set(f->room, &(struct facts_size){ .slots = 2, .memory_bytes = 1000 }, &own, 1);
     teach(l, "n3", "own", 30000);
     teach(l, "n2", "fast", 10000);
-    runs_core_set_learn(f->core, l);
+    runs_core_set_run_time_model(f->core, l);
     runs_case_step(f,
                    (struct runs_event){ .type = RUNS_EV_PEER,
                                         .peer = { .name = "n2",
@@ -483,7 +483,7 @@ TEST_WITH_FIXTURE(a_payload_moves_only_when_that_pays)
         runs_case_place(f, runs_case_submit_run(f, &run), 100, NULL);
         assert_int_equal(f->fx.decision.chosen, bytes == 1000 ? 1 : 0);
     }
-    runs_core_set_learn(f->core, NULL);
+    runs_core_set_run_time_model(f->core, NULL);
     route_learn_free(l);
 }
 
@@ -499,7 +499,7 @@ TEST_WITH_FIXTURE(who_does_not_say_for_how_long_is_not_waited_for)
     assert_int_equal(route_learn_new(&cfg, &l), 0);
     teach(l, "n2", "fast", 1000000);
     teach(l, "n3", "slow", 60000000);
-    runs_core_set_learn(f->core, l);
+    runs_core_set_run_time_model(f->core, l);
     for (char n = '2'; n <= '3'; n++) {
         const char name[] = { 'n', n, '\0' };
         const struct route_fact class_is = { STR("node.class"),
@@ -528,7 +528,7 @@ TEST_WITH_FIXTURE(who_does_not_say_for_how_long_is_not_waited_for)
     runs_case_place(f, id, 2000, NULL);
     assert_non_null(f->fx.offer);
     assert_string_equal(f->fx.offer, "n3");
-    runs_core_set_learn(f->core, NULL);
+    runs_core_set_run_time_model(f->core, NULL);
     route_learn_free(l);
 }
 
@@ -606,7 +606,7 @@ static size_t to_probe(struct runs_case *f, const char *require, size_t max, con
         .image = { .hash = 77, .warm = true, .here = true }
     };
 
-    return runs_core_to_probe(f->core, NULL, &ev, max, names);
+    return runs_core_choose_peers_to_probe(f->core, NULL, &ev, max, names);
 }
 
 static void probed(struct runs_case *f, const char *name, unsigned slots_free, uint64_t wait_us)
@@ -635,7 +635,7 @@ TEST_WITH_FIXTURE(peers_are_asked_before_they_are_chosen)
     /* All but one turn out to be full: the table's word does not count any more. */
     probed(f, "p1", 0, 9000000);
     probed(f, "p3", 0, 9000000);
-    assert_true(runs_core_peer(f->core, STR("p1"), &p));
+    assert_true(runs_core_get_peer_state(f->core, STR("p1"), &p));
     assert_int_equal(p.slots_free, 1); /* what it says to all is kept: it only says it once */
     assert_int_equal(to_probe(f, "big", 4, names), 1);
     assert_string_equal(names[0], "p2");
@@ -689,7 +689,7 @@ TEST_WITH_FIXTURE(figures_stay_within_bounds)
             break;
         }
         struct runs_peer p;
-        for (size_t pos = 0; runs_core_peer_next(f->core, &pos, &p);) {
+        for (size_t pos = 0; runs_core_get_next_peer(f->core, &pos, &p);) {
             assert_true(p.slots_free <= 4);
             assert_true(p.memory_free_bytes <= 4000);
         }
@@ -704,8 +704,8 @@ TEST_WITH_FIXTURE(peers_survive_every_failed_allocation)
 
     for (int i = 0; i < 40; i++) {
         (void)snprintf(name, sizeof(name), "m%02d", i);
-        for (int64_t n = 0;
-             !runs_core_peer(f->core, str_of(name), &p) || p.images_len == 0 || p.facts_len == 0;
+        for (int64_t n = 0; !runs_core_get_peer_state(f->core, str_of(name), &p) ||
+                            p.images_len == 0 || p.facts_len == 0;
              n++) {
             assert_true(n < 20);
             mem_fail_after((long)n, 0);
@@ -713,5 +713,5 @@ TEST_WITH_FIXTURE(peers_survive_every_failed_allocation)
             mem_fail_after(-1, 0);
         }
     }
-    assert_int_equal(runs_core_peers_len(f->core), 40);
+    assert_int_equal(runs_core_count_peers(f->core), 40);
 }

@@ -421,7 +421,7 @@ SCENARIO(a_repeated_key_is_not_answered_with_a_run_that_its_owner_may_still_refu
     tell_first_is_dead(third);
     submit(third, "job", "key");
     virtual_run(virtual_now_us() + SECOND_US / 2);
-    assert_true(runs_replication_is_accepting(owner->node, c->id));
+    assert_true(runs_is_acceptance_pending(owner->node, c->id));
     assert_int_equal(seen.answers, 0);
     virtual_cluster_stop();
 }

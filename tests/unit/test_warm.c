@@ -421,7 +421,7 @@ static bool goes_to_n2(struct runs_case *f)
     struct runs_effects fx;
 
     runs_case_job(f, (struct job_event){ .type = JOB_EV_CAPACITY }); /* tells the time */
-    runs_core_what_if(f->core, NULL, &req, &image, &fx);
+    runs_core_preview_placement(f->core, NULL, &req, &image, &fx);
     return fx.decision.chosen == 1;
 }
 

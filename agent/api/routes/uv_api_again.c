@@ -24,7 +24,7 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     }
     json_w_begin(&w, &b);
     run_members_json(&w, run);
-    if (runs_is_outdated(c->api->node, run, why)) {
+    if (runs_is_revision_outdated(c->api->node, run, why)) {
         json_kv_cstr(&w, "outdated", why);
     }
     json_w_end(&w);

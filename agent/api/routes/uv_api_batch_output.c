@@ -320,8 +320,9 @@ static void skip_runs(struct outputs *o)
     for (; o->from < o->len; o->from++) {
         uint8_t *mark = &o->marks[o->from];
         if (*mark == MARK_NEW) {
-            const bool awaited = o->call->watch != NULL && !o->over &&
-                                 runs_batch_awaits_run(o->call->api->node, o->batch, o->from);
+            const bool awaited =
+                o->call->watch != NULL && !o->over &&
+                runs_is_batch_run_yet_to_create(o->call->api->node, o->batch, o->from);
             *mark = awaited ? MARK_WAITS : MARK_ASK;
         }
         if (*mark == MARK_ASK || (*mark == MARK_WAITS && !o->wish.as_ended)) {

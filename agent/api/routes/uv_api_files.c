@@ -50,7 +50,7 @@ static int list_write(struct reading *r)
 static void work_read(void *job)
 {
     struct reading *r = job;
-    r->fd = runs_results_open(&r->dirs, r->id, r->attempt, r->bytes);
+    r->fd = runs_open_result_archive(&r->dirs, r->id, r->attempt, r->bytes);
     if (r->fd < 0) {
         r->rc = err_set(&r->why, r->fd, "cannot open the run's result files");
     } else if (r->wanted == WANTED_LIST) {

@@ -136,12 +136,12 @@ void api_job_lacks(struct api_call *c)
 
 void api_job_pause(struct api_call *c)
 {
-    runs_pause(c->api->node, &c->caller, str_of(c->param), true, api_answer_text, c);
+    runs_set_job_paused(c->api->node, &c->caller, str_of(c->param), true, api_answer_text, c);
 }
 
 void api_job_resume(struct api_call *c)
 {
-    runs_pause(c->api->node, &c->caller, str_of(c->param), false, api_answer_text, c);
+    runs_set_job_paused(c->api->node, &c->caller, str_of(c->param), false, api_answer_text, c);
 }
 
 static void put_came(void *arg, const struct answer_error *error, const struct job *job,

@@ -367,7 +367,7 @@ void api_node_leave_get(struct api_call *c)
         return;
     }
     const struct api_audit_leave *audit = &c->api->audit_leave;
-    runs_leave_progress(c->api->node, &p);
+    runs_get_leave_progress(c->api->node, &p);
     p.ended = p.ended && (audit->has_ended || !audit->has_begun);
     p.safe = p.safe && !audit->has_failed;
     json_w_begin(&w, &b);

@@ -77,7 +77,7 @@ static void wait_over(struct api_call *c)
 {
     struct submit *s = c->state;
     api_wait_end(c);
-    runs_get_anywhere(c->api->node, s->id, wait_read, c);
+    runs_get_record_from_any_node(c->api->node, s->id, wait_read, c);
 }
 
 static void wait_changed(struct api_call *c, const struct run *run)
@@ -385,7 +385,7 @@ static void parent_find(struct submit *s)
         memcpy(s->parent_job, socket->job, sizeof(s->parent_job));
         submit_read(s);
     } else if (ulid_parse_any(http1_header(s->call->head, "Agent-Parent"), &parent) == 0) {
-        runs_get_anywhere(s->call->api->node, parent, parent_came, s->call);
+        runs_get_record_from_any_node(s->call->api->node, parent, parent_came, s->call);
     } else {
         submit_read(s);
     }

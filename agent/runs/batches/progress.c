@@ -22,7 +22,7 @@ void progress_release(struct progress *p)
     p->states = mem_free(p->states);
 }
 
-void progress_set(struct progress *p, uint32_t index, uint8_t state)
+void progress_set_run_state(struct progress *p, uint32_t index, uint8_t state)
 {
     REQUIRE(index < p->len && state <= PROGRESS_AGAIN);
     p->counts[p->states[index]]--;
@@ -33,7 +33,7 @@ void progress_set(struct progress *p, uint32_t index, uint8_t state)
     }
 }
 
-uint32_t progress_live(const struct progress *p)
+uint32_t progress_count_unfinished_runs(const struct progress *p)
 {
     uint32_t n = 0;
 
@@ -48,9 +48,9 @@ uint32_t progress_count_failed(const struct progress *p)
     return p->counts[RUN_FAILED] + p->counts[RUN_TIMED_OUT] + p->counts[RUN_LOST];
 }
 
-uint32_t progress_room(const struct progress *p)
+uint32_t progress_count_free_run_slots(const struct progress *p)
 {
-    uint32_t live = progress_live(p);
+    uint32_t live = progress_count_unfinished_runs(p);
     uint32_t most = p->rules.concurrency != 0 ? p->rules.concurrency : UINT32_MAX;
     uint32_t waiting = p->counts[RUN_QUEUED];
 
@@ -64,7 +64,7 @@ uint32_t progress_room(const struct progress *p)
 uint32_t progress_count_startable_runs(const struct progress *p)
 {
     const uint32_t to_come = p->counts[PROGRESS_MISSING] + p->counts[PROGRESS_AGAIN];
-    const uint32_t live = progress_live(p);
+    const uint32_t live = progress_count_unfinished_runs(p);
     const uint32_t most = p->rules.concurrency != 0 ? p->rules.concurrency : UINT32_MAX;
 
     if (p->stopped || live >= most) {
@@ -73,7 +73,7 @@ uint32_t progress_count_startable_runs(const struct progress *p)
     return to_come < most - live ? to_come : most - live;
 }
 
-uint32_t progress_next(struct progress *p)
+uint32_t progress_find_next_run_to_start(struct progress *p)
 {
     while (p->next < p->len && p->states[p->next] < PROGRESS_MISSING) {
         p->next++;
@@ -81,7 +81,7 @@ uint32_t progress_next(struct progress *p)
     return p->next;
 }
 
-bool progress_is_enough(const struct progress *p)
+bool progress_is_stop_rule_met(const struct progress *p)
 {
     const struct batch_rules *r = &p->rules;
 
@@ -89,26 +89,26 @@ bool progress_is_enough(const struct progress *p)
            (r->stop_succeeded != 0 && p->counts[RUN_SUCCEEDED] >= r->stop_succeeded);
 }
 
-bool progress_is_over(const struct progress *p)
+bool progress_has_batch_ended(const struct progress *p)
 {
     uint32_t to_come = p->counts[PROGRESS_MISSING] + p->counts[PROGRESS_AGAIN];
 
-    return progress_live(p) == 0 && (p->stopped || to_come == 0);
+    return progress_count_unfinished_runs(p) == 0 && (p->stopped || to_come == 0);
 }
 
-bool progress_is_good(const struct progress *p)
+bool progress_has_batch_succeeded(const struct progress *p)
 {
     uint32_t wanted = p->rules.stop_succeeded;
 
     return p->counts[RUN_SUCCEEDED] >= (wanted != 0 && wanted < p->len ? wanted : p->len);
 }
 
-void progress_report(const struct progress *p, struct run *batch)
+void progress_copy_counts_to_record(const struct progress *p, struct run *batch)
 {
     uint32_t to_come = p->counts[PROGRESS_MISSING] + p->counts[PROGRESS_AGAIN];
 
     for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
         *run_batch_count(batch, (enum run_state)s) = p->counts[s];
     }
-    *run_batch_count(batch, progress_is_over(p) ? RUN_CANCELLED : RUN_QUEUED) += to_come;
+    *run_batch_count(batch, progress_has_batch_ended(p) ? RUN_CANCELLED : RUN_QUEUED) += to_come;
 }

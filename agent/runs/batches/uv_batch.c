@@ -102,7 +102,7 @@ static void free_parsed_lines(struct runs_batch *b)
     b->v = mem_free(b->v);
 }
 
-static void reading_release(void *p)
+static void free_line_reader(void *p)
 {
     struct reading *r = p;
 
@@ -112,7 +112,7 @@ static void reading_release(void *p)
     doc_unref(r->doc);
 }
 
-static void batch_release(void *p)
+static void free_batch_state(void *p)
 {
     struct runs_batch *b = p;
 
@@ -133,11 +133,11 @@ static void batch_unlink(void *arg)
     }
 }
 
-static void advance_batch(void *arg);
+static void start_or_continue_batch(void *arg);
 
-static void schedule_advance(struct runs_batch *b)
+static void schedule_batch_advance(struct runs_batch *b)
 {
-    scope_defer_post(scope_of(b), &b->go, advance_batch, b);
+    scope_defer_post(scope_of(b), &b->go, start_or_continue_batch, b);
 }
 
 /* ---- ending the batch ---- */
@@ -152,12 +152,12 @@ static void report_batch_end(struct runs_batch *b, enum run_reason why, const ch
     };
 
     if (why == RUN_REASON_EXIT) {
-        result.exit_code = progress_is_good(&b->progress) ? 0 : 1;
+        result.exit_code = progress_has_batch_succeeded(&b->progress) ? 0 : 1;
     }
     /* A retry compares these times, so the batch must not end before its runs. */
     result.ended_us = b->last_end_us > sys_wall_us() ? b->last_end_us : 0;
     if (b->ready) {
-        progress_report(&b->progress, &reported);
+        progress_copy_counts_to_record(&b->progress, &reported);
         result.usage = reported.usage;
     }
     (void)scope_end(scope_of(b));
@@ -174,7 +174,7 @@ static void finish_batch(struct runs_batch *b)
         report_batch_end(b, RUN_REASON_SANDBOX, detail);
         return;
     }
-    if (!progress_is_good(p)) {
+    if (!progress_has_batch_succeeded(p)) {
         (void)snprintf(detail, sizeof detail, "%u of %u runs did not succeed",
                        p->len - p->counts[RUN_SUCCEEDED], p->len);
     }
@@ -187,14 +187,14 @@ struct then_firing {
     struct runs_batch *batch;
 };
 
-static void finish_follow_up_firing(struct runs_firing *firing, const struct run *run)
+static void on_follow_up_job_submitted(struct runs_firing *firing, const struct run *run)
 {
     struct runs_batch *b = ((struct then_firing *)firing)->batch;
 
     (void)scope_end(scope_of(firing));
     b->followed = true;
     b->lacks_then = run == NULL && !b->cancelled;
-    schedule_advance(b);
+    schedule_batch_advance(b);
 }
 
 static void submit_follow_up_job(struct runs_firing *firing)
@@ -204,7 +204,7 @@ static void submit_follow_up_job(struct runs_firing *firing)
     char key[JOB_STORE_KEY_MAX + 1];
 
     if (b->cancelled) {
-        finish_follow_up_firing(firing, NULL);
+        on_follow_up_job_submitted(firing, NULL);
         return;
     }
     (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id),
@@ -214,7 +214,7 @@ static void submit_follow_up_job(struct runs_firing *firing)
         .scheduled_us = b->run.scheduled_us,
         .idempotency_key = str_of(key)
     };
-    if (runs_level_reached(b->node, PROTOCOL_0_5)) {
+    if (runs_cluster_supports_protocol(b->node, PROTOCOL_0_5)) {
         s.cause.step.root = run_get_pipeline(&b->run);
         memcpy(s.cause.step.origin, b->rules.then, sizeof s.cause.step.origin);
     }
@@ -225,10 +225,10 @@ static void submit_follow_up_job(struct runs_firing *firing)
 static void on_all_runs_ended(struct runs_batch *b)
 {
     static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, submit_follow_up_job,
-                                                      finish_follow_up_firing, NULL };
+                                                      on_follow_up_job_submitted, NULL };
 
     b->ended = true;
-    if (b->rules.then[0] == '\0' || b->cancelled || !progress_is_good(&b->progress)) {
+    if (b->rules.then[0] == '\0' || b->cancelled || !progress_has_batch_succeeded(&b->progress)) {
         finish_batch(b);
         return;
     }
@@ -241,10 +241,10 @@ static void on_all_runs_ended(struct runs_batch *b)
 
 /* ---- reading the batch's lines, each of which describes one run ---- */
 
-static void start_reading(struct runs_batch *b, uint32_t wanted, void (*work)(void *p),
-                          void (*done)(void *arg))
+static void start_reading_batch_file(struct runs_batch *b, uint32_t wanted, void (*work)(void *p),
+                                     void (*done)(void *arg))
 {
-    struct reading *r = base_alloc(scope_of(b), sizeof *r, reading_release);
+    struct reading *r = base_alloc(scope_of(b), sizeof *r, free_line_reader);
 
     r->dirs = b->node->dirs;
     r->id = b->run.id;
@@ -259,13 +259,13 @@ static void start_reading(struct runs_batch *b, uint32_t wanted, void (*work)(vo
     SCOPE_WORK(&b->reading, work, done, b);
 }
 
-static void end_reading(struct runs_batch *b)
+static void end_reading_batch_file(struct runs_batch *b)
 {
     b->reading = scope_free(b->reading);
     b->is_reading = false;
 }
 
-static int open_lines(struct reading *r, struct position at)
+static int open_batch_file(struct reading *r, struct position at)
 {
     AUTO_BODY struct body lines = { .form = BODY_NONE };
     const int rc = bodies_open_payload(&r->dirs, r->id, &lines);
@@ -323,14 +323,15 @@ static int parse_line(struct reading *r, struct str line)
     return rc;
 }
 
-static void lines_read(void *p)
+static void read_batch_lines(void *p)
 {
     struct reading *r = p;
     struct str line;
     bool one = r->rules.count != 0;
     size_t before = (one ? 0 : r->wanted) + 1; /* lines to skip: the rules, and earlier runs */
 
-    r->status = open_lines(r, r->position.line <= before ? r->position : (struct position){ 0 });
+    r->status =
+        open_batch_file(r, r->position.line <= before ? r->position : (struct position){ 0 });
     while (r->status == 0 && r->lines.line < before) {
         int rc = read_line(r, &line);
         r->status = rc == 1 ? 0 : rc == 0 ? -ENODATA : rc;
@@ -375,8 +376,8 @@ static void on_lines_read(void *arg)
         report_batch_end(b, RUN_REASON_SANDBOX, detail);
         return;
     }
-    end_reading(b);
-    schedule_advance(b);
+    end_reading_batch_file(b);
+    schedule_batch_advance(b);
 }
 
 /* Returns the parsed line, or NULL while it is being read. */
@@ -390,7 +391,7 @@ static const struct runs_line *get_parsed_line(struct runs_batch *b, uint32_t in
     }
     if (!b->is_reading) {
         free_parsed_lines(b);
-        start_reading(b, index, lines_read, on_lines_read);
+        start_reading_batch_file(b, index, read_batch_lines, on_lines_read);
     }
     return NULL;
 }
@@ -404,7 +405,7 @@ struct asked {
     uint8_t otherwise; /* the run's state to restore if the request is refused */
 };
 
-static void cancel_line_run(struct runs_batch *b, uint32_t index)
+static void cancel_batch_run(struct runs_batch *b, uint32_t index)
 {
     runs_cancel(b->node, ulid_plus(b->run.id, (int64_t)index + 1), NULL, NULL);
 }
@@ -421,30 +422,30 @@ static void on_run_submitted(void *arg, const struct answer_error *error, const 
     if (error != NULL && error->code == ANSWER_UNKNOWN_RUN && a.otherwise == PROGRESS_AGAIN) {
         /* The run to retry ended under an earlier owner. Its replica here has no payload any more,
          * so create the run from its line again. */
-        progress_set(&b->progress, a.index, PROGRESS_MISSING);
+        progress_set_run_state(&b->progress, a.index, PROGRESS_MISSING);
         b->anew = a.index < b->anew ? b->anew : a.index + 1;
     } else if (error != NULL) {
-        progress_set(&b->progress, a.index, a.otherwise);
+        progress_set_run_state(&b->progress, a.index, a.otherwise);
         b->pause_ms = loop_now_ms(b->node->loop) + REFUSED_MS;
     } else if (b->swept) {
-        cancel_line_run(b, a.index);
+        cancel_batch_run(b, a.index);
     }
-    schedule_advance(b);
+    schedule_batch_advance(b);
 }
 
-static void forget_submit_request(void *arg)
+static void detach_submit_callback(void *arg)
 {
-    runs_requests_forget(((struct asked *)arg)->batch->node, arg);
+    runs_detach_request_callbacks(((struct asked *)arg)->batch->node, arg);
 }
 
-static void submit_line_run(struct runs_batch *b, uint32_t index, const struct runs_line *line)
+static void submit_batch_run(struct runs_batch *b, uint32_t index, const struct runs_line *line)
 {
     struct asked *a = base_alloc(scope_of(b), sizeof *a, NULL);
 
     *a = (struct asked){ .batch = b, .index = index, .otherwise = b->progress.states[index] };
-    progress_set(&b->progress, index, RUN_QUEUED);
+    progress_set_run_state(&b->progress, index, RUN_QUEUED);
     b->making++;
-    scope_hook_add(scope_of(b), &a->forget, forget_submit_request, a);
+    scope_hook_add(scope_of(b), &a->forget, detach_submit_callback, a);
     if (a->otherwise == PROGRESS_AGAIN) {
         runs_retry_batch_run(b->node, &b->run, index, on_run_submitted, a);
     } else {
@@ -467,7 +468,7 @@ static bool run_needs_cancel(const struct runs_batch *b, uint32_t index)
     struct run now;
 
     return is_run_live(b, index) &&
-           !(job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1), &now) &&
+           !(job_core_run(get_run_queue(b->node), ulid_plus(b->run.id, (int64_t)index + 1), &now) &&
              now.cancel_asked);
 }
 
@@ -476,7 +477,7 @@ static void cancel_remaining_runs(struct runs_batch *b)
     b->swept = true;
     for (uint32_t i = 0; i < b->progress.len; i++) {
         if (run_needs_cancel(b, i)) {
-            cancel_line_run(b, i);
+            cancel_batch_run(b, i);
         }
     }
 }
@@ -492,31 +493,32 @@ static bool is_batch_paused(const struct runs_batch *b)
 static void submit_next_runs(struct runs_batch *b)
 {
     struct progress *p = &b->progress;
-    bool enough = progress_is_enough(p);
+    bool enough = progress_is_stop_rule_met(p);
 
     p->stopped = p->stopped || enough || b->cancelled;
     if (!b->swept && (b->cancelled || (enough && p->rules.stop_now))) {
         cancel_remaining_runs(b);
     }
-    for (uint32_t capacity = progress_room(p); capacity > 0 && !is_batch_paused(b); capacity--) {
-        uint32_t i = progress_next(p);
+    for (uint32_t capacity = progress_count_free_run_slots(p); capacity > 0 && !is_batch_paused(b);
+         capacity--) {
+        uint32_t i = progress_find_next_run_to_start(p);
         const struct runs_line *line = NULL;
         if (i == p->len ||
             (p->states[i] == PROGRESS_MISSING && (line = get_parsed_line(b, i)) == NULL)) {
             break;
         }
-        submit_line_run(b, i, line);
+        submit_batch_run(b, i, line);
     }
     if (b->followed) {
         finish_batch(b);
-    } else if (progress_is_over(p) && !b->ended) {
+    } else if (progress_has_batch_ended(p) && !b->ended) {
         on_all_runs_ended(b);
     }
 }
 
 static void record_run_state(struct runs_batch *b, uint32_t index, uint8_t state, int64_t ended_us)
 {
-    progress_set(&b->progress, index, state);
+    progress_set_run_state(&b->progress, index, state);
     b->last_end_us = ended_us > b->last_end_us ? ended_us : b->last_end_us;
 }
 
@@ -531,7 +533,7 @@ static void on_run_changed(void *arg, const struct run *run)
     }
     if (b->ready && run->batch_index <= b->progress.len) {
         record_run_state(b, run->batch_index - 1, run->state, run->ended_us);
-        schedule_advance(b);
+        schedule_batch_advance(b);
     }
 }
 
@@ -546,10 +548,10 @@ static bool is_run_lost(const struct runs_batch *b, uint32_t index)
     struct run now;
 
     return b->making == 0 && is_run_live(b, index) &&
-           !job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1), &now);
+           !job_core_run(get_run_queue(b->node), ulid_plus(b->run.id, (int64_t)index + 1), &now);
 }
 
-static void on_states_checked(void *arg, int status, const struct job_store_batched *v, size_t len)
+static void on_run_states_read(void *arg, int status, const struct job_store_batched *v, size_t len)
 {
     struct runs_batch *b = arg;
 
@@ -560,14 +562,15 @@ static void on_states_checked(void *arg, int status, const struct job_store_batc
             record_run_state(b, v[i].index, (uint8_t)v[i].state, v[i].ended_us);
         }
     }
-    schedule_advance(b);
+    schedule_batch_advance(b);
 }
 
 static void check_run_states(struct runs_batch *b)
 {
     uint64_t now = loop_now_ms(b->node->loop);
 
-    if (!b->ready || b->checking || now < b->check_ms || progress_live(&b->progress) == 0) {
+    if (!b->ready || b->checking || now < b->check_ms ||
+        progress_count_unfinished_runs(&b->progress) == 0) {
         return;
     }
     b->check_ms = now + CHECK_MS;
@@ -576,7 +579,7 @@ static void check_run_states(struct runs_batch *b)
     }
     if (b->checking) {
         base_asked(job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,
-                                     on_states_checked, b));
+                                     on_run_states_read, b));
     }
 }
 
@@ -596,7 +599,8 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
         struct run now;
         uint8_t state = (uint8_t)v[i].state;
         if (failed &&
-            job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)v[i].index + 1), &now) &&
+            job_core_run(get_run_queue(b->node), ulid_plus(b->run.id, (int64_t)v[i].index + 1),
+                         &now) &&
             now.attempt > v[i].attempt) {
             state = RUN_QUEUED; /* a user has retried it during the read */
         } else if (failed && !b->run.is_reopened &&
@@ -607,14 +611,14 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
         record_run_state(b, v[i].index, state, v[i].ended_us);
     }
     b->ready = true;
-    schedule_advance(b);
+    schedule_batch_advance(b);
 }
 
-static void rules_read(void *p)
+static void read_batch_rules(void *p)
 {
     struct reading *r = p;
     struct str line = { 0 };
-    int rc = open_lines(r, (struct position){ 0 });
+    int rc = open_batch_file(r, (struct position){ 0 });
 
     rc = rc == 0 ? sys_lines_next(&r->lines, &line) : rc;
     rc = rc == 1 ? batch_rules_are(line, &r->rules, &r->why) : rc;
@@ -633,7 +637,7 @@ static void on_rules_read(void *arg)
         return;
     }
     b->rules = b->reading->rules;
-    end_reading(b);
+    end_reading_batch_file(b);
     base_asked(job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,
                                  on_batch_runs_read, b));
 }
@@ -649,7 +653,7 @@ static void on_job_read(void *arg, int status, const struct job *job, bool creat
         job_to_text(job, &jobs);
     }
     b->differs = !str_eq(buf_str(&own), buf_str(&jobs));
-    start_reading(b, 0, rules_read, on_rules_read);
+    start_reading_batch_file(b, 0, read_batch_rules, on_rules_read);
 }
 
 static void on_document_read(void *arg, int status, const struct run *run, const struct job *spec)
@@ -685,11 +689,11 @@ static bool mark_batch_running(struct runs_batch *b)
     runs_process_job_event(n, &ev);
     ev.type = JOB_EV_STARTED;
     runs_process_job_event(n, &ev);
-    b->placed = job_core_run(queue_of(n), b->run.id, &now) && now.state == RUN_RUNNING;
+    b->placed = job_core_run(get_run_queue(n), b->run.id, &now) && now.state == RUN_RUNNING;
     return b->placed;
 }
 
-static void advance_batch(void *arg)
+static void start_or_continue_batch(void *arg)
 {
     struct runs_batch *b = arg;
 
@@ -708,8 +712,9 @@ static void advance_batch(void *arg)
 
 static struct runs_batch *batch_new(struct node *n, const struct run *run)
 {
-    runs_batch_forget(n, run->id); /* an earlier attempt that was cancelled before it began */
-    struct runs_batch *b = base_open(&n->scope, sizeof *b, batch_release);
+    runs_stop_tracking_batch(n,
+                             run->id); /* an earlier attempt that was cancelled before it began */
+    struct runs_batch *b = base_open(&n->scope, sizeof *b, free_batch_state);
 
     b->node = n;
     b->run = *run;
@@ -729,9 +734,9 @@ static struct runs_batch *batch_new(struct node *n, const struct run *run)
 
 /* ---- functions for the other files ---- */
 
-void runs_batch_place(struct node *n, const struct run *run)
+void runs_start_batch(struct node *n, const struct run *run)
 {
-    schedule_advance(batch_new(n, run));
+    schedule_batch_advance(batch_new(n, run));
 }
 
 uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run)
@@ -743,7 +748,7 @@ uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run)
                : 0;
 }
 
-bool runs_batch_awaits_run(const struct node *n, struct ulid id, uint32_t index)
+bool runs_is_batch_run_yet_to_create(const struct node *n, struct ulid id, uint32_t index)
 {
     const struct runs_batch *b = find_batch(n, id);
 
@@ -764,7 +769,7 @@ void runs_batch_recover(struct node *n, const struct run *run)
     }
     struct runs_batch *b = batch_new(n, run);
     b->placed = run->state == RUN_RUNNING;
-    schedule_advance(b);
+    schedule_batch_advance(b);
 }
 
 bool runs_batch_stop(struct node *n, struct ulid id)
@@ -773,12 +778,12 @@ bool runs_batch_stop(struct node *n, struct ulid id)
 
     if (b != NULL) {
         b->cancelled = true;
-        schedule_advance(b);
+        schedule_batch_advance(b);
     }
     return b != NULL;
 }
 
-void runs_batch_forget(struct node *n, struct ulid id)
+void runs_stop_tracking_batch(struct node *n, struct ulid id)
 {
     struct runs_batch *b = find_batch(n, id);
 
@@ -787,12 +792,12 @@ void runs_batch_forget(struct node *n, struct ulid id)
     }
 }
 
-void runs_batch_add_progress(const struct node *n, struct run *run)
+void runs_batch_add_progress_to_record(const struct node *n, struct run *run)
 {
     const struct runs_batch *b = run_is_batch(run) ? find_batch(n, run->id) : NULL;
 
     if (b != NULL && b->ready) {
-        progress_report(&b->progress, run);
+        progress_copy_counts_to_record(&b->progress, run);
     } else if (run_is_batch(run) && !run_is_ended(run)) {
         *run_batch_count(run, RUN_QUEUED) = run->batch_len;
     }
@@ -800,26 +805,27 @@ void runs_batch_add_progress(const struct node *n, struct run *run)
 
 /* ---- the demand of batches, for autoscalers ---- */
 
-static int find_run_in_demand(const struct runs_batch *b, uint32_t index, struct run *ret)
+static int find_demand_of_queued_run(const struct runs_batch *b, uint32_t index, struct run *ret)
 {
     return b->progress.states[index] != RUN_QUEUED
                ? -ENOENT
-               : job_core_demand_has(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1),
-                                     ret);
+               : job_core_demand_has(get_run_queue(b->node),
+                                     ulid_plus(b->run.id, (int64_t)index + 1), ret);
 }
 
 /* Adds to the demand `d` the batch's lines that are not runs yet. Each counts like the batch's
  * newest waiting run: with its size and its requirement, and not at all if a delay or a limit holds
  * that run back. */
-static void demand_add_lines(struct runs_batch *b, struct job_demand *d)
+static void add_unsubmitted_runs_to_demand(struct runs_batch *b, struct job_demand *d)
 {
     const uint32_t ahead =
         b->progress.counts[RUN_QUEUED] != 0 ? progress_count_startable_runs(&b->progress) : 0;
     struct run run;
     int has = -ENOENT;
 
-    for (uint32_t i = ahead != 0 ? progress_next(&b->progress) : 0; i > 0 && has < 0; i--) {
-        has = find_run_in_demand(b, i - 1, &run);
+    for (uint32_t i = ahead != 0 ? progress_find_next_run_to_start(&b->progress) : 0;
+         i > 0 && has < 0; i--) {
+        has = find_demand_of_queued_run(b, i - 1, &run);
     }
     if (has == 1) {
         job_demand_add(d, &run, ahead);
@@ -828,32 +834,32 @@ static void demand_add_lines(struct runs_batch *b, struct job_demand *d)
 
 /* Subtracts the queued runs of a paused batch from the demand `d`. The queue has counted them,
  * because it learns of the pause only when one of them has its turn. */
-static void demand_subtract_runs(const struct runs_batch *b, struct job_demand *d)
+static void subtract_paused_runs_from_demand(const struct runs_batch *b, struct job_demand *d)
 {
     struct run run;
 
     for (uint32_t i = 0; i < b->progress.len; i++) {
-        if (find_run_in_demand(b, i, &run) == 1) {
+        if (find_demand_of_queued_run(b, i, &run) == 1) {
             job_demand_subtract(d, &run);
         }
     }
 }
 
-void runs_batches_add_demand(struct node *n, struct job_demand *d)
+void runs_add_batch_resource_demand(struct node *n, struct job_demand *d)
 {
     LIST_EACH (l, &n->runs->batches.list) {
         struct runs_batch *b = LIST_ITEM(l, struct runs_batch, link);
         if (b->ready && runs_is_batch_paused(n, &b->run)) {
-            demand_subtract_runs(b, d);
+            subtract_paused_runs_from_demand(b, d);
         } else if (b->ready) {
-            demand_add_lines(b, d);
+            add_unsubmitted_runs_to_demand(b, d);
         }
     }
 }
 
 /* ---- start and end ---- */
 
-static void release_map(void *p)
+static void free_batch_map(void *p)
 {
     map_release(p);
 }
@@ -861,7 +867,7 @@ static void release_map(void *p)
 void runs_batches_init(struct node *n)
 {
     /* The queue limits the number of batches, and no client chooses their ids. */
-    n->runs->batches.by_id = base_alloc(&n->scope, sizeof(struct map), release_map);
+    n->runs->batches.by_id = base_alloc(&n->scope, sizeof(struct map), free_batch_map);
     map_init(n->runs->batches.by_id, SIZE_MAX, 0, 0);
     list_init(&n->runs->batches.list);
 }
@@ -870,6 +876,6 @@ void runs_batches_tick(struct node *n)
 {
     LIST_EACH (l, &n->runs->batches.list) {
         check_run_states(LIST_ITEM(l, struct runs_batch, link));
-        schedule_advance(LIST_ITEM(l, struct runs_batch, link));
+        schedule_batch_advance(LIST_ITEM(l, struct runs_batch, link));
     }
 }

@@ -47,7 +47,7 @@ struct batch_submit {
     struct taking *taking;
 };
 
-static void release_parse_job(void *p)
+static void free_parser_state(void *p)
 {
     struct taking *t = p;
 
@@ -105,7 +105,7 @@ static int flush_lines(struct taking *t, size_t keep)
 
 /* Checks one line and appends it to the file. The rules are written before the first run; they
  * cannot change after that. */
-static int add_run(struct taking *t, struct str line)
+static int append_run_line(struct taking *t, struct str line)
 {
     struct job *job = NULL;
     bool differs;
@@ -138,13 +138,13 @@ static int add_run(struct taking *t, struct str line)
     return rc;
 }
 
-static int add_line(struct taking *t, size_t number, struct str line)
+static int parse_rules_or_run_line(struct taking *t, size_t number, struct str line)
 {
     struct batch_rules rules;
 
     if (t->form == RUNS_BATCH_TEXT) {
         line.n -= str_ends(line, "\r") ? 1 : 0;
-        return add_run(t, line);
+        return append_run_line(t, line);
     }
     line = str_trim(line);
     int rc = t->runs == 0 && line.n != 0 ? batch_rules_are(line, &rules, &t->why) : 0;
@@ -160,12 +160,12 @@ static int add_line(struct taking *t, size_t number, struct str line)
                              "batch.count: needs the type application/json; with this type each "
                              "line is a run");
     }
-    return rc != 0 || line.n == 0 ? rc : add_run(t, line);
+    return rc != 0 || line.n == 0 ? rc : append_run_line(t, line);
 }
 
 /* Puts the line's number before the message. The parser's own position is within the trimmed line,
  * and becomes one within the whole input. */
-static int locate_error(struct err *e, size_t number, struct str line)
+static int add_line_number_to_error(struct err *e, size_t number, struct str line)
 {
     static const char position[] = "line 1, column ";
     const struct err said = *e;
@@ -187,7 +187,7 @@ static int parse_lines(struct taking *t, struct sys_lines *in)
     int rc;
 
     while ((rc = sys_lines_next(in, &line)) == 1) {
-        rc = add_line(t, in->line, line);
+        rc = parse_rules_or_run_line(t, in->line, line);
         if (rc != 0) {
             break;
         }
@@ -196,10 +196,10 @@ static int parse_lines(struct taking *t, struct sys_lines *in)
         (void)err_say(&t->why, rc, "it is over %d bytes", BATCH_LINE_MAX);
         in->line++;
     }
-    return rc == 0 || rc == -EFBIG ? rc : locate_error(&t->why, in->line, line);
+    return rc == 0 || rc == -EFBIG ? rc : add_line_number_to_error(&t->why, in->line, line);
 }
 
-static int parse_count_request(struct taking *t)
+static int parse_run_count_body(struct taking *t)
 {
     AUTO_BUF struct buf body = BUF_INIT(BATCH_LINE_MAX);
     AUTO_BUF struct buf line = BUF_INIT(2 * BATCH_LINE_MAX);
@@ -212,12 +212,12 @@ static int parse_count_request(struct taking *t)
     }
     t->rules = t->has_rules ? t->rules : rules;
     t->rules.count = rules.count;
-    rc = add_run(t, str_trim(buf_str(&line)));
+    rc = append_run_line(t, str_trim(buf_str(&line)));
     t->runs = t->rules.count;
     return rc;
 }
 
-static void parse_input_on_pool(void *p)
+static void parse_input_in_thread(void *p)
 {
     struct taking *t = p;
     struct sys_lines in = { .fd = -1 };
@@ -230,7 +230,7 @@ static void parse_input_on_pool(void *p)
         return;
     }
     if (t->form == RUNS_BATCH_ONE) {
-        t->status = parse_count_request(t);
+        t->status = parse_run_count_body(t);
     } else {
         sys_lines_open(&in, fd_take(&body), BATCH_LINE_MAX);
         t->status = parse_lines(t, &in);
@@ -250,7 +250,7 @@ static void parse_input_on_pool(void *p)
 
 /* Writes the JSON options that apply to all runs of the batch (`said`) into `text`, together with
  * the labels from the batch's rules. */
-static void add_labels(const struct taking *t, struct str said, struct buf *text)
+static void write_options_with_labels(const struct taking *t, struct str said, struct buf *text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct json_w w;
@@ -283,7 +283,8 @@ static void on_input_parsed(void *arg)
         t->status = err_say(&t->why, -EPERM, "batch.then: the job '%s' is not in \"submits\"",
                             t->rules.then);
     }
-    t->status = t->status == 0 ? runs_level_check(b->query->node, &t->level, &t->why) : t->status;
+    t->status =
+        t->status == 0 ? runs_check_protocol_level(b->query->node, &t->level, &t->why) : t->status;
     if (t->status != 0) {
         bool large = t->status == -EFBIG;
         bool ours = t->status == -ENOMEM || t->status == -EIO;
@@ -300,7 +301,7 @@ static void on_input_parsed(void *arg)
         return;
     }
     if (t->rules.labels[0] != '\0') {
-        add_labels(t, s->document, &document);
+        write_options_with_labels(t, s->document, &document);
         s->document = buf_str(&document);
     }
     s->spool_name = str_of(t->kept);
@@ -335,7 +336,7 @@ static void on_job_read(void *arg, int status, const struct job *job, bool creat
     if (e.code != ANSWER_OK) {
         on_batch_submitted(b, &e, NULL, false);
     } else {
-        SCOPE_WORK(&b->taking, parse_input_on_pool, on_input_parsed, b);
+        SCOPE_WORK(&b->taking, parse_input_in_thread, on_input_parsed, b);
     }
     mem_free(problems);
 }
@@ -358,7 +359,7 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *s, enum ru
 {
     struct query *q = query_new(n, NULL, arg);
     struct batch_submit *b = base_alloc(scope_of(q), sizeof *b, NULL);
-    struct taking *t = base_alloc(scope_of(q), sizeof *t, release_parse_job);
+    struct taking *t = base_alloc(scope_of(q), sizeof *t, free_parser_state);
     struct answer_error e = { 0 };
 
     q->fn.run = fn;
@@ -376,9 +377,9 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *s, enum ru
     if (rc != 0) {
         e.code = rc == -EBUSY ? ANSWER_CONFLICT : ANSWER_INVALID_OPTIONS;
         (void)snprintf(e.detail, sizeof e.detail, "%s", err_text(&t->why));
-        runs_refuse(n, &e, on_batch_submitted, b);
+        runs_refuse_request(n, &e, on_batch_submitted, b);
     } else if (runs_check_admission(n, s->payload_bytes, &e) != ANSWER_OK) {
-        runs_refuse(n, &e, on_batch_submitted, b);
+        runs_refuse_request(n, &e, on_batch_submitted, b);
     } else {
         base_asked(job_store_get_job(n->store, scope_of(q), s->job, 0, on_job_read, b));
     }

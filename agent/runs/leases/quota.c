@@ -71,7 +71,7 @@ static void limit_write(struct json_w *w, const char *key, uint64_t v)
     }
 }
 
-static void amount_write(struct json_w *w, struct job_amount a)
+static void write_resource_limits(struct json_w *w, struct job_amount a)
 {
     limit_write(w, "runs", a.runs);
     limit_write(w, "memory_bytes", a.memory_bytes);
@@ -85,16 +85,16 @@ static uint64_t limit_read(const struct json *o, const char *key, uint64_t absen
     return json_int(json_get(o, key), &v) && v >= 0 ? (uint64_t)v : absent;
 }
 
-static struct job_amount amount_read(const struct json *o, uint64_t absent)
+static struct job_amount read_resource_limits(const struct json *o, uint64_t absent)
 {
     return (struct job_amount){ limit_read(o, "runs", absent),
                                 limit_read(o, "memory_bytes", absent),
                                 limit_read(o, "disk_bytes", absent) };
 }
 
-void quota_members_write(struct json_w *w, const struct quota *q)
+void quota_write_json_fields(struct json_w *w, const struct quota *q)
 {
-    amount_write(w, q->active);
+    write_resource_limits(w, q->active);
     limit_write(w, "queued", q->queued);
 }
 
@@ -103,7 +103,7 @@ void quota_row_write(struct buf *out, const struct quota *q)
     struct json_w w;
 
     json_w_begin(&w, out);
-    quota_members_write(&w, q);
+    quota_write_json_fields(&w, q);
     json_w_end(&w);
 }
 
@@ -113,7 +113,7 @@ int quota_row_parse(struct str text, uint64_t absent, struct quota *ret)
     int rc = json_parse(text.p, text.n, &small, &doc, NULL);
 
     if (rc == 0) {
-        *ret = (struct quota){ amount_read(json_root(doc), absent),
+        *ret = (struct quota){ read_resource_limits(json_root(doc), absent),
                                limit_read(json_root(doc), "queued", absent) };
     }
     return rc;

@@ -26,7 +26,7 @@ struct lease *runs_get_lease_core(struct node *n)
     return x->core;
 }
 
-struct lease *runs_refresh_lease(struct node *n)
+struct lease *runs_refresh_lease_clock(struct node *n)
 {
     loop_update_time(n->loop);
     return runs_get_lease_core(n);
@@ -43,7 +43,7 @@ unsigned runs_lease_describe_usage(const struct node *n, const struct run *run,
                                .job = job,
                                .key = run->profile,
                                .amount = { a.runs, a.memory_bytes, a.disk_bytes },
-                               .schedule = runs_find_overlap_schedule(n, run) };
+                               .schedule = runs_find_schedule_with_overlap_rule(n, run) };
     return runs_get_job_limits(n, run->job, run, job);
 }
 
@@ -57,19 +57,20 @@ void runs_lease_record_start(struct node *n, const struct run *run)
     struct lease_use use;
 
     if (runs_lease_describe_usage(n, run, &job, &use) != 0) {
-        runs_lease_check_allocation(
+        runs_lease_abort_if_no_memory(
             (is_here ? lease_record_executor_start : lease_record_attempt_start)(
-                runs_refresh_lease(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
+                runs_refresh_lease_clock(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
     }
 }
 
-void runs_lease_detach_start(struct node *n, const struct run *run)
+void runs_lease_prepare_attempt_restart(struct node *n, const struct run *run)
 {
     struct lease_job job;
     struct lease_use use;
 
     if (runs_lease_describe_usage(n, run, &job, &use) != 0) {
-        runs_lease_check_allocation(lease_move_start_to_own_ticket(runs_get_lease_core(n), use.id));
+        runs_lease_abort_if_no_memory(
+            lease_move_start_to_own_ticket(runs_get_lease_core(n), use.id));
     }
 }
 
@@ -79,7 +80,8 @@ void runs_lease_hold_permit(struct node *n, const struct run *run, bool started)
     struct lease_use use;
 
     (void)runs_lease_describe_usage(n, run, &job, &use);
-    runs_lease_check_allocation(lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
+    runs_lease_abort_if_no_memory(
+        lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
     if (started) {
         runs_lease_record_start(n, run);
     }
@@ -92,20 +94,20 @@ void runs_lease_mark_possibly_running(struct node *n, const struct run *run, con
     struct lease_use use;
 
     if (runs_lease_describe_usage(n, run, &job, &use) != 0 && job.exclusive) {
-        runs_lease_check_allocation(lease_mark_possibly_running(
+        runs_lease_abort_if_no_memory(lease_mark_possibly_running(
             runs_get_lease_core(n), &use, cluster_hash_node_name(str_of(where)), silent_ms));
     }
 }
 
-static void count_start_at(struct node *n, const struct lease_use *use, int64_t at_us)
+static void record_past_attempt_start(struct node *n, const struct lease_use *use, int64_t at_us)
 {
     const int64_t ago_ms = (sys_wall_us() - at_us) / 1000;
 
-    runs_lease_check_allocation(
-        lease_record_attempt_start(runs_refresh_lease(n), use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
+    runs_lease_abort_if_no_memory(lease_record_attempt_start(runs_refresh_lease_clock(n), use,
+                                                             ago_ms > 0 ? (uint64_t)ago_ms : 0));
 }
 
-void runs_lease_count_adopted_starts(struct node *n, const struct run *replica, bool is_lost)
+void runs_count_adopted_run_in_rate_limits(struct node *n, const struct run *replica, bool is_lost)
 {
     struct lease_job job;
     struct lease_use use;
@@ -114,39 +116,40 @@ void runs_lease_count_adopted_starts(struct node *n, const struct run *replica, 
         return;
     }
     if (is_lost && replica->state == RUN_PREPARING) {
-        count_start_at(n, &use, sys_wall_us());
+        record_past_attempt_start(n, &use, sys_wall_us());
     } else if (is_lost && replica->state == RUN_RUNNING) {
-        count_start_at(n, &use, replica->started_us);
+        record_past_attempt_start(n, &use, replica->started_us);
     }
     /* A replica has no record of earlier attempts. The previous attempt started before the current
      * one was queued, so count its start at that time. */
     if (--use.id.attempt != 0) {
-        count_start_at(n, &use, replica->queued_us);
+        record_past_attempt_start(n, &use, replica->queued_us);
     }
 }
 
 /* Returns the lease core with its clock updated. Unlike runs_get_lease_core() it schedules no
  * report, so the caller may only read. */
-static const struct lease *get_updated_lease(struct node *n)
+static const struct lease *get_lease_state_for_reading(struct node *n)
 {
     lease_tick(n->runs->leases->core, loop_now_ms(n->loop));
     return n->runs->leases->core;
 }
 
-bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt)
+bool runs_has_permit_expired(struct node *n, struct ulid run, uint32_t attempt)
 {
-    return lease_has_permit_expired(get_updated_lease(n), (struct lease_id){ run, attempt });
+    return lease_has_permit_expired(get_lease_state_for_reading(n),
+                                    (struct lease_id){ run, attempt });
 }
 
 bool runs_lease_may_begin_attempt(struct node *n, const struct run *run, uint64_t taken_ms)
 {
     struct lease_job job;
 
-    return taken_ms >= lease_get_stall_end_ms(get_updated_lease(n)) ||
+    return taken_ms >= lease_get_stall_end_ms(get_lease_state_for_reading(n)) ||
            runs_get_job_limits(n, run->job, run, &job) == 0;
 }
 
-bool runs_lease_coordinates_rate(const struct node *n, const struct run *run)
+bool runs_is_rate_limit_coordinator(const struct node *n, const struct run *run)
 {
     struct lease_job job;
 
@@ -165,8 +168,8 @@ void runs_lease_apply_permit_effect(struct node *n, const struct job_effect *fx)
         if ((runs_lease_describe_usage(n, fx->run, &job, &use) & JOB_LIMITED_BY_QUOTA) != 0) {
             n->runs->leases->observe = true; /* the memory of attempts here may have grown */
         }
-        runs_lease_check_allocation(lease_request_permit(runs_get_lease_core(n), &use, fx->rank,
-                                                         fx->yields ? LEASE_YIELDS : 0));
+        runs_lease_abort_if_no_memory(lease_request_permit(runs_get_lease_core(n), &use, fx->rank,
+                                                           fx->yields ? LEASE_YIELDS : 0));
         return;
     case JOB_PERMIT_HOLD:
     case JOB_PERMIT_STARTED:
@@ -184,7 +187,7 @@ void runs_lease_apply_permit_effect(struct node *n, const struct job_effect *fx)
     }
 }
 
-static void observe_local_attempts(struct runs_leases *x)
+static void record_local_attempts(struct runs_leases *x)
 {
     struct executor_attempt here;
     const void *pos = NULL;
@@ -199,10 +202,10 @@ static void observe_local_attempts(struct runs_leases *x)
             continue;
         }
         use.amount.memory_bytes += here.grown_bytes;
-        runs_lease_check_allocation(lease_record_local_attempt(x->core, &use, here.running));
+        runs_lease_abort_if_no_memory(lease_record_local_attempt(x->core, &use, here.running));
         /* Mark it as started long ago: the attempt may have started before its job had limits. */
         if (here.running) {
-            runs_lease_check_allocation(
+            runs_lease_abort_if_no_memory(
                 lease_record_attempt_start(x->core, &use, LEASE_LONG_AGO_MS));
         }
     }
@@ -210,7 +213,7 @@ static void observe_local_attempts(struct runs_leases *x)
     x->observe = false;
 }
 
-static void report_verdicts(struct runs_leases *x)
+static void dispatch_permit_verdicts(struct runs_leases *x)
 {
     static const enum run_waits waits[LEASE_VERDICTS] = {
         [LEASE_PENDING] = RUN_WAITS_COORDINATOR,
@@ -254,7 +257,7 @@ static void on_report_response(void *arg, const struct peer_call_end *end)
 
     lease_handle_report_response(runs_get_lease_core(c->node), c->to,
                                  end->rc == 0 ? end->text : STR(""));
-    report_verdicts(c->node->runs->leases);
+    dispatch_permit_verdicts(c->node->runs->leases);
     (void)scope_end(scope_of(arg));
 }
 
@@ -276,10 +279,10 @@ static void send_report(struct runs_leases *x, uint32_t to, const struct buf *re
     lease_handle_report_response(x->core, to, ok ? buf_str(&answer) : STR(""));
 }
 
-void runs_serve_permits(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_permit_report(struct node *n, struct query *q, struct str from, struct str body)
 {
-    const int rc =
-        lease_receive_report(runs_refresh_lease(n), cluster_hash_node_name(from), body, &q->text);
+    const int rc = lease_receive_report(runs_refresh_lease_clock(n), cluster_hash_node_name(from),
+                                        body, &q->text);
 
     if (rc != 0) {
         query_refuse(q, rc == -EINVAL ? ANSWER_BAD_JSON : ANSWER_INTERNAL,
@@ -318,7 +321,7 @@ static void send_due_reports(void *arg)
     lease_set_ready_to_report(x->core, is_lease_core_ready(n));
     for (bool is_fresh = false;; buf_reset(&report)) {
         if (!is_fresh && (x->observe || lease_needs_local_attempt_list(x->core))) {
-            observe_local_attempts(x);
+            record_local_attempts(x);
             is_fresh = true;
         }
         if (!lease_write_next_report(x->core, &to, &report)) {
@@ -326,7 +329,7 @@ static void send_due_reports(void *arg)
         }
         send_report(x, to, &report);
     }
-    report_verdicts(x);
+    dispatch_permit_verdicts(x);
     const uint64_t at = lease_get_deadline_ms(x->core);
     if (at == UINT64_MAX) {
         scope_timer_stop(&x->timer);
@@ -335,14 +338,14 @@ static void send_due_reports(void *arg)
     }
 }
 
-bool runs_lease_may_stop(struct node *n)
+bool runs_lease_may_process_exit(struct node *n)
 {
     struct runs_leases *x = n->runs->leases;
     const uint64_t now = loop_now_ms(n->loop);
 
     if (x->stop_ms == 0) {
         x->stop_ms = now;
-        observe_local_attempts(x);
+        record_local_attempts(x);
         (void)runs_get_lease_core(n);
     }
     return lease_are_reports_delivered(x->core) || list_empty(member_list(n)) ||
@@ -374,7 +377,7 @@ static void adopt_starts_of_departed_members(struct runs_leases *x)
     for (const void *pos = NULL; lease_iterate_departed_member_starts(x->core, &pos, &start);) {
         const struct lease_use use = { .id = start.id, .job = &job, .key = start.key };
         if (runs_get_job_limits(x->node, start.job, NULL, &job) != 0) {
-            runs_lease_check_allocation(lease_overwrite_start_time(x->core, &use, start.ago_ms));
+            runs_lease_abort_if_no_memory(lease_overwrite_start_time(x->core, &use, start.ago_ms));
         }
     }
 }
@@ -401,7 +404,7 @@ static void update_lease_members(struct runs_leases *x)
         }
     }
     const int lost = lease_set_members(runs_get_lease_core(n), v, len);
-    runs_lease_check_allocation(lost < 0 ? lost : 0);
+    runs_lease_abort_if_no_memory(lost < 0 ? lost : 0);
     uint64_t goodbyes = 0;
     for (size_t i = 0; i < len; i++) {
         goodbyes += v[i].said_goodbye ? v[i].id : 0;
@@ -417,7 +420,7 @@ static void update_lease_members(struct runs_leases *x)
 }
 
 /* The members count a node that is cut off as silent, and reuse its permits after the lease. */
-static void stop_limited_attempts(struct node *n)
+static void stop_attempts_needing_permits(struct node *n)
 {
     struct executor_attempt here;
     struct lease_job job;
@@ -444,7 +447,7 @@ void runs_lease_tick(struct node *n)
                  LEASE_STARTS_MAX);
     }
     if (fitness_is_node_isolated(n)) {
-        stop_limited_attempts(n);
+        stop_attempts_needing_permits(n);
     }
     lease_configure(x->core, n->settings.cluster.lease_ms, n->settings.store.replicas);
     update_lease_members(x);
@@ -465,7 +468,7 @@ void runs_lease_init(struct node *n)
     n->runs->leases = x;
     x->node = n;
     list_init(&x->firings);
-    runs_lease_check_allocation(lease_new(&cfg, &x->core));
+    runs_lease_abort_if_no_memory(lease_new(&cfg, &x->core));
 }
 
 void runs_lease_free(struct node *n)

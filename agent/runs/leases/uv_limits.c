@@ -70,7 +70,7 @@ unsigned runs_get_job_limits(const struct node *n, const char *job, const struct
            (prefix != NULL ? JOB_LIMITED_BY_QUOTA : 0U);
 }
 
-const char *runs_find_overlap_schedule(const struct node *n, const struct run *run)
+const char *runs_find_schedule_with_overlap_rule(const struct node *n, const struct run *run)
 {
     const struct limited *x =
         run->trigger == RUN_TRIGGER_SCHEDULE ? find_limited_job(n, str_of(run->job)) : NULL;
@@ -98,11 +98,11 @@ static uint32_t get_longest_rate_period_ms(const struct limited *x)
     return key > whole ? key : whole;
 }
 
-static void read_next_starts(void *arg);
+static void read_next_start_times(void *arg);
 
 /* Counts the attempt starts that were read from the store against their jobs' rate limits. Skips
  * the runs of live members, which report their own starts. */
-static void on_starts_read(void *arg, int status, const struct job_start *v, size_t len)
+static void on_start_times_read(void *arg, int status, const struct job_start *v, size_t len)
 {
     struct runs_limits *all = arg;
     struct node *n = all->node;
@@ -120,17 +120,17 @@ static void on_starts_read(void *arg, int status, const struct job_start *v, siz
         const uint64_t ago_ms = now_us > v[i].at_us ? (uint64_t)(now_us - v[i].at_us) / 1000 : 0;
         if (member_find_live_by_id(n, v[i].owner) == NULL &&
             runs_get_job_limits(n, v[i].job, NULL, &job) != 0) {
-            runs_lease_check_allocation(
-                lease_record_attempt_start(runs_refresh_lease(n), &use, ago_ms));
+            runs_lease_abort_if_no_memory(
+                lease_record_attempt_start(runs_refresh_lease_clock(n), &use, ago_ms));
         }
     }
     all->reading = false;
-    read_next_starts(all);
+    read_next_start_times(all);
 }
 
 /* Reads past attempt starts from the store for the next jobs in `unread`. One pass over the store
  * serves all jobs whose rate limits have the same period. */
-static void read_next_starts(void *arg)
+static void read_next_start_times(void *arg)
 {
     struct runs_limits *all = arg;
     struct node *n = all->node;
@@ -138,7 +138,8 @@ static void read_next_starts(void *arg)
     const uint64_t now = loop_now_ms(n->loop);
 
     if (now < all->settled_ms) {
-        scope_timer_start(&n->scope, &all->timer, all->settled_ms - now, 0, read_next_starts, all);
+        scope_timer_start(&n->scope, &all->timer, all->settled_ms - now, 0, read_next_start_times,
+                          all);
         return;
     }
     if (all->reading || list_empty(&all->unread) || !n->ready) {
@@ -158,25 +159,26 @@ static void read_next_starts(void *arg)
     all->reading = true;
     base_asked(buf_error(&names));
     base_asked(job_store_starts(n->store, &n->scope, buf_str(&names),
-                                sys_wall_us() - (int64_t)period_ms * 1000, on_starts_read, all));
+                                sys_wall_us() - (int64_t)period_ms * 1000, on_start_times_read,
+                                all));
 }
 
-static void schedule_starts_read(struct runs_limits *all, struct limited *x)
+static void schedule_start_time_read(struct runs_limits *all, struct limited *x)
 {
     if (get_longest_rate_period_ms(x) != 0 && list_empty(&x->unread)) {
         list_push_back(&all->unread, &x->unread);
     }
 }
 
-void runs_limits_read_starts(struct node *n)
+void runs_limits_load_start_times(struct node *n)
 {
     struct runs_limits *all = n->runs->limits;
     struct limited *x;
 
     for (size_t i = 0; (x = map_next(&all->jobs, &i)) != NULL;) {
-        schedule_starts_read(all, x);
+        schedule_start_time_read(all, x);
     }
-    read_next_starts(all);
+    read_next_start_times(all);
 }
 
 bool runs_limits_are_settled(const struct node *n)
@@ -206,12 +208,12 @@ static void notify_limits_changed(struct node *n, const char *job)
      * `overlap`, and they may move to another coordinator. */
     lease_update_job_limits(runs_get_lease_core(n), &spec, true);
     if (ev.limits != 0) {
-        while (job_core_each_active(queue_of(n), job, &pos, &run)) {
+        while (job_core_each_active(get_run_queue(n), job, &pos, &run)) {
             runs_lease_hold_permit(n, &run, run.state == RUN_RUNNING);
         }
-        runs_replaced_recount(n, &spec);
+        runs_count_replaced_attempts_in_limits(n, &spec);
         all->settled_ms = loop_now_ms(n->loop) + SETTLE_MS;
-        read_next_starts(all);
+        read_next_start_times(all);
     }
     n->runs->leases->on_event(n, &ev);
 }
@@ -225,11 +227,11 @@ static void on_quota_changed(struct node *n, const char *prefix)
     /* Collect the names of the jobs to notify. The prefix itself is listed too: it stands for the
      * jobs whose runs are only on other members. */
     (void)buf_add(&names, prefix, strlen(prefix) + 1);
-    for (const void *pos = NULL; job_core_each(queue_of(n), &pos, &queued);) {
+    for (const void *pos = NULL; job_core_each(get_run_queue(n), &pos, &queued);) {
         (void)buf_add(&names, queued.job, strlen(queued.job) + 1);
     }
     for (size_t pos = 0; (job = lease_get_next_job_name(runs_get_lease_core(n), &pos)) != NULL;) {
-        if (!job_core_has_job(queue_of(n), job)) {
+        if (!job_core_has_job(get_run_queue(n), job)) {
             (void)buf_add(&names, job, strlen(job) + 1);
         }
     }
@@ -256,7 +258,7 @@ static struct limited *find_or_add_job(struct node *n, struct str name)
     return x;
 }
 
-static void forget_limited_job(struct node *n, struct limited *x)
+static void remove_job_limits(struct node *n, struct limited *x)
 {
     (void)map_remove(&n->runs->limits->jobs, str_of(x->name));
     list_remove(&x->unread);
@@ -267,16 +269,16 @@ static void forget_limited_job(struct node *n, struct limited *x)
 
 static const struct lease_limit none[LEASE_SCOPES];
 
-static void forget_if_unlimited(struct node *n, struct limited *x)
+static void remove_job_if_unlimited(struct node *n, struct limited *x)
 {
     if (x->schedules.len == 0 && memcmp(x->limits, none, sizeof none) == 0) {
-        forget_limited_job(n, x);
+        remove_job_limits(n, x);
     }
 }
 
 /* Lists the ids (agent/triggers/identity.h) of the job's schedules that have an `overlap`.
  * This does not use agent/triggers, because runs are recovered before the triggers are loaded. */
-static void write_schedules(const struct job *job, struct buf *out)
+static void list_schedules_with_overlap_rule(const struct job *job, struct buf *out)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     AUTO_JSON struct json_doc *ids = NULL;
@@ -302,7 +304,7 @@ static void write_schedules(const struct job *job, struct buf *out)
 
 /* Takes a job's limits from its row. Returns true if they have changed and may have to count runs
  * that started earlier. */
-static bool apply_job_row(struct node *n, const struct table_row_view *row)
+static bool update_limits_from_job_row(struct node *n, const struct table_row_view *row)
 {
     const bool may_have = memmem(row->value.p, row->value.n, "\"concurrency", 12) != NULL ||
                           memmem(row->value.p, row->value.n, "\"rate", 5) != NULL ||
@@ -321,9 +323,9 @@ static bool apply_job_row(struct node *n, const struct table_row_view *row)
                             (uint32_t)job->rate.period_ms },
     };
     const bool has_past =
-        job->revision > 1 || !n->ready || job_core_has_job(queue_of(n), job->name);
+        job->revision > 1 || !n->ready || job_core_has_job(get_run_queue(n), job->name);
     struct limited *x = find_or_add_job(n, row->key);
-    write_schedules(job, &schedules);
+    list_schedules_with_overlap_rule(job, &schedules);
     const bool differs = memcmp(x->limits, limits, sizeof limits) != 0 ||
                          !str_eq(buf_str(&x->schedules), buf_str(&schedules));
 
@@ -333,9 +335,9 @@ static bool apply_job_row(struct node *n, const struct table_row_view *row)
     memcpy(x->limits, limits, sizeof limits);
     list_remove(&x->deleted);
     if (differs && has_past) {
-        schedule_starts_read(n->runs->limits, x);
+        schedule_start_time_read(n->runs->limits, x);
     }
-    forget_if_unlimited(n, x);
+    remove_job_if_unlimited(n, x);
     /* The job is new, but the lease core may still have records of a deleted job of the same name.
      */
     if (differs && !has_past) {
@@ -348,8 +350,8 @@ static bool apply_job_row(struct node *n, const struct table_row_view *row)
     return differs && has_past;
 }
 
-static void on_job_row(void *arg, const struct table_row_view *row,
-                       const struct table_row_view *old)
+static void on_job_row_changed(void *arg, const struct table_row_view *row,
+                               const struct table_row_view *old)
 {
     struct node *n = arg;
     struct limited *x = row == NULL && old != NULL ? find_limited_job(n, old->key) : NULL;
@@ -358,7 +360,8 @@ static void on_job_row(void *arg, const struct table_row_view *row,
     if (x != NULL && list_empty(&x->deleted)) {
         list_push_back(&n->runs->limits->deleted, &x->deleted);
     }
-    if (row != NULL && str_copy(name, sizeof name, row->key) == 0 && apply_job_row(n, row)) {
+    if (row != NULL && str_copy(name, sizeof name, row->key) == 0 &&
+        update_limits_from_job_row(n, row)) {
         notify_limits_changed(n, name);
     }
 }
@@ -369,12 +372,12 @@ void runs_limits_tick(struct node *n)
 
     LIST_EACH_SAFE (pos, &all->deleted) {
         struct limited *x = LIST_ITEM(pos, struct limited, deleted);
-        if (!job_core_has_job(queue_of(n), x->name)) {
-            forget_limited_job(n, x);
+        if (!job_core_has_job(get_run_queue(n), x->name)) {
+            remove_job_limits(n, x);
         }
     }
     if (!list_empty(&all->unread)) {
-        read_next_starts(all);
+        read_next_start_times(all);
     }
 }
 
@@ -393,9 +396,9 @@ int runs_limits_start(struct node *n)
     list_init(&all->unread);
     list_init(&all->deleted);
     while (table_next(table_core(n->table), &walk, &row)) {
-        (void)(job_name_ok(row.key) && apply_job_row(n, &row));
+        (void)(job_name_ok(row.key) && update_limits_from_job_row(n, &row));
     }
-    const int rc = table_watch(n->table, &n->scope, TABLE_JOB, on_job_row, n);
+    const int rc = table_watch(n->table, &n->scope, TABLE_JOB, on_job_row_changed, n);
     return rc == 0 ? runs_quota_start(n, on_quota_changed) : rc;
 }
 

@@ -25,10 +25,10 @@ unsigned runs_get_job_limits(const struct node *n, const char *job, const struct
                              struct lease_job *ret);
 /* Returns the name of the schedule that fired the run, if that schedule has an `overlap`; otherwise
  * "". The result is valid until the job's document changes. */
-const char *runs_find_overlap_schedule(const struct node *n, const struct run *run);
+const char *runs_find_schedule_with_overlap_rule(const struct node *n, const struct run *run);
 /* Reads past attempt starts from this node's store, including its replicas, so that rate limits
  * keep counting the runs of a member that has gone. Call it when a member has gone. */
-void runs_limits_read_starts(struct node *n);
+void runs_limits_load_start_times(struct node *n);
 /* Are the limits ready to be enforced? False just after they have changed, and while past attempt
  * starts are being read from the store. */
 bool runs_limits_are_settled(const struct node *n);
@@ -73,7 +73,7 @@ struct lease *runs_get_lease_core(struct node *n);
 /* Like runs_get_lease_core(), but updates the loop's cached time first. Use it to tell the core how
  * long ago an attempt started: with a stale time, a rate limit would stop counting that start too
  * soon. */
-struct lease *runs_refresh_lease(struct node *n);
+struct lease *runs_refresh_lease_clock(struct node *n);
 /* Describes in *ret what an attempt counts against its limits. *job is filled in too, and has to
  * outlive *ret. Returns the same flags as runs_get_job_limits(). */
 unsigned runs_lease_describe_usage(const struct node *n, const struct run *run,
@@ -86,7 +86,7 @@ void runs_lease_hold_permit(struct node *n, const struct run *run, bool started)
 void runs_lease_record_start(struct node *n, const struct run *run);
 /* Lets an attempt that has started here before count a second start
  * (lease_move_start_to_own_ticket()). */
-void runs_lease_detach_start(struct node *n, const struct run *run);
+void runs_lease_prepare_attempt_restart(struct node *n, const struct run *run);
 /* Keeps counting an attempt against its job's limits while it may still be running on node `where`,
  * which has not reported its end. */
 void runs_lease_mark_possibly_running(struct node *n, const struct run *run, const char *where,
@@ -94,19 +94,19 @@ void runs_lease_mark_possibly_running(struct node *n, const struct run *run, con
 /* Keeps a run's starts counted in rates after a failover. `replica` is the record from before the
  * failover. The previous attempt's start always counts. With is_lost the current attempt counts
  * too, because its node cannot say whether it has started. */
-void runs_lease_count_adopted_starts(struct node *n, const struct run *replica, bool is_lost);
+void runs_count_adopted_run_in_rate_limits(struct node *n, const struct run *replica, bool is_lost);
 /* Has the permit of an unstarted attempt lapsed, because this process has stalled since it was
  * granted? */
-bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt);
+bool runs_has_permit_expired(struct node *n, struct ulid run, uint32_t attempt);
 /* May the executor begin an attempt that it accepted at taken_ms? Not if the job has limits and
  * this process has stalled or restarted since. */
 bool runs_lease_may_begin_attempt(struct node *n, const struct run *run, uint64_t taken_ms);
 /* Does the run's job have a rate that this node coordinates? Then no other node has its permits. */
-bool runs_lease_coordinates_rate(const struct node *n, const struct run *run);
+bool runs_is_rate_limit_coordinator(const struct node *n, const struct run *run);
 /* May the process exit? True once the coordinators have this node's last reports, or after a
  * timeout. */
-bool runs_lease_may_stop(struct node *n);
-static inline void runs_lease_check_allocation(int rc)
+bool runs_lease_may_process_exit(struct node *n);
+static inline void runs_lease_abort_if_no_memory(int rc)
 {
     if (rc != 0) {
         base_out_of_memory("a permit");
@@ -117,15 +117,15 @@ static inline void runs_lease_check_allocation(int rc)
 void runs_overlap_handle_verdict(struct node *n, struct lease_id id, enum lease_verdict verdict);
 
 /* -- uv_replaced.c -- */
-void runs_replaced_init(struct node *n);
-void runs_replaced_tick(struct node *n);
+void runs_init_replaced_attempts(struct node *n);
+void runs_cancel_replaced_attempts(struct node *n);
 /* Makes the attempts that were given up on an unreachable node count against the job's new limits,
  * until their leases end. Call it when the job's limits have changed. */
-void runs_replaced_recount(struct node *n, const struct lease_job *job);
+void runs_count_replaced_attempts_in_limits(struct node *n, const struct lease_job *job);
 /* Gives up the run's attempt although node `where` has not reported its end. The attempt keeps its
  * permit for cluster.lease, of which silent_ms have passed, and is cancelled when that node is
  * reachable again. */
-void runs_replaced_add(struct node *n, const struct run *run, const char *where,
-                       uint64_t silent_ms);
+void runs_add_replaced_attempt(struct node *n, const struct run *run, const char *where,
+                               uint64_t silent_ms);
 
 #endif

@@ -25,8 +25,8 @@ struct firing {
     void *arg;
 };
 
-static struct lease_use make_lease_use(const struct node *n, struct ulid run, const char *job,
-                                       const char *schedule, struct lease_job *spec)
+static struct lease_use make_permit_request(const struct node *n, struct ulid run, const char *job,
+                                            const char *schedule, struct lease_job *spec)
 {
     (void)runs_get_job_limits(n, job, NULL, spec);
     return (struct lease_use){ .id = { run, 0 }, .job = spec, .key = schedule, .amount.runs = 1 };
@@ -40,7 +40,7 @@ static void release_firing_permit(void *arg)
     lease_release_permit(runs_get_lease_core(f->node), f->id, true);
 }
 
-static void answer_firing(struct firing *f, int status)
+static void finish_permit_request(struct firing *f, int status)
 {
     list_remove(&f->link);
     scope_timer_stop(&f->timer);
@@ -49,7 +49,7 @@ static void answer_firing(struct firing *f, int status)
 
 static void on_verdict_timeout(void *arg)
 {
-    answer_firing(arg, -ETIMEDOUT);
+    finish_permit_request(arg, -ETIMEDOUT);
 }
 
 void runs_overlap_request_permit(struct node *n, struct scope *scope, const char *job,
@@ -58,13 +58,13 @@ void runs_overlap_request_permit(struct node *n, struct scope *scope, const char
     struct firing *f = base_alloc(scope, sizeof *f, NULL);
     struct lease_job spec;
     const struct lease_use use =
-        make_lease_use(n, runs_new_id(n, sys_wall_us()), job, schedule, &spec);
+        make_permit_request(n, runs_new_id(n, sys_wall_us()), job, schedule, &spec);
 
     *f = (struct firing){ .node = n, .id = use.id, .fn = fn, .arg = arg };
     list_push_back(&n->runs->leases->firings, &f->link);
     scope_hook_add(scope, &f->leave, release_firing_permit, f);
     scope_timer_start(scope, &f->timer, ANSWER_MS, 0, on_verdict_timeout, f);
-    runs_lease_check_allocation(
+    runs_lease_abort_if_no_memory(
         lease_request_permit(runs_get_lease_core(n), &use, 0, replace ? LEASE_REPLACES : 0));
 }
 
@@ -72,9 +72,10 @@ void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
                               const char *schedule)
 {
     struct lease_job spec;
-    const struct lease_use use = make_lease_use(n, run, job, schedule, &spec);
+    const struct lease_use use = make_permit_request(n, run, job, schedule, &spec);
 
-    runs_lease_check_allocation(lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
+    runs_lease_abort_if_no_memory(
+        lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
 }
 
 void runs_overlap_release_permit(struct node *n, struct ulid run, const struct run *end)
@@ -105,7 +106,7 @@ void runs_overlap_handle_verdict(struct node *n, struct lease_id id, enum lease_
     LIST_EACH (pos, &n->runs->leases->firings) {
         struct firing *f = LIST_ITEM(pos, struct firing, link);
         if (ulid_eq(f->id.run, id.run)) {
-            answer_firing(f, verdict == LEASE_GRANTED ? 0 : -EBUSY);
+            finish_permit_request(f, verdict == LEASE_GRANTED ? 0 : -EBUSY);
             return;
         }
     }

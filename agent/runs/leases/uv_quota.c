@@ -63,7 +63,7 @@ struct job_amount runs_quota_get_limits(const struct node *n, const char *job)
 
 /* Adds to each quota's usage the memory that attempts on this node have got beyond their initial
  * limit. A run's owner counts only the limit that the run started with. */
-static void add_grown_memory(const struct node *n)
+static void add_memory_growth_to_usage(const struct node *n)
 {
     struct executor_attempt here;
     const void *pos = NULL;
@@ -84,8 +84,8 @@ static void gather_quota_usage(const struct node *n)
     LIST_EACH (l, &n->runs->quotas->list) {
         LIST_ITEM(l, struct runs_quota, link)->here = (struct quota){ .queued = 0 };
     }
-    add_grown_memory(n);
-    while (job_core_each_in_quota(queue_of(n), &pos, &job)) {
+    add_memory_growth_to_usage(n);
+    while (job_core_each_in_quota(get_run_queue(n), &pos, &job)) {
         struct runs_quota *x = find_job_quota(n, job.job);
         if (x != NULL) {
             x->here.queued += job.queued;
@@ -190,8 +190,8 @@ static void apply_quota_row(struct node *n, const struct table_row_view *row)
     x->most = most;
 }
 
-static void on_quota_row(void *arg, const struct table_row_view *row,
-                         const struct table_row_view *old)
+static void on_quota_row_changed(void *arg, const struct table_row_view *row,
+                                 const struct table_row_view *old)
 {
     const struct str prefix = row != NULL ? row->key : old != NULL ? old->key : STR("");
     struct node *n = arg;
@@ -229,7 +229,7 @@ static void publish_usage(struct node *n, struct runs_quota *x)
 /* While the quota's memory is exceeded, kills attempts on this node that have grown beyond their
  * initial memory limit. The rows of other nodes may still count ended runs, so an excess that
  * depends on those rows has to last for STALE_ROWS_MS first. */
-static void enforce_memory(struct node *n, struct runs_quota *x)
+static void enforce_memory_quota(struct node *n, struct runs_quota *x)
 {
     const uint64_t most = x->most.active.memory_bytes;
     const uint64_t now = loop_now_ms(n->loop);
@@ -269,7 +269,7 @@ void runs_quota_tick(struct node *n)
         }
     }
     LIST_EACH (l, &all->list) {
-        enforce_memory(n, LIST_ITEM(l, struct runs_quota, link));
+        enforce_memory_quota(n, LIST_ITEM(l, struct runs_quota, link));
     }
 }
 
@@ -290,9 +290,9 @@ void runs_write_quotas_json(const struct node *n, const char *prefix, struct jso
         if (do_prefixes_overlap(x->prefix, prefix)) {
             json_w_obj(w);
             json_kv_cstr(w, "prefix", x->prefix);
-            quota_members_write(w, &x->most);
+            quota_write_json_fields(w, &x->most);
             json_kv_obj(w, "used");
-            quota_members_write(w, &used);
+            quota_write_json_fields(w, &used);
             json_w_end(w);
             json_w_end(w);
         }
@@ -376,7 +376,7 @@ int runs_quota_start(struct node *n, void (*changed)(struct node *n, const char 
     while (table_next(table_core(n->table), &walk, &row)) {
         apply_quota_row(n, &row);
     }
-    return table_watch(n->table, &n->scope, TABLE_QUOTA, on_quota_row, n);
+    return table_watch(n->table, &n->scope, TABLE_QUOTA, on_quota_row_changed, n);
 }
 
 void runs_quota_free(struct node *n)

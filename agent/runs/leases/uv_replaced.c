@@ -22,7 +22,7 @@ struct replaced {
     bool is_reported; /* a cancel request is in flight */
 };
 
-void runs_replaced_init(struct node *n)
+void runs_init_replaced_attempts(struct node *n)
 {
     list_init(&n->runs->replaced.list);
 }
@@ -34,7 +34,8 @@ static void forget_replaced_attempt(struct replaced *x)
     (void)scope_end(scope_of(x));
 }
 
-void runs_replaced_add(struct node *n, const struct run *run, const char *where, uint64_t silent_ms)
+void runs_add_replaced_attempt(struct node *n, const struct run *run, const char *where,
+                               uint64_t silent_ms)
 {
     runs_lease_mark_possibly_running(n, run, where, silent_ms);
     if (n->runs->replaced.len == REPLACED_MAX) {
@@ -50,13 +51,14 @@ void runs_replaced_add(struct node *n, const struct run *run, const char *where,
                            .since_ms = loop_now_ms(n->loop) - silent_ms };
     (void)str_copy(x->where, sizeof x->where, str_of(where));
     memcpy(x->job, run->job, sizeof x->job);
-    (void)str_copy(x->schedule, sizeof x->schedule, str_of(runs_find_overlap_schedule(n, run)));
+    (void)str_copy(x->schedule, sizeof x->schedule,
+                   str_of(runs_find_schedule_with_overlap_rule(n, run)));
     memcpy(x->key, run->profile, sizeof x->key);
     list_push_back(&n->runs->replaced.list, &x->link);
     n->runs->replaced.len++;
 }
 
-void runs_replaced_recount(struct node *n, const struct lease_job *job)
+void runs_count_replaced_attempts_in_limits(struct node *n, const struct lease_job *job)
 {
     const struct list *all = &n->runs->replaced.list;
 
@@ -71,7 +73,7 @@ void runs_replaced_recount(struct node *n, const struct lease_job *job)
             .schedule = x->schedule,
         };
         if (ago_ms < n->settings.cluster.lease_ms && strcmp(x->job, job->name) == 0) {
-            runs_lease_check_allocation(lease_mark_possibly_running(
+            runs_lease_abort_if_no_memory(lease_mark_possibly_running(
                 runs_get_lease_core(n), &use, cluster_hash_node_name(str_of(x->where)), ago_ms));
         }
     }
@@ -87,7 +89,7 @@ static void on_cancel_response(void *arg, const struct peer_call_end *end)
     }
 }
 
-void runs_replaced_tick(struct node *n)
+void runs_cancel_replaced_attempts(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->runs->replaced.list) {
         struct replaced *x = LIST_ITEM(pos, struct replaced, link);

@@ -48,7 +48,7 @@ const char *runs_find_fitting_absent_node(const struct node *n, const struct rou
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         struct runs_peer peer = { .facts_len = 0 };
-        (void)runs_core_peer(n->runs->core, str_of(m->name), &peer);
+        (void)runs_core_get_peer_state(n->runs->core, str_of(m->name), &peer);
         if (m->alive && (peer.facts_len == 0 || m->fitness != FITNESS_ACTIVE) &&
             do_saved_capabilities_fit(n, request, m->name)) {
             return m->name;

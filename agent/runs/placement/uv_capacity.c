@@ -22,7 +22,7 @@ static void on_claim_response(void *arg, const struct peer_call_end *end)
     (void)scope_end(scope_of(x));
 }
 
-void runs_capacity_publish(struct node *n)
+void runs_send_capacity_claims(struct node *n)
 {
     struct peer_capacity claim;
     struct asked next = { .node = n };

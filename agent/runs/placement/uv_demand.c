@@ -16,8 +16,8 @@ static const struct {
     [MEMORY] = { "agent_demand_memory_bytes", "Memory that those runs would hold." },
 };
 
-static void sample_write(struct buf *out, enum figure f, const char *requirement,
-                         const struct job_demand_sum *s)
+static void write_metric_sample(struct buf *out, enum figure f, const char *requirement,
+                                const struct job_demand_sum *s)
 {
     const struct telemetry_label label = { "requirement", str_of(requirement) };
 
@@ -33,19 +33,19 @@ void runs_write_demand_metrics(struct node *n, struct buf *out)
 {
     AUTO_MEM struct job_demand *d = base_new(sizeof *d, "the demand");
 
-    job_core_demand(queue_of(n), d);
+    job_core_demand(get_run_queue(n), d);
     runs_add_placement_demand(n, d);
-    runs_batches_add_demand(n, d);
+    runs_add_batch_resource_demand(n, d);
     for (enum figure f = RUNS; f < FIGURES; f++) {
         telemetry_prom_family(out, gauges[f].name, TELEMETRY_GAUGE, gauges[f].help);
-        sample_write(out, f, "", &d->plain);
+        write_metric_sample(out, f, "", &d->plain);
         for (size_t i = 0; i < d->len; i++) {
             if (d->rows[i].sum.runs != 0) {
-                sample_write(out, f, d->rows[i].requirement, &d->rows[i].sum);
+                write_metric_sample(out, f, d->rows[i].requirement, &d->rows[i].sum);
             }
         }
         if (d->other.runs != 0) {
-            sample_write(out, f, "(other)", &d->other);
+            write_metric_sample(out, f, "(other)", &d->other);
         }
     }
 }

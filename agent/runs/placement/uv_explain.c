@@ -30,7 +30,7 @@ struct runs_decisions {
 };
 
 /* Finds the digest of the run's image, as far as it is known without any request. */
-static void image_find(struct node *n, struct run *run)
+static void find_image_digest(struct node *n, struct run *run)
 {
     struct image_ref ref;
 
@@ -54,7 +54,7 @@ static void preview_placement(struct node *n, const struct run *run, const struc
 
     capacity_request_of(run, job, texts, &request);
     supply_programs_request(n, run, job, &request);
-    runs_workers_request(n, job, &request);
+    runs_add_workers_to_placement(n, job, &request);
     request.batch_waiting = runs_batch_count_waiting(n, run);
     request.size_is_usual = size_is_usual;
     /* Pretend that this node has the image, because the explanation is about run times. A peer is
@@ -62,7 +62,7 @@ static void preview_placement(struct node *n, const struct run *run, const struc
     const struct runs_image image = { .hash = row_hash_image_digest(&run->image_digest),
                                       .warm = true,
                                       .here = true };
-    runs_core_what_if(n->runs->core, run, &request, &image, &fx);
+    runs_core_preview_placement(n->runs->core, run, &request, &image, &fx);
     json_w_init(&w, out, false);
     route_to_json(&w, &request, fx.candidates, fx.candidates_len, fx.verdicts, &fx.decision);
 }
@@ -121,9 +121,9 @@ static const char *find_decision(const struct node *n, struct ulid id, uint32_t 
     return NULL;
 }
 
-static bool is_queued_here(const struct node *n, struct ulid id, struct run *ret)
+static bool is_run_queued_locally(const struct node *n, struct ulid id, struct run *ret)
 {
-    return job_core_run(queue_of(n), id, ret) && ret->state == RUN_QUEUED;
+    return job_core_run(get_run_queue(n), id, ret) && ret->state == RUN_QUEUED;
 }
 
 /* Writes the response for a run that has no placement decision to show, with the reason in
@@ -150,7 +150,7 @@ static bool explain_wait_for_node(struct node *n, const struct run *run, const s
 
     capacity_request_of(run, job, texts, &request);
     supply_programs_request(n, run, job, &request);
-    if (runs_core_possible(n->runs->core, &request, &verdict)) {
+    if (runs_core_can_any_node_run(n->runs->core, &request, &verdict)) {
         return false;
     }
     const char *name = runs_find_fitting_absent_node(n, &request);
@@ -159,7 +159,7 @@ static bool explain_wait_for_node(struct node *n, const struct run *run, const s
                        "waits for node '%s' or one like it: no other node can take it", name);
     } else if (job->wait_for_node) {
         char lack[ERR_TEXT_MAX];
-        runs_core_explain_no_node(&verdict, &request, lack);
+        runs_core_explain_why_no_node_fits(&verdict, &request, lack);
         (void)snprintf(why, RUN_DETAIL_CAP, "waits for a new node (wait_for_node): %.200s", lack);
     }
     return name != NULL || job->wait_for_node;
@@ -210,7 +210,7 @@ static void on_run_to_explain_read(void *arg, int status, const struct run *run,
         (void)buf_adds(&q->text, text != NULL
                                      ? text
                                      : "{\"basis\":\"forgotten\",\"node\":null,\"candidates\":[]}");
-    } else if (is_queued_here(q->node, q->id, &now)) {
+    } else if (is_run_queued_locally(q->node, q->id, &now)) {
         explain_queued_run(q->node, &now, spec, &q->text);
     } else if (text != NULL) {
         (void)buf_adds(&q->text, text);
@@ -238,7 +238,7 @@ void runs_explain_placement(struct node *n, struct ulid id, uint32_t attempt, an
 
     q->id = id;
     q->attempt = attempt;
-    base_asked(is_queued_here(n, id, &now)
+    base_asked(is_run_queued_locally(n, id, &now)
                    ? job_store_get_run(n->store, scope_of(q), id, on_run_to_explain_read, q)
                    : job_store_get_record(n->store, scope_of(q), id, on_run_to_explain_read, q));
 }
@@ -284,7 +284,7 @@ static void preview_job_placement(struct query *q, const struct job *job)
     struct run *run = base_new(sizeof *run, "an explanation");
 
     job_make_run(job, id, sys_wall_us(), run);
-    image_find(n, run);
+    find_image_digest(n, run);
     const bool size_is_usual = set_typical_run_size(n, run);
     learn_size(n, run);
     preview_placement(n, run, job, size_is_usual, &q->text);
@@ -321,11 +321,11 @@ bool runs_can_place_job(struct node *n, const struct job *job, char *why)
     job_make_run(job, id, sys_wall_us(), run);
     learn_size(n, run);
     capacity_request_of(run, job, texts, &request);
-    bool possible = (runs_core_possible(n->runs->core, &request, &verdict) &&
+    bool possible = (runs_core_can_any_node_run(n->runs->core, &request, &verdict) &&
                      verdict.kind != ROUTE_NO_VOLUME && verdict.kind != ROUTE_NO_DEVICE) ||
-                    job->wait_for_node || runs_await_nodes(n);
+                    job->wait_for_node || runs_may_have_undiscovered_nodes(n);
     if (!possible) {
-        runs_core_explain_no_node(&verdict, &request, why);
+        runs_core_explain_why_no_node_fits(&verdict, &request, why);
     }
     mem_free(run);
     return possible;

@@ -75,7 +75,7 @@ void runs_launch_placed_run(struct node *n, const struct run *run)
     executor_begin(n, run, p->doc, get_payload(p));
 }
 
-static void release_placement(void *arg)
+static void free_placement(void *arg)
 {
     struct runs_placing *p = arg;
 
@@ -139,7 +139,7 @@ static void requeue_run(struct runs_placing *p, struct job_event ev)
 /* May this run wait here for its image's inspection? A waiting run occupies one of JOB_PLACING_MAX
  * placements. So only one run per image may wait, and such runs get at most half of the placements.
  * The rest wait in the queue. */
-static bool may_wait_for_inspection(const struct runs_placing *p)
+static bool may_await_image_inspection(const struct runs_placing *p)
 {
     unsigned others = 0;
 
@@ -246,7 +246,7 @@ static void send_probe(const struct runs_placing *p, const char *peer, unsigned 
 
 /* The probe's body describes the worker, in the form of an offer. The response tells whether the
  * worker is ready, sooner than the peer's load row would. */
-static void start_worker_ahead(const struct runs_placing *p, const char *node)
+static void prestart_worker_on_peer(const struct runs_placing *p, const char *node)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
 
@@ -268,7 +268,7 @@ static bool send_needed_probes(struct runs_placing *p, const struct runs_event *
     const char *peers[RUNS_PROBES_MAX];
     size_t max = (size_t)p->node->settings.routing.probes;
     size_t len = p->probe_rounds < ROUTE_PROBE_ROUNDS
-                     ? runs_core_to_probe(r->core, &p->run, ev, max, peers)
+                     ? runs_core_choose_peers_to_probe(r->core, &p->run, ev, max, peers)
                      : 0;
 
     if (len == 0) {
@@ -300,7 +300,7 @@ static void decide_placement(struct runs_placing *p)
 
     capacity_request_of(&p->run, p->doc->job, texts, &ev.request);
     supply_programs_request(n, &p->run, p->doc->job, &ev.request);
-    runs_workers_request(n, p->doc->job, &ev.request);
+    runs_add_workers_to_placement(n, p->doc->job, &ev.request);
     ev.request.batch_waiting = runs_batch_count_waiting(n, &p->run);
     ev.request.image_bytes = supply_bytes(n, image);
     ev.image.hash = row_hash_image_digest(image);
@@ -317,7 +317,7 @@ static void decide_placement(struct runs_placing *p)
         said = runs_process_event(n, &ev);
     }
     if (said.start_ahead[0] != '\0') {
-        start_worker_ahead(p, said.start_ahead);
+        prestart_worker_on_peer(p, said.start_ahead);
     }
     if (said.offer[0] != '\0') {
         runs_offer_run_to_peer(n, p, &p->run, p->doc->job, get_payload(p), said.offer);
@@ -331,13 +331,13 @@ static void place_run(struct runs_placing *p)
     bool has_waited = p->tries != 0 || p->programs_until_ms != 0 || p->probe_rounds != 0;
     struct run now;
 
-    if (has_waited && job_core_run(queue_of(p->node), p->run.id, &now) && now.cancel_asked) {
+    if (has_waited && job_core_run(get_run_queue(p->node), p->run.id, &now) && now.cancel_asked) {
         abandon_placement(p, JOB_EV_NO_ROOM, ""); /* the queue then ends the run as cancelled */
-    } else if (runs_lease_has_lapsed(p->node, p->run.id, p->run.attempt)) {
+    } else if (runs_has_permit_expired(p->node, p->run.id, p->run.attempt)) {
         requeue_run(p, (struct job_event){ .lapsed = true });
     } else if (!awaits_image_inspection(p)) {
         decide_placement(p);
-    } else if (may_wait_for_inspection(p)) {
+    } else if (may_await_image_inspection(p)) {
         p->programs.fn = on_image_inspected;
         supply_programs_wait(p->node, &p->programs);
     } else {
@@ -420,13 +420,13 @@ static bool is_payload_loaded(struct runs_placing *p)
            job_bodies_peek(p->node->dirs.rows, key, &p->payload) == 0;
 }
 
-void runs_place(struct node *n, const struct run *run)
+void runs_place_run(struct node *n, const struct run *run)
 {
     if (run_is_batch(run)) {
-        runs_batch_place(n, run);
+        runs_start_batch(n, run);
         return;
     }
-    struct runs_placing *p = base_open(&n->scope, sizeof *p, release_placement);
+    struct runs_placing *p = base_open(&n->scope, sizeof *p, free_placement);
 
     p->node = n;
     p->run = *run;
@@ -457,7 +457,7 @@ void runs_add_placement_demand(const struct node *n, struct job_demand *d)
 
 /* ---- start and end ---- */
 
-void runs_place_init(struct node *n)
+void runs_init_placements(struct node *n)
 {
     list_init(&n->runs->placing);
 }

@@ -4,7 +4,7 @@
 
 /* A probe whose body is an offer asks for a worker of that run's job. The run itself is not taken.
  */
-static void start_asked_worker(struct node *n, struct str body)
+static void prestart_worker_for_probe(struct node *n, struct str body)
 {
     struct peer_offer o;
 
@@ -20,11 +20,11 @@ static void start_asked_worker(struct node *n, struct str body)
     peer_free_run_offer(&o);
 }
 
-void runs_serve_load(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_load_probe(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct capacity_load load;
 
-    start_asked_worker(n, body);
+    prestart_worker_for_probe(n, body);
     capacity_load_of(executor_capacity(n), loop_now_ms(n->loop), &load);
     struct peer_answer a = { .says = load.draining          ? PEER_SAYS_DRAINING
                                      : load.slots_free == 0 ? PEER_SAYS_BUSY
@@ -38,7 +38,8 @@ void runs_serve_load(struct node *n, struct query *q, struct str from, struct st
     query_text(q);
 }
 
-void runs_workers_request(struct node *n, const struct job *job, struct route_request *request)
+void runs_add_workers_to_placement(struct node *n, const struct job *job,
+                                   struct route_request *request)
 {
     struct route_workers own = { .len = 0 };
 

@@ -38,7 +38,7 @@ static bool prepare_peer_event(const struct node *n, struct str owner, struct ru
     return true;
 }
 
-static void on_load_row(struct node *n, const struct table_row_view *row)
+static void on_load_row_changed(struct node *n, const struct table_row_view *row)
 {
     struct runs_event ev;
     struct row_load l;
@@ -59,7 +59,7 @@ static void on_load_row(struct node *n, const struct table_row_view *row)
     }
 }
 
-static void on_capability_row(struct node *n, const struct table_row_view *row)
+static void on_capability_row_changed(struct node *n, const struct table_row_view *row)
 {
     struct row_capability *c = base_new(sizeof(*c), "a member's capabilities");
     struct runs_event ev;
@@ -75,7 +75,7 @@ static void on_capability_row(struct node *n, const struct table_row_view *row)
     mem_free(c);
 }
 
-static void on_images_row(struct node *n, const struct table_row_view *row)
+static void on_images_row_changed(struct node *n, const struct table_row_view *row)
 {
     uint64_t images[READY_MAX];
     struct runs_event ev;
@@ -88,8 +88,8 @@ static void on_images_row(struct node *n, const struct table_row_view *row)
     }
 }
 
-static void on_member_row(void *arg, const struct table_row_view *row,
-                          const struct table_row_view *old)
+static void on_member_row_changed(void *arg, const struct table_row_view *row,
+                                  const struct table_row_view *old)
 {
     struct node *n = arg;
 
@@ -98,13 +98,13 @@ static void on_member_row(void *arg, const struct table_row_view *row,
     }
     switch (row->type) {
     case TABLE_CAPABILITY:
-        on_capability_row(n, row);
+        on_capability_row_changed(n, row);
         return;
     case TABLE_LOAD:
-        on_load_row(n, row);
+        on_load_row_changed(n, row);
         return;
     case TABLE_IMAGE:
-        on_images_row(n, row);
+        on_images_row_changed(n, row);
         return;
     default:
         return;
@@ -122,7 +122,7 @@ void runs_replay_member_rows(struct node *n, struct str name)
 
     for (size_t i = 0; i < ARRAY_LEN(reported); i++) {
         if (table_get(table_core(n->table), reported[i], name, STR(""), &row)) {
-            on_member_row(n, &row, NULL);
+            on_member_row_changed(n, &row, NULL);
         }
     }
 }
@@ -131,7 +131,7 @@ struct str runs_get_member_fact(const struct node *n, const char *member, const 
 {
     struct runs_peer peer = { .facts_len = 0 };
 
-    (void)runs_core_peer(n->runs->core, str_of(member), &peer);
+    (void)runs_core_get_peer_state(n->runs->core, str_of(member), &peer);
     for (size_t i = 0; i < peer.facts_len; i++) {
         if (str_eqs(peer.facts[i].name, fact)) {
             return peer.facts[i].value;
@@ -142,7 +142,7 @@ struct str runs_get_member_fact(const struct node *n, const char *member, const 
 
 /* ---- this node's load ---- */
 
-void runs_rows_tick(struct node *n)
+void runs_publish_node_load(struct node *n)
 {
     AUTO_BUF struct buf out = BUF_INIT(ROW_LOAD_BYTES);
     struct table_row_view before;
@@ -162,7 +162,7 @@ void runs_rows_tick(struct node *n)
         .stock = *inventory_free_now(capacity_inventory(executor_capacity(n))),
         .draining = load.draining,
     };
-    learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1,
+    learn_set_cluster(n, runs_core_count_peers(n->runs->core) + 1,
                       runs_core_get_largest_capacity(n->runs->core));
     executor_workers_publish(n, &l.workers);
     const bool has_row = table_get(table_core(n->table), TABLE_LOAD, str_of(n->settings.node.name),
@@ -171,12 +171,12 @@ void runs_rows_tick(struct node *n)
     cluster_publish_node_row(n, TABLE_LOAD, STR(""), buf_str(&out));
 }
 
-int runs_rows_start(struct node *n)
+int runs_watch_peer_rows(struct node *n)
 {
     int rc = 0;
 
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(reported); i++) {
-        rc = table_watch(n->table, &n->scope, reported[i], on_member_row, n);
+        rc = table_watch(n->table, &n->scope, reported[i], on_member_row_changed, n);
     }
     return rc;
 }

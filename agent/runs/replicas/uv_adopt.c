@@ -25,11 +25,11 @@ struct adopting {
     struct peer_about v[PEER_MSG_CHECK_MAX];
     uint32_t owners[PEER_MSG_CHECK_MAX];
     bool ended[PEER_MSG_CHECK_MAX];
-    /* The member that find_better_adopter() names for each run; 0: none. */
+    /* The member that find_preferred_new_owner() names for each run; 0: none. */
     uint32_t defers_to[PEER_MSG_CHECK_MAX];
 };
 
-static struct adopting *create_adoption(struct node *n, runs_adopted_fn *fn, void *arg)
+static struct adopting *create_adoption_request(struct node *n, runs_adopted_fn *fn, void *arg)
 {
     struct adopting *a = base_open(&n->scope, sizeof *a, NULL);
 
@@ -40,7 +40,7 @@ static struct adopting *create_adoption(struct node *n, runs_adopted_fn *fn, voi
     return a;
 }
 
-static void count_adoption(void *arg, bool adopted)
+static void record_adoption_result(void *arg, bool adopted)
 {
     struct adopting *a = arg;
     runs_adopted_fn *fn = a->fn;
@@ -64,16 +64,17 @@ static void adopt_runs_without_newer_record(struct adopting *a)
     for (size_t i = 0; i < a->len; i++) {
         const uint32_t released = a->owner_asked ? a->v[i].attempt : 0;
         if (!a->v[i].known && !(a->unanswered && a->ended[i]) &&
-            runs_failover_adopt(a->node, a->v[i].id, a->owners[i], released, count_adoption, a)) {
+            runs_failover_adopt_run(a->node, a->v[i].id, a->owners[i], released,
+                                    record_adoption_result, a)) {
             a->pending++;
         }
     }
-    count_adoption(a, false);
+    record_adoption_result(a, false);
 }
 
 /* ---- runs of an absent owner ---- */
 
-static void on_check_response(void *arg, const struct peer_call_end *end)
+static void on_run_states_response(void *arg, const struct peer_call_end *end)
 {
     struct adopting *a = arg;
     struct peer_about said[PEER_MSG_CHECK_MAX];
@@ -96,7 +97,7 @@ static void on_check_response(void *arg, const struct peer_call_end *end)
 /* Asks member m whether it has later records of the runs. It reports a run as known if its record
  * has at least the epoch in the request, so the request has epoch + 1. Only the run's owner and the
  * member in defers_to are asked with the same epoch: their record wins even if it is not later. */
-static void ask_member_about_runs(struct adopting *a, const struct member *m)
+static void query_member_run_states(struct adopting *a, const struct member *m)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct peer_about asked[PEER_MSG_CHECK_MAX];
@@ -108,16 +109,16 @@ static void ask_member_about_runs(struct adopting *a, const struct member *m)
     }
     peer_write_attempt_list(&body, asked, a->len);
     a->pending++;
-    peer_post(a->node, scope_of(a), m->name, "/v1/peer/copies", &body, CHECK_MS, on_check_response,
-              a);
+    peer_post(a->node, scope_of(a), m->name, "/v1/peer/copies", &body, CHECK_MS,
+              on_run_states_response, a);
 }
 
-static void ask_members_about_runs(struct adopting *a)
+static void query_all_member_run_states(struct adopting *a)
 {
     LIST_EACH (pos, member_list(a->node)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->alive && !m->hidden) {
-            ask_member_about_runs(a, m);
+            query_member_run_states(a, m);
         }
     }
     if (--a->pending == 0) {
@@ -130,9 +131,9 @@ static void ask_members_about_runs(struct adopting *a)
  * output, and may show sent call-backs as unsent. A leaving node gets 0 and adopts the run itself,
  * because the other node would first wait until roster_is_valid_replica_node() is false for the
  * absent owner. */
-static uint32_t find_better_adopter(const struct node *n, const struct run *run)
+static uint32_t find_preferred_new_owner(const struct node *n, const struct run *run)
 {
-    if (!run_is_ended(run) || runs_is_leaving(n) ||
+    if (!run_is_ended(run) || runs_is_node_leaving(n) ||
         runs_id_list_contains(run->replica_nodes, run->replica_nodes_len, n->id32)) {
         return 0;
     }
@@ -144,10 +145,10 @@ static uint32_t find_better_adopter(const struct node *n, const struct run *run)
     return 0;
 }
 
-void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
-                             runs_adopted_fn *fn, void *arg)
+void runs_adopt_unless_newer_record(struct node *n, const struct run *runs, size_t len,
+                                    runs_adopted_fn *fn, void *arg)
 {
-    struct adopting *a = create_adoption(n, fn, arg);
+    struct adopting *a = create_adoption_request(n, fn, arg);
 
     REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
     a->len = len;
@@ -159,21 +160,21 @@ void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
         a->v[i].outbox = a->ended[i] ? runs[i].outbox.version : 0;
         CODE_PROBE_IF(
             failover_from_surplus_replica_in_leave,
-            runs_is_leaving(n) && a->ended[i] &&
+            runs_is_node_leaving(n) && a->ended[i] &&
                 !runs_id_list_contains(runs[i].replica_nodes, runs[i].replica_nodes_len, n->id32));
-        a->defers_to[i] = find_better_adopter(n, &runs[i]);
+        a->defers_to[i] = find_preferred_new_owner(n, &runs[i]);
     }
-    ask_members_about_runs(a);
+    query_all_member_run_states(a);
 }
 
-void runs_adopt_disowned(struct node *n, const struct peer_about *runs, size_t len)
+void runs_adopt_ownerless_runs(struct node *n, const struct peer_about *runs, size_t len)
 {
-    struct adopting *a = create_adoption(n, NULL, NULL);
+    struct adopting *a = create_adoption_request(n, NULL, NULL);
 
     REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
     a->len = len;
     memcpy(a->v, runs, len * sizeof *runs);
-    ask_members_about_runs(a);
+    query_all_member_run_states(a);
 }
 
 /* ---- runs of a leaving owner ---- */
@@ -196,7 +197,7 @@ static void answer_adoption_request(void *arg, size_t adopted)
     query_text(q);
 }
 
-void runs_serve_adopt(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_adoption_request(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_about asked[PEER_MSG_CHECK_MAX];
     struct err e = { .code = 0 };
@@ -206,11 +207,11 @@ void runs_serve_adopt(struct node *n, struct query *q, struct str from, struct s
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
-    if (runs_is_leaving(n)) {
+    if (runs_is_node_leaving(n)) {
         query_refuse(q, ANSWER_DRAINING, "this node is leaving, too");
         return;
     }
-    struct adopting *a = create_adoption(n, answer_adoption_request, q);
+    struct adopting *a = create_adoption_request(n, answer_adoption_request, q);
     a->owner_asked = true;
     for (a->len = 0; a->len < len; a->len++) {
         a->v[a->len].id = asked[a->len].id;

@@ -58,7 +58,7 @@ static struct ahead *add_or_renew_early_payload(struct node *n, struct ulid id)
     return a;
 }
 
-static void unlist_early_payload(struct ahead *a)
+static void untrack_early_payload(struct ahead *a)
 {
     list_remove(&a->link);
     a->node->runs->ahead.len--;
@@ -90,12 +90,12 @@ static bool is_early_payload_expired(const struct node *n, const struct ahead *a
            (n->runs->ahead.len > AHEAD_MAX || loop_now_ms(n->loop) - a->since_ms >= WAIT_MS);
 }
 
-void runs_early_payloads_tick(struct node *n)
+void runs_expire_early_payloads(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->runs->ahead.list) {
         struct ahead *a = LIST_ITEM(pos, struct ahead, link);
         if (is_early_payload_expired(n, a)) {
-            unlist_early_payload(a);
+            untrack_early_payload(a);
             base_asked(job_store_get_known(n->store, scope_of(a), a->id, on_run_looked_up, a));
         }
     }
@@ -144,7 +144,7 @@ void runs_end_storing_early_payload(struct node *n, struct ulid id, bool good)
         return; /* keep the payload: the record may be sent again */
     }
     files_remove(n->dirs.ahead, base_id_text(id, name));
-    unlist_early_payload(a);
+    untrack_early_payload(a);
     (void)scope_end(scope_of(a));
 }
 
@@ -165,8 +165,8 @@ void runs_early_payloads_init(struct node *n)
     files_names(n->dirs.ahead, track_leftover_file, n);
 }
 
-int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, struct str file,
-                          const char *spool_name)
+int runs_store_replica_file(struct node *n, struct ulid id, uint32_t attempt, struct str file,
+                            const char *spool_name)
 {
     char dir[SANDBOX_DIR_CAP];
     int rc = str_eqs(file, "payload") ? runs_keep_early_payload(n, id, spool_name) : -EINVAL;

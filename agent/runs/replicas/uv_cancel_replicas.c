@@ -43,7 +43,7 @@ static bool check_replicas_confirmed(const struct node *n, struct ulid id)
     return !awaited;
 }
 
-static void poll_confirmations(void *arg)
+static void poll_replica_acks(void *arg)
 {
     struct confirming *x = arg;
 
@@ -51,7 +51,7 @@ static void poll_confirmations(void *arg)
         x->len--;
     }
     if (x->len != 0 && loop_now_ms(x->node->loop) < x->until_ms) {
-        scope_timer_start(scope_of(x), &x->timer, x->wait_ms, 0, poll_confirmations, x);
+        scope_timer_start(scope_of(x), &x->timer, x->wait_ms, 0, poll_replica_acks, x);
         x->wait_ms = x->wait_ms < TICK_MAX_MS ? 2 * x->wait_ms : x->wait_ms;
         return;
     }
@@ -71,7 +71,7 @@ void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid 
                               .until_ms = loop_now_ms(n->loop) + CONFIRM_MS,
                               .len = len };
     memcpy(x->ids, ids, len * sizeof ids[0]);
-    poll_confirmations(x);
+    poll_replica_acks(x);
 }
 
 /* ---- the owner is absent ---- */
@@ -88,13 +88,13 @@ struct orphans {
     struct job_replica v[];
 };
 
-bool runs_cancel_is_orphan(const struct node *n, const struct run *replica)
+bool runs_is_orphaned_replica(const struct node *n, const struct run *replica)
 {
     return !run_is_ended(replica) && run_owner(replica) != n->id32 &&
            member_find_live_by_id(n, run_owner(replica)) == NULL;
 }
 
-static void orphans_release(void *p)
+static void free_orphan_records(void *p)
 {
     buf_release(&((struct orphans *)p)->records);
 }
@@ -111,7 +111,7 @@ static void await_failovers(void *arg)
     for (size_t i = 0; i < x->len; i++) {
         const struct ulid id = x->v[i].run.id;
         if (x->node->runs->copies.is_taking_over(x->node, id) ||
-            (job_core_run(queue_of(x->node), id, &now) && run_is_ended(&now) &&
+            (job_core_run(get_run_queue(x->node), id, &now) && run_is_ended(&now) &&
              loop_now_ms(x->node->loop) < x->until_ms)) {
             scope_timer_start(scope_of(x), &x->timer, TICK_MS, 0, await_failovers, x);
             return;
@@ -119,7 +119,7 @@ static void await_failovers(void *arg)
     }
     for (size_t i = 0; i < x->len; i++) {
         const struct run *run = &x->v[i].run;
-        if (!job_core_run(queue_of(x->node), run->id, &now) || now.cancel_asked) {
+        if (!job_core_run(get_run_queue(x->node), run->id, &now) || now.cancel_asked) {
             count.batches += run_is_batch(run) ? 1 : 0;
             count.runs += !run_is_batch(run) && !run_is_of_batch(run) ? 1 : 0;
         }
@@ -157,7 +157,7 @@ static void on_cancels_stored(void *arg, int status)
 void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *const *replicas,
                          size_t len, bool any_replica, runs_orphans_fn *fn, void *arg)
 {
-    struct orphans *x = base_open(scope, sizeof *x + len * sizeof x->v[0], orphans_release);
+    struct orphans *x = base_open(scope, sizeof *x + len * sizeof x->v[0], free_orphan_records);
     struct json_w w;
 
     *x =

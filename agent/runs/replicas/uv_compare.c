@@ -7,7 +7,7 @@
 #include "agent/cluster/uv_fitness.h"
 #include "agent/runs/replicas/uv_replication.h"
 
-static bool compare_outbox(struct node *n, const struct run *run)
+static bool verify_outbox_ownership(struct node *n, const struct run *run)
 {
     if (run_is_ended(run)) {
         runs_replication_send_outbox(n, run);
@@ -16,7 +16,7 @@ static bool compare_outbox(struct node *n, const struct run *run)
     return true;
 }
 
-static void end_scan(struct node *n)
+static void end_outbox_scan(struct node *n)
 {
     n->runs->copies.outbox_scans--;
 }
@@ -30,7 +30,7 @@ void runs_begin_replica_comparison(struct node *n)
         }
     }
     n->runs->copies.outbox_scans++;
-    runs_outbox_scan(n, JOB_OUTBOX_OPEN, compare_outbox, end_scan);
+    runs_outbox_scan(n, JOB_OUTBOX_OPEN, verify_outbox_ownership, end_outbox_scan);
 }
 
 bool runs_is_replica_comparison_done(struct node *n)

@@ -14,14 +14,14 @@ struct check {
     struct ulid id;
 };
 
-static bool find_unstarted_follower(const struct node *n, struct ulid id, struct run *ret)
+static bool find_unstarted_follower_run(const struct node *n, struct ulid id, struct run *ret)
 {
-    return job_core_run(queue_of(n), id, ret) && ret->trigger == RUN_TRIGGER_AFTER &&
+    return job_core_run(get_run_queue(n), id, ret) && ret->trigger == RUN_TRIGGER_AFTER &&
            ret->state == RUN_QUEUED && ret->attempt == 1 && ret->epoch == 1 &&
            !run_is_of_batch(ret);
 }
 
-static void end_check(void *arg, enum answer_code code, const struct run *other)
+static void finish_duplicate_check(void *arg, enum answer_code code, const struct run *other)
 {
     const struct check x = *(struct check *)arg;
     struct runs_replication *c = runs_replication_find(x.node, x.id);
@@ -36,40 +36,42 @@ static void end_check(void *arg, enum answer_code code, const struct run *other)
     }
     c->refused_by = 0;
     if (other != NULL && ulid_cmp(other->id, x.id) > 0 &&
-        find_unstarted_follower(x.node, x.id, &run)) {
+        find_unstarted_follower_run(x.node, x.id, &run)) {
         CODE_PROBE(duplicate_follower_deleted);
         log_warn("run %s is deleted: run %s was started in its place while this node was away",
                  base_id_text(x.id, ids[0]), base_id_text(other->id, ids[1]));
-        runs_replication_delete(c, &run);
+        runs_replication_delete_run(c, &run);
         runs_process_job_event(x.node, &fenced);
         runs_cancel_placement(x.node, x.id);
-        runs_batch_forget(x.node, x.id);
+        runs_stop_tracking_batch(x.node, x.id);
         BASE_NOTIFY(x.node, run_let_go, x.node, x.id);
     }
 }
 
-static void on_key_read(void *arg, int status, const struct job_store_key *keys, size_t len)
+static void on_idempotency_key_read(void *arg, int status, const struct job_store_key *keys,
+                                    size_t len)
 {
     struct check *x = arg;
 
     if (len == 0) {
-        end_check(x, ANSWER_OK, NULL);
+        finish_duplicate_check(x, ANSWER_OK, NULL);
     } else {
-        runs_find_other_key_holder(x->node, scope_of(x), str_of(keys[0].key), x->id, end_check, x);
+        runs_find_other_run_with_key(x->node, scope_of(x), str_of(keys[0].key), x->id,
+                                     finish_duplicate_check, x);
     }
 }
 
-void runs_duplicate_check(struct node *n, struct ulid id, uint32_t replica_node)
+void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t replica_node)
 {
     struct runs_replication *c = runs_replication_find(n, id);
     struct run run;
 
-    if (c->refused_by == 0 && find_unstarted_follower(n, id, &run)) {
+    if (c->refused_by == 0 && find_unstarted_follower_run(n, id, &run)) {
         struct check *x = base_open(&n->scope, sizeof *x, NULL);
         *x = (struct check){ n, id };
         /* This keeps the run from starting during the check: see runs_find_awaited_replica(). */
         c->refused_by = replica_node;
         n->runs->copies.yielding++;
-        base_asked(job_store_read_key(n->store, scope_of(x), &run, on_key_read, x));
+        base_asked(job_store_read_key(n->store, scope_of(x), &run, on_idempotency_key_read, x));
     }
 }

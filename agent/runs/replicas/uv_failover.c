@@ -74,7 +74,8 @@ struct runs_owner {
      * responded about all of them */
     uint64_t asked_ms, reported_ms;
     uint64_t scanned_ms;     /* when the replicas of its runs were last scanned */
-    uint64_t failed_over_ms; /* get_lost_ms() of the member, once its runs have failed over */
+    uint64_t failed_over_ms; /* get_member_failure_time_ms() of the member, once its runs have
+                                failed over */
     uint64_t heard_ms;       /* when the owner last sent records to this node */
 };
 
@@ -101,10 +102,10 @@ struct runs_failovers {
     struct runs_executor_searches *searches;
 };
 
-static void continue_scan(struct node *n);
+static void continue_replica_scan(struct node *n);
 static void read_replica(struct successor *x);
 
-static void failover_release(void *p)
+static void free_failover_state(void *p)
 {
     doc_unref(((struct successor *)p)->doc);
 }
@@ -120,7 +121,7 @@ static void finish_failover(struct successor *x)
     }
     (void)scope_end(scope_of(x));
     if (n->runs->failovers->len == 0) {
-        continue_scan(n);
+        continue_replica_scan(n);
     }
 }
 
@@ -147,7 +148,7 @@ static void on_run_adopted(void *arg, int status)
     if (run_is_ended(&x->run)) {
         CODE_PROBE(failover_of_ended_run);
         log_debug("ended run %s is adopted (epoch %u)", base_id_text(x->run.id, id), x->run.epoch);
-        runs_replication_on_adopted(n, &x->run, &x->before);
+        runs_announce_adoption(n, &x->run, &x->before);
         BASE_NOTIFY(n, adopted, n, &x->run);
         finish_failover(x);
         return;
@@ -160,7 +161,7 @@ static void on_run_adopted(void *arg, int status)
         docs_put(&n->runs->docs, str_of(id), x->doc);
     }
     runs_replicate_adopted_run(n, &x->run);
-    runs_replication_on_adopted(n, &x->run, &x->before);
+    runs_announce_adoption(n, &x->run, &x->before);
     const struct member *there = member_find(n, str_of(x->run.node));
     if (run_is_batch(&x->run)) {
         /* a batch just continues; it needs no slot, so the queue treats it as running elsewhere */
@@ -170,15 +171,15 @@ static void on_run_adopted(void *arg, int status)
         ev.elsewhere = !ev.here && there != NULL && there->alive && !there->is_cut_off;
         if (!ev.here && !ev.elsewhere && !base_is_self(n, str_of(x->run.node))) {
             CODE_PROBE(failover_attempt_given_up);
-            runs_replaced_add(n, &x->run, x->run.node, 0);
+            runs_add_replaced_attempt(n, &x->run, x->run.node, 0);
         }
     }
     CODE_PROBE_IF(failover_attempt_goes_on_here, ev.here);
-    runs_lease_count_adopted_starts(n, &x->before, !ev.here && !ev.elsewhere);
+    runs_count_adopted_run_in_rate_limits(n, &x->before, !ev.here && !ev.elsewhere);
     ev.node = x->run.node;
     if (ev.elsewhere && !run_is_batch(&x->run)) {
         CODE_PROBE(failover_attempt_goes_on_at_peer);
-        runs_remote_adopt(n, &x->run);
+        runs_adopt_remote_attempt(n, &x->run);
     }
     runs_process_job_event(n, &ev);
     runs_batch_recover(n, &x->run);
@@ -186,7 +187,7 @@ static void on_run_adopted(void *arg, int status)
     finish_failover(x);
 }
 
-static void link_payload_on_pool(void *p)
+static void link_payload_in_thread(void *p)
 {
     struct payload_job *x = p;
     /* the payload is already in spool/ if this node owned the run before */
@@ -301,7 +302,7 @@ static void on_replica_read(void *arg, int status, const struct run *run, const 
     x->payload = base_alloc(scope_of(x), sizeof(*x->payload), NULL);
     x->payload->dirs = n->dirs;
     ulid_format(run->id, x->payload->id);
-    SCOPE_WORK(&x->payload, link_payload_on_pool, on_payload_linked, x);
+    SCOPE_WORK(&x->payload, link_payload_in_thread, on_payload_linked, x);
 }
 
 static void read_replica(struct successor *x)
@@ -319,13 +320,13 @@ bool runs_failover_is_adopting(const struct node *n, struct ulid id)
     return false;
 }
 
-bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, uint32_t released,
-                         runs_failover_fn *fn, void *arg)
+bool runs_failover_adopt_run(struct node *n, struct ulid id, uint32_t owner, uint32_t released,
+                             runs_failover_fn *fn, void *arg)
 {
     if (runs_failover_is_adopting(n, id)) {
         return false;
     }
-    struct successor *x = base_open(&n->scope, sizeof(*x), failover_release);
+    struct successor *x = base_open(&n->scope, sizeof(*x), free_failover_state);
     x->node = n;
     x->run.id = id;
     x->owner = owner;
@@ -340,7 +341,7 @@ bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, uint32_
 
 void runs_failover_adopt_by_id(struct node *n, struct ulid id)
 {
-    (void)runs_failover_adopt(n, id, 0, 0, NULL, NULL);
+    (void)runs_failover_adopt_run(n, id, 0, 0, NULL, NULL);
 }
 
 /* ---- finding the runs to take over ---- */
@@ -373,17 +374,17 @@ static struct runs_owner *find_or_add_owner(struct node *n, uint32_t id)
     return o;
 }
 
-void runs_note_owner_asked(struct node *n, uint32_t id, uint64_t at_ms)
+void runs_record_owner_query_time(struct node *n, uint32_t id, uint64_t at_ms)
 {
     find_or_add_owner(n, id)->asked_ms = at_ms;
 }
 
-void runs_note_owner_reported(struct node *n, uint32_t id)
+void runs_record_owner_report_time(struct node *n, uint32_t id)
 {
     find_or_add_owner(n, id)->reported_ms = loop_now_ms(n->loop);
 }
 
-void runs_note_owner_contact(struct node *n, uint32_t id)
+void runs_record_owner_contact_time(struct node *n, uint32_t id)
 {
     find_or_add_owner(n, id)->heard_ms = loop_now_ms(n->loop);
 }
@@ -396,7 +397,7 @@ static const struct member *find_member_by_id(const struct node *n, uint32_t id)
 }
 
 /* Returns when a member that is dead or unfit became so. */
-static uint64_t get_lost_ms(const struct member *m)
+static uint64_t get_member_failure_time_ms(const struct member *m)
 {
     return m->alive ? m->unfit_ms : m->gone_ms;
 }
@@ -417,7 +418,7 @@ static bool does_member_keep_runs(const struct node *n, const struct member *m)
 }
 
 /* An owner with a wrong clock or a full disk still records the ends of its running attempts. */
-static bool stays_with_owner(const struct node *n, const struct run *run)
+static bool does_run_stay_with_owner(const struct node *n, const struct run *run)
 {
     const struct member *m = find_member_by_id(n, run_owner(run));
 
@@ -441,7 +442,7 @@ static bool has_owner_returned(const struct node *n, uint32_t owner)
            loop_now_ms(n->loop) - o->heard_ms < HEARD_MS;
 }
 
-bool runs_failover_may_restart(const struct node *n, uint32_t owner)
+bool runs_may_owner_be_restarting(const struct node *n, uint32_t owner)
 {
     const struct member *m = find_member_by_id(n, owner);
 
@@ -449,12 +450,13 @@ bool runs_failover_may_restart(const struct node *n, uint32_t owner)
            (m != NULL && m->state == GOSSIP_LEFT && loop_now_ms(n->loop) < m->gone_ms + LEFT_MS);
 }
 
-bool runs_failover_knows_members(const struct node *n)
+bool runs_is_membership_settled(const struct node *n)
 {
-    return fitness_is_active(n) && runs_core_settled(n->runs->core, loop_now_ms(n->loop));
+    return fitness_is_active(n) &&
+           runs_core_is_peer_discovery_done(n->runs->core, loop_now_ms(n->loop));
 }
 
-bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id)
+bool runs_is_too_old_for_failover(struct node *n, uint32_t owner, struct ulid id)
 {
     uint64_t now = loop_now_ms(n->loop);
     uint64_t keep = n->settings.store.retention_ms;
@@ -466,13 +468,13 @@ bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id)
 }
 
 /* Might the run have ended, and its final record have been deleted everywhere? Like
- * runs_failover_is_late(), but a delayed run cannot have ended before its start time. */
-static bool is_failover_late(struct node *n, const struct run *run)
+ * runs_is_too_old_for_failover(), but a delayed run cannot have ended before its start time. */
+static bool is_too_late_for_failover(struct node *n, const struct run *run)
 {
     int64_t keep_us = (int64_t)n->settings.store.retention_ms * 1000;
 
     return (!run_is_put_off(run) || sys_wall_us() - run->retry_at_us > keep_us) &&
-           runs_failover_is_late(n, run_owner(run), run->id);
+           runs_is_too_old_for_failover(n, run_owner(run), run->id);
 }
 
 /* Returns the id of the node that should take this run over; 0 while its owner is alive, if the run
@@ -481,15 +483,16 @@ static uint32_t choose_successor(struct node *n, const struct run *run)
 {
     uint32_t live[MEMBER_IDS_MAX];
 
-    if (stays_with_owner(n, run) || run_owner(run) == n->id32 ||
-        (n->runs->stopping && !runs_is_leaving(n)) || is_failover_late(n, run)) {
+    if (does_run_stay_with_owner(n, run) || run_owner(run) == n->id32 ||
+        (n->runs->stopping && !runs_is_node_leaving(n)) || is_too_late_for_failover(n, run)) {
         return 0;
     }
     size_t len = member_list_schedulable_ids(n, live, MEMBER_IDS_MAX);
     uint32_t successor = job_replica_successor(run, live, len);
     /* All live replica nodes are draining: the first of them takes the run over. */
     for (size_t i = 0;
-         n->draining && !runs_is_leaving(n) && successor == 0 && i < run->replica_nodes_len; i++) {
+         n->draining && !runs_is_node_leaving(n) && successor == 0 && i < run->replica_nodes_len;
+         i++) {
         const uint32_t id = run->replica_nodes[i];
         successor = id == n->id32 || member_find_live_by_id(n, id) != NULL ? id : 0;
     }
@@ -505,7 +508,7 @@ static bool is_replica_expired(struct node *n, const struct run *run)
     uint64_t since = p != NULL && p->gone_ms != 0 ? p->gone_ms : n->started_ms;
     uint64_t keep = n->settings.store.retention_ms;
 
-    return !member_is_alive(p) && run_owner(run) != n->id32 && is_failover_late(n, run) &&
+    return !member_is_alive(p) && run_owner(run) != n->id32 && is_too_late_for_failover(n, run) &&
            loop_now_ms(n->loop) - since > (keep < GIVE_UP_MS ? keep : GIVE_UP_MS);
 }
 
@@ -514,12 +517,12 @@ static void on_owner_checked(void *arg, size_t adopted)
     struct node *n = arg;
 
     n->runs->failovers->checking = false;
-    continue_scan(n);
+    continue_replica_scan(n);
 }
 
 /* Has the owner died recently, after it had sent records or responses to this process? Then the
  * replicas here are up to date. */
-static bool has_just_died(struct node *n, uint32_t owner)
+static bool has_owner_died_recently(struct node *n, uint32_t owner)
 {
     const struct runs_owner *o = find_or_add_owner(n, owner);
 
@@ -529,7 +532,8 @@ static bool has_just_died(struct node *n, uint32_t owner)
 /* Handles one chunk of the replicas that a scan has read. The runs of an owner that has just died
  * fail over at once. Any other absent owner's runs may have ended or moved without this node's
  * knowledge, so the members are asked first. */
-static void on_replica_chunk(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_replica_chunk_read(void *arg, int status, const struct run *runs, size_t len,
+                                  bool more)
 {
     struct node *n = arg;
     struct runs_failovers *h = n->runs->failovers;
@@ -538,7 +542,7 @@ static void on_replica_chunk(void *arg, int status, const struct run *runs, size
     uint32_t failovers[FAILOVERS_MAX];
 
     h->scanning = false;
-    if (status != 0 || (!fitness_is_active(n) && !runs_is_leaving(n))) {
+    if (status != 0 || (!fitness_is_active(n) && !runs_is_node_leaving(n))) {
         return;
     }
     h->more = more;
@@ -550,7 +554,7 @@ static void on_replica_chunk(void *arg, int status, const struct run *runs, size
         if (has_owner_returned(n, run_owner(&runs[i]))) {
             CODE_PROBE(failover_owner_seems_back);
             failovers[i] = 0; /* a later scan decides */
-        } else if (failovers[i] == n->id32 && has_just_died(n, run_owner(&runs[i]))) {
+        } else if (failovers[i] == n->id32 && has_owner_died_recently(n, run_owner(&runs[i]))) {
             runs_failover_adopt_by_id(n, runs[i].id);
         } else if (failovers[i] == n->id32) {
             doubtful = doubtful != NULL ? doubtful : base_new(len * sizeof *doubtful, "replicas");
@@ -560,21 +564,21 @@ static void on_replica_chunk(void *arg, int status, const struct run *runs, size
         }
     }
     if (h->owner == 0) {
-        runs_replica_node_ask_successors(n, runs, failovers, len);
+        runs_query_successor_run_states(n, runs, failovers, len);
     }
     /* Update `clear`, which tells a leaving node that none of its replicas needs a failover. It is
      * not reset when a scan begins, because with many replicas the scans follow each other without
      * a gap. */
     if (h->orphans != 0) {
         h->clear = 0;
-    } else if (h->owner == 0 && !more && runs_is_leaving(n)) {
+    } else if (h->owner == 0 && !more && runs_is_node_leaving(n)) {
         h->clear = h->scan_version;
     }
     if (doubtful_len != 0) {
         h->checking = true;
-        runs_adopt_unless_known(n, doubtful, doubtful_len, on_owner_checked, n);
+        runs_adopt_unless_newer_record(n, doubtful, doubtful_len, on_owner_checked, n);
     } else if (h->len == 0) {
-        continue_scan(n);
+        continue_replica_scan(n);
     }
 }
 
@@ -583,16 +587,16 @@ bool runs_failover_may_node_stop(const struct node *n)
     return n->runs->failovers->clear == roster_get_version(n) && n->runs->failovers->len == 0;
 }
 
-static void scan_chunk(struct node *n)
+static void scan_next_replica_chunk(struct node *n)
 {
     struct runs_failovers *h = n->runs->failovers;
 
     h->scanning = true;
     h->more = false;
     base_asked(h->owner != 0 ? job_store_replicas(n->store, &n->scope, h->owner, h->after,
-                                                  FAILOVERS_MAX, on_replica_chunk, n)
+                                                  FAILOVERS_MAX, on_replica_chunk_read, n)
                              : job_store_all_replicas(n->store, &n->scope, h->after_owner, h->after,
-                                                      FAILOVERS_MAX, on_replica_chunk, n));
+                                                      FAILOVERS_MAX, on_replica_chunk_read, n));
 }
 
 static void start_replica_scan(struct node *n, uint32_t owner)
@@ -604,14 +608,14 @@ static void start_replica_scan(struct node *n, uint32_t owner)
     h->after = (struct ulid){ { 0 } };
     h->orphans = 0;
     h->scan_version = roster_get_version(n);
-    scan_chunk(n);
+    scan_next_replica_chunk(n);
 }
 
-static void continue_scan(struct node *n)
+static void continue_replica_scan(struct node *n)
 {
     if (!n->runs->failovers->scanning && !n->runs->failovers->checking &&
         n->runs->failovers->more) {
-        scan_chunk(n);
+        scan_next_replica_chunk(n);
     }
 }
 
@@ -631,7 +635,7 @@ void runs_failover_on_member_gone(struct node *n, uint32_t owner)
     }
 }
 
-bool runs_failover_has_failed_over(struct node *n, const struct member *m)
+bool runs_is_member_failover_done(struct node *n, const struct member *m)
 {
     struct runs_owner *o = find_or_add_owner(n, m->id);
     const bool is_done = !has_owner_returned(n, m->id) &&
@@ -640,15 +644,15 @@ bool runs_failover_has_failed_over(struct node *n, const struct member *m)
 
     if (is_done || roster_get_node_state(n, m->id) == ROSTER_REMOVED ||
         loop_now_ms(n->loop) >= get_failover_time_ms(m) + FAILOVER_MS) {
-        o->failed_over_ms = get_lost_ms(m); /* later scans do not undo it */
+        o->failed_over_ms = get_member_failure_time_ms(m); /* later scans do not undo it */
     }
-    return o->failed_over_ms == get_lost_ms(m);
+    return o->failed_over_ms == get_member_failure_time_ms(m);
 }
 
 /* Asks one owner, the one that was asked longest ago, what became of its runs that have replicas
  * here. A former replica node of a run still has a replica, but gets no updates. By asking it
  * learns that the run has ended, and so will not restart the run when the owner dies. */
-static void ask_next_owner_about_runs(struct node *n, uint64_t now)
+static void query_next_owner_run_states(struct node *n, uint64_t now)
 {
     const struct member *next = NULL;
     uint64_t oldest_ms = now;
@@ -676,12 +680,12 @@ void runs_failover_tick(struct node *n)
         return;
     }
     n->runs->failovers->tick_ms = now + TICK_MS;
-    if (!fitness_is_active(n) && !runs_is_leaving(n)) {
+    if (!fitness_is_active(n) && !runs_is_node_leaving(n)) {
         return;
     }
-    ask_next_owner_about_runs(n, now);
-    if ((now >= n->runs->failovers->strangers_ms && runs_failover_knows_members(n)) ||
-        (runs_is_leaving(n) && !list_empty(member_list(n)))) {
+    query_next_owner_run_states(n, now);
+    if ((now >= n->runs->failovers->strangers_ms && runs_is_membership_settled(n)) ||
+        (runs_is_node_leaving(n) && !list_empty(member_list(n)))) {
         n->runs->failovers->strangers_ms = now + STRANGERS_MS;
         start_replica_scan(n, 0);
         return;
@@ -705,7 +709,7 @@ void runs_failover_tick(struct node *n)
 
 /* Removes the directories of the run's ended attempts. A live attempt's directory is removed when
  * that attempt ends. */
-static void dirs_remove(struct node *n, const struct run *own)
+static void remove_attempt_dirs(struct node *n, const struct run *own)
 {
     for (uint32_t a = 1; a <= own->attempt; a++) {
         executor_remove_ended(n, own->id, a);
@@ -732,12 +736,12 @@ static void forward_winning_record(struct node *n, const struct run *winner, con
             !run_is_ended(own) &&
             !runs_id_list_contains(winner->replica_nodes, winner->replica_nodes_len, id);
         if (id != run_owner(winner) && (winner->epoch < own->epoch || is_left_behind)) {
-            runs_replication_send(n, winner, id);
+            runs_replication_send_record(n, winner, id);
         }
     }
 }
 
-void runs_failover_yield_run(struct node *n, const struct job_replica *v)
+void runs_give_up_ownership(struct node *n, const struct job_replica *v)
 {
     const struct run *stands = &v->run;
     struct job_event ev = { .type = JOB_EV_FENCED, .id = stands->id };
@@ -751,14 +755,14 @@ void runs_failover_yield_run(struct node *n, const struct job_replica *v)
     if (v->restored) {
         log_warn("run %s had ended after this node's store was written: a replica has its result",
                  base_id_text(stands->id, id));
-    } else if (!runs_is_leaving(n) && !stands->is_deleted &&
-               job_core_run(queue_of(n), stands->id, &now)) {
+    } else if (!runs_is_node_leaving(n) && !stands->is_deleted &&
+               job_core_run(get_run_queue(n), stands->id, &now)) {
         log_warn("run %s now belongs to '%s' (epoch %u): this node drops it",
                  base_id_text(stands->id, id), name != NULL ? name : "another node", stands->epoch);
     }
-    if (job_core_run(queue_of(n), stands->id, &now)) {
-        const struct runs_remote *r = runs_remote_find(n, stands->id);
-        if (r != NULL && !runs_is_leaving(n)) {
+    if (job_core_run(get_run_queue(n), stands->id, &now)) {
+        const struct runs_remote *r = runs_find_remote_attempt(n, stands->id);
+        if (r != NULL && !runs_is_node_leaving(n)) {
             /* keep counting the attempt against its limits: the new owner may not know of it */
             runs_lease_mark_possibly_running(n, &now, r->peer, 0);
         }
@@ -769,17 +773,17 @@ void runs_failover_yield_run(struct node *n, const struct job_replica *v)
         }
         if (run_is_ended(stands)) {
             /* Stop the attempt on the peer: the run has ended, so no new owner will adopt it. */
-            (void)runs_remote_stop(n, stands->id, now.attempt);
+            (void)runs_stop_remote_attempt(n, stands->id, now.attempt);
         }
     }
-    runs_remote_drop(n, stands->id);
+    runs_untrack_remote_attempt(n, stands->id);
     runs_process_job_event(n, &ev);
     runs_cancel_placement(n, stands->id);
     executor_let_go(n, stands->id);
-    runs_batch_forget(n, stands->id);
+    runs_stop_tracking_batch(n, stands->id);
     BASE_NOTIFY(n, run_let_go, n, stands->id);
     if (v->said == JOB_REPLICA_DEMOTED && !is_same_end) {
-        dirs_remove(n, &v->stands);
+        remove_attempt_dirs(n, &v->stands);
     }
     /* Free the run's replication state, unless its submit still waits for the store's write, or
      * a move would then take its large files for confirmed. */
@@ -790,7 +794,7 @@ void runs_failover_yield_run(struct node *n, const struct job_replica *v)
         forward_winning_record(n, stands, &v->stands);
     }
     n->runs->copies.changed =
-        n->runs->copies.changed || v->has_large_files || (is_same_end && runs_is_leaving(n));
+        n->runs->copies.changed || v->has_large_files || (is_same_end && runs_is_node_leaving(n));
     if (!is_same_end) {
         watch_notify(n, stands);
     }
@@ -802,12 +806,12 @@ struct yielding {
     struct job_replica v;
 };
 
-static void release_yield_request(void *p)
+static void free_winning_record(void *p)
 {
     buf_release(&((struct yielding *)p)->record);
 }
 
-static void on_yield_stored(void *arg, int status)
+static void on_ownership_loss_stored(void *arg, int status)
 {
     struct yielding *y = arg;
     struct node *n = y->node;
@@ -816,10 +820,10 @@ static void on_yield_stored(void *arg, int status)
         telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
     }
     const bool stands = y->v.own
-                            ? y->v.restored && runs_replication_lacks_end(n, &y->v.run)
+                            ? y->v.restored && runs_is_ended_run_still_in_queue(n, &y->v.run)
                             : y->v.said == JOB_REPLICA_DEMOTED || y->v.said == JOB_REPLICA_KEPT;
     if (status == 0 && !y->v.gone && stands) {
-        runs_failover_yield_run(n, &y->v);
+        runs_give_up_ownership(n, &y->v);
     }
     struct runs_replication *c = runs_replication_find(n, y->v.run.id);
     if (c != NULL) {
@@ -831,7 +835,7 @@ static void on_yield_stored(void *arg, int status)
 
 void runs_failover_on_record_refused(struct node *n, const struct run *stands)
 {
-    struct yielding *y = base_open(&n->scope, sizeof(*y), release_yield_request);
+    struct yielding *y = base_open(&n->scope, sizeof(*y), free_winning_record);
     struct json_w w;
 
     y->node = n;
@@ -843,24 +847,24 @@ void runs_failover_on_record_refused(struct node *n, const struct run *stands)
     json_w_init(&w, &y->record, false);
     run_to_record(&w, stands);
     y->v.record = buf_str(&y->record);
-    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yield_stored, y));
+    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_ownership_loss_stored, y));
 }
 
 void runs_failover_delete_replica(struct node *n, struct ulid id)
 {
-    struct yielding *y = base_open(&n->scope, sizeof(*y), release_yield_request);
+    struct yielding *y = base_open(&n->scope, sizeof(*y), free_winning_record);
     char name[ULID_TEXT_CAP];
 
     y->node = n;
     y->v.run.id = id;
     y->v.gone = true;
     files_remove(n->dirs.copies, base_id_text(id, name));
-    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yield_stored, y));
+    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_ownership_loss_stored, y));
 }
 
 /* ---- after a start ---- */
 
-static void on_return_timer(void *n)
+static void on_ownership_check_timer(void *n)
 {
     runs_failover_confirm_ownership(n);
 }
@@ -869,11 +873,11 @@ void runs_failover_confirm_ownership(struct node *n)
 {
     struct runs_failovers *h = n->runs->failovers;
 
-    if ((runs_replication_is_settled(n) && n->runs->copies.yielding == 0) ||
+    if ((runs_are_all_replicas_confirmed(n) && n->runs->copies.yielding == 0) ||
         fitness_is_member_search_over(n)) {
         executor_adopt(n);
     } else {
-        scope_timer_start(&n->scope, &h->back, RETURN_TICK_MS, 0, on_return_timer, n);
+        scope_timer_start(&n->scope, &h->back, RETURN_TICK_MS, 0, on_ownership_check_timer, n);
     }
 }
 
@@ -885,7 +889,7 @@ void runs_failover_init(struct node *n)
 
     n->runs->failovers = h;
     h->node = n;
-    h->searches = runs_open_executor_searches(n);
+    h->searches = runs_init_executor_searches(n);
     list_init(&h->list);
     list_init(&h->owners);
     map_init(&h->owners_by_id, MEMBER_IDS_MAX, sys_random_u64(), sys_random_u64());

@@ -33,16 +33,16 @@ struct call {
     char member[RUN_NODE_CAP];
 };
 
-static void start_round(void *arg);
+static void start_search_round(void *arg);
 
-static void end_round(struct runs_executor_searches *s)
+static void end_search_round(struct runs_executor_searches *s)
 {
     for (size_t i = 0; i < s->asked_len; i++) {
         s->asked[i]->fn(s->asked[i]->arg, s->asked[i]->executor);
         (void)scope_end(scope_of(s->asked[i]));
     }
     s->asked_len = 0;
-    scope_defer_post(&s->node->scope, &s->next_round, start_round, s);
+    scope_defer_post(&s->node->scope, &s->next_round, start_search_round, s);
 }
 
 static void on_member_response(void *arg, const struct peer_call_end *end)
@@ -62,11 +62,11 @@ static void on_member_response(void *arg, const struct peer_call_end *end)
     }
     (void)scope_end(scope_of(arg));
     if (--s->calls == 0) {
-        end_round(s);
+        end_search_round(s);
     }
 }
 
-static void start_round(void *arg)
+static void start_search_round(void *arg)
 {
     struct runs_executor_searches *s = arg;
     struct node *n = s->node;
@@ -98,11 +98,11 @@ static void start_round(void *arg)
         }
     }
     if (s->calls == 0) {
-        end_round(s);
+        end_search_round(s);
     }
 }
 
-struct runs_executor_searches *runs_open_executor_searches(struct node *n)
+struct runs_executor_searches *runs_init_executor_searches(struct node *n)
 {
     struct runs_executor_searches *s = base_alloc(&n->scope, sizeof *s, NULL);
 
@@ -121,5 +121,5 @@ void runs_find_executor(struct runs_executor_searches *s, const struct run *run,
     x->fn = fn;
     x->arg = arg;
     list_push_back(&s->waiting, &x->link);
-    scope_defer_post(&s->node->scope, &s->next_round, start_round, s);
+    scope_defer_post(&s->node->scope, &s->next_round, start_search_round, s);
 }

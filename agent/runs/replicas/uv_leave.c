@@ -46,7 +46,7 @@ struct hand_over {
 /* Handles the successor's response to a request to adopt runs. The result is ignored: even without
  * a response the successor may have adopted the runs, so they stay marked (runs_remote.held), and
  * the request is repeated. */
-static void on_handed_over(void *arg, const struct peer_call_end *end)
+static void on_handover_response(void *arg, const struct peer_call_end *end)
 {
     struct hand_over *h = arg;
 
@@ -54,7 +54,7 @@ static void on_handed_over(void *arg, const struct peer_call_end *end)
     (void)scope_end(scope_of(h));
 }
 
-static bool has_unfinished_lines(const struct node *n)
+static bool has_unfinished_batch_runs(const struct node *n)
 {
     LIST_EACH (pos, &n->runs->copies.list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
@@ -69,7 +69,7 @@ static bool has_unfinished_lines(const struct node *n)
  * batch goes only after its runs, or its next owner would create the missing runs again. */
 static bool may_hand_over_run(struct node *n, const struct run *run, bool batches)
 {
-    const struct runs_remote *remote = runs_remote_find(n, run->id);
+    const struct runs_remote *remote = runs_find_remote_attempt(n, run->id);
 
     if (run_is_ended(run)) {
         return false;
@@ -116,7 +116,8 @@ static void ask_successors_to_adopt(struct runs_leave *l, const struct peer_abou
             }
         }
         l->calls++;
-        runs_request_adoption(l->node, scope_of(h), h->successor, h->v, h->len, on_handed_over, h);
+        runs_request_adoption(l->node, scope_of(h), h->successor, h->v, h->len,
+                              on_handover_response, h);
     }
 }
 
@@ -124,7 +125,7 @@ static void hand_over_unfinished_runs(struct runs_leave *l, const uint32_t *succ
                                       size_t count)
 {
     struct node *n = l->node;
-    const bool batches = runs_count_under_replicated(n) == 0 && !has_unfinished_lines(n);
+    const bool batches = runs_count_under_replicated(n) == 0 && !has_unfinished_batch_runs(n);
     struct peer_about runs[HAND_OVERS_MAX];
     uint32_t to[HAND_OVERS_MAX];
     struct run run;
@@ -133,15 +134,15 @@ static void hand_over_unfinished_runs(struct runs_leave *l, const uint32_t *succ
     LIST_EACH (pos, &n->runs->copies.list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (len < HAND_OVERS_MAX && !c->ended && c->run == NULL &&
-            job_core_run(queue_of(n), c->id, &run) && may_hand_over_run(n, &run, batches)) {
+            job_core_run(get_run_queue(n), c->id, &run) && may_hand_over_run(n, &run, batches)) {
             runs[len++] = (struct peer_about){ run.id, run.epoch, run.attempt, .known = false };
         }
     }
     for (size_t i = 0; i < len; i++) {
-        to[i] = job_core_run(queue_of(n), runs[i].id, &run)
+        to[i] = job_core_run(get_run_queue(n), runs[i].id, &run)
                     ? choose_successor(n, &run, successors, count)
                     : 0;
-        struct runs_remote *remote = to[i] != 0 ? runs_remote_find(n, runs[i].id) : NULL;
+        struct runs_remote *remote = to[i] != 0 ? runs_find_remote_attempt(n, runs[i].id) : NULL;
         if (remote != NULL) {
             remote->held = true;
         }
@@ -153,7 +154,7 @@ static void hand_over_unfinished_runs(struct runs_leave *l, const uint32_t *succ
 
 /* Returns a hash of the shared table's rows that users write (jobs, tags, secrets, tokens and so
  * on). A leaving node compares it with a member's hash, to know that the member has these rows. */
-static int64_t hash_user_rows(const struct node *n)
+static int64_t hash_user_written_rows(const struct node *n)
 {
     struct table_row_view row;
     uint64_t sum = 0;
@@ -182,7 +183,7 @@ static void on_missing_replicas_report(void *arg, const struct peer_call_end *en
     }
     l->adding += runs > 0 ? (uint64_t)runs : 0;
     l->unconfirmed = l->unconfirmed || runs != 0;
-    l->has_rows = l->has_rows || (writes >= 0 && writes == hash_user_rows(l->node));
+    l->has_rows = l->has_rows || (writes >= 0 && writes == hash_user_written_rows(l->node));
     l->elsewhere = --l->calls == 0 ? l->adding : l->elsewhere;
 }
 
@@ -207,7 +208,8 @@ static void request_missing_replica_counts(struct runs_leave *l)
 
 /* Tells a leaving node how many runs lack replicas here. The count is valid only if it was made
  * after this node learned of the leave. */
-void runs_serve_missing_replicas(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_missing_replica_count(struct node *n, struct query *q, struct str from,
+                                      struct str body)
 {
     const uint64_t lacking = runs_count_under_replicated(n);
     struct json_w w;
@@ -218,7 +220,7 @@ void runs_serve_missing_replicas(struct node *n, struct query *q, struct str fro
     }
     json_w_begin(&w, &q->text);
     json_kv_u64(&w, "runs", lacking + runs_replication_count_unsent(n));
-    json_kv_u64(&w, "writes", (uint64_t)hash_user_rows(n));
+    json_kv_u64(&w, "writes", (uint64_t)hash_user_written_rows(n));
     json_w_end(&w);
     query_text(q);
 }
@@ -229,13 +231,13 @@ static size_t count_unfinished_runs(const struct node *n)
 {
     struct job_counts counts;
 
-    job_core_counts(queue_of(n), &counts);
+    job_core_counts(get_run_queue(n), &counts);
     return counts.live;
 }
 
 /* Is there a missing node that the roster has not given up yet (roster_is_valid_replica_node()),
  * and that could take everything over when it returns? */
-static bool awaits_member(const struct node *n)
+static bool should_await_missing_member(const struct node *n)
 {
     uint32_t ids[MEMBER_IDS_MAX];
     const size_t len = roster_choose_replica_nodes(n, 0, n->id32, ids, MEMBER_IDS_MAX);
@@ -248,7 +250,7 @@ static bool awaits_member(const struct node *n)
     return false;
 }
 
-void runs_leave_progress(const struct node *n, struct runs_leave_progress *ret)
+void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *ret)
 {
     const struct runs_leave *l = n->runs->leave;
     const uint64_t images = roster_get_missing_replicas(n, ROSTER_IMAGES);
@@ -268,7 +270,7 @@ static void log_remaining_work(struct runs_leave *l, const char *what)
 {
     struct runs_leave_progress p;
 
-    runs_leave_progress(l->node, &p);
+    runs_get_leave_progress(l->node, &p);
     l->say_ms = loop_now_ms(l->node->loop) + SAY_MS;
     log_warn("%s: %llu unfinished runs, %llu ended runs, %llu replicas and %llu images depend on "
              "this node",
@@ -295,7 +297,7 @@ static const char *explain_leave_wait(const struct runs_leave *l, size_t success
     return successors == 0 ? "the leave waits for a missing member"
            : !l->drained   ? "the leave waits for the runs that are executing on this node"
            : !runs_failover_may_node_stop(n) ? "the leave waits for the runs of an absent owner"
-           : !runs_claims_are_placed(n)
+           : !runs_are_claims_replicated(n)
                ? "the leave waits until other nodes have its idempotency keys"
            : l->asked == 0  ? "the leave waits for the hand-over"
            : l->unconfirmed ? "the leave waits for the members to create new replicas"
@@ -310,17 +312,17 @@ void runs_leave_tick(struct node *n)
     if (l == NULL || l->ended || l->calls != 0) {
         return;
     }
-    const size_t count = runs_count_successors(n, successors);
+    const size_t count = runs_list_possible_successors(n, successors);
     const uint64_t ended = runs_count_under_replicated(n);
     const uint64_t images = roster_get_missing_replicas(n, ROSTER_IMAGES);
     const bool is_empty = l->drained && count_unfinished_runs(n) == 0 && ended == 0 &&
                           images == 0 && runs_failover_may_node_stop(n) &&
-                          runs_claims_are_placed(n);
+                          runs_are_claims_replicated(n);
 
     if (loop_now_ms(n->loop) >= l->say_ms) {
         log_remaining_work(l, explain_leave_wait(l, count));
     }
-    if (count == 0 && !awaits_member(n)) {
+    if (count == 0 && !should_await_missing_member(n)) {
         if (l->drained && ended != UINT64_MAX && images != UINT64_MAX) {
             finish_leave(l, false); /* not safe: at least the jobs and secrets exist only here */
         }
@@ -334,12 +336,12 @@ void runs_leave_tick(struct node *n)
     }
 }
 
-static void on_drained(void *arg)
+static void on_node_drained(void *arg)
 {
     ((struct runs_leave *)arg)->drained = true;
 }
 
-void runs_leave(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg)
+void runs_leave_cluster(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg)
 {
     struct runs_leave *l = n->runs->leave;
 
@@ -350,6 +352,6 @@ void runs_leave(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *
         roster_set_own_state(n, ROSTER_LEAVING);
     }
     if (!l->drained) {
-        runs_drain(n, grace_ms, on_drained, l);
+        runs_drain_node(n, grace_ms, on_node_drained, l);
     }
 }

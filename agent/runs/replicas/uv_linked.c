@@ -24,7 +24,8 @@ enum {
 };
 
 /* The name has the owner's id, because after a split two owners can use one attempt number. */
-static void format_kept_file_name(uint32_t owner, const struct peer_link *link, char dst[NAME_CAP])
+static void format_cached_output_name(uint32_t owner, const struct peer_link *link,
+                                      char dst[NAME_CAP])
 {
     char id[ULID_TEXT_CAP];
 
@@ -45,22 +46,22 @@ struct kept {
     struct removal *removal;
 };
 
-static void remove_kept_file(void *p)
+static void remove_cached_output(void *p)
 {
     const struct removal *job = p;
 
     files_remove(job->spool, job->name);
 }
 
-static void expire_kept_files(void *arg)
+static void expire_cached_outputs(void *arg)
 {
     struct kept *k = arg;
 
     k->node->runs->ahead.kept_outputs--;
-    scope_work_last(k->removal, remove_kept_file);
+    scope_work_last(k->removal, remove_cached_output);
 }
 
-static void keep_file(struct node *n, const struct run *run, uint32_t owner, bool files)
+static void cache_output_file(struct node *n, const struct run *run, uint32_t owner, bool files)
 {
     const struct peer_link link = { .source = run->id, .attempt = run->attempt, .files = files };
     const uint64_t bytes = files ? run->files_bytes : run->output_bytes;
@@ -72,8 +73,8 @@ static void keep_file(struct node *n, const struct run *run, uint32_t owner, boo
         return;
     }
     sandbox_dir_name(run->id, run->attempt, dir);
-    format_kept_file_name(owner, &link, removal.name);
-    remove_kept_file(&removal);
+    format_cached_output_name(owner, &link, removal.name);
+    remove_cached_output(&removal);
     if (files_output_link(executor_dir_of(&n->dirs, dir), dir, files, bytes, removal.spool,
                           removal.name) != 0) {
         return;
@@ -83,22 +84,22 @@ static void keep_file(struct node *n, const struct run *run, uint32_t owner, boo
     k->removal = base_alloc(scope_of(k), sizeof removal, NULL);
     *k->removal = removal;
     n->runs->ahead.kept_outputs++;
-    scope_timer_start(scope_of(k), &k->expiry, KEEP_MS, 0, expire_kept_files, k);
+    scope_timer_start(scope_of(k), &k->expiry, KEEP_MS, 0, expire_cached_outputs, k);
 }
 
-void runs_keep_output_for_linking(struct node *n, const struct run *run, const char *owner)
+void runs_cache_output_for_next_job(struct node *n, const struct run *run, const char *owner)
 {
-    keep_file(n, run, cluster_hash_node_name(str_of(owner)), false);
-    keep_file(n, run, cluster_hash_node_name(str_of(owner)), true);
+    cache_output_file(n, run, cluster_hash_node_name(str_of(owner)), false);
+    cache_output_file(n, run, cluster_hash_node_name(str_of(owner)), true);
 }
 
-void runs_use_kept_output_as_payload(struct node *n, const struct peer_offer *offer,
-                                     const char *owner)
+void runs_use_cached_output_as_payload(struct node *n, const struct peer_offer *offer,
+                                       const char *owner)
 {
     char kept[NAME_CAP];
     char id[ULID_TEXT_CAP];
 
-    format_kept_file_name(cluster_hash_node_name(str_of(owner)), &offer->link, kept);
+    format_cached_output_name(cluster_hash_node_name(str_of(owner)), &offer->link, kept);
     if (linkat(n->dirs.spool, kept, n->dirs.spool, base_id_text(offer->run.id, id), 0) == 0) {
         log_debug("the payload of run %s is linked from %s", id, kept);
     }
@@ -138,7 +139,7 @@ struct linking {
 };
 
 /* Links the output that this node has kept as its executor, or else has as a replica. */
-static void link_output(void *p)
+static void hard_link_output_file(void *p)
 {
     struct link_job *job = p;
     char dir[SANDBOX_DIR_CAP];
@@ -153,7 +154,7 @@ static void link_output(void *p)
     job->rc = job->rc != 0 ? job->rc : files_sync(job->spool, job->temporary);
 }
 
-static void remove_temporary(void *p)
+static void remove_temporary_file(void *p)
 {
     const struct link_job *job = p;
 
@@ -169,8 +170,8 @@ static void on_output_linked(void *arg)
     int rc = x->job->rc;
 
     if (rc == 0) {
-        rc = runs_peer_replica_put(x->query->node, link->run, link->attempt, str_of(file),
-                                   x->job->temporary);
+        rc = runs_store_replica_file(x->query->node, link->run, link->attempt, str_of(file),
+                                     x->job->temporary);
     }
     if (rc != 0) {
         query_refuse(x->query, ANSWER_CONFLICT,
@@ -182,17 +183,17 @@ static void on_output_linked(void *arg)
 
 /* After a split, the file here may be from another execution with the same attempt number. So it
  * stands in for an output only if the ends are the same. A payload follows its source's file. */
-static void on_source_record(void *arg, int status, const struct run *run, bool own)
+static void on_source_run_read(void *arg, int status, const struct run *run, bool own)
 {
     struct linking *x = arg;
     const struct peer_link *link = &x->job->link;
 
     x->job->may_use_replica = !ulid_eq(link->run, link->source) ||
                               (status == 0 && (uint64_t)run->ended_us == link->ended_us);
-    SCOPE_WORK(&x->job, link_output, on_output_linked, x);
+    SCOPE_WORK(&x->job, hard_link_output_file, on_output_linked, x);
 }
 
-void runs_serve_link(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_file_link_request(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_link link;
     struct err e = { .code = 0 };
@@ -202,10 +203,10 @@ void runs_serve_link(struct node *n, struct query *q, struct str from, struct st
         return;
     }
     struct linking *x = base_alloc(scope_of(q), sizeof *x, NULL);
-    *x = (struct linking){ q, base_alloc(scope_of(q), sizeof *x->job, remove_temporary) };
+    *x = (struct linking){ q, base_alloc(scope_of(q), sizeof *x->job, remove_temporary_file) };
     *x->job = (struct link_job){ .spool = n->dirs.spool, .outputs = n->dirs.outputs, .link = link };
     (void)snprintf(x->job->temporary, NAME_CAP, "linking-%llx",
                    (unsigned long long)sys_random_u64());
-    format_kept_file_name(cluster_hash_node_name(from), &link, x->job->kept);
-    base_asked(job_store_get_known(n->store, scope_of(x), link.source, on_source_record, x));
+    format_cached_output_name(cluster_hash_node_name(from), &link, x->job->kept);
+    base_asked(job_store_get_known(n->store, scope_of(x), link.source, on_source_run_read, x));
 }

@@ -32,7 +32,7 @@ static void report_location(struct locating *x, const char *name, const struct r
     x->fn(x->arg, name, run);
 }
 
-static void ask_next_members(struct locating *x);
+static void query_next_members(struct locating *x);
 
 static void on_location_response(void *arg, const struct peer_call_end *end)
 {
@@ -58,11 +58,11 @@ static void on_location_response(void *arg, const struct peer_call_end *end)
         }
     }
     x->answered++;
-    ask_next_members(x);
+    query_next_members(x);
 }
 
-static void ask_member(struct node *n, struct scope *scope, const char *name, struct ulid id,
-                       peer_call_fn *fn, void *arg)
+static void query_member_for_run(struct node *n, struct scope *scope, const char *name,
+                                 struct ulid id, peer_call_fn *fn, void *arg)
 {
     const struct peer_about about = { .id = id };
     AUTO_BUF struct buf body = BUF_INIT(4096);
@@ -71,7 +71,7 @@ static void ask_member(struct node *n, struct scope *scope, const char *name, st
     peer_post(n, scope, name, "/v1/peer/where", &body, WHERE_MS, fn, arg);
 }
 
-static void ask_next_members(struct locating *x)
+static void query_next_members(struct locating *x)
 {
     if (x->answered == x->len) {
         report_location(x, x->found ? x->name : NULL, x->found ? &x->run : NULL);
@@ -79,11 +79,11 @@ static void ask_next_members(struct locating *x)
     }
     while (x->asked < x->len && x->asked - x->answered < AT_ONCE) {
         struct asked *a = &x->members[x->asked++];
-        ask_member(x->node, scope_of(x), a->name, x->id, on_location_response, a);
+        query_member_for_run(x->node, scope_of(x), a->name, x->id, on_location_response, a);
     }
 }
 
-static void ask_all_members(struct locating *x)
+static void query_all_members(struct locating *x)
 {
     x->members = base_alloc(scope_of(x), (member_count(x->node) + 1) * sizeof *x->members, NULL);
     LIST_EACH (pos, member_list(x->node)) {
@@ -94,10 +94,10 @@ static void ask_all_members(struct locating *x)
             (void)str_copy(a->name, sizeof(a->name), str_of(p->name));
         }
     }
-    ask_next_members(x);
+    query_next_members(x);
 }
 
-static void on_local_record(void *arg, int status, const struct run *run, bool own)
+static void on_local_record_read(void *arg, int status, const struct run *run, bool own)
 {
     struct locating *x = arg;
     struct node *n = x->node;
@@ -106,19 +106,19 @@ static void on_local_record(void *arg, int status, const struct run *run, bool o
         const struct member *p = own ? NULL : member_find_live_by_id(n, run_owner(run));
         report_location(x, p != NULL ? p->name : "", run);
     } else if (status == -ENOENT && x->far) {
-        ask_all_members(x);
+        query_all_members(x);
     } else {
         report_location(x, NULL, NULL);
     }
 }
 
-void runs_locate(struct node *n, struct scope *scope, struct ulid id, bool far, runs_locate_fn *fn,
-                 void *arg)
+void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, bool far,
+                     runs_locate_fn *fn, void *arg)
 {
     struct locating *x = base_open(scope, sizeof(*x), NULL);
 
     *x = (struct locating){ .node = n, .id = id, .far = far, .fn = fn, .arg = arg };
-    base_asked(job_store_get_known(n->store, scope_of(x), id, on_local_record, x));
+    base_asked(job_store_get_known(n->store, scope_of(x), id, on_local_record_read, x));
 }
 
 /* ---- has the run of a repeated idempotency key been accepted? ---- */
@@ -131,7 +131,7 @@ struct settling {
     void *arg;
 };
 
-static void report_acceptance(struct settling *x, bool accepted)
+static void report_whether_run_accepted(struct settling *x, bool accepted)
 {
     (void)scope_end(scope_of(x));
     x->fn(x->arg, x->name, accepted ? &x->run : NULL);
@@ -149,12 +149,13 @@ static void on_owner_response(void *arg, const struct peer_call_end *end)
 
     if (end->rc != 0) {
         CODE_PROBE(claim_owner_does_not_respond);
-        report_acceptance(arg, false);
+        report_whether_run_accepted(arg, false);
         return;
     }
-    report_acceptance(arg, json_parse(end->text.p, end->text.n, NULL, &doc, NULL) != 0 ||
-                               !json_str(json_get(json_root(doc), "have"), &have) ||
-                               (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
+    report_whether_run_accepted(arg,
+                                json_parse(end->text.p, end->text.n, NULL, &doc, NULL) != 0 ||
+                                    !json_str(json_get(json_root(doc), "have"), &have) ||
+                                    (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
 }
 
 static void report_run_not_stored(struct settling *x, bool is_coming)
@@ -163,7 +164,7 @@ static void report_run_not_stored(struct settling *x, bool is_coming)
     x->fn(x->arg, is_coming ? "" : NULL, NULL);
 }
 
-static void on_entry_node(void *arg, const struct peer_call_end *end)
+static void on_entry_node_response(void *arg, const struct peer_call_end *end)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
@@ -174,16 +175,16 @@ static void on_entry_node(void *arg, const struct peer_call_end *end)
 
 /* No node has shown a record. But the run's entry node may still be waiting for dead arbiters or
  * replica nodes. */
-static void ask_entry_node(struct settling *x)
+static void query_entry_node(struct settling *x)
 {
     struct node *n = x->node;
     const struct member *entry = member_find_live_by_id(n, ulid_node(x->run.id));
 
     if (entry != NULL) {
-        ask_member(n, scope_of(x), entry->name, x->run.id, on_entry_node, x);
+        query_member_for_run(n, scope_of(x), entry->name, x->run.id, on_entry_node_response, x);
     } else {
         report_run_not_stored(x, runs_claim_is_pending(n, x->run.id) ||
-                                     runs_replication_is_accepting(n, x->run.id));
+                                     runs_is_acceptance_pending(n, x->run.id));
     }
 }
 
@@ -193,12 +194,12 @@ static void on_tombstone_read(void *arg, int status, const struct run *tombstone
     struct settling *x = arg;
 
     if (status != 0) {
-        ask_entry_node(x);
+        query_entry_node(x);
         return;
     }
     CODE_PROBE(claim_of_deleted_run);
     x->run = *tombstone;
-    report_acceptance(x, true);
+    report_whether_run_accepted(x, true);
 }
 
 /* Decides whether the run that was found has been accepted. A run's record and replicas are written
@@ -218,25 +219,25 @@ static void on_run_located(void *arg, const char *name, const struct run *run)
     const struct member *owner = member_find_live_by_id(n, run_owner(run));
     bool may_go = run->state == RUN_QUEUED && run->placed_us == 0 && run->epoch == 1;
     if (may_go && owner != NULL) {
-        ask_member(n, scope_of(x), owner->name, run->id, on_owner_response, x);
+        query_member_for_run(n, scope_of(x), owner->name, run->id, on_owner_response, x);
     } else if (may_go && run_owner(run) == n->id32) {
         /* A non-empty name means that only other nodes have the run: this node has just refused it.
          */
-        report_acceptance(x, name[0] == '\0' && !runs_replication_is_accepting(n, run->id));
+        report_whether_run_accepted(x, name[0] == '\0' && !runs_is_acceptance_pending(n, run->id));
     } else {
         /* An owner that cannot be asked may still refuse the run. Otherwise the run fails over. */
         CODE_PROBE_IF(claim_owner_taken_for_dead, may_go);
-        report_acceptance(x, !may_go);
+        report_whether_run_accepted(x, !may_go);
     }
 }
 
-void runs_locate_accepted(struct node *n, struct scope *scope, struct ulid id, runs_locate_fn *fn,
-                          void *arg)
+void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid id,
+                              runs_locate_fn *fn, void *arg)
 {
     struct settling *x = base_open(scope, sizeof(*x), NULL);
 
     *x = (struct settling){ .node = n, .run.id = id, .fn = fn, .arg = arg };
-    runs_locate(n, scope_of(x), id, true, on_run_located, x);
+    runs_locate_run(n, scope_of(x), id, true, on_run_located, x);
 }
 
 /* ---- for the API ---- */
@@ -253,7 +254,7 @@ void runs_find_node_of_run(struct node *n, struct ulid id, bool far, answer_text
 {
     struct query *q = query_new_cancellable(n, fn, arg);
 
-    runs_locate(n, scope_of(q), id, far, answer_with_node_name, q);
+    runs_locate_run(n, scope_of(q), id, far, answer_with_node_name, q);
 }
 
 static void answer_with_record(void *arg, const char *name, const struct run *run)
@@ -263,10 +264,10 @@ static void answer_with_record(void *arg, const char *name, const struct run *ru
     query_answer_run(arg, run == NULL ? &e : NULL, run, false);
 }
 
-void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
+void runs_get_record_from_any_node(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.run = fn;
-    runs_locate(n, scope_of(q), id, true, answer_with_record, q);
+    runs_locate_run(n, scope_of(q), id, true, answer_with_record, q);
 }

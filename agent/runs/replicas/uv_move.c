@@ -43,7 +43,7 @@ struct moving {
     struct item v[];
 };
 
-static void count_response(void *arg)
+static void finish_moves_if_last_response(void *arg)
 {
     struct moving *m = arg;
     const struct runs_moved result = m->result;
@@ -56,7 +56,7 @@ static void count_response(void *arg)
     }
 }
 
-static void copy_run_with_targets(const struct item *x, struct run *ret)
+static void copy_run_with_new_replica_nodes(const struct item *x, struct run *ret)
 {
     *ret = x->run;
     run_set_replica_nodes(ret, x->move.to, x->move.to_len);
@@ -71,22 +71,22 @@ static void drop_surplus_replicas(struct node *n, const struct item *x)
 {
     struct run now;
 
-    copy_run_with_targets(x, &now);
+    copy_run_with_new_replica_nodes(x, &now);
     for (size_t i = 0; i < x->run.replica_nodes_len; i++) {
         const uint32_t id = x->run.replica_nodes[i];
         const struct member *m = member_find_live_by_id(n, id);
         const bool may_return =
-            roster_is_valid_replica_node(n, id) && !runs_is_mine(n, run_batch(&now));
+            roster_is_valid_replica_node(n, id) && !runs_is_in_local_queue(n, run_batch(&now));
         if ((m == NULL && !may_return) ||
             runs_id_list_contains(now.replica_nodes, now.replica_nodes_len, id)) {
             continue;
         }
         if (m != NULL && id != ulid_node(now.id)) {
-            runs_replication_drop(n, &now, id);
+            runs_drop_replica_on_node(n, &now, id);
         } else {
             /* Send the new record instead, which shows that node that it is no longer a replica
              * node. */
-            runs_replication_send(n, &now, id);
+            runs_replication_send_record(n, &now, id);
         }
     }
 }
@@ -98,14 +98,14 @@ static void on_replica_nodes_stored(void *arg, int status)
     for (size_t i = 0; i < m->len; i++) {
         const struct item *x = &m->v[i];
         if (x->active && x->move.kind == RUNS_MOVE_REPLICATE) {
-            runs_replication_move_end(m->node, x->run.id);
+            runs_end_replica_move(m->node, x->run.id);
             if (status == 0) {
                 drop_surplus_replicas(m->node, x);
                 m->result.done++;
             }
         }
     }
-    count_response(m);
+    finish_moves_if_last_response(m);
 }
 
 static void store_replica_nodes(struct moving *m)
@@ -114,7 +114,7 @@ static void store_replica_nodes(struct moving *m)
 
     for (size_t i = 0; i < m->len; i++) {
         if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_REPLICATE) {
-            copy_run_with_targets(&m->v[i], &m->runs[len++]);
+            copy_run_with_new_replica_nodes(&m->v[i], &m->runs[len++]);
         }
     }
     if (len != 0) {
@@ -124,7 +124,7 @@ static void store_replica_nodes(struct moving *m)
     }
 }
 
-static bool sends_large_files(const struct item *x)
+static bool should_send_large_files(const struct item *x)
 {
     return x->move.kind == RUNS_MOVE_HAND_OVER || x->move.kind == RUNS_MOVE_SEND_FILES;
 }
@@ -134,10 +134,10 @@ static void on_file_confirmations_stored(void *arg, int status)
     const struct item *x = arg;
 
     if (x->move.kind == RUNS_MOVE_SEND_FILES) {
-        runs_replication_move_end(x->all->node, x->run.id);
+        runs_end_replica_move(x->all->node, x->run.id);
         x->all->result.done += status == 0 ? 1 : 0;
     }
-    count_response(x->all);
+    finish_moves_if_last_response(x->all);
 }
 
 /* Stores which node has confirmed each run's large files, so that they are sent only once. */
@@ -147,7 +147,7 @@ static void store_file_confirmations(struct moving *m)
         struct item *x = &m->v[i];
         const bool has_files =
             x->move.kind == RUNS_MOVE_SEND_FILES || runs_has_large_files(m->node, &x->run);
-        if (x->active && sends_large_files(x) && has_files) {
+        if (x->active && should_send_large_files(x) && has_files) {
             m->pending++;
             base_asked(job_store_note_files_sent(m->node->store, scope_of(m), x->run.id,
                                                  x->move.to[0], on_file_confirmations_stored, x));
@@ -161,7 +161,7 @@ struct hand_over {
     size_t len;
 };
 
-static void on_handed_over(void *arg, const struct peer_call_end *end)
+static void on_handover_response(void *arg, const struct peer_call_end *end)
 {
     const struct hand_over *h = arg;
 
@@ -170,7 +170,7 @@ static void on_handed_over(void *arg, const struct peer_call_end *end)
     } else {
         h->all->result.refused = h->successor;
     }
-    count_response(h->all);
+    finish_moves_if_last_response(h->all);
 }
 
 /* Asks the successor of item `first` to adopt all runs that are to go to it, in one request. */
@@ -185,12 +185,13 @@ static void hand_over_runs(struct moving *m, size_t first)
         if (x->active && x->move.kind == RUNS_MOVE_HAND_OVER && x->move.to[0] == h->successor) {
             about[h->len++] =
                 (struct peer_about){ x->run.id, x->run.epoch, x->run.attempt, .known = false };
-            runs_replication_move_end(m->node, x->run.id);
+            runs_end_replica_move(m->node, x->run.id);
             x->active = false;
         }
     }
     m->pending++;
-    runs_request_adoption(m->node, scope_of(m), h->successor, about, h->len, on_handed_over, h);
+    runs_request_adoption(m->node, scope_of(m), h->successor, about, h->len, on_handover_response,
+                          h);
 }
 
 /* ---- waiting for the confirmations ---- */
@@ -214,7 +215,7 @@ static uint32_t find_unconfirmed_target(struct node *n, struct item *x)
     return 0;
 }
 
-static void poll_confirmations(void *arg)
+static void poll_replica_acks(void *arg)
 {
     struct moving *m = arg;
     const bool is_late = loop_now_ms(m->node->loop) >= m->deadline_ms;
@@ -231,7 +232,7 @@ static void poll_confirmations(void *arg)
             x->active = false;
         }
         if (!x->active) {
-            runs_replication_move_end(m->node, x->run.id);
+            runs_end_replica_move(m->node, x->run.id);
         }
         waits = waits || (x->active && slow != 0);
     }
@@ -246,7 +247,7 @@ static void poll_confirmations(void *arg)
             hand_over_runs(m, i);
         }
     }
-    count_response(m);
+    finish_moves_if_last_response(m);
 }
 
 /* ---- sending ---- */
@@ -255,7 +256,8 @@ static uint64_t count_bytes_to_send(const struct node *n, const struct item *x)
 {
     const struct run *r = &x->run;
     const uint64_t output = r->output_bytes + r->log_bytes + r->files_bytes;
-    const bool is_whole = sends_large_files(x) || runs_is_output_read_by_follower(n, r, false) ||
+    const bool is_whole = should_send_large_files(x) ||
+                          runs_is_output_read_by_follower(n, r, false) ||
                           runs_is_output_read_by_follower(n, r, true);
     const uint64_t most = is_whole ? UINT64_MAX : n->settings.store.replicate_output_bytes;
 
@@ -264,15 +266,15 @@ static uint64_t count_bytes_to_send(const struct node *n, const struct item *x)
 
 static void send_run(struct moving *m, struct item *x)
 {
-    x->active =
-        runs_replication_move(m->node, &x->run, x->move.to, x->move.to_len, sends_large_files(x));
+    x->active = runs_begin_replica_move(m->node, &x->run, x->move.to, x->move.to_len,
+                                        should_send_large_files(x));
     m->result.bytes += x->active ? count_bytes_to_send(m->node, x) : 0;
 }
 
 static void on_runs_adopted(void *arg, size_t adopted)
 {
     ((struct moving *)arg)->result.done += adopted;
-    count_response(arg);
+    finish_moves_if_last_response(arg);
 }
 
 static void send_all_runs(struct moving *m)
@@ -293,11 +295,11 @@ static void send_all_runs(struct moving *m)
     m->pending = 1;
     if (adopt_len != 0) {
         m->pending++;
-        runs_adopt_unless_known(m->node, adopt, adopt_len, on_runs_adopted, m);
+        runs_adopt_unless_newer_record(m->node, adopt, adopt_len, on_runs_adopted, m);
     }
     m->deadline_ms =
         loop_now_ms(m->node->loop) + WAIT_LIMIT_MS + m->result.bytes / SLOWEST_BYTES_PER_MS;
-    scope_timer_start(scope_of(m), &m->poll, POLL_MS, POLL_MS, poll_confirmations, m);
+    scope_timer_start(scope_of(m), &m->poll, POLL_MS, POLL_MS, poll_replica_acks, m);
 }
 
 static void on_record_read(void *arg, int status, const struct run *run, bool own)
@@ -314,8 +316,8 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
     }
 }
 
-void runs_move(struct node *n, const struct runs_move *moves, size_t len, runs_moved_fn *fn,
-               void *arg)
+void runs_move_ended_runs(struct node *n, const struct runs_move *moves, size_t len,
+                          runs_moved_fn *fn, void *arg)
 {
     struct moving *m = base_open(&n->scope, sizeof *m + len * sizeof m->v[0], NULL);
 

@@ -25,7 +25,7 @@ struct check {
     bool is_old[PEER_MSG_CHECK_MAX];
 };
 
-static bool has_overdue_entry(const struct run *run, int64_t now_us)
+static bool has_overdue_outbox_entry(const struct run *run, int64_t now_us)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
@@ -37,16 +37,17 @@ static bool has_overdue_entry(const struct run *run, int64_t now_us)
     return false;
 }
 
-static void on_page_read(void *arg, int status, const struct run *runs, size_t len, bool more);
+static void on_replica_page_read(void *arg, int status, const struct run *runs, size_t len,
+                                 bool more);
 
-static void read_page(struct check *x)
+static void read_replica_page(struct check *x)
 {
     if (!x->more) {
         (void)scope_end(scope_of(x));
         return;
     }
     base_asked(job_store_open_replicas(x->node->store, scope_of(x), x->owner, x->last,
-                                       PEER_MSG_CHECK_MAX, on_page_read, x));
+                                       PEER_MSG_CHECK_MAX, on_replica_page_read, x));
 }
 
 /* Handles the owner's response, and deletes the old replicas whose runs the owner does not know: it
@@ -68,10 +69,11 @@ static void on_owner_response(void *arg, const struct peer_call_end *end)
             runs_failover_delete_replica(x->node, x->v[i].id);
         }
     }
-    read_page(x);
+    read_replica_page(x);
 }
 
-static void on_page_read(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_replica_page_read(void *arg, int status, const struct run *runs, size_t len,
+                                 bool more)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct check *x = arg;
@@ -87,14 +89,14 @@ static void on_page_read(void *arg, int status, const struct run *runs, size_t l
     for (size_t i = 0; i < len && owner != NULL; i++) {
         const struct run *run = &runs[i];
         x->last = run->id;
-        if (run_is_ended(run) && has_overdue_entry(run, now_us)) {
+        if (run_is_ended(run) && has_overdue_outbox_entry(run, now_us)) {
             x->is_old[x->len] = run->ended_us < now_us - GIVE_UP_US - (int64_t)keep_ms * 1000;
             x->v[x->len++] =
                 (struct peer_about){ run->id, run->epoch, run->attempt, .known = false };
         }
     }
     if (x->len == 0) {
-        read_page(x);
+        read_replica_page(x);
         return;
     }
     peer_write_attempt_list(&body, x->v, x->len);
@@ -102,12 +104,12 @@ static void on_page_read(void *arg, int status, const struct run *runs, size_t l
               x);
 }
 
-void runs_outbox_check(struct node *n, uint32_t owner)
+void runs_check_overdue_outboxes(struct node *n, uint32_t owner)
 {
     struct check *x = base_open(&n->scope, sizeof *x, NULL);
 
     x->node = n;
     x->owner = owner;
     x->more = true;
-    read_page(x);
+    read_replica_page(x);
 }

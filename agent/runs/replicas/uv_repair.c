@@ -59,7 +59,7 @@ struct view {
     bool leaving;
     bool may_adopt;
     size_t len;
-    /* from runs_count_replica_candidates(), or on a leaving node runs_count_successors() */
+    /* from runs_list_replica_candidates(), or on a leaving node runs_list_possible_successors() */
     uint32_t ids[MEMBER_IDS_MAX + RUN_REPLICA_NODES_MAX];
 };
 
@@ -68,7 +68,7 @@ struct view {
 static void add_replica_node(struct node *n, struct ulid id)
 {
     struct runs_replication *c = runs_replication_find(n, id);
-    const uint32_t next = c != NULL ? runs_replication_next_node(c, 0) : 0;
+    const uint32_t next = c != NULL ? runs_pick_next_replica_node(c, 0) : 0;
 
     if (next != 0) {
         runs_replication_add_node(n, id, next);
@@ -81,13 +81,13 @@ static void repair_unfinished_runs(struct node *n)
 {
     uint32_t good[MEMBER_IDS_MAX];
     struct ulid ids[UNFINISHED_MAX];
-    const size_t takers = runs_count_replica_candidates(n, good);
+    const size_t takers = runs_list_replica_candidates(n, good);
     const size_t replicas = (size_t)n->settings.store.replicas - 1;
     const size_t want = takers < replicas ? takers : replicas;
     size_t good_len = takers;
     size_t len = 0;
 
-    if (want == 0 || runs_is_leaving(n)) {
+    if (want == 0 || runs_is_node_leaving(n)) {
         return; /* skip the scan: a lone node may have a million waiting runs */
     }
     LIST_EACH (pos, member_list(n)) {
@@ -107,7 +107,7 @@ static void repair_unfinished_runs(struct node *n)
             continue;
         }
         for (unsigned i = 0; i < c->n; i++) {
-            if (runs_replication_is_listed(&c->to[i]) &&
+            if (runs_is_replica_node_in_record(&c->to[i]) &&
                 runs_id_list_contains(good, good_len, c->to[i].id)) {
                 replica_nodes[chosen++] = c->to[i].id;
                 confirmed += c->to[i].has || c->run != NULL ? 1 : 0;
@@ -127,15 +127,15 @@ static void repair_unfinished_runs(struct node *n)
 
 /* ---- what an ended run needs ---- */
 
-static void make_cluster_view(struct node *n, struct view *v)
+static void snapshot_cluster_state(struct node *n, struct view *v)
 {
     const struct runs_repair *r = n->runs->repair;
     const uint64_t now = loop_now_ms(n->loop);
 
-    v->leaving = runs_is_leaving(n);
-    v->may_adopt = runs_failover_knows_members(n);
-    v->len =
-        v->leaving ? runs_count_successors(n, v->ids) : runs_count_replica_candidates(n, v->ids);
+    v->leaving = runs_is_node_leaving(n);
+    v->may_adopt = runs_is_membership_settled(n);
+    v->len = v->leaving ? runs_list_possible_successors(n, v->ids)
+                        : runs_list_replica_candidates(n, v->ids);
     for (size_t k = 0; k < AVOID_MAX; k++) {
         for (size_t i = 0; i < v->len && v->len > 1 && now < r->avoid[k].until_ms; i++) {
             if (v->ids[i] == r->avoid[k].id) {
@@ -180,7 +180,7 @@ static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job
             differs || !runs_id_list_contains(p->replica_nodes, p->replica_nodes_len, ret->to[i]);
     }
     w->lacking += have < ret->to_len ? 1 : 0;
-    return differs && (all_answer || have < ret->to_len || runs_is_mine(n, p->batch));
+    return differs && (all_answer || have < ret->to_len || runs_is_in_local_queue(n, p->batch));
 }
 
 static bool is_first_replica_node(const struct node *n, const struct job_placement *p)
@@ -204,7 +204,8 @@ static bool plan_replica_repair(struct walk *w, const struct view *v, const stru
     struct node *n = w->node;
     const struct runs_repair *r = n->runs->repair;
     const bool is_away = !runs_failover_owner_keeps_runs(n, p->owner);
-    const bool has_batch = is_away && !ulid_eq(p->id, p->batch) && runs_is_mine(n, p->batch);
+    const bool has_batch =
+        is_away && !ulid_eq(p->id, p->batch) && runs_is_in_local_queue(n, p->batch);
     const bool is_gone =
         has_batch || (is_away && (v->leaving || !roster_is_valid_replica_node(n, p->owner)));
 
@@ -215,7 +216,7 @@ static bool plan_replica_repair(struct walk *w, const struct view *v, const stru
     const bool is_late =
         r->orphans_ms != 0 && loop_now_ms(n->loop) - r->orphans_ms >= SECOND_CHOICE_MS;
     const bool adopts = v->may_adopt && (is_first || is_late || v->leaving) &&
-                        (is_gone || !runs_failover_may_restart(n, p->owner));
+                        (is_gone || !runs_may_owner_be_restarting(n, p->owner));
     CODE_PROBE_IF(replica_owner_lost_disk, p->owner_lost_disk);
     w->orphans++;
     /* every replica node counts the run, because the first one, which should adopt it, may have
@@ -253,9 +254,9 @@ static bool plan_run_repair(struct walk *w, struct view *v, const struct job_pla
 
 /* ---- the walk ---- */
 
-static void continue_walk(void *arg);
+static void continue_repair_scan(void *arg);
 
-static void walk_end(struct walk *w, uint64_t pause_ms)
+static void end_repair_scan(struct walk *w, uint64_t pause_ms)
 {
     struct runs_repair *r = w->node->runs->repair;
 
@@ -264,7 +265,7 @@ static void walk_end(struct walk *w, uint64_t pause_ms)
     (void)scope_end(scope_of(w));
 }
 
-static void on_page_read(void *arg, int status)
+static void on_placement_page_read(void *arg, int status)
 {
     struct walk *w = arg;
 
@@ -272,20 +273,21 @@ static void on_page_read(void *arg, int status)
         if (base_may_warn(w->node)) {
             log_warn("the replicas of ended runs cannot be checked: %s", err_name(status));
         }
-        walk_end(w, STUCK_MS);
+        end_repair_scan(w, STUCK_MS);
         return;
     }
     w->at = 0;
     w->waiting = w->waiting || w->page.incomplete;
-    continue_walk(w);
+    continue_repair_scan(w);
 }
 
-static void read_page(struct walk *w)
+static void read_placement_page(struct walk *w)
 {
-    base_asked(job_store_placements(w->node->store, scope_of(w), &w->page, on_page_read, w));
+    base_asked(
+        job_store_placements(w->node->store, scope_of(w), &w->page, on_placement_page_read, w));
 }
 
-static void finish_counting(struct walk *w)
+static void finish_under_replicated_count(struct walk *w)
 {
     struct node *n = w->node;
     struct runs_repair *r = n->runs->repair;
@@ -297,13 +299,13 @@ static void finish_counting(struct walk *w)
     r->unsettled = w->todo != 0 || w->waiting;
     r->orphans_ms = w->orphans == 0 ? 0 : r->orphans_ms != 0 ? r->orphans_ms : loop_now_ms(n->loop);
     if (w->todo == 0) {
-        walk_end(w, w->waiting && !runs_is_leaving(n) ? STUCK_MS : AGAIN_MS);
+        end_repair_scan(w, w->waiting && !runs_is_node_leaving(n) ? STUCK_MS : AGAIN_MS);
         return;
     }
     w->moving = true;
     w->page.after_owner = 0;
     w->page.after_id = (struct ulid){ { 0 } };
-    read_page(w);
+    read_placement_page(w);
 }
 
 static void on_runs_moved(void *arg, const struct runs_moved *result)
@@ -311,7 +313,7 @@ static void on_runs_moved(void *arg, const struct runs_moved *result)
     struct walk *w = arg;
     struct node *n = w->node;
     struct runs_repair *r = n->runs->repair;
-    const uint64_t per_s = runs_is_leaving(n) ? 0 : n->settings.cluster.repair_bytes_per_s;
+    const uint64_t per_s = runs_is_node_leaving(n) ? 0 : n->settings.cluster.repair_bytes_per_s;
 
     w->moved += result->done;
     r->ended -= r->ended > result->done ? result->done : 0; /* an estimate until the next count */
@@ -321,37 +323,37 @@ static void on_runs_moved(void *arg, const struct runs_moved *result)
         r->avoid_next = (r->avoid_next + 1) % AVOID_MAX;
     }
     scope_timer_start(scope_of(w), &w->pause, per_s != 0 ? result->bytes * 1000 / per_s : 0, 0,
-                      continue_walk, w);
+                      continue_repair_scan, w);
 }
 
 /* Large files go one run at a time, because the payloads of new runs wait behind them. */
-static bool is_chunk_full(const struct runs_move *moves, size_t len)
+static bool is_move_list_full(const struct runs_move *moves, size_t len)
 {
     return len == RUNS_MOVES_MAX || (len != 0 && moves[len - 1].kind == RUNS_MOVE_SEND_FILES);
 }
 
-static void continue_walk(void *arg)
+static void continue_repair_scan(void *arg)
 {
     struct walk *w = arg;
     struct runs_move moves[RUNS_MOVES_MAX];
     struct view view;
     size_t len = 0;
 
-    make_cluster_view(w->node, &view);
-    for (; w->at < w->page.len && !is_chunk_full(moves, len); w->at++) {
+    snapshot_cluster_state(w->node, &view);
+    for (; w->at < w->page.len && !is_move_list_full(moves, len); w->at++) {
         if (plan_run_repair(w, &view, &w->page.v[w->at], &moves[len])) {
             w->todo++;
             len += w->moving ? 1 : 0;
         }
     }
     if (len != 0) {
-        runs_move(w->node, moves, len, on_runs_moved, w);
+        runs_move_ended_runs(w->node, moves, len, on_runs_moved, w);
     } else if (w->page.more) {
-        read_page(w);
+        read_placement_page(w);
     } else if (!w->moving) {
-        finish_counting(w);
+        finish_under_replicated_count(w);
     } else {
-        walk_end(w, w->moved != 0 ? 0 : STUCK_MS);
+        end_repair_scan(w, w->moved != 0 ? 0 : STUCK_MS);
     }
 }
 
@@ -365,7 +367,7 @@ static void on_disk_ids_stored(void *arg, int status)
     struct node *n = w->node;
 
     if (status != 0) {
-        on_page_read(w, status);
+        on_placement_page_read(w, status);
         return;
     }
     (void)buf_adds(&body, "{}");
@@ -375,10 +377,10 @@ static void on_disk_ids_stored(void *arg, int status)
             peer_post(n, &n->scope, name, "/v1/peer/recheck", &body, RECHECK_MS, NULL, NULL);
         }
     }
-    read_page(w);
+    read_placement_page(w);
 }
 
-static void on_confirmations_cleared(void *arg, int status)
+static void on_replica_acks_cleared(void *arg, int status)
 {
     struct query *q = arg;
 
@@ -389,13 +391,13 @@ static void on_confirmations_cleared(void *arg, int status)
 /* Handles POST /v1/peer/recheck, from a member that has adopted runs of this node. The store
  * forgets that the member has replicas, so the replica loop sends it those records again, and the
  * member refuses the records of the runs that it has adopted. */
-void runs_serve_recheck(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_replica_recheck(struct node *n, struct query *q, struct str from, struct str body)
 {
     base_asked(job_store_forget_replica_node(n->store, scope_of(q), cluster_hash_node_name(from),
-                                             on_confirmations_cleared, q));
+                                             on_replica_acks_cleared, q));
 }
 
-static void walk_begin(struct node *n)
+static void begin_repair_scan(struct node *n)
 {
     struct runs_repair *r = n->runs->repair;
     struct walk *w = base_open(&n->scope, sizeof *w, NULL);
@@ -419,7 +421,7 @@ static void walk_begin(struct node *n)
     }
     w->disks_len = len;
     if (len == 0) {
-        read_page(w);
+        read_placement_page(w);
     } else {
         base_asked(job_store_note_disks(n->store, scope_of(w), disks, len, on_disk_ids_stored, w));
     }
@@ -427,7 +429,7 @@ static void walk_begin(struct node *n)
 
 /* ---- for the other files ---- */
 
-static bool is_count_current(const struct node *n)
+static bool is_replica_count_current(const struct node *n)
 {
     return n->runs->repair->version == roster_get_version(n) && !n->runs->copies.changed;
 }
@@ -439,14 +441,15 @@ uint64_t runs_get_last_under_replicated_count(const struct node *n)
 
 uint64_t runs_count_under_replicated(const struct node *n)
 {
-    return n->runs->repair->counted && is_count_current(n) ? runs_get_last_under_replicated_count(n)
-                                                           : UINT64_MAX;
+    return n->runs->repair->counted && is_replica_count_current(n)
+               ? runs_get_last_under_replicated_count(n)
+               : UINT64_MAX;
 }
 
 void runs_repair_tick(struct node *n)
 {
     struct runs_repair *r = n->runs->repair;
-    const bool is_urgent = runs_is_leaving(n) && !is_count_current(n);
+    const bool is_urgent = runs_is_node_leaving(n) && !is_replica_count_current(n);
 
     r->unfinished = 0;
     if (!list_empty(&n->runs->copies.list)) {
@@ -456,9 +459,9 @@ void runs_repair_tick(struct node *n)
         roster_record_missing_replicas(n, ROSTER_RUNS, r->version,
                                        runs_get_last_under_replicated_count(n));
     }
-    if (r->walk == NULL && (r->unsettled || !is_count_current(n)) &&
+    if (r->walk == NULL && (r->unsettled || !is_replica_count_current(n)) &&
         (is_urgent || loop_now_ms(n->loop) >= r->not_before_ms)) {
-        walk_begin(n);
+        begin_repair_scan(n);
     }
 }
 

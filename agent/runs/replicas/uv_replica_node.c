@@ -41,7 +41,7 @@ struct holding {
     uint32_t from;
 };
 
-static void replicas_release(void *p)
+static void free_received_replicas(void *p)
 {
     struct replicas_job *job = p;
 
@@ -58,8 +58,8 @@ static void apply_cancel_from_peer_record(struct node *n, const struct job_repli
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = v->run.id };
     struct run now;
 
-    if (v->run.cancel_asked && job_core_run(queue_of(n), v->run.id, &now) && !now.cancel_asked &&
-        now.epoch <= v->run.epoch + (v->own ? 0 : 1)) {
+    if (v->run.cancel_asked && job_core_run(get_run_queue(n), v->run.id, &now) &&
+        !now.cancel_asked && now.epoch <= v->run.epoch + (v->own ? 0 : 1)) {
         CODE_PROBE(failover_cancel_of_former_owner);
         runs_process_job_event(n, &ev);
     }
@@ -69,7 +69,7 @@ static void apply_cancel_from_peer_record(struct node *n, const struct job_repli
  * the run's output; the refusal itself carries only the record. The owner needs the output if its
  * disk is from a backup, or if it took the run over without knowing that it had ended. A sender
  * that is not the owner needs the final record too, or it would keep sending its stale replica. */
-static void return_end_to_owner(struct node *n, const struct job_replica *v, uint32_t sender)
+static void send_final_record_to_owner(struct node *n, const struct job_replica *v, uint32_t sender)
 {
     const uint32_t owner = run_owner(&v->run);
 
@@ -78,11 +78,11 @@ static void return_end_to_owner(struct node *n, const struct job_replica *v, uin
     }
     if (owner != n->id32) {
         CODE_PROBE(replica_end_given_back_to_owner);
-        runs_replication_send(n, &v->stands, owner);
+        runs_replication_send_record(n, &v->stands, owner);
     }
     if (sender != owner) {
         CODE_PROBE(replica_end_given_back_to_sender);
-        runs_replication_send(n, &v->stands, sender);
+        runs_replication_send_record(n, &v->stands, sender);
     }
 }
 
@@ -121,19 +121,19 @@ static void on_replicas_stored(void *arg, int status)
         }
         if (v->former != 0 && (v->run.state == RUN_QUEUED || v->run.attempt > v->stands.attempt)) {
             /* The new owner's replica may have been too old to have this attempt's start. */
-            runs_lease_count_adopted_starts(n, &v->stands, true);
+            runs_count_adopted_run_in_rate_limits(n, &v->stands, true);
         }
         if (v->former != 0 && v->former != n->id32) {
             /* the former owner may not know that it was replaced */
-            runs_replication_send(n, &v->run, v->former);
+            runs_replication_send_record(n, &v->run, v->former);
             n->runs->copies.changed = n->runs->copies.changed || v->has_large_files;
         }
         if (v->said == JOB_REPLICA_DEMOTED ||
-            (v->restored && runs_replication_lacks_end(n, &v->run))) {
-            runs_failover_yield_run(n, v);
+            (v->restored && runs_is_ended_run_still_in_queue(n, &v->run))) {
+            runs_give_up_ownership(n, v);
         } else if (v->said == JOB_REPLICA_REFUSED) {
             apply_cancel_from_peer_record(n, v);
-            return_end_to_owner(n, v, x->from);
+            send_final_record_to_owner(n, v, x->from);
         } else if (v->own) {
             apply_cancel_from_peer_record(n, v);
         }
@@ -146,7 +146,7 @@ static void on_replicas_stored(void *arg, int status)
     }
 }
 
-static void link_files_on_pool(void *p)
+static void link_files_in_thread(void *p)
 {
     struct replicas_job *x = p;
 
@@ -161,7 +161,7 @@ static void link_files_on_pool(void *p)
 }
 
 /* Encodes the files that came inside the message as database rows. Returns 0, -EFBIG or -ENOMEM. */
-static int rows_make(struct replicas_job *x)
+static int encode_inline_files_as_rows(struct replicas_job *x)
 {
     for (size_t i = 0; i < x->copies.n; i++) {
         const size_t before = x->rows.len;
@@ -194,10 +194,11 @@ static void store_replicas(void *arg)
                                    on_replicas_stored, x));
 }
 
-void runs_serve_replicate(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_replication_request(struct node *n, struct query *q, struct str from,
+                                    struct str body)
 {
     struct holding *x = base_alloc(scope_of(q), sizeof(*x), NULL);
-    struct replicas_job *job = base_alloc(scope_of(q), sizeof(*job), replicas_release);
+    struct replicas_job *job = base_alloc(scope_of(q), sizeof(*job), free_received_replicas);
     struct err e = { .code = 0 };
     bool files = false;
 
@@ -210,7 +211,7 @@ void runs_serve_replicate(struct node *n, struct query *q, struct str from, stru
     }
     int rc = peer_replica_parse((struct str){ job->body, body.n }, PEER_REPLICA_BATCH_MAX,
                                 &job->copies, &e);
-    if (rc == 0 && (rc = rows_make(job)) != 0) {
+    if (rc == 0 && (rc = encode_inline_files_as_rows(job)) != 0) {
         (void)err_set(&e, rc, "cannot keep the output of a run that another node replicated");
     }
     if (rc != 0 || job->copies.n == 0) {
@@ -221,7 +222,7 @@ void runs_serve_replicate(struct node *n, struct query *q, struct str from, stru
                 : "another node sent invalid data: the replication request has no valid records");
         return;
     }
-    runs_note_owner_contact(n, cluster_hash_node_name(from));
+    runs_record_owner_contact_time(n, cluster_hash_node_name(from));
     for (size_t i = 0; i < job->copies.n; i++) {
         struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;
@@ -232,7 +233,7 @@ void runs_serve_replicate(struct node *n, struct query *q, struct str from, stru
         }
     }
     if (files) {
-        SCOPE_WORK(&x->job, link_files_on_pool, store_replicas, x);
+        SCOPE_WORK(&x->job, link_files_in_thread, store_replicas, x);
     } else {
         store_replicas(x);
     }
@@ -252,7 +253,7 @@ struct check_one {
     size_t at;
 };
 
-static void answer_run_states_when_read(struct checking *x)
+static void respond_if_all_states_read(struct checking *x)
 {
     if (--x->pending == 0) {
         peer_write_attempt_list(&x->query->text, x->v, x->n);
@@ -267,7 +268,7 @@ static bool has_newer_outbox(const struct run *run, const struct peer_about *ask
            run->attempt == asked->attempt && run->outbox.version > asked->outbox;
 }
 
-static void on_checked_record(void *arg, int status, const struct run *run, bool own)
+static void on_queried_run_read(void *arg, int status, const struct run *run, bool own)
 {
     struct check_one *one = arg;
     struct checking *x = one->all;
@@ -291,9 +292,9 @@ static void on_checked_record(void *arg, int status, const struct run *run, bool
     bool known = status != -ENOENT || (c != NULL && (!c->ended || c->gone));
     x->v[one->at].known = known && !older;
     if (status == 0 && !older) {
-        runs_replication_send(x->node, run, x->replica_node);
+        runs_replication_send_record(x->node, run, x->replica_node);
     }
-    answer_run_states_when_read(x);
+    respond_if_all_states_read(x);
 }
 
 void runs_serve_run_states(struct node *n, struct query *q, struct str from, struct str body)
@@ -311,18 +312,19 @@ void runs_serve_run_states(struct node *n, struct query *q, struct str from, str
     x->pending = 1;
     for (size_t i = 0; i < x->n; i++) {
         struct run now;
-        x->v[i].known = job_core_run(queue_of(n), x->v[i].id, &now) && !run_is_ended(&now) &&
+        x->v[i].known = job_core_run(get_run_queue(n), x->v[i].id, &now) && !run_is_ended(&now) &&
                         now.epoch >= x->v[i].epoch;
         if (x->v[i].known) {
-            runs_replication_send(n, &now, x->replica_node);
+            runs_replication_send_record(n, &now, x->replica_node);
             continue;
         }
         struct check_one *one = base_alloc(scope_of(q), sizeof(*one), NULL);
         *one = (struct check_one){ .all = x, .at = i };
         x->pending++;
-        base_asked(job_store_get_known(n->store, scope_of(q), x->v[i].id, on_checked_record, one));
+        base_asked(
+            job_store_get_known(n->store, scope_of(q), x->v[i].id, on_queried_run_read, one));
     }
-    answer_run_states_when_read(x);
+    respond_if_all_states_read(x);
 }
 
 struct asked {
@@ -335,14 +337,14 @@ struct asked {
 
 static void check_next_replicas(struct node *n, const char *owner, struct ulid after);
 
-static void note_report_complete(struct node *n, const struct asked *a)
+static void record_owner_report_complete(struct node *n, const struct asked *a)
 {
     if (!a->successor) {
-        runs_note_owner_reported(n, cluster_hash_node_name(str_of(a->owner)));
+        runs_record_owner_report_time(n, cluster_hash_node_name(str_of(a->owner)));
     }
 }
 
-static void on_check_response(void *arg, const struct peer_call_end *end)
+static void on_run_states_response(void *arg, const struct peer_call_end *end)
 {
     struct asked a = *(struct asked *)arg;
     struct node *n = a.node;
@@ -358,7 +360,7 @@ static void on_check_response(void *arg, const struct peer_call_end *end)
                 continue;
             }
             if (!a.successor &&
-                runs_failover_is_late(n, cluster_hash_node_name(str_of(a.owner)), v[i].id)) {
+                runs_is_too_old_for_failover(n, cluster_hash_node_name(str_of(a.owner)), v[i].id)) {
                 runs_failover_delete_replica(n, v[i].id);
             } else {
                 v[disowned++] = v[i];
@@ -367,24 +369,24 @@ static void on_check_response(void *arg, const struct peer_call_end *end)
         if (disowned != 0) {
             CODE_PROBE_IF(failover_owner_lacks_run, !a.successor);
             CODE_PROBE_IF(failover_successor_lacks_replica, a.successor);
-            runs_adopt_disowned(n, v, disowned);
+            runs_adopt_ownerless_runs(n, v, disowned);
         }
         if (a.more) {
             check_next_replicas(n, a.owner, a.last);
         } else {
-            note_report_complete(n, &a);
+            record_owner_report_complete(n, &a);
         }
     } else if (!a.successor) {
-        runs_note_owner_asked(n, cluster_hash_node_name(str_of(a.owner)),
-                              loop_now_ms(n->loop) - RUNS_ASK_MS + RUNS_ASK_AGAIN_MS);
+        runs_record_owner_query_time(n, cluster_hash_node_name(str_of(a.owner)),
+                                     loop_now_ms(n->loop) - RUNS_ASK_MS + RUNS_ASK_AGAIN_MS);
     }
     mem_free(v);
 }
 
 /* Asks the node a->owner what became of these runs: of all of them if `failovers` is NULL,
  * otherwise of each runs[i] whose next owner, failovers[i], is `successor`. */
-static void ask_about_replicas(struct asked *a, const struct run *runs, size_t len,
-                               const uint32_t *failovers, uint32_t successor)
+static void send_run_states_request(struct asked *a, const struct run *runs, size_t len,
+                                    const uint32_t *failovers, uint32_t successor)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct peer_about *v = mem_calloc(len, sizeof(*v));
@@ -402,11 +404,11 @@ static void ask_about_replicas(struct asked *a, const struct run *runs, size_t l
     }
     peer_write_attempt_list(&body, v, n);
     peer_post(a->node, scope_of(a), a->owner, "/v1/peer/copies", &body, ASK_ANSWER_MS,
-              on_check_response, a);
+              on_run_states_response, a);
     mem_free(v);
 }
 
-static struct asked *create_check_request(struct node *n, const char *name)
+static struct asked *create_run_states_request(struct node *n, const char *name)
 {
     struct asked *a = base_open(&n->scope, sizeof(*a), NULL);
 
@@ -421,19 +423,19 @@ static void on_replicas_read(void *arg, int status, const struct run *runs, size
 
     if (status != 0 || len == 0) {
         if (status == 0) {
-            note_report_complete(a->node, a); /* no replicas are left to ask about */
+            record_owner_report_complete(a->node, a); /* no replicas are left to ask about */
         }
         (void)scope_end(scope_of(a));
         return;
     }
     a->last = runs[len - 1].id;
     a->more = more;
-    ask_about_replicas(a, runs, len, NULL, 0);
+    send_run_states_request(a, runs, len, NULL, 0);
 }
 
 static void check_next_replicas(struct node *n, const char *owner, struct ulid after)
 {
-    struct asked *a = create_check_request(n, owner);
+    struct asked *a = create_run_states_request(n, owner);
 
     base_asked(job_store_replicas(n->store, scope_of(a), cluster_hash_node_name(str_of(owner)),
                                   after, PEER_MSG_CHECK_MAX, on_replicas_read, a));
@@ -441,13 +443,13 @@ static void check_next_replicas(struct node *n, const char *owner, struct ulid a
 
 void runs_ask_owner_about_replicas(struct node *n, const struct member *owner)
 {
-    runs_note_owner_asked(n, owner->id, loop_now_ms(n->loop));
+    runs_record_owner_query_time(n, owner->id, loop_now_ms(n->loop));
     check_next_replicas(n, owner->name, (struct ulid){ { 0 } });
-    runs_outbox_check(n, owner->id);
+    runs_check_overdue_outboxes(n, owner->id);
 }
 
-void runs_replica_node_ask_successors(struct node *n, const struct run *runs,
-                                      const uint32_t *failovers, size_t len)
+void runs_query_successor_run_states(struct node *n, const struct run *runs,
+                                     const uint32_t *failovers, size_t len)
 {
     for (size_t i = 0; i < len; i++) {
         const struct member *p = member_find_live_by_id(n, failovers[i]);
@@ -456,8 +458,8 @@ void runs_replica_node_ask_successors(struct node *n, const struct run *runs,
             asked = failovers[k] == failovers[i];
         }
         if (!asked) {
-            ask_about_replicas(create_check_request(n, p->name), runs, len, failovers,
-                               failovers[i]);
+            send_run_states_request(create_run_states_request(n, p->name), runs, len, failovers,
+                                    failovers[i]);
         }
     }
 }
@@ -470,7 +472,7 @@ struct where {
     struct ulid id;
 };
 
-static void answer_location(struct where *x, const char *have, const struct run *run)
+static void respond_with_run_location(struct where *x, const char *have, const struct run *run)
 {
     struct json_w w;
 
@@ -485,18 +487,18 @@ static void answer_location(struct where *x, const char *have, const struct run 
     query_text(x->query);
 }
 
-static void on_record_to_locate(void *arg, int status, const struct run *run, bool own)
+static void on_record_read_for_location(void *arg, int status, const struct run *run, bool own)
 {
     struct where *x = arg;
 
-    if (runs_replication_is_accepting(x->node, x->id) || runs_claim_is_pending(x->node, x->id)) {
-        answer_location(x, RUNS_ACCEPTING, NULL);
+    if (runs_is_acceptance_pending(x->node, x->id) || runs_claim_is_pending(x->node, x->id)) {
+        respond_with_run_location(x, RUNS_ACCEPTING, NULL);
     } else {
-        answer_location(x, status != 0 ? "none" : own ? "run" : "copy", run);
+        respond_with_run_location(x, status != 0 ? "none" : own ? "run" : "copy", run);
     }
 }
 
-void runs_serve_location(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_run_location(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct where *x = base_alloc(scope_of(q), sizeof(*x), NULL);
     struct peer_about about;
@@ -508,5 +510,5 @@ void runs_serve_location(struct node *n, struct query *q, struct str from, struc
         return;
     }
     *x = (struct where){ .node = n, .query = q, .id = about.id };
-    base_asked(job_store_get_known(n->store, scope_of(q), x->id, on_record_to_locate, x));
+    base_asked(job_store_get_known(n->store, scope_of(q), x->id, on_record_read_for_location, x));
 }

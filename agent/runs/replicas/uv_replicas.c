@@ -12,7 +12,7 @@ static bool is_node_usable(const struct node *n, const struct member *m)
            roster_is_valid_replica_node(n, m->id);
 }
 
-size_t runs_count_replica_candidates(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
+size_t runs_list_replica_candidates(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
 {
     size_t len = 0;
 
@@ -34,7 +34,7 @@ size_t runs_count_replica_candidates(const struct node *n, uint32_t ret[MEMBER_I
     return len;
 }
 
-size_t runs_count_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
+size_t runs_list_possible_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
 {
     size_t len = 0;
 
@@ -51,10 +51,11 @@ size_t runs_count_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
 }
 
 /* Is node `id` in the same zone as the owner (this node), or as a node that was picked before? */
-static bool is_zone_taken(const struct node *n, uint32_t id, const uint32_t *picked, size_t len)
+static bool has_replica_in_zone(const struct node *n, uint32_t id, const uint32_t *picked,
+                                size_t len)
 {
     const char *zone = roster_get_zone(n, id);
-    bool taken = !runs_is_leaving(n) && strcmp(zone, roster_get_zone(n, n->id32)) == 0;
+    bool taken = !runs_is_node_leaving(n) && strcmp(zone, roster_get_zone(n, n->id32)) == 0;
 
     for (size_t i = 0; i < len && !taken; i++) {
         taken = strcmp(zone, roster_get_zone(n, picked[i])) == 0;
@@ -68,15 +69,16 @@ size_t runs_count_replica_zones(const struct node *n, const uint32_t *ids, size_
     size_t have = 0;
 
     for (size_t i = 0; i < len && have + 1 < n->settings.store.replicas; i++) {
-        if (roster_get_zone(n, ids[i])[0] != '\0' && !is_zone_taken(n, ids[i], firsts, have)) {
+        if (roster_get_zone(n, ids[i])[0] != '\0' &&
+            !has_replica_in_zone(n, ids[i], firsts, have)) {
             firsts[have++] = ids[i];
         }
     }
     return have + 1;
 }
 
-size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t *candidates,
-                          size_t len, uint32_t *ret, size_t want)
+size_t runs_pick_replica_nodes(const struct node *n, struct ulid key, const uint32_t *candidates,
+                               size_t len, uint32_t *ret, size_t want)
 {
     const uint64_t hash = rendezvous_key(ulid_key(&key));
     uint32_t order[MEMBER_IDS_MAX];
@@ -100,7 +102,7 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
         for (size_t i = 0; i < all && have < want; i++) {
             if (runs_id_list_contains(candidates, len, order[i]) &&
                 !runs_id_list_contains(ret, have, order[i]) &&
-                (any_zone != 0 || !is_zone_taken(n, order[i], ret, have))) {
+                (any_zone != 0 || !has_replica_in_zone(n, order[i], ret, have))) {
                 ret[have++] = order[i];
             }
         }
@@ -117,7 +119,7 @@ size_t runs_get_replica_nodes(const struct node *n, struct ulid id, struct ulid 
     size_t have = 0;
 
     want = want < RUN_REPLICA_NODES_MAX ? want : RUN_REPLICA_NODES_MAX;
-    if (!ulid_eq(id, batch) && job_core_run(queue_of(n), batch, &run)) {
+    if (!ulid_eq(id, batch) && job_core_run(get_run_queue(n), batch, &run)) {
         for (size_t i = 0; i < run.replica_nodes_len && have < want; i++) {
             if (runs_id_list_contains(candidates, len, run.replica_nodes[i])) {
                 ret[have++] = run.replica_nodes[i];
@@ -125,7 +127,7 @@ size_t runs_get_replica_nodes(const struct node *n, struct ulid id, struct ulid 
         }
     }
     const size_t more =
-        have < want ? runs_replicas_pick(n, pipeline, candidates, len, picked, want) : 0;
+        have < want ? runs_pick_replica_nodes(n, pipeline, candidates, len, picked, want) : 0;
     for (size_t i = 0; i < more && have < want; i++) {
         if (!runs_id_list_contains(ret, have, picked[i])) {
             ret[have++] = picked[i];

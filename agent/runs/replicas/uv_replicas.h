@@ -27,13 +27,13 @@ static inline bool runs_id_list_contains(const uint32_t *ids, size_t len, uint32
 
 /* Gets the members that can take a new replica now: those that are alive and not leaving. Draining
  * members are included only if the others are too few for store.replicas. */
-size_t runs_count_replica_candidates(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
+size_t runs_list_replica_candidates(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
 /* Picks up to `want` replica nodes from `candidates` for the run (or pipeline) of this node whose
  * id is `key`. They are taken in the roster's order for that id, nodes in other zones first.
  * Returns how many it picked. */
-size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t *candidates,
-                          size_t len, uint32_t *ret, size_t want);
-/* Like runs_replicas_pick() with the pipeline's id as the key, so that one node takes over all
+size_t runs_pick_replica_nodes(const struct node *n, struct ulid key, const uint32_t *candidates,
+                               size_t len, uint32_t *ret, size_t want);
+/* Like runs_pick_replica_nodes() with the pipeline's id as the key, so that one node takes over all
  * steps. But the runs of an unfinished batch get the batch's replica nodes: the node that takes the
  * batch over must know which of its runs have ended. */
 size_t runs_get_replica_nodes(const struct node *n, struct ulid id, struct ulid batch,
@@ -43,7 +43,7 @@ size_t runs_get_replica_nodes(const struct node *n, struct ulid id, struct ulid 
 size_t runs_count_replica_zones(const struct node *n, const uint32_t *ids, size_t len);
 /* Gets the members that can take over this node's runs when it leaves. Draining members are
  * included only if there is no other. */
-size_t runs_count_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
+size_t runs_list_possible_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
 /* Has the run ended with more output and results than every replica includes? */
 static inline bool runs_has_large_files(const struct node *n, const struct run *r)
 {
@@ -57,7 +57,7 @@ static inline bool runs_is_output_read_by_follower(const struct node *n, const s
     return (files ? r->files_bytes : r->output_bytes) != 0 && !n->closing &&
            n->runs->above->is_output_taken(n, r->job, files);
 }
-static inline bool runs_is_leaving(const struct node *n)
+static inline bool runs_is_node_leaving(const struct node *n)
 {
     return roster_get_node_state(n, n->id32) == ROSTER_LEAVING;
 }
@@ -95,19 +95,19 @@ struct runs_moved {
 };
 typedef void runs_moved_fn(void *arg, const struct runs_moved *result);
 /* Carries out 1 to RUNS_MOVES_MAX moves of ended runs. fn is called from the loop. */
-void runs_move(struct node *n, const struct runs_move *moves, size_t len, runs_moved_fn *fn,
-               void *arg);
+void runs_move_ended_runs(struct node *n, const struct runs_move *moves, size_t len,
+                          runs_moved_fn *fn, void *arg);
 
 /* -- uv_adopt.c -- */
 
 typedef void runs_adopted_fn(void *arg, size_t adopted);
 /* Adopts these runs (1 to PEER_MSG_CHECK_MAX) of absent owners, except those of which another
  * member has a later record. That member sends its record instead. */
-void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
-                             runs_adopted_fn *fn, void *arg);
-/* Like runs_adopt_unless_known(), for unfinished runs that their owner or its successor has
+void runs_adopt_unless_newer_record(struct node *n, const struct run *runs, size_t len,
+                                    runs_adopted_fn *fn, void *arg);
+/* Like runs_adopt_unless_newer_record(), for unfinished runs that their owner or its successor has
  * reported as unknown. */
-void runs_adopt_disowned(struct node *n, const struct peer_about *runs, size_t len);
+void runs_adopt_ownerless_runs(struct node *n, const struct peer_about *runs, size_t len);
 /* Asks a member to adopt these runs of this node. The member must have their replicas. */
 void runs_request_adoption(struct node *n, struct scope *scope, uint32_t member,
                            const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg);

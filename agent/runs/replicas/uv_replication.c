@@ -153,7 +153,7 @@ static void serialize_record(struct runs_replication *c, const struct run *run)
     c->are_files_taken = runs_is_output_read_by_follower(c->node, run, true);
 }
 
-static void mark_all_for_sending(struct runs_replication *c, bool soon)
+static void queue_send_to_all_replicas(struct runs_replication *c, bool soon)
 {
     for (unsigned i = 0; i < c->n; i++) {
         runs_queue_replica_send(&c->to[i], soon);
@@ -180,15 +180,15 @@ static size_t rank_replica_nodes(const struct node *n, const struct run *run, ui
     const struct ulid batch = run_batch(run);
     const struct ulid pipeline = run_get_pipeline(run);
     uint32_t live[MEMBER_IDS_MAX];
-    size_t all = runs_count_replica_candidates(n, live);
-    size_t quick = runs_send_quick(n, live, all, RUNS_SLOW_MS);
+    size_t all = runs_list_replica_candidates(n, live);
+    size_t quick = runs_sort_slow_nodes_last(n, live, all, RUNS_SLOW_MS);
     size_t len = runs_get_replica_nodes(n, run->id, batch, pipeline, live, quick, ret, want);
 
     return len + runs_get_replica_nodes(n, run->id, batch, pipeline, live + quick, all - quick,
                                         ret + len, want - len);
 }
 
-bool runs_replication_is_listed(const struct runs_replication_at *h)
+bool runs_is_replica_node_in_record(const struct runs_replication_at *h)
 {
     /* While the run is being accepted, its record is written from the entries. */
     return !h->drop && (h->is_listed || h->copy->run != NULL);
@@ -198,17 +198,17 @@ static bool is_replica_node(struct runs_replication *c, uint32_t id)
 {
     const struct runs_replication_at *h = runs_replication_find_node(c, id);
 
-    return h != NULL && runs_replication_is_listed(h);
+    return h != NULL && runs_is_replica_node_in_record(h);
 }
 
-uint32_t runs_replication_next_node(struct runs_replication *c, uint32_t failed)
+uint32_t runs_pick_next_replica_node(struct runs_replication *c, uint32_t failed)
 {
     struct node *n = c->node;
     uint32_t order[RUN_REPLICA_NODES_MAX];
     uint32_t next = 0;
     struct run queued;
 
-    if (c->run == NULL && !job_core_run(queue_of(n), c->id, &queued)) {
+    if (c->run == NULL && !job_core_run(get_run_queue(n), c->id, &queued)) {
         return 0;
     }
     const size_t have =
@@ -268,14 +268,14 @@ static void delete_refused_run(struct runs_replication *c)
     }
 }
 
-void runs_replication_delete(struct runs_replication *c, const struct run *run)
+void runs_replication_delete_run(struct runs_replication *c, const struct run *run)
 {
     serialize_record(c, run);
     delete_refused_run(c);
     c->run = mem_free(c->run);
     c->gone = c->ended = true;
     c->node->runs->copies.pending++;
-    mark_all_for_sending(c, true);
+    queue_send_to_all_replicas(c, true);
     if (c->n == 0) {
         runs_replication_free(c);
     }
@@ -288,12 +288,12 @@ static void refuse_run(struct runs_replication *c, int status)
     struct node *n = c->node;
     struct job_event ev = { .type = JOB_EV_STORED, .id = c->id, .seq = c->seq, .status = status };
 
-    runs_replication_delete(c, c->run);
+    runs_replication_delete_run(c, c->run);
     n->runs->copies.on_event(n, &ev);
 }
 
 /* Accepts or refuses the run once the store and all replica nodes have responded. */
-static void decide_acceptance(struct runs_replication *c)
+static void accept_or_refuse_run(struct runs_replication *c)
 {
     struct node *n = c->node;
     size_t have = 0;
@@ -332,13 +332,13 @@ static void decide_acceptance(struct runs_replication *c)
         n->runs->copies.on_event(n, &replica_nodes);
     }
     c = runs_replication_find(n, run.id);
-    if (c != NULL && !job_core_run(queue_of(n), run.id, &run)) {
+    if (c != NULL && !job_core_run(get_run_queue(n), run.id, &run)) {
         runs_replication_free(c); /* another node has taken the run over meanwhile */
     }
 }
 
-void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq,
-                             const struct peer_link *linked)
+void runs_replicate_new_run(struct node *n, const struct run *run, uint64_t seq,
+                            const struct peer_link *linked)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
 
@@ -360,7 +360,7 @@ void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq
     }
     if (c->n != 0) {
         serialize_record(c, run);
-        mark_all_for_sending(c, true);
+        queue_send_to_all_replicas(c, true);
     }
     /* The replica nodes were chosen before the run's idempotency key was claimed, which takes time.
      * Replace those that have died since, because no further event will report them. */
@@ -373,17 +373,17 @@ void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq
     }
 }
 
-void runs_replication_accepted(struct node *n, struct ulid id, int status)
+void runs_replication_on_new_run_stored(struct node *n, struct ulid id, int status)
 {
     struct runs_replication *c = runs_replication_find(n, id);
 
     INSIST(c != NULL && c->run != NULL);
     c->stored = true;
     c->status = status;
-    decide_acceptance(c);
+    accept_or_refuse_run(c);
 }
 
-bool runs_replication_is_accepting(const struct node *n, struct ulid id)
+bool runs_is_acceptance_pending(const struct node *n, struct ulid id)
 {
     const struct runs_replication *c = runs_replication_find(n, id);
 
@@ -396,7 +396,7 @@ void runs_replication_on_ack(struct runs_replication_at *h)
 
     h->has = true;
     if (c->run != NULL) {
-        decide_acceptance(c);
+        accept_or_refuse_run(c);
     } else if (are_all_replicas_current(c)) {
         c->adopted = false;
         if (c->ended) {
@@ -419,7 +419,7 @@ void runs_replication_on_failure(struct runs_replication_at *h)
         return;
     }
     runs_dequeue_replica_send(h);
-    uint32_t next = runs_replication_next_node(c, h->id);
+    uint32_t next = runs_pick_next_replica_node(c, h->id);
     if (next != 0) {
         CODE_PROBE(replica_node_replaced_in_acceptance);
         *h = (struct runs_replication_at){ .copy = c, .id = next, .is_listed = true };
@@ -444,7 +444,7 @@ void runs_replication_on_failure(struct runs_replication_at *h)
     if (next != 0) {
         runs_queue_replica_send(h, true);
     } else {
-        decide_acceptance(c);
+        accept_or_refuse_run(c);
     }
 }
 
@@ -459,7 +459,7 @@ bool runs_has_enough_replica_nodes(const struct node *n)
     uint32_t takers[MEMBER_IDS_MAX];
 
     return n->settings.store.replicas_min <= 1 ||
-           job_replica_enough(runs_count_replica_candidates(n, takers),
+           job_replica_enough(runs_list_replica_candidates(n, takers),
                               n->settings.store.replicas_min);
 }
 
@@ -468,7 +468,7 @@ bool runs_has_enough_replica_nodes(const struct node *n)
 /* Gets the run's record as other nodes may see it. */
 static bool get_current_record(const struct node *n, struct ulid id, struct run *ret)
 {
-    if (!job_core_run(queue_of(n), id, ret)) {
+    if (!job_core_run(get_run_queue(n), id, ret)) {
         return false;
     }
     if (run_is_ended(ret)) {
@@ -482,7 +482,7 @@ static bool lacks_replica_nodes(const struct node *n, const struct run *run)
 {
     uint32_t takers[MEMBER_IDS_MAX];
     uint32_t good[RUN_REPLICA_NODES_MAX];
-    const size_t len = runs_count_replica_candidates(n, takers);
+    const size_t len = runs_list_replica_candidates(n, takers);
     size_t have = 0;
 
     for (size_t i = 0; i < run->replica_nodes_len; i++) {
@@ -494,7 +494,7 @@ static bool lacks_replica_nodes(const struct node *n, const struct run *run)
            runs_count_replica_zones(n, good, have) < runs_count_replica_zones(n, takers, len);
 }
 
-void runs_replication_on_stored(struct node *n, const struct run *run)
+void runs_replicate_changed_record(struct node *n, const struct run *run)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
     bool ended = run_is_ended(run);
@@ -521,7 +521,7 @@ void runs_replication_on_stored(struct node *n, const struct run *run)
     }
     if (c->n != 0) {
         serialize_record(c, run);
-        mark_all_for_sending(c, ended);
+        queue_send_to_all_replicas(c, ended);
     } else if (ended) {
         runs_replication_free(c);
     }
@@ -529,7 +529,7 @@ void runs_replication_on_stored(struct node *n, const struct run *run)
 
 /* Creates the replication state for sending a run's record just once, at first without any replica
  * node. It is freed as soon as the nodes that the caller adds have confirmed. */
-static struct runs_replication *message_new(struct node *n, const struct run *run)
+static struct runs_replication *create_temporary_replication(struct node *n, const struct run *run)
 {
     struct run only = *run;
 
@@ -545,7 +545,7 @@ void runs_replication_send_outbox(struct node *n, const struct run *run)
     struct runs_replication *c = runs_replication_find(n, run->id);
 
     if (c == NULL && run->replica_nodes_len != 0) {
-        c = message_new(n, run);
+        c = create_temporary_replication(n, run);
         sync_replica_nodes(c, run, true);
         for (unsigned i = 0; i < c->n; i++) {
             c->to[i].files = ~0U;
@@ -558,20 +558,20 @@ void runs_replication_send_outbox(struct node *n, const struct run *run)
         }
         sync_replica_nodes(c, run, false);
         serialize_record(c, &reported);
-        mark_all_for_sending(c, true);
+        queue_send_to_all_replicas(c, true);
     }
 }
 
-bool runs_replication_lacks_end(const struct node *n, const struct run *end)
+bool runs_is_ended_run_still_in_queue(const struct node *n, const struct run *end)
 {
     struct run now;
 
-    return run_is_ended(end) && !runs_replication_is_accepting(n, end->id) &&
-           job_core_run(queue_of(n), end->id, &now) && !run_is_ended(&now) &&
+    return run_is_ended(end) && !runs_is_acceptance_pending(n, end->id) &&
+           job_core_run(get_run_queue(n), end->id, &now) && !run_is_ended(&now) &&
            now.epoch <= end->epoch;
 }
 
-void runs_replication_on_recovered(struct node *n, const struct run *run)
+void runs_replicate_recovered_run(struct node *n, const struct run *run)
 {
     if (runs_replication_find(n, run->id) == NULL) {
         (void)runs_replication_new(n, run, true);
@@ -600,22 +600,23 @@ void runs_replicate_adopted_run(struct node *n, const struct run *run)
     struct runs_replication *c = runs_replication_find(n, run->id);
 
     c = c != NULL ? c : runs_replication_new(n, run, false);
-    if (c->ended) { /* the entry was made by message_new(), only to send the replica once */
+    if (c->ended) { /* the entry was made by create_temporary_replication(), only to send the
+                       replica once */
         c->ended = false;
         n->runs->copies.pending--;
     }
     sync_replica_nodes(c, run, false);
     if (c->n != 0) {
         serialize_record(c, run);
-        mark_all_for_sending(c, true);
+        queue_send_to_all_replicas(c, true);
     }
 }
 
-void runs_replication_send(struct node *n, const struct run *run, uint32_t replica_node)
+void runs_replication_send_record(struct node *n, const struct run *run, uint32_t replica_node)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
 
-    c = c != NULL ? c : message_new(n, run);
+    c = c != NULL ? c : create_temporary_replication(n, run);
     if (c->ended && !c->gone) {
         serialize_record(c, run);
     }
@@ -635,7 +636,7 @@ void runs_replication_send(struct node *n, const struct run *run, uint32_t repli
     }
 }
 
-void runs_replication_on_adopted(struct node *n, const struct run *run, const struct run *before)
+void runs_announce_adoption(struct node *n, const struct run *run, const struct run *before)
 {
     for (size_t i = 0; i <= before->replica_nodes_len; i++) {
         const uint32_t id =
@@ -643,7 +644,7 @@ void runs_replication_on_adopted(struct node *n, const struct run *run, const st
         if (member_find_live_by_id(n, id) == NULL) {
             continue;
         }
-        runs_replication_send(n, run, id);
+        runs_replication_send_record(n, run, id);
         struct runs_replication *c = runs_replication_find(n, run->id);
         struct runs_replication_at *h = runs_replication_find_node(c, id);
         c->adopted = true;
@@ -680,7 +681,7 @@ void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_
     struct job_event ev = { .type = JOB_EV_REPLICA_NODES, .id = id, .run = &run };
     size_t len = 0;
 
-    if (!job_core_run(queue_of(n), id, &run) || run_is_ended(&run)) {
+    if (!job_core_run(get_run_queue(n), id, &run) || run_is_ended(&run)) {
         return;
     }
     for (size_t i = 0; i < run.replica_nodes_len; i++) {
@@ -697,22 +698,22 @@ void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_
 
 /* Finds or creates the replication state of an ended run. Returns NULL if the run has been retried
  * since this record. */
-static struct runs_replication *get_ended_run_entry(struct node *n, const struct run *run)
+static struct runs_replication *get_ended_run_replication(struct node *n, const struct run *run)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
     struct run now;
 
-    if (job_core_run(queue_of(n), run->id, &now) ||
+    if (job_core_run(get_run_queue(n), run->id, &now) ||
         (c != NULL && (!c->ended || c->gone || c->epoch > run->epoch))) {
         return NULL;
     }
-    return c != NULL ? c : message_new(n, run);
+    return c != NULL ? c : create_temporary_replication(n, run);
 }
 
-bool runs_replication_move(struct node *n, const struct run *run, const uint32_t *to, size_t len,
-                           bool whole)
+bool runs_begin_replica_move(struct node *n, const struct run *run, const uint32_t *to, size_t len,
+                             bool whole)
 {
-    struct runs_replication *c = get_ended_run_entry(n, run);
+    struct runs_replication *c = get_ended_run_replication(n, run);
     struct run next = *run;
 
     if (c == NULL) {
@@ -735,7 +736,7 @@ bool runs_replication_move(struct node *n, const struct run *run, const uint32_t
     return true;
 }
 
-void runs_replication_move_end(struct node *n, struct ulid id)
+void runs_end_replica_move(struct node *n, struct ulid id)
 {
     struct runs_replication *c = runs_replication_find(n, id);
     char key[ULID_TEXT_CAP];
@@ -756,9 +757,9 @@ bool runs_replication_is_confirmed(const struct node *n, struct ulid id, uint32_
     return c == NULL || (h != NULL && h->has && !h->dirty && !h->sending && !h->drop);
 }
 
-void runs_replication_drop(struct node *n, const struct run *run, uint32_t replica_node)
+void runs_drop_replica_on_node(struct node *n, const struct run *run, uint32_t replica_node)
 {
-    struct runs_replication *c = get_ended_run_entry(n, run);
+    struct runs_replication *c = get_ended_run_replication(n, run);
 
     if (c == NULL) {
         return;
@@ -805,7 +806,7 @@ static void replace_lost_replica_node(struct node *n, uint32_t id)
     }
 }
 
-void runs_replication_on_member(struct node *n, uint32_t id, bool came)
+void runs_replication_on_member_changed(struct node *n, uint32_t id, bool came)
 {
     if (!came) {
         replace_lost_replica_node(n, id);
@@ -834,7 +835,7 @@ void runs_replication_on_member(struct node *n, uint32_t id, bool came)
     runs_resume_sending_to_node(n, id);
 }
 
-bool runs_replication_is_settled(const struct node *n)
+bool runs_are_all_replicas_confirmed(const struct node *n)
 {
     LIST_EACH (pos, &n->runs->copies.list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);

@@ -89,29 +89,29 @@ struct runs_replication {
 
 /* -- uv_replication.c -- */
 /* Is the node one of the run's replica nodes, which take the run over when its owner dies? */
-bool runs_replication_is_listed(const struct runs_replication_at *h);
+bool runs_is_replica_node_in_record(const struct runs_replication_at *h);
 /* Chooses the replica nodes of a new run, and writes them into its record. */
 void runs_replication_choose_nodes(const struct node *n, struct run *run);
 /* Are enough members alive to give a new run store.replicas_min replicas? */
 bool runs_has_enough_replica_nodes(const struct node *n);
 /* Sends a new run to its replica nodes while the store writes it. JOB_EV_STORED follows when both
  * are done. */
-void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq,
-                             const struct peer_link *linked);
+void runs_replicate_new_run(struct node *n, const struct run *run, uint64_t seq,
+                            const struct peer_link *linked);
 /* Reports the result of the store's write of a run that
- * runs_replication_accept() has sent. */
-void runs_replication_accepted(struct node *n, struct ulid id, int status);
+ * runs_replicate_new_run() has sent. */
+void runs_replication_on_new_run_stored(struct node *n, struct ulid id, int status);
 /* Is the run still being accepted? True from
- * runs_replication_accept() until JOB_EV_STORED. */
-bool runs_replication_is_accepting(const struct node *n, struct ulid id);
+ * runs_replicate_new_run() until JOB_EV_STORED. */
+bool runs_is_acceptance_pending(const struct node *n, struct ulid id);
 /* Sends the changed record of an accepted run to its replica nodes. Call it for every JOB_FX_STORE
  * after the run's first. */
-void runs_replication_on_stored(struct node *n, const struct run *run);
+void runs_replicate_changed_record(struct node *n, const struct run *run);
 /* Sends an ended run's record to its replica nodes again after its
  * outbox has changed, without the output files. */
 void runs_replication_send_outbox(struct node *n, const struct run *run);
 /* Starts replication for an unfinished run that was loaded from the store after a restart. */
-void runs_replication_on_recovered(struct node *n, const struct run *run);
+void runs_replicate_recovered_run(struct node *n, const struct run *run);
 /* Sends the record to the replica nodes, whose responses show whether this node still owns the run.
  * c may be NULL. */
 void runs_replication_verify_ownership(struct runs_replication *c);
@@ -120,34 +120,34 @@ void runs_replication_verify_ownership(struct runs_replication *c);
 void runs_replicate_adopted_run(struct node *n, const struct run *run);
 /* Is `end` the final record of a run that this node's queue has as unfinished? Then this node's
  * disk was restored from a backup. */
-bool runs_replication_lacks_end(const struct node *n, const struct run *end);
+bool runs_is_ended_run_still_in_queue(const struct node *n, const struct run *end);
 /* Sends this record to that node, whichever node owns the run. */
-void runs_replication_send(struct node *n, const struct run *run, uint32_t replica_node);
+void runs_replication_send_record(struct node *n, const struct run *run, uint32_t replica_node);
 /* Notifies the former owner and replica nodes, as `before` names them, that this node has adopted
  * the run. */
-void runs_replication_on_adopted(struct node *n, const struct run *run, const struct run *before);
+void runs_announce_adoption(struct node *n, const struct run *run, const struct run *before);
 /* Counts the runs for which a live node has not yet confirmed its initial copy of the run, or the
  * news that this node has adopted the run. */
 size_t runs_replication_count_unsent(const struct node *n);
 /* Returns the most preferred node for a replica of the run that does not have one yet, or 0. If the
  * node `failed` is among the preferred nodes, only those after it are considered. */
-uint32_t runs_replication_next_node(struct runs_replication *c, uint32_t failed);
+uint32_t runs_pick_next_replica_node(struct runs_replication *c, uint32_t failed);
 /* Adds a replica node to an unfinished run. Does nothing if the run
  * has ended. */
 void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_node);
 /* Sends an ended run to these nodes: as its new replica nodes, or with `whole` as its new owner.
  * Returns false if the run has been retried since this record. After true, the caller must call
- * runs_replication_move_end(). */
-bool runs_replication_move(struct node *n, const struct run *run, const uint32_t *to, size_t len,
-                           bool whole);
-void runs_replication_move_end(struct node *n, struct ulid id);
+ * runs_end_replica_move(). */
+bool runs_begin_replica_move(struct node *n, const struct run *run, const uint32_t *to, size_t len,
+                             bool whole);
+void runs_end_replica_move(struct node *n, struct ulid id);
 bool runs_replication_is_confirmed(const struct node *n, struct ulid id, uint32_t replica_node);
 /* Tells a former replica node of an ended run to drop its replica. */
-void runs_replication_drop(struct node *n, const struct run *run, uint32_t replica_node);
+void runs_drop_replica_on_node(struct node *n, const struct run *run, uint32_t replica_node);
 void runs_replication_tick(struct node *n);
-void runs_replication_on_member(struct node *n, uint32_t id, bool came);
+void runs_replication_on_member_changed(struct node *n, uint32_t id, bool came);
 /* Have all replica nodes confirmed the newest record of every run? */
-bool runs_replication_is_settled(const struct node *n);
+bool runs_are_all_replicas_confirmed(const struct node *n);
 void runs_replications_free(struct node *n);
 struct runs_replication *runs_replication_find(const struct node *n, struct ulid id);
 struct runs_replication_at *runs_replication_find_node(struct runs_replication *c,
@@ -157,7 +157,7 @@ void runs_replication_on_ack(struct runs_replication_at *h);
 /* Call when the replica node could not be reached, or has responded with an error. */
 void runs_replication_on_failure(struct runs_replication_at *h);
 /* Deletes a run that has not started from the store and the replica nodes. May free c. */
-void runs_replication_delete(struct runs_replication *c, const struct run *run);
+void runs_replication_delete_run(struct runs_replication *c, const struct run *run);
 void runs_replication_free(struct runs_replication *c);
 
 /* -- uv_send.c -- */
@@ -169,24 +169,24 @@ void runs_queue_replica_send(struct runs_replication_at *h,
 void runs_resume_sending_to_node(struct node *n, uint32_t replica_node);
 /* Records how long a request to a member took, which was sent at since_ms and has now completed or
  * failed. A slow member (slow disk, or hanging) is remembered for a minute. */
-void runs_send_took(struct node *n, uint32_t replica_node, uint64_t since_ms);
+void runs_record_peer_latency(struct node *n, uint32_t replica_node, uint64_t since_ms);
 /* Moves the nodes that lately took longer than most_ms to the end of `ids`. Returns the number of
  * the remaining, quick nodes. */
-size_t runs_send_quick(const struct node *n, uint32_t *ids, size_t len, uint64_t most_ms);
+size_t runs_sort_slow_nodes_last(const struct node *n, uint32_t *ids, size_t len, uint64_t most_ms);
 void runs_dequeue_replica_send(struct runs_replication_at *h);
 
 /* -- uv_linked.c -- */
 /* Keeps the large output of a remote attempt for a while, if a job takes it as its payload. */
-void runs_keep_output_for_linking(struct node *n, const struct run *run, const char *owner);
+void runs_cache_output_for_next_job(struct node *n, const struct run *run, const char *owner);
 /* Makes such an output the payload of an offered run, if it is still kept. */
-void runs_use_kept_output_as_payload(struct node *n, const struct peer_offer *offer,
-                                     const char *owner);
+void runs_use_cached_output_as_payload(struct node *n, const struct peer_offer *offer,
+                                       const char *owner);
 /* Names the large output that a submit's payload is. `bytes` is 0 if there is none. */
 struct peer_link runs_find_payload_source_output(const struct runs_submit_args *s);
 
 /* -- uv_ahead.c -- */
 void runs_early_payloads_init(struct node *n);
-void runs_early_payloads_tick(struct node *n);
+void runs_expire_early_payloads(struct node *n);
 /* Keeps spool/`spool_name` as the payload of a run whose record is to follow. Returns 0 or -Exxx.
  */
 int runs_keep_early_payload(struct node *n, struct ulid id, const char *spool_name);
@@ -205,12 +205,12 @@ void runs_ask_owner_about_replicas(struct node *n, const struct member *owner);
 /* Asks each node failovers[i], which should have taken over runs[i], what became of that run;
  * entries that are 0 or this node are skipped. Such a node may lack its replica, because its disk
  * was full or is new. Then this node takes the run over. */
-void runs_replica_node_ask_successors(struct node *n, const struct run *runs,
-                                      const uint32_t *failovers, size_t len);
+void runs_query_successor_run_states(struct node *n, const struct run *runs,
+                                     const uint32_t *failovers, size_t len);
 
 /* -- uv_outbox_check.c -- */
 /* Asks an owner about the replicas here whose outbox has an overdue entry. */
-void runs_outbox_check(struct node *n, uint32_t owner);
+void runs_check_overdue_outboxes(struct node *n, uint32_t owner);
 
 /* -- uv_compare.c -- */
 void runs_begin_replica_comparison(struct node *n);
@@ -218,13 +218,13 @@ bool runs_is_replica_comparison_done(struct node *n);
 
 /* -- uv_duplicate.c -- */
 /* Call when this node was away, and a replica node turns out not to have the run. */
-void runs_duplicate_check(struct node *n, struct ulid id, uint32_t replica_node);
+void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t replica_node);
 
 /* -- uv_find_executor.c -- */
 
 struct runs_executor_searches;
 /* The searches end with the node's scope. */
-struct runs_executor_searches *runs_open_executor_searches(struct node *n);
+struct runs_executor_searches *runs_init_executor_searches(struct node *n);
 typedef void runs_executor_fn(void *arg, const char *executor);
 /* Calls fn from the loop, with the name of the node that has the run's current attempt, or with ""
  * if no node said so in time. `arg` must live until then, or until the node closes. */
@@ -236,39 +236,40 @@ void runs_failover_init(struct node *n);
 void runs_failover_free(struct node *n);
 void runs_failover_tick(struct node *n);
 /* Has this node taken over its share of the runs of a member that is not alive? */
-bool runs_failover_has_failed_over(struct node *n, const struct member *m);
+bool runs_is_member_failover_done(struct node *n, const struct member *m);
 /* Starts the failover of the runs of an owner that gossip has declared dead. */
 void runs_failover_on_member_gone(struct node *n, uint32_t owner);
 /* These record that an owner was asked about its runs that have replicas here, and that it has
  * responded about all of them. */
-void runs_note_owner_asked(struct node *n, uint32_t id, uint64_t at_ms);
-void runs_note_owner_reported(struct node *n, uint32_t id);
-void runs_note_owner_contact(struct node *n, uint32_t id); /* that node has just sent records */
+void runs_record_owner_query_time(struct node *n, uint32_t id, uint64_t at_ms);
+void runs_record_owner_report_time(struct node *n, uint32_t id);
+void runs_record_owner_contact_time(struct node *n,
+                                    uint32_t id); /* that node has just sent records */
 /* Call after a start. Waits until the replica nodes of the unfinished runs have confirmed or
  * refused this node's records, then continues with executor_adopt(). */
 void runs_failover_confirm_ownership(struct node *n);
 /* These give up a run because another node's record of it wins. runs_failover_on_record_refused()
- * first stores that record, *stands; for runs_failover_yield_run() the store already has it. */
+ * first stores that record, *stands; for runs_give_up_ownership() the store already has it. */
 void runs_failover_on_record_refused(struct node *n, const struct run *stands);
-void runs_failover_yield_run(struct node *n, const struct job_replica *v);
+void runs_give_up_ownership(struct node *n, const struct job_replica *v);
 /* Might the run have ended, and its final record have been deleted everywhere? That is so if the
  * run is older than store.retention, and its owner has not reported to this node for as long. */
-bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id);
+bool runs_is_too_old_for_failover(struct node *n, uint32_t owner, struct ulid id);
 /* Takes over an unfinished run from its replica on this node. */
 void runs_failover_adopt_by_id(struct node *n, struct ulid id);
 typedef void runs_failover_fn(void *arg, bool adopted);
 /* Takes over a run of that owner, which may also be an ended run. Returns true if fn will be called
  * with the result, and false if the run is already being taken over. `released` is the attempt that
  * the owner has asked this node to take, and so will not start; or 0. */
-bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, uint32_t released,
-                         runs_failover_fn *fn, void *arg);
+bool runs_failover_adopt_run(struct node *n, struct ulid id, uint32_t owner, uint32_t released,
+                             runs_failover_fn *fn, void *arg);
 /* Does that owner keep its runs? Not if it is dead, or has been unfit for FITNESS_FAILOVER_MS. */
 bool runs_failover_owner_keeps_runs(const struct node *n, uint32_t owner);
 /* Might the owner only be restarting? True if it has just announced its stop, or has sent records
  * since gossip declared it dead. */
-bool runs_failover_may_restart(const struct node *n, uint32_t owner);
+bool runs_may_owner_be_restarting(const struct node *n, uint32_t owner);
 /* Is this node active, and have absent nodes had the time to restart? */
-bool runs_failover_knows_members(const struct node *n);
+bool runs_is_membership_settled(const struct node *n);
 /* May a leaving node stop, as far as failovers go? True if it has no replica of an unfinished run
  * whose owner is absent, and is not taking any run over. */
 bool runs_failover_may_node_stop(const struct node *n);

@@ -61,7 +61,7 @@ static struct sender *find_or_add_sender(struct node *n, uint32_t id)
 
 static void schedule_sending(void *arg);
 
-void runs_send_took(struct node *n, uint32_t replica_node, uint64_t since_ms)
+void runs_record_peer_latency(struct node *n, uint32_t replica_node, uint64_t since_ms)
 {
     uint64_t now = loop_now_ms(n->loop);
 
@@ -72,7 +72,7 @@ void runs_send_took(struct node *n, uint32_t replica_node, uint64_t since_ms)
     }
 }
 
-size_t runs_send_quick(const struct node *n, uint32_t *ids, size_t len, uint64_t most_ms)
+size_t runs_sort_slow_nodes_last(const struct node *n, uint32_t *ids, size_t len, uint64_t most_ms)
 {
     uint64_t now = loop_now_ms(n->loop);
 
@@ -222,7 +222,7 @@ static void on_file_sent(void *arg, struct http_call *call, int rc, int status, 
     schedule_sending(n);
 }
 
-static void on_link_response(void *arg, const struct peer_call_end *end)
+static void on_file_link_response(void *arg, const struct peer_call_end *end)
 {
     struct sender *s = arg;
     struct runs_replication_at *h = find_replica_state(s, s->putting);
@@ -237,7 +237,7 @@ static void on_link_response(void *arg, const struct peer_call_end *end)
 }
 
 /* Names the output as which the replica node may have this file. `bytes` is 0 if there is none. */
-static struct peer_link find_link(const struct runs_replication_at *h, unsigned bit)
+static struct peer_link find_linkable_output(const struct runs_replication_at *h, unsigned bit)
 {
     const struct runs_replication *c = h->copy;
     struct peer_link link = {
@@ -259,7 +259,7 @@ static bool ask_replica_to_link_file(struct sender *s, struct runs_replication_a
                                      const struct member *m, unsigned bit)
 {
     AUTO_BUF struct buf body = BUF_INIT(4096);
-    const struct peer_link link = find_link(h, bit);
+    const struct peer_link link = find_linkable_output(h, bit);
 
     if (link.bytes <= JOB_BODY_MAX || (h->link_asked & 1u << bit) != 0 || m->level < PROTOCOL_0_5) {
         return false;
@@ -272,7 +272,7 @@ static bool ask_replica_to_link_file(struct sender *s, struct runs_replication_a
     s->is_putting = true;
     (void)peer_post(s->node, &s->node->scope, m->name, "/v1/peer/link", &body,
                     RUNS_REPLICATION_ANSWER_MS + link.bytes / SLOW_DISK_BYTES_PER_MS,
-                    on_link_response, s);
+                    on_file_link_response, s);
     return true;
 }
 
@@ -375,8 +375,8 @@ static void request_run_document(struct runs_replication *c)
 
 /* Appends a run's entry to the message in `out`. A small output goes in the same entry as the final
  * record: a replica node that had only that record could adopt the run without its output. */
-static void add_entry(struct runs_replication_at *h, unsigned flags, struct str spec,
-                      struct str payload, struct buf *out)
+static void append_run_to_message(struct runs_replication_at *h, unsigned flags, struct str spec,
+                                  struct str payload, struct buf *out)
 {
     struct runs_replication *c = h->copy;
     struct bytes files[OUTPUT_FILES] = { { NULL, 0 } };
@@ -397,7 +397,7 @@ static void add_entry(struct runs_replication_at *h, unsigned flags, struct str 
 
 /* Appends a full entry: record, document, payload, output. Returns false if the document has to be
  * read first. */
-static bool add_full_entry(struct runs_replication_at *h, struct buf *out)
+static bool append_full_replica(struct runs_replication_at *h, struct buf *out)
 {
     struct runs_replication *c = h->copy;
     struct node *n = c->node;
@@ -420,13 +420,13 @@ static bool add_full_entry(struct runs_replication_at *h, struct buf *out)
         bodies_open_payload(&n->dirs, c->id, &kept) == 0) {
         (void)body_read(&kept, JOB_BODY_MAX, &payload);
     }
-    add_entry(h, PEER_REPLICA_FULL, buf_str(&spec), buf_str(&payload), out);
+    append_run_to_message(h, PEER_REPLICA_FULL, buf_str(&spec), buf_str(&payload), out);
     return true;
 }
 
 /* Appends the entry that this replica node needs. Returns false if the document has to be read
  * first. */
-static bool add_needed_entry(struct runs_replication_at *h, struct buf *out)
+static bool append_replica_or_update(struct runs_replication_at *h, struct buf *out)
 {
     struct runs_replication *c = h->copy;
 
@@ -434,9 +434,9 @@ static bool add_needed_entry(struct runs_replication_at *h, struct buf *out)
         peer_replica_add_to_message(out, c->id, PEER_REPLICA_GONE, buf_str(&c->record), STR(""),
                                     STR(""), NULL);
     } else if (!h->has) {
-        return add_full_entry(h, out);
+        return append_full_replica(h, out);
     } else {
-        add_entry(h, 0, STR(""), STR(""), out);
+        append_run_to_message(h, 0, STR(""), STR(""), out);
     }
     return true;
 }
@@ -465,7 +465,7 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
     struct node *n = s->node;
     const bool has_lost =
         a != NULL && a->said == JOB_REPLICA_REFUSED &&
-        (run_owner(&a->stands) != n->id32 || runs_replication_lacks_end(n, &a->stands));
+        (run_owner(&a->stands) != n->id32 || runs_is_ended_run_still_in_queue(n, &a->stands));
 
     h->sending = false;
     if (a != NULL && a->said == JOB_REPLICA_WANTED && h->comparison != RUNS_COMPARISON_NONE) {
@@ -514,7 +514,7 @@ static void on_records_response(void *arg, const struct peer_call_end *end)
     int rc = end->rc;
 
     s->call = NULL;
-    runs_send_took(n, s->id, s->asked_ms);
+    runs_record_peer_latency(n, s->id, s->asked_ms);
     rc = rc == 0 ? peer_replica_answer_parse(end->text, PEER_REPLICA_BATCH_MAX, &v, &len, &e) : rc;
     if (rc != 0) {
         s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
@@ -571,7 +571,7 @@ static void send_pending_records(struct sender *s)
             list_push_back(&later, &h->link);
         } else if (ahead != 0) {
             send_file(s, h, p, ahead);
-        } else if (add_needed_entry(h, &body)) {
+        } else if (append_replica_or_update(h, &body)) {
             h->dirty = false;
             h->sending = true;
             s->batch[s->batch_len++] = h->copy->id;

@@ -170,7 +170,7 @@ static size_t make_outbox_entries(struct node *n, const struct run *prior,
 {
     const struct trigger_group *g = triggers_find_group(n, TRIGGER_AFTER, false, prior->job);
     const bool is_root = !run_is_step(prior) && (g != NULL || pipelines_is_tracked(n, prior->id)) &&
-                         runs_level_reached(n, PROTOCOL_0_5);
+                         runs_cluster_supports_protocol(n, PROTOCOL_0_5);
     const struct run_step step = run_read_step(prior);
     size_t followers = 0;
     size_t len = 0;
@@ -491,7 +491,8 @@ static void prepare_follower_input(struct following *f, const struct trigger_aft
         f->input_error = "the awaited runs are not steps of one pipeline, so they cannot be joined";
     }
     if (a->common.paused && f->entry != NULL && f->entry->earlier) {
-        runs_find_key(n, f->firing.try_scope, str_of(f->what.key), on_idempotency_key_checked, f);
+        runs_find_by_idempotency_key(n, f->firing.try_scope, str_of(f->what.key),
+                                     on_idempotency_key_checked, f);
     } else if (!triggers_payload_is_needed(a) || a->common.paused || f->input_error != NULL) {
         read_preceding_run(f);
     } else if (f->awaited != 0 && member_find_live_by_id(n, f->awaited) == NULL &&

@@ -93,8 +93,8 @@ static int open_run_output(const struct copying *job, const struct part *part)
         const int fd = openat(job->dirs.spool, job->fetched, O_RDONLY | O_CLOEXEC);
         return fd < 0 ? -EIO : fd;
     }
-    return (job->files ? runs_results_open : bodies_open_stdout)(&job->dirs, part->run,
-                                                                 part->attempt, part->bytes);
+    return (job->files ? runs_open_result_archive : bodies_open_stdout)(&job->dirs, part->run,
+                                                                        part->attempt, part->bytes);
 }
 
 /* Moves the converted bytes to the payload's file, if there are at least `least`. */
@@ -312,7 +312,7 @@ static void on_outputs_copied(void *arg)
 
     if (job->rc == -ENOENT) {
         const struct source *s = get_current_source_run(job);
-        runs_holders_init(&m->holders, &s->record, s->parts[job->part].node);
+        runs_init_result_node_iterator(&m->holders, &s->record, s->parts[job->part].node);
         m->fetch_error.code = 0;
         fetch_output_from_peer(m);
     } else if (job->input.error.code == -ENODATA) {
@@ -352,7 +352,7 @@ static void fetch_output_from_peer(struct making *m)
 {
     struct copying *job = m->job;
     const struct part part = get_current_output(job);
-    const struct member *peer = runs_holders_next(m->node, &m->holders);
+    const struct member *peer = runs_get_next_result_node(m->node, &m->holders);
     char id[ULID_TEXT_CAP];
     char target[128];
 

@@ -42,7 +42,8 @@ int callbacks_check_document(struct node *n, struct job *job, struct job_problem
     if (rc == -ENOMEM) {
         return err_set(e, rc, "cannot process the callbacks");
     }
-    return rc == 0 ? runs_level_check(n, &needed, e) : report_field_problem(problems, field, e);
+    return rc == 0 ? runs_check_protocol_level(n, &needed, e)
+                   : report_field_problem(problems, field, e);
 }
 
 int callbacks_add_to_document(struct node *n, struct job *job, const char *url, const char *secret,

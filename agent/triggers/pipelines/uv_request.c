@@ -86,7 +86,7 @@ static void on_pipeline_read(void *arg, const struct pipeline_view *v)
                        v->is_exhaustive ? "the pipeline's first run is not kept any more"
                                         : "the pipeline's first run is on a missing node");
     } else if (has_followers_outside_pipeline(v) ||
-               (v->entry == NULL && !runs_level_reached(n, PROTOCOL_0_5))) {
+               (v->entry == NULL && !runs_cluster_supports_protocol(n, PROTOCOL_0_5))) {
         refuse_request(r, ANSWER_CONFLICT,
                        "runs form no pipeline if they end while a node has release 0.4.0");
     } else if (r->command.verb != PIPELINES_VERBS) {
@@ -149,7 +149,7 @@ static void begin_request(struct query *q, const struct pipelines_command *comma
     r->command = *command;
     r->until_ms = wait_ms != 0 ? loop_now_ms(q->node->loop) + wait_ms : 0;
     scope_hook_add(scope_of(r), &r->end, end_request, r);
-    runs_get_anywhere(q->node, command->run, on_run_read, r);
+    runs_get_record_from_any_node(q->node, command->run, on_run_read, r);
 }
 
 void pipelines_get(struct node *n, const struct caller *caller, struct ulid run, uint64_t wait_ms,

@@ -309,7 +309,7 @@ static void on_pipeline_read(void *arg, const struct pipeline_view *v)
     }
     update_tracker_from_root(t, v->root);
     for (size_t i = 0; i < v->len; i++) {
-        if (runs_is_mine(t->node, v->steps[i].run.id)) {
+        if (runs_is_in_local_queue(t->node, v->steps[i].run.id)) {
             t->unfinished = v->steps[i].run.id;
         }
     }
@@ -339,7 +339,7 @@ static void begin_due_pipeline_checks(void *arg)
             runs_find_awaited_replica(n, t->root) != 0) {
             scope_timer_start(scope_of(t), &t->again, AGAIN_MS, 0, wake_tracker, t);
         } else if (t->is_open && !t->is_cancelled && t->request == PIPELINES_WAKE &&
-                   (t->holds != 0 || runs_is_mine(n, t->unfinished))) {
+                   (t->holds != 0 || runs_is_in_local_queue(n, t->unfinished))) {
             scope_timer_start(scope_of(t), &t->again, IDLE_MS, 0, wake_tracker, t);
         } else {
             scope_timer_stop(&t->again);

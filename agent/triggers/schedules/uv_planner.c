@@ -245,7 +245,7 @@ static void prepare_firing(struct runs_firing *firing)
         runs_firing_postpone(firing, "");
     } else {
         char key[TRIGGER_FIRING_KEY_CAP];
-        runs_find_key(
+        runs_find_by_idempotency_key(
             p->node, firing->try_scope,
             str_of(trigger_format_firing_key(str_of(f->job), str_of(f->id), f->first_us, key)),
             on_idempotency_key_checked, due);

@@ -135,7 +135,8 @@ static void report_active_run(struct node *n, struct active *a, const struct tri
         find_schedule_of_run(n, a, set);
     }
     const struct trigger_schedule *s = find_schedule_with_overlap_rule(set, a);
-    if (s != NULL && (!a->has_pipeline || s->overlap_of_pipeline || runs_is_mine(n, a->id))) {
+    if (s != NULL &&
+        (!a->has_pipeline || s->overlap_of_pipeline || runs_is_in_local_queue(n, a->id))) {
         runs_overlap_hold_permit(n, a->id, a->job, a->schedule);
     }
 }
@@ -153,7 +154,8 @@ static struct active *add_active_run(struct node *n, const struct run *run)
 
 void triggers_track_scheduled_run(struct node *n, const struct run *run)
 {
-    if (run->trigger == RUN_TRIGGER_SCHEDULE && !run_is_ended(run) && runs_is_mine(n, run->id) &&
+    if (run->trigger == RUN_TRIGGER_SCHEDULE && !run_is_ended(run) &&
+        runs_is_in_local_queue(n, run->id) &&
         map_get(&get_schedules_state(n)->active, ulid_key(&run->id)) == NULL &&
         run_read_refusal(run, NULL) == RUN_REASON_NONE) {
         report_active_run(n, add_active_run(n, run), triggers_find(n, str_of(run->job)));
@@ -179,7 +181,7 @@ void triggers_untrack_scheduled_pipeline(struct node *n, struct ulid root)
 {
     struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&root));
 
-    if (a != NULL && a->has_pipeline && !runs_is_mine(n, root)) {
+    if (a != NULL && a->has_pipeline && !runs_is_in_local_queue(n, root)) {
         runs_overlap_release_permit(n, root, &(const struct run){ .reason = RUN_REASON_EXIT });
         drop_active_run(get_schedules_state(n), a);
     }

@@ -228,7 +228,8 @@ static void prepare_firing(struct runs_firing *firing)
         return;
     }
     if (def->common.paused && f->missed.count == 0) {
-        runs_find_key(firing->node, firing->try_scope, str_of(f->key), skip_firing, f);
+        runs_find_by_idempotency_key(firing->node, firing->try_scope, str_of(f->key), skip_firing,
+                                     f);
         return;
     }
     struct runs_submit_args s = {
