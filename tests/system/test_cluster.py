@@ -524,6 +524,16 @@ def test_a_follower_gets_all_over_a_restart(own_cluster, path, whose):
     assert output(g, run) == b"1\n2\n3\n4\n5\n6\n7\n8\n"
 
 
+def test_an_executor_does_not_follow_an_attempt_that_it_lacks(node_with_image):
+    """A short attempt is gone from its executor before the replica there shows the end. The owner
+    then has the files, and must not wait for the executor's response."""
+    node = node_with_image()
+    run = node.submit("--delay", "1h", "lab/busybox:1", "--", "true")
+    answer = node.http("GET", f"/v1/runs/{run}/output?attempt=1&follow=1",
+                       headers={"Agent-Hop": "guest"}, timeout=20)
+    assert answer.status == 500 and b"ENOENT" in answer.body
+
+
 def test_a_follower_never_gets_the_executors_error_as_output(own_cluster):
     """An executor answers 404 before it has a run, and after. A stand-in does so when we want."""
     refused = []

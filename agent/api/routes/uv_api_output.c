@@ -494,6 +494,16 @@ void api_fail_output_lost(struct api_call *c)
         buf_cstr(&missing));
 }
 
+/* An executor forgets an attempt when the owner has its files. The executor's replica of the run
+ * may be unfinished then, and no watch reports that replica's end. */
+static bool may_files_appear(const struct follow *f)
+{
+    struct run here;
+
+    return !f->run_ended &&
+           (!f->remote_attempt || executor_remote_attempt(f->call->api->node, f->sel.id, &here));
+}
+
 static void opened(void *arg)
 {
     struct follow *f = arg;
@@ -510,7 +520,7 @@ static void opened(void *arg)
     if (rc == -ENOENT && f->follow && f->latest > f->sel.attempt && !f->remote_attempt) {
         follow_begin(f);
         follow_next(f); /* this attempt wrote nothing, but a later one may */
-    } else if (rc == -ENOENT && f->follow && !f->run_ended) {
+    } else if (rc == -ENOENT && f->follow && may_files_appear(f)) {
         follow_begin(f); /* send the headers now, so that the client knows that the run exists */
         open_later(f);
     } else if (rc == -ENOENT &&
