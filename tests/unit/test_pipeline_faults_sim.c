@@ -217,6 +217,21 @@ SCENARIO(a_leaving_owner_confirms_no_cancel_that_its_successor_lacks)
     virtual_cluster_stop();
 }
 
+SCENARIO(a_cancel_that_a_leaving_owner_refuses_stops_no_step)
+{
+    begin_cluster(2, ONLY_ON("n0"), ONLY_ON("n0") AFTER_JOB(""));
+    const struct ulid root = start_step();
+    script_intercept(0, 1, "adopt", VIRTUAL_HELD);
+    virtual_node_hand_over(&virtual_hosts[0]);
+    script_pass(1);
+    assert_int_equal(cancel_pipeline(root), ANSWER_STARTING);
+    script_pass(2);
+    script_finish(0);
+    script_intercept(0, 1, "adopt", VIRTUAL_DELIVERED);
+    assert_int_equal(await_end(1, root), RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
+
 static int fail_twice(const struct virtual_execution *x, struct str payload, struct buf *output)
 {
     return x->attempt <= 2 ? 1 : 0;

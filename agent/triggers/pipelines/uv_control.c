@@ -189,15 +189,20 @@ static void retry_steps(struct control *x)
     }
 }
 
+/* May the successor adopt the root without the change that this command makes? */
+static bool is_root_being_handed_over(const struct control *x)
+{
+    return run_is_ended(x->view->root) &&
+           roster_get_node_state(x->node, x->node->id32) == ROSTER_LEAVING;
+}
+
 static void on_root_run_replicated(void *arg, bool in_time)
 {
     struct control *x = arg;
 
     if (x->command.verb == PIPELINES_RETRY && has_step_to_retry(x->view)) {
         retry_steps(x);
-    } else if (run_is_ended(x->view->root) &&
-               roster_get_node_state(x->node, x->node->id32) == ROSTER_LEAVING) {
-        /* The successor may have adopted the root before this change. */
+    } else if (is_root_being_handed_over(x)) {
         query_refuse(x->query, ANSWER_STARTING,
                      "the pipeline is being handed over; send the request again");
     } else {
@@ -286,7 +291,8 @@ static void on_pipeline_read(void *arg, const struct pipeline_view *v)
                      x->command.caller.prefix);
     } else if (is_cancel && v->state != RUN_RUNNING) {
         cancel_children_of_ended_pipeline(x);
-    } else if (v->root == NULL || run_owner(v->root) != x->node->id32) {
+    } else if (v->root == NULL || run_owner(v->root) != x->node->id32 ||
+               (is_cancel && is_root_being_handed_over(x))) {
         query_refuse(x->query, ANSWER_STARTING, "the pipeline is moving to another node");
     } else {
         (is_cancel ? request_pipeline_state_change : begin_retry)(x);
