@@ -104,6 +104,19 @@ static bool has_duplicate_node(const struct node *n)
     return cluster_has_duplicate_name(n) || (is_node_renamed(r) && former != NULL && former->alive);
 }
 
+/* Equal tables may take long: the members keep the rows of a node that has just left, which a new
+ * node does not take. So after the search for members, having a member's writes is enough. */
+static bool has_caught_up_with_member(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        const char *name = LIST_ITEM(pos, struct member, link)->name;
+        if (table_read_comparison(table_core(n->table), str_of(name)).was_current) {
+            return fitness_is_member_search_over(n);
+        }
+    }
+    return false;
+}
+
 /* A node with a new address or name may be a clone: it may run on a copy of another node's data
  * directory. So it first looks for the original node. */
 static bool is_cluster_found(const struct node *n, const char *address)
@@ -117,7 +130,8 @@ static bool is_cluster_found(const struct node *n, const char *address)
         return true;
     }
     if (is_first_start) {
-        return sizes.has_matched || !r->identity.began_empty || !join_list_excludes_self(n);
+        return sizes.has_matched || !r->identity.began_empty || !join_list_excludes_self(n) ||
+               has_caught_up_with_member(n);
     }
     /* Members compare their shared tables only with the node that they know under this name, so a
      * node whose table has matched a member's is not a clone. */

@@ -53,6 +53,20 @@ static uint32_t id_of(size_t host)
 
 /* ---- the roster ---- */
 
+/* The members keep the rows of the node that has left for a while, so the tables differ. */
+TEST(a_new_node_has_joined_although_another_has_just_left)
+{
+    begin(3);
+    virtual_node_hand_over(&virtual_hosts[2]);
+    while (!virtual_node_is_down(&virtual_hosts[2])) {
+        pass_seconds(1);
+    }
+    start_nodes(3, 4);
+    pass_seconds(6);
+    assert_int_equal(roster_find_identity_problem(virtual_hosts[3].node), ROSTER_NO_DOUBT);
+    virtual_cluster_stop();
+}
+
 TEST(a_missing_node_keeps_its_place_while_the_observer_is_off)
 {
     begin(2);
