@@ -56,7 +56,7 @@ static const struct conf_key keys[] = {
     { AT(node, name), .key = "name", .type = CONF_TEXT, .def = "",
       .help =
           "This node's name, unique in the cluster; letters, digits, '-', '.' and '_'. Not set: the\n"
-          "host name." },
+          "host name. To join with a token, the name may have at most 63 characters." },
     { AT(node, data_dir), .key = "data_dir", .type = CONF_PATH, .def = "/var/lib/agent",
       .help =
           "Where everything durable lives: records, payloads, output, images, run directories. It may be\n"
