@@ -90,6 +90,10 @@ int trigger_plan_set_job_schedules(struct trigger_plan *p, struct str job, struc
                                    const struct trigger_zone *const *zones);
 /* Sets the ids of the members that fire schedules, members_max at most. */
 void trigger_plan_set_members(struct trigger_plan *p, const uint32_t *ids, size_t len);
+/* Counts a run that another node has fired for planned_us, if the tally lacks it: a pause or an
+ * edit would count that time as skipped. Returns the tally to be published, or NULL. */
+const struct trigger_tally *trigger_plan_count_adopted_run(struct trigger_plan *p, struct str job,
+                                                           struct str id, int64_t planned_us);
 /* Takes in a tally that some node has published. If it has overwritten a newer tally, returns that
  * to be published again; otherwise NULL. */
 const struct trigger_tally *trigger_plan_merge_firing_counts(struct trigger_plan *p, struct str job,

@@ -136,6 +136,7 @@ static void close_triggers(struct node *n, void (*done)(struct node *n))
 static void on_run_adopted(struct node *n, const struct run *run)
 {
     triggers_track_scheduled_run(n, run);
+    triggers_count_adopted_firing(n, run);
     triggers_log_delivery_of_adopted_run(n, run);
 }
 

@@ -52,6 +52,9 @@ void triggers_planner_wake(struct triggers_planner *p);
 /* Like trigger_plan_set_job_schedules(); also reads the schedules' tallies. */
 int triggers_plan_job_schedules(struct triggers_planner *p, struct str job, struct trigger_set *set,
                                 const struct trigger_zone *const *zones);
+/* Like trigger_plan_count_adopted_run(); also publishes the tally. */
+void triggers_count_firing(struct triggers_planner *p, struct str job, struct str id,
+                           int64_t planned_us);
 /* Reads a schedule's row again, because it has changed. */
 void triggers_merge_firing_counts(struct triggers_planner *p, struct str job, struct str id);
 /* Like trigger_plan_get_firing_counts(), at the current time. */

@@ -48,6 +48,8 @@ void triggers_remove_job(struct node *n, struct str name);
  * this node becomes a run's owner: the run is new, adopted from another owner, or from before a
  * restart. */
 void triggers_track_scheduled_run(struct node *n, const struct run *run);
+/* The run's former owner may have died before it published the schedule's tally. */
+void triggers_count_adopted_firing(struct node *n, const struct run *run);
 /* Stops tracking a run for its schedule's `overlap` rule. Called when the run's end is durable. */
 void triggers_on_run_end(struct node *n, const struct run *run);
 /* Like triggers_on_run_end(), for a run that another node has taken over. */

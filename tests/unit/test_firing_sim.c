@@ -191,6 +191,31 @@ SCENARIO(the_next_owner_takes_the_run_of_a_time_for_no_earlier_run)
     }
 }
 
+SCENARIO(a_time_that_fired_before_a_crash_is_not_skipped_by_a_pause_or_an_edit)
+{
+    for (unsigned i = 0; i < 4; i++) {
+        firing_begin(test_seed("firing"), 2, 25);
+        struct due_trigger *t =
+            apply_trigger(&(struct due_spec){ .kind = DUE_SCHEDULE, .job = "a", .period_s = 20 });
+        while (firing_count_changes() == 0) {
+            virtual_run(virtual_now_us() + 100);
+        }
+        virtual_disk_set(&virtual_hosts[i % 2], VIRTUAL_DISK_FAILS); /* the tally is not stored */
+        firing_begin_fault(FIRING_CRASH, BIT(i % 2));
+        virtual_disk_set(&virtual_hosts[i % 2], VIRTUAL_DISK_WORKS);
+        script_pass(1);
+        if (i < 2) {
+            firing_pause(t, true);
+        } else {
+            t->spec.period_s = 30;
+            firing_apply("a");
+        }
+        script_pass(15);
+        recover_cluster();
+        assert_int_not_equal(firing_end().runs, 0);
+    }
+}
+
 SCENARIO(a_stored_firing_that_has_its_run_is_not_skipped_by_a_later_pause)
 {
     firing_begin(test_seed("firing"), 2, 0);

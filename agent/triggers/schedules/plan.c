@@ -448,6 +448,25 @@ const struct trigger_tally *trigger_plan_finish_firing(struct trigger_plan *p,
     return is_news || was_skipped ? &e->tally : NULL;
 }
 
+const struct trigger_tally *trigger_plan_count_adopted_run(struct trigger_plan *p, struct str job,
+                                                           struct str id, int64_t planned_us)
+{
+    struct entry *e = find_planned_schedule(p, job, id);
+    const struct trigger_firing f = { .first_us = planned_us, .last_us = planned_us };
+
+    /* If an earlier time is still to fire, the schedule's owner finds the run by its key. */
+    if (e == NULL || e->is_firing || e->planned_us < planned_us || has_reached_firing_limit(e) ||
+        planned_us <= pick_later_time(e->tally.last_us, e->s->common.created_us) ||
+        is_too_far_in_future(p, planned_us)) {
+        return NULL;
+    }
+    e->skipped = 0;
+    e->skipped_us = 0;
+    count_firing(p, e, &f, TRIGGER_ACCEPTED);
+    plan_next_firing(p, e);
+    return &e->tally;
+}
+
 /* Two nodes may both count a time while a schedule changes its owner. A run wins over a skip. */
 static bool are_firing_counts_newer(const struct trigger_tally *a, const struct trigger_tally *b)
 {

@@ -131,6 +131,17 @@ void triggers_merge_firing_counts(struct triggers_planner *p, struct str job, st
     }
 }
 
+void triggers_count_firing(struct triggers_planner *p, struct str job, struct str id,
+                           int64_t planned_us)
+{
+    update_plan_clock(p);
+    const struct trigger_tally *tally =
+        trigger_plan_count_adopted_run(p->plan, job, id, planned_us);
+    if (tally != NULL) {
+        (void)triggers_write_firing_counts(p, job, id, tally, NULL);
+    }
+}
+
 /* ---- firings ---- */
 
 void triggers_finish_due_firing(struct triggers_due *due, enum trigger_outcome outcome)

@@ -95,8 +95,32 @@ static void drop_active_run(struct triggers_schedules *t, struct active *a)
     mem_free(a);
 }
 
-/* Sets a->schedule to the schedule that fired the run: the one whose trigger_format_firing_key()
- * hashes to the run's request hash. */
+/* Was the run submitted with the key of its time? A run that a user has fired by hand was not. */
+static bool is_firing_of_schedule(const struct run *run, struct str id)
+{
+    char key[TRIGGER_FIRING_KEY_CAP];
+    uint8_t hash[32];
+
+    triggers_hash_request(
+        str_of(trigger_format_firing_key(str_of(run->job), id, run->scheduled_us, key)), hash);
+    return memcmp(hash, run->request_hash, sizeof hash) == 0;
+}
+
+void triggers_count_adopted_firing(struct node *n, const struct run *run)
+{
+    struct triggers_planner *p = &get_schedules_state(n)->planner;
+    char id[RUN_JOB_CAP];
+
+    if (run->trigger != RUN_TRIGGER_SCHEDULE || run_read_missed(run).count != 0) {
+        return;
+    }
+    (void)run_read_trigger_id(run, id);
+    if (fitness_is_active(n) && is_firing_of_schedule(run, str_of(id))) {
+        triggers_count_firing(p, str_of(run->job), str_of(id), run->scheduled_us);
+    }
+}
+
+/* Sets a->schedule to the schedule that fired the run. */
 static void find_schedule_of_run(struct node *n, struct active *a, const struct trigger_set *set)
 {
     struct run run;
@@ -106,11 +130,7 @@ static void find_schedule_of_run(struct node *n, struct active *a, const struct 
     }
     for (size_t i = 0; i < set->schedules_len; i++) {
         const struct str name = str_of(set->schedules[i].common.id);
-        char key[TRIGGER_FIRING_KEY_CAP];
-        uint8_t hash[32];
-        triggers_hash_request(
-            str_of(trigger_format_firing_key(str_of(a->job), name, run.scheduled_us, key)), hash);
-        if (memcmp(hash, run.request_hash, sizeof hash) == 0) {
+        if (is_firing_of_schedule(&run, name)) {
             (void)str_copy(a->schedule, sizeof a->schedule, name);
         }
     }
