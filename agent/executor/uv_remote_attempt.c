@@ -5,7 +5,7 @@
  *                 └─ no: "busy"                                                                │
  *        note, files and directory are removed <─ the owner has stored the result durably <────┘
  *
- * A remote attempt survives a restart of this process: its note file names its owner, and its
+ * A started attempt survives a restart of this process: its note file names its owner, and its
  * directory shows how far it got. It is never offered on to a third node, and only its owner lists
  * the run.
  */
@@ -182,7 +182,7 @@ bool executor_take_over(struct node *n, const struct run *run)
 /* ---- ending an attempt ---- */
 
 /* Frees the attempt and removes its files. Its note file, which records it for a restart, goes
- * before its directory: a note without a directory would start the attempt again. */
+ * before its directory: a note without a directory would report the attempt as never started. */
 void remote_attempt_over(struct attempt *a)
 {
     struct node *n = a->node;
@@ -684,7 +684,10 @@ void remote_attempts_adopted(struct node *n)
     LIST_EACH_SAFE (pos, &n->executor->attempts) {
         struct attempt *a = LIST_ITEM(pos, struct attempt, link);
         if (a->stage == ATTEMPT_BACK && !attempt_is_own(a)) {
-            go_on(a); /* the launcher never started it */
+            /* The launcher never started it, and the run may have been cancelled or executed
+             * elsewhere since. Only the owner knows. */
+            end_as(a, a->stop ? RUN_REASON_CANCELLED : RUN_REASON_NODE_LOST, true,
+                   "the node was restarted before the attempt began");
         }
     }
 }

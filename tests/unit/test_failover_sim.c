@@ -354,6 +354,26 @@ SCENARIO(an_owner_that_yields_tells_a_replica_node_that_the_new_owner_does_not_k
     virtual_cluster_stop();
 }
 
+SCENARIO(an_executor_that_restarts_leaves_an_unstarted_attempt_to_its_owner)
+{
+    struct script_answer cancel;
+
+    begin_cluster(2, 2, ONLY_ON("n1") NO_RETRIES);
+    const struct ulid cancelled = script_accept(0, "").id;
+    const struct ulid wanted = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(0, wanted).state == RUN_PREPARING);
+    script_power_off(1);
+    assert_int_equal(script_seen.starts, 0);
+    script_intercept(0, 1, "cancel", VIRTUAL_HELD);
+    script_cancel(0, cancelled, &cancel);
+    virtual_node_start(&virtual_hosts[1]);
+    SCRIPT_AWAIT(script_record(0, wanted).state == RUN_RUNNING);
+    script_pass(5);
+    assert_int_equal(script_seen.starts, 1);
+    assert_int_equal(script_record(0, cancelled).state, RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
 /* A cancel at the second replica node takes the batch over, while the first takes over its run. */
 SCENARIO(a_cancelled_batch_ends_although_another_node_owns_its_run)
 {
