@@ -81,7 +81,8 @@ static int take_tenant(const struct json *v, struct token *t, struct err *e)
         return err_say(e, -EINVAL, "tenant: expected true or false");
     }
     if (t->tenant && (t->prefix[0] == '\0' || strlen(t->prefix) > TOKEN_TENANT_MAX)) {
-        return err_say(e, -EINVAL, "prefix: a tenant needs one of 1 to %d bytes", TOKEN_TENANT_MAX);
+        return err_say(e, -EINVAL, "prefix: a tenant's token needs a prefix of 1 to %d bytes",
+                       TOKEN_TENANT_MAX);
     }
     return 0;
 }

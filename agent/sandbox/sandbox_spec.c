@@ -213,7 +213,8 @@ static int sockets_check(const struct sandbox_spec *s, struct err *e)
         return err_say(e, -EINVAL, "a worker cannot have the host's network");
     }
     if (s->ports_len > (on_host ? 0 : SANDBOX_PORTS_MAX)) {
-        return err_say(e, -EINVAL, "the sandbox has too many ports, or the host's network");
+        return err_say(e, -EINVAL, "a sandbox may have %d ports, and none on the host's network",
+                       SANDBOX_PORTS_MAX);
     }
     return s->pty && s->door != SANDBOX_DOOR_TERMINAL
                ? err_say(e, -EINVAL, "only a debug run has a pseudo-terminal")

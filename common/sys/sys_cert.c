@@ -224,7 +224,7 @@ int sys_cert_ca(const char *name, unsigned days, struct buf *cert, struct buf *k
         !add_extension(w.cert, w.cert, NID_key_usage, "critical,keyCertSign,cRLSign") ||
         !add_extension(w.cert, w.cert, NID_subject_key_identifier, "hash") ||
         X509_sign(w.cert, w.key, EVP_sha256()) == 0) {
-        return failed(e, "make an authority");
+        return failed(e, "make a certificate authority");
     }
     int rc = cert_write(w.cert, cert, e);
     return rc == 0 ? key_write(w.key, key, e) : rc;

@@ -208,7 +208,8 @@ void runs_serve_adoption_request(struct node *n, struct query *q, struct str fro
         return;
     }
     if (runs_is_node_leaving(n)) {
-        query_refuse(q, ANSWER_DRAINING, "this node is leaving, too");
+        query_refuse(q, ANSWER_DRAINING,
+                     "this node cannot take over runs: it is leaving the cluster");
         return;
     }
     struct adopting *a = create_adoption_request(n, answer_adoption_request, q);

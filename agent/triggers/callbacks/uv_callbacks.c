@@ -40,7 +40,7 @@ int callbacks_check_document(struct node *n, struct job *job, struct job_problem
     }
     mem_free(list);
     if (rc == -ENOMEM) {
-        return err_set(e, rc, "cannot process the callbacks");
+        return err_set(e, rc, "cannot read the job document's callbacks");
     }
     return rc == 0 ? runs_check_protocol_level(n, &needed, e)
                    : report_field_problem(problems, field, e);
@@ -73,7 +73,7 @@ int callbacks_add_to_document(struct node *n, struct job *job, const char *url, 
     (void)buf_addc(&text, ']');
     char *whole = buf_take(&text);
     if (whole == NULL) {
-        return err_set(e, -ENOMEM, "cannot process the callbacks");
+        return err_set(e, -ENOMEM, "cannot read the job document's callbacks");
     }
     mem_free(job->callbacks);
     job->callbacks = whole;

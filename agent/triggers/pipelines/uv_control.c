@@ -287,7 +287,7 @@ static void on_pipeline_read(void *arg, const struct pipeline_view *v)
     x->view = v;
     if (!may_caller_change_steps(x)) {
         query_refuse(x->query, ANSWER_FORBIDDEN,
-                     "that would change a step whose job does not begin with '%s'",
+                     "this token may not change a step whose job does not begin with '%s'",
                      x->command.caller.prefix);
     } else if (is_cancel && v->state != RUN_RUNNING) {
         cancel_children_of_ended_pipeline(x);
