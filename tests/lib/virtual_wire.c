@@ -165,14 +165,15 @@ static void comes_back(struct virtual_event *ev)
 
 /* ---- on the way ---- */
 
-/* False: the other end is cut off, and it is tried again for a while. */
+/* False: the other end is cut off, and it is tried again for a while. A sender that has lost power
+ * does not try again after its boot. */
 static bool gets_through(struct exchange *x, const struct virtual_host *from,
                          const struct virtual_host *to, void (*again)(struct virtual_event *ev))
 {
     if (virtual_reaches(from, to)) {
         return true;
     }
-    if (x->call == NULL && virtual_now_us() > x->until_us) {
+    if (x->call == NULL && (from->off || virtual_now_us() > x->until_us)) {
         exchange_free(x);
     } else {
         virtual_in(&x->ev, NULL, AGAIN_US, again);
