@@ -216,6 +216,40 @@ SCENARIO(a_time_that_fired_before_a_crash_is_not_skipped_by_a_pause_or_an_edit)
     }
 }
 
+static const struct virtual_host *replicating;
+
+static enum virtual_fate hold_replicas(const struct virtual_host *from,
+                                       const struct virtual_host *to, const char *target)
+{
+    if (!str_eqs(str_of(target), "/v1/peer/replicate")) {
+        return VIRTUAL_DELIVERED;
+    }
+    replicating = from;
+    return VIRTUAL_HELD;
+}
+
+SCENARIO(a_firing_whose_run_reached_no_replica_does_not_run_beside_its_replacement)
+{
+    const struct due_spec once = { .kind = DUE_SCHEDULE, .job = "a", .period_s = 20 };
+
+    for (unsigned i = 0; i < 2; i++) {
+        firing_begin(test_seed("firing"), 2, 25);
+        struct due_trigger *t = apply_trigger(i == 0 ? &sensor : &once);
+        replicating = NULL;
+        virtual_network.fate = hold_replicas;
+        if (i == 0) {
+            firing_publish(t);
+        }
+        SCRIPT_AWAIT(replicating != NULL);
+        script_pass(1);
+        firing_begin_fault(FIRING_CRASH, BIT(replicating->i));
+        script_pass(30);
+        virtual_network.fate = NULL;
+        recover_cluster();
+        assert_int_equal(firing_end().runs, 1);
+    }
+}
+
 SCENARIO(a_stored_firing_that_has_its_run_is_not_skipped_by_a_later_pause)
 {
     firing_begin(test_seed("firing"), 2, 0);

@@ -1,6 +1,6 @@
 /*
- * An owner can die when its store has a new follower's run, but no replica node has. Its successor
- * then starts the follower under the same key. When the owner returns, its run is a duplicate.
+ * An owner can die when its store has the run of a firing, but no replica node has. Its successor
+ * then repeats the firing under the same key. When the owner returns, its run is a duplicate.
  *
  *   a replica node lacks a queued run ─> read its key ─> a later run has that key ─> delete the run
  */
@@ -14,9 +14,11 @@ struct check {
     struct ulid id;
 };
 
-static bool find_unstarted_follower_run(const struct node *n, struct ulid id, struct run *ret)
+static bool find_unstarted_fired_run(const struct node *n, struct ulid id, struct run *ret)
 {
-    return job_core_run(get_run_queue(n), id, ret) && ret->trigger == RUN_TRIGGER_AFTER &&
+    return job_core_run(get_run_queue(n), id, ret) &&
+           (ret->trigger == RUN_TRIGGER_AFTER || ret->trigger == RUN_TRIGGER_SCHEDULE ||
+            ret->trigger == RUN_TRIGGER_SENSOR) &&
            ret->state == RUN_QUEUED && ret->attempt == 1 && ret->epoch == 1 &&
            !run_is_of_batch(ret);
 }
@@ -36,8 +38,8 @@ static void finish_duplicate_check(void *arg, enum answer_code code, const struc
     }
     c->refused_by = 0;
     if (other != NULL && ulid_cmp(other->id, x.id) > 0 &&
-        find_unstarted_follower_run(x.node, x.id, &run)) {
-        CODE_PROBE(duplicate_follower_deleted);
+        find_unstarted_fired_run(x.node, x.id, &run)) {
+        CODE_PROBE(duplicate_firing_deleted);
         log_warn("run %s is deleted: run %s was started in its place while this node was away",
                  base_id_text(x.id, ids[0]), base_id_text(other->id, ids[1]));
         runs_replication_delete_run(c, &run);
@@ -66,7 +68,7 @@ void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t repli
     struct runs_replication *c = runs_replication_find(n, id);
     struct run run;
 
-    if (c->refused_by == 0 && find_unstarted_follower_run(n, id, &run)) {
+    if (c->refused_by == 0 && find_unstarted_fired_run(n, id, &run)) {
         struct check *x = base_open(&n->scope, sizeof *x, NULL);
         *x = (struct check){ n, id };
         /* This keeps the run from starting during the check: see runs_find_awaited_replica(). */

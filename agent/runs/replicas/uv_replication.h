@@ -8,7 +8,7 @@
  *   uv_replica_node.c  the replica node's side: stores replicas, and responds to queries about them
  *   uv_outbox_check.c  a replica node asks the owner about overdue outbox entries
  *   uv_compare.c       a node that was away finds out which runs it still owns
- *   uv_duplicate.c     such a node deletes a follower that another node has started in its place
+ *   uv_duplicate.c     such a node deletes a run whose firing another node has repeated
  *   uv_failover.c      takes over the runs of a dead owner; gives up runs that another node took
  */
 #ifndef AGENT_RUNS_REPLICAS_UV_REPLICATION_H
