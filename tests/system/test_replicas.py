@@ -609,16 +609,20 @@ def test_an_heir_without_a_copy_holds_up_nobody(small_disk, cluster):
     c.add("beta", node__data_dir=small_disk(), store__min_free_bytes="1GiB")
     heir = int.from_bytes(hashlib.sha256(b"beta").digest()[:4], "big")
 
+    def read_holders():
+        (record,), = rows(g, "SELECT record FROM run WHERE id = ?", bytes.fromhex(ulid_hex(run)))
+        return json.loads(record)["holders"]
+
     def chosen():
         """beta is to have it"""
-        (record,), = rows(g, "SELECT record FROM run WHERE id = ?", bytes.fromhex(ulid_hex(run)))
-        return json.loads(record)["holders"] == [heir]
+        return read_holders() == [heir]
     wait_for(chosen, 30)
     a.start(wait=False)
 
     def told():
         """alpha has heard so"""
-        return copies(a)[run]["holders"] == [heir]
+        # Beta may step back before it learns that alpha is drained. Gamma then chooses again.
+        return copies(a)[run]["holders"] == read_holders()
     wait_for(told, 20)
     faults.kill_all_but_sandboxes(g)
 

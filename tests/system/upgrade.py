@@ -608,6 +608,7 @@ def test_an_older_member_takes_over_a_missed_run(make_node):
                   gossip__join=new.settings["gossip.listen"])
     wait_for(lambda: b"node_older" in new.http("GET", "/v1/problems").body)
     put(new, "gap", status=[409], triggers={"after": [{"job": "j", "on": "missed"}]})
+    wait_for(lambda: "this node is active" in new.log())  # or it would wait a minute for old
     old.stop()
     new.cli("drain", "new")
     due = int(time.time()) + 4
