@@ -544,10 +544,8 @@ static bool discard_unsynced(struct launcher *l)
 void sandbox_helpers_sweep(struct launcher *l)
 {
     const int dirs[] = { l->layers, l->runs };
-    char own[32];
     move_unfinished(l);
     const bool left = discard_unsynced(l);
-    snprintf(own, sizeof(own), "%s%d-", SANDBOX_SPARE, (int)getpid());
     pid_t pid = fork();
     l->unfinished = left || pid < 0;
     if (pid < 0) {
@@ -569,7 +567,7 @@ void sandbox_helpers_sweep(struct launcher *l)
         while (d != NULL && (entry = readdir(d)) != NULL) {
             struct str name = str_of(entry->d_name);
             if (str_starts(name, removing) ||
-                (str_starts(name, SANDBOX_SPARE) && !str_starts(name, own))) {
+                (str_starts(name, SANDBOX_SPARE) && !str_starts(name, l->spare_prefix))) {
                 (void)sys_remove_tree(dirs[i], entry->d_name, NULL);
             }
         }

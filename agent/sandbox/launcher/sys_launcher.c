@@ -538,6 +538,8 @@ int sandbox_launcher_main(const struct sandbox_launcher_config *config)
     REQUIRE(config->listen_fds_len <= SANDBOX_LISTEN_MAX);
     l.config = config;
     l.settings = config->settings;
+    snprintf(l.spare_prefix, sizeof(l.spare_prefix), "%s%d-%06x-", SANDBOX_SPARE, (int)getpid(),
+             (unsigned)(sys_random_u64() & 0xffffff));
     l.exe = l.exe_tree = l.host_mnt = l.host_root = l.host_net = l.host_uts = l.layers = l.runs =
         l.spool = l.storage_userns = -1;
     l.agent_sock.fd = l.agent_pid.fd = l.signals.fd = l.memory.oom.fd = -1;

@@ -107,9 +107,9 @@ int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec,
 
 /* ---- spare directories: made ahead, so that a run begins with one rename ---- */
 
-static void spare_name(unsigned long number, char dst[SANDBOX_DIR_CAP])
+static void spare_name(const struct launcher *l, unsigned long number, char dst[SANDBOX_DIR_CAP])
 {
-    snprintf(dst, SANDBOX_DIR_CAP, "%s%d-%lu", SANDBOX_SPARE, (int)getpid(), number);
+    snprintf(dst, SANDBOX_DIR_CAP, "%s%u", l->spare_prefix, (unsigned)number);
 }
 
 void sandbox_rundir_spare_close(struct spare *s)
@@ -123,7 +123,7 @@ void sandbox_rundir_spare_close(struct spare *s)
 void sandbox_rundir_spare_drop(struct launcher *l, struct spare *s)
 {
     char name[SANDBOX_DIR_CAP];
-    spare_name(s->number, name);
+    spare_name(l, s->number, name);
     sandbox_rundir_spare_close(s);
     (void)sys_remove_tree(l->runs, name, NULL);
 }
@@ -131,7 +131,7 @@ void sandbox_rundir_spare_drop(struct launcher *l, struct spare *s)
 static int spare_fill(struct launcher *l, struct spare *s, struct err *e)
 {
     char name[SANDBOX_DIR_CAP];
-    spare_name(s->number, name);
+    spare_name(l, s->number, name);
     if (mkdirat(l->runs, name, 0750) < 0) {
         return err_set(e, -errno, "cannot create a run's directory");
     }
@@ -257,7 +257,7 @@ bool sandbox_rundir_recycle(struct launcher *l, const char *name, int dir)
         return false;
     }
     spare_init(l, s);
-    spare_name(s->number, spare);
+    spare_name(l, s->number, spare);
     s->dir = fd_dup(dir, 3);
     if (s->dir < 0 || renameat2(l->runs, name, l->runs, spare, RENAME_NOREPLACE) < 0) {
         s->dir = fd_close(s->dir);
@@ -289,7 +289,7 @@ int sandbox_rundir_name(const struct slot *s, struct ulid run, uint32_t attempt,
     char name[SANDBOX_DIR_CAP];
     char from[SANDBOX_DIR_CAP];
     sandbox_dir_name(run, attempt, name);
-    spare_name(s->home.number, from);
+    spare_name(s->l, s->home.number, from);
     int rc = sandbox_recent_note(s->l, s->box.slot, run, attempt);
     if (rc < 0 || renameat2(s->l->runs, from, s->l->runs, name, RENAME_NOREPLACE) < 0) {
         return err_set(e, rc < 0 ? rc : -errno, "cannot create the run's directory '%s'", name);
