@@ -119,7 +119,7 @@ void triggers_receive_hook(struct node *n, const struct triggers_hook_call *call
 struct triggers_hook_rules {
     bool is_open;         /* anybody may call the hook: "verify" is "none" */
     bool serves;          /* the hook accepts the call's method and path */
-    bool is_function_url; /* the output is a result for trigger_url_build_response() */
+    bool is_function_url; /* the run's output describes the HTTP response */
     uint64_t wait_ms;     /* how long the sender waits for the output; 0: it gets the run's id */
     const char *methods;  /* separated by spaces */
     const char *origins;  /* the same; NULL: none */

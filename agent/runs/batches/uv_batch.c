@@ -712,8 +712,8 @@ static void start_or_continue_batch(void *arg)
 
 static struct runs_batch *batch_new(struct node *n, const struct run *run)
 {
-    runs_stop_tracking_batch(n,
-                             run->id); /* an earlier attempt that was cancelled before it began */
+    /* The batch may still be tracked for an earlier attempt that was cancelled before it began. */
+    runs_stop_tracking_batch(n, run->id);
     struct runs_batch *b = base_open(&n->scope, sizeof *b, free_batch_state);
 
     b->node = n;

@@ -726,8 +726,8 @@ static bool is_sending_files(const struct runs_replication *c)
     return false;
 }
 
-/* Informs the replica nodes of this node's losing record. The winning owner may not know them, and
- * they would take the run over if this node died. */
+/* Sends a run's winning record to the replica nodes that this node had chosen as its owner. The
+ * new owner may not know them, and they would take the run over if this node died. */
 static void forward_winning_record(struct node *n, const struct run *winner, const struct run *own)
 {
     for (size_t i = 0; i < own->replica_nodes_len; i++) {

@@ -637,7 +637,8 @@ struct launcher {
     unsigned resolv_changes;      /* how often that text has changed */
     struct spare spares[SPARES_MAX];
     size_t spares_len;
-    /* Has a random part, because in a container each launcher has the same process id. */
+    /* The names of this launcher's spare run directories begin with this text. It has a random
+     * part, because in a container each launcher has the same process id. */
     char spare_prefix[28];
     unsigned long spare_number;
     struct nat *nat;         /* sys_nat.c; NULL until it is needed */

@@ -454,7 +454,8 @@ const struct trigger_tally *trigger_plan_count_adopted_run(struct trigger_plan *
     struct entry *e = find_planned_schedule(p, job, id);
     const struct trigger_firing f = { .first_us = planned_us, .last_us = planned_us };
 
-    /* If an earlier time is still to fire, the schedule's owner finds the run by its key. */
+    /* While an earlier due time has not fired, counting this run would pass over that time. The
+     * schedule's owner counts the run later, when its idempotency key replays the run. */
     if (e == NULL || e->is_firing || e->planned_us < planned_us || has_reached_firing_limit(e) ||
         planned_us <= pick_later_time(e->tally.last_us, e->s->common.created_us) ||
         is_too_far_in_future(p, planned_us)) {

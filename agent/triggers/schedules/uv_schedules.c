@@ -95,7 +95,8 @@ static void drop_active_run(struct triggers_schedules *t, struct active *a)
     mem_free(a);
 }
 
-/* Was the run submitted with the key of its time? A run that a user has fired by hand was not. */
+/* Did the schedule `id` itself fire the run, and not a user by hand? Only then is the run's request
+ * hash that of the idempotency key for its planned time. */
 static bool is_firing_of_schedule(const struct run *run, struct str id)
 {
     char key[TRIGGER_FIRING_KEY_CAP];
