@@ -3,6 +3,7 @@
  */
 #include <errno.h>
 #include <fcntl.h>
+#include <sched.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -584,6 +585,80 @@ TEST_WITH_STORE(what_was_asked_for_outlives_its_image)
     assert_int_equal(image_blob_write(f->store, &ref.digest, text, strlen(text), &f->e), 0);
     collect(f, false);
     assert_true(blob_here(f, text));
+}
+
+struct racing_deletion {
+    struct image_store *store;
+    int old_file;
+    int status;
+};
+
+/* Deletes r:old as soon as a push has replaced the file of its manifest. */
+static void *delete_during_push(void *arg)
+{
+    struct racing_deletion *x = arg;
+    const struct image_ref ref = { .repository = "r", .tag = "old" };
+    struct image_pruned pruned;
+    struct stat st;
+
+    while (fstat(x->old_file, &st) == 0 && st.st_nlink != 0) {
+        sched_yield();
+    }
+    x->status = image_store_delete_now(x->store, &ref, &pruned, NULL);
+    return NULL;
+}
+
+TEST_WITH_STORE(a_push_survives_the_deletion_of_the_same_images_other_tag)
+{
+    struct fixture *f = *state;
+    const struct image image = { .layer = "same" };
+    const struct image_ref repository = { .repository = "r" };
+    struct image_pruned pruned;
+
+    for (int round = 0; round < 30; round++) {
+        const struct digest d = put_image(f, "r", "old", &image);
+        AUTO_FD int file = image_store_blob_open(f->store, &d, NULL);
+        struct racing_deletion x = { .store = f->store, .old_file = file };
+        pthread_t thread;
+        assert_int_equal(pthread_create(&thread, NULL, delete_during_push, &x), 0);
+        put_image(f, "r", "new", &image);
+        assert_int_equal(pthread_join(thread, NULL), 0);
+        assert_int_equal(x.status, 0);
+        assert_int_equal(resolve(f, "r:new"), 0);
+        assert_int_equal(image_store_delete_now(f->store, &repository, &pruned, &f->e), 0);
+    }
+}
+
+/* Stores an index that lists the manifest `child`. */
+static void put_index(struct fixture *f, const char *repo, const char *tag, const char *child)
+{
+    AUTO_BUF struct buf text = BUF_INIT(4096);
+    struct digest d;
+
+    buf_adds(&text, "{\"schemaVersion\":2,\"manifests\":[");
+    descriptor(&text, IMAGE_TYPE_OCI_MANIFEST, child);
+    buf_adds(&text, ",\"platform\":{\"os\":\"linux\",\"architecture\":\"amd64\"}}]}");
+    assert_int_equal(put_text(f, repo, tag, buf_cstr(&text), IMAGE_TYPE_OCI_INDEX, &d), 0);
+}
+
+TEST_WITH_STORE(a_manifest_that_awaits_its_index_survives_the_deletion_of_an_older_index)
+{
+    struct fixture *f = *state;
+    const struct image image = { .layer = "same" };
+    struct image_ref ref = { .repository = "r", .tag = "old" };
+    AUTO_BUF struct buf child = BUF_INIT(4096);
+    struct image_pruned pruned;
+    const struct digest d = put_image(f, "r", NULL, &image);
+
+    assert_int_equal(image_blob_load(f->store, &d, 4000, &child, &f->e), 0);
+    put_index(f, "r", "old", buf_cstr(&child));
+    put_image(f, "r", NULL, &image);
+    assert_int_equal(image_store_delete_now(f->store, &ref, &pruned, &f->e), 0);
+    put_index(f, "r", "new", buf_cstr(&child));
+    assert_int_equal(resolve(f, "r:new"), 0);
+    ref = (struct image_ref){ .repository = "r", .tag = "new" };
+    assert_int_equal(image_store_delete_now(f->store, &ref, &pruned, &f->e), 0);
+    assert_false(blob_here(f, "same"));
 }
 
 /* The same image in two repositories, and an index in one of them that names it. */

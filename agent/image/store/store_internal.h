@@ -158,7 +158,8 @@ void image_upload_remove(struct image_store *s, const char *name);
  * and records it in the database. */
 int image_upload_commit(struct image_store *s, const char *name, int fd, const struct digest *d,
                         uint64_t size, const char *repo, struct err *e);
-/* Stores a small blob from memory, without linking it to a repository. */
+/* Stores a small blob from memory, without linking it to a repository. The caller holds the
+ * lock. */
 int image_blob_write(struct image_store *s, const struct digest *d, const void *p, size_t n,
                      struct err *e);
 /* Removes the blob's file. The caller holds the lock. */

@@ -146,8 +146,10 @@ static void unname(struct image_store *s, const struct digest *d, const char *te
     }
 }
 
-int image_upload_commit(struct image_store *s, const char *name, int fd, const struct digest *d,
-                        uint64_t size, const char *repo, struct err *e)
+/* Renames a synced upload to the blob d, and records it. The caller holds the lock, so that garbage
+ * collection never sees the file without its row. */
+static int publish_upload(struct image_store *s, const char *name, const struct digest *d,
+                          uint64_t size, const char *repo, struct err *e)
 {
     char dir[16];
     char path[BLOB_NAME_CAP];
@@ -155,36 +157,39 @@ int image_upload_commit(struct image_store *s, const char *name, int fd, const s
     int AUTO_FD dirfd = -1;
     blob_name(d, dir, path);
     digest_format(d, text);
-    if (fsync(fd) < 0) {
-        return err_set(e, -errno, "cannot sync a blob of an image to disk");
-    }
     int r = blob_dir(s, dir, &dirfd, e);
     if (r < 0) {
         return r;
     }
-    /* Hold the lock from the rename until the row is written, so that garbage collection never sees
-     * the file without its row. */
-    pthread_mutex_lock(&s->lock);
-    bool named = renameat(s->uploads, name, s->blobs, path) == 0;
-    if (!named) {
-        r = err_set(e, -errno, "cannot rename a blob into place in the image store");
+    if (renameat(s->uploads, name, s->blobs, path) < 0) {
+        return err_set(e, -errno, "cannot rename a blob into place in the image store");
     }
+    r = sys_fsync_dir(dirfd);
+    r = r < 0 ? err_set(e, r, "cannot sync the blob directory '%s'", dir)
+              : image_db_begin(&s->db, e);
     if (r == 0) {
-        r = sys_fsync_dir(dirfd);
-        if (r < 0) {
-            err_set(e, r, "cannot sync the blob directory '%s'", dir);
-        }
+        r = image_db_end(&s->db, record(s, text, size, repo, e), e);
     }
-    if (r == 0) {
-        r = image_db_begin(&s->db, e);
-        if (r == 0) {
-            r = image_db_end(&s->db, record(s, text, size, repo, e), e);
-        }
-    }
-    if (r < 0 && named) {
+    if (r < 0) {
         unname(s, d, text);
     }
-    pthread_mutex_unlock(&s->lock);
+    return r;
+}
+
+static int sync_upload(int fd, struct err *e)
+{
+    return fsync(fd) == 0 ? 0 : err_set(e, -errno, "cannot sync a blob of an image to disk");
+}
+
+int image_upload_commit(struct image_store *s, const char *name, int fd, const struct digest *d,
+                        uint64_t size, const char *repo, struct err *e)
+{
+    int r = sync_upload(fd, e);
+    if (r == 0) {
+        pthread_mutex_lock(&s->lock);
+        r = publish_upload(s, name, d, size, repo, e);
+        pthread_mutex_unlock(&s->lock);
+    }
     return r;
 }
 
@@ -198,11 +203,8 @@ int image_blob_write(struct image_store *s, const struct digest *d, const void *
         return r;
     }
     r = sys_write_full(fd, p, n);
-    if (r < 0) {
-        err_set(e, r, "cannot write a blob of an image to disk");
-    } else {
-        r = image_upload_commit(s, name, fd, d, n, NULL, e);
-    }
+    r = r < 0 ? err_set(e, r, "cannot write a blob of an image to disk") : sync_upload(fd, e);
+    r = r < 0 ? r : publish_upload(s, name, d, n, NULL, e);
     if (r < 0) {
         image_upload_remove(s, name);
     }

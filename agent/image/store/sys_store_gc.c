@@ -90,12 +90,19 @@ static int list_texts(struct image_store *s, sqlite3_stmt *q, struct digest_list
     return 0;
 }
 
-static int list_children(struct image_store *s, const char *digest, struct digest_list *list,
-                         struct err *e)
+/* Lists the manifests of an index, except those that a client has pushed after the index and within
+ * the grace time: that client may be about to push another index for them. */
+static int list_children(struct image_store *s, int64_t repo, const char *digest,
+                         struct digest_list *list, struct err *e)
 {
     sqlite3_stmt AUTO_QUERY *q = image_db_query(
-        &s->db, "SELECT digest, 0 FROM refs WHERE manifest = ?1 AND kind = 3 LIMIT 256");
+        &s->db, "SELECT digest, 0 FROM refs r WHERE manifest = ?1 AND kind = 3"
+                " AND NOT EXISTS(SELECT 1 FROM holds child JOIN holds parent USING(repo)"
+                "  WHERE repo = ?2 AND child.digest = r.digest AND parent.digest = ?1"
+                "  AND child.pushed > max(parent.pushed, ?3)) LIMIT 256");
     image_db_text(q, 1, digest);
+    image_db_int(q, 2, repo);
+    image_db_int(q, 3, sys_wall_us() - (int64_t)s->opt.grace_ms * 1000);
     return list_texts(s, q, list, e);
 }
 
@@ -115,7 +122,7 @@ static int let_go(struct image_store *s, int64_t repo, const char *digest, unsig
     if (children == NULL) {
         return -ENOMEM;
     }
-    r = list_children(s, digest, children, e);
+    r = list_children(s, repo, digest, children, e);
     if (r == 0) {
         sqlite3_stmt *q =
             image_db_query(&s->db, "DELETE FROM holds WHERE repo = ?1 AND digest = ?2");

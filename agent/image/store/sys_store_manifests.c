@@ -276,11 +276,6 @@ int image_manifest_put(struct image_store *s, const char *repo, const struct dig
     char digest[DIGEST_TEXT_CAP];
     struct image_config config;
     memset(&config, 0, sizeof(config));
-    int r = image_blob_write(s, d, text.p, text.n, e);
-    if (r < 0) {
-        return r;
-    }
-    (void)load_config(s, m, &config);
     struct put put = {
         .repo = repo,
         .digest = digest_format(d, digest),
@@ -290,8 +285,12 @@ int image_manifest_put(struct image_store *s, const char *repo, const struct dig
         .tags = tags,
         .tags_len = tags_len,
     };
+    /* Hold the lock for both the file and the rows. In between, deleting another tag of the same
+     * manifest would remove the file. */
     pthread_mutex_lock(&s->lock);
-    r = image_db_begin(&s->db, e);
+    (void)load_config(s, m, &config);
+    int r = image_blob_write(s, d, text.p, text.n, e);
+    r = r < 0 ? r : image_db_begin(&s->db, e);
     if (r == 0) {
         r = image_db_end(&s->db, put_rows(s, &put, e), e);
     }
