@@ -217,6 +217,23 @@ def test_several_clients_install_at_once(real, app):
     assert call(real, "raced") == "1\n"
 
 
+def test_an_install_leaves_the_blobs_that_another_client_relies_on(real, app):
+    """The other client found the same inputs' blobs before this install began, and sends only its
+    manifest afterwards."""
+    path = write_job(app, "slow", {"command": "echo begun; exec sleep 600", "files": ["main.sh"]})
+    with subprocess.Popen([AGENT, "apply", "--node", real.addr, "-f", path],
+                          stderr=subprocess.PIPE) as p:
+        assert b"begun\n" in iter(p.stderr.readline, b"")
+        (tag,) = tags(real, "slow")
+        inputs = manifest(real, tag, "slow")
+        p.send_signal(signal.SIGINT)
+    late = real.http("PUT", "/v2/slow/manifests/late", json.dumps(inputs).encode(),
+                     headers={"Content-Type": inputs["mediaType"]})
+    assert late.status == 201, late.body
+    real.http("PUT", "/v1/jobs/late", {"image": "slow:late", "command": ["cat", "main.sh"]})
+    assert call(real, "late") == "cat /made"
+
+
 def test_only_an_install_makes_a_layer(real):
     assert real.http("POST", "/v1/runs", {"image": IMAGE, "files": "/"}).status == 422
     assert real.http("POST", "/v1/jobs/a/installs",
