@@ -191,6 +191,17 @@ def test_an_index_that_cannot_be_read_is_named(real, app):
     assert "may leave out tracked files" in report(real, app)
 
 
+@pytest.mark.parametrize("end", [10, -1, -21], ids=["header", "checksum", "extension"])
+def test_a_truncated_index_is_named(real, app, end):
+    git(app, "init")
+    git(app, "add", ".")
+    git(app, "commit", "-m", "adds the extension TREE")
+    assert "warning" not in report(real, app)
+    index = app / ".git/index"
+    index.write_bytes(index.read_bytes()[:end])
+    assert "cannot be read: it is damaged" in report(real, app)
+
+
 @pytest.mark.parametrize("rules, more", [
     ("app/.gitignore", {"app/.dockerignore": ""}), ("app/.git/info/exclude", {}),
     ("app/.containerignore", {}), ("xdg/git/ignore", {}),

@@ -55,15 +55,17 @@ static bool read_entry(struct parser *p)
     return cur_ok(&p->in);
 }
 
-static bool has_extension(struct parser *p, const char *name)
+/* Checks what follows the entries: the extensions, and then the length of the checksum. */
+static int check_trailer(struct parser *p, struct err *e)
 {
     while (cur_ok(&p->in) && cur_left(&p->in) > p->hash_len) {
-        if (str_eqs(cur_bytes(&p->in, 4), name)) {
-            return true;
+        if (str_eqs(cur_bytes(&p->in, 4), "link")) {
+            return err_say(e, -ENOTSUP, "it is split; run 'git update-index --no-split-index'");
         }
         cur_skip(&p->in, cur_be32(&p->in));
     }
-    return false;
+    cur_skip(&p->in, p->hash_len);
+    return cur_ok(&p->in) ? 0 : err_say(e, -EINVAL, "it is damaged");
 }
 
 static int read_index(struct parser *p, struct cli_git_index *ret, struct err *e)
@@ -84,9 +86,7 @@ static int read_index(struct parser *p, struct cli_git_index *ret, struct err *e
             return err_set(e, rc, "cannot list its paths");
         }
     }
-    return has_extension(p, "link")
-               ? err_say(e, -ENOTSUP, "it is split; run 'git update-index --no-split-index'")
-               : 0;
+    return check_trailer(p, e);
 }
 
 int cli_git_index_parse(struct str file, size_t hash_len, struct cli_git_index *ret, struct err *e)
