@@ -10,6 +10,7 @@ import pytest
 import faults
 from conftest import wait_until
 from test_batches import batch, ended, output
+from test_files import kept
 from test_triggers import IMAGE, ended_runs, put, runs_of
 from test_whole_input import EVAL, start_map
 
@@ -182,9 +183,10 @@ def test_each_file_survives_its_owner(make_cluster):
     assert read(a, newest(a, "reduce")) == SHOWN
 
 
-def test_records_and_files_come_from_other_members(make_cluster):
+@pytest.mark.parametrize("executor", ["alpha", "beta"])
+def test_records_and_files_come_from_other_members(make_cluster, executor):
     a, b = c = make_cluster(("alpha", "beta"))
-    put(a, "map", EVAL, files="/out")
+    put(a, "map", EVAL, files="/out", require=[f"node.name={executor}"])
     follow(a, "tar", job="map", payload="files")
     c.knows("tar")
     first = start_map(a, "echo 1 > /out/x", f"{faults.PAUSE}; true")["first_run"]
@@ -197,7 +199,7 @@ def test_records_and_files_come_from_other_members(make_cluster):
     wait_until("beta has the first run's end", has_replica)
     with contextlib.closing(sqlite3.connect(a.data / "db/agent.db")) as db, db:
         assert db.execute("DELETE FROM run WHERE job = 'map' AND ended != 0").rowcount == 1
-    (tar,) = a.data.glob(f"*/{first}.1/files")
+    (tar,) = (path for path in kept(a) if first in str(path))
     tar.unlink()
     faults.go_on([a, b])
     assert unpack(read(a, newest(a, "tar"))) == {"00000": "", "00000/x": b"1\n", "00001": ""}
