@@ -55,7 +55,7 @@ static bool read_entry(struct parser *p)
     return cur_ok(&p->in);
 }
 
-/* Checks what follows the entries: the extensions, and then the length of the checksum. */
+/* Reads the rest of a git index after its file entries. Fails if it is split or truncated. */
 static int check_trailer(struct parser *p, struct err *e)
 {
     while (cur_ok(&p->in) && cur_left(&p->in) > p->hash_len) {

@@ -129,7 +129,8 @@ static int run_command(const struct step_args *x, const struct json *base, char 
     }
     rc = submit_run(x, &ref, id, e);
     rc = rc != 0 ? rc : follow_run(x, id, e);
-    /* Delete only the tag: another client may be pushing the same image, and rely on its blobs. */
+    /* Remove the install's temporary tag through the registry, which keeps the image's blobs.
+     * Another client with the same inputs may have skipped their upload because they exist. */
     (void)buf_addf(&target, "/v2/%s/manifests/%s", ref.repository, ref.tag);
     (void)cli_call(x->to->ctx, "DELETE", buf_cstr(&target), STR(""), NULL, NULL, &ignored);
     return rc;
