@@ -75,7 +75,8 @@ static void on_chunk_answered(void *arg, const struct peer_call_end *end)
         return;
     }
     if (end->rc == -EREMOTEIO) {
-        (void)err_say(&e, end->rc, "node '%s' answered the audit trail with %d; see its log",
+        (void)err_say(&e, end->rc,
+                      "node '%s' refused this node's audit trail with status %d; see its log",
                       l->receiver, end->status);
     } else {
         (void)err_set(&e, end->rc, "cannot send the audit trail to node '%s'", l->receiver);
@@ -107,7 +108,7 @@ static void send_chunk(struct api *a)
                       "the other nodes run release 0.4.0, which takes no audit trail");
         end_hand_over(a, &e, false);
     } else {
-        (void)err_say(&e, -ENOENT, "no other node serves, so none can take the audit trail");
+        (void)err_say(&e, -ENOENT, "no other node is available to take over the audit trail");
         end_hand_over(a, &e, true);
     }
 }

@@ -135,7 +135,7 @@ static void question_came(void *arg, struct http_req *req, int status, struct st
             return;
         }
     }
-    api_fail(c, 404, "not_found", "no such peer request");
+    api_fail(c, 404, "not_found", "another node requested an unknown path below /v1/peer");
 }
 
 /* ---- payloads ---- */
@@ -301,6 +301,6 @@ void api_peer(struct api_call *c)
     } else if (str_eqs(c->head->method, "PUT") && rest_is(c, "copy")) {
         file_take(c, from, true);
     } else {
-        api_fail(c, 404, "not_found", "no such peer request");
+        api_fail(c, 404, "not_found", "another node requested an unknown path below /v1/peer");
     }
 }

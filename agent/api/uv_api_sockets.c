@@ -162,7 +162,8 @@ static void job_came(void *arg, const struct answer_error *error, const struct j
     if (error != NULL || s->caller.token[0] == '\0' || !take_rights(s, job) ||
         http_server_start(s->api->loop->uv, fd_take(&s->fd), &options, &handler, &s->server,
                           NULL) != 0) {
-        log_warn("run %s cannot use the API on its loopback", base_id_text(s->caller.run, id));
+        log_warn("cannot offer the node's API inside the sandbox of run %s",
+                 base_id_text(s->caller.run, id));
         socket_close(s, 0);
     }
 }
@@ -173,7 +174,7 @@ static void began(void *arg, const struct executor_sandbox *sandbox, int fd)
     struct api_socket *s = mem_zalloc(sizeof *s);
 
     if (s == NULL) {
-        log_warn("a run cannot use the API on its loopback: out of memory");
+        log_warn("cannot offer the node's API inside a run's sandbox: out of memory");
         fd_close(fd);
         return;
     }

@@ -97,10 +97,9 @@ void cli_settings_use_variables(const char *config, const char *names)
         }
         apply_assignments(buf_str(&text), names);
     } else if (rc != -ENOENT) {
-        (void)cli_fail(0,
-                       "warning: the service may have a cluster and a proxy that this command "
-                       "cannot see: %s",
-                       e.text);
+        (void)cli_fail(
+            0, "warning: this command ignores the service's variables, such as AGENT_JOIN: %s",
+            e.text);
     }
 }
 

@@ -198,7 +198,7 @@ int cli_show_list(struct cli_ctx *ctx, const char *target,
     cli_warn_of_partial(json_root(doc), "entries");
     (void)json_bool(json_get(json_root(doc), "more"), &more);
     if (more && code == CLI_EXIT_OK && !cli_args_has(&ctx->args, "limit")) {
-        (void)cli_fail(0, "there are more than these: %s", advice);
+        (void)cli_fail(0, "the list is cut short: %s", advice);
     }
     return code;
 }

@@ -47,7 +47,7 @@ int roster_load_or_create_identity(struct node *n, struct roster_identity *ret, 
      * next start the node then seems to have a new disk. */
     if (!str_eq(buf_str(&before), buf_str(&after)) &&
         sys_write_file_atomic(AT_FDCWD, path, after.data, after.len, 0600, &why) != 0) {
-        log_warn("the data directory's identity is not stored: %s", err_text(&why));
+        log_warn("cannot store the node's identity in its data directory: %s", err_text(&why));
     }
     *ret = id;
     return 0;

@@ -154,7 +154,8 @@ static void reseal_secret(struct node *n, struct str name)
         seal_secret(n, name, buf_str(&plain), &sealed) == 0 &&
         table_rewrite(n->table, TABLE_SECRET, name, buf_str(&sealed), &e) != 0 &&
         base_may_warn(n)) {
-        log_warn("secret '%.*s' stays sealed with an old key: %s", STR_ARG(name), err_text(&e));
+        log_warn("secret '%.*s' could not be encrypted with the new key, and keeps the old one: %s",
+                 STR_ARG(name), err_text(&e));
     }
     buf_wipe(&plain);
 }

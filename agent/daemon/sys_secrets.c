@@ -190,7 +190,9 @@ int daemon_secrets_take(int fd, struct daemon_secrets *ret, struct err *e)
     uint64_t sum;
     daemon_secrets_init(&s);
     if (fstat(fd, &st) != 0 || st.st_size < MEMORY_HEAD || st.st_size > MEMORY_MAX) {
-        return err_say(e, -EAGAIN, "certificates and keys are being written");
+        return err_say(
+            e, -EAGAIN,
+            "certificates and keys cannot be read while they are being replaced; try again");
     }
     size_t n = (size_t)st.st_size;
     char *text = mem_alloc(n);
@@ -201,7 +203,9 @@ int daemon_secrets_take(int fd, struct daemon_secrets *ret, struct err *e)
     const bool whole = sys_pread_full(fd, text, n, 0) == (ssize_t)n;
     memcpy(&sum, text, MEMORY_HEAD);
     if (!whole || sum != memory_sum(text + MEMORY_HEAD, n - MEMORY_HEAD)) {
-        rc = err_say(e, -EAGAIN, "certificates and keys are being written");
+        rc = err_say(
+            e, -EAGAIN,
+            "certificates and keys cannot be read while they are being replaced; try again");
     }
     rc = rc == 0 ? memory_parse((struct str){ text + MEMORY_HEAD, n - MEMORY_HEAD }, &s, e) : rc;
     mem_wipe(text, n);

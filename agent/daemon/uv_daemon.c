@@ -148,7 +148,7 @@ static void on_drained(void *arg)
 {
     struct daemon *d = arg;
 
-    log_info("nothing runs any more");
+    log_info("the drain is complete: no run is active on this node");
     if (d->gossip != NULL && !d->closing) {
         gossip_shell_leave(d->gossip, on_left, d);
     } else {
@@ -176,9 +176,9 @@ static void hand_over(struct daemon *d, uint64_t grace_ms)
 {
     d->draining = true;
     if (grace_ms == UINT64_MAX) {
-        log_info("leaving the cluster: no new runs; those that run may end");
+        log_info("leaving the cluster: no new runs; active runs may finish");
     } else {
-        log_info("leaving the cluster: no new runs; those that run get %llu ms",
+        log_info("leaving the cluster: no new runs; active runs get %llu ms to finish",
                  (unsigned long long)grace_ms);
     }
     runs_leave_cluster(d->node, grace_ms, on_runs_handed_over, d);
@@ -209,7 +209,7 @@ static void on_term(uv_signal_t *h, int signum)
         return;
     }
     d->draining = d->stopping = true;
-    log_info("%s: no new runs; those that run get %llu ms",
+    log_info("%s: no new runs; active runs get %llu ms to finish",
              signum == SIGTERM ? "SIGTERM" : "SIGINT",
              (unsigned long long)d->settings.sandbox.grace_ms);
     runs_drain_node(d->node, d->settings.sandbox.grace_ms, on_drained, d);
@@ -232,7 +232,8 @@ static void on_quit(uv_signal_t *h, int signum)
     struct daemon *d = h->data;
 
     if (!leaves_on_stop(d)) {
-        log_info("SIGQUIT: leaving; what runs goes on and is taken up by the next start");
+        log_info(
+            "SIGQUIT: exiting; active runs continue, and the agent adopts them at its next start");
         close_all(d, 0, 0);
     }
 }
@@ -338,7 +339,7 @@ static int secrets_take(struct daemon *d, struct err *e)
                        ? INT64_MAX
                        : tls_context_not_after(d->tls_server) - sys_wall_us() / 1000000;
     if (rc == 0 && left < (int64_t)CERT_SOON_S) {
-        log_warn("the certificate ends in %lld days", (long long)(left / 86400));
+        log_warn("this node's TLS certificate expires in %lld days", (long long)(left / 86400));
     }
     if (rc == 0 && d->gossip != NULL) {
         rc = gossip_shell_set_keys(d->gossip, buf_str(&s.items[DAEMON_GOSSIP_KEYS]), e);

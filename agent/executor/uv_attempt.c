@@ -270,7 +270,8 @@ static bool may_begin(struct attempt *a)
     if (supply_programs_fit(n, &a->run, a->doc->job, &e)) {
         return true;
     }
-    log_info("run %s is placed anew: %s", base_id_text(a->run.id, id), err_text(&e));
+    log_info("run %s returns to the queue to be placed again: %s", base_id_text(a->run.id, id),
+             err_text(&e));
     attempt_not_started(a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_NODE_LOST,
                         err_text(&e));
     return false;

@@ -199,7 +199,8 @@ static int start(struct node *n, struct err *e)
     facts_build_for_node(&n->settings, &n->facts, n->class_id, &x->facts);
     x->own_facts = x->facts.len;
     int rc = capacity_new(n->settings.node.name, sys_random_u64(), sys_random_u64(), &x->capacity);
-    rc = rc == 0 ? learn_start(n, e) : err_set(e, rc, "cannot set up the capacity for runs");
+    rc = rc == 0 ? learn_start(n, e)
+                 : err_set(e, rc, "cannot set up the accounting of slots and memory for runs");
     rc = rc == 0 ? sandbox_client_start(n->loop, n->launcher_fd, &executor_launcher_events, n,
                                         &n->launcher, e)
                  : rc;

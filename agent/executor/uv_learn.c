@@ -69,7 +69,8 @@ static void odd_row(struct node *n, struct str origin, const char *why)
 {
     if (!n->executor->learn->said) {
         n->executor->learn->said = true;
-        log_warn("a profile row of '%.*s' is ignored (logged only once): %s", STR_ARG(origin), why);
+        log_warn("job measurements from node '%.*s' are ignored (logged only once): %s",
+                 STR_ARG(origin), why);
     }
 }
 

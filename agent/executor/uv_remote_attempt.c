@@ -131,8 +131,8 @@ static bool adopt(struct node *n, const struct peer_about *about, struct str own
         return false;
     }
     (void)str_copy(a->owner, sizeof a->owner, owner);
-    log_info("run %s here is '%s's now (epoch %u)", base_id_text(a->run.id, text), a->owner,
-             about->epoch);
+    log_info("run %s, which executes on this node, is now owned by node '%s' (epoch %u)",
+             base_id_text(a->run.id, text), a->owner, about->epoch);
     a->run.epoch = about->epoch;
     a->reported = false;
     a->report.gathered = false; /* the new owner needs all files again */

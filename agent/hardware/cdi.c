@@ -291,7 +291,7 @@ static void decide_out(struct report *r, const struct cdi_card *card)
         }
     }
     if (r->called[0]->divided) {
-        (void)err_say(out, -EBUSY, "the card is divided into slices, which count instead of it");
+        (void)err_say(out, -EBUSY, "the card is partitioned, so runs get its partitions instead");
     }
 }
 

@@ -181,9 +181,10 @@ static void part_begins(struct iron_call *c, struct str name)
     if (u->part == ZIP && u->package != NULL) {
         (void)err_say(&u->e, -EINVAL, "the form has two parts 'file'");
     } else if (u->part == ZIP && (u->package = iron_package_new(c)) == NULL) {
-        (void)err_say(&u->e, -EAGAIN,
-                      "this token has its share of the %d zips that a node receives at a time",
-                      IRON_PACKAGES_MAX);
+        (void)err_say(
+            &u->e, -EAGAIN,
+            "this token has used up its share of the %d zip uploads that a node accepts at a time",
+            IRON_PACKAGES_MAX);
     }
 }
 

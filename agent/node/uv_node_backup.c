@@ -251,7 +251,7 @@ static int secret_restore(const struct restoring *x, struct err *e)
     size_t len = 0;
 
     if (!job_name_ok(x->name) && !str_eqs(x->name, TRIGGER_DEFAULT_SECRET)) {
-        return err_say(e, -EINVAL, "name: no secret can have this name");
+        return err_say(e, -EINVAL, "name: is not a valid name for a secret");
     }
     if (!json_str(x->value, &text) || base64_decode(text, &bytes, &len) != 0) {
         return err_say(e, -EINVAL, "value: must be a sealed secret in base64");

@@ -118,7 +118,8 @@ bool node_end_publish(struct node *n, const char *job, const struct node_end *en
     json_w_end(&w);
     if (triggers_write_row(n, TABLE_FIRED, str_of(key), buf_str(&value), NULL, NULL, &e) != 0 &&
         base_may_warn(n)) {
-        log_warn("the list of problems lacks the last run of job '%s': %s", job, err_text(&e));
+        log_warn("'agent status' may not show how the last run of job '%s' ended: %s", job,
+                 err_text(&e));
     }
     return true;
 }

@@ -45,7 +45,7 @@ void node_follow_again(struct node *n, int status)
         return;
     }
     if (base_may_warn(n)) {
-        log_error("this node's store lacks changes of job documents: %s; trying again",
+        log_error("cannot save changed job documents on this node: %s; trying again",
                   err_name(status));
     }
     n->jobs->again_due = true;
@@ -79,8 +79,8 @@ static void take(struct node *n, const struct table_row_view *row)
     struct err e = { .code = 0 };
 
     if (row_job_parse(row->key, row->value, &job, &e) != 0) {
-        log_warn("a job's row from '%.*s' is invalid and is ignored: %s", STR_ARG(row->writer),
-                 err_text(&e));
+        log_warn("a job document from node '%.*s' is invalid and is ignored: %s",
+                 STR_ARG(row->writer), err_text(&e));
         return;
     }
     table_apply_begin(n->table);

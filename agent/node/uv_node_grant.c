@@ -124,7 +124,8 @@ void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, s
     struct grant *g = find(n, job, member);
 
     if (n->closing || (g != NULL && ticket < g->ticket)) {
-        query_refuse(q, ANSWER_CONFLICT, "the request for the job's lock came too late");
+        query_refuse(q, ANSWER_CONFLICT,
+                     "the request to lock the job for a change arrived too late");
         return;
     }
     if (g != NULL) {

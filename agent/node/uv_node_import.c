@@ -51,7 +51,7 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
     struct err e = { .code = 0 };
 
     if (status != 0 && base_may_warn(n)) {
-        log_error("this node's jobs could not be read for the cluster: %s; trying again",
+        log_error("cannot read this node's jobs to share them with the cluster: %s; trying again",
                   err_name(status));
     }
     bool waits = status != 0;
@@ -61,7 +61,8 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
         }
         waits = !x->writes;
         if (x->writes && node_job_write_row(n, jobs[i], NULL, NULL, &e) != 0) {
-            log_error("job '%s' is known at this node only: %s", jobs[i]->name, err_text(&e));
+            log_error("job '%s' could not be shared with the other nodes: %s", jobs[i]->name,
+                      err_text(&e));
             x->refused = true;
         }
     }

@@ -173,7 +173,7 @@ static void check_sensors(struct query *q, const struct trigger_set *set)
         if (s->mqtt[0] != '\0' && !triggers_sensors_have_broker(q->node)) {
             lack(q, "nobody listens to '%s': no node has a broker (mqtt.url)", s->mqtt);
         } else if (s->node[0] != '\0' && !triggers_is_node_metric_available(q->node, s->node)) {
-            lack(q, "this node has no reading '%s'", s->node);
+            lack(q, "this node has no reading '%s' for the sensor to watch", s->node);
         }
     }
 }

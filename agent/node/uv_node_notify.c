@@ -397,7 +397,7 @@ void node_notify_delete(struct node *n, answer_text_fn *fn, void *arg)
 {
     if (!callbacks_has_default_receiver(n)) {
         query_refuse(query_new(n, fn, arg), ANSWER_UNKNOWN_CALLBACK,
-                     "there is no default receiver");
+                     "there is no default receiver of notifications: see 'agent notify set'");
         return;
     }
     reset_rows(n, node_notices_delete);

@@ -198,7 +198,8 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
     struct run_filter filter = { .batched = RUN_FILTER_ALL_BATCHED, .limit = RUNS_READ };
 
     if (status != 0) {
-        log_warn("the metrics lack successes from before this start: %s", err_name(status));
+        log_warn("the metrics omit runs that succeeded before this node started: %s",
+                 err_name(status));
         return;
     }
     for (size_t i = 0; i < len && job_add(n, jobs[i]->name); i++) {

@@ -101,7 +101,7 @@ static int headers_read(struct str rest, struct otlp_headers *h, struct err *e)
             return err_say(e, -EINVAL, "line %u has a header that only the agent sets", number);
         }
         if (len == OTLP_HEADERS_MAX) {
-            return err_say(e, -EINVAL, "line %u: %d headers are the most", number,
+            return err_say(e, -EINVAL, "line %u: at most %d headers are allowed", number,
                            OTLP_HEADERS_MAX);
         }
         if (h != NULL) {

@@ -68,7 +68,7 @@ static void answered(struct otlp_lane *l, int status, const char *why)
     (void)snprintf(text, sizeof text, "it answered %d", status);
     if (verdict == OTLP_TAKEN && l->troubled) {
         l->troubled = false;
-        log_info("the collector takes %s again", signal);
+        log_info("the collector (otlp.endpoint) accepts %s again", signal);
     } else if (verdict == OTLP_AGAIN && !l->troubled && may_warn(o)) {
         l->troubled = true;
         log_warn("%s wait for the collector (otlp.endpoint): %s", signal, status != 0 ? text : why);

@@ -153,7 +153,7 @@ static void publish_node_history(struct node *n)
         rc = write_day_row(n, key, &d);
     }
     if (rc != 0 && base_may_warn(n)) {
-        log_warn("the history lacks this node's last minute: %s", err_name(rc));
+        log_warn("cannot add this node's last minute to the statistics of runs: %s", err_name(rc));
     }
     n->history->unwritten = (struct history_quarter){ { 0 } };
 }

@@ -83,7 +83,8 @@ static void on_document_revised(void *arg, const struct answer_error *error, str
         return;
     }
     if (error != NULL) {
-        log_warn("a run of a batch of '%s' keeps its revision: %s", r->run.job, error->detail);
+        log_warn("a retried run of a batch of job '%s' stays at the job's old revision: %s",
+                 r->run.job, error->detail);
         r->follows_batch = r->current = false;
         begin_retry(r);
         return;

@@ -32,7 +32,7 @@ void runs_set_trigger_hooks(struct node *n, const struct runs_above *above)
 static void on_unconfirmed_run_deleted(void *arg, int status)
 {
     if (status != 0) {
-        log_error("a run that was not accepted is still in the store: %s", err_name(status));
+        log_error("cannot remove a refused run from the database: %s", err_name(status));
     }
 }
 

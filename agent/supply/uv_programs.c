@@ -122,7 +122,7 @@ int supply_programs_start(struct node *n, struct err *e)
     list_init(&v->waits);
     map_init(&v->digests, PROGRAMS_MAX + 1, sys_random_u64(), sys_random_u64());
     int rc = files_each(n->dirs.programs, note_came, n);
-    return rc != 0 ? err_set(e, rc, "cannot read db/programs") : 0;
+    return rc != 0 ? err_set(e, rc, "cannot read db/programs, the saved scans of images") : 0;
 }
 
 void supply_programs_free(struct node *n)

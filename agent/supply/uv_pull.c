@@ -142,7 +142,7 @@ int supply_pull_digest(struct node *n, struct scope *scope, const char *reposito
 
     sources_find(n, first, repository, d, &s);
     if (s.n == 0) {
-        return err_say(e, -ENOENT, "no node that is reachable has it");
+        return err_say(e, -ENOENT, "no reachable node has the image");
     }
     const struct image_fetch_request req = {
         .repository = repository,
@@ -211,7 +211,7 @@ static void on_kept(void *arg, int rc, const struct image_fetched *got, const ch
     struct keeping *k = arg;
 
     if (rc != 0) {
-        log_info("the image of a waiting run has no copy here: %s", why);
+        log_info("cannot copy the image of a waiting run to this node: %s", why);
     }
     (void)scope_end(scope_of(k));
 }

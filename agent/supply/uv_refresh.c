@@ -71,7 +71,8 @@ static void on_pulled(void *arg, int rc, const struct image_fetched *got, const 
     /* Move the tag to the new image, unless the tag was pushed or deleted during the pull. */
     if (supply_tag_latest(r->node, str_of(r->key), &now) && now.pulled &&
         digest_eq(&now.digest, &r->old)) {
-        log_info("%s has moved upstream, and names %s now", r->key, digest_format(&r->new, text));
+        log_info("the tag %s has changed in its upstream registry, and names %s now", r->key,
+                 digest_format(&r->new, text));
         supply_tag_pulled(r->node, &r->ref, &r->new);
         supply_retag(r->node, str_of(r->key));
         supply_retags_tick(r->node);

@@ -98,7 +98,8 @@ static void failed(struct node *n, struct wanted *x, const char *why)
     char name[IMAGE_REF_CAP];
 
     if (x->failures != 0 && !x->wish.is_optional && base_may_warn(n)) {
-        log_warn("image %s has no copy here: %s", image_ref_format(&x->wish.ref, name), why);
+        log_warn("cannot copy image %s to this node: %s", image_ref_format(&x->wish.ref, name),
+                 why);
     }
     x->again_ms = loop_now_ms(n->loop) + ((uint64_t)AGAIN_MIN_MS << x->failures);
     x->failures += x->failures < AGAIN_DOUBLINGS_MAX;
@@ -133,8 +134,8 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     r->busy = false;
     r->next_ms = r->began_ms + got->bytes * 1000 / n->settings.cluster.repair_bytes_per_s;
     if (rc == 0) {
-        log_info("image %s has a copy here: %llu bytes came",
-                 digest_format(&by_digest.digest, text), (unsigned long long)got->bytes);
+        log_info("copied image %s to this node: %llu bytes", digest_format(&by_digest.digest, text),
+                 (unsigned long long)got->bytes);
         supply_fetched(n, &r->fetching.ref);
         if (r->fetching.is_named) {
             (void)image_store_resolve(n->images, &n->scope, &by_digest, on_resolved, n);

@@ -567,7 +567,7 @@ int table_delete(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned typ
     const struct table_row *old = i != NULL ? own_row(t, i, type, key) : NULL;
     staged_forget(t, type, key);
     if (old == NULL || (old->flags & TABLE_ROW_DELETED) != 0) {
-        rc = err_say(e, -ENOENT, "there is no such row");
+        rc = err_say(e, -ENOENT, "the cluster's shared table has no such entry");
     } else {
         rc = write_row(t, i, type, key, (struct str){ "", 0 }, TABLE_ROW_DELETED, e);
     }

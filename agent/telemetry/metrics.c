@@ -349,7 +349,7 @@ int telemetry_metrics_new(uint32_t jobs_max, uint32_t cells_max, const char *ver
     struct telemetry_metrics *m = mem_zalloc(sizeof(*m));
 
     if (m == NULL) {
-        return err_set(e, -ENOMEM, "cannot make room for metrics");
+        return err_set(e, -ENOMEM, "cannot allocate memory for metrics");
     }
     m->jobs_max = jobs_max != 0 ? jobs_max : JOBS_DEFAULT;
     m->version = version;

@@ -64,8 +64,10 @@ int triggers_write_row(struct node *n, unsigned type, struct str key, struct str
                        table_done_fn *done, void *arg, struct err *e)
 {
     if (!row_fits_tenant_quota(n, type, key, value.n)) {
-        return err_say(e, -EDQUOT, "the job's tenant has its share of the rows of the type %s",
-                       table_type_info(type)->name);
+        return err_say(
+            e, -EDQUOT,
+            "the job's tenant has used up its share of the cluster's storage for the state of triggers (%s)",
+            table_type_info(type)->name);
     }
     return table_write(n->table, type, key, value, done, arg, e);
 }

@@ -639,7 +639,7 @@ void http_conn_timeout(struct http_conn *c)
         c->out_seen = taken;
         http_conn_wait(c, w);
     } else if (w == HTTP_WAIT_HEAD && (c->tls == NULL || tls_session_ready(c->tls))) {
-        http_res_problem(c, 408, "the request's head did not come in time");
+        http_res_problem(c, 408, "the request's headers did not arrive in time");
     } else if (w == HTTP_WAIT_BODY && !c->req->started) {
         http_res_problem(c, 408, "the request's body did not come in time");
     } else {

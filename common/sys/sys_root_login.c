@@ -33,7 +33,8 @@ int sys_root_login_read(const char *data_dir, struct sys_root_login *ret, struct
         return err_set(e, -errno, "cannot open '%s'", path);
     }
     if (st.st_uid != 0 || (st.st_mode & 077) != 0) {
-        return err_say(e, -EPERM, "'%s' is open to others than root: restart the agent", path);
+        return err_say(e, -EPERM, "'%s' is accessible to users other than root: restart the agent",
+                       path);
     }
     const ssize_t len = sys_read_full(fd, text, sizeof text);
     struct str rest = { text, len > 0 ? (size_t)len : 0 };

@@ -135,6 +135,7 @@ def test_a_leave_says_that_no_node_has_stored_its_acts(nothing_left, tmp_path):
         (world.nodes[1].data / "db/audit").chmod(0o500)
         left = world.admin.cli("leave", "n0", "--wait", check=False)
         assert left.returncode == 1
-        assert b"keep the disk of n0: node 'n1' answered the audit trail with 500" in left.stderr
+        assert b"keep the disk of n0: node 'n1' refused this node's audit trail with status 500" \
+            in left.stderr
         assert any("red-token" in f.read_text()
                    for f in (world.nodes[0].data / "db/audit").iterdir())

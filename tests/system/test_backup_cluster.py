@@ -132,7 +132,7 @@ def test_a_bad_file_changes_nothing(saved, make_node, tmp_path):
                  ["backup", tmp_path / "file", "--cluster", "--images"],
                  ["backup", tmp_path / "file", "--node", node.addr]):
         p = node.cli(*args, check=False)
-        assert p.returncode == 2 and b"is for a backup of" in p.stderr, p.stderr
+        assert p.returncode == 2 and b"applies only to a backup of" in p.stderr, p.stderr
     for kind, record, field in [
             ("jobs", {"value": {}}, "name"), ("quotas", {"name": "a"}, "value"),
             ("pauses", {"name": "/", "value": True}, "name"),

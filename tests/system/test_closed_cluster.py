@@ -206,7 +206,7 @@ def test_a_refused_certificate_is_no_death(closed):
     wait_for(lambda: "member 'gamma' gets no runs" in node.log())
     for _ in range(25):
         for other in closed.nodes.values():
-            assert f"run {run_id} is this node's now" not in other.log()
+            assert f"has taken over run {run_id}" not in other.log()
             assert "this node is unfit" not in other.log()
         time.sleep(1)
 

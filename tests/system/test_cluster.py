@@ -469,7 +469,7 @@ def test_an_image_outlives_the_only_node_that_it_was_pushed_to(own_cluster):
     def copied():
         """another node has a copy"""
         # The fixture's image may have been copied, too, before it was pushed to all.
-        return [x for x in (b, g) if f"image {digest} has a copy here" in x.log()]
+        return [x for x in (b, g) if f"copied image {digest} to this node" in x.log()]
     wait_for(copied, 30)
     faults.kill_all_but_sandboxes(a)
     wait_states(b, {"alpha": "dead"})
@@ -579,10 +579,10 @@ def test_the_owner_restarts_and_takes_its_run_up_again(own_cluster, ends, return
     if ends == "while it is away":
         faults.go_on([b])
         wait_until("beta cannot hand the end over", lambda: "accepted by node 'gamma'" in b.log()
-                   or f"run {run} is this node's now" in a.log() + b.log())
+                   or f"has taken over run {run}" in a.log() + b.log())
     if returns == "after a failover":
         wait_until("the run has failed over",
-                   lambda: f"run {run} is this node's now" in a.log() + b.log())
+                   lambda: f"has taken over run {run}" in a.log() + b.log())
     g.start()
     if ends == "later":
         faults.go_on([b])

@@ -77,8 +77,9 @@ def test_a_frozen_disk_is_named_and_audit_records_wait_for_it(disk, node_with_im
     node.cli("pause", "waits")
     with ThreadPoolExecutor() as pool, freeze(disk):
         pool.submit(node.cli, "submit", "waits")
-        wait_until("the node names its disk", lambda: b"agent.db has ended for 30 s" in node.http(
-            "GET", "/readyz", timeout=10).body, 45, 0.2)
+        wait_until("the node names its disk",
+                   lambda: b"agent.db has completed for 30 s" in node.http(
+                       "GET", "/readyz", timeout=10).body, 45, 0.2)
         for i in range(3):
             assert node.http("POST", f"/v1/nothing{i}", timeout=10).status == 404
     wait_until("the records are written",

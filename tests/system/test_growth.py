@@ -105,7 +105,7 @@ def test_many_documents_in_one_array_and_the_lists_that_are_cut(node_with_image)
     assert b'an object with a "name"' in p.stderr, "it was read to its end"
     growth.put_documents(node, [x["name"] for x in many[:1001]],
                          triggers={"hooks": [{"name": "h", "verify": "none"}]})
-    assert b"there are more" in node.cli("trigger", "ls").stderr
+    assert b"the list is cut short" in node.cli("trigger", "ls").stderr
     assert node.cli("trigger", "ls", "j7").stderr == b""
     assert b"200 of 1001 jobs" in node.cli("status").stdout
     assert b"511 bytes" in node.http("GET", "/v1/jobs/" + "x" * 5000).body

@@ -134,7 +134,7 @@ def test_an_image_without_room_at_its_replica_is_counted_once(bare_cluster):
     digest = lab_image.push(c["a"], "large:1", [large], blobs=[large])
     wait_until("one image lacks a replica, and the log says which", lambda: (
         holds(c["b"], "large", digest) and lacking(c["a"]) == 1
-        and f"image large:1@{digest} has no copy here" in full.log()))
+        and f"cannot copy image large:1@{digest} to this node" in full.log()))
     c["a"].cli("images", "rm", "large:1")
     wait_until("none does", lambda: lacking(c["a"]) == 0)
 

@@ -140,7 +140,7 @@ def test_what_is_found_out_late(two):
     name = without_a_tag(high, tiny_elf.program(3))
     run = accepted(low, name, prefer=["node.name=n0"])
     assert ran_on(low, run) == "n1"
-    assert "placed anew: the image needs x86-64-v3" in low.log()
+    assert "placed again: the image needs x86-64-v3" in low.log()
     record = low.http("GET", f"/v1/runs/{run}").json()
     assert record["attempt"] == 1, record
     # A run that only this node may take ends at once, and says why.
@@ -159,7 +159,7 @@ def test_what_a_peer_finds_out_late(two, make_node):
     name = without_a_tag(high, tiny_elf.program(3))
     run = accepted(owner, name, prefer=["node.name=n0"], require=["node.name!=n2"])
     assert ran_on(owner, run) == "n1"
-    assert "placed anew: the image needs x86-64-v3" in low.log()
+    assert "placed again: the image needs x86-64-v3" in low.log()
 
 
 def test_scanned_images_are_warm(make_node, tmp_path):

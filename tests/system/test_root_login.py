@@ -50,7 +50,7 @@ def test_root_on_a_joined_node_replaces_a_lost_admin_token(site, image_tar):  # 
     run_as_root(a, "token", "ls")
 
     path.chmod(0o644)
-    assert "open to others than root" in run_as_root(b, "jobs", status=2)
+    assert "to users other than root" in run_as_root(b, "jobs", status=2)
     b.stop()
     b.start(wait=False)
     wait_until("the node serves again", lambda: b.log().count(" serves on ") == 2)

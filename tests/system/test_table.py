@@ -135,7 +135,7 @@ def test_jobs_that_cannot_be_read_at_the_start_are_told_later(node):
             db.execute(f"ALTER TABLE job RENAME COLUMN {old} TO {new}")
     rename("created", "gone")
     node.start()
-    wait_for(lambda: "could not be read for the cluster" in node.log())
+    wait_for(lambda: "jobs to share them with the cluster" in node.log())
     rename("gone", "created")
     wait_for(lambda: keys(node, "job") == {"kept"})
 

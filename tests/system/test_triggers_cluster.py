@@ -124,12 +124,12 @@ def test_a_schedule_goes_on_when_its_run_was_taken_over(own_cluster):  # noqa: F
     before = all_runs(c, "slow")[owner]
     os.kill(pid, signal.SIGSTOP)
     try:
-        wait_for(lambda: any("is this node's now" in n.log() for n in others), 60, 0.1)
+        wait_for(lambda: any("has taken over run" in n.log() for n in others), 60, 0.1)
     finally:
         os.kill(pid, signal.SIGCONT)
     wait_for(lambda: "this node drops it" in node.log(), 30, 0.1)
     (run,) = before
-    taker = next(n for n in others if "is this node's now" in n.log())
+    taker = next(n for n in others if "has taken over run" in n.log())
     state = taker.http("GET", f"/v1/runs/{run}").json()["state"]
     assert state in ("queued", "preparing", "running")
     assert set(all_runs(c, "slow")[owner]) == {run}, "`forbid` holds while another node has the run"
@@ -312,7 +312,7 @@ def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa:
 
         def let_go():
             """the second node has let the session go"""
-            return "'t/#': another node is" in c[second].log()
+            return "'t/#': another node has taken over" in c[second].log()
         wait_for(let_go, 60)
         broker.publish("t/7", 799)
         broker.publish("t/8", 98)

@@ -30,7 +30,7 @@ void api_cache_delete(struct api_call *c)
     }
     const bool job_ok = str_is_name(str_of(c->param));
     if (!job_ok || (c->second.n != 0 && !str_is_name(str_of(name)))) {
-        api_fail(c, 400, "bad_name", "no %s can have the name '%.64s'", job_ok ? "cache" : "job",
+        api_fail(c, 400, "bad_name", "invalid %s name '%.64s'", job_ok ? "cache" : "job",
                  job_ok ? name : c->param);
         return;
     }

@@ -33,7 +33,7 @@ static void owner_found(void *arg, const struct answer_error *error, struct str 
          !base_is_self(c->api->node, str_of(node)))) {
         api_proxy(c, node);
     } else {
-        api_fail(c, 404, "unknown_delivery", "there is no such delivery here");
+        api_fail(c, 404, "unknown_delivery", "this node has no web hook delivery with this id");
     }
 }
 
@@ -52,7 +52,7 @@ static void found(void *arg, const struct answer_error *error, struct str text)
     } else if (error == NULL && c->caller.tenant &&
                (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
                 !api_tenant_sees(c, json_text(json_root(doc), "job")))) {
-        api_fail(c, 404, "unknown_delivery", "there is no such delivery here");
+        api_fail(c, 404, "unknown_delivery", "this node has no web hook delivery with this id");
     } else if (error == NULL && str_eqs(c->head->method, "POST")) {
         triggers_redeliver(c->api->node, &c->caller, str_of(c->param), api_answer_hook, c);
     } else { /* the body is a run's payload, and reading that needs the submit scope */

@@ -43,7 +43,7 @@ static int list_write(struct reading *r)
     json_w_end(&w);
     json_w_end(&w);
     return rc == 0 && buf_error(&r->list) != 0
-               ? err_say(&r->why, -ENOBUFS, "their list is too long; files.tar has them all")
+               ? err_say(&r->why, -ENOBUFS, "the list of files is too long; files.tar has them all")
                : rc;
 }
 

@@ -394,7 +394,8 @@ static void job_came(void *arg, const struct answer_error *error, const struct j
     if (error != NULL) {
         api_fail_node(c, error);
     } else if (revision != 0 && revision != job->revision) {
-        api_fail(c, 404, "unknown_job", "job '%s' has revision %u, and only that can be called",
+        api_fail(c, 404, "unknown_job",
+                 "job '%s' is at revision %u, and only its current revision can be called",
                  c->param, job->revision);
     } else {
         submit(c);

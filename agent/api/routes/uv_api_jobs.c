@@ -287,7 +287,7 @@ void api_job_cancel(struct api_call *c)
     }
     const bool only_queued = strcmp(state, "queued") == 0;
     if (!str_is_name(str_of(c->param))) {
-        api_fail(c, 400, "bad_name", "no job can have the name '%.64s'", c->param);
+        api_fail(c, 400, "bad_name", "'%.64s' is not a valid job name", c->param);
     } else if (!only_queued && c->head->query.n != 0) {
         api_fail(c, 400, "bad_request", "query parameter 'state' takes only 'queued'");
     } else {

@@ -336,7 +336,7 @@ void api_node_leave(struct api_call *c)
         return;
     }
     if (c->api->opt.leave == NULL) {
-        api_fail(c, 403, "forbidden", "this node cannot leave");
+        api_fail(c, 403, "forbidden", "this node does not support leaving the cluster");
         return;
     }
     if (fitness_is_node_isolated(c->api->node)) {

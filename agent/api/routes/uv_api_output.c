@@ -416,7 +416,8 @@ static void peer_done(void *arg, struct http_call *up, int rc, int status, const
         http_res_abort(f->call->req);
     } else {
         f->call->on_stop = NULL;
-        api_fail(f->call, 502, "node_unreachable", "the node that runs it: %s",
+        api_fail(f->call, 502, "node_unreachable",
+                 "cannot get the output from the node that executes the run: %s",
                  why != NULL ? why : err_name(rc));
     }
 }

@@ -152,7 +152,8 @@ static struct api_terminal *terminal_of(struct api_call *c)
     }
     if (t == NULL || strcmp(t->token, c->caller.name) != 0 ||
         !str_starts(str_of(t->job), c->caller.prefix)) {
-        api_fail(c, 404, "not_found", "this node has no such terminal for this token");
+        api_fail(c, 404, "not_found",
+                 "this node has no debug terminal with this id that this token may use");
         return NULL;
     }
     return t;
@@ -200,8 +201,9 @@ static void input_came(void *arg, struct http_req *req, int status, struct str b
         return;
     }
     if (!is_input(body)) {
-        api_fail(c, 400, "bad_request",
-                 "the body is 'i' and input, 'z' for the end of input, or 'w' and the size");
+        api_fail(
+            c, 400, "bad_request",
+            "a terminal request's body must be 'i' followed by input, 'z' for the end of input, or 'w' followed by the window size");
     } else if (send(t->poll.fd, body.p, body.n, MSG_NOSIGNAL) < 0 && errno == EAGAIN) {
         /* Pool: what is full is this terminal's own socket buffer, so no other caller is affected.
          */

@@ -353,7 +353,7 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
     if (rc != 0) {
         /* Pool: only admins write tokens, so no tenant can use up the space for them. */
         api_fail(c, rc == -ENOBUFS || rc == -ENOSPC || rc == -EDQUOT ? 507 : 503, "table_full",
-                 "the cluster's table takes no more tokens: %s", e.text);
+                 "the cluster cannot store more tokens: %s", e.text);
     }
 }
 
@@ -408,7 +408,7 @@ void api_token_restore(struct api_call *c, struct str name, const struct json *v
         restore_written(c, 0);
     } else if (cluster_token_put(c->api->node, name, str_trim(line), restore_written, c, &e) != 0) {
         /* Pool: only admins write tokens, so no tenant can use up the space for them. */
-        api_fail(c, 507, "table_full", "the cluster's table takes no more tokens: %s", e.text);
+        api_fail(c, 507, "table_full", "the cluster cannot store more tokens: %s", e.text);
     }
 }
 

@@ -155,7 +155,8 @@ static bool answer_preflight(struct api_call *c, const char *methods)
         return false;
     }
     if (method.n + headers.n > ECHO_MAX) {
-        api_fail(c, 400, "bad_request", "the preflight names over %d bytes of headers", ECHO_MAX);
+        api_fail(c, 400, "bad_request",
+                 "the CORS preflight request lists over %d bytes of header names", ECHO_MAX);
         return true;
     }
     if (!str_matches(method, str_of(methods))) {

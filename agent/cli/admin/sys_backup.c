@@ -434,11 +434,11 @@ int cli_backup_check_options(const struct cli_args *a, bool of_cluster, struct e
 
     for (const char *const *name = of_cluster ? of_node : of_api; *name != NULL; name++) {
         if (cli_args_has(a, *name)) {
-            return err_say(e, -EINVAL, "--%s is for a backup of %s", *name, other);
+            return err_say(e, -EINVAL, "--%s applies only to a backup of %s", *name, other);
         }
     }
     return of_cluster && a->pos_len > 1
-               ? err_say(e, -EINVAL, "'%s' is for a backup of one node", a->pos[1])
+               ? err_say(e, -EINVAL, "'%s' applies only to a backup of one node", a->pos[1])
                : 0;
 }
 

@@ -42,8 +42,11 @@ static int blob_note(struct saving *s, const char *path, struct err *e)
     if (rc != 0) {
         mem_free(copy);
         s->broken = true;
-        return rc == -ENOBUFS ? err_say(e, rc, "a backup takes %d blobs at most", BLOBS_MAX)
-                              : err_set(e, rc, "cannot write the backup");
+        return rc == -ENOBUFS
+                   ? err_say(e, rc,
+                             "a backup can hold at most %d image blobs (layers and manifests)",
+                             BLOBS_MAX)
+                   : err_set(e, rc, "cannot write the backup");
     }
     return 0;
 }
@@ -163,7 +166,7 @@ static int save_platforms(struct saving *s, const char *repository, const struct
     int rc = 0;
 
     if (depth >= IMAGE_INDEX_DEPTH_MAX) {
-        return err_say(e, -E2BIG, "indexes are nested too deeply");
+        return err_say(e, -E2BIG, "the image's indexes (lists of platforms) are nested too deeply");
     }
     for (size_t i = 0; i < m->entries_len && !s->broken; i++) {
         rc = save_manifest(s, repository, &m->entries[i].digest, depth + 1, e);

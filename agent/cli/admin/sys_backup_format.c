@@ -38,7 +38,7 @@ int cli_backup_head(char block[BACKUP_BLOCK], const char *name, uint64_t size, s
         return err_say(e, -ENAMETOOLONG, "'%s' is too long a name", name);
     }
     if (size >> 33 != 0) {
-        return err_say(e, -EFBIG, "'%s' has 8 GiB or more", name);
+        return err_say(e, -EFBIG, "'%s' has 8 GiB or more, which is too large for a backup", name);
     }
     const struct ustar_entry file = {
         .type = USTAR_FILE, .name = str_of(name), .mode = 0600, .size = size

@@ -118,7 +118,7 @@ static int read_lines(struct batch *b, size_t *ret_n, struct err *e)
         }
         void *room = buf_reserve(&b->input, CHUNK);
         if (room == NULL) {
-            return err_say(e, -E2BIG, "the input has too long lines");
+            return err_say(e, -E2BIG, "the lines of the input are too long");
         }
         ssize_t n = cli_read(b->fd, room, CHUNK);
         if (n < 0) {

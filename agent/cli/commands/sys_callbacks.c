@@ -48,7 +48,7 @@ int cli_cmd_callback(struct cli_ctx *ctx)
                               "agent callback ls takes no arguments: filter with --job");
     }
     if (strcmp(ctx->args.pos[0], "retry") != 0 || ctx->args.pos_len < 2) {
-        return cli_fail(CLI_EXIT_USAGE, "agent callback: ls, or retry ID ...");
+        return cli_fail(CLI_EXIT_USAGE, "usage: agent callback ls, or agent callback retry ID ...");
     }
     for (size_t i = 1; i < ctx->args.pos_len; i++) {
         int one = retry(ctx, ctx->args.pos[i]);

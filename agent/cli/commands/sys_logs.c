@@ -219,7 +219,8 @@ static int print_worker_log(struct cli_ctx *ctx, const struct json *worker)
     uint64_t bytes = 0;
     for (size_t i = 0; i < ARRAY_LEN(of_runs); i++) {
         if (cli_args_has(&ctx->args, of_runs[i])) {
-            return cli_fail(CLI_EXIT_USAGE, "'--%s' is for runs: a worker's log is printed whole",
+            return cli_fail(CLI_EXIT_USAGE,
+                            "'--%s' applies only to runs: a worker's log is always printed whole",
                             of_runs[i]);
         }
     }

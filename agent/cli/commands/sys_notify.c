@@ -37,7 +37,7 @@ static int describe_change(const struct cli_ctx *ctx, const struct json *v, stru
     (void)buf_addf(out, "the default receiver is %s\n",
                    strcmp(ctx->args.pos[0], "rm") == 0 ? "removed" : "set; try agent notify test");
     return warning[0] == '\0' ? CLI_EXIT_OK
-                              : cli_fail(CLI_EXIT_OK, "warning: the address: %s", warning);
+                              : cli_fail(CLI_EXIT_OK, "warning: the receiver's URL: %s", warning);
 }
 
 static int describe_test(const struct cli_ctx *ctx, const struct json *v, struct buf *out)
@@ -84,7 +84,8 @@ static int set_receiver(struct cli_ctx *ctx)
     struct err e = { 0 };
 
     if (ctx->args.pos_len != 1 || isatty(STDIN_FILENO)) {
-        return cli_fail(CLI_EXIT_USAGE, "the address comes from stdin: agent notify set < FILE");
+        return cli_fail(CLI_EXIT_USAGE,
+                        "pass the receiver's URL on stdin: agent notify set < FILE");
     }
     if (cli_read_input("-", &raw, &e) != 0 || text_to_utf8(buf_str(&raw), &text, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
@@ -112,5 +113,5 @@ int cli_cmd_notify(struct cli_ctx *ctx)
     if (strcmp(verb, "rm") == 0 && !has_job) {
         return call_node(ctx, "DELETE", "/v1/notify", (struct str){ 0 }, describe_change);
     }
-    return cli_fail(CLI_EXIT_USAGE, "agent notify: show, set, rm, or test [JOB]");
+    return cli_fail(CLI_EXIT_USAGE, "agent notify takes show, set, rm, or test [JOB]");
 }

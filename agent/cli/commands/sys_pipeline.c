@@ -219,7 +219,7 @@ static int print_output(struct wait *w, const struct json *run)
             if (cli_batch_counts(run) != NULL || w->written >= json_count(run, "output_bytes")) {
                 return 0;
             }
-            (void)err_say(&e, -EIO, "the node sent only a part");
+            (void)err_say(&e, -EIO, "the node sent only a part of the output");
         }
         const int number = w->write_error == -EPIPE ? SIGPIPE : take_signal(w);
         if (number != 0) {

@@ -446,7 +446,7 @@ static int prune_images(struct cli_ctx *ctx)
         (void)cli_write(STDERR_FILENO, question, sizeof(question) - 1);
         if (sys_read(STDIN_FILENO, answer, sizeof(answer) - 1) <= 0 ||
             (answer[0] != 'y' && answer[0] != 'Y')) {
-            return cli_fail(CLI_EXIT_FAILED, "nothing was done");
+            return cli_fail(CLI_EXIT_FAILED, "not confirmed, so nothing was removed");
         }
     }
     if (cli_call(ctx, "POST", "/v1/images/prune", STR(""), &doc, NULL, &e) != 0) {

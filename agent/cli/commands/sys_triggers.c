@@ -372,7 +372,7 @@ int cli_cmd_secret(struct cli_ctx *ctx)
         return cli_show(ctx, "/v1/secrets", cli_view_secrets);
     }
     if (strcmp(verb, "rm") != 0 || ctx->args.pos_len < 2) {
-        return cli_fail(CLI_EXIT_USAGE, "agent secret: set NAME, ls, or rm NAME ...");
+        return cli_fail(CLI_EXIT_USAGE, "agent secret takes set NAME, ls, or rm NAME ...");
     }
     for (size_t i = 1; i < ctx->args.pos_len; i++) {
         int one = secret_change(ctx, "DELETE", ctx->args.pos[i], (struct str){ 0 });

@@ -165,7 +165,7 @@ static int push_document(struct push *p, const struct image_descriptor *d, unsig
     AUTO_BUF struct buf document = BUF_INIT(IMAGE_MANIFEST_MAX);
     char path[IMAGE_BLOB_PATH_CAP];
     if (depth > IMAGE_INDEX_DEPTH_MAX) {
-        return err_say(e, -E2BIG, "indexes are nested too deeply");
+        return err_say(e, -E2BIG, "the image's indexes (lists of platforms) are nested too deeply");
     }
     int rc = cli_archive_read(p->archive, image_layout_blob(&d->digest, path), IMAGE_MANIFEST_MAX,
                               &document, e);

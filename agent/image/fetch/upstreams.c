@@ -39,7 +39,7 @@ static int take_upstream(struct str text, struct image_upstream *u, struct err *
     struct str prefix = str_trim(str_slice(text, 0, (size_t)equals));
     bool all = str_eqs(prefix, "*");
     if (!all && !image_name_ok(prefix)) {
-        return err_say(e, -EINVAL, "'%.*s' is neither a repository's first part nor *",
+        return err_say(e, -EINVAL, "'%.*s' must be the first component of a repository name, or *",
                        STR_ARG(str_slice(prefix, 0, 80)));
     }
     int r = str_copy(u->prefix, sizeof(u->prefix), all ? STR("") : prefix);

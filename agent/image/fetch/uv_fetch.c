@@ -612,7 +612,7 @@ static int check_request(const struct image_fetch_request *req, struct err *e)
         return err_say(e, -EINVAL, "the image's repository name or tag is invalid");
     }
     if (req->digest.algo == DIGEST_NONE && req->tag == NULL) {
-        return err_say(e, -EINVAL, "neither a tag nor a digest to fetch");
+        return err_say(e, -EINVAL, "cannot fetch an image without a tag or a digest");
     }
     if (req->sources_len == 0 || req->sources_len > IMAGE_SOURCES_MAX) {
         return err_say(e, -EINVAL, "an image fetch has %zu sources, but needs 1 to %d",

@@ -170,7 +170,7 @@ int image_layout_check(struct str text, struct err *e)
     bool ok = json_str(json_get(json_root(doc), "imageLayoutVersion"), &version) &&
               str_starts(version, "1.");
     json_free(doc);
-    return ok ? 0 : err_say(e, -ENOTSUP, "oci-layout: not of version 1");
+    return ok ? 0 : err_say(e, -ENOTSUP, "oci-layout: only version 1 is supported");
 }
 
 char *image_layout_blob(const struct digest *d, char dst[IMAGE_BLOB_PATH_CAP])

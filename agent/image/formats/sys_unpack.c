@@ -296,7 +296,8 @@ static int open_target(struct unpack *u, char target[IMAGE_PATH_MAX], const char
                        u->path, target);
     }
     if (S_ISDIR(st.st_mode)) {
-        return err_say(e, -EINVAL, "hard link '%s' to the directory '%s'", u->path, target);
+        return err_say(e, -EINVAL, "hard link '%s' to the directory '%s' is not allowed", u->path,
+                       target);
     }
     return fd_take(&fd);
 }
@@ -354,7 +355,9 @@ static int whiteout(struct unpack *u, struct str parent, const char *base, struc
         return 0; /* other ".wh..wh." names are metadata of aufs: ignored */
     }
     if (name[0] == '\0' || strcmp(name, ".") == 0 || strcmp(name, "..") == 0) {
-        return err_say(e, -EINVAL, "whiteout '%s' names no file", u->path);
+        return err_say(e, -EINVAL,
+                       "whiteout '%s' names no file (a whiteout marks a deleted file in a layer)",
+                       u->path);
     }
     u->report.whiteouts++;
     char gone[IMAGE_PATH_MAX];
@@ -414,7 +417,10 @@ static int check_path(struct unpack *u, struct err *e)
     struct str part;
     while (str_split(&rest, '/', &part)) {
         if (rest.n > 0 && str_starts(part, wh_prefix)) {
-            return err_say(e, -EINVAL, "'%s' is in a directory with a whiteout's name", u->path);
+            return err_say(
+                e, -EINVAL,
+                "'%s' is in a directory with a whiteout's name (.wh.*), which marks a deleted file",
+                u->path);
         }
     }
     return 0;

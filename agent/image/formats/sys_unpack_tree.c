@@ -149,7 +149,8 @@ static int walk_mkdir(struct walk *w, int dir, const char *part, bool whiteout, 
     }
     bool timed = fstat(dir, &st) == 0;
     if (whiteout && unlinkat(dir, part, 0) < 0) {
-        return err_set(e, -errno, "cannot replace the whiteout of '%s'", part);
+        return err_set(e, -errno, "cannot replace the layer's deletion mark (whiteout) for '%s'",
+                       part);
     }
     if (mkdirat(dir, part, 0755) < 0) {
         return err_set(e, -errno, "cannot create directory '%s' for an entry of the layer", part);

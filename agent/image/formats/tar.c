@@ -343,7 +343,7 @@ static int take_block(struct image_tar *t, struct err *e)
         return bad(e, "a header of an unknown format");
     }
     if (ustar && memcmp(b + 508, "tar\0", 4) == 0) {
-        return err_say(e, -ENOTSUP, "tar: star's own format is not supported");
+        return err_say(e, -ENOTSUP, "tar: the format of the program 'star' is not supported");
     }
     /* The end of a GNU header has a volume offset, a sparse map and a real size. Some readers use
      * these for any entry type, so they must be zero where they do not apply. */

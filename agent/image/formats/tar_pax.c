@@ -233,7 +233,7 @@ int image_pax_parse(char *p, size_t n, struct image_pax *ret, struct image_spars
             return r;
         }
         if (str_eqs(key, "SCHILY.realsize")) {
-            return err_say(e, -ENOTSUP, "star's sparse files are not supported");
+            return err_say(e, -ENOTSUP, "sparse files of the tar program 'star' are not supported");
         }
         if (str_starts(key, schily_xattr) || str_starts(key, libarchive_xattr)) {
             r = take_xattr(ret, key, value, p, origin, e);

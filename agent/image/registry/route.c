@@ -127,7 +127,7 @@ int image_route_parse(struct str path, struct image_route *ret, struct err *e)
     struct image_route route;
     memset(&route, 0, sizeof(route));
     if (has_tricks(path) || http1_unescape(path, decoded, sizeof(decoded), &n) < 0) {
-        return err_say(e, -EINVAL, "a malformed path");
+        return err_say(e, -EINVAL, "the request's path is malformed");
     }
     struct str s = { decoded, n };
     int r = 0;

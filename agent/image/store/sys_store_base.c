@@ -23,7 +23,7 @@ static int mount_layer(const struct reading *r, const struct image_descriptor *l
     AUTO_FD int fd = image_store_blob_open(r->store, &layer->digest, &size);
 
     if (fd < 0 || size != layer->size) {
-        return err_say(e, -ENOENT, "a layer of the image is not here");
+        return err_say(e, -ENOENT, "a layer of the image is not stored on this node");
     }
     if (into[0] == '\0' || image_blob_stat(r->store, into, &layer->digest, &size, NULL) == 0) {
         return 0;
@@ -49,7 +49,8 @@ static int read_image(struct reading *r, const struct image_descriptor *d,
     int rc = image_blob_load(r->store, &m->config.digest, IMAGE_CONFIG_MAX, &config, e);
 
     if (rc == 0 && r->images++ == IMAGE_BASE_PLATFORMS_MAX) {
-        rc = err_say(e, -E2BIG, "more than %d of its images fit the cluster's nodes",
+        rc = err_say(e, -E2BIG,
+                     "the base image has more than %d platforms that fit the cluster's nodes",
                      IMAGE_BASE_PLATFORMS_MAX);
     }
     for (size_t i = 0; rc == 0 && i < m->entries_len; i++) {
@@ -82,7 +83,9 @@ static int read_index(struct reading *r, const struct image_manifest *index, uns
     int rc = 0;
 
     if (depth == IMAGE_INDEX_DEPTH_MAX) {
-        return err_say(e, -EINVAL, "indexes are nested more than %d deep", IMAGE_INDEX_DEPTH_MAX);
+        return err_say(e, -EINVAL,
+                       "the image's indexes (lists of platforms) are nested more than %d deep",
+                       IMAGE_INDEX_DEPTH_MAX);
     }
     for (size_t i = 0; i < r->request->platforms_len; i++) {
         n += image_index_select(index, &r->request->platforms[i], &chosen[n], &none) == 0 ? 1 : 0;

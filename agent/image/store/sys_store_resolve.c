@@ -107,7 +107,9 @@ static int find_manifest(struct image_store *s, struct image_manifest_info *at,
             image_index_platforms(ret, &image->platforms);
         }
         r = depth == IMAGE_INDEX_DEPTH_MAX
-                ? err_say(e, -EINVAL, "indexes are nested more than %d deep", IMAGE_INDEX_DEPTH_MAX)
+                ? err_say(e, -EINVAL,
+                          "the image's indexes (lists of platforms) are nested more than %d deep",
+                          IMAGE_INDEX_DEPTH_MAX)
                 : image_index_select(ret, &s->opt.platform, &i, e);
         if (r == 0) {
             at->digest = ret->entries[i].digest;

@@ -39,7 +39,7 @@ static int own(struct job_db *db, const struct ulid *batch, const struct ulid *l
                                          .output_bytes = (uint64_t)sqlite3_column_int64(u.st, 4),
                                          .files_bytes = (uint64_t)sqlite3_column_int64(u.st, 5) };
         r = x->index >= len || run_state_parse(sys_sqlite_column(&u, 2), &x->state) != 0
-                ? err_say(&db->sql.error, -EBADMSG, "store: a run's row is invalid")
+                ? err_say(&db->sql.error, -EBADMSG, "the database has an invalid record of a run")
                 : 0;
         (*n)++;
     }

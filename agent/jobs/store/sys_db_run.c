@@ -42,7 +42,7 @@ static int head_get(struct job_db *db, const struct ulid *id, struct head *ret)
         return r;
     }
     return !found ? -ENOENT
-           : bad  ? err_say(&db->sql.error, -EBADMSG, "store: a run's row is invalid")
+           : bad  ? err_say(&db->sql.error, -EBADMSG, "the database has an invalid record of a run")
                   : 0;
 }
 

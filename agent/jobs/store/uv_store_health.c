@@ -109,7 +109,7 @@ int job_store_check_health(struct job_store *s, uint64_t now_ms)
     if (h->failure.code != 0) {
         h->fault = h->failure;
     } else if (h->waited_ms >= JOB_STORE_HUNG_MS) {
-        (void)err_say(&h->fault, -ETIMEDOUT, "no write to %s has ended for %d s", h->path,
+        (void)err_say(&h->fault, -ETIMEDOUT, "no write to %s has completed for %d s", h->path,
                       JOB_STORE_HUNG_MS / 1000);
     } else if (job_store_is_full(s)) {
         (void)err_say(&h->fault, -ENOSPC, "the disk of %s has less than store.min_free_bytes free",

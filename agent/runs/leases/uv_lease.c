@@ -443,8 +443,9 @@ void runs_lease_tick(struct node *n)
                         dropped);
     }
     if (dropped != 0 && base_may_warn(n)) {
-        log_warn("rate limits can be exceeded: this node remembers %d starts already",
-                 LEASE_STARTS_MAX);
+        log_warn(
+            "rate limits can be exceeded: this node has reached its limit of %d remembered starts",
+            LEASE_STARTS_MAX);
     }
     if (fitness_is_node_isolated(n)) {
         stop_attempts_needing_permits(n);

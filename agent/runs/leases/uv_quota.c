@@ -170,7 +170,7 @@ static void apply_quota_row(struct node *n, const struct table_row_view *row)
     struct quota most;
 
     if (!str_is_name(row->key) || quota_row_parse(row->value, QUOTA_NONE, &most) != 0) {
-        log_warn("a quota's row from '%.*s' is invalid and is ignored", STR_ARG(row->writer));
+        log_warn("a quota from node '%.*s' is invalid and is ignored", STR_ARG(row->writer));
         return;
     }
     if (x == NULL) {
@@ -308,8 +308,10 @@ static int check_quota_can_be_added(const struct node *n, const char *prefix, st
     LIST_EACH (l, &all->list) {
         const struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
         if (do_prefixes_overlap(x->prefix, prefix) && strcmp(x->prefix, prefix) != 0) {
-            return err_say(e, -EBUSY, "'%s' has a quota already, and a job can have only one",
-                           x->prefix);
+            return err_say(
+                e, -EBUSY,
+                "the overlapping prefix '%s' has a quota already, and a job can have only one",
+                x->prefix);
         }
     }
     if (all->by_prefix.len >= QUOTAS_MAX && map_get(&all->by_prefix, str_of(prefix)) == NULL) {

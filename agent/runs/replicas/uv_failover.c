@@ -155,8 +155,8 @@ static void on_run_adopted(void *arg, int status)
     }
     telemetry_count(n->metrics, TELEMETRY_RUNS_TAKEN_OVER_TOTAL, TELEMETRY_NO_LABELS, 1);
     ev.handed_over = x->released == x->before.attempt;
-    log_info("run %s is this node's now (epoch %u): its owner is %s", base_id_text(x->run.id, id),
-             x->run.epoch, ev.handed_over ? "leaving" : "gone");
+    log_info("this node has taken over run %s (epoch %u): its previous owner is %s",
+             base_id_text(x->run.id, id), x->run.epoch, ev.handed_over ? "leaving" : "gone");
     if (x->doc != NULL) {
         docs_put(&n->runs->docs, str_of(id), x->doc);
     }
@@ -753,8 +753,9 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v)
     struct run now;
 
     if (v->restored) {
-        log_warn("run %s had ended after this node's store was written: a replica has its result",
-                 base_id_text(stands->id, id));
+        log_warn(
+            "this node's record of run %s was outdated: the run has ended, and a replica has its result",
+            base_id_text(stands->id, id));
     } else if (!runs_is_node_leaving(n) && !stands->is_deleted &&
                job_core_run(get_run_queue(n), stands->id, &now)) {
         log_warn("run %s now belongs to '%s' (epoch %u): this node drops it",

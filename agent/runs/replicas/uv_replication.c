@@ -248,7 +248,7 @@ static void on_refused_run_deleted(void *arg, int status)
     (void)scope_end(scope_of(arg));
     f.node->runs->batches.forgetting -= f.of_batch ? 1 : 0;
     if (status != 0) {
-        log_error("a run that was not accepted is still in the store: %s", err_name(status));
+        log_error("cannot remove a refused run from the database: %s", err_name(status));
     } else {
         files_remove(f.node->dirs.spool, base_id_text(f.id, id));
     }

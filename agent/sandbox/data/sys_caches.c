@@ -321,7 +321,7 @@ static int cache_make(int dir, const char *name, const struct cache_order *o,
                         &wanted, 0);
     }
     if (all == NULL || o->bytes > o->room_bytes || all->bytes > others || all->len >= CACHES_MAX) {
-        return err_say(e, -ENOSPC, "caches have no room for it (caches.max_bytes, node.disk)");
+        return err_say(e, -ENOSPC, "there is no room for this cache (caches.max_bytes, node.disk)");
     }
     (void)unlinkat(dir, making, 0);
     AUTO_FD int file = openat(dir, making, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);

@@ -237,8 +237,10 @@ int sandbox_volume_check_exposed(const char *lines, struct err *e)
         if (volume_parse(line, &f.v, NULL) == 0 && !f.v.read_only) {
             resolve(&f);
             if (f.out.code == 0 && is_exposed(f.path)) {
-                return err_say(e, -EPERM, "local users reach '%.*s', which is not mounted nosuid",
-                               STR_ARG(f.v.name));
+                return err_say(
+                    e, -EPERM,
+                    "local users reach '%.*s', which is not mounted nosuid: they could run set-uid programs that a job leaves there",
+                    STR_ARG(f.v.name));
             }
         }
     }

@@ -283,7 +283,7 @@ static void adopt_one(struct launcher *l, const char *name)
         return;
     }
     if (adopt_live(l, dir, &state, run, attempt)) {
-        log_info("run '%s' lives on in slot %u", name, state.slot);
+        log_info("run '%s' has survived the restart, and continues in slot %u", name, state.slot);
     } else if (sandbox_rundir_usage_read(dir, &usage) < 0) {
         adopt_totals(l, dir, &state);
     }

@@ -224,7 +224,7 @@ static void waiting_drop(struct launcher *l, struct waiting_run *w)
 static void hang_up(struct launcher *l, const char *why)
 {
     if (why != NULL) {
-        log_error("the agent process's connection ends: %s", why);
+        log_error("closing the connection to the agent process: %s", why);
     }
     sandbox_launcher_unwatch(l, &l->agent_sock);
     while (!list_empty(&l->waiting)) {
@@ -538,7 +538,7 @@ static void on_egress(struct launcher *l, const struct sandbox_msg *m)
     struct err e = { 0 };
     answer.rc = sandbox_msg_nets_get(m, nets, &n);
     if (answer.rc == 0) {
-        answer.rc = s == NULL ? err_say(&e, -ENOENT, "the run is over")
+        answer.rc = s == NULL ? err_say(&e, -ENOENT, "the run has already ended")
                               : sandbox_nat_egress(s, nets, n, &e);
     }
     sandbox_text(answer.text, e.text);

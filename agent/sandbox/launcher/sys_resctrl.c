@@ -499,8 +499,9 @@ static void confine_as_needed(struct launcher *l)
     if (rc < 0 && answer_of(l, rc, line) == RDT_GONE) {
         gone(r, rc);
     } else if (rc < 0 && say(r, SAID_CONFINE)) {
-        log_warn("resctrl: %s polluters: %s %s; this is tried again when a run starts or ends",
-                 to == CONFINEMENT_ON ? "confine" : "release", err_name(rc), line);
+        log_warn(
+            "resctrl: cannot %s the runs that flood the processor's cache: %s %s; this is tried again when a run starts or ends",
+            to == CONFINEMENT_ON ? "confine" : "release", err_name(rc), line);
     }
 }
 

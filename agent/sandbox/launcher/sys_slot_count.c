@@ -57,8 +57,9 @@ static uint32_t slots_that_fit(struct launcher *l, uint32_t wanted)
     if (n >= wanted) {
         return wanted;
     }
-    log_warn("%u slots do not fit into %llu open files: using %llu", wanted,
-             (unsigned long long)max, (unsigned long long)n);
+    log_warn(
+        "%u slots for runs need more than the limit of %llu open files (ulimit -n): using %llu",
+        wanted, (unsigned long long)max, (unsigned long long)n);
     return (uint32_t)n;
 }
 

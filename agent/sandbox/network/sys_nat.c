@@ -548,7 +548,7 @@ void sandbox_nat_adopt(struct slot *s)
     struct nat *n = nat_get(s->l, &e);
     struct slot_nat *sn = n != NULL ? slot_nat_new() : NULL;
     if (n == NULL || sn == NULL) {
-        log_warn("slot %u: its network: %s", s->box.slot, e.text);
+        log_warn("the network of the run in slot %u has a fault: %s", s->box.slot, e.text);
         return;
     }
     s->nat = sn;
@@ -631,7 +631,7 @@ void sandbox_nat_start(struct launcher *l)
     if (!any_live(l)) {
         sandbox_nat_table_down(n);
     } else if (sandbox_nat_table_up(l, n, &e) < 0) {
-        log_warn("the network of live runs: %s", e.text);
+        log_warn("cannot restore the network rules of active runs: %s", e.text);
     } else {
         sandbox_nat_table_keep(l, n);
     }

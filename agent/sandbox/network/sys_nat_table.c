@@ -339,7 +339,7 @@ void sandbox_nat_check(struct launcher *l)
         return;
     }
     if (sandbox_nat_table_again(l, n, &e) < 0) {
-        log_error("the network of live runs: %s", e.text);
+        log_error("cannot restore the network rules of active runs: %s", e.text);
         return;
     }
     sandbox_nat_forward(n->nft, &n->plan, true);

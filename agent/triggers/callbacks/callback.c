@@ -110,7 +110,7 @@ static int read_outcome_filter(const struct json *v, unsigned *ret, struct err *
         on |= rc == 0 ? bits[which] : 0;
     }
     if (rc == 0 && on == 0) {
-        return err_say(e, -EINVAL, "on is empty: say succeeded, failed or ended");
+        return err_say(e, -EINVAL, "on is empty: it must list succeeded, failed or ended");
     }
     *ret = rc == 0 ? on : *ret;
     return rc;

@@ -98,7 +98,8 @@ static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct 
                        STR_ARG(name));
     }
     if (ev->attributes_len == TRIGGER_EVENT_ATTRIBUTES_MAX) {
-        return err_say(e, -EINVAL, "over %d attributes", TRIGGER_EVENT_ATTRIBUTES_MAX);
+        return err_say(e, -EINVAL, "the event has over %d attributes",
+                       TRIGGER_EVENT_ATTRIBUTES_MAX);
     }
     ev->text_len += name.n + value.n;
     if (ev->text_len > TRIGGER_EVENT_TEXT_MAX) {
@@ -308,7 +309,7 @@ int trigger_event_from_json(const struct json *v, struct trigger_cloudevent *ret
     int rc;
 
     if (v->type != JSON_OBJECT) {
-        return err_say(e, -EINVAL, "an event is an object, not %s", json_type_name(v->type));
+        return err_say(e, -EINVAL, "an event must be an object, not %s", json_type_name(v->type));
     }
     rc = init_event(&ev);
     if (rc == 0 && json_str(json_get(v, "datacontenttype"), &type)) {

@@ -433,7 +433,8 @@ static void on_rows_read(void *arg)
     struct read_job *job = r->job;
     struct query *q = r->query;
     const enum answer_code code = job->rc == -ENOENT ? ANSWER_UNKNOWN_DELIVERY : ANSWER_INTERNAL;
-    const char *why = job->rc == -ENOENT ? "there is no such delivery here" : err_name(job->rc);
+    const char *why =
+        job->rc == -ENOENT ? "this node has no web hook delivery with this id" : err_name(job->rc);
 
     if (r->again != NULL) {
         if (job->rc == 0) {

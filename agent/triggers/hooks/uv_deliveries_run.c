@@ -91,8 +91,9 @@ static void on_payload_read(void *arg)
                                 triggers_delivery_from_row(&job->delivery->row), DELIVERY_ACCEPTED,
                                 &job->id, "");
     } else if (base_may_warn(a->node)) {
-        log_warn("the delivery of run %s is not listed here: its payload: %s",
-                 base_id_text(job->id, id), err_name(job->rc));
+        log_warn(
+            "the web hook delivery of run %s is not listed on this node, because its payload cannot be read: %s",
+            base_id_text(job->id, id), err_name(job->rc));
     }
     a->job = scope_free(job);
     read_next_run(a);
@@ -136,7 +137,8 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
                              : NULL;
 
     if (status != 0 && status != -ENOENT && base_may_warn(a->node)) {
-        log_warn("the delivery of an adopted run is not listed here: %s", err_name(status));
+        log_warn("cannot list the web hook delivery of a run that this node took over: %s",
+                 err_name(status));
     }
     if (d == NULL) {
         read_next_run(a);

@@ -335,7 +335,7 @@ static void plan_job_schedules(struct triggers_schedules *t, const struct trigge
     }
     int rc = triggers_plan_job_schedules(&t->planner, str_of(x->name), x->set, zones);
     if (rc != 0) {
-        log_error("job '%s' is not planned: %s", x->name,
+        log_error("the schedules of job '%s' will not fire: %s", x->name,
                   rc == -ENOBUFS ? "there are too many schedules" : err_name(rc));
     }
 }

@@ -109,7 +109,7 @@ static void fire_sensor(struct triggers_sensors *s, struct trigger_stream *x,
         payload,        def->common.created_us, x->crossing
     };
 
-    log_info("sensor '%s' of job '%s' has gone off", def->name, x->job);
+    log_info("sensor '%s' of job '%s' has fired", def->name, x->job);
     table_begin_group(s->node->table);
     trigger_sensor_fire(&s->firings, &m,
                         x->state.state == TRIGGER_SENSOR_SPENT || def->rule.every_ms != 0);
@@ -577,7 +577,8 @@ static void update_subscriptions(struct triggers_sensors *s)
             continue;
         }
         if (!f->leaving) {
-            log_info("no longer subscribed to '%s': another node is", f->text);
+            log_info("no longer subscribed to '%s': another node has taken over the subscription",
+                     f->text);
         }
         close_mqtt_session(f);
     }
