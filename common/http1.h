@@ -127,4 +127,7 @@ void http1_add_header(struct buf *out, const char *name, const char *fmt, va_lis
     __attribute__((format(printf, 3, 0)));
 const char *http1_reason(int status);
 
+/* The detail of the 400 that a TLS port sends to a plain request. The client recognizes it. */
+#define HTTP1_TLS_REQUIRED "plain HTTP came to a port that speaks TLS: use https://"
+
 #endif

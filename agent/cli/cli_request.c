@@ -53,6 +53,13 @@ int cli_problem(int status, struct str body, char *code, struct err *e)
         }
         doc = json_free(doc);
     }
+    if (str_eqs(buf_str(&text), HTTP1_TLS_REQUIRED)) {
+        return err_say(
+            e, -EREMOTEIO,
+            "the node requires https:// (%d): run 'agent login ADDRESS' with --tls-pin or "
+            "--tls-ca; as root on a member, you can leave out --node instead",
+            status);
+    }
     if (text.len == 0) {
         return err_say(e, -EREMOTEIO, "the node answered %d %s", status, http1_reason(status));
     }

@@ -273,6 +273,22 @@ static void doubt(const char *sentence)
     log_warn("%s", sentence);
 }
 
+/* A member that lost its cluster's settings would serve its data without asking for tokens, and
+ * would fire the cluster's schedules a second time. */
+static int refuse_unconfigured_member(const struct settings *s, struct err *e)
+{
+    char path[SETTINGS_PATH_MAX + 16];
+
+    (void)snprintf(path, sizeof(path), "%s/db/keyring", s->node.data_dir);
+    if (settings_has_tokens(s) || s->auth.insecure || access(path, F_OK) != 0) {
+        return 0;
+    }
+    return err_say(e, -EINVAL,
+                   "node.data_dir belongs to a member of a cluster, but the settings name no "
+                   "cluster: set " SETTINGS_JOIN_VARIABLE " or cluster.managed = yes. To serve "
+                   "this data alone and without tokens, set auth.insecure = yes");
+}
+
 static int enrol(const struct settings *s, struct err *e)
 {
     const char *variable = getenv(SETTINGS_TOKEN_VARIABLE);
@@ -285,7 +301,7 @@ static int enrol(const struct settings *s, struct err *e)
                    : has_variable     ? err_say(e, -EINVAL,
                                                 SETTINGS_TOKEN_VARIABLE " needs " SETTINGS_JOIN_VARIABLE
                                                                         " or cluster.join")
-                                      : 0;
+                                      : refuse_unconfigured_member(s, e);
     mem_wipe(token, sizeof(token));
     return rc;
 }

@@ -541,7 +541,7 @@ static bool conn_greet(struct http_conn *c, char first)
         http_conn_wait(c, HTTP_WAIT_HEAD);
     } else if (s->opt.tls != NULL) {
         s->stats.bad_requests_total++;
-        http_res_problem(c, 400, "plain HTTP came to a port that speaks TLS: use https://");
+        http_res_problem(c, 400, HTTP1_TLS_REQUIRED);
     }
     return !c->closing && !c->linger;
 }

@@ -8,7 +8,7 @@ import textwrap
 
 import pytest
 
-from conftest import AGENT, IMAGE
+from conftest import AGENT, IMAGE, wait_until
 from managed import Site
 from test_root_login import run_as_root
 
@@ -67,6 +67,25 @@ def test_the_doctor_shows_the_proxy_of_the_service_and_not_of_the_shell(machine,
         "no_proxy=a.test,\\\nb.test")
     row = ask_doctor(machine, config, https_proxy="shell.test")["proxy"]
     assert "https through last.test:1; not for a.test,b.test" in row
+
+
+def test_a_member_without_its_variables_does_not_serve_its_data_openly():
+    with contextlib.closing(Site()) as site:
+        site.await_members([site.found(), m := boot_machine(site)])
+        m.stop()
+        m.config.write_text(m.config.read_text().partition("[http]")[0])
+        m.start(wait=False)
+        wait_until("the node exits or serves",
+                   lambda: m.process.poll() is not None or m.log().count(" serves on ") == 2)
+        assert m.process.poll() == 2 and "set AGENT_JOIN or cluster.managed" in m.log()
+        m.config.write_text(m.config.read_text() + "[auth]\ninsecure = yes\n")
+        m.start(wait=False)
+        wait_until("the node serves", lambda: m.log().count(" serves on ") == 2)
+
+
+def test_a_command_without_a_login_says_how_to_get_one(machine):
+    said = run_as_root(machine, "leave", "--node", machine.addr, status=1)
+    assert "agent login" in said and "leave out --node" in said
 
 
 def test_root_lets_a_spot_machine_leave(machine):
