@@ -43,6 +43,12 @@ static void on_head(struct http_link *l)
         return;
     }
     l->interim = false;
+    if (head->status == 407 && l->place->proxy != NULL && call->tls == NULL) {
+        answer_over(l, -ECONNREFUSED,
+                    "connect to %s: the proxy answers 407 (check the account in the proxy URL)",
+                    http_link_name(l->place, name, sizeof(name)));
+        return;
+    }
     call->status = head->status;
     call->keep = head->keep_alive;
     if (head->has_length && head->length > call->body_max && !call->is_head) {

@@ -110,6 +110,13 @@ def test_a_refusal_of_the_proxy_is_named(make_node, proxy):
     assert b"wrong" not in p.stderr
 
 
+def test_a_proxy_that_wants_an_account_is_named_without_tls_too(make_node, proxy):
+    env = {**proxy.env(), "http_proxy": f"http://127.0.0.1:{proxy.port}"}
+    node = start(make_node, env, registry__upstreams="hub=http://far.test:1")
+    p = node.cli("submit", "hub/lab/busybox:1", "--wait", check=False)
+    assert f"through the proxy 127.0.0.1:{proxy.port}: the proxy answers 407" in p.stderr.decode()
+
+
 @pytest.fixture
 def site():
     with contextlib.closing(Site()) as s:
