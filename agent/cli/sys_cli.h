@@ -157,7 +157,8 @@ const char *cli_settings_find(const char *given, char dst[PATH_MAX]);
 /* If `config` ends in /agent/agent.conf and has an agent.env beside it, replaces the variables
  * `names` (separated by spaces) of this process with those of that file. */
 void cli_settings_use_variables(const char *config, const char *names);
-/* Calls sys_settings_load() with the variables of agent.env. */
+/* Calls sys_settings_load() with the variables of agent.env. If process 1 is `agent serve`, its
+ * settings come before `overrides`. */
 int cli_settings_load(const char *config, const char *const *overrides, size_t overrides_len,
                       struct settings *ret, struct err *e);
 /* Fails if sandbox.nat_pool4 is too small for the slots, or overlaps a network of this machine. */

@@ -1,5 +1,5 @@
-/* Finds the settings of this machine's node as its service has them: agent.conf, and the variables
- * that systemd reads from agent.env beside that file. */
+/* Finds the settings of this machine's node as its service has them: agent.conf, the variables that
+ * systemd reads from agent.env beside that file, and in a container the arguments of `serve`. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -7,6 +7,7 @@
 
 #include "agent/cli/sys_cli.h"
 #include "common/digest.h"
+#include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_settings.h"
 
@@ -103,9 +104,40 @@ void cli_settings_use_variables(const char *config, const char *names)
     }
 }
 
+/* If the command line is that of `agent serve`, stores its --section.key=value arguments in dst,
+ * and returns their number. */
+static size_t find_serve_overrides(struct str line, const char **dst)
+{
+    struct str word;
+    size_t len = 0;
+
+    if (!str_split(&line, '\0', &word) || !(str_eqs(word, "agent") || str_ends(word, "/agent")) ||
+        !str_split(&line, '\0', &word) || !str_eqs(word, "serve")) {
+        return 0;
+    }
+    while (str_split(&line, '\0', &word)) {
+        const ptrdiff_t dot = str_find(word, '.');
+        if (str_starts(word, "--") && dot > 0 && dot < str_find(word, '=')) {
+            dst[len++] = word.p;
+        }
+    }
+    return len;
+}
+
 int cli_settings_load(const char *config, const char *const *overrides, size_t overrides_len,
                       struct settings *ret, struct err *e)
 {
+    AUTO_WIPED struct buf line = BUF_INIT(FILE_MAX);
+
+    (void)sys_read_file(AT_FDCWD, "/proc/1/cmdline", FILE_MAX, &line, NULL);
+    AUTO_MEM const char **all = mem_calloc(line.len + overrides_len + 1, sizeof *all);
+    if (all == NULL) {
+        return err_set(e, -ENOMEM, "cannot read the settings");
+    }
+    size_t len = find_serve_overrides(buf_str(&line), all);
+    for (size_t i = 0; i < overrides_len; i++) {
+        all[len++] = overrides[i];
+    }
     cli_settings_use_variables(config, ALL_VARIABLES);
-    return sys_settings_load(config, overrides, overrides_len, ret, e);
+    return sys_settings_load(config, all, len, ret, e);
 }

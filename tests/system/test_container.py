@@ -137,6 +137,7 @@ def test_the_steps_for_kubernetes_make_a_closed_node(podman, pod_ip, host):
         "login", f"{host}:7575", "--tls-pin", made["pin"], stdin=made["admin_token"].encode(),
         check=False).returncode == 0)
     wait_until("all is well", lambda: b"All is well" in podman.agent("status").stdout)
+    assert b"switched on when a run needs it" in podman.agent("doctor", check=False).stdout
 
 
 def test_a_node_that_has_left_waits_until_its_container_is_stopped(podman):
