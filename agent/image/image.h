@@ -142,6 +142,8 @@ struct image_manifest {
 int image_manifest_parse(struct str text, struct str type, struct image_manifest *ret,
                          struct err *e);
 void image_manifest_release(struct image_manifest *m);
+/* Returns the size of the manifest's config and layers together; 0 for an index. */
+uint64_t image_manifest_count_blob_bytes(const struct image_manifest *m);
 /* Returns true for a foreign (non-distributable) layer, which a registry does not have to store. */
 bool image_layer_is_foreign(const struct image_descriptor *d);
 /* Returns true if layers of this media type can be unpacked (unpack.h). */

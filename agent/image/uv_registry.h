@@ -30,7 +30,8 @@ struct image_tag_hooks {
     /* Checks that `count` tags, of which ref has one, may be pushed. Returns -EDQUOT and sets e if
      * there is no capacity for them. */
     int (*check)(void *arg, const struct image_ref *ref, size_t count, struct err *e);
-    void (*pushed)(void *arg, const struct image_ref *ref); /* ref has tag and digest */
+    /* ref has tag and digest; `bytes` is the image's size, or 0 for an index. */
+    void (*pushed)(void *arg, const struct image_ref *ref, uint64_t bytes);
     /* Reports that a tag, or all tags of a digest, are deleted. Returns how many of those tags the
      * hook's owner knew. */
     size_t (*deleted)(void *arg, const struct image_ref *ref);

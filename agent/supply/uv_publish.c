@@ -146,6 +146,19 @@ static void row_write(struct node *n, const struct published_tag *x,
     cluster_publish_node_row(n, TABLE_IMAGE, str_of(x->tag.key), buf_str(&out));
 }
 
+void supply_publish_pushed_tag(struct node *n, struct str key, const struct tag_state *state,
+                               uint64_t bytes)
+{
+    struct published_tag x = { .tag.digest = state->digest,
+                               .bytes = bytes,
+                               .pushed_us = state->since_us };
+
+    if (!supply_tag_held(n, n->settings.node.name, key, &state->digest) &&
+        str_copy(x.tag.key, sizeof x.tag.key, key) == 0) {
+        row_write(n, &x, supply_programs_known(n, &state->digest));
+    }
+}
+
 static void unread_drop(struct supply_published *reported, struct published_tag *x)
 {
     if (x != NULL) {

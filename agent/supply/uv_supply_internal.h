@@ -226,6 +226,9 @@ void supply_retags_tick(struct node *n);
 /* -- uv_publish.c: this node's rows about its images -- */
 struct supply_published *supply_published_new(void);
 void supply_published_tick(struct node *n);
+/* Publishes that this node holds the tag's image, without waiting for the next tick. */
+void supply_publish_pushed_tag(struct node *n, struct str key, const struct tag_state *state,
+                               uint64_t bytes);
 void supply_published_again(struct node *n); /* forces a full republish at the next tick */
 void supply_published_free(struct node *n);
 /* Parses the output of image_store_list(), with JSON limits that allow a long list. */

@@ -161,7 +161,7 @@ static int push_check(void *arg, const struct image_ref *ref, size_t count, stru
         most >> 20);
 }
 
-static void pushed(void *arg, const struct image_ref *ref)
+static void pushed(void *arg, const struct image_ref *ref, uint64_t bytes)
 {
     struct node *n = arg;
     char key[TABLE_KEY_MAX + 1];
@@ -170,6 +170,8 @@ static void pushed(void *arg, const struct image_ref *ref)
         const struct tag_state now = { .digest = ref->digest,
                                        .since_us = next_us(n, str_of(key)),
                                        .pushed = supply_has_upstream(n, ref->repository) };
+        /* The holder's row goes first, so that a member that knows the tag knows a holder too. */
+        supply_publish_pushed_tag(n, str_of(key), &now, bytes);
         (void)row_write(n, str_of(key), &now, NULL, NULL);
     }
 }

@@ -94,6 +94,14 @@ def test_applies_at_once_get_revisions_of_their_own_and_the_highest_stands(clust
         assert sorted(r.status for r in gone) == [204, 404, 404]
 
 
+def test_another_node_knows_who_holds_a_pushed_image(cluster, tmp_path):  # noqa: F811
+    for i, (writer, reader) in pairs(cluster, 1):
+        faults.put_job(reader, "held", {"image": f"held:{i}"})
+        tiny_image.write_docker_save(str(tmp_path / "a"), f"held:{i}", config={"Env": [f"I={i}"]})
+        writer.cli("push", tmp_path / "a")
+        assert ok(reader, "GET", "/v1/jobs/held/lacks").json()["lacks"] == []
+
+
 def test_a_tag_comes_moves_and_goes_at_another_node(cluster):  # noqa: F811
     images = {}
     for node in cluster:  # each has an image of its own, which the others lack

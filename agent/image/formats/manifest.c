@@ -261,6 +261,16 @@ int image_manifest_parse(struct str text, struct str type, struct image_manifest
     return 0;
 }
 
+uint64_t image_manifest_count_blob_bytes(const struct image_manifest *m)
+{
+    uint64_t bytes = m->config.size;
+
+    for (size_t i = 0; !m->index && i < m->entries_len; i++) {
+        bytes += m->entries[i].size;
+    }
+    return bytes;
+}
+
 void image_manifest_release(struct image_manifest *m)
 {
     for (size_t i = 0; i < m->entries_len; i++) {

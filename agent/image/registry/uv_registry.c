@@ -488,6 +488,7 @@ static void manifest_put_run(struct image_reg_job *job)
     if (job->status == 0) {
         job->has_subject = m.has_subject;
         job->subject = m.subject;
+        job->size = image_manifest_count_blob_bytes(&m);
         job->status = put_manifest(job, &m);
         image_manifest_release(&m);
     } else if (job->status == -E2BIG) {
@@ -501,7 +502,7 @@ static bool manifest_put_notify(struct image_reg_op *op)
     const size_t pushed = op->job->status == 0 ? op->job->tags_len : 0;
     for (size_t i = 0; i < pushed; i++) {
         const struct image_ref ref = pushed_tag(op, i);
-        r->hooks->pushed(r->hooks_arg, &ref);
+        r->hooks->pushed(r->hooks_arg, &ref, op->job->size);
     }
     return pushed != 0;
 }

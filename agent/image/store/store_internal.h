@@ -144,6 +144,8 @@ void image_store_add_stats(struct image_store *s, int64_t blobs, int64_t bytes);
 /* Sets the number of open upload sessions, and adds `bytes` to the total of uploaded bytes. */
 void image_store_note_uploads(struct image_store *s, unsigned sessions, uint64_t bytes);
 void image_store_note_download(struct image_store *s, uint64_t bytes);
+/* Returns the wall time from which on a request for a blob or manifest still protects it. */
+int64_t image_store_get_grace_start_us(const struct image_store *s);
 bool image_store_is_pinned(struct image_store *s, const char *digest);
 bool image_store_is_protected(struct image_store *s, const char *digest);
 

@@ -170,6 +170,11 @@ void image_store_unpin(struct image_store *s, const struct digest *d)
     pthread_mutex_unlock(&s->brief);
 }
 
+int64_t image_store_get_grace_start_us(const struct image_store *s)
+{
+    return sys_wall_us() - (int64_t)s->opt.grace_ms * 1000;
+}
+
 bool image_store_is_pinned(struct image_store *s, const char *digest)
 {
     pthread_mutex_lock(&s->brief);

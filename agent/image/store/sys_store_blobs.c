@@ -417,7 +417,7 @@ static int count_kept_bytes(struct image_store *s, const char *prefix, uint64_t 
                 " EXCEPT SELECT l.digest FROM repos r JOIN links l ON l.repo = r.id"
                 "  WHERE r.name GLOB ?1 || '*')");
     image_db_text(q, 1, prefix);
-    image_db_int(q, 2, sys_wall_us() - (int64_t)s->opt.grace_ms * 1000);
+    image_db_int(q, 2, image_store_get_grace_start_us(s));
     const int r = image_db_step(&s->db, q, e);
     *ret = r == 1 ? (uint64_t)sqlite3_column_int64(q, 0) : 0;
     return r < 0 ? r : 0;

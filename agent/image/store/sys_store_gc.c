@@ -102,7 +102,7 @@ static int list_children(struct image_store *s, int64_t repo, const char *digest
                 "  AND child.pushed > max(parent.pushed, ?3)) LIMIT 256");
     image_db_text(q, 1, digest);
     image_db_int(q, 2, repo);
-    image_db_int(q, 3, sys_wall_us() - (int64_t)s->opt.grace_ms * 1000);
+    image_db_int(q, 3, image_store_get_grace_start_us(s));
     return list_texts(s, q, list, e);
 }
 
@@ -149,7 +149,7 @@ static int list_dead(struct image_store *s, struct digest_list *list, struct err
                 " AND NOT EXISTS(SELECT 1 FROM refs r WHERE r.digest = b.digest AND r.kind <> 4)"
                 " AND NOT EXISTS(SELECT 1 FROM links l WHERE l.digest = b.digest"
                 "  AND l.added >= ?1) LIMIT 256");
-    image_db_int(q, 1, sys_wall_us() - (int64_t)s->opt.grace_ms * 1000);
+    image_db_int(q, 1, image_store_get_grace_start_us(s));
     return list_texts(s, q, list, e);
 }
 
@@ -237,7 +237,7 @@ static int pick_untagged(struct image_store *s, struct candidate *ret, struct er
                 " AND NOT EXISTS(SELECT 1 FROM refs r WHERE r.digest = h.digest AND r.kind = 3)"
                 " AND NOT EXISTS(SELECT 1 FROM manifests m JOIN manifests o"
                 "  ON o.digest = m.subject WHERE m.digest = h.digest)");
-    image_db_int(q, 1, sys_wall_us() - (int64_t)s->opt.grace_ms * 1000);
+    image_db_int(q, 1, image_store_get_grace_start_us(s));
     return pick(s, q, false, ret, e);
 }
 
@@ -247,7 +247,7 @@ static int pick_least_used(struct image_store *s, struct candidate *ret, struct 
         &s->db, "SELECT h.repo, h.digest FROM holds h WHERE h.pushed < ?1 AND h.used < ?1"
                 " AND NOT EXISTS(SELECT 1 FROM refs r WHERE r.digest = h.digest AND r.kind = 3)"
                 " ORDER BY h.used, h.digest");
-    image_db_int(q, 1, sys_wall_us() - (int64_t)s->opt.grace_ms * 1000);
+    image_db_int(q, 1, image_store_get_grace_start_us(s));
     return pick(s, q, false, ret, e);
 }
 
@@ -464,7 +464,7 @@ static void sweep_file(struct image_store *s, int dir, enum digest_algo algo, co
     struct stat st;
     int n = snprintf(text, sizeof(text), "%s:%s", digest_algo_name(algo), name);
     if (n < 0 || n >= (int)sizeof(text) || fstatat(dir, name, &st, AT_SYMLINK_NOFOLLOW) < 0 ||
-        (int64_t)st.st_mtim.tv_sec * 1000000 > sys_wall_us() - (int64_t)s->opt.grace_ms * 1000) {
+        (int64_t)st.st_mtim.tv_sec * 1000000 > image_store_get_grace_start_us(s)) {
         return;
     }
     pthread_mutex_lock(&s->lock);

@@ -133,10 +133,7 @@ static int add_manifest(struct image_store *s, const char *digest, size_t size,
                         struct err *e)
 {
     char subject[DIGEST_TEXT_CAP];
-    uint64_t total = size + m->config.size;
-    for (size_t i = 0; !m->index && i < m->entries_len; i++) {
-        total += m->entries[i].size;
-    }
+    const uint64_t total = size + image_manifest_count_blob_bytes(m);
     sqlite3_stmt *q = image_db_query(
         &s->db, "INSERT INTO manifests(digest, media_type, size, total, layers, created, subject,"
                 " artifact_type, annotations) VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)"
