@@ -12,7 +12,6 @@ import hashlib
 import ipaddress
 import os
 import pathlib
-import re
 import secrets
 import shutil
 import signal
@@ -23,6 +22,7 @@ import sys
 import tempfile
 import time
 
+import cgroups
 import patience
 
 MSG_SIZE = 1536
@@ -216,15 +216,7 @@ class Launcher:
         while self.events:
             for fd in self.events.pop()["fds"]:
                 os.close(fd)
-        for pid in self.survivors():
-            try:
-                os.kill(pid, signal.SIGKILL)
-            except ProcessLookupError:
-                pass
-        end = time.monotonic() + 5
-        while self.survivors() and time.monotonic() < end:
-            time.sleep(0.02)
-        self.remove_groups()
+        cgroups.remove_groups(self.groups())
         self.log.close()
         shutil.rmtree(self.dir, ignore_errors=True)
 
@@ -232,39 +224,10 @@ class Launcher:
         return group_name(self.settings["node.data_dir"], self.data / "lock")
 
     def groups(self):
-        """Our groups in every hierarchy; other launchers' come and go meanwhile."""
-        found, own = [], self.group_name()
-        for line in open("/proc/self/mountinfo"):
-            if " - cgroup" in line:
-                for path, names, _ in os.walk(line.split()[4], onerror=lambda e: None):
-                    if own in names:
-                        found.append(pathlib.Path(path) / own)
-                    # No launcher is started inside another launcher's group.
-                    names[:] = [n for n in names if not re.fullmatch("agent-[0-9a-f]{8}", n)]
-        return found
+        return cgroups.find_groups(self.group_name())
 
     def survivors(self):
-        pids = set()
-        for g in self.groups():
-            for path, _, _ in os.walk(g, onerror=lambda e: None):
-                try:
-                    text = (pathlib.Path(path) / "cgroup.procs").read_text()
-                except OSError:
-                    continue
-                pids |= {int(p) for p in text.split() if p != "0"}
-        return pids
-
-    def remove_groups(self):
-        for g in self.groups():
-            for d in sorted((p for p in g.rglob("*") if p.is_dir()), reverse=True):
-                try:
-                    d.rmdir()
-                except OSError:
-                    pass
-            try:
-                g.rmdir()
-            except OSError:
-                pass
+        return cgroups.list_processes(self.groups())
 
     # -- messages
 

@@ -35,9 +35,11 @@ import sanitizers
 
 TOP = pathlib.Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(TOP / "tests" / "lib"))
+import cgroups  # noqa: E402
 import npm_packages  # noqa: E402
 import patience  # noqa: E402
 import tiny_image  # noqa: E402
+from sandbox_client import group_name  # noqa: E402
 
 AGENT = os.environ.get("AGENT", str(TOP / "build" / "agent"))
 SAN = os.environ.get("SAN")  # "address" or "thread": the agent process of AGENT has this sanitizer
@@ -198,6 +200,8 @@ class Node:
             except subprocess.TimeoutExpired:
                 self.process.kill()
                 self.process.wait(10)
+        if self.process and self.process.returncode < 0:
+            cgroups.remove_groups(cgroups.find_groups(group_name(self.data, self.data / "lock")))
         log = self.log()
         if "PYTEST_CURRENT_TEST" in os.environ:  # pytest shows this if the test has failed
             print(f"--- the end of the log of {self.addr}", *log.splitlines()[-12:], sep="\n")

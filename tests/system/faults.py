@@ -6,7 +6,6 @@ import mmap
 import json
 import os
 import pathlib
-import re
 import signal
 import socket
 import sqlite3
@@ -15,6 +14,7 @@ import tempfile
 import time
 
 from conftest import BUILD, children, open_files, proc_status, wait_for, wait_until
+from cgroups import find_groups
 from sandbox_client import group_name
 
 # Numbered lines over about a second and a half, some MiB of them; a tick on stderr for each block.
@@ -196,12 +196,7 @@ def in_groups_of(node, pid):
 
 def groups_left(node):
     """Directories of the node's cgroups, in every hierarchy."""
-    out, own = [], group(node)
-    for top, dirs, _ in os.walk("/sys/fs/cgroup"):
-        if own in dirs:
-            out.append(os.path.join(top, own))
-        dirs[:] = [d for d in dirs if not re.fullmatch("agent-[0-9a-f]{8}", d)]  # other nodes'
-    return out
+    return [str(path) for path in find_groups(group(node))]
 
 
 def processes_left(node):
