@@ -340,7 +340,8 @@ static int assign_named(const struct conf_key *k, const char *where, struct str 
     size_t len = strlen(lines);
 
     if (!str_is_name(name)) {
-        return err_say(e, -EINVAL, "%sa name in [%s] has %s", where, k->section, STR_NAME_RULE);
+        return err_say(e, -EINVAL, "%sinvalid name in [%s]: a valid one has %s", where, k->section,
+                       STR_NAME_RULE);
     }
     if (old.n != 0 && own != NULL && (size_t)(old.p - lines) >= len - *own) {
         return err_say(e, -EINVAL, "%s%s.%.*s appears twice", where, k->section, STR_ARG(name));

@@ -147,7 +147,7 @@ int egress_net_parse(struct str text, struct egress_net *ret, struct err *e)
         return err_say(e, -EINVAL, "the prefix length after '/' must be 0 to %u", (unsigned)bits);
     }
     if (r.kind == EGRESS_IP6 && prefix >= 96 && memcmp(r.addr, mapped, sizeof mapped) == 0) {
-        return err_say(e, -EINVAL, "is IPv4 in IPv6: write it as IPv4");
+        return err_say(e, -EINVAL, "is an IPv4-mapped IPv6 address: write it as IPv4");
     }
     r.prefix = (uint8_t)prefix;
     if (!prefix_fits(r.addr, bits / 8, r.prefix)) {
@@ -304,7 +304,8 @@ int egress_parse(struct str text, struct egress_rule *ret, struct err *e)
     int rc = 0;
 
     if (text.n == 0 || text.n > EGRESS_TEXT_MAX) {
-        return err_say(e, -EINVAL, "a rule is 1 to %d characters: host[:ports][/tcp|/udp]",
+        return err_say(e, -EINVAL,
+                       "a rule must have 1 to %d characters, in the form host[:ports][/tcp|/udp]",
                        EGRESS_TEXT_MAX);
     }
     if (str_ends(text, "/tcp") || str_ends(text, "/udp")) {

@@ -508,7 +508,7 @@ static int convert(struct yaml *y, yaml_parser_t *p)
         rc = rc != 0 ? rc : buf_error(y->out) != 0 ? buf_error(y->out) : buf_error(&y->keys);
         rc = rc != 0 ? rc : buf_error(&y->key_text);
         if (rc != 0 && rc != -EINVAL) {
-            return err_say(y->e, rc, "the documents are too long");
+            return err_say(y->e, rc, "the YAML documents are too large");
         }
         if (rc != 0 || end) {
             return rc;

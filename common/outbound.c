@@ -81,7 +81,7 @@ int outbound_proxy_parse(struct str url, struct outbound_proxy *ret, struct err 
                                   &len) != 0 ||
                    memchr(p.account, '\0', len) != NULL)) {
         return err_say(e, -EINVAL,
-                       "its account is too long, or has a '%%' that is not written as %%25");
+                       "its USER:PASSWORD is too long, or has a '%%' that is not written as %%25");
     }
     url = str_slice(url, (size_t)(at + 1), SIZE_MAX);
     url.n -= str_ends(url, "/") ? 1 : 0;

@@ -55,10 +55,10 @@ static int service_parse(struct str line, struct service *ret, struct err *e)
     }
     while (str_split(&line, ',', &word)) {
         if (!word_parse(str_trim(word), &s)) {
-            return err_say(
-                e, -EINVAL,
-                "services.%.*s: '%.*s' is not valid: write port=NUMBER, or one jobs=NAME NAME*",
-                STR_ARG(s.name), STR_ARG(str_slice(str_trim(word), 0, 100)));
+            return err_say(e, -EINVAL,
+                           "services.%.*s: '%.*s' is not valid: the options are port=NUMBER and, "
+                           "once, jobs= with job names separated by spaces ('*' is a wildcard)",
+                           STR_ARG(s.name), STR_ARG(str_slice(str_trim(word), 0, 100)));
         }
     }
     *ret = s;
@@ -100,8 +100,8 @@ static int check_ports(const struct service *v, size_t last, const uint16_t *own
     for (size_t i = 0; i < own_len; i++) {
         if (s->port == own_ports[i]) {
             return err_say(e, -EINVAL,
-                           "services.%.*s: port %u is the agent's; a job that starts jobs lists "
-                           "them in \"submits\"",
+                           "services.%.*s: port %u is the agent's own and cannot be a service; to "
+                           "let a job start other jobs, list them in its \"submits\"",
                            STR_ARG(s->name), s->port);
         }
     }
@@ -109,7 +109,8 @@ static int check_ports(const struct service *v, size_t last, const uint16_t *own
         taken = taken || v[i].run_port == s->run_port;
     }
     return taken ? err_say(e, -EINVAL,
-                           "services.%.*s: port %u of a run's loopback is taken: add port=NUMBER",
+                           "services.%.*s: port %u is already in use inside the sandbox: choose "
+                           "another with port=NUMBER",
                            STR_ARG(s->name), s->run_port)
                  : 0;
 }

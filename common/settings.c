@@ -186,7 +186,8 @@ static int check_limits(const struct settings *s, struct err *e)
      * is reserved. */
     if (s->node.slots > (UINT32_MAX - b->uid_base) / 65536) {
         return err_say(e, -EINVAL,
-                       "sandbox.uid_base leaves no room for node.slots times 65536 ids");
+                       "sandbox.uid_base is too high: node.slots times 65536 user ids must fit "
+                       "between it and 2^32");
     }
     return 0;
 }
@@ -274,7 +275,7 @@ static int check_network(const struct settings_sandbox *b, struct err *e)
     while (r == 0 && str_split(&rest, ',', &piece)) {
         r = egress_parse(piece, &rule, e);
         if (r == 0 && rule.net.kind == EGRESS_NAME) {
-            r = err_say(e, -EINVAL, "takes addresses, no names");
+            r = err_say(e, -EINVAL, "must list IP addresses, not host names");
         }
         if (r != 0) {
             (void)err_prefix(e, "sandbox.nat_open: '%.*s'", STR_ARG(piece));

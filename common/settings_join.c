@@ -44,8 +44,11 @@ int settings_programs_check(const char *key, const char *list, struct err *e)
     for (struct str rest = str_of(list), place; str_split(&rest, ',', &place);) {
         if (str_starts(place, EXEC) &&
             (!settings_place_program(place, program) || ++programs > 1)) {
-            return err_say(e, -EINVAL, "%s: '%.*s': one exec: is allowed, with an absolute path",
-                           key, STR_ARG(place));
+            return err_say(
+                e, -EINVAL,
+                "%s: '%.*s': only one exec:PROGRAM entry is allowed, and PROGRAM must be "
+                "an absolute path",
+                key, STR_ARG(place));
         }
     }
     return 0;
@@ -77,10 +80,10 @@ int settings_managed_check(const struct settings *s, struct err *e)
     }
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         if (files[i].value[0] != '\0') {
-            return err_say(
-                e, -EINVAL,
-                "%s is set, but a managed cluster (cluster.managed, cluster.join) makes its own keys: use one of the two ways",
-                files[i].key);
+            return err_say(e, -EINVAL,
+                           "%s is set, but a managed cluster (cluster.managed, cluster.join) makes "
+                           "its own keys: remove that setting, or do not use a managed cluster",
+                           files[i].key);
         }
     }
     for (struct str rest = str_of(s->cluster.join), place;

@@ -265,10 +265,12 @@ static int take_option(struct str word, struct token *t, bool *hashed, struct er
         struct str prefix = str_slice(word, 7, word.n);
         t->tenant = str_starts(word, "tenant=");
         if (t->tenant && prefix.n > TOKEN_TENANT_MAX) {
-            return err_say(e, -EINVAL, "a tenant's prefix has at most %d bytes", TOKEN_TENANT_MAX);
+            return err_say(e, -EINVAL, "the tenant's prefix is longer than %d bytes",
+                           TOKEN_TENANT_MAX);
         }
         if (!token_prefix_ok(prefix)) {
-            return err_say(e, -EINVAL, "a prefix has 1 to 128 letters, digits, '.', '_', '/', '-'");
+            return err_say(e, -EINVAL,
+                           "a prefix must have 1 to 128 letters, digits, '.', '_', '/', '-'");
         }
         return str_copy(t->prefix, sizeof(t->prefix), prefix);
     }
@@ -311,13 +313,13 @@ int token_line_parse(struct str line, struct token *ret, struct err *e)
     bool hashed = false;
     memset(t, 0, sizeof(*t));
     if (str_find(line, '\n') >= 0) {
-        return err_say(e, -EINVAL, "more than one line");
+        return err_say(e, -EINVAL, "a token's entry must be a single line");
     }
     (void)word_next(&line, &word);
     if (!token_name_ok(word)) {
         return err_say(e, -EINVAL,
-                       "a token's name has 1 to 64 letters, digits, '.', '_', '@', '-' and begins "
-                       "with a letter or digit");
+                       "a token's name must have 1 to 64 letters, digits, '.', '_', '@', '-' "
+                       "and begin with a letter or digit");
     }
     (void)str_copy(t->name, sizeof(t->name), word);
     (void)word_next(&line, &word);
@@ -326,7 +328,9 @@ int token_line_parse(struct str line, struct token *ret, struct err *e)
         r = take_option(word, t, &hashed, e);
     }
     if (r == 0 && !hashed) {
-        r = err_say(e, -EINVAL, "there is no sha256:HEX ('agent token new' prints the line)");
+        r = err_say(e, -EINVAL,
+                    "the token's hash (sha256:HEX) is missing; 'agent token new' prints a "
+                    "complete line");
     }
     if (r == 0 && t->prefix[0] != '\0' && (t->scopes & TOKEN_ADMIN) != 0) {
         r = err_say(e, -EINVAL,

@@ -69,9 +69,10 @@ int volume_parse(struct str line, struct volume *ret, struct err *e)
         }
     }
     if (v.has_owner && v.server_ids) {
-        return err_say(e, -EINVAL,
-                       "volumes.%.*s: owner= maps ids and ids=server does not: keep one",
-                       STR_ARG(v.name));
+        return err_say(
+            e, -EINVAL,
+            "volumes.%.*s: owner= cannot be combined with ids=server: remove one of them",
+            STR_ARG(v.name));
     }
     if (v.host_ids && (!v.read_only || v.has_owner || v.server_ids)) {
         return err_say(e, -EINVAL,
@@ -81,8 +82,8 @@ int volume_parse(struct str line, struct volume *ret, struct err *e)
     }
     if (v.has_owner && !v.read_only && (v.uid == 0 || v.gid == 0)) {
         return err_say(e, -EINVAL,
-                       "volumes.%.*s: with an owner of id 0 jobs could leave set-uid programs of "
-                       "root there: name another one, or add read-only",
+                       "volumes.%.*s: owner= with user or group id 0 would let jobs create "
+                       "set-uid root programs there: name another owner, or add read-only",
                        STR_ARG(v.name));
     }
     *ret = v;
@@ -112,10 +113,11 @@ static int check_nesting(const struct volume *v, size_t n, struct err *e)
     for (size_t i = 0; i < n; i++) {
         for (size_t k = 0; k < n; k++) {
             if (v[i].path.n > v[k].path.n && needs_path_within(v[i].path, v[k].path)) {
-                return err_say(e, -EINVAL,
-                               "volumes.%.*s lies below volumes.%.*s, where a job could put a link "
-                               "in its place: jobs name a part of a volume by \"path\"",
-                               STR_ARG(v[i].name), STR_ARG(v[k].name));
+                return err_say(
+                    e, -EINVAL,
+                    "volumes.%.*s is inside volumes.%.*s, where a job could replace it with "
+                    "a symbolic link: remove it; jobs can pick a subdirectory with \"path\"",
+                    STR_ARG(v[i].name), STR_ARG(v[k].name));
             }
         }
     }
@@ -139,8 +141,11 @@ int volume_check_all(const char *lines, const char *data_dir, struct err *e)
         }
         const char *closed = volume_forbidden_by(v[n].path, data_dir);
         if (closed != NULL) {
-            return err_say(e, -EINVAL, "volumes.%.*s: '%.*s' would show jobs '%s', or a part of it",
-                           STR_ARG(v[n].name), STR_ARG(v[n].path), closed);
+            return err_say(
+                e, -EINVAL,
+                "volumes.%.*s: '%.*s' is not allowed: it would give jobs access to '%s', "
+                "or a part of it",
+                STR_ARG(v[n].name), STR_ARG(v[n].path), closed);
         }
     }
     return check_nesting(v, n, e);

@@ -98,7 +98,9 @@ int api_invoke_revision(struct str qualifier, struct str query, uint32_t *ret, s
     qualifier = rc == 0 ? str_of(text) : qualifier;
     if (qualifier.n != 0 && !str_eqs(qualifier, "$LATEST") &&
         str_u64_in(qualifier, 1, UINT32_MAX, &revision) != 0) {
-        return err_say(e, -ENOENT, "jobs have no aliases: use $LATEST or the present revision");
+        return err_say(e, -ENOENT,
+                       "the qualifier must be $LATEST or the job's current revision number: "
+                       "jobs have no aliases");
     }
     *ret = (uint32_t)revision;
     return 0;

@@ -163,7 +163,8 @@ static bool request_admit(struct api_call *c)
     }
     http_res_header(c->req, "Retry-After", "1");
     api_fail(c, 429, "queue_full",
-             "'%s' has used up its share of open requests (http.max_connections)",
+             "tokens with the prefix '%s' have used up their share of open requests "
+             "(http.max_connections); try again later",
              c->caller.prefix);
     return false;
 }

@@ -90,7 +90,8 @@ void api_send_slice(struct api_call *c, int file, uint64_t at, uint64_t total, c
     http_res_header(c->req, "Accept-Ranges", "bytes");
     if (range == API_RANGE_BAD) {
         http_res_headerf(c->req, "Content-Range", "bytes */%llu", (unsigned long long)total);
-        api_fail(c, 416, "range_not_satisfiable", "%s has %llu bytes", what,
+        api_fail(c, 416, "range_not_satisfiable",
+                 "the requested range cannot be served: %s has %llu bytes", what,
                  (unsigned long long)total);
         return;
     }

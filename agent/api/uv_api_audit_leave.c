@@ -27,7 +27,9 @@ static void end_hand_over(struct api *a, const struct err *e, bool has_failed)
     struct api_audit_leave *l = &a->audit_leave;
 
     if (e->code != 0) {
-        log_warn("the audit trail stays on this node: %s", err_text(e));
+        log_warn("the audit trail was not handed over to another node, and stays on this "
+                 "node: %s",
+                 err_text(e));
     }
     if (!l->has_ended) {
         l->has_ended = true;
@@ -105,7 +107,7 @@ static void send_chunk(struct api *a)
     } else if (choose_receiver(a, PROTOCOL_OLDEST) != NULL) {
         /* Such a leave succeeded in 0.4.0, so it does not fail during the upgrade. */
         (void)err_say(&e, -ENOTSUP,
-                      "the other nodes run release 0.4.0, which takes no audit trail");
+                      "the other nodes run release 0.4.0, which cannot take over an audit trail");
         end_hand_over(a, &e, false);
     } else {
         (void)err_say(&e, -ENOENT, "no other node is available to take over the audit trail");

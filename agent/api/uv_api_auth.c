@@ -77,8 +77,8 @@ bool api_host_may(struct api_call *c)
     if (host.n > 0 && !api_host_ok(&c->api->hosts, host) &&
         !api_host_named(c->api->node->settings.http.names, host)) {
         api_fail(c, 403, "forbidden_host",
-                 "this node does not answer to '%.*s'; use its address, or add the name to "
-                 "http.names in agent.conf",
+                 "this node does not accept the host name '%.*s'; use its address, or add "
+                 "the name to http.names in agent.conf",
                  (int)(host.n < 200 ? host.n : 200), host.p);
         return false;
     }
@@ -155,10 +155,11 @@ static const struct token *token_of(struct api_call *c, struct token *root)
         return NULL;
     }
     if (rc != 0) {
-        refuse_token(c, true,
-                     rc == -EILSEQ
-                         ? "the token is mistyped: its checksum is wrong"
-                         : "the credentials are not a token of an agent, which begins with agt_");
+        refuse_token(
+            c, true,
+            rc == -EILSEQ
+                ? "the token is mistyped: its checksum is wrong"
+                : "the credentials are not an agent API token; such a token begins with agt_");
         return NULL;
     }
     const struct token *t = token_table_find(c->api->tokens, hash);

@@ -69,7 +69,7 @@ const struct token *api_inner_token(struct api_call *c)
         str_copy(t->prefix, sizeof t->prefix, rest) != 0) {
         c->api->auth_refused_total++;
         api_fail(c, 401, "unauthorized",
-                 "the credentials are not a token of an agent, which begins with agt_");
+                 "the credentials are not an agent API token; such a token begins with agt_");
         return NULL;
     }
     return t;

@@ -67,7 +67,8 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     if (error != NULL && error->code != ANSWER_UNKNOWN_RUN) {
         api_fail_node(c, error);
     } else if (error != NULL || !was_started_by(run, c->socket->job)) {
-        api_fail(c, 404, "unknown_run", "no run '%.64s' that job '%s' has started", c->param,
+        api_fail(c, 404, "unknown_run",
+                 "run '%.64s' does not exist, or was not started by job '%s'", c->param,
                  c->socket->job);
     } else {
         aim_at(c, run->job);

@@ -132,7 +132,7 @@ int base_rows_admit(const struct node *n, const char *prefix, unsigned type, str
     return share_admits(info->rows_bytes, used, held, key.n + bytes)
                ? 0
                : err_say(e, -EDQUOT,
-                         "'%s' has used up its share of the cluster's %u MiB for rows of the type "
-                         "%s: delete some first",
+                         "the prefix '%s' has used up its share of the cluster's %u MiB for "
+                         "records of the type %s: delete some first",
                          prefix, info->rows_bytes >> 20, info->name);
 }

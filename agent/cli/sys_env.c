@@ -36,7 +36,9 @@ int cli_config_path(struct buf *ret, const char *below, const char *context, str
     const char *home = cli_variable("HOME");
 
     if (config == NULL && home == NULL) {
-        return err_say(e, -ENOENT, "neither HOME nor XDG_CONFIG_HOME says where contexts are kept");
+        return err_say(e, -ENOENT,
+                       "cannot locate the saved logins (contexts): neither HOME nor "
+                       "XDG_CONFIG_HOME is set");
     }
     if (context != NULL && !str_is_name(str_of(context))) {
         return err_say(e, -EINVAL, "context '%.80s': a name has " STR_NAME_RULE, context);

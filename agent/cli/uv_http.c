@@ -120,8 +120,8 @@ static void warn_of_missing(struct str nodes)
     if (nodes.n != 0) {
         cli_text_safe(&names, nodes);
         (void)cli_fail(0,
-                       "warning: this change is not confirmed by %s; a node gets it when it "
-                       "answers again",
+                       "warning: these nodes have not confirmed the change: %s; each gets it "
+                       "when it is reachable again",
                        buf_cstr(&names));
     }
 }
@@ -306,7 +306,8 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
      * earlier response. */
     if (!str_is_printable(str_of(req->target)) || strchr(req->target, ' ') != NULL ||
         !str_is_printable(str_of(req->type))) {
-        return err_say(e, -EINVAL, "the request's path or type has a character that HTTP forbids");
+        return err_say(e, -EINVAL,
+                       "the request's path or Content-Type has a character that HTTP forbids");
     }
     int rc = h->reused ? 0 : cli_dial(h->ctx, &h->dialed, e);
     if (rc == 0) {

@@ -630,7 +630,7 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
     }
     const struct json *v = json_get(json_root(doc), "document");
     if (v == NULL) {
-        return err_say(e, -EINVAL, "a stored job is invalid: the job's row has no document");
+        return err_say(e, -EINVAL, "a stored job is invalid: its record has no job document");
     }
     json_w_init(&w, &document, false);
     json_w_value(&w, v);
@@ -649,7 +649,9 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
     job_take_rates(job, json_root(doc));
     if (!str_eqs(name, job->name)) {
         job_free(job);
-        return err_say(e, -EINVAL, "a stored job is invalid: the job's row is for another name");
+        return err_say(e, -EINVAL,
+                       "a stored job is invalid: the name in its document differs from the name "
+                       "it is stored under");
     }
     job->revision = head.revision;
     job->created_us = head.created_us;

@@ -221,7 +221,8 @@ void member_hide_after_tls_refusal(struct node *n, struct str name, const char *
     const struct member was = *m;
     m->hidden = true;
     m->refused_ms = loop_now_ms(n->loop) + REFUSED_MS;
-    log_warn("member '%s' gets no runs, replicas or requests until a handshake succeeds: %s",
+    log_warn("member '%s' gets no runs, replicas or requests until a TLS handshake "
+             "with it succeeds: %s",
              m->name, why);
     report_member_change(n, m, &was);
 }

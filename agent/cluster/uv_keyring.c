@@ -332,7 +332,7 @@ int cluster_keyring_rotate(struct node *n, bool with_authority, struct err *e)
     AUTO_FILE struct keyring_file fresh = { .peers_len = 0 };
 
     if (next.ring.step != KEYRING_STEADY) {
-        return err_say(e, -EBUSY, "a rotation is under way: see 'agent key show'");
+        return err_say(e, -EBUSY, "a key rotation is already under way: see 'agent key show'");
     }
     int rc = sys_keyring_new(&fresh.ring, e);
     rc = rc == 0 && with_authority ? cluster_revoke_join_tokens(n, e) : rc;
@@ -353,7 +353,9 @@ static void advance_rotation(struct cluster_keyring *k)
 
     if (next.ring.step == KEYRING_STAGED && next.ring.authorities_len == 2 &&
         cluster_revoke_join_tokens(k->node, &e) != 0) {
-        log_warn("the rotation waits until join tokens can be revoked: %s", err_text(&e));
+        log_warn("the key rotation is delayed, because the join tokens could not be "
+                 "revoked: %s",
+                 err_text(&e));
         k->changed_ms = loop_now_ms(k->node->loop);
         return;
     }

@@ -157,8 +157,9 @@ static void on_probe_response(void *arg, struct http_call *call, int rc, int sta
     if (++p->failures == 1) {
         probe_other_members(n);
     } else if (p->failures == FAILURES_MIN) {
-        log_warn("member '%s' gossips, but does not respond to requests: %s", p->name,
-                 rc == 0 ? "its gossip port takes no TCP connections" : err_name(rc));
+        log_warn("member '%s' sends membership messages (gossip), but does not respond to "
+                 "requests: %s",
+                 p->name, rc == 0 ? "its gossip port takes no TCP connections" : err_name(rc));
     }
 }
 

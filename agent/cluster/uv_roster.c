@@ -263,8 +263,8 @@ static struct roster_node *find_or_add_node(struct node *n, struct str name)
     }
     if (r->len == ROSTER_NODES_MAX) {
         if (base_may_warn(n)) {
-            log_warn("node '%.*s' is left out of the roster, which has %d nodes already: remove "
-                     "former nodes with 'agent nodes rm'",
+            log_warn("node '%.*s' is not added to the cluster's roster (its list of nodes), "
+                     "which is full (%d nodes): remove former nodes with 'agent nodes rm'",
                      STR_ARG(name), ROSTER_NODES_MAX);
         }
         return NULL;

@@ -143,12 +143,13 @@ void roster_remove_node(struct node *n, struct str name, answer_text_fn *fn, voi
     if (node == NULL || !str_eqs(name, node->name) || (!node->alive && !node->has_row)) {
         query_refuse(q, ANSWER_UNKNOWN_NODE, "no node '%.*s'", STR_ARG(name));
     } else if (node->is_cut_off) {
-        query_refuse(
-            q, ANSWER_CONFLICT,
-            "node '%s' is unfit and has no duties, but it still runs: stop its agent first",
-            node->name);
+        query_refuse(q, ANSWER_CONFLICT,
+                     "node '%s' cannot be removed: it is unfit, but still running; stop its "
+                     "agent first",
+                     node->name);
     } else if (node->alive) {
-        query_refuse(q, ANSWER_CONFLICT, "node '%s' still answers: 'agent leave %s' takes it out",
+        query_refuse(q, ANSWER_CONFLICT,
+                     "node '%s' cannot be removed while it is running: use 'agent leave %s'",
                      node->name, node->name);
     } else if (roster_remove_rows(n, node->name, query_written, q, &e) != 0) {
         query_refuse(q, ANSWER_INTERNAL, "%s", err_text(&e));

@@ -75,7 +75,9 @@ int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct 
     }
     int rc = seal_keys_open(&n->cluster->secrets_keys, name, row.value, out);
     if (rc == -EBADMSG) {
-        return err_say(e, rc, "secret '%.*s' was sealed with another key (secrets.key_file)",
+        return err_say(e, rc,
+                       "cannot decrypt secret '%.*s': it was encrypted with another key "
+                       "(secrets.key_file)",
                        STR_ARG(name));
     }
     return rc < 0 ? err_set(e, rc, "cannot decrypt secret '%.*s'", STR_ARG(name)) : 0;

@@ -136,7 +136,9 @@ static int settings_hand(const struct settings *s, struct err *e)
     struct err why;
 
     if (sys_root_login_update(s, root_hash, &why) != 0) {
-        log_warn("root needs 'agent login' on this machine: %s", why.text);
+        log_warn("cannot set up root's automatic login, so root needs 'agent login' on "
+                 "this machine: %s",
+                 why.text);
     }
     int fd = memfd_create("agent-settings", MFD_CLOEXEC | MFD_ALLOW_SEALING);
     if (fd < 0 || sys_write_full(fd, s, sizeof(*s)) != 0 ||
@@ -230,7 +232,12 @@ static int data_dir_reach(const struct settings *s, struct err *e)
     int rc = sys_user_find(s->node.user, &uid, &gid, e);
 
     if (rc != 0 || setgroups(0, NULL) != 0) {
-        return rc != 0 ? rc : err_set(e, -errno, "cannot inspect folders as '%s'", s->node.user);
+        return rc != 0
+                   ? rc
+                   : err_set(
+                         e, -errno,
+                         "cannot check whether the user '%s' (node.user) can reach node.data_dir",
+                         s->node.user);
     }
     (void)setfsgid(gid);
     (void)setfsuid(uid);
@@ -240,8 +247,8 @@ static int data_dir_reach(const struct settings *s, struct err *e)
         AUTO_FD int fd = open(path, O_PATH | O_CLOEXEC);
         if (fd < 0) {
             rc = err_say(e, -EINVAL,
-                         "'%s' (node.user) cannot get through '%.*s' to node.data_dir: run 'chmod "
-                         "o+x %.*s', or choose another node.data_dir",
+                         "'%s' (node.user) cannot enter '%.*s', a parent directory of "
+                         "node.data_dir: run 'chmod o+x %.*s', or choose another node.data_dir",
                          s->node.user, n, path, n, path);
         }
     }

@@ -253,14 +253,14 @@ int daemon_secrets_check(const struct daemon_secrets *s, const struct settings *
     rc = sys_cert_read(config.cert, 0, &info, e);
     if (rc == 0 && strcmp(info.name, settings->node.name) != 0) {
         rc = err_say(e, -EINVAL,
-                     "http.tls_cert is for '%s', but this node's name is '%s': other nodes would "
-                     "not know it (agent ca issue %s, or set node.name)",
+                     "http.tls_cert is for '%s', but this node's name is '%s': other nodes "
+                     "would not recognize it (agent ca issue %s, or set node.name)",
                      info.name, settings->node.name, settings->node.name);
     }
     if (rc == 0 && !info.is_node) {
         rc = err_say(e, -EINVAL,
-                     "http.tls_cert '%s' is not for both sides of TLS (extended key usage "
-                     "serverAuth and clientAuth): other nodes would not take it for a node's",
+                     "http.tls_cert '%s' needs both extended key usages, serverAuth and "
+                     "clientAuth: other nodes would not accept it as a node's certificate",
                      settings->http.tls_cert);
     }
     return rc;
@@ -305,7 +305,9 @@ static int files_as_user(const struct settings *s, struct err *e)
     int rc = geteuid() == 0 ? sys_user_find(s->node.user, &uid, &gid, e) : 0;
     if (rc == 0 && uid != 0) {
         if (setgroups(0, NULL) != 0) {
-            return err_set(e, -errno, "cannot inspect files as '%s'", s->node.user);
+            return err_set(e, -errno,
+                           "cannot switch to user '%s' (node.user) to check its access to files",
+                           s->node.user);
         }
         (void)setfsgid(gid);
         (void)setfsuid(uid);
@@ -363,7 +365,7 @@ int daemon_files_check(const struct settings *s, struct err *e)
     daemon_secrets_init(&secrets);
     int rc = v != NULL && root >= 0
                  ? vault_paths(v, s, e)
-                 : err_set(e, -ENOMEM, "cannot inspect files that the settings name");
+                 : err_set(e, -ENOMEM, "cannot check the files named in the configuration");
     rc = rc == 0 ? files_read(v, root, &secrets, e) : rc;
     rc = rc == 0 ? daemon_secrets_check(&secrets, s, e) : rc;
     return rc == 0 ? own_files_check(s, e) : rc;

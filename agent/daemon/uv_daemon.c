@@ -420,7 +420,8 @@ static void on_hup(uv_signal_t *h, int signum)
     proxy(d);
     log_info("SIGHUP: %zu settings changed, %zu tokens known", taken, known);
     if (kept.len != 0) {
-        log_warn("SIGHUP: these need a restart: %s", buf_cstr(&kept));
+        log_warn("SIGHUP: these changed settings take effect only after a restart: %s",
+                 buf_cstr(&kept));
     }
 }
 
@@ -728,7 +729,8 @@ static int settings_take(struct settings *ret, uint8_t ret_root_hash[TOKEN_HASH_
     if (fstat(fd, &st) != 0 || st.st_size != sizeof(*ret) + TOKEN_HASH_BYTES ||
         sys_pread_full(fd, ret_root_hash, TOKEN_HASH_BYTES, sizeof(*ret)) != TOKEN_HASH_BYTES ||
         sys_pread_full(fd, ret, sizeof(*ret), 0) != (ssize_t)sizeof(*ret)) {
-        return err_say(e, -EINVAL, "'%s' is started by 'agent serve' only", DAEMON_AGENT_WORD);
+        return err_say(e, -EINVAL, "'%s' is an internal command; use 'agent serve' to start a node",
+                       DAEMON_AGENT_WORD);
     }
     return 0;
 }
@@ -758,7 +760,8 @@ int daemon_agent(int argc, char **argv)
     AUTO_TOKEN_TABLE struct token_table *tokens = NULL; /* unused: start() loads them again */
     size_t taken = 0;
     if (d.config != NULL && reload(&d, &taken, NULL, &tokens, &e) != 0) {
-        log_warn("cannot reload the configuration; using the one from the launcher's start: %s",
+        log_warn("cannot reload the configuration; using the one read when 'agent serve' "
+                 "started: %s",
                  err_text(&e));
     }
     sys_sqlite_init();

@@ -53,7 +53,7 @@ static void say_news(struct node *n, const struct json *before, const struct jso
     const struct json *dropped_before = json_get(json_get(before, "caches"), "dropped");
 
     if (no_disk[0] != '\0' && strcmp(no_disk, json_text(json_get(before, "disk"), "out")) != 0) {
-        log_info("runs have no disks and no caches here: %s", no_disk);
+        log_info("this node cannot provide disks or caches to runs: %s", no_disk);
     }
     say_out(json_get(before, "volumes"), json_get(now, "volumes"), "volume", "name", "out");
     say_out(json_get(before, "devices"), json_get(now, "devices"), "device", "kind", "out");
@@ -182,7 +182,8 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
     if (devices.n != 0 && (good || failed) &&
         inventory_learn_devices(inventory_of(n), devices, a->run.job, failed, loop_now_ms(n->loop),
                                 &resting)) {
-        log_warn("runs of three jobs failed in a row on %s: no run gets it for ten minutes",
+        log_warn("runs of three jobs failed in a row on device %s: no run gets that "
+                 "device for ten minutes",
                  buf_cstr(&resting));
         changed = true;
     }

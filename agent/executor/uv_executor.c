@@ -151,7 +151,8 @@ void executor_publish_capacity(struct node *n)
     };
 
     if (n->settings.sandbox.memory > size.memory_bytes) {
-        log_warn("a job that asks for no memory gets %llu bytes, all that this node has for runs",
+        log_warn("sandbox.memory is more than this node has for runs: a job that sets no "
+                 "memory limit gets all of it, %llu bytes",
                  (unsigned long long)size.memory_bytes);
         n->settings.sandbox.memory = size.memory_bytes;
     }

@@ -295,7 +295,7 @@ static void on_payload(void *arg, int rc, const char *why)
         prepare(a);
         return;
     }
-    log_warn("the payload of run %s did not come from '%s': %s", base_id_text(a->run.id, id),
+    log_warn("cannot fetch the payload of run %s from node '%s': %s", base_id_text(a->run.id, id),
              a->owner, why);
     if (++a->tries >= FETCH_TRIES) {
         end_as(a, RUN_REASON_NODE_LOST, true,

@@ -35,7 +35,7 @@ static void again(struct attempt *a, const char *why)
     }
     if (a->stage == ATTEMPT_ENDED && (p == NULL || !p->alive) && keep != 0 &&
         now - a->ended_ms > keep) {
-        log_warn("run %s is dropped: its owner node '%s' did not come back",
+        log_warn("the result of run %s is discarded: its owner node '%s' did not come back",
                  base_id_text(a->run.id, id), a->owner);
         remote_attempt_over(a);
         return;

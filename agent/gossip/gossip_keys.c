@@ -55,7 +55,8 @@ static int key_add(struct gossip_keys *k, struct str line, unsigned number, stru
     int rc = 0;
 
     if (base64_read(line, bytes, sizeof(bytes), &n) != 0 || (n != 16 && n != 24 && n != 32)) {
-        rc = err_say(e, -EINVAL, "line %u is not a key: base64 of 16, 24 or 32 bytes", number);
+        rc = err_say(e, -EINVAL, "line %u is not a key: expected base64 of 16, 24 or 32 bytes",
+                     number);
     } else if (k->len == GOSSIP_KEYS_MAX) {
         rc = err_say(e, -EINVAL, "more than %d keys", GOSSIP_KEYS_MAX);
     } else if ((rc = key_init(&k->v[k->len++], bytes, n)) != 0) {

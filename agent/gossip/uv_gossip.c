@@ -114,13 +114,16 @@ static void log_note(const struct gossip_effect *fx)
                  "(gossip.vsn) differ");
         break;
     case GOSSIP_NOTE_FULL:
-        log_warn("gossip: the list of members is full: others are ignored");
+        log_warn("gossip: the list of members is full: additional nodes are ignored");
         break;
     case GOSSIP_NOTE_REFUTED:
-        log_warn("gossip: '%.*s' suspected this node of being down; refuted", STR_ARG(name));
+        log_warn("gossip: '%.*s' suspected this node of being down; this node has "
+                 "announced that it is alive",
+                 STR_ARG(name));
         break;
     case GOSSIP_NOTE_UDP_DEAF:
-        log_warn("gossip: member '%.*s' answers by TCP, not by UDP: is UDP let through?",
+        log_warn("gossip: member '%.*s' answers by TCP, but not by UDP: check that "
+                 "firewalls allow UDP on the gossip port",
                  STR_ARG(name));
         break;
     case GOSSIP_NOTE_INCARNATION:
@@ -292,7 +295,7 @@ void gossip_shell_dropped(struct gossip_shell *s, enum gossip_peel why,
         report_mismatch(s, why == GOSSIP_PEEL_CRYPT ? GOSSIP_MISMATCH_KEY : GOSSIP_MISMATCH_LABEL);
     }
     if (log_limit_ok(&s->drop_log, loop_now_ms(s->loop), &more)) {
-        log_warn("gossip: bytes from %s were dropped: %s (and %u more)",
+        log_warn("gossip: bytes from %s were dropped: %s (%u more drops were not logged)",
                  gossip_addr_format(from, addr),
                  why == GOSSIP_PEEL_CRYPT   ? "no key of gossip.key_file opens them"
                  : why == GOSSIP_PEEL_LABEL ? "they have another gossip.label"
@@ -491,7 +494,8 @@ int gossip_shell_start(const struct gossip_options *opt, struct gossip_shell **r
     struct gossip_event ev = { .type = GOSSIP_EV_TICK };
     (void)gossip_shell_step(s, &ev);
     if (gossip_find(s->core, str_of(opt->name), &self)) {
-        log_info("gossip on %s, %s", gossip_addr_format(&self.addr, addr),
+        log_info("gossip: this node's address is %s; traffic is %s",
+                 gossip_addr_format(&self.addr, addr),
                  s->layers.keys != NULL ? "encrypted" : "not encrypted");
     }
     *ret = s;

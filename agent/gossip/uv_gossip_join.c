@@ -135,7 +135,8 @@ static void try_place(struct gossip_join *j)
 
 static void say_alone(const struct gossip_shell *s)
 {
-    log_info("gossip: nobody else answers yet (gossip.join = %s); trying on%s", s->settings.join,
+    log_info("gossip: no other node answers yet (gossip.join = %s); still trying%s",
+             s->settings.join,
              settings_addr_is_loopback(s->settings.listen)
                  ? ". gossip.listen is loopback: only nodes of this machine can answer"
                  : "");

@@ -139,7 +139,7 @@ static int mask_word(struct str word, struct hardware_caps *mask, struct err *e)
 
     if (name.n == 0 || name.n > HARDWARE_CAP_NAME_MAX ||
         hardware_cap_by_name(name, HARDWARE_ARCH_UNKNOWN, &cap) != 0) {
-        return err_say(e, -EINVAL, "no capability is called '%.*s'",
+        return err_say(e, -EINVAL, "unknown hardware capability '%.*s'",
                        STR_ARG(str_slice(word, 0, HARDWARE_CAP_NAME_MAX)));
     }
     hardware_caps_set(mask, cap);

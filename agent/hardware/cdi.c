@@ -267,7 +267,8 @@ static void decide_out(struct report *r, const struct cdi_card *card)
     const struct str unhealthy = listed_as(r, r->unhealthy, '\n');
 
     if (kept.n != 0) {
-        (void)err_say(out, -EBUSY, "devices.not lists the device as '%.*s'", STR_ARG(kept));
+        (void)err_say(out, -EBUSY, "the setting devices.not excludes the device as '%.*s'",
+                      STR_ARG(kept));
         return;
     }
     if (unhealthy.n != 0) {
@@ -277,15 +278,16 @@ static void decide_out(struct report *r, const struct cdi_card *card)
     }
     for (const struct cdi_card *c = r->cards.v; c < r->cards.v + r->cards.len; c++) {
         if (c->listed_in != NULL && hardware_cdi_cards_overlap(card, c)) {
-            (void)err_say(out, -EBUSY, "%s lists the same card as '%.*s=%s'", c->listed_in,
-                          STR_ARG(c->kind), c->name);
+            (void)err_say(out, -EBUSY, "%s lists the same card under another name, '%.*s=%s'",
+                          c->listed_in, STR_ARG(c->kind), c->name);
             return;
         }
     }
     for (size_t i = 0; i < r->called_len; i++) {
         const struct cdi_name *n = r->called[i];
         if (n->rival != NULL) {
-            (void)err_say(out, -EEXIST, "two files of one directory have the name '%s': %s and %s",
+            (void)err_say(out, -EEXIST,
+                          "two CDI files in one directory define the device '%s': %s and %s",
                           n->name, n->file->path, n->rival->path);
             return;
         }

@@ -253,7 +253,7 @@ static int check_version(struct str version, struct err *e)
         (major == 1 || (major == 0 && minor >= 3))) {
         return 0;
     }
-    return err_say(e, -EINVAL, "'cdiVersion' is '%.*s'; the agent reads 0.3.0 to 1.x",
+    return err_say(e, -EINVAL, "'cdiVersion' is '%.*s'; only 0.3.0 to 1.x are supported",
                    CDI_SHOWN(version));
 }
 

@@ -133,7 +133,7 @@ static int check_owner(const struct stat *st, const char *what, struct err *e)
                        (unsigned)st->st_uid);
     }
     if ((st->st_mode & (S_IWGRP | S_IWOTH)) != 0) {
-        return err_say(e, -EPERM, "the %s has mode %04o; only root may be able to write it", what,
+        return err_say(e, -EPERM, "the %s has mode %04o; it must be writable only by root", what,
                        (unsigned)(st->st_mode & 07777));
     }
     return 0;

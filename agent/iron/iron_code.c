@@ -155,7 +155,8 @@ int iron_upload_document(const struct iron_project *p, const struct json *data, 
     }
     json_w_end(&w);
     if (rc == 0 && buf_error(out) == -ENOBUFS) {
-        return err_say(e, -EINVAL, "the code's settings take more than %zu bytes", out->max);
+        return err_say(e, -EINVAL, "the code package's settings are larger than %zu bytes",
+                       out->max);
     }
     return rc == 0 && buf_error(out) != 0 ? err_set(e, -ENOMEM, "cannot build the job's document")
                                           : rc;

@@ -46,7 +46,9 @@ int iron_job_name(const struct iron_project *p, struct str code, char dst[RUN_JO
         return str_copy(dst, RUN_JOB_CAP, str_of(text));
     }
     if (n > STEM_MAX || (n != 0 && !job_name_ok(str_of(p->prefix)))) {
-        return err_say(e, -EINVAL, "no job for this code can begin with the token's prefix '%s'",
+        return err_say(e, -EINVAL,
+                       "cannot derive a job name for this code package: the token's prefix '%s' "
+                       "is too long or not valid in a job name",
                        p->prefix);
     }
     for (size_t i = 0; i < code.n && n < STEM_MAX; i++) {

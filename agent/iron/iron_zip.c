@@ -55,8 +55,8 @@ static int find_directory(struct str zip, struct cur *ret, size_t *ret_len, stru
         const uint32_t at = cur_le32(&end);
         if (*ret_len == UINT16_MAX || at == UINT32_MAX) {
             return err_say(e, -EINVAL,
-                           "file: a zip with %d entries or more, or with a Zip64 "
-                           "directory, is not read",
+                           "file: a zip with %d entries or more, or with a Zip64 directory, is not "
+                           "supported",
                            UINT16_MAX);
         }
         const struct str directory = str_slice(zip, at, bytes);

@@ -232,7 +232,9 @@ void iron_credentials(struct iron_call *c)
     c->state = base_alloc(scope_of(c), sizeof(struct image_url), NULL);
     int rc = login_read(json_root(c->body), c->state, &login, &e);
     if (rc == 0 && !image_login_name(c->state, name)) {
-        rc = err_say(&e, -EINVAL, "auth: serveraddress: no secret can be named after this host");
+        rc = err_say(&e, -EINVAL,
+                     "auth: serveraddress: cannot store the login, because no valid secret "
+                     "name can be derived from this host");
     }
     if (iron_ok(c, rc, &e)) {
         (void)snprintf(target, sizeof target, "/v1/secrets/%s", name);

@@ -313,7 +313,7 @@ int iron_plan_start(struct iron *x, struct err *e)
     while (rc == 0 && table_next(table_core(x->node->table), &walk, &row)) {
         schedule_came(x, &row, NULL);
     }
-    return rc != 0 ? err_set(e, rc, "cannot plan the schedules of /2 (the IronWorker API)") : 0;
+    return rc != 0 ? err_set(e, rc, "cannot start the scheduler of the IronWorker API (/2)") : 0;
 }
 
 void iron_plan_stop(struct iron *x)

@@ -179,7 +179,7 @@ static void part_begins(struct iron_call *c, struct str name)
 
     u->part = str_eqs(name, "data") ? DATA : str_eqs(name, "file") ? ZIP : OTHER;
     if (u->part == ZIP && u->package != NULL) {
-        (void)err_say(&u->e, -EINVAL, "the form has two parts 'file'");
+        (void)err_say(&u->e, -EINVAL, "the form has two parts named 'file'");
     } else if (u->part == ZIP && (u->package = iron_package_new(c)) == NULL) {
         (void)err_say(
             &u->e, -EAGAIN,

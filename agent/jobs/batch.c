@@ -90,8 +90,8 @@ int batch_rules_read(const struct json *v, struct batch_rules *ret, struct err *
             rc = read_labels(m, &r, e);
         } else {
             rc = err_say(e, -EINVAL,
-                         "batch: there is no '%.*s'; it takes count, concurrency, stop_after, then "
-                         "and labels",
+                         "batch: unknown field '%.*s'; the fields are count, concurrency, "
+                         "stop_after, then and labels",
                          STR_ARG(str_slice(m->key, 0, 40)));
         }
     }

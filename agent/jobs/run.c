@@ -305,8 +305,8 @@ int run_states_parse(struct str list, uint32_t *ret, struct err *e)
         enum run_state s;
         if (run_state_parse(piece, &s) != 0) {
             return err_say(e, -EINVAL,
-                           "'%.*s' is not a state: queued, placed, preparing, running, succeeded, "
-                           "failed, timed_out, cancelled or lost",
+                           "'%.*s' is not a state; the states are queued, placed, preparing, "
+                           "running, succeeded, failed, timed_out, cancelled and lost",
                            (int)(piece.n < 64 ? piece.n : 64), piece.n != 0 ? piece.p : "");
         }
         set |= BIT(s);

@@ -86,8 +86,8 @@ static int set_reason(struct run_filter *f, struct str value, struct err *e)
         }
         buf_addf(&known, "%s%s", known.len != 0 ? ", " : "", name);
     }
-    return err_say(e, -EINVAL, "'%.*s' is not a reason: %s", STR_ARG(str_slice(value, 0, 64)),
-                   buf_cstr(&known));
+    return err_say(e, -EINVAL, "'%.*s' is not a reason; the reasons are %s",
+                   STR_ARG(str_slice(value, 0, 64)), buf_cstr(&known));
 }
 
 static void quote(struct buf *out, struct str s)

@@ -254,12 +254,12 @@ static int secret_restore(const struct restoring *x, struct err *e)
         return err_say(e, -EINVAL, "name: is not a valid name for a secret");
     }
     if (!json_str(x->value, &text) || base64_decode(text, &bytes, &len) != 0) {
-        return err_say(e, -EINVAL, "value: must be a sealed secret in base64");
+        return err_say(e, -EINVAL, "value: must be an encrypted secret in base64");
     }
     const struct str sealed = { bytes, len };
     if (!cluster_can_decrypt_secret(x->query->node, x->name, sealed)) {
         return err_say(e, -EINVAL,
-                       "value: was sealed with another key than this cluster's; name the old "
+                       "value: was encrypted with a key other than this cluster's; name the old "
                        "key's file (agent restore --secrets-key FILE)");
     }
     return write_row(x, TABLE_SECRET, sealed, e);
@@ -305,7 +305,7 @@ static int quota_restore(const struct restoring *x, struct err *e)
     struct quota quota;
 
     if (!str_is_name(x->name) || str_copy(prefix, sizeof prefix, x->name) != 0) {
-        return err_say(e, -EINVAL, "name: is not the beginning of a job's name");
+        return err_say(e, -EINVAL, "name: is not a valid job name prefix");
     }
     int rc = text_of(x->value, &text, e);
     rc = rc == 0 ? quota_parse(buf_str(&text), &quota, e) : rc;
@@ -461,7 +461,8 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
     /* A node that has not joined its cluster refuses: its backup would look complete, but be empty.
      */
     if (roster_find_identity_problem(n) >= ROSTER_NOT_JOINED) {
-        query_refuse(q, ANSWER_STARTING, "ask another node: %s",
+        query_refuse(q, ANSWER_STARTING,
+                     "this node cannot make a complete backup, so ask another node: %s",
                      roster_describe_identity_problem(roster_find_identity_problem(n)));
         return;
     }
@@ -487,9 +488,12 @@ void node_backup_restore(struct node *n, const struct node_backup_kind *kind, st
         query_refuse(x.query, ANSWER_STARTING, "this node is starting");
         return;
     }
-    const int rc = kind->restore != NULL
-                       ? kind->restore(&x, &e)
-                       : err_say(&e, -EINVAL, "%s are restored by a push to /v2", kind->name);
+    const int rc =
+        kind->restore != NULL
+            ? kind->restore(&x, &e)
+            : err_say(&e, -EINVAL,
+                      "%s cannot be restored by this request: push them to the registry API (/v2)",
+                      kind->name);
     if (rc != 0) {
         query_refuse(x.query,
                      rc == -EINVAL || rc == -E2BIG ? ANSWER_INVALID_DOCUMENT

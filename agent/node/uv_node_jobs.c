@@ -24,7 +24,7 @@ int node_job_write_row(struct node *n, const struct job *job, table_done_fn *don
 
     row_job_write(&out, job);
     if (buf_error(&out) != 0) {
-        return err_set(e, buf_error(&out), "cannot write the job to the cluster's shared table");
+        return err_set(e, buf_error(&out), "cannot write the job to the cluster's shared state");
     }
     n->jobs->writing = true;
     const int rc = table_write(n->table, TABLE_JOB, str_of(job->name), buf_str(&out), done, arg, e);

@@ -114,10 +114,10 @@ static void check_jobs(struct query *q, const struct trigger_set *set,
         const struct trigger_after *a = &set->after[i];
         if (a->jobs_len > 1 && (a->payload || a->when != NULL) &&
             triggers_find_join_root_job(q->node, a) == NULL) {
-            lack(
-                q,
-                "after[%zu] reads the results of several jobs but is no join, so its runs will fail",
-                i);
+            lack(q,
+                 "after[%zu] reads the results of several jobs but is not a join (of "
+                 "steps that follow one common job), so its runs will fail",
+                 i);
         }
         for (size_t j = 0; j < a->jobs_len; j++) {
             check_prior(q, a->jobs[j], a->files, deploy);
@@ -144,10 +144,10 @@ static void write_notes(struct query *q, const struct trigger_set *set)
             lack(q, "after[%zu] is a join: it waits for the steps that follow the same run of '%s'",
                  i, origin);
         } else {
-            lack(
-                q,
-                "after[%zu] counts rounds: it waits for any one run of each job. A join needs jobs that follow a common job and have no other trigger",
-                i);
+            lack(q,
+                 "after[%zu] counts rounds: it waits for any one run of each job. A join "
+                 "needs jobs that follow a common job and have no other trigger",
+                 i);
         }
     }
     if (has_notes) {
@@ -171,9 +171,12 @@ static void check_sensors(struct query *q, const struct trigger_set *set)
     for (size_t i = 0; set != NULL && i < set->sensors_len; i++) {
         const struct trigger_sensor_def *s = &set->sensors[i];
         if (s->mqtt[0] != '\0' && !triggers_sensors_have_broker(q->node)) {
-            lack(q, "nobody listens to '%s': no node has a broker (mqtt.url)", s->mqtt);
+            lack(q,
+                 "the MQTT topic '%s' is not subscribed to: no node has a broker "
+                 "configured (mqtt.url)",
+                 s->mqtt);
         } else if (s->node[0] != '\0' && !triggers_is_node_metric_available(q->node, s->node)) {
-            lack(q, "this node has no reading '%s' for the sensor to watch", s->node);
+            lack(q, "this node has no metric '%s' for the sensor to watch", s->node);
         }
     }
 }
@@ -213,12 +216,12 @@ static void check_nat(struct query *q, const struct job *job)
         }
     }
     if (unable_len == len) {
-        lack(q, "no node can give it the network \"nat\", so its runs will fail: %s", cure);
+        lack(q, "no node can give the job the network \"nat\", so its runs will fail: %s", cure);
     } else if (unable_len != 0 && job->require.n == 0) {
-        lack(
-            q,
-            "%zu of %zu nodes, such as %s, cannot give it the network \"nat\", so its runs will fail there: %s",
-            unable_len, len, unable, cure);
+        lack(q,
+             "%zu of %zu nodes, such as %s, cannot give the job the network \"nat\", "
+             "so its runs will fail there: %s",
+             unable_len, len, unable, cure);
     }
 }
 

@@ -86,8 +86,9 @@ void node_notices_write_row(struct node *n, const char *key, const struct buf *v
     }
     if (table_write(n->table, TABLE_NOTICE, str_of(key), buf_str(value), NULL, NULL, &e) != 0 &&
         base_may_warn(n)) {
-        log_warn("notifications may repeat or be lost, because '%s' is not stored: %s", key,
-                 err_text(&e));
+        log_warn("notifications may repeat or be lost, because their record '%s' cannot "
+                 "be written to the cluster's shared state: %s",
+                 key, err_text(&e));
     }
 }
 

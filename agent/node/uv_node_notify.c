@@ -162,7 +162,7 @@ static void on_sent(void *arg, const char *failure, uint64_t retry_after_s)
         node_notices_mark_sent(x->notices);
     } else {
         if (r.failure[0] == '\0') {
-            log_warn("the default receiver has not accepted a message: %s", failure);
+            log_warn("a notification could not be delivered to the default receiver: %s", failure);
             r.failing_s = now_s;
         }
         const int64_t backoff_s = clamp_time(now_s - r.failing_s, RETRY_MIN_S, RETRY_MAX_S);
@@ -424,6 +424,7 @@ void node_notify_report(struct node *n, const struct problem_sink *sink)
     const struct problem p = { PROBLEM_NOTIFY_REFUSED, .at_us = r.failing_s * 1000000 };
 
     if (r.failure[0] != '\0') {
-        problem_report(sink, p, "the default receiver has not accepted a message: %s", r.failure);
+        problem_report(sink, p, "a notification could not be delivered to the default receiver: %s",
+                       r.failure);
     }
 }

@@ -71,7 +71,8 @@ static void answered(struct otlp_lane *l, int status, const char *why)
         log_info("the collector (otlp.endpoint) accepts %s again", signal);
     } else if (verdict == OTLP_AGAIN && !l->troubled && may_warn(o)) {
         l->troubled = true;
-        log_warn("%s wait for the collector (otlp.endpoint): %s", signal, status != 0 ? text : why);
+        log_warn("cannot send %s to the collector (otlp.endpoint), will retry: %s", signal,
+                 status != 0 ? text : why);
     } else if (verdict == OTLP_REFUSED && may_warn(o)) {
         l->troubled = true;
         log_warn("the collector (otlp.endpoint) has refused %s, which are dropped: %s%s", signal,
@@ -147,7 +148,8 @@ static void finish(struct otlp *o)
     for (size_t i = 0; i < OTLP_SIGNALS; i++) {
         o->lanes[i].call = http_call_cancel(o->lanes[i].call);
         if (o->lanes[i].queue.records != 0) {
-            log_warn("the node stops, and the collector has not taken %llu records of %s",
+            log_warn("this node is stopping: %llu records of %s were not delivered to the "
+                     "collector (otlp.endpoint) and are dropped",
                      (unsigned long long)o->lanes[i].queue.records, signal_names[i]);
         }
     }

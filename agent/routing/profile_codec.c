@@ -262,7 +262,7 @@ int route_row_decode(struct str value, struct route_row *ret, struct err *e)
     struct cur c;
 
     if (value.n > ROUTE_VALUE_MAX) {
-        return err_say(e, -EINVAL, "a job's resource profile has at most %d bytes",
+        return err_say(e, -EINVAL, "a job's resource profile is larger than the limit of %d bytes",
                        ROUTE_VALUE_MAX);
     }
     cur_init(&c, value.p, value.n);

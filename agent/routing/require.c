@@ -65,7 +65,8 @@ static int require_parse(struct str s, struct require *ret, struct err *e)
     uint64_t number;
 
     if (s.n == 0 || s.n > ROUTE_REQUIRE_TEXT_MAX) {
-        return err_say(e, -EINVAL, "a requirement has 1 to %d characters", ROUTE_REQUIRE_TEXT_MAX);
+        return err_say(e, -EINVAL, "a requirement is empty or longer than %d characters",
+                       ROUTE_REQUIRE_TEXT_MAX);
     }
     while (i < s.n && name_char(s.p[i])) {
         i++;
@@ -79,7 +80,7 @@ static int require_parse(struct str s, struct require *ret, struct err *e)
         size_t op_len = operator_of(rest, &r.op);
         if (op_len == 0) {
             return err_say(e, -EINVAL,
-                           "requirement '%.*s': expected =, !=, >= or in after the name",
+                           "requirement '%.*s': expected '=', '!=', '>=' or 'in' after the name",
                            STR_ARG(s));
         }
         r.value = str_slice(rest, op_len, rest.n - op_len);
@@ -90,7 +91,8 @@ static int require_parse(struct str s, struct require *ret, struct err *e)
             return err_say(e, -EINVAL, "requirement '%.*s': >= needs a whole number", STR_ARG(s));
         }
         if (r.op == REQUIRE_IN && list_parse(r.value, &r.value) != 0) {
-            return err_say(e, -EINVAL, "requirement '%.*s': in needs values: NAME in (a, b)",
+            return err_say(e, -EINVAL,
+                           "requirement '%.*s': 'in' needs a list of values: NAME in (a, b)",
                            STR_ARG(s));
         }
     }

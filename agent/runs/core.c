@@ -260,7 +260,7 @@ static const char *explain_why_no_node_fits(const struct route_verdict *v,
         break;
     case ROUTE_REQUIREMENT:
         r = req->require[v->require_index];
-        (void)err_say(e, -ENOENT, "no node meets '%.*s'", STR_ARG(r));
+        (void)err_say(e, -ENOENT, "no node meets the requirement '%.*s'", STR_ARG(r));
         break;
     case ROUTE_TOO_MUCH_MEMORY:
         (void)err_say(e, -ENOENT, "no node has %llu MiB of memory for runs",
@@ -282,10 +282,12 @@ static const char *explain_why_no_node_fits(const struct route_verdict *v,
         break;
     case ROUTE_ISA:
         if (req->platforms_len != 0) {
-            (void)err_say(e, -ENOENT, "no node has the instructions that its image needs");
+            (void)err_say(e, -ENOENT,
+                          "no node has the CPU instructions that the job's image needs");
             break;
         }
-        (void)err_say(e, -ENOENT, "no node has the instructions that the image needs (x86-64-v%u)",
+        (void)err_say(e, -ENOENT,
+                      "no node has the CPU instructions that the image needs (x86-64-v%u)",
                       req->isa);
         break;
     case ROUTE_FIT:

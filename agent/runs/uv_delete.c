@@ -80,9 +80,9 @@ static void write_tombstone(struct deletion *d)
                  : table_write(n->table, TABLE_DELETED, key, buf_str(&value), on_tombstone_written,
                                d, &e);
     if (rc == -EDQUOT) {
-        query_refuse(
-            d->query, ANSWER_CONFLICT,
-            "too many runs were deleted: their tombstones have to expire first, after store.retention_failed or a week");
+        query_refuse(d->query, ANSWER_CONFLICT,
+                     "too many deletions are on record: try again when older ones expire "
+                     "(after store.retention_failed or a week)");
     } else if (rc != 0) {
         query_refuse(d->query, ANSWER_INTERNAL, "%s", err_text(&e));
     }

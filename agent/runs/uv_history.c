@@ -245,7 +245,8 @@ int runs_write_history(struct node *n, int64_t since_us, uint64_t step_ms, struc
     }
     int rc = history_create_summary(first, last, (uint32_t)(step_ms / QUARTER_MS), &sum);
     if (rc == -E2BIG) {
-        return err_say(e, -EINVAL, "step: a response has %d steps at most; choose a longer step",
+        return err_say(e, -EINVAL,
+                       "step: the response would have more than %d steps; choose a longer step",
                        HISTORY_BUCKETS_MAX);
     }
     rc = rc == 0 ? add_days_to_summary(n, sum) : rc;

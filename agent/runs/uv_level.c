@@ -37,8 +37,9 @@ int runs_check_protocol_level(const struct node *n, const struct job_level *need
             buf_addf(&names, "%s%s", found > 1 ? ", " : "", p->name);
         }
     }
-    return found == 0
-               ? 0
-               : err_say(e, -EBUSY, "nodes of an earlier release do not know \"%s\": upgrade %s%s",
-                         needed->field, buf_cstr(&names), found > NAMED_MAX ? ", ..." : "");
+    return found == 0 ? 0
+                      : err_say(e, -EBUSY,
+                                "the field \"%s\" is not supported by nodes of an earlier release: "
+                                "upgrade %s%s",
+                                needed->field, buf_cstr(&names), found > NAMED_MAX ? ", ..." : "");
 }

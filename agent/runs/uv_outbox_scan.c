@@ -23,9 +23,9 @@ static void on_page_read(void *arg, int status, const struct run *runs, size_t l
 
     if (status != 0) {
         if (!x->warned) {
-            log_error(
-                "call-backs and job starts wait: the outboxes of earlier runs could not be read: %s; trying again",
-                err_name(status));
+            log_error("pending call-backs and job starts of earlier runs are delayed, because "
+                      "they could not be read: %s; trying again",
+                      err_name(status));
         }
         x->warned = true;
         scope_timer_start(scope_of(x), &x->again, AGAIN_MS, 0, read_outbox_page, x);

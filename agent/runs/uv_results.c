@@ -111,7 +111,9 @@ static void finish_listing_results(struct listing *x, uint64_t lacking)
         }
     }
     if (lacking != 0 && has_live) {
-        (void)err_say(&e, -EAGAIN, "a run of this batch is being repeated");
+        (void)err_say(
+            &e, -EAGAIN,
+            "the batch's results are not complete yet: one of its runs is being repeated");
     } else if (lacking != 0 && (x->lacks_answer || x->holders.missing != 0)) {
         (void)err_say(&e, -EAGAIN, "records of this batch's runs are on a node that is missing");
         awaited = x->lacks_answer ? 0 : x->holders.awaited;

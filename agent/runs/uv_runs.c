@@ -121,7 +121,8 @@ static void on_executor_ready(struct node *n)
     learn_set_cluster(n, runs_core_count_peers(n->runs->core) + 1,
                       runs_core_get_largest_capacity(n->runs->core));
     if (roster_is_drain_persistent(n) && !n->draining) {
-        log_info("this node is still drained: 'agent drain %s --resume' ends that",
+        log_info("this node is still drained and starts no runs; to resume, use 'agent "
+                 "drain %s --resume'",
                  n->settings.node.name);
         runs_set_draining(n, true);
     }

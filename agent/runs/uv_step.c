@@ -77,8 +77,9 @@ static void sync_output_in_thread(void *p)
     sandbox_dir_name(job->id, job->attempt, dir);
     int rc = files_output_sync(executor_dir_of(&job->dirs, dir), dir);
     if (rc != 0) {
-        log_error("the output of run %s may not outlive a power cut: %s", base_id_text(job->id, id),
-                  err_name(rc));
+        log_error("the output of run %s could not be synced to disk and may be lost in a "
+                  "power failure: %s",
+                  base_id_text(job->id, id), err_name(rc));
     }
 }
 

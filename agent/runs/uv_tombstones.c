@@ -66,7 +66,8 @@ static void drop_run_from_memory(struct node *n, const struct run *tombstone, st
 static void retry_purge(struct purge *p, int status)
 {
     if (base_may_warn(p->node)) {
-        log_warn("the deleted run %s is still in the store: %s", p->key, err_name(status));
+        log_warn("cannot remove the deleted run %s from this node's database: %s", p->key,
+                 err_name(status));
     }
     if (p->query != NULL) {
         query_not_durable(p->query, status);

@@ -13,7 +13,8 @@
 int sandbox_egress_check(const struct sandbox_egress *g, struct err *e)
 {
     if (g->nets_len > SANDBOX_EGRESS_MAX) {
-        return err_say(e, -EINVAL, "the sandbox has %zu destinations, at most %d are allowed",
+        return err_say(e, -EINVAL,
+                       "the sandbox's egress rules have %zu destinations; at most %d are allowed",
                        g->nets_len, SANDBOX_EGRESS_MAX);
     }
     if (!g->limited && g->nets_len != 0) {

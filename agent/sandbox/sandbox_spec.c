@@ -111,7 +111,8 @@ static int limits_check(const struct limits_row *r, const struct sandbox_limits 
     for (; r->size != 0; r++) {
         uint64_t value = limits_get(l, r);
         if (value < r->min || value > r->max) {
-            return err_say(e, -EINVAL, "the sandbox's %s is %llu, not %llu to %llu", r->record,
+            return err_say(e, -EINVAL,
+                           "the sandbox's setting '%s' is %llu; it must be %llu to %llu", r->record,
                            (unsigned long long)value, (unsigned long long)r->min,
                            (unsigned long long)r->max);
         }
@@ -213,11 +214,14 @@ static int sockets_check(const struct sandbox_spec *s, struct err *e)
         return err_say(e, -EINVAL, "a worker cannot have the host's network");
     }
     if (s->ports_len > (on_host ? 0 : SANDBOX_PORTS_MAX)) {
-        return err_say(e, -EINVAL, "a sandbox may have %d ports, and none on the host's network",
+        return err_say(e, -EINVAL,
+                       "the sandbox has too many ports: at most %d are allowed, and none on the "
+                       "host's network",
                        SANDBOX_PORTS_MAX);
     }
     return s->pty && s->door != SANDBOX_DOOR_TERMINAL
-               ? err_say(e, -EINVAL, "only a debug run has a pseudo-terminal")
+               ? err_say(e, -EINVAL,
+                         "a pseudo-terminal was requested, but only a debug run can have one")
                : 0;
 }
 

@@ -67,7 +67,7 @@ int sandbox_door_open(struct sandbox_job *job, struct err *e)
     }
     if (dup3(door, INIT_FD_DOOR, O_CLOEXEC) < 0 ||
         (has_log && dup3(job->err_pipe[0], INIT_FD_LOG, O_CLOEXEC) < 0)) {
-        return err_set(e, -errno, "cannot store the worker's socket");
+        return err_set(e, -errno, "cannot keep the worker's socket open for the agent process");
     }
     const int rc = sys_send_fds(job->fd[SPAWN_FD_SOCK], &report, sizeof(report), fds, 2);
     return rc < 0 ? err_set(e, rc, "cannot pass the worker's socket to the agent process") : 0;

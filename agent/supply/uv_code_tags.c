@@ -94,7 +94,9 @@ static void remove_unnamed(void *arg, int status, struct str images)
     struct pruning *p = arg;
 
     if (status != 0) {
-        log_warn("old tags %s* stay until the job is applied again: %s", p->stem, err_name(status));
+        log_warn("cannot remove the old image tags %s*; they stay until the job is "
+                 "applied again: %s",
+                 p->stem, err_name(status));
     } else {
         remove_old_tags(p, "", JOB_STORE_REVISIONS, images);
         remove_old_tags(p, IMAGE_INSTALL_TAG, INSTALLS_KEPT, images);

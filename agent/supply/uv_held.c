@@ -173,8 +173,8 @@ void supply_held_publish(struct node *n, uint64_t *hashes, size_t len)
             continue;
         }
         if ((at - first) * HASH_DIGITS > row_max && base_may_warn(n)) {
-            log_warn("this node holds too many images to tell the cluster of all: some count as "
-                     "lacking replicas");
+            log_warn("this node holds too many images to report them all to the cluster: some "
+                     "will appear to lack replicas");
         }
         row_write_ready_images(&value, hashes + first, at - first, row_max);
         if (buf_error(&value) != 0) {

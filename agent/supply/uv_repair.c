@@ -163,7 +163,8 @@ static int check_room(struct node *n, const struct supply_repair_wish *wish, str
         if (disk.free_bytes <= keep || bytes >= (disk.free_bytes - keep) / UNPACKED) {
             return err_say(
                 e, -ENOSPC,
-                "less than a tenth of the disk and store.min_free_bytes would stay free, if the image takes %d times its size once it is unpacked",
+                "too little disk space: at an estimated %d times its size, the unpacked "
+                "image would leave less than store.min_free_bytes plus a tenth of the disk",
                 UNPACKED);
         }
     }

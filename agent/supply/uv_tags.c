@@ -155,10 +155,10 @@ static int push_check(void *arg, const struct image_ref *ref, size_t count, stru
             most) {
         return 0;
     }
-    return err_say(
-        e, -EDQUOT,
-        "the cluster's tags may have %u MiB together: remove some first (agent images rm)",
-        most >> 20);
+    return err_say(e, -EDQUOT,
+                   "the cluster's list of image tags has reached its limit of %u MiB: "
+                   "remove some first (agent images rm)",
+                   most >> 20);
 }
 
 static void pushed(void *arg, const struct image_ref *ref, uint64_t bytes)

@@ -124,8 +124,8 @@ int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], 
         return str_copy(dst, RUN_IMAGE_CAP, rest);
     }
     return err_say(e, -EINVAL,
-                   "'%.60s' is neither in registry.upstreams nor in http.names; the cluster's own "
-                   "image is '%.*s'",
+                   "registry '%.60s' is neither in registry.upstreams nor in http.names; "
+                   "for an image pushed to this cluster, write '%.*s'",
                    authority, STR_ARG(str_slice(rest, 0, 60)));
 }
 

@@ -191,12 +191,14 @@ static void set_defaults(struct table *t)
 int table_new(const struct table_config *cfg, struct table **ret, struct err *e)
 {
     if (cfg->name.n == 0 || cfg->name.n > TABLE_NAME_MAX) {
-        return err_say(e, -EINVAL, "the shared table: a node's name has 1 to %d bytes",
+        return err_say(e, -EINVAL,
+                       "cannot create the cluster's shared state: the node's name must have 1 "
+                       "to %d bytes",
                        TABLE_NAME_MAX);
     }
     struct table *t = mem_zalloc(sizeof *t);
     if (t == NULL) {
-        return err_set(e, -ENOMEM, "cannot create the shared table");
+        return err_set(e, -ENOMEM, "cannot create the cluster's shared state");
     }
     t->cfg = *cfg;
     memcpy(t->name, cfg->name.p, cfg->name.n);
@@ -220,7 +222,7 @@ int table_new(const struct table_config *cfg, struct table **ret, struct err *e)
     }
     if (table_own_nodes(t) != 0) {
         table_free(t);
-        return err_set(e, -ENOMEM, "cannot create the shared table");
+        return err_set(e, -ENOMEM, "cannot create the cluster's shared state");
     }
     *ret = t;
     return 0;

@@ -213,20 +213,27 @@ static int check_budget(const struct table *t, const struct table_type_info *i, 
     uint64_t would = used - (used < had ? used : had) + key.n + value.n;
 
     if (key.n > TABLE_KEY_MAX) {
-        return err_say(e, -EINVAL, "a key of type '%s' has at most %d bytes, this one %zu", i->name,
-                       TABLE_KEY_MAX, key.n);
+        return err_say(e, -EINVAL,
+                       "a key of type '%s' is too long for the cluster's shared state: the "
+                       "limit is %d bytes, it has %zu",
+                       i->name, TABLE_KEY_MAX, key.n);
     }
     if (value.n > i->value_max) {
-        return err_say(e, -E2BIG, "%s '%.*s': %zu bytes, at most %u are allowed", i->name,
-                       STR_ARG(key), value.n, i->value_max);
+        return err_say(e, -E2BIG,
+                       "%s '%.*s' is too large for the cluster's shared state: %zu bytes, at "
+                       "most %u are allowed",
+                       i->name, STR_ARG(key), value.n, i->value_max);
     }
     if (would > i->rows_bytes && key.n + value.n > had) {
         return err_say(e, -EDQUOT,
-                       "%s '%.*s': all of this type would take %llu bytes, its budget is %u",
+                       "%s '%.*s' is not stored: entries of this type would take %llu bytes of "
+                       "the cluster's shared state; the limit is %u",
                        i->name, STR_ARG(key), (unsigned long long)would, i->rows_bytes);
     }
     if (t->bytes + key.n + value.n + sizeof(struct table_row) > t->cfg.memory_max) {
-        return err_say(e, -ENOMEM, "%s '%.*s': the shared table has reached its %llu bytes",
+        return err_say(e, -ENOMEM,
+                       "%s '%.*s' is not stored: the cluster's shared state has reached its "
+                       "limit of %llu bytes",
                        i->name, STR_ARG(key), (unsigned long long)t->cfg.memory_max);
     }
     return 0;
@@ -491,10 +498,10 @@ static int put_owned(struct table *t, unsigned type, struct str key, struct str 
     const struct table_type_info *i = table_type_info(type);
 
     if (i == NULL || i->ownership == TABLE_OF_CLUSTER) {
-        return err_say(
-            e, -EINVAL,
-            "internal error: row type %u of the shared table is not for rows of single nodes",
-            type);
+        return err_say(e, -EINVAL,
+                       "internal error: row type %u of the cluster's shared state is not for "
+                       "rows of single nodes",
+                       type);
     }
     struct table_staged *g = i->interval_ms != 0 ? staged_find(t, type, key) : NULL;
     if (g == NULL && i->yields) {
@@ -538,7 +545,8 @@ int table_put(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type, 
     table_check_clock(t);
     if (i == NULL || i->ownership != TABLE_OF_CLUSTER) {
         rc = err_say(e, -EINVAL,
-                     "internal error: row type %u of the shared table is not for cluster-wide rows",
+                     "internal error: row type %u of the cluster's shared state is not for "
+                     "cluster-wide rows",
                      type);
     } else {
         rc = write_row(t, i, type, key, value, 0, e);
@@ -567,7 +575,7 @@ int table_delete(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned typ
     const struct table_row *old = i != NULL ? own_row(t, i, type, key) : NULL;
     staged_forget(t, type, key);
     if (old == NULL || (old->flags & TABLE_ROW_DELETED) != 0) {
-        rc = err_say(e, -ENOENT, "the cluster's shared table has no such entry");
+        rc = err_say(e, -ENOENT, "the cluster's shared state has no such entry");
     } else {
         rc = write_row(t, i, type, key, (struct str){ "", 0 }, TABLE_ROW_DELETED, e);
     }

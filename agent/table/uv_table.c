@@ -113,7 +113,8 @@ static void batch_failed(struct table_shell *s, uint64_t seq, int status)
 
     s->commit_failures++;
     if (log_limit_ok(&s->fail_limit, loop_now_ms(s->loop), &more)) {
-        log_error("cannot write the shared table to disk at present: %s", table_db_error(s->db));
+        log_error("cannot write the cluster's shared state to disk at present: %s",
+                  table_db_error(s->db));
     }
     answer_up_to(s, seq, status);
     if (s->closing) {
@@ -234,7 +235,7 @@ static void on_incarnation(struct loop_timer *t)
  * loads the last transaction, and gets newer rows from the members. */
 static _Noreturn void abort_out_of_memory(void)
 {
-    log_error("out of memory while storing the shared table: aborting");
+    log_error("out of memory while storing the cluster's shared state: aborting");
     insist_failed("INSIST", "memory", __FILE__, __LINE__);
 }
 
@@ -298,8 +299,8 @@ static void warn_of_late(struct table_shell *s, struct str peer)
     unsigned more = 0;
 
     if (log_limit_ok(&s->late_limit, loop_now_ms(s->loop), &more)) {
-        log_warn("node '%.*s' has not acknowledged a write within %d s: until it does, writes are "
-                 "answered before that node has them",
+        log_warn("node '%.*s' has not acknowledged a write to the cluster's shared state "
+                 "within %d s: until it does, writes do not wait for it",
                  STR_ARG(peer), TABLE_CONFIRM_MS / 1000);
     }
 }
@@ -424,7 +425,7 @@ static int keep_for_later(struct table_shell *s, const struct table_later *what,
     struct table_later *l = mem_alloc(sizeof *l + key.n + value.n);
 
     if (l == NULL) {
-        return err_set(e, -ENOMEM, "cannot write into the shared table");
+        return err_set(e, -ENOMEM, "cannot write to the cluster's shared state");
     }
     *l = *what;
     l->key_n = key.n;
@@ -441,7 +442,7 @@ int table_write_node(struct table_shell *s, unsigned type, struct str key, struc
     struct table_effects fx;
 
     if (s->closing) {
-        return err_set(e, -ECANCELED, "cannot write into the shared table");
+        return err_set(e, -ECANCELED, "cannot write to the cluster's shared state");
     }
     if (s->telling) {
         const struct table_later later = { .op = TABLE_LATER_NODE, .type = type };
@@ -478,7 +479,7 @@ static int write_shared(struct table_shell *s, write_fn *fn, unsigned type, stru
     struct table_effects fx;
 
     if (s->closing) {
-        return err_set(e, -ECANCELED, "cannot write into the shared table");
+        return err_set(e, -ECANCELED, "cannot write to the cluster's shared state");
     }
     if (s->telling) {
         const struct table_later later = {
@@ -491,7 +492,7 @@ static int write_shared(struct table_shell *s, write_fn *fn, unsigned type, stru
     }
     struct table_waiter *w = mem_zalloc(sizeof *w);
     if (w == NULL) {
-        return err_set(e, -ENOMEM, "cannot write into the shared table");
+        return err_set(e, -ENOMEM, "cannot write to the cluster's shared state");
     }
     list_init(&w->link);
     w->done = done;
@@ -558,7 +559,7 @@ static void write_later(struct table_shell *s, const struct table_later *l)
         return;
     }
     if (l->done == NULL) {
-        log_warn("the shared table: %s", err_text(&e));
+        log_warn("cannot update the cluster's shared state: %s", err_text(&e));
         return;
     }
     struct table_waiter *w = mem_zalloc(sizeof *w);
@@ -712,7 +713,7 @@ int table_start(const struct table_options *opt, struct table_shell **ret, struc
     struct table_shell *s = mem_zalloc(sizeof *s);
 
     if (s == NULL) {
-        return err_set(e, -ENOMEM, "cannot create the shared table");
+        return err_set(e, -ENOMEM, "cannot create the cluster's shared state");
     }
     s->loop = opt->loop;
     s->send = opt->send;

@@ -556,7 +556,8 @@ bool trigger_topic_matches(struct str filter, struct str topic)
 int trigger_check_topic_filter(struct str filter, struct err *e)
 {
     if (filter.n == 0 || filter.n > TRIGGER_TOPIC_MAX || !str_is_utf8(filter)) {
-        return err_say(e, -EINVAL, "a topic filter has 1 to %d bytes of UTF-8", TRIGGER_TOPIC_MAX);
+        return err_say(e, -EINVAL, "a topic filter must be 1 to %d bytes of valid UTF-8",
+                       TRIGGER_TOPIC_MAX);
     }
     for (size_t i = 0; i < filter.n; i++) {
         char c = filter.p[i];
@@ -876,7 +877,8 @@ static void read_triggers_of_kind(struct trigger_doc *d, const struct json *v, s
     d->kind = kind;
     (void)snprintf(d->where, sizeof d->where, "triggers.%s", member);
     if (v->type != JSON_ARRAY || v->count > TRIGGER_PER_JOB_MAX) {
-        trigger_doc_add_problem(d, "", "must be an array of at most %d", TRIGGER_PER_JOB_MAX);
+        trigger_doc_add_problem(d, "", "must be an array of at most %d call-backs",
+                                TRIGGER_PER_JOB_MAX);
         return;
     }
     list->size = k->size;

@@ -83,7 +83,8 @@ static int write_backfill_times(const struct triggers_one *t, struct str from, s
     while (trigger_find_next_occurrence(t->item, zone, at_us, &at_us) && at_us <= to_us &&
            at_us <= now_us) {
         if (++count > BACKFILL_TIMES_MAX) {
-            return err_say(e, -EINVAL, "the range has more than %d times: end it before %s",
+            return err_say(e, -EINVAL,
+                           "the range covers more than %d scheduled times: end it before %s",
                            BACKFILL_TIMES_MAX, time_format(at_us, text));
         }
         json_w_cstr(&w, time_format(at_us, text));
@@ -118,7 +119,8 @@ static int parse_planned_time(const struct triggers_one *t, struct str at, int64
     const int rc = parse_backfill_start(t, at, &zone, ret_us, e);
 
     if (rc == 0 && at.n == DATE_LEN) {
-        return err_say(e, -EINVAL, "'%.*s' has no time of day: give a whole day as a range",
+        return err_say(e, -EINVAL,
+                       "'%.*s' has no time of day: add one, or use a range to cover the whole day",
                        STR_ARG(at));
     }
     return rc;

@@ -301,7 +301,9 @@ void triggers_update_job(struct node *n, const struct job *job)
     struct trigger_entry *now = create_job_triggers(job);
     struct trigger_entry *before = unregister_job_triggers(t, str_of(job->name));
     if (now != NULL && map_add(&t->jobs, str_of(now->name), now) != 0) {
-        log_error("job '%s': there are too many jobs with triggers", job->name);
+        log_error("job '%s': its triggers are off, because there are too many jobs with "
+                  "triggers",
+                  job->name);
         free_job_triggers(now);
         now = NULL;
     }

@@ -96,7 +96,9 @@ int sys_child_call(const char *user, sys_child_fn *fn, void *arg, struct buf *ou
                           read_to_end(from, 0, out) == 0;
     (void)fd_close(fd_take(&from));
     if (await_end(pid) != 0 || !is_whole) {
-        return err_say(e, -ECHILD, "a process of the user '%s' (node.user) has ended early", user);
+        return err_say(e, -ECHILD,
+                       "a helper process running as user '%s' (node.user) ended unexpectedly",
+                       user);
     }
     said.text[sizeof said.text - 1] = '\0';
     return said.code < 0 ? err_say(e, said.code, "%s", said.text) : 0;

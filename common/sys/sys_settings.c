@@ -108,7 +108,7 @@ static int list_entries(DIR *dir, const char *dir_path, struct files *f, struct 
             continue;
         }
         if (f->len == FILES_MAX) {
-            return err_say(e, -EINVAL, "'%s' holds more than %d files *.conf: join some of them",
+            return err_say(e, -EINVAL, "'%s' holds more than %d *.conf files: merge some of them",
                            dir_path, SYS_SETTINGS_CONF_D_MAX);
         }
         r = snprintf(path, sizeof path, "%s/%s", dir_path, entry->d_name) < PATH_MAX

@@ -39,7 +39,8 @@ SIZES = {"retention": (1000, 10_000), "start": (100, 2000), "document": (200, 10
 def growth_table(agent: str, quick: bool) -> None:
     os.environ["AGENT"] = agent
     tempfile.tempdir = "/var/tmp"
-    sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "system"))
+    # First in the path, because both folders have a cluster.py.
+    sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "system"))
     growth, tests = importlib.import_module("growth"), importlib.import_module("conftest")
     print(f"{'':<58}{'n':>10}{'10 n':>10}")
     for name, sizes in SIZES.items():

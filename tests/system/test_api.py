@@ -321,11 +321,11 @@ def test_job_lacks(api, job):
     said = lacks(job({"image": "no/such:1", "secrets": ["no-key"], "triggers": after,
                       "callbacks": [{"url": "https://example.org/", "secret": "no-signer"}]}))
     for words in "image 'no/such:1'", "secret 'no-key'", "secret 'no-hook'", "job 'nobody'", \
-            "secret 'no-signer'", "reading 'load2'":
+            "secret 'no-signer'", "metric 'load2'":
         assert any(words in one for one in said), said
     assert len(said) == 6
     name = job({"require": ["no.such.thing"]})
-    wait_for(lambda: lacks(name) == ["no node meets 'no.such.thing'"], 30)
+    wait_for(lambda: lacks(name) == ["no node meets the requirement 'no.such.thing'"], 30)
     problem(api("GET", "/v1/jobs/nobody/lacks"), 404, "unknown_job")
 
 

@@ -203,7 +203,7 @@ def test_no_start_with_a_clients_certificate(closed, tmp_path, make_node):  # no
                      http__tls_client_ca=closed.authority.dir / "ca.pem")
     node.start(wait=False)
     assert node.process.wait(10) == 2
-    assert "not for both sides of TLS" in node.log()
+    assert "needs both extended key usages" in node.log()
 
 
 def test_the_gossip_key_alone(closed, make_node):  # noqa: F811

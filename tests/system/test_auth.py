@@ -398,7 +398,7 @@ def test_a_tokens_file_as_an_editor_saves_it(make_node, tmp_path):
 
 
 @pytest.mark.parametrize("text, mode, word", [
-    ("x read\n", 0o644, "tokens:1: there is no sha256"),
+    ("x read\n", 0o644, "tokens:1: the token's hash (sha256:HEX) is missing"),
     ("", 0o666, "anybody may write"),
 ])
 def test_a_bad_file_at_the_start(make_node, text, mode, word):

@@ -97,9 +97,9 @@ def test_a_mistake_starts_nothing(node):
     put_schedule(node, NIGHTLY)
     before = len(runs_of(node, "past"))
     for words, said in {
-        "s --from 2020-01-01 --to 2025-01-01": "more than 1000 times: end it before 2022-09-27",
+        "s --from 2020-01-01 --to 2025-01-01": "1000 scheduled times: end it before 2022-09-27",
         "s --from 2025-01-02 --to 2025-01-01": "ends before it begins",
-        "s --from 2025-01-01T03:00 --to 2025-01-01": "no past time",
+        "s --from 2025-01-01T03:00 --to 2025-01-01": "no past occurrence",
         "s --from 2025-01-01": "usage",
         "s --at 2025-01-01T02:30 --to 2025-01-02": "usage",
         "s --at 2025-01-01": "no time of day",

@@ -83,14 +83,14 @@ def test_one_payload_for_all(node):
     ([{"payload": "a"}, {"timeout": "soon"}], None, 400, "line 2: "),
     ([{"payload": "a"}, [1]], None, 400, "line 2: expected a JSON object"),
     (b'{"payload": "a"}\n{"payload": ', None, 400, "line 2, column 12: "),
-    ([{"batch": {"concurency": 1}}, {}], None, 400, "line 1: batch: there is no 'concurency'"),
+    ([{"batch": {"concurency": 1}}, {}], None, 400, "line 1: batch: unknown field 'concurency'"),
     ([{"batch": {"stop_after": {"failed": 0}}}, {}], None, 400, "batch.stop_after.failed"),
     (b"\n", None, 400, "a batch needs at least one run"),
     (b"", None, 400, "a batch needs at least one run"),
     (b"x", "image/png", 415, "text/plain"),
     (b'{"count": 0}', "application/json", 400, "count"),
     (b'{"count": 100001}', "application/json", 400, "1 to 100,000"),
-    ("100001 lines", "text/plain", 413, "a batch has at most 100,000 runs"),
+    ("100001 lines", "text/plain", 413, "the batch has more than 100,000 runs"),
     ([{"delay": "1s", "at": "2027-01-01T08:00:00Z"}], None, 400, "only one of them"),
 ])
 def test_nothing_is_taken_of_a_bad_one(node, body, type_, status, said):

@@ -393,7 +393,7 @@ def test_a_document_that_cannot_be_read_when_its_run_ends(caller, receiver):
     rename(node, "document", "gone")
     node.start()
     assert node.http("POST", f"/v1/runs/{run_id}/cancel").status in (200, 202)
-    wait_for(lambda: "a call-back's document could not be read" in node.log())
+    wait_for(lambda: "cannot read the job document needed to send a call-back" in node.log())
     assert node.run(run_id)["state"] == "cancelled"
     rename(node, "gone", "document")
     r.wait(1)
@@ -410,7 +410,7 @@ def test_outboxes_that_could_not_be_read_at_the_start(caller, receiver):
     change_entry(node, at_us=0)
     rename(node, "outbox", "gone", "run")
     node.start()
-    wait_for(lambda: "the outboxes of earlier runs could not be read" in node.log())
+    wait_for(lambda: "earlier runs are delayed, because they could not be read" in node.log())
     rename(node, "gone", "outbox", "run")
     assert wait_state(node, record["id"], "delivered")["tries"] == 2
 
@@ -537,7 +537,7 @@ def test_one_too_many_is_dropped_and_counted(caller, receiver):
     run(node, "work")
     wait_for(lambda: metric(node, 'agent_callbacks_total{state="dropped"}') == 1)
     assert metric(node, "agent_callbacks_waiting") == 10000
-    assert "is dropped: 10000 others wait already" in node.log() and len(r.came) == 1
+    assert "is dropped: 10000 other call-backs" in node.log() and len(r.came) == 1
 
 
 def test_any_node_lists_and_sends_again(make_node, image_tar, receiver):

@@ -98,7 +98,7 @@ def test_wrong_command_suggests(word, meant):
     (["submit", "A/b:1"], "lower-case"),
     (["submit", "x", "--wait", "--detach"], "exclude"),
     (["images", "frob"], "ls, rm or prune"),
-    (["backup", "-"], "goes to a file"),
+    (["backup", "-"], "cannot be written to stdout"),
     (["completion", "tcsh"], "bash, zsh and fish"),
     (["help", "stauts"], "did you mean 'status'?"),
 ])
@@ -522,7 +522,7 @@ def test_one_off_document(node):
     assert body == b"load" and "?spec=%7B" in target
     assert node.runs[-1].document == {"image": "t:1", "command": ["a b"]}
     p = agent(node, "submit", "t:1", "-d", "load", "--", "x" * 7000)
-    assert p.returncode == 1 and b"too long beside a payload" in p.stderr
+    assert p.returncode == 1 and b"too long to be sent together with a payload" in p.stderr
 
 
 def test_docker_habits(job):
@@ -690,7 +690,7 @@ def test_interrupts_while_the_node_is_stuck(job):
         wait_until("the client asks to cancel",
                    lambda: any(r[1].endswith("/cancel") for r in job.requests))
         p.send_signal(signal.SIGINT)
-        assert p.wait(5) == 130 and b"has not answered" in p.stderr.read()
+        assert p.wait(5) == 130 and b"before the node confirmed" in p.stderr.read()
     finally:
         p.kill()
         job.answering.set()
@@ -954,7 +954,7 @@ def test_push_says_what_is_wrong(node, layout, tmp_path):
         p = agent(node, "push", *map(str, args))
         assert p.returncode == 1 and p.stderr.count(b"\n") == 1
         return p.stderr.decode()
-    assert "say REPOSITORY:TAG" in refused(layout)
+    assert "add REPOSITORY:TAG" in refused(layout)
     assert "No such file" in refused(tmp_path / "none", "a:1")
     assert "is not an OCI layout" in refused(tmp_path, "a:1")
     assert "did the command before it fail?" in refused("-", "a:1")

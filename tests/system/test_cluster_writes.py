@@ -212,7 +212,7 @@ def test_a_missing_node_is_named_and_revisions_stay_exact(own_cluster, image_tar
                     ("PUT", "/v1/quotas/team-", {"runs": 4}), ("PUT", "/v1/secrets/key", "value"),
                     ("DELETE", "/v2/lab/busybox/manifests/1")]:
         assert ok(alpha, *request).headers["Agent-Missing"] == "gamma", request
-    assert alpha.cli("push", image_tar).stderr.count(b"is not confirmed by gamma") == 1
+    assert alpha.cli("push", image_tar).stderr.count(b"not confirmed the change: gamma") == 1
 
     # A node that never had the deleted job does not give its old revisions out again.
     delta = c.add("delta")

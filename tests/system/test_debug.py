@@ -80,7 +80,7 @@ def test_a_command_finds_what_the_run_had(node):
               '$AGENT_SECRETS_DIR/debug-key; echo said >&2; exit 7')
     p = node.cli("debug", run, "--", "sh", "-c", script, stdin=b" stdin ", check=False)
     assert p.stdout.decode() == f"old call 1000 /tmp /run/agent/in/a.txt {run}\npayload stdin word"
-    assert p.returncode == 7 and p.stderr.endswith(b"as it is now\nsaid\n")
+    assert p.returncode == 7 and p.stderr.endswith(b"current revision\nsaid\n")
     assert node.cli("debug", "--current", run, stdin=b"echo $JOB $CALL").stdout == b"new call\n"
     for each in ended_runs(node, "had", 3):
         assert b"word" not in node.http("GET", f"/v1/runs/{each['id']}/output").body

@@ -120,7 +120,8 @@ def test_prune(node, tmp_path):
         assert apply(node, job("kept"), *options)[0] == 2
     assert run(node, "apply", "-f", tmp_path, *PRUNE)[0] == apply(node, [], *PRUNE)[0] == 1
     assert "no job was deleted" in apply(node, job("kept", memroy=1), *PRUNE)[2]
-    warning = "agent: warning: job 'other': it comes after 'old', which --prune deletes\n"
+    warning = ("agent: warning: job 'other': its triggers.after names job 'old', "
+               "which --prune deletes\n")
     assert apply(node, job("kept"), *PRUNE, "--dry-run") == \
         (0, "job/kept would stay as it is\njob/old would be deleted\n", warning)
     assert json.loads(apply(node, job("kept"), *PRUNE, "--dry-run", "-o", "json")[1])[1:] == \
@@ -209,7 +210,8 @@ def test_nodes_that_cannot_give_nat(nothing_left):
     try:
         off.start()
         for said in warn(off, "--dry-run"), warn(off):
-            assert 'no node can give it the network "nat"' in said and "ip_forward = 1" in said
+            assert 'no node can give the job the network "nat"' in said
+            assert "ip_forward = 1" in said
         on.start()
         wait_until("the member is named", lambda: "1 of 2 nodes, such as off" in warn(on))
         machine.sysctl("net.ipv4.ip_forward", 1)
@@ -293,7 +295,7 @@ def test_a_tenant_at_a_node_that_joined_later(nothing_left, tmp_path):
         assert apply(red, own, *PRUNE, at=1)[0] == 0
         assert list_jobs(world.admin) == ["blue-job", "red-job"]
         world.nodes[0].kill()
-        assert "the node n0 did not send" in run(red, "rollback", "red-job", 2, at=1)[2]
+        assert "the node n0, which did not send" in run(red, "rollback", "red-job", 2, at=1)[2]
 
 
 # ---- messages ----

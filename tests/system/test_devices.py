@@ -116,7 +116,7 @@ def test_a_device_rests_when_three_jobs_fail_on_it_in_a_row(node):
         ran(node, "false", job, **zero)
     await_metric(node, FREE, 2)
     ran(node, "false", "c", **zero)
-    await_log(node, f"runs of three jobs failed in a row on {KIND}=CARD-a")
+    await_log(node, f"runs of three jobs failed in a row on device {KIND}=CARD-a")
     assert [said(node, SHOW, **ONE) for _ in range(2)] == [f"{KIND}=1 /dev/card1\n"] * 2
 
 

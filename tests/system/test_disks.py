@@ -164,7 +164,7 @@ def test_a_full_data_disk_sends_the_run_to_another_node(own_cluster):  # noqa: F
 @needs_loop
 def test_a_disk_is_placed_on_the_node_that_has_the_room(own_cluster):  # noqa: F811
     c = own_cluster(["alpha"], node__disk="0")
-    await_log(c["alpha"], "runs have no disks and no caches here: node.disk is 0")
+    await_log(c["alpha"], "cannot provide disks or caches to runs: node.disk is 0")
     c.add("beta", node__disk="3GiB")
     c.whole()
     c.settled(c["alpha"], "node.name=beta")

@@ -63,7 +63,7 @@ def test_users_that_no_sandbox_has(shared_node, image, tmp_path):
     r = shared_node.http("POST", "/v1/runs", {"image": image, "user": "1000650000:0"})
     problem = r.json()["errors"][0]
     assert r.status == 422 and problem["field"] == "user", r.body
-    assert "ids go up to 65535" in problem["detail"], problem
+    assert "must be 0 to 65535" in problem["detail"], problem
     tar = tmp_path / "user.tar"
     tiny_image.write_docker_save(str(tar), "openshift:1", config={"User": "1000650000"})
     p = shared_node.cli("push", tar, check=False)

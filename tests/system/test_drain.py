@@ -209,7 +209,7 @@ def test_sighup_says_what_it_took_and_what_needs_a_restart(make_node, image_tar)
         assert slow.recv(4096).startswith(b"HTTP/1.1 408 ")
 
     said = reload(node, conf, "[http]\nmax_body_bytes = 1KiB\n[sandbox]\nuid_base = 1000000\n",
-                  last="need a restart")
+                  last="only after a restart")
     assert "sandbox.uid_base" in said and "restart" in said, said
 
     said = reload(node, conf, "[http]\nmax_body_bytes = many\n")

@@ -65,7 +65,7 @@ def test_filters(node_with_image):
 
 
 @pytest.mark.parametrize("query, says", [
-    ("reason=tired", "'tired' is not a reason: exit, signal, oom"),
+    ("reason=tired", "'tired' is not a reason; the reasons are exit, signal, oom"),
     ("since=soon", "'since' is not a time"),
     ("id=!", "'id' is not the beginning"),
     ("parent=7", "'parent' is not a run's id"),

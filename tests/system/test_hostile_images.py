@@ -354,7 +354,7 @@ def test_many_layers(box):
     assert runs(box, layers, "ls / | grep -c '^f'", timeout=180) == "126\n"
     more = [layer(entry("file", f"f{i}", str(i))) for i in range(500)]
     name = f"hostile/x{next(NUMBER)}:1"
-    with pytest.raises(AssertionError, match="500 layers; an image runs with 127 at most"):
+    with pytest.raises(AssertionError, match="500 layers; at most 127 are supported"):
         lab_image.push(box, name, more)
     untagged = name[:-2] + "@" + lab_image.push(box, name[:-1], more)
     p = box.cli("submit", untagged, "--wait", check=False)

@@ -156,7 +156,7 @@ def test_an_install_runs_again_only_when_its_inputs_change(real, app):
     ({"command": "cut -d/ -f3 $AGENT_SECRETS_DIR/url >/b", "secrets": ["url"]},
      "left the secret url in '/b'"),
     ({"command": "true", "secrets": ["missing"]}, "missing"),
-    ({"command": "touch /.wh.bin"}, "such a name deletes a file"),
+    ({"command": "touch /.wh.bin"}, "marks a deleted file"),
     ({"command": ["nothing"]}, "nothing"),
     ({"command": "true", "memory": "much"}, "memory"),
     ({"command": "true", "files": ["Gemfile"]}, "the folder has no 'Gemfile'"),
@@ -206,7 +206,8 @@ def test_a_dry_run_checks_the_install(real, app):
     def preview(**members):
         path = write_job(app, "dry", {"command": "true", **members})
         return real.cli("apply", "--dry-run", "-f", path, check=False)
-    assert re.search(rb"warning: job 'dry': its install: .*gone", preview(secrets=["gone"]).stderr)
+    assert re.search(rb"warning: job 'dry': its install step: .*gone",
+                     preview(secrets=["gone"]).stderr)
     assert preview(memory="much").returncode == 1
 
 

@@ -75,7 +75,7 @@ def test_a_bad_token_gets_one_sentence_and_leaves_nothing(site):
             (revoked, "the token is not known here"),
             (f"{made('reader', '--scope', 'read')}.{pin}", "the scope join")):
         assert said in refused(b, "join", a.ip, "--token", token)
-    assert "no member of a managed cluster answers" in refused(
+    assert "no node that was set up with 'agent init' or 'agent join' answers" in refused(
         b, "join", f"{a.ip}:1", "--token", good)
     b.words.append("--node.name=n1")
     assert "a live node 'n1' already" in refused(b, "join", a.ip, "--token", good)
@@ -106,7 +106,7 @@ def test_variables_join_a_machine_that_starts_before_its_cluster(site):
     a.cli("token", "revoke", "join")
     b.reload()
     wait_until("it has read its settings again", lambda: "SIGHUP: 0 settings changed" in b.log())
-    assert "need a restart" not in b.log()
+    assert "only after a restart" not in b.log()
     assert b"not known" in b.cli("jobs", "--token-file", "/dev/stdin", check=False,
                                  stdin=variables["AGENT_JOIN_TOKEN"].split(".")[0].encode()).stderr
     b.stop()

@@ -96,7 +96,7 @@ def test_a_pool_that_is_too_small_or_in_use_is_named(lab):
                 "ip link set ag123abc-0 up; ip addr add 10.9.0.1/20 dev office; "
                 "ip addr add 10.8.0.0/31 dev ag123abc-0; ip route add 10.0.0.0/8 via 10.9.0.2; "
                 "ip route add 10.7.1.0/24 via 10.9.0.2")
-    for pool, said in (("10.8.0.0/28", ""), ("10.8.0.0/29", "has addresses for 4 of 8 slots"),
+    for pool, said in (("10.8.0.0/28", ""), ("10.8.0.0/29", "has addresses for only 4 of 8 slots"),
                        ("10.9.1.0/24", "overlaps the route to 10.9.0.0/20 on office"),
                        ("10.7.0.0/16", "overlaps the route to 10.7.1.0/24 on office")):
         settings = [f"--sandbox.nat_pool4={pool}", "--node.slots=8"]

@@ -199,7 +199,7 @@ def test_a_node_that_stops_sends_what_waits(node_with_image, receiver, answer):
     run = call(node, "work")
     assert node.stop() == 0
     of_run(collector, "traces", run, 4)
-    assert answer != "hang" or "has not taken 4 records of traces" in node.log()
+    assert answer != "hang" or "4 records of traces were not delivered" in node.log()
 
 
 def test_tls_and_headers_that_change(node_with_image, receiver, tmp_path):

@@ -276,7 +276,7 @@ def test_logins_as_the_file_has_them_now(registry, make_node, tmp_path):
     assert pull(node, 2) == ""
     config.write_text("{")  # somebody is writing it
     assert pull(node, 3) == ""
-    assert "the logins that were there before are used" in node.log()
+    assert "the previously loaded registry logins stay in use" in node.log()
     assert "secret" not in node.log() and "renewed" not in node.log()
 
 

@@ -192,8 +192,8 @@ def test_few_ids(emulate, rdt_node):
 
 @pytest.mark.parametrize("fault,says", [
     (["ENOSPC", "Out of RMIDs"], "no monitoring id is left (Out of RMIDs)"),
-    (["EBUSY", "Out of RMIDs"], "no monitoring id just now (Out of RMIDs)"),
-    (["ENOMEM", "Kernel out of memory"], "no monitoring id just now (Kernel out of memory)"),
+    (["EBUSY", "Out of RMIDs"], "id is free just now (Out of RMIDs)"),
+    (["ENOMEM", "Kernel out of memory"], "id is free just now (Kernel out of memory)"),
     (["EPERM"], "make a monitoring group"),
 ])
 def test_no_group_can_be_made(emulate, rdt_node, fault, says):

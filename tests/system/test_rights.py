@@ -144,4 +144,4 @@ def test_a_volume_with_set_uid_files_for_local_users_is_named(make_node):
     assert b"volume open: local users can run set-uid files" in node.cli("nodes").stdout
     for name in "open", "closed":
         said = node.cli("doctor", f"--volumes.v={node.dir / name / 'v'}", check=False).stdout
-        assert (b"local users reach 'v'" in said) == (name == "open")
+        assert (b"local users can access the volume 'v'" in said) == (name == "open")

@@ -44,7 +44,7 @@ def test_root_on_a_joined_node_replaces_a_lost_admin_token(site, image_tar):  # 
     token = path.read_text().split()[0]
     assert (path.stat().st_uid, path.stat().st_mode & 0o777) == (0, 0o600)
     assert [get_status(m, token) for m in machines] == [401, 200]
-    assert "not for other programs" in run_as_root(b, "iron", "env", status=1)
+    assert "cannot be passed to other programs" in run_as_root(b, "iron", "env", status=1)
 
     run_as_root(b, "key", "rotate", "--authority")
     run_as_root(a, "token", "ls")

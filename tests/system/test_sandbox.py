@@ -267,7 +267,7 @@ def test_users(box):
     assert ids("7:8") == ["7", "8", "8", "/home/7"]
     assert "unable to find user 'ghost'" in ids("ghost")
     assert "unable to find group 'ghosts'" in ids("app:ghosts")
-    assert "user 65536 is an id that no job can have" in ids("65536")
+    assert "user 65536 is out of range" in ids("65536")
 
 
 @pytest.mark.parametrize("what", ["fifo", "device", "link", "huge"])

@@ -196,7 +196,7 @@ def test_the_budget_for_tags_is_refused_by_name(node):
     push(node, "one", f"{repository}:1")
     manifest = node.http("GET", f"/v2/{repository}/manifests/1")
     r, count = fill_with_tags(node.http, repository, manifest)
-    assert r.status == 507 and b"tags may have 6 MiB together" in r.body and count > 17_000
+    assert r.status == 507 and b"tags has reached its limit of 6 MiB" in r.body and count > 17_000
     digest = push(node, "two", f"{repository}:1")  # a tag still moves
     assert runs(node, image=f"{repository}:1") == "two"
     assert node.http("DELETE", f"/v1/images/{repository}").status == 200

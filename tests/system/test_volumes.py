@@ -232,7 +232,8 @@ def test_what_a_job_writes_to_a_volume_is_not_its_disk(node):
 @pytest.mark.parametrize("name, why", [
     ("foreign", "it holds files of user 1234, which jobs could not change: add owner="),
     ("sockets", "it holds the socket 'docker.sock'"), ("gone", "cannot find '"),
-    ("inner", "it lies below the volume 'outer'"), ("etc", "'/etc' would show jobs '/etc'")])
+    ("inner", "its directory is inside the volume 'outer'"),
+    ("etc", "'/etc' would expose the protected path '/etc'")])
 def test_a_volume_that_cannot_be_given_is_out(node, name, why):
     await_log(node, f"volume '{name}' is unavailable: {why}")
     run = start(node, "true", name, mounts=mount(name))
@@ -261,9 +262,9 @@ def test_a_wrong_mount_is_refused(node, mounts, words):
 
 
 @pytest.mark.parametrize("lines, words", [
-    *(([f"a={path}"], "would show jobs") for path in
+    *(([f"a={path}"], "would give jobs access") for path in
       ("/", "/dev", "/proc/1", "/sys", "/run", "/etc", "/boot", "/var/lib", "/var/lib/agent/db")),
-    (["a=/srv/a", "b=/srv/a/b"], "volumes.b lies below volumes.a"), (["a=srv"], "absolute"),
+    (["a=/srv/a", "b=/srv/a/b"], "volumes.b is inside volumes.a"), (["a=srv"], "absolute"),
     (["a=/srv/a, writable"], "'writable' is not known"), (["a=/srv/a, owner=0:0"], "set-uid"),
     (["a=/srv/a, ids=host"], "needs read-only"),
     (["a=/srv/a, ro, ids=host, owner=1:1"], "neither")])

@@ -271,7 +271,7 @@ CASE(the_operator_takes_devices_out)
     report(NULL, "\n# a remark\n v.com/gpu=0\r\nother.com/gpu=1\n", "x, 2:1");
     assert_string_equal(names(), "GPU-a,0,all! GPU-b,1,all 2:0,all 2:1,all!");
     says(member(0, "out"), "devices.unhealthy lists the device as '0'");
-    says(member(3, "out"), "devices.not lists the device as '2:1'");
+    says(member(3, "out"), "devices.not excludes the device as '2:1'");
     report(NULL, NULL, "v.com/gpu=all");
     assert_string_equal(names(), "GPU-a,0,all! GPU-b,1,all! 2:0,all! 2:1,all!");
 }
@@ -472,7 +472,7 @@ CASE(a_card_is_out_under_all_its_kinds)
     add(0, "b.yaml", cards[0].second);
     report(NULL, "w.com/x=x", NULL);
     assert_string_equal(names(), "GPU-a,0,all GPU-b,1,all! 2:0,all 2:1,all x!");
-    says(member(1, "out"), "devices.unhealthy lists the same card as 'w.com/x=x'");
+    says(member(1, "out"), "devices.unhealthy lists the same card under another name, 'w.com/x=x'");
 }
 
 CASE(a_later_directory_wins)

@@ -197,8 +197,9 @@ TEST(old_members_are_named)
     assert_int_equal(level_check(s.n, &sized, &sized, &e), 0);
     assert_int_equal(level_check(s.n, &sized, &plain, &e), -EBUSY);
     assert_int_equal(level_check(s.n, &sized, NULL, &e), -EBUSY);
-    assert_string_equal(err_text(&e),
-                        "nodes of an earlier release do not know \"size\": upgrade old");
+    assert_string_equal(
+        err_text(&e),
+        "the field \"size\" is not supported by nodes of an earlier release: upgrade old");
     assert_false(runs_cluster_supports_protocol(s.n, PROTOCOL_CURRENT));
     p.level = PROTOCOL_CURRENT;
     member_add_or_update(s.n, &p);

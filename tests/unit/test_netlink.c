@@ -81,7 +81,8 @@ TEST(pools)
     assert_int_equal(sandbox_nat_plan(1, id, "10.0.0.0/25", "none", 64, &p, &e), 0);
     assert_false(p.has6);
     assert_int_equal(sandbox_nat_plan(1, id, "10.0.0.0/26", "auto", 64, &p, &e), -EINVAL);
-    assert_non_null(strstr(e.text, "64 slots need 128 addresses, so a prefix of /8 to /25"));
+    assert_non_null(
+        strstr(e.text, "64 slots need 128 addresses; use a prefix length of /8 to /25"));
     assert_int_equal(sandbox_nat_plan(1, id, "fd00::/48", "auto", 64, &p, &e), -EINVAL);
     assert_int_equal(sandbox_nat_plan(1, id, "10.0.0.0/7", "auto", 64, &p, &e), -EINVAL);
     assert_int_equal(sandbox_nat_plan(1, id, "10.0.0.0/16", "10.0.0.0/8", 64, &p, &e), -EINVAL);

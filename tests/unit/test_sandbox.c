@@ -763,7 +763,8 @@ TEST(users)
     assert_int_equal(u.uid, 5);
     assert_int_equal(sandbox_user_find("big", passwd, group, &u, &e), -ENOENT);
     assert_int_equal(sandbox_user_find("70000", passwd, group, &u, &e), -EINVAL);
-    assert_string_equal(e.text, "user 70000 is an id that no job can have: they are 0 to 65535");
+    assert_string_equal(
+        e.text, "user 70000 is out of range: user and group ids in a sandbox must be 0 to 65535");
     assert_int_equal(sandbox_user_find("-1", passwd, group, &u, &e), -ENOENT);
     assert_int_equal(sandbox_user_find("app:nope", passwd, group, &u, &e), -ENOENT);
     assert_int_equal(sandbox_user_find("ghost", passwd, group, &u, &e), -ENOENT);

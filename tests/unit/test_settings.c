@@ -174,11 +174,11 @@ TEST(rules_between_keys)
     bad("[sandbox]\nnat_resolvers = dns.example.org", "sandbox.nat_resolvers");
     bad("[sandbox]\nnat_closed = 10.0.0.0/8:80", "sandbox.nat_closed");
     bad("[http]\ntrusted_proxies = 10.0.0.0/8, proxy", "http.trusted_proxies: 'proxy'");
-    bad("[sandbox]\nnat_open = example.org:80", "takes addresses");
+    bad("[sandbox]\nnat_open = example.org:80", "must list IP addresses");
     bad("[store]\nreplicas = 2\nreplicas_min = 3", "replicas_min is larger");
     bad("[sandbox]\ntimeout = 2d", "sandbox.timeout is larger");
     bad("[sandbox]\nmemory_max = 256MiB", "sandbox.memory is larger");
-    bad("[sandbox]\nuid_base = 4026531840\n[node]\nslots = 4096", "leaves no room");
+    bad("[sandbox]\nuid_base = 4026531840\n[node]\nslots = 4096", "uid_base is too high");
     good("[sandbox]\nuid_base = 4026531840\n[node]\nslots = 4095", &s);
     bad("[node]\nname = a/b", "node.name 'a/b'");
     bad("[node]\nname = -a", "node.name");

@@ -256,7 +256,7 @@ TEST(budgets)
     }
     assert_int_equal(rc, -EDQUOT);
     assert_in_range(n, 252, 256);
-    assert_non_null(strstr(err_text(&e), "its budget is 1048576"));
+    assert_non_null(strstr(err_text(&e), "the limit is 1048576"));
     /* What is there can still be changed and deleted. */
     assert_int_equal(table_put_node(t, w->now_ms, 1790000000000, TABLE_IMAGE, STR("image-0"),
                                     STR("small"), &fx, &e),

@@ -170,13 +170,13 @@ static void bad(const char *text, const char *said)
 TEST(bad_files)
 {
     bad("ci", "f:1: ");
-    bad("#\n\nci read", "f:3: there is no sha256");
+    bad("#\n\nci read", "f:3: the token's hash (sha256:HEX) is missing");
     bad("ci read sha256:" HEX, "64 hex");
     bad("ci read sha256:" HEX "g", "64 hex");
     bad("ci read sha256:" HEX "1 sha256:" HEX "1", "repeated");
     bad("ci read prefix=a prefix=b sha256:" HEX "1", "repeated");
-    bad("ci read prefix= sha256:" HEX "1", "a prefix has");
-    bad("ci read prefix=a* sha256:" HEX "1", "a prefix has");
+    bad("ci read prefix= sha256:" HEX "1", "a prefix must have");
+    bad("ci read prefix=a* sha256:" HEX "1", "a prefix must have");
     bad("ci read expires=tomorrow sha256:" HEX "1", "expires= takes");
     bad("ci write sha256:" HEX "1", "unknown scope 'write'");
     bad("ci sha256:" HEX "1", "unknown scope");

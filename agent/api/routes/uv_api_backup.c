@@ -10,7 +10,8 @@ static const struct node_backup_kind *kind_of(struct api_call *c)
 
     if (kind == NULL) {
         api_fail(c, 404, "not_found",
-                 "a backup has jobs, images, secrets, tokens, quotas and pauses, and no '%.64s'",
+                 "unknown kind of backup record '%.64s': expected jobs, images, secrets, "
+                 "tokens, quotas or pauses",
                  c->param);
         return NULL;
     }
@@ -54,7 +55,7 @@ static void restore_body(void *arg, struct http_req *req, int status, struct str
         api_fail(c, 422, "invalid_document", "name: a string of %d bytes at most is required",
                  TABLE_KEY_MAX);
     } else if (value == NULL) {
-        api_fail(c, 422, "invalid_document", "value: is required");
+        api_fail(c, 422, "invalid_document", "value: is required in a record to restore");
     } else if (strcmp(c->param, "tokens") == 0) {
         api_token_restore(c, name, value, check_only);
     } else {

@@ -30,7 +30,8 @@ void api_callback_list(struct api_call *c)
 static void retry_here(struct api_call *c)
 {
     if (!api_tenant_sees(c, callbacks_get_delivery_job(c->api->node, str_of(c->param)))) {
-        api_fail(c, 404, "unknown_callback", "there is no call-back '%.60s' here", c->param);
+        api_fail(c, 404, "unknown_callback", "this node has no call-back with the id '%.60s'",
+                 c->param);
         return;
     }
     callbacks_retry(c->api->node, str_of(c->param), api_answer_accepted, c);

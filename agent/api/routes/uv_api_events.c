@@ -152,8 +152,8 @@ static bool feed_query(struct api_call *c, struct feed *f, struct str *ret_last)
                                   : rc;
     if ((rc != 0 && rc != -ENOENT) || ret_last->n > LAST_ID_MAX) {
         api_fail(c, 400, "bad_request",
-                 "query parameters are type=PREFIX (%d bytes at most) and job=JOB; Last-Event-ID "
-                 "is the id of an event",
+                 "query parameter 'type' (%d bytes at most) or 'job' is not valid, or the "
+                 "Last-Event-ID header is too long",
                  TYPE_MAX);
         return false;
     }

@@ -43,7 +43,9 @@ static int list_write(struct reading *r)
     json_w_end(&w);
     json_w_end(&w);
     return rc == 0 && buf_error(&r->list) != 0
-               ? err_say(&r->why, -ENOBUFS, "the list of files is too long; files.tar has them all")
+               ? err_say(
+                     &r->why, -ENOBUFS,
+                     "the run has too many result files to list; download them all as files.tar")
                : rc;
 }
 
@@ -125,7 +127,8 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     } else if (r->attempt != 0 && r->attempt < run->attempt) {
         runs_list_attempts(c->api->node, r->id, attempts_came, c);
     } else if (!run_is_ended(run) && !run_is_batch(run)) {
-        api_fail(c, 409, "not_ended", "the run has not ended yet: its files are kept at its end");
+        api_fail(c, 409, "not_ended",
+                 "the run has not ended yet: its result files are available only after it ends");
     } else {
         read_begin(c, run);
     }

@@ -100,10 +100,10 @@ bool api_join_may(struct api_call *c)
     }
     if (!is_within_rate(c)) {
         http_res_header(c->req, "Retry-After", "1");
-        api_fail(
-            c, 429, "too_many_joins",
-            "this address has tried to join more than %d times in a row: one attempt a second is answered",
-            JOIN_BURST);
+        api_fail(c, 429, "too_many_joins",
+                 "this address has tried to join more than %d times in a row; try again "
+                 "in a second",
+                 JOIN_BURST);
         return false;
     }
     /* A node that is not in sync with its cluster may not have received the join token yet. Send a

@@ -78,7 +78,7 @@ void api_ready(struct api_call *c)
     } else if (doubt == ROSTER_NOT_JOINED) {
         api_fail(c, 503, "not_joined", "%s", roster_describe_identity_problem(doubt));
     } else if (c->api->node->draining) {
-        api_fail(c, 503, "draining", "this node takes no new runs");
+        api_fail(c, 503, "draining", "this node is draining and takes no new runs");
     } else if (fitness_is_unfit(state) || fitness_get_own_fault(c->api->node) == FITNESS_DISK) {
         api_fail(c, 503, "unfit", "this node is unfit: %s",
                  fitness_explain_state(c->api->node, why));
@@ -282,9 +282,9 @@ static void drain_body(void *arg, struct http_req *req, int status, struct str b
                     (draining || !keep);
         doc = json_free(doc);
         if (!good) {
-            api_fail(
-                c, 422, "invalid_document",
-                "the body takes \"draining\": true or false, and with true also \"keep\": true or false");
+            api_fail(c, 422, "invalid_document",
+                     "the body needs \"draining\": true or false; \"keep\" is an optional "
+                     "boolean, and may be true only if \"draining\" is true");
             return;
         }
     }
@@ -318,7 +318,7 @@ void api_node_activate(struct api_call *c)
         return;
     }
     if (fitness_is_unfit(fitness_get_own_state(n)) && fitness_get_own_state(n) != FITNESS_REFUSED) {
-        api_fail(c, 409, "conflict", "node '%s' waits for no other node, but is unfit: %s",
+        api_fail(c, 409, "conflict", "node '%s' cannot be activated, because it is unfit: %s",
                  n->settings.node.name, fitness_explain_state(n, why));
         return;
     }
@@ -340,16 +340,16 @@ void api_node_leave(struct api_call *c)
         return;
     }
     if (fitness_is_node_isolated(c->api->node)) {
-        api_fail(
-            c, 409, "conflict",
-            "node '%s' is unfit and cannot hand its data over: mend it, or stop it and run 'agent nodes rm %s'",
-            c->param, c->param);
+        api_fail(c, 409, "conflict",
+                 "node '%s' is unfit and cannot hand its data over: fix its fault (see "
+                 "'agent nodes'), or stop it and run 'agent nodes rm %s'",
+                 c->param, c->param);
         return;
     }
     const bool has_grace = http1_query(c->head->query, "grace", 0, grace, sizeof grace) != -ENOENT;
     if (has_grace && strcmp(grace, "unlimited") != 0 &&
         str_duration_ms(str_of(grace), &grace_ms) != 0) {
-        api_fail(c, 400, "bad_request", "grace: a duration such as 80s, or 'unlimited'");
+        api_fail(c, 400, "bad_request", "grace: expected a duration such as 80s, or 'unlimited'");
         return;
     }
     c->api->opt.leave(c->api->opt.arg, has_grace ? &grace_ms : NULL);

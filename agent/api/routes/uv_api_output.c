@@ -488,11 +488,10 @@ void api_fail_output_lost(struct api_call *c)
                            absent.name);
         }
     }
-    api_fail(
-        c, 410, "gone",
-        "output and files above store.replicate_output_bytes are only on the node that owned "
-        "the run at its end: they can be read again soon after that node returns with its disk%s",
-        buf_cstr(&missing));
+    api_fail(c, 410, "gone",
+             "output and files above store.replicate_output_bytes are only on the "
+             "run's last owner node: try again when it is back with its disk%s",
+             buf_cstr(&missing));
 }
 
 /* An executor forgets an attempt when the owner has its files. The executor's replica of the run
@@ -732,7 +731,7 @@ void api_run_logs(struct api_call *c)
     f->sel.stream = strcmp(stream, "stdout") == 0 ? SANDBOX_STDOUT : SANDBOX_STDERR;
     if ((rc != 0 && rc != -ENOENT) || (!f->sel.both && f->sel.stream == SANDBOX_STDERR && rc == 0 &&
                                        strcmp(stream, "stderr") != 0)) {
-        api_fail(c, 400, "bad_request", "query parameter 'stream' is stdout, stderr or both");
+        api_fail(c, 400, "bad_request", "query parameter 'stream' must be stdout, stderr or both");
         return;
     }
     if (api_query_since(c->head->query, sys_wall_us(), &f->sel.since_us, &e) != 0 ||

@@ -154,7 +154,8 @@ static const struct json *choose_revision(struct api_call *c, struct rollback *r
         api_fail(c, 404, "unknown_revision", "the job has no earlier revision");
     } else if (json_str(json_first(list, "partial"), &silent)) {
         api_fail(c, 503, "node_unreachable",
-                 "revision %u was not found, but the node %s did not send its revisions",
+                 "revision %u was not found; it may be on the node %s, which did not send "
+                 "its revisions",
                  (unsigned)r->to, silent.p);
     } else {
         api_fail(c, 404, "unknown_revision",

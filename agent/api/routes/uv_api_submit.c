@@ -214,7 +214,7 @@ static void spooled(struct api_call *c, int rc, const struct api_payload *p)
 {
     struct submit *s = c->state;
     if (rc == -ENOSPC || rc == -EDQUOT) {
-        api_fail(c, 507, "disk_full", "there is no room for the payload");
+        api_fail(c, 507, "disk_full", "the node has no disk space for the payload");
         return;
     }
     if (rc != 0) {
@@ -410,7 +410,10 @@ static void submit_begin(struct submit *s)
         api_fail(c, 403, "forbidden_scope",
                  "X-Callback-Secret needs a token with the scope submit");
     } else if (c->caller.tenant && secret.n != 0 && !str_starts(secret, c->caller.prefix)) {
-        api_fail(c, 403, "forbidden", "X-Callback-Secret must begin with '%s'", c->caller.prefix);
+        api_fail(c, 403, "forbidden",
+                 "X-Callback-Secret must name a secret whose name begins with the token's "
+                 "prefix '%s'",
+                 c->caller.prefix);
     } else if (tenant[0] != '\0' && s->key.n != 0 &&
                api_tenant_key(tenant, s->key, s->tenant_key) != 0) {
         api_fail(c, 503, "queue_full", "out of memory");

@@ -207,7 +207,8 @@ static void input_came(void *arg, struct http_req *req, int status, struct str b
     } else if (send(t->poll.fd, body.p, body.n, MSG_NOSIGNAL) < 0 && errno == EAGAIN) {
         /* Pool: what is full is this terminal's own socket buffer, so no other caller is affected.
          */
-        api_fail(c, 429, "queue_full", "the job has not read its earlier input yet");
+        api_fail(c, 429, "queue_full",
+                 "the job has not read its earlier input yet; send this input again later");
     } else {
         api_send_text(c, 204, NULL, STR(""));
     }

@@ -329,16 +329,15 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
     if (token_table_named(c->api->tokens, str_of(m->token.name)) != NULL ||
         token_table_find(c->api->tokens, m->token.hash) != NULL) {
         api_fail(c, 409, "token_exists",
-                 "there is a token '%s' already, or the same one under "
-                 "another name",
+                 "a token with the name '%s', or with the same hash, exists already",
                  m->token.name);
         return;
     }
     const char *taken =
         api_tenant_reserved(m->token.prefix, c->api->node->settings.registry.shared);
     if (m->token.tenant && taken != NULL) {
-        api_fail(c, 409, "conflict", "a tenant with the prefix '%s' would own %s", m->token.prefix,
-                 taken);
+        api_fail(c, 409, "conflict", "a tenant cannot have the prefix '%s': it would own %s",
+                 m->token.prefix, taken);
         return;
     }
     if (m->token.tenant && !tenant_fits(c, &m->token)) {
@@ -363,7 +362,7 @@ void api_token_create(struct api_call *c)
         return;
     }
     if (token_table_len(c->api->tokens) >= TOKEN_ENTRIES_MAX) {
-        api_fail(c, 409, "too_many_tokens", "there are %d tokens: revoke some first",
+        api_fail(c, 409, "too_many_tokens", "the limit of %d tokens is reached: revoke some first",
                  TOKEN_ENTRIES_MAX);
         return;
     }
@@ -402,7 +401,7 @@ void api_token_restore(struct api_call *c, struct str name, const struct json *v
     } else if (t.tenant && !tenant_fits(c, &t)) {
         return;
     } else if (token_table_len(all) >= TOKEN_ENTRIES_MAX) {
-        api_fail(c, 409, "too_many_tokens", "there are %d tokens: revoke some first",
+        api_fail(c, 409, "too_many_tokens", "the limit of %d tokens is reached: revoke some first",
                  TOKEN_ENTRIES_MAX);
     } else if (check_only) {
         restore_written(c, 0);

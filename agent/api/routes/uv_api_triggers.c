@@ -142,7 +142,8 @@ static void refuse_method(struct api_call *c, const char *methods)
         (void)buf_addf(&allow, "%s%.*s", allow.len != 0 ? ", " : "", STR_ARG(one));
     }
     http_res_header(c->req, "Allow", buf_cstr(&allow));
-    api_fail(c, 405, "method_not_allowed", "the hook's \"methods\" are: %s", buf_cstr(&allow));
+    api_fail(c, 405, "method_not_allowed", "method not allowed; this web hook accepts only %s",
+             buf_cstr(&allow));
 }
 
 /* Answers the CORS preflight of a listed origin. Returns false for any other request. */
@@ -190,8 +191,8 @@ static bool refuse_unusual(struct api_call *c, const struct triggers_hook_call *
     if (!str_eqs(call->method, "POST")) {
         http_res_header(c->req, "Allow", "POST, OPTIONS");
         api_fail(c, 405, "method_not_allowed",
-                 "a web hook is a POST; another method needs \"methods\" in the hook's "
-                 "trigger_options, and is verified as a POST is");
+                 "method not allowed; use POST, or list the method under \"methods\" in "
+                 "the web hook's trigger_options");
         return true;
     }
     return false;
@@ -387,7 +388,7 @@ static int events_read(struct api_call *c, struct str body, struct trigger_cloud
         return rc == 0 ? 1 : rc;
     }
     if (root->type != JSON_ARRAY || root->count > TRIGGER_EVENT_BATCH_MAX) {
-        return err_say(e, -EINVAL, "a batch is an array of at most %d events",
+        return err_say(e, -EINVAL, "a batch of events must be a JSON array of at most %d events",
                        TRIGGER_EVENT_BATCH_MAX);
     }
     JSON_EACH (one, root) {
@@ -436,8 +437,8 @@ void api_event_post(struct api_call *c)
     if (trigger_event_get_content_mode(http1_header(c->head, "Content-Type")) ==
         TRIGGER_EVENT_OTHER) {
         api_fail(c, 415, "unsupported_media_type",
-                 "events come as application/cloudevents+json, application/cloudevents-batch+json, "
-                 "or with ce-* headers");
+                 "events must be sent as application/cloudevents+json, "
+                 "application/cloudevents-batch+json, or with ce-* headers");
         return;
     }
     http_req_read_all(c->req, c->api->node->settings.http.max_event_bytes, events_body, c);
@@ -621,7 +622,8 @@ static bool secret_name_ok(struct api_call *c)
         return true;
     }
     api_fail(c, 422, "bad_name",
-             "a secret's name must consist of letters, digits, '.', '_', '-', at most %d",
+             "a secret's name must consist of letters, digits, '.', '_', '-', and "
+             "have at most %d characters",
              JOB_NAME_MAX);
     return false;
 }

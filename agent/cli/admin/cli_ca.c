@@ -101,7 +101,7 @@ int cli_ca_parse(struct str text, struct cli_ca_list *ret, struct err *e)
         rc = rc == 0 ? cli_ca_add(&list, &entry, &why) : rc;
         if (rc != 0) {
             cli_ca_release(&list);
-            return err_say(e, rc, "issued:%zu: %s", number, err_text(&why));
+            return err_say(e, rc, "file 'issued', line %zu: %s", number, err_text(&why));
         }
     }
     *ret = list;

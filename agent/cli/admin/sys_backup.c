@@ -446,7 +446,7 @@ int cli_cmd_backup(struct cli_ctx *ctx)
 {
     struct err e = { .code = 0 };
     if (strcmp(ctx->args.pos[0], "-") == 0) {
-        return cli_fail(CLI_EXIT_USAGE, "a backup goes to a file, not to stdout");
+        return cli_fail(CLI_EXIT_USAGE, "a backup cannot be written to stdout: give a file name");
     }
     const bool of_cluster = cli_args_has(&ctx->args, "cluster");
     if (cli_backup_check_options(&ctx->args, of_cluster, &e) != 0) {

@@ -270,7 +270,9 @@ static int save_kind(struct saving *s, const char *kind, size_t *ret_count, stru
         const struct json *root = json_root(doc);
         const struct json *records = json_get(root, "records");
         if (page == 0 && json_count(root, "iron_schedules") != 0) {
-            (void)cli_fail(0, "warning: %llu schedules that were made through /2 are left out",
+            (void)cli_fail(0,
+                           "warning: %llu schedules that were made through the IronWorker API (/2) "
+                           "are left out of the backup",
                            (unsigned long long)json_count(root, "iron_schedules"));
         }
         *ret_count += records->count;

@@ -160,7 +160,7 @@ static int ca_init(struct ca *ca, struct err *e)
     rc = rc == 0 ? sys_mkdirs(AT_FDCWD, ca->path, 0700, e) : rc;
     rc = rc == 0 ? ca_lock(ca, e) : rc;
     if (rc == 0 && (exists(ca->dir, "ca.key") || exists(ca->dir, "ca.pem"))) {
-        return err_say(e, -EEXIST, "there is an authority in '%s' already", ca->path);
+        return err_say(e, -EEXIST, "there is a certificate authority in '%s' already", ca->path);
     }
     rc = rc == 0 ? sys_cert_ca(name != NULL ? name : "agent-cluster", days, &ca->cert, &ca->key, e)
                  : rc;
@@ -230,7 +230,8 @@ static int ca_issue(struct ca *ca, struct err *e)
         return err_say(e, -EINVAL, "'agent ca issue' needs a node's name");
     }
     if (a->pos_len - 2 + ARRAY_LEN(always) > SYS_CERT_SANS_MAX) {
-        return err_say(e, -EINVAL, "more than %zu names and addresses",
+        return err_say(e, -EINVAL,
+                       "too many host names and addresses for one certificate: at most %zu",
                        SYS_CERT_SANS_MAX - ARRAY_LEN(always));
     }
     r.name = a->pos[1];
@@ -286,8 +287,8 @@ static int ca_revoke(struct ca *ca, struct err *e)
         /* An unknown name is reported only now, so that the other certificates are still revoked.
          */
         return err_say(e, -ENOENT,
-                       "'%s': no certificate of that name or number is in use; %zu revoked, see "
-                       "%s/crl.pem",
+                       "'%s': no certificate with that name or serial number is in use; %zu "
+                       "others were revoked, see %s/crl.pem",
                        missing, n, ca->path);
     }
     if (rc == 0) {
@@ -356,7 +357,9 @@ static int rotate_begin(struct ca *ca, struct err *e)
 static int rotate_finish(struct ca *ca, struct err *e)
 {
     if (ca->old.serial[0] == '\0') {
-        return err_say(e, -EINVAL, "no rotation is under way in '%s'", ca->path);
+        return err_say(e, -EINVAL,
+                       "there is no rotation of the certificate authority to finish in '%s'",
+                       ca->path);
     }
     struct str own =
         str_slice(buf_str(&ca->cert), 0, (size_t)(second_of(buf_str(&ca->cert)).p - ca->cert.data));

@@ -111,8 +111,10 @@ static int judge(const struct cli_ctx *ctx, int rc, int status, struct str answe
                        ctx->addr);
     }
     if (rc != 0) {
-        return err_say(e, -EHOSTUNREACH, "no member of a managed cluster answers at %s (%s)",
-                       ctx->addr, strerrordesc_np(-rc));
+        return err_say(
+            e, -EHOSTUNREACH,
+            "no node that was set up with 'agent init' or 'agent join' answers at %s (%s)",
+            ctx->addr, strerrordesc_np(-rc));
     }
     if (status == 200) {
         return 0;
@@ -253,10 +255,10 @@ static int enrol(const struct settings *s, struct str token, unsigned seconds,
     buf_wipe(&answer);
     if (rc == 0 && a.is_again &&
         !keyring_has_had(&files[1].ring, str_of(files[0].ring.authorities[0].pin))) {
-        return err_say(
-            e, -EINVAL,
-            "this node belongs to another cluster: let it leave that one, and empty '%s' first",
-            s->node.data_dir);
+        return err_say(e, -EINVAL,
+                       "this node belongs to another cluster: first take it out of that one "
+                       "with 'agent leave', and empty '%s'",
+                       s->node.data_dir);
     }
     return rc == 0 ? cli_keyring_store(s, &files[1], e) : rc;
 }

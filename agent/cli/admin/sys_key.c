@@ -66,14 +66,15 @@ static int await_end(struct cli_ctx *ctx, struct json_doc **keys, struct err *e)
         if (ms % SAY_MS == 0 && json_first(json_root(*keys), "waits_for") != NULL) {
             AUTO_BUF struct buf names = BUF_INIT(CLI_TARGET_MAX);
             names_write(&names, json_root(*keys));
-            (void)cli_fail(
-                0,
-                "the rotation waits for %s; 'agent nodes rm' removes a node that is gone for good",
-                buf_cstr(&names));
+            (void)cli_fail(0,
+                           "the key rotation is waiting for these nodes: %s; 'agent nodes rm' "
+                           "removes a node that is gone for good",
+                           buf_cstr(&names));
         }
         if (ms >= WAIT_MS) {
             return err_say(e, -ETIMEDOUT,
-                           "the rotation has not ended within %d minutes, and goes on",
+                           "stopped waiting after %d minutes; the key rotation goes on (see 'agent "
+                           "key show')",
                            WAIT_MS / 60000);
         }
         sys_sleep_ms(TICK_MS);

@@ -51,8 +51,10 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
             if (now - heard_ms < SILENT_MS) {
                 continue;
             }
-            return cli_fail(CLI_EXIT_FAILED, "%.*s has not confirmed its hand-over (left: %s): %s",
-                            STR_ARG(node), left, e.text);
+            return cli_fail(
+                CLI_EXIT_FAILED,
+                "node %.*s has not confirmed that it handed over its data (remaining: %s): %s",
+                STR_ARG(node), left, e.text);
         }
         const struct str state = cli_json_str(json_root(doc), "state");
         const struct str audit_error = cli_json_str(json_root(doc), "audit_error");
@@ -81,11 +83,13 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
         }
         if (now - said_ms >= SAY_MS) {
             said_ms = now;
-            (void)cli_fail(CLI_EXIT_OK, "%.*s is leaving: %s", STR_ARG(node), left);
+            (void)cli_fail(CLI_EXIT_OK, "%.*s is leaving; still to hand over: %s", STR_ARG(node),
+                           left);
         }
     }
-    return cli_fail(CLI_EXIT_FAILED, "%.*s is still leaving at the deadline (left: %s)",
-                    STR_ARG(node), left);
+    return cli_fail(CLI_EXIT_FAILED,
+                    "%.*s is still leaving at the deadline (still to hand over: %s)", STR_ARG(node),
+                    left);
 }
 
 int cli_cmd_leave(struct cli_ctx *ctx)

@@ -86,7 +86,8 @@ static int append(const char *file, const struct token *t, struct err *e)
     }
     if (made && geteuid() == 0 && sys_user_find("agent", &uid, &gid, NULL) == 0 &&
         fchown(fd, (uid_t)-1, gid) != 0) {
-        return err_set(e, -errno, "cannot give '%s' to the group of the user agent", file);
+        return err_set(e, -errno, "cannot change the group of '%s' to that of the user 'agent'",
+                       file);
     }
     if (st.st_size > 0 && pread(fd, &last, 1, st.st_size - 1) == 1 && last != '\n') {
         (void)buf_addc(&line, '\n');

@@ -18,7 +18,8 @@ void cli_warn_of_outdated(struct cli_ctx *ctx, const struct json *run)
     cli_text_safe(&why, cli_json_str(run, "outdated"));
     if (why.len != 0 && !ctx->warned_of_outdated) {
         ctx->warned_of_outdated = true;
-        (void)cli_fail(0, "warning: %s; --current takes the job as it is now", buf_cstr(&why));
+        (void)cli_fail(0, "warning: %s; add --current to use the job's current revision",
+                       buf_cstr(&why));
     }
 }
 
@@ -123,15 +124,16 @@ static int cancel_all(struct cli_ctx *ctx, const char *job)
     cli_silent_nodes(&silent, json_root(doc));
     if (silent.len != 0 && are_all_missing(json_root(doc))) {
         return cli_fail(code,
-                        "warning: no answer from %s: runs were cancelled at their replicas, and "
-                        "runs without a live replica may go on",
+                        "warning: no answer from %s: their runs were cancelled on the nodes that "
+                        "hold replicas; runs without a live replica may go on",
                         buf_cstr(&silent));
     }
-    return silent.len == 0 ? code
-                           : cli_fail(CLI_EXIT_FAILED,
-                                      "runs of %s may go on: no answer came, or the release is an "
-                                      "earlier one; 'agent runs -j %s' shows them",
-                                      buf_cstr(&silent), job);
+    return silent.len == 0
+               ? code
+               : cli_fail(CLI_EXIT_FAILED,
+                          "runs on %s may not be cancelled: those nodes did not answer, or run an "
+                          "older release; check with 'agent runs -j %s'",
+                          buf_cstr(&silent), job);
 }
 
 int cli_cmd_cancel(struct cli_ctx *ctx)

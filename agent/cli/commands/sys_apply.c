@@ -259,8 +259,8 @@ void cli_warn_of_waiting(struct cli_ctx *ctx, const struct json *job)
                                : 0;
     if (waiting > 0) {
         (void)cli_fail(0,
-                       "warning: job '%s': %.0f waiting run%s an older revision; cancel and "
-                       "'agent retry --current' moves a run to the new one",
+                       "warning: job '%s': %.0f waiting run%s an older revision; to move a run "
+                       "to the new one, cancel it, then use 'agent retry --current'",
                        json_text(job, "name"), waiting, waiting == 1 ? " keeps" : "s keep");
     }
     warn_of_batch(ctx, job);

@@ -135,8 +135,10 @@ void cli_set_warn_of_followers(const struct cli_set *s, bool is_dry)
              !d->is_obsolete && cli_priors_next(json_root(d->doc), &it);) {
             const struct cli_document *prior = map_get(&s->jobs, it.name);
             if (prior != NULL && (is_dry ? prior->is_obsolete : prior->is_deleted)) {
-                (void)cli_fail(0, "warning: job '%s': it comes after '%s', which --prune deletes",
-                               d->name, prior->name);
+                (void)cli_fail(
+                    0,
+                    "warning: job '%s': its triggers.after names job '%s', which --prune deletes",
+                    d->name, prior->name);
             }
         }
     }

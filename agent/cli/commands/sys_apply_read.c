@@ -106,7 +106,7 @@ static int add_document(struct cli_set *s, const char *file, const struct json *
 {
     if (document->type != JSON_OBJECT || cli_json_str(document, "name").n == 0) {
         const char *hint = find_foreign_hint(document);
-        return err_say(e, -EINVAL, "a job's document is an object with a \"name\"%s%s",
+        return err_say(e, -EINVAL, "a job's document must be an object with a \"name\"%s%s",
                        hint != NULL ? "; " : "", hint != NULL ? hint : "");
     }
     return cli_set_add(s, file, document, e);

@@ -55,7 +55,9 @@ int cli_set_add(struct cli_set *s, const char *file, const struct json *document
         s->bytes += text.len;
     }
     if (buf_error(&text) != 0 || s->bytes > CLI_DOCUMENTS_MAX) {
-        return err_say(e, -ENOBUFS, "%s: the job documents of one apply may have %d MiB in all",
+        return err_say(e, -ENOBUFS,
+                       "%s: the job documents together exceed the limit of %d MiB for one "
+                       "'agent apply'",
                        file, (int)(CLI_DOCUMENTS_MAX >> 20));
     }
     d->name = mem_strdup(json_text(document, "name"));

@@ -127,7 +127,7 @@ static int redeliver(struct cli_ctx *ctx, const char *id)
     }
     (void)json_bool(json_get(root, "accepted"), &accepted);
     if (!accepted) {
-        return cli_fail(CLI_EXIT_FAILED, "%s: no run: %.*s", id,
+        return cli_fail(CLI_EXIT_FAILED, "%s: the redelivery started no run: %.*s", id,
                         STR_ARG(cli_json_str(root, "detail")));
     }
     cli_text_safe(&ctx->out, cli_json_str(root, "id"));

@@ -77,9 +77,9 @@ int cli_cmd_iron(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_USAGE, "--project takes %d letters and digits", PROJECT_LEN);
     }
     if (ctx->root_at[0] != '\0') {
-        return cli_fail(
-            CLI_EXIT_FAILED,
-            "root's login is not for other programs: run 'agent token create', and 'agent login' with that token");
+        return cli_fail(CLI_EXIT_FAILED,
+                        "root's automatic login cannot be passed to other programs: run 'agent "
+                        "token create', and 'agent login' with that token");
     }
     (void)snprintf(host, sizeof(host), "%s%s%s", six ? "[" : "", ctx->host, six ? "]" : "");
     if (cli_args_has(&ctx->args, "json")) {

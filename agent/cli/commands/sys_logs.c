@@ -342,7 +342,7 @@ int cli_cmd_files(struct cli_ctx *ctx)
     }
     if (tar && cli_is_tty(STDOUT_FILENO)) {
         return cli_fail(CLI_EXIT_USAGE,
-                        "a tar file is not for a terminal: add '> FILE', or use '--to DIR'");
+                        "cannot write a tar file to a terminal: add '> FILE', or use '--to DIR'");
     }
     int code = find_run(ctx, run, sizeof(run));
     if (code != 0) {

@@ -392,7 +392,8 @@ int cli_cmd_jobs(struct cli_ctx *ctx)
     const char *word = a->pos_len > 0 ? a->pos[0] : "ls";
     if (strcmp(word, "rm") == 0 && cli_args_has(a, "label")) {
         return cli_fail(CLI_EXIT_USAGE,
-                        "'agent jobs rm' takes names; 'agent jobs -q -l' lists them");
+                        "'agent jobs rm' takes job names, not --label; 'agent jobs -q -l LABEL' "
+                        "lists the names");
     }
     if (strcmp(word, "rm") == 0) {
         return a->pos_len > 1 ? remove_each(ctx, remove_job)

@@ -161,8 +161,8 @@ static int address(struct cli_ctx *ctx, bool has_payload, struct buf *target, st
         cli_escape_url(target, buf_str(document), false);
         if (target->len - before > CLI_SPEC_MAX) {
             return err_say(e, -E2BIG,
-                           "the command line is too long beside a payload; register a job with "
-                           "'agent apply' instead");
+                           "the command line is too long to be sent together with a payload; "
+                           "register a job with 'agent apply' instead");
         }
     }
     return 0;
@@ -308,7 +308,9 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     cli_progress_init(&progress, shown);
     if (cli_args_has(&ctx->args, "each") || cli_args_has(&ctx->args, "count")) {
         if (cli_args_has(&ctx->args, "payload-name") || cli_args_has(&ctx->args, "payload-type")) {
-            return cli_fail(CLI_EXIT_USAGE, "the runs of a batch have no payload name or type");
+            return cli_fail(CLI_EXIT_USAGE,
+                            "'--payload-name' and '--payload-type' cannot be used with '--each' or "
+                            "'--count'");
         }
         return cli_submit_batch(ctx, wait, &progress);
     }
@@ -342,8 +344,8 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     }
     if (!cli_args_has(&ctx->args, "payload") && !cli_args_has(&ctx->args, "data") &&
         cli_stdin_is_ignored()) {
-        (void)cli_fail(0, "warning: the run got no payload: without --wait, this stdin is "
-                          "read only with '-p -'");
+        (void)cli_fail(0, "warning: the run got no payload: the data on stdin was ignored; add '-p "
+                          "-' to send it");
     }
     if (ctx->view.format == CLI_FORMAT_TABLE) {
         ctx->view.format = CLI_FORMAT_QUIET; /* print only the id, for scripts */

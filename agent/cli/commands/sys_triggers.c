@@ -228,7 +228,11 @@ static int fire_range(struct cli_ctx *ctx, struct str payload, struct err *e)
         }
         fired++;
     }
-    return fired != 0 ? 0 : err_say(e, -ENOENT, "the schedule has no past time in that range");
+    return fired != 0
+               ? 0
+               : err_say(e, -ENOENT,
+                         "nothing was fired: the schedule has no past occurrence between --from "
+                         "and --to");
 }
 
 static int run_backfill(struct cli_ctx *ctx)
@@ -347,7 +351,9 @@ static int secret_set(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_USAGE, "usage: agent secret set NAME < FILE");
     }
     if (isatty(STDIN_FILENO)) {
-        return cli_fail(CLI_EXIT_USAGE, "the secret comes from stdin: agent secret set %s < FILE",
+        return cli_fail(CLI_EXIT_USAGE,
+                        "the secret is not read from a terminal; pipe it in, or use: agent "
+                        "secret set %s < FILE",
                         ctx->args.pos[1]);
     }
     if (cli_read_input("-", &raw, &e) != 0) {

@@ -214,7 +214,8 @@ static void on_signal(struct wait *w)
     cli_progress_clear(w->progress);
     int rc = cli_call(w->ctx, "POST", buf_cstr(&target), STR(""), NULL, NULL, &e);
     if (rc == -EINTR) {
-        (void)cli_fail(0, "the node has not answered: run %s may go on", w->id);
+        (void)cli_fail(
+            0, "interrupted before the node confirmed the cancellation: run %s may go on", w->id);
     } else if (rc != 0) {
         (void)cli_fail(0, "could not cancel: %s", e.text);
     } else if (w->ctx->tty_err) {

@@ -64,8 +64,9 @@ int cli_settings_check_pool(const struct settings *s, struct err *e)
     const unsigned pairs = 1U << (31 - pool.prefix);
     if (pairs < count_slots(s)) {
         return err_say(e, -ERANGE,
-                       "sandbox.nat_pool4 has addresses for %u of %u slots (node.slots)", pairs,
-                       (unsigned)count_slots(s));
+                       "sandbox.nat_pool4 is too small: it has addresses for only %u of %u "
+                       "slots (node.slots)",
+                       pairs, (unsigned)count_slots(s));
     }
     (void)sys_read_file(AT_FDCWD, "/proc/net/route", routes.max, &routes, NULL);
     for (struct str rest = buf_str(&routes), line; rc == 0 && str_split(&rest, '\n', &line);) {

@@ -44,10 +44,10 @@ static int preview_run(const struct step_args *x, const char *image, struct err 
     struct str text;
 
     if (lock != NULL) {
-        (void)cli_fail(
-            0,
-            "warning: job '%s': its install ignores the versions in %s; add a %s, or set code.install.command",
-            x->args->job, lock, x->args->install->tool->lock);
+        (void)cli_fail(0,
+                       "warning: job '%s': its install step ignores the versions in %s; add a "
+                       "%s, or set code.install.command",
+                       x->args->job, lock, x->args->install->tool->lock);
     }
     cli_target(&target, "/v1/jobs/",
                str_slice(str_of(x->args->job), 0, STR_NAME_MAX - strlen(".install")),
@@ -62,7 +62,7 @@ static int preview_run(const struct step_args *x, const char *image, struct err 
     }
     for (const struct json *v = json_first(json_root(answer), "lacks"); json_str(v, &text);
          v = v->next) {
-        (void)cli_fail(0, "warning: job '%s': its install: %.*s", x->args->job, STR_ARG(text));
+        (void)cli_fail(0, "warning: job '%s': its install step: %.*s", x->args->job, STR_ARG(text));
     }
     return 0;
 }
@@ -246,7 +246,9 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
     char name[IMAGE_REF_CAP];
 
     if (json_get(json_root(*base), "limits") == NULL) {
-        return err_say(e, -ENOTSUP, "the node at %s is too old to install: upgrade it",
+        return err_say(e, -ENOTSUP,
+                       "the node at %s is too old to install a job's dependencies "
+                       "(code.install): upgrade it",
                        to->ctx->addr);
     }
     image_code_tag_prefix(args->job, ref.repository, x.tag_prefix);

@@ -268,7 +268,8 @@ static int which(const struct image_manifest *index, struct err *e)
         }
     }
     return err_say(e, -EINVAL,
-                   "the archive has %zu images%s; say REPOSITORY:TAG of one of them, or --all",
+                   "the archive has %zu images%s; add the REPOSITORY:TAG of one of them as "
+                   "an argument, or use --all",
                    index->entries_len, buf_cstr(&names));
 }
 
@@ -307,7 +308,9 @@ static int push_index(struct push *p, const struct image_manifest *index, const 
     for (size_t i = 0; i < index->entries_len && rc == 0; i++) {
         const struct image_descriptor *d = &index->entries[i];
         if (!is_full_name(d->ref_name)) {
-            return err_say(e, -EINVAL, "the archive does not name its image; say REPOSITORY:TAG");
+            return err_say(
+                e, -EINVAL,
+                "the archive does not name its image; add REPOSITORY:TAG as an argument");
         }
         rc = image_ref_parse(cli_image_strip(str_of(d->ref_name)), &p->to.ref, e);
         if (rc == 0) {
@@ -459,11 +462,14 @@ static int push_saved_list(struct push *p, const struct image_saved_list *list, 
     }
     if (rc == 0 && !found) {
         return list->n > 1
-                   ? err_say(e, -EINVAL,
-                             "the archive has %zu images; say REPOSITORY:TAG of one of "
-                             "them, or --all",
-                             list->n)
-                   : err_say(e, -EINVAL, "the archive does not name its image; say REPOSITORY:TAG");
+                   ? err_say(
+                         e, -EINVAL,
+                         "the archive has %zu images; add the REPOSITORY:TAG of one of them as an "
+                         "argument, or use --all",
+                         list->n)
+                   : err_say(
+                         e, -EINVAL,
+                         "the archive does not name its image; add REPOSITORY:TAG as an argument");
     }
     return rc;
 }
@@ -519,7 +525,7 @@ static int push_root(struct push *p, const char *file, const char *name, struct 
     if (name == NULL) {
         return err_say(e, -EINVAL,
                        "'%s' is neither an OCI layout nor from docker save; to make it the root "
-                       "file system of an image, say REPOSITORY:TAG",
+                       "file system of an image, add REPOSITORY:TAG as an argument",
                        file);
     }
     int rc = measure(p, CLI_ARCHIVE_WHOLE, true, &layer, e);

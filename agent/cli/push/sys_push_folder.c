@@ -103,12 +103,12 @@ static int check_size(const struct cli_folder *f, uint32_t layers, uint64_t byte
         }
     }
     if (bytes_max != 0 && bytes > bytes_max) {
-        return err_say(
-            e, -EFBIG,
-            "%s of files are more than the %s that the node takes (%s); the largest is '%.200s': list it in %s, or use a volume",
-            str_fmt_size(sizes[0], sizeof sizes[0], bytes),
-            str_fmt_size(sizes[1], sizeof sizes[1], bytes_max), setting,
-            cli_folder_path(f, largest).p, f->ignore_file);
+        return err_say(e, -EFBIG,
+                       "the files total %s, over the node's limit of %s (%s); the largest is "
+                       "'%.200s': list it in %s, or use a volume",
+                       str_fmt_size(sizes[0], sizeof sizes[0], bytes),
+                       str_fmt_size(sizes[1], sizeof sizes[1], bytes_max), setting,
+                       cli_folder_path(f, largest).p, f->ignore_file);
     }
     return entries_max == 0 || entries <= entries_max
                ? 0
@@ -166,7 +166,7 @@ int cli_push_base_check(const char *from, const struct image_ref *image, struct 
         return err_prefix(e, "from");
     }
     if (image->digest.algo != DIGEST_NONE) {
-        return err_say(e, -EINVAL, "the new image is named by REPOSITORY:TAG, without a digest");
+        return err_say(e, -EINVAL, "the new image's name must be REPOSITORY:TAG, without a digest");
     }
     if (base.digest.algo == DIGEST_NONE && image_ref_host(str_of(from)).n == 0 &&
         strcmp(base.repository, image->repository) == 0 && strcmp(base.tag, image->tag) == 0) {

@@ -94,7 +94,7 @@ static void write_end(struct write_job *j)
 
     if (j->rc != 0 && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
         r->reason = SANDBOX_LOST;
-        (void)err_set(&e, j->rc, "its output could not be stored");
+        (void)err_set(&e, j->rc, "the run's output could not be stored");
         (void)str_copy(r->text, sizeof r->text, str_slice(str_of(e.text), 0, sizeof r->text - 1));
     }
     if (j->scribe != NULL) {

@@ -143,7 +143,8 @@ static void report(struct executor_worker *w, uint8_t wanted, struct str event)
         while (x->queue.len + event.n >= QUEUE_MAX) {
             buf_consume(&x->queue, (size_t)(str_find(buf_str(&x->queue), '\n') + 1));
             if (!x->has_missed) {
-                log_warn("job '%s': extension '%s' does not ask for its events, and misses some",
+                log_warn("job '%s': extension '%s' does not fetch its events in time, so the "
+                         "oldest are dropped",
                          w->facts.job, x->name);
             }
             x->has_missed = true;

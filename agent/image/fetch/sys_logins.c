@@ -71,7 +71,7 @@ bool image_logins_refresh(struct image_logins *l)
     }
     l->seen = now;
     if (read_all(l, &e) < 0) {
-        log_warn("%s; the logins that were there before are used", err_text(&e));
+        log_warn("%s; the previously loaded registry logins stay in use", err_text(&e));
         return false;
     }
     return true;

@@ -12,7 +12,7 @@ static int take_mirrors(struct str text, struct image_upstream *u, struct err *e
     struct str one;
     while (str_split(&rest, '|', &one)) {
         if (u->mirrors_len == IMAGE_MIRRORS_MAX) {
-            return err_say(e, -E2BIG, "at most %d URLs for one upstream", IMAGE_MIRRORS_MAX);
+            return err_say(e, -E2BIG, "an upstream has more than %d URLs", IMAGE_MIRRORS_MAX);
         }
         struct image_url *url = &u->mirrors[u->mirrors_len];
         int r = image_url_parse(str_trim(one), url, e);
@@ -39,7 +39,9 @@ static int take_upstream(struct str text, struct image_upstream *u, struct err *
     struct str prefix = str_trim(str_slice(text, 0, (size_t)equals));
     bool all = str_eqs(prefix, "*");
     if (!all && !image_name_ok(prefix)) {
-        return err_say(e, -EINVAL, "'%.*s' must be the first component of a repository name, or *",
+        return err_say(e, -EINVAL,
+                       "the upstream name '%.*s' is invalid: it must be the first component of "
+                       "a repository name, or *",
                        STR_ARG(str_slice(prefix, 0, 80)));
     }
     int r = str_copy(u->prefix, sizeof(u->prefix), all ? STR("") : prefix);

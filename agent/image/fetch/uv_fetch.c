@@ -343,7 +343,9 @@ static int check_sizes(const struct image_fetch *t, struct err *e)
         const struct image_descriptor *d = i < m->entries_len ? &m->entries[i] : &m->config;
         uint64_t max = i < m->entries_len ? blob_max : IMAGE_CONFIG_MAX;
         if (d->size > max || d->size > left) {
-            return err_say(e, -EFBIG, "the image is larger than allowed");
+            return err_say(
+                e, -EFBIG,
+                "the image, one of its layers or its config is over this node's size limit");
         }
         left -= d->size;
     }
@@ -668,7 +670,10 @@ int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request 
         return r;
     }
     if (f->fetches_len >= f->opt.fetches_max) {
-        return err_say(e, -EAGAIN, "more than %u images are being fetched", f->opt.fetches_max);
+        return err_say(
+            e, -EAGAIN,
+            "this node is already fetching %u images, which is the limit; try again later",
+            f->opt.fetches_max);
     }
     r = image_origins_new(req, &origins);
     struct image_fetch *t = r < 0 ? NULL : fetch_new(f, req, origins);

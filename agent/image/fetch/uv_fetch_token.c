@@ -85,7 +85,8 @@ static int follow(struct image_token *t, struct err *e)
     t->place = to;
     if (t->elsewhere && t->form.len > 0) {
         return err_say(e, -EACCES,
-                       "the token service of %s redirects to %s, which must not get the login",
+                       "the token service of %s redirects to another server, %s; not followed, "
+                       "as that would send it the credentials",
                        t->origin->host, to.host);
     }
     return token_send(t, e);

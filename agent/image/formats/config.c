@@ -84,7 +84,7 @@ static int take_short(const struct json *obj, const char *key, char *dst, size_t
     struct str s = STR("");
     const struct json *v = json_given(obj, key);
     if ((v != NULL && !json_str(v, &s)) || str_copy(dst, cap, s) < 0) {
-        return err_say(e, -EINVAL, "'%s' is not a short string", key);
+        return err_say(e, -EINVAL, "'%s' is not a string, or is too long", key);
     }
     return 0;
 }
@@ -104,7 +104,7 @@ static int take_diff_ids(const struct json *root, struct image_config *c, struct
         return err_say(e, -EINVAL, "rootfs.diff_ids is not an array");
     }
     if (list->count > IMAGE_LAYERS_MAX) {
-        return err_say(e, -E2BIG, "rootfs.diff_ids has %zu layers; an image runs with %d at most",
+        return err_say(e, -E2BIG, "rootfs.diff_ids has %zu layers; at most %d are supported",
                        (size_t)list->count, IMAGE_LAYERS_MAX);
     }
     c->diff_ids = mem_calloc(list->count + 1, sizeof(*c->diff_ids));
@@ -241,8 +241,10 @@ int image_user_check(struct str user, struct err *e)
 
     for (struct str rest = user; str_split(&rest, ':', &part);) {
         if (str_u64_in(part, 0, IMAGE_ID_MAX, &id) == -ERANGE) {
-            return err_say(e, -ENOTSUP, "'%.*s' is not a valid user: a sandbox's ids go up to %d",
-                           STR_ARG(str_slice(user, 0, 60)), IMAGE_ID_MAX);
+            return err_say(
+                e, -ENOTSUP,
+                "'%.*s' is not a valid user: user and group ids in a sandbox must be 0 to %d",
+                STR_ARG(str_slice(user, 0, 60)), IMAGE_ID_MAX);
         }
     }
     return 0;

@@ -70,14 +70,18 @@ static int take_descriptor(const struct json *v, struct image_descriptor *d, str
         return err_say(e, -EINVAL, "a descriptor is not an object");
     }
     if (!json_str(json_get(v, "digest"), &text)) {
-        return err_say(e, -EINVAL, "a descriptor has no digest");
+        return err_say(e, -EINVAL,
+                       "a descriptor has no digest (each entry for a layer, config or manifest "
+                       "needs one)");
     }
     int r = digest_parse(text, &d->digest, e);
     if (r < 0) {
         return -EINVAL;
     }
     if (!json_int(json_get(v, "size"), &size) || size < 0) {
-        return err_say(e, -EINVAL, "a descriptor has no size");
+        return err_say(e, -EINVAL,
+                       "a descriptor has no size (each entry for a layer, config or manifest "
+                       "needs one)");
     }
     d->size = (uint64_t)size;
     const struct json *urls = json_given(v, "urls");
@@ -189,7 +193,8 @@ static int decide_type(const struct json *root, struct str type, struct image_ma
     struct str effective = own.n > 0 ? own : type;
     m->index = in_list(effective, index_types);
     if (!m->index && !in_list(effective, manifest_types)) {
-        return err_say(e, -EINVAL, "'%.*s' is not a manifest's type", STR_ARG(effective));
+        return err_say(e, -EINVAL, "'%.*s' is not a supported media type for a manifest",
+                       STR_ARG(effective));
     }
     if (own.n == 0 && str_copy(m->media_type, sizeof(m->media_type), type) < 0) {
         return err_say(e, -EINVAL, "the media type is too long");

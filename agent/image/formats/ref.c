@@ -135,7 +135,8 @@ int image_ref_parse(struct str s, struct image_ref *ret, struct err *e)
                        STR_ARG(whole));
     }
     if (str_eqs(name, "sha256") || str_eqs(name, "sha512")) {
-        return err_say(e, -EINVAL, "'%.*s' could be a digest; no image can have that name",
+        return err_say(e, -EINVAL,
+                       "'%.*s' is not allowed as an image name, because it looks like a digest",
                        STR_ARG(name));
     }
     if (colon >= 0 && !image_tag_ok(tag)) {

@@ -70,7 +70,7 @@ static int emit(struct inflater *f, const void *p, size_t n, struct err *e)
      * the ratio only slightly. */
     if (f->limits->ratio_max > 0 && f->counts.out_bytes > ratio_free_bytes &&
         f->counts.out_bytes / f->limits->ratio_max > f->counts.in_bytes) {
-        return err_say(e, -E2BIG, "the layer is compressed more than %llu:1",
+        return err_say(e, -E2BIG, "the layer's compression ratio is over the limit of %llu:1",
                        (unsigned long long)f->limits->ratio_max);
     }
     digest_ctx_update(f->digest, p, n);

@@ -203,7 +203,7 @@ static void index_file(struct unpack *u)
 static int finish_file(struct unpack *u, struct err *e)
 {
     if (u->file_at < u->entry->size && ftruncate(u->file, (off_t)u->entry->size) < 0) {
-        return err_set(e, -errno, "cannot give '%s' its size", u->path);
+        return err_set(e, -errno, "cannot set the size of '%s'", u->path);
     }
     index_file(u);
     int r = set_attributes(u, u->file, false, e);
@@ -410,8 +410,8 @@ static int check_path(struct unpack *u, struct err *e)
         return err_set(e, r, "cannot use an entry's name in the layer");
     }
     if (depth > u->tree.limits->depth_max) {
-        return err_say(e, -E2BIG, "a path with %u components; at most %u are allowed", depth,
-                       u->tree.limits->depth_max);
+        return err_say(e, -E2BIG, "a path in the layer has %u components; at most %u are allowed",
+                       depth, u->tree.limits->depth_max);
     }
     struct str rest = str_of(u->path);
     struct str part;

@@ -305,7 +305,8 @@ static int begin_meta(struct image_tar *t, char type, struct err *e)
     }
     int64_t max = type == 'L' || type == 'K' ? IMAGE_TAR_PATH_MAX + 1 : IMAGE_TAR_HEADERS_MAX;
     if (size > max) {
-        return err_say(e, -E2BIG, "tar: an extended header of %lld bytes; at most %lld are allowed",
+        return err_say(e, -E2BIG,
+                       "tar: an extended header has %lld bytes; at most %lld are allowed",
                        (long long)size, (long long)max);
     }
     t->meta_type = type;
@@ -349,7 +350,9 @@ static int take_block(struct image_tar *t, struct err *e)
      * these for any entry type, so they must be zero where they do not apply. */
     bool sparse = b[156] == 'S';
     if ((sparse && !gnu) || (gnu && !all_zero(b + 369, sparse ? 386 - 369 : BLOCK - 369))) {
-        return err_say(e, -ENOTSUP, "tar: volumes and foreign sparse files are not supported");
+        return err_say(
+            e, -ENOTSUP,
+            "tar: multi-volume archives and non-GNU sparse file headers are not supported");
     }
     switch (b[156]) {
     case 'x':

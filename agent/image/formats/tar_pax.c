@@ -163,8 +163,8 @@ static int take_text(struct str value, bool *has, struct str *ret, struct err *e
         return bad(e, "the same name is given twice");
     }
     if (value.n > IMAGE_TAR_PATH_MAX) {
-        return err_say(e, -E2BIG, "a name of %zu bytes; at most %d are allowed", value.n,
-                       IMAGE_TAR_PATH_MAX);
+        return err_say(e, -E2BIG, "a path or link target has %zu bytes; at most %d are allowed",
+                       value.n, IMAGE_TAR_PATH_MAX);
     }
     /* In pax an empty value cancels the value from a global header. We take no values from global
      * headers, so it just means "not set". */

@@ -22,7 +22,7 @@ static int bad(struct err *e)
 
 static int unknown(struct err *e)
 {
-    return err_say(e, -ENOTSUP, "tar: an unknown kind of sparse file");
+    return err_say(e, -ENOTSUP, "tar: a sparse file has an unknown format");
 }
 
 /* Adds the next number of the map: alternately an offset and a length. */
@@ -44,7 +44,7 @@ static int take(struct image_sparse *s, uint64_t v, struct err *e)
     s->stored += v;
     int r = buf_add(&s->extents, &extent, sizeof(extent));
     return r == 0 || r == -ENOMEM ? r
-                                  : err_say(e, -E2BIG, "tar: a sparse file of more than %d pieces",
+                                  : err_say(e, -E2BIG, "tar: a sparse file has more than %d pieces",
                                             IMAGE_TAR_EXTENTS_MAX);
 }
 

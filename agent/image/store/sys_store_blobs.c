@@ -251,7 +251,7 @@ int image_blob_load(struct image_store *s, const struct digest *d, size_t max, s
     digest_format(d, text);
     int AUTO_FD fd = image_store_blob_open(s, d, &size);
     if (fd < 0) {
-        return err_say(e, fd, "blob %s is not here", text);
+        return err_say(e, fd, "blob %s is not on this node", text);
     }
     if (size > max) {
         return err_say(e, -E2BIG, "blob %s has %llu bytes; at most %zu are allowed", text,
@@ -334,7 +334,7 @@ static int mount_locked(struct image_store *s, const char *from, const char *rep
     image_db_text(q, 1, digest);
     int r = image_db_step(&s->db, q, e);
     if (r <= 0) {
-        return r < 0 ? r : err_say(e, -ENOENT, "no blob %s here", digest);
+        return r < 0 ? r : err_say(e, -ENOENT, "no blob %s on this node", digest);
     }
     return record(s, digest, (uint64_t)sqlite3_column_int64(q, 0), repo, e);
 }

@@ -167,7 +167,7 @@ int64_t image_db_repo(struct image_db *db, const char *name, bool create, struct
         return r < 0 ? r : sqlite3_column_int64(q, 0);
     }
     if (!create) {
-        return err_say(e, -ENOENT, "no repository '%s' here", name);
+        return err_say(e, -ENOENT, "no repository '%s' on this node", name);
     }
     sqlite3_stmt *insert = image_db_query(db, "INSERT INTO repos(name) VALUES(?1)");
     image_db_text(insert, 1, name);

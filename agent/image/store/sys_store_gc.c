@@ -425,7 +425,7 @@ static int delete_locked(struct image_store *s, const struct image_ref *ref,
     int64_t repo = image_db_repo(&s->db, ref->repository, false, e);
     int r = repo < 0 ? (int)repo : next_of_ref(s, repo, ref, &c, e);
     if (r == 0) {
-        return err_say(e, -ENOENT, "no image '%s' here", image_ref_format(ref, text));
+        return err_say(e, -ENOENT, "no image '%s' on this node", image_ref_format(ref, text));
     }
     while (r == 1) {
         ret->images++;

@@ -195,7 +195,7 @@ int image_manifest_runs(struct image_store *s, const struct image_manifest *m, s
     struct image_config config = { .diff_ids_len = 0 };
 
     if (load_config(s, m, &config) == -E2BIG && m->entries_len > IMAGE_LAYERS_MAX) {
-        return err_say(e, -ENOTSUP, "the image has %zu layers; an image runs with %d at most",
+        return err_say(e, -ENOTSUP, "the image has %zu layers; at most %d are supported",
                        m->entries_len, IMAGE_LAYERS_MAX);
     }
     int r = config.user != NULL ? image_config_runs(&config, e) : 0;

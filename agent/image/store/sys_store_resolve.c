@@ -31,7 +31,7 @@ static int find_digest(struct image_store *s, const struct digest *d,
     image_db_text(q, 1, digest_format(d, text));
     int r = image_db_step(&s->db, q, e);
     if (r <= 0) {
-        return r < 0 ? r : err_say(e, -ENOENT, "no image %s here", text);
+        return r < 0 ? r : err_say(e, -ENOENT, "no image %s on this node", text);
     }
     ret->digest = *d;
     ret->tagged_us = 0;
@@ -161,7 +161,7 @@ static int take_layers(struct image_store *s, const struct image_manifest *m,
         memcpy(layer->media_type, m->entries[i].media_type, sizeof(layer->media_type));
         int AUTO_FD fd = image_store_blob_open(s, &layer->digest, &size);
         if (fd < 0 || size != layer->size) {
-            return err_say(e, -ENOENT, "layer %s of the image is not here",
+            return err_say(e, -ENOENT, "layer %s of the image is not on this node",
                            digest_format(&layer->digest, text));
         }
         image->size += size;

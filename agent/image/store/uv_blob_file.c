@@ -135,7 +135,8 @@ void image_blob_file_commit(void *file)
     f->rc = digest_eq(&f->got, &f->want)
                 ? image_upload_commit(f->store, f->name, f->fd, &f->want, f->size, f->repository,
                                       &f->error)
-                : err_say(&f->error, -EBADMSG, "digest mismatch: the content is %s",
+                : err_say(&f->error, -EBADMSG,
+                          "digest mismatch: the received content has the digest %s",
                           digest_format(&f->got, text));
     f->committed = f->rc == 0;
 }

@@ -488,7 +488,8 @@ int job_parse(struct str text, enum job_mode mode, struct str name, const struct
     problems->n = problems->more = 0;
     problems->for_worker = false;
     if (text.n > JOB_DOCUMENT_MAX) {
-        return err_say(e, -E2BIG, "a job document has at most %d bytes", JOB_DOCUMENT_MAX);
+        return err_say(e, -E2BIG, "the job document is larger than the limit of %d bytes",
+                       JOB_DOCUMENT_MAX);
     }
     int r = job_json_parse(text, &doc, e);
     if (r != 0) {

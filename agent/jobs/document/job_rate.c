@@ -36,8 +36,8 @@ int job_rate_parse(struct str s, struct job_rate *ret, struct err *e)
     int rc = has_period ? str_u64(number, &starts) : -EINVAL;
     if (rc == -EINVAL || read_period(rest, &period_ms) != 0) {
         return err_say(e, -EINVAL,
-                       "'%.*s' is not a rate: write starts and a time, such as \"10/m\", \"5/s\" "
-                       "or \"100/30s\"",
+                       "'%.*s' is not a rate: write the number of starts per period, such as "
+                       "\"10/m\", \"5/s\" or \"100/30s\"",
                        SHORT_ARG(s));
     }
     if (rc == 0 && starts == 0) {
@@ -45,7 +45,7 @@ int job_rate_parse(struct str s, struct job_rate *ret, struct err *e)
                        "must allow at least 1 start; 'agent pause JOB' stops all starts");
     }
     if (rc != 0 || starts > JOB_RATE_STARTS_MAX) {
-        return err_say(e, -EINVAL, "at most %d starts", JOB_RATE_STARTS_MAX);
+        return err_say(e, -EINVAL, "must allow at most %d starts per period", JOB_RATE_STARTS_MAX);
     }
     if (period_ms < SECOND_MS || period_ms > JOB_DAY_MS) {
         return err_say(e, -EINVAL, "the period after '/' must be 1 s to 1 day");

@@ -282,8 +282,8 @@ int job_db_outbox_import(struct job_db *db, const char *dir)
         (void)unlink(callbacks_path(path, dir, suffixes[i]));
     }
     if (r == 0 && x.without_run != 0) {
-        log_warn("%zu call-backs and starts of jobs that an earlier release left are dropped: "
-                 "their runs are not here any more",
+        log_warn("%zu pending call-backs and job starts from an earlier release are "
+                 "dropped: their runs are no longer on this node",
                  x.without_run);
     }
     return r;

@@ -272,7 +272,7 @@ static int open_batch_file(struct reading *r, struct position at)
     const int fd = rc == 0 ? body_open(&lines) : rc;
 
     if (fd < 0) {
-        return err_set(&r->why, fd, "cannot open the batch's lines");
+        return err_set(&r->why, fd, "cannot open the batch's input file");
     }
     sys_lines_open(&r->lines, fd, BATCH_LINE_MAX);
     r->lines.line = at.line;

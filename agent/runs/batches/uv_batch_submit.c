@@ -115,7 +115,8 @@ static int append_run_line(struct taking *t, struct str line)
         batch_rules_line(&t->rules, &t->out);
     }
     if (t->runs > RUN_BATCH_MAX) {
-        return err_say(&t->why, -EFBIG, "a batch has at most 100,000 runs");
+        return err_say(&t->why, -EFBIG,
+                       "the batch has more than 100,000 runs; split it into smaller batches");
     }
     if (t->form == RUNS_BATCH_TEXT) {
         if (line.n > JOB_PAYLOAD_MAX) {
@@ -157,8 +158,8 @@ static int parse_rules_or_run_line(struct taking *t, size_t number, struct str l
         return rules.count == 0
                    ? 0
                    : err_say(&t->why, -EINVAL,
-                             "batch.count: needs the type application/json; with this type each "
-                             "line is a run");
+                             "batch.count: is allowed only with Content-Type application/json; in "
+                             "this request each line is one run");
     }
     return rc != 0 || line.n == 0 ? rc : append_run_line(t, line);
 }
@@ -275,12 +276,16 @@ static void on_input_parsed(void *arg)
 
     if (t->status == 0 && t->rules.then[0] != '\0' &&
         !str_starts(str_of(t->rules.then), s->caller.prefix)) {
-        t->status = err_say(&t->why, -EPERM, "batch.then: the job '%s' must begin with '%s'",
-                            t->rules.then, s->caller.prefix);
+        t->status =
+            err_say(&t->why, -EPERM,
+                    "batch.then: the job '%s' is not allowed: the caller may start only jobs "
+                    "whose names begin with '%s'",
+                    t->rules.then, s->caller.prefix);
     }
     if (t->status == 0 && t->rules.then[0] != '\0' && s->then_only.n != 0 &&
         !str_matches(str_of(t->rules.then), s->then_only)) {
-        t->status = err_say(&t->why, -EPERM, "batch.then: the job '%s' is not in \"submits\"",
+        t->status = err_say(&t->why, -EPERM,
+                            "batch.then: the job '%s' is not in the calling job's \"submits\" list",
                             t->rules.then);
     }
     t->status =

@@ -49,7 +49,8 @@ int quota_parse(struct str text, struct quota *ret, struct err *e)
         return rc == -ENOMEM ? rc : -EINVAL;
     }
     if (json_root(doc)->type != JSON_OBJECT || json_root(doc)->count == 0) {
-        return err_say(e, -EINVAL, "a quota needs one of runs, queued, memory and disk at least");
+        return err_say(e, -EINVAL,
+                       "a quota must set at least one of 'runs', 'queued', 'memory' and 'disk'");
     }
     JSON_EACH (v, json_root(doc)) {
         rc = parse_limit(v, &q, e);

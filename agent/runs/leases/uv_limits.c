@@ -110,7 +110,8 @@ static void on_start_times_read(void *arg, int status, const struct job_start *v
     struct lease_job job;
 
     if (status != 0) {
-        log_error("rate limits count only new starts, as the earlier ones could not be read: %s",
+        log_error("jobs may exceed their rate limits for a while, because the start times "
+                  "of earlier runs could not be read: %s",
                   err_name(status));
     }
     for (size_t i = 0; i < len; i++) {

@@ -315,7 +315,8 @@ static int check_quota_can_be_added(const struct node *n, const char *prefix, st
         }
     }
     if (all->by_prefix.len >= QUOTAS_MAX && map_get(&all->by_prefix, str_of(prefix)) == NULL) {
-        return err_say(e, -EBUSY, "there are %d quotas: remove some first", QUOTAS_MAX);
+        return err_say(e, -EBUSY, "the limit of %d quotas is reached: remove some first",
+                       QUOTAS_MAX);
     }
     return 0;
 }
@@ -330,7 +331,8 @@ void runs_quota_put(struct node *n, const char *prefix, struct str document, ans
     int rc = str_is_name(str_of(prefix)) && strlen(prefix) <= QUOTA_PREFIX_MAX
                  ? quota_parse(document, &most, &e)
                  : err_say(&e, -EINVAL,
-                           "a prefix must be the beginning of a job's name, at most %d bytes",
+                           "the quota's prefix is invalid: it must be the beginning of a job's "
+                           "name, at most %d bytes",
                            QUOTA_PREFIX_MAX);
 
     rc = rc == 0 ? check_quota_can_be_added(n, prefix, &e) : rc;

@@ -405,8 +405,8 @@ static void on_document_read(void *arg, int status, const struct run *run, const
     } else {
         /* A newer release may have written the document. */
         if (base_may_warn(p->node)) {
-            log_warn("run %s waits, its document cannot be read: %s", base_id_text(p->run.id, id),
-                     err_name(status));
+            log_warn("run %s cannot be placed yet, because its job document cannot be read: %s",
+                     base_id_text(p->run.id, id), err_name(status));
         }
         abandon_placement(p, JOB_EV_NO_ROOM, "");
     }

@@ -215,7 +215,8 @@ void runs_serve_missing_replica_count(struct node *n, struct query *q, struct st
     struct json_w w;
 
     if (lacking == UINT64_MAX || roster_is_valid_replica_node(n, cluster_hash_node_name(from))) {
-        query_refuse(q, ANSWER_STARTING, "the replicas are being counted");
+        query_refuse(q, ANSWER_STARTING,
+                     "this node is still counting the runs that lack replicas; try again");
         return;
     }
     json_w_begin(&w, &q->text);

@@ -312,7 +312,8 @@ static int host_main(void *arg)
     if (sandbox_keyed_setns(v->job->fd[SPAWN_FD_HOST_MOUNTS], CLONE_NEWNS) < 0 ||
         fchdir(v->job->fd[SPAWN_FD_HOST_ROOT]) < 0 || sandbox_keyed_chroot(".") < 0) {
         rc = err_set(v->e, -errno,
-                     "cannot enter the host's mounts to open the run's volumes and devices");
+                     "cannot enter the host's mount namespace to open the run's volumes and "
+                     "devices");
     }
     for (size_t i = 0; rc == 0 && i < o->len; i++) {
         if (o->parts[i].source != NULL && o->parts[i].kind != PART_LINK) {
@@ -353,7 +354,7 @@ int sandbox_attachments_gather(struct sandbox_job *job, struct cache_holds *cach
     }
     o->disk = -1;
     if (job->fd[SPAWN_FD_INVENTORY] < 0) {
-        return err_say(e, -ENODEV, "this node has not yet looked at its volumes and devices");
+        return err_say(e, -ENODEV, "this node has not yet detected its volumes and devices");
     }
     int rc = sandbox_inventory_read(job->fd[SPAWN_FD_INVENTORY], &o->inventory, e);
     rc = rc == 0 ? gather_mounts(job, caches, e) : rc;

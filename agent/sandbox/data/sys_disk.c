@@ -164,7 +164,7 @@ static int loop_take(int nodes, int file, struct err *e)
         if (rc == 0) {
             const int held = openat(nodes, device_name, O_RDONLY | O_CLOEXEC);
             return held < 0
-                       ? err_set(e, -errno, "cannot hold a loop device for a run's disk or cache")
+                       ? err_set(e, -errno, "cannot open the loop device for a run's disk or cache")
                        : held;
         }
     }

@@ -152,14 +152,17 @@ static void examine(struct found *all, size_t n, struct found *f, const struct v
     const struct str path = str_of(f->path);
     const char *closed = volume_forbidden_by(path, host->data_dir);
     if (closed != NULL) {
-        err_say(&f->out, -EPERM, "'%.100s' would show jobs '%.100s', or a part of it", f->path,
-                closed);
+        err_say(&f->out, -EPERM,
+                "'%.100s' would expose the protected path '%.100s', or a part of it, to jobs",
+                f->path, closed);
         return;
     }
     for (size_t i = 0; i < n; i++) {
         const struct str other = str_of(all[i].path);
         if (other.n != 0 && other.n < path.n && needs_path_within(path, other)) {
-            err_say(&f->out, -EPERM, "it lies below the volume '%.*s'", STR_ARG(all[i].v.name));
+            err_say(&f->out, -EPERM,
+                    "its directory is inside the volume '%.*s'; volumes cannot be nested",
+                    STR_ARG(all[i].v.name));
             return;
         }
     }
@@ -239,7 +242,8 @@ int sandbox_volume_check_exposed(const char *lines, struct err *e)
             if (f.out.code == 0 && is_exposed(f.path)) {
                 return err_say(
                     e, -EPERM,
-                    "local users reach '%.*s', which is not mounted nosuid: they could run set-uid programs that a job leaves there",
+                    "local users can access the volume '%.*s', which is not mounted nosuid: "
+                    "they could run set-uid programs that a job leaves there",
                     STR_ARG(f.v.name));
             }
         }

@@ -118,7 +118,8 @@ static int check_number(struct str id, const char *what, struct err *e)
     if (str_u64_in(id, 0, ID_MAX, &v) != -ERANGE) {
         return 0;
     }
-    return err_say(e, -EINVAL, "%s %.*s is an id that no job can have: they are 0 to %d", what,
+    return err_say(e, -EINVAL,
+                   "%s %.*s is out of range: user and group ids in a sandbox must be 0 to %d", what,
                    STR_ARG(str_slice(id, 0, 64)), ID_MAX);
 }
 

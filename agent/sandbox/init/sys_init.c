@@ -636,7 +636,7 @@ static void result_text(const struct init *in, struct sandbox_result *r)
     if (r->reason == SANDBOX_TIMEOUT) {
         snprintf(r->text, sizeof(r->text), "ran longer than %.10g s", (double)l->timeout_ms / 1000);
     } else if (error != 0) {
-        err_set(&e, error, "its output could not be stored");
+        err_set(&e, error, "the run's output could not be stored");
         sandbox_text(r->text, e.text);
     } else if (r->reason == SANDBOX_OUTPUT) {
         snprintf(r->text, sizeof(r->text), "wrote more than %llu bytes to stdout",

@@ -253,14 +253,16 @@ static void say_missing(const char *program, struct err *e)
         return;
     }
     if (!str_starts(str_of(head), "#!")) {
-        err_say(e, -ENOENT, "run '%.100s': its dynamic loader is not in the image", program);
+        err_say(e, -ENOENT, "cannot execute '%.100s': its dynamic loader is not in the image",
+                program);
         return;
     }
     size_t at = 2 + strspn(head + 2, " \t");
     int len = (int)strcspn(head + at, " \t\r\n");
     bool windows = head[at + (size_t)len] == '\r';
-    err_say(e, -ENOENT, "run '%.60s': its interpreter '%.*s%s' is not in the image%s", program, len,
-            head + at, windows ? "\\r" : "", windows ? ": its lines end as on Windows" : "");
+    err_say(e, -ENOENT, "cannot execute '%.60s': its interpreter '%.*s%s' is not in the image%s",
+            program, len, head + at, windows ? "\\r" : "",
+            windows ? ": its lines end as on Windows" : "");
 }
 
 /* The fixed numbers of the descriptors that stay open until exec. */

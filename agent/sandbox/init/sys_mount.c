@@ -85,7 +85,10 @@ static int make_device(const char *path, unsigned major_number, unsigned minor_n
     }
     return S_ISCHR(st.st_mode) && st.st_rdev == dev
                ? 0
-               : err_say(e, -EINVAL, "'%s' is the wrong device for the sandbox's /dev", path);
+               : err_say(e, -EINVAL,
+                         "'%s' is not the character device that the sandbox's /dev needs under "
+                         "this name",
+                         path);
 }
 
 /* Mounts a devpts instance for this slot alone. A terminal disappears with the processes that hold

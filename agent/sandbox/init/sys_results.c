@@ -251,7 +251,9 @@ static int put_next(struct pack *p)
         return 0;
     }
     if (p->is_layer && str_starts(str_of(name), ".wh.")) {
-        return err_say(p->e, -EINVAL, "left '/%.150s', but in an image such a name deletes a file",
+        return err_say(p->e, -EINVAL,
+                       "left '/%.150s', which an image cannot hold: a name that begins with "
+                       "'.wh.' marks a deleted file",
                        p->path);
     }
     if (p->is_layer && S_ISCHR(st.st_mode) && st.st_rdev == 0) {

@@ -62,7 +62,8 @@ static int load_secret(struct sandbox_secret_parts *x, int dir, const char *file
         str_starts(str_of(file), SANDBOX_SECRET_ENV) ? strlen(SANDBOX_SECRET_ENV) : 0;
 
     if (x->secrets_len == SANDBOX_SECRETS_MAX) {
-        return err_say(e, -E2BIG, "left files in the directory of its secrets");
+        return err_say(e, -E2BIG,
+                       "left files in the directory of its secrets; write them elsewhere");
     }
     struct buf *text = &x->secrets[x->secrets_len].text;
     (void)str_copy(x->secrets[x->secrets_len++].name, NAME_MAX + 1, str_of(file + skip));

@@ -145,7 +145,7 @@ static int spawner_decode(struct spawner *s, struct sandbox_job *job, struct err
 {
     struct stat st;
     if (fstat(job->fd[SPAWN_FD_SPEC], &st) < 0 || st.st_size > SANDBOX_SPEC_MAX) {
-        return err_say(e, -EINVAL, "the sandbox's spec is too long");
+        return err_say(e, -EINVAL, "the sandbox's spec (the run's settings) is too large");
     }
     ssize_t n = sys_pread_full(job->fd[SPAWN_FD_SPEC], s->spec, (size_t)st.st_size, 0);
     if (n < 0) {
@@ -499,7 +499,7 @@ static void spawner_main(const struct slot_box *box)
     (void)sys_write_text(AT_FDCWD, "/proc/self/oom_score_adj", "-1000");
     int rc = forbid_exe();
     if (rc < 0) {
-        err_set(&e, rc, "cannot forbid execution of the agent's program");
+        err_set(&e, rc, "cannot make the agent's binary non-executable inside sandboxes");
     } else {
         rc = spawner_prepare(box, &job->plan, &e);
         (void)str_copy(s->memory_view, sizeof(s->memory_view),

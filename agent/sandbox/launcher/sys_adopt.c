@@ -214,7 +214,8 @@ static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *
     }
     if (state->slot >= l->slots_len || worker != sandbox_launcher_is_worker_slot(l, state->slot) ||
         l->slots[state->slot].state != SLOT_EMPTY) {
-        log_warn("cannot adopt the run in slot %u (was node.slots changed?); killing it",
+        log_warn("cannot resume control of the run in slot %u after the restart (was "
+                 "node.slots changed?); killing it",
                  state->slot);
         (void)sys_pidfd_signal(pidfd, SIGKILL);
         fd_close(pidfd);
@@ -301,7 +302,8 @@ static void sweep_groups(struct launcher *l)
         sandbox_cgroup_open_existing(&l->cg, i, &groups);
         unsigned n = sandbox_cgroup_kill(&l->cg, &groups, 0);
         if (n > 0) {
-            log_warn("slot %u: ended %u processes that an earlier launcher left", i, n);
+            log_warn("slot %u: killed %u processes left over from before the agent's restart", i,
+                     n);
         }
         sandbox_cgroup_close(&groups);
     }

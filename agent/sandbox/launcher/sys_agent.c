@@ -35,7 +35,10 @@ int sandbox_agent_user_find(struct launcher *l, const char *user, struct err *e)
         return rc;
     }
     if (l->agent_uid == 0) {
-        return err_say(e, -EINVAL, "node.user '%s' is root: the agent process must not be", user);
+        return err_say(e, -EINVAL,
+                       "node.user '%s' is root, but the agent process must run without "
+                       "privileges: name another user",
+                       user);
     }
     return 0;
 }

@@ -44,7 +44,7 @@ static int try_owner(const struct launcher *l, uint32_t id, struct err *e)
     (void)unlinkat(l->layers, name, AT_REMOVEDIR);
     if (mkdirat(l->layers, name, 0700) < 0 ||
         fchownat(l->layers, name, id, id, AT_SYMLINK_NOFOLLOW) < 0) {
-        rc = err_set(e, -errno, "cannot give a file in node.data_dir to another user");
+        rc = err_set(e, -errno, "cannot change the owner of a file in node.data_dir");
     }
     (void)unlinkat(l->layers, name, AT_REMOVEDIR);
     return rc;

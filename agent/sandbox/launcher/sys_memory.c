@@ -150,8 +150,8 @@ static void make_room(struct launcher *l)
         }
     }
     if (sum > l->memory.room_bytes && victim != NULL) {
-        log_warn("runs use %llu MiB, more than node.memory: the run in slot %u is killed, which is "
-                 "%llu MiB above its reservation",
+        log_warn("runs use %llu MiB, more than node.memory: killing the run in slot %u, "
+                 "which is %llu MiB above its reservation",
                  (unsigned long long)(sum >> MIB_SHIFT), victim->box.slot,
                  (unsigned long long)(furthest >> MIB_SHIFT));
         sandbox_memory_kill(victim);

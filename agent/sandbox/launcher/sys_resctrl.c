@@ -546,7 +546,8 @@ static void group_failed(struct launcher *l, int rc)
         break;
     case RDT_LATER:
         if (say(r, SAID_LATER)) {
-            log_info("resctrl: no monitoring id just now (%s): some runs are not measured",
+            log_info("resctrl: no monitoring id is free just now (%s): the cache use of some "
+                     "runs is not measured",
                      line[0] != '\0' ? line : err_name(rc));
         }
         break;

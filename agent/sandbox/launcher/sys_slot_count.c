@@ -57,9 +57,9 @@ static uint32_t slots_that_fit(struct launcher *l, uint32_t wanted)
     if (n >= wanted) {
         return wanted;
     }
-    log_warn(
-        "%u slots for runs need more than the limit of %llu open files (ulimit -n): using %llu",
-        wanted, (unsigned long long)max, (unsigned long long)n);
+    log_warn("%u slots for runs need more than the limit of %llu open files (ulimit "
+             "-n): using only %llu slots",
+             wanted, (unsigned long long)max, (unsigned long long)n);
     return (uint32_t)n;
 }
 
@@ -189,7 +189,9 @@ int sandbox_launcher_make_slots(struct launcher *l, struct err *e)
     uint64_t base = l->settings->sandbox.uid_base;
     l->run_slots = slots_that_fit(l, slots_wanted(l));
     if (base < 65536 || base + ((uint64_t)l->run_slots + 1) * IDS_PER_SLOT > UINT32_MAX) {
-        return err_say(e, -EINVAL, "sandbox.uid_base %llu leaves no room for %u slots of %d ids",
+        return err_say(e, -EINVAL,
+                       "sandbox.uid_base %llu is out of range: it must be at least 65536 and "
+                       "leave room below 2^32 for %u slots of %d user ids",
                        (unsigned long long)base, l->run_slots, IDS_PER_SLOT);
     }
     l->extra_at = l->run_slots + worker_slots(l);

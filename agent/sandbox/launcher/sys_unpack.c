@@ -410,7 +410,8 @@ static void mend(struct unpack *u)
     if (a.rc == 0 && (a.entries == 0 || syncfs(root) == 0)) {
         mark_form(root);
     } else {
-        log_warn("programs of layer %s may not start, as an earlier release unpacked it: %s",
+        log_warn("programs in layer %s might fail to start: an earlier release unpacked "
+                 "it, and repairing it failed: %s",
                  u->tmp, a.rc < 0 ? a.text : err_name(-errno));
     }
 }

@@ -88,10 +88,10 @@ int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text
         return rc;
     }
     if (pool.prefix < 8 || count_subnets4(pool.prefix) < slots) {
-        return err_say(
-            e, -EINVAL,
-            "sandbox.nat_pool4 = %s: %u slots need %u addresses, so a prefix of /8 to /%u",
-            pool4_text, slots, slots * PER_SLOT4, 32 - bits_for(slots));
+        return err_say(e, -EINVAL,
+                       "sandbox.nat_pool4 = %s has the wrong size: %u slots need %u addresses; "
+                       "use a prefix length of /8 to /%u",
+                       pool4_text, slots, slots * PER_SLOT4, 32 - bits_for(slots));
     }
     memcpy(p.pool4, pool.addr, sizeof(p.pool4));
     p.pool4_bits = pool.prefix;
@@ -102,7 +102,7 @@ int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text
     } else {
         rc = pool_parse(pool6_text, EGRESS_IP6, "sandbox.nat_pool6", &pool, e);
         if (rc == 0 && (pool.prefix < 16 || pool.prefix > POOL6_BITS_MAX)) {
-            rc = err_say(e, -EINVAL, "sandbox.nat_pool6 = %s: the prefix is not 16 to %d",
+            rc = err_say(e, -EINVAL, "sandbox.nat_pool6 = %s: the prefix length must be 16 to %d",
                          pool6_text, POOL6_BITS_MAX);
         }
         if (rc < 0) {

@@ -300,7 +300,9 @@ static int slot_make(struct nat *n, struct slot *s, struct err *e)
 {
     struct nat_addrs a;
     if (s->l->frugal && !sandbox_launcher_has_files(s->l)) {
-        return err_say(e, -EMFILE, "no open files are left for a network (ulimit -n, LimitNOFILE)");
+        return err_say(e, -EMFILE,
+                       "too many open files to set up the run's network: raise the limit "
+                       "(ulimit -n, LimitNOFILE)");
     }
     struct slot_nat *sn = slot_nat_new();
     sandbox_nat_addrs(&n->plan, s->box.slot, &a);

@@ -136,7 +136,8 @@ static int nat_forward_on(struct nat *n, struct err *e)
     if (n->common.forward6_ours && sys_write_text(AT_FDCWD, ip6_forward, "1") < 0) {
         log_warn("cannot switch net.ipv6.conf.all.forwarding on: runs have IPv4 only");
     }
-    log_info("forwarding is on, for runs with a network only (sandbox.nat_forwarding)");
+    log_info("switched IP forwarding on, only for the traffic of runs "
+             "(sandbox.nat_forwarding)");
     return 0;
 }
 
@@ -200,7 +201,9 @@ static void table_limit(struct nat *n)
         (void)str_u64((struct str){ text, (size_t)len }, &max);
     }
     if (max / SHARE >= 8 && table_make(n, (uint32_t)(max / SHARE), &e) < 0) {
-        log_warn("the connections of runs are not limited (nft_connlimit, nft_limit): %s", e.text);
+        log_warn("cannot limit the network connections of runs (needs the kernel modules "
+                 "nft_connlimit, nft_limit): %s",
+                 e.text);
     }
 }
 

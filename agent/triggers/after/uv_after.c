@@ -795,7 +795,8 @@ static void load_outbox_entry(struct node *n, const struct run *run,
     if (is_taken || map_add(a->entries, get_outbox_entry_key(x), x) != 0) {
         a->has_more = a->has_more || !is_taken;
         if (!is_taken && log_limit_ok(&a->limit, loop_now_ms(n->loop), &hidden)) {
-            log_error("the jobs after a run of '%s' are started later: %d others wait already",
+            log_error("the jobs that follow a run of '%s' will start late: %d other job starts "
+                      "are already waiting",
                       run->job, WAITING_MAX);
         }
         (void)scope_end(scope_of(x));

@@ -110,7 +110,7 @@ static int read_outcome_filter(const struct json *v, unsigned *ret, struct err *
         on |= rc == 0 ? bits[which] : 0;
     }
     if (rc == 0 && on == 0) {
-        return err_say(e, -EINVAL, "on is empty: it must list succeeded, failed or ended");
+        return err_say(e, -EINVAL, "\"on\" is empty: it must list succeeded, failed or ended");
     }
     *ret = rc == 0 ? on : *ret;
     return rc;
@@ -189,7 +189,8 @@ int trigger_callbacks_parse(const struct json *v, struct trigger_callbacks *ret,
     memset(ret, 0, sizeof *ret);
     (void)snprintf(field, 64, "callbacks");
     if (v->type != JSON_ARRAY || v->count > TRIGGER_CALLBACKS_MAX) {
-        return err_say(e, -EINVAL, "must be an array of at most %d", TRIGGER_CALLBACKS_MAX);
+        return err_say(e, -EINVAL, "must be an array of at most %d call-backs",
+                       TRIGGER_CALLBACKS_MAX);
     }
     for (const struct json *m = v->child; m != NULL; m = m->next) {
         int rc = read_callback(m, &ret->items[ret->n], &member, e);

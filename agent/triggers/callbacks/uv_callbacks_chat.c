@@ -41,7 +41,9 @@ static void write_rate_limit_row(struct node *n, const char *key,
     json_w_end(&w);
     if (triggers_write_row(n, TABLE_FIRED, str_of(key), buf_str(&value), NULL, NULL, &e) != 0 &&
         base_may_warn(n)) {
-        log_warn("chat messages may repeat, because '%s' is not stored: %s", key, err_text(&e));
+        log_warn("chat messages may repeat, because the record of what was sent ('%s') "
+                 "could not be stored: %s",
+                 key, err_text(&e));
     }
 }
 

@@ -434,7 +434,9 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
         return;
     }
     if (!callbacks_delivery_admit(c, d)) { /* Pool: shared by prefix. */
-        query_refuse(q, ANSWER_JOB_QUEUE_FULL, "'%s' has used up its share of waiting call-backs",
+        query_refuse(q, ANSWER_JOB_QUEUE_FULL,
+                     "tenant '%s' has used up its share of the queue of call-backs; try again "
+                     "later",
                      d->tenant);
         return;
     }

@@ -137,11 +137,11 @@ static void load_entry_as_delivery(struct callbacks *c, const struct run *run,
         return;
     }
     if (is_named) {
-        log_error("call-back %s is dropped: %llu others wait already%s", id,
+        log_error("call-back %s is dropped: %llu other call-backs are already waiting%s", id,
                   (unsigned long long)c->waiting.used,
                   c->waiting.used < CALLBACKS_MAX ? ", and its tenant has its share" : "");
     } else {
-        log_error("call-back %s is dropped: its run's document is gone, or cannot be read", id);
+        log_error("call-back %s is dropped: its run's job document is gone, or cannot be read", id);
     }
 }
 
@@ -253,7 +253,7 @@ static void on_document_read(void *arg, int status, const struct run *run, const
         return;
     }
     if (log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
-        log_error("a call-back's document could not be read: %s%s", err_name(status),
+        log_error("cannot read the job document needed to send a call-back: %s%s", err_name(status),
                   status == -EBADMSG ? "" : "; trying again");
     }
     if (status == -EBADMSG) { /* corrupt: read only the record, and mark its entries as failed */

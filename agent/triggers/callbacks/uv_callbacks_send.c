@@ -31,8 +31,8 @@ static void apply_response_status(struct callbacks *c, struct callbacks_delivery
     } else if (verdict == TRIGGER_CALLBACK_GONE && f->to.url_secret[0] == '\0') {
         callbacks_disable_receiver(c, d);
         callbacks_delivery_finish(c, d, RUN_OUTBOX_GONE);
-        log_warn("call-back %s: %s answers 410: it gets no more call-backs of '%s' until the "
-                 "job is applied again",
+        log_warn("call-back %s: %s answered HTTP 410 (Gone): it gets no more call-backs "
+                 "of job '%s' until the job is applied again",
                  d->id, d->url, d->job);
     } else if (final || verdict == TRIGGER_CALLBACK_GONE ||
                !trigger_callback_get_retry_delay(d->entry.tries, sys_random_u64(), f->retry_after_s,

@@ -22,7 +22,9 @@ int callbacks_check_url(const struct node *n, struct str url, struct err *e)
     } else {
         closed = str_eqs(host, "localhost") || str_ends(host, ".localhost");
     }
-    return closed ? err_say(e, -EPERM, "'%.80s' is not a public address (callbacks.allow_private)",
+    return closed ? err_say(e, -EPERM,
+                            "'%.80s' is not a public address: call-backs to it need "
+                            "callbacks.allow_private = yes",
                             u.host)
                   : 0;
 }
@@ -31,7 +33,9 @@ int callbacks_check_secret_url(const struct node *n, struct str url, struct err 
 {
     const int rc = callbacks_check_url(n, url, e);
 
-    return rc == -EPERM ? err_say(e, rc, "url has no public address (callbacks.allow_private)")
+    return rc == -EPERM ? err_say(e, rc,
+                                  "url has no public address: call-backs to it need "
+                                  "callbacks.allow_private = yes")
                         : rc;
 }
 

@@ -488,7 +488,8 @@ int trigger_compile_condition(struct str text, const char *const *names, struct 
                               struct err *e)
 {
     if (text.n == 0 || text.n > TRIGGER_WHEN_TEXT_MAX || !str_is_utf8(text)) {
-        return err_say(e, -EINVAL, "a condition has 1 to %d bytes of UTF-8", TRIGGER_WHEN_TEXT_MAX);
+        return err_say(e, -EINVAL, "a condition must be 1 to %d bytes of valid UTF-8",
+                       TRIGGER_WHEN_TEXT_MAX);
     }
     struct trigger_when *w = mem_zalloc(sizeof *w + TRIGGER_WHEN_NODES_MAX * sizeof w->nodes[0]);
     /* The first half of `copy` holds the source text. The second holds the unquoted strings and

@@ -87,11 +87,15 @@ static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct 
                          struct err *e)
 {
     if (str_eqs(name, "data")) { /* a ce-data header: the name is reserved for the event's data */
-        return err_say(e, -EINVAL, "'data' is not an attribute's name");
+        return err_say(e, -EINVAL,
+                       "'data' is reserved and cannot be an attribute's name: send the event's "
+                       "data in the body");
     }
     if (!is_valid_attribute_name(name)) {
-        return err_say(e, -EINVAL, "'%.*s' is not an attribute's name: a-z and 0-9, at most %d",
-                       STR_ARG(str_slice(name, 0, 40)), TRIGGER_EVENT_NAME_MAX);
+        return err_say(
+            e, -EINVAL,
+            "'%.*s' is not a valid attribute name: use a-z and 0-9, at most %d characters",
+            STR_ARG(str_slice(name, 0, 40)), TRIGGER_EVENT_NAME_MAX);
     }
     if (!is_valid_attribute_value(value)) {
         return err_say(e, -EINVAL, "attribute '%.*s' is not UTF-8 text, or has control characters",
@@ -217,7 +221,9 @@ static int explain_wrong_content_type(struct str body, struct err *e)
     bool batch = root->type == JSON_ARRAY;
     return json_get(batch ? root->child : root, "specversion") == NULL
                ? -EINVAL
-               : err_say(e, -EINVAL, "the event is in the body: send it as %s",
+               : err_say(e, -EINVAL,
+                         "the body holds a whole CloudEvent, but the Content-Type does not say "
+                         "so: send it as %s",
                          batch ? "application/cloudevents-batch+json"
                                : "application/cloudevents+json");
 }

@@ -438,7 +438,7 @@ static int add_response_header(struct trigger_url_response *r, struct str name,
     }
     if (!is_http_token(name) || !is_valid_header_value(value) || v->type == JSON_OBJECT ||
         v->type == JSON_ARRAY) {
-        return err_say(e, -EINVAL, "the header '%.*s' has no valid name or value",
+        return err_say(e, -EINVAL, "the header '%.*s' has an invalid name or value",
                        STR_ARG(is_http_token(name) ? str_slice(name, 0, 60) : STR("?")));
     }
     if (v->type == JSON_NULL || str_matches(lowercase_text(name, &low), left_out)) {

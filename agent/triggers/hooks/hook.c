@@ -163,7 +163,9 @@ static int check_signed_timestamp(const struct trigger_hook_rule *r,
     }
     int64_t off = req->now_s - (int64_t)t;
     if (off < -(int64_t)r->tolerance_s || off > (int64_t)r->tolerance_s) {
-        return err_say(e, -ESTALE, "the signed timestamp is %lld seconds away from now",
+        return err_say(e, -ESTALE,
+                       "the signed timestamp differs from this node's clock by %lld seconds, "
+                       "more than the web hook's tolerance",
                        (long long)off);
     }
     return 0;
@@ -650,8 +652,8 @@ int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, stru
         return sign_with_timestamp(r, secret, id, str_of(text), body, out, e);
     case TRIGGER_HOOK_GRAPH:
         return err_say(e, -EINVAL,
-                       "nothing to sign: the body itself holds the secret, as "
-                       "clientState of each member of value");
+                       "nothing to sign: a Microsoft Graph web hook carries the secret in its "
+                       "body, as \"clientState\" of each item of \"value\"");
     case TRIGGER_HOOK_BEARER:
     case TRIGGER_HOOK_BASIC:
     case TRIGGER_HOOK_STRIPE:

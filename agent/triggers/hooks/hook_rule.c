@@ -42,7 +42,9 @@ static int read_header_name(const struct json *v, const char *name,
 static int read_signed_parts(const struct json *v, struct trigger_hook_rule *r, struct err *e)
 {
     if (v->type != JSON_ARRAY || v->count == 0 || v->count > TRIGGER_HOOK_PARTS_MAX) {
-        return err_say(e, -EINVAL, "signed must be an array of 1 to %d parts",
+        return err_say(e, -EINVAL,
+                       "signed must be an array of 1 to %d parts of the request that the "
+                       "signature covers",
                        TRIGGER_HOOK_PARTS_MAX);
     }
     JSON_EACH (item, v) {
@@ -122,10 +124,12 @@ static int check_rule_complete(const struct trigger_hook_rule *r, struct err *e)
         body = body || r->parts[i].kind == TRIGGER_PART_BODY;
     }
     if (!body) {
-        return err_say(e, -EINVAL, "signed must have the part \"body\"");
+        return err_say(
+            e, -EINVAL,
+            "signed (the list of parts that the signature covers) must include \"body\"");
     }
     if (r->time_header[0] != '\0' && !is_header_signed(r, r->time_header)) {
-        return err_say(e, -EINVAL, "time_header must be among the parts of signed");
+        return err_say(e, -EINVAL, "time_header must name a header that is listed in \"signed\"");
     }
     return 0;
 }

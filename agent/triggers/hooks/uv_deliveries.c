@@ -358,8 +358,9 @@ static void on_rows_deleted(void *arg)
     const struct deleting *d = arg;
 
     if (d->job->rc != 0) {
-        log_warn("the web hook of the deleted run %s stays until the next start: %s", d->job->run,
-                 err_name(d->job->rc));
+        log_warn("cannot delete the recorded web hook request of the deleted run %s; it "
+                 "stays until this node restarts: %s",
+                 d->job->run, err_name(d->job->rc));
     }
     (void)scope_end(scope_of(d));
 }

@@ -203,8 +203,9 @@ static void record_refusal(struct node *n, const struct trigger_hook *h,
     }
     struct delivery *d = triggers_delivery_new(n, call, false);
     if (h != NULL) {
-        log_warn("hook '%s' of job '%.*s' is refused: %s (%u more were not logged)", h->name,
-                 STR_ARG(call->job), why, dropped);
+        log_warn("a request to web hook '%s' of job '%.*s' was refused: %s (%u more were "
+                 "not logged)",
+                 h->name, STR_ARG(call->job), why, dropped);
         json_w_init(&w, &value, false);
         json_w_obj(&w);
         json_kv_int(&w, "at_us", d->row.at_us);
@@ -266,7 +267,8 @@ static enum answer_code verify_hook(struct node *n, const struct trigger_hook *h
     struct err e = { 0 };
     int rc = h == NULL ? err_say(&e, -ENOENT, "there is no such hook")
              : !trigger_accepts_method(&h->common, call->method)
-                 ? err_say(&e, -EACCES, "its \"methods\" do not name %.*s", STR_ARG(call->method))
+                 ? err_say(&e, -EACCES, "the web hook's \"methods\" do not include %.*s",
+                           STR_ARG(call->method))
                  : read_hook_secret(n, h, &secret, &e);
 
     rc = rc == 0 ? trigger_hook_verify(&h->rule, buf_str(&secret), req, &e) : rc;
@@ -929,8 +931,9 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
         free_condition_variables(&x->sight);
     }
     if (x->matched > x->runs) {
-        log_warn("events matched %zu triggers: %zu over the limit start no run", x->matched,
-                 x->matched - x->runs);
+        log_warn("the events of one request matched %zu triggers; %zu of them start no "
+                 "run, as the limit of runs per request is reached",
+                 x->matched, x->matched - x->runs);
     }
     x->waiting--;
     if (x->waiting == 0) {

@@ -204,7 +204,7 @@ static void on_root_run_replicated(void *arg, bool in_time)
         retry_steps(x);
     } else if (is_root_being_handed_over(x)) {
         query_refuse(x->query, ANSWER_STARTING,
-                     "the pipeline is being handed over; send the request again");
+                     "the pipeline is being handed over to another node; send the request again");
     } else {
         finish_command(x, 1);
     }

@@ -316,8 +316,8 @@ static int parse_fields(struct str text, uint64_t hash, struct trigger_cron *ret
     }
     if (n < TRIGGER_FIELDS - 1 || n > TRIGGER_FIELDS) {
         return err_say(e, -EINVAL,
-                       "'%.*s' has %zu%s field%s: minute, hour, day of month, month, day of week, "
-                       "with seconds before them if wanted%s",
+                       "'%.*s' has %zu%s field%s; expected minute, hour, day of month, month, "
+                       "day of week, optionally with seconds first%s",
                        STR_ARG(text), n, n > TRIGGER_FIELDS ? " or more" : "", n == 1 ? "" : "s",
                        n != 0 ? trigger_get_cron_hint(words[0]) : "");
     }
@@ -407,7 +407,8 @@ int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
     struct str zone = { 0 };
 
     if (s.n == 0 || s.n > TRIGGER_CRON_TEXT_MAX) {
-        return err_say(e, -EINVAL, "a schedule has 1 to %d characters", TRIGGER_CRON_TEXT_MAX);
+        return err_say(e, -EINVAL, "a schedule must have 1 to %d characters",
+                       TRIGGER_CRON_TEXT_MAX);
     }
     if (str_starts(s, "CRON_TZ=") || str_starts(s, "TZ=")) {
         struct str first;

@@ -356,7 +356,7 @@ void triggers_reload_time_zones(struct node *n)
         }
     }
     trigger_zones_free_replaced();
-    log_info("the rules of %zu time zones have changed; time zones: %s", changed,
+    log_info("the rules of %zu time zones have changed; time zone data: %s", changed,
              trigger_get_zone_data_version());
 }
 
@@ -636,8 +636,8 @@ static void on_jobs_loaded(struct node *n)
 
     triggers_planner_wake(&t->planner);
     if (trigger_plan_count_schedules(t->planner.plan) != 0) {
-        log_info("%zu schedules; time zones: %s", trigger_plan_count_schedules(t->planner.plan),
-                 trigger_get_zone_data_version());
+        log_info("%zu schedules are loaded; time zone data: %s",
+                 trigger_plan_count_schedules(t->planner.plan), trigger_get_zone_data_version());
     }
 }
 

@@ -404,7 +404,7 @@ static int zone_new(struct str name, size_t changes, struct trigger_zone **ret, 
     }
     if (str_copy(z->name, sizeof z->name, name) != 0) {
         mem_free(z);
-        return err_say(e, -EBADMSG, "a time zone's name has 1 to %d characters",
+        return err_say(e, -EBADMSG, "a time zone's name must have 1 to %d characters",
                        TRIGGER_ZONE_NAME_MAX);
     }
     *ret = z;
@@ -426,7 +426,7 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
 
     cur_init(&c, tzif, n);
     if (n > TRIGGER_ZONE_FILE_MAX) {
-        return err_say(e, -E2BIG, "time zone '%.*s': over %d bytes", STR_ARG(name),
+        return err_say(e, -E2BIG, "time zone '%.*s': its file has over %d bytes", STR_ARG(name),
                        TRIGGER_ZONE_FILE_MAX);
     }
     if (!read_tzif_header(&c, &h) || !are_tzif_counts_valid(&h)) {
