@@ -1,7 +1,6 @@
 /* Learns job profiles from runs, exchanges them through the shared table, and sizes new runs. */
 #include <errno.h>
 #include <stdio.h>
-#include <stdlib.h>
 
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/rows.h"
@@ -13,10 +12,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* A node's health is the logarithm of how much slower it is than others of its class. A change of
- * fewer thousandths than this is not published. */
-enum { HEALTH_STEP_MILLI = 30 };
-
+/* A node's health is the logarithm of how much slower it is than others of its class. */
 static const char health_key[] = "health";
 
 _Static_assert((int)ROUTE_LEARNED == (int)SETTINGS_POLICY_LEARNED &&
@@ -58,7 +54,8 @@ static void publish_health(struct node *n)
     const int milli = (int)(route_learn_health_self(learn_model(n)) * 1000);
     char health[16];
 
-    if (abs(milli - n->executor->learn->health_published) >= HEALTH_STEP_MILLI) {
+    if (route_learn_has_health_changed(learn_model(n),
+                                       n->executor->learn->health_published / 1000.0)) {
         n->executor->learn->health_published = milli;
         (void)snprintf(health, sizeof health, "%d", milli);
         write_row(n, str_of(health_key), str_of(health));

@@ -15,6 +15,10 @@ static const double fade_per_round = 0.02; /* a round is as many runs as there a
 static const double run_sd_min = 0.15;
 static const double outlier_sds = 3;
 static const double recovered_sds = 2.5;
+static const double known_after_slow_run = 0.9;
+/* A row is published at most every 10 s. If noise caused publications, the news of a real change
+ * would wait behind them. */
+static const double published_step = 0.07;
 static const double dead_zone = 0.05;
 static const double health_max = 5;
 
@@ -40,6 +44,11 @@ void route_health_measure(struct route_learn *l, double residual, double sd)
      * Nodes recover suddenly (a noisy neighbour leaves, or a fan is repaired). */
     if (surprise > recovered_sds * run_sd && surprise > 2 * fabs(residual)) {
         l->health_self = l->health_known = 0;
+    }
+    /* Nodes also slow down suddenly. A single slow run may be chance, so the estimate only loses
+     * some of its weight. */
+    if (residual - l->health_self > outlier_sds * run_sd) {
+        l->health_known *= known_after_slow_run;
     }
     const double doubt = prior_sd * prior_sd * (1 - l->health_known);
     const double total = doubt + run_sd * run_sd;
@@ -86,4 +95,9 @@ double route_learn_health(const struct route_learn *l, struct str node)
 double route_learn_health_self(const struct route_learn *l)
 {
     return l->health_self;
+}
+
+bool route_learn_has_health_changed(const struct route_learn *l, double published)
+{
+    return fabs(l->health_self - published) >= published_step;
 }

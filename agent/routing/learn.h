@@ -77,6 +77,9 @@ double route_learn_health(const struct route_learn *l, struct str node);
 /* Returns this node's own health, to be published. The value also fades as runs end on other nodes.
  */
 double route_learn_health_self(const struct route_learn *l);
+/* Is this node's health so far from the value that it last published, that it should publish again?
+ */
+bool route_learn_has_health_changed(const struct route_learn *l, double published);
 /* Sets the number of nodes in the cluster, including this node. */
 void route_learn_set_nodes(struct route_learn *l, size_t nodes);
 

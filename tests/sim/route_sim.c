@@ -57,7 +57,8 @@ struct rsim_state {
     uint32_t batch_waiting;
     char job_name[RSIM_JOBS][8];
     struct outgoing row[RSIM_NODES][RSIM_JOBS];
-    double health_next;
+    struct outgoing health_row[RSIM_NODES];
+    double health[RSIM_NODES]; /* the value that each node has written last */
 };
 
 static double cpu_seconds_on(const struct rsim *s, const struct run *r, unsigned node)
@@ -83,6 +84,34 @@ static struct str job_name(const struct rsim *s, unsigned job)
 
 /* ---- the table ---- */
 
+static void queue_value(struct outgoing *out, double now)
+{
+    if (!out->waits) {
+        out->waits = true;
+        out->due = fmax(now, out->next) + gossip_seconds;
+        out->next = fmax(now, out->next) + publish_seconds;
+    }
+}
+
+static void write_health(struct rsim *s, unsigned node)
+{
+    struct rsim_state *w = s->state;
+
+    if (route_learn_has_health_changed(s->node[node].learn, w->health[node])) {
+        w->health[node] = route_learn_health_self(s->node[node].learn);
+        queue_value(&w->health_row[node], w->now);
+    }
+}
+
+static void send_health(struct rsim *s, unsigned node)
+{
+    s->state->health_row[node].waits = false;
+    for (unsigned i = 0; i < RSIM_NODES; i++) {
+        route_learn_health_put(s->node[i].learn, str_of(s->node[node].name),
+                               s->state->health[node]);
+    }
+}
+
 static void row_send(struct rsim *s, unsigned node, unsigned job)
 {
     struct outgoing *out = &s->state->row[node][job];
@@ -99,6 +128,7 @@ static void row_send(struct rsim *s, unsigned node, unsigned job)
     route_row_encode(row, &value);
     for (unsigned i = 0; i < RSIM_NODES; i++) {
         INSIST(route_learn_put(s->node[i].learn, name, buf_str(&value), NULL) == 0);
+        write_health(s, i);
     }
 }
 
@@ -114,11 +144,8 @@ static void row_written(struct rsim *s, const struct run *r)
         }
         *out = (struct outgoing){ .variant = r->variant };
     }
-    if (!out->waits) {
-        out->waits = true;
-        out->due = fmax(w->now, out->next) + gossip_seconds;
-        out->next = fmax(w->now, out->next) + publish_seconds;
-    }
+    queue_value(out, w->now);
+    write_health(s, r->node);
     const size_t len = route_learn_surplus(s->node[r->node].learn, job_name(s, r->job), key);
     for (unsigned i = 0; len != 0 && i < RSIM_NODES; i++) {
         route_learn_remove(s->node[i].learn, (struct str){ key, len });
@@ -128,18 +155,15 @@ static void row_written(struct rsim *s, const struct run *r)
 static void rows_arrive(struct rsim *s)
 {
     struct rsim_state *w = s->state;
-    const bool health_due = w->now >= w->health_next;
 
-    w->health_next = health_due ? w->now + publish_seconds : w->health_next;
     for (unsigned node = 0; node < RSIM_NODES; node++) {
         for (unsigned job = 0; job < RSIM_JOBS; job++) {
             if (w->row[node][job].waits && w->row[node][job].due <= w->now) {
                 row_send(s, node, job);
             }
         }
-        for (unsigned i = 0; health_due && i < RSIM_NODES; i++) {
-            route_learn_health_put(s->node[i].learn, str_of(s->node[node].name),
-                                   route_learn_health_self(s->node[node].learn));
+        if (w->health_row[node].waits && w->health_row[node].due <= w->now) {
+            send_health(s, node);
         }
     }
 }
@@ -286,6 +310,9 @@ static struct run *add_waiting(struct rsim *s, unsigned job, unsigned entry, dou
     INSIST(s->runs <= RSIM_RUNS_MAX);
     r.bytes = median_bytes * route_exp(j->size_sd * route_normal(&s->rng));
     r.luck = route_exp(j->noise_sd * route_normal(&s->rng));
+    if (j->outlier_share != 0 && rng_unit(&s->rng) < j->outlier_share) {
+        r.luck *= 3;
+    }
     if (j->inputs != NULL) {
         r.input = &j->inputs[rng_below(&s->rng, j->inputs_len)];
         r.bytes = r.input->bytes;

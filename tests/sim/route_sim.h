@@ -37,6 +37,7 @@ struct rsim_job {
     double factor[RSIM_CLASSES]; /* of `seconds` */
     double size_sd;              /* of ln(payload bytes); 1.17 has 95 % within 100-fold */
     double noise_sd;             /* of ln(one run's time) */
+    double outlier_share;        /* of the runs: these take three times as long, on any node */
     double threads;
     double level;    /* multiplies all processor time: an edit may change it */
     unsigned absent; /* enum route_feature_bit */

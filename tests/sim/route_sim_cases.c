@@ -115,6 +115,12 @@ static void recovered(struct rsim *s)
     s->node[0].slow = 1;
 }
 
+static void add_outliers(struct rsim *s)
+{
+    s->job[0].outlier_share = 0.05;
+    one_by_one(s, 0, 200);
+}
+
 static void slower_image(struct rsim *s)
 {
     one_by_one(s, 0, 100);
@@ -146,6 +152,7 @@ const struct rsim_curve rsim_curves[] = {
     { "a job of 20 ms, twice as fast on the oldest class", odd_and_short, 0, { 0 } },
     { "one of the best nodes is throttled to half", throttled, 0, { 0 } },
     { "the only best node is throttled to a third", only_best_throttled, 0, { 0 } },
+    { "one run in 20 takes three times as long by chance", add_outliers, 0, { 0 } },
     { "a new image is 30 times as slow", slower_image, 0, { 0 } },
     { "a new image prefers another class", image_with_other_taste, 0, { 0 } },
 };

@@ -1,5 +1,7 @@
 /* Placement in a simulated cluster, on a virtual clock: ratios may be asserted, since the same seed
  * gives the same trace everywhere. `make bench-routing` is the long form. */
+#include <string.h>
+
 #include "tests/lib/cases.h"
 #include "tests/sim/route_sim_cases.h"
 #include "tests/sim/route_sim_memory.h"
@@ -16,6 +18,26 @@ TEST(after_its_first_runs_a_job_is_near_its_best_node)
             fail_msg("%s: %.0f %% against %.0f %%", c->title, learned[2], least[2]);
         }
     }
+}
+
+static void measure_regret(const char *title, unsigned seeds, double ret[RSIM_SPANS])
+{
+    const struct rsim_curve *c = rsim_curves;
+
+    while (strstr(c->title, title) == NULL) {
+        assert_true(++c < rsim_curves + rsim_curves_len);
+    }
+    rsim_regret(c, ROUTE_LEARNED, seeds, ret);
+}
+
+TEST(a_node_that_slows_down_is_left_within_a_few_runs_but_not_for_single_slow_runs)
+{
+    double regret[RSIM_SPANS];
+
+    measure_regret("throttled to a third", 8, regret);
+    assert_true(regret[0] < 55 && regret[1] < 22);
+    measure_regret("by chance", 8, regret);
+    assert_true(regret[2] < 5);
 }
 
 TEST(under_load_learned_is_never_behind_least_loaded)
