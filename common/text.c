@@ -43,7 +43,9 @@ int text_to_utf8(struct str s, struct buf *out, struct err *e)
 {
     if (!text_is_utf16(s)) {
         (void)buf_addstr(out, text_unmarked(s));
-        return buf_error(out) == 0 ? 0 : err_say(e, buf_error(out), "the text is too long");
+        return buf_error(out) == 0 ? 0
+                                   : err_say(e, buf_error(out),
+                                             "the text is over the limit of %zu bytes", out->max);
     }
     bool little = str_starts(s, "\xff");
     for (size_t i = 2; i < s.n; i += 2) {
@@ -60,5 +62,7 @@ int text_to_utf8(struct str s, struct buf *out, struct err *e)
         }
         put(out, c);
     }
-    return buf_error(out) == 0 ? 0 : err_say(e, buf_error(out), "the text is too long");
+    return buf_error(out) == 0
+               ? 0
+               : err_say(e, buf_error(out), "the text is over the limit of %zu bytes", out->max);
 }

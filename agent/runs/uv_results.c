@@ -267,7 +267,10 @@ void runs_serve_results(struct node *n, struct query *q, struct str from, struct
     if (json_parse(body.p, body.n, NULL, &doc, NULL) != 0 ||
         ulid_parse(json_slice(json_root(doc), "after"), &after) != 0 ||
         !json_uint(json_get(json_root(doc), "count"), PAGE, &count)) {
-        query_refuse(q, ANSWER_BAD_JSON, "the fields 'after' and 'count' are required");
+        query_refuse(
+            q, ANSWER_BAD_JSON,
+            "a request for a batch's results needs 'after' (a run's id) and 'count' (at most %d)",
+            PAGE);
         return;
     }
     base_asked(

@@ -82,9 +82,9 @@ void triggers_report_refused_rows(struct node *n, const struct problem_sink *sin
         const struct table_type_info *info = table_type_info(u->type);
         const struct problem p = { PROBLEM_TRIGGER_STATE_FULL, .subject = str_of(u->refused_job),
                                    .part = str_of(info->name) };
-        problem_report(sink, p,
-                       "the state of a trigger of %s was not stored: '%s' has its share of the "
-                       "cluster's %u MiB for rows of the type %s",
-                       u->refused_job, u->tenant, info->rows_bytes >> 20, info->name);
+        problem_report(
+            sink, p,
+            "the state of a trigger of %s was not stored: the tenant '%s' has used up its share of the cluster's %u MiB for records of the type %s; delete some of its triggers",
+            u->refused_job, u->tenant, info->rows_bytes >> 20, info->name);
     }
 }

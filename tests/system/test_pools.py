@@ -204,7 +204,7 @@ def test_a_tenants_call_backs_leave_room(nothing_left, tmp_path):
             runs = [json.loads(post("/v1/jobs/red-told/runs").body) for _ in range(600)]
         world.red.ended(runs[-1]["id"])
         wait_until("the tenant has its share", lambda: waiting() == 4688, 60)
-        assert "its tenant has its share" in wait_until("that is logged", lambda: "".join(
+        assert "its tenant has used up its share" in wait_until("that is logged", lambda: "".join(
             line for line in world.nodes[0].log().splitlines() if "is dropped" in line))
         world.blue.ended(world.blue.submit("blue-told"))
         wait_until("the other tenant's call-backs wait too", lambda: waiting() == 4696)

@@ -336,7 +336,8 @@ void api_node_leave(struct api_call *c)
         return;
     }
     if (c->api->opt.leave == NULL) {
-        api_fail(c, 403, "forbidden", "this node does not support leaving the cluster");
+        api_fail(c, 403, "forbidden",
+                 "only a node that 'agent serve' has started can leave a cluster");
         return;
     }
     if (fitness_is_node_isolated(c->api->node)) {

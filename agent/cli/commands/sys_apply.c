@@ -121,7 +121,8 @@ static int put_document(struct cli_set *s, struct cli_document *d, struct err *e
     int rc = fetch_current(s, d, e);
 
     if (rc == 0 && d->before != NULL && json_count(json_root(d->before), "revision") == 0) {
-        rc = err_say(e, -EPROTO, "the node's answer has no revision");
+        rc = err_say(e, -EPROTO,
+                     "the job was not applied: the node did not report its current revision");
     }
     rc = rc == 0 ? send_document(s, d, false, &d->applied, &status, e) : rc;
     if (rc == 0) {

@@ -105,8 +105,10 @@ static int with_image(const struct json *document, const struct image_ref *image
     }
     json_kv_cstr(&w, "image", image_ref_format(image, name));
     json_w_end(&w);
-    return buf_error(&text) != 0 ? err_set(e, buf_error(&text), "cannot write the document")
-                                 : json_parse(text.data, text.len, &limits, ret, e);
+    return buf_error(&text) != 0
+               ? err_set(e, buf_error(&text),
+                         "cannot put the pushed image's name into the job document")
+               : json_parse(text.data, text.len, &limits, ret, e);
 }
 
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,

@@ -42,7 +42,7 @@ static int take_member(const struct json *v, char **ret, struct err *e)
     char name[IMAGE_PATH_MAX];
     struct str s;
     if (!json_str(v, &s) || image_archive_name(s, name) < 0 || name[0] == '\0') {
-        return err_say(e, -EINVAL, "it does not name a file of the archive");
+        return err_say(e, -EINVAL, "the value is not a valid file name inside the archive");
     }
     *ret = mem_strdup(name);
     return *ret != NULL ? 0 : -ENOMEM;
@@ -98,7 +98,7 @@ static int take_tags(const struct json *list, struct image_saved *saved, struct 
 static int take_saved(const struct json *v, struct image_saved *saved, struct err *e)
 {
     if (v->type != JSON_OBJECT) {
-        return err_say(e, -EINVAL, "an image is not an object");
+        return err_say(e, -EINVAL, "an image's entry must be a JSON object");
     }
     int r = take_member(json_get(v, "Config"), &saved->config, e);
     if (r < 0) {

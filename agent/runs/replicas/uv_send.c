@@ -352,7 +352,8 @@ static void on_document_read(void *arg, int status, const struct run *run, const
         skip_nodes_without_run(n, a.id);
         return;
     } else if (c->run == NULL) {
-        log_warn("cannot read a run's document for its replica nodes: %s", err_name(status));
+        log_warn("cannot read a run's job document in order to send it to the replica nodes: %s",
+                 err_name(status));
         return;
     }
     /* Queue the record again. If the document was not found because the run is still being accepted

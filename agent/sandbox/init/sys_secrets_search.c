@@ -76,7 +76,10 @@ static int load_secret(struct sandbox_secret_parts *x, int dir, const char *file
     add_logins(x, buf_cstr(text));
     return x->parts_len <= PARTS_MAX
                ? 0
-               : err_say(e, -E2BIG, "has more than %d logins in its secrets", PARTS_MAX);
+               : err_say(
+                     e, -E2BIG,
+                     "has more than %d passwords in its secrets, too many to check its files for them",
+                     PARTS_MAX);
 }
 
 int sandbox_secrets_load_parts(const struct sandbox_secret_parts **ret, struct err *e)

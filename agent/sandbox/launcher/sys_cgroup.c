@@ -630,7 +630,8 @@ static int limit_v1(const struct cgroup_dirs *d, const struct sandbox_limits *l,
                  : write_u64(d->fd[CG_CPU], "cpu.cfs_quota_us", cpu_quota(l->cpus_milli));
     }
     if (rc < 0) {
-        return err_set(e, rc, "cannot limit CPU to %" PRIu64 " thousandths", l->cpus_milli);
+        return err_set(e, rc, "cannot limit CPU to %" PRIu64 " thousandths of a processor",
+                       l->cpus_milli);
     }
     if (d->fd[CG_PIDS] >= 0) {
         rc = write_u64(d->fd[CG_PIDS], "pids.max", pids_with(l, 2)); /* plus init and the spawner */
@@ -657,7 +658,8 @@ static int limit_v2(const struct cgroups *c, int dir, const struct sandbox_limit
         (void)sys_write_text(dir, "cpu.max", "max"); /* a prepared sandbox may have had a limit */
     }
     if (rc < 0) {
-        return err_set(e, rc, "cannot limit CPU to %" PRIu64 " thousandths", l->cpus_milli);
+        return err_set(e, rc, "cannot limit CPU to %" PRIu64 " thousandths of a processor",
+                       l->cpus_milli);
     }
     if (c->can[CG_PIDS]) {
         rc = write_u64(dir, "pids.max", pids_with(l, 1)); /* plus init */

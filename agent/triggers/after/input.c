@@ -90,8 +90,8 @@ static void convert_tar_bytes(struct trigger_input *in, struct str piece, bool i
         }
     }
     if (rc < 0) {
-        (void)err_say(&in->error, rc == -ENOMEM ? rc : -ENODATA, "its files cannot be read: %s",
-                      err_text(&e));
+        (void)err_say(&in->error, rc == -ENOMEM ? rc : -ENODATA,
+                      "that run's result files cannot be read: %s", err_text(&e));
     }
 }
 

@@ -139,7 +139,7 @@ static void load_entry_as_delivery(struct callbacks *c, const struct run *run,
     if (is_named) {
         log_error("call-back %s is dropped: %llu other call-backs are already waiting%s", id,
                   (unsigned long long)c->waiting.used,
-                  c->waiting.used < CALLBACKS_MAX ? ", and its tenant has its share" : "");
+                  c->waiting.used < CALLBACKS_MAX ? ", and its tenant has used up its share" : "");
     } else {
         log_error("call-back %s is dropped: its run's job document is gone, or cannot be read", id);
     }

@@ -183,7 +183,7 @@ static int check_received_signatures(const struct scheme *s, struct str secret,
     }
     int rc = compare_hmac_signatures(s, secret, sent, &ok);
     if (rc != 0) {
-        return err_set(e, rc, "cannot use the hook's secret");
+        return err_set(e, rc, "cannot compute a hash with the web hook's secret");
     }
     return ok ? 0 : refuse_request(e, "the signature does not match");
 }
@@ -398,7 +398,7 @@ static int verify_plain_token(struct str secret, struct str text, struct err *e)
     int rc = compare_token_with_secret(secret, text, &ok);
 
     if (rc != 0) {
-        return err_set(e, rc, "cannot use the hook's secret");
+        return err_set(e, rc, "cannot compute a hash with the web hook's secret");
     }
     return ok ? 0 : refuse_request(e, "the token does not match");
 }
@@ -434,7 +434,7 @@ static int verify_basic_auth(struct str secret, const struct trigger_hook_reques
     }
     mem_wipe(text, sizeof text);
     if (rc != 0) {
-        return err_set(e, rc, "cannot use the hook's secret");
+        return err_set(e, rc, "cannot compute a hash with the web hook's secret");
     }
     return ok ? 0 : refuse_request(e, "the name and password do not match");
 }
@@ -566,7 +566,7 @@ static int append_hmac_signatures(const struct scheme *s, struct str secret, str
     }
     mem_wipe(&keys, sizeof keys);
     buf_adds(out, "\r\n");
-    return rc == 0 ? 0 : err_set(e, rc, "cannot use the hook's secret");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot compute a hash with the web hook's secret");
 }
 
 static int sign_with_timestamp(const struct trigger_hook_rule *r, struct str secret, struct str id,

@@ -79,7 +79,9 @@ int trigger_payload_parse(struct str body, struct str type, struct json_doc **re
         rc = form ? trigger_form_parse(body, &limits, ret)
                   : parse_multipart(body, &parts, &limits, ret);
         if (rc == -ENOBUFS) {
-            return err_say(e, rc, "the form's fields have too many bytes that are not text");
+            return err_say(
+                e, rc,
+                "the form's fields have too many bytes that are not text: send binary data as a file of a multipart form");
         }
         return rc == 0 || form
                    ? rc

@@ -137,8 +137,9 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
                              : NULL;
 
     if (status != 0 && status != -ENOENT && base_may_warn(a->node)) {
-        log_warn("cannot list the web hook delivery of a run that this node took over: %s",
-                 err_name(status));
+        log_warn(
+            "'agent hook deliveries' will not show the request of a run that this node took over: %s",
+            err_name(status));
     }
     if (d == NULL) {
         read_next_run(a);

@@ -627,7 +627,7 @@ static int start_schedules(struct node *n, void *arg, struct err *e)
     list_init(&t->actives);
     scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, on_zone_reload_timer, n);
     const int rc = triggers_planner_init(&t->planner, SCHEDULES_MAX);
-    return rc == 0 ? 0 : err_set(e, rc, "cannot create the plan of schedules");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot start the scheduler");
 }
 
 static void on_jobs_loaded(struct node *n)
