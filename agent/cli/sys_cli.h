@@ -85,6 +85,9 @@ int cli_write_stored(struct str piece);
 int cli_open_input(const char *file, int *ret_fd, struct err *e);
 /* Appends the whole file ("-": stdin) to out. Fails if it exceeds the buffer's limit. */
 int cli_read_input(const char *file, struct buf *out, struct err *e);
+/* Reads the file of --token-file into text. *ret is its first line, without a byte order mark. */
+enum { CLI_TOKEN_FILE_MAX = 128 * 1024 };
+int cli_read_token_file(const char *file, struct buf *text, struct str *ret, struct err *e);
 /* Appends the payload given by --payload or --data, or the text `otherwise` if neither was given.
  */
 int cli_read_payload(const struct cli_args *a, const char *otherwise, struct buf *out,

@@ -37,23 +37,15 @@ int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct
 static int set_token(struct cli_ctx *ctx, struct err *e)
 {
     const char *file = cli_args_value(&ctx->args, "token-file");
-    AUTO_BUF struct buf text = BUF_INIT(128 * 1024);
+    AUTO_WIPED struct buf text = BUF_INIT(CLI_TOKEN_FILE_MAX);
     struct str given = str_of(ctx->access.token);
     struct str line = { NULL, 0 };
 
     if (file == NULL) {
         return given.n != 0 ? cli_use_token(ctx, given, "AGENT_TOKEN", e) : 0;
     }
-    if (cli_read_input(file, &text, e) != 0) {
-        return err_prefix(e, "--token-file");
-    }
-    struct str rest = text_unmarked(buf_str(&text));
-    (void)str_split(&rest, '\n', &line);
-    int rc = cli_use_token(ctx, line, file, e);
-    if (text.len > 0) {
-        mem_wipe(text.data, text.len);
-    }
-    return rc;
+    const int rc = cli_read_token_file(file, &text, &line, e);
+    return rc == 0 ? cli_use_token(ctx, line, file, e) : rc;
 }
 
 /* Sets up TLS if the address has https://, or has no scheme and `ca` is given. The node's

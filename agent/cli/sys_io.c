@@ -7,6 +7,7 @@
 
 #include "agent/cli/sys_cli.h"
 #include "common/sys/sys.h"
+#include "common/text.h"
 
 static void wait_for(int fd, short events)
 {
@@ -121,19 +122,35 @@ int cli_read_input(const char *file, struct buf *out, struct err *e)
         return rc;
     }
     for (;;) {
-        char *p = buf_reserve(out, CHUNK);
+        const size_t room = out->max - out->len < CHUNK ? out->max - out->len : CHUNK;
+        char beyond;
+        char *p = room != 0 ? buf_reserve(out, room) : &beyond;
         if (p == NULL) {
-            return err_say(e, buf_error(out), "it is too long");
+            return err_set(e, buf_error(out), "cannot read '%s'", file);
         }
-        ssize_t n = cli_read(fd, p, CHUNK);
+        ssize_t n = cli_read(fd, p, room != 0 ? room : 1);
         if (n < 0) {
             return err_set(e, (int)n, "cannot read '%s'", file);
         }
         if (n == 0) {
             return 0;
         }
+        if (room == 0) {
+            return err_say(e, -ENOBUFS, "the input is longer than %zu bytes", out->max);
+        }
         buf_grow(out, (size_t)n);
     }
+}
+
+int cli_read_token_file(const char *file, struct buf *text, struct str *ret, struct err *e)
+{
+    if (cli_read_input(file, text, e) != 0) {
+        return err_prefix(e, "--token-file");
+    }
+    struct str rest = text_unmarked(buf_str(text));
+    *ret = STR("");
+    (void)str_split(&rest, '\n', ret);
+    return 0;
 }
 
 int cli_read_payload(const struct cli_args *a, const char *otherwise, struct buf *out,

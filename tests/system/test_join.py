@@ -85,6 +85,16 @@ def test_a_bad_token_gets_one_sentence_and_leaves_nothing(site):
     assert b"the scope read" in p.stderr
 
 
+def test_the_join_token_is_read_from_a_file(site):
+    a, b = site.found(), site.machine()
+    file = b.dir / "token"
+    file.write_bytes(b"x" * 200_000)
+    assert "longer than 131072 bytes" in refused(b, "join", a.ip, "--token-file", file)
+    file.write_text(f"\ufeff{site.made['join_token']}\r\n\r\n", encoding="utf-8")
+    b.setup("join", a.ip, "--token-file", file)
+    site.await_members([a, b.start()])
+
+
 def test_attempts_are_limited_for_each_address(site):
     a, b = site.found(), site.machine()
     statuses = b.namespace.run(
@@ -115,6 +125,22 @@ def test_variables_join_a_machine_that_starts_before_its_cluster(site):
     site.await_members([a, b])
     late = site.machine().start(wait=False, env=variables)
     assert late.process.wait(30) == 2 and "the token is not known here" in late.log()
+
+
+def test_a_waiting_node_logs_each_new_reason(site):
+    a, b = site.found(), site.machine()
+    program = b.dir / "members"
+    program.write_text(f"#!/bin/sh\necho {a.ip}:1\n")
+    program.chmod(0o755)
+    b.start(wait=False, env={"AGENT_JOIN": f"exec:{program}",
+                             "AGENT_JOIN_TOKEN": site.made["join_token"]})
+    wait_until("it says why it waits", lambda: f"{a.ip}:1 " in b.log())
+    changed = b.dir / "changed"
+    changed.write_text(f"#!/bin/sh\necho {a.ip}:2\n")
+    changed.chmod(0o755)
+    changed.rename(program)
+    wait_until("it says the new reason", lambda: f"{a.ip}:2 " in b.log())
+    assert b.log().count("has not joined yet") == 2
 
 
 def test_a_program_finds_the_members(site):

@@ -221,6 +221,7 @@ static int ask_as_user(void *arg, struct buf *out, struct err *e)
 static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, struct err *e)
 {
     const uint64_t until_ms = sys_mono_ms() + seconds * UINT64_C(1000);
+    struct err logged = { .code = 0 };
 
     for (unsigned pause_s = 1;; pause_s += pause_s < PAUSE_MAX_S ? 1 : 0) {
         const int rc = sys_child_call(a->settings->node.user, ask_as_user, a, out, e);
@@ -230,7 +231,8 @@ static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, s
         if (rc == 0 || (seconds != 0 && sys_mono_ms() >= until_ms)) {
             return rc;
         }
-        if (seconds == 0 && pause_s == 1) {
+        if (seconds == 0 && strcmp(err_text(e), logged.text) != 0) {
+            logged = *e;
             log_warn("this node has not joined yet: %s; retrying", err_text(e));
         }
         sys_sleep_ms(pause_s * 1000);

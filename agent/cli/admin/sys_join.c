@@ -202,10 +202,12 @@ static int start_node(struct cli_ctx *ctx, const struct setup *s)
 int cli_cmd_join(struct cli_ctx *ctx)
 {
     AUTO_SETUP struct setup *s = mem_zalloc(sizeof *s);
-    AUTO_BUF struct buf file = BUF_INIT(1024);
+    AUTO_WIPED struct buf file = BUF_INIT(CLI_TOKEN_FILE_MAX);
     const struct cli_args *a = &ctx->args;
-    const char *token = cli_args_has(a, "token") ? cli_args_value(a, "token")
+    const char *token_file = cli_args_value(a, "token-file");
+    const char *given = cli_args_has(a, "token") ? cli_args_value(a, "token")
                                                  : cli_variable(SETTINGS_TOKEN_VARIABLE);
+    struct str token = str_of(given != NULL ? given : "");
     struct err e = { .code = 0 };
     size_t places = 0;
 
@@ -214,18 +216,15 @@ int cli_cmd_join(struct cli_ctx *ctx)
             (void)snprintf(s->first, sizeof s->first, "--cluster.join=%s", a->pos[i]);
         }
     }
-    if (cli_args_has(a, "token-file")) {
-        if (cli_read_input(cli_args_value(a, "token-file"), &file, &e) != 0) {
-            return cli_fail(CLI_EXIT_USAGE, "--token-file: %s", e.text);
-        }
-        token = buf_cstr(&file);
+    if (token_file != NULL && cli_read_token_file(token_file, &file, &token, &e) != 0) {
+        return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     }
-    if (places != 1 || token == NULL) {
+    if (places != 1 || (given == NULL && token_file == NULL)) {
         return cli_fail(
             CLI_EXIT_USAGE,
             "'agent join' needs one address and --token: 'agent init' has printed both");
     }
-    if (setup_read(a, s, &e) != 0 || cli_enrol(&s->settings, str_of(token), JOIN_S, &e) != 0 ||
+    if (setup_read(a, s, &e) != 0 || cli_enrol(&s->settings, token, JOIN_S, &e) != 0 ||
         settings_write(s, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }

@@ -4,7 +4,7 @@
 #include "agent/cli/sys_cli.h"
 #include "common/text.h"
 
-enum { ADDRESS_MAX = 128 * 1024 }; /* cli_read_input() needs 64 KiB to spare */
+enum { ADDRESS_MAX = 128 * 1024 };
 
 /* Each of these appends a response as text, and returns the exit code. */
 typedef int describe_fn(const struct cli_ctx *ctx, const struct json *v, struct buf *out);
