@@ -7,6 +7,8 @@
 #include "agent/cluster/uv_roster_internal.h"
 #include "common/sys/sys.h"
 
+enum { PATH_CAP = SETTINGS_PATH_MAX + 16 };
+
 static bool table_is_empty(const struct node *n)
 {
     struct table_sizes sizes;
@@ -15,23 +17,50 @@ static bool table_is_empty(const struct node *n)
     return sizes.rows == 0 && sizes.tombstones == 0;
 }
 
-int roster_load_or_create_identity(struct node *n, struct roster_identity *ret, struct err *e)
+static void format_identity_path(const struct node *n, char dst[PATH_CAP])
+{
+    (void)snprintf(dst, PATH_CAP, "%s/db/identity", n->settings.node.data_dir);
+}
+
+/* A failed write is only a warning, because a node has to start even on a full disk. At its next
+ * start the node then seems to have a new disk. */
+static void store_identity(const struct node *n, const struct roster_identity *id)
 {
     AUTO_BUF struct buf before = BUF_INIT(ROSTER_ROW_BYTES);
     AUTO_BUF struct buf after = BUF_INIT(ROSTER_ROW_BYTES);
-    const struct str name = str_slice(str_of(n->settings.node.name), 0, RUN_NODE_CAP - 1);
-    struct roster_identity id = { .began_empty = table_is_empty(n) };
-    char path[SETTINGS_PATH_MAX + 16];
+    char path[PATH_CAP];
     struct err why = { .code = 0 };
 
-    (void)snprintf(path, sizeof path, "%s/db/identity", n->settings.node.data_dir);
-    int rc = sys_read_file(AT_FDCWD, path, ROSTER_ROW_BYTES - 1, &before, &why);
-    rc = rc == 0 ? roster_identity_parse(buf_str(&before), &id, &why) : rc;
+    format_identity_path(n, path);
+    (void)sys_read_file(AT_FDCWD, path, ROSTER_ROW_BYTES - 1, &before, NULL);
+    roster_identity_write(&after, id);
+    if (buf_error(&after) != 0) {
+        (void)err_set(&why, buf_error(&after), "cannot make '%s'", path);
+    } else if (!str_eq(buf_str(&before), buf_str(&after))) {
+        (void)sys_write_file_atomic(AT_FDCWD, path, after.data, after.len, 0600, &why);
+    }
+    if (why.code != 0) {
+        log_warn("cannot store the node's identity in its data directory: %s", err_text(&why));
+    }
+}
+
+int roster_load_or_create_identity(struct node *n, struct roster_identity *ret, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(ROSTER_ROW_BYTES);
+    const struct str name = str_slice(str_of(n->settings.node.name), 0, RUN_NODE_CAP - 1);
+    struct roster_identity id = { .began_empty = table_is_empty(n) };
+    char path[PATH_CAP];
+    struct err why = { .code = 0 };
+
+    format_identity_path(n, path);
+    int rc = sys_read_file(AT_FDCWD, path, ROSTER_ROW_BYTES - 1, &text, &why);
+    rc = rc == 0 ? roster_identity_parse(buf_str(&text), &id, &why) : rc;
     if (rc != 0 && rc != -ENOENT) {
         return err_say(e, rc, "'%s' cannot be read (%s): delete it, and the node makes a new one",
                        path, err_text(&why));
     }
-    if (!str_eqs(name, id.name)) {
+    const bool has_new_name = !str_eqs(name, id.name);
+    if (has_new_name) {
         memcpy(id.former_name, id.name, sizeof id.name);
         (void)str_copy(id.name, sizeof id.name, name);
         id.disk = sys_random_u64() >> 12 | 1; /* 52 bits, so that a JSON number holds it exactly */
@@ -39,15 +68,10 @@ int roster_load_or_create_identity(struct node *n, struct roster_identity *ret, 
     if (id.cluster[0] == '\0') {
         (void)str_copy(id.cluster, sizeof id.cluster, str_of(n->settings.cluster.id));
     }
-    roster_identity_write(&after, &id);
-    if (buf_error(&after) != 0) {
-        return err_set(e, -ENOMEM, "cannot make '%s'", path);
-    }
-    /* A failed write is only a warning, because a node has to start even on a full disk. At its
-     * next start the node then seems to have a new disk. */
-    if (!str_eq(buf_str(&before), buf_str(&after)) &&
-        sys_write_file_atomic(AT_FDCWD, path, after.data, after.len, 0600, &why) != 0) {
-        log_warn("cannot store the node's identity in its data directory: %s", err_text(&why));
+    /* roster_verify_identity() stores a changed name, once no other node turns out to have it. So
+     * a start under a wrong name leaves the identity as it was. */
+    if (!has_new_name || id.former_name[0] == '\0') {
+        store_identity(n, &id);
     }
     *ret = id;
     return 0;
@@ -158,6 +182,7 @@ void roster_verify_identity(struct node *n)
     }
     r->found = is_cluster_found(n, gossip_addr_format(&self.addr, address));
     if (r->found && is_node_renamed(r)) {
+        store_identity(n, &r->identity);
         (void)roster_remove_rows(n, r->identity.former_name, NULL, NULL, NULL);
     }
     if (r->found) {
@@ -186,8 +211,8 @@ const char *roster_describe_identity_problem(enum roster_doubt doubt)
         [ROSTER_NOT_JOINED] =
             "this node has not synchronized with its cluster yet: check gossip.join, "
             "gossip.key_file and gossip.label",
-        [ROSTER_TWIN] = "another node has this node's name or a copy of its data directory: give "
-                        "this node its own node.name and an empty node.data_dir",
+        [ROSTER_TWIN] =
+            "another node has this node's name or a copy of its data directory: correct node.name, and if this node is a copy, empty its node.data_dir",
         [ROSTER_JOINS_OTHER_CLUSTER] = "the nodes of gossip.join belong to another cluster: their "
                                        "cluster.id differs from this node's",
         [ROSTER_DISK_OF_OTHER_CLUSTER] =

@@ -173,6 +173,20 @@ def test_clones_resume_nothing(make_node, image_tar):
     wait_for(lambda: set(roster(a)) == {"n0", "other"}, 30)
 
 
+def test_a_node_that_was_started_under_another_nodes_name_only_needs_its_own_again(make_node):
+    a, b = cluster(make_node, 2)
+    wait_rows(b, "n1")
+    identity = (b.data / "db" / "identity").read_bytes()
+    assert b.stop() == 0
+    b.settings["node.name"] = "n0"
+    wait_not_ready(b.start(wait=False), "twin")
+    assert b.stop() == 0
+    b.settings["node.name"] = "n1"
+    b.start()
+    wait_states(a, {"n0": "alive", "n1": "alive"})
+    assert (b.data / "db" / "identity").read_bytes() == identity
+
+
 def test_nodes_of_another_cluster_are_refused(make_node):
     a = make_node(node__name="a", cluster__id="prod")
     put_job(a, "secret-plan", shell("true"))
