@@ -187,11 +187,11 @@ def mistyped(token):
     (lambda k: bearer(k["old"]), "expired"),
     (lambda k: bearer(mistyped(k["admin"])), "mistyped"),
     (lambda k: bearer(new_token("x", "admin")[0]), "not known"),
-    (lambda k: bearer("agt_"), "not a token"),
-    (lambda k: bearer("x" * 5000), "not a token"),
-    (lambda k: {"Authorization": k["admin"]}, "not a token"),
-    (lambda k: {"Authorization": ""}, "not a token"),
-    (lambda k: basic(k["admin"]), "not a token"),  # for the registry only
+    (lambda k: bearer("agt_"), "not an agent API token"),
+    (lambda k: bearer("x" * 5000), "not an agent API token"),
+    (lambda k: {"Authorization": k["admin"]}, "not an agent API token"),
+    (lambda k: {"Authorization": ""}, "not an agent API token"),
+    (lambda k: basic(k["admin"]), "not an agent API token"),  # for the registry only
 ])
 def test_wrong_tokens(world, make, word):
     answer = world.http("GET", "/v1/status", headers=make(world.keys.text))

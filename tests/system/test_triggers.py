@@ -370,7 +370,7 @@ def test_hooks_that_are_not_genuine(hooked):
     assert len(runs_of(hooked, "deploy")) == 1
     for _ in range(100):  # whoever knocks does not fill the log
         assert github(hooked, body, "4", secret="wrong").status == 401
-    assert 1 < hooked.log().count("hook 'github' of job 'deploy' is refused") < 60
+    assert 1 < hooked.log().count("hook 'github' of job 'deploy' was refused") < 60
 
 
 def test_hook_test_prints_what_the_sender_would_do(hooked):
