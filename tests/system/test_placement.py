@@ -10,7 +10,8 @@ from faults import shell, trigger
 MIB = 1024 * 1024
 WORKER = """sleep 1; api=http://$AWS_LAMBDA_RUNTIME_API/2018-06-01/runtime/invocation
 while wget -qS -O /tmp/in $api/next 2>/tmp/h; do id=$(awk '/Aws-Request-Id/ {print $2}' /tmp/h)
-grep -q $AGENT_NODE /tmp/in && sleep 0.2; wget -q -O /dev/null --post-data ok $api/$id/response
+grep -q $AGENT_NODE /tmp/in && sleep 0.2
+wget -q -O /dev/null --post-data "on $AGENT_NODE" $api/$id/response
 done"""
 
 
@@ -65,6 +66,7 @@ def test_a_worker_moves_to_the_faster_class_and_no_call_waits_for_it(two_classes
     first = next(run for run in runs if run["node"] != slow)
     seen = node.http("GET", f"/v1/runs/{first['id']}/placement").json()["candidates"]
     assert next(c for c in seen if c["node"] != slow)["worker"]["idle"]
+    assert node.cli("output", first["id"]).stdout.decode() == f"on {first['node']}"
 
 
 @pytest.mark.speed
@@ -84,6 +86,15 @@ def test_a_worker_that_cannot_start_ahead_marks_its_node_and_fails_no_call(two_c
 def test_a_large_output_is_not_made_on_an_equally_fast_peer(two_classes):
     apply_job(two_classes, "sleep 0.2; dd if=/dev/zero bs=1M count=20")
     assert sum(run_job(two_classes["old"])["node"] != "old" for _ in range(16)) <= 4
+
+
+def test_explain_sends_from_a_batch_to_its_runs(make_cluster):
+    cluster = make_cluster(["one"])
+    apply_job(cluster, "true")
+    batch = cluster["one"].cli("submit", "--count", "2", "j").stdout.split()[0].decode()
+    cluster["one"].wait_run(batch)
+    said = cluster["one"].cli("explain", batch).stdout.decode()
+    assert said.startswith("the run is a batch") and f"--batch {batch}" in " ".join(said.split())
 
 
 def test_a_run_that_must_leave_is_not_charged_for_the_payload_at_its_replica(make_cluster):

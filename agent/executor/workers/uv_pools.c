@@ -239,6 +239,7 @@ void executor_start_worker_ahead(struct node *n, const struct run *run, struct d
         return;
     }
     like.trigger = RUN_TRIGGER_API; /* the pool follows a schedule only after a run of it here */
+    run_set_text(like.node, sizeof like.node, str_of(n->settings.node.name));
     struct executor_pool *p =
         executor_pool_of(n, &like, doc, cluster_hash_job_secrets(n, job), STR(""));
     if (!worker_pool_serves(&p->rules) && p->rules.waiting == 0 &&

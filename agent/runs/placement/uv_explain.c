@@ -196,6 +196,18 @@ static void explain_queued_run(struct node *n, const struct run *run, const stru
     }
 }
 
+static void explain_batch(const struct run *batch, struct buf *out)
+{
+    char id[ULID_TEXT_CAP];
+    char why[RUN_DETAIL_CAP];
+
+    (void)snprintf(
+        why, sizeof why,
+        "is a batch, whose runs are placed one by one: 'agent runs --batch %s' lists them",
+        base_id_text(batch->id, id));
+    write_no_decision_response(out, "none", why);
+}
+
 static void on_run_to_explain_read(void *arg, int status, const struct run *run,
                                    const struct job *spec)
 {
@@ -206,6 +218,8 @@ static void on_run_to_explain_read(void *arg, int status, const struct run *run,
 
     if (status != 0) {
         q->error = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
+    } else if (run_is_batch(run)) {
+        explain_batch(run, &q->text);
     } else if (q->attempt != 0 && q->attempt != run->attempt) {
         (void)buf_adds(&q->text, text != NULL
                                      ? text
