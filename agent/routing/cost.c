@@ -24,6 +24,8 @@ static const double ln_ratio_max = 3.5;
 /* On a class where a job never ran, it may be this many times as fast or as slow. */
 static const double untried_faster = 2;
 static const double untried_slower = 10;
+/* A class's health beyond this shows that its speed has changed, and is not noise. */
+static const double changed_health = 0.2;
 
 static size_t find_class(const struct route_fleet *f, struct str class_id)
 {
@@ -164,6 +166,23 @@ static struct route_range compare_class(const struct job *j, const struct job_cl
     return (struct route_range){ value, value / factor, value * factor };
 }
 
+/* Returns the factor by which a class has recently become slower, or 1. */
+static double read_speed_change(const struct route_learn *l, const struct route_known *known,
+                                const char *class_id)
+{
+    const double health = route_health_of_class(l, known, class_id);
+
+    return fabs(health) > changed_health ? route_exp(health) : 1;
+}
+
+/* The rows still hold the runs from before a change of speed. So the range of a ratio reaches to
+ * the value that the change may lead to. */
+static void widen_for_change(struct route_range *ratio, double change)
+{
+    ratio->low *= fmin(1, change);
+    ratio->high *= fmax(1, change);
+}
+
 /* ---- sums over the jobs ---- */
 
 static void add_term(struct route_cost_terms *t, double term)
@@ -222,7 +241,8 @@ static void add_to_sums(struct route_cost *c, const struct job *j)
 }
 
 /* Adds the runs of a job, or of one of its profile_key values. known may be NULL. */
-static void add_runs(struct route_cost *c, const struct route_known *known)
+static void add_runs(struct route_cost *c, const struct route_learn *l,
+                     const struct route_known *known)
 {
     const size_t variants = known != NULL ? known->len : 0;
     struct job j = { .runs = 0 };
@@ -239,10 +259,13 @@ static void add_runs(struct route_cost *c, const struct route_known *known)
     for (size_t v = 0; v < variants; v++) {
         add_variant(&j, &c->fleet, known->profiles[v]);
     }
+    const double base_change = read_speed_change(l, known, c->fleet.v[j.base].class_id);
     for (size_t k = 0; k < c->fleet.len; k++) {
         const bool compared = k != j.base && j.class[k].means.n > 0 && j.class[j.base].means.n > 0;
         j.class[k].ratio =
             compared ? compare_class(&j, &j.class[k]) : (struct route_range){ 1, 1, 1 };
+        widen_for_change(&j.class[k].ratio,
+                         read_speed_change(l, known, c->fleet.v[k].class_id) / base_change);
     }
     c->runs += j.runs;
     c->cpu_s += j.cpu_s;
@@ -276,10 +299,10 @@ void route_cost_add(struct route_cost *c, const struct route_learn *l, struct st
         with_value += count_attempts(map_get(&l->by_name, name));
     }
     if (with_value <= attempts / 2 || with_value > attempts + attempts / 2) {
-        add_runs(c, whole);
+        add_runs(c, l, whole);
     } else {
         for (struct str name = job; route_learn_next_part(l, job, &name);) {
-            add_runs(c, map_get(&l->by_name, name));
+            add_runs(c, l, map_get(&l->by_name, name));
         }
     }
     c->jobs += c->runs != runs;

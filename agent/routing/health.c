@@ -6,6 +6,7 @@
  * until the node is tried again, and by then it is so uncertain that one or two runs determine it.
  */
 #include <math.h>
+#include <string.h>
 
 #include "agent/routing/learn_internal.h"
 #include "common/mem.h"
@@ -90,6 +91,23 @@ double route_learn_health(const struct route_learn *l, struct str node)
         h = e != NULL ? e->h : 0;
     }
     return fabs(h) < dead_zone ? 0 : h;
+}
+
+double route_health_of_class(const struct route_learn *l, const struct route_known *job,
+                             const char *class_id)
+{
+    double nearest = INFINITY;
+
+    for (size_t v = 0; v < job->len; v++) {
+        for (size_t i = 0; i < job->profiles[v]->len; i++) {
+            const struct route_row *r = &job->profiles[v]->rows[i]->row;
+            if (strcmp(r->class_id, class_id) == 0) {
+                const double h = route_learn_health(l, str_of(r->origin));
+                nearest = fabs(h) < fabs(nearest) ? h : nearest;
+            }
+        }
+    }
+    return isfinite(nearest) ? nearest : 0;
 }
 
 double route_learn_health_self(const struct route_learn *l)

@@ -120,5 +120,9 @@ void route_health_pass(struct route_learn *l, uint64_t runs);
  * much longer the run took than expected for this class, in ln(seconds). sd: the standard deviation
  * of that value. */
 void route_health_measure(struct route_learn *l, double residual, double sd);
+/* Returns how much slower than its learned times a whole class is now, in ln: of its nodes that
+ * have run the job, the health that is nearest to 0. */
+double route_health_of_class(const struct route_learn *l, const struct route_known *job,
+                             const char *class_id);
 
 #endif

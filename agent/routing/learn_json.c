@@ -91,9 +91,9 @@ static void write_run_counts(struct json_w *w, const struct route_known *job, co
 
 /* Writes the entry of "classes" for one node class, from its measurements c. p is the profile that
  * c was summed from. */
-static void class_to_json(struct json_w *w, const struct route_posterior *m,
-                          const struct route_cell *c, const struct route_profile *p,
-                          const struct route_brands *brands)
+static void class_to_json(struct json_w *w, const struct route_learn *l,
+                          const struct route_posterior *m, const struct route_cell *c,
+                          const struct route_profile *p, const struct route_brands *brands)
 {
     const struct route_model_class *seen = m != NULL ? route_posterior_class(m, c->class_id) : NULL;
 
@@ -108,7 +108,7 @@ static void class_to_json(struct json_w *w, const struct route_posterior *m,
     json_kv_real(w, "runs", seen != NULL ? seen->runs : c->sums.n, 1);
     write_run_counts(w, p->job, c->class_id);
     /* "seen_seconds" is the measured mean over all sizes; "seconds" is the expected time at the
-     * job's usual size. */
+     * job's usual size. The rows' times are corrected for health, so that is added again. */
     if (c->sums.n > 0) {
         json_kv_real(w, "seen_seconds", route_exp(c->sums.y / c->sums.n), 6);
     }
@@ -116,7 +116,8 @@ static void class_to_json(struct json_w *w, const struct route_posterior *m,
         struct route_point at = { .unseen = 0 };
         route_point_add(&at, m, c->class_id, &c->features, m->mean_x, 1);
         const struct route_estimate y = route_posterior_at(m, &at);
-        json_kv_real(w, "seconds", route_exp(y.mean), 6);
+        const double health = route_health_of_class(l, p->job, c->class_id);
+        json_kv_real(w, "seconds", route_exp(y.mean + health), 6);
         json_kv_real(w, "spread", route_exp(y.sd), 3);
     }
     nodes_to_json(w, p, c->class_id);
@@ -257,7 +258,7 @@ void route_learn_classes_to_json(struct route_learn *l, struct str job, uint32_t
     }
     json_kv_arr(w, "classes");
     for (size_t i = 0; i < len; i++) {
-        class_to_json(w, m, &cells[i], all.v[cells[i].level].profile, brands);
+        class_to_json(w, l, m, &cells[i], all.v[cells[i].level].profile, brands);
     }
     json_w_end(w);
 }

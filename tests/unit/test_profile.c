@@ -575,6 +575,40 @@ TEST(health_is_learned_and_taken_off)
     route_learn_free(l);
 }
 
+static double read_profile_seconds(struct route_learn *l)
+{
+    AUTO_BUF struct buf text = BUF_INIT(8192);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct json_w w;
+    double seconds = 0;
+
+    json_w_begin(&w, &text);
+    route_learn_classes_to_json(l, STR("j"), 1, NULL, &w);
+    json_w_end(&w);
+    assert_int_equal(json_parse(text.data, text.len, NULL, &doc, NULL), 0);
+    assert_true(json_real(json_get(json_first(json_root(doc), "classes"), "seconds"), &seconds));
+    return seconds;
+}
+
+TEST(a_profile_shows_the_time_that_the_nodes_of_a_class_take_now)
+{
+    struct route_learn *l = learners_new("slow", "x", 0);
+    const struct route_observation o = learners_took(200000);
+    struct route_row other = row_of("j", 1, "x", "good");
+
+    route_learn_health_put(l, STR("slow"), route_ln(4));
+    for (int i = 0; i < 5; i++) {
+        learners_observe(l, "j", 1, &o);
+    }
+    assert_true(fabs(read_profile_seconds(l) - 0.2) < 0.03);
+    /* Beside a node of normal speed, the slow node does not speak for its class. */
+    const struct route_observation normal = learners_took(50000);
+    route_row_add(&other, &normal, 6, &nothing);
+    learners_pass_on(l, &other);
+    assert_true(fabs(read_profile_seconds(l) - 0.05) < 0.01);
+    route_learn_free(l);
+}
+
 /* Code that an image does not have makes nothing faster, until measurements say that it does. */
 TEST(absent_code_is_worth_nothing)
 {

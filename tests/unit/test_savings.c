@@ -100,6 +100,22 @@ TEST(few_runs_on_a_class_widen_the_interval)
     route_learn_free(l);
 }
 
+TEST(a_class_whose_speed_has_changed_gets_a_wider_interval)
+{
+    struct route_learn *l = learner();
+
+    ran(l, FAST, "a", 1, 60, 1);
+    ran(l, SLOW, "a", 1, 20, 3);
+    const struct route_savings before = with_slots(l, 4, 4);
+    assert_true(route_savings_share(&before) > 0.2);
+    route_learn_health_put(l, STR(FAST), 0.1); /* noise */
+    assert_true(fabs(with_slots(l, 4, 4).share.low - before.share.low) < 1e-9);
+    route_learn_health_put(l, STR(FAST), 1.5);
+    const struct route_savings after = with_slots(l, 4, 4);
+    assert_true(after.share.low < 0 && route_savings_share(&after) <= 0);
+    route_learn_free(l);
+}
+
 TEST(several_runs_prove_a_very_large_ratio)
 {
     struct route_learn *l = learner();

@@ -247,7 +247,7 @@ static void add_load_notes(struct buf *b, const struct json *c)
     const double delay = read_times(c).delay_to_others;
 
     if (health > 0 && fabs(health - 1) >= 0.05) {
-        (void)buf_addf(b, ", takes x %.2f of its class", health);
+        (void)buf_addf(b, ", now takes %.2f x its usual time", health);
     }
     if (cli_json_num(c, "crowding") >= 1.05) {
         (void)buf_addf(b, ", crowded x %.1f", cli_json_num(c, "crowding"));
