@@ -71,7 +71,7 @@ TEST(refused)
         if (cli_ca_parse(buf_str(&two), &list, &e) != -EINVAL) {
             fail_msg("taken: %s", bad[i]);
         }
-        assert_ptr_equal(strstr(e.text, "issued:2: "), e.text);
+        assert_ptr_equal(strstr(e.text, "file 'issued', line 2: "), e.text);
         assert_null(list.items);
         buf_release(&two);
     }

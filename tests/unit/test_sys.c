@@ -726,7 +726,7 @@ TEST_IN_PLACE(mistakes_in_conf_d_name_their_file)
         (void)snprintf(name, sizeof name, "%d.conf", i);
         put(dir, name, "");
     }
-    refused(path, "conf.d' holds more than 64 files");
+    refused(path, "conf.d' holds more than 64 *.conf files");
     assert_int_equal(sys_remove_tree(p->fd, "agent/conf.d", NULL), 0);
     assert_int_equal(sys_settings_load(path, NULL, 0, &s, NULL), 0);
 }

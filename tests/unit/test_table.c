@@ -238,7 +238,8 @@ TEST(budgets)
     assert_int_equal(table_put(t, w->now_ms, 1790000000000, TABLE_JOB, STR("j"),
                                (struct str){ big, 300 * 1024 }, &fx, &e),
                      -E2BIG);
-    assert_non_null(strstr(err_text(&e), "job 'j': 307200 bytes"));
+    assert_non_null(
+        strstr(err_text(&e), "job 'j' is too large for the cluster's shared state: 307200 bytes"));
     assert_int_equal(table_put(t, w->now_ms, 1790000000000, TABLE_JOB, (struct str){ key, 256 },
                                STR("x"), &fx, &e),
                      -EINVAL);

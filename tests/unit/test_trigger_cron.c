@@ -421,7 +421,7 @@ TEST(bad_expressions)
         { "0 0 12 ? * 2", "write names" },
         { "cron(0 10 * * ? 2027)", "start_at and end_at" },
         { "rate(soon)", "rate(5 minutes)" },
-        { "daily", "has 1 field: minute" },
+        { "daily", "has 1 field; expected minute" },
         { "Daily", "; write @daily" },
         { "every 5 minutes", "; write @every 5m" },
         { "*/5 * * * * UTC", "`time_zone`" },
