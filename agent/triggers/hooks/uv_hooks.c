@@ -1,10 +1,9 @@
-/* Web hooks and events: verifies the sender, evaluates the triggers' conditions, and submits the
- * runs. */
+/* Web hooks: verifies the sender, evaluates the hook's condition, and submits the run. */
 #include <errno.h>
 #include <stdio.h>
 
-#include "agent/triggers/cloudevent.h"
 #include "agent/triggers/function_url.h"
+#include "agent/triggers/hooks/bindings.h"
 #include "agent/triggers/hooks/form.h"
 #include "agent/triggers/hooks/payload.h"
 #include "agent/triggers/hooks/refusal.h"
@@ -18,19 +17,10 @@
 
 enum {
     DOCUMENT_MAX = TRIGGER_VARIABLES_TEXT_MAX,
-    EVENT_RUNS_MAX = 1000,
-    EVENT_IGNORED_MAX = 100,
     REFUSAL_KEY_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 8,
 };
 
 /* ---- conditions ---- */
-
-static struct json_doc *parse_json_text(const struct buf *text)
-{
-    struct json_doc *doc = NULL;
-
-    return json_parse(buf_cstr(text), text->len, NULL, &doc, NULL) == 0 ? doc : NULL;
-}
 
 /* Parses the body for conditions. Returns NULL with the reason in e if that fails. */
 static struct json_doc *parse_body(const struct triggers_input *in, struct err *e)
@@ -52,7 +42,7 @@ static struct json_doc *build_headers_json(const struct triggers_input *call)
 
     json_w_init(&w, &text, false);
     trigger_hook_write_headers_json(&req, true, &w);
-    return parse_json_text(&text);
+    return trigger_bindings_parse_text(&text);
 }
 
 static struct json_doc *build_query_json(struct str query)
@@ -62,60 +52,19 @@ static struct json_doc *build_query_json(struct str query)
 
     json_w_init(&w, &text, false);
     trigger_form_to_json(query, &w);
-    return parse_json_text(&text);
-}
-
-/* The values of a condition's variables, and the documents that own them. */
-struct sight {
-    struct json_doc *docs[2];
-    /* in the order of the names that the condition was compiled with */
-    const struct json *values[3];
-};
-
-static const struct json *get_root(const struct json_doc *doc)
-{
-    return doc != NULL ? json_root(doc) : NULL;
+    return trigger_bindings_parse_text(&text);
 }
 
 /* Builds the variables payload, headers and query. The caller keeps ownership of payload. */
-static struct sight bind_hook_vars(const struct json *payload, const struct triggers_input *in)
+static struct trigger_bindings bind_hook_vars(const struct json *payload,
+                                              const struct triggers_input *in)
 {
-    struct sight s = { .docs = { build_headers_json(in), build_query_json(in->query) } };
+    struct trigger_bindings s = { .docs = { build_headers_json(in), build_query_json(in->query) } };
 
     s.values[0] = payload;
-    s.values[1] = get_root(s.docs[0]);
-    s.values[2] = get_root(s.docs[1]);
+    s.values[1] = trigger_bindings_get_root(s.docs[0]);
+    s.values[2] = trigger_bindings_get_root(s.docs[1]);
     return s;
-}
-
-static struct sight bind_event_vars(const struct trigger_cloudevent *ev, struct err *e)
-{
-    AUTO_BUF struct buf text = BUF_INIT(DOCUMENT_MAX);
-    struct sight s = { 0 };
-    struct json_w w;
-
-    json_w_init(&w, &text, false);
-    trigger_event_to_json(ev, &w);
-    if (ev->data_is_json) {
-        (void)trigger_payload_parse(buf_str(&ev->data), STR(""), &s.docs[0], e);
-    }
-    s.docs[1] = parse_json_text(&text);
-    s.values[0] = get_root(s.docs[0]);
-    s.values[1] = get_root(s.docs[1]);
-    return s;
-}
-
-static void free_condition_variables(struct sight *s)
-{
-    for (size_t i = 0; i < ARRAY_LEN(s->docs); i++) {
-        s->docs[i] = json_free(s->docs[i]);
-    }
-}
-
-/* Evaluates a condition with these variables. A NULL condition always holds. */
-static bool eval_condition(const struct trigger_when *when, const struct sight *s)
-{
-    return when == NULL || trigger_eval_condition(when, s->values, NULL);
 }
 
 /* ---- hooks ---- */
@@ -319,7 +268,7 @@ static enum answer_code check_delivery_starts_run(
     const struct delivery *d, char *detail, char *seen)
 {
     const char *why = NULL;
-    struct sight s;
+    struct trigger_bindings s;
 
     if (!is_public_function_url(h) && trigger_hook_is_ping(req)) {
         why = "a ping: the connection works, and no run is started for it";
@@ -339,13 +288,14 @@ static enum answer_code check_delivery_starts_run(
         (void)str_copy(detail, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
         (void)str_copy(seen, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
     } else if (!wanted) {
-        AUTO_JSON struct json_doc *headers = parse_json_text(&d->headers);
+        AUTO_JSON struct json_doc *headers = trigger_bindings_parse_text(&d->headers);
         AUTO_JSON struct json_doc *query = build_query_json(d->row.query);
-        const struct json *const shown[] = { payload, get_root(headers), get_root(query) };
+        const struct json *const shown[] = { payload, trigger_bindings_get_root(headers),
+                                             trigger_bindings_get_root(query) };
         trigger_explain_refusal_to_sender(blame, problem, detail);
         trigger_explain_refusal_to_owner(h->when, s.values, shown, problem, seen);
     }
-    free_condition_variables(&s);
+    trigger_bindings_release(&s);
     return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
 }
 
@@ -477,7 +427,7 @@ static void accept_hook(struct node *n, const struct trigger_hook *h,
     if (needs_parsed_payload(h)) {
         doc = parse_body(&in, &e);
     }
-    const struct json *payload = get_root(doc);
+    const struct json *payload = trigger_bindings_get_root(doc);
     enum answer_code code = check_delivery_starts_run(h, payload, &e, &req, &in, d, detail, seen);
     if (code != ANSWER_OK) {
         triggers_deliveries_add(get_hooks_state(n)->deliveries, d, DELIVERY_IGNORED, NULL, seen);
@@ -642,16 +592,16 @@ static void test_hook_trigger(const struct triggers_one *t, const struct trigger
                                               .headers_len = in->headers_len };
     struct err e = { 0 };
     AUTO_JSON struct json_doc *doc = parse_body(in, &e);
-    struct sight s = bind_hook_vars(get_root(doc), in);
+    struct trigger_bindings s = bind_hook_vars(trigger_bindings_get_root(doc), in);
     bool ping = !is_public_function_url(h) && trigger_hook_is_ping(&req);
-    bool wanted = !ping && eval_condition(h->when, &s);
+    bool wanted = !ping && trigger_bindings_meet_condition(h->when, &s);
 
     triggers_write_test_result(w, t, wanted,
                                wanted ? "its condition holds (the signature was not checked)"
                                : ping ? "a ping starts no run"
                                       : "its condition does not hold");
     triggers_write_comparison_results(w, h->when, s.values, wanted ? NULL : &e);
-    free_condition_variables(&s);
+    trigger_bindings_release(&s);
 }
 
 static int start_hooks(struct node *n, void *state, struct err *e)
@@ -675,328 +625,4 @@ const struct trigger_kind triggers_kind_hooks = {
     .changed = on_job_changed,
     .list = describe_hook,
     .test = test_hook_trigger,
-};
-
-/* ---- events ---- */
-
-struct spending {
-    const char *prefix;
-    int64_t bytes;
-    /* the response already says that this tenant's budget for conditions is used up */
-    bool is_named;
-};
-
-/* The state of one request with events. The response is sent when all runs that they start are
- * durable. */
-struct events {
-    struct query *query;
-    struct node *node;
-    size_t waiting;
-    size_t matched; /* matching triggers, including those beyond EVENT_RUNS_MAX */
-    size_t runs;
-    const struct trigger_cloudevent *now; /* the event that is being matched */
-    struct str wanted; /* filter for the jobs to consider; valid only while matching */
-    const struct caller *caller;
-    bool is_seen; /* sight and problem have been computed for `now` */
-    struct sight sight;
-    struct err problem;
-    int64_t budget;   /* the evaluation budget left for all conditions */
-    struct buf spent; /* struct spending, for each tenant whose conditions were evaluated */
-    const char *last_job;
-    size_t last_spending; /* index in `spent` of last_job's tenant */
-    struct json_w w;
-    struct buf ignored; /* JSON array of the triggers whose condition was false */
-    struct json_w ignored_w;
-    size_t ignored_len;
-};
-
-static void free_event_request(void *p)
-{
-    buf_release(&((struct events *)p)->ignored);
-    buf_release(&((struct events *)p)->spent);
-}
-
-static void send_events_response(struct events *x)
-{
-    struct query *q = x->query;
-
-    json_w_end(&x->w);
-    json_kv_u64(&x->w, "matched", x->matched);
-    json_w_end(&x->ignored_w);
-    if (x->ignored_len != 0 && buf_error(&x->ignored) == 0) {
-        json_w_key(&x->w, "ignored");
-        json_w_raw(&x->w, buf_str(&x->ignored));
-    }
-    json_w_end(&x->w);
-    query_text(q);
-}
-
-static void on_event_run_submitted(void *arg, const struct answer_error *error,
-                                   const struct run *run, bool replayed)
-{
-    struct events *x = arg;
-    char id[ULID_TEXT_CAP];
-
-    json_w_obj(&x->w);
-    if (error != NULL) {
-        json_kv_cstr(&x->w, "code", answer_code_name(error->code));
-        json_kv_cstr(&x->w, "detail", error->detail);
-    } else {
-        ulid_format(run->id, id);
-        json_kv_cstr(&x->w, "id", id);
-        json_kv_cstr(&x->w, "job", run->job);
-        json_kv_bool(&x->w, "replayed", replayed);
-    }
-    json_w_end(&x->w);
-    if (--x->waiting == 0) {
-        send_events_response(x);
-    }
-}
-
-static struct spending *get_tenant_eval_budget(struct events *x, const char *job)
-{
-    const size_t len = x->spent.len / sizeof(struct spending);
-
-    if (job != x->last_job) {
-        const struct spending first = { .prefix = base_tenant_of(x->node, str_of(job)) };
-        const struct spending *all = (const void *)x->spent.data;
-        x->last_job = job;
-        x->last_spending = 0;
-        while (x->last_spending < len && strcmp(all[x->last_spending].prefix, first.prefix) != 0) {
-            x->last_spending++;
-        }
-        if (x->last_spending == len && buf_add(&x->spent, &first, sizeof first) != 0) {
-            base_out_of_memory("an event");
-        }
-    }
-    return (struct spending *)(void *)x->spent.data + x->last_spending;
-}
-
-/* Returns whether the trigger's condition holds for the current event. The evaluation is limited to
- * the budget that the job's tenant has left; *ret_is_spent says that it ran out. */
-static bool eval_event_condition(struct events *x, const char *job, const struct trigger_event *t,
-                                 struct str *ret_blame, bool *ret_is_spent)
-{
-    struct spending *own = get_tenant_eval_budget(x, job);
-    const int64_t left =
-        own->prefix[0] == '\0'
-            ? x->budget
-            : (int64_t)share_left(TRIGGER_WHEN_BUDGET, (uint64_t)(TRIGGER_WHEN_BUDGET - x->budget),
-                                  (uint64_t)own->bytes);
-    int64_t budget = left;
-
-    if (!x->is_seen) {
-        x->is_seen = true;
-        x->sight = bind_event_vars(x->now, &x->problem);
-    }
-    const bool holds = trigger_eval_with_reason(t->when, x->sight.values, &budget, ret_blame);
-    own->bytes += left - (budget > 0 ? budget : 0);
-    x->budget -= left - (budget > 0 ? budget : 0);
-    *ret_is_spent = budget < 0;
-    if (budget < 0 && !own->is_named) {
-        own->is_named = true;
-        json_w_obj(&x->w);
-        json_kv_cstr(&x->w, "code", answer_code_name(ANSWER_TOO_COSTLY));
-        json_kv_cstr(&x->w, "job", job);
-        json_kv_cstr(&x->w, "detail", TRIGGER_WHEN_SPENT);
-        json_w_end(&x->w);
-        if (base_may_warn(x->node)) {
-            log_warn("job '%s' and further ones missed an event: " TRIGGER_WHEN_SPENT, job);
-        }
-    }
-    return holds;
-}
-
-/* Does the trigger's condition hold? If not, the trigger is added to "ignored" in the response,
- * with a reason that the sender may see. */
-static bool is_event_wanted(struct events *x, const char *job, const struct trigger_event *t)
-{
-    char detail[ERR_TEXT_MAX];
-    struct str blame;
-    bool is_spent = false;
-
-    if (t->when == NULL || eval_event_condition(x, job, t, &blame, &is_spent)) {
-        return true;
-    }
-    if (!is_spent && x->ignored_len < EVENT_IGNORED_MAX) {
-        x->ignored_len++;
-        trigger_explain_refusal_to_sender(blame, &x->problem, detail);
-        json_w_obj(&x->ignored_w);
-        json_kv_cstr(&x->ignored_w, "job", job);
-        json_kv_cstr(&x->ignored_w, "name", t->name);
-        json_kv_cstr(&x->ignored_w, "detail", detail);
-        json_w_end(&x->ignored_w);
-    }
-    return false;
-}
-
-static void submit_event_run(struct events *x, struct str job, const struct trigger_event *t,
-                             const struct trigger_cloudevent *ev)
-{
-    AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
-    AUTO_BUF struct buf name = BUF_INIT(TRIGGER_EVENT_TEXT_MAX + 1);
-    const char *type = trigger_event_get_attribute(ev, "datacontenttype");
-    char key[JOB_STORE_KEY_MAX + 1];
-
-    trigger_write_event_variables(t, ev, &document);
-    /* An event is identified by its source and its id (CloudEvents 1.0, 3.1). */
-    (void)buf_adds(&name, trigger_event_get_attribute(ev, "source"));
-    (void)buf_addc(&name, '\n');
-    (void)buf_adds(&name, trigger_event_get_attribute(ev, "id"));
-    if (buf_error(&document) != 0) {
-        base_out_of_memory("an event");
-    }
-    struct runs_submit_args s = { .job = job,
-                                  .caller = *x->caller,
-                                  .document = buf_str(&document),
-                                  .payload = buf_str(&ev->data),
-                                  .trigger = RUN_TRIGGER_EVENT,
-                                  .cause = { .trigger = str_of(t->name) },
-                                  .idempotency_key = triggers_make_delivery_key(
-                                      key, "event", job, t->name, buf_str(&name)) };
-    run_trace_read(str_of(trigger_event_get_attribute(ev, "traceparent")),
-                   str_of(trigger_event_get_attribute(ev, "tracestate")), &s.cause.trace);
-    run_payload_read(str_of(type[0] == '\0' && ev->data_is_typed_json ? "application/json" : type),
-                     STR(""), &s.cause.payload);
-    triggers_hash_request(s.payload, s.request_hash);
-    x->waiting++;
-    x->runs++;
-    runs_submit(x->node, &s, on_event_run_submitted, x);
-}
-
-/* Matches the current event against a group of triggers with the same type filter, and submits
- * their runs. */
-static void submit_runs_for_event_type(struct events *x, const struct trigger_group *g)
-{
-    LIST_EACH (l, &g->refs) {
-        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
-        const struct trigger_event *t = &r->entry->set->events[r->i];
-        if (t->common.paused || !run_filter_has_job(x->wanted, str_of(r->entry->name)) ||
-            !trigger_event_matches(t, x->now) || !is_event_wanted(x, r->entry->name, t)) {
-            continue;
-        }
-        x->matched++;
-        if (x->runs < EVENT_RUNS_MAX) {
-            submit_event_run(x, str_of(r->entry->name), t, x->now);
-        }
-    }
-}
-
-static void submit_matching_trigger_runs(struct events *x)
-{
-    const char *type = trigger_event_get_attribute(x->now, "type");
-    const struct trigger_group *same = triggers_find_group(x->node, TRIGGER_EVENTS, false, type);
-
-    if (same != NULL) {
-        submit_runs_for_event_type(x, same);
-    }
-    LIST_EACH (l, &x->node->triggers->texts[TRIGGER_EVENTS][true].all) {
-        const struct trigger_group *g = LIST_ITEM(l, struct trigger_group, link);
-        size_t len = strlen(g->text);
-        if (len == 0 || strncmp(g->text, type, len - 1) == 0) {
-            submit_runs_for_event_type(x, g);
-        }
-    }
-}
-
-void triggers_receive_events(struct node *n, const struct caller *caller, struct str wanted,
-                             const struct trigger_cloudevent *events, size_t events_len,
-                             answer_text_fn *fn, void *arg)
-{
-    struct query *q = query_new(n, fn, arg);
-
-    if (!n->triggers->loaded) {
-        query_refuse(q, ANSWER_STARTING, "this node is starting");
-        return;
-    }
-    struct events *x = base_alloc(scope_of(q), sizeof *x, free_event_request);
-    x->node = n;
-    x->query = q;
-    x->wanted = wanted;
-    x->caller = caller;
-    x->budget = TRIGGER_WHEN_BUDGET;
-    buf_init(&x->spent, (TOKEN_ENTRIES_MAX + 2) * sizeof(struct spending));
-    json_w_init(&x->w, &q->text, false);
-    json_w_obj(&x->w);
-    json_kv_arr(&x->w, "runs");
-    buf_init(&x->ignored, EVENT_IGNORED_MAX * 8 * ERR_TEXT_MAX);
-    json_w_init(&x->ignored_w, &x->ignored, false);
-    json_w_arr(&x->ignored_w);
-    x->waiting = 1; /* hold the response back until all events are matched */
-    for (size_t k = 0; k < events_len; k++) {
-        x->now = &events[k];
-        x->is_seen = false;
-        x->problem = (struct err){ .code = 0 };
-        submit_matching_trigger_runs(x);
-        free_condition_variables(&x->sight);
-    }
-    if (x->matched > x->runs) {
-        log_warn("the events of one request matched %zu triggers; %zu of them start no "
-                 "run, as the limit of runs per request is reached",
-                 x->matched, x->matched - x->runs);
-    }
-    x->waiting--;
-    if (x->waiting == 0) {
-        send_events_response(x);
-    }
-}
-
-static const char *get_event_index_key(const void *item, size_t k, bool *ret_pattern)
-{
-    const char *type = ((const struct trigger_event *)item)->type;
-    size_t len = strlen(type);
-
-    *ret_pattern = len == 0 || type[len - 1] == '*';
-    return k == 0 ? type : NULL;
-}
-
-static void describe_event_trigger(const struct triggers_one *t, struct json_w *w)
-{
-    json_kv_cstr(w, "type", ((const struct trigger_event *)t->item)->type);
-    json_kv_bool(w, "paused", t->common->paused);
-}
-
-static void test_event_trigger(const struct triggers_one *t, const struct triggers_input *in,
-                               struct json_w *w)
-{
-    const struct trigger_hook_request req = { .headers = in->headers,
-                                              .headers_len = in->headers_len };
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct trigger_cloudevent ev = { 0 };
-    struct err e = { 0 };
-    int rc;
-
-    if (trigger_hook_get_header(&req, "ce-type").p != NULL) {
-        rc = trigger_event_from_headers(in->headers, in->headers_len, in->body, &ev, &e);
-    } else {
-        rc = trigger_payload_parse(in->body, STR(""), &doc, &e);
-        rc = rc == 0 ? trigger_event_from_json(json_root(doc), &ev, &e) : rc;
-    }
-    if (rc != 0) {
-        triggers_write_test_result(w, t, false, err_text(&e));
-        return;
-    }
-    const struct trigger_event *own = t->item;
-    struct sight s = bind_event_vars(&ev, &e);
-    bool fits = trigger_event_matches(own, &ev);
-    bool wanted = fits && eval_condition(own->when, &s);
-    triggers_write_test_result(w, t, wanted,
-                               wanted ? "its filters and its condition hold"
-                               : fits ? "its condition does not hold"
-                                      : "its type, source or subject does not match");
-    triggers_write_comparison_results(w, own->when, s.values, wanted ? NULL : &e);
-    free_condition_variables(&s);
-    trigger_event_release(&ev);
-}
-
-const struct trigger_kind triggers_kind_events = {
-    .name = "event",
-    .size = sizeof(struct trigger_event),
-    .name_at = offsetof(struct trigger_event, name),
-    .run = RUN_TRIGGER_EVENT,
-    .read = trigger_read_event,
-    .forget = trigger_free_event_fields,
-    .text = get_event_index_key,
-    .list = describe_event_trigger,
-    .test = test_event_trigger,
 };

@@ -1,0 +1,28 @@
+#include "agent/triggers/hooks/bindings.h"
+
+#include "common/insist.h"
+
+struct json_doc *trigger_bindings_parse_text(const struct buf *text)
+{
+    struct json_doc *doc = NULL;
+
+    return json_parse(buf_cstr(text), text->len, NULL, &doc, NULL) == 0 ? doc : NULL;
+}
+
+const struct json *trigger_bindings_get_root(const struct json_doc *doc)
+{
+    return doc != NULL ? json_root(doc) : NULL;
+}
+
+void trigger_bindings_release(struct trigger_bindings *b)
+{
+    for (size_t i = 0; i < ARRAY_LEN(b->docs); i++) {
+        b->docs[i] = json_free(b->docs[i]);
+    }
+}
+
+bool trigger_bindings_meet_condition(const struct trigger_when *when,
+                                     const struct trigger_bindings *b)
+{
+    return when == NULL || trigger_eval_condition(when, b->values, NULL);
+}
