@@ -51,7 +51,7 @@ bool api_audit_matches(const struct api_audit_filter *f, struct str line)
     }
     const struct json *r = json_root(doc);
     return (f->token[0] == '\0' || strcmp(json_text(r, "token"), f->token) == 0) &&
-           (f->method[0] == '\0' || str_ieqs(json_slice(r, "method"), f->method)) &&
+           (f->method[0] == '\0' || strcmp(json_text(r, "method"), f->method) == 0) &&
            (strstr(json_text(r, "path"), f->text) != NULL ||
             strstr(json_text(r, "made"), f->text) != NULL);
 }

@@ -352,6 +352,9 @@ void api_audit_list(struct api_call *c)
         !api_query_text(c, "before", "a record's id", before, sizeof before)) {
         return;
     }
+    for (char *p = f->method; *p != '\0'; p++) {
+        *p = (char)(*p >= 'a' && *p <= 'z' ? *p - 'a' + 'A' : *p);
+    }
     if (before[0] != '\0' && ulid_parse(str_of(before), &f->before) != 0) {
         api_fail(c, 400, "bad_request", "query parameter 'before' is not a record's id");
     } else if (api_query_limit(c->head->query, &f->limit, &e) != 0 ||

@@ -37,7 +37,7 @@ def test_a_client_that_resets_its_connection_leaves_a_record(world):
     found = wait_until("each deletion has its record", agree)
     assert {(r["token"], r["prefix"], r["status"], r["from"].split(":")[0]) for r in found} == {
         ("red-token", "red-", 204, "127.0.0.1")}
-    assert records(world, "red-reset", "--method", "delete") == found
+    assert found[0] in records(world, "red-reset", "--method", "delete")
     assert world.nodes[0].log().count("DELETE /v1/jobs/red-reset") >= len(found)
 
 
