@@ -12,12 +12,16 @@
 
 /* The most jobs that a preview request may list as applied or deleted by the same deploy. */
 enum { OTHERS_MAX = 10000 };
+/* How often, and how many times, to look for the row of a node that holds a tag's image. */
+enum { HOLDER_EVERY_MS = 50, HOLDER_LOOKS_MAX = 60 };
 
 /* The state of the query. */
 struct lacks {
     char image[RUN_IMAGE_CAP];
     char missing[RUN_IMAGE_CAP + 16]; /* an image or secret that does not exist; "": none */
     bool is_preview;
+    struct scope_timer holder_timer;
+    unsigned holder_looks;
 };
 
 static void note_missing(struct query *q, const char *kind, struct str name)
@@ -264,19 +268,22 @@ static void on_refreshed(void *arg, const char *warning)
 
 /* Reports the job's image as lacking if a run would not find it, and then sends the response. A run
  * finds the image if this node or another member has it, or if a registry can supply it. */
-static void check_image(struct query *q, const struct job *job)
+static void check_image(void *arg)
 {
+    struct query *q = arg;
     struct node *n = q->node;
     struct lacks *x = q->state;
     struct image_ref ref;
     struct digest theirs;
 
-    (void)snprintf(x->image, sizeof x->image, "%s", job->image);
-    const bool is_name = image_ref_parse(str_of(job->image), &ref, NULL) == 0;
+    const bool is_name = image_ref_parse(str_of(x->image), &ref, NULL) == 0;
     if (is_name && supply_has_upstream(n, ref.repository)) {
         supply_refresh_wait(n, scope_of(q), &ref, on_refreshed, q);
-    } else if (!is_name || supply_in_cluster(n, &ref, &theirs) ||
-               supply_lookup(n, scope_of(q), &ref, on_image, q) != 0) {
+    } else if (!is_name || supply_in_cluster(n, &ref, &theirs)) {
+        answer(q);
+    } else if (supply_may_hear_of_holder(n, &ref) && x->holder_looks++ < HOLDER_LOOKS_MAX) {
+        scope_timer_start(scope_of(q), &x->holder_timer, HOLDER_EVERY_MS, 0, check_image, q);
+    } else if (supply_lookup(n, scope_of(q), &ref, on_image, q) != 0) {
         answer(q);
     }
 }
@@ -309,7 +316,8 @@ static void check_all(struct query *q, const struct job *job,
     if (deploy->pushes_image) {
         answer(q);
     } else {
-        check_image(q, job);
+        (void)snprintf(x->image, sizeof x->image, "%s", job->image);
+        check_image(q);
     }
 }
 

@@ -75,6 +75,11 @@ bool supply_known(struct node *n, const struct image_ref *ref, struct digest *re
 /* Does a live member have the image that ref names? Sets *ret to its digest if so. Use this after
  * -ENOENT from the calls above. */
 bool supply_in_cluster(struct node *n, const struct image_ref *ref, struct digest *ret);
+/* Has a live member written ref's tag, which names an image that this node lacks? That member's row
+ * as a holder may still be under way: a push waits until the members have the tag, but not that
+ * row.
+ */
+bool supply_may_hear_of_holder(struct node *n, const struct image_ref *ref);
 /* Must the run wait, because only missing nodes can have its image? */
 bool supply_awaits_missing_node(const struct node *n, const struct run *run);
 /* Gets the digest that the cluster's tag names. Returns false if there is no such tag. */

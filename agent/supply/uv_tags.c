@@ -82,6 +82,21 @@ bool supply_tag_held(const struct node *n, const char *member, struct str key,
     return held_read(n, member, key, &held) && digest_eq(&held.digest, d);
 }
 
+bool supply_may_hear_of_holder(struct node *n, const struct image_ref *ref)
+{
+    char key[TABLE_KEY_MAX + 1];
+    struct table_row_view row;
+    struct tag_state latest;
+
+    if (ref->digest.algo != DIGEST_NONE || !supply_tag_key(ref, key) ||
+        !table_get(table_core(n->table), TABLE_TAG, STR(""), str_of(key), &row) ||
+        !supply_tag_state_parse(row.value, &latest) || latest.digest.algo == DIGEST_NONE) {
+        return false;
+    }
+    const struct member *writer = member_find(n, row.writer);
+    return writer != NULL && writer->alive && !supply_has(n, &latest.digest);
+}
+
 bool supply_tag(const struct node *n, const char *repository, const char *tag, struct digest *ret)
 {
     char key[2 * (TABLE_KEY_MAX + 1)];
@@ -170,7 +185,7 @@ static void pushed(void *arg, const struct image_ref *ref, uint64_t bytes)
         const struct tag_state now = { .digest = ref->digest,
                                        .since_us = next_us(n, str_of(key)),
                                        .pushed = supply_has_upstream(n, ref->repository) };
-        /* The holder's row goes first, so that a member that knows the tag knows a holder too. */
+        /* A member that knows the tag cannot use it until it knows a holder too. */
         supply_publish_pushed_tag(n, str_of(key), &now, bytes);
         (void)row_write(n, str_of(key), &now, NULL, NULL);
     }
