@@ -56,7 +56,7 @@ int cli_problem(int status, struct str body, char *code, struct err *e)
     if (str_eqs(buf_str(&text), HTTP1_TLS_REQUIRED)) {
         return err_say(
             e, -EREMOTEIO,
-            "the node requires https:// (%d): run 'agent login ADDRESS' with --tls-pin or "
+            "the node requires TLS (https://), and answered %d: run 'agent login ADDRESS' with --tls-pin or "
             "--tls-ca; as root on a member, you can leave out --node instead",
             status);
     }
