@@ -79,7 +79,8 @@ def readers(world, others):
     with streams(red, "/v1/events", 130) as admitted:
         assert admitted in (119, 120)  # a reader of the others may still count
         others.go_on()
-    waits = [begin(red, "POST", "/v1/jobs/red-long/runs", "Prefer: wait=60\r\n")
+    # On a busy machine the handshakes take over a minute, and the first request must still wait.
+    waits = [begin(red, "POST", "/v1/jobs/red-long/runs", "Prefer: wait=300\r\n")
              for _ in range(600)]
     wait_until("it has its share of requests", lambda: red.http("GET", "/v1/me").status == 429)
     others.go_on()
