@@ -123,7 +123,7 @@ int cli_read_input(const char *file, struct buf *out, struct err *e)
     }
     for (;;) {
         const size_t room = out->max - out->len < CHUNK ? out->max - out->len : CHUNK;
-        char beyond;
+        char beyond = 0;
         char *p = room != 0 ? buf_reserve(out, room) : &beyond;
         if (p == NULL) {
             return err_set(e, buf_error(out), "cannot read '%s'", file);
