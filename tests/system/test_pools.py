@@ -7,6 +7,8 @@ import json
 import re
 import socket
 
+import pytest
+
 from conftest import wait_until
 from guards import begin, job, poster, site, status_of
 from test_auth import basic
@@ -161,6 +163,7 @@ def table(world, others):
     others.go_on()
 
 
+@pytest.mark.timeout(900)  # thousands of TLS handshakes, beside seven other workers
 def test_a_tenant_exhausts_each_pool_in_turn(nothing_left, tmp_path):
     with site(tmp_path, store__retention_bytes="20MiB", store__max_queued=1500,
               http__max_connections=1200, image__max_bytes="64MiB") as world:
