@@ -63,7 +63,7 @@ struct job_store_config {
     uint64_t min_free_bytes; /* store.min_free_bytes */
     size_t max_pending;      /* the most requests that may be pending; 0: 65,536 */
     struct job_retention retention;
-    uint64_t max_pages; /* for tests: PRAGMA max_page_count; 0: no limit */
+    uint64_t max_bytes; /* for tests: the size limit of agent.db; 0: no limit */
 };
 
 struct job_store;

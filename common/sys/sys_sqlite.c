@@ -12,7 +12,10 @@
 #include "common/sys/sys_file.h"
 #include "common/sys/sys_sqlite_wal.h"
 
-enum { WAIT_MS = 5000 }; /* how long to wait for another connection's lock */
+enum {
+    WAIT_MS = 5000,                /* how long to wait for another connection's lock */
+    CHECKPOINT_BYTES = 4096 * 1000 /* of pages in the write-ahead log */
+};
 
 /* SQLite calls these for each file that it opens, to add full-text search and R-trees. We use
  * neither, and an untrusted file must not reach them. With these stubs the linker leaves out the
@@ -283,6 +286,16 @@ static int make(const struct sys_sqlite_file *f, struct err *e)
     return r;
 }
 
+static int set_up_writer(sqlite3 *c)
+{
+    int64_t page_bytes = 1;
+    int rc = exec(c, "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL;");
+
+    rc = rc != SQLITE_OK ? rc : sys_sqlite_i64(c, "PRAGMA page_size", &page_bytes);
+    return rc != SQLITE_OK ? rc
+                           : sqlite3_wal_autocheckpoint(c, (int)(CHECKPOINT_BYTES / page_bytes));
+}
+
 static int set_up(sqlite3 *c, const struct sys_sqlite_file *f, bool writer, struct err *e)
 {
     int rc = harden(c, f);
@@ -291,9 +304,7 @@ static int set_up(sqlite3 *c, const struct sys_sqlite_file *f, bool writer, stru
         rc = exec(c, f->pragmas);
     }
     if (rc == SQLITE_OK) {
-        rc = exec(c, writer ? "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL;"
-                              "PRAGMA wal_autocheckpoint=1000;"
-                            : "PRAGMA query_only=ON;");
+        rc = writer ? set_up_writer(c) : exec(c, "PRAGMA query_only=ON;");
     }
     int r = sys_sqlite_error(c, f->name, rc, e);
     return r == 0 && writer ? migrate(c, f, e) : r;

@@ -10,11 +10,9 @@
 #include "common/insist.h"
 
 enum {
-    LOG_HEADER = 32,
-    FRAME_HEADER = 24,
-    PAGE = 4096, /* a log with other pages is written frame by frame */
-    FRAME = FRAME_HEADER + PAGE,
-    PENDING_MAX = 15 * FRAME + FRAME_HEADER, /* SQLite writes no more than 64 KiB at a time */
+    FRAME_HEADER = 24, /* no other write to a log has this size */
+    /* SQLite writes no more than 64 KiB at a time, and for that size malloc() would call mmap(). */
+    PENDING_MAX = 62 * 1024,
     WRITE_LOCK = 0,
 };
 
@@ -62,10 +60,9 @@ static int write_log(sqlite3_file *log, const void *p, int n, sqlite3_int64 at)
 {
     const struct extension *x = get_extension(log);
     struct extension *db = x->database;
-    const bool is_header = n == FRAME_HEADER && (at - LOG_HEADER) % FRAME == 0;
-    const bool is_page = n == PAGE && db->pending_len % FRAME == FRAME_HEADER;
+    const bool is_header = n == FRAME_HEADER;
     const bool continues = db->pending_len != 0 && at == db->pending_at + db->pending_len &&
-                           (is_header || is_page) && db->pending_len + n <= PENDING_MAX;
+                           db->pending_len + n <= PENDING_MAX;
 
     if (!continues) {
         const int rc = write_pending(log);

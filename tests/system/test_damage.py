@@ -29,10 +29,11 @@ def restart_with_damaged_page(node):
     node.stop()
     path = node.data / "db/agent.db"
     with contextlib.closing(sqlite3.connect(path)) as db:
+        (size,), = db.execute("PRAGMA page_size")
         (page,), = db.execute("SELECT rootpage FROM sqlite_master WHERE name = 'body'")
     with open(path, "r+b") as f:
-        f.seek((page - 1) * 4096)
-        f.write(bytes(4096))
+        f.seek((page - 1) * size)
+        f.write(bytes(size))
     node.start()
 
 

@@ -512,19 +512,42 @@ TEST(what_failed_stays_longer)
     unmake(f);
 }
 
+TEST(a_small_run_writes_less_than_40_kib)
+{
+    enum { RUNS = 60 }; /* too few for a checkpoint, so the log keeps every write */
+    struct fixture *f = make();
+
+    for (int i = 0; i < RUNS; i++) {
+        struct run r = new_run(f, "j", T0 + i * 1000);
+        assert_int_equal(accept_run(f, &r, ""), 0);
+        finish(&r, RUN_SUCCEEDED, T0 + i * 1000 + 1);
+        assert_int_equal(put(f, &r, NULL), 0);
+    }
+    (void)job_store_stats(f->s, NULL, 8, on_stats, f);
+    await(f, 1);
+    assert_in_range(f->stats.file_bytes / RUNS, 2048, 40 * 1024);
+    unmake(f);
+}
+
 TEST(a_full_disk_refuses_and_recovers)
 {
-    struct fixture *f = make_with((struct job_store_config){ .max_pages = 200 });
+    struct fixture *f = make_with((struct job_store_config){ .max_bytes = 800 * 1024 });
     size_t accepted = 0;
     struct run r;
 
+    for (; accepted < 20; accepted++) {
+        r = new_run(f, "j", T0 + (int64_t)accepted * 1000);
+        assert_int_equal(accept_run(f, &r, ""), 0);
+        finish(&r, RUN_SUCCEEDED, r.created_us);
+        assert_int_equal(put(f, &r, NULL), 0);
+    }
     do {
         r = new_run(f, "j", T0 + (int64_t)accepted * 1000);
         accepted++;
         assert_true(accepted < 5000);
     } while (accept_run(f, &r, "") == 0);
     assert_int_equal(f->status, -ENOSPC);
-    /* What is there can be read; ends still go in, in the place of what they replace. */
+    /* What is there can be read. An end needs a free page too, which is what the floor is for. */
     struct ulid none = { { 0 } };
     list(f, "", 0, none, 1000);
     assert_int_equal(f->n, accepted - 1 < 1000 ? accepted - 1 : 1000);
@@ -541,7 +564,7 @@ TEST(a_full_disk_refuses_and_recovers)
     (void)job_store_retain(f->s, NULL, T0 + 1000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
-    assert_true(f->n > 0);
+    assert_true(f->n >= 20);
     /* There is room again. */
     r = new_run(f, "j", T0 + 9000000);
     assert_int_equal(accept_run(f, &r, ""), 0);

@@ -137,7 +137,7 @@ TEST(a_payload_that_is_not_accepted_is_not_kept)
 TEST(an_end_is_not_durable_without_its_output)
 {
     static char large[JOB_BODY_MAX];
-    struct fixture *f = make_with((struct job_store_config){ .max_pages = 48 });
+    struct fixture *f = make_with((struct job_store_config){ .max_bytes = 192 * 1024 });
     struct run r = new_run(f, "", T0);
 
     memset(large, 'x', sizeof large - 1);

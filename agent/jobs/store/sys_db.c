@@ -369,7 +369,7 @@ bool job_db_in_transaction(const struct job_db *db)
 
 /* --- opening --- */
 
-int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db **ret,
+int job_db_open(const char *dir, bool writer, uint64_t max_bytes, struct job_db **ret,
                 struct err *e)
 {
     static const struct sys_sqlite_file file = {
@@ -378,7 +378,8 @@ int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db 
         .migrations = migrations,
         .version = JOB_STORE_VERSION,
         .remedy = "restore a backup",
-        .first = "PRAGMA auto_vacuum=INCREMENTAL;",
+        /* A commit changes a few bytes in each of a dozen B-trees, and writes those pages whole. */
+        .first = "PRAGMA page_size=1024; PRAGMA auto_vacuum=INCREMENTAL;",
         .pragmas = "PRAGMA journal_size_limit=16777216; PRAGMA cache_size=-2048;",
         .beside = beside,
         .value_max = DB_TEXT_MAX,
@@ -397,13 +398,15 @@ int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db 
         job_db_close(db);
         return r;
     }
-    r = writer ? job_db_index_rows_check(db) : 0;
+    const int rc = sys_sqlite_i64(db->sql.c, "PRAGMA page_size", &db->page_bytes);
+    r = sys_sqlite_error(db->sql.c, db->sql.name, rc, &db->sql.error);
+    r = r == 0 && writer ? job_db_index_rows_check(db) : r;
     r = r == 0 && writer ? job_db_count_jobs(db) : r;
     r = r == 0 && writer ? job_db_outbox_import(db, dir) : r;
-    if (r == 0 && max_pages != 0) {
+    if (r == 0 && max_bytes != 0) {
         char sql[64];
         (void)snprintf(sql, sizeof sql, "PRAGMA max_page_count=%llu",
-                       (unsigned long long)max_pages);
+                       (unsigned long long)max_bytes / (unsigned long long)db->page_bytes);
         r = sys_sqlite_exec(&db->sql, sql);
     }
     if (r != 0) {
@@ -429,14 +432,12 @@ struct job_db *job_db_close(struct job_db *db)
 uint64_t job_db_file_bytes(struct job_db *db)
 {
     int64_t pages = 0;
-    int64_t size = 0;
 
-    if (sys_sqlite_i64(db->sql.c, "PRAGMA page_count", &pages) != 0 ||
-        sys_sqlite_i64(db->sql.c, "PRAGMA page_size", &size) != 0) {
+    if (sys_sqlite_i64(db->sql.c, "PRAGMA page_count", &pages) != 0) {
         return 0;
     }
     struct stat st;
     const char *wal = sqlite3_filename_wal(sqlite3_db_filename(db->sql.c, "main"));
     uint64_t log = wal != NULL && stat(wal, &st) == 0 ? (uint64_t)st.st_size : 0;
-    return (uint64_t)pages * (uint64_t)size + log;
+    return (uint64_t)(pages * db->page_bytes) + log;
 }

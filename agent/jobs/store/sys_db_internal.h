@@ -167,6 +167,7 @@ struct job_db {
     struct sys_sqlite sql;
     sqlite3_stmt *st[JOB_ST_COUNT_];
     struct log_limit bad_log;
+    int64_t page_bytes; /* a file keeps the page size that it was created with */
     /* Changes to the counters that are not written yet (sys_db_counters.c). */
     struct job_db_counters tallies[JOB_DB_TALLIES];
     size_t tallies_n;
@@ -189,8 +190,8 @@ struct job_db {
 /* --- sys_db.c --- */
 
 /* Opens a connection. The writer creates and migrates the file; other connections are query-only.
- * max_pages: 0 for no limit. */
-int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db **ret,
+ * max_bytes: 0 for no limit. */
+int job_db_open(const char *dir, bool writer, uint64_t max_bytes, struct job_db **ret,
                 struct err *e);
 struct job_db *job_db_close(struct job_db *db); /* NULL is fine; returns NULL */
 /* Begins a write transaction, with no counter changes pending. */

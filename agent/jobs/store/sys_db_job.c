@@ -1,5 +1,6 @@
 /* Job documents in the database, retention, and statistics. */
 #include <errno.h>
+#include <stdio.h>
 
 #include "agent/jobs/jobs_internal.h"
 #include "agent/jobs/store/sys_db_internal.h"
@@ -316,20 +317,24 @@ static int delete_rest(struct job_db *db, int64_t now_us)
  * may move another page. */
 static int give_pages_back(struct job_db *db, bool *ret_more)
 {
-    enum { SPARE_PAGES = 256, SPARE_PART = 32 };
+    enum { SPARE_BYTES = 1024 * 1024, SPARE_PART = 32, STEP_BYTES = 2 * 1024 * 1024 };
+    const int64_t spare_pages = SPARE_BYTES / db->page_bytes;
+    char sql[64];
     int64_t pages = 0;
     int64_t unused = 0;
 
-    if (sys_sqlite_i64(db->sql.c, "PRAGMA freelist_count", &unused) != 0 || unused <= SPARE_PAGES ||
+    if (sys_sqlite_i64(db->sql.c, "PRAGMA freelist_count", &unused) != 0 || unused <= spare_pages ||
         sys_sqlite_i64(db->sql.c, "PRAGMA page_count", &pages) != 0 ||
         unused <= pages / SPARE_PART) {
         return 0;
     }
     int64_t left = 0;
-    const int r = sys_sqlite_exec(&db->sql, "PRAGMA incremental_vacuum(512)");
+    (void)snprintf(sql, sizeof sql, "PRAGMA incremental_vacuum(%lld)",
+                   (long long)(STEP_BYTES / db->page_bytes));
+    const int r = sys_sqlite_exec(&db->sql, sql);
     if (r == 0 && sys_sqlite_i64(db->sql.c, "PRAGMA freelist_count", &left) == 0 && left < unused) {
         db->has_shrunk = true;
-        *ret_more = *ret_more || left > SPARE_PAGES;
+        *ret_more = *ret_more || left > spare_pages;
     }
     return r;
 }

@@ -539,7 +539,7 @@ static int lane_init(struct job_store *s, struct store_lane *l, bool writes, str
     l->writes = writes;
     list_init(&l->in);
     list_init(&l->out);
-    int r = job_db_open(s->cfg.dir, writes, writes ? s->cfg.max_pages : 0, &l->db, e);
+    int r = job_db_open(s->cfg.dir, writes, writes ? s->cfg.max_bytes : 0, &l->db, e);
     if (r != 0) {
         return r;
     }

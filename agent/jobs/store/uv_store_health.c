@@ -11,7 +11,7 @@
 /* A longer gap between two checks means that the process stood still, and the writer with it. */
 enum { GAP_MAX_MS = 1000 };
 /* Soon after the start all pages are checked, unless reads would wait long behind that. */
-enum { SCAN_AFTER_MS = 2000, SCAN_PAGES_MAX = 16384 };
+enum { SCAN_AFTER_MS = 2000, SCAN_BYTES_MAX = 64 * 1024 * 1024 };
 
 static int scan_pages(struct job_db *db, struct store_request *q)
 {
@@ -19,7 +19,7 @@ static int scan_pages(struct job_db *db, struct store_request *q)
     int64_t is_whole = 1;
     int rc = sys_sqlite_i64(db->sql.c, "PRAGMA page_count", &pages);
 
-    if (pages <= SCAN_PAGES_MAX) {
+    if (pages * db->page_bytes <= SCAN_BYTES_MAX) {
         rc = sys_sqlite_i64(db->sql.c, "SELECT quick_check = 'ok' FROM pragma_quick_check",
                             &is_whole);
     }
