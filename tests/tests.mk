@@ -1,6 +1,6 @@
 # Tests and checks. The Makefile includes this file.
 #
-#   make unit [T=test_json]            unit tests under ASan and UBSan
+#   make unit [T=test_json] [PART=core|scenarios]   unit tests under ASan and UBSan
 #   make unit-tsan                     the same under ThreadSanitizer
 #   make coverage [FILE=common/str.c]  lines that the unit tests run
 #   make fuzz-smoke                    every fuzz target, FUZZ_RUNS executions each
@@ -80,13 +80,17 @@ $(foreach f,san tsan cov,$(eval $(B)/$f/libtest.a: $(TESTLIB_SRC:%.c=$(B)/$f/%.o
 # ---------------------------------------------------------------- unit tests
 
 UNIT := $(patsubst tests/unit/%.c,$(B)/san/unit/%,$(UNIT_SRC))
-UNIT_WANTED := $(if $(T),$(filter $(addprefix %/,$(T)),$(UNIT)),$(UNIT))
+# Programs with simulations or scenarios take three quarters of the time, and reach the code probes.
+UNIT_scenarios := $(sort $(filter %_sim,$(UNIT)) \
+	$(patsubst tests/%.c,$(B)/san/%,$(shell grep -l '^SCENARIO' $(UNIT_SRC))))
+UNIT_core := $(filter-out $(UNIT_scenarios),$(UNIT))
+UNIT_WANTED := $(if $(T),$(filter $(addprefix %/,$(T)),$(UNIT)),$(UNIT$(PART:%=_%)))
 
 .PHONY: unit
 unit: $(UNIT_WANTED)
-	@$(if $(T),$(if $(UNIT_WANTED),:,echo "no unit test '$(T)'"; exit 1),:)
+	@$(if $(UNIT_WANTED),:,echo "no unit test '$(T)$(PART)'"; exit 1)
 	@$(PYTHON) tests/lib/run_unit.py --results $(B)/results/unit.json --jobs $(JOBS) \
-		$(if $(T),,--probes) $^
+		$(if $(T)$(filter core,$(PART)),,--probes) $^
 
 $(B)/san/unit/%: $(B)/san/tests/unit/%.o $(B)/san/libtest.a $(B)/san/libagent.a
 	@mkdir -p $(@D); echo "  LINK    $@"
@@ -296,7 +300,7 @@ upgrade upgrade-old: $(B)/agent
 CHECK := $(PYTHON) tests/check
 CLANG_OBJ := $(patsubst %.c,$(B)/clang/%.o,$(SRC) agent/main.c)
 # ONLY="paths" narrows format, tidy, cppcheck, lint and shell to these files, and headers to those among
-# them. CHANGED=1 names the files that differ from the previous release, or all without its commit.
+# them. CHANGED=1 names the files that differ from the commit in tests/check/linted.txt.
 ifdef CHANGED
 ONLY := $(shell $(CHECK)/changes.py)
 endif
@@ -323,7 +327,7 @@ static: $(STATIC:%=check-%)
 # What the steps of tests/check/plans.py need.
 .PHONY: build-system build-unit build-sim build-sanitized
 build-system: all $(B)/fast/agent $(DRIVERS) $(PROBES)
-build-unit: $(UNIT)
+build-unit: $(UNIT_WANTED)
 build-sim: $(SIM)
 build-sanitized: $(B)/san/bin/agent $(B)/tsan/bin/agent
 

@@ -36,6 +36,8 @@ TESTS = {
     "common/loop": "loop http* tls",
     "common/sys": "sys sqlite cert api",
 }
+LINT_RULES = {".clang-tidy", *(f"tests/check/{name}" for name in (
+    "model.h", "model_cmocka.h", "cppcheck.cfg", "cppcheck.txt", "unlinted.txt"))}
 
 
 def git(*args):
@@ -85,11 +87,14 @@ def tests_of(files, folder, suffix):
     return list(dict.fromkeys(found))
 
 
-def list_unreleased():
-    """The files that differ from the previous release. A linter sees a header only through a
-    source, so each changed header brings a source that includes it."""
-    with open("packaging/previous", encoding="utf-8") as f:
+def list_unlinted():
+    """The files that differ from the last commit that the linters are known to pass, or all files
+    if the linters' rules differ. A linter sees a header only through a source, so each changed
+    header brings a source that includes it."""
+    with open("tests/check/linted.txt", encoding="utf-8") as f:
         files = [path for path in changed_files(f.read().split()[-1]) if os.path.isfile(path)]
+    if set(files) & LINT_RULES:
+        return git("ls-files", "--cached", "--others", "--exclude-standard")
     for header in [path for path in files if path.endswith(".h")]:
         users = subprocess.run(["git", "grep", "-lF", f'#include "{header}"', "--", "*.c"],
                                stdout=subprocess.PIPE, text=True).stdout.split()
@@ -99,4 +104,4 @@ def list_unreleased():
 
 
 if __name__ == "__main__":
-    print(*list_unreleased())
+    print(*list_unlinted())

@@ -30,12 +30,12 @@ CHECK = Plan(
         Step("system", "system PART=core MARKS='not speed'", "system.xml"),
         Step("speed", "system PART=core MARKS=speed WORKERS=0", "system.xml"),
     ],
-    beside_build=Step("programs", "build-unit build-sim"),
+    beside_build=Step("programs", "build-unit PART=core build-sim"),
     beside=[
         Step("sim", "check-sim-short"),
         *list_checks("symbols style layers borrowed binary example"),
     ],
-    second=[Step("unit", "unit", "unit.json")])
+    second=[Step("unit", "unit PART=core", "unit.json")])
 
 MORE = Plan(
     build=Step("build", "build-system previous-if-known"),
@@ -43,7 +43,7 @@ MORE = Plan(
         Step("system", "system PART=rest MARKS='not speed'", "system.xml"),
         Step("speed", "system PART=rest MARKS=speed WORKERS=2", "system.xml"),
     ],
-    beside_build=Step("programs", "build-sanitized build-sim fuzz-build"),
+    beside_build=Step("programs", "build-sanitized build-unit build-sim fuzz-build"),
     beside=[
         Step("tidy", "check-tidy DEPTH=short CHANGED=1"),
         Step("sim", "check-sim"),
@@ -52,6 +52,7 @@ MORE = Plan(
         *list_checks("headers format shell selftest"),
     ],
     second=[
+        Step("scenarios", "unit PART=scenarios", "unit.json"),
         Step("address", "system-address", "system-address.xml"),
         Step("thread", "system-thread", "system-thread.xml"),
         Step("upgrade", "upgrade", "upgrade.xml"),
