@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
+#include "common/conf.h"
 #include "common/digest.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -116,8 +117,7 @@ static size_t find_serve_overrides(struct str line, const char **dst)
         return 0;
     }
     while (str_split(&line, '\0', &word)) {
-        const ptrdiff_t dot = str_find(word, '.');
-        if (str_starts(word, "--") && dot > 0 && dot < str_find(word, '=')) {
+        if (conf_is_override(word.p)) {
             dst[len++] = word.p;
         }
     }
