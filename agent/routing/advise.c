@@ -183,13 +183,15 @@ static void add_stranded(struct route_advice *a, const struct route_advice_job *
     for (size_t k = 0; k < a->classes; k++) {
         record[k] = record_on(known, a->class[k].id);
         works = works || record[k] == WORKS;
-        for (size_t i = 0; record[k] != FAILS && !usable[k] && i < a->nodes_len; i++) {
+        for (size_t i = 0; !usable[k] && i < a->nodes_len; i++) {
             usable[k] = str_eqs(a->nodes[i].class_id, a->class[k].id) &&
                         node_suits(&a->nodes[i], job, memory_bytes);
         }
     }
+    /* The failures of a job that has worked nowhere say nothing about a class. */
     for (size_t k = 0; works && k < a->classes; k++) {
-        usable[k] = usable[k] && (job->needs_more ? record[k] == WORKS : can_execute(a, record, k));
+        usable[k] = usable[k] && record[k] != FAILS &&
+                    (job->needs_more ? record[k] == WORKS : can_execute(a, record, k));
     }
     for (size_t k = 0; k < a->classes; k++) {
         for (size_t other = 0; usable[k] && other < a->classes; other++) {

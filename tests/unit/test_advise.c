@@ -202,7 +202,8 @@ TEST(a_class_that_a_job_needs_is_not_retired)
     ran(&lab, 1, "mounts", 1, 1, 1);
     ran(&lab, 1, "fails", 1, 1, 1);
     ended(&lab, 0, "fails", &illegal);
-    ended(&lab, 0, "broken", &illegal);
+    ended(&lab, 0, "broken", &illegal); /* it has worked nowhere, so no class is to blame */
+    assert_true(says(item(advise(&lab, jobs, 2), "changes", 1), "action", "retire"));
     ended(&lab, 1, "broken", &illegal);
     assert_true(says(item(advise(&lab, jobs, 2), "changes", 1), "action", "retire"));
     for (size_t i = 0; i < sizeof bound / sizeof bound[0]; i++) {
