@@ -87,7 +87,7 @@ def tests_of(files, folder, suffix):
     return list(dict.fromkeys(found))
 
 
-def list_unlinted():
+def list_files_to_lint():
     """The files that differ from the last commit that the linters are known to pass, or all files
     if the linters' rules differ. A linter sees a header only through a source, so each changed
     header brings a source that includes it."""
@@ -104,4 +104,4 @@ def list_unlinted():
 
 
 if __name__ == "__main__":
-    print(*list_unlinted())
+    print(*list_files_to_lint())

@@ -43,7 +43,8 @@ MORE = Plan(
         Step("system", "system PART=rest MARKS='not speed'", "system.xml"),
         Step("speed", "system PART=rest MARKS=speed WORKERS=2", "system.xml"),
     ],
-    beside_build=Step("programs", "build-sanitized build-unit build-sim fuzz-build"),
+    beside_build=Step("programs",
+                      "build-sanitized build-unit PART=scenarios build-sim fuzz-build"),
     beside=[
         Step("tidy", "check-tidy DEPTH=short CHANGED=1"),
         Step("sim", "check-sim"),
