@@ -188,7 +188,8 @@ static void add_stranded(struct route_advice *a, const struct route_advice_job *
                         node_suits(&a->nodes[i], job, memory_bytes);
         }
     }
-    /* The failures of a job that has worked nowhere say nothing about a class. */
+    /* Failures rule out a node class only if the job works on another class. Otherwise the job
+     * itself may be broken. */
     for (size_t k = 0; works && k < a->classes; k++) {
         usable[k] = usable[k] && record[k] != FAILS &&
                     (job->needs_more ? record[k] == WORKS : can_execute(a, record, k));

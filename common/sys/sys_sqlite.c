@@ -14,7 +14,7 @@
 
 enum {
     WAIT_MS = 5000,                /* how long to wait for another connection's lock */
-    CHECKPOINT_BYTES = 4096 * 1000 /* of pages in the write-ahead log */
+    CHECKPOINT_BYTES = 4096 * 1000 /* a write-ahead log of this size is checkpointed */
 };
 
 /* SQLite calls these for each file that it opens, to add full-text search and R-trees. We use

@@ -10,8 +10,9 @@
 #include "common/insist.h"
 
 enum {
-    FRAME_HEADER = 24, /* no other write to a log has this size */
-    /* SQLite writes no more than 64 KiB at a time, and for that size malloc() would call mmap(). */
+    FRAME_HEADER = 24, /* bytes; a write of this size to the log is always a frame's header */
+    /* The buffer for collected frames stays below 64 KiB. That is the largest write that SQLite
+     * makes, and the size from which malloc() calls mmap() (sys_proc.c). */
     PENDING_MAX = 62 * 1024,
     WRITE_LOCK = 0,
 };

@@ -547,7 +547,8 @@ TEST(a_full_disk_refuses_and_recovers)
         assert_true(accepted < 5000);
     } while (accept_run(f, &r, "") == 0);
     assert_int_equal(f->status, -ENOSPC);
-    /* What is there can be read. An end needs a free page too, which is what the floor is for. */
+    /* What is there can be read. A run's end needs a free page too, so it may fail here; on a real
+     * node min_free_bytes keeps room for it. */
     struct ulid none = { { 0 } };
     list(f, "", 0, none, 1000);
     assert_int_equal(f->n, accepted - 1 < 1000 ? accepted - 1 : 1000);

@@ -378,7 +378,8 @@ int job_db_open(const char *dir, bool writer, uint64_t max_bytes, struct job_db 
         .migrations = migrations,
         .version = JOB_STORE_VERSION,
         .remedy = "restore a backup",
-        /* A commit changes a few bytes in each of a dozen B-trees, and writes those pages whole. */
+        /* Small pages make commits faster: a commit changes a few bytes in each of a dozen tables
+         * and indexes, and SQLite writes every changed page whole. */
         .first = "PRAGMA page_size=1024; PRAGMA auto_vacuum=INCREMENTAL;",
         .pragmas = "PRAGMA journal_size_limit=16777216; PRAGMA cache_size=-2048;",
         .beside = beside,

@@ -167,7 +167,7 @@ struct job_db {
     struct sys_sqlite sql;
     sqlite3_stmt *st[JOB_ST_COUNT_];
     struct log_limit bad_log;
-    int64_t page_bytes; /* a file keeps the page size that it was created with */
+    int64_t page_bytes; /* the page size of agent.db: 1 KiB, or 4 KiB in older files */
     /* Changes to the counters that are not written yet (sys_db_counters.c). */
     struct job_db_counters tallies[JOB_DB_TALLIES];
     size_t tallies_n;
