@@ -125,6 +125,12 @@ enum job_replica_verdict job_replica_judge(const struct run *have, const struct 
     return c < 0 ? JOB_REPLICA_TAKE : c == 0 ? JOB_REPLICA_SAME : JOB_REPLICA_STALE;
 }
 
+bool job_replica_drops_cancel(const struct run *have, const struct run *come)
+{
+    return have->cancel_asked && !come->cancel_asked && !run_is_ended(come) &&
+           round_of(have) == round_of(come);
+}
+
 bool job_replica_doubled(const struct run *stands, const struct run *other)
 {
     return run_is_ended(other) && !job_replica_is_same_end(stands, other) &&

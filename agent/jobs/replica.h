@@ -63,6 +63,8 @@ enum job_replica_verdict {
  * Within one epoch the same owner's update is accepted unless its attempt is older; once the run
  * has ended, only its outbox (pending call-backs and job starts) can change. */
 enum job_replica_verdict job_replica_judge(const struct run *have, const struct run *come);
+/* Would `come` undo a cancel if it replaced `have`? Only a run's end or a user's retry may. */
+bool job_replica_drops_cancel(const struct run *have, const struct run *come);
 /* Of two records of a run, `stands` won and `other` lost. Returns true if `other` has ended under
  * another owner or epoch, with an outcome that `stands` does not share. Such a record is kept and
  * counted. */
@@ -106,6 +108,8 @@ struct job_replica {
     bool dropped;  /* after `gone`, `own` or a deletion: nothing of the run is left in the store */
     bool restored; /* if `own` was set: the store now has the ended record as this node's own */
     bool doubled;  /* two owners each ended the run; the losing record is kept separately */
+    /* The record was stored with a cancel that its owner lacks, and the owner must be notified. */
+    bool owner_lacks_cancel;
     /* if `said` is KEPT and the owner changed: the previous owner, which must be notified */
     uint32_t former;
     /* If `said` is REFUSED: the stored record that wins. If it is DEMOTED: this node's own record,

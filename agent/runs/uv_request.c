@@ -331,15 +331,34 @@ static void on_replicas_confirmed(void *arg, bool in_time)
     request_succeed(r, &r->run);
 }
 
+/* Responds with the changed record; to a client's cancel only when a replica has the change. */
+static void succeed_with_change(struct request *r, const struct run *changed)
+{
+    r->run = *changed;
+    runs_batch_add_progress_to_record(r->node, &r->run);
+    if (r->confirm) {
+        runs_await_replicas(r->node, scope_of(r), &r->id, 1, on_replicas_confirmed, r);
+    } else {
+        request_succeed(r, &r->run);
+    }
+}
+
+/* Another node has taken the run over since the request was routed to this node. */
+static void refuse_cancel_of_moved_run(struct request *r)
+{
+    CODE_PROBE(failover_cancel_comes_too_late);
+    request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
+                 "the run has just moved to another node: repeat the cancel");
+}
+
 static void answer_run_change_request(struct request *r, const struct job_effect *fx)
 {
-    if (fx->status == 0 && r->confirm) {
-        r->run = *fx->run;
-        runs_await_replicas(r->node, scope_of(r), &r->id, 1, on_replicas_confirmed, r);
-    } else if (fx->status == 0) {
-        request_succeed(r, fx->run);
+    if (fx->status == 0) {
+        succeed_with_change(r, fx->run);
     } else if (r->op == REQUEST_CANCEL && (fx->status == -EALREADY || fx->status == -ENOENT)) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has ended already");
+    } else if (r->op == REQUEST_CANCEL && fx->status == -ESTALE) {
+        refuse_cancel_of_moved_run(r);
     } else if (r->op == REQUEST_CANCEL && fx->status == -EBUSY) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run is already being cancelled");
     } else if (fx->status == -EALREADY) {
@@ -377,10 +396,13 @@ static void on_orphan_record_read(void *arg, int status, const struct run *run, 
 
     if (status != 0) {
         request_fail_with_store_error(r, status);
-        return;
+    } else if (run->cancel_asked || run->state == RUN_CANCELLED) {
+        succeed_with_change(r, run);
+    } else if (run_is_ended(run)) {
+        request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has ended already");
+    } else {
+        refuse_cancel_of_moved_run(r);
     }
-    r->run = *run;
-    runs_await_replicas(r->node, scope_of(r), &r->id, 1, on_replicas_confirmed, r);
 }
 
 static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled count)
@@ -398,18 +420,6 @@ static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled cou
     }
 }
 
-/* A failover can give a batch and one of its runs different owners. A client's cancel is relayed to
- * the run's owner; the batch's cancel travels in a record (apply_cancel_from_peer_record() in
- * replicas/uv_replica_node.c). */
-static void send_cancel_to_owner(struct node *n, const struct run *replica)
-{
-    struct run cancelled = *replica;
-
-    CODE_PROBE(failover_cancel_of_batch_sent);
-    cancelled.cancel_asked = 1;
-    runs_replication_send_record(n, &cancelled, run_owner(replica));
-}
-
 /* Continues a cancel after the store had no run of this node with that id. If there is a replica
  * whose owner is absent, that is cancelled. This node may also have adopted the run just now. */
 static void on_replica_read_for_cancel(void *arg, int status, const struct run *run, bool own)
@@ -422,10 +432,14 @@ static void on_replica_read_for_cancel(void *arg, int status, const struct run *
         runs_process_job_event(r->node, &ev);
     } else if (status == 0 && runs_is_orphaned_replica(r->node, run)) {
         runs_cancel_orphans(r->node, scope_of(r), &run, 1, true, on_orphan_cancelled, r);
-    } else {
-        if (status == 0 && !r->confirm && run_is_of_batch(run)) {
-            send_cancel_to_owner(r->node, run);
+    } else if (status == 0) {
+        if (!r->confirm && run_is_of_batch(run)) {
+            /* A failover has given a batch and this run of it different owners. */
+            CODE_PROBE(failover_cancel_of_batch_sent);
+            runs_send_cancel_to_owner(r->node, run);
         }
+        refuse_cancel_of_moved_run(r);
+    } else {
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", base_id_text(r->id, id));
     }
 }

@@ -148,12 +148,17 @@ void script_replace_disk(size_t host)
     SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[host]));
 }
 
-void script_take_over(size_t host, struct ulid id)
+void script_begin_take_over(size_t host, struct ulid id)
 {
     struct virtual_host *was = virtual_be(&virtual_hosts[host]);
 
     runs_failover_adopt_by_id(virtual_hosts[host].node, id);
     (void)virtual_be(was);
+}
+
+void script_take_over(size_t host, struct ulid id)
+{
+    script_begin_take_over(host, id);
     SCRIPT_AWAIT(script_owns_run(host, id));
 }
 

@@ -64,6 +64,7 @@ void script_power_off(size_t host);
 void script_replace_disk(size_t host);
 /* That host takes over this single run, ahead of its scan for the runs of dead owners. */
 void script_take_over(size_t host, struct ulid id);
+void script_begin_take_over(size_t host, struct ulid id); /* the same without waiting */
 /* Decides the fate of requests to /v1/peer/`route` between two hosts, until the next call for them.
  * NULL stands for all routes. */
 void script_intercept(size_t from, size_t to, const char *route, enum virtual_fate fate);

@@ -124,7 +124,8 @@ def test_what_failed_runs_again(node):
     done = ended(node, b)
     assert done["state"] == "failed" and done["detail"] == "2 of 4 runs did not succeed"
     assert done["counts"]["failed"] == 2
-    assert node.http("POST", f"/v1/batches/{b['id']}/retry", b"").status == 202
+    answer = node.http("POST", f"/v1/batches/{b['id']}/retry", b"")
+    assert answer.status == 202 and sum(answer.json()["counts"].values()) == b["count"]
     wait_until("it has succeeded", lambda: ended(node, b)["state"] == "succeeded")
     attempts = [r["attempt"] for r in node.http("GET", f"/v1/runs?batch={b['id']}").json()["runs"]]
     assert attempts == [2, 1, 2, 1]
@@ -135,7 +136,8 @@ def test_cancelled_and_stopped(node):
     b = batch(node, "slow", b"\n" * 500, "text/plain")
     wait_until("some run", lambda: node.http("GET", f"/v1/batches/{b['id']}").json()
                ["counts"]["running"] > 0)
-    assert node.http("POST", f"/v1/batches/{b['id']}/cancel", b"").status == 202
+    answer = node.http("POST", f"/v1/batches/{b['id']}/cancel", b"")
+    assert answer.status == 202 and sum(answer.json()["counts"].values()) == 500
     done = ended(node, b)
     assert done["state"] == "cancelled" and done["counts"]["cancelled"] == 500
     put(node, "fail", "exit $(cat)")

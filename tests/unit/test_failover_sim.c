@@ -276,7 +276,9 @@ SCENARIO(an_attempt_that_a_former_owner_is_stopping_keeps_its_permit)
     virtual_cluster_stop();
 }
 
-SCENARIO(a_cancel_at_the_former_owner_binds_the_new_owner)
+/* n0 stores a cancel and dies before it has sent the cancel. When n0 is back, the two owners'
+ * records travel only from host `sender`, so that host is the first to tell the other. */
+static void cancel_at_former_owner(size_t sender)
 {
     struct script_answer cancel;
 
@@ -290,9 +292,55 @@ SCENARIO(a_cancel_at_the_former_owner_binds_the_new_owner)
     script_power_off(0);
     SCRIPT_AWAIT(script_owns_run(1, id));
     assert_false(script_record(1, id).cancel_asked);
-    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
+    script_intercept(sender, 1 - sender, "replicate", VIRTUAL_DELIVERED);
     virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(script_record(0, id).epoch == 2);
+    script_pass(10); /* the request that n0 sent as the owner times out */
+    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
     SCRIPT_AWAIT(script_record(1, id).state == RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_cancel_at_the_former_owner_binds_the_new_owner)
+{
+    cancel_at_former_owner(0);
+}
+
+SCENARIO(a_cancel_at_the_former_owner_outlasts_the_new_owners_record)
+{
+    cancel_at_former_owner(1);
+}
+
+/* n1 begins to take a run over, and n2 gets a cancel a little later in each round. So n1's record
+ * reaches n2 after, between and before the steps of that cancel. */
+SCENARIO(a_cancel_that_crosses_a_failover_holds_or_is_refused)
+{
+    enum { RUNS = 40, LATER_US = 100 };
+    struct script_answer cancels[RUNS];
+    struct ulid ids[RUNS];
+    unsigned refused = 0;
+
+    begin_cluster(3, 3, ONLY_ON("n1") ",\"concurrency\":1");
+    for (size_t i = 0; i < RUNS; i++) {
+        ids[i] = script_accept(0, "").id;
+    }
+    virtual_node_leave(&virtual_hosts[0]); /* after a clean stop, failover waits for 10 s */
+    SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[2], &virtual_hosts[0]));
+    for (size_t i = 0; i < RUNS; i++) {
+        script_begin_take_over(1, ids[i]);
+        virtual_run(virtual_now_us() + i * LATER_US);
+        script_cancel(2, ids[i], &cancels[i]);
+        SCRIPT_AWAIT(cancels[i].came);
+    }
+    for (size_t i = 0; i < RUNS; i++) {
+        if (cancels[i].code == ANSWER_OK) {
+            SCRIPT_AWAIT(script_record(1, ids[i]).state == RUN_CANCELLED);
+        } else {
+            assert_int_equal(cancels[i].code, ANSWER_STARTING);
+            refused++;
+        }
+    }
+    assert_in_range(refused, 1, RUNS - 1);
     virtual_cluster_stop();
 }
 

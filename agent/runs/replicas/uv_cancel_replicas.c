@@ -5,6 +5,8 @@
  *   the owner is absent: each replica node records the cancel, and the first one takes the run over
  *                        at once. The run then ends as cancelled, and that record wins when the
  *                        owner returns.
+ *   the owner changes:   a replica keeps its cancel when the new owner's record replaces it, and is
+ *                        sent to that owner
  */
 #include "agent/runs/uv_request.h"
 
@@ -72,6 +74,16 @@ void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid 
                               .len = len };
     memcpy(x->ids, ids, len * sizeof ids[0]);
     poll_replica_acks(x);
+}
+
+/* ---- the owner is another live node ---- */
+
+void runs_send_cancel_to_owner(struct node *n, const struct run *replica)
+{
+    struct run cancelled = *replica;
+
+    cancelled.cancel_asked = 1;
+    runs_replication_send_record(n, &cancelled, run_owner(replica));
 }
 
 /* ---- the owner is absent ---- */

@@ -826,6 +826,9 @@ static void on_ownership_loss_stored(void *arg, int status)
     if (status == 0 && !y->v.gone && stands) {
         runs_give_up_ownership(n, &y->v);
     }
+    if (status == 0 && y->v.owner_lacks_cancel) {
+        runs_send_cancel_to_owner(n, &y->v.run);
+    }
     struct runs_replication *c = runs_replication_find(n, y->v.run.id);
     if (c != NULL) {
         c->refused_by = 0;

@@ -50,9 +50,9 @@ static void free_received_replicas(void *p)
     mem_free(job->body);
 }
 
-/* Cancels this node's run if a record from a former owner, or from the owner of the run's batch,
- * has a cancel: a client was promised that cancel, so it binds this node too. It does not apply if
- * the run was retried since, which began yet another epoch. */
+/* Cancels this node's run if a record from a former owner, a replica node or the owner of the run's
+ * batch has a cancel: a client was promised that cancel, so it binds this node too. It does not
+ * apply if the run was retried since, which began yet another epoch. */
 static void apply_cancel_from_peer_record(struct node *n, const struct job_replica *v)
 {
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = v->run.id };
@@ -136,6 +136,9 @@ static void on_replicas_stored(void *arg, int status)
             send_final_record_to_owner(n, v, x->from);
         } else if (v->own) {
             apply_cancel_from_peer_record(n, v);
+        }
+        if (v->owner_lacks_cancel) {
+            runs_send_cancel_to_owner(n, &v->run);
         }
         if (v->dropped && run_is_ended(&v->run)) {
             log_debug("the surplus replica of run %s is dropped", base_id_text(v->run.id, id));
