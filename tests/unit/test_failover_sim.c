@@ -311,9 +311,9 @@ SCENARIO(a_cancel_at_the_former_owner_outlasts_the_new_owners_record)
     cancel_at_former_owner(1);
 }
 
-/* n1 begins to take a run over, and n2 gets a cancel a little later in each round. So n1's record
- * reaches n2 after, between and before the steps of that cancel. */
-SCENARIO(a_cancel_that_crosses_a_failover_holds_or_is_refused)
+/* n1 begins to take a run over, and `host` gets a cancel a little later in each round. So the steps
+ * of the two interleave in many ways. Returns how many cancels were refused. */
+static unsigned cancel_during_failovers(size_t host)
 {
     enum { RUNS = 40, LATER_US = 100 };
     struct script_answer cancels[RUNS];
@@ -325,11 +325,11 @@ SCENARIO(a_cancel_that_crosses_a_failover_holds_or_is_refused)
         ids[i] = script_accept(0, "").id;
     }
     virtual_node_leave(&virtual_hosts[0]); /* after a clean stop, failover waits for 10 s */
-    SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[2], &virtual_hosts[0]));
+    SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[host], &virtual_hosts[0]));
     for (size_t i = 0; i < RUNS; i++) {
         script_begin_take_over(1, ids[i]);
         virtual_run(virtual_now_us() + i * LATER_US);
-        script_cancel(2, ids[i], &cancels[i]);
+        script_cancel(host, ids[i], &cancels[i]);
         SCRIPT_AWAIT(cancels[i].came);
     }
     for (size_t i = 0; i < RUNS; i++) {
@@ -340,8 +340,19 @@ SCENARIO(a_cancel_that_crosses_a_failover_holds_or_is_refused)
             refused++;
         }
     }
-    assert_in_range(refused, 1, RUNS - 1);
+    assert_true(refused < RUNS);
     virtual_cluster_stop();
+    return refused;
+}
+
+SCENARIO(a_cancel_at_another_node_during_a_failover_holds_or_is_refused)
+{
+    assert_int_not_equal(cancel_during_failovers(2), 0);
+}
+
+SCENARIO(a_cancel_at_the_successor_during_a_failover_holds)
+{
+    assert_int_equal(cancel_during_failovers(1), 0);
 }
 
 SCENARIO(a_stale_replica_of_a_later_epoch_does_not_revive_a_cancelled_run)
