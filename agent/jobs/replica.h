@@ -63,7 +63,8 @@ enum job_replica_verdict {
  * Within one epoch the same owner's update is accepted unless its attempt is older; once the run
  * has ended, only its outbox (pending call-backs and job starts) can change. */
 enum job_replica_verdict job_replica_judge(const struct run *have, const struct run *come);
-/* Would `come` undo a cancel if it replaced `have`? Only a run's end or a user's retry may. */
+/* Returns true if the stored record `have` has a request to cancel the run, and the incoming record
+ * `come` lacks that request although the run has neither ended nor been retried by a user. */
 bool job_replica_drops_cancel(const struct run *have, const struct run *come);
 /* Of two records of a run, `stands` won and `other` lost. Returns true if `other` has ended under
  * another owner or epoch, with an outcome that `stands` does not share. Such a record is kept and
@@ -108,7 +109,8 @@ struct job_replica {
     bool dropped;  /* after `gone`, `own` or a deletion: nothing of the run is left in the store */
     bool restored; /* if `own` was set: the store now has the ended record as this node's own */
     bool doubled;  /* two owners each ended the run; the losing record is kept separately */
-    /* The record was stored with a cancel that its owner lacks, and the owner must be notified. */
+    /* This node had stored a request to cancel the run, and the incoming record lacked it. The
+     * store has kept the request, and the caller must send it to the run's owner. */
     bool owner_lacks_cancel;
     /* if `said` is KEPT and the owner changed: the previous owner, which must be notified */
     uint32_t former;

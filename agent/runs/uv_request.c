@@ -331,7 +331,8 @@ static void on_replicas_confirmed(void *arg, bool in_time)
     request_succeed(r, &r->run);
 }
 
-/* Responds with the changed record; to a client's cancel only when a replica has the change. */
+/* Responds to a cancel or a retry with the run's new record. The response to a client's cancel
+ * first waits, for a second at most, until a replica node has stored the cancel. */
 static void succeed_with_change(struct request *r, const struct run *changed)
 {
     r->run = *changed;
@@ -343,7 +344,8 @@ static void succeed_with_change(struct request *r, const struct run *changed)
     }
 }
 
-/* Another node has taken the run over since the request was routed to this node. */
+/* Refuses a cancel with 503, because another node has just become the run's owner. The client's
+ * next try is routed to that node. */
 static void refuse_cancel_of_moved_run(struct request *r)
 {
     CODE_PROBE(failover_cancel_comes_too_late);

@@ -52,7 +52,8 @@ uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id);
 typedef void runs_confirmed_fn(void *arg, bool in_time);
 void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid *ids, size_t len,
                          runs_confirmed_fn *fn, void *arg);
-/* Sends this replica with a cancel to its live owner, which then cancels the run. */
+/* Asks the node that owns a run to cancel it, by sending that node the run's record with
+ * cancel_asked set. The caller gets no response. */
 void runs_send_cancel_to_owner(struct node *n, const struct run *replica);
 
 /* ---- uv_submit.c ---- */

@@ -10,7 +10,9 @@
 #include "common/insist.h"
 
 enum {
-    FRAME_HEADER = 24, /* bytes; a write of this size to the log is always a frame's header */
+    /* SQLite writes a header of 24 bytes before each page in its write-ahead log. No other write to
+     * the log has that size, so the size identifies a header. */
+    FRAME_HEADER = 24,
     /* The buffer for collected frames stays below 64 KiB. That is the largest write that SQLite
      * makes, and the size from which malloc() calls mmap() (sys_proc.c). */
     PENDING_MAX = 62 * 1024,

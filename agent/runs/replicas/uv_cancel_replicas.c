@@ -5,8 +5,8 @@
  *   the owner is absent: each replica node records the cancel, and the first one takes the run over
  *                        at once. The run then ends as cancelled, and that record wins when the
  *                        owner returns.
- *   the owner changes:   a replica keeps its cancel when the new owner's record replaces it, and is
- *                        sent to that owner
+ *   the owner changes:   a node that has stored a cancel keeps it when the new owner's record
+ *                        arrives, and passes the cancel to that owner
  */
 #include "agent/runs/uv_request.h"
 
@@ -76,7 +76,7 @@ void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid 
     poll_replica_acks(x);
 }
 
-/* ---- the owner is another live node ---- */
+/* ---- passing a cancel to the node that owns the run now ---- */
 
 void runs_send_cancel_to_owner(struct node *n, const struct run *replica)
 {
