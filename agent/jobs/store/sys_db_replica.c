@@ -153,22 +153,25 @@ static int renew_replica_nodes(struct job_db *db, const struct run *have,
     return r != 0 ? r : replica_put(db, have, &next);
 }
 
-/* Replaces the stored record `have` by the incoming one. A cancel in `have` is kept, because a
- * client may have been told that it holds. */
-static int replace_record(struct job_db *db, const struct run *have, struct job_replica *v,
+/* Replaces the stored record `have`, this node's own run or a replica, by the incoming record. */
+static int replace_record(struct job_db *db, const struct run *have, const struct job_replica *v,
                           bool own)
+{
+    return own ? demote(db, have, v) : replica_put(db, have, v);
+}
+
+/* Like replace_record(), but carries the cancel in `have` over to the incoming record, because a
+ * client may have been told that the run is cancelled. */
+static int replace_record_keeping_cancel(struct job_db *db, const struct run *have,
+                                         const struct job_replica *v, bool own)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_DB_RECORD_MAX);
     struct job_replica next = *v;
-    int r = 0;
 
-    v->owner_lacks_cancel = job_replica_drops_cancel(have, &v->run);
-    if (v->owner_lacks_cancel) {
-        next.run.cancel_asked = 1;
-        r = job_db_record(&next.run, &text);
-        next.record = buf_str(&text);
-    }
-    return r != 0 ? r : own ? demote(db, have, &next) : replica_put(db, have, &next);
+    next.run.cancel_asked = 1;
+    const int r = job_db_record(&next.run, &text);
+    next.record = buf_str(&text);
+    return r != 0 ? r : replace_record(db, have, &next, own);
 }
 
 static int judge(struct job_db *db, struct job_replica *v, const struct run *have, bool own)
@@ -192,7 +195,9 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
         v->said = own ? JOB_REPLICA_DEMOTED : JOB_REPLICA_KEPT;
         stands = &v->run;
         v->former = !own && run_owner(have) != run_owner(&v->run) ? run_owner(have) : 0;
-        r = replace_record(db, have, v, own);
+        v->owner_lacks_cancel = job_replica_drops_cancel(have, &v->run);
+        r = v->owner_lacks_cancel ? replace_record_keeping_cancel(db, have, v, own)
+                                  : replace_record(db, have, v, own);
         r = r != 0 || v->former == 0 || job_replica_is_same_end(have, &v->run)
                 ? r
                 : job_db_bodies_drop_from(db, &have->id, v->run.attempt);
