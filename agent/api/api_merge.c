@@ -35,25 +35,44 @@ static void partial_write(struct json_w *w, const struct api_part *parts, size_t
     json_w_end(w);
 }
 
-static bool is_older(const struct api_part *p)
+static bool is_older(const struct api_part *parts, size_t n, size_t i)
 {
-    return p->older;
+    return parts[i].older;
 }
 
-static bool is_missing(const struct api_part *p)
+/* Returns true if this response has "absent" and the node is not in it. The responding node then
+ * took that node for alive, and passed over the replicas of its runs. */
+static bool has_passed_over(const struct json *root, const char *node)
 {
-    return p->missing;
+    struct str name;
+
+    for (const struct json *v = json_first(root, "absent"); v != NULL; v = v->next) {
+        if (json_str(v, &name) && str_eqs(name, node)) {
+            return false;
+        }
+    }
+    return json_get(root, "absent") != NULL;
+}
+
+static bool is_missing(const struct api_part *parts, size_t n, size_t i)
+{
+    for (size_t k = 0; parts[i].missing && k < n; k++) {
+        if (has_passed_over(parts[k].root, parts[i].node)) {
+            return false;
+        }
+    }
+    return parts[i].missing;
 }
 
 /* Writes the names of the nodes that pass the test as the array `key`, or nothing if there are
  * none. */
 static void names_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
-                        bool (*test)(const struct api_part *p))
+                        bool (*test)(const struct api_part *parts, size_t n, size_t i))
 {
     size_t named = 0;
 
     for (size_t i = 0; i < n; i++) {
-        if (!test(&parts[i])) {
+        if (!test(parts, n, i)) {
             continue;
         }
         if (named++ == 0) {

@@ -20,10 +20,12 @@ struct api_part {
     const char *address;  /* of such a node, or "" */
     enum fitness fitness; /* of such a node, as gossip has it */
     const struct json *root;
-    bool whole;   /* the node's data is complete */
-    bool missed;  /* its data was expected but is incomplete: the node is listed in "partial" */
-    bool older;   /* its release does not know the request: also listed in "left_out" */
-    bool missing; /* it is known to be down and was not asked: also listed in "missing" */
+    bool whole;  /* the node's data is complete */
+    bool missed; /* its data was expected but is incomplete: the node is listed in "partial" */
+    bool older;  /* its release does not know the request: also listed in "left_out" */
+    /* It is known to be down and was not asked: also listed in "missing", unless some response has
+     * an array "absent" that lacks its name. */
+    bool missing;
 };
 
 /* How the documents are merged. `key` names a member that each of them has. */

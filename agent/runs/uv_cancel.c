@@ -5,6 +5,7 @@
  */
 #include <stdlib.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_request.h"
 
 enum { CHUNK = 512, LOOKS_MAX = 8 * CHUNK, REPLICAS_PAGE = 128 };
@@ -37,14 +38,12 @@ struct cancelling {
 static void answer_with_counts(struct cancelling *x)
 {
     struct query *q = x->query;
-    struct json_w w;
 
-    json_w_begin(&w, &q->text);
-    json_kv_obj(&w, "cancelled");
-    json_kv_u64(&w, "runs", x->runs);
-    json_kv_u64(&w, "batches", x->batches);
-    json_w_end(&w);
-    json_w_end(&w);
+    json_kv_obj(&q->json, "cancelled");
+    json_kv_u64(&q->json, "runs", x->runs);
+    json_kv_u64(&q->json, "batches", x->batches);
+    json_w_end(&q->json);
+    json_w_end(&q->json);
     if (x->runs + x->batches != 0) {
         log_info("job '%s': %llu runs and %llu batches are cancelled", x->job,
                  (unsigned long long)x->runs, (unsigned long long)x->batches);
@@ -218,14 +217,30 @@ static void read_replicas(struct cancelling *x)
                                       x->replica, REPLICAS_PAGE, on_replicas_read, x));
 }
 
-static bool is_any_member_absent(const struct node *n)
+/* Writes "absent": the nodes that this node knows to be down, from gossip or, if gossip has
+ * forgotten them, from the roster. Nodes learn of a death at different times, so the coordinator
+ * compares these lists. Returns their number. */
+static size_t write_absent_nodes(const struct node *n, struct json_w *w)
 {
+    struct roster_absent absent;
+    size_t count = 0;
+
+    json_kv_arr(w, "absent");
     LIST_EACH (pos, member_list(n)) {
-        if (!LIST_ITEM(pos, struct member, link)->alive) {
-            return true;
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (!m->alive) {
+            json_w_cstr(w, m->name);
+            count++;
         }
     }
-    return false;
+    for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
+        if (absent.is_missing && member_find(n, str_of(absent.name)) == NULL) {
+            json_w_cstr(w, absent.name);
+            count++;
+        }
+    }
+    json_w_end(w);
+    return count;
 }
 
 void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_text_fn *fn,
@@ -248,7 +263,8 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
     x->query = q;
     x->only_queued = only_queued;
     run_set_text(x->job, sizeof x->job, job);
-    if (is_any_member_absent(n)) {
+    json_w_begin(&q->json, &q->text);
+    if (write_absent_nodes(n, &q->json) != 0) {
         read_replicas(x);
     } else {
         cancel_own_runs(x);

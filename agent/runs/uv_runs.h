@@ -157,7 +157,9 @@ bool runs_cluster_supports_protocol(const struct node *n, enum protocol_level le
 /* ---- uv_cancel.c ---- */
 
 /* Cancels those unfinished runs and batches of a job that this node owns. When that is durable it
- * responds with {"cancelled": {"runs": 12, "batches": 1}}. The job may have been deleted. */
+ * responds with {"absent": ["gamma"], "cancelled": {"runs": 12, "batches": 1}}. It has also
+ * cancelled the runs of the absent nodes of which it has replicas. The job may have been deleted.
+ */
 void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_text_fn *fn,
                      void *arg);
 

@@ -77,8 +77,14 @@ def test_runs_are_cancelled_just_after_their_owner_has_stopped(cluster):
         faults.put_job(g, job, shell("true"))
     c.knows("late")
     runs, other = [delayed(g, "late") for _ in range(10)], delayed(g, "other")
+
+    def list_absent():
+        """The nodes whose runs alpha covers, as it tells the coordinator of a cancel."""
+        return a.http("POST", "/v1/jobs/idle/cancel", headers={"Agent-Hop": "1"}).json()["absent"]
+    assert list_absent() == []
     assert g.stop() == 0
     wait_states(a, {"gamma": "left"})
+    assert list_absent() == ["gamma"]
     assert a.http("POST", f"/v1/runs/{runs[0]}/cancel").json()["state"] == "cancelled"
     assert a.cli("cancel", "--all", "-j", "late").stdout == b"job/late: 9 runs cancelled\n"
     g.start()

@@ -136,6 +136,37 @@ TEST(counts_add_up_and_the_rest_is_said_once)
 }
 
 /* Whatever a node says, the answer is JSON. */
+/* Returns the names in "missing" when node c is down, and a and b respond with these texts. */
+static size_t count_missing(const char *a, const char *b)
+{
+    struct world w = { .out = BUF_INIT(4096) };
+
+    add(&w, "a", a);
+    add(&w, "b", b);
+    add(&w, "c", NULL);
+    w.parts[2].missing = true;
+    api_merge(&w.out, API_MERGE_SUMS, "cancelled", w.parts, w.n, 0);
+    const struct json *root = merged(&w);
+    const struct json *missing = json_get(root, "missing");
+    const size_t count = missing != NULL ? missing->count : 0;
+    is(json_first(root, "partial"), "c");
+    assert_null(json_get(root, "absent"));
+    end(&w);
+    return count;
+}
+
+TEST(a_node_is_missing_only_if_every_response_has_covered_its_runs)
+{
+    static const char knows[] = "{\"cancelled\":{\"runs\":1},\"absent\":[\"d\",\"c\"]}";
+    static const char unaware[] = "{\"cancelled\":{\"runs\":0},\"absent\":[\"d\"]}";
+    static const char older[] = "{\"cancelled\":{\"runs\":0}}";
+
+    assert_int_equal(count_missing(knows, knows), 1);
+    assert_int_equal(count_missing(knows, older), 1);
+    assert_int_equal(count_missing(knows, unaware), 0);
+    assert_int_equal(count_missing(unaware, knows), 0);
+}
+
 TEST(nonsense_is_passed_over)
 {
     static const char *const texts[] = {

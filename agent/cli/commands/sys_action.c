@@ -132,7 +132,7 @@ static int cancel_all(struct cli_ctx *ctx, const char *job)
                ? code
                : cli_fail(CLI_EXIT_FAILED,
                           "runs on %s may not be cancelled: those nodes did not answer, or run an "
-                          "older release; check with 'agent runs -j %s'",
+                          "older release; repeat the command, and check with 'agent runs -j %s'",
                           buf_cstr(&silent), job);
 }
 
