@@ -238,19 +238,6 @@ static void check_host(const struct checking *c, const struct job *job)
     }
 }
 
-/* Adds a problem unless the document's iron.prefix begins with the tenant's prefix: the job's
- * IronWorker tasks can access everything under iron.prefix. */
-static int check_iron(const struct checking *c, const char *text)
-{
-    AUTO_JSON struct json_doc *doc = NULL;
-    int rc = json_parse(text, strlen(text), NULL, &doc, NULL);
-
-    if (rc == 0 && !str_starts(str_of(json_text(json_root(doc), "prefix")), c->tenant->prefix)) {
-        job_problem_add(c->problems, "iron.prefix", "must begin with the tenant's prefix");
-    }
-    return rc;
-}
-
 int api_tenant_check(const struct api_tenant *t, const struct job *job,
                      const struct trigger_set *triggers, struct job_problems *problems,
                      struct err *e)
@@ -267,8 +254,7 @@ int api_tenant_check(const struct api_tenant *t, const struct job *job,
     if (triggers != NULL) {
         check_triggers(&c, triggers);
     }
-    int rc = job->callbacks != NULL ? check_callbacks(&c, job->callbacks) : 0;
-    rc = rc == 0 && job->iron != NULL ? check_iron(&c, job->iron) : rc;
+    const int rc = job->callbacks != NULL ? check_callbacks(&c, job->callbacks) : 0;
     return rc == 0 ? job_problems_say(problems, e)
                    : err_set(e, -ENOMEM, "cannot check the document");
 }

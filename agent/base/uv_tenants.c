@@ -82,7 +82,9 @@ bool base_tenant_fits(const struct node *n, const struct caller *caller, const s
         rc = n->tokens != NULL ? n->tenant_check(n, caller->prefix, job, problems, &e)
                                : err_say(&e, -ESHUTDOWN, "the node is stopping");
     }
-    rc = rc == 0 ? check_reach(caller->prefix, job, problems, &e) : rc;
+    if (rc == 0 || (rc == -EINVAL && problems->n != 0)) { /* the refusal names every field */
+        rc = check_reach(caller->prefix, job, problems, &e);
+    }
     if (rc != 0) {
         *ret = (struct answer_error){ .code = rc == -EINVAL ? ANSWER_FORBIDDEN : ANSWER_INTERNAL,
                                       .problems = rc == -EINVAL ? problems : NULL };

@@ -341,6 +341,13 @@ def test_a_tenant_with_a_quota_starves_nobody(world):
         red.ended(run)
 
 
+def test_a_refusal_names_each_field(world):
+    answer = world.red.http("PUT", "/v1/jobs/red-new", {
+        "image": "red-image:1", "secrets": ["db"], "submits": ["e"]})
+    assert answer.status == 403, answer.body
+    assert [e["field"] for e in answer.json()["errors"]] == ["secrets", "submits[0]"]
+
+
 def test_tokens(world):
     def create(**document):
         return world.admin.http("POST", "/v1/tokens", {"name": "t", "scopes": ["read"], **document})
