@@ -91,3 +91,21 @@ def test_runs_are_cancelled_just_after_their_owner_has_stopped(cluster):
     wait_for(lambda: not own(g).keys() & set(runs))
     wait_for(lambda: {n.run(run)["state"] for n in c for run in runs} == {"cancelled"})
     assert a.run(other)["state"] == "queued"
+
+
+def test_the_cancel_of_a_deleted_job_says_whether_to_repeat_it(cluster):
+    c = cluster(TWO)
+    a, g = c
+    faults.put_job(g, "old", shell("true"))
+    c.knows("old")
+    run = delayed(g, "old")
+    a.cli("jobs", "rm", "old")
+    faults.kill_launcher(g)
+
+    def cancel():
+        p = a.cli("cancel", "--all", "-j", "old", check=False)
+        assert p.returncode == 0 or b"repeat the command" in p.stderr, p.stderr
+        return p.returncode == 0
+    wait_for(cancel, 40)
+    assert a.wait_run(run)["state"] == "cancelled"
+    assert a.cli("cancel", "--all", "-j", "old").stdout == b"job/old: 0 runs cancelled\n"

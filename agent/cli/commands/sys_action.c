@@ -89,6 +89,25 @@ static bool are_all_missing(const struct json *root)
     return partial != NULL && missing != NULL && partial->count == missing->count;
 }
 
+/* Returns true if the cluster has neither a job of this name nor a run of a deleted job of this
+ * name. */
+static bool is_job_unknown(struct cli_ctx *ctx, const char *job)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *runs = NULL;
+    struct err e;
+    int status = 0;
+
+    cli_target(&target, "/v1/jobs/", str_of(job), "");
+    if (cli_call(ctx, "GET", buf_cstr(&target), STR(""), NULL, &status, &e) == 0 || status != 404) {
+        return false;
+    }
+    buf_reset(&target);
+    cli_target(&target, "/v1/runs?limit=1&job=", str_of(job), "");
+    return cli_get(ctx, buf_cstr(&target), &runs, &e) != 0 ||
+           json_first(json_root(runs), "runs") == NULL;
+}
+
 static int cancel_all(struct cli_ctx *ctx, const char *job)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -107,12 +126,9 @@ static int cancel_all(struct cli_ctx *ctx, const char *job)
     const struct json *cancelled = json_get(json_root(doc), "cancelled");
     const double runs = cli_json_num(cancelled, "runs");
     const double batches = cli_json_num(cancelled, "batches");
-    /* If nothing was cancelled, the name may be misspelt. Check that only now, because a deleted
-     * job can still have runs. */
-    buf_reset(&target);
-    cli_target(&target, "/v1/jobs/", str_of(job), "");
-    if (runs + batches == 0 &&
-        cli_call(ctx, "GET", buf_cstr(&target), STR(""), NULL, &status, &e) != 0 && status == 404) {
+    cli_silent_nodes(&silent, json_root(doc));
+    const bool is_complete = silent.len == 0 || are_all_missing(json_root(doc));
+    if (is_complete && runs + batches == 0 && is_job_unknown(ctx, job)) { /* a misspelt name */
         return cli_fail(CLI_EXIT_FAILED, "there is no job '%s'", job);
     }
     if (ctx->view.format == CLI_FORMAT_JSON) {
@@ -121,8 +137,7 @@ static int cancel_all(struct cli_ctx *ctx, const char *job)
         cancelled_print(ctx, job, runs, batches);
     }
     int code = cli_print(ctx, CLI_EXIT_OK);
-    cli_silent_nodes(&silent, json_root(doc));
-    if (silent.len != 0 && are_all_missing(json_root(doc))) {
+    if (silent.len != 0 && is_complete) {
         return cli_fail(code,
                         "warning: no answer from %s: their runs were cancelled on the nodes that "
                         "hold replicas; runs without a live replica may go on",
