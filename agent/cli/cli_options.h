@@ -510,7 +510,8 @@ static const struct cli_example iron_examples[] = {
 };
 
 static const struct cli_option init_options[] = {
-    { "config", 'c', "FILE", false, "the node's agent.conf (default: /etc/agent/agent.conf)" },
+    { "config", 'c', "FILE", false,
+      "the node's DIR/agent/agent.conf (default: /etc/agent/agent.conf)" },
 };
 static const struct cli_example init_examples[] = {
     { "agent init", "prints the line for all other machines" },
@@ -519,7 +520,8 @@ static const struct cli_example init_examples[] = {
 static const struct cli_option join_options[] = {
     { "token", 0, "TOKEN", false, "the join token (default: AGENT_JOIN_TOKEN)" },
     { "token-file", 0, "FILE", false, "read it from FILE; - is stdin" },
-    { "config", 'c', "FILE", false, "the node's agent.conf (default: /etc/agent/agent.conf)" },
+    { "config", 'c', "FILE", false,
+      "the node's DIR/agent/agent.conf (default: /etc/agent/agent.conf)" },
 };
 static const struct cli_example join_examples[] = {
     { "agent join 10.0.0.1 --token-file token", "any member will do" },
