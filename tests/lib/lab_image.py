@@ -1,5 +1,6 @@
 """Images made by hand for tests: tar entries as they are told, however odd; pushed over plain
 HTTP."""
+import functools
 import gzip
 import hashlib
 import io
@@ -45,20 +46,30 @@ def layer(*entries, end=bytes(1024)):
     return b"".join(entries) + end
 
 
+@functools.cache
 def base_layer(busybox="/bin/busybox"):
     return tiny_image.busybox_layer(busybox)
 
 
-def upload(node, repo, data):
-    d = sha(data)
+@functools.cache
+def compress_base_layer():
+    return gzip.compress(base_layer(), 1, mtime=0)
+
+
+def compress_layer(data):
+    return compress_base_layer() if data == base_layer() else gzip.compress(data, 1, mtime=0)
+
+
+def upload(node, repo, data, digest=None):
+    d = digest or sha(data)
     if node.http("HEAD", f"/v2/{repo}/blobs/{d}").status != 200:
         r = node.http("POST", f"/v2/{repo}/blobs/uploads/?digest={d}", body=data, timeout=120)
         assert r.status == 201, r.body
     return d
 
 
-def descriptor(media_type, data):
-    return {"mediaType": media_type, "digest": sha(data), "size": len(data)}
+def descriptor(media_type, data, digest=None):
+    return {"mediaType": media_type, "digest": digest or sha(data), "size": len(data)}
 
 
 def push(node, name, layers, config=None, blobs=None, diff_ids=None, document=None):
@@ -66,17 +77,18 @@ def push(node, name, layers, config=None, blobs=None, diff_ids=None, document=No
     each by gzip). config: the members of the image's config; document: of the whole document.
     name without a tag ("x/y:"): pushed by digest only. Returns the digest."""
     repo, tag = name.rsplit(":", 1)
-    blobs = blobs or [gzip.compress(x, 1, mtime=0) for x in layers]
+    blobs = blobs or [compress_layer(x) for x in layers]
+    hash_once = functools.cache(sha)  # a layer may have hundreds of megabytes
     text = json.dumps({
         "architecture": "amd64", "os": "linux",
         "config": {"Env": ["PATH=/bin"], "Cmd": ["/bin/sh"], **(config or {})},
-        "rootfs": {"type": "layers", "diff_ids": diff_ids or [sha(x) for x in layers]},
+        "rootfs": {"type": "layers", "diff_ids": diff_ids or [hash_once(x) for x in layers]},
         **(document or {})}).encode()
     for blob in (text, *blobs):
-        upload(node, repo, blob)
+        upload(node, repo, blob, hash_once(blob))
     manifest = json.dumps({
         "schemaVersion": 2, "mediaType": MANIFEST, "config": descriptor(CONFIG, text),
-        "layers": [descriptor(LAYER + ("+gzip" if b[:2] == b"\x1f\x8b" else ""), b)
+        "layers": [descriptor(LAYER + ("+gzip" if b[:2] == b"\x1f\x8b" else ""), b, hash_once(b))
                    for b in blobs]}).encode()
     r = node.http("PUT", f"/v2/{repo}/manifests/{tag or sha(manifest)}", body=manifest,
                   headers={"Content-Type": MANIFEST})

@@ -96,14 +96,20 @@ class Proc:
     @staticmethod
     def command(pid):
         try:
-            with open(f"/proc/{pid}/cmdline", "rb") as f:
+            with open(f"/proc/{pid}/cmdline", "rb", buffering=0) as f:
                 return f.read().replace(b"\0", b" ").decode(errors="replace").strip()
         except OSError:
             return ""
 
     @staticmethod
     def all():
-        return [int(x) for x in os.listdir("/proc") if x.isdigit()]
+        """Without the kernel's threads, which are most of the processes of a small machine."""
+        try:
+            with open("/proc/2/task/2/children") as f:
+                kernel = set(f.read().split()) if Proc.command(2) == "" else set()
+        except OSError:
+            kernel = set()
+        return [int(x) for x in os.listdir("/proc") if x.isdigit() and x not in kernel]
 
     @staticmethod
     def threads(pid):

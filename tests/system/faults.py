@@ -19,7 +19,8 @@ from sandbox_client import group_name
 
 # Numbered lines over about a second and a half, some MiB of them; a tick on stderr for each block.
 BLOCKS, LINES = 15, 30000
-STREAM = f"for i in $(seq 1 {BLOCKS}); do seq 1 {LINES}; echo tick $i >&2; sleep 0.1; done; exit 7"
+STREAM = (f'block=$(seq 1 {LINES}); for i in $(seq 1 {BLOCKS}); do echo "$block"; '
+          "echo tick $i >&2; sleep 0.1; done; exit 7")
 STREAM_OUTPUT = "".join(f"{n}\n" for n in range(1, LINES + 1)).encode() * BLOCKS
 STREAM_LOG = "".join(f"tick {n}\n" for n in range(1, BLOCKS + 1)).encode()
 LAYER = BUILD / "fault_layer"

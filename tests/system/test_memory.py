@@ -21,6 +21,10 @@ from program_images import push_programs
 ONCE = {"retries": {"max": 0}}
 
 
+def writes(mib, path="/a"):
+    return f"dd if=/dev/zero of={path} bs=64k count={16 * mib} status=none"
+
+
 def takes(mib):
     """A script that fills so much memory as fast as it can, in one system call."""
     return f"dd if=/dev/zero of=/dev/null bs={mib}M count=1"
@@ -77,7 +81,7 @@ def test_two_gibibytes_at_once(shared):
 
 @pytest.mark.parametrize("policy", ["learned", "least-loaded"])
 def test_files_in_memory_grow_too_under_any_policy(small, policy):
-    record = ran(small(routing__policy=policy), "head -c 200m /dev/zero >/a", **ONCE)
+    record = ran(small(routing__policy=policy), writes(200), **ONCE)
     assert end_of(record) == ("succeeded", 1), record
     assert record["limits"]["memory_bytes"] == 256 * MIB
 
@@ -100,7 +104,7 @@ def test_a_run_that_had_all_that_it_may_have_fails_once(small, settings, most):
 @needs_loop
 def test_page_cache_makes_nothing_grow(small):
     node = small()
-    run = start(node, f"head -c 300m /dev/zero >/a; cat /a >/dev/null; {PAUSE}; true",
+    run = start(node, f"{writes(300)}; cat /a >/dev/null; {PAUSE}; true",
                 disk={"size": "400MiB", "on": "disk"})
     await_pauses([node], 1)
     other = start(node, holds(200), "other")  # with that page cache the node would be over
@@ -214,7 +218,7 @@ def test_a_kill_by_the_kernel_above_all_runs_ends_one_run(small):
 
 # ---- files ----
 
-FILES = "head -c 150m /dev/zero >/a"
+FILES = writes(150)
 
 
 def disk_of(record):
@@ -260,7 +264,7 @@ def test_sort_spills_to_a_disk_after_one_kill(shared):
 @pytest.mark.parametrize("path, mib", [("/tmp/a", 1), ("/dev/shm/a", 40)])
 def test_a_job_that_writes_little_to_its_file_system_keeps_the_tmpfs(shared, path, mib):
     for _ in range(2):
-        record = ran(shared, f"head -c {mib}m /dev/zero >{path}; {takes(80)}", f"little-{mib}",
+        record = ran(shared, f"{writes(mib, path)}; {takes(80)}", f"little-{mib}",
                      memory="64MiB")
         assert (record["reason"], disk_of(record)) == ("oom", "memory"), record
 
@@ -270,7 +274,7 @@ def test_a_run_that_gets_a_disk_does_not_get_twice_the_memory_too(small):
     node = small()
     other = start(node, holds(230), "other", memory="250MiB")
     await_pauses([node], 1)
-    run = start(node, f"head -c 200m /dev/zero >/a; [ $AGENT_ATTEMPT = 2 ] || {PAUSE}")
+    run = start(node, f"{writes(200)}; [ $AGENT_ATTEMPT = 2 ] || {PAUSE}")
     wait_until("the run is killed", lambda: node.run(run)["attempt"] == 2)
     go_on([node])
     record = finish(node, run)
@@ -286,7 +290,7 @@ def test_a_run_that_gets_a_disk_does_not_get_twice_the_memory_too(small):
 def test_files_stay_in_memory_without_a_disk_or_by_the_document(small, settings, fields):
     node = small(sandbox__memory_max="100MiB", **settings)
     for _ in range(2):
-        record = ran(node, f"head -c 40m /dev/zero >/a; {takes(80)}", **fields)
+        record = ran(node, f"{writes(40)}; {takes(80)}", **fields)
         assert (record["reason"], record["attempt"], disk_of(record)) == ("oom", 1, "memory")
 
 
