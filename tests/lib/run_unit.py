@@ -10,9 +10,11 @@ import os
 import re
 import subprocess
 import sys
+import tempfile
 import time
 
 import code_probes
+import patience
 
 
 def run(program, timeout):
@@ -24,12 +26,17 @@ def run(program, timeout):
     env.setdefault("TSAN_OPTIONS", "allocator_may_return_null=1:halt_on_error=1:die_after_fork=0")
     env.setdefault("UBSAN_OPTIONS", "print_stacktrace=1")
     start = time.monotonic()
-    try:
-        p = subprocess.run([program], env=env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                           stderr=subprocess.STDOUT, timeout=timeout)
-        code, text = p.returncode, p.stdout.decode(errors="replace")
-    except subprocess.TimeoutExpired as e:
-        code, text = -1, (e.stdout or b"").decode(errors="replace") + f"\nno end after {timeout} s"
+    with tempfile.TemporaryFile() as output:
+        p = patience.Process([program], env=env, stdin=subprocess.DEVNULL, stdout=output,
+                             stderr=subprocess.STDOUT)
+        try:
+            code, ending = p.wait(timeout), ""
+        except subprocess.TimeoutExpired:
+            p.kill()
+            p.wait()
+            code, ending = -1, f"\nno end after {timeout} s"
+        output.seek(0)
+        text = output.read().decode(errors="replace") + ending
     passed = len(re.findall(r"^\[       OK \]", text, re.M))
     failed = len(re.findall(r"^\[  FAILED  \] .*?$", text, re.M))
     skipped = len(re.findall(r"^\[  SKIPPED \] (?!\d)", text, re.M))
