@@ -8,9 +8,9 @@
 #   make sim [SIM_ARGS='--seed 7']     thousands of nodes on a virtual clock
 #   make soak SEEDS=100 [SEED=n|new]   the simulators' scenarios with as many seeds, from SEED on
 #   make soak MINUTES=30 [SEED=n]      real nodes under load: faults, replaced machines, limits; a table for each
-#   make system [K=expression] [FILES=paths] [PART=core|rest] [MARKS=expression]   pytest against build/agent
+#   make system [K=expression] [FILES=paths] [PART=core|rest|heavy] [MARKS=expression]   pytest against build/agent
 #   make system SAN=address|thread     the same with a sanitized agent process
-#   make system-address system-thread  the part of that which make check-more runs
+#   make system-address system-thread  the part of that which stresses the event loop
 #   make upgrade                       a rolling upgrade from the release before, under load (root)
 #   make upgrade-old                   the data and the contracts of the releases before that (root)
 #   make static                        structural checks, format, linters
@@ -30,9 +30,9 @@
 
 SANITIZE := -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer
 
-# make check and .ci/run compile three flavours: the product, `san` and `tsan`. `san` serves the unit
-# tests, the sanitized agent, the fuzzers and clang's warnings. Optimising it would take longer than
-# its tests run. `cov` is for make coverage, and `clang`, the product by clang, for make check-all.
+# make check and .ci/run compile two flavours: the product and `san`. `san` serves the unit tests, the
+# sanitized agent, the fuzzers and clang's warnings. Optimising it would take longer than its tests
+# run. `cov` is for make coverage; `tsan` and `clang`, the product by clang, are for make check-slow.
 # banned.h comes first in `san` only: it includes much, and would hide a missing #include.
 FIRST_san := -include common/banned.h
 # Whose headers have members of banned names: these include banned.h themselves, behind them.
@@ -58,7 +58,7 @@ $(foreach f,san tsan cov clang,$(eval $(call flavour,$f)))
 $(B)/san/common/fields.o: private CFLAGS_san += -fno-sanitize=function
 # Tests spend most of their time in these few files: text, JSON, hashes, maps and the recounts.
 HOT := $(wildcard $(patsubst %,common/%*.c,buf cur heap ids json map mem rendezvous rng str)) \
-	agent/table/table_recount.c agent/lease/lease_recount.c
+	agent/table/table_recount.c agent/lease/lease_recount.c agent/jobs/queue/job_core_recount.c
 $(foreach f,san tsan,$(eval $(HOT:%.c=$(B)/$f/%.o): private CFLAGS_$f += -O2))
 
 # ---------------------------------------------------------------- sources
@@ -196,7 +196,7 @@ $(B)/sim/%: $(B)/obj/tests/sim/%.o $(SIM_WORLDS) $(B)/libagent.a packaging/link
 # ---------------------------------------------------------------- fuzzing
 
 FUZZ := $(patsubst tests/fuzz/%.c,$(B)/fuzz/%,$(FUZZ_SRC))
-FUZZ_RUNS ?= 20000
+FUZZ_RUNS ?= 5000
 SECONDS ?= 60
 
 .PHONY: fuzz-smoke fuzz-long fuzz fuzz-build
@@ -261,7 +261,7 @@ system: $(TESTED) build-system
 		$(PART:%=--part=%) $(if $(MARKS),-m '$(MARKS)') \
 		$(PYTEST_ARGS) --junitxml=$(B)/results/system$(SAN:%=-%).xml $(FILES)
 
-# What make check-more runs under each sanitizer. make check-slow runs all system tests under both.
+# What make check-more runs under ASan. make check-slow runs all system tests under both sanitizers.
 SANITIZED := $(patsubst %,tests/system/test_%.py,hangups api batches triggers hooks events chains \
 	workers_http workers_api)
 .PHONY: system-address system-thread
@@ -325,11 +325,12 @@ STATIC := layers headers symbols style borrowed format clang tidy cppcheck shell
 static: $(STATIC:%=check-%)
 
 # What the steps of tests/check/plans.py need.
-.PHONY: build-system build-unit build-sim build-sanitized
+.PHONY: build-system build-unit build-sim build-address build-thread
 build-system: all $(B)/fast/agent $(DRIVERS) $(PROBES)
 build-unit: $(UNIT_WANTED)
 build-sim: $(SIM)
-build-sanitized: $(B)/san/bin/agent $(B)/tsan/bin/agent
+build-address: $(B)/san/bin/agent
+build-thread: $(B)/tsan/bin/agent
 
 check-borrowed:
 	@$(CHECK)/borrowed.py

@@ -36,7 +36,7 @@ TESTS = {
     "common/loop": "loop http* tls",
     "common/sys": "sys sqlite cert api",
 }
-LINT_RULES = {".clang-tidy", *(f"tests/check/{name}" for name in (
+LINT_RULES = {".clang-tidy", ".clang-format", *(f"tests/check/{name}" for name in (
     "model.h", "model_cmocka.h", "cppcheck.cfg", "cppcheck.txt", "unlinted.txt"))}
 
 

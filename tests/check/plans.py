@@ -43,21 +43,20 @@ MORE = Plan(
         Step("system", "system PART=rest MARKS='not speed'", "system.xml"),
         Step("speed", "system PART=rest MARKS=speed WORKERS=2", "system.xml"),
     ],
-    beside_build=Step("programs",
-                      "build-sanitized build-unit PART=scenarios build-sim fuzz-build"),
+    beside_build=Step("programs", "build-address build-unit PART=scenarios build-sim fuzz-build"),
     beside=[
+        Step("scenarios", "unit PART=scenarios", "unit.json"),
         Step("tidy", "check-tidy DEPTH=short CHANGED=1"),
         Step("sim", "check-sim"),
         Step("cppcheck", "check-cppcheck CHANGED=1"),
         Step("lint", "check-lint", "lint.json"),
-        *list_checks("headers format shell selftest"),
+        *(Step(name, f"check-{name} CHANGED=1") for name in ("format", "shell")),
+        *list_checks("headers selftest"),
     ],
     second=[
-        Step("scenarios", "unit PART=scenarios", "unit.json"),
-        Step("address", "system-address", "system-address.xml"),
-        Step("thread", "system-thread", "system-thread.xml"),
         Step("upgrade", "upgrade", "upgrade.xml"),
         *list_checks("package traps"),
+        Step("address", "system-address", "system-address.xml"),
         Step("vm", "check-vm PART=quick", "vm.json"),
         Step("fuzz", "fuzz-smoke", "fuzz.json"),
     ])
@@ -65,16 +64,17 @@ MORE = Plan(
 SLOW = Plan(
     build=Step("build", "build-system"),
     first=[
+        Step("heavy", "system PART=heavy", "system.xml"),
         Step("slow", "system SLOW=1 REAL_CLOCK=1 MARKS='slow or fast_clock'", "system.xml"),
         Step("clients", "check-clients", "system.xml"),
     ],
-    beside_build=Step("programs", "build-sanitized build-sim"),
+    beside_build=Step("programs", "build-address build-thread build-sim"),
     beside=[
         Step("tidy", "check-tidy"),
         Step("clang", "check-clang"),
         Step("sim-large", "check-sim-large"),
         Step("seeds", "soak SEEDS=20 SEED=new"),
-        *list_checks("cppcheck reproducible"),
+        *list_checks("cppcheck reproducible format shell"),
     ],
     second=[
         Step("upgrade-old", "upgrade-old", "upgrade-old.xml"),

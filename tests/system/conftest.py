@@ -318,7 +318,7 @@ def let_in(directory):
 
 
 def pytest_addoption(parser):
-    parser.addoption("--part", choices=("core", "rest"), help="only that part (parts.py)")
+    parser.addoption("--part", choices=parts.NAMES, help="only that part (parts.py)")
 
 
 def pytest_ignore_collect(collection_path, config):

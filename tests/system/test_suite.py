@@ -1,4 +1,5 @@
 """What the system tests themselves must keep to."""
+import functools
 import os
 import subprocess
 import sys
@@ -8,6 +9,7 @@ import parts
 from conftest import TOP
 
 
+@functools.cache
 def collected(seed, *more):
     p = subprocess.run([sys.executable, "-m", "pytest", "--collect-only", "-q", "-p",
                         "no:cacheprovider", str(TOP / "tests" / "system"), *more], check=True,
@@ -25,6 +27,7 @@ def test_names_of_tests_depend_on_neither_the_clock_nor_chance():
 
 def test_every_test_is_in_one_part_and_the_lists_name_only_tests():
     every = collected(1)
-    assert sorted(collected(1, "--part=core") + collected(1, "--part=rest")) == sorted(every)
+    in_parts = [test for part in parts.NAMES for test in collected(1, f"--part={part}")]
+    assert sorted(in_parts) == sorted(every)
     known = {test.split(mark)[0] for test in every for mark in ("::", "[")}
-    assert set(parts.CORE + parts.LONGEST) <= known
+    assert set(parts.CORE + parts.HEAVY + parts.LONGEST) <= known | set(every)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# vm: cpu=max memory=768 smp=2 timeout=200
+# vm: cpu=max memory=768 smp=2 timeout=200 part=slow
 # The memory of a job without "memory" grows on cgroup v2, until its node has no room.
 . /root/lib.sh
 
