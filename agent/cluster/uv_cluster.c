@@ -370,6 +370,11 @@ void cluster_set_gossip_state(struct node *n, const struct gossip *core)
     n->cluster->gossip = core;
 }
 
+bool cluster_is_gossip_closed(const struct node *n)
+{
+    return n->cluster->gossip == NULL && n->settings.gossip.listen[0] != '\0';
+}
+
 const char *cluster_get_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX])
 {
     const struct settings_http *http = &n->settings.http;

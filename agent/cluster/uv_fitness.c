@@ -339,7 +339,7 @@ static void count_synced_members(struct node *n, struct fitness_input *in)
 {
     const char *name;
 
-    in->is_loaded = n->ready;
+    in->is_loaded = n->ready && !cluster_is_gossip_closed(n);
     in->alone_after_ms = get_longest_wait_ms(n);
     if (n->cluster->gossip == NULL) {
         return;

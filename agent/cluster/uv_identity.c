@@ -173,11 +173,8 @@ void roster_verify_identity(struct node *n)
     struct roster *r = n->cluster->roster;
     char address[GOSSIP_ADDR_TEXT_CAP];
     struct gossip_view self = { .self = true };
-    /* A stopping node closes gossip first, and then cannot see that another node has its name. */
-    const bool is_gossip_closed =
-        n->cluster->gossip == NULL && n->settings.gossip.listen[0] != '\0';
 
-    if (r->found || is_gossip_closed || is_data_of_other_cluster(n)) {
+    if (r->found || cluster_is_gossip_closed(n) || is_data_of_other_cluster(n)) {
         return;
     }
     if (n->cluster->gossip != NULL) {
