@@ -124,7 +124,8 @@ static void choose_coordinators(struct lease *l)
     for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
         struct lease_link *first = pick_shard_coordinator(l, shard, true);
         l->shards[shard].silent = first->member.present ? NULL : first;
-        struct lease_link *coordinator = pick_shard_coordinator(l, shard, false);
+        struct lease_link *coordinator =
+            first->member.present ? first : pick_shard_coordinator(l, shard, false);
         moved |= coordinator != l->shards[shard].coordinator ? lease_get_shard_bit(shard) : 0;
         l->shards[shard].coordinator = coordinator;
         lease_wake_first_waiter(l, &l->shards[shard].fence);
