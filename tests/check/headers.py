@@ -42,17 +42,17 @@ def main():
     ap.add_argument("--root", default=".")
     ap.add_argument("--compiler", action="append", required=True)
     ap.add_argument("--jobs", type=int, default=2)
-    ap.add_argument("only", nargs="*", help="compile only these headers")
+    ap.add_argument("--only", nargs="*", help="compile only these headers")
     args = ap.parse_args()
     root = os.path.abspath(args.root)
     headers = [p for p in rules.sources(root) if p.endswith(".h")]
+    chosen = headers if args.only is None else args.only
     with tempfile.NamedTemporaryFile(suffix=".c") as empty, \
             concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
-        found = pool.map(lambda p: problems_of(root, p, args.compiler, empty.name),
-                         args.only or headers)
+        found = pool.map(lambda p: problems_of(root, p, args.compiler, empty.name), chosen)
         problems = [x for one in found for x in one]
     problems += guard_problems(root, headers)
-    return rules.report("headers", problems, len(args.only or headers))
+    return rules.report("headers", problems, len(headers))
 
 
 sys.exit(main())

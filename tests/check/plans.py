@@ -50,8 +50,8 @@ MORE = Plan(
         Step("sim", "check-sim"),
         Step("cppcheck", "check-cppcheck CHANGED=1"),
         Step("lint", "check-lint", "lint.json"),
-        *(Step(name, f"check-{name} CHANGED=1") for name in ("format", "shell")),
-        *list_checks("headers selftest"),
+        *(Step(name, f"check-{name} CHANGED=1") for name in ("headers", "format", "shell")),
+        *list_checks("selftest"),
     ],
     second=[
         Step("upgrade", "upgrade", "upgrade.xml"),
@@ -74,7 +74,7 @@ SLOW = Plan(
         Step("clang", "check-clang"),
         Step("sim-large", "check-sim-large"),
         Step("seeds", "soak SEEDS=20 SEED=new"),
-        *list_checks("cppcheck reproducible format shell"),
+        *list_checks("cppcheck reproducible headers format shell"),
     ],
     second=[
         Step("upgrade-old", "upgrade-old", "upgrade-old.xml"),
