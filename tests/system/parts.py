@@ -14,7 +14,7 @@ CORE = """
     test_triggers_cluster.py::test_a_schedule_fires_once_in_the_cluster_and_outlives_its_owner
 """.split()
 
-# make check-slow runs these, so that .ci/run keeps to its 30 minutes. Each needs much processor
+# make check-slow runs these, because .ci/run has a budget of 30 minutes. Each needs much processor
 # time, for a browser, a large program of others, or a limit at its full size. Tests that look for
 # lost work under faults do not belong here. test_hangups.py runs under ASan in make check-more.
 HEAVY = """
