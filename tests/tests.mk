@@ -262,7 +262,8 @@ system: $(TESTED) build-system
 		$(PART:%=--part=%) $(if $(MARKS),-m '$(MARKS)') \
 		$(PYTEST_ARGS) --junitxml=$(B)/results/system$(SAN:%=-%).xml $(FILES)
 
-# What make check-more runs under ASan. make check-slow runs all system tests under both sanitizers.
+# What make check-more runs under ASan. make check-slow runs all system tests under both sanitizers,
+# also the test that is deselected here for its processor time.
 SANITIZED := $(patsubst %,tests/system/test_%.py,hangups api batches triggers hooks events chains \
 	workers_http workers_api)
 .PHONY: system-address system-thread

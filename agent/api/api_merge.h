@@ -20,11 +20,15 @@ struct api_part {
     const char *address;  /* of such a node, or "" */
     enum fitness fitness; /* of such a node, as gossip has it */
     const struct json *root;
-    bool whole;  /* the node's data is complete */
-    bool missed; /* its data was expected but is incomplete: the node is listed in "partial" */
-    bool older;  /* its release does not know the request: also listed in "left_out" */
-    /* It is known to be down and was not asked: also listed in "missing", unless some response has
-     * an array "absent" that lacks its name. */
+    bool whole; /* `root` has all of this node's data for the request */
+    /* This node was expected to respond, but its data is incomplete. The merged document names the
+     * node in "partial". */
+    bool missed;
+    /* This node's release does not know the request. A merged list of runs names the node in
+     * "left_out". */
+    bool older;
+    /* This node is known to be down and was not asked. The merged document names the node in
+     * "missing", unless a responding node took it for alive: see "absent" in runs_cancel_job(). */
     bool missing;
 };
 

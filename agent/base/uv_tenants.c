@@ -44,7 +44,8 @@ void base_tenants_write(const struct node *n, struct buf *out)
 }
 
 /* Checks that the job's runs may start only jobs whose names begin with the caller's prefix.
- * Otherwise the caller could use those runs to start jobs that it may not start itself. */
+ * Otherwise the caller could use those runs to start jobs that it may not start itself. The
+ * job's IronWorker tasks can access everything under iron.prefix, so that is checked too. */
 static int check_reach(const char *prefix, const struct job *job, struct job_problems *problems,
                        struct err *e)
 {
@@ -82,7 +83,8 @@ bool base_tenant_fits(const struct node *n, const struct caller *caller, const s
         rc = n->tokens != NULL ? n->tenant_check(n, caller->prefix, job, problems, &e)
                                : err_say(&e, -ESHUTDOWN, "the node is stopping");
     }
-    if (rc == 0 || (rc == -EINVAL && problems->n != 0)) { /* the refusal names every field */
+    /* Go on after faults in other fields, so that one 403 response lists all faulty fields. */
+    if (rc == 0 || (rc == -EINVAL && problems->n != 0)) {
         rc = check_reach(caller->prefix, job, problems, &e);
     }
     if (rc != 0) {

@@ -53,7 +53,9 @@ struct fitness_input {
     enum fitness fault; /* FITNESS_ACTIVE: none */
     bool has_stand_in;  /* a member is neither unfit nor draining, and has no fault */
     /* The rest is read only while the node is catching up. */
-    bool is_loaded;          /* the stored runs are in the queue, and gossip is not closed */
+    /* The node has read its stored runs into its queue, and has not closed gossip in order to stop.
+     * While this is false, the node cannot become active. */
+    bool is_loaded;
     size_t awaited;          /* other nodes that may have newer data */
     size_t compared;         /* those of them whose rows this node has got since it was away */
     bool compared_active;    /* one of the latter was active */

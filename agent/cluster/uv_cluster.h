@@ -87,7 +87,8 @@ void cluster_on_table_message(struct node *n, struct str from, struct str bytes)
  */
 void cluster_set_gossip_state(struct node *n, const struct gossip *core);
 /* Returns true if the node has gossip in its settings, but gossip is not open. A stopping node
- * closes gossip before its timers, and must not conclude from that that it has no cluster. */
+ * closes gossip before its timers, and those timers must not take it for a node without a cluster.
+ */
 bool cluster_is_gossip_closed(const struct node *n);
 /* Sets the function that puts this node's state into gossip's metadata. Returns the current state,
  * with which gossip has to start. */

@@ -128,7 +128,8 @@ static int cancel_all(struct cli_ctx *ctx, const char *job)
     const double batches = cli_json_num(cancelled, "batches");
     cli_silent_nodes(&silent, json_root(doc));
     const bool is_complete = silent.len == 0 || are_all_missing(json_root(doc));
-    if (is_complete && runs + batches == 0 && is_job_unknown(ctx, job)) { /* a misspelt name */
+    /* If no node had anything to cancel, the user may have misspelt the job's name. */
+    if (is_complete && runs + batches == 0 && is_job_unknown(ctx, job)) {
         return cli_fail(CLI_EXIT_FAILED, "there is no job '%s'", job);
     }
     if (ctx->view.format == CLI_FORMAT_JSON) {
