@@ -348,8 +348,11 @@ static const struct table_row *oldest_but(const struct table_stream *s,
         if (oldest == NULL && !str_eq(table_row_key(r), key)) {
             oldest = r;
         }
+        if (oldest != NULL && bytes >= i->rows_bytes / 2) {
+            return oldest;
+        }
     }
-    return bytes >= i->rows_bytes / 2 ? oldest : NULL;
+    return NULL;
 }
 
 static void make_room(struct table *t, const struct table_type_info *i, unsigned type,
