@@ -9,7 +9,8 @@
 # packaging/packaging.mk installation and releases. Each lists its targets at its top.
 #
 # Variables: B (build directory), CC (gcc or clang), ARCH (amd64 or arm64), WERROR=1, VERSION,
-# OPTIMIZE (-O0 builds in less than half the time).
+# OPTIMIZE (-O0 builds in less than half the time), SYMBOLS (-g1 leaves variables and types out of
+# agent.debug, which saves a seventh of the time and changes no instruction).
 
 MAKEFLAGS += --no-builtin-rules
 .SUFFIXES:
@@ -52,7 +53,7 @@ BRANCHES := $(if $(filter aarch64%,$(MACHINE)),-mbranch-protection=standard,-fcf
 HARDEN := -fstack-protector-strong -fstack-clash-protection $(BRANCHES) -D_FORTIFY_SOURCE=2 -fPIE
 # Paths of this checkout do not get into the binary: the same commit gives the same bytes anywhere.
 INCLUDE := -I. -ffile-prefix-map=$(CURDIR)=. -ffile-prefix-map=$(B)/=build/
-BASE := $(LANGUAGE) $(WARNINGS) $(INCLUDE) -g -MMD -MP $(if $(WERROR),-Werror)
+BASE := $(LANGUAGE) $(WARNINGS) $(INCLUDE) -g $(SYMBOLS) -MMD -MP $(if $(WERROR),-Werror)
 
 OPTIMIZE ?= -O2
 CC_obj := $(CC)

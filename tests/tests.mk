@@ -37,13 +37,12 @@ SANITIZE := -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-fra
 FIRST_san := -include common/banned.h
 # Whose headers have members of banned names: these include banned.h themselves, behind them.
 BANNED_LATER := agent/triggers/sensors/uv_mqtt.c agent/cli/sys_dependencies.c
-# Line numbers are enough for a sanitizer's report. For a debugger: make unit SYMBOLS=-g
-SYMBOLS ?= -g1
+# -g1 gives line numbers, which are enough for a sanitizer's report. For a debugger: make unit SYMBOLS=-g2
 CC_san := $(CLANG)
-CFLAGS_san := $(BASE) $(CLANG_WARNINGS) $(SYMBOLS) -fPIE -O0 $(SANITIZE) -fsanitize=fuzzer-no-link \
-	-fno-sanitize-coverage=stack-depth
+CFLAGS_san := $(BASE) $(CLANG_WARNINGS) -g1 $(SYMBOLS) -fPIE -O0 $(SANITIZE) \
+	-fsanitize=fuzzer-no-link -fno-sanitize-coverage=stack-depth
 CC_tsan := $(CLANG)
-CFLAGS_tsan := $(BASE) $(CLANG_WARNINGS) $(SYMBOLS) -fPIE -O0 -fsanitize=thread
+CFLAGS_tsan := $(BASE) $(CLANG_WARNINGS) -g1 $(SYMBOLS) -fPIE -O0 -fsanitize=thread
 CC_cov := gcc
 CFLAGS_cov := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O0 --coverage
 CC_clang := $(CLANG)
@@ -56,11 +55,28 @@ LIBS_mixed = -Wl,-Bstatic $(filter-out -lm,$(LIBS)) -Wl,-Bdynamic -lm -lpthread 
 $(foreach f,san tsan cov clang,$(eval $(call flavour,$f)))
 # It calls functions of an enum as functions of unsigned. C allows that, and clang 19 reports it.
 $(B)/san/common/fields.o: private CFLAGS_san += -fno-sanitize=function
-# Tests spend most of their time in these few files: text, JSON, hashes, maps, recounts, leases.
-HOT := $(wildcard $(patsubst %,common/%*.c,buf cur heap ids json map mem rendezvous rng str)) \
-	agent/table/table_recount.c agent/lease/lease_recount.c agent/jobs/queue/job_core_recount.c \
-	agent/lease/lease_link.c
+# Optimising these files saves more time in the tests than it costs the compiler. To renew the list,
+# run the programs of $(B)/san/unit under `perf record`, and take the files with a second or more.
+HOT := $(wildcard $(patsubst %,%.c, \
+	$(addprefix common/,buf* cur* fields heap http1 ids json* map mem* msgpack rendezvous rng \
+		settings str* token loop/uv_scope sys/sys_sqlite) \
+	$(addprefix agent/,cluster/uv_awaited cluster/uv_cluster cluster/uv_fitness cluster/uv_reach \
+		cluster/uv_roster executor/capacity* executor/workers/decide jobs/replica jobs/run \
+		jobs/run_json jobs/queue/job_core_entry jobs/queue/job_core_recount runs/history \
+		runs/leases/uv_lease triggers/schedules/zone) \
+	$(addprefix agent/gossip/gossip_,core lzw members probe text user wire) \
+	$(addprefix agent/lease/lease_,book link recount ticket) \
+	$(addprefix agent/routing/,learn learn_model model profile profile_codec profile_hist real \
+		routing score) \
+	$(addprefix agent/table/table_,incarnation push recount rows stream sync types wire write) \
+	agent/table/table agent/table/uv_table \
+	$(addprefix tests/,lib/calls lib/virtual_loop lib/virtual_recount sim/route_sim \
+		unit/test_http_server unit/test_image_fetch unit/test_job_sim)))
 $(foreach f,san tsan,$(eval $(HOT:%.c=$(B)/$f/%.o): private CFLAGS_$f += -O2))
+# No fuzzer is guided by the coverage of test code, of containers or of arithmetic.
+UNGUIDED := tests/unit/% tests/lib/% tests/sim/% %_recount common/heap common/map common/mem \
+	common/rendezvous common/rng agent/routing/model agent/routing/real
+$(UNGUIDED:%=$(B)/san/%.o): private CFLAGS_san += -fno-sanitize=fuzzer-no-link
 
 # ---------------------------------------------------------------- sources
 

@@ -66,9 +66,9 @@ class Runner:
         if path and os.path.exists(path):
             os.remove(path)
         # Other flags would make the build of whoever runs make quick begin anew.
-        werror = [] if self.args.plan == "quick" else ["WERROR=1"]
+        flags = [] if self.args.plan == "quick" else ["WERROR=1", "SYMBOLS=-g1"]
         tuning = {"GLIBC_TUNABLES": TUNED_MALLOC} if make_args.startswith(TUNED_TARGETS) else {}
-        with subprocess.Popen([*self.args.make.split(), "--no-print-directory", *werror, "-k",
+        with subprocess.Popen([*self.args.make.split(), "--no-print-directory", *flags, "-k",
                                f"-j{self.args.jobs}", "-Otarget", f"B={self.args.build}",
                                *shlex.split(make_args)], stdin=subprocess.DEVNULL,
                               env={**os.environ, **tuning},
@@ -76,7 +76,7 @@ class Runner:
             text = p.stdout.read().decode(errors="replace").rstrip()
             _, status, used = os.wait4(p.pid, 0)
             p.returncode = os.waitstatus_to_exitcode(status)
-        code = p.returncode or int(not werror and bool(re.search(r": warning: .*\[-W", text)))
+        code = p.returncode or int(not flags and bool(re.search(r": warning: .*\[-W", text)))
         counts = (counts_from(path) if path else None) or ([1, 0, 0] if code == 0 else [0, 1, 0])
         if code != 0 and counts[1] == 0:
             counts[1] = 1
