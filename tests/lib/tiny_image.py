@@ -11,12 +11,16 @@ import subprocess
 import sys
 import tarfile
 
+# Real images have both kinds of link. The other applets are hard links, which need no inode of
+# their own: most tests unpack and delete this image.
+SYMLINKED = ("cat", "env", "sh", "sleep", "true")
 
-def add(tar, name, data=None, mode=0o644, link=None):
+
+def add(tar, name, data=None, mode=0o644, link=None, link_type=tarfile.SYMTYPE):
     info = tarfile.TarInfo(name)
     info.mode = mode
     if link is not None:
-        info.type, info.linkname = tarfile.SYMTYPE, link
+        info.type, info.linkname = link_type, link
     elif data is None:
         info.type = tarfile.DIRTYPE
     else:
@@ -45,8 +49,10 @@ def busybox_layer(busybox, programs=(), lister=None):
             add(tar, d, mode=mode)
         add(tar, "bin/busybox", program, 0o755)
         for applet in applets:
-            if applet != "busybox":
+            if applet in SYMLINKED:
                 add(tar, "bin/" + applet, link="busybox")
+            elif applet != "busybox":
+                add(tar, "bin/" + applet, link="bin/busybox", link_type=tarfile.LNKTYPE)
         for path in programs:
             with open(path, "rb") as f:
                 add(tar, "bin/" + os.path.basename(path), f.read(), 0o755)
