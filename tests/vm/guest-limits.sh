@@ -18,7 +18,7 @@ equal "over memory: reason" oom "$(field reason <"/tmp/$run")"
 equal "over memory: the whole sandbox goes" "" "$(agent output "$run")"
 between "over memory: counted" 1 100 "$(field oom_kills <"/tmp/$run")"
 
-run=$(submit $image --memory 256MiB -- sh -c 'dd if=/dev/zero bs=60000 count=1000 | tail | wc -c')
+run=$(submit $image --memory 256MiB -- dd if=/dev/zero of=/dev/null bs=60000000 count=1)
 ended "$run" 40
 equal "60 MB held: state" succeeded "$(field state <"/tmp/$run")"
 between "60 MB held: peak" 60000000 140000000 "$(field memory_peak_bytes <"/tmp/$run")"
