@@ -8,6 +8,7 @@ set -u
 
 build=$1
 version=$2
+export DPKG_DEB_COMPRESSOR_LEVEL=0 # the default level takes half of this script's time
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 failed=0
@@ -181,9 +182,9 @@ if [ "$(id -u)" -eq 0 ]; then
     # shellcheck disable=SC2016 # for the shell inside
     unshare --mount --pid --fork bash -c '
         mount -t proc none "$root/proc" || exit
-        sleep 300 >"$run/stdout" &
+        sleep infinity >"$run/stdout" &
         job=$!
-        sleep 300 >"$dir/other" &
+        sleep infinity >"$dir/other" &
         in_root -P agent
         kill -0 "$!" || fail "purge ended a process that is no job"
         kill -0 "$job" && fail "purge left a job running"

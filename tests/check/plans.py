@@ -51,11 +51,11 @@ MORE = Plan(
         Step("cppcheck", "check-cppcheck CHANGED=1"),
         Step("lint", "check-lint", "lint.json"),
         *(Step(name, f"check-{name} CHANGED=1") for name in ("headers", "format", "shell")),
-        *list_checks("selftest"),
+        *list_checks("package selftest"),
     ],
     second=[
         Step("upgrade", "upgrade", "upgrade.xml"),
-        *list_checks("package traps"),
+        *list_checks("traps"),
         Step("address", "system-address", "system-address.xml"),
         Step("vm", "check-vm PART=quick", "vm.json"),
         Step("fuzz", "fuzz-smoke", "fuzz.json"),
