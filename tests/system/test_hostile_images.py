@@ -181,7 +181,7 @@ GOOD = {
                   "test ! -e /.wh..wh.plnk"),
     "RootEntry": ([[entry("dir", "/", mode=0o755)], [entry("dir", "./", mode=0o755)]], "true"),
     "LongNames": ([[entry("file", "/".join(["n" * 200] * 9), "deep")]],
-                  "test $(find / -xdev -type f -name 'n*' | wc -l) = 1"),
+                  "test $(find / -xdev -type f -name 'nnn*' | wc -l) = 1"),
     "NoTrailer": ([[entry("file", "f", "x")]], "grep -q x /f"),
     "ManyLinks": ([[*(entry("link", f"l{i}", f"l{i + 1}") for i in range(39)),
                     entry("dir", "l39"), entry("file", "l0/f", "x")]], "grep -q x /l39/f"),
