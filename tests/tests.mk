@@ -37,7 +37,7 @@ SANITIZE := -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-fra
 FIRST_san := -include common/banned.h
 # Whose headers have members of banned names: these include banned.h themselves, behind them.
 BANNED_LATER := agent/triggers/sensors/uv_mqtt.c agent/cli/sys_dependencies.c
-# -g1 gives line numbers, which are enough for a sanitizer's report. For a debugger: make unit SYMBOLS=-g2
+# -g1 gives line numbers, which are enough for a sanitizer. For a debugger: make unit SYMBOLS=-g2
 CC_san := $(CLANG)
 CFLAGS_san := $(BASE) $(CLANG_WARNINGS) -g1 $(SYMBOLS) -fPIE -O0 $(SANITIZE) \
 	-fsanitize=fuzzer-no-link -fno-sanitize-coverage=stack-depth
@@ -73,10 +73,10 @@ HOT := $(wildcard $(patsubst %,%.c, \
 	$(addprefix tests/,lib/calls lib/virtual_loop lib/virtual_recount sim/route_sim \
 		unit/test_http_server unit/test_image_fetch unit/test_job_sim)))
 $(foreach f,san tsan,$(eval $(HOT:%.c=$(B)/$f/%.o): private CFLAGS_$f += -O2))
-# No fuzzer is guided by the coverage of test code, of containers or of arithmetic.
-UNGUIDED := tests/unit/% tests/lib/% tests/sim/% %_recount common/heap common/map common/mem \
+# These files parse no input, so libFuzzer's coverage counters would only slow them down.
+WITHOUT_COVERAGE := tests/unit/% tests/lib/% tests/sim/% %_recount common/heap common/map common/mem \
 	common/rendezvous common/rng agent/routing/model agent/routing/real
-$(UNGUIDED:%=$(B)/san/%.o): private CFLAGS_san += -fno-sanitize=fuzzer-no-link
+$(WITHOUT_COVERAGE:%=$(B)/san/%.o): private CFLAGS_san += -fno-sanitize=fuzzer-no-link
 
 # ---------------------------------------------------------------- sources
 
