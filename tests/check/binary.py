@@ -7,6 +7,8 @@ import re
 import subprocess
 import sys
 
+# Debian 13's libraries make the binary 2.4 MiB larger than Debian 12's, so it reaches the limit
+# there first: make check-fresh CODENAME=trixie.
 SIZE_MAX = 12 * 1024 * 1024
 # libxml2, ICU, ACLs, libarchive.
 UNWANTED = r"^(xmlInitParser|u_init\w*|acl_set_file|archive_(read|write|version)_\w+)\b"

@@ -4,6 +4,7 @@ import hashlib
 import http.client
 import json
 import os
+import pathlib
 import re
 import subprocess
 import threading
@@ -327,6 +328,15 @@ def test_job_lacks(api, job):
     name = job({"require": ["no.such.thing"]})
     wait_for(lambda: lacks(name) == ["no node meets the requirement 'no.such.thing'"], 30)
     problem(api("GET", "/v1/jobs/nobody/lacks"), 404, "unknown_job")
+
+
+def test_embedded_files_are_served_byte_for_byte(api):
+    ui = pathlib.Path(__file__).parents[2] / "agent" / "ui"
+    files = {f"/ui/{f.name}": f for f in ui.iterdir()
+             if f.suffix in (".js", ".css", ".html", ".svg")}
+    assert len(files) > 20
+    for path, file in {**files, "/openapi.json": ui.parent / "api" / "openapi.json"}.items():
+        assert api("GET", path).body == file.read_bytes(), path
 
 
 def test_job_revisions(api, job, image):

@@ -100,16 +100,6 @@ TEST(allow)
 
 /* -- openapi.json and the table say the same -- */
 
-static const struct ui_file *openapi(void)
-{
-    for (size_t i = 0; i < ui_files_len; i++) {
-        if (strcmp(ui_files[i].name, "openapi.json") == 0) {
-            return &ui_files[i];
-        }
-    }
-    return NULL;
-}
-
 /* OpenAPI knows no parameter over several segments: "{name...}" is "{name}" there. */
 static bool path_is(struct str documented, const char *pattern)
 {
@@ -238,10 +228,12 @@ TEST(openapi)
 {
     struct err e = { 0 };
     struct json_doc *doc = NULL;
-    const struct ui_file *f = openapi();
+    const struct ui_file *f = ui_find_file("openapi.json");
     assert_non_null(f);
     assert_string_equal(f->type, "application/json");
-    assert_int_equal(json_parse(f->data, f->len, NULL, &doc, &e), 0);
+    AUTO_BUF struct buf text = BUF_INIT(f->len + 1);
+    assert_int_equal(ui_read_file(f, &text), 0);
+    assert_int_equal(json_parse(text.data, text.len, NULL, &doc, &e), 0);
     const struct json *root = json_root(doc);
     const struct json *paths = json_get(root, "paths");
     assert_non_null(paths);

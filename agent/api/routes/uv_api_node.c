@@ -10,35 +10,31 @@
 
 /* -- embedded files -- */
 
-static const struct ui_file *file_find(const char *name)
-{
-    for (size_t i = 0; i < ui_files_len; i++) {
-        if (strcmp(ui_files[i].name, name) == 0) {
-            return &ui_files[i];
-        }
-    }
-    return NULL;
-}
-
 /* Sends an embedded file. It changes only with the binary, so browsers may cache and revalidate
  * it. */
 static void file_send(struct api_call *c, const char *name)
 {
-    const struct ui_file *f = file_find(name);
+    const struct ui_file *f = ui_find_file(name);
     char etag[24];
     if (f == NULL) {
         api_fail(c, 404, "not_found", "no such file");
         return;
     }
     (void)snprintf(etag, sizeof(etag), "\"%016llx\"", (unsigned long long)f->hash);
+    const bool is_cached = http1_has_token(c->head, "If-None-Match", etag);
+    AUTO_BUF struct buf content = BUF_INIT(f->len + 1);
+    if (!is_cached && ui_read_file(f, &content) != 0) {
+        api_fail(c, 500, "internal", "the answer did not fit into memory");
+        return;
+    }
     http_res_header(c->req, "ETag", etag);
     http_res_header(c->req, "Cache-Control", "no-cache");
     http_res_header(c->req, "X-Content-Type-Options", "nosniff");
     http_res_header(c->req, "X-Request-Id", c->request_id);
-    if (http1_has_token(c->head, "If-None-Match", etag)) {
+    if (is_cached) {
         http_res_send(c->req, 304, NULL, NULL, 0);
     } else {
-        http_res_send(c->req, 200, f->type, f->data, f->len);
+        http_res_send(c->req, 200, f->type, content.data, content.len);
     }
 }
 

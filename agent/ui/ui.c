@@ -1,0 +1,41 @@
+/* Finds and decompresses the embedded files. */
+#include "agent/ui/ui.h"
+
+#include <errno.h>
+#include <string.h>
+#define ZLIB_CONST
+#include <zlib.h>
+
+enum { GZIP_FORMAT = 16 }; /* added to the window bits, it makes zlib read a gzip header */
+
+const struct ui_file *ui_find_file(const char *name)
+{
+    for (size_t i = 0; i < ui_files_len; i++) {
+        if (strcmp(ui_files[i].name, name) == 0) {
+            return &ui_files[i];
+        }
+    }
+    return NULL;
+}
+
+int ui_read_file(const struct ui_file *f, struct buf *out)
+{
+    z_stream z = { .next_in = f->gzip,
+                   .avail_in = (uInt)f->gzip_len,
+                   .next_out = buf_reserve(out, f->len),
+                   .avail_out = (uInt)f->len };
+
+    if (z.next_out == NULL) {
+        return buf_error(out);
+    }
+    if (inflateInit2(&z, GZIP_FORMAT + MAX_WBITS) != Z_OK) {
+        return -ENOMEM;
+    }
+    const int result = inflate(&z, Z_FINISH);
+    (void)inflateEnd(&z);
+    if (result != Z_STREAM_END) {
+        return result == Z_MEM_ERROR ? -ENOMEM : -EBADMSG;
+    }
+    buf_grow(out, z.total_out);
+    return 0;
+}
