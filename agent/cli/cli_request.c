@@ -24,6 +24,32 @@ static void add_error(const struct json *item, struct buf *text)
     cli_text_safe(text, why);
 }
 
+/* Appends the errors that fit into a message, and the number of the others. */
+static void add_errors(const struct json *errors, struct buf *text)
+{
+    /* Leaves room for that number, for the status, and for a caller's prefix such as a file name.
+     */
+    enum { TEXT_MAX = ERR_TEXT_MAX - 112 };
+    size_t left_out = 0;
+
+    JSON_EACH (item, errors) {
+        AUTO_BUF struct buf one = BUF_INIT(1024);
+        add_error(item, &one);
+        if (str_eq(buf_str(&one), buf_str(text))) {
+            continue; /* the message so far is this same text: do not repeat it */
+        }
+        if (left_out != 0 || (text->len > 0 && text->len + one.len > TEXT_MAX)) {
+            left_out++;
+        } else {
+            (void)buf_adds(text, text->len > 0 ? "; " : "");
+            (void)buf_addstr(text, buf_str(&one));
+        }
+    }
+    if (left_out != 0) {
+        (void)buf_addf(text, "; and %zu more error%s", left_out, left_out == 1 ? "" : "s");
+    }
+}
+
 int cli_problem(int status, struct str body, char *code, struct err *e)
 {
     if (code != NULL) {
@@ -38,15 +64,7 @@ int cli_problem(int status, struct str body, char *code, struct err *e)
         cli_text_safe(&text, detail.n > 0 ? detail : cli_json_str(root, "title"));
         const struct json *errors = json_get(root, "errors");
         if (errors != NULL && errors->type == JSON_ARRAY) {
-            JSON_EACH (item, errors) {
-                AUTO_BUF struct buf one = BUF_INIT(1024);
-                add_error(item, &one);
-                if (str_eq(buf_str(&one), buf_str(&text))) {
-                    continue; /* the message so far is this same text: do not repeat it */
-                }
-                (void)buf_adds(&text, text.len > 0 ? "; " : "");
-                (void)buf_addstr(&text, buf_str(&one));
-            }
+            add_errors(errors, &text);
         }
         if (code != NULL && str_copy(code, 64, cli_json_str(root, "code")) != 0) {
             code[0] = '\0';

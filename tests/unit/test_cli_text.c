@@ -342,6 +342,22 @@ TEST(problems)
     assert_string_equal(code, "");
 }
 
+TEST(errors_that_do_not_fit_into_the_message_are_counted)
+{
+    AUTO_BUF struct buf body = BUF_INIT(8192);
+    struct err e;
+
+    (void)buf_adds(&body, "{\"errors\":[");
+    for (unsigned i = 0; i < 9; i++) {
+        (void)buf_addf(&body, "%s{\"field\":\"f%u\",\"detail\":\"%0100u\"}", i != 0 ? "," : "", i,
+                       i);
+    }
+    (void)buf_adds(&body, "]}");
+    (void)cli_problem(403, buf_str(&body), NULL, &e);
+    assert_true(str_starts(str_of(e.text), "f0: "));
+    assert_true(str_ends(str_of(e.text), "0002; and 6 more errors (403)"));
+}
+
 TEST(documents)
 {
     struct err e;
