@@ -349,6 +349,16 @@ def test_job_revisions(api, job, image):
     assert [r["revision"] for r in api("GET", path + "/revisions").json()["revisions"]] == [3, 2, 1]
 
 
+def test_a_name_that_is_applied_again_has_the_revisions_that_runs_refer_to(api, job, image):
+    name = job()
+    path = f"/v1/jobs/{name}"
+    assert api("POST", path + "/runs", b"").status == 202
+    api("DELETE", path)
+    assert api("GET", path + "/revisions").json()["revisions"] == []
+    api("PUT", path, {"image": image, "env": {"NEW": "1"}})
+    assert [r["revision"] for r in api("GET", path + "/revisions").json()["revisions"]] == [2, 1]
+
+
 def test_job_list(api, job):
     names = sorted(job() for _ in range(3))
     found, after = [], ""

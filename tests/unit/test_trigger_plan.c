@@ -199,6 +199,15 @@ TEST(times_that_are_made_up_for_do_not_overlap_each_other)
     assert_int_equal(play_outage(replace, T0 + 51 * S, 5, 0), 1);
 }
 
+TEST(late_times_obey_overlap_unless_all_are_made_up_for)
+{
+    const char *none = "{\"run_every\":10,\"overlap\":\"forbid\"}";
+    const char *one = "{\"run_every\":10,\"catch_up\":\"one\",\"overlap\":\"replace\"}";
+
+    assert_int_equal(play_outage(none, T0 + 51 * S, 5, 0), 5);
+    assert_int_equal(play_outage(one, T0 + 51 * S, 5, 0), 5);
+}
+
 TEST(a_long_outage_is_no_storm)
 {
     const int64_t week = INT64_C(7) * 86400;
