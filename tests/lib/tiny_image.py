@@ -52,7 +52,7 @@ def busybox_layer(busybox, programs=(), lister=None):
             if applet in SYMLINKED:
                 add(tar, "bin/" + applet, link="busybox")
             elif applet != "busybox":
-                add(tar, "bin/" + applet, link="bin/busybox", link_type=tarfile.LNKTYPE)
+                add(tar, "bin/" + applet, mode=0o755, link="bin/busybox", link_type=tarfile.LNKTYPE)
         for path in programs:
             with open(path, "rb") as f:
                 add(tar, "bin/" + os.path.basename(path), f.read(), 0o755)
