@@ -27,8 +27,7 @@ static void add_error(const struct json *item, struct buf *text)
 /* Appends the errors that fit into a message, and the number of the others. */
 static void add_errors(const struct json *errors, struct buf *text)
 {
-    /* Leaves room for that number, for the status, and for a caller's prefix such as a file name.
-     */
+    /* Leaves room for "; and N more errors", the HTTP status, and a prefix such as a file name. */
     enum { TEXT_MAX = ERR_TEXT_MAX - 112 };
     size_t left_out = 0;
 

@@ -8,7 +8,7 @@ set -u
 
 build=$1
 version=$2
-export DPKG_DEB_COMPRESSOR_LEVEL=0 # the default level takes half of this script's time
+export DPKG_DEB_COMPRESSOR_LEVEL=0 # xz at its default level would double this script's time
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 failed=0

@@ -11,8 +11,8 @@ import subprocess
 import sys
 import tarfile
 
-# Real images have both kinds of link. The other applets are hard links, which need no inode of
-# their own: most tests unpack and delete this image.
+# These applets are symbolic links, and the others are hard links: real images have both kinds.
+# Hard links need no inode, so they are faster to unpack and to delete.
 SYMLINKED = ("cat", "env", "sh", "sleep", "true")
 
 
