@@ -83,7 +83,8 @@ bool base_tenant_fits(const struct node *n, const struct caller *caller, const s
         rc = n->tokens != NULL ? n->tenant_check(n, caller->prefix, job, problems, &e)
                                : err_say(&e, -ESHUTDOWN, "the node is stopping");
     }
-    /* Go on after faults in other fields, so that one 403 response lists all faulty fields. */
+    /* Check `submits` and `iron.prefix` even if other fields were refused, so that one 403 response
+     * lists every refused field. */
     if (rc == 0 || (rc == -EINVAL && problems->n != 0)) {
         rc = check_reach(caller->prefix, job, problems, &e);
     }

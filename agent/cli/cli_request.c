@@ -24,10 +24,12 @@ static void add_error(const struct json *item, struct buf *text)
     cli_text_safe(text, why);
 }
 
-/* Appends the errors that fit into a message, and the number of the others. */
+/* Appends the elements of an error response's "errors" array to the message in `text`. Elements
+ * that would make the message too long are left out, and "; and N more errors" counts them. */
 static void add_errors(const struct json *errors, struct buf *text)
 {
-    /* Leaves room for "; and N more errors", the HTTP status, and a prefix such as a file name. */
+    /* The message must fit into a struct err together with that count, the HTTP status, and a
+     * prefix that a caller may add, such as a file name. */
     enum { TEXT_MAX = ERR_TEXT_MAX - 112 };
     size_t left_out = 0;
 

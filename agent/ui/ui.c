@@ -1,4 +1,4 @@
-/* Finds and decompresses the embedded files. */
+/* Finds and decompresses the dashboard's files and openapi.json, which are part of the binary. */
 #include "agent/ui/ui.h"
 
 #include <errno.h>
@@ -6,7 +6,8 @@
 #define ZLIB_CONST
 #include <zlib.h>
 
-enum { GZIP_FORMAT = 16 }; /* added to the window bits, it makes zlib read a gzip header */
+/* inflateInit2() expects the gzip format if this number is added to its windowBits argument. */
+enum { GZIP_FORMAT = 16 };
 
 const struct ui_file *ui_find_file(const char *name)
 {

@@ -24,9 +24,10 @@ struct ui_file {
 extern const struct ui_file ui_files[];
 extern const size_t ui_files_len;
 
-/* Returns NULL if no embedded file has this name. */
+/* Returns the embedded file with this name, such as "index.html", or NULL if there is none. */
 const struct ui_file *ui_find_file(const char *name);
-/* Appends the file's content. Returns 0, -ENOMEM, -EBADMSG or the buffer's error. */
+/* Decompresses an embedded file and appends it to `out`. Returns 0, -ENOMEM, -EBADMSG (the gzip
+ * data is damaged) or the error of `out`. */
 int ui_read_file(const struct ui_file *f, struct buf *out);
 
 #endif

@@ -66,7 +66,8 @@ class Runner:
         if path and os.path.exists(path):
             os.remove(path)
         # Other flags would make the build of whoever runs make quick begin anew.
-        flags = [] if self.args.plan == "quick" else ["WERROR=1", "SYMBOLS=-g1"]
+        is_quick = self.args.plan == "quick"
+        flags = [] if is_quick else ["WERROR=1", "SYMBOLS=-g1"]
         tuning = {"GLIBC_TUNABLES": TUNED_MALLOC} if make_args.startswith(TUNED_TARGETS) else {}
         with subprocess.Popen([*self.args.make.split(), "--no-print-directory", *flags, "-k",
                                f"-j{self.args.jobs}", "-Otarget", f"B={self.args.build}",
@@ -76,7 +77,7 @@ class Runner:
             text = p.stdout.read().decode(errors="replace").rstrip()
             _, status, used = os.wait4(p.pid, 0)
             p.returncode = os.waitstatus_to_exitcode(status)
-        code = p.returncode or int(not flags and bool(re.search(r": warning: .*\[-W", text)))
+        code = p.returncode or int(is_quick and bool(re.search(r": warning: .*\[-W", text)))
         counts = (counts_from(path) if path else None) or ([1, 0, 0] if code == 0 else [0, 1, 0])
         if code != 0 and counts[1] == 0:
             counts[1] = 1

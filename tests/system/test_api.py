@@ -349,7 +349,7 @@ def test_job_revisions(api, job, image):
     assert [r["revision"] for r in api("GET", path + "/revisions").json()["revisions"]] == [3, 2, 1]
 
 
-def test_a_name_that_is_applied_again_has_the_revisions_that_runs_refer_to(api, job, image):
+def test_a_name_that_is_applied_again_lists_the_deleted_jobs_revision(api, job, image):
     name = job()
     path = f"/v1/jobs/{name}"
     assert api("POST", path + "/runs", b"").status == 202
