@@ -35,6 +35,7 @@ enum {
     PEER_MSG_PAYLOAD_MAX = 32 * 1024,   /* bytes of a payload inside an offer */
     PEER_MSG_SAMPLES_MAX = 1024 * 1024, /* bytes of the samples in an `end` message */
     PEER_MSG_CHECK_MAX = 256,           /* attempts in one check */
+    PEER_MSG_LIST_MAX = 4096,           /* attempts in the response to an empty check */
 };
 
 /* ---- responses ---- */
@@ -134,6 +135,9 @@ int peer_parse_capacity_claim(struct str text, struct peer_capacity *ret,
                               struct err *e); /* -EINVAL, -ENOMEM */
 
 /* ---- the `about` message: the attempts to cancel or check ---- */
+
+/* A check with no attempts asks the node to list the attempts that it has for the sender, the
+ * newest first. A node that does not know this form lists none. */
 
 /* As the epoch in a check: only asks whether the node executes the attempt, for whichever owner.
  * Since PROTOCOL_0_5. */

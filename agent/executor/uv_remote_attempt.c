@@ -596,6 +596,24 @@ void executor_cancelled(struct node *n, struct query *q, struct str from, struct
     }
 }
 
+/* Responds with the attempts that this node has for `owner` and is not stopping. */
+static void list_attempts_of_owner(struct node *n, struct query *q, struct str owner)
+{
+    AUTO_MEM struct peer_about *v = base_new(PEER_MSG_LIST_MAX * sizeof *v, "a list of attempts");
+    const struct list *head = &n->executor->attempts;
+    size_t len = 0;
+
+    for (struct list *pos = head->prev; pos != head && len < PEER_MSG_LIST_MAX; pos = pos->prev) {
+        const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        if (str_eqs(owner, a->owner) && !a->stop && a->stage != ATTEMPT_OVER) {
+            v[len++] =
+                (struct peer_about){ a->run.id, a->run.epoch, a->run.attempt, .known = true };
+        }
+    }
+    peer_write_attempt_list(&q->text, v, len);
+    query_text(q);
+}
+
 void executor_checked(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_about *v = base_new(PEER_MSG_CHECK_MAX * sizeof *v, "a question about runs");
@@ -604,6 +622,8 @@ void executor_checked(struct node *n, struct query *q, struct str from, struct s
 
     if (peer_parse_attempt_list(body, v, PEER_MSG_CHECK_MAX, &len, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
+    } else if (len == 0) {
+        list_attempts_of_owner(n, q, from);
     } else {
         for (size_t i = 0; i < len; i++) {
             if (v[i].epoch == PEER_ANY_EPOCH) {

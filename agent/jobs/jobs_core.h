@@ -89,6 +89,9 @@ enum job_event_type {
     JOB_EV_PLACED, /* id, attempt, node, elsewhere */
     /* id, attempt: during recovery, another node has this attempt or is being asked about it */
     JOB_EV_HELD,
+    /* id, attempt, node: that node has the attempt of a waiting run, whose placement was lost in a
+     * crash. The run becomes `preparing` there, also if its job is paused. */
+    JOB_EV_FOUND,
     /* id, attempt, elsewhere, waits_for (RUN_WAITS_NODE; any other value means capacity): the
      * attempt cannot be placed or started now, and returns to the queue. With `paused`, only this
      * run is delayed, by JOB_NO_ROOM_MS. */

@@ -327,8 +327,8 @@ static void answer_untracked_attempt_report(struct query *q, struct str from, co
     struct unmatched_report *x = base_alloc(scope_of(q), sizeof *x, NULL);
     struct run now;
 
-    /* This node has lost the placement in a crash. It counts the start too, because the executor
-     * forgets the start when it restarts. */
+    /* This node has lost the placement in a crash, and could not restore it. It counts the start
+     * too, because the executor forgets the start when it restarts. */
     if (run->started_us != 0 && job_core_run(get_run_queue(q->node), run->id, &now) &&
         now.state == RUN_QUEUED && now.attempt == run->attempt) {
         runs_lease_record_start(q->node, &now);
@@ -343,8 +343,10 @@ static void answer_untracked_attempt_report(struct query *q, struct str from, co
 static struct runs_remote *find_reported_attempt(struct node *n, struct str from,
                                                  const struct run *run)
 {
-    struct runs_remote *r = find_matching_attempt(n, from, run->id, run->epoch, run->attempt);
+    const struct peer_about about = { run->id, run->epoch, run->attempt, .known = true };
 
+    runs_restore_placement(n, from, &about);
+    struct runs_remote *r = find_matching_attempt(n, from, run->id, run->epoch, run->attempt);
     if (r != NULL && r->state == REMOTE_OFFERED) {
         handle_offer_accepted(r);
         r = find_matching_attempt(n, from, run->id, run->epoch, run->attempt);

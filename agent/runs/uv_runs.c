@@ -65,6 +65,7 @@ static void on_run_page_loaded(void *arg, int status, const struct run *runs, si
             continue;
         }
         runs_process_job_event(n, &ev);
+        n->runs->lost_placements.are_possible = true;
         if (run_is_batch(&runs[i])) {
             runs_batch_recover(n, &runs[i]);
         } else {
@@ -136,6 +137,9 @@ static void on_attempts_adopted(struct node *n)
     runs_process_job_event(n, &ev);
     if (!n->ready) {
         n->ready = true;
+        LIST_EACH (pos, member_list(n)) {
+            runs_ask_for_lost_placements(n, LIST_ITEM(pos, struct member, link));
+        }
         BASE_NOTIFY(n, ready, n);
         runs_limits_tick(n);
         runs_lease_tick(n);
@@ -366,6 +370,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
         runs_claims_on_member_joined(n);
         runs_replication_on_member_changed(n, m->id, true);
         runs_ask_owner_about_replicas(n, m);
+        runs_ask_for_lost_placements(n, m);
     }
     if (n->ready) {
         runs_cancel_replaced_attempts(n);
@@ -382,6 +387,7 @@ static void on_fitness_changed(struct node *n)
         return;
     }
     suspend_queue(n);
+    n->runs->lost_placements.are_possible &= !fitness_is_active(n);
     if (fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
         runs_begin_replica_comparison(n);
     }
@@ -392,7 +398,8 @@ static void on_fitness_changed(struct node *n)
 
 static bool are_runs_reconciled(struct node *n)
 {
-    return runs_tombstones_are_applied(n) && runs_is_replica_comparison_done(n);
+    return runs_tombstones_are_applied(n) && n->runs->lost_placements.calls == 0 &&
+           runs_is_replica_comparison_done(n);
 }
 
 static void on_job_changed(struct node *n, const struct job_news *news)

@@ -71,6 +71,11 @@ struct runs {
         struct list end_waits;
         uint64_t check_ms; /* when the peers are next asked about their attempts */
     } remotes;
+    struct { /* uv_lost_placement.c */
+        /* the store had unfinished runs at the start, and the node has not been active since */
+        bool are_possible;
+        size_t calls; /* requests to members that have not ended */
+    } lost_placements;
     struct { /* uv_replication.c: the replication state of this node's runs */
         struct list list;
         struct map by_run;
@@ -232,8 +237,8 @@ void runs_offer_run_to_peer(struct node *n, struct runs_placing *p, const struct
 struct runs_remote *runs_find_remote_attempt(const struct node *n, struct ulid id);
 /* Cancels an attempt on a peer. Returns false if no peer has that attempt. */
 bool runs_stop_remote_attempt(struct node *n, struct ulid id, uint32_t attempt);
-/* Call at a start, before JOB_EV_RECOVERED. Tracks the run's attempt if the store says that it is
- * on a peer. */
+/* Tracks the run's attempt if the record says that it is on a peer. For a stored record, call
+ * before JOB_EV_RECOVERED. */
 void runs_recover_remote_attempt(struct node *n, const struct run *run);
 /* Handles JOB_FX_ENDED: tells the executors that wait for it that the run's end is durable. */
 void runs_remote_on_run_ended(struct node *n, const struct run *run);
@@ -245,6 +250,12 @@ void runs_adopt_remote_attempt(struct node *n, const struct run *run);
 /* Stops tracking the attempt of a run that another node owns now. The peer will report to that
  * node. */
 void runs_untrack_remote_attempt(struct node *n, struct ulid id);
+
+/* -- uv_lost_placement.c -- */
+/* Tracks an attempt that `peer` has, if its run is waiting in this node's queue. */
+void runs_restore_placement(struct node *n, struct str peer, const struct peer_about *about);
+/* Asks a member for the attempts that it has for this node, if placements may have been lost. */
+void runs_ask_for_lost_placements(struct node *n, const struct member *m);
 
 /* -- uv_locate.c -- */
 /* Receives the result of runs_locate_run(). `name` is the node to ask about the run: "" for this

@@ -2,6 +2,7 @@
 
 Where a run goes is the tests' choice: a requirement of node.name."""
 import concurrent.futures
+import contextlib
 import functools
 import http.client
 import http.server
@@ -9,6 +10,7 @@ import json
 import os
 import re
 import signal
+import sqlite3
 import subprocess
 import threading
 import time
@@ -590,6 +592,32 @@ def test_the_owner_restarts_and_takes_its_run_up_again(own_cluster, ends, return
     assert (record["state"], record["attempt"], record["node"]) == ("succeeded", 1, "beta")
     assert output(a, run) == b"one\ntwo\n"
     wait_for(lambda: not os.listdir(b.data / "db/guests"), 20)
+
+
+@pytest.mark.parametrize("ends", ["while it is away", "later"])
+def test_the_owner_restarts_before_it_has_stored_the_placement(own_cluster, ends):
+    c = own_cluster(gossip__profile="wan")
+    a, b, g = c
+    faults.put_job(g, "once", shell(f"echo one; {PAUSE}; echo two", require=["node.name=beta"]))
+    assert g.http("POST", "/v1/jobs/once/pause").status == 200
+    run = faults.trigger(g, "once")
+    with contextlib.closing(sqlite3.connect(g.data / "db/agent.db", timeout=20)) as db:
+        db.execute("BEGIN IMMEDIATE")  # gamma cannot write until it is killed
+        assert b.http("POST", "/v1/jobs/once/resume").status == 200
+        program = wait_until("the job pauses", lambda: faults.pausing([b]))
+        faults.kill_both(g)
+    # Otherwise a second offer could reach beta first, and restore the placement by chance.
+    assert b.http("POST", "/v1/jobs/once/pause").status == 200
+    if ends == "while it is away":
+        faults.go_on([b])
+    g.start()
+    if ends == "later":
+        await_state(g, run, ("running",))
+        assert faults.pausing([b]) == program
+        faults.go_on([b])
+    record = g.wait_run(run, 60)
+    assert (record["state"], record["attempt"], record["node"]) == ("succeeded", 1, "beta")
+    assert output(a, run) == b"one\ntwo\n"
 
 
 def test_both_die_and_nothing_accepted_is_lost(own_cluster):

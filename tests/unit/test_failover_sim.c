@@ -495,6 +495,118 @@ SCENARIO(an_attempt_whose_number_another_owner_has_used_costs_no_retry)
     virtual_cluster_stop();
 }
 
+/* ---- an owner that restarts before a failover ---- */
+
+/* Starts an attempt on n1, and powers n0 off while n0's store still says `queued`. */
+static struct ulid lose_placement(const char *document)
+{
+    begin_cluster(2, 2, document);
+    script_intercept(0, 1, "offer", VIRTUAL_HELD);
+    const struct ulid id = script_accept(0, "").id;
+    virtual_disk_set(&virtual_hosts[0], VIRTUAL_DISK_HANGS);
+    script_intercept(0, 1, "offer", VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(virtual_boxes_have(&virtual_hosts[1], id, true));
+    virtual_node_kill(&virtual_hosts[0], true);
+    virtual_hosts[0].writes_left = 0;
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[0]));
+    virtual_disk_set(&virtual_hosts[0], VIRTUAL_DISK_WORKS);
+    return id;
+}
+
+static void restart_owner(void)
+{
+    virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(virtual_node_sees(&virtual_hosts[0], &virtual_hosts[1]) &&
+                 virtual_hosts[0].node->ready);
+}
+
+static void finish_only_attempt(struct ulid id, unsigned starts)
+{
+    script_finish(1);
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_SUCCEEDED || script_seen.starts != starts);
+    assert_int_equal(script_seen.starts, starts);
+    assert_int_equal(script_record(0, id).attempt, 1);
+    assert_int_equal(script_record(0, id).epoch, 1);
+    virtual_cluster_stop();
+}
+
+/* The owner's requests are held, so it learns of the attempt only from the executor's report. */
+static void report_to_restarted_owner(bool has_ended)
+{
+    const struct ulid id = lose_placement(ONLY_ON("n1") NO_RETRIES);
+    const unsigned starts = script_seen.starts;
+
+    if (has_ended) {
+        script_finish(1);
+    }
+    script_intercept(0, 1, "check", VIRTUAL_HELD);
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    restart_owner();
+    script_pass(2);
+    assert_string_equal(script_record(0, id).node, "n1");
+    script_intercept(0, 1, "check", VIRTUAL_DELIVERED);
+    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
+    finish_only_attempt(id, starts);
+}
+
+SCENARIO(an_owner_that_has_lost_a_placement_accepts_the_report_of_the_start)
+{
+    report_to_restarted_owner(false);
+}
+
+SCENARIO(an_owner_that_has_lost_a_placement_accepts_the_report_of_the_end)
+{
+    report_to_restarted_owner(true);
+}
+
+/* A second offer could go to any node, and the program would then run on two. */
+SCENARIO(an_owner_that_has_lost_a_placement_finds_it_before_it_offers_the_run)
+{
+    const struct ulid id = lose_placement(ONLY_ON("n1") NO_RETRIES);
+    const unsigned starts = script_seen.starts;
+
+    script_intercept(1, 0, "started", VIRTUAL_HELD);
+    script_intercept(0, 1, "offer", VIRTUAL_RESET);
+    restart_owner();
+    script_pass(2);
+    assert_string_equal(script_record(0, id).node, "n1");
+    script_intercept(1, 0, "started", VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_RUNNING);
+    finish_only_attempt(id, starts);
+}
+
+SCENARIO(an_attempt_whose_placement_was_lost_counts_against_its_concurrency)
+{
+    const struct ulid first = lose_placement(ONLY_ON("n1") ",\"concurrency\":1");
+    const unsigned starts = script_seen.starts;
+
+    restart_owner();
+    SCRIPT_AWAIT(script_record(0, first).state == RUN_RUNNING);
+    const struct ulid second = script_accept(0, "").id;
+    script_pass(90); /* longer than a lease */
+    assert_int_equal(script_seen.starts, starts);
+    script_finish(1);
+    SCRIPT_AWAIT(script_record(0, second).state == RUN_RUNNING);
+    assert_int_equal(script_record(0, first).state, RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_cancel_stops_an_attempt_whose_placement_was_lost)
+{
+    const struct ulid id = lose_placement(ONLY_ON("n1") NO_RETRIES);
+    struct script_answer cancel;
+
+    script_intercept(1, 0, "started", VIRTUAL_HELD);
+    script_intercept(0, 1, "offer", VIRTUAL_HELD);
+    restart_owner();
+    script_pass(1);
+    script_cancel(0, id, &cancel);
+    script_pass(1);
+    assert_false(virtual_boxes_have(&virtual_hosts[1], id, true));
+    assert_int_equal(script_record(0, id).state, RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
 /* ---- ended runs ---- */
 
 SCENARIO(a_node_leaves_with_a_surplus_replica_of_a_dead_owner)

@@ -826,6 +826,7 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_PERMIT:
         job_core_permit_answered(c, ev);
         break;
+    case JOB_EV_FOUND:
     case JOB_EV_TAKE:
     case JOB_EV_FENCED:
     case JOB_EV_REPLICA_NODES:

@@ -7,7 +7,7 @@
  *   job_core_permit.c  runs that need a permit; what a run waits for
  *   job_core_amount.c  how much of a quota runs use
  *   job_core_entry.c   memory: entries, packed records, queues
- *   job_core_owner.c   runs that change their owner
+ *   job_core_owner.c   runs that change their owner, or whose owner has lost a placement
  */
 #ifndef AGENT_JOBS_QUEUE_JOB_CORE_INTERNAL_H
 #define AGENT_JOBS_QUEUE_JOB_CORE_INTERNAL_H
@@ -257,7 +257,7 @@ uint64_t job_core_store(struct job_core *c, const struct job_entry *e, const str
 
 /* --- runs that change their owner (job_core_owner.c) --- */
 
-/* Handles the events TAKE, FENCED, REPLICA_NODES and PROGRESS. */
+/* Handles the events FOUND, TAKE, FENCED, REPLICA_NODES and PROGRESS. */
 void job_core_owner(struct job_core *c, const struct job_event *ev);
 
 /* --- permits (job_core_permit.c) --- */

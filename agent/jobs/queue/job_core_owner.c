@@ -1,4 +1,4 @@
-/* Runs that change their owner (agent/jobs/replica.h). */
+/* Runs that change their owner (agent/jobs/replica.h), or whose owner has lost a placement. */
 #include <errno.h>
 #include <string.h>
 
@@ -52,6 +52,29 @@ static void on_take(struct job_core *c, const struct job_event *ev)
     if (e->phase == JOB_PH_LIMBO && c->recovered) {
         attempt_lost(c, e, ev->handed_over);
     }
+}
+
+static void on_found(struct job_core *c, const struct job_event *ev)
+{
+    struct job_entry *e = job_core_find(c, &ev->id);
+
+    if (e == NULL || e->attempt != ev->attempt ||
+        (e->phase != JOB_PH_WAITING && e->phase != JOB_PH_DELAYED)) {
+        return;
+    }
+    struct run *r = job_core_unpack(c, e);
+    if (!job_core_unfold(e, r)) {
+        return; /* no memory for the node's name: the run is placed again */
+    }
+    job_core_unwait(c, e);
+    run_set_text(r->node, sizeof r->node, str_of(ev->node));
+    run_move(r, RUN_PLACED, c->now_us);
+    run_move(r, RUN_PREPARING, c->now_us);
+    job_core_pack(e, r);
+    (void)job_core_store(c, e, r, false);
+    (void)job_core_fx(c, JOB_FX_CHANGED, e, r);
+    e->phase = JOB_PH_LIMBO;
+    job_core_held(c, ev);
 }
 
 static void on_fence(struct job_core *c, const struct job_event *ev)
@@ -119,7 +142,9 @@ static void on_amend(struct job_core *c, const struct job_event *ev)
 
 void job_core_owner(struct job_core *c, const struct job_event *ev)
 {
-    if (ev->type == JOB_EV_TAKE) {
+    if (ev->type == JOB_EV_FOUND) {
+        on_found(c, ev);
+    } else if (ev->type == JOB_EV_TAKE) {
         on_take(c, ev);
     } else if (ev->type == JOB_EV_FENCED) {
         on_fence(c, ev);
