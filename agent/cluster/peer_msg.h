@@ -32,10 +32,11 @@
 
 enum {
     PEER_MSG_MAX = 4 * 1024 * 1024,     /* bytes of a body */
+    PEER_MSG_ANSWER_MAX = 256 * 1024,   /* bytes of a response's body */
     PEER_MSG_PAYLOAD_MAX = 32 * 1024,   /* bytes of a payload inside an offer */
     PEER_MSG_SAMPLES_MAX = 1024 * 1024, /* bytes of the samples in an `end` message */
     PEER_MSG_CHECK_MAX = 256,           /* attempts in one check */
-    PEER_MSG_LIST_MAX = 4096,           /* attempts in the response to an empty check */
+    PEER_MSG_LIST_MAX = 2048,           /* attempts in the response to an empty check */
 };
 
 /* ---- responses ---- */

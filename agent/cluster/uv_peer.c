@@ -5,15 +5,13 @@
 
 #include "agent/base/files.h"
 #include "agent/base/uv_receiver.h"
+#include "agent/cluster/peer_msg.h"
 #include "agent/cluster/uv_cluster_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum {
-    STREAMS_PER_HOST = 256,
-    ANSWER_MAX = 256 * 1024,
-};
+enum { STREAMS_PER_HOST = 256 };
 
 bool peer_find_address(const struct node *n, struct str name, struct http_target *ret)
 {
@@ -128,13 +126,13 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
         .node = n, .fn = fn, .arg = arg, .is_large = body->len >= CLUSTER_PROBE_BYTES
     };
     (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
-    buf_init(&c->answer, ANSWER_MAX);
+    buf_init(&c->answer, PEER_MSG_ANSWER_MAX);
     if (scope_ended(scope) || !peer_find_address(n, str_of(peer), &to)) {
         scope_defer_post(scope_of(c), &c->unreachable, fail_unreachable_call, c);
         return c;
     }
     struct http_call *http =
-        http_call_new(n->cluster->http, &to, "POST", target, ANSWER_MAX, &events);
+        http_call_new(n->cluster->http, &to, "POST", target, PEER_MSG_ANSWER_MAX, &events);
     if (http == NULL) {
         base_out_of_memory("a message to a peer");
     }

@@ -600,6 +600,8 @@ def test_the_owner_restarts_before_it_has_stored_the_placement(own_cluster, ends
     a, b, g = c
     faults.put_job(g, "once", shell(f"echo one; {PAUSE}; echo two", require=["node.name=beta"]))
     assert g.http("POST", "/v1/jobs/once/pause").status == 200
+    wait_until("beta knows the pause",
+               lambda: b"queue_paused" in b.http("GET", "/v1/jobs/once").body)
     run = faults.trigger(g, "once")
     with contextlib.closing(sqlite3.connect(g.data / "db/agent.db", timeout=20)) as db:
         db.execute("BEGIN IMMEDIATE")  # gamma cannot write until it is killed

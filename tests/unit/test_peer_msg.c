@@ -179,6 +179,21 @@ TEST(answers_and_questions_come_through)
                      -EINVAL);
 }
 
+TEST(the_longest_list_of_attempts_fits_into_a_response)
+{
+    static struct peer_about v[PEER_MSG_LIST_MAX];
+    AUTO_BUF struct buf text = BUF_INIT(PEER_MSG_ANSWER_MAX);
+    size_t n = 0;
+
+    for (size_t i = 0; i < ARRAY_LEN(v); i++) {
+        v[i] = (struct peer_about){ { { 1 } }, UINT32_MAX, RUN_ATTEMPT_MAX, .known = true };
+    }
+    peer_write_attempt_list(&text, v, ARRAY_LEN(v));
+    assert_int_equal(buf_error(&text), 0);
+    assert_int_equal(peer_parse_attempt_list(buf_str(&text), v, ARRAY_LEN(v), &n, NULL), 0);
+    assert_int_equal(n, PEER_MSG_LIST_MAX);
+}
+
 TEST(base64_is_its_own_inverse)
 {
     static const char *const texts[][2] = {
