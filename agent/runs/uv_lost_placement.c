@@ -11,7 +11,6 @@
 #include <string.h>
 
 #include "agent/runs/uv_runs_internal.h"
-#include "common/code_probe.h"
 #include "common/mem.h"
 
 enum { ANSWER_MS = 1000 };
@@ -20,27 +19,6 @@ struct call {
     struct node *node;
     char member[RUN_NODE_CAP];
 };
-
-void runs_restore_placement(struct node *n, struct str peer, const struct peer_about *about)
-{
-    char name[RUN_NODE_CAP];
-    struct job_event ev = {
-        .type = JOB_EV_FOUND, .id = about->id, .attempt = about->attempt, .node = name
-    };
-    struct run run;
-
-    /* A leaving node may have told the run's next owner that the attempt is not placed. */
-    if (n->runs->leave != NULL || runs_find_remote_attempt(n, about->id) != NULL ||
-        !job_core_run(get_run_queue(n), about->id, &run) || run.state != RUN_QUEUED ||
-        run.epoch != about->epoch || str_copy(name, sizeof name, peer) != 0) {
-        return;
-    }
-    runs_process_job_event(n, &ev);
-    if (job_core_run(get_run_queue(n), about->id, &run) && run.state == RUN_PREPARING) {
-        CODE_PROBE(restart_placement_restored);
-        runs_recover_remote_attempt(n, &run);
-    }
-}
 
 static void on_attempts_listed(void *arg, const struct peer_call_end *end)
 {

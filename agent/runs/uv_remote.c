@@ -338,6 +338,27 @@ static void answer_untracked_attempt_report(struct query *q, struct str from, co
     base_asked(job_store_get_known(q->node->store, scope_of(q), run->id, on_untracked_run_read, x));
 }
 
+void runs_restore_placement(struct node *n, struct str peer, const struct peer_about *about)
+{
+    char name[RUN_NODE_CAP];
+    struct job_event ev = {
+        .type = JOB_EV_FOUND, .id = about->id, .attempt = about->attempt, .node = name
+    };
+    struct run run;
+
+    /* A leaving node may have told the run's next owner that the attempt is not placed. */
+    if (n->runs->leave != NULL || runs_find_remote_attempt(n, about->id) != NULL ||
+        !job_core_run(get_run_queue(n), about->id, &run) || run.state != RUN_QUEUED ||
+        run.epoch != about->epoch || str_copy(name, sizeof name, peer) != 0) {
+        return;
+    }
+    runs_process_job_event(n, &ev);
+    if (job_core_run(get_run_queue(n), about->id, &run) && run.state == RUN_PREPARING) {
+        CODE_PROBE(restart_placement_restored);
+        runs_recover_remote_attempt(n, &run);
+    }
+}
+
 /* Finds the entry for a peer's report. A report on an attempt whose offer is still open means that
  * the peer has accepted it. */
 static struct runs_remote *find_reported_attempt(struct node *n, struct str from,

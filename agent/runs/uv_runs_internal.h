@@ -240,6 +240,9 @@ bool runs_stop_remote_attempt(struct node *n, struct ulid id, uint32_t attempt);
 /* Tracks the run's attempt if the record says that it is on a peer. For a stored record, call
  * before JOB_EV_RECOVERED. */
 void runs_recover_remote_attempt(struct node *n, const struct run *run);
+/* Tracks an attempt that `peer` has, if its run is waiting in this node's queue: this node
+ * has then lost the placement in a crash. */
+void runs_restore_placement(struct node *n, struct str peer, const struct peer_about *about);
 /* Handles JOB_FX_ENDED: tells the executors that wait for it that the run's end is durable. */
 void runs_remote_on_run_ended(struct node *n, const struct run *run);
 void runs_remote_on_peer_gone(struct node *n, const char *peer);
@@ -252,8 +255,6 @@ void runs_adopt_remote_attempt(struct node *n, const struct run *run);
 void runs_untrack_remote_attempt(struct node *n, struct ulid id);
 
 /* -- uv_lost_placement.c -- */
-/* Tracks an attempt that `peer` has, if its run is waiting in this node's queue. */
-void runs_restore_placement(struct node *n, struct str peer, const struct peer_about *about);
 /* Asks a member for the attempts that it has for this node, if placements may have been lost. */
 void runs_ask_for_lost_placements(struct node *n, const struct member *m);
 

@@ -84,50 +84,90 @@ SCENARIO(an_attempt_on_an_unreachable_node_keeps_its_permit_for_one_lease)
 }
 
 struct lost_placement {
-    size_t owner, executor;
+    size_t owner, executor, other;
     struct ulid id;
     uint64_t started_us;
 };
 
-/* An owner crashes before it has stored a placement, restarts, and has the attempt stopped. Its
- * requests for permits are still refused when this returns. */
+static void set_draining(size_t host, bool draining)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+
+    runs_set_draining(virtual_hosts[host].node, draining);
+    (void)virtual_be(was);
+    script_pass(2);
+}
+
+/* An owner crashes before it has stored a placement, and stays down. The executor's reports of the
+ * start are held. `other` is draining. */
 static struct lost_placement lose_placement(const char *rate)
 {
-    script_begin(&(struct script_cluster){ test_seed("lease"), 2, 1, 1 });
+    char more[128];
+
+    script_begin(&(struct script_cluster){ test_seed("lease"), 3, 1, 1 });
     script_pass(2);
     const size_t executor = find_coordinator(0);
-    const size_t owner = 1 - executor;
-    apply_on_host(executor, rate);
+    const size_t owner = (executor + 1) % 3;
+    const size_t other = (executor + 2) % 3;
+    (void)snprintf(more, sizeof more, ",%s,\"require\":[\"node.name!=n%zu\"]", rate, owner);
+    script_apply(executor, more);
+    set_draining(other, true);
     script_intercept(owner, executor, "lease", VIRTUAL_RESET);
     const struct ulid id = script_accept(owner, "").id;
     script_pass(1);
     virtual_disk_set(&virtual_hosts[owner], VIRTUAL_DISK_HANGS); /* the placement is not stored */
     script_intercept(owner, executor, NULL, VIRTUAL_DELIVERED);
-    script_intercept(executor, owner, "started", VIRTUAL_RESET);
+    script_intercept(executor, owner, "started", VIRTUAL_HELD);
     SCRIPT_AWAIT(script_seen.starts == 1);
     const uint64_t started_us = virtual_now_us();
     virtual_node_kill(&virtual_hosts[owner], true);
     virtual_hosts[owner].writes_left = 0;
     virtual_disk_set(&virtual_hosts[owner], VIRTUAL_DISK_WORKS);
-    script_intercept(owner, executor, "lease", VIRTUAL_RESET);
-    script_intercept(executor, owner, NULL, VIRTUAL_DELIVERED);
     SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[owner]));
-    virtual_node_start(&virtual_hosts[owner]);
-    SCRIPT_AWAIT(!virtual_boxes_have(&virtual_hosts[executor], id, true));
-    script_pass(2);
-    return (struct lost_placement){ owner, executor, id, started_us };
+    return (struct lost_placement){ owner, executor, other, id, started_us };
+}
+
+/* The owner restarts, and hears of the attempt only while it is offering the run to the other node.
+ * So it has the attempt stopped. That offer is still held when this returns. */
+static void stop_lost_attempt(const struct lost_placement *x)
+{
+    set_draining(x->other, false);
+    set_draining(x->executor, true);
+    script_intercept(x->owner, x->executor, "check", VIRTUAL_RESET);
+    script_intercept(x->owner, x->other, "offer", VIRTUAL_HELD);
+    virtual_node_start(&virtual_hosts[x->owner]);
+    SCRIPT_AWAIT(runs_find_remote_attempt(virtual_hosts[x->owner].node, x->id) != NULL);
+    script_intercept(x->executor, x->owner, NULL, VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(!virtual_boxes_have(&virtual_hosts[x->executor], x->id, true));
+}
+
+SCENARIO(the_start_of_a_restored_placement_counts_after_its_executor_has_restarted)
+{
+    const struct lost_placement x = lose_placement("\"rate\":\"1/60s\"");
+
+    virtual_node_start(&virtual_hosts[x.owner]);
+    SCRIPT_AWAIT(script_record(x.owner, x.id).state == RUN_PREPARING);
+    script_power_off(x.executor);
+    virtual_node_start(&virtual_hosts[x.executor]);
+    virtual_run(x.started_us + 59000000);
+    assert_int_equal(script_seen.starts, 1);
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    virtual_cluster_stop();
 }
 
 SCENARIO(the_start_of_a_lost_placement_counts_after_its_executor_has_restarted)
 {
-    const struct lost_placement x = lose_placement("\"rate\":\"1/60s\"");
+    const struct lost_placement x = lose_placement("\"rate\":\"2/60s\"");
 
+    stop_lost_attempt(&x);
+    script_intercept(x.owner, x.other, NULL, VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(script_seen.starts == 2);
     script_power_off(x.executor);
     virtual_node_start(&virtual_hosts[x.executor]);
-    script_intercept(x.owner, x.executor, NULL, VIRTUAL_DELIVERED);
+    (void)script_accept(x.owner, "");
     virtual_run(x.started_us + 59000000);
-    assert_int_equal(script_seen.starts, 1);
-    SCRIPT_AWAIT(script_seen.starts == 2);
+    assert_int_equal(script_seen.starts, 2);
+    SCRIPT_AWAIT(script_seen.starts == 3);
     virtual_cluster_stop();
 }
 
@@ -135,9 +175,11 @@ SCENARIO(both_starts_count_when_a_restarted_owner_places_an_attempt_on_the_same_
 {
     const struct lost_placement x = lose_placement("\"rate\":\"2/60s\"");
 
+    stop_lost_attempt(&x);
     script_power_off(x.owner); /* now only the executor knows the first start */
+    set_draining(x.executor, false);
+    set_draining(x.other, true);
     virtual_node_start(&virtual_hosts[x.owner]);
-    script_intercept(x.owner, x.executor, NULL, VIRTUAL_DELIVERED);
     SCRIPT_AWAIT(script_seen.starts == 2);
     assert_int_equal(script_record(x.owner, x.id).attempt, 1);
     (void)script_accept(x.owner, "");
