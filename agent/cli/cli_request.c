@@ -37,7 +37,7 @@ static void add_errors(const struct json *errors, struct buf *text)
         AUTO_BUF struct buf one = BUF_INIT(1024);
         add_error(item, &one);
         if (str_eq(buf_str(&one), buf_str(text))) {
-            continue; /* the message so far is this same text: do not repeat it */
+            continue; /* skip an error that only repeats the response's summary */
         }
         if (left_out != 0 || (text->len > 0 && text->len + one.len > TEXT_MAX)) {
             left_out++;

@@ -31,12 +31,12 @@
 #include "common/ids.h"
 
 enum {
-    PEER_MSG_MAX = 4 * 1024 * 1024,     /* bytes of a body */
-    PEER_MSG_ANSWER_MAX = 256 * 1024,   /* bytes of a response's body */
+    PEER_MSG_MAX = 4 * 1024 * 1024,     /* bytes of a request's body */
+    PEER_MSG_ANSWER_MAX = 256 * 1024,   /* bytes of a peer's response to a request */
     PEER_MSG_PAYLOAD_MAX = 32 * 1024,   /* bytes of a payload inside an offer */
     PEER_MSG_SAMPLES_MAX = 1024 * 1024, /* bytes of the samples in an `end` message */
     PEER_MSG_CHECK_MAX = 256,           /* attempts in one check */
-    PEER_MSG_LIST_MAX = 2048,           /* attempts in the response to an empty check */
+    PEER_MSG_LIST_MAX = 2048,           /* attempts that an executor lists for their owner */
 };
 
 /* ---- responses ---- */
@@ -137,8 +137,8 @@ int peer_parse_capacity_claim(struct str text, struct peer_capacity *ret,
 
 /* ---- the `about` message: the attempts to cancel or check ---- */
 
-/* A check with no attempts asks the node to list the attempts that it has for the sender, the
- * newest first. A node that does not know this form lists none. */
+/* POST /v1/peer/check with an empty list asks the node for the attempts that it executes for the
+ * sender, the newest first. A node of an older release responds with an empty list. */
 
 /* As the epoch in a check: only asks whether the node executes the attempt, for whichever owner.
  * Since PROTOCOL_0_5. */

@@ -346,7 +346,8 @@ void runs_restore_placement(struct node *n, struct str peer, const struct peer_a
     };
     struct run run;
 
-    /* A leaving node may have told the run's next owner that the attempt is not placed. */
+    /* A node that is leaving the cluster restores nothing: it may have handed the run over as
+     * queued, and the new owner will then start this attempt itself. */
     if (n->runs->leave != NULL || runs_find_remote_attempt(n, about->id) != NULL ||
         !job_core_run(get_run_queue(n), about->id, &run) || run.state != RUN_QUEUED ||
         run.epoch != about->epoch || str_copy(name, sizeof name, peer) != 0) {

@@ -74,7 +74,8 @@ struct runs {
     struct { /* uv_lost_placement.c */
         /* the store had unfinished runs at the start, and the node has not been active since */
         bool are_possible;
-        size_t calls; /* requests to members that have not ended */
+        /* requests for a member's list of attempts that still await their response */
+        size_t calls;
     } lost_placements;
     struct { /* uv_replication.c: the replication state of this node's runs */
         struct list list;
@@ -240,8 +241,8 @@ bool runs_stop_remote_attempt(struct node *n, struct ulid id, uint32_t attempt);
 /* Tracks the run's attempt if the record says that it is on a peer. For a stored record, call
  * before JOB_EV_RECOVERED. */
 void runs_recover_remote_attempt(struct node *n, const struct run *run);
-/* Tracks an attempt that `peer` has, if its run is waiting in this node's queue: this node
- * has then lost the placement in a crash. */
+/* Call when `peer` says that it executes an attempt. If the run is still queued here, because a
+ * crash kept the placement out of the store, records the placement and tracks the attempt. */
 void runs_restore_placement(struct node *n, struct str peer, const struct peer_about *about);
 /* Handles JOB_FX_ENDED: tells the executors that wait for it that the run's end is durable. */
 void runs_remote_on_run_ended(struct node *n, const struct run *run);
@@ -254,8 +255,9 @@ void runs_adopt_remote_attempt(struct node *n, const struct run *run);
  * node. */
 void runs_untrack_remote_attempt(struct node *n, struct ulid id);
 
-/* -- uv_lost_placement.c -- */
-/* Asks a member for the attempts that it has for this node, if placements may have been lost. */
+/* -- uv_lost_placement.c: attempts on peers that a crash kept out of this node's store -- */
+/* Asks a member which attempts it executes for this node, and tracks those whose runs are queued
+ * here. Does nothing unless this node is catching up after a start with unfinished runs. */
 void runs_ask_for_lost_placements(struct node *n, const struct member *m);
 
 /* -- uv_locate.c -- */

@@ -1,4 +1,5 @@
-/* Runs that change their owner (agent/jobs/replica.h), or whose owner has lost a placement. */
+/* The queue's events for runs that change their owner (agent/jobs/replica.h), and for runs whose
+ * owner crashed before it had stored which node executes them. */
 #include <errno.h>
 #include <string.h>
 
@@ -64,7 +65,7 @@ static void on_found(struct job_core *c, const struct job_event *ev)
     }
     struct run *r = job_core_unpack(c, e);
     if (!job_core_unfold(e, r)) {
-        return; /* no memory for the node's name: the run is placed again */
+        return; /* out of memory: the run stays queued, and will be executed again */
     }
     job_core_unwait(c, e);
     run_set_text(r->node, sizeof r->node, str_of(ev->node));
