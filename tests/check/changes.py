@@ -76,7 +76,7 @@ def importers(path, tests):
 
 def tests_of(files, folder, suffix):
     """The test files in the folder that belong to the changed files: changed tests first."""
-    tests = sorted(glob.glob(f"{folder}/test_*{suffix}"))
+    tests = sorted(glob.glob(f"{folder}/**/test_*{suffix}", recursive=True))
     found = [f for f in files if f in tests]
     for path in files:
         if not path.startswith("tests/") or path.endswith(".md"):
