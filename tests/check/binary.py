@@ -9,7 +9,7 @@ import sys
 
 # Debian 13's libraries make the binary 2.4 MiB larger than Debian 12's, so it reaches the limit
 # there first: make check-fresh CODENAME=trixie.
-SIZE_MAX = 12 * 1024 * 1024
+SIZE_MAX = 16 * 1024 * 1024
 # libxml2, ICU, ACLs, libarchive.
 UNWANTED = r"^(xmlInitParser|u_init\w*|acl_set_file|archive_(read|write|version)_\w+)\b"
 

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 from ._errors import ApiError, Error, LoginError, RemoteTraceback, RunError, Unavailable
 from ._worker import serve
 
-__version__ = "0.5.0.dev0"
+__version__ = "0.6.0.dev0"
 __all__ = ["ApiError", "Client", "Error", "Executor", "Job", "LoginError", "Pipeline",
            "RemoteTraceback", "Run", "RunError", "Unavailable", "serve"]
 
