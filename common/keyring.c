@@ -33,7 +33,7 @@ static bool sign_notice(const struct keyring_authority *a, char dst[KEYRING_PIN_
     return true;
 }
 
-/* Adds to r the notices that `had` has or can sign. A ring from a member of 0.4.0 lacks them. */
+/* Adds to r the notices that `had` has or can sign. A ring that 0.4.0 stored lacks them. */
 static void restore_notices(struct keyring *r, const struct keyring *had)
 {
     for (size_t i = 0; i < KEYRING_FORMER_MAX; i++) {

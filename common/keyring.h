@@ -57,7 +57,7 @@ struct keyring {
     /* the pins (certificate fingerprints) of past certificate authorities, newest first */
     char former[KEYRING_FORMER_MAX][KEYRING_PIN_CAP];
     /* For each of these, its retirement notice: the statement that it has been replaced, signed
-     * (HMAC) with its private key. "" if a member of 0.4.0 has dropped the notice. */
+     * (HMAC) with its private key. "" if release 0.4.0 stored the ring without it. */
     char notices[KEYRING_FORMER_MAX][KEYRING_PIN_CAP];
 };
 

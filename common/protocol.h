@@ -9,12 +9,12 @@
 
 enum protocol_level {
     PROTOCOL_NONE = 0, /* releases before 0.4 announce no level */
-    PROTOCOL_0_4 = 2,
     PROTOCOL_0_5 = 3,
     PROTOCOL_0_6 = 4,
 
     PROTOCOL_OLDEST = PROTOCOL_0_5, /* a cluster member below this level is refused */
     PROTOCOL_CURRENT = PROTOCOL_0_6,
 };
+#define PROTOCOL_OLDEST_RELEASE "0.5.0" /* the release of PROTOCOL_OLDEST, for messages */
 
 #endif

@@ -35,7 +35,6 @@ enum {
 /* The hand-over of the audit trail's acts in a leave (uv_api_audit_leave.c). */
 struct api_audit_leave {
     bool has_begun, has_ended;
-    bool has_failed;  /* the leave is not safe */
     struct err error; /* why acts stay on this node; its code is 0 if none do */
     unsigned failures;
     char receiver[RUN_NODE_CAP];

@@ -68,8 +68,8 @@ static size_t add_entries(struct entry *all, size_t len, const struct json *root
     return len;
 }
 
-/* Returns a list of the members that did not answer, or NULL if memory runs out. Missing nodes and
- * older releases are in this node's own list already, except in a tenant's. */
+/* Returns a list of the members that did not answer, or NULL if memory runs out. Missing nodes are
+ * in this node's own list already, except in a tenant's. */
 static struct json_doc *list_silent(const struct api_part *parts, size_t n, int64_t now_us)
 {
     AUTO_BUF struct buf text = BUF_INIT(SILENT_BYTES_MAX);
@@ -83,7 +83,7 @@ static struct json_doc *list_silent(const struct api_part *parts, size_t n, int6
         if (parts[i].missed && json_get(parts[0].root, "tenant") != NULL) {
             const struct problem p = { PROBLEM_LIST_INCOMPLETE, .part = STR("nodes") };
             problem_report(&sink, p, "this list may be incomplete: not all nodes have answered");
-        } else if (parts[i].missed && !parts[i].missing && !parts[i].older) {
+        } else if (parts[i].missed && !parts[i].missing) {
             const struct problem p = { PROBLEM_NODE_SILENT, .subject = str_of(parts[i].node) };
             problem_report(&sink, p, "%s does not answer the requests of %s at %s", parts[i].node,
                            parts[0].node, parts[i].address);

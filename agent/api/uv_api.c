@@ -109,9 +109,6 @@ bool api_proxy_run(struct api_call *c)
         (runs_is_in_local_queue(n, id) && !fitness_is_node_isolated(n))) {
         return false;
     }
-    if (str_eqs(c->head->method, "DELETE") && !runs_cluster_supports_protocol(n, PROTOCOL_0_5)) {
-        return false; /* release 0.4.0 lacks the route, and the handler here says what to do */
-    }
     if (runs_is_in_local_queue(n, id)) {
         api_fail(c, 503, "unfit",
                  "node '%s' is unfit, and its record of this run may be outdated: ask another node",

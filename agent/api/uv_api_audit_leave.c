@@ -22,7 +22,7 @@ static void schedule_round(struct api *a, uint64_t delay_ms)
     scope_timer_start(&a->scope, &a->audit_leave.timer, delay_ms, 0, begin_round, a);
 }
 
-static void end_hand_over(struct api *a, const struct err *e, bool has_failed)
+static void end_hand_over(struct api *a, const struct err *e)
 {
     struct api_audit_leave *l = &a->audit_leave;
 
@@ -33,7 +33,6 @@ static void end_hand_over(struct api *a, const struct err *e, bool has_failed)
     }
     if (!l->has_ended) {
         l->has_ended = true;
-        l->has_failed = has_failed;
         l->error = *e;
         l->fn(l->arg);
     }
@@ -44,20 +43,19 @@ static void count_failure(struct api *a, const struct err *e)
     if (++a->audit_leave.failures < FAILURES_MAX) {
         schedule_round(a, PAUSE_MS);
     } else {
-        end_hand_over(a, e, true);
+        end_hand_over(a, e);
     }
 }
 
-/* Chooses a member of at least this protocol level that stays: after each failure the next one.
- * Returns NULL if there is none. */
-static const struct member *choose_receiver(const struct api *a, unsigned level)
+/* Chooses a member that stays: after each failure the next one. Returns NULL if there is none. */
+static const struct member *choose_receiver(const struct api *a)
 {
     const struct member *found[FAILURES_MAX];
     size_t len = 0;
 
     LIST_EACH (pos, member_list(a->node)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (len < FAILURES_MAX && member_supports_protocol_level(m, level) &&
+        if (len < FAILURES_MAX && member_takes_requests(m) &&
             roster_is_valid_replica_node(a->node, m->id)) {
             found[len++] = m;
         }
@@ -90,7 +88,7 @@ static void send_chunk(struct api *a)
 {
     AUTO_BUF struct buf chunk = BUF_INIT(API_TRAIL_CHUNK_MAX);
     struct api_audit_leave *l = &a->audit_leave;
-    const struct member *to = choose_receiver(a, PROTOCOL_0_5);
+    const struct member *to = choose_receiver(a);
     const int rc = api_trail_read_chunk(a->trail.dir, &l->cursor, &chunk);
     struct err e = { .code = 0 };
 
@@ -98,20 +96,15 @@ static void send_chunk(struct api *a)
         (void)err_set(&e, rc, "cannot move db/audit/%s", l->cursor.name);
         count_failure(a, &e);
     } else if (rc == 0) {
-        end_hand_over(a, &e, false);
+        end_hand_over(a, &e);
         schedule_round(a, PAUSE_MS);
     } else if (to != NULL) {
         (void)str_copy(l->receiver, sizeof l->receiver, str_of(to->name));
         peer_post(a->node, &a->scope, to->name, "/v1/peer/audit", &chunk, ANSWER_MS,
                   on_chunk_answered, a);
-    } else if (choose_receiver(a, PROTOCOL_OLDEST) != NULL) {
-        /* Such a leave succeeded in 0.4.0, so it does not fail during the upgrade. */
-        (void)err_say(&e, -ENOTSUP,
-                      "the other nodes run release 0.4.0, which cannot take over an audit trail");
-        end_hand_over(a, &e, false);
     } else {
         (void)err_say(&e, -ENOENT, "no other node is available to take over the audit trail");
-        end_hand_over(a, &e, true);
+        end_hand_over(a, &e);
     }
 }
 

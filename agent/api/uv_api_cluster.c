@@ -23,12 +23,11 @@ struct part {
     char address[96];
     const char *state;
     enum fitness fitness;
-    bool lacks_route; /* its release has no such route, so any status shows that it answers */
-    bool whole;       /* `text` is a complete response */
-    bool less;        /* `text` has only some of the node's data */
-    bool wanted;      /* a response from this node is expected */
-    bool older;       /* it refused a valid request, so its release is older */
-    bool missing;     /* it is in the roster, but not alive according to gossip */
+    bool whole;   /* `text` is a complete response */
+    bool less;    /* `text` has only some of the node's data */
+    bool wanted;  /* a response from this node is expected */
+    bool older;   /* it refused a valid request, so its release is older */
+    bool missing; /* it is in the roster, but not alive according to gossip */
 };
 
 struct scatter {
@@ -98,7 +97,7 @@ static void part_done(void *arg, struct http_call *up, int rc, int status, const
     struct part *p = arg;
     struct scatter *s = p->scatter;
     p->whole = rc == 0 && status == 200 && buf_error(&p->text) == 0;
-    p->older = rc == 0 && (status == 400 || p->lacks_route);
+    p->older = rc == 0 && status == 400;
     if (--s->left == 0) {
         scatter_send(s);
     }
@@ -164,7 +163,6 @@ static void fill_asking(struct part *p, const struct member *m)
     if (c->route->merge == API_MERGE_PROBLEMS) {
         /* This node's own list says why a member is hidden, but a tenant does not see that. */
         p->wanted = m->alive && m->port != 0 && !m->foreign && (!m->hidden || c->caller.tenant);
-        p->lacks_route = m->level < PROTOCOL_0_5;
     }
     p->state = m->alive ? "unreachable" : gossip_state_name(m->state);
     if (p->wanted && m->alive && !m->hidden) {

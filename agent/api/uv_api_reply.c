@@ -11,8 +11,6 @@
 
 #include <stdio.h>
 
-#include "common/protocol.h"
-
 enum {
     OWNER_GRACE_MS = 2000, /* how long after the wait's end the owner's response may begin */
     WAIT_MIN_MS = 1000,    /* leaves time to read a run that has ended */
@@ -69,7 +67,7 @@ static void on_located(void *arg, const struct answer_error *error, struct str o
     char target[128 + 3 * API_TYPE_CAP];
 
     /* Pool: each token prefix gets only its share of the relayed responses. */
-    if (m == NULL || m->level < PROTOCOL_0_5 || !api_reader_admit(c)) {
+    if (m == NULL || m->outdated || !api_reader_admit(c)) {
         replay_here(c);
         return;
     }

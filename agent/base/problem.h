@@ -23,7 +23,6 @@
         "start the others; if all addresses have changed, " \
         "agent join with its address on the others") \
     ROW(NODE_SILENT, "node_silent", NODE, WARNING, "agent members") \
-    ROW(NODE_OLDER, "node_older", NODE, INFO, "agent failed, until {} is upgraded") \
     ROW(NODE_NOT_JOINED, "node_not_joined", NODE, CRITICAL, PROBLEM_HELP_LOG) \
     ROW(NODE_TWIN, "node_twin", NODE, CRITICAL, "agent members") \
     ROW(NODE_OTHER_CLUSTER, "node_other_cluster", NODE, CRITICAL, PROBLEM_HELP_LOG) \

@@ -69,7 +69,7 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e);
 /* ---- offer ---- */
 
 /* The payload of `run` is the output, or the result files, of an attempt of `source`. If both
- * are the same run, that file is meant for the run's own replica. Since PROTOCOL_0_5. */
+ * are the same run, that file is meant for the run's own replica. */
 struct peer_link {
     struct ulid run, source;
     uint64_t bytes;
@@ -93,7 +93,7 @@ struct peer_offer {
 /* If payload.p is NULL, the offer does not include the payload. */
 void peer_write_run_offer(struct buf *out, const struct run *run, const struct job *job,
                           struct str payload);
-/* The same with peer_offer.link, which may be NULL. Older releases ignore it. */
+/* The same with peer_offer.link, which may be NULL. */
 void peer_write_offer_with_payload_link(struct buf *out, const struct run *run,
                                         const struct job *job, struct str payload,
                                         const struct peer_link *link);
@@ -138,10 +138,9 @@ int peer_parse_capacity_claim(struct str text, struct peer_capacity *ret,
 /* ---- the `about` message: the attempts to cancel or check ---- */
 
 /* POST /v1/peer/check with an empty list asks the node for the attempts that it executes for the
- * sender, the newest first. A node of an older release responds with an empty list. */
+ * sender, the newest first. */
 
-/* As the epoch in a check: only asks whether the node executes the attempt, for whichever owner.
- * Since PROTOCOL_0_5. */
+/* As the epoch in a check: only asks whether the node executes the attempt, for whichever owner. */
 enum { PEER_ANY_EPOCH = 0 };
 
 struct peer_about {
@@ -150,10 +149,10 @@ struct peer_about {
     uint32_t attempt;
     bool known; /* in the response to a check: the node knows this attempt */
     /* Before an adoption: the version of the replica's outbox. A record of the preceding epoch
-     * counts as known if its outbox is newer. 0: not compared. Since PROTOCOL_0_5. */
+     * counts as known if its outbox is newer. 0: not compared. */
     uint32_t outbox;
     /* About a replica: its job_replica_get_open_round(). A record that ends this round counts as
-     * known, whatever its epoch. 0: not compared. Since PROTOCOL_0_5. */
+     * known, whatever its epoch. 0: not compared. */
     uint32_t open_round;
 };
 void peer_write_attempt_list(struct buf *out, const struct peer_about *v, size_t n);

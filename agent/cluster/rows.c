@@ -9,6 +9,7 @@
 #include "common/fields.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/protocol.h"
 
 /* ---- the load row: its field names are short, because this row is sent most often ---- */
 
@@ -230,7 +231,8 @@ static const struct row_warning_view warnings[] = {
     { ROW_WARN_BROKER, PROBLEM_BROKER_UNREACHABLE, "",
       "the MQTT broker lets no messages through: 'agent trigger ls' and the log say why" },
     { ROW_WARN_OUTDATED, PROBLEM_MEMBER_OUTDATED, "",
-      "a node of a release before 0.4.0 is refused: upgrade it (the log has its name)" },
+      "a node of a release before " PROTOCOL_OLDEST_RELEASE
+      " is refused: upgrade it (the log has its name)" },
     { ROW_WARN_BROKEN, PROBLEM_NODE_FAILS_JOBS, "",
       "several jobs fail on this node and succeed on others: 'agent runs --state failed' lists them" },
     { ROW_WARN_CERTIFICATE_ENDS, PROBLEM_CERTIFICATE_ENDS, "",

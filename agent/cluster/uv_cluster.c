@@ -86,7 +86,7 @@ bool member_can_take_work(const struct node *n, const struct member *m)
     if (m != NULL ? m->draining : n->draining) {
         return false;
     }
-    return state == FITNESS_ACTIVE || n->cluster->older_members != 0;
+    return state == FITNESS_ACTIVE;
 }
 
 size_t member_list_schedulable_ids(const struct node *n, uint32_t *ids, size_t cap)
@@ -108,29 +108,17 @@ size_t member_list_schedulable_ids(const struct node *n, uint32_t *ids, size_t c
 
 /* ---- changes ---- */
 
-static bool is_member_present(const struct member *m)
-{
-    return m->alive && !m->hidden;
-}
-
-static bool has_older_release(const struct member *m)
-{
-    return m != NULL && is_member_present(m) && m->level < PROTOCOL_0_5;
-}
-
 static void report_member_change(struct node *n, const struct member *m, const struct member *was)
 {
-    bool before = was != NULL && is_member_present(was);
+    bool before = was != NULL && member_takes_requests(was);
     /* A restart counts as an arrival, however short it was: the member may have lost its disk. */
     const struct member_news news = {
         .member = m,
-        .came = is_member_present(m) && (!before || was->boot != m->boot),
-        .went = before && !is_member_present(m),
+        .came = member_takes_requests(m) && (!before || was->boot != m->boot),
+        .went = before && !member_takes_requests(m),
         .died = was != NULL && was->alive && !m->alive && m->state != GOSSIP_LEFT,
     };
 
-    n->cluster->older_members += has_older_release(m);
-    n->cluster->older_members -= has_older_release(was);
     if (m->alive != (was != NULL && was->alive)) {
         feed_member(n, m->alive ? "joined" : m->state == GOSSIP_LEFT ? "left" : "failed", m->name);
     }
@@ -215,7 +203,7 @@ void member_hide_after_tls_refusal(struct node *n, struct str name, const char *
 {
     struct member *m = find_member_by_name(n, name);
 
-    if (m == NULL || !is_member_present(m)) {
+    if (m == NULL || !member_takes_requests(m)) {
         return;
     }
     const struct member was = *m;

@@ -52,13 +52,18 @@ struct member {
 /* Is the member a running node of this cluster? That includes a member that is hidden only for its
  * certificate, its release or its state. m may be NULL. */
 bool member_is_alive(const struct member *m);
+/* May the member be sent requests? */
+static inline bool member_takes_requests(const struct member *m)
+{
+    return m->alive && !m->hidden;
+}
 /* May the member be sent a request that needs this enum protocol_level? */
 static inline bool member_supports_protocol_level(const struct member *m, unsigned level)
 {
-    return m->alive && !m->hidden && m->level >= level;
+    return member_takes_requests(m) && m->level >= level;
 }
 /* May schedules, coordination and runs be given to that member, or for NULL to this node? All nodes
- * must choose alike, so the announced state counts only when every member can read it. */
+ * must choose alike, so the state that counts is the announced state. */
 bool member_can_take_work(const struct node *n, const struct member *m);
 
 /* Returns the other members in no particular order, as a list of struct member (by `link`). */
@@ -104,7 +109,7 @@ bool cluster_has_duplicate_name(const struct node *n);
 bool cluster_has_outdated_member(const struct node *n);
 /* The message for a member whose release is too old. Its argument is the member's name. */
 #define MEMBER_OUTDATED_FORMAT \
-    "node '%s' is refused: it runs a release before 0.4.0; upgrade that node"
+    "node '%s' is refused: it runs a release before " PROTOCOL_OLDEST_RELEASE "; upgrade that node"
 
 /* Publishes a row of this node in the shared table. A failure is only logged. */
 void cluster_publish_node_row(struct node *n, unsigned type, struct str key, struct str value);

@@ -15,7 +15,6 @@ struct cluster {
     struct gossip_fitness announced;
     cluster_announce_fn *announce;
     void *announce_arg;
-    size_t older_members;            /* live members that cannot read `announced` */
     struct http_client *http;        /* for short requests */
     struct http_client *streams;     /* for requests that may take long */
     struct receiver_pool *receivers; /* NULL before the first download */

@@ -113,8 +113,7 @@ uint64_t fitness_get_state_start_ms(const struct node *n)
 
 int64_t fitness_get_schedule_time_us(const struct node *n)
 {
-    const bool is_doubted =
-        n->cluster->older_members != 0 || fitness_get_own_fault(n) == FITNESS_CLOCK;
+    const bool is_doubted = fitness_get_own_fault(n) == FITNESS_CLOCK;
 
     return sys_wall_us() + (is_doubted ? table_clock_off_ms(table_core(n->table)) * 1000 : 0);
 }
@@ -267,7 +266,7 @@ static bool is_clock_wrong(struct node *n)
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         const struct table_comparison c = read_table_sync_state(n, m->name);
-        if (m->alive && m->level >= PROTOCOL_0_5 && is_due && asked++ < CLOCKS_MAX) {
+        if (m->alive && m->level >= PROTOCOL_OLDEST && is_due && asked++ < CLOCKS_MAX) {
             table_catch_up(n->table, str_of(m->name));
         }
         if (m->alive && c.is_clock_measured && len < CLOCKS_MAX) {
@@ -320,8 +319,8 @@ static void summarize_member_fitness(struct node *n, struct fitness_input *in)
             continue;
         }
         f->has_members = true;
-        in->has_stand_in |= n->cluster->older_members == 0 && !m->draining &&
-                            !fitness_is_unfit(m->fitness) && m->fault == FITNESS_ACTIVE;
+        in->has_stand_in |=
+            !m->draining && !fitness_is_unfit(m->fitness) && m->fault == FITNESS_ACTIVE;
     }
 }
 

@@ -69,7 +69,7 @@ int gossip_addr_parse(struct str s, struct gossip_addr *ret);
 
 enum { GOSSIP_UNREACHED_MAX = 3 };
 
-/* Whether a node may act (agent/cluster/fitness.h). All zero for a node of release 0.4.0. */
+/* Whether a node may act (agent/cluster/fitness.h). */
 struct gossip_fitness {
     uint8_t state, fault; /* enum fitness */
     bool is_cut_off;      /* the node is unfit in a way that makes requests to it useless */

@@ -314,8 +314,8 @@ enum run_outbox_kind {
     RUN_OUTBOX_CALLBACK,  /* deliver one call-back; `place` is its index in the document */
     RUN_OUTBOX_KINDS
 };
-/* What a RUN_OUTBOX_FOLLOWER entry means for the run's pipeline (agent/triggers/pipelines). These
- * are not kinds, because release 0.4.0 rejects a record with an unknown kind. */
+/* What a RUN_OUTBOX_FOLLOWER entry means for the run's pipeline (agent/triggers/pipelines). A
+ * stored record has the role beside the entry's kind. */
 enum run_outbox_role {
     RUN_ROLE_SINGLE,   /* the follower waits for this job alone, or the run is in no pipeline */
     RUN_ROLE_JOIN,     /* the follower waits for several steps of the run's pipeline */

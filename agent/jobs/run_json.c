@@ -344,8 +344,8 @@ static void w_stored_trigger(struct json_w *w, const struct fields_row *f, const
     }
 }
 
-/* Writes "reason" for a stored record. Release 0.4.0 rejects "missed" and "input", so those are
- * stored as "sandbox", with an extra member. */
+/* Writes "reason" for a stored record. "missed" and "input" are stored as "sandbox", with an extra
+ * member. */
 static void write_stored_reason(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const enum run_reason reason = ((const struct run *)s)->reason;

@@ -194,8 +194,7 @@ static void check_nodes(struct query *q, const struct job *job)
     }
 }
 
-/* Placement does not consider the network, so a run fails on any node that cannot give it "nat". A
- * member of release 0.4.0 does not say whether it can. */
+/* Placement does not consider the network, so a run fails on any node that cannot give it "nat". */
 static void check_nat(struct query *q, const struct job *job)
 {
     static const char cure[] =
@@ -209,7 +208,7 @@ static void check_nat(struct query *q, const struct job *job)
         const struct member *m = LIST_ITEM(pos, struct member, link);
         struct row_published published;
         struct table_row_view row;
-        if (!member_supports_protocol_level(m, 0)) {
+        if (!member_takes_requests(m)) {
             continue;
         }
         len++;

@@ -8,7 +8,6 @@
  */
 #include "agent/node/uv_node_notify.h"
 
-#include "agent/jobs/job_fields.h"
 #include "agent/node/node.h"
 #include "agent/node/uv_node_internal.h"
 #include "agent/node/uv_node_notices.h"
@@ -120,7 +119,7 @@ static const char *choose_sender(const struct node *n)
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         const uint64_t weight = weigh_node(m->id, m->fitness);
-        if (member_supports_protocol_level(m, PROTOCOL_0_5) && weight > best) {
+        if (member_takes_requests(m) && weight > best) {
             best = weight;
             name = m->name;
         }
@@ -277,10 +276,6 @@ static void ask_member(struct notifier *x, const struct member *m)
     memcpy(a->member, m->name, sizeof a->member);
     buf_init(&a->list, QUERY_TEXT_MAX);
     list_push_back(&x->asks, &a->link);
-    if (m->level < PROTOCOL_0_5) { /* it has no list of its own */
-        (void)buf_adds(&a->list, "{}");
-        return;
-    }
     (void)buf_adds(&body, "{}");
     x->unanswered++;
     (void)peer_post(x->node, x->round, m->name, "/v1/peer/problems", &body, ASK_MS, on_answer, a);
@@ -375,15 +370,10 @@ static void reset_rows(struct node *n, void (*reset)(struct node_notices *all))
 void node_notify_set(struct node *n, struct str url, answer_text_fn *fn, void *arg)
 {
     AUTO_WIPED struct buf old = BUF_INIT(CLUSTER_SECRET_MAX);
-    const struct job_level needed = { .level = PROTOCOL_0_5, .field = "notify" };
     struct err e = { 0 };
 
     if (callbacks_check_secret_url(n, url, &e) != 0) {
         query_refuse(query_new(n, fn, arg), ANSWER_INVALID_DOCUMENT, "%s", err_text(&e));
-        return;
-    }
-    if (runs_check_protocol_level(n, &needed, &e) != 0) {
-        query_refuse(query_new(n, fn, arg), ANSWER_CONFLICT, "%s", err_text(&e));
         return;
     }
     if (cluster_secret_get(n, STR(TRIGGER_DEFAULT_SECRET), &old, &e) != 0 ||

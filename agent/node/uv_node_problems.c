@@ -213,11 +213,6 @@ static void report_members(struct node *n, const struct problem_sink *sink)
             problem_report(sink, make_node_problem(PROBLEM_NODE_SILENT, m->name, 0),
                            "%s does not answer gossip", m->name);
         }
-        if (m->level < PROTOCOL_0_5 && !m->outdated) {
-            problem_report(sink, make_node_problem(PROBLEM_NODE_OLDER, m->name, 0),
-                           "%s runs an older release, so this list lacks its runs and call-backs",
-                           m->name);
-        }
     }
 }
 

@@ -415,7 +415,7 @@ static void show(struct node *n, struct json_w *w, const struct member *p, const
     json_kv_cstr(w, "id", id);
     json_kv_cstr(w, "address", p->port != 0 || p->hidden ? node_member_address(p, address) : "");
     json_kv_cstr(w, "state", state);
-    if (member_is_alive(p) && p->level >= PROTOCOL_0_5) {
+    if (member_is_alive(p) && !p->outdated) {
         row_write_fitness_json(w, p->fitness);
     }
     json_kv_str(w, "version", m->is != NULL ? m->is->version : STR(""));

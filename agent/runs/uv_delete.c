@@ -9,7 +9,6 @@
 #include <stdio.h>
 
 #include "agent/base/uv_tenants.h"
-#include "agent/jobs/job_fields.h"
 #include "agent/jobs/uv_store_tombstones.h"
 #include "agent/runs/uv_runs_internal.h"
 
@@ -162,16 +161,12 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
 void runs_delete(struct node *n, const struct caller *caller, struct ulid id, answer_text_fn *fn,
                  void *arg)
 {
-    static const struct job_level needed = { PROTOCOL_0_5, "runs rm" };
     struct query *q = query_new(n, fn, arg);
     struct deletion *d = base_alloc(scope_of(q), sizeof *d, NULL);
-    struct err e;
 
     d->query = q;
     d->caller = *caller;
-    if (runs_check_protocol_level(n, &needed, &e) != 0) {
-        query_refuse(q, ANSWER_CONFLICT, "%s", err_text(&e));
-    } else if (!n->ready || fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
+    if (!n->ready || fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
         query_refuse(q, ANSWER_STARTING, "the node's record of the run may be outdated: try again");
     } else {
         base_asked(job_store_get_known(n->store, scope_of(q), id, on_record_read, d));

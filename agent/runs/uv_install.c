@@ -8,7 +8,6 @@
 #include <stdio.h>
 
 #include "agent/base/uv_tenants.h"
-#include "agent/jobs/job_fields.h"
 #include "agent/runs/uv_request.h"
 #include "common/mem.h"
 
@@ -58,16 +57,10 @@ static bool make_install_job_name(struct request *r, struct str job, char name[R
 
 bool request_parse_install_document(struct request *r, const struct runs_submit_args *s)
 {
-    static const struct job_level level = { PROTOCOL_0_5, "code.install" };
     AUTO_MEM struct job_problems *problems = base_new(sizeof *problems, "a job document");
     struct answer_error error = { 0 };
-    struct err e = { 0 };
     char name[RUN_JOB_CAP];
 
-    if (runs_check_protocol_level(r->node, &level, &e) != 0) {
-        request_fail(r, ANSWER_CONFLICT, 0, NULL, "%s", err_text(&e));
-        return false;
-    }
     if (!make_install_job_name(r, s->job, name) || !check_document_fields(r, s->document)) {
         return false;
     }

@@ -41,8 +41,7 @@ void runs_ask_for_lost_placements(struct node *n, const struct member *m)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
 
-    if (!n->runs->lost_placements.are_possible || !n->ready ||
-        !member_supports_protocol_level(m, PROTOCOL_0_5)) {
+    if (!n->runs->lost_placements.are_possible || !n->ready || !member_takes_requests(m)) {
         return;
     }
     struct call *c = base_open(&n->scope, sizeof *c, NULL);

@@ -137,16 +137,14 @@ static void continue_listing_results(struct listing *x)
     if (lacking == 0 && x->batch->state != RUN_SUCCEEDED) {
         lacking = count_missing_runs(x, BIT(RUN_SUCCEEDED) | RUN_STATES_FAILED);
     }
-    for (const struct member *m;
-         lacking != 0 && (m = runs_get_next_result_node(x->node, &x->holders)) != NULL;) {
-        if (m->level >= PROTOCOL_0_5) {
-            memcpy(x->peer, m->name, sizeof x->peer);
-            x->from = 0;
-            read_result_page(x);
-            return;
-        }
+    const struct member *m = lacking != 0 ? runs_get_next_result_node(x->node, &x->holders) : NULL;
+    if (m == NULL) {
+        finish_listing_results(x, lacking);
+        return;
     }
-    finish_listing_results(x, lacking);
+    memcpy(x->peer, m->name, sizeof x->peer);
+    x->from = 0;
+    read_result_page(x);
 }
 
 static void on_local_results_read(void *arg, int status, const struct job_store_batched *v,

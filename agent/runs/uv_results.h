@@ -36,7 +36,7 @@ typedef void runs_results_fn(void *arg, const struct err *e, uint32_t awaited);
 void runs_list_results(struct node *n, struct scope *scope, const struct run *batch,
                        struct runs_result *v, runs_results_fn *fn, void *arg);
 
-/* Serves POST /v1/peer/results, since PROTOCOL_0_5. {"after": ID, "count": N} asks for the N ids
+/* Serves POST /v1/peer/results. {"after": ID, "count": N} asks for the N ids
  * that follow ID. The response is {"runs": [[index, attempt, state, output bytes, files bytes]]}.
  */
 void runs_serve_results(struct node *n, struct query *q, struct str from, struct str body);

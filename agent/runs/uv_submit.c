@@ -25,8 +25,7 @@
 /* Retries of a submit whose image or node is not known yet, one every 250 ms. */
 enum { IMAGE_TRIES = 6, NODE_TRIES = 16 };
 
-/* The digest of a run that never starts. No image has it, so a successor of release 0.4.0 cannot
- * start the run either. */
+/* The digest of a run that never starts. No image has it. */
 static const struct digest no_image = { .algo = DIGEST_SHA256 };
 
 /* ---- the steps of a submit ---- */

@@ -349,11 +349,9 @@ static void on_message(struct table *t, struct str name, struct str bytes)
             break;
         case TABLE_PART_QUERY:
             table_on_query(t, from, &body);
-            return; /* the check that follows is for older releases */
+            return; /* a query is the only part of its message that is read */
         case TABLE_PART_VERSIONS:
-        case TABLE_PART_CHECK:
-        case TABLE_PART_AGREE:
-            table_on_catch_up_part(t, from, part, &body);
+            table_on_versions(t, from, &body);
             break;
         }
     }

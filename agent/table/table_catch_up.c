@@ -7,9 +7,7 @@
  *                                       of each stable cluster-owned stream;
  *                                       buckets, which begin a comparison
  *
- * The node has caught up when it has those versions, however much is written meanwhile. A member of
- * release 0.4.0 skips the query. It responds to the check that follows, with "agree" if it has the
- * same documents, quotas and pauses.
+ * The node has caught up when it has those versions, however much is written meanwhile.
  */
 #include "agent/table/table_internal.h"
 #include "common/mem.h"
@@ -19,25 +17,7 @@ enum {
     GOAL_MS = 2000,
     ROUND_TRIP_MAX_MS = 5000, /* a later response says nothing about the member's clock */
     MEASURED_MS = 10000,      /* how long a measurement of that clock is used */
-    /* An "agree" covers no last firings. It counts once the whole tables have been equal, or after
-     * so many, for a table that is never at rest. */
-    AGREES_MAX = 12,
 };
-
-static uint64_t hash_of_rules(const struct table *t)
-{
-    static const unsigned types[] = { TABLE_JOB, TABLE_QUOTA, TABLE_PAUSE };
-    uint64_t sum = 0;
-
-    for (size_t i = 0; i < ARRAY_LEN(types); i++) {
-        struct table_walk walk = { .type = types[i] };
-        struct table_row_view row;
-        while (table_next(t, &walk, &row)) {
-            sum += map_hash(types[i], row.clock, row.key.p, row.key.n);
-        }
-    }
-    return sum;
-}
 
 void table_catch_up_ask(struct table *t, struct str member)
 {
@@ -51,8 +31,6 @@ void table_catch_up_ask(struct table *t, struct str member)
     table_message_begin(&message);
     (void)buf_add_le64(&body, t->now_ms);
     table_part_add(&message, TABLE_PART_QUERY, &body);
-    (void)buf_add_le64(&body, hash_of_rules(t));
-    table_part_add(&message, TABLE_PART_CHECK, &body);
     table_send(t, table_peer_name(p), &message, true);
     table_expect_response(t, p);
 }
@@ -115,7 +93,7 @@ void table_check_goal(const struct table *t, struct table_peer *p)
     }
 }
 
-static void on_versions(struct table *t, struct table_peer *from, struct cur *c)
+void table_on_versions(struct table *t, struct table_peer *from, struct cur *c)
 {
     const struct str body = cur_bytes(c, cur_left(c));
 
@@ -156,45 +134,4 @@ struct table_comparison table_read_comparison(const struct table *t, struct str 
         .ahead_ms = p->measured_off_ms,
         .heard_ahead_ms = p->said ? p->off_ms : 0,
     };
-}
-
-/* ---- members of release 0.4.0 ---- */
-
-static void on_check(struct table *t, struct table_peer *from, struct cur *c)
-{
-    AUTO_BUF struct buf body = BUF_INIT(16);
-    struct buf message;
-
-    (void)buf_add_le64(&body, cur_le64(c));
-    table_message_begin(&message);
-    if (cur_le64(c) == hash_of_rules(t)) {
-        table_part_add(&message, TABLE_PART_AGREE, &body);
-    } else {
-        table_put_buckets(t, &message, 0);
-    }
-    table_send(t, table_peer_name(from), &message, true);
-}
-
-static void on_agree(struct table *t, struct table_peer *from, struct cur *c)
-{
-    const uint64_t asked_ms = cur_le64(c);
-
-    from->requested_ms = 0;
-    if (asked_ms > from->covered_ms && !table_awaits_deletes(t) && asked_ms <= t->now_ms &&
-        (t->has_matched || ++t->agrees >= AGREES_MAX)) {
-        from->covered_ms = asked_ms;
-        from->was_current = true;
-    }
-}
-
-void table_on_catch_up_part(struct table *t, struct table_peer *from, enum table_part part,
-                            struct cur *c)
-{
-    if (part == TABLE_PART_VERSIONS) {
-        on_versions(t, from, c);
-    } else if (part == TABLE_PART_CHECK) {
-        on_check(t, from, c);
-    } else if (part == TABLE_PART_AGREE) {
-        on_agree(t, from, c);
-    }
 }

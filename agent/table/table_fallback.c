@@ -7,7 +7,7 @@
  *
  * A stalled member accepts nothing, so no connections to it pile up. Each side then sends a ping by
  * UDP, at once and with each comparison, and returns to datagrams when it gets the pong. So a false
- * alarm lasts for one round trip. A member of release 0.4.0 skips these parts.
+ * alarm lasts for one round trip.
  */
 #include "agent/table/table_internal.h"
 

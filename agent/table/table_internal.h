@@ -250,7 +250,6 @@ struct table {
     uint64_t sync_ms;   /* the current interval between comparisons */
     uint64_t in_step_ms;
     uint64_t equal_ms; /* when a comparison last found no difference */
-    unsigned agrees;   /* received TABLE_PART_AGREE */
     bool is_rewriting; /* true while table_put_again() runs */
     bool has_matched;
     bool begun;           /* loading from disk is over */
@@ -365,8 +364,7 @@ enum table_part {
     TABLE_PART_CONFIRM = 6,
     TABLE_PART_ACK = 7,
     TABLE_PART_CREATED = 8, /* precedes a sync part: the sender's created_ms */
-    TABLE_PART_CHECK = 9,
-    TABLE_PART_AGREE = 10,
+    /* 9 and 10 are reserved: release 0.5.0 reads both, and sends 9 after a query */
     TABLE_PART_DOWN = 11, /* precedes a stale sender's sync part: its table_down_ms() */
     TABLE_PART_QUERY = 12,
     TABLE_PART_VERSIONS = 13,
@@ -476,8 +474,7 @@ void table_acknowledge(struct table *t, struct table_peer *to);
 /* --- table_catch_up.c --- */
 void table_catch_up_ask(struct table *t, struct str member);
 void table_on_query(struct table *t, struct table_peer *from, struct cur *c);
-void table_on_catch_up_part(struct table *t, struct table_peer *from, enum table_part part,
-                            struct cur *c);
+void table_on_versions(struct table *t, struct table_peer *from, struct cur *c);
 void table_check_goal(const struct table *t, struct table_peer *p);
 
 /* --- table_apply.c --- */

@@ -70,7 +70,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_SENSOR] = { .name = "sensor",
                        .ownership = TABLE_OF_CLUSTER,
                        .value_max = 2 * KIB,
-                       .rows_bytes = 5 * MIB }, /* 0.4.0 accepts up to 8 MiB */
+                       .rows_bytes = 5 * MIB },
     [TABLE_NOTICE] = { .name = "notice",
                        .ownership = TABLE_OF_CLUSTER,
                        .value_max = 2 * KIB,
@@ -78,7 +78,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_FIRING] = { .name = "firing",
                        .ownership = TABLE_OF_CLUSTER,
                        .is_private = true,
-                       .value_max = 64 * KIB, /* what release 0.4.0 takes of an unknown type */
+                       .value_max = 64 * KIB,
                        .rows_bytes = 32 * MIB },
     [TABLE_DELETED] = { .name = "deleted",
                         .ownership = TABLE_OF_CLUSTER,

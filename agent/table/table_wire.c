@@ -221,9 +221,6 @@ static bool part_check(enum table_part part, struct cur *c)
     case TABLE_PART_FALLBACK:
         cur_skip(c, 1);
         break;
-    case TABLE_PART_CHECK:
-        cur_skip(c, 8 + 8);
-        break;
     case TABLE_PART_VERSIONS:
         cur_skip(c, 8 + 1 + 8);
         while (cur_ok(c) && cur_left(c) != 0) {
@@ -234,7 +231,6 @@ static bool part_check(enum table_part part, struct cur *c)
     case TABLE_PART_QUERY:
     case TABLE_PART_CREATED:
     case TABLE_PART_DOWN:
-    case TABLE_PART_AGREE:
         cur_skip(c, 8);
         break;
     case TABLE_PART_BUCKETS:
@@ -258,7 +254,7 @@ static bool part_check(enum table_part part, struct cur *c)
         table_read_entry(c, part, &(struct table_entry){ .id = 0 });
         break;
     default:
-        return true; /* a part of a newer release is skipped */
+        return true; /* a part of another release is skipped */
     }
     return cur_done(c);
 }

@@ -45,7 +45,6 @@ struct trigger_callback {
     char secret[TRIGGER_NAME_MAX + 1];     /* name of the signing secret; "": unsigned */
     unsigned on;
     bool is_chat;
-    bool has_format; /* the document has the member "format" */
 };
 
 struct trigger_callbacks {

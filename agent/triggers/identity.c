@@ -108,7 +108,7 @@ int trigger_ids_read(struct trigger_set *set, struct str job, const struct json 
 /* ---- matching ---- */
 
 /* The rules by which two triggers match, in the order in which they are tried. */
-enum rule { BY_NAME, BY_CONTENT, BY_SUBJECT, BY_POSITION, BY_DEFAULT_ID };
+enum rule { BY_NAME, BY_CONTENT, BY_SUBJECT, BY_POSITION };
 
 struct candidate {
     const struct trigger *trigger;
@@ -159,8 +159,8 @@ static int list_triggers_to_match(const struct trigger_revision *r, size_t kind,
     return 0;
 }
 
-static bool do_triggers_match(enum rule rule, size_t kind, const struct candidate *a,
-                              const struct candidate *b, bool is_same_position)
+static bool do_triggers_match(enum rule rule, const struct candidate *a, const struct candidate *b,
+                              bool is_same_position)
 {
     const bool is_same_name = strcmp(a->trigger->name, b->trigger->name) == 0;
 
@@ -173,21 +173,18 @@ static bool do_triggers_match(enum rule rule, size_t kind, const struct candidat
         return !(a->is_named && b->is_named) && a->subject == b->subject;
     case BY_POSITION:
         return is_same_position && is_same_name;
-    case BY_DEFAULT_ID:
-        return kind == TRIGGER_AFTER ? is_same_position : is_same_name;
     }
     return false;
 }
 
 /* Matches the remaining triggers by one rule: first those that have kept their position. */
-static void match_triggers_by_rule(enum rule rule, size_t kind, struct candidates *old,
-                                   struct candidates *now)
+static void match_triggers_by_rule(enum rule rule, struct candidates *old, struct candidates *now)
 {
     for (int pass = 0; pass < 2; pass++) {
         for (size_t i = 0; i < now->len; i++) {
             for (size_t k = 0; now->v[i].match == NULL && k < old->len; k++) {
                 if (old->v[k].match == NULL && (i == k) == (pass == 0) &&
-                    do_triggers_match(rule, kind, &old->v[k], &now->v[i], i == k)) {
+                    do_triggers_match(rule, &old->v[k], &now->v[i], i == k)) {
                     old->v[k].match = now->v[i].trigger;
                     now->v[i].match = old->v[k].trigger;
                 }
@@ -269,7 +266,7 @@ static void write_new_id(const struct trigger_set *old, const struct trigger_set
 
 static int write_trigger_ids_of_kind(const struct trigger_revision *old,
                                      const struct trigger_revision *now, size_t kind,
-                                     bool by_default_id, struct json_w *w)
+                                     struct json_w *w)
 {
     unsigned number = TRIGGER_PER_JOB_MAX;
     struct candidates before;
@@ -279,10 +276,8 @@ static int write_trigger_ids_of_kind(const struct trigger_revision *old,
         list_triggers_to_match(now, kind, &after) != 0) {
         return -ENOMEM;
     }
-    for (enum rule rule = BY_NAME; rule <= BY_DEFAULT_ID; rule++) {
-        if ((rule == BY_DEFAULT_ID) == by_default_id) {
-            match_triggers_by_rule(rule, kind, &before, &after);
-        }
+    for (enum rule rule = BY_NAME; rule <= BY_POSITION; rule++) {
+        match_triggers_by_rule(rule, &before, &after);
     }
     json_kv_arr(w, lists[kind]);
     for (size_t i = 0; i < after.len; i++) {
@@ -297,7 +292,7 @@ static int write_trigger_ids_of_kind(const struct trigger_revision *old,
         if (c->match != NULL && kind == TRIGGER_SCHEDULES) {
             write_schedule_timestamps(old, (const struct trigger_schedule *)c->match,
                                       &now->set->schedules[i], w);
-        } else if (c->match != NULL && kind == TRIGGER_AFTER && !by_default_id) {
+        } else if (c->match != NULL && kind == TRIGGER_AFTER) {
             write_fan_in_row_numbers((const struct trigger_after *)c->match, &now->set->after[i],
                                      w);
         }
@@ -308,14 +303,13 @@ static int write_trigger_ids_of_kind(const struct trigger_revision *old,
 }
 
 void trigger_ids_write(const struct trigger_revision *old, const struct trigger_revision *now,
-                       bool by_default_id, struct buf *out)
+                       struct buf *out)
 {
     struct json_w w;
 
     json_w_begin(&w, out);
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
-        if (now->set->lists[k].len != 0 &&
-            write_trigger_ids_of_kind(old, now, k, by_default_id, &w) != 0) {
+        if (now->set->lists[k].len != 0 && write_trigger_ids_of_kind(old, now, k, &w) != 0) {
             out->error = -ENOMEM;
         }
     }

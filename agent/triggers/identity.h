@@ -31,10 +31,9 @@ struct trigger_revision {
     const char *job;
 };
 /* Matches the triggers of two revisions, and writes "trigger_ids" for the new revision, whose set
- * has the default ids. With by_default_id, a trigger continues the trigger with its name or index,
- * as it does on a node of release 0.4.0. Lack of memory shows as the buffer's sticky error. */
+ * has the default ids. Lack of memory shows as the buffer's sticky error. */
 void trigger_ids_write(const struct trigger_revision *old, const struct trigger_revision *now,
-                       bool by_default_id, struct buf *out);
+                       struct buf *out);
 
 /* Finds a trigger by kind and id. Returns NULL if there is none, or if s is NULL. */
 struct trigger *trigger_find_by_id(const struct trigger_set *s, size_t kind, struct str id);

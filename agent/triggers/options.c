@@ -80,11 +80,6 @@ static void read_allowed_methods(struct trigger_doc *d, const struct json *v,
             "must be a list of GET, HEAD, POST, PUT, PATCH, DELETE and OPTIONS, "
             "or [\"*\"] for all methods");
     }
-    for (struct str rest = str_of(o->methods), one; str_split(&rest, ' ', &one);) {
-        if (!str_among(one, "GET POST")) {
-            o->new_member = "methods";
-        }
-    }
 }
 
 /* Accepts an origin only in the form in which browsers send it, because no other would match. */
@@ -109,7 +104,6 @@ static bool is_valid_origin(struct str s)
 static void read_allowed_origins(struct trigger_doc *d, const struct json *v,
                                  struct trigger_options *o)
 {
-    o->new_member = "origins";
     o->origins = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_valid_origin) : NULL;
     if (o->origins == NULL) {
         trigger_doc_add_problem(d, "origins",
@@ -122,7 +116,6 @@ static void read_allowed_origins(struct trigger_doc *d, const struct json *v,
 static void read_id_pointer_option(struct trigger_doc *d, const struct json *v,
                                    struct trigger_options *o)
 {
-    o->new_member = "id_from";
     o->id_from = join_strings(d, v, "\n", json_pointer_is_valid);
     if (o->id_from == NULL) {
         trigger_doc_add_problem(
@@ -136,7 +129,6 @@ static void read_id_pointer_option(struct trigger_doc *d, const struct json *v,
 static void read_size_pointer_option(struct trigger_doc *d, const struct json *v,
                                      struct trigger_options *o)
 {
-    o->new_member = "size_from";
     o->size_from = v->type == JSON_STRING ? join_strings(d, v, "", json_pointer_is_valid) : NULL;
     if (o->size_from == NULL) {
         trigger_doc_add_problem(

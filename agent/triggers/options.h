@@ -20,13 +20,12 @@ struct trigger_options {
     char *payload;  /* payload of the runs that the trigger starts; NULL: none */
     bool replies;   /* a web hook's sender gets the run's output */
     bool says_reply;
-    uint64_t wait_ms; /* how long the sender waits for that output; 0: not set */
-    char *methods;    /* "GET PUT", where "*" stands for all; NULL: only POST */
-    char *origins;    /* the web pages that may call a hook, separated by spaces; NULL: none */
-    char *id_from;    /* JSON pointers to a delivery's id, one on each line; NULL: none */
-    char *size_from;  /* JSON pointer to the size of the run's input; NULL: none */
-    const char *new_member; /* an option that release 0.4.0 would ignore; NULL: none */
-    bool is_function_url;   /* see function_url.h */
+    uint64_t wait_ms;     /* how long the sender waits for that output; 0: not set */
+    char *methods;        /* "GET PUT", where "*" stands for all; NULL: only POST */
+    char *origins;        /* the web pages that may call a hook, separated by spaces; NULL: none */
+    char *id_from;        /* JSON pointers to a delivery's id, one on each line; NULL: none */
+    char *size_from;      /* JSON pointer to the size of the run's input; NULL: none */
+    bool is_function_url; /* see function_url.h */
     /* Overrides for the runs that the trigger starts, the same as a direct call may give: a JSON
      * object that agent/jobs parses (JOB_OVERRIDE). NULL: none. */
     char *run;

@@ -234,7 +234,6 @@ static void read_schedule_field(struct trigger_doc *d, const struct json *m,
                                     is ? buf_cstr(&hint) : ", such as Europe/Berlin");
         }
     } else if (str_eqs(m->key, "overlap_of")) {
-        s->has_overlap_of = true;
         s->overlap_of_pipeline =
             read_enum_field(d, m, "overlap_of", overlap_of_names, ARRAY_LEN(overlap_of_names)) == 1;
     } else if (str_eqs(m->key, "overlap")) {
@@ -712,28 +711,6 @@ void trigger_free_after_trigger_fields(void *item)
 
     trigger_free_condition(a->when);
     mem_free(a->batch);
-}
-
-const char *trigger_find_field_needing_upgrade(const struct trigger_after *a)
-{
-    const struct {
-        bool is_used;
-        const char *name;
-    } parts[] = {
-        { a->on == TRIGGER_AFTER_MISSED, "on: missed" },
-        { a->of_pipeline, "after.pipeline" },
-        { a->each, "after.each" },
-        { a->when != NULL, "after.when" },
-        { a->json, "payload: json" },
-        { a->files && a->jobs_len > 1, "payload: files after several jobs" },
-    };
-
-    for (size_t i = 0; i < ARRAY_LEN(parts); i++) {
-        if (parts[i].is_used) {
-            return parts[i].name;
-        }
-    }
-    return NULL;
 }
 
 /* ---- lists ---- */

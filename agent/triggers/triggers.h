@@ -60,7 +60,6 @@ struct trigger_schedule {
     const char *text; /* the expression as written */
     struct trigger_cron cron;
     enum trigger_overlap overlap;
-    bool has_overlap_of;      /* the document has that member, which release 0.4.0 rejects */
     bool overlap_of_pipeline; /* a run counts as unfinished while its pipeline runs */
     enum trigger_catch_up catch_up;
     uint32_t jitter_ms;   /* maximum delay of a firing; all nodes compute the same delay */
@@ -206,8 +205,6 @@ uint64_t trigger_hash_schedule_name(struct str job, struct str name);
 const char *trigger_after_get_outcome_name(enum trigger_after_on v);
 /* Returns a copy of a->when that outlives the document, or NULL when out of memory. */
 struct trigger_when *trigger_after_copy_condition(const struct trigger_after *a);
-/* Returns a part of the trigger that release 0.4.0 rejects, such as "each", or NULL. */
-const char *trigger_find_field_needing_upgrade(const struct trigger_after *a);
 
 /* Does the topic of a message match an MQTT topic filter ('+' one level, '#' the rest; topics that
  * begin with '$' only match filters that do)? */

@@ -107,19 +107,6 @@ void triggers_delete_job_pauses(struct node *n, struct str job)
 
 /* ---- for the API ---- */
 
-/* Returns why a resume would leave the trigger paused, or NULL. */
-static const char *explain_why_still_paused(const struct triggers_one *t)
-{
-    if (t->kind != NULL && t->common->paused_by_document) {
-        return "the job's document pauses this schedule: remove \"paused\" there";
-    }
-    if (t->kind != NULL && read_pause_state(t->node, t->job->name).is_paused &&
-        !runs_cluster_supports_protocol(t->node, PROTOCOL_0_5)) {
-        return "all triggers of the job are paused, and an older member can only resume them all";
-    }
-    return NULL;
-}
-
 static void write_pause_state(const struct triggers_one *t, const char *key, bool paused,
                               struct buf *out)
 {
@@ -154,8 +141,9 @@ void triggers_set_paused(struct node *n, const struct caller *caller, struct str
         query_refuse(q, code, "%s", err_text(&e));
         return;
     }
-    if (!paused && explain_why_still_paused(&t) != NULL) {
-        query_refuse(q, ANSWER_CONFLICT, "%s", explain_why_still_paused(&t));
+    if (!paused && t.kind != NULL && t.common->paused_by_document) {
+        query_refuse(q, ANSWER_CONFLICT,
+                     "the job's document pauses this schedule: remove \"paused\" there");
         return;
     }
     write_pause_state(&t, format_pause_key(key, t.job->name, t.kind, t.common), paused, &value);

@@ -3,7 +3,6 @@
 #include <stdio.h>
 
 #include "agent/executor/uv_executor.h"
-#include "agent/jobs/job_fields.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -101,7 +100,7 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
         const struct trigger_revision now = { .triggers = json_root(doc),
                                               .set = set,
                                               .applied_us = job->updated_us };
-        trigger_ids_write(&before, &now, !runs_cluster_supports_protocol(n, PROTOCOL_0_5), &ids);
+        trigger_ids_write(&before, &now, &ids);
         rc = buf_error(&ids) == 0 && (job->trigger_ids = buf_take(&ids)) != NULL ? 0 : -ENOMEM;
     }
     if (rc == -ENOMEM) {
@@ -109,32 +108,6 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
     }
     trigger_set_unref(old_set);
     trigger_set_unref(set);
-}
-
-/* Checks that all members understand the triggers. */
-static int check_members_support_triggers(const struct node *n, const struct trigger_set *set,
-                                          struct err *e)
-{
-    for (size_t i = 0; i < set->after_len; i++) {
-        const struct job_level needed = { PROTOCOL_0_5,
-                                          trigger_find_field_needing_upgrade(&set->after[i]) };
-        if (needed.field != NULL) {
-            return runs_check_protocol_level(n, &needed, e);
-        }
-    }
-    for (size_t i = 0; i < set->schedules_len; i++) {
-        if (set->schedules[i].has_overlap_of) {
-            return runs_check_protocol_level(n, &(struct job_level){ PROTOCOL_0_5, "overlap_of" },
-                                             e);
-        }
-    }
-    for (size_t i = 0; i < set->options_len; i++) {
-        const struct job_level needed = { PROTOCOL_0_5, set->options[i].new_member };
-        if (needed.field != NULL) {
-            return runs_check_protocol_level(n, &needed, e);
-        }
-    }
-    return 0;
 }
 
 /* Checks that the run overrides in the trigger options would be accepted at submit. */
@@ -188,9 +161,6 @@ int triggers_check_document(struct node *n, struct job *job, struct job_problems
     }
     if (rc == 0 || rc == -EINVAL) {
         rc = job_problems_say(problems, e);
-        rc = rc == 0 && set != NULL && job->revision == 0
-                 ? check_members_support_triggers(n, set, e)
-                 : rc;
     } else {
         rc = err_set(e, rc, "cannot start the triggers");
     }

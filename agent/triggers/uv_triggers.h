@@ -30,8 +30,7 @@ void triggers_free(struct node *n);
 
 /* Checks that the document's triggers are valid, that its time zones exist, and that its `after`
  * triggers form no cycle. Also rewrites its schedules into the form that every release reads.
- * Returns 0, -EINVAL (problems has as many as fit, e the first), -EBUSY (a member's release is too
- * old for these triggers) or -ENOMEM. */
+ * Returns 0, -EINVAL (problems has as many as fit, e the first) or -ENOMEM. */
 int triggers_check_document(struct node *n, struct job *job, struct job_problems *problems,
                             struct err *e);
 /* Parses a document's triggers. *ret has one reference, or is NULL if the job has no triggers.

@@ -8,7 +8,7 @@ const BASES = {explore: 'The cluster tries it there, to learn.',
 	forgotten: 'That is too long ago.'};
 const VERDICTS = {busy: 'no room now', draining: 'takes no new runs', requirement: 'lacks what the job requires'};
 
-// The times that `agent explain` shows. A node of release 0.4.0 sends no `expected`.
+// The times that `agent explain` shows. Only the policy `learned` has `expected`.
 export const runTime = c => c.expected?.run_seconds
 	?? (c.learned?.runs > 0 ? c.learned.seconds * (c.crowding ?? 1) : 0);
 const total = c => c.expected?.end_seconds

@@ -19,6 +19,7 @@ def mark_releases(names):
 each_release = mark_releases(["previous", *OLDER])
 each_older_release = mark_releases(OLDER)
 each_release_since_0_3 = mark_releases(["previous", *OLDER[1:]])
+each_release_since_0_4 = mark_releases(["previous", *OLDER[2:]])
 
 
 def require_binary(binary):

@@ -8,7 +8,6 @@ import pytest
 
 from conftest import AGENT
 from data_jobs import finish
-from releases import PREVIOUS, node_of
 from test_triggers import ended_runs, put, runs_of
 
 SHOW = "echo $AGENT_SCHEDULED_AT; cat"
@@ -130,13 +129,3 @@ def test_an_interrupted_range_says_where_to_continue(node_with_image, is_signall
     count, hour, minute = map(int, re.search(
         r"fired (\d+) of 1000 times \(continue with --from 2025-01-01T(..):(..)", error).groups())
     assert count == len(ids) == len(runs_of(node, "past")) == hour * 60 + minute
-
-
-def test_an_older_node_does_not_ignore_the_time(make_node, image_tar):
-    node = node_of(PREVIOUS, make_node)
-    node.cli("push", image_tar)
-    put_schedule(node, NIGHTLY)
-    for words in "--at 2025-01-01T02:30", "--from 2025-01-01 --to 2025-01-02":
-        p = node.cli("trigger", "fire", "past/s", *words.split(), check=False)
-        assert p.returncode == 1 and b"needs a node of 0.5.0" in p.stderr
-    assert runs_of(node, "past") == []

@@ -28,8 +28,8 @@ import members
 import test_roster as roster
 import test_tags as tags
 from faults import output, shell, trigger
-from releases import (PREVIOUS, each_older_release, each_release, each_release_since_0_3, node_of,
-                      require_binary)
+from releases import (PREVIOUS, each_older_release, each_release, each_release_since_0_3,
+                      each_release_since_0_4, mark_releases, node_of, require_binary)
 from small_runs import KINDS, LIMIT, Runs
 from test_auth import bearer, new_token
 from test_due import HOURLY, await_time, format_time, list_triggers
@@ -491,23 +491,16 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
         assert node.http("PUT", "/v1/quotas/j-", {"runs": 1}).status in (200, 201)
         assert node.http("GET", "/v1/status").json()["warnings"] == []
         assert node.http("POST", "/v1/runs", shell("true", size=5)).status == 202
-    url = f"http://{new.addr}/"
-    for callback in {"url_secret": "chat"}, {"url": url, "format": "cloudevent"}:
-        for method, path in ("PUT", "/v1/jobs/chat"), ("POST", "/v1/runs"):
-            assert new.http(method, path, shell("true", callbacks=[callback])).status == 409
-    assert new.http("PUT", "/v1/notify", url.encode()).status == 409
-    assert new.http("POST", "/v1/jobs/j/installs", shell("true")).status == 409
     for run in new.http("GET", "/v1/runs").json()["runs"]:  # each node owns one
-        refusal = new.http("DELETE", f"/v1/runs/{run['id']}")
-        assert refusal.status == 409 and b"upgrade old" in refusal.body
+        new.wait_run(run["id"])
+        new.cli("runs", "rm", run["id"])
+        wait_for(lambda: old.http("GET", f"/v1/runs/{run['id']}").status == 404)
     for after in ({"pipeline": "j"}, {"job": "j", "each": "line"}, {"job": "j", "when": "payload"},
-                  {"job": "j", "payload": "json"}, {"job": ["j", "k"], "payload": "files"}):
-        put(new, "step", status=[409], triggers={"after": [after]})
-    for options in {"methods": ["PUT"]}, {"origins": ["*"]}, {"id_from": "/a"}, {"size_from": "/a"}:
-        put(new, "web", status=[409], triggers={"hooks": [{"name": "h", "verify": "none"}]},
-            trigger_options={"hook/h": options})
-    assert new.http("POST", "/v1/jobs/j/batches", b'{"batch": {}}',
-                    {"Content-Type": "application/x-ndjson"}).status == 409
+                  {"job": "j", "payload": "json"}, {"job": "j", "on": "missed"}):
+        put(new, "step", triggers={"after": [after], "hooks": [{"name": "h", "verify": "none"}]},
+            callbacks=[{"url_secret": "chat", "format": "chat"}], trigger_options={"hook/h": {
+                "methods": ["PUT"], "origins": ["*"], "id_from": "/a", "size_from": "/a"}})
+        wait_for(lambda: Stored.document(old, "step") == Stored.document(new, "step"))
     for writer, reader in (new, old), (old, new):
         name = f"from-{writer.settings['node.name']}"
         faults.put_job(writer, name, shell(
@@ -528,10 +521,7 @@ def test_a_node_of_the_previous_release_is_missed(make_node):
     old.binary = require_binary(PREVIOUS)
     old.start()
     roster.wait_rows(new, "old")
-    head = roster.head(new)
-    assert "old runs an older release" in head and "does not answer" not in head
-    said = subprocess.run([AGENT, "status", "--node", old.addr], capture_output=True, check=True)
-    assert said.stdout.startswith(b"This node's release lists no problems")
+    assert "does not answer" not in roster.head(new)
     assert roster.roster(new)["old"].items() >= {"state": "serving", "zone": "west"}.items()
     old.kill()
     roster.restart(new)
@@ -565,12 +555,12 @@ def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):
     wait_for(lambda: tags.row(old, "team/late:1"))
     assert tags.row(old, "team/stored:1")["digest"] == stored
     assert tags.row(old, "team/late:1")["digest"] == late
-    old.cli("nodes", "activate", "old")  # 0.4.0 has not stored that the other node stopped
     assert tags.runs(old, image="team/stored:1") == "stored" and tags.runs(old)[0] == 422
 
 
-def test_the_stored_state_of_triggers_follows_them_through_an_edit(make_node, image_tar):
-    node = node_of(PREVIOUS, make_node)
+@each_release_since_0_4
+def test_the_stored_state_of_triggers_follows_them_through_an_edit(release, make_node, image_tar):
+    node = node_of(release, make_node)
     node.cli("push", image_tar)
     triggers = {"schedules": [HOURLY, {"run_every": "1s", "run_times": 1}, {"run_every": "1h"}],
                 "sensors": [{"node": "load1", "when": f"value {sign} 0"} for sign in (">=", "<")],
@@ -594,20 +584,22 @@ def test_the_stored_state_of_triggers_follows_them_through_an_edit(make_node, im
     assert len(runs_of(node, "j")) == 3
 
 
-def test_a_leave_ends_although_an_older_member_takes_no_audit_trail(make_node):
-    new = make_node(node__name="new", gossip__profile="local")
-    node_of(PREVIOUS, make_node, node__name="old", gossip__profile="local",
-            gossip__join=new.settings["gossip.listen"])
-    wait_for(lambda: b"node_older" in new.http("GET", "/v1/problems").body)
-    assert b"copy db/audit from new" in new.cli("leave", "new", "--wait").stderr
+@mark_releases(["older/0.4.0"])
+def test_the_client_says_what_an_older_node_lacks(release, make_node):
+    node = node_of(release, make_node)
+    assert node.cli("status").stdout.startswith(b"This node's release lists no problems")
+    put(node, "past", triggers={"schedules": [{"name": "s", "cron": "30 2 1 1 *"}]})
+    for words in "--at 2025-01-01T02:30", "--from 2025-01-01 --to 2025-01-02":
+        p = node.cli("trigger", "fire", "past/s", *words.split(), check=False)
+        assert p.returncode == 1 and b"needs a node of 0.5.0" in p.stderr
+    assert runs_of(node, "past") == []
 
 
-def test_an_older_member_takes_over_a_missed_run(make_node):
+def test_an_older_member_takes_over_a_missed_run_and_the_audit_trail(make_node):
     new = make_node(node__name="new", gossip__profile="local")
     old = node_of(PREVIOUS, make_node, node__name="old", gossip__profile="local",
                   gossip__join=new.settings["gossip.listen"])
-    wait_for(lambda: b"node_older" in new.http("GET", "/v1/problems").body)
-    put(new, "gap", status=[409], triggers={"after": [{"job": "j", "on": "missed"}]})
+    roster.wait_rows(new, "old")
     wait_for(lambda: "this node is active" in new.log())  # or it would wait a minute for old
     old.stop()
     new.cli("drain", "new")
@@ -621,7 +613,8 @@ def test_an_older_member_takes_over_a_missed_run(make_node):
     wait_for(lambda: old.http("GET", "/v1/jobs/j").status == 200)
     new.cli("leave", "new", "--wait")
     kept = old.wait_run(run["id"])
-    assert (kept["reason"], kept["detail"]) == ("sandbox", run["detail"])
+    assert (kept["reason"], kept["detail"]) == ("missed", run["detail"])
+    assert "new" in {r["node"] for r in old.http("GET", "/v1/audit").json()["records"]}
 
 
 @each_release
@@ -659,8 +652,8 @@ def test_a_running_node_is_refused(release, make_node, node_with_image, image_ta
     new = node_with_image(node__name="new")
     faults.put_job(new, "ours", shell("true"))
     old = node_of(release, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
-    sentence = "node 'old' is refused: it runs a release before 0.4.0; upgrade that node"
-    wait_for(lambda: "before 0.4.0 is refused" in str(new.http("GET", "/v1/status").json()))
+    sentence = "node 'old' is refused: it runs a release before 0.5.0; upgrade that node"
+    wait_for(lambda: "before 0.5.0 is refused" in str(new.http("GET", "/v1/status").json()))
     assert new.log().count(sentence) == 1
     r = new.http("POST", "/v1/peer/where", {}, {"Agent-Node": "old"})
     assert (r.status, r.json()["detail"]) == (403, sentence)

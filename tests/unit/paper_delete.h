@@ -10,9 +10,4 @@ void runs_delete(struct node *n, const struct caller *caller, struct ulid id, an
     fn(arg, NULL, STR("{}"));
 }
 
-bool runs_cluster_supports_protocol(const struct node *n, enum protocol_level level)
-{
-    return true;
-}
-
 #endif

@@ -31,8 +31,7 @@ static struct parsed parse_list(const char *list, const char *items, const struc
 
 /* want has each new trigger's id; a schedule's is followed by '+' if its interval begins anew, and
  * by '!' if only later times are due. */
-static void check_edit(const char *list, const char *from, const char *to, bool by_default_id,
-                       const char *want)
+static void check_edit(const char *list, const char *from, const char *to, const char *want)
 {
     AUTO_BUF struct buf text = BUF_INIT(4096);
     AUTO_JSON struct json_doc *ids = NULL;
@@ -41,8 +40,7 @@ static void check_edit(const char *list, const char *from, const char *to, bool 
 
     trigger_ids_write(
         &(struct trigger_revision){ .triggers = json_root(p[0].doc), .set = p[0].set },
-        &(struct trigger_revision){ .triggers = json_root(p[1].doc), .set = p[1].set },
-        by_default_id, &text);
+        &(struct trigger_revision){ .triggers = json_root(p[1].doc), .set = p[1].set }, &text);
     assert_int_equal(json_parse(text.data, text.len, NULL, &ids, NULL), 0);
     p[2] = parse_list(list, to, json_root(ids), NEW_US);
     buf_reset(&text);
@@ -90,21 +88,14 @@ TEST(a_schedule_keeps_its_id_and_times_through_edits)
     };
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
-        check_edit("schedules", rows[i][0], rows[i][1], false, rows[i][2]);
+        check_edit("schedules", rows[i][0], rows[i][1], rows[i][2]);
     }
 }
 
 TEST(sensors_and_fan_ins_keep_their_ids)
 {
-    check_edit("after", "{'job':'a'}", "{'pipeline':'a'},{'job':'a','on':'ended'}", false, "64 0");
-    check_edit("after", "{'job':['a','b']}", "{'job':'c'},{'jobs':['a','b']}", false, "64 0");
+    check_edit("after", "{'job':'a'}", "{'pipeline':'a'},{'job':'a','on':'ended'}", "64 0");
+    check_edit("after", "{'job':['a','b']}", "{'job':'c'},{'jobs':['a','b']}", "64 0");
     check_edit("sensors", "{'mqtt':'a','when':'value>1'},{'mqtt':'b','when':'value>1'}",
-               "{'mqtt':'b','when':'value>2'}", false, "1");
-}
-
-TEST(beside_an_older_member_ids_stay_the_names)
-{
-    check_edit("schedules", HOURLY "," OFTEN, OFTEN "," HOURLY, true, "0+! 1+!");
-    check_edit("schedules", OFTEN, OFTEN "," HOURLY, true, "0 1+!");
-    check_edit("after", "{'job':['a','b']}", "{'job':'c'},{'job':['a','b']}", true, "0 1");
+               "{'mqtt':'b','when':'value>2'}", "1");
 }

@@ -366,7 +366,7 @@ void api_node_leave_get(struct api_call *c)
     const struct api_audit_leave *audit = &c->api->audit_leave;
     runs_get_leave_progress(c->api->node, &p);
     p.ended = p.ended && (audit->has_ended || !audit->has_begun);
-    p.safe = p.safe && !audit->has_failed;
+    p.safe = p.safe && audit->error.code == 0;
     json_w_begin(&w, &b);
     json_kv_cstr(&w, "state",
                  !p.leaving ? "none"

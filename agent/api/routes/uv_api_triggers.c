@@ -598,7 +598,6 @@ static void on_backfill_body(void *arg, struct http_req *req, int status, struct
     }
 }
 
-/* This is a route of its own, because a node of 0.4.0 ignores the query of "fire". */
 void api_trigger_backfill(struct api_call *c)
 {
     http_req_read_all(c->req, c->api->node->settings.http.max_event_bytes, on_backfill_body, c);

@@ -214,10 +214,8 @@ static void submit_follow_up_job(struct runs_firing *firing)
         .scheduled_us = b->run.scheduled_us,
         .idempotency_key = str_of(key)
     };
-    if (runs_cluster_supports_protocol(b->node, PROTOCOL_0_5)) {
-        s.cause.step.root = run_get_pipeline(&b->run);
-        memcpy(s.cause.step.origin, b->rules.then, sizeof s.cause.step.origin);
-    }
+    s.cause.step.root = run_get_pipeline(&b->run);
+    memcpy(s.cause.step.origin, b->rules.then, sizeof s.cause.step.origin);
     run_trace_onward(&b->run, &s.cause.trace);
     runs_firing_submit(firing, &s);
 }

@@ -238,7 +238,6 @@ static void parse_input_in_thread(void *p)
         sys_lines_close(&in);
     }
     if (t->status == 0 && t->runs == 0 && t->has_rules) {
-        t->level = (struct job_level){ PROTOCOL_0_5, "a batch without runs" };
         batch_rules_line(&t->rules, &t->out);
     } else if (t->status == 0 && t->runs == 0) {
         t->status = err_say(&t->why, -EINVAL, "a batch needs at least one run");

@@ -88,7 +88,7 @@ static void start_search_round(void *arg)
     peer_write_attempt_list(&body, attempts, s->asked_len);
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (member_supports_protocol_level(m, PROTOCOL_0_5)) {
+        if (member_takes_requests(m)) {
             struct call *c = base_open(&n->scope, sizeof *c, NULL);
             c->searches = s;
             memcpy(c->member, m->name, sizeof c->member);

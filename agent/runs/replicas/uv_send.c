@@ -15,7 +15,6 @@
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
-#include "common/protocol.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -261,7 +260,7 @@ static bool ask_replica_to_link_file(struct sender *s, struct runs_replication_a
     AUTO_BUF struct buf body = BUF_INIT(4096);
     const struct peer_link link = find_linkable_output(h, bit);
 
-    if (link.bytes <= JOB_BODY_MAX || (h->link_asked & 1u << bit) != 0 || m->level < PROTOCOL_0_5) {
+    if (link.bytes <= JOB_BODY_MAX || (h->link_asked & 1u << bit) != 0) {
         return false;
     }
     peer_write_file_link_request(&body, &link);

@@ -169,8 +169,7 @@ static size_t make_outbox_entries(struct node *n, const struct run *prior,
                                   struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
 {
     const struct trigger_group *g = triggers_find_group(n, TRIGGER_AFTER, false, prior->job);
-    const bool is_root = !run_is_step(prior) && (g != NULL || pipelines_is_tracked(n, prior->id)) &&
-                         runs_cluster_supports_protocol(n, PROTOCOL_0_5);
+    const bool is_root = !run_is_step(prior) && (g != NULL || pipelines_is_tracked(n, prior->id));
     const struct run_step step = run_read_step(prior);
     size_t followers = 0;
     size_t len = 0;

@@ -158,7 +158,6 @@ static int read_callback(const struct json *v, struct trigger_callback *c, const
             *ret_member = "format";
             rc = trigger_parse_enum_field(m, "format", formats, ARRAY_LEN(formats), &format, e);
             c->is_chat = format == 1;
-            c->has_format = true;
         } else if (str_eqs(m->key, "on")) {
             *ret_member = "on";
             rc = read_outcome_filter(m, &c->on, e);

@@ -2,7 +2,6 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "agent/jobs/job_fields.h"
 #include "agent/triggers/callbacks/uv_callbacks_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -20,7 +19,6 @@ int callbacks_check_document(struct node *n, struct job *job, struct job_problem
 {
     struct trigger_callbacks *list;
     char field[64] = "callbacks";
-    struct job_level needed = { .level = PROTOCOL_OLDEST };
     int rc;
 
     if (job->callbacks == NULL) {
@@ -30,11 +28,6 @@ int callbacks_check_document(struct node *n, struct job *job, struct job_problem
     rc = list == NULL ? -ENOMEM : callbacks_parse(job->callbacks, list, field, e);
     for (size_t i = 0; rc == 0 && i < list->n; i++) {
         const struct trigger_callback *to = &list->items[i];
-        if (to->has_format || to->url_secret[0] != '\0') {
-            needed = (struct job_level){ .level = PROTOCOL_0_5,
-                                         .field = to->has_format ? "callbacks[].format"
-                                                                 : "callbacks[].url_secret" };
-        }
         rc = to->url[0] != '\0' ? callbacks_check_url(n, str_of(to->url), e) : 0;
         (void)snprintf(field, sizeof field, "callbacks[%zu].url", i);
     }
@@ -42,8 +35,7 @@ int callbacks_check_document(struct node *n, struct job *job, struct job_problem
     if (rc == -ENOMEM) {
         return err_set(e, rc, "cannot read the job document's callbacks");
     }
-    return rc == 0 ? runs_check_protocol_level(n, &needed, e)
-                   : report_field_problem(problems, field, e);
+    return rc == 0 ? 0 : report_field_problem(problems, field, e);
 }
 
 int callbacks_add_to_document(struct node *n, struct job *job, const char *url, const char *secret,

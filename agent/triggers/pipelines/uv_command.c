@@ -196,7 +196,7 @@ void pipelines_queue_child_run_cancels(struct pipelines_commands *all,
         pipelines_add_command(all, all->node->id32, &command);
         LIST_EACH (pos, member_list(all->node)) {
             const struct member *m = LIST_ITEM(pos, struct member, link);
-            if (member_supports_protocol_level(m, PROTOCOL_0_5)) {
+            if (member_takes_requests(m)) {
                 pipelines_add_command(all, m->id, &command);
             }
         }

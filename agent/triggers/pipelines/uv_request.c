@@ -85,10 +85,10 @@ static void on_pipeline_read(void *arg, const struct pipeline_view *v)
         refuse_request(r, v->is_exhaustive ? ANSWER_UNKNOWN_RUN : ANSWER_STARTING,
                        v->is_exhaustive ? "the pipeline's first run is not kept any more"
                                         : "the pipeline's first run is on a missing node");
-    } else if (has_followers_outside_pipeline(v) ||
-               (v->entry == NULL && !runs_cluster_supports_protocol(n, PROTOCOL_0_5))) {
-        refuse_request(r, ANSWER_CONFLICT,
-                       "runs form no pipeline if they end while a node has release 0.4.0");
+    } else if (has_followers_outside_pipeline(v)) {
+        refuse_request(
+            r, ANSWER_CONFLICT,
+            "the run has no pipeline, because it ended before all nodes had release 0.5.0");
     } else if (r->command.verb != PIPELINES_VERBS) {
         pipelines_add_command(pipelines_create_command_queue(n, scope_of(r), on_command_result, r),
                               run_owner(v->root), &r->command);

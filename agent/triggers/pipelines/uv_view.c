@@ -97,7 +97,7 @@ static void ask_members_for_steps(struct reading *x)
     }
     LIST_EACH (pos, member_list(x->node)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (member_supports_protocol_level(m, PROTOCOL_0_5)) {
+        if (member_takes_requests(m)) {
             struct asking *a = base_alloc(scope_of(x), sizeof *a, NULL);
             *a = (struct asking){ .reading = x, .id = m->id };
             memcpy(a->name, m->name, sizeof a->name);

@@ -42,8 +42,7 @@ void triggers_planner_wake(struct triggers_planner *p)
                       p);
 }
 
-/* ---- rows. Their "missed" includes "overlapped", as release 0.4.0 and the metric count it. ----
- */
+/* ---- rows. Their "missed" includes "overlapped", as the metric counts it. ---- */
 
 struct triggers_tally_row triggers_read_firing_counts(const struct triggers_planner *p,
                                                       struct str job, struct str id)

@@ -208,7 +208,7 @@ void trigger_stream_load_state(struct trigger_streams *ss, struct trigger_stream
         }
         s->pending_ms =
             json_int(json_get(root, "since_us"), &us) ? convert_to_monotonic_time(ss, us) : 0;
-        (void)json_int(json_get(root, "created_us"), &x->created_us); /* 0.4.0 writes none */
+        (void)json_int(json_get(root, "created_us"), &x->created_us); /* 0.4.0 stored none */
         x->crossing = json_count(root, "crossing");
         s->fired = json_int(json_get(root, "fired_us"), &us);
         s->fired_ms = s->fired ? convert_to_monotonic_time(ss, us) : 0;
