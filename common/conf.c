@@ -191,6 +191,15 @@ static int set_choice(const struct conf_key *k, struct str value, void *obj)
 }
 
 /* Parses the value into obj. Returns -EINVAL or -ERANGE on failure and leaves obj unchanged. */
+/* Does the line only repeat a switch? Scripts append such lines to the installed agent.conf. */
+static bool is_same_switch(const struct conf_key *k, struct str value, const void *obj)
+{
+    bool b;
+
+    return k->type == CONF_BOOL && str_bool(value, &b) == 0 &&
+           memcmp((const char *)obj + k->offset, &b, sizeof b) == 0;
+}
+
 static int set_value(const struct conf_key *k, struct str value, void *obj)
 {
     switch (k->type) {
@@ -381,7 +390,7 @@ static int assign(const struct conf_table *t, const char *where, struct str sect
         uint32_t *own = line == UINT32_MAX ? NULL : &seen->named_bytes[i];
         return assign_named(k, where, key, value, own, obj, e);
     }
-    if (line != UINT32_MAX && seen->line[i] != 0) {
+    if (line != UINT32_MAX && seen->line[i] != 0 && !is_same_switch(k, value, obj)) {
         return err_say(e, -EINVAL, "%s%s.%s was set in line %u already", where, k->section, k->key,
                        seen->line[i]);
     }

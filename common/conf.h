@@ -4,8 +4,9 @@
  * Pure: the caller reads the file (sys_settings_load does). The table says for each key where it
  * goes, its type, default, range and help; the same table prints the example file and the manual,
  * so they cannot disagree. Refused, with file, line, key and what is allowed: unknown sections and
- * keys (the nearest known one is suggested), duplicates, lines without '=', over-long lines,
- * UTF-16, NUL, invalid UTF-8, values that do not parse or are out of range.
+ * keys (the nearest known one is suggested), duplicates (but a CONF_BOOL may repeat its value),
+ * lines without '=', over-long lines, UTF-16, NUL, invalid UTF-8, values that do not parse or are
+ * out of range.
  *
  * Syntax: "[section]" once or more, "key = value"; blanks around both are dropped, leading blanks
  * of a line too, and quotes round a value; comments are whole lines that begin with '#' or ';', and

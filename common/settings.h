@@ -123,7 +123,11 @@ struct settings_image {
     uint64_t upload_timeout_ms; /* an unfinished upload is dropped */
 };
 
+enum settings_hub { SETTINGS_HUB_NO, SETTINGS_HUB_YES, SETTINGS_HUB_AUTO };
+
 struct settings_registry {
+    unsigned docker_hub; /* enum settings_hub */
+    char official_images[SETTINGS_LIST_MAX];
     char upstreams[SETTINGS_LIST_MAX];
     char credentials_file[SETTINGS_PATH_MAX];
     char ca_file[SETTINGS_PATH_MAX]; /* "": the system's */

@@ -18,6 +18,7 @@
 
 /* The names of the enum values in settings.h and log.h, in the same order. */
 static const char *const networks[] = { "none", "host", "nat", NULL };
+static const char *const hub_uses[] = { "no", "yes", "auto", NULL };
 static const char *const demands[] = { "required", "optional", NULL };
 static const char *const profiles[] = { "lan", "wan", "local", NULL };
 static const char *const policies[] = { "learned", "least-loaded", "power-of-two", "random", NULL };
@@ -311,6 +312,22 @@ static const struct conf_key keys[] = {
           "NAME=URL pairs: a repository that begins with NAME/ and is not here is pulled from URL, as\n"
           "the rest of its name (after the URL's path). NAME * is every repository. Several URLs,\n"
           "with | between them, are tried in turn. hub=https://registry.example,*=http://cache:5000 is one." },
+    { AT(registry, docker_hub), .key = "docker_hub", .type = CONF_CHOICE, .def = "no",
+      .choices = hub_uses, .reloadable = true,
+      .help =
+          "Are official_images pulled from Docker Hub? Never for a repository that was pushed to the\n"
+          "cluster, or that upstreams covers. auto: yes, unless the cluster has or had a member that\n"
+          "does not use the Hub. A first installation writes auto into agent.conf." },
+    { AT(registry, official_images), .key = "official_images", .type = CONF_LIST,
+      .def =
+          "almalinux, alpine, amazoncorretto, amazonlinux, bash, buildpack-deps, busybox, debian, "
+          "eclipse-temurin, elixir, erlang, fedora, gcc, golang, gradle, haskell, hello-world, "
+          "julia, mariadb, maven, mongo, mysql, nginx, node, perl, php, postgres, pypy, python, "
+          "r-base, redis, rockylinux, ruby, rust, swift, ubuntu",
+      .reloadable = true,
+      .help =
+          "The only repositories that docker_hub asks for, so that a private or mistyped name does\n"
+          "not leave the cluster." },
     { AT(registry, credentials_file), .key = "credentials_file", .type = CONF_PATH, .def = "",
       .reloadable = true,
       .help =

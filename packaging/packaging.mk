@@ -16,6 +16,8 @@ DOCS := $(B)/doc/agent.8 $(B)/doc/agent.conf.5 $(SHELLS:%=$(B)/doc/agent.%)
 
 .PHONY: install deb
 install: $(B)/agent $(DOCS)
+	@packaging/install-settings packaging/agent.conf $(DESTDIR)$(SYSCONFDIR)/agent/agent.conf \
+		$(DESTDIR)/var/lib/agent $(DESTDIR)$(PREFIX)/bin/agent
 	install -D -m 755 $(B)/agent $(DESTDIR)$(PREFIX)/bin/agent
 	install -D -m 644 $(B)/doc/agent.8 $(DESTDIR)$(PREFIX)/share/man/man8/agent.8
 	install -D -m 644 $(B)/doc/agent.conf.5 $(DESTDIR)$(PREFIX)/share/man/man5/agent.conf.5
@@ -28,9 +30,6 @@ install: $(B)/agent $(DOCS)
 	@mkdir -p $(DESTDIR)$(PREFIX)/lib/systemd/system
 	sed 's,@PREFIX@,$(PREFIX),' packaging/agent.service.in \
 		> $(DESTDIR)$(PREFIX)/lib/systemd/system/agent.service
-	@# An edited configuration is never overwritten.
-	test -e $(DESTDIR)$(SYSCONFDIR)/agent/agent.conf || install -D -m 644 packaging/agent.conf \
-		$(DESTDIR)$(SYSCONFDIR)/agent/agent.conf
 	test -e $(DESTDIR)$(SYSCONFDIR)/agent/conf.d || install -d $(DESTDIR)$(SYSCONFDIR)/agent/conf.d
 	@# The part of a node that meets the network runs as this user. Packages make their own.
 	@test -n "$(DESTDIR)" || test "$$(id -u)" -ne 0 || id -u agent >/dev/null 2>&1 || \

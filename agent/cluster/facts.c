@@ -77,7 +77,7 @@ unsigned facts_count_slots(const struct facts_size *size, unsigned used, uint32_
 
 /* ---- this node's facts ---- */
 
-static void add_fact(struct facts *f, struct str name, struct str value)
+void facts_add(struct facts *f, struct str name, struct str value)
 {
     if (f->len < FACTS_MAX) {
         f->v[f->len++] = (struct route_fact){ .name = name, .value = value };
@@ -92,7 +92,8 @@ static void add_labels(struct facts *f)
     while (str_split(&rest, ',', &piece)) {
         ptrdiff_t eq = str_find(piece, '=');
         if (eq > 0) {
-            add_fact(f, str_slice(piece, 0, (size_t)eq), str_slice(piece, (size_t)eq + 1, piece.n));
+            facts_add(f, str_slice(piece, 0, (size_t)eq),
+                      str_slice(piece, (size_t)eq + 1, piece.n));
         }
     }
 }
@@ -107,22 +108,22 @@ void facts_build_for_node(const struct settings *s, const struct hardware_facts 
                    (unsigned long long)(hardware_llc_bytes(machine) >> 20));
     (void)snprintf(ret->mhz, sizeof ret->mhz, "%u", machine->base_mhz);
     (void)snprintf(ret->level, sizeof ret->level, "%u", machine->microarch_level);
-    add_fact(ret, STR("node.name"), str_of(s->node.name));
-    add_fact(ret, STR("node.class"), str_of(class_id));
-    add_fact(ret, STR("node.cpus"), str_of(ret->cpus));
-    add_fact(ret, STR(FACT_MQTT), s->mqtt.url[0] != '\0' ? STR("true") : STR("false"));
-    add_fact(ret, STR("kubernetes.io/arch"),
-             machine->arch == HARDWARE_ARCH_ARM64 ? STR("arm64") : STR("amd64"));
-    add_fact(ret, STR("cpu-model.vendor_id"), str_of(machine->vendor));
-    add_fact(ret, STR(FACT_LLC), str_of(ret->llc));
-    add_fact(ret, STR(FACT_MHZ), str_of(ret->mhz));
+    facts_add(ret, STR("node.name"), str_of(s->node.name));
+    facts_add(ret, STR("node.class"), str_of(class_id));
+    facts_add(ret, STR("node.cpus"), str_of(ret->cpus));
+    facts_add(ret, STR(FACT_MQTT), s->mqtt.url[0] != '\0' ? STR("true") : STR("false"));
+    facts_add(ret, STR("kubernetes.io/arch"),
+              machine->arch == HARDWARE_ARCH_ARM64 ? STR("arm64") : STR("amd64"));
+    facts_add(ret, STR("cpu-model.vendor_id"), str_of(machine->vendor));
+    facts_add(ret, STR(FACT_LLC), str_of(ret->llc));
+    facts_add(ret, STR(FACT_MHZ), str_of(ret->mhz));
     if (machine->microarch_level != 0) {
-        add_fact(ret, STR(FACT_LEVEL), str_of(ret->level));
+        facts_add(ret, STR(FACT_LEVEL), str_of(ret->level));
     }
     for (int c = 0; c < HARDWARE_CAP_COUNT; c++) {
         const char *name = hardware_cap_name((enum hardware_cap)c);
         if (name != NULL && hardware_caps_has(&machine->usable, (enum hardware_cap)c)) {
-            add_fact(ret, str_of(name), STR("true"));
+            facts_add(ret, str_of(name), STR("true"));
         }
     }
     add_labels(ret);

@@ -18,6 +18,11 @@ enum { FACTS_MAX = 320 }; /* per node */
 #define FACT_LEVEL "cpu-model.x86-64-level"
 /* A fact whose value is "true" or "false": does the node have an MQTT broker (setting mqtt.url)? */
 #define FACT_MQTT "node.mqtt"
+/* "true" unless the node's registry.docker_hub is "no"; then the fact is absent. */
+#define FACT_HUB "node.docker-hub"
+/* "false" if the node cannot give runs the network "nat"; otherwise the fact is absent. */
+#define FACT_NAT "node.nat"
+#define FACT_NAT_REQUIREMENT FACT_NAT "!=false"
 
 /* The resources that a machine offers to runs. */
 struct facts_size {
@@ -50,6 +55,8 @@ struct facts {
  * strings point into the arguments and into *ret. */
 void facts_build_for_node(const struct settings *s, const struct hardware_facts *machine,
                           const char *class_id, struct facts *ret);
+/* Appends a fact, if there is space. The strings are not copied. */
+void facts_add(struct facts *f, struct str name, struct str value);
 
 /* The properties that decide how fast a node's runs are. The strings point into the facts. */
 struct facts_class {

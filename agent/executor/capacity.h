@@ -33,8 +33,8 @@ void capacity_set(struct capacity *r, const struct facts_size *size, const struc
 struct inventory *capacity_inventory(const struct capacity *r);
 
 enum {
-    /* + 1 for the core scheduling capability, which a job with `isolate` requires */
-    CAPACITY_REQUIRE_MAX = JOB_REQUIRE_MAX + NEEDS_SERVICES_MAX + 1,
+    /* + 2 for what `isolate` and the network "nat" require */
+    CAPACITY_REQUIRE_MAX = JOB_REQUIRE_MAX + NEEDS_SERVICES_MAX + 2,
     CAPACITY_TEXTS_MAX = CAPACITY_REQUIRE_MAX + JOB_REQUIRE_MAX,
 };
 /* Builds the placement request for a run. *ret points into `texts`. */

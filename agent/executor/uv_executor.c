@@ -157,6 +157,9 @@ void executor_publish_capacity(struct node *n)
         n->settings.sandbox.memory = size.memory_bytes;
     }
     n->executor->facts.len = n->executor->own_facts;
+    if (n->settings.registry.docker_hub != SETTINGS_HUB_NO) {
+        facts_add(&n->executor->facts, STR(FACT_HUB), STR("true"));
+    }
     executor_services_facts(n);
     inventory_facts(capacity_inventory(n->executor->capacity), &n->executor->facts);
     capacity_set(n->executor->capacity, &size, n->executor->facts.v, n->executor->facts.len);

@@ -25,6 +25,9 @@ struct image_puller_options {
     const struct outbound *outbound; /* outlives the puller */
     const char *user_agent;
     uint64_t deadline_ms; /* time limit of one pull; 0: none */
+    /* May Docker Hub be asked now for a repository that `upstreams` does not cover? NULL: never. */
+    bool (*hub_allows)(void *arg, const char *repository);
+    void *hub_arg;
 };
 
 /* Creates a puller and reads its files, which blocks briefly. Returns -EINVAL for a bad
@@ -40,6 +43,8 @@ int image_puller_reload(struct image_puller *p, const struct image_puller_option
 
 /* Returns true if an upstream serves this repository, and false if not or if p is NULL. */
 bool image_puller_knows(const struct image_puller *p, const char *repository);
+/* Like image_puller_knows(), but only `upstreams` counts. */
+bool image_puller_has_listed_upstream(const struct image_puller *p, const char *repository);
 /* Writes the local name prefix ("HOST_PORT") for repositories of the registry at this host and
  * port. Returns -ENOENT if that registry is not an upstream. */
 int image_puller_alias(const struct image_puller *p, struct str host, uint16_t port,

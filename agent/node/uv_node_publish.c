@@ -323,6 +323,7 @@ static bool is_capability(struct str name, bool *ret_known)
                                        FACT_MHZ,
                                        FACT_LEVEL,
                                        FACT_MQTT,
+                                       FACT_HUB,
                                        ROUTE_FACT_DISK,
                                        ROUTE_FACT_DISK_SPEED };
     static const char *const families[] = { ROUTE_FACT_VOLUME, ROUTE_FACT_VOLUME_JOBS,

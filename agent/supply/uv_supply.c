@@ -49,6 +49,7 @@ static void tick(struct node *n)
     supply_retags_tick(n);
     supply_published_tick(n);
     supply_replicas_tick(n);
+    supply_hub_tick(n);
 }
 
 static void reload(struct node *n)

@@ -59,7 +59,8 @@ struct supply {
     struct supply_published *reported; /* uv_publish.c */
     struct list refreshes;             /* uv_refresh.c */
     size_t refreshes_len;
-    bool replicas_due; /* the tags, jobs, stores or members changed: check the replicas again */
+    uint64_t hub_check_ms; /* uv_hub.c: when the members' settings are read next */
+    bool replicas_due;     /* the tags, jobs, stores or members changed: check the replicas again */
 };
 
 /* -- uv_reference.c -- */
@@ -76,6 +77,15 @@ void supply_unpack(struct node *n, struct supply_image *img);
 void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id);
 /* Marks an unpacked and scanned image as ready, and notifies the references that wait for it. */
 void supply_ready(struct node *n, struct supply_image *img);
+
+/* -- uv_hub.c -- */
+bool supply_hub_allows_repository(void *node, const char *repository);
+/* For an official image that Docker Hub is not asked for, puts the reason and the cure into e.
+ * Otherwise returns false. */
+bool supply_hub_explain_missing_image(const struct node *n, const char *repository, struct err *e);
+/* `old` is the tag's row before the removal. */
+void supply_hub_note_removed_tag(struct node *n, const struct table_row_view *old);
+void supply_hub_tick(struct node *n);
 
 /* -- uv_sweep.c -- */
 struct supply_sweep *supply_sweep_new(struct node *n); /* in the node's scope */

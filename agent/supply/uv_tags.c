@@ -404,7 +404,11 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     struct tag_state before;
 
     n->supply->replicas_due = n->supply->replicas_due || !is_alias(n, row, old);
-    if (row == NULL || !supply_tag_state_parse(row->value, &now)) {
+    const bool has_state = row != NULL && supply_tag_state_parse(row->value, &now);
+    if (old != NULL && (!has_state || now.digest.algo == DIGEST_NONE)) {
+        supply_hub_note_removed_tag(n, old);
+    }
+    if (!has_state) {
         return;
     }
     if (old != NULL && supply_tag_state_parse(old->value, &before) &&

@@ -8,12 +8,14 @@
 #include "common/mem.h"
 #include "common/version.h"
 
-static struct image_puller_options options(const struct node *n)
+static struct image_puller_options options(struct node *n)
 {
     const struct settings_registry *s = &n->settings.registry;
 
     return (struct image_puller_options){
         .upstreams = s->upstreams,
+        .hub_allows = s->docker_hub != SETTINGS_HUB_NO ? supply_hub_allows_repository : NULL,
+        .hub_arg = n,
         .credentials_file = s->credentials_file,
         .ca_file = s->ca_file,
         .outbound = &n->settings.outbound,
@@ -241,6 +243,10 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
             return;
         }
         status = -ENOENT;
+        e = &why;
+    } else if (status == -ENOENT && image == NULL && !x->by_digest &&
+               x->ref.digest.algo == DIGEST_NONE && !supply_has_upstream(n, x->ref.repository) &&
+               supply_hub_explain_missing_image(n, x->ref.repository, &why)) {
         e = &why;
     }
     /* Do not pull an image that a member has: the executor fetches it from that member, which is

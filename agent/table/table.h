@@ -67,9 +67,10 @@ enum table_type {
     TABLE_HELD = 24, /* node-owned: which of the images that the cluster stores are on this node */
     /* Tombstones that the table writes for itself (table_incarnation.c); no table_type_info(). */
     TABLE_SEEN = 25,
-    TABLE_NOTICE = 27,  /* cluster-owned: what the default receiver has been sent */
-    TABLE_FIRING = 28,  /* cluster-owned: firings of sensors whose runs are not accepted yet */
-    TABLE_DELETED = 29, /* cluster-owned: the runs that users have deleted */
+    TABLE_NOTICE = 27,   /* cluster-owned: what the default receiver has been sent */
+    TABLE_FIRING = 28,   /* cluster-owned: firings of sensors whose runs are not accepted yet */
+    TABLE_DELETED = 29,  /* cluster-owned: the runs that users have deleted */
+    TABLE_DECISION = 30, /* cluster-owned: lasting decisions; a key begins with its subject */
 };
 
 enum {

@@ -120,7 +120,7 @@ if [ "$(id -u)" -eq 0 ]; then
     mkdir -p "$root"/{bin,usr/bin,usr/sbin,etc,dev,proc,tmp,run} \
         "$root"/var/lib/dpkg/{info,updates}
     : >"$root/var/lib/dpkg/status"
-    for tool in sh rm rmdir cat mkdir chmod find; do
+    for tool in sh rm rmdir cat mkdir chmod find sed; do
         path=$(command -v "$tool")
         cp -L "$path" "$root/bin/$tool"
         ldd "$path" | grep -o '/[^ ]*' | while read -r lib; do
@@ -156,9 +156,33 @@ if [ "$(id -u)" -eq 0 ]; then
     grep -qx '# edited' "$root/etc/agent/agent.conf" || fail "an upgrade from 0.2.0 lost agent.conf"
     in_root -P agent
     [ -e "$root/etc/agent" ] && fail "/etc/agent of 0.2.0 is left after purge"
+
+    # Arguments: the case, its agent.conf, and how many settings are turned on and announced.
+    expect_settings() {
+        local on='(docker_hub = auto|nat_forwarding = yes)'
+        [ "$(grep -cE "^$on" "$2") $(grep -cE "$on" "$dir/log")" = "$3 $3" ] ||
+            fail "$1 did not turn on and announce $3 settings: $(cat "$2" "$dir/log")"
+    }
+    mkdir -p "$root/var/lib/agent/db"
+    in_root -i "$deb"
+    expect_settings "the package, beside older data," "$root/etc/agent/agent.conf" 0
+    rm "$root/etc/agent/agent.conf"
+    in_root -i "$deb"
+    [ -e "$root/etc/agent/agent.conf" ] && fail "an upgrade made an agent.conf"
+    in_root -P agent
+    expect_make_install() {
+        ${MAKE:-make} --no-print-directory -s B="$build" DESTDIR="$dir/$1" install >"$dir/log" 2>&1
+        expect_settings "make install ($1)" "$dir/$1/etc/agent/agent.conf" "$2"
+        rm "$dir/$1/etc/agent/agent.conf"
+    }
+    expect_make_install twice 2
+    expect_make_install twice 0
+    mkdir -p "$dir/with-data/var/lib/agent"
+    expect_make_install with-data 0
     : >"$root/calls"
 
     in_root -i "$deb"
+    expect_settings "a first installation" "$root/etc/agent/agent.conf" 2
     grep -q 'man agent.conf' "$root/etc/agent/agent.conf" || fail "no agent.conf was made"
     [ "$(stat -c %a "$root/etc/agent/conf.d")" = 755 ] || fail "no conf.d of mode 755 was made"
     [ "$(stat -c %a "$root/var/lib/agent" 2>/dev/null)" = 711 ] ||

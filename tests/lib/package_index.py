@@ -98,11 +98,15 @@ def pack_paths(paths):
     return out.getvalue()
 
 
-def push_python(node, name):
+def pack_python():
     trees = run(PYTHON, "-I", "-c", "import os, pip; print(os.path.dirname(os.__file__), "
                                     "*pip.__path__)").split()
     needed = [PYTHON, *trees, *libraries(PYTHON, *pathlib.Path(trees[0]).glob("lib-dynload/*.so"))]
-    lab_image.push(node, name, [lab_image.base_layer(), pack_paths({p: p for p in needed})],
+    return pack_paths({p: p for p in needed})
+
+
+def push_python(node, name):
+    lab_image.push(node, name, [lab_image.base_layer(), pack_python()],
                    {"User": "nobody", "Env": ["PATH=/usr/local/bin:/usr/bin:/bin"]})
 
 

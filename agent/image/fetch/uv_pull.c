@@ -22,8 +22,12 @@ enum { PULLS_MAX = 256, WAITERS_MAX = 65536 };
 /* The parsed configuration. */
 struct setup {
     struct image_upstreams upstreams;
+    struct image_upstreams hub; /* Docker Hub alone; empty if hub_allows is NULL */
+    bool (*hub_allows)(void *arg, const char *repository);
+    void *hub_arg;
     struct image_logins logins;
-    struct tls_context *tls; /* NULL: no upstreams, or only plain HTTP ones and no CA file */
+    struct tls_context
+        *tls; /* NULL: no upstreams, or no CA file and none in `upstreams` needs it */
     uint64_t deadline_ms;
 };
 
@@ -62,6 +66,7 @@ static void setup_release(struct setup *s)
 {
     image_logins_release(&s->logins);
     image_upstreams_release(&s->upstreams);
+    image_upstreams_release(&s->hub);
     s->tls = tls_context_unref(s->tls);
 }
 
@@ -110,10 +115,15 @@ static int setup_read(struct setup *s, const struct image_puller_options *opt, s
         return err_prefix(e, "registry.upstreams"), r;
     }
     r = image_logins_open(&s->logins, opt->credentials_file, e);
-    if (r == 0 && s->upstreams.n > 0) {
+    if (r == 0 && opt->hub_allows != NULL) {
+        s->hub_allows = opt->hub_allows;
+        s->hub_arg = opt->hub_arg;
+        r = image_upstreams_parse(STR("*=https://docker.io"), &s->hub, e);
+    }
+    if (r == 0 && s->upstreams.n + s->hub.n > 0) {
         r = take_authorities(s, outbound_authorities(opt->outbound, opt->ca_file), e);
         /* Ignore an unusable CA file if all upstreams use plain HTTP. They need none unless they
-         * redirect to https, and then only that pull fails. */
+         * redirect to https, and then only that pull fails. So does a pull from the Hub. */
         r = r == -ENOMEM || wants_tls(s) ? r : 0;
     }
     if (r < 0) {
@@ -126,10 +136,16 @@ static int setup_read(struct setup *s, const struct image_puller_options *opt, s
 
 /* ---- pulls ---- */
 
-bool image_puller_knows(const struct image_puller *p, const char *repository)
+bool image_puller_has_listed_upstream(const struct image_puller *p, const char *repository)
 {
     return p != NULL && repository[0] != '\0' &&
            image_upstreams_find(&p->setup.upstreams, repository) != NULL;
+}
+
+bool image_puller_knows(const struct image_puller *p, const char *repository)
+{
+    return image_puller_has_listed_upstream(p, repository) ||
+           (p != NULL && p->setup.hub.n != 0 && p->setup.hub_allows(p->setup.hub_arg, repository));
 }
 
 int image_puller_alias(const struct image_puller *p, struct str host, uint16_t port,
@@ -284,6 +300,18 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
     struct image_source sources[IMAGE_MIRRORS_MAX];
     size_t n = 0;
     int r = 0;
+    bool sets_tag = job->ref.tag[0] != '\0';
+    if (u == NULL) {
+        if (p->setup.tls == NULL) {
+            return err_say(
+                e, -ENOENT,
+                "cannot verify Docker Hub without certificate authorities: install the "
+                "package ca-certificates or set registry.ca_file, and restart the agent");
+        }
+        u = p->setup.hub.v;
+        /* The tag of NAME:TAG@DIGEST does not come from the Hub, so it would count as pushed. */
+        sets_tag = sets_tag && job->ref.digest.algo == DIGEST_NONE;
+    }
     INSIST(u != NULL);
     if (image_logins_refresh(&p->setup.logins)) {
         report_logins(&p->setup);
@@ -296,7 +324,7 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
     const struct image_fetch_request req = {
         .repository = repository,
         .digest = job->ref.digest,
-        .tag = job->ref.tag[0] != '\0' ? job->ref.tag : NULL,
+        .tag = sets_tag ? job->ref.tag : NULL,
         .sources = sources,
         .sources_len = n,
         .deadline_ms = p->setup.deadline_ms,

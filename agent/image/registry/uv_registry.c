@@ -210,7 +210,7 @@ static bool pull_instead(struct image_reg_op *op)
     struct image_registry *r = op->registry;
     if (op->job->status != -ENOENT || op->job->route.kind != IMAGE_ROUTE_MANIFEST || op->pulled ||
         op->job->run != manifest_run || op->req == NULL ||
-        !image_puller_knows(r->puller, op->job->route.ref.repository)) {
+        !image_puller_has_listed_upstream(r->puller, op->job->route.ref.repository)) {
         return false;
     }
     op->pulled = true;

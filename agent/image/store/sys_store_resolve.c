@@ -63,7 +63,8 @@ static int find_start(struct image_store *s, const struct image_ref *ref,
         if (r == -ENOENT) {
             return err_say(e, r,
                            "it is not here: push it (agent push), or name the registry that "
-                           "has it (registry.upstreams)");
+                           "has it (registry.upstreams); for all of Docker Hub, put "
+                           "'upstreams = *=https://docker.io' under [registry] in agent.conf");
         }
     } else {
         pthread_mutex_lock(&s->lock);
