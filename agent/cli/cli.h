@@ -25,7 +25,7 @@ enum {
     CLI_EXIT_AGENT = 125,
 };
 
-/* The options of `agent serve`. The strings point into argv. */
+/* The options of `agent serve`. The strings stay valid. */
 struct cli_serve {
     const char *config;     /* path of agent.conf, or NULL */
     const char **overrides; /* "--section.key=value"; heap: free with mem_free() */

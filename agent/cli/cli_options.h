@@ -7,7 +7,9 @@
 #include "common/limits.h"
 
 static const struct cli_option serve_options[] = {
-    { "config", 'c', "FILE", false, "read agent.conf from FILE" },
+    { "config", 'c', "FILE", false,
+      "read agent.conf from FILE (default: this machine's, usually "
+      "/etc/agent/agent.conf; none with --node.data_dir)" },
 };
 static const struct cli_example serve_examples[] = {
     { "agent serve --config /etc/agent/agent.conf", "as the systemd unit does it" },

@@ -247,7 +247,7 @@ int cli_serve_parse(int argc, char **argv, struct cli_serve *ret)
         for (size_t i = 0; i < a->pos_len; i++) {
             overrides[i] = a->pos[i];
         }
-        *ret = (struct cli_serve){ .config = cli_args_value(a, "config"),
+        *ret = (struct cli_serve){ .config = cli_settings_find_for_serve(a),
                                    .overrides = overrides,
                                    .overrides_len = a->pos_len };
         overrides = NULL;

@@ -157,6 +157,10 @@ void cli_progress_bar(struct buf *out, uint64_t done, uint64_t total);
 /* Returns the path of agent.conf: `given`, or else AGENT_CONFIG, the target of CLI_CONFIG_LINK (in
  * dst), CLI_CONFIG_DEFAULT if that file is readable, or NULL. */
 const char *cli_settings_find(const char *given, char dst[PATH_MAX]);
+/* Returns the agent.conf for these arguments of `agent serve`, or NULL. Without --config and
+ * --node.data_dir the node is this machine's: its file is that of cli_settings_find(), and this
+ * process gets the variables of agent.env that it lacks. The path stays valid. */
+const char *cli_settings_find_for_serve(const struct cli_args *a);
 /* If `config` ends in /agent/agent.conf and has an agent.env beside it, replaces the variables
  * `names` (separated by spaces) of this process with those of that file. */
 void cli_settings_use_variables(const char *config, const char *names);

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
@@ -64,7 +65,9 @@ static void set_variable(struct str name, struct str value)
     }
 }
 
-static void apply_assignments(struct str text, const char *names)
+/* Sets the variables of an environment file that are among `names`, or with `is_inverted` the other
+ * variables. */
+static void apply_assignments(struct str text, const char *names, bool is_inverted)
 {
     for (struct str from = text, line; str_split(&text, '\n', &line); from = text) {
         AUTO_WIPED struct buf value = BUF_INIT(FILE_MAX);
@@ -75,34 +78,66 @@ static void apply_assignments(struct str text, const char *names)
         }
         text = str_slice(from, (size_t)equals + 1, SIZE_MAX);
         take_value(&text, &value);
-        if (str_among(name, names)) {
+        if (str_among(name, names) != is_inverted) {
             set_variable(name, str_trim(buf_str(&value)));
         }
     }
 }
 
-void cli_settings_use_variables(const char *config, const char *names)
+/* Reads the agent.env beside `config`. Returns false if there is no such file to use. */
+static bool read_variables(const char *config, struct buf *text)
 {
-    AUTO_WIPED struct buf text = BUF_INIT(FILE_MAX);
     char path[PATH_MAX];
     struct err e = { .code = 0 };
 
     if (config == NULL || sys_settings_path(config, path) != 0 ||
         !str_ends(str_of(path), "/agent/agent.conf")) {
-        return;
+        return false;
     }
     memcpy(path + strlen(path) - strlen("conf"), "env", sizeof "env");
-    const int rc = sys_read_file(AT_FDCWD, path, FILE_MAX, &text, &e);
-    if (rc == 0) {
-        for (struct str rest = str_of(names), name; str_split(&rest, ' ', &name);) {
-            set_variable(name, STR("")); /* the service does not get the shell's variables */
-        }
-        apply_assignments(buf_str(&text), names);
-    } else if (rc != -ENOENT) {
+    const int rc = sys_read_file(AT_FDCWD, path, FILE_MAX, text, &e);
+    if (rc != 0 && rc != -ENOENT) {
         (void)cli_fail(
             0, "warning: this command ignores the service's variables, such as AGENT_JOIN: %s",
             e.text);
     }
+    return rc == 0;
+}
+
+void cli_settings_use_variables(const char *config, const char *names)
+{
+    AUTO_WIPED struct buf text = BUF_INIT(FILE_MAX);
+
+    if (read_variables(config, &text)) {
+        for (struct str rest = str_of(names), name; str_split(&rest, ' ', &name);) {
+            set_variable(name, STR("")); /* the service does not get the shell's variables */
+        }
+        apply_assignments(buf_str(&text), names, false);
+    }
+}
+
+const char *cli_settings_find_for_serve(const struct cli_args *a)
+{
+    static char found[PATH_MAX];
+    AUTO_WIPED struct buf text = BUF_INIT(FILE_MAX);
+    AUTO_BUF struct buf names = BUF_INIT(FILE_MAX);
+
+    if (cli_args_has(a, "config")) {
+        return cli_args_value(a, "config");
+    }
+    for (size_t i = 0; i < a->pos_len; i++) {
+        if (str_starts(str_of(a->pos[i]), "--node.data_dir=")) {
+            return NULL;
+        }
+    }
+    const char *config = cli_settings_find(NULL, found);
+    if (read_variables(config, &text)) {
+        for (char **variable = environ; *variable != NULL; variable++) {
+            (void)buf_addf(&names, "%.*s ", (int)strcspn(*variable, "="), *variable);
+        }
+        apply_assignments(buf_str(&text), buf_cstr(&names), true);
+    }
+    return config;
 }
 
 /* If the command line is that of `agent serve`, stores its --section.key=value arguments in dst,
