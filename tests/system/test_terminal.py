@@ -116,3 +116,13 @@ def test_logs_say_why_a_run_ended(job):
     said = f"agent: run {run.id} failed (sandbox): no room\n"
     assert on_terminal(job, 80, "logs", "j") == on_terminal(job, 80, "logs", "-f", "j") == said
     assert agent(job, "logs", "j").stderr == b""
+
+
+def test_a_narrow_status_still_shows_what_the_nodes_can(node):
+    master, slave = pty.openpty()
+    fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 72, 0, 0))
+    with subprocess.Popen([AGENT, "status"], stdout=slave,
+                          env=dict(os.environ, AGENT_ADDR=node.addr, TERM="xterm")):
+        os.close(slave)
+        seen = all_of(master)
+    assert b" aes,avx2 " in seen and b"CLASS" not in seen

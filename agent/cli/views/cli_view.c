@@ -411,9 +411,9 @@ static void add_node_state_cell(struct cli_table *t, const struct json *node)
  * "volumes", which none has in the response for `agent status`. */
 static void nodes_table(struct cli_view *v, const struct json *nodes)
 {
-    const char *heads[] = { "NODE",    "5ADDRESS", "STATE",  "1CLASS", "4CAN",   ">CPUS",
+    const char *heads[] = { "NODE",    "4ADDRESS", "STATE",  "1CLASS", "7CAN",   ">CPUS",
                             ">MEMORY", ">RUN",     ">QUEUE", ">SLOTS", ">6LOAD", "2VERSION",
-                            ">7UP",    ">3KNOWN",  ">8DISK", "9HAS",   NULL };
+                            ">5UP",    ">3KNOWN",  ">8DISK", "9HAS",   NULL };
     struct cli_table t;
     bool data = false;
     JSON_EACH (node, nodes) {
