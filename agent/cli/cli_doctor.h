@@ -55,11 +55,14 @@ enum cli_verdict { CLI_SKIPPED, CLI_OK, CLI_WARN, CLI_BAD };
 struct cli_finding {
     enum cli_verdict verdict;
     char found[256];
-    const char *fix; /* how to mend it on this machine; NULL: the check's general advice */
+    const char *lost; /* what is lost on this machine; NULL: the check's general text */
+    const char *fix;  /* how to mend it on this machine; NULL: the check's general advice */
 };
 
 struct cli_doctor {
     struct cli_finding rows[CLI_CHECKS];
+    /* Why the checks that make parts of a sandbox are skipped; NULL: they are made. */
+    const char *why_skipped;
     /* a line for each unusable device or device description (CDI) file */
     char devices_out[32 * 1024];
 };

@@ -28,6 +28,7 @@
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_environment.h"
 #include "common/sys/sys_outbound.h"
 #include "common/sys/sys_root_login.h"
 #include "common/sys/sys_settings.h"
@@ -280,6 +281,19 @@ static void doubt(const char *sentence)
     log_warn("%s", sentence);
 }
 
+static int check_environment(const struct settings *s, struct err *e)
+{
+    const struct sys_obstacle o = sys_environment_find_obstacle(s);
+
+    if (o.is_fatal) {
+        return err_say(e, o.cause.code, "%s: %s", o.cause.text, o.cure);
+    }
+    if (o.kind != SYS_OBSTACLE_NONE) {
+        log_warn("%s: %s", o.cause.text, o.cure);
+    }
+    return 0;
+}
+
 /* A member that lost its cluster's settings would serve its data without asking for tokens, and
  * would fire the cluster's schedules a second time. */
 static int refuse_unconfigured_member(const struct settings *s, struct err *e)
@@ -356,16 +370,16 @@ static int start(const struct daemon_options *opt, struct settings *s,
         return rc;
     }
     sys_log_init((enum log_level)s->log.level, (enum log_format)s->log.format, "launcher");
+    if (opt->config != NULL) {
+        log_info("the settings come from %s", opt->config);
+    }
     sys_settings_doubts(opt->config, doubt);
     settings_obstacles_each(s, doubt);
     if (s->outbound.problem[0] != '\0') {
         doubt(s->outbound.problem);
     }
-    if (geteuid() != 0) {
-        return err_say(e, -EPERM,
-                       "agent serve needs root: it builds sandboxes. Its network-facing process "
-                       "runs as node.user ('%s')",
-                       s->node.user);
+    if ((rc = check_environment(s, e)) != 0) {
+        return rc;
     }
     /* Check the certificate, key and token files now rather than in the agent process, so that the
      * user who starts the node sees the error. */

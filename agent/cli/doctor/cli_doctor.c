@@ -150,6 +150,11 @@ static const char *fix_of(const struct cli_doctor *d, size_t i)
     return d->rows[i].fix != NULL ? d->rows[i].fix : texts[i].fix;
 }
 
+static const char *describe_loss(const struct cli_doctor *d, size_t i)
+{
+    return d->rows[i].lost != NULL ? d->rows[i].lost : texts[i].lost;
+}
+
 static void as_json(const struct cli_doctor *d, struct cli_view *v)
 {
     struct json_w w;
@@ -172,7 +177,7 @@ static void as_json(const struct cli_doctor *d, struct cli_view *v)
             }
             json_w_end(&w);
         }
-        json_kv_cstr(&w, "lost_without", texts[i].lost);
+        json_kv_cstr(&w, "lost_without", describe_loss(d, i));
         json_kv_cstr(&w, "fix", fix_of(d, i));
         json_w_end(&w);
     }
@@ -205,7 +210,7 @@ void cli_doctor_view(const struct cli_doctor *d, struct cli_view *v)
         if (row->verdict == CLI_WARN || row->verdict == CLI_BAD) {
             cli_table_cell(&t, CLI_PLAIN, STR(""));
             cli_table_cell(&t, CLI_PLAIN, STR(""));
-            cli_table_cellf(&t, CLI_DIM, "lost: %s", texts[i].lost);
+            cli_table_cellf(&t, CLI_DIM, "lost: %s", describe_loss(d, i));
             cli_table_cell(&t, CLI_PLAIN, STR(""));
             cli_table_cell(&t, CLI_PLAIN, STR(""));
             cli_table_cellf(&t, CLI_DIM, "to get it: %s", fix_of(d, i));

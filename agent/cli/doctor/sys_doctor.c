@@ -9,17 +9,8 @@
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/settings.h"
+#include "common/sys/sys_environment.h"
 #include "common/sys/sys_outbound.h"
-
-/* Copies the path dir to dst, or its nearest existing ancestor if dir does not exist. */
-static void existing_part(const char *dir, char *dst, size_t cap)
-{
-    struct str s = str_of(dir);
-    while (str_copy(dst, cap, s) == 0 && s.n > 1 && access(dst, F_OK) != 0) {
-        ptrdiff_t slash = str_rfind(s, '/');
-        s = str_slice(s, 0, slash > 0 ? (size_t)slash : 1);
-    }
-}
 
 static void cgroup_rows(struct cli_doctor *d, const struct hardware_facts *f)
 {
@@ -103,8 +94,8 @@ static void data_rows(struct cli_ctx *ctx, struct cli_doctor *d, const struct se
     const char *why = json_text(json_root(doc), "no_disks");
     if (s->node.disk == 0) {
         cli_doctor_note(d, CLI_CHECK_RUN_DISKS, CLI_WARN, "node.disk is 0");
-    } else if (geteuid() != 0) {
-        cli_doctor_note(d, CLI_CHECK_RUN_DISKS, CLI_SKIPPED, "only root can try them");
+    } else if (d->why_skipped != NULL) {
+        cli_doctor_note(d, CLI_CHECK_RUN_DISKS, CLI_SKIPPED, "%s", d->why_skipped);
     } else {
         cli_doctor_note(d, CLI_CHECK_RUN_DISKS, why[0] == '\0' ? CLI_OK : CLI_WARN, "%s",
                         why[0] == '\0' ? "loop devices and ext4 are there" : why);
@@ -149,6 +140,29 @@ static void check_pool(struct cli_doctor *d, const struct settings *s)
     }
 }
 
+/* Puts what `agent serve` would say about this environment into the row of its subject. */
+static void note_obstacle(struct cli_doctor *d, const struct sys_obstacle *o)
+{
+    static const enum cli_check checks[] = {
+        [SYS_OBSTACLE_MOUNTS] = CLI_CHECK_ROOT,     [SYS_OBSTACLE_KERNEL] = CLI_CHECK_KERNEL,
+        [SYS_OBSTACLE_OVERLAY] = CLI_CHECK_OVERLAY, [SYS_OBSTACLE_USERNS] = CLI_CHECK_USERNS,
+        [SYS_OBSTACLE_IDS] = CLI_CHECK_IDS,         [SYS_OBSTACLE_DATA_DIR] = CLI_CHECK_DATA_DIR,
+    };
+    const enum cli_check check = checks[o->kind];
+
+    if (o->kind == SYS_OBSTACLE_NOT_ROOT) {
+        cli_doctor_note(d, CLI_CHECK_ROOT, CLI_WARN, "no");
+        return;
+    }
+    cli_doctor_note(d, CLI_CHECK_ROOT, CLI_OK, "yes");
+    if (o->kind == SYS_OBSTACLE_NONE || (!o->is_fatal && d->rows[check].verdict == CLI_BAD)) {
+        return;
+    }
+    cli_doctor_note(d, check, o->is_fatal ? CLI_BAD : CLI_WARN, "%s", o->cause.text);
+    cli_doctor_fix(d, check, o->cure);
+    d->rows[check].lost = o->is_fatal ? "agent serve will not start" : "some runs cannot start";
+}
+
 int cli_cmd_doctor(struct cli_ctx *ctx)
 {
     struct cli_doctor *d = mem_zalloc(sizeof(*d));
@@ -158,16 +172,19 @@ int cli_cmd_doctor(struct cli_ctx *ctx)
     if (d == NULL || s == NULL) {
         code = cli_fail(CLI_EXIT_FAILED, "out of memory");
     } else {
-        bool root = geteuid() == 0;
         load(ctx, d, s);
-        cli_doctor_note(d, CLI_CHECK_ROOT, root ? CLI_OK : CLI_WARN, "%s", root ? "yes" : "no");
-        existing_part(s->node.data_dir, path, sizeof(path));
+        const struct sys_obstacle obstacle = sys_environment_find_obstacle(s);
+        if (obstacle.is_fatal) {
+            d->why_skipped = geteuid() != 0 ? "needs root to try" : "not tried: no node can start";
+        }
+        sys_environment_find_existing_dir(s->node.data_dir, path);
         cli_doctor_kernel(d, path, s->sandbox.uid_base);
         cli_doctor_network(d, s);
         check_pool(d, s);
         hardware_rows(d, s, path);
         cli_doctor_machine(d, s, path);
         data_rows(ctx, d, s, path);
+        note_obstacle(d, &obstacle);
         cli_doctor_view(d, &ctx->view);
         code = cli_print(ctx, cli_doctor_exit(d));
     }

@@ -9,7 +9,6 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/mount.h>
-#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/utsname.h>
@@ -19,6 +18,7 @@
 #include "agent/cli/doctor/sys_doctor.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_environment.h"
 
 /* The arguments of a probe. */
 struct probe {
@@ -27,35 +27,15 @@ struct probe {
     int flag;
 };
 
-/* Runs fn in a child process. Returns fn's result (0 or an errno value), or ECHILD if the child was
- * killed. */
-static int in_child(int (*fn)(const struct probe *p), const struct probe *p)
-{
-    int status = 0;
-    pid_t pid = fork();
-    if (pid < 0) {
-        return errno;
-    }
-    if (pid == 0) {
-        (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
-        _exit(fn(p) & 0xff);
-    }
-    while (waitpid(pid, &status, 0) < 0) {
-        if (errno != EINTR) {
-            return errno;
-        }
-    }
-    return WIFEXITED(status) ? WEXITSTATUS(status) : ECHILD;
-}
-
 static const char *why(int code)
 {
     const char *text = strerrordesc_np(code);
     return text != NULL ? text : "the test process died";
 }
 
-static int try_unshare(const struct probe *p)
+static int try_unshare(const void *arg)
 {
+    const struct probe *p = arg;
     return unshare(p->flag) == 0 ? 0 : errno;
 }
 
@@ -68,7 +48,7 @@ static int private_mounts(void)
     return 0;
 }
 
-static int try_tmpfs(const struct probe *p)
+static int try_tmpfs(const void *arg)
 {
     int rc = private_mounts();
     if (rc != 0) {
@@ -102,7 +82,7 @@ static int mount_overlay(int layer)
                : errno;
 }
 
-static int try_overlay(const struct probe *p)
+static int try_overlay(const void *arg)
 {
     int rc = private_mounts();
     return rc != 0 ? rc : mount_overlay(-1);
@@ -150,8 +130,9 @@ static int mapped_userns(uint64_t base)
     return fd;
 }
 
-static int try_idmap(const struct probe *p)
+static int try_idmap(const void *arg)
 {
+    const struct probe *p = arg;
     int rc = private_mounts();
     if (rc != 0) {
         return rc;
@@ -173,7 +154,7 @@ static int try_idmap(const struct probe *p)
     return mount_overlay(tree); /* a kernel without id-mapped overlay layers fails only here */
 }
 
-static int try_seccomp(const struct probe *p)
+static int try_seccomp(const void *arg)
 {
     static const uint32_t actions[] = { SECCOMP_RET_KILL_PROCESS, SECCOMP_RET_ERRNO };
     for (size_t i = 0; i < ARRAY_LEN(actions); i++) {
@@ -185,7 +166,7 @@ static int try_seccomp(const struct probe *p)
 }
 
 /* Opens, waits for and reaps a child by pidfd. */
-static int try_pidfd(const struct probe *p)
+static int try_pidfd(const void *arg)
 {
     pid_t pid = fork();
     if (pid == 0) {
@@ -202,7 +183,7 @@ static int try_pidfd(const struct probe *p)
     return waitid(P_PIDFD, (id_t)fd, &info, WEXITED) == 0 ? 0 : errno;
 }
 
-static int try_openat2(const struct probe *p)
+static int try_openat2(const void *arg)
 {
     struct open_how how = { .flags = O_PATH | O_CLOEXEC,
                             .resolve = RESOLVE_BENEATH | RESOLVE_NO_MAGICLINKS };
@@ -229,7 +210,7 @@ static void namespaces(struct cli_doctor *d)
     };
     for (size_t i = 0; i < ARRAY_LEN(kinds); i++) {
         const struct probe p = { .flag = kinds[i].flag };
-        int code = in_child(try_unshare, &p);
+        int code = sys_environment_run_probe(try_unshare, &p);
         if (code != 0) {
             cli_doctor_note(d, CLI_CHECK_NAMESPACES, CLI_BAD, "%s: %s", kinds[i].name, why(code));
             return;
@@ -248,7 +229,7 @@ static void user_namespaces(struct cli_doctor *d)
         cli_doctor_note(d, CLI_CHECK_USERNS, CLI_BAD, "not in this kernel");
         return;
     }
-    int code = in_child(try_unshare, &p);
+    int code = sys_environment_run_probe(try_unshare, &p);
     if (code != 0) {
         cli_doctor_note(d, CLI_CHECK_USERNS, CLI_BAD, "%s (at most %llu)", why(code),
                         (unsigned long long)most);
@@ -262,27 +243,30 @@ void cli_doctor_kernel(struct cli_doctor *d, const char *path, uint64_t uid_base
 {
     const struct probe p = { .path = path, .uid_base = uid_base };
     struct utsname u;
-    bool root = geteuid() == 0;
     if (uname(&u) == 0) {
         cli_doctor_note(d, CLI_CHECK_KERNEL, cli_doctor_release(str_of(u.release)), "%s %s",
                         u.release, u.machine);
     }
-    user_namespaces(d);
-    note(d, CLI_CHECK_SECCOMP, in_child(try_seccomp, &p), "filters, kill and errno");
-    note(d, CLI_CHECK_PIDFD, in_child(try_pidfd, &p), "open, wait");
-    note(d, CLI_CHECK_OPENAT2, in_child(try_openat2, &p), "beneath, without magic links");
-    if (!root) {
-        static const enum cli_check skipped[] = { CLI_CHECK_NAMESPACES, CLI_CHECK_IDMAP,
-                                                  CLI_CHECK_OVERLAY, CLI_CHECK_TMPFS };
+    note(d, CLI_CHECK_SECCOMP, sys_environment_run_probe(try_seccomp, &p),
+         "filters, kill and errno");
+    note(d, CLI_CHECK_PIDFD, sys_environment_run_probe(try_pidfd, &p), "open, wait");
+    note(d, CLI_CHECK_OPENAT2, sys_environment_run_probe(try_openat2, &p),
+         "beneath, without magic links");
+    if (d->why_skipped != NULL) {
+        static const enum cli_check skipped[] = { CLI_CHECK_USERNS, CLI_CHECK_NAMESPACES,
+                                                  CLI_CHECK_IDMAP, CLI_CHECK_OVERLAY,
+                                                  CLI_CHECK_TMPFS };
         for (size_t i = 0; i < ARRAY_LEN(skipped); i++) {
-            cli_doctor_note(d, skipped[i], CLI_SKIPPED, "needs root to try");
+            cli_doctor_note(d, skipped[i], CLI_SKIPPED, "%s", d->why_skipped);
         }
         return;
     }
+    user_namespaces(d);
     namespaces(d);
-    note(d, CLI_CHECK_TMPFS, in_child(try_tmpfs, &p), "with size and inode limits");
-    note(d, CLI_CHECK_OVERLAY, in_child(try_overlay, &p), "mounted one");
-    int code = in_child(try_idmap, &p);
+    note(d, CLI_CHECK_TMPFS, sys_environment_run_probe(try_tmpfs, &p),
+         "with size and inode limits");
+    note(d, CLI_CHECK_OVERLAY, sys_environment_run_probe(try_overlay, &p), "mounted one");
+    int code = sys_environment_run_probe(try_idmap, &p);
     if (code == 0) {
         cli_doctor_note(d, CLI_CHECK_IDMAP, CLI_OK, "on the file system of %s", path);
     } else {

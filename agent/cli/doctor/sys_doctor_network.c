@@ -192,10 +192,10 @@ void cli_doctor_network(struct cli_doctor *d, const struct settings *s)
 {
     static const enum cli_check all[] = { CLI_CHECK_VETH, CLI_CHECK_NFT, CLI_CHECK_FORWARD,
                                           CLI_CHECK_FIREWALL };
-    if (!s->sandbox.allow_nat || geteuid() != 0) {
+    if (!s->sandbox.allow_nat || d->why_skipped != NULL) {
         for (size_t i = 0; i < ARRAY_LEN(all); i++) {
             cli_doctor_note(d, all[i], CLI_SKIPPED, "%s",
-                            s->sandbox.allow_nat ? "needs root to try" : "sandbox.allow_nat = no");
+                            s->sandbox.allow_nat ? d->why_skipped : "sandbox.allow_nat = no");
         }
         return;
     }

@@ -370,9 +370,9 @@ static int whiteout(struct unpack *u, struct str parent, const char *base, struc
     }
     struct stat st;
     if (errno != EEXIST || fstatat(u->tree.parent, name, &st, AT_SYMLINK_NOFOLLOW) < 0) {
-        return err_set(e, -errno,
-                       "cannot create the whiteout '%s' (a layer's mark for a deleted file)",
-                       u->path);
+        return err_set(
+            e, -errno, "cannot create the whiteout '%s' (a layer's mark for a deleted file)%s",
+            u->path, errno == EPERM ? "; in a container, node.data_dir needs a volume" : "");
     }
     if (!S_ISDIR(st.st_mode)) {
         return 0; /* this layer's own file of that name already hides the lower one */
