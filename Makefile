@@ -17,6 +17,15 @@ MAKEFLAGS += --no-builtin-rules
 .DELETE_ON_ERROR:
 SHELL := /bin/bash
 
+# Under sudo a second make does the work. Afterwards the user gets the files that root has made.
+ifeq ($(MAKELEVEL)$(if $(SUDO_UID),-sudo),0-sudo)
+.PHONY: under-sudo $(MAKECMDGOALS)
+under-sudo:
+	@trap 'packaging/chown-build $(or $(B),build)' EXIT; $(MAKE) --no-print-directory $(MAKECMDGOALS)
+$(MAKECMDGOALS): under-sudo
+	@:
+else
+
 VERSION := 0.6.0-dev
 # make ARCH=arm64 on an amd64 machine: another compiler (packaging/deps arm64), libraries in SYSROOT,
 # and a build directory of its own. SYSROOT=/ where the libraries are installed as foreign packages.
@@ -174,3 +183,5 @@ clean:
 .SECONDARY:
 
 -include $(shell find $(B) -type f -name '*.d' 2>/dev/null)
+
+endif # under sudo

@@ -1,6 +1,7 @@
 # Installation, packages and releases. The Makefile includes this file.
 #
 #   make install [DESTDIR=] [PREFIX=]
+#   make preflight                     says why no node can run here, without building the agent
 #   make deb                           build/agent_VERSION_ARCH.deb
 #   make wheel                         build/agentjobs-VERSION-py3-none-any.whl, also in a release
 #   make release [ARCHES=amd64]        build/release: binaries, packages, images, SBOMs and checksums
@@ -9,6 +10,14 @@
 #   make older                         the releases before that: build/older/VERSION/agent (packaging/older)
 
 PREFIX ?= /usr/local
+
+# Can a node run here? The program has the test of `agent serve`, and is built in a few seconds.
+.PHONY: preflight
+preflight: $(B)/preflight
+	@$< $$(sed -n 's/^#uid_base = //p' agent.conf.example)
+$(B)/preflight: packaging/preflight.c $(addprefix common/,sys/sys_environment.c sys/sys_file.c \
+		sys/sys_fd.c err.c str.c insist.c)
+	@mkdir -p $(@D); $(CC) $(LANGUAGE) -I. -ffunction-sections -Wl,--gc-sections -o $@ $^
 
 SYSCONFDIR ?= /etc
 SHELLS := bash zsh fish
