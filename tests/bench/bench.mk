@@ -1,6 +1,6 @@
 # Benchmarks and demos. The Makefile includes this file.
 #
-#   make bench [QUICK=1] | demo | demo-cluster
+#   make bench [QUICK=1]
 #   make bench-limits [QUICK=1] [AGENT=program]   of that, only limits and applies, on 1 and 3 nodes
 #   make bench-triggers [QUICK=1]     schedules, web hooks, messages: what they cost a node
 #   make bench-scale [QUICK=1]        costs at a size and at ten times it; a million runs in the history
@@ -18,9 +18,11 @@
 #   make check-interop                mixed clusters with Debian's Go memberlist
 #   make bench-routing [QUICK=1] [DATA=dir]   placement and sizes in a simulated cluster, against goals
 #   make bench-short-runs              real agents, and runs too short for placement to gain (root)
+#   make demo [KEEP=1]                 three nodes learn where encryption is fast; KEEP=1: until Ctrl-C (root)
+#   make demo-cluster                  five nodes with TLS and tokens; one is killed (root)
 #   make demo-routing                  a cluster of real agents that differ; who runs what (root)
 #   make demo-pipeline                 a video on three agents, one of which is killed (root)
-#   make demo-dashboard                such a cluster at work, to look at in a browser (root)
+#   make demo-dashboard                make demo KEEP=1, with more kinds of jobs to look at (root)
 #   make demo-triggers                 all that sets a job off; owners killed, a split, counted (root)
 
 .PHONY: bench bench-routing demo demo-cluster
@@ -156,48 +158,41 @@ check-interop: $(B)/agent
 	AGENT=$(abspath $(B)/agent) MEMBERLIST=$(abspath $(B)/bench/memberlist) \
 		$(PYTHON) -m pytest -q $(PYTEST_ARGS) tests/wire/memberlist_mixed.py
 
-demo:
-	packaging/deps demo
-	$(MAKE) -j$(JOBS) B=$(B) all
-	AGENT=$(abspath $(B)/agent) tests/demo/demo.sh
+# $(call prepare_demo,part of packaging/deps): installs, tests the environment, and builds.
+prepare_demo = @packaging/deps $1 && $(MAKE) -s preflight && \
+	packaging/show-progress $(words $(call objects,obj)) $(MAKE) -j$(JOBS) all && packaging/chown-build $(B)
+run_demo = @$(PYTHON) -B tests/demo/$1.py --agent $(abspath $(B)/agent) $(DEMO_ARGS)
 
-# Real agents on loopback whose processors differ by mask: how jobs find the right ones.
-.PHONY: demo-routing bench-short-runs
+.PHONY: demo-dashboard demo-routing demo-pipeline demo-triggers bench-short-runs
+demo:
+	$(call prepare_demo,demo)
+	$(call run_demo,demo) $(if $(filter-out 0 no,$(KEEP)),--keep)
+
+demo-dashboard:
+	$(call prepare_demo,demo)
+	$(call run_demo,demo) --keep --more-jobs
+
 demo-routing:
-	packaging/deps demo-routing
-	$(MAKE) -j$(JOBS) B=$(B) all
-	$(PYTHON) tests/demo/payoff.py --agent $(abspath $(B)/agent) --svg $(B)/routing.svg $(DEMO_ARGS)
+	$(call prepare_demo,demo)
+	$(call run_demo,payoff) --svg $(B)/routing.svg
+
+demo-pipeline:
+	$(call prepare_demo,demo-pipeline)
+	$(call run_demo,pipeline)
+
+demo-triggers:
+	$(call prepare_demo,demo-triggers)
+	@AGENT=$(abspath $(B)/agent) $(PYTHON) tests/demo/triggers.py
+
+demo-cluster:
+	$(call prepare_demo,demo)
+	@AGENT=$(abspath $(B)/agent) tests/demo/cluster.sh
 
 bench-short-runs:
-	packaging/deps bench
-	$(MAKE) -j$(JOBS) B=$(B) all $(B)/demo/crypt
-	$(PYTHON) tests/demo/routing.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt $(DEMO_ARGS)
-
-.PHONY: demo-pipeline
-demo-pipeline:
-	packaging/deps demo-pipeline
-	$(MAKE) -j$(JOBS) B=$(B) all
-	$(PYTHON) tests/demo/pipeline.py --agent $(abspath $(B)/agent) $(DEMO_ARGS)
-
-.PHONY: demo-dashboard
-demo-dashboard:
-	packaging/deps demo-routing
-	$(MAKE) -j$(JOBS) B=$(B) all
-	$(PYTHON) tests/demo/dashboard.py --agent $(abspath $(B)/agent)
+	$(call prepare_demo,bench)
+	@$(MAKE) -s $(B)/demo/crypt
+	$(call run_demo,routing) --crypt $(B)/demo/crypt
 
 $(B)/demo/crypt: tests/demo/crypt.c packaging/link
 	@mkdir -p $(@D); echo "  LINK    $@"
 	@packaging/link gcc -O2 -static -o $@ $< -lcrypto -lzstd
-
-# Three real nodes, a real mosquitto, a real curl.
-.PHONY: demo-triggers
-demo-triggers:
-	packaging/deps demo-triggers
-	$(MAKE) -j$(JOBS) B=$(B) all
-	AGENT=$(abspath $(B)/agent) $(PYTHON) tests/demo/triggers.py
-
-# Five real nodes as a closed cluster.
-demo-cluster:
-	packaging/deps demo
-	$(MAKE) -j$(JOBS) B=$(B) all
-	AGENT=$(abspath $(B)/agent) tests/demo/cluster.sh

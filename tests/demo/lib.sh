@@ -1,5 +1,5 @@
 #!/bin/bash
-# What the demos in bash share: sourced by demo.sh and cluster.sh with $dir as their directory.
+# Output, processes and clean-up for cluster.sh, which sources this file and sets $dir.
 
 need_root() {
     if [ "$(id -u)" -ne 0 ]; then

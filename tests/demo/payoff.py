@@ -14,14 +14,13 @@ import hashlib
 import math
 import os
 import pathlib
-import re
 import subprocess
-import tarfile
 import tempfile
 
+import local_cluster
 import routing
+from local_cluster import call
 
-OPENSSL = "/usr/bin/openssl"
 OLD = "-AESNI,-CLMUL,-SHA"
 NODES = [("new-1", ""), ("old-1", OLD), ("new-2", ""), ("old-2", OLD)]
 # Each script reads the file f so many times. SHA-512 is the control: it uses neither instruction.
@@ -53,27 +52,15 @@ def calibrate_script(script: str) -> str:
             + script.format(times=math.ceil(times * RUN_SECONDS / seconds)))
 
 
-class Cluster(routing.Cluster):
-    programs = [OPENSSL]
-
-    def push(self) -> None:
-        """The image has this machine's busybox, the programs and their libraries."""
-        path = self.dir / "image.tar"
-        path.write_bytes(routing.tiny_image.busybox_layer("/bin/busybox"))
-        listed = subprocess.check_output(["ldd", *self.programs], text=True)
-        with tarfile.open(path, "a", dereference=True) as tar:
-            for name in sorted({*self.programs, *re.findall(r"/[^\s:]+", listed)}):
-                tar.add(name)
-        self.command("push", path, routing.IMAGE)
-
+class Cluster(local_cluster.Cluster):
     def run_job(self, job: str, entry: int) -> tuple[str, float]:
         """Returns the run's node and processor seconds."""
         port = self.nodes[entry][1]
-        _, run = routing.call(port, "POST", f"/v1/jobs/{job}/runs", PAYLOAD, timeout=90, wait=60)
+        _, run = call(port, "POST", f"/v1/jobs/{job}/runs", PAYLOAD, timeout=90, wait=60)
         if run.get("state") != "succeeded":
             raise SystemExit(f"demo: a run of {job} did not succeed: {run}")
         if job.startswith("sha"):
-            _, output = routing.call(port, "GET", f"/v1/runs/{run['id']}/output")
+            _, output = call(port, "GET", f"/v1/runs/{run['id']}/output")
             if output != hashlib.new(job, PAYLOAD).hexdigest().encode() + b" *f\n":
                 raise SystemExit(f"demo: run {run['id']} has a wrong hash: {output}")
         return run["node"], run["resources"]["cpu_seconds"]
@@ -137,7 +124,7 @@ def main() -> None:
     print("The old nodes hide their AES and SHA instructions. sha512 uses neither.")
     with contextlib.ExitStack() as stack:
         clusters = {policy: stack.enter_context(contextlib.closing(Cluster(
-            os.path.realpath(a.agent), None, {"routing.policy": policy}, NODES, jobs)))
+            a.agent, NODES, jobs, {"routing.policy": policy})))
             for policy in POLICIES}
         used = play_runs(clusters, a.runs)
         for words in ["profile", "aes"], ["status"]:

@@ -14,8 +14,9 @@ import pathlib
 import subprocess
 from typing import Any
 
+import local_cluster
 import payoff
-import routing
+from local_cluster import IMAGE, OPENSSL, call
 
 FFMPEG = "ffmpeg -nostdin -v error"
 NODES = [("old-1", payoff.OLD), ("old-2", payoff.OLD), ("new", "")]
@@ -38,30 +39,30 @@ STEPS: dict[str, tuple[dict[str, Any], str]] = {
 }
 
 
-class Cluster(payoff.Cluster):
-    programs = [payoff.OPENSSL, "/usr/bin/ffmpeg"]
+class Cluster(local_cluster.Cluster):
+    programs = [OPENSSL, "/usr/bin/ffmpeg"]
 
     def apply(self) -> None:
         for job, (after, script) in STEPS.items():
-            status, body = routing.call(self.nodes[0][1], "PUT", f"/v1/jobs/{job}", {
-                "image": routing.IMAGE, "command": ["/bin/sh", "-ec", script], "files": "/out",
+            status, body = call(self.nodes[0][1], "PUT", f"/v1/jobs/{job}", {
+                "image": IMAGE, "command": ["/bin/sh", "-ec", script], "files": "/out",
                 "triggers": {"after": [after] if after else []}})
             assert status == 201, body
 
     def spread_image(self) -> None:
         """Without this, fetching and unpacking ffmpeg costs more than any step here can gain."""
         for name, _, _ in self.nodes:
-            self.command("submit", routing.IMAGE, "--wait", "-p", os.devnull,
+            self.command("submit", IMAGE, "--wait", "-p", os.devnull,
                          "--require", f"node.name={name}", "--", "/bin/true")
 
     def read_steps(self, root: str) -> dict[str, Any]:
         """Returns the record of each job's run."""
-        _, body = routing.call(self.nodes[1][1], "GET", f"/v1/runs/{root}/pipeline")
+        _, body = call(self.nodes[1][1], "GET", f"/v1/runs/{root}/pipeline")
         return {step["job"]: step["run"] for step in body.get("steps", []) if "run" in step}
 
     def judge_move(self, run: str) -> str:
         """Compares the times that were expected on new and on old-1 when the run was placed."""
-        _, body = routing.call(self.nodes[0][1], "GET", f"/v1/runs/{run}/placement")
+        _, body = call(self.nodes[0][1], "GET", f"/v1/runs/{run}/placement")
         seconds = {c["node"]: c["expected"]["transfer_seconds"] + c["expected"]["run_seconds"]
                    for c in body["candidates"] if "expected" in c}
         if not {"new", "old-1"} <= seconds.keys():
@@ -162,7 +163,7 @@ def main() -> None:
           "ffmpeg is as fast on all three.", flush=True)
     if "sha_ni" not in pathlib.Path("/proc/cpuinfo").read_text():
         print("This processor has no x86 SHA instructions, so no step is expected to move.")
-    with contextlib.closing(Cluster(os.path.realpath(a.agent), None, {}, NODES, STEPS)) as cluster:
+    with contextlib.closing(Cluster(a.agent, NODES, STEPS, {})) as cluster:
         cluster.spread_image()
         show_placement(cluster, a.rounds)
         show_failover(cluster)

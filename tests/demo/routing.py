@@ -8,32 +8,26 @@ Six nodes on loopback, with default settings. Each runs its jobs with a mask of 
 extensions. Files of this machine arrive at random nodes to be encrypted, hashed and compressed,
 while the jobs are edited and their image is replaced. Each policy has a cluster of its own, and all
 get the same stream at the same time, so that other load on the machine disturbs them alike. Nothing
-is left behind. payoff.py and dashboard.py use this file's cluster.
+is left behind.
 """
 import argparse
 import collections
 import contextlib
 import hashlib
-import http.client
 import json
 import math
 import os
 import pathlib
 import random
-import shutil
-import socket
 import subprocess
-import sys
-import tempfile
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
-import tiny_image  # noqa: E402
+import local_cluster
+from local_cluster import IMAGE, call, tiny_image
 
 NO_AES = "-AESNI,-CLMUL"
 NODES = [("full-1", ""), ("full-2", ""), ("full-3", ""), ("nosha-1", "-SHA"),
          ("noaes-1", NO_AES), ("noaes-2", NO_AES)]
-IMAGE = "demo/routing:1"
 JOBS = {
     "aes-gcm": "crypt gcm",
     "sha-256": "crypt sha",
@@ -50,27 +44,6 @@ PACKAGES = ["bash", "binutils-common", "coreutils", "cpp-12", "dpkg", "gcc-12", 
             "libc6-dev", "libssl-dev", "libssl3", "perl-base", "util-linux"]
 SMALLEST, LARGEST = 64 << 10, 32 << 20
 POLICIES = ["random", "least-loaded", "power-of-two", "learned"]
-ENDED = {"succeeded", "failed", "timed_out", "cancelled", "lost"}
-
-
-def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
-
-
-def call(port, method, path, body=None, timeout=30, wait=0):
-    c = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
-    try:
-        headers = {"Prefer": f"wait={wait}"} if wait else {}
-        if isinstance(body, dict):
-            body, headers = json.dumps(body), {"Content-Type": "application/json"}
-        c.request(method, path, body=body, headers=headers)
-        r = c.getresponse()
-        data = r.read()
-        return r.status, json.loads(data) if data[:1] in b"{[" else data
-    finally:
-        c.close()
 
 
 def debian_files():
@@ -123,42 +96,10 @@ def image_with_crypt(path, program, version):
     path.write_bytes(tiny_image.tar_of(outer))
 
 
-class Cluster:
-    """These nodes with these jobs. `more` has further settings for every node."""
-
-    def __init__(self, agent, crypt, more, masks=NODES, jobs=JOBS):
-        self.agent, self.crypt, self.jobs = agent, crypt, jobs
-        self.edits = collections.Counter()
-        self.dir = pathlib.Path(tempfile.mkdtemp(prefix="agent-demo-routing-"))
-        self.dir.chmod(0o711)
-        self.nodes, join = [], None
-        for name, mask in masks:
-            port, gossip = free_port(), free_port()
-            log = open(self.dir / f"{name}.log", "wb")
-            settings = {"node.name": name, "node.data_dir": self.dir / name, "node.user": "nobody",
-                        "node.capabilities_mask": mask,
-                        "http.listen": f"127.0.0.1:{port}", "gossip.listen": f"127.0.0.1:{gossip}",
-                        **more}
-            if join:
-                settings["gossip.join"] = join
-            join = join or f"127.0.0.1:{gossip}"
-            process = subprocess.Popen(
-                [agent, "serve", *(f"--{k}={v}" for k, v in settings.items() if v != "")],
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-            self.nodes.append((name, port, process))
-        try:
-            self.wait("every node to know every other", self.whole)
-            self.push()
-            self.apply()
-            self.wait("the jobs to be known everywhere", self.jobs_known)
-        except BaseException:
-            self.close()
-            raise
-
-    def command(self, *words):
-        env = {**os.environ, "AGENT_ADDR": f"127.0.0.1:{self.nodes[0][1]}"}
-        return subprocess.run([self.agent, *words], check=True, stdout=subprocess.PIPE, text=True,
-                              env=env).stdout
+class Cluster(local_cluster.Cluster):
+    def __init__(self, agent, crypt, settings):
+        self.crypt, self.edits = crypt, collections.Counter()
+        super().__init__(agent, NODES, JOBS, settings)
 
     def push(self):
         """Pushes to one node, as a user does; the others fetch the image."""
@@ -167,11 +108,8 @@ class Cluster:
 
     def apply(self):
         for job, script in self.jobs.items():
-            status, body = call(self.nodes[0][1], "PUT", f"/v1/jobs/{job}", {
-                "image": IMAGE, "command": ["/bin/sh", "-c", script],
-                "labels": {"release": str(self.edits["label"])},
-                "env": {"RELEASE": str(self.edits["variable"])}})
-            assert status in (200, 201), body
+            self.put_job(job, script, labels={"release": str(self.edits["label"])},
+                         env={"RELEASE": str(self.edits["variable"])})
 
     def edit(self, what):
         """Changes a label, a variable or the image of all jobs."""
@@ -180,73 +118,6 @@ class Cluster:
             self.push()
         else:
             self.apply()
-
-    def own_cpu_seconds(self):
-        """Processor time of the agents' own processes so far, without that of the runs."""
-        agents = {process.pid for _, _, process in self.nodes}
-        ticks = 0
-        for stat in pathlib.Path("/proc").glob("[0-9]*/stat"):
-            try:
-                fields = stat.read_text().rpartition(")")[2].split()
-                if agents & {int(stat.parent.name), int(fields[1])} and \
-                        (stat.parent / "exe").samefile(self.agent):
-                    ticks += int(fields[11]) + int(fields[12])
-            except (OSError, IndexError):
-                pass  # the process has ended
-        return ticks / os.sysconf("SC_CLK_TCK")
-
-    def wait(self, what, ready, seconds=60):
-        end = time.monotonic() + seconds
-        while True:
-            try:
-                if ready():
-                    return
-            except OSError:
-                pass
-            if any(p.poll() is not None for _, _, p in self.nodes) or time.monotonic() > end:
-                for name, _, _ in self.nodes:
-                    sys.stderr.write((self.dir / f"{name}.log").read_text(errors="replace")[-2000:])
-                raise SystemExit(f"demo: waited in vain for {what}")
-            time.sleep(0.1)
-
-    def whole(self):
-        for _, port, _ in self.nodes:
-            status, body = call(port, "GET", "/v1/nodes", timeout=5)
-            if status != 200 or sum(n["state"] == "alive" for n in body["nodes"]) < len(self.nodes):
-                return False
-        return True
-
-    def jobs_known(self):
-        return all(call(port, "GET", f"/v1/jobs/{job}", timeout=5)[0] == 200
-                   for _, port, _ in self.nodes for job in self.jobs)
-
-    def runs(self):
-        out, after = [], ""
-        while True:
-            status, body = call(self.nodes[0][1], "GET", f"/v1/runs?limit=1000{after}", timeout=60)
-            assert status == 200, body
-            out += body["runs"]
-            if not body.get("next"):
-                return out
-            after = "&after=" + body["next"]
-
-    def ended(self, ids):
-        """Waits for these runs, and returns their records."""
-        self.wait("the runs to end",
-                  lambda: {r["id"] for r in self.runs() if r["state"] in ENDED} >= set(ids), 300)
-        runs = {r["id"]: r for r in self.runs()}
-        return [runs[each] for each in ids]
-
-    def close(self):
-        for _, _, process in self.nodes:
-            process.terminate()
-        for _, _, process in self.nodes:
-            try:
-                process.wait(30)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait(10)
-        shutil.rmtree(self.dir, ignore_errors=True)
 
 
 def share_line(runs):
@@ -359,7 +230,7 @@ def main():
           f"{sizes[-1] / 2**20:.0f} MiB, {sum(sizes) >> 20} MiB in all")
     with contextlib.ExitStack() as stack:
         clusters = {policy: stack.enter_context(contextlib.closing(
-                        Cluster(os.path.realpath(a.agent), a.crypt, {"routing.policy": policy})))
+                        Cluster(a.agent, a.crypt, {"routing.policy": policy})))
                     for policy in dict.fromkeys(a.policy or ["least-loaded", "learned"])}
         results = stream(clusters, plan)
         own = {policy: cluster.own_cpu_seconds() for policy, cluster in clusters.items()}
