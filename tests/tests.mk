@@ -19,7 +19,7 @@
 #   make check-more                    what .ci/run adds to them (root)
 #   make check-slow                    what is too slow for that (root); these three take STEPS=names
 #   make check-all                     all three
-#   make check-fresh [CODENAME=trixie] make demo and make check in a new root of Debian
+#   make check-fresh [CODENAME=trixie] [SKIP='make check']   README's commands, in a new root of Debian
 #   make check-vm [GUEST=base] [PART=quick|slow]   the virtual machine lab (tests/vm)
 #   make check-arm64                   the same for arm64, and a cluster of both architectures
 #   make check-kubernetes [FAMILY=ipv4|ipv6] [KUBERNETES_BIN=folder]   the DaemonSet in the lab (root)
@@ -87,7 +87,7 @@ VIRTUAL_SRC := $(wildcard tests/lib/virtual_*.c)
 TESTLIB_SRC := $(filter-out $(VIRTUAL_SRC),$(wildcard tests/lib/*.c tests/sim/route_sim*.c))
 UNIT_SRC := $(wildcard tests/unit/test_*.c)
 FUZZ_SRC := $(wildcard tests/fuzz/fuzz_*.c)
-ALL_C := $(SRC) agent/main.c $(TESTLIB_SRC) $(VIRTUAL_SRC) $(UNIT_SRC) $(FUZZ_SRC) \
+ALL_C := $(SRC) agent/main.c packaging/preflight.c $(TESTLIB_SRC) $(VIRTUAL_SRC) $(UNIT_SRC) $(FUZZ_SRC) \
 	$(wildcard tests/sim/*.c tests/wire/*.c tests/bench/*.c tests/system/*.c tests/vm/*.c)
 ALL_H := $(HDR) $(wildcard tests/*/*.h)
 
@@ -330,7 +330,7 @@ TIDY_DIR := $(B)/tidy$(DEPTH:%=-%)
 TIDY_FLAGS_short := -Xclang -analyzer-config -Xclang max-nodes=40000
 TIDY_TESTS := $(filter-out $(shell grep '\.c$$' tests/check/unlinted.txt), \
 	$(wildcard tests/*/*.c tests/*/*/*.c))
-TIDY := $(patsubst %.c,$(TIDY_DIR)/%.ok,$(call only,$(SRC) agent/main.c $(TIDY_TESTS)))
+TIDY := $(patsubst %.c,$(TIDY_DIR)/%.ok,$(call only,$(SRC) agent/main.c packaging/preflight.c $(TIDY_TESTS)))
 CPPCHECK := cppcheck --quiet --error-exitcode=1 --std=c11 --inline-suppr -j $(JOBS) \
 	--enable=warning,performance,portability --suppressions-list=tests/check/cppcheck.txt \
 	--template='{file}:{line}: {severity}: {message} [{id}]' -I. -D_GNU_SOURCE -D__linux__ -D__x86_64__ \
@@ -390,7 +390,7 @@ check-package: $(B)/agent
 check-reproducible:
 	@tests/check/reproducible.sh
 check-fresh:
-	@tests/check/fresh.sh $(or $(CODENAME),bookworm) demo check
+	@$(CHECK)/fresh.py $(or $(CODENAME),bookworm) $(if $(SKIP),--skip '$(SKIP)')
 check-selftest:
 	@$(CHECK)/selftest.py
 
@@ -423,6 +423,7 @@ quick:
 
 check:
 	packaging/deps check
+	@test "$$(id -u)" -ne 0 || $(MAKE) -s preflight
 	@$(RUN_PLAN) check $(STEPS)
 
 check-more:

@@ -29,9 +29,9 @@ class Podman:
                       "--cgroup-manager", "cgroupfs", "--events-backend", "none",
                       "--runtime", "runc"]  # crun refuses a machine with cgroups of both versions
         (self.dir / "data").mkdir()
-        self.options = ["--network", "none", "--pull", "never", "--ulimit", "nofile=4096:4096",
-                        "--ulimit", "nproc=4096:4096", "--cgroup-parent", f"/{self.name}",
-                        "-v", f"{self.dir}/data:/var/lib/agent"]
+        self.limits = ["--pull", "never", "--ulimit", "nofile=4096:4096",
+                       "--ulimit", "nproc=4096:4096", "--cgroup-parent", f"/{self.name}"]
+        self.options = [*self.limits, "--network", "none", "-v", f"{self.dir}/data:/var/lib/agent"]
 
     def __call__(self, *args, check=True, stdin=b""):
         p = subprocess.run([*self.words, *args], input=stdin, capture_output=True, timeout=120)

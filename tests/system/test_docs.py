@@ -11,6 +11,7 @@ import urllib.request
 
 import pytest
 
+import readme
 from conftest import AGENT, free_port, wait_for
 from data_jobs import directory, finish, needs_loop
 from test_devices import KIND, Vendor
@@ -24,8 +25,7 @@ def blocks(name, after="", before="\0"):
     """The indented blocks of a page between two of its sentences."""
     with open(os.path.join(ROOT, name), encoding="utf-8") as f:
         text = f.read().partition(after)[2].partition(before)[0] if after else f.read()
-    found = re.findall(r"(?:^    .*\n|^\n(?=    ))+", text, re.M)
-    return [re.sub(r"^    ", "", block, flags=re.M).strip("\n") for block in found]
+    return readme.list_blocks(text)
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def paste(tmp_path):
 def test_the_readme_can_be_pasted(node, paste, tmp_path):
     if not os.path.exists("/bin/busybox"):
         pytest.skip("there is no /bin/busybox (busybox-static)")
-    lines = "\n".join(blocks("README.md", "## The first jobs", "A second machine"))
+    lines = "\n".join(blocks("README.md", "## Input, output", "A second machine"))
     assert "agent push" in lines and "agent trigger ls" in lines
     shutil.copy(os.path.join(ROOT, "README.md"), tmp_path)
     p = paste(lines, AGENT_ADDR=node.addr)
@@ -91,7 +91,7 @@ def test_the_documents_of_the_manual_are_taken(node, tmp_path):
 
 
 def with_the_readmes_image(node, paste):
-    image = next(b for b in blocks("README.md", "## The first jobs") if "agent push" in b)
+    image = next(b for b in blocks("README.md", "## Input, output") if "agent push" in b)
     assert paste(image.splitlines()[0], AGENT_ADDR=node.addr).returncode == 0
     return node
 
