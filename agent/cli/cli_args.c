@@ -242,6 +242,44 @@ static int check_early(const struct cli_args *a, struct err *e)
     return 0;
 }
 
+/* Returns the start of arg that names an option of the command, such as "--delay" or "-m", or an
+ * empty string. A word like "-threads" counts as another program's option, not as "-t hreads". */
+static struct str match_option_name(const struct cli_command *c, const char *arg)
+{
+    const struct str name = { arg, strcspn(arg, "=") };
+
+    if (name.n < 2 || arg[0] != '-') {
+        return STR("");
+    }
+    if (arg[1] == '-') {
+        return find_long(c, str_slice(name, 2, name.n)) != NULL ? name : STR("");
+    }
+    for (const char *p = arg + 1; *p != '\0'; p++) {
+        const struct cli_option *o = find_letter(c, *p);
+        if (o == NULL || (o->value != NULL && p[1] >= 'a' && p[1] <= 'z')) {
+            return STR("");
+        }
+        if (o->value != NULL) {
+            break;
+        }
+    }
+    return str_slice(name, 0, 2);
+}
+
+static struct str find_passed_option(const struct cli_args *a)
+{
+    for (size_t i = 0; i < a->rest_len && strcmp(a->rest[i], "--") != 0; i++) {
+        const struct str name = match_option_name(a->command, a->rest[i]);
+        /* as in "agent debug RUN df -h" */
+        const bool is_for_program =
+            a->command == &cli_commands[CLI_DEBUG] && str_among(name, "-h --help");
+        if (name.n != 0 && !is_for_program) {
+            return name;
+        }
+    }
+    return STR("");
+}
+
 int cli_args_parse(int argc, char **argv, struct cli_args *ret, struct err *e)
 {
     memset(ret, 0, offsetof(struct cli_args, given));
@@ -267,6 +305,7 @@ int cli_args_parse(int argc, char **argv, struct cli_args *ret, struct err *e)
             ret->rest_given = true;
             ret->rest = &argv[w.at];
             ret->rest_len = (size_t)(argc - w.at);
+            ret->passed_option = find_passed_option(ret);
             break;
         }
         if (arg[0] != '-' || arg[1] == '\0' || is_setting(ret->command, arg)) {

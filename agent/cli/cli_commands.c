@@ -61,24 +61,28 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_SUBMIT] = { .name = "submit",
                      .usage = "JOB|IMAGE [options] [[--] ARG ...]",
                      .summary = "start a run of a job or of an image",
-                     .text = "A name with '/', ':' or '@' is an image; any other name is a job. "
-                             "Arguments after an image, or after '--', replace the image's Cmd "
-                             "and keep its Entrypoint. Arguments after a job are appended to the "
-                             "job's command. Options marked 'image' apply only to a one-off run "
-                             "of an image; a job sets these in its document. The other options "
-                             "apply to this one run. A token that may only submit can use them as "
-                             "far as the job's \"callers\" allows.\n"
-                             "Without --wait the run's id is printed. A file on stdin (agent "
-                             "submit JOB < FILE) or a pipeline (COMMAND | agent submit JOB) "
-                             "becomes the payload. The input of a shell loop, a script on stdin "
-                             "and a pipe into sudo are not read; '-p -' always reads stdin.\n"
-                             "With --wait, stdin is the payload unless it is a terminal, and the "
-                             "run's stdout and stderr are passed through. Ctrl-C cancels the run; "
-                             "a second Ctrl-C exits at once. --payload and --data take precedence "
-                             "over stdin.\n"
-                             "Exit code with --wait: the run's own; 124 timed out, 125 the "
-                             "agent's side failed, 126 not executable, 127 not found, 128+n ended "
-                             "by signal n.",
+                     .text =
+                         "A name with '/', ':' or '@' is an image; any other name is a job. "
+                         "Arguments after an image, or after '--', replace the image's Cmd "
+                         "and keep its Entrypoint. Arguments after a job are appended to the "
+                         "job's command. Write options before the arguments: an option among a "
+                         "job's arguments is refused at a terminal, and elsewhere passed on with "
+                         "a warning, unless '--' precedes it.\n"
+                         "Options marked 'image' apply only to a one-off run "
+                         "of an image; a job sets these in its document. The other options "
+                         "apply to this one run. A token that may only submit can use them as "
+                         "far as the job's \"callers\" allows.\n"
+                         "Without --wait the run's id is printed. A file on stdin (agent "
+                         "submit JOB < FILE) or a pipeline (COMMAND | agent submit JOB) "
+                         "becomes the payload. The input of a shell loop, a script on stdin "
+                         "and a pipe into sudo are not read; '-p -' always reads stdin.\n"
+                         "With --wait, stdin is the payload unless it is a terminal, and the "
+                         "run's stdout and stderr are passed through. Ctrl-C cancels the run; "
+                         "a second Ctrl-C exits at once. --payload and --data take precedence "
+                         "over stdin.\n"
+                         "Exit code with --wait: the run's own; 124 timed out, 125 the "
+                         "agent's side failed, 126 not executable, 127 not found, 128+n ended "
+                         "by signal n.",
                      OPTIONS(submit_options),
                      .groups = TABLE,
                      .args_min = 1,

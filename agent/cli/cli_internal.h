@@ -166,6 +166,8 @@ struct cli_args {
     char **rest; /* the arguments after "--" */
     size_t rest_len;
     bool rest_given; /* there was a "--" */
+    /* The first of the command's own options in `rest` that no "--" precedes; empty: none. */
+    struct str passed_option;
     struct cli_given given[CLI_GIVEN_MAX];
     const char *pos[CLI_POS_MAX];
 };

@@ -174,6 +174,19 @@ static int prepare(struct cli_ctx *ctx, struct err *e)
     return rc;
 }
 
+int cli_check_passed_option(const struct cli_args *a)
+{
+    if (a->passed_option.n == 0) {
+        return CLI_EXIT_OK;
+    }
+    const bool refuses = cli_is_tty(STDERR_FILENO);
+    return cli_fail(refuses ? CLI_EXIT_USAGE : CLI_EXIT_OK,
+                    "%s'%.*s' %s to the run's program, not to 'agent %s': put the option before "
+                    "the program's arguments, or put '--' before those to pass it on",
+                    refuses ? "" : "warning: ", STR_ARG(a->passed_option),
+                    refuses ? "would go" : "goes", a->command->name);
+}
+
 static int run(struct cli_ctx *ctx, int argc, char **argv)
 {
     struct err e = { .code = 0 };

@@ -143,6 +143,9 @@ void cli_progress_wrote(struct cli_progress *p, int fd, struct str data);
 /* Erases the progress line. */
 void cli_progress_clear(struct cli_progress *p);
 bool cli_is_tty(int fd);
+/* Reports a->passed_option, if any. Returns CLI_EXIT_USAGE if stderr is a terminal. Elsewhere it
+ * only warns and returns CLI_EXIT_OK, because a script may mean to pass that word on. */
+int cli_check_passed_option(const struct cli_args *a);
 /* Waits between two screen refreshes. Returns true if the user pressed q. */
 bool cli_pause(int ms);
 /* Appends a line from stdin to out. On a terminal it shows the prompt and turns echo off. */

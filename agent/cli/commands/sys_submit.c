@@ -293,6 +293,10 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     struct cli_progress progress;
     bool shown = false;
     bool wait = cli_args_has(&ctx->args, "wait");
+    if (ctx->args.passed_option.n != 0 && is_job(ctx, str_of(ctx->args.pos[0])) &&
+        cli_check_passed_option(&ctx->args) != CLI_EXIT_OK) {
+        return CLI_EXIT_USAGE;
+    }
     if (wait && cli_args_has(&ctx->args, "detach")) {
         return cli_fail(CLI_EXIT_USAGE, "'--wait' and '--detach' exclude each other");
     }
