@@ -14,7 +14,7 @@ import patience
 import sandbox_client as sc
 from conftest import BUILD, wait_until
 from faults import PAUSE, go_on
-from netlab import Lab, NODE4, NODE6, WORLD4
+from netlab import Lab, Namespace, NODE4, NODE6, WORLD4
 from sandbox_client import Launcher, busybox_layer
 
 DRIVER, PROBES = BUILD / "sandbox_driver", BUILD / "probes"
@@ -451,3 +451,58 @@ def test_forwarding_stays_on_while_another_agent_needs_it(unrouted):
                                                            f"{OPEN6} 80 from {NODE6}"]
     boxes[1].kill(signal.SIGTERM)
     assert forwarding(lab) == ["0", "0"] and lab.links() == [] and lab.tables() == []
+
+
+ADVERTISE = """
+import socket, struct
+s = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
+s.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
+link = socket.if_nametoindex("w0")
+s.bind(("fe80::1", 0, 0, link))
+s.sendto(struct.pack("!BBHBBHII", 134, 0, 0, 64, 0, 1800, 0, 0), ("ff02::1", 0, 0, link))"""
+
+
+@pytest.mark.parametrize("at_first_run", ["advertised route", "static address", "no address"])
+def test_forwarding_costs_no_advertised_route(unrouted, at_first_run):
+    def has_route():
+        return "via fe80::1" in lab.node.sh("ip -6 route show default proto ra").stdout
+
+    def advertise():
+        wait_until("the machine accepts an advertisement",
+                   lambda: lab.world.run(sys.executable, "-c", ADVERTISE) and has_route(), 5)
+    lab, boxes = unrouted
+    lab.world.sh("ip addr add fe80::1/64 dev w0 nodad")
+    lab.node.sh("ip -6 route del default")
+    if at_first_run == "advertised route":
+        advertise()
+    elif at_first_run == "no address":
+        lab.node.sh(f"ip addr del {NODE6}/64 dev up0")
+    boxes.append(start(lab, sandbox__nat_forwarding="yes"))
+    assert answers(boxes[0], ask(OPEN4)) == [f"{OPEN4} 80 from {NODE4}"]
+    if at_first_run != "advertised route":
+        advertise()
+    assert answers(boxes[0], ask(OPEN4)) == [f"{OPEN4} 80 from {NODE4}"]
+    assert has_route()
+    assert forwarding(lab) == ["1", "1" if at_first_run == "static address" else "0"]
+    boxes[0].kill(signal.SIGTERM)
+    assert has_route()
+
+
+def test_a_neighbour_is_not_routed(unrouted, request):
+    """The name of the machine's second interface begins like that of a job's."""
+    def reaches_world():
+        return neighbour.run("busybox", "ping", "-c1", "-W1", WORLD4, check=False).returncode == 0
+    lab, boxes = unrouted
+    neighbour = Namespace()
+    request.addfinalizer(neighbour.close)
+    lab.node.sh(f"""ip link add agg0 up type bridge; ip addr add 192.0.2.1/24 dev agg0
+        ip link add port up master agg0 type veth peer name n0 netns {neighbour.holder.pid}""")
+    neighbour.sh("ip link set n0 up; ip addr add 192.0.2.2/24 dev n0\n"
+                 "ip route add default via 192.0.2.1")
+    lab.world.sh(f"ip route add 192.0.2.0/24 via {NODE4}")
+    lab.node.sysctl("net.ipv4.ip_forward", 1)
+    wait_until("a router would forward the packet", reaches_world)
+    lab.node.sysctl("net.ipv4.ip_forward", 0)
+    boxes.append(start(lab, sandbox__nat_forwarding="yes"))
+    assert answers(boxes[0], ask(OPEN4)) == [f"{OPEN4} 80 from {NODE4}"]
+    assert not reaches_world()

@@ -706,6 +706,9 @@ static void table_hooks(struct netlink *n, const struct nat_plan *p, const struc
             rule(n, p, "forward");
             x_meta(n, i == 0 ? NFT_META_IIFNAME : NFT_META_OIFNAME);
             x_cmp(n, NFT_CMP_EQ, p->prefix, 2);
+            static const char kind[16] = "veth"; /* not the machine's own bond "agg0" */
+            x_meta(n, i == 0 ? NFT_META_IIFKIND : NFT_META_OIFKIND);
+            x_cmp(n, NFT_CMP_EQ, kind, sizeof(kind));
             x_verdict(n, NF_ACCEPT, NULL);
             done(n);
         }

@@ -12,11 +12,13 @@
  * anchor, keeps an empty nat chain, and drops what jobs send while our rules are missing. The
  * anchor need not outlive the launcher's socket, so it can have an owner from Linux 5.12 on.
  */
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>
 #include <linux/rtnetlink.h>
+#include <netinet/in.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
@@ -33,27 +35,64 @@ static bool sysctl_on(const char *path)
     return sys_read_text(AT_FDCWD, path, text, sizeof(text)) > 0 && text[0] != '0';
 }
 
-/* A dump callback: sets *arg to true for a route learned from a router advertisement. Turning IPv6
- * forwarding on would make the kernel forget such routes, so we never do that if there are any. */
-static void has_ra_route(void *arg, const struct nlmsghdr *h)
+struct routes6 {
+    bool has_advertised; /* some route comes from a router advertisement */
+    bool has_global;     /* some route leads beyond loopback and link-local addresses */
+};
+
+static void note_route6(void *arg, const struct nlmsghdr *h)
 {
+    struct routes6 *found = arg;
     struct rtmsg r;
-    if (h->nlmsg_type == RTM_NEWROUTE && h->nlmsg_len >= NLMSG_LENGTH(sizeof(r))) {
-        memcpy(&r, (const char *)h + NLMSG_HDRLEN, sizeof(r));
-        *(bool *)arg = *(bool *)arg || r.rtm_protocol == RTPROT_RA;
+    const size_t at = NLMSG_LENGTH(sizeof(r));
+    size_t len = 0;
+    if (h->nlmsg_type != RTM_NEWROUTE || h->nlmsg_len < at) {
+        return;
     }
+    memcpy(&r, (const char *)h + NLMSG_HDRLEN, sizeof(r));
+    const uint8_t *to = netlink_attr((const char *)h + at, h->nlmsg_len - at, RTA_DST, &len);
+    const bool is_local =
+        to != NULL && len == 16 && (to[0] >= 0xfe || memcmp(to, &in6addr_loopback, len) == 0);
+    found->has_advertised = found->has_advertised || r.rtm_protocol == RTPROT_RA;
+    found->has_global = found->has_global || (r.rtm_type == RTN_UNICAST && !is_local);
 }
 
-static bool routes_by_ra(struct nat *n)
+/* IPv6 forwarding makes the machine a router, which drops what router advertisements have told it.
+ * So it is only for machines with routes of their own. Without any route, the first advertisement
+ * may be yet to come. */
+static bool has_only_static_routes6(struct nat *n)
 {
     const struct rtmsg r = { .rtm_family = AF_INET6 };
-    bool found = false;
+    struct routes6 found = { false, false };
     struct netlink m;
     sandbox_nat_message(n, &m);
     netlink_begin(&m, RTM_GETROUTE, NLM_F_DUMP, &r, sizeof(r));
     netlink_end(&m);
     n->seq = m.seq;
-    return sys_netlink_dump(n->route, &n->out, has_ra_route, &found) < 0 || found;
+    return sys_netlink_dump(n->route, &n->out, note_route6, &found) >= 0 && found.has_global &&
+           !found.has_advertised;
+}
+
+/* Lets the interfaces that accept router advertisements, and future ones ("default"), do so while
+ * forwarding is on. This is not undone: without forwarding, accept_ra = 2 means the same as 1. */
+static int keep_accepting_advertisements(void)
+{
+    DIR *all = opendir("/proc/sys/net/ipv6/conf");
+    int rc = 0;
+    if (all == NULL) {
+        return -errno;
+    }
+    for (const struct dirent *d; rc >= 0 && (d = readdir(all)) != NULL;) {
+        AUTO_FD int link = openat(dirfd(all), d->d_name, O_PATH | O_DIRECTORY | O_CLOEXEC);
+        char text[8];
+        if (link >= 0 && sys_read_text(link, "forwarding", text, sizeof(text)) > 0 &&
+            text[0] == '0' && sys_read_text(link, "accept_ra", text, sizeof(text)) > 0 &&
+            text[0] == '1') {
+            rc = sys_write_text(link, "accept_ra", "2");
+        }
+    }
+    closedir(all);
+    return rc;
 }
 
 static const char ip4_forward[] = "/proc/sys/net/ipv4/ip_forward";
@@ -121,7 +160,7 @@ static int nat_forwarding(const struct settings *s, struct nat *n, bool *ret_on,
                            (n->plan.has6 && w.others[NFT_MARK_FORWARD6] && sysctl_on(ip6_forward));
     }
     if (s->sandbox.nat_forwarding && n->plan.has6 && !sysctl_on(ip6_forward) && !c->forward6_ours) {
-        c->forward6_ours = !routes_by_ra(n);
+        c->forward6_ours = has_only_static_routes6(n);
         *ret_on = *ret_on || c->forward6_ours;
     }
     return 0;
@@ -133,7 +172,8 @@ static int nat_forward_on(struct nat *n, struct err *e)
     if (rc < 0) {
         return err_set(e, rc, "cannot switch net.ipv4.ip_forward on (sandbox.nat_forwarding)");
     }
-    if (n->common.forward6_ours && sys_write_text(AT_FDCWD, ip6_forward, "1") < 0) {
+    if (n->common.forward6_ours &&
+        (keep_accepting_advertisements() < 0 || sys_write_text(AT_FDCWD, ip6_forward, "1") < 0)) {
         log_warn("cannot switch net.ipv6.conf.all.forwarding on: runs have IPv4 only");
     }
     log_info("switched IP forwarding on, only for the traffic of runs "
