@@ -380,7 +380,7 @@ static const struct conf_key keys[] = {
       .help =
           "May the agent switch forwarding (net.ipv4.ip_forward, and of IPv6) on when a job wants the\n"
           "network and it is off? Then the agent's own jobs are forwarded, everything else is dropped\n"
-          "as before, and it is switched off again at the end. no: jobs with network nat fail instead." },
+          "as before, and it is switched off again at the end. no: such jobs then run only on other nodes." },
     { AT(sandbox, nat_pool4), .key = "nat_pool4", .type = CONF_TEXT, .def = "10.203.0.0/16",
       .help =
           "Private IPv4 network for the slots, two addresses each: a prefix of 8 to 31, used by nothing\n"

@@ -32,6 +32,9 @@ void capacity_request_of(const struct run *run, const struct job *job,
     if (run->limits.isolate) {
         texts[ret->require_len++] = str_of(hardware_cap_name(HARDWARE_CAP_SCHED_CORE));
     }
+    if (run->limits.network == RUN_NETWORK_NAT) {
+        texts[ret->require_len++] = STR(FACT_NAT_REQUIREMENT);
+    }
     for (size_t i = 0; i < job->prefer.n && i < JOB_REQUIRE_MAX; i++) {
         texts[CAPACITY_REQUIRE_MAX + i] = str_of(job->prefer.v[i]);
         ret->prefer_len = i + 1;

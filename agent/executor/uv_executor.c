@@ -2,6 +2,7 @@
 #include "agent/executor/uv_executor.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -10,6 +11,7 @@
 #include "agent/jobs/uv_store.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_file.h"
 #include "common/version.h"
 
 enum { PING_MS = 1000 };
@@ -117,6 +119,21 @@ void executor_adopt(struct node *n)
 
 /* ---- this machine ---- */
 
+static bool is_nat_unavailable(const struct settings *s)
+{
+    char text[8];
+
+    return !s->sandbox.allow_nat ||
+           (!s->sandbox.nat_forwarding &&
+            sys_read_text(AT_FDCWD, "/proc/sys/net/ipv4/ip_forward", text, sizeof text) > 0 &&
+            text[0] == '0');
+}
+
+bool executor_lacks_nat(const struct node *n)
+{
+    return n->executor->lacks_nat;
+}
+
 static void publish_capabilities(struct node *n, const struct facts_size *size)
 {
     const struct facts *f = &n->executor->facts;
@@ -160,11 +177,23 @@ void executor_publish_capacity(struct node *n)
     if (n->settings.registry.docker_hub != SETTINGS_HUB_NO) {
         facts_add(&n->executor->facts, STR(FACT_HUB), STR("true"));
     }
+    n->executor->lacks_nat = is_nat_unavailable(&n->settings);
+    if (n->executor->lacks_nat) {
+        facts_add(&n->executor->facts, STR(FACT_NAT), STR("false"));
+    }
     executor_services_facts(n);
     inventory_facts(capacity_inventory(n->executor->capacity), &n->executor->facts);
     capacity_set(n->executor->capacity, &size, n->executor->facts.v, n->executor->facts.len);
     publish_capabilities(n, &size);
     executor_memory_publish(n);
+}
+
+void executor_refresh_nat(struct node *n)
+{
+    if (n->executor->said_hello && n->executor->lacks_nat != is_nat_unavailable(&n->settings)) {
+        executor_publish_capacity(n);
+        n->executor->owner->capacity(n);
+    }
 }
 
 /* ---- start and end ---- */
@@ -176,6 +205,7 @@ static void on_ping(void *arg)
     (void)sandbox_client_ping(n->launcher);
     executor_progress_tick(n);
     executor_data_tick(n);
+    executor_refresh_nat(n);
 }
 
 static void sample_from_now(struct node *n)

@@ -111,6 +111,10 @@ bool executor_has_remote_attempt(struct node *n, struct ulid run, uint32_t attem
  * into *run. */
 void executor_say_progress(const struct node *n, struct run *run);
 size_t executor_running(const struct node *n);
+/* Do the settings, or the machine's IP forwarding, keep runs from getting the network "nat"? */
+bool executor_lacks_nat(const struct node *n);
+/* Reads the machine's IP forwarding now, as happens once a second, and publishes a change. */
+void executor_refresh_nat(struct node *n);
 /* Returns the total running time of all attempts here since this process started. */
 uint64_t executor_busy_us(const struct node *n);
 const struct sandbox_hello *executor_hello(const struct node *n);

@@ -149,6 +149,7 @@ struct executor {
     struct share_pool relays; /* the open connections of those listeners */
     char service_facts[SERVICE_COUNT_MAX][sizeof NEEDS_SERVICE + NEEDS_NAME_CAP];
     bool said_hello;
+    bool lacks_nat; /* as last published */
     struct sandbox_hello hello;
     struct sandbox_dns *dns; /* NULL once it is closed */
     struct list attempts;

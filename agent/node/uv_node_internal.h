@@ -98,8 +98,6 @@ unsigned node_warnings(const struct node *n); /* enum row_warning bits */
 /* -- uv_node_publish.c: the rows that this node publishes about its runs -- */
 struct status *node_published_new(struct node *n);
 void node_published_tick(struct node *n); /* publishes the rows if they may have changed */
-/* Do the settings, or the machine's IP forwarding, keep runs from getting the network "nat"? */
-bool node_lacks_nat(const struct node *n);
 /* Returns when one of this node's warnings began, or 0 if it is too new to be known. */
 int64_t node_published_since_us(const struct node *n, enum row_warning bit);
 void node_published_set_store(struct row_published *t, const struct job_store_stats *stats);

@@ -194,40 +194,6 @@ static void check_nodes(struct query *q, const struct job *job)
     }
 }
 
-/* Placement does not consider the network, so a run fails on any node that cannot give it "nat". */
-static void check_nat(struct query *q, const struct job *job)
-{
-    static const char cure[] =
-        "set net.ipv4.ip_forward = 1 (sysctl) or sandbox.nat_forwarding = yes, and check with 'agent doctor'";
-    const struct node *n = q->node;
-    const char *unable = n->settings.node.name;
-    size_t unable_len = node_lacks_nat(n) ? 1 : 0;
-    size_t len = 1;
-
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        struct row_published published;
-        struct table_row_view row;
-        if (!member_takes_requests(m)) {
-            continue;
-        }
-        len++;
-        if (table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(""), &row) &&
-            row_parse_node_stats(row.value, &published, NULL) == 0 && published.lacks_nat) {
-            unable = m->name;
-            unable_len++;
-        }
-    }
-    if (unable_len == len) {
-        lack(q, "no node can give the job the network \"nat\", so its runs will fail: %s", cure);
-    } else if (unable_len != 0 && job->require.n == 0) {
-        lack(q,
-             "%zu of %zu nodes, such as %s, cannot give the job the network \"nat\", "
-             "so its runs will fail there: %s",
-             unable_len, len, unable, cure);
-    }
-}
-
 static void answer(struct query *q)
 {
     const struct lacks *x = q->state;
@@ -309,9 +275,6 @@ static void check_all(struct query *q, const struct job *job,
     check_schedules(q, job, set);
     check_sensors(q, set);
     check_nodes(q, job);
-    if (job->limits.network == RUN_NETWORK_NAT) {
-        check_nat(q, job);
-    }
     if (deploy->pushes_image) {
         answer(q);
     } else {

@@ -5,7 +5,6 @@
  *   store ─ commits ─> counts, failures ─> rows of this node          checked four times a second
  *   rows of a member ─> its part of a Status                          for each status request
  */
-#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -14,11 +13,9 @@
 #include "agent/routing/data.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
-#include "common/sys/sys_file.h"
 
 enum {
     REPORT_MS = 250, /* minimum time between two reads of the store's statistics */
-    NAT_MS = 5000,   /* time between two reads of net.ipv4.ip_forward */
     JOBS_MAX = 200,
     JOB_ROW_MAX = 512,
     JOB_KEY_CAP = sizeof(ROW_JOB) + RUN_JOB_CAP,
@@ -32,8 +29,6 @@ enum {
 struct status {
     bool asking;
     uint64_t next_ms;
-    bool lacks_nat;
-    uint64_t next_nat_ms;
     uint64_t commits, images_stamp, failures;
     int64_t started_us;
     struct row_published row;
@@ -72,16 +67,6 @@ static bool load_moved(const struct node *n)
     load_read(now);
     uint32_t far = now[0] > reported ? now[0] - reported : reported - now[0];
     return far >= LOAD_STEP_CENTI && far >= reported / 4;
-}
-
-bool node_lacks_nat(const struct node *n)
-{
-    char text[8];
-
-    return !n->settings.sandbox.allow_nat ||
-           (!n->settings.sandbox.nat_forwarding &&
-            sys_read_text(AT_FDCWD, "/proc/sys/net/ipv4/ip_forward", text, sizeof text) > 0 &&
-            text[0] == '0');
 }
 
 static void on_failures(void *arg, int status, struct job_store_found *found)
@@ -205,7 +190,7 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
         n->status->warning_since_us[__builtin_ctz(begun)] = sys_wall_us();
     }
     *t = (struct row_published){ .started_us = n->status->started_us, .warnings = warnings };
-    t->lacks_nat = n->status->lacks_nat;
+    t->lacks_nat = executor_lacks_nat(n);
     node_published_set_store(t, stats);
     node_published_set_images(t, n);
     roster_count_local_missing_replicas(n, t->lacking);
@@ -234,16 +219,12 @@ void node_published_tick(struct node *n)
     if (n->status->asking || now < n->status->next_ms) {
         return;
     }
-    if (now >= n->status->next_nat_ms) {
-        n->status->next_nat_ms = now + NAT_MS;
-        n->status->lacks_nat = node_lacks_nat(n);
-    }
     job_store_counters(n->store, &store);
     roster_count_local_missing_replicas(n, lacking);
     if (memcmp(lacking, n->status->row.lacking, sizeof lacking) == 0 &&
         n->status->commits == store.commits && n->status->images_stamp == supply_stamp(n) &&
         n->status->row.warnings == node_warnings(n) &&
-        n->status->row.lacks_nat == n->status->lacks_nat && !load_moved(n)) {
+        n->status->row.lacks_nat == executor_lacks_nat(n) && !load_moved(n)) {
         return;
     }
     n->status->commits = store.commits;
@@ -324,6 +305,7 @@ static bool is_capability(struct str name, bool *ret_known)
                                        FACT_LEVEL,
                                        FACT_MQTT,
                                        FACT_HUB,
+                                       FACT_NAT,
                                        ROUTE_FACT_DISK,
                                        ROUTE_FACT_DISK_SPEED };
     static const char *const families[] = { ROUTE_FACT_VOLUME, ROUTE_FACT_VOLUME_JOBS,

@@ -243,11 +243,22 @@ bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request 
     return decision.possible;
 }
 
+static void explain_unmet_requirement(struct str requirement, struct err *e)
+{
+    if (str_eqs(requirement, FACT_NAT_REQUIREMENT)) {
+        (void)err_say(
+            e, -ENOENT,
+            "no node can give the job the network \"nat\": set sandbox.nat_forwarding = yes "
+            "or net.ipv4.ip_forward = 1 (sysctl), and check with 'agent doctor'");
+    } else {
+        (void)err_say(e, -ENOENT, "no node meets the requirement '%.*s'", STR_ARG(requirement));
+    }
+}
+
 static const char *explain_why_no_node_fits(const struct route_verdict *v,
                                             const struct route_request *req, struct err *e)
 {
     char lack[ROUTE_LACK_CAP];
-    struct str r;
 
     switch (v->kind) {
     case ROUTE_TOO_MUCH_DISK:
@@ -259,8 +270,7 @@ static const char *explain_why_no_node_fits(const struct route_verdict *v,
         (void)err_say(e, -ENOENT, "no node has %s", lack + strlen("has no "));
         break;
     case ROUTE_REQUIREMENT:
-        r = req->require[v->require_index];
-        (void)err_say(e, -ENOENT, "no node meets the requirement '%.*s'", STR_ARG(r));
+        explain_unmet_requirement(req->require[v->require_index], e);
         break;
     case ROUTE_TOO_MUCH_MEMORY:
         (void)err_say(e, -ENOENT, "no node has %llu MiB of memory for runs",

@@ -244,6 +244,9 @@ static bool check_run_can_be_placed(struct request *r)
                      r->run.image);
         return false;
     }
+    if (r->run.limits.network == RUN_NETWORK_NAT && executor_lacks_nat(r->node)) {
+        executor_refresh_nat(r->node); /* a script may just have set the sysctl */
+    }
     capacity_request_of(&r->run, r->doc->job, texts, &req);
     supply_programs_request(r->node, &r->run, r->doc->job, &req);
     if (r->doc->job->wait_for_node ||

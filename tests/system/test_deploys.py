@@ -199,25 +199,24 @@ def test_a_preview_checks_its_request(node, more, status):
     assert node.http("POST", "/v1/jobs/a/preview", body).status == status
 
 
-def test_nodes_that_cannot_give_nat(nothing_left):
+def test_nodes_that_cannot_give_nat(nothing_left, image_tar):
     def warn(at, *options):
         return apply(at, job("fetch", network="nat"), *options)[2]
     machine = netlab.Namespace()
     machine.sysctl("net.ipv4.ip_forward", 0)
     off = Node(machine, node__name="off")
-    on = Node(machine, node__name="on", sandbox__nat_forwarding="yes",
-              gossip__join=off.settings["gossip.listen"])
     try:
         off.start()
         for said in warn(off, "--dry-run"), warn(off):
             assert 'no node can give the job the network "nat"' in said
             assert "ip_forward = 1" in said
-        on.start()
-        wait_until("the member is named", lambda: "1 of 2 nodes, such as off" in warn(on))
+        off.cli("push", image_tar)
+        code, _, said = run(off, "submit", "fetch")
+        assert code != 0 and "nat_forwarding = yes" in said
         machine.sysctl("net.ipv4.ip_forward", 1)
-        wait_until("the warning ends", lambda: '"nat"' not in warn(on), every=0.5)
+        off.cli("submit", "--wait", "fetch")
+        assert '"nat"' not in warn(off)
     finally:
-        on.close()
         off.close()
         machine.close()
 

@@ -3,6 +3,7 @@
 The fields come from the product's own tables, so a new one fails here until it has a value below.
 """
 import json
+import pathlib
 import re
 
 import pytest
@@ -27,8 +28,8 @@ REGISTERED = {
     "user": ("1000:1000", {}),
     "stop_signal": ("SIGINT", {}),
     "init": (False, {}),
-    "network": ("nat", {}),
-    "egress": (["127.0.0.1:9"], {"network": "nat"}),
+    "network": ("nat", {"wait_for_node": True}),
+    "egress": (["127.0.0.1:9"], {"network": "nat", "wait_for_node": True}),
     "secrets": ({"fields-secret": {"at": "~/secret", "mode": "0640"}}, {}),
     "hostname": ("fixed", {}),
     "submits": (["plain"], {}),
@@ -204,6 +205,10 @@ def test_every_field_arrives_and_its_runs_outlive_their_owner(pair):
         runs[field] = once.json()["id"]
     faults.kill_both(a)
     wait_states(b, {"n0": "dead"})
+    if pathlib.Path("/proc/sys/net/ipv4/ip_forward").read_text() == "0\n":
+        for run in runs.pop("network"), runs.pop("egress"):  # they wait for a node with nat
+            wait_for(lambda: b.http("GET", f"/v1/runs/{run}").json().get("epoch") == 2)
+            assert (b.run(run)["state"], b.run(run)["limits"]["network"]) == ("queued", "nat")
 
     def ended():
         """all runs have ended at the other node"""
@@ -211,9 +216,6 @@ def test_every_field_arrives_and_its_runs_outlive_their_owner(pair):
                    for r in (b.http("GET", f"/v1/runs/{run}") for run in runs.values()))
     wait_for(ended, 60)
     records = {field: b.run(run) for field, run in runs.items()}
-    for field in ("network", "egress"):
-        if records[field]["state"] == "failed":
-            assert "does not forward packets" in records.pop(field)["detail"]
     assert [r for r in records.values() if r["state"] != "succeeded"] == []
     for field in SUBMITTED:
         assert faults.output(b, runs[field]) == b"words"

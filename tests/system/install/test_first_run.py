@@ -7,7 +7,7 @@ import pytest
 
 import lab_image
 import mock_internet
-from conftest import BUILD, TOP, Node, wait_until
+from conftest import BUILD, IMAGE, TOP, Node, wait_until
 
 INSTALLED = TOP / "packaging/agent.conf"
 PREVIOUS = BUILD / "previous/agent"
@@ -149,3 +149,35 @@ def test_a_cluster_without_the_hub_stays_so(net, start, release):
     new.settings["config"].write_text("[registry]\ndocker_hub = yes\n")
     new.reload()
     wait_until("the cluster uses the Hub", lambda: try_image(newer, "alpine:1") == "")
+
+
+# ---- the network ----
+
+@pytest.mark.parametrize("previous", [None, "off", "on"])
+def test_nat_is_a_requirement_of_placement(start, image_tar, previous):
+    """The nodes share the machine's forwarding, so `off` lacks nat by its settings."""
+    def submit(*args):
+        return on.cli("submit", "--wait", *args, check=False)
+    binaries = {previous: find_previous()} if previous else {}
+    on = start("on", "[sandbox]\nnat_forwarding = yes\n", binary=binaries.get("on"))
+    start("off", "[sandbox]\nallow_nat = no\n", join=on, binary=binaries.get("off"))
+    on.cli("push", image_tar)
+    wait_until("off takes runs",
+               lambda: submit("--require", "node.name=off", IMAGE, "true").returncode == 0)
+    on.cli("apply", "-f", "-", stdin=json.dumps({
+        "name": "fetch", "image": IMAGE, "network": "nat", "prefer": ["node.name=off"]}).encode())
+    if previous != "on":  # that release offers the run to `off`, which declines
+        wait_until("placement knows that off lacks nat",
+                   lambda: submit("fetch") and b"node.nat" in on.cli("explain", "last").stdout)
+    for _ in range(3):
+        on.cli("submit", "--wait", "fetch", timeout=60)
+
+
+def test_an_install_goes_to_a_node_with_nat(start, image_tar, tmp_path):
+    off = start("off", conf="")
+    start("on", join=off)
+    off.cli("push", image_tar)
+    wait_until("on takes runs", lambda: off.cli(
+        "submit", "-w", "--require", "node.name=on", IMAGE, "true", check=False).returncode == 0)
+    off.cli("apply", "-f", write_project(tmp_path / "report", code={
+        "from": IMAGE, "install": {"command": "touch /installed"}}))
