@@ -4,6 +4,7 @@
 
 #include "agent/cli/cli_internal.h"
 #include "agent/image/image.h"
+#include "agent/jobs/run_detail.h"
 #include "common/document.h"
 #include "common/http1.h"
 #include "common/insist.h"
@@ -448,9 +449,10 @@ int cli_run_exit(const struct json *run, struct buf *why)
     if (has_code && str_eqs(reason, "exit")) {
         /* An ordinary program has printed its own errors, so nothing is added. The errors of a
          * worker (a program that serves many runs) are only in the run's "detail", also when the
-         * worker never started. */
+         * worker never started. No program knows why it has no network. */
         if (cli_json_str(run, "detail").n != 0 &&
-            (!cli_json_null(run, "worker") || cli_json_null(run, "started_at"))) {
+            (!cli_json_null(run, "worker") || cli_json_null(run, "started_at") ||
+             str_contains(cli_json_str(run, "detail"), RUN_DETAIL_NO_NETWORK))) {
             why_of(run, "failed", why);
         }
         return (int)code; /* the program's own code, including a shell's 126 and 127 */

@@ -221,6 +221,9 @@ void attempt_stop(struct attempt *a);
 
 /* -- uv_launcher.c -- */
 extern const struct sandbox_client_events executor_launcher_events;
+/* Does that stream, in the attempt's files in dirfd, end with a network error (no_network.h)? */
+bool attempt_has_network_error(const struct attempt *a, int dirfd, enum sandbox_stream stream,
+                               const struct sandbox_result *r);
 /* Finds the attempt that the launcher or a worker reports, or creates it from the queue's record of
  * the run. Returns NULL if this node has no use for it. `adopted` means that it began before a
  * restart, so the run's record may still have a lower attempt number. */

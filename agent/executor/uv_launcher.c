@@ -2,6 +2,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "agent/executor/no_network.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "common/sys/sys.h"
@@ -130,28 +131,45 @@ static void on_started(void *arg, struct sandbox_started *s)
     }
 }
 
+/* Returns the end of a stream of `bytes` bytes, from the attempt's files in dirfd. */
+static struct str read_stream_end(const struct attempt *a, int dirfd, enum sandbox_stream stream,
+                                  uint64_t bytes, char text[LOG_END_BYTES])
+{
+    struct sandbox_output *o;
+    uint64_t pos = bytes > LOG_END_BYTES ? bytes - LOG_END_BYTES : 0;
+    size_t len = 0;
+    size_t got = 1;
+
+    if (bytes == 0 || sandbox_output_open(dirfd, a->run.id, a->run.attempt, &o, NULL) != 0) {
+        return STR("");
+    }
+    while (got != 0 && LOG_END_BYTES - len >= SANDBOX_READ_MIN &&
+           sandbox_output_read(o, stream, &pos, text + len, LOG_END_BYTES - len, &got, NULL) == 0) {
+        len += got;
+    }
+    sandbox_output_free(o);
+    return (struct str){ text, len };
+}
+
 /* Returns the end of the log of a program that failed for no known cause, else an empty text. */
 static struct str read_log_end(const struct attempt *a, const struct job_result *r,
                                char text[LOG_END_BYTES])
 {
     const bool failed =
         r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
-    struct sandbox_output *o;
-    uint64_t pos = r->log_bytes > LOG_END_BYTES ? r->log_bytes - LOG_END_BYTES : 0;
-    size_t len = 0;
-    size_t got = 1;
 
-    if (!failed || str_of(r->detail).n != 0 || r->log_bytes == 0 ||
-        sandbox_output_open(a->node->dirs.runs, a->run.id, a->run.attempt, &o, NULL) != 0) {
-        return STR("");
-    }
-    while (got != 0 && LOG_END_BYTES - len >= SANDBOX_READ_MIN &&
-           sandbox_output_read(o, SANDBOX_STDERR, &pos, text + len, LOG_END_BYTES - len, &got,
-                               NULL) == 0) {
-        len += got;
-    }
-    sandbox_output_free(o);
-    return (struct str){ text, len };
+    return failed && str_of(r->detail).n == 0
+               ? read_stream_end(a, a->node->dirs.runs, SANDBOX_STDERR, r->log_bytes, text)
+               : STR("");
+}
+
+bool attempt_has_network_error(const struct attempt *a, int dirfd, enum sandbox_stream stream,
+                               const struct sandbox_result *r)
+{
+    const uint64_t bytes = stream == SANDBOX_STDOUT ? r->stdout_bytes : r->stderr_bytes;
+    char text[LOG_END_BYTES];
+
+    return spec_ends_with_network_error(read_stream_end(a, dirfd, stream, bytes, text));
 }
 
 /* Builds the attempt's result from the launcher's report, and learns from it. */
@@ -191,6 +209,12 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
         return;
     }
     attempt_end_data(a, s, elapsed, ret, detail);
+    /* A program with an empty log may have printed its error to stdout. */
+    if (spec_may_lack_network(&a->run.limits, ret) &&
+        attempt_has_network_error(a, n->dirs.runs,
+                                  r->stderr_bytes != 0 ? SANDBOX_STDERR : SANDBOX_STDOUT, r)) {
+        spec_explain_no_network(ret, detail);
+    }
     if (ret->started_us != 0 && elapsed != 0) {
         capacity_learn(n->executor->capacity, elapsed);
     }

@@ -8,6 +8,7 @@
 #include <signal.h>
 #include <stdio.h>
 
+#include "agent/executor/no_network.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/workers/uv_workers_internal.h"
 #include "common/mem.h"
@@ -284,6 +285,18 @@ void invocation_lost(struct invocation *v, const char *detail)
 
 /* ---- the end of an invocation ---- */
 
+static bool has_network_error(const struct invocation *v, enum sandbox_stream stream,
+                              const struct sandbox_result *r, bool is_row)
+{
+    AUTO_BUF struct buf text = BUF_INIT(SANDBOX_ROW_MAX);
+
+    if (!is_row) {
+        return attempt_has_network_error(v->attempt, v->node->dirs.answers, stream, r);
+    }
+    journal_read_row(v->journal, stream, &text);
+    return spec_ends_with_network_error(buf_str(&text));
+}
+
 static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
 {
     struct invocation *v = arg;
@@ -308,6 +321,12 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
     executor_used_end(a, &a->meter, &v->end, totals.oom_kills);
     spec_result_of(r, &totals, &result);
     (void)attempt_end_memory(a, &v->end, r->hits, STR(""), &result, detail);
+    /* The output of a failed run is the worker's error response. */
+    if (spec_may_lack_network(&a->run.limits, &result) &&
+        (has_network_error(v, SANDBOX_STDOUT, r, is_row) ||
+         has_network_error(v, SANDBOX_STDERR, r, is_row))) {
+        spec_explain_no_network(&result, detail);
+    }
     result.usage.cache_class = a->cache;
     result.usage.worker = v->reported;
     memcpy(result.usage.devices, a->run.usage.devices, sizeof result.usage.devices);

@@ -268,6 +268,17 @@ void journal_end(struct journal *j, const struct sandbox_result *result, struct 
     }
 }
 
+void journal_read_row(const struct journal *j, enum sandbox_stream stream, struct buf *out)
+{
+    struct sandbox_piece piece;
+
+    for (struct str rest = buf_str(&j->gathered); sandbox_piece_next(&rest, &piece);) {
+        if (piece.stream == stream) {
+            (void)buf_addstr(out, piece.bytes);
+        }
+    }
+}
+
 struct journal *journal_close(struct journal *j)
 {
     if (j == NULL) {

@@ -47,6 +47,8 @@ bool journal_is_writing(const struct journal *j);
 typedef void journal_end_fn(void *arg, const struct sandbox_result *result, bool is_row);
 void journal_end(struct journal *j, const struct sandbox_result *result, struct run_worker worker,
                  journal_end_fn *fn);
+/* Appends one stream of a journal that became a row. Call it only from the journal_end_fn. */
+void journal_read_row(const struct journal *j, enum sandbox_stream stream, struct buf *out);
 /* Writes the remaining bytes and frees the journal, with no further callback. Accepts NULL; returns
  * NULL. */
 struct journal *journal_close(struct journal *j);

@@ -7,6 +7,7 @@ import pytest
 
 import lab_image
 import mock_internet
+import python_image
 from conftest import BUILD, IMAGE, TOP, Node, wait_until
 
 INSTALLED = TOP / "packaging/agent.conf"
@@ -181,3 +182,44 @@ def test_an_install_goes_to_a_node_with_nat(start, image_tar, tmp_path):
         "submit", "-w", "--require", "node.name=on", IMAGE, "true", check=False).returncode == 0)
     off.cli("apply", "-f", write_project(tmp_path / "report", code={
         "from": IMAGE, "install": {"command": "touch /installed"}}))
+
+
+HINT = b'"network": "nat"'
+CONNECT = f"socket.create_connection(('{mock_internet.INDEX}', 443))"
+LOOK_UP = "socket.create_connection(('pypi.org', 443))"
+CATCH = f"try: {LOOK_UP}\nexcept OSError as e: "
+
+
+def has_hint(node, *submit):
+    said = HINT in node.cli("submit", "--wait", *submit, check=False).stderr
+    assert said == (HINT in node.cli("inspect", "last").stdout)
+    return said
+
+
+def test_a_run_that_failed_for_lack_of_a_network_says_so(start):
+    def python(script):
+        return "python:3", "python", "-c", f"import socket, sys\n{script}"
+    node = start()
+    for script, expected in {
+            CONNECT: True, LOOK_UP: True, CATCH + "print(e); sys.exit(1)": True,
+            CATCH + "raise RuntimeError('no report') from e": True,
+            "sys.exit(1)": False, "socket.create_connection(('localhost', 9))": False,
+            CATCH + "print(e, file=sys.stderr)": False,
+            CATCH + "print(e, file=sys.stderr)\n1 / 0": False,
+            CATCH + "sys.exit(f'{e}' + '\\nworking' * 9)": False}.items():
+        assert has_hint(node, *python(script)) == expected, script
+    assert not has_hint(node, "--network", "nat", *python("sys.exit('Network is unreachable')"))
+    node.cli("submit", "--wait", "--network", "nat", *python(LOOK_UP))
+
+
+def test_a_worker_that_lacks_a_network_says_so(start, tmp_path):
+    node = start()
+    serve = "import agentjobs, socket; agentjobs.serve(lambda script, *_: exec(script))"
+    job = write_project(tmp_path / "report", code={"from": "python:3"}, worker="lambda",
+                        command=["python", "-c", serve])
+    python_image.copy_package(job.parent)
+    node.cli("apply", "-f", job)
+    for script, expected in (LOOK_UP, True), ("1 / 0", False), (CONNECT, True), \
+            (f"print('x' * 200000); {LOOK_UP}", True):
+        (tmp_path / "payload.json").write_text(json.dumps(script))
+        assert has_hint(node, "-p", tmp_path / "payload.json", "report") == expected, script
