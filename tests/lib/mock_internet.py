@@ -2,7 +2,8 @@
 
 The machine is a network namespace that forwards nothing. Its only link leads to the namespace of
 the mocks, so no packet leaves. The Hub has python:3, made of this machine's Python and pip. PyPI
-has the package `fast`, whose fast.answer() returns its version, 1 or 2.
+has the package `fast`, whose fast.answer() returns its version, 1 or 2, and a stand-in for the
+tutorial's `tabulate`.
 
     net = Internet()        Node(net) runs on the machine, and so does the command net.enter(...)
     net.hub, net.index      mock_registry servers; .asked lists their requests
@@ -30,6 +31,7 @@ import package_index
 HUB, INDEX = "203.0.113.10", "203.0.113.11"
 NAMES = {"registry-1.docker.io": HUB, "auth.docker.io": HUB, "pypi.org": INDEX}
 BUNDLE = "etc/ssl/certs/ca-certificates.crt"
+TABULATE = r"def tabulate(rows, tablefmt): return '\n'.join(f'{a:4}  {b}' for a, b in rows)"
 MOUNT_AND_RUN = f"""mount --bind "$1/resolv.conf" "$2/etc/resolv.conf"
 mount --bind "$1/cert.pem" "$2/{BUNDLE}"
 shift 2
@@ -64,6 +66,7 @@ class Internet:
         self.index = mock_registry.Server(INDEX, 443, IndexHandler, self.lab.world, self.dir)
         self.index.files = {}
         self.add_wheels("fast", dict(package_index.make_wheel("fast", v) for v in (1, 2)))
+        self.add_wheels("tabulate", dict([package_index.make_wheel("tabulate", 1, TABULATE)]))
         self.add_python()
 
     def add_wheels(self, package: str, wheels: dict[str, bytes]) -> None:

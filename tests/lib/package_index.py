@@ -24,13 +24,13 @@ def compile_library(source):
         return pathlib.Path(out.name).read_bytes()
 
 
-def make_wheel(name, version):
+def make_wheel(name, version, more_source=""):
     """(file name, bytes). The package's compiled function answer() returns the version."""
     info, tag = f"{name}-{version}.dist-info", f"py3-none-linux_{run('uname', '-m').strip()}"
     files = {
         f"{name}/__init__.py": "import ctypes\n"
                                "answer = ctypes.CDLL(__path__[0] + '/lib/a.so').answer\n"
-                               "def main(): print(answer())\n",
+                               "def main(): print(answer())\n" + more_source,
         f"{name}/lib/a.so": compile_library(f"int answer(void) {{ return {version}; }}"),
         f"{info}/METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n",
         f"{info}/WHEEL": f"Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: {tag}\n",

@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import re
+import shlex
 import shutil
 import ssl
 import subprocess
@@ -11,8 +12,13 @@ import urllib.request
 
 import pytest
 
+<<<<<<< HEAD
 import readme
 from conftest import AGENT, free_port, wait_for
+=======
+import mock_internet
+from conftest import AGENT, Node, free_port, wait_for
+>>>>>>> 7fd73c21 (packaging/manual: base the tutorial on a Python script with a dependency)
 from data_jobs import directory, finish, needs_loop
 from test_devices import KIND, Vendor
 from test_sensors import broker, pytestmark as needs_broker  # noqa: F401 (a fixture)
@@ -96,17 +102,29 @@ def with_the_readmes_image(node, paste):
     return node
 
 
-def test_the_tutorial_can_be_pasted(node, paste):
+@pytest.fixture
+def installed_node(nothing_left):
+    net = mock_internet.Internet()
+    node = Node(net, config=os.path.join(ROOT, "packaging/agent.conf"))
+    try:
+        yield node.start()
+    finally:
+        node.close()
+        net.close()
+
+
+def test_the_tutorial_can_be_pasted(installed_node, paste):
+    node = installed_node
     lines = "\necho ====\n".join(blocks("packaging/manual/tutorial.md"))
-    p = paste(lines, AGENT_ADDR=node.addr)
+    p = paste(shlex.join(node.inside("bash", "-eo", "pipefail", "-c", lines)), AGENT_ADDR=node.addr)
     assert p.returncode == 0, p
-    (_, _, applied, waited, later, by_curl, broken, debugged, fixed, scheduled, hooked, learned,
+    (_, applied, waited, later, by_curl, broken, debugged, fixed, scheduled, hooked, learned,
      _) = p.stdout.decode().split("====\n")
     assert "job/words created" in applied
     for out in waited, later, by_curl, fixed, hooked:
-        assert re.search(r" 3 fish\n +2 two\n", out), out
+        assert re.search(r"fish +3\ntwo +2\n", out), out
     assert "counting the top 3" in later
-    assert "the run failed" in broken and "ehco done" in debugged
+    assert "the run failed" in broken and "pritn" in debugged
     assert fixed.endswith("\ndone\n") and hooked.endswith("\ndone\n")
     assert scheduled.count("Europe/Berlin") == 5 and "words" in learned
     assert node.cli("jobs", "-q").stdout == b""
