@@ -312,7 +312,7 @@ upgrade upgrade-old: $(B)/agent
 	@mkdir -p $(B)/results
 	@AGENT=$(abspath $(B)/agent) $(PYTHON) -m pytest -q $(PYTEST_ARGS) \
 		-k '$(RELEASES)$(if $(K), and ($(K)))' --junitxml=$(B)/results/$@.xml \
-		tests/system/upgrade.py tests/system/upgrade_contracts.py
+		tests/system/upgrade.py tests/system/upgrade_contracts.py tests/system/python/upgrade_python.py
 
 # ---------------------------------------------------------------- checks
 

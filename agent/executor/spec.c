@@ -8,6 +8,7 @@
 #include "agent/executor/spec.h"
 #include "agent/jobs/job_iron.h"
 #include "agent/jobs/job_retry.h"
+#include "agent/jobs/run_mark.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -215,12 +216,16 @@ static void own_env_fill(const struct spec_input *in, struct own_env *o)
 int spec_context(const struct run *run, const struct job *job, struct buf *out)
 {
     struct own_env *o = mem_alloc(sizeof *o);
+    struct run_trace mark;
 
     if (o == NULL) {
         return -ENOMEM;
     }
     o->n = 0;
     const int rc = own_env_run(run, o);
+    if (run_read_mark(run, &mark)) {
+        own(o, "TRACESTATE=%s", mark.state);
+    }
     for (size_t i = 0; i < o->n; i++) {
         (void)buf_add(out, o->text[i], strlen(o->text[i]) + 1);
     }

@@ -2,7 +2,7 @@
  * run. */
 #include <stdio.h>
 
-#include "agent/jobs/run.h"
+#include "agent/jobs/run_mark.h"
 
 /* Offsets in a traceparent such as 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01 */
 enum { TRACE_AT = 3, TRACE_LEN = 32, SPAN_AT = 36, SPAN_LEN = 16, FLAGS_AT = 53, PARENT_LEN = 55 };
@@ -37,7 +37,7 @@ void run_trace_read(struct str traceparent, struct str tracestate, struct run_tr
     }
 }
 
-void run_trace_given(const struct run *r, struct run_trace *ret)
+static void read_stored_trace(const struct run *r, struct run_trace *ret)
 {
     AUTO_JSON struct json_doc *cause = NULL;
     struct str parent = STR("");
@@ -48,6 +48,25 @@ void run_trace_given(const struct run *r, struct run_trace *ret)
         (void)json_str(json_get(json_root(cause), "tracestate"), &state);
     }
     run_trace_read(parent, state, ret);
+}
+
+static bool has_mark(const struct run_trace *trace)
+{
+    return str_contains(str_of(trace->state), "Agentjobs=");
+}
+
+bool run_read_mark(const struct run *r, struct run_trace *ret)
+{
+    read_stored_trace(r, ret);
+    return r->trigger == RUN_TRIGGER_API && has_mark(ret);
+}
+
+void run_trace_given(const struct run *r, struct run_trace *ret)
+{
+    read_stored_trace(r, ret);
+    if (has_mark(ret)) {
+        ret->parent[0] = ret->state[0] = '\0';
+    }
 }
 
 void run_trace_span(const struct run *r, uint8_t ret[RUN_SPAN_BYTES])

@@ -77,12 +77,15 @@ def test_the_manual_can_be_pasted_with_asyncio_dask_and_joblib(make_node, shell,
     site = pathlib.Path(dask.__file__).parents[1]  # tlz hides its own file
     base = python_image.make_layer(DRIVERS, [*site.glob("dask/*.yaml"), *site.glob("tlz/*.py")])
     node.cli("push", "-", "python:3", stdin=base)
+    node.cli("push", "-", "python:%d.%d" % sys.version_info[:2], stdin=base)
     shell(f"python3 {python_image.PACKAGE}/build_backend.py .")
     first = "\n".join(blocks(PAGE, "## A first job", "## Logging in"))
     out = shell(first.replace("[python3,", f"[{python_image.PYTHON},"), AGENT_ADDR=node.addr)
-    assert out.splitlines()[-3:] == re.findall(r"  # (.*)", first)
-    (tmp_path / "maths/drive.py").write_text(
-        "import tasks\n" + blocks(PAGE, "## The Executor")[0] + """
+    assert out.splitlines()[-2:] == re.findall(r"  # (.*)", first)
+    pool, drive = blocks(PAGE, "## The Executor")[:2]
+    shell("cd maths\n" + pool.replace("[python3,", f"[{python_image.PYTHON},"),
+          AGENT_ADDR=node.addr)
+    (tmp_path / "maths/drive.py").write_text(drive + """
         import os
         print(os.getpid() in joblib.Parallel()(joblib.delayed(os.getpid)() for _ in range(600)))
         try:

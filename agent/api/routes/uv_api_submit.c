@@ -166,6 +166,10 @@ static void cause_read(const struct submit *s, const struct api_payload *p, stru
     }
     run_payload_read(http1_header(head, "Content-Type"), http1_header(head, "Content-Disposition"),
                      &ret->payload);
+    /* An Invoke carries data. This type would complete an Executor's mark (jobs/run_mark.h). */
+    if (is_invoke && strcmp(ret->payload.content_type, "application/x-agentjobs") == 0) {
+        ret->payload.content_type[0] = '\0';
+    }
     if (is_invoke && ret->payload.content_type[0] == '\0' && p->bytes != 0 &&
         api_invoke_may_be_json(p->memory)) {
         (void)str_copy(ret->payload.content_type, RUN_CONTENT_TYPE_CAP, STR("application/json"));

@@ -13,6 +13,10 @@ class Codec:
             return bytes(value)
         return json.dumps(value).encode()
 
+    def build_headers(self) -> dict[str, str]:
+        """Returns further headers for the request that submits such payloads."""
+        return {}
+
     def decode_output(self, output: bytes) -> Any:
         try:
             return json.loads(output) if output.strip() else None

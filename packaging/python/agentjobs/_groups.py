@@ -132,7 +132,8 @@ class Group(abc.ABC):
             self._report_end(index, None, error)
 
     def _post_body(self, below: str, body: bytes, headers: dict[str, str]) -> None:
-        headers = {**headers, "Idempotency-Key": uuid.uuid4().hex}
+        headers = {**self.calls[0].codec.build_headers(), **headers,
+                   "Idempotency-Key": uuid.uuid4().hex}
         self.id = self.target.transport.send(
             Request("POST", self.target.job_path + below, body, headers), read_json)["id"]
 

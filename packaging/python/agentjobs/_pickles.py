@@ -12,14 +12,16 @@ import importlib
 import io
 import json
 import pickle
+import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from . import _mark
 from ._codec import Codec
 from ._errors import Error, RemoteTraceback
 
-MARK = b'{"agentjobs":'
+PAYLOAD_START = re.compile(rb'\{"agentjobs":\d+,"python":"')
 FORMAT = 1
 PYTHON = f"{sys.implementation.name} {sys.version_info[0]}.{sys.version_info[1]}"
 INLINE_MAX = 47 * 1024  # a profile_key is read from payloads of up to 64 KiB
@@ -87,6 +89,9 @@ def encode_exception(error: BaseException) -> str | None:
 
 
 class ChunkCodec(Codec):
+    def build_headers(self) -> dict[str, str]:
+        return _mark.build_headers()
+
     def decode_output(self, output: bytes) -> Any:
         if not output.startswith(pickle.PROTO):
             raise Error("the output is no pickle: the job must call agentjobs.serve(pickles=True)")

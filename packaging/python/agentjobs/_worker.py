@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import IO, Any, NoReturn
 
-from . import _pickles
+from . import _mark, _pickles
 from ._errors import Error
 
 PATH = b"/2018-06-01/runtime/invocation/"
@@ -16,6 +16,7 @@ NEXT = b"GET %snext HTTP/1.1\r\nHost: agent\r\n\r\n" % PATH
 ANSWER = b"POST %s%%s/%%s HTTP/1.1\r\nHost: agent\r\nContent-Length: %%d\r\n\r\n%%s" % PATH
 LENGTH = re.compile(rb"\nContent-Length: (\d{1,13})\r")
 REQUEST_ID = re.compile(rb"\nLambda-Runtime-Aws-Request-Id: (\S+)")
+CONTEXT = re.compile(rb"\nLambda-Runtime-Client-Context: ([^\r]+)")
 RECONNECTS = 600
 RECONNECT_S = 0.1
 
@@ -76,20 +77,37 @@ def report_failure(error: BaseException, pickled: bool) -> bytes:
     return json.dumps(failure).encode()
 
 
-def answer_payload(payload: bytes, handler: Callable[[Any], Any] | None,
+def should_unpickle(head: bytes, payload: bytes, has_handler: bool, pickles: bool) -> bool:
+    """Raises Error for a payload in an Executor's format that this worker must not execute."""
+    if not _pickles.PAYLOAD_START.match(payload):
+        return False
+    context = json.loads(found[1])["custom"] if (found := CONTEXT.search(head)) else {}
+    if has_handler and _mark.is_triggered(context):
+        return False
+    if not pickles:
+        raise Error("this job takes no pickles: an Executor needs serve(pickles=True)")
+    if not _mark.is_direct_call(context):
+        raise Error("this job takes pickles only from an Executor's own call, not from a trigger "
+                    "or the repetition of a run")
+    if has_handler and not _mark.has_mark(context):
+        raise Error("this call lacks an Executor's mark: upgrade the client's agentjobs to 0.6.0 "
+                    "or later, and let proxies pass the header tracestate")
+    return True
+
+
+def answer_payload(head: bytes, payload: bytes, handler: Callable[[Any], Any] | None,
                    pickles: bool) -> tuple[bytes, bytes]:
     """Returns the last segment of the answer's path, and its body."""
-    is_pickle = payload.startswith(_pickles.MARK)
+    is_pickle = False
     try:
-        if is_pickle and not pickles:
-            raise Error("this job takes no pickles: an Executor needs serve(pickles=True)")
+        is_pickle = should_unpickle(head, payload, handler is not None, pickles)
         if is_pickle:
             return b"response", _pickles.execute_payload(payload)
         if handler is None:
             raise Error("this job has no handler for JSON: call it through an Executor")
         return b"response", json.dumps(handler(json.loads(payload))).encode()
     except Exception as error:
-        return b"error", report_failure(error, is_pickle and pickles)
+        return b"error", report_failure(error, is_pickle)
 
 
 def serve(handler: Callable[[Any], Any] | None = None, *, pickles: bool = False) -> NoReturn:
@@ -97,7 +115,7 @@ def serve(handler: Callable[[Any], Any] | None = None, *, pickles: bool = False)
     and an exception fails the run.
 
     With `pickles` the worker also executes the calls of an Executor. Whoever may call the job can
-    then run any code with the job's secrets."""
+    then run any code with the job's secrets. Data for `handler` is never executed."""
     if handler is None and not pickles:
         raise TypeError("serve() needs a handler, or pickles=True")
     if "AWS_LAMBDA_RUNTIME_API" not in os.environ:
@@ -108,7 +126,7 @@ def serve(handler: Callable[[Any], Any] | None = None, *, pickles: bool = False)
         head, payload = runtime.fetch_next(answer)
         if not (request_id := REQUEST_ID.search(head)):
             raise Error(f"the node gives this worker no run: {payload[:200]!r}")
-        kind, body = answer_payload(payload, handler, pickles)
+        kind, body = answer_payload(head, payload, handler, pickles)
         for stream in sys.stdout, sys.stderr:
             if not getattr(stream, "closed", False):
                 stream.flush()  # what is printed after the answer may miss the run's log
