@@ -2,12 +2,15 @@
 import importlib
 from typing import TYPE_CHECKING
 
+from . import _dask
 from ._errors import ApiError, Error, LoginError, RemoteTraceback, RunError, Unavailable
 from ._worker import serve
 
 __version__ = "0.6.0.dev0"
 __all__ = ["ApiError", "Client", "Error", "Executor", "Job", "LoginError", "Pipeline",
            "RemoteTraceback", "Run", "RunError", "Unavailable", "serve"]
+
+_dask.configure_dask()
 
 if TYPE_CHECKING:
     from ._client import Client, Job

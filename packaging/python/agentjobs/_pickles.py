@@ -17,7 +17,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from . import _mark
+from . import _dask, _mark
 from ._codec import Codec
 from ._errors import Error, RemoteTraceback
 
@@ -60,9 +60,12 @@ class PickledFunction:
         self._head = json.dumps({"agentjobs": FORMAT, "python": PYTHON, "function": name},
                                 separators=(",", ":")).encode()[:-1]
         self._pickle = dump_value(function)
+        self._is_of_dask = module.startswith("dask.")
 
     def build_payload(self, chunk: Sequence[tuple[Any, ...]], kwargs: Mapping[str, Any]) -> bytes:
         pickles = self._pickle + dump_value((chunk, kwargs))
+        if self._is_of_dask:
+            _dask.refuse_disk_shuffle(pickles)
         if len(pickles) > INLINE_MAX:
             return b"%s}\n%s" % (self._head, pickles)
         return b'%s,"pickle":"%s"}' % (self._head, binascii.b2a_base64(pickles, newline=False))
