@@ -157,6 +157,20 @@ static void list_notice(struct notice *x, struct str detail, struct str help)
     }
 }
 
+/* Returns the problem's detail without the topic and values of a sensor's message, which follow
+ * the words below (triggers_check_message_parsable()). Other details quote no data. */
+static struct str cut_quoted_data(struct str detail)
+{
+    static const char words[] = "its condition cannot be evaluated";
+
+    for (size_t i = 0; i < detail.n; i++) {
+        if (str_starts(str_slice(detail, i, SIZE_MAX), words)) {
+            return str_slice(detail, 0, i + strlen(words));
+        }
+    }
+    return detail;
+}
+
 static void add_problem(struct node_notices *all, const char *source, const struct json *p)
 {
     const bool is_of_job = str_eqs(json_slice(p, "kind"), "job");
@@ -174,7 +188,7 @@ static void add_problem(struct node_notices *all, const char *source, const stru
     if (x == NULL || x->is_listed) {
         return;
     }
-    list_notice(x, json_slice(p, "detail"), json_slice(p, "help"));
+    list_notice(x, cut_quoted_data(json_slice(p, "detail")), json_slice(p, "help"));
     (void)str_copy(x->source, sizeof x->source,
                    is_of_node ? json_slice(p, "subject") : str_of(source));
     x->state.is_transient = !is_of_job || source[0] != '\0';

@@ -2,14 +2,20 @@
 import json
 import re
 
+import pytest
+
 import test_callbacks
+import test_sensors
 from conftest import TOP, free_port, wait_until
 from faults import put_job
 from members import cluster, key, key_file, metric
+from python_image import PYTHON
+from python_jobs import deploy
 from test_callbacks import IMAGE, first_try, put, run
 from test_problems import EXITS_WITH_INPUT, await_subjects, run_job
 
 caller, receiver = test_callbacks.caller, test_callbacks.receiver  # fixtures
+broker = test_sensors.broker
 
 # The paths that the services hand out, and the member in which each wants the message.
 SERVICES = {"/services/T0/B0/TOKEN": "text", "/hooks/TOKEN": "text", "/TOKEN?auth=x": "text",
@@ -61,6 +67,30 @@ def test_each_service_hears_of_a_failure_and_its_address_stays_secret(caller, re
     shown = node.log() + "".join(node.http("GET", f"/v1/{path}").body.decode()
                                  for path in ("callbacks", "problems", "jobs", "table", "audit"))
     assert "TOKEN" not in shown and closed not in shown
+
+
+def test_a_workers_exception_reaches_no_chat(caller, receiver, tmp_path):
+    node, own, chat = caller(), receiver(), receiver()
+    node.cli("notify", "set", stdin=chat.url().encode())
+    deploy(node, tmp_path, command=[PYTHON, "-c", "import agentjobs; agentjobs.serve(int)"],
+           callbacks=[{"url": own.url(), "format": "chat"}])
+    assert "hunter2" in node.wait_run(node.submit("py", "-d", '"hunter2"'))["detail"]
+    for each in own, chat:
+        await_line(each, "failed with exit 1")
+        assert not find_lines(each, "hunter2")
+
+
+@pytest.mark.fast_clock
+@test_sensors.pytestmark
+def test_a_sensors_message_reaches_no_chat(caller, receiver, broker):
+    node, chat = caller(mqtt__url=f"mqtt://127.0.0.1:{broker.port}"), receiver()
+    node.cli("notify", "set", stdin=chat.url().encode())
+    put_job(node, "hot", {"image": IMAGE,
+                          "triggers": {"sensors": [{"mqtt": "room/+", "when": "value > 80"}]}})
+    test_sensors.subscribed(node, "room/+")
+    broker.publish("room/hunter2", '"hunter2"')
+    assert "hunter2" not in await_line(chat, "its condition cannot be evaluated")
+    assert b"hunter2" in node.cli("status").stdout
 
 
 def test_bad_documents_and_addresses_are_refused(node_with_image, receiver):

@@ -22,6 +22,20 @@ TEST(quoted_text_cannot_mention_or_format)
     }
 }
 
+TEST(a_detail_is_sent_only_if_no_program_can_have_written_it)
+{
+    for (enum run_reason reason = RUN_REASON_EXIT; reason < RUN_REASON_COUNT; reason++) {
+        AUTO_BUF struct buf out = BUF_INIT(TRIGGER_CHAT_TEXT_MAX);
+        const struct run run = { .state = RUN_FAILED,
+                                 .reason = (uint8_t)reason,
+                                 .detail = "hunter2" };
+        trigger_chat_describe_run(&out, &run);
+        assert_int_equal(
+            str_contains(buf_str(&out), "hunter2"),
+            str_among(str_of(run_reason_name(reason)), "image no_match deadline secret missed"));
+    }
+}
+
 TEST(a_long_text_is_cut_between_characters)
 {
     AUTO_BUF struct buf out = BUF_INIT(TRIGGER_CHAT_QUOTE_MAX);

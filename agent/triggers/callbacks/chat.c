@@ -50,6 +50,19 @@ void trigger_chat_quote_text(struct buf *out, struct str text)
     (void)buf_adds(out, text.n != 0 ? "...`" : "`");
 }
 
+/* A detail may quote what a program chose: a worker's exception, a file's name, a host that it
+ * tried to reach. That can hold a payload or a secret. These ends come before any program runs, and
+ * a batch's detail only counts its runs. */
+static bool may_send_detail(const struct run *run)
+{
+    const unsigned reasons = BIT(RUN_REASON_IMAGE) | BIT(RUN_REASON_NO_MATCH) |
+                             BIT(RUN_REASON_DEADLINE) | BIT(RUN_REASON_SECRET) |
+                             BIT(RUN_REASON_MISSED);
+
+    return (BIT(run->reason) & reasons) != 0 ||
+           (run_is_batch(run) && run->reason == RUN_REASON_EXIT);
+}
+
 void trigger_chat_describe_run(struct buf *out, const struct run *run)
 {
     const bool is_failure = (BIT(run->state) & RUN_STATES_FAILED) != 0;
@@ -68,7 +81,7 @@ void trigger_chat_describe_run(struct buf *out, const struct run *run)
     } else {
         (void)buf_addf(out, " failed (%s)", run_reason_name((enum run_reason)run->reason));
     }
-    if (is_failure && run->detail[0] != '\0') {
+    if (is_failure && run->detail[0] != '\0' && may_send_detail(run)) {
         (void)buf_adds(out, ": ");
         trigger_chat_quote_text(out, str_of(run->detail));
     }
