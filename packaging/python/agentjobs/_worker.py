@@ -1,4 +1,5 @@
 """serve(): the program of a job with "worker": "lambda"."""
+import io
 import json
 import os
 import re
@@ -121,6 +122,10 @@ def serve(handler: Callable[[Any], Any] | None = None, *, pickles: bool = False)
     if "AWS_LAMBDA_RUNTIME_API" not in os.environ:
         raise Error('serve() works only in a job with "worker": "lambda"')
     runtime = Runtime(os.environ["AWS_LAMBDA_RUNTIME_API"])
+    # A node of 0.5.0 does not set the variable, and `python -I` ignores it.
+    if (os.environ.get("PYTHONUNBUFFERED") not in ("", "0")
+            and isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.closed):
+        sys.stdout.reconfigure(line_buffering=True)
     answer = bytearray()
     while True:
         head, payload = runtime.fetch_next(answer)
