@@ -85,16 +85,36 @@ static void read_line(struct marking *m, struct str dir, struct str line, bool i
     }
 }
 
-/* Adds the commands in a workspace's package.json: npm links only those whose files exist. */
-static void read_commands(struct marking *m, struct str dir, struct str text)
+/* Adds the local packages that a package.json names without "file:". */
+static void add_local_packages(struct marking *m, struct str dir, const struct json *manifest)
+{
+    struct str path;
+
+    JSON_EACH (list, manifest) {
+        if (list->type != JSON_OBJECT ||
+            !str_among(list->key, "dependencies devDependencies optionalDependencies overrides")) {
+            continue;
+        }
+        JSON_EACH (v, list) {
+            if (json_str(v, &path) && str_matches(path, STR("./* ../* *.tgz *.tar.gz *.tar"))) {
+                add_path(&m->inputs, dir, path);
+            }
+        }
+    }
+}
+
+/* Adds a package.json's local packages, and a workspace's commands: npm links only those whose
+ * files exist. */
+static void read_package_json(struct marking *m, struct str dir, struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct str path;
 
-    if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0) {
+    if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 || json_root(doc)->type != JSON_OBJECT) {
         return; /* npm names the mistake */
     }
-    const struct json *bin = json_get(json_root(doc), "bin");
+    add_local_packages(m, dir, json_root(doc));
+    const struct json *bin = dir.n != 0 ? json_get(json_root(doc), "bin") : NULL;
     const bool has_several = bin != NULL && bin->type == JSON_OBJECT;
     for (const struct json *v = has_several ? bin->child : bin; json_str(v, &path);
          v = has_several ? v->next : NULL) {
@@ -125,8 +145,8 @@ static int read_new_lists(struct marking *m, cli_install_read_fn *read_file, voi
         } else if (read_file(arg, path.p, &text, e) != 0) {
             return err_prefix(e, "%s", path.p);
         }
-        if (str_ends(path, "/package.json")) {
-            read_commands(m, dir, buf_str(&text));
+        if (str_eqs(str_slice(path, dir.n, SIZE_MAX), "package.json")) {
+            read_package_json(m, dir, buf_str(&text));
         }
         for (struct str rest = buf_str(&text); str_split(&rest, '\n', &line);) {
             read_line(m, dir, line, !str_ends(path, ".json") && !str_ends(path, ".toml"));

@@ -12,6 +12,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <signal.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -99,7 +100,8 @@ static int follow_run(const struct step_args *x, const char *id, struct err *e)
     const int code = cli_wait_run(x->to->ctx, id, signals, &x->to->progress);
     (void)dup2(own_stdout, STDOUT_FILENO);
     cli_unblock_signals();
-    if (code != 0 && code < CLI_EXIT_AGENT) {
+    /* Codes above those of signals are the command's own: npm exits with 254 for a missing file. */
+    if (code != 0 && (code < CLI_EXIT_AGENT || code >= 128 + NSIG)) {
         (void)cli_fail(
             0,
             "note: an install sees only its lists of packages and code.install.files, and of those nothing that is ignored or outside the folder; it may write up to code.install.disk; 'agent debug %s' opens a shell in its sandbox",
