@@ -36,7 +36,7 @@ from test_due import HOURLY, await_time, format_time, list_triggers
 from test_replicas import copies, ended
 from test_tls import Authority
 from test_triggers import ended_runs, put, runs_of
-from upgrade_data import MARKED, Stored, marks, run_marked
+from upgrade_data import MARKED, Stored, StoredSince05, marks, run_marked
 
 NAMES = ("alpha", "beta", "gamma")
 NUMBER = itertools.count()
@@ -311,6 +311,7 @@ def take_over(c, dead, heirs):
 def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
     c = old_cluster
     stored = Stored(c, image_tar)
+    recent = StoredSince05(c)
     assert version(PREVIOUS) != version(AGENT)
     versions = {n: schema(c[n]) for n in NAMES}
     faults.put_job(c["alpha"], "work", shell("cat; sleep 0.1", retries={"max": 5, "delay": "0s"}))
@@ -328,6 +329,7 @@ def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
         assert_keys_hold(c, keyed)
         c.replace("beta", AGENT, leave)
         works_both_ways(c, "gamma", "beta")
+        recent.works()
         # The last old one does not leave, it dies: the new ones go on with its runs, and take
         # nothing away from what runs there.
         assert_went_on(c, runs, seconds)
@@ -352,6 +354,7 @@ def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
     assert_keys_hold(c, keyed)
     stored.works()
     stored.is_whole()
+    recent.is_whole()
     print(f"{len(load.accepted)} runs accepted during the upgrade from {version(PREVIOUS)} to "
           f"{version(AGENT)}, none lost;",
           sum(r["attempt"] > 1 for r in records.values()), "executed again")

@@ -10,9 +10,13 @@ import time
 
 import faults
 import lab_image
+import test_pipelines as pipelines
 from conftest import ENDED, wait_for
 from faults import shell, trigger
 from test_callbacks import Receiver
+from test_notify import await_notice, find_lines, read_notices
+from test_problems import EXITS_WITH_INPUT, run_job
+from test_triggers import runs_of
 from test_triggers_cluster import all_runs, planned
 
 KEY = b"0123456789abcdef"
@@ -166,3 +170,49 @@ class Stored:
 
     def close(self):
         self.receiver.close()
+
+
+class StoredSince05:
+    """An open notice, a deleted run, and pipelines: ended, failed and unfinished."""
+
+    def __init__(self, c):
+        self.c, self.chat, old = c, Receiver(), c["alpha"]
+        old.cli("notify", "set", stdin=self.chat.url().encode())
+        faults.put_job(old, "noticed", EXITS_WITH_INPUT)
+        run_job(old, "noticed", 3)
+        self.deleted = old.wait_run(trigger(old, "sealed", key="deleted"))["id"]
+        old.cli("runs", "rm", self.deleted)
+        pipelines.put_diamond(old)
+        self.ended, self.failed = (trigger(old, "a", s) for s in (b"true", b"[ $1 != b1 ]"))
+        self.states = self.list_states(old)
+        assert [state for state, _ in self.states] == ["succeeded", "failed"]
+        old.cli("pause", "c")
+        self.unfinished = [trigger(node, "a", b"true") for node in c]
+        await_notice(old, "job_failed/noticed/", open=True, start_unsent=False)
+
+    def list_states(self, node):
+        return [pipelines.list_states(pipelines.await_end(node, root))
+                for root in (self.ended, self.failed)]
+
+    def works(self):
+        """Whichever nodes are old."""
+        for node in self.c:
+            assert self.list_states(node) == self.states
+            assert {pipelines.ask(node, root)["state"] for root in self.unfinished} == {"running"}
+            assert node.http("GET", f"/v1/runs/{self.deleted}").status == 404
+            assert trigger(node, "sealed", key="deleted") == self.deleted
+
+    def is_whole(self):
+        """When no node is old any more."""
+        self.works()
+        node = self.c["beta"]
+        assert node.http("GET", "/v1/table?type=deleted").json()["rows"]
+        run_job(node, "noticed")
+        node.cli("resume", "c")
+        node.cli("retry", "--pipeline", self.failed)
+        for root in self.failed, *self.unfinished:
+            assert pipelines.list_states(pipelines.await_end(node, root)) == pipelines.GOOD
+        assert len(runs_of(node, "d")) == 5, "each pipeline has started its join once"
+        wait_for(lambda: not read_notices(node).get("job_failed/noticed/", {}).get("open"), 90, 0.1)
+        assert len(find_lines(self.chat, "Problem: `noticed failed")) == 1
+        self.chat.close()
