@@ -79,13 +79,13 @@ release-files: deb
 			--zoneinfo $(ZONEINFO) $(if $(CROSS),--sysroot $(SYSROOT)) > $$name.spdx.json
 
 # The release whose nodes may be in the same cluster. Without its commit the tests say so and skip.
-.PHONY: previous previous-if-known older
+.PHONY: previous previous-if-known older older-if-known
 previous:
 	@packaging/make-previous $(B)
 
-older:
+older older-if-known:
 	@for version in $$(awk '/^[0-9]/ { print $$1 }' packaging/older); do \
-		packaging/make-previous $(B) $$version || exit; done
+		packaging/make-previous $(B) $$version $(if $(filter %-if-known,$@),|| [ $$? -eq 3 ]) || exit; done
 
 previous-if-known:
 	@packaging/make-previous $(B) || [ $$? -eq 3 ]

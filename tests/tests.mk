@@ -13,6 +13,7 @@
 #   make system-address system-thread  the part of that which stresses the event loop
 #   make upgrade                       a rolling upgrade from the release before, under load (root)
 #   make upgrade-old                   the data and the contracts of the releases before that (root)
+#   make upgrade-all                   both, side by side (root)
 #   make static                        structural checks, format, linters
 #   make quick [SINCE=main]            what a change touched, in about two minutes (root)
 #   make check                         the main tests, in ten minutes; installs what they need (root)
@@ -303,14 +304,17 @@ $(B)/san/agent-process $(B)/tsan/agent-process: $(B)/%/agent-process: $(B)/%/age
 		$(LIBS_mixed)
 	@chmod 755 $@
 
-.PHONY: upgrade upgrade-old
+# These tests mostly wait, so single tests run side by side.
+.PHONY: upgrade upgrade-old upgrade-all
 upgrade: previous-if-known
 upgrade: RELEASES := not older/
 upgrade-old: older
 upgrade-old: RELEASES := older/
-upgrade upgrade-old: $(B)/agent
+upgrade-all: previous-if-known older-if-known
+upgrade-all: RELEASES := test_
+upgrade upgrade-old upgrade-all: $(B)/agent
 	@mkdir -p $(B)/results
-	@AGENT=$(abspath $(B)/agent) $(PYTHON) -m pytest -q $(PYTEST_ARGS) \
+	@AGENT=$(abspath $(B)/agent) $(PYTHON) -m pytest -q $(if $(K),,-n 4 --dist loadgroup) $(PYTEST_ARGS) \
 		-k '$(RELEASES)$(if $(K), and ($(K)))' --junitxml=$(B)/results/$@.xml \
 		tests/system/upgrade.py tests/system/upgrade_contracts.py tests/system/python/upgrade_python.py
 

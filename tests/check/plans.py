@@ -43,7 +43,8 @@ MORE = Plan(
         Step("system", "system PART=rest MARKS='not speed'", "system.xml"),
         Step("speed", "system PART=rest MARKS=speed WORKERS=2", "system.xml"),
     ],
-    beside_build=Step("programs", "build-address build-unit PART=scenarios build-sim fuzz-build"),
+    beside_build=Step(
+        "programs", "build-address build-unit PART=scenarios build-sim fuzz-build older-if-known"),
     beside=[
         Step("scenarios", "unit PART=scenarios", "unit.json"),
         Step("tidy", "check-tidy DEPTH=short CHANGED=1"),
@@ -54,7 +55,7 @@ MORE = Plan(
         *list_checks("package selftest"),
     ],
     second=[
-        Step("upgrade", "upgrade", "upgrade.xml"),
+        Step("upgrade", "upgrade-all", "upgrade-all.xml"),
         *list_checks("traps"),
         Step("address", "system-address", "system-address.xml"),
         Step("vm", "check-vm PART=quick", "vm.json"),
@@ -77,7 +78,6 @@ SLOW = Plan(
         *list_checks("cppcheck reproducible headers format shell"),
     ],
     second=[
-        Step("upgrade-old", "upgrade-old", "upgrade-old.xml"),
         Step("address", "system SAN=address WORKERS=4", "system-address.xml"),
         Step("thread", "system SAN=thread WORKERS=4", "system-thread.xml"),
         Step("unit-tsan", "unit-tsan", "tsan.json"),

@@ -14,7 +14,7 @@ CORE = """
     test_triggers_cluster.py::test_a_schedule_fires_once_in_the_cluster_and_outlives_its_owner
 """.split()
 
-# make check-slow runs these, because .ci/run has a budget of 30 minutes. Each needs much processor
+# make check-slow runs these, because .ci/run has a budget of 40 minutes. Each needs much processor
 # time, for a browser, a large program of others, or a limit at its full size. Tests that look for
 # lost work under faults do not belong here. test_hangups.py runs under ASan in make check-more.
 HEAVY = """
@@ -39,8 +39,6 @@ HEAVY = """
     test_dashboard.py::test_with_a_token[updates_keep_focus_and_selection]
     test_function_urls.py::test_forms_and_fetch_in_a_browser
     test_hostile_images.py::test_bombs[gzip]
-    test_install.py::test_a_node_project
-    test_install.py::test_a_python_project_with_a_compiled_wheel
     test_lambda_invoke.py::test_awscli
     test_leases.py::test_2000_limited_jobs_on_one_node_keep_their_limits
     test_memory.py::test_a_java_job_of_constant_need_goes_on_working
