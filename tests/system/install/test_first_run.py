@@ -6,6 +6,7 @@ import re
 import pytest
 
 import lab_image
+import managed
 import mock_internet
 import python_image
 from conftest import BUILD, IMAGE, TOP, Node, wait_until
@@ -150,6 +151,24 @@ def test_a_cluster_without_the_hub_stays_so(net, start, release):
     new.settings["config"].write_text("[registry]\ndocker_hub = yes\n")
     new.reload()
     wait_until("the cluster uses the Hub", lambda: try_image(newer, "alpine:1") == "")
+
+
+@pytest.mark.parametrize("founder", ["no", "auto"])
+def test_nodes_follow_a_managed_cluster(nothing_left, request, founder):
+    """A dry run pulls nothing, and warns of an image that could not be pulled."""
+    def warn(machine):
+        return machine.cli("apply", "--dry-run", "-f", "-",
+                           stdin=b'{"name": "a", "image": "python:3"}').stderr
+    site = managed.Site()
+    request.addfinalizer(site.close)
+    site.found(registry__docker_hub=founder)
+    site.join(registry__docker_hub="auto")
+    site.machine(registry__docker_hub="auto").start(
+        env={"AGENT_JOIN": site.made["address"], "AGENT_JOIN_TOKEN": site.made["join_token"]})
+    site.await_members(site.machines)
+    for machine in site.machines:
+        wait_until(f"{machine.name} has decided", lambda: b"not known yet" not in warn(machine))
+        assert (b"does not use Docker Hub" in warn(machine)) == (founder == "no")
 
 
 # ---- the network ----
