@@ -12,13 +12,9 @@ import urllib.request
 
 import pytest
 
-<<<<<<< HEAD
-import readme
-from conftest import AGENT, free_port, wait_for
-=======
 import mock_internet
+import readme
 from conftest import AGENT, Node, free_port, wait_for
->>>>>>> 7fd73c21 (packaging/manual: base the tutorial on a Python script with a dependency)
 from data_jobs import directory, finish, needs_loop
 from test_devices import KIND, Vendor
 from test_sensors import broker, pytestmark as needs_broker  # noqa: F401 (a fixture)
