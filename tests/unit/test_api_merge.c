@@ -214,8 +214,8 @@ TEST(a_problem_is_listed_once_and_a_silent_member_is_one)
     add(&w, "a", "{\"problems\":[" MILD "," HEARD "]}");
     add(&w, "b", "{\"problems\":[" PROBLEM("z", "critical", "b", "own") "]}");
     add(&w, "silent", NULL);
-    add(&w, "older", NULL);
-    w.parts[3].older = true;
+    add(&w, "missing", NULL);
+    w.parts[3].missing = true;
     const struct json *list = merge_problems(&w);
     assert_int_equal(list->count, 3);
     assert_string_equal(json_text(json_at(list, 0), "detail"), "own");
