@@ -42,7 +42,7 @@ SYSROOT ?= $(abspath $(B))/sysroot
 ifeq ($(origin CC),default)
 CC := $(CROSS)gcc$(if $(CROSS), --sysroot=$(SYSROOT))
 endif
-MACHINE := $(shell $(CC) -dumpmachine)
+MACHINE := $(shell $(CC) -dumpmachine 2>/dev/null)
 CLANG ?= clang
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 JOBS ?= $(shell nproc)
