@@ -8,81 +8,22 @@
 #define CONTENT_MEMBERS "secrets user"
 #define OTHER_MEMBERS "network egress services require memory cpus disk timeout"
 
-/*
- * Without a requirements.txt, this lists the dependencies of pyproject.toml. pip does not read
- * where uv, Poetry and PDM take a package from, and would install whatever has that name in its own
- * index. So the script fails if a dependency has such a source, or if the project has an index that
- * pip was not given. It also checks a requirements.txt that installs the project (".") and names no
- * other path, address or list.
- */
+extern const char cli_install_list_requirements[];
+__asm__(".pushsection .rodata\n"
+        "cli_install_list_requirements: .incbin \"agent/cli/push/list_requirements.py\"\n"
+        ".byte 0\n"
+        ".popsection\n");
+
+/* $1 is list_requirements.py, which reads pyproject.toml if there is no requirements.txt. It also
+ * checks that file for a requirements.txt that installs the project (".") and names no other path,
+ * address or list. */
 static const char pip_script[] =
     "python=$(command -v python3 || echo python) list=requirements.txt\n"
     "[ -e $list -o -L $list ] || list=/tmp/$list\n"
     "if [ $list != requirements.txt ] || { grep -qsE 'tool\\.(uv|poetry|pdm)' pyproject.toml &&\n"
     "    grep -qE '^(-e|--editable)?[ =]*\\.' $list &&\n"
     "    ! grep -qE '^[^#]*(/[^[:space:]]|\\.whl)|^-+[rcfn]' $list; }; then\n"
-    "$python >/tmp/requirements.txt <<'END'\n"
-    "import os, re, subprocess, sys\n"
-    "try: import tomllib\n"
-    "except ImportError: from pip._vendor import tomli as tomllib\n"
-    "def load(path):\n"
-    "    return tomllib.loads(open(path, encoding='utf-8').read()) if os.path.exists(path) else "
-    "{}\n"
-    "def name_of(text): return re.sub(r'[-_.]+', '-', re.match(r'[\\w.-]*', "
-    "text.strip())[0]).lower()\n"
-    "def place_of(url): return re.sub(r'^\\w+://([^/]*@)?|(/\\+?simple)?/*$', '', url)\n"
-    "def listed(value): return value if isinstance(value, list) else [value] if value else []\n"
-    "top = load('pyproject.toml')\n"
-    "wanted = top.get('project', {}).get('dependencies')\n"
-    "if wanted is None and not os.path.exists('requirements.txt'):\n"
-    "    sys.exit('pyproject.toml has no project.dependencies: write a requirements.txt')\n"
-    "names = {name_of(line) for line in wanted or [] if '@' not in line}\n"
-    "uv, poetry, pdm = (top.get('tool', {}).get(tool, {}) for tool in ('uv', 'poetry', 'pdm'))\n"
-    "uv.update(load('uv.toml'))\n"
-    "def by_url(lines): return {line: {'url': 1} for line in lines if '://' in line}\n"
-    "UV = 'uv export --no-hashes --no-dev --no-emit-project --no-editable -o requirements.txt'\n"
-    "RELATIVE = ' -o requirements.txt && sed -i \"s|.*file://$(pwd -P)|.|\" requirements.txt'\n"
-    "tables = [(UV, {} if uv.get('no-sources') else uv.get('sources', {})),\n"
-    "    (UV, by_url(uv.get('override-dependencies', []) + uv.get('constraint-dependencies', "
-    "[]))),\n"
-    "    ('poetry export --without-hashes' + RELATIVE, poetry.get('dependencies', {})),\n"
-    "    ('pdm export --prod --no-hashes' + RELATIVE,\n"
-    "     by_url(map(' '.join, pdm.get('resolution', {}).get('overrides', {}).items())))]\n"
-    "sources = [(export, name_of(name), source) for export, table in tables for name in table\n"
-    "    for source in listed(table[name]) if name_of(name) in names and isinstance(source, "
-    "dict)\n"
-    "    and not source.keys() & {'extra', 'group'}]\n"
-    "errors = [f'pip ignores the source of {name} in pyproject.toml, and would take that name "
-    "from an '\n"
-    "    f'index. Run this, and apply again:\\n    {export}'\n"
-    "    for export, name, source in sources\n"
-    "    if any(map(source.get, ('path', 'file', 'git', 'url', 'workspace')))][:1]\n"
-    "pinned = [source.get('index', source.get('source', 0)) for _, _, source in sources]\n"
-    "own = load('pdm.toml').get('pypi', {})\n"
-    "indexes = uv.get('index', []) + poetry.get('source', []) + pdm.get('source', [])\n"
-    "urls = [x.get('url') for x in indexes + [own, *own.values()] if isinstance(x, dict) and\n"
-    "    (x.get('name') in pinned or not (x.get('explicit') or x.get('priority') == "
-    "'explicit'))]\n"
-    "urls += [url for table in (uv, uv.get('pip', {}))\n"
-    "    for key in ('index-url', 'extra-index-url', 'find-links') for url in "
-    "listed(table.get(key))]\n"
-    "urls = [os.path.expandvars(url) for url in urls if url and names and place_of(url) != "
-    "'pypi.org']\n"
-    "if errors or urls:\n"
-    "    config = subprocess.check_output([sys.executable, '-m', 'pip', 'config', "
-    "'list']).decode()\n"
-    "    known = [place_of(word) for word in re.split(r\"[\\s']|\\\\n\", config)]\n"
-    "    errors += [f'pip ignores the index {place_of(url)} of this project, and would take its "
-    "'\n"
-    "        'packages from another index. Give its address to pip in code.install, as a secret "
-    "or in '\n"
-    "        'env: PIP_INDEX_URL, PIP_EXTRA_INDEX_URL for a further index, or PIP_FIND_LINKS for "
-    "a '\n"
-    "        'flat list' for url in urls if place_of(url) not in known]\n"
-    "    if errors and not re.search(r\"(?i)no-index='(1|t|y|on)\", config): "
-    "sys.exit('\\n'.join(errors))\n"
-    "print(*wanted or [], sep='\\n')\n"
-    "END\n"
+    "    $python -c \"$1\" >/tmp/requirements.txt\n"
     "fi\n"
     "exec $python -m pip install -r $list";
 
@@ -92,7 +33,8 @@ static const struct cli_install_tool tools[] = {
       .inputs = "uv.toml\npdm.toml",
       .lock = "requirements.txt",
       .foreign_locks = { "uv.lock", "poetry.lock", "Pipfile.lock" },
-      .script = pip_script },
+      .script = pip_script,
+      .argument = cli_install_list_requirements },
     /* The script "prepare" usually needs development packages and sources, which are not there.
      * npm links to a local package without checking that it exists. */
     { .name = "npm",
@@ -210,6 +152,10 @@ static void write_command(const struct cli_install *install, struct json_w *w)
     json_w_cstr(w, "sh");
     json_w_cstr(w, "-ec");
     json_w_str(w, command != NULL ? command->u.s : str_of(install->tool->script));
+    if (command == NULL && install->tool->argument != NULL) {
+        json_w_cstr(w, "sh");
+        json_w_cstr(w, install->tool->argument);
+    }
     json_w_end(w);
 }
 

@@ -12,6 +12,7 @@
 struct cli_install_tool {
     const char *name;
     const char *script;
+    const char *argument;   /* the script's $1, or NULL */
     const char *lists[2];   /* the files that list dependencies; the first that exists counts */
     const char *more_lists; /* a pattern for the lists of workspaces; or NULL */
     const char *inputs;     /* lines of patterns for further inputs */
