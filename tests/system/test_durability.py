@@ -327,6 +327,7 @@ exec unshare --mount --propagation private sh -c '
 """
 ENDS = {"by the signal": "echo here; exec sleep 600",
         "with a shell's code": "trap 'exit 143' TERM; echo here; sleep 600 & wait",
+        "with 0": "trap 'exit 0' TERM; echo here; sleep 600 & wait",
         "with its own code": "trap 'exit 3' TERM; echo here; sleep 600 & wait"}
 
 

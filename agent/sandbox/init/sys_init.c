@@ -26,8 +26,9 @@
 
 enum { PIPE_BYTES = 1 << 20, OOM_GRACE_US = 50000, JOB_STACK = 128 * 1024 };
 
-/* A machine shutdown sends SIGTERM to all processes. A job that fails within this time after that
- * is taken to have been ended by the shutdown. */
+/* A machine shutdown sends SIGTERM to all processes. A job that ends within this time after that
+ * is taken to have been ended by the shutdown, even with exit code 0: many programs save their
+ * state at SIGTERM and report success. */
 enum { SHUTDOWN_US = 90 * 1000000 };
 
 /* init reports STARTED to the launcher this long after the job's exec, so that a very short run
@@ -610,8 +611,7 @@ static void result_status(struct init *in, struct sandbox_result *r)
         r->exit_code = WEXITSTATUS(in->status);
         r->reason = SANDBOX_EXIT;
     }
-    if (in->why == 0 && r->exit_code != 0 && in->shutdown_us != 0 &&
-        r->ended_mono_us - in->shutdown_us < SHUTDOWN_US) {
+    if (in->why == 0 && in->shutdown_us != 0 && r->ended_mono_us - in->shutdown_us < SHUTDOWN_US) {
         r->reason = SANDBOX_LOST;
         /* With SIGTERM the agent retries without charging the attempt, as in sys_adopt.c. */
         r->signal = SIGTERM;
