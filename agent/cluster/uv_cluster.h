@@ -169,8 +169,8 @@ struct http_call *peer_put_file(struct node *n, const char *peer, const char *ta
 struct peer_fetch;
 typedef void peer_fetch_fn(void *arg, int rc, const char *why);
 /* Downloads `target` from a member into the new file `name` (mode 0444) in dirfd. `bytes` is the
- * exact length that the body must have, and not 0. fn gets -ENOENT for a 404, and -EPROTO for
- * another wrong response. */
+ * exact length that the body must have, and not 0. fn gets -ENOENT for a 404, -ERANGE for a
+ * shorter file, and -EPROTO for another wrong response. */
 struct peer_fetch *peer_fetch_start(struct node *n, struct scope *scope, const char *peer,
                                     const char *target, int dirfd, const char *name, uint64_t bytes,
                                     peer_fetch_fn *fn, void *arg);

@@ -216,7 +216,9 @@ static void on_fetch_done(void *arg, struct http_call *call, int rc, int status,
     char text[256];
 
     f->http = NULL;
-    if (rc != 0 || status != 200 || f->left != 0) {
+    if (rc == 0 && status == 200 && f->left != 0) {
+        finish_fetch(f, -ERANGE, "the peer's file is incomplete");
+    } else if (rc != 0 || status != 200) {
         (void)snprintf(text, sizeof(text), "%s (status %d)",
                        why != NULL ? why : "the download is incomplete", status);
         rc = status == 404 ? -ENOENT : rc;

@@ -298,11 +298,32 @@ void attempt_refused(struct attempt *a, int rc, const char *why)
     }
 }
 
+/* Compares the stored payload's length with the run's record. A payload that cannot be opened is
+ * reported later, by the launcher or the worker. */
+static int check_payload_length(const struct attempt *a, struct err *e)
+{
+    AUTO_BODY struct body file = { .form = BODY_NONE };
+    const struct body *payload = body_exists(&a->payload) ? &a->payload : &file;
+
+    if (a->run.payload_bytes == 0 || (payload == &file && attempt_open_payload(a, &file) != 0) ||
+        body_size(payload) == a->run.payload_bytes) {
+        return 0;
+    }
+    return err_say(e, -EBADMSG,
+                   "the payload is damaged on node '%s': it has %llu bytes instead of %llu",
+                   a->node->settings.node.name, (unsigned long long)body_size(payload),
+                   (unsigned long long)a->run.payload_bytes);
+}
+
 static void launch(struct attempt *a)
 {
     struct err e = { 0 };
 
     if (!may_begin(a)) {
+        return;
+    }
+    if (check_payload_length(a, &e) != 0) {
+        attempt_not_started(a, RUN_REASON_SANDBOX, err_text(&e));
         return;
     }
     attempt_move(a, ATTEMPT_LAUNCHING);

@@ -297,6 +297,11 @@ static void on_payload(void *arg, int rc, const char *why)
     }
     log_warn("cannot fetch the payload of run %s from node '%s': %s", base_id_text(a->run.id, id),
              a->owner, why);
+    if (rc == -ERANGE) {
+        end_as(a, RUN_REASON_SANDBOX, false,
+               "the payload is damaged on the run's owner node: it is too short");
+        return;
+    }
     if (++a->tries >= FETCH_TRIES) {
         end_as(a, RUN_REASON_NODE_LOST, true,
                "the payload could not be fetched from its owner node");

@@ -342,7 +342,7 @@ static void on_output_fetched(void *arg, int rc, const char *why)
     }
     if (rc != -ENOENT && m->fetch_error.code != -EAGAIN) {
         /* A node that does not respond is about to be missing, or to respond again. */
-        (void)err_say(&m->fetch_error, rc == -EPROTO ? rc : -EAGAIN, "%s", why);
+        (void)err_say(&m->fetch_error, rc == -EPROTO || rc == -ERANGE ? rc : -EAGAIN, "%s", why);
     }
     fetch_output_from_peer(m);
 }
