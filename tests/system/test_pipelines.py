@@ -257,6 +257,67 @@ def test_a_join_follows_a_repeated_branch(node):
     assert read_join(node, root) == ("succeeded", {"b": 1, "c": 2})
 
 
+def repeat_step(node, root, job, script):
+    """Gives a follower of `a` a new script when the pipeline has ended, and repeats its run."""
+    run = get_runs(await_end(node, root))[job]["id"]
+    follow(node, job, script, job="a")
+    node.cli("retry", "--new", "--current", run)
+
+
+def await_followers(node, job, count):
+    ended = {run["id"] for run in ended_runs(node, job, count)}
+    wait_until(f"the ends of {job} are delivered", lambda: ended.isdisjoint(open_outboxes(node)))
+
+
+@pytest.mark.parametrize("before_test", ["prepare", ["prepare", "late"]], ids=["step", "join"])
+def test_a_join_waits_for_the_longer_branch_of_a_repeated_step(node, before_test):
+    put(node, "a")
+    follow(node, "checkout", "echo 1", job="a")
+    follow(node, "late", "echo 0", job="a")
+    for name in "build", "prepare":
+        follow(node, name, job="checkout", payload="output")
+    follow(node, "test", "grep -o 1", job=before_test, payload="json")
+    follow(node, "deploy", job=["build", "test"], payload="json")
+    node.cli("pause", "late")  # so that the record of the join `test` names only `late`
+    root = trigger(node, "a")
+    await_followers(node, "prepare", 1)
+    node.cli("resume", "late")
+    assert await_end(node, root)["state"] == "succeeded"
+    node.cli("pause", "prepare")
+    repeat_step(node, root, "checkout", "echo 2")
+    await_followers(node, "build", 2)
+    node.cli("resume", "prepare")
+    assert await_end(node, root)["state"] == "failed"
+    repeat_step(node, root, "checkout", "echo 13")
+    assert await_end(node, root)["state"] == "succeeded"
+    deployed = [json.loads(output(node, run["id"])) for run in runs_of(node, "deploy")]
+    assert sorted(each["build"] for each in deployed) == [1, 13]
+
+
+def test_a_join_takes_no_old_run_of_a_branch_whose_condition_is_now_false(node):
+    put(node, "a")
+    follow(node, "price", "echo 10", job="a")
+    follow(node, "invoice", job="price", payload="output")
+    follow(node, "approve", job="price", payload="output", when="payload < 100")
+    follow(node, "pay", job=["invoice", "approve"], payload="json")
+    root = trigger(node, "a")
+    repeat_step(node, root, "price", "echo 5000")
+    assert list_states(await_end(node, root)) == (
+        "succeeded", "a:succ approve:skip invoice:succ pay:skip price:succ")
+    assert len(runs_of(node, "pay")) == 1
+
+
+def test_the_failure_of_a_step_that_is_now_needless_does_not_count(node):
+    put(node, "a")
+    follow(node, "scan", "echo 7", job="a")
+    follow(node, "purge", "false", job="scan", payload="output", when="payload > 0")
+    root = trigger(node, "a")
+    repeat_step(node, root, "scan", "echo 0")
+    assert list_states(await_end(node, root)) == ("succeeded", "a:succ purge:skip scan:succ")
+    ask(node, root, "/retry?current=true", 409)
+    assert [run["attempt"] for run in runs_of(node, "purge")] == [1]
+
+
 def test_broken_json_is_no_false_condition(node):
     put(node, "a")
     follow(node, "b", job="a", when="payload.changed > 0")

@@ -518,6 +518,7 @@ static void make_join_key(struct following *f, const struct trigger_after *a)
 static void prepare_join_step(struct following *f, const struct trigger_after *a)
 {
     const enum pipeline_join join = pipeline_compute_join_state(f->view, a);
+    const struct pipeline_step *prior = pipeline_find_step_by_run_id(f->view, f->what.run);
     uint8_t hash[32];
 
     if (f->retry == NULL) {
@@ -526,6 +527,8 @@ static void prepare_join_step(struct following *f, const struct trigger_after *a
     triggers_hash_request(str_of(f->what.key), hash);
     if (f->retry == NULL && pipeline_has_step_with_request_hash(f->view, hash)) {
         skip_follower_run(f, PIPELINE_STARTED, "");
+    } else if (f->retry == NULL && prior != NULL && prior->is_replaced) {
+        skip_follower_run(f, PIPELINE_EARLY, "the preceding step was replaced");
     } else if (join == PIPELINE_JOIN_EARLY) {
         skip_follower_run(f, PIPELINE_EARLY,
                           "an earlier step did not end in the state that the trigger requires");

@@ -25,7 +25,7 @@ const struct pipeline_step *pipeline_find_newest_step(const struct pipeline_view
                                                       const char *job)
 {
     for (size_t i = v->len; i > 0; i--) {
-        if (strcmp(v->steps[i - 1].run.job, job) == 0) {
+        if (!v->steps[i - 1].is_outdated && strcmp(v->steps[i - 1].run.job, job) == 0) {
             return &v->steps[i - 1];
         }
     }
@@ -180,7 +180,7 @@ static bool has_newer_step(const struct pipeline_view *v, const struct pipeline_
     const struct run_outbox_entry *e =
         parent != NULL ? pipeline_find_outbox_entry(&parent->run, s->follower) : NULL;
     const bool ignores_parent =
-        (e != NULL && e->role == RUN_ROLE_JOIN) || (parent != NULL && parent->is_replaced);
+        (e != NULL && e->role == RUN_ROLE_JOIN) || (parent != NULL && parent->is_repeated);
 
     for (const struct pipeline_step *newer = s + 1; newer < v->steps + v->len; newer++) {
         if (newer->follower == s->follower && strcmp(newer->run.job, s->run.job) == 0 &&
@@ -192,9 +192,47 @@ static bool has_newer_step(const struct pipeline_view *v, const struct pipeline_
     return false;
 }
 
+static bool has_current_step_before(const struct pipeline_view *v, const struct pipeline_step *join,
+                                    const char *job)
+{
+    for (const struct pipeline_step *s = v->steps; s < v->steps + v->len; s++) {
+        /* The parent came first, even if its node's clock gave it a later id. */
+        if ((s < join ? !s->is_replaced : ulid_eq(s->run.id, join->parent)) &&
+            strcmp(s->run.job, job) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A join's record names one parent. Its other inputs are the steps with an outbox entry for it. */
+static bool joins_replaced_step(const struct pipeline_view *v, const struct pipeline_step *join)
+{
+    for (const struct pipeline_step *s = v->steps; s < join; s++) {
+        const struct run_outbox_entry *e =
+            s->is_replaced ? pipeline_find_outbox_entry(&s->run, join->follower) : NULL;
+        if (e != NULL && e->role == RUN_ROLE_JOIN &&
+            !has_current_step_before(v, join, s->run.job)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool has_replaced_input(const struct pipeline_view *v, const struct pipeline_step *s)
+{
+    const struct pipeline_step *parent = pipeline_find_step_by_run_id(v, s->parent);
+
+    /* The parent of a repetition is the step that it repeats, whose input it shares. */
+    if (parent != NULL && strcmp(parent->run.job, s->run.job) == 0) {
+        return parent->is_outdated;
+    }
+    return (parent != NULL && parent->is_replaced) || joins_replaced_step(v, s);
+}
+
 static uint32_t count_step_retries(const struct pipeline_step *s)
 {
-    return s->run.user_retries + (s->is_replaced ? 1U : 0U);
+    return s->run.user_retries + (s->is_repeated ? 1U : 0U);
 }
 
 /* Returns true if the step has work left. */
@@ -203,7 +241,9 @@ static bool update_step_status(struct pipeline_view *v, struct pipeline_step *s)
     const struct run *run = &s->run;
     bool has_work = !run_is_ended(run);
 
-    s->is_replaced = has_newer_step(v, s);
+    s->is_repeated = has_newer_step(v, s);
+    s->is_outdated = has_replaced_input(v, s);
+    s->is_replaced = s->is_repeated || s->is_outdated;
     v->retries += count_step_retries(s);
     if (v->failed == NULL && !s->is_replaced && !has_work && run->state != RUN_SUCCEEDED) {
         v->failed = run;

@@ -33,7 +33,9 @@ struct pipeline_step {
     struct ulid parent;
     uint32_t follower;  /* run_outbox_follower() of the trigger that started the step */
     bool is_from_owner; /* otherwise the record is a replica, and may be stale */
-    bool is_replaced;   /* a newer step repeats this step */
+    bool is_repeated;   /* a newer step repeats this step */
+    bool is_outdated;   /* a step that this step followed is replaced */
+    bool is_replaced;   /* repeated or outdated: the step's end no longer counts */
 };
 
 /* The winning records of a pipeline's runs. A batch is one step. */
@@ -62,7 +64,7 @@ int pipeline_add_run_record(struct pipeline_view *v, const struct run *run, uint
 void pipeline_compute_state(struct pipeline_view *v);
 void pipeline_free_steps(struct pipeline_view *v);
 
-/* These return NULL if there is no such step. */
+/* These return NULL if there is no such step. An outdated step is never the newest. */
 const struct pipeline_step *pipeline_find_step_by_run_id(const struct pipeline_view *v,
                                                          struct ulid id);
 const struct pipeline_step *pipeline_find_newest_step(const struct pipeline_view *v,

@@ -70,7 +70,9 @@ const struct run *pipelines_find_missed_start(struct node *n, const struct pipel
     list_init(&x.needed);
     n->triggers->walks++;
     for (size_t i = 0; !v->lacks_step && i < v->len; i++) {
-        check_unstarted_joins(&x, &v->steps[i].run);
+        if (!v->steps[i].is_replaced) {
+            check_unstarted_joins(&x, &v->steps[i].run);
+        }
     }
     while (!list_empty(&x.needed)) {
         struct trigger_entry *job = LIST_ITEM(x.needed.next, struct trigger_entry, behind);
