@@ -13,7 +13,7 @@ import threading
 
 import pytest
 
-from conftest import AGENT, IMAGE, wait_for
+from conftest import AGENT, IMAGE, wait_for, wait_until
 
 
 def agent(*args):
@@ -81,6 +81,40 @@ def test_there_and_back(full, tmp_path):
     assert full.cli("output", min(after)).stdout == b"a payload"
     assert b"word" in full.cli("secret", "ls").stdout
     assert full.cli("submit", "keep", "--wait", stdin=b"again").stdout == b"again"
+
+
+def restore_without_images(node, tmp_path):
+    assert agent("backup", tmp_path / "backup", *places(node)).returncode == 0
+    node.stop()
+    node.data.rename(tmp_path / "old")
+    assert agent("restore", tmp_path / "backup", *places(node)).returncode == 0
+    node.start()
+
+
+def measure_blobs(node):
+    return {path: path.stat().st_size for path in node.data.glob("blobs/sha256/*/*")}
+
+
+def test_a_push_mends_an_image_whose_files_are_lost(full, tmp_path, image_tar):
+    blobs = measure_blobs(full)
+    restore_without_images(full, tmp_path)
+    full.cli("push", image_tar, IMAGE)
+    assert full.cli("submit", "keep", "--wait", stdin=b"again").stdout == b"again"
+    for path in blobs:  # also while the node runs
+        path.unlink()
+        full.cli("push", image_tar, IMAGE)
+        assert measure_blobs(full) == blobs
+
+
+def test_a_member_fetches_the_images_whose_files_it_has_lost(make_cluster, tmp_path):
+    _, node = make_cluster(("kept", "restored"))
+    blobs = measure_blobs(node)
+    restore_without_images(node, tmp_path)
+    wait_until("the image is back", lambda: measure_blobs(node) == blobs)
+    node.stop()
+    os.truncate(max(blobs, key=blobs.get), 1000)
+    node.start()
+    wait_until("the layer is whole", lambda: measure_blobs(node) == blobs)
 
 
 def test_large_payloads_are_in_it(full, tmp_path):

@@ -14,8 +14,7 @@ int image_fetch_load(struct image_store *s, struct image_fetch_doc *doc, struct 
     return r;
 }
 
-/* Returns true if the blob's file exists with the right size. After a disk repair, the database may
- * list a blob that has no file. */
+/* Returns true if the blob's file exists with the size that the manifest states. */
 static bool has_file(struct image_store *s, const struct image_descriptor *d)
 {
     uint64_t size = 0;

@@ -166,6 +166,8 @@ int image_blob_write(struct image_store *s, const struct digest *d, const void *
                      struct err *e);
 /* Removes the blob's file. The caller holds the lock. */
 void image_blob_unlink(struct image_store *s, const struct digest *d);
+/* Is the file of a recorded blob missing, or of another size? An I/O error is no loss. */
+bool image_blob_is_lost(const struct image_store *s, const char *digest, uint64_t size);
 /* Gets the blob's size if the blob is in the repository. The lookup also renews the time for which
  * an unreferenced blob is kept (grace_ms). */
 int image_blob_stat(struct image_store *s, const char *repo, const struct digest *d,
@@ -242,6 +244,9 @@ int image_store_delete_now(struct image_store *s, const struct image_ref *ref,
                            struct image_pruned *ret, struct err *e);
 /* Removes blob files that have no database row and are older than the grace time. */
 void image_store_sweep(struct image_store *s);
+/* Removes the rows of lost blobs and of the images that need them, so that the node fetches those
+ * images again. Returns the number of such blobs, or -Exxx. Call it before the store is in use. */
+int image_store_forget_lost_blobs(struct image_store *s, struct err *e);
 
 /* ---- sys_store_retag.c ----------------------------------------------------- */
 

@@ -7,6 +7,7 @@
 
 #include "agent/image/store/store_internal.h"
 #include "common/insist.h"
+#include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -48,6 +49,21 @@ static int open_database(struct image_store *s, struct err *e)
     return r < 0 ? r : image_db_open(&s->db, path, e);
 }
 
+/* A backup without images has their rows but not their files. A failure here, as on a full disk,
+ * must not keep the node from starting. */
+static void check_blob_files(struct image_store *s)
+{
+    struct err e = { .code = 0 };
+    const int lost = image_store_forget_lost_blobs(s, &e);
+    if (lost < 0) {
+        log_warn("cannot check the files of the image store: %s", err_text(&e));
+    } else if (lost > 0) {
+        log_warn("image store: the files of %d blobs are missing or incomplete; push their images "
+                 "again unless another node has them",
+                 lost);
+    }
+}
+
 int image_store_init(struct image_store *s, const struct image_store_options *opt, struct err *e)
 {
     uint64_t key[2];
@@ -65,6 +81,7 @@ int image_store_init(struct image_store *s, const struct image_store_options *op
         r = image_blobs_init(s, e);
     }
     if (r == 0) {
+        check_blob_files(s);
         r = image_store_count(s, e);
     }
     if (r < 0) {

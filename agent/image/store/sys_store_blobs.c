@@ -219,6 +219,20 @@ void image_blob_unlink(struct image_store *s, const struct digest *d)
     (void)unlinkat(s->blobs, path, 0);
 }
 
+bool image_blob_is_lost(const struct image_store *s, const char *digest, uint64_t size)
+{
+    char dir[16];
+    char path[BLOB_NAME_CAP];
+    struct digest d;
+    struct stat st;
+    if (digest_parse(str_of(digest), &d, NULL) != 0) {
+        return false;
+    }
+    blob_name(&d, dir, path);
+    return fstatat(s->blobs, path, &st, AT_SYMLINK_NOFOLLOW) == 0 ? (uint64_t)st.st_size != size
+                                                                  : errno == ENOENT;
+}
+
 int image_store_blob_open(struct image_store *s, const struct digest *d, uint64_t *ret_size)
 {
     char dir[16];
@@ -291,7 +305,7 @@ static int find_link(struct image_store *s, const char *repo, const char *digest
     image_db_int(q, 1, id);
     image_db_text(q, 2, digest);
     int r = image_db_step(db, q, e);
-    if (r <= 0) {
+    if (r <= 0 || image_blob_is_lost(s, digest, (uint64_t)sqlite3_column_int64(q, 0))) {
         return r < 0 ? r : err_say(e, -ENOENT, "no blob %s in '%s'", digest, repo);
     }
     *ret_size = (uint64_t)sqlite3_column_int64(q, 0);
@@ -333,7 +347,7 @@ static int mount_locked(struct image_store *s, const char *from, const char *rep
                                " AND EXISTS(SELECT 1 FROM links l WHERE l.digest = ?1)");
     image_db_text(q, 1, digest);
     int r = image_db_step(&s->db, q, e);
-    if (r <= 0) {
+    if (r <= 0 || image_blob_is_lost(s, digest, (uint64_t)sqlite3_column_int64(q, 0))) {
         return r < 0 ? r : err_say(e, -ENOENT, "no blob %s on this node", digest);
     }
     return record(s, digest, (uint64_t)sqlite3_column_int64(q, 0), repo, e);

@@ -456,6 +456,64 @@ int image_store_delete_now(struct image_store *s, const struct image_ref *ref,
     return r;
 }
 
+/* ---- database rows without a file ---- */
+
+/* The manifest ?1, and the manifests that have ?1 as their config or as a layer. An index stays
+ * when one of its platforms is lost, because a store may hold any subset of those. */
+#define NEEDS_BLOB " IN (SELECT ?1 UNION SELECT manifest FROM refs WHERE digest = ?1 AND kind < 3)"
+
+static int forget_blob(struct image_store *s, const char *digest, struct err *e)
+{
+    static const char *const steps[] = {
+        ("DELETE FROM tags WHERE digest" NEEDS_BLOB),
+        ("DELETE FROM holds WHERE digest" NEEDS_BLOB),
+        ("DELETE FROM manifests WHERE digest" NEEDS_BLOB),
+        ("DELETE FROM refs WHERE manifest" NEEDS_BLOB),
+        "DELETE FROM links WHERE digest = ?1",
+        "DELETE FROM blobs WHERE digest = ?1",
+    };
+    int r = 0;
+    for (size_t i = 0; r == 0 && i < ARRAY_LEN(steps); i++) {
+        r = run_text(s, steps[i], digest, e);
+    }
+    return r;
+}
+
+static int list_blobs_after(struct image_store *s, const char *after, struct digest_list *list,
+                            struct err *e)
+{
+    sqlite3_stmt AUTO_QUERY *q =
+        image_db_query(&s->db, "SELECT digest, size FROM blobs WHERE digest > ?1 ORDER BY digest");
+    image_db_text(q, 1, after);
+    return list_texts(s, q, list, e);
+}
+
+int image_store_forget_lost_blobs(struct image_store *s, struct err *e)
+{
+    char last[DIGEST_TEXT_CAP] = "";
+    int lost = 0;
+    struct digest_list AUTO_MEM *list = mem_alloc(sizeof(*list));
+    if (list == NULL) {
+        return err_set(e, -ENOMEM, "cannot list the blobs");
+    }
+    int r = image_db_begin(&s->db, e);
+    if (r < 0) {
+        return r;
+    }
+    do {
+        r = list_blobs_after(s, last, list, e);
+        for (size_t i = 0; r == 0 && i < list->n; i++) {
+            memcpy(last, list->v[i], sizeof(last));
+            if (image_blob_is_lost(s, last, list->size[i])) {
+                r = forget_blob(s, last, e);
+                lost++;
+            }
+        }
+    } while (r == 0 && list->n == BATCH);
+    r = image_db_end(&s->db, r, e);
+    return r < 0 ? r : lost;
+}
+
 /* ---- files without a database row ---- */
 
 static void sweep_file(struct image_store *s, int dir, enum digest_algo algo, const char *name)
