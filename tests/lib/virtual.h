@@ -63,6 +63,7 @@ struct virtual_host {
     struct list boxes;             /* the launcher's sandboxes */
     struct sandbox_client *client; /* the agent's end of the launcher's socket */
     uint64_t unpack_us[2];         /* when the last unpacking of an image began, and ended */
+    uint64_t unpack_delay_us;      /* an unpacking takes so much longer */
     bool off;                      /* the machine, not only the process */
     bool defers_removals;          /* the launcher is too busy to remove directories */
     struct {

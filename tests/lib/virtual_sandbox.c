@@ -134,7 +134,9 @@ static void say(struct virtual_host *h, const struct message *what)
     INSIST(m != NULL);
     m->to = h->client;
     virtual_in(&m->ev, h,
-               what->word == SAY_UNPACKED ? virtual_between(1000, UNPACK_MAX_US) : MESSAGE_US,
+               what->word == SAY_UNPACKED
+                   ? h->unpack_delay_us + virtual_between(1000, UNPACK_MAX_US)
+                   : MESSAGE_US,
                message_comes);
 }
 

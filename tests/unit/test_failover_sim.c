@@ -418,6 +418,7 @@ SCENARIO(an_executor_that_restarts_leaves_an_unstarted_attempt_to_its_owner)
     struct script_answer cancel;
 
     begin_cluster(2, 2, ONLY_ON("n1") NO_RETRIES);
+    virtual_hosts[1].unpack_delay_us = 1000000; /* the power cut comes before both starts */
     const struct ulid cancelled = script_accept(0, "").id;
     const struct ulid wanted = script_accept(0, "").id;
     SCRIPT_AWAIT(script_record(0, wanted).state == RUN_PREPARING);

@@ -38,6 +38,8 @@ enum {
     /* the granting of permits waits at most this long for the failover of a dead member's runs */
     FAILOVER_MS = 5000,
     RETURN_TICK_MS = 250,
+    /* for this long after its own start, this node may not know every live member */
+    DISCOVERY_MS = 15 * 1000,
     /* the longest wait for an absent owner before replicas of its runs that are too old to take
      * over are deleted */
     GIVE_UP_MS = 86400000,
@@ -452,8 +454,7 @@ bool runs_may_owner_be_restarting(const struct node *n, uint32_t owner)
 
 bool runs_is_membership_settled(const struct node *n)
 {
-    return fitness_is_active(n) &&
-           runs_core_is_peer_discovery_done(n->runs->core, loop_now_ms(n->loop));
+    return fitness_is_active(n) && loop_now_ms(n->loop) >= n->started_ms + DISCOVERY_MS;
 }
 
 bool runs_is_too_old_for_failover(struct node *n, uint32_t owner, struct ulid id)

@@ -268,7 +268,7 @@ bool runs_failover_owner_keeps_runs(const struct node *n, uint32_t owner);
 /* Might the owner only be restarting? True if it has just announced its stop, or has sent records
  * since gossip declared it dead. */
 bool runs_may_owner_be_restarting(const struct node *n, uint32_t owner);
-/* Is this node active, and have absent nodes had the time to restart? */
+/* Is this node active, and has it run long enough to know the live members? */
 bool runs_is_membership_settled(const struct node *n);
 /* May a leaving node stop, as far as failovers go? True if it has no replica of an unfinished run
  * whose owner is absent, and is not taking any run over. */

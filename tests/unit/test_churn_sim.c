@@ -1,0 +1,89 @@
+/* Recovery in a cluster whose machines keep coming and going (tests/lib/virtual_script.h). */
+#include "agent/cluster/uv_roster.h"
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+enum { RUNS = 12, DEFAULT_REPAIR_AFTER_S = 300 };
+
+static struct ulid runs[RUNS];
+static unsigned callbacks_taken;
+
+static void begin_cluster(uint32_t nodes, const char *document)
+{
+    script_begin(
+        &(struct script_cluster){ .seed = test_seed("churn"), .nodes = nodes, .replicas = 2 });
+    script_set_repair_after(DEFAULT_REPAIR_AFTER_S);
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 1000;
+    script_apply(0, document);
+}
+
+/* The first `owners` hosts accept the runs in turn. */
+static void complete_runs(size_t owners)
+{
+    for (size_t i = 0; i < RUNS; i++) {
+        runs[i] = script_accept(i % owners, "").id;
+        SCRIPT_AWAIT(script_record(i % owners, runs[i]).state == RUN_SUCCEEDED);
+    }
+    script_pass(1);
+}
+
+static size_t count_records(struct ulid run)
+{
+    size_t count = 0;
+
+    for (size_t host = 0; host < SCRIPT_HOSTS; host++) {
+        count += !virtual_node_is_down(&virtual_hosts[host]) && script_record(host, run).epoch != 0;
+    }
+    return count;
+}
+
+static void assert_runs_replicated(void)
+{
+    for (size_t i = 0; i < RUNS; i++) {
+        assert_in_range(count_records(runs[i]), 2, SCRIPT_HOSTS);
+    }
+}
+
+static void stop_node(size_t host)
+{
+    virtual_node_leave(&virtual_hosts[host]);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[host]));
+}
+
+/* n4 restarts every eight seconds, as the nodes of a rolling upgrade do. */
+static void restart_repeatedly(unsigned times)
+{
+    for (unsigned i = 0; i < times; i++) {
+        stop_node(4);
+        virtual_node_start(&virtual_hosts[4]);
+        script_pass(8);
+    }
+}
+
+static int answer_callback(const char *webhook_id, struct str body)
+{
+    if (!virtual_node_is_down(&virtual_hosts[0])) {
+        return 503;
+    }
+    callbacks_taken++;
+    return 204;
+}
+
+SCENARIO(callbacks_a_leave_and_the_repair_do_not_wait_for_the_last_restart)
+{
+    begin_cluster(4, ",\"callbacks\":[{\"url\":\"http://" VIRTUAL_RECEIVER "/\"}]");
+    virtual_receive = answer_callback;
+    complete_runs(1);
+    script_power_off(0);
+    virtual_node_start(&virtual_hosts[4]);
+    script_pass(3);
+    restart_repeatedly(3);
+    assert_int_equal(callbacks_taken, RUNS);
+    virtual_node_hand_over(&virtual_hosts[1]);
+    restart_repeatedly(3);
+    assert_true(virtual_node_is_down(&virtual_hosts[1]));
+    assert_runs_replicated();
+    virtual_cluster_stop();
+    virtual_receive = NULL;
+}
