@@ -209,8 +209,8 @@ static const struct conf_key keys[] = {
     { AT(cluster, repair_after_ms), .key = "repair_after", .type = CONF_DURATION, .def = "5m",
       .min = SECONDS(1), .max = DAYS(365), .reloadable = true,
       .help =
-          "How long a node may be missing before its ended runs and its images get new replicas.\n"
-          "Longer than a reboot takes. Unfinished runs do not wait for it. The same on all nodes." },
+          "How long a node may be missing before its ended runs get new replicas.\n"
+          "Longer than a reboot takes. Unfinished runs and images do not wait. The same on all nodes." },
     { AT(cluster, repair_bytes_per_s), .key = "repair_bytes_per_s", .type = CONF_SIZE,
       .def = "32MiB", .min = 1000, .max = MIB(102400), .reloadable = true,
       .help =

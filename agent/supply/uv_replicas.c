@@ -1,7 +1,8 @@
 /*
  * The replicas of images. Each image that a tag or a job names (uv_named.c) belongs on the
  * store.replicas nodes that the roster picks for its digest. The platforms of a multi-platform
- * index are images too, and belong on the same nodes as the index.
+ * index are images too, and belong on the same nodes as the index. While one of these nodes is
+ * missing, the next live node in the roster's order is its substitute.
  *
  * When the roster, the set of these images or any node's store has changed, each node goes through
  * all of them (a "walk"):
@@ -23,7 +24,6 @@
 #include "common/sys/sys.h"
 
 enum {
-    REPLICAS_MAX = RUN_REPLICA_NODES_MAX + 1,
     NAMES_PER_MS = 10, /* the pause after a walk grows with the number of tags and jobs */
 };
 
@@ -54,6 +54,7 @@ struct walk {
     struct list items;
     struct map by_id;
     size_t names;
+    size_t ranks; /* so many nodes of the roster's order include store.replicas live nodes */
     uint64_t lacking;
 };
 
@@ -152,37 +153,60 @@ static struct replica_nodes holders_find(const struct node *n, const struct item
 }
 
 struct verdict {
-    bool is_replica; /* this node is a replica node of the image */
+    bool is_replica; /* this node is a replica node of the image, or a substitute */
+    bool is_substitute;
     bool is_first;   /* this node is the first live replica node */
-    bool lacks;      /* some replica node lacks the image */
+    bool lacks;      /* some live replica node lacks the image */
+    bool lacks_node; /* a missing replica node has no substitute */
 };
 
-static struct verdict judge(const struct node *n, const struct item *x,
+static bool is_node_live(const struct node *n, uint32_t id)
+{
+    return id == n->id32 || member_find_live_by_id(n, id) != NULL;
+}
+
+static size_t count_missing_nodes(const struct node *n)
+{
+    size_t live = roster_is_valid_replica_node(n, n->id32);
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        live +=
+            m->alive && !m->hidden && m->id != n->id32 && roster_is_valid_replica_node(n, m->id);
+    }
+    return live < roster_count_replica_nodes(n) ? roster_count_replica_nodes(n) - live : 0;
+}
+
+static struct verdict judge(const struct walk *w, const struct item *x,
                             const struct replica_nodes *h)
 {
+    const struct node *n = w->node;
     const size_t wanted = n->settings.store.replicas;
-    uint32_t ids[REPLICAS_MAX];
-    const size_t len = roster_choose_replica_nodes(n, x->id.place, 0, ids,
-                                                   wanted < REPLICAS_MAX ? wanted : REPLICAS_MAX);
+    uint32_t ids[ROSTER_NODES_MAX];
+    const size_t len = roster_choose_replica_nodes(n, x->id.place, 0, ids, w->ranks);
     struct verdict v = { .lacks = h->live == 0 };
-    bool live_before = false;
+    size_t live = 0;
 
     if (wanted == 1 && h->first != 0) {
         /* With one replica wanted, the live holder with the lowest id is the replica node, so the
          * image stays where it is. */
         ids[0] = h->first;
     }
-    for (size_t i = 0; i < len; i++) {
-        const struct member *m = member_find_live_by_id(n, ids[i]);
+    for (size_t i = 0; i < len && live < wanted; i++) {
+        if (!is_node_live(n, ids[i])) {
+            continue;
+        }
         if (ids[i] == n->id32) {
             v.is_replica = true;
-            v.is_first = !live_before;
+            v.is_substitute = i >= wanted;
+            v.is_first = live == 0;
             v.lacks = v.lacks || !x->here;
-        } else if (!member_holds(n, m, x)) {
+        } else if (!member_holds(n, member_find_live_by_id(n, ids[i]), x)) {
             v.lacks = true;
         }
-        live_before = live_before || (m != NULL && m->alive);
+        live++;
     }
+    v.lacks_node = live < wanted && live < len;
     return v;
 }
 
@@ -199,7 +223,7 @@ static bool counts_here(const struct node *n, const struct item *x, const struct
     if (!roster_is_valid_replica_node(n, n->id32)) {
         return x->can_be_pulled ? h->live == 0 : v->lacks;
     }
-    return v->lacks && h->first == n->id32 && !x->can_be_pulled;
+    return (v->lacks || v->lacks_node) && h->first == n->id32 && !x->can_be_pulled;
 }
 
 /* ---- the walk: one pass over all images that need replicas ---- */
@@ -210,16 +234,17 @@ static bool visit(struct walk *w, const struct item *x)
 {
     struct node *n = w->node;
     const struct replica_nodes h = holders_find(n, x);
-    const struct verdict v = judge(n, x, &h);
+    const struct verdict v = judge(w, x, &h);
+    const bool is_optional = x->can_be_pulled && h.live != 0;
 
     w->lacking += counts_here(n, x, &h, &v);
-    if (v.is_replica && !x->here && h.source != NULL) {
+    if (v.is_replica && !x->here && h.source != NULL && !(v.is_substitute && is_optional)) {
         const struct supply_repair_wish wish = { .ref = x->ref,
                                                  .hash = x->id.hash,
                                                  .source = h.source->name,
                                                  .is_named = x->index == x,
                                                  .is_urgent = h.at_leaving,
-                                                 .is_optional = x->can_be_pulled && h.live != 0 };
+                                                 .is_optional = is_optional };
         supply_repair_want(n, &wish);
     }
     return x->here && !x->can_be_pulled && (v.is_replica || v.lacks);
@@ -275,7 +300,7 @@ bool supply_replicas_has_tagged(const struct node *n, uint64_t hash)
 static void walk(struct node *n)
 {
     struct supply_replicas *r = n->supply->replicas;
-    struct walk w = { .node = n };
+    struct walk w = { .node = n, .ranks = n->settings.store.replicas + count_missing_nodes(n) };
 
     n->supply->replicas_due = false;
     r->version = roster_get_version(n);

@@ -77,6 +77,41 @@ def test_jobs_start_after_every_first_node_was_replaced(bare_cluster):
     wait_until("no image lacks a replica", lambda: lacking(third) == 0)
 
 
+def push_replicated_images(c):
+    c.whole()
+    images = [("app", push(c["a"], f"app:{i}", str(i))) for i in range(12)]
+    await_two_copies(c, images)
+    return images
+
+
+def await_two_copies(c, images):
+    wait_until("two live nodes hold each image", lambda: all(
+        sum(holds(node, *image) for node in c) >= 2 for image in images), 40, 0.2)
+
+
+def stop_for_good(c, name):
+    assert c[name].stop() == 0
+    c.nodes.pop(name).close()
+
+
+def test_images_outlast_machines_that_stop_without_a_leave(bare_cluster):
+    c = bare_cluster("a", "b", "c", base={})
+    images = push_replicated_images(c)
+    for name in "abc":
+        c.add(f"new-{name}")
+        stop_for_good(c, name)
+        await_two_copies(c, images)
+
+
+def test_nodes_leave_while_another_is_missing(bare_cluster):
+    c = bare_cluster("a", "b", "c", "d", base={})
+    images = push_replicated_images(c)
+    stop_for_good(c, "d")
+    for name in "ab":
+        c["c"].cli("leave", name, "--deadline", "45s")
+    assert all(holds(c["c"], *image) for image in images)
+
+
 def test_a_single_copy_moves_only_when_its_node_leaves(bare_cluster):
     c = bare_cluster("a", "b", store__replicas=1)
     c.whole()
