@@ -34,6 +34,7 @@ struct roster_row {
     uint64_t disk; /* id of the node's data directory; 0: unknown */
     char zone[ROSTER_TEXT_CAP];
     char address[ROSTER_TEXT_CAP]; /* gossip address; "" until the node has found its cluster */
+    int64_t joined_us; /* Unix time of the first row for this data directory; 0: unknown */
     /* Two Unix times that another node writes while this row's node is away; 0: not yet. The first
      * is when the node had been missing for cluster.repair_after, so that its replicas stopped
      * counting. */

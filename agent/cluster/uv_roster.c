@@ -1,12 +1,22 @@
 /* The roster as this node sees it: the rows of the shared table, joined with what gossip says. */
 #include <errno.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "agent/cluster/rows.h"
 #include "agent/cluster/uv_roster_internal.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/rendezvous.h"
+#include "common/sys/sys.h"
+
+enum {
+    NEW_NODE_MS = 30 * 60 * 1000, /* for this long after its join, a node may replace another */
+    SAME_AGE_MS = 60 * 1000,      /* nodes that joined within this time do not replace each other */
+    RESTART_MS = 10 * 1000,       /* a node that is missing for less may only restart its process */
+    REPLACED_DIVISOR = 30, /* a replaced node is awaited for this part of cluster.repair_after */
+};
 
 static struct roster *get_roster(const struct node *n)
 {
@@ -237,7 +247,8 @@ void roster_update_node_state(struct node *n, struct roster_node *node)
     /* A node that is not active may itself be cut off, and gives up no other node. */
     const bool is_overdue = node->missing_ms > n->settings.cluster.repair_after_ms &&
                             (!node->counts || n->cluster->announced.state == FITNESS_ACTIVE);
-    const bool dropped = is_overdue || (!node->alive && node->row.dropped_us != 0);
+    const bool dropped =
+        is_overdue || node->is_replaced || (!node->alive && node->row.dropped_us != 0);
     const bool counts = state < ROSTER_LEAVING && !dropped;
 
     if (node->counts && dropped && node->missing_ms != 0) {
@@ -334,10 +345,36 @@ static void on_member_changed(struct node *n, const struct member_news *news)
         return;
     }
     node->alive = m->alive;
+    node->is_replaced = node->is_replaced && !m->alive;
     node->said_goodbye = m->state == GOSSIP_LEFT;
     node->is_cut_off = m->is_cut_off;
     node->missing_ms = m->alive && !m->is_cut_off ? 0 : node->missing_ms;
     roster_update_node_state(n, node);
+}
+
+/* Has a new machine taken this missing node's place? A cloud replaces a pool's machines faster than
+ * cluster.repair_after, and a stopping machine cannot tell that from a reboot. The difference is
+ * that a reboot brings no new node. More missing nodes than new ones are an outage or a split. */
+static bool has_replacement(const struct node *n, const struct roster_node *node)
+{
+    const struct roster *r = get_roster(n);
+    size_t missing = 0;
+    size_t joined = 0;
+
+    if (node->alive || !node->counts || n->cluster->announced.state != FITNESS_ACTIVE ||
+        node->missing_ms < RESTART_MS ||
+        node->missing_ms < n->settings.cluster.repair_after_ms / REPLACED_DIVISOR) {
+        return false;
+    }
+    const int64_t now_ms = sys_wall_us() / 1000;
+    for (size_t i = 0; i < r->len; i++) {
+        const struct roster_node *other = r->nodes[i];
+        const int64_t joined_ms = other->row.joined_us / 1000;
+        missing += other->counts && !other->alive;
+        joined += other->counts && other->alive && llabs(now_ms - joined_ms) < NEW_NODE_MS &&
+                  joined_ms - node->row.joined_us / 1000 > SAME_AGE_MS;
+    }
+    return joined >= missing;
 }
 
 static void refresh_roster(struct node *n)
@@ -353,6 +390,11 @@ static void refresh_roster(struct node *n)
             continue;
         }
         node->missing_ms += passed;
+        if (has_replacement(n, node)) {
+            CODE_PROBE(roster_node_replaced);
+            log_info("node '%s' is missing, and a new node takes its place", node->name);
+            node->is_replaced = true;
+        }
         roster_update_node_state(n, node);
         if (!node->has_row && member_find(n, str_of(node->name)) == NULL) {
             remove_node(r, node);
@@ -364,8 +406,8 @@ static void refresh_roster(struct node *n)
 
 /* ---- start and end ---- */
 
-/* Adds this node to the roster. If its stored row is for the same data directory, the address and
- * the state ROSTER_DRAINING are restored from the row, but ROSTER_LEAVING is not. */
+/* Adds this node to the roster. If its stored row is for the same data directory, the address, the
+ * time of the join and the state ROSTER_DRAINING are restored, but ROSTER_LEAVING is not. */
 static void add_self_to_roster(struct node *n)
 {
     struct roster *r = get_roster(n);
@@ -378,11 +420,13 @@ static void add_self_to_roster(struct node *n)
     r->self->id = n->id32;
     r->self->alive = r->self->has_row = true;
     r->self->row.disk = r->identity.disk;
+    r->self->row.joined_us = sys_wall_us();
     roster_copy_zone_label(n->settings.node.labels, r->self->row.zone);
     (void)buf_addf(&key, ROSTER_KEY_NODE "%s", r->self->name);
     if (table_get(table_core(n->table), TABLE_ROSTER, STR(""), buf_str(&key), &stored) &&
         roster_row_parse(stored.value, &row, NULL) == 0 && row.disk == r->identity.disk) {
         r->self->row.state = row.state == ROSTER_DRAINING ? ROSTER_DRAINING : ROSTER_SERVING;
+        r->self->row.joined_us = row.joined_us;
         memcpy(r->self->row.address, row.address, sizeof row.address);
     }
     roster_update_node_state(n, r->self);

@@ -3,8 +3,9 @@
  *
  * Gossip only says which members are reachable. The roster has a durable row for each node
  * (roster.h). An unreachable node that has a row is "missing". A missing node still "counts" (its
- * replicas are not replaced) until this process has seen it missing for cluster.repair_after. A
- * member that gossip knows and that has no row yet is treated as serving.
+ * replicas are not replaced) until this process has seen it missing for cluster.repair_after, or a
+ * new node has taken its place. A member that gossip knows and that has no row yet is treated as
+ * serving.
  */
 #ifndef AGENT_CLUSTER_UV_ROSTER_H
 #define AGENT_CLUSTER_UV_ROSTER_H
@@ -22,7 +23,7 @@ enum roster_state roster_get_node_state(const struct node *n, uint32_t id);
 void roster_set_own_state(struct node *n, enum roster_state s);
 
 /* Does a replica on that node count? Yes, unless the node is leaving, removed, unknown, or has been
- * missing for longer than cluster.repair_after. */
+ * missing for longer than cluster.repair_after, or is missing and replaced by a new node. */
 bool roster_is_valid_replica_node(const struct node *n, uint32_t id);
 /* Chooses up to `want` replica nodes for the hash `key`, and returns how many it chose. They are
  * taken by rendezvous hashing from the nodes whose replicas count (roster_is_valid_replica_node()),

@@ -14,6 +14,7 @@ struct roster_node {
     bool alive;          /* as gossip says */
     bool is_cut_off;     /* alive, but its replicas cannot be read, as if it were missing */
     bool said_goodbye;   /* the node has announced in gossip that it stops */
+    bool is_replaced;    /* the node is missing, and a new machine has taken its place */
     uint64_t missing_ms; /* how long this process has seen the node not alive */
     /* roster_update_node_state() derives the next two fields from those above. When either changes,
      * the roster gets a new version. */

@@ -87,3 +87,74 @@ SCENARIO(callbacks_a_leave_and_the_repair_do_not_wait_for_the_last_restart)
     virtual_cluster_stop();
     virtual_receive = NULL;
 }
+
+static void begin_old_cluster(void)
+{
+    begin_cluster(3, "");
+    complete_runs(3);
+    script_pass(60);
+}
+
+SCENARIO(ended_runs_outlast_machines_that_stop_after_their_replacements_have_joined)
+{
+    begin_old_cluster();
+    for (size_t old = 0; old < 2; old++) {
+        virtual_node_start(&virtual_hosts[3 + old]);
+        script_pass(15);
+        stop_node(old);
+    }
+    script_pass(15);
+    stop_node(2);
+    script_pass(15);
+    assert_runs_replicated();
+    virtual_cluster_stop();
+}
+
+SCENARIO(ended_runs_outlast_machines_that_systemd_stops_before_their_replacements_join)
+{
+    begin_old_cluster();
+    for (size_t old = 0; old < 2; old++) {
+        virtual_node_quit(&virtual_hosts[old]);
+        script_pass(30);
+        virtual_node_start(&virtual_hosts[3 + old]);
+        script_pass(15);
+    }
+    assert_runs_replicated();
+    virtual_cluster_stop();
+}
+
+static void assert_reboot_changes_no_roster(size_t host, uint64_t seconds)
+{
+    const uint64_t version = roster_get_version(virtual_hosts[0].node);
+
+    stop_node(host);
+    script_pass(seconds);
+    virtual_node_start(&virtual_hosts[host]);
+    script_pass(15);
+    assert_int_equal(roster_get_version(virtual_hosts[0].node), version);
+}
+
+SCENARIO(a_reboot_is_no_replacement)
+{
+    begin_old_cluster();
+    assert_reboot_changes_no_roster(1, 60);
+    assert_reboot_changes_no_roster(2, 60); /* n1 has started lately, but is not new */
+    virtual_node_start(&virtual_hosts[3]);
+    script_pass(15);
+    assert_reboot_changes_no_roster(1, 3);
+    script_pass(1800);
+    assert_reboot_changes_no_roster(1, 60);
+    virtual_cluster_stop();
+}
+
+SCENARIO(one_new_node_does_not_replace_two_missing_nodes)
+{
+    begin_old_cluster();
+    virtual_node_start(&virtual_hosts[3]);
+    script_pass(15);
+    script_power_off(1);
+    script_power_off(2);
+    script_pass(60);
+    assert_int_equal(roster_count_replica_nodes(virtual_hosts[0].node), 4);
+    virtual_cluster_stop();
+}
