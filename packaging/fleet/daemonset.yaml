@@ -62,6 +62,8 @@ spec:
             - --node.name=$(NODE_NAME)
             - --gossip.advertise=[$(POD_IP)]:7946
             - --http.names=agent.agent.svc
+            - --cluster.leave_on_stop=yes  # a pod cannot know whether its machine will return
+            - --cluster.repair_after=30s  # an autoscaler may delete a machine without stopping its pod
             - --sandbox.grace=90s
             - --sandbox.nat_forwarding=yes  # in the pod's network, not the machine's
           env:

@@ -138,6 +138,11 @@ def test_the_steps_for_kubernetes_make_a_closed_node(podman, pod_ip, host):
         check=False).returncode == 0)
     wait_until("all is well", lambda: b"All is well" in podman.agent("status").stdout)
     assert b"switched on when a run needs it" in podman.agent("doctor", check=False).stdout
+    lasting = podman.agent("token", "create", "--name", "fleet", "--scope", "join")
+    assert len(lasting.stdout.split()) == 1 and b"never expires" in lasting.stderr
+    podman("stop", "--time", "60", podman.name)
+    assert b"leaving the cluster" in podman("logs", podman.name).stderr
+    assert podman("inspect", "--format", "{{.State.ExitCode}}", podman.name).stdout == b"0\n"
 
 
 def test_a_node_that_has_left_waits_until_its_container_is_stopped(podman):

@@ -138,6 +138,9 @@ def install_daemonset(fleet):
     fleet.await_pods()
     fleet.call_until_answered("login", SERVICE, "--tls-pin", pin, stdin=admin_token)
     fleet.await_health()
+    lasting = fleet.call("token", "create", "--name", "fleet", "--scope", "join").stdout.strip()
+    fleet.kubectl("patch", "secret", "agent-join", "-p",
+                  json.dumps({"stringData": {"token": lasting}}))
     archive = str(fleet.cluster.dir / "busybox.tar")
     tiny_image.write_docker_save(archive, IMAGE)
     fleet.call_until_answered("push", archive)
