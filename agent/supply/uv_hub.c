@@ -81,14 +81,14 @@ static bool was_repository_pushed(const struct node *n, const char *repository)
     return has_decision(n, key);
 }
 
-void supply_hub_note_removed_tag(struct node *n, const struct table_row_view *old)
+void supply_hub_note_removed_tag(struct node *n, const char *repository,
+                                 const struct table_row_view *old)
 {
-    struct image_ref ref;
     char key[KEY_CAP];
 
     if (n->settings.registry.docker_hub != SETTINGS_HUB_NO && is_pushed_tag(old) &&
-        supply_tag_ref(old->key, &ref) && is_official_image(n, ref.repository)) {
-        (void)snprintf(key, sizeof key, KEY_PUSHED "%s", ref.repository);
+        is_official_image(n, repository)) {
+        (void)snprintf(key, sizeof key, KEY_PUSHED "%s", repository);
         store_decision(n, key);
     }
 }

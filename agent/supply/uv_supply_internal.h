@@ -84,7 +84,8 @@ bool supply_hub_allows_repository(void *node, const char *repository);
  * Otherwise returns false. */
 bool supply_hub_explain_missing_image(const struct node *n, const char *repository, struct err *e);
 /* `old` is the tag's row before the removal. */
-void supply_hub_note_removed_tag(struct node *n, const struct table_row_view *old);
+void supply_hub_note_removed_tag(struct node *n, const char *repository,
+                                 const struct table_row_view *old);
 void supply_hub_tick(struct node *n);
 
 /* -- uv_sweep.c -- */

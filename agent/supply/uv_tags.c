@@ -402,11 +402,13 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     struct node *n = arg;
     struct tag_state now;
     struct tag_state before;
+    struct image_ref ref;
 
     n->supply->replicas_due = n->supply->replicas_due || !is_alias(n, row, old);
     const bool has_state = row != NULL && supply_tag_state_parse(row->value, &now);
-    if (old != NULL && (!has_state || now.digest.algo == DIGEST_NONE)) {
-        supply_hub_note_removed_tag(n, old);
+    if (old != NULL && (!has_state || now.digest.algo == DIGEST_NONE) &&
+        supply_tag_ref(old->key, &ref)) {
+        supply_hub_note_removed_tag(n, ref.repository, old);
     }
     if (!has_state) {
         return;
