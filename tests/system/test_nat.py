@@ -420,7 +420,7 @@ def test_forwarding_is_switched_on_only_where_that_is_allowed(unrouted):
     boxes.append(start(lab, sandbox__nat_forwarding="yes"))
     assert answers(boxes[1], ask(OPEN4), ask(OPEN6)) == [f"{OPEN4} 80 from {NODE4}",
                                                          f"{OPEN6} 80 from {NODE6}"]
-    assert forwarding(lab) == ["1", "1"]
+    assert forwarding(lab) == ["2", "2"]
     # Still a router for nobody else.
     lab.world.run("ip", "route", "add", "192.0.2.99/32", "via", NODE4)
     lab.world.run("ip", "addr", "add", "192.0.2.1/32", "dev", "lo")
@@ -443,7 +443,7 @@ def test_forwarding_stays_on_while_another_agent_needs_it(unrouted):
                         network=NAT)
     boxes[1].wait_started(live)
     boxes[0].kill(signal.SIGTERM)  # the one that switched it on
-    assert forwarding(lab) == ["1", "1"]
+    assert forwarding(lab) == ["2", "2"]
     chain = lab.node.run("nft", "list", "chain", "inet", lab.tables()[0], "forward").stdout
     assert "nfproto ipv4 drop" in chain and "nfproto ipv6 drop" in chain
     boxes[1].wait_ended(live)
@@ -483,12 +483,12 @@ def test_forwarding_costs_no_advertised_route(unrouted, at_first_run):
         advertise()
     assert answers(boxes[0], ask(OPEN4)) == [f"{OPEN4} 80 from {NODE4}"]
     assert has_route()
-    assert forwarding(lab) == ["1", "1" if at_first_run == "static address" else "0"]
+    assert forwarding(lab) == ["2", "2" if at_first_run == "static address" else "0"]
     boxes[0].kill(signal.SIGTERM)
     assert has_route()
 
 
-def test_a_neighbour_is_not_routed(unrouted, request):
+def test_a_neighbour_is_routed_only_once_another_program_wants_that(unrouted, request):
     """The name of the machine's second interface begins like that of a job's."""
     def reaches_world():
         return neighbour.run("busybox", "ping", "-c1", "-W1", WORLD4, check=False).returncode == 0
@@ -506,3 +506,9 @@ def test_a_neighbour_is_not_routed(unrouted, request):
     boxes.append(start(lab, sandbox__nat_forwarding="yes"))
     assert answers(boxes[0], ask(OPEN4)) == [f"{OPEN4} 80 from {NODE4}"]
     assert not reaches_world()
+    lab.node.sh("cd /proc/sys/net/ipv4; grep -qx 1 ip_forward || echo 1 >ip_forward")  # as Docker
+    wait_until("the other program's packets are forwarded", reaches_world, 5)
+    assert answers(boxes[0], ask(OPEN4)) == [f"{OPEN4} 80 from {NODE4}"]
+    boxes[0].kill()
+    boxes[0].start()
+    assert forwarding(lab) == ["1", "0"] and reaches_world()

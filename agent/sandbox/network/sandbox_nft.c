@@ -698,10 +698,11 @@ static void table_hooks(struct netlink *n, const struct nat_plan *p, const struc
     map_rule(n, p, "forward", NFT_META_OIFNAME, SET_INBOUND);
     link_rule(n, p, "forward", NFT_META_OIFNAME, NF_DROP, NULL);
     for (unsigned k = 0; k < 2; k++) {
+        chain(n, p, NFT_MSG_NEWCHAIN, sandbox_nft_marks[k]); /* a missing chain cannot be deleted */
         if (!(k == 0 ? c->forward4_ours : c->forward6_ours)) {
+            chain(n, p, NFT_MSG_DELCHAIN, sandbox_nft_marks[k]);
             continue;
         }
-        chain(n, p, NFT_MSG_NEWCHAIN, sandbox_nft_marks[k]);
         for (unsigned i = 0; i < 2; i++) { /* accept other agents' interfaces ("ag…") */
             rule(n, p, "forward");
             x_meta(n, i == 0 ? NFT_META_IIFNAME : NFT_META_OIFNAME);

@@ -201,7 +201,7 @@ static struct nat *nat_get(struct launcher *l, struct err *e)
         err_set(e, -ENOMEM, "cannot set up the run's network");
         return NULL;
     }
-    n->route = n->nft = n->own = n->sysfs = n->gate = n->news.fd = -1;
+    n->route = n->nft = n->own = n->sysfs = n->gate = n->news.fd = n->sysctls.fd = -1;
     buf_init(&n->out, NFT_BATCH_MAX);
     if (nat_fill(l, n, e) < 0) {
         fd_close(n->own);

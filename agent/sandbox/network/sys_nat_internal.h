@@ -22,7 +22,8 @@ struct nat {
     /* Notifies us of removed tables. Used only if our table is not protected by an owning socket.
      */
     struct watch news;
-    struct buf out; /* the netlink messages to send next */
+    struct watch sysctls; /* reports changes of IP forwarding, once an agent has turned that on */
+    struct buf out;       /* the netlink messages to send next */
     uint32_t seq;
 };
 

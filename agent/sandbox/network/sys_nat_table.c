@@ -29,10 +29,20 @@
 
 /* ---- IP forwarding ---- */
 
+/* The kernel forwards packets at any value but 0. Docker, libvirt and sysctl.d write 1, so another
+ * value lets the agent notice when one of them wants forwarding too. */
+#define FORWARDING_BY_AGENT "2"
+
+static char read_sysctl_digit(const char *path)
+{
+    char text[8] = "0";
+    (void)sys_read_text(AT_FDCWD, path, text, sizeof(text));
+    return text[0];
+}
+
 static bool sysctl_on(const char *path)
 {
-    char text[8];
-    return sys_read_text(AT_FDCWD, path, text, sizeof(text)) > 0 && text[0] != '0';
+    return read_sysctl_digit(path) > '0';
 }
 
 struct routes6 {
@@ -168,12 +178,14 @@ static int nat_forwarding(const struct settings *s, struct nat *n, bool *ret_on,
 
 static int nat_forward_on(struct nat *n, struct err *e)
 {
-    int rc = n->common.forward4_ours ? sys_write_text(AT_FDCWD, ip4_forward, "1") : 0;
+    int rc =
+        n->common.forward4_ours ? sys_write_text(AT_FDCWD, ip4_forward, FORWARDING_BY_AGENT) : 0;
     if (rc < 0) {
         return err_set(e, rc, "cannot switch net.ipv4.ip_forward on (sandbox.nat_forwarding)");
     }
     if (n->common.forward6_ours &&
-        (keep_accepting_advertisements() < 0 || sys_write_text(AT_FDCWD, ip6_forward, "1") < 0)) {
+        (keep_accepting_advertisements() < 0 ||
+         sys_write_text(AT_FDCWD, ip6_forward, FORWARDING_BY_AGENT) < 0)) {
         log_warn("cannot switch net.ipv6.conf.all.forwarding on: runs have IPv4 only");
     }
     log_info("switched IP forwarding on, only for the traffic of runs "
@@ -241,6 +253,7 @@ static void table_limit(struct nat *n)
         (void)str_u64((struct str){ text, (size_t)len }, &max);
     }
     if (max / SHARE >= 8 && table_make(n, (uint32_t)(max / SHARE), &e) < 0) {
+        n->common.tracked_max = 0;
         log_warn("cannot limit the network connections of runs (needs the kernel modules "
                  "nft_connlimit, nft_limit): %s",
                  e.text);
@@ -304,18 +317,25 @@ static void table_anchor(struct nat *n)
     }
 }
 
+static int watch_netlink_group(struct launcher *l, struct watch *w, int protocol, int group)
+{
+    if (w->fd >= 0) {
+        return 0;
+    }
+    AUTO_FD int fd = sys_netlink_open(protocol);
+    if (fd < 0) {
+        return fd;
+    }
+    return setsockopt(fd, SOL_NETLINK, NETLINK_ADD_MEMBERSHIP, &group, sizeof(group)) < 0
+               ? -errno
+               : sandbox_launcher_watch(l, w, WATCH_NAT, fd_take(&fd), l, EPOLLIN);
+}
+
 /* Subscribes to nf_tables notifications, if our table has no owner and so could be removed. */
 static void table_watch(struct launcher *l, struct nat *n)
 {
-    const int group = NFNLGRP_NFTABLES;
-    if (n->common.owned || n->news.fd >= 0) {
-        return;
-    }
-    AUTO_FD int fd = sys_netlink_open(NETLINK_NETFILTER);
-    int rc = fd < 0 ? fd
-             : setsockopt(fd, SOL_NETLINK, NETLINK_ADD_MEMBERSHIP, &group, sizeof(group)) < 0
-                 ? -errno
-                 : sandbox_launcher_watch(l, &n->news, WATCH_NAT, fd_take(&fd), l, EPOLLIN);
+    const int rc =
+        n->common.owned ? 0 : watch_netlink_group(l, &n->news, NETLINK_NETFILTER, NFNLGRP_NFTABLES);
     if (rc < 0) {
         log_warn(
             "cannot watch the table of network rules, so its removal would be noticed late: %s",
@@ -409,6 +429,28 @@ static bool tells_of_end(const char *p, size_t n)
     return false;
 }
 
+/* If another program has turned forwarding on after the agent, stops dropping that program's
+ * packets, and leaves forwarding on at the end. */
+static void hand_over_forwarding(struct nat *n)
+{
+    struct nft_common *c = &n->common;
+    const bool is_taken4 = c->forward4_ours && read_sysctl_digit(ip4_forward) == '1';
+    const bool is_taken6 = c->forward6_ours && read_sysctl_digit(ip6_forward) == '1';
+    struct err e = { 0 };
+
+    if (!n->table || !(is_taken4 || is_taken6)) {
+        return;
+    }
+    c->forward4_ours = c->forward4_ours && !is_taken4;
+    c->forward6_ours = c->forward6_ours && !is_taken6;
+    if (table_make(n, c->tracked_max, &e) < 0) {
+        log_error("cannot let other programs' packets be forwarded: %s", e.text);
+    } else {
+        log_info(
+            "another program has turned IP forwarding on, so it is not only for runs any more");
+    }
+}
+
 void sandbox_nat_on_news(struct launcher *l)
 {
     _Alignas(8) char text[32768];
@@ -427,6 +469,8 @@ void sandbox_nat_on_news(struct launcher *l)
     if (look) {
         sandbox_nat_check(l);
     }
+    (void)recv(n->sysctls.fd, text, sizeof(text), MSG_DONTWAIT); /* epoll reports further ones */
+    hand_over_forwarding(n);
 }
 
 void sandbox_nat_forked(const struct launcher *l)
@@ -441,6 +485,7 @@ void sandbox_nat_forked(const struct launcher *l)
 int sandbox_nat_table_up(struct launcher *l, struct nat *n, struct err *e)
 {
     bool switch_on = false;
+    hand_over_forwarding(n);
     int rc = nat_forwarding(l->settings, n, &switch_on, e);
     if (rc < 0) {
         return rc;
@@ -456,7 +501,11 @@ int sandbox_nat_table_up(struct launcher *l, struct nat *n, struct err *e)
     n->table = true;
     table_watch(l, n);
     table_anchor(n);
-    rc = switch_on ? nat_forward_on(n, e) : 0;
+    if (n->common.forward4_ours || n->common.forward6_ours) {
+        /* The group also reports new interfaces, at which IPv6's value is read again. */
+        (void)watch_netlink_group(l, &n->sysctls, NETLINK_ROUTE, RTNLGRP_IPV4_NETCONF);
+        rc = nat_forward_on(n, e);
+    }
     n->forward6 = n->plan.has6 && sysctl_on(ip6_forward);
     return rc;
 }
@@ -464,6 +513,7 @@ int sandbox_nat_table_up(struct launcher *l, struct nat *n, struct err *e)
 void sandbox_nat_table_down(struct nat *n)
 {
     struct netlink m;
+    hand_over_forwarding(n);
     nat_forward_off(n);
     sandbox_nat_forward(n->nft, &n->plan, false);
     sandbox_nat_message(n, &m);
