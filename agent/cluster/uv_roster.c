@@ -13,7 +13,7 @@
 
 enum {
     NEW_NODE_MS = 30 * 60 * 1000, /* for this long after its join, a node may replace another */
-    SAME_AGE_MS = 60 * 1000,      /* nodes that joined within this time do not replace each other */
+    SAME_AGE_MS = 60 * 1000,      /* see find_end_of_setup_ms() */
     RESTART_MS = 10 * 1000,       /* a node that is missing for less may only restart its process */
     REPLACED_DIVISOR = 30, /* a replaced node is awaited for this part of cluster.repair_after */
 };
@@ -352,6 +352,25 @@ static void on_member_changed(struct node *n, const struct member_news *news)
     roster_update_node_state(n, node);
 }
 
+/* Nodes that were set up together do not replace each other. Returns the Unix time at which this
+ * node's setup ended: SAME_AGE_MS after its join, or earlier when a job was applied. */
+static int64_t find_end_of_setup_ms(const struct node *n, const struct roster_node *node)
+{
+    const int64_t joined_ms = node->row.joined_us / 1000;
+    int64_t end_ms = joined_ms + SAME_AGE_MS;
+    struct table_walk walk = { .type = TABLE_JOB };
+
+    if (end_ms + NEW_NODE_MS < sys_wall_us() / 1000) {
+        return end_ms; /* every node that is still new has joined later */
+    }
+    for (struct table_row_view job; table_next(table_core(n->table), &walk, &job);) {
+        if (job.written_ms > joined_ms && job.written_ms < end_ms) {
+            end_ms = job.written_ms;
+        }
+    }
+    return end_ms;
+}
+
 /* Has a new machine taken this missing node's place? A cloud replaces a pool's machines faster than
  * cluster.repair_after, and a stopping machine cannot tell that from a reboot. The difference is
  * that a reboot brings no new node. More missing nodes than new ones are an outage or a split. */
@@ -367,12 +386,13 @@ static bool has_replacement(const struct node *n, const struct roster_node *node
         return false;
     }
     const int64_t now_ms = sys_wall_us() / 1000;
+    const int64_t setup_end_ms = find_end_of_setup_ms(n, node);
     for (size_t i = 0; i < r->len; i++) {
         const struct roster_node *other = r->nodes[i];
         const int64_t joined_ms = other->row.joined_us / 1000;
         missing += other->counts && !other->alive;
         joined += other->counts && other->alive && llabs(now_ms - joined_ms) < NEW_NODE_MS &&
-                  joined_ms - node->row.joined_us / 1000 > SAME_AGE_MS;
+                  joined_ms > setup_end_ms;
     }
     return joined >= missing;
 }

@@ -95,9 +95,8 @@ static void begin_old_cluster(void)
     script_pass(60);
 }
 
-SCENARIO(ended_runs_outlast_machines_that_stop_after_their_replacements_have_joined)
+static void replace_machines(void)
 {
-    begin_old_cluster();
     for (size_t old = 0; old < 2; old++) {
         virtual_node_start(&virtual_hosts[3 + old]);
         script_pass(15);
@@ -108,6 +107,19 @@ SCENARIO(ended_runs_outlast_machines_that_stop_after_their_replacements_have_joi
     script_pass(15);
     assert_runs_replicated();
     virtual_cluster_stop();
+}
+
+SCENARIO(ended_runs_outlast_machines_that_stop_after_their_replacements_have_joined)
+{
+    begin_old_cluster();
+    replace_machines();
+}
+
+SCENARIO(ended_runs_outlast_machines_that_are_replaced_in_the_clusters_first_minute)
+{
+    begin_cluster(3, "");
+    complete_runs(3);
+    replace_machines();
 }
 
 SCENARIO(ended_runs_outlast_machines_that_systemd_stops_before_their_replacements_join)
