@@ -93,14 +93,14 @@ def find_errors(requirements: List[str], tools: Table) -> Iterator[str]:
               if any(map(s.fields.get, ("path", "file", "git", "url", "workspace")))]
     indexes = {shorten_url(os.path.expandvars(url))
                for url in list_index_urls(uv, poetry, pdm, sources)} - {"pypi.org"}
-    if not names or not (direct or indexes):
+    if direct:
+        yield (f"pip ignores the source of {direct[0].package} in pyproject.toml, and would take "
+               f"that name from an index. Run this, and apply again:\n    {direct[0].export}")
+    if not names or not indexes:
         return
     config = subprocess.check_output([sys.executable, "-m", "pip", "config", "list"]).decode()
     if re.search(r"(?i)no-index='(1|t|y|on)", config):
         return
-    if direct:
-        yield (f"pip ignores the source of {direct[0].package} in pyproject.toml, and would take "
-               f"that name from an index. Run this, and apply again:\n    {direct[0].export}")
     for index in sorted(indexes.difference(map(shorten_url, re.split(r"[\s']|\\n", config)))):
         yield (f"pip ignores the index {index} of this project, and would take its packages from "
                "another index. Give its address to pip in code.install, as a secret or in env: "

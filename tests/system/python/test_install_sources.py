@@ -19,11 +19,11 @@ INDEX = "ignores the index own.invalid of"
 
 @pytest.fixture(scope="module")
 def apply_pip(real, index):
-    def apply(app, files):
+    def apply(app, files, **env):
         fill(app, {"main.sh": "fast", "pyproject.toml": PROJECT, **files})
         return real.cli("apply", "-f", write_job(app, "py", {
             "use": "pip", "services": ["index"],
-            "env": {"PIP_INDEX_URL": f"http://{LOGIN}@{index.addr}/simple"}}, "python:3"),
+            "env": {"PIP_INDEX_URL": f"http://{LOGIN}@{index.addr}/simple", **env}}, "python:3"),
             check=False)
     package_index.push_python(real, "python:3")
     return apply
@@ -45,6 +45,13 @@ def test_pip_takes_no_strangers_package(apply_pip, index, app, tables, files, sa
     p = apply_pip(app, {"pyproject.toml": PROJECT + tables, **files})
     assert p.returncode == 1 and said in p.stderr.decode() and b"hunter2" not in p.stderr, p
     assert len(index.requests) == asked
+
+
+def test_a_flat_list_of_wheels_does_not_replace_a_source(apply_pip, app):
+    name, wheel = package_index.make_wheel("fast", 2)
+    p = apply_pip(app, {"pyproject.toml": PROJECT + '[tool.uv.sources]\nfast.path = "own"',
+                        f"wheels/{name}": wheel}, PIP_NO_INDEX="1", PIP_FIND_LINKS="wheels")
+    assert p.returncode == 1 and UV in p.stderr.decode(), p
 
 
 def test_sources_that_pip_has_or_does_not_need_are_accepted(apply_pip, real, index, app):
