@@ -5,6 +5,7 @@
 
 #include "agent/executor/spec.h"
 #include "agent/executor/workers/invoke.h"
+#include "common/rendezvous.h"
 
 int spec_worker_key(const struct run *run, const struct job *job, uint64_t secrets,
                     struct str devices, struct digest *ret)
@@ -48,6 +49,20 @@ static bool is_ours_to_set(const struct spec_input *in, const struct invoke_lamb
     return false;
 }
 
+/* Dask divides rows among a job's workers by hashes, so all workers need the same seed. The seed
+ * follows from the image, which callers of a function URL do not know. */
+static void add_python_hash_seed(const struct spec_input *in, struct buf *out)
+{
+    static const struct invoke_lambda_row row = { .name = "PYTHONHASHSEED",
+                                                  .kind = INVOKE_VARIABLE };
+    char image[DIGEST_TEXT_CAP];
+
+    if (is_ours_to_set(in, &row)) {
+        const uint64_t seed = rendezvous_key(str_of(digest_format(&in->run->image_digest, image)));
+        (void)buf_addf(out, "%s=%" PRIu32 "%c", row.name, (uint32_t)seed, '\0');
+    }
+}
+
 static void lambda_env(const struct spec_input *in, const struct image_strv *argv, struct buf *out)
 {
     const struct run_limits *l = &in->run->limits;
@@ -87,6 +102,7 @@ void spec_worker_env(const struct spec_input *in, const struct image_strv *argv,
         (void)buf_addf(out, "PORT=%" PRIu32 "%c", in->job->worker.port, '\0');
     } else {
         lambda_env(in, argv, out);
+        add_python_hash_seed(in, out);
     }
 }
 

@@ -50,3 +50,17 @@ def test_a_users_own_method_stays_and_disk_is_refused(node, tmp_path):
     (tmp_path / "a.yaml").write_text("shuffle: disk\ndataframe: {shuffle: {method: disk}}")
     assert "would lose rows" in count_rows(
         node, f"import agentjobs, dask.bag; {GRAPH}", DASK_CONFIG=str(tmp_path)).stderr
+
+
+def test_all_workers_hash_alike(node):
+    """Dask splits a group whose key, such as a frozenset, hashes differently in two workers."""
+    p = subprocess.run([sys.executable, "-c", """import agentjobs, os, time
+def read_hash(_):
+    time.sleep(0.2)
+    return os.environ["AGENT_WORKER_ID"], hash("key")
+hashes = {}
+with agentjobs.Executor("py") as executor:
+    while len(hashes) < 2:
+        hashes.update(executor.map(read_hash, range(16)))
+print(len(set(hashes.values())))"""], env={**ENV, "AGENT_ADDR": node.addr}, capture_output=True)
+    assert p.stdout == b"1\n", p.stderr
