@@ -45,9 +45,20 @@ static struct str drop_prefix(struct str s, const char *prefix)
     return str_starts(s, prefix) ? str_slice(s, strlen(prefix), s.n) : s;
 }
 
+/* The spellings of an official image's name count as one repository. */
+static struct str shorten_name(struct str name)
+{
+    return drop_prefix(drop_prefix(name, "docker.io/"), "library/");
+}
+
+static void format_pushed_key(const char *repository, char key[KEY_CAP])
+{
+    (void)snprintf(key, KEY_CAP, KEY_PUSHED "%s", shorten_name(str_of(repository)).p);
+}
+
 static bool is_official_image(const struct node *n, const char *repository)
 {
-    const struct str name = drop_prefix(drop_prefix(str_of(repository), "docker.io/"), "library/");
+    const struct str name = shorten_name(str_of(repository));
 
     for (struct str rest = str_of(n->settings.registry.official_images), listed;
          str_split(&rest, ',', &listed);) {
@@ -71,13 +82,13 @@ static bool was_repository_pushed(const struct node *n, const char *repository)
     struct table_row_view row;
     char key[KEY_CAP];
 
-    (void)snprintf(key, sizeof key, "%s:", repository);
+    (void)snprintf(key, sizeof key, "%s:", shorten_name(str_of(repository)).p);
     while (table_next(table_core(n->table), &walk, &row)) {
-        if (str_starts(row.key, key) && is_pushed_tag(&row)) {
+        if (str_starts(shorten_name(row.key), key) && is_pushed_tag(&row)) {
             return true;
         }
     }
-    (void)snprintf(key, sizeof key, KEY_PUSHED "%s", repository);
+    format_pushed_key(repository, key);
     return has_decision(n, key);
 }
 
@@ -88,7 +99,7 @@ void supply_hub_note_removed_tag(struct node *n, const char *repository,
 
     if (n->settings.registry.docker_hub != SETTINGS_HUB_NO && is_pushed_tag(old) &&
         is_official_image(n, repository)) {
-        (void)snprintf(key, sizeof key, KEY_PUSHED "%s", repository);
+        format_pushed_key(repository, key);
         store_decision(n, key);
     }
 }
@@ -179,7 +190,7 @@ bool supply_hub_explain_missing_image(const struct node *n, const char *reposito
     if (was_repository_pushed(n, repository)) {
         (void)err_say(e, -ENOENT,
                       "it is not here: push it (agent push). Docker Hub is not asked, because "
-                      "'%s' was pushed to this cluster",
+                      "'%s' was pushed to this cluster; 'agent images' has the exact names",
                       repository);
         return true;
     }

@@ -104,8 +104,10 @@ def test_a_pushed_repository_is_never_asked_for(net, start, image_tar):
     for node in first, second:
         assert "its tag was removed" in try_image(node, "node:1")
         assert "'node' was pushed" in try_image(node, "node:2")
+    first.cli("push", image_tar, "docker.io/library/debian:1")
+    for other_spelling in "library/node:2", "debian:1":
+        assert "was pushed" in try_image(second, other_spelling)
     assert list_asked(net) == {"library/alpine"}
-    assert try_image(second, "library/node:2") == ""
 
 
 def test_another_installation_names_the_line_to_paste(net, start):
