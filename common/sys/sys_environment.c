@@ -3,17 +3,23 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/capability.h>
 #include <linux/magic.h>
 #include <sched.h>
 #include <signal.h>
 #include <sys/mount.h>
 #include <sys/prctl.h>
+#include <sys/syscall.h>
 #include <sys/vfs.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "common/insist.h"
 #include "common/str.h"
 #include "common/sys/sys_file.h"
+
+#define PRIVILEGES_CURE \
+    "start the container with --privileged, or leave the service root's capabilities"
 
 enum {
     IDS_PER_SANDBOX = 65536,
@@ -85,9 +91,9 @@ static struct sys_obstacle check_privileges(void)
     }
     int code = sys_environment_run_probe(try_mounts, NULL);
     if (code == EPERM || code == EACCES) {
-        return make_fatal_obstacle(
-            SYS_OBSTACLE_MOUNTS, "root may not mount file systems here, which sandboxes need",
-            "start the container with --privileged, or give the service CAP_SYS_ADMIN");
+        return make_fatal_obstacle(SYS_OBSTACLE_PRIVILEGES,
+                                   "root may not mount file systems here, which sandboxes need",
+                                   PRIVILEGES_CURE);
     }
     if (code == ENOSYS) {
         return make_fatal_obstacle(SYS_OBSTACLE_KERNEL,
@@ -111,6 +117,41 @@ static struct sys_obstacle check_privileges(void)
             "run 'sysctl user.max_user_namespaces=15000', on a kernel with CONFIG_USER_NS");
     }
     return (struct sys_obstacle){ .kind = SYS_OBSTACLE_NONE };
+}
+
+/* A container with CAP_SYS_ADMIN alone may mount, but lacks some of these. */
+static struct sys_obstacle check_capabilities(void)
+{
+    static const struct {
+        const char *name;
+        unsigned bit;
+        bool is_fatal;
+    } needed[] = {
+        { "CAP_SYS_PTRACE", CAP_SYS_PTRACE, true },
+        { "CAP_SYS_CHROOT", CAP_SYS_CHROOT, true },
+        { "CAP_SETUID", CAP_SETUID, true },
+        { "CAP_SETGID", CAP_SETGID, true },
+        { "CAP_CHOWN", CAP_CHOWN, true },
+        { "CAP_FOWNER", CAP_FOWNER, true },
+        { "CAP_DAC_OVERRIDE", CAP_DAC_OVERRIDE, false },
+        { "CAP_MKNOD", CAP_MKNOD, false },
+        { "CAP_FSETID", CAP_FSETID, false },
+        { "CAP_KILL", CAP_KILL, false },
+    };
+    struct __user_cap_header_struct head = { .version = _LINUX_CAPABILITY_VERSION_3 };
+    struct __user_cap_data_struct have[2] = { { .effective = UINT32_MAX } };
+    struct sys_obstacle o = { .kind = SYS_OBSTACLE_NONE, .cure = PRIVILEGES_CURE };
+
+    (void)syscall(SYS_capget, &head, have);
+    for (size_t i = 0; i < ARRAY_LEN(needed) && o.kind == SYS_OBSTACLE_NONE; i++) {
+        if ((have[0].effective & BIT(needed[i].bit)) == 0) {
+            o.kind = SYS_OBSTACLE_PRIVILEGES;
+            o.is_fatal = needed[i].is_fatal;
+            (void)err_say(&o.cause, -EPERM, "root lacks %s here, which sandboxes need",
+                          needed[i].name);
+        }
+    }
+    return o;
 }
 
 static uint64_t take_number(struct str *rest)
@@ -189,10 +230,14 @@ static struct sys_obstacle check_data_dir(const char *dir)
 
 struct sys_obstacle sys_environment_find_obstacle(const struct settings *s)
 {
-    struct sys_obstacle o = check_privileges();
+    const struct sys_obstacle found[] = { check_privileges(), check_capabilities(), check_ids(s),
+                                          check_data_dir(s->node.data_dir) };
+    size_t worst = 0;
 
-    if (o.kind == SYS_OBSTACLE_NONE) {
-        o = check_ids(s);
+    for (size_t i = 1; i < ARRAY_LEN(found) && !found[worst].is_fatal; i++) {
+        if (found[i].is_fatal || found[worst].kind == SYS_OBSTACLE_NONE) {
+            worst = i;
+        }
     }
-    return o.kind == SYS_OBSTACLE_NONE ? check_data_dir(s->node.data_dir) : o;
+    return found[worst];
 }

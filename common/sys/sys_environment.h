@@ -15,12 +15,12 @@
 enum sys_obstacle_kind {
     SYS_OBSTACLE_NONE,
     SYS_OBSTACLE_NOT_ROOT,
-    SYS_OBSTACLE_MOUNTS,   /* root may not mount, as in a container without privileges */
-    SYS_OBSTACLE_KERNEL,   /* the system calls for mounts are missing */
-    SYS_OBSTACLE_OVERLAY,  /* the kernel has no overlay file system */
-    SYS_OBSTACLE_USERNS,   /* user namespaces are refused */
-    SYS_OBSTACLE_IDS,      /* the container has too few ids from sandbox.uid_base on */
-    SYS_OBSTACLE_DATA_DIR, /* the data directory cannot hold every image */
+    SYS_OBSTACLE_PRIVILEGES, /* root may not mount or lacks a capability, as in a container */
+    SYS_OBSTACLE_KERNEL,     /* the system calls for mounts are missing */
+    SYS_OBSTACLE_OVERLAY,    /* the kernel has no overlay file system */
+    SYS_OBSTACLE_USERNS,     /* user namespaces are refused */
+    SYS_OBSTACLE_IDS,        /* the container has too few ids from sandbox.uid_base on */
+    SYS_OBSTACLE_DATA_DIR,   /* the data directory cannot hold every image */
 };
 
 struct sys_obstacle {
@@ -30,8 +30,8 @@ struct sys_obstacle {
     const char *cure; /* what the user can do; a static string */
 };
 
-/* Returns the first obstacle, in the order of the kinds. Reads node.data_dir, which need not exist,
- * node.slots and sandbox.uid_base. */
+/* Returns a fatal obstacle if there is any, and else the first other one. Reads node.data_dir,
+ * which need not exist, node.slots and sandbox.uid_base. */
 struct sys_obstacle sys_environment_find_obstacle(const struct settings *s);
 
 /* Copies the path dir to dst, or its nearest existing ancestor if dir does not exist. */

@@ -144,7 +144,7 @@ static void check_pool(struct cli_doctor *d, const struct settings *s)
 static void note_obstacle(struct cli_doctor *d, const struct sys_obstacle *o)
 {
     static const enum cli_check checks[] = {
-        [SYS_OBSTACLE_MOUNTS] = CLI_CHECK_ROOT,     [SYS_OBSTACLE_KERNEL] = CLI_CHECK_KERNEL,
+        [SYS_OBSTACLE_PRIVILEGES] = CLI_CHECK_ROOT, [SYS_OBSTACLE_KERNEL] = CLI_CHECK_KERNEL,
         [SYS_OBSTACLE_OVERLAY] = CLI_CHECK_OVERLAY, [SYS_OBSTACLE_USERNS] = CLI_CHECK_USERNS,
         [SYS_OBSTACLE_IDS] = CLI_CHECK_IDS,         [SYS_OBSTACLE_DATA_DIR] = CLI_CHECK_DATA_DIR,
     };

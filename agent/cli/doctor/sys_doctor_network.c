@@ -118,6 +118,9 @@ static void one(struct cli_doctor *d, enum cli_check check, int (*fn)(const stru
     } else {
         cli_doctor_note(d, check, CLI_WARN, "%s", why != NULL ? why : "the test process died");
     }
+    if (code == EPERM) {
+        cli_doctor_fix(d, check, "CAP_NET_ADMIN, which a container gets with --privileged");
+    }
 }
 
 static bool on(const char *path)

@@ -25,6 +25,7 @@ os.execvp(sys.argv[2], sys.argv[2:])
 """
 PLACES = {
     "default_container": (["setpriv", "--bounding-set=-sys_admin,-net_admin"], "--privileged"),
+    "only_sys_admin": (["setpriv", "--bounding-set=-sys_ptrace,-net_admin"], "--privileged"),
     "few_ids": (["python3", "-c", FEW_IDS, "65536"], "sandbox.uid_base"),
     "chroot": (["unshare", "-m", "sh", "-c", 'mount --rbind / /mnt && exec chroot /mnt "$@"', "-"],
                "chroot"),
@@ -68,6 +69,12 @@ def test_one_sentence_names_the_cause(make_node, build, place):
     p = run_command(*prefix, *MAKE, "-C", TOP, f"B={build}", "demo")
     assert p.returncode != 0 and sentence in p.stderr and p.stdout == "", p
     assert os.listdir(build) == ["preflight"]
+
+
+def test_a_missing_capability_is_not_taken_for_a_missing_module(make_node):
+    rows = read_doctor(["setpriv", "--bounding-set=-net_admin"], make_node(start=False))
+    veth, = (row for row in rows if row["name"] == "network (veth)")
+    assert veth["verdict"] == "warn" and "CAP_NET_ADMIN" in veth["fix"]
 
 
 def test_a_data_directory_on_an_overlay_is_a_warning(make_node, image_tar):
