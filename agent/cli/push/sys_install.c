@@ -20,6 +20,7 @@
 #include "agent/cli/push/sys_folder.h"
 #include "agent/cli/push/sys_image.h"
 #include "common/ids.h"
+#include "common/insist.h"
 #include "common/sys/sys.h"
 #include "common/text.h"
 
@@ -235,6 +236,34 @@ static int name_result(const struct step_args *x, const struct json *base, struc
     return 0;
 }
 
+/* The install refuses the sources of the pyproject.toml that it reads (list_requirements.py). This
+ * warns of those in a file that it does not read: beside a requirements.txt, or of a workspace
+ * above the folder. */
+static void warn_of_unread_sources(struct step_args *x)
+{
+    static const char *const paths[] = { "pyproject.toml", "../pyproject.toml",
+                                         "../../pyproject.toml", "../../../pyproject.toml" };
+    const struct cli_install *install = x->args->install;
+
+    if (install->tool == NULL || !str_eqs(str_of(install->tool->name), "pip") ||
+        json_given(install->members, "command") != NULL) {
+        return;
+    }
+    const bool has_list = cli_folder_find_at_top(x->args->folder, "requirements.txt") != NULL;
+    for (size_t i = has_list ? 0 : 1; i < ARRAY_LEN(paths); i++) {
+        AUTO_BUF struct buf file = BUF_INIT(CLI_ANSWER_MAX);
+        const struct str text = read_list(x, paths[i], &file, NULL) == 0 ? buf_str(&file) : STR("");
+        if ((i == 0 || str_contains(text, "[tool.uv.workspace")) &&
+            (str_contains(text, "[tool.uv.sources") || str_contains(text, "[tool.uv.index") ||
+             str_contains(text, "[tool.poetry.source") || str_contains(text, "[tool.pdm.source"))) {
+            (void)cli_fail(
+                0,
+                "warning: job '%s': pip ignores the sources in %s. A private package needs its path in requirements.txt or its index in PIP_INDEX_URL, or pip takes a public package of that name",
+                x->args->job, paths[i]);
+        }
+    }
+}
+
 int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args *args,
                             struct json_doc **base, struct err *e)
 {
@@ -267,6 +296,7 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
              ? -ENOENT
              : cli_image_get_base(to, &request, &installed, e);
     if (rc == -ENOENT) {
+        warn_of_unread_sources(&x);
         rc = preview_run(&x, name, e);
         if (rc == 0 && args->dry) {
             return cli_fail(1, "job '%s': its dependencies would be installed", args->job);

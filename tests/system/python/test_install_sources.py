@@ -54,6 +54,14 @@ def test_a_flat_list_of_wheels_does_not_replace_a_source(apply_pip, app):
     assert p.returncode == 1 and UV in p.stderr.decode(), p
 
 
+def test_sources_that_the_install_does_not_read_give_a_warning(apply_pip, real, app):
+    sources = "[tool.uv.sources]\nfast.workspace = true\n"
+    fill(app.parent, {"pyproject.toml": f"[tool.uv.workspace]\n{sources}"})
+    fill(app, {"pyproject.toml": PROJECT + sources, "requirements.txt": "fast"})
+    p = real.cli("apply", "--dry-run", "-f", write_job(app, "py", {"use": "pip"}, "python:3"))
+    assert b"sources in pyproject.toml" in p.stderr and b"sources in ../pyproject.toml" in p.stderr
+
+
 def test_sources_that_pip_has_or_does_not_need_are_accepted(apply_pip, real, index, app):
     p = apply_pip(app, {"pyproject.toml": PROJECT + f"""[tool.uv]
         sources = {{linter = {{path = "../linter"}}, fast = {{index = "own"}}}}
