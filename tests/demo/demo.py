@@ -79,11 +79,11 @@ class Demo(local_cluster.Cluster):
 
     def show_nodes(self):
         print_heading("1. Three nodes have found each other. Two hide their AES instructions.")
-        self.wait("the image's replicas", lambda: "replicas_lacking" not in self.command("status"))
         self.show_command("status")
 
     def show_job(self):
         print_heading("2. A job runs openssl. It is applied at old-1, and names no processor.")
+        self.push()
         self.calibrate_size()
         document = DOCUMENT.format(image=IMAGE, mib=self.mib)
         (self.dir / "job.yaml").write_text(document)
@@ -211,3 +211,5 @@ if __name__ == "__main__":
         main()
     except KeyboardInterrupt:
         sys.exit(130)
+    except BrokenPipeError:  # as after `| head`; sys.exit() would try to write again
+        os._exit(141)

@@ -57,9 +57,10 @@ class Cluster:
         try:
             self.start_nodes(masks, settings)
             self.wait("every node to know every other", self.whole)
-            self.push()
-            self.apply()
-            self.wait("the jobs to be known everywhere", self.jobs_known)
+            if jobs:
+                self.push()
+                self.apply()
+                self.wait("the jobs to be known everywhere", self.jobs_known)
         except BaseException:
             self.close()
             raise
