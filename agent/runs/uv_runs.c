@@ -29,29 +29,29 @@ void runs_set_trigger_hooks(struct node *n, const struct runs_above *above)
 
 /* ---- recovering the stored runs after a restart ---- */
 
-static void on_unconfirmed_run_deleted(void *arg, int status)
+static void on_yielded_run_deleted(void *arg, int status)
 {
     if (status != 0) {
-        log_error("cannot remove a refused run from the database: %s", err_name(status));
+        log_error("cannot remove a run without a payload from the database: %s", err_name(status));
     }
 }
 
-/* Deletes a never-started run whose payload is missing, and returns true if it does. No client was
- * told that such a run is accepted: release 0.1.0 leaves these records when it is stopped during a
- * submit. A client that retries with the same key finds the key free again. */
-static bool delete_unconfirmed_run(struct node *n, const struct run *run)
+/* Deletes this node's record of a never-started run whose payload is missing here, so that a
+ * replica node takes the run over. Returns true if it does. A run without replicas stays, and
+ * fails. */
+static bool yield_run_without_payload(struct node *n, const struct run *run)
 {
     char id[ULID_TEXT_CAP];
 
-    if (run->payload_bytes == 0 || run->state != RUN_QUEUED || run->attempt != 1 ||
-        run->epoch != 1 || faccessat(n->dirs.spool, base_id_text(run->id, id), F_OK, 0) == 0 ||
-        errno != ENOENT ||
+    if (run->payload_bytes == 0 || run->replica_nodes_len == 0 || run->state != RUN_QUEUED ||
+        run->attempt != 1 || run->epoch != 1 ||
+        faccessat(n->dirs.spool, base_id_text(run->id, id), F_OK, 0) == 0 || errno != ENOENT ||
         job_bodies_read(n->dirs.rows, (struct job_body_key){ run->id, JOB_BODY_PAYLOAD, 0 },
                         NULL) != -ENOENT) {
         return false;
     }
-    log_warn("run %s is dropped: this node was stopped before it had accepted the run", id);
-    base_asked(job_store_forget(n->store, &n->scope, run->id, on_unconfirmed_run_deleted, n));
+    log_warn("run %s is left to its replica node, because its payload is missing here", id);
+    base_asked(job_store_forget(n->store, &n->scope, run->id, on_yielded_run_deleted, n));
     return true;
 }
 
@@ -61,7 +61,7 @@ static void on_run_page_loaded(void *arg, int status, const struct run *runs, si
 
     for (size_t i = 0; status == 0 && i < len; i++) {
         struct job_event ev = { .type = JOB_EV_RECOVER, .id = runs[i].id, .run = &runs[i] };
-        if (delete_unconfirmed_run(n, &runs[i])) {
+        if (yield_run_without_payload(n, &runs[i])) {
             continue;
         }
         runs_process_job_event(n, &ev);

@@ -213,8 +213,7 @@ def test_an_idempotency_key_holds_across_restarts(busy):
     assert faults.attempts_kept(busy) == {first: list(range(1, record["attempt"] + 1))}
 
 
-def test_a_record_whose_payload_was_never_kept_is_forgotten(node_with_image):
-    """As release 0.1.0 leaves it when it is stopped in the middle of accepting a run."""
+def test_a_run_whose_payload_is_lost_fails_visibly(node_with_image):
     node = node_with_image(node__slots=1)
     faults.put_job(node, "slow", shell(f"{PAUSE}; true"))
     faults.put_job(node, "echo", shell("cat", retries={"max": 5, "delay": "0s"}))
@@ -227,12 +226,11 @@ def test_a_record_whose_payload_was_never_kept_is_forgotten(node_with_image):
                           "WHERE kind = 0)").rowcount == 1
     node.start()
     faults.go_on([node])
-    wait_for(lambda: node.http("GET", f"/v1/runs/{waiting[0]}").status == 404)
-    again = trigger(node, "echo", b"payload", key="k0")
-    assert again != waiting[0] and trigger(node, "echo", b"payload", key="k1") == waiting[1]
-    for run in (again, waiting[1]):
-        assert node.wait_run(run)["state"] == "succeeded"
-        assert faults.output(node, run) == b"payload"
+    record = node.wait_run(waiting[0])
+    assert record["state"] == "failed" and "payload" in record["detail"], record
+    assert trigger(node, "echo", b"payload", key="k1") == waiting[1]
+    assert node.wait_run(waiting[1])["state"] == "succeeded"
+    assert faults.output(node, waiting[1]) == b"payload"
 
 
 # ---- at random ----

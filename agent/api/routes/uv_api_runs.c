@@ -227,6 +227,8 @@ static void payload_came(void *arg, const struct answer_error *error, const stru
     if (run->payload_bytes != 0 &&
         bodies_open_payload(&c->api->node->dirs, run->id, &payload) != 0) {
         api_fail(c, 410, "gone", "this node no longer stores the run's payload");
+    } else if (run->payload_bytes != 0 && body_size(&payload) != run->payload_bytes) {
+        api_fail(c, 410, "gone", "the payload is damaged on this node: its length is wrong");
     } else {
         api_send_body(c, &payload, "the payload");
     }

@@ -239,7 +239,7 @@ struct forgetting {
 };
 
 /* Removes a refused run's payload once the store has deleted its record. It must be in this order,
- * because a stored run without its payload could never end. */
+ * because a stored run without its payload would show as a failure. */
 static void on_refused_run_deleted(void *arg, int status)
 {
     struct forgetting f = *(struct forgetting *)arg;

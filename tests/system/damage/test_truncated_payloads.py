@@ -4,7 +4,7 @@ import os
 
 import pytest
 from conftest import wait_until
-from faults import put_job, shell, trigger
+from faults import kill_both, put_job, shell, trigger
 from test_triggers import runs_of
 from worker_jobs import Job
 
@@ -32,6 +32,7 @@ def test_a_plain_run_and_its_repetition(shared_node, image):
     put_paused_job(shared_node, "plain")
     run = trigger(shared_node, "plain", PAYLOAD)
     assert_refused(truncate_and_resume(shared_node, "plain", run))
+    assert b"damaged" in shared_node.cli("payload", run, check=False).stderr
     shared_node.cli("retry", "--new", run)
     (again,) = {r["id"] for r in runs_of(shared_node, "plain")} - {run}
     assert_refused(shared_node.wait_run(again))
@@ -70,3 +71,15 @@ def test_a_run_on_a_node_without_a_replica(make_cluster):
     owner, _ = make_cluster(("owner", "other"), store__replicas=1)
     put_paused_job(owner, "far", require=["node.name=other"])
     assert_refused(truncate_and_resume(owner, "far", trigger(owner, "far", PAYLOAD)))
+
+
+def test_a_replica_takes_over_a_run_whose_owner_lost_the_file(make_cluster):
+    owner, other = make_cluster(("owner", "other"))
+    put_paused_job(owner, "lost")
+    run = trigger(owner, "lost", PAYLOAD)
+    kill_both(owner)
+    (owner.data / "spool" / run).unlink()
+    owner.start().cli("resume", "lost")
+    wait_until("the run succeeds", lambda: other.http(
+        "GET", f"/v1/runs/{run}").json().get("state") == "succeeded", 90)
+    assert int(other.cli("output", run).stdout) == len(PAYLOAD)
