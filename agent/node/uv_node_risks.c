@@ -8,7 +8,8 @@ static const char *const kinds[ROSTER_ITEMS] = {
     [ROSTER_RUNS] = "runs", [ROSTER_IMAGES] = "images"
 };
 
-void node_risks_report(struct node *n, const struct problem_sink *sink)
+static void report_lacking_replicas(struct node *n, const struct problem_sink *sink,
+                                    const char *lost_tags)
 {
     static const char *const one[ROSTER_ITEMS] = {
         [ROSTER_RUNS] = "run", [ROSTER_IMAGES] = "image"
@@ -18,12 +19,23 @@ void node_risks_report(struct node *n, const struct problem_sink *sink)
     roster_count_all_missing_replicas(n, lacking);
     for (size_t i = 0; i < ROSTER_ITEMS; i++) {
         const struct problem p = { PROBLEM_REPLICAS_LACKING, .part = str_of(kinds[i]) };
-        if (lacking[i] != 0) {
+        if (lacking[i] != 0 && i == ROSTER_IMAGES && lost_tags[0] != '\0') {
+            problem_report(
+                sink, p,
+                "%llu %s too few replicas. No live node has%s: start the missing nodes, push again, or use 'agent images rm'",
+                (unsigned long long)lacking[i], lacking[i] == 1 ? "image has" : "images have",
+                lost_tags);
+        } else if (lacking[i] != 0) {
             problem_report(sink, p, "%llu %s%s too few replicas: take no further node away",
                            (unsigned long long)lacking[i], one[i],
                            lacking[i] == 1 ? " has" : "s have");
         }
     }
+}
+
+void node_risks_report(struct node *n, const struct problem_sink *sink)
+{
+    report_lacking_replicas(n, sink, supply_list_lost_tags(n));
 }
 
 static void write_detail(void *writer, const struct problem *p)
@@ -42,7 +54,8 @@ static void lacking_write(struct node *n, struct json_w *w)
     }
     json_w_end(w);
     json_kv_arr(w, "warnings");
-    node_risks_report(n, &(struct problem_sink){ .fn = write_detail, .arg = w });
+    /* Without the tags: only the list of problems hides them from tenants. */
+    report_lacking_replicas(n, &(struct problem_sink){ .fn = write_detail, .arg = w }, "");
     json_w_end(w);
 }
 

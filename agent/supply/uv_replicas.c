@@ -14,6 +14,7 @@
  * So a surplus copy may be evicted once all replica nodes have reported that they hold the image.
  * An image that was pulled from an upstream may always be evicted.
  */
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -34,6 +35,7 @@ struct supply_replicas {
     uint64_t pause_ms;
     uint64_t *tagged; /* sorted hashes of the images that had a pushed tag at the last walk */
     size_t tagged_len;
+    char lost[512]; /* see supply_list_lost_tags() */
 };
 
 struct item {
@@ -210,15 +212,35 @@ static struct verdict judge(const struct walk *w, const struct item *x,
     return v;
 }
 
+/* Is this a pushed tag whose image no live node has? */
+static bool is_tag_lost(const struct item *x, const struct replica_nodes *h)
+{
+    return !x->here && h->source == NULL && x->ref.tag[0] != '\0' && !x->can_be_pulled;
+}
+
+static void note_lost_tag(struct supply_replicas *r, const struct image_ref *ref)
+{
+    const size_t len = strlen(r->lost);
+    const size_t room = sizeof r->lost - len;
+
+    if ((size_t)snprintf(r->lost + len, room, " %s:%s", ref->repository, ref->tag) >= room) {
+        r->lost[len] = '\0';
+    }
+}
+
+const char *supply_list_lost_tags(const struct node *n)
+{
+    return n->supply->replicas->lost;
+}
+
 /* Should this node count the image as lacking replicas? The counts of all nodes are added up, so
  * only one node counts each image. But a leaving node counts every image that still depends on it.
  */
 static bool counts_here(const struct node *n, const struct item *x, const struct replica_nodes *h,
                         const struct verdict *v)
 {
-    /* Not here: count it only if it is a pushed tag whose image no live node has. */
     if (!x->here) {
-        return v->is_first && h->source == NULL && x->ref.tag[0] != '\0' && !x->can_be_pulled;
+        return v->is_first && is_tag_lost(x, h);
     }
     if (!roster_is_valid_replica_node(n, n->id32)) {
         return x->can_be_pulled ? h->live == 0 : v->lacks;
@@ -238,6 +260,9 @@ static bool visit(struct walk *w, const struct item *x)
     const bool is_optional = x->can_be_pulled && h.live != 0;
 
     w->lacking += counts_here(n, x, &h, &v);
+    if (is_tag_lost(x, &h)) {
+        note_lost_tag(n->supply->replicas, &x->ref);
+    }
     if (v.is_replica && !x->here && h.source != NULL && !(v.is_substitute && is_optional)) {
         const struct supply_repair_wish wish = { .ref = x->ref,
                                                  .hash = x->id.hash,
@@ -304,6 +329,7 @@ static void walk(struct node *n)
 
     n->supply->replicas_due = false;
     r->version = roster_get_version(n);
+    r->lost[0] = '\0';
     list_init(&w.items);
     map_init(&w.by_id, SIZE_MAX, sys_random_u64(), sys_random_u64());
     supply_each_named(n, named_came, &w);

@@ -149,6 +149,8 @@ void supply_keep_for(struct node *n, const struct run *run);
 
 /* Returns a number that changes whenever the set of images that this node publishes changes. */
 uint64_t supply_stamp(const struct node *n);
+/* Returns some of the pushed tags whose images no live node has, each after a space; or "". */
+const char *supply_list_lost_tags(const struct node *n);
 
 /* ---- uv_named.c: the images that the cluster has to keep ---- */
 

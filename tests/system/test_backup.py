@@ -98,6 +98,8 @@ def measure_blobs(node):
 def test_a_push_mends_an_image_whose_files_are_lost(full, tmp_path, image_tar):
     blobs = measure_blobs(full)
     restore_without_images(full, tmp_path)
+    wait_until("the status names the image",
+               lambda: f"No live node has {IMAGE}" in full.cli("status").stdout.decode())
     full.cli("push", image_tar, IMAGE)
     assert full.cli("submit", "keep", "--wait", stdin=b"again").stdout == b"again"
     for path in blobs:  # also while the node runs
