@@ -8,6 +8,7 @@ import contextlib
 import itertools
 import math
 import os
+import re
 import resource
 import secrets
 import shlex
@@ -79,6 +80,8 @@ class Demo(local_cluster.Cluster):
 
     def show_nodes(self):
         print_heading("1. Three nodes have found each other. Two hide their AES instructions.")
+        incomplete = re.compile("node_not_joined|iB +- +- ")  # no RUN and QUEUE after MEMORY
+        self.wait("each node's figures", lambda: not incomplete.search(self.command("status")))
         self.show_command("status")
 
     def show_job(self):
@@ -135,16 +138,18 @@ class Demo(local_cluster.Cluster):
             node, start_run = next(turns)
             start_run(node)
             self.show_new_runs()
-        self.wait("the schedule", self.list_scheduled)
-        self.show_new_runs()
+        if not any(run["trigger"] == "schedule" for run in self.shown):
+            self.wait("the schedule", self.list_scheduled)
+            self.show_new_runs()
 
     def measure_seconds(self, *nodes):
-        """Returns the median processor time of the runs on these nodes."""
-        if not any(run["node"] in nodes for run in self.shown):
-            print(f"No run went to {nodes[0]}, so the next run is sent there to compare.")
+        """Returns the median processor time on these nodes. The first runs do not count, because
+        runs at the same time slow each other down."""
+        if not any(run["node"] in nodes for run in self.shown[FIRST_CALLS:]):
+            print(f"For comparison, the demo forces a run onto {nodes[0]}:")
             self.call_directly(0, "--require", f"node.name={nodes[0]}")
             self.show_new_runs()
-        return statistics.median(run["resources"]["cpu_seconds"] for run in self.shown
+        return statistics.median(run["resources"]["cpu_seconds"] for run in self.shown[FIRST_CALLS:]
                                  if run["node"] in nodes)
 
     def show_gain(self):

@@ -24,6 +24,7 @@ def test_the_runs_move_and_the_nodes_can_be_kept():
             while "curl" not in shown and (line := demo.stdout.readline()):
                 shown += line
             assert re.findall(r"^(\S+) .* aes\b", shown, re.M) == ["new"], shown
+            assert "not_joined" not in shown and "replicas_lacking" not in shown, shown
             assert set(re.findall(r"^ +\d+  (.+?)  .* right ", shown, re.M)) == {
                 "call", "web hook", "schedule"}
             assert "% less processor time" in shown and len(shown.splitlines()) <= 70, shown
