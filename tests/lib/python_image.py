@@ -24,7 +24,9 @@ sys.modules["numpy"] = None  # optional everywhere, and large
 import agentjobs
 {script}{LIST_MODULES}"""))
     libraries = lambda_images.libraries(PYTHON, *(f for f, _ in modules if f.endswith(".so")))
-    files = {os.path.normpath(f): f for f in (PYTHON, *libraries, *more_files)}
+    # glibc loads this library if a daemon thread is still running when Python exits.
+    unwinder = f"/lib/{os.uname().machine}-linux-gnu/libgcc_s.so.1"
+    files = {os.path.normpath(f): f for f in (PYTHON, *libraries, unwinder, *more_files)}
     for source, compiled in modules:
         has_compiled = compiled and os.path.exists(compiled)
         files[source + "c" if has_compiled else source] = compiled if has_compiled else source
