@@ -2,7 +2,10 @@
 #ifndef AGENT_JOBS_RUN_DETAIL_H
 #define AGENT_JOBS_RUN_DETAIL_H
 
+#include "agent/jobs/run.h"
+
 #define RUN_DETAIL_NO_NETWORK \
     "the run has no network: give its job \"network\": \"nat\" (for an image, --network nat)"
+_Static_assert(sizeof RUN_DETAIL_NO_NETWORK < RUN_DETAIL_CAP, "the sentence fits a detail");
 
 #endif
