@@ -369,6 +369,8 @@ void sandbox_rlimit_memlock(const struct sandbox_spec *s);
  * namespace together. Call it before creating the namespace. pids_max 0: no process limit. */
 void sandbox_rlimits_of_namespace(uint64_t pids_max);
 void sandbox_rlimit_raise_nofile(void);
+/* Lifts a hard core limit of 0, as sudo sets it, under which no job could get the limit 1. */
+void sandbox_rlimit_raise_core(void);
 
 /* sys_pump.c: copies stdout and stderr from their pipes to their files. */
 struct pump_stream {

@@ -52,6 +52,9 @@ for _sig in (signal.SIGINT, signal.SIGQUIT):
         signal.signal(_sig, signal.SIG_DFL)
 gc.set_threshold(20000)  # with the default, a quarter of collecting the tests is garbage collection
 ENDED = ("succeeded", "failed", "timed_out", "cancelled", "lost")
+# sudo sets the hard limit to 0, and in some containers not even root may raise a limit.
+CORE_LIMIT_STAYS_0 = subprocess.run(["prlimit", "--core=1", "true"],
+                                    stderr=subprocess.DEVNULL).returncode != 0
 
 
 def own_ports(count=500):

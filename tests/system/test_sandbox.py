@@ -15,7 +15,7 @@ import pytest
 import patience
 import sandbox_client as sc
 from sandbox_client import Launcher, busybox_layer
-from conftest import BUILD, children, open_files, wait_until
+from conftest import BUILD, CORE_LIMIT_STAYS_0, children, open_files, wait_until
 from faults import command_of
 
 DRIVER = BUILD / "sandbox_driver"
@@ -110,6 +110,8 @@ def check_probe(box, probe, least, mode, user, **spec):
     lines = out.decode(errors="replace").splitlines()
     assert end["reason"] == "exit" and end["exit_code"] == 0, (end, log)
     failed = [x for x in lines if x.startswith("FAIL")]
+    if CORE_LIMIT_STAYS_0 and [x.partition(",")[0] for x in failed] == ["FAIL no core"]:
+        pytest.skip("all else holds, but root may not raise the core limit here")
     assert not failed, failed
     assert sum(x.startswith("ok ") for x in lines) >= least
 

@@ -12,7 +12,7 @@ import pytest
 
 import patience
 import sandbox_client as sc
-from conftest import children, proc_status
+from conftest import CORE_LIMIT_STAYS_0, children, proc_status
 from test_sandbox import DRIVER, alive, fresh, prepared_inits, run  # noqa: F401 (a fixture)
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the launcher needs root")
@@ -92,6 +92,7 @@ def test_an_order_that_init_has_no_room_for(fresh, again):
     assert again or time.monotonic() - before >= 0.5 and "not accept" in end["text"]
 
 
+@pytest.mark.skipif(CORE_LIMIT_STAYS_0, reason="root may not raise the core limit here")
 def test_core_limit_of_the_unit(fresh):
     """1 is the only one that keeps a core from the host's handler: jobs can have it, and more."""
     unit = pathlib.Path(__file__).parents[2] / "packaging" / "agent.service.in"

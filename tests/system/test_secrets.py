@@ -7,12 +7,13 @@ import time
 
 import pytest
 
-from conftest import children, wait_until
+from conftest import CORE_LIMIT_STAYS_0, children, wait_until
 from test_cluster import NAMES, own_cluster  # noqa: F401 (a fixture)
 from test_triggers import put
 from test_triggers_cluster import key_file, known_everywhere  # noqa: F401 (a fixture)
 
 pytestmark = pytest.mark.timeout(180)
+NO_CORE = ["0", "0"] if CORE_LIMIT_STAYS_0 else ["1", "1"]
 
 MARK = "xyzzy-plugh-7041"
 LOOK = ('d=$AGENT_SECRETS_DIR; for f in $(ls $d); do stat -c "%n %a %u:%g" $d/$f; cat $d/$f; echo; '
@@ -76,7 +77,7 @@ def test_a_run_reads_its_secrets(seen, user):
         assert mount[1:3] == ["/run/agent/secrets", "tmpfs"]
         assert {"ro", "nosuid", "nodev", "noexec"} <= set(mount[3].split(","))
         # No core dump in a file, none piped to the host; nothing there can be changed.
-        assert out[6].split()[4:6] == ["1", "1"] and out[7:] == ["0"], out[6:]
+        assert out[6].split()[4:6] == NO_CORE and out[7:] == ["0"], out[6:]
         starts.add(run["start_kind"])
         if "warm" in starts:
             break
@@ -173,7 +174,7 @@ def test_a_secret_is_a_variable(seen, user):
                    lambda: b"core file" in seen.http("GET", f"/v1/runs/{run}/output").body, 20)
         out = seen.http("GET", f"/v1/runs/{run}/output").body.decode().split("\n")
         assert out[0].split()[0] == hashlib.sha256(value).hexdigest()
-        assert out[1] == "key.pem" and out[2].split()[4:6] == ["1", "1"], out
+        assert out[1] == "key.pem" and out[2].split()[4:6] == NO_CORE, out
         wait_until("the shell has become sleep", lambda: environments(MARK.encode()) == {"sleep"})
         # init, in whose memory the job's process read it.
         [init] = [pid for pid in processes_of(seen.process.pid)

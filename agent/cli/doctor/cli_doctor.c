@@ -72,7 +72,7 @@ static const struct {
     [CLI_CHECK_FILES] = { "open files", "fewer connections, runs and workers at a time",
                           "LimitNOFILE=65536 in the unit, or ulimit -n 65536" },
     [CLI_CHECK_CORE] = { "core dumps",
-                         "a job that crashes hands its memory, with its secrets, to that socket",
+                         "a job that crashes hands its memory, with its secrets, to that receiver",
                          "sysctl kernel.core_pattern=core" },
     [CLI_CHECK_USER] = { "user", "agent serve will not start",
                          "useradd --system --user-group --no-create-home --home-dir /nonexistent "

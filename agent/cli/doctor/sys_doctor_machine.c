@@ -155,6 +155,10 @@ static void core_row(struct cli_doctor *d)
     (void)sys_read_text(AT_FDCWD, "/proc/sys/kernel/core_pattern", text, sizeof(text));
     if (text[0] == '@') {
         cli_doctor_note(d, CLI_CHECK_CORE, CLI_WARN, "go to a socket: %.128s", text);
+    } else if (text[0] == '|' && geteuid() == 0 &&
+               setrlimit(RLIMIT_CORE, &(struct rlimit){ 1, 1 }) != 0) {
+        cli_doctor_note(d, CLI_CHECK_CORE, CLI_WARN,
+                        "go to a program, because root may not raise the core limit from 0 to 1");
     } else {
         cli_doctor_note(d, CLI_CHECK_CORE, CLI_OK, "sandbox.core_bytes says how much is kept");
     }

@@ -83,3 +83,12 @@ void sandbox_rlimit_raise_nofile(void)
         }
     }
 }
+
+void sandbox_rlimit_raise_core(void)
+{
+    const struct rlimit as_in_unit = { .rlim_cur = 1, .rlim_max = RLIM_INFINITY };
+    struct rlimit now;
+    if (getrlimit(RLIMIT_CORE, &now) == 0 && now.rlim_max == 0) {
+        (void)setrlimit(RLIMIT_CORE, &as_in_unit);
+    }
+}

@@ -297,6 +297,7 @@ static int launcher_start(struct launcher *l, struct err *e)
     }
     umask(0022);
     sandbox_rlimit_raise_nofile();
+    sandbox_rlimit_raise_core();
     prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
     int reported = sys_sd_notify_open();
     if (reported < 0) {
