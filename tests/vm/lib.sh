@@ -67,7 +67,8 @@ basics() {
     check "push" agent push "/root/$1.tar"
     agent submit "lab/$1:1" --wait -- sh -c 'exit 7' >/dev/null 2>&1
     equal "exit code" 7 $?
-    check "core limit" agent submit "lab/$1:1" --wait -- grep -E 'core file size +1 +1 ' /proc/self/limits
+    check "core limit" agent submit "lab/$1:1" --wait -- \
+        grep -E 'core file size +1 +1 ' /proc/self/limits
     equal "payload" "$(head -c 3000000 /dev/zero | tr '\0' x | md5sum)" \
         "$(head -c 3000000 /dev/zero | tr '\0' x | agent submit "lab/$1:1" --wait -- md5sum)"
 }
