@@ -431,6 +431,11 @@ bool api_wait(struct api_call *c, const struct run *run, const struct api_waiter
 /* Calls `answer` when the run in the path has ended, the time of "Prefer: wait" has passed, or the
  * server stops; without that header, at once. `answer` must call api_wait_end(). */
 void api_wait_if_preferred(struct api_call *c, void (*answer)(struct api_call *c));
+/* Calls `send` when the record may go to the client, which can be at once. A client that sees an
+ * end fetches the output next, and a successor without that end would send another attempt's. So an
+ * end with output or files waits until a replica has it, for a second at most. */
+void api_await_replicated_end(struct api_call *c, const struct run *run,
+                              void (*send)(struct api_call *c, const struct run *run));
 
 /* What api_output_read() needs to open an attempt's output. It must be the first member of the
  * thread-pool job that reads the output. */

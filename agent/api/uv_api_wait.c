@@ -72,6 +72,31 @@ void api_wait_if_preferred(struct api_call *c, void (*answer)(struct api_call *c
     }
 }
 
+struct held_end {
+    struct api_call *call;
+    void (*send)(struct api_call *c, const struct run *run);
+    struct run run;
+};
+
+static void send_held_end(void *arg, bool in_time)
+{
+    const struct held_end *held = arg;
+
+    held->send(held->call, &held->run);
+}
+
+void api_await_replicated_end(struct api_call *c, const struct run *run,
+                              void (*send)(struct api_call *c, const struct run *run))
+{
+    if (!run_is_ended(run) || (run->output_bytes == 0 && run->files_bytes == 0)) {
+        send(c, run);
+        return;
+    }
+    struct held_end *held = base_alloc(scope_of(c), sizeof *held, NULL);
+    *held = (struct held_end){ c, send, *run };
+    runs_await_replicas(c->api->node, scope_of(c), &run->id, 1, send_held_end, held);
+}
+
 static void open_and_read(void *job)
 {
     struct api_output *o = job;

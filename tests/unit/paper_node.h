@@ -243,6 +243,12 @@ void runs_get_record_from_any_node(struct node *node, struct ulid id, answer_run
     runs_get(node, id, fn, arg);
 }
 
+void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid *ids, size_t len,
+                         runs_confirmed_fn *fn, void *arg)
+{
+    fn(arg, true);
+}
+
 void runs_list_attempts(struct node *node, struct ulid id, answer_runs_fn *fn, void *arg)
 {
     fn(arg, NULL, NULL, 0, false);

@@ -145,15 +145,23 @@ static void attempts_came(void *arg, const struct answer_error *error, const str
 }
 
 /* Sends the run, with the result of each attempt if there were several. */
-static void run_came(void *arg, const struct answer_error *error, const struct run *run,
-                     bool replayed)
+static void send_record(struct api_call *c, const struct run *run)
 {
-    struct api_call *c = arg;
-    if (error != NULL || run->attempt <= 1) {
-        api_answer_run(c, error, run, replayed);
+    if (run->attempt <= 1) {
+        api_send_run(c, 200, run);
     } else if (api_state_new(c, sizeof *run, NULL) != NULL) {
         memcpy(c->state, run, sizeof *run);
         runs_list_attempts(c->api->node, run->id, attempts_came, c);
+    }
+}
+
+static void run_came(void *arg, const struct answer_error *error, const struct run *run,
+                     bool replayed)
+{
+    if (error != NULL) {
+        api_fail_node(arg, error);
+    } else {
+        api_await_replicated_end(arg, run, send_record);
     }
 }
 

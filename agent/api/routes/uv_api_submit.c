@@ -40,12 +40,11 @@ struct submit {
 
 /* -- the response -- */
 
-static void answer(struct submit *s, const struct run *run)
+static void send_record(struct api_call *c, const struct run *run)
 {
-    struct api_call *c = s->call;
+    const struct submit *s = c->state;
     char id[ULID_TEXT_CAP];
     bool applied = s->wait_s >= 0;
-    api_wait_end(c);
     ulid_format(run->id, id);
     http_res_headerf(c->req, "Location", "/v1/%s/%s", s->is_batch ? "batches" : "runs", id);
     if (applied) {
@@ -57,6 +56,12 @@ static void answer(struct submit *s, const struct run *run)
     } else {
         api_send_run(c, status, run);
     }
+}
+
+static void answer(struct submit *s, const struct run *run)
+{
+    api_wait_end(s->call);
+    api_await_replicated_end(s->call, run, send_record);
 }
 
 static void wait_read(void *arg, const struct answer_error *error, const struct run *run,

@@ -19,7 +19,8 @@ from concurrent.futures import Future, InvalidStateError
 from typing import Any
 
 from ._codec import Codec
-from ._groups import Batch, Call, Group, OutputLost, Single, Target, Withdrawn
+from ._errors import OutputLost
+from ._groups import Batch, Call, Group, Single, Target, Withdrawn
 from ._transport import Transport, check_options
 
 FOLLOWERS_MAX = 16

@@ -25,6 +25,10 @@ class ApiError(Error):
         return f"{self.detail} ({self.status} {self.code})"
 
 
+class OutputLost(Error):
+    """A run has succeeded, but its output is on no live node."""
+
+
 class RunError(Error):
     """A run, batch or pipeline did not succeed. `log` is the end of the run's log."""
 

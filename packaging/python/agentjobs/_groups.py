@@ -12,17 +12,13 @@ from http.client import HTTPResponse
 from typing import Any
 
 from ._codec import Codec
-from ._errors import ApiError, Error, RunError
-from ._runs import ENDED, POLL_S, Run, build_run_error
+from ._errors import ApiError, Error, OutputLost, RunError
+from ._runs import ENDED, POLL_S, Run, build_run_error, fetch_final_output
 from ._transport import BROKEN, SILENCE_S, Request, Transport, format_query, read_json
 
 ULID_DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 LINES = "application/x-ndjson"
 CANCELS_MAX = 32  # of single runs, before the other groups get their turn
-
-
-class OutputLost(Error):
-    """A run has succeeded, but its output is on no live node."""
 
 
 class Withdrawn(Error):
@@ -137,23 +133,28 @@ class Group(abc.ABC):
         self.id = self.target.transport.send(
             Request("POST", self.target.job_path + below, body, headers), read_json)["id"]
 
-    def _end_call(self, index: int, run_id: str, state: str, output: bytes | None) -> None:
+    def _end_call(self, index: int, run_id: str, end: dict[str, Any], output: bytes | None) -> None:
         call, value, failure = self.calls[index], None, None
         try:
-            if state == "succeeded" and output is not None:
+            if end["state"] == "succeeded" and output is not None:
                 value = call.codec.decode_output(output)
             elif not call.future.cancelled():
                 run = Run(self.target.transport, run_id, call.codec)
-                value = fetch_result(run, call.codec, state, output)
+                value = fetch_result(run, call.codec, end, output)
         except Exception as error:
             failure = error
         self._report_end(index, value, failure)
 
 
-def fetch_result(run: Run, codec: Codec, state: str, output: bytes | None) -> Any:
-    """Returns the value of a run that has ended, or raises its exception."""
+def fetch_result(run: Run, codec: Codec, end: dict[str, Any], output: bytes | None) -> Any:
+    """Returns the value of a run that has ended, or raises its exception. `end` is the run's
+    record, or its line of a batch's output."""
+    state = end["state"]
     try:
-        output = run.output() if output is None else output
+        if state == "succeeded":
+            output = fetch_final_output(run, end if "output_bytes" in end else run.record())
+        elif output is None:
+            output = run.output()
     except ApiError as error:
         if error.status != 410:
             raise
@@ -172,11 +173,11 @@ class Single(Group):
         self._run = Run(self.target.transport, self.id, Codec())
 
     def follow_ends(self) -> None:
-        self._end_call(0, self.id, self._run.wait()["state"], None)
+        self._end_call(0, self.id, self._run.wait(), None)
 
     def poll_ends(self) -> None:
-        if (state := self._run.record()["state"]) in ENDED:
-            self._end_call(0, self.id, state, None)
+        if (record := self._run.record())["state"] in ENDED:
+            self._end_call(0, self.id, record, None)
 
 
 class Batch(Group):
@@ -245,4 +246,4 @@ class Batch(Group):
         output = end["output"].encode() if "output" in end else None
         if "output_base64" in end:
             output = base64.b64decode(end["output_base64"])
-        self._end_call(end["index"], end["run"], end["state"], output)
+        self._end_call(end["index"], end["run"], end, output)

@@ -8,13 +8,14 @@ from http.client import HTTPResponse
 from typing import Any
 
 from ._codec import Codec
-from ._errors import ApiError, Error, RunError, Unavailable
+from ._errors import ApiError, Error, OutputLost, RunError, Unavailable
 from ._transport import WAIT_S, Request, Transport, quote_name, read_json
 
 FAILED = ("failed", "timed_out", "cancelled", "lost")
 ENDED = ("succeeded", *FAILED)
 LOG_LINES = 40
 POLL_S = 0.1
+OUTPUT_TRIES = 5
 
 
 @contextlib.contextmanager
@@ -104,11 +105,20 @@ class Run(Resource):
 
     def result(self, timeout: float | None = None) -> Any:
         """Returns the output, or raises RunError. Ctrl-C cancels the run; a timeout does not."""
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        for _ in range(OUTPUT_TRIES - 1):
+            with contextlib.suppress(OutputLost):
+                return self._await_result(timeout)
+            time.sleep(POLL_S)
+            timeout = max(deadline - time.monotonic(), 0)
+        return self._await_result(timeout)
+
+    def _await_result(self, timeout: float | None) -> Any:
         with cancel_on_interrupt(self.cancel):
             record = self.wait(timeout)
         if record["state"] != "succeeded":
             raise build_run_error(self, record)
-        return self._codec.decode_output(self.output())
+        return self._codec.decode_output(fetch_final_output(self, record))
 
     def output(self) -> bytes:
         """Returns what the run has written so far."""
@@ -136,6 +146,18 @@ class Run(Resource):
     def _fetch_bytes(self, below: str) -> bytes:
         return self._transport.send(Request("GET", self._path + below, run_exists=True),
                                     HTTPResponse.read)
+
+
+def fetch_final_output(run: Run, record: dict[str, Any]) -> bytes:
+    """Returns the output of a run that was seen to succeed. If its owner has died since, before a
+    replica had that end, the run is executed again, and a node sends what is written so far."""
+    if record["state"] != "succeeded":
+        raise OutputLost(f"run {run.id}: its success was lost with its node")
+    output, expected = run.output(), record["output_bytes"]
+    if expected not in (0, len(output)):  # a batch's record does not count its runs' outputs
+        raise OutputLost(f"run {run.id} has succeeded, but the node sent {len(output)} bytes of "
+                         f"output instead of {expected}")
+    return output
 
 
 def build_run_error(run: Run, record: dict[str, Any]) -> RunError:
