@@ -8,17 +8,15 @@
 #include <linux/netlink.h>
 #include <linux/rtnetlink.h>
 #include <sched.h>
-#include <signal.h>
 #include <string.h>
-#include <sys/prctl.h>
 #include <sys/socket.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include "agent/cli/doctor/sys_doctor.h"
 #include "common/insist.h"
 #include "common/netlink.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_environment.h"
 #include "common/sys/sys_netlink.h"
 
 enum { MESSAGES_MAX = 4096 };
@@ -84,34 +82,20 @@ static int try_nft(void)
 
 /* These two run try_veth() and try_nft() in a new network namespace. Call them in a child process,
  * so that the namespace vanishes when it exits. */
-static int try_veth_apart(const struct settings *s)
+static int try_veth_apart(const void *arg)
 {
     return unshare(CLONE_NEWNET) == 0 ? try_veth() : errno;
 }
 
-static int try_nft_apart(const struct settings *s)
+static int try_nft_apart(const void *arg)
 {
     return unshare(CLONE_NEWNET) == 0 ? try_nft() : errno;
 }
 
-/* Runs fn in a child process. Returns 0 or a positive errno value. */
-static int in_child(int (*fn)(const struct settings *s), const struct settings *s)
-{
-    int status = 0;
-    pid_t pid = fork();
-    if (pid == 0) {
-        (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
-        _exit(fn(s) & 0xff);
-    }
-    while (pid > 0 && waitpid(pid, &status, 0) < 0 && errno == EINTR) {
-    }
-    return pid < 0 ? errno : WIFEXITED(status) ? WEXITSTATUS(status) : ECHILD;
-}
-
-static void one(struct cli_doctor *d, enum cli_check check, int (*fn)(const struct settings *s),
+static void one(struct cli_doctor *d, enum cli_check check, int (*fn)(const void *arg),
                 const char *text)
 {
-    int code = in_child(fn, NULL);
+    int code = sys_environment_run_probe(fn, NULL);
     const char *why = strerrordesc_np(code);
     if (code == 0) {
         cli_doctor_note(d, check, CLI_OK, "%s", text);
@@ -130,8 +114,9 @@ static bool on(const char *path)
 }
 
 /* Executes this binary as `agent try-network`, which sends a packet the way a job does. */
-static int try_firewall(const struct settings *s)
+static int try_firewall(const void *arg)
 {
+    const struct settings *s = arg;
     (void)execl("/proc/self/exe", "agent", CLI_DOCTOR_NAT_WORD, s->sandbox.nat_pool4, (char *)NULL);
     return errno;
 }
@@ -159,7 +144,7 @@ static bool has_legacy(void)
 
 static void firewall(struct cli_doctor *d, const struct settings *s)
 {
-    int code = in_child(try_firewall, s);
+    int code = sys_environment_run_probe(try_firewall, s);
     const char *why = strerrordesc_np(code);
     if (code == 0) {
         cli_doctor_note(d, CLI_CHECK_FIREWALL, CLI_OK, "lets a job's packets out");
