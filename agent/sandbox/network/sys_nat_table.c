@@ -503,7 +503,12 @@ int sandbox_nat_table_up(struct launcher *l, struct nat *n, struct err *e)
     table_anchor(n);
     if (n->common.forward4_ours || n->common.forward6_ours) {
         /* The group also reports new interfaces, at which IPv6's value is read again. */
-        (void)watch_netlink_group(l, &n->sysctls, NETLINK_ROUTE, RTNLGRP_IPV4_NETCONF);
+        rc = watch_netlink_group(l, &n->sysctls, NETLINK_ROUTE, RTNLGRP_IPV4_NETCONF);
+        if (rc < 0) {
+            log_warn("cannot watch IP forwarding, so packets of a program that turns it on later "
+                     "may be dropped: %s",
+                     err_name(rc));
+        }
         rc = nat_forward_on(n, e);
     }
     n->forward6 = n->plan.has6 && sysctl_on(ip6_forward);
