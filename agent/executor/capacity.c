@@ -51,6 +51,16 @@ void capacity_set(struct capacity *r, const struct facts_size *size, const struc
     facts_read_machine_class(r->facts, r->facts_len, &r->class_of);
 }
 
+void capacity_set_foreign_memory(struct capacity *r, uint64_t bytes)
+{
+    r->memory_foreign = bytes;
+}
+
+uint64_t capacity_memory_room(const struct capacity *r)
+{
+    return r->size.memory_bytes > r->memory_foreign ? r->size.memory_bytes - r->memory_foreign : 0;
+}
+
 uint64_t capacity_reserve_of(const struct run_limits *l)
 {
     return l->memory_reserve_bytes != 0 && l->memory_reserve_bytes < l->memory_bytes
@@ -247,12 +257,12 @@ void capacity_learn(struct capacity *r, uint64_t run_us)
 
 struct route_candidate capacity_candidate(const struct capacity *r, const struct route_request *req)
 {
-    uint64_t memory = r->size.memory_bytes;
+    const uint64_t memory = capacity_memory_room(r);
     struct route_candidate c = {
         .node = str_of(r->name),
         .local = true,
         .draining = r->queue.draining,
-        .memory_bytes = memory,
+        .memory_bytes = r->size.memory_bytes,
         .memory_free_bytes = memory > r->memory_used ? memory - r->memory_used : 0,
         .cpu_milli = r->size.cpu_milli,
         .cpu_held_milli = capacity_cpu_held(r),

@@ -29,6 +29,12 @@ struct capacity *capacity_free(struct capacity *r); /* NULL is fine; returns NUL
 void capacity_set(struct capacity *r, const struct facts_size *size, const struct route_fact *facts,
                   size_t facts_len);
 
+/* Sets how much of the machine's memory for runs other programs use now. That lowers the free
+ * memory and not the size, so a run that does not fit waits instead of being refused. */
+void capacity_set_foreign_memory(struct capacity *r, uint64_t bytes);
+/* Returns the memory that all runs together may reserve now: the size less the foreign memory. */
+uint64_t capacity_memory_room(const struct capacity *r);
+
 /* Returns the inventory of disk and devices, which lives as long as r. */
 struct inventory *capacity_inventory(const struct capacity *r);
 

@@ -21,6 +21,7 @@ struct capacity {
     struct map holds; /* struct hold */
     unsigned slots_used;
     uint64_t memory_used;
+    uint64_t memory_foreign; /* the part of size.memory_bytes that other programs use */
     uint64_t cpu_held_milli;
     unsigned cache_used[RUN_CACHE_COUNT]; /* slots_used, split by CPU cache class */
     struct capacity_queue queue;
