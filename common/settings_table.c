@@ -427,7 +427,7 @@ static const struct conf_key keys[] = {
       .max = TIB(16), .reloadable = true,
       .help =
           "What a run may write to its file system, which is memory up to this size and a disk of\n"
-          "its own beyond. Also the most that a job may ask for in /dev/shm." },
+          "its own beyond." },
     { AT(sandbox, disk_max), .key = "disk_max", .type = CONF_SIZE, .def = "auto", .min = MIB(1),
       .max = TIB(15), .zero = "auto", .reloadable = true,
       .help = "The largest disk that a job may ask for. auto: what a node has (node.disk)." },
@@ -444,8 +444,9 @@ static const struct conf_key keys[] = {
       .max = GIB(16), .reloadable = true,
       .help = "Size limit of a run's stderr. Of a longer log, the beginning and the end are kept,\n"
               "each half of this size." },
-    { AT(sandbox, shm_bytes), .key = "shm_bytes", .type = CONF_SIZE, .def = "64MiB", .min = KIB(64),
-      .max = TIB(1), .reloadable = true, .help = "Size of /dev/shm." },
+    { AT(sandbox, shm_bytes), .key = "shm_bytes", .type = CONF_SIZE, .def = "auto", .min = KIB(64),
+      .max = TIB(1), .zero = "auto", .reloadable = true,
+      .help = "The default size of /dev/shm. auto: the most memory that the run may use." },
     { AT(sandbox, nofile), .key = "nofile", .type = CONF_INT, .def = "65536", .min = 16,
       .max = 1048576, .reloadable = true, .help = "Open files per process." },
     { AT(sandbox, core_bytes), .key = "core_bytes", .type = CONF_SIZE, .def = "0", .max = TIB(1),

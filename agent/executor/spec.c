@@ -325,6 +325,9 @@ static void limits_make(const struct spec_input *in, struct sandbox_limits *l)
     if (l->shm_bytes == 0) {
         l->shm_bytes = in->settings->sandbox.shm_bytes;
     }
+    if (l->shm_bytes == 0) {
+        l->shm_bytes = l->memory_bytes; /* the content of /dev/shm counts as memory */
+    }
     /* Runs compete by cgroup CPU weight. As for processes, each nice level takes a fifth off. */
     for (uint8_t i = 0; i < l->nice && l->cpu_weight != 1; i++) {
         l->cpu_weight = (l->cpu_weight != 0 ? l->cpu_weight : 100) * 4 / 5;

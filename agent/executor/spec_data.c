@@ -164,6 +164,7 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
 void spec_explain_no_space(const struct run_limits *l, const struct settings *s, struct str log_end,
                            struct job_result *r)
 {
+    /* 0: /dev/shm is as large as the memory limit, which a run therefore reaches first. */
     const uint64_t shm = l->shm_bytes != 0 ? l->shm_bytes : s->sandbox.shm_bytes;
     /* Files are charged as memory until they are written to a device. */
     const uint64_t in_memory = r->usage.memory_peak_bytes;
@@ -172,7 +173,7 @@ void spec_explain_no_space(const struct run_limits *l, const struct settings *s,
     if (!str_contains(log_end, "o space left on device")) { /* Go and Node.js write "no" */
         return;
     }
-    if (str_contains(log_end, "/dev/shm") && in_memory >= shm) {
+    if (shm != 0 && str_contains(log_end, "/dev/shm") && in_memory >= shm) {
         r->usage.hits |= RUN_HIT_SHM;
         r->detail = "reached its limit of /dev/shm";
     } else if (is_full(written, l->disk_bytes)) {

@@ -610,7 +610,7 @@ void sandbox_limits_default(const struct settings_sandbox *s, struct sandbox_lim
         .pids = s->pids,
         .disk_bytes = s->disk_bytes,
         .disk_inodes = s->disk_inodes,
-        .shm_bytes = s->shm_bytes,
+        .shm_bytes = s->shm_bytes != 0 ? s->shm_bytes : s->memory,
         .nofile = s->nofile,
         .core_bytes = s->core_bytes,
         .timeout_ms = s->timeout_ms,

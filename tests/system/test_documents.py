@@ -137,16 +137,16 @@ def test_a_full_disk_elsewhere_is_no_limit(shared_node, image):
 
 
 def test_shm(shared_node, image):
-    """Its size is the job's to say, up to what the operator gives."""
+    """Its size is the job's to say, and otherwise the most memory that the run may use."""
     df = ["sh", "-c", "df -k /dev/shm | tail -n 1 | awk '{print $2}'"]
-    assert output(shared_node, run_of(shared_node, image, command=df)) == "65536\n"
+    assert output(shared_node, run_of(shared_node, image, command=df, memory="96MiB")) == "98304\n"
+    ceiling_kib = shared_node.http("GET", "/v1/nodes").json()["nodes"][0]["memory_bytes"] // 1024
+    assert abs(int(output(shared_node, run_of(shared_node, image, command=df))) - ceiling_kib) <= 64
     run = run_of(shared_node, image, command=df, shm="200MiB")
     assert (output(shared_node, run), run["limits"]["shm_bytes"]) == ("204800\n", 200 << 20), run
     run = shared_node.submit("--shm", "1MiB", image, "--", *df)
     assert output(shared_node, shared_node.wait_run(run)) == "1024\n"
-    r = shared_node.http("POST", "/v1/runs", {"image": image, "shm": "2GiB"})
-    assert r.status == 422 and r.json()["errors"][0] == {
-        "field": "shm", "detail": "must be 64 KiB to 1 GiB"}, r.body
+    assert output(shared_node, run_of(shared_node, image, command=df, shm="2GiB")) == "2097152\n"
 
 
 def test_a_32_bit_program_says_why(shared_node, image, tmp_path):

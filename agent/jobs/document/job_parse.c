@@ -346,7 +346,6 @@ static struct run_limits most_of(const struct settings *s)
     return (struct run_limits){
         .memory_bytes = s->sandbox.memory_max != 0 ? s->sandbox.memory_max : s->node.memory,
         .disk_bytes = s->sandbox.disk_bytes,
-        .shm_bytes = s->sandbox.disk_bytes,
         .timeout_ms = s->sandbox.timeout_max_ms,
     };
 }
