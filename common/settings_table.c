@@ -77,7 +77,8 @@ static const struct conf_key keys[] = {
       .max = TIB(64), .zero = "auto", .reloadable = true,
       .help =
           "Memory that all runs together may use. auto: nine tenths of what the machine (or our\n"
-          "cgroup) has. A job's default limit is never more." },
+          "cgroup) has, but at most what its other programs leave at the moment. A size is\n"
+          "taken to be free. A job's default limit is never more." },
     { AT(node, disk), .key = "disk", .type = CONF_SIZE, .def = "auto", .max = TIB(1024),
       .most = "auto", .reloadable = true,
       .help =

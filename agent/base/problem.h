@@ -33,6 +33,7 @@
     ROW(SETTINGS_CONFLICT, "settings_conflict", NODE, CRITICAL, PROBLEM_HELP_DOCTOR) \
     ROW(SECRETS_KEY, "secrets_key", NODE, CRITICAL, "agent secret ls") \
     ROW(DISK_FULL, "disk_full", NODE, CRITICAL, "agent images prune on {}") \
+    ROW(MEMORY_TAKEN, "memory_taken", NODE, INFO, "top -o %MEM on {}") \
     ROW(RETENTION_EXCEEDED, "retention_exceeded", NODE, WARNING, "agent runs") \
     ROW(CERTIFICATE_ENDS, "certificate_ends", NODE, WARNING, "agent ca issue") \
     ROW(CERTIFICATE_ENDED, "certificate_ended", NODE, CRITICAL, "agent ca issue") \

@@ -66,6 +66,8 @@ struct capacity *executor_capacity(const struct node *n);
 /* Returns the most memory that a run of this job may grow to on any node: the lesser of
  * sandbox.memory_max and its quota. */
 uint64_t executor_memory_max(const struct node *n, const char *job);
+/* Returns how much of the node's memory for runs the machine's other programs use now. */
+uint64_t executor_memory_foreign(const struct node *n);
 struct executor_attempt {
     const struct run *run;
     bool running;

@@ -288,6 +288,7 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
 uint64_t executor_memory_ceiling(const struct node *n, const char *job, const struct run_limits *l);
 /* tells the launcher how much memory runs may use, and how much idle workers hold */
 void executor_memory_publish(struct node *n);
+void executor_on_memory_left(void *arg, uint64_t bytes); /* the launcher's event `memory_left` */
 void executor_memory_follow(struct node *n); /* starts the timer that polls attempts' memory */
 /* Polls a sandbox's memory. The exact use is computed only when it may be above reserved_bytes. */
 void executor_memory_read(const struct node *n, const struct telemetry_fds *fds,

@@ -364,6 +364,7 @@ const struct sandbox_client_events executor_launcher_events = {
     .run_removed = executor_on_removed,
     .layer_removed = on_layer_removed,
     .fullness = on_fullness,
+    .memory_left = executor_on_memory_left,
     .adopted = on_adopted,
     .inventory = executor_on_inventory,
     .lost = on_lost,

@@ -61,13 +61,45 @@ uint64_t attempt_memory_held(const struct attempt *a)
     return a->memory.used_bytes > reserved ? a->memory.used_bytes / MIB * MIB + MIB : reserved;
 }
 
+/* Lowers the node's room by the part of its size that other programs use. The size of a node with a
+ * number in node.memory is the operator's promise, and so stays free for runs. */
+static void count_foreign_memory(struct node *n)
+{
+    const struct executor *x = n->executor;
+    const uint64_t size = capacity_size_of(x->capacity)->memory_bytes;
+    const uint64_t left = n->settings.node.memory == 0 ? x->hello.memory_left_bytes : size;
+
+    capacity_set_foreign_memory(x->capacity, size - lesser(left, size));
+}
+
+uint64_t executor_memory_foreign(const struct node *n)
+{
+    const struct capacity *capacity = n->executor->capacity;
+
+    return capacity_size_of(capacity)->memory_bytes - capacity_memory_room(capacity);
+}
+
+void executor_on_memory_left(void *arg, uint64_t bytes)
+{
+    struct node *n = arg;
+    const uint64_t before = executor_memory_foreign(n);
+
+    n->executor->hello.memory_left_bytes = bytes;
+    count_foreign_memory(n);
+    if (!n->closing && executor_memory_foreign(n) != before) {
+        n->executor->hooks->poke(n); /* idle workers may have to free memory */
+        n->executor->owner->capacity(n);
+    }
+}
+
 void executor_memory_publish(struct node *n)
 {
     const struct executor *x = n->executor;
 
     if (x->said_hello && !n->closing) {
+        count_foreign_memory(n);
         (void)sandbox_client_memory(n->launcher, capacity_size_of(x->capacity)->memory_bytes,
-                                    x->memory.idle_bytes);
+                                    x->memory.idle_bytes, n->settings.node.memory == 0);
     }
 }
 

@@ -157,6 +157,22 @@ static void report_proxy(struct node *n, const struct problem_sink *sink)
     }
 }
 
+/* Other programs are usual, so they are reported only when they use a quarter of the node. */
+static void report_foreign_memory(struct node *n, const struct problem_sink *sink)
+{
+    const char *name = n->settings.node.name;
+    const uint64_t size = capacity_size_of(executor_capacity(n))->memory_bytes;
+    const uint64_t foreign = executor_memory_foreign(n);
+    char left[24], all[24];
+
+    if (foreign != 0 && foreign >= size / 4) {
+        problem_report(
+            sink, make_node_problem(PROBLEM_MEMORY_TAKEN, name, 0),
+            "%s: other programs leave %s of its %s for runs; a run that needs more waits", name,
+            str_fmt_size(left, sizeof left, size - foreign), str_fmt_size(all, sizeof all, size));
+    }
+}
+
 static void report_paused_queues(struct node *n, const struct problem_sink *sink)
 {
     struct job_job_counts c;
@@ -270,6 +286,7 @@ static const struct {
     { report_own_warnings, NODE_PROBLEMS_OWN },
     { report_mismatch, NODE_PROBLEMS_OWN },
     { report_proxy, NODE_PROBLEMS_OWN },
+    { report_foreign_memory, NODE_PROBLEMS_OWN },
     { node_risks_report, NODE_PROBLEMS_CLUSTER },
     { report_rotation, NODE_PROBLEMS_CLUSTER },
     { node_notify_report, NODE_PROBLEMS_CLUSTER },

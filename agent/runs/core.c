@@ -95,7 +95,11 @@ static uint64_t choose_retry_memory(const struct runs_core *c, const struct job_
         /* From now on the run gets a disk for its files, so the same memory may be enough. */
         return killed;
     }
-    const uint64_t here = route_size_grow(killed, capacity_size_of(c->capacity)->memory_bytes);
+    /* Prefer a size that fits beside the machine's other programs: a larger one has to wait. */
+    const uint64_t size = capacity_size_of(c->capacity)->memory_bytes;
+    const uint64_t room = capacity_memory_room(c->capacity);
+    const uint64_t fitting = room < size ? room - room / 8 : size;
+    const uint64_t here = route_size_grow(killed, killed < fitting ? fitting : size);
     uint64_t more = here != 0 ? here : route_size_grow(killed, runs_core_get_largest_capacity(c));
     if (ev->memory_max_bytes != 0 && more > ev->memory_max_bytes) {
         more = killed < ev->memory_max_bytes ? ev->memory_max_bytes : 0;

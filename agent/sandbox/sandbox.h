@@ -201,6 +201,17 @@ void sandbox_spec_release(struct sandbox_spec *s);
 /* The limits that agent.conf gives to a job that asks for nothing. */
 void sandbox_limits_default(const struct settings_sandbox *s, struct sandbox_limits *ret);
 
+/* The figures of /proc/meminfo. available_bytes is UINT64_MAX if the text lacks MemAvailable. */
+struct sandbox_meminfo {
+    uint64_t total_bytes, available_bytes;
+};
+struct sandbox_meminfo sandbox_meminfo_parse(struct str text);
+/* Other programs leave measured_bytes of total_bytes. Returns how much of that sandboxes may use.
+ * The result moves in steps, and stays at before_bytes unless it falls, or rises by two steps: a
+ * small change of the other programs changes nothing. */
+uint64_t sandbox_memory_round_left(uint64_t before_bytes, uint64_t measured_bytes,
+                                   uint64_t total_bytes);
+
 /* meminfo: the text of /proc/meminfo. Is less than a twentieth of the memory available? Then no
  * prepared sandbox and no idle worker stays. */
 bool sandbox_pool_pressed(struct str meminfo);

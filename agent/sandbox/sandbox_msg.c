@@ -55,6 +55,7 @@ static const struct {
     [SANDBOX_MSG_EGRESS_SET] = { HAS_RUN | HAS_RC | HAS_TEXT, 2, 0, 0 },
     [SANDBOX_MSG_INVENTORY] = { 0, 2, 0, 1 },
     [SANDBOX_MSG_FULLNESS] = { HAS_RUN | HAS_NUMBER, 2, 0, 0 },
+    [SANDBOX_MSG_MEMORY_LEFT] = { HAS_NUMBER, 2, 0, 0 },
 };
 
 void sandbox_reading_to_words(const struct telemetry_reading *r, uint64_t *w)

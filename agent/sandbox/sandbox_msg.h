@@ -43,6 +43,7 @@ enum sandbox_msg_type {
     SANDBOX_MSG_INVENTORY = 41,  /* fd: a sealed memory file with the inventory's JSON */
     /* run, attempt, number: a percentage for each SANDBOX_FILL_…, then enum sandbox_hit bits */
     SANDBOX_MSG_FULLNESS = 48,
+    SANDBOX_MSG_MEMORY_LEFT = 49, /* number: the bytes that other programs leave for sandboxes */
 };
 
 enum sandbox_msg_side { SANDBOX_FROM_AGENT, SANDBOX_FROM_LAUNCHER };
@@ -70,7 +71,7 @@ enum {
 };
 
 /* Indexes into `number` of a MEMORY message: see sandbox_client_memory(). */
-enum { SANDBOX_M_ROOM, SANDBOX_M_IDLE };
+enum { SANDBOX_M_ROOM, SANDBOX_M_IDLE, SANDBOX_M_YIELDS };
 
 /* Indexes into `number` of a HELLO message. */
 enum {
@@ -82,6 +83,7 @@ enum {
     SANDBOX_H_UID_BASE,
     SANDBOX_H_WORKER_SLOTS,
     SANDBOX_H_EXTRA_SLOTS,
+    SANDBOX_H_MEMORY_LEFT,
 };
 enum sandbox_hello_flag {
     SANDBOX_HELLO_MEMORY = 1,

@@ -28,8 +28,9 @@ struct sandbox_hello {
     bool cgroup_cpu;
     bool cgroup_pids;
     bool cgroup_io;
-    bool shared_ids;       /* all runs have the same user ids on the host */
-    uint64_t memory_bytes; /* for all runs together: the machine's, or our group's limit */
+    bool shared_ids;            /* all runs have the same user ids on the host */
+    uint64_t memory_bytes;      /* for all runs together: the machine's, or our group's limit */
+    uint64_t memory_left_bytes; /* the part of memory_bytes that other programs leave now */
     uint32_t cpus_milli;
     uint64_t uid_base;
 };
@@ -92,6 +93,8 @@ struct sandbox_client_events {
     void (*inventory)(void *arg, struct json_doc *inventory);
     /* The answer to sandbox_client_ask_fullness(); all 0 for a sandbox that is over. */
     void (*fullness)(void *arg, struct ulid run, const struct sandbox_fullness *f);
+    /* Other programs now leave this much memory for all sandboxes together. */
+    void (*memory_left)(void *arg, uint64_t bytes);
     /* Every live and every ended run that has a directory was told. */
     void (*adopted)(void *arg);
     /* The launcher is gone. */
@@ -116,8 +119,10 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
  * happens when it is over already. */
 int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t attempt);
 /* What all sandboxes together may use. idle_bytes: what idle workers have, which the caller ends
- * when runs need it; no run is killed for that memory meanwhile. */
-int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes);
+ * when runs need it; no run is killed for that memory meanwhile. yields: the sandboxes get at most
+ * what the machine's other programs leave, and `memory_left` reports each change of that. */
+int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes,
+                          bool yields);
 /* SIGKILL at once; the end comes as ended, reason OOM with SANDBOX_HIT_ROOM. */
 int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, uint32_t attempt);
 /* Of a worker: one `fullness`. on_disk: as in its limits. */

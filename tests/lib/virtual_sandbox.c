@@ -92,6 +92,7 @@ static void message_comes(struct virtual_event *ev)
     const struct sandbox_hello hello = { .slots = virtual_jobs.slots,
                                          .cgroup_version = 2,
                                          .memory_bytes = UINT64_C(16) << 30,
+                                         .memory_left_bytes = UINT64_C(16) << 30,
                                          .cpus_milli = 8000 };
     const struct sandbox_ended ended = {
         .run = m.run, .attempt = m.attempt, .adopted = m.adopted, .result = m.result
@@ -476,7 +477,8 @@ int sandbox_client_forget_caches(struct sandbox_client *c, struct str which)
 }
 
 /* Virtual runs use no memory, so none grows or is killed for it. */
-int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes)
+int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes,
+                          bool yields)
 {
     return 0;
 }

@@ -707,6 +707,24 @@ TEST(pool_pressure)
     assert_false(sandbox_pool_pressed(STR("MemTotal\nMemAvailable:\n: 3 kB\nMemTotal: x kB")));
 }
 
+TEST(the_memory_that_others_leave_ignores_small_changes)
+{
+    const uint64_t total = UINT64_C(16) << 30;
+    const uint64_t half = total / 2;
+    uint64_t left = sandbox_memory_round_left(0, half, total);
+    unsigned changes = 0;
+
+    assert_in_range(left, half - total / 16, half - total / 32);
+    for (uint64_t i = 0; i < 1000; i++) { /* the others' use swings by 100 MiB */
+        const uint64_t now = sandbox_memory_round_left(left, half - ((i % 11 * 10) << 20), total);
+        changes += now != left;
+        left = now;
+    }
+    assert_in_range(changes, 0, 1);
+    assert_true(sandbox_memory_round_left(left, total, total) > total / 10 * 9);
+    assert_int_equal(sandbox_memory_round_left(left, total / 64, total), 0);
+}
+
 TEST(plan_most_layers)
 {
     static struct sandbox_plan p;

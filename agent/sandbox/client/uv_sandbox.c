@@ -169,6 +169,7 @@ static void report_hello(struct sandbox_client *c, const struct sandbox_msg *m)
         .cgroup_io = (flags & SANDBOX_HELLO_IO) != 0,
         .shared_ids = (flags & SANDBOX_HELLO_SHARED_IDS) != 0,
         .memory_bytes = m->number[SANDBOX_H_MEMORY],
+        .memory_left_bytes = m->number[SANDBOX_H_MEMORY_LEFT],
         .cpus_milli = (uint32_t)m->number[SANDBOX_H_CPUS_MILLI],
         .uid_base = m->number[SANDBOX_H_UID_BASE],
     };
@@ -294,6 +295,9 @@ static void client_notify(struct sandbox_client *c, const struct sandbox_msg *m,
         break;
     case SANDBOX_MSG_FULLNESS:
         report_fullness(c, m);
+        break;
+    case SANDBOX_MSG_MEMORY_LEFT:
+        ev->memory_left(c->arg, m->number[0]);
         break;
     case SANDBOX_MSG_ASK_FULLNESS:
     case SANDBOX_MSG_MEMORY:
@@ -497,11 +501,14 @@ int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t atte
     return client_ask_run(c, SANDBOX_MSG_STOP, run, attempt);
 }
 
-int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes)
+int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes,
+                          bool yields)
 {
     const struct sandbox_msg m = {
         .type = SANDBOX_MSG_MEMORY,
-        .number = { [SANDBOX_M_ROOM] = room_bytes, [SANDBOX_M_IDLE] = idle_bytes },
+        .number = { [SANDBOX_M_ROOM] = room_bytes,
+                    [SANDBOX_M_IDLE] = idle_bytes,
+                    [SANDBOX_M_YIELDS] = yields },
     };
     return client_send(c, &m, -1);
 }

@@ -88,21 +88,7 @@ uint32_t sandbox_pool_wanted(struct pool_use *u, uint64_t now_ms)
 bool sandbox_pool_pressed(struct str meminfo)
 {
     enum { SPARE_PART = 20 };
-    uint64_t total = 0;
-    uint64_t available = UINT64_MAX;
-    struct str line;
-    while (str_split(&meminfo, '\n', &line)) {
-        struct str value = line;
-        struct str name;
-        if (!str_split(&value, ':', &name) || value.n < 3) {
-            continue;
-        }
-        value = str_trim(str_slice(value, 0, value.n - 2)); /* without the "kB" */
-        if (str_eqs(name, "MemTotal")) {
-            (void)str_u64(value, &total);
-        } else if (str_eqs(name, "MemAvailable")) {
-            (void)str_u64(value, &available);
-        }
-    }
-    return available < total / SPARE_PART;
+    const struct sandbox_meminfo machine = sandbox_meminfo_parse(meminfo);
+
+    return machine.available_bytes < machine.total_bytes / SPARE_PART;
 }

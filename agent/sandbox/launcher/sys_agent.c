@@ -154,6 +154,7 @@ static void agent_hello(struct launcher *l)
                                 (l->cg.can[CG_BLKIO] ? SANDBOX_HELLO_IO : 0u) |
                                 (sandbox_idmap_shared(l) ? SANDBOX_HELLO_SHARED_IDS : 0u);
     m.number[SANDBOX_H_MEMORY] = sandbox_launcher_memory(l);
+    m.number[SANDBOX_H_MEMORY_LEFT] = sandbox_memory_measure_left(l);
     m.number[SANDBOX_H_CPUS_MILLI] = sandbox_cgroup_cpus(&l->cg);
     m.number[SANDBOX_H_UID_BASE] = l->settings->sandbox.uid_base;
     sandbox_agent_send(l, &m, NULL, 0);
@@ -561,6 +562,7 @@ static void on_ping(struct launcher *l)
 {
     /* While stopping, extend systemd's stop timeout: the runs' grace periods may be longer. */
     (void)sys_sd_notify(l->stopping ? "WATCHDOG=1\nEXTEND_TIMEOUT_USEC=60000000" : "WATCHDOG=1");
+    sandbox_memory_follow_others(l);
     sandbox_slot_trim(l);
     sandbox_nat_keep(l);
     if (l->unfinished && l->helpers_len == 0) {
@@ -594,7 +596,8 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         on_stop(l, m);
         break;
     case SANDBOX_MSG_MEMORY:
-        sandbox_memory_set(l, m->number[SANDBOX_M_ROOM], m->number[SANDBOX_M_IDLE]);
+        sandbox_memory_set(l, m->number[SANDBOX_M_ROOM], m->number[SANDBOX_M_IDLE],
+                           m->number[SANDBOX_M_YIELDS] != 0);
         break;
     case SANDBOX_MSG_KILL_FOR_MEMORY:
         on_kill_for_memory(l, m);
@@ -622,6 +625,7 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         sandbox_scan_ask(l);
         break;
     case SANDBOX_MSG_FULLNESS:
+    case SANDBOX_MSG_MEMORY_LEFT:
     case SANDBOX_MSG_INVENTORY:
     case SANDBOX_MSG_HELLO:
     case SANDBOX_MSG_STARTED:

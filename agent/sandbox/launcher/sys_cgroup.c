@@ -178,16 +178,24 @@ static uint64_t lesser(uint64_t a, uint64_t b)
     return a < b ? a : b;
 }
 
+uint64_t sandbox_cgroup_read_memory_limit(int dir)
+{
+    static const char *const files[] = { "memory.max", "memory.high", "memory.limit_in_bytes" };
+    uint64_t limit = UINT64_MAX;
+
+    for (size_t i = 0; i < ARRAY_LEN(files); i++) {
+        limit = lesser(limit, read_number(dir, files[i], UINT64_MAX));
+    }
+    return limit;
+}
+
 /* Lowers c's limits to the tightest ones of this cgroup and its visible ancestors. A cgroup without
  * a controller may still be limited by an ancestor that has it. */
 static void take_limits(struct cgroups *c, int group)
 {
     AUTO_FD int dir = fd_dup(group, 3);
     while (faccessat(dir, "cgroup.procs", F_OK, 0) == 0) {
-        static const char *const files[] = { "memory.max", "memory.high", "memory.limit_in_bytes" };
-        for (size_t i = 0; i < ARRAY_LEN(files); i++) {
-            c->memory_limit = lesser(c->memory_limit, read_number(dir, files[i], UINT64_MAX));
-        }
+        c->memory_limit = lesser(c->memory_limit, sandbox_cgroup_read_memory_limit(dir));
         c->cpus_milli = lesser(c->cpus_milli, cpu_limit(dir));
         int above = openat(dir, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
         fd_close(dir);

@@ -92,6 +92,8 @@ int sandbox_cgroup_join(const struct cgroup_dirs *d, struct err *e);
 bool sandbox_cgroup_renewed(const struct cgroups *c, uint32_t slot, const struct cgroup_dirs *d);
 int sandbox_cgroup_limit(const struct cgroups *c, const struct cgroup_dirs *d,
                          const struct sandbox_limits *l, struct err *e);
+/* Returns a cgroup's own memory limit, without those of its ancestors; UINT64_MAX: none. */
+uint64_t sandbox_cgroup_read_memory_limit(int dir);
 /* Sets the memory limit of all slots together. */
 void sandbox_cgroup_limit_all(const struct cgroups *c, uint64_t memory_bytes);
 enum { CGROUP_WEIGHT = 100 }; /* the default CPU weight */
@@ -331,7 +333,11 @@ void sandbox_groups_follow(struct slot *s);
 
 struct launcher_memory {
     uint64_t total_bytes; /* the machine's memory, or our own cgroup's limit */
-    uint64_t room_bytes;  /* limit for all sandboxes together; 0: not yet set by the agent */
+    uint64_t size_bytes;  /* node.memory; 0: not yet set by the agent */
+    uint64_t idle_bytes;  /* what idle workers hold */
+    bool yields;          /* the sandboxes get at most left_bytes */
+    uint64_t left_bytes;  /* what other programs leave of total_bytes, as the agent was told */
+    uint64_t kernel_limit_bytes; /* of the slots' parent cgroup, as last written */
     uint64_t fill_bytes_per_ms;
     /* next check (monotonic clock); 0: no live run may grow beyond its reservation */
     uint64_t due_ms;
@@ -344,7 +350,11 @@ struct launcher_memory {
 void sandbox_memory_start(struct launcher *l);
 /* Sets the memory that all sandboxes together may use, to room_bytes plus idle_bytes (what idle
  * workers hold). See sandbox_client_memory(). */
-void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes);
+void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes, bool yields);
+/* Measures the memory that other programs leave for the sandboxes. Returns the new left_bytes. */
+uint64_t sandbox_memory_measure_left(struct launcher *l);
+/* If the sandboxes yield to other programs, measures those, and tells the agent of a change. */
+void sandbox_memory_follow_others(struct launcher *l);
 /* Records the memory reservation of a run that is starting in the slot. */
 void sandbox_memory_begin(struct slot *s, const struct sandbox_limits *limits);
 /* Kills the slot's run as out of memory. The slot must have an init. */

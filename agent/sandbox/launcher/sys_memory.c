@@ -4,8 +4,10 @@
  * The kernel enforces each sandbox's own limit, which for a job without "memory" is the most that
  * it may ever grow to. So no allocation waits for the launcher. The launcher enforces the node's
  * total: it polls the usage, more often as free memory shrinks, and when the total is exceeded it
- * kills the sandbox that is furthest above its reservation.
+ * kills the sandbox that is furthest above its reservation. With node.memory = auto, that total is
+ * at most what the machine's other programs leave.
  */
+#include <fcntl.h>
 #include <signal.h>
 #include <sys/epoll.h>
 #include <unistd.h>
@@ -24,6 +26,17 @@ enum {
 static uint64_t lesser(uint64_t a, uint64_t b)
 {
     return a < b ? a : b;
+}
+
+static uint64_t greater(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+/* Returns a - b, or 0 if b is greater. */
+static uint64_t subtract_bytes(uint64_t a, uint64_t b)
+{
+    return a - lesser(a, b);
 }
 
 static bool has_run(const struct slot *s)
@@ -59,6 +72,25 @@ static uint64_t group_use(const struct launcher *l, int group, uint64_t enough)
     return telemetry_memory_used(&r);
 }
 
+/* Sets the kernel's limit for all sandboxes together. It is below a container's limit too:
+ * Kubernetes sets memory.oom.group, so at that limit the kernel would kill the node and all its
+ * runs. It is also below what other programs leave, so that the kernel kills none of those for a
+ * run. The limit is never lowered below the present use, which would kill a run at once. */
+static void limit_all_sandboxes(struct launcher *l)
+{
+    struct launcher_memory *m = &l->memory;
+    uint64_t limit = m->total_bytes - m->total_bytes / 32;
+
+    if (m->yields && m->left_bytes < m->size_bytes) {
+        const uint64_t used = group_use(l, memory_group(l->cg.parent), m->left_bytes);
+        limit = lesser(limit, greater(m->left_bytes, used) + m->total_bytes / 64);
+    }
+    if (limit != m->kernel_limit_bytes) {
+        m->kernel_limit_bytes = limit;
+        sandbox_cgroup_limit_all(&l->cg, limit);
+    }
+}
+
 void sandbox_memory_start(struct launcher *l)
 {
     struct launcher_memory *m = &l->memory;
@@ -66,11 +98,7 @@ void sandbox_memory_start(struct launcher *l)
 
     m->total_bytes = sandbox_launcher_memory(l);
     m->fill_bytes_per_ms = FILL_BYTES_PER_MS * ((sandbox_cgroup_cpus(&l->cg) + 999) / 1000);
-    /* Also below a container's limit: Kubernetes sets memory.oom.group, so at that limit the kernel
-     * would kill the node and all its runs. */
-    if (m->total_bytes != 0) {
-        sandbox_cgroup_limit_all(&l->cg, m->total_bytes - m->total_bytes / 32);
-    }
+    limit_all_sandboxes(l);
     for (size_t i = 0; i < CG_COUNT; i++) {
         all.fd[i] = l->cg.parent[i];
     }
@@ -89,16 +117,96 @@ static void look_soon(struct launcher *l)
     }
 }
 
-void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes)
+void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes, bool yields)
 {
-    const uint64_t total = l->memory.total_bytes;
+    struct launcher_memory *m = &l->memory;
 
-    /* Use at most 15/16 of the memory. That is below the kernel's limit, so the launcher picks the
-     * run to kill before the kernel does. */
-    l->memory.room_bytes =
-        lesser(lesser(room_bytes, total) + lesser(idle_bytes, total), total - total / 16);
+    m->size_bytes = lesser(room_bytes, m->total_bytes);
+    m->idle_bytes = lesser(idle_bytes, m->total_bytes);
+    m->yields = yields;
+    limit_all_sandboxes(l);
     look_soon(l);
 }
+
+/* Returns the memory that all sandboxes together may use. That is at most 15/16 of the total, and
+ * so below the kernel's limit: the launcher picks the run to kill before the kernel does. */
+static uint64_t compute_room(const struct launcher_memory *m)
+{
+    const uint64_t for_runs = m->yields ? lesser(m->size_bytes, m->left_bytes) : m->size_bytes;
+
+    return lesser(for_runs + m->idle_bytes, m->total_bytes - m->total_bytes / 16);
+}
+
+/* ---- other programs ---- */
+
+/* Returns the memory of a cgroup's processes and of its files in a tmpfs. The kernel's own memory
+ * is left out, because much of it may be caches that cgroup v1 does not show separately. */
+static uint64_t read_process_memory(const struct launcher *l, int group)
+{
+    struct telemetry_reading r = { 0 };
+
+    read_into(group, l->cg.version == 2 ? TELEMETRY_V2_MEMORY_STAT : TELEMETRY_V1_MEMORY_STAT, &r);
+    return r.mem_anon + r.mem_shmem;
+}
+
+/* Returns the least memory that is available in the machine, and in any cgroup with a limit above
+ * the sandboxes. Page cache counts as available. */
+static uint64_t read_available_memory(const struct launcher *l)
+{
+    char text[8192];
+    const struct sandbox_meminfo machine = sandbox_meminfo_parse(
+        sys_read_text(AT_FDCWD, "/proc/meminfo", text, sizeof text) > 0 ? str_of(text) : STR(""));
+    uint64_t available = machine.available_bytes;
+    AUTO_FD int dir = openat(memory_group(l->cg.parent), "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
+    while (faccessat(dir, "cgroup.procs", F_OK, 0) == 0) {
+        const uint64_t limit = sandbox_cgroup_read_memory_limit(dir);
+        if (limit < machine.total_bytes) {
+            available = lesser(available, subtract_bytes(limit, read_process_memory(l, dir)));
+        }
+        const int above = openat(dir, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+        fd_close(dir);
+        dir = above;
+    }
+    return available;
+}
+
+uint64_t sandbox_memory_measure_left(struct launcher *l)
+{
+    struct launcher_memory *m = &l->memory;
+    const int sandboxes = memory_group(l->cg.parent);
+
+    if (!l->cg.can[CG_MEMORY]) { /* the sandboxes cannot be told from other programs */
+        m->left_bytes = m->total_bytes;
+        return m->left_bytes;
+    }
+    /* The sandboxes are read twice, so that a run that grows or ends meanwhile does not count as
+     * another program. */
+    const uint64_t own_before = read_process_memory(l, sandboxes);
+    const uint64_t available = lesser(read_available_memory(l), m->total_bytes);
+    const uint64_t own = greater(own_before, read_process_memory(l, sandboxes));
+    m->left_bytes = sandbox_memory_round_left(
+        m->left_bytes, lesser(available + own, m->total_bytes), m->total_bytes);
+    return m->left_bytes;
+}
+
+void sandbox_memory_follow_others(struct launcher *l)
+{
+    const uint64_t before = l->memory.left_bytes;
+
+    if (!l->memory.yields) {
+        return;
+    }
+    const struct sandbox_msg news = { .type = SANDBOX_MSG_MEMORY_LEFT,
+                                      .number = { sandbox_memory_measure_left(l) } };
+    limit_all_sandboxes(l);
+    if (l->memory.left_bytes != before) {
+        sandbox_agent_send(l, &news, NULL, 0);
+        look_soon(l);
+    }
+}
+
+/* ---- runs that grow ---- */
 
 void sandbox_memory_begin(struct slot *s, const struct sandbox_limits *limits)
 {
@@ -128,7 +236,7 @@ void sandbox_memory_kill(struct slot *s)
     }
 }
 
-/* If all runs together use more than memory.room_bytes, kills the one that is furthest above its
+/* If all runs together use more than compute_room(), kills the one that is furthest above its
  * memory reservation. The memory of killed or ended runs counts as free. */
 static void make_room(struct launcher *l)
 {
@@ -149,8 +257,8 @@ static void make_room(struct launcher *l)
             victim = s;
         }
     }
-    if (sum > l->memory.room_bytes && victim != NULL) {
-        log_warn("runs use %llu MiB, more than node.memory: killing the run in slot %u, "
+    if (sum > compute_room(&l->memory) && victim != NULL) {
+        log_warn("runs use %llu MiB, more than the node has for them: killing the run in slot %u, "
                  "which is %llu MiB above its reservation",
                  (unsigned long long)(sum >> MIB_SHIFT), victim->box.slot,
                  (unsigned long long)(furthest >> MIB_SHIFT));
@@ -201,12 +309,13 @@ static uint64_t look(struct launcher *l, uint64_t now)
     struct launcher_memory *m = &l->memory;
     uint64_t wait = 0;
 
-    if (m->room_bytes != 0 && l->cg.can[CG_MEMORY] && any_may_grow(l)) {
-        const uint64_t used = group_use(l, memory_group(l->cg.parent), m->room_bytes / 2);
-        if (used > m->room_bytes) {
+    if (m->size_bytes != 0 && l->cg.can[CG_MEMORY] && any_may_grow(l)) {
+        const uint64_t room = compute_room(m);
+        const uint64_t used = group_use(l, memory_group(l->cg.parent), room / 2);
+        if (used > room) {
             make_room(l);
         }
-        wait = (m->room_bytes - lesser(used, m->room_bytes)) / m->fill_bytes_per_ms;
+        wait = subtract_bytes(room, used) / m->fill_bytes_per_ms;
         wait = wait < TICK_MIN_MS ? TICK_MIN_MS : lesser(wait, TICK_MAX_MS);
     }
     if (m->oom_until_ms != 0) {

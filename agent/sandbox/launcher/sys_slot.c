@@ -609,6 +609,9 @@ static void slot_report_end(struct slot *s, const struct slot_report *report)
     sandbox_groups_open(s);
     sandbox_groups_read(s, &usage.end);
     sandbox_groups_rest(s);
+    if (usage.end.oom_kills > usage.base.oom_kills) {
+        sandbox_memory_follow_others(s->l); /* before the run's next attempt is placed */
+    }
     s->left_little =
         (usage.end.has & TELEMETRY_HAS_MEMORY) != 0 && usage.end.mem_bytes <= SLOT_LITTLE_BYTES;
     if (report != NULL && sandbox_record_decode(report->record, SANDBOX_RECORD_SIZE, &r) == 0) {
