@@ -59,6 +59,12 @@ void executor_memory_result(const struct run_limits *l, const struct executor_me
     r->memory_reserve_bytes = reserve;
 }
 
+bool executor_memory_stayed_below(const struct telemetry_reading *last, uint64_t limit_bytes)
+{
+    return (last->has & TELEMETRY_HAS_PEAK) != 0 && last->mem_peak_bytes != 0 &&
+           last->mem_peak_bytes < limit_bytes - limit_bytes / 16;
+}
+
 bool executor_memory_heap_was_full(struct str log)
 {
     return str_contains(log, "OutOfMemoryError: Java heap space") ||

@@ -40,6 +40,10 @@ struct executor_memory_end {
 void executor_memory_result(const struct run_limits *l, const struct executor_memory_end *end,
                             struct job_result *r);
 
+/* Does a sandbox's last reading prove that it never came near this limit? The kernel's peak
+ * includes page cache, so a sandbox that filled its limit with that gives no proof. */
+bool executor_memory_stayed_below(const struct telemetry_reading *last, uint64_t limit_bytes);
+
 /* Returns true if this tail of a log says that a JVM or Node.js ran out of heap. */
 bool executor_memory_heap_was_full(struct str log);
 

@@ -130,7 +130,10 @@ static uint64_t files_to_blame(const struct run_limits *l, const struct spec_dat
      * of shared memory instead. */
     const uint64_t files = seen != 0 ? seen : end->shared_bytes;
 
-    return r->reason == RUN_REASON_OOM && !l->on_disk && files >= memory / 16 ? files : 0;
+    if (r->reason != RUN_REASON_OOM || r->uncharged || l->on_disk) {
+        return 0;
+    }
+    return files >= memory / 16 ? files : 0;
 }
 
 void spec_data_explain(const struct run_limits *l, const struct spec_data_end *end,

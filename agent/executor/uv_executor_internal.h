@@ -297,7 +297,7 @@ void executor_memory_read(const struct node *n, const struct telemetry_fds *fds,
 uint64_t attempt_memory_held(const struct attempt *a);
 /* For a job without a "memory" field, stores the attempt's final limit in *r and returns its peak
  * use; r->detail may point into `detail` afterwards. Returns 0 for other jobs. `hits` has the bits
- * of enum sandbox_hit. */
+ * of enum sandbox_hit. For any job, marks a kill below the run's own limit in *r. */
 uint64_t attempt_end_memory(struct attempt *a, const struct telemetry_reading *last, uint8_t hits,
                             struct str log_end, struct job_result *r, char detail[ERR_TEXT_MAX]);
 

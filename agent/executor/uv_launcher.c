@@ -224,7 +224,9 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
                                          .memory_limit_bytes = ret->reason == RUN_REASON_OOM
                                                                    ? ret->memory_reserve_bytes
                                                                    : ret->memory_bytes };
-    learn_ended(n, &a->run, ret, &totals, used != 0 ? &lesson : NULL);
+    if (!job_result_is_bystander(ret)) {
+        learn_ended(n, &a->run, ret, &totals, used != 0 ? &lesson : NULL);
+    }
 }
 
 /* Adds to the result the connections that the firewall, the resolver and the service relays

@@ -221,10 +221,32 @@ static void explain(const struct attempt *a, const struct executor_memory_end *e
     }
 }
 
+/* Says so in the result if the kernel killed the attempt for lack of memory in the machine. That is
+ * not the run's fault, unless it had outgrown its reservation and so needs a larger one. */
+static void note_kill_below_limit(const struct attempt *a, const struct telemetry_reading *last,
+                                  uint8_t hits, struct job_result *r, char detail[ERR_TEXT_MAX])
+{
+    const uint64_t limit = executor_memory_ceiling(a->node, a->run.job, &a->run.limits);
+    char used[24], allowed[24];
+
+    if (r->reason != RUN_REASON_OOM || (hits & SANDBOX_HIT_ROOM) != 0 ||
+        !executor_memory_stayed_below(last, limit)) {
+        return;
+    }
+    (void)snprintf(detail, ERR_TEXT_MAX,
+                   "its machine ran out of memory, and the kernel killed this run at %s, below its "
+                   "limit of %s",
+                   str_fmt_size(used, sizeof used, last->mem_peak_bytes),
+                   str_fmt_size(allowed, sizeof allowed, limit));
+    r->detail = detail;
+    r->uncharged = r->memory_reserve_bytes <= capacity_reserve_of(&a->run.limits);
+}
+
 uint64_t attempt_end_memory(struct attempt *a, const struct telemetry_reading *last, uint8_t hits,
                             struct str log_end, struct job_result *r, char detail[ERR_TEXT_MAX])
 {
     if (!a->run.limits.memory_learned) {
+        note_kill_below_limit(a, last, hits, r, detail);
         return 0;
     }
     executor_memory_add(&a->memory, last);
@@ -235,5 +257,6 @@ uint64_t attempt_end_memory(struct attempt *a, const struct telemetry_reading *l
     };
     executor_memory_result(&a->run.limits, &end, r);
     explain(a, &end, log_end, r, detail);
+    note_kill_below_limit(a, last, hits, r, detail);
     return end.peak_bytes;
 }

@@ -155,7 +155,7 @@ struct job_result {
     bool log_truncated;
     /* The failure was not the run's fault. If `reason` is NODE_LOST, the run is retried without
      * using up a retry. If it is QUOTA, the node's disk was full before the run began, and the run
-     * is retried as after a lost node. */
+     * is retried as after a lost node. If it is OOM, see job_result_is_bystander(). */
     bool uncharged;
     /* If `reason` is OOM: retry at once with this memory reservation and at least this limit,
      * without using up a retry. 0: the normal retry policy applies. */
@@ -180,6 +180,9 @@ struct job_result {
 /* Did the attempt die of SIGILL, or exit with the code by which a shell reports SIGILL of a child?
  */
 bool job_result_is_illegal(const struct job_result *r);
+/* Was the attempt killed within its own memory, because its machine ran out? Such an end says
+ * nothing about the job. */
+bool job_result_is_bystander(const struct job_result *r);
 
 /* Moves the run forward through placed, preparing and running, until `to` is a legal next state. */
 void job_run_advance(struct run *r, enum run_state to, int64_t now_us);

@@ -78,7 +78,8 @@ static uint64_t choose_retry_memory(const struct runs_core *c, const struct job_
     struct run run;
 
     if (ev->type != JOB_EV_ENDED || ev->result->reason != RUN_REASON_OOM ||
-        !job_core_run(c->jobs, ev->id, &run) || !run.limits.memory_learned) {
+        job_result_is_bystander(ev->result) || !job_core_run(c->jobs, ev->id, &run) ||
+        !run.limits.memory_learned) {
         return 0;
     }
     /* If the result names no more memory than the run reserved, assume that the run reached its

@@ -344,7 +344,9 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
                                   ? result.memory_reserve_bytes
                                   : v->memory_limit_bytes,
     };
-    learn_ended(n, &a->run, &result, &totals, &lesson);
+    if (!job_result_is_bystander(&result)) {
+        learn_ended(n, &a->run, &result, &totals, &lesson);
+    }
     invocation_free(v);
     attempt_finish(a, &result);
 }

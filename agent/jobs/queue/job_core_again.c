@@ -1,12 +1,32 @@
 /* Decides whether an attempt that has ended is retried. */
 #include "agent/jobs/queue/job_core_internal.h"
 
-enum { SIGNAL_ILLEGAL = 4, SHELL_SIGNAL_BASE = 128, CLASSES_TRIED_MAX = 4 };
+enum {
+    SIGNAL_ILLEGAL = 4,
+    SHELL_SIGNAL_BASE = 128,
+    CLASSES_TRIED_MAX = 4,
+    BYSTANDER_TRIES_MAX = 5
+};
 
 bool job_result_is_illegal(const struct job_result *r)
 {
     return (r->reason == RUN_REASON_SIGNAL && r->signal == SIGNAL_ILLEGAL) ||
            (r->reason == RUN_REASON_EXIT && r->exit_code == SHELL_SIGNAL_BASE + SIGNAL_ILLEGAL);
+}
+
+bool job_result_is_bystander(const struct job_result *r)
+{
+    return r->reason == RUN_REASON_OOM && r->uncharged;
+}
+
+/* Is a run that was killed for memory tried again without using up a retry? It is if it gets more
+ * memory, and a few times if its machine ran out, unless the document says "retries": {"max": 0}.
+ */
+static bool is_oom_retry_free(const struct run *r, const struct job_result *res)
+{
+    return r->policy.retries_asked_max != 0 &&
+           (res->grow_bytes != 0 ||
+            (job_result_is_bystander(res) && r->attempt <= r->retries + BYSTANDER_TRIES_MAX));
 }
 
 void job_core_set_other_class(struct job_core *c, struct ulid id, bool other_class)
@@ -46,9 +66,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
         }
         break;
     case RUN_REASON_OOM:
-        if (res->grow_bytes != 0 && r->policy.retries_asked_max != 0) {
-            /* An attempt with more memory uses up no retry. It is made unless the document
-             * forbids retries: "retries": {"max": 0}. */
+        if (is_oom_retry_free(r, res)) {
             return JOB_AGAIN_FREE;
         }
         break;

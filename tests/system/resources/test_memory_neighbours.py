@@ -133,3 +133,29 @@ def test_a_size_in_node_memory_is_taken_to_be_free(machine):
     node = machine.start_node(node__memory="300MiB")
     assert end_of(ran(node, "true", memory="300MiB")) == ("succeeded", 1)
     assert "memory_taken" not in list_problems(node)
+
+
+def list_ends(node, run):
+    return [(a["reason"], a["detail"]) for a in node.run(run)["attempts"] if a["attempt"] == 1]
+
+
+@pytest.mark.parametrize("fields", [{"memory": "250MiB"}, {}])
+def test_a_run_that_is_killed_below_its_limit_runs_again(machine, fields):
+    node = machine.start_node(sandbox__memory="250MiB")
+    holds = f"dd if=/dev/zero bs=170M count=1 | {{ head -c 1 >/dev/null; {PAUSE}; }}"
+    run = start(node, f"[ $AGENT_ATTEMPT != 1 ] || {holds}", **fields)
+    wait_until("the run pauses", lambda: faults.pausing([node]))
+    other = machine.start_program(170)
+    wait_until("the run is killed", lambda: node.run(run)["attempt"] == 2)
+    other.kill()
+    record = node.wait_run(run)
+    assert (*end_of(record), record["limits"]["memory_bytes"]) == ("succeeded", 2, 250 * MIB)
+    [(reason, detail)] = list_ends(node, run)
+    assert reason == "oom" and "its machine ran out of memory" in detail, detail
+
+
+def test_kills_below_the_limit_are_bounded(machine):
+    machine.start_program(130)
+    node = machine.start_node(node__memory="300MiB")
+    record = ran(node, takes(240), memory="280MiB")
+    assert (record["reason"], record["attempt"]) == ("oom", 6), record
