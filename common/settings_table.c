@@ -419,7 +419,7 @@ static const struct conf_key keys[] = {
       .reloadable = true, .help = "The default limit on a run's processes and threads." },
     { AT(sandbox, timeout_ms), .key = "timeout", .type = CONF_DURATION, .def = "1h", .min = 100,
       .max = DAYS(30), .reloadable = true, .help = "The default timeout of jobs." },
-    { AT(sandbox, timeout_max_ms), .key = "timeout_max", .type = CONF_DURATION, .def = "1d",
+    { AT(sandbox, timeout_max_ms), .key = "timeout_max", .type = CONF_DURATION, .def = "30d",
       .min = 100, .max = DAYS(30), .reloadable = true,
       .help = "The longest timeout that a job may ask for." },
     { AT(sandbox, grace_ms), .key = "grace", .type = CONF_DURATION, .def = "10s", .max = HOURS(1),

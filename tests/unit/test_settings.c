@@ -176,7 +176,7 @@ TEST(rules_between_keys)
     bad("[http]\ntrusted_proxies = 10.0.0.0/8, proxy", "http.trusted_proxies: 'proxy'");
     bad("[sandbox]\nnat_open = example.org:80", "must list IP addresses");
     bad("[store]\nreplicas = 2\nreplicas_min = 3", "replicas_min is larger");
-    bad("[sandbox]\ntimeout = 2d", "sandbox.timeout is larger");
+    bad("[sandbox]\ntimeout = 2d\ntimeout_max = 1d", "sandbox.timeout is larger");
     bad("[sandbox]\nmemory_max = 256MiB", "sandbox.memory is larger");
     bad("[sandbox]\nuid_base = 4026531840\n[node]\nslots = 4096", "uid_base is too high");
     good("[sandbox]\nuid_base = 4026531840\n[node]\nslots = 4095", &s);

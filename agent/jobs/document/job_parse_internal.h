@@ -26,6 +26,7 @@ struct job_parse {
     bool host_network, nat;  /* whether this node allows these two network modes */
     uint64_t memory_default; /* sandbox.memory */
     struct run_limits most;  /* the upper bounds from this node's settings; 0: no bound is set */
+    const char *bound;   /* names the setting that bounds the value being read; NULL: none does */
     uint64_t disk_max;   /* sandbox.disk_max; most.disk_bytes is the bound for a disk in memory */
     uint64_t cache_max;  /* caches.max_bytes */
     bool disk_in_memory; /* the document explicitly says "on": "memory" */

@@ -33,6 +33,16 @@ static void parse_cpus(struct job_parse *p, const struct limits_row *row, const 
     }
 }
 
+/* Returns the words for the setting that bounds a limit in job_parse.most, or NULL. */
+static const char *name_setting(const struct limits_row *row)
+{
+    if (row == limits_find(STR("timeout"))) {
+        return " (the setting sandbox.timeout_max)";
+    }
+    return row == limits_find(STR("memory")) ? " (the setting sandbox.memory_max, or node.memory)"
+                                             : NULL;
+}
+
 void job_parse_limit(struct job_parse *p, const struct json *v)
 {
     const struct limits_row *row = limits_find(v->key);
@@ -43,6 +53,7 @@ void job_parse_limit(struct job_parse *p, const struct json *v)
     bool on = value != 0;
     int64_t i;
 
+    p->bound = most != 0 ? name_setting(row) : NULL;
     switch (row->kind) {
     case LIMITS_COUNT:
         job_parse_count(p, row->document, v, min, max, &value);
@@ -68,6 +79,7 @@ void job_parse_limit(struct job_parse *p, const struct json *v)
         value = on;
         break;
     }
+    p->bound = NULL;
     limits_set(&p->j->limits, row, value);
 }
 

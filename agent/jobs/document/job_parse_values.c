@@ -92,6 +92,12 @@ void job_parse_milli(struct job_parse *p, const char *field, const struct json *
     }
 }
 
+/* Returns the words that name the setting which a value exceeds, or "". */
+static const char *name_bound(const struct job_parse *p, bool is_exceeded)
+{
+    return is_exceeded && p->bound != NULL ? p->bound : "";
+}
+
 void job_parse_size(struct job_parse *p, const char *field, const struct json *v, uint64_t min,
                     uint64_t max, uint64_t *ret)
 {
@@ -112,8 +118,8 @@ void job_parse_size(struct job_parse *p, const char *field, const struct json *v
         return;
     }
     if (!p->stored && (bytes < min || bytes > max)) {
-        job_parse_bad(p, field, "must be %s to %s", str_fmt_size(low, sizeof low, min),
-                      str_fmt_size(high, sizeof high, max));
+        job_parse_bad(p, field, "must be %s to %s%s", str_fmt_size(low, sizeof low, min),
+                      str_fmt_size(high, sizeof high, max), name_bound(p, bytes > max));
         return;
     }
     *ret = bytes;
@@ -141,9 +147,9 @@ void job_parse_duration(struct job_parse *p, const char *field, const struct jso
         return;
     }
     if (!p->stored && (ms < min_ms || ms > max_ms)) {
-        job_parse_bad(p, field, "must be %s to %s",
-                      str_fmt_duration(low, sizeof low, min_ms * 1000),
-                      str_fmt_duration(high, sizeof high, max_ms * 1000));
+        job_parse_bad(
+            p, field, "must be %s to %s%s", str_fmt_duration(low, sizeof low, min_ms * 1000),
+            str_fmt_duration(high, sizeof high, max_ms * 1000), name_bound(p, ms > max_ms));
         return;
     }
     *ret = ms;
