@@ -51,9 +51,10 @@ struct api_options {
     /* Appends further metrics in Prometheus text format. May be NULL. */
     void (*metrics)(void *arg, struct buf *out);
     /* Schedules a drain, after which the node leaves the cluster and the process ends. A NULL
-     * grace_ms means sandbox.grace, or an earlier call's value. If this callback is NULL, the node
-     * cannot leave. */
-    void (*leave)(void *arg, const uint64_t *grace_ms);
+     * grace_ms means sandbox.grace, or an earlier call's value. Runs are stopped early enough for
+     * their own grace to end within deadline_ms; UINT64_MAX: no deadline. If this callback is NULL,
+     * the node cannot leave. */
+    void (*leave)(void *arg, const uint64_t *grace_ms, uint64_t deadline_ms);
     /* Looks up the hash of a token that `tokens` lacks among root's logins. is_forwarded: the
      * request comes from a member. May be NULL. */
     bool (*find_root)(void *arg, const uint8_t *hash, bool is_forwarded, struct token *ret);

@@ -442,7 +442,7 @@ static const struct cli_option leave_options[] = {
     { "wait", 0, NULL, false,
       "let running runs finish, and return when the machine can be shut down" },
     { "deadline", 0, "DURATION", false,
-      "like --wait, but with a time limit; runs get two thirds of it" },
+      "like --wait, but with a time limit; runs end within two thirds of it" },
 };
 static const struct cli_example leave_examples[] = {
     { "agent leave", "the node that the command talks to" },

@@ -216,13 +216,14 @@ static void on_term(uv_signal_t *h, int signum)
 }
 
 /* Begins to leave the cluster, for POST /v1/nodes/{node}/leave. *grace_ms is the time that running
- * runs get to finish; NULL: sandbox.grace. */
-static void leave(void *arg, const uint64_t *grace_ms)
+ * runs get to finish; NULL: sandbox.grace. They are to have ended within deadline_ms. */
+static void leave(void *arg, const uint64_t *grace_ms, uint64_t deadline_ms)
 {
     struct daemon *d = arg;
 
     if (!d->stopping && !d->closing && (!d->leaving || grace_ms != NULL)) {
         d->leaving = true;
+        executor_set_deadline(d->node, deadline_ms);
         hand_over(d, grace_ms != NULL ? *grace_ms : d->settings.sandbox.grace_ms);
     }
 }

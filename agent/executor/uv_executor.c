@@ -249,8 +249,31 @@ static int start(struct node *n, struct err *e)
     return rc;
 }
 
+void executor_set_deadline(struct node *n, uint64_t in_ms)
+{
+    n->executor->deadline_ms = in_ms > UINT64_MAX / 2 ? 0 : loop_now_ms(n->loop) + in_ms + 1;
+}
+
+/* A run in a worker has no grace of its own, so only the drain stops it. */
+static void stop_attempts_for_deadline(struct node *n)
+{
+    const uint64_t now_ms = loop_now_ms(n->loop);
+
+    LIST_EACH (pos, &n->executor->attempts) {
+        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        if (a->stage == ATTEMPT_RUNNING && a->invocation == NULL && !a->is_stopped_for_deadline &&
+            now_ms + a->run.limits.grace_ms >= n->executor->deadline_ms) {
+            a->is_stopped_for_deadline = true;
+            attempt_stop(a);
+        }
+    }
+}
+
 static void tick(struct node *n)
 {
+    if (n->executor->deadline_ms != 0) {
+        stop_attempts_for_deadline(n);
+    }
     remote_attempts_tick(n);
     executor_orphans_tick(n);
     executor_removals_tick(n);

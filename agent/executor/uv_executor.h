@@ -208,6 +208,9 @@ void executor_adopt(struct node *n);
 void executor_announce_ready(struct node *n);
 /* Gives remote attempts grace_ms to end, and then stops them. */
 void executor_drain(struct node *n, uint64_t grace_ms);
+/* Stops each running attempt so early that its job's grace is over within in_ms, or at once if the
+ * grace is longer. UINT64_MAX: no deadline. */
+void executor_set_deadline(struct node *n, uint64_t in_ms);
 /* Returns true when no remote attempt runs, their owners have the results or the wait for them has
  * timed out, and no worker is left. */
 bool executor_is_drained(struct node *n);

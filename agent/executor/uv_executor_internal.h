@@ -58,7 +58,8 @@ struct attempt {
     bool output_is_row;  /* the worker's output is staged in the store, and there is no directory */
     uint64_t taken_ms;   /* when this node accepted it; 0: before a restart */
     enum attempt_stage stage;
-    bool stop;      /* its owner has asked to stop it */
+    bool stop; /* its owner has asked to stop it */
+    bool is_stopped_for_deadline;
     bool decrypted; /* its decrypted payload goes to the sandbox as a secret */
     struct supply_reference *image;
     struct invocation *invocation; /* for a job with a worker, from LAUNCHING on; else NULL */
@@ -161,6 +162,7 @@ struct executor {
     /* In a drain: when remote attempts are stopped, and until when their owners may take to accept
      * the results. */
     uint64_t remote_attempts_stop_ms, remote_attempts_wait_ms;
+    uint64_t deadline_ms; /* executor_set_deadline(), on the loop's clock; 0: none */
     /* The latest attempts that were cancelled before their offers arrived, in a ring. */
     struct peer_about withdrawn[64];
     size_t withdrawals;

@@ -327,7 +327,9 @@ void api_node_leave(struct api_call *c)
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
     char grace[32] = "";
+    char deadline[32] = "";
     uint64_t grace_ms = UINT64_MAX;
+    uint64_t deadline_ms = UINT64_MAX;
     if (api_proxy_node(c) || !param_is_self(c)) {
         return;
     }
@@ -349,7 +351,12 @@ void api_node_leave(struct api_call *c)
         api_fail(c, 400, "bad_request", "grace: expected a duration such as 80s, or 'unlimited'");
         return;
     }
-    c->api->opt.leave(c->api->opt.arg, has_grace ? &grace_ms : NULL);
+    if (http1_query(c->head->query, "deadline", 0, deadline, sizeof deadline) != -ENOENT &&
+        str_duration_ms(str_of(deadline), &deadline_ms) != 0) {
+        api_fail(c, 400, "bad_request", "deadline: expected a duration such as 80s");
+        return;
+    }
+    c->api->opt.leave(c->api->opt.arg, has_grace ? &grace_ms : NULL, deadline_ms);
     json_w_init(&w, &b, false);
     node_self_json(c->api->node, &w);
     api_send_json(c, 202, &b);

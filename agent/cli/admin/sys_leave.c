@@ -99,7 +99,7 @@ int cli_cmd_leave(struct cli_ctx *ctx)
     const bool waits = deadline != NULL || cli_args_has(&ctx->args, "wait");
     const uint64_t began_ms = sys_mono_ms();
     struct str node = str_of(ctx->args.pos_len > 0 ? ctx->args.pos[0] : "");
-    char what[64] = "/leave";
+    char what[80] = "/leave";
     uint64_t ms = 0;
     struct err e;
 
@@ -116,7 +116,9 @@ int cli_cmd_leave(struct cli_ctx *ctx)
         node = cli_json_str(nodes != NULL ? nodes->child : NULL, "name");
     }
     if (deadline != NULL) {
-        (void)snprintf(what, sizeof what, "/leave?grace=%llums", (unsigned long long)(ms - ms / 3));
+        /* The last third is for handing the data over. Release 0.5.0 ignores the deadline. */
+        const unsigned long long runs_ms = ms - ms / 3;
+        (void)snprintf(what, sizeof what, "/leave?grace=%llums&deadline=%llums", runs_ms, runs_ms);
     } else if (waits) {
         (void)snprintf(what, sizeof what, "/leave?grace=unlimited");
     }

@@ -1,6 +1,11 @@
 """Runs of hours: their timeout, their grace at a leave, a restart of their node, and checkpoints."""
+import subprocess
+
+import pytest
+
 import faults
-from faults import shell
+from conftest import wait_until
+from faults import PAUSE, output, shell
 
 
 def test_a_timeout_may_be_thirty_days_and_names_its_setting(node):
@@ -10,3 +15,27 @@ def test_a_timeout_may_be_thirty_days_and_names_its_setting(node):
     assert refused.json()["detail"].endswith("to 30d 0h (the setting sandbox.timeout_max)")
     refused = node.http("PUT", "/v1/jobs/long", shell("true", timeout="soon"))
     assert refused.status == 422 and b"timeout_max" not in refused.body
+
+
+@pytest.mark.parametrize("owner", ["alpha", "beta"])
+def test_a_leave_stops_each_run_by_its_grace(make_cluster, owner):
+    cluster = make_cluster(names=("alpha", "beta"))
+    alpha, beta = cluster["alpha"], cluster["beta"]
+    script = f"trap 'exit 0' TERM; [ $AGENT_NODE = alpha ] || {{ {PAUSE} & wait; }}; echo whole"
+    slow, quick = (cluster[owner].http("POST", "/v1/runs", shell(
+        script, grace=grace, prefer=["node.name=beta"])).json()["id"] for grace in ("50m", "1s"))
+    wait_until("both runs pause", lambda: len(faults.pausing([beta])) == 2)
+    assert alpha.http("POST", "/v1/nodes/beta/leave?deadline=soon").status == 400
+    with subprocess.Popen([alpha.binary, "leave", "beta", "--deadline", "1h"],
+                          env={"AGENT_ADDR": alpha.addr}) as leave:
+        try:
+            wait_until("one run is stopped", lambda: len(faults.pausing([beta])) == 1)
+            assert (alpha.run(quick)["state"], alpha.run(quick)["attempt"]) == ("running", 1)
+            faults.go_on([beta])
+            assert leave.wait(30) == 0
+        finally:
+            leave.kill()
+    assert beta.process.wait(30) == 0
+    cluster.nodes.pop("beta").close()
+    assert [alpha.wait_run(run)["attempt"] for run in (slow, quick)] == [2, 1]
+    assert output(alpha, slow) == b"whole\n"
