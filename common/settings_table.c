@@ -219,7 +219,8 @@ static const struct conf_key keys[] = {
           "fetch on average to replicate images. A node that leaves hands over at full speed." },
     { AT(cluster, leave_on_stop), .key = "leave_on_stop", .type = CONF_BOOL, .def = "no",
       .reloadable = true,
-      .help = "yes: stopping the service is an 'agent leave', for machines that never come back." },
+      .help = "yes: stopping the service is an 'agent leave', for machines that never come back.\n"
+              "A restart is none." },
 
     /* --- table --- */
     { AT(table, tombstone_ms), .key = "tombstone", .type = CONF_DURATION, .def = "7d",

@@ -50,7 +50,7 @@ struct daemon {
     uv_loop_t uv;
     struct loop loop;
     struct loop_owner owner;
-    uv_signal_t term, intr, quit, hup, usr1;
+    uv_signal_t term, intr, quit, hup, usr1, usr2;
     struct settings settings;
     struct daemon_root root;
     struct buf gossip_keys;         /* kept until gossip starts */
@@ -94,6 +94,7 @@ static void node_closed(void *arg)
     loop_handle_close(&d->owner, (uv_handle_t *)&d->quit);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->hup);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->usr1);
+    loop_handle_close(&d->owner, (uv_handle_t *)&d->usr2);
     /* Ignore the two signals from now on: without a handler they would kill the process during its
      * exit. */
     (void)signal(SIGHUP, SIG_IGN);
@@ -228,13 +229,14 @@ static void leave(void *arg, const uint64_t *grace_ms, uint64_t deadline_ms)
     }
 }
 
+/* Handles SIGQUIT, and SIGUSR2, which announces a restart and so never starts a leave. */
 static void on_quit(uv_signal_t *h, int signum)
 {
     struct daemon *d = h->data;
 
-    if (!leaves_on_stop(d)) {
-        log_info(
-            "SIGQUIT: exiting; active runs continue, and the agent adopts them at its next start");
+    if (signum == SIGUSR2 || !leaves_on_stop(d)) {
+        log_info("%s: exiting; active runs continue, and the agent adopts them at its next start",
+                 signum == SIGQUIT ? "SIGQUIT" : "SIGUSR2");
         close_all(d, 0, 0);
     }
 }
@@ -781,6 +783,7 @@ int daemon_agent(int argc, char **argv)
     signal_on(&d, &d.quit, SIGQUIT, on_quit);
     signal_on(&d, &d.hup, SIGHUP, on_hup);
     signal_on(&d, &d.usr1, SIGUSR1, on_usr1);
+    signal_on(&d, &d.usr2, SIGUSR2, on_quit);
     (void)uv_run(&d.uv, UV_RUN_DEFAULT);
     loop_close(&d.loop);
     (void)uv_run(&d.uv, UV_RUN_DEFAULT);

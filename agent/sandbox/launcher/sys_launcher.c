@@ -251,7 +251,7 @@ static int host_descriptors(struct launcher *l, struct err *e)
 
 static int start_loop(struct launcher *l, struct err *e)
 {
-    static const int wanted[] = { SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGCHLD };
+    static const int wanted[] = { SIGTERM, SIGINT, SIGQUIT, SIGUSR2, SIGHUP, SIGCHLD };
     sigset_t set;
     sigemptyset(&set);
     for (size_t i = 0; i < ARRAY_LEN(wanted); i++) {
@@ -371,14 +371,15 @@ static void on_signals(struct launcher *l)
                 }
                 (void)sys_sd_notify("READY=1");
             }
-        } else if (si.ssi_signo == SIGTERM || si.ssi_signo == SIGINT || si.ssi_signo == SIGQUIT) {
+        } else if (si.ssi_signo == SIGTERM || si.ssi_signo == SIGINT || si.ssi_signo == SIGQUIT ||
+                   si.ssi_signo == SIGUSR2) {
             if (!l->stopping) {
                 (void)sys_sd_notify("STOPPING=1");
             }
             l->stopping = true;
             l->agent_restart_ms = 0;
             if (l->agent > 0) {
-                (void)kill(l->agent, si.ssi_signo == SIGQUIT ? SIGQUIT : SIGTERM);
+                (void)kill(l->agent, si.ssi_signo == SIGINT ? SIGTERM : (int)si.ssi_signo);
             }
         }
     }

@@ -1,4 +1,7 @@
 """Runs of hours: their timeout, their grace at a leave, a restart of their node, and checkpoints."""
+import pathlib
+import re
+import signal
 import subprocess
 
 import pytest
@@ -6,6 +9,8 @@ import pytest
 import faults
 from conftest import wait_until
 from faults import PAUSE, output, shell
+
+UNIT = pathlib.Path(__file__).parents[3] / "packaging/agent.service.in"
 
 
 def test_a_timeout_may_be_thirty_days_and_names_its_setting(node):
@@ -39,3 +44,17 @@ def test_a_leave_stops_each_run_by_its_grace(make_cluster, owner):
     cluster.nodes.pop("beta").close()
     assert [alpha.wait_run(run)["attempt"] for run in (slow, quick)] == [2, 1]
     assert output(alpha, slow) == b"whole\n"
+
+
+def test_a_restart_is_no_leave(make_cluster):
+    beta = make_cluster(names=("alpha", "beta"), cluster__leave_on_stop="yes")["beta"]
+    run = beta.http("POST", "/v1/runs", shell(
+        f"{PAUSE}; echo whole", require=["node.name=beta"])).json()["id"]
+    wait_until("the run pauses", lambda: faults.pausing([beta]))
+    # systemd restarts with RestartKillSignal, and without that setting with KillSignal.
+    name = re.findall(r"^(?:Restart)?KillSignal=(\w+)", UNIT.read_text(), re.M)[-1]
+    beta.process.send_signal(signal.Signals[name])
+    assert beta.process.wait(30) == 0
+    faults.go_on([beta.start()])
+    record = beta.wait_run(run)
+    assert (record["state"], record["attempt"], output(beta, run)) == ("succeeded", 1, b"whole\n")
