@@ -69,7 +69,7 @@ def test_a_pdf(node, paste, tmp_path):  # noqa: F811
 @needs_loop
 def test_a_ci_build(make_node, paste, tmp_path):  # noqa: F811
     """The server is on loopback, so a service stands for the network."""
-    [lines] = blocks(RECIPES, "## A CI build")
+    [lines] = blocks(RECIPES, "## A CI build", "## A long run")
     lines = lines.replace("network: nat", "services: [git]").replace(
         "git@git.example.org:team/app.git", f"root@127.0.0.1:{tmp_path}/app")
     with git_server(tmp_path) as port:

@@ -8,7 +8,9 @@ import pytest
 
 import faults
 from conftest import wait_until
+from data_jobs import directory, ids_are_mapped
 from faults import PAUSE, output, shell
+from test_docs import blocks, paste, with_the_readmes_image  # noqa: F401 (a fixture)
 
 UNIT = pathlib.Path(__file__).parents[3] / "packaging/agent.service.in"
 
@@ -58,3 +60,25 @@ def test_a_restart_is_no_leave(make_cluster):
     faults.go_on([beta.start()])
     record = beta.wait_run(run)
     assert (record["state"], record["attempt"], output(beta, run)) == ("succeeded", 1, b"whole\n")
+
+
+def test_the_recipe_for_checkpoints(make_node, paste, tmp_path):  # noqa: F811
+    if not ids_are_mapped(tmp_path):
+        pytest.skip(f"the file system of {tmp_path} maps no ids")
+    conf, lines = blocks("packaging/manual/recipes-programs.md", "## A long run with checkpoints")
+    volume = directory(tmp_path / "srv/checkpoints")
+    (tmp_path / "agent.conf").write_text(conf.replace("/srv", f"{tmp_path}/srv") + "\n")
+    node = with_the_readmes_image(
+        make_node(config=tmp_path / "agent.conf", sandbox__grace="0s"), paste)
+    # Steps take no time, but the first attempt stays in its third step.
+    step = "[ $AGENT_ATTEMPT$step != 12 ] || " \
+        f"{{ busybox touch /checkpoints/up; busybox {PAUSE} & wait; }}"
+    pasted = paste(lines.replace("busybox sleep 1", step), AGENT_ADDR=node.addr)
+    assert pasted.returncode == 0, pasted
+    run = pasted.stdout.decode().split()[-1]
+    wait_until("the run is in its third step", (volume / "up").exists)
+    assert node.stop() == 0
+    record = node.start().wait_run(run)
+    assert (record["state"], record["attempt"]) == ("succeeded", 2), record
+    assert output(node, run) == b"from step 2\n"
+    assert [file.name for file in volume.iterdir()] == ["up"]
