@@ -1,4 +1,5 @@
-/* Adds explanations to an attempt's result: refused connections, and the end of a debug run. */
+/* Adds explanations to an attempt's result: refused connections, waiting for a processor, and the
+ * end of a debug run. */
 #include <stdio.h>
 #include <string.h>
 
@@ -37,6 +38,25 @@ void spec_refused_explain(struct job_result *r, char dst[ERR_TEXT_MAX])
                        refused->first, why[refused->why]);
         r->detail = dst;
     }
+}
+
+void spec_explain_crowding(const struct run_limits *l, struct job_result *r, char dst[ERR_TEXT_MAX])
+{
+    enum { NOTICEABLE_US = 500 * 1000 };
+    const uint64_t delayed_us = r->usage.counts[RUN_DELAYED_US];
+    char before[RUN_DETAIL_CAP];
+    char delay[32];
+
+    if (r->reason != RUN_REASON_TIMEOUT || delayed_us < NOTICEABLE_US ||
+        delayed_us < l->timeout_ms * 1000 / 4) {
+        return;
+    }
+    run_set_text(before, sizeof before, str_of(r->detail)); /* the detail may be in dst */
+    (void)snprintf(dst, ERR_TEXT_MAX, "%s; it waited about %s for a processor, because of %s",
+                   before, str_fmt_duration(delay, sizeof delay, delayed_us),
+                   r->usage.cpu_throttled_us >= delayed_us / 2 ? "its \"cpus\" limit"
+                                                               : "other work on its node");
+    r->detail = dst;
 }
 
 void spec_debug_result(struct job_result *r, char dst[ERR_TEXT_MAX])

@@ -62,7 +62,8 @@ function used(run, a, samples, length) {
 	return section(a.ended_at ? 'Used' : 'Uses', peak == null && 'nothing is measured yet', '', peak != null && h('.used',
 		one('Memory', `${bytes(peak)} of ${bytes(limit)}`, samples.map(s => [s.t / length, s.memory_bytes]),
 			[[0, limit], [1, limit]], oom),
-		one('Processor', span(a.cpu_seconds ?? all.cpu_seconds), rate(s => s.cpu_seconds)),
+		one('Processor', list([span(a.cpu_seconds ?? all.cpu_seconds),
+			all.delayed_us > Math.max(1e3, length * 1e4) && `waited ${span(all.delayed_us / 1e6)}`]), rate(s => s.cpu_seconds)),
 		all.io_read_bytes != null && one('Disk', `${bytes(all.io_read_bytes)} read, ${bytes(all.io_write_bytes)} written`,
 			rate(s => s.io_read_bytes + s.io_write_bytes)),
 		samples[1] && [axis(['0 s', span(length)]), spoken('Memory and processor time so far', samples.slice(-20).map(s =>

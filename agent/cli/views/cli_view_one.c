@@ -379,6 +379,23 @@ static void run_io(struct cli_view *v, const struct json *r)
     row(v, "block I/O", buf_str(&b));
 }
 
+/* Prints the time that the run lost waiting for a processor, if that is a hundredth or more. */
+static void run_delay(struct cli_view *v, const struct json *run, const struct json *resources)
+{
+    AUTO_BUF struct buf b = BUF_INIT(1024);
+    const double delayed_us = cli_json_num(resources, "delayed_us");
+    const int64_t elapsed_us = cli_json_time(run, "ended_at") - cli_json_time(run, "started_at");
+
+    if (elapsed_us <= 0 || delayed_us < 1000 || delayed_us * 100 < (double)elapsed_us) {
+        return;
+    }
+    (void)buf_adds(&b, "about ");
+    cli_text_seconds(&b, delayed_us / 1e6);
+    (void)buf_addf(&b, " waiting for a processor, %.0f%% of its time",
+                   delayed_us < (double)elapsed_us ? delayed_us * 100 / (double)elapsed_us : 100);
+    row(v, "slowed by", buf_str(&b));
+}
+
 static void run_resources(struct cli_view *v, const struct json *run)
 {
     const struct json *r = json_get(run, "resources");
@@ -403,6 +420,7 @@ static void run_resources(struct cli_view *v, const struct json *run)
     run_hits(v, json_get(r, "limits_hit"));
     run_refused(v, json_get(r, "refused"));
     row(v, "cpu", buf_str(&b));
+    run_delay(v, run, r);
 
     buf_reset(&b);
     (void)buf_adds(&b, "peak ");

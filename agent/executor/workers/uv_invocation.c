@@ -327,6 +327,7 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
          has_network_error(v, SANDBOX_STDERR, r, is_row))) {
         spec_explain_no_network(&result, detail);
     }
+    spec_explain_crowding(&a->run.limits, &result, detail);
     result.usage.cache_class = a->cache;
     result.usage.worker = v->reported;
     memcpy(result.usage.devices, a->run.usage.devices, sizeof result.usage.devices);
