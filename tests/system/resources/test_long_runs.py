@@ -1,4 +1,4 @@
-"""Runs of hours: their timeout, their grace at a leave, a restart of their node, and checkpoints."""
+"""Long runs: their timeout, their grace at a leave, a restart of their node, and checkpoints."""
 import pathlib
 import re
 import signal
