@@ -2,6 +2,8 @@
 #
 #   make bench [QUICK=1]
 #   make bench-limits [QUICK=1] [AGENT=program]   of that, only limits and applies, on 1 and 3 nodes
+#   make bench-sharing [QUICK=1] [AGENT=program] [PARTS='xz openmp waits calls'] [NODES='1 3']
+#                                     of that, only long runs beside GNU parallel, and calls among them
 #   make bench-triggers [QUICK=1]     schedules, web hooks, messages: what they cost a node
 #   make bench-scale [QUICK=1]        costs at a size and at ten times it; a million runs in the history
 #   make bench-queued [RUNS=n] [AGENT=program]    of that, only memory with a full queue
@@ -28,7 +30,8 @@
 .PHONY: bench bench-routing demo demo-cluster
 
 # QUICK=1: fewer rounds and smaller files, to see that it works.
-BENCH := $(B)/bench/start $(B)/bench/submit $(B)/bench/noop $(B)/bench/floor $(B)/bench/echo
+BENCH := $(B)/bench/start $(B)/bench/submit $(B)/bench/noop $(B)/bench/floor $(B)/bench/echo \
+	$(B)/bench/stencil
 bench: $(B)/agent $(BENCH)
 	packaging/deps bench
 	$(PYTHON) tests/bench/bench.py --agent $(abspath $(B)/agent) --bin $(abspath $(B)/bench) \
@@ -82,6 +85,17 @@ bench-edit: $(MEASURED)
 
 bench-limits: $(MEASURED) $(B)/bench/submit $(B)/bench/noop
 	$(call bench_part,limits,$<) --out $(B)/bench/limits.json
+
+.PHONY: bench-sharing
+bench-sharing: $(MEASURED) $(B)/bench/echo $(B)/bench/stencil
+	packaging/deps bench
+	$(call bench_part,sharing,$<) $(if $(PARTS),--only $(PARTS)) $(if $(NODES),--nodes $(NODES)) \
+		--out $(B)/bench/sharing.json
+
+# Built as a user builds it, with the shared libgomp.
+$(B)/bench/stencil: tests/bench/stencil.c
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@gcc -O2 -Wall -Wextra -fopenmp -o $@ $<
 
 bench-queued: $(MEASURED) $(B)/bench/submit
 	$(call bench_queued,$<)

@@ -480,6 +480,8 @@ def main():
     result["limits"] = limits.bench_limits(args)
     import batches
     batches.bench_batches(args, result)
+    import sharing
+    result["sharing"] = sharing.bench_sharing(args)
     import compare
     result["compare"] = compare.compare(args.agent, args.quick)
     import disks
