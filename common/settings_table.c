@@ -70,8 +70,8 @@ static const struct conf_key keys[] = {
     { AT(node, slots), .key = "slots", .type = CONF_INT, .def = "auto", .min = 1, .max = 4096,
       .zero = "auto",
       .help =
-          "The most runs at a time. auto: four per CPU (at least 8) for runs that keep a CPU busy\n"
-          "or whose job is new, and up to eight times as many for jobs that mostly wait. Memory\n"
+          "The most runs at a time. auto: one job's busy runs take turns on the CPUs, several jobs get\n"
+          "four runs per CPU (at least 8), and runs that mostly wait up to eight times as many. Memory\n"
           "also limits the number. A restart with fewer slots kills the attempts in the slots that go." },
     { AT(node, memory), .key = "memory", .type = CONF_SIZE, .def = "auto", .min = MIB(16),
       .max = TIB(64), .zero = "auto", .reloadable = true,

@@ -86,7 +86,7 @@ $(WITHOUT_COVERAGE:%=$(B)/san/%.o): private CFLAGS_san += -fno-sanitize=fuzzer-n
 VIRTUAL_SRC := $(wildcard tests/lib/virtual_*.c)
 # What several tests link: helpers, and the simulated cluster of the routing tests.
 TESTLIB_SRC := $(filter-out $(VIRTUAL_SRC),$(wildcard tests/lib/*.c tests/sim/route_sim*.c))
-UNIT_SRC := $(wildcard tests/unit/test_*.c)
+UNIT_SRC := $(wildcard tests/unit/test_*.c tests/unit/*/test_*.c)
 FUZZ_SRC := $(wildcard tests/fuzz/fuzz_*.c)
 ALL_C := $(SRC) agent/main.c packaging/preflight.c $(TESTLIB_SRC) $(VIRTUAL_SRC) $(UNIT_SRC) $(FUZZ_SRC) \
 	$(wildcard tests/sim/*.c tests/wire/*.c tests/bench/*.c tests/system/*.c tests/vm/*.c)

@@ -75,6 +75,57 @@ unsigned facts_count_slots(const struct facts_size *size, unsigned used, uint32_
     return room != 0 && fit < size->slots ? (unsigned)fit : size->slots;
 }
 
+/* A load row has little space, so a share is a list of numbers. */
+enum { SHARE_TEXT_MAX = 5 * 11 + 8 }; /* with the brackets that close the row */
+#define SHARE(member) FIELD(route_share, member, #member, UINT)
+static const struct fields_row share_items[] = {
+    SHARE(key), SHARE(runs), SHARE(busy_milli), SHARE(held_milli), SHARE(priority), FIELDS_END,
+};
+
+static void write_shares(struct json_w *w, const struct fields_row *f, const void *p)
+{
+    const struct route_sharing *s = p;
+
+    json_kv_arr(w, f->name.p);
+    /* A load row beside many devices may lack the space. An offer's refusal has all shares. */
+    for (size_t i = 0; i < s->len && w->out->len + SHARE_TEXT_MAX < w->out->max; i++) {
+        FIELDS_EACH (item, share_items) {
+            json_w_u64(w, fields_get(item, &s->shares[i]));
+        }
+    }
+    json_w_end(w);
+}
+
+static int read_shares(struct fields_reader *r, const struct json *list, void *p)
+{
+    const struct fields_row *item = share_items;
+    struct route_share share = { .key = 0 };
+    uint64_t value;
+
+    for (const struct json *v = json_at(list, 0); json_uint(v, UINT32_MAX, &value); v = v->next) {
+        fields_set(item++, &share, value);
+        if (item->name.p == NULL) {
+            route_list_share(p, &share);
+            item = share_items;
+        }
+    }
+    return 0;
+}
+
+#define SHARING(member, key, ...) \
+    FIELD(route_sharing, member, key, __VA_ARGS__, .flags = FIELDS_OMIT)
+const struct fields_row facts_sharing_fields[] = {
+    SHARING(presumed_milli, "idle", UINT),
+    SHARING(short_milli, "short", UINT),
+    SHARING(kept_slots, "free", UINT),
+    SHARING(kept_memory_bytes, "mem", UINT),
+    SHARING(full_priority, "prio", UINT),
+    SHARING(parents, "par", UINT),
+    SHARING(parents_bytes, "parmem", UINT),
+    SHARING(len, "jobs", CUSTOM, .write = write_shares, .read = read_shares),
+    FIELDS_END,
+};
+
 /* ---- this node's facts ---- */
 
 void facts_add(struct facts *f, struct str name, struct str value)

@@ -9,6 +9,7 @@
 #include "agent/hardware/hardware.h"
 #include "agent/routing/learn.h"
 #include "agent/routing/routing.h"
+#include "common/fields.h"
 #include "common/settings.h"
 
 enum { FACTS_MAX = 320 }; /* per node */
@@ -42,7 +43,10 @@ struct facts_cpu {
     /* The number of free slots for which no whole processor is left, so that only mostly idle runs
      * can use them. Rows and messages count these slots apart from the other free slots. */
     unsigned light_slots;
+    struct route_sharing sharing;
 };
+/* The members of struct route_sharing in rows and messages. */
+extern const struct fields_row facts_sharing_fields[];
 
 /* The facts of this node. */
 struct facts {

@@ -118,6 +118,7 @@ static const struct fields_row answer_fields[] = {
     ANSWER(cpu.light_slots, "light_slots", UINT, WITH_ROOM),
     ANSWER(memory_free_bytes, "memory_free_bytes", UINT, WITH_ROOM),
     ANSWER(wait_us, "wait_us", UINT, WITH_ROOM),
+    ANSWER(cpu.sharing, "sharing", OBJECT, .rows = facts_sharing_fields, .flags = FIELDS_OMIT),
     ANSWER(workers.len, "workers", CUSTOM, .flags = FIELDS_OMIT, .write = write_workers_field,
            .read = read_workers_field),
     FIELDS_END,
@@ -159,15 +160,23 @@ static const struct fields_row link_fields[] = {
     FIELDS_END,
 };
 
+#define TURN(member, type) FIELD(route_turn, member, #member, type, .flags = FIELDS_OMIT)
+static const struct fields_row turn_fields[] = {
+    TURN(key, UINT),       TURN(priority, UINT),      TURN(alone_us, UINT),
+    TURN(starting, UINT),  TURN(cluster_milli, UINT), TURN(threads_min, UINT),
+    TURN(is_short, BOOL),  TURN(is_of_batch, BOOL),   TURN(is_parent, BOOL),
+    TURN(is_nested, BOOL), TURN(is_last, BOOL),       FIELDS_END,
+};
+
 void peer_write_run_offer(struct buf *out, const struct run *run, const struct job *job,
                           struct str payload)
 {
-    peer_write_offer_with_payload_link(out, run, job, payload, NULL);
+    peer_write_placed_offer(out, run, job, payload, NULL, NULL);
 }
 
-void peer_write_offer_with_payload_link(struct buf *out, const struct run *run,
-                                        const struct job *job, struct str payload,
-                                        const struct peer_link *link)
+void peer_write_placed_offer(struct buf *out, const struct run *run, const struct job *job,
+                             struct str payload, const struct peer_link *link,
+                             const struct route_turn *turn)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
     struct json_w w;
@@ -184,6 +193,10 @@ void peer_write_offer_with_payload_link(struct buf *out, const struct run *run,
     if (link != NULL) {
         json_w_key(&w, "link");
         fields_write_object(&w, link_fields, link, FIELDS_INTERNAL);
+    }
+    if (turn != NULL) {
+        json_w_key(&w, "turn");
+        fields_write_object(&w, turn_fields, turn, FIELDS_INTERNAL);
     }
     json_w_end(&w);
     if (buf_error(&text) != 0 && out->error == 0) {
@@ -244,6 +257,9 @@ int peer_parse_run_offer(struct str text, struct peer_offer *ret, struct err *e)
     }
     if (rc == 0 && json_get(json_root(doc), "link") != NULL) {
         rc = fields_read(json_get(json_root(doc), "link"), link_fields, &o.link, true, "", e);
+    }
+    if (rc == 0) {
+        rc = fields_read(json_get(json_root(doc), "turn"), turn_fields, &o.turn, true, "", e);
     }
     o.has_payload = payload.p != NULL;
     o.payload = payload.p;
@@ -395,6 +411,8 @@ static const struct fields_row room_fields[] = {
     NEEDED(peer_capacity, memory_bytes, UINT),
     NEEDED(peer_capacity, disk_bytes, UINT),
     NEEDED(peer_capacity, cores_milli, UINT),
+    FIELD(peer_capacity, key, "key", UINT, .flags = FIELDS_OMIT),
+    FIELD(peer_capacity, is_for_share, "is_for_share", BOOL, .flags = FIELDS_OMIT),
     FIELD(peer_capacity, devices, "devices", LIST, FIELDS_LEN(peer_capacity, devices, devices_len),
           .rows = device_fields, .flags = FIELDS_STRICT),
     FIELDS_END,

@@ -88,15 +88,16 @@ struct peer_offer {
     bool has_payload;
     char *payload;
     size_t payload_len;
-    struct peer_link link; /* the output that the payload is; `bytes` is 0 if there is none */
+    struct peer_link link;  /* the output that the payload is; `bytes` is 0 if there is none */
+    struct route_turn turn; /* all zero from a member of release 0.5.0 */
 };
 /* If payload.p is NULL, the offer does not include the payload. */
 void peer_write_run_offer(struct buf *out, const struct run *run, const struct job *job,
                           struct str payload);
-/* The same with peer_offer.link, which may be NULL. */
-void peer_write_offer_with_payload_link(struct buf *out, const struct run *run,
-                                        const struct job *job, struct str payload,
-                                        const struct peer_link *link);
+/* The same with peer_offer.link and peer_offer.turn, each of which may be NULL. */
+void peer_write_placed_offer(struct buf *out, const struct run *run, const struct job *job,
+                             struct str payload, const struct peer_link *link,
+                             const struct route_turn *turn);
 /* Returns 0, -EINVAL or -ENOMEM. */
 int peer_parse_run_offer(struct str text, struct peer_offer *ret, struct err *e);
 void peer_free_run_offer(struct peer_offer *o);
@@ -128,6 +129,8 @@ struct peer_capacity {
     uint64_t lease_ms; /* the claim lapses unless it is renewed within this time; 0 ends it */
     uint64_t memory_bytes, disk_bytes;
     uint32_t cores_milli;
+    uint32_t key;      /* route_turn.key */
+    bool is_for_share; /* the run waits there only for its own job's share */
     size_t devices_len;
     struct needs_device devices[NEEDS_KINDS_MAX];
 };

@@ -102,6 +102,7 @@ static const struct fields_row load_fields[] = {
     LOAD(stock.kinds_len, "dev", CUSTOM, .flags = FIELDS_OMIT, .write = write_device_kinds,
          .read = read_device_kinds),
     LOAD(draining, "drain", BOOL, .flags = FIELDS_OMIT),
+    LOAD(cpu.sharing, "sh", OBJECT, .rows = facts_sharing_fields, .flags = FIELDS_OMIT),
     LOAD(workers, "work", CUSTOM, .write = write_workers_field, .read = read_workers_field),
     FIELDS_END,
 };

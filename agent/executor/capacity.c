@@ -19,6 +19,7 @@ int capacity_new(const char *name, uint64_t k0, uint64_t k1, struct capacity **r
         return -ENOMEM;
     }
     run_set_text(r->name, sizeof r->name, str_of(name));
+    list_init(&r->order);
     map_init(&r->holds, SANDBOX_SLOTS_MAX, k0, k1);
     *ret = r;
     return 0;
@@ -86,14 +87,20 @@ struct inventory *capacity_inventory(const struct capacity *r)
 static void note_large_claims(struct capacity *r)
 {
     if (r->claims.len != 0) {
-        const struct route_candidate self = capacity_candidate(r, NULL);
+        const struct route_candidate self = capacity_candidate(r);
         capacity_claims_note_large(&r->claims, r->stock, &self);
     }
 }
 
-int capacity_hold(struct capacity *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
-                  uint32_t cores_milli, enum run_cache cache)
+/* `threads` is capacity_threads.count. */
+static int add_hold(struct capacity *r, struct ulid run, uint32_t attempt,
+                    const struct route_request *req, uint32_t threads, enum run_cache cache)
 {
+    const struct route_share share = capacity_sum_share(r, req->turn.key);
+    const uint32_t wanted = route_cores_of(req);
+    const uint32_t cores_milli =
+        threads != 0 && threads < (wanted + 999) / 1000 ? threads * 1000 : wanted;
+    const uint64_t memory_bytes = req->memory_bytes;
     struct hold *h = mem_zalloc(sizeof *h);
 
     if (h == NULL) {
@@ -102,7 +109,14 @@ int capacity_hold(struct capacity *r, struct ulid run, uint32_t attempt, uint64_
     *h = (struct hold){ .run = run,
                         .attempt = attempt,
                         .memory_bytes = memory_bytes,
+                        .turn = req->turn,
                         .cores_milli = cores_milli,
+                        .busy_milli = route_guess_busy(req, &share, cores_milli),
+                        .first_milli = cores_milli,
+                        .most_milli = req->cpu_milli != 0 ? req->cpu_milli : r->size.cpu_milli,
+                        .threads = threads,
+                        .is_known = route_is_known(req),
+                        .expected_us = req->turn.alone_us / cores_milli * wanted,
                         .cache = cache };
     int rc = map_add(&r->holds, ulid_key(&h->run), h);
     if (rc != 0) {
@@ -111,11 +125,34 @@ int capacity_hold(struct capacity *r, struct ulid run, uint32_t attempt, uint64_
     }
     (void)capacity_claims_drop(&r->claims, run);
     note_large_claims(r);
+    list_push_back(&r->order, &h->link);
     r->slots_used++;
     r->memory_used += memory_bytes;
     r->cpu_held_milli += cores_milli;
     r->cache_used[cache]++;
     return 0;
+}
+
+int capacity_hold(struct capacity *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
+                  uint32_t cores_milli, enum run_cache cache)
+{
+    const struct route_request req = { .memory_bytes = memory_bytes, .cores_milli = cores_milli };
+
+    return add_hold(r, run, attempt, &req, 0, cache);
+}
+
+int capacity_hold_again(struct capacity *r, const struct run *run, const struct job *job)
+{
+    if (map_get(&r->holds, ulid_key(&run->id)) != NULL) {
+        return -EEXIST;
+    }
+    const struct route_request req = { .memory_bytes = capacity_reserve_of(&run->limits),
+                                       .cpu_milli = (uint32_t)run->limits.cpus_milli,
+                                       .cores_milli = run->limits.cores_milli,
+                                       .turn = capacity_describe_turn(run, job) };
+    const uint8_t cache = run->limits.cache;
+    return add_hold(r, run->id, run->attempt, &req, 0,
+                    cache < RUN_CACHE_COUNT ? (enum run_cache)cache : RUN_CACHE_DEFAULT);
 }
 
 static void hold_unequip(struct capacity *r, struct hold *h)
@@ -162,8 +199,8 @@ int capacity_equip(struct capacity *r, struct ulid run, uint64_t disk_bytes,
 int capacity_hold_for(struct capacity *r, struct ulid run, uint32_t attempt,
                       const struct route_request *req)
 {
-    int rc = capacity_hold(r, run, attempt, req->memory_bytes, route_cores_of(req),
-                           capacity_cache_of(req));
+    const uint32_t threads = req->turn.key != 0 ? capacity_choose_threads(r, req) : 0;
+    int rc = add_hold(r, run, attempt, req, threads, capacity_cache_of(req));
 
     if (rc == 0 && (rc = capacity_equip(r, run, req->disk_bytes, req->needs, req->job)) != 0) {
         (void)capacity_release(r, run, attempt);
@@ -185,6 +222,7 @@ void capacity_set_memory(struct capacity *r, struct ulid run, uint32_t attempt,
 
     if (h != NULL && h->attempt == attempt) {
         r->memory_used = r->memory_used - h->memory_bytes + memory_bytes;
+        h->has_grown = h->has_grown || memory_bytes > h->memory_bytes;
         h->memory_bytes = memory_bytes;
     }
 }
@@ -198,6 +236,7 @@ bool capacity_release(struct capacity *r, struct ulid run, uint32_t attempt)
     }
     (void)map_remove(&r->holds, ulid_key(&run));
     INSIST(r->slots_used > 0 && r->memory_used >= h->memory_bytes);
+    list_remove(&h->link);
     r->slots_used--;
     r->memory_used -= h->memory_bytes;
     r->cpu_held_milli -= h->cores_milli;
@@ -233,7 +272,8 @@ enum capacity_answer capacity_ask(struct capacity *r, struct ulid run, uint32_t 
     if (!decision.possible) {
         return CAPACITY_IMPOSSIBLE;
     }
-    const bool its_turn = !is_wanted(r, now_ms) || capacity_claims_counts(&r->claims, run);
+    const bool its_turn = !is_wanted(r, now_ms) || capacity_claims_counts(&r->claims, run) ||
+                          route_judge_room(req, &self) == ROUTE_ROOM_KEPT;
     return decision.chosen == 0 && its_turn && capacity_hold_for(r, run, attempt, req) == 0
                ? CAPACITY_TAKEN
                : CAPACITY_BUSY;
@@ -255,7 +295,7 @@ void capacity_learn(struct capacity *r, uint64_t run_us)
     r->run_us = r->run_us == 0 ? run_us : r->run_us - r->run_us / 8 + run_us / 8;
 }
 
-struct route_candidate capacity_candidate(const struct capacity *r, const struct route_request *req)
+struct route_candidate capacity_candidate(const struct capacity *r)
 {
     const uint64_t memory = capacity_memory_room(r);
     struct route_candidate c = {
@@ -275,19 +315,30 @@ struct route_candidate capacity_candidate(const struct capacity *r, const struct
         .facts_len = r->facts_len,
     };
 
-    if (req != NULL && req->needs != NULL) {
-        c.devices_taken = (uint8_t)inventory_choose(r->stock, req->needs, req->job, NULL);
-    }
+    capacity_describe_sharing(r, &c);
     facts_copy_class_to_candidate(&r->class_of, &c);
     return c;
+}
+
+void capacity_fit_candidate(const struct capacity *r, const struct ulid *run,
+                            const struct route_request *req, struct route_candidate *c)
+{
+    if (req != NULL) {
+        const struct route_share share = capacity_sum_share(r, req->turn.key);
+        route_list_share(&c->sharing, &share);
+    }
+    if (req != NULL && req->needs != NULL) {
+        c->devices_taken = (uint8_t)inventory_choose(r->stock, req->needs, req->job, NULL);
+    }
+    capacity_claims_deduct(&r->claims, r->stock, run, req, c);
 }
 
 struct route_candidate capacity_candidate_for(const struct capacity *r, const struct ulid *run,
                                               const struct route_request *req)
 {
-    struct route_candidate c = capacity_candidate(r, req);
+    struct route_candidate c = capacity_candidate(r);
 
-    capacity_claims_deduct(&r->claims, r->stock, run, req, &c);
+    capacity_fit_candidate(r, run, req, &c);
     return c;
 }
 
@@ -305,9 +356,21 @@ int capacity_claim(struct capacity *r, const struct peer_capacity *claim, bool o
 
 bool capacity_claim_ready(const struct capacity *r, struct ulid run)
 {
-    const struct route_candidate self = capacity_candidate(r, NULL);
+    struct route_candidate self = capacity_candidate(r);
 
+    capacity_list_shares(r, &self.sharing);
     return !self.draining && capacity_claims_ready(&r->claims, r->stock, run, &self);
+}
+
+/* Keeps the first three bits, so that a time that counts down rarely changes the load row. */
+static uint64_t round_coarsely(uint64_t us)
+{
+    unsigned shift = 0;
+
+    while (us >> shift >= 8) {
+        shift++;
+    }
+    return us >> shift << shift;
 }
 
 void capacity_load_of(const struct capacity *r, uint64_t now_ms, struct capacity_load *ret)
@@ -321,14 +384,22 @@ void capacity_load_of(const struct capacity *r, uint64_t now_ms, struct capacity
 
     *ret = (struct capacity_load){
         .slots_free = slots_free,
-        .cpu = { .held_milli = self.cpu_held_milli, .light_slots = slots_free - with_cpu },
+        .cpu = { .held_milli = self.cpu_held_milli,
+                 .light_slots = slots_free - with_cpu,
+                 .sharing = self.sharing },
         .memory_free_bytes = self.memory_free_bytes,
         .queued = (unsigned)r->queue.waiting,
         .polluters = self.polluters,
         .draining = self.draining,
     };
+    if (r->size.cpu_room_milli != 0) {
+        capacity_list_shares(r, &ret->cpu.sharing);
+    }
     if (with_cpu == 0 && slots != 0) {
-        ret->wait_us = r->run_us * (r->queue.waiting + 1) / slots;
+        /* The mean of the ended runs is far too small beside long runs, which rarely end. */
+        const uint64_t by_queue = r->run_us * (r->queue.waiting + 1) / slots;
+        const uint64_t by_holds = round_coarsely(capacity_estimate_first_end_us(r));
+        ret->wait_us = by_queue > by_holds ? by_queue : by_holds;
     }
 }
 

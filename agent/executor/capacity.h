@@ -3,7 +3,8 @@
  *
  * An attempt has a reservation from the moment that this node accepts it, from the local queue or
  * from another node, until it is over, however it ends. An attempt that was running before this
- * process started gets its reservation even if that exceeds the capacity.
+ * process started gets its reservation even if that exceeds the capacity. Whether another attempt
+ * fits is decided by the rule of agent/routing/sharing.h, on the sums of the reservations.
  *
  * Pure.
  */
@@ -43,9 +44,13 @@ enum {
     CAPACITY_REQUIRE_MAX = JOB_REQUIRE_MAX + NEEDS_SERVICES_MAX + 2,
     CAPACITY_TEXTS_MAX = CAPACITY_REQUIRE_MAX + JOB_REQUIRE_MAX,
 };
-/* Builds the placement request for a run. *ret points into `texts`. */
+/* Builds the placement request for a run. *ret points into `texts`. Its `turn` has only what the
+ * record and the document say; the owner's core adds what was learned. */
 void capacity_request_of(const struct run *run, const struct job *job,
                          struct str texts[CAPACITY_TEXTS_MAX], struct route_request *ret);
+
+/* Returns that `turn` by itself. `job` may be NULL. */
+struct route_turn capacity_describe_turn(const struct run *run, const struct job *job);
 
 /* Validates the parts of a job document that only placement understands, such as its requirements.
  * Returns 0, or -EINVAL with one entry in `problems` per fault and the first in e. `problems` must
@@ -61,6 +66,8 @@ enum run_cache capacity_cache_of(const struct route_request *req);
  * has one already; -ENOMEM. */
 int capacity_hold(struct capacity *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
                   uint32_t cores_milli, enum run_cache cache);
+/* Like capacity_hold(), for an attempt that was accepted before a restart. `job` may be NULL. */
+int capacity_hold_again(struct capacity *r, const struct run *run, const struct job *job);
 /* Like capacity_hold(), but also reserves the request's disk and devices. -EBUSY: the devices are
  * not free. */
 int capacity_hold_for(struct capacity *r, struct ulid run, uint32_t attempt,
@@ -77,12 +84,25 @@ const char *capacity_devices_of(const struct capacity *r, struct ulid run); /* N
 /* Changes the memory of an attempt's reservation, whether or not that much is free. */
 void capacity_set_memory(struct capacity *r, struct ulid run, uint32_t attempt,
                          uint64_t memory_bytes);
+/* Makes a run's hold follow the processors that it uses or waits for, age_us after its start.
+ * Returns true if that may have made room for another run. */
+bool capacity_follow_demand(struct capacity *r, struct ulid run, uint32_t demand_milli,
+                            uint64_t age_us);
+
+/* What was decided about a run's threads when it got its reservation. */
+struct capacity_threads {
+    uint32_t count;    /* its share of the processors; 0: it is alone, and has the whole machine */
+    uint64_t alone_us; /* as in struct route_turn */
+    bool is_short;
+};
+struct capacity_threads capacity_get_threads(const struct capacity *r, struct ulid run);
+
 /* Releases the attempt's reservation. Returns false if it had none. */
 bool capacity_release(struct capacity *r, struct ulid run, uint32_t attempt);
 
 /* Decides on another node's request to run an attempt here. CAPACITY_TAKEN means that the attempt
- * has a reservation now. Runs in this node's queue go first, unless the offered run has waited so
- * long that capacity is withheld for it (a claim, see capacity_claims.h). */
+ * has a reservation now. Runs in this node's queue go first, unless the offered run may pass, or
+ * has waited so long that capacity is withheld for it (a claim, see capacity_claims.h). */
 enum capacity_answer { CAPACITY_TAKEN, CAPACITY_BUSY, CAPACITY_DRAINING, CAPACITY_IMPOSSIBLE };
 enum capacity_answer capacity_ask(struct capacity *r, struct ulid run, uint32_t attempt,
                                   const struct route_request *req, uint64_t now_ms);
@@ -98,13 +118,15 @@ void capacity_set_queue(struct capacity *r, const struct capacity_queue *q);
 /* Adds the duration of an ended attempt to the mean from which wait times are estimated. */
 void capacity_learn(struct capacity *r, uint64_t run_us);
 
-/* Describes this machine as a placement candidate for a request, which may be NULL. The result
- * points into r, and is valid until r changes. */
-struct route_candidate capacity_candidate(const struct capacity *r,
-                                          const struct route_request *req);
-
-/* Like capacity_candidate(), minus the capacity that is withheld for runs which have waited longer
- * than `run` (their claims). A NULL `run` stands for a run without a claim. */
+/* Describes this machine as a placement candidate. The result points into r, and is valid until r
+ * changes. */
+struct route_candidate capacity_candidate(const struct capacity *r);
+/* Adds to that candidate what depends on the request, which may be NULL: the job's share and the
+ * devices. Subtracts the capacity that is withheld for runs which have waited longer than `run`
+ * (their claims). A NULL `run` stands for a run without a claim. */
+void capacity_fit_candidate(const struct capacity *r, const struct ulid *run,
+                            const struct route_request *req, struct route_candidate *c);
+/* Does both. */
 struct route_candidate capacity_candidate_for(const struct capacity *r, const struct ulid *run,
                                               const struct route_request *req);
 
@@ -130,11 +152,16 @@ struct capacity_load {
 };
 void capacity_load_of(const struct capacity *r, uint64_t now_ms, struct capacity_load *ret);
 
+/* Returns the time until the first run here ends that is not short; 0: not known. */
+uint64_t capacity_estimate_first_end_us(const struct capacity *r);
+
 const struct facts_size *capacity_size_of(const struct capacity *r);
 /* the slot count that users see: used slots, plus further runs that would fit now */
 unsigned capacity_slots(const struct capacity *r);
 unsigned capacity_slots_used(const struct capacity *r);
 uint32_t capacity_cpu_held(const struct capacity *r); /* thousandths of a processor */
+/* Like capacity_cpu_held(), but a run that was measured counts with its demand. */
+uint32_t capacity_get_busy_milli(const struct capacity *r);
 uint64_t capacity_memory_used(const struct capacity *r);
 
 #endif

@@ -13,6 +13,8 @@ struct claim {
     bool counts;
     uint64_t memory_bytes, disk_bytes;
     uint32_t cores_milli;
+    uint32_t key;          /* of the run's share; 0: none */
+    bool is_for_share;     /* the claim withholds only a place in that share */
     struct needs *devices; /* NULL: none */
 };
 
@@ -57,7 +59,9 @@ static struct claim *claim_new(const struct peer_capacity *from)
                              .since_us = from->since_us,
                              .memory_bytes = from->memory_bytes,
                              .disk_bytes = from->disk_bytes,
-                             .cores_milli = from->cores_milli };
+                             .cores_milli = from->cores_milli,
+                             .key = from->key,
+                             .is_for_share = from->is_for_share };
     if (from->devices_len == 0) {
         return claim;
     }
@@ -78,7 +82,8 @@ static bool is_older(const struct claim *a, const struct claim *b)
 int capacity_claims_set(struct capacity_claims *c, const struct peer_capacity *claim, bool own,
                         uint64_t now_ms)
 {
-    const bool counted = capacity_claims_counts(c, claim->id);
+    const size_t before = index_of(c, claim->id);
+    const bool counted = before < c->len && c->v[before]->counts && !c->v[before]->is_for_share;
 
     (void)capacity_claims_drop(c, claim->id);
     if (claim->lease_ms == 0) {
@@ -89,7 +94,7 @@ int capacity_claims_set(struct capacity_claims *c, const struct peer_capacity *c
         return -ENOMEM;
     }
     fresh->until_ms = now_ms + claim->lease_ms;
-    fresh->counts = counted || !own;
+    fresh->counts = counted || !own || fresh->is_for_share;
     const bool full = c->len == CAPACITY_CLAIMS_MAX;
     if (full && !is_older(fresh, c->v[c->len - 1])) {
         mem_free(fresh->devices);
@@ -172,6 +177,16 @@ static void deduct_one(const struct claim *claim, uint64_t disk_wanted,
     }
 }
 
+static void deduct_from_share(const struct claim *claim, struct route_candidate *node)
+{
+    struct route_share share = route_find_share(&node->sharing, claim->key);
+
+    share.runs++;
+    share.busy_milli += claim->cores_milli;
+    share.held_milli += claim->cores_milli;
+    route_list_share(&node->sharing, &share);
+}
+
 void capacity_claims_deduct(const struct capacity_claims *c, const struct inventory *stock,
                             const struct ulid *run, const struct route_request *req,
                             struct route_candidate *node)
@@ -182,6 +197,12 @@ void capacity_claims_deduct(const struct capacity_claims *c, const struct invent
     for (size_t i = 0; i < end; i++) {
         const struct claim *claim = c->v[i];
         if (!claim->counts || claim->memory_bytes > node->memory_bytes) {
+            continue;
+        }
+        if (req != NULL && claim->key == req->turn.key) {
+            deduct_from_share(claim, node);
+        }
+        if (claim->is_for_share) {
             continue;
         }
         if (req != NULL && node->devices_taken == 0) {
@@ -199,7 +220,9 @@ static struct route_request request_of(const struct claim *claim)
     return (struct route_request){ .memory_bytes = claim->memory_bytes,
                                    .cores_milli = claim->cores_milli,
                                    .disk_bytes = claim->disk_bytes,
-                                   .needs = claim->devices };
+                                   .needs = claim->devices,
+                                   /* An expected time keeps the run from passing as a first run. */
+                                   .turn = { .key = claim->key, .alone_us = 1 } };
 }
 
 static bool fits(const struct claim *claim, const struct inventory *stock,

@@ -7,8 +7,12 @@
  * deadlock. A claim whose devices are in use withholds only devices of those kinds, and the next
  * claim counts as the oldest: a long wait for a device must not leave memory and processors idle.
  *
- * A claim from this node's own queue takes effect only once its run has proved to be large: it did
- * not fit when another run started or ended. Among runs of equal size the queue's order decides.
+ * A run that waits for its own job's share (agent/routing/sharing.h) claims only a place in that
+ * share, so that the runs of one job take turns whichever nodes own them.
+ *
+ * Any other claim from this node's own queue takes effect only once its run has proved to be large:
+ * it did not fit when another run started or ended. Among runs of equal size the queue's order
+ * decides.
  *
  * Pure. This is a part of capacity.h, which passes in what is free.
  */

@@ -1,15 +1,30 @@
-/* capacity_internal - the state behind capacity.h, for capacity.c and capacity_recount.c. */
+/* capacity_internal - the state behind capacity.h, for the capacity*.c files. */
 #ifndef AGENT_EXECUTOR_CAPACITY_INTERNAL_H
 #define AGENT_EXECUTOR_CAPACITY_INTERNAL_H
 
 #include "agent/executor/capacity.h"
+#include "common/list.h"
 #include "common/map.h"
 
 struct hold {
     struct ulid run; /* the map's key */
     uint32_t attempt;
     uint64_t memory_bytes;
-    uint32_t cores_milli;
+    struct list link; /* in capacity.order */
+    struct route_turn turn;
+    /* In thousandths of a processor: */
+    uint32_t cores_milli;  /* the run's part of the node's room */
+    uint32_t busy_milli;   /* its part of its job's share */
+    uint32_t first_milli;  /* cores_milli before it was measured */
+    uint32_t demand_milli; /* as measured */
+    uint32_t most_milli;   /* its `cpus`, or the machine */
+    uint32_t threads;      /* capacity_threads.count */
+    bool is_known;         /* route_is_known() */
+    bool is_measured;
+    bool has_grown;       /* its memory has grown since it was last measured */
+    uint64_t expected_us; /* its time with those threads; 0: not known */
+    uint64_t age_us,
+        grown_us; /* its age when it was last measured, and when its memory last grew */
     enum run_cache cache;
     uint64_t disk_bytes;
     char *devices; /* NULL: none */
@@ -18,7 +33,8 @@ struct hold {
 struct capacity {
     char name[RUN_NODE_CAP];
     struct facts_size size;
-    struct map holds; /* struct hold */
+    struct map holds;  /* struct hold */
+    struct list order; /* the holds, the oldest first */
     unsigned slots_used;
     uint64_t memory_used;
     uint64_t memory_foreign; /* the part of size.memory_bytes that other programs use */
@@ -32,6 +48,14 @@ struct capacity {
     struct route_fact facts[FACTS_MAX];
     size_t facts_len;
 };
+
+/* -- capacity_sharing.c -- */
+/* Fills in c->sharing but for its shares, and takes what is kept out of c's free slots. */
+void capacity_describe_sharing(const struct capacity *r, struct route_candidate *c);
+struct route_share capacity_sum_share(const struct capacity *r, uint32_t key);
+void capacity_list_shares(const struct capacity *r, struct route_sharing *s);
+/* Returns capacity_threads.count for a run that is about to get its hold. */
+uint32_t capacity_choose_threads(const struct capacity *r, const struct route_request *req);
 
 /* For tests: returns NULL, or the first inconsistency in the state (common/recount.h). */
 const char *capacity_recount(const struct capacity *r);

@@ -34,6 +34,7 @@ const char *capacity_recount(const struct capacity *r)
         cache_used[h->cache]++;
     }
     RECOUNT(r->slots_used == r->holds.len);
+    RECOUNT(recount_list(&r->order) == r->holds.len);
     RECOUNT(r->memory_used == memory_bytes);
     RECOUNT(r->cpu_held_milli == cores_milli);
     RECOUNT(r->stock->disk_held_bytes == disk_bytes);

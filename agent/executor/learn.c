@@ -63,7 +63,8 @@ static enum route_outcome outcome_of(const struct run *run, const struct job_res
                                            : ROUTE_OUTCOME_CUT;
 }
 
-/* Estimates the attempt's duration on an otherwise idle node, within its own `cpus` limit. */
+/* Estimates the attempt's duration on an otherwise idle node, within its own `cpus` limit. A run
+ * that was told to use fewer threads than its job does alone would have had them all there. */
 static uint64_t alone_us(const struct run *run, const struct job_result *r, uint64_t elapsed_us)
 {
     const uint64_t delayed_us = r->usage.counts[RUN_DELAYED_US];
@@ -71,6 +72,13 @@ static uint64_t alone_us(const struct run *run, const struct job_result *r, uint
     const uint64_t quota_us = cpus_milli != 0 ? r->usage.cpu_total_us * 1000 / cpus_milli : 0;
     uint64_t us = elapsed_us > delayed_us ? elapsed_us - delayed_us : 1;
 
+    const uint64_t threads = r->usage.counts[RUN_THREADS];
+    const uint64_t cores_milli = run->limits.cores_milli;
+    if (threads != 0 && cores_milli > threads * 1000 + threads * 1000 / 8) {
+        const uint64_t wide_us = r->usage.cpu_total_us * 1000 / cores_milli;
+        const uint64_t least_us = us / cores_milli * threads * 1000;
+        us = wide_us > least_us ? wide_us : least_us + 1;
+    }
     us = us > quota_us ? us : quota_us;
     return us < elapsed_us ? us : elapsed_us;
 }

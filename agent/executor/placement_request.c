@@ -1,10 +1,31 @@
 /* Builds a run's placement request, and validates a job document's requirements. */
 #include <stdio.h>
+#include <string.h>
 
 #include "agent/executor/capacity.h"
 #include "agent/executor/learn.h"
 #include "agent/image/image.h"
+#include "agent/routing/data.h"
 #include "common/insist.h"
+
+struct route_turn capacity_describe_turn(const struct run *run, const struct job *job)
+{
+    char name[ROUTE_JOB_CAP];
+    char parent[RUN_JOB_CAP];
+    const bool submits = job != NULL && job->submits.n != 0;
+    const bool is_nested =
+        run_read_parent_job(run, parent) && (submits || strcmp(parent, run->job) == 0);
+    /* One-offs of one image have one share. A nested run does not wait for the share of its job's
+     * other runs, because those may wait for the nested run. */
+    const uint32_t hash = route_kind_hash(learn_name(run, false, name)) + is_nested;
+
+    return (struct route_turn){ .key = hash % INT32_MAX + 1,
+                                .priority = run->policy.priority,
+                                .threads_min = (uint32_t)((run->limits.cpus_milli + 999) / 1000),
+                                .is_of_batch = run_is_of_batch(run),
+                                .is_parent = submits && !is_nested,
+                                .is_nested = is_nested };
+}
 
 void capacity_request_of(const struct run *run, const struct job *job,
                          struct str texts[CAPACITY_TEXTS_MAX], struct route_request *ret)
@@ -13,6 +34,7 @@ void capacity_request_of(const struct run *run, const struct job *job,
                                    .memory_limit_bytes = run->limits.memory_bytes,
                                    .cpu_milli = (uint32_t)run->limits.cpus_milli,
                                    .cores_milli = run->limits.cores_milli,
+                                   .turn = capacity_describe_turn(run, job),
                                    .size_bytes = learn_size_bytes(run),
                                    .payload_bytes = run->payload_bytes,
                                    .require = texts,

@@ -13,7 +13,7 @@
 #include "common/mem.h"
 
 /* What the agent itself puts into a run's environment. */
-enum { OWN_ENV_MAX = 41 + RUN_WILDCARDS_MAX, OWN_ENV_TEXT_MAX = 1024 };
+enum { OWN_ENV_MAX = 39 + RUN_WILDCARDS_MAX, OWN_ENV_TEXT_MAX = 1024 };
 
 struct own_env {
     char text[OWN_ENV_MAX][OWN_ENV_TEXT_MAX];
@@ -161,30 +161,6 @@ static int own_env_alone(const struct spec_input *in, struct own_env *o)
     return own_env_run(r, o);
 }
 
-static bool sets_openmp(char *const *env, size_t n)
-{
-    for (size_t i = 0; i < n; i++) {
-        if (str_starts(str_of(env[i]), "OMP_")) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Sets OpenMP's thread count to the run's `cpus` limit, unless the image or the job sets an OMP_
- * variable. OpenMP and OpenBLAS count the machine's processors, not the run's share of them, and
- * more threads than that share would spend it on waiting for each other. */
-static void own_env_threads(const struct spec_input *in, struct own_env *o)
-{
-    const uint64_t threads = (in->run->limits.cpus_milli + 999) / 1000;
-
-    if (threads != 0 && !sets_openmp(in->config->env.v, in->config->env.n) &&
-        !sets_openmp(in->job->env.v, in->job->env.n)) {
-        own(o, "OMP_NUM_THREADS=%" PRIu64, threads);
-        own(o, "OMP_THREAD_LIMIT=%" PRIu64, threads);
-    }
-}
-
 /* Adds the variables that every sandbox gets. */
 static void own_env_fill(const struct spec_input *in, struct own_env *o)
 {
@@ -199,7 +175,6 @@ static void own_env_fill(const struct spec_input *in, struct own_env *o)
         own(o, "AGENT_CPUS=%" PRIu64 ".%03" PRIu64, r->limits.cpus_milli / 1000,
             r->limits.cpus_milli % 1000);
     }
-    own_env_threads(in, o);
     if (in->job->secrets.n != 0) {
         own(o, "AGENT_SECRETS_DIR=/run/agent/secrets");
     }
@@ -243,6 +218,7 @@ static int env_make(const struct spec_input *in, const struct image_strv *argv,
     AUTO_BUF struct buf data = BUF_INIT(SANDBOX_SPEC_MAX);
     spec_data_env(in, &data);
     spec_loopback_env(in, &data);
+    spec_add_thread_variables(in, &data);
     const bool is_worker = in->job->worker.speaks != JOB_NO_WORKER;
     if (is_worker) {
         spec_worker_env(in, argv, &data);

@@ -36,7 +36,8 @@ struct spec_input {
     int64_t now_us;
     /* how far the memory limit of a job without a "memory" field may grow */
     uint64_t memory_ceiling_bytes;
-    const char *devices;              /* the devices reserved for the run; NULL: none */
+    uint32_t threads;    /* the run's share of the processors; 0: it has the machine to itself */
+    const char *devices; /* the devices reserved for the run; NULL: none */
     const struct json_doc *inventory; /* describes those devices */
     const char *token;                /* for the API on the sandbox's loopback; NULL: no API */
     const char *tenant;               /* the prefix of the job's tenant; NULL or "": none */
@@ -56,6 +57,9 @@ void spec_result_of(const struct sandbox_result *r, const struct telemetry_total
 /* Appends the per-run variables that a worker receives with each payload, each as "NAME=value" with
  * a NUL. -ENOMEM. */
 int spec_context(const struct run *run, const struct job *job, struct buf *out);
+
+/* Appends the variables about threads, each with a NUL (spec_threads.c). */
+void spec_add_thread_variables(const struct spec_input *in, struct buf *out);
 
 /* ---- spec_worker.c: for a job with a worker, spec_make() specifies the worker's sandbox, and
  * in->run carries the worker's id ---- */

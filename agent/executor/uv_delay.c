@@ -35,6 +35,7 @@ static void read_all(void *arg)
     /* duration of the fastest reading; slower ones only show that this process was preempted */
     uint64_t fastest = UINT64_MAX;
     uint64_t now = sys_mono_us();
+    const uint32_t busy_milli = capacity_get_busy_milli(x->capacity);
 
     LIST_EACH (pos, &x->attempts) {
         struct attempt *a = LIST_ITEM(pos, struct attempt, link);
@@ -48,8 +49,7 @@ static void read_all(void *arg)
                 continue;
             }
             now = sys_mono_us();
-            telemetry_delay_add(&a->delay, &reading, now - a->started_us,
-                                capacity_cpu_held(x->capacity));
+            telemetry_delay_add(&a->delay, &reading, now - a->started_us, busy_milli);
             fastest = now - before < fastest ? now - before : fastest;
             readings++;
         }
@@ -66,5 +66,6 @@ static void read_all(void *arg)
 void executor_delay_end(const struct attempt *a, const struct telemetry_reading *end,
                         struct telemetry_totals *totals)
 {
-    telemetry_delay_end(&a->delay, end, capacity_cpu_held(a->node->executor->capacity), totals);
+    telemetry_delay_end(&a->delay, end, capacity_get_busy_milli(a->node->executor->capacity),
+                        totals);
 }

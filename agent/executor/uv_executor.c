@@ -274,6 +274,7 @@ static void tick(struct node *n)
     if (n->executor->deadline_ms != 0) {
         stop_attempts_for_deadline(n);
     }
+    executor_follow_demand(n);
     remote_attempts_tick(n);
     executor_orphans_tick(n);
     executor_removals_tick(n);

@@ -74,7 +74,8 @@ struct attempt {
     /* Used while the attempt runs. */
     uint64_t started_us; /* monotonic: samples are dated from here */
     struct telemetry_fds fds;
-    uint8_t cache; /* enum run_cache: the class of its share in the processor's cache */
+    uint8_t cache;    /* enum run_cache: the class of its share in the processor's cache */
+    uint32_t threads; /* as its sandbox was told: spec_input.threads */
     struct telemetry_meter meter;
     struct telemetry_delay delay;
     struct telemetry_series series;
@@ -340,6 +341,9 @@ void executor_services_facts(struct node *n);
 void report_started(struct attempt *a);
 void report_progress(struct attempt *a);
 void report_end(struct attempt *a); /* takes the next step in reporting the result */
+
+/* -- uv_demand.c -- */
+void executor_follow_demand(struct node *n); /* at each tick */
 
 /* -- uv_samples.c -- */
 void executor_sample_all(void *arg);

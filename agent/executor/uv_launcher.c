@@ -38,12 +38,8 @@ static void show_groups(struct node *n, uint32_t free_and_1)
 
 void attempt_hold_reservation(const struct attempt *a)
 {
-    const struct run *run = &a->run;
-    enum run_cache cache =
-        run->limits.cache < RUN_CACHE_COUNT ? (enum run_cache)run->limits.cache : RUN_CACHE_DEFAULT;
-
-    (void)capacity_hold(a->node->executor->capacity, run->id, run->attempt,
-                        capacity_reserve_of(&run->limits), capacity_cores_of(&run->limits), cache);
+    (void)capacity_hold_again(a->node->executor->capacity, &a->run,
+                              a->doc != NULL ? a->doc->job : NULL);
 }
 
 struct attempt *attempt_of(struct node *n, struct ulid id, uint32_t attempt, bool adopted)
@@ -197,6 +193,7 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     executor_used_end(a, &meter, &s->usage.end, totals.oom_kills);
     spec_result_of(r, &totals, ret);
     ret->usage.cache_class = a->cache;
+    ret->usage.counts[RUN_THREADS] = a->threads;
     (void)attempt_progress_read(a, &ret->progress);
     if (s->adopted && a->stage != ATTEMPT_RUNNING) {
         attempt_adopt_data(a);

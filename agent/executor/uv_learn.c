@@ -264,12 +264,13 @@ struct route_size_ask learn_ask(const struct node *n, const struct run_limits *l
 /* Derives the CPU weight from a requested number of processors. Returns 0 if none was requested. */
 static uint64_t weight_asked(uint64_t cpus_milli)
 {
-    uint64_t weight = cpus_milli / 10;
+    enum { WEIGHT_MIN = 10, WEIGHT_MAX = 1000 };
+    const uint64_t weight = cpus_milli / 10;
 
-    return cpus_milli == 0                 ? 0
-           : weight < ROUTE_CPU_WEIGHT_MIN ? ROUTE_CPU_WEIGHT_MIN
-           : weight > ROUTE_CPU_WEIGHT_MAX ? ROUTE_CPU_WEIGHT_MAX
-                                           : weight;
+    if (weight > WEIGHT_MAX) {
+        return WEIGHT_MAX;
+    }
+    return cpus_milli != 0 && weight < WEIGHT_MIN ? WEIGHT_MIN : weight;
 }
 
 /* Returns the CPU cache class that the job's measurements suggest. */
@@ -314,9 +315,6 @@ void learn_size(struct node *n, struct run *run)
     if (cpus != 0 && (run->limits.cores_milli == 0 || run->limits.cores_milli > cpus)) {
         run->limits.cores_milli = (uint32_t)cpus;
     }
-    if (run->limits.cpu_weight == 0) {
-        run->limits.cpu_weight = size.cpu_weight;
-    }
     run->limits.disk_learned =
         size.needs_disk && !ask.one_off && spec_disk_is_unsaid(&run->limits, &n->settings);
     run->limits.memory_reserve_bytes =
@@ -330,4 +328,21 @@ void learn_size(struct node *n, struct run *run)
                     TELEMETRY_LABELS(run->job[0] != '\0' ? run->job : "(one-off)", "learned"),
                     size.limit_bytes);
     mem_free(known);
+}
+
+bool learn_size_again(struct node *n, struct run *run)
+{
+    const struct run_limits before = run->limits;
+    struct run_limits *l = &run->limits;
+
+    if (run->attempt != 1 || run->job[0] == '\0' || l->memory_reserve_bytes != 0 ||
+        (l->memory_learned && l->memory_bytes > n->settings.sandbox.memory)) {
+        return false;
+    }
+    l->memory_said = !l->memory_learned; /* the record does not have this member */
+    l->memory_bytes = l->memory_learned ? n->settings.sandbox.memory : l->memory_bytes;
+    learn_size(n, run);
+    l->disk_learned = before.disk_learned; /* nor does it say whether the document chose a disk */
+    return l->memory_bytes != before.memory_bytes || l->memory_reserve_bytes != 0 ||
+           l->cores_milli != before.cores_milli;
 }

@@ -498,6 +498,7 @@ static enum peer_says room_for(struct node *n, const struct peer_offer *o)
     }
     capacity_request_of(&o->run, o->job, texts, &request);
     supply_programs_request(n, &o->run, o->job, &request);
+    request.turn = o->turn;
     return words[capacity_ask(n->executor->capacity, o->run.id, o->run.attempt, &request,
                               loop_now_ms(n->loop))];
 }
@@ -677,8 +678,6 @@ static void load_one(void *arg, const char *name, struct str text)
     struct node *n = arg;
     struct str owner;
     struct peer_offer o;
-    struct str texts[CAPACITY_TEXTS_MAX];
-    struct route_request req;
     char from[RUN_NODE_CAP];
     struct err e = { .code = 0 };
 
@@ -691,9 +690,7 @@ static void load_one(void *arg, const char *name, struct str text)
         return;
     }
     if (attempt_find(n, o.run.id) == NULL && n->executor->remote_attempts < REMOTE_ATTEMPTS_MAX) {
-        capacity_request_of(&o.run, o.job, texts, &req);
-        (void)capacity_hold(n->executor->capacity, o.run.id, o.run.attempt, req.memory_bytes,
-                            route_cores_of(&req), capacity_cache_of(&req));
+        (void)capacity_hold_again(n->executor->capacity, &o.run, o.job);
         remote_attempt_new(n, &o, from, ATTEMPT_BACK)->taken_ms = 0;
     }
     peer_free_run_offer(&o);

@@ -29,9 +29,10 @@
  *
  * Order. Jobs take turns. A job's share of all starts is proportional to 1 + the priority of its
  * first waiting run; all one-offs together count as one job. Within a job, higher priority goes
- * first, then the older run. A run that finds no capacity does not block other jobs. It goes first
- * once after every JOB_PASSED_MAX failures to find capacity on this node, as does the run named by
- * job_core_put_first(). The event CAPACITY makes the queue try again.
+ * first, then a single run before the runs of batches, then the older run. A run that finds no
+ * capacity does not block other jobs. It goes first once after every JOB_PASSED_MAX failures to
+ * find capacity on this node, as does the run named by job_core_put_first(). The event CAPACITY
+ * makes the queue try again.
  *
  * Other nodes. A run may be PLACED on another node. That node launches it, so there is no LAUNCH
  * here, but STARTED and ENDED arrive as for a local run. A drain neither stops such a run nor waits
@@ -130,6 +131,7 @@ enum job_event_type {
     JOB_EV_FENCED,
     JOB_EV_REPLICA_NODES, /* id, run: only run->replica_nodes is copied */
     JOB_EV_PROGRESS,      /* id, run: only run->progress is copied */
+    JOB_EV_SIZED,         /* id, run: only run->limits is copied, while the run is being placed */
     JOB_EV_TICK,          /* only time has passed */
 };
 
@@ -221,7 +223,7 @@ struct job_event {
     enum run_waits waits_for;
     const char *job;
     const char *node;
-    /* set for JOB_EV_SUBMIT, _RETRY, _RECOVER, _TAKE, _REPLICA_NODES and _PROGRESS */
+    /* set for JOB_EV_SUBMIT, _RETRY, _RECOVER, _TAKE, _REPLICA_NODES, _PROGRESS and _SIZED */
     const struct run *run;
     const struct job_result *result; /* set for JOB_EV_REFUSED and JOB_EV_ENDED */
     /* For JOB_EV_ENDED: the most memory that a retry after an OOM kill may get; 0: no limit. */
@@ -341,6 +343,12 @@ struct job_use {
 };
 /* Iterates, like job_core_each(), over the jobs that have a quota. */
 bool job_core_each_in_quota(const struct job_core *c, const void **pos, struct job_use *ret);
+
+/* Returns how many runs of the run's job could start now if there were room, at least 1.
+ * batch_runs is that number for the run's batch, with the runs that are not in the queue yet. */
+size_t job_core_count_startable(const struct job_core *c, const struct run *run, size_t batch_runs);
+/* Returns how many waiting runs of its job go before this run. Visits every run. */
+size_t job_core_count_ahead(const struct job_core *c, struct ulid id);
 
 /* Returns what the run waits for; RUN_WAITS_NOTHING if it is not queued here. */
 enum run_waits job_core_waits_for(const struct job_core *c, struct ulid id);

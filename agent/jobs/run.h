@@ -204,6 +204,7 @@ enum run_count {
     RUN_DISK_PEAK_BYTES, /* of the run's own file system, in memory or on disk, without mounts */
     RUN_DISK_PEAK_FILES,
     RUN_DELAYED_US, /* time that the run lost to other runs and to its `cpus` limit */
+    RUN_THREADS,    /* that the run was told to use, because it shared its node */
     RUN_COUNTS
 };
 
@@ -531,6 +532,8 @@ struct run_missed run_read_missed(const struct run *r);
  * run_describe_missed() puts such an object into words: "missed 3 times, from … to …". */
 void run_write_missed(struct json_w *w, const struct run_missed *missed);
 void run_describe_missed(const struct json *missed, char dst[RUN_DETAIL_CAP]);
+/* Did another run submit this run? If so, dst gets that run's job. */
+bool run_read_parent_job(const struct run *r, char dst[RUN_JOB_CAP]);
 /* The runs of a batch have the step of their batch. */
 struct run_step run_read_step(const struct run *r);
 bool run_is_step(const struct run *r);

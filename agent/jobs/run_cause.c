@@ -162,6 +162,21 @@ struct run_step run_read_step(const struct run *r)
     return step;
 }
 
+bool run_read_parent_job(const struct run *r, char dst[RUN_JOB_CAP])
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    dst[0] = '\0';
+    if (r->trigger == RUN_TRIGGER_API && strstr(r->cause, "\"job\":") != NULL) {
+        const struct json *cause = parse_cause(r, &doc);
+        /* A run that repeats an ended run names that run too, with its state. */
+        if (json_get(cause, "state") == NULL) {
+            run_set_text(dst, RUN_JOB_CAP, json_slice(cause, "job"));
+        }
+    }
+    return dst[0] != '\0';
+}
+
 const char *run_read_trigger_id(const struct run *r, char dst[RUN_JOB_CAP])
 {
     AUTO_JSON struct json_doc *doc = NULL;

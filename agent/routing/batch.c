@@ -1,16 +1,11 @@
-/* Limits the runs of a batch on each node (batch.h). */
+/* Places the last runs of a batch (batch.h). */
 #include "agent/routing/batch.h"
 
-#include <limits.h>
 #include <math.h>
 
 #include "agent/routing/real.h"
 #include "agent/routing/warm.h"
 
-/* From the end of a run to the start of the next: the report, the decision, the sandbox. */
-static const double turnaround_us = 10000;
-/* The part of a run's share of the processors that may stay idle before another run is added. */
-static const double idle_max = 0.15;
 /* A node is waited for only if it takes less than this share of the time on the free node. */
 static const double sooner_max = 0.9;
 
@@ -31,19 +26,7 @@ void route_batch_count_run(struct route_candidate *c, uint64_t age_us)
         return;
     }
     c->batch_mean_age_us = (c->batch_mean_age_us * c->batch_runs + age_us) / (c->batch_runs + 1);
-    c->batch_oldest_us = age_us > c->batch_oldest_us ? age_us : c->batch_oldest_us;
     c->batch_runs++;
-}
-
-/* Returns how many runs of the batch keep the candidate's processors busy. */
-static double count_runs_to_fill(const struct route_request *req, const struct route_candidate *c,
-                                 const struct route_verdict *v)
-{
-    const double gap_us = turnaround_us + (double)v->expected.transfer_us;
-    const double with_gaps = 1 + gap_us / (double)c->learned.mean_us;
-    const double cores = req->batch_cores_milli != 0 ? req->batch_cores_milli : route_cores_of(req);
-
-    return fmax(1, ceil(with_gaps * c->cpu_milli / cores - idle_max));
 }
 
 static bool is_among_fastest(const struct route_candidate *c, const struct route_verdict *v,
@@ -53,20 +36,34 @@ static bool is_among_fastest(const struct route_candidate *c, const struct route
            c->learned.mean_us <= fastest_us + fastest_us / 4;
 }
 
-/* Lifts the limit on the fastest nodes for the batch's last runs, if those are too few to fill the
- * processors again. Five runs that share four processors end sooner than four and then one. */
+/* Lets the batch's last runs exceed the job's share on the fastest nodes, if those runs are too few
+ * to fill the processors again. Five runs that share four processors end sooner than four and then
+ * one. That is of no use beside runs that are about to end. */
 static void admit_last_runs(const struct route_request *req, const struct route_candidate *c,
-                            size_t n, struct route_verdict *v, uint64_t fastest_us)
+                            size_t n, struct route_verdict *v)
 {
+    struct route_request last = *req;
+    uint64_t fastest_us = UINT64_MAX / 2;
     double runs = 0;
 
     for (size_t i = 0; i < n; i++) {
-        if (is_among_fastest(&c[i], &v[i], fastest_us)) {
-            runs += count_runs_to_fill(req, &c[i], &v[i]) - 1;
+        if (route_is_scored(&v[i]) && c[i].learned.mean_us != 0) {
+            fastest_us = c[i].learned.mean_us < fastest_us ? c[i].learned.mean_us : fastest_us;
         }
     }
+    for (size_t i = 0; i < n; i++) {
+        if (is_among_fastest(&c[i], &v[i], fastest_us)) {
+            runs += fmax(0, round((double)c[i].cpu_milli / route_get_cores_on(req, &c[i])) - 1);
+        }
+    }
+    last.turn.is_last = true;
     for (size_t i = 0; i < n && req->batch_waiting <= runs; i++) {
-        v[i].batch_full = v[i].batch_full && !is_among_fastest(&c[i], &v[i], fastest_us);
+        if (v[i].job_full && is_among_fastest(&c[i], &v[i], fastest_us) &&
+            c[i].batch_mean_age_us < c[i].learned.mean_us / 2 && route_has_room(&last, &c[i])) {
+            v[i].kind = ROUTE_FIT;
+            v[i].job_full = false;
+            v[i].is_last = true;
+        }
     }
 }
 
@@ -80,42 +77,20 @@ static void limit_failing_nodes(const struct route_candidate *c, size_t n, struc
     }
     for (size_t i = 0; i < n && has_other; i++) {
         if (route_is_scored(&v[i]) && c[i].only_failed && c[i].batch_runs != 0) {
-            v[i].batch_full = true;
+            v[i].job_full = true;
         }
     }
 }
 
-void route_batch_mark_full(const struct route_request *req, const struct route_candidate *c,
-                           size_t n, struct route_verdict *v)
+void route_batch_adjust(const struct route_request *req, const struct route_candidate *c, size_t n,
+                        struct route_verdict *v)
 {
-    const struct route_candidate *previous = NULL;
-    uint64_t fastest_us = UINT64_MAX / 2;
-    unsigned preferred_min = UINT_MAX;
-    bool has_choice = false;
-    bool classes_differ = false;
-
-    for (size_t i = 0; i < n && req->batch_waiting != 0; i++) {
-        if (route_is_scored(&v[i]) && c[i].learned.mean_us != 0) {
-            fastest_us = c[i].learned.mean_us < fastest_us ? c[i].learned.mean_us : fastest_us;
-            preferred_min = v[i].preferred < preferred_min ? v[i].preferred : preferred_min;
-            has_choice = previous != NULL;
-            classes_differ =
-                classes_differ || (has_choice && !str_eq(previous->class_id, c[i].class_id));
-            previous = &c[i];
-        }
-    }
-    if (!has_choice) {
+    if (req->batch_waiting == 0) {
         return;
     }
-    for (size_t i = 0; i < n; i++) {
-        const bool is_limited = c[i].learned.runs > 0 ||
-                                (classes_differ && c[i].batch_oldest_us < ROUTE_BATCH_UNKNOWN_US);
-        /* A preference outranks the limit, as it does everything that was learned. */
-        v[i].batch_full = route_is_scored(&v[i]) && v[i].preferred == preferred_min && is_limited &&
-                          c[i].learned.mean_us != 0 &&
-                          c[i].batch_runs >= count_runs_to_fill(req, &c[i], &v[i]);
+    if (route_is_known(req) && !req->turn.is_urgent) {
+        admit_last_runs(req, c, n, v);
     }
-    admit_last_runs(req, c, n, v, fastest_us);
     limit_failing_nodes(c, n, v);
 }
 
@@ -132,7 +107,7 @@ static double estimate_next_run_us(const struct route_request *req, const struct
                                    const struct route_verdict *v)
 {
     struct route_candidate after_an_end = *c;
-    const uint32_t cores = route_cores_of(req);
+    const uint32_t cores = v->job_full ? 0 : route_get_cores_on(req, c); /* else left out already */
     const double worker_us = route_is_warm(v) ? (double)v->warmth.wait_us : 0; /* free by then */
 
     after_an_end.cpu_held_milli -= c->cpu_held_milli > cores ? cores : c->cpu_held_milli;
@@ -160,15 +135,15 @@ ptrdiff_t route_batch_find_sooner(const struct route_request *req, const struct 
 
     for (size_t i = 0; i < n && req->batch_waiting != 0; i++) {
         if (i == chosen || c[i].batch_runs == 0 || !route_is_scored(&v[i]) ||
-            !(c[i].learned.runs > 0 || v[i].batch_full) || c[i].fails > c[chosen].fails ||
+            !(c[i].learned.runs > 0 || v[i].job_full) || c[i].fails > c[chosen].fails ||
             c[i].only_failed || v[i].preferred < v[chosen].preferred) {
             continue;
         }
         const double each_us = estimate_next_run_us(req, &c[i], &v[i]);
         const double span_us =
             setup_us + run_us * estimate_hidden_factor(&c[chosen].learned, &c[i].learned);
-        /* A run that is overdue is expected to take as much longer again. */
-        const double left_us = fabs(each_us - (double)c[i].batch_mean_age_us);
+        const double left_us =
+            (double)route_estimate_left_us((uint64_t)each_us, c[i].batch_mean_age_us);
         if (each_us < sooner_max * (setup_us + run_us) && left_us < span_us) {
             runs += floor(c[i].batch_runs * (span_us - left_us) / each_us);
             best = best < 0 || v[i].mean_score_us < v[best].mean_score_us ? (ptrdiff_t)i : best;

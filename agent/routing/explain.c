@@ -177,7 +177,10 @@ static void write_score(struct json_w *w, const struct route_request *req,
     if (req->prefer_len != 0) {
         json_kv_u64(w, "preferences_held", v->preferred);
     }
-    if (v->batch_full) {
+    if (v->job_full) {
+        json_kv_bool(w, "job_full", true);
+    }
+    if (v->job_full && req->batch_waiting != 0) {
         json_kv_bool(w, "batch_full", true);
     }
 }
@@ -283,7 +286,10 @@ void route_to_json(struct json_w *w, const struct route_request *req,
     if (decision->hold >= 0 && decision->basis == ROUTE_BASIS_HOLD) {
         json_kv_str(w, "waits_for", candidates[decision->hold].node);
     }
-    if (decision->waits_for_batch) {
+    if (decision->waits_for_job) {
+        json_kv_bool(w, "waits_for_job", true);
+    }
+    if (decision->waits_for_job && req->batch_waiting != 0) {
         json_kv_bool(w, "waits_for_batch", true);
     }
     json_kv_bool(w, "possible", decision->possible);

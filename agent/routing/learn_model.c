@@ -152,6 +152,16 @@ const struct route_posterior *route_learn_model(struct route_learn *l, struct st
     return model_without(l, job, variant, j != NULL ? j->absent : 0);
 }
 
+static double count_variant_runs(const struct route_posterior *p)
+{
+    double runs = 0;
+
+    for (size_t i = 0; i < p->classes; i++) {
+        runs += p->class[i].own_runs;
+    }
+    return runs;
+}
+
 /* Returns the attempts on a class that make another trial less worth while. Successes of earlier
  * variants stop counting once this variant has lasted: an edit may have changed which class is
  * best. All entry nodes reach that point together and do not know of each other's trials, so it
@@ -161,16 +171,12 @@ static double count_tries(const struct route_posterior *p, const struct route_mo
 {
     static const double lasting_runs = 100;
     static const double retrial_share = 0.1;
-    double own_runs = 0;
 
     if (seen == NULL || seen->own_runs > 0 || seen->tries > seen->runs + 0.5) {
         return seen != NULL ? seen->tries : 0;
     }
-    for (size_t i = 0; i < p->classes; i++) {
-        own_runs += p->class[i].own_runs;
-    }
-    return own_runs >= lasting_runs && rng != NULL && rng_unit(rng) < retrial_share ? 0
-                                                                                    : seen->tries;
+    const bool has_lasted = count_variant_runs(p) >= lasting_runs;
+    return has_lasted && rng != NULL && rng_unit(rng) < retrial_share ? 0 : seen->tries;
 }
 
 /* Caches the prediction for each class during one call. There are few classes, so each is computed
@@ -273,6 +279,7 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
         }
     }
     compare_classes(&p, &fastest);
+    const double variant_runs = count_variant_runs(p.model);
     const uint64_t output_bytes = j != NULL ? predict_output_bytes(j, q->size_bytes) : 0;
     for (struct route_candidate *c = candidates; c < candidates + candidates_len; c++) {
         if (c->class_id.n == 0) {
@@ -293,6 +300,7 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
             .noise = sqrt(p.model->noise_var),
             .runs = p.model->n,
             .class_runs = m->seen != NULL ? m->seen->runs : 0,
+            .variant_runs = variant_runs,
             .class_tries = m->tries,
             .health = h,
             .may_try = q->rng != NULL && j != NULL && j->trial_left == 0 &&

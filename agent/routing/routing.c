@@ -87,12 +87,6 @@ bool route_lacks_cpu(const struct route_candidate *c, uint32_t cores_milli)
            (uint64_t)c->cpu_held_milli + cores_milli > c->cpu_room_milli;
 }
 
-bool route_has_room(const struct route_request *req, const struct route_candidate *c)
-{
-    return c->slots_free != 0 && req->memory_bytes <= c->memory_free_bytes &&
-           !route_lacks_cpu(c, route_cores_of(req));
-}
-
 /* Can the node ever take it (ROUTE_FIT, ROUTE_BUSY), and if not, why? */
 static struct route_verdict judge(const struct route_request *req, const struct route_candidate *c)
 {
@@ -120,8 +114,10 @@ static struct route_verdict judge(const struct route_request *req, const struct 
         v.kind = ROUTE_TOO_MANY_CPUS;
     } else if (c->refused) {
         v.kind = ROUTE_REFUSED;
-    } else if (!route_has_room(req, c)) {
-        v.kind = ROUTE_BUSY;
+    } else {
+        const enum route_room room = route_judge_room(req, c);
+        v.kind = room >= ROUTE_ROOM_FREE ? ROUTE_FIT : ROUTE_BUSY;
+        v.job_full = room == ROUTE_ROOM_TURN;
     }
     if (route_is_scored(&v) && (req->needs != NULL || req->disk_bytes != 0)) {
         route_data_judge(req, c, &v);
@@ -149,7 +145,7 @@ bool route_could_take(const struct route_request *req, const struct route_candid
 static bool eligible(const struct route_request *req, const struct route_candidate *c,
                      const struct route_verdict *v)
 {
-    return v->kind == ROUTE_FIT && !v->batch_full && (!req->probed_only || c->probed || c->local);
+    return v->kind == ROUTE_FIT && !v->job_full && (!req->probed_only || c->probed || c->local);
 }
 
 /* Is a to be taken before b? A total order: failures, preferences, score, local, draw, name. */
@@ -207,9 +203,10 @@ static ptrdiff_t worth_waiting(const struct route_request *req, const struct rou
     }
     for (size_t i = 0; i < n; i++) {
         /* A busy node that does not say for how long is not waited for. */
-        bool good =
-            broken ? c[i].fails != ROUTE_FAILS_ALL
-                   : c[i].run_us != 0 && c[i].wait_us != 0 && v[i].preferred >= v[chosen].preferred;
+        bool good = broken ? c[i].fails != ROUTE_FAILS_ALL
+                           : c[i].run_us != 0 && v[i].expected.wait_us != 0 &&
+                                 v[i].preferred >= v[chosen].preferred &&
+                                 !(v[i].job_full && req->batch_waiting != 0); /* batch.h decides */
         if (v[i].kind == ROUTE_BUSY && good && (best < 0 || before(c, v, i, (size_t)best, false))) {
             best = (ptrdiff_t)i;
         }
@@ -224,16 +221,17 @@ static ptrdiff_t worth_waiting(const struct route_request *req, const struct rou
     return req->waited_us < v[chosen].score_us - v[best].score_us ? best : -1;
 }
 
-/* Returns the node that suits a run of a batch better than `chosen` does, even if the run has to
- * wait there for the batch's other runs; or -1. */
-static ptrdiff_t find_batch_node(const struct route_request *req, const struct route_candidate *c,
-                                 size_t n, const struct route_verdict *v, ptrdiff_t chosen)
+/* Returns the node that suits the run better than `chosen` does, even if the run has to wait there
+ * for its job's other runs; or -1. */
+static ptrdiff_t find_node_for_turn(const struct route_request *req,
+                                    const struct route_candidate *c, size_t n,
+                                    const struct route_verdict *v, ptrdiff_t chosen)
 {
     ptrdiff_t best = -1;
 
-    /* The limit for batches must not send a run to a node where its job fails. */
-    for (size_t i = 0; i < n && req->batch_waiting != 0; i++) {
-        if (v[i].kind == ROUTE_FIT && v[i].batch_full &&
+    /* The job's share must not send a run to a node where the job fails. */
+    for (size_t i = 0; i < n; i++) {
+        if (route_is_scored(&v[i]) && v[i].job_full &&
             (chosen < 0 || c[i].fails < c[chosen].fails) &&
             (best < 0 || before(c, v, i, (size_t)best, true))) {
             best = (ptrdiff_t)i;
@@ -332,14 +330,15 @@ static void choose_learned(const struct route_request *req, const struct route_c
                            struct route_decision *d)
 {
     const ptrdiff_t alone = prefer_local(req, c, n, v, best_of(req, c, n, v, false));
-    const ptrdiff_t for_batch = find_batch_node(req, c, n, v, alone);
-    const ptrdiff_t best = for_batch >= 0 ? for_batch : alone;
+    const ptrdiff_t for_turn = find_node_for_turn(req, c, n, v, alone);
+    const ptrdiff_t best = for_turn >= 0 ? for_turn : alone;
 
     if (best < 0) {
         return;
     }
-    d->waits_for_batch = !eligible(req, &c[best], &v[best]);
-    d->hold = d->waits_for_batch ? best : worth_waiting(req, c, n, v, (size_t)best);
+    const bool is_full = !eligible(req, &c[best], &v[best]);
+    d->hold = is_full ? best : worth_waiting(req, c, n, v, (size_t)best);
+    d->waits_for_job = d->hold >= 0 && (is_full || v[d->hold].job_full);
     if (d->hold < 0) {
         d->chosen = best;
         d->basis = find_basis(req, c, n, v, timed, best);
@@ -420,7 +419,7 @@ void route_decide(const struct route_request *req, const struct route_candidate 
     const bool timed = route_score_candidates(req, candidates, candidates_len, verdicts);
     switch (req->policy) {
     case ROUTE_LEARNED:
-        route_batch_mark_full(req, candidates, candidates_len, verdicts);
+        route_batch_adjust(req, candidates, candidates_len, verdicts);
         choose_learned(req, candidates, candidates_len, verdicts, timed, &d);
         break;
     case ROUTE_LEAST_LOADED:
@@ -431,6 +430,10 @@ void route_decide(const struct route_request *req, const struct route_candidate 
     case ROUTE_RANDOM:
         choose_drawn(req, candidates, candidates_len, verdicts, &d);
         break;
+    }
+    if (d.chosen < 0 && req->policy != ROUTE_LEARNED) {
+        d.hold = find_node_for_turn(req, candidates, candidates_len, verdicts, -1);
+        d.waits_for_job = d.hold >= 0;
     }
     if (d.chosen < 0 && d.hold < 0) {
         d.basis = ROUTE_BASIS_NONE;

@@ -5,10 +5,10 @@
  * with a verdict for each candidate, so that `agent explain` shows what was really decided. Hard
  * filters come first (draining, the user's requirements, architecture, instructions that the image
  * needs, sizes that can never fit, volumes and devices: data.h), then whether the job fails there,
- * then the user's preferences, then room, then the policy:
+ * then the user's preferences, then room (sharing.h), then the policy:
  *
  *   learned         the least score (score.h). A run leaves the local node only for a trial or a
- *                   clear gain, and the runs of a batch wait for a free processor (batch.h).
+ *                   clear gain, and the last runs of a batch wait for a fast node (batch.h).
  *   least-loaded    the smallest share of its slots in use or waited for
  *   power-of-two    the less loaded of two drawn ones (Mitzenmacher 2001)
  *   random          one drawn
@@ -28,6 +28,7 @@
 #include <stdint.h>
 
 #include "agent/routing/profile.h"
+#include "agent/routing/sharing.h"
 #include "common/err.h"
 #include "common/json.h"
 #include "common/needs.h"
@@ -49,6 +50,7 @@ struct route_learned {
     double noise;          /* standard deviation of ln(one run's time) */
     double runs;           /* runs of the job that count, decayed */
     double class_runs;     /* of them on this class */
+    double variant_runs;   /* of them with this image, command and environment, on any class */
     double class_tries;    /* attempts there that make another trial less worth while */
     bool may_try;          /* no trial of the job is under way */
     double health;         /* ln(how much slower than its class the node is) */
@@ -94,12 +96,13 @@ struct route_candidate {
     uint32_t cpu_held_milli; /* the sum of cores_milli over the runs there */
     uint32_t cpu_room_milli; /* the node is busy for a run that would take the sum above this,
                                 unless the node holds nothing; 0: only slots bound the sum */
+    struct route_sharing sharing;
     unsigned slots;
     unsigned slots_free;
     unsigned queued; /* runs that wait there */
-    /* Runs of this run's batch that are placed there, and the times since they were placed. */
+    /* Runs of this run's batch that are placed there, and the mean time since then. */
     unsigned batch_runs;
-    uint64_t batch_mean_age_us, batch_oldest_us;
+    uint64_t batch_mean_age_us;
     enum route_fails fails;
     bool illegal_there;  /* the job has died of SIGILL on its class */
     bool failed_last;    /* for a retry: the job's newest failure was there */
@@ -148,8 +151,7 @@ struct route_request {
     uint64_t waited_us;
     /* Runs of this run's batch that could start now, with this run; 0: it belongs to no batch. */
     uint32_t batch_waiting;
-    /* For the batch's limit, if the run was created before its job was measured; 0: cores_milli. */
-    uint32_t batch_cores_milli;
+    struct route_turn turn;
     bool probed_only;            /* only probed candidates and the local one may be chosen */
     uint64_t memory_bytes;       /* that room is held for */
     uint64_t memory_limit_bytes; /* that the run may use at most; 0: the same */
@@ -236,7 +238,10 @@ struct route_verdict {
     enum route_caches cache;
     struct route_warmth warmth;
     struct route_times expected; /* only under the learned policy */
-    bool batch_full; /* the run's batch holds all processors there, so the node is not chosen */
+    /* The run has to wait there for a run of its own job, so the node is not chosen: the job has
+     * its share, or has only failed there and has a run of this batch there. */
+    bool job_full;
+    bool is_last; /* ROUTE_FIT only as one of the batch's last runs (route_turn.is_last) */
 };
 
 enum route_basis {
@@ -257,7 +262,7 @@ struct route_decision {
     ptrdiff_t chosen;      /* index of a candidate with ROUTE_FIT, or -1 */
     ptrdiff_t hold;        /* with ROUTE_BASIS_HOLD: the node that is worth waiting for; else -1 */
     ptrdiff_t start_ahead; /* a candidate that should start a worker for later runs, or -1 */
-    bool waits_for_batch;  /* with `hold`: the run waits until a run of its own batch has ended */
+    bool waits_for_job;    /* with `hold`: the run waits until a run of its own job has ended */
     bool possible;         /* some candidate could ever take it: waiting makes sense */
     bool equipped;         /* and one of them has its volumes and devices today */
     enum route_basis basis;
@@ -278,8 +283,11 @@ bool route_lacks_cpu(const struct route_candidate *c, uint32_t cores_milli);
 /* How many times as long the run takes on the candidate as it would there alone; at least 1. */
 double route_crowding(const struct route_request *req, const struct route_candidate *c);
 
-/* Are a slot, the run's memory and its processors free there? */
-bool route_has_room(const struct route_request *req, const struct route_candidate *c);
+/* Returns what a run of cores_milli takes that needs alone_us, on a node whose runs want `crowding`
+ * times its processors. */
+uint64_t route_stretch_us(uint64_t alone_us, uint32_t cores_milli, double crowding);
+/* Returns how much longer a run takes that was expected to take expected_us; 0 if both are 0. */
+uint64_t route_estimate_left_us(uint64_t expected_us, uint64_t age_us);
 
 /* Is it ROUTE_FIT or ROUTE_BUSY? */
 bool route_is_scored(const struct route_verdict *v);

@@ -41,25 +41,55 @@ uint64_t route_forward_us(uint64_t payload_bytes)
 
 /* Linux shares the processors among the runs that want them. A run that mostly waits is delayed
  * only in the part of its time in which it computes. */
+static double compute_slowdown(double cores_milli, double crowding)
+{
+    return 1 + fmin(cores_milli / 1000, 1) * fmax(0, crowding - 1);
+}
+
+uint64_t route_stretch_us(uint64_t alone_us, uint32_t cores_milli, double crowding)
+{
+    return round_us((double)alone_us * compute_slowdown(cores_milli, crowding));
+}
+
+uint64_t route_estimate_left_us(uint64_t expected_us, uint64_t age_us)
+{
+    /* A run that is overdue is expected to take as much longer again. */
+    return expected_us > age_us ? expected_us - age_us : age_us - expected_us;
+}
+
+/* Returns what the other runs on the candidate hold while this run is there. */
+static double sum_others_milli(const struct route_request *req, const struct route_candidate *c)
+{
+    const struct route_share share = route_find_share(&c->sharing, req->turn.key);
+    const bool replaces = share.runs != 0 && route_judge_room(req, c) == ROUTE_ROOM_TURN;
+
+    return fmax(0, c->cpu_held_milli - (replaces ? (double)share.held_milli / share.runs : 0));
+}
+
+static double compute_crowding(const struct route_request *req, const struct route_candidate *c,
+                               double others_milli)
+{
+    const double own = route_get_cores_on(req, c);
+
+    return c->cpu_milli != 0 ? route_cores_of(req) / own *
+                                   compute_slowdown(own, (own + others_milli) / c->cpu_milli)
+                             : 1;
+}
+
 double route_crowding(const struct route_request *req, const struct route_candidate *c)
 {
-    const double own = route_cores_of(req);
-    const double demand = own + c->cpu_held_milli;
-
-    if (c->cpu_milli == 0 || demand <= c->cpu_milli) {
-        return 1;
-    }
-    return 1 + fmin(own / 1000, 1) * (demand / c->cpu_milli - 1);
+    return compute_crowding(req, c, sum_others_milli(req, c));
 }
 
 /* Returns the sum of the delays that the run causes to the runs on the candidate, for each second
  * that it would take alone. They lose the processor time that it takes beyond what is idle. */
-static double estimate_harm(const struct route_request *req, const struct route_candidate *c)
+static double estimate_harm(const struct route_request *req, const struct route_candidate *c,
+                            double others_milli)
 {
-    const double own = route_cores_of(req);
-    const double taken = fmin(fmin(own, 1000), own + c->cpu_held_milli - c->cpu_milli);
+    const double own = route_get_cores_on(req, c);
+    const double taken = fmin(fmin(own, 1000), own + others_milli - c->cpu_milli);
 
-    return c->cpu_milli != 0 && taken > 0 ? taken / 1000 * c->cpu_held_milli / c->cpu_milli : 0;
+    return c->cpu_milli != 0 && taken > 0 ? taken / 1000 * others_milli / c->cpu_milli : 0;
 }
 
 double route_estimate_error_us(const struct route_candidate *a, const struct route_candidate *b)
@@ -91,13 +121,19 @@ static double count_cold_sharers(const struct route_request *req, const struct r
 static void score_times(const struct route_request *req, const struct route_candidate *c,
                         uint64_t mean_us, uint64_t drawn_us, struct route_verdict *v)
 {
-    const double crowding = route_crowding(req, c);
-    const double harm = estimate_harm(req, c);
+    const double others_milli = sum_others_milli(req, c);
+    const double crowding = compute_crowding(req, c, others_milli);
+    const double harm = estimate_harm(req, c, others_milli);
     const double cold_us = c->image_warm ? 0 : (double)c->cold_us;
     const double ready_us = (double)v->data_us + (double)v->warmth.wait_us;
     struct route_times *t = &v->expected;
 
     t->wait_us = c->wait_us;
+    if (v->job_full && t->wait_us == 0 && req->turn.alone_us != 0) {
+        /* The first of n runs that began at any time ends after 1 / (n + 1) of a run's time. */
+        const uint32_t runs = route_find_share(&c->sharing, req->turn.key).runs;
+        t->wait_us = round_us((double)mean_us * crowding / (runs + 1.0));
+    }
     t->transfer_us = c->forward_us + (c->local ? 0 : estimate_copy_us(c->learned.output_bytes));
     t->start_us = round_us(cold_us + ready_us);
     t->run_us = round_us((double)mean_us * crowding);

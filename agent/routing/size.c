@@ -1,4 +1,4 @@
-/* Decides a run's memory limit, memory reservation and CPU weight (size.h). */
+/* Decides a run's memory limit, memory reservation and processors (size.h). */
 #include "agent/routing/size.h"
 
 #include <math.h>
@@ -123,13 +123,8 @@ static void cpu_learned(const struct route_totals *known, struct route_size *s)
         return;
     }
     uint64_t milli = route_cores_bucket_top(route_dense_quantile(&known->cores, 0.95));
-    uint64_t weight = milli / 10; /* 100 per processor */
     s->cores_milli = (uint32_t)route_cores_mean(&known->cores);
     s->cores_p95_milli = (uint32_t)at_most(milli, UINT32_MAX);
-    s->cpu_weight = (uint32_t)at_most(weight, ROUTE_CPU_WEIGHT_MAX);
-    if (s->cpu_weight < ROUTE_CPU_WEIGHT_MIN) {
-        s->cpu_weight = ROUTE_CPU_WEIGHT_MIN;
-    }
 }
 
 void route_size_decide(const struct route_totals *known, const struct route_size_ask *ask,
@@ -222,6 +217,6 @@ void route_size_to_json(struct json_w *w, const struct route_size *s)
     json_kv_bool(w, "memory_follows_size", s->by_size);
     json_kv_real(w, "memory_margin", s->margin, 3);
     json_kv_real(w, "runs", s->runs, 1);
-    json_kv_u64(w, "cpu_weight", s->cpu_weight);
+    json_kv_u64(w, "cpu_weight", 100); /* deprecated, but programs may read the member */
     json_w_end(w);
 }

@@ -1,5 +1,5 @@
 /*
- * size - how much memory and which share of the processors a run gets.
+ * size - how much memory and how many processors a run gets.
  *
  * Pure rules over what was measured (learn.h). The learned value is the *reservation*: the memory
  * that placement counts on. It is p99 * (1 + margin) * (1 + 1/n), where p99 comes from the job's
@@ -18,8 +18,6 @@
 enum {
     ROUTE_MEMORY_FLOOR = 16 * 1024 * 1024,
     ROUTE_MEMORY_FIRST = 512 * 1024 * 1024,
-    ROUTE_CPU_WEIGHT_MIN = 10,
-    ROUTE_CPU_WEIGHT_MAX = 1000,
 };
 
 enum route_size_basis {
@@ -46,8 +44,7 @@ struct route_size {
     bool needs_disk;        /* a run of the job was killed because its files filled its memory */
     uint64_t p50_bytes, p95_bytes, p99_bytes;
     double margin;
-    double runs;         /* the decayed number of runs behind the quantiles */
-    uint32_t cpu_weight; /* 100 is one processor; 0: nothing is known */
+    double runs; /* the decayed number of runs behind the quantiles */
     uint32_t cores_p95_milli;
     uint32_t cores_milli; /* the mean of the processors that a run keeps busy; 0: unknown */
 };

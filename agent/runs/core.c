@@ -43,7 +43,7 @@ struct runs_core *runs_core_free(struct runs_core *c)
     }
     runs_core_free_peers(c);
     runs_core_free_claims(c);
-    runs_core_release_batch_placements(&c->batched);
+    runs_core_release_placements(&c->placements);
     job_core_free(c->jobs);
     return mem_free(c);
 }
@@ -56,8 +56,8 @@ static void release_peer_capacity(struct runs_core *c, const struct job_event *e
     struct run run;
 
     if (p != NULL && job_core_run(c->jobs, ev->id, &run) && run.attempt == ev->attempt) {
-        runs_core_return_peer_capacity(p, capacity_reserve_of(&run.limits),
-                                       capacity_cores_of(&run.limits));
+        runs_core_end_placement(c, p, run.id, capacity_reserve_of(&run.limits),
+                                capacity_cores_of(&run.limits));
         runs_core_record_peer_measurements(c, &run, p, ev->result);
         p->blocked_ms = 0; /* the peer has a free slot now, even if it refused earlier */
         p->inventory_stale =
@@ -137,48 +137,66 @@ static uint64_t count_bytes_to_send(const struct run *run, const struct runs_cor
     return run->payload_bytes;
 }
 
-/* Computes a placement decision. `run` is NULL for a decision that is about no particular run. */
-static void decide_placement(struct runs_core *c, const struct run *run,
-                             const struct route_request *request, const struct runs_image *image,
-                             struct route_decision *ret, size_t *ret_len)
+/* The wait that a node publishes is for a whole free processor. A run that needs less or may pass
+ * does not wait, and the wait for a job's own share is estimated from the job's times (score.c). */
+static void correct_wait(const struct route_request *req, struct route_candidate *at)
+{
+    const enum route_room room = route_judge_room(req, at);
+
+    if (room != ROUTE_ROOM_NONE &&
+        (at->local || room != ROUTE_ROOM_FREE || route_lacks_cpu(at, 1000))) {
+        at->wait_us = 0;
+    }
+}
+
+/* Fills in the candidates, completes *req, and returns the number of candidates. `run` is NULL for
+ * a decision that is about no particular run. */
+static size_t describe_candidates(struct runs_core *c, const struct run *run,
+                                  struct route_request *req, const struct runs_image *image)
 {
     struct route_candidate *self = &c->candidates[0];
-    struct route_request req = *request;
     struct capacity_load load;
 
     capacity_load_of(c->capacity, c->now_ms, &load);
     if (run != NULL && run->queued_us != 0 && c->now_us > run_waits_since(run)) {
-        req.waited_us = (uint64_t)(c->now_us - run_waits_since(run));
+        req->waited_us = (uint64_t)(c->now_us - run_waits_since(run));
     }
-    *self = capacity_candidate_for(c->capacity, run != NULL ? &run->id : NULL, request);
+    *self = capacity_candidate(c->capacity);
+    const size_t len = runs_core_list_candidates(c, image->hash, req->image_bytes);
+    runs_core_predict_costs(c, run, req, len);
+    if (run != NULL) {
+        runs_core_describe_turn(c, run, req, len);
+    }
+    capacity_fit_candidate(c->capacity, run != NULL ? &run->id : NULL, req, self);
     self->queued = load.queued;
     self->workers = &c->workers;
     self->image_warm = image->warm;
-    self->cold_us = route_cold_us(&image->cold, request->image_bytes);
+    self->cold_us = route_cold_us(&image->cold, req->image_bytes);
     self->cold_runs = image->cold.runs;
-    if (self->slots_free == 0 || route_lacks_cpu(self, route_cores_of(&req))) {
-        self->wait_us = load.wait_us;
-    }
-    *ret_len = runs_core_list_candidates(c, image->hash, request->image_bytes);
-    for (size_t i = 1; i < *ret_len; i++) {
-        struct route_candidate *peer = &c->candidates[i];
-        peer->forward_us =
-            route_forward_us(run != NULL ? count_bytes_to_send(run, c->peers[i - 1]) : 0);
-        /* The wait that a peer publishes is for a whole free processor. A run that needs less, and
-         * fits now, does not have to wait. */
-        if (peer->slots_free != 0 && route_lacks_cpu(peer, 1000) &&
-            !route_lacks_cpu(peer, route_cores_of(&req))) {
-            peer->wait_us = 0;
-        }
-    }
+    self->wait_us = load.wait_us;
     if (run != NULL) {
-        runs_core_add_claimed_capacity(c, run->id, *ret_len);
+        runs_core_add_claimed_capacity(c, run->id, len);
     }
-    runs_core_predict_costs(c, run, &req, *ret_len);
-    if (run != NULL && req.batch_waiting != 0) {
-        runs_core_count_batch_placements(c, run, *ret_len);
+    for (size_t i = 0; i < len; i++) {
+        if (i != 0) {
+            c->candidates[i].forward_us =
+                route_forward_us(run != NULL ? count_bytes_to_send(run, c->peers[i - 1]) : 0);
+        }
+        correct_wait(req, &c->candidates[i]);
     }
-    route_decide(&req, c->candidates, *ret_len, c->verdicts, ret);
+    if (run != NULL && req->batch_waiting != 0) {
+        runs_core_count_batch_placements(c, run, len);
+    }
+    return len;
+}
+
+/* Computes a placement decision, and completes *req. */
+static void decide_placement(struct runs_core *c, const struct run *run, struct route_request *req,
+                             const struct runs_image *image, struct route_decision *ret,
+                             size_t *ret_len)
+{
+    *ret_len = describe_candidates(c, run, req, image);
+    route_decide(req, c->candidates, *ret_len, c->verdicts, ret);
 }
 
 void runs_core_preview_placement(struct runs_core *c, const struct run *run,
@@ -187,9 +205,17 @@ void runs_core_preview_placement(struct runs_core *c, const struct run *run,
 {
     struct rng before = c->rng;
 
-    decide_placement(c, run, request, image, &ret->decision, &ret->candidates_len);
+    ret->candidates_len = describe_candidates(c, run, request, image);
+    if (!route_has_room(request, &c->candidates[0])) {
+        c->candidates[0].wait_us = route_judge_room(request, &c->candidates[0]) == ROUTE_ROOM_NONE
+                                       ? capacity_estimate_first_end_us(c->capacity)
+                                       : 0;
+    }
+    if (run != NULL) {
+        runs_core_predict_wait(c, run, request, ret->candidates_len);
+    }
+    route_decide(request, c->candidates, ret->candidates_len, c->verdicts, &ret->decision);
     c->rng = before; /* a trial decision must not change the random draws of later ones */
-    request->policy = c->policy;
     ret->decided = true;
     ret->candidates = c->candidates;
     ret->verdicts = c->verdicts;
@@ -206,7 +232,7 @@ size_t runs_core_choose_peers_to_probe(struct runs_core *c, const struct run *ru
 
     decide_placement(c, run, &req, &place->image, &d, &len);
     c->rng = before; /* the real decision has to use the same random draws */
-    if (req.has_worker && d.hold > 0 && !d.waits_for_batch && !c->candidates[d.hold].probed &&
+    if (req.has_worker && d.hold > 0 && !d.waits_for_job && !c->candidates[d.hold].probed &&
         max != 0) {
         /* The decision is to wait for a busy worker on a peer. Probe that peer: short runs end long
          * before its next load row arrives. */
@@ -216,7 +242,6 @@ size_t runs_core_choose_peers_to_probe(struct runs_core *c, const struct run *ru
     if (c->policy != ROUTE_LEARNED || d.chosen <= 0 || c->candidates[d.chosen].probed) {
         return 0;
     }
-    req.policy = c->policy;
     max = max < RUNS_PROBES_MAX ? max : RUNS_PROBES_MAX;
     size_t n = route_shortlist(&req, c->candidates, len, c->verdicts, max, at);
     for (size_t i = 0; i < n; i++) {
@@ -229,10 +254,11 @@ bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request 
                                 struct route_verdict *verdict)
 {
     const struct runs_image anywhere = { .warm = true, .here = true };
+    struct route_request req = *request;
     struct route_decision decision;
     size_t n;
 
-    decide_placement(c, NULL, request, &anywhere, &decision, &n);
+    decide_placement(c, NULL, &req, &anywhere, &decision, &n);
     *verdict = c->verdicts[0];
     if (verdict->kind == ROUTE_DRAINING) {
         return true; /* a draining node's resources are not checked, so it might fit */
@@ -364,16 +390,40 @@ static bool is_worker_prestart_due(struct runs_core *c, struct str job, struct s
 }
 
 static void record_placement_choice(struct runs_core *c, const struct run *run,
-                                    const struct route_request *req, struct runs_effects *fx)
+                                    struct route_request *req, struct runs_effects *fx)
 {
     const ptrdiff_t ahead = fx->decision.start_ahead;
+    const size_t chosen = (size_t)fx->decision.chosen;
 
-    runs_core_record_chosen_node(c, run, (size_t)fx->decision.chosen, fx->candidates_len);
-    if (req->batch_waiting != 0) {
-        runs_core_record_batch_placement(c, run, (size_t)fx->decision.chosen);
+    req->turn.is_last = c->verdicts[chosen].is_last;
+    if (req->turn.alone_us != 0 && c->candidates[chosen].learned.mean_us != 0) {
+        req->turn.alone_us = c->candidates[chosen].learned.mean_us;
+    }
+    runs_core_record_chosen_node(c, run, chosen, fx->candidates_len);
+    if (req->batch_waiting != 0 || chosen != 0) {
+        runs_core_record_placement(c, run, req, chosen);
     }
     if (ahead >= 0 && is_worker_prestart_due(c, req->job, c->candidates[ahead].node)) {
         fx->start_ahead = c->candidates[ahead].node.p;
+    }
+}
+
+/* Makes *answer the event for a run that has found no room. A run that waits for its job's share
+ * or for another node must not keep this node's room from other runs. */
+static void describe_wait(struct runs_core *c, const struct runs_effects *fx,
+                          struct job_event *answer)
+{
+    const struct route_verdict *here = &fx->verdicts[0];
+    const bool lacks_room = here->kind == ROUTE_BUSY && !here->job_full;
+
+    answer->type = JOB_EV_NO_ROOM;
+    answer->waits_for =
+        fx->decision.possible && fx->decision.equipped ? RUN_WAITS_ROOM : RUN_WAITS_NODE;
+    answer->awaits_own = fx->decision.waits_for_job;
+    answer->elsewhere =
+        answer->awaits_own ? !lacks_room : fx->decision.hold > 0 || !route_is_scored(here);
+    if (lacks_room) {
+        c->wanted_ms = c->now_ms + WANTED_MS;
     }
 }
 
@@ -381,12 +431,12 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
 {
     struct job_event answer = ev->job;
     struct job_result refusal = { .reason = RUN_REASON_NO_MATCH, .exit_code = -1 };
+    struct route_request req = ev->request;
     struct err why = { 0 };
     struct run run;
     bool known = job_core_run(c->jobs, ev->job.id, &run);
 
-    decide_placement(c, known ? &run : NULL, &ev->request, &ev->image, &fx->decision,
-                     &fx->candidates_len);
+    decide_placement(c, known ? &run : NULL, &req, &ev->image, &fx->decision, &fx->candidates_len);
     const bool no_match = !fx->decision.possible && c->now_ms >= c->settled_ms &&
                           !is_any_node_draining(c, fx->candidates_len) &&
                           ev->absent != RUNS_ABSENT_FITS;
@@ -401,26 +451,19 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
         fx->decision.chosen = -1; /* too many peers have refused although they seemed free */
     }
     if (known && fx->decision.chosen >= 0) {
-        record_placement_choice(c, &run, &ev->request, fx);
+        record_placement_choice(c, &run, &req, fx);
     }
+    fx->turn = req.turn;
     if (fx->decision.chosen > 0) {
         struct runs_core_peer *p = c->peers[fx->decision.chosen - 1];
-        runs_core_reserve_peer_capacity(p, ev->request.memory_bytes, route_cores_of(&ev->request));
+        runs_core_reserve_peer_capacity(
+            p, &req, route_get_cores_on(&req, &c->candidates[fx->decision.chosen]));
         fx->offer = p->name;
         return;
     }
-    answer.type = JOB_EV_NO_ROOM;
-    answer.waits_for =
-        fx->decision.possible && fx->decision.equipped ? RUN_WAITS_ROOM : RUN_WAITS_NODE;
-    answer.awaits_own = fx->decision.waits_for_batch;
-    answer.elsewhere = fx->decision.hold > 0 ||
-                       (answer.awaits_own && fx->verdicts[0].kind == ROUTE_FIT) ||
-                       (fx->verdicts[0].kind != ROUTE_BUSY && fx->verdicts[0].kind != ROUTE_FIT);
-    if (fx->verdicts[0].kind == ROUTE_BUSY) {
-        c->wanted_ms = c->now_ms + WANTED_MS;
-    }
+    describe_wait(c, fx, &answer);
     if (fx->decision.chosen == 0 &&
-        capacity_hold_for(c->capacity, answer.id, answer.attempt, &ev->request) == 0) {
+        capacity_hold_for(c->capacity, answer.id, answer.attempt, &req) == 0) {
         answer.type = JOB_EV_PLACED;
         answer.elsewhere = false;
         answer.node = c->candidates[0].node.p;
@@ -431,11 +474,26 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
     }
     job_step(c->jobs, &answer, &fx->jobs);
     if (answer.type == JOB_EV_NO_ROOM && known) {
-        runs_core_update_unplaced_run_claim(c, &run, &ev->request, fx);
+        runs_core_update_unplaced_run_claim(c, &run, &req, fx);
     }
     if (answer.type == JOB_EV_PLACED && !is_attempt_still_placed(c, &answer)) {
         fx->capacity_freed = capacity_release(c->capacity, answer.id, answer.attempt);
     }
+}
+
+/* Does the load that came with a refusal show that the run has to wait for its own job there? */
+static bool is_refused_for_turn(const struct runs_core_peer *p, const struct runs_event *ev)
+{
+    const struct route_candidate there = { .memory_bytes = p->p.size.memory_bytes,
+                                           .memory_free_bytes = ev->peer.memory_free_bytes,
+                                           .cpu_milli = p->p.size.cpu_milli,
+                                           .cpu_held_milli = ev->peer.cpu.held_milli,
+                                           .cpu_room_milli = p->p.size.cpu_room_milli,
+                                           .sharing = ev->peer.cpu.sharing,
+                                           .slots = p->p.size.slots,
+                                           .slots_free = ev->peer.slots_free };
+
+    return route_judge_room(&ev->request, &there) == ROUTE_ROOM_TURN;
 }
 
 static void handle_offer_response(struct runs_core *c, const struct runs_event *ev,
@@ -451,8 +509,8 @@ static void handle_offer_response(struct runs_core *c, const struct runs_event *
         job_step(c->jobs, &answer, &fx->jobs);
         fx->recall = !is_attempt_still_placed(c, &answer);
         if (fx->recall && p != NULL) {
-            runs_core_return_peer_capacity(p, ev->request.memory_bytes,
-                                           route_cores_of(&ev->request));
+            runs_core_end_placement(c, p, ev->job.id, ev->request.memory_bytes,
+                                    route_cores_of(&ev->request));
         }
         return;
     }
@@ -463,8 +521,13 @@ static void handle_offer_response(struct runs_core *c, const struct runs_event *
     /* The peer has not taken the run. Undo the reservation, and send the peer no offers for a
      * while. Do not mark it as full: it publishes its load only on a change, so capacity that is
      * free again soon would go unnoticed. */
-    runs_core_return_peer_capacity(p, ev->request.memory_bytes, route_cores_of(&ev->request));
-    if (ev->offered == RUNS_OFFER_REFUSED) {
+    runs_core_end_placement(c, p, ev->job.id, ev->request.memory_bytes,
+                            route_cores_of(&ev->request));
+    p->lets_pass = ev->offered == RUNS_OFFER_REFUSED && !ev->request.turn.is_short &&
+                   ev->request.turn.priority == 0;
+    if (ev->offered == RUNS_OFFER_REFUSED && is_refused_for_turn(p, ev)) {
+        runs_core_apply_probe_result(c, &ev->peer); /* which keeps only this job off the peer */
+    } else if (ev->offered == RUNS_OFFER_REFUSED) {
         uint64_t wait_ms = ev->peer.wait_us / 1000;
         wait_ms = wait_ms < RUNS_REFUSED_MIN_MS ? RUNS_REFUSED_MIN_MS : wait_ms;
         p->blocked_ms = c->now_ms + (wait_ms < RUNS_REFUSED_MS ? wait_ms : RUNS_REFUSED_MS);

@@ -94,7 +94,7 @@ struct runs_peer {
 
 enum runs_offer_end {
     RUNS_OFFER_ACCEPTED,
-    RUNS_OFFER_REFUSED,  /* peer.wait_us is the wait that the peer expects */
+    RUNS_OFFER_REFUSED,  /* `peer` has the peer's load, and the wait that it expects */
     RUNS_OFFER_UNREACHED /* the peer has certainly not accepted the run */
 };
 
@@ -145,7 +145,8 @@ struct runs_effects {
     const struct route_verdict *verdicts;
     size_t candidates_len;
     struct route_decision decision;
-    const char *offer; /* the peer to offer the run to, or NULL */
+    struct route_turn turn; /* the request's, with what the core has added; an offer carries it */
+    const char *offer;      /* the peer to offer the run to, or NULL */
     /* The node, perhaps this one, that should start a worker for the job's later runs; or NULL. */
     const char *start_ahead;
     bool ask_absent; /* no live node fits: send PLACE again, with `absent` filled in */

@@ -148,6 +148,8 @@ static uint64_t estimate_node_shortfall(const struct runs_core *c, const struct 
         n->stock == NULL ? 0
                          : compute_shortfall(req->disk_bytes, n->stock->disk_bytes, n->disk_bytes),
         c->verdicts[i].kind == ROUTE_DEVICE_TAKEN ? 1000 : 0,
+        /* The job has its turn there anyway, so a node that other jobs fill comes first. */
+        c->verdicts[i].job_full ? 2000 : 0,
     };
     uint64_t most = 0;
 
@@ -178,11 +180,14 @@ static size_t find_best_node_to_claim(const struct runs_core *c, const struct ro
     return best;
 }
 
-static void set_claimed_resources(struct peer_capacity *capacity, const struct route_request *req)
+static void set_claimed_resources(struct peer_capacity *capacity, const struct route_request *req,
+                                  const struct route_candidate *at)
 {
     capacity->memory_bytes = req->memory_bytes;
     capacity->disk_bytes = req->disk_bytes;
-    capacity->cores_milli = route_cores_of(req);
+    capacity->cores_milli = route_get_cores_on(req, at);
+    capacity->key = req->turn.key;
+    capacity->is_for_share = route_judge_room(req, at) == ROUTE_ROOM_TURN;
     capacity->devices_len = req->needs != NULL ? req->needs->devices_len : 0;
     if (capacity->devices_len != 0) {
         memcpy(capacity->devices, req->needs->devices, sizeof capacity->devices);
@@ -213,6 +218,27 @@ static size_t choose_claim_node(struct runs_core *c, struct runs_capacity_claim 
     return other;
 }
 
+/* Returns the candidate for the run's claim, which may be NULL so far; `len` if there is none. */
+static size_t choose_node_for_claim(struct runs_core *c, struct runs_capacity_claim *claim,
+                                    const struct route_request *req, const struct runs_effects *fx)
+{
+    const size_t len = fx->candidates_len;
+    const ptrdiff_t hold = fx->decision.hold;
+    bool has_room = false;
+
+    for (size_t i = 0; i < len; i++) {
+        has_room = has_room || c->verdicts[i].kind == ROUTE_FIT;
+    }
+    if (hold < 0 || (fx->decision.waits_for_job && !has_room)) {
+        return claim == NULL ? find_best_node_to_claim(c, req, len, len)
+                             : choose_claim_node(c, claim, req, len);
+    }
+    /* Placement has passed over free capacity to wait for a better node. */
+    return can_claim_capacity_on_node(c, (size_t)hold) && c->verdicts[hold].kind != ROUTE_FIT
+               ? (size_t)hold
+               : len;
+}
+
 void runs_core_update_unplaced_run_claim(struct runs_core *c, const struct run *run,
                                          const struct route_request *req, struct runs_effects *fx)
 {
@@ -228,13 +254,7 @@ void runs_core_update_unplaced_run_claim(struct runs_core *c, const struct run *
     if (waited_ms < due_ms || job_core_waits(c->jobs, run->id) == JOB_WAITS_NOT) {
         return;
     }
-    /* If placement passed over free capacity to wait for a better node, claim that node. */
-    const ptrdiff_t hold = fx->decision.hold;
-    const size_t at = fx->decision.waits_for_batch ? len /* no other job is overtaking the run */
-                      : hold >= 0
-                          ? (can_claim_capacity_on_node(c, (size_t)hold) ? (size_t)hold : len)
-                      : is_new ? find_best_node_to_claim(c, req, len, len)
-                               : choose_claim_node(c, claim, req, len);
+    const size_t at = choose_node_for_claim(c, claim, req, fx);
     if (at == len) {
         fx->capacity_freed = (!is_new && remove_claim(c, claim)) || fx->capacity_freed;
         return;
@@ -243,7 +263,7 @@ void runs_core_update_unplaced_run_claim(struct runs_core *c, const struct run *
                                      fx)) == NULL) {
         return;
     }
-    set_claimed_resources(&claim->capacity, req);
+    set_claimed_resources(&claim->capacity, req, &c->candidates[at]);
     claim->missed_ms = c->now_ms;
     if (is_new || !is_claim_on_node(c, claim, at)) {
         fx->capacity_freed = (!is_new && withdraw_claim(c, claim)) || fx->capacity_freed;
@@ -271,6 +291,7 @@ void runs_core_add_claimed_capacity(struct runs_core *c, struct ulid run, size_t
             peer->cpu_held_milli = peer->cpu_room_milli == 0 || peer->cpu_held_milli < most
                                        ? peer->cpu_held_milli
                                        : most;
+            route_list_share(&peer->sharing, &(struct route_share){ .key = claim->capacity.key });
             peer->stock = NULL;
             peer->wait_us = 0;
             peer->probed = true;

@@ -7,7 +7,7 @@
 
 enum { RUNS_AHEAD_JOBS = 64 };
 
-struct runs_batched; /* core_batches.c */
+struct runs_placement; /* core_placements.c */
 
 struct runs_core_peer {
     struct runs_peer p; /* its facts, images and workers point to memory that this struct owns */
@@ -19,6 +19,7 @@ struct runs_core_peer {
     struct facts_cpu probe_cpu;
     uint64_t probe_memory_free, probe_wait_us;
     uint64_t blocked_ms; /* the peer gets no offers before this time */
+    bool lets_pass;      /* but for those of runs that pass: it has refused only an ordinary run */
     /* a run of this node has freed disk or devices there since p.stock was published */
     bool inventory_stale;
     struct route_workers workers; /* as in the peer's load row */
@@ -27,7 +28,7 @@ struct runs_core_peer {
     struct route_workers fresh_workers;
     uint64_t fresh_workers_ms; /* when fresh_workers was last updated; 0: never */
     uint64_t fresh_whole_ms; /* when the whole list was updated; a run's end updates only one job */
-    struct runs_batched *batched; /* runs of this node's batches that were placed on the peer */
+    struct runs_placement *placements; /* this node's runs that were placed on the peer */
     struct route_fact *facts;
     char *facts_text; /* what the facts' strings point into */
     uint64_t *images; /* sorted */
@@ -49,9 +50,9 @@ struct runs_core {
     size_t peers_len, peers_cap;
     struct route_learn *learn; /* owned by the caller; may be NULL */
     enum route_policy policy;
-    struct route_workers workers; /* of this node */
-    struct rng rng;               /* for placement's random draws and tie-breaks */
-    struct runs_batched *batched; /* runs of batches that were placed on this node */
+    struct route_workers workers;      /* of this node */
+    struct rng rng;                    /* for placement's random draws and tie-breaks */
+    struct runs_placement *placements; /* runs of batches that were placed on this node */
     /* Paces the requests to start a worker ahead. The hash of the job's name selects the entry. */
     struct runs_ahead {
         uint32_t job_and_node; /* a hash */
@@ -91,11 +92,23 @@ void runs_core_on_claim_answer(struct runs_core *c, struct ulid run, const char 
 bool runs_core_claims_tick(struct runs_core *c);
 uint64_t runs_core_get_claims_deadline_ms(const struct runs_core *c);
 void runs_core_free_claims(struct runs_core *c);
-/* Records that a run of a batch goes to this candidate (core_batches.c). */
-void runs_core_record_batch_placement(struct runs_core *c, const struct run *run, size_t candidate);
+/* Records that the run goes to this candidate (core_placements.c). */
+void runs_core_record_placement(struct runs_core *c, const struct run *run,
+                                const struct route_request *req, size_t candidate);
+/* Gives a run's capacity back to this node's view of the peer. cores_milli is used if the placement
+ * was not recorded. */
+void runs_core_end_placement(struct runs_core *c, struct runs_core_peer *p, struct ulid run,
+                             uint64_t memory_bytes, uint32_t cores_milli);
 /* Counts the other active runs of the run's batch into candidates[0 … len - 1]. */
 void runs_core_count_batch_placements(struct runs_core *c, const struct run *run, size_t len);
-void runs_core_release_batch_placements(struct runs_batched **list);
+void runs_core_release_placements(struct runs_placement **list);
+/* Adds to req->turn what was learned and what the queue knows (core_turn.c). The candidates have
+ * their predictions. */
+void runs_core_describe_turn(struct runs_core *c, const struct run *run, struct route_request *req,
+                             size_t len);
+/* Sets wait_us of the candidates without room by the run's place in the queue. This is slow. */
+void runs_core_predict_wait(struct runs_core *c, const struct run *run,
+                            const struct route_request *req, size_t len);
 /* Records that the last decision, among `len` candidates, sends the run to candidates[chosen]. */
 void runs_core_record_chosen_node(struct runs_core *c, const struct run *run, size_t chosen,
                                   size_t len);
@@ -112,7 +125,7 @@ void runs_core_apply_probe_result(struct runs_core *c,
                                   const struct runs_peer *p); /* RUNS_EV_PROBED */
 /* These two functions adjust this node's view of a peer's load: `reserve` when a run is offered to
  * the peer, `return` when the run no longer needs its capacity there. */
-void runs_core_reserve_peer_capacity(struct runs_core_peer *p, uint64_t memory_bytes,
+void runs_core_reserve_peer_capacity(struct runs_core_peer *p, const struct route_request *req,
                                      uint32_t cores_milli);
 void runs_core_return_peer_capacity(struct runs_core_peer *p, uint64_t memory_bytes,
                                     uint32_t cores_milli);

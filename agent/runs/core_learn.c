@@ -31,16 +31,6 @@ static uint64_t get_mean_io_bytes(const struct runs_core *c, const struct route_
     return bytes < most ? (uint64_t)bytes : (uint64_t)most;
 }
 
-/* Returns the processors that a run of this job keeps busy, in thousandths; 0: not known. */
-static uint32_t get_learned_cores(const struct runs_core *c, const struct route_query *q)
-{
-    struct route_totals t;
-
-    return route_learn_totals(c->learn, q->job, q->variant, &t)
-               ? (uint32_t)route_cores_mean(&t.cores)
-               : 0;
-}
-
 /* Fills in the candidates' node classes and, if there is a run, its predicted cost on each. */
 void runs_core_predict_costs(struct runs_core *c, const struct run *run, struct route_request *req,
                              size_t len)
@@ -67,9 +57,6 @@ void runs_core_predict_costs(struct runs_core *c, const struct run *run, struct 
                                        .absent = req->absent,
                                        .rng = &c->rng };
         route_learn_predict(c->learn, &q, c->candidates, len);
-        if (req->batch_waiting != 0 && len > 1 && req->cores_milli == req->cpu_milli) {
-            req->batch_cores_milli = get_learned_cores(c, &q);
-        }
         req->io_bytes = req->disk_bytes != 0 || req->needs != NULL ? get_mean_io_bytes(c, &q) : 0;
     }
 }

@@ -62,7 +62,7 @@ static void peer_free(struct runs_core_peer *p)
 {
     free_peer_facts(p);
     free_peer_images(p);
-    runs_core_release_batch_placements(&p->batched);
+    runs_core_release_placements(&p->placements);
     mem_free(p);
 }
 
@@ -241,6 +241,7 @@ bool runs_core_update_peer(struct runs_core *c, const struct runs_peer *p)
     if ((p->has & RUNS_PEER_HAS_LOAD) != 0) {
         more = more || p->slots_free > peer->p.slots_free ||
                p->cpu.held_milli < peer->p.cpu.held_milli ||
+               route_sharing_has_eased(&peer->p.cpu.sharing, &p->cpu.sharing) ||
                p->memory_free_bytes > peer->p.memory_free_bytes ||
                route_stock_grew(&peer->p.stock, &p->stock);
         peer->p.stock = p->stock;
@@ -289,17 +290,21 @@ void runs_core_peer_set_idle_workers(const struct runs_core *c, struct runs_core
     route_workers_set_idle(&p->fresh_workers, route_kind_hash(job));
 }
 
-static void reserve_cpu(struct facts_cpu *cpu, uint32_t cores_milli)
+static void reserve_cpu(struct facts_cpu *cpu, const struct route_request *req,
+                        uint32_t cores_milli)
 {
     cpu->held_milli =
         cpu->held_milli < UINT32_MAX - cores_milli ? cpu->held_milli + cores_milli : UINT32_MAX;
+    route_sharing_add(&cpu->sharing, req, cores_milli);
 }
 
-void runs_core_reserve_peer_capacity(struct runs_core_peer *p, uint64_t memory_bytes,
+void runs_core_reserve_peer_capacity(struct runs_core_peer *p, const struct route_request *req,
                                      uint32_t cores_milli)
 {
-    reserve_cpu(&p->probe_cpu, cores_milli);
-    reserve_cpu(&p->p.cpu, cores_milli);
+    const uint64_t memory_bytes = req->memory_bytes;
+
+    reserve_cpu(&p->probe_cpu, req, cores_milli);
+    reserve_cpu(&p->p.cpu, req, cores_milli);
     p->probe_slots_free -= p->probe_slots_free > 0 ? 1 : 0;
     p->probe_memory_free -=
         p->probe_memory_free > memory_bytes ? memory_bytes : p->probe_memory_free;
@@ -351,6 +356,7 @@ size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t i
             .cpu_milli = p->p.size.cpu_milli,
             .cpu_held_milli = probed ? p->probe_cpu.held_milli : p->p.cpu.held_milli,
             .cpu_room_milli = p->p.size.cpu_room_milli,
+            .sharing = probed ? p->probe_cpu.sharing : p->p.cpu.sharing,
             .slots = p->p.size.slots,
             .slots_free = blocked  ? 0
                           : probed ? p->probe_slots_free
@@ -366,6 +372,9 @@ size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t i
             .facts = p->p.facts,
             .facts_len = p->p.facts_len,
         };
+        if (blocked && !p->lets_pass) {
+            c->candidates[i + 1].sharing.kept_slots = 0;
+        }
     }
     return c->peers_len + 1;
 }

@@ -216,11 +216,13 @@ static void handle_offer_refused(struct runs_remote *r, const struct peer_answer
                              .job = { .id = r->id, .attempt = r->attempt },
                              .peer = { .name = r->peer },
                              .request = { .memory_bytes = r->memory_bytes,
-                                          .cores_milli = r->cores_milli },
+                                          .cores_milli = r->cores_milli,
+                                          .turn = r->turn },
                              .offered = a != NULL ? RUNS_OFFER_REFUSED : RUNS_OFFER_UNREACHED };
 
     if (a != NULL) {
         ev.peer.slots_free = a->slots_free;
+        ev.peer.cpu = a->cpu;
         ev.peer.memory_free_bytes = a->memory_free_bytes;
         ev.peer.wait_us = a->wait_us;
     }
@@ -273,8 +275,10 @@ static void on_offer_response(void *arg, const struct peer_call_end *end)
 }
 
 void runs_offer_run_to_peer(struct node *n, struct runs_placing *p, const struct run *run,
-                            const struct job *job, struct str payload, const char *peer)
+                            const struct job *job, struct str payload,
+                            const struct runs_outcome *to)
 {
+    const char *peer = to->offer;
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct runs_remote *old = runs_find_remote_attempt(n, run->id);
 
@@ -286,9 +290,10 @@ void runs_offer_run_to_peer(struct node *n, struct runs_placing *p, const struct
     _Static_assert((int)JOB_BODY_MAX <= PEER_MSG_PAYLOAD_MAX, "a row fits into an offer");
     /* The peer links or downloads a large payload itself. */
     const struct runs_replication *c = runs_replication_find(n, run->id);
-    peer_write_offer_with_payload_link(&body, run, job, payload, c != NULL ? c->linked : NULL);
+    peer_write_placed_offer(&body, run, job, payload, c != NULL ? c->linked : NULL, &to->turn);
     struct runs_remote *r = create_remote_attempt(n, run, peer);
     r->placing = p;
+    r->turn = to->turn;
     r->state = REMOTE_OFFERED;
     r->offer =
         peer_post(n, scope_of(r), peer, "/v1/peer/offer", &body, OFFER_MS, on_offer_response, r);

@@ -138,6 +138,7 @@ static inline struct job_core *get_run_queue(const struct node *n)
 struct runs_outcome {
     char offer[RUN_NODE_CAP];       /* the peer to offer the run to; "": none */
     char start_ahead[RUN_NODE_CAP]; /* as in struct runs_effects; "": none */
+    struct route_turn turn;         /* as in struct runs_effects */
     bool ask_absent;                /* as in struct runs_effects */
     bool recall; /* the accepted attempt is no longer wanted, so cancel it at the peer */
 };
@@ -231,10 +232,12 @@ struct runs_remote {
     struct runs_placing *placing; /* only in REMOTE_OFFERED */
     uint64_t memory_bytes;
     uint32_t cores_milli;
+    struct route_turn turn;       /* as offered */
     struct run_progress progress; /* from the peer's last report */
 };
 void runs_offer_run_to_peer(struct node *n, struct runs_placing *p, const struct run *run,
-                            const struct job *job, struct str payload, const char *peer);
+                            const struct job *job, struct str payload,
+                            const struct runs_outcome *to);
 struct runs_remote *runs_find_remote_attempt(const struct node *n, struct ulid id);
 /* Cancels an attempt on a peer. Returns false if no peer has that attempt. */
 bool runs_stop_remote_attempt(struct node *n, struct ulid id, uint32_t attempt);

@@ -250,6 +250,7 @@ struct runs_outcome runs_process_event(struct node *n, struct runs_event *ev)
     ev->job.now_us = sys_wall_us();
     runs_core_handle_event(r->core, ev, &fx);
     if (fx.decided) {
+        said.turn = fx.turn;
         runs_decision_keep(n, ev, &fx);
         telemetry_count(n->metrics, TELEMETRY_ROUTE_DECISIONS_TOTAL,
                         TELEMETRY_LABELS(route_basis_name(fx.decision.basis)), 1);

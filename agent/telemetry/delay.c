@@ -88,6 +88,42 @@ static bool add_interval(struct telemetry_delay *d, const struct telemetry_readi
     return some > elapsed / 50 && (delayed || edge);
 }
 
+/* The kernel averages the wait over a run's threads. So the processors that a run wants are at
+ * least its use plus its wait, and its use divided by the part of the time without a wait. */
+static double compute_demand(const struct telemetry_demand_sums *s)
+{
+    const double cpu = (double)s->cpu_us / (double)s->elapsed_us;
+    const double wait = (double)s->wait_us / (double)s->elapsed_us;
+    const double by_threads = cpu / within(1 - wait, 0.05, 1);
+
+    return cpu + wait > by_threads ? cpu + wait : by_threads;
+}
+
+static void add_demand(struct telemetry_delay *d, const struct telemetry_reading *now,
+                       uint64_t elapsed, double crowding)
+{
+    const uint64_t cpu = since(d->cpu_us, now->cpu_total_us);
+    const uint64_t by_load = (uint64_t)within((double)cpu * (crowding - 1), 0,
+                                              (double)elapsed * (1 - 1 / within(crowding, 1, 1e6)));
+    const uint64_t wait = (d->has & PRESSURE) == PRESSURE
+                              ? lesser(since(d->some_us, now->psi_cpu_us), elapsed)
+                              : by_load;
+    struct telemetry_demand_sums *sums[] = { &d->demand.all, &d->demand.recent };
+
+    for (size_t i = 0; i < 2; i++) {
+        sums[i]->elapsed_us += elapsed;
+        sums[i]->cpu_us += cpu;
+        sums[i]->wait_us += wait;
+    }
+    if (d->demand.recent.elapsed_us >= TELEMETRY_DEMAND_US) {
+        const double all = compute_demand(&d->demand.all);
+        const double recent = compute_demand(&d->demand.recent);
+        d->demand.milli = (uint32_t)(1000 * within(all > recent ? all : recent, 0, cpus_of(d)));
+        d->demand.is_measured = true;
+        d->demand.recent = (struct telemetry_demand_sums){ 0 };
+    }
+}
+
 static void add(struct telemetry_delay *d, const struct telemetry_reading *now, uint64_t at_us,
                 uint32_t held_milli, bool last)
 {
@@ -96,6 +132,7 @@ static void add(struct telemetry_delay *d, const struct telemetry_reading *now, 
 
     d->has &= now->has;
     d->crowded_us += (double)elapsed * (crowding > 1 ? crowding : 1);
+    add_demand(d, now, elapsed, crowding);
     const bool often =
         (d->has & PRESSURE) == PRESSURE && add_interval(d, now, elapsed, last || d->at_us == 0);
     remember(d, now, d->at_us + elapsed);

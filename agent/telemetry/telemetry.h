@@ -337,7 +337,17 @@ struct telemetry_delay {
     uint64_t other_us; /* the delay in all other intervals */
     /* elapsed time, each interval weighted by the node's CPU overload (at least 1) */
     double crowded_us;
+    /* The processors that the run uses or waits for: the greater of its mean so far and of its mean
+     * over the last TELEMETRY_DEMAND_US. */
+    struct {
+        bool is_measured;
+        uint32_t milli;
+        struct telemetry_demand_sums {
+            uint64_t elapsed_us, cpu_us, wait_us;
+        } all, recent;
+    } demand;
 };
+enum { TELEMETRY_DEMAND_US = 700000 };
 /* Starts measuring a run's delay. base is the reading taken before the run, and cpus_milli the
  * node's processors, in thousandths. */
 void telemetry_delay_init(struct telemetry_delay *d, const struct telemetry_reading *base,

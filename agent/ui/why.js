@@ -20,7 +20,7 @@ export const reason = p => p.waits_for ? `${p.waits_for} is busy, and the run wa
 
 export default function (p, kinds) {
 	const all = p.candidates ?? [], chosen = all.find(c => c.node === p.node);
-	const fit = all.filter(c => c === chosen || (c.verdict === 'fit' && !c.batch_full))
+	const fit = all.filter(c => c === chosen || (c.verdict === 'fit' && !c.batch_full && !c.job_full))
 		.sort(by(c => c === chosen ? -1 : p.policy === 'learned' ? total(c) : c.score)).slice(0, 5);
 	const top = Math.max(...fit.map(total)) || 1, kind = c => kinds.find(k => k.id === c.class);
 	function words(c) {
@@ -36,7 +36,8 @@ export default function (p, kinds) {
 			: c.expected?.transfer_seconds > least ? `needs ${span(c.expected.transfer_seconds)} for the transfer`
 			: 'nearly as good';
 	}
-	const why = c => c.detail ?? (c.batch_full ? 'full with this batch' : c.verdict === 'fit' ? 'no better'
+	const why = c => c.detail ?? (c.batch_full ? 'full with this batch' : c.job_full ? 'full with this job'
+		: c.verdict === 'fit' ? 'no better'
 		: VERDICTS[c.verdict] ?? c.verdict.replaceAll('_', ' '));
 	const left = groups(all.filter(c => !fit.includes(c)), why).map(same =>
 		`${same[3] ? count(same.length, 'node') : list(same.map(c => c.node))}: ${why(same[0])}`);

@@ -33,6 +33,7 @@ struct run {
     unsigned job, entry, node;
     uint32_t variant, cores_milli;
     bool is_of_batch;
+    struct route_turn turn;         /* from its placement on */
     const struct rsim_input *input; /* or NULL */
     double bytes, luck;
     double came, began, wakes; /* seconds */
@@ -206,19 +207,57 @@ static ptrdiff_t place_as_told(const struct rsim *s, const struct run *r,
     return best;
 }
 
+/* Gives the run its job's share under the learned policy. The rivals fill a node's whole room. */
+static void describe_turn(const struct rsim *s, const struct run *r, struct route_request *req,
+                          struct route_candidate *c)
+{
+    const struct rsim_state *w = s->state;
+    const struct route_learned *fastest = &c[0].learned;
+
+    for (unsigned i = 0; i < RSIM_NODES; i++) {
+        fastest = c[i].learned.mean_us < fastest->mean_us ? &c[i].learned : fastest;
+        c[i].sharing.kept_slots = c[i].slots_free;
+    }
+    req->turn = (struct route_turn){ .key = r->job + 1, .is_of_batch = r->is_of_batch };
+    route_add_learned_turn(req, fastest, 0);
+    for (const struct run *other = w->live; other < w->live + w->live_len; other++) {
+        const struct route_request its = { .cores_milli = other->cores_milli, .turn = other->turn };
+        if (other->turn.key == req->turn.key) {
+            route_sharing_add(&c[other->node].sharing, &its, route_cores_of(&its));
+        } else if (other->turn.is_short) {
+            c[other->node].sharing.short_milli += route_cores_of(&its);
+        }
+    }
+}
+
+/* Returns the processors that the job's runs keep busy, as the entry node knows; 0: not known. */
+static uint32_t find_learned_cores(const struct rsim *s, const struct run *r)
+{
+    struct route_totals known;
+    struct route_size size = { .cores_milli = 0 };
+
+    if (s->state->policy == ROUTE_LEARNED &&
+        route_learn_totals(s->node[r->entry].learn, job_name(s, r->job), r->variant, &known)) {
+        route_size_decide(&known, &(struct route_size_ask){ .size_bytes = (uint64_t)r->bytes },
+                          &size);
+    }
+    return size.cores_milli;
+}
+
 /* The node, or -1: the run waits. */
-static ptrdiff_t place(struct rsim *s, const struct run *r)
+static ptrdiff_t place(struct rsim *s, struct run *r)
 {
     struct rsim_state *w = s->state;
     struct route_learn *learn = s->node[r->entry].learn;
     struct route_candidate c[RSIM_NODES];
     struct route_verdict v[RSIM_NODES];
     struct route_decision d;
-    const struct route_request req = { .policy = w->policy,
-                                       .rng = &w->dice,
-                                       .cores_milli = r->cores_milli,
-                                       .batch_waiting = r->is_of_batch ? w->batch_waiting : 0,
-                                       .waited_us = (uint64_t)((w->now - r->came) * 1e6) };
+    r->cores_milli = r->cores_milli != 0 ? r->cores_milli : find_learned_cores(s, r);
+    struct route_request req = { .policy = w->policy,
+                                 .rng = &w->dice,
+                                 .cores_milli = r->cores_milli,
+                                 .batch_waiting = r->is_of_batch ? w->batch_waiting : 0,
+                                 .waited_us = (uint64_t)((w->now - r->came) * 1e6) };
     const struct route_query q = { .job = job_name(s, r->job),
                                    .variant = r->variant,
                                    .size_bytes = (uint64_t)r->bytes,
@@ -239,6 +278,8 @@ static ptrdiff_t place(struct rsim *s, const struct run *r)
     }
     if (w->policy == ROUTE_LEARNED) {
         route_learn_predict(learn, &q, c, RSIM_NODES);
+        describe_turn(s, r, &req, c);
+        r->turn = req.turn;
     }
     for (size_t i = 0; i < w->live_len && r->is_of_batch; i++) {
         const struct run *other = &w->live[i];
@@ -304,8 +345,6 @@ static struct run *add_waiting(struct rsim *s, unsigned job, unsigned entry, dou
     struct run r = {
         .number = s->runs++, .job = job, .entry = entry, .variant = j->variant, .came = w->now
     };
-    struct route_totals known;
-    struct route_size size;
 
     INSIST(s->runs <= RSIM_RUNS_MAX);
     r.bytes = median_bytes * route_exp(j->size_sd * route_normal(&s->rng));
@@ -316,12 +355,6 @@ static struct run *add_waiting(struct rsim *s, unsigned job, unsigned entry, dou
     if (j->inputs != NULL) {
         r.input = &j->inputs[rng_below(&s->rng, j->inputs_len)];
         r.bytes = r.input->bytes;
-    }
-    if (w->policy == ROUTE_LEARNED &&
-        route_learn_totals(s->node[entry].learn, job_name(s, job), r.variant, &known)) {
-        route_size_decide(&known, &(struct route_size_ask){ .size_bytes = (uint64_t)r.bytes },
-                          &size);
-        r.cores_milli = size.cores_milli;
     }
     w->waiting[w->waiting_len] = r;
     return &w->waiting[w->waiting_len++];

@@ -183,7 +183,7 @@ def test_a_crowded_node_does_not_make_a_job_look_light(masked_cluster):
     c.job("spin", f"n=150000; {SPIN}")
     assert where(c.burst(0, "spin", 16)) == "0" * 16
     limits = c.run(0, "spin")["limits"]
-    assert limits["cpu_weight"] >= 80 and limits["cpus_reserved"] >= 0.6, limits
+    assert limits["cpus_reserved"] >= 0.6, limits
 
 
 @pytest.mark.speed

@@ -157,14 +157,13 @@ def share(node, run):
     return None
 
 
-def test_the_share_of_the_processors_follows_the_runs(ready):
-    """One that sleeps gets little, a fixed one what it asks for, an unknown one the usual."""
+def test_only_cpus_changes_the_weight_of_a_run(ready):
+    """A job that mostly sleeps has the weight of a new job, so learning does not slow it down."""
     node = ready(node__slots=1)
     faults.put_job(node, "lazy", shell("sleep $(cat)"))
     for _ in range(5):
         assert node.wait_run(trigger(node, "lazy", b"0.2"))["state"] == "succeeded"
-    weight = profile(node, "lazy")["limits"]["cpu_weight"]
-    assert weight < 60
+    assert profile(node, "lazy")["limits"]["cpu_weight"] == 100
 
     def seen(run):
         got = share(node, run)
@@ -174,7 +173,7 @@ def test_the_share_of_the_processors_follows_the_runs(ready):
         if got is None:
             pytest.skip("no cpu controller")
         return want, got
-    assert seen(trigger(node, "lazy", b"30")) == (weight, weight)
+    assert seen(trigger(node, "lazy", b"30")) == (None, 100)
     faults.put_job(node, "new", shell("sleep 30"))
     assert seen(trigger(node, "new")) == (None, 100)
     faults.put_job(node, "asks", dict(shell("sleep 30"), cpus=1.5))

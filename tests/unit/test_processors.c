@@ -33,7 +33,7 @@ static struct ulid guest(unsigned i)
     return (struct ulid){ .b = { 9, [15] = (uint8_t)i } };
 }
 
-/* How many runs of so many cores the room takes. */
+/* How many runs of so many cores the room takes. 8 of its slots are kept for short runs. */
 static unsigned fill(struct capacity *room, unsigned first, uint32_t cores_milli)
 {
     const struct route_request req = { .memory_bytes = 1, .cores_milli = cores_milli };
@@ -52,7 +52,7 @@ TEST_WITH_FIXTURE(a_node_takes_as_many_runs_as_their_cores_allow)
         uint32_t cores_milli;
         unsigned runs, slots;
     } cases[] = { { 0, 8, 8 },     { 1000, 8, 8 }, { 3000, 2, 4 },
-                  { 250, 32, 32 }, { 10, 64, 64 }, { 64000, 1, 1 } };
+                  { 250, 32, 32 }, { 10, 56, 63 }, { 64000, 1, 1 } };
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
         assert_int_equal(fill(f->room, 0, cases[i].cores_milli), cases[i].runs);
@@ -83,14 +83,14 @@ TEST_WITH_FIXTURE(slots_without_a_processor_are_sent_separately)
     row_write_node_load(&out, &(struct row_load){ .slots_free = load.slots_free, .cpu = load.cpu });
     assert_non_null(strstr(buf_cstr(&out), "\"free\":2,"));
     assert_int_equal(row_parse_node_load(buf_str(&out), &row, NULL), 0);
-    assert_true(row.slots_free == 63 && row.cpu.held_milli == 5500);
+    assert_true(row.slots_free == 55 && row.cpu.held_milli == 5500);
 
     buf_reset(&out);
     peer_answer_write(&out,
                       &(struct peer_answer){ .slots_free = load.slots_free, .cpu = load.cpu });
     assert_non_null(strstr(buf_cstr(&out), "\"slots_free\":2,"));
     assert_int_equal(peer_answer_parse(buf_str(&out), &answer, NULL), 0);
-    assert_true(answer.slots_free == 63 && answer.cpu.held_milli == 5500);
+    assert_true(answer.slots_free == 55 && answer.cpu.held_milli == 5500);
 
     buf_reset(&out);
     is.size = two_cpus;

@@ -14,7 +14,10 @@ struct scene {
 /* Each node has one processor. A run takes 1 s on the fast node, and 10 s on the slow node. */
 static struct scene make_scene(uint32_t waiting)
 {
-    struct scene s = { .req = { .batch_waiting = waiting } };
+    struct scene s = { .req = {
+                           .batch_waiting = waiting,
+                           .cores_milli = 1000,
+                           .turn = { .key = 1, .alone_us = SECOND_US, .is_of_batch = true } } };
 
     for (size_t i = 0; i < NODES; i++) {
         const uint64_t us = i == FAST ? SECOND_US : 10 * SECOND_US;
@@ -37,13 +40,14 @@ static struct scene make_scene(uint32_t waiting)
 static void add_run(struct scene *s, size_t node, uint64_t age_us)
 {
     route_batch_count_run(&s->c[node], age_us);
+    route_sharing_add(&s->c[node].sharing, &s->req, route_cores_of(&s->req));
     s->c[node].cpu_held_milli += route_cores_of(&s->req);
 }
 
 static ptrdiff_t choose_node(struct scene *s)
 {
     route_decide(&s->req, s->c, NODES, s->v, &s->d);
-    assert_int_equal(s->d.waits_for_batch, s->d.chosen < 0);
+    assert_int_equal(s->d.waits_for_job, s->d.chosen < 0);
     return s->d.chosen;
 }
 
@@ -56,7 +60,9 @@ TEST(a_long_batch_takes_each_processor_once)
     assert_int_equal(choose_node(&s), SLOW);
     add_run(&s, SLOW, 0);
     assert_int_equal(choose_node(&s), -1);
-    s.req.batch_waiting = 0; /* a run of no batch does not wait for it */
+    s.req.batch_waiting = 0; /* the job's single runs take turns too, but not another job's */
+    assert_int_equal(choose_node(&s), -1);
+    s.req.turn.key++;
     assert_int_equal(choose_node(&s), FAST);
 }
 
@@ -71,22 +77,43 @@ TEST(the_last_runs_wait_for_the_fast_node_unless_its_run_hangs)
     assert_int_equal(choose_node(&s), SLOW);
 }
 
-TEST(runs_that_hang_on_all_processors_do_not_stop_the_batch)
+TEST(a_single_run_waits_for_its_turn_on_a_much_faster_node)
 {
-    struct scene s = make_scene(100);
+    struct scene s = make_scene(0);
 
-    add_run(&s, FAST, 6 * SECOND_US);
-    add_run(&s, SLOW, 6 * SECOND_US);
+    add_run(&s, FAST, 0);
+    assert_int_equal(choose_node(&s), -1);
+    assert_int_equal(s.d.hold, FAST);
+    s.req.waited_us = 10 * SECOND_US;
+    assert_int_equal(choose_node(&s), SLOW);
+}
+
+TEST(the_last_runs_share_the_processors_unless_those_are_soon_free)
+{
+    struct scene s = make_scene(3);
+
+    s.c[SLOW].draining = true;
+    s.c[FAST].cpu_milli = 4000;
+    for (int i = 0; i < 4; i++) {
+        add_run(&s, FAST, 0);
+    }
     assert_int_equal(choose_node(&s), FAST);
-    assert_true(s.v[SLOW].batch_full);
+    assert_true(s.v[FAST].is_last);
+    struct scene late = s, urgent = s, many = s;
+    late.c[FAST].batch_mean_age_us = SECOND_US * 3 / 4;
+    assert_int_equal(choose_node(&late), -1);
+    urgent.req.turn.is_urgent = true;
+    assert_int_equal(choose_node(&urgent), -1);
+    many.req.batch_waiting = 4;
+    assert_int_equal(choose_node(&many), -1);
 }
 
 TEST(runs_that_mostly_wait_share_a_processor)
 {
     struct scene s = make_scene(100);
 
+    s.req.cores_milli = 20;
     add_run(&s, FAST, 0);
-    s.req.batch_cores_milli = 20;
     assert_int_equal(choose_node(&s), FAST);
 }
 
@@ -103,7 +130,7 @@ TEST(a_node_where_the_job_has_only_failed_gets_one_run_at_a_time)
 {
     struct scene s = make_scene(100);
 
-    s.req.batch_cores_milli = 2;
+    s.req.cores_milli = 2;
     s.c[SLOW].slots_free = 0;
     s.c[FAST].only_failed = true;
     assert_int_equal(choose_node(&s), FAST);
@@ -113,29 +140,16 @@ TEST(a_node_where_the_job_has_only_failed_gets_one_run_at_a_time)
     assert_int_equal(choose_node(&s), FAST);
 }
 
-TEST(without_a_choice_there_is_no_limit)
+TEST(the_share_holds_without_a_choice_and_for_a_job_without_measurements)
 {
     struct scene s = make_scene(100);
 
-    add_run(&s, FAST, 0);
+    s.req.cores_milli = 0;
+    s.req.turn.alone_us = 0;
+    s.c[FAST].learned.runs = 0;
     s.c[SLOW].draining = true;
-    assert_int_equal(choose_node(&s), FAST);
-}
-
-TEST(a_job_without_measurements_is_limited_only_briefly_and_only_between_classes)
-{
-    struct scene s = make_scene(100);
-
-    for (size_t i = 0; i < NODES; i++) {
-        s.c[i].learned.runs = 0;
-        add_run(&s, i, 0);
-    }
-    struct scene alike = s;
+    add_run(&s, FAST, 0);
     assert_int_equal(choose_node(&s), -1);
-    s.c[FAST].batch_oldest_us = ROUTE_BATCH_UNKNOWN_US;
-    assert_int_equal(choose_node(&s), FAST);
-    alike.c[SLOW].class_id = alike.c[FAST].class_id;
-    assert_int_equal(choose_node(&alike), FAST);
 }
 
 TEST(a_short_batch_does_not_wait_for_a_cold_start_on_an_equal_node)
@@ -152,7 +166,7 @@ TEST(a_short_batch_does_not_wait_for_a_cold_start_on_an_equal_node)
     assert_int_equal(choose_node(&s), SLOW);
 }
 
-TEST(a_preferred_node_takes_runs_until_it_has_no_room)
+TEST(a_preferred_node_takes_runs_until_the_job_has_its_share)
 {
     static const struct route_fact fact = { { "zone", 4 }, { "a", 1 } };
     const struct str prefer = STR("zone=a");
@@ -161,6 +175,7 @@ TEST(a_preferred_node_takes_runs_until_it_has_no_room)
     s.req.prefer = &prefer;
     s.req.prefer_len = s.c[FAST].facts_len = 1;
     s.c[FAST].facts = &fact;
+    s.c[FAST].cpu_milli = 8000;
     for (int i = 0; i < 8; i++) {
         assert_int_equal(choose_node(&s), FAST);
         add_run(&s, FAST, 0);

@@ -8,6 +8,7 @@
 #include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/uv_runs_internal.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
@@ -131,6 +132,10 @@ SCENARIO(a_permit_that_waited_for_room_lapses_in_a_stall)
         seen.starts = 0;
         submit(owner, "job", "");
         pass_seconds(2);
+        /* The queue's next try is the first thing that the owner does after the stall. */
+        const uint64_t left_ms =
+            runs_core_get_deadline_ms(owner->node->runs->core) - virtual_now_us() / 1000;
+        virtual_run(virtual_now_us() + (left_ms > 1 ? left_ms - 1 : 0) * 1000);
         owner->hung_until_us = virtual_now_us() + 45 * (uint64_t)SECOND_US;
         pass_seconds(38);
         submit(&virtual_hosts[(i + 1) % NODES], "job", "");

@@ -46,8 +46,6 @@ TEST(the_reservation_follows_what_was_used)
     assert_true(s.reserve_bytes > 110ULL * MIB && s.reserve_bytes < 126ULL * MIB);
     assert_int_equal(s.limit_bytes, 512ULL * MIB); /* a JVM sizes its heap by it */
     assert_int_equal(s.cores_milli, 1000);
-    assert_int_equal(s.cpu_weight, size_of(l, 0, 0).cpu_weight);
-    assert_true(s.cpu_weight >= 100 && s.cpu_weight <= 112);
     /* A user's limit wins; what was learned is shown, and counts for admission. */
     s = size_of(l, 512ULL * MIB, 0);
     assert_int_equal(s.basis, ROUTE_SIZE_FIXED);

@@ -22,7 +22,8 @@ static bool is_scored(const struct json *c)
 
 static bool is_full(const struct json *c)
 {
-    return str_eqs(cli_json_str(c, "verdict"), "busy") || json_flag(c, "batch_full");
+    return str_eqs(cli_json_str(c, "verdict"), "busy") || json_flag(c, "batch_full") ||
+           json_flag(c, "job_full");
 }
 
 static struct times read_times(const struct json *c)
@@ -187,12 +188,29 @@ static const char *describe_basis(const struct json *root)
     if (json_flag(root, "waits_for_batch")) {
         return " is busy with the same batch, and the run waits until one of those runs has ended.";
     }
+    if (json_flag(root, "waits_for_job")) {
+        return " is busy with the same job, and the run waits until one of those runs has ended.";
+    }
     for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
         if (str_eqs(cli_json_str(root, "basis"), texts[i].basis)) {
             return texts[i].text;
         }
     }
     return " is chosen.";
+}
+
+static void add_least_wait(struct buf *b, const struct json *root)
+{
+    double least = INFINITY;
+
+    JSON_EACH (c, cli_json_list(root, "candidates")) {
+        const double wait = is_scored(c) ? read_times(c).wait : 0;
+        least = wait > 0 && wait < least ? wait : least;
+    }
+    if (!isinf(least)) {
+        (void)buf_adds(b, ": it is expected to start in ");
+        cli_text_seconds(b, least);
+    }
 }
 
 static void print_headline(struct cli_view *v, const struct json *root)
@@ -211,10 +229,11 @@ static void print_headline(struct cli_view *v, const struct json *root)
         cli_text_safe(&b, cli_json_str(root, "detail"));
     } else if (cli_json_null(root, "possible")) {
         (void)buf_adds(&b, "the run is not placed yet");
+    } else if (json_flag(root, "possible")) {
+        (void)buf_adds(&b, "no node has room for the run now");
+        add_least_wait(&b, root);
     } else {
-        (void)buf_adds(&b, json_flag(root, "possible")
-                               ? "no node has room for the run now"
-                               : "no node can take the run: VERDICT says why");
+        (void)buf_adds(&b, "no node can take the run: VERDICT says why");
     }
     cli_text_paragraph(v->out, buf_cstr(&b), v->width);
 }
@@ -258,6 +277,8 @@ static void add_load_notes(struct buf *b, const struct json *c)
     }
     if (json_flag(c, "batch_full")) {
         (void)buf_adds(b, ", full with this batch");
+    } else if (json_flag(c, "job_full")) {
+        (void)buf_adds(b, ", full with this job");
     }
 }
 

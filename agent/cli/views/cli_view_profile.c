@@ -291,9 +291,8 @@ static void limits(struct cli_view *v, const struct json *root)
     }
     (void)buf_adds(v->out, "\ncpu     mean ");
     cli_text_seconds(v->out, cli_json_num(json_get(root, "cpu"), "seconds"));
-    (void)buf_addf(v->out,
-                   " over all sizes and nodes\n        p95 of %.2f processors, weight %.0f\n",
-                   cli_json_num(json_get(root, "cpu"), "cores_p95"), cli_json_num(l, "cpu_weight"));
+    (void)buf_addf(v->out, " over all sizes and nodes\n        p95 of %.2f processors\n",
+                   cli_json_num(json_get(root, "cpu"), "cores_p95"));
     const struct json *io = json_get(root, "io");
     add_bytes(v->out, "I/O     read ", io, "read_bytes");
     add_bytes(v->out, ", written ", io, "write_bytes");

@@ -103,6 +103,7 @@ static void meter_begin(struct invocation *v, struct executor_worker *w, int64_t
         a->fds = w->fds; /* borrowed for sampling; leave() clears them */
     }
     a->cache = w->cache;
+    a->threads = w->threads;
 }
 
 /* Attaches the run to the worker. handed_wall_us 0 means now. */
@@ -329,6 +330,7 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
     }
     spec_explain_crowding(&a->run.limits, &result, detail);
     result.usage.cache_class = a->cache;
+    result.usage.counts[RUN_THREADS] = a->threads;
     result.usage.worker = v->reported;
     memcpy(result.usage.devices, a->run.usage.devices, sizeof result.usage.devices);
     if (r->started_wall_us != 0) {

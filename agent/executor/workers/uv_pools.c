@@ -11,6 +11,7 @@
 enum {
     SLOT_AGAIN_US = 20 * 1000,
     REFUSED_AGAIN_US = 250 * 1000,
+    BUSY_MILLI = 500, /* a run that keeps less of a processor busy does not depend on its threads */
 };
 
 static struct str key_of(const struct digest *key)
@@ -194,6 +195,29 @@ static void retire_smaller(const struct executor_pool *p, const struct run *run)
     }
 }
 
+/* A worker keeps the threads that it was started with. This retires the idle workers whose threads
+ * would cost the run more than a new worker's start does: too few for a run that is alone, or the
+ * whole machine's for a run of many threads that has to share. */
+static void fit_threads(struct executor_pool *p, const struct attempt *a)
+{
+    const struct capacity_threads t = capacity_get_threads(a->node->executor->capacity, a->run.id);
+    const uint32_t cores_milli = a->run.limits.cores_milli;
+
+    p->threads = t.is_short ? 0 : t.count; /* short calls come and go, and would not be alike */
+    if (t.alone_us <= p->rules.init_us || cores_milli < BUSY_MILLI ||
+        a->run.limits.cpus_milli != 0) {
+        return;
+    }
+    LIST_EACH (pos, &p->rules.workers) {
+        struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, rules.link);
+        const bool is_narrow = t.count == 0 && w->threads != 0;
+        const bool is_wide = p->threads != 0 && w->threads == 0 && cores_milli > p->threads * 1500;
+        if (w->rules.state == WORKER_READY && w->rules.busy == 0 && (is_narrow || is_wide)) {
+            worker_retire(&w->rules, WORKER_ROOM);
+        }
+    }
+}
+
 void attempt_join_pool(struct attempt *a)
 {
     struct node *n = a->node;
@@ -221,6 +245,7 @@ void attempt_join_pool(struct attempt *a)
     }
     p->on_trial = false;
     retire_smaller(p, &a->run);
+    fit_threads(p, a);
     a->run.usage.devices[0] = '\0';
     run_add_devices(&a->run.usage, str_of(p->devices));
     supply_reference_started(a->image);

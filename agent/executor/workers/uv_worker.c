@@ -235,6 +235,7 @@ struct executor_worker *executor_worker_new(struct executor_pool *p, struct ulid
     loop_hold(w->node_owner);
     w->pool = p;
     w->limits = p->run.limits;
+    w->threads = p->threads;
     w->facts = (struct executor_worker_facts){ .id = id,
                                                .revision = p->run.revision,
                                                .speaks = p->doc->job->worker.speaks,
@@ -336,6 +337,7 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
         .settings = &n->settings,
         .mask = &n->facts.masked,
         .memory_ceiling_bytes = executor_memory_ceiling(n, run.job, &w->limits),
+        .threads = w->threads,
         .tenant = base_tenant_of(n, str_of(run.job)),
         .devices = w->pool->devices,
         .inventory = inventory_document(capacity_inventory(n->executor->capacity)),

@@ -29,9 +29,10 @@ struct executor_pool {
     uint64_t secrets;  /* changes when the job's secrets do: cluster_hash_job_secrets() */
     char *devices;     /* the devices that its runs reserve; NULL: none */
     struct doc *doc;
-    struct run run; /* the last run that joined this pool; new workers get its limits */
-    bool on_trial;  /* placement has asked for a worker, and no run has come for it yet */
-    bool scheduled; /* a scheduled run has used this pool */
+    struct run run;   /* the last run that joined this pool; new workers get its limits */
+    uint32_t threads; /* and that run's share of the processors: spec_input.threads */
+    bool on_trial;    /* placement has asked for a worker, and no run has come for it yet */
+    bool scheduled;   /* a scheduled run has used this pool */
     struct executor_failure failure;
 };
 
@@ -78,6 +79,7 @@ struct executor_worker {
     struct executor_pool *pool;
     struct executor_worker_facts facts;
     struct run_limits limits;
+    uint32_t threads; /* spec_input.threads */
     struct supply_reference *image;
     bool inherited; /* an earlier agent process started it */
     bool asked;     /* the launcher was asked to start it */

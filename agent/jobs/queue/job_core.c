@@ -831,6 +831,7 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_FENCED:
     case JOB_EV_REPLICA_NODES:
     case JOB_EV_PROGRESS:
+    case JOB_EV_SIZED:
         job_core_owner(c, ev);
         break;
     case JOB_EV_TICK:

@@ -192,3 +192,37 @@ int job_core_demand_has(const struct job_core *c, struct ulid id, struct run *re
     job_core_read(e, ret);
     return 1;
 }
+
+size_t job_core_count_startable(const struct job_core *c, const struct run *run, size_t batch_runs)
+{
+    const struct job_queue *q = job_core_queue(c, str_of(run->job));
+    const uint32_t concurrency = run->policy.concurrency;
+
+    if (q == NULL) {
+        return 1;
+    }
+    if (q->limits != 0 && concurrency == 0) { /* only the runs with a permit */
+        size_t granted = q->demand.plain.granted.runs + q->demand.other.granted.runs;
+        for (size_t i = 0; i < q->demand.len; i++) {
+            granted += q->demand.groups[i].sums.granted.runs;
+        }
+        return 1 + granted;
+    }
+    /* The permits for `concurrency` come one by one, so the limit itself is the better bound. */
+    const size_t runs = batch_runs > q->waiting ? batch_runs : q->waiting + 1;
+    const size_t free = 1 + (concurrency > q->active ? concurrency - q->active : 0);
+    return concurrency != 0 && free < runs ? free : runs;
+}
+
+size_t job_core_count_ahead(const struct job_core *c, struct ulid id)
+{
+    const struct job_entry *own = job_core_find(c, &id);
+    const struct job_entry *e;
+    size_t ahead = 0;
+
+    for (size_t i = 0; own != NULL && (e = map_next(&c->entries, &i)) != NULL;) {
+        ahead += e->queue == own->queue && e->phase == JOB_PH_WAITING &&
+                 pq_is_before(&e->wait, &own->wait);
+    }
+    return ahead;
+}

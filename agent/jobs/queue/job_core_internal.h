@@ -257,7 +257,7 @@ uint64_t job_core_store(struct job_core *c, const struct job_entry *e, const str
 
 /* --- runs that change their owner (job_core_owner.c) --- */
 
-/* Handles the events FOUND, TAKE, FENCED, REPLICA_NODES and PROGRESS. */
+/* Handles the events FOUND, TAKE, FENCED, REPLICA_NODES, PROGRESS and SIZED. */
 void job_core_owner(struct job_core *c, const struct job_event *ev);
 
 /* --- permits (job_core_permit.c) --- */
@@ -304,7 +304,8 @@ void job_core_demand_permit(struct job_entry *e);
 
 /* Returns how much of the run's retry delay or requested delay is left. */
 uint64_t job_core_delay_ms(const struct job_core *c, const struct run *r);
-/* Returns the run's sort key among waiting runs: by priority, then by age. */
+/* Returns the run's sort key among waiting runs: by priority; then the runs that a run of the
+ * same job has submitted, single runs, and the runs of batches; then by age. */
 uint64_t job_core_rank(const struct run *r);
 /* Sets the entry's queue deadline, counting from now or from the end of the run's delay. */
 void job_core_set_deadline(const struct job_core *c, struct job_entry *e, const struct run *r);

@@ -141,6 +141,20 @@ static void on_amend(struct job_core *c, const struct job_event *ev)
     }
 }
 
+/* The record is stored when the run is placed. */
+static void on_sized(struct job_core *c, const struct job_event *ev)
+{
+    struct job_entry *e = job_core_find(c, &ev->id);
+
+    if (e != NULL && e->phase == JOB_PH_PLACING) {
+        struct run *r = job_core_unpack(c, e);
+        r->limits = ev->run->limits;
+        job_core_pack(e, r);
+        job_core_amount_leave(e);
+        job_core_amount_take(e, r);
+    }
+}
+
 void job_core_owner(struct job_core *c, const struct job_event *ev)
 {
     if (ev->type == JOB_EV_FOUND) {
@@ -149,6 +163,8 @@ void job_core_owner(struct job_core *c, const struct job_event *ev)
         on_take(c, ev);
     } else if (ev->type == JOB_EV_FENCED) {
         on_fence(c, ev);
+    } else if (ev->type == JOB_EV_SIZED) {
+        on_sized(c, ev);
     } else {
         on_amend(c, ev);
     }

@@ -1,4 +1,6 @@
 /* Decides which waiting run goes next, and keeps the timers of delays and deadlines. */
+#include <string.h>
+
 #include "agent/jobs/queue/job_core_internal.h"
 
 /* Stride scheduling: one start costs a job STRIDE / (1 + priority)
@@ -114,9 +116,15 @@ uint64_t job_core_delay_ms(const struct job_core *c, const struct run *r)
 
 uint64_t job_core_rank(const struct run *r)
 {
-    const uint64_t age =
-        r->created_us > 0 ? (uint64_t)r->created_us & ((UINT64_C(1) << 56) - 1) : 0;
+    const uint64_t step = UINT64_C(1) << 54; /* more microseconds than there have been since 1970 */
+    char parent[RUN_JOB_CAP];
+    uint64_t age = r->created_us > 0 ? (uint64_t)r->created_us % step : 0;
 
+    if (run_read_parent_job(r, parent) && strcmp(parent, r->job) == 0) {
+        age /= 2; /* a run of the same job may wait for this run, and hold room meanwhile */
+    } else if (run_is_of_batch(r)) {
+        age += step;
+    }
     return (uint64_t)(r->policy.priority < 100 ? 100U - r->policy.priority : 0) << 56 | age;
 }
 
@@ -235,11 +243,13 @@ void job_core_missed(struct job_core *c, struct job_entry *e, bool elsewhere)
     struct job_queue *q = e->queue;
 
     e->missed_ms = e->missed_ms != 0 ? e->missed_ms : c->now_ms;
+    if (!elsewhere || q->awaits_own) { /* an end makes room for one run, and not for many */
+        c->placing_max = 1;
+        c->placed_row = 0;
+    }
     if (elsewhere) {
         missed_elsewhere(c, e);
     } else {
-        c->placing_max = 1;
-        c->placed_row = 0;
         c->misses++;
         if (e->passed < JOB_PASSED_MAX) {
             e->passed++;

@@ -93,6 +93,7 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
         verdicts[len++] = fx->verdicts[i];
     }
     json_w_init(&w, &out, false);
+    request.turn = fx->turn;
     request.policy = (enum route_policy)n->settings.routing.policy;
     route_to_json(&w, &request, candidates, len, verdicts, &decision);
     char *text = buf_take(&out);

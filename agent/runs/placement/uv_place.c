@@ -26,6 +26,7 @@
 enum {
     /* longest wait for the inspection that finds what the programs in a run's image need */
     PROGRAMS_MS = 30 * 1000,
+    SIZED_FOR_US = 100 * 1000, /* a younger run keeps the size that it was created with */
     PROBE_WAIT_MS = 5,
     PROBE_ANSWER_MS = 500,
 };
@@ -287,6 +288,20 @@ static bool send_needed_probes(struct runs_placing *p, const struct runs_event *
 
 /* ---- deciding ---- */
 
+/* A run was sized when it was created. If it has waited since then, as in a new job's first batch,
+ * it gets what the job's runs have taught meanwhile. A quota has counted the first size. */
+static void size_run_again(struct runs_placing *p)
+{
+    struct lease_job unused;
+
+    if (sys_wall_us() - p->run.created_us >= SIZED_FOR_US &&
+        (runs_get_job_limits(p->node, p->run.job, &p->run, &unused) & JOB_LIMITED_BY_QUOTA) == 0 &&
+        learn_size_again(p->node, &p->run)) {
+        struct job_event ev = { .type = JOB_EV_SIZED, .id = p->run.id, .run = &p->run };
+        runs_process_job_event(p->node, &ev);
+    }
+}
+
 static void decide_placement(struct runs_placing *p)
 {
     struct node *n = p->node;
@@ -298,6 +313,7 @@ static void decide_placement(struct runs_placing *p)
                              .absent = p->doc->job->wait_for_node ? RUNS_ABSENT_FITS
                                                                   : RUNS_ABSENT_UNKNOWN };
 
+    size_run_again(p);
     capacity_request_of(&p->run, p->doc->job, texts, &ev.request);
     supply_programs_request(n, &p->run, p->doc->job, &ev.request);
     runs_add_workers_to_placement(n, p->doc->job, &ev.request);
@@ -320,7 +336,7 @@ static void decide_placement(struct runs_placing *p)
         prestart_worker_on_peer(p, said.start_ahead);
     }
     if (said.offer[0] != '\0') {
-        runs_offer_run_to_peer(n, p, &p->run, p->doc->job, get_payload(p), said.offer);
+        runs_offer_run_to_peer(n, p, &p->run, p->doc->job, get_payload(p), &said);
     } else {
         (void)scope_end(scope_of(p)); /* the run was launched, is queued again, or has ended */
     }
