@@ -90,6 +90,7 @@ static const struct fields_row load_fields[] = {
     LOAD(cpu.held_milli, "cpu", UINT),
     LOAD(cpu.light_slots, "light", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_OMIT),
     LOAD(memory_free_bytes, "mem", UINT, .flags = FIELDS_REQUIRED),
+    LOAD(memory_foreign_bytes, "other", UINT, .flags = FIELDS_OMIT),
     LOAD(wait_us, "wait", UINT, .flags = FIELDS_REQUIRED),
     LOAD(running, "run", UINT),
     LOAD(active, "act", UINT),

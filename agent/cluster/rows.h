@@ -35,6 +35,7 @@ struct row_load {
     unsigned slots_free;
     struct facts_cpu cpu;
     uint64_t memory_free_bytes;
+    uint64_t memory_foreign_bytes; /* neither free nor reserved: other programs use it */
     uint64_t wait_us;
     unsigned running, active, queued;
     unsigned polluters; /* the node's runs that use much memory bandwidth */

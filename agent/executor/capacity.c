@@ -57,9 +57,20 @@ void capacity_set_foreign_memory(struct capacity *r, uint64_t bytes)
     r->memory_foreign = bytes;
 }
 
-uint64_t capacity_memory_room(const struct capacity *r)
+static uint64_t subtract_foreign_memory(const struct capacity *r)
 {
     return r->size.memory_bytes > r->memory_foreign ? r->size.memory_bytes - r->memory_foreign : 0;
+}
+
+uint64_t capacity_memory_alone(const struct capacity *r)
+{
+    return r->memory_foreign < r->size.memory_bytes / 4 ? r->size.memory_bytes
+                                                        : subtract_foreign_memory(r);
+}
+
+uint64_t capacity_memory_room(const struct capacity *r)
+{
+    return r->slots_used == 0 ? capacity_memory_alone(r) : subtract_foreign_memory(r);
 }
 
 uint64_t capacity_reserve_of(const struct run_limits *l)
@@ -330,7 +341,10 @@ void capacity_fit_candidate(const struct capacity *r, const struct ulid *run,
     if (req != NULL && req->needs != NULL) {
         c->devices_taken = (uint8_t)inventory_choose(r->stock, req->needs, req->job, NULL);
     }
+    /* A run that waits for other programs' memory must not keep smaller runs from the node. */
+    c->memory_bytes = capacity_memory_alone(r);
     capacity_claims_deduct(&r->claims, r->stock, run, req, c);
+    c->memory_bytes = r->size.memory_bytes;
 }
 
 struct route_candidate capacity_candidate_for(const struct capacity *r, const struct ulid *run,

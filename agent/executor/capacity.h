@@ -35,6 +35,9 @@ void capacity_set(struct capacity *r, const struct facts_size *size, const struc
 void capacity_set_foreign_memory(struct capacity *r, uint64_t bytes);
 /* Returns the memory that all runs together may reserve now: the size less the foreign memory. */
 uint64_t capacity_memory_room(const struct capacity *r);
+/* Returns that memory for a run that is alone. It is the whole size while other programs use less
+ * than a quarter: a machine's own services never end, so a run would wait for them for ever. */
+uint64_t capacity_memory_alone(const struct capacity *r);
 
 /* Returns the inventory of disk and devices, which lives as long as r. */
 struct inventory *capacity_inventory(const struct capacity *r);

@@ -249,10 +249,14 @@ void learn_not_started(struct node *n, const struct run *run, enum run_reason re
 
 struct route_size_ask learn_ask(const struct node *n, const struct run_limits *limits, bool one_off)
 {
+    /* Beside other programs, a guess and a margin have to fit into what those leave. */
+    const uint64_t size = capacity_size_of(n->executor->capacity)->memory_bytes;
+    const uint64_t left = capacity_memory_alone(n->executor->capacity);
+    const uint64_t fitting =
+        left - left / 8 > ROUTE_MEMORY_FLOOR ? left - left / 8 : ROUTE_MEMORY_FLOOR;
     struct route_size_ask ask = { .first_bytes = n->settings.sandbox.memory,
                                   .one_off = one_off,
-                                  .node_max_bytes =
-                                      capacity_size_of(n->executor->capacity)->memory_bytes,
+                                  .node_max_bytes = left < size && fitting < size ? fitting : size,
                                   .largest_bytes = n->executor->learn->most_bytes };
 
     if (limits != NULL && (limits->memory_said || limits->memory_bytes != ask.first_bytes)) {

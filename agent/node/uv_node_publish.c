@@ -366,7 +366,7 @@ static uint64_t cpus_of(const struct row_capability *c)
 static void load_write(struct json_w *w, const struct member_rows *m)
 {
     uint64_t memory = m->is != NULL ? m->is->size.memory_bytes : 0;
-    uint64_t unused = m->load.memory_free_bytes;
+    uint64_t unused = m->load.memory_free_bytes + m->load.memory_foreign_bytes;
 
     if (memory != 0) {
         json_kv_u64(w, "memory_reserved_bytes", memory > unused ? memory - unused : 0);

@@ -408,20 +408,22 @@ static void record_placement_choice(struct runs_core *c, const struct run *run,
     }
 }
 
-/* Makes *answer the event for a run that has found no room. A run that waits for its job's share
- * or for another node must not keep this node's room from other runs. */
-static void describe_wait(struct runs_core *c, const struct runs_effects *fx,
-                          struct job_event *answer)
+/* Makes *answer the event for a run that has found no room. A run that waits for its job's share,
+ * for other programs' memory or for another node must not keep this node's room from other runs. */
+static void describe_wait(struct runs_core *c, const struct route_request *req,
+                          const struct runs_effects *fx, struct job_event *answer)
 {
     const struct route_verdict *here = &fx->verdicts[0];
-    const bool lacks_room = here->kind == ROUTE_BUSY && !here->job_full;
+    const bool could_fit = req->memory_bytes <= capacity_memory_alone(c->capacity);
+    const bool lacks_room = here->kind == ROUTE_BUSY && !here->job_full && could_fit;
 
     answer->type = JOB_EV_NO_ROOM;
     answer->waits_for =
         fx->decision.possible && fx->decision.equipped ? RUN_WAITS_ROOM : RUN_WAITS_NODE;
     answer->awaits_own = fx->decision.waits_for_job;
-    answer->elsewhere =
-        answer->awaits_own ? !lacks_room : fx->decision.hold > 0 || !route_is_scored(here);
+    answer->elsewhere = answer->awaits_own
+                            ? !lacks_room
+                            : fx->decision.hold > 0 || !route_is_scored(here) || !could_fit;
     if (lacks_room) {
         c->wanted_ms = c->now_ms + WANTED_MS;
     }
@@ -461,7 +463,7 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
         fx->offer = p->name;
         return;
     }
-    describe_wait(c, fx, &answer);
+    describe_wait(c, &req, fx, &answer);
     if (fx->decision.chosen == 0 &&
         capacity_hold_for(c->capacity, answer.id, answer.attempt, &req) == 0) {
         answer.type = JOB_EV_PLACED;

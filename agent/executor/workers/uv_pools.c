@@ -295,7 +295,7 @@ static void report_room(struct node *n)
         }
     }
     inventory_count(capacity_inventory(n->executor->capacity), &stock);
-    const uint64_t memory = capacity_size_of(n->executor->capacity)->memory_bytes;
+    const uint64_t memory = capacity_memory_room(n->executor->capacity);
     rules->capacity.memory_bytes = memory > held.memory_bytes ? memory - held.memory_bytes : 0;
     rules->capacity.disk_bytes =
         stock.disk_bytes > held.disk_bytes ? stock.disk_bytes - held.disk_bytes : 0;

@@ -185,6 +185,7 @@ void runs_publish_node_load(struct node *n)
         .slots_free = load.slots_free,
         .cpu = load.cpu,
         .memory_free_bytes = load.memory_free_bytes,
+        .memory_foreign_bytes = executor_memory_foreign(n),
         .wait_us = load.wait_us,
         .polluters = load.polluters,
         .cold = supply_cold(n, ROUTE_COLD_AWAY),

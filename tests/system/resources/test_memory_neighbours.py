@@ -159,3 +159,21 @@ def test_kills_below_the_limit_are_bounded(machine):
     node = machine.start_node(node__memory="300MiB")
     record = ran(node, takes(240), memory="280MiB")
     assert (record["reason"], record["attempt"]) == ("oom", 6), record
+
+
+@pytest.mark.parametrize("other_mib", [40, 160])
+def test_a_job_without_memory_starts_beside_another_program(machine, other_mib):
+    machine.start_program(other_mib)  # the first limit of a job is the node's whole size
+    assert end_of(ran(machine.start_node(), takes(20))) == ("succeeded", 1)
+
+
+def test_a_run_that_waits_for_another_program_lets_others_pass(machine):
+    other = machine.start_program(160)
+    node = machine.start_node()
+    large = start(node, "true", "large", memory="200MiB", priority=100)
+    for _ in range(4):  # at this priority the large run claims the node after a second
+        small = ran(node, "sleep 0.5", "small", memory="16MiB", priority=100)
+        assert end_of(small) == ("succeeded", 1)
+    assert node.run(large)["state"] == "queued"
+    other.kill()
+    assert end_of(node.wait_run(large)) == ("succeeded", 1)
