@@ -99,6 +99,9 @@ struct capacity_threads {
     bool is_short;
 };
 struct capacity_threads capacity_get_threads(const struct capacity *r, struct ulid run);
+/* Returns the factor of a run's processor weight. On a crowded node, a short call weighs as much as
+ * all the long runs on one processor together. For any other run the factor is 1. */
+uint32_t capacity_get_weight_times(const struct capacity *r, struct ulid run);
 
 /* Releases the attempt's reservation. Returns false if it had none. */
 bool capacity_release(struct capacity *r, struct ulid run, uint32_t attempt);

@@ -130,7 +130,7 @@ uint32_t capacity_get_busy_milli(const struct capacity *r)
     return (uint32_t)pick_less(busy, UINT32_MAX);
 }
 
-/* ---- threads ---- */
+/* ---- threads and weight ---- */
 
 uint32_t capacity_choose_threads(const struct capacity *r, const struct route_request *req)
 {
@@ -169,6 +169,22 @@ struct capacity_threads capacity_get_threads(const struct capacity *r, struct ul
                      : (struct capacity_threads){ .count = h->threads,
                                                   .alone_us = h->turn.alone_us,
                                                   .is_short = h->turn.is_short };
+}
+
+uint32_t capacity_get_weight_times(const struct capacity *r, struct ulid run)
+{
+    const struct hold *own = map_get(&r->holds, ulid_key(&run));
+    uint64_t runs_milli = 0;
+
+    if (own == NULL || !own->turn.is_short || own->turn.is_of_batch) {
+        return 1;
+    }
+    LIST_EACH (pos, &r->order) {
+        const struct hold *h = LIST_ITEM(pos, struct hold, link);
+        runs_milli += h->turn.is_short && !h->turn.is_of_batch ? 0 : pick_less(h->busy_milli, 1000);
+    }
+    const uint64_t all = pick_more(r->size.cpu_milli, 1);
+    return (uint32_t)pick_more(1, (runs_milli + all / 2) / all);
 }
 
 /* ---- measured demand ---- */

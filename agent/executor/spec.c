@@ -288,6 +288,22 @@ static bool process_one(const struct spec_input *in, const struct image_strv *ar
     return in->job->init == JOB_INIT_JOB || (in->job->init == JOB_INIT_BY_PROGRAM && is_one);
 }
 
+uint64_t spec_compute_weight(const struct run_limits *l, uint32_t times)
+{
+    enum { USUAL = 100 };
+    uint64_t weight = l->cpu_weight;
+
+    if (times > 1) {
+        weight = (weight != 0 ? weight : USUAL) * times;
+        weight = weight < SANDBOX_WEIGHT_MAX ? weight : SANDBOX_WEIGHT_MAX;
+    }
+    /* As for processes, each nice level takes a fifth off. */
+    for (uint8_t i = 0; i < l->nice && weight != 1; i++) {
+        weight = (weight != 0 ? weight : USUAL) * 4 / 5;
+    }
+    return weight;
+}
+
 static void limits_make(const struct spec_input *in, struct sandbox_limits *l)
 {
     sandbox_limits_default(&in->settings->sandbox, l);
@@ -304,10 +320,7 @@ static void limits_make(const struct spec_input *in, struct sandbox_limits *l)
     if (l->shm_bytes == 0) {
         l->shm_bytes = l->memory_bytes; /* the content of /dev/shm counts as memory */
     }
-    /* Runs compete by cgroup CPU weight. As for processes, each nice level takes a fifth off. */
-    for (uint8_t i = 0; i < l->nice && l->cpu_weight != 1; i++) {
-        l->cpu_weight = (l->cpu_weight != 0 ? l->cpu_weight : 100) * 4 / 5;
-    }
+    l->cpu_weight = spec_compute_weight(&in->run->limits, in->weight_times);
 }
 
 /* Adds the egress rules that are addresses. Rules with host names are applied as the run's resolver

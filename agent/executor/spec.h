@@ -36,8 +36,9 @@ struct spec_input {
     int64_t now_us;
     /* how far the memory limit of a job without a "memory" field may grow */
     uint64_t memory_ceiling_bytes;
-    uint32_t threads;    /* the run's share of the processors; 0: it has the machine to itself */
-    const char *devices; /* the devices reserved for the run; NULL: none */
+    uint32_t threads;      /* the run's share of the processors; 0: it has the machine to itself */
+    uint32_t weight_times; /* capacity_get_weight_times(); 0 counts as 1 */
+    const char *devices;   /* the devices reserved for the run; NULL: none */
     const struct json_doc *inventory; /* describes those devices */
     const char *token;                /* for the API on the sandbox's loopback; NULL: no API */
     const char *tenant;               /* the prefix of the job's tenant; NULL or "": none */
@@ -58,6 +59,8 @@ void spec_result_of(const struct sandbox_result *r, const struct telemetry_total
  * a NUL. -ENOMEM. */
 int spec_context(const struct run *run, const struct job *job, struct buf *out);
 
+/* Returns the cgroup weight by which a sandbox competes for processors; 0: the usual weight. */
+uint64_t spec_compute_weight(const struct run_limits *l, uint32_t times);
 /* Appends the variables about threads, each with a NUL (spec_threads.c). */
 void spec_add_thread_variables(const struct spec_input *in, struct buf *out);
 

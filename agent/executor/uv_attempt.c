@@ -210,6 +210,7 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
         .now_us = sys_wall_us(),
         .memory_ceiling_bytes = executor_memory_ceiling(n, a->run.job, &a->run.limits),
         .threads = capacity_get_threads(n->executor->capacity, a->run.id).count,
+        .weight_times = capacity_get_weight_times(n->executor->capacity, a->run.id),
         .tenant = base_tenant_of(n, str_of(a->run.job)),
         .decrypted = a->decrypted,
         .devices = capacity_devices_of(n->executor->capacity, a->run.id),
@@ -224,6 +225,7 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
     a->run.usage.devices[0] = '\0';
     run_add_devices(&a->run.usage, str_of(in.devices));
     a->threads = in.threads;
+    a->has_more_weight = in.weight_times > 1;
     in.layers = supply_layers(a->image, &in.layers_len);
     int rc = spec_make(&in, &spec, e);
     if (rc == 0) {

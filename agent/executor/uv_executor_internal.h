@@ -74,8 +74,9 @@ struct attempt {
     /* Used while the attempt runs. */
     uint64_t started_us; /* monotonic: samples are dated from here */
     struct telemetry_fds fds;
-    uint8_t cache;    /* enum run_cache: the class of its share in the processor's cache */
-    uint32_t threads; /* as its sandbox was told: spec_input.threads */
+    uint8_t cache;        /* enum run_cache: the class of its share in the processor's cache */
+    bool has_more_weight; /* as a short run, in a sandbox of its own */
+    uint32_t threads;     /* as its sandbox was told: spec_input.threads */
     struct telemetry_meter meter;
     struct telemetry_delay delay;
     struct telemetry_series series;

@@ -38,6 +38,7 @@ enum {
     SANDBOX_RETRY_MAX = 32, /* of a retry-after file, with a NUL */
     SANDBOX_TEXT_MAX = 256, /* an error sentence in a record or message, with its NUL */
     SANDBOX_SLOTS_MAX = 4096,
+    SANDBOX_WEIGHT_MAX = 10000, /* of sandbox_limits.cpu_weight */
     SANDBOX_ENV_NAME_MAX = 256,
     SANDBOX_KEEP_MAX = 8 * 1024 * 1024, /* bytes of a list of layers to keep, or of runs to adopt */
     SANDBOX_EGRESS_MAX = 512,           /* destinations of a run, names resolved */

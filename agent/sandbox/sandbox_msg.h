@@ -30,6 +30,7 @@ enum sandbox_msg_type {
     SANDBOX_MSG_FORGET_CACHES = 12,   /* text: "JOB" or "JOB/NAME" */
     SANDBOX_MSG_MEMORY = 13,          /* number: SANDBOX_M_… */
     SANDBOX_MSG_KILL_FOR_MEMORY = 14, /* run, attempt */
+    SANDBOX_MSG_WEIGHT = 15,          /* run, attempt, number: its processor weight */
     SANDBOX_MSG_ASK_FULLNESS = 20,    /* run, attempt, number: 1 if its files are on disk */
     SANDBOX_MSG_HELLO = 32,           /* number: SANDBOX_H_… */
     SANDBOX_MSG_STARTED = 33,         /* run, attempt, number, base; fds: telemetry */

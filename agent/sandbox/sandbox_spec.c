@@ -69,7 +69,7 @@ static bool hostname_ok(const char *s)
 static const struct limits_row words[] = {
     WORD(memory_bytes, 1u << 20, UINT64_C(1) << 50),
     WORD(cpus_milli, 0, 10000000),
-    WORD(cpu_weight, 0, 10000),
+    WORD(cpu_weight, 0, SANDBOX_WEIGHT_MAX),
     WORD(pids, 2, 4194304),
     WORD(disk_bytes, 1u << 16, UINT64_C(1) << 50),
     WORD(disk_inodes, 64, UINT64_C(1) << 40),

@@ -125,6 +125,9 @@ int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_
                           bool yields);
 /* SIGKILL at once; the end comes as ended, reason OOM with SANDBOX_HIT_ROOM. */
 int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, uint32_t attempt);
+/* Changes sandbox_limits.cpu_weight of a live sandbox. There is no response. */
+int sandbox_client_set_weight(struct sandbox_client *c, struct ulid run, uint32_t attempt,
+                              uint64_t weight);
 /* Of a worker: one `fullness`. on_disk: as in its limits. */
 int sandbox_client_ask_fullness(struct sandbox_client *c, struct ulid run, uint32_t attempt,
                                 bool on_disk);

@@ -488,6 +488,12 @@ int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, ui
     return 0;
 }
 
+int sandbox_client_set_weight(struct sandbox_client *c, struct ulid run, uint32_t attempt,
+                              uint64_t weight)
+{
+    return 0;
+}
+
 /* Virtual sandboxes have no file systems. */
 int sandbox_client_ask_fullness(struct sandbox_client *c, struct ulid run, uint32_t attempt,
                                 bool on_disk)

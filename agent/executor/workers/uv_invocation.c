@@ -141,6 +141,7 @@ void invocation_hand(struct invocation *v, struct executor_worker *w)
     executor_worker_read_log(w);
     w->rules.busy++;
     join(v, w, 0);
+    executor_worker_set_weight(w, a);
     executor_note_update(w);
     if (speaks_lambda(v)) {
         lambda_hand(v);

@@ -207,6 +207,20 @@ int executor_worker_kill_for_memory(struct invocation *v)
                : -ESRCH;
 }
 
+/* ---- processor weight ---- */
+
+void executor_worker_set_weight(struct executor_worker *w, const struct attempt *a)
+{
+    const uint32_t times = capacity_get_weight_times(a->node->executor->capacity, a->run.id);
+
+    /* A worker from before a restart may have any weight. */
+    if (times != w->weight_times && (w->weight_times != 0 || times != 1 || w->inherited)) {
+        w->weight_times = times;
+        (void)sandbox_client_set_weight(a->node->launcher, w->facts.id, ATTEMPT,
+                                        spec_compute_weight(&w->limits, times));
+    }
+}
+
 /* ---- creating and freeing ---- */
 
 static void on_closed(struct loop_owner *o)

@@ -79,7 +79,8 @@ struct executor_worker {
     struct executor_pool *pool;
     struct executor_worker_facts facts;
     struct run_limits limits;
-    uint32_t threads; /* spec_input.threads */
+    uint32_t threads;      /* spec_input.threads */
+    uint32_t weight_times; /* as last set; 0: not since its start */
     struct supply_reference *image;
     bool inherited; /* an earlier agent process started it */
     bool asked;     /* the launcher was asked to start it */
@@ -237,6 +238,8 @@ void executor_worker_start(struct executor_pool *p);
 /* Records the worker's memory use, and updates its size for the rules and its growing limit. */
 void executor_worker_uses(struct executor_worker *w, uint64_t used_bytes);
 uint64_t executor_workers_memory(struct node *n); /* implements executor_workers_hooks.memory */
+/* Gives the worker the processor weight of the run that it is about to get. */
+void executor_worker_set_weight(struct executor_worker *w, const struct attempt *a);
 int executor_worker_kill_for_memory(struct invocation *v);
 /* Records that the worker can take `open` payloads now. */
 void executor_worker_open(struct executor_worker *w, uint32_t open);

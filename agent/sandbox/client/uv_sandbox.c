@@ -302,6 +302,7 @@ static void client_notify(struct sandbox_client *c, const struct sandbox_msg *m,
     case SANDBOX_MSG_ASK_FULLNESS:
     case SANDBOX_MSG_MEMORY:
     case SANDBOX_MSG_KILL_FOR_MEMORY:
+    case SANDBOX_MSG_WEIGHT:
     case SANDBOX_MSG_FORGET_CACHES:
     case SANDBOX_MSG_EGRESS:
     case SANDBOX_MSG_READY:
@@ -516,6 +517,15 @@ int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_
 int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, uint32_t attempt)
 {
     return client_ask_run(c, SANDBOX_MSG_KILL_FOR_MEMORY, run, attempt);
+}
+
+int sandbox_client_set_weight(struct sandbox_client *c, struct ulid run, uint32_t attempt,
+                              uint64_t weight)
+{
+    const struct sandbox_msg m = {
+        .type = SANDBOX_MSG_WEIGHT, .run = run, .attempt = attempt, .number = { weight }
+    };
+    return client_send(c, &m, -1);
 }
 
 int sandbox_client_ask_fullness(struct sandbox_client *c, struct ulid run, uint32_t attempt,

@@ -512,6 +512,15 @@ static void on_kill_for_memory(struct launcher *l, const struct sandbox_msg *m)
     }
 }
 
+static void on_weight(struct launcher *l, const struct sandbox_msg *m)
+{
+    struct slot *s = sandbox_slot_find(l, m->run, m->attempt);
+    if (s != NULL && m->number[0] <= SANDBOX_WEIGHT_MAX) {
+        s->applied.cpu_weight = m->number[0];
+        sandbox_cgroup_weight(&l->cg, &s->dirs, m->number[0] != 0 ? m->number[0] : CGROUP_WEIGHT);
+    }
+}
+
 static void on_ask_fullness(struct launcher *l, const struct sandbox_msg *m)
 {
     const struct slot *s = sandbox_slot_find(l, m->run, m->attempt);
@@ -601,6 +610,9 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         break;
     case SANDBOX_MSG_KILL_FOR_MEMORY:
         on_kill_for_memory(l, m);
+        break;
+    case SANDBOX_MSG_WEIGHT:
+        on_weight(l, m);
         break;
     case SANDBOX_MSG_ASK_FULLNESS:
         on_ask_fullness(l, m);

@@ -8,6 +8,7 @@ import pytest
 from cluster import Cluster
 from conftest import wait_until
 from faults import PAUSE, go_on, output, pausing, put_job, shell, trigger
+from test_profile import share
 
 SPIN = "while :; do :; done"
 SPIN_FOR = "(ulimit -t %d; while :; do :; done); true"  # seconds of processor time
@@ -87,7 +88,7 @@ def test_one_offs_of_an_image_take_turns(node_of):
 
 def test_short_runs_and_higher_priorities_pass_a_full_node(node_of):
     node = node_of(1)
-    put_job(node, "call", shell("true"))
+    put_job(node, "call", shell(f'[ "$(cat)" != hang ] || {PAUSE}'))
     put_job(node, "urgent", shell(PAUSE, priority=1))
     for _ in range(5):
         run_to_success(node, "call")
@@ -98,9 +99,13 @@ def test_short_runs_and_higher_priorities_pass_a_full_node(node_of):
     await_running(node, running)
     for _ in range(5):
         run_to_success(node, "call")
+    hanging = trigger(node, "call", b"hang")
+    await_running(node, [hanging])
     await_running(node, [trigger(node, "urgent")])
+    wait_until("the call that hangs has the usual weight",
+               lambda: share(node, hanging) in (None, 100))
     assert node.run(waiting)["waits_for"] == "room"
-    cancel_all(node, *jobs, "urgent")
+    cancel_all(node, *jobs, "urgent", "call")
 
 
 def test_explain_predicts_the_wait_by_the_place_in_the_queue(node_of):

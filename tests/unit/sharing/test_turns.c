@@ -317,6 +317,23 @@ TEST_ON_NODE(a_run_gets_the_threads_that_its_memory_or_its_timeout_call_for)
     assert_int_equal(get_last_threads(s), 2);
 }
 
+TEST_ON_NODE(a_short_call_weighs_as_much_as_the_long_runs_on_a_processor)
+{
+    struct scene *s = *state;
+
+    assert_int_equal(fill_node(s, make_known_job(1, hour_us, 1000)), 2);
+    assert_true(offer_run(s, make_known_job(9, 1000, 1000)));
+    const struct ulid call = make_id(s->runs);
+    assert_int_equal(capacity_get_weight_times(s->room, call), 1);
+    for (uint32_t key = 2; key <= 3; key++) {
+        assert_int_equal(fill_node(s, make_known_job(key, hour_us, 1000)), 2);
+    }
+    assert_int_equal(capacity_get_weight_times(s->room, call), 3);
+    assert_int_equal(capacity_get_weight_times(s->room, make_id(1)), 1);
+    measure_all(s, 1000, 3 * (uint64_t)SECOND_US);
+    assert_int_equal(capacity_get_weight_times(s->room, call), 1);
+}
+
 /* ---- what peers see ---- */
 
 TEST_ON_NODE(the_load_row_has_the_shares)
