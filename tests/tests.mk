@@ -71,7 +71,7 @@ HOT := $(wildcard $(patsubst %,%.c, \
 		routing score) \
 	$(addprefix agent/table/table_,incarnation push recount rows stream sync types wire write) \
 	agent/table/table agent/table/uv_table \
-	$(addprefix tests/,lib/calls lib/virtual_loop lib/virtual_recount sim/route_sim \
+	$(addprefix tests/,lib/calls lib/sharing_world_cpu lib/virtual_loop lib/virtual_recount sim/route_sim \
 		unit/test_http_server unit/test_image_fetch unit/test_job_sim)))
 $(foreach f,san tsan,$(eval $(HOT:%.c=$(B)/$f/%.o): private CFLAGS_$f += -O2))
 # These files parse no input, so libFuzzer's coverage counters would only slow them down.
@@ -183,7 +183,8 @@ check-sim-short: $(SIM_NODES)
 	@$(call simulate,$(foreach s,$^,'$s --worlds 3'))
 check-sim: $(SIM)
 	@$(call simulate,$(foreach s,$(SIM_NODES),'$s --seed 4 --worlds 3') \
-		'$(B)/sim/sim_table --nodes 100' '$(B)/sim/sim_gossip --quick')
+		'$(B)/sim/sim_table --nodes 100' '$(B)/sim/sim_gossip --quick' \
+		'$(B)/sim/sim_sharing --processors 16')
 check-sim-large: $(SIM)
 	@$(call simulate,$^)
 
