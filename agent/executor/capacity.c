@@ -103,6 +103,17 @@ static void note_large_claims(struct capacity *r)
     }
 }
 
+/* A job that waits for its share is the first to hear of its run's end, and would keep that place
+ * from the jobs that wait for room. */
+static void note_passed_claims(struct capacity *r, const struct route_share *starter)
+{
+    if (r->claims.len != 0 && r->size.cpu_room_milli != 0) {
+        struct route_sharing sharing = { .len = 0 };
+        capacity_list_shares(r, &sharing);
+        capacity_claims_note_passed(&r->claims, &sharing, starter);
+    }
+}
+
 /* `threads` is capacity_threads.count. */
 static int add_hold(struct capacity *r, struct ulid run, uint32_t attempt,
                     const struct route_request *req, uint32_t threads, enum run_cache cache)
@@ -136,6 +147,7 @@ static int add_hold(struct capacity *r, struct ulid run, uint32_t attempt,
     }
     (void)capacity_claims_drop(&r->claims, run);
     note_large_claims(r);
+    note_passed_claims(r, &share);
     list_push_back(&r->order, &h->link);
     r->slots_used++;
     r->memory_used += memory_bytes;

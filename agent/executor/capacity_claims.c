@@ -242,6 +242,17 @@ void capacity_claims_note_large(struct capacity_claims *c, const struct inventor
     }
 }
 
+void capacity_claims_note_passed(struct capacity_claims *c, const struct route_sharing *sharing,
+                                 const struct route_share *starter)
+{
+    for (size_t i = 0; i < c->len; i++) {
+        const struct route_share own = route_find_share(sharing, c->v[i]->key);
+        const bool holds_less = (uint64_t)own.held_milli * (1 + starter->priority) <
+                                (uint64_t)starter->held_milli * (1 + own.priority);
+        c->v[i]->counts = c->v[i]->counts || (own.key != starter->key && holds_less);
+    }
+}
+
 bool capacity_claims_counts(const struct capacity_claims *c, struct ulid run)
 {
     const size_t i = index_of(c, run);

@@ -11,8 +11,8 @@
  * share, so that the runs of one job take turns whichever nodes own them.
  *
  * Any other claim from this node's own queue takes effect only once its run has proved to be large:
- * it did not fit when another run started or ended. Among runs of equal size the queue's order
- * decides.
+ * it did not fit when another run started or ended. It also takes effect when a job that holds more
+ * processors starts yet another run. Otherwise the queue's order decides.
  *
  * Pure. This is a part of capacity.h, which passes in what is free.
  */
@@ -50,6 +50,10 @@ void capacity_claims_deduct(const struct capacity_claims *c, const struct invent
  * *node: their runs have proved to be large. Called when a run starts or ends. */
 void capacity_claims_note_large(struct capacity_claims *c, const struct inventory *stock,
                                 const struct route_candidate *node);
+/* Puts into effect the claims of jobs that hold less than `starter`, which is about to get another
+ * run. A job's holds are divided by 1 + its priority. `sharing` lists this machine's shares. */
+void capacity_claims_note_passed(struct capacity_claims *c, const struct route_sharing *sharing,
+                                 const struct route_share *starter);
 /* Returns true if the run has a claim that is in effect, so that capacity is withheld for it. */
 bool capacity_claims_counts(const struct capacity_claims *c, struct ulid run);
 /* Returns true if the run's claim is in effect and fits into *node after the older claims. */
