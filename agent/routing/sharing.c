@@ -94,6 +94,11 @@ uint32_t route_guess_busy(const struct route_request *req, const struct route_sh
 {
     const uint64_t alone_us = pick_less(req->turn.alone_us, UINT32_MAX);
 
+    if (alone_us >= ROUTE_LONG_US && held_milli < route_cores_of(req)) {
+        /* The program may ignore the threads that it is told. The job's other runs show that. */
+        const uint32_t others = share->runs != 0 ? share->busy_milli / share->runs : UINT32_MAX;
+        return others > held_milli ? (uint32_t)pick_less(others, route_cores_of(req)) : held_milli;
+    }
     if (alone_us != 0) {
         /* Between two very short runs the processor is idle, so more of them fill the share. */
         held_milli = (uint32_t)(held_milli * alone_us / (alone_us + TURNAROUND_US));

@@ -23,6 +23,7 @@
 
 enum {
     ROUTE_SHORT_US = 1000000, /* a run that usually takes less counts as short */
+    ROUTE_LONG_US = 30000000, /* beside a run that takes longer, a few seconds do not count */
     ROUTE_SHARES_MAX = 6,     /* jobs that a node lists: those that hold most */
 };
 
