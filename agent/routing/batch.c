@@ -51,9 +51,15 @@ static void admit_last_runs(const struct route_request *req, const struct route_
             fastest_us = c[i].learned.mean_us < fastest_us ? c[i].learned.mean_us : fastest_us;
         }
     }
+    /* A short wait costs long runs little, and a node may join for them meanwhile. */
+    if (fastest_us >= ROUTE_LONG_US && req->waited_us < fastest_us / 8) {
+        return;
+    }
     for (size_t i = 0; i < n; i++) {
         if (is_among_fastest(&c[i], &v[i], fastest_us)) {
-            runs += fmax(0, round((double)c[i].cpu_milli / route_get_cores_on(req, &c[i])) - 1);
+            /* The last runs of many threads would each hold more than the runs there do. */
+            const double places = round((double)c[i].cpu_milli / route_get_cores_on(req, &c[i]));
+            runs += fmax(0, fmax(places, route_find_share(&c[i].sharing, req->turn.key).runs) - 1);
         }
     }
     last.turn.is_last = true;

@@ -72,6 +72,7 @@ void runs_core_end_placement(struct runs_core *c, struct runs_core_peer *p, stru
 void runs_core_count_batch_placements(struct runs_core *c, const struct run *run, size_t len)
 {
     const struct ulid batch = run_batch(run);
+    const uint64_t cores = capacity_cores_of(&run->limits);
 
     for (size_t i = 0; i < len; i++) {
         for (struct runs_placement **link = get_placements(c, i); *link != NULL;) {
@@ -81,7 +82,10 @@ void runs_core_count_batch_placements(struct runs_core *c, const struct run *run
                 continue;
             }
             if (ulid_eq(x->batch, batch)) {
-                route_batch_count_run(&c->candidates[i], (c->now_ms - x->placed_ms) * 1000);
+                /* The learned time is for all threads, so a run with fewer ages more slowly. */
+                const uint64_t held = x->held_milli < cores ? x->held_milli : cores;
+                route_batch_count_run(&c->candidates[i],
+                                      (c->now_ms - x->placed_ms) * 1000 * held / cores);
             }
             link = &x->next;
         }
