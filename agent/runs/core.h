@@ -40,7 +40,8 @@ enum {
     RUNS_PROBE_FRESH_MS = 500, /* a response to a probe counts as current for this long */
     RUNS_WORKERS_FRESH_MS = 3000, /* a peer's row shows a change of its workers within this time */
     /* A run of priority 0 waits this long before it claims (reserves) capacity on a node; a run of
-     * the highest priority waits a tenth of it. */
+     * the highest priority waits a tenth of it. A run that is known to be long waits a tenth again.
+     */
     RUNS_CLAIM_MS = 10000,
     RUNS_CLAIM_RENEW_MS = 500,
     RUNS_CLAIM_LEASE_MS = 3000,

@@ -244,8 +244,11 @@ void runs_core_update_unplaced_run_claim(struct runs_core *c, const struct run *
 {
     const uint32_t priority =
         run->policy.priority < PRIORITY_MAX ? run->policy.priority : PRIORITY_MAX;
-    const uint64_t due_ms =
-        RUNS_CLAIM_MS - (uint64_t)RUNS_CLAIM_MS * 9 / 10 * priority / PRIORITY_MAX;
+    /* A job has one claim at a time. The places of long runs are not free again soon, so a job of
+     * long runs must not miss many of them between two claims. */
+    const uint64_t usual_ms =
+        req->turn.alone_us >= ROUTE_LONG_US ? RUNS_CLAIM_MS / 10 : RUNS_CLAIM_MS;
+    const uint64_t due_ms = usual_ms - usual_ms * 9 / 10 * priority / PRIORITY_MAX;
     const uint64_t waited_ms = job_core_missed_ms(c->jobs, run->id, c->now_ms);
     const size_t len = fx->candidates_len;
     struct runs_capacity_claim *claim = find_claim(c, run->id);
