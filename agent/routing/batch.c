@@ -27,6 +27,7 @@ void route_batch_count_run(struct route_candidate *c, uint64_t age_us)
     }
     c->batch_mean_age_us = (c->batch_mean_age_us * c->batch_runs + age_us) / (c->batch_runs + 1);
     c->batch_runs++;
+    c->batch_ending += age_us > c->learned.mean_us - c->learned.mean_us / 4;
 }
 
 static bool is_among_fastest(const struct route_candidate *c, const struct route_verdict *v,
@@ -45,6 +46,7 @@ static void admit_last_runs(const struct route_request *req, const struct route_
     struct route_request last = *req;
     uint64_t fastest_us = UINT64_MAX / 2;
     double runs = 0;
+    unsigned ending = 0;
 
     for (size_t i = 0; i < n; i++) {
         if (route_is_scored(&v[i]) && c[i].learned.mean_us != 0) {
@@ -57,13 +59,14 @@ static void admit_last_runs(const struct route_request *req, const struct route_
     }
     for (size_t i = 0; i < n; i++) {
         if (is_among_fastest(&c[i], &v[i], fastest_us)) {
+            ending += c[i].batch_ending;
             /* The last runs of many threads would each hold more than the runs there do. */
             const double places = round((double)c[i].cpu_milli / route_get_cores_on(req, &c[i]));
             runs += fmax(0, fmax(places, route_find_share(&c[i].sharing, req->turn.key).runs) - 1);
         }
     }
     last.turn.is_last = true;
-    for (size_t i = 0; i < n && req->batch_waiting <= runs; i++) {
+    for (size_t i = 0; i < n && req->batch_waiting <= runs && req->batch_waiting > ending; i++) {
         if (v[i].job_full && is_among_fastest(&c[i], &v[i], fastest_us) &&
             c[i].batch_mean_age_us < c[i].learned.mean_us / 2 && route_has_room(&last, &c[i])) {
             v[i].kind = ROUTE_FIT;
