@@ -778,9 +778,6 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_PLACED:
         on_placed(c, ev);
         break;
-    case JOB_EV_HELD:
-        job_core_held(c, ev);
-        break;
     case JOB_EV_NO_ROOM:
         on_no_room(c, ev);
         break;
@@ -826,6 +823,7 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_PERMIT:
         job_core_permit_answered(c, ev);
         break;
+    case JOB_EV_HELD:
     case JOB_EV_FOUND:
     case JOB_EV_TAKE:
     case JOB_EV_FENCED:

@@ -257,7 +257,7 @@ uint64_t job_core_store(struct job_core *c, const struct job_entry *e, const str
 
 /* --- runs that change their owner (job_core_owner.c) --- */
 
-/* Handles the events FOUND, TAKE, FENCED, REPLICA_NODES, PROGRESS and SIZED. */
+/* Handles the events HELD, FOUND, TAKE, FENCED, REPLICA_NODES, PROGRESS and SIZED. */
 void job_core_owner(struct job_core *c, const struct job_event *ev);
 
 /* --- permits (job_core_permit.c) --- */

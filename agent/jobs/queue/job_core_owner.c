@@ -157,7 +157,9 @@ static void on_sized(struct job_core *c, const struct job_event *ev)
 
 void job_core_owner(struct job_core *c, const struct job_event *ev)
 {
-    if (ev->type == JOB_EV_FOUND) {
+    if (ev->type == JOB_EV_HELD) {
+        job_core_held(c, ev);
+    } else if (ev->type == JOB_EV_FOUND) {
         on_found(c, ev);
     } else if (ev->type == JOB_EV_TAKE) {
         on_take(c, ev);
