@@ -70,10 +70,14 @@ static double compute_crowding(const struct route_request *req, const struct rou
                                double others_milli)
 {
     const double own = route_get_cores_on(req, c);
+    /* A batch's runs start together. If they mostly wait, about half still compute at one time. */
+    const double together_milli = (c->batch_runs + 1) * 1000.0 / 2;
+    const double wanted_milli = fmax(own + others_milli, together_milli);
 
-    return c->cpu_milli != 0 ? route_cores_of(req) / own *
-                                   compute_slowdown(own, (own + others_milli) / c->cpu_milli)
-                             : 1;
+    if (c->cpu_milli == 0) {
+        return 1;
+    }
+    return route_cores_of(req) / own * compute_slowdown(own, wanted_milli / c->cpu_milli);
 }
 
 double route_crowding(const struct route_request *req, const struct route_candidate *c)

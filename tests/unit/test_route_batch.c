@@ -117,6 +117,18 @@ TEST(runs_that_mostly_wait_share_a_processor)
     assert_int_equal(choose_node(&s), FAST);
 }
 
+TEST(runs_that_mostly_wait_spread_over_equal_nodes)
+{
+    struct scene s = make_scene(100);
+
+    s.req.cores_milli = 30;
+    s.c[SLOW].run_us = s.c[SLOW].learned.mean_us = SECOND_US;
+    for (int i = 0; i < 32; i++) {
+        add_run(&s, (size_t)choose_node(&s), 0);
+    }
+    assert_in_range(s.c[FAST].batch_runs, 14, 18);
+}
+
 TEST(the_limit_sends_no_run_to_a_node_where_the_job_fails)
 {
     struct scene s = make_scene(100);
