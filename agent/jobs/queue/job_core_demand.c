@@ -201,15 +201,18 @@ size_t job_core_count_startable(const struct job_core *c, const struct run *run,
     if (q == NULL) {
         return 1;
     }
-    if (q->limits != 0 && concurrency == 0) { /* only the runs with a permit */
-        size_t granted = q->demand.plain.granted.runs + q->demand.other.granted.runs;
-        for (size_t i = 0; i < q->demand.len; i++) {
-            granted += q->demand.groups[i].sums.granted.runs;
-        }
+    const struct job_queue_demand *d = &q->demand;
+    size_t waiting = d->plain.waiting.runs + d->other.waiting.runs;
+    size_t granted = d->plain.granted.runs + d->other.granted.runs;
+    for (size_t i = 0; i < d->len; i++) {
+        waiting += d->groups[i].sums.waiting.runs;
+        granted += d->groups[i].sums.granted.runs;
+    }
+    if (q->limits != 0 && (concurrency == 0 || q->waits_for == RUN_WAITS_RATE)) {
         return 1 + granted;
     }
     /* The permits for `concurrency` come one by one, so the limit itself is the better bound. */
-    const size_t runs = batch_runs > q->waiting ? batch_runs : q->waiting + 1;
+    const size_t runs = batch_runs > waiting ? batch_runs : waiting + 1;
     const size_t free = 1 + (concurrency > q->active ? concurrency - q->active : 0);
     return concurrency != 0 && free < runs ? free : runs;
 }

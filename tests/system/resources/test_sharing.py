@@ -151,6 +151,8 @@ def test_a_run_that_shares_its_node_is_told_its_share(node_of):
     put_job(node, "says", shell(SAY_THREADS))
     put_job(node, "own", shell(SAY_THREADS, env={"OMP_NUM_THREADS": "7", "PYTHON_CPU_COUNT": "5"}))
     put_job(node, "busy", shell(SPIN, nice=19))
+    for _ in range(3):  # these runs are not about to start
+        node.cli("submit", "--delay", "1h", "says")
     alone = run_to_success(node, "says")
     assert output(node, alone["id"]) == b"//\n" and "thread_share" not in alone["resources"]
     put_job(node, "single", shell(SAY_THREADS, concurrency=1))
