@@ -279,6 +279,10 @@ int cli_submit_batch(struct cli_ctx *ctx, bool waits, struct cli_progress *progr
     buf_init(&b.input, INPUT_MAX);
     if (cli_args_has(&ctx->args, "each") && cli_args_has(&ctx->args, "count")) {
         rc = err_say(&e, -EINVAL, "'--each' and '--count' exclude each other");
+    } else if (cli_is_image(str_of(ctx->args.pos[0]))) {
+        rc = err_say(&e, -ENOENT,
+                     "a batch needs a job, and '%s' is an image: register a job with 'agent apply'",
+                     ctx->args.pos[0]);
     } else if (!cli_args_has(&ctx->args, "count")) {
         rc = cli_open_input(file != NULL ? file : "-", &b.fd, &e);
     }
