@@ -122,6 +122,7 @@ static int add_hold(struct capacity *r, struct ulid run, uint32_t attempt,
     const uint32_t wanted = route_cores_of(req);
     const uint32_t cores_milli =
         threads != 0 && threads < (wanted + 999) / 1000 ? threads * 1000 : wanted;
+    const uint32_t busy_milli = capacity_guess_busy(r, req, &share, cores_milli);
     const uint64_t memory_bytes = req->memory_bytes;
     struct hold *h = mem_zalloc(sizeof *h);
 
@@ -133,7 +134,8 @@ static int add_hold(struct capacity *r, struct ulid run, uint32_t attempt,
                         .memory_bytes = memory_bytes,
                         .turn = req->turn,
                         .cores_milli = cores_milli,
-                        .busy_milli = route_guess_busy(req, &share, cores_milli),
+                        .busy_milli = busy_milli,
+                        .guess_milli = busy_milli,
                         .first_milli = cores_milli,
                         .most_milli = req->cpu_milli != 0 ? req->cpu_milli : r->size.cpu_milli,
                         .threads = threads,
@@ -259,6 +261,8 @@ bool capacity_release(struct capacity *r, struct ulid run, uint32_t attempt)
     }
     (void)map_remove(&r->holds, ulid_key(&run));
     INSIST(r->slots_used > 0 && r->memory_used >= h->memory_bytes);
+    r->last_demands[h->turn.key % CAPACITY_LAST_DEMANDS] =
+        (struct capacity_last_demand){ h->turn.key, h->demand_milli };
     list_remove(&h->link);
     r->slots_used--;
     r->memory_used -= h->memory_bytes;

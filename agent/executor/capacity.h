@@ -92,6 +92,9 @@ void capacity_set_memory(struct capacity *r, struct ulid run, uint32_t attempt,
 bool capacity_follow_demand(struct capacity *r, struct ulid run, uint32_t demand_milli,
                             uint64_t age_us);
 
+/* Was the run admitted as much less busy than it is, so that its job has far exceeded its share? */
+bool capacity_was_misjudged(const struct capacity *r, struct ulid run);
+
 /* What was decided about a run's threads when it got its reservation. */
 struct capacity_threads {
     uint32_t count;    /* its share of the processors; 0: it is alone, and has the whole machine */

@@ -6,6 +6,8 @@
 #include "common/list.h"
 #include "common/map.h"
 
+enum { CAPACITY_LAST_DEMANDS = 64 };
+
 struct hold {
     struct ulid run; /* the map's key */
     uint32_t attempt;
@@ -15,12 +17,14 @@ struct hold {
     /* In thousandths of a processor: */
     uint32_t cores_milli;  /* the run's part of the node's room */
     uint32_t busy_milli;   /* its part of its job's share */
+    uint32_t guess_milli;  /* busy_milli before it was measured */
     uint32_t first_milli;  /* cores_milli before it was measured */
     uint32_t demand_milli; /* as measured */
     uint32_t most_milli;   /* its `cpus`, or the machine */
     uint32_t threads;      /* capacity_threads.count */
     bool is_known;         /* route_is_known() */
     bool is_measured;
+    bool was_misjudged;   /* capacity_was_misjudged() */
     bool has_grown;       /* its memory has grown since it was last measured */
     uint64_t expected_us; /* its time with those threads; 0: not known */
     uint64_t age_us,
@@ -35,6 +39,11 @@ struct capacity {
     struct facts_size size;
     struct map holds;  /* struct hold */
     struct list order; /* the holds, the oldest first */
+    /* The demand of a job's last run that ended here, if that was measured. The key selects the
+     * entry. */
+    struct capacity_last_demand {
+        uint32_t key, milli;
+    } last_demands[CAPACITY_LAST_DEMANDS];
     unsigned slots_used;
     uint64_t memory_used;
     uint64_t memory_foreign; /* the part of size.memory_bytes that other programs use */
@@ -54,6 +63,9 @@ struct capacity {
 void capacity_describe_sharing(const struct capacity *r, struct route_candidate *c);
 struct route_share capacity_sum_share(const struct capacity *r, uint32_t key);
 void capacity_list_shares(const struct capacity *r, struct route_sharing *s);
+/* Returns what a run that is about to get its hold is expected to keep busy. */
+uint32_t capacity_guess_busy(const struct capacity *r, const struct route_request *req,
+                             const struct route_share *share, uint32_t held_milli);
 /* Returns capacity_threads.count for a run that is about to get its hold. */
 uint32_t capacity_choose_threads(const struct capacity *r, const struct route_request *req);
 

@@ -9,7 +9,8 @@ enum {
     PRIORITY_MAX = 100,
     KEYS_MAX = 64, /* shares that are summed up for peers; the runs of further keys are left out */
     BUSY_MIN = 10, /* thousandths of a processor that even a sleeping run holds */
-    SHARED_MIN = 250, /* other runs that keep less busy leave a run alone on the machine */
+    SHARED_MIN = 250,   /* other runs that keep less busy leave a run alone on the machine */
+    BUSY_RUN_MIN = 500, /* a run that was measured below this is no sign of a change */
     /* A new job's run that has outgrown its memory keeps its processor for so long after that. */
     GROWING_US = 10 * 1000 * 1000,
 };
@@ -189,6 +190,38 @@ uint32_t capacity_get_weight_times(const struct capacity *r, struct ulid run)
 
 /* ---- measured demand ---- */
 
+uint32_t capacity_guess_busy(const struct capacity *r, const struct route_request *req,
+                             const struct route_share *share, uint32_t held_milli)
+{
+    const struct capacity_last_demand *last =
+        &r->last_demands[req->turn.key % CAPACITY_LAST_DEMANDS];
+    const uint32_t guess = route_guess_busy(req, share, held_milli);
+    uint64_t measured_milli = 0;
+    uint64_t measured = 0;
+
+    if (guess >= 1000 || req->turn.alone_us == 0) {
+        return guess;
+    }
+    /* A profile is a mean over hundreds of runs. The job's present runs may be much busier. */
+    LIST_EACH (pos, &r->order) {
+        const struct hold *h = LIST_ITEM(pos, struct hold, link);
+        if (h->turn.key == req->turn.key && h->is_measured) {
+            measured_milli += h->demand_milli;
+            measured++;
+        }
+    }
+    const uint64_t recent = last->key == req->turn.key ? last->milli : 0;
+    const uint64_t seen = measured != 0 ? measured_milli / measured : recent;
+    return seen >= BUSY_RUN_MIN ? (uint32_t)pick_more(guess, pick_less(seen, 1000)) : guess;
+}
+
+bool capacity_was_misjudged(const struct capacity *r, struct ulid run)
+{
+    const struct hold *h = map_get(&r->holds, ulid_key(&run));
+
+    return h != NULL && h->was_misjudged;
+}
+
 /* Returns the least that the hold keeps busy, whatever was measured. A run may download first and
  * compute later, so a known job's run holds what was learned until it takes unusually long. */
 static uint64_t compute_floor(const struct hold *h)
@@ -230,6 +263,9 @@ bool capacity_follow_demand(struct capacity *r, struct ulid run, uint32_t demand
                          ? h->busy_milli
                          : (uint32_t)pick_more(h->busy_milli, h->first_milli);
     r->cpu_held_milli = r->cpu_held_milli - before.cores_milli + h->cores_milli;
+    if (!h->was_misjudged && h->turn.alone_us != 0 && h->demand_milli > 2 * h->guess_milli) {
+        h->was_misjudged = capacity_sum_share(r, h->turn.key).busy_milli > 2 * r->size.cpu_milli;
+    }
     return h->busy_milli < before.busy_milli || h->cores_milli < before.cores_milli ||
            h->turn.is_short != before.turn.is_short;
 }

@@ -2,9 +2,12 @@
 #include "agent/executor/learn.h"
 
 #include <stdio.h>
+#include <string.h>
 
+#include "agent/routing/data.h"
 #include "agent/routing/size.h"
 #include "common/cur.h"
+#include "common/json.h"
 #include "common/map.h"
 
 _Static_assert(RUN_JOB_CAP + 1 + RUN_PROFILE_CAP <= ROUTE_JOB_CAP, "a part's name fits");
@@ -21,11 +24,31 @@ struct str learn_name(const struct run *run, bool part, char dst[ROUTE_JOB_CAP])
     return str_of(dst);
 }
 
+uint32_t learn_hash_program(const struct run *run)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct str word = { NULL, 0 };
+    struct str flag;
+    struct str script;
+
+    if (run->job[0] != '\0' || run->command[0] == '\0' ||
+        json_parse(run->command, strlen(run->command), NULL, &doc, NULL) != 0) {
+        return 0;
+    }
+    (void)json_str(json_at(json_root(doc), 0), &word);
+    if (json_str(json_at(json_root(doc), 1), &flag) && str_eqs(flag, "-c") &&
+        json_str(json_at(json_root(doc), 2), &script)) {
+        (void)str_split(&script, ' ', &word);
+    }
+    return route_kind_hash(word);
+}
+
 uint32_t learn_variant(const struct run *run)
 {
     /* A run that release 0.3.0 stored has no variant, so use the job's revision instead. The high
      * bit keeps the result distinct from the revision numbers in that release's stored profiles. */
-    const uint32_t program = run->variant != 0 ? run->variant : run->revision;
+    const uint32_t program =
+        run->variant != 0 ? run->variant : run->revision + learn_hash_program(run);
 
     return (uint32_t)map_hash(program, 0, run->image_digest.b, sizeof(uint64_t)) | 1U << 31;
 }

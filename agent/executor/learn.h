@@ -12,8 +12,12 @@
  * a one-off run, which has no job. With `part`, a run that has a value for its job's profile_key
  * gets "JOB#VALUE". The text is stored in dst. */
 struct str learn_name(const struct run *run, bool part, char dst[ROUTE_JOB_CAP]);
-/* Returns a hash that identifies the run's program: its image, command and environment. Profiles
- * are learned separately for each such variant of a job (routing/profile.h). */
+/* Returns a hash of the program that a one-off runs: the command's first word, and for a shell the
+ * first word of its script. Returns 0 for a job's run and for the image's own command. */
+uint32_t learn_hash_program(const struct run *run);
+/* Returns a hash that identifies the run's program: its image, command and environment, or a
+ * one-off's image and program. Profiles are learned separately for each such variant of a job
+ * (routing/profile.h). */
 uint32_t learn_variant(const struct run *run);
 /* Returns the run's input size: the size that the caller stated, or else that of the payload. */
 uint64_t learn_size_bytes(const struct run *run);

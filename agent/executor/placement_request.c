@@ -15,9 +15,10 @@ struct route_turn capacity_describe_turn(const struct run *run, const struct job
     const bool submits = job != NULL && job->submits.n != 0;
     const bool is_nested =
         run_read_parent_job(run, parent) && (submits || strcmp(parent, run->job) == 0);
-    /* One-offs of one image have one share. A nested run does not wait for the share of its job's
-     * other runs, because those may wait for the nested run. */
-    const uint32_t hash = route_kind_hash(learn_name(run, false, name)) + is_nested;
+    /* A nested run does not wait for the share of its job's other runs, because those may wait for
+     * the nested run. */
+    const uint32_t hash =
+        route_kind_hash(learn_name(run, false, name)) + is_nested + learn_hash_program(run);
 
     return (struct route_turn){ .key = hash % INT32_MAX + 1,
                                 .priority = run->policy.priority,

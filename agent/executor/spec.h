@@ -133,8 +133,8 @@ struct spec_data_end {
 void spec_data_explain(const struct run_limits *l, const struct spec_data_end *end,
                        struct job_result *r, char dst[ERR_TEXT_MAX]);
 /* If a run timed out and lost a quarter of its time waiting for a processor, adds that to
- * r->detail, which then points into dst. */
-void spec_explain_crowding(const struct run_limits *l, struct job_result *r,
+ * r->detail, which then points into dst. With capacity_was_misjudged() the attempt is uncharged. */
+void spec_explain_crowding(const struct run_limits *l, bool was_misjudged, struct job_result *r,
                            char dst[ERR_TEXT_MAX]);
 /* Names the full file system of a failed run that deleted its files before the sandbox's init saw
  * them. The run's log has to report the error, and the run has to have written enough. */

@@ -40,7 +40,8 @@ void spec_refused_explain(struct job_result *r, char dst[ERR_TEXT_MAX])
     }
 }
 
-void spec_explain_crowding(const struct run_limits *l, struct job_result *r, char dst[ERR_TEXT_MAX])
+void spec_explain_crowding(const struct run_limits *l, bool was_misjudged, struct job_result *r,
+                           char dst[ERR_TEXT_MAX])
 {
     enum { NOTICEABLE_US = 500 * 1000 };
     const uint64_t delayed_us = r->usage.counts[RUN_DELAYED_US];
@@ -52,10 +53,15 @@ void spec_explain_crowding(const struct run_limits *l, struct job_result *r, cha
         return;
     }
     run_set_text(before, sizeof before, str_of(r->detail)); /* the detail may be in dst */
+    const char *cause = "other work on its node";
+    if (r->usage.cpu_throttled_us >= delayed_us / 2) {
+        cause = "its \"cpus\" limit";
+    } else if (was_misjudged) {
+        cause = "its job's other runs, which were busier than the earlier ones";
+        r->uncharged = true;
+    }
     (void)snprintf(dst, ERR_TEXT_MAX, "%s; it waited about %s for a processor, because of %s",
-                   before, str_fmt_duration(delay, sizeof delay, delayed_us),
-                   r->usage.cpu_throttled_us >= delayed_us / 2 ? "its \"cpus\" limit"
-                                                               : "other work on its node");
+                   before, str_fmt_duration(delay, sizeof delay, delayed_us), cause);
     r->detail = dst;
 }
 

@@ -294,7 +294,8 @@ static void on_ended(void *arg, const struct sandbox_ended *s)
     result_of(a, s, &result, detail);
     add_refusals(a, s, &of_services, &result);
     spec_refused_explain(&result, detail);
-    spec_explain_crowding(&a->run.limits, &result, detail);
+    spec_explain_crowding(&a->run.limits, capacity_was_misjudged(n->executor->capacity, a->run.id),
+                          &result, detail);
     attempt_finish(a, &result);
 }
 

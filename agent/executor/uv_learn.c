@@ -1,5 +1,6 @@
 /* Learns job profiles from runs, exchanges them through the shared table, and sizes new runs. */
 #include <errno.h>
+#include <math.h>
 #include <stdio.h>
 
 #include "agent/base/uv_feed.h"
@@ -311,6 +312,9 @@ void learn_size(struct node *n, struct run *run)
     if (any) {
         run->limits.cache = cache_of(known);
     }
+    if (any && ask.one_off) { /* the one-offs of all programs count toward a reservation */
+        known->own_memory_runs = round(known->memory.total);
+    }
     ask.size_bytes = learn_size_bytes(run);
     route_size_decide(any ? known : NULL, &ask, &size);
     /* Use no learned CPU need for a run without a job: earlier such runs of the image may have run
@@ -339,14 +343,14 @@ bool learn_size_again(struct node *n, struct run *run)
     const struct run_limits before = run->limits;
     struct run_limits *l = &run->limits;
 
-    if (run->attempt != 1 || run->job[0] == '\0' || l->memory_reserve_bytes != 0 ||
-        (l->memory_learned && l->memory_bytes > n->settings.sandbox.memory)) {
+    if (run->attempt != 1 || run->job[0] == '\0') {
         return false;
     }
     l->memory_said = !l->memory_learned; /* the record does not have this member */
     l->memory_bytes = l->memory_learned ? n->settings.sandbox.memory : l->memory_bytes;
     learn_size(n, run);
     l->disk_learned = before.disk_learned; /* nor does it say whether the document chose a disk */
-    return l->memory_bytes != before.memory_bytes || l->memory_reserve_bytes != 0 ||
+    return l->memory_bytes != before.memory_bytes ||
+           l->memory_reserve_bytes != before.memory_reserve_bytes ||
            l->cores_milli != before.cores_milli;
 }

@@ -18,7 +18,7 @@ void learn_set_cluster(struct node *n, size_t nodes, uint64_t largest_bytes);
 /* Sets the reservation and limits of a run that is about to be accepted, from what its job has
  * needed for inputs of this size. The run's image digest must be known. */
 void learn_size(struct node *n, struct run *run);
-/* Sizes a first attempt anew that was sized before its job's needs were known. Returns true if that
+/* Sizes the first attempt of a job's run anew, by what is known now. Returns true if that
  * has changed its limits. */
 bool learn_size_again(struct node *n, struct run *run);
 /* Sets run->profile to the run's value of the job's profile_key; runs are learned separately for

@@ -157,7 +157,9 @@ struct job_result {
     bool log_truncated;
     /* The failure was not the run's fault. If `reason` is NODE_LOST, the run is retried without
      * using up a retry. If it is QUOTA, the node's disk was full before the run began, and the run
-     * is retried as after a lost node. If it is OOM, see job_result_is_bystander(). */
+     * is retried as after a lost node. If it is OOM, see job_result_is_bystander(). If it is
+     * TIMEOUT, too many of the job's runs were started, and the run is retried with its processors
+     * unknown. */
     bool uncharged;
     /* If `reason` is OOM: retry at once with this memory reservation and at least this limit,
      * without using up a retry. 0: the normal retry policy applies. */

@@ -4,8 +4,8 @@
 
 #include "agent/routing/learn_internal.h"
 
-/* A variant with few runs borrows memory and processor needs from other variants, up to this many
- * runs in total. */
+/* A variant with few runs borrows memory needs from other variants, up to this many runs in total.
+ * It borrows processor needs only until it has its own: their mean is used, and not their top. */
 static const double filled_runs = 20;
 
 static double hist_decay(const struct route_row *r, uint64_t tick)
@@ -47,12 +47,14 @@ static double needs_known(const struct route_profile *p)
 
 static void add_needs(struct route_totals *t, const struct route_profile *p, double share)
 {
+    const bool lacks_cores = !(t->cores.total > 0);
+
     for (size_t i = 0; i < p->len; i++) {
         const struct route_row *r = &p->rows[i]->row;
         const double f = share * hist_decay(r, p->tick);
         route_dense_add(&t->memory, &r->memory, f);
         route_dense_add(&t->memory_ratio, &r->memory_ratio, f);
-        route_dense_add(&t->cores, &r->cores, f);
+        route_dense_add(&t->cores, &r->cores, lacks_cores ? f : 0);
         route_sums_add(&t->memory_line, &r->memory_line, f);
         if (r->largest_size_bytes > t->largest_size_bytes) {
             t->largest_size_bytes = r->largest_size_bytes;

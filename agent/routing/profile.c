@@ -143,6 +143,10 @@ static void add_usage(struct route_row *r, const struct route_observation *o)
         r->cache_max += (float)held((double)o->cache_max_bytes, 0, bytes_max);
         r->bandwidth += (float)held((double)o->bandwidth_bytes, 0, bytes_max);
     }
+}
+
+static void add_cores(struct route_row *r, const struct route_observation *o)
+{
     if (o->elapsed_us >= ROUTE_CORES_MIN_US) {
         double milli = held((double)o->cpu_us * 1000 / (double)o->elapsed_us, 0, 1e6);
         route_hist_add(&r->cores, route_cores_bucket((uint64_t)milli), 1);
@@ -248,6 +252,7 @@ void route_row_add(struct route_row *r, const struct route_observation *o, uint6
     if (o->elapsed_us == 0) {
         return;
     }
+    add_cores(r, o);
     if (o->outcome != ROUTE_OUTCOME_TIMEOUT) {
         add_usage(r, o);
         add_memory(r, o->size_bytes, o->memory_need_bytes, expected->memory_bytes);

@@ -99,6 +99,11 @@ uint32_t route_guess_busy(const struct route_request *req, const struct route_sh
         const uint32_t others = share->runs != 0 ? share->busy_milli / share->runs : UINT32_MAX;
         return others > held_milli ? (uint32_t)pick_less(others, route_cores_of(req)) : held_milli;
     }
+    if (alone_us >= ROUTE_LONG_US && held_milli < 1000 && req->cpu_milli == 0) {
+        /* These runs may be busier than the earlier ones, and finding out costs only a second. */
+        const uint32_t others = share->runs != 0 ? share->busy_milli / share->runs : 1000;
+        return others > held_milli ? (uint32_t)pick_less(others, 1000) : held_milli;
+    }
     if (alone_us != 0) {
         /* Between two very short runs the processor is idle, so more of them fill the share. */
         held_milli = (uint32_t)(held_milli * alone_us / (alone_us + TURNAROUND_US));
@@ -123,8 +128,13 @@ static bool is_share_full(const struct route_request *req, const struct route_ca
     /* A priority above that of the job's other runs there does not wait for their ends. */
     const uint64_t shares = req->turn.is_last || req->turn.priority > share->priority ? 2 : 1;
 
-    return share->runs != 0 &&
-           share->busy_milli + cores * IDLE_PERCENT / 100 > shares * c->cpu_milli;
+    if (share->runs == 0) {
+        return false;
+    }
+    /* What was learned may be out of date, so the run may be as busy as the others are. */
+    const uint64_t each = share->busy_milli / share->runs;
+    const uint64_t own = each > cores && cores < 1000 ? pick_less(each, 1000) : cores;
+    return share->busy_milli + own * IDLE_PERCENT / 100 > shares * c->cpu_milli;
 }
 
 static bool has_too_many_parents(const struct route_request *req, const struct route_candidate *c)

@@ -48,9 +48,12 @@ void runs_core_describe_turn(struct runs_core *c, const struct run *run, struct 
     if (req->turn.key == 0) {
         return;
     }
-    const struct route_learned fastest = find_fastest(c, run, len);
+    struct route_learned fastest = find_fastest(c, run, len);
     const size_t starting = job_core_count_startable(c->jobs, run, req->batch_waiting);
-    /* The one-offs of an image have one profile, but different commands have nothing in common. */
+    if (run->attempt > 1 && req->cores_milli == 0) {
+        fastest.variant_runs = 0; /* the profile may have misjudged the last attempt */
+    }
+    /* The one-offs of an image have one profile, but different programs have nothing in common. */
     if (run->job[0] != '\0' || fastest.variant_runs > 0) {
         route_add_learned_turn(req, &fastest, run->limits.timeout_ms);
     }

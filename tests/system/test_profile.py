@@ -136,14 +136,14 @@ def test_a_profile_is_split_by_a_header(ready):
     assert [k["key"] for k in profile(node, "split")["keys"]] == [run["profile_key"]]
 
 
-def share(node, run):
+def share(node, run, pids=None):
     """What the run's group has of the processors, as a weight: 100 is the usual one. None: there is
-    no cpu controller here."""
+    no cpu controller here. `pids` names the run's processes if it is not alone on the node."""
     def groups():
         """the run is in its groups"""
         if node.run(run)["state"] != "running":
             return None
-        for pid in faults.sandbox_pids(node):
+        for pid in pids or faults.sandbox_pids(node):
             lines = pathlib.Path(f"/proc/{pid}/cgroup").read_text().splitlines()
             return {line.split(":")[1]: line.split(":", 2)[2] for line in lines}
         return None

@@ -329,7 +329,8 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
          has_network_error(v, SANDBOX_STDERR, r, is_row))) {
         spec_explain_no_network(&result, detail);
     }
-    spec_explain_crowding(&a->run.limits, &result, detail);
+    spec_explain_crowding(&a->run.limits, capacity_was_misjudged(n->executor->capacity, a->run.id),
+                          &result, detail);
     result.usage.cache_class = a->cache;
     result.usage.counts[RUN_THREADS] = a->threads;
     result.usage.worker = v->reported;

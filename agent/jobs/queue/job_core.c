@@ -149,6 +149,9 @@ static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, 
         r->limits.memory_reserve_bytes = within ? grow_bytes : 0;
         r->limits.memory_bytes = within ? r->limits.memory_bytes : grow_bytes;
     }
+    if (former->reason == RUN_REASON_TIMEOUT && res->uncharged) {
+        r->limits.cores_milli = 0;
+    }
     uint64_t delay = 0;
     if (!is_free) {
         r->retries++;

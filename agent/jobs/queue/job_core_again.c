@@ -70,8 +70,12 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
             return JOB_AGAIN_FREE;
         }
         break;
-    case RUN_REASON_SIGNAL:
     case RUN_REASON_TIMEOUT:
+        if (res->uncharged && r->policy.retries_asked_max != 0) {
+            return JOB_AGAIN_FREE;
+        }
+        break;
+    case RUN_REASON_SIGNAL:
     case RUN_REASON_IMAGE:
     case RUN_REASON_SANDBOX:
         break;

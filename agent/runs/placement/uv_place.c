@@ -288,8 +288,8 @@ static bool send_needed_probes(struct runs_placing *p, const struct runs_event *
 
 /* ---- deciding ---- */
 
-/* A run was sized when it was created. If it has waited since then, as in a new job's first batch,
- * it gets what the job's runs have taught meanwhile. A quota has counted the first size. */
+/* A run was sized when it was created. If it has waited since then, as in a new or edited job's
+ * batch, it gets what the job's runs have taught meanwhile. A quota has counted the first size. */
 static void size_run_again(struct runs_placing *p)
 {
     struct lease_job unused;

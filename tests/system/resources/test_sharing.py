@@ -79,11 +79,37 @@ def test_one_jobs_busy_runs_take_turns_and_a_call_passes_its_batch(node_of):
     assert max(r["started_at"] for r in runs) > call["started_at"]
 
 
-def test_one_offs_of_an_image_take_turns(node_of):
+def test_an_edited_jobs_batch_goes_by_its_own_runs(node_of):
     node = node_of(1)
-    runs = [node.cli("submit", "lab/busybox:1", "--", "sh", "-c", f"{SPIN_FOR % 1} {i}")
-            .stdout.decode().strip() for i in range(2)]
-    assert count_most_at_once([node.wait_run(r) for r in runs]) == 1
+    put_job(node, "edited", shell("sleep 0.3"))
+    node.wait_run(submit_batch(node, "edited", 8))
+    put_job(node, "edited", shell(SPIN_FOR % 1))
+    batch = submit_batch(node, "edited", 3)
+    assert node.wait_run(batch)["state"] == "succeeded"
+    assert count_most_at_once(list_runs(node, batch)) == 1
+
+
+def test_a_run_that_times_out_because_its_job_was_misjudged_runs_again(node_of):
+    node = node_of(1)
+    script = f'[ "$(cat)" = b ] || exec sleep 0.3; [ $AGENT_ATTEMPT = 2 ] || {SPIN}'
+    put_job(node, "mixed", shell(script, timeout="3s"))
+    node.wait_run(submit_batch(node, "mixed", 8, "w"))
+    batch = submit_batch(node, "mixed", 6, "b")
+    assert node.wait_run(batch)["state"] == "succeeded"
+    assert [r["attempt"] for r in list_runs(node, batch)] == [2] * 6
+
+
+def test_one_offs_of_a_program_take_turns_and_other_programs_pass(node_of):
+    node = node_of(1)
+
+    def submit(script):
+        return node.cli("submit", "lab/busybox:1", "--", "sh", "-c", script).stdout.decode().strip()
+    first, second = submit(f"{SPIN} # 1"), submit(f"{SPIN} # 2")
+    await_running(node, [first])
+    assert node.wait_run(submit("echo hi"))["state"] == "succeeded"
+    assert node.wait_run(submit("echo again"))["state"] == "succeeded"
+    assert node.run(second)["state"] == "queued"
+    node.cli("cancel", second, first)
 
 
 def test_short_runs_and_higher_priorities_pass_a_full_node(node_of):
@@ -100,10 +126,11 @@ def test_short_runs_and_higher_priorities_pass_a_full_node(node_of):
     for _ in range(5):
         run_to_success(node, "call")
     hanging = trigger(node, "call", b"hang")
-    await_running(node, [hanging])
+    wait_until("the call hangs", lambda: pausing([node]))
+    pids = pausing([node])
     await_running(node, [trigger(node, "urgent")])
     wait_until("the call that hangs has the usual weight",
-               lambda: share(node, hanging) in (None, 100))
+               lambda: share(node, hanging, pids) in (None, 100))
     assert node.run(waiting)["waits_for"] == "room"
     cancel_all(node, *jobs, "urgent", "call")
 
@@ -195,3 +222,8 @@ def test_a_first_batch_gets_the_memory_that_its_first_runs_have_taught(node_of):
     batch = submit_batch(node, "grows", 4)
     assert node.wait_run(batch)["state"] == "succeeded"
     assert [r["attempt"] for r in list_runs(node, batch)] == [1] * 4
+
+
+def test_a_batch_of_an_image_asks_for_a_job(shared_node, image):
+    said = shared_node.cli("submit", "--count", "2", image, "--", "true", check=False)
+    assert said.returncode == 1 and b"a batch needs a job" in said.stderr

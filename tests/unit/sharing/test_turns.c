@@ -8,6 +8,7 @@
 #include "tests/lib/recounts.h"
 
 enum { MEMORY = 1600, SECOND_US = 1000000 };
+static const uint64_t brief_us = UINT64_C(10) * SECOND_US;
 static const uint64_t hour_us = UINT64_C(3600) * SECOND_US;
 
 struct scene {
@@ -113,7 +114,7 @@ TEST_ON_NODE(a_jobs_runs_hold_the_processors_once)
 
     assert_int_equal(fill_node(s, make_known_job(1, hour_us, 1000)), 2);
     assert_int_equal(fill_node(s, make_new_job(2)), 2);
-    assert_int_equal(fill_node(s, make_known_job(3, hour_us, 250)), 8);
+    assert_int_equal(fill_node(s, make_known_job(3, brief_us, 250)), 8);
     assert_int_equal(fill_node(s, make_known_job(4, hour_us, 2000)), 1);
 }
 
@@ -165,7 +166,7 @@ TEST_ON_NODE(a_short_call_or_a_higher_priority_passes_its_own_jobs_runs)
 TEST_ON_NODE(slots_and_memory_are_kept_for_short_runs)
 {
     struct scene *s = *state;
-    struct route_request waiting = make_known_job(1, hour_us, 10);
+    struct route_request waiting = make_known_job(1, brief_us, 10);
     struct route_request call = make_known_job(2, 1000, 10);
 
     waiting.memory_bytes = 10;
@@ -249,10 +250,34 @@ TEST_ON_NODE(a_run_that_needs_more_than_was_learned_holds_more)
     assert_false(offer_run(s, req));
 }
 
+TEST_ON_NODE(a_light_jobs_next_runs_are_as_busy_as_its_last_runs_were)
+{
+    struct scene *s = *state;
+    const struct route_request req = make_known_job(1, 2 * (uint64_t)SECOND_US, 10);
+
+    assert_int_equal(fill_node(s, req), 56);
+    measure_all(s, 1000, SECOND_US);
+    assert_true(capacity_was_misjudged(s->room, make_id(s->runs)));
+    for (unsigned run = 1; run <= s->runs; run++) {
+        assert_true(capacity_release(s->room, make_id(run), 1));
+    }
+    assert_int_equal(fill_node(s, req), 2);
+}
+
+TEST_ON_NODE(long_runs_that_used_to_wait_are_measured_before_many_start)
+{
+    struct scene *s = *state;
+    const struct route_request req = make_known_job(1, hour_us, 10);
+
+    assert_int_equal(fill_node(s, req), 2);
+    measure_all(s, 0, SECOND_US);
+    assert_int_equal(fill_node(s, req), 54);
+}
+
 TEST_ON_NODE(parents_leave_slots_and_memory_to_their_children)
 {
     struct scene *s = *state;
-    struct route_request parent = make_known_job(1, hour_us, 10);
+    struct route_request parent = make_known_job(1, brief_us, 10);
 
     parent.turn.is_parent = true;
     parent.memory_bytes = MEMORY / 4;
@@ -284,7 +309,7 @@ TEST_ON_NODE(a_claim_for_a_share_holds_back_only_that_job)
 TEST_ON_NODE(a_run_alone_keeps_the_machine_and_a_batch_divides_it)
 {
     struct scene *s = *state;
-    struct route_request wide = make_known_job(1, hour_us, 16000);
+    struct route_request wide = make_known_job(1, brief_us, 16000);
 
     set_processors(s, 16);
     assert_true(offer_run(s, make_known_job(2, 1000, 1000))); /* a short call does not count */
@@ -313,7 +338,10 @@ TEST_ON_NODE(a_run_gets_the_threads_that_its_memory_or_its_timeout_call_for)
     assert_true(capacity_release(s->room, make_id(s->runs), 1));
     hurried.cores_milli = 16000;
     route_add_learned_turn(&hurried, &learned, hour_us / 1000);
-    assert_int_equal(fill_node(s, hurried), 8);
+    /* Until a long run is measured, the program may be one that ignores its threads. */
+    assert_int_equal(fill_node(s, hurried), 1);
+    measure_all(s, 2000, SECOND_US);
+    assert_int_equal(fill_node(s, hurried), 7);
     assert_int_equal(get_last_threads(s), 2);
 }
 
