@@ -166,10 +166,12 @@ struct capacity_threads capacity_get_threads(const struct capacity *r, struct ul
 {
     const struct hold *h = map_get(&r->holds, ulid_key(&run));
 
-    return h == NULL ? (struct capacity_threads){ .count = 0 }
-                     : (struct capacity_threads){ .count = h->threads,
-                                                  .alone_us = h->turn.alone_us,
-                                                  .is_short = h->turn.is_short };
+    if (h == NULL) {
+        return (struct capacity_threads){ .count = 0 };
+    }
+    return (struct capacity_threads){ .count = h->threads,
+                                      .alone_us = h->turn.alone_us,
+                                      .is_short = h->turn.is_short };
 }
 
 uint32_t capacity_get_weight_times(const struct capacity *r, struct ulid run)
