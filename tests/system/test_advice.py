@@ -54,6 +54,11 @@ def test_a_class_that_the_load_needs_is_kept(make_pair):
     for run in [trigger(c["new"], "nap", b"0.1\n") for _ in range(24)]:
         c["new"].wait_run(run)
     held = [trigger(c["new"], "nap", b"600\n") for _ in range(6)]
-    wait_until("old is kept", lambda: get_changes(c).get("old", {}).get("action") == "keep", 60)
+
+    def get_old():
+        return get_changes(c).get("old", {})
+    # Busy time is recorded in steps, so on its way up the load crosses the threshold of 0.8 often.
+    wait_until("new could not carry the load", lambda: get_old().get("remaining_load", 0) > 1.1, 60)
+    assert get_old()["action"] == "keep"
     assert b"but the remaining nodes would be" in c["new"].cli("advise").stdout
     c["new"].cli("cancel", *held)
