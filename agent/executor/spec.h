@@ -61,7 +61,8 @@ int spec_context(const struct run *run, const struct job *job, struct buf *out);
 
 /* Returns the cgroup weight by which a sandbox competes for processors; 0: the usual weight. */
 uint64_t spec_compute_weight(const struct run_limits *l, uint32_t times);
-/* Appends the variables about threads, each with a NUL (spec_threads.c). */
+/* Appends the environment variables that tell a program how many threads to use, such as
+ * OMP_NUM_THREADS. Each is NAME=VALUE and a NUL (spec_threads.c). */
 void spec_add_thread_variables(const struct spec_input *in, struct buf *out);
 
 /* ---- spec_worker.c: for a job with a worker, spec_make() specifies the worker's sandbox, and

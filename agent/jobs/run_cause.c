@@ -169,7 +169,7 @@ bool run_read_parent_job(const struct run *r, char dst[RUN_JOB_CAP])
     dst[0] = '\0';
     if (r->trigger == RUN_TRIGGER_API && strstr(r->cause, "\"job\":") != NULL) {
         const struct json *cause = parse_cause(r, &doc);
-        /* A run that repeats an ended run names that run too, with its state. */
+        /* A cause with a "state" names the ended run that r repeats, and not a parent. */
         if (json_get(cause, "state") == NULL) {
             run_set_text(dst, RUN_JOB_CAP, json_slice(cause, "job"));
         }

@@ -103,7 +103,7 @@ struct route_candidate {
     /* Runs of this run's batch that are placed there, and the mean time since then. */
     unsigned batch_runs;
     uint64_t batch_mean_age_us;
-    unsigned batch_ending; /* those of the runs that are about to end */
+    unsigned batch_ending; /* of batch_runs: past three quarters of their predicted time */
     enum route_fails fails;
     bool illegal_there;  /* the job has died of SIGILL on its class */
     bool failed_last;    /* for a retry: the job's newest failure was there */

@@ -83,7 +83,8 @@ bool route_has_room(const struct route_request *req, const struct route_candidat
 /* Returns the processors that are kept for runs that pass, on a node with this room. */
 uint32_t route_get_kept_milli(uint32_t cpu_room_milli);
 
-/* Adds to req->turn what follows from the run's time on the fastest node. Call it once. */
+/* Sets is_short, is_urgent, alone_us and threads_min in req->turn, from the run's predicted time on
+ * the fastest node. A short call also gets a key of its own, which a second call would undo. */
 void route_add_learned_turn(struct route_request *req, const struct route_learned *fastest,
                             uint64_t timeout_ms);
 /* Returns how many runs of the job are about to start on the candidate, with this run. */

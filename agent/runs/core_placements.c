@@ -82,7 +82,8 @@ void runs_core_count_batch_placements(struct runs_core *c, const struct run *run
                 continue;
             }
             if (ulid_eq(x->batch, batch)) {
-                /* The learned time is for all threads, so a run with fewer ages more slowly. */
+                /* The predicted time assumes all threads. Scale the age of a run that got fewer,
+                 * so that the two can be compared. */
                 const uint64_t held = x->held_milli < cores ? x->held_milli : cores;
                 route_batch_count_run(&c->candidates[i],
                                       (c->now_ms - x->placed_ms) * 1000 * held / cores);

@@ -28,7 +28,7 @@ static uint64_t lesser(uint64_t a, uint64_t b)
     return a < b ? a : b;
 }
 
-static uint64_t greater(uint64_t a, uint64_t b)
+static uint64_t pick_greater(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
 }
@@ -83,7 +83,7 @@ static void limit_all_sandboxes(struct launcher *l)
 
     if (m->yields && m->left_bytes < m->size_bytes) {
         const uint64_t used = group_use(l, memory_group(l->cg.parent), m->left_bytes);
-        limit = lesser(limit, greater(m->left_bytes, used) + m->total_bytes / 64);
+        limit = lesser(limit, pick_greater(m->left_bytes, used) + m->total_bytes / 64);
     }
     if (limit != m->kernel_limit_bytes) {
         m->kernel_limit_bytes = limit;
@@ -184,7 +184,7 @@ uint64_t sandbox_memory_measure_left(struct launcher *l)
      * another program. */
     const uint64_t own_before = read_process_memory(l, sandboxes);
     const uint64_t available = lesser(read_available_memory(l), m->total_bytes);
-    const uint64_t own = greater(own_before, read_process_memory(l, sandboxes));
+    const uint64_t own = pick_greater(own_before, read_process_memory(l, sandboxes));
     m->left_bytes = sandbox_memory_round_left(
         m->left_bytes, lesser(available + own, m->total_bytes), m->total_bytes);
     return m->left_bytes;
