@@ -463,11 +463,15 @@ static uint64_t find_seen_version(const struct table *t, const struct table_stre
 }
 
 /* Empties a doubtful stream. Rows that the members have never seen are published again. The members
- * have deleted the other rows. Returns false if out of memory; the remaining rows stay doubtful. */
+ * have deleted the other rows. Returns false if out of memory; the remaining rows stay doubtful.
+ *
+ * Being in step covers only the stable plane, so it says nothing about a stream of profiles. Only
+ * their origin deletes profiles: this node publishes all its own again, and fetches the others. */
 static bool merge_doubtful(struct table *t, struct table_stream *s)
 {
-    struct table_stream *theirs = table_stream_find(t, s->id);
-    const uint64_t seen = find_seen_version(t, s);
+    const bool is_stable = (s->kind & TABLE_KIND_VOLATILE) == 0;
+    struct table_stream *theirs = is_stable ? table_stream_find(t, s->id) : NULL;
+    const uint64_t seen = is_stable ? find_seen_version(t, s) : 0;
 
     while (!list_empty(&s->rows)) {
         struct table_row *r = LIST_ITEM(s->rows.next, struct table_row, link);

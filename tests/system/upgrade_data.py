@@ -104,7 +104,9 @@ class Stored:
         for _ in range(5):
             run = trigger(self.old, "second")
             self.ended[run] = self.old.wait_run(run)
+        self.await_profile()
 
+    def await_profile(self):
         def learned():
             """every node has the profile"""
             return all(self.profile(n) == 5 for n in self.c)
@@ -154,7 +156,7 @@ class Stored:
             record = self.old.run(run)
             assert {**record, "resources": None} == {**before, "resources": None}
         assert self.images.items() <= self.images_of(self.old).items()
-        assert [self.profile(n) for n in self.c] == [5] * 3
+        self.await_profile()  # a node fetches the others' rows of 0.2.0 anew
         for node in self.c:
             triggers = node.http("GET", "/v1/triggers?job=paused").json()["triggers"]
             assert [t["paused"] for t in triggers] == [True]

@@ -871,22 +871,24 @@ TEST(a_step_without_memory_has_all_its_effects_or_reports_their_loss)
 
 /* Returns the table of "r", back from a long absence with a row of which its member "x" knows
  * nothing. *sync gets a message of "x". */
-static struct table *return_with_unseen_row(struct captured *sync)
+static struct table *return_with_unseen_row(unsigned type, struct captured *sync)
 {
+    const bool is_profile = type == TABLE_PROFILE;
     const struct table_config old = { .name = STR("r"),
                                       .epoch = 1790000000000000,
                                       .absent_ms = 2 * MINUTE,
                                       .tombstone_ms = MINUTE,
-                                      .isolated_ms = 1 };
+                                      .isolated_ms = is_profile ? 0 : 1 };
     struct table_record record = { .op = TABLE_STREAM_PUT,
                                    .stream = 7,
                                    .version = 1,
-                                   .kind = TABLE_KIND_CLUSTER,
+                                   .kind = table_kind_of(table_type_info(type)),
                                    .writer = STR("r"),
-                                   .type = TABLE_JOB,
+                                   .type = type,
+                                   .owner = str_of(is_profile ? "r" : ""),
                                    .key = STR("unseen"),
                                    .value = STR("1"),
-                                   .clock = 1789000000000ULL << 16 };
+                                   .clock = (1790000000000ULL - 2ULL * MINUTE) << 16 };
     struct table_event up = { .type = TABLE_EV_MEMBER, .peer = STR("r"), .speaks = true };
     struct table *x = plain("x");
     struct table *r = NULL;
@@ -906,7 +908,7 @@ TEST(an_unseen_row_survives_a_return_without_memory)
 {
     for (long n = 0; n < 20; n++) {
         struct captured sync = { .n = 0 };
-        struct table *t = return_with_unseen_row(&sync);
+        struct table *t = return_with_unseen_row(TABLE_JOB, &sync);
         const struct table_event ev = { .type = TABLE_EV_MESSAGE,
                                         .peer = STR("x"),
                                         .bytes = { sync.bytes[0], sync.len[0] } };
@@ -943,4 +945,21 @@ TEST(deterministic)
     }
     assert_int_equal(sent[0], sent[1]);
     assert_int_equal(rows[0], rows[1]);
+}
+
+/* A node is in step with a member once their stable rows are equal. No profile need have arrived by
+ * then, so a profile that the member seems to lack was not deleted. */
+TEST(an_own_profile_survives_a_return)
+{
+    struct captured sync = { .n = 0 };
+    struct table *t = return_with_unseen_row(TABLE_PROFILE, &sync);
+    const struct table_event ev = { .type = TABLE_EV_MESSAGE,
+                                    .peer = STR("x"),
+                                    .bytes = { sync.bytes[0], sync.len[0] } };
+
+    event(t, ev, NULL);
+    assert_false(t->stale);
+    assert_true(table_get(t, TABLE_PROFILE, STR("r"), STR("unseen"), NULL));
+    test_free(sync.bytes[0]);
+    table_free(t);
 }
