@@ -87,7 +87,8 @@ static void write_shares(struct json_w *w, const struct fields_row *f, const voi
     const struct route_sharing *s = p;
 
     json_kv_arr(w, f->name.p);
-    /* A load row beside many devices may lack the space. An offer's refusal has all shares. */
+    /* Write as many shares as fit: a load row that lists many devices has little space left. An
+     * owner gets all shares when this node refuses an offer. */
     for (size_t i = 0; i < s->len && w->out->len + SHARE_TEXT_MAX < w->out->max; i++) {
         FIELDS_EACH (item, share_items) {
             json_w_u64(w, fields_get(item, &s->shares[i]));

@@ -158,14 +158,6 @@ static int add_hold(struct capacity *r, struct ulid run, uint32_t attempt,
     return 0;
 }
 
-int capacity_hold(struct capacity *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
-                  uint32_t cores_milli, enum run_cache cache)
-{
-    const struct route_request req = { .memory_bytes = memory_bytes, .cores_milli = cores_milli };
-
-    return add_hold(r, run, attempt, &req, 0, cache);
-}
-
 int capacity_hold_again(struct capacity *r, const struct run *run, const struct job *job)
 {
     if (map_get(&r->holds, ulid_key(&run->id)) != NULL) {

@@ -65,14 +65,11 @@ uint64_t capacity_reserve_of(const struct run_limits *l);
 uint64_t capacity_disk_of(const struct run_limits *l);
 uint32_t capacity_cores_of(const struct run_limits *l); /* in thousandths of a processor */
 enum run_cache capacity_cache_of(const struct route_request *req);
-/* Makes a reservation without checking that the capacity is free. -EEXIST: an attempt of this run
- * has one already; -ENOMEM. */
-int capacity_hold(struct capacity *r, struct ulid run, uint32_t attempt, uint64_t memory_bytes,
-                  uint32_t cores_milli, enum run_cache cache);
-/* Like capacity_hold(), for an attempt that was accepted before a restart. `job` may be NULL. */
+/* Makes a reservation for an attempt that was accepted before a restart, without checking that the
+ * capacity is free. `job` may be NULL. -EEXIST: an attempt of this run has one already; -ENOMEM. */
 int capacity_hold_again(struct capacity *r, const struct run *run, const struct job *job);
-/* Like capacity_hold(), but also reserves the request's disk and devices. -EBUSY: the devices are
- * not free. */
+/* The same for a new attempt. It also reserves the request's disk and devices. -EBUSY: the devices
+ * are not free. */
 int capacity_hold_for(struct capacity *r, struct ulid run, uint32_t attempt,
                       const struct route_request *req);
 /* Adds disk space and free devices to a run's reservation, unless it has devices already. -EBUSY:

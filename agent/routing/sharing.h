@@ -41,7 +41,7 @@ struct route_turn {
     bool is_parent; /* the run can start other runs, and may wait for them */
     bool is_nested; /* the same, and the run was itself started by a run */
     bool is_urgent; /* sharing a processor with another run would risk the run's timeout */
-    bool is_last;   /* one of a batch's last runs, which may exceed the share (batch.h) */
+    bool is_last;   /* a batch ends with this run's wave: its job may use more than P (batch.h) */
 };
 
 /* The runs with one key on a node. */
@@ -49,7 +49,7 @@ struct route_share {
     uint32_t key;
     uint32_t runs;
     uint32_t busy_milli; /* processors that they use or wait for */
-    uint32_t held_milli; /* their part of the node's room */
+    uint32_t held_milli; /* processors that they have reserved, of cpu_room_milli */
     uint32_t priority;   /* the highest */
 };
 

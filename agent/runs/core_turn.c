@@ -82,7 +82,9 @@ static uint64_t estimate_run_us(const struct route_request *req, const struct ro
                             busy / fmax(1, at->cpu_milli));
 }
 
-/* Writes the times until this node's active runs of the job end, and returns their number. */
+/* Fills `ends` with the expected remaining time, in us, of each active run of the job that this
+ * node owns and that executes on one of the first `len` candidates. Returns the number of entries.
+ */
 static size_t list_ends(const struct runs_core *c, const struct run *run,
                         const struct route_request *req, size_t len, uint64_t *ends, size_t max)
 {

@@ -78,7 +78,8 @@ TEST_WITH_FIXTURE(slots_without_a_processor_are_sent_separately)
     struct row_load row;
     struct peer_answer answer;
 
-    assert_int_equal(capacity_hold(f->room, guest(1), 1, 1, 5500, RUN_CACHE_DEFAULT), 0);
+    const struct route_request held = { .memory_bytes = 1, .cores_milli = 5500 };
+    assert_int_equal(capacity_hold_for(f->room, guest(1), 1, &held), 0);
     capacity_load_of(f->room, 0, &load);
     row_write_node_load(&out, &(struct row_load){ .slots_free = load.slots_free, .cpu = load.cpu });
     assert_non_null(strstr(buf_cstr(&out), "\"free\":2,"));
@@ -162,7 +163,8 @@ TEST_WITH_FIXTURE(least_loaded_compares_processors_with_slots)
     struct runs_case *f = *state;
 
     runs_core_set_policy(f->core, ROUTE_LEAST_LOADED);
-    assert_int_equal(capacity_hold(f->room, guest(1), 1, 1, 6000, RUN_CACHE_DEFAULT), 0);
+    const struct route_request held = { .memory_bytes = 1, .cores_milli = 6000 };
+    assert_int_equal(capacity_hold_for(f->room, guest(1), 1, &held), 0);
     peer(f, "n2", (struct facts_size){ .slots = 8, .memory_bytes = 1000, .cpu_milli = 2000 }, 4,
          (struct facts_cpu){ .held_milli = 4000 });
     (void)place(f, 0);

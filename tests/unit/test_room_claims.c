@@ -236,9 +236,8 @@ TEST(a_large_run_claims_room_after_its_wait_wherever_it_comes_in)
 /* A long run at b leaves no room for 900 bytes. */
 static struct ulid claim_in_vain(struct world *w, unsigned n)
 {
-    assert_int_equal(capacity_hold(w->node[1]->room, (struct ulid){ .b = { 9 } }, 1, 200, 1000,
-                                   RUN_CACHE_DEFAULT),
-                     0);
+    const struct route_request held = { .memory_bytes = 200, .cores_milli = 1000 };
+    assert_int_equal(capacity_hold_for(w->node[1]->room, (struct ulid){ .b = { 9 } }, 1, &held), 0);
     pass(w, 1000);
     const struct ulid id = submit(w, n, "large", 900, 1000, 100);
     pass(w, 6000);

@@ -167,8 +167,9 @@ TEST_WITH_FIXTURE(what_was_alive_before_us_counts_beyond_what_there_is)
 
     for (uint8_t i = 1; i <= 3; i++) {
         const struct ulid id = { .b = { 8, i } };
-        assert_int_equal(capacity_hold(f->room, id, 9, 2000, 1000, RUN_CACHE_DEFAULT), 0);
-        assert_int_equal(capacity_hold(f->room, id, 9, 2000, 1000, RUN_CACHE_DEFAULT), -EEXIST);
+        const struct route_request held = { .memory_bytes = 2000, .cores_milli = 1000 };
+        assert_int_equal(capacity_hold_for(f->room, id, 9, &held), 0);
+        assert_int_equal(capacity_hold_for(f->room, id, 9, &held), -EEXIST);
     }
     assert_int_equal(capacity_slots_used(f->room), 3);
     assert_int_equal(capacity_memory_used(f->room), 6000);

@@ -353,7 +353,8 @@ void sandbox_memory_start(struct launcher *l);
 void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes, bool yields);
 /* Measures the memory that other programs leave for the sandboxes. Returns the new left_bytes. */
 uint64_t sandbox_memory_measure_left(struct launcher *l);
-/* If the sandboxes yield to other programs, measures those, and tells the agent of a change. */
+/* Measures the memory that the machine's other programs use, and reports a change to the agent.
+ * Does nothing unless sandbox_memory_set() was called with `yields`. */
 void sandbox_memory_follow_others(struct launcher *l);
 /* Records the memory reservation of a run that is starting in the slot. */
 void sandbox_memory_begin(struct slot *s, const struct sandbox_limits *limits);

@@ -176,7 +176,8 @@ uint64_t sandbox_memory_measure_left(struct launcher *l)
     struct launcher_memory *m = &l->memory;
     const int sandboxes = memory_group(l->cg.parent);
 
-    if (!l->cg.can[CG_MEMORY]) { /* the sandboxes cannot be told from other programs */
+    /* Without a memory cgroup, the sandboxes' use cannot be subtracted from the machine's. */
+    if (!l->cg.can[CG_MEMORY]) {
         m->left_bytes = m->total_bytes;
         return m->left_bytes;
     }
