@@ -124,6 +124,19 @@ bool fitness_is_node_isolated(const struct node *n)
            loop_now_ms(n->loop) - fitness_get_state_start_ms(n) >= FITNESS_FAILOVER_MS;
 }
 
+bool fitness_is_minority_wait_enabled(const struct node *n)
+{
+    size_t pos = 0;
+
+    return n->settings.cluster.minority_wait_ms != 0 &&
+           fitness_get_next_awaited_node(n, &pos) != NULL;
+}
+
+bool fitness_is_in_minority(const struct node *n)
+{
+    return get_fitness_state(n)->is_in_minority;
+}
+
 static uint64_t get_longest_wait_ms(const struct node *n)
 {
     const struct fitness_shell *f = get_fitness_state(n);

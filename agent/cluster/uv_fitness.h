@@ -38,6 +38,15 @@ enum { FITNESS_TEXT_CAP = 512 };
 /* Says whom this node awaits, or what has failed, and what helps; "" if neither. Returns dst. */
 const char *fitness_explain_state(const struct node *n, char dst[FITNESS_TEXT_CAP]);
 
+/* ---- minorities ---- */
+
+/* Would this node wait if it reached fewer than half of the nodes? True if cluster.minority_wait is
+ * set, the node has voters besides itself, no member runs an earlier release, and the node has not
+ * given up such a wait. */
+bool fitness_is_minority_wait_enabled(const struct node *n);
+/* Is this node waiting because it reaches fewer than half of the nodes? */
+bool fitness_is_in_minority(const struct node *n);
+
 /* ---- catching up ---- */
 
 /* Has gossip had FITNESS_SEARCH_MS since this process started? For the steps before the node is

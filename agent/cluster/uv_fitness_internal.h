@@ -22,6 +22,7 @@ struct fitness_shell {
     bool has_been_active;
     bool is_returning; /* the last catching up began after the node had been active */
     bool is_disk_full;
+    bool is_in_minority;
     bool are_waits_ended, ignores_refusal; /* by fitness_stop_awaiting_nodes() */
     struct fitness_awaited *awaited;
     struct fitness_reach *reach;

@@ -374,6 +374,9 @@ struct run {
     /* In a merge, an ended record beats a higher epoch (replica.h). Set if no member ran release
      * 0.3.0 when the run was accepted. */
     uint8_t ends_stand;
+    /* In a merge, a success beats a failure (replica.h). Set if no member ran release 0.5.0 when
+     * the run was accepted. */
+    uint8_t success_stands;
     uint8_t is_empty_batch; /* a batch, although batch_len is 0 */
     uint8_t is_reopened;    /* a batch whose attempt was begun by the retry of one of its runs */
     uint8_t is_deleted;     /* the record is a tombstone (uv_store_tombstones.h) */
