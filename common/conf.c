@@ -164,6 +164,10 @@ static int parse_number(const struct conf_key *k, struct str value, uint64_t *re
         *ret = UINT64_MAX;
         return 0;
     }
+    if (k->inherited != NULL && str_eqs(value, k->inherited)) {
+        *ret = CONF_INHERITED;
+        return 0;
+    }
     uint64_t v = 0;
     int r = k->type == CONF_SIZE       ? str_size(value, &v)
             : k->type == CONF_DURATION ? str_duration_ms(value, &v)

@@ -93,6 +93,9 @@ void conf_allowed(const struct conf_key *k, struct buf *out)
     if (k->zero != NULL || k->most != NULL) {
         buf_addf(out, ", or '%s'", k->zero != NULL ? k->zero : k->most);
     }
+    if (k->inherited != NULL) {
+        buf_addf(out, " or '%s'", k->inherited);
+    }
 }
 
 bool conf_equal(const struct conf_key *k, const void *a, const void *b)

@@ -207,11 +207,12 @@ static const struct conf_key keys[] = {
       .def = "5m", .min = SECONDS(1), .max = DAYS(365), .most = "never", .reloadable = true,
       .help = "How long a starting node waits for nodes that may have newer data. It then goes on\n"
               "alone, and may repeat runs that those nodes have ended." },
-    { AT(cluster, minority_wait_ms), .key = "minority_wait", .type = CONF_DURATION, .def = "0s",
-      .max = DAYS(365), .most = "never", .reloadable = true,
-      .help = "How long a node that reaches fewer than half of the nodes starts no runs. It then goes\n"
-              "on alone, and may repeat the other nodes' runs. 0s: it does not wait. 'agent init'\n"
-              "writes 1h. Use the same value on all nodes." },
+    { AT(cluster, minority_wait_ms), .key = "minority_wait", .type = CONF_DURATION, .def = "auto",
+      .max = DAYS(365), .most = "never", .inherited = "auto", .reloadable = true,
+      .help =
+          "How long a node that reaches fewer than half of the nodes starts no runs. It then goes\n"
+          "on alone, and may repeat the other nodes' runs. 0s: it does not wait. 'agent init' writes\n"
+          "1h. auto: the value of the member that admitted this node when it joined, or else 0s." },
     { AT(cluster, repair_after_ms), .key = "repair_after", .type = CONF_DURATION, .def = "5m",
       .min = SECONDS(1), .max = DAYS(365), .reloadable = true,
       .help =

@@ -47,6 +47,7 @@
     ROW(NOTIFY_REFUSED, "notify_refused", CLUSTER, WARNING, "agent notify test") \
     ROW(LIST_INCOMPLETE, "list_incomplete", CLUSTER, WARNING, "agent nodes") \
     ROW(JOB_FAILED, "job_failed", JOB, WARNING, "agent inspect {}") \
+    ROW(RUN_ENDED_TWICE, "run_ended_twice", JOB, WARNING, "agent inspect {}") \
     ROW(QUEUE_PAUSED, "queue_paused", JOB, INFO, "agent resume {}") \
     ROW(SCHEDULE_REFUSED, "schedule_refused", JOB, WARNING, "agent trigger ls") \
     ROW(SCHEDULE_SKIPPED, "schedule_skipped", JOB, WARNING, "agent trigger fire {}") \

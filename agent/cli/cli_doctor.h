@@ -47,6 +47,7 @@ enum cli_check {
     CLI_CHECK_TLS,
     CLI_CHECK_PROXY,
     CLI_CHECK_AUTHORITIES,
+    CLI_CHECK_SPLITS,
     CLI_CHECKS, /* the number of checks */
 };
 

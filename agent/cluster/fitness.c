@@ -33,7 +33,7 @@ void fitness_init(struct fitness_core *c, uint64_t now_ms)
 static bool has_caught_up(const struct fitness_core *c, const struct fitness_input *in)
 {
     REQUIRE(in->compared <= in->awaited);
-    if (!in->is_loaded) {
+    if (!in->is_loaded || in->may_be_cut_off) {
         return false;
     }
     const uint64_t waited_ms = in->now_ms - c->state_ms;
@@ -73,6 +73,9 @@ bool fitness_advance_state(struct fitness_core *c, const struct fitness_input *i
     if (in->fault != c->fault) {
         c->fault = in->fault;
         c->fault_ms = in->now_ms;
+    }
+    if (in->has_rejoined && c->state == FITNESS_CATCHING_UP) {
+        c->state_ms = in->now_ms;
     }
     const enum fitness next = choose_next_state(c, in);
     const bool has_changed = next != c->state;

@@ -5,7 +5,8 @@
  *                                 ^     └────────── a fault ─> unfit <──────┘
  *                                 └── no fault for FITNESS_RETURN_MS ──┘
  *
- * A node also catches up when it learns that it was declared dead.
+ * A node also catches up when it learns that it was declared dead, and while it is in a minority
+ * (roll_call.h).
  *
  * Only an active node fires triggers, starts attempts, coordinates limits and takes runs over. A
  * node becomes unfit only while a healthy member can take its duties, so a fault of all nodes stops
@@ -50,12 +51,14 @@ const char *fitness_get_reason_name(enum fitness f); /* "disk", …; NULL unless
 struct fitness_input {
     uint64_t now_ms;
     bool was_away;      /* the node may have missed writes since the last step */
+    bool has_rejoined;  /* after a minority: the wait for other nodes begins anew */
     enum fitness fault; /* FITNESS_ACTIVE: none */
     bool has_stand_in;  /* a member is neither unfit nor draining, and has no fault */
     /* The rest is read only while the node is catching up. */
     /* The node has read its stored runs into its queue, and has not closed gossip in order to stop.
      * While this is false, the node cannot become active. */
     bool is_loaded;
+    bool may_be_cut_off;     /* nor can it while this is true */
     size_t awaited;          /* other nodes that may have newer data */
     size_t compared;         /* those of them whose rows this node has got since it was away */
     bool compared_active;    /* one of the latter was active */
@@ -66,7 +69,7 @@ struct fitness_input {
 
 struct fitness_core {
     enum fitness state, fault;
-    uint64_t state_ms, fault_ms; /* when each last changed */
+    uint64_t state_ms, fault_ms; /* when each last changed; state_ms also at `has_rejoined` */
     uint64_t away_ms;            /* data from before this time may be outdated */
 };
 

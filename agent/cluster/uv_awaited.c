@@ -17,13 +17,6 @@ enum {
     WRITE_AGAIN_MS = 5000,
 };
 
-struct awaited_node {
-    uint32_t id;
-    bool is_excused;    /* it was missing already when this process stalled or became unfit */
-    bool was_in_roster; /* so its absence from the roster means a removal */
-    char name[RUN_NODE_CAP];
-};
-
 struct file_write {
     char path[PATH_CAP];
     struct buf text;
@@ -57,6 +50,7 @@ static void add_awaited_node(struct fitness_awaited *a, uint32_t id, struct str 
     }
     node = base_new(sizeof *node, "an awaited node");
     node->id = id;
+    node->gossip_state = GOSSIP_ALIVE;
     (void)str_copy(node->name, sizeof node->name, name);
     if (map_add(&a->nodes, make_node_id_key(&node->id), node) != 0) {
         base_out_of_memory("an awaited node");
@@ -188,6 +182,20 @@ void fitness_await_only_live_nodes(struct node *n)
     for (size_t pos = 0; (node = map_next(&get_awaited_set(n)->nodes, &pos)) != NULL;) {
         const struct member *m = member_find(n, str_of(node->name));
         node->is_excused = m == NULL || !m->alive;
+    }
+}
+
+struct awaited_node *fitness_get_next_known_node(const struct node *n, size_t *pos)
+{
+    return map_next(&get_awaited_set(n)->nodes, pos);
+}
+
+void fitness_note_awaited_node_heard(struct node *n, uint32_t id)
+{
+    struct awaited_node *node = map_get(&get_awaited_set(n)->nodes, make_node_id_key(&id));
+
+    if (node != NULL) {
+        node->is_given_up = false;
     }
 }
 

@@ -89,6 +89,21 @@ bool member_can_take_work(const struct node *n, const struct member *m)
     return state == FITNESS_ACTIVE;
 }
 
+bool member_has_older_release(const struct member *m, enum protocol_level level)
+{
+    return !m->hidden && m->state != GOSSIP_LEFT && m->level < level;
+}
+
+bool cluster_supports_protocol(const struct node *n, enum protocol_level level)
+{
+    LIST_EACH (pos, member_list(n)) {
+        if (member_has_older_release(LIST_ITEM(pos, struct member, link), level)) {
+            return false;
+        }
+    }
+    return true;
+}
+
 size_t member_list_schedulable_ids(const struct node *n, uint32_t *ids, size_t cap)
 {
     size_t len = 0;

@@ -62,6 +62,11 @@ static inline bool member_supports_protocol_level(const struct member *m, unsign
 {
     return member_takes_requests(m) && m->level >= level;
 }
+/* Is this member below the protocol level? A member that is down counts, because it may come back
+ * with its old release; a member that has left does not. */
+bool member_has_older_release(const struct member *m, enum protocol_level level);
+/* Are all members at this protocol level or above? */
+bool cluster_supports_protocol(const struct node *n, enum protocol_level level);
 /* May schedules, coordination and runs be given to that member, or for NULL to this node? All nodes
  * must choose alike, so the state that counts is the announced state. */
 bool member_can_take_work(const struct node *n, const struct member *m);

@@ -124,17 +124,10 @@ bool fitness_is_node_isolated(const struct node *n)
            loop_now_ms(n->loop) - fitness_get_state_start_ms(n) >= FITNESS_FAILOVER_MS;
 }
 
-bool fitness_is_minority_wait_enabled(const struct node *n)
+bool fitness_has_stayed_in_cluster(const struct node *n)
 {
-    size_t pos = 0;
-
-    return n->settings.cluster.minority_wait_ms != 0 &&
-           fitness_get_next_awaited_node(n, &pos) != NULL;
-}
-
-bool fitness_is_in_minority(const struct node *n)
-{
-    return get_fitness_state(n)->is_in_minority;
+    return !fitness_has_process_stalled(n) && !has_clock_jumped(n) &&
+           loop_now_ms(n->loop) - get_fitness_state(n)->absent_ms >= FITNESS_RETURN_MS;
 }
 
 static uint64_t get_longest_wait_ms(const struct node *n)
@@ -150,7 +143,7 @@ static uint64_t get_longest_wait_ms(const struct node *n)
 
 bool fitness_awaits_node(const struct node *n, uint32_t id)
 {
-    return loop_now_ms(n->loop) - get_fitness_state(n)->began_ms < get_longest_wait_ms(n) &&
+    return loop_now_ms(n->loop) - get_fitness_state(n)->waits_ms < get_longest_wait_ms(n) &&
            fitness_is_in_awaited_set(n, id);
 }
 
@@ -237,6 +230,8 @@ const char *fitness_explain_state(const struct node *n, char dst[FITNESS_TEXT_CA
 
     if (fitness_is_unfit(state) || fitness_get_own_fault(n) != FITNESS_ACTIVE) {
         explain_fault(n, &out);
+    } else if (fitness_is_in_minority(n)) {
+        fitness_explain_minority(n, &out);
     } else if (state == FITNESS_CATCHING_UP) {
         explain_catch_up_wait(n, &out);
     }
@@ -352,6 +347,7 @@ static void count_synced_members(struct node *n, struct fitness_input *in)
     const char *name;
 
     in->is_loaded = n->ready && !cluster_is_gossip_closed(n);
+    in->may_be_cut_off = fitness_may_be_cut_off(n);
     in->alone_after_ms = get_longest_wait_ms(n);
     if (n->cluster->gossip == NULL) {
         return;
@@ -426,7 +422,7 @@ static void enter_fitness_state(struct node *n, const struct fitness_core *befor
         fitness_await_only_live_nodes(n);
     }
     if (f->core.state == FITNESS_CATCHING_UP) {
-        f->began_ms = now;
+        f->began_ms = f->waits_ms = now;
         f->is_returning = f->has_been_active;
         f->are_waits_ended &= before->state == FITNESS_REFUSED;
     } else if (f->core.state != FITNESS_ACTIVE) {
@@ -439,6 +435,45 @@ static void enter_fitness_state(struct node *n, const struct fitness_core *befor
     f->has_been_active |= f->core.state == FITNESS_ACTIVE;
 }
 
+/* Entering a minority and leaving it both begin the catching up anew. */
+static void apply_roll_call(struct node *n, bool has_stalled, struct fitness_input *in)
+{
+    struct fitness_shell *f = get_fitness_state(n);
+    const bool was_in_minority = fitness_is_in_minority(n);
+    const bool gives_up = fitness_update_roll_call(n, has_stalled);
+    char text[FITNESS_TEXT_CAP];
+
+    if (was_in_minority == fitness_is_in_minority(n)) {
+        return;
+    }
+    if (gives_up) {
+        log_warn("this node ends its wait as a minority, and goes on without the silent nodes");
+        f->are_waits_ended |= f->has_been_active;
+        return;
+    }
+    in->was_away = true;
+    if (was_in_minority) {
+        in->has_rejoined = true;
+        f->waits_ms = in->now_ms;
+    } else {
+        log_warn("this node waits: %s", fitness_explain_state(n, text));
+    }
+}
+
+/* An absence lasts until the node has caught up. That the node was declared dead is no absence:
+ * the nodes of a minority say that of all others. */
+static void note_absence(struct node *n, bool has_stalled)
+{
+    struct fitness_shell *f = get_fitness_state(n);
+    const uint64_t now = loop_now_ms(n->loop);
+
+    if (has_stalled || fitness_is_unfit(f->core.state) || fitness_is_in_minority(n) ||
+        f->roll_call.has_given_up ||
+        (f->core.state == FITNESS_CATCHING_UP && now - f->absent_ms < FITNESS_RETURN_MS)) {
+        f->absent_ms = now;
+    }
+}
+
 static void on_update_due(void *n)
 {
     fitness_update(n);
@@ -449,9 +484,11 @@ void fitness_update(struct node *n)
     struct fitness_shell *f = get_fitness_state(n);
     const struct fitness_core before = f->core;
     struct fitness_input in = { .now_ms = loop_now_ms(n->loop), .was_away = was_node_absent(n) };
+    const bool has_stalled = is_fitness_update_overdue(n) || has_clock_jumped(n);
 
     fitness_update_awaited_nodes(n);
     record_stall_or_clock_jump(n);
+    apply_roll_call(n, has_stalled, &in);
     summarize_member_fitness(n, &in);
     in.fault = find_node_fault(n);
     if (before.state == FITNESS_CATCHING_UP) {
@@ -465,6 +502,7 @@ void fitness_update(struct node *n)
     if (f->core.state != before.state) {
         enter_fitness_state(n, &before);
     }
+    note_absence(n, has_stalled);
     announce_state(n);
     if (has_changed) {
         BASE_NOTIFY(n, fitness, n);
@@ -479,7 +517,7 @@ void fitness_update(struct node *n)
     }
 }
 
-static void schedule_update(struct node *n)
+void fitness_schedule_update(struct node *n)
 {
     scope_defer_post(&n->scope, &get_fitness_state(n)->soon, on_update_due, n);
 }
@@ -488,9 +526,9 @@ void fitness_stop_awaiting_nodes(struct node *n)
 {
     struct fitness_shell *f = get_fitness_state(n);
 
-    f->are_waits_ended = true;
+    f->are_waits_ended = f->roll_call.is_wait_ended = true;
     f->ignores_refusal |= f->core.state == FITNESS_REFUSED;
-    schedule_update(n);
+    fitness_schedule_update(n);
 }
 
 void cluster_on_table_message(struct node *n, struct str from, struct str bytes)
@@ -500,9 +538,12 @@ void cluster_on_table_message(struct node *n, struct str from, struct str bytes)
     }
     const enum fitness state = fitness_get_own_state(n);
     fitness_record_message_from_member(n, from);
+    if (get_fitness_state(n)->roll_call.has_given_up) {
+        fitness_note_awaited_node_heard(n, cluster_hash_node_name(from));
+    }
     table_on_message(n->table, from, bytes, state == FITNESS_ACTIVE);
-    if (state == FITNESS_CATCHING_UP) {
-        schedule_update(n);
+    if (state == FITNESS_CATCHING_UP || fitness_may_be_cut_off(n)) {
+        fitness_schedule_update(n);
     }
 }
 
@@ -515,7 +556,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
         f->has_joined |= !f->has_members && table_count(table_core(n->table), TABLE_JOB) == 0;
         cluster_suspect_unreachable(n, news->member->name);
     }
-    schedule_update(n);
+    fitness_schedule_update(n);
 }
 
 /* ---- start and end ---- */
@@ -525,7 +566,7 @@ static int start_fitness_checks(struct node *n, struct err *e)
     struct fitness_shell *f = base_new(sizeof *f, "the node's state");
 
     n->cluster->fitness = f;
-    f->began_ms = f->stepped_ms = loop_now_ms(n->loop);
+    f->began_ms = f->waits_ms = f->absent_ms = f->stepped_ms = loop_now_ms(n->loop);
     f->clock_base_ms = read_wall_clock_offset();
     f->clock_set_ms = (uint64_t)sys_wall_us() / 1000;
     fitness_init(&f->core, f->began_ms);
@@ -533,7 +574,7 @@ static int start_fitness_checks(struct node *n, struct err *e)
     fitness_init_reachability(n);
     n->cluster->announced =
         (struct gossip_fitness){ .state = FITNESS_CATCHING_UP, .clock_set_ms = f->clock_set_ms };
-    schedule_update(n);
+    fitness_schedule_update(n);
     return 0;
 }
 

@@ -40,12 +40,24 @@ const char *fitness_explain_state(const struct node *n, char dst[FITNESS_TEXT_CA
 
 /* ---- minorities ---- */
 
-/* Would this node wait if it reached fewer than half of the nodes? True if cluster.minority_wait is
- * set, the node has voters besides itself, no member runs an earlier release, and the node has not
- * given up such a wait. */
+/* Returns cluster.minority_wait, or for `auto` the value that this node got when it joined. */
+uint64_t fitness_get_minority_wait_setting_ms(const struct node *n);
+/* Would this node wait if it reached fewer than half of the nodes? True if that setting is not 0,
+ * the node has voters besides itself (roll_call.h), and no member runs an earlier release. */
 bool fitness_is_minority_wait_enabled(const struct node *n);
 /* Is this node waiting because it reaches fewer than half of the nodes? */
 bool fitness_is_in_minority(const struct node *n);
+/* Is this node waiting so, or finding out whether it has to? Then a member's silence may be this
+ * node's own fault, and is no reason to replace that member. */
+bool fitness_may_be_cut_off(const struct node *n);
+/* Returns true if half of the nodes have answered since that time of the loop, or if the wait is
+ * not enabled. Otherwise begins a roll call, and the caller asks again later. */
+bool fitness_confirm_majority(struct node *n, uint64_t since_ms);
+/* Is this node in a minority, and the one among its nodes that tells a person? */
+bool fitness_speaks_for_minority(const struct node *n);
+/* Has this node been running, fit, and in reach of half of the nodes, for long enough to have heard
+ * of every failover of its runs? Then a node that has taken a run from it was itself cut off. */
+bool fitness_has_stayed_in_cluster(const struct node *n);
 
 /* ---- catching up ---- */
 
@@ -57,7 +69,8 @@ static inline bool fitness_is_member_search_over(const struct node *n)
 }
 /* May that node have data from the time when this node was away, and is it still waited for? */
 bool fitness_awaits_node(const struct node *n, uint32_t id);
-/* Ends all waits for other nodes, on an operator's word. A refused node goes on alone. */
+/* Ends all waits for other nodes, also that of a minority, on an operator's word. A refused node
+ * goes on alone. */
 void fitness_stop_awaiting_nodes(struct node *n);
 /* During the first minute of being active: the time since the node began to catch up. Else 0. */
 uint64_t fitness_get_catch_up_age_ms(const struct node *n);

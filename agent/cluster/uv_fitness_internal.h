@@ -2,8 +2,18 @@
 #ifndef AGENT_CLUSTER_UV_FITNESS_INTERNAL_H
 #define AGENT_CLUSTER_UV_FITNESS_INTERNAL_H
 
+#include "agent/cluster/roll_call.h"
 #include "agent/cluster/uv_fitness.h"
 #include "agent/cluster/uv_roster_internal.h"
+
+struct fitness_roll_call {
+    struct roll_call core;
+    uint64_t asked_ms;
+    bool is_enabled;    /* fitness_is_minority_wait_enabled() */
+    bool is_requested;  /* by fitness_confirm_majority() */
+    bool is_wait_ended; /* by fitness_stop_awaiting_nodes() */
+    bool has_given_up;  /* this node goes on without some voters */
+};
 
 struct fitness_shell {
     struct fitness_core core;
@@ -11,6 +21,8 @@ struct fitness_shell {
     struct scope_defer soon;
     uint64_t stepped_ms, stalled_ms, asked_ms;
     uint64_t began_ms;      /* when the last catching up began */
+    uint64_t waits_ms;      /* when the waits for other nodes began: then, or after a minority */
+    uint64_t absent_ms;     /* when fitness_has_stayed_in_cluster() last had to be false */
     int64_t clock_base_ms;  /* the wall clock minus the loop's, at the last step */
     uint64_t clock_set_ms;  /* the wall clock at the start, or after its last jump */
     int64_t clock_ahead_ms; /* of the clock that the members trust */
@@ -22,13 +34,24 @@ struct fitness_shell {
     bool has_been_active;
     bool is_returning; /* the last catching up began after the node had been active */
     bool is_disk_full;
-    bool is_in_minority;
     bool are_waits_ended, ignores_refusal; /* by fitness_stop_awaiting_nodes() */
     struct fitness_awaited *awaited;
     struct fitness_reach *reach;
+    struct fitness_roll_call roll_call;
 };
 
+void fitness_schedule_update(struct node *n);
+
 /* ---- uv_awaited.c: the nodes that may have newer data than this node ---- */
+
+struct awaited_node {
+    uint32_t id;
+    bool is_excused;    /* it was missing already when this process stalled or became unfit */
+    bool was_in_roster; /* so its absence from the roster means a removal */
+    bool is_given_up; /* it is no voter: a roll call has ended without it, and it is still silent */
+    enum gossip_state gossip_state; /* at the last step of the roll call */
+    char name[RUN_NODE_CAP];
+};
 
 void fitness_load_awaited_nodes(struct node *n);
 /* Adds the live members, drops the nodes that can have nothing new, and stores a changed set. */
@@ -38,6 +61,15 @@ void fitness_await_only_live_nodes(struct node *n);
 /* Iterates over the names of the nodes that this node waits for. Start with *pos = 0. */
 const char *fitness_get_next_awaited_node(const struct node *n, size_t *pos);
 bool fitness_is_in_awaited_set(const struct node *n, uint32_t id);
+/* Like fitness_get_next_awaited_node(), but includes the excused nodes. */
+struct awaited_node *fitness_get_next_known_node(const struct node *n, size_t *pos);
+void fitness_note_awaited_node_heard(struct node *n, uint32_t id);
+
+/* ---- uv_roll_call.c: does this node reach half of the nodes? ---- */
+
+/* Steps the roll call, and sends its queries. Returns true if it has given up the silent voters. */
+bool fitness_update_roll_call(struct node *n, bool has_stalled);
+void fitness_explain_minority(const struct node *n, struct buf *out);
 
 /* ---- uv_reach.c: members that gossip, but do not respond to requests ---- */
 

@@ -151,6 +151,10 @@ static void on_probe_response(void *arg, struct http_call *call, int rc, int sta
         n->cluster->gossip != NULL && gossip_health(n->cluster->gossip) != 0;
     const bool is_running = (m->state == GOSSIP_ALIVE && !is_gossip_slow) || p->is_heard;
     p->is_heard = false;
+    if (fitness_is_in_minority(n)) {
+        p->failures = 0;
+        return;
+    }
     if (!is_running || fitness_has_process_stalled(n) || p->failures == FAILURES_MIN) {
         return;
     }

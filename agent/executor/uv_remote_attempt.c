@@ -20,6 +20,7 @@
 #include "agent/jobs/uv_store.h"
 #include "agent/jobs/uv_store_health.h"
 #include "agent/jobs/uv_store_tombstones.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -432,6 +433,25 @@ static bool is_newer(const struct run *a, const struct run *b)
     return a->epoch != b->epoch ? a->epoch > b->epoch : a->attempt > b->attempt;
 }
 
+/* Call when another node than the attempt's owner wants the attempt stopped, because it has taken
+ * the run over. That node may have been cut off. So if the owner is alive, the attempt goes on and
+ * is reported to the owner, whose response stops it or not. Returns true in that case. */
+static bool leave_stop_to_owner(struct attempt *a, struct str from)
+{
+    const struct member *owner = member_find(a->node, str_of(a->owner));
+
+    if (a->stop || a->stage < ATTEMPT_RUNNING || !a->run.success_stands ||
+        str_eqs(from, a->owner) || owner == NULL || !member_takes_requests(owner)) {
+        return false;
+    }
+    CODE_PROBE(executor_leaves_stop_to_owner);
+    if (a->stage == ATTEMPT_RUNNING) {
+        a->reported = false;
+        report_started(a);
+    }
+    return true;
+}
+
 /* Responds to an offer for a run that already has an attempt here. */
 static void offered_again(struct attempt *a, struct query *q, const struct run *run,
                           const char *from)
@@ -442,7 +462,7 @@ static void offered_again(struct attempt *a, struct query *q, const struct run *
     if (same) {
         executor_say(q, PEER_SAYS_TAKEN);
     } else if (is_newer(run, &a->run)) {
-        if (!attempt_is_own(a)) {
+        if (!attempt_is_own(a) && !leave_stop_to_owner(a, str_of(from))) {
             remote_attempt_let_go(a);
         }
         /* the owner must offer again when the old attempt is gone */
@@ -588,6 +608,12 @@ void executor_cancelled(struct node *n, struct query *q, struct str from, struct
     }
     struct attempt *a = remote_attempt_match(n, from, &about);
     struct attempt *replaced = a == NULL ? attempt_match(n, about.id, about.attempt) : NULL;
+    const bool is_abandoned = replaced != NULL && !attempt_is_own(replaced) &&
+                              !replaced->unwanted && replaced->run.epoch < about.epoch;
+    if (is_abandoned && leave_stop_to_owner(replaced, from)) {
+        query_refuse(q, ANSWER_STARTING, "the attempt's owner is being asked; try again");
+        return;
+    }
     executor_say(q, a != NULL ? PEER_SAYS_KEPT : PEER_SAYS_UNKNOWN);
     if (a == NULL) {
         struct executor *x = n->executor;
@@ -596,8 +622,7 @@ void executor_cancelled(struct node *n, struct query *q, struct str from, struct
     if (a != NULL && !a->stop) {
         a->stop = true;
         act_on_stop(a);
-    } else if (replaced != NULL && !attempt_is_own(replaced) && !replaced->unwanted &&
-               replaced->run.epoch < about.epoch) {
+    } else if (is_abandoned) {
         remote_attempt_let_go(replaced); /* the run's new owner has abandoned this attempt */
     }
 }

@@ -206,8 +206,10 @@ void gossip_suspicions_due(struct gossip *g)
         /* Schedule a retry, in case gossip_on_dead() runs out of memory. */
         heap_update(&g->suspicions, n, g->now + g->p.probe_interval_ms);
         gossip_on_dead(g, &m);
-        if (gossip_deaf(g)) {
-            /* We hear from no node, so we may be wrong about the death: do not broadcast it. */
+        if (gossip_deaf(g) ||
+            g->counts[GOSSIP_ALIVE] < g->counts[GOSSIP_SUSPECT] + g->counts[GOSSIP_DEAD]) {
+            /* We hear from no node, or from fewer than half, so we may be wrong about the death.
+             * A broadcast could reach the member's side of a split as soon as that heals. */
             gossip_queue_drop(g, slot);
         }
     }

@@ -192,6 +192,10 @@ void gossip_note_refusal(struct gossip *g, const struct gossip_addr *addr)
         if (!gossip_addr_same(&known, addr)) {
             continue;
         }
+        if (gossip_deaf(g)) { /* the fault is this node's own network, not that port */
+            p->refusals = 0;
+            continue;
+        }
         if (!has_recent_refusal(g, p)) {
             p->refusals = 0;
             p->first_refusal_ms = g->now;

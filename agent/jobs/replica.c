@@ -63,14 +63,19 @@ static uint64_t round_of(const struct run *r)
     return r->ends_stand ? (uint64_t)r->user_retries + 1 : r->epoch;
 }
 
-/* Ranks a record by how the run ended; the higher rank wins. 2: cancelled. 1: any other final state
- * except `lost`. 0: not ended, lost, or a run that is merged by epoch first (no ends_stand). */
+/* Does the record have an end that wins over a higher epoch? */
+static bool has_standing_end(const struct run *r)
+{
+    return r->ends_stand && run_is_ended(r) && r->state != RUN_LOST;
+}
+
+/* Ranks the ends that win over a reclaim too; the higher rank wins. 0: any other record. */
 static unsigned rank_of(const struct run *r)
 {
-    if (!r->ends_stand || !run_is_ended(r) || r->state == RUN_LOST) {
-        return 0;
+    if (r->ends_stand && r->state == RUN_CANCELLED) {
+        return 2;
     }
-    return r->state == RUN_CANCELLED ? 2 : 1;
+    return r->ends_stand && r->success_stands && r->state == RUN_SUCCEEDED;
 }
 
 uint32_t job_replica_get_open_round(const struct run *r)
@@ -80,7 +85,7 @@ uint32_t job_replica_get_open_round(const struct run *r)
 
 bool job_replica_ends_round(const struct run *r, uint32_t open_round)
 {
-    return open_round != 0 && rank_of(r) != 0 && round_of(r) >= open_round;
+    return open_round != 0 && has_standing_end(r) && round_of(r) >= open_round;
 }
 
 bool job_replica_is_same_end(const struct run *a, const struct run *b)
@@ -97,6 +102,8 @@ int job_replica_cmp(const struct run *a, const struct run *b)
 
     REQUIRE(ulid_eq(a->id, b->id));
     c = c != 0 ? c : order(rank_of(a), rank_of(b));
+    c = c != 0 ? c : order(a->reclaims, b->reclaims);
+    c = c != 0 ? c : order(has_standing_end(a), has_standing_end(b));
     c = c != 0 ? c : order(a->epoch, b->epoch);
     c = c != 0 ? c : order(ended_a, ended_b);
     if (c == 0 && ended_a) {
@@ -135,6 +142,21 @@ bool job_replica_doubled(const struct run *stands, const struct run *other)
 {
     return run_is_ended(other) && !job_replica_is_same_end(stands, other) &&
            (stands->epoch != other->epoch || run_owner(stands) != run_owner(other));
+}
+
+bool job_replica_should_reclaim(const struct run *own, const struct run *come, bool is_executor)
+{
+    const bool has_same_attempt = !is_executor && !run_is_ended(come) &&
+                                  come->attempt == own->attempt &&
+                                  strcmp(come->node, own->node) == 0;
+
+    if (!own->success_stands || own->state != RUN_RUNNING || own->cancel_asked ||
+        come->cancel_asked || has_same_attempt || rank_of(come) != 0) {
+        return false;
+    }
+    return run_owner(come) != run_owner(own) && round_of(come) == round_of(own) &&
+           come->reclaims == own->reclaims && own->reclaims < UINT16_MAX &&
+           come->epoch >= own->epoch && job_replica_cmp(come, own) > 0;
 }
 
 void job_replica_take_over(struct run *r, uint32_t successor, const uint32_t *replica_nodes,

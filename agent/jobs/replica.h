@@ -10,16 +10,20 @@
  * Of two records of one run, the winner is decided by these tests, in order:
  *
  *   1. more retries requested by a user
- *   2. a cancel, then any other end except `lost`
- *   3. the higher epoch
- *   4. an end over no end, and the earlier of two ends
- *   5. the later attempt, then the greater owner id
- *   6. the remaining fields (state, outbox version, …), so that arrival order decides nothing
+ *   2. a cancel, then a success
+ *   3. more reclaims (job_replica_should_reclaim())
+ *   4. any other end except `lost`
+ *   5. the higher epoch
+ *   6. an end over no end, and the earlier of two ends
+ *   7. the later attempt, then the greater owner id
+ *   8. the remaining fields (state, outbox version, …), so that arrival order decides nothing
  *
  * This is a total order, so merging is commutative, associative and idempotent.
  *
  * A stored run that was accepted in a cluster with release 0.3.0 lacks `ends_stand`. All nodes have
- * to agree on its order, so such a run is always merged epoch first.
+ * to agree on its order, so such a run is always merged epoch first. Likewise a run from a cluster
+ * with release 0.5.0 lacks `success_stands`: its success ranks as a failure, and it is not
+ * reclaimed.
  *
  * Within one epoch an owner's record never goes from ended to not ended: a retry that a user
  * requests begins a new epoch.
@@ -71,6 +75,13 @@ bool job_replica_drops_cancel(const struct run *have, const struct run *come);
  * counted. */
 bool job_replica_doubled(const struct run *stands, const struct run *other);
 
+/* Should the owner of `own` keep its run, although the record `come` of another owner wins? Yes if
+ * that other owner has taken the run over in a split, and has given up the attempt that still runs.
+ * The owner then stores a record with more reclaims and a higher epoch than `come`. An owner that
+ * was itself away must not ask: its successor's attempt may have come further. is_executor: the
+ * owner executes the attempt itself, so that no other owner can continue it. */
+bool job_replica_should_reclaim(const struct run *own, const struct run *come, bool is_executor);
+
 /* Changes *r for a failover: `successor` becomes the owner, the epoch grows by one, and the replica
  * nodes are replaced. */
 void job_replica_take_over(struct run *r, uint32_t successor, const uint32_t *replica_nodes,
@@ -109,6 +120,7 @@ struct job_replica {
     bool dropped;  /* after `gone`, `own` or a deletion: nothing of the run is left in the store */
     bool restored; /* if `own` was set: the store now has the ended record as this node's own */
     bool doubled;  /* two owners each ended the run; the losing record is kept separately */
+    uint8_t doubled_state; /* if so: the enum run_state of that record */
     /* This node had stored a request to cancel the run, and the incoming record lacked it. The
      * store has kept the request, and the caller must send it to the run's owner. */
     bool owner_lacks_cancel;

@@ -517,6 +517,7 @@ const struct fields_row run_fields[] = {
     RUN(is_reopened, "reopened", BOOL, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(ends_stand, "ends_stand", BOOL, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(success_stands, "success_stands", BOOL, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
+    RUN(reclaims, "reclaims", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(user_retries, "user_retries", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(outbox, "outbox", OBJECT, .rows = outbox_fields, .flags = FIELDS_INTERNAL | FIELDS_OMIT,
         .has = has_outbox),

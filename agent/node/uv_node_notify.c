@@ -27,6 +27,8 @@ enum {
     RETRY_MAX_S = 300,
     RETRY_AFTER_MAX_S = 3600,
     ROW_MAX = 2048,
+    MINORITY_MS =
+        15000, /* a shorter wait as a minority is not reported; also the time to a retry */
 };
 #define RECEIVER_KEY "receiver"
 
@@ -42,8 +44,10 @@ struct receiver {
 struct notifier {
     struct node *node;
     struct scope_timer timer;
-    int64_t read_us;     /* when this node last read the lists, or was not the sender */
-    bool was_sender;     /* at the previous round */
+    int64_t read_us; /* when this node last read the lists, or was not the sender */
+    bool was_sender; /* at the previous round */
+    /* in a minority: when its message is due, or UINT64_MAX once it is sent; otherwise 0 */
+    uint64_t minority_due_ms;
     struct scope *round; /* NULL between rounds; it owns what follows */
     struct node_notices *notices;
     struct list asks;
@@ -281,6 +285,49 @@ static void ask_member(struct notifier *x, const struct member *m)
     (void)peer_post(x->node, x->round, m->name, "/v1/peer/problems", &body, ASK_MS, on_answer, a);
 }
 
+static void on_minority_reported(void *arg, const char *failure, uint64_t retry_after_s)
+{
+    struct notifier *x = arg;
+
+    x->minority_due_ms = failure[0] == '\0'
+                             ? UINT64_MAX
+                             : loop_now_ms(x->node->loop) + MINORITY_MS + retry_after_s * 1000;
+    await_next_round(x);
+}
+
+/* A minority has no sender, and may be all that is left of the cluster. So one of its nodes sends a
+ * single message, and writes no rows. Returns true if that message is being sent. */
+static bool report_minority(struct notifier *x)
+{
+    AUTO_BUF struct buf text = BUF_INIT(TRIGGER_CHAT_TEXT_MAX);
+    struct node *n = x->node;
+    const char *name = n->settings.node.name;
+    char why[FITNESS_TEXT_CAP];
+    char sentence[FITNESS_TEXT_CAP + RUN_NODE_CAP + 32];
+
+    if (!fitness_is_in_minority(n)) {
+        x->minority_due_ms = fitness_is_active(n) ? 0 : x->minority_due_ms;
+        return false;
+    }
+    if (x->minority_due_ms == 0) {
+        x->minority_due_ms = loop_now_ms(n->loop) + MINORITY_MS;
+    }
+    if (loop_now_ms(n->loop) < x->minority_due_ms || !fitness_speaks_for_minority(n)) {
+        return false;
+    }
+    (void)snprintf(sentence, sizeof sentence, "%s is waiting: %s", name,
+                   fitness_explain_state(n, why));
+    (void)buf_adds(&text, "Problem: ");
+    trigger_chat_quote_text(&text, str_of(sentence));
+    (void)buf_adds(&text,
+                   ". Repair the network, or start those nodes. If they are gone for good, run ");
+    (void)snprintf(sentence, sizeof sentence, "agent nodes activate %s", name);
+    trigger_chat_quote_text(&text, str_of(sentence));
+    x->round = base_scope(&n->scope);
+    callbacks_send_chat(n, x->round, &CALLBACKS_DEFAULT, buf_str(&text), on_minority_reported, x);
+    return true;
+}
+
 static void begin_round(void *arg)
 {
     struct notifier *x = arg;
@@ -288,6 +335,9 @@ static void begin_round(void *arg)
 
     if (!callbacks_has_default_receiver(x->node)) {
         x->was_sender = false;
+        return;
+    }
+    if (report_minority(x)) {
         return;
     }
     /* A new sender skips a round, in which the previous sender's last rows can arrive. */

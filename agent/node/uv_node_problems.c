@@ -78,6 +78,8 @@ static void report_fitness(const struct node *n, const struct member *m,
     if (fitness_is_unfit(reason)) {
         p.part = str_of(fitness_get_reason_name(reason));
         verb = fitness_is_unfit(state) ? "is unfit" : "has a fault";
+    } else if (m == NULL && fitness_is_in_minority(n)) {
+        verb = "is waiting";
     }
     problem_report(sink, p, "%s %s: %s", name, verb,
                    m != NULL ? reasons[reason].text : fitness_explain_state(n, text));
@@ -297,6 +299,7 @@ static const struct {
     { triggers_report_unknown_jobs, NODE_PROBLEMS_CLUSTER },
     { triggers_report_missed_runs, NODE_PROBLEMS_CLUSTER },
     { runs_report_retention_over_limit, NODE_PROBLEMS_OWN },
+    { runs_report_ended_twice, NODE_PROBLEMS_OWN },
     { runs_report_overdue_firings, NODE_PROBLEMS_OWN },
     { triggers_report_cycles, NODE_PROBLEMS_OWN },
     { triggers_report_sensor_problems, NODE_PROBLEMS_OWN },

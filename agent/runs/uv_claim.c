@@ -440,6 +440,7 @@ static void report_claim_lost(struct claiming *x)
 }
 
 static void request_vote(struct question *q, enum job_claim_how how);
+static void on_voting_round_begun(void *x);
 
 static bool has_quorum(const struct claiming *x)
 {
@@ -481,6 +482,13 @@ static void continue_voting_round(struct claiming *x)
     }
     if (count_votes(x, REPLY_PENDING) != 0) {
         scope_timer_start(scope_of(x), &x->again, GRACE_MS, 0, report_claim_won, x);
+    } else if (fitness_is_in_minority(x->node) && x->claim.how == JOB_CLAIM_ASK) {
+        end_voting_round(x);
+        runs_claim_drop(x->node, str_of(x->key), x->claim.run);
+        finish_claim(x, ANSWER_STARTING, NULL);
+    } else if (granted != 0 && !has_quorum(x) && !fitness_confirm_majority(x->node, x->round_ms)) {
+        /* The silent arbiters may be granting the key on the other side of a split. */
+        scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, on_voting_round_begun, x);
     } else if (granted != 0 || x->voters == 0) {
         x->node->runs->claims->short_of_quorum += !has_quorum(x);
         report_claim_won(x);

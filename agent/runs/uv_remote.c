@@ -79,6 +79,16 @@ static struct runs_remote *find_matching_attempt(struct node *n, struct str peer
                                                                                              : NULL;
 }
 
+/* Like find_matching_attempt(), for a report, which may have been sent before a reclaim. */
+static struct runs_remote *find_attempt_of_report(struct node *n, struct str peer,
+                                                  const struct run *run)
+{
+    const struct runs_remote *r = runs_find_remote_attempt(n, run->id);
+    const bool is_former = r != NULL && r->former_epoch == run->epoch;
+
+    return find_matching_attempt(n, peer, run->id, is_former ? r->epoch : run->epoch, run->attempt);
+}
+
 bool runs_is_attempt_on_other_node(struct node *n, struct ulid id, uint32_t attempt,
                                    char dst[RUN_NODE_CAP])
 {
@@ -373,12 +383,12 @@ static struct runs_remote *find_reported_attempt(struct node *n, struct str from
     const struct peer_about about = { run->id, run->epoch, run->attempt, .known = true };
 
     runs_restore_placement(n, from, &about);
-    struct runs_remote *r = find_matching_attempt(n, from, run->id, run->epoch, run->attempt);
+    struct runs_remote *r = find_attempt_of_report(n, from, run);
     if (r != NULL && r->state == REMOTE_OFFERED) {
         handle_offer_accepted(r);
-        r = find_matching_attempt(n, from, run->id, run->epoch, run->attempt);
+        r = find_attempt_of_report(n, from, run);
     }
-    if (r != NULL) {
+    if (r != NULL && r->epoch == run->epoch) {
         r->heard_ms = loop_now_ms(n->loop);
         r->is_adopting = false;
     }
@@ -548,8 +558,7 @@ static void on_output_written(void *arg)
     struct node *n = x->query->node;
     const struct run *run = &x->job->report.run;
     const int rc = x->job->rc;
-    struct runs_remote *r =
-        find_matching_attempt(n, str_of(x->peer), run->id, run->epoch, run->attempt);
+    struct runs_remote *r = find_attempt_of_report(n, str_of(x->peer), run);
     struct job_result result;
 
     if (r != NULL) {
@@ -647,6 +656,19 @@ void runs_adopt_remote_attempt(struct node *n, const struct run *run)
         r->state = REMOTE_TAKEN;
         r->started = run->state == RUN_RUNNING;
         r->stop = run->cancel_asked != 0;
+        r->heard_ms = 0;
+        r->is_adopting = true;
+        n->runs->remotes.check_ms = 0;
+    }
+}
+
+void runs_renew_remote_attempt_epoch(struct node *n, const struct run *run)
+{
+    struct runs_remote *r = runs_find_remote_attempt(n, run->id);
+
+    if (r != NULL) {
+        r->former_epoch = r->epoch;
+        r->epoch = run->epoch;
         r->heard_ms = 0;
         r->is_adopting = true;
         n->runs->remotes.check_ms = 0;
@@ -759,7 +781,7 @@ void runs_check_remote_attempts(struct node *n)
             if (r->stop && !r->is_adopting) {
                 send_cancel(n, r->peer, r->id, r->epoch, r->attempt);
             }
-        } else if (r->missing_ms == 0) {
+        } else if (r->missing_ms == 0 || fitness_may_be_cut_off(n)) {
             r->missing_ms = now;
         } else if (now - r->missing_ms >= MISSING_MS) {
             give_up_attempt(r, "the node is not in the cluster", now - r->missing_ms);

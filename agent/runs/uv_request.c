@@ -145,6 +145,10 @@ void request_fail_with_store_error(struct request *r, int status)
         request_fail(r, ANSWER_TOO_FEW, RETRY_AFTER_S, NULL,
                      "fewer nodes could keep the run than store.replicas_min asks for");
         return;
+    case -ENETUNREACH:
+        request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
+                     "this node reaches fewer than half of the nodes");
+        return;
     case -EBADMSG:
         request_fail(r, ANSWER_INTERNAL, 0, NULL,
                      "this node's database is damaged: 'agent status' says what to do");

@@ -354,7 +354,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
                              .peer = { .name = m->name, .state = runs_find_peer_state(m) } };
 
     (void)runs_process_event(n, &ev);
-    if (!m->alive) {
+    if (!m->alive && !fitness_may_be_cut_off(n)) {
         runs_remote_on_peer_gone(n, m->name);
     }
     if (news->went) {

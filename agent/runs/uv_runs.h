@@ -151,8 +151,11 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
  * members. */
 struct job_level;
 int runs_check_protocol_level(const struct node *n, const struct job_level *needed, struct err *e);
-/* Are all members at this protocol level or above? */
-bool runs_cluster_supports_protocol(const struct node *n, enum protocol_level level);
+
+/* ---- uv_ended_twice.c ---- */
+
+struct problem_sink;
+void runs_report_ended_twice(struct node *n, const struct problem_sink *sink);
 
 /* ---- uv_cancel.c ---- */
 

@@ -122,10 +122,11 @@ struct runs {
         struct watch *watch; /* watches all runs, while any batch is active */
         size_t forgetting;   /* refused lines whose record and payload are still being removed */
     } batches;
-    struct runs_limits *limits;         /* uv_limits.c */
-    struct runs_leases *leases;         /* uv_limits.h */
-    struct runs_quotas *quotas;         /* uv_quota.c */
-    struct runs_tombstones *tombstones; /* uv_tombstones.c */
+    struct runs_limits *limits;           /* uv_limits.c */
+    struct runs_leases *leases;           /* uv_limits.h */
+    struct runs_quotas *quotas;           /* uv_quota.c */
+    struct runs_tombstones *tombstones;   /* uv_tombstones.c */
+    struct runs_ended_twice *ended_twice; /* uv_ended_twice.c; NULL until a run has */
 };
 
 static inline struct job_core *get_run_queue(const struct node *n)
@@ -218,6 +219,8 @@ struct runs_remote {
     struct node *node;
     struct ulid id; /* the run's id, and the key in remotes.by_run */
     uint32_t epoch, attempt;
+    uint32_t
+        former_epoch; /* before a reclaim; the peer reports under it until it is told. 0: none */
     char peer[RUN_NODE_CAP];
     enum runs_remote_state state;
     bool started;
@@ -254,6 +257,8 @@ void runs_check_remote_attempts(struct node *n);
 /* After a failover: tracks the attempt on run->node, and sends that node the new epoch at the next
  * tick. */
 void runs_adopt_remote_attempt(struct node *n, const struct run *run);
+/* After a reclaim: sends the run's new epoch to the peer that has its attempt, if there is one. */
+void runs_renew_remote_attempt_epoch(struct node *n, const struct run *run);
 /* Stops tracking the attempt of a run that another node owns now. The peer will report to that
  * node. */
 void runs_untrack_remote_attempt(struct node *n, struct ulid id);
@@ -322,6 +327,11 @@ void runs_quota_cap_learned_memory(const struct node *n, struct run *run);
 bool runs_is_larger_than_quota(const struct node *n, const struct run *run,
                                char dst[RUN_DETAIL_CAP]);
 bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETAIL_CAP]);
+
+/* -- uv_ended_twice.c -- */
+/* Counts a record whose end has lost in a merge (v->doubled), and lists it as a problem. */
+struct job_replica;
+void runs_note_merged_end(struct node *n, const struct job_replica *v);
 
 /* -- uv_explain.c -- */
 void runs_decisions_init(struct node *n);

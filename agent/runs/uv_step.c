@@ -118,6 +118,21 @@ static void store_revised_run(struct writing *w, const struct job_effect *fx)
     doc_unref(doc);
 }
 
+static void sync_and_store_end(void *arg, bool is_still_ours)
+{
+    struct writing *w = arg;
+
+    if (!is_still_ours) {
+        (void)scope_end(scope_of(w));
+    } else if (has_unsynced_files(w->node, w->run)) {
+        w->sync = base_alloc(scope_of(w), sizeof *w->sync, NULL);
+        *w->sync = (struct sync_job){ w->node->dirs, w->id, w->run->attempt };
+        SCOPE_WORK(&w->sync, sync_output_in_thread, store_final_record, w);
+    } else {
+        store_final_record(w);
+    }
+}
+
 static void store_run(struct node *n, const struct job_effect *fx)
 {
     /* A replica node never undoes a record that ends the run or begins a new epoch. So such records
@@ -141,12 +156,10 @@ static void store_run(struct node *n, const struct job_effect *fx)
         w->run = base_alloc(scope_of(w), sizeof *w->run, NULL);
         *w->run = *fx->run;
     }
-    if (has_unsynced_files(n, fx->run)) {
-        w->sync = base_alloc(scope_of(w), sizeof *w->sync, NULL);
-        *w->sync = (struct sync_job){ n->dirs, w->id, fx->run->attempt };
-        SCOPE_WORK(&w->sync, sync_output_in_thread, store_final_record, w);
+    if (runs_must_hold_failure(n, fx->run)) {
+        runs_hold_failure(n, scope_of(w), fx->run, sync_and_store_end, w);
     } else if (run_is_ended(fx->run)) {
-        store_final_record(w);
+        sync_and_store_end(w, true);
     } else if (fx->former != NULL && fx->former->revision != fx->run->revision) {
         store_revised_run(w, fx);
     } else {

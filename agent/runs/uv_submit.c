@@ -176,8 +176,10 @@ static void claim_idempotency_key(struct request *r)
         r->run.policy.retries_max = r->run.policy.retries_asked_max = 0;
         r->run.image_digest = no_image;
     }
-    if (r->key[0] == '\0' || !runs_claim_key(r->node, scope_of(r), str_of(r->key), r->id,
-                                             r->run.request_hash, on_key_claimed, r)) {
+    if (r->key[0] != '\0' && fitness_is_in_minority(r->node)) {
+        on_key_claimed(r, ANSWER_STARTING, NULL);
+    } else if (r->key[0] == '\0' || !runs_claim_key(r->node, scope_of(r), str_of(r->key), r->id,
+                                                    r->run.request_hash, on_key_claimed, r)) {
         store_payload(r);
     }
 }
@@ -517,6 +519,7 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
         convert_to_batch(&r->run, s);
     }
     r->run.ends_stand = true;
+    r->run.success_stands = cluster_supports_protocol(n, PROTOCOL_0_6);
     run_set_text(r->run.entry_node, sizeof r->run.entry_node, str_of(n->settings.node.name));
     r->run.trigger = (uint8_t)s->trigger;
     memcpy(r->run.cause, r->cause, sizeof r->run.cause);
@@ -816,6 +819,7 @@ void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t ind
     r->run.attempt = attempt;
     r->run.epoch = batch->epoch;
     r->run.ends_stand = batch->ends_stand;
+    r->run.success_stands = batch->success_stands;
     /* Count the earlier attempts as retries, so that this record wins over every earlier record of
      * this run at the replica nodes. */
     r->run.user_retries = (uint16_t)(attempt - 1);

@@ -130,6 +130,7 @@ struct table_comparison table_read_comparison(const struct table *t, struct str 
     return (struct table_comparison){
         .covered_ms = p->covered_ms,
         .was_current = p->was_current,
+        .answered_ms = p->measured_ms,
         .is_clock_measured = p->measured_ms != 0 && t->now_ms - p->measured_ms < MEASURED_MS,
         .ahead_ms = p->measured_off_ms,
         .heard_ahead_ms = p->said ? p->off_ms : 0,

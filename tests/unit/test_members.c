@@ -200,10 +200,10 @@ TEST(old_members_are_named)
     assert_string_equal(
         err_text(&e),
         "the field \"size\" is not supported by nodes of an earlier release: upgrade old");
-    assert_false(runs_cluster_supports_protocol(s.n, PROTOCOL_CURRENT));
+    assert_false(cluster_supports_protocol(s.n, PROTOCOL_CURRENT));
     p.level = PROTOCOL_CURRENT;
     member_add_or_update(s.n, &p);
-    assert_true(runs_cluster_supports_protocol(s.n, PROTOCOL_CURRENT));
+    assert_true(cluster_supports_protocol(s.n, PROTOCOL_CURRENT));
     assert_int_equal(level_check(s.n, &sized, NULL, &e), 0);
     p.level = PROTOCOL_OLDEST;
     p.state = GOSSIP_LEFT;

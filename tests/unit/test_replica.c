@@ -49,6 +49,8 @@ static void random_run_of_any_release(struct rng *r, struct run *ret)
 {
     random_run(r, ret);
     ret->ends_stand = below(r, 4) != 0;
+    ret->success_stands = ret->ends_stand && below(r, 2) != 0;
+    ret->reclaims = ret->success_stands ? (uint16_t)below(r, 2) : 0;
     ret->user_retries = (uint16_t)below(r, 2);
     ret->epoch += ret->user_retries;
     ret->outbox.version = (uint32_t)below(r, 2);
@@ -123,6 +125,53 @@ TEST(an_end_that_was_told_stands)
     assert_int_equal(job_replica_judge(&v[2], &v[4]), JOB_REPLICA_TAKE);
     assert_int_equal(job_replica_judge(&v[4], &v[3]), JOB_REPLICA_STALE);
     assert_true(job_replica_doubled(&v[4], &v[3]));
+}
+
+static struct run make_current_record(uint16_t reclaims, uint32_t epoch, enum run_state state)
+{
+    struct run r = record_of(0, epoch, state);
+
+    r.success_stands = 1;
+    r.reclaims = reclaims;
+    return r;
+}
+
+TEST(a_success_stands_and_a_reclaim_beats_a_failure)
+{
+    /* Each record beats all that come before it. */
+    const struct run v[] = {
+        make_current_record(0, 3, RUN_RUNNING),   make_current_record(0, 2, RUN_FAILED),
+        make_current_record(1, 3, RUN_RUNNING),   make_current_record(1, 3, RUN_FAILED),
+        make_current_record(0, 1, RUN_SUCCEEDED), make_current_record(0, 2, RUN_SUCCEEDED),
+        make_current_record(0, 1, RUN_CANCELLED),
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(v); i++) {
+        for (size_t k = 0; k < i; k++) {
+            assert_true(job_replica_cmp(&v[i], &v[k]) > 0);
+        }
+    }
+}
+
+TEST(only_the_owner_of_a_running_attempt_reclaims_and_only_once)
+{
+    const struct run own = make_current_record(0, 1, RUN_RUNNING);
+    const struct run reclaimed = make_current_record(1, 3, RUN_RUNNING);
+    const struct run queued = make_current_record(0, 1, RUN_QUEUED);
+    const struct run of_older_cluster = record_of(0, 1, RUN_RUNNING);
+    struct run come = make_current_record(0, 2, RUN_RUNNING);
+
+    assert_true(job_replica_should_reclaim(&own, &come, true));
+    assert_false(job_replica_should_reclaim(&own, &come, false)); /* the attempt goes on */
+    assert_false(job_replica_should_reclaim(&come, &own, true));
+    assert_false(job_replica_should_reclaim(&come, &reclaimed, true));
+    assert_false(job_replica_should_reclaim(&queued, &come, true));
+    assert_false(job_replica_should_reclaim(&of_older_cluster, &come, true));
+    for (unsigned end = RUN_SUCCEEDED; end < RUN_STATE_COUNT; end++) {
+        come = make_current_record(0, 2, (enum run_state)end);
+        assert_int_equal(job_replica_should_reclaim(&own, &come, false),
+                         end != RUN_SUCCEEDED && end != RUN_CANCELLED);
+    }
 }
 
 TEST(an_adopted_end_is_no_second_end)

@@ -108,7 +108,7 @@ bool api_join_may(struct api_call *c)
     }
     /* A node that is not in sync with its cluster may not have received the join token yet. Send a
      * 503, because a 401 would stop the joining node's retries. */
-    if (roster_find_identity_problem(n) != ROSTER_NO_DOUBT ||
+    if (roster_find_identity_problem(n) != ROSTER_NO_DOUBT || fitness_is_in_minority(n) ||
         (fitness_get_own_state(n) == FITNESS_CATCHING_UP && !has_fresh_token(c)) ||
         (cluster_get_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
         http_res_header(c->req, "Retry-After", "1");

@@ -28,7 +28,7 @@ struct setup {
     const char *config;
     char dir[PATH_MAX]; /* the directory of config */
     char first[WORD_CAP];
-    const char *overrides[CLI_POS_MAX + 1];
+    const char *overrides[CLI_POS_MAX + 2];
     size_t overrides_len;
     struct settings settings;
     struct keyring_file keys;
@@ -339,6 +339,9 @@ static int init(struct cli_ctx *ctx, struct setup *s, struct err *e)
         return err_say(
             e, -EEXIST,
             "this node is in a cluster already; 'agent token create --name NAME --scope join --expires 1d' makes a token for more nodes");
+    }
+    if (s->settings.cluster.minority_wait_ms == CONF_INHERITED) {
+        s->overrides[s->overrides_len++] = "--cluster.minority_wait=1h";
     }
     rc = rc == 0 ? own_address(ctx, &s->settings, e) : rc;
     rc = rc == 0 ? sys_keyring_new(&s->keys.ring, e) : rc;

@@ -91,6 +91,9 @@ static const struct {
     [CLI_CHECK_AUTHORITIES] = { "authorities",
                                 "no https registry, receiver, collector or broker is trusted without its ca_file",
                                 "install ca-certificates, or set SSL_CERT_FILE" },
+    [CLI_CHECK_SPLITS] = { "network splits",
+                           "a node that loses its network takes over the others' runs, and repeats them",
+                           "cluster.minority_wait = 1h on every node" },
 };
 
 static const char *const verdicts[] = { "-", "ok", "warn", "FAIL" };

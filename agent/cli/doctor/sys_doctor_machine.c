@@ -15,8 +15,10 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "agent/cli/admin/sys_enrol.h"
 #include "agent/cli/doctor/sys_doctor.h"
 #include "common/insist.h"
+#include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_user.h"
 
@@ -268,6 +270,35 @@ static void port_row(struct cli_doctor *d, const struct settings *s)
     }
 }
 
+/* The file db/awaited has a line for each other node. */
+static void check_minority_wait(struct cli_doctor *d, const struct settings *s)
+{
+    AUTO_BUF struct buf awaited = BUF_INIT(1 << 20);
+    struct keyring_file keys = { .peers_len = 0 };
+    char text[SETTINGS_PATH_MAX + 16];
+    size_t nodes = 1;
+
+    (void)snprintf(text, sizeof text, "%s/db/awaited", s->node.data_dir);
+    (void)sys_read_file(AT_FDCWD, text, awaited.max, &awaited, NULL);
+    for (size_t i = 0; i < awaited.len; i++) {
+        nodes += awaited.data[i] == '\n';
+    }
+    const uint64_t wait_ms = keyring_choose_minority_wait_ms(
+        cli_keyring_read(s, &keys, NULL) == 0 ? &keys : NULL, s->cluster.minority_wait_ms);
+    mem_wipe(&keys, sizeof keys);
+    if (nodes == 2) {
+        cli_doctor_note(d, CLI_CHECK_SPLITS, CLI_OK,
+                        "both of two nodes go on; only with a third node can one side wait");
+    } else if (wait_ms == 0) {
+        cli_doctor_note(d, CLI_CHECK_SPLITS, nodes > 2 ? CLI_WARN : CLI_OK,
+                        nodes > 2 ? "a minority does not wait" : "no other node is known");
+    } else {
+        cli_doctor_note(d, CLI_CHECK_SPLITS, CLI_OK, "a minority waits for %s",
+                        wait_ms == UINT64_MAX ? "ever"
+                                              : str_put_duration(text, sizeof text, wait_ms));
+    }
+}
+
 void cli_doctor_machine(struct cli_doctor *d, const struct settings *s, const char *path)
 {
     clock_row(d);
@@ -282,4 +313,5 @@ void cli_doctor_machine(struct cli_doctor *d, const struct settings *s, const ch
     data_dir_row(d, s);
     port_row(d, s);
     cli_doctor_tls(d, s);
+    check_minority_wait(d, s);
 }

@@ -830,6 +830,7 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_FOUND:
     case JOB_EV_TAKE:
     case JOB_EV_FENCED:
+    case JOB_EV_RECLAIMED:
     case JOB_EV_REPLICA_NODES:
     case JOB_EV_PROGRESS:
     case JOB_EV_SIZED:

@@ -120,8 +120,8 @@ static void on_fence(struct job_core *c, const struct job_event *ev)
     job_core_forget(c, e);
 }
 
-/* Handles JOB_EV_REPLICA_NODES and JOB_EV_PROGRESS, which change one part of a record but not the
- * run's state. */
+/* Handles JOB_EV_REPLICA_NODES, JOB_EV_RECLAIMED and JOB_EV_PROGRESS, which change one part of a
+ * record but not the run's state. */
 static void on_amend(struct job_core *c, const struct job_event *ev)
 {
     struct job_entry *e = job_core_find(c, &ev->id);
@@ -132,7 +132,12 @@ static void on_amend(struct job_core *c, const struct job_event *ev)
     struct run *r = job_core_unpack(c, e);
     if (ev->type == JOB_EV_REPLICA_NODES) {
         run_set_replica_nodes(r, ev->run->replica_nodes, ev->run->replica_nodes_len);
-    } else if (job_core_unfold(e, r)) { /* grow the record's buffer for the progress text */
+    } else if (!job_core_unfold(e, r)) { /* grows the record's buffer */
+        return;
+    } else if (ev->type == JOB_EV_RECLAIMED) {
+        r->epoch = ev->run->epoch;
+        r->reclaims = ev->run->reclaims;
+    } else {
         r->progress = ev->run->progress;
     }
     job_core_pack(e, r);

@@ -205,6 +205,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     }
     const struct run *other = stands == have ? &v->run : have;
     v->doubled = job_replica_doubled(stands, other);
+    v->doubled_state = other->state;
     r = r != 0 || !v->doubled ? r : merged_put(db, other);
     if (v->said != JOB_REPLICA_KEPT || v->former != 0) {
         v->stands = *have;

@@ -16,11 +16,8 @@ struct check {
 
 static bool find_unstarted_fired_run(const struct node *n, struct ulid id, struct run *ret)
 {
-    return job_core_run(get_run_queue(n), id, ret) &&
-           (ret->trigger == RUN_TRIGGER_AFTER || ret->trigger == RUN_TRIGGER_SCHEDULE ||
-            ret->trigger == RUN_TRIGGER_SENSOR) &&
-           ret->state == RUN_QUEUED && ret->attempt == 1 && ret->epoch == 1 &&
-           !run_is_of_batch(ret);
+    return job_core_run(get_run_queue(n), id, ret) && runs_is_run_of_firing(ret) &&
+           ret->state == RUN_QUEUED && ret->attempt == 1 && ret->epoch == 1;
 }
 
 static void finish_duplicate_check(void *arg, enum answer_code code, const struct run *other)

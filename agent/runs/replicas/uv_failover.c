@@ -452,9 +452,19 @@ bool runs_may_owner_be_restarting(const struct node *n, uint32_t owner)
            (m != NULL && m->state == GOSSIP_LEFT && loop_now_ms(n->loop) < m->gone_ms + LEFT_MS);
 }
 
+static bool may_take_over(const struct node *n)
+{
+    return fitness_is_active(n) && !fitness_may_be_cut_off(n);
+}
+
+static bool may_scan_replicas(const struct node *n)
+{
+    return may_take_over(n) || (runs_is_node_leaving(n) && !fitness_may_be_cut_off(n));
+}
+
 bool runs_is_membership_settled(const struct node *n)
 {
-    return fitness_is_active(n) && loop_now_ms(n->loop) >= n->started_ms + DISCOVERY_MS;
+    return may_take_over(n) && loop_now_ms(n->loop) >= n->started_ms + DISCOVERY_MS;
 }
 
 bool runs_is_too_old_for_failover(struct node *n, uint32_t owner, struct ulid id)
@@ -521,13 +531,15 @@ static void on_owner_checked(void *arg, size_t adopted)
     continue_replica_scan(n);
 }
 
-/* Has the owner died recently, after it had sent records or responses to this process? Then the
- * replicas here are up to date. */
+/* Has the owner died recently, while this node was active, and after it had sent records or
+ * responses to this process? Then the replicas here are up to date. */
 static bool has_owner_died_recently(struct node *n, uint32_t owner)
 {
     const struct runs_owner *o = find_or_add_owner(n, owner);
+    const struct member *m = find_member_by_id(n, owner);
 
-    return roster_is_valid_replica_node(n, owner) && (o->reported_ms != 0 || o->heard_ms != 0);
+    return roster_is_valid_replica_node(n, owner) && (o->reported_ms != 0 || o->heard_ms != 0) &&
+           m != NULL && get_member_failure_time_ms(m) >= fitness_get_state_start_ms(n);
 }
 
 /* Handles one chunk of the replicas that a scan has read. The runs of an owner that has just died
@@ -543,7 +555,7 @@ static void on_replica_chunk_read(void *arg, int status, const struct run *runs,
     uint32_t failovers[FAILOVERS_MAX];
 
     h->scanning = false;
-    if (status != 0 || (!fitness_is_active(n) && !runs_is_node_leaving(n))) {
+    if (status != 0 || !may_scan_replicas(n)) {
         return;
     }
     h->more = more;
@@ -630,7 +642,7 @@ static bool is_scanning_replicas(const struct node *n)
 void runs_failover_on_member_gone(struct node *n, uint32_t owner)
 {
     n->runs->failovers->clear = n->runs->failovers->scan_version = 0;
-    if (fitness_is_active(n) && !is_scanning_replicas(n)) {
+    if (may_take_over(n) && !is_scanning_replicas(n)) {
         find_or_add_owner(n, owner)->scanned_ms = loop_now_ms(n->loop);
         start_replica_scan(n, owner);
     }
@@ -681,7 +693,7 @@ void runs_failover_tick(struct node *n)
         return;
     }
     n->runs->failovers->tick_ms = now + TICK_MS;
-    if (!fitness_is_active(n) && !runs_is_node_leaving(n)) {
+    if (!may_scan_replicas(n)) {
         return;
     }
     query_next_owner_run_states(n, now);
@@ -773,8 +785,9 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v)
              * was down. */
             runs_lease_record_start(n, &now);
         }
-        if (run_is_ended(stands)) {
-            /* Stop the attempt on the peer: the run has ended, so no new owner will adopt it. */
+        if (run_is_ended(stands) || stands->reclaims > now.reclaims) {
+            /* Stop the attempt on the peer: the run has ended or has its earlier attempt back, so
+             * no new owner will adopt this attempt. */
             (void)runs_stop_remote_attempt(n, stands->id, now.attempt);
         }
     }
@@ -802,6 +815,29 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v)
     }
 }
 
+void runs_reclaim_if_running(struct node *n, const struct run *come)
+{
+    struct run own;
+    struct job_event ev = { .type = JOB_EV_RECLAIMED, .id = come->id, .run = &own };
+    char id[ULID_TEXT_CAP];
+
+    if (run_owner(come) == n->id32 || !job_core_run(get_run_queue(n), come->id, &own) ||
+        !job_replica_should_reclaim(&own, come, base_is_self(n, str_of(own.node))) ||
+        runs_is_node_leaving(n) || !fitness_has_stayed_in_cluster(n)) {
+        return;
+    }
+    CODE_PROBE(failover_undone_by_owner);
+    own.epoch = come->epoch + 1;
+    own.reclaims++;
+    log_warn(
+        "run %s stays with this node (epoch %u): another node took it over during a split, but "
+        "its attempt is still running",
+        base_id_text(own.id, id), own.epoch);
+    runs_renew_remote_attempt_epoch(n, &own);
+    runs_process_job_event(n, &ev);
+    runs_announce_adoption(n, &own, come);
+}
+
 struct yielding {
     struct node *node;
     struct buf record;
@@ -819,7 +855,7 @@ static void on_ownership_loss_stored(void *arg, int status)
     struct node *n = y->node;
 
     if (status == 0 && y->v.doubled) {
-        telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
+        runs_note_merged_end(n, &y->v);
     }
     const bool stands = y->v.own
                             ? y->v.restored && runs_is_ended_run_still_in_queue(n, &y->v.run)
@@ -843,6 +879,7 @@ void runs_failover_on_record_refused(struct node *n, const struct run *stands)
     struct yielding *y = base_open(&n->scope, sizeof(*y), free_winning_record);
     struct json_w w;
 
+    runs_reclaim_if_running(n, stands);
     y->node = n;
     y->v.run = *stands;
     y->v.own = run_owner(stands) == n->id32;

@@ -117,7 +117,7 @@ static void on_replicas_stored(void *arg, int status)
     for (size_t i = 0; status == 0 && i < x->job->copies.n; i++) {
         const struct job_replica *v = &x->job->copies.v[i];
         if (v->doubled) {
-            telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
+            runs_note_merged_end(n, v);
         }
         if (v->former != 0 && (v->run.state == RUN_QUEUED || v->run.attempt > v->stands.attempt)) {
             /* The new owner's replica may have been too old to have this attempt's start. */
@@ -192,6 +192,11 @@ static void store_replicas(void *arg)
     if (x->job->rc != 0) {
         on_replicas_stored(x, x->job->rc);
         return;
+    }
+    for (size_t i = 0; i < copies->n; i++) {
+        if (!copies->v[i].gone) {
+            runs_reclaim_if_running(x->query->node, &copies->v[i].run);
+        }
     }
     base_asked(job_store_replicate(x->query->node->store, scope_of(x), copies->v, copies->n,
                                    on_replicas_stored, x));

@@ -316,6 +316,11 @@ static void accept_or_refuse_run(struct runs_replication *c)
         refuse_run(c, -EHOSTUNREACH);
         return;
     }
+    if (have == 0 && runs_is_run_of_firing(c->run) && fitness_is_in_minority(n)) {
+        /* The majority knows no run for this firing, and makes its own. */
+        refuse_run(c, -ENETUNREACH);
+        return;
+    }
     struct job_event ev = { .type = JOB_EV_STORED, .id = c->id, .seq = c->seq };
     struct job_event replica_nodes = { .type = JOB_EV_REPLICA_NODES, .id = c->id };
     struct run run = *c->run;

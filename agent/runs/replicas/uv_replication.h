@@ -9,6 +9,7 @@
  *   uv_outbox_check.c  a replica node asks the owner about overdue outbox entries
  *   uv_compare.c       a node that was away finds out which runs it still owns
  *   uv_duplicate.c     such a node deletes a run whose firing another node has repeated
+ *   uv_hold_failure.c  a failure ends a run only when its owner knows that it is not cut off
  *   uv_failover.c      takes over the runs of a dead owner; gives up runs that another node took
  */
 #ifndef AGENT_RUNS_REPLICAS_UV_REPLICATION_H
@@ -86,6 +87,14 @@ struct runs_replication {
     /* array of RUN_REPLICA_NODES_MAX entries, n of them used; NULL until the first is added */
     struct runs_replication_at *to;
 };
+
+/* Has a trigger without a caller started the run? Its firing is repeated until a run is known. */
+static inline bool runs_is_run_of_firing(const struct run *run)
+{
+    return !run_is_of_batch(run) &&
+           (run->trigger == RUN_TRIGGER_AFTER || run->trigger == RUN_TRIGGER_SCHEDULE ||
+            run->trigger == RUN_TRIGGER_SENSOR);
+}
 
 /* -- uv_replication.c -- */
 /* Is the node one of the run's replica nodes, which take the run over when its owner dies? */
@@ -220,6 +229,14 @@ bool runs_is_replica_comparison_done(struct node *n);
 /* Call when this node was away, and a replica node turns out not to have the run. */
 void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t replica_node);
 
+/* -- uv_hold_failure.c -- */
+/* Is this final record a failure that must not be stored until the run is known to be ours? */
+bool runs_must_hold_failure(const struct node *n, const struct run *run);
+/* Calls fn from the loop: with true when the failure may be stored, or with false when another node
+ * owns the run. */
+void runs_hold_failure(struct node *n, struct scope *scope, const struct run *run,
+                       runs_confirmed_fn *fn, void *arg);
+
 /* -- uv_find_executor.c -- */
 
 struct runs_executor_searches;
@@ -252,6 +269,9 @@ void runs_failover_confirm_ownership(struct node *n);
  * first stores that record, *stands; for runs_give_up_ownership() the store already has it. */
 void runs_failover_on_record_refused(struct node *n, const struct run *stands);
 void runs_give_up_ownership(struct node *n, const struct job_replica *v);
+/* Call before another node's record of a run is stored. Keeps the run, with a record that wins over
+ * `come`, if job_replica_should_reclaim() says so. */
+void runs_reclaim_if_running(struct node *n, const struct run *come);
 /* Might the run have ended, and its final record have been deleted everywhere? That is so if the
  * run is older than store.retention, and its owner has not reported to this node for as long. */
 bool runs_is_too_old_for_failover(struct node *n, uint32_t owner, struct ulid id);

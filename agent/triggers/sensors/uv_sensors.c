@@ -549,11 +549,15 @@ static void update_subscriptions(struct triggers_sensors *s)
 {
     uint32_t ids[MEMBERS_MAX];
 
-    if (fitness_get_own_state(s->node) == FITNESS_CATCHING_UP) {
+    if (fitness_get_own_state(s->node) == FITNESS_CATCHING_UP && !fitness_is_in_minority(s->node)) {
         return;
     }
-    const size_t len = keep_members_with_broker(
-        s->node, ids, member_list_schedulable_ids(s->node, ids, MEMBERS_MAX));
+    /* A minority owns no filter: it may still reach the broker, and would take the sessions, and so
+     * the messages, from the majority. */
+    const size_t candidates = fitness_is_in_minority(s->node)
+                                  ? 0
+                                  : member_list_schedulable_ids(s->node, ids, MEMBERS_MAX);
+    const size_t len = keep_members_with_broker(s->node, ids, candidates);
     LIST_EACH (l, &s->filters) {
         LIST_ITEM(l, struct filter, link)->used = false;
     }

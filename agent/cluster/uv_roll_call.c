@@ -1,0 +1,213 @@
+/* Drives roll_call.h: asks the voters with the shared table's query, and counts their answers. */
+#include "agent/cluster/uv_fitness_internal.h"
+#include "agent/cluster/uv_keyring.h"
+#include "common/code_probe.h"
+
+enum { ASK_MS = 500, NAMED_MAX = 3 };
+
+static struct fitness_roll_call *get_roll_call(const struct node *n)
+{
+    return &n->cluster->fitness->roll_call;
+}
+
+/* Iterates over the voters besides this node. Start with *pos = 0. */
+static struct awaited_node *get_next_voter(const struct node *n, size_t *pos)
+{
+    struct awaited_node *node;
+
+    do {
+        node = fitness_get_next_known_node(n, pos);
+    } while (node != NULL && node->is_given_up);
+    return node;
+}
+
+static bool has_answered_since(const struct node *n, const struct awaited_node *voter,
+                               uint64_t since_ms)
+{
+    const uint64_t at_ms =
+        table_read_comparison(table_core(n->table), str_of(voter->name)).answered_ms;
+
+    return at_ms != 0 && at_ms >= since_ms;
+}
+
+static bool has_answered(const struct node *n, const struct awaited_node *voter)
+{
+    return has_answered_since(
+        n, voter, roll_call_get_answer_start_ms(&get_roll_call(n)->core, loop_now_ms(n->loop)));
+}
+
+/* ---- queries ---- */
+
+uint64_t fitness_get_minority_wait_setting_ms(const struct node *n)
+{
+    return keyring_choose_minority_wait_ms(cluster_get_keyring(n),
+                                           n->settings.cluster.minority_wait_ms);
+}
+
+static uint64_t get_wait_ms(const struct node *n)
+{
+    const uint64_t wait_ms = fitness_get_minority_wait_setting_ms(n);
+
+    return wait_ms != 0 && cluster_supports_protocol(n, PROTOCOL_0_6) ? wait_ms : 0;
+}
+
+bool fitness_is_minority_wait_enabled(const struct node *n)
+{
+    return get_roll_call(n)->is_enabled;
+}
+
+bool fitness_is_in_minority(const struct node *n)
+{
+    return get_roll_call(n)->core.state == ROLL_CALL_MINORITY;
+}
+
+bool fitness_may_be_cut_off(const struct node *n)
+{
+    return get_roll_call(n)->is_enabled && get_roll_call(n)->core.state != ROLL_CALL_IDLE;
+}
+
+bool fitness_confirm_majority(struct node *n, uint64_t since_ms)
+{
+    struct fitness_roll_call *r = get_roll_call(n);
+
+    if (r->is_enabled && r->core.state == ROLL_CALL_IDLE && r->core.confirmed_ms < since_ms) {
+        r->is_requested = true;
+        fitness_schedule_update(n);
+        return false;
+    }
+    return !fitness_may_be_cut_off(n);
+}
+
+bool fitness_speaks_for_minority(const struct node *n)
+{
+    const struct awaited_node *voter;
+
+    for (size_t pos = 0; (voter = get_next_voter(n, &pos)) != NULL;) {
+        if (voter->id < n->id32 && has_answered(n, voter)) {
+            return false;
+        }
+    }
+    return fitness_is_in_minority(n);
+}
+
+void fitness_explain_minority(const struct node *n, struct buf *out)
+{
+    const uint64_t waited_ms = loop_now_ms(n->loop) - get_roll_call(n)->core.state_ms;
+    const uint64_t wait_ms = get_wait_ms(n);
+    const struct awaited_node *voter;
+    size_t voters = 1;
+    size_t silent = 0;
+    char time[32];
+
+    for (size_t pos = 0; (voter = get_next_voter(n, &pos)) != NULL; voters++) {
+        if (!has_answered(n, voter) && silent++ < NAMED_MAX) {
+            (void)buf_addf(out, "%s'%s'", silent == 1 ? "it does not reach " : ", ", voter->name);
+        }
+    }
+    if (silent > NAMED_MAX) {
+        (void)buf_addf(out, " and %zu more", silent - NAMED_MAX);
+    }
+    (void)buf_addf(out, "%sas a minority (%zu of %zu nodes) it starts no runs",
+                   silent != 0 ? ", and " : "", voters - silent, voters);
+    if (wait_ms != UINT64_MAX && wait_ms > waited_ms) {
+        const uint64_t left_s = (wait_ms - waited_ms + 999) / 1000;
+        (void)buf_addf(out, ", for at most %s", str_put_duration(time, sizeof time, left_s * 1000));
+    }
+}
+
+/* ---- steps ---- */
+
+/* A voter's death is a new doubt only if the voter has answered the roll call that its suspicion
+ * began. */
+static bool note_gossip_state(const struct node *n, struct awaited_node *voter,
+                              const struct member *m)
+{
+    const enum gossip_state was = voter->gossip_state;
+
+    voter->gossip_state = m != NULL ? m->state : GOSSIP_DEAD;
+    return voter->gossip_state != GOSSIP_ALIVE && voter->gossip_state != was &&
+           (was == GOSSIP_ALIVE || has_answered_since(n, voter, get_roll_call(n)->core.began_ms));
+}
+
+static void count_voters(struct node *n, struct roll_call_input *in)
+{
+    struct awaited_node *voter;
+
+    in->voters = in->answered = 1;
+    get_roll_call(n)->has_given_up = false;
+    for (size_t pos = 0; (voter = fitness_get_next_known_node(n, &pos)) != NULL;) {
+        const struct member *m = member_find(n, str_of(voter->name));
+        const bool is_new_doubt = note_gossip_state(n, voter, m);
+        if (voter->is_given_up) {
+            get_roll_call(n)->has_given_up = true;
+            continue;
+        }
+        in->voters++;
+        in->doubted += voter->gossip_state != GOSSIP_ALIVE;
+        in->has_new_doubt |= is_new_doubt;
+        if (has_answered(n, voter)) {
+            in->answered++;
+            in->hears_active_node |= m != NULL && m->alive && m->fitness == FITNESS_ACTIVE;
+        }
+    }
+}
+
+/* Every node of the cluster hears of a suspicion, so the first round asks only as many voters as
+ * are needed. A voter is asked again before its answer stops counting. */
+static void ask_voters(struct node *n, size_t voters)
+{
+    struct fitness_roll_call *r = get_roll_call(n);
+    const uint64_t now = loop_now_ms(n->loop);
+    const bool is_first_round = r->asked_ms < r->core.began_ms;
+    size_t left = is_first_round ? (voters - 1) / 2 : voters;
+    const struct awaited_node *voter;
+
+    if (!is_first_round && now - r->asked_ms < ASK_MS) {
+        return;
+    }
+    r->asked_ms = now;
+    for (size_t pos = 0; left != 0 && (voter = get_next_voter(n, &pos)) != NULL;) {
+        if (!is_first_round || voter->gossip_state == GOSSIP_ALIVE) {
+            table_catch_up(n->table, str_of(voter->name));
+            left--;
+        }
+    }
+}
+
+static void give_up_silent_voters(struct node *n, uint64_t answers_ms)
+{
+    struct awaited_node *voter;
+
+    for (size_t pos = 0; (voter = get_next_voter(n, &pos)) != NULL;) {
+        voter->is_given_up = !has_answered_since(n, voter, answers_ms);
+    }
+    get_roll_call(n)->has_given_up = true;
+}
+
+bool fitness_update_roll_call(struct node *n, bool has_stalled)
+{
+    struct fitness_roll_call *r = get_roll_call(n);
+    const uint64_t wait_ms = get_wait_ms(n);
+    struct roll_call_input in = { .now_ms = loop_now_ms(n->loop),
+                                  .has_new_doubt = r->is_requested,
+                                  .has_stalled = has_stalled,
+                                  .wait_ms = r->is_wait_ended ? 0 : wait_ms };
+    const uint64_t answers_ms = roll_call_get_answer_start_ms(&r->core, in.now_ms);
+    size_t pos = 0;
+
+    r->is_enabled = wait_ms != 0 && get_next_voter(n, &pos) != NULL;
+    if (n->cluster->gossip == NULL) {
+        return false;
+    }
+    count_voters(n, &in);
+    const bool gives_up = roll_call_advance_state(&r->core, &in);
+    r->is_requested = false;
+    r->is_wait_ended &= r->core.state != ROLL_CALL_IDLE;
+    if (gives_up) {
+        CODE_PROBE_IF(minority_wait_ends, wait_ms != 0);
+        give_up_silent_voters(n, answers_ms);
+    } else if (r->core.state != ROLL_CALL_IDLE) {
+        ask_voters(n, in.voters);
+    }
+    return gives_up;
+}
