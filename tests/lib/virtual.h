@@ -54,6 +54,7 @@ struct virtual_host {
      * number cut_to - 1 does not arrive. */
     uint32_t group;
     uint32_t cut_to;
+    bool is_offline; /* programs that end on this host fail, as without their database */
     /* Its firewall drops what comes in for these ports, or goes out to them (enum virtual_port). */
     struct virtual_firewall {
         unsigned in, out;
@@ -168,7 +169,7 @@ struct virtual_execution {
     int64_t planned_us; /* the time for which a schedule has fired it, or 0 */
     uint64_t began_us, ended_us;
     uint64_t prepared_us; /* when it began to wait for its image; began_us if it did not wait */
-    bool completed;       /* the program was neither stopped nor lost with its machine */
+    bool completed;       /* the program was not stopped, offline, or lost with its machine */
 };
 /* Stands for every job's program, and returns its exit code. It is called when an attempt begins;
  * the output appears if the attempt completes. NULL: virtual_jobs decides. */

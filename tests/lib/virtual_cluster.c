@@ -15,6 +15,7 @@
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "tests/lib/virtual_split.h"
 
 enum {
     START_MAX_US = 1000000, /* a start blocks the loop: what the launcher says meanwhile waits */
@@ -167,6 +168,7 @@ void virtual_node_lose_disk(struct virtual_host *h)
         INSIST(sys_remove_tree(h->dir, parts[i], NULL) == 0);
     }
     virtual_boxes_forget(h);
+    virtual_split_note_lost_disk(h);
     disk_make(h);
 }
 
@@ -228,6 +230,7 @@ void virtual_node_start(struct virtual_host *h)
     virtual_check(rc == 0, "%s does not start: %s", h->name, err_text(&e));
     start_gossip(h);
     all.opt.on_start(h);
+    virtual_split_watch_node(h);
     h->hung_until_us = virtual_now_us() + virtual_between(1000, START_MAX_US);
     (void)virtual_be(was);
 }
@@ -255,6 +258,7 @@ static void end(struct virtual_host *h)
 {
     struct virtual_host *was = virtual_be(h);
 
+    virtual_split_note_other_fault(0);
     all.seats[h->i].closing = true;
     all.seats[h->i].ready = false;
     all.seats[h->i].open = 2;
@@ -302,6 +306,7 @@ void virtual_node_leave(struct virtual_host *h)
 {
     struct virtual_host *was = virtual_be(h);
 
+    virtual_split_note_other_fault(0);
     runs_drain_node(h->node, DRAIN_MS, drained, h);
     (void)virtual_be(was);
 }
@@ -320,6 +325,7 @@ void virtual_node_hand_over(struct virtual_host *h)
 {
     struct virtual_host *was = virtual_be(h);
 
+    virtual_split_note_other_fault(0);
     runs_leave_cluster(h->node, UINT64_MAX, handed_over, h);
     (void)virtual_be(was);
 }
@@ -374,10 +380,14 @@ void virtual_cluster_start(const struct virtual_cluster *opt)
     for (uint32_t i = 0; i < opt->nodes; i++) {
         host_make(i);
     }
+    if (opt->has_splits) {
+        virtual_split_start_checks();
+    }
 }
 
 void virtual_cluster_stop(void)
 {
+    virtual_split_finish_checks();
     for (uint32_t i = 0; i < all.opt.nodes; i++) {
         struct virtual_host *h = &virtual_hosts[i];
         h->hung_until_us = 0;

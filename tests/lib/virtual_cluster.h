@@ -11,7 +11,8 @@
 struct virtual_cluster {
     uint64_t seed;
     uint32_t nodes;
-    uint32_t zones; /* the hosts are in so many zones, in turn; 0: no labels */
+    uint32_t zones;  /* the hosts are in so many zones, in turn; 0: no labels */
+    bool has_splits; /* the checks of virtual_split.h apply */
     /* Of every node; name and data_dir are filled in. */
     struct settings settings;
     void (*on_start)(struct virtual_host *h); /* before anything happens there */

@@ -9,6 +9,7 @@
 #include "common/insist.h"
 #include "common/log.h"
 #include "tests/lib/virtual_play.h"
+#include "tests/lib/virtual_split.h"
 
 enum { READINGS_PER_TOPIC = 4, HIGH = 1000, REST_MAX_S = 300 };
 
@@ -46,7 +47,7 @@ static struct node *begin_request(void)
     all.answer = (struct script_answer){ .came = true, .code = ANSWER_STARTING };
     for (uint32_t i = 0; i < virtual_hosts_len; i++) {
         struct virtual_host *h = &virtual_hosts[(first + i) % virtual_hosts_len];
-        if (is_active(h)) {
+        if (is_active(h) && !h->is_offline) {
             all.answer.came = false;
             (void)virtual_be(h);
             return h->node;
@@ -440,8 +441,8 @@ bool firing_has_submit_ended(void)
 
 const char *firing_fault_name(enum firing_fault fault)
 {
-    static const char *const names[] = { "crash", "power",      "restart", "stop",
-                                         "drain", "full-queue", "no-image" };
+    static const char *const names[] = { "crash", "power", "restart",    "stop",
+                                         "drain", "split", "full-queue", "no-image" };
 
     return names[fault];
 }
@@ -477,7 +478,9 @@ void firing_begin_fault(enum firing_fault fault, unsigned hosts)
     all.faulty_hosts = hosts;
     virtual_image_is_missing = fault == FIRING_NO_IMAGE;
     due_begin_fault(virtual_image_is_missing);
-    if (fault == FIRING_FULL_QUEUE) {
+    if (fault == FIRING_SPLIT) {
+        virtual_split_begin(hosts);
+    } else if (fault == FIRING_FULL_QUEUE) {
         full = all.cluster.settings;
         full.store.max_queued = 0;
         virtual_cluster_reload(&full);
@@ -495,6 +498,9 @@ void firing_begin_fault(enum firing_fault fault, unsigned hosts)
 void firing_end_fault(void)
 {
     log_debug("fault: ends");
+    if (all.fault == FIRING_SPLIT) {
+        virtual_split_end();
+    }
     virtual_image_is_missing = false;
     virtual_cluster_reload(&all.cluster.settings);
     for (struct virtual_host *h = virtual_hosts; h < virtual_hosts + virtual_hosts_len; h++) {
@@ -539,7 +545,9 @@ void firing_begin(uint64_t seed, uint32_t nodes, uint32_t seconds)
 
     memset(&all, 0, sizeof all);
     all.cluster = (struct virtual_cluster){ .seed = seed, .nodes = nodes, .on_start = on_start };
+    all.cluster.has_splits = true;
     settings_defaults(s);
+    s->cluster.minority_wait_ms = VIRTUAL_MINORITY_WAIT_MS;
     s->store.retention_ms = s->store.retention_failed_ms = UINT64_C(30) * 86400 * 1000;
     (void)str_copy(s->mqtt.url, sizeof s->mqtt.url, STR(VIRTUAL_BROKER));
     virtual_network = (struct virtual_network){ .delay_max_us = 1000 };

@@ -14,6 +14,7 @@ enum firing_fault {
     FIRING_RESTART, /* the process ends in order, without a good-bye */
     FIRING_STOP,    /* it drains, says good-bye and ends */
     FIRING_DRAIN,
+    FIRING_SPLIT,      /* the hosts have no network; they must be fewer than half */
     FIRING_FULL_QUEUE, /* on all nodes */
     FIRING_NO_IMAGE,   /* on all nodes */
     FIRING_FAULTS

@@ -12,6 +12,7 @@
 #include "common/map.h"
 #include "common/mem.h"
 #include "tests/lib/virtual_cluster.h"
+#include "tests/lib/virtual_split.h"
 
 enum {
     HOSTS = 24,
@@ -205,7 +206,8 @@ static int on_callback(const char *webhook_id, struct str body)
 
 static bool is_serving(const struct virtual_host *h)
 {
-    return virtual_node_is_ready(h) && !h->node->draining && h->hung_until_us <= virtual_now_us();
+    return virtual_node_is_ready(h) && !h->node->draining && !h->is_offline &&
+           h->hung_until_us <= virtual_now_us();
 }
 
 static struct virtual_host *some_server(void)
@@ -527,6 +529,7 @@ static void stall(struct virtual_host *h)
 
     log_debug("%s stalls", h->name);
     h->hung_until_us = virtual_now_us() + seconds * SECOND_US;
+    virtual_split_note_other_fault(seconds * SECOND_US);
     fleet.stalls = true;
     for (uint64_t s = 0; s < seconds + TOLD_S; s++) {
         note_loss();
@@ -536,10 +539,29 @@ static void stall(struct virtual_host *h)
     pass_seconds(10);
 }
 
+/* The machine has no network for a moment, or for longer than cluster.repair_after. */
+static void pull_cable(const struct virtual_host *h)
+{
+    virtual_split_begin(BIT(h->i));
+    fleet.stalls = true;
+    for (uint64_t s = virtual_between(3, REPAIR_AFTER_S + REPAIRED_S); s > 0; s--) {
+        note_loss();
+        pass_seconds(1);
+    }
+    virtual_split_end();
+    for (uint32_t s = 0; !virtual_split_has_healed(); s++) {
+        virtual_check(s < FAILOVER_MAX_S, "the split does not heal");
+        note_loss();
+        pass_seconds(1);
+    }
+    fleet.stalls = false;
+    pass_seconds(REPAIRED_S);
+}
+
 static void disturb(void)
 {
     struct virtual_host *h = some_server();
-    const uint64_t what = virtual_between(0, fleet.rough ? 4 : 0);
+    const uint64_t what = virtual_between(0, fleet.rough ? 6 : 0);
 
     INSIST(h != NULL);
     if (what == 0) { /* it leaves, and rejoins with its disk */
@@ -559,6 +581,9 @@ static void disturb(void)
         fleet.n->restarted++;
     } else if (what == 3) {
         stall(h);
+        fleet.n->returned++;
+    } else if (what >= 5 && count_up() >= 3) {
+        pull_cable(h);
         fleet.n->returned++;
     } else {
         (virtual_chance(500) ? power_off_at_end : power_off)(h);
@@ -745,7 +770,9 @@ void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret)
     cluster = (struct virtual_cluster){
         .seed = seed, .nodes = HOSTS, .zones = fleet.zones ? 2 : 0, .on_start = on_start
     };
+    cluster.has_splits = true;
     settings_defaults(&cluster.settings);
+    cluster.settings.cluster.minority_wait_ms = VIRTUAL_MINORITY_WAIT_MS;
     cluster.settings.store.replicas = seed % 5 == 0 ? 3 : 2;
     cluster.settings.store.replicate_output_bytes = REPLICATED_BYTES;
     cluster.settings.cluster.repair_after_ms = REPAIR_AFTER_S * UINT64_C(1000);

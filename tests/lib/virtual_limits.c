@@ -8,6 +8,7 @@
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "tests/lib/virtual_split.h"
 
 enum {
     HOSTS = 10,
@@ -399,6 +400,7 @@ static struct ledger_silence *silence(struct virtual_host *h, enum fault fault, 
         virtual_node_leave(h);
     } else if (fault == STALL) {
         h->hung_until_us = in_seconds(seconds);
+        virtual_split_note_other_fault(seconds * SECOND_US);
     } else {
         virtual_node_kill(h, fault == POWER);
     }
@@ -491,9 +493,9 @@ static void split(struct virtual_host *const hosts[2], uint64_t seconds)
               (unsigned long long)seconds);
     world.n->silences++;
     prolong(some_server(), seconds);
-    hosts[0]->group = hosts[1]->group = 1;
+    virtual_split_begin(BIT(hosts[0]->i) | BIT(hosts[1]->i));
     pass_seconds(seconds);
-    hosts[0]->group = hosts[1]->group = 0;
+    virtual_split_end();
     for (unsigned waited = 0; is_split(); waited++) {
         virtual_check(waited < 30, "a split does not heal");
         pass_seconds(1);
@@ -514,7 +516,7 @@ static void die(struct virtual_host *h)
 static void play_event(void)
 {
     struct virtual_host *const hosts[] = { some_server(), some_server() };
-    const uint64_t what = virtual_between(0, world.rough ? 11 : 6);
+    const uint64_t what = virtual_between(0, world.rough ? 12 : 6);
     const bool can_shrink = count_up() > 2;
 
     INSIST(hosts[0] != NULL && hosts[1] != NULL);
@@ -529,7 +531,7 @@ static void play_event(void)
         restart_all(what == 4);
     } else if (what == 7) {
         die(hosts[0]);
-    } else if (what == 8) {
+    } else if (what == 8 || what == 12) {
         split(hosts, choose_seconds());
     } else {
         interrupt(hosts, what == 9 && hosts[0] != hosts[1] ? 2 : 1, choose_seconds());
@@ -584,7 +586,9 @@ void virtual_limits(uint64_t seed, struct virtual_limits_counts *ret)
     world.calm_us = UINT64_MAX;
     cluster = (struct virtual_cluster){ .seed = seed, .nodes = HOSTS, .on_start = on_start };
     settings_defaults(&cluster.settings);
+    cluster.has_splits = true;
     cluster.settings.cluster.lease_ms = world.lease_s * 1000;
+    cluster.settings.cluster.minority_wait_ms = seed % 3 != 0 ? VIRTUAL_MINORITY_WAIT_MS : 0;
     virtual_network = (struct virtual_network){ .delay_max_us = seed % 7 == 0 ? 20000 : 1000 };
     virtual_jobs = (struct virtual_jobs){ .run_min_us = 200000, .run_max_us = 7000000, .slots = 6 };
     virtual_sent = NULL;

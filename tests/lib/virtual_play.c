@@ -7,6 +7,7 @@
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "tests/lib/virtual_split.h"
 
 enum {
     TICK_US = 10000,
@@ -291,9 +292,7 @@ static void wiped(struct virtual_event *ev)
 static void heals(struct virtual_event *ev)
 {
     play.fault_us = virtual_now_us();
-    for (uint32_t i = 0; i < play.opt.nodes; i++) {
-        virtual_hosts[i].group = 0;
-    }
+    virtual_split_end();
 }
 
 /* A disk may be lost when what was on it is elsewhere, too. */
@@ -304,13 +303,23 @@ static bool may_wipe(void)
     return now > play.wiped_us + WIPE_US && is_calm(now, CALM_US / 2);
 }
 
+/* Where splits are the only fault, each split is judged by itself. */
+static bool may_split(void)
+{
+    return !in_trouble(&play.troubles[play.opt.nodes]) &&
+           (!play.opt.splits_only || play.n->faults[VIRTUAL_SPLIT] == 0 ||
+            is_calm(virtual_now_us(), 2 * (uint64_t)CALM_US));
+}
+
 static void split(void)
 {
     struct trouble *t = &play.troubles[play.opt.nodes];
+    uint32_t hosts = 0;
 
-    for (uint32_t i = 0; i < play.opt.nodes && !in_trouble(t); i++) {
-        virtual_hosts[i].group = virtual_chance(400) ? 1 : 0;
+    for (uint32_t i = 0; i < play.opt.nodes; i++) {
+        hosts |= virtual_chance(400) ? BIT(i) : 0;
     }
+    virtual_split_begin(hosts);
     virtual_in(&t->ev, NULL, virtual_between(2, 40) * SECOND_US, heals);
 }
 
@@ -337,8 +346,12 @@ static void fault(void)
     struct virtual_host *h = &virtual_hosts[i];
     uint64_t us = virtual_between(200000, 20 * SECOND_US);
 
-    if (in_trouble(t) || !virtual_node_is_ready(h) || (f == VIRTUAL_WIPE && !may_wipe())) {
+    if (in_trouble(t) || !virtual_node_is_ready(h) || (f == VIRTUAL_WIPE && !may_wipe()) ||
+        (f == VIRTUAL_SPLIT && !may_split())) {
         return;
+    }
+    if (f != VIRTUAL_SPLIT) {
+        virtual_split_note_other_fault(us);
     }
     log_debug("fault %d at %s for %llu ms", (int)f, h->name, (unsigned long long)us / 1000);
     play.n->faults[f]++;
@@ -466,11 +479,13 @@ void virtual_play(const struct virtual_play *opt, struct virtual_counts *ret)
     play.payload = zeroed(1, VIRTUAL_PAYLOAD_LARGE);
     play.clients_len = 0;
     play.wiped_us = play.fault_us = 0;
-    play.clean = opt->fault_ms == 0 || opt->seed % 2 == 0;
+    play.clean = opt->fault_ms == 0 || opt->seed % 2 == 0 || opt->splits_only;
     virtual_runs_calm = runs_calm;
     settings_defaults(&cluster.settings);
     cluster.settings.store.min_free_bytes = 0;
     cluster.settings.store.replicas = opt->replicas;
+    cluster.settings.cluster.minority_wait_ms = opt->seed % 11 < 7 ? VIRTUAL_MINORITY_WAIT_MS : 0;
+    cluster.has_splits = true;
     cluster.seed = opt->seed;
     cluster.nodes = opt->nodes;
     cluster.on_start = virtual_runs_watch;
@@ -482,6 +497,7 @@ void virtual_play(const struct virtual_play *opt, struct virtual_counts *ret)
                                           .fail_permille = play.clean ? 0 : 20,
                                           .write_permille = 500,
                                           .slots = 3 };
+    virtual_jobs.long_permille *= opt->splits_only ? 2 : 1;
     virtual_cluster_start(&cluster);
     virtual_runs_start(4 * opt->runs, &ret->runs);
     for (uint32_t i = 0; i < opt->nodes; i++) {
@@ -553,12 +569,17 @@ static void choose_storm(struct virtual_play *p)
         BIT(VIRTUAL_KILL) | BIT(VIRTUAL_SLOW),
         BIT(VIRTUAL_POWER) | BIT(VIRTUAL_FULL),
         BIT(VIRTUAL_SPLIT) | BIT(VIRTUAL_CUT) | BIT(VIRTUAL_LEAVE),
+        BIT(VIRTUAL_SPLIT),
+        BIT(VIRTUAL_SPLIT),
     };
 
     for (size_t f = 0; f < VIRTUAL_FAULTS; f++) {
         p->weights[f] = (kinds[p->seed % ARRAY_LEN(kinds)] & BIT(f)) != 0 ? 1 : 0;
     }
-    p->nodes = p->nodes != 0 ? p->nodes : 3 + (uint32_t)(p->seed % 3);
+    p->splits_only = kinds[p->seed % ARRAY_LEN(kinds)] == BIT(VIRTUAL_SPLIT);
+    if (p->nodes == 0) {
+        p->nodes = p->splits_only ? 2 + (uint32_t)(p->seed / 9 % 4) : 3 + (uint32_t)(p->seed % 3);
+    }
     p->replicas = p->seed % 5 < 3 ? 2 : 3;
 }
 

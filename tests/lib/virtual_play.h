@@ -29,7 +29,8 @@ struct virtual_play {
     uint32_t replicas; /* store.replicas */
     uint32_t fault_ms; /* between two faults; 0: none */
     uint32_t weights[VIRTUAL_FAULTS];
-    bool storm; /* the seed chooses nodes, replicas and a few kinds of fault */
+    bool storm;       /* the seed chooses nodes, replicas and a few kinds of fault */
+    bool splits_only; /* there is no other fault, and a calm between two splits */
     /* Of submits: with an idempotency key, which others use at the same time; with a payload; that
      * are cancelled; whose document grants no retries. */
     uint32_t keys_permille, payload_permille, cancel_permille, fails_permille;

@@ -17,6 +17,7 @@
 #include "common/sys/sys.h"
 #include "common/sys/sys_body.h"
 #include "tests/lib/virtual_cluster.h"
+#include "tests/lib/virtual_split.h"
 
 #pragma GCC diagnostic ignored "-Wunused-parameter" /* a fake need not know it all */
 
@@ -222,7 +223,7 @@ static void box_ends(struct box *b, enum sandbox_reason reason, int exit_code)
     }
     if (b->state == BOX_RUNS && virtual_box_ended != NULL) {
         b->seen.ended_us = virtual_now_us();
-        b->seen.completed = reason == SANDBOX_EXIT;
+        b->seen.completed = reason == SANDBOX_EXIT && !b->host->is_offline;
         virtual_box_ended(&b->seen);
     }
     b->state = BOX_ENDED;
@@ -233,6 +234,9 @@ static void box_stopped(struct virtual_event *ev)
     struct box *b = CONTAINER_OF(ev, struct box, ev);
 
     (void)virtual_be(b->host);
+    if (b->state == BOX_RUNS) {
+        virtual_split_note_stop(&b->seen);
+    }
     box_ends(b, SANDBOX_STOPPED, 143);
     say_of(b, SAY_ENDED, false);
 }
@@ -242,7 +246,8 @@ static void box_done(struct virtual_event *ev)
     struct box *b = CONTAINER_OF(ev, struct box, ev);
 
     (void)virtual_be(b->host);
-    box_ends(b, SANDBOX_EXIT, virtual_chance(virtual_jobs.fail_permille) ? 1 : b->result.exit_code);
+    const bool fails = virtual_chance(virtual_jobs.fail_permille) || b->host->is_offline;
+    box_ends(b, SANDBOX_EXIT, fails ? 1 : b->result.exit_code);
     say_of(b, SAY_ENDED, false);
 }
 

@@ -9,6 +9,7 @@
 #include "tests/lib/virtual_duties.h"
 #include "tests/lib/virtual_play.h"
 #include "tests/lib/virtual_script.h"
+#include "tests/lib/virtual_split.h"
 
 enum {
     SECOND_US = 1000000,
@@ -289,12 +290,24 @@ static void play_overload(const struct sick_episode *e)
         }
         script_pass(1);
         check_healthy_nodes();
+        for (struct virtual_host *h = virtual_hosts; h < virtual_hosts + virtual_hosts_len; h++) {
+            virtual_check(!fitness_is_in_minority(h->node), "overload makes %s wait", h->name);
+        }
     }
     virtual_network = good_network;
     for (uint32_t i = 0; i < virtual_hosts_len; i++) {
         virtual_hosts[i].disk_us = disk_us;
     }
     pass_seconds(1);
+}
+
+static void play_pulled_cable(const struct sick_episode *e)
+{
+    virtual_split_begin(BIT(e->host));
+    hold_fault(e);
+    check_problem(e, get_host(e, 0), PROBLEM_NODE_CATCHING_UP);
+    check_problem(e, get_host(e, 1), PROBLEM_NODE_MISSING);
+    virtual_split_end();
 }
 
 static const struct {
@@ -319,6 +332,7 @@ static const struct {
     [SICK_STALL] = { "stall", play_stall, 2, false },
     [SICK_MONTHS] = { "months", play_months, 1, false },
     [SICK_OVERLOAD] = { "overload", play_overload, 1, false },
+    [SICK_CABLE] = { "cable", play_pulled_cable, 3, false },
 };
 
 const char *sick_fault_name(enum sick_fault fault)
@@ -340,6 +354,9 @@ void sick_play(const struct sick_episode *e)
     duties_excuses.hosts = 1U << e->host;
     duties_excuses.waiting = virtual_hosts_len == 1;
     faulty_hosts = faults[e->fault].makes_unfit ? duties_excuses.hosts : 0;
+    if (e->fault != SICK_CABLE) {
+        virtual_split_note_other_fault((uint64_t)e->seconds * SECOND_US);
+    }
     faults[e->fault].play(e);
     log_debug("the fault ends");
     for (uint32_t i = 0; i < virtual_hosts_len; i++) {
@@ -364,7 +381,9 @@ void sick_begin(uint64_t seed, uint32_t nodes)
     static struct virtual_cluster cluster;
 
     cluster = (struct virtual_cluster){ .seed = seed, .nodes = nodes, .on_start = on_start };
+    cluster.has_splits = true;
     settings_defaults(&cluster.settings);
+    cluster.settings.cluster.minority_wait_ms = VIRTUAL_MINORITY_WAIT_MS;
     virtual_network = good_network;
     virtual_jobs = (struct virtual_jobs){ .run_min_us = 200000, .run_max_us = 1500000, .slots = 4 };
     virtual_sent = NULL;

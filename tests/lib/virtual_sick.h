@@ -26,6 +26,7 @@ enum sick_fault {
     SICK_STALL,      /* it stalls, and misses pauses and deletes */
     SICK_MONTHS,     /* all nodes are off for months; it stops last and returns last */
     SICK_OVERLOAD,   /* all nodes have slow disks, loops and links, and too many runs */
+    SICK_CABLE,      /* it has no network */
     SICK_FAULTS
 };
 

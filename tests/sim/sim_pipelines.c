@@ -16,6 +16,7 @@
 #include "common/insist.h"
 #include "tests/lib/virtual_play.h"
 #include "tests/lib/virtual_script.h"
+#include "tests/lib/virtual_split.h"
 
 enum {
     EPISODES = 2,
@@ -32,7 +33,7 @@ enum {
 };
 
 enum step { ENCODE, CAPTION = ENCODE + LINES, SPLIT, PUBLISH, STEPS };
-enum fault { KILL, QUIT, POWER, WIPE, DEATH, DRAIN, LEAVE, BLACKOUT, FAULTS };
+enum fault { KILL, QUIT, POWER, WIPE, DEATH, DRAIN, LEAVE, BLACKOUT, CABLE, FAULTS };
 /* A request that is in doubt has failed, and may have had its effect. */
 enum request { UNSENT, IN_DOUBT, CONFIRMED };
 
@@ -274,7 +275,7 @@ static struct node *enter_some_node(void)
 
     for (uint32_t i = 0; i < virtual_hosts_len; i++) {
         struct virtual_host *h = &virtual_hosts[(first + i) % virtual_hosts_len];
-        if (virtual_node_is_ready(h) && !h->node->draining) {
+        if (virtual_node_is_ready(h) && !h->node->draining && !h->is_offline) {
             (void)virtual_be(h);
             return h->node;
         }
@@ -439,7 +440,7 @@ static bool has_recovered(void)
             return false;
         }
     }
-    return true;
+    return virtual_split_has_healed();
 }
 
 static void start_stopped_nodes(void)
@@ -457,8 +458,9 @@ static void start_stopped_nodes(void)
 
 static void begin_fault(enum fault fault, struct virtual_host *h)
 {
-    static const char *const names[FAULTS] = { "kill",  "quit",  "power cut", "lost disk",
-                                               "death", "drain", "leave",     "blackout" };
+    static const char *const names[FAULTS] = { "kill",      "quit",     "power cut",
+                                               "lost disk", "death",    "drain",
+                                               "leave",     "blackout", "pulled cable" };
 
     printf("     at %llu ms: %s, %s of %u nodes\n", (unsigned long long)virtual_now_ms(),
            names[fault], h->name, virtual_hosts_len);
@@ -470,6 +472,8 @@ static void begin_fault(enum fault fault, struct virtual_host *h)
         virtual_node_leave(h);
     } else if (fault == LEAVE) {
         virtual_node_hand_over(h);
+    } else if (fault == CABLE) {
+        virtual_split_begin(BIT(h->i));
     } else if (fault != BLACKOUT) {
         virtual_node_kill(h, fault != KILL);
     }
@@ -478,10 +482,18 @@ static void begin_fault(enum fault fault, struct virtual_host *h)
     }
 }
 
+static enum fault choose_fault(void)
+{
+    if (virtual_hosts_len >= 3 && draw_below(4) == 0) {
+        return CABLE;
+    }
+    return (enum fault)draw_below(virtual_hosts_len > 1 ? CABLE : WIPE);
+}
+
 /* The faulty node owns most of the episode's pipelines. */
 static void play_episode(void)
 {
-    const enum fault fault = (enum fault)draw_below(virtual_hosts_len > 1 ? FAULTS : WIPE);
+    const enum fault fault = choose_fault();
     struct virtual_host *h = &virtual_hosts[draw_below(virtual_hosts_len)];
 
     for (unsigned i = 0; i < PER_EPISODE; i++) {
@@ -491,7 +503,7 @@ static void play_episode(void)
     }
     play_for(draw_below(2ULL * SECOND_US));
     begin_fault(fault, h);
-    for (unsigned waited_s = 0; !virtual_node_is_down(h); waited_s++) {
+    for (unsigned waited_s = 0; fault != CABLE && !virtual_node_is_down(h); waited_s++) {
         virtual_check(waited_s < WAIT_MAX_S, "%s does not end", h->name);
         play_for(SECOND_US);
     }
@@ -500,6 +512,9 @@ static void play_episode(void)
         await_cleanups(false);
     } else if (fault == WIPE) {
         virtual_node_lose_disk(h);
+    } else if (fault == CABLE) {
+        play_for(draw_below(2) * 30ULL * SECOND_US);
+        virtual_split_end();
     }
     start_stopped_nodes();
 }
@@ -524,7 +539,7 @@ static void on_start(struct virtual_host *h)
 static void begin_world(uint64_t seed)
 {
     static const uint32_t sizes[] = { 1, 3, 2, 4, 3, 5, 3 };
-    static struct virtual_cluster cluster = { .on_start = on_start };
+    static struct virtual_cluster cluster = { .has_splits = true, .on_start = on_start };
 
     memset(&world, 0, sizeof world);
     rng_init(&world.rng, ~seed);
@@ -532,6 +547,7 @@ static void begin_world(uint64_t seed)
     cluster.seed = seed;
     cluster.nodes = sizes[seed % ARRAY_LEN(sizes)];
     settings_defaults(&cluster.settings);
+    cluster.settings.cluster.minority_wait_ms = VIRTUAL_MINORITY_WAIT_MS;
     cluster.settings.store.replicas = seed % 5 == 0 ? 3 : 2;
     cluster.settings.store.replicate_output_bytes = REPLICATED_BYTES;
     virtual_network = (struct virtual_network){ .delay_max_us = 1000 };

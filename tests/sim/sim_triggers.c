@@ -257,6 +257,13 @@ static void play_world(uint64_t seed, uint32_t nodes)
         e->fault = (enum firing_fault)draw_below(FIRING_FAULTS);
         e->hosts =
             e->fault > FIRING_DRAIN || draw_below(3) == 0 ? BIT(nodes) - 1 : BIT(draw_below(nodes));
+        if (nodes >= 3 && draw_below(4) == 0) {
+            e->fault = FIRING_SPLIT;
+        }
+        if (e->fault == FIRING_SPLIT) {
+            e->fault = nodes >= 3 ? FIRING_SPLIT : FIRING_POWER;
+            e->hosts = BIT(draw_below(nodes));
+        }
         e->seconds = draw_below(5) == 0 ? 70 + draw_below(30) : draw_below(35);
         seconds += CALM_S + e->seconds;
         printf("; %s of %#x for %u s", firing_fault_name(e->fault), e->hosts, e->seconds);

@@ -1,0 +1,113 @@
+"""Three machines from `agent init` and `agent join`, with default settings, of which one is cut off
+or is the only one left."""
+import json
+import subprocess
+import sys
+
+import pytest
+
+from conftest import IMAGE, wait_until
+from managed import NET, Site
+
+CHAT = f"""
+import http.server, sys
+class Chat(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open(sys.argv[1], "ab") as out:
+            out.write(self.rfile.read(int(self.headers["Content-Length"])).strip() + b"\\n")
+        self.send_response(204)
+        self.end_headers()
+server = http.server.HTTPServer(("{NET}.254", 8080), Chat)
+print("ready", flush=True)
+server.serve_forever()
+"""
+
+
+@pytest.fixture
+def site(image_tar):
+    s = Site()
+    try:
+        s.found(callbacks__allow_private="yes")
+        for _ in range(2):
+            s.join(callbacks__allow_private="yes")
+        s.await_members(s.machines)
+        s.machines[0].cli("push", image_tar, IMAGE)
+        yield s
+    finally:
+        s.close()
+
+
+def apply_job(machine, name, script, **more):
+    job = {"name": name, "image": IMAGE, "command": ["sh", "-c", script], **more}
+    machine.cli("apply", "-f", "-", stdin=json.dumps(job).encode())
+
+
+def submit_run(machine, job, *options):
+    return machine.cli("submit", *options, job).stdout.decode().strip()
+
+
+def is_waiting(machine):
+    return b"as a minority (1 of 3 nodes)" in machine.cli("status", check=False).stdout
+
+
+def list_attempts(machine, run):
+    return [(a["attempt"], a["state"]) for a in machine.json("inspect", run)["attempts"]]
+
+
+def read_doctor_row(machine):
+    p = machine.cli("doctor", "--config", machine.config, check=False)
+    return next(line for line in p.stdout.decode().splitlines() if "network splits" in line)
+
+
+def test_a_pulled_cable_costs_the_other_machines_nothing(site):
+    a, b, c = site.machines
+    apply_job(a, "render", "sleep 20; echo rendered", retries={"max": 0},
+              require=[f"node.name={b.name}"])
+    apply_job(a, "charge", "echo charged")
+    running = [submit_run(a, "render") for _ in range(8)]
+    delayed = [submit_run(a, "charge", "--delay", "8s") for _ in range(8)]
+    site.switch.run("ip", "link", "set", c.name, "nomaster")
+
+    wait_until("the third machine waits", lambda: is_waiting(c), 60, 0.3)
+    assert b"cannot be reached" in c.cli("submit", "--idempotency-key", "k", "charge",
+                                        check=False).stderr
+    stored = submit_run(c, "charge")
+    wait_until("it takes the others for dead", lambda: c.log().count(") died") >= 2, 120, 0.3)
+    for run in delayed:
+        assert a.cli("wait", run).stdout == b"charged\n"
+    site.switch.run("ip", "link", "set", c.name, "master", "br0")
+
+    assert c.cli("wait", stored).stdout == b"charged\n"
+    for run in running:
+        assert a.cli("wait", run).stdout == b"rendered\n"
+    site.await_members(site.machines)
+    for machine in (a, c):
+        assert [list_attempts(machine, run) for run in running + delayed] == \
+            [[(1, "succeeded")]] * 16
+    assert "has taken over" not in c.log()
+
+
+def test_the_survivor_tells_a_person_how_to_go_on(site, tmp_path):
+    a, b, c = site.machines
+    heard = tmp_path / "chat"
+    heard.touch()
+    site.switch.run("ip", "addr", "add", f"{NET}.254/24", "dev", "br0")
+    chat = site.switch.popen(sys.executable, "-c", CHAT, heard, stdout=subprocess.PIPE)
+    assert chat.stdout.readline() == b"ready\n"
+    a.cli("notify", "set", stdin=f"http://{NET}.254:8080/".encode())
+    apply_job(a, "hello", "echo hello", require=[f"node.name={c.name}"])
+    assert c.cli("submit", "--wait", "hello").stdout == b"hello\n"
+    assert "a minority waits for 1h" in read_doctor_row(c)
+    a.kill()
+    b.kill()
+
+    wait_until("the chat hears of it", lambda: b"as a minority" in heard.read_bytes(), 90, 0.3)
+    assert f"agent nodes activate {c.name}" in heard.read_text()
+    run = submit_run(c, "hello")
+    assert "as a minority" in c.json("inspect", run)["detail"]
+    c.cli("nodes", "activate", c.name)
+    assert c.cli("wait", run).stdout == b"hello\n"
+    assert heard.read_text().count("as a minority") == 1
+
+    (c.config.parent / "conf.d/edge.conf").write_text("[cluster]\nminority_wait = 0s\n")
+    assert "a minority does not wait" in read_doctor_row(c)
