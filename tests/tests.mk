@@ -126,7 +126,7 @@ $(B)/tsan/unit/%: $(B)/tsan/tests/unit/%.o $(B)/tsan/tests/system/sanitized_clos
 	@$(LINK_tsan) -Wl,--wrap=syscall -o $@ $(filter %.o,$^) $(filter %.a,$^) \
 		-lcmocka $(LIBS_mixed)
 
-UNIT_VIRTUAL := $(shell grep -l '"tests/lib/virtual' tests/unit/test_*_sim.c)
+UNIT_VIRTUAL := $(shell grep -l '"tests/lib/virtual' $(filter %_sim.c,$(UNIT_SRC)))
 $(foreach f,san tsan cov,$(eval $(UNIT_VIRTUAL:tests/%.c=$(B)/$f/%): $(VIRTUAL_SRC:%.c=$(B)/$f/%.o)))
 
 # Lines that the unit tests run: make coverage [FILE=common/str.c]

@@ -230,7 +230,8 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
     int rc = spec_make(&in, &spec, e);
     if (rc == 0) {
         const bool brings = spec.spec.payload && body_exists(&a->payload);
-        rc = sandbox_client_run(n->launcher, &spec.spec, secrets, brings ? &a->payload : NULL, e);
+        rc = sandbox_client_run(n->launcher, &spec.spec, secrets, brings ? &a->payload : NULL,
+                                attempt_take_lease(a), e);
         spec_release(&spec);
     }
     return rc;
@@ -256,6 +257,13 @@ static bool may_begin(struct attempt *a)
             a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_NODE_LOST,
             "the attempt's permit under its job's limits lapsed while this node stalled "
             "or restarted");
+        return false;
+    }
+    if (executor_lacks_lease(n, &a->run)) {
+        a->slotless = true;
+        attempt_not_started(a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_NODE_LOST,
+                            "not started, to keep its job's limits: its node was cut off from "
+                            "the other nodes");
         return false;
     }
     attempt_choose_disk(a);

@@ -269,11 +269,28 @@ static void stop_attempts_for_deadline(struct node *n)
     }
 }
 
+/* Renews this node's lease, and gives or lifts the leases of its sandboxes. */
+static void update_leases(struct node *n)
+{
+    executor_renew_lease_if_due(n);
+    LIST_EACH_SAFE (pos, &n->executor->attempts) {
+        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        const bool is_launching = a->stage == ATTEMPT_LAUNCHING;
+        if (a->invocation == NULL && (is_launching || a->stage == ATTEMPT_RUNNING)) {
+            executor_update_sandbox_lease(n, a->run.id, a->run.attempt, &a->run, &a->lease_state);
+        } else if (is_launching && executor_lacks_lease(n, &a->run)) {
+            attempt_stop(a); /* it waits for a worker, and goes back to its owner's queue */
+        }
+    }
+    n->executor->hooks->update_leases(n);
+}
+
 static void tick(struct node *n)
 {
     if (n->executor->deadline_ms != 0) {
         stop_attempts_for_deadline(n);
     }
+    update_leases(n);
     executor_follow_demand(n);
     remote_attempts_tick(n);
     executor_orphans_tick(n);
@@ -296,6 +313,9 @@ void executor_announce_ready(struct node *n)
 static void reload(struct node *n)
 {
     sample_from_now(n);
+    if (n->ready) {
+        update_leases(n); /* at once, because the agent may be stopped next */
+    }
     if (n->executor->said_hello) {
         executor_publish_capacity(n); /* node.memory may have changed */
         n->executor->owner->capacity(n);

@@ -43,6 +43,8 @@ struct executor_owner {
     /* Returns true if an attempt that this node accepted at taken_ms (0: before a restart) may
      * still start: the permit that it got under its job's cluster-wide limits has not lapsed. */
     bool (*permits)(struct node *n, const struct run *run, uint64_t taken_ms);
+    /* Does the run's job have a concurrency, a quota or an `overlap` now? */
+    bool (*is_exclusive)(const struct node *n, const struct run *run);
     /* Calls fn, possibly at once, when an attempt of this node's own run may be launched: when its
      * start will count against its job's rates even if this node dies. */
     void (*announce_start)(struct node *n, struct scope *scope, const struct run *run,

@@ -47,6 +47,13 @@ struct report {
     size_t putting; /* index of the file that is being uploaded */
 };
 
+/* What this process has told a sandbox's init about its lease (uv_sandbox_lease.c). */
+enum executor_lease_state {
+    EXECUTOR_LEASE_UNKNOWN, /* nothing: an earlier process may have given it a lease */
+    EXECUTOR_LEASE_NONE,
+    EXECUTOR_LEASE_HELD, /* the launcher passes each renewal on to it */
+};
+
 struct invocation;
 
 struct attempt {
@@ -60,6 +67,7 @@ struct attempt {
     enum attempt_stage stage;
     bool stop; /* its owner has asked to stop it */
     bool is_stopped_for_deadline;
+    enum executor_lease_state lease_state; /* of its own sandbox; a worker has its own state */
     bool decrypted; /* its decrypted payload goes to the sandbox as a secret */
     struct supply_reference *image;
     struct invocation *invocation; /* for a job with a worker, from LAUNCHING on; else NULL */
@@ -132,6 +140,8 @@ struct executor_workers_hooks {
     /* Updates the memory use of workers and their attempts. Returns the memory of idle workers. */
     uint64_t (*memory)(struct node *n);
     int (*kill)(struct invocation *v); /* kills its worker to free memory; 0 or -Exxx */
+    /* gives the busy workers of limited jobs a lease, and lifts that of the other workers */
+    void (*update_leases)(struct node *n);
     bool (*any)(const struct node *n);
     /* true if id is that of a live or recently ended worker */
     bool (*knows)(const struct node *n, struct ulid id);
@@ -165,6 +175,11 @@ struct executor {
      * the results. */
     uint64_t remote_attempts_stop_ms, remote_attempts_wait_ms;
     uint64_t deadline_ms; /* executor_set_deadline(), on the loop's clock; 0: none */
+    struct {
+        struct sandbox_lease times; /* of the last renewal; zero: none, or leases are not in use */
+        uint64_t renewed_ms;
+        uint64_t catching_up_ms; /* since when this node is seen catching up; 0: it is not */
+    } lease;
     /* The latest attempts that were cancelled before their offers arrived, in a ring. */
     struct peer_about withdrawn[64];
     size_t withdrawals;
@@ -238,6 +253,19 @@ void attempt_hold_reservation(const struct attempt *a);
 /* These report the attempt's start and its end to its owner. Either may free the attempt. */
 void attempt_started(struct attempt *a, enum run_start how, int64_t at_us);
 void attempt_finish(struct attempt *a, const struct job_result *result);
+
+/* -- uv_sandbox_lease.c -- */
+
+/* Renews this node's lease, and so that of each sandbox that has one, if the node may. */
+void executor_renew_lease_if_due(struct node *n);
+/* Does the run need a lease while this node has none that is valid? Then it must not start. */
+bool executor_lacks_lease(struct node *n, const struct run *run);
+/* Returns the lease with which the attempt's sandbox is to start, and records that it has it. */
+struct sandbox_lease attempt_take_lease(struct attempt *a);
+/* Gives a sandbox this node's lease if `run` needs it, and lifts it otherwise. `run` is NULL for an
+ * idle worker. The launcher gets a message only if *state changes. */
+void executor_update_sandbox_lease(struct node *n, struct ulid id, uint32_t attempt,
+                                   const struct run *run, enum executor_lease_state *state);
 
 /* -- uv_keep.c -- */
 

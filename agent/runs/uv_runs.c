@@ -218,6 +218,7 @@ static const struct executor_owner as_owner = {
     .knows = find_queued_run,
     .has = is_run_owned_or_being_adopted,
     .permits = runs_lease_may_begin_attempt,
+    .is_exclusive = runs_is_job_exclusive,
     .announce_start = replicate_before_attempt_start,
     .remote_attempt_taken = runs_lease_prepare_attempt_restart,
     .remote_attempt_began = runs_lease_record_start,

@@ -217,6 +217,26 @@ uint64_t sandbox_memory_round_left(uint64_t before_bytes, uint64_t measured_byte
  * prepared sandbox and no idle worker stays. */
 bool sandbox_pool_pressed(struct str meminfo);
 
+/* ---- a lease: the deadline by which init ends a sandbox whose agent does not renew it ---- */
+
+/* The times of the stop signal and of SIGKILL, in seconds of sys_boot_ms(). They are absolute, so a
+ * renewal that was delayed on its way grants no more time. All zero: no lease. */
+struct sandbox_lease {
+    uint32_t stop_s;
+    uint32_t kill_s; /* at most UINT16_MAX later */
+};
+#define SANDBOX_NO_LEASE ((struct sandbox_lease){ 0, 0 })
+
+static inline bool sandbox_lease_has_expired(struct sandbox_lease lease, uint64_t boot_ms)
+{
+    return lease.stop_s != 0 && boot_ms / 1000 >= lease.stop_s;
+}
+
+/* The result's text when that has happened. Its reason is SANDBOX_LOST, and its signal SIGTERM. */
+#define SANDBOX_LEASE_EXPIRED \
+    "stopped to keep its job's limits: for most of cluster.lease, its node's agent did not run " \
+    "or was cut off from the other nodes"
+
 /* ---- how it ended ---- */
 
 /* Pinned: on disk. Append only. */

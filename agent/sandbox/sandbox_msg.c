@@ -31,7 +31,7 @@ static const struct {
 } shapes[] = {
     [SANDBOX_MSG_READY] = { HAS_TEXT, 1, 0, 0 },
     [SANDBOX_MSG_PING] = { 0, 1, 0, 0 },
-    [SANDBOX_MSG_RUN] = { HAS_RUN | HAS_VALUE, 1, 1, 3 },
+    [SANDBOX_MSG_RUN] = { HAS_RUN | HAS_VALUE | HAS_NUMBER, 1, 1, 3 },
     [SANDBOX_MSG_STOP] = { HAS_RUN, 1, 0, 0 },
     [SANDBOX_MSG_UNPACK] = { HAS_DIGEST, 1, 1, 1 },
     [SANDBOX_MSG_REMOVE_RUN] = { HAS_RUN, 1, 0, 0 },
@@ -42,6 +42,8 @@ static const struct {
     [SANDBOX_MSG_MEMORY] = { HAS_NUMBER, 1, 0, 0 },
     [SANDBOX_MSG_KILL_FOR_MEMORY] = { HAS_RUN, 1, 0, 0 },
     [SANDBOX_MSG_WEIGHT] = { HAS_RUN | HAS_NUMBER, 1, 0, 0 },
+    [SANDBOX_MSG_SET_LEASE] = { HAS_RUN | HAS_NUMBER, 1, 0, 0 },
+    [SANDBOX_MSG_RENEW_LEASES] = { HAS_NUMBER, 1, 0, 0 },
     [SANDBOX_MSG_ASK_FULLNESS] = { HAS_RUN | HAS_NUMBER, 1, 0, 0 },
     [SANDBOX_MSG_HELLO] = { HAS_NUMBER, 2, 0, 0 },
     [SANDBOX_MSG_STARTED] = { HAS_RUN | HAS_NUMBER | HAS_BASE, 2, 0, 64 },

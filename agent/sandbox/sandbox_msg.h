@@ -20,7 +20,8 @@ enum { SANDBOX_MSG_SIZE = 1536, SANDBOX_MSG_NUMBERS = 16, SANDBOX_READING_WORDS 
 enum sandbox_msg_type {
     SANDBOX_MSG_READY = 1, /* text: status */
     SANDBOX_MSG_PING = 2,
-    SANDBOX_MSG_RUN = 3,        /* run, attempt; fds: spec, payload (if value is 1), secrets */
+    /* run, attempt, number: a lease; fds: spec, payload (if value is 1), secrets */
+    SANDBOX_MSG_RUN = 3,
     SANDBOX_MSG_STOP = 4,       /* run, attempt */
     SANDBOX_MSG_UNPACK = 6,     /* digest; fd: blob */
     SANDBOX_MSG_REMOVE_RUN = 7, /* run, attempt */
@@ -31,6 +32,8 @@ enum sandbox_msg_type {
     SANDBOX_MSG_MEMORY = 13,          /* number: SANDBOX_M_… */
     SANDBOX_MSG_KILL_FOR_MEMORY = 14, /* run, attempt */
     SANDBOX_MSG_WEIGHT = 15,          /* run, attempt, number: its processor weight */
+    SANDBOX_MSG_SET_LEASE = 16,       /* run, attempt, number: a lease */
+    SANDBOX_MSG_RENEW_LEASES = 17,    /* number: a lease */
     SANDBOX_MSG_ASK_FULLNESS = 20,    /* run, attempt, number: 1 if its files are on disk */
     SANDBOX_MSG_HELLO = 32,           /* number: SANDBOX_H_… */
     SANDBOX_MSG_STARTED = 33,         /* run, attempt, number, base; fds: telemetry */
@@ -73,6 +76,9 @@ enum {
 
 /* Indexes into `number` of a MEMORY message: see sandbox_client_memory(). */
 enum { SANDBOX_M_ROOM, SANDBOX_M_IDLE, SANDBOX_M_YIELDS };
+
+/* Indexes into `number` of a message with a struct sandbox_lease. */
+enum { SANDBOX_L_STOP_S, SANDBOX_L_KILL_S };
 
 /* Indexes into `number` of a HELLO message. */
 enum {

@@ -93,6 +93,7 @@ struct start_request {
     uint64_t payload_bytes; /* size of START_FD_PAYLOAD */
     uint32_t has_payload;
     int32_t isolated; /* with limits.isolate: 0, or -Exxx if core isolation failed */
+    struct sandbox_lease lease;
 };
 
 /* Reports to the launcher. READY, CLONED, FAILED and CLEANED come from the spawner; the others come
@@ -174,6 +175,10 @@ struct sandbox_job {
 #define INIT_SIGNAL SIGRTMIN
 /* An init that an older release started also understands these values. */
 enum init_order { INIT_STOP = 1 << 8, INIT_OOM = 3 << 8 };
+/* The order that sets or lifts a lease fills all 64 bits of sigval: from the lowest bit on, 16 have
+ * this value, 16 have kill_s - stop_s, and 32 have stop_s. An init of an older release ignores it.
+ */
+enum { INIT_LEASE = 4 << 8, INIT_LEASE_KILL_SHIFT = 16, INIT_LEASE_STOP_SHIFT = 32 };
 
 /* sys_spawner.c: the launcher's child executes the spawner with these descriptors, numbered from
  * SPAWNER_FD on. SPAWNER_BOX is a memory file with the struct slot_box, the seccomp filter and

@@ -111,10 +111,18 @@ void sandbox_client_close(struct sandbox_client *c, void (*on_closed)(void *arg)
 
 /* secrets: what sandbox_secrets_encode() made, for a spec with secrets; else empty.
  * payload: of up to 32 KiB, for a spec with a payload; NULL: that is a file in spool/.
+ * lease: the sandbox has it from its first instant on.
  * 0: asked, an event will come (`lost`, if the launcher is gone). -EINVAL (the spec), -ENOBUFS (too
  * many requests wait), -ENOMEM. */
 int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec,
-                       struct str secrets, const struct body *payload, struct err *e);
+                       struct str secrets, const struct body *payload, struct sandbox_lease lease,
+                       struct err *e);
+/* Gives a live sandbox a lease, or with SANDBOX_NO_LEASE lifts the one that it has. Without effect
+ * once its lease has expired, or if an earlier release has started it. There is no response. */
+int sandbox_client_set_lease(struct sandbox_client *c, struct ulid run, uint32_t attempt,
+                             struct sandbox_lease lease);
+/* Replaces the lease of every sandbox to which this agent process has given one. */
+int sandbox_client_renew_leases(struct sandbox_client *c, struct sandbox_lease lease);
 /* The job's stop signal, after its grace SIGKILL; the end comes as ended, reason STOPPED. Nothing
  * happens when it is over already. */
 int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t attempt);

@@ -29,6 +29,12 @@ uint64_t sys_mono_ms(void)
     return sys_mono_ns() / 1000000;
 }
 
+uint64_t sys_boot_ms(void)
+{
+    struct timespec t = clock_read(CLOCK_BOOTTIME);
+    return (uint64_t)t.tv_sec * 1000 + (uint64_t)t.tv_nsec / 1000000;
+}
+
 bool sys_clock_is_synchronised(void)
 {
     struct timex t = { .modes = 0 };

@@ -131,7 +131,7 @@ static void run_one(struct client *c)
     spec.limits.network = c->order.nat ? SANDBOX_NETWORK_NAT : SANDBOX_NETWORK_NONE;
     c->begun_us[c->started] = sys_mono_us();
     c->started++;
-    if (sandbox_client_run(c->client, &spec, STR(""), NULL, &e) != 0) {
+    if (sandbox_client_run(c->client, &spec, STR(""), NULL, SANDBOX_NO_LEASE, &e) != 0) {
         give_up("run", err_text(&e));
     }
 }

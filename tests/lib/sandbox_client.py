@@ -27,6 +27,7 @@ import patience
 
 MSG_SIZE = 1536
 READY, PING, RUN, STOP, UNPACK, REMOVE_RUN, ADOPT, KEEP_LAYERS = 1, 2, 3, 4, 6, 7, 9, 10
+SET_LEASE, RENEW_LEASES = 16, 17
 HELLO, STARTED, ENDED, FAILED, UNPACKED, RUN_REMOVED, LAYER_REMOVED, ADOPTED = range(32, 40)
 INVENTORY = 41
 NAMES = {HELLO: "hello", STARTED: "started", ENDED: "ended", FAILED: "failed", UNPACKED: "unpacked",
@@ -46,9 +47,10 @@ def new_ulid():
     return int(time.time() * 1000).to_bytes(6, "big") + secrets.token_bytes(10)
 
 
-def encode(type_, run=bytes(16), attempt=0, value=0, rc=0, digest=None):
+def encode(type_, run=bytes(16), attempt=0, value=0, rc=0, digest=None, numbers=()):
     algo, body = (1, digest + bytes(32)) if digest else (0, bytes(64))
     head = struct.pack("<IiII16sI64s", type_, rc, attempt, value, run, algo, body)
+    head += struct.pack(f"<{len(numbers)}Q", *numbers)
     return head + bytes(MSG_SIZE - len(head))
 
 
@@ -300,7 +302,7 @@ class Launcher:
         path.write_bytes(content)
         os.chown(path, 65534, 65534)
 
-    def run(self, layers, argv, run=None, attempt=1, stdin=None, secrets=None, **spec):
+    def run(self, layers, argv, run=None, attempt=1, stdin=None, secrets=None, lease=(), **spec):
         run = run or new_ulid()
         if stdin is not None:
             self.payload(run, stdin)
@@ -308,7 +310,7 @@ class Launcher:
         fds = [sealed(spec_blob(run, attempt, layers, argv, secrets=secrets is not None, **spec))]
         if secrets is not None:
             fds.append(sealed(secrets_blob(secrets), write=True))
-        self.send(encode(RUN, run, attempt), fds)
+        self.send(encode(RUN, run, attempt, numbers=lease), fds)
         for fd in fds:
             os.close(fd)
         return run

@@ -152,6 +152,11 @@ uint64_t sys_mono_ms(void)
     return world.now_us / 1000;
 }
 
+uint64_t sys_boot_ms(void)
+{
+    return world.now_us / 1000;
+}
+
 bool sys_clock_is_synchronised(void)
 {
     return false;

@@ -6,6 +6,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -52,6 +53,12 @@ struct box {
     struct virtual_execution seen;
     struct sandbox_result result;
     struct buf payload, output; /* only with virtual_program */
+    uint64_t grace_us;
+    /* init's deadline. Its event belongs to no process, so it comes while the agent is dead or
+     * stalled. */
+    struct sandbox_lease lease;
+    struct virtual_event expiry;
+    bool is_renewed; /* the present agent process has given it the lease */
 };
 
 /* ---- messages to the agent, which come in their order ---- */
@@ -212,6 +219,7 @@ static void box_ends(struct box *b, enum sandbox_reason reason, int exit_code)
     static const char zeros[OUTPUT_LARGE];
 
     virtual_cancel(&b->ev);
+    virtual_cancel(&b->expiry);
     b->result.reason = reason;
     b->result.exit_code = exit_code;
     b->result.ended_wall_us = sys_wall_us();
@@ -251,6 +259,82 @@ static void box_done(struct virtual_event *ev)
     say_of(b, SAY_ENDED, false);
 }
 
+/* ---- leases ---- */
+
+static void end_box_for_lease(struct virtual_event *ev)
+{
+    struct box *b = CONTAINER_OF(ev, struct box, ev);
+
+    (void)virtual_be(b->host);
+    b->result.signal = SIGTERM;
+    (void)snprintf(b->result.text, sizeof b->result.text, "%s", SANDBOX_LEASE_EXPIRED);
+    box_ends(b, SANDBOX_LOST, 143);
+    say_of(b, SAY_ENDED, false);
+}
+
+static bool is_box_stopping(const struct box *b)
+{
+    return b->ev.fn == box_stopped || b->ev.fn == end_box_for_lease;
+}
+
+static uint64_t get_us_until(uint32_t boot_s)
+{
+    const uint64_t at_us = (uint64_t)boot_s * 1000000;
+
+    return at_us > virtual_now_us() ? at_us - virtual_now_us() : 0;
+}
+
+/* The program ignores the stop signal, which is the worst case for its job's limits. So it runs
+ * until its grace or its lease is over. */
+static void on_lease_expired(struct virtual_event *ev)
+{
+    struct box *b = CONTAINER_OF(ev, struct box, expiry);
+    const uint64_t left_us = get_us_until(b->lease.kill_s);
+
+    if (!is_box_stopping(b)) {
+        virtual_in(&b->ev, NULL, left_us < b->grace_us ? left_us : b->grace_us, end_box_for_lease);
+    }
+}
+
+static void watch_lease(struct box *b)
+{
+    virtual_cancel(&b->expiry);
+    if (b->state == BOX_RUNS && b->lease.stop_s != 0) {
+        virtual_in(&b->expiry, NULL, get_us_until(b->lease.stop_s), on_lease_expired);
+    }
+}
+
+static void set_lease(struct box *b, struct sandbox_lease lease)
+{
+    b->lease = lease;
+    b->is_renewed = lease.stop_s != 0;
+    watch_lease(b);
+}
+
+int sandbox_client_set_lease(struct sandbox_client *c, struct ulid run, uint32_t attempt,
+                             struct sandbox_lease lease)
+{
+    struct box *b = box_find(c->host, run, attempt);
+
+    if (b != NULL) {
+        set_lease(b, lease);
+    }
+    return 0;
+}
+
+int sandbox_client_renew_leases(struct sandbox_client *c, struct sandbox_lease lease)
+{
+    LIST_EACH (pos, &c->host->boxes) {
+        struct box *b = LIST_ITEM(pos, struct box, link);
+        if (b->is_renewed) {
+            set_lease(b, lease);
+        }
+    }
+    return 0;
+}
+
+/* ---- the start of a sandbox, and what the world does to it ---- */
+
 static void box_starts(struct virtual_event *ev)
 {
     struct box *b = CONTAINER_OF(ev, struct box, ev);
@@ -269,6 +353,7 @@ static void box_starts(struct virtual_event *ev)
         b->result.exit_code = virtual_program(&b->seen, buf_str(&b->payload), &b->output);
     }
     say_of(b, SAY_STARTED, false);
+    watch_lease(b);
     virtual_in(&b->ev, NULL, virtual_chance(virtual_jobs.long_permille) ? 30 * us : us, box_done);
 }
 
@@ -305,6 +390,7 @@ void virtual_boxes_forget(struct virtual_host *h)
     while (!list_empty(&h->boxes)) {
         struct box *b = LIST_ITEM(h->boxes.next, struct box, link);
         virtual_cancel(&b->ev);
+        virtual_cancel(&b->expiry);
         box_free(b);
     }
 }
@@ -319,6 +405,9 @@ int sandbox_client_start(struct loop *l, int fd, const struct sandbox_client_eve
     *ret = h->client = mem_zalloc(sizeof **ret);
     INSIST(h->client != NULL);
     *h->client = (struct sandbox_client){ .host = h, .events = events, .arg = arg };
+    LIST_EACH (pos, &h->boxes) {
+        LIST_ITEM(pos, struct box, link)->is_renewed = false;
+    }
     say(h, &(struct message){ .word = SAY_HELLO });
     return 0;
 }
@@ -380,7 +469,8 @@ static int64_t find_planned_us(const struct sandbox_spec *spec)
 }
 
 int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec,
-                       struct str secrets, const struct body *payload, struct err *e)
+                       struct str secrets, const struct body *payload, struct sandbox_lease lease,
+                       struct err *e)
 {
     struct virtual_host *h = c->host;
     char dir[SANDBOX_DIR_CAP];
@@ -400,6 +490,8 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
     b->host = h;
     b->run = spec->run;
     b->attempt = spec->attempt;
+    b->grace_us = spec->limits.grace_ms * 1000;
+    set_lease(b, lease);
     buf_init(&b->payload, PROGRAM_BYTES_MAX);
     buf_init(&b->output, PROGRAM_BYTES_MAX);
     if (spec->payload && virtual_program != NULL) {
@@ -423,7 +515,7 @@ int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t atte
 {
     struct box *b = box_find(c->host, run, attempt);
 
-    if (b != NULL && b->state != BOX_ENDED && b->ev.fn != box_stopped) {
+    if (b != NULL && b->state != BOX_ENDED && !is_box_stopping(b)) {
         virtual_in(&b->ev, NULL, virtual_between(1000, STOP_MAX_US), box_stopped);
     }
     return 0;

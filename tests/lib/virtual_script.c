@@ -118,6 +118,12 @@ void script_set_repair_after(uint64_t seconds)
     virtual_cluster_reload(&cluster.settings);
 }
 
+void script_set_minority_wait(uint64_t seconds)
+{
+    cluster.settings.cluster.minority_wait_ms = seconds * 1000;
+    virtual_cluster_reload(&cluster.settings);
+}
+
 size_t script_host_of(uint32_t node_id)
 {
     size_t host = 0;

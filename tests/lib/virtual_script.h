@@ -33,6 +33,7 @@ extern struct script_seen script_seen;
 /* Starts a cluster, and waits until it has formed. cluster.repair_after is longer than any wait. */
 void script_begin(const struct script_cluster *opt);
 void script_set_repair_after(uint64_t seconds);
+void script_set_minority_wait(uint64_t seconds);
 void script_pass(uint64_t seconds);
 
 /* Lets time pass until the condition holds. Ends the program after SCRIPT_AWAIT_S. */

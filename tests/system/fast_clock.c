@@ -35,8 +35,8 @@ int __wrap_clock_gettime(clockid_t id, struct timespec *t)
 {
     const int rc = __real_clock_gettime(id, t);
 
-    if (rc == 0 &&
-        (id == CLOCK_REALTIME || id == CLOCK_MONOTONIC || id == CLOCK_MONOTONIC_COARSE)) {
+    if (rc == 0 && (id == CLOCK_REALTIME || id == CLOCK_MONOTONIC || id == CLOCK_MONOTONIC_COARSE ||
+                    id == CLOCK_BOOTTIME)) {
         const int64_t from_s = id == CLOCK_REALTIME ? epoch.seconds : 0;
         const int64_t ns = ((t->tv_sec - from_s) * NS_PER_S + t->tv_nsec) * SPEED;
         *t = (struct timespec){ from_s + ns / NS_PER_S, ns % NS_PER_S };

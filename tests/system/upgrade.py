@@ -27,6 +27,7 @@ import lab_image
 import members
 import test_roster as roster
 import test_tags as tags
+from cluster import await_formed
 from faults import output, shell, trigger
 from releases import (PREVIOUS, each_older_release, each_release, each_release_since_0_3,
                       each_release_since_0_4, mark_releases, node_of, require_binary)
@@ -529,6 +530,49 @@ def test_a_node_of_the_previous_release_is_missed(make_node):
     old.kill()
     roster.restart(new)
     assert "old is missing" in roster.head(new)
+
+
+def test_leases_of_sandboxes_across_an_upgrade_and_back(make_node, image_tar):
+    """The previous release's init ignores its lease, and that release reads an expired one."""
+    def quit_all():
+        for node in nodes:
+            node.process.send_signal(signal.SIGQUIT)
+        for node in nodes:
+            node.process.wait(30)
+
+    def start_all(binary):
+        for node in nodes:
+            node.binary = binary
+            node.start()
+        await_formed(nodes)
+
+    def start_limited(job, count):
+        faults.put_job(alpha, job, shell(f"[ $AGENT_ATTEMPT = 2 ] || {faults.PAUSE}; true",
+                                         concurrency=1, require=["node.name=alpha"]))
+        run = trigger(alpha, job)
+        wait_until(f"'{job}' pauses", lambda: len(faults.pausing([alpha])) == count)
+        return run
+
+    alpha = node_of(PREVIOUS, make_node, node__name="alpha", cluster__lease="30s")
+    nodes = [alpha, node_of(PREVIOUS, make_node, node__name="beta",
+                            gossip__join=alpha.settings["gossip.listen"])]
+    await_formed(nodes)
+    alpha.cli("push", image_tar)
+    old = start_limited("old", 1)
+    quit_all()
+    alpha.settings["cluster.minority_wait"] = "1h"
+    start_all(AGENT)
+    new = start_limited("new", 2)
+    quit_all()
+    wait_until("a lease expires", lambda: len(faults.pausing([alpha])) < 2, 40, 0.2)
+    del alpha.settings["cluster.minority_wait"]
+    start_all(str(PREVIOUS))
+    run = alpha.wait_run(new)
+    assert (run["state"], run["attempt"]) == ("succeeded", 2)
+    assert "cluster.lease" in run["attempts"][0]["detail"]
+    faults.go_on([alpha])
+    run = alpha.wait_run(old)
+    assert (run["state"], run["attempt"]) == ("succeeded", 1)
 
 
 def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):

@@ -142,6 +142,7 @@ void invocation_hand(struct invocation *v, struct executor_worker *w)
     w->rules.busy++;
     join(v, w, 0);
     executor_worker_set_weight(w, a);
+    executor_worker_update_lease(w);
     executor_note_update(w);
     if (speaks_lambda(v)) {
         lambda_hand(v);
@@ -392,8 +393,21 @@ static void memory_tick(struct invocation *v, struct executor_worker *w)
     }
 }
 
+/* A worker may respond to init's stop signal with an error, or by closing its connection. That is
+ * not the run's fault. */
+static void excuse_failure_after_lease(struct invocation *v)
+{
+    if (v->result.reason == SANDBOX_EXIT && v->result.exit_code != 0 &&
+        v->worker->lease_state == EXECUTOR_LEASE_HELD &&
+        sandbox_lease_has_expired(v->node->executor->lease.times, sys_boot_ms())) {
+        set_outcome(v, SANDBOX_LOST, 0, SANDBOX_LEASE_EXPIRED);
+        v->result.signal = SIGTERM;
+    }
+}
+
 void invocation_end(struct invocation *v)
 {
+    excuse_failure_after_lease(v);
     struct executor_worker *w = v->worker;
     const uint64_t now = sys_mono_us();
     const bool timed = v->result.reason == SANDBOX_EXIT && !v->resumed;

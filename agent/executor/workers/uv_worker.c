@@ -221,6 +221,27 @@ void executor_worker_set_weight(struct executor_worker *w, const struct attempt 
     }
 }
 
+/* ---- the lease ---- */
+
+void executor_worker_update_lease(struct executor_worker *w)
+{
+    /* A worker that is being stopped may still be working on a run that it has lost. */
+    const bool is_busy = !list_empty(&w->runs) ||
+                         (w->rules.state == WORKER_ENDING && w->lease_state != EXECUTOR_LEASE_NONE);
+
+    if (w->started) {
+        executor_update_sandbox_lease(w->pool->node, w->facts.id, ATTEMPT,
+                                      is_busy ? &w->pool->run : NULL, &w->lease_state);
+    }
+}
+
+void executor_workers_update_leases(struct node *n)
+{
+    LIST_EACH (pos, &workers_of(n)->live) {
+        executor_worker_update_lease(LIST_ITEM(pos, struct executor_worker, link));
+    }
+}
+
 /* ---- creating and freeing ---- */
 
 static void on_closed(struct loop_owner *o)
@@ -371,7 +392,8 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
         invoke_function_of(in.job, in.config->env.v, in.config->env.n,
                            invoke_variable(spec.env.v, spec.env.n, "_HANDLER"), &w->function);
         executor_note_write(w);
-        rc = sandbox_client_run(n->launcher, &spec.spec, secrets, NULL, e);
+        w->lease_state = EXECUTOR_LEASE_NONE;
+        rc = sandbox_client_run(n->launcher, &spec.spec, secrets, NULL, SANDBOX_NO_LEASE, e);
         spec_release(&spec);
     }
     return rc;

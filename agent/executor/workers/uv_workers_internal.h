@@ -86,6 +86,7 @@ struct executor_worker {
     bool asked;     /* the launcher was asked to start it */
     bool started;   /* the launcher has reported that its program runs */
     bool yields_devices;
+    enum executor_lease_state lease_state;
     bool gone; /* it has left its pool, and is closing */
     int note;  /* descriptor of the file that records it for a restart (uv_worker_notes.c), or -1 */
     bool note_is_old; /* that file has an earlier release's format */
@@ -240,6 +241,9 @@ void executor_worker_uses(struct executor_worker *w, uint64_t used_bytes);
 uint64_t executor_workers_memory(struct node *n); /* implements executor_workers_hooks.memory */
 /* Gives the worker the processor weight of the run that it is about to get. */
 void executor_worker_set_weight(struct executor_worker *w, const struct attempt *a);
+/* Gives the worker a lease if it has a run that needs one, and lifts its lease otherwise. */
+void executor_worker_update_lease(struct executor_worker *w);
+void executor_workers_update_leases(struct node *n); /* the same for all workers */
 int executor_worker_kill_for_memory(struct invocation *v);
 /* Records that the worker can take `open` payloads now. */
 void executor_worker_open(struct executor_worker *w, uint32_t open);

@@ -105,6 +105,7 @@ static const struct executor_workers_hooks hooks = {
     .poke = executor_workers_poke,
     .memory = executor_workers_memory,
     .kill = executor_worker_kill_for_memory,
+    .update_leases = executor_workers_update_leases,
     .any = any,
     .knows = executor_worker_is_known,
 };

@@ -149,6 +149,13 @@ bool runs_lease_may_begin_attempt(struct node *n, const struct run *run, uint64_
            runs_get_job_limits(n, run->job, run, &job) == 0;
 }
 
+bool runs_is_job_exclusive(const struct node *n, const struct run *run)
+{
+    struct lease_job job;
+
+    return runs_get_job_limits(n, run->job, run, &job) != 0 && job.exclusive;
+}
+
 bool runs_is_rate_limit_coordinator(const struct node *n, const struct run *run)
 {
     struct lease_job job;
@@ -423,11 +430,9 @@ static void update_lease_members(struct runs_leases *x)
 static void stop_attempts_needing_permits(struct node *n)
 {
     struct executor_attempt here;
-    struct lease_job job;
 
     for (const void *pos = NULL; executor_each_attempt(n, &pos, &here);) {
-        if (here.running && runs_get_job_limits(n, here.run->job, here.run, &job) != 0 &&
-            job.exclusive) {
+        if (here.running && runs_is_job_exclusive(n, here.run)) {
             executor_stop(n, here.run->id, here.run->attempt);
         }
     }

@@ -101,6 +101,8 @@ bool runs_has_permit_expired(struct node *n, struct ulid run, uint32_t attempt);
 /* May the executor begin an attempt that it accepted at taken_ms? Not if the job has limits and
  * this process has stalled or restarted since. */
 bool runs_lease_may_begin_attempt(struct node *n, const struct run *run, uint64_t taken_ms);
+/* Does the run's job have a concurrency, a quota or an `overlap`? */
+bool runs_is_job_exclusive(const struct node *n, const struct run *run);
 /* Does the run's job have a rate that this node coordinates? Then no other node has its permits. */
 bool runs_is_rate_limit_coordinator(const struct node *n, const struct run *run);
 /* May the process exit? True once the coordinators have this node's last reports, or after a

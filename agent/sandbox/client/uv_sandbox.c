@@ -303,6 +303,8 @@ static void client_notify(struct sandbox_client *c, const struct sandbox_msg *m,
     case SANDBOX_MSG_MEMORY:
     case SANDBOX_MSG_KILL_FOR_MEMORY:
     case SANDBOX_MSG_WEIGHT:
+    case SANDBOX_MSG_SET_LEASE:
+    case SANDBOX_MSG_RENEW_LEASES:
     case SANDBOX_MSG_FORGET_CACHES:
     case SANDBOX_MSG_EGRESS:
     case SANDBOX_MSG_READY:
@@ -463,14 +465,16 @@ static int seal_secrets(struct str secrets, int *ret, struct err *e)
 }
 
 int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec,
-                       struct str secrets, const struct body *payload, struct err *e)
+                       struct str secrets, const struct body *payload, struct sandbox_lease lease,
+                       struct err *e)
 {
     AUTO_FD int fd = -1;
     AUTO_FD int secrets_fd = -1;
     const struct sandbox_msg m = { .type = SANDBOX_MSG_RUN,
                                    .run = spec->run,
                                    .attempt = spec->attempt,
-                                   .value = payload != NULL ? 1 : 0 };
+                                   .value = payload != NULL ? 1 : 0,
+                                   .number = { lease.stop_s, lease.kill_s } };
     int rc = seal_spec(spec, &fd, e);
     if (rc < 0) {
         return rc;
@@ -500,6 +504,23 @@ static int client_ask_run(struct sandbox_client *c, enum sandbox_msg_type type, 
 int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t attempt)
 {
     return client_ask_run(c, SANDBOX_MSG_STOP, run, attempt);
+}
+
+int sandbox_client_set_lease(struct sandbox_client *c, struct ulid run, uint32_t attempt,
+                             struct sandbox_lease lease)
+{
+    const struct sandbox_msg m = { .type = SANDBOX_MSG_SET_LEASE,
+                                   .run = run,
+                                   .attempt = attempt,
+                                   .number = { lease.stop_s, lease.kill_s } };
+    return client_send(c, &m, -1);
+}
+
+int sandbox_client_renew_leases(struct sandbox_client *c, struct sandbox_lease lease)
+{
+    const struct sandbox_msg m = { .type = SANDBOX_MSG_RENEW_LEASES,
+                                   .number = { lease.stop_s, lease.kill_s } };
+    return client_send(c, &m, -1);
 }
 
 int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes,

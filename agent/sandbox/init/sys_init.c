@@ -1,9 +1,9 @@
 /*
  * The set-up process, which then becomes pid 1. It builds the sandbox as root, drops its
  * privileges, and clones the job's first process (sys_job.c). From then on it only copies output,
- * reaps children, enforces the deadline and writes the exit record. Once the job runs, the launcher
- * and the agent may be killed and restarted without affecting it. Before that, the sandbox ends
- * with its launcher, because the job's process sees end of file on the socket.
+ * reaps children, enforces the deadlines and writes the exit record. Once the job runs, the
+ * launcher and the agent may be killed and restarted without affecting it. Before that, the sandbox
+ * ends with its launcher, because the job's process sees end of file on the socket.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -37,6 +37,9 @@ enum { REPORT_AFTER_US = 1000 };
 
 enum { PROGRESS_US = 1000000 };
 
+/* poll() does not count a suspension of the machine, so a lease is checked at least this often. */
+enum { LEASE_CHECK_MS = 1000 };
+
 struct init {
     struct sandbox_job *job;
     struct pump pump;
@@ -54,7 +57,9 @@ struct init {
     uint64_t kill_us;     /* when SIGKILL follows the stop signal; 0: not stopping */
     uint64_t all_us;      /* when all remaining processes get the stop signal; 0: not pending */
     uint64_t shutdown_us; /* when SIGTERM came from outside the sandbox; 0: never */
-    enum sandbox_reason why; /* why init ended the job; 0: it ended by itself */
+    struct sandbox_lease lease;
+    bool is_stopped_for_lease; /* `why` is SANDBOX_LOST because the lease has expired */
+    enum sandbox_reason why;   /* why init ended the job; 0: it ended by itself */
     /* The key that the seccomp filter demands for setns() (sys_keyed.h). It is kept only to enter
      * the job's user namespace at the end, to read the job's results. */
     uint64_t filter_key;
@@ -343,6 +348,7 @@ static void init_started(struct init *in)
     in->result.started_wall_us = in->job->exec_wall_us;
     in->result.setup_us = at - in->job->start.arrival_us;
     in->report_us = at + REPORT_AFTER_US;
+    in->lease = in->job->start.lease;
     /* A worker's progress file is not polled, so that an idle worker's init never wakes. */
     in->progress_us = !sandbox_door_is_workers(in->job->spec.door) ? at + PROGRESS_US / 4 : 0;
     if (in->job->spec.limits.timeout_ms != 0) {
@@ -443,6 +449,12 @@ static void init_reap(struct init *in)
     in->rest = in->rest && !in->alone;
 }
 
+static struct sandbox_lease read_lease_order(uint64_t order)
+{
+    const uint32_t stop_s = (uint32_t)(order >> INIT_LEASE_STOP_SHIFT);
+    return (struct sandbox_lease){ stop_s, stop_s + (uint16_t)(order >> INIT_LEASE_KILL_SHIFT) };
+}
+
 static void init_take_signals(struct init *in)
 {
     struct signalfd_siginfo si;
@@ -453,7 +465,10 @@ static void init_take_signals(struct init *in)
         if ((int)si.ssi_signo != INIT_SIGNAL) {
             continue;
         }
-        switch (si.ssi_int) {
+        switch ((uint16_t)si.ssi_int) {
+        case INIT_LEASE:
+            in->lease = read_lease_order(si.ssi_ptr);
+            break;
         case INIT_STOP:
             init_stop(in, SANDBOX_STOPPED);
             break;
@@ -472,6 +487,28 @@ static uint64_t earlier(uint64_t a, uint64_t b)
     return a == 0 || (b != 0 && b < a) ? b : a;
 }
 
+/* Stops the job if its lease has expired. The grace period, also of a stop that is under way, then
+ * ends with the lease, and a later renewal does not take that back. Returns when to check again, or
+ * 0 without a lease. */
+static uint64_t init_check_lease(struct init *in, uint64_t now_us)
+{
+    if (in->lease.stop_s == 0) {
+        return 0;
+    }
+    const uint64_t boot_ms = sys_boot_ms();
+    if (!sandbox_lease_has_expired(in->lease, boot_ms)) {
+        return now_us + 1000 * earlier((uint64_t)in->lease.stop_s * 1000 - boot_ms, LEASE_CHECK_MS);
+    }
+    const uint64_t kill_ms = (uint64_t)in->lease.kill_s * 1000;
+    const uint64_t left_us = kill_ms > boot_ms ? (kill_ms - boot_ms) * 1000 : 0;
+    in->lease = SANDBOX_NO_LEASE;
+    in->is_stopped_for_lease |= in->why == 0;
+    init_stop(in, SANDBOX_LOST);
+    in->kill_us = earlier(in->kill_us, now_us + left_us);
+    in->all_us = in->all_us != 0 ? earlier(in->all_us, now_us + left_us / 2) : 0;
+    return 0;
+}
+
 /* Runs the timers that are due. Returns the milliseconds until the next one, or -1 if there is
  * none. */
 static int init_timers(struct init *in)
@@ -484,6 +521,7 @@ static int init_timers(struct init *in)
         in->deadline_us = 0;
         init_stop(in, SANDBOX_TIMEOUT);
     }
+    const uint64_t lease_us = init_check_lease(in, now);
     if (in->all_us != 0 && now >= in->all_us) {
         init_stop_all(in);
     }
@@ -498,7 +536,7 @@ static int init_timers(struct init *in)
     }
     uint64_t next =
         earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->report_us));
-    next = earlier(next, in->progress_us);
+    next = earlier(next, earlier(in->progress_us, lease_us));
     return next == 0 ? -1 : (int)((next - now + 999) / 1000);
 }
 
@@ -621,6 +659,10 @@ static void result_status(struct init *in, struct sandbox_result *r)
         r->exit_code = 1;
         r->signal = 0;
         sandbox_text(r->text, in->job->extensions.ended);
+    }
+    if (in->why == SANDBOX_LOST && in->is_stopped_for_lease) {
+        r->signal = SIGTERM; /* as above */
+        sandbox_text(r->text, SANDBOX_LEASE_EXPIRED);
     }
     if (in->why != 0) {
         r->reason = in->why;
@@ -789,6 +831,10 @@ void sandbox_init_main(struct sandbox_job *job)
     init_await_exec(&in);
     init_started(&in);
     sandbox_pump_init(&in.pump, job);
+    if (in.lease.stop_s != 0) { /* after a slow set-up, renewals are waiting */
+        init_take_signals(&in);
+        init_reap(&in);
+    }
     if (job->spec.door == SANDBOX_DOOR_TERMINAL) {
         init_serve_terminal(&in);
     } else {

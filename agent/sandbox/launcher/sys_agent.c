@@ -238,6 +238,7 @@ static void hang_up(struct launcher *l, const char *why)
         queue_drop(l, LIST_ITEM(l->queue.next, struct queued_msg, link));
     }
     sandbox_adopt_stop(l);
+    sandbox_slot_forget_leases(l);
     if (why != NULL && l->agent > 0) {
         (void)kill(l->agent, SIGKILL);
     }
@@ -345,6 +346,7 @@ static int run_start(struct launcher *l, struct waiting_run *m, const struct san
         .payload = -1,
         .secrets = &m->secrets_fd,
         .arrival_us = m->arrival_us,
+        .lease = m->lease,
     };
     AUTO_FD int payload = -1;
     if (spec->payload) {
@@ -461,6 +463,12 @@ void sandbox_agent_slot_free(struct launcher *l)
     }
 }
 
+static struct sandbox_lease read_lease(const struct sandbox_msg *m)
+{
+    return (struct sandbox_lease){ (uint32_t)m->number[SANDBOX_L_STOP_S],
+                                   (uint32_t)m->number[SANDBOX_L_KILL_S] };
+}
+
 static void on_run(struct launcher *l, const struct sandbox_msg *m, int *fds)
 {
     struct waiting_run w = {
@@ -470,6 +478,7 @@ static void on_run(struct launcher *l, const struct sandbox_msg *m, int *fds)
         .payload_fd = m->value == 1 ? fd_take(&fds[1]) : -1,
         .secrets_fd = fd_take(&fds[m->value == 1 ? 2 : 1]),
         .arrival_us = sys_mono_us(),
+        .lease = read_lease(m),
     };
     struct err e = { 0 };
     l->ordered_us = w.arrival_us;
@@ -482,13 +491,22 @@ static void on_run(struct launcher *l, const struct sandbox_msg *m, int *fds)
     sandbox_secrets_drop(w.secrets_fd);
 }
 
-static void stop_waiting(struct launcher *l, const struct sandbox_msg *m)
+static struct waiting_run *find_waiting_run(struct launcher *l, const struct sandbox_msg *m)
 {
     LIST_EACH (pos, &l->waiting) {
         struct waiting_run *w = LIST_ITEM(pos, struct waiting_run, link);
         if (w->attempt == m->attempt && ulid_eq(w->run, m->run)) {
-            w->stop_asked = true;
+            return w;
         }
+    }
+    return NULL;
+}
+
+static void stop_waiting(struct launcher *l, const struct sandbox_msg *m)
+{
+    struct waiting_run *w = find_waiting_run(l, m);
+    if (w != NULL) {
+        w->stop_asked = true;
     }
 }
 
@@ -501,6 +519,28 @@ static void on_stop(struct launcher *l, const struct sandbox_msg *m)
     }
     if (sandbox_slot_order(s, INIT_STOP) < 0) {
         s->stop_asked = true; /* the run's init does not exist yet */
+    }
+}
+
+static void on_set_lease(struct launcher *l, const struct sandbox_msg *m)
+{
+    struct slot *s = sandbox_slot_find(l, m->run, m->attempt);
+    struct waiting_run *w = find_waiting_run(l, m);
+    if (s != NULL) {
+        sandbox_slot_set_lease(s, read_lease(m));
+    } else if (w != NULL) {
+        w->lease = read_lease(m);
+    }
+}
+
+static void on_renew_leases(struct launcher *l, const struct sandbox_msg *m)
+{
+    sandbox_slot_renew_leases(l, read_lease(m));
+    LIST_EACH (pos, &l->waiting) {
+        struct waiting_run *w = LIST_ITEM(pos, struct waiting_run, link);
+        if (w->lease.stop_s != 0) {
+            w->lease = read_lease(m);
+        }
     }
 }
 
@@ -573,6 +613,7 @@ static void on_ping(struct launcher *l)
     (void)sys_sd_notify(l->stopping ? "WATCHDOG=1\nEXTEND_TIMEOUT_USEC=60000000" : "WATCHDOG=1");
     sandbox_memory_follow_others(l);
     sandbox_slot_trim(l);
+    sandbox_slot_resend_leases(l);
     sandbox_nat_keep(l);
     if (l->unfinished && l->helpers_len == 0) {
         sandbox_helpers_sweep(l);
@@ -581,19 +622,25 @@ static void on_ping(struct launcher *l)
     sandbox_scan_tick(l);
 }
 
+static void on_ready(struct launcher *l, const struct sandbox_msg *m)
+{
+    if (l->agent_ready) {
+        return;
+    }
+    l->agent_ready = true;
+    l->agent_backoff_ms = 0;
+    report_ready(m->text);
+    if (l->hup) {
+        (void)kill(l->agent, SIGHUP);
+    }
+    l->hup = false;
+}
+
 static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *fd)
 {
     switch ((enum sandbox_msg_type)m->type) {
     case SANDBOX_MSG_READY:
-        if (!l->agent_ready) {
-            l->agent_ready = true;
-            l->agent_backoff_ms = 0;
-            report_ready(m->text);
-            if (l->hup) {
-                (void)kill(l->agent, SIGHUP);
-            }
-            l->hup = false;
-        }
+        on_ready(l, m);
         break;
     case SANDBOX_MSG_PING:
         on_ping(l);
@@ -603,6 +650,12 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         break;
     case SANDBOX_MSG_STOP:
         on_stop(l, m);
+        break;
+    case SANDBOX_MSG_SET_LEASE:
+        on_set_lease(l, m);
+        break;
+    case SANDBOX_MSG_RENEW_LEASES:
+        on_renew_leases(l, m);
         break;
     case SANDBOX_MSG_MEMORY:
         sandbox_memory_set(l, m->number[SANDBOX_M_ROOM], m->number[SANDBOX_M_IDLE],

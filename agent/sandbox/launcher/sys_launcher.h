@@ -197,6 +197,7 @@ struct slot {
     /* which runs the sandbox fits; NULL: it has no kind, or that was forgotten */
     struct box_key *key;
     int uts; /* READY: the sandbox's UTS namespace, or -1 */
+    /* start.lease follows the renewals. It is zero if this agent process has given no lease. */
     struct start_request start;
     /* The run's spec, payload and secrets, held for the start request until the report CLONED or
      * PREPARED arrives; else -1. */
@@ -219,8 +220,9 @@ struct slot {
     size_t ports_len;
     unsigned resolv_seen; /* launcher.resolv_changes when the spawner was started */
     bool stop_asked;
-    bool out_of_room;  /* sandbox_memory_kill() has killed the run to free memory */
-    uint64_t grace_ms; /* the run's grace period; 0: unknown, as for an adopted run */
+    bool is_lease_unsent; /* init has yet to be told of start.lease */
+    bool out_of_room;     /* sandbox_memory_kill() has killed the run to free memory */
+    uint64_t grace_ms;    /* the run's grace period; 0: unknown, as for an adopted run */
     /* an order (a signal) that did not fit into init's signal queue; 0: none */
     enum init_order pending;
     uint64_t pending_until_ms; /* when to kill init (monotonic clock); 0: already killed */
@@ -242,6 +244,7 @@ struct run_order {
     int *secrets; /* *secrets is the memory file or -1; a callee that keeps it sets it to -1 */
     uint64_t payload_bytes;
     uint64_t arrival_us;
+    struct sandbox_lease lease;
 };
 
 int sandbox_slot_make(struct slot *s, struct err *e);
@@ -286,7 +289,7 @@ void sandbox_slot_report_started(struct slot *s, bool adopted);
 bool sandbox_slot_uses_layer(const struct slot *s, const struct digest *id);
 void sandbox_slot_forget_layer(struct slot *s, const struct digest *id);
 
-/* ---- orders (stop, out of memory) to a slot's init, sent as signals (sys_slot_order.c) ---- */
+/* ---- orders (stop, out of memory, lease) to a slot's init, as signals (sys_slot_order.c) ---- */
 
 /* Sends an order to init. If the order cannot be delivered in time, init is killed instead. -ESRCH:
  * the slot has no init. */
@@ -298,6 +301,13 @@ int sandbox_slot_orders(struct launcher *l, int ms);
  * otherwise does nothing. Call it when init is gone. */
 void sandbox_slot_order_record(struct slot *s);
 void sandbox_slot_order_over(struct slot *s);
+/* Gives the slot's run a lease, or lifts it. */
+void sandbox_slot_set_lease(struct slot *s, struct sandbox_lease lease);
+void sandbox_slot_renew_leases(struct launcher *l, struct sandbox_lease lease);
+/* Sends the leases that did not fit into an init's signal queue. */
+void sandbox_slot_resend_leases(struct launcher *l);
+/* Leaves the running sandboxes' leases as they are, until the next agent process sets them. */
+void sandbox_slot_forget_leases(struct launcher *l);
 
 /* ---- a worker's socket and a run's ports (sys_door.c) ---- */
 
@@ -609,6 +619,7 @@ struct waiting_run {
     int payload_fd; /* -1: no payload, or the payload is in spool/ */
     int secrets_fd; /* -1: no secrets */
     uint64_t arrival_us;
+    struct sandbox_lease lease;
     bool stop_asked;
 };
 

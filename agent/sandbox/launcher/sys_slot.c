@@ -155,6 +155,8 @@ static void slot_forget_run(struct slot *s)
     s->run = (struct ulid){ { 0 } };
     s->attempt = 0;
     s->stop_asked = false;
+    s->start.lease = SANDBOX_NO_LEASE;
+    s->is_lease_unsent = false;
     s->out_of_room = false;
     s->file.layers_len = 0;
     sandbox_slot_order_over(s);
@@ -245,6 +247,7 @@ static int slot_give(struct slot *s, const struct run_order *o, enum slot_state 
 {
     int payload = sandbox_slot_layered(o) ? -1 : o->payload;
     s->start = (struct start_request){ .arrival_us = o->arrival_us,
+                                       .lease = o->lease,
                                        .has_payload = o->payload >= 0 ? 1 : 0,
                                        .isolated = o->spec->limits.isolate ? 1 : 0,
                                        .payload_bytes = payload >= 0 ? o->payload_bytes : 0 };
@@ -324,6 +327,7 @@ int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
     s->file.kind = from == SLOT_READY ? SLOT_KIND_WARM : SLOT_KIND_CACHED;
     rc = slot_give(s, o, from);
     if (rc < 0) { /* the sandbox has just died; -EAGAIN asks for another slot */
+        s->start.lease = SANDBOX_NO_LEASE;
         sandbox_nat_run_over(s);
         sandbox_resctrl_over(s);
         pend_close(s);

@@ -1,11 +1,13 @@
 /*
  * Orders to a sandbox's init are queued signals, so that a restarted launcher can send them too. If
  * init's signal queue is full, the order is retried for as long as the job would have had to end.
- * After that init is killed, and with it everything in the sandbox.
+ * After that init is killed, and with it everything in the sandbox. A lease that does not fit is
+ * only sent again.
  */
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -14,13 +16,16 @@
 
 enum { AGAIN_MS = 50, OOM_WAIT_MS = 50 };
 
-static int order_send(const struct slot *s, enum init_order order)
+static int order_send(const struct slot *s, uint64_t order)
 {
     siginfo_t si = { 0 };
     si.si_signo = INIT_SIGNAL;
     si.si_code = SI_QUEUE;
     si.si_pid = getpid();
-    si.si_value.sival_int = (int)order;
+    _Static_assert(sizeof(si.si_value) == sizeof(order) &&
+                       __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__,
+                   "sival_int is the lower half of an order");
+    memcpy(&si.si_value, &order, sizeof(order));
     if (s->init.fd < 0) {
         return -ESRCH;
     }
@@ -90,4 +95,44 @@ void sandbox_slot_order_record(struct slot *s)
     snprintf(r.text, sizeof(r.text),
              "killed at once: its sandbox did not accept the request to stop");
     (void)sandbox_rundir_record_write(s->run_dir, &r);
+}
+
+/* ---- leases ---- */
+
+void sandbox_slot_set_lease(struct slot *s, struct sandbox_lease lease)
+{
+    const uint64_t order =
+        INIT_LEASE | (uint64_t)(uint16_t)(lease.kill_s - lease.stop_s) << INIT_LEASE_KILL_SHIFT |
+        (uint64_t)lease.stop_s << INIT_LEASE_STOP_SHIFT;
+
+    s->start.lease = lease;
+    /* While the start request is held back, that request will bring the lease. */
+    s->is_lease_unsent = s->pend_spec < 0 && order_send(s, order) == -EAGAIN;
+}
+
+void sandbox_slot_renew_leases(struct launcher *l, struct sandbox_lease lease)
+{
+    for (uint32_t i = 0; i < l->slots_len; i++) {
+        if (l->slots[i].start.lease.stop_s != 0) {
+            sandbox_slot_set_lease(&l->slots[i], lease);
+        }
+    }
+}
+
+void sandbox_slot_resend_leases(struct launcher *l)
+{
+    for (uint32_t i = 0; i < l->slots_len; i++) {
+        if (l->slots[i].is_lease_unsent) {
+            sandbox_slot_set_lease(&l->slots[i], l->slots[i].start.lease);
+        }
+    }
+}
+
+void sandbox_slot_forget_leases(struct launcher *l)
+{
+    for (uint32_t i = 0; i < l->slots_len; i++) {
+        if (l->slots[i].pend_spec < 0 && !l->slots[i].is_lease_unsent) {
+            l->slots[i].start.lease = SANDBOX_NO_LEASE;
+        }
+    }
 }
