@@ -126,7 +126,9 @@ struct ledger_silence *ledger_silence_begins(const struct virtual_host *host)
     INSIST(ledger.silences_len < SILENCES_MAX);
     struct ledger_silence *s = &ledger.silences[ledger.silences_len++];
 
-    *s = (struct ledger_silence){ host, virtual_now_us(), UINT64_MAX };
+    *s = (struct ledger_silence){ .host = host,
+                                  .from_us = virtual_now_us(),
+                                  .until_us = UINT64_MAX };
     return s;
 }
 
@@ -171,8 +173,8 @@ static bool has_lease_ended(const struct virtual_execution *x, uint64_t at_us)
     for (uint32_t i = 0; i < ledger.silences_len; i++) {
         const struct ledger_silence *s = &ledger.silences[i];
         const uint64_t end_us = s->from_us + ledger.lease_us;
-        if ((s->host == NULL || s->host == x->host) && end_us <= s->until_us && end_us <= at_us &&
-            touches(s, HEARD_US, x->began_us, x->ended_us)) {
+        if (!s->is_fenced && (s->host == NULL || s->host == x->host) && end_us <= s->until_us &&
+            end_us <= at_us && touches(s, HEARD_US, x->began_us, x->ended_us)) {
             return true;
         }
     }
@@ -238,7 +240,14 @@ static bool may_be_fired_in_split(const struct virtual_execution *x)
         const struct virtual_execution *e = &ledger.executions[i];
         first_us = ulid_eq(e->run, x->run) && e->began_us < first_us ? e->began_us : first_us;
     }
-    return was_unreachable(NULL, first_us - HEARD_US, first_us);
+    for (uint32_t i = 0; i < ledger.silences_len; i++) {
+        const struct ledger_silence *s = &ledger.silences[i];
+        if (s->host == NULL && !s->is_fenced &&
+            touches(s, HEARD_US, first_us - HEARD_US, first_us)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* ---- limits ---- */

@@ -4,12 +4,13 @@
  * ends the program.
  *
  *   - At each start, no more executions go on than the limit allows. An execution does not count
- *     once its node has been silent, or the cluster split, for the lease. A new limit does not hold
+ *     once its node has been silent, or the cluster split, for the lease, unless that silence is
+ *     fenced. A new limit does not hold
  *     back an attempt that was waiting for its image already.
  *   - No period has more starts than the rate. A rate waits for no lease, so it misses starts
  * across a split, and while store.replicas nodes are silent. After a silence it has stored times,
  * so its period may be shorter by the difference of the clocks.
- *   - A schedule waits for no lease either: each side of a split may fire a run.
+ *   - A schedule waits for no lease either: each side of a split that is not fenced may fire a run.
  *   - Order: if run A was confirmed a second before run B was submitted (plus what the clock of
  *     A's node is ahead of B's), A begins first. Excepted is an A that may have failed over.
  *   - Two executions of one run do not both go on when all nodes have been reachable for 15 s,
@@ -49,6 +50,8 @@ struct ledger_run {
 struct ledger_silence {
     const struct virtual_host *host; /* NULL: a split */
     uint64_t from_us, until_us;      /* until_us is UINT64_MAX while the silence lasts */
+    /* cluster.minority_wait applies, and one side at most goes on: the lease excuses nothing. */
+    bool is_fenced;
 };
 
 struct ledger_counts {

@@ -59,7 +59,7 @@ enum fault { QUIT, STOP, KILL, STALL, POWER };
 
 static struct {
     struct virtual_limits_counts *n;
-    bool rough, loaded, answered;
+    bool rough, loaded, answered, has_minority_wait;
     uint32_t next_host, version, deaths;
     uint64_t lease_s;
     uint64_t calm_us; /* no fault holds up a run from then on */
@@ -404,7 +404,9 @@ static struct ledger_silence *silence(struct virtual_host *h, enum fault fault, 
     } else {
         virtual_node_kill(h, fault == POWER);
     }
-    return ledger_silence_begins(h);
+    struct ledger_silence *s = ledger_silence_begins(h);
+    s->is_fenced = world.has_minority_wait;
+    return s;
 }
 
 /* Nodes that have all restarted wait for the dead nodes, unless they are the majority. The operator
@@ -492,6 +494,7 @@ static void split(struct virtual_host *const hosts[2], uint64_t seconds)
     log_debug("%s and %s are cut off, for %llu s", hosts[0]->name, hosts[1]->name,
               (unsigned long long)seconds);
     world.n->silences++;
+    s->is_fenced = world.has_minority_wait && count_up() != (hosts[0] == hosts[1] ? 2 : 4);
     prolong(some_server(), seconds);
     virtual_split_begin(BIT(hosts[0]->i) | BIT(hosts[1]->i));
     pass_seconds(seconds);
@@ -582,13 +585,17 @@ void virtual_limits(uint64_t seed, struct virtual_limits_counts *ret)
     *ret = (struct virtual_limits_counts){ .seconds = 0 };
     world.n = ret;
     world.rough = seed % 4 != 0;
-    world.lease_s = seed % 10 == 1 ? 60 : 20; /* a short lease makes a world cheaper */
+    world.has_minority_wait = seed % 3 != 0;
+    /* A short lease makes a world cheaper. Sandboxes keep none below 30 s. */
+    world.lease_s = world.has_minority_wait ? 30 : 20;
+    world.lease_s = seed % 10 == 1 ? 60 : world.lease_s;
     world.calm_us = UINT64_MAX;
     cluster = (struct virtual_cluster){ .seed = seed, .nodes = HOSTS, .on_start = on_start };
     settings_defaults(&cluster.settings);
     cluster.has_splits = true;
     cluster.settings.cluster.lease_ms = world.lease_s * 1000;
-    cluster.settings.cluster.minority_wait_ms = seed % 3 != 0 ? VIRTUAL_MINORITY_WAIT_MS : 0;
+    cluster.settings.cluster.minority_wait_ms =
+        world.has_minority_wait ? VIRTUAL_MINORITY_WAIT_MS : 0;
     virtual_network = (struct virtual_network){ .delay_max_us = seed % 7 == 0 ? 20000 : 1000 };
     virtual_jobs = (struct virtual_jobs){ .run_min_us = 200000, .run_max_us = 7000000, .slots = 6 };
     virtual_sent = NULL;
