@@ -3,7 +3,7 @@
 #include "agent/cluster/uv_keyring.h"
 #include "common/code_probe.h"
 
-enum { ASK_MS = 500, NAMED_MAX = 3 };
+enum { ASK_MS = 500, NAMED_MAX = 3, MINUTE_MS = 60000 };
 
 static struct fitness_roll_call *get_roll_call(const struct node *n)
 {
@@ -110,8 +110,9 @@ void fitness_explain_minority(const struct node *n, struct buf *out)
     (void)buf_addf(out, "%sas a minority (%zu of %zu nodes) it starts no runs",
                    silent != 0 ? ", and " : "", voters - silent, voters);
     if (wait_ms != UINT64_MAX && wait_ms > waited_ms) {
-        const uint64_t left_s = (wait_ms - waited_ms + 999) / 1000;
-        (void)buf_addf(out, ", for at most %s", str_put_duration(time, sizeof time, left_s * 1000));
+        const uint64_t unit_ms = wait_ms - waited_ms > MINUTE_MS ? MINUTE_MS : 1000;
+        const uint64_t left_ms = (wait_ms - waited_ms + unit_ms - 1) / unit_ms * unit_ms;
+        (void)buf_addf(out, ", for at most %s", str_put_duration(time, sizeof time, left_ms));
     }
 }
 

@@ -50,8 +50,9 @@ def is_waiting(machine):
     return b"as a minority (1 of 3 nodes)" in machine.cli("status", check=False).stdout
 
 
-def list_attempts(machine, run):
-    return [(a["attempt"], a["state"]) for a in machine.json("inspect", run)["attempts"]]
+def read_end(machine, run):
+    record = machine.json("inspect", run)
+    return record["attempt"], record["state"]
 
 
 def read_doctor_row(machine):
@@ -82,8 +83,7 @@ def test_a_pulled_cable_costs_the_other_machines_nothing(site):
         assert a.cli("wait", run).stdout == b"rendered\n"
     site.await_members(site.machines)
     for machine in (a, c):
-        assert [list_attempts(machine, run) for run in running + delayed] == \
-            [[(1, "succeeded")]] * 16
+        assert [read_end(machine, run) for run in running + delayed] == [(1, "succeeded")] * 16
     assert "has taken over" not in c.log()
 
 
