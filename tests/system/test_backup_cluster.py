@@ -72,10 +72,11 @@ def test_into_a_cluster_with_another_key(saved, tmp_path):
             p = admin.cli("restore", saved.file, *more, check=False)
             assert p.returncode == 1 and b"nothing was restored" in p.stderr and why in p.stderr
         assert admin.ok("GET", "/v1/backup/images")["records"] == []
-        for _ in range(2):
+        for is_repeat in False, True:
             p = admin.cli("restore", saved.file, "-q",
                           "--secrets-key", saved.settings["secrets__key_file"])
-            assert (p.stdout, p.stderr) == (b"t-clock/schedule/tick\n", b"")
+            assert p.stdout == b"t-clock/schedule/tick\n"
+            assert p.stderr == b"" if is_repeat else b"these tokens: t-token\n" in p.stderr
         for kind, records in saved.records.items():
             admin.everywhere(f"the {kind} are the same", f"/v1/backup/{kind}",
                              lambda a: a.json().get("records") == records)

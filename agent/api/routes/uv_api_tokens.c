@@ -397,7 +397,8 @@ void api_token_restore(struct api_call *c, struct str name, const struct json *v
     const struct token *named = token_table_named(all, name);
     const struct token *hashed = token_table_find(all, t.hash);
     if (named != NULL || hashed != NULL) {
-        api_answer_text(c, NULL, named == hashed ? STR("{}") : STR("{\"name_taken\":true}"));
+        api_answer_text(c, NULL,
+                        named == hashed ? STR("{\"existed\":true}") : STR("{\"name_taken\":true}"));
     } else if (t.tenant && !tenant_fits(c, &t)) {
         return;
     } else if (token_table_len(all) >= TOKEN_ENTRIES_MAX) {

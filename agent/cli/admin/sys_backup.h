@@ -85,4 +85,14 @@ int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *sum
  */
 int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e);
 
+/* ---- sys_restore_tokens.c ---- */
+
+/* Appends the name of the token in this line of a tokens file to a list, unless it has expired. */
+void cli_restore_note_token(struct buf *names, struct str line);
+/* Warns that a restore has made the cluster's tokens in that list valid again, if there are any. */
+void cli_restore_warn_of_tokens(const struct buf *names);
+/* The same for the tokens in a restored data directory, and in the directory of restored key files
+ * (NULL: there is none). */
+void cli_restore_warn_of_node_tokens(const char *data_dir, const char *keys_dir);
+
 #endif

@@ -286,6 +286,9 @@ static int restore_node(struct restore *r, const struct cli_args *a, struct err 
         /* Remove the directory that we created for the keys, or mkdir() fails at the next try. */
         (void)sys_remove_tree(AT_FDCWD, keys, NULL);
     }
+    if (rc == 0) {
+        cli_restore_warn_of_node_tokens(r->settings.node.data_dir, keys);
+    }
     return rc;
 }
 

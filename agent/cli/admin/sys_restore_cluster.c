@@ -23,6 +23,7 @@ struct restoring {
     size_t counts[BACKUP_KINDS];
     size_t refused_tokens; /* tokens not restored, because the node has no auth.tokens_file */
     struct buf paused;     /* the names of the paused schedules, one per line */
+    struct buf tokens;     /* the names of the tokens that the cluster did not have */
 };
 
 static int old_key_read(struct restoring *r, const char *path, struct err *e)
@@ -81,8 +82,8 @@ static int image_push(struct restoring *r, const struct json *record, struct err
     return rc == 0 ? 1 : rc;
 }
 
-static int answer_note(struct restoring *r, const struct json *record, struct str answer,
-                       struct err *e)
+static int answer_note(struct restoring *r, const struct json *record, bool is_token,
+                       struct str answer, struct err *e)
 {
     AUTO_BUF struct buf name = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
@@ -102,6 +103,9 @@ static int answer_note(struct restoring *r, const struct json *record, struct st
         (void)cli_fail(0, "warning: token '%s' is left out: another token has its name or its hash",
                        buf_cstr(&name));
         return 0;
+    }
+    if (is_token && !json_flag(json_root(doc), "existed")) {
+        cli_restore_note_token(&r->tokens, cli_json_str(record, "value"));
     }
     return 1;
 }
@@ -128,7 +132,8 @@ static int record_post(struct restoring *r, const char *kind, const struct json 
         return rc;
     }
     if (status == 200) {
-        return r->check_only ? 0 : answer_note(r, record, buf_str(&answer), e);
+        const bool is_token = strcmp(kind, cli_backup_kinds[BACKUP_TOKENS]) == 0;
+        return r->check_only ? 0 : answer_note(r, record, is_token, buf_str(&answer), e);
     }
     rc = cli_problem(status, buf_str(&answer), code, e);
     if (strcmp(code, "no_tokens") == 0) {
@@ -221,7 +226,9 @@ static void report(struct restoring *r)
 
 int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e)
 {
-    struct restoring r = { .ctx = ctx, .paused = BUF_INIT(CLI_ANSWER_MAX) };
+    struct restoring r = { .ctx = ctx,
+                           .paused = BUF_INIT(CLI_ANSWER_MAX),
+                           .tokens = BUF_INIT(CLI_ANSWER_MAX) };
     const char *key_file = cli_args_value(&ctx->args, "secrets-key");
     int rc = key_file != NULL ? old_key_read(&r, key_file, e) : 0;
 
@@ -236,7 +243,9 @@ int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e)
     if (rc == 0) {
         report(&r);
     }
+    cli_restore_warn_of_tokens(&r.tokens); /* also if only a part was restored */
     mem_wipe(&r.old_keys, sizeof r.old_keys);
+    buf_release(&r.tokens);
     buf_release(&r.paused);
     r.archive = cli_archive_free(r.archive);
     return rc;
