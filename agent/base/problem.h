@@ -35,6 +35,7 @@
     ROW(DISK_FULL, "disk_full", NODE, CRITICAL, "agent images prune on {}") \
     ROW(MEMORY_TAKEN, "memory_taken", NODE, INFO, "top -o %MEM on {}") \
     ROW(RETENTION_EXCEEDED, "retention_exceeded", NODE, WARNING, "agent runs") \
+    ROW(CALLBACK_BACKLOG, "callback_backlog", NODE, WARNING, "agent callback ls") \
     ROW(CERTIFICATE_ENDS, "certificate_ends", NODE, WARNING, "agent ca issue") \
     ROW(CERTIFICATE_ENDED, "certificate_ended", NODE, CRITICAL, "agent ca issue") \
     ROW(BROKER_UNREACHABLE, "broker_unreachable", NODE, WARNING, "agent trigger ls") \
@@ -57,7 +58,8 @@
     ROW(AFTER_CIRCLE, "after_circle", JOB, WARNING, "agent trigger ls") \
     ROW(SENSOR_BLOCKED, "sensor_blocked", JOB, WARNING, "agent trigger ls") \
     ROW(TRIGGER_STATE_FULL, "trigger_state_full", JOB, WARNING, "agent trigger ls") \
-    ROW(CALLBACK_REFUSED, "callback_refused", JOB, WARNING, "agent callback retry {}")
+    ROW(CALLBACK_REFUSED, "callback_refused", JOB, WARNING, "agent callback retry {}") \
+    ROW(CALLBACK_GIVEN_UP, "callback_given_up", JOB, WARNING, "agent callback ls")
 /* clang-format on */
 #define PROBLEM_HELP_LOG "journalctl -u agent on {}"
 #define PROBLEM_HELP_DOCTOR "agent doctor on {}"

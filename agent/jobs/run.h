@@ -352,7 +352,8 @@ struct run_outbox_entry {
 };
 struct run_outbox {
     uint32_t version; /* grows with every change */
-    uint32_t len;
+    uint16_t len;
+    uint16_t dropped; /* waiting call-backs that had to make room for newer entries */
     struct run_outbox_entry entries[RUN_OUTBOX_MAX];
 };
 
@@ -603,6 +604,10 @@ uint64_t run_batch_sum(const struct run *r, uint32_t states);
 
 /* Is any entry of the run's outbox still waiting? */
 bool run_has_open_outbox(const struct run *r);
+/* Is this a call-back that was not delivered, and is not tried any more? */
+bool run_outbox_is_given_up(const struct run_outbox_entry *entry);
+/* Counts such call-backs, and those that the outbox has dropped. */
+unsigned run_count_given_up_callbacks(const struct run *r);
 /* Returns a waiting outbox entry that carries the attempt, final state and end time of `ended`. */
 struct run_outbox_entry run_outbox_entry_of(const struct run *ended, enum run_outbox_kind kind,
                                             uint32_t place);

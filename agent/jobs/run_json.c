@@ -297,6 +297,7 @@ static const struct fields_row outbox_fields[] = {
     FIELD(run_outbox, version, "version", UINT),
     FIELD(run_outbox, entries, "entries", LIST, FIELDS_LEN(run_outbox, entries, len),
           .rows = outbox_entry_fields),
+    FIELD(run_outbox, dropped, "dropped", UINT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 
@@ -384,6 +385,15 @@ static void w_duration(struct json_w *w, const char *key, const struct run *r,
         json_w_real(w, (double)us / 1e6, 6);
     } else {
         json_w_null(w);
+    }
+}
+
+static void write_given_up_callbacks(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    const unsigned count = run_count_given_up_callbacks(s);
+
+    if (count != 0) {
+        json_kv_u64(w, f->name.p, count);
     }
 }
 
@@ -493,6 +503,8 @@ const struct fields_row run_fields[] = {
     RUN(output_truncated, "output_truncated", BOOL),
     RUN(log_truncated, "log_truncated", BOOL),
     RUN(cancel_asked, "cancel_requested", BOOL),
+    FIELD_KEY("callbacks_given_up", CUSTOM, .flags = FIELDS_EXTERNAL,
+              .write = write_given_up_callbacks),
     RUN(is_deleted, "deleted", BOOL, .flags = FIELDS_OMIT),
     RUN(files_bytes, "files_bytes", UINT, .flags = FIELDS_OMIT),
     RUN(files_count, "files_count", UINT, .flags = FIELDS_OMIT, .has = has_files),

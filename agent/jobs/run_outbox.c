@@ -17,6 +17,26 @@ bool run_has_open_outbox(const struct run *r)
     return false;
 }
 
+static bool is_for_callback(const struct run_outbox_entry *entry)
+{
+    return entry->kind == RUN_OUTBOX_CALLBACK || entry->kind == RUN_OUTBOX_RECEIVERS;
+}
+
+bool run_outbox_is_given_up(const struct run_outbox_entry *entry)
+{
+    return is_for_callback(entry) && !is_open(entry) && entry->state != RUN_OUTBOX_DELIVERED;
+}
+
+unsigned run_count_given_up_callbacks(const struct run *r)
+{
+    unsigned count = r->outbox.dropped;
+
+    for (size_t i = 0; i < r->outbox.len; i++) {
+        count += run_outbox_is_given_up(&r->outbox.entries[i]) ? 1 : 0;
+    }
+    return count;
+}
+
 struct run_outbox_entry run_outbox_entry_of(const struct run *ended, enum run_outbox_kind kind,
                                             uint32_t place)
 {
@@ -62,6 +82,9 @@ static void make_room(struct run_outbox *o)
     }
     if (at == o->len) {
         at = o->entries[0].role == RUN_ROLE_PIPELINE ? 1 : 0;
+        if (is_for_callback(&o->entries[at]) && o->dropped < UINT16_MAX) {
+            o->dropped++;
+        }
     }
     o->len--;
     memmove(&o->entries[at], &o->entries[at + 1], (o->len - at) * sizeof o->entries[0]);

@@ -305,6 +305,7 @@ static const struct {
     { triggers_report_sensor_problems, NODE_PROBLEMS_OWN },
     { triggers_report_refused_rows, NODE_PROBLEMS_OWN },
     { callbacks_report_failing_receivers, NODE_PROBLEMS_OWN },
+    { callbacks_report_backlog, NODE_PROBLEMS_OWN },
     { report_paused_queues, NODE_PROBLEMS_OWN },
     { report_published_warnings, NODE_PROBLEMS_ALL },
 };

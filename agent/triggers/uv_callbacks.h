@@ -12,7 +12,8 @@
  * A delivery is an entry of its run's outbox (uv_outbox.h), so it is stored and replicated with the
  * run's end, and sent at least once by whichever node owns the run. Its id consists of the run's
  * id, the attempt that ended, and the receiver's index in the document. So the id is the same on
- * every node and for every try.
+ * every node and for every try. Its webhook-id is that id, followed by the state unless that is
+ * `succeeded`.
  */
 #ifndef AGENT_TRIGGERS_UV_CALLBACKS_H
 #define AGENT_TRIGGERS_UV_CALLBACKS_H
@@ -23,7 +24,7 @@
 #include "common/loop/tls.h"
 
 enum {
-    CALLBACKS_MAX = 10000, /* deliveries in memory, finished ones included */
+    CALLBACKS_MAX = 10000, /* deliveries in memory, finished ones included; more wait on disk */
     CALLBACKS_FLYING = 32, /* requests in flight at a time */
     CALLBACKS_TO_ONE = 4,  /* requests in flight to one host and port */
     CALLBACKS_BODY_MAX = 64 * 1024,
@@ -60,6 +61,9 @@ size_t callbacks_make_outbox_entries(struct node *n, const struct run *run,
 /* Makes this node list and send the run's call-backs. The run's record must be in this node's
  * store. */
 void callbacks_load_outbox(struct node *n, const struct run *run);
+/* Counts and reports the call-backs that the run's full outbox has dropped since its count of them
+ * was `before`. */
+void callbacks_count_dropped(struct node *n, const struct run *run, uint16_t before);
 /* Forgets the run's deliveries, because another node owns the run from now on. */
 void callbacks_drop_run_deliveries(struct node *n, struct ulid run);
 /* Turns the job's receivers that had answered 410 Gone back on. Called when the job is applied on

@@ -12,6 +12,7 @@ struct ending {
     struct node *node;
     job_store_run_fn *fn;
     void *arg;
+    uint16_t dropped; /* the outbox's count before this end */
 };
 
 /* A run's end is stored: begins the call-backs and following jobs in its outbox, then calls
@@ -25,6 +26,7 @@ static void on_ended_run_stored(void *arg, int status, const struct run *run,
     if (status == 0 && run->outbox.len != 0) {
         pipelines_track_run(x->node, run);
         triggers_after_load_outbox(x->node, run, false);
+        callbacks_count_dropped(x->node, run, x->dropped);
         callbacks_load_outbox(x->node, run);
     }
     if (status == 0 && run->outbox.len == RUN_OUTBOX_MAX &&
@@ -45,7 +47,7 @@ static void store_ended_run_with_outbox(struct node *n, struct scope *scope, con
     size_t len = 0;
 
     _Static_assert(ARRAY_LEN(entries) <= RUN_OUTBOX_MAX, "an outbox has room for a whole end");
-    *x = (struct ending){ .node = n, .fn = fn, .arg = arg };
+    *x = (struct ending){ .node = n, .fn = fn, .arg = arg, .dropped = run->outbox.dropped };
     /* Debug runs and the single runs of a batch get no outbox entries. A batch triggers call-backs
      * and following jobs only when it ends as a whole. */
     if (!run_is_of_batch(run) && run->debug == RUN_DEBUG_NONE) {

@@ -17,5 +17,6 @@ void triggers_report_cycles(struct node *n, const struct problem_sink *sink);
 void triggers_report_sensor_problems(struct node *n, const struct problem_sink *sink);
 /* Reports each receiver that has not accepted this node's newest call-back of a job. */
 void callbacks_report_failing_receivers(struct node *n, const struct problem_sink *sink);
+void callbacks_report_backlog(struct node *n, const struct problem_sink *sink);
 
 #endif

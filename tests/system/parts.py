@@ -21,7 +21,7 @@ HEAVY = """
     test_hangups.py test_pools.py test_python_install.py test_sandbox_programs.py
     test_advice.py::test_a_job_that_placement_keeps_off_a_class_counts_against_it
     test_batches.py::test_long_lines_are_not_used_while_they_are_read
-    test_callbacks.py::test_one_too_many_is_dropped_and_counted
+    test_given_up.py::test_call_backs_beyond_the_memory_wait_on_disk
     test_clean.py::test_a_long_history_goes_at_once_and_holds_nobody_up
     test_clean.py::test_the_history_stays_at_its_limit_under_load
     test_cluster.py::test_a_stop_sends_back_what_is_being_prepared

@@ -478,7 +478,8 @@ def test_a_retried_run_is_told_again(caller, receiver):
     assert node.http("POST", f"/v1/runs/{record['id']}/retry").status == 202
     r.wait(2)
     wait_for(lambda: node.run(record["id"])["state"] in ENDED)
-    assert [h["webhook-id"] for _, h, _ in r.came] == [f"{record['id']}.{n}.0" for n in (1, 2)]
+    assert [h["webhook-id"] for _, h, _ in r.came] == [
+        f"{record['id']}.{n}.0.failed" for n in (1, 2)]
 
 
 def test_a_retry_of_the_run_leaves_its_waiting_callback(caller, receiver):
@@ -523,21 +524,6 @@ def test_a_full_list_forgets_what_is_over(caller, receiver):
     wait_state(node, run(node, "work")["id"], "delivered")
     assert [node.http("POST", f"/v1/callbacks/{i}.1.0/retry").status
             for i in (ids[0], ids[2])] == [404, 202]
-
-
-def test_one_too_many_is_dropped_and_counted(caller, receiver):
-    """Ten thousand that wait, until tomorrow."""
-    node, r = caller(), receiver((503, {"Retry-After": "80000"}, b""))
-    put(node, "work", {"url": r.url()})
-    first_try(node, run(node, "work"))
-    assert node.stop() == 0
-    multiply(node, 9999)
-    node.start()
-    wait_for(lambda: metric(node, "agent_callbacks_waiting") == 10000)
-    run(node, "work")
-    wait_for(lambda: metric(node, 'agent_callbacks_total{state="dropped"}') == 1)
-    assert metric(node, "agent_callbacks_waiting") == 10000
-    assert "is dropped: 10000 other call-backs" in node.log() and len(r.came) == 1
 
 
 def test_any_node_lists_and_sends_again(make_node, image_tar, receiver):

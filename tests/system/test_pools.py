@@ -201,14 +201,14 @@ def test_a_tenants_call_backs_leave_room(nothing_left, tmp_path):
         for name in "red-told", "blue-told":
             world.admin.apply(name, **job("true", callbacks=receivers))
 
-        def waiting():
+        def gauge(name):
             text = world.admin.http("GET", "/metrics").body.decode()
-            return int(re.search(r"^agent_callbacks_waiting (\d+)", text, re.M)[1])
+            return int(re.search(rf"^agent_callbacks_{name} (\d+)", text, re.M)[1])
         with poster(world.red) as post:
             runs = [json.loads(post("/v1/jobs/red-told/runs").body) for _ in range(600)]
         world.red.ended(runs[-1]["id"])
-        wait_until("the tenant has its share", lambda: waiting() == 4688, 60)
-        assert "its tenant has used up its share" in wait_until("that is logged", lambda: "".join(
-            line for line in world.nodes[0].log().splitlines() if "is dropped" in line))
+        wait_until("the tenant has its share, and the rest is on disk",
+                   lambda: (gauge("waiting"), gauge("backlog")) == (4800, 4800 - 4688), 60)
         world.blue.ended(world.blue.submit("blue-told"))
-        wait_until("the other tenant's call-backs wait too", lambda: waiting() == 4696)
+        wait_until("the other tenant's call-backs wait too",
+                   lambda: gauge("waiting") == 4808 and gauge("backlog") <= 4800 - 4684)

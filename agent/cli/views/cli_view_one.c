@@ -544,6 +544,11 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     buf_reset(&b);
     (void)cli_run_progress(&b, run);
     row_if(v, "progress", buf_str(&b));
+    if (json_count(run, "callbacks_given_up") != 0) {
+        buf_reset(&b);
+        (void)buf_addf(&b, "%.0f given up", cli_json_num(run, "callbacks_given_up"));
+        row(v, "call-backs", buf_str(&b));
+    }
     FIELDS_EACH (f, run_fields) {
         if (f->label != NULL) {
             row_if(v, f->label, cli_json_str(run, f->name.p));

@@ -82,6 +82,7 @@ static void release_tls_context(void *p)
 static void init_callbacks(struct callbacks *c, struct node *n, uint64_t k0, uint64_t k1)
 {
     c->node = n;
+    c->backlog.due_us = INT64_MAX;
     map_init(&c->ids, CALLBACKS_MAX, k0, k1);
     map_init(&c->runs, CALLBACKS_MAX, k0, k1);
     map_init(&c->offs, CALLBACKS_OFFS_MAX, k0, k1);
@@ -89,6 +90,7 @@ static void init_callbacks(struct callbacks *c, struct node *n, uint64_t k0, uin
     list_init(&c->off_list);
     list_init(&c->over);
     list_init(&c->blocked);
+    list_init(&c->postponed);
     list_init(&c->flights);
     list_init(&c->unread);
     c->trust = base_alloc(&n->scope, sizeof *c->trust, release_tls_context);

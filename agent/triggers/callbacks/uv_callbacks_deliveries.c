@@ -44,14 +44,24 @@ static void write_failure_reason_json(const struct callbacks_delivery *d, struct
                                                    : text);
 }
 
+char *callbacks_format_webhook_id(const struct callbacks_delivery *d,
+                                  char dst[CALLBACKS_WEBHOOK_ID_CAP])
+{
+    (void)snprintf(dst, CALLBACKS_WEBHOOK_ID_CAP, "%s%s%s", d->id, d->has_state_in_id ? "." : "",
+                   d->has_state_in_id ? run_state_name((enum run_state)d->entry.end) : "");
+    return dst;
+}
+
 static void write_delivery_json(const struct callbacks_delivery *d, struct json_w *w)
 {
     const bool waits = d->entry.state == RUN_OUTBOX_WAITING;
+    char webhook_id[CALLBACKS_WEBHOOK_ID_CAP];
     char type[32];
 
     (void)snprintf(type, sizeof type, "agent.run.%s", run_state_name((enum run_state)d->entry.end));
     json_w_obj(w);
     json_kv_cstr(w, "id", d->id);
+    json_kv_cstr(w, "webhook_id", callbacks_format_webhook_id(d, webhook_id));
     json_kv_str(w, "run", str_slice(str_of(d->id), 0, ULID_TEXT_LEN));
     json_w_key(w, "job");
     if (d->job[0] != '\0') {
@@ -193,16 +203,15 @@ static bool evict_finished_delivery_if_full(struct callbacks *c)
     return false;
 }
 
-bool callbacks_delivery_admit(struct callbacks *c, struct callbacks_delivery *d)
+/* Counts the delivery as waiting. Returns false if memory has no room for it. */
+static bool admit_delivery(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us,
+                           enum callbacks_source source)
 {
     if (d->waiting.pool != NULL) {
         return true;
     }
     (void)str_copy(d->tenant, sizeof d->tenant, str_of(base_tenant_of(c->node, str_of(d->job))));
-    /* No limit applies during loading: those deliveries were admitted before the restart, in
-     * another order. */
-    return share_take(&c->waiting, c->loaded ? CALLBACKS_MAX : UINT32_MAX, &d->waiting, d->tenant,
-                      1);
+    return callbacks_claim_memory(c, &d->waiting, d->tenant, due_us, source);
 }
 
 void callbacks_schedule_delivery(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us)
@@ -210,6 +219,9 @@ void callbacks_schedule_delivery(struct callbacks *c, struct callbacks_delivery 
     d->entry.state = RUN_OUTBOX_WAITING;
     d->entry.at_us = due_us;
     list_remove(&d->link);
+    if (due_us > sys_wall_us()) {
+        list_push_back(&c->postponed, &d->link);
+    }
     if (heap_push(&c->due, &d->due, (uint64_t)due_us) != 0) {
         base_out_of_memory("a call-back");
     }
@@ -224,6 +236,9 @@ void callbacks_delivery_finish(struct callbacks *c, struct callbacks_delivery *d
     d->entry.state = (uint8_t)state;
     d->entry.at_us = sys_wall_us();
     c->ended_total[state]++;
+    if (state != RUN_OUTBOX_DELIVERED) {
+        callbacks_note_loss(c, d->job, d->run, d->entry.at_us);
+    }
     share_give(&d->waiting);
     list_remove(&d->link);
     list_push_back(&c->over, &d->link);
@@ -265,14 +280,15 @@ struct callbacks_delivery *callbacks_delivery_find(const struct callbacks *c, st
 
 struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const struct run *run,
                                                   const struct run_outbox_entry *entry,
-                                                  const struct trigger_callback *to)
+                                                  const struct trigger_callback *to,
+                                                  enum callbacks_source source)
 {
     const bool waits = entry->state == RUN_OUTBOX_WAITING;
     char label[sizeof CALLBACKS_SECRET_SCHEME + TRIGGER_NAME_MAX];
     const char *url = to->url[0] != '\0' ? to->url : label;
 
     (void)snprintf(label, sizeof label, CALLBACKS_SECRET_SCHEME "%s", to->url_secret);
-    if (waits ? !evict_finished_delivery_if_full(c) : c->ids.len == CALLBACKS_MAX) {
+    if (!waits && c->ids.len == CALLBACKS_MAX) {
         return NULL;
     }
     struct callbacks_delivery *d = mem_zalloc(sizeof *d);
@@ -280,7 +296,9 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
         base_out_of_memory("a call-back");
     }
     (void)str_copy(d->job, sizeof d->job, str_of(run->job));
-    if (waits && !callbacks_delivery_admit(c, d)) {
+    if (waits &&
+        (!admit_delivery(c, d, entry->at_us, source) || !evict_finished_delivery_if_full(c))) {
+        share_give(&d->waiting);
         mem_free(d->url);
         return mem_free(d);
     }
@@ -293,6 +311,9 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
     d->revision = run->revision;
     d->place = hash_receiver_host(c, to);
     d->is_chat = to->is_chat;
+    /* Two owners can end one attempt in different ways, and the receiver must not take the second
+     * end for a repeat. Release 0.5.0 adds no state, so the runs that it may own get none. */
+    d->has_state_in_id = run->success_stands && entry->end != RUN_SUCCEEDED;
     (void)callbacks_delivery_find(c, run->id, entry, d->id);
     (void)str_copy(d->secret, sizeof d->secret, str_of(to->secret));
     struct callbacks_delivery *first = map_get(&c->runs, ulid_key(&d->run));
@@ -395,14 +416,30 @@ void callbacks_list(struct node *n, struct str job, struct str state, size_t lim
     query_text(q);
 }
 
+/* Finds a delivery by its id or by its webhook-id. */
+static struct callbacks_delivery *find_delivery_by_id(const struct callbacks *c, struct str id)
+{
+    struct callbacks_delivery *d = map_get(&c->ids, id);
+    char webhook_id[CALLBACKS_WEBHOOK_ID_CAP];
+    size_t dot = id.n;
+
+    if (d != NULL) {
+        return d;
+    }
+    while (dot > 0 && id.p[--dot] != '.') {
+    }
+    d = map_get(&c->ids, str_slice(id, 0, dot));
+    return d != NULL && str_eqs(id, callbacks_format_webhook_id(d, webhook_id)) ? d : NULL;
+}
+
 bool callbacks_has_delivery(const struct node *n, struct str id)
 {
-    return map_get(&n->callbacks->ids, id) != NULL;
+    return find_delivery_by_id(n->callbacks, id) != NULL;
 }
 
 const char *callbacks_get_delivery_job(const struct node *n, struct str id)
 {
-    const struct callbacks_delivery *d = map_get(&n->callbacks->ids, id);
+    const struct callbacks_delivery *d = find_delivery_by_id(n->callbacks, id);
 
     return d != NULL ? d->job : "";
 }
@@ -421,7 +458,7 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
 {
     struct callbacks *c = n->callbacks;
     struct query *q = query_new(n, fn, arg);
-    struct callbacks_delivery *d = map_get(&c->ids, id);
+    struct callbacks_delivery *d = find_delivery_by_id(c, id);
     struct json_w w;
 
     if (d == NULL) {
@@ -433,7 +470,7 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
         query_refuse(q, ANSWER_CONFLICT, "the call-back is being sent right now");
         return;
     }
-    if (!callbacks_delivery_admit(c, d)) { /* Pool: shared by prefix. */
+    if (!admit_delivery(c, d, 0, CALLBACKS_FROM_NEWS)) { /* Pool: shared by prefix. */
         query_refuse(q, ANSWER_JOB_QUEUE_FULL,
                      "tenant '%s' has used up its share of the queue of call-backs; try again "
                      "later",
@@ -442,6 +479,9 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
     }
     heap_remove(&c->due, &d->due);
     callbacks_free_disabled_receiver(c, callbacks_find_disabled_receiver(c, d->job, d->url));
+    if (run_outbox_is_given_up(&d->entry)) {
+        callbacks_retract_loss(c, d);
+    }
     d->entry.tries = 0;
     callbacks_schedule_delivery(c, d, sys_wall_us());
     callbacks_delivery_save(d);
@@ -455,7 +495,7 @@ void callbacks_write_metrics(struct node *n, struct buf *out)
 {
     static const char *const classes[] = { "none", "1xx", "2xx", "3xx", "4xx", "5xx" };
     const struct callbacks *c = n->callbacks;
-    size_t waiting = c->ids.len;
+    size_t waiting = c->ids.len + (size_t)c->backlog.len;
 
     LIST_EACH (l, &c->over) {
         waiting--;
@@ -463,9 +503,11 @@ void callbacks_write_metrics(struct node *n, struct buf *out)
     (void)buf_addf(out,
                    "# HELP agent_callbacks_waiting Call-backs that are not delivered yet.\n"
                    "# TYPE agent_callbacks_waiting gauge\nagent_callbacks_waiting %zu\n"
+                   "# HELP agent_callbacks_backlog Waiting call-backs that are only on disk.\n"
+                   "# TYPE agent_callbacks_backlog gauge\nagent_callbacks_backlog %llu\n"
                    "# HELP agent_callbacks_total Call-backs that are over, by how they ended.\n"
                    "# TYPE agent_callbacks_total counter\n",
-                   waiting);
+                   waiting, (unsigned long long)c->backlog.len);
     for (unsigned i = RUN_OUTBOX_DELIVERED; i < RUN_OUTBOX_STATES; i++) {
         (void)buf_addf(out, "agent_callbacks_total{state=\"%s\"} %llu\n", get_state_name(i),
                        (unsigned long long)c->ended_total[i]);

@@ -18,7 +18,9 @@
 
 enum {
     CALLBACKS_DELIVERY_ID_CAP = ULID_TEXT_CAP + 16, /* "<RUN>.<attempt>.<receiver index>" */
+    CALLBACKS_WEBHOOK_ID_CAP = CALLBACKS_DELIVERY_ID_CAP + 16, /* and perhaps ".<state>" */
     CALLBACKS_DELIVERY_DETAIL_CAP = 200,
+    CALLBACKS_LOSSES_MAX = 64,
     CALLBACKS_OFFS_MAX = 4096,
 };
 
@@ -27,7 +29,7 @@ enum {
 /* One call-back to deliver: an entry of a run's outbox, with its receiver. */
 struct callbacks_delivery {
     struct heap_node due; /* in callbacks.due while it waits for its next try */
-    struct list link;     /* in callbacks.over or callbacks.blocked */
+    struct list link;     /* in callbacks.over, callbacks.blocked or callbacks.postponed */
     struct list siblings; /* a ring of the deliveries of one run */
     struct callbacks *c;
     struct callbacks_request *flight; /* the request in flight, or NULL */
@@ -42,7 +44,8 @@ struct callbacks_delivery {
     char tenant[TOKEN_TENANT_MAX + 1];
     char *url; /* as it is shown: the URL, or CALLBACKS_SECRET_SCHEME and a secret's name */
     bool is_chat;
-    uint64_t place; /* a hash of the receiver's host and port */
+    bool has_state_in_id; /* its webhook-id ends with the state that it reports */
+    uint64_t place;       /* a hash of the receiver's host and port */
     uint32_t revision;
     struct scope *saving; /* scope of the write of `entry` that is under way, or NULL */
     bool dirty;           /* the entry has changed since that write began */
@@ -51,7 +54,7 @@ struct callbacks_delivery {
 /* A pool job that builds a delivery's request body. */
 struct callbacks_body {
     struct run run; /* the run's record, as it was when the reported attempt ended */
-    char id[CALLBACKS_DELIVERY_ID_CAP];
+    char id[CALLBACKS_WEBHOOK_ID_CAP];
     bool is_chat; /* the loop has built the text */
     struct buf text;
 };
@@ -85,6 +88,33 @@ struct callbacks_trust {
     struct err error;
 };
 
+/* The waiting call-backs that are not in memory. */
+struct callbacks_backlog {
+    uint64_t len;   /* each scan corrects it */
+    int64_t due_us; /* when the first of them is due; INT64_MAX: there is none */
+    struct scope_timer timer;
+    uint64_t scanned_ms; /* when the last scan ended */
+    uint64_t gap_end_ms; /* the next scan begins no sooner */
+    bool is_scanning;
+    int64_t cursor_us;     /* the end of the run that the scan has reached */
+    uint64_t scanned_runs; /* by this scan */
+    uint64_t recounted;    /* the next value of `len` */
+};
+
+/* The call-backs of one job that were given up, for the list of problems. */
+struct callbacks_loss {
+    char job[RUN_JOB_CAP];
+    struct ulid run; /* of the latest */
+    int64_t at_us;   /* when that was given up; 0: this struct is unused */
+    uint64_t count;
+};
+
+/* Why a run's outbox is loaded. */
+enum callbacks_source {
+    CALLBACKS_FROM_NEWS, /* the run has just ended or been adopted, or a user asks */
+    CALLBACKS_FROM_SCAN,
+};
+
 struct callbacks {
     struct node *node;
     struct http_client *http;
@@ -99,6 +129,7 @@ struct callbacks {
     struct share_pool tests;   /* test messages in flight, per tenant */
     struct list over;          /* finished deliveries, in the order in which they finished */
     struct list blocked;       /* due, but their host or tenant has too many requests in flight */
+    struct list postponed;     /* in `due`, and not due when they were put there */
     struct list flights;
     struct share_pool flying;      /* `flights` per tenant; CALLBACKS_FLYING in total */
     bool may_unblock;              /* a request has ended since `blocked` was last searched */
@@ -110,6 +141,8 @@ struct callbacks {
     size_t called;                 /* runs with finished call-backs found at startup */
     bool scanned;                  /* the startup scan has found all runs with call-backs */
     bool loaded;                   /* the documents of those runs have been read, too */
+    struct callbacks_backlog backlog;
+    struct callbacks_loss losses[CALLBACKS_LOSSES_MAX];
     struct log_limit limit;
     uint64_t ended_total[RUN_OUTBOX_STATES];
     uint64_t dropped_total;
@@ -124,13 +157,14 @@ struct callbacks {
 struct callbacks_delivery *callbacks_delivery_find(const struct callbacks *c, struct ulid run,
                                                    const struct run_outbox_entry *entry,
                                                    char id[CALLBACKS_DELIVERY_ID_CAP]);
-/* Counts the delivery as waiting. Returns false if its job's tenant has used up its share. */
-bool callbacks_delivery_admit(struct callbacks *c, struct callbacks_delivery *d);
-/* Creates the delivery for an outbox entry. Returns NULL if CALLBACKS_MAX or the tenant's share is
- * reached. */
+/* Writes the id by which the receiver recognises a repeat, and returns dst. */
+char *callbacks_format_webhook_id(const struct callbacks_delivery *d,
+                                  char dst[CALLBACKS_WEBHOOK_ID_CAP]);
+/* Creates the delivery for an outbox entry. Returns NULL if memory has no room for it. */
 struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const struct run *run,
                                                   const struct run_outbox_entry *entry,
-                                                  const struct trigger_callback *to);
+                                                  const struct trigger_callback *to,
+                                                  enum callbacks_source source);
 /* Writes the delivery's entry to the run's outbox. */
 void callbacks_delivery_save(struct callbacks_delivery *d);
 void callbacks_schedule_delivery(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us);
@@ -148,6 +182,31 @@ struct callbacks_off *callbacks_find_disabled_receiver(const struct callbacks *c
 void callbacks_disable_receiver(struct callbacks *c, const struct callbacks_delivery *d);
 void callbacks_free_disabled_receiver(struct callbacks *c,
                                       struct callbacks_off *o); /* NULL is fine */
+
+/* -- uv_callbacks_load.c -- */
+
+/* Creates the deliveries that the run's outbox lacks in memory, as far as there is room. */
+void callbacks_load_run(struct callbacks *c, const struct run *run, enum callbacks_source source);
+/* The last step at startup: loads the newest finished call-backs, and then begins to send. */
+void callbacks_load_finished(struct callbacks *c);
+
+/* -- uv_callbacks_backlog.c -- */
+
+/* Claims memory for one waiting call-back. If that is due, a delivery that cannot be sent now may
+ * be freed for it. Returns false if there is no room. `tenant` must outlive the claim. */
+bool callbacks_claim_memory(struct callbacks *c, struct share_claim *claim, const char *tenant,
+                            int64_t due_us, enum callbacks_source source);
+/* Notes that this waiting entry has no delivery in memory. A later scan loads it. */
+void callbacks_leave_on_disk(struct callbacks *c, const struct run_outbox_entry *entry,
+                             enum callbacks_source source);
+void callbacks_watch_backlog(struct callbacks *c); /* plans the next scan, if one is needed */
+
+/* -- uv_callbacks_problems.c -- */
+
+/* Notes that a call-back of this run was given up at that time. */
+void callbacks_note_loss(struct callbacks *c, const char *job, struct ulid run, int64_t at_us);
+/* Takes back one such note, because a user sends the call-back again. */
+void callbacks_retract_loss(struct callbacks *c, const struct callbacks_delivery *d);
 
 /* -- uv_callbacks_url.c -- */
 
@@ -168,6 +227,8 @@ void callbacks_chat_clear_failure_state(struct node *n, const char *job);
 
 /* -- uv_callbacks_send.c -- */
 
+/* Has the time for a delivery's next try come? */
+bool callbacks_is_due(int64_t due_us, int64_t now_us);
 bool callbacks_is_address_allowed(void *arg, const struct sockaddr *to);
 /* Makes the next loop turn send the due deliveries, as far as the limits allow. */
 void callbacks_schedule_sending(struct callbacks *c);

@@ -13,23 +13,29 @@ struct reading {
     struct list link; /* in callbacks.unread until the read begins */
     struct callbacks *c;
     struct ulid id;
+    enum callbacks_source source;
     struct scope_timer again;
+    /* If the run has a waiting call-back, the read counts as one. That bounds the list. */
+    struct share_claim waiting;
+    char tenant[TOKEN_TENANT_MAX + 1];
 };
 
-/* Parses the document's receivers into a list that the caller frees. The list is empty if the
- * document is gone or invalid. */
+/* Parses the document's receivers into a list that the caller frees. Returns NULL if the document
+ * is gone or invalid. */
 static struct trigger_callbacks *parse_receivers(const struct run *run, const struct job *job)
 {
-    struct trigger_callbacks *list = base_new(sizeof *list, "a call-back");
     char field[64];
     struct err e = { 0 };
 
+    if (job == NULL) {
+        return NULL;
+    }
+    struct trigger_callbacks *list = base_new(sizeof *list, "a call-back");
     list->n = 0;
-    if (job != NULL && job->callbacks != NULL &&
-        callbacks_parse(job->callbacks, list, field, &e) != 0) {
+    if (job->callbacks != NULL && callbacks_parse(job->callbacks, list, field, &e) != 0) {
         log_error("job '%s': %s: %s: no call-back is sent for its run", run->job, field,
                   err_text(&e));
-        list->n = 0;
+        return mem_free(list);
     }
     return list;
 }
@@ -68,11 +74,10 @@ size_t callbacks_make_outbox_entries(struct node *n, const struct run *run,
     struct doc *doc = runs_get_cached_document(n, run->id);
     size_t len = 0;
 
-    if (doc == NULL) {
-        ret[len++] = unread;
-    } else if (doc->job->callbacks != NULL) {
-        struct trigger_callbacks *list = parse_receivers(run, doc->job);
-        len = make_outbox_entry_per_receiver(n, run, list, &unread, ret);
+    if (doc == NULL || doc->job->callbacks != NULL) {
+        struct trigger_callbacks *list = parse_receivers(run, doc != NULL ? doc->job : NULL);
+        ret[0] = unread;
+        len = list != NULL ? make_outbox_entry_per_receiver(n, run, list, &unread, ret) : 1;
         mem_free(list);
     }
     doc_unref(doc);
@@ -94,6 +99,7 @@ static void set_outbox_entry_state(struct callbacks *c, struct ulid id,
 struct adding {
     struct callbacks *c;
     struct run_outbox_entry entry;
+    uint16_t dropped; /* the outbox's count before */
 };
 
 static void on_receivers_added(void *arg, const struct run *run);
@@ -110,50 +116,78 @@ static void add_receivers_to_outbox(struct callbacks *c, const struct run *run,
         return;
     }
     struct adding *x = base_open(&c->node->scope, sizeof *x, NULL);
-    *x = (struct adding){ .c = c, .entry = *entry };
+    *x = (struct adding){ .c = c, .entry = *entry, .dropped = run->outbox.dropped };
     triggers_update_outbox(c->node, scope_of(x), run->id, JOB_OUTBOX_ADD, entries, len,
                            on_receivers_added, x);
 }
 
+void callbacks_count_dropped(struct node *n, const struct run *run, uint16_t before)
+{
+    char id[ULID_TEXT_CAP];
+
+    for (uint16_t i = before; i < run->outbox.dropped; i++) {
+        n->callbacks->dropped_total++;
+        callbacks_note_loss(n->callbacks, run->job, run->id, sys_wall_us());
+    }
+    if (before < run->outbox.dropped) {
+        log_error("run %s has ended too often while its call-backs waited: the oldest are dropped",
+                  base_id_text(run->id, id));
+    }
+}
+
+static void drop_entry_without_receiver(struct callbacks *c, const struct run *run,
+                                        const struct run_outbox_entry *entry)
+{
+    char id[ULID_TEXT_CAP];
+    unsigned hidden = 0;
+
+    c->dropped_total++;
+    callbacks_note_loss(c, run->job, run->id, sys_wall_us());
+    set_outbox_entry_state(c, run->id, *entry, RUN_OUTBOX_FAILED);
+    if (log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
+        log_error(
+            "a call-back of run %s is dropped: the run's job document is gone, or cannot be read",
+            base_id_text(run->id, id));
+    }
+}
+
 static void load_entry_as_delivery(struct callbacks *c, const struct run *run,
                                    const struct run_outbox_entry *entry,
-                                   const struct trigger_callbacks *list)
+                                   const struct trigger_callbacks *list,
+                                   enum callbacks_source source)
 {
     const bool waits = entry->state == RUN_OUTBOX_WAITING;
     char id[CALLBACKS_DELIVERY_ID_CAP];
-    unsigned hidden = 0;
 
     if (callbacks_delivery_find(c, run->id, entry, id) != NULL) {
         return;
     }
-    const bool is_named = entry->place < list->n;
-    if ((is_named && callbacks_delivery_new(c, run, entry, &list->items[entry->place]) != NULL) ||
-        !waits) {
-        return;
-    }
-    c->dropped_total++;
-    set_outbox_entry_state(c, run->id, *entry, RUN_OUTBOX_FAILED);
-    if (!log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
-        return;
-    }
-    if (is_named) {
-        log_error("call-back %s is dropped: %llu other call-backs are already waiting%s", id,
-                  (unsigned long long)c->waiting.used,
-                  c->waiting.used < CALLBACKS_MAX ? ", and its tenant has used up its share" : "");
-    } else {
-        log_error("call-back %s is dropped: its run's job document is gone, or cannot be read", id);
+    if (list == NULL || entry->place >= list->n) {
+        if (waits) {
+            drop_entry_without_receiver(c, run, entry);
+        }
+    } else if (callbacks_delivery_new(c, run, entry, &list->items[entry->place], source) == NULL &&
+               waits) {
+        callbacks_leave_on_disk(c, entry, source);
     }
 }
 
-static void load_run_deliveries(struct callbacks *c, const struct run *run, const struct job *job)
+/* Loads the waiting call-backs. The finished ones are needed only for lists, so a scan of the
+ * backlog leaves them out. */
+static void load_run_deliveries(struct callbacks *c, const struct run *run, const struct job *job,
+                                enum callbacks_source source)
 {
     struct trigger_callbacks *list = parse_receivers(run, job);
+    const bool only_waiting = source == CALLBACKS_FROM_SCAN && c->loaded;
 
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *entry = &run->outbox.entries[i];
-        if (entry->kind == RUN_OUTBOX_CALLBACK) {
-            load_entry_as_delivery(c, run, entry, list);
-        } else if (entry->kind == RUN_OUTBOX_RECEIVERS && entry->state == RUN_OUTBOX_WAITING) {
+        const bool waits = entry->state == RUN_OUTBOX_WAITING;
+        if (entry->kind == RUN_OUTBOX_CALLBACK && (waits || !only_waiting)) {
+            load_entry_as_delivery(c, run, entry, list, source);
+        } else if (entry->kind == RUN_OUTBOX_RECEIVERS && waits && list == NULL) {
+            drop_entry_without_receiver(c, run, entry);
+        } else if (entry->kind == RUN_OUTBOX_RECEIVERS && waits) {
             add_receivers_to_outbox(c, run, entry, list);
         }
     }
@@ -218,6 +252,7 @@ static void read_next_documents(struct callbacks *c)
         c->loaded = true;
         restore_disabled_receivers(c);
         callbacks_schedule_sending(c);
+        callbacks_watch_backlog(c);
     }
 }
 
@@ -235,8 +270,9 @@ static void on_record_read(void *arg, int status, const struct run *run, const s
     struct reading *x = arg;
 
     (void)scope_end(scope_of(x));
+    share_give(&x->waiting);
     if (status == 0) {
-        load_run_deliveries(x->c, run, spec);
+        load_run_deliveries(x->c, run, spec, x->source);
     }
     x->c->reads--;
     read_next_documents(x->c);
@@ -263,20 +299,45 @@ static void on_document_read(void *arg, int status, const struct run *run, const
     }
 }
 
-static void queue_document_read(struct callbacks *c, struct ulid id)
+/* Is this a waiting entry for call-backs that has no delivery in memory? */
+static bool is_entry_only_on_disk(const struct callbacks *c, const struct run *run,
+                                  const struct run_outbox_entry *entry)
+{
+    char id[CALLBACKS_DELIVERY_ID_CAP];
+
+    return entry->state == RUN_OUTBOX_WAITING &&
+           (entry->kind == RUN_OUTBOX_RECEIVERS ||
+            (entry->kind == RUN_OUTBOX_CALLBACK &&
+             callbacks_delivery_find(c, run->id, entry, id) == NULL));
+}
+
+/* due_us: when the first of the entries that are to be loaded is due; INT64_MAX: none waits. */
+static void queue_document_read(struct callbacks *c, const struct run *run, int64_t due_us,
+                                enum callbacks_source source)
 {
     struct reading *x = base_open(&c->node->scope, sizeof *x, NULL);
 
     x->c = c;
-    x->id = id;
-    list_push_back(&c->unread, &x->link);
-    read_next_documents(c);
+    x->id = run->id;
+    x->source = source;
+    (void)str_copy(x->tenant, sizeof x->tenant, str_of(base_tenant_of(c->node, str_of(run->job))));
+    if (due_us == INT64_MAX || callbacks_claim_memory(c, &x->waiting, x->tenant, due_us, source)) {
+        list_push_back(&c->unread, &x->link);
+        read_next_documents(c);
+        return;
+    }
+    (void)scope_end(scope_of(x));
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        if (is_entry_only_on_disk(c, run, &run->outbox.entries[i])) {
+            callbacks_leave_on_disk(c, &run->outbox.entries[i], source);
+        }
+    }
 }
 
 static void on_outbox_state_stored(void *arg, const struct run *run)
 {
     if (run != NULL) {
-        queue_document_read(arg, run->id);
+        callbacks_load_run(arg, run, CALLBACKS_FROM_NEWS);
     }
 }
 
@@ -287,43 +348,63 @@ static void on_receivers_added(void *arg, const struct run *run)
 
     (void)scope_end(scope_of(x));
     if (run != NULL) {
+        callbacks_count_dropped(n, run, x->dropped);
         x->entry.state = RUN_OUTBOX_DELIVERED;
         triggers_update_outbox(n, &n->scope, run->id, JOB_OUTBOX_MARK, &x->entry, 1,
                                on_outbox_state_stored, x->c);
     }
 }
 
-/* Should this outbox entry be loaded as a delivery? A finished call-back is needed only for lists,
- * so it never displaces another delivery. */
-static bool should_load_outbox_entry(const struct callbacks *c,
-                                     const struct run_outbox_entry *entry)
+/* Notes the call-backs that an earlier process has given up. */
+static void note_stored_losses(struct callbacks *c, const struct run *run)
 {
-    if (entry->state == RUN_OUTBOX_WAITING) {
-        return entry->kind == RUN_OUTBOX_CALLBACK || entry->kind == RUN_OUTBOX_RECEIVERS;
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        if (run_outbox_is_given_up(&run->outbox.entries[i])) {
+            callbacks_note_loss(c, run->job, run->id, run->outbox.entries[i].at_us);
+        }
     }
-    return entry->kind == RUN_OUTBOX_CALLBACK && c->ids.len < CALLBACKS_MAX;
+    if (run->outbox.dropped != 0) {
+        callbacks_note_loss(c, run->job, run->id, run->ended_us);
+    }
 }
 
-void callbacks_load_outbox(struct node *n, const struct run *run)
+void callbacks_load_run(struct callbacks *c, const struct run *run, enum callbacks_source source)
 {
-    struct callbacks *c = n->callbacks;
+    /* A finished call-back never displaces another delivery. */
+    const bool wants_finished =
+        (source != CALLBACKS_FROM_SCAN || !c->loaded) && c->ids.len < CALLBACKS_MAX;
+    int64_t due_us = INT64_MAX;
     bool wanted = false;
 
-    for (size_t i = 0; i < run->outbox.len; i++) {
-        wanted = wanted || should_load_outbox_entry(c, &run->outbox.entries[i]);
+    if (source == CALLBACKS_FROM_SCAN && !c->scanned) {
+        note_stored_losses(c, run);
     }
-    struct doc *doc = wanted ? runs_get_cached_document(n, run->id) : NULL;
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *entry = &run->outbox.entries[i];
+        if (is_entry_only_on_disk(c, run, entry)) {
+            due_us = entry->at_us < due_us ? entry->at_us : due_us;
+            wanted = true;
+        } else if (entry->kind == RUN_OUTBOX_CALLBACK && entry->state != RUN_OUTBOX_WAITING) {
+            wanted = wanted || wants_finished;
+        }
+    }
+    struct doc *doc = wanted ? runs_get_cached_document(c->node, run->id) : NULL;
     if (doc != NULL) {
-        load_run_deliveries(c, run, doc->job);
+        load_run_deliveries(c, run, doc->job, source);
     } else if (wanted) {
-        queue_document_read(c, run->id);
+        queue_document_read(c, run, due_us, source);
     }
     doc_unref(doc);
 }
 
+void callbacks_load_outbox(struct node *n, const struct run *run)
+{
+    callbacks_load_run(n->callbacks, run, CALLBACKS_FROM_NEWS);
+}
+
 static bool on_finished_outbox_found(struct node *n, const struct run *run)
 {
-    callbacks_load_outbox(n, run);
+    callbacks_load_run(n->callbacks, run, CALLBACKS_FROM_SCAN);
     return ++n->callbacks->called < CALLBACKS_MAX;
 }
 
@@ -333,20 +414,7 @@ static void on_all_outboxes_scanned(struct node *n)
     read_next_documents(n->callbacks);
 }
 
-static bool on_pending_outbox_found(struct node *n, const struct run *run)
+void callbacks_load_finished(struct callbacks *c)
 {
-    /* Resend the outbox to the replicas: the previous process may have ended before they had it. */
-    runs_replicate_changed_outbox(n, run, true);
-    callbacks_load_outbox(n, run);
-    return true;
-}
-
-static void on_pending_outboxes_scanned(struct node *n)
-{
-    runs_outbox_scan(n, JOB_OUTBOX_CALLED, on_finished_outbox_found, on_all_outboxes_scanned);
-}
-
-void callbacks_load(struct node *n)
-{
-    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_pending_outbox_found, on_pending_outboxes_scanned);
+    runs_outbox_scan(c->node, JOB_OUTBOX_CALLED, on_finished_outbox_found, on_all_outboxes_scanned);
 }

@@ -263,6 +263,7 @@ static void build_body_in_thread(void *p)
     if (job->is_chat) {
         return; /* the job was queued only to wait for the CA certificates */
     }
+    job->run.outbox.len = job->run.outbox.dropped = 0; /* every try has the same body */
     ulid_format(job->run.id, id);
     (void)snprintf(source, sizeof source, "/v1/nodes/%s", job->run.entry_node);
     (void)snprintf(type, sizeof type, "agent.run.%s",
@@ -362,7 +363,7 @@ static void on_record_read(void *arg, int status, const struct run *run, const s
     }
     f->body = base_alloc(scope_of(f), sizeof *f->body, free_request_body);
     f->body->run = *run;
-    memcpy(f->body->id, f->d->id, sizeof f->body->id);
+    (void)callbacks_format_webhook_id(f->d, f->body->id);
     if (run->attempt == f->d->entry.attempt) {
         build_request_body(f);
     } else { /* a user has retried the run since */
@@ -434,9 +435,9 @@ static void arm_delivery_timer(struct callbacks *c, int64_t now_us)
     scope_timer_start(&c->node->scope, &c->timer, ms, 0, on_delivery_timer, c);
 }
 
-/* Has the time for a delivery's next try come? A time further ahead than any retry wait also counts
- * as due, because the clock must have been set back. */
-static bool is_delivery_due(int64_t due_us, int64_t now_us)
+/* A time further ahead than any retry wait also counts as due, because the clock must have been set
+ * back. */
+bool callbacks_is_due(int64_t due_us, int64_t now_us)
 {
     return due_us <= now_us || due_us - now_us > INT64_C(2) * TRIGGER_CALLBACK_WAIT_MAX_S * 1000000;
 }
@@ -498,11 +499,12 @@ static void send_due_deliveries(struct callbacks *c)
     }
     while (c->flying.used < CALLBACKS_FLYING) {
         struct heap_node *first = heap_min(&c->due);
-        if (first == NULL || !is_delivery_due((int64_t)first->key, now_us)) {
+        if (first == NULL || !callbacks_is_due((int64_t)first->key, now_us)) {
             break;
         }
         struct callbacks_delivery *d = CONTAINER_OF(first, struct callbacks_delivery, due);
         heap_remove(&c->due, first);
+        list_remove(&d->link);
         if (try_delivery(c, d) != OBSTACLE_NONE) {
             list_push_back(&c->blocked, &d->link);
         }
