@@ -56,6 +56,7 @@ static const struct {
     { "adopt", NODE_ASK_ADOPT },
     { "lacking", NODE_ASK_LACKING },
     { "recheck", NODE_ASK_RECHECK },
+    { "hold", NODE_ASK_HOLD },
     { "steps", NODE_ASK_STEPS },
     { "pipeline", NODE_ASK_PIPELINE },
     { "problems", NODE_ASK_PROBLEMS },

@@ -212,47 +212,10 @@ void iron_code_stats(struct iron_call *c)
     }
 }
 
-/* ---- cancel all: goes from newest to oldest, so it finishes even while new tasks come ---- */
+/* ---- cancel all ---- */
 
-struct cancelling {
-    struct ulid ids[RUNS_PER_ASK];
-    size_t len;
-    char next[ULID_TEXT_CAP];
-    bool partial;
-};
-
-static void live_came(struct iron_call *c);
-
-static void ask_live(struct iron_call *c)
-{
-    const struct cancelling *x = c->state;
-
-    iron_ask(c, IRON_AS_READER, "GET", live_came, "/v1/runs?job=%s&state=%s&limit=%d&after=%s",
-             c->job->name, LIVE, RUNS_PER_ASK, x->next);
-}
-
-static void cancel_next(struct iron_call *c)
-{
-    const struct cancelling *x = c->state;
-    char id[ULID_TEXT_CAP];
-
-    if (c->status != 409 && c->status != 404 && !iron_agreed(c)) {
-        return;
-    }
-    if (c->done < x->len) {
-        iron_ask(c, IRON_AS_CALLER, "POST", cancel_next, "/v1/runs/%s/cancel",
-                 base_id_text(x->ids[c->done++], id));
-    } else if (x->next[0] != '\0') {
-        ask_live(c);
-    } else if (x->partial) {
-        iron_say(c, 503, "not every node has answered: some tasks may not be cancelled");
-    } else {
-        iron_say(c, 200, "Cancelled");
-    }
-}
-
-/* Did a live node fail to contribute to this list of runs from /v1? Nodes listed as "missing" do
- * not count, because their runs are listed and cancelled at their replicas. */
+/* Did a live node fail to contribute to this response from /v1? Nodes listed as "missing" do not
+ * count, because their runs are cancelled at their replicas. */
 static bool lacks_live_node(const struct json *list)
 {
     const struct json *partial = json_get(list, "partial");
@@ -261,25 +224,19 @@ static bool lacks_live_node(const struct json *list)
     return partial != NULL && partial->count > (missing != NULL ? missing->count : 0);
 }
 
-static void live_came(struct iron_call *c)
+static void on_all_cancelled(struct iron_call *c)
 {
-    struct cancelling *x = c->state;
-
     if (!iron_agreed(c)) {
         return;
     }
-    x->len = c->done = 0;
-    for (const struct json *v = json_first(iron_reply(c), "runs");
-         v != NULL && x->len < RUNS_PER_ASK; v = v->next) {
-        x->len += ulid_parse(str_of(json_text(v, "id")), &x->ids[x->len]) == 0 ? 1 : 0;
+    if (lacks_live_node(iron_reply(c))) {
+        iron_say(c, 503, "not every node has answered: some tasks may not be cancelled");
+    } else {
+        iron_say(c, 200, "Cancelled");
     }
-    (void)str_copy(x->next, sizeof x->next, str_of(json_text(iron_reply(c), "next")));
-    x->partial = x->partial || lacks_live_node(iron_reply(c));
-    cancel_next(c);
 }
 
 void iron_code_cancel_all(struct iron_call *c)
 {
-    c->state = base_alloc(scope_of(c), sizeof(struct cancelling), NULL);
-    ask_live(c);
+    iron_ask(c, IRON_AS_CALLER, "POST", on_all_cancelled, "/v1/jobs/%s/cancel", c->job->name);
 }

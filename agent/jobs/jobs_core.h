@@ -101,7 +101,8 @@ enum job_event_type {
     JOB_EV_STARTED, /* id, attempt, start, started_us */
     JOB_EV_ENDED,   /* id, attempt, result */
     /* id, token: a user cancels the run. The ANSWER is 0, -ENOENT (not in memory), -EALREADY (has
-     * ended) or -EBUSY (too many cancel requests are pending). */
+     * ended) or -EBUSY (too many cancel requests are pending). If there is a `result`, a waiting
+     * run gets its detail. */
     JOB_EV_CANCEL,
     /* run (the stored, ended record), token: a user asks for a retry. The ANSWER is 0, -EBUSY (not
      * ended or not yet stored), -EALREADY (succeeded), -ERANGE (no attempts left), -ENOBUFS, … */

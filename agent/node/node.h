@@ -87,6 +87,7 @@ enum node_ask {
     NODE_ASK_CLAIM,     /* a key for the whole cluster */
     NODE_ASK_LEASE,     /* these are our tickets: which get a permit? (agent/lease/lease_wire.h) */
     NODE_ASK_ROOM,      /* keep what becomes free for this run */
+    NODE_ASK_HOLD,      /* start no run of this job: its cancel follows */
     NODE_ASK_LINK,      /* this run's payload is an output that you wrote */
     NODE_ASK_STEPS,     /* which records of this pipeline do you have? */
     NODE_ASK_PIPELINE,  /* cancel or retry this pipeline, or this step of it */

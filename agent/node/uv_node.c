@@ -156,6 +156,7 @@ static const struct {
     [NODE_ASK_CLAIM] = { runs_serve_key_claim, true },
     [NODE_ASK_LEASE] = { runs_serve_permit_report, false },
     [NODE_ASK_PROBLEMS] = { node_asked_for_problems, false },
+    [NODE_ASK_HOLD] = { runs_serve_hold, false },
     [NODE_ASK_STEPS] = { pipelines_serve_steps, false },
     [NODE_ASK_PIPELINE] = { pipelines_serve_command, false },
     [NODE_ASK_ROOM] = { runs_serve_capacity_claim, false },

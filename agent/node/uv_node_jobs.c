@@ -324,6 +324,11 @@ static void on_job_to_delete(void *arg, int status, const struct job *job, bool 
     if (x->job == NULL) {
         base_out_of_memory("a job document");
     }
+    status = runs_end_pause_of_deleted_job(n, job->name, job->revision);
+    if (status != 0) {
+        on_job(q, status, NULL, false, false);
+        return;
+    }
     n->jobs->writing = true;
     status = table_remove(n->table, TABLE_JOB, str_of(job->name), change_step_done, x, NULL);
     n->jobs->writing = false;

@@ -1,7 +1,8 @@
 /*
  * Cancels all runs of a job that exist when the request arrives. The queue gets the cancels in
  * chunks, so that the store writes many in one transaction and other work can run in between.
- * Runs of absent owners that have a replica on this node are cancelled first.
+ * Runs of absent owners that have a replica on this node are cancelled first. Meanwhile the job is
+ * held (uv_hold.c), so that none of its runs starts.
  */
 #include <stdlib.h>
 
@@ -11,7 +12,7 @@
 enum { CHUNK = 512, LOOKS_MAX = 8 * CHUNK, REPLICAS_PAGE = 128 };
 
 /* The runs are cancelled in these rounds. Batches go first, or they would create new runs. Active
- * runs go last, or waiting runs would start in their place. */
+ * runs go last, or the waiting runs of a member that holds no job would start in their place. */
 enum round { ROUND_BATCHES, ROUND_WAITING, ROUND_AT_WORK, ROUND_OVER };
 
 struct cancelling {
@@ -19,6 +20,9 @@ struct cancelling {
     struct scope_defer go;
     char job[RUN_JOB_CAP];
     bool only_queued;
+    struct runs_hold *hold;
+    bool is_first;     /* the members' cancels follow this one */
+    uint64_t renew_ms; /* when to renew the members' holds */
     enum round round;
     size_t at;   /* index of the next id of this round */
     size_t len;  /* number of ids in this round */
@@ -35,10 +39,25 @@ struct cancelling {
     struct ulid *ids;
 };
 
+/* Returns false if the members' holds are still good, or not needed. Otherwise asks for them, and
+ * calls next(x) afterwards. */
+static bool renew_member_holds(struct cancelling *x, void (*next)(void *arg))
+{
+    struct node *n = x->query->node;
+
+    if (!x->is_first || loop_now_ms(n->loop) < x->renew_ms) {
+        return false;
+    }
+    x->renew_ms = loop_now_ms(n->loop) + RUNS_HOLD_MS / 2;
+    runs_hold_job_at_members(n, scope_of(x), x->job, next, x);
+    return true;
+}
+
 static void answer_with_counts(struct cancelling *x)
 {
     struct query *q = x->query;
 
+    runs_end_hold(x->hold);
     json_kv_obj(&q->json, "cancelled");
     json_kv_u64(&q->json, "runs", x->runs);
     json_kv_u64(&q->json, "batches", x->batches);
@@ -113,7 +132,7 @@ static void cancel_next_runs(void *arg)
 {
     struct cancelling *x = arg;
 
-    if (x->out != 0) {
+    if (x->out != 0 || renew_member_holds(x, cancel_next_runs)) {
         return;
     }
     if (x->chunk_len != 0) {
@@ -159,6 +178,7 @@ static void cancel_own_runs(struct cancelling *x)
     job_core_counts(queue, &counts);
     x->ids = scope_alloc(scope_of(x), (counts.live + 1) * sizeof x->ids[0], NULL);
     if (x->ids == NULL) {
+        runs_end_hold(x->hold);
         query_refuse(x->query, ANSWER_QUEUE_FULL, "out of memory");
         return;
     }
@@ -169,7 +189,7 @@ static void cancel_own_runs(struct cancelling *x)
 
 /* ---- runs of absent owners ---- */
 
-static void read_replicas(struct cancelling *x);
+static void read_replicas(void *arg);
 
 static void on_orphans_cancelled(void *arg, int status, struct runs_cancelled count)
 {
@@ -179,6 +199,7 @@ static void on_orphans_cancelled(void *arg, int status, struct runs_cancelled co
     x->batches += count.batches;
     x->took_over = x->took_over || count.runs + count.batches != 0;
     if (status != 0) {
+        runs_end_hold(x->hold);
         query_refuse(x->query, ANSWER_INTERNAL,
                      "the runs of absent nodes could not be cancelled: %s", err_name(status));
     } else if (x->more_replicas) {
@@ -211,10 +232,14 @@ static void on_replicas_read(void *arg, int status, const struct run *runs, size
     }
 }
 
-static void read_replicas(struct cancelling *x)
+static void read_replicas(void *arg)
 {
-    base_asked(job_store_all_replicas(x->query->node->store, scope_of(x), x->replica_owner,
-                                      x->replica, REPLICAS_PAGE, on_replicas_read, x));
+    struct cancelling *x = arg;
+
+    if (!renew_member_holds(x, read_replicas)) {
+        base_asked(job_store_all_replicas(x->query->node->store, scope_of(x), x->replica_owner,
+                                          x->replica, REPLICAS_PAGE, on_replicas_read, x));
+    }
 }
 
 /* Writes "absent": the nodes that this node knows to be down, from gossip or, if gossip has
@@ -243,8 +268,8 @@ static size_t write_absent_nodes(const struct node *n, struct json_w *w)
     return count;
 }
 
-void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_text_fn *fn,
-                     void *arg)
+void runs_cancel_job(struct node *n, struct str job, bool only_queued, bool is_first,
+                     answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
 
@@ -263,6 +288,8 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
     x->query = q;
     x->only_queued = only_queued;
     run_set_text(x->job, sizeof x->job, job);
+    x->is_first = is_first;
+    x->hold = runs_hold_job(n, x->job);
     json_w_begin(&q->json, &q->text);
     if (write_absent_nodes(n, &q->json) != 0) {
         read_replicas(x);

@@ -40,6 +40,16 @@ bool runs_is_job_paused(const struct node *n, const char *job)
            is_row_paused(row.value);
 }
 
+bool runs_is_job_held(const struct node *n, const char *job)
+{
+    LIST_EACH (l, &n->runs->holds) {
+        if (strcmp(LIST_ITEM(l, struct runs_hold, link)->job, job) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static struct str format_batch_key(char dst[KEY_CAP], struct ulid batch)
 {
     dst[0] = '/';
@@ -76,6 +86,15 @@ void runs_explain_pause(const struct node *n, struct run *run)
     }
 }
 
+void runs_update_queue_pause(struct node *n, const char *job)
+{
+    struct job_event ev = { .type = JOB_EV_PAUSE,
+                            .job = job,
+                            .paused = runs_is_job_paused(n, job) || runs_is_job_held(n, job) };
+
+    runs_process_job_event(n, &ev);
+}
+
 static void on_pause_row_changed(void *arg, const struct table_row_view *row,
                                  const struct table_row_view *old)
 {
@@ -83,14 +102,10 @@ static void on_pause_row_changed(void *arg, const struct table_row_view *row,
     struct node *n = arg;
     char job[RUN_JOB_CAP];
 
-    if (!str_ends(key, QUEUE) ||
-        str_copy(job, sizeof job, str_slice(key, 0, key.n - (sizeof(QUEUE) - 1))) != 0) {
-        return;
+    if (str_ends(key, QUEUE) &&
+        str_copy(job, sizeof job, str_slice(key, 0, key.n - (sizeof(QUEUE) - 1))) == 0) {
+        runs_update_queue_pause(n, job);
     }
-    struct job_event ev = { .type = JOB_EV_PAUSE,
-                            .job = job,
-                            .paused = row != NULL && is_row_paused(row->value) };
-    runs_process_job_event(n, &ev);
 }
 
 int runs_watch_pause_rows(struct node *n)

@@ -282,6 +282,7 @@ static int start_runs_subsystem(struct node *n, struct err *e)
     list_init(&r->remotes.list);
     list_init(&r->remotes.end_waits);
     list_init(&r->copies.list);
+    list_init(&r->holds);
     r->copies.on_event = runs_process_job_event;
     r->copies.on_refused = runs_failover_on_record_refused;
     r->copies.on_missing = runs_check_for_duplicate_run;
@@ -314,6 +315,7 @@ static int start_runs_subsystem(struct node *n, struct err *e)
     runs_core_set_policy(r->core, (enum route_policy)n->settings.routing.policy);
     executor_set_owner(n, &as_owner);
     rc = runs_watch_pause_rows(n);
+    rc = rc == 0 ? runs_deleted_jobs_start(n) : rc;
     rc = rc == 0 ? runs_tombstones_start(n) : rc;
     return rc == 0 ? runs_watch_peer_rows(n) : rc;
 }
@@ -333,6 +335,7 @@ static void tick_runs_subsystem(struct node *n)
     runs_publish_node_load(n);
     runs_rebalance_claims(n);
     runs_batches_tick(n);
+    runs_deleted_jobs_tick(n);
     runs_cancel_replaced_attempts(n);
     runs_limits_tick(n);
     runs_lease_tick(n);
@@ -410,8 +413,14 @@ static void on_job_changed(struct node *n, const struct job_news *news)
 
 static void on_job_deleted(struct node *n, const char *name)
 {
-    runs_drop_job_pause(n, name);
     runs_drop_cached_document(n, str_of(name));
+}
+
+static void on_run_adopted(struct node *n, const struct run *run)
+{
+    if (!run_is_ended(run) && runs_is_cancelled_by_deletion(n, run)) {
+        runs_schedule_deleted_job_search(n);
+    }
 }
 
 static void free_runs_subsystem(struct node *n)
@@ -442,6 +451,7 @@ const struct node_part runs_part = {
     .job = on_job_changed,
     .job_gone = on_job_deleted,
     .run_ended = runs_drop_batch_pause,
+    .adopted = on_run_adopted,
     .forget = runs_detach_request_callbacks,
     .release = free_runs_subsystem,
 };

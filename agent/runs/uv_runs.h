@@ -162,9 +162,11 @@ void runs_report_ended_twice(struct node *n, const struct problem_sink *sink);
 /* Cancels those unfinished runs and batches of a job that this node owns. When that is durable it
  * responds with {"absent": ["gamma"], "cancelled": {"runs": 12, "batches": 1}}. It has also
  * cancelled the runs of the absent nodes of which it has replicas. The job may have been deleted.
- */
-void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_text_fn *fn,
-                     void *arg);
+ * is_first: the caller asks the members next, so they must start no run of the job until then. */
+void runs_cancel_job(struct node *n, struct str job, bool only_queued, bool is_first,
+                     answer_text_fn *fn, void *arg);
+/* Serves POST /v1/peer/hold (uv_hold.c). */
+void runs_serve_hold(struct node *n, struct query *q, struct str from, struct str body);
 
 /* ---- uv_progress.c ---- */
 
@@ -218,6 +220,13 @@ void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid i
 bool runs_is_batch_run_yet_to_create(const struct node *n, struct ulid id, uint32_t index);
 /* Is this batch, or the batch that this run belongs to, paused? */
 bool runs_is_batch_paused(const struct node *n, const struct run *run);
+
+/* ---- uv_deleted_job.c ---- */
+
+/* Call this just before the job's row is removed. If the job is paused, no run of this or an
+ * earlier revision starts any more, on any node. Fails as table_write() does, and then changes
+ * nothing. */
+int runs_end_pause_of_deleted_job(struct node *n, const char *job, uint32_t revision);
 
 /* ---- uv_quota.c ---- */
 

@@ -127,6 +127,9 @@ struct runs {
     struct runs_quotas *quotas;           /* uv_quota.c */
     struct runs_tombstones *tombstones;   /* uv_tombstones.c */
     struct runs_ended_twice *ended_twice; /* uv_ended_twice.c; NULL until a run has */
+
+    struct runs_deleted_jobs *deleted_jobs; /* uv_deleted_job.c */
+    struct list holds;                      /* uv_hold.c */
 };
 
 static inline struct job_core *get_run_queue(const struct node *n)
@@ -165,10 +168,45 @@ void runs_drop_batch_pause(struct node *n, const struct run *run);
 void runs_explain_pause(const struct node *n, struct run *run);
 /* Removes the pause of a job that was deleted. */
 void runs_drop_job_pause(struct node *n, const char *job);
+bool runs_is_job_held(const struct node *n, const char *job); /* see uv_hold.c */
+/* Tells the queue whether the job is paused or held now. */
+void runs_update_queue_pause(struct node *n, const char *job);
+
+/* -- uv_deleted_job.c, uv_deleted_job_row.c -- */
+#define RUNS_DELETED_JOB_SUFFIX ":deleted" /* of the row's key */
+#define RUNS_DELETED_JOB_DETAIL "its job was deleted while it was paused"
+int runs_deleted_jobs_start(struct node *n);
+void runs_deleted_jobs_tick(struct node *n);
+int runs_write_deleted_job_row(struct node *n, const char *job, uint32_t revision);
+/* Must this run or batch start no further attempt, because its job was deleted while paused? */
+bool runs_is_cancelled_by_deletion(const struct node *n, const struct run *run);
+/* Makes the next tick cancel such runs. */
+void runs_schedule_deleted_job_search(struct node *n);
+
+/* -- uv_hold.c -- */
+enum { RUNS_HOLD_MS = 10000 };
+struct runs_hold {
+    struct list link; /* in runs.holds */
+    struct scope_hook unlink;
+    struct node *node;
+    struct scope_timer lapse;
+    bool awaits_cancel; /* a member has asked for it, and its cancel has not arrived yet */
+    char job[RUN_JOB_CAP];
+};
+/* This node starts no run of the job until runs_end_hold(). A hold that a member has asked for
+ * passes to the caller. */
+struct runs_hold *runs_hold_job(struct node *n, const char *job);
+void runs_end_hold(struct runs_hold *h);
+/* Makes the members hold the job until their cancel of its runs, for RUNS_HOLD_MS at most. Calls fn
+ * from the loop when all have responded or timed out. */
+void runs_hold_job_at_members(struct node *n, struct scope *scope, const char *job,
+                              void (*fn)(void *arg), void *arg);
 
 /* -- uv_batch.c -- */
 void runs_batches_init(struct node *n);
 void runs_batches_tick(struct node *n);
+/* Is this a run of a batch that is cancelling its runs? */
+bool runs_is_cancelled_by_batch(const struct node *n, const struct run *run);
 /* Handles JOB_FX_PLACE for a batch: starts it on this node. */
 void runs_start_batch(struct node *n, const struct run *run);
 /* Returns how many runs of this run's batch could start now, with lines that are not runs yet; 0 if

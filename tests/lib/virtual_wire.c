@@ -242,6 +242,7 @@ static void ask(struct exchange *x, struct str what)
         [NODE_ASK_CLAIM] = "claim",
         [NODE_ASK_LEASE] = "lease",
         [NODE_ASK_ROOM] = "room",
+        [NODE_ASK_HOLD] = "hold",
         [NODE_ASK_LINK] = "link",
         [NODE_ASK_STEPS] = "steps",
         [NODE_ASK_PIPELINE] = "pipeline",

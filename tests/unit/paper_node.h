@@ -270,8 +270,8 @@ void runs_set_job_paused(struct node *n, const struct caller *caller, struct str
 {
 }
 
-void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_text_fn *fn,
-                     void *arg)
+void runs_cancel_job(struct node *n, struct str job, bool only_queued, bool is_first,
+                     answer_text_fn *fn, void *arg)
 {
     fn(arg, NULL, STR("{\"cancelled\":{\"runs\":0,\"batches\":0}}"));
 }

@@ -291,6 +291,7 @@ void api_job_cancel(struct api_call *c)
     } else if (!only_queued && c->head->query.n != 0) {
         api_fail(c, 400, "bad_request", "query parameter 'state' takes only 'queued'");
     } else {
-        runs_cancel_job(c->api->node, str_of(c->param), only_queued, api_answer_all, c);
+        runs_cancel_job(c->api->node, str_of(c->param), only_queued, !api_is_hop(c), api_answer_all,
+                        c);
     }
 }

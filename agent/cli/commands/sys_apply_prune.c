@@ -57,7 +57,8 @@ static int keep_jobs(struct cli_ctx *ctx, const struct json *page, void *arg, st
     return 0;
 }
 
-/* The waiting runs of a deleted job still start, and a pause ends with its job. */
+/* The waiting runs of a deleted job still start, unless it is paused: then they are cancelled. A
+ * deploy does not decide that for the user who has paused the job. */
 static int check_waiting_runs(struct cli_ctx *ctx, const struct cli_document *d, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -71,7 +72,7 @@ static int check_waiting_runs(struct cli_ctx *ctx, const struct cli_document *d,
     if (json_flag(json_root(d->doc), "queue_paused")) {
         return err_say(
             e, -EBUSY,
-            "job '%s' is paused, and deleting it would start its waiting runs: first 'agent cancel --all -j %s', or resume it",
+            "job '%s' is paused and has waiting runs: first 'agent cancel --all -j %s', or resume it",
             d->name, d->name);
     }
     return cli_fail(

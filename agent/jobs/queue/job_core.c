@@ -693,7 +693,7 @@ static void on_cancel(struct job_core *c, const struct job_event *ev)
         return;
     }
     if (is_phase(e, JOB_PH_WAITING) || is_phase(e, JOB_PH_DELAYED)) {
-        end_waiting(c, e, RUN_REASON_CANCELLED, "");
+        end_waiting(c, e, RUN_REASON_CANCELLED, ev->result != NULL ? ev->result->detail : "");
         ask(e, ev->token, e->end_seq);
         return;
     }

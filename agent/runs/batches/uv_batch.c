@@ -174,6 +174,15 @@ static void finish_batch(struct runs_batch *b)
         report_batch_end(b, RUN_REASON_SANDBOX, detail);
         return;
     }
+    if (!progress_has_batch_succeeded(p) &&
+        p->counts[RUN_SUCCEEDED] + progress_count_failed(p) < p->len &&
+        runs_is_cancelled_by_deletion(b->node, &b->run)) {
+        /* Without the cancel, the queue would take the batch for lost. */
+        runs_process_job_event(b->node,
+                               &(struct job_event){ .type = JOB_EV_CANCEL, .id = b->run.id });
+        report_batch_end(b, RUN_REASON_CANCELLED, RUNS_DELETED_JOB_DETAIL);
+        return;
+    }
     if (!progress_has_batch_succeeded(p)) {
         (void)snprintf(detail, sizeof detail, "%u of %u runs did not succeed",
                        p->len - p->counts[RUN_SUCCEEDED], p->len);
@@ -488,13 +497,19 @@ static bool is_batch_paused(const struct runs_batch *b)
     return loop_now_ms(b->node->loop) < b->pause_ms || b->node->runs->batches.forgetting != 0;
 }
 
+static bool must_cancel_runs(const struct runs_batch *b)
+{
+    return b->cancelled ||
+           (b->ready && b->progress.rules.stop_now && progress_is_stop_rule_met(&b->progress));
+}
+
 static void submit_next_runs(struct runs_batch *b)
 {
     struct progress *p = &b->progress;
-    bool enough = progress_is_stop_rule_met(p);
 
-    p->stopped = p->stopped || enough || b->cancelled;
-    if (!b->swept && (b->cancelled || (enough && p->rules.stop_now))) {
+    p->stopped = p->stopped || progress_is_stop_rule_met(p) || b->cancelled ||
+                 runs_is_cancelled_by_deletion(b->node, &b->run);
+    if (!b->swept && must_cancel_runs(b)) {
         cancel_remaining_runs(b);
     }
     for (uint32_t capacity = progress_count_free_run_slots(p); capacity > 0 && !is_batch_paused(b);
@@ -735,6 +750,13 @@ static struct runs_batch *batch_new(struct node *n, const struct run *run)
 void runs_start_batch(struct node *n, const struct run *run)
 {
     schedule_batch_advance(batch_new(n, run));
+}
+
+bool runs_is_cancelled_by_batch(const struct node *n, const struct run *run)
+{
+    const struct runs_batch *b = run_is_of_batch(run) ? find_batch(n, run_batch(run)) : NULL;
+
+    return b != NULL && must_cancel_runs(b);
 }
 
 uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run)

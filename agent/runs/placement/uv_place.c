@@ -19,6 +19,7 @@
 #include "agent/jobs/job_demand.h"
 #include "agent/jobs/uv_store_health.h"
 #include "agent/runs/leases/uv_limits.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -114,6 +115,13 @@ static void end_placement_with_event(struct runs_placing *p, enum job_event_type
 
     (void)scope_end(scope_of(p));
     runs_process_job_event(n, &ev);
+}
+
+/* The queue needs the cancel first, or it would take the attempt for lost, and try again. */
+static void end_placement_as_cancelled(struct runs_placing *p, const char *why)
+{
+    runs_process_job_event(p->node, &(struct job_event){ .type = JOB_EV_CANCEL, .id = p->run.id });
+    end_placement_with_event(p, JOB_EV_REFUSED, RUN_REASON_CANCELLED, why);
 }
 
 /* Ends the placement because no node takes the run now (JOB_EV_NO_ROOM) or ever (JOB_EV_REFUSED).
@@ -344,11 +352,15 @@ static void decide_placement(struct runs_placing *p)
 
 static void place_run(struct runs_placing *p)
 {
-    bool has_waited = p->tries != 0 || p->programs_until_ms != 0 || p->probe_rounds != 0;
     struct run now;
 
-    if (has_waited && job_core_run(get_run_queue(p->node), p->run.id, &now) && now.cancel_asked) {
+    if (job_core_run(get_run_queue(p->node), p->run.id, &now) && now.cancel_asked) {
         abandon_placement(p, JOB_EV_NO_ROOM, ""); /* the queue then ends the run as cancelled */
+    } else if (runs_is_cancelled_by_batch(p->node, &p->run)) {
+        CODE_PROBE(placement_of_cancelled_batch);
+        end_placement_as_cancelled(p, "");
+    } else if (runs_is_job_held(p->node, p->run.job)) {
+        requeue_run(p, (struct job_event){ .lapsed = true });
     } else if (runs_has_permit_expired(p->node, p->run.id, p->run.attempt)) {
         requeue_run(p, (struct job_event){ .lapsed = true });
     } else if (!awaits_image_inspection(p)) {
@@ -376,6 +388,9 @@ static void try_placement(void *arg)
         requeue_run(p, (struct job_event){ .paused = true });
     } else if (p->run.replica_nodes_len != 0 && job_store_is_stuck(n->store)) {
         abandon_placement(p, JOB_EV_NO_ROOM, "");
+    } else if (runs_is_cancelled_by_deletion(n, &p->run)) {
+        CODE_PROBE(placement_of_deleted_job);
+        end_placement_as_cancelled(p, RUNS_DELETED_JOB_DETAIL);
     } else if (run_read_refusal(&p->run, NULL) != RUN_REASON_NONE) {
         end_placement_with_event(p, JOB_EV_REFUSED, run_read_refusal(&p->run, why), why);
     } else if (runs_is_larger_than_quota(n, &p->run, why)) {
