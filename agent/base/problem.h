@@ -36,6 +36,7 @@
     ROW(MEMORY_TAKEN, "memory_taken", NODE, INFO, "top -o %MEM on {}") \
     ROW(RETENTION_EXCEEDED, "retention_exceeded", NODE, WARNING, "agent runs") \
     ROW(CALLBACK_BACKLOG, "callback_backlog", NODE, WARNING, "agent callback ls") \
+    ROW(KEYS_DROPPED, "keys_dropped", NODE, WARNING, "raise store.retention_bytes or store.retention") \
     ROW(CERTIFICATE_ENDS, "certificate_ends", NODE, WARNING, "agent ca issue") \
     ROW(CERTIFICATE_ENDED, "certificate_ended", NODE, CRITICAL, "agent ca issue") \
     ROW(BROKER_UNREACHABLE, "broker_unreachable", NODE, WARNING, "agent trigger ls") \

@@ -47,6 +47,8 @@ enum {
     JOB_STORE_ATTEMPT_BYTES = 16384, /* the directory of each attempt that started */
     /* replaces that directory's estimate if the output is small enough for a database row */
     JOB_STORE_ROW_BYTES = 1024,
+    /* Retention leaves tombstones for this many runs whose idempotency keys still hold. */
+    JOB_STORE_EXPIRED_MAX = 1000000,
 };
 
 struct job_retention {
@@ -56,6 +58,7 @@ struct job_retention {
     /* The limit on the payloads, outputs and logs of all ended runs together. The oldest runs are
      * deleted first, whatever their state. 0: no limit. */
     uint64_t bytes;
+    uint64_t expired_max; /* for tests; 0: JOB_STORE_EXPIRED_MAX */
 };
 
 struct job_store_config {
@@ -372,6 +375,7 @@ struct job_store_counters {
     uint64_t commit_us;   /* total time spent in COMMIT */
     uint64_t commit_max_us;
     uint64_t excess_bytes; /* of own runs, which retention last had to keep beyond its limit */
+    uint64_t dropped_keys; /* tombstones of keys that went early, at JOB_STORE_EXPIRED_MAX */
     size_t pending;
 };
 void job_store_counters(const struct job_store *s, struct job_store_counters *ret);

@@ -17,7 +17,8 @@ static inline struct ulid job_get_last_id(const struct run *run)
  * had no record of that run. */
 int job_store_delete_runs(struct job_store *s, struct scope *scope, const struct run *tombstone,
                           int64_t deleted_us, job_store_gone_fn *fn, void *arg);
-/* Reads the tombstone that covers this id. spec is NULL. -ENOENT. */
+/* Reads the tombstone that covers this id, or else the one that retention has left for the run's
+ * idempotency key. spec is NULL. -ENOENT. */
 int job_store_get_tombstone(struct job_store *s, struct scope *scope, struct ulid id,
                             job_store_run_fn *fn, void *arg);
 /* Gives -EBUSY if the run, or a run of this batch, is unfinished or has an open outbox. */

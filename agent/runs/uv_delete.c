@@ -9,10 +9,10 @@
 #include <stdio.h>
 
 #include "agent/base/uv_tenants.h"
+#include "agent/jobs/tombstone.h"
 #include "agent/jobs/uv_store_tombstones.h"
 #include "agent/runs/uv_runs_internal.h"
 
-#define KEPT_MEMBERS "id job trigger state reason exit_code attempt epoch created_at ended_at batch"
 #define NOT_ENDED "the run has not ended: cancel it first"
 
 enum { RECORD_MAX = 64 * 1024 };
@@ -28,29 +28,6 @@ static void respond_with_store_error(struct query *q, int status)
 {
     q->error = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
     query_text(q);
-}
-
-static void format_tombstone(const struct run *run, struct buf *out)
-{
-    AUTO_BUF struct buf record = BUF_INIT(RECORD_MAX);
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct json_w w;
-
-    json_w_init(&w, &record, false);
-    run_to_json(&w, run);
-    if (json_parse(record.data, record.len, NULL, &doc, NULL) != 0) {
-        base_out_of_memory("a tombstone");
-    }
-    json_w_begin(&w, out);
-    JSON_EACH (member, json_root(doc)) {
-        if (str_among(member->key, KEPT_MEMBERS)) {
-            json_kv_value(&w, member->key.p, member);
-        }
-    }
-    json_w_end(&w);
-    if (buf_error(out) != 0) {
-        base_out_of_memory("a tombstone");
-    }
 }
 
 static void on_tombstone_written(void *arg, int status)
@@ -72,7 +49,9 @@ static void write_tombstone(struct deletion *d)
     struct err e = { .code = 0 };
 
     (void)snprintf(d->key, sizeof d->key, "%s/%s", d->run.job, base_id_text(d->run.id, id));
-    format_tombstone(&d->run, &value);
+    if (job_write_tombstone(&d->run, &value) != 0) {
+        base_out_of_memory("a tombstone");
+    }
     const struct str key = str_of(d->key);
     int rc = base_rows_admit(n, d->caller.prefix, TABLE_DELETED, key, value.len, &e);
     rc = rc != 0 ? rc

@@ -13,6 +13,7 @@ enum {
     FIRST_MS = 2000, /* delay of the first check after the start */
     EVERY_MS = 1000,
     MINUTE_MS = 60000,
+    KEY_MS = JOB_STORE_KEY_HOURS * 3600 * 1000,
     SWEEP_ROUNDS = 60, /* minutes between two sweeps of unused image layers */
     /* interval for marking the images of waiting runs as used; the image store keeps a used image
      * for an hour */
@@ -30,6 +31,8 @@ struct runs_retention {
     uint64_t minute_ms; /* when the once-a-minute work was last done */
     unsigned rounds;
     uint64_t uses_ms; /* when the images of waiting runs were last marked as used */
+    /* the store's count of idempotency keys that it has dropped early, and when that last grew */
+    uint64_t dropped_keys, dropped_keys_ms;
 };
 
 /* A pool job that removes the outputs which peers uploaded for deleted runs. They may be large. */
@@ -112,6 +115,18 @@ void runs_retention_drop_replica(struct node *n, const struct run *run)
     runs_retention_remove_files(n, &gone, 1);
 }
 
+static void count_dropped_keys(struct node *n, uint64_t total)
+{
+    struct runs_retention *x = n->runs->retention;
+
+    if (total != x->dropped_keys) {
+        telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("keys"),
+                        total - x->dropped_keys);
+        x->dropped_keys = total;
+        x->dropped_keys_ms = loop_now_ms(n->loop);
+    }
+}
+
 static void on_runs_deleted(void *arg, int status, const struct job_store_gone *gone, size_t len,
                             bool more)
 {
@@ -126,6 +141,7 @@ static void on_runs_deleted(void *arg, int status, const struct job_store_gone *
     job_store_counters(n->store, &counters);
     n->runs->retention->commits = counters.commits;
     n->runs->retention->more = more;
+    count_dropped_keys(n, counters.dropped_keys);
     runs_delete_next_expired_runs(n);
 }
 
@@ -155,6 +171,7 @@ void runs_delete_next_expired_runs(struct node *n)
 
 void runs_report_retention_over_limit(struct node *n, const struct problem_sink *sink)
 {
+    const struct runs_retention *x = n->runs->retention;
     const char *name = n->settings.node.name;
     struct job_store_counters counters;
 
@@ -164,6 +181,12 @@ void runs_report_retention_over_limit(struct node *n, const struct problem_sink 
             sink, (struct problem){ PROBLEM_RETENTION_EXCEEDED, .subject = str_of(name) },
             "%s keeps %llu bytes beyond store.retention_bytes, for unfinished batches, pipelines and call-backs",
             name, (unsigned long long)counters.excess_bytes);
+    }
+    if (x->dropped_keys != 0 && loop_now_ms(n->loop) - x->dropped_keys_ms < KEY_MS) {
+        problem_report(sink, (struct problem){ PROBLEM_KEYS_DROPPED, .subject = str_of(name) },
+                       "%s forgets idempotency keys early: its retention has deleted more than %d "
+                       "runs with keys within a day",
+                       name, JOB_STORE_EXPIRED_MAX);
     }
 }
 

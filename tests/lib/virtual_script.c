@@ -124,6 +124,19 @@ void script_set_minority_wait(uint64_t seconds)
     virtual_cluster_reload(&cluster.settings);
 }
 
+void script_set_retention(uint64_t seconds, uint64_t bytes)
+{
+    cluster.settings.store.retention_ms = seconds * 1000;
+    cluster.settings.store.retention_bytes = bytes;
+    virtual_cluster_reload(&cluster.settings);
+}
+
+void script_set_table_tombstone(uint64_t seconds)
+{
+    cluster.settings.table.tombstone_ms = seconds * 1000;
+    virtual_cluster_reload(&cluster.settings);
+}
+
 size_t script_host_of(uint32_t node_id)
 {
     size_t host = 0;
@@ -210,7 +223,9 @@ static void on_answer(void *arg, const struct answer_error *error, const struct 
 
 void script_submit(size_t host, const char *key, struct script_answer *ret)
 {
-    const struct runs_submit_args args = { .job = STR("job"), .idempotency_key = str_of(key) };
+    const struct runs_submit_args args = { .job = STR("job"),
+                                           .idempotency_key = str_of(key),
+                                           .request_hash = { key[0] != '\0' } };
     struct virtual_host *was = virtual_be(&virtual_hosts[host]);
 
     memset(ret, 0, sizeof *ret);
@@ -240,6 +255,19 @@ struct run script_accept(size_t host, const char *key)
     struct script_answer answer;
 
     script_submit(host, key, &answer);
+    return await_acceptance(&answer);
+}
+
+struct run script_accept_delayed(size_t host, unsigned seconds)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+    struct script_answer answer = { .came = false };
+    char options[32];
+
+    (void)snprintf(options, sizeof options, "{\"delay\":\"%us\"}", seconds);
+    const struct runs_submit_args args = { .job = STR("job"), .document = str_of(options) };
+    runs_submit(virtual_hosts[host].node, &args, on_answer, &answer);
+    (void)virtual_be(was);
     return await_acceptance(&answer);
 }
 

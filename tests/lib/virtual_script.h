@@ -34,6 +34,9 @@ extern struct script_seen script_seen;
 void script_begin(const struct script_cluster *opt);
 void script_set_repair_after(uint64_t seconds);
 void script_set_minority_wait(uint64_t seconds);
+/* Set store.retention and store.retention_bytes (0: no limit), and table.tombstone. */
+void script_set_retention(uint64_t seconds, uint64_t bytes);
+void script_set_table_tombstone(uint64_t seconds);
 void script_pass(uint64_t seconds);
 
 /* Lets time pass until the condition holds. Ends the program after SCRIPT_AWAIT_S. */
@@ -50,6 +53,7 @@ void script_submit(size_t host, const char *key, struct script_answer *ret);
 void script_cancel(size_t host, struct ulid id, struct script_answer *ret);
 /* Submits a run, and waits until it is accepted. */
 struct run script_accept(size_t host, const char *key);
+struct run script_accept_delayed(size_t host, unsigned seconds);
 /* The same for a batch, with a document such as {"count": 4}. */
 struct run script_accept_batch(size_t host, const char *document);
 /* The programs that run on that host exit. */

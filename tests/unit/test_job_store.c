@@ -10,6 +10,7 @@
 
 #include "agent/jobs/jobs.h"
 #include "agent/jobs/uv_store.h"
+#include "agent/jobs/uv_store_tombstones.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
 #include "tests/lib/cases.h"
@@ -390,6 +391,42 @@ TEST(retention_is_by_age_and_bytes)
     assert_int_equal(f->stats.runs, 4);
     assert_int_equal(f->stats.kept_bytes, 2 * EACH);
     assert_int_equal(get(f, r[9].id), 0);
+    unmake(f);
+}
+
+TEST(keys_outlast_their_runs_for_a_day_and_up_to_a_cap)
+{
+    static const char *const keys[] = { "a", "b", "c" };
+    const int64_t later_us = T0 + (int64_t)25 * 3600 * 1000000;
+    struct fixture *f = make();
+    struct job_store_counters counters;
+    struct run r[ARRAY_LEN(keys)];
+
+    for (size_t i = 0; i < ARRAY_LEN(r); i++) {
+        r[i] = new_run(f, "j", T0);
+        r[i].request_hash[0] = 1;
+        assert_int_equal(accept_run(f, &r[i], keys[i]), 0);
+        finish(&r[i], RUN_SUCCEEDED, T0 + 1 + (int64_t)i);
+        assert_int_equal(put(f, &r[i], NULL), 0);
+    }
+    job_store_set_retention(f->s, &(struct job_retention){ .bytes = 1, .expired_max = 2 });
+    (void)job_store_retain(f->s, NULL, T0 + 1000000, STR(""), on_gone, f);
+    await(f, 1);
+    assert_int_equal(f->n, ARRAY_LEN(r));
+    for (size_t i = 0; i < ARRAY_LEN(r); i++) {
+        struct run again = new_run(f, "j", T0 + 2000000);
+        again.request_hash[0] = 1;
+        assert_int_equal(accept_run(f, &again, keys[i]), 0);
+        assert_int_equal(f->replayed, i != 0);
+        assert_true(i == 0 || (f->run.is_deleted && ulid_eq(f->run.id, r[i].id)));
+    }
+    (void)job_store_retain(f->s, NULL, later_us, STR(""), on_gone, f);
+    await(f, 1);
+    (void)job_store_get_tombstone(f->s, NULL, r[2].id, on_run, f);
+    await(f, 1);
+    assert_int_equal(f->status, -ENOENT);
+    job_store_counters(f->s, &counters);
+    assert_int_equal(counters.dropped_keys, 1);
     unmake(f);
 }
 

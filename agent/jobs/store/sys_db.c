@@ -96,6 +96,8 @@ static const char beside[] =
     "CREATE TABLE IF NOT EXISTS tombstone("
     " id BLOB NOT NULL PRIMARY KEY, last BLOB NOT NULL, deleted INTEGER NOT NULL,"
     " record TEXT NOT NULL);"
+    /* Tombstones that retention leaves for idempotency keys (sys_db_expired.c). */
+    "CREATE TABLE IF NOT EXISTS expired(id BLOB NOT NULL PRIMARY KEY, record TEXT NOT NULL);"
     /* The runs whose large files this node keeps for another owner, and the node that has last
      * confirmed those files (0: none). */
     "CREATE TABLE IF NOT EXISTS large_files("
@@ -117,10 +119,10 @@ static const char beside[] =
 #define IS_SPARED \
     "(k.batch IS NOT NULL AND " BATCH_IS_OPEN " OR EXISTS (SELECT 1 FROM step s" \
     " WHERE s.id = coalesce(k.batch, k.id) AND " ROOT_IS_OPEN "))"
-/* The idempotency keys k whose run r, or its tombstone t, is in the store. */
+/* The idempotency keys k whose run r, or its tombstone t or x, is in the store. */
 #define FROM_KEYS \
     " FROM request_key k LEFT JOIN run r ON r.id = k.run LEFT JOIN tombstone t ON t.id = k.run" \
-    " WHERE coalesce(r.id, t.id) IS NOT NULL"
+    " LEFT JOIN expired x ON x.id = k.run WHERE coalesce(r.id, t.id, x.id) IS NOT NULL"
 #define FROM_RUNS " FROM run r LEFT JOIN card k ON k.owner = 0 AND k.id = r.id"
 
 static const char *const statements[JOB_ST_COUNT_] = {
@@ -166,8 +168,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_TOTAL_GET] = "SELECT value FROM total WHERE name = ?",
     [JOB_ST_TOTAL_ADD] = "INSERT INTO total(name, value) VALUES(?,?) ON CONFLICT DO"
                          " UPDATE SET value = value + excluded.value",
-    [JOB_ST_KEY_GET] =
-        "SELECT k.hash, coalesce(r.record, t.record)" FROM_KEYS " AND k.key = ? AND k.created > ?",
+    [JOB_ST_KEY_GET] = "SELECT k.hash, coalesce(r.record, t.record, x.record)" FROM_KEYS
+                       " AND k.key = ? AND k.created > ?",
     [JOB_ST_KEY_PUT] =
         "INSERT OR REPLACE INTO request_key(key, hash, run, created) VALUES(?,?,?,?)",
     [JOB_ST_KEY_OF_RUN] =
@@ -297,6 +299,12 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_TOMBSTONE_GET] = "SELECT record FROM tombstone WHERE last >= ?1"
                              " AND id = (SELECT max(id) FROM tombstone WHERE id <= ?1)",
     [JOB_ST_TOMBSTONE_OLD] = "DELETE FROM tombstone WHERE deleted < ?",
+    [JOB_ST_EXPIRED_PUT] = "INSERT OR REPLACE INTO expired VALUES(?,?)",
+    [JOB_ST_EXPIRED_GET] = "SELECT record FROM expired WHERE id = ?",
+    [JOB_ST_EXPIRED_OLD] =
+        "DELETE FROM expired WHERE id IN (SELECT id FROM expired WHERE id < ? LIMIT ?)",
+    [JOB_ST_EXPIRED_SURPLUS] =
+        "DELETE FROM expired WHERE rowid <= (SELECT max(rowid) FROM expired) - ?",
     [JOB_ST_RANGE_ATTEMPTS] =
         "SELECT id, attempt FROM run WHERE id BETWEEN ?1 AND ?2 UNION ALL"
         " SELECT id, json_extract(record, '$.attempt') FROM copy WHERE id BETWEEN ?1 AND ?2",

@@ -9,6 +9,7 @@
  *   sys_db_job.c            job documents, statistics, retention
  *   sys_db_evict.c          which runs retention deletes first
  *   sys_db_tombstone.c      runs that a user has deleted
+ *   sys_db_expired.c        runs that retention has deleted while their keys hold
  *   sys_db_replica.c        replicas of other nodes' runs, claims of keys
  *   sys_db_outbox.c         the outboxes of runs
  *   sys_db_outbox_import.c  imports the pending work of release 0.3.0 into outboxes
@@ -133,6 +134,10 @@ enum job_db_statement {
     JOB_ST_TOMBSTONE_PUT,
     JOB_ST_TOMBSTONE_GET,
     JOB_ST_TOMBSTONE_OLD,
+    JOB_ST_EXPIRED_PUT,
+    JOB_ST_EXPIRED_GET,
+    JOB_ST_EXPIRED_OLD,
+    JOB_ST_EXPIRED_SURPLUS,
     JOB_ST_RANGE_ATTEMPTS,
     JOB_ST_RANGE_OPEN,
     JOB_ST_COUNT_
@@ -183,6 +188,7 @@ struct job_db {
         int64_t until_us, bytes;
     } spared[JOB_DB_TOTALS];
     uint64_t excess_bytes; /* see job_store_counters */
+    uint64_t dropped_keys; /* by the last job_db_trim_expired_runs() */
     /* Bytes for each tenant (sys_db_evict.c); NULL: not counted yet. */
     struct job_db_shares *shares[JOB_DB_TOTALS];
 };
@@ -343,8 +349,9 @@ int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);
 int job_db_keys(struct job_db *db, enum job_db_statement which, struct str after, int64_t now_us,
                 struct buf *out);
 int job_db_read_key(struct job_db *db, const struct ulid *run, int64_t created_us, struct buf *out);
-int job_db_retain_replicas(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
-                           struct job_store_gone *gone, size_t limit, size_t *ret_n);
+int job_db_retain_replicas(struct job_db *db, int64_t now_us, int64_t cutoff_us, uint64_t bytes,
+                           struct str tenants, struct job_store_gone *gone, size_t limit,
+                           size_t *ret_n);
 
 /* --- sys_db_placement.c: uv_store_replicas.h describes these operations --- */
 
@@ -426,5 +433,14 @@ int job_db_delete_covered(struct job_db *db, const struct run *tombstone,
 int job_db_delete_belongings(struct job_db *db, const struct job_store_gone *gone, size_t n);
 int job_db_find_open_run(struct job_db *db, const struct run *run, bool *ret_found);
 int job_db_expire_tombstones(struct job_db *db, int64_t before_us);
+
+/* --- runs that retention has deleted while their keys hold --- */
+
+/* Call before retention deletes a record. `get` is JOB_ST_RUN_GET or JOB_ST_REPLICA_GET. */
+int job_db_note_expired_run(struct job_db *db, enum job_db_statement get, const struct ulid *id,
+                            int64_t now_us);
+/* Deletes up to `limit` tombstones whose keys have ended, and all but the `most` last written. */
+int job_db_trim_expired_runs(struct job_db *db, int64_t now_us, uint64_t most, size_t limit,
+                             bool *ret_more);
 
 #endif

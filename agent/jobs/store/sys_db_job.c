@@ -356,12 +356,14 @@ static int64_t before(int64_t now_us, uint64_t age_ms)
     return age_ms != 0 && age_ms < (uint64_t)now_us / 1000 ? now_us - (int64_t)(age_ms * 1000) : 0;
 }
 
-static int delete_runs(struct job_db *db, const struct job_store_gone *gone, size_t n)
+static int delete_runs(struct job_db *db, const struct job_store_gone *gone, size_t n,
+                       int64_t now_us)
 {
     int r = 0;
 
     for (size_t i = 0; r == 0 && i < n; i++) {
-        r = job_db_delete_run(db, &gone[i].id);
+        r = job_db_note_expired_run(db, JOB_ST_RUN_GET, &gone[i].id, now_us);
+        r = r != 0 ? r : job_db_delete_run(db, &gone[i].id);
     }
     return r;
 }
@@ -399,18 +401,19 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
     if (r == 0 && n == 0 && is_over && tenants.n != 0) {
         r = job_db_evict(db, JOB_DB_KEPT, tenants, kept, (int64_t)keep->bytes, gone, limit, &n);
     }
-    r = r != 0 ? r : delete_runs(db, gone, n);
+    r = r != 0 ? r : delete_runs(db, gone, n, now_us);
     if (r == 0 && applies_limit && n < limit) {
         r = job_db_total(db, JOB_DB_KEPT, &kept);
         db->excess_bytes =
             is_over && kept > (int64_t)keep->bytes ? (uint64_t)kept - keep->bytes : 0;
     }
     r = r != 0 ? r
-               : job_db_retain_replicas(db, old.cutoff, keep->bytes, tenants, gone + n, limit - n,
-                                        &copies);
+               : job_db_retain_replicas(db, now_us, old.cutoff, keep->bytes, tenants, gone + n,
+                                        limit - n, &copies);
     r = r != 0 ? r : job_db_delete_belongings(db, gone, n + copies);
     r = r != 0 ? r : delete_keys(db, JOB_ST_KEY_OLD, now_us, limit, &more);
     r = r != 0 ? r : delete_keys(db, JOB_ST_CLAIM_OLD, now_us, limit, &more);
+    r = r != 0 ? r : job_db_trim_expired_runs(db, now_us, keep->expired_max, limit, &more);
     if (r == 0 && (now_us < db->rest_us || now_us - db->rest_us >= REST_US)) {
         r = job_db_bodies_retain(db, old.failed);
         r = r != 0 ? r : delete_rest(db, now_us);

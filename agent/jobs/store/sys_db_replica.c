@@ -447,8 +447,9 @@ int job_db_claim(struct job_db *db, struct str key, struct job_claim *c)
 
 /* ---- retention ---- */
 
-int job_db_retain_replicas(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
-                           struct job_store_gone *gone, size_t limit, size_t *ret_n)
+int job_db_retain_replicas(struct job_db *db, int64_t now_us, int64_t cutoff_us, uint64_t bytes,
+                           struct str tenants, struct job_store_gone *gone, size_t limit,
+                           size_t *ret_n)
 {
     int64_t kept = 0;
     size_t n = 0;
@@ -465,6 +466,7 @@ int job_db_retain_replicas(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
         struct run have;
         r = job_db_read_one(db, JOB_ST_REPLICA_GET, &gone[i].id, &have);
         gone[i].attempts = r == 0 ? have.attempt : 0;
+        r = r == 0 ? job_db_note_expired_run(db, JOB_ST_REPLICA_GET, &have.id, now_us) : r;
         r = r == 0 ? replica_delete(db, &have) : r;
     }
     *ret_n = n;

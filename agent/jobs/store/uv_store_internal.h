@@ -125,7 +125,7 @@ struct store_request {
     struct job_store_batched *batched;
     struct job_store_job_stats *job_stats;
     struct job_store_stats stats;
-    uint64_t excess_bytes;
+    uint64_t excess_bytes, dropped_keys;
 };
 
 struct store_lane {

@@ -658,6 +658,7 @@ static int retain_work(struct job_db *db, struct store_request *q)
                           &q->more);
 
     q->excess_bytes = db->excess_bytes;
+    q->dropped_keys = db->dropped_keys;
     return r != 0 ? r : job_db_index_rows_fill(db, &q->more);
 }
 
@@ -669,6 +670,7 @@ static void retain_done(struct job_store *s, struct store_request *q)
         job_store_forget_bodies(s, q->gone[i].id, q->gone[i].attempts);
     }
     s->counters.excess_bytes = q->excess_bytes;
+    s->counters.dropped_keys += ok ? q->dropped_keys : 0;
     q->fn.gone(q->arg, q->status, q->gone, ok ? q->n : 0, ok && q->more);
 }
 

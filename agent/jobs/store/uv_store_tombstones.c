@@ -56,7 +56,9 @@ int job_store_delete_runs(struct job_store *s, struct scope *scope, const struct
 
 static int read_tombstone(struct job_db *db, struct store_request *q)
 {
-    return job_db_read_one(db, JOB_ST_TOMBSTONE_GET, &q->id, q->runs);
+    const int r = job_db_read_one(db, JOB_ST_TOMBSTONE_GET, &q->id, q->runs);
+
+    return r == -ENOENT ? job_db_read_one(db, JOB_ST_EXPIRED_GET, &q->id, q->runs) : r;
 }
 
 static void report_tombstone(struct job_store *s, struct store_request *q)

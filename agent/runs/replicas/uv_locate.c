@@ -11,7 +11,8 @@ enum { AT_ONCE = 64, WHERE_MS = 2000 };
 struct locating {
     struct node *node;
     struct ulid id;
-    bool far; /* other members may be asked */
+    bool far;             /* other members may be asked */
+    bool takes_tombstone; /* a member's tombstone is reported if no member has a record */
     runs_locate_fn *fn;
     void *arg;
     struct asked *members; /* the members that were alive when the search began */
@@ -42,9 +43,14 @@ static void on_location_response(void *arg, const struct peer_call_end *end)
     struct run run;
     struct str have;
 
-    if (end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
-        json_str(json_get(json_root(doc), "have"), &have) && !str_eqs(have, "none") &&
-        run_from_json(json_get(json_root(doc), "run"), &run, NULL) == 0) {
+    const bool has_responded = end->rc == 0 &&
+                               json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
+                               json_str(json_get(json_root(doc), "have"), &have);
+    if (has_responded && x->takes_tombstone && !x->found &&
+        run_from_json(json_get(json_root(doc), "tombstone"), &run, NULL) == 0) {
+        x->run = run;
+    } else if (has_responded && !str_eqs(have, "none") &&
+               run_from_json(json_get(json_root(doc), "run"), &run, NULL) == 0) {
         bool owned = str_eqs(have, "run");
         /* Keep the winning record. With the same owner and epoch, the owner's record beats a
          * replica. */
@@ -74,7 +80,8 @@ static void query_member_for_run(struct node *n, struct scope *scope, const char
 static void query_next_members(struct locating *x)
 {
     if (x->answered == x->len) {
-        report_location(x, x->found ? x->name : NULL, x->found ? &x->run : NULL);
+        const bool has_record = x->found || x->run.is_deleted;
+        report_location(x, has_record ? x->name : NULL, has_record ? &x->run : NULL);
         return;
     }
     while (x->asked < x->len && x->asked - x->answered < AT_ONCE) {
@@ -112,13 +119,27 @@ static void on_local_record_read(void *arg, int status, const struct run *run, b
     }
 }
 
-void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, bool far,
-                     runs_locate_fn *fn, void *arg)
+static struct locating *create_search(struct node *n, struct scope *scope, struct ulid id,
+                                      runs_locate_fn *fn, void *arg)
 {
     struct locating *x = base_open(scope, sizeof(*x), NULL);
 
-    *x = (struct locating){ .node = n, .id = id, .far = far, .fn = fn, .arg = arg };
-    base_asked(job_store_get_known(n->store, scope_of(x), id, on_local_record_read, x));
+    *x = (struct locating){ .node = n, .id = id, .far = true, .fn = fn, .arg = arg };
+    return x;
+}
+
+static void read_local_record(struct locating *x)
+{
+    base_asked(job_store_get_known(x->node->store, scope_of(x), x->id, on_local_record_read, x));
+}
+
+void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, bool far,
+                     runs_locate_fn *fn, void *arg)
+{
+    struct locating *x = create_search(n, scope, id, fn, arg);
+
+    x->far = far;
+    read_local_record(x);
 }
 
 /* ---- has the run of a repeated idempotency key been accepted? ---- */
@@ -216,6 +237,7 @@ static void on_run_located(void *arg, const char *name, const struct run *run)
     }
     (void)str_copy(x->name, sizeof(x->name), str_of(name));
     x->run = *run;
+    CODE_PROBE_IF(claim_of_run_that_a_member_has_deleted, run->is_deleted);
     const struct member *owner = member_find_live_by_id(n, run_owner(run));
     bool may_go = run->state == RUN_QUEUED && run->placed_us == 0 && run->epoch == 1;
     if (may_go && owner != NULL) {
@@ -237,7 +259,9 @@ void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid i
     struct settling *x = base_open(scope, sizeof(*x), NULL);
 
     *x = (struct settling){ .node = n, .run.id = id, .fn = fn, .arg = arg };
-    runs_locate_run(n, scope_of(x), id, true, on_run_located, x);
+    struct locating *search = create_search(n, scope_of(x), id, on_run_located, x);
+    search->takes_tombstone = true;
+    read_local_record(search);
 }
 
 /* ---- for the API ---- */

@@ -5,7 +5,7 @@
  *   PUT  /v1/peer/copy        a large payload (uv_ahead.c) or file, ahead of its record
  *   POST /v1/peer/copies      a replica node asks an owner what became of these runs
  *   POST /v1/peer/where       does this node have a run? "run" (as its owner), "copy" (a replica),
- *                             "none" or "accepting"
+ *                             "none" (perhaps with the run's tombstone) or "accepting"
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -14,6 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "agent/jobs/uv_store_tombstones.h"
 #include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
@@ -488,11 +489,17 @@ static void respond_with_run_location(struct where *x, const char *have, const s
     json_kv_u64(&w, "v", 1);
     json_kv_cstr(&w, "have", have);
     if (run != NULL) {
-        json_w_key(&w, "run");
+        json_w_key(&w, run->is_deleted ? "tombstone" : "run");
         run_to_record(&w, run);
     }
     json_w_end(&w);
     query_text(x->query);
+}
+
+static void on_tombstone_read_for_location(void *arg, int status, const struct run *tombstone,
+                                           const struct job *spec)
+{
+    respond_with_run_location(arg, "none", tombstone);
 }
 
 static void on_record_read_for_location(void *arg, int status, const struct run *run, bool own)
@@ -501,6 +508,9 @@ static void on_record_read_for_location(void *arg, int status, const struct run 
 
     if (runs_is_acceptance_pending(x->node, x->id) || runs_claim_is_pending(x->node, x->id)) {
         respond_with_run_location(x, RUNS_ACCEPTING, NULL);
+    } else if (status == -ENOENT) {
+        base_asked(job_store_get_tombstone(x->node->store, scope_of(x), x->id,
+                                           on_tombstone_read_for_location, x));
     } else {
         respond_with_run_location(x, status != 0 ? "none" : own ? "run" : "copy", run);
     }
