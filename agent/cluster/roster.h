@@ -21,6 +21,7 @@ enum {
     ROSTER_NODES_MAX = 8192,
     ROSTER_TEXT_CAP = 128, /* buffer size for a zone, an address or a cluster id */
     ROSTER_ROW_BYTES = 2048,
+    ROSTER_STAMP_MS = 10 * 1000, /* the least time between two changes of a row's stored_us */
 };
 
 enum roster_state { ROSTER_SERVING, ROSTER_DRAINING, ROSTER_LEAVING, ROSTER_REMOVED };
@@ -35,6 +36,9 @@ struct roster_row {
     char zone[ROSTER_TEXT_CAP];
     char address[ROSTER_TEXT_CAP]; /* gossip address; "" until the node has found its cluster */
     int64_t joined_us; /* Unix time of the first row for this data directory; 0: unknown */
+    /* Unix time by which the node has last stored a run, a replica or a claim. Nobody reads it. It
+     * is written so that the table notices if the node's disk returns to an earlier state. */
+    int64_t stored_us;
     /* Two Unix times that another node writes while this row's node is away; 0: not yet. The first
      * is when the node had been missing for cluster.repair_after, so that its replicas stopped
      * counting. */
@@ -54,6 +58,9 @@ struct roster_identity {
     char cluster[ROSTER_TEXT_CAP];  /* the first cluster.id that was set; "": none */
     /* false: the data directory already had rows of the shared table when this file was created */
     bool began_empty;
+    /* Unix time at which the node found its data to be from a backup or a snapshot. 0: it is not,
+     * or the unfinished runs from that data have been checked. */
+    int64_t restored_us;
 };
 void roster_identity_write(struct buf *out, const struct roster_identity *id);
 int roster_identity_parse(struct str text, struct roster_identity *ret, struct err *e);

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "agent/cluster/uv_roster_internal.h"
+#include "common/code_probe.h"
 #include "common/sys/sys.h"
 
 enum { PATH_CAP = SETTINGS_PATH_MAX + 16 };
@@ -44,7 +45,13 @@ static void store_identity(const struct node *n, const struct roster_identity *i
     }
 }
 
-int roster_load_or_create_identity(struct node *n, struct roster_identity *ret, struct err *e)
+static uint64_t draw_disk_id(struct roster *r)
+{
+    r->has_new_disk_id = true;
+    return sys_random_u64() >> 12 | 1; /* 52 bits, so that a JSON number holds it exactly */
+}
+
+int roster_load_or_create_identity(struct node *n, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(ROSTER_ROW_BYTES);
     const struct str name = str_slice(str_of(n->settings.node.name), 0, RUN_NODE_CAP - 1);
@@ -59,11 +66,14 @@ int roster_load_or_create_identity(struct node *n, struct roster_identity *ret, 
         return err_say(e, rc, "'%s' cannot be read (%s): delete it, and the node makes a new one",
                        path, err_text(&why));
     }
+    if (rc == -ENOENT && !id.began_empty) {
+        id.restored_us = sys_wall_us(); /* `agent restore` leaves the file out */
+    }
     const bool has_new_name = !str_eqs(name, id.name);
     if (has_new_name) {
         memcpy(id.former_name, id.name, sizeof id.name);
         (void)str_copy(id.name, sizeof id.name, name);
-        id.disk = sys_random_u64() >> 12 | 1; /* 52 bits, so that a JSON number holds it exactly */
+        id.disk = draw_disk_id(n->cluster->roster);
     }
     if (id.cluster[0] == '\0') {
         (void)str_copy(id.cluster, sizeof id.cluster, str_of(n->settings.cluster.id));
@@ -73,8 +83,39 @@ int roster_load_or_create_identity(struct node *n, struct roster_identity *ret, 
     if (!has_new_name || id.former_name[0] == '\0') {
         store_identity(n, &id);
     }
-    *ret = id;
+    n->cluster->roster->identity = id;
     return 0;
+}
+
+/* ---- data from a backup or a snapshot ---- */
+
+bool roster_renew_reverted_identity(struct node *n)
+{
+    struct roster *r = n->cluster->roster;
+    struct table_sizes sizes;
+
+    table_sizes(table_core(n->table), &sizes);
+    if (!sizes.was_reverted || r->has_new_disk_id) {
+        return false;
+    }
+    CODE_PROBE(roster_disk_was_reverted);
+    log_warn("the data directory is older than what this node has written before, as after a "
+             "return to a snapshot: it counts as a new disk, and gets its replicas again");
+    r->self->row.disk = r->identity.disk = draw_disk_id(r);
+    r->self->row.joined_us = r->identity.restored_us = sys_wall_us();
+    store_identity(n, &r->identity);
+    return true;
+}
+
+int64_t roster_get_restore_time_us(const struct node *n)
+{
+    return n->cluster->roster->identity.restored_us;
+}
+
+void roster_clear_restore_time(struct node *n)
+{
+    n->cluster->roster->identity.restored_us = 0;
+    store_identity(n, &n->cluster->roster->identity);
 }
 
 /* ---- finding the cluster ---- */

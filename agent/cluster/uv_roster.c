@@ -82,6 +82,14 @@ uint64_t roster_get_disk_id(const struct node *n, uint32_t id)
     return node != NULL ? node->row.disk : 0;
 }
 
+bool roster_has_newer_disk(const struct node *n, uint32_t id, int64_t since_us)
+{
+    const struct roster_node *node = roster_find_node(n, id);
+
+    return node == NULL || node->row.joined_us > since_us ||
+           (node->first_disk != 0 && node->row.disk != node->first_disk);
+}
+
 const char *roster_get_node_name(const struct node *n, uint32_t id)
 {
     const struct roster_node *node = roster_find_node(n, id);
@@ -397,6 +405,18 @@ static bool has_replacement(const struct node *n, const struct roster_node *node
     return joined >= missing;
 }
 
+/* Also called when this node becomes active, so that members see no active node with an old id. */
+static void publish_disk_id(struct node *n)
+{
+    struct roster *r = get_roster(n);
+
+    if (roster_renew_reverted_identity(n)) {
+        increment_roster_version(r);
+        r->written_ms = 0;
+    }
+    roster_refresh_rows(n);
+}
+
 static void refresh_roster(struct node *n)
 {
     struct roster *r = get_roster(n);
@@ -421,7 +441,7 @@ static void refresh_roster(struct node *n)
         }
     }
     roster_verify_identity(n);
-    roster_refresh_rows(n);
+    publish_disk_id(n);
 }
 
 /* ---- start and end ---- */
@@ -447,6 +467,7 @@ static void add_self_to_roster(struct node *n)
         roster_row_parse(stored.value, &row, NULL) == 0 && row.disk == r->identity.disk) {
         r->self->row.state = row.state == ROSTER_DRAINING ? ROSTER_DRAINING : ROSTER_SERVING;
         r->self->row.joined_us = row.joined_us;
+        r->self->row.stored_us = row.stored_us;
         memcpy(r->self->row.address, row.address, sizeof row.address);
     }
     roster_update_node_state(n, r->self);
@@ -459,13 +480,16 @@ static int init_roster(struct node *n, struct err *e)
     struct table_row_view row;
 
     n->cluster->roster = r;
-    int rc = roster_load_or_create_identity(n, &r->identity, e);
+    int rc = roster_load_or_create_identity(n, e);
     if (rc != 0) {
         return rc;
     }
     add_self_to_roster(n);
     while (table_next(table_core(n->table), &walk, &row)) {
         on_roster_row_changed(n, &row, &row);
+    }
+    for (size_t i = 0; i < r->len; i++) {
+        r->nodes[i]->first_disk = r->nodes[i]->row.disk;
     }
     return table_watch(n->table, &n->scope, TABLE_ROSTER, on_roster_row_changed, n);
 }
@@ -483,6 +507,7 @@ static void free_roster(struct node *n)
 const struct node_part roster_part = {
     .start = init_roster,
     .tick = refresh_roster,
+    .fitness = publish_disk_id,
     .member = on_member_changed,
     .release = free_roster,
 };

@@ -42,6 +42,11 @@ uint64_t roster_get_version(const struct node *n);
 uint64_t roster_get_fingerprint(const struct node *n);
 /* The id of that node's data directory; 0: not known. */
 uint64_t roster_get_disk_id(const struct node *n, uint32_t id);
+/* Has that node got another data directory after this Unix time, or after this node's disk last
+ * heard of it? Also true for an unknown id. */
+bool roster_has_newer_disk(const struct node *n, uint32_t id, int64_t since_us);
+/* Call when this node stores something that a return to a snapshot would take from the cluster. */
+void roster_note_store_change(struct node *n);
 /* Returns a node's name, even if gossip has forgotten the node. Returns NULL for an unknown id. */
 const char *roster_get_node_name(const struct node *n, uint32_t id);
 
@@ -98,6 +103,10 @@ const char *roster_describe_identity_problem(
  * so when this node has a new name or address and may be a clone of another node (its twin), when
  * it has found such a twin, or when its data directory is from another cluster. */
 bool roster_may_resume_stored_runs(struct node *n);
+/* Returns the Unix time at which this node found its data to be from a backup or a snapshot, or 0.
+ * That is known when the node has been active, and lasts through restarts until it is cleared. */
+int64_t roster_get_restore_time_us(const struct node *n);
+void roster_clear_restore_time(struct node *n);
 /* Returns the hash of the cluster's id that gossip carries, or 0 if no id is set. */
 uint32_t roster_hash_cluster_id(const struct node *n);
 

@@ -11,6 +11,7 @@ struct roster_node {
     /* all zero unless has_row; for this node: the row that it should publish */
     struct roster_row row;
     bool has_row;
+    uint64_t first_disk; /* row.disk as this node's disk had it at the start; 0: unknown */
     bool alive;          /* as gossip says */
     bool is_cut_off;     /* alive, but its replicas cannot be read, as if it were missing */
     bool said_goodbye;   /* the node has announced in gossip that it stops */
@@ -24,7 +25,9 @@ struct roster_node {
 
 struct roster {
     struct roster_identity identity;
-    bool found; /* this node has found its cluster, and no clone of this node is a member */
+    bool has_new_disk_id; /* this process has drawn identity.disk */
+    bool has_stored; /* roster_note_store_change() was called since row.stored_us last changed */
+    bool found;      /* this node has found its cluster, and no clone of this node is a member */
     struct roster_node *self;
     struct roster_node *nodes[ROSTER_NODES_MAX]; /* ordered by id; this node is among them */
     size_t len;
@@ -36,7 +39,7 @@ struct roster {
     struct {
         uint64_t version, lacking;
     } reports[ROSTER_ITEMS];
-    uint64_t looked_ms, written_ms;
+    uint64_t looked_ms, written_ms, stamped_ms;
 };
 
 struct roster_node *roster_find_node(const struct node *n, uint32_t id);
@@ -51,7 +54,10 @@ int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, vo
 void roster_copy_zone_label(const char *labels, char ret[ROSTER_TEXT_CAP]);
 
 /* uv_identity.c: reads the file db/identity, or creates it. */
-int roster_load_or_create_identity(struct node *n, struct roster_identity *ret, struct err *e);
+int roster_load_or_create_identity(struct node *n, struct err *e);
+/* Gives the data directory a new id if the table has found that it was reverted to a snapshot.
+ * Returns true if it does. */
+bool roster_renew_reverted_identity(struct node *n);
 /* Sets roster.found once this node has found its cluster and no clone of itself. */
 void roster_verify_identity(struct node *n);
 

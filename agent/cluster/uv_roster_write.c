@@ -14,6 +14,7 @@
 
 enum {
     WRITE_MS = 1000,
+    STAMP_PER_NODE_MS = 500, /* so a large cluster changes two stamps a second at most */
     /* time for all nodes to count their missing replicas after a node was dropped */
     COUNT_MS = 60 * 1000,
     KEEP_MS = 24 * 3600 * 1000,
@@ -106,6 +107,27 @@ void roster_set_own_state(struct node *n, enum roster_state s)
     self->row.state = s;
     roster_update_node_state(n, self);
     write_node_row(n, self->name, &self->row, on_state_written);
+}
+
+void roster_note_store_change(struct node *n)
+{
+    n->cluster->roster->has_stored = true;
+}
+
+/* A node that is catching up writes no stamp: after a return to a snapshot, that write would take
+ * the number of a write that the table has yet to miss. */
+static void update_stamp(struct node *n)
+{
+    struct roster *r = n->cluster->roster;
+    const uint64_t passed_ms = loop_now_ms(n->loop) - r->stamped_ms;
+
+    if (r->has_stored && r->len > 1 && n->cluster->announced.state != FITNESS_CATCHING_UP &&
+        (r->stamped_ms == 0 ||
+         (passed_ms >= ROSTER_STAMP_MS && passed_ms >= r->len * STAMP_PER_NODE_MS))) {
+        r->has_stored = false;
+        r->stamped_ms = loop_now_ms(n->loop);
+        r->self->row.stored_us = sys_wall_us();
+    }
 }
 
 /* ---- the rows of other nodes ---- */
@@ -205,6 +227,7 @@ void roster_refresh_rows(struct node *n)
         return;
     }
     r->written_ms = now;
+    update_stamp(n);
     write_capabilities(n, r->self->name);
     write_node_row(n, r->self->name, &r->self->row, NULL);
     if (!should_write_for_absent_nodes(n)) {

@@ -130,7 +130,8 @@ enum job_event_type {
     /* id: another node owns the run now, so this node stops and forgets it (STOP, ANSWER -ESTALE,
      * DROP) */
     JOB_EV_FENCED,
-    JOB_EV_RECLAIMED,     /* id, run: only run->epoch and run->reclaims are copied */
+    JOB_EV_RECLAIMED, /* id, run: only run->epoch and run->reclaims are copied */
+    JOB_EV_ABANDON,   /* id, result (reason, detail): the run ends without a retry, if it waits */
     JOB_EV_REPLICA_NODES, /* id, run: only run->replica_nodes is copied */
     JOB_EV_PROGRESS,      /* id, run: only run->progress is copied */
     JOB_EV_SIZED,         /* id, run: only run->limits is copied, while the run is being placed */

@@ -10,8 +10,8 @@ static const struct {
     const char *name;
     uint32_t next;
 } run_states[RUN_STATE_COUNT] = {
-    [RUN_QUEUED] = { "queued",
-                     BIT(RUN_PLACED) | BIT(RUN_FAILED) | BIT(RUN_TIMED_OUT) | BIT(RUN_CANCELLED) },
+    [RUN_QUEUED] = { "queued", BIT(RUN_PLACED) | BIT(RUN_FAILED) | BIT(RUN_TIMED_OUT) |
+                                   BIT(RUN_CANCELLED) | BIT(RUN_LOST) },
     [RUN_PLACED] = { "placed", BIT(RUN_QUEUED) | BIT(RUN_PREPARING) | BIT(RUN_FAILED) |
                                    BIT(RUN_CANCELLED) | BIT(RUN_LOST) },
     [RUN_PREPARING] = { "preparing", BIT(RUN_QUEUED) | BIT(RUN_RUNNING) | BIT(RUN_FAILED) |

@@ -13,7 +13,7 @@
  *                  |               |                 |                 |                    |
  *                  v               v                 v                 v                    |
  *        timed_out, cancelled,   failed, cancelled, lost    succeeded, failed, timed_out,   |
- *        failed (no_match)                                  cancelled, lost                 |
+ *        failed (no_match), lost                            cancelled, lost                 |
  *                                                              | all but succeeded          |
  *                                                              '--- agent retry RUN --------'
  *

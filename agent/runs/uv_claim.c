@@ -139,6 +139,7 @@ static void store_claim(struct node *n, struct scope *scope, const char *key,
 {
     if (c->how == JOB_CLAIM_ASK || c->how == JOB_CLAIM_SET) {
         runs_on_claim_stored(n, str_of(key));
+        roster_note_store_change(n);
     }
     base_asked(job_store_claim(n->store, scope, str_of(key), c, fn, arg));
 }

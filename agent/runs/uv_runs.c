@@ -72,6 +72,7 @@ static void on_run_page_loaded(void *arg, int status, const struct run *runs, si
             runs_recover_remote_attempt(n, &runs[i]);
         }
         runs_replicate_recovered_run(n, &runs[i]);
+        runs_hold_stored_run(runs_replication_find(n, runs[i].id));
         BASE_NOTIFY(n, run_recovered, n, &runs[i]);
     }
 }
@@ -295,6 +296,7 @@ static int start_runs_subsystem(struct node *n, struct err *e)
     runs_senders_init(n);
     runs_failover_init(n);
     runs_repair_init(n);
+    runs_init_old_disk_check(n);
     runs_early_payloads_init(n);
     runs_claims_init(n);
     runs_lease_init(n);
@@ -323,6 +325,7 @@ static int start_runs_subsystem(struct node *n, struct err *e)
 static void tick_runs_subsystem(struct node *n)
 {
     runs_tombstones_tick(n);
+    runs_judge_held_runs(n);
     runs_failover_tick(n);
     runs_replication_tick(n);
     runs_senders_tick(n);
@@ -370,6 +373,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
         runs_failover_on_member_gone(n, m->id);
     }
     if (news->came) {
+        runs_note_member_arrival(n);
         runs_replay_member_rows(n, str_of(m->name));
         runs_claims_on_member_joined(n);
         runs_replication_on_member_changed(n, m->id, true);
@@ -390,6 +394,7 @@ static void on_fitness_changed(struct node *n)
     if (!n->ready) {
         return;
     }
+    runs_judge_held_runs(n);
     suspend_queue(n);
     n->runs->lost_placements.are_possible &= !fitness_is_active(n);
     if (fitness_get_own_state(n) == FITNESS_CATCHING_UP) {

@@ -109,6 +109,7 @@ struct runs {
     } senders;
     struct runs_failovers *failovers; /* uv_failover.c */
     struct runs_repair *repair;       /* uv_repair.c */
+    struct runs_old_disk *old_disk;   /* uv_old_disk.c */
     struct runs_leave *leave;         /* uv_leave.c; NULL: the node is not leaving */
     struct runs_decisions *decisions; /* uv_explain.c */
     struct runs_retention *retention; /* uv_retain.c */
@@ -217,6 +218,8 @@ void runs_batch_recover(struct node *n, const struct run *run);
 /* Cancels an active batch and its runs. Returns false if there is no such batch. */
 bool runs_batch_stop(struct node *n, struct ulid id);
 void runs_stop_tracking_batch(struct node *n, struct ulid id);
+/* Ends the attempt of an active batch as lost. Does nothing for any other run. */
+void runs_abandon_batch(struct node *n, struct ulid id, const char *detail);
 /* The two functions below add to the demand for autoscalers (uv_demand.c): the batch lines that are
  * not runs yet, and the runs that are being placed. */
 struct job_demand;
@@ -313,6 +316,9 @@ typedef void runs_locate_fn(void *arg, const char *name, const struct run *run);
 /* Finds the node that has a run. With `far`, all members are asked if this node has no record. */
 void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, bool far,
                      runs_locate_fn *fn, void *arg);
+/* Like runs_locate_run(), but ignores this node's record. */
+void runs_locate_run_at_members(struct node *n, struct scope *scope, struct ulid id,
+                                runs_locate_fn *fn, void *arg);
 /* Like runs_locate_run(), for a repeated request that will get this run as its response. If fn gets
  * a name but no run, the run is still being accepted and may yet be refused. */
 void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid id,
@@ -323,6 +329,10 @@ void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid i
 bool runs_may_have_undiscovered_nodes(struct node *n);
 /* An owner's response to POST /v1/peer/where while it has neither accepted nor refused the run. */
 #define RUNS_ACCEPTING "accepting"
+
+/* -- replicas/uv_compare.c -- */
+/* Is this a run from the store that may have ended since the disk's backup or snapshot? */
+bool runs_is_stored_run_held(const struct node *n, struct ulid id);
 
 /* -- uv_claim.c -- */
 /* The result of claiming a key:

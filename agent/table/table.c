@@ -510,6 +510,7 @@ void table_sizes(const struct table *t, struct table_sizes *ret)
                                  .isolated_ms = table_isolated_ms(t),
                                  .settled = !t->stale,
                                  .has_matched = t->has_matched,
+                                 .was_reverted = t->was_reverted,
                                  .in_step_ms = t->in_step_ms,
                                  .equal_ms = t->equal_ms };
     for (size_t i = 0; i < TABLE_TYPES; i++) {

@@ -365,6 +365,9 @@ struct table_sizes {
     bool settled;
     /* since this process started, some member has had the same non-volatile rows as this node */
     bool has_matched;
+    /* Since this process started, a member has shown stable rows that this node once wrote, and
+     * that its disk lacked. So the disk is from a backup or a snapshot. */
+    bool was_reverted;
     /* Since when comparisons have found no difference (now_ms's clock), or 0. */
     uint64_t in_step_ms;
     uint64_t equal_ms; /* when a comparison last found no difference, or 0 */

@@ -107,6 +107,7 @@ static void restream(struct table *t, unsigned kind, bool restamp)
 
 void table_restream(struct table *t, unsigned kind)
 {
+    t->was_reverted |= kind == TABLE_KIND_CLUSTER;
     restream(t, kind, false);
 }
 
@@ -473,6 +474,8 @@ static bool merge_doubtful(struct table *t, struct table_stream *s)
     struct table_stream *theirs = is_stable ? table_stream_find(t, s->id) : NULL;
     const uint64_t seen = is_stable ? find_seen_version(t, s) : 0;
 
+    t->was_reverted |=
+        theirs != NULL && theirs->version > s->version && str_eq(table_stream_name(s), t->cfg.name);
     while (!list_empty(&s->rows)) {
         struct table_row *r = LIST_ITEM(s->rows.next, struct table_row, link);
         if (r->version > seen && (r->flags & TABLE_ROW_DELETED) == 0) {

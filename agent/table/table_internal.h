@@ -252,6 +252,7 @@ struct table {
     uint64_t equal_ms; /* when a comparison last found no difference */
     bool is_rewriting; /* true while table_put_again() runs */
     bool has_matched;
+    bool was_reverted;    /* see table_sizes */
     bool begun;           /* loading from disk is over */
     bool clock_agrees;    /* the last member that reported its time agrees with ours */
     bool stale;           /* down for so long that deletes may have been missed */

@@ -11,7 +11,7 @@
 /* The state machine once more, by hand. Columns: queued, placed, preparing, running, succeeded,
  * failed, timed_out, cancelled, lost. */
 static const char *const legal[RUN_STATE_COUNT] = {
-    [RUN_QUEUED] = ".x...xxx.",    [RUN_PLACED] = "x.x..x.xx",    [RUN_PREPARING] = "x..x.x.xx",
+    [RUN_QUEUED] = ".x...xxxx",    [RUN_PLACED] = "x.x..x.xx",    [RUN_PREPARING] = "x..x.x.xx",
     [RUN_RUNNING] = "x...xxxxx",   [RUN_SUCCEEDED] = ".........", [RUN_FAILED] = "x........",
     [RUN_TIMED_OUT] = "x........", [RUN_CANCELLED] = "x........", [RUN_LOST] = "x........",
 };

@@ -718,6 +718,15 @@ static void on_cancel(struct job_core *c, const struct job_event *ev)
     }
 }
 
+static void abandon_waiting_run(struct job_core *c, const struct job_event *ev)
+{
+    struct job_entry *e = job_core_find(c, &ev->id);
+
+    if (e != NULL && (is_phase(e, JOB_PH_WAITING) || is_phase(e, JOB_PH_DELAYED))) {
+        end_waiting(c, e, ev->result->reason, ev->result->detail);
+    }
+}
+
 /* --- events: whole jobs, and the whole queue --- */
 
 static void on_drain(struct job_core *c, const struct job_event *ev)
@@ -795,6 +804,9 @@ static void on_event(struct job_core *c, const struct job_event *ev)
         break;
     case JOB_EV_CANCEL:
         on_cancel(c, ev);
+        break;
+    case JOB_EV_ABANDON:
+        abandon_waiting_run(c, ev);
         break;
     case JOB_EV_RETRY:
         on_retry(c, ev);

@@ -710,7 +710,7 @@ static void start_or_continue_batch(void *arg)
 {
     struct runs_batch *b = arg;
 
-    if (!b->node->ready) {
+    if (!b->node->ready || (!b->cancelled && runs_is_stored_run_held(b->node, b->run.id))) {
         return;
     }
     if (!b->placed && !mark_batch_running(b)) {
@@ -809,6 +809,15 @@ void runs_stop_tracking_batch(struct node *n, struct ulid id)
 
     if (b != NULL) {
         (void)scope_end(scope_of(b));
+    }
+}
+
+void runs_abandon_batch(struct node *n, struct ulid id, const char *detail)
+{
+    struct runs_batch *b = find_batch(n, id);
+
+    if (b != NULL) {
+        report_batch_end(b, RUN_REASON_NODE_LOST, detail);
     }
 }
 

@@ -52,6 +52,13 @@ bool runs_is_replica_comparison_done(struct node *n)
     return true;
 }
 
+bool runs_is_stored_run_held(const struct node *n, struct ulid id)
+{
+    const struct runs_replication *c = runs_replication_find(n, id);
+
+    return c != NULL && c->hold != RUNS_HOLD_NONE;
+}
+
 uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id)
 {
     const struct runs_replication *c = runs_replication_find(n, id);
@@ -62,5 +69,5 @@ uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id)
             awaited = c->to[i].id;
         }
     }
-    return awaited;
+    return awaited == 0 && c != NULL && c->hold != RUNS_HOLD_NONE ? c->to[0].id : awaited;
 }

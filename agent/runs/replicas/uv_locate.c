@@ -15,6 +15,7 @@ struct locating {
     bool takes_tombstone; /* a member's tombstone is reported if no member has a record */
     runs_locate_fn *fn;
     void *arg;
+    struct scope_defer begin;
     struct asked *members; /* the members that were alive when the search began */
     size_t len, asked, answered;
     bool found, owned;
@@ -140,6 +141,19 @@ void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, bool f
 
     x->far = far;
     read_local_record(x);
+}
+
+static void on_member_search_due(void *x)
+{
+    query_all_members(x);
+}
+
+void runs_locate_run_at_members(struct node *n, struct scope *scope, struct ulid id,
+                                runs_locate_fn *fn, void *arg)
+{
+    struct locating *x = create_search(n, scope, id, fn, arg);
+
+    scope_defer_post(scope_of(x), &x->begin, on_member_search_due, x);
 }
 
 /* ---- has the run of a repeated idempotency key been accepted? ---- */

@@ -114,7 +114,7 @@ static void repair_unfinished_runs(struct node *n)
             }
         }
         n->runs->repair->unfinished += confirmed < want ? 1 : 0;
-        if (c->run == NULL && len < UNFINISHED_MAX &&
+        if (c->run == NULL && c->hold == RUNS_HOLD_NONE && len < UNFINISHED_MAX &&
             (chosen < want ||
              (zones > 1 && runs_count_replica_zones(n, replica_nodes, chosen) < zones))) {
             ids[len++] = c->id;

@@ -105,6 +105,7 @@ static void on_replicas_stored(void *arg, int status)
         query_refuse(x->query, ANSWER_STARTING, "the replicas could not be stored: %s",
                      err_name(status));
     } else {
+        roster_note_store_change(n);
         peer_replica_answer_write(&x->query->text, x->job->copies.v, x->job->copies.n);
         query_text(x->query);
     }
@@ -353,10 +354,31 @@ static void record_owner_report_complete(struct node *n, const struct asked *a)
     }
 }
 
+static void ask_owner_again_soon(struct node *n, uint32_t owner)
+{
+    runs_record_owner_query_time(n, owner, loop_now_ms(n->loop) - RUNS_ASK_MS + RUNS_ASK_AGAIN_MS);
+}
+
+/* Handles a replica whose owner lacks the run. Returns true if the run should be taken over. */
+static bool handle_disowned_replica(struct node *n, uint32_t owner, struct ulid id)
+{
+    const enum runs_verdict verdict = runs_is_too_old_for_failover(n, owner, id)
+                                          ? RUNS_VERDICT_LOST
+                                          : runs_judge_disowned_replica(n, owner, id);
+
+    if (verdict == RUNS_VERDICT_LOST) {
+        runs_failover_delete_replica(n, id);
+    } else if (verdict == RUNS_VERDICT_WAIT) {
+        ask_owner_again_soon(n, owner);
+    }
+    return verdict == RUNS_VERDICT_GO_ON;
+}
+
 static void on_run_states_response(void *arg, const struct peer_call_end *end)
 {
     struct asked a = *(struct asked *)arg;
     struct node *n = a.node;
+    const uint32_t asked = cluster_hash_node_name(str_of(a.owner));
     struct peer_about *v = mem_calloc(PEER_MSG_CHECK_MAX, sizeof(*v));
     size_t len = 0;
 
@@ -365,13 +387,7 @@ static void on_run_states_response(void *arg, const struct peer_call_end *end)
         peer_parse_attempt_list(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) == 0) {
         size_t disowned = 0;
         for (size_t i = 0; i < len; i++) {
-            if (v[i].known) {
-                continue;
-            }
-            if (!a.successor &&
-                runs_is_too_old_for_failover(n, cluster_hash_node_name(str_of(a.owner)), v[i].id)) {
-                runs_failover_delete_replica(n, v[i].id);
-            } else {
+            if (!v[i].known && (a.successor || handle_disowned_replica(n, asked, v[i].id))) {
                 v[disowned++] = v[i];
             }
         }
@@ -386,8 +402,7 @@ static void on_run_states_response(void *arg, const struct peer_call_end *end)
             record_owner_report_complete(n, &a);
         }
     } else if (!a.successor) {
-        runs_record_owner_query_time(n, cluster_hash_node_name(str_of(a.owner)),
-                                     loop_now_ms(n->loop) - RUNS_ASK_MS + RUNS_ASK_AGAIN_MS);
+        ask_owner_again_soon(n, asked);
     }
     mem_free(v);
 }

@@ -274,6 +274,7 @@ void runs_replication_delete_run(struct runs_replication *c, const struct run *r
     delete_refused_run(c);
     c->run = mem_free(c->run);
     c->gone = c->ended = true;
+    c->hold = RUNS_HOLD_NONE;
     c->node->runs->copies.pending++;
     queue_send_to_all_replicas(c, true);
     if (c->n == 0) {
@@ -504,6 +505,7 @@ void runs_replicate_changed_record(struct node *n, const struct run *run)
     struct runs_replication *c = runs_replication_find(n, run->id);
     bool ended = run_is_ended(run);
 
+    roster_note_store_change(n);
     if (ended && (n->runs->leave != NULL || lacks_replica_nodes(n, run))) {
         n->runs->copies.changed = true;
     }
@@ -517,6 +519,7 @@ void runs_replicate_changed_record(struct node *n, const struct run *run)
     if (ended != c->ended) {
         n->runs->copies.pending += ended ? 1 : (size_t)-1;
         c->ended = ended;
+        c->hold = RUNS_HOLD_NONE;
     }
     for (unsigned i = 0; i < c->n; i++) {
         /* keep only the payload's bit: output files that were sent belong to another attempt */

@@ -10,6 +10,7 @@
  *   uv_compare.c       a node that was away finds out which runs it still owns
  *   uv_duplicate.c     such a node deletes a run whose firing another node has repeated
  *   uv_hold_failure.c  a failure ends a run only when its owner knows that it is not cut off
+ *   uv_old_disk.c      a node whose disk is from a backup or snapshot repeats no old run
  *   uv_failover.c      takes over the runs of a dead owner; gives up runs that another node took
  */
 #ifndef AGENT_RUNS_REPLICAS_UV_REPLICATION_H
@@ -17,6 +18,7 @@
 
 #include "agent/cluster/peer_replica.h"
 #include "agent/jobs/replica.h"
+#include "agent/runs/replicas/old_disk.h"
 #include "agent/runs/uv_runs_internal.h"
 
 enum {
@@ -37,6 +39,14 @@ enum runs_comparison {
     RUNS_COMPARISON_FAILED, /* it has refused the record, or the request has failed */
 };
 
+/* A run from the store is held until it is known not to be an old run (uv_old_disk.c). */
+enum runs_hold {
+    RUNS_HOLD_NONE,
+    RUNS_HOLD_ASKING,    /* its replica nodes */
+    RUNS_HOLD_SEARCHING, /* at all members */
+    RUNS_HOLD_SEARCHED,
+};
+
 /* The state of one run's replica at one replica node. */
 struct runs_replication_at {
     struct list link; /* in the sender's queue, while the replica waits to be sent */
@@ -49,6 +59,7 @@ struct runs_replication_at {
     bool dirty;         /* the newest record is to be sent */
     bool sending;
     uint8_t comparison; /* enum runs_comparison */
+    uint8_t said;       /* enum runs_witness: the node's last response */
     bool drop;          /* the node is no longer a replica node, and is told to drop its replica */
     bool is_listed;     /* the run's record names the node; a former replica node is just told */
     bool whole;         /* the node is or becomes the owner, and gets outputs of any size */
@@ -83,6 +94,7 @@ struct runs_replication {
     uint32_t refused_by; /* a replica node whose winning record is being stored here; else 0 */
     bool is_doubted; /* this node was away, and no replica node has confirmed the record since */
     bool moved;      /* the replica nodes differ from those in the stored record */
+    uint8_t hold;    /* enum runs_hold */
     unsigned n;
     /* array of RUN_REPLICA_NODES_MAX entries, n of them used; NULL until the first is added */
     struct runs_replication_at *to;
@@ -236,6 +248,16 @@ bool runs_must_hold_failure(const struct node *n, const struct run *run);
  * owns the run. */
 void runs_hold_failure(struct node *n, struct scope *scope, const struct run *run,
                        runs_confirmed_fn *fn, void *arg);
+
+/* -- uv_old_disk.c -- */
+void runs_init_old_disk_check(struct node *n);
+/* Holds a run that was loaded from the store, if it has replica nodes. */
+void runs_hold_stored_run(struct runs_replication *c);
+/* Releases held runs, or ends them as lost. Call at each tick, and when the node becomes active. */
+void runs_judge_held_runs(struct node *n);
+/* Judges a replica here whose owner has said that it lacks the run. GO_ON: take the run over. */
+enum runs_verdict runs_judge_disowned_replica(struct node *n, uint32_t owner, struct ulid id);
+void runs_note_member_arrival(struct node *n);
 
 /* -- uv_find_executor.c -- */
 

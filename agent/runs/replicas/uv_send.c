@@ -463,16 +463,25 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
                                   const struct peer_replica_answer *a)
 {
     struct node *n = s->node;
+    const bool is_wanted = a != NULL && a->said == JOB_REPLICA_WANTED;
     const bool has_lost =
         a != NULL && a->said == JOB_REPLICA_REFUSED &&
         (run_owner(&a->stands) != n->id32 || runs_is_ended_run_still_in_queue(n, &a->stands));
 
     h->sending = false;
-    if (a != NULL && a->said == JOB_REPLICA_WANTED && h->comparison != RUNS_COMPARISON_NONE) {
+    if (is_wanted && h->comparison != RUNS_COMPARISON_NONE) {
         n->runs->copies.on_missing(n, a->id, s->id);
     }
     record_ownership_check(h, !has_lost);
-    if (a != NULL && a->said == JOB_REPLICA_WANTED && !h->copy->gone) {
+    h->said = is_wanted ? RUNS_WITNESS_LACKS : RUNS_WITNESS_KNOWS;
+    if (is_wanted && h->copy->hold != RUNS_HOLD_NONE) {
+        /* The run is not sent yet: after another start, the node would seem to have known it. */
+        if (h->dirty) {
+            runs_queue_replica_send(h, true);
+        }
+        return;
+    }
+    if (is_wanted && !h->copy->gone) {
         /* The node already got the full entry and still wants it: the payload is missing there, and
          * perhaps here too. Pause before sending it again. */
         if (!h->has) {

@@ -1,0 +1,302 @@
+/* A node returns with an earlier state of its disk (tests/lib/virtual_script.h). */
+#include "agent/cluster/uv_roster.h"
+#include "agent/runs/replicas/uv_replication.h"
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+#include "tests/lib/virtual_snapshot.h"
+
+enum { DAY_S = 86400, RUNS = 6 };
+
+static void begin_cluster(uint32_t nodes, uint32_t replicas, const char *more)
+{
+    script_begin(&(struct script_cluster){ test_seed("old disk"), nodes, replicas, 1 });
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 100000;
+    virtual_jobs.write_permille = 1000; /* retention by size passes over replicas without bytes */
+    script_apply(0, more);
+    script_pass(15);
+}
+
+static void take_snapshot(size_t host)
+{
+    virtual_snapshot_take(&virtual_hosts[host]);
+}
+
+static void start_from_snapshot(size_t host, void (*put_back)(struct virtual_host *h))
+{
+    if (!virtual_node_is_down(&virtual_hosts[host])) {
+        script_power_off(host);
+    }
+    put_back(&virtual_hosts[host]);
+    virtual_node_start(&virtual_hosts[host]);
+    SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[host]));
+}
+
+static uint64_t get_disk_id(size_t host)
+{
+    const struct node *n = virtual_hosts[host].node;
+
+    return roster_get_disk_id(n, n->id32);
+}
+
+static void await_success(size_t host, struct ulid id)
+{
+    SCRIPT_AWAIT(script_record(host, id).state == RUN_SUCCEEDED);
+}
+
+/* Lets the runs end, and lets retention delete them on the first `nodes` hosts. */
+static void finish_and_forget(struct ulid id, size_t nodes)
+{
+    await_success(script_host_of(ulid_node(id)), id);
+    script_pass(15);
+    script_set_retention(DAY_S, 1);
+    for (size_t host = 0; host < nodes; host++) {
+        SCRIPT_AWAIT(script_record(host, id).epoch == 0);
+    }
+    script_set_retention(DAY_S, 0);
+}
+
+static void assert_ends_as_lost(size_t host, struct ulid id)
+{
+    const unsigned starts = script_seen.starts;
+
+    SCRIPT_AWAIT(script_record(host, id).state == RUN_LOST || script_seen.starts != starts);
+    script_pass(70);
+    assert_int_equal(script_seen.starts, starts);
+    const struct run run = script_record(host, id);
+    assert_int_equal(run.state, RUN_LOST);
+    assert_non_null(strstr(run.detail, "backup or snapshot"));
+}
+
+/* ---- the node is refilled ---- */
+
+SCENARIO(a_reverted_node_gets_its_later_runs_and_replicas_back)
+{
+    struct ulid ids[RUNS];
+
+    begin_cluster(2, 2, "");
+    take_snapshot(0);
+    for (size_t i = 0; i < RUNS; i++) {
+        ids[i] = script_accept(i % 2, "").id;
+        await_success(i % 2, ids[i]);
+    }
+    script_pass(15);
+    start_from_snapshot(0, virtual_snapshot_revert);
+    for (size_t i = 0; i < RUNS; i++) {
+        await_success(0, ids[i]);
+        assert_true(script_owns_run(0, ids[i]) || script_owns_run(1, ids[i]));
+    }
+    assert_int_equal(script_seen.starts, RUNS);
+    virtual_cluster_stop();
+}
+
+/* n1 accepts and executes nothing, and so has no other reason to write a row. */
+SCENARIO(a_reverted_node_that_has_only_stored_replicas_is_refilled)
+{
+    begin_cluster(2, 2, ",\"require\":[\"node.name=n0\"]");
+    take_snapshot(1);
+    const struct ulid id = script_accept(0, "").id;
+    await_success(1, id);
+    script_pass(15);
+    start_from_snapshot(1, virtual_snapshot_revert);
+    await_success(1, id);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_snapshot_that_is_older_than_the_tombstones_of_the_table_is_noticed)
+{
+    begin_cluster(3, 3, "");
+    script_set_table_tombstone(120);
+    take_snapshot(1);
+    const struct ulid id = script_accept(0, "").id;
+    script_pass(300);
+    start_from_snapshot(1, virtual_snapshot_revert);
+    await_success(1, id);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_crash_gives_no_new_disk_id)
+{
+    begin_cluster(2, 2, "");
+    const uint64_t disk = get_disk_id(0);
+    for (size_t i = 0; i < RUNS; i++) {
+        (void)script_accept(0, "");
+        script_pass(2 * i);
+        script_power_off(0);
+        virtual_node_start(&virtual_hosts[0]);
+        SCRIPT_AWAIT(fitness_is_active(virtual_hosts[0].node));
+    }
+    script_pass(30);
+    assert_int_equal(get_disk_id(0), disk);
+    virtual_cluster_stop();
+}
+
+/* ---- its unfinished runs ---- */
+
+static void play_forgotten_run(void (*put_back)(struct virtual_host *h))
+{
+    begin_cluster(3, 2, "");
+    const struct ulid id = script_accept_delayed(0, 20).id;
+    take_snapshot(0);
+    finish_and_forget(id, 3);
+    start_from_snapshot(0, put_back);
+    assert_ends_as_lost(0, id);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_forgotten_run_is_lost_after_a_revert)
+{
+    play_forgotten_run(virtual_snapshot_revert);
+}
+
+SCENARIO(a_forgotten_run_is_lost_after_a_restore)
+{
+    play_forgotten_run(virtual_snapshot_restore);
+}
+
+SCENARIO(a_forgotten_run_that_was_running_is_not_retried)
+{
+    begin_cluster(2, 2, "");
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 5000000;
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_RUNNING);
+    take_snapshot(0);
+    finish_and_forget(id, 2);
+    start_from_snapshot(0, virtual_snapshot_revert);
+    assert_ends_as_lost(0, id);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_forgotten_batch_starts_no_more_runs)
+{
+    begin_cluster(2, 2, "");
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 1000000;
+    const struct ulid id =
+        script_accept_batch(0, "{\"count\":20,\"batch\":{\"concurrency\":1}}").id;
+    script_pass(4);
+    take_snapshot(0);
+    finish_and_forget(id, 2);
+    start_from_snapshot(0, virtual_snapshot_revert);
+    assert_ends_as_lost(0, id);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_reverted_replica_node_takes_no_forgotten_run_over)
+{
+    begin_cluster(2, 2, "");
+    const struct ulid id = script_accept_delayed(0, 20).id;
+    take_snapshot(1);
+    finish_and_forget(id, 2);
+    start_from_snapshot(1, virtual_snapshot_revert);
+    SCRIPT_AWAIT(script_record(1, id).epoch != 1);
+    script_pass(70);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_run_waits_for_a_silent_replica_node_also_through_a_restart)
+{
+    begin_cluster(3, 2, "");
+    const struct run run = script_accept_delayed(0, 20);
+    const size_t replica = script_host_of(run.replica_nodes[0]);
+    take_snapshot(0);
+    finish_and_forget(run.id, 3);
+    script_power_off(replica);
+    start_from_snapshot(0, virtual_snapshot_revert);
+    script_pass(20);
+    script_power_off(0);
+    virtual_node_start(&virtual_hosts[0]);
+    script_pass(20);
+    assert_int_equal(script_record(0, run.id).epoch, 1);
+    assert_int_equal(script_record(0, run.id).state, RUN_QUEUED);
+    virtual_node_start(&virtual_hosts[replica]);
+    assert_ends_as_lost(0, run.id);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_replica_node_with_a_new_disk_says_nothing)
+{
+    begin_cluster(3, 2, "");
+    const struct run run = script_accept_delayed(0, 20);
+    const size_t replica = script_host_of(run.replica_nodes[0]);
+    take_snapshot(0);
+    script_power_off(0);
+    script_replace_disk(replica);
+    start_from_snapshot(0, virtual_snapshot_restore);
+    await_success(0, run.id);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_run_that_its_replica_node_knows_goes_on_after_a_restore)
+{
+    begin_cluster(2, 2, "");
+    const struct ulid id = script_accept_delayed(0, 20).id;
+    take_snapshot(0);
+    start_from_snapshot(0, virtual_snapshot_restore);
+    await_success(0, id);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(an_end_whose_replica_has_moved_is_found)
+{
+    struct ulid ids[RUNS];
+    unsigned moved = 0;
+
+    begin_cluster(2, 2, "");
+    for (size_t i = 0; i < RUNS; i++) {
+        ids[i] = script_accept_delayed(0, 20).id;
+    }
+    take_snapshot(0);
+    SCRIPT_AWAIT(script_seen.starts == RUNS);
+    for (size_t host = 2; host < SCRIPT_HOSTS; host++) {
+        virtual_node_start(&virtual_hosts[host]);
+        script_intercept(host, 0, "copies", VIRTUAL_RESET); /* so n0 has to search */
+    }
+    script_pass(40);
+    for (size_t i = 0; i < RUNS; i++) {
+        moved += script_record(1, ids[i]).epoch == 0;
+    }
+    assert_int_not_equal(moved, 0);
+    start_from_snapshot(0, virtual_snapshot_revert);
+    for (size_t i = 0; i < RUNS; i++) {
+        await_success(0, ids[i]);
+    }
+    assert_int_equal(script_seen.starts, RUNS);
+    virtual_cluster_stop();
+}
+
+/* The owner crashes when its store has the run, and the replica node has not. */
+static void crash_before_replication(void)
+{
+    static struct script_answer answer;
+
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    script_submit(0, "", &answer);
+    script_pass(1);
+    script_power_off(0);
+    script_pass(5);
+    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
+    virtual_node_start(&virtual_hosts[0]);
+}
+
+SCENARIO(a_run_without_a_replica_is_executed_after_a_crash)
+{
+    begin_cluster(2, 2, "");
+    crash_before_replication();
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_crash_soon_after_a_restore_is_an_ordinary_crash_for_new_runs)
+{
+    begin_cluster(2, 2, "");
+    take_snapshot(0);
+    start_from_snapshot(0, virtual_snapshot_restore);
+    script_pass(5);
+    crash_before_replication();
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    virtual_cluster_stop();
+}
