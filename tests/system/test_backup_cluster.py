@@ -52,6 +52,7 @@ def saved(nothing_left, tmp_path_factory):
                          lambda a: a.json().get("records"))
         said = admin.cli("backup", "--cluster", directory / "backup", at=1).stdout.decode()
         assert "3 jobs, 1 pause, 1 token, 1 quota, 1 secret, 1 image;" in said
+        assert "only with the key of its secrets" in said
         refused = tenant.cli("backup", "--cluster", directory / "stolen", check=False)
         assert refused.returncode == 1 and not list(directory.glob("stolen*"))
         old.file, old.token = directory / "backup", tenant.token

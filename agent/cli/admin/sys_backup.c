@@ -24,6 +24,10 @@
 
 enum { PAGES_AT_ONCE = 256, TRIES = 2000, WAIT_MS = 10 };
 
+#define KEY_ADVICE \
+    "Another cluster can restore it only with the key of its secrets, which it lacks. Keep a " \
+    "copy of a node's secrets.key_file or, without that setting, of its db/secrets.key.\n"
+
 struct backup {
     struct settings settings;
     struct digest_ctx *hash;
@@ -34,6 +38,7 @@ struct backup {
     unsigned entries;
     bool own_key; /* the archive has db/secrets.key, which decrypts the secrets */
     bool of_cluster;
+    bool has_secrets;   /* a cluster backup has sealed secrets, and never their key */
     struct buf summary; /* the record counts of a cluster backup, as text */
     unsigned missing;   /* images that could not be fetched and were left out */
     char buf[BACKUP_BUF];
@@ -374,7 +379,7 @@ static int put_cluster(struct backup *b, struct cli_ctx *ctx, struct err *e)
     char text[128];
     (void)snprintf(text, sizeof(text), "agent %s\n", version_number);
     int rc = cli_backup_put_entry(b, BACKUP_CLUSTER_FIRST, str_of(text), e);
-    return rc == 0 ? cli_backup_cluster(ctx, b, &b->summary, &b->missing, e) : rc;
+    return rc == 0 ? cli_backup_cluster(ctx, b, &b->summary, &b->missing, &b->has_secrets, e) : rc;
 }
 
 static int write_all(struct backup *b, struct cli_ctx *ctx, struct err *e)
@@ -466,6 +471,7 @@ int cli_cmd_backup(struct cli_ctx *ctx)
     } else if (rc == 0 && of_cluster) {
         (void)buf_addf(&ctx->out, "%s: %s; %llu bytes\n", ctx->args.pos[0], buf_cstr(&b->summary),
                        (unsigned long long)b->bytes);
+        (void)buf_adds(&ctx->out, b->has_secrets ? KEY_ADVICE : "");
     } else if (rc == 0) {
         (void)buf_addf(&ctx->out, "%s: %u files, %llu bytes%s\n", ctx->args.pos[0], b->entries,
                        (unsigned long long)b->bytes,

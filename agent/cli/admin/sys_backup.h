@@ -40,6 +40,10 @@ int cli_backup_head(char block[BACKUP_BLOCK], const char *name, uint64_t size, s
  */
 int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *ret, struct err *e);
 
+/* Appends sentences about the runs and schedules that a node will start from this restored data
+ * directory; nothing if there are none. */
+void cli_restore_describe_work(const char *data_dir, struct buf *out);
+
 /* ---- a backup of the cluster ---- */
 
 /* The kinds of records in a cluster's backup, in restore order: a job comes after everything that
@@ -80,7 +84,7 @@ struct cli_ctx;
  * An image that cannot be fetched is not an error: it is reported on stderr and counted in
  * *ret_missing. */
 int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *summary,
-                       unsigned *ret_missing, struct err *e);
+                       unsigned *ret_missing, bool *ret_has_secrets, struct err *e);
 /* Restores a cluster backup whose checksum the caller has verified. Writes a summary to ctx->out.
  */
 int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e);

@@ -315,6 +315,7 @@ int cli_cmd_restore(struct cli_ctx *ctx)
         (void)buf_addf(&ctx->out, "%s: %u files%s\n", r->settings.node.data_dir, r->entries - 1,
                        r->keys_seen != 0 && r->keys < 0 ? "; its keys were left in the backup"
                                                         : "");
+        cli_restore_describe_work(r->settings.node.data_dir, &ctx->out);
     }
     (void)fd_close(r->in);
     (void)fd_close(r->keys);

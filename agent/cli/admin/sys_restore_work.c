@@ -1,0 +1,64 @@
+/* Tells the user of `agent restore` which work a restored node will do again. */
+#include <sqlite3.h>
+#include <stdio.h>
+
+#include "agent/cli/admin/sys_backup.h"
+#include "common/settings.h"
+
+#define COUNT_RUNS "SELECT count(*) FROM run WHERE ended = 0"
+#define COUNT_SCHEDULES \
+    "SELECT count(*) FROM job j JOIN job_revision d ON d.name = j.name AND d.revision = j.revision," \
+    " json_each(d.document, '$.triggers.schedules') s WHERE j.deleted = 0 AND s.type = 'object'" \
+    " AND json_extract(s.value, '$.catch_up') IN ('one', 'all')"
+
+/* Returns -1 if the query fails. */
+static long long count_rows(sqlite3 *db, const char *sql)
+{
+    sqlite3_stmt *st = NULL;
+    const bool has_row =
+        sqlite3_prepare_v2(db, sql, -1, &st, NULL) == SQLITE_OK && sqlite3_step(st) == SQLITE_ROW;
+    const long long count = has_row ? sqlite3_column_int64(st, 0) : -1;
+
+    (void)sqlite3_finalize(st);
+    return count;
+}
+
+/* The database is opened as immutable, so that SQLite leaves no files of this user beside it. */
+static void format_database_uri(const char *data_dir, struct buf *out)
+{
+    (void)buf_adds(out, "file:");
+    for (const char *p = data_dir; *p != '\0'; p++) {
+        (void)buf_addf(out, "%%%02X", (unsigned char)*p);
+    }
+    (void)buf_adds(out, "/db/agent.db?immutable=1");
+}
+
+void cli_restore_describe_work(const char *data_dir, struct buf *out)
+{
+    AUTO_BUF struct buf uri = BUF_INIT(4 * SETTINGS_PATH_MAX);
+    sqlite3 *db = NULL;
+
+    format_database_uri(data_dir, &uri);
+    (void)sqlite3_open_v2(buf_cstr(&uri), &db, SQLITE_OPEN_READONLY | SQLITE_OPEN_URI, NULL);
+    const long long runs = count_rows(db, COUNT_RUNS);
+    const long long schedules = count_rows(db, COUNT_SCHEDULES);
+    (void)sqlite3_close(db);
+    if (runs < 0 || schedules < 0) {
+        (void)buf_adds(out, "The backup's unfinished runs could not be counted. They will start "
+                            "when the node starts, even if they have run since.\n");
+    }
+    if (runs > 0) {
+        (void)buf_addf(out, "%lld unfinished run%s will start, perhaps for a second time.\n", runs,
+                       runs == 1 ? "" : "s");
+    }
+    if (schedules > 0) {
+        (void)buf_addf(out,
+                       "%lld schedule%s will catch up on the times since the backup, also on "
+                       "those that have fired.\n",
+                       schedules, schedules == 1 ? "" : "s");
+    }
+    if (runs > 0 || schedules > 0) {
+        (void)buf_adds(out, "If the node rejoins members that kept their data, it repeats nothing "
+                            "that they know, and runs that they have forgotten end as lost.\n");
+    }
+}
