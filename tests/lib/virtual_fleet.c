@@ -12,6 +12,7 @@
 #include "common/map.h"
 #include "common/mem.h"
 #include "tests/lib/virtual_cluster.h"
+#include "tests/lib/virtual_snapshot.h"
 #include "tests/lib/virtual_split.h"
 
 enum {
@@ -558,10 +559,25 @@ static void pull_cable(const struct virtual_host *h)
     pass_seconds(REPAIRED_S);
 }
 
+/* The machine works on after a snapshot, goes down, and comes back with that snapshot. */
+static void revert(struct virtual_host *h)
+{
+    virtual_snapshot_take(h);
+    while (!virtual_snapshot_is_ripe(h)) {
+        pass_seconds(virtual_between(1, 30));
+    }
+    power_off(h);
+    await_down(h);
+    virtual_snapshot_revert(h);
+    note_disk_gone(h);
+    come_back(h, virtual_between(1, 10), false);
+    pass_seconds(REPAIR_AFTER_S + REPAIRED_S);
+}
+
 static void disturb(void)
 {
     struct virtual_host *h = some_server();
-    const uint64_t what = virtual_between(0, fleet.rough ? 6 : 0);
+    const uint64_t what = virtual_between(0, fleet.rough ? 7 : 0);
 
     INSIST(h != NULL);
     if (what == 0) { /* it leaves, and rejoins with its disk */
@@ -582,7 +598,10 @@ static void disturb(void)
     } else if (what == 3) {
         stall(h);
         fleet.n->returned++;
-    } else if (what >= 5 && count_up() >= 3) {
+    } else if (what == 4) {
+        revert(h);
+        fleet.n->wiped++;
+    } else if (what >= 6 && count_up() >= 3) {
         pull_cable(h);
         fleet.n->returned++;
     } else {

@@ -5,7 +5,8 @@
  * they repeat much later, delays, batches with `then`, and the two jobs of a fan-in. One job has a
  * schedule, and one has no retries. The receiver of call-backs refuses about half of the first
  * tries. Machines join, leave alone or together, and restart. In rough worlds they also stall, are
- * killed, die for good (a whole zone, too), lose their disks, or return after a long absence.
+ * killed, die for good (a whole zone, too), lose their disks, return to a snapshot, or return after
+ * a long absence.
  *
  * The checks use the launchers' starts, the receiver's record and what clients can read, never the
  * product's counters. A run is exposed if a machine failed before its end could reach the replicas.

@@ -7,6 +7,7 @@
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "tests/lib/virtual_snapshot.h"
 #include "tests/lib/virtual_split.h"
 
 enum {
@@ -289,6 +290,19 @@ static void wiped(struct virtual_event *ev)
     comes_back(ev);
 }
 
+static void reverted(struct virtual_event *ev)
+{
+    struct virtual_host *h = CONTAINER_OF(ev, struct trouble, ev)->at;
+
+    if (!virtual_node_is_down(h)) {
+        virtual_in(ev, NULL, SECOND_US, reverted);
+        return;
+    }
+    (virtual_chance(700) ? virtual_snapshot_revert : virtual_snapshot_restore)(h);
+    virtual_runs_disk_lost(h);
+    comes_back(ev);
+}
+
 static void heals(struct virtual_event *ev)
 {
     play.fault_us = virtual_now_us();
@@ -347,7 +361,8 @@ static void fault(void)
     uint64_t us = virtual_between(200000, 20 * SECOND_US);
 
     if (in_trouble(t) || !virtual_node_is_ready(h) || (f == VIRTUAL_WIPE && !may_wipe()) ||
-        (f == VIRTUAL_SPLIT && !may_split())) {
+        (f == VIRTUAL_SPLIT && !may_split()) ||
+        (f == VIRTUAL_REVERT && !(may_wipe() && virtual_snapshot_is_ripe(h)))) {
         return;
     }
     if (f != VIRTUAL_SPLIT) {
@@ -365,9 +380,10 @@ static void fault(void)
         virtual_in(&t->ev, NULL, us, comes_back);
         return;
     case VIRTUAL_WIPE:
+    case VIRTUAL_REVERT:
         play.wiped_us = virtual_now_us();
         virtual_node_kill(h, true);
-        virtual_in(&t->ev, NULL, us, wiped);
+        virtual_in(&t->ev, NULL, us, f == VIRTUAL_WIPE ? wiped : reverted);
         return;
     case VIRTUAL_HANG:
         h->hung_until_us = virtual_now_us() + us;
@@ -405,6 +421,9 @@ static void tick(void)
     virtual_run(virtual_now_us() + TICK_US);
     if (virtual_now_us() % SECOND_US < TICK_US) {
         virtual_runs_look();
+        if (play.opt.weights[VIRTUAL_REVERT] != 0) {
+            virtual_snapshots_take_some();
+        }
     }
 }
 
@@ -472,6 +491,9 @@ void virtual_play(const struct virtual_play *opt, struct virtual_counts *ret)
 
     *ret = (struct virtual_counts){ .accepted = 0 };
     play.opt = *opt;
+    if (opt->weights[VIRTUAL_REVERT] != 0 && opt->seed % 4 < 2) {
+        play.opt.weights[VIRTUAL_WIPE] = 0; /* which would come before any snapshot is ripe */
+    }
     play.n = ret;
     play.clients = zeroed(opt->runs, sizeof *play.clients);
     play.keys = zeroed(opt->runs + 1, sizeof *play.keys);
@@ -530,12 +552,13 @@ static void print(const char *what, const struct virtual_play *opt, const struct
     printf(
         "ok   %s seed %llu: %u nodes, %u runs (%u denied, %u unanswered, %u replayed), %u "
         "cancelled, %u retried in %llu s; %u killed, %u down, %u disks lost, %u hung, %u splits, "
-        "%u cuts, %u left, %u slow, %u full\n",
+        "%u cuts, %u left, %u slow, %u full, %u reverted\n",
         what, (unsigned long long)opt->seed, opt->nodes, n->accepted, n->denied, n->unanswered,
         n->replayed, n->cancelled, n->retried, (unsigned long long)(n->load_ms / 1000),
         n->faults[VIRTUAL_KILL], n->faults[VIRTUAL_POWER], n->faults[VIRTUAL_WIPE],
         n->faults[VIRTUAL_HANG], n->faults[VIRTUAL_SPLIT], n->faults[VIRTUAL_CUT],
-        n->faults[VIRTUAL_LEAVE], n->faults[VIRTUAL_SLOW], n->faults[VIRTUAL_FULL]);
+        n->faults[VIRTUAL_LEAVE], n->faults[VIRTUAL_SLOW], n->faults[VIRTUAL_FULL],
+        n->faults[VIRTUAL_REVERT]);
     printf(
         "     %u programs began, %u on peers, %u runs twice, %u taken over; all ended after %llu "
         "s; %llu calls, trace %016llx\n",
@@ -565,7 +588,7 @@ static void choose_storm(struct virtual_play *p)
         BIT(VIRTUAL_SLOW) | BIT(VIRTUAL_FULL),
         BIT(VIRTUAL_SLOW),
         BIT(VIRTUAL_HANG) | BIT(VIRTUAL_SLOW),
-        BIT(VIRTUAL_WIPE) | BIT(VIRTUAL_SLOW),
+        BIT(VIRTUAL_WIPE) | BIT(VIRTUAL_REVERT) | BIT(VIRTUAL_SLOW),
         BIT(VIRTUAL_KILL) | BIT(VIRTUAL_SLOW),
         BIT(VIRTUAL_POWER) | BIT(VIRTUAL_FULL),
         BIT(VIRTUAL_SPLIT) | BIT(VIRTUAL_CUT) | BIT(VIRTUAL_LEAVE),

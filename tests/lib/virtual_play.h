@@ -8,15 +8,16 @@
 #include "tests/lib/virtual_runs.h"
 
 enum virtual_fault {
-    VIRTUAL_KILL,  /* the agent process ends; what runs goes on */
-    VIRTUAL_POWER, /* the machine goes down */
-    VIRTUAL_WIPE,  /* and comes back with an empty disk */
-    VIRTUAL_HANG,  /* nothing moves for a while */
-    VIRTUAL_SPLIT, /* two groups do not reach each other */
-    VIRTUAL_CUT,   /* one node does not reach one other */
-    VIRTUAL_LEAVE, /* a node drains, leaves, and comes back */
-    VIRTUAL_SLOW,  /* a disk takes half a second for a write */
-    VIRTUAL_FULL,  /* a disk has no room */
+    VIRTUAL_KILL,   /* the agent process ends; what runs goes on */
+    VIRTUAL_POWER,  /* the machine goes down */
+    VIRTUAL_WIPE,   /* and comes back with an empty disk */
+    VIRTUAL_HANG,   /* nothing moves for a while */
+    VIRTUAL_SPLIT,  /* two groups do not reach each other */
+    VIRTUAL_CUT,    /* one node does not reach one other */
+    VIRTUAL_LEAVE,  /* a node drains, leaves, and comes back */
+    VIRTUAL_SLOW,   /* a disk takes half a second for a write */
+    VIRTUAL_FULL,   /* a disk has no room */
+    VIRTUAL_REVERT, /* the machine goes down, and comes back with a snapshot of its disk */
     VIRTUAL_FAULTS
 };
 

@@ -1,8 +1,8 @@
 /*
  * Replicated runs in small clusters of nodes, each running the product's own code on virtual
- * machines (tests/lib/virtual.h): three copies of each, disks that are lost, splits that heal,
- * heirs that die, and idempotency keys that several clients use at the same time on different
- * nodes. virtual_runs.h says what must hold. The same seed gives the same lines.
+ * machines (tests/lib/virtual.h): three copies of each, disks that are lost or reverted, splits
+ * that heal, heirs that die, and idempotency keys that several clients use at the same time on
+ * different nodes. virtual_runs.h says what must hold. The same seed gives the same lines.
  *
  *   sim_replica [--worlds N] [--seed N] [--nodes N] [--runs N] [--log]
  */
@@ -19,6 +19,7 @@ int main(int argc, char **argv)
         .weights = { [VIRTUAL_KILL] = 1,
                      [VIRTUAL_POWER] = 2,
                      [VIRTUAL_WIPE] = 6,
+                     [VIRTUAL_REVERT] = 6,
                      [VIRTUAL_HANG] = 2,
                      [VIRTUAL_SPLIT] = 3,
                      [VIRTUAL_CUT] = 1,
