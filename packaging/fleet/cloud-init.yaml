@@ -10,6 +10,7 @@ write_files:
   - path: /etc/agent/conf.d/fleet.conf
     content: |
       [node]
+      # Add the machine's zone, so that replicas lie in different zones: pool=spot,zone=eu-1a
       labels = pool=spot
       [cluster]
       leave_on_stop = yes

@@ -66,6 +66,9 @@ spec:
             - --cluster.repair_after=30s  # an autoscaler may delete a machine without stopping its pod
             - --sandbox.grace=90s
             - --sandbox.nat_forwarding=yes  # in the pod's network, not the machine's
+            # So that replicas lie in different zones, make a DaemonSet for each zone, with a
+            # nodeSelector on topology.kubernetes.io/zone and this argument:
+            # - --node.labels=zone=eu-1a
           env:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
