@@ -41,7 +41,7 @@ TEST(replicas_go_to_other_zones_first)
 TEST(a_row_is_read_as_it_was_written)
 {
     AUTO_BUF struct buf out = BUF_INIT(ROSTER_ROW_BYTES);
-    const struct roster_row row = { ROSTER_LEAVING, 77, "eu-1", "10.0.0.1:7946", 4, 5, 6 };
+    const struct roster_row row = { ROSTER_LEAVING, 77, "eu-1", "10.0.0.1:7946", 4, 7, 5, 6 };
     struct roster_row got;
 
     roster_row_write(&out, &row);
