@@ -432,6 +432,9 @@ static void load(void)
     uint64_t next = virtual_now_us() + play.opt.fault_ms * UINT64_C(1000);
     uint64_t due = 0;
 
+    if (play.opt.weights[VIRTUAL_REVERT] != 0 && play.opt.weights[VIRTUAL_WIPE] == 0) {
+        next += CALM_US; /* for snapshots to ripen */
+    }
     while (play.clients_len < play.opt.runs) {
         tick();
         for (due += play.opt.per_s * TICK_US; due >= SECOND_US; due -= SECOND_US) {
@@ -492,7 +495,9 @@ void virtual_play(const struct virtual_play *opt, struct virtual_counts *ret)
     *ret = (struct virtual_counts){ .accepted = 0 };
     play.opt = *opt;
     if (opt->weights[VIRTUAL_REVERT] != 0 && opt->seed % 4 < 2) {
-        play.opt.weights[VIRTUAL_WIPE] = 0; /* which would come before any snapshot is ripe */
+        /* A lost disk would come before any snapshot is ripe, and rule a revert out. */
+        play.opt.weights[VIRTUAL_REVERT] += play.opt.weights[VIRTUAL_WIPE];
+        play.opt.weights[VIRTUAL_WIPE] = 0;
     }
     play.n = ret;
     play.clients = zeroed(opt->runs, sizeof *play.clients);
