@@ -5,17 +5,20 @@
 
 #include "agent/jobs/uv_store.h"
 
-enum { JOB_STORE_KEYS_PAGE = 128 };
+enum { JOB_STORE_KEYS_PAGE = 128, JOB_STORE_TOMBSTONE_CAP = 768 };
 
 struct job_store_key {
     char key[JOB_STORE_KEY_MAX + 1];
     struct job_claim claim; /* only run, hash and at_us are set */
+    /* Only from JOB_STORE_EXPIRED: the tombstone of claim.run, as JSON. `key` is then the run's id.
+     */
+    char tombstone[JOB_STORE_TOMBSTONE_CAP];
 };
 
 /* The two tables of idempotency keys: claims, by which this node reserves a key for a run on any
  * node, and the keys of this node's own runs. A node without other members makes no claims, so it
- * has only run keys. */
-enum job_store_keys { JOB_STORE_CLAIMS, JOB_STORE_RUN_KEYS };
+ * has only run keys. The third table has the tombstones that retention leaves for keys. */
+enum job_store_keys { JOB_STORE_CLAIMS, JOB_STORE_RUN_KEYS, JOB_STORE_EXPIRED };
 
 /* Lists the unexpired keys after `after`, in sorted order. After a full page (JOB_STORE_KEYS_PAGE),
  * request the next page. */
@@ -25,5 +28,8 @@ int job_store_keys(struct job_store *s, struct scope *scope, enum job_store_keys
 /* Reads the key of one of this node's runs, if it has one. */
 int job_store_read_key(struct job_store *s, struct scope *scope, const struct run *run,
                        job_store_keys_fn *fn, void *arg);
+/* Stores a tombstone that another node has listed from JOB_STORE_EXPIRED. */
+int job_store_put_expired(struct job_store *s, struct scope *scope, const struct job_store_key *k,
+                          job_store_done_fn *fn, void *arg);
 
 #endif

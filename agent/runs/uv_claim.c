@@ -101,15 +101,21 @@ static const struct fields_row message_fields[] = {
     MESSAGE(k.claim.at_us, "at_us", INT),
     MESSAGE(k.claim.granted, "granted", BOOL),
     MESSAGE(k.claim.is_known, "known", BOOL),
+    FIELD(message, k.tombstone, "tombstone", JSON_OBJECT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 
-void runs_claim_write(struct json_w *w, const char *key, const struct job_claim *c)
+void runs_claim_write(struct json_w *w, const struct job_store_key *k)
 {
-    struct message m = { .version = 1, .k.claim = *c };
+    fields_write_object(w, message_fields, &(struct message){ 1, *k }, FIELDS_INTERNAL);
+}
 
-    (void)str_copy(m.k.key, sizeof m.k.key, str_of(key));
-    fields_write_object(w, message_fields, &m, FIELDS_INTERNAL);
+static void write_claim(struct json_w *w, const char *key, const struct job_claim *c)
+{
+    struct job_store_key k = { .claim = *c };
+
+    (void)str_copy(k.key, sizeof k.key, str_of(key));
+    runs_claim_write(w, &k);
 }
 
 int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err *e)
@@ -152,7 +158,7 @@ static void send_claim_to_peer(struct node *n, struct scope *scope, uint32_t to,
     struct json_w w;
 
     json_w_init(&w, &body, false);
-    runs_claim_write(&w, key, c);
+    write_claim(&w, key, c);
     peer_post(n, scope, name != NULL ? name : "", "/v1/peer/claim", &body, RUNS_CLAIM_ANSWER_MS, fn,
               arg);
 }
@@ -168,7 +174,7 @@ static void on_peer_claim_stored(void *arg, int status, const struct job_claim *
     }
     const struct job_claim answer = make_claim_answer(claim);
     json_w_init(&q->json, &q->text, false);
-    runs_claim_write(&q->json, "-", &answer);
+    write_claim(&q->json, "-", &answer);
     query_text(q);
 }
 

@@ -30,7 +30,7 @@ struct runs_claims {
 /* Gets the key's arbiters: the first nodes in the roster's order for the key, reachable or not. */
 size_t runs_get_key_arbiters(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS]);
 /* These convert a claim to and from a JSON object. Reading returns 0 or -EINVAL. */
-void runs_claim_write(struct json_w *w, const char *key, const struct job_claim *c);
+void runs_claim_write(struct json_w *w, const struct job_store_key *k);
 int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err *e);
 
 /* -- uv_claim_move.c -- */

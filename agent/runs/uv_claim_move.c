@@ -5,12 +5,16 @@
  * the node publishes the roster's fingerprint in its row "claims" of the shared table. Until that
  * row matches the roster, each new claim also checks this node. Claims that have moved stay here
  * until they expire.
+ *
+ * The tombstones that retention leaves for keys move in the same walk, with their run's id as the
+ * key.
  */
 #include <stdio.h>
 #include <string.h>
 
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/uv_claim.h"
+#include "common/code_probe.h"
 #include "common/rendezvous.h"
 #include "common/sys/sys.h"
 
@@ -105,7 +109,7 @@ struct taking {
     int status;
 };
 
-static void on_claims_stored(void *arg, int status, const struct job_claim *claim)
+static void on_moved_item_stored(void *arg, int status)
 {
     struct query *q = arg;
     struct taking *t = q->state;
@@ -114,6 +118,11 @@ static void on_claims_stored(void *arg, int status, const struct job_claim *clai
     if (--t->pending == 0) {
         query_written(q, t->status);
     }
+}
+
+static void on_claims_stored(void *arg, int status, const struct job_claim *claim)
+{
+    on_moved_item_stored(arg, status);
 }
 
 void runs_store_moved_claims(struct node *n, struct query *q, const struct json *claims)
@@ -145,8 +154,11 @@ void runs_store_moved_claims(struct node *n, struct query *q, const struct json 
          * on when one is back, because the sender may be leaving. */
         n->runs->claims->is_due |=
             len >= RUNS_QUORUM && count_live_arbiters(n, arbiters, len) < RUNS_QUORUM;
-        base_asked(
-            job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim, on_claims_stored, q));
+        CODE_PROBE_IF(claim_tombstone_moved, k.tombstone[0] != '\0');
+        base_asked(k.tombstone[0] != '\0'
+                       ? job_store_put_expired(n->store, scope_of(q), &k, on_moved_item_stored, q)
+                       : job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim,
+                                         on_claims_stored, q));
     }
 }
 
@@ -206,8 +218,8 @@ static void finish_claim_page(struct runs_claims_walk *w)
     }
     if (w->len == JOB_STORE_KEYS_PAGE) {
         scope_timer_start(scope_of(w), &w->pause, get_page_pause_ms(w), 0, read_next_claim_page, w);
-    } else if (w->which == JOB_STORE_CLAIMS) {
-        w->which = JOB_STORE_RUN_KEYS;
+    } else if (w->which != JOB_STORE_EXPIRED) {
+        w->which++;
         read_claim_page(w, STR(""));
     } else {
         c->are_placed = !w->has_failed;
@@ -244,7 +256,9 @@ static void send_claim_page(struct runs_claims_walk *w, uint32_t arbiter)
     AUTO_BUF struct buf body = BUF_INIT(PAGE_BYTES);
     struct json_w json;
 
-    if (arbiter == n->id32) {
+    /* An older member would store a tombstone as a claim, so it is passed over. */
+    if (arbiter == n->id32 ||
+        (w->which == JOB_STORE_EXPIRED && m != NULL && m->level < PROTOCOL_0_6)) {
         count_arbiter_confirmation(w, arbiter);
         return;
     }
@@ -256,7 +270,7 @@ static void send_claim_page(struct runs_claims_walk *w, uint32_t arbiter)
     json_w_arr(&json);
     for (size_t i = 0; i < w->len; i++) {
         if (is_claim_for_node(w, i, arbiter)) {
-            runs_claim_write(&json, w->page[i].key, &w->page[i].claim);
+            runs_claim_write(&json, &w->page[i]);
         }
     }
     json_w_end(&json);

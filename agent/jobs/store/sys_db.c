@@ -299,7 +299,9 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_TOMBSTONE_GET] = "SELECT record FROM tombstone WHERE last >= ?1"
                              " AND id = (SELECT max(id) FROM tombstone WHERE id <= ?1)",
     [JOB_ST_TOMBSTONE_OLD] = "DELETE FROM tombstone WHERE deleted < ?",
-    [JOB_ST_EXPIRED_PUT] = "INSERT OR REPLACE INTO expired VALUES(?,?)",
+    [JOB_ST_EXPIRED_PUT] = "INSERT INTO expired VALUES(?1,?2) ON CONFLICT DO UPDATE SET record = ?2"
+                           " WHERE json_extract(?2, '$.epoch') > json_extract(record, '$.epoch')",
+    [JOB_ST_EXPIRED_LIST] = "SELECT id, record FROM expired WHERE id > ? ORDER BY id",
     [JOB_ST_EXPIRED_GET] = "SELECT record FROM expired WHERE id = ?",
     [JOB_ST_EXPIRED_OLD] =
         "DELETE FROM expired WHERE id IN (SELECT id FROM expired WHERE id < ? LIMIT ?)",

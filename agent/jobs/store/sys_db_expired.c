@@ -8,6 +8,7 @@
 
 #include "agent/jobs/store/sys_db_internal.h"
 #include "agent/jobs/tombstone.h"
+#include "agent/jobs/uv_store_claims.h"
 
 /* Returns the lowest id of a run whose key holds at this time. */
 static struct ulid find_first_keyed_id(int64_t now_us)
@@ -42,13 +43,38 @@ int job_db_note_expired_run(struct job_db *db, enum job_db_statement get, const 
     }
     run.is_deleted = true;
     r = job_write_tombstone(&run, &text);
-    if (r != 0) {
-        return r;
-    }
+    return r != 0 ? r : job_db_put_expired_run(db, id, buf_str(&text));
+}
+
+int job_db_put_expired_run(struct job_db *db, const struct ulid *id, struct str tombstone)
+{
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_EXPIRED_PUT);
+
     job_db_bind_id(&u, id);
-    sys_sqlite_bind_text(&u, buf_str(&text));
+    sys_sqlite_bind_text(&u, tombstone);
     return sys_sqlite_run(&u);
+}
+
+int job_db_list_expired_runs(struct job_db *db, struct str after, struct buf *out)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_EXPIRED_LIST);
+    struct ulid last = { { 0 } };
+
+    (void)ulid_parse(after, &last);
+    job_db_bind_id(&u, &last);
+    for (size_t len = 0; len < JOB_STORE_KEYS_PAGE && sys_sqlite_row(&u);) {
+        struct job_store_key k = { .key = "" };
+        const struct str id = sys_sqlite_column(&u, 0);
+        if (id.n == sizeof k.claim.run.b &&
+            str_copy(k.tombstone, sizeof k.tombstone, sys_sqlite_column(&u, 1)) == 0) {
+            memcpy(k.claim.run.b, id.p, id.n);
+            ulid_format(k.claim.run, k.key);
+            (void)buf_add(out, &k, sizeof k);
+            len++;
+        }
+    }
+    const int r = sys_sqlite_end(&u);
+    return r != 0 ? r : buf_error(out);
 }
 
 int job_db_trim_expired_runs(struct job_db *db, int64_t now_us, uint64_t most, size_t limit,

@@ -135,6 +135,7 @@ enum job_db_statement {
     JOB_ST_TOMBSTONE_GET,
     JOB_ST_TOMBSTONE_OLD,
     JOB_ST_EXPIRED_PUT,
+    JOB_ST_EXPIRED_LIST,
     JOB_ST_EXPIRED_GET,
     JOB_ST_EXPIRED_OLD,
     JOB_ST_EXPIRED_SURPLUS,
@@ -439,6 +440,10 @@ int job_db_expire_tombstones(struct job_db *db, int64_t before_us);
 /* Call before retention deletes a record. `get` is JOB_ST_RUN_GET or JOB_ST_REPLICA_GET. */
 int job_db_note_expired_run(struct job_db *db, enum job_db_statement get, const struct ulid *id,
                             int64_t now_us);
+/* Replaces a stored tombstone only by that of a later epoch. */
+int job_db_put_expired_run(struct job_db *db, const struct ulid *id, struct str tombstone);
+/* Appends a page of struct job_store_key. `after` is a run's id as text, or empty. */
+int job_db_list_expired_runs(struct job_db *db, struct str after, struct buf *out);
 /* Deletes up to `limit` tombstones whose keys have ended, and all but the `most` last written. */
 int job_db_trim_expired_runs(struct job_db *db, int64_t now_us, uint64_t most, size_t limit,
                              bool *ret_more);

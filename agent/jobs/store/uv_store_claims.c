@@ -6,6 +6,7 @@
 
 #include "agent/jobs/store/uv_store_internal.h"
 #include "common/insist.h"
+#include "common/mem.h"
 
 static int keys_work(struct job_db *db, struct store_request *q)
 {
@@ -20,10 +21,17 @@ static void keys_done(struct job_store *s, struct store_request *q)
                q->status == 0 ? q->text.len / sizeof(struct job_store_key) : 0);
 }
 
+static int read_expired(struct job_db *db, struct store_request *q)
+{
+    buf_reset(&q->text);
+    return job_db_list_expired_runs(db, (struct str){ q->name, q->name_n }, &q->text);
+}
+
 int job_store_keys(struct job_store *s, struct scope *scope, enum job_store_keys which,
                    struct str after, int64_t now_us, job_store_keys_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(scope, keys_work, keys_done, arg);
+    struct store_request *q = job_store_request_new(
+        scope, which == JOB_STORE_EXPIRED ? read_expired : keys_work, keys_done, arg);
 
     REQUIRE(after.n <= JOB_STORE_KEY_MAX);
     if (q == NULL) {
@@ -56,5 +64,30 @@ int job_store_read_key(struct job_store *s, struct scope *scope, const struct ru
     q->now_us = run->created_us;
     q->fn.keys = fn;
     job_store_send(s, &s->lanes[STORE_READER], q);
+    return 0;
+}
+
+static int put_expired(struct job_db *db, struct store_request *q)
+{
+    return job_db_put_expired_run(db, &q->id, buf_str(&q->text));
+}
+
+static void report_expired_stored(struct job_store *s, struct store_request *q)
+{
+    q->fn.done(q->arg, q->status);
+}
+
+int job_store_put_expired(struct job_store *s, struct scope *scope, const struct job_store_key *k,
+                          job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, put_expired, report_expired_stored, arg);
+
+    if (q == NULL || buf_adds(&q->text, k->tombstone) != 0) {
+        mem_free(q);
+        return -ENOMEM;
+    }
+    q->id = k->claim.run;
+    q->fn.done = fn;
+    job_store_send(s, &s->lanes[STORE_WRITER], q);
     return 0;
 }

@@ -59,3 +59,19 @@ SCENARIO(a_key_outlasts_retention_by_size_and_the_death_of_the_owner)
     }
     virtual_cluster_stop();
 }
+
+SCENARIO(such_a_key_outlasts_all_nodes_that_had_its_run)
+{
+    const struct ulid id = expire_keyed_run(2, DAY_S, 1);
+
+    virtual_node_start(&virtual_hosts[2]);
+    virtual_node_start(&virtual_hosts[3]);
+    script_pass(20);
+    for (size_t host = 0; host < 2; host++) {
+        virtual_node_hand_over(&virtual_hosts[host]);
+        SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[host]));
+    }
+    script_pass(20);
+    assert_key_names(3, id);
+    virtual_cluster_stop();
+}
