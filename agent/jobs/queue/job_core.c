@@ -718,7 +718,7 @@ static void on_cancel(struct job_core *c, const struct job_event *ev)
     }
 }
 
-static void abandon_waiting_run(struct job_core *c, const struct job_event *ev)
+void job_core_abandon_waiting_run(struct job_core *c, const struct job_event *ev)
 {
     struct job_entry *e = job_core_find(c, &ev->id);
 
@@ -805,9 +805,6 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_CANCEL:
         on_cancel(c, ev);
         break;
-    case JOB_EV_ABANDON:
-        abandon_waiting_run(c, ev);
-        break;
     case JOB_EV_RETRY:
         on_retry(c, ev);
         break;
@@ -843,6 +840,7 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_TAKE:
     case JOB_EV_FENCED:
     case JOB_EV_RECLAIMED:
+    case JOB_EV_ABANDON:
     case JOB_EV_REPLICA_NODES:
     case JOB_EV_PROGRESS:
     case JOB_EV_SIZED:

@@ -252,6 +252,7 @@ void job_core_answer(struct job_core *c, struct job_entry *e, int status, const 
 void job_core_attempt_over(struct job_core *c, struct job_entry *e, struct run *r,
                            const struct job_result *res);
 void job_core_held(struct job_core *c, const struct job_event *ev);
+void job_core_abandon_waiting_run(struct job_core *c, const struct job_event *ev);
 uint64_t job_core_store(struct job_core *c, const struct job_entry *e, const struct run *r,
                         bool durable);
 

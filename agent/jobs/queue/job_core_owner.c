@@ -170,6 +170,8 @@ void job_core_owner(struct job_core *c, const struct job_event *ev)
         on_take(c, ev);
     } else if (ev->type == JOB_EV_FENCED) {
         on_fence(c, ev);
+    } else if (ev->type == JOB_EV_ABANDON) {
+        job_core_abandon_waiting_run(c, ev);
     } else if (ev->type == JOB_EV_SIZED) {
         on_sized(c, ev);
     } else {

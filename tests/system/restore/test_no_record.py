@@ -15,7 +15,8 @@ from test_backup import agent, places
 
 def list_stored_ends(node):
     """The ids of the ended runs and replicas in the node's own store."""
-    with contextlib.closing(sqlite3.connect(f"file:{node.data}/db/agent.db?mode=ro", uri=True)) as db:
+    path = f"file:{node.data}/db/agent.db?mode=ro"
+    with contextlib.closing(sqlite3.connect(path, uri=True)) as db:
         return {json.loads(record)["id"] for table in ("run", "copy")
                 for record, in db.execute(f"SELECT record FROM {table} WHERE ended > 0")}
 
