@@ -14,6 +14,8 @@ write_files:
       labels = pool=spot
       [cluster]
       leave_on_stop = yes
+      # Most machines may vanish at once. The rest then wait this long, in case they are only cut off.
+      minority_wait = 2m
       [sandbox]
       nat_forwarding = yes
 packages: [curl, ca-certificates]

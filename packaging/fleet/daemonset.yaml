@@ -64,6 +64,7 @@ spec:
             - --http.names=agent.agent.svc
             - --cluster.leave_on_stop=yes  # a pod cannot know whether its machine will return
             - --cluster.repair_after=30s  # an autoscaler may delete a machine without stopping its pod
+            - --cluster.minority_wait=2m  # or most machines at once
             - --sandbox.grace=90s
             - --sandbox.nat_forwarding=yes  # in the pod's network, not the machine's
             # So that replicas lie in different zones, make a DaemonSet for each zone, with a

@@ -40,7 +40,7 @@ enum runs_comparison {
 };
 
 /* A run from the store is held until it is known not to be an old run (uv_old_disk.c). */
-enum runs_hold {
+enum runs_stored_hold {
     RUNS_HOLD_NONE,
     RUNS_HOLD_ASKING,    /* its replica nodes */
     RUNS_HOLD_SEARCHING, /* at all members */
@@ -94,7 +94,7 @@ struct runs_replication {
     uint32_t refused_by; /* a replica node whose winning record is being stored here; else 0 */
     bool is_doubted; /* this node was away, and no replica node has confirmed the record since */
     bool moved;      /* the replica nodes differ from those in the stored record */
-    uint8_t hold;    /* enum runs_hold */
+    uint8_t hold;    /* enum runs_stored_hold */
     unsigned n;
     /* array of RUN_REPLICA_NODES_MAX entries, n of them used; NULL until the first is added */
     struct runs_replication_at *to;
