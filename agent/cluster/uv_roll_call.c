@@ -53,7 +53,8 @@ static uint64_t get_wait_ms(const struct node *n)
 
 bool fitness_is_minority_wait_enabled(const struct node *n)
 {
-    return get_roll_call(n)->is_enabled;
+    /* A reload counts at once, not from the next step. */
+    return get_roll_call(n)->is_enabled && fitness_get_minority_wait_setting_ms(n) != 0;
 }
 
 bool fitness_is_in_minority(const struct node *n)

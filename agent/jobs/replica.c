@@ -144,14 +144,10 @@ bool job_replica_doubled(const struct run *stands, const struct run *other)
            (stands->epoch != other->epoch || run_owner(stands) != run_owner(other));
 }
 
-bool job_replica_should_reclaim(const struct run *own, const struct run *come, bool is_executor)
+bool job_replica_should_reclaim(const struct run *own, const struct run *come)
 {
-    const bool has_same_attempt = !is_executor && !run_is_ended(come) &&
-                                  come->attempt == own->attempt &&
-                                  strcmp(come->node, own->node) == 0;
-
     if (!own->success_stands || own->state != RUN_RUNNING || own->cancel_asked ||
-        come->cancel_asked || has_same_attempt || rank_of(come) != 0) {
+        come->cancel_asked || rank_of(come) != 0) {
         return false;
     }
     return run_owner(come) != run_owner(own) && round_of(come) == round_of(own) &&

@@ -76,11 +76,11 @@ bool job_replica_drops_cancel(const struct run *have, const struct run *come);
 bool job_replica_doubled(const struct run *stands, const struct run *other);
 
 /* Should the owner of `own` keep its run, although the record `come` of another owner wins? Yes if
- * that other owner has taken the run over in a split, and has given up the attempt that still runs.
- * The owner then stores a record with more reclaims and a higher epoch than `come`. An owner that
- * was itself away must not ask: its successor's attempt may have come further. is_executor: the
- * owner executes the attempt itself, so that no other owner can continue it. */
-bool job_replica_should_reclaim(const struct run *own, const struct run *come, bool is_executor);
+ * that other owner has taken the run over while its attempt still runs, even if `come` shows the
+ * same attempt: that record may be from before the other owner gave the attempt up. The owner then
+ * stores a record with more reclaims and a higher epoch than `come`. An owner that was itself away
+ * must not ask: its successor's attempt may have come further. */
+bool job_replica_should_reclaim(const struct run *own, const struct run *come);
 
 /* Changes *r for a failover: `successor` becomes the owner, the epoch grows by one, and the replica
  * nodes are replaced. */

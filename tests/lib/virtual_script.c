@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "agent/base/files.h"
+#include "agent/cluster/uv_fitness_internal.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/insist.h"
 #include "tests/lib/virtual_play.h"
@@ -169,8 +170,14 @@ void script_replace_disk(size_t host)
 
 void script_begin_take_over(size_t host, struct ulid id)
 {
-    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+    const struct run run = script_record(host, id);
+    struct virtual_host *owner = &virtual_hosts[script_host_of(run_owner(&run))];
+    struct virtual_host *was = virtual_be(owner);
 
+    if (virtual_node_is_ready(owner)) {
+        owner->node->cluster->fitness->absent_ms = loop_now_ms(owner->node->loop);
+    }
+    (void)virtual_be(&virtual_hosts[host]);
     runs_failover_adopt_by_id(virtual_hosts[host].node, id);
     (void)virtual_be(was);
 }

@@ -67,7 +67,8 @@ size_t script_host_of(uint32_t node_id);
 /* The machine goes down, or starts again with an empty disk. */
 void script_power_off(size_t host);
 void script_replace_disk(size_t host);
-/* That host takes over this single run, ahead of its scan for the runs of dead owners. */
+/* That host takes over this single run, ahead of its scan for the runs of dead owners. A living
+ * owner counts as having been away, so it does not reclaim the run. */
 void script_take_over(size_t host, struct ulid id);
 void script_begin_take_over(size_t host, struct ulid id); /* the same without waiting */
 /* Decides the fate of requests to /v1/peer/`route` between two hosts, until the next call for them.

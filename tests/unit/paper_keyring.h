@@ -26,6 +26,11 @@ void cluster_keyring_status_write(const struct node *n, struct json_w *w)
     fail();
 }
 
+bool fitness_is_in_minority(const struct node *n)
+{
+    return false;
+}
+
 enum fitness fitness_get_own_state(const struct node *n)
 {
     return FITNESS_ACTIVE;

@@ -246,13 +246,18 @@ SCENARIO(the_second_replica_node_takes_over_when_the_first_has_a_new_disk)
     virtual_cluster_stop();
 }
 
-SCENARIO(an_owner_that_was_cut_off_stops_its_attempt)
+/* A cancel or a success there; for a failure see failover/test_minority_sim.c. */
+SCENARIO(an_owner_that_was_cut_off_stops_its_attempt_if_the_other_side_needs_it_no_more)
 {
-    begin_cluster(2, 2, ONLY_ON("n0") NO_RETRIES);
+    struct script_answer answer;
+
+    begin_cluster(2, 2, ONLY_ON("n0"));
     const struct ulid id = start_run().id;
     virtual_hosts[0].group = 1;
     script_intercept(1, 0, "replicate", VIRTUAL_HELD); /* only a refusal tells n0 of the failover */
-    SCRIPT_AWAIT(script_record(1, id).state == RUN_LOST);
+    SCRIPT_AWAIT(script_owns_run(1, id));
+    script_cancel(1, id, &answer);
+    SCRIPT_AWAIT(answer.came && script_record(1, id).state == RUN_CANCELLED);
     SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[0], &virtual_hosts[1]));
     virtual_hosts[0].group = 0;
     SCRIPT_AWAIT(!virtual_boxes_have(&virtual_hosts[0], id, true));

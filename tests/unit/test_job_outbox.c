@@ -147,7 +147,8 @@ static size_t retain(struct fixture *f, int64_t now_us)
 
 TEST(retention_keeps_runs_and_replicas_whose_outbox_is_open)
 {
-    struct fixture *f = make_with((struct job_store_config){ .retention = { 1000, 1000, 1 } });
+    struct fixture *f = make_with((struct job_store_config){
+        .retention = { .age_ms = 1000, .failed_ms = 1000, .bytes = 1 } });
     const int64_t day_us = 86400 * INT64_C(1000000);
     const struct run open = ended_run(f, T0 + 10, 1);
     AUTO_BUF struct buf record = BUF_INIT(65536);

@@ -161,15 +161,14 @@ TEST(only_the_owner_of_a_running_attempt_reclaims_and_only_once)
     const struct run of_older_cluster = record_of(0, 1, RUN_RUNNING);
     struct run come = make_current_record(0, 2, RUN_RUNNING);
 
-    assert_true(job_replica_should_reclaim(&own, &come, true));
-    assert_false(job_replica_should_reclaim(&own, &come, false)); /* the attempt goes on */
-    assert_false(job_replica_should_reclaim(&come, &own, true));
-    assert_false(job_replica_should_reclaim(&come, &reclaimed, true));
-    assert_false(job_replica_should_reclaim(&queued, &come, true));
-    assert_false(job_replica_should_reclaim(&of_older_cluster, &come, true));
+    assert_true(job_replica_should_reclaim(&own, &come));
+    assert_false(job_replica_should_reclaim(&come, &own));
+    assert_false(job_replica_should_reclaim(&come, &reclaimed));
+    assert_false(job_replica_should_reclaim(&queued, &come));
+    assert_false(job_replica_should_reclaim(&of_older_cluster, &come));
     for (unsigned end = RUN_SUCCEEDED; end < RUN_STATE_COUNT; end++) {
         come = make_current_record(0, 2, (enum run_state)end);
-        assert_int_equal(job_replica_should_reclaim(&own, &come, false),
+        assert_int_equal(job_replica_should_reclaim(&own, &come),
                          end != RUN_SUCCEEDED && end != RUN_CANCELLED);
     }
 }

@@ -785,7 +785,9 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v)
              * was down. */
             runs_lease_record_start(n, &now);
         }
-        if (run_is_ended(stands) || stands->reclaims > now.reclaims) {
+        const bool is_other_attempt =
+            stands->attempt != now.attempt || strcmp(stands->node, now.node) != 0;
+        if (run_is_ended(stands) || (stands->reclaims > now.reclaims && is_other_attempt)) {
             /* Stop the attempt on the peer: the run has ended or has its earlier attempt back, so
              * no new owner will adopt this attempt. */
             (void)runs_stop_remote_attempt(n, stands->id, now.attempt);
@@ -822,8 +824,8 @@ void runs_reclaim_if_running(struct node *n, const struct run *come)
     char id[ULID_TEXT_CAP];
 
     if (run_owner(come) == n->id32 || !job_core_run(get_run_queue(n), come->id, &own) ||
-        !job_replica_should_reclaim(&own, come, base_is_self(n, str_of(own.node))) ||
-        runs_is_node_leaving(n) || !fitness_has_stayed_in_cluster(n)) {
+        !job_replica_should_reclaim(&own, come) || runs_is_node_leaving(n) ||
+        !fitness_has_stayed_in_cluster(n)) {
         return;
     }
     CODE_PROBE(failover_undone_by_owner);
