@@ -26,7 +26,8 @@ PREFIX["jobs"] = ["batch_", "job_", "jobs_", "run_"]
 PREFIX["routing"] = ["route_", "routing_"]
 PREFIX["base"] = ["base_", "answer_", "bodies_", "caller_", "doc_", "docs_", "event_", "feed_",
                   "disk_", "files_", "problem_", "query_", "receiver_", "watch_"]
-PREFIX["cluster"] = ["cluster_", "facts_", "fitness_", "member_", "peer_", "roster_", "row_"]
+PREFIX["cluster"] = ["cluster_", "facts_", "fitness_", "member_", "peer_", "roll_call_", "roster_",
+                     "row_"]
 PREFIX["executor"] = ["executor_", "attempt_", "remote_attempt", "learn_", "report_", "capacity_",
                       "spec_", "inventory_", "invocation_", "invoke_", "journal_", "lambda_",
                       "dial_", "worker_", "workers_"]

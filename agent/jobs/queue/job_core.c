@@ -778,6 +778,20 @@ static void set_suspended(struct job_core *c, bool suspended)
     job_core_wake(c);
 }
 
+/* Handles the events that stop runs from starting, or let them start again. */
+static void switch_starts(struct job_core *c, const struct job_event *ev)
+{
+    if (ev->type == JOB_EV_DRAIN) {
+        on_drain(c, ev);
+    } else if (ev->type == JOB_EV_RESUME) {
+        on_resume(c);
+    } else if (ev->type == JOB_EV_SUSPEND) {
+        set_suspended(c, ev->paused);
+    } else {
+        set_paused(c, ev->job, ev->paused);
+    }
+}
+
 static void on_event(struct job_core *c, const struct job_event *ev)
 {
     switch (ev->type) {
@@ -815,19 +829,13 @@ static void on_event(struct job_core *c, const struct job_event *ev)
         c->recovered = true;
         break;
     case JOB_EV_DRAIN:
-        on_drain(c, ev);
-        break;
     case JOB_EV_RESUME:
-        on_resume(c);
+    case JOB_EV_SUSPEND:
+    case JOB_EV_PAUSE:
+        switch_starts(c, ev);
         break;
     case JOB_EV_CAPACITY:
         job_core_wake(c);
-        break;
-    case JOB_EV_SUSPEND:
-        set_suspended(c, ev->paused);
-        break;
-    case JOB_EV_PAUSE:
-        set_paused(c, ev->job, ev->paused);
         break;
     case JOB_EV_LIMITS:
         on_limits(c, ev);

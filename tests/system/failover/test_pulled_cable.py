@@ -71,7 +71,7 @@ def test_a_pulled_cable_costs_the_other_machines_nothing(site):
 
     wait_until("the third machine waits", lambda: is_waiting(c), 60, 0.3)
     assert b"cannot be reached" in c.cli("submit", "--idempotency-key", "k", "charge",
-                                        check=False).stderr
+                                         check=False).stderr
     stored = submit_run(c, "charge")
     wait_until("it takes the others for dead", lambda: c.log().count(") died") >= 2, 120, 0.3)
     for run in delayed:
