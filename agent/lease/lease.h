@@ -128,6 +128,7 @@ struct lease_member {
     bool present;
     bool draining;     /* the member coordinates only if all members are draining */
     bool said_goodbye; /* the member shut down cleanly, so it starts nothing more */
+    bool is_awaited;   /* the member may have been working when this process started */
 };
 /* Sets the list of members, including this node. A member that is not listed is not present.
  * Returns how many members have stopped being present, or -ENOMEM. */

@@ -94,8 +94,10 @@ struct lease_link {
     bool named;         /* listed in the current call of lease_set_members() */
     uint64_t absent_ms; /* when the member stopped being present */
     bool has_lease;     /* the member is silent, and its lease has not expired */
-    uint64_t sweep_ms;  /* while the member is absent: when to check its entries next */
-    struct {            /* reports from this node to the member */
+    /* The member fell silent before its first report to this process, less than a lease ago. */
+    bool is_unheard;
+    uint64_t sweep_ms; /* while the member is absent: when to check its entries next */
+    struct {           /* reports from this node to the member */
         uint64_t shards;
         uint64_t session, seq;
         /* The member's term (see lease.term): as last received from it, and as last sent back to
@@ -135,13 +137,13 @@ struct lease_shard {
 
 struct lease {
     struct lease_config cfg;
-    uint64_t now_ms, resumed_ms;
+    uint64_t now_ms, began_ms, resumed_ms;
     uint64_t steps;  /* calls of lease_tick(); a simulator recounts when this has changed */
     uint64_t serial; /* counter for session numbers, ticket numbers and tie-breakers */
     bool ready, draining;
     struct list links;
     uint64_t view, view_ms; /* a hash of the present members, and when it changed */
-    uint64_t leases;        /* a hash of the members with has_lease */
+    uint64_t leases;        /* a hash of the members with has_lease or is_unheard */
     struct lease_shard shards[LEASE_SHARDS];
 
     /* This node as a member. Jobs are divided into 64 shards, and each mask (changed, urgent,

@@ -109,7 +109,7 @@ static bool may_have_unreported_attempts(const struct lease *l, const struct lea
 }
 
 /* Returns a silent member that may run attempts which no present member knows, or NULL. That takes
- * as many silent members as a run has replicas. */
+ * as many silent members as a run has replicas, or a restart of this node. */
 static const struct lease_link *find_member_with_unreported_attempts(const struct lease *l,
                                                                      size_t shard)
 {
@@ -121,6 +121,10 @@ static const struct lease_link *find_member_with_unreported_attempts(const struc
     }
     LIST_EACH (pos, &l->links) {
         const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        if (link->is_unheard) {
+            CODE_PROBE(lease_waits_for_member_silent_since_start);
+            return link;
+        }
         silent += link->has_lease ? 1 : 0;
         found = link->has_lease && may_have_unreported_attempts(l, link, shard) ? link : found;
     }

@@ -79,6 +79,7 @@ static struct lease_link *create_member_link(struct lease *l, uint32_t id)
 
     if (link != NULL) {
         link->member.id = id;
+        link->absent_ms = l->now_ms;
         link->out.session = ++l->serial;
         list_init(&link->in.entries);
         list_init(&link->in.untold);
@@ -144,6 +145,13 @@ static void choose_coordinators(struct lease *l)
     }
 }
 
+/* An earlier process of this node may have known attempts on the member, or doubted them. */
+static bool may_be_unheard(const struct lease *l, const struct lease_member *m, uint64_t absent_ms)
+{
+    return !m->present && m->is_awaited && absent_ms < l->began_ms + l->cfg.lease_ms &&
+           l->now_ms < absent_ms + l->cfg.lease_ms;
+}
+
 /* Updates a member's state. Returns true if the member was present and no longer is. */
 static bool update_member_presence(struct lease *l, struct lease_link *link,
                                    const struct lease_member *m)
@@ -163,7 +171,9 @@ static bool update_member_presence(struct lease *l, struct lease_link *link,
     link->member.draining = m->present ? m->draining : link->member.draining;
     link->member.present = m->present;
     link->member.said_goodbye = m->said_goodbye;
+    link->member.is_awaited = m->is_awaited;
     link->has_lease = link->has_lease && !m->present && !m->said_goodbye;
+    link->is_unheard = link->in.confirmed == 0 && may_be_unheard(l, m, link->absent_ms);
     return is_lost;
 }
 
@@ -176,7 +186,7 @@ static void choose_coordinators_if_changed(struct lease *l)
         const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
         const uint64_t hash = rendezvous_weight(link->member.draining, link->member.id);
         view += link->member.present ? hash : 0;
-        leases += link->has_lease ? hash : 0;
+        leases += (link->has_lease ? hash : 0) + (link->is_unheard ? hash : 0);
     }
     if (view != l->view || leases != l->leases) {
         choose_coordinators(l);
@@ -199,7 +209,8 @@ int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
         struct lease_link *link =
             hint != &l->links ? LIST_ITEM(hint, struct lease_link, link) : NULL;
         link = link != NULL && link->member.id == v[i].id ? link : find_member_link(l, v[i].id);
-        if (link == NULL && v[i].present && (link = create_member_link(l, v[i].id)) == NULL) {
+        if (link == NULL && (v[i].present || may_be_unheard(l, &v[i], l->now_ms)) &&
+            (link = create_member_link(l, v[i].id)) == NULL) {
             rc = -ENOMEM;
         }
         if (link != NULL) {
@@ -526,6 +537,7 @@ void lease_tick(struct lease *l, uint64_t now_ms)
         return;
     }
     const bool has_stalled = l->now_ms != 0 && now_ms - l->now_ms >= STALL_MS;
+    l->began_ms = l->now_ms == 0 ? now_ms : l->began_ms;
     l->now_ms = now_ms;
     if (has_stalled) {
         resume_after_stall(l);
@@ -540,8 +552,10 @@ void lease_tick(struct lease *l, uint64_t now_ms)
         lease_prune_absent_member(l, link);
         link->sweep_ms = now_ms < lease_end_ms ? lease_end_ms : now_ms + SWEEP_MS;
         link->has_lease = link->has_lease && now_ms < lease_end_ms;
+        link->is_unheard = link->is_unheard && now_ms < lease_end_ms;
         choose_coordinators_if_changed(l);
-        if (!link->has_lease && list_empty(&link->in.entries) && link->out.busy_session == 0) {
+        if (!link->has_lease && !link->is_unheard && list_empty(&link->in.entries) &&
+            link->out.busy_session == 0) {
             free_member_link(l, link);
         }
     }

@@ -242,7 +242,8 @@ static void begin(uint64_t seed, struct lease_limit limit)
     }
     for (size_t node = 0; node < NODES; node++) {
         for (size_t other = 0; other < NODES; other++) {
-            w.views[node][other] = (struct lease_member){ (uint32_t)other + 1, true, false, false };
+            w.views[node][other] =
+                (struct lease_member){ .id = (uint32_t)other + 1, .present = true };
             buf_init(&w.calls[node][other].bytes, LEASE_MESSAGE_MAX);
         }
         boot(node);

@@ -83,6 +83,36 @@ SCENARIO(an_attempt_on_an_unreachable_node_keeps_its_permit_for_one_lease)
     virtual_cluster_stop();
 }
 
+/* The coordinator is also the owner, so no other node has reported the attempt to it. */
+SCENARIO(a_coordinator_that_restarts_while_an_executor_is_silent_waits_for_a_lease)
+{
+    static const uint64_t restart_after_s[] = { 1, 12, 40 };
+    struct script_answer answer;
+
+    for (size_t i = 0; i < ARRAY_LEN(restart_after_s); i++) {
+        script_begin(&(struct script_cluster){ test_seed("lease"), 3, 3, 1 });
+        script_pass(2);
+        const size_t owner = find_coordinator(0);
+        const size_t executor = (owner + 1) % 3;
+        apply_on_host(executor, "\"concurrency\":1");
+        const struct ulid id = script_accept(owner, "").id;
+        SCRIPT_AWAIT(script_record(owner, id).state == RUN_RUNNING);
+        apply_on_host(owner, "\"concurrency\":1");
+        (void)script_accept(owner, "");
+        const uint64_t silent_us = virtual_now_us();
+        virtual_node_quit(&virtual_hosts[executor]);
+        script_cancel(owner, id, &answer); /* or its next attempt would get the permit */
+        script_pass(restart_after_s[i]);
+        virtual_node_quit(&virtual_hosts[owner]);
+        SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[owner]));
+        virtual_node_start(&virtual_hosts[owner]);
+        virtual_run(silent_us + 59000000);
+        assert_int_equal(script_seen.starts, 1);
+        SCRIPT_AWAIT(script_seen.starts == 2);
+        virtual_cluster_stop();
+    }
+}
+
 struct lost_placement {
     size_t owner, executor, other;
     struct ulid id;

@@ -371,6 +371,7 @@ static struct lease_member make_lease_member(struct node *n, const struct member
         .draining = !member_can_take_work(n, m),
         .said_goodbye = m->state == GOSSIP_LEFT || m->level < PROTOCOL_OLDEST ||
                         roster_get_node_state(n, m->id) == ROSTER_REMOVED,
+        .is_awaited = fitness_awaits_node(n, m->id),
     };
 }
 
@@ -405,9 +406,11 @@ static void update_lease_members(struct runs_leases *x)
     for (size_t pos = 0; len < ARRAY_LEN(v) && roster_next_absent_node(n, &pos, &absent);) {
         if (member_find(n, str_of(absent.name)) == NULL) {
             const bool is_unmet = !fitness_is_member_search_over(n);
-            v[len++] = (struct lease_member){ .id = cluster_hash_node_name(str_of(absent.name)),
+            const uint32_t id = cluster_hash_node_name(str_of(absent.name));
+            v[len++] = (struct lease_member){ .id = id,
                                               .present = is_unmet && absent.counts,
-                                              .said_goodbye = is_unmet || !absent.is_missing };
+                                              .said_goodbye = is_unmet || !absent.is_missing,
+                                              .is_awaited = fitness_awaits_node(n, id) };
         }
     }
     const int lost = lease_set_members(runs_get_lease_core(n), v, len);
