@@ -234,11 +234,19 @@ static void on_quit(uv_signal_t *h, int signum)
 {
     struct daemon *d = h->data;
 
-    if (signum == SIGUSR2 || !leaves_on_stop(d)) {
-        log_info("%s: exiting; active runs continue, and the agent adopts them at its next start",
-                 signum == SIGQUIT ? "SIGQUIT" : "SIGUSR2");
-        close_all(d, 0, 0);
+    if (signum == SIGQUIT && leaves_on_stop(d)) {
+        return;
     }
+    if (signum == SIGQUIT && !d->draining && !d->leaving && !d->closing &&
+        runs_is_node_drained(d->node)) {
+        /* Nothing runs here, so say good-bye: the other nodes then need not count on this one. */
+        d->draining = d->stopping = true;
+        runs_drain_node(d->node, 0, on_drained, d);
+        return;
+    }
+    log_info("%s: exiting; active runs continue, and the agent adopts them at its next start",
+             signum == SIGQUIT ? "SIGQUIT" : "SIGUSR2");
+    close_all(d, 0, 0);
 }
 
 /* Loads the API tokens from auth.tokens_file. *ret is NULL if the node requires no tokens. With

@@ -244,6 +244,11 @@ void runs_set_draining(struct node *n, bool draining)
     runs_process_job_event(n, &ev);
 }
 
+bool runs_is_node_drained(struct node *n)
+{
+    return n->draining && n->runs->drained && executor_is_drained(n);
+}
+
 void runs_drain_node(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg)
 {
     struct job_event ev = { .type = JOB_EV_DRAIN, .drain_ms = grace_ms };

@@ -1,6 +1,7 @@
 """Three machines from `agent init` and `agent join`, with default settings, of which one is cut off
 or is the only one left."""
 import json
+import signal
 import subprocess
 import sys
 
@@ -111,3 +112,15 @@ def test_the_survivor_tells_a_person_how_to_go_on(site, tmp_path):
 
     (c.config.parent / "conf.d/edge.conf").write_text("[cluster]\nminority_wait = 0s\n")
     assert "a minority does not wait" in read_doctor_row(c)
+
+
+def test_drained_nodes_that_are_stopped_leave_no_minority_behind(site):
+    a, b, c = site.machines
+    apply_job(a, "hello", "echo hello")
+    for machine in (a, b):
+        machine.cli("drain", machine.name)
+        machine.process.send_signal(signal.SIGQUIT)  # as `systemctl stop agent` does
+        assert machine.process.wait(30) == 0
+    wait_until("both have said good-bye", lambda: c.log().count(") left") == 2, 30, 0.3)
+    assert c.cli("submit", "--wait", "hello").stdout == b"hello\n"
+    assert "as a minority" not in c.log()
