@@ -117,6 +117,7 @@ static void log_note(const struct gossip_effect *fx)
         log_warn("gossip: the list of members is full: additional nodes are ignored");
         break;
     case GOSSIP_NOTE_REFUTED:
+        name = name.n != 0 ? name : STR("a member");
         log_warn("gossip: '%.*s' suspected this node of being down; this node has "
                  "announced that it is alive",
                  STR_ARG(name));

@@ -334,7 +334,10 @@ TEST_WITH_GOSSIP(verdicts_without_memory)
     mem_fail_after(-1, 0);
     assert_int_equal(rc, -ENOMEM);
     assert_in_range(gossip_count(f->g, GOSSIP_DEAD), 1, 11);
-    tick(f, 12000);
+    for (unsigned s = 0; s < 12; s++) {
+        gossip_heard(f->g); /* a node that hears nothing passes no verdicts */
+        tick(f, 1000);
+    }
     assert_int_equal(gossip_count(f->g, GOSSIP_DEAD), 12);
 }
 
