@@ -12,7 +12,7 @@
 /* clang-format off */
 #define PROBLEM_CODES(ROW) \
     ROW(NODE_CATCHING_UP, "node_catching_up", NODE, WARNING, \
-        "start the nodes that it awaits, or agent nodes activate {}") \
+        "reconnect or start the nodes that it awaits; if they are gone for good, agent nodes activate {}") \
     ROW(NODE_DISK, "node_disk", NODE, CRITICAL, PROBLEM_HELP_LOG) \
     ROW(NODE_CLOCK, "node_clock", NODE, CRITICAL, "timedatectl set-ntp true on {}") \
     ROW(NODE_UNREACHABLE, "node_unreachable", NODE, CRITICAL, \

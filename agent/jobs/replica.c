@@ -140,7 +140,10 @@ bool job_replica_drops_cancel(const struct run *have, const struct run *come)
 
 bool job_replica_doubled(const struct run *stands, const struct run *other)
 {
-    return run_is_ended(other) && !job_replica_is_same_end(stands, other) &&
+    const bool was_retried =
+        stands->user_retries > other->user_retries && other->state != RUN_SUCCEEDED;
+
+    return run_is_ended(other) && !was_retried && !job_replica_is_same_end(stands, other) &&
            (stands->epoch != other->epoch || run_owner(stands) != run_owner(other));
 }
 

@@ -71,8 +71,8 @@ enum job_replica_verdict job_replica_judge(const struct run *have, const struct 
  * `come` lacks that request although the run has neither ended nor been retried by a user. */
 bool job_replica_drops_cancel(const struct run *have, const struct run *come);
 /* Of two records of a run, `stands` won and `other` lost. Returns true if `other` has ended under
- * another owner or epoch, with an outcome that `stands` does not share. Such a record is kept and
- * counted. */
+ * another owner or epoch, with an outcome that `stands` does not share and that no user has asked
+ * to replace. Such a record is kept and counted. */
 bool job_replica_doubled(const struct run *stands, const struct run *other);
 
 /* Should the owner of `own` keep its run, although the record `come` of another owner wins? Yes if

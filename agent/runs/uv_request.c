@@ -450,13 +450,30 @@ static void on_replica_read_for_cancel(void *arg, int status, const struct run *
     }
 }
 
+/* In a minority a cancel has no effect on a run that the majority may have taken over. It is still
+ * worth stopping an attempt on this machine. `own` is NULL if this node is not the run's owner. */
+static bool is_cancel_in_vain(const struct node *n, const struct run *own)
+{
+    bool has_silent_replica = own == NULL;
+
+    for (size_t i = 0; own != NULL && i < own->replica_nodes_len; i++) {
+        has_silent_replica |= member_find_live_by_id(n, own->replica_nodes[i]) == NULL;
+    }
+    return fitness_is_in_minority(n) && has_silent_replica &&
+           (own == NULL || own->state != RUN_RUNNING || !base_is_self(n, str_of(own->node)));
+}
+
 static void on_run_read_for_cancel(void *arg, int status, const struct run *run,
                                    const struct job *spec)
 {
     struct request *r = arg;
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = r->id, .token = r->token };
+    const bool is_live = job_core_run(get_run_queue(r->node), r->id, &r->run);
 
-    if (status == -ENOENT) {
+    if (r->confirm && (is_live || status != 0) &&
+        is_cancel_in_vain(r->node, is_live ? &r->run : NULL)) {
+        request_fail_with_store_error(r, -ENETUNREACH);
+    } else if (status == -ENOENT) {
         base_asked(
             job_store_get_known(r->node->store, scope_of(r), r->id, on_replica_read_for_cancel, r));
     } else {

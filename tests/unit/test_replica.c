@@ -173,6 +173,18 @@ TEST(only_the_owner_of_a_running_attempt_reclaims_and_only_once)
     }
 }
 
+TEST(a_failure_that_a_user_has_retried_elsewhere_is_no_second_end)
+{
+    const struct run failed = make_current_record(0, 1, RUN_FAILED);
+    const struct run succeeded = make_current_record(0, 1, RUN_SUCCEEDED);
+    struct run retried = make_current_record(0, 2, RUN_QUEUED);
+
+    assert_true(job_replica_doubled(&retried, &failed));
+    retried.user_retries++;
+    assert_false(job_replica_doubled(&retried, &failed));
+    assert_true(job_replica_doubled(&retried, &succeeded));
+}
+
 TEST(an_adopted_end_is_no_second_end)
 {
     for (uint8_t ends_stand = 0; ends_stand < 2; ends_stand++) {

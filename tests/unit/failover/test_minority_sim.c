@@ -98,6 +98,34 @@ SCENARIO(a_switch_that_restarts_costs_no_attempt)
     virtual_cluster_stop();
 }
 
+/* The majority has taken the run over, and would execute it although the cancel was confirmed. */
+SCENARIO(a_minority_cancels_only_what_it_can_stop)
+{
+    struct script_answer answer;
+
+    begin_cluster(3, HOUR_S, ONLY_ON("n1"));
+    const struct ulid elsewhere = start_run(3).id;
+    script_apply(0, ONLY_ON("n2"));
+    script_pass(1);
+    const struct ulid here = script_accept(2, "").id;
+    SCRIPT_AWAIT(script_record(2, here).state == RUN_RUNNING);
+    virtual_split_begin(BIT(2));
+    script_pass(DEAD_S);
+    script_cancel(2, elsewhere, &answer);
+    SCRIPT_AWAIT(answer.came);
+    assert_int_equal(answer.code, ANSWER_STARTING);
+    const struct ulid cancellable[] = { here, script_accept(2, "").id };
+    for (size_t i = 0; i < ARRAY_LEN(cancellable); i++) {
+        script_cancel(2, cancellable[i], &answer);
+        SCRIPT_AWAIT(answer.came);
+        assert_int_equal(answer.code, ANSWER_OK);
+    }
+    heal_split();
+    script_finish(1);
+    await_success_everywhere(3, elsewhere, 1);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_minority_refuses_keys_and_keeps_other_runs_for_later)
 {
     struct script_answer answer;
