@@ -295,6 +295,31 @@ static void on_minority_reported(void *arg, const char *failure, uint64_t retry_
     await_next_round(x);
 }
 
+static void on_end_of_minority_reported(void *arg, const char *failure, uint64_t retry_after_s)
+{
+    await_next_round(arg);
+}
+
+/* Takes back the advice to activate this node, in one try. Returns true if that is being sent. */
+static bool report_end_of_minority(struct notifier *x)
+{
+    AUTO_BUF struct buf text = BUF_INIT(TRIGGER_CHAT_TEXT_MAX);
+    struct node *n = x->node;
+    const bool was_reported = x->minority_due_ms == UINT64_MAX;
+    char sentence[sizeof n->settings.node.name + 32];
+
+    x->minority_due_ms = 0;
+    if (was_reported) {
+        (void)snprintf(sentence, sizeof sentence, "%s is waiting", n->settings.node.name);
+        (void)buf_adds(&text, "Ended: ");
+        trigger_chat_quote_text(&text, str_of(sentence));
+        x->round = base_scope(&n->scope);
+        callbacks_send_chat(n, x->round, &CALLBACKS_DEFAULT, buf_str(&text),
+                            on_end_of_minority_reported, x);
+    }
+    return was_reported;
+}
+
 /* A minority has no sender, and may be all that is left of the cluster. So one of its nodes sends a
  * single message, and writes no rows. Returns true if that message is being sent. */
 static bool report_minority(struct notifier *x)
@@ -306,8 +331,7 @@ static bool report_minority(struct notifier *x)
     char sentence[FITNESS_TEXT_CAP + RUN_NODE_CAP + 32];
 
     if (!fitness_is_in_minority(n)) {
-        x->minority_due_ms = fitness_is_active(n) ? 0 : x->minority_due_ms;
-        return false;
+        return fitness_is_active(n) && report_end_of_minority(x);
     }
     if (x->minority_due_ms == 0) {
         x->minority_due_ms = loop_now_ms(n->loop) + MINORITY_MS;

@@ -108,6 +108,8 @@ def test_the_survivor_tells_a_person_how_to_go_on(site, tmp_path):
     assert "as a minority" in c.json("inspect", run)["detail"]
     c.cli("nodes", "activate", c.name)
     assert c.cli("wait", run).stdout == b"hello\n"
+    wait_until("the chat hears the end",
+               lambda: f"Ended: `{c.name} is waiting`" in heard.read_text(), 60, 0.3)
     assert heard.read_text().count("as a minority") == 1
 
     (c.config.parent / "conf.d/edge.conf").write_text("[cluster]\nminority_wait = 0s\n")
