@@ -495,6 +495,15 @@ static bool is_withdrawn(const struct executor *x, const struct run *run)
     return false;
 }
 
+/* Such an owner's offer may have waited in the network for the end of a split, in which other nodes
+ * have taken its runs over. */
+static bool is_owner_dead(const struct node *n, struct str owner)
+{
+    const struct member *m = member_find(n, owner);
+
+    return m != NULL && m->state == GOSSIP_DEAD;
+}
+
 static enum peer_says room_for(struct node *n, const struct peer_offer *o)
 {
     static const enum peer_says words[] = {
@@ -537,7 +546,7 @@ void executor_offered(struct node *n, struct query *q, struct str from, struct s
     if (a != NULL) {
         offered_again(a, q, &o.run, owner);
     } else {
-        enum peer_says says = room_for(n, &o);
+        enum peer_says says = is_owner_dead(n, from) ? PEER_SAYS_BUSY : room_for(n, &o);
         if (says == PEER_SAYS_TAKEN) {
             if (o.link.bytes != 0) {
                 n->executor->owner->link_payload(n, &o, owner);

@@ -817,6 +817,16 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v)
     }
 }
 
+/* Does the other owner execute the attempt of `own`, or an earlier one? Then it does not take that
+ * attempt for lost by mistake, and a reclaim would stop the original. */
+static bool is_original_at_other_owner(const struct run *own, const struct run *come)
+{
+    const struct run *original =
+        come->state == RUN_RUNNING && come->attempt < own->attempt ? come : own;
+
+    return cluster_hash_node_name(str_of(original->node)) == run_owner(come);
+}
+
 void runs_reclaim_if_running(struct node *n, const struct run *come)
 {
     struct run own;
@@ -824,8 +834,8 @@ void runs_reclaim_if_running(struct node *n, const struct run *come)
     char id[ULID_TEXT_CAP];
 
     if (run_owner(come) == n->id32 || !job_core_run(get_run_queue(n), come->id, &own) ||
-        !job_replica_should_reclaim(&own, come) || runs_is_node_leaving(n) ||
-        !fitness_has_stayed_in_cluster(n)) {
+        !job_replica_should_reclaim(&own, come) || is_original_at_other_owner(&own, come) ||
+        runs_is_node_leaving(n) || !fitness_has_stayed_in_cluster(n)) {
         return;
     }
     CODE_PROBE(failover_undone_by_owner);

@@ -274,6 +274,22 @@ SCENARIO(a_success_wins_over_the_failure_of_a_later_epoch)
     virtual_cluster_stop();
 }
 
+/* Each of two nodes takes the other for dead. The owner starts a second attempt. */
+SCENARIO(the_original_attempt_goes_on_if_its_executor_takes_the_run_over)
+{
+    begin_cluster(2, HOUR_S, ",\"prefer\":[\"node.name=n1\"]");
+    const struct run run = start_run(2);
+    const struct ulid id = run.id;
+    assert_int_equal(find_executor(&run), 1);
+    virtual_split_begin(BIT(0));
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    heal_split();
+    assert_false(virtual_boxes_have(&virtual_hosts[0], id, true));
+    script_finish(1);
+    await_success_everywhere(2, id, 1);
+    virtual_cluster_stop();
+}
+
 SCENARIO(the_original_attempt_outlives_a_takeover)
 {
     for (unsigned i = 0; i < 6; i++) {
