@@ -318,12 +318,20 @@ static void answer_submit_request(struct request *r, const struct job_effect *fx
         return;
     }
     docs_drop(&r->node->runs->docs, str_of(id));
-    if (r->replayed) {
+    if (fx->status == -ESTALE && !r->replayed && !run_is_of_batch(&r->run)) {
+        /* A replica node has taken the run over, so a repeated request would make a second run. */
+        struct run taken = r->run;
+        r->claimed = false;
+        request_succeed(r, &taken);
+    } else if (r->replayed) {
         struct run known = *r->known;
         request_succeed(r, &known);
     } else if (r->key_reused) {
         request_fail_key_reused(r);
     } else {
+        /* A node that is cut off does not know whether a replica node has the run. So the key
+         * stays claimed, until the majority finds that none has. */
+        r->claimed = r->claimed && fx->status != -ENETUNREACH;
         request_fail_with_store_error(r, fx->status);
     }
 }

@@ -317,7 +317,7 @@ static void accept_or_refuse_run(struct runs_replication *c)
         refuse_run(c, -EHOSTUNREACH);
         return;
     }
-    if (have == 0 && runs_is_run_of_firing(c->run) && fitness_is_in_minority(n)) {
+    if (have == 0 && runs_is_run_of_firing(c->run) && fitness_may_be_cut_off(n)) {
         /* The majority knows no run for this firing, and makes its own. */
         refuse_run(c, -ENETUNREACH);
         return;
@@ -785,8 +785,29 @@ void runs_drop_replica_on_node(struct node *n, const struct run *run, uint32_t r
 
 /* ---- members ---- */
 
+/* Call in a minority. The majority knows no run for a firing that no replica node has, and soon
+ * passes its key to a run of its own. Sending a large payload may not time out before that. */
+static void refuse_unreplicated_firings(struct node *n)
+{
+    for (struct list *pos = n->runs->copies.list.prev; pos != &n->runs->copies.list;) {
+        struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
+        bool is_replicated = false;
+        pos = pos->prev;
+        for (unsigned i = 0; i < c->n; i++) {
+            is_replicated |= c->to[i].has;
+        }
+        if (c->run != NULL && c->stored && !is_replicated && runs_is_run_of_firing(c->run)) {
+            refuse_run(c, -ENETUNREACH);
+            pos = n->runs->copies.list.prev; /* start over: the next entry may have been freed */
+        }
+    }
+}
+
 void runs_replication_tick(struct node *n)
 {
+    if (fitness_is_in_minority(n)) {
+        refuse_unreplicated_firings(n);
+    }
     LIST_EACH_SAFE (pos, &n->runs->copies.list) {
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (n->runs->copies.pending <= RUNS_REPLICATION_PENDING_MAX) {
