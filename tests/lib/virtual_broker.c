@@ -69,6 +69,7 @@ static void deliver_message(struct virtual_event *ev)
     struct virtual_message *m = LIST_ITEM(c->session->queue.next, struct virtual_message, link);
     list_remove(&m->link);
     m->reader = ev->host;
+    m->was_reader_offline = ev->host->is_offline;
     m->read_us = virtual_now_us();
     c->received++;
     virtual_in(ev, ev->host, virtual_delay_us(), deliver_message);

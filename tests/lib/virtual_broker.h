@@ -17,6 +17,7 @@ struct virtual_message {
     char payload[VIRTUAL_PAYLOAD_SMALL + 1];
     const struct virtual_host *reader; /* NULL until it is delivered */
     uint64_t read_us;
+    bool was_reader_offline; /* cut off from the other nodes */
 };
 
 void virtual_broker_reset(void); /* forgets all sessions; no node may be connected */

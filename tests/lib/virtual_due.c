@@ -326,10 +326,12 @@ static void derive_times(const struct due_trigger *t, int64_t end_us)
     }
 }
 
-/* Did the reader's process end before its first write, behind the one in progress, was sent? */
+/* Was the reader cut off, or did its process end before its first write, behind the one in
+ * progress, was sent? */
 static bool may_be_unsent(const struct due_reading *r)
 {
-    return r->exit_us != 0 && r->exit_us <= r->message.read_us + 3 * r->message.reader->disk_us;
+    return r->message.was_reader_offline ||
+           (r->exit_us != 0 && r->exit_us <= r->message.read_us + 3 * r->message.reader->disk_us);
 }
 
 /* What the model knows of a sensor on one topic. */
@@ -366,6 +368,7 @@ static void derive_reading(const struct due_trigger *t, const struct due_reading
         topic->firing = due_add_firing(t, r->message.topic, at_us);
         topic->firing->is_optional = true;
         topic->firing->may_skip = topic->has_fired && t->spec.every_s != 0;
+        topic->firing->may_be_uncounted = r->message.was_reader_offline;
     }
     if (topic->firing->is_optional) {
         const struct history open =
@@ -641,8 +644,8 @@ static struct due_totals sum_firings(const struct due_trigger *t)
             sum.firings++;
             sum.runs += f->runs;
             sum.missed += f->ranges;
-            sum.skipped += f->runs + f->ranges == 0 && !f->is_optional;
-            sum.optional += f->runs + f->ranges == 0 && f->is_optional;
+            sum.skipped += f->runs + f->ranges == 0 && !f->is_optional && !f->may_be_uncounted;
+            sum.optional += f->runs + f->ranges == 0 && (f->is_optional || f->may_be_uncounted);
         }
     }
     return sum;

@@ -443,6 +443,9 @@ static void interrupt(struct virtual_host *const *hosts, uint32_t len, uint64_t 
         await_serving(hosts[i]);
         silences[i]->until_us = virtual_now_us();
     }
+    if (fault != STALL && world.deaths != 0 && in_seconds(world.lease_s) > world.calm_us) {
+        world.calm_us = in_seconds(world.lease_s); /* they do not know since when a node is dead */
+    }
     if (fault != STALL) {
         activate_minority(hosts, len);
     }
