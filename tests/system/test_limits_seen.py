@@ -116,10 +116,13 @@ def measure_cache_after_run(box, layer):
     """Has a run read /big from the disk, and returns the part that stays in the page cache. Fails
     if the launcher empties the run's memory cgroup instead of replacing it."""
     file = box.data / "layers" / layer.hex() / "big"
-    with open(file, "rb") as f:
-        os.fsync(f.fileno())
-        os.posix_fadvise(f.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    assert cached(file) < 0.1
+    def drop_pages():
+        """The kernel passes over pages that it is working on just then."""
+        with open(file, "rb") as f:
+            os.fsync(f.fileno())
+            os.posix_fadvise(f.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return cached(file) < 0.1
+    wait_for(drop_pages)
     script = "stat -c %i /sys/fs/cgroup/memory; sha256sum /big >/dev/null"
     end, inode, log = box.execute([layer], ["sh", "-c", script], memory_bytes=64 * MIB)
     assert end["exit_code"] == 0, log

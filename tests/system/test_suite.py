@@ -1,6 +1,7 @@
 """What the system tests themselves must keep to."""
 import functools
 import os
+import re
 import subprocess
 import sys
 import time
@@ -29,5 +30,6 @@ def test_every_test_is_in_one_part_and_the_lists_name_only_tests():
     every = collected(1)
     in_parts = [test for part in parts.NAMES for test in collected(1, f"--part={part}")]
     assert sorted(in_parts) == sorted(every)
-    known = {test.split(mark)[0] for test in every for mark in ("::", "[")}
-    assert set(parts.CORE + parts.HEAVY + parts.LONGEST) <= known | set(every)
+    named = {re.sub(r"^[\w/]+/", "", test) for test in every}  # the lists have no folders
+    known = {test.split(mark)[0] for test in named for mark in ("::", "[")}
+    assert set(parts.CORE + parts.HEAVY + parts.LONGEST) <= known | named

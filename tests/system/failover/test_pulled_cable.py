@@ -118,7 +118,8 @@ def test_the_survivor_tells_a_person_how_to_go_on(site, tmp_path):
 
 def test_drained_nodes_that_are_stopped_leave_no_minority_behind(site):
     a, b, c = site.machines
-    apply_job(a, "hello", "echo hello")
+    apply_job(a, "hello", "echo hello", require=[f"node.name={c.name}"])
+    c.cli("submit", "--wait", "hello")  # a stop, unlike a leave, hands no image over
     for machine in (a, b):
         machine.cli("drain", machine.name)
         machine.process.send_signal(signal.SIGQUIT)  # as `systemctl stop agent` does

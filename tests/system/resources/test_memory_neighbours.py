@@ -81,6 +81,11 @@ def list_problems(node):
     return [p["code"] for p in node.http("GET", "/v1/problems").json()["problems"]]
 
 
+def read_memory_left_mib(node):
+    status = node.cli("status", check=False).stdout
+    return float(re.search(rb"other programs leave ([\d.]+) MiB", status)[1])
+
+
 def count_active(node):
     return node.http("GET", "/v1/nodes").json()["nodes"][0]["active"]
 
@@ -93,7 +98,8 @@ def test_runs_wait_for_the_memory_of_another_program(machine):
     node = machine.start_node()
     other = machine.start_program(160)
     wait_until("the node counts the program", lambda: "memory_taken" in list_problems(node))
-    assert b"other programs leave" in node.cli("status", check=False).stdout
+    # The first measurement may be from while the program was filling its memory.
+    wait_until("the node counts all of it", lambda: read_memory_left_mib(node) < 2 * 80)
     runs = [start(node, f"{PAUSE}; true", memory="80MiB") for _ in range(3)]
     wait_until("a run pauses", lambda: faults.pausing([node]))
     assert count_active(node) == 1
