@@ -165,7 +165,7 @@ static void judge_run(struct runs_replication *c)
     const enum runs_disk_age disk = find_disk_age(n, c->id);
     enum runs_witness witnesses[RUN_REPLICA_NODES_MAX];
     size_t len = 0;
-    struct run run;
+    struct run run = { .attempt = 0 }; /* read only from an old disk */
 
     if (disk == RUNS_DISK_OLD) {
         if (c->refused_by != 0 || !job_core_run(get_run_queue(n), c->id, &run)) {
