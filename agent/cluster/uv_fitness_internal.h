@@ -22,7 +22,7 @@ struct fitness_shell {
     uint64_t stepped_ms, stalled_ms, asked_ms;
     uint64_t began_ms;      /* when the last catching up began */
     uint64_t waits_ms;      /* when the waits for other nodes began: then, or after a minority */
-    uint64_t absent_ms;     /* when fitness_has_stayed_in_cluster() last had to be false */
+    uint64_t absent_ms;     /* when this node was last starting, stalled, unfit or cut off */
     int64_t clock_base_ms;  /* the wall clock minus the loop's, at the last step */
     uint64_t clock_set_ms;  /* the wall clock at the start, or after its last jump */
     int64_t clock_ahead_ms; /* of the clock that the members trust */
@@ -48,7 +48,7 @@ struct awaited_node {
     uint32_t id;
     bool is_excused;    /* it was missing already when this process stalled or became unfit */
     bool was_in_roster; /* so its absence from the roster means a removal */
-    bool is_given_up; /* it is no voter: a roll call has ended without it, and it is still silent */
+    bool is_given_up;   /* silent since an earlier roll call, so roll calls do not count the node */
     enum gossip_state gossip_state; /* at the last step of the roll call */
     char name[RUN_NODE_CAP];
 };

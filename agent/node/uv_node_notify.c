@@ -27,8 +27,8 @@ enum {
     RETRY_MAX_S = 300,
     RETRY_AFTER_MAX_S = 3600,
     ROW_MAX = 2048,
-    MINORITY_MS =
-        15000, /* a shorter wait as a minority is not reported; also the time to a retry */
+    /* A minority sends its message after this time, and again this long after a failed try. */
+    MINORITY_MS = 15000,
 };
 #define RECEIVER_KEY "receiver"
 

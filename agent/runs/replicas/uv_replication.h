@@ -59,7 +59,7 @@ struct runs_replication_at {
     bool dirty;         /* the newest record is to be sent */
     bool sending;
     uint8_t comparison; /* enum runs_comparison */
-    uint8_t said;       /* enum runs_witness: the node's last response */
+    uint8_t said;       /* enum runs_witness: whether the replica node last said it has the run */
     bool drop;          /* the node is no longer a replica node, and is told to drop its replica */
     bool is_listed;     /* the run's record names the node; a former replica node is just told */
     bool whole;         /* the node is or becomes the owner, and gets outputs of any size */
