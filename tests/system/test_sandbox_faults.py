@@ -197,6 +197,28 @@ def test_unpacking_ends_with_its_launcher(fresh):
     os.close(pipe)
 
 
+def test_a_stop_leaves_no_half_unpacked_layer(fresh):
+    """A node may never start again, and half a layer can take gigabytes."""
+    box = fresh()
+    pipe, _, unfinished = unpack_without_end(box)
+    (unfinished / "half").write_text("of a file")
+    box.kill(signal.SIGTERM)
+    os.close(pipe)
+    assert not list((box.data / "layers").glob("*-*"))
+
+
+def test_a_layer_that_two_kills_left_half_unpacked_goes(fresh):
+    """The second kill also ended the removal of what the first had left."""
+    box = fresh()
+    pipe, inner, unfinished = unpack_without_end(box)
+    box.kill()
+    until(lambda: not any(map(alive, inner)), "what it started unpacks on")
+    os.close(pipe)
+    (unfinished.with_name(f"rm-{unfinished.name}") / "usr").mkdir(parents=True)
+    box.start()
+    until(lambda: not list((box.data / "layers").glob("*-*")), "half a layer is left")
+
+
 def test_unpacking_ends_with_a_launcher_that_dies_while_it_changes_ids(fresh):
     """The change of ids clears the parent-death signal; strace holds both children just there."""
     box = fresh()

@@ -472,16 +472,17 @@ static void let_go(struct launcher *l)
 }
 
 /* Renames half-unpacked layers to names that sandbox_helpers_sweep() removes, because a new unpack
- * may soon need their old names. */
+ * may soon need their old names. The new names are random, as an interrupted sweep leaves some. */
 static void move_unfinished(struct launcher *l)
 {
     int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
     struct dirent *entry;
     while (d != NULL && (entry = readdir(d)) != NULL) {
-        char moved[sizeof(entry->d_name) + sizeof(removing)];
-        snprintf(moved, sizeof(moved), "%s%s", removing, entry->d_name);
         if (str_starts(str_of(entry->d_name), SANDBOX_UNPACKING)) {
+            char moved[MOVED_CAP];
+            snprintf(moved, sizeof(moved), "%s%llx", removing,
+                     (unsigned long long)sys_random_u64());
             (void)renameat(l->layers, entry->d_name, l->layers, moved);
         }
     }
@@ -573,4 +574,28 @@ void sandbox_helpers_sweep(struct launcher *l)
         }
     }
     _exit(0);
+}
+
+void sandbox_helpers_end_unpacking(struct launcher *l)
+{
+    LIST_EACH (pos, &l->helpers) {
+        const struct helper *w = LIST_ITEM(pos, struct helper, link);
+        if (w->kind == HELPER_UNPACK && w->watch.fd >= 0) {
+            (void)kill(w->pid, SIGKILL); /* its children die with it */
+            (void)waitpid(w->pid, NULL, 0);
+        }
+    }
+    int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    struct dirent *entry;
+    while (d != NULL && (entry = readdir(d)) != NULL) {
+        struct err e = { 0 };
+        if (str_starts(str_of(entry->d_name), SANDBOX_UNPACKING) &&
+            sys_remove_tree(l->layers, entry->d_name, &e) < 0) {
+            log_warn("a half-unpacked layer stays until the next start: %s", e.text);
+        }
+    }
+    if (d != NULL) {
+        (void)closedir(d);
+    }
 }

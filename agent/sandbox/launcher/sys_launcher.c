@@ -496,8 +496,8 @@ static void launcher_serve(struct launcher *l)
     }
 }
 
-/* Shuts down: closes the spawners' sockets so that they exit, then removes the empty cgroups. Live
- * runs keep theirs. */
+/* Shuts down: closes the spawners' sockets so that they exit, then removes the empty cgroups and
+ * half-unpacked layers. Live runs keep their cgroups. */
 static void launcher_end(struct launcher *l)
 {
     enum { SPAWNER_END_MS = 2000 };
@@ -531,6 +531,7 @@ static void launcher_end(struct launcher *l)
     sandbox_rundir_drop_spares(l);
     sandbox_cgroup_sweep(&l->cg, l->slots_max);
     sandbox_cgroup_end(&l->cg);
+    sandbox_helpers_end_unpacking(l); /* last, as it can take seconds */
 }
 
 int sandbox_launcher_main(const struct sandbox_launcher_config *config)

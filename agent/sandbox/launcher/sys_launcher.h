@@ -537,6 +537,8 @@ bool sandbox_helper_chore(struct launcher *l);
 void sandbox_helper_keep_layers(struct launcher *l, int list_fd);
 void sandbox_helper_on_exit(struct helper *w);
 void sandbox_helpers_sweep(struct launcher *l); /* removes leftovers; no helper may be running */
+/* Kills the helpers that unpack layers, and removes what they wrote. Blocks: only for shutdown. */
+void sandbox_helpers_end_unpacking(struct launcher *l);
 /* The name prefix, in layers/, of layers that are still being unpacked. */
 #define SANDBOX_UNPACKING "tmp-"
 /* Writes the name of a layer's index file to dst. That file describes the layer's contents to the
