@@ -40,6 +40,10 @@ int cli_backup_head(char block[BACKUP_BLOCK], const char *name, uint64_t size, s
  */
 int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *ret, struct err *e);
 
+/* Opens db/NAME of a restored data directory as immutable, so that SQLite leaves no files of root's
+ * beside it. Returns SQLite's result code. The caller closes *ret, also after a failure. */
+struct sqlite3;
+int cli_restore_open_database(const char *data_dir, const char *name, struct sqlite3 **ret);
 /* Appends sentences about the runs and schedules that a node will start from this restored data
  * directory; nothing if there are none. */
 void cli_restore_describe_work(const char *data_dir, struct buf *out);

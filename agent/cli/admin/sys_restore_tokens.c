@@ -41,19 +41,14 @@ void cli_restore_warn_of_tokens(const struct buf *names)
     print_warning(names, "", "run 'agent token revoke NAME' for each such token");
 }
 
-/* Returns false if table.db cannot be read. The file is opened as immutable, so that no file of
- * root's appears beside it. */
+/* Returns false if table.db cannot be read. */
 static bool list_table_tokens(const char *data_dir, struct buf *names)
 {
     static const char query[] = "SELECT value FROM row WHERE type = ? AND NOT deleted ORDER BY key";
-    AUTO_BUF struct buf uri = BUF_INIT(4 * SETTINGS_PATH_MAX);
     sqlite3_stmt *rows = NULL;
     sqlite3 *db = NULL;
 
-    (void)buf_adds(&uri, "file:");
-    cli_escape_url(&uri, str_of(data_dir), false);
-    (void)buf_adds(&uri, "/db/table.db?immutable=1");
-    int rc = sqlite3_open_v2(buf_cstr(&uri), &db, SQLITE_OPEN_READONLY | SQLITE_OPEN_URI, NULL);
+    int rc = cli_restore_open_database(data_dir, "table.db", &db);
     rc = rc == SQLITE_OK ? sqlite3_prepare_v2(db, query, -1, &rows, NULL) : rc;
     rc = rc == SQLITE_OK ? sqlite3_bind_int(rows, 1, TOKEN_ROWS) : rc;
     rc = rc == SQLITE_OK ? sqlite3_step(rows) : rc;

@@ -3,7 +3,6 @@
 #include <stdio.h>
 
 #include "agent/cli/admin/sys_backup.h"
-#include "common/settings.h"
 
 #define COUNT_RUNS "SELECT count(*) FROM run WHERE ended = 0"
 #define COUNT_SCHEDULES \
@@ -23,23 +22,11 @@ static long long count_rows(sqlite3 *db, const char *sql)
     return count;
 }
 
-/* The database is opened as immutable, so that SQLite leaves no files of this user beside it. */
-static void format_database_uri(const char *data_dir, struct buf *out)
-{
-    (void)buf_adds(out, "file:");
-    for (const char *p = data_dir; *p != '\0'; p++) {
-        (void)buf_addf(out, "%%%02X", (unsigned char)*p);
-    }
-    (void)buf_adds(out, "/db/agent.db?immutable=1");
-}
-
 void cli_restore_describe_work(const char *data_dir, struct buf *out)
 {
-    AUTO_BUF struct buf uri = BUF_INIT(4 * SETTINGS_PATH_MAX);
     sqlite3 *db = NULL;
 
-    format_database_uri(data_dir, &uri);
-    (void)sqlite3_open_v2(buf_cstr(&uri), &db, SQLITE_OPEN_READONLY | SQLITE_OPEN_URI, NULL);
+    (void)cli_restore_open_database(data_dir, "agent.db", &db);
     const long long runs = count_rows(db, COUNT_RUNS);
     const long long schedules = count_rows(db, COUNT_SCHEDULES);
     (void)sqlite3_close(db);
