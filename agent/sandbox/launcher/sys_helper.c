@@ -25,6 +25,17 @@
 
 static const char removing[] = "rm-";
 
+/* Returns a listing of the directory with a read position of its own, or NULL. */
+static DIR *open_listing(int dir)
+{
+    int fd = openat(dir, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    if (d == NULL) {
+        fd_close(fd);
+    }
+    return d;
+}
+
 static void helper_notify(struct launcher *l, const struct helper *w, const struct helper_answer *a)
 {
     struct sandbox_msg m = { .rc = a->rc };
@@ -411,8 +422,7 @@ void sandbox_helper_keep_layers(struct launcher *l, int list_fd)
     struct digest layer;
     map_init(&keep, LAYERS_KNOWN_MAX, sys_random_u64(), sys_random_u64());
     int rc = keep_list(list_fd, &text, &keep);
-    int fd = rc == 0 ? openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC) : -1;
-    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    DIR *d = rc == 0 ? open_listing(l->layers) : NULL;
     struct dirent *entry;
     /* Leave half of the queue for other requests. The next KEEP_LAYERS request removes the rest. */
     while (d != NULL && l->helpers_len < JOBS_MAX / 2 && (entry = readdir(d)) != NULL) {
@@ -475,8 +485,7 @@ static void let_go(struct launcher *l)
  * may soon need their old names. The new names are random, as an interrupted sweep leaves some. */
 static void move_unfinished(struct launcher *l)
 {
-    int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    DIR *d = open_listing(l->layers);
     struct dirent *entry;
     while (d != NULL && (entry = readdir(d)) != NULL) {
         if (str_starts(str_of(entry->d_name), SANDBOX_UNPACKING)) {
@@ -515,14 +524,12 @@ static void discard_layer(struct launcher *l, const struct digest *layer)
  * still in use. */
 static bool discard_unsynced(struct launcher *l)
 {
-    int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    DIR *d = open_listing(l->layers);
     struct helper removal = { .l = l, .kind = HELPER_REMOVE_LAYER };
     enum layer_sync mark;
     bool unsynced = false;
     bool failed = false;
     if (d == NULL) {
-        fd_close(fd);
         return true;
     }
     while ((mark = sandbox_layer_next_marked(d, &removal.layer)) != LAYER_SYNCED) {
@@ -562,8 +569,7 @@ void sandbox_helpers_sweep(struct launcher *l)
     let_go(l);
     close_sockets(l);
     for (size_t i = 0; i < 2; i++) {
-        int fd = openat(dirs[i], ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-        DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+        DIR *d = open_listing(dirs[i]);
         struct dirent *entry;
         while (d != NULL && (entry = readdir(d)) != NULL) {
             struct str name = str_of(entry->d_name);
@@ -585,8 +591,7 @@ void sandbox_helpers_end_unpacking(struct launcher *l)
             (void)waitpid(w->pid, NULL, 0);
         }
     }
-    int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
+    DIR *d = open_listing(l->layers);
     struct dirent *entry;
     while (d != NULL && (entry = readdir(d)) != NULL) {
         struct err e = { 0 };
