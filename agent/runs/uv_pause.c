@@ -50,6 +50,11 @@ bool runs_is_job_held(const struct node *n, const char *job)
     return false;
 }
 
+bool runs_is_job_paused_or_held(const struct node *n, const char *job)
+{
+    return runs_is_job_paused(n, job) || runs_is_job_held(n, job);
+}
+
 static struct str format_batch_key(char dst[KEY_CAP], struct ulid batch)
 {
     dst[0] = '/';
@@ -90,7 +95,7 @@ void runs_update_queue_pause(struct node *n, const char *job)
 {
     struct job_event ev = { .type = JOB_EV_PAUSE,
                             .job = job,
-                            .paused = runs_is_job_paused(n, job) || runs_is_job_held(n, job) };
+                            .paused = runs_is_job_paused_or_held(n, job) };
 
     runs_process_job_event(n, &ev);
 }

@@ -170,6 +170,7 @@ void runs_explain_pause(const struct node *n, struct run *run);
 /* Removes the pause of a job that was deleted. */
 void runs_drop_job_pause(struct node *n, const char *job);
 bool runs_is_job_held(const struct node *n, const char *job); /* see uv_hold.c */
+bool runs_is_job_paused_or_held(const struct node *n, const char *job);
 /* Tells the queue whether the job is paused or held now. */
 void runs_update_queue_pause(struct node *n, const char *job);
 
@@ -260,8 +261,8 @@ struct runs_remote {
     struct node *node;
     struct ulid id; /* the run's id, and the key in remotes.by_run */
     uint32_t epoch, attempt;
-    uint32_t
-        former_epoch; /* before a reclaim; the peer reports under it until it is told. 0: none */
+    /* The epoch before a reclaim, or 0. The peer reports under it until it gets the new epoch. */
+    uint32_t former_epoch;
     char peer[RUN_NODE_CAP];
     enum runs_remote_state state;
     bool started;

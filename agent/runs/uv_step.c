@@ -293,7 +293,7 @@ void runs_process_job_event(struct node *n, struct job_event *ev)
     struct lease_job limits;
 
     if (ev->run != NULL) {
-        event.job.paused = runs_is_job_paused(n, ev->run->job) || runs_is_job_held(n, ev->run->job);
+        event.job.paused = runs_is_job_paused_or_held(n, ev->run->job);
         event.job.limits = runs_get_job_limits(n, ev->run->job, ev->run, &limits);
     }
     if (ev->type == JOB_EV_ENDED && ev->result->reason == RUN_REASON_OOM) {

@@ -359,9 +359,8 @@ static void place_run(struct runs_placing *p)
     } else if (runs_is_cancelled_by_batch(p->node, &p->run)) {
         CODE_PROBE(placement_of_cancelled_batch);
         end_placement_as_cancelled(p, "");
-    } else if (runs_is_job_held(p->node, p->run.job)) {
-        requeue_run(p, (struct job_event){ .lapsed = true });
-    } else if (runs_has_permit_expired(p->node, p->run.id, p->run.attempt)) {
+    } else if (runs_is_job_held(p->node, p->run.job) ||
+               runs_has_permit_expired(p->node, p->run.id, p->run.attempt)) {
         requeue_run(p, (struct job_event){ .lapsed = true });
     } else if (!awaits_image_inspection(p)) {
         decide_placement(p);
