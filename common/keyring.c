@@ -1,10 +1,10 @@
 #include "common/keyring.h"
-#include "common/conf.h"
 
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
+#include "common/conf.h"
 #include "common/digest.h"
 #include "common/insist.h"
 #include "common/map.h"

@@ -51,14 +51,14 @@ const char *fitness_get_reason_name(enum fitness f); /* "disk", …; NULL unless
 struct fitness_input {
     uint64_t now_ms;
     bool was_away;      /* the node may have missed writes since the last step */
-    bool has_rejoined;  /* after a minority: the wait for other nodes begins anew */
+    bool has_rejoined;  /* the node has just left a minority, so its wait for others restarts */
     enum fitness fault; /* FITNESS_ACTIVE: none */
     bool has_stand_in;  /* a member is neither unfit nor draining, and has no fault */
     /* The rest is read only while the node is catching up. */
     /* The node has read its stored runs into its queue, and has not closed gossip in order to stop.
      * While this is false, the node cannot become active. */
     bool is_loaded;
-    bool may_be_cut_off;     /* nor can it while this is true */
+    bool may_be_cut_off;     /* true keeps the node from becoming active */
     size_t awaited;          /* other nodes that may have newer data */
     size_t compared;         /* those of them whose rows this node has got since it was away */
     bool compared_active;    /* one of the latter was active */

@@ -39,8 +39,8 @@ struct roll_call {
 struct roll_call_input {
     uint64_t now_ms;
     size_t voters; /* including this node */
-    size_t
-        answered;   /* voters with an answer since roll_call_get_answer_start_ms(), and this node */
+    /* voters with an answer since roll_call_get_answer_start_ms(), and this node */
+    size_t answered;
     size_t doubted; /* voters that gossip does not call alive */
     bool has_new_doubt;
     bool has_stalled; /* the process did not run since the last step, and so read no answers */

@@ -279,7 +279,8 @@ static void update_leases(struct node *n)
         if (a->invocation == NULL && (is_launching || a->stage == ATTEMPT_RUNNING)) {
             executor_update_sandbox_lease(n, a->run.id, a->run.attempt, &a->run, &a->lease_state);
         } else if (is_launching && executor_lacks_lease(n, &a->run)) {
-            attempt_stop(a); /* it waits for a worker, and goes back to its owner's queue */
+            /* The attempt has no worker yet, so the stop returns the run to its owner's queue. */
+            attempt_stop(a);
         }
     }
     n->executor->hooks->update_leases(n);

@@ -69,7 +69,8 @@ static bool has_standing_end(const struct run *r)
     return r->ends_stand && run_is_ended(r) && r->state != RUN_LOST;
 }
 
-/* Ranks the ends that win over a reclaim too; the higher rank wins. 0: any other record. */
+/* Ranks a record for step 2 of the merge order (replica.h); the higher rank wins. 2: cancelled.
+ * 1: succeeded. 0: any other record. */
 static unsigned rank_of(const struct run *r)
 {
     if (r->ends_stand && r->state == RUN_CANCELLED) {

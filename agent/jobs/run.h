@@ -372,8 +372,7 @@ struct run {
     uint32_t attempt;      /* from 1 */
     uint32_t retries;      /* retries that the policy has granted so far */
     uint16_t user_retries; /* how often a user has asked for a retry */
-    /* how often an owner has kept the run against a node that took it over in a split (replica.h)
-     */
+    /* how often an owner has undone a takeover that was made in a split (replica.h) */
     uint16_t reclaims;
     /* In a merge, an ended record beats a higher epoch (replica.h). Set if no member ran release
      * 0.3.0 when the run was accepted. */

@@ -10,8 +10,7 @@ enum { JOB_STORE_KEYS_PAGE = 128, JOB_STORE_TOMBSTONE_CAP = 768 };
 struct job_store_key {
     char key[JOB_STORE_KEY_MAX + 1];
     struct job_claim claim; /* only run, hash and at_us are set */
-    /* Only from JOB_STORE_EXPIRED: the tombstone of claim.run, as JSON. `key` is then the run's id.
-     */
+    /* Only from JOB_STORE_EXPIRED: claim.run's tombstone, as JSON. `key` is then the run's id. */
     char tombstone[JOB_STORE_TOMBSTONE_CAP];
 };
 

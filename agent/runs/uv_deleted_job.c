@@ -87,7 +87,7 @@ static void list_decision_keys(const struct node *n, int64_t before_ms, struct b
     }
 }
 
-/* Returns false if runs are left for the next tick. */
+/* Cancels up to CANCELS_PER_TICK waiting runs of deleted jobs. Returns false if some are left. */
 static bool cancel_runs_of_deleted_jobs(struct node *n)
 {
     AUTO_BUF struct buf keys = BUF_INIT(TABLE_MESSAGE_MAX * 8);

@@ -319,7 +319,8 @@ static void answer_submit_request(struct request *r, const struct job_effect *fx
     }
     docs_drop(&r->node->runs->docs, str_of(id));
     if (fx->status == -ESTALE && !r->replayed && !run_is_of_batch(&r->run)) {
-        /* A replica node has taken the run over, so a repeated request would make a second run. */
+        /* A replica node has taken the new run over, so the submit has succeeded. After an error
+         * the client would submit again, and get a second run. */
         struct run taken = r->run;
         r->claimed = false;
         request_succeed(r, &taken);

@@ -37,7 +37,8 @@ enum { REPORT_AFTER_US = 1000 };
 
 enum { PROGRESS_US = 1000000 };
 
-/* poll() does not count a suspension of the machine, so a lease is checked at least this often. */
+/* The longest time between two checks of the lease. A lease runs on while the machine is suspended,
+ * but the timeout of poll() does not. */
 enum { LEASE_CHECK_MS = 1000 };
 
 struct init {

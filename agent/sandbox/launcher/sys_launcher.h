@@ -304,7 +304,7 @@ void sandbox_slot_order_over(struct slot *s);
 /* Gives the slot's run a lease, or lifts it. */
 void sandbox_slot_set_lease(struct slot *s, struct sandbox_lease lease);
 void sandbox_slot_renew_leases(struct launcher *l, struct sandbox_lease lease);
-/* Sends the leases that did not fit into an init's signal queue. */
+/* Sends each lease again that its init did not get because its signal queue was full. */
 void sandbox_slot_resend_leases(struct launcher *l);
 /* Leaves the running sandboxes' leases as they are, until the next agent process sets them. */
 void sandbox_slot_forget_leases(struct launcher *l);

@@ -2,9 +2,9 @@
  * Outgoing call-backs: the backlog. Memory has CALLBACKS_MAX deliveries, and any further call-back
  * waits only in its run's outbox on disk.
  *
- *   memory is full ─> a delivery that cannot be sent now makes room for one that is due, or else
- * the new one stays on disk ─> one of those on disk is due ─> all open outboxes are scanned, and
- * loaded as far as there is room
+ * When memory is full, a call-back that is due takes the place of a delivery that cannot be sent
+ * now. If there is none, the new call-back stays on disk. When a call-back on disk is due, all open
+ * outboxes are scanned, and loaded as far as there is room.
  *
  * So a receiver that is down or slow does not keep new call-backs from the other receivers.
  */
