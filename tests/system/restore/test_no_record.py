@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import sqlite3
+import time
 
 import faults
 import pytest
@@ -68,9 +69,10 @@ def restore(node, path):
     return p.stdout.decode()
 
 
-def read_stamp(node, name):
+def read_stamp_us(node, name):
+    """The time by which `name` has last stored a run, as far as the node knows."""
     rows = node.http("GET", "/v1/table?type=roster").json()["rows"]
-    return next(str(row) for row in rows if row["key"] == f"node:{name}")
+    return next(row["value"].get("stored_us", 0) for row in rows if row["key"] == f"node:{name}")
 
 
 def test_a_key_outlasts_its_run(node_with_image):
@@ -91,11 +93,11 @@ def test_a_node_that_returns_to_a_snapshot_is_refilled(make_cluster, tmp_path):
     kept, reverted = cluster = make_cluster(("kept", "reverted"), gossip__profile="local")
     put_job(kept, "plain", shell("true"))
     take_snapshot(reverted, tmp_path / "snapshot")
-    stamp = read_stamp(kept, "reverted")
+    snapshot_us = time.time_ns() // 1000
     runs = [node.wait_run(trigger(node, "plain"))["id"] for node in (kept, reverted) * 3]
     faults.await_copied_ends(kept, reverted)
     wait_until("the node has published that it stored runs",
-               lambda: read_stamp(kept, "reverted") != stamp, 30, 0.2)
+               lambda: read_stamp_us(kept, "reverted") > snapshot_us, 30, 0.2)
     revert(reverted, tmp_path / "snapshot")
     wait_until("it has all runs again", lambda: list_stored_ends(reverted) >= set(runs), 60, 0.2)
     cluster.kill("kept")
