@@ -7,6 +7,7 @@
  *
  * A hold is a pause in one node's memory. A member's hold lapses if no cancel follows.
  */
+#include "agent/cluster/uv_ask.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/code_probe.h"
 
@@ -86,51 +87,40 @@ void runs_serve_hold(struct node *n, struct query *q, struct str from, struct st
 /* ---- this node asks the members ---- */
 
 struct asking {
-    struct scope_defer alone;
-    size_t calls;
+    char job[RUN_JOB_CAP];
     void (*fn)(void *arg);
     void *arg;
 };
 
-static void finish_asking(void *arg)
+static bool write_hold_request(void *arg, const struct member *m, struct buf *body)
 {
-    const struct asking x = *(struct asking *)arg;
+    const struct asking *x = arg;
+    struct json_w w;
 
-    (void)scope_end(scope_of(arg));
-    x.fn(x.arg);
+    json_w_begin(&w, body);
+    json_kv_cstr(&w, "job", x->job);
+    json_w_end(&w);
+    return member_supports_protocol_level(m, PROTOCOL_0_6);
 }
 
 /* A member that stays silent does not stop the cancel, whose response names such members. */
-static void on_hold_answered(void *arg, const struct peer_call_end *end)
+static void on_members_asked(void *arg, const struct cluster_tally *tally)
 {
-    struct asking *x = arg;
+    const struct asking *x = arg;
 
-    if (--x->calls == 0) {
-        finish_asking(x);
-    }
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg);
 }
 
 void runs_hold_job_at_members(struct node *n, struct scope *scope, const char *job,
                               void (*fn)(void *arg), void *arg)
 {
-    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+    static const struct cluster_question question = { "/v1/peer/hold", ANSWER_MS,
+                                                      .write_request = write_hold_request,
+                                                      .on_done = on_members_asked };
     struct asking *x = base_open(scope, sizeof *x, NULL);
-    struct json_w w;
 
-    x->fn = fn;
-    x->arg = arg;
-    json_w_begin(&w, &body);
-    json_kv_cstr(&w, "job", job);
-    json_w_end(&w);
-    LIST_EACH (l, member_list(n)) {
-        const struct member *m = LIST_ITEM(l, struct member, link);
-        if (member_supports_protocol_level(m, PROTOCOL_0_6)) {
-            x->calls++;
-            peer_post(n, scope_of(x), m->name, "/v1/peer/hold", &body, ANSWER_MS, on_hold_answered,
-                      x);
-        }
-    }
-    if (x->calls == 0) {
-        scope_defer_post(scope_of(x), &x->alone, finish_asking, x);
-    }
+    *x = (struct asking){ .fn = fn, .arg = arg };
+    (void)str_copy(x->job, sizeof x->job, str_of(job));
+    cluster_ask_nodes(n, scope_of(x), &question, x);
 }
