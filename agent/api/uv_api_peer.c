@@ -17,7 +17,7 @@
  *   POST /v1/peer/where                        which node has this run?
  *   POST /v1/peer/steps|pipeline               a pipeline's records; commands to their owners
  *   POST /v1/peer/claim                        which run has this idempotency key?
- *   POST /v1/peer/adopt|lacking|recheck        runs that change their owner (agent/runs/README.md)
+ *   POST /v1/peer/adopt|lacking|recheck        runs that change their owner (agent/runs/replicas)
  *   POST /v1/peer/lease                        member to coordinator: permits, as bytes
  *   POST /v1/peer/audit                        from a leaving node: a chunk of its audit trail
  *   GET  /v1/peer/keyring                      a managed cluster's keys, for any node certificate

@@ -164,6 +164,7 @@ struct node {
     struct supply *supply;
     struct executor *executor;
     struct runs *runs;
+    struct runs_replicas *replicas; /* of runs; runs_part starts and frees this too */
     struct history *history;
     struct triggers *triggers;
     struct firings *firings;

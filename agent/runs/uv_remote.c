@@ -363,9 +363,17 @@ void runs_restore_placement(struct node *n, struct str peer, const struct peer_a
 
     /* A node that is leaving the cluster restores nothing: it may have handed the run over as
      * queued, and the new owner will then start this attempt itself. */
-    if (n->runs->leave != NULL || runs_find_remote_attempt(n, about->id) != NULL ||
-        !job_core_run(get_run_queue(n), about->id, &run) || run.state != RUN_QUEUED ||
-        run.epoch != about->epoch || str_copy(name, sizeof name, peer) != 0) {
+    if (n->replicas->leave != NULL || runs_find_remote_attempt(n, about->id) != NULL ||
+        !job_core_run(get_run_queue(n), about->id, &run) ||
+        str_copy(name, sizeof name, peer) != 0) {
+        return;
+    }
+    const struct ownership_facts facts = {
+        .owner = OWNERSHIP_OWNER_SELF,
+        .stage = ownership_get_stage(&run),
+        .answers.has_attempt = run.epoch == about->epoch && run.attempt == about->attempt,
+    };
+    if (ownership_decide_run(&facts) != OWNERSHIP_ATTACH) {
         return;
     }
     runs_process_job_event(n, &ev);
@@ -425,7 +433,7 @@ void runs_serve_start_report(struct node *n, struct query *q, struct str from, s
     }
     if (r != NULL) {
         executor_say(q, PEER_SAYS_KEPT);
-    } else if (n->runs->leave != NULL) {
+    } else if (n->replicas->leave != NULL) {
         query_refuse(q, ANSWER_STARTING, "%s", handed_over);
     } else {
         answer_untracked_attempt_report(q, from, &report.run);
@@ -600,7 +608,7 @@ void runs_serve_end_report(struct node *n, struct query *q, struct str from, str
     job->report = report;
     const struct run *run = &job->report.run;
     struct runs_remote *r = run_is_ended(run) ? find_reported_attempt(n, from, run) : NULL;
-    if (n->runs->leave != NULL && (r != NULL ? r->held : !runs_is_in_local_queue(n, run->id))) {
+    if (n->replicas->leave != NULL && (r != NULL ? r->held : !runs_is_in_local_queue(n, run->id))) {
         query_refuse(q, ANSWER_STARTING, "%s", handed_over);
         return;
     }

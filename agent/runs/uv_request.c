@@ -298,7 +298,8 @@ enum answer_code runs_check_trigger_admission(struct node *n, enum run_trigger t
                                               struct answer_error *ret)
 {
     return check_admission(
-        n, 0, trigger == RUN_TRIGGER_AFTER && !n->runs->stopping && n->runs->leave == NULL, ret);
+        n, 0, trigger == RUN_TRIGGER_AFTER && !n->runs->stopping && n->replicas->leave == NULL,
+        ret);
 }
 
 /* ---- results from the queue ---- */

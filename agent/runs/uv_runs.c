@@ -1,7 +1,6 @@
 /* Starts and stops the runs part, and handles events from members, job documents and the executor.
  */
 #include "agent/runs/uv_runs.h"
-#include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/uv_delete.h"
 
 #include <errno.h>
@@ -10,7 +9,7 @@
 
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/leases/uv_limits.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "agent/runs/uv_firing.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -65,14 +64,12 @@ static void on_run_page_loaded(void *arg, int status, const struct run *runs, si
             continue;
         }
         runs_process_job_event(n, &ev);
-        n->runs->lost_placements.are_possible = true;
         if (run_is_batch(&runs[i])) {
             runs_batch_recover(n, &runs[i]);
         } else {
             runs_recover_remote_attempt(n, &runs[i]);
         }
-        runs_replicate_recovered_run(n, &runs[i]);
-        runs_hold_stored_run(runs_replication_find(n, runs[i].id));
+        runs_track_stored_run(n, &runs[i]);
         BASE_NOTIFY(n, run_recovered, n, &runs[i]);
     }
 }
@@ -85,8 +82,7 @@ static void on_runs_loaded(void *arg, int status)
         log_error("the unfinished runs could not be read: %s", err_name(status));
         n->on_broken(n->arg, "the store could not be read");
     } else {
-        runs_begin_replica_comparison(n);
-        runs_failover_confirm_ownership(n);
+        runs_confirm_stored_runs(n);
     }
 }
 
@@ -138,9 +134,7 @@ static void on_attempts_adopted(struct node *n)
     runs_process_job_event(n, &ev);
     if (!n->ready) {
         n->ready = true;
-        LIST_EACH (pos, member_list(n)) {
-            runs_ask_for_lost_placements(n, LIST_ITEM(pos, struct member, link));
-        }
+        runs_ask_for_lost_placements(n, 0);
         BASE_NOTIFY(n, ready, n);
         runs_limits_tick(n);
         runs_lease_tick(n);
@@ -194,7 +188,7 @@ static bool is_run_owned_or_being_adopted(struct node *n, struct ulid run)
 {
     struct run now;
 
-    return job_core_run(get_run_queue(n), run, &now) || runs_failover_is_adopting(n, run);
+    return job_core_run(get_run_queue(n), run, &now) || runs_is_adopting_run(n, run);
 }
 
 /* A successor counts a start for a replica that says `preparing`. */
@@ -236,7 +230,7 @@ void runs_set_draining(struct node *n, bool draining)
                             .drain_ms = UINT64_MAX,
                             .forward = true };
 
-    if (n->runs->leave != NULL) {
+    if (n->replicas->leave != NULL) {
         return; /* a leaving node cannot resume: only a restart cancels a leave */
     }
     n->draining = draining;
@@ -284,25 +278,14 @@ static int start_runs_subsystem(struct node *n, struct err *e)
     r->ids.node = n->id32;
     docs_init(&r->docs, DOCS_MAX, k0, k1);
     map_init(&r->remotes.by_run, RUNS_REMOTES_MAX, k0, k1);
-    map_init(&r->copies.by_run, RUNS_MAX, k0, k1);
     list_init(&r->remotes.list);
     list_init(&r->remotes.end_waits);
-    list_init(&r->copies.list);
     list_init(&r->holds);
-    r->copies.on_event = runs_process_job_event;
-    r->copies.on_refused = runs_failover_on_record_refused;
-    r->copies.on_missing = runs_check_for_duplicate_run;
-    r->copies.take_over = runs_failover_adopt_by_id;
-    r->copies.is_taking_over = runs_failover_is_adopting;
     r->report_claims = runs_send_capacity_claims;
     runs_init_placements(n);
     runs_requests_init(n);
     runs_firings_init(n);
-    runs_senders_init(n);
-    runs_failover_init(n);
-    runs_repair_init(n);
-    runs_init_old_disk_check(n);
-    runs_early_payloads_init(n);
+    runs_init_replicas(n);
     runs_claims_init(n);
     runs_lease_init(n);
     r->leases->on_event = runs_process_job_event;
@@ -330,13 +313,7 @@ static int start_runs_subsystem(struct node *n, struct err *e)
 static void tick_runs_subsystem(struct node *n)
 {
     runs_tombstones_tick(n);
-    runs_judge_held_runs(n);
-    runs_failover_tick(n);
-    runs_replication_tick(n);
-    runs_senders_tick(n);
-    runs_repair_tick(n);
-    runs_leave_tick(n);
-    runs_expire_early_payloads(n);
+    runs_tick_replicas(n);
     runs_check_remote_attempts(n);
     runs_retry_waiting_submits(n);
     runs_retry_due_firings(n);
@@ -369,21 +346,10 @@ static void on_member_changed(struct node *n, const struct member_news *news)
     if (!m->alive && !fitness_may_be_cut_off(n)) {
         runs_remote_on_peer_gone(n, m->name);
     }
-    if (news->went) {
-        runs_replication_on_member_changed(n, m->id, false);
-    }
-    n->runs->copies.changed =
-        n->runs->copies.changed || news->came || news->went || m->unfit_ms != 0;
-    if (news->died) {
-        runs_failover_on_member_gone(n, m->id);
-    }
+    runs_update_replicas_for_member(n, news);
     if (news->came) {
-        runs_note_member_arrival(n);
         runs_replay_member_rows(n, str_of(m->name));
         runs_claims_on_member_joined(n);
-        runs_replication_on_member_changed(n, m->id, true);
-        runs_ask_owner_about_replicas(n, m);
-        runs_ask_for_lost_placements(n, m);
     }
     if (n->ready) {
         runs_cancel_replaced_attempts(n);
@@ -399,21 +365,15 @@ static void on_fitness_changed(struct node *n)
     if (!n->ready) {
         return;
     }
-    runs_judge_held_runs(n);
+    runs_update_replicas_for_fitness(n);
     suspend_queue(n);
-    n->runs->lost_placements.are_possible &= !fitness_is_active(n);
-    if (fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
-        runs_begin_replica_comparison(n);
-    }
-    n->runs->copies.changed = true;
     runs_lease_tick(n);
     runs_retry_due_firings(n);
 }
 
 static bool are_runs_reconciled(struct node *n)
 {
-    return runs_tombstones_are_applied(n) && n->runs->lost_placements.calls == 0 &&
-           runs_is_replica_comparison_done(n);
+    return runs_tombstones_are_applied(n) && runs_is_replica_comparison_done(n);
 }
 
 static void on_job_changed(struct node *n, const struct job_news *news)
@@ -438,9 +398,7 @@ static void free_runs_subsystem(struct node *n)
     struct runs *r = n->runs;
 
     runs_requests_free(n);
-    runs_replications_free(n);
-    runs_senders_free(n);
-    runs_failover_free(n);
+    runs_free_replicas(n);
     runs_limits_free(n);
     runs_lease_free(n);
     runs_decisions_free(n);

@@ -71,46 +71,6 @@ struct runs {
         struct list end_waits;
         uint64_t check_ms; /* when the peers are next asked about their attempts */
     } remotes;
-    struct { /* uv_lost_placement.c */
-        /* the store had unfinished runs at the start, and the node has not been active since */
-        bool are_possible;
-        /* requests for a member's list of attempts that still await their response */
-        size_t calls;
-    } lost_placements;
-    struct { /* uv_replication.c: the replication state of this node's runs */
-        struct list list;
-        struct map by_run;
-        size_t pending;    /* entries of ended runs that are still to be sent */
-        unsigned yielding; /* writes in flight of winning records that replace this node's own */
-        unsigned outbox_scans; /* that runs_begin_replica_comparison() has under way */
-        bool changed;          /* uv_repair.c has to check the replicas of the stored runs again */
-        /* Replication does not call the queue or the failover directly. It uses these hooks.
-         * on_event passes JOB_EV_STORED and JOB_EV_REPLICA_NODES to the queue. */
-        void (*on_event)(struct node *n, struct job_event *ev);
-        /* a replica node has refused a record, because its record `stands` wins */
-        void (*on_refused)(struct node *n, const struct run *stands);
-        /* a replica node lacks a run from before this node was away */
-        void (*on_missing)(struct node *n, struct ulid id, uint32_t replica_node);
-        /* uv_failover.c depends on the code that handles cancels, so that code calls uv_failover.c
-         * through these two hooks: */
-        void (*take_over)(struct node *n, struct ulid id);
-        bool (*is_taking_over)(const struct node *n, struct ulid id);
-    } copies;
-    struct { /* uv_ahead.c: payloads that arrived before their records */
-        struct list list;
-        size_t len;
-        size_t kept_outputs; /* uv_linked.c */
-    } ahead;
-    struct { /* uv_send.c */
-        struct list list;
-        struct scope_defer now;
-        struct scope_timer late;
-        uint64_t sweep_ms; /* when idle senders are freed next */
-    } senders;
-    struct runs_failovers *failovers; /* uv_failover.c */
-    struct runs_repair *repair;       /* uv_repair.c */
-    struct runs_old_disk *old_disk;   /* uv_old_disk.c */
-    struct runs_leave *leave;         /* uv_leave.c; NULL: the node is not leaving */
     struct runs_decisions *decisions; /* uv_explain.c */
     struct runs_retention *retention; /* uv_retain.c */
     struct {                          /* uv_replaced.c */
@@ -304,11 +264,6 @@ void runs_renew_remote_attempt_epoch(struct node *n, const struct run *run);
 /* Stops tracking the attempt of a run that another node owns now. The peer will report to that
  * node. */
 void runs_untrack_remote_attempt(struct node *n, struct ulid id);
-
-/* -- uv_lost_placement.c: attempts on peers that a crash kept out of this node's store -- */
-/* Asks a member which attempts it executes for this node, and tracks those whose runs are queued
- * here. Does nothing unless this node is catching up after a start with unfinished runs. */
-void runs_ask_for_lost_placements(struct node *n, const struct member *m);
 
 /* -- uv_locate.c -- */
 /* Receives the result of runs_locate_run(). `name` is the node to ask about the run: "" for this

@@ -5,7 +5,7 @@
  *                                            ^────── failed ──┘    ^─── more of a batch ───┘
  */
 #include "agent/jobs/uv_store_tombstones.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "agent/runs/uv_delete.h"
 #include "common/code_probe.h"
 #include "common/sys/sys.h"

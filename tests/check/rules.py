@@ -31,7 +31,8 @@ PREFIX["cluster"] = ["cluster_", "facts_", "fitness_", "member_", "peer_", "roll
 PREFIX["executor"] = ["executor_", "attempt_", "remote_attempt", "learn_", "report_", "capacity_",
                       "spec_", "inventory_", "invocation_", "invoke_", "journal_", "lambda_",
                       "dial_", "worker_", "workers_"]
-PREFIX["runs"] = ["runs_", "history_", "progress_", "quota_", "request_"]
+PREFIX["runs"] = ["runs_", "history_", "progress_", "quota_", "request_", "ownership_",
+                  "inquiry_", "contact_"]
 PREFIX["triggers"] = ["trigger_", "triggers_", "callback_", "callbacks_", "pipeline_", "pipelines_"]
 PREFIX["node"] = ["node_", "jobs_part", "status_part"]
 PREFIX_MAIN = ["main"]

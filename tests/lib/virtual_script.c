@@ -6,7 +6,7 @@
 
 #include "agent/base/files.h"
 #include "agent/cluster/uv_fitness_internal.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "common/insist.h"
 #include "tests/lib/virtual_play.h"
 
@@ -178,7 +178,8 @@ void script_begin_take_over(size_t host, struct ulid id)
         owner->node->cluster->fitness->absent_ms = loop_now_ms(owner->node->loop);
     }
     (void)virtual_be(&virtual_hosts[host]);
-    runs_failover_adopt_by_id(virtual_hosts[host].node, id);
+    struct node *n = virtual_hosts[host].node;
+    runs_judge_replicas(n, &n->scope, &run, 1, RUNS_JUDGE_CANCEL, NULL, NULL);
     (void)virtual_be(was);
 }
 

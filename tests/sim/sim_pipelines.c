@@ -11,7 +11,7 @@
 #include <string.h>
 
 #include "agent/runs/replicas/uv_replicas.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "agent/triggers/uv_pipelines.h"
 #include "common/insist.h"
 #include "tests/lib/virtual_play.h"

@@ -167,6 +167,32 @@ SCENARIO(an_unreplicated_attempt_on_a_third_node_goes_on)
     finish_unreplicated_attempt(2);
 }
 
+SCENARIO(a_failover_waits_for_an_executor_that_is_slow_to_answer)
+{
+    begin_cluster(3, 2, ONLY_ON("n2"));
+    const struct ulid id = start_unreplicated_attempt(2);
+    const unsigned starts = script_seen.starts;
+    script_intercept(1, 2, "check", VIRTUAL_HELD);
+    script_power_off(0);
+    SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[1], &virtual_hosts[0]));
+    script_pass(4);
+    script_intercept(1, 2, "check", VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(script_owns_run(1, id) && script_record(1, id).state == RUN_RUNNING);
+    assert_int_equal(script_record(1, id).attempt, 1);
+    assert_int_equal(script_seen.starts, starts);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_member_that_never_answers_does_not_prevent_a_failover)
+{
+    begin_cluster(3, 2, ONLY_ON("n2"));
+    const struct ulid id = start_unreplicated_attempt(2);
+    script_intercept(1, 2, "check", VIRTUAL_HELD);
+    script_power_off(0);
+    SCRIPT_AWAIT(script_owns_run(1, id));
+    virtual_cluster_stop();
+}
+
 /* The owner answers the executor's report with "stale", as it does for a replicated attempt. */
 SCENARIO(an_unreplicated_attempt_is_replaced_when_its_owner_is_back_with_a_new_disk)
 {
@@ -578,6 +604,23 @@ SCENARIO(an_owner_that_has_lost_a_placement_finds_it_before_it_offers_the_run)
     assert_string_equal(script_record(0, id).node, "n1");
     script_intercept(1, 0, "started", VIRTUAL_DELIVERED);
     SCRIPT_AWAIT(script_record(0, id).state == RUN_RUNNING);
+    finish_only_attempt(id, starts);
+}
+
+SCENARIO(an_owner_that_has_lost_a_placement_waits_for_a_silent_executor)
+{
+    const struct ulid id = lose_placement(NO_RETRIES ONLY_ON("n1"));
+    const unsigned starts = script_seen.starts;
+
+    script_intercept(1, 0, "started", VIRTUAL_HELD);
+    script_intercept(0, 1, "check", VIRTUAL_HELD);
+    restart_owner();
+    script_pass(4);
+    assert_false(fitness_is_active(virtual_hosts[0].node));
+    script_intercept(0, 1, "check", VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(fitness_is_active(virtual_hosts[0].node));
+    assert_string_equal(script_record(0, id).node, "n1");
+    script_intercept(1, 0, "started", VIRTUAL_DELIVERED);
     finish_only_attempt(id, starts);
 }
 

@@ -37,6 +37,7 @@ struct some {
     uv_loop_t uv;
     struct cluster cluster;
     struct runs runs;
+    struct runs_replicas replicas;
 };
 
 static void owner_closed(struct loop_owner *o)
@@ -57,8 +58,9 @@ static void some_new(struct some *s)
     s->n->feed = feed_new(s->n);
     s->n->cluster = &s->cluster;
     s->n->runs = &s->runs;
+    s->n->replicas = &s->replicas;
     list_init(&s->cluster.members);
-    list_init(&s->runs.senders.list);
+    list_init(&s->replicas.senders.list);
     map_init(&s->cluster.names, MEMBERS_MAX, 1, 2);
 }
 
@@ -229,22 +231,22 @@ TEST(a_refused_run_comes_again_before_its_holder_answers)
 
     some_new(&s);
     s.n->dirs.spool = -1;
-    s.runs.copies.on_event = count_refusal;
-    list_init(&s.runs.copies.list);
-    map_init(&s.runs.copies.by_run, 16, 1, 2);
+    s.replicas.on_event = count_refusal;
+    list_init(&s.replicas.list);
+    map_init(&s.replicas.by_run, 16, 1, 2);
     member_add_or_update(s.n, &slow);
     run.replica_nodes[0] = member_find(s.n, STR("slow"))->id;
     for (unsigned i = 1; i <= 3; i++) {
         runs_replicate_new_run(s.n, &run, i, &(struct peer_link){ .bytes = 0 });
         assert_true(runs_is_acceptance_pending(s.n, run.id));
-        assert_int_equal(s.runs.copies.pending, 0);
+        assert_int_equal(s.replicas.pending, 0);
         runs_replication_on_new_run_stored(s.n, run.id, -ENOSPC);
         assert_int_equal(refusals, i);
         assert_true(runs_replication_find(s.n, run.id)->gone);
-        assert_int_equal(s.runs.copies.pending, 1);
+        assert_int_equal(s.replicas.pending, 1);
         assert_int_equal(s.runs.batches.forgetting, 0);
     }
-    scope_defer_cancel(&s.runs.senders.now); /* the loop has not run: nothing was sent */
+    scope_defer_cancel(&s.replicas.senders.now); /* the loop has not run: nothing was sent */
     runs_replications_free(s.n);
     some_free(&s);
 }

@@ -412,7 +412,7 @@ SCENARIO(a_repeated_key_is_not_answered_with_a_run_that_its_owner_may_still_refu
 {
     begin(2, "");
     struct virtual_host *owner = &virtual_hosts[0];
-    const struct list *accepting = &owner->node->runs->copies.list;
+    const struct list *accepting = &owner->node->replicas->list;
     submit(owner, "job", "key");
     for (unsigned i = 0; list_empty(accepting); i++) {
         assert_true(i < 100000);

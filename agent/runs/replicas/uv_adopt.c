@@ -1,180 +1,270 @@
 /*
- * Changes of a run's owner other than the immediate failover after a death (uv_failover.c).
+ * Carries out the verdicts "adopt" and "attach": makes this node the owner of a run from its
+ * replica.
  *
- *   POST /v1/peer/adopt   a leaving owner asks the node that has its replicas to adopt the runs
- *   POST /v1/peer/copies  before a node adopts the runs of an owner that has been gone for a while,
- *                         it asks all members for later records, because its replica may be stale
+ *   read the replica ─> does the verdict still hold? ─> link the payload into spool/
+ *   ─> store the run as ours, with epoch + 1 ─> notify the replica nodes
+ *   ─> queue: the attempt continues, or is lost and placed again
+ *
+ * A leaving owner asks for that with POST /v1/peer/adopt.
  */
-#include <string.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <unistd.h>
 
-#include "agent/runs/replicas/uv_replicas.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/leases/uv_limits.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
-#include "common/insist.h"
+#include "common/sys/sys.h"
 
-enum { ANSWER_MS = 30 * 1000, CHECK_MS = 3000 };
+enum { ANSWER_MS = 30 * 1000 };
 
-struct adopting {
-    struct node *node;
-    runs_adopted_fn *fn;
-    void *arg;
-    size_t pending, adopted;
-    bool owner_asked; /* the runs' owner has requested the adoption */
-    bool unanswered;  /* some member has not responded */
-    size_t len;
-    struct peer_about v[PEER_MSG_CHECK_MAX];
-    uint32_t owners[PEER_MSG_CHECK_MAX];
-    bool ended[PEER_MSG_CHECK_MAX];
-    /* The member that find_preferred_new_owner() names for each run; 0: none. */
-    uint32_t defers_to[PEER_MSG_CHECK_MAX];
+/* Links the large payload of a run that is taken over from db/copies into spool/. */
+struct payload_job {
+    struct node_dirs dirs;
+    char id[ULID_TEXT_CAP];
+    int rc;
 };
 
-static struct adopting *create_adoption_request(struct node *n, runs_adopted_fn *fn, void *arg)
-{
-    struct adopting *a = base_open(&n->scope, sizeof *a, NULL);
+struct successor {
+    struct list link; /* in runs_replicas.adoptions */
+    struct node *node;
+    struct inquiry question;
+    struct ownership_facts facts;
+    struct run run; /* the record as it will be after the adoption */
+    struct run before;
+    bool adopted;
+    runs_adopted_fn *fn;
+    void *arg;
+    struct doc *doc;
+    struct payload_job *payload;
+};
 
-    a->node = n;
-    a->fn = fn;
-    a->arg = arg;
-    a->pending = 1;
-    return a;
+static void free_failover_state(void *p)
+{
+    doc_unref(((struct successor *)p)->doc);
 }
 
-static void record_adoption_result(void *arg, bool adopted)
+static void finish_failover(struct successor *x)
 {
-    struct adopting *a = arg;
-    runs_adopted_fn *fn = a->fn;
+    list_remove(&x->link);
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg, x->adopted);
+}
 
-    a->adopted += adopted ? 1 : 0;
-    if (--a->pending == 0) {
-        const size_t len = a->adopted;
-        arg = a->arg;
-        (void)scope_end(scope_of(a));
-        if (fn != NULL) {
-            fn(arg, len);
+static void on_run_adopted(void *arg, int status)
+{
+    struct successor *x = arg;
+    struct node *n = x->node;
+    struct job_event ev = {
+        .type = JOB_EV_TAKE, .id = x->run.id, .attempt = x->run.attempt, .run = &x->run
+    };
+    char id[ULID_TEXT_CAP];
+
+    if (status != 0) {
+        if (status != -ESTALE && status != -ENOENT) {
+            log_error("run %s could not be taken over: %s", base_id_text(x->run.id, id),
+                      err_name(status));
+        }
+        finish_failover(x);
+        return;
+    }
+    x->adopted = true;
+    if (run_is_ended(&x->run)) {
+        CODE_PROBE(failover_of_ended_run);
+        log_debug("ended run %s is adopted (epoch %u)", base_id_text(x->run.id, id), x->run.epoch);
+        runs_announce_adoption(n, &x->run, &x->before);
+        BASE_NOTIFY(n, adopted, n, &x->run);
+        finish_failover(x);
+        return;
+    }
+    telemetry_count(n->metrics, TELEMETRY_RUNS_TAKEN_OVER_TOTAL, TELEMETRY_NO_LABELS, 1);
+    ev.handed_over = x->facts.owner == OWNERSHIP_OWNER_RELEASING &&
+                     x->question.about.attempt == x->before.attempt;
+    log_info("this node has taken over run %s (epoch %u): its previous owner is %s",
+             base_id_text(x->run.id, id), x->run.epoch, ev.handed_over ? "leaving" : "gone");
+    if (x->doc != NULL) {
+        docs_put(&n->runs->docs, str_of(id), x->doc);
+    }
+    runs_replicate_adopted_run(n, &x->run);
+    runs_announce_adoption(n, &x->run, &x->before);
+    const struct member *there = member_find(n, str_of(x->run.node));
+    if (run_is_batch(&x->run)) {
+        /* a batch just continues; it needs no slot, so the queue treats it as running elsewhere */
+        ev.elsewhere = true;
+    } else if (x->run.state == RUN_PREPARING || x->run.state == RUN_RUNNING) {
+        ev.here = executor_take_over(n, &x->run);
+        ev.elsewhere = !ev.here && there != NULL && there->alive && !there->is_cut_off;
+        if (!ev.here && !ev.elsewhere && !base_is_self(n, str_of(x->run.node))) {
+            CODE_PROBE(failover_attempt_given_up);
+            runs_add_replaced_attempt(n, &x->run, x->run.node, 0);
+        }
+    }
+    CODE_PROBE_IF(failover_attempt_goes_on_here, ev.here);
+    runs_count_adopted_run_in_rate_limits(n, &x->before, !ev.here && !ev.elsewhere);
+    ev.node = x->run.node;
+    if (ev.elsewhere && !run_is_batch(&x->run)) {
+        CODE_PROBE(failover_attempt_goes_on_at_peer);
+        runs_adopt_remote_attempt(n, &x->run);
+    }
+    runs_process_job_event(n, &ev);
+    runs_batch_recover(n, &x->run);
+    BASE_NOTIFY(n, adopted, n, &x->run);
+    finish_failover(x);
+}
+
+static void link_payload_in_thread(void *p)
+{
+    struct payload_job *x = p;
+    /* the payload is already in spool/ if this node owned the run before */
+    const bool there = faccessat(x->dirs.spool, x->id, F_OK, 0) == 0;
+
+    x->rc = there || linkat(x->dirs.copies, x->id, x->dirs.spool, x->id, 0) == 0 ? 0 : -errno;
+    x->rc = x->rc == 0 ? sys_fsync_dir(x->dirs.spool) : x->rc;
+}
+
+static void adopt_run(struct successor *x)
+{
+    base_asked(job_store_adopt(x->node->store, scope_of(x), &x->run, on_run_adopted, x));
+}
+
+static void on_payload_linked(void *arg)
+{
+    struct successor *x = arg;
+
+    if (x->payload->rc != 0 && !(x->payload->rc == -ENOENT && run_is_ended(&x->run))) {
+        log_error("cannot take over run %s, because its payload is unavailable: %s", x->payload->id,
+                  err_name(x->payload->rc));
+        finish_failover(x);
+        return;
+    }
+    adopt_run(x);
+}
+
+/* Makes this node the owner in an ended run's record. The record may list only replica nodes that
+ * have confirmed their replica, so none is added here: uv_repair.c does that later. */
+static void take_over_ended_run(const struct node *n, struct run *run)
+{
+    const struct run before = *run;
+
+    run->epoch++;
+    run->owner = n->id32;
+    run->replica_nodes_len = 0;
+    memset(run->replica_nodes, 0, sizeof run->replica_nodes);
+    for (size_t i = 0; i < before.replica_nodes_len; i++) {
+        if (before.replica_nodes[i] != n->id32 &&
+            roster_is_valid_replica_node(n, before.replica_nodes[i])) {
+            run->replica_nodes[run->replica_nodes_len++] = before.replica_nodes[i];
         }
     }
 }
 
-/* Adopts the runs of which no member has a later record. If a member has not responded, ended runs
- * are left for later; unfinished runs cannot wait. */
-static void adopt_runs_without_newer_record(struct adopting *a)
+static void take_over_unfinished_run(const struct node *n, struct run *run)
 {
-    a->pending = 1;
-    for (size_t i = 0; i < a->len; i++) {
-        const uint32_t released = a->owner_asked ? a->v[i].attempt : 0;
-        if (!a->v[i].known && !(a->unanswered && a->ended[i]) &&
-            runs_failover_adopt_run(a->node, a->v[i].id, a->owners[i], released,
-                                    record_adoption_result, a)) {
-            a->pending++;
+    struct run chosen = *run;
+
+    runs_replication_choose_nodes(n, &chosen);
+    if (chosen.replica_nodes_len < RUN_REPLICA_NODES_MAX &&
+        !runs_id_list_contains(chosen.replica_nodes, chosen.replica_nodes_len, run_owner(run))) {
+        /* List the old owner as a replica node, so that it gets the new record when it returns.
+         */
+        chosen.replica_nodes[chosen.replica_nodes_len++] = run_owner(run);
+    }
+    job_replica_take_over(run, n->id32, chosen.replica_nodes, chosen.replica_nodes_len);
+}
+
+/* Records the placement that the owner made but did not replicate. */
+static void restore_placement(struct run *run, const char *executor)
+{
+    CODE_PROBE(failover_attempt_not_replicated);
+    run_set_text(run->node, sizeof run->node, str_of(executor));
+    job_run_advance(run, RUN_RUNNING, sys_wall_us()); /* stops at `preparing` */
+}
+
+/* The replica may have changed since the members were asked, and this node may have become the
+ * executor. Returns the name of the node that has the record's attempt, or NULL. */
+static const char *update_facts(struct successor *x, const struct run *run)
+{
+    struct node *n = x->node;
+    const struct peer_about *asked = &x->question.about;
+    const enum ownership_stage stage = ownership_get_stage(run);
+    const char *executor = member_get_name(n, x->question.found_at[INQUIRY_ATTEMPT]);
+
+    if (run->epoch != asked->epoch ||
+        (stage == OWNERSHIP_ENDED) != (x->facts.stage == OWNERSHIP_ENDED)) {
+        x->facts.answers.has_later_record = x->facts.owner != OWNERSHIP_OWNER_RELEASING;
+    }
+    if (stage == OWNERSHIP_QUEUED && (stage != x->facts.stage || run->attempt != asked->attempt)) {
+        x->facts.answers.were_asked = false;
+        executor = NULL;
+    }
+    if (executor_has_remote_attempt(n, run->id, run->attempt)) {
+        executor = n->settings.node.name;
+    }
+    x->facts.stage = stage;
+    x->facts.answers.has_attempt = executor != NULL;
+    return executor;
+}
+
+static void on_replica_read(void *arg, int status, const struct run *run, const struct job *spec,
+                            struct str payload)
+{
+    struct successor *x = arg;
+    struct node *n = x->node;
+
+    if (status != 0 || run_owner(run) != x->question.owner) {
+        finish_failover(x);
+        return;
+    }
+    const char *executor = update_facts(x, run);
+    const enum ownership_verdict verdict = ownership_decide_run(&x->facts);
+    x->before = *run;
+    if (verdict == OWNERSHIP_ATTACH) {
+        restore_placement(&x->before, executor);
+    } else if (verdict != OWNERSHIP_ADOPT) {
+        finish_failover(x);
+        return;
+    }
+    x->run = x->before;
+    if (run_is_ended(run)) {
+        take_over_ended_run(n, &x->run);
+    } else {
+        struct job *copy = spec != NULL ? job_dup(spec) : NULL;
+        x->doc = copy != NULL ? doc_new(copy) : NULL;
+        take_over_unfinished_run(n, &x->run);
+    }
+    /* no payload, or a small one in the database: no file has to be linked */
+    if (run->payload_bytes == payload.n) {
+        adopt_run(x);
+        return;
+    }
+    x->payload = base_alloc(scope_of(x), sizeof(*x->payload), NULL);
+    x->payload->dirs = n->dirs;
+    ulid_format(run->id, x->payload->id);
+    SCOPE_WORK(&x->payload, link_payload_in_thread, on_payload_linked, x);
+}
+
+bool runs_is_adopting_run(const struct node *n, struct ulid id)
+{
+    LIST_EACH (pos, &n->replicas->adoptions) {
+        if (ulid_eq(LIST_ITEM(pos, struct successor, link)->question.about.id, id)) {
+            return true;
         }
     }
-    record_adoption_result(a, false);
+    return false;
 }
 
-/* ---- runs of an absent owner ---- */
-
-static void on_run_states_response(void *arg, const struct peer_call_end *end)
+bool runs_adopt_run(struct node *n, const struct inquiry *q, const struct ownership_facts *facts,
+                    runs_adopted_fn *fn, void *arg)
 {
-    struct adopting *a = arg;
-    struct peer_about said[PEER_MSG_CHECK_MAX];
-    size_t len = 0;
-
-    if (end->rc != 0 ||
-        peer_parse_attempt_list(end->text, said, PEER_MSG_CHECK_MAX, &len, NULL) != 0 ||
-        len != a->len) {
-        a->unanswered = true;
-        len = 0;
+    if (runs_is_adopting_run(n, q->about.id)) {
+        return false;
     }
-    for (size_t i = 0; i < len; i++) {
-        a->v[i].known = a->v[i].known || (said[i].known && ulid_eq(said[i].id, a->v[i].id));
-    }
-    if (--a->pending == 0) {
-        adopt_runs_without_newer_record(a);
-    }
-}
-
-/* Asks member m whether it has later records of the runs. It reports a run as known if its record
- * has at least the epoch in the request, so the request has epoch + 1. Only the run's owner and the
- * member in defers_to are asked with the same epoch: their record wins even if it is not later. */
-static void query_member_run_states(struct adopting *a, const struct member *m)
-{
-    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-    struct peer_about asked[PEER_MSG_CHECK_MAX];
-
-    for (size_t i = 0; i < a->len; i++) {
-        asked[i] = a->v[i];
-        asked[i].epoch += m->id == a->owners[i] || m->id == a->defers_to[i] ? 0 : 1;
-        asked[i].outbox = asked[i].epoch != a->v[i].epoch ? asked[i].outbox : 0;
-    }
-    peer_write_attempt_list(&body, asked, a->len);
-    a->pending++;
-    peer_post(a->node, scope_of(a), m->name, "/v1/peer/copies", &body, CHECK_MS,
-              on_run_states_response, a);
-}
-
-static void query_all_member_run_states(struct adopting *a)
-{
-    LIST_EACH (pos, member_list(a->node)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden) {
-            query_member_run_states(a, m);
-        }
-    }
-    if (--a->pending == 0) {
-        adopt_runs_without_newer_record(a);
-    }
-}
-
-/* Returns the live replica node that should adopt an ended run instead of this node, or 0. That
- * applies if the run's record no longer lists this node: the replica here may then lack the run's
- * output, and may show sent call-backs as unsent. A leaving node gets 0 and adopts the run itself,
- * because the other node would first wait until roster_is_valid_replica_node() is false for the
- * absent owner. */
-static uint32_t find_preferred_new_owner(const struct node *n, const struct run *run)
-{
-    if (!run_is_ended(run) || runs_is_node_leaving(n) ||
-        runs_id_list_contains(run->replica_nodes, run->replica_nodes_len, n->id32)) {
-        return 0;
-    }
-    for (size_t i = 0; i < run->replica_nodes_len; i++) {
-        if (member_find_live_by_id(n, run->replica_nodes[i]) != NULL) {
-            return run->replica_nodes[i];
-        }
-    }
-    return 0;
-}
-
-void runs_adopt_unless_newer_record(struct node *n, const struct run *runs, size_t len,
-                                    runs_adopted_fn *fn, void *arg)
-{
-    struct adopting *a = create_adoption_request(n, fn, arg);
-
-    REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
-    a->len = len;
-    for (size_t i = 0; i < len; i++) {
-        a->v[i] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt,
-                                       .open_round = job_replica_get_open_round(&runs[i]) };
-        a->owners[i] = run_owner(&runs[i]);
-        a->ended[i] = run_is_ended(&runs[i]);
-        a->v[i].outbox = a->ended[i] ? runs[i].outbox.version : 0;
-        CODE_PROBE_IF(
-            failover_from_surplus_replica_in_leave,
-            runs_is_node_leaving(n) && a->ended[i] &&
-                !runs_id_list_contains(runs[i].replica_nodes, runs[i].replica_nodes_len, n->id32));
-        a->defers_to[i] = find_preferred_new_owner(n, &runs[i]);
-    }
-    query_all_member_run_states(a);
-}
-
-void runs_adopt_ownerless_runs(struct node *n, const struct peer_about *runs, size_t len)
-{
-    struct adopting *a = create_adoption_request(n, NULL, NULL);
-
-    REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
-    a->len = len;
-    memcpy(a->v, runs, len * sizeof *runs);
-    query_all_member_run_states(a);
+    struct successor *x = base_open(&n->scope, sizeof(*x), free_failover_state);
+    *x = (struct successor){ .node = n, .question = *q, .facts = *facts, .fn = fn, .arg = arg };
+    list_push_back(&n->replicas->adoptions, &x->link);
+    base_asked(job_store_get_replica(n->store, scope_of(x), q->about.id, on_replica_read, x));
+    return true;
 }
 
 /* ---- runs of a leaving owner ---- */
@@ -189,12 +279,19 @@ void runs_request_adoption(struct node *n, struct scope *scope, uint32_t member,
     peer_post(n, scope, name != NULL ? name : "", "/v1/peer/adopt", &body, ANSWER_MS, fn, arg);
 }
 
-static void answer_adoption_request(void *arg, size_t adopted)
-{
-    struct query *q = arg;
+struct hand_over {
+    struct query *query;
+    size_t pending;
+};
 
-    (void)buf_adds(&q->text, "{}");
-    query_text(q);
+static void answer_if_all_adopted(void *arg, bool is_adopted)
+{
+    struct hand_over *h = arg;
+
+    if (--h->pending == 0) {
+        (void)buf_adds(&h->query->text, "{}");
+        query_text(h->query);
+    }
 }
 
 void runs_serve_adoption_request(struct node *n, struct query *q, struct str from, struct str body)
@@ -212,12 +309,12 @@ void runs_serve_adoption_request(struct node *n, struct query *q, struct str fro
                      "this node cannot take over runs: it is leaving the cluster");
         return;
     }
-    struct adopting *a = create_adoption_request(n, answer_adoption_request, q);
-    a->owner_asked = true;
-    for (a->len = 0; a->len < len; a->len++) {
-        a->v[a->len].id = asked[a->len].id;
-        a->v[a->len].attempt = asked[a->len].attempt;
-        a->owners[a->len] = cluster_hash_node_name(from);
+    const struct ownership_facts facts = { .owner = OWNERSHIP_OWNER_RELEASING };
+    struct hand_over *h = base_alloc(scope_of(q), sizeof *h, NULL);
+    *h = (struct hand_over){ q, .pending = 1 };
+    for (size_t i = 0; i < len; i++) {
+        const struct inquiry run = { asked[i], .owner = cluster_hash_node_name(from) };
+        h->pending += runs_adopt_run(n, &run, &facts, answer_if_all_adopted, h);
     }
-    adopt_runs_without_newer_record(a);
+    answer_if_all_adopted(h, false);
 }

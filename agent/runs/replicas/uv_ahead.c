@@ -33,7 +33,7 @@ struct ahead {
 
 static struct ahead *find_early_payload(const struct node *n, struct ulid id)
 {
-    LIST_EACH (pos, &n->runs->ahead.list) {
+    LIST_EACH (pos, &n->replicas->ahead.list) {
         struct ahead *a = LIST_ITEM(pos, struct ahead, link);
         if (ulid_eq(a->id, id)) {
             return a;
@@ -50,10 +50,10 @@ static struct ahead *add_or_renew_early_payload(struct node *n, struct ulid id)
         a = base_open(&n->scope, sizeof(*a), NULL);
         *a = (struct ahead){ .node = n, .id = id };
         list_init(&a->link);
-        n->runs->ahead.len++;
+        n->replicas->ahead.len++;
     }
     list_remove(&a->link);
-    list_push_back(&n->runs->ahead.list, &a->link);
+    list_push_back(&n->replicas->ahead.list, &a->link);
     a->since_ms = loop_now_ms(n->loop);
     return a;
 }
@@ -61,7 +61,7 @@ static struct ahead *add_or_renew_early_payload(struct node *n, struct ulid id)
 static void untrack_early_payload(struct ahead *a)
 {
     list_remove(&a->link);
-    a->node->runs->ahead.len--;
+    a->node->replicas->ahead.len--;
 }
 
 /* ---- cleanup of payloads without a stored record ---- */
@@ -87,12 +87,12 @@ static void on_run_looked_up(void *arg, int status, const struct run *run, bool 
 static bool is_early_payload_expired(const struct node *n, const struct ahead *a)
 {
     return a->storing == 0 &&
-           (n->runs->ahead.len > AHEAD_MAX || loop_now_ms(n->loop) - a->since_ms >= WAIT_MS);
+           (n->replicas->ahead.len > AHEAD_MAX || loop_now_ms(n->loop) - a->since_ms >= WAIT_MS);
 }
 
 void runs_expire_early_payloads(struct node *n)
 {
-    LIST_EACH_SAFE (pos, &n->runs->ahead.list) {
+    LIST_EACH_SAFE (pos, &n->replicas->ahead.list) {
         struct ahead *a = LIST_ITEM(pos, struct ahead, link);
         if (is_early_payload_expired(n, a)) {
             untrack_early_payload(a);
@@ -161,7 +161,7 @@ static void track_leftover_file(void *arg, const char *name)
 
 void runs_early_payloads_init(struct node *n)
 {
-    list_init(&n->runs->ahead.list);
+    list_init(&n->replicas->ahead.list);
     files_names(n->dirs.ahead, track_leftover_file, n);
 }
 

@@ -122,7 +122,7 @@ static void await_failovers(void *arg)
 
     for (size_t i = 0; i < x->len; i++) {
         const struct ulid id = x->v[i].run.id;
-        if (x->node->runs->copies.is_taking_over(x->node, id) ||
+        if (x->node->replicas->is_adopting(x->node, id) ||
             (job_core_run(get_run_queue(x->node), id, &now) && run_is_ended(&now) &&
              loop_now_ms(x->node->loop) < x->until_ms)) {
             scope_timer_start(scope_of(x), &x->timer, TICK_MS, 0, await_failovers, x);
@@ -140,6 +140,14 @@ static void await_failovers(void *arg)
     x->fn(x->arg, 0, count);
 }
 
+static void on_orphans_judged(void *arg, const struct runs_judged *result)
+{
+    struct orphans *x = arg;
+
+    x->until_ms = loop_now_ms(x->node->loop) + STORE_MS;
+    await_failovers(x);
+}
+
 static void on_cancels_stored(void *arg, int status)
 {
     struct orphans *x = arg;
@@ -153,17 +161,17 @@ static void on_cancels_stored(void *arg, int status)
         x->fn(x->arg, status, (struct runs_cancelled){ 0, 0 });
         return;
     }
+    struct run *runs = base_alloc(scope_of(x), x->len * sizeof *runs, NULL);
     for (size_t i = 0; i < x->len; i++) {
         const uint32_t first = job_replica_successor(&x->v[i].run, live, live_len);
         if (x->v[i].said == JOB_REPLICA_KEPT &&
             (x->any_replica || first == n->id32 || first == 0)) {
-            n->runs->copies.take_over(n, x->v[i].run.id);
+            runs[taken] = x->v[i].run;
             x->v[taken++].run = x->v[i].run;
         }
     }
     x->len = taken;
-    x->until_ms = loop_now_ms(n->loop) + STORE_MS;
-    await_failovers(x);
+    n->replicas->judge(n, scope_of(x), runs, taken, RUNS_JUDGE_CANCEL, on_orphans_judged, x);
 }
 
 void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *const *replicas,

@@ -4,8 +4,7 @@
  * The node is active when the live replica nodes have responded. A run whose replica nodes are all
  * absent waits by itself.
  */
-#include "agent/cluster/uv_fitness.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 
 static bool verify_outbox_ownership(struct node *n, const struct run *run)
 {
@@ -18,29 +17,31 @@ static bool verify_outbox_ownership(struct node *n, const struct run *run)
 
 static void end_outbox_scan(struct node *n)
 {
-    n->runs->copies.outbox_scans--;
+    n->replicas->outbox_scans--;
 }
 
 void runs_begin_replica_comparison(struct node *n)
 {
-    LIST_EACH (pos, &n->runs->copies.list) {
+    LIST_EACH (pos, &n->replicas->list) {
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (!c->ended) {
             runs_replication_verify_ownership(c);
         }
     }
-    n->runs->copies.outbox_scans++;
+    n->replicas->outbox_scans++;
     runs_outbox_scan(n, JOB_OUTBOX_OPEN, verify_outbox_ownership, end_outbox_scan);
 }
 
 bool runs_is_replica_comparison_done(struct node *n)
 {
-    if (n->runs->copies.outbox_scans != 0 || n->runs->copies.yielding != 0) {
+    const struct runs_replicas *r = n->replicas;
+
+    if (r->outbox_scans != 0 || r->yielding != 0 || r->lost_placements.calls != 0 ||
+        (r->lost_placements.are_possible && r->lost_placements.lacks_answer)) {
         return false;
     }
     /* Backwards, because the responses come in the list's order. */
-    for (struct list *pos = n->runs->copies.list.prev; pos != &n->runs->copies.list;
-         pos = pos->prev) {
+    for (struct list *pos = n->replicas->list.prev; pos != &n->replicas->list; pos = pos->prev) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         for (unsigned i = 0; i < c->n; i++) {
             if (c->to[i].comparison == RUNS_COMPARISON_ASKED &&
@@ -62,12 +63,19 @@ bool runs_is_stored_run_held(const struct node *n, struct ulid id)
 uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id)
 {
     const struct runs_replication *c = runs_replication_find(n, id);
-    uint32_t awaited = c != NULL ? c->refused_by : 0;
+    struct ownership_facts f = { .owner = OWNERSHIP_OWNER_SELF };
 
-    for (unsigned i = 0; c != NULL && c->is_doubted && i < c->n; i++) {
+    if (c == NULL || c->n == 0) {
+        return 0;
+    }
+    uint32_t awaited = c->refused_by != 0 ? c->refused_by : c->to[0].id;
+    f.answers.has_later_record = c->refused_by != 0;
+    f.age = c->hold != RUNS_HOLD_NONE ? OWNERSHIP_UNCHECKED : OWNERSHIP_CURRENT;
+    for (unsigned i = 0; c->is_doubted && i < c->n; i++) {
         if (c->to[i].comparison != RUNS_COMPARISON_NONE && fitness_awaits_node(n, c->to[i].id)) {
+            f.witness = OWNERSHIP_WITNESS_AWAITED;
             awaited = c->to[i].id;
         }
     }
-    return awaited == 0 && c != NULL && c->hold != RUNS_HOLD_NONE ? c->to[0].id : awaited;
+    return ownership_decide_run(&f) == OWNERSHIP_KEEP ? 0 : awaited;
 }

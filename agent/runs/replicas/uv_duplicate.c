@@ -5,7 +5,7 @@
  *   a replica node lacks a queued run ─> read its key ─> a later run has that key ─> delete the run
  */
 #include "agent/jobs/uv_store_claims.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "agent/runs/uv_firing.h"
 #include "common/code_probe.h"
 
@@ -29,7 +29,7 @@ static void finish_duplicate_check(void *arg, enum answer_code code, const struc
     struct run run;
 
     (void)scope_end(scope_of(arg));
-    x.node->runs->copies.yielding--;
+    x.node->replicas->yielding--;
     if (c == NULL) {
         return;
     }
@@ -70,7 +70,7 @@ void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t repli
         *x = (struct check){ n, id };
         /* This keeps the run from starting during the check: see runs_find_awaited_replica(). */
         c->refused_by = replica_node;
-        n->runs->copies.yielding++;
+        n->replicas->yielding++;
         base_asked(job_store_read_key(n->store, scope_of(x), &run, on_idempotency_key_read, x));
     }
 }

@@ -8,8 +8,8 @@
  *   nothing is left ─> POST /v1/peer/lacking: has each member replaced its replicas on this node,
  *                      and does some member have all jobs, tags, secrets and tokens?
  */
-#include "agent/runs/replicas/uv_replicas.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/cluster/uv_ask.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "common/rendezvous.h"
 
 enum {
@@ -56,7 +56,7 @@ static void on_handover_response(void *arg, const struct peer_call_end *end)
 
 static bool has_unfinished_batch_runs(const struct node *n)
 {
-    LIST_EACH (pos, &n->runs->copies.list) {
+    LIST_EACH (pos, &n->replicas->list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (!c->ended && c->batch_index != 0) {
             return true;
@@ -131,7 +131,7 @@ static void hand_over_unfinished_runs(struct runs_leave *l, const uint32_t *succ
     struct run run;
     size_t len = 0;
 
-    LIST_EACH (pos, &n->runs->copies.list) {
+    LIST_EACH (pos, &n->replicas->list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (len < HAND_OVERS_MAX && !c->ended && c->run == NULL &&
             job_core_run(get_run_queue(n), c->id, &run) && may_hand_over_run(n, &run, batches)) {
@@ -170,40 +170,51 @@ static int64_t hash_user_written_rows(const struct node *n)
     return (int64_t)(sum >> 12); /* 52 bits, so that a JSON number holds it exactly */
 }
 
-static void on_missing_replicas_report(void *arg, const struct peer_call_end *end)
+static bool write_count_request(void *arg, const struct member *m, struct buf *body)
+{
+    (void)buf_adds(body, "{}");
+    return roster_is_valid_replica_node(((struct runs_leave *)arg)->node, m->id);
+}
+
+static bool read_missing_replica_count(void *arg, const struct cluster_reply *reply)
 {
     struct runs_leave *l = arg;
     AUTO_JSON struct json_doc *doc = NULL;
     int64_t runs = -1;
     int64_t writes = -1;
 
-    if (end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0) {
+    if (reply->kind == CLUSTER_ANSWERED &&
+        json_parse(reply->text.p, reply->text.n, NULL, &doc, NULL) == 0) {
         (void)json_int(json_get(json_root(doc), "runs"), &runs);
         (void)json_int(json_get(json_root(doc), "writes"), &writes);
     }
     l->adding += runs > 0 ? (uint64_t)runs : 0;
-    l->unconfirmed = l->unconfirmed || runs != 0;
     l->has_rows = l->has_rows || (writes >= 0 && writes == hash_user_written_rows(l->node));
-    l->elsewhere = --l->calls == 0 ? l->adding : l->elsewhere;
+    return runs >= 0;
+}
+
+/* A missing member is not waited for: its runs have failed over, or their replicas here have kept
+ * runs_failover_may_node_stop() false. */
+static void on_missing_replicas_counted(void *arg, const struct cluster_tally *tally)
+{
+    struct runs_leave *l = arg;
+
+    l->calls--;
+    l->elsewhere = l->adding;
+    l->unconfirmed = l->adding != 0 || tally->silent != 0;
 }
 
 static void request_missing_replica_counts(struct runs_leave *l)
 {
-    AUTO_BUF struct buf body = BUF_INIT(16);
-    struct node *n = l->node;
+    static const struct cluster_question question = { "/v1/peer/lacking", ASK_MS,
+                                                      .write_request = write_count_request,
+                                                      .on_reply = read_missing_replica_count,
+                                                      .on_done = on_missing_replicas_counted };
 
-    (void)buf_adds(&body, "{}");
-    l->asked = roster_get_version(n);
+    l->asked = roster_get_version(l->node);
     l->adding = 0;
-    l->unconfirmed = false;
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && roster_is_valid_replica_node(n, m->id)) {
-            l->calls++;
-            peer_post(n, &n->scope, m->name, "/v1/peer/lacking", &body, ASK_MS,
-                      on_missing_replicas_report, l);
-        }
-    }
+    l->calls++;
+    cluster_ask_nodes(l->node, &l->node->scope, &question, l);
 }
 
 /* Tells a leaving node how many runs lack replicas here. The count is valid only if it was made
@@ -253,7 +264,7 @@ static bool should_await_missing_member(const struct node *n)
 
 void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *ret)
 {
-    const struct runs_leave *l = n->runs->leave;
+    const struct runs_leave *l = n->replicas->leave;
     const uint64_t images = roster_get_missing_replicas(n, ROSTER_IMAGES);
 
     *ret = (struct runs_leave_progress){ .leaving = l != NULL };
@@ -307,7 +318,7 @@ static const char *explain_leave_wait(const struct runs_leave *l, size_t success
 
 void runs_leave_tick(struct node *n)
 {
-    struct runs_leave *l = n->runs->leave;
+    struct runs_leave *l = n->replicas->leave;
     uint32_t successors[MEMBER_IDS_MAX];
 
     if (l == NULL || l->ended || l->calls != 0) {
@@ -344,10 +355,10 @@ static void on_node_drained(void *arg)
 
 void runs_leave_cluster(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg)
 {
-    struct runs_leave *l = n->runs->leave;
+    struct runs_leave *l = n->replicas->leave;
 
     if (l == NULL) {
-        l = n->runs->leave = base_alloc(&n->scope, sizeof *l, NULL);
+        l = n->replicas->leave = base_alloc(&n->scope, sizeof *l, NULL);
         *l = (struct runs_leave){ .node = n, .fn = fn, .arg = arg };
         l->say_ms = loop_now_ms(n->loop) + SAY_MS;
         roster_set_own_state(n, ROSTER_LEAVING);

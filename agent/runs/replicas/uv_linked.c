@@ -57,7 +57,7 @@ static void expire_cached_outputs(void *arg)
 {
     struct kept *k = arg;
 
-    k->node->runs->ahead.kept_outputs--;
+    k->node->replicas->ahead.kept_outputs--;
     scope_work_last(k->removal, remove_cached_output);
 }
 
@@ -68,7 +68,7 @@ static void cache_output_file(struct node *n, const struct run *run, uint32_t ow
     struct removal removal = { .spool = n->dirs.spool };
     char dir[SANDBOX_DIR_CAP];
 
-    if (bytes <= JOB_BODY_MAX || n->runs->ahead.kept_outputs >= KEPT_MAX ||
+    if (bytes <= JOB_BODY_MAX || n->replicas->ahead.kept_outputs >= KEPT_MAX ||
         !runs_is_output_read_by_follower(n, run, files)) {
         return;
     }
@@ -83,7 +83,7 @@ static void cache_output_file(struct node *n, const struct run *run, uint32_t ow
     k->node = n;
     k->removal = base_alloc(scope_of(k), sizeof removal, NULL);
     *k->removal = removal;
-    n->runs->ahead.kept_outputs++;
+    n->replicas->ahead.kept_outputs++;
     scope_timer_start(scope_of(k), &k->expiry, KEEP_MS, 0, expire_cached_outputs, k);
 }
 

@@ -5,14 +5,13 @@
  *   read the records ─┬─ replicate: send ─> confirmed ─> store the nodes ─> drop surplus replicas
  *                     ├─ hand over: send, large outputs too ─> confirmed ─> the successor adopts
  *                     ├─ send files: large outputs to the owner ─> confirmed ─> store that
- *                     └─ adopt: uv_adopt.c
+ *                     └─ adopt: uv_judge.c
  *
  * The store lists a replica node only after that node has confirmed its replica. So after a crash
  * at any point, the replica loop's next pass over the store repeats the move.
  */
 #include "agent/jobs/uv_store_replicas.h"
-#include "agent/runs/replicas/uv_replicas.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "common/insist.h"
 
 enum {
@@ -271,9 +270,9 @@ static void send_run(struct moving *m, struct item *x)
     m->result.bytes += x->active ? count_bytes_to_send(m->node, x) : 0;
 }
 
-static void on_runs_adopted(void *arg, size_t adopted)
+static void on_runs_adopted(void *arg, const struct runs_judged *result)
 {
-    ((struct moving *)arg)->result.done += adopted;
+    ((struct moving *)arg)->result.done += result->adopted;
     finish_moves_if_last_response(arg);
 }
 
@@ -295,7 +294,8 @@ static void send_all_runs(struct moving *m)
     m->pending = 1;
     if (adopt_len != 0) {
         m->pending++;
-        runs_adopt_unless_newer_record(m->node, adopt, adopt_len, on_runs_adopted, m);
+        runs_judge_replicas(m->node, scope_of(m), adopt, adopt_len, RUNS_JUDGE_REPAIR,
+                            on_runs_adopted, m);
     }
     m->deadline_ms =
         loop_now_ms(m->node->loop) + WAIT_LIMIT_MS + m->result.bytes / SLOWEST_BYTES_PER_MS;

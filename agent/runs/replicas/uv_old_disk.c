@@ -1,15 +1,14 @@
 /*
- * Keeps a node whose disk is from a backup or a snapshot from executing old runs again
- * (old_disk.h).
+ * Keeps a node whose disk is from a backup or a snapshot from executing old runs again. Gathers the
+ * facts for ownership.h about the runs that were loaded at the start.
  *
  *   a run is loaded ─> held: it does not start, and no node gets a new replica of it
- *     ─> this node is active ─┬─ GO_ON ─> released
- *                             └─ LOST ─> all members are asked, since replicas move ─> `lost`
+ *     ─> this node is active ─┬─ keep ─> released
+ *                             └─ ask all members, since replicas move ─> drop: the run is `lost`
  *
  * The witnesses' statements are their responses to the records that uv_compare.c sends.
  */
-#include "agent/runs/replicas/uv_replicas.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
 
 #define LOST_DETAIL \
@@ -17,43 +16,39 @@
     "have run since"
 
 enum {
-    SEARCHES_MAX = 128,
     COMPARISONS_MAX = 16, /* members that are asked for their table's versions in one tick */
     FRESH_MS = 5000,      /* for this long such a comparison shows a member's disk */
     /* Time for asking all owners about the replicas on the old disk. */
-    REPLICAS_MS = 2 * RUNS_ASK_MS,
+    REPLICAS_MS = 2 * CONTACT_ASK_MS,
 };
 
 struct runs_old_disk {
     bool may_hold_runs;
     uint64_t checked_ms; /* when this node was first active, or began to leave; 0: not yet */
     uint64_t came_ms;    /* when a member last joined or restarted */
-    size_t searches;
+    bool is_searching;   /* the members are being asked about `questions` */
+    size_t questions_len;
+    struct inquiry *questions; /* PEER_MSG_CHECK_MAX of them; NULL until the first */
     size_t compared_len;
     uint32_t compared[COMPARISONS_MAX];
 };
 
-struct search {
-    struct node *node;
-    struct ulid id;
-};
-
 /* ---- the facts ---- */
 
-static enum runs_disk_age find_disk_age(const struct node *n, struct ulid run)
+enum ownership_age runs_find_record_age(const struct node *n, struct ulid run)
 {
-    if (n->runs->old_disk->checked_ms == 0) {
-        return RUNS_DISK_UNCHECKED;
+    if (n->replicas->old_disk->checked_ms == 0) {
+        return OWNERSHIP_UNCHECKED;
     }
-    return (int64_t)ulid_ms(run) * 1000 < roster_get_restore_time_us(n) ? RUNS_DISK_OLD
-                                                                        : RUNS_DISK_CURRENT;
+    return (int64_t)ulid_ms(run) * 1000 < roster_get_restore_time_us(n) ? OWNERSHIP_RESTORED
+                                                                        : OWNERSHIP_CURRENT;
 }
 
 /* Does the roster have the member's present disk? A member may learn only by catching up that its
  * own disk is old. If the result is false, the member is asked for its table. */
 static bool is_member_disk_known(struct node *n, const struct member *m)
 {
-    struct runs_old_disk *x = n->runs->old_disk;
+    struct runs_old_disk *x = n->replicas->old_disk;
     const struct table_comparison c = table_read_comparison(table_core(n->table), str_of(m->name));
 
     if (c.was_current && c.covered_ms >= x->came_ms &&
@@ -68,35 +63,36 @@ static bool is_member_disk_known(struct node *n, const struct member *m)
     return false;
 }
 
-/* Returns what a node's statement about a run counts for. The node got the run at since_us. */
-static enum runs_witness weigh_statement(struct node *n, uint32_t id, enum runs_witness said,
-                                         int64_t since_us)
+enum ownership_witness runs_weigh_statement(struct node *n, uint32_t id,
+                                            enum ownership_witness said, int64_t since_us)
 {
     const struct member *m = member_find_live_by_id(n, id);
 
     if (m != NULL && is_member_disk_known(n, m)) {
         CODE_PROBE_IF(old_disk_witness_has_new_disk, roster_has_newer_disk(n, id, since_us));
-        return roster_has_newer_disk(n, id, since_us) ? RUNS_WITNESS_SILENT : said;
+        return roster_has_newer_disk(n, id, since_us) ? OWNERSHIP_WITNESS_VOID : said;
     }
     return (m != NULL && m->fitness == FITNESS_ACTIVE) || fitness_awaits_node(n, id)
-               ? RUNS_WITNESS_AWAITED
-               : RUNS_WITNESS_SILENT;
+               ? OWNERSHIP_WITNESS_AWAITED
+               : OWNERSHIP_WITNESS_VOID;
 }
 
-static enum runs_witness hear_witness(const struct runs_replication_at *h, const struct run *run)
+static enum ownership_witness hear_witness(const struct runs_replication_at *h,
+                                           const struct run *run)
 {
     struct node *n = h->copy->node;
 
-    if (h->said == RUNS_WITNESS_AWAITED) {
+    if (h->said == OWNERSHIP_WITNESS_UNASKED) {
         const bool is_asked =
             h->comparison == RUNS_COMPARISON_ASKED && member_find_live_by_id(n, h->id) != NULL;
-        return is_asked || fitness_awaits_node(n, h->id) ? RUNS_WITNESS_AWAITED
-                                                         : RUNS_WITNESS_SILENT;
+        return is_asked || fitness_awaits_node(n, h->id) ? OWNERSHIP_WITNESS_AWAITED
+                                                         : OWNERSHIP_WITNESS_VOID;
     }
     if (!h->is_listed) { /* it need never have had the run */
-        return h->said == RUNS_WITNESS_KNOWS ? RUNS_WITNESS_KNOWS : RUNS_WITNESS_SILENT;
+        return h->said == OWNERSHIP_WITNESS_KNOWS ? OWNERSHIP_WITNESS_KNOWS
+                                                  : OWNERSHIP_WITNESS_VOID;
     }
-    return weigh_statement(n, h->id, h->said, run->created_us);
+    return runs_weigh_statement(n, h->id, h->said, run->created_us);
 }
 
 /* ---- this node's runs ---- */
@@ -107,41 +103,51 @@ static void release_run(struct runs_replication *c)
 
     c->hold = RUNS_HOLD_NONE;
     for (unsigned i = 0; i < c->n; i++) {
-        if (c->to[i].said == RUNS_WITNESS_LACKS &&
+        if (c->to[i].said == OWNERSHIP_WITNESS_LACKS &&
             job_core_run(get_run_queue(c->node), c->id, &run)) {
             runs_replication_send_record(c->node, &run, c->to[i].id);
         }
     }
 }
 
-static void on_members_searched(void *arg, const char *name, const struct run *found)
+/* A member that has a record becomes a witness. */
+static void on_members_searched(void *arg)
 {
-    const struct search x = *(struct search *)arg;
-    struct runs_replication *c = runs_replication_find(x.node, x.id);
+    struct node *n = arg;
+    struct runs_old_disk *x = n->replicas->old_disk;
     struct run run;
 
-    (void)scope_end(scope_of(arg));
-    x.node->runs->old_disk->searches--;
-    if (c == NULL || c->hold != RUNS_HOLD_SEARCHING) {
-        return;
+    for (size_t i = 0; i < x->questions_len; i++) {
+        const struct inquiry *q = &x->questions[i];
+        struct runs_replication *c = runs_replication_find(n, q->about.id);
+        if (c == NULL || c->hold == RUNS_HOLD_NONE) {
+            continue;
+        }
+        if (q->answers.silence != OWNERSHIP_NEW_SILENCE) {
+            c->hold = RUNS_HOLD_SEARCHED;
+        }
+        if (q->found_at[INQUIRY_RECORD] != 0 && job_core_run(get_run_queue(n), c->id, &run)) {
+            CODE_PROBE(old_disk_run_found_at_member);
+            runs_replication_send_record(n, &run, q->found_at[INQUIRY_RECORD]);
+            runs_replication_verify_ownership(c);
+        }
     }
-    c->hold = RUNS_HOLD_SEARCHED;
-    if (found != NULL && job_core_run(get_run_queue(x.node), x.id, &run)) {
-        CODE_PROBE(old_disk_run_found_at_member); /* which becomes a witness */
-        runs_replication_send_record(x.node, &run, cluster_hash_node_name(str_of(name)));
-        runs_replication_verify_ownership(c);
-    }
+    x->is_searching = false;
+    x->questions_len = 0;
 }
 
-static void search_members(struct runs_replication *c)
+/* A run that does not fit into the next search is added at a later tick. */
+static void add_run_to_search(struct node *n, const struct run *run)
 {
-    struct node *n = c->node;
-    struct search *x = base_open(&n->scope, sizeof *x, NULL);
+    struct runs_old_disk *x = n->replicas->old_disk;
 
-    *x = (struct search){ n, c->id };
-    c->hold = RUNS_HOLD_SEARCHING;
-    n->runs->old_disk->searches++;
-    runs_locate_run_at_members(n, scope_of(x), c->id, on_members_searched, x);
+    if (x->questions == NULL) {
+        x->questions = base_alloc(&n->scope, PEER_MSG_CHECK_MAX * sizeof *x->questions, NULL);
+    }
+    if (!x->is_searching && x->questions_len < PEER_MSG_CHECK_MAX) {
+        x->questions[x->questions_len] = inquiry_make_question(run);
+        x->questions[x->questions_len++].takes_any_record = true;
+    }
 }
 
 /* An attempt that an executor still has goes on. Its run stays held, and is lost if it is queued
@@ -162,27 +168,28 @@ static void end_run_as_lost(struct node *n, const struct run *run)
 static void judge_run(struct runs_replication *c)
 {
     struct node *n = c->node;
-    const enum runs_disk_age disk = find_disk_age(n, c->id);
-    enum runs_witness witnesses[RUN_REPLICA_NODES_MAX];
-    size_t len = 0;
+    struct ownership_facts f = { .owner = OWNERSHIP_OWNER_SELF,
+                                 .age = runs_find_record_age(n, c->id),
+                                 .answers.were_asked = c->hold == RUNS_HOLD_SEARCHED };
     struct run run = { .attempt = 0 }; /* read only from an old disk */
 
-    if (disk == RUNS_DISK_OLD) {
-        if (c->refused_by != 0 || !job_core_run(get_run_queue(n), c->id, &run)) {
-            return; /* a later record is being stored, or is being looked for */
+    if (f.age == OWNERSHIP_RESTORED) {
+        if (!job_core_run(get_run_queue(n), c->id, &run)) {
+            return;
         }
-        for (; len < c->n; len++) {
-            witnesses[len] = hear_witness(&c->to[len], &run);
+        f.answers.has_later_record = c->refused_by != 0;
+        for (unsigned i = 0; i < c->n; i++) {
+            const enum ownership_witness said = hear_witness(&c->to[i], &run);
+            f.witness = said > f.witness ? said : f.witness;
         }
     }
-    const enum runs_verdict verdict = runs_judge_stored_run(disk, witnesses, len);
-    if (verdict == RUNS_VERDICT_GO_ON) {
+    const enum ownership_verdict verdict = ownership_decide_run(&f);
+    if (verdict == OWNERSHIP_KEEP) {
         release_run(c);
-    } else if (verdict == RUNS_VERDICT_LOST && c->hold == RUNS_HOLD_SEARCHED) {
+    } else if (verdict == OWNERSHIP_DROP) {
         end_run_as_lost(n, &run);
-    } else if (verdict == RUNS_VERDICT_LOST && c->hold == RUNS_HOLD_ASKING &&
-               n->runs->old_disk->searches < SEARCHES_MAX) {
-        search_members(c);
+    } else if (verdict == OWNERSHIP_ASK) {
+        add_run_to_search(n, &run);
     }
 }
 
@@ -190,13 +197,13 @@ void runs_hold_stored_run(struct runs_replication *c)
 {
     if (c->n != 0) {
         c->hold = RUNS_HOLD_ASKING;
-        c->node->runs->old_disk->may_hold_runs = true;
+        c->node->replicas->old_disk->may_hold_runs = true;
     }
 }
 
 void runs_judge_held_runs(struct node *n)
 {
-    struct runs_old_disk *x = n->runs->old_disk;
+    struct runs_old_disk *x = n->replicas->old_disk;
 
     x->compared_len = 0;
     if (!fitness_may_start_runs(n) && !runs_is_node_leaving(n)) {
@@ -206,12 +213,17 @@ void runs_judge_held_runs(struct node *n)
     if (x->may_hold_runs) {
         x->may_hold_runs = false;
         /* The queue stores an end before it is replicated, so this frees no entry. */
-        LIST_EACH (pos, &n->runs->copies.list) {
+        LIST_EACH (pos, &n->replicas->list) {
             struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
             if (c->hold != RUNS_HOLD_NONE) {
                 x->may_hold_runs = true;
                 judge_run(c);
             }
+        }
+        if (!x->is_searching && x->questions_len != 0) {
+            x->is_searching = true;
+            runs_inquire_about_runs(n, &n->scope, 0, x->questions, x->questions_len,
+                                    on_members_searched, n);
         }
     } else if (roster_get_restore_time_us(n) != 0 &&
                loop_now_ms(n->loop) - x->checked_ms >= REPLICAS_MS) {
@@ -219,27 +231,14 @@ void runs_judge_held_runs(struct node *n)
     }
 }
 
-/* ---- replicas of other nodes' runs ---- */
-
-enum runs_verdict runs_judge_disowned_replica(struct node *n, uint32_t owner, struct ulid id)
-{
-    const enum runs_disk_age disk = find_disk_age(n, id);
-    enum runs_witness witness = RUNS_WITNESS_LACKS;
-
-    if (disk == RUNS_DISK_OLD) {
-        witness = weigh_statement(n, owner, witness, (int64_t)ulid_ms(id) * 1000);
-    }
-    return runs_judge_stored_run(disk, &witness, 1);
-}
-
 /* ---- for the node's life ---- */
 
 void runs_note_member_arrival(struct node *n)
 {
-    n->runs->old_disk->came_ms = loop_now_ms(n->loop);
+    n->replicas->old_disk->came_ms = loop_now_ms(n->loop);
 }
 
 void runs_init_old_disk_check(struct node *n)
 {
-    n->runs->old_disk = base_alloc(&n->scope, sizeof *n->runs->old_disk, NULL);
+    n->replicas->old_disk = base_alloc(&n->scope, sizeof *n->replicas->old_disk, NULL);
 }

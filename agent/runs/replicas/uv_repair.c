@@ -10,8 +10,7 @@
 #include <string.h>
 
 #include "agent/jobs/uv_store_replicas.h"
-#include "agent/runs/replicas/uv_replicas.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
 
 enum {
@@ -98,7 +97,7 @@ static void repair_unfinished_runs(struct node *n)
         }
     }
     const size_t zones = runs_count_replica_zones(n, good, takers);
-    LIST_EACH (pos, &n->runs->copies.list) {
+    LIST_EACH (pos, &n->replicas->list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
         size_t chosen = 0;
@@ -113,7 +112,7 @@ static void repair_unfinished_runs(struct node *n)
                 confirmed += c->to[i].has || c->run != NULL ? 1 : 0;
             }
         }
-        n->runs->repair->unfinished += confirmed < want ? 1 : 0;
+        n->replicas->repair->unfinished += confirmed < want ? 1 : 0;
         if (c->run == NULL && c->hold == RUNS_HOLD_NONE && len < UNFINISHED_MAX &&
             (chosen < want ||
              (zones > 1 && runs_count_replica_zones(n, replica_nodes, chosen) < zones))) {
@@ -129,7 +128,7 @@ static void repair_unfinished_runs(struct node *n)
 
 static void snapshot_cluster_state(struct node *n, struct view *v)
 {
-    const struct runs_repair *r = n->runs->repair;
+    const struct runs_repair *r = n->replicas->repair;
     const uint64_t now = loop_now_ms(n->loop);
 
     v->leaving = runs_is_node_leaving(n);
@@ -202,8 +201,10 @@ static bool is_first_replica_node(const struct node *n, const struct job_placeme
 static bool plan_replica_repair(struct walk *w, const struct view *v, const struct job_placement *p)
 {
     struct node *n = w->node;
-    const struct runs_repair *r = n->runs->repair;
-    const bool is_away = !runs_failover_owner_keeps_runs(n, p->owner);
+    const struct runs_repair *r = n->replicas->repair;
+    const uint64_t now = loop_now_ms(n->loop);
+    const struct contact *owner = &runs_get_contact(n, p->owner)->core;
+    const bool is_away = !contact_does_node_keep_runs(owner, now);
     const bool has_batch =
         is_away && !ulid_eq(p->id, p->batch) && runs_is_in_local_queue(n, p->batch);
     const bool is_gone =
@@ -212,11 +213,15 @@ static bool plan_replica_repair(struct walk *w, const struct view *v, const stru
     if (!is_gone && !p->owner_lost_disk && !(is_away && (p->open_outbox || p->open_root))) {
         return false;
     }
-    const bool is_first = has_batch || is_first_replica_node(n, p);
-    const bool is_late =
-        r->orphans_ms != 0 && loop_now_ms(n->loop) - r->orphans_ms >= SECOND_CHOICE_MS;
-    const bool adopts = v->may_adopt && (is_first || is_late || v->leaving) &&
-                        (is_gone || !runs_may_owner_be_restarting(n, p->owner));
+    const bool is_late = r->orphans_ms != 0 && now - r->orphans_ms >= SECOND_CHOICE_MS;
+    const bool may_return = !is_gone && contact_may_node_be_restarting(owner, now);
+    const struct ownership_facts facts = {
+        .owner = may_return ? OWNERSHIP_OWNER_RETURNING : OWNERSHIP_OWNER_GONE,
+        .stage = OWNERSHIP_ENDED,
+        .may_take_over = v->may_adopt,
+        .is_successor = has_batch || is_late || v->leaving || is_first_replica_node(n, p),
+    };
+    const bool adopts = ownership_decide_run(&facts) != OWNERSHIP_WAIT;
     CODE_PROBE_IF(replica_owner_lost_disk, p->owner_lost_disk);
     w->orphans++;
     /* every replica node counts the run, because the first one, which should adopt it, may have
@@ -232,7 +237,8 @@ static bool plan_run_repair(struct walk *w, struct view *v, const struct job_pla
 {
     *ret = (struct runs_move){ .id = p->id, .kind = RUNS_MOVE_ADOPT };
     if (p->unsent_files && !p->owner_lost_disk &&
-        runs_failover_owner_keeps_runs(w->node, p->owner)) {
+        contact_does_node_keep_runs(&runs_get_contact(w->node, p->owner)->core,
+                                    loop_now_ms(w->node->loop))) {
         w->lacking++;
         ret->kind = RUNS_MOVE_SEND_FILES;
         ret->to[ret->to_len++] = p->owner;
@@ -258,7 +264,7 @@ static void continue_repair_scan(void *arg);
 
 static void end_repair_scan(struct walk *w, uint64_t pause_ms)
 {
-    struct runs_repair *r = w->node->runs->repair;
+    struct runs_repair *r = w->node->replicas->repair;
 
     r->not_before_ms = loop_now_ms(w->node->loop) + pause_ms;
     r->walk = NULL;
@@ -290,7 +296,7 @@ static void read_placement_page(struct walk *w)
 static void finish_under_replicated_count(struct walk *w)
 {
     struct node *n = w->node;
-    struct runs_repair *r = n->runs->repair;
+    struct runs_repair *r = n->replicas->repair;
 
     log_debug("ended runs: %llu lack replicas, %llu are to move", (unsigned long long)w->lacking,
               (unsigned long long)w->todo);
@@ -312,7 +318,7 @@ static void on_runs_moved(void *arg, const struct runs_moved *result)
 {
     struct walk *w = arg;
     struct node *n = w->node;
-    struct runs_repair *r = n->runs->repair;
+    struct runs_repair *r = n->replicas->repair;
     const uint64_t per_s = runs_is_node_leaving(n) ? 0 : n->settings.cluster.repair_bytes_per_s;
 
     w->moved += result->done;
@@ -384,7 +390,7 @@ static void on_replica_acks_cleared(void *arg, int status)
 {
     struct query *q = arg;
 
-    q->node->runs->copies.changed = true;
+    q->node->replicas->changed = true;
     query_written(q, status);
 }
 
@@ -399,7 +405,7 @@ void runs_serve_replica_recheck(struct node *n, struct query *q, struct str from
 
 static void begin_repair_scan(struct node *n)
 {
-    struct runs_repair *r = n->runs->repair;
+    struct runs_repair *r = n->replicas->repair;
     struct walk *w = base_open(&n->scope, sizeof *w, NULL);
     struct job_disk *disks = base_alloc(scope_of(w), (member_count(n) + 1) * sizeof *disks, NULL);
     size_t len = 0;
@@ -407,10 +413,10 @@ static void begin_repair_scan(struct node *n)
     w->node = n;
     w->disks = disks;
     r->walk = w;
-    r->counted = r->counted && r->version == roster_get_version(n) && !n->runs->copies.changed;
+    r->counted = r->counted && r->version == roster_get_version(n) && !n->replicas->changed;
     r->version = roster_get_version(n);
     r->unsettled = true;
-    n->runs->copies.changed = false;
+    n->replicas->changed = false;
     LIST_EACH (pos, member_list(n)) {
         const uint32_t id = LIST_ITEM(pos, struct member, link)->id;
         disks[len] = (struct job_disk){ .node = id, .disk = roster_get_disk_id(n, id) };
@@ -431,28 +437,28 @@ static void begin_repair_scan(struct node *n)
 
 static bool is_replica_count_current(const struct node *n)
 {
-    return n->runs->repair->version == roster_get_version(n) && !n->runs->copies.changed;
+    return n->replicas->repair->version == roster_get_version(n) && !n->replicas->changed;
 }
 
 uint64_t runs_get_last_under_replicated_count(const struct node *n)
 {
-    return n->runs->repair->ended + n->runs->repair->unfinished;
+    return n->replicas->repair->ended + n->replicas->repair->unfinished;
 }
 
 uint64_t runs_count_under_replicated(const struct node *n)
 {
-    return n->runs->repair->counted && is_replica_count_current(n)
+    return n->replicas->repair->counted && is_replica_count_current(n)
                ? runs_get_last_under_replicated_count(n)
                : UINT64_MAX;
 }
 
 void runs_repair_tick(struct node *n)
 {
-    struct runs_repair *r = n->runs->repair;
+    struct runs_repair *r = n->replicas->repair;
     const bool is_urgent = runs_is_node_leaving(n) && !is_replica_count_current(n);
 
     r->unfinished = 0;
-    if (!list_empty(&n->runs->copies.list)) {
+    if (!list_empty(&n->replicas->list)) {
         repair_unfinished_runs(n);
     }
     if (r->counted) {
@@ -467,5 +473,5 @@ void runs_repair_tick(struct node *n)
 
 void runs_repair_init(struct node *n)
 {
-    n->runs->repair = base_alloc(&n->scope, sizeof *n->runs->repair, NULL);
+    n->replicas->repair = base_alloc(&n->scope, sizeof *n->replicas->repair, NULL);
 }

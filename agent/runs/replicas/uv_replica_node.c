@@ -1,9 +1,8 @@
 /*
- * The replica node's side of replication: stores replicas, and checks them with their owners.
+ * The replica node's side of replication: stores replicas, and says which it has.
  *
  *   POST /v1/peer/replicate   records, small payloads and outputs: all stored in one transaction
  *   PUT  /v1/peer/copy        a large payload (uv_ahead.c) or file, ahead of its record
- *   POST /v1/peer/copies      a replica node asks an owner what became of these runs
  *   POST /v1/peer/where       does this node have a run? "run" (as its owner), "copy" (a replica),
  *                             "none" (perhaps with the run's tombstone) or "accepting"
  */
@@ -16,14 +15,11 @@
 
 #include "agent/jobs/uv_store_tombstones.h"
 #include "agent/runs/leases/uv_limits.h"
-#include "agent/runs/replicas/uv_replicas.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
-
-enum { ASK_ANSWER_MS = 30000 };
 
 /* ---- records ---- */
 
@@ -128,7 +124,7 @@ static void on_replicas_stored(void *arg, int status)
         if (v->former != 0 && v->former != n->id32) {
             /* the former owner may not know that it was replaced */
             runs_replication_send_record(n, &v->run, v->former);
-            n->runs->copies.changed = n->runs->copies.changed || v->has_large_files;
+            n->replicas->changed = n->replicas->changed || v->has_large_files;
         }
         if (v->said == JOB_REPLICA_DEMOTED ||
             (v->restored && runs_is_ended_run_still_in_queue(n, &v->run))) {
@@ -232,7 +228,7 @@ void runs_serve_replication_request(struct node *n, struct query *q, struct str 
                 : "another node sent invalid data: the replication request has no valid records");
         return;
     }
-    runs_record_owner_contact_time(n, cluster_hash_node_name(from));
+    runs_get_contact(n, x->from)->core.heard_ms = loop_now_ms(n->loop);
     for (size_t i = 0; i < job->copies.n; i++) {
         struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;
@@ -246,245 +242,6 @@ void runs_serve_replication_request(struct node *n, struct query *q, struct str 
         SCOPE_WORK(&x->job, link_files_in_thread, store_replicas, x);
     } else {
         store_replicas(x);
-    }
-}
-
-/* ---- POST /v1/peer/copies: what became of these runs? ---- */
-
-struct checking {
-    struct node *node;
-    struct query *query;
-    uint32_t replica_node;
-    size_t n, pending;
-    struct peer_about v[PEER_MSG_CHECK_MAX];
-};
-struct check_one {
-    struct checking *all;
-    size_t at;
-};
-
-static void respond_if_all_states_read(struct checking *x)
-{
-    if (--x->pending == 0) {
-        peer_write_attempt_list(&x->query->text, x->v, x->n);
-        query_text(x->query);
-    }
-}
-
-/* An adoption from the asking node's replica would undo changes, such as a pipeline's cancel. */
-static bool has_newer_outbox(const struct run *run, const struct peer_about *asked)
-{
-    return asked->outbox != 0 && run_is_ended(run) && run->epoch + 1 == asked->epoch &&
-           run->attempt == asked->attempt && run->outbox.version > asked->outbox;
-}
-
-static void on_queried_run_read(void *arg, int status, const struct run *run, bool own)
-{
-    struct check_one *one = arg;
-    struct checking *x = one->all;
-
-    /* A read error, or a record that is still being written, must not be reported as unknown. But
-     * after a lost or restored disk this node's record may be older than the replica. That is
-     * reported as unknown, so that the replica node takes the run over. */
-    bool older = status == 0 && run->epoch < x->v[one->at].epoch &&
-                 !has_newer_outbox(run, &x->v[one->at]) &&
-                 !job_replica_ends_round(run, x->v[one->at].open_round);
-    /* Two owners with the same epoch may each have given the run up to the other. Report it as
-     * unknown, so that the asking node takes it over. */
-    older = older || (status == 0 && !own && !run_is_ended(run) &&
-                      run_owner(run) == x->replica_node && run->epoch == x->v[one->at].epoch);
-    /* Also unknown: this node owned the run on a disk that it has lost, and has only received a
-     * replica since. */
-    older = older || (status == 0 && !own && run_owner(run) == x->node->id32);
-    CODE_PROBE_IF(replica_of_own_run_on_new_disk,
-                  status == 0 && !own && run_owner(run) == x->node->id32);
-    const struct runs_replication *c = runs_replication_find(x->node, x->v[one->at].id);
-    bool known = status != -ENOENT || (c != NULL && (!c->ended || c->gone));
-    x->v[one->at].known = known && !older;
-    if (status == 0 && !older) {
-        runs_replication_send_record(x->node, run, x->replica_node);
-    }
-    respond_if_all_states_read(x);
-}
-
-void runs_serve_run_states(struct node *n, struct query *q, struct str from, struct str body)
-{
-    struct checking *x = base_alloc(scope_of(q), sizeof(*x), NULL);
-    struct err e = { .code = 0 };
-
-    if (peer_parse_attempt_list(body, x->v, PEER_MSG_CHECK_MAX, &x->n, &e) != 0) {
-        query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
-        return;
-    }
-    x->node = n;
-    x->query = q;
-    x->replica_node = cluster_hash_node_name(from);
-    x->pending = 1;
-    for (size_t i = 0; i < x->n; i++) {
-        struct run now;
-        x->v[i].known = job_core_run(get_run_queue(n), x->v[i].id, &now) && !run_is_ended(&now) &&
-                        now.epoch >= x->v[i].epoch;
-        if (x->v[i].known) {
-            runs_replication_send_record(n, &now, x->replica_node);
-            continue;
-        }
-        struct check_one *one = base_alloc(scope_of(q), sizeof(*one), NULL);
-        *one = (struct check_one){ .all = x, .at = i };
-        x->pending++;
-        base_asked(
-            job_store_get_known(n->store, scope_of(q), x->v[i].id, on_queried_run_read, one));
-    }
-    respond_if_all_states_read(x);
-}
-
-struct asked {
-    struct node *node;
-    char owner[RUN_NODE_CAP];
-    struct ulid last;
-    bool more;
-    bool successor; /* the asked node is the runs' successor, not their owner */
-};
-
-static void check_next_replicas(struct node *n, const char *owner, struct ulid after);
-
-static void record_owner_report_complete(struct node *n, const struct asked *a)
-{
-    if (!a->successor) {
-        runs_record_owner_report_time(n, cluster_hash_node_name(str_of(a->owner)));
-    }
-}
-
-static void ask_owner_again_soon(struct node *n, uint32_t owner)
-{
-    runs_record_owner_query_time(n, owner, loop_now_ms(n->loop) - RUNS_ASK_MS + RUNS_ASK_AGAIN_MS);
-}
-
-/* Handles a replica whose owner lacks the run. Returns true if the run should be taken over. */
-static bool handle_disowned_replica(struct node *n, uint32_t owner, struct ulid id)
-{
-    const enum runs_verdict verdict = runs_is_too_old_for_failover(n, owner, id)
-                                          ? RUNS_VERDICT_LOST
-                                          : runs_judge_disowned_replica(n, owner, id);
-
-    if (verdict == RUNS_VERDICT_LOST) {
-        runs_failover_delete_replica(n, id);
-    } else if (verdict == RUNS_VERDICT_WAIT) {
-        ask_owner_again_soon(n, owner);
-    }
-    return verdict == RUNS_VERDICT_GO_ON;
-}
-
-static void on_run_states_response(void *arg, const struct peer_call_end *end)
-{
-    struct asked a = *(struct asked *)arg;
-    struct node *n = a.node;
-    const uint32_t asked = cluster_hash_node_name(str_of(a.owner));
-    struct peer_about *v = mem_calloc(PEER_MSG_CHECK_MAX, sizeof(*v));
-    size_t len = 0;
-
-    (void)scope_end(scope_of(arg));
-    if (v != NULL && end->rc == 0 &&
-        peer_parse_attempt_list(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) == 0) {
-        size_t disowned = 0;
-        for (size_t i = 0; i < len; i++) {
-            if (!v[i].known && (a.successor || handle_disowned_replica(n, asked, v[i].id))) {
-                v[disowned++] = v[i];
-            }
-        }
-        if (disowned != 0) {
-            CODE_PROBE_IF(failover_owner_lacks_run, !a.successor);
-            CODE_PROBE_IF(failover_successor_lacks_replica, a.successor);
-            runs_adopt_ownerless_runs(n, v, disowned);
-        }
-        if (a.more) {
-            check_next_replicas(n, a.owner, a.last);
-        } else {
-            record_owner_report_complete(n, &a);
-        }
-    } else if (!a.successor) {
-        ask_owner_again_soon(n, asked);
-    }
-    mem_free(v);
-}
-
-/* Asks the node a->owner what became of these runs: of all of them if `failovers` is NULL,
- * otherwise of each runs[i] whose next owner, failovers[i], is `successor`. */
-static void send_run_states_request(struct asked *a, const struct run *runs, size_t len,
-                                    const uint32_t *failovers, uint32_t successor)
-{
-    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-    struct peer_about *v = mem_calloc(len, sizeof(*v));
-    size_t n = 0;
-
-    if (v == NULL) {
-        base_out_of_memory("a question about copies");
-    }
-    a->successor = failovers != NULL;
-    for (size_t i = 0; i < len; i++) {
-        if (failovers == NULL || failovers[i] == successor) {
-            v[n++] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt,
-                                          .open_round = job_replica_get_open_round(&runs[i]) };
-        }
-    }
-    peer_write_attempt_list(&body, v, n);
-    peer_post(a->node, scope_of(a), a->owner, "/v1/peer/copies", &body, ASK_ANSWER_MS,
-              on_run_states_response, a);
-    mem_free(v);
-}
-
-static struct asked *create_run_states_request(struct node *n, const char *name)
-{
-    struct asked *a = base_open(&n->scope, sizeof(*a), NULL);
-
-    a->node = n;
-    (void)str_copy(a->owner, sizeof(a->owner), str_of(name));
-    return a;
-}
-
-static void on_replicas_read(void *arg, int status, const struct run *runs, size_t len, bool more)
-{
-    struct asked *a = arg;
-
-    if (status != 0 || len == 0) {
-        if (status == 0) {
-            record_owner_report_complete(a->node, a); /* no replicas are left to ask about */
-        }
-        (void)scope_end(scope_of(a));
-        return;
-    }
-    a->last = runs[len - 1].id;
-    a->more = more;
-    send_run_states_request(a, runs, len, NULL, 0);
-}
-
-static void check_next_replicas(struct node *n, const char *owner, struct ulid after)
-{
-    struct asked *a = create_run_states_request(n, owner);
-
-    base_asked(job_store_replicas(n->store, scope_of(a), cluster_hash_node_name(str_of(owner)),
-                                  after, PEER_MSG_CHECK_MAX, on_replicas_read, a));
-}
-
-void runs_ask_owner_about_replicas(struct node *n, const struct member *owner)
-{
-    runs_record_owner_query_time(n, owner->id, loop_now_ms(n->loop));
-    check_next_replicas(n, owner->name, (struct ulid){ { 0 } });
-    runs_check_overdue_outboxes(n, owner->id);
-}
-
-void runs_query_successor_run_states(struct node *n, const struct run *runs,
-                                     const uint32_t *failovers, size_t len)
-{
-    for (size_t i = 0; i < len; i++) {
-        const struct member *p = member_find_live_by_id(n, failovers[i]);
-        bool asked = p == NULL;
-        for (size_t k = 0; k < i && !asked; k++) {
-            asked = failovers[k] == failovers[i];
-        }
-        if (!asked) {
-            send_run_states_request(create_run_states_request(n, p->name), runs, len, failovers,
-                                    failovers[i]);
-        }
     }
 }
 

@@ -1,11 +1,6 @@
 /*
- * uv_replicas - keeps every run's replicas on the nodes that the roster names for the run.
- *
- *   uv_replicas.c  the rule: which nodes should have a run's replicas
- *   uv_repair.c    the replica loop, which compares the store with that rule
- *   uv_move.c      the loop's actions for ended runs: replicate, hand over, adopt, send files
- *   uv_adopt.c     adopting runs after a check with all members, or at a leaving owner's request
- *   uv_leave.c     a leaving node hands everything over before it stops
+ * uv_replicas - keeps every run's replicas on the nodes that the roster names for the run, and
+ * hands the runs of a leaving node over. README.md says which file does what.
  */
 #ifndef AGENT_RUNS_REPLICAS_UV_REPLICAS_H
 #define AGENT_RUNS_REPLICAS_UV_REPLICAS_H
@@ -100,14 +95,6 @@ void runs_move_ended_runs(struct node *n, const struct runs_move *moves, size_t 
 
 /* -- uv_adopt.c -- */
 
-typedef void runs_adopted_fn(void *arg, size_t adopted);
-/* Adopts these runs (1 to PEER_MSG_CHECK_MAX) of absent owners, except those of which another
- * member has a later record. That member sends its record instead. */
-void runs_adopt_unless_newer_record(struct node *n, const struct run *runs, size_t len,
-                                    runs_adopted_fn *fn, void *arg);
-/* Like runs_adopt_unless_newer_record(), for unfinished runs that their owner or its successor has
- * reported as unknown. */
-void runs_adopt_ownerless_runs(struct node *n, const struct peer_about *runs, size_t len);
 /* Asks a member to adopt these runs of this node. The member must have their replicas. */
 void runs_request_adoption(struct node *n, struct scope *scope, uint32_t member,
                            const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg);

@@ -22,7 +22,7 @@ enum { RECORD_MAX = 64 * 1024 };
 
 struct runs_replication *runs_replication_find(const struct node *n, struct ulid id)
 {
-    return map_get(&n->runs->copies.by_run, ulid_key(&id));
+    return map_get(&n->replicas->by_run, ulid_key(&id));
 }
 
 struct runs_replication_at *runs_replication_find_node(struct runs_replication *c,
@@ -106,8 +106,8 @@ static struct runs_replication *runs_replication_new(struct node *n, const struc
     c->batch_index = run->batch_index;
     buf_init(&c->record, RECORD_MAX);
     sync_replica_nodes(c, run, has);
-    list_push_back(&n->runs->copies.list, &c->link);
-    if (map_add(&n->runs->copies.by_run, ulid_key(&c->id), c) != 0) {
+    list_push_back(&n->replicas->list, &c->link);
+    if (map_add(&n->replicas->by_run, ulid_key(&c->id), c) != 0) {
         base_out_of_memory("a run's copies");
     }
     return c;
@@ -121,9 +121,9 @@ void runs_replication_free(struct runs_replication *c)
         runs_dequeue_replica_send(&c->to[i]);
     }
     if (c->ended) {
-        n->runs->copies.pending--;
+        n->replicas->pending--;
     }
-    (void)map_remove(&n->runs->copies.by_run, ulid_key(&c->id));
+    (void)map_remove(&n->replicas->by_run, ulid_key(&c->id));
     list_remove(&c->link);
     buf_release(&c->record);
     mem_free(c->run);
@@ -275,7 +275,7 @@ void runs_replication_delete_run(struct runs_replication *c, const struct run *r
     c->run = mem_free(c->run);
     c->gone = c->ended = true;
     c->hold = RUNS_HOLD_NONE;
-    c->node->runs->copies.pending++;
+    c->node->replicas->pending++;
     queue_send_to_all_replicas(c, true);
     if (c->n == 0) {
         runs_replication_free(c);
@@ -290,7 +290,7 @@ static void refuse_run(struct runs_replication *c, int status)
     struct job_event ev = { .type = JOB_EV_STORED, .id = c->id, .seq = c->seq, .status = status };
 
     runs_replication_delete_run(c, c->run);
-    n->runs->copies.on_event(n, &ev);
+    n->replicas->on_event(n, &ev);
 }
 
 /* Accepts or refuses the run once the store and all replica nodes have responded. */
@@ -333,9 +333,9 @@ static void accept_or_refuse_run(struct runs_replication *c)
         buf_release(&c->record);
     }
     replica_nodes.run = &run;
-    n->runs->copies.on_event(n, &ev);
+    n->replicas->on_event(n, &ev);
     if (moved) {
-        n->runs->copies.on_event(n, &replica_nodes);
+        n->replicas->on_event(n, &replica_nodes);
     }
     c = runs_replication_find(n, run.id);
     if (c != NULL && !job_core_run(get_run_queue(n), run.id, &run)) {
@@ -506,8 +506,8 @@ void runs_replicate_changed_record(struct node *n, const struct run *run)
     bool ended = run_is_ended(run);
 
     roster_note_store_change(n);
-    if (ended && (n->runs->leave != NULL || lacks_replica_nodes(n, run))) {
-        n->runs->copies.changed = true;
+    if (ended && (n->replicas->leave != NULL || lacks_replica_nodes(n, run))) {
+        n->replicas->changed = true;
     }
     if (c == NULL && (run->replica_nodes_len != 0 || !ended)) {
         c = runs_replication_new(n, run, true);
@@ -517,7 +517,7 @@ void runs_replicate_changed_record(struct node *n, const struct run *run)
     }
     sync_replica_nodes(c, run, false);
     if (ended != c->ended) {
-        n->runs->copies.pending += ended ? 1 : (size_t)-1;
+        n->replicas->pending += ended ? 1 : (size_t)-1;
         c->ended = ended;
         c->hold = RUNS_HOLD_NONE;
     }
@@ -544,7 +544,7 @@ static struct runs_replication *create_temporary_replication(struct node *n, con
     only.replica_nodes_len = 0;
     struct runs_replication *c = runs_replication_new(n, &only, true);
     c->ended = true;
-    n->runs->copies.pending++;
+    n->replicas->pending++;
     return c;
 }
 
@@ -611,7 +611,7 @@ void runs_replicate_adopted_run(struct node *n, const struct run *run)
     if (c->ended) { /* the entry was made by create_temporary_replication(), only to send the
                        replica once */
         c->ended = false;
-        n->runs->copies.pending--;
+        n->replicas->pending--;
     }
     sync_replica_nodes(c, run, false);
     if (c->n != 0) {
@@ -660,14 +660,14 @@ void runs_announce_adoption(struct node *n, const struct run *run, const struct 
             h->files = ~0U; /* the node already has the files */
         }
     }
-    n->runs->copies.changed = n->runs->copies.changed || run_is_ended(run) || run_is_batch(run);
+    n->replicas->changed = n->replicas->changed || run_is_ended(run) || run_is_batch(run);
 }
 
 size_t runs_replication_count_unsent(const struct node *n)
 {
     size_t len = 0;
 
-    LIST_EACH (pos, &n->runs->copies.list) {
+    LIST_EACH (pos, &n->replicas->list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         bool untold = false;
         for (unsigned i = 0; i < c->n && c->run == NULL && !c->gone && !untold; i++) {
@@ -699,8 +699,8 @@ void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_
         }
     }
     if (job_replica_add_node(&run, replica_node, good, len)) {
-        n->runs->copies.changed = n->runs->copies.changed || run_is_batch(&run);
-        n->runs->copies.on_event(n, &ev);
+        n->replicas->changed = n->replicas->changed || run_is_batch(&run);
+        n->replicas->on_event(n, &ev);
     }
 }
 
@@ -789,7 +789,7 @@ void runs_drop_replica_on_node(struct node *n, const struct run *run, uint32_t r
  * passes its key to a run of its own. Sending a large payload may not time out before that. */
 static void refuse_unreplicated_firings(struct node *n)
 {
-    for (struct list *pos = n->runs->copies.list.prev; pos != &n->runs->copies.list;) {
+    for (struct list *pos = n->replicas->list.prev; pos != &n->replicas->list;) {
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         bool is_replicated = false;
         pos = pos->prev;
@@ -798,7 +798,7 @@ static void refuse_unreplicated_firings(struct node *n)
         }
         if (c->run != NULL && c->stored && !is_replicated && runs_is_run_of_firing(c->run)) {
             refuse_run(c, -ENETUNREACH);
-            pos = n->runs->copies.list.prev; /* start over: the next entry may have been freed */
+            pos = n->replicas->list.prev; /* start over: the next entry may have been freed */
         }
     }
 }
@@ -808,9 +808,9 @@ void runs_replication_tick(struct node *n)
     if (fitness_is_in_minority(n)) {
         refuse_unreplicated_firings(n);
     }
-    LIST_EACH_SAFE (pos, &n->runs->copies.list) {
+    LIST_EACH_SAFE (pos, &n->replicas->list) {
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
-        if (n->runs->copies.pending <= RUNS_REPLICATION_PENDING_MAX) {
+        if (n->replicas->pending <= RUNS_REPLICATION_PENDING_MAX) {
             return;
         }
         if (c->ended && !c->moving) {
@@ -823,14 +823,14 @@ void runs_replication_tick(struct node *n)
 /* Replaces a replica node that has gone, for the runs that are still being accepted. */
 static void replace_lost_replica_node(struct node *n, uint32_t id)
 {
-    for (struct list *pos = n->runs->copies.list.prev;
-         pos != &n->runs->copies.list;) { /* backwards, because new runs are at the end */
+    for (struct list *pos = n->replicas->list.prev;
+         pos != &n->replicas->list;) { /* backwards, because new runs are at the end */
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         struct runs_replication_at *h = runs_replication_find_node(c, id);
         pos = pos->prev;
         if (h != NULL && c->run != NULL && !h->has) {
             runs_replication_on_failure(h);
-            pos = n->runs->copies.list.prev; /* start over: the next entry may have been freed */
+            pos = n->replicas->list.prev; /* start over: the next entry may have been freed */
         }
     }
 }
@@ -841,7 +841,7 @@ void runs_replication_on_member_changed(struct node *n, uint32_t id, bool came)
         replace_lost_replica_node(n, id);
         return;
     }
-    LIST_EACH (pos, &n->runs->copies.list) {
+    LIST_EACH (pos, &n->replicas->list) {
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         struct runs_replication_at *h = runs_replication_find_node(c, id);
         struct run now;
@@ -866,7 +866,7 @@ void runs_replication_on_member_changed(struct node *n, uint32_t id, bool came)
 
 bool runs_are_all_replicas_confirmed(const struct node *n)
 {
-    LIST_EACH (pos, &n->runs->copies.list) {
+    LIST_EACH (pos, &n->replicas->list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         for (unsigned i = 0; i < c->n; i++) {
             if (c->to[i].dirty || c->to[i].sending) {
@@ -879,8 +879,8 @@ bool runs_are_all_replicas_confirmed(const struct node *n)
 
 void runs_replications_free(struct node *n)
 {
-    while (!list_empty(&n->runs->copies.list)) {
-        runs_replication_free(LIST_ITEM(n->runs->copies.list.next, struct runs_replication, link));
+    while (!list_empty(&n->replicas->list)) {
+        runs_replication_free(LIST_ITEM(n->replicas->list.next, struct runs_replication, link));
     }
-    map_release(&n->runs->copies.by_run);
+    map_release(&n->replicas->by_run);
 }

@@ -1,24 +1,13 @@
 /*
- * uv_replication - replication and failover of runs. ../README.md describes the steps.
- *
- *   uv_replication.c   the owner's side: which replica node has what, and what is still to be sent
- *   uv_send.c          one sender per replica node: batched records, large files ahead of them
- *   uv_ahead.c         large payloads that arrived ahead of their records
- *   uv_linked.c        payloads and outputs that a node has already
- *   uv_replica_node.c  the replica node's side: stores replicas, and responds to queries about them
- *   uv_outbox_check.c  a replica node asks the owner about overdue outbox entries
- *   uv_compare.c       a node that was away finds out which runs it still owns
- *   uv_duplicate.c     such a node deletes a run whose firing another node has repeated
- *   uv_hold_failure.c  a failure ends a run only when its owner knows that it is not cut off
- *   uv_old_disk.c      a node whose disk is from a backup or snapshot repeats no old run
- *   uv_failover.c      takes over the runs of a dead owner; gives up runs that another node took
+ * uv_replication - sends the records and files of runs to their replica nodes, and stores those of
+ * other owners. README.md says which file does what.
  */
 #ifndef AGENT_RUNS_REPLICAS_UV_REPLICATION_H
 #define AGENT_RUNS_REPLICAS_UV_REPLICATION_H
 
 #include "agent/cluster/peer_replica.h"
 #include "agent/jobs/replica.h"
-#include "agent/runs/replicas/old_disk.h"
+#include "agent/runs/replicas/ownership.h"
 #include "agent/runs/uv_runs_internal.h"
 
 enum {
@@ -27,9 +16,6 @@ enum {
     RUNS_REPLICATION_ANSWER_MS = 3000,
     /* a node that responds more slowly gets new replicas only if no other node can */
     RUNS_SLOW_MS = 500,
-    /* interval for asking an owner about its unfinished runs that have replicas here */
-    RUNS_ASK_MS = 60 * 1000,
-    RUNS_ASK_AGAIN_MS = 2000, /* that interval if the owner does not respond: it may be starting */
 };
 
 /* Has a replica node confirmed that this node, which was away, still owns the run? */
@@ -42,9 +28,8 @@ enum runs_comparison {
 /* A run from the store is held until it is known not to be an old run (uv_old_disk.c). */
 enum runs_stored_hold {
     RUNS_HOLD_NONE,
-    RUNS_HOLD_ASKING,    /* its replica nodes */
-    RUNS_HOLD_SEARCHING, /* at all members */
-    RUNS_HOLD_SEARCHED,
+    RUNS_HOLD_ASKING,   /* its replica nodes */
+    RUNS_HOLD_SEARCHED, /* all members have been asked too */
 };
 
 /* The state of one run's replica at one replica node. */
@@ -59,18 +44,18 @@ struct runs_replication_at {
     bool dirty;         /* the newest record is to be sent */
     bool sending;
     uint8_t comparison; /* enum runs_comparison */
-    uint8_t said;       /* enum runs_witness: whether the replica node last said it has the run */
-    bool drop;          /* the node is no longer a replica node, and is told to drop its replica */
-    bool is_listed;     /* the run's record names the node; a former replica node is just told */
-    bool whole;         /* the node is or becomes the owner, and gets outputs of any size */
+    uint8_t said;   /* enum ownership_witness: whether the replica node last said it has the run */
+    bool drop;      /* the node is no longer a replica node, and is told to drop its replica */
+    bool is_listed; /* the run's record names the node; a former replica node is just told */
+    bool whole;     /* the node is or becomes the owner, and gets outputs of any size */
 };
 
 /* The replication state of one of this node's runs. It exists from the run's acceptance until every
  * replica node has the run's end. */
 struct runs_replication {
-    struct list link; /* in runs.copies.list */
+    struct list link; /* in runs_replicas.list */
     struct node *node;
-    struct ulid id; /* the run's id, and the key in copies.by_run */
+    struct ulid id; /* the run's id, and the key in runs_replicas.by_run */
     /* as in the run's record; the runs of a batch use the batch's replica nodes */
     uint32_t batch_index;
     struct buf record;
@@ -98,6 +83,70 @@ struct runs_replication {
     unsigned n;
     /* array of RUN_REPLICA_NODES_MAX entries, n of them used; NULL until the first is added */
     struct runs_replication_at *to;
+};
+
+/* Why replicas get a verdict (uv_judge.c). */
+enum runs_judge_cause {
+    RUNS_JUDGE_SCAN,
+    RUNS_JUDGE_OWNER_LACKS,
+    RUNS_JUDGE_SUCCESSOR_LACKS,
+    RUNS_JUDGE_REPAIR, /* the replica loop has found ended runs that this node should adopt */
+    RUNS_JUDGE_CANCEL, /* a client has cancelled runs of an absent owner */
+};
+struct runs_judged {
+    size_t adopted;
+    size_t undecided; /* runs that wait for an answer, or for this node to become active */
+};
+typedef void runs_judged_fn(void *arg, const struct runs_judged *result);
+
+/* The state of this folder. */
+struct runs_replicas {
+    struct list list; /* struct runs_replication */
+    struct map by_run;
+    size_t pending;        /* entries of ended runs that are still to be sent */
+    unsigned yielding;     /* writes in flight of winning records that replace this node's own */
+    unsigned outbox_scans; /* that runs_begin_replica_comparison() has under way */
+    bool changed;          /* uv_repair.c has to check the replicas of the stored runs again */
+    /* Replication does not call the queue or the failover directly. It uses these hooks.
+     * on_event passes JOB_EV_STORED and JOB_EV_REPLICA_NODES to the queue. */
+    void (*on_event)(struct node *n, struct job_event *ev);
+    /* a replica node has refused a record, because its record `stands` wins */
+    void (*on_refused)(struct node *n, const struct run *stands);
+    /* a replica node lacks a run from before this node was away */
+    void (*on_missing)(struct node *n, struct ulid id, uint32_t replica_node);
+    /* uv_judge.c and uv_adopt.c depend on the code that handles cancels, so that code calls them
+     * through these two hooks: */
+    void (*judge)(struct node *n, struct scope *scope, const struct run *runs, size_t len,
+                  enum runs_judge_cause cause, runs_judged_fn *fn, void *arg);
+    bool (*is_adopting)(const struct node *n, struct ulid id);
+    struct { /* uv_ahead.c: payloads that arrived before their records */
+        struct list list;
+        size_t len;
+        size_t kept_outputs; /* uv_linked.c */
+    } ahead;
+    struct { /* uv_send.c */
+        struct list list;
+        struct scope_defer now;
+        struct scope_timer late;
+        uint64_t sweep_ms; /* when idle senders are freed next */
+    } senders;
+    struct {              /* uv_contacts.c */
+        struct list list; /* the newest last */
+        struct map by_id;
+    } contacts;
+    struct { /* uv_inquiry.c */
+        /* the store had unfinished runs at the start, and the node has not been active since */
+        bool are_possible;
+        bool lacks_answer; /* a silent member is still waited for */
+        size_t calls;      /* questions under way */
+    } lost_placements;
+    struct scope_timer resume;        /* uv_events.c */
+    struct list adoptions;            /* uv_adopt.c */
+    uint64_t full_scan_ms;            /* when uv_failover.c next scans all replicas */
+    struct runs_failovers *failovers; /* uv_failover.c */
+    struct runs_repair *repair;       /* uv_repair.c */
+    struct runs_old_disk *old_disk;   /* uv_old_disk.c */
+    struct runs_leave *leave;         /* uv_leave.c; NULL: the node is not leaving */
 };
 
 /* Has a trigger without a caller started the run? Its firing is repeated until a run is known. */
@@ -220,27 +269,6 @@ void runs_end_storing_early_payload(struct node *n, struct ulid id, bool good);
  * payload is missing or incomplete. */
 bool runs_link_early_payload(const struct node_dirs *dirs, struct ulid id, uint64_t bytes);
 
-/* -- uv_replica_node.c -- */
-/* Asks an owner what became of its runs of which this node has unfinished replicas. */
-void runs_ask_owner_about_replicas(struct node *n, const struct member *owner);
-/* Asks each node failovers[i], which should have taken over runs[i], what became of that run;
- * entries that are 0 or this node are skipped. Such a node may lack its replica, because its disk
- * was full or is new. Then this node takes the run over. */
-void runs_query_successor_run_states(struct node *n, const struct run *runs,
-                                     const uint32_t *failovers, size_t len);
-
-/* -- uv_outbox_check.c -- */
-/* Asks an owner about the replicas here whose outbox has an overdue entry. */
-void runs_check_overdue_outboxes(struct node *n, uint32_t owner);
-
-/* -- uv_compare.c -- */
-void runs_begin_replica_comparison(struct node *n);
-bool runs_is_replica_comparison_done(struct node *n);
-
-/* -- uv_duplicate.c -- */
-/* Call when this node was away, and a replica node turns out not to have the run. */
-void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t replica_node);
-
 /* -- uv_hold_failure.c -- */
 /* Is this final record a failure that must not be stored until the run is known to be ours? */
 bool runs_must_hold_failure(const struct node *n, const struct run *run);
@@ -248,75 +276,5 @@ bool runs_must_hold_failure(const struct node *n, const struct run *run);
  * owns the run. */
 void runs_hold_failure(struct node *n, struct scope *scope, const struct run *run,
                        runs_confirmed_fn *fn, void *arg);
-
-/* -- uv_old_disk.c -- */
-void runs_init_old_disk_check(struct node *n);
-/* Holds a run that was loaded from the store, if it has replica nodes. */
-void runs_hold_stored_run(struct runs_replication *c);
-/* Releases held runs, or ends them as lost. Call at each tick, and when the node becomes active. */
-void runs_judge_held_runs(struct node *n);
-/* Judges a replica here whose owner has said that it lacks the run. GO_ON: take the run over. */
-enum runs_verdict runs_judge_disowned_replica(struct node *n, uint32_t owner, struct ulid id);
-void runs_note_member_arrival(struct node *n);
-
-/* -- uv_find_executor.c -- */
-
-struct runs_executor_searches;
-/* The searches end with the node's scope. */
-struct runs_executor_searches *runs_init_executor_searches(struct node *n);
-typedef void runs_executor_fn(void *arg, const char *executor);
-/* Calls fn from the loop, with the name of the node that has the run's current attempt, or with ""
- * if no node said so in time. `arg` must live until then, or until the node closes. */
-void runs_find_executor(struct runs_executor_searches *s, const struct run *run,
-                        runs_executor_fn *fn, void *arg);
-
-/* -- uv_failover.c -- */
-void runs_failover_init(struct node *n);
-void runs_failover_free(struct node *n);
-void runs_failover_tick(struct node *n);
-/* Has this node taken over its share of the runs of a member that is not alive? */
-bool runs_is_member_failover_done(struct node *n, const struct member *m);
-/* Starts the failover of the runs of an owner that gossip has declared dead. */
-void runs_failover_on_member_gone(struct node *n, uint32_t owner);
-/* These record that an owner was asked about its runs that have replicas here, and that it has
- * responded about all of them. */
-void runs_record_owner_query_time(struct node *n, uint32_t id, uint64_t at_ms);
-void runs_record_owner_report_time(struct node *n, uint32_t id);
-void runs_record_owner_contact_time(struct node *n,
-                                    uint32_t id); /* that node has just sent records */
-/* Call after a start. Waits until the replica nodes of the unfinished runs have confirmed or
- * refused this node's records, then continues with executor_adopt(). */
-void runs_failover_confirm_ownership(struct node *n);
-/* These give up a run because another node's record of it wins. runs_failover_on_record_refused()
- * first stores that record, *stands; for runs_give_up_ownership() the store already has it. */
-void runs_failover_on_record_refused(struct node *n, const struct run *stands);
-void runs_give_up_ownership(struct node *n, const struct job_replica *v);
-/* Call before another node's record of a run is stored. Keeps the run, with a record that wins over
- * `come`, if job_replica_should_reclaim() says so. */
-void runs_reclaim_if_running(struct node *n, const struct run *come);
-/* Might the run have ended, and its final record have been deleted everywhere? That is so if the
- * run is older than store.retention, and its owner has not reported to this node for as long. */
-bool runs_is_too_old_for_failover(struct node *n, uint32_t owner, struct ulid id);
-/* Takes over an unfinished run from its replica on this node. */
-void runs_failover_adopt_by_id(struct node *n, struct ulid id);
-typedef void runs_failover_fn(void *arg, bool adopted);
-/* Takes over a run of that owner, which may also be an ended run. Returns true if fn will be called
- * with the result, and false if the run is already being taken over. `released` is the attempt that
- * the owner has asked this node to take, and so will not start; or 0. */
-bool runs_failover_adopt_run(struct node *n, struct ulid id, uint32_t owner, uint32_t released,
-                             runs_failover_fn *fn, void *arg);
-/* Does that owner keep its runs? Not if it is dead, or has been unfit for FITNESS_FAILOVER_MS. */
-bool runs_failover_owner_keeps_runs(const struct node *n, uint32_t owner);
-/* Might the owner only be restarting? True if it has just announced its stop, or has sent records
- * since gossip declared it dead. */
-bool runs_may_owner_be_restarting(const struct node *n, uint32_t owner);
-/* Is this node active, and has it run long enough to know the live members? */
-bool runs_is_membership_settled(const struct node *n);
-/* May a leaving node stop, as far as failovers go? True if it has no replica of an unfinished run
- * whose owner is absent, and is not taking any run over. */
-bool runs_failover_may_node_stop(const struct node *n);
-bool runs_failover_is_adopting(const struct node *n,
-                               struct ulid id); /* is the run being taken over? */
-void runs_failover_delete_replica(struct node *n, struct ulid id);
 
 #endif

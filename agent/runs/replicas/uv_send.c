@@ -44,7 +44,7 @@ struct sender {
 
 static struct sender *find_or_add_sender(struct node *n, uint32_t id)
 {
-    LIST_EACH (pos, &n->runs->senders.list) {
+    LIST_EACH (pos, &n->replicas->senders.list) {
         struct sender *s = LIST_ITEM(pos, struct sender, link);
         if (s->id == id) {
             return s;
@@ -54,7 +54,7 @@ static struct sender *find_or_add_sender(struct node *n, uint32_t id)
     s->node = n;
     s->id = id;
     list_init(&s->queue);
-    list_push_back(&n->runs->senders.list, &s->link);
+    list_push_back(&n->replicas->senders.list, &s->link);
     return s;
 }
 
@@ -75,7 +75,7 @@ size_t runs_sort_slow_nodes_last(const struct node *n, uint32_t *ids, size_t len
 {
     uint64_t now = loop_now_ms(n->loop);
 
-    LIST_EACH (pos, &n->runs->senders.list) {
+    LIST_EACH (pos, &n->replicas->senders.list) {
         const struct sender *s = LIST_ITEM(pos, struct sender, link);
         bool slow = (now < s->slow_ms && s->took_ms > most_ms) ||
                     (s->call != NULL && now - s->asked_ms > most_ms);
@@ -99,8 +99,8 @@ void runs_queue_replica_send(struct runs_replication_at *h, bool soon)
     }
     if (soon) {
         schedule_sending(n);
-    } else if (!scope_timer_active(&n->runs->senders.late)) {
-        scope_timer_start(&n->scope, &n->runs->senders.late, LATE_MS, 0, schedule_sending, n);
+    } else if (!scope_timer_active(&n->replicas->senders.late)) {
+        scope_timer_start(&n->scope, &n->replicas->senders.late, LATE_MS, 0, schedule_sending, n);
     }
 }
 
@@ -470,10 +470,10 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
 
     h->sending = false;
     if (is_wanted && h->comparison != RUNS_COMPARISON_NONE) {
-        n->runs->copies.on_missing(n, a->id, s->id);
+        n->replicas->on_missing(n, a->id, s->id);
     }
     record_ownership_check(h, !has_lost);
-    h->said = is_wanted ? RUNS_WITNESS_LACKS : RUNS_WITNESS_KNOWS;
+    h->said = is_wanted ? OWNERSHIP_WITNESS_LACKS : OWNERSHIP_WITNESS_KNOWS;
     if (is_wanted && h->copy->hold != RUNS_HOLD_NONE) {
         /* The run is not sent yet: after another start, the node would seem to have known it. */
         if (h->dirty) {
@@ -497,7 +497,7 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
         CODE_PROBE(replica_refused_for_later_record);
         h->has = true;
         h->copy->refused_by = s->id;
-        n->runs->copies.on_refused(n, &a->stands);
+        n->replicas->on_refused(n, &a->stands);
         h = find_replica_state(s, a->id); /* the entry may have been freed */
         if (h == NULL) {
             return;
@@ -562,8 +562,8 @@ static void send_pending_records(struct sender *s)
         return;
     }
     if (now < s->not_before_ms) {
-        if (!scope_timer_active(&n->runs->senders.late)) {
-            scope_timer_start(&n->scope, &n->runs->senders.late, s->not_before_ms - now, 0,
+        if (!scope_timer_active(&n->replicas->senders.late)) {
+            scope_timer_start(&n->scope, &n->replicas->senders.late, s->not_before_ms - now, 0,
                               schedule_sending, n);
         }
         return;
@@ -602,7 +602,7 @@ static void run_all_senders(void *arg)
 {
     struct node *n = arg;
 
-    LIST_EACH (pos, &n->runs->senders.list) {
+    LIST_EACH (pos, &n->replicas->senders.list) {
         send_pending_records(LIST_ITEM(pos, struct sender, link));
     }
 }
@@ -611,12 +611,12 @@ static void schedule_sending(void *arg)
 {
     struct node *n = arg;
 
-    scope_defer_post(&n->scope, &n->runs->senders.now, run_all_senders, n);
+    scope_defer_post(&n->scope, &n->replicas->senders.now, run_all_senders, n);
 }
 
 void runs_senders_init(struct node *n)
 {
-    list_init(&n->runs->senders.list);
+    list_init(&n->replicas->senders.list);
 }
 
 void runs_resume_sending_to_node(struct node *n, uint32_t replica_node)
@@ -627,11 +627,11 @@ void runs_resume_sending_to_node(struct node *n, uint32_t replica_node)
 
 void runs_senders_tick(struct node *n)
 {
-    if (loop_now_ms(n->loop) < n->runs->senders.sweep_ms) {
+    if (loop_now_ms(n->loop) < n->replicas->senders.sweep_ms) {
         return;
     }
-    n->runs->senders.sweep_ms = loop_now_ms(n->loop) + SWEEP_MS;
-    LIST_EACH_SAFE (pos, &n->runs->senders.list) {
+    n->replicas->senders.sweep_ms = loop_now_ms(n->loop) + SWEEP_MS;
+    LIST_EACH_SAFE (pos, &n->replicas->senders.list) {
         struct sender *s = LIST_ITEM(pos, struct sender, link);
         if (list_empty(&s->queue) && s->call == NULL && !s->is_putting &&
             member_get_name(n, s->id) == NULL) {
@@ -643,8 +643,8 @@ void runs_senders_tick(struct node *n)
 
 void runs_senders_free(struct node *n)
 {
-    while (!list_empty(&n->runs->senders.list)) {
-        struct sender *s = LIST_ITEM(n->runs->senders.list.next, struct sender, link);
+    while (!list_empty(&n->replicas->senders.list)) {
+        struct sender *s = LIST_ITEM(n->replicas->senders.list.next, struct sender, link);
         list_remove(&s->link);
         mem_free(s);
     }

@@ -1,0 +1,242 @@
+/*
+ * Carries the question of inquiry.h, and answers it for other nodes. Its two parts travel side by
+ * side: POST /v1/peer/copies asks for records, and POST /v1/peer/check for attempts, which the
+ * executor answers. A node that has a record that counts also sends it to the asking node.
+ */
+#include <errno.h>
+
+#include "agent/cluster/uv_ask.h"
+#include "agent/runs/replicas/uv_ownership.h"
+#include "common/insist.h"
+#include "common/mem.h"
+
+enum { RECORDS_MS = 3000, ATTEMPTS_MS = 1000, ONLY_MS = 30 * 1000 };
+
+/* ---- asking about certain runs ---- */
+
+struct part {
+    struct asking *asking;
+    enum inquiry_part kind;
+    size_t len;
+    struct inquiry *v[PEER_MSG_CHECK_MAX];
+};
+
+struct asking {
+    struct node *node;
+    uint32_t only;
+    void (*fn)(void *arg);
+    void *arg;
+    size_t pending;
+    struct part parts[INQUIRY_PARTS];
+};
+
+static bool write_part(void *arg, const struct member *m, struct buf *body)
+{
+    const struct part *p = arg;
+    struct peer_about asked[PEER_MSG_CHECK_MAX];
+
+    for (size_t i = 0; i < p->len; i++) {
+        asked[i] = inquiry_write_request(p->v[i], p->kind, m->id);
+    }
+    peer_write_attempt_list(body, asked, p->len);
+    return true;
+}
+
+static void add_silence(const struct part *p, enum ownership_silence silence)
+{
+    for (size_t i = 0; i < p->len; i++) {
+        inquiry_add_silence(p->v[i], silence);
+    }
+}
+
+static bool read_reply(void *arg, const struct cluster_reply *reply)
+{
+    const struct part *p = arg;
+    struct node *n = p->asking->node;
+    struct peer_about said[PEER_MSG_CHECK_MAX];
+    size_t len = 0;
+
+    if (reply->kind == CLUSTER_MISSING) {
+        return false;
+    }
+    if (reply->kind == CLUSTER_SILENT ||
+        peer_parse_attempt_list(reply->text, said, p->len, &len, NULL) != 0 || len != p->len) {
+        struct contact *c = &runs_get_contact(n, reply->id)->core;
+        add_silence(p, contact_note_silence(c, loop_now_ms(n->loop)));
+        return false;
+    }
+    for (size_t i = 0; i < len; i++) {
+        inquiry_add_answer(p->v[i], p->kind, reply->id,
+                           said[i].known && ulid_eq(said[i].id, p->v[i]->about.id));
+    }
+    return true;
+}
+
+static void finish_part(void *arg, const struct cluster_tally *tally)
+{
+    const struct part *p = arg;
+    struct asking *x = p->asking;
+
+    if (x->only != 0 && tally->answered == 0) {
+        add_silence(p, OWNERSHIP_NEW_SILENCE);
+    }
+    if (--x->pending == 0) {
+        (void)scope_end(scope_of(x));
+        x->fn(x->arg);
+    }
+}
+
+void runs_inquire_about_runs(struct node *n, struct scope *scope, uint32_t only, struct inquiry *v,
+                             size_t len, void (*fn)(void *arg), void *arg)
+{
+    struct asking *x = base_open(scope, sizeof *x, NULL);
+
+    REQUIRE(len <= PEER_MSG_CHECK_MAX);
+    *x = (struct asking){ .node = n, .only = only, .fn = fn, .arg = arg };
+    for (enum inquiry_part kind = 0; kind < INQUIRY_PARTS; kind++) {
+        const bool is_record = kind == INQUIRY_RECORD;
+        const uint64_t all_ms = is_record ? RECORDS_MS : ATTEMPTS_MS;
+        const struct cluster_question question = {
+            .target = is_record ? "/v1/peer/copies" : "/v1/peer/check",
+            .deadline_ms = only != 0 ? ONLY_MS : all_ms,
+            .only = only,
+            .write_request = write_part,
+            .on_reply = read_reply,
+            .on_done = finish_part,
+        };
+        struct part *p = &x->parts[kind];
+        p->asking = x;
+        p->kind = kind;
+        for (size_t i = 0; i < len; i++) {
+            if (v[i].asks[kind]) {
+                v[i].answers.were_asked = true;
+                p->v[p->len++] = &v[i];
+            }
+        }
+        if (p->len != 0) {
+            x->pending++;
+            cluster_ask_nodes(n, scope_of(x), &question, p);
+        }
+    }
+    REQUIRE(x->pending != 0);
+}
+
+/* ---- asking for all attempts of this node's runs ---- */
+
+static bool write_attempts_request(void *arg, const struct member *m, struct buf *body)
+{
+    peer_write_attempt_list(body, NULL, 0);
+    return true;
+}
+
+static bool read_attempt_list(void *arg, const struct cluster_reply *reply)
+{
+    struct node *n = arg;
+    AUTO_MEM struct peer_about *v = base_new(PEER_MSG_LIST_MAX * sizeof *v, "a list of attempts");
+    size_t len = 0;
+
+    if (reply->kind == CLUSTER_ANSWERED &&
+        peer_parse_attempt_list(reply->text, v, PEER_MSG_LIST_MAX, &len, NULL) == 0) {
+        for (size_t i = 0; i < len; i++) {
+            runs_restore_placement(n, str_of(reply->name), &v[i]);
+        }
+        return true;
+    }
+    if (reply->kind != CLUSTER_MISSING) {
+        const struct ownership_facts f = {
+            .owner = OWNERSHIP_OWNER_SELF,
+            .answers.silence =
+                contact_note_silence(&runs_get_contact(n, reply->id)->core, loop_now_ms(n->loop)),
+        };
+        n->replicas->lost_placements.lacks_answer |= ownership_decide_run(&f) == OWNERSHIP_WAIT;
+    }
+    return false;
+}
+
+static void on_attempts_listed(void *arg, const struct cluster_tally *tally)
+{
+    ((struct node *)arg)->replicas->lost_placements.calls--;
+}
+
+/* A placement is stored some time after the offer, so after a crash the store may say `queued` of a
+ * run that a peer is executing. */
+void runs_ask_for_lost_placements(struct node *n, uint32_t only)
+{
+    const struct cluster_question question = {
+        "/v1/peer/check",       ATTEMPTS_MS,       only,
+        write_attempts_request, read_attempt_list, on_attempts_listed
+    };
+
+    if (n->replicas->lost_placements.are_possible && n->ready && member_count(n) != 0) {
+        n->replicas->lost_placements.lacks_answer &= only != 0;
+        n->replicas->lost_placements.calls++;
+        cluster_ask_nodes(n, &n->scope, &question, n);
+    }
+}
+
+/* ---- POST /v1/peer/copies ---- */
+
+struct answering {
+    struct query *query;
+    uint32_t asker;
+    size_t len, pending;
+    struct peer_about v[PEER_MSG_CHECK_MAX];
+};
+
+struct record_read {
+    struct answering *all;
+    struct peer_about *about;
+};
+
+static void respond_if_all_records_read(struct answering *x)
+{
+    if (--x->pending == 0) {
+        peer_write_attempt_list(&x->query->text, x->v, x->len);
+        query_text(x->query);
+    }
+}
+
+static void on_record_read(void *arg, int status, const struct run *run, bool own)
+{
+    const struct record_read *one = arg;
+    struct answering *x = one->all;
+    struct node *n = x->query->node;
+    const struct runs_replication *c = runs_replication_find(n, one->about->id);
+
+    if (status != 0) {
+        /* A read error, or a record that is still being written, is not reported as unknown. */
+        one->about->known = status != -ENOENT || (c != NULL && (!c->ended || c->gone));
+    } else if (inquiry_does_record_count(one->about, run, own, n->id32, x->asker)) {
+        one->about->known = true;
+        runs_replication_send_record(n, run, x->asker);
+    }
+    respond_if_all_records_read(x);
+}
+
+void runs_serve_run_states(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct answering *x = base_alloc(scope_of(q), sizeof(*x), NULL);
+    struct err e = { .code = 0 };
+
+    if (peer_parse_attempt_list(body, x->v, PEER_MSG_CHECK_MAX, &x->len, &e) != 0) {
+        query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
+        return;
+    }
+    x->query = q;
+    x->asker = cluster_hash_node_name(from);
+    x->pending = 1;
+    for (size_t i = 0; i < x->len; i++) {
+        struct run now;
+        x->v[i].known = job_core_run(get_run_queue(n), x->v[i].id, &now) && !run_is_ended(&now) &&
+                        now.epoch >= x->v[i].epoch;
+        if (x->v[i].known) {
+            runs_replication_send_record(n, &now, x->asker);
+            continue;
+        }
+        struct record_read *one = base_alloc(scope_of(q), sizeof(*one), NULL);
+        *one = (struct record_read){ x, &x->v[i] };
+        x->pending++;
+        base_asked(job_store_get_known(n->store, scope_of(q), x->v[i].id, on_record_read, one));
+    }
+    respond_if_all_records_read(x);
+}

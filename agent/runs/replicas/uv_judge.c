@@ -1,0 +1,264 @@
+/*
+ * Applies ownership.h to replicas.
+ *
+ *   gather the facts ─> verdict ─┬─ ask ─> uv_inquiry.c ─> gather the facts again ─> verdict
+ *                                ├─ adopt, attach ─> uv_adopt.c
+ *                                └─ drop ─> the replica is deleted
+ */
+#include "agent/runs/replicas/uv_ownership.h"
+#include "common/code_probe.h"
+#include "common/insist.h"
+#include "common/sys/sys.h"
+
+enum { DISCOVERY_MS = 15 * 1000 }; /* after its start, a node may not know every live member */
+
+struct judging {
+    struct node *node;
+    enum runs_judge_cause cause;
+    runs_judged_fn *fn;
+    void *arg;
+    struct scope_hook detach; /* in the caller's scope, which the adoptions may outlive */
+    struct runs_judged result;
+    size_t pending;
+    size_t len; /* the runs about which the members are asked */
+    struct run *runs;
+    struct inquiry *questions;
+};
+
+/* ---- the facts ---- */
+
+bool runs_may_take_over(const struct node *n)
+{
+    const bool is_ready = fitness_is_active(n) && !n->runs->stopping;
+
+    return (is_ready || runs_is_node_leaving(n)) && !fitness_may_be_cut_off(n);
+}
+
+bool runs_is_membership_settled(const struct node *n)
+{
+    return fitness_is_active(n) && !fitness_may_be_cut_off(n) &&
+           loop_now_ms(n->loop) >= n->started_ms + DISCOVERY_MS;
+}
+
+static enum ownership_owner classify_owner(const struct node *n, const struct run *run)
+{
+    const struct contact_observer observer = runs_get_contact_observer(n);
+    const uint32_t owner = run_owner(run);
+
+    if (owner == n->id32) {
+        return OWNERSHIP_OWNER_PRESENT; /* on a lost disk; another replica node takes over */
+    }
+    return contact_classify_owner(&runs_get_contact(n, owner)->core, &observer,
+                                  run->state != RUN_QUEUED && !run_is_batch(run),
+                                  roster_is_valid_replica_node(n, owner));
+}
+
+/* A delayed run has not been executed before its time. It may have been cancelled, though, which is
+ * likely if its owner lacks it. */
+static bool is_replica_expired(const struct node *n, const struct run *run, bool does_owner_lack)
+{
+    const struct contact_observer observer = runs_get_contact_observer(n);
+    const int64_t since_ms = run_is_put_off(run) && !does_owner_lack ? run->retry_at_us / 1000
+                                                                     : (int64_t)ulid_ms(run->id);
+
+    return contact_is_replica_expired(&runs_get_contact(n, run_owner(run))->core, &observer,
+                                      sys_wall_us() / 1000 - since_ms);
+}
+
+static uint32_t choose_successor(const struct node *n, const struct run *run)
+{
+    uint32_t live[MEMBER_IDS_MAX];
+    const size_t len = member_list_schedulable_ids(n, live, MEMBER_IDS_MAX);
+    uint32_t successor = job_replica_successor(run, live, len);
+
+    /* All live replica nodes are draining: the first of them takes the run over. */
+    for (size_t i = 0;
+         n->draining && !runs_is_node_leaving(n) && successor == 0 && i < run->replica_nodes_len;
+         i++) {
+        const uint32_t id = run->replica_nodes[i];
+        successor = id == n->id32 || member_find_live_by_id(n, id) != NULL ? id : 0;
+    }
+    return successor != 0 ? successor : n->id32;
+}
+
+uint32_t runs_find_successor(const struct node *n, const struct run *run)
+{
+    return classify_owner(n, run) == OWNERSHIP_OWNER_PRESENT || is_replica_expired(n, run, false)
+               ? 0
+               : choose_successor(n, run);
+}
+
+static void add_facts_of_present_owner(struct node *n, const struct run *run,
+                                       struct ownership_facts *f)
+{
+    f->owner = OWNERSHIP_OWNER_PRESENT;
+    f->witness = OWNERSHIP_WITNESS_LACKS;
+    f->age =
+        is_replica_expired(n, run, true) ? OWNERSHIP_EXPIRED : runs_find_record_age(n, run->id);
+    if (f->age == OWNERSHIP_RESTORED) {
+        f->witness =
+            runs_weigh_statement(n, run_owner(run), f->witness, (int64_t)ulid_ms(run->id) * 1000);
+    }
+}
+
+static void add_facts_of_scan(const struct node *n, const struct run *run,
+                              struct ownership_facts *f)
+{
+    f->owner = classify_owner(n, run);
+    CODE_PROBE_IF(failover_owner_seems_back, f->owner == OWNERSHIP_OWNER_RETURNING);
+    if (f->owner == OWNERSHIP_OWNER_PRESENT) {
+        f->witness = OWNERSHIP_WITNESS_UNASKED; /* its successor's word no longer matters */
+    } else {
+        f->age = is_replica_expired(n, run, false) ? OWNERSHIP_EXPIRED : OWNERSHIP_CURRENT;
+        f->is_successor = choose_successor(n, run) == n->id32;
+    }
+}
+
+static struct ownership_facts gather_facts(const struct judging *x, const struct run *run)
+{
+    struct node *n = x->node;
+    struct ownership_facts f = { .stage = ownership_get_stage(run),
+                                 .may_take_over = runs_may_take_over(n) };
+
+    switch (x->cause) {
+    case RUNS_JUDGE_SCAN:
+        add_facts_of_scan(n, run, &f);
+        break;
+    case RUNS_JUDGE_SUCCESSOR_LACKS:
+        f.witness = OWNERSHIP_WITNESS_LACKS;
+        add_facts_of_scan(n, run, &f);
+        break;
+    case RUNS_JUDGE_OWNER_LACKS:
+        add_facts_of_present_owner(n, run, &f);
+        break;
+    case RUNS_JUDGE_REPAIR:
+        f.owner = OWNERSHIP_OWNER_GONE;
+        f.is_successor = true;
+        f.may_take_over = !fitness_may_be_cut_off(n);
+        break;
+    case RUNS_JUDGE_CANCEL:
+        f.owner = OWNERSHIP_OWNER_JUST_GONE;
+        f.is_successor = f.may_take_over = true;
+        break;
+    }
+    return f;
+}
+
+/* Returns the live replica node that should adopt an ended run instead of this node, or 0. That
+ * applies if the run's record no longer lists this node: the replica here may then lack the run's
+ * output, and may show sent call-backs as unsent. A leaving node gets 0 and adopts the run itself,
+ * because the other node would first wait until roster_is_valid_replica_node() is false for the
+ * absent owner. */
+static uint32_t find_preferred_new_owner(const struct node *n, const struct run *run)
+{
+    if (!run_is_ended(run) ||
+        runs_id_list_contains(run->replica_nodes, run->replica_nodes_len, n->id32)) {
+        return 0;
+    }
+    if (runs_is_node_leaving(n)) {
+        CODE_PROBE(failover_from_surplus_replica_in_leave);
+        return 0;
+    }
+    for (size_t i = 0; i < run->replica_nodes_len; i++) {
+        if (member_find_live_by_id(n, run->replica_nodes[i]) != NULL) {
+            return run->replica_nodes[i];
+        }
+    }
+    return 0;
+}
+
+/* ---- the verdicts ---- */
+
+static void finish_step(void *arg, bool is_adopted)
+{
+    struct judging *x = arg;
+
+    x->result.adopted += is_adopted;
+    if (--x->pending == 0) {
+        (void)scope_end(scope_of(x));
+        if (x->fn != NULL) {
+            scope_hook_remove(&x->detach);
+            x->fn(x->arg, &x->result);
+        }
+    }
+}
+
+/* Returns true, with the question in *q, if the members have to be asked. */
+static bool judge_replica(struct judging *x, const struct run *run, struct inquiry *q)
+{
+    struct node *n = x->node;
+    struct ownership_facts f = gather_facts(x, run);
+    const bool may_be_stale = ownership_may_replica_be_stale(&f);
+
+    f.answers = q->answers;
+    f.answers.were_asked &= q->asks[INQUIRY_RECORD] || !may_be_stale;
+    switch (ownership_decide_run(&f)) {
+    case OWNERSHIP_ASK:
+        q->asks[INQUIRY_RECORD] = may_be_stale;
+        q->asks[INQUIRY_ATTEMPT] = f.stage == OWNERSHIP_QUEUED;
+        q->preferred = find_preferred_new_owner(n, run);
+        return true;
+    case OWNERSHIP_ADOPT:
+    case OWNERSHIP_ATTACH:
+        x->pending += runs_adopt_run(n, q, &f, finish_step, x);
+        break;
+    case OWNERSHIP_DROP:
+        runs_delete_replica(n, run->id);
+        break;
+    case OWNERSHIP_WAIT:
+        CODE_PROBE_IF(failover_awaits_silent_member, f.answers.silence != OWNERSHIP_NO_SILENCE);
+        x->result.undecided += f.answers.were_asked || f.witness != OWNERSHIP_WITNESS_UNASKED;
+        break;
+    case OWNERSHIP_KEEP:
+    case OWNERSHIP_YIELD: /* the node that has the later record sends it */
+        break;
+    }
+    return false;
+}
+
+static void on_members_answered(void *arg)
+{
+    struct judging *x = arg;
+
+    for (size_t i = 0; i < x->len; i++) {
+        x->result.undecided += judge_replica(x, &x->runs[i], &x->questions[i]);
+    }
+    finish_step(x, false);
+}
+
+static void detach_caller(void *arg)
+{
+    ((struct judging *)arg)->fn = NULL;
+}
+
+static void release_judging(void *arg)
+{
+    scope_hook_remove(&((struct judging *)arg)->detach);
+}
+
+void runs_judge_replicas(struct node *n, struct scope *scope, const struct run *runs, size_t len,
+                         enum runs_judge_cause cause, runs_judged_fn *fn, void *arg)
+{
+    struct judging *x = base_open(&n->scope, sizeof *x, release_judging);
+
+    REQUIRE(len <= PEER_MSG_CHECK_MAX);
+    *x = (struct judging){ .node = n, .cause = cause, .fn = fn, .arg = arg, .pending = 1 };
+    scope_hook_add(scope, &x->detach, detach_caller, x);
+    for (size_t i = 0; i < len; i++) {
+        struct inquiry q = inquiry_make_question(&runs[i]);
+        if (!judge_replica(x, &runs[i], &q)) {
+            continue;
+        }
+        if (x->len == 0) {
+            x->runs = base_alloc(scope_of(x), len * sizeof *x->runs, NULL);
+            x->questions = base_alloc(scope_of(x), len * sizeof *x->questions, NULL);
+        }
+        x->runs[x->len] = runs[i];
+        x->questions[x->len++] = q;
+    }
+    if (x->len != 0) {
+        runs_inquire_about_runs(n, scope_of(x), 0, x->questions, x->len, on_members_answered, x);
+    } else {
+        finish_step(x, false);
+    }
+}

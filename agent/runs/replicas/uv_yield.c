@@ -1,0 +1,214 @@
+/*
+ * An owner meets a record of its run that wins over its own. The epoch is a fencing token: the
+ * owner stores that record as a replica, and gives the run up. If its own record had reached an
+ * end, that is kept aside. Only an owner that may reclaim the run (ownership.h) keeps it.
+ */
+#include "agent/base/files.h"
+#include "agent/runs/leases/uv_limits.h"
+#include "agent/runs/replicas/uv_ownership.h"
+#include "common/code_probe.h"
+
+/* Removes the directories of the run's ended attempts. A live attempt's directory is removed when
+ * that attempt ends. */
+static void remove_attempt_dirs(struct node *n, const struct run *own)
+{
+    for (uint32_t a = 1; a <= own->attempt; a++) {
+        executor_remove_ended(n, own->id, a);
+    }
+}
+
+static bool is_sending_files(const struct runs_replication *c)
+{
+    for (unsigned i = 0; i < c->n; i++) {
+        if (c->moving && c->to[i].whole) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Sends a run's winning record to the replica nodes that this node had chosen as its owner. The
+ * new owner may not know them, and they would take the run over if this node died. */
+static void forward_winning_record(struct node *n, const struct run *winner, const struct run *own)
+{
+    for (size_t i = 0; i < own->replica_nodes_len; i++) {
+        const uint32_t id = own->replica_nodes[i];
+        const bool is_left_behind =
+            !run_is_ended(own) &&
+            !runs_id_list_contains(winner->replica_nodes, winner->replica_nodes_len, id);
+        if (id != run_owner(winner) && (winner->epoch < own->epoch || is_left_behind)) {
+            runs_replication_send_record(n, winner, id);
+        }
+    }
+}
+
+void runs_give_up_ownership(struct node *n, const struct job_replica *v)
+{
+    const struct run *stands = &v->run;
+    struct job_event ev = { .type = JOB_EV_FENCED, .id = stands->id };
+    struct runs_replication *c = runs_replication_find(n, stands->id);
+    const char *name = member_get_name(n, run_owner(stands));
+    const bool is_same_end =
+        v->said == JOB_REPLICA_DEMOTED && job_replica_is_same_end(stands, &v->stands);
+    char id[ULID_TEXT_CAP];
+    struct run now;
+
+    if (v->restored) {
+        log_warn(
+            "this node's record of run %s was outdated: the run has ended, and a replica has its result",
+            base_id_text(stands->id, id));
+    } else if (!runs_is_node_leaving(n) && !stands->is_deleted &&
+               job_core_run(get_run_queue(n), stands->id, &now)) {
+        log_warn("run %s now belongs to '%s' (epoch %u): this node drops it",
+                 base_id_text(stands->id, id), name != NULL ? name : "another node", stands->epoch);
+    }
+    if (job_core_run(get_run_queue(n), stands->id, &now)) {
+        const struct runs_remote *r = runs_find_remote_attempt(n, stands->id);
+        if (r != NULL && !runs_is_node_leaving(n)) {
+            /* keep counting the attempt against its limits: the new owner may not know of it */
+            runs_lease_mark_possibly_running(n, &now, r->peer, 0);
+        }
+        if (!n->ready && executor_has_launched(n, now.id, now.attempt)) {
+            /* Count the attempt against rate limits: it may have started and ended while this node
+             * was down. */
+            runs_lease_record_start(n, &now);
+        }
+        const bool is_other_attempt =
+            stands->attempt != now.attempt || strcmp(stands->node, now.node) != 0;
+        if (run_is_ended(stands) || (stands->reclaims > now.reclaims && is_other_attempt)) {
+            /* Stop the attempt on the peer: the run has ended or has its earlier attempt back, so
+             * no new owner will adopt this attempt. */
+            (void)runs_stop_remote_attempt(n, stands->id, now.attempt);
+        }
+    }
+    runs_untrack_remote_attempt(n, stands->id);
+    runs_process_job_event(n, &ev);
+    runs_cancel_placement(n, stands->id);
+    executor_let_go(n, stands->id);
+    runs_stop_tracking_batch(n, stands->id);
+    BASE_NOTIFY(n, run_let_go, n, stands->id);
+    if (v->said == JOB_REPLICA_DEMOTED && !is_same_end) {
+        remove_attempt_dirs(n, &v->stands);
+    }
+    /* Free the run's replication state, unless its submit still waits for the store's write, or
+     * a move would then take its large files for confirmed. */
+    if (c != NULL && (c->run == NULL || c->stored) && !is_sending_files(c)) {
+        runs_replication_free(c);
+    }
+    if (v->said == JOB_REPLICA_DEMOTED) {
+        forward_winning_record(n, stands, &v->stands);
+    }
+    n->replicas->changed =
+        n->replicas->changed || v->has_large_files || (is_same_end && runs_is_node_leaving(n));
+    if (!is_same_end) {
+        watch_notify(n, stands);
+    }
+}
+
+/* Does the other owner execute the attempt of `own`, or an earlier one? Then it does not take that
+ * attempt for lost by mistake, and a reclaim would stop the original. */
+static bool is_original_at_other_owner(const struct run *own, const struct run *come)
+{
+    const struct run *original =
+        come->state == RUN_RUNNING && come->attempt < own->attempt ? come : own;
+
+    return cluster_hash_node_name(str_of(original->node)) == run_owner(come);
+}
+
+void runs_reclaim_if_running(struct node *n, const struct run *come)
+{
+    struct run own;
+    struct job_event ev = { .type = JOB_EV_RECLAIMED, .id = come->id, .run = &own };
+    char id[ULID_TEXT_CAP];
+
+    if (run_owner(come) == n->id32 || !job_core_run(get_run_queue(n), come->id, &own) ||
+        job_replica_cmp(come, &own) <= 0) {
+        return;
+    }
+    const struct ownership_facts facts = {
+        .owner = OWNERSHIP_OWNER_SELF,
+        .answers.has_later_record = true,
+        .may_reclaim = job_replica_should_reclaim(&own, come) &&
+                       !is_original_at_other_owner(&own, come) && !runs_is_node_leaving(n) &&
+                       fitness_has_stayed_in_cluster(n),
+    };
+    if (ownership_decide_run(&facts) == OWNERSHIP_YIELD) {
+        return; /* the store replaces the record */
+    }
+    CODE_PROBE(failover_undone_by_owner);
+    own.epoch = come->epoch + 1;
+    own.reclaims++;
+    log_warn(
+        "run %s stays with this node (epoch %u): another node took it over during a split, but "
+        "its attempt is still running",
+        base_id_text(own.id, id), own.epoch);
+    runs_renew_remote_attempt_epoch(n, &own);
+    runs_process_job_event(n, &ev);
+    runs_announce_adoption(n, &own, come);
+}
+
+struct yielding {
+    struct node *node;
+    struct buf record;
+    struct job_replica v;
+};
+
+static void free_winning_record(void *p)
+{
+    buf_release(&((struct yielding *)p)->record);
+}
+
+static void on_ownership_loss_stored(void *arg, int status)
+{
+    struct yielding *y = arg;
+    struct node *n = y->node;
+
+    if (status == 0 && y->v.doubled) {
+        runs_note_merged_end(n, &y->v);
+    }
+    const bool stands = y->v.own
+                            ? y->v.restored && runs_is_ended_run_still_in_queue(n, &y->v.run)
+                            : y->v.said == JOB_REPLICA_DEMOTED || y->v.said == JOB_REPLICA_KEPT;
+    if (status == 0 && !y->v.gone && stands) {
+        runs_give_up_ownership(n, &y->v);
+    }
+    if (status == 0 && y->v.owner_lacks_cancel) {
+        runs_send_cancel_to_owner(n, &y->v.run);
+    }
+    struct runs_replication *c = runs_replication_find(n, y->v.run.id);
+    if (c != NULL) {
+        c->refused_by = 0;
+    }
+    n->replicas->yielding -= !y->v.gone;
+    (void)scope_end(scope_of(y));
+}
+
+void runs_yield_to_record(struct node *n, const struct run *stands)
+{
+    struct yielding *y = base_open(&n->scope, sizeof(*y), free_winning_record);
+    struct json_w w;
+
+    runs_reclaim_if_running(n, stands);
+    y->node = n;
+    y->v.run = *stands;
+    y->v.own = run_owner(stands) == n->id32;
+    y->v.has_large_files = runs_has_large_files(n, stands);
+    n->replicas->yielding++;
+    buf_init(&y->record, 64 * 1024);
+    json_w_init(&w, &y->record, false);
+    run_to_record(&w, stands);
+    y->v.record = buf_str(&y->record);
+    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_ownership_loss_stored, y));
+}
+
+void runs_delete_replica(struct node *n, struct ulid id)
+{
+    struct yielding *y = base_open(&n->scope, sizeof(*y), free_winning_record);
+    char name[ULID_TEXT_CAP];
+
+    y->node = n;
+    y->v.run.id = id;
+    y->v.gone = true;
+    files_remove(n->dirs.copies, base_id_text(id, name));
+    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_ownership_loss_stored, y));
+}
