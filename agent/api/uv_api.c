@@ -87,7 +87,9 @@ static void located(void *arg, const struct answer_error *error, struct str name
 {
     struct api_call *c = arg;
     char node[RUN_NODE_CAP];
-    if (error == NULL && name.n != 0 && str_copy(node, sizeof(node), name) == 0) {
+    if (error != NULL) {
+        api_fail_node(c, error);
+    } else if (name.n != 0 && str_copy(node, sizeof(node), name) == 0) {
         api_proxy(c, node);
     } else {
         go_if_visible(c);
@@ -116,7 +118,7 @@ bool api_proxy_run(struct api_call *c)
     } else if (hop.p == NULL && runs_get_entry_node_name(n, id, owner)) {
         api_proxy(c, owner);
     } else {
-        runs_find_node_of_run(n, id, true, located, c);
+        runs_find_node_of_run(n, id, located, c);
     }
     return true;
 }

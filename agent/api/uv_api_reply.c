@@ -96,7 +96,7 @@ void api_reply_send(struct api_call *c, const struct run *run, bool replayed,
     if (r != NULL) {
         *r = (struct replay){ *run, *reply, loop_now_ms(c->api->loop) };
         c->on_stop = on_stop;
-        runs_find_node_of_run(c->api->node, run->id, true, on_located, c);
+        runs_find_node_of_run(c->api->node, run->id, on_located, c);
     }
 }
 

@@ -247,7 +247,7 @@ static void progress_forward(struct iron_call *c, const struct run_progress *pro
     c->state = base_alloc(scope_of(c), sizeof *progress, NULL);
     memcpy(c->state, progress, sizeof *progress);
     if (!runs_elsewhere || !pass_progress(c, str_of(c->run.node))) {
-        runs_find_node_of_run(c->node, c->run.id, true, owner_found, c);
+        runs_find_node_of_run(c->node, c->run.id, owner_found, c);
     }
 }
 

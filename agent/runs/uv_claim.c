@@ -4,8 +4,8 @@
  *
  *   ask one arbiter ─ granted ─> ask the others ─ a quorum has granted it ─> the key is ours
  *          └──────────────────────────┴─ another run has the key ─ its record is found ─> replayed
- *                                                └─ not found (its node died before storing it):
- *                                                   after a while the key is ours
+ *                                                └─ no live node has it (its node died before
+ * storing it): after a while the key is ours
  *
  * A key's arbiters are the first three nodes in the roster's order for the key. Of two simultaneous
  * requests the second loses at the first arbiter, and writes nothing. Missing arbiters are not
@@ -33,8 +33,8 @@ enum {
     GRACE_MS = 20,
     WAIT_MS = 100,   /* poll interval while the key's run is being accepted elsewhere */
     WAITS_MS = 3000, /* after polling this long, the client gets ANSWER_KEY_IN_FLIGHT */
-    /* A claim of this age whose run cannot be found is stranded: the next request may take the key.
-     */
+    /* A claim of this age is stranded if all live members say that they lack its run. The next
+     * request may then take the key. */
     STRANDED_MS = 10000,
     /* The request must also have searched for that run this long, because the claim's age is
      * computed from two nodes' clocks. */

@@ -30,6 +30,12 @@ static void respond_with_store_error(struct query *q, int status)
     query_text(q);
 }
 
+static void refuse_for_silent_node(struct query *q, const char *what, const char *node)
+{
+    q->error = runs_describe_unfound_run(q->node, what, node);
+    query_text(q);
+}
+
 static void on_tombstone_written(void *arg, int status)
 {
     struct deletion *d = arg;
@@ -89,8 +95,10 @@ static void on_pipeline_root_located(void *arg, const char *node, const struct r
     struct deletion *d = arg;
     const struct run_outbox_entry *entry = root != NULL ? run_find_pipeline_entry(root) : NULL;
 
-    if ((root != NULL && !run_is_ended(root)) ||
-        (entry != NULL && entry->state == RUN_OUTBOX_WAITING)) {
+    if (root == NULL && node != NULL) {
+        refuse_for_silent_node(d->query, "first run of the run's pipeline", node);
+    } else if ((root != NULL && !run_is_ended(root)) ||
+               (entry != NULL && entry->state == RUN_OUTBOX_WAITING)) {
         query_refuse(d->query, ANSWER_CONFLICT,
                      "the run's pipeline has not ended: wait for it, or cancel it first");
     } else {
@@ -101,7 +109,7 @@ static void on_pipeline_root_located(void *arg, const char *node, const struct r
 
 static void check_pipeline_ended(struct deletion *d)
 {
-    runs_locate_run(d->query->node, scope_of(d), run_get_pipeline(&d->run), true,
+    runs_locate_run(d->query->node, scope_of(d), run_get_pipeline(&d->run),
                     on_pipeline_root_located, d);
 }
 
@@ -114,6 +122,8 @@ static void on_batch_located(void *arg, const char *node, const struct run *batc
         query_refuse(d->query, ANSWER_CONFLICT,
                      "a run of a batch cannot be deleted alone: delete the whole batch, %s",
                      base_id_text(batch->id, id));
+    } else if (node != NULL) {
+        refuse_for_silent_node(d->query, "run's batch", node);
     } else {
         check_pipeline_ended(d);
     }
@@ -131,7 +141,7 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
     if (!run_is_ended(run)) {
         query_refuse(d->query, ANSWER_CONFLICT, NOT_ENDED);
     } else if (run_is_of_batch(run)) {
-        runs_locate_run(d->query->node, scope_of(d), run_batch(run), true, on_batch_located, d);
+        runs_locate_run(d->query->node, scope_of(d), run_batch(run), on_batch_located, d);
     } else {
         check_pipeline_ended(d);
     }

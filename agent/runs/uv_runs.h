@@ -294,11 +294,11 @@ bool runs_get_entry_node_name(struct node *n, struct ulid id, char dst[RUN_NODE_
 /* Is the run in this node's queue? */
 bool runs_is_in_local_queue(struct node *n, struct ulid id);
 /* Finds the node to ask about a run whose entry node is gone or no longer owns it. The response is
- * that node's name; it is empty for this node, or if no node has the run. With `far`, all members
- * are asked if this node has no record of the run. */
-void runs_find_node_of_run(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg);
+ * that node's name; it is empty for this node, or if no node has the run. The error is
+ * ANSWER_STARTING if the run was not found, but may be on a node that is silent or missing. */
+void runs_find_node_of_run(struct node *n, struct ulid id, answer_text_fn *fn, void *arg);
 
-/* The record of a run, from whichever node has one. */
+/* The record of a run, from whichever node has one. Fails with ANSWER_UNKNOWN_RUN, or as above. */
 void runs_get_record_from_any_node(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
 
 /* ---- handlers for requests of other nodes (agent/cluster/peer_msg.h has the bodies) ---- */

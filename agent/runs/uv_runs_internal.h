@@ -266,17 +266,23 @@ void runs_renew_remote_attempt_epoch(struct node *n, const struct run *run);
 void runs_untrack_remote_attempt(struct node *n, struct ulid id);
 
 /* -- uv_locate.c -- */
-/* Receives the result of runs_locate_run(). `name` is the node to ask about the run: "" for this
- * node, NULL if no node has the run. `run` is the best record that was found, or NULL. */
+/* Receives the result of runs_locate_run(). `name` is a node, or "" for this node.
+ *   a run, and a name   the best record that was found, and the node to ask about the run
+ *   no run, no name     no node has the run
+ *   no run, but a name  that node may have the run, but is silent or missing */
 typedef void runs_locate_fn(void *arg, const char *name, const struct run *run);
-/* Finds the node that has a run. With `far`, all members are asked if this node has no record. */
-void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, bool far,
-                     runs_locate_fn *fn, void *arg);
+/* Finds the node that has a run. All members are asked if this node has no record. */
+void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, runs_locate_fn *fn,
+                     void *arg);
+/* Returns the error for a result without a run. `what` names the run, such as "run's batch". */
+struct answer_error runs_describe_unfound_run(const struct node *n, const char *what,
+                                              const char *name);
 /* Like runs_locate_run(), but ignores this node's record. */
 void runs_locate_run_at_members(struct node *n, struct scope *scope, struct ulid id,
                                 runs_locate_fn *fn, void *arg);
 /* Like runs_locate_run(), for a repeated request that will get this run as its response. If fn gets
- * a name but no run, the run is still being accepted and may yet be refused. */
+ * a name but no run, the run is still being accepted and may yet be refused, or a live member is
+ * silent. Missing nodes are taken not to have the run. */
 void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid id,
                               runs_locate_fn *fn, void *arg);
 

@@ -888,8 +888,7 @@ bool runs_is_in_local_queue(struct node *node, struct ulid id)
     return !n->foreign;
 }
 
-void runs_find_node_of_run(struct node *node, struct ulid id, bool far, answer_text_fn *fn,
-                           void *arg)
+void runs_find_node_of_run(struct node *node, struct ulid id, answer_text_fn *fn, void *arg)
 {
     fn(arg, NULL, STR(""));
 }

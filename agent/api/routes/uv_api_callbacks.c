@@ -41,7 +41,9 @@ static void owner_found(void *arg, const struct answer_error *error, struct str 
 {
     char owner[RUN_NODE_CAP];
 
-    if (error == NULL && name.n != 0 && str_copy(owner, sizeof owner, name) == 0) {
+    if (error != NULL) {
+        api_fail_node(arg, error);
+    } else if (name.n != 0 && str_copy(owner, sizeof owner, name) == 0) {
         api_proxy(arg, owner);
     } else {
         retry_here(arg);
@@ -56,7 +58,7 @@ void api_callback_retry(struct api_call *c)
 
     if (!api_is_hop(c) && !callbacks_has_delivery(c->api->node, str_of(c->param)) &&
         ulid_parse(str_slice(str_of(c->param), 0, ULID_TEXT_LEN), &run) == 0) {
-        runs_find_node_of_run(c->api->node, run, true, owner_found, c);
+        runs_find_node_of_run(c->api->node, run, owner_found, c);
     } else {
         retry_here(c);
     }

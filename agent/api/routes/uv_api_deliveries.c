@@ -32,6 +32,8 @@ static void owner_found(void *arg, const struct answer_error *error, struct str 
          runs_get_entry_node_name(c->api->node, id, node) &&
          !base_is_self(c->api->node, str_of(node)))) {
         api_proxy(c, node);
+    } else if (error != NULL) {
+        api_fail_node(c, error);
     } else {
         api_fail(c, 404, "unknown_delivery", "this node has no web hook delivery with this id");
     }
@@ -48,7 +50,7 @@ static void found(void *arg, const struct answer_error *error, struct str text)
 
     if (error != NULL && error->code == ANSWER_UNKNOWN_DELIVERY && !api_is_hop(c) &&
         ulid_parse(str_of(c->param), &id) == 0) {
-        runs_find_node_of_run(c->api->node, id, true, owner_found, c);
+        runs_find_node_of_run(c->api->node, id, owner_found, c);
     } else if (error == NULL && c->caller.tenant &&
                (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
                 !api_tenant_sees(c, json_text(json_root(doc), "job")))) {

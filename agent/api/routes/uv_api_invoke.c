@@ -315,7 +315,7 @@ static void look(struct api_call *c)
     struct invoke *v = c->state;
 
     api_due_set(c, TICK_MS, look);
-    runs_find_node_of_run(c->api->node, v->id, true, located, c);
+    runs_find_node_of_run(c->api->node, v->id, located, c);
 }
 
 static void wait_begin(struct api_call *c, const struct run *run, bool replayed,

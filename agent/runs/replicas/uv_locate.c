@@ -1,31 +1,35 @@
-/* Finds the node that has a run. This node's own record or replica is used first; otherwise all
- * members are asked, AT_ONCE at a time. */
+/*
+ * Finds the node that has a run. This node's own record or replica is used first; otherwise all
+ * members are asked. If none of them shows a record, the run either does not exist, or may be on a
+ * node that is silent or missing (may_run_be_out_of_reach()).
+ */
 #include <errno.h>
+#include <stdio.h>
 
+#include "agent/cluster/uv_ask.h"
+#include "agent/cluster/uv_roster.h"
+#include "agent/executor/uv_executor.h"
 #include "agent/jobs/uv_store_tombstones.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/code_probe.h"
+#include "common/sys/sys.h"
 
-enum { AT_ONCE = 64, WHERE_MS = 2000 };
+#define WHERE_TARGET "/v1/peer/where"
+
+enum { WHERE_MS = 2000 };
 
 struct locating {
     struct node *node;
     struct ulid id;
-    bool far;             /* other members may be asked */
-    bool takes_tombstone; /* a member's tombstone is reported if no member has a record */
+    bool is_for_claim; /* for runs_locate_accepted_run() */
     runs_locate_fn *fn;
     void *arg;
-    struct scope_defer begin;
-    struct asked *members; /* the members that were alive when the search began */
-    size_t len, asked, answered;
     bool found, owned;
     char name[RUN_NODE_CAP];
-    struct run run;
-};
-
-struct asked {
-    struct locating *all;
-    char name[RUN_NODE_CAP];
+    struct run run; /* the best record; without one, a member's tombstone if there is any */
+    enum cluster_reply_kind entry; /* the reply of the run's entry node */
+    bool is_being_accepted;
+    char unheard[RUN_NODE_CAP]; /* a silent or missing node; the entry node if it is one of them */
 };
 
 static void report_location(struct locating *x, const char *name, const struct run *run)
@@ -34,75 +38,115 @@ static void report_location(struct locating *x, const char *name, const struct r
     x->fn(x->arg, name, run);
 }
 
-static void query_next_members(struct locating *x);
-
-static void on_location_response(void *arg, const struct peer_call_end *end)
+static bool write_location_request(void *arg, const struct member *m, struct buf *body)
 {
-    struct asked a = *(struct asked *)arg;
-    struct locating *x = a.all;
+    peer_write_attempt_list(body, &(struct peer_about){ .id = ((struct locating *)arg)->id }, 1);
+    return true;
+}
+
+/* Keeps the winning record. With the same owner and epoch, the owner's record beats a replica.
+ * Returns false if the answer is malformed. */
+static bool merge_location_answer(struct locating *x, const struct cluster_reply *reply)
+{
     AUTO_JSON struct json_doc *doc = NULL;
     struct run run;
     struct str have;
 
-    const bool has_responded = end->rc == 0 &&
-                               json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
-                               json_str(json_get(json_root(doc), "have"), &have);
-    if (has_responded && x->takes_tombstone && !x->found &&
-        run_from_json(json_get(json_root(doc), "tombstone"), &run, NULL) == 0) {
-        x->run = run;
-    } else if (has_responded && !str_eqs(have, "none") &&
-               run_from_json(json_get(json_root(doc), "run"), &run, NULL) == 0) {
-        bool owned = str_eqs(have, "run");
-        /* Keep the winning record. With the same owner and epoch, the owner's record beats a
-         * replica. */
+    if (json_parse(reply->text.p, reply->text.n, NULL, &doc, NULL) != 0 ||
+        !json_str(json_get(json_root(doc), "have"), &have)) {
+        return false;
+    }
+    if (str_eqs(have, RUNS_ACCEPTING)) {
+        x->is_being_accepted = true;
+    } else if (str_eqs(have, "none")) {
+        if (!x->found && run_from_json(json_get(json_root(doc), "tombstone"), &run, NULL) == 0) {
+            x->run = run;
+        }
+    } else if (run_from_json(json_get(json_root(doc), "run"), &run, NULL) != 0 ||
+               !ulid_eq(run.id, x->id)) {
+        return false;
+    } else {
+        const bool owned = str_eqs(have, "run");
         const bool is_same = run.epoch == x->run.epoch && run_owner(&run) == run_owner(&x->run);
-        if (ulid_eq(run.id, x->id) &&
-            (!x->found || (is_same ? owned && !x->owned : job_replica_cmp(&run, &x->run) > 0))) {
+        if (!x->found || (is_same ? owned && !x->owned : job_replica_cmp(&run, &x->run) > 0)) {
             x->found = true;
             x->owned = owned;
             x->run = run;
-            (void)str_copy(x->name, sizeof(x->name), str_of(a.name));
+            (void)str_copy(x->name, sizeof(x->name), str_of(reply->name));
         }
     }
-    x->answered++;
-    query_next_members(x);
+    return true;
 }
 
-static void query_member_for_run(struct node *n, struct scope *scope, const char *name,
-                                 struct ulid id, peer_call_fn *fn, void *arg)
+static bool on_location_reply(void *arg, const struct cluster_reply *reply)
 {
-    const struct peer_about about = { .id = id };
-    AUTO_BUF struct buf body = BUF_INIT(4096);
+    struct locating *x = arg;
+    const bool is_entry = reply->id == ulid_node(x->id);
+    const bool is_missing = reply->kind == CLUSTER_MISSING;
+    const bool is_usable = reply->kind == CLUSTER_ANSWERED && merge_location_answer(x, reply);
 
-    peer_write_attempt_list(&body, &about, 1);
-    peer_post(n, scope, name, "/v1/peer/where", &body, WHERE_MS, fn, arg);
-}
-
-static void query_next_members(struct locating *x)
-{
-    if (x->answered == x->len) {
-        const bool has_record = x->found || x->run.is_deleted;
-        report_location(x, has_record ? x->name : NULL, has_record ? &x->run : NULL);
-        return;
+    if (is_entry && !is_missing) {
+        x->entry = is_usable ? CLUSTER_ANSWERED : CLUSTER_SILENT;
     }
-    while (x->asked < x->len && x->asked - x->answered < AT_ONCE) {
-        struct asked *a = &x->members[x->asked++];
-        query_member_for_run(x->node, scope_of(x), a->name, x->id, on_location_response, a);
+    if (!is_usable && (!is_missing || reply->counts) && (is_entry || x->unheard[0] == '\0')) {
+        (void)str_copy(x->unheard, sizeof x->unheard, str_of(reply->name));
+    }
+    return is_usable;
+}
+
+/* Has the entry node made this id after it went missing? Then it is running beyond a split, where
+ * it may have found no replica node. */
+static bool is_id_from_beyond_split(const struct node *n, struct ulid id)
+{
+    struct roster_absent absent;
+
+    for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
+        if (absent.counts && cluster_hash_node_name(str_of(absent.name)) == ulid_node(id)) {
+            return ulid_ms(id) + absent.away_ms > (uint64_t)sys_wall_us() / 1000;
+        }
+    }
+    return false;
+}
+
+/* May a run that no member has shown be on the silent and missing nodes alone? It has
+ * store.replicas copies, so if fewer nodes than that are unheard, another node would have shown it.
+ * But a new run may be only on its entry node, and a minority lacks the majority's new runs. */
+static bool may_run_be_out_of_reach(const struct locating *x, const struct cluster_tally *tally)
+{
+    const size_t copies = x->node->settings.store.replicas;
+    const size_t unheard = tally->silent + tally->missing;
+
+    if (copies == 1) { /* such a run moves only when its entry node leaves the cluster */
+        return unheard != 0 && x->entry != CLUSTER_ANSWERED;
+    }
+    return unheard >= copies || unheard > tally->answered + 1 || x->entry == CLUSTER_SILENT ||
+           is_id_from_beyond_split(x->node, x->id);
+}
+
+static void on_members_asked(void *arg, const struct cluster_tally *tally)
+{
+    struct locating *x = arg;
+
+    if (x->found || (x->is_for_claim && x->run.is_deleted)) {
+        report_location(x, x->name, &x->run);
+    } else if (x->is_for_claim) {
+        /* A claim does not wait for missing nodes: a firing needs its run while a node is dead. */
+        report_location(x, x->is_being_accepted || tally->silent != 0 ? x->unheard : NULL, NULL);
+    } else {
+        const bool is_unsure = !x->run.is_deleted && may_run_be_out_of_reach(x, tally);
+        report_location(x, is_unsure ? x->unheard : NULL, NULL);
     }
 }
 
 static void query_all_members(struct locating *x)
 {
-    x->members = base_alloc(scope_of(x), (member_count(x->node) + 1) * sizeof *x->members, NULL);
-    LIST_EACH (pos, member_list(x->node)) {
-        const struct member *p = LIST_ITEM(pos, struct member, link);
-        if (p->alive && !p->hidden) {
-            struct asked *a = &x->members[x->len++];
-            a->all = x;
-            (void)str_copy(a->name, sizeof(a->name), str_of(p->name));
-        }
-    }
-    query_next_members(x);
+    static const struct cluster_question question = { WHERE_TARGET, WHERE_MS,
+                                                      .write_request = write_location_request,
+                                                      .on_reply = on_location_reply,
+                                                      .on_done = on_members_asked };
+
+    x->entry = ulid_node(x->id) == x->node->id32 ? CLUSTER_ANSWERED : CLUSTER_MISSING;
+    cluster_ask_nodes(x->node, scope_of(x), &question, x);
 }
 
 static void on_local_record_read(void *arg, int status, const struct run *run, bool own)
@@ -113,10 +157,10 @@ static void on_local_record_read(void *arg, int status, const struct run *run, b
     if (status == 0) {
         const struct member *p = own ? NULL : member_find_live_by_id(n, run_owner(run));
         report_location(x, p != NULL ? p->name : "", run);
-    } else if (status == -ENOENT && x->far) {
+    } else if (status == -ENOENT) {
         query_all_members(x);
     } else {
-        report_location(x, NULL, NULL);
+        report_location(x, "", NULL);
     }
 }
 
@@ -125,7 +169,7 @@ static struct locating *create_search(struct node *n, struct scope *scope, struc
 {
     struct locating *x = base_open(scope, sizeof(*x), NULL);
 
-    *x = (struct locating){ .node = n, .id = id, .far = true, .fn = fn, .arg = arg };
+    *x = (struct locating){ .node = n, .id = id, .fn = fn, .arg = arg };
     return x;
 }
 
@@ -134,26 +178,16 @@ static void read_local_record(struct locating *x)
     base_asked(job_store_get_known(x->node->store, scope_of(x), x->id, on_local_record_read, x));
 }
 
-void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, bool far,
-                     runs_locate_fn *fn, void *arg)
+void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, runs_locate_fn *fn,
+                     void *arg)
 {
-    struct locating *x = create_search(n, scope, id, fn, arg);
-
-    x->far = far;
-    read_local_record(x);
-}
-
-static void on_member_search_due(void *x)
-{
-    query_all_members(x);
+    read_local_record(create_search(n, scope, id, fn, arg));
 }
 
 void runs_locate_run_at_members(struct node *n, struct scope *scope, struct ulid id,
                                 runs_locate_fn *fn, void *arg)
 {
-    struct locating *x = create_search(n, scope, id, fn, arg);
-
-    scope_defer_post(scope_of(x), &x->begin, on_member_search_due, x);
+    query_all_members(create_search(n, scope, id, fn, arg));
 }
 
 /* ---- has the run of a repeated idempotency key been accepted? ---- */
@@ -162,6 +196,7 @@ struct settling {
     struct node *node;
     char name[RUN_NODE_CAP];
     struct run run;
+    bool may_exist; /* no record was found, but a member is silent or is accepting the run */
     runs_locate_fn *fn;
     void *arg;
 };
@@ -193,34 +228,13 @@ static void on_owner_response(void *arg, const struct peer_call_end *end)
                                     (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
 }
 
-static void report_run_not_stored(struct settling *x, bool is_coming)
+static void query_owner(struct settling *x, const struct member *owner)
 {
-    (void)scope_end(scope_of(x));
-    x->fn(x->arg, is_coming ? "" : NULL, NULL);
-}
+    AUTO_BUF struct buf body = BUF_INIT(4096);
 
-static void on_entry_node_response(void *arg, const struct peer_call_end *end)
-{
-    AUTO_JSON struct json_doc *doc = NULL;
-
-    report_run_not_stored(arg, end->rc == 0 &&
-                                   json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
-                                   !str_eqs(json_slice(json_root(doc), "have"), "none"));
-}
-
-/* No node has shown a record. But the run's entry node may still be waiting for dead arbiters or
- * replica nodes. */
-static void query_entry_node(struct settling *x)
-{
-    struct node *n = x->node;
-    const struct member *entry = member_find_live_by_id(n, ulid_node(x->run.id));
-
-    if (entry != NULL) {
-        query_member_for_run(n, scope_of(x), entry->name, x->run.id, on_entry_node_response, x);
-    } else {
-        report_run_not_stored(x, runs_claim_is_pending(n, x->run.id) ||
-                                     runs_is_acceptance_pending(n, x->run.id));
-    }
+    peer_write_attempt_list(&body, &(struct peer_about){ .id = x->run.id }, 1);
+    peer_post(x->node, scope_of(x), owner->name, WHERE_TARGET, &body, WHERE_MS, on_owner_response,
+              x);
 }
 
 static void on_tombstone_read(void *arg, int status, const struct run *tombstone,
@@ -229,7 +243,11 @@ static void on_tombstone_read(void *arg, int status, const struct run *tombstone
     struct settling *x = arg;
 
     if (status != 0) {
-        query_entry_node(x);
+        /* This node may be the entry node, and still wait for dead arbiters or replica nodes. */
+        const bool may_come = x->may_exist || runs_claim_is_pending(x->node, x->run.id) ||
+                              runs_is_acceptance_pending(x->node, x->run.id);
+        (void)scope_end(scope_of(x));
+        x->fn(x->arg, may_come ? "" : NULL, NULL);
         return;
     }
     CODE_PROBE(claim_of_deleted_run);
@@ -246,6 +264,7 @@ static void on_run_located(void *arg, const char *name, const struct run *run)
     struct node *n = x->node;
 
     if (run == NULL) {
+        x->may_exist = name != NULL;
         base_asked(job_store_get_tombstone(n->store, scope_of(x), x->run.id, on_tombstone_read, x));
         return;
     }
@@ -255,7 +274,7 @@ static void on_run_located(void *arg, const char *name, const struct run *run)
     const struct member *owner = member_find_live_by_id(n, run_owner(run));
     bool may_go = run->state == RUN_QUEUED && run->placed_us == 0 && run->epoch == 1;
     if (may_go && owner != NULL) {
-        query_member_for_run(n, scope_of(x), owner->name, run->id, on_owner_response, x);
+        query_owner(x, owner);
     } else if (may_go && run_owner(run) == n->id32) {
         /* A non-empty name means that only other nodes have the run: this node has just refused it.
          */
@@ -274,32 +293,53 @@ void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid i
 
     *x = (struct settling){ .node = n, .run.id = id, .fn = fn, .arg = arg };
     struct locating *search = create_search(n, scope_of(x), id, on_run_located, x);
-    search->takes_tombstone = true;
+    search->is_for_claim = true;
     read_local_record(search);
 }
 
 /* ---- for the API ---- */
 
+struct answer_error runs_describe_unfound_run(const struct node *n, const char *what,
+                                              const char *name)
+{
+    struct answer_error e = { .code = ANSWER_STARTING, .retry_after_s = 1 };
+
+    if (name == NULL) {
+        return answer_of_store(-ENOENT, ANSWER_UNKNOWN_RUN, what);
+    }
+    (void)snprintf(e.detail, sizeof e.detail,
+                   "the %s may be on node '%s', which does not answer: try again", what,
+                   name[0] != '\0' ? name : n->settings.node.name);
+    return e;
+}
+
 static void answer_with_node_name(void *arg, const char *name, const struct run *run)
 {
     struct query *q = arg;
+    struct run attempt; /* if the run executes here, this node can answer for it */
 
-    (void)buf_adds(&q->text, name != NULL ? name : "");
+    if (run != NULL) {
+        (void)buf_adds(&q->text, name);
+    } else if (name != NULL && !executor_remote_attempt(q->node, q->id, &attempt)) {
+        q->error = runs_describe_unfound_run(q->node, "run", name);
+    }
     query_text(q);
 }
 
-void runs_find_node_of_run(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg)
+void runs_find_node_of_run(struct node *n, struct ulid id, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new_cancellable(n, fn, arg);
 
-    runs_locate_run(n, scope_of(q), id, far, answer_with_node_name, q);
+    q->id = id;
+    runs_locate_run(n, scope_of(q), id, answer_with_node_name, q);
 }
 
 static void answer_with_record(void *arg, const char *name, const struct run *run)
 {
-    const struct answer_error e = answer_of_store(-ENOENT, ANSWER_UNKNOWN_RUN, "run");
+    struct query *q = arg;
+    const struct answer_error e = runs_describe_unfound_run(q->node, "run", name);
 
-    query_answer_run(arg, run == NULL ? &e : NULL, run, false);
+    query_answer_run(q, run == NULL ? &e : NULL, run, false);
 }
 
 void runs_get_record_from_any_node(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
@@ -307,5 +347,5 @@ void runs_get_record_from_any_node(struct node *n, struct ulid id, answer_run_fn
     struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.run = fn;
-    runs_locate_run(n, scope_of(q), id, true, answer_with_record, q);
+    runs_locate_run(n, scope_of(q), id, answer_with_record, q);
 }
