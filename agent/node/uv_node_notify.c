@@ -8,6 +8,7 @@
  */
 #include "agent/node/uv_node_notify.h"
 
+#include "agent/cluster/uv_ask.h"
 #include "agent/node/node.h"
 #include "agent/node/uv_node_internal.h"
 #include "agent/node/uv_node_notices.h"
@@ -50,14 +51,12 @@ struct notifier {
     uint64_t minority_due_ms;
     struct scope *round; /* NULL between rounds; it owns what follows */
     struct node_notices *notices;
-    struct list asks;
-    size_t unanswered;
+    struct list reports; /* sorted by member, so that a problem has the same source in each round */
 };
 
-/* A request for one member's problems. */
-struct ask {
+/* One member's problems. */
+struct report {
     struct list link;
-    struct notifier *notifier;
     char member[RUN_NODE_CAP];
     struct buf list;
 };
@@ -202,9 +201,10 @@ static void add_short_failures(struct notifier *x)
     x->read_us = sink.now_us;
 }
 
-static void send_changes(struct notifier *x)
+static void send_changes(void *arg, const struct cluster_tally *tally)
 {
     AUTO_BUF struct buf text = BUF_INIT(TRIGGER_CHAT_TEXT_MAX);
+    struct notifier *x = arg;
     struct node *n = x->node;
     struct receiver r = read_receiver(n);
     const int64_t now_s = read_clock_s(n);
@@ -216,8 +216,8 @@ static void send_changes(struct notifier *x)
     }
     x->notices = node_notices_read(n, x->round);
     add_own_list(x, NODE_PROBLEMS_OWN, n->settings.node.name);
-    LIST_EACH (pos, &x->asks) {
-        const struct ask *a = LIST_ITEM(pos, struct ask, link);
+    LIST_EACH (pos, &x->reports) {
+        const struct report *a = LIST_ITEM(pos, struct report, link);
         node_notices_add_list(x->notices, a->member, buf_str(&a->list));
     }
     add_own_list(x, NODE_PROBLEMS_ALL, "");
@@ -238,7 +238,7 @@ static void send_changes(struct notifier *x)
 }
 
 /* Writes the list that stands in for a member's missing answer. */
-static void write_silence(struct ask *a)
+static void write_silence(struct report *a)
 {
     struct json_w w;
     const struct problem_sink sink = { problem_write, &w, 0 };
@@ -252,37 +252,38 @@ static void write_silence(struct ask *a)
     json_w_end(&w);
 }
 
-static void on_answer(void *arg, const struct peer_call_end *end)
+static void release_report(void *arg)
 {
-    struct ask *a = arg;
+    buf_release(&((struct report *)arg)->list);
+}
 
-    if (end->rc == 0) {
-        (void)buf_addstr(&a->list, end->text);
-    } else if (end->status == 0) {
+static bool write_problems_request(void *arg, const struct member *m, struct buf *body)
+{
+    (void)buf_adds(body, "{}");
+    return true;
+}
+
+/* A member without a complete list keeps its open problems. This node's own list reports the nodes
+ * that are missing. */
+static bool keep_report(void *arg, const struct cluster_reply *reply)
+{
+    struct notifier *x = arg;
+    struct report *a = base_alloc(x->round, sizeof *a, release_report);
+    struct list *next = x->reports.next;
+
+    (void)str_copy(a->member, sizeof a->member, str_of(reply->name));
+    buf_init(&a->list, QUERY_TEXT_MAX);
+    while (next != &x->reports &&
+           strcmp(LIST_ITEM(next, struct report, link)->member, a->member) < 0) {
+        next = next->next;
+    }
+    list_insert_before(next, &a->link);
+    if (reply->kind == CLUSTER_ANSWERED) {
+        (void)buf_addstr(&a->list, reply->text);
+    } else if (reply->kind == CLUSTER_SILENT && reply->status == 0) {
         write_silence(a);
     }
-    if (--a->notifier->unanswered == 0) {
-        send_changes(a->notifier);
-    }
-}
-
-static void release_ask(void *arg)
-{
-    buf_release(&((struct ask *)arg)->list);
-}
-
-static void ask_member(struct notifier *x, const struct member *m)
-{
-    AUTO_BUF struct buf body = BUF_INIT(2);
-    struct ask *a = base_alloc(x->round, sizeof *a, release_ask);
-
-    a->notifier = x;
-    memcpy(a->member, m->name, sizeof a->member);
-    buf_init(&a->list, QUERY_TEXT_MAX);
-    list_push_back(&x->asks, &a->link);
-    (void)buf_adds(&body, "{}");
-    x->unanswered++;
-    (void)peer_post(x->node, x->round, m->name, "/v1/peer/problems", &body, ASK_MS, on_answer, a);
+    return true;
 }
 
 static void on_minority_reported(void *arg, const char *failure, uint64_t retry_after_s)
@@ -354,6 +355,10 @@ static bool report_minority(struct notifier *x)
 
 static void begin_round(void *arg)
 {
+    static const struct cluster_question question = { "/v1/peer/problems", ASK_MS,
+                                                      .write_request = write_problems_request,
+                                                      .on_reply = keep_report,
+                                                      .on_done = send_changes };
     struct notifier *x = arg;
     const bool was_sender = x->was_sender;
 
@@ -374,17 +379,8 @@ static void begin_round(void *arg)
         return;
     }
     x->round = base_scope(&x->node->scope);
-    x->unanswered = 0;
-    list_init(&x->asks);
-    LIST_EACH (pos, member_list(x->node)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden) {
-            ask_member(x, m);
-        }
-    }
-    if (x->unanswered == 0) {
-        send_changes(x);
-    }
+    list_init(&x->reports);
+    cluster_ask_nodes(x->node, x->round, &question, x);
 }
 
 static void write_problem_if_room(void *arg, const struct problem *p)
