@@ -23,16 +23,32 @@ struct asking {
     size_t len, next, in_flight;
 };
 
-static void deliver_reply(struct asking *x, const struct cluster_reply *reply)
-{
-    const bool is_usable = x->question.on_reply == NULL || x->question.on_reply(x->arg, reply);
+static void on_response(void *arg, const struct peer_call_end *end);
 
+static void post_request(struct addressee *a, const struct buf *body)
+{
+    struct asking *x = a->asking;
+
+    x->in_flight++;
+    peer_post(x->node, scope_of(x), a->name, x->question.target, body, x->question.deadline_ms,
+              on_response, a);
+}
+
+static void deliver_reply(struct addressee *a, struct cluster_reply *reply)
+{
+    AUTO_BUF struct buf follow_up = BUF_INIT(PEER_MSG_MAX);
+    struct asking *x = a->asking;
+
+    reply->follow_up = reply->kind == CLUSTER_ANSWERED ? &follow_up : NULL;
+    const bool is_usable = x->question.on_reply == NULL || x->question.on_reply(x->arg, reply);
     if (reply->kind == CLUSTER_MISSING) {
         x->tally.missing += reply->counts;
-    } else if (reply->kind == CLUSTER_ANSWERED && is_usable) {
-        x->tally.answered++;
-    } else {
+    } else if (reply->kind == CLUSTER_SILENT || !is_usable) {
         x->tally.silent++;
+    } else if (follow_up.len != 0 || buf_error(&follow_up) != 0) {
+        post_request(a, &follow_up);
+    } else {
+        x->tally.answered++;
     }
 }
 
@@ -48,7 +64,7 @@ static void ask_next_nodes(struct asking *x);
 
 static void on_response(void *arg, const struct peer_call_end *end)
 {
-    const struct addressee *a = arg;
+    struct addressee *a = arg;
     struct asking *x = a->asking;
     const struct member *m = member_find(x->node, str_of(a->name));
     const bool is_alive = m != NULL && member_takes_requests(m);
@@ -60,7 +76,7 @@ static void on_response(void *arg, const struct peer_call_end *end)
     }
     reply.status = end->rc == -EREMOTEIO ? end->status : 0;
     x->in_flight--;
-    deliver_reply(x, &reply);
+    deliver_reply(a, &reply);
     ask_next_nodes(x);
 }
 
@@ -72,11 +88,10 @@ static void ask_node(struct addressee *a)
     const struct member *m = member_find(x->node, str_of(a->name));
 
     if (m == NULL || !member_takes_requests(m)) {
-        const struct cluster_reply reply = make_reply(a, CLUSTER_MISSING);
-        deliver_reply(x, &reply);
+        struct cluster_reply reply = make_reply(a, CLUSTER_MISSING);
+        deliver_reply(a, &reply);
     } else if (q->write_request(x->arg, m, &body)) {
-        x->in_flight++;
-        peer_post(x->node, scope_of(x), a->name, q->target, &body, q->deadline_ms, on_response, a);
+        post_request(a, &body);
     }
 }
 

@@ -23,6 +23,9 @@ struct cluster_reply {
     struct str text; /* ANSWERED: the answer */
     int status;      /* SILENT: the HTTP status if the member has refused the request; else 0 */
     bool counts;     /* MISSING: the node's replicas have not been replaced yet (uv_roster.h) */
+    /* ANSWERED: on_reply() may write another request here, such as for the next page. The member is
+     * then asked again, and only its last reply is tallied. */
+    struct buf *follow_up;
 };
 
 struct cluster_tally {
@@ -41,8 +44,8 @@ struct cluster_question {
     uint32_t only; /* the id of the only node to ask; 0: all other nodes */
     /* Writes the request for one member. Returns false to leave that member out. */
     bool (*write_request)(void *arg, const struct member *m, struct buf *body);
-    /* Is called once for each node; may be NULL. Returning false for an answer that cannot be used
-     * counts the member as silent. */
+    /* Is called once for each node, and for each follow-up; may be NULL. Returning false for an
+     * answer that cannot be used counts the member as silent. */
     bool (*on_reply)(void *arg, const struct cluster_reply *reply);
     void (*on_done)(void *arg, const struct cluster_tally *tally);
 };

@@ -6,10 +6,10 @@
  * The nodes read at different times, so a step can be missed although its parent's entry says that
  * it was started. A record is taken for lost only if a second round lacks it too.
  */
-#include "agent/cluster/uv_roster.h"
+#include "agent/cluster/uv_ask.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 
-enum { RESPONSE_MS = 3000, PAGE_BYTES = 128 * 1024, REQUEST_MAX = 128 };
+enum { RESPONSE_MS = 3000, PAGE_BYTES = 128 * 1024 };
 _Static_assert((int)PIPELINE_STEPS_MAX == (int)JOB_STORE_STEPS_MAX, "the store reads a whole view");
 
 struct reading {
@@ -17,14 +17,7 @@ struct reading {
     struct node *node;
     pipelines_view_fn *fn;
     void *arg;
-    size_t pending;
     size_t former_len; /* view.len after the round before; SIZE_MAX in the first round */
-};
-
-struct asking {
-    struct reading *reading;
-    uint32_t id;
-    char name[RUN_NODE_CAP];
 };
 
 static void add_run_to_view(struct reading *x, const struct run *run, uint32_t from)
@@ -36,10 +29,12 @@ static void add_run_to_view(struct reading *x, const struct run *run, uint32_t f
 
 static void read_stored_steps(struct reading *x);
 
-static void finish_or_repeat_step_query(struct reading *x)
+static void finish_or_repeat_step_query(void *arg, const struct cluster_tally *tally)
 {
+    struct reading *x = arg;
     struct pipeline_view *v = &x->view;
 
+    v->is_exhaustive = v->is_exhaustive && cluster_have_all_answered(tally);
     pipeline_compute_state(v);
     if (v->lacks_step && v->is_exhaustive && v->len != x->former_len) {
         x->former_len = v->len;
@@ -49,68 +44,50 @@ static void finish_or_repeat_step_query(struct reading *x)
     }
 }
 
-static void ask_member_for_steps(struct asking *a, uint64_t first);
-
-static void on_member_steps_received(void *arg, const struct peer_call_end *end)
+static void write_page_request(const struct reading *x, uint64_t first, struct buf *body)
 {
-    struct asking *a = arg;
-    struct reading *x = a->reading;
-    AUTO_JSON struct json_doc *doc = NULL;
-    bool is_good = end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0;
-    const struct json *page = is_good ? json_root(doc) : NULL;
-    struct run run;
-
-    for (const struct json *v = json_first(page, "runs"); is_good && v != NULL; v = v->next) {
-        is_good = run_from_json(v, &run, NULL) == 0 && ulid_eq(run_get_pipeline(&run), x->view.id);
-        if (is_good) {
-            add_run_to_view(x, &run, a->id);
-        }
-    }
-    x->view.is_exhaustive = x->view.is_exhaustive && is_good;
-    x->view.is_over_limit = x->view.is_over_limit || json_flag(page, "over_limit");
-    if (is_good && json_count(page, "next") != 0) {
-        ask_member_for_steps(a, json_count(page, "next"));
-    } else if (--x->pending == 0) {
-        finish_or_repeat_step_query(x);
-    }
-}
-
-static void ask_member_for_steps(struct asking *a, uint64_t first)
-{
-    AUTO_BUF struct buf body = BUF_INIT(REQUEST_MAX);
     struct json_w w;
 
-    json_w_begin(&w, &body);
-    json_kv_ulid(&w, "root", a->reading->view.id);
+    json_w_begin(&w, body);
+    json_kv_ulid(&w, "root", x->view.id);
     json_kv_u64(&w, "first", first);
     json_w_end(&w);
-    peer_post(a->reading->node, scope_of(a), a->name, "/v1/peer/steps", &body, RESPONSE_MS,
-              on_member_steps_received, a);
 }
 
-static void ask_members_for_steps(struct reading *x)
+static bool write_first_page_request(void *arg, const struct member *m, struct buf *body)
 {
-    struct roster_absent absent;
-
-    for (size_t pos = 0; roster_next_absent_node(x->node, &pos, &absent);) {
-        x->view.is_exhaustive = x->view.is_exhaustive && !absent.counts;
-    }
-    LIST_EACH (pos, member_list(x->node)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (member_takes_requests(m)) {
-            struct asking *a = base_alloc(scope_of(x), sizeof *a, NULL);
-            *a = (struct asking){ .reading = x, .id = m->id };
-            memcpy(a->name, m->name, sizeof a->name);
-            x->pending++;
-            ask_member_for_steps(a, 0);
-        } else if (m->hidden && roster_is_valid_replica_node(x->node, m->id)) {
-            x->view.is_exhaustive = false;
-        }
-    }
-    if (x->pending == 0) {
-        finish_or_repeat_step_query(x);
-    }
+    write_page_request(arg, 0, body);
+    return true;
 }
+
+static bool add_page_to_view(void *arg, const struct cluster_reply *reply)
+{
+    struct reading *x = arg;
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct run run;
+
+    if (reply->kind != CLUSTER_ANSWERED ||
+        json_parse(reply->text.p, reply->text.n, NULL, &doc, NULL) != 0) {
+        return false;
+    }
+    const struct json *page = json_root(doc);
+    x->view.is_over_limit = x->view.is_over_limit || json_flag(page, "over_limit");
+    for (const struct json *v = json_first(page, "runs"); v != NULL; v = v->next) {
+        if (run_from_json(v, &run, NULL) != 0 || !ulid_eq(run_get_pipeline(&run), x->view.id)) {
+            return false;
+        }
+        add_run_to_view(x, &run, reply->id);
+    }
+    if (json_count(page, "next") != 0) {
+        write_page_request(x, json_count(page, "next"), reply->follow_up);
+    }
+    return true;
+}
+
+static const struct cluster_question steps_question = { "/v1/peer/steps", RESPONSE_MS,
+                                                        .write_request = write_first_page_request,
+                                                        .on_reply = add_page_to_view,
+                                                        .on_done = finish_or_repeat_step_query };
 
 static void on_stored_steps_read(void *arg, int status, const struct run *runs, size_t len,
                                  bool more)
@@ -131,7 +108,7 @@ static void on_stored_steps_read(void *arg, int status, const struct run *runs, 
     if (is_local && !x->view.lacks_step) {
         x->fn(x->arg, &x->view);
     } else {
-        ask_members_for_steps(x);
+        cluster_ask_nodes(x->node, scope_of(x), &steps_question, x);
     }
 }
 

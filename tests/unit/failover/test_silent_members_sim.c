@@ -1,6 +1,7 @@
 /* A member's silence is not taken for "no", on whole nodes (tests/lib/virtual_script.h). */
 #include <string.h>
 
+#include "agent/cluster/uv_ask.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "agent/runs/uv_delete.h"
 #include "agent/runs/uv_runs.h"
@@ -75,6 +76,54 @@ static enum answer_code delete_run(size_t host, struct ulid id)
 static struct ulid mistype_id(struct ulid id)
 {
     return ulid_plus(id, 1000);
+}
+
+/* ---- asking the members ---- */
+
+enum { PAGES = 3 };
+
+static struct {
+    unsigned pages[SCRIPT_HOSTS];
+    struct cluster_tally tally;
+} asked;
+
+static bool write_request(void *arg, const struct member *m, struct buf *body)
+{
+    return buf_adds(body, "{\"job\":\"job\"}") == 0;
+}
+
+/* Asks for further pages, of which n2 answers none. */
+static bool ask_for_next_page(void *arg, const struct cluster_reply *reply)
+{
+    if (reply->kind == CLUSTER_ANSWERED && ++asked.pages[script_host_of(reply->id)] < PAGES) {
+        (void)write_request(arg, NULL, reply->follow_up);
+        script_intercept(0, 2, "hold", asked.pages[2] != 0 ? VIRTUAL_RESET : VIRTUAL_DELIVERED);
+    }
+    return true;
+}
+
+static void keep_tally(void *arg, const struct cluster_tally *tally)
+{
+    asked.tally = *tally;
+    last.came = true;
+}
+
+SCENARIO(a_member_has_answered_only_when_its_last_page_has_come)
+{
+    const struct cluster_question question = { "/v1/peer/hold", 1000,
+                                               .write_request = write_request,
+                                               .on_reply = ask_for_next_page,
+                                               .on_done = keep_tally };
+
+    begin_cluster(3, 2, "");
+    struct node *n = begin_request(0);
+    cluster_ask_nodes(n, &n->scope, &question, NULL);
+    SCRIPT_AWAIT(last.came);
+    assert_int_equal(asked.pages[1], PAGES);
+    assert_int_equal(asked.pages[2], 1);
+    assert_int_equal(asked.tally.answered, 1);
+    assert_int_equal(asked.tally.silent, 1);
+    virtual_cluster_stop();
 }
 
 /* ---- reading a run ---- */
