@@ -2,9 +2,12 @@
  * results. A command to this node takes the same form. uv_control.c carries commands out. */
 #include <stdio.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 
 enum { IN_FLIGHT_MAX = 16, COMMAND_MAX = 2048, WAKE_MS = 3000, RESPONSE_MS = 30 * 1000 };
+/* Time for the runs of a member that has gone to fail over, including the wait for its restart. */
+enum { FAILOVER_MS = 20 * 1000 };
 
 static const char *const verbs[PIPELINES_VERBS] = {
     "wake", "cancel", "retry", "cancel_step", "retry_step", "reopen_step", "cancel_submitted",
@@ -183,6 +186,17 @@ void pipelines_add_command(struct pipelines_commands *all, uint32_t to,
     list_push_back(&all->waiting, &s->link);
 }
 
+/* May a member that takes no requests still own runs? Then a command to it fails, and is repeated
+ * until the member is back or its runs have new owners. Waiting for a dead member itself would keep
+ * every cancelled pipeline from ending. */
+static bool may_absent_member_own_runs(const struct node *n, const struct member *m)
+{
+    const uint64_t since_ms = m->alive ? m->unfit_ms + FITNESS_FAILOVER_MS : m->gone_ms;
+
+    return roster_is_valid_replica_node(n, m->id) &&
+           ((m->alive && m->unfit_ms == 0) || loop_now_ms(n->loop) < since_ms + FAILOVER_MS);
+}
+
 void pipelines_queue_child_run_cancels(struct pipelines_commands *all,
                                        const struct pipeline_view *v)
 {
@@ -196,7 +210,7 @@ void pipelines_queue_child_run_cancels(struct pipelines_commands *all,
         pipelines_add_command(all, all->node->id32, &command);
         LIST_EACH (pos, member_list(all->node)) {
             const struct member *m = LIST_ITEM(pos, struct member, link);
-            if (member_takes_requests(m)) {
+            if (member_takes_requests(m) || may_absent_member_own_runs(all->node, m)) {
                 pipelines_add_command(all, m->id, &command);
             }
         }

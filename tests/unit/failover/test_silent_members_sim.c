@@ -5,6 +5,7 @@
 #include "agent/runs/replicas/uv_replication.h"
 #include "agent/runs/uv_delete.h"
 #include "agent/runs/uv_runs.h"
+#include "agent/triggers/uv_pipelines.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
@@ -293,5 +294,64 @@ SCENARIO(a_step_is_not_deleted_while_the_owner_of_its_root_is_silent)
     script_pass(2);
     delete_replica(root);
     delete_beside_silent_members(step);
+    virtual_cluster_stop();
+}
+
+/* ---- cancelling a pipeline ---- */
+
+static bool has_pipeline_ended(struct ulid root)
+{
+    const struct run run = script_record(0, root);
+
+    return run_find_pipeline_entry(&run)->state != RUN_OUTBOX_WAITING;
+}
+
+/* Starts a pipeline on n0, whose root has submitted a run at n2. That run executes on n1. */
+static struct ulid start_pipeline_with_child(struct ulid *ret_child)
+{
+    begin_cluster(3, 3, ONLY_ON("n0"));
+    script_apply_named(0, "step", ONLY_ON("n0") AFTER_JOB);
+    script_apply_named(0, "child", ONLY_ON("n1"));
+    const struct ulid root = script_accept(0, "").id;
+    script_pass(2);
+    const struct runs_submit_args args = { .job = STR("child"),
+                                           .cause = { .run = root, .job = STR("job") } };
+    runs_submit(begin_request(2), &args, on_record, NULL);
+    assert_int_equal(await_answer(), ANSWER_OK);
+    *ret_child = last.id;
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    (void)start_next_step();
+    return root;
+}
+
+SCENARIO(a_pipelines_cancel_reaches_a_submitted_run_that_is_about_to_fail_over)
+{
+    struct ulid child;
+    const struct ulid root = start_pipeline_with_child(&child);
+
+    virtual_node_leave(&virtual_hosts[2]);
+    SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[0], &virtual_hosts[2]));
+    assert_int_equal(script_record(0, child).epoch, 1);
+    pipelines_cancel(begin_request(0), CALLER_NODE, root, on_text, NULL);
+    assert_int_equal(await_answer(), ANSWER_OK);
+    SCRIPT_AWAIT(script_record(0, child).state == RUN_CANCELLED);
+    SCRIPT_AWAIT(has_pipeline_ended(root));
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_pipelines_cancel_reaches_a_submitted_run_of_a_member_that_was_hidden)
+{
+    struct ulid child;
+    const struct ulid root = start_pipeline_with_child(&child);
+
+    script_intercept(0, 2, NULL, VIRTUAL_TLS_REFUSED);
+    (void)read_run(0, mistype_id(root));
+    assert_true(member_find(virtual_hosts[0].node, STR("n2"))->hidden);
+    pipelines_cancel(begin_request(0), CALLER_NODE, root, on_text, NULL);
+    assert_int_equal(await_answer(), ANSWER_OK);
+    script_pass(10);
+    script_intercept(0, 2, NULL, VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(script_record(2, child).state == RUN_CANCELLED);
+    SCRIPT_AWAIT(has_pipeline_ended(root));
     virtual_cluster_stop();
 }
