@@ -9,7 +9,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_merge.h"
-#include "common/loop/http_client.h"
+#include "agent/cluster/uv_ask.h"
 #include "common/mem.h"
 
 /* How long to wait for the members' responses: ASK_MS for a plain read, and COUNT_MS for a change
@@ -32,10 +32,9 @@ struct part {
 
 struct scatter {
     struct api_call *call;
-    /* For api_get_from_all(), else NULL. The target is valid only while the requests are made. */
-    const char *target;
-    api_merged_fn *on_merged;
-    size_t n, left;
+    char target[HTTP1_TARGET_MAX + 1]; /* "" if it is too long */
+    api_merged_fn *on_merged;          /* for api_get_from_all(), else NULL */
+    size_t n;
     struct part parts[];
 };
 
@@ -47,8 +46,9 @@ static void scatter_release(void *arg)
     }
 }
 
-static void scatter_send(struct scatter *s)
+static void scatter_send(void *arg, const struct cluster_tally *tally)
 {
+    struct scatter *s = arg;
     struct api_call *c = s->call;
     struct api_part *parts = mem_calloc(s->n, sizeof(*parts));
     struct json_doc **docs = mem_calloc(s->n, sizeof(struct json_doc *));
@@ -86,44 +86,44 @@ static void scatter_send(struct scatter *s)
     buf_release(&out);
 }
 
-static void part_data(void *arg, struct http_call *up, struct str data)
+static struct part *find_part(struct scatter *s, const char *node)
 {
-    struct part *p = arg;
-    (void)buf_addstr(&p->text, data);
-}
-
-static void part_done(void *arg, struct http_call *up, int rc, int status, const char *why)
-{
-    struct part *p = arg;
-    struct scatter *s = p->scatter;
-    p->whole = rc == 0 && status == 200 && buf_error(&p->text) == 0;
-    p->older = rc == 0 && status == 400;
-    if (--s->left == 0) {
-        scatter_send(s);
+    for (size_t i = 0; i < s->n; i++) {
+        if (strcmp(s->parts[i].node, node) == 0) {
+            return &s->parts[i];
+        }
     }
+    return NULL;
 }
 
-static void part_ask(struct part *p)
+static bool keep_response(void *arg, const struct cluster_reply *reply)
 {
-    struct scatter *s = p->scatter;
+    struct part *p = find_part(arg, reply->name);
+
+    if (reply->kind != CLUSTER_MISSING) {
+        p->whole = reply->kind == CLUSTER_ANSWERED && buf_addstr(&p->text, reply->text) == 0;
+        p->older = reply->status == 400;
+    }
+    return true;
+}
+
+static struct http_call *create_member_call(void *arg, const struct member *m,
+                                            const struct http_call_events *events)
+{
+    struct scatter *s = arg;
     struct api_call *c = s->call;
-    const struct http_call_events events = {
-        .on_data = part_data, .on_done = part_done, .arg = p, .scope = c->scope
-    };
-    char target[HTTP1_TARGET_MAX + 1];
+    const struct part *p = find_part(s, m->name);
     struct http_target to;
     char token[1024];
-    if (!peer_find_address(c->api->node, str_of(p->node), &to) ||
-        str_copy(target, sizeof(target), s->target != NULL ? str_of(s->target) : c->head->target) !=
-            0 ||
-        target[0] != '/') {
-        return;
+    if (p == NULL || !p->wanted || p->whole || s->target[0] != '/' ||
+        !peer_find_address(c->api->node, str_of(m->name), &to)) {
+        return NULL;
     }
     struct http_call *up =
         http_call_new(peer_get_stream_client(c->api->node), &to,
-                      s->target != NULL ? "GET" : c->route->method, target, PART_MAX, &events);
+                      s->on_merged != NULL ? "GET" : c->route->method, s->target, PART_MAX, events);
     if (up == NULL) {
-        return;
+        return NULL;
     }
     struct str auth = http1_header(c->head, "Authorization");
     if (auth.p != NULL && str_copy(token, sizeof(token), auth) == 0) {
@@ -135,8 +135,7 @@ static void part_ask(struct part *p)
     (void)api_query_flag(c->head->query, "counts", &counts, NULL);
     const bool slow = counts || strcmp(c->route->method, "GET") != 0;
     http_call_deadline(up, c->route->wait_ms != 0 ? c->route->wait_ms : slow ? COUNT_MS : ASK_MS);
-    http_call_send(up);
-    s->left++;
+    return up;
 }
 
 /* Returns true if the query's `node` parameter selects a node other than `name`. Only routes with
@@ -150,7 +149,7 @@ static bool selects_another(const struct api_call *c, const char *name)
            strcmp(node, name) != 0;
 }
 
-/* Sends the request to the member. With API_MERGE_ALL, a change does not reach a member that is
+/* Decides whether the member is asked. With API_MERGE_ALL, a change does not reach a member that is
  * down, so that member is reported as missed. */
 static void fill_asking(struct part *p, const struct member *m)
 {
@@ -165,9 +164,6 @@ static void fill_asking(struct part *p, const struct member *m)
         p->wanted = m->alive && m->port != 0 && !m->foreign && (!m->hidden || c->caller.tenant);
     }
     p->state = m->alive ? "unreachable" : gossip_state_name(m->state);
-    if (p->wanted && m->alive && !m->hidden) {
-        part_ask(p);
-    }
 }
 
 /* Fills in the member's status from the shared table, instead of asking the member for it. */
@@ -236,18 +232,14 @@ static void absent_add(struct scatter *s)
  * still remembers has an entry already. */
 static void missing_add(struct scatter *s)
 {
-    const size_t known = s->n;
     struct roster_absent absent;
 
     for (size_t pos = 0; roster_next_absent_node(s->call->api->node, &pos, &absent);) {
         if (!is_lacking(s->call, &absent)) {
             continue;
         }
-        size_t at = 0;
-        while (at < known && strcmp(s->parts[at].node, absent.name) != 0) {
-            at++;
-        }
-        struct part *p = at < known ? &s->parts[at] : part_add(s, absent.name);
+        struct part *p = find_part(s, absent.name);
+        p = p != NULL ? p : part_add(s, absent.name);
         p->wanted = p->missing = true;
     }
 }
@@ -256,7 +248,10 @@ static void scatter_fill(struct api_call *c, struct str own,
                          void (*fill)(struct part *p, const struct member *m), const char *target,
                          api_merged_fn *on_merged)
 {
-    const struct node *n = c->api->node;
+    static const struct cluster_question question = { .create_call = create_member_call,
+                                                      .on_reply = keep_response,
+                                                      .on_done = scatter_send };
+    struct node *n = c->api->node;
     size_t members = member_count(n) + absent_count(c);
     struct scatter *s =
         api_state_new(c, sizeof(*s) + (members + 1) * sizeof(s->parts[0]), scatter_release);
@@ -264,7 +259,7 @@ static void scatter_fill(struct api_call *c, struct str own,
         return;
     }
     s->call = c;
-    s->target = target;
+    (void)str_copy(s->target, sizeof s->target, target != NULL ? str_of(target) : c->head->target);
     s->on_merged = on_merged;
     struct part *self = part_add(s, n->settings.node.name);
     self->whole = buf_addstr(&self->text, own) == 0;
@@ -286,8 +281,10 @@ static void scatter_fill(struct api_call *c, struct str own,
     } else {
         missing_add(s);
     }
-    if (s->left == 0) {
-        scatter_send(s);
+    if (fill == fill_asking && member_count(n) != 0) {
+        cluster_ask_nodes(n, c->scope, &question, s);
+    } else {
+        scatter_send(s, NULL);
     }
 }
 

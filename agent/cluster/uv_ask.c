@@ -11,6 +11,7 @@ enum { AT_ONCE = 64 };
 struct addressee {
     struct asking *asking;
     char name[RUN_NODE_CAP];
+    struct buf *text; /* the response to a request from create_call() */
 };
 
 struct asking {
@@ -80,6 +81,43 @@ static void on_response(void *arg, const struct peer_call_end *end)
     ask_next_nodes(x);
 }
 
+static void release_text(void *text)
+{
+    buf_release(text);
+}
+
+static void on_call_data(void *arg, struct http_call *call, struct str data)
+{
+    (void)buf_addstr(((struct addressee *)arg)->text, data);
+}
+
+static void on_call_done(void *arg, struct http_call *call, int rc, int status, const char *why)
+{
+    struct buf *text = ((struct addressee *)arg)->text;
+
+    if (rc == 0) {
+        rc = status != 200 ? -EREMOTEIO : buf_error(text);
+    }
+    on_response(arg, &(struct peer_call_end){ rc, status, .text = buf_str(text) });
+    buf_release(text);
+}
+
+static void send_own_call(struct addressee *a, const struct member *m)
+{
+    struct asking *x = a->asking;
+    const struct http_call_events events = {
+        .on_data = on_call_data, .on_done = on_call_done, .arg = a, .scope = scope_of(x)
+    };
+    struct http_call *call = x->question.create_call(x->arg, m, &events);
+
+    if (call != NULL) {
+        a->text = base_alloc(scope_of(x), sizeof *a->text, release_text);
+        buf_init(a->text, SIZE_MAX / 2); /* the call has the limit */
+        x->in_flight++;
+        http_call_send(call);
+    }
+}
+
 static void ask_node(struct addressee *a)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
@@ -90,6 +128,8 @@ static void ask_node(struct addressee *a)
     if (m == NULL || !member_takes_requests(m)) {
         struct cluster_reply reply = make_reply(a, CLUSTER_MISSING);
         deliver_reply(a, &reply);
+    } else if (q->create_call != NULL) {
+        send_own_call(a, m);
     } else if (q->write_request(x->arg, m, &body)) {
         post_request(a, &body);
     }
@@ -97,7 +137,9 @@ static void ask_node(struct addressee *a)
 
 static void ask_next_nodes(struct asking *x)
 {
-    while (x->next < x->len && x->in_flight < AT_ONCE && !scope_ended(scope_of(x))) {
+    const size_t at_once = x->question.create_call != NULL ? SIZE_MAX : AT_ONCE;
+
+    while (x->next < x->len && x->in_flight < at_once && !scope_ended(scope_of(x))) {
         ask_node(&x->nodes[x->next++]);
     }
     if (x->in_flight == 0 && !scope_ended(scope_of(x))) {

@@ -48,6 +48,12 @@ struct cluster_question {
      * answer that cannot be used counts the member as silent. */
     bool (*on_reply)(void *arg, const struct cluster_reply *reply);
     void (*on_done)(void *arg, const struct cluster_tally *tally);
+    /* For a request with its own method, headers and limits, instead of `target`, `deadline_ms`
+     * and write_request(). Returns the unsent call, or NULL to leave that member out. Such requests
+     * are all sent at once, have no follow-ups, and their failure puts no member under suspicion.
+     */
+    struct http_call *(*create_call)(void *arg, const struct member *m,
+                                     const struct http_call_events *events);
 };
 
 /* Copies *q. All its functions are called from the loop, unless the scope ends first. */

@@ -907,6 +907,18 @@ bool peer_find_address(const struct node *node, struct str name, struct http_tar
     return str_eqs(name, "other") && n->peer_port != 0;
 }
 
+struct peer_call *peer_post(struct node *node, struct scope *scope, const char *peer,
+                            const char *target, const struct buf *body, uint64_t deadline_ms,
+                            peer_call_fn *fn, void *arg)
+{
+    abort(); /* the API makes its own calls to members */
+}
+
+uint32_t cluster_hash_node_name(struct str name)
+{
+    return 1;
+}
+
 struct http_client *peer_get_stream_client(struct node *node)
 {
     struct paper *n = paper_of(node);

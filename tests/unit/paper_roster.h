@@ -31,6 +31,11 @@ const char *roster_describe_identity_problem(enum roster_doubt doubt)
     return "";
 }
 
+bool roster_is_valid_replica_node(const struct node *node, uint32_t id)
+{
+    return true;
+}
+
 bool roster_next_absent_node(const struct node *node, size_t *pos, struct roster_absent *ret)
 {
     return false;

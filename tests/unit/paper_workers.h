@@ -11,7 +11,9 @@ static bool paper_worker_stopped;
 
 const struct member *member_find(const struct node *n, struct str name)
 {
-    return NULL;
+    const bool is_other = member_count(n) != 0 && str_eqs(name, "other");
+
+    return is_other ? LIST_ITEM(member_list(n)->next, struct member, link) : NULL;
 }
 
 const struct member *member_find_live_by_id(const struct node *n, uint32_t id)
