@@ -277,9 +277,6 @@ void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, runs_l
 /* Returns the error for a result without a run. `what` names the run, such as "run's batch". */
 struct answer_error runs_describe_unfound_run(const struct node *n, const char *what,
                                               const char *name);
-/* Like runs_locate_run(), but ignores this node's record. */
-void runs_locate_run_at_members(struct node *n, struct scope *scope, struct ulid id,
-                                runs_locate_fn *fn, void *arg);
 /* Like runs_locate_run(), for a repeated request that will get this run as its response. If fn gets
  * a name but no run, the run is still being accepted and may yet be refused, or a live member is
  * silent. Missing nodes are taken not to have the run. */

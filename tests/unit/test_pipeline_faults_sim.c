@@ -1,7 +1,7 @@
 /* The rare ways of pipelines, on whole nodes (tests/lib/virtual_script.h). */
 #include <string.h>
 
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "agent/triggers/uv_pipelines.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
@@ -198,7 +198,7 @@ SCENARIO(a_step_that_reached_no_replica_does_not_run_beside_its_replacement)
     assert_int_equal(await_end(1, root), RUN_SUCCEEDED);
     const unsigned starts = script_seen.starts;
     virtual_node_start(&virtual_hosts[0]);
-    script_pass(2ULL * RUNS_ASK_MS / 1000);
+    script_pass(2ULL * CONTACT_ASK_MS / 1000);
     assert_int_equal(script_seen.starts, starts);
     assert_int_equal(read_state(1, root), RUN_SUCCEEDED);
     virtual_cluster_stop();
@@ -289,7 +289,7 @@ SCENARIO(the_output_of_a_root_is_sent_once_however_long_its_step_runs)
     virtual_program = write_much;
     virtual_sent = count_upload;
     (void)start_step();
-    script_pass(3ULL * RUNS_ASK_MS / 1000);
+    script_pass(3ULL * CONTACT_ASK_MS / 1000);
     assert_int_equal(uploads, 1);
     virtual_cluster_stop();
 }

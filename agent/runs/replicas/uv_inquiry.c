@@ -162,10 +162,12 @@ static void on_attempts_listed(void *arg, const struct cluster_tally *tally)
  * run that a peer is executing. */
 void runs_ask_for_lost_placements(struct node *n, uint32_t only)
 {
-    const struct cluster_question question = {
-        "/v1/peer/check",       ATTEMPTS_MS,       only,
-        write_attempts_request, read_attempt_list, on_attempts_listed
-    };
+    const struct cluster_question question = { "/v1/peer/check",
+                                               ATTEMPTS_MS,
+                                               only,
+                                               .write_request = write_attempts_request,
+                                               .on_reply = read_attempt_list,
+                                               .on_done = on_attempts_listed };
 
     if (n->replicas->lost_placements.are_possible && n->ready && member_count(n) != 0) {
         n->replicas->lost_placements.lacks_answer &= only != 0;

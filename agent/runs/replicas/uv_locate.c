@@ -184,12 +184,6 @@ void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, runs_l
     read_local_record(create_search(n, scope, id, fn, arg));
 }
 
-void runs_locate_run_at_members(struct node *n, struct scope *scope, struct ulid id,
-                                runs_locate_fn *fn, void *arg)
-{
-    query_all_members(create_search(n, scope, id, fn, arg));
-}
-
 /* ---- has the run of a repeated idempotency key been accepted? ---- */
 
 struct settling {

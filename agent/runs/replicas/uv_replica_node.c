@@ -253,10 +253,15 @@ struct where {
     struct ulid id;
 };
 
-static void respond_with_run_location(struct where *x, const char *have, const struct run *run)
+static void respond_with_run_location(struct where *x, int status, const char *have,
+                                      const struct run *run)
 {
     struct json_w w;
 
+    if (status != 0 && status != -ENOENT) {
+        query_refuse(x->query, ANSWER_INTERNAL, "the store cannot be read: %s", err_name(status));
+        return;
+    }
     json_w_begin(&w, &x->query->text);
     json_kv_u64(&w, "v", 1);
     json_kv_cstr(&w, "have", have);
@@ -271,7 +276,7 @@ static void respond_with_run_location(struct where *x, const char *have, const s
 static void on_tombstone_read_for_location(void *arg, int status, const struct run *tombstone,
                                            const struct job *spec)
 {
-    respond_with_run_location(arg, "none", tombstone);
+    respond_with_run_location(arg, status, "none", tombstone);
 }
 
 static void on_record_read_for_location(void *arg, int status, const struct run *run, bool own)
@@ -279,12 +284,12 @@ static void on_record_read_for_location(void *arg, int status, const struct run 
     struct where *x = arg;
 
     if (runs_is_acceptance_pending(x->node, x->id) || runs_claim_is_pending(x->node, x->id)) {
-        respond_with_run_location(x, RUNS_ACCEPTING, NULL);
+        respond_with_run_location(x, 0, RUNS_ACCEPTING, NULL);
     } else if (status == -ENOENT) {
         base_asked(job_store_get_tombstone(x->node->store, scope_of(x), x->id,
                                            on_tombstone_read_for_location, x));
     } else {
-        respond_with_run_location(x, status != 0 ? "none" : own ? "run" : "copy", run);
+        respond_with_run_location(x, status, own ? "run" : "copy", run);
     }
 }
 

@@ -2,7 +2,7 @@
 #include <string.h>
 
 #include "agent/cluster/uv_ask.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "agent/runs/uv_delete.h"
 #include "agent/runs/uv_runs.h"
 #include "agent/triggers/uv_pipelines.h"
@@ -248,7 +248,7 @@ static void delete_beside_silent_members(struct ulid id)
 static void delete_replica(struct ulid id)
 {
     script_intercept(0, 1, "replicate", VIRTUAL_RESET);
-    runs_failover_delete_replica(begin_request(1), id);
+    runs_delete_replica(begin_request(1), id);
     SCRIPT_AWAIT(script_record(1, id).epoch == 0);
 }
 
