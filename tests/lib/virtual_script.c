@@ -168,6 +168,10 @@ void script_replace_disk(size_t host)
     SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[host]));
 }
 
+static void on_taken_over(void *arg, bool is_adopted)
+{
+}
+
 void script_begin_take_over(size_t host, struct ulid id)
 {
     const struct run run = script_record(host, id);
@@ -179,7 +183,11 @@ void script_begin_take_over(size_t host, struct ulid id)
     }
     (void)virtual_be(&virtual_hosts[host]);
     struct node *n = virtual_hosts[host].node;
-    runs_judge_replicas(n, &n->scope, &run, 1, RUNS_JUDGE_CANCEL, NULL, NULL);
+    const struct inquiry question = inquiry_make_question(&run);
+    const struct ownership_facts facts = { OWNERSHIP_OWNER_GONE, ownership_get_stage(&run),
+                                           .answers.were_asked = true, .may_take_over = true,
+                                           .is_successor = true };
+    (void)runs_adopt_run(n, &question, &facts, on_taken_over, NULL);
     (void)virtual_be(was);
 }
 

@@ -386,6 +386,42 @@ SCENARIO(a_cancel_at_the_successor_during_a_failover_holds)
     assert_int_equal(cancel_during_failovers(1), 0);
 }
 
+SCENARIO(a_replica_node_that_wakes_as_the_owner_dies_does_not_revive_a_cancelled_run)
+{
+    struct script_answer cancel;
+
+    begin_cluster(3, 2, "");
+    const struct run run = script_accept_delayed(0, 30);
+    const size_t frozen = script_host_of(run.replica_nodes[0]);
+    const size_t other = 3 - frozen;
+    virtual_hosts[frozen].hung_until_us = virtual_now_us() + 40 * UINT64_C(1000000);
+    script_intercept(0, frozen, "replicate", VIRTUAL_RESET);
+    SCRIPT_AWAIT(script_record(other, run.id).epoch == 1);
+    script_cancel(0, run.id, &cancel);
+    SCRIPT_AWAIT(script_record(other, run.id).state == RUN_CANCELLED);
+    SCRIPT_AWAIT(virtual_now_us() >= virtual_hosts[frozen].hung_until_us);
+    script_power_off(0);
+    script_intercept(frozen, other, "replicate", VIRTUAL_HELD); /* or the refusal races the start */
+    SCRIPT_AWAIT(script_record(frozen, run.id).state == RUN_CANCELLED || script_seen.starts != 0);
+    assert_int_equal(script_seen.starts, 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_leave_does_not_wait_for_a_successor_that_has_died)
+{
+    begin_cluster(3, 3, "");
+    const struct run run = script_accept_delayed(0, 3600);
+    const size_t first = script_host_of(run.replica_nodes[0]);
+    script_intercept(0, first, "adopt", VIRTUAL_HELD);
+    virtual_node_hand_over(&virtual_hosts[0]);
+    SCRIPT_AWAIT(script_seen.requests != 0);
+    virtual_hosts[first].hung_until_us = virtual_now_us() + 25 * UINT64_C(1000000);
+    script_pass(20);
+    assert_true(script_owns_run(3 - first, run.id));
+    script_pass(5);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_stale_replica_of_a_later_epoch_does_not_revive_a_cancelled_run)
 {
     struct script_answer cancel;

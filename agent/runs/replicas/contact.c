@@ -34,8 +34,7 @@ bool contact_may_node_be_restarting(const struct contact *c, uint64_t now_ms)
 }
 
 enum ownership_owner contact_classify_owner(const struct contact *c,
-                                            const struct contact_observer *o, bool has_attempt,
-                                            bool is_in_roster)
+                                            const struct contact_observer *o, bool has_attempt)
 {
     const uint64_t away_ms = o->now_ms - (c->gone_ms != 0 ? c->gone_ms : o->started_ms);
 
@@ -50,11 +49,7 @@ enum ownership_owner contact_classify_owner(const struct contact *c,
     if (c->state < CONTACT_HIDDEN && (away_ms > o->retention_ms || away_ms > CONTACT_GIVE_UP_MS)) {
         return OWNERSHIP_OWNER_GIVEN_UP;
     }
-    const bool was_in_contact = c->reported_ms != 0 || c->heard_ms != 0;
-    return is_in_roster && was_in_contact && c->state != CONTACT_UNKNOWN &&
-                   contact_get_failure_time_ms(c) >= o->active_ms
-               ? OWNERSHIP_OWNER_JUST_GONE
-               : OWNERSHIP_OWNER_GONE;
+    return OWNERSHIP_OWNER_GONE;
 }
 
 bool contact_is_replica_expired(const struct contact *c, const struct contact_observer *o,

@@ -1,7 +1,7 @@
 /*
  * contact - what a node concludes about another node from gossip and from that node's messages:
- * whether it keeps its runs, how current their replicas are, and how long it has been silent. Pure;
- * uv_contacts.c keeps the state. Times are those of the loop, and 0 means never.
+ * whether it keeps its runs, whether their replicas have expired, and how long it has been silent.
+ * Pure; uv_contacts.c keeps the state. Times are those of the loop, and 0 means never.
  */
 #ifndef AGENT_RUNS_REPLICAS_CONTACT_H
 #define AGENT_RUNS_REPLICAS_CONTACT_H
@@ -43,7 +43,6 @@ struct contact {
 /* This node, as far as the functions below depend on it. */
 struct contact_observer {
     uint64_t now_ms, started_ms;
-    uint64_t active_ms; /* since when this node is in its present state */
     uint64_t retention_ms;
 };
 
@@ -57,10 +56,9 @@ bool contact_has_node_returned(const struct contact *c, uint64_t now_ms);
 /* That, or the node has just announced its stop. */
 bool contact_may_node_be_restarting(const struct contact *c, uint64_t now_ms);
 /* Classifies the node as the owner of an unfinished run. has_attempt: the run is not queued, and no
- * batch. is_in_roster: the node's replicas still count. */
+ * batch. */
 enum ownership_owner contact_classify_owner(const struct contact *c,
-                                            const struct contact_observer *o, bool has_attempt,
-                                            bool is_in_roster);
+                                            const struct contact_observer *o, bool has_attempt);
 /* Might a run of that node, which may have been executed for age_ms, have ended and been deleted
  * everywhere without this node's knowledge? */
 bool contact_is_replica_expired(const struct contact *c, const struct contact_observer *o,

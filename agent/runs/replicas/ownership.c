@@ -11,11 +11,6 @@ enum ownership_stage ownership_get_stage(const struct run *run)
     return run->state == RUN_QUEUED && !run_is_batch(run) ? OWNERSHIP_QUEUED : OWNERSHIP_PLACED;
 }
 
-bool ownership_may_replica_be_stale(const struct ownership_facts *f)
-{
-    return f->owner != OWNERSHIP_OWNER_JUST_GONE || !f->is_successor;
-}
-
 static bool is_attempt_found(const struct ownership_facts *f)
 {
     return f->stage == OWNERSHIP_QUEUED && f->answers.has_attempt;
@@ -44,27 +39,13 @@ static enum ownership_verdict decide_as_owner(const struct ownership_facts *f)
         is_answer_awaited(f)) {
         return OWNERSHIP_WAIT; /* 5 */
     }
+    if (f->age == OWNERSHIP_RESTORED && !f->answers.were_asked) {
+        return OWNERSHIP_ASK; /* 6 */
+    }
     if (f->age == OWNERSHIP_RESTORED && f->witness == OWNERSHIP_WITNESS_LACKS) {
-        return f->answers.were_asked ? OWNERSHIP_DROP : OWNERSHIP_ASK; /* 6, 7 */
+        return OWNERSHIP_DROP; /* 7 */
     }
     return OWNERSHIP_KEEP; /* 8 */
-}
-
-/* The run needs a new owner, and it is this node's turn. */
-static enum ownership_verdict decide_as_successor(const struct ownership_facts *f)
-{
-    const bool may_be_stale = ownership_may_replica_be_stale(f);
-
-    if (is_attempt_found(f) && !may_be_stale) {
-        return OWNERSHIP_ATTACH; /* 16 */
-    }
-    if (!f->answers.were_asked && (may_be_stale || f->stage == OWNERSHIP_QUEUED)) {
-        return OWNERSHIP_ASK; /* 17 */
-    }
-    if (is_answer_awaited(f)) {
-        return OWNERSHIP_WAIT; /* 18 */
-    }
-    return is_attempt_found(f) ? OWNERSHIP_ATTACH : OWNERSHIP_ADOPT; /* 19, 20 */
 }
 
 static enum ownership_verdict decide_as_replica_node(const struct ownership_facts *f)
@@ -91,7 +72,16 @@ static enum ownership_verdict decide_as_replica_node(const struct ownership_fact
         f->owner == OWNERSHIP_OWNER_RETURNING || f->witness == OWNERSHIP_WITNESS_AWAITED) {
         return OWNERSHIP_WAIT; /* 14 */
     }
-    return is_unasked && !f->is_successor ? OWNERSHIP_WAIT : decide_as_successor(f); /* 15 */
+    if (is_unasked && !f->is_successor) {
+        return OWNERSHIP_WAIT; /* 15 */
+    }
+    if (!f->answers.were_asked) {
+        return OWNERSHIP_ASK; /* 16 */
+    }
+    if (is_answer_awaited(f)) {
+        return OWNERSHIP_WAIT; /* 17 */
+    }
+    return is_attempt_found(f) ? OWNERSHIP_ATTACH : OWNERSHIP_ADOPT; /* 18, 19 */
 }
 
 enum ownership_verdict ownership_decide_run(const struct ownership_facts *f)

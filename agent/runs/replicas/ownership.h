@@ -18,9 +18,8 @@ enum ownership_owner {
     OWNERSHIP_OWNER_PRESENT,
     OWNERSHIP_OWNER_RELEASING, /* it is leaving, and has asked this node to take the run */
     OWNERSHIP_OWNER_RETURNING, /* gossip calls it dead, but it may only be restarting */
-    OWNERSHIP_OWNER_JUST_GONE, /* it was in contact until it went, so the replica is current */
-    OWNERSHIP_OWNER_GONE,      /* the replica may be stale */
-    OWNERSHIP_OWNER_GIVEN_UP,  /* gone for so long that nothing waits for its return */
+    OWNERSHIP_OWNER_GONE,
+    OWNERSHIP_OWNER_GIVEN_UP, /* gone for so long that nothing waits for its return */
 };
 
 enum ownership_stage {
@@ -87,7 +86,5 @@ enum ownership_verdict {
 enum ownership_verdict ownership_decide_run(const struct ownership_facts *f);
 
 enum ownership_stage ownership_get_stage(const struct run *run);
-/* For OWNERSHIP_ASK at a replica node: must the members be asked for records, besides attempts? */
-bool ownership_may_replica_be_stale(const struct ownership_facts *f);
 
 #endif

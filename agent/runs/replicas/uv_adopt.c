@@ -17,7 +17,7 @@
 #include "common/code_probe.h"
 #include "common/sys/sys.h"
 
-enum { ANSWER_MS = 30 * 1000 };
+enum { ANSWER_MS = 30 * 1000, WATCH_MS = 500 };
 
 /* Links the large payload of a run that is taken over from db/copies into spool/. */
 struct payload_job {
@@ -269,14 +269,44 @@ bool runs_adopt_run(struct node *n, const struct inquiry *q, const struct owners
 
 /* ---- runs of a leaving owner ---- */
 
+struct adoption_request {
+    struct node *node;
+    uint32_t successor;
+    struct scope_timer watch;
+    peer_call_fn *fn;
+    void *arg;
+};
+
+static void finish_adoption_request(void *arg, const struct peer_call_end *end)
+{
+    const struct adoption_request *r = arg;
+
+    (void)scope_end(scope_of(r));
+    r->fn(r->arg, end);
+}
+
+/* A leave may have a deadline, so it does not await the timeout of a successor that has died. */
+static void check_successor_alive(void *arg)
+{
+    const struct adoption_request *r = arg;
+
+    if (member_find_live_by_id(r->node, r->successor) == NULL) {
+        finish_adoption_request(arg, &(struct peer_call_end){ -ENOTCONN, .why = "it has gone" });
+    }
+}
+
 void runs_request_adoption(struct node *n, struct scope *scope, uint32_t member,
                            const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+    struct adoption_request *r = base_open(scope, sizeof *r, NULL);
     const char *name = member_get_name(n, member);
 
+    *r = (struct adoption_request){ n, member, .fn = fn, .arg = arg };
     peer_write_attempt_list(&body, runs, len);
-    peer_post(n, scope, name != NULL ? name : "", "/v1/peer/adopt", &body, ANSWER_MS, fn, arg);
+    peer_post(n, scope_of(r), name != NULL ? name : "", "/v1/peer/adopt", &body, ANSWER_MS,
+              finish_adoption_request, r);
+    scope_timer_start(scope_of(r), &r->watch, WATCH_MS, WATCH_MS, check_successor_alive, r);
 }
 
 struct hand_over {

@@ -9,7 +9,7 @@ static struct str make_id_key(const uint32_t *id)
     return (struct str){ (const char *)id, sizeof *id };
 }
 
-/* At the limit the oldest entry is reused. That costs only a question to the members. */
+/* At the limit the oldest entry is reused. */
 static struct runs_contact *add_contact(struct runs_replicas *r, uint32_t id)
 {
     struct runs_contact *c;
@@ -57,7 +57,6 @@ struct contact_observer runs_get_contact_observer(const struct node *n)
 {
     return (struct contact_observer){ .now_ms = loop_now_ms(n->loop),
                                       .started_ms = n->started_ms,
-                                      .active_ms = fitness_get_state_start_ms(n),
                                       .retention_ms = n->settings.store.retention_ms };
 }
 

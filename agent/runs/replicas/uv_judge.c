@@ -49,8 +49,7 @@ static enum ownership_owner classify_owner(const struct node *n, const struct ru
         return OWNERSHIP_OWNER_PRESENT; /* on a lost disk; another replica node takes over */
     }
     return contact_classify_owner(&runs_get_contact(n, owner)->core, &observer,
-                                  run->state != RUN_QUEUED && !run_is_batch(run),
-                                  roster_is_valid_replica_node(n, owner));
+                                  run->state != RUN_QUEUED && !run_is_batch(run));
 }
 
 /* A delayed run has not been executed before its time. It may have been cancelled, though, which is
@@ -137,7 +136,7 @@ static struct ownership_facts gather_facts(const struct judging *x, const struct
         f.may_take_over = !fitness_may_be_cut_off(n);
         break;
     case RUNS_JUDGE_CANCEL:
-        f.owner = OWNERSHIP_OWNER_JUST_GONE;
+        f.owner = OWNERSHIP_OWNER_GONE;
         f.is_successor = f.may_take_over = true;
         break;
     }
@@ -188,13 +187,10 @@ static bool judge_replica(struct judging *x, const struct run *run, struct inqui
 {
     struct node *n = x->node;
     struct ownership_facts f = gather_facts(x, run);
-    const bool may_be_stale = ownership_may_replica_be_stale(&f);
 
     f.answers = q->answers;
-    f.answers.were_asked &= q->asks[INQUIRY_RECORD] || !may_be_stale;
     switch (ownership_decide_run(&f)) {
     case OWNERSHIP_ASK:
-        q->asks[INQUIRY_RECORD] = may_be_stale;
         q->asks[INQUIRY_ATTEMPT] = f.stage == OWNERSHIP_QUEUED;
         q->preferred = find_preferred_new_owner(n, run);
         return true;
@@ -221,7 +217,7 @@ static void on_members_answered(void *arg)
     struct judging *x = arg;
 
     for (size_t i = 0; i < x->len; i++) {
-        x->result.undecided += judge_replica(x, &x->runs[i], &x->questions[i]);
+        (void)judge_replica(x, &x->runs[i], &x->questions[i]);
     }
     finish_step(x, false);
 }

@@ -5,9 +5,9 @@
 
 enum { NOW = 10000000, HOUR = 3600000 };
 
-static const struct contact_observer observer = {
-    .now_ms = NOW, .started_ms = 1, .active_ms = NOW - 60000, .retention_ms = HOUR
-};
+static const struct contact_observer observer = { .now_ms = NOW,
+                                                  .started_ms = 1,
+                                                  .retention_ms = HOUR };
 
 TEST(an_owner_is_classified_by_its_last_contact)
 {
@@ -27,18 +27,15 @@ TEST(an_owner_is_classified_by_its_last_contact)
           OWNERSHIP_OWNER_GONE },
         { { CONTACT_HIDDEN, .unfit_ms = NOW - FITNESS_FAILOVER_MS }, true, OWNERSHIP_OWNER_GONE },
         { { CONTACT_DEAD, NOW - 100, .heard_ms = NOW - 50 }, true, OWNERSHIP_OWNER_RETURNING },
-        { { CONTACT_DEAD, NOW - 100, .heard_ms = NOW - 200 }, true, OWNERSHIP_OWNER_JUST_GONE },
+        { { CONTACT_DEAD, NOW - 100, .heard_ms = NOW - 200 }, true, OWNERSHIP_OWNER_GONE },
         { { CONTACT_DEAD, .gone_ms = NOW - 100 }, true, OWNERSHIP_OWNER_GONE },
-        /* It died before this node was active. */
-        { { CONTACT_DEAD, NOW - 70000, .heard_ms = 1 }, true, OWNERSHIP_OWNER_GONE },
         { { CONTACT_DEAD, NOW - HOUR - 1, .heard_ms = 1 }, true, OWNERSHIP_OWNER_GIVEN_UP },
         { { .state = CONTACT_UNKNOWN }, true, OWNERSHIP_OWNER_GIVEN_UP },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
-        assert_int_equal(
-            contact_classify_owner(&cases[i].contact, &observer, cases[i].has_attempt, true),
-            cases[i].expected);
+        assert_int_equal(contact_classify_owner(&cases[i].contact, &observer, cases[i].has_attempt),
+                         cases[i].expected);
     }
 }
 

@@ -7,7 +7,7 @@
 
 /* ---- the table ---- */
 
-enum { ROWS = 20, OWNER_ROWS = 8, README_MAX = 64 * 1024 };
+enum { ROWS = 19, OWNER_ROWS = 8, README_MAX = 64 * 1024 };
 
 static const char *const verdicts[] = { "keep", "yield", "adopt", "attach", "drop", "ask", "wait" };
 
@@ -26,8 +26,6 @@ static bool does_term_hold(const struct ownership_facts *f, struct str name)
         { "may reclaim", f->may_reclaim },
         { "may take over", f->may_take_over },
         { "successor", f->is_successor },
-        { "stale", !(f->is_successor && f->owner == OWNERSHIP_OWNER_JUST_GONE) },
-        { "queued", f->stage == OWNERSHIP_QUEUED },
         { "unchecked", f->age == OWNERSHIP_UNCHECKED },
         { "restored", f->age == OWNERSHIP_RESTORED },
         { "expired", f->age == OWNERSHIP_EXPIRED },
