@@ -448,6 +448,7 @@ static int start_cluster(struct node *n, struct err *e)
         .dir = dir,
         .name = str_of(n->settings.node.name),
         .node_id = n->id32,
+        .is_restored = !roster_has_identity_file(n),
         .tombstone_ms = n->settings.table.tombstone_ms,
         .bytes_per_s = n->settings.table.bytes_per_s,
     };

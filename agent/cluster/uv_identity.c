@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "agent/cluster/uv_roster_internal.h"
 #include "common/code_probe.h"
@@ -89,6 +90,14 @@ int roster_load_or_create_identity(struct node *n, struct err *e)
 
 /* ---- data from a backup or a snapshot ---- */
 
+bool roster_has_identity_file(const struct node *n)
+{
+    char path[PATH_CAP];
+
+    format_identity_path(n, path);
+    return faccessat(AT_FDCWD, path, F_OK, 0) == 0 || errno != ENOENT;
+}
+
 bool roster_renew_reverted_identity(struct node *n)
 {
     struct roster *r = n->cluster->roster;
@@ -103,6 +112,7 @@ bool roster_renew_reverted_identity(struct node *n)
              "return to a snapshot: it counts as a new disk, and gets its replicas again");
     r->self->row.disk = r->identity.disk = draw_disk_id(r);
     r->self->row.joined_us = r->identity.restored_us = sys_wall_us();
+    r->self->row.is_restored = true;
     store_identity(n, &r->identity);
     return true;
 }

@@ -400,7 +400,7 @@ static bool has_replacement(const struct node *n, const struct roster_node *node
         const int64_t joined_ms = other->row.joined_us / 1000;
         missing += other->counts && !other->alive;
         joined += other->counts && other->alive && llabs(now_ms - joined_ms) < NEW_NODE_MS &&
-                  joined_ms > setup_end_ms;
+                  joined_ms > setup_end_ms && !other->row.is_restored;
     }
     return joined >= missing;
 }
@@ -461,12 +461,14 @@ static void add_self_to_roster(struct node *n)
     r->self->alive = r->self->has_row = true;
     r->self->row.disk = r->identity.disk;
     r->self->row.joined_us = sys_wall_us();
+    r->self->row.is_restored = r->identity.restored_us != 0;
     roster_copy_zone_label(n->settings.node.labels, r->self->row.zone);
     (void)buf_addf(&key, ROSTER_KEY_NODE "%s", r->self->name);
     if (table_get(table_core(n->table), TABLE_ROSTER, STR(""), buf_str(&key), &stored) &&
         roster_row_parse(stored.value, &row, NULL) == 0 && row.disk == r->identity.disk) {
         r->self->row.state = row.state == ROSTER_DRAINING ? ROSTER_DRAINING : ROSTER_SERVING;
         r->self->row.joined_us = row.joined_us;
+        r->self->row.is_restored = row.is_restored;
         r->self->row.stored_us = row.stored_us;
         memcpy(r->self->row.address, row.address, sizeof row.address);
     }

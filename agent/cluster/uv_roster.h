@@ -103,6 +103,8 @@ const char *roster_describe_identity_problem(
  * so when this node has a new name or address and may be a clone of another node (its twin), when
  * it has found such a twin, or when its data directory is from another cluster. */
 bool roster_may_resume_stored_runs(struct node *n);
+/* False before the first start on a new data directory, and on one from `agent restore`. */
+bool roster_has_identity_file(const struct node *n);
 /* Returns the Unix time at which this node found its data to be from a backup or a snapshot, or 0.
  * That is known when the node has been active, and lasts through restarts until it is cleared. */
 int64_t roster_get_restore_time_us(const struct node *n);

@@ -379,6 +379,7 @@ static void on_member(struct table *t, const struct table_event *ev)
 void table_step(struct table *t, const struct table_event *ev, struct table_effects *fx)
 {
     table_begin(t, ev->now_ms, ev->wall_ms);
+    table_leave_restored_streams(t);
     table_check_clock(t);
     switch (ev->type) {
     case TABLE_EV_MEMBER:

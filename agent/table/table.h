@@ -125,7 +125,9 @@ struct table_config {
     uint64_t seed;             /* seeds the random choice of gossip partners */
     uint64_t hash_k0, hash_k1; /* keys of the index's hash function, from the kernel */
     bool persist; /* true: the caller stores rows (TABLE_FX_PERSIST); false: there is no disk */
-    bool is_new;  /* the disk has never been in sync with the cluster */
+    /* The disk is from a backup, so other nodes may have later versions of its own streams. */
+    bool is_restored;
+    bool is_new;           /* the disk has never been in sync with the cluster */
     uint64_t tombstone_ms; /* Lifetime of a tombstone; must exceed any node's absence. 0: 7 days. */
     uint64_t skew_max_ms;  /* Writes dated further in the future are not accepted yet. 0: 60,000. */
     uint64_t absent_ms;    /* how long this node was down; UINT64_MAX: unknown */

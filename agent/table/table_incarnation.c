@@ -10,6 +10,7 @@
  *
  * After a restore from a backup, other nodes know more of our own stream than we do. We then fetch
  * that stream like any other, and move the rows written since this process started to a new stream.
+ * A node that knows of the restore does so at once.
  *
  * If the node was down for longer than tombstones live, rows on its disk may have been deleted
  * meanwhile. Such rows are doubtful: readable, but not published. Once we are in sync with a member
@@ -109,6 +110,18 @@ void table_restream(struct table *t, unsigned kind)
 {
     t->was_reverted |= kind == TABLE_KIND_CLUSTER;
     restream(t, kind, false);
+}
+
+/* New writes would otherwise reuse the versions that only an absent node still has, and that node
+ * would then take its rows for known. */
+void table_leave_restored_streams(struct table *t)
+{
+    for (unsigned kind = TABLE_KIND_CLUSTER; t->cfg.is_restored && kind < TABLE_KINDS; kind++) {
+        if (t->own[kind] != NULL && t->own[kind]->boot_version != 0) {
+            restream(t, kind, false);
+        }
+    }
+    t->cfg.is_restored = false;
 }
 
 void table_epoch_jump(struct table *t, uint64_t seen)

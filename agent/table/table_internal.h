@@ -511,6 +511,7 @@ void table_restream(struct table *t, unsigned kind);
  * node-owned rows to streams of the new epoch. */
 void table_epoch_jump(struct table *t, uint64_t seen);
 void table_check_clock(struct table *t);
+void table_leave_restored_streams(struct table *t);
 void table_sweep(struct table *t);
 /* Returns true if a row with these flags and this clock has expired. Only tombstones and rows of
  * types with `forgets` expire. */

@@ -300,3 +300,65 @@ SCENARIO(a_crash_soon_after_a_restore_is_an_ordinary_crash_for_new_runs)
     SCRIPT_AWAIT(script_seen.starts == 1);
     virtual_cluster_stop();
 }
+
+/* ---- several nodes are away ---- */
+
+static void return_while_replica_node_is_down(void (*put_back)(struct virtual_host *h))
+{
+    begin_cluster(3, 2, "");
+    script_set_repair_after(300);
+    const struct run run = script_accept_delayed(0, 20);
+    const size_t replica = script_host_of(run.replica_nodes[0]);
+    take_snapshot(0);
+    await_success(replica, run.id);
+    script_pass(15);
+    script_power_off(replica);
+    start_from_snapshot(0, put_back);
+    script_pass(60);
+    virtual_node_start(&virtual_hosts[replica]);
+    await_success(0, run.id);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_restored_node_does_not_take_the_place_of_a_missing_one)
+{
+    return_while_replica_node_is_down(virtual_snapshot_restore);
+}
+
+SCENARIO(a_reverted_node_does_not_take_the_place_of_a_missing_one)
+{
+    return_while_replica_node_is_down(virtual_snapshot_revert);
+}
+
+static bool has_job(size_t host, const char *name)
+{
+    struct table_row_view row;
+
+    return table_get(table_core(virtual_hosts[host].node->table), TABLE_JOB, STR(""), str_of(name),
+                     &row);
+}
+
+/* n0 writes again before it meets the only node that has its later writes. */
+SCENARIO(a_restored_node_gets_its_later_writes_back_from_a_node_that_was_down)
+{
+    begin_cluster(3, 2, "");
+    take_snapshot(0);
+    take_snapshot(1);
+    script_apply_named(0, "later", "");
+    script_pass(5);
+    for (size_t host = 0; host < 3; host++) {
+        script_power_off(host);
+    }
+    start_from_snapshot(0, virtual_snapshot_restore);
+    start_from_snapshot(1, virtual_snapshot_restore);
+    script_pass(10);
+    script_apply_named(0, "first", "");
+    script_apply_named(0, "second", "");
+    virtual_node_start(&virtual_hosts[2]);
+    script_pass(10);
+    for (size_t host = 0; host < 3; host++) {
+        assert_true(has_job(host, "later") && has_job(host, "first") && has_job(host, "second"));
+    }
+    virtual_cluster_stop();
+}
