@@ -125,6 +125,17 @@ void due_note_exit(const struct virtual_host *h, bool is_killed)
     }
 }
 
+void due_note_split(void)
+{
+    for (struct due_trigger *t = due_triggers; t < due_triggers + due_triggers_len; t++) {
+        for (struct due_reading *r = t->readings; r < t->readings + t->inputs; r++) {
+            const struct virtual_host *h = r->message.reader;
+            r->was_cut_before_spread |= h != NULL && h->is_offline && r->is_low &&
+                                        virtual_now_us() < r->message.read_us + DUE_SECOND_US;
+        }
+    }
+}
+
 /* Returns until when a firing that is due at this time may be open. */
 static int64_t find_settled_us(int64_t at_us)
 {
@@ -330,7 +341,7 @@ static void derive_times(const struct due_trigger *t, int64_t end_us)
  * progress, was sent? */
 static bool may_be_unsent(const struct due_reading *r)
 {
-    return r->message.was_reader_offline ||
+    return r->message.was_reader_offline || r->was_cut_before_spread ||
            (r->exit_us != 0 && r->exit_us <= r->message.read_us + 3 * r->message.reader->disk_us);
 }
 

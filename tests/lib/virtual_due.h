@@ -63,6 +63,7 @@ struct due_reading {
     bool is_low;      /* below the sensor's threshold */
     uint64_t exit_us; /* when its reader's process ended, by virtual_now_us() */
     bool is_killed;
+    bool was_cut_before_spread; /* a rearming takes a second to reach the other nodes */
 };
 
 struct due_trigger {
@@ -103,6 +104,7 @@ struct due_firing *due_add_firing(const struct due_trigger *t, const char *key, 
 void due_begin_fault(bool lacks_image);
 void due_end_fault(void);
 void due_note_exit(const struct virtual_host *h, bool is_killed);
+void due_note_split(void);
 /* Has every run ended, and started what follows it? All nodes must be up. */
 bool due_is_at_rest(void);
 /* Prints each violation, and ends the program if there is one. Schedules have ended at end_us. */

@@ -480,6 +480,7 @@ void firing_begin_fault(enum firing_fault fault, unsigned hosts)
     due_begin_fault(virtual_image_is_missing);
     if (fault == FIRING_SPLIT) {
         virtual_split_begin(hosts);
+        due_note_split();
     } else if (fault == FIRING_FULL_QUEUE) {
         full = all.cluster.settings;
         full.store.max_queued = 0;
