@@ -146,12 +146,14 @@ void table_await_disk(struct table *t, struct table_stream *s, const struct tabl
     }
 }
 
-/* Returns the clock for a write that replaces `old` (may be NULL). */
+/* Returns the clock for a write that replaces `old` (may be NULL). The date of a node-owned row
+ * decides nothing, and stays wrong when the machine's clock is set right. */
 static uint64_t date_write(struct table *t, const struct table_row *old)
 {
     uint64_t clock = clock_next(t);
 
-    if (old != NULL && (clock <= old->clock || t->is_rewriting) && !table_is_ahead(t, old->clock)) {
+    if (old != NULL && (old->stream->kind & TABLE_KIND_CLUSTER) != 0 &&
+        (clock <= old->clock || t->is_rewriting) && !table_is_ahead(t, old->clock)) {
         clock = old->clock + 1;
         table_clock_seen(t, clock);
     }

@@ -120,6 +120,27 @@ TEST(a_write_that_was_dated_ahead_loses_to_a_later_one)
     world_free(w);
 }
 
+/* Node-owned rows are not dated anew when the clock is set right. */
+TEST(a_node_owned_row_that_was_dated_ahead_does_not_date_later_writes)
+{
+    struct world *w = world_three((struct world_config){ .persist = true });
+
+    world_crash(w, 2, false);
+    start_off(w, 0, 30 * MINUTE);
+    assert_int_equal(world_put(w, 0, TABLE_CAPABILITY, "", "cpu"), 0);
+    w->nodes[0].wall_offset_ms = 0;
+    world_run(w, MINUTE);
+    w->nodes[1].is_inactive = true;
+    start_off(w, 1, -120 * MINUTE);
+    world_catch_up(w, 1, 0);
+    world_run(w, 3000);
+    assert_int_equal(world_put(w, 0, TABLE_CAPABILITY, "", "cpus"), 0);
+    assert_int_equal(world_put(w, 0, TABLE_JOB, "a", "1"), 0);
+    world_run(w, MINUTE);
+    assert_true(world_has(w, 1, TABLE_JOB, "", "a", "1"));
+    world_free(w);
+}
+
 /* It was set right while the node was down: what the earlier life dated into the future holds up
  * nothing that comes after it. */
 SCENARIO(clock_ahead_before_the_start)
