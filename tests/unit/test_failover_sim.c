@@ -407,6 +407,17 @@ SCENARIO(a_replica_node_that_wakes_as_the_owner_dies_does_not_revive_a_cancelled
     virtual_cluster_stop();
 }
 
+SCENARIO(the_waiting_run_of_an_unfit_owner_starts_although_that_owner_answers)
+{
+    begin_cluster(3, 2, "");
+    const struct run run = script_accept_delayed(0, 20);
+    virtual_node_fill_disk(&virtual_hosts[0], true);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    assert_int_not_equal(script_record(script_host_of(run.replica_nodes[0]), run.id).epoch, 1);
+    virtual_node_fill_disk(&virtual_hosts[0], false);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_leave_does_not_wait_for_a_successor_that_has_died)
 {
     begin_cluster(3, 3, "");

@@ -22,7 +22,7 @@ struct peer_about inquiry_write_request(const struct inquiry *q, enum inquiry_pa
 
     if (part == INQUIRY_ATTEMPT || q->takes_any_record) {
         about = (struct peer_about){ about.id, PEER_ANY_EPOCH, about.attempt, .known = false };
-    } else if (to == q->owner || to == q->preferred) {
+    } else if ((to == q->owner && !q->is_owner_replaced) || to == q->preferred) {
         about.outbox = 0;
     } else {
         about.epoch++;

@@ -17,6 +17,7 @@ struct inquiry {
     bool takes_any_record; /* also a record that loses to the record here */
     /* The owner and one more node (or 0), whose record counts even if it is not later. */
     uint32_t owner, preferred;
+    bool is_owner_replaced; /* it may answer, as when it is unfit, but counts like other members */
     /* The remaining members are results. */
     struct ownership_answers answers;
     uint32_t found_at[INQUIRY_PARTS]; /* a node that has such a record, and the executor; or 0 */

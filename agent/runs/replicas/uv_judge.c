@@ -192,6 +192,7 @@ static bool judge_replica(struct judging *x, const struct run *run, struct inqui
     switch (ownership_decide_run(&f)) {
     case OWNERSHIP_ASK:
         q->asks[INQUIRY_ATTEMPT] = f.stage == OWNERSHIP_QUEUED;
+        q->is_owner_replaced = f.owner != OWNERSHIP_OWNER_PRESENT && f.stage != OWNERSHIP_ENDED;
         q->preferred = find_preferred_new_owner(n, run);
         return true;
     case OWNERSHIP_ADOPT:
