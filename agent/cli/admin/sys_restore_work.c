@@ -4,7 +4,12 @@
 
 #include "agent/cli/admin/sys_backup.h"
 
-#define COUNT_RUNS "SELECT count(*) FROM run WHERE ended = 0"
+#define COUNT_RUNS \
+    "SELECT count(*) FROM run WHERE ended = 0 AND json_type(record, '$.batch') IS NULL"
+/* Only a few runs of a batch are stored before their turn. */
+#define COUNT_BATCHED_RUNS \
+    "SELECT total(json_extract(record, '$.batch.count')) FROM run WHERE ended = 0" \
+    " AND json_type(record, '$.batch.index') IS NULL"
 #define COUNT_SCHEDULES \
     "SELECT count(*) FROM job j JOIN job_revision d ON d.name = j.name AND d.revision = j.revision," \
     " json_each(d.document, '$.triggers.schedules') s WHERE j.deleted = 0 AND s.type = 'object'" \
@@ -28,9 +33,10 @@ void cli_restore_describe_work(const char *data_dir, struct buf *out)
 
     (void)cli_restore_open_database(data_dir, "agent.db", &db);
     const long long runs = count_rows(db, COUNT_RUNS);
+    const long long batched = count_rows(db, COUNT_BATCHED_RUNS);
     const long long schedules = count_rows(db, COUNT_SCHEDULES);
     (void)sqlite3_close(db);
-    if (runs < 0 || schedules < 0) {
+    if (runs < 0 || batched < 0 || schedules < 0) {
         (void)buf_adds(out, "The backup's unfinished runs could not be counted. They will start "
                             "when the node starts, even if they have run since.\n");
     }
@@ -38,13 +44,19 @@ void cli_restore_describe_work(const char *data_dir, struct buf *out)
         (void)buf_addf(out, "%lld unfinished run%s will start, perhaps for a second time.\n", runs,
                        runs == 1 ? "" : "s");
     }
+    if (batched > 0) {
+        (void)buf_addf(out,
+                       "Unfinished batches with %lld run%s in all will go on, and may repeat what "
+                       "has run since the backup.\n",
+                       batched, batched == 1 ? "" : "s");
+    }
     if (schedules > 0) {
         (void)buf_addf(out,
                        "%lld schedule%s will catch up on the times since the backup, also on "
                        "those that have fired.\n",
                        schedules, schedules == 1 ? "" : "s");
     }
-    if (runs > 0 || schedules > 0) {
+    if (runs > 0 || batched > 0 || schedules > 0) {
         (void)buf_adds(out, "If the node rejoins members that kept their data, it repeats nothing "
                             "that they know, and runs that they have forgotten end as lost.\n");
     }

@@ -132,9 +132,11 @@ def test_a_restore_says_what_will_run_again(node_with_image, tmp_path):
             "schedules": [{"cron": "0 3 29 2 *", "catch_up": catch_up}]}))
     node.cli("pause", "charge")
     runs = [trigger(node, "charge") for _ in range(3)]
+    node.cli("submit", "--count", 200, "charge")
     back_up(node, tmp_path / "busy")
     said = restore(node, tmp_path / "busy")
     assert "3 unfinished runs will start" in said and "2 schedules will catch up" in said, said
+    assert "batches with 200 runs in all" in said, said
     node.cli("resume", "charge")
     assert [node.wait_run(run)["state"] for run in runs] == ["succeeded"] * 3
     assert len(restore(node, tmp_path / "idle").splitlines()) == 1
