@@ -106,9 +106,16 @@ bool api_join_may(struct api_call *c)
                  JOIN_BURST);
         return false;
     }
+    if (fitness_is_in_minority(n)) {
+        http_res_header(c->req, "Retry-After", "1");
+        api_fail(c, 503, "starting",
+                 "this node reaches fewer than half of its cluster's nodes, and admits no other "
+                 "node while it waits for them; 'agent status' there says what to do");
+        return false;
+    }
     /* A node that is not in sync with its cluster may not have received the join token yet. Send a
      * 503, because a 401 would stop the joining node's retries. */
-    if (roster_find_identity_problem(n) != ROSTER_NO_DOUBT || fitness_is_in_minority(n) ||
+    if (roster_find_identity_problem(n) != ROSTER_NO_DOUBT ||
         (fitness_get_own_state(n) == FITNESS_CATCHING_UP && !has_fresh_token(c)) ||
         (cluster_get_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
         http_res_header(c->req, "Retry-After", "1");

@@ -23,6 +23,7 @@ enum {
     RETRY_MIN_MS = 20, /* back-off range for reopening a stream */
     RETRY_MAX_MS = 500,
     LOST_MS = 30 * 1000, /* give up after this long without a response from the node */
+    EXPLAIN_MS = 3000,   /* a shorter wait for a node is not worth a line */
     STATE_MS = 500,      /* interval for polling the run's state */
 };
 
@@ -53,6 +54,7 @@ struct wait {
     int interrupted; /* the signal that cancelled the run; 0: none */
     int broken;      /* stdout or stderr could not be written: -Exxx */
     int64_t attempt;
+    bool has_explained_wait;
     bool has_asked_for_rest; /* stdout was too short at the end, and was requested once more */
     /* The offset at which our stdout began, to truncate a failed attempt's output. -1 unless stdout
      * is a regular file without O_APPEND. */
@@ -223,6 +225,20 @@ static void on_signal(struct wait *w)
     }
 }
 
+/* A wait for a node may not end without a person's help. */
+static void explain_wait_once(struct wait *w, const struct json *run)
+{
+    const struct str detail = cli_json_str(run, "detail");
+
+    if (!w->has_explained_wait && detail.n != 0 &&
+        str_eqs(cli_json_str(run, "waits_for"), "node") &&
+        sys_wall_us() - cli_json_time(run, "created_at") > EXPLAIN_MS * 1000) {
+        w->has_explained_wait = true;
+        cli_progress_clear(w->progress);
+        (void)cli_fail(0, "run %s %.*s", w->id, STR_ARG(detail));
+    }
+}
+
 static void show_progress(struct wait *w)
 {
     if (!w->progress->on || w->run == NULL || !cli_progress_due(w->progress)) {
@@ -233,6 +249,7 @@ static void show_progress(struct wait *w)
     struct str state = cli_json_str(run, "state");
     int64_t started = cli_json_time(run, "started_at");
     int64_t since = started > 0 ? started : cli_json_time(run, "created_at");
+    explain_wait_once(w, run);
     cli_text_safe(&b, state);
     (void)buf_addc(&b, ' ');
     cli_text_age(&b, sys_wall_us(), since);

@@ -1,5 +1,6 @@
 """Three machines from `agent init` and `agent join`, with default settings, of which one is cut off
 or is the only one left."""
+import itertools
 import json
 import signal
 import subprocess
@@ -7,7 +8,7 @@ import sys
 
 import pytest
 
-from conftest import IMAGE, wait_until
+from conftest import AGENT, IMAGE, wait_until
 from managed import NET, Site
 
 CHAT = f"""
@@ -106,8 +107,15 @@ def test_the_survivor_tells_a_person_how_to_go_on(site, tmp_path):
     assert f"agent nodes activate {c.name}" in heard.read_text()
     run = submit_run(c, "hello")
     assert "as a minority" in c.json("inspect", run)["detail"]
+    waiter = subprocess.Popen(
+        c.inside(AGENT, "wait", "--context", "cluster", "--node", c.addr, "--progress", "always",
+                 run), stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=site.env)
+    assert any(b"as a minority" in line for line in itertools.islice(waiter.stderr, 60))
+    refusal = c.namespace.run("curl", "-s", "--noproxy", "*", "--cacert", site.ca_file(),
+                              "-X", "POST", f"https://{c.addr}/v1/join").stdout
+    assert "fewer than half of its cluster's nodes" in refusal
     c.cli("nodes", "activate", c.name)
-    assert c.cli("wait", run).stdout == b"hello\n"
+    assert waiter.communicate(timeout=120)[0] == b"hello\n" and waiter.returncode == 0
     wait_until("the chat hears the end",
                lambda: f"Ended: `{c.name} is waiting`" in heard.read_text(), 60, 0.3)
     assert heard.read_text().count("as a minority") == 1
