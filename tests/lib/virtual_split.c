@@ -14,9 +14,7 @@ enum { AFTERMATH_US = 40 * 1000000 }; /* a fault or a split may stop attempts so
 struct watched {
     struct ulid id;
     const struct virtual_host
-        *owner; /* the last one before the present split, or its first in it */
-    const struct virtual_host *executor; /* of the last attempt that began before that split */
-    uint32_t attempt;
+        *owner;            /* the last one before the present split, or its first in it */
     uint32_t succeeded_at; /* a bit for each host that has reported a success */
     bool is_cancelled, has_succeeded_in_split;
     struct virtual_execution stopped; /* an attempt that a split must not stop; host NULL: none */
@@ -129,11 +127,6 @@ static void on_change(void *arg, const struct run *run)
     if (is_own && (x->owner == NULL || !is_split_recent())) {
         x->owner = h;
     }
-    if (run->state == RUN_RUNNING && base_is_self(h->node, str_of(run->node)) &&
-        all.ended_us != UINT64_MAX) {
-        x->executor = h;
-        x->attempt = run->attempt;
-    }
     /* An executor reports its attempts for other nodes too, with `node` set to its own name. */
     const bool is_remote_attempt = !is_own && base_is_self(h->node, str_of(run->node));
     virtual_check((x->succeeded_at & BIT(h->i)) == 0 || is_remote_attempt || !run_is_ended(run) ||
@@ -163,13 +156,17 @@ static bool has_half_of_nodes(const struct virtual_host *h)
     return 2 * beside >= running;
 }
 
-/* Equal halves both go on, and afterwards the original attempt wins over its replacement. */
-static bool is_original_running_in_other_half(const struct watched *run,
-                                              const struct virtual_execution *x)
+/* Equal halves both go on, and afterwards only one of their attempts can. An attempt that began
+ * before the split has to be that one. */
+static bool may_lose_to_other_half(const struct virtual_execution *x)
 {
-    return run->executor != NULL && run->attempt < x->attempt &&
-           is_cut_off(run->executor) != is_cut_off(x->host) && has_half_of_nodes(run->executor) &&
-           virtual_boxes_have(run->executor, x->run, true);
+    for (struct virtual_host *o = virtual_hosts; o < virtual_hosts + virtual_hosts_len; o++) {
+        if (x->began_us >= all.began_us && is_cut_off(o) != is_cut_off(x->host) &&
+            has_half_of_nodes(o) && virtual_boxes_have(o, x->run, true)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 void virtual_split_note_stop(const struct virtual_execution *x)
@@ -183,7 +180,7 @@ void virtual_split_note_stop(const struct virtual_execution *x)
     struct watched *run = find_or_add_run(x->run);
     if (run->owner != NULL && run->succeeded_at == 0 &&
         is_cut_off(run->owner) == is_cut_off(x->host) && has_half_of_nodes(x->host) &&
-        !is_original_running_in_other_half(run, x)) {
+        !may_lose_to_other_half(x)) {
         run->stopped = *x;
         run->stopped.ended_us = virtual_now_us();
     }
