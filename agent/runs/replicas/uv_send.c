@@ -551,6 +551,24 @@ static void on_records_response(void *arg, const struct peer_call_end *end)
     send_pending_records(s);
 }
 
+/* A client waits for the payload of a run that is being accepted, so that file passes those of a
+ * repair. The record follows it at the queue's front, and then the repair sends its next file. */
+static void let_submit_pass_repair(struct sender *s)
+{
+    if (s->is_putting ||
+        !LIST_ITEM(s->queue.next, struct runs_replication_at, link)->copy->moving) {
+        return;
+    }
+    LIST_EACH (pos, &s->queue) {
+        const struct runs_replication_at *h = LIST_ITEM(pos, struct runs_replication_at, link);
+        if (h->copy->run != NULL && h->copy->linked == NULL && get_unsent_files(h) != 0) {
+            list_remove(pos);
+            list_push_front(&s->queue, pos);
+            return;
+        }
+    }
+}
+
 static void send_pending_records(struct sender *s)
 {
     struct node *n = s->node;
@@ -568,6 +586,7 @@ static void send_pending_records(struct sender *s)
         }
         return;
     }
+    let_submit_pass_repair(s);
     peer_replica_begin_message(&body);
     struct list later;
     list_init(&later);
