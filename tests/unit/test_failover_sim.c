@@ -407,6 +407,34 @@ SCENARIO(a_replica_node_that_wakes_as_the_owner_dies_does_not_revive_a_cancelled
     virtual_cluster_stop();
 }
 
+/* A member that does not answer makes the questions of the two successors overlap. */
+SCENARIO(of_two_replicas_that_each_name_their_node_as_the_successor_one_takes_over)
+{
+    begin_cluster(4, 2, "");
+    const struct run run = script_accept_delayed(0, 3600);
+    const size_t former = script_host_of(run.replica_nodes[0]);
+    script_intercept(0, former, "replicate", VIRTUAL_RESET);
+    script_power_off(former);
+    SCRIPT_AWAIT(script_record(0, run.id).replica_nodes[0] != run.replica_nodes[0]);
+    const size_t present = script_host_of(script_record(0, run.id).replica_nodes[0]);
+    const size_t silent = 6 - former - present;
+    script_intercept(former, 0, "copies", VIRTUAL_RESET);
+    virtual_node_start(&virtual_hosts[former]);
+    script_pass(5);
+    assert_int_equal(script_record(former, run.id).replica_nodes[0], run.replica_nodes[0]);
+    script_intercept(former, silent, "copies", VIRTUAL_HELD);
+    script_intercept(present, silent, "copies", VIRTUAL_HELD);
+    script_intercept(former, present, "replicate", VIRTUAL_RESET); /* as in a larger cluster, */
+    script_intercept(present, former, "replicate", VIRTUAL_RESET); /* the records do not meet */
+    script_power_off(0);
+    SCRIPT_AWAIT(script_owns_run(former, run.id) || script_owns_run(present, run.id));
+    const size_t loser = script_owns_run(former, run.id) ? present : former;
+    const uint64_t until_us = virtual_now_us() + 10 * UINT64_C(1000000);
+    SCRIPT_AWAIT(script_owns_run(loser, run.id) || virtual_now_us() >= until_us);
+    assert_false(script_owns_run(loser, run.id));
+    virtual_cluster_stop();
+}
+
 SCENARIO(the_waiting_run_of_an_unfit_owner_starts_although_that_owner_answers)
 {
     begin_cluster(3, 2, "");

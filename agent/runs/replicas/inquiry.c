@@ -67,3 +67,16 @@ bool inquiry_does_record_count(const struct peer_about *asked, const struct run 
     return have->epoch >= asked->epoch || has_newer_outbox(have, asked) ||
            job_replica_ends_round(have, asked->open_round);
 }
+
+bool inquiry_is_from_successor(const struct peer_about *asked, const struct run *have,
+                               uint32_t asker)
+{
+    return !run_is_ended(have) && asked->epoch == have->epoch + 1 && asker != run_owner(have);
+}
+
+bool inquiry_settle_rivalry(struct inquiry *q, uint32_t self, uint32_t asker)
+{
+    CODE_PROBE_IF(failover_has_two_successors, q->is_owner_replaced);
+    q->answers.has_later_record |= q->is_owner_replaced && asker < self;
+    return q->is_owner_replaced && self < asker;
+}

@@ -35,5 +35,11 @@ void inquiry_add_silence(struct inquiry *q, enum ownership_silence silence);
  * the store has the record as a run of this node, and not as a replica. */
 bool inquiry_does_record_count(const struct peer_about *asked, const struct run *have, bool is_own,
                                uint32_t self, uint32_t asker);
+/* Does the request mean that `asker` is about to take over the run of the replica `have`? */
+bool inquiry_is_from_successor(const struct peer_about *asked, const struct run *have,
+                               uint32_t asker);
+/* Replicas with different replica nodes can make two nodes successors at once. The lower id wins.
+ * For such a request about the run of q: returns true if `self` wins, or else makes q yield. */
+bool inquiry_settle_rivalry(struct inquiry *q, uint32_t self, uint32_t asker);
 
 #endif

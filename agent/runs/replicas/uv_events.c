@@ -11,6 +11,7 @@ void runs_init_replicas(struct node *n)
 
     n->replicas = r;
     list_init(&r->list);
+    list_init(&r->askings);
     list_init(&r->adoptions);
     map_init(&r->by_run, RUNS_MAX, sys_random_u64(), sys_random_u64());
     r->on_event = runs_process_job_event;

@@ -22,6 +22,8 @@ struct part {
 };
 
 struct asking {
+    struct list link; /* in runs_replicas.askings */
+    struct scope_hook unlist;
     struct node *node;
     uint32_t only;
     void (*fn)(void *arg);
@@ -86,6 +88,11 @@ static void finish_part(void *arg, const struct cluster_tally *tally)
     }
 }
 
+static void unlist_asking(void *arg)
+{
+    list_remove(&((struct asking *)arg)->link);
+}
+
 void runs_inquire_about_runs(struct node *n, struct scope *scope, uint32_t only, struct inquiry *v,
                              size_t len, void (*fn)(void *arg), void *arg)
 {
@@ -93,6 +100,8 @@ void runs_inquire_about_runs(struct node *n, struct scope *scope, uint32_t only,
 
     REQUIRE(len <= PEER_MSG_CHECK_MAX);
     *x = (struct asking){ .node = n, .only = only, .fn = fn, .arg = arg };
+    list_push_back(&n->replicas->askings, &x->link);
+    scope_hook_add(scope_of(x), &x->unlist, unlist_asking, x);
     for (enum inquiry_part kind = 0; kind < INQUIRY_PARTS; kind++) {
         const bool is_record = kind == INQUIRY_RECORD;
         const uint64_t all_ms = is_record ? RECORDS_MS : ATTEMPTS_MS;
@@ -198,6 +207,21 @@ static void respond_if_all_records_read(struct answering *x)
     }
 }
 
+/* Is this node taking the run over too, and goes before `asker`? */
+static bool precede_other_successor(struct node *n, struct ulid id, uint32_t asker)
+{
+    bool goes_first = n->replicas->is_adopting(n, id);
+
+    LIST_EACH (pos, &n->replicas->askings) {
+        const struct part *p = &LIST_ITEM(pos, struct asking, link)->parts[INQUIRY_RECORD];
+        for (size_t i = 0; i < p->len; i++) {
+            goes_first |=
+                ulid_eq(p->v[i]->about.id, id) && inquiry_settle_rivalry(p->v[i], n->id32, asker);
+        }
+    }
+    return goes_first;
+}
+
 static void on_record_read(void *arg, int status, const struct run *run, bool own)
 {
     const struct record_read *one = arg;
@@ -211,6 +235,8 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
     } else if (inquiry_does_record_count(one->about, run, own, n->id32, x->asker)) {
         one->about->known = true;
         runs_replication_send_record(n, run, x->asker);
+    } else if (!own && inquiry_is_from_successor(one->about, run, x->asker)) {
+        one->about->known = precede_other_successor(n, run->id, x->asker);
     }
     respond_if_all_records_read(x);
 }

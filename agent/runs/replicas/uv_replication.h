@@ -141,6 +141,7 @@ struct runs_replicas {
         size_t calls;      /* questions under way */
     } lost_placements;
     struct scope_timer resume;        /* uv_events.c */
+    struct list askings;              /* uv_inquiry.c */
     struct list adoptions;            /* uv_adopt.c */
     uint64_t full_scan_ms;            /* when uv_failover.c next scans all replicas */
     struct runs_failovers *failovers; /* uv_failover.c */
