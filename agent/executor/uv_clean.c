@@ -1,8 +1,9 @@
-/* Removes the directories of attempts that are no longer needed. The launcher's directories are
- * removed by requests to the launcher. */
+/* Removes the directories of attempts that are no longer needed, and payloads without a run. The
+ * launcher's directories are removed by requests to the launcher. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "agent/executor/uv_executor_internal.h"
@@ -16,6 +17,7 @@ enum { REMOVING_MAX = 32 }; /* removal requests in flight to the launcher */
 enum { WAITING_MANY = 128 };
 /* store lookups in flight while scanning for directories without a run */
 enum { CHECKING_MAX = 128 };
+enum { STRAY_MS = 60 * 1000 };
 
 struct executor_removal {
     struct list link;
@@ -221,6 +223,61 @@ void executor_orphan_check(struct node *n, struct ulid id, uint32_t attempt)
     base_asked(job_store_get_known(n->store, scope_of(o), id, on_looked_up, o));
 }
 
+/* ---- orphaned payloads ---- */
+
+/* A payload is written before its run's record, so a crash can leave it behind. A run that is
+ * being accepted looks alike, so a file is removed only if it is unchanged and unknown a minute
+ * later. */
+struct stray_payload {
+    struct node *node;
+    struct ulid run;
+    struct scope_timer timer;
+    ino_t inode; /* 0: this is the first look */
+};
+
+static void look_up_payload(void *arg);
+
+static void on_payload_looked_up(void *arg, int status, const struct run *run, bool own)
+{
+    struct stray_payload *p = arg;
+    struct node *n = p->node;
+    char id[ULID_TEXT_CAP];
+    struct stat st;
+
+    if (status == -ENOENT && attempt_find(n, p->run) == NULL &&
+        !n->executor->owner->has(n, p->run) &&
+        fstatat(n->dirs.spool, base_id_text(p->run, id), &st, AT_SYMLINK_NOFOLLOW) == 0) {
+        if (p->inode == 0) {
+            p->inode = st.st_ino;
+            scope_timer_start(scope_of(p), &p->timer, STRAY_MS, 0, look_up_payload, p);
+            return;
+        }
+        if (p->inode == st.st_ino) {
+            files_remove(n->dirs.spool, id);
+        }
+    }
+    n->executor->checking--;
+    (void)scope_end(scope_of(p));
+}
+
+static void look_up_payload(void *arg)
+{
+    struct stray_payload *p = arg;
+
+    base_asked(job_store_get_known(p->node->store, scope_of(p), p->run, on_payload_looked_up, p));
+}
+
+static void check_payload(struct node *n, struct ulid run)
+{
+    struct stray_payload *p = base_open(&n->scope, sizeof *p, NULL);
+
+    *p = (struct stray_payload){ .node = n, .run = run };
+    n->executor->checking++;
+    look_up_payload(p);
+}
+
+/* ---- the scan for both, after each start ---- */
+
 void executor_orphans_tick(struct node *n)
 {
     struct executor *x = n->executor;
@@ -231,8 +288,13 @@ void executor_orphans_tick(struct node *n)
         const char *name = files_walk_next(x->walk);
         if (name == NULL) {
             files_walk_free(x->walk);
-            x->walk = x->walks_answers ? NULL : files_walk_new(n->dirs.answers);
-            x->walks_answers = true;
+            const bool is_done = x->walked_dir == n->dirs.spool;
+            x->walked_dir = x->walked_dir == n->dirs.runs ? n->dirs.answers : n->dirs.spool;
+            x->walk = is_done ? NULL : files_walk_new(x->walked_dir);
+        } else if (x->walked_dir == n->dirs.spool) {
+            if (ulid_parse(str_of(name), &run) == 0) {
+                check_payload(n, run);
+            }
         } else if (sandbox_dir_parse(str_of(name), &run, &attempt) == 0 &&
                    !x->hooks->knows(n, run)) {
             executor_orphan_check(n, run, attempt);

@@ -301,6 +301,7 @@ static void tick(struct node *n)
 static void ready(struct node *n)
 {
     remote_attempts_adopted(n);
+    n->executor->walked_dir = n->dirs.runs;
     n->executor->walk = files_walk_new(n->dirs.runs);
     executor_orphans_tick(n);
 }
@@ -311,16 +312,29 @@ void executor_announce_ready(struct node *n)
     n->on_ready(n->arg);
 }
 
+static void update_leases_if_ready(void *arg)
+{
+    struct node *n = arg;
+
+    if (n->ready) {
+        update_leases(n);
+    }
+}
+
 static void reload(struct node *n)
 {
     sample_from_now(n);
-    if (n->ready) {
-        update_leases(n); /* at once, because the agent may be stopped next */
-    }
+    update_leases_if_ready(n); /* at once, because the agent may be stopped next */
     if (n->executor->said_hello) {
         executor_publish_capacity(n); /* node.memory may have changed */
         n->executor->owner->capacity(n);
     }
+}
+
+/* The job may have got a limit. The parts that keep the limits hear of it after this one. */
+static void note_job_change(struct node *n, const struct job_news *news)
+{
+    scope_defer_post(&n->scope, &n->executor->lease.update, update_leases_if_ready, n);
 }
 
 static void job_gone(struct node *n, const char *name)
@@ -375,6 +389,7 @@ const struct node_part executor_part = {
     .reload = reload,
     .member = remote_attempts_member,
     .run_deleted = remote_attempts_drop_deleted,
+    .job = note_job_change,
     .job_gone = job_gone,
     .run_recovered = name_unfinished,
     .close = close_all,

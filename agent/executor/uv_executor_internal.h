@@ -179,6 +179,7 @@ struct executor {
         struct sandbox_lease times; /* of the last renewal; zero: none, or leases are not in use */
         uint64_t renewed_ms;
         uint64_t catching_up_ms; /* since when this node is seen catching up; 0: it is not */
+        struct scope_defer update;
     } lease;
     /* The latest attempts that were cancelled before their offers arrived, in a ring. */
     struct peer_about withdrawn[64];
@@ -202,8 +203,8 @@ struct executor {
      */
     struct buf unfinished;
     struct files_walk *walk; /* scan for orphaned directories; NULL when it is done */
-    bool walks_answers; /* the scan has finished the launcher's directories, and is in db/answers */
-    unsigned checking;  /* store lookups in flight for that scan */
+    int walked_dir;    /* the scan is in dirs.runs, then in dirs.answers, then in dirs.spool */
+    unsigned checking; /* store lookups in flight for that scan */
 };
 
 static inline bool attempt_is_own(const struct attempt *a)

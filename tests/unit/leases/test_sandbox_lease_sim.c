@@ -126,6 +126,18 @@ SCENARIO(a_running_attempt_gets_a_lease_when_its_job_gets_a_limit)
     expect_no_overlap();
 }
 
+SCENARIO(a_new_limit_gives_the_lease_without_waiting_for_a_tick)
+{
+    for (uint64_t phase_us = 0; phase_us < SECOND_US / 4; phase_us += SECOND_US / 8) {
+        begin_cluster(HOUR_S, STUBBORN PREFERS_N1);
+        (void)start_run_on_n1(0);
+        virtual_run(virtual_now_us() + phase_us);
+        script_apply(1, STUBBORN LIMITED PREFERS_N1);
+        virtual_node_kill(&virtual_hosts[1], false);
+        expect_no_overlap();
+    }
+}
+
 SCENARIO(an_attempt_whose_lease_has_expired_is_lost_and_uses_no_retry)
 {
     begin_cluster(HOUR_S, LIMITED ONLY_ON_N1 ",\"retries\":{\"max\":0}");
