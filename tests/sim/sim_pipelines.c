@@ -10,8 +10,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_ownership.h"
+#include "agent/runs/replicas/uv_replicas.h"
 #include "agent/triggers/uv_pipelines.h"
 #include "common/insist.h"
 #include "tests/lib/virtual_play.h"
