@@ -162,6 +162,7 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_ATTEMPT_PUT] = "INSERT OR REPLACE INTO run_attempt(id, attempt, record) VALUES(?,?,?)",
     [JOB_ST_ATTEMPTS] = "SELECT record FROM run_attempt WHERE id = ? ORDER BY attempt LIMIT ?",
     [JOB_ST_ATTEMPTS_DELETE] = "DELETE FROM run_attempt WHERE id = ?",
+    [JOB_ST_ATTEMPTS_DELETE_FROM] = "DELETE FROM run_attempt WHERE id = ? AND attempt >= ?",
     [JOB_ST_COUNT_ADD] =
         "INSERT INTO run_count(job, revision, state, n, last) VALUES(?1,?2,?3,max(?4,0),?5)"
         " ON CONFLICT DO UPDATE SET n = n + ?4, last = max(last, ?5)",

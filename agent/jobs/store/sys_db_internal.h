@@ -60,6 +60,7 @@ enum job_db_statement {
     JOB_ST_ATTEMPT_PUT,
     JOB_ST_ATTEMPTS,
     JOB_ST_ATTEMPTS_DELETE,
+    JOB_ST_ATTEMPTS_DELETE_FROM,
     JOB_ST_COUNT_ADD,
     JOB_ST_TOTAL_GET,
     JOB_ST_TOTAL_ADD,
@@ -259,6 +260,8 @@ uint64_t job_db_changes(const struct job_db *db);
 int job_db_accept(struct job_db *db, const struct run *run, struct str spec, struct str key,
                   bool *ret_replayed, struct run *ret_known);
 int job_db_put(struct job_db *db, const struct run *run, const struct run *former);
+/* Stores an end that the run had before the disk was restored, and forgets later attempts. */
+int job_db_put_earlier_end(struct job_db *db, const struct run *run);
 /* Gives a stored run the revision of this record, and spec as its own document. */
 int job_db_revise(struct job_db *db, const struct run *run, struct str spec);
 /* Reads a run and its document. The caller frees *ret_spec, which is NULL if there is no document.

@@ -244,7 +244,8 @@ static int restore_end(struct job_db *db, struct job_replica *v)
     int r = job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have);
 
     if (r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_TAKE) {
-        r = job_db_put(db, &v->run, NULL);
+        const bool is_earlier = have.epoch == v->run.epoch && have.attempt > v->run.attempt;
+        r = is_earlier ? job_db_put_earlier_end(db, &v->run) : job_db_put(db, &v->run, NULL);
         v->restored = r == 0;
     } else if (r == 0) {
         /* the ended record may be stored already; this message may add its output */

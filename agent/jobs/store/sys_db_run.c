@@ -235,6 +235,25 @@ static int run_put_keeping_outbox(struct job_db *db, const struct run *run)
     return r != 0 ? r : run_put(db, &merged);
 }
 
+static int replace_run(struct job_db *db, const struct head *h, const struct run *run,
+                       const struct run *former)
+{
+    int r = 0;
+
+    if (h->state != run->state) {
+        r = job_db_count(db, h->job, h->revision, h->state, run_is_batch(run), -1, 0);
+        r = r != 0 ? r
+                   : job_db_count(db, h->job, h->revision, (enum run_state)run->state,
+                                  run_is_batch(run), 1, h->created_us);
+    }
+    job_db_add_bytes(db, JOB_DB_KEPT, run->job, kept_bytes(run) - h->bytes);
+    r = r != 0 || former == NULL ? r : attempt_put(db, former);
+    r = r != 0 ? r : job_db_index_row_put(db, JOB_DB_OWN, run);
+    return r != 0                       ? r
+           : h->ended || h->attempt > 1 ? run_put_keeping_outbox(db, run)
+                                        : run_put(db, run);
+}
+
 int job_db_put(struct job_db *db, const struct run *run, const struct run *former)
 {
     struct head h;
@@ -248,18 +267,22 @@ int job_db_put(struct job_db *db, const struct run *run, const struct run *forme
     if (older || (same && h.ended && !run_is_ended(run))) {
         return -ESTALE;
     }
-    if (h.state != run->state) {
-        r = job_db_count(db, h.job, h.revision, h.state, run_is_batch(run), -1, 0);
-        r = r != 0 ? r
-                   : job_db_count(db, h.job, h.revision, (enum run_state)run->state,
-                                  run_is_batch(run), 1, h.created_us);
+    return replace_run(db, &h, run, former);
+}
+
+int job_db_put_earlier_end(struct job_db *db, const struct run *run)
+{
+    struct head h;
+    int r = head_get(db, &run->id, &h);
+
+    if (r != 0) {
+        return r;
     }
-    job_db_add_bytes(db, JOB_DB_KEPT, run->job, kept_bytes(run) - h.bytes);
-    r = r != 0 || former == NULL ? r : attempt_put(db, former);
-    r = r != 0 ? r : job_db_index_row_put(db, JOB_DB_OWN, run);
-    return r != 0                     ? r
-           : h.ended || h.attempt > 1 ? run_put_keeping_outbox(db, run)
-                                      : run_put(db, run);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_ATTEMPTS_DELETE_FROM);
+    job_db_bind_id(&u, &run->id);
+    sys_sqlite_bind_i64(&u, run->attempt);
+    r = sys_sqlite_run(&u);
+    return r != 0 ? r : replace_run(db, &h, run, NULL);
 }
 
 int job_db_revise(struct job_db *db, const struct run *run, struct str spec)

@@ -167,6 +167,26 @@ SCENARIO(a_forgotten_run_that_was_running_is_not_retried)
     virtual_cluster_stop();
 }
 
+/* The reverted node finds the attempt gone, and queues the next before it meets the replica. */
+SCENARIO(an_end_comes_back_although_the_reverted_node_has_queued_a_further_attempt)
+{
+    begin_cluster(3, 2, ",\"require\":[\"node.name=n0\"]");
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 5000000;
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_RUNNING);
+    take_snapshot(0);
+    await_success(0, id);
+    script_pass(15);
+    virtual_hosts[0].group = 1;
+    start_from_snapshot(0, virtual_snapshot_revert);
+    SCRIPT_AWAIT(script_record(0, id).attempt == 2);
+    virtual_hosts[0].group = 0;
+    await_success(0, id);
+    assert_int_equal(script_record(0, id).attempt, 1);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_forgotten_batch_starts_no_more_runs)
 {
     begin_cluster(2, 2, "");
