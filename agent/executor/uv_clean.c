@@ -232,7 +232,7 @@ struct stray_payload {
     struct node *node;
     struct ulid run;
     struct scope_timer timer;
-    ino_t inode; /* 0: this is the first look */
+    ino_t inode; /* of the file at the first store lookup; 0: that lookup is under way */
 };
 
 static void look_up_payload(void *arg);
@@ -276,7 +276,7 @@ static void check_payload(struct node *n, struct ulid run)
     look_up_payload(p);
 }
 
-/* ---- the scan for both, after each start ---- */
+/* ---- the scan for orphaned directories and payloads, after each start ---- */
 
 void executor_orphans_tick(struct node *n)
 {

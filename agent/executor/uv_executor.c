@@ -331,7 +331,8 @@ static void reload(struct node *n)
     }
 }
 
-/* The job may have got a limit. The parts that keep the limits hear of it after this one. */
+/* A new concurrency or `overlap` gives running attempts a lease. The update is deferred, because
+ * the parts that store those limits are notified after the executor. */
 static void note_job_change(struct node *n, const struct job_news *news)
 {
     scope_defer_post(&n->scope, &n->executor->lease.update, update_leases_if_ready, n);

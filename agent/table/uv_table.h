@@ -30,7 +30,7 @@ struct table_options {
     const char *dir; /* directory of table.db; "" or NULL: nothing is stored */
     struct str name; /* this node's name */
     uint32_t node_id;
-    bool is_restored;    /* as in struct table_config */
+    bool is_restored;    /* table.db is from a backup */
     table_send_fn *send; /* may be NULL, and set later with table_set_send() */
     void *send_arg;
     uint64_t tombstone_ms; /* 0: the default of table.h, as for bytes_per_s */

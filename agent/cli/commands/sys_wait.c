@@ -225,7 +225,7 @@ static void on_signal(struct wait *w)
     }
 }
 
-/* A wait for a node may not end without a person's help. */
+/* Prints why a queued run waits for a node, because a person may have to start or activate one. */
 static void explain_wait_once(struct wait *w, const struct json *run)
 {
     const struct str detail = cli_json_str(run, "detail");

@@ -9,7 +9,7 @@ static struct str make_id_key(const uint32_t *id)
     return (struct str){ (const char *)id, sizeof *id };
 }
 
-/* At the limit the oldest entry is reused. */
+/* If the list of contacts is full, its oldest entry is reused. */
 static struct runs_contact *add_contact(struct runs_replicas *r, uint32_t id)
 {
     struct runs_contact *c;
