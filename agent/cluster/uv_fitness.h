@@ -58,6 +58,10 @@ bool fitness_speaks_for_minority(const struct node *n);
 /* Has this node been running, fit, and in reach of half of the nodes, for long enough to have heard
  * of every failover of its runs? Then a node that has taken a run from it was itself cut off. */
 bool fitness_has_stayed_in_cluster(const struct node *n);
+/* Have more than half of the nodes been alive for that long? Neither of two equal halves can say
+ * so.
+ */
+bool fitness_has_kept_majority(const struct node *n);
 
 /* ---- catching up ---- */
 

@@ -67,6 +67,11 @@ bool fitness_may_be_cut_off(const struct node *n)
     return get_roll_call(n)->is_enabled && get_roll_call(n)->core.state != ROLL_CALL_IDLE;
 }
 
+bool fitness_has_kept_majority(const struct node *n)
+{
+    return loop_now_ms(n->loop) - get_roll_call(n)->halved_ms >= FITNESS_RETURN_MS;
+}
+
 bool fitness_confirm_majority(struct node *n, uint64_t since_ms)
 {
     struct fitness_roll_call *r = get_roll_call(n);
@@ -202,6 +207,7 @@ bool fitness_update_roll_call(struct node *n, bool has_stalled)
         return false;
     }
     count_voters(n, &in);
+    r->halved_ms = 2 * in.doubted >= in.voters ? in.now_ms : r->halved_ms;
     const bool gives_up = roll_call_advance_state(&r->core, &in);
     r->is_requested = false;
     r->is_wait_ended &= r->core.state != ROLL_CALL_IDLE;

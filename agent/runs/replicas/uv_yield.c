@@ -105,14 +105,17 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v)
     }
 }
 
-/* Does the other owner execute the attempt of `own`, or an earlier one? Then it does not take that
- * attempt for lost by mistake, and a reclaim would stop the original. */
-static bool is_original_at_other_owner(const struct run *own, const struct run *come)
+/* Does the other owner execute the attempt that is to go on? That is the attempt of a majority, and
+ * between equal halves the original. A successor with a stale replica has low attempt numbers too,
+ * so the original must also have started first. */
+static bool is_preferred_attempt_at_other_owner(const struct node *n, const struct run *own,
+                                                const struct run *come)
 {
-    const struct run *original =
-        come->state == RUN_RUNNING && come->attempt < own->attempt ? come : own;
+    const bool is_earlier = come->state == RUN_RUNNING && come->attempt < own->attempt &&
+                            come->started_us < own->started_us;
+    const struct run *preferred = is_earlier && !fitness_has_kept_majority(n) ? come : own;
 
-    return cluster_hash_node_name(str_of(original->node)) == run_owner(come);
+    return cluster_hash_node_name(str_of(preferred->node)) == run_owner(come);
 }
 
 void runs_reclaim_if_running(struct node *n, const struct run *come)
@@ -129,8 +132,8 @@ void runs_reclaim_if_running(struct node *n, const struct run *come)
         .owner = OWNERSHIP_OWNER_SELF,
         .answers.has_later_record = true,
         .may_reclaim = job_replica_should_reclaim(&own, come) &&
-                       !is_original_at_other_owner(&own, come) && !runs_is_node_leaving(n) &&
-                       fitness_has_stayed_in_cluster(n),
+                       !is_preferred_attempt_at_other_owner(n, &own, come) &&
+                       !runs_is_node_leaving(n) && fitness_has_stayed_in_cluster(n),
     };
     if (ownership_decide_run(&facts) == OWNERSHIP_YIELD) {
         return; /* the store replaces the record */

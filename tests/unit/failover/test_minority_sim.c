@@ -290,6 +290,21 @@ SCENARIO(the_original_attempt_goes_on_if_its_executor_takes_the_run_over)
     virtual_cluster_stop();
 }
 
+SCENARIO(the_attempt_of_a_majority_goes_on_whatever_a_single_node_executes)
+{
+    begin_cluster(3, NO_WAIT, ",\"prefer\":[\"node.name=n2\"]");
+    const struct run run = start_run(3);
+    assert_int_equal(find_executor(&run), 2);
+    virtual_split_begin(BIT(2));
+    SCRIPT_AWAIT(script_seen.starts == 2 && script_owns_run(2, run.id));
+    heal_split();
+    assert_false(virtual_boxes_have(&virtual_hosts[2], run.id, true));
+    script_finish(0);
+    script_finish(1);
+    await_success_everywhere(3, run.id, 2);
+    virtual_cluster_stop();
+}
+
 SCENARIO(the_original_attempt_outlives_a_takeover)
 {
     for (unsigned i = 0; i < 6; i++) {
