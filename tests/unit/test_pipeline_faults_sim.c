@@ -6,6 +6,7 @@
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
+#include "tests/lib/virtual_split.h"
 
 #define ONLY_ON(node) ",\"require\":[\"node.name=" node "\"]"
 #define AFTER_JOB(more) ",\"triggers\":{\"after\":[{\"job\":\"job\"" more "}]}"
@@ -201,6 +202,71 @@ SCENARIO(a_step_that_reached_no_replica_does_not_run_beside_its_replacement)
     script_pass(2ULL * CONTACT_ASK_MS / 1000);
     assert_int_equal(script_seen.starts, starts);
     assert_int_equal(read_state(1, root), RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
+
+static struct ulid last_step;
+
+/* Notes the step that begins. For the clean-up, checks that no attempt of that step is left. */
+static int check_cleanup(const struct virtual_execution *x, struct str payload, struct buf *output)
+{
+    for (uint32_t i = 0; payload.n != 0 && i < virtual_hosts_len; i++) {
+        assert_false(virtual_boxes_have(&virtual_hosts[i], last_step, true));
+    }
+    last_step = x->run;
+    return 0;
+}
+
+/* Starts a step that n0 finishes behind a split, while the other side executes it again. */
+static struct ulid finish_step_behind_split(void)
+{
+    const struct ulid root = start_step();
+    const unsigned starts = script_seen.starts;
+
+    assert_true(virtual_boxes_have(&virtual_hosts[0], last_step, true));
+    script_pass(1);
+    virtual_hosts[0].group = 1;
+    SCRIPT_AWAIT(script_seen.starts == starts + 1);
+    return root;
+}
+
+SCENARIO(the_cleanup_waits_until_a_steps_second_attempt_has_stopped)
+{
+    begin_cluster(3, ONLY_ON("n0"), ",\"prefer\":[\"node.name=n0\"]" AFTER_JOB(""));
+    script_set_minority_wait(3600);
+    script_apply_named(0, "tidy", ",\"triggers\":{\"after\":[{\"pipeline\":\"job\"}]}");
+    virtual_program = check_cleanup;
+    for (int i = 0; i < 4; i++) {
+        (void)finish_step_behind_split();
+        const unsigned starts = script_seen.starts;
+        script_finish(0);
+        script_pass(1);
+        virtual_hosts[0].group = 0;
+        SCRIPT_AWAIT(script_seen.starts == starts + 1 && virtual_split_has_healed());
+        for (size_t host = 0; host < 3; host++) {
+            script_finish(host);
+        }
+        script_pass(20);
+    }
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_cancel_from_behind_a_split_does_not_change_a_success)
+{
+    struct script_answer answer;
+
+    begin_cluster(3, ONLY_ON("n0"), ",\"prefer\":[\"node.name=n0\"]" AFTER_JOB(""));
+    script_set_minority_wait(3600);
+    virtual_program = check_cleanup;
+    const struct ulid root = finish_step_behind_split();
+    script_cancel(0, last_step, &answer);
+    script_finish(1);
+    script_finish(2);
+    SCRIPT_AWAIT(read_state(1, root) == RUN_SUCCEEDED && answer.came);
+    virtual_hosts[0].group = 0;
+    SCRIPT_AWAIT(script_record(1, last_step).state == RUN_CANCELLED);
+    script_pass(20);
+    assert_int_equal(await_end(1, root), RUN_SUCCEEDED);
     virtual_cluster_stop();
 }
 

@@ -270,8 +270,10 @@ static enum run_state choose_pipeline_state(const struct pipeline_view *v, bool 
     if (e == NULL) {
         return v->has_work || v->len > 1 ? RUN_RUNNING : v->outcome;
     }
-    const bool is_outdated = has_owned_work || v->retries > e->user_retries ||
-                             (v->outcome != e->end && !v->lacks_step && !v->has_work);
+    /* After a split, a step's success can overrule its failure. */
+    const bool is_overruled =
+        e->end != RUN_SUCCEEDED && v->outcome != e->end && !v->lacks_step && !v->has_work;
+    const bool is_outdated = has_owned_work || v->retries > e->user_retries || is_overruled;
     return e->state == RUN_OUTBOX_WAITING || is_outdated ? RUN_RUNNING : (enum run_state)e->end;
 }
 

@@ -45,6 +45,8 @@ struct pipeline_view {
     size_t len, cap;
     bool is_over_limit;
     bool is_exhaustive; /* no other node can have further records */
+    /* A node executes an attempt of a step. After a split, that step's record can have an end. */
+    bool has_attempt;
     /* set by pipeline_compute_state() */
     const struct run *root;               /* NULL: not found */
     const struct run_outbox_entry *entry; /* the root's RUN_ROLE_PIPELINE; or NULL */

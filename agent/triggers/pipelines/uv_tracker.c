@@ -320,7 +320,8 @@ static void on_pipeline_read(void *arg, const struct pipeline_view *v)
         mark_pipeline_running(t);
     } else if (v->has_work && pipelines_is_cancelled(t->node, t->root)) {
         cancel_steps(t);
-    } else if (!t->is_open || v->has_work || (v->lacks_step && !v->is_exhaustive)) {
+    } else if (!t->is_open || v->has_work || v->has_attempt ||
+               (v->lacks_step && !v->is_exhaustive)) {
         end_pipeline_check(t, v->state != RUN_RUNNING);
     } else {
         end_pipeline(t);

@@ -1,12 +1,14 @@
 /*
  * Reads the records of a pipeline.
  *
- *   this node's store ─ a run has failed over, or is missing ─> POST /v1/peer/steps to all members
+ *   this node's store ─ a run has failed over or is missing, or this node was away
+ *     ─> POST /v1/peer/steps to all members
  *
  * The nodes read at different times, so a step can be missed although its parent's entry says that
  * it was started. A record is taken for lost only if a second round lacks it too.
  */
 #include "agent/cluster/uv_ask.h"
+#include "agent/executor/uv_executor.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 
 enum { RESPONSE_MS = 3000, PAGE_BYTES = 128 * 1024 };
@@ -25,6 +27,18 @@ static void add_run_to_view(struct reading *x, const struct run *run, uint32_t f
     if (pipeline_add_run_record(&x->view, run, from) != 0) {
         base_out_of_memory("the steps of a pipeline");
     }
+}
+
+static bool executes_attempt_of_pipeline(const struct node *n, struct ulid root)
+{
+    struct executor_attempt attempt;
+
+    for (const void *pos = NULL; executor_each_attempt(n, &pos, &attempt);) {
+        if (ulid_eq(run_get_pipeline(attempt.run), root)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static void read_stored_steps(struct reading *x);
@@ -72,6 +86,7 @@ static bool add_page_to_view(void *arg, const struct cluster_reply *reply)
     }
     const struct json *page = json_root(doc);
     x->view.is_over_limit = x->view.is_over_limit || json_flag(page, "over_limit");
+    x->view.has_attempt = x->view.has_attempt || json_flag(page, "has_attempt");
     for (const struct json *v = json_first(page, "runs"); v != NULL; v = v->next) {
         if (run_from_json(v, &run, NULL) != 0 || !ulid_eq(run_get_pipeline(&run), x->view.id)) {
             return false;
@@ -94,7 +109,8 @@ static void on_stored_steps_read(void *arg, int status, const struct run *runs, 
 {
     struct reading *x = arg;
     const uint32_t self = x->node->id32;
-    bool is_local = status == 0 && x->former_len == SIZE_MAX;
+    bool is_local =
+        status == 0 && x->former_len == SIZE_MAX && fitness_has_stayed_in_cluster(x->node);
 
     for (size_t i = 0; status == 0 && i < len; i++) {
         struct run run = runs[i];
@@ -104,6 +120,7 @@ static void on_stored_steps_read(void *arg, int status, const struct run *runs, 
     }
     x->view.is_exhaustive = status == 0;
     x->view.is_over_limit = x->view.is_over_limit || more;
+    x->view.has_attempt = executes_attempt_of_pipeline(x->node, x->view.id);
     pipeline_compute_state(&x->view);
     if (is_local && !x->view.lacks_step) {
         x->fn(x->arg, &x->view);
@@ -162,6 +179,7 @@ static void send_page_of_steps(void *arg, int status, const struct run *runs, si
     json_w_end(&w);
     json_kv_u64(&w, "next", i < len ? i : 0);
     json_kv_bool(&w, "over_limit", more);
+    json_kv_bool(&w, "has_attempt", executes_attempt_of_pipeline(q->node, q->id));
     json_w_end(&w);
     query_answer(q);
 }
