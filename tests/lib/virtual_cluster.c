@@ -213,7 +213,7 @@ void virtual_node_start(struct virtual_host *h)
     struct err e = { .code = 0 };
 
     REQUIRE(virtual_node_is_down(h));
-    h->off = false;
+    h->off = h->has_left = false;
     memset(&h->recounted, 0, sizeof h->recounted);
     *m = (struct seat){ .ready = false };
     list_join_addresses(h, m->join);
@@ -318,6 +318,7 @@ static void handed_over(void *arg)
 
     runs_get_leave_progress(h->node, &p);
     virtual_check(p.safe, "%s ends, but something depends on it", h->name);
+    h->has_left = true;
     drained(h);
 }
 

@@ -144,16 +144,17 @@ void virtual_split_watch_node(struct virtual_host *h)
     INSIST(!all.is_checked || watch_run(h->node, NULL, on_change, h) != NULL);
 }
 
+/* A member that is down counts, because no node can tell that it is not behind the split. */
 static bool has_half_of_nodes(const struct virtual_host *h)
 {
-    uint32_t running = 0;
+    uint32_t members = 0;
     uint32_t beside = 0;
 
     for (struct virtual_host *o = virtual_hosts; o < virtual_hosts + virtual_hosts_len; o++) {
-        running += !virtual_node_is_down(o);
+        members += virtual_node_life(o) != 0 && !o->has_left;
         beside += !virtual_node_is_down(o) && is_cut_off(o) == is_cut_off(h);
     }
-    return 2 * beside >= running;
+    return 2 * beside >= members;
 }
 
 /* Equal halves both go on, and afterwards only one of their attempts can. An attempt that began

@@ -45,6 +45,7 @@ struct pipeline {
     struct {
         struct ulid run; /* zero: it has not begun */
         bool will_succeed, has_succeeded;
+        bool has_failed_offline; /* its last attempt ended on a node without a network */
         const struct virtual_host *running_on;
     } steps[STEPS];
     uint64_t cancel_us;    /* when the client cancels; 0: never */
@@ -183,8 +184,20 @@ static int run_step(const struct virtual_execution *x, struct str payload, struc
     write_parts(p, step == SPLIT ? 0 : step, step == SPLIT ? LINES : 1, output);
     p->has_progress = true;
     p->steps[step].running_on = x->host;
+    p->steps[step].has_failed_offline = false;
     p->steps[step].will_succeed = p->failing != step || p->retry != UNSENT;
     return p->steps[step].will_succeed ? 0 : 1;
+}
+
+/* A cable that is out for too short a time for a failover can use up the retries of a step. */
+static bool has_step_failed_offline(const struct pipeline *p)
+{
+    for (enum step step = 0; step < STEPS; step++) {
+        if (p->steps[step].has_failed_offline) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static bool is_true_end(const struct pipeline *p, enum run_state state)
@@ -194,6 +207,9 @@ static bool is_true_end(const struct pipeline *p, enum run_state state)
     }
     if (p->retry == UNSENT && p->cancel == IN_DOUBT && ulid_is_zero(p->steps[CAPTION].run)) {
         return state == RUN_FAILED; /* a cancel stops an unfinished root before it is stored */
+    }
+    if (has_step_failed_offline(p) && state == RUN_FAILED) {
+        return true;
     }
     if (p->retry == UNSENT && p->failing != STEPS) {
         return state == RUN_FAILED;
@@ -238,6 +254,7 @@ static int run_cleanup(const struct virtual_execution *x, struct str payload)
         check_pipeline(p, h == NULL || h == world.faulty, "tidy", "begins while a step runs");
     }
     INSIST(p->ends < ENDS_MAX);
+    p->retry = p->retry == CONFIRMED && has_step_failed_offline(p) ? IN_DOUBT : p->retry;
     p->has_progress = false;
     p->cleanups[p->ends++] = x->run;
     p->state = state;
@@ -261,6 +278,7 @@ static void on_program_ended(const struct virtual_execution *x)
             if (ulid_eq(p->steps[step].run, x->run)) {
                 p->steps[step].has_succeeded |= x->completed && p->steps[step].will_succeed;
                 p->steps[step].running_on = NULL;
+                p->steps[step].has_failed_offline = x->host->is_offline && x->attempt > EPISODES;
             }
         }
     }
