@@ -145,6 +145,25 @@ SCENARIO(the_next_owner_knows_that_a_sensor_was_just_armed)
     assert_int_equal(firing_end().runs, 2);
 }
 
+SCENARIO(a_node_that_was_cut_off_knows_that_its_sensor_was_armed_meanwhile)
+{
+    firing_begin(test_seed("firing"), 3, 0);
+    struct due_trigger *t = apply_trigger(&sensor);
+    publish_readings(t, 1);
+    script_pass(2);
+    const struct virtual_host *owner = t->readings[0].message.reader;
+    firing_begin_fault(FIRING_SPLIT, BIT(owner->i));
+    script_pass(10);
+    publish_readings(t, 2);
+    assert_ptr_not_equal(t->readings[2].message.reader, owner);
+    recover_cluster();
+    firing_apply(sensor.job); /* all nodes look at their filters at once */
+    script_pass(5);
+    publish_readings(t, 1);
+    assert_ptr_equal(t->readings[3].message.reader, owner);
+    assert_int_equal(firing_end().runs, 2);
+}
+
 SCENARIO(only_the_owner_reads_the_messages_that_queued_up_while_all_nodes_drained)
 {
     firing_begin(test_seed("firing"), 4, 0);

@@ -230,6 +230,19 @@ static void tick_sensor_states(struct triggers_sensors *s)
     }
 }
 
+/* A node that is not active does not tick. If it kept these states, it would prefer them to those
+ * of the next owner when their filter comes back. */
+static void free_states_of_other_nodes(struct triggers_sensors *s)
+{
+    LIST_EACH_SAFE (l, &s->streams.all) {
+        struct trigger_stream *x = LIST_ITEM(l, struct trigger_stream, link);
+        const struct trigger_sensor_def *def = find_sensor_definition(s, x->job, x->sensor);
+        if (def != NULL && !is_sensor_evaluated_locally(s, def, x->place)) {
+            trigger_stream_free(&s->streams, x);
+        }
+    }
+}
+
 /* ---- states published by other processes ---- */
 
 static void load_published_state(struct triggers_sensors *s, struct str key,
@@ -564,6 +577,7 @@ static void update_subscriptions(struct triggers_sensors *s)
     LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][true].all) {
         subscribe_if_owner(s, LIST_ITEM(l, struct trigger_group, link), ids, len);
     }
+    const size_t owned = s->mine.len;
     LIST_EACH_SAFE (l, &s->filters) {
         struct filter *f = LIST_ITEM(l, struct filter, link);
         if (f->mqtt == NULL || (f->used && f->ours && !f->leaving)) {
@@ -585,6 +599,9 @@ static void update_subscriptions(struct triggers_sensors *s)
                      f->text);
         }
         close_mqtt_session(f);
+    }
+    if (s->mine.len < owned) {
+        free_states_of_other_nodes(s);
     }
 }
 
