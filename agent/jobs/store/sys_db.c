@@ -119,6 +119,13 @@ static const char beside[] =
 #define IS_SPARED \
     "(k.batch IS NOT NULL AND " BATCH_IS_OPEN " OR EXISTS (SELECT 1 FROM step s" \
     " WHERE s.id = coalesce(k.batch, k.id) AND " ROOT_IS_OPEN "))"
+#define HAS_FAILED " IN ('failed','timed_out','lost')"
+/* Does the index row k belong to a pipeline of which retention by age still keeps a run? The
+ * parameters 2 and 3 are the cutoffs for all runs, and for failed runs. */
+#define PIPELINE_IS_KEPT \
+    "EXISTS (SELECT 1 FROM step s JOIN run m ON m.id IN (s.id, s.root) WHERE s.root = coalesce(" \
+    "(SELECT root FROM step WHERE id = coalesce(k.batch, k.id)), k.batch, k.id)" \
+    " AND (m.ended > ?2 OR m.ended > ?3 AND m.state" HAS_FAILED "))"
 /* The idempotency keys k whose run r, or its tombstone t or x, is in the store. */
 #define FROM_KEYS \
     " FROM request_key k LEFT JOIN run r ON r.id = k.run LEFT JOIN tombstone t ON t.id = k.run" \
@@ -155,10 +162,11 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " FROM run WHERE id > ? AND id <= ? ORDER BY id",
     [JOB_ST_REPLICA_BATCHED] = "SELECT record FROM copy WHERE id > ? AND id <= ? ORDER BY id",
     [JOB_ST_RUN_DELETE] = "DELETE FROM run WHERE id = ?",
-    [JOB_ST_RUN_OLD_GOOD] = "SELECT r.id, attempt" FROM_RUNS " WHERE ended > ?"
-                            " AND ended > 0 AND ended <= ?"
-                            " AND r.state NOT IN ('failed','timed_out','lost') AND outbox != 2"
-                            " AND NOT " IS_SPARED " ORDER BY ended LIMIT ?",
+    [JOB_ST_RUN_OLD_GOOD] =
+        "SELECT r.id, attempt" FROM_RUNS " WHERE ended > ?1"
+        " AND ended > 0 AND ended <= ?2"
+        " AND r.state NOT" HAS_FAILED " AND outbox != 2"
+        " AND NOT " IS_SPARED " AND NOT " PIPELINE_IS_KEPT " ORDER BY ended LIMIT ?4",
     [JOB_ST_ATTEMPT_PUT] = "INSERT OR REPLACE INTO run_attempt(id, attempt, record) VALUES(?,?,?)",
     [JOB_ST_ATTEMPTS] = "SELECT record FROM run_attempt WHERE id = ? ORDER BY attempt LIMIT ?",
     [JOB_ST_ATTEMPTS_DELETE] = "DELETE FROM run_attempt WHERE id = ?",

@@ -279,6 +279,7 @@ static int find_old(struct job_db *db, const struct old *o, struct job_store_gon
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_RUN_OLD_GOOD);
     sys_sqlite_bind_i64(&u, from);
     sys_sqlite_bind_i64(&u, o->cutoff);
+    sys_sqlite_bind_i64(&u, o->failed);
     sys_sqlite_bind_i64(&u, (int64_t)limit);
     r = take_old(&u, gone, limit, ret_n);
     *ret_more = *ret_n == limit;
