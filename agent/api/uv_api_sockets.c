@@ -52,11 +52,10 @@ static void aim_at(struct api_call *c, const char *job)
  * can find what an earlier attempt started. */
 static bool was_started_by(const struct run *run, const char *job)
 {
-    AUTO_JSON struct json_doc *cause = NULL;
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
 
-    return json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) == 0 &&
-           str_starts(json_slice(json_root(cause), "token"), API_RUN_CALLER) &&
-           str_eqs(json_slice(json_root(cause), "job"), job) && run->debug == RUN_DEBUG_NONE;
+    return str_starts(cause.token, API_RUN_CALLER) && str_eqs(cause.job, job) &&
+           run->debug == RUN_DEBUG_NONE;
 }
 
 static void run_came(void *arg, const struct answer_error *error, const struct run *run,

@@ -236,6 +236,9 @@ struct str job_service_name(const char *entry);
 
 const char *job_speaks_name(enum job_speaks speaks); /* such as "lambda" */
 
+/* Adds the labels of a JSON object that the document lacks, as options of a run. *ret_dropped
+ * counts those that exceed the limits. -ENOMEM. */
+int job_inherit_labels(struct job *j, struct str labels, size_t *ret_dropped);
 /* Initialises a run of this job: calls run_init() and fills in image, command, labels, limits and
  * policy. The caller adds the trigger, digest, payload size and entry node. */
 void job_make_run(const struct job *j, struct ulid id, int64_t now_us, struct run *ret);

@@ -307,8 +307,7 @@ bool run_progress_read(struct str file, int64_t at_us, struct run_progress *ret)
 enum { RUN_OUTBOX_MAX = 20, RUN_OUTBOX_FOLLOWERS_MAX = 8 /* each time a run ends */ };
 enum run_outbox_kind {
     /* Start one follower job, or count this run towards a follower that waits for several runs (a
-     * fan-in). The entry's `place` is run_outbox_follower(). Its `tries` is 1 once this run is
-     * known to have completed the fan-in. */
+     * fan-in). The entry's `place` is run_outbox_follower(). */
     RUN_OUTBOX_FOLLOWER,
     RUN_OUTBOX_AFTER,     /* like FOLLOWER, for all followers that have no entry of their own */
     RUN_OUTBOX_RECEIVERS, /* read the run's document, and add an entry for each call-back in it */
@@ -343,11 +342,23 @@ struct run_outbox_entry {
     uint32_t place;
     uint16_t attempt;
     uint16_t user_retries;
-    uint16_t status; /* HTTP status of the receiver's last response; 0: no response */
-    uint8_t kind;    /* enum run_outbox_kind */
-    uint8_t state;   /* enum run_outbox_state */
-    uint8_t end;     /* enum run_state */
-    uint8_t tries;
+    union {               /* stored as "status" */
+        uint16_t status;  /* a call-back: the receiver's last HTTP status; 0: no response */
+        uint16_t outcome; /* a follower: enum pipeline_outcome */
+        /* a pipeline: how often a retry has continued it after a cancel or with a held step */
+        uint16_t continuations;
+    };
+    uint8_t kind;                /* enum run_outbox_kind */
+    uint8_t state;               /* enum run_outbox_state */
+    uint8_t end;                 /* enum run_state */
+    union {                      /* stored as "tries" */
+        uint8_t tries;           /* a call-back */
+        uint8_t completes_round; /* a follower: this end was the last that its round awaited */
+        uint8_t started_steps;   /* RUN_OUTBOX_AFTER, without joins; stays at UINT8_MAX */
+        /* A pipeline: 0 unless a cancel was requested, else 1 plus the length of the caller's
+         * prefix, with which the root's job begins. */
+        uint8_t cancel_scope;
+    };
     uint8_t role; /* enum run_outbox_role */
 };
 struct run_outbox {
@@ -494,12 +505,21 @@ struct run_missed {
     uint64_t count; /* 0: the run is an ordinary run */
 };
 
+enum { RUN_INPUTS_MAX = 16 };
+/* The ends that a step has consumed. */
+struct run_inputs {
+    struct ulid runs[RUN_INPUTS_MAX];
+    uint32_t len;     /* 0: not recorded, as by release 0.5.0 and for a batch's `then` */
+    uint32_t retries; /* the sum of their user_retries at those ends */
+};
+
 /* A run's place in a pipeline: the first run (the root) and the runs that follow it (the steps). */
 struct run_step {
     struct ulid root; /* zero: the run is no step */
     /* the job from which `after` triggers lead to the step: the root's job, or a batch's `then` */
     char origin[RUN_JOB_CAP];
     uint32_t after; /* the id of the `after` trigger that started the step */
+    struct run_inputs inputs;
 };
 
 /* What triggered a run; filled in by the code that creates the run. Every member may be empty. */
@@ -525,8 +545,25 @@ struct run_cause {
 };
 /* Formats a cause for the record: a JSON object of the members that are set, or "" if none is. If
  * the text is too long, first the tracestate and then the topic is left out, then a refusal is cut,
- * and then the content type is left out; the other members always fit. */
+ * and then the content type and the inputs are left out; the other members always fit. */
 void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP]);
+
+/* A cause as a record has it. The texts are NUL-terminated, and live until the struct is released.
+ * An absent member is empty or zero. */
+struct run_stored_cause {
+    struct json_doc *doc;
+    int error; /* -ENOMEM: all members are empty */
+    struct run_step step;
+    struct ulid run;
+    struct str job, state; /* of that run; a state means that this run follows or repeats it */
+    struct str trigger, trigger_id, token;
+    struct str content_type, file_name;
+    struct str traceparent, tracestate;
+};
+struct run_stored_cause run_read_cause(const struct run *r);
+void run_release_cause(struct run_stored_cause *c);
+#define AUTO_CAUSE __attribute__((cleanup(run_release_cause)))
+
 /* A run whose cause has missed times, a refusal or an input_error is accepted only to fail. Returns
  * the reason, and its detail in `why`, which may be NULL. Returns RUN_REASON_NONE for other runs,
  * and after a user's retry. */

@@ -1,4 +1,5 @@
-/* Writes what triggered a run, as the JSON object `cause` of its record. */
+/* Writes and reads what triggered a run, as the JSON object `cause` of its record. */
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -18,7 +19,8 @@ enum without {
     WITHOUT_TRACESTATE,
     WITHOUT_TOPIC,
     WITHOUT_LONG_REFUSAL,
-    WITHOUT_TYPE
+    WITHOUT_TYPE,
+    WITHOUT_INPUTS
 };
 
 void run_write_missed(struct json_w *w, const struct run_missed *missed)
@@ -42,6 +44,21 @@ static void write_refusal(struct json_w *w, const struct run_cause *c, size_t de
     }
 }
 
+static void write_inputs(struct json_w *w, const struct run_inputs *inputs)
+{
+    char id[ULID_TEXT_CAP];
+
+    json_kv_arr(w, "inputs");
+    for (size_t i = 0; i < inputs->len; i++) {
+        ulid_format(inputs->runs[i], id);
+        json_w_cstr(w, id);
+    }
+    json_w_end(w);
+    if (inputs->retries != 0) {
+        json_kv_u64(w, "input_retries", inputs->retries);
+    }
+}
+
 static void w_cause(struct buf *out, const struct run_cause *c, enum without without)
 {
     const struct str topic = without < WITHOUT_TOPIC ? c->topic : STR("");
@@ -52,6 +69,9 @@ static void w_cause(struct buf *out, const struct run_cause *c, enum without wit
         json_kv_ulid(&w, "root", c->step.root);
         json_kv_cstr(&w, "origin", c->step.origin);
         json_kv_u64(&w, "after", c->step.after);
+    }
+    if (!ulid_is_zero(c->step.root) && c->step.inputs.len != 0 && without < WITHOUT_INPUTS) {
+        write_inputs(&w, &c->step.inputs);
     }
     w_text(&w, "trigger", c->trigger);
     w_text(&w, "trigger_id", str_eq(c->trigger, c->trigger_id) ? STR("") : c->trigger_id);
@@ -90,7 +110,7 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP])
     w_cause(&text, c, WITHOUT_NOTHING);
     /* If the text is too long, drop whole members: a truncated topic would name a different topic.
      */
-    for (enum without w = WITHOUT_TRACESTATE; buf_error(&text) != 0 && w <= WITHOUT_TYPE; w++) {
+    for (enum without w = WITHOUT_TRACESTATE; buf_error(&text) != 0 && w <= WITHOUT_INPUTS; w++) {
         buf_reset(&text);
         w_cause(&text, c, w);
     }
@@ -149,41 +169,75 @@ struct ulid run_get_pipeline(const struct run *r)
     return parse_root(r, &root) ? root : run_batch(r);
 }
 
+static void read_step(const struct json *cause, struct run_step *step)
+{
+    struct run_inputs *inputs = &step->inputs;
+    struct str id;
+
+    run_set_text(step->origin, sizeof step->origin, json_slice(cause, "origin"));
+    step->after = (uint32_t)json_count(cause, "after");
+    inputs->retries = (uint32_t)json_count(cause, "input_retries");
+    for (const struct json *v = json_first(cause, "inputs");
+         inputs->len < RUN_INPUTS_MAX && json_str(v, &id); v = v->next) {
+        inputs->len += ulid_parse(id, &inputs->runs[inputs->len]) == 0;
+    }
+}
+
+struct run_stored_cause run_read_cause(const struct run *r)
+{
+    struct json_doc *doc = NULL;
+    const struct json *v = r->cause[0] != '\0' ? parse_cause(r, &doc) : NULL;
+    struct run_stored_cause c = {
+        .doc = doc,
+        .error = v == NULL && r->cause[0] != '\0' ? -ENOMEM : 0, /* the text was parsed before */
+        .job = json_slice(v, "job"),
+        .state = json_slice(v, "state"),
+        .trigger = json_slice(v, "trigger"),
+        .trigger_id = json_slice(v, json_get(v, "trigger_id") != NULL ? "trigger_id" : "trigger"),
+        .token = json_slice(v, "token"),
+        .content_type = json_slice(v, "content_type"),
+        .file_name = json_slice(v, "file_name"),
+        .traceparent = json_slice(v, "traceparent"),
+        .tracestate = json_slice(v, "tracestate"),
+    };
+
+    (void)ulid_parse(json_slice(v, "run"), &c.run);
+    if (parse_root(r, &c.step.root)) {
+        read_step(v, &c.step);
+    }
+    return c;
+}
+
+void run_release_cause(struct run_stored_cause *c)
+{
+    json_free(c->doc);
+    c->doc = NULL;
+}
+
 struct run_step run_read_step(const struct run *r)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct run_step step = { .after = 0 };
-
-    if (parse_root(r, &step.root)) {
-        const struct json *cause = parse_cause(r, &doc);
-        run_set_text(step.origin, sizeof step.origin, json_slice(cause, "origin"));
-        step.after = (uint32_t)json_count(cause, "after");
+    if (!run_is_step(r)) {
+        return (struct run_step){ .after = 0 };
     }
-    return step;
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(r);
+    return cause.step;
 }
 
 bool run_read_parent_job(const struct run *r, char dst[RUN_JOB_CAP])
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-
     dst[0] = '\0';
     if (r->trigger == RUN_TRIGGER_API && strstr(r->cause, "\"job\":") != NULL) {
-        const struct json *cause = parse_cause(r, &doc);
-        /* A cause with a "state" names the ended run that r repeats, and not a parent. */
-        if (json_get(cause, "state") == NULL) {
-            run_set_text(dst, RUN_JOB_CAP, json_slice(cause, "job"));
-        }
+        AUTO_CAUSE struct run_stored_cause cause = run_read_cause(r);
+        run_set_text(dst, RUN_JOB_CAP, cause.state.n == 0 ? cause.job : STR(""));
     }
     return dst[0] != '\0';
 }
 
 const char *run_read_trigger_id(const struct run *r, char dst[RUN_JOB_CAP])
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    const struct json *cause = parse_cause(r, &doc);
-    const struct str id = json_slice(cause, "trigger_id");
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(r);
 
-    run_set_text(dst, RUN_JOB_CAP, id.n != 0 ? id : json_slice(cause, "trigger"));
+    run_set_text(dst, RUN_JOB_CAP, cause.trigger_id);
     return dst;
 }
 

@@ -163,13 +163,11 @@ void run_payload_read(struct str content_type, struct str disposition, struct ru
 
 void run_payload_of(const struct run *r, struct run_payload *ret)
 {
-    AUTO_JSON struct json_doc *cause = NULL;
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(r);
 
     ret->content_type[0] = ret->file_name[0] = '\0';
-    if (r->cause[0] != '\0' && json_parse(r->cause, strlen(r->cause), NULL, &cause, NULL) == 0) {
-        type_take(json_slice(json_root(cause), "content_type"), ret->content_type);
-        (void)name_take(json_slice(json_root(cause), "file_name"), ret->file_name);
-    }
+    type_take(cause.content_type, ret->content_type);
+    (void)name_take(cause.file_name, ret->file_name);
 }
 
 void run_make_file_name(struct str path, char dst[RUN_FILE_NAME_CAP])

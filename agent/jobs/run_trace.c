@@ -39,15 +39,9 @@ void run_trace_read(struct str traceparent, struct str tracestate, struct run_tr
 
 static void read_stored_trace(const struct run *r, struct run_trace *ret)
 {
-    AUTO_JSON struct json_doc *cause = NULL;
-    struct str parent = STR("");
-    struct str state = STR("");
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(r);
 
-    if (r->cause[0] != '\0' && json_parse(r->cause, strlen(r->cause), NULL, &cause, NULL) == 0) {
-        (void)json_str(json_get(json_root(cause), "traceparent"), &parent);
-        (void)json_str(json_get(json_root(cause), "tracestate"), &state);
-    }
-    run_trace_read(parent, state, ret);
+    run_trace_read(cause.traceparent, cause.tracestate, ret);
 }
 
 static bool has_mark(const struct run_trace *trace)

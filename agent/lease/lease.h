@@ -54,7 +54,10 @@ struct lease_job {
 
 /* Identifies a ticket, a node's record of one attempt. Attempt 0 instead stands for an unfinished
  * run of a schedule. Such a ticket has the schedule's name as lease_use.key, and counts only
- * against other such tickets of that schedule, of which one is allowed at a time. */
+ * against other such tickets of that schedule, of which one is allowed at a time.
+ * LEASE_PIPELINE_ATTEMPT stands for the pipeline of a run that has begun. It counts only for
+ * lease_use.schedule, where it makes the attempts of all other runs wait. */
+#define LEASE_PIPELINE_ATTEMPT UINT32_C(0x7fffffff)
 struct lease_id {
     struct ulid run;
     uint32_t attempt;

@@ -53,7 +53,8 @@ static int ref_limit_counters(struct lease *l, const struct lease_line *line,
 {
     const struct str job = str_of(line->job.name);
     const struct str none = STR("");
-    const bool is_attempt = line->id.attempt != 0;
+    const bool is_pipeline = line->id.attempt == LEASE_PIPELINE_ATTEMPT;
+    const bool is_attempt = line->id.attempt != 0 && !is_pipeline;
     const struct {
         bool has;
         char kind;
@@ -64,7 +65,7 @@ static int ref_limit_counters(struct lease *l, const struct lease_line *line,
         [LEASE_BY_QUOTA] = { is_attempt && line->job.quota_prefix[0] != '\0', 'q',
                              str_of(line->job.quota_prefix), none },
         [LEASE_BY_RUN] = { is_attempt && line->job.exclusive, 'r', ulid_key(&line->id.run), none },
-        [LEASE_BY_SCHEDULE] = { is_attempt && line->schedule[0] != '\0', 'o', job,
+        [LEASE_BY_SCHEDULE] = { (is_attempt || is_pipeline) && line->schedule[0] != '\0', 'o', job,
                                 str_of(line->schedule) },
     };
 

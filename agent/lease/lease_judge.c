@@ -245,6 +245,15 @@ static void mark_overlapping_runs_replaced(const struct lease_permit *own)
     }
 }
 
+/* A further attempt of a run does not wait for that run's own pipeline. */
+static bool has_pipeline_turn(const struct lease *l, struct ulid run)
+{
+    const struct lease_id id = { run, LEASE_PIPELINE_ATTEMPT };
+    const struct lease_permit *p = map_get(&l->permits, lease_make_attempt_key(&id));
+
+    return p != NULL && p->held.runs != 0;
+}
+
 static void decide_permit_request(struct lease *l, struct lease_entry *e)
 {
     static const size_t order[] = { LEASE_BY_RUN, LEASE_BY_SCHEDULE, LEASE_PER_KEY, LEASE_PER_JOB,
@@ -258,6 +267,9 @@ static void decide_permit_request(struct lease *l, struct lease_entry *e)
     }
     for (size_t i = 0; i < ARRAY_LEN(order); i++) {
         struct lease_counter *c = e->permit->counters[order[i]];
+        if (c != NULL && order[i] == LEASE_BY_SCHEDULE && has_pipeline_turn(l, e->permit->id.run)) {
+            continue;
+        }
         if (c != NULL && queue_request_if_blocked(l, e, c, check_counter_limit(l, e, order[i]))) {
             return;
         }

@@ -116,8 +116,13 @@ static void check_jobs(struct query *q, const struct trigger_set *set,
 {
     for (size_t i = 0; set != NULL && i < set->after_len; i++) {
         const struct trigger_after *a = &set->after[i];
-        if (a->jobs_len > 1 && (a->payload || a->when != NULL) &&
-            triggers_find_join_root_job(q->node, a) == NULL) {
+        const bool is_round = a->jobs_len > 1 && triggers_find_join_root_job(q->node, a) == NULL;
+        if (is_round && a->refuses_rounds) {
+            lack(q,
+                 "after[%zu] has \"rounds\": false but is not a join (of steps that follow one "
+                 "common job), so it never starts",
+                 i);
+        } else if (is_round && (a->payload || a->when != NULL)) {
             lack(q,
                  "after[%zu] reads the results of several jobs but is not a join (of "
                  "steps that follow one common job), so its runs will fail",
@@ -147,10 +152,10 @@ static void write_notes(struct query *q, const struct trigger_set *set)
         if (origin != NULL) {
             lack(q, "after[%zu] is a join: it waits for the steps that follow the same run of '%s'",
                  i, origin);
-        } else {
+        } else if (!a->refuses_rounds) {
             lack(q,
                  "after[%zu] counts rounds: it waits for any one run of each job. A join "
-                 "needs jobs that follow a common job and have no other trigger",
+                 "needs jobs that follow a common job",
                  i);
         }
     }

@@ -280,7 +280,7 @@ static void span_end(struct writer *s, bool is_end)
 
 int otlp_run_span(const struct run *run, int64_t since_us, struct buf *out, uint64_t *records)
 {
-    AUTO_JSON struct json_doc *cause = NULL;
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
     char name[RUN_JOB_CAP + 8];
     struct writer s;
     int rc = writer_init(&s, run, out);
@@ -295,9 +295,8 @@ int otlp_run_span(const struct run *run, int64_t since_us, struct buf *out, uint
     attribute_known(&s.json, "agent.job.revision", run->revision);
     attribute_text(&s.json, "agent.image", run->image);
     attribute_text(&s.json, "agent.trigger", run_trigger_name((enum run_trigger)run->trigger));
-    if (run->cause[0] != '\0' &&
-        json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) == 0) {
-        attribute_text(&s.json, "agent.cause.run", json_text(json_root(cause), "run"));
+    if (!ulid_is_zero(cause.run)) {
+        attribute_id(&s.json, "agent.cause.run", cause.run);
     }
     if (run_is_batch(run) || run_is_of_batch(run)) {
         attribute_id(&s.json, "agent.batch.id", run_batch(run));

@@ -88,6 +88,8 @@ struct runs_submit_args {
      * headers. */
     const struct http1_header *headers;
     size_t headers_len;
+    /* the labels of the step before, as a JSON object; the run's own labels win. May be empty. */
+    struct str inherited_labels;
     bool is_install; /* `document` is the run's own, and makes a layer for `job` (uv_install.c) */
     bool is_batch;
     uint32_t batch_len;         /* for a batch: the number of runs in its payload; otherwise 0 */
@@ -266,6 +268,10 @@ void runs_overlap_request_permit(struct node *n, struct scope *scope, const char
 void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
                               const char *schedule);
 void runs_overlap_release_permit(struct node *n, struct ulid run, const struct run *end);
+/* Makes the attempts of the schedule's other runs wait, until runs_overlap_release_permit(). */
+void runs_overlap_hold_turn(struct node *n, struct ulid run, const char *job, const char *schedule);
+/* At its start, this node reports to no coordinator until it has called this. */
+void runs_overlap_finish_loading_turns(struct node *n);
 
 /* ---- uv_explain.c ---- */
 

@@ -611,6 +611,29 @@ static struct waiting_submit *create_waiting_submit(struct request *r,
     return h;
 }
 
+static void inherit_labels(struct request *r, struct str labels)
+{
+    size_t dropped = 0;
+
+    if (labels.n == 0 || str_eqs(labels, r->doc->job->labels)) {
+        return;
+    }
+    struct job *job = job_dup(r->doc->job);
+    if (job == NULL || job_inherit_labels(job, labels, &dropped) != 0) {
+        base_out_of_memory("a job document");
+    }
+    if (dropped != 0 && base_may_warn(r->node)) {
+        log_warn("a run of '%s' has no room for %zu labels of the step before it: the limits are "
+                 "%d labels and %zu bytes",
+                 job->name, dropped, JOB_LABELS_MAX, sizeof job->labels - 1);
+    }
+    doc_unref(r->doc);
+    r->has_spec = true;
+    if ((r->doc = doc_new(job)) == NULL) {
+        base_out_of_memory("a job document");
+    }
+}
+
 /* Continues once the job's document is loaded: applies the submit's options to get the run's
  * document. */
 static void apply_submit_options(struct request *r, const struct runs_submit_args *s)
@@ -626,6 +649,7 @@ static void apply_submit_options(struct request *r, const struct runs_submit_arg
         return;
     }
     if (str_trim(s->document).n == 0 || parse_document(r, s->document, JOB_OVERRIDE, job)) {
+        inherit_labels(r, s->inherited_labels);
         build_run_record(r, s);
     }
 }

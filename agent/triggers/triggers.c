@@ -123,6 +123,7 @@ static const struct {
                         { "each", NULL },
                         { "batch", NULL },
                         { "when", NULL },
+                        { "rounds", NULL },
                         { "if", "when" },
                         { "for_each", "each" },
                         { "map", "each" } },
@@ -631,7 +632,7 @@ static void check_after_trigger_fields(struct trigger_doc *d, const struct json 
     }
     if (a->of_pipeline) {
         JSON_EACH (m, v) {
-            if (str_among(m->key, "job jobs payload each batch when")) {
+            if (str_among(m->key, "job jobs payload each batch when rounds")) {
                 trigger_doc_add_problem(d, m->key.p, "cannot be used together with pipeline");
             }
         }
@@ -640,9 +641,12 @@ static void check_after_trigger_fields(struct trigger_doc *d, const struct json 
         }
     } else if (a->each && json_get(v, "payload") != NULL) {
         trigger_doc_add_problem(
-            d, "payload", "cannot be used together with each: a run's payload is its line or file");
+            d, "payload",
+            "cannot be used together with each: a run's payload is its line, file or item");
     } else if (a->each && a->jobs_len > 1) {
         trigger_doc_add_problem(d, "each", "is for one job, not for several");
+    } else if (a->refuses_rounds && a->jobs_len == 1) {
+        trigger_doc_add_problem(d, "rounds", "is for several jobs, not for one");
     } else if (!a->each && a->batch != NULL) {
         trigger_doc_add_problem(d, "batch", "has no use without each");
     } else if (a->payload && !a->files && !a->json && a->jobs_len > 1) {
@@ -674,7 +678,7 @@ struct trigger_when *trigger_after_copy_condition(const struct trigger_after *a)
 void trigger_read_after_trigger(struct trigger_doc *d, const struct json *v, void *item)
 {
     static const char *const payloads[] = { "none", "output", "files", "json" };
-    static const char *const items[] = { "line", "file" };
+    static const char *const items[] = { "line", "file", "json" };
     struct trigger_after *a = item;
 
     a->on = TRIGGER_AFTER_SUCCEEDED;
@@ -692,8 +696,18 @@ void trigger_read_after_trigger(struct trigger_doc *d, const struct json *v, voi
             a->json = choice == 3;
             a->payload = choice == 1 || a->files || a->json;
         } else if (str_eqs(m->key, "each")) {
-            a->files = read_enum_field(d, m, "each", items, ARRAY_LEN(items)) == 1;
+            const size_t choice = read_enum_field(d, m, "each", items, ARRAY_LEN(items));
+            a->files = choice == 1;
+            a->json = choice == 2;
             a->each = a->payload = true;
+            a->new_member = a->json ? "each: json" : a->new_member;
+        } else if (str_eqs(m->key, "rounds")) {
+            struct err e = { 0 };
+            bool has_rounds = true;
+            (void)record_parse_result(d, "rounds",
+                                      trigger_parse_bool_field(m, "rounds", &has_rounds, &e), &e);
+            a->refuses_rounds = !has_rounds;
+            a->new_member = "after.rounds";
         } else if (str_eqs(m->key, "batch")) {
             read_batch_rules(d, m, a);
         } else if (str_eqs(m->key, "when")) {

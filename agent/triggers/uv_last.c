@@ -57,17 +57,16 @@ static struct firing *find_or_add_pending_row(struct node *n, struct str key)
 
 static void on_run_changed(void *arg, const struct run *run)
 {
-    AUTO_JSON struct json_doc *cause = NULL;
     struct node *n = arg;
     char key[KEY_CAP];
 
-    if (run->trigger == RUN_TRIGGER_API || run->state != RUN_QUEUED || run->attempt != 1 ||
-        json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) != 0) {
+    if (run->trigger == RUN_TRIGGER_API || run->state != RUN_QUEUED || run->attempt != 1) {
         return;
     }
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
     const struct trigger_set *set = triggers_find(n, str_of(run->job));
     for (size_t k = 0; set != NULL && k < TRIGGER_KINDS_LEN; k++) {
-        const struct trigger *t = trigger_find(set, k, json_slice(json_root(cause), "trigger"));
+        const struct trigger *t = trigger_find(set, k, cause.trigger);
         if (t != NULL && set->kinds[k]->run == run->trigger) {
             ulid_format(
                 run->id,

@@ -59,7 +59,7 @@ static void store_ended_run_with_outbox(struct node *n, struct scope *scope, con
 
 static void load_run_outbox(struct node *n, const struct run *run)
 {
-    pipelines_track_run(n, run);
+    pipelines_track_recovered_run(n, run);
     triggers_after_load_outbox(n, run, true);
     callbacks_load_outbox(n, run);
 }
@@ -87,7 +87,7 @@ static bool cancel_overlapping_pipeline(struct node *n, struct ulid run)
     const bool is_covered = triggers_has_pipeline_overlap_rule(n, run);
 
     if (is_covered) {
-        pipelines_request_cancel_or_retry(n, run, PIPELINES_CANCEL);
+        pipelines_request_cancel(n, run, "");
     }
     return is_covered;
 }

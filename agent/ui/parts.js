@@ -6,7 +6,7 @@ import {clock, count, list, number} from './words.js';
 const RING = 'M8 2a6 6 0 1 0 .01 0';
 const ICONS = {failed: 'm5.5 5.5 5 5m0-5-5 5', timed_out: 'M8 4v4l2.5 2', running: 'M8 2a6 6 0 0 1 6 6',
 	succeeded: 'm3.5 8.5 3 3 6-7', cancelled: `${RING}M5.5 8h5`, paused: 'M6 4v8m4-8v8',
-	warn: 'M8 6.5v3m0 2.5v.1', queued: RING, skipped: 'M4 8h8', find: 'M7 2a5 5 0 1 0 .01 0M11 11l3 3'};
+	warn: 'M8 6.5v3m0 2.5v.1', queued: RING, skipped: 'M4 8h8', held: 'M6 4v8M10 4v8', find: 'M7 2a5 5 0 1 0 .01 0M11 11l3 3'};
 const GROUND = {failed: RING, timed_out: RING, running: RING, warn: 'M8 2l6.5 12h-13z'};
 export function icon(state) {
 	const name = state === 'lost' ? 'failed' : ICONS[state] ? state : 'queued';

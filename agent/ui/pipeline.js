@@ -59,7 +59,7 @@ async function loadItems(step) {
 function describeStep({run, state, detail, after = []}, steps) {
 	const all = run?.batch?.counts, bad = among(all, FAILED);
 	const open = after.filter(job => !steps.some(s => s.job === job && s.run?.ended_at));
-	if (!run) return state === 'skipped' ? list([state, detail]) : open[0] ? `waits for ${list(open)}` : 'has yet to start';
+	if (!run) return state !== 'awaited' ? list([state, detail]) : open[0] ? `waits for ${list(open)}` : 'has yet to start';
 	return !all ? outcome(run) : list([`${of(all.succeeded, run.batch.count)} done`, bad && `${number(bad)} failed`,
 		all.running && `${number(all.running)} running`, state === 'cancelled' && state]);
 }

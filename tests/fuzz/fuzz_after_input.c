@@ -70,7 +70,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     (void)batch_parse_file_line(bytes, &file);
     compare_with_parser(bytes);
-    for (enum trigger_input_form form = TRIGGER_INPUT_JSON; form <= TRIGGER_INPUT_FILES; form++) {
+    for (enum trigger_input_form form = TRIGGER_INPUT_JSON; form <= TRIGGER_INPUT_ITEMS; form++) {
         struct trigger_input whole;
         struct trigger_input cut;
         convert(&whole, form, bytes, TRIGGER_INPUT_PIECE);
@@ -78,7 +78,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         const bool is_good = whole.error.code == 0;
         INSIST(whole.error.code == cut.error.code);
         INSIST(!is_good || str_eq(buf_str(&whole.out), buf_str(&cut.out)));
-        if (is_good && (form == TRIGGER_INPUT_LINES || form == TRIGGER_INPUT_FILES)) {
+        if (is_good && trigger_input_makes_batch(form)) {
             check_batch(&whole);
         } else if (is_good && form == TRIGGER_INPUT_TAR) {
             INSIST(whole.out.len % 512 == 0);

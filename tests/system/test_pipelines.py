@@ -211,8 +211,8 @@ def test_a_tenant_neither_sees_nor_changes_the_steps_of_others(tmp_path):
         assert pipeline["state"] == "failed" and "audit" not in str(pipeline)
         (tidy,) = ended_runs(red, "red-tidy", 1)
         assert red.ok("GET", f"/v1/runs/{tidy['id']}/output") == pipeline
-        for verb in ("/retry", "/cancel"):
-            ask(red, root, verb, 403)
+        ask(red, root, "/retry", 403)
+        ask(red, root, "/cancel", 409)
         assert ask(world.admin, root)["detail"] == "audit failed"
 
 

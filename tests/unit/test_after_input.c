@@ -84,6 +84,25 @@ TEST(lines_end_with_their_part)
     check_batch(TRIGGER_INPUT_LINES, (struct str){ line, sizeof line }, STR(""), "payload_base64");
 }
 
+TEST(each_item_of_a_list_is_a_payload)
+{
+    static char list[JOB_PAYLOAD_MAX + 3];
+
+    check_batch(TRIGGER_INPUT_ITEMS, STR("\xef\xbb\xbf [ 1 ,\r\n\"a, ]\\\"\", [[], {\"k\": 2}]]\n"),
+                STR("[null]"),
+                "}\n{\"payload\":\"1\"}\n{\"payload\":\"\\\"a, ]\\\\\\\"\\\"\"}\n"
+                "{\"payload\":\"[[],{\\\"k\\\":2}]\"}\n{\"payload\":\"null\"}\n");
+    check_batch(TRIGGER_INPUT_ITEMS, STR("[]"), STR("[7]"), "}\n{\"payload\":\"7\"}\n");
+    check_batch(TRIGGER_INPUT_ITEMS, STR("{\"a\":[1]}"), STR(""), "not a JSON list");
+    check_batch(TRIGGER_INPUT_ITEMS, STR("[1]\ndone\n"), STR(""), "see byte 5");
+    check_batch(TRIGGER_INPUT_ITEMS, STR("[1,"), STR("2]"), "not one JSON value");
+    memset(list, '1', sizeof list);
+    list[0] = '[';
+    list[sizeof list - 1] = ']';
+    check_batch(TRIGGER_INPUT_ITEMS, (struct str){ list, sizeof list }, STR(""),
+                "item 1 of its output has 131073 bytes");
+}
+
 TEST(any_file_gets_a_name)
 {
     const struct ustar_entry entry = { USTAR_FILE, STR("d/x\n\\\xe9\xc2\x85 \xc3\xbc.txt"),

@@ -14,7 +14,7 @@ static const struct trigger_after join = { .jobs = { "b", "c" },
 
 static struct run make_run(const char *job, int number, enum run_state state)
 {
-    const struct run_cause cause = { .step = { root_id, "a", 0 }, .run = root_id };
+    const struct run_cause cause = { .step = { .root = root_id, .origin = "a" }, .run = root_id };
     struct run run;
 
     run_init(&run, ulid_plus(root_id, number), 1000);
@@ -57,7 +57,7 @@ static struct pipeline_view make_view(enum run_state end)
         e = run_outbox_entry_of(&root, RUN_OUTBOX_FOLLOWER,
                                 run_outbox_follower(str_of(join.jobs[k]), 0));
         e.state = RUN_OUTBOX_DELIVERED;
-        e.status = PIPELINE_STARTED;
+        e.outcome = PIPELINE_STARTED;
         assert_true(run_outbox_add(&root.outbox, &e));
     }
     add_step(&v, "b", 1, RUN_SUCCEEDED, OWNER);
@@ -111,13 +111,42 @@ TEST(a_newer_step_stands_for_a_failed_step_and_outdates_the_end)
 TEST(a_step_after_another_run_hides_no_failure)
 {
     AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);
-    const struct run_cause cause = { .step = { root_id, "a", 0 }, .run = ulid_plus(root_id, 1) };
+    const struct run_cause cause = { .step = { .root = root_id, .origin = "a" },
+                                     .run = ulid_plus(root_id, 1) };
     struct run second = make_run("c", 3, RUN_SUCCEEDED);
 
     add_step(&v, "c", 2, RUN_FAILED, OWNER);
     run_cause_text(&cause, second.cause);
     add_run(&v, &second, OWNER);
     assert_int_equal(v.outcome, RUN_FAILED);
+}
+
+/* The join d names c as its parent, and b is then repeated. Release 0.5.0 recorded no inputs. */
+TEST(a_join_is_outdated_by_any_of_its_inputs_with_or_without_their_list)
+{
+    for (uint32_t inputs = 0; inputs <= 2; inputs += 2) {
+        AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);
+        struct run b = make_run("b", 1, RUN_SUCCEEDED);
+        struct run d = make_run("d", 3, RUN_FAILED);
+        struct run_outbox_entry e =
+            run_outbox_entry_of(&b, RUN_OUTBOX_FOLLOWER, run_outbox_follower(STR("d"), 0));
+        const struct run_cause cause = {
+            .step = { root_id, "a", 0, { { b.id, ulid_plus(root_id, 2) }, inputs, 0 } },
+            .run = ulid_plus(root_id, 2)
+        };
+
+        e.role = RUN_ROLE_JOIN;
+        e.state = RUN_OUTBOX_DELIVERED;
+        assert_true(run_outbox_add(&b.outbox, &e));
+        run_cause_text(&cause, d.cause);
+        add_run(&v, &b, OWNER);
+        add_step(&v, "c", 2, RUN_SUCCEEDED, OWNER);
+        add_run(&v, &d, OWNER);
+        assert_int_equal(v.outcome, RUN_FAILED);
+        add_step(&v, "b", 4, RUN_SUCCEEDED, OWNER);
+        assert_null(pipeline_find_newest_step(&v, "d"));
+        assert_int_equal(v.outcome, RUN_SUCCEEDED);
+    }
 }
 
 TEST(too_many_steps_fail_the_pipeline)

@@ -225,7 +225,7 @@ void api_terminal_write(struct api_call *c)
 
 void api_terminal_began(void *arg, const struct run *run, int fd)
 {
-    AUTO_JSON struct json_doc *cause = NULL;
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
     struct api *a = arg;
     struct api_terminal *t = scope_open(&a->scope, sizeof *t, NULL);
 
@@ -236,9 +236,7 @@ void api_terminal_began(void *arg, const struct run *run, int fd)
     }
     t->run = run->id;
     memcpy(t->job, run->job, sizeof t->job);
-    if (json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) == 0) {
-        (void)str_copy(t->token, sizeof t->token, json_slice(json_root(cause), "token"));
-    }
+    (void)str_copy(t->token, sizeof t->token, cause.token);
     list_push_back(&a->terminals, &t->link);
     scope_hook_add(scope_of(t), &t->unlink, terminal_unlink, t);
     scope_timer_start(scope_of(t), &t->unread, UNREAD_MS, 0, hang_up, t);

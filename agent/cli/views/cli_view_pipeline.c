@@ -172,8 +172,11 @@ void cli_pipeline_advise(struct buf *out, const struct json *pipeline)
         const struct str detail = cli_json_str(run != NULL ? run : step, "detail");
         if (detail.n != 0 && !str_among(cli_json_str(step, "state"), "succeeded cancelled")) {
             cli_text_safe(out, cli_json_str(step, "job"));
-            (void)buf_adds(out, str_eqs(cli_json_str(step, "state"), "skipped") ? " is skipped: "
-                                                                                : ": ");
+            if (run == NULL) {
+                (void)buf_adds(out, " is ");
+                cli_text_safe(out, cli_json_str(step, "state"));
+            }
+            (void)buf_adds(out, ": ");
             cli_text_safe(out, detail);
             (void)buf_addc(out, '\n');
         }

@@ -59,6 +59,53 @@ int job_note_given(struct job *j, const struct job *base, const struct json *opt
                : rc;
 }
 
+/* Adds a label in the order of names. -EEXIST; -E2BIG: it exceeds the limits. */
+static int insert_label(struct job *j, const struct json *label)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_BUF struct buf text = BUF_INIT(sizeof j->labels - 1);
+    const int rc = job_json_parse(str_of(j->labels[0] != '\0' ? j->labels : "{}"), &doc, NULL);
+    struct json_w w;
+
+    if (rc != 0 || json_get(json_root(doc), label->key.p) != NULL) {
+        return rc != 0 ? rc : -EEXIST;
+    }
+    const struct json *own = json_root(doc)->child;
+    json_w_begin(&w, &text);
+    for (; own != NULL && str_cmp(own->key, label->key) < 0; own = own->next) {
+        json_kv_value(&w, own->key.p, own);
+    }
+    json_kv_value(&w, label->key.p, label);
+    for (; own != NULL; own = own->next) {
+        json_kv_value(&w, own->key.p, own);
+    }
+    json_w_end(&w);
+    if (buf_error(&text) != 0 || json_root(doc)->count >= JOB_LABELS_MAX) {
+        return buf_error(&text) == -ENOMEM ? -ENOMEM : -E2BIG;
+    }
+    (void)str_copy(j->labels, sizeof j->labels, buf_str(&text));
+    return add_name(j, "labels", label->key);
+}
+
+int job_inherit_labels(struct job *j, struct str labels, size_t *ret_dropped)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const bool has_trigger_mark = j->given.n != 0 || j->trigger_options == NULL;
+    int rc = job_json_parse(labels, &doc, NULL);
+
+    *ret_dropped = 0;
+    for (const struct json *m = rc == 0 ? json_root(doc)->child : NULL; m != NULL && rc != -ENOMEM;
+         m = m->next) {
+        /* These labels mark the runs of IronWorker's API. */
+        rc = str_starts(m->key, "iron.") ? 0 : insert_label(j, m);
+        *ret_dropped += rc == -E2BIG;
+    }
+    if (rc == -ENOMEM) {
+        return rc;
+    }
+    return has_trigger_mark || j->given.n == 0 ? 0 : add_name(j, "trigger", STR(""));
+}
+
 /* Makes an entry of `require` or `env` differ from every valid one. */
 static void blank_entry(struct job_list *l, struct str name, char after_name)
 {

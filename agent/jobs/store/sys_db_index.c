@@ -19,12 +19,8 @@ static void bind_id_or_null(struct sys_sqlite_use *u, const struct ulid *id)
 
 int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *run)
 {
-    AUTO_JSON struct json_doc *cause = NULL;
     const struct ulid batch =
         run_is_batch(run) || run_is_of_batch(run) ? run_batch(run) : (struct ulid){ { 0 } };
-    struct ulid parent = { { 0 } };
-    struct str name = STR("");
-    struct str text;
     uint8_t replica_nodes[4 * RUN_REPLICA_NODES_MAX];
     const size_t replica_nodes_n = 4 * (size_t)run->replica_nodes_len;
 
@@ -33,14 +29,10 @@ int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *ru
          * the run. */
         return 0;
     }
-    if (run->cause[0] != '\0') {
-        if (json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) != 0) {
-            return -ENOMEM; /* the cause was parsed before, so only memory can be lacking */
-        }
-        (void)json_str(json_get(json_root(cause), "trigger"), &name);
-        if (!run_is_of_batch(run) && json_str(json_get(json_root(cause), "run"), &text)) {
-            (void)ulid_parse(text, &parent);
-        }
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
+    const struct ulid parent = run_is_of_batch(run) ? (struct ulid){ { 0 } } : cause.run;
+    if (cause.error != 0) {
+        return cause.error;
     }
     for (size_t i = 0; i < replica_nodes_n; i++) {
         replica_nodes[i] = (uint8_t)(run->replica_nodes[i / 4] >> (8 * (i % 4)));
@@ -54,7 +46,7 @@ int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *ru
     sys_sqlite_bind_text(&u, str_of(run->node));
     sys_sqlite_bind_text(&u, str_of(run_reason_name((enum run_reason)run->reason)));
     sys_sqlite_bind_text(&u, str_of(run_trigger_name((enum run_trigger)run->trigger)));
-    sys_sqlite_bind_text(&u, name);
+    sys_sqlite_bind_text(&u, cause.trigger);
     bind_id_or_null(&u, &parent);
     sys_sqlite_bind_blob(&u, (struct str){ (const char *)replica_nodes, replica_nodes_n });
     sys_sqlite_bind_text(&u, str_of(run->labels));

@@ -221,6 +221,7 @@ static void submit_follow_up_job(struct runs_firing *firing)
     struct runs_submit_args s = {
         .cause = { .trigger = str_of(b->run.job), .run = b->run.id, .job = str_of(b->run.job) },
         .scheduled_us = b->run.scheduled_us,
+        .inherited_labels = str_of(b->run.labels),
         .idempotency_key = str_of(key)
     };
     s.cause.step.root = run_get_pipeline(&b->run);

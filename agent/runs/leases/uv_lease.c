@@ -312,7 +312,7 @@ static bool is_lease_core_ready(struct node *n)
          loop_now_ms(n->loop) - fitness_get_state_start_ms(n) < FITNESS_FAILOVER_MS);
 
     return n->ready && !n->loading && n->runs->leases->knows_members &&
-           runs_limits_are_settled(n) && !is_catching_up &&
+           n->runs->leases->has_loaded_turns && runs_limits_are_settled(n) && !is_catching_up &&
            (age_ms >= n->settings.cluster.lease_ms || !executor_has_strays(n));
 }
 

@@ -50,6 +50,7 @@ struct runs_leases {
     struct lease *core;
     struct scope_defer soon;
     struct scope_timer timer;
+    bool has_loaded_turns; /* runs_overlap_finish_loading_turns() */
     bool knows_members;
     uint64_t goodbyes; /* the sum of the ids of the members that have said good-bye */
     /* since when the stopping process waits for its last reports to be delivered; 0: not stopping

@@ -6,7 +6,8 @@
  * attempt number 0. Before a node fires the schedule, it requests such a ticket from the job's
  * coordinator. The verdict says whether an unfinished run exists anywhere; for `replace` the
  * coordinator makes the owners cancel those runs. The attempts of a schedule's runs take turns
- * (lease_use.schedule), so the new run starts only when the cancelled run has ended.
+ * (lease_use.schedule), so the new run starts only when the cancelled run has ended. With
+ * `overlap_of: pipeline`, a run that has begun keeps the turn until its pipeline has ended.
  */
 #include <errno.h>
 
@@ -78,6 +79,29 @@ void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
         lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
 }
 
+void runs_overlap_hold_turn(struct node *n, struct ulid run, const char *job, const char *schedule)
+{
+    struct lease_job spec;
+    const struct lease_use use = { .id = { run, LEASE_PIPELINE_ATTEMPT },
+                                   .job = &spec,
+                                   .key = "",
+                                   .amount.runs = 1,
+                                   .schedule = schedule };
+
+    /* A coordinator of release 0.5.0 would count the turn as an attempt. */
+    if (cluster_supports_protocol(n, PROTOCOL_0_6)) {
+        (void)runs_get_job_limits(n, job, NULL, &spec);
+        runs_lease_abort_if_no_memory(
+            lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
+    }
+}
+
+void runs_overlap_finish_loading_turns(struct node *n)
+{
+    n->runs->leases->has_loaded_turns = true;
+    (void)runs_get_lease_core(n);
+}
+
 void runs_overlap_release_permit(struct node *n, struct ulid run, const struct run *end)
 {
     const struct lease_id id = { run, 0 };
@@ -87,6 +111,8 @@ void runs_overlap_release_permit(struct node *n, struct ulid run, const struct r
                                          (struct lease_id){ run, end->attempt });
     }
     lease_release_permit(runs_get_lease_core(n), id, end != NULL);
+    lease_release_permit(runs_get_lease_core(n), (struct lease_id){ run, LEASE_PIPELINE_ATTEMPT },
+                         end != NULL);
 }
 
 static void on_run_cancelled(void *arg, const struct answer_error *error, const struct run *run,

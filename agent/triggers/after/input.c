@@ -16,6 +16,12 @@ static bool is_json_format(const struct trigger_input *in)
     return in->form == TRIGGER_INPUT_JSON || in->form == TRIGGER_INPUT_VALUES;
 }
 
+bool trigger_input_makes_batch(enum trigger_input_form form)
+{
+    return form == TRIGGER_INPUT_LINES || form == TRIGGER_INPUT_FILES ||
+           form == TRIGGER_INPUT_ITEMS;
+}
+
 static void record_allocation_failure(struct trigger_input *in, const struct buf *b)
 {
     if (buf_error(b) != 0 && in->error.code == 0) {
@@ -144,11 +150,62 @@ static void report_invalid_json(struct trigger_input *in)
 static void finish_json_part(struct trigger_input *in, bool has_succeeded)
 {
     if (in->part_bytes == 0 && !has_succeeded) {
-        (void)buf_adds(&in->out, "null");
+        (void)buf_adds(&in->out, in->form == TRIGGER_INPUT_JSON ? "null" : "");
     } else if (in->part_bytes == 0) {
         (void)err_say(&in->error, -ENODATA, "its output is empty, which is not JSON");
     } else if (!json_check_finish(&in->json)) {
         report_invalid_json(in);
+    }
+}
+
+static void finish_batch_item(struct trigger_input *in)
+{
+    in->line += in->line_bytes != 0;
+    if (in->line_bytes > JOB_PAYLOAD_MAX) {
+        (void)err_say(&in->error, -ENODATA,
+                      "item %" PRIu64 " of its output has %" PRIu64
+                      " bytes; the limit is %d (use each: file)",
+                      in->line, in->line_bytes, JOB_PAYLOAD_MAX);
+    } else if (in->line_bytes != 0 && ++in->items <= RUN_BATCH_MAX) {
+        batch_text_line(buf_str(&in->text), &in->out);
+    }
+    record_allocation_failure(in, &in->text);
+    buf_reset(&in->text);
+    in->line_bytes = 0;
+}
+
+/* Takes a byte of valid JSON. Returns true if it belongs to an item; space between tokens does not.
+ */
+static bool scan_list_byte(struct trigger_input *in, char c)
+{
+    if (in->is_in_string) {
+        in->is_in_string = c != '"' || in->is_escaped;
+        in->is_escaped = c == '\\' && !in->is_escaped;
+        return true;
+    }
+    if (c == ' ' || c == '\t' || c == '\r' || c == '\n') {
+        return false;
+    }
+    if (in->depth == 0 && c != '[') {
+        (void)err_say(&in->error, -ENODATA, "its output is not a JSON list");
+        return false;
+    }
+    if (in->depth == 1 && (c == ',' || c == ']')) {
+        finish_batch_item(in);
+        return false;
+    }
+    in->is_in_string = c == '"';
+    in->depth += c == '[' || c == '{';
+    in->depth -= c == ']' || c == '}';
+    return c != '[' || in->depth > 1;
+}
+
+static void split_into_batch_items(struct trigger_input *in, struct str piece)
+{
+    for (size_t i = 0; i < piece.n && in->error.code == 0; i++) {
+        if (scan_list_byte(in, piece.p[i]) && ++in->line_bytes <= JOB_PAYLOAD_MAX) {
+            (void)buf_addc(&in->text, piece.p[i]);
+        }
     }
 }
 
@@ -179,7 +236,7 @@ void trigger_input_init(struct trigger_input *in, enum trigger_input_form form, 
     *in = (struct trigger_input){ .form = form, .is_join = is_join };
     buf_init(&in->out, OUT_MAX);
     buf_init(&in->text, TRIGGER_INPUT_VALUES_MAX);
-    if (form == TRIGGER_INPUT_LINES || form == TRIGGER_INPUT_FILES) {
+    if (trigger_input_makes_batch(form)) {
         batch_rules_line(rules, &in->out);
     } else if (is_json_format(in) && is_join) {
         (void)buf_addc(&in->out, '{');
@@ -212,7 +269,7 @@ void trigger_input_begin_source_job(struct trigger_input *in, const char *job, b
 
 void trigger_input_begin_run_output(struct trigger_input *in, uint32_t index)
 {
-    in->part_bytes = in->line = 0;
+    in->part_bytes = in->line = in->depth = 0;
     in->json = (struct json_check){ 0 };
     buf_reset(&in->text);
     if (is_json_format(in) && in->needs_comma) {
@@ -244,10 +301,12 @@ void trigger_input_feed_bytes(struct trigger_input *in, struct str piece)
         split_into_batch_lines(in, text);
     } else if (in->form == TRIGGER_INPUT_VALUES) {
         (void)buf_addstr(&in->text, text);
-    } else if (json_check_feed(&in->json, text)) {
-        (void)buf_addstr(&in->out, text);
-    } else {
+    } else if (!json_check_feed(&in->json, text)) {
         report_invalid_json(in);
+    } else if (in->form == TRIGGER_INPUT_ITEMS) {
+        split_into_batch_items(in, text);
+    } else {
+        (void)buf_addstr(&in->out, text);
     }
     record_allocation_failure(in, &in->out);
 }
@@ -261,7 +320,7 @@ void trigger_input_end_run_output(struct trigger_input *in, bool has_succeeded)
         (void)err_say(&in->error, -ENODATA, "its files are incomplete");
     } else if (in->form == TRIGGER_INPUT_LINES) {
         finish_batch_line(in);
-    } else if (in->form == TRIGGER_INPUT_JSON) {
+    } else if (in->form == TRIGGER_INPUT_JSON || in->form == TRIGGER_INPUT_ITEMS) {
         finish_json_part(in, has_succeeded);
     } else if (in->form == TRIGGER_INPUT_VALUES) {
         write_part_as_json_value(in);

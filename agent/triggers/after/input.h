@@ -25,13 +25,14 @@ enum trigger_input_form {
     TRIGGER_INPUT_LINES,  /* a stored batch (batch.h) with a run for each line that is not blank */
     TRIGGER_INPUT_TAR,    /* one tar file, with JOB/ for a join and INDEX/ for a batch */
     TRIGGER_INPUT_FILES,  /* a stored batch with a run for each regular file */
+    TRIGGER_INPUT_ITEMS,  /* a stored batch with a run for each item of a JSON list */
 };
 
 /* Embedded in a pool job. Callers use only the first five members. */
 struct trigger_input {
     struct buf out;
     struct err error; /* -ENODATA: the current part does not suit the form; or -ENOMEM */
-    uint64_t items;   /* runs of the batch, for TRIGGER_INPUT_LINES and TRIGGER_INPUT_FILES */
+    uint64_t items;   /* runs of the batch, for the forms that make a batch */
     bool has_text;    /* TRIGGER_INPUT_VALUES: an output was neither JSON nor empty */
     enum trigger_input_form form;
     bool is_join, is_batch;
@@ -43,9 +44,12 @@ struct trigger_input {
     uint64_t line, line_bytes;
     struct buf text; /* the current line or value */
     struct json_check json;
-    struct image_tar *tar; /* NULL before a part's first byte and after its end marker */
+    unsigned depth;                /* TRIGGER_INPUT_ITEMS: open lists and objects */
+    bool is_in_string, is_escaped; /* the same */
+    struct image_tar *tar;         /* NULL before a part's first byte and after its end marker */
 };
 
+bool trigger_input_makes_batch(enum trigger_input_form form);
 /* `rules` is used by the forms that make a batch. */
 void trigger_input_init(struct trigger_input *in, enum trigger_input_form form, bool is_join,
                         const struct batch_rules *rules);

@@ -118,12 +118,12 @@ static void on_fan_in_completion_stored(void *arg, const struct run *run)
     unref_outbox_entry(arg);
 }
 
-/* Records in the outbox entry (as tries = 1) that its run was the last that a fan-in waited for. A
+/* Records in the outbox entry that its run was the last that a fan-in waited for. A
  * delayed start needs this, because later runs may overwrite the fan-in's rows in the table. */
 static void record_fan_in_completed(struct open_entry *x)
 {
-    if (x != NULL && x->entry.kind == RUN_OUTBOX_FOLLOWER && x->entry.tries == 0) {
-        x->entry.tries = 1;
+    if (x != NULL && x->entry.kind == RUN_OUTBOX_FOLLOWER && !x->entry.completes_round) {
+        x->entry.completes_round = true;
         x->users++;
         triggers_update_outbox(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
                                on_fan_in_completion_stored, x);
@@ -246,8 +246,14 @@ static void finish_pending_start(struct following *f)
 
 static void record_outcome_in_outbox(struct following *f, enum pipeline_outcome outcome)
 {
-    if (f->entry != NULL && outcome > f->entry->entry.status) {
-        f->entry->entry.status = (uint16_t)outcome;
+    struct run_outbox_entry *e = f->entry != NULL ? &f->entry->entry : NULL;
+
+    if (e != NULL && outcome > e->outcome) {
+        e->outcome = (uint16_t)outcome;
+    }
+    if (e != NULL && e->kind == RUN_OUTBOX_AFTER && outcome == PIPELINE_STARTED &&
+        f->role == RUN_ROLE_SINGLE && e->started_steps < UINT8_MAX) {
+        e->started_steps++;
     }
 }
 
@@ -354,6 +360,17 @@ static void attach_pipeline_summary(const struct following *f, struct buf *summa
     s->cause.end = end;
 }
 
+/* A join takes the labels of its first job, so that they do not depend on the order of the ends. */
+static const struct run *choose_label_source(const struct following *f, const struct run *prior)
+{
+    const struct pipeline_step *first =
+        f->view != NULL && f->role == RUN_ROLE_JOIN
+            ? pipeline_find_step_by_run_id(f->view, f->step.inputs.runs[0])
+            : NULL;
+
+    return first != NULL ? &first->run : prior;
+}
+
 /* Submits the following run. prior is the preceding run's record, or NULL if that run was retried
  * or deleted. */
 static void submit_follower_run(struct following *f, const struct run *prior)
@@ -373,6 +390,9 @@ static void submit_follower_run(struct following *f, const struct run *prior)
         s.scheduled_us = prior->scheduled_us;
         run_trace_onward(prior, &s.cause.trace);
     }
+    if (prior != NULL && f->role != RUN_ROLE_ROUND) {
+        s.inherited_labels = str_of(choose_label_source(f, prior)->labels);
+    }
     if (f->payload != NULL) {
         triggers_attach_payload_to_submit(f->payload, &s);
     } else if (f->input_error != NULL) {
@@ -386,12 +406,15 @@ static void submit_follower_run(struct following *f, const struct run *prior)
 
 static bool skip_if_pipeline_cancelled(struct following *f)
 {
-    const bool is_held = !ulid_is_zero(f->step.root) && f->retry == NULL &&
-                         (pipelines_is_cancelled(f->node, f->step.root) ||
-                          (f->view != NULL && f->view->is_cancelled));
+    char prefix[RUN_JOB_CAP];
+    const bool is_held =
+        !ulid_is_zero(f->step.root) && f->retry == NULL &&
+        (pipelines_is_job_cancelled(f->node, f->step.root, f->what.job) ||
+         (f->view != NULL && f->view->is_cancelled &&
+          str_starts(str_of(f->what.job), pipeline_read_cancel_prefix(f->view->root, prefix))));
 
     if (is_held) {
-        skip_follower_run(f, PIPELINE_HELD, "");
+        skip_follower_run(f, PIPELINE_CANCELLED, "");
     }
     return is_held;
 }
@@ -530,7 +553,8 @@ static void prepare_join_step(struct following *f, const struct trigger_after *a
     } else if (f->retry == NULL && prior != NULL && prior->is_replaced) {
         skip_follower_run(f, PIPELINE_EARLY, "the preceding step was replaced");
     } else if (join == PIPELINE_JOIN_EARLY) {
-        skip_follower_run(f, PIPELINE_EARLY,
+        const bool lacks_job = pipelines_find_lacking_job(f->node, f->view, a) != NULL;
+        skip_follower_run(f, lacks_job ? PIPELINE_LACKS_JOB : PIPELINE_EARLY,
                           "an earlier step did not end in the state that the trigger requires");
     } else if (join == PIPELINE_JOIN_UNKNOWN) {
         runs_firing_postpone(&f->firing, "a missing node may have another step of its pipeline");
@@ -539,6 +563,26 @@ static void prepare_join_step(struct following *f, const struct trigger_after *a
     } else {
         f->input_error =
             join == PIPELINE_JOIN_LOST ? pipeline_explain_missing_records(f->view) : NULL;
+        if (join == PIPELINE_JOIN_READY) {
+            f->step.inputs = pipeline_list_join_inputs(f->view, a);
+        }
+        prepare_follower_input(f, a);
+    }
+}
+
+/* An entry that a retry has reopened may have started this step more than a day ago, when the key
+ * has expired. */
+static void prepare_single_step(struct following *f, const struct trigger_after *a)
+{
+    const struct pipeline_step *prior = pipeline_find_step_by_run_id(f->view, f->what.run);
+    uint8_t hash[32];
+
+    triggers_hash_request(str_of(f->what.key), hash);
+    if (pipeline_has_step_with_request_hash(f->view, hash)) {
+        skip_follower_run(f, PIPELINE_STARTED, "");
+    } else if (prior != NULL && prior->is_replaced) {
+        skip_follower_run(f, PIPELINE_NO_STEP, "the preceding step was replaced");
+    } else {
         prepare_follower_input(f, a);
     }
 }
@@ -556,8 +600,12 @@ static void prepare_follower_run(void *arg, const struct pipeline_view *v)
         runs_firing_postpone(&f->firing, "the first run of its pipeline is on a missing node");
     } else if (v != NULL && v->root == NULL && f->role == RUN_ROLE_ENDING) {
         skip_follower_run(f, PIPELINE_NO_STEP, "");
-    } else if (!skip_if_pipeline_cancelled(f)) {
-        (v != NULL && f->role == RUN_ROLE_JOIN ? prepare_join_step : prepare_follower_input)(f, a);
+    } else if (skip_if_pipeline_cancelled(f)) {
+        return;
+    } else if (v == NULL || f->role == RUN_ROLE_ENDING) {
+        prepare_follower_input(f, a);
+    } else {
+        (f->role == RUN_ROLE_JOIN ? prepare_join_step : prepare_single_step)(f, a);
     }
 }
 
@@ -570,7 +618,8 @@ static void prepare_firing(struct runs_firing *firing)
     if (runs_find_awaited_replica(n, f->what.run) != 0) {
         runs_firing_postpone(firing, "a missing node may have started it");
     } else if (ulid_is_zero(root) ||
-               (f->role == RUN_ROLE_SINGLE && pipelines_is_running_locally(n, root))) {
+               (f->role == RUN_ROLE_SINGLE && pipelines_is_running_locally(n, root) &&
+                !pipelines_may_have_replaced_steps(n, root))) {
         prepare_follower_run(f, NULL);
     } else {
         pipelines_read_steps_and_state(n, firing->try_scope, root, prepare_follower_run, f);
@@ -645,7 +694,7 @@ static void count_run_toward_fan_in(struct following *f, const struct trigger_en
 {
     enum triggers_fan_verdict verdict = TRIGGERS_FAN_START;
 
-    if (f->entry->entry.tries != 0) {
+    if (f->entry->entry.kind == RUN_OUTBOX_FOLLOWER && f->entry->entry.completes_round) {
         triggers_set_fan_in_idempotency_key(f->node, job, &f->what);
     } else if (!triggers_has_fan_in_seen_run(f->node, job, &f->what) && count_skip_if_paused(f)) {
         verdict = TRIGGERS_FAN_SURPLUS;
@@ -723,9 +772,12 @@ static void pass_ended_run_to_trigger(struct open_entry *x, const struct run *pr
     if (f->role == RUN_ROLE_SINGLE || f->role == RUN_ROLE_JOIN) {
         f->step = step;
         f->step.after = after->place;
+        f->step.inputs.retries = x->entry.user_retries;
     }
     if (f->role != RUN_ROLE_ROUND) {
         queue_follower_run(f);
+    } else if (after->refuses_rounds) {
+        free_pending_start(f);
     } else if (!list_empty(&a->held) || !fitness_may_start_runs(n)) {
         list_push_back(&a->held, &f->link);
     } else {
@@ -840,16 +892,15 @@ void triggers_after_load_outbox(struct node *n, const struct run *run, bool earl
 void triggers_after_restart_step(struct node *n, const struct run *step, answer_run_fn *fn,
                                  void *arg)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    const struct run_step place = run_read_step(step);
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(step);
+    const struct run_step place = cause.step;
     const struct trigger_after *a =
         trigger_after_find_by_position(triggers_find(n, str_of(step->job)), place.after);
-    struct triggers_follower what = { .place = place.after };
+    struct triggers_follower what = { .run = cause.run, .place = place.after };
     char id[ULID_TEXT_CAP];
 
-    base_asked(json_parse(step->cause, strlen(step->cause), NULL, &doc, NULL));
-    (void)ulid_parse(json_slice(json_root(doc), "run"), &what.run);
-    run_set_text(what.prior, sizeof what.prior, json_slice(json_root(doc), "job"));
+    base_asked(cause.error);
+    run_set_text(what.prior, sizeof what.prior, cause.job);
     memcpy(what.job, step->job, sizeof what.job);
     what.end = a != NULL && a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
     (void)snprintf(what.key, sizeof what.key, "after:again:%s", base_id_text(step->id, id));

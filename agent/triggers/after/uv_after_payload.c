@@ -568,7 +568,9 @@ static void release_payload_builder(void *p)
 static void choose_payload_format(struct making *m, const struct trigger_after *a)
 {
     if (a->each) {
-        m->form = a->files ? TRIGGER_INPUT_FILES : TRIGGER_INPUT_LINES;
+        m->form = a->files  ? TRIGGER_INPUT_FILES
+                  : a->json ? TRIGGER_INPUT_ITEMS
+                            : TRIGGER_INPUT_LINES;
         m->rules = a->batch != NULL ? *a->batch : m->rules;
     } else if (a->files) {
         m->form = TRIGGER_INPUT_TAR;
@@ -636,7 +638,7 @@ void triggers_attach_payload_to_submit(struct triggers_payload *payload,
     submit->spool_name = str_of(payload->spool);
     submit->payload_bytes = payload->bytes;
     submit->cause.payload = payload->said;
-    if (m->form == TRIGGER_INPUT_LINES || m->form == TRIGGER_INPUT_FILES) {
+    if (trigger_input_makes_batch(m->form)) {
         submit->is_batch = true;
         submit->batch_len = (uint32_t)m->job->input.items;
         submit->batch_concurrency = m->rules.concurrency;

@@ -6,6 +6,11 @@
 
 enum { ORIGINS_MAX = 64 }; /* the nearest preceding jobs that are tried as the origin of a join */
 
+static bool does_job_exist(const struct node *n, const char *job)
+{
+    return table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(job), NULL);
+}
+
 /* ---- cycles ---- */
 
 /* Returns true if job is `start`. Also queues the job for the search, unless this search has
@@ -90,7 +95,7 @@ void triggers_report_unknown_jobs(struct node *n, const struct problem_sink *sin
 {
     LIST_EACH (pos, &n->triggers->texts[TRIGGER_AFTER][false].all) {
         const struct trigger_group *g = LIST_ITEM(pos, struct trigger_group, link);
-        if (table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(g->text), NULL)) {
+        if (does_job_exist(n, g->text)) {
             continue;
         }
         LIST_EACH (l, &g->refs) {
@@ -125,19 +130,49 @@ static size_t count_triggers(const struct trigger_set *set)
     return len;
 }
 
+const char *triggers_find_missing_job(const struct node *n, const char *job,
+                                      const struct pipeline_view *v)
+{
+    const char *jobs[ORIGINS_MAX] = { job };
+    size_t len = 1;
+
+    for (size_t at = 0; at < len; at++) {
+        const struct trigger_set *set = triggers_find(n, str_of(jobs[at]));
+        if (v != NULL && pipeline_find_newest_step(v, jobs[at]) != NULL) {
+            continue;
+        }
+        if (set == NULL && !does_job_exist(n, jobs[at])) {
+            return jobs[at];
+        }
+        const bool only_follows = set != NULL && set->after_len == 1 && count_triggers(set) == 1;
+        for (size_t k = 0; only_follows && k < set->after[0].jobs_len && len < ORIGINS_MAX; k++) {
+            jobs[len++] = set->after[0].jobs[k];
+        }
+    }
+    return NULL;
+}
+
 bool triggers_was_visited_in_traversal(const struct node *n, const char *origin,
                                        const struct trigger_after *a)
 {
-    const bool may_be_round = a->jobs_len > 1 && !a->payload && a->when == NULL;
+    bool may_be_round = !a->payload && a->when == NULL && !a->refuses_rounds;
+    bool lacks_job = false;
 
     for (size_t k = 0; k < a->jobs_len; k++) {
         const struct trigger_entry *x = triggers_find_indexed_job(n, str_of(a->jobs[k]));
-        if (strcmp(a->jobs[k], origin) != 0 && (x == NULL || x->walk != n->triggers->walks ||
-                                                (may_be_round && count_triggers(x->set) > 1))) {
-            return false;
+        if (strcmp(a->jobs[k], origin) == 0) {
+            continue;
         }
+        if (x == NULL || x->walk != n->triggers->walks) {
+            if (a->jobs_len == 1 || triggers_find_missing_job(n, a->jobs[k], NULL) == NULL) {
+                return false;
+            }
+            lacks_job = true;
+        }
+        may_be_round = may_be_round && x == NULL;
     }
-    return !a->of_pipeline;
+    /* The root's job and a job that is not applied yet may be those of a round. */
+    return !a->of_pipeline && !(lacks_job && may_be_round);
 }
 
 static void add_reachable_followers(struct node *n, const char *origin, const char *job,

@@ -2,6 +2,7 @@
 #ifndef AGENT_TRIGGERS_AFTER_UV_GRAPH_H
 #define AGENT_TRIGGERS_AFTER_UV_GRAPH_H
 
+#include "agent/triggers/pipelines/pipeline.h"
 #include "agent/triggers/uv_triggers_internal.h"
 
 /* Adds a problem if these triggers of the job would form a cycle that runs for ever. */
@@ -15,10 +16,14 @@ bool triggers_is_in_cycle(struct node *n, const char *prior, const char *job);
 typedef void triggers_walk_fn(void *arg, struct trigger_entry *job, const char *origin);
 void triggers_walk_followers(struct node *n, const char *origin, triggers_walk_fn *fn, void *arg);
 /* Has the last walk reached this trigger? A fan-in is reached, and is then a join, if all its jobs
- * are reached. Unless it reads their results, none but the origin may have a second trigger. */
+ * are reached or depend on a missing job. */
 bool triggers_was_visited_in_traversal(const struct node *n, const char *origin,
                                        const struct trigger_after *a);
 bool triggers_is_pipeline_join(struct node *n, const char *origin, const struct trigger_after *a);
+/* Returns a job that does not exist and without which `job` cannot start, perhaps `job` itself; or
+ * NULL. Jobs with a step in v, which may be NULL, count as present. */
+const char *triggers_find_missing_job(const struct node *n, const char *job,
+                                      const struct pipeline_view *v);
 
 /* Returns the `place` that outbox entries have for this trigger. */
 uint32_t triggers_hash_follower(const struct trigger_ref *r);

@@ -6,7 +6,10 @@
 
 #include "agent/jobs/replica.h"
 #include "agent/triggers/after/after.h"
+#include "common/insist.h"
 #include "common/mem.h"
+
+_Static_assert((int)RUN_INPUTS_MAX == (int)TRIGGER_AFTER_JOBS_MAX, "a join records all its inputs");
 
 /* ---- finding steps ---- */
 
@@ -25,21 +28,8 @@ const struct pipeline_step *pipeline_find_newest_step(const struct pipeline_view
                                                       const char *job)
 {
     for (size_t i = v->len; i > 0; i--) {
-        if (!v->steps[i - 1].is_outdated && strcmp(v->steps[i - 1].run.job, job) == 0) {
+        if (!v->steps[i - 1].is_replaced && strcmp(v->steps[i - 1].run.job, job) == 0) {
             return &v->steps[i - 1];
-        }
-    }
-    return NULL;
-}
-
-/* parent may be NULL. */
-static const struct pipeline_step *find_child_step(const struct pipeline_view *v, uint32_t follower,
-                                                   const struct ulid *parent)
-{
-    for (size_t i = 0; i < v->len; i++) {
-        const struct pipeline_step *s = &v->steps[i];
-        if (s->follower == follower && (parent == NULL || ulid_eq(s->parent, *parent))) {
-            return s;
         }
     }
     return NULL;
@@ -48,7 +38,12 @@ static const struct pipeline_step *find_child_step(const struct pipeline_view *v
 const struct pipeline_step *pipeline_find_follower_step(const struct pipeline_view *v,
                                                         uint32_t follower)
 {
-    return find_child_step(v, follower, NULL);
+    for (size_t i = v->len; i > 0; i--) {
+        if (!v->steps[i - 1].is_outdated && v->steps[i - 1].follower == follower) {
+            return &v->steps[i - 1];
+        }
+    }
+    return NULL;
 }
 
 bool pipeline_is_step_outbox_entry(const struct run_outbox_entry *e)
@@ -64,11 +59,12 @@ enum pipeline_outcome pipeline_find_follower_outcome(const struct pipeline_view 
 
     for (size_t i = 0; i < v->len; i++) {
         const struct run *run = &v->steps[i].run;
-        for (size_t k = 0; k < run->outbox.len; k++) {
+        for (size_t k = 0; !v->steps[i].is_replaced && k < run->outbox.len; k++) {
             const struct run_outbox_entry *e = &run->outbox.entries[k];
             if (pipeline_is_step_outbox_entry(e) && e->place == follower &&
-                e->attempt == run->attempt && e->status > outcome && e->status <= PIPELINE_HELD) {
-                outcome = e->status;
+                e->attempt == run->attempt && e->outcome > outcome &&
+                e->outcome <= PIPELINE_LACKS_JOB) {
+                outcome = e->outcome;
             }
         }
     }
@@ -86,16 +82,41 @@ const struct run_outbox_entry *pipeline_find_outbox_entry(const struct run *run,
     return NULL;
 }
 
-bool pipeline_has_cancelled_follower(const struct run *run)
+bool pipeline_is_held_outcome(unsigned outcome)
 {
-    for (size_t i = 0; i < run->outbox.len; i++) {
-        const struct run_outbox_entry *e = &run->outbox.entries[i];
-        if (pipeline_is_step_outbox_entry(e) && e->status == PIPELINE_HELD &&
-            e->end == RUN_SUCCEEDED) {
-            return true;
+    return outcome >= PIPELINE_PAUSED && outcome <= PIPELINE_LACKS_JOB;
+}
+
+enum pipeline_outcome pipeline_find_held_outcome(const struct pipeline_view *v,
+                                                 const struct pipeline_step *s)
+{
+    enum pipeline_outcome held = PIPELINE_NO_STEP;
+
+    for (size_t i = 0; !s->is_replaced && i < s->run.outbox.len; i++) {
+        const struct run_outbox_entry *e = &s->run.outbox.entries[i];
+        /* The end of another branch may have started a join since. */
+        if (pipeline_is_step_outbox_entry(e) && pipeline_is_held_outcome(e->outcome) &&
+            e->end == RUN_SUCCEEDED && e->attempt == s->run.attempt && held != PIPELINE_CANCELLED &&
+            (e->role != RUN_ROLE_JOIN || pipeline_find_follower_step(v, e->place) == NULL)) {
+            held = (enum pipeline_outcome)e->outcome;
         }
     }
-    return false;
+    return held;
+}
+
+const char *pipeline_read_cancel_prefix(const struct run *root, char dst[RUN_JOB_CAP])
+{
+    const struct run_outbox_entry *e = run_find_pipeline_entry(root);
+    const size_t len = e != NULL && e->cancel_scope != 0 ? e->cancel_scope - 1U : 0;
+
+    run_set_text(dst, RUN_JOB_CAP, str_slice(str_of(root->job), 0, len));
+    return dst;
+}
+
+bool pipeline_is_step_needless(const struct pipeline_step *s)
+{
+    return s->has_replaced_input && s->run.state == RUN_QUEUED && !s->run.cancel_asked &&
+           s->run.trigger == RUN_TRIGGER_AFTER && s->run.user_retries == 0;
 }
 
 struct run_step pipeline_make_step(const struct run *prior)
@@ -106,6 +127,7 @@ struct run_step pipeline_make_step(const struct run *prior)
         step.root = prior->id;
         memcpy(step.origin, prior->job, sizeof step.origin);
     }
+    step.inputs = (struct run_inputs){ { prior->id }, 1, prior->user_retries };
     return step;
 }
 
@@ -113,11 +135,11 @@ struct run_step pipeline_make_step(const struct run *prior)
 
 static void fill_step_from_run(struct pipeline_step *s, const struct run *run, bool is_from_owner)
 {
-    AUTO_JSON struct json_doc *cause = NULL;
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
 
-    *s = (struct pipeline_step){ *run, run_read_step(run), .is_from_owner = is_from_owner };
-    if (run_is_step(run) && json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) == 0) {
-        (void)ulid_parse(json_slice(json_root(cause), "run"), &s->parent);
+    *s = (struct pipeline_step){ *run, cause.step, .is_from_owner = is_from_owner };
+    if (run_is_step(run)) {
+        s->parent = cause.run;
         if (strcmp(run->job, s->place.origin) != 0) { /* otherwise `then` has started the step */
             s->follower = run_outbox_follower(str_of(run->job), s->place.after);
         }
@@ -173,19 +195,28 @@ static int compare_steps(const void *left, const void *right)
     return roots != 0 ? roots : ulid_cmp(a->run.id, b->run.id);
 }
 
+/* Has a user repeated a step that had other inputs than `s`, and so is older? */
+static bool repeats_older_step(const struct pipeline_step *newer, const struct pipeline_step *s)
+{
+    return newer->run.trigger == RUN_TRIGGER_API && s->place.inputs.len != 0 &&
+           memcmp(&newer->place.inputs, &s->place.inputs, sizeof s->place.inputs) != 0;
+}
+
 /* A job with two triggers can run twice, and so can its followers. Those steps all count. */
 static bool has_newer_step(const struct pipeline_view *v, const struct pipeline_step *s)
 {
     const struct pipeline_step *parent = pipeline_find_step_by_run_id(v, s->parent);
     const struct run_outbox_entry *e =
         parent != NULL ? pipeline_find_outbox_entry(&parent->run, s->follower) : NULL;
-    const bool ignores_parent =
-        (e != NULL && e->role == RUN_ROLE_JOIN) || (parent != NULL && parent->is_repeated);
+    const bool ignores_parent = s->place.inputs.len > 1 ||
+                                (e != NULL && e->role == RUN_ROLE_JOIN) ||
+                                (parent != NULL && parent->is_repeated);
 
     for (const struct pipeline_step *newer = s + 1; newer < v->steps + v->len; newer++) {
         if (newer->follower == s->follower && strcmp(newer->run.job, s->run.job) == 0 &&
             (ulid_eq(newer->parent, s->parent) || ulid_eq(newer->parent, s->run.id) ||
-             ignores_parent)) {
+             ignores_parent) &&
+            !repeats_older_step(newer, s)) {
             return &s->run != v->root;
         }
     }
@@ -205,21 +236,9 @@ static bool has_current_step_before(const struct pipeline_view *v, const struct 
     return false;
 }
 
-/* A join's record names one parent. Its other inputs are the steps with an outbox entry for it. */
-static bool joins_replaced_step(const struct pipeline_view *v, const struct pipeline_step *join)
-{
-    for (const struct pipeline_step *s = v->steps; s < join; s++) {
-        const struct run_outbox_entry *e =
-            s->is_replaced ? pipeline_find_outbox_entry(&s->run, join->follower) : NULL;
-        if (e != NULL && e->role == RUN_ROLE_JOIN &&
-            !has_current_step_before(v, join, s->run.job)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static bool has_replaced_input(const struct pipeline_view *v, const struct pipeline_step *s)
+/* For a step whose record lists no inputs, but names one parent. A join's other inputs are the
+ * steps with an outbox entry for it. */
+static bool infer_replaced_input(const struct pipeline_view *v, const struct pipeline_step *s)
 {
     const struct pipeline_step *parent = pipeline_find_step_by_run_id(v, s->parent);
 
@@ -227,7 +246,54 @@ static bool has_replaced_input(const struct pipeline_view *v, const struct pipel
     if (parent != NULL && strcmp(parent->run.job, s->run.job) == 0) {
         return parent->is_outdated;
     }
-    return (parent != NULL && parent->is_replaced) || joins_replaced_step(v, s);
+    for (const struct pipeline_step *input = v->steps; input < s; input++) {
+        const struct run_outbox_entry *e =
+            input->is_replaced ? pipeline_find_outbox_entry(&input->run, s->follower) : NULL;
+        if (e != NULL && e->role == RUN_ROLE_JOIN &&
+            !has_current_step_before(v, s, input->run.job)) {
+            return true;
+        }
+    }
+    return parent != NULL && parent->is_replaced;
+}
+
+/* Returns true if the step has become outdated. */
+static bool mark_step_if_outdated(const struct pipeline_view *v, struct pipeline_step *s)
+{
+    const struct run_inputs *inputs = &s->place.inputs;
+    const bool was_outdated = s->is_outdated;
+    uint32_t retries = 0;
+
+    s->has_replaced_input = inputs->len == 0 && infer_replaced_input(v, s);
+    for (size_t k = 0; k < inputs->len; k++) {
+        const struct pipeline_step *input = pipeline_find_step_by_run_id(v, inputs->runs[k]);
+        s->has_replaced_input = s->has_replaced_input || (input != NULL && input->is_replaced);
+        retries += input != NULL ? input->run.user_retries : 0;
+    }
+    s->is_outdated = s->has_replaced_input || retries > inputs->retries;
+    s->is_replaced = s->is_repeated || s->is_outdated;
+    INSIST(s->is_outdated || !was_outdated);
+    return s->is_outdated != was_outdated;
+}
+
+/* An input has a later id than its step if its node's clock was ahead, so one pass may not do. */
+static void mark_replaced_steps(struct pipeline_view *v)
+{
+    struct pipeline_step *const end = v->steps + v->len;
+    bool has_changed = true;
+
+    for (struct pipeline_step *s = v->steps; s < end; s++) {
+        s->is_repeated = s->is_outdated = false;
+    }
+    for (struct pipeline_step *s = v->steps; s < end; s++) {
+        s->is_replaced = s->is_repeated = has_newer_step(v, s);
+    }
+    while (has_changed) {
+        has_changed = false;
+        for (struct pipeline_step *s = v->steps; s < end; s++) {
+            has_changed = mark_step_if_outdated(v, s) || has_changed;
+        }
+    }
 }
 
 static uint32_t count_step_retries(const struct pipeline_step *s)
@@ -235,34 +301,86 @@ static uint32_t count_step_retries(const struct pipeline_step *s)
     return s->run.user_retries + (s->is_repeated ? 1U : 0U);
 }
 
+/* Counts the steps after `s` for which its outbox has no entry of their own. */
+static size_t count_unnamed_children(const struct pipeline_view *v, const struct pipeline_step *s)
+{
+    size_t count = 0;
+
+    for (const struct pipeline_step *child = v->steps; child < v->steps + v->len; child++) {
+        count += child->follower != 0 && child->run.trigger == RUN_TRIGGER_AFTER &&
+                 ulid_eq(child->parent, s->run.id) &&
+                 pipeline_find_outbox_entry(&s->run, child->follower) == NULL;
+    }
+    return count;
+}
+
+/* Can `join` be the run that the end of `s` has started? An earlier run of that join has consumed a
+ * replaced step of the same job. */
+static bool may_join_follow_step(const struct pipeline_view *v, const struct pipeline_step *join,
+                                 const struct pipeline_step *s)
+{
+    for (size_t k = 0; !s->is_replaced && k < join->place.inputs.len; k++) {
+        const struct pipeline_step *input =
+            pipeline_find_step_by_run_id(v, join->place.inputs.runs[k]);
+        if (input != NULL && input->is_replaced && strcmp(input->run.job, s->run.job) == 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Does the view lack a step that this outbox entry of `s` has started? */
+static bool lacks_started_step(const struct pipeline_view *v, const struct pipeline_step *s,
+                               const struct run_outbox_entry *e)
+{
+    if (e->kind == RUN_OUTBOX_AFTER) {
+        return e->started_steps != 0 && count_unnamed_children(v, s) < e->started_steps;
+    }
+    for (const struct pipeline_step *child = v->steps; child < v->steps + v->len; child++) {
+        if (child->follower == e->place &&
+            (e->role == RUN_ROLE_JOIN ? may_join_follow_step(v, child, s)
+                                      : ulid_eq(child->parent, s->run.id))) {
+            return false;
+        }
+    }
+    return e->outcome == PIPELINE_STARTED;
+}
+
 /* Returns true if the step has work left. */
-static bool update_step_status(struct pipeline_view *v, struct pipeline_step *s)
+static bool add_step_to_state(struct pipeline_view *v, const struct pipeline_step *s)
 {
     const struct run *run = &s->run;
+    const enum pipeline_outcome held = pipeline_find_held_outcome(v, s);
     bool has_work = !run_is_ended(run);
 
-    s->is_repeated = has_newer_step(v, s);
-    s->is_outdated = has_replaced_input(v, s);
-    s->is_replaced = s->is_repeated || s->is_outdated;
     v->retries += count_step_retries(s);
+    v->held = held != PIPELINE_NO_STEP && v->held != PIPELINE_CANCELLED ? held : v->held;
     if (v->failed == NULL && !s->is_replaced && !has_work && run->state != RUN_SUCCEEDED) {
         v->failed = run;
     }
+    for (size_t k = 0; !s->is_replaced && k < s->place.inputs.len; k++) {
+        v->lacks_step =
+            v->lacks_step || pipeline_find_step_by_run_id(v, s->place.inputs.runs[k]) == NULL;
+    }
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
-        if (!pipeline_is_step_outbox_entry(e)) {
-            continue;
-        }
-        has_work = has_work || e->state == RUN_OUTBOX_WAITING;
-        if (e->kind == RUN_OUTBOX_FOLLOWER && e->status == PIPELINE_STARTED &&
-            find_child_step(v, e->place, e->role == RUN_ROLE_JOIN ? NULL : &run->id) == NULL) {
-            v->lacks_step = true;
+        if (pipeline_is_step_outbox_entry(e)) {
+            has_work = has_work || e->state == RUN_OUTBOX_WAITING;
+            v->lacks_step = v->lacks_step || lacks_started_step(v, s, e);
         }
     }
     return has_work;
 }
 
-/* An end stands until a step is repeated. Records that retention deletes change nothing. */
+/* After a split, a step's success can overrule the failure with which the pipeline has ended. A
+ * deleted record must not pass for that. */
+static bool is_end_overruled(const struct pipeline_view *v)
+{
+    return v->entry->end != RUN_SUCCEEDED && v->outcome != v->entry->end && !v->lacks_step &&
+           !v->has_work && v->retries == v->entry->user_retries;
+}
+
+/* An end stands until a user retries or repeats a step. */
 static enum run_state choose_pipeline_state(const struct pipeline_view *v, bool has_owned_work)
 {
     const struct run_outbox_entry *e = v->entry;
@@ -270,10 +388,7 @@ static enum run_state choose_pipeline_state(const struct pipeline_view *v, bool 
     if (e == NULL) {
         return v->has_work || v->len > 1 ? RUN_RUNNING : v->outcome;
     }
-    /* After a split, a step's success can overrule its failure. */
-    const bool is_overruled =
-        e->end != RUN_SUCCEEDED && v->outcome != e->end && !v->lacks_step && !v->has_work;
-    const bool is_outdated = has_owned_work || v->retries > e->user_retries || is_overruled;
+    const bool is_outdated = has_owned_work || v->retries > e->user_retries || is_end_overruled(v);
     return e->state == RUN_OUTBOX_WAITING || is_outdated ? RUN_RUNNING : (enum run_state)e->end;
 }
 
@@ -289,7 +404,6 @@ static bool is_unchanged_since_cancel(const struct pipeline_view *v)
 void pipeline_compute_state(struct pipeline_view *v)
 {
     bool has_owned_work = false;
-    bool has_held = false;
 
     if (v->len > 1) {
         qsort(v->steps, v->len, sizeof v->steps[0], compare_steps);
@@ -300,24 +414,32 @@ void pipeline_compute_state(struct pipeline_view *v)
     v->failed = NULL;
     v->retries = 0;
     v->is_current = true;
+    v->held = PIPELINE_NO_STEP;
+    if (v->len != 0) {
+        mark_replaced_steps(v);
+    }
     for (size_t i = 0; i < v->len; i++) {
-        struct pipeline_step *s = &v->steps[i];
-        const bool has_work = update_step_status(v, s);
+        const struct pipeline_step *s = &v->steps[i];
+        const bool has_work = add_step_to_state(v, s);
         has_owned_work = has_owned_work || (has_work && s->is_from_owner);
         v->is_current = v->is_current && (!has_work || s->is_from_owner);
-        has_held = has_held || (!s->is_replaced && pipeline_has_cancelled_follower(&s->run));
     }
     v->retries = v->retries < UINT16_MAX ? v->retries : UINT16_MAX;
     v->has_work = has_owned_work || !v->is_current;
     v->is_cancelled =
-        v->entry != NULL && v->entry->tries != 0 &&
+        v->entry != NULL && v->entry->cancel_scope != 0 &&
         (v->entry->state == RUN_OUTBOX_WAITING || v->retries <= v->entry->user_retries);
-    v->keeps_cancel =
-        is_unchanged_since_cancel(v) && (v->is_cancelled || has_held || v->failed != NULL);
-    v->outcome = v->is_cancelled || v->keeps_cancel || has_held ? RUN_CANCELLED
-                 : v->failed != NULL || v->lacks_step           ? RUN_FAILED
-                                                                : RUN_SUCCEEDED;
+    const bool is_incomplete = v->failed != NULL || v->held != PIPELINE_NO_STEP;
+    v->keeps_cancel = is_unchanged_since_cancel(v) &&
+                      (v->is_cancelled || v->held == PIPELINE_CANCELLED || v->failed != NULL);
+    if (v->is_cancelled || v->keeps_cancel || v->held == PIPELINE_CANCELLED) {
+        v->outcome = RUN_CANCELLED;
+    } else {
+        v->outcome = is_incomplete || v->lacks_step ? RUN_FAILED : RUN_SUCCEEDED;
+    }
     v->state = choose_pipeline_state(v, has_owned_work);
+    INSIST(v->root == NULL || !v->steps[0].is_replaced);
+    INSIST(!has_owned_work || v->state == RUN_RUNNING);
 }
 
 const char *pipeline_explain_missing_records(const struct pipeline_view *v)
@@ -360,6 +482,20 @@ enum pipeline_join pipeline_compute_join_state(const struct pipeline_view *v,
         return PIPELINE_JOIN_UNKNOWN;
     }
     return v->lacks_step && !is_unfit ? PIPELINE_JOIN_LOST : PIPELINE_JOIN_EARLY;
+}
+
+struct run_inputs pipeline_list_join_inputs(const struct pipeline_view *v,
+                                            const struct trigger_after *a)
+{
+    struct run_inputs inputs = { .len = 0 };
+
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        const struct pipeline_step *s = pipeline_find_newest_step(v, a->jobs[k]);
+        REQUIRE(s != NULL && !s->is_replaced && run_is_ended(&s->run));
+        inputs.runs[inputs.len++] = s->run.id;
+        inputs.retries += s->run.user_retries;
+    }
+    return inputs;
 }
 
 uint32_t pipeline_count_dependency_retries(const struct pipeline_view *v,

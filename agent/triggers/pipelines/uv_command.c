@@ -198,13 +198,16 @@ static bool may_absent_member_own_runs(const struct node *n, const struct member
 }
 
 void pipelines_queue_child_run_cancels(struct pipelines_commands *all,
-                                       const struct pipeline_view *v)
+                                       const struct pipeline_view *v, const char *prefix)
 {
+    struct pipelines_command command = { .verb = PIPELINES_CANCEL_SUBMITTED };
+
+    run_set_text(command.caller.prefix, sizeof command.caller.prefix, str_of(prefix));
     for (size_t i = 0; i < v->len; i++) {
         const struct run *run = &v->steps[i].run;
-        const struct pipelines_command command = { PIPELINES_CANCEL_SUBMITTED, run->id,
-                                                   .batch_len = run->batch_len };
-        if (run->placed_us == 0 && run->attempt == 1) {
+        command.run = run->id;
+        command.batch_len = run->batch_len;
+        if ((run->placed_us == 0 && run->attempt == 1) || !str_starts(str_of(run->job), prefix)) {
             continue;
         }
         pipelines_add_command(all, all->node->id32, &command);

@@ -83,9 +83,10 @@ static void reopen_outbox_entries(void *arg, int status, const struct run *run,
     for (size_t i = 0; i < run->outbox.len; i++) {
         struct run_outbox_entry e = run->outbox.entries[i];
         if (pipeline_is_step_outbox_entry(&e) && e.attempt == run->attempt &&
-            (e.status == PIPELINE_HELD || e.status == PIPELINE_EARLY)) {
+            (pipeline_is_held_outcome(e.outcome) || e.outcome == PIPELINE_EARLY)) {
             e.state = RUN_OUTBOX_WAITING;
-            e.status = PIPELINE_NO_STEP;
+            e.outcome = PIPELINE_NO_STEP;
+            e.started_steps = 0;
             entries[len++] = e;
         }
     }
@@ -120,8 +121,10 @@ static void on_child_runs_cancelled(void *arg, const struct pipelines_result *re
 /* Followers, debug runs and repetitions have a parent too. A repetition has its parent's state. */
 static bool is_submitted_by_parent(const struct run *run)
 {
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
+
     return run->trigger == RUN_TRIGGER_API && run->debug == RUN_DEBUG_NONE && !run_is_step(run) &&
-           strstr(run->cause, ",\"state\":\"") == NULL;
+           cause.state.n == 0;
 }
 
 static void cancel_child_runs(void *arg, const struct answer_error *error,
@@ -137,8 +140,9 @@ static void cancel_child_runs(void *arg, const struct answer_error *error,
         pipelines_create_command_queue(x->node, scope_of(x), on_child_runs_cancelled, x);
     for (size_t i = 0; i < found->n; i++) {
         const struct run *run = &found->runs[i];
-        const struct pipelines_command cancel = { PIPELINES_CANCEL, .run = run->id };
-        if (is_submitted_by_parent(run)) {
+        const struct pipelines_command cancel = { PIPELINES_CANCEL, .run = run->id,
+                                                  .caller = x->command.caller };
+        if (is_submitted_by_parent(run) && str_starts(str_of(run->job), cancel.caller.prefix)) {
             pipelines_add_command(all, x->node->id32, &cancel);
         }
     }
@@ -157,16 +161,16 @@ static void find_child_runs_to_cancel(struct control *x)
 
 /* ---- the whole pipeline ---- */
 
-static bool step_needs_retry(const struct pipeline_step *s)
+static bool step_needs_retry(const struct pipeline_view *v, const struct pipeline_step *s)
 {
     return !s->is_replaced && run_is_ended(&s->run) &&
-           (s->run.state != RUN_SUCCEEDED || pipeline_has_cancelled_follower(&s->run));
+           (s->run.state != RUN_SUCCEEDED || pipeline_find_held_outcome(v, s) != PIPELINE_NO_STEP);
 }
 
 static bool has_step_to_retry(const struct pipeline_view *v)
 {
     for (size_t i = 0; i < v->len; i++) {
-        if (step_needs_retry(&v->steps[i])) {
+        if (step_needs_retry(v, &v->steps[i])) {
             return true;
         }
     }
@@ -183,7 +187,7 @@ static void retry_steps(struct control *x)
         const struct run *run = &x->view->steps[i].run;
         command.run = run->id;
         command.verb = run->state == RUN_SUCCEEDED ? PIPELINES_REOPEN_STEP : PIPELINES_RETRY_STEP;
-        if (step_needs_retry(&x->view->steps[i])) {
+        if (step_needs_retry(x->view, &x->view->steps[i])) {
             pipelines_add_command(all, run_owner(run), &command);
         }
     }
@@ -214,7 +218,7 @@ static void cancel_children_of_ended_pipeline(struct control *x)
 {
     pipelines_queue_child_run_cancels(
         pipelines_create_command_queue(x->node, scope_of(x), pipelines_send_result, x->query),
-        x->view);
+        x->view, x->command.caller.prefix);
 }
 
 static void on_pipeline_state_stored(void *arg)
@@ -244,23 +248,26 @@ static void request_pipeline_state_change(struct control *x)
     x->wait = base_scope(scope_of(x));
     scope_timer_start(x->wait, &x->deadline, STORE_MS, 0, on_command_timeout, x);
     pipelines_watch_stored_state(x->node, x->wait, x->command.run, on_pipeline_state_stored, x);
-    pipelines_request_cancel_or_retry(x->node, x->command.run, x->command.verb);
+    if (x->command.verb == PIPELINES_CANCEL) {
+        pipelines_request_cancel(x->node, x->command.run, x->command.caller.prefix);
+    } else {
+        pipelines_request_retry(x->node, x->command.run);
+    }
 }
 
-/* A cancel also reaches what ended steps have submitted, and holds awaited steps back. */
+/* A cancel changes the root, and passes over the steps outside the caller's prefix. */
 static bool may_caller_change_steps(const struct control *x)
 {
-    const char *prefix = x->command.caller.prefix;
     const bool is_cancel = x->command.verb == PIPELINES_CANCEL;
 
     for (size_t i = 0; i < x->view->len; i++) {
         const struct pipeline_step *s = &x->view->steps[i];
-        if ((is_cancel || step_needs_retry(s)) && !str_starts(str_of(s->run.job), prefix)) {
+        if ((is_cancel ? &s->run == x->view->root : step_needs_retry(x->view, s)) &&
+            !str_starts(str_of(s->run.job), x->command.caller.prefix)) {
             return false;
         }
     }
-    return !is_cancel || prefix[0] == '\0' ||
-           !pipelines_awaits_job_outside_prefix(x->node, x->view, prefix);
+    return true;
 }
 
 static void begin_retry(struct control *x)

@@ -1,5 +1,5 @@
-/* Writes the API's Pipeline object. The steps with a run come from the records, and the awaited and
- * skipped steps from the jobs' current documents. */
+/* Writes the API's Pipeline object. The steps with a run come from the records, and the other
+ * steps from the jobs' current documents. */
 #include <stdio.h>
 
 #include "agent/triggers/after/uv_graph.h"
@@ -13,9 +13,9 @@ struct describing {
     const struct pipeline_view *view;
     const char *prefix;
     bool is_running;
-    bool awaits_other_job;
     size_t len;
-    struct json_w *w; /* NULL: nothing is written */
+    struct json_w *w;
+    bool is_held; /* the job that is being described */
 };
 
 static bool is_job_visible(const struct describing *x, const char *job)
@@ -57,17 +57,37 @@ static void write_step(const struct describing *x, const struct pipeline_step *s
     json_w_end(x->w);
 }
 
+static const char *explain_lacking_job(const struct describing *x, const struct trigger_after *a,
+                                       char dst[DETAIL_CAP])
+{
+    const char *job = pipelines_find_lacking_job(x->node, x->view, a);
+
+    if (job == NULL || !is_job_visible(x, job)) {
+        return "a job that it needs did not exist";
+    }
+    (void)snprintf(dst, DETAIL_CAP, "the job %s does not exist", job);
+    return dst;
+}
+
 /* Returns why the trigger will start no step, or NULL if it may. */
-static const char *explain_skipped_step(const struct describing *x, const struct trigger_entry *job,
+static const char *explain_skipped_step(struct describing *x, const struct trigger_entry *job,
                                         const struct trigger_after *a, char dst[DETAIL_CAP])
 {
     const enum pipeline_outcome outcome =
         pipeline_find_follower_outcome(x->view, run_outbox_follower(str_of(job->name), a->place));
+    char prefix[RUN_JOB_CAP];
 
-    if (outcome == PIPELINE_FALSE || outcome == PIPELINE_PAUSED) {
-        return outcome == PIPELINE_FALSE ? "its condition was false" : "its trigger was paused";
+    x->is_held = outcome == PIPELINE_PAUSED || outcome == PIPELINE_LACKS_JOB;
+    if (x->is_held) {
+        return outcome == PIPELINE_PAUSED ? "its trigger was paused"
+                                          : explain_lacking_job(x, a, dst);
     }
-    if (outcome == PIPELINE_HELD || x->view->is_cancelled) {
+    if (outcome == PIPELINE_FALSE) {
+        return "its condition was false";
+    }
+    if (outcome == PIPELINE_CANCELLED ||
+        (x->view->is_cancelled &&
+         str_starts(str_of(job->name), pipeline_read_cancel_prefix(x->view->root, prefix)))) {
         return "the pipeline was cancelled";
     }
     for (size_t k = 0; k < a->jobs_len; k++) {
@@ -99,14 +119,14 @@ static void describe_unstarted_job(void *arg, struct trigger_entry *job, const c
         return;
     }
     x->len++;
+    x->is_held = false;
     for (size_t i = 0; why != NULL && i < job->set->after_len; i++) {
         if (triggers_was_visited_in_traversal(x->node, origin, &job->set->after[i])) {
             why = explain_skipped_step(x, job, &job->set->after[i], text);
         }
     }
     job->is_awaited = why == NULL;
-    x->awaits_other_job = x->awaits_other_job || (why == NULL && !is_job_visible(x, job->name));
-    if (x->w == NULL || !is_job_visible(x, job->name)) {
+    if (!is_job_visible(x, job->name)) {
         return;
     }
     json_w_obj(x->w);
@@ -118,7 +138,7 @@ static void describe_unstarted_job(void *arg, struct trigger_entry *job, const c
         }
     }
     json_w_end(x->w);
-    json_kv_cstr(x->w, "state", why == NULL ? "awaited" : "skipped");
+    json_kv_cstr(x->w, "state", why == NULL ? "awaited" : x->is_held ? "held" : "skipped");
     if (why != NULL) {
         json_kv_cstr(x->w, "detail", why);
     }
@@ -135,20 +155,17 @@ static void describe_unstarted_jobs(struct describing *x)
     }
 }
 
-bool pipelines_awaits_job_outside_prefix(struct node *n, const struct pipeline_view *v,
-                                         const char *prefix)
-{
-    struct describing x = { n, v, prefix, .is_running = true };
-
-    describe_unstarted_jobs(&x);
-    return x.awaits_other_job;
-}
-
 static void write_failure_reason(const struct describing *x)
 {
     const struct run *failed = x->view->failed;
     char text[DETAIL_CAP];
 
+    if (failed == NULL && x->view->held != PIPELINE_NO_STEP) {
+        json_kv_cstr(x->w, "detail",
+                     x->view->held == PIPELINE_PAUSED ? "a step's trigger was paused"
+                                                      : "a join lacks a job");
+        return;
+    }
     if (failed == NULL || x->view->is_over_limit) {
         json_kv_cstr(x->w, "detail", pipeline_explain_missing_records(x->view));
         return;

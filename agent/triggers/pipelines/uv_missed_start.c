@@ -13,6 +13,21 @@ struct search {
     uint32_t follower;
 };
 
+const char *pipelines_find_lacking_job(const struct node *n, const struct pipeline_view *v,
+                                       const struct trigger_after *a)
+{
+    const char *missing = NULL;
+
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        const struct pipeline_step *s = pipeline_find_newest_step(v, a->jobs[k]);
+        if (s != NULL ? !pipeline_run_end_matches_trigger(a, &s->run)
+                      : (missing = triggers_find_missing_job(n, a->jobs[k], v)) == NULL) {
+            return NULL;
+        }
+    }
+    return missing;
+}
+
 /* Returns true if the trigger has all its ends. Otherwise notes the jobs that it lacks. */
 static bool check_dependencies_ended(struct search *x, const struct trigger_after *a)
 {
@@ -31,13 +46,16 @@ static void check_unstarted_joins(struct search *x, const struct run *run)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
-        if (e->role != RUN_ROLE_JOIN || e->attempt != run->attempt || e->status != PIPELINE_EARLY ||
+        if (e->role != RUN_ROLE_JOIN || e->attempt != run->attempt ||
+            (e->outcome != PIPELINE_EARLY && e->outcome != PIPELINE_LACKS_JOB) ||
             pipeline_find_follower_step(x->view, e->place) != NULL ||
-            pipeline_find_follower_outcome(x->view, e->place) != PIPELINE_EARLY) {
+            pipeline_find_follower_outcome(x->view, e->place) != e->outcome) {
             continue;
         }
         const struct trigger_after *a = triggers_find_follower(x->node, run->job, e->place);
-        if (a != NULL && check_dependencies_ended(x, a)) {
+        const bool lacks_job = a != NULL && pipelines_find_lacking_job(x->node, x->view, a) != NULL;
+        if (lacks_job != (e->outcome == PIPELINE_LACKS_JOB) ||
+            (a != NULL && check_dependencies_ended(x, a))) {
             x->prior = run;
             x->follower = e->place;
         }

@@ -19,9 +19,6 @@ void pipelines_read_steps_and_state(struct node *n, struct scope *scope, struct 
 /* Appends the API's Pipeline object, with the steps whose jobs begin with `prefix`. */
 void pipelines_describe(struct node *n, const struct pipeline_view *v, enum run_state state,
                         const char *prefix, struct buf *out);
-/* Is a job without that prefix still awaited? */
-bool pipelines_awaits_job_outside_prefix(struct node *n, const struct pipeline_view *v,
-                                         const char *prefix);
 
 /* -- uv_missed_start.c -- */
 
@@ -29,6 +26,9 @@ bool pipelines_awaits_job_outside_prefix(struct node *n, const struct pipeline_v
  * still to be started; or NULL. */
 const struct run *pipelines_find_missed_start(struct node *n, const struct pipeline_view *v,
                                               uint32_t *ret_follower);
+/* Returns the deleted job that alone keeps a join from starting, or NULL. */
+const char *pipelines_find_lacking_job(const struct node *n, const struct pipeline_view *v,
+                                       const struct trigger_after *a);
 
 /* -- uv_command.c -- */
 
@@ -63,8 +63,9 @@ struct pipelines_commands *pipelines_create_command_queue(struct node *n, struct
 /* `to` is a member or this node. */
 void pipelines_add_command(struct pipelines_commands *all, uint32_t to,
                            const struct pipelines_command *command);
+/* Passes over the steps and the runs whose jobs do not begin with `prefix`. */
 void pipelines_queue_child_run_cancels(struct pipelines_commands *all,
-                                       const struct pipeline_view *v);
+                                       const struct pipeline_view *v, const char *prefix);
 bool pipelines_parse_command(struct str text, struct pipelines_command *ret);
 pipelines_result_fn pipelines_send_result; /* arg is the command's query */
 
@@ -78,13 +79,18 @@ bool pipelines_is_tracked(const struct node *n, struct ulid root);
 /* Does this node own the root of this running pipeline? Then pipelines_is_cancelled() knows. */
 bool pipelines_is_running_locally(const struct node *n, struct ulid root);
 bool pipelines_is_cancelled(const struct node *n, struct ulid root);
-/* Reports a record of this node's own, which has been stored, loaded or adopted. */
+bool pipelines_is_job_cancelled(const struct node *n, struct ulid root, const char *job);
+/* False if this node knows that no step of the pipeline was retried or repeated. */
+bool pipelines_may_have_replaced_steps(const struct node *n, struct ulid root);
+/* Report a record of this node's own, which has been stored; or loaded or adopted. */
 void pipelines_track_run(struct node *n, const struct run *run);
+void pipelines_track_recovered_run(struct node *n, const struct run *run);
 void pipelines_wake_tracker(struct node *n, struct ulid root);
 /* Keeps the pipeline from ending at this node until the scope ends. */
 void pipelines_defer_completion(struct node *n, struct scope *scope, struct ulid root);
-/* Has the tracker store a cancel (PIPELINES_CANCEL), or reopen the pipeline (PIPELINES_RETRY). */
-void pipelines_request_cancel_or_retry(struct node *n, struct ulid root, enum pipelines_verb verb);
+/* Have the tracker store a cancel of the jobs with a prefix, or reopen the pipeline. */
+void pipelines_request_cancel(struct node *n, struct ulid root, const char *prefix);
+void pipelines_request_retry(struct node *n, struct ulid root);
 /* Calls fn whenever this node has written the pipeline's entry, until the scope ends. */
 void pipelines_watch_stored_state(struct node *n, struct scope *scope, struct ulid root,
                                   scope_fn *fn, void *arg);

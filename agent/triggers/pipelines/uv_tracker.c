@@ -5,9 +5,11 @@
  *   a change, or a timer ─ no work is known here ─> check: read the view
  *     ├─ another node owns the root ─> wake that node's tracker
  *     ├─ a step was repeated, or a user has asked ─> reopen the entry, or store the cancel
- *     ├─ work is left ─> cancel it if that was asked
+ *     ├─ work is left ─> cancel it if that was asked, or if it waits and its input is replaced
  *     └─ none ─> cancel what steps have submitted ─> the replicas have the ends ─> close the entry
  */
+#include <string.h>
+
 #include "agent/triggers/after/uv_graph.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 #include "agent/triggers/uv_outbox.h"
@@ -42,7 +44,10 @@ struct tracker {
     enum pipelines_verb request; /* CANCEL or RETRY, until that is stored; else WAKE */
     enum pipelines_verb writing; /* the request that is being stored */
     bool is_open, is_cancelled;  /* as in the entry of a root that this node owns */
-    bool is_changed;             /* since the check began */
+    bool may_have_replaced_steps;
+    bool may_have_needless_steps;    /* since the last check */
+    char cancel_prefix[RUN_JOB_CAP]; /* while a cancel is requested or stored */
+    bool is_changed;                 /* since the check began */
 };
 
 struct observer {
@@ -77,12 +82,35 @@ static struct tracker *ensure_tracker(struct node *n, struct ulid root)
     return t;
 }
 
+static bool has_cancel(const struct tracker *t)
+{
+    return t->is_cancelled || t->request == PIPELINES_CANCEL;
+}
+
+/* Both prefixes are beginnings of the root's job, so the shorter includes the other. */
+static void widen_cancel(struct tracker *t, const char *prefix)
+{
+    if (!has_cancel(t) || strlen(prefix) < strlen(t->cancel_prefix)) {
+        run_set_text(t->cancel_prefix, sizeof t->cancel_prefix, str_of(prefix));
+    }
+}
+
+static uint8_t make_cancel_scope(const struct tracker *t)
+{
+    return t != NULL && has_cancel(t) ? (uint8_t)(1 + strlen(t->cancel_prefix)) : 0;
+}
+
 static void update_tracker_from_root(struct tracker *t, const struct run *root)
 {
     const struct run_outbox_entry *e = root != NULL ? run_find_pipeline_entry(root) : NULL;
+    char prefix[RUN_JOB_CAP];
 
     t->is_open = e != NULL && e->state == RUN_OUTBOX_WAITING;
-    t->is_cancelled = t->is_open && e->tries != 0;
+    if (t->is_open && e->cancel_scope != 0) {
+        widen_cancel(t, pipeline_read_cancel_prefix(root, prefix));
+    }
+    t->is_cancelled = t->is_open && e->cancel_scope != 0;
+    t->may_have_replaced_steps |= t->is_open && e->end != RUN_RUNNING;
     if (t->is_open) {
         triggers_track_scheduled_pipeline(t->node, root);
     }
@@ -135,7 +163,9 @@ static void on_pipeline_state_stored(void *arg, const struct run *root)
     struct tracker *t = arg;
 
     update_tracker_from_root(t, root);
-    t->request = t->request == t->writing ? PIPELINES_WAKE : t->request;
+    const struct run_outbox_entry *e = root != NULL ? run_find_pipeline_entry(root) : NULL;
+    const bool is_widened = t->is_cancelled && e != NULL && e->cancel_scope != make_cancel_scope(t);
+    t->request = t->request == t->writing && !is_widened ? PIPELINES_WAKE : t->request;
     if (root != NULL) {
         triggers_after_load_outbox(t->node, root, false);
         LIST_EACH_SAFE (l, &get_pipelines_state(t->node)->observers) {
@@ -169,9 +199,14 @@ static void mark_pipeline_running(struct tracker *t)
         return;
     }
     e.state = RUN_OUTBOX_WAITING;
-    e.tries = t->request == PIPELINES_CANCEL || (t->request == PIPELINES_WAKE && v->is_cancelled);
-    if (t->request == PIPELINES_RETRY && v->state == RUN_CANCELLED) {
-        e.status++;
+    if (t->request == PIPELINES_CANCEL) {
+        e.cancel_scope = make_cancel_scope(t);
+    } else if (t->request == PIPELINES_RETRY || !v->is_cancelled) {
+        e.cancel_scope = 0;
+    }
+    if (t->request == PIPELINES_RETRY &&
+        (v->state == RUN_CANCELLED || (v->state != RUN_RUNNING && v->held != PIPELINE_NO_STEP))) {
+        e.continuations++;
     }
     write_root_outbox_entries(t, &e, 1);
 }
@@ -202,10 +237,10 @@ static void mark_pipeline_ended(void *arg, bool is_replicated)
     }
     e[0].state = RUN_OUTBOX_DELIVERED;
     e[0].end = (uint8_t)v->outcome;
-    e[0].tries = e[0].tries != 0 || v->keeps_cancel;
+    e[0].cancel_scope = e[0].cancel_scope != 0 ? e[0].cancel_scope : v->keeps_cancel;
     e[0].at_us = v->keeps_cancel ? e[0].at_us : sys_wall_us();
     e[0].user_retries = (uint16_t)v->retries;
-    const uint16_t number = (uint16_t)(v->retries + e[0].status);
+    const uint16_t number = (uint16_t)(v->retries + e[0].continuations);
     e[1] = (struct run_outbox_entry){ .kind = RUN_OUTBOX_FOLLOWER,
                                       .role = RUN_ROLE_ENDING,
                                       .place = number,
@@ -235,6 +270,13 @@ static void await_replicas(void *arg, const struct pipelines_result *result)
 
 /* ---- a check ---- */
 
+static bool should_cancel_step(const struct tracker *t, const struct pipeline_step *s)
+{
+    return pipeline_is_step_needless(s) ||
+           (!run_is_ended(&s->run) && !s->run.cancel_asked &&
+            pipelines_is_job_cancelled(t->node, t->root, s->run.job));
+}
+
 static void cancel_steps(struct tracker *t)
 {
     struct pipelines_commands *all =
@@ -243,7 +285,7 @@ static void cancel_steps(struct tracker *t)
     for (size_t i = 0; i < t->view->len; i++) {
         const struct run *run = &t->view->steps[i].run;
         const struct pipelines_command cancel = { PIPELINES_CANCEL_STEP, .run = run->id };
-        if (!run_is_ended(run) && !run->cancel_asked) {
+        if (should_cancel_step(t, &t->view->steps[i])) {
             pipelines_add_command(all, run_owner(run), &cancel);
         }
     }
@@ -264,7 +306,7 @@ static void end_pipeline(struct tracker *t)
     struct pipelines_commands *all =
         pipelines_create_command_queue(t->node, t->check, await_replicas, t);
     if (t->is_cancelled) {
-        pipelines_queue_child_run_cancels(all, t->view);
+        pipelines_queue_child_run_cancels(all, t->view, t->cancel_prefix);
     }
 }
 
@@ -303,6 +345,7 @@ static void on_pipeline_read(void *arg, const struct pipeline_view *v)
     struct tracker *t = arg;
 
     t->view = v;
+    t->may_have_replaced_steps = v->retries != 0 || (t->may_have_replaced_steps && t->is_changed);
     if (v->root == NULL || run_owner(v->root) != t->node->id32 || !v->steps[0].is_from_owner) {
         check_pipeline_owned_by_peer(t);
         return;
@@ -318,7 +361,7 @@ static void on_pipeline_read(void *arg, const struct pipeline_view *v)
         run_is_ended(v->root) || (v->entry != NULL && t->request != PIPELINES_CANCEL);
     if (may_write && (t->request != PIPELINES_WAKE || (!t->is_open && v->state == RUN_RUNNING))) {
         mark_pipeline_running(t);
-    } else if (v->has_work && pipelines_is_cancelled(t->node, t->root)) {
+    } else if (v->has_work && (has_cancel(t) || t->may_have_replaced_steps)) {
         cancel_steps(t);
     } else if (!t->is_open || v->has_work || v->has_attempt ||
                (v->lacks_step && !v->is_exhaustive)) {
@@ -340,11 +383,12 @@ static void begin_due_pipeline_checks(void *arg)
             runs_find_awaited_replica(n, t->root) != 0) {
             scope_timer_start(scope_of(t), &t->again, AGAIN_MS, 0, wake_tracker, t);
         } else if (t->is_open && !t->is_cancelled && t->request == PIPELINES_WAKE &&
+                   !t->may_have_needless_steps &&
                    (t->holds != 0 || runs_is_in_local_queue(n, t->unfinished))) {
             scope_timer_start(scope_of(t), &t->again, IDLE_MS, 0, wake_tracker, t);
         } else {
             scope_timer_stop(&t->again);
-            t->is_changed = false;
+            t->is_changed = t->may_have_needless_steps = false;
             t->check = base_scope(scope_of(t));
             p->checks++;
             pipelines_read_steps_and_state(n, t->check, t->root, on_pipeline_read, t);
@@ -370,7 +414,21 @@ bool pipelines_is_cancelled(const struct node *n, struct ulid root)
 {
     const struct tracker *t = find_tracker(n, root);
 
-    return t != NULL && (t->is_cancelled || t->request == PIPELINES_CANCEL);
+    return t != NULL && has_cancel(t);
+}
+
+bool pipelines_is_job_cancelled(const struct node *n, struct ulid root, const char *job)
+{
+    const struct tracker *t = find_tracker(n, root);
+
+    return t != NULL && has_cancel(t) && str_starts(str_of(job), t->cancel_prefix);
+}
+
+bool pipelines_may_have_replaced_steps(const struct node *n, struct ulid root)
+{
+    const struct tracker *t = find_tracker(n, root);
+
+    return t == NULL || t->may_have_replaced_steps;
 }
 
 struct run_outbox_entry pipelines_make_root_outbox_entry(const struct node *n,
@@ -380,7 +438,8 @@ struct run_outbox_entry pipelines_make_root_outbox_entry(const struct node *n,
                                       .role = RUN_ROLE_PIPELINE,
                                       .end = RUN_RUNNING,
                                       .ended_us = root->ended_us,
-                                      .tries = pipelines_is_cancelled(n, root->id) };
+                                      .cancel_scope =
+                                          make_cancel_scope(find_tracker(n, root->id)) };
 }
 
 void pipelines_wake_tracker(struct node *n, struct ulid root)
@@ -398,6 +457,9 @@ static struct tracker *record_run_change(struct node *n, const struct run *run)
     }
     struct tracker *t = ensure_tracker(n, run_get_pipeline(run));
     t->unfinished = run_is_ended(run) ? t->unfinished : run->id;
+    t->may_have_replaced_steps |=
+        run->user_retries != 0 || (run_is_step(run) && run->trigger == RUN_TRIGGER_API);
+    t->may_have_needless_steps |= t->may_have_replaced_steps;
     wake_tracker(t);
     return t;
 }
@@ -411,11 +473,29 @@ void pipelines_track_run(struct node *n, const struct run *run)
     }
 }
 
-void pipelines_request_cancel_or_retry(struct node *n, struct ulid root, enum pipelines_verb verb)
+void pipelines_track_recovered_run(struct node *n, const struct run *run)
+{
+    pipelines_track_run(n, run);
+    struct tracker *t = find_tracker(n, run_get_pipeline(run));
+    if (t != NULL) {
+        t->may_have_replaced_steps = t->may_have_needless_steps = true;
+    }
+}
+
+void pipelines_request_cancel(struct node *n, struct ulid root, const char *prefix)
 {
     struct tracker *t = ensure_tracker(n, root);
 
-    t->request = t->request == PIPELINES_CANCEL ? t->request : verb;
+    widen_cancel(t, prefix);
+    t->request = PIPELINES_CANCEL;
+    wake_tracker(t);
+}
+
+void pipelines_request_retry(struct node *n, struct ulid root)
+{
+    struct tracker *t = ensure_tracker(n, root);
+
+    t->request = t->request == PIPELINES_CANCEL ? t->request : PIPELINES_RETRY;
     wake_tracker(t);
 }
 
@@ -458,6 +538,8 @@ static void on_run_changed(void *n, const struct run *run)
 {
     if (run->state == RUN_QUEUED || run_is_ended(run)) {
         (void)record_run_change(n, run);
+    } else if (!((struct node *)n)->closing) {
+        triggers_track_begun_run(n, run);
     }
 }
 
@@ -473,13 +555,14 @@ static void on_run_ownership_lost(struct node *n, struct ulid run)
 
 static bool track_loaded_run(struct node *n, const struct run *run)
 {
-    pipelines_track_run(n, run);
+    pipelines_track_recovered_run(n, run);
     return true;
 }
 
 static void on_pipelines_loaded(struct node *n)
 {
     n->triggers->is_loading_pipelines = false;
+    runs_overlap_finish_loading_turns(n);
 }
 
 static void load_pipelines(struct node *n)
@@ -510,6 +593,6 @@ static int start_pipeline_tracking(struct node *n, struct err *e)
 const struct node_part pipelines_part = {
     .start = start_pipeline_tracking,
     .ready = load_pipelines,
-    .run_recovered = pipelines_track_run,
+    .run_recovered = pipelines_track_recovered_run,
     .run_let_go = on_run_ownership_lost,
 };

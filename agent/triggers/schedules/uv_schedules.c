@@ -183,18 +183,51 @@ void triggers_track_scheduled_run(struct node *n, const struct run *run)
     }
 }
 
+/* Also for a backfill or a firing by hand, which nothing has tracked so far. */
+static struct active *find_or_add_begun_run(struct node *n, const struct run *run)
+{
+    struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&run->id));
+
+    a = a != NULL ? a : add_active_run(n, run);
+    if (a->schedule[0] == '\0') {
+        (void)run_read_trigger_id(run, a->schedule);
+    }
+    return a;
+}
+
+static bool has_schedule_with_pipeline_rule(const struct trigger_set *set)
+{
+    for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
+        if (set->schedules[i].overlap_of_pipeline) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void triggers_track_begun_run(struct node *n, const struct run *run)
+{
+    if (run->trigger == RUN_TRIGGER_SCHEDULE && !run_is_of_batch(run) &&
+        has_schedule_with_pipeline_rule(triggers_find(n, str_of(run->job))) &&
+        runs_is_in_local_queue(n, run->id)) {
+        const struct active *a = find_or_add_begun_run(n, run);
+        if (triggers_has_pipeline_overlap_rule(n, run->id)) {
+            runs_overlap_hold_turn(n, a->id, a->job, a->schedule);
+        }
+    }
+}
+
 void triggers_track_scheduled_pipeline(struct node *n, const struct run *root)
 {
-    struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&root->id));
-
-    if (a != NULL) {
-        a->has_pipeline = true;
-    } else if (root->trigger == RUN_TRIGGER_SCHEDULE &&
-               run_read_refusal(root, NULL) == RUN_REASON_NONE) {
-        a = add_active_run(n, root);
-        a->has_pipeline = true;
-        (void)run_read_trigger_id(root, a->schedule);
-        report_active_run(n, a, triggers_find(n, str_of(a->job)));
+    if (root->trigger != RUN_TRIGGER_SCHEDULE || run_read_refusal(root, NULL) != RUN_REASON_NONE) {
+        return;
+    }
+    struct active *a = find_or_add_begun_run(n, root);
+    a->has_pipeline = true;
+    report_active_run(n, a, triggers_find(n, str_of(a->job)));
+    /* A root that is about to be retried has to wait for its turn. */
+    if (root->state == RUN_SUCCEEDED && triggers_has_pipeline_overlap_rule(n, root->id)) {
+        runs_overlap_hold_turn(n, a->id, a->job, a->schedule);
     }
 }
 

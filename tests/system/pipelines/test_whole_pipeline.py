@@ -1,0 +1,85 @@
+"""What applies to a pipeline as a whole: labels, a schedule's turn, a caller's rights."""
+import json
+
+import pytest
+from conftest import wait_until
+from faults import PAUSE, go_on, output, pausing, trigger
+from tenants import Cluster
+from test_pipelines import ask, await_end, follow, get_runs
+from test_triggers import ended_runs, put, runs_of
+
+SUBMIT_COMMON = ('wget -qO- --header "Authorization: Bearer $AGENT_TOKEN" --post-data x '
+                 "$AGENT_ADDR/v1/jobs/common/runs")
+
+
+@pytest.fixture
+def node(node_with_image):
+    return node_with_image(node__slots=8)
+
+
+def test_labels_pass_on_and_a_steps_own_win(node):
+    full = {f"k{i:02}": "v" for i in range(16)}
+    put(node, "list", "echo '[1, {\"a\": [2]}]'")
+    put(node, "each", labels={"stage": "map"}, triggers={"after": [{"job": "list", "each": "json"}]})
+    put(node, "full", labels=full, triggers={"after": [{"job": "list"}]})
+    follow(node, "sum", job=["each", "list"], payload="json")
+    follow(node, "tell", pipeline="list")
+    root = node.cli("submit", "list", "-l", "customer=7", "-l", "stage=root").stdout.decode().strip()
+    pipeline = await_end(node, root)
+    runs = get_runs(pipeline)
+    assert pipeline["state"] == "succeeded"
+    assert json.loads(output(node, runs["sum"]["id"]))["each"] == [1, {"a": [2]}]
+    assert runs["full"]["labels"] == full
+    for run in runs_of(node, "each") + [runs["sum"]]:
+        assert run["labels"] == {"customer": "7", "stage": "map"}
+    assert ended_runs(node, "tell", 1)[0]["labels"] == {"customer": "7", "stage": "root"}
+    follow(node, "sum", "true", job=["each", "list"], payload="json")
+    again = node.cli("retry", "--new", "--current", runs["sum"]["id"]).stdout.decode().split()[0]
+    assert node.wait_run(again)["labels"]["customer"] == "7"
+
+
+@pytest.mark.parametrize("overlap", ["forbid", "replace"])
+def test_a_backfill_runs_one_pipeline_at_a_time_through_a_restart(node, overlap):
+    schedule = {"name": "d", "cron": "0 3 1 1 *", "overlap": overlap, "overlap_of": "pipeline"}
+    put(node, "extract", "[ $AGENT_ATTEMPT != 1 ]", retries={"max": 1, "delay": "0s"},
+        concurrency=1, triggers={"schedules": [schedule]})
+    follow(node, "load", f"{PAUSE}; true", job="extract")
+    roots = node.cli("trigger", "fire", "extract/d", "--from", "2023-01-01",
+                     "--to", "2025-01-01").stdout.decode().split()
+    wait_until("the first load runs", lambda: pausing([node]))
+    node.kill()
+    node.start()
+    wait_until("the next day waits", lambda: node.run(roots[1]).get("waits_for") == "overlap")
+    ends = []
+    for root in roots:
+        go_on([node])
+        ends.append(await_end(node, root))
+    assert [p["state"] for p in ends] == ["succeeded"] * 3
+    for earlier, later in zip(ends, ends[1:]):
+        assert get_runs(earlier)["load"]["ended_at"] <= get_runs(later)["extract"]["started_at"]
+
+
+def test_a_cancel_has_its_callers_rights(tmp_path):
+    with Cluster(tmp_path, 1) as world:
+        shop, admin = world.tenant("shop-"), world.admin
+        shop.push(tmp_path, "shop-image:1")
+        for name, script, more in (
+                ("common", "true", {}),
+                ("lab-bill", PAUSE, {"triggers": {"after": [{"job": "common"}]}}),
+                ("shop-order", SUBMIT_COMMON, {"submits": ["common"]}),
+                ("shop-sync", PAUSE, {}),
+                ("mail", "true", {"triggers": {"after": [{"job": "shop-sync", "on": "failed"}]}})):
+            admin.apply(name, image="shop-image:1", command=["sh", "-c", script], **more)
+        own = shop.submit("shop-order")
+        assert await_end(shop, own)["state"] == "succeeded"
+        (other,) = wait_until("the other tenant's step exists", lambda: runs_of(admin, "lab-bill"))
+        ask(shop, own, "/cancel", 409)
+        other = admin.ok("GET", f"/v1/runs/{other['id']}")
+        assert not other.get("cancel_asked") and other["ended_at"] is None
+        ask(admin, own, "/cancel")
+        assert admin.ended(other["id"])["state"] == "cancelled"
+
+        own = shop.submit("shop-sync")
+        ask(shop, own, "/cancel")
+        assert await_end(shop, own)["state"] == "cancelled"
+        assert [r["state"] for r in runs_of(admin, "mail")] == ["succeeded"]
