@@ -147,7 +147,7 @@ $(B)/cov/unit/%: $(B)/cov/tests/unit/%.o $(B)/cov/libtest.a $(B)/cov/libagent.a
 # cores, and tests/lib/virtual_*.c, for whole nodes.
 SIM := $(patsubst tests/sim/%.c,$(B)/sim/%,$(wildcard tests/sim/sim_*.c))
 SIM_WORLDS := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/lib/*_world*.c))
-SIM_NODES := $(addprefix $(B)/sim/sim_,node replica storm fleet limits sick triggers pipelines)
+SIM_NODES := $(addprefix $(B)/sim/sim_,node replica storm fleet limits sick triggers pipelines graphs)
 $(SIM_NODES): $(VIRTUAL_SRC:%.c=$(B)/obj/%.o)
 $(SIM_NODES:=.clang): $(VIRTUAL_SRC:%.c=$(B)/clang/%.o)
 .PHONY: sim soak check-sim-short check-sim check-sim-large
@@ -170,6 +170,7 @@ soak: $(B)/sim/sim_gossip $(SIM_NODES)
 		$(B)/sim/sim_sick --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_triggers --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_pipelines --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
+		$(B)/sim/sim_graphs --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_storm --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_replica --worlds 1 --seed $$seed > $(B)/sim/soak.log || \
 		{ cat $(B)/sim/soak.log; exit 1; }; \
