@@ -376,8 +376,9 @@ static void retry_pipeline(void)
 
     pipelines_retry(enter_node(draw_below(world.nodes)), CALLER_NODE, world.root, true, on_text,
                     &r);
-    (void)await_response(&r);
-    world.end = RUN_RUNNING; /* a refused retry may have reached some steps */
+    if (await_response(&r) || world.end != RUN_SUCCEEDED) {
+        world.end = RUN_RUNNING; /* a refused retry may have reached some steps */
+    }
 }
 
 static void restart_owner(void)

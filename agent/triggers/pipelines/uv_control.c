@@ -83,7 +83,9 @@ static void reopen_outbox_entries(void *arg, int status, const struct run *run,
     for (size_t i = 0; i < run->outbox.len; i++) {
         struct run_outbox_entry e = run->outbox.entries[i];
         if (pipeline_is_step_outbox_entry(&e) && e.attempt == run->attempt &&
-            (pipeline_is_held_outcome(e.outcome) || e.outcome == PIPELINE_EARLY)) {
+            (pipeline_is_held_outcome(e.outcome) || e.outcome == PIPELINE_EARLY ||
+             (e.place == x->command.follower && e.kind == RUN_OUTBOX_FOLLOWER &&
+              e.state != RUN_OUTBOX_WAITING))) {
             e.state = RUN_OUTBOX_WAITING;
             e.outcome = PIPELINE_NO_STEP;
             e.started_steps = 0;

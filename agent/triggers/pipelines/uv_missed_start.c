@@ -70,10 +70,12 @@ static void check_join_dependency(struct search *x, const struct trigger_entry *
         if (a->of_pipeline || !check_dependencies_ended(x, a)) {
             continue;
         }
-        /* A full outbox may have dropped the entry. */
+        /* A full outbox may have dropped the entry. An entry without a step has met the job while
+         * that was deleted. */
         const struct run *prior = &pipeline_find_newest_step(x->view, a->jobs[0])->run;
-        if (pipeline_find_outbox_entry(prior, follower) == NULL &&
-            prior->outbox.len < RUN_OUTBOX_MAX) {
+        if (pipeline_find_outbox_entry(prior, follower) == NULL
+                ? prior->outbox.len < RUN_OUTBOX_MAX
+                : pipeline_find_follower_outcome(x->view, follower) == PIPELINE_NO_STEP) {
             x->prior = prior;
             x->follower = follower;
         }

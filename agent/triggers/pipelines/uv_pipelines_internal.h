@@ -46,7 +46,7 @@ struct pipelines_command {
     enum pipelines_verb verb;
     struct ulid run;
     uint32_t batch_len;
-    uint32_t follower; /* PIPELINES_REOPEN_STEP: add an entry for it if there is none; or 0 */
+    uint32_t follower; /* PIPELINES_REOPEN_STEP: add or reopen the entry for it; or 0 */
     bool current;
     struct caller caller;
 };

@@ -20,6 +20,8 @@ enum {
     AGAIN_MS = 1000,
     IDLE_MS = 10 * 1000,    /* the same while work is known here, whose end wakes the tracker */
     REPLICA_WAITS_MAX = 30, /* a replica node that confirms nothing delays the end this often */
+    MISSED_STARTS_MAX =
+        2 * PIPELINE_STEPS_MAX, /* in case an entry starts no step time after time */
 };
 
 struct pipelines {
@@ -40,7 +42,7 @@ struct tracker {
     const struct pipeline_view *view;
     struct ulid unfinished; /* a step that was last seen in this node's queue */
     size_t holds;
-    unsigned replica_waits;
+    unsigned replica_waits, missed_starts;
     enum pipelines_verb request; /* CANCEL or RETRY, until that is stored; else WAKE */
     enum pipelines_verb writing; /* the request that is being stored */
     bool is_open, is_cancelled;  /* as in the entry of a root that this node owns */
@@ -296,7 +298,7 @@ static void end_pipeline(struct tracker *t)
     struct pipelines_command reopen = { .verb = PIPELINES_REOPEN_STEP };
     const struct run *prior = pipelines_find_missed_start(t->node, t->view, &reopen.follower);
 
-    if (prior != NULL) {
+    if (prior != NULL && t->missed_starts++ < MISSED_STARTS_MAX) {
         reopen.run = prior->id;
         pipelines_add_command(
             pipelines_create_command_queue(t->node, t->check, on_commands_done, t),

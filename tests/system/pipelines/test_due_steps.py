@@ -171,3 +171,20 @@ def test_retention_keeps_the_runs_of_a_failed_pipeline(node_with_image):
     ask(node, root, "/retry")
     (close,) = wait_until("the join has a run", lambda: runs_of(node, "close"))
     assert close["payload_bytes"] == len('{"sales":7\n,"costs":5\n}')
+
+
+def test_a_join_gets_a_held_branch_that_was_deleted_and_applied_again(node):
+    put(node, "push")
+    follow(node, "build", job="push")
+    follow(node, "test", job="push")
+    follow(node, "deploy", job=["build", "test"])
+    node.cli("trigger", "pause", "test")
+    root = trigger(node, "push")
+    await_end(node, root)
+    node.http("DELETE", "/v1/jobs/test")
+    ask(node, root, "/retry")
+    assert await_end(node, root)["detail"] == "a join lacks a job"
+    follow(node, "test", job="push")
+    ask(node, root, "/retry")
+    assert list_states(await_end(node, root)) == (
+        "succeeded", "build:succ deploy:succ push:succ test:succ")
