@@ -1,5 +1,6 @@
 /* POST /v1/images/base/{name}: what `agent push --from` needs to put layers on a base image. */
 #include "agent/api/api_internal.h"
+#include "agent/base/uv_tenants.h"
 #include "common/share.h"
 
 /* Checks that the caller may use this base image, and returns false after sending a 403. The base's
@@ -54,25 +55,30 @@ static void send_with_limits(void *arg, const struct answer_error *error, struct
 
 void api_image_base(struct api_call *c)
 {
-    static const char *const names[] = { "from", "dry_run", "no_upstream", NULL };
+    static const char *const names[] = { "from", "dry_run", "no_upstream", "same_tenant", NULL };
     char said[RUN_IMAGE_CAP];
     char name[RUN_IMAGE_CAP];
     struct err e = { .code = 0 };
     struct image_ref base;
     bool dry = false;
     bool no_upstream = false;
+    bool same_tenant = false;
 
     if (!api_query_known(c, names) || !api_query_text(c, "from", "an image", said, sizeof said)) {
         return;
     }
     if (api_query_flag(c->head->query, "dry_run", &dry, &e) != 0 ||
-        api_query_flag(c->head->query, "no_upstream", &no_upstream, &e) != 0) {
+        api_query_flag(c->head->query, "no_upstream", &no_upstream, &e) != 0 ||
+        api_query_flag(c->head->query, "same_tenant", &same_tenant, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", err_text(&e));
     } else if (!image_name_ok(str_of(c->param))) {
         api_fail(c, 400, "bad_request", "the path must end with a repository such as team/report");
     } else if (supply_name(c->api->node, str_of(said), name, &e) != 0 ||
                image_ref_parse(str_of(name), &base, &e) != 0) {
         api_fail(c, 400, "bad_request", "query parameter 'from': %s", err_text(&e));
+    } else if (same_tenant && strcmp(base_tenant_of(c->api->node, str_of(base.repository)),
+                                     base_tenant_of(c->api->node, str_of(c->param))) != 0) {
+        api_fail(c, 409, "conflict", "the base image's repository belongs to another tenant");
     } else if (base_allowed(c, &base)) {
         supply_base_image(c->api->node, &base, dry ? "" : c->param, no_upstream, send_with_limits,
                           c);

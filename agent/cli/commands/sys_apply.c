@@ -26,10 +26,16 @@ static int run_step(struct cli_set *s, step_fn *fn, struct err *e)
     return 0;
 }
 
+static int list_install(struct cli_set *s, struct cli_document *d, struct err *e)
+{
+    return cli_code_list_install(json_root(d->doc), &s->installs, e);
+}
+
 static int push_code(struct cli_set *s, struct cli_document *d, struct err *e)
 {
     struct json_doc *with_image = NULL;
-    const int rc = cli_code_push(s->ctx, d->file, json_root(d->doc), &d->code, &with_image, e);
+    const int rc =
+        cli_code_push(s->ctx, d->file, json_root(d->doc), &s->installs, &d->code, &with_image, e);
 
     if (with_image != NULL) {
         json_free(d->doc);
@@ -369,6 +375,7 @@ static int prepare_set(struct cli_set *s, bool is_dry, struct err *e)
     rc = rc == 0 ? cli_set_check_labels(s, e) : rc;
     rc = rc == 0 && cli_args_has(&s->ctx->args, "prune") ? cli_set_find_obsolete(s, e) : rc;
     rc = rc == 0 ? cli_set_sort(s, e) : rc;
+    rc = rc == 0 ? run_step(s, list_install, e) : rc;
     rc = rc == 0 ? run_step(s, push_code, e) : rc;
     /* A single document needs no separate check: applying it validates it. */
     rc = rc == 0 && (is_dry || s->len > 1) ? run_step(s, check_document, e) : rc;

@@ -33,8 +33,9 @@ struct cli_set {
     struct list documents; /* as they were read */
     struct list order;     /* the same, as they are applied */
     struct list registered;
-    struct map jobs;   /* by name: the last document, or else the registered job */
-    size_t len, bytes; /* of the documents */
+    struct map jobs;     /* by name: the last document, or else the registered job */
+    struct buf installs; /* an array of struct cli_install_job */
+    size_t len, bytes;   /* of the documents */
     bool has_directory;
 };
 

@@ -6,7 +6,7 @@
 
 void cli_set_init(struct cli_set *s, struct cli_ctx *ctx)
 {
-    *s = (struct cli_set){ .ctx = ctx };
+    *s = (struct cli_set){ .ctx = ctx, .installs = BUF_INIT(SIZE_MAX / 2) };
     list_init(&s->documents);
     list_init(&s->order);
     list_init(&s->registered);
@@ -32,6 +32,7 @@ void cli_set_release(struct cli_set *s)
     free_documents(&s->documents);
     free_documents(&s->registered);
     map_release(&s->jobs);
+    buf_release(&s->installs);
 }
 
 int cli_set_add(struct cli_set *s, const char *file, const struct json *document, struct err *e)

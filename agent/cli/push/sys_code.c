@@ -111,8 +111,26 @@ static int with_image(const struct json *document, const struct image_ref *image
                : json_parse(text.data, text.len, &limits, ret, e);
 }
 
+int cli_code_list_install(const struct json *document, struct buf *installs, struct err *e)
+{
+    struct cli_code code = { .is_index = false };
+
+    if (json_given(json_get(document, "code"), "install") == NULL) {
+        return 0;
+    }
+    int rc = names_read(document, &code, e);
+    if (rc != 0) {
+        return rc;
+    }
+    struct cli_install_job job = { .image = code.image };
+    (void)str_copy(job.name, sizeof job.name, json_slice(document, "name"));
+    rc = buf_add(installs, &job, sizeof job);
+    return rc == 0 ? 0 : err_set(e, rc, "cannot list the jobs that have an install");
+}
+
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
-                  struct cli_code *ret, struct json_doc **ret_doc, struct err *e)
+                  struct buf *installs, struct cli_code *ret, struct json_doc **ret_doc,
+                  struct err *e)
 {
     const struct json *code = json_get(document, "code");
     const char *name = json_text(document, "name");
@@ -138,6 +156,7 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
         .at = json_given(code, "at") != NULL ? json_text(code, "at") : NULL,
         .job = name,
         .install = install,
+        .installs = installs,
         .suggests_install = json_given(code, "install") == NULL,
         .dry = cli_args_has(&ctx->args, "dry-run"),
     };

@@ -13,6 +13,7 @@ int cli_image_get_base(struct cli_upload *to, const struct cli_base_request *req
     cli_target_add(&target, "from", request->from);
     cli_target_add(&target, "dry_run", request->dry ? "true" : NULL);
     cli_target_add(&target, "no_upstream", request->no_upstream ? "true" : NULL);
+    cli_target_add(&target, "same_tenant", request->same_tenant ? "true" : NULL);
     cli_progress_show(&to->progress, "the node gets the base image");
     const int rc = cli_call(to->ctx, "POST", buf_cstr(&target), STR(""), &answer, &status, e);
     cli_progress_clear(&to->progress);

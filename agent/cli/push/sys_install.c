@@ -1,6 +1,6 @@
 /*
- * The hash of base, input files and command names a tag in the job's repository. If the cluster
- * lacks that tag, then for each platform:
+ * The hash of base, input files and command names a tag in the job's repository. If no job of the
+ * apply has such a tag, then for each platform:
  *
  *   base and input files are pushed under a temporary tag
  *     -> the command runs on that image, and its log is shown
@@ -28,9 +28,11 @@
 struct step_args {
     struct cli_upload *to;
     const struct cli_install_args *args;
+    struct cli_install_job *own;
     struct cli_layer inputs;
     struct image_blob inputs_blob;
     char tag_prefix[STR_NAME_MAX + 2];
+    char hash[IMAGE_INSTALL_TAG_DIGITS + 1];
 };
 
 /* ---- the run ---- */
@@ -215,9 +217,7 @@ static int read_list(void *arg, const char *path, struct buf *out, struct err *e
     return rc != 0 ? rc : text_to_utf8(buf_str(&raw), out, e);
 }
 
-/* Sets the tag of *ref to the name of the install's result. */
-static int name_result(const struct step_args *x, const struct json *base, struct image_ref *ref,
-                       struct err *e)
+static int compute_hash(struct step_args *x, const struct json *base, struct err *e)
 {
     AUTO_BUF struct buf all = BUF_INIT(CLI_ANSWER_MAX);
     char text[DIGEST_TEXT_CAP];
@@ -231,9 +231,118 @@ static int name_result(const struct step_args *x, const struct json *base, struc
     if (buf_error(&all) != 0 || digest_of(DIGEST_SHA256, all.data, all.len, &key) != 0) {
         return err_set(e, -ENOMEM, "cannot hash the inputs of the install step");
     }
-    (void)snprintf(ref->tag, sizeof ref->tag, "%s" IMAGE_INSTALL_TAG "%.*s", x->tag_prefix,
-                   IMAGE_INSTALL_TAG_DIGITS, digest_hex(&key, text));
+    (void)snprintf(x->hash, sizeof x->hash, "%.*s", IMAGE_INSTALL_TAG_DIGITS,
+                   digest_hex(&key, text));
     return 0;
+}
+
+/* Returns the name that the result of this install has if it is the job's. */
+static struct image_ref name_result(const struct step_args *x, const struct cli_install_job *job)
+{
+    struct image_ref ref = job->image;
+    char prefix[STR_NAME_MAX + 2];
+
+    image_code_tag_prefix(job->name, ref.repository, prefix);
+    (void)snprintf(ref.tag, sizeof ref.tag, "%s" IMAGE_INSTALL_TAG "%s", prefix, x->hash);
+    return ref;
+}
+
+/* Gets the result of this install from the job's tag. Returns -ENOENT if there is none. A tenant
+ * can push anything under its tags, so the node refuses the result of another tenant's job. */
+static int get_result(const struct step_args *x, const struct cli_install_job *job,
+                      struct json_doc **ret, struct err *e)
+{
+    const struct image_ref ref = name_result(x, job);
+    char name[IMAGE_REF_CAP];
+    const struct cli_base_request request = { .from = image_ref_format(&ref, name),
+                                              .dry = x->args->dry,
+                                              .no_upstream = true,
+                                              .same_tenant = job != x->own };
+
+    return cli_image_get_base(x->to, &request, ret, e);
+}
+
+/* Returns the result of another job of the apply, or NULL. With is_done, that job has been given
+ * this install already; otherwise it is still to come, and may have the result of an earlier apply.
+ */
+static struct json_doc *find_shared_result(const struct step_args *x, bool is_done)
+{
+    const struct cli_install_job *jobs = (void *)x->args->jobs->data;
+    struct json_doc *found = NULL;
+
+    for (size_t i = 0; found == NULL && i < x->args->jobs->len / sizeof *jobs; i++) {
+        struct err ignored = { .code = 0 };
+        if (&jobs[i] != x->own && strcmp(jobs[i].hash, is_done ? x->hash : "") == 0) {
+            (void)get_result(x, &jobs[i], &found, &ignored);
+        }
+    }
+    return found;
+}
+
+static bool has_same_images(const struct json *a, const struct json *b)
+{
+    const struct json *v = json_first(a, "images");
+    const struct json *w = json_first(b, "images");
+
+    while (v != NULL && w != NULL && str_eq(json_slice(v, "manifest"), json_slice(w, "manifest"))) {
+        v = v->next;
+        w = w->next;
+    }
+    return v == NULL && w == NULL;
+}
+
+/* Gives another job's result this job's tag too, so that an apply of this job alone finds it. */
+static int tag_shared_result(const struct step_args *x, const struct json *result, struct err *e)
+{
+    AUTO_IMAGE struct cli_image image = { .platforms_len = 0 };
+    const struct image_ref ref = name_result(x, x->own);
+    int rc = 0;
+
+    for (const struct json *v = json_first(result, "images"); rc == 0 && v != NULL; v = v->next) {
+        rc = cli_image_add(&image, v, NULL, 0, x->args->workdir, e);
+    }
+    rc = rc != 0 ? rc : cli_image_finish(&image, e);
+    return rc != 0 ? rc : cli_image_send(&image, x->to, ref.tag, e);
+}
+
+/* Finds a result that spares the install. That of an earlier job of this apply comes before the
+ * job's own, so that all jobs get the same versions. Returns -ENOENT if there is none. */
+static int find_result(const struct step_args *x, struct json_doc **ret, struct err *e)
+{
+    const bool is_reinstall = cli_args_has(&x->to->ctx->args, "reinstall");
+    AUTO_JSON struct json_doc *shared = find_shared_result(x, true);
+    AUTO_JSON struct json_doc *own = NULL;
+    int rc = is_reinstall ? -ENOENT : get_result(x, x->own, &own, e);
+
+    if (rc != 0 && rc != -ENOENT) {
+        return rc;
+    }
+    if (shared == NULL && own == NULL && !is_reinstall) {
+        shared = find_shared_result(x, false);
+    }
+    if (shared == NULL || (own != NULL && has_same_images(json_root(own), json_root(shared)))) {
+        *ret = own;
+        own = NULL;
+        return rc;
+    }
+    rc = x->args->dry ? 0 : tag_shared_result(x, json_root(shared), e);
+    if (rc == 0) {
+        *ret = shared;
+        shared = NULL;
+    }
+    return rc;
+}
+
+static struct cli_install_job *find_own_job(const struct cli_install_args *args)
+{
+    struct cli_install_job *jobs = (void *)args->jobs->data;
+
+    for (size_t i = 0;; i++) {
+        REQUIRE(i < args->jobs->len / sizeof *jobs);
+        if (jobs[i].hash[0] == '\0' && strcmp(jobs[i].name, args->job) == 0) {
+            return &jobs[i];
+        }
+    }
 }
 
 /* The install refuses the sources of the pyproject.toml that it reads (list_requirements.py). This
@@ -270,10 +379,10 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
     struct step_args x = {
         .to = to,
         .args = args,
+        .own = find_own_job(args),
         .inputs = { args->folder, args->fd, str_of(args->workdir + 1), CLI_INSTALL_INPUTS },
     };
     struct json_doc *installed = NULL;
-    struct image_ref ref = to->ref;
     char name[IMAGE_REF_CAP];
 
     if (json_get(json_root(*base), "limits") == NULL) {
@@ -282,29 +391,26 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
                        "(code.install): upgrade it",
                        to->ctx->addr);
     }
-    image_code_tag_prefix(args->job, ref.repository, x.tag_prefix);
+    image_code_tag_prefix(args->job, to->ref.repository, x.tag_prefix);
     int rc = cli_install_mark_inputs(args->install, args->folder, read_list, &x, e);
     rc = rc != 0 ? rc : cli_layer_measure(&x.inputs, &x.inputs_blob, e);
-    rc = rc != 0 ? rc : name_result(&x, json_root(*base), &ref, e);
+    rc = rc != 0 ? rc : compute_hash(&x, json_root(*base), e);
     if (rc != 0) {
         return rc;
     }
-    const struct cli_base_request request = { .from = image_ref_format(&ref, name),
-                                              .dry = args->dry,
-                                              .no_upstream = true };
-    rc = cli_args_has(&to->ctx->args, "reinstall")
-             ? -ENOENT
-             : cli_image_get_base(to, &request, &installed, e);
+    rc = find_result(&x, &installed, e);
     if (rc == -ENOENT) {
+        const struct image_ref ref = name_result(&x, x.own);
         warn_of_unread_sources(&x);
-        rc = preview_run(&x, name, e);
+        rc = preview_run(&x, image_ref_format(&ref, name), e);
         if (rc == 0 && args->dry) {
             return cli_fail(1, "job '%s': its dependencies would be installed", args->job);
         }
         rc = rc != 0 ? rc : install_platforms(&x, json_root(*base), ref.tag, e);
-        rc = rc != 0 ? rc : cli_image_get_base(to, &request, &installed, e);
+        rc = rc != 0 ? rc : get_result(&x, x.own, &installed, e);
     }
     if (rc == 0) {
+        memcpy(x.own->hash, x.hash, sizeof x.hash);
         json_free(*base);
         *base = installed;
     }

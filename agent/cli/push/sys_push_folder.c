@@ -15,7 +15,6 @@
 
 #include "agent/cli/push/sys_folder.h"
 #include "agent/cli/push/sys_image.h"
-#include "agent/cli/push/sys_install.h"
 #include "common/sys/sys.h"
 
 enum { PLACE_MAX = 1024 };
@@ -196,8 +195,8 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
     if (rc != 0) {
         return rc;
     }
-    const struct cli_install_args install = { &args->install, args->job, &p.folder,
-                                              p.fd,           p.workdir, args->dry };
+    const struct cli_install_args install = { &args->install, args->job, &p.folder,     p.fd,
+                                              p.workdir,      args->dry, args->installs };
     rc = args->install.members != NULL ? cli_install_extend_base(to, &install, &base, e) : 0;
     if (rc < 0) {
         return err_prefix(e, "install");

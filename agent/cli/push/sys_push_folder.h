@@ -5,8 +5,7 @@
 #ifndef AGENT_CLI_PUSH_SYS_PUSH_FOLDER_H
 #define AGENT_CLI_PUSH_SYS_PUSH_FOLDER_H
 
-#include "agent/cli/push/cli_install.h"
-#include "agent/cli/push/sys_upload.h"
+#include "agent/cli/push/sys_install.h"
 
 /* ---- sys_push_folder.c ---- */
 
@@ -17,6 +16,7 @@ struct cli_push_folder_args {
     /* The job whose `code` the folder is, or NULL. With a job, the tag comes from the digest. */
     const char *job;
     struct cli_install install;
+    struct buf *installs; /* see cli_install_args.jobs */
     bool suggests_install;
     bool dry; /* only compute the digest and the tag; upload nothing */
 };
@@ -43,11 +43,14 @@ struct cli_code {
     char named_tag[IMAGE_TAG_MAX + 1]; /* the tag in the document's "image"; "": none */
 };
 
+/* Appends a struct cli_install_job if the document has an install. */
+int cli_code_list_install(const struct json *document, struct buf *installs, struct err *e);
 /* If the document has "code", pushes that folder (unless this is a dry run) and sets *ret_doc to a
  * copy of the document with "image" instead. Otherwise *ret_doc is unchanged. file is the
- * document's path. */
+ * document's path, and installs is what cli_code_list_install() has made of all documents. */
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
-                  struct cli_code *ret, struct json_doc **ret_doc, struct err *e);
+                  struct buf *installs, struct cli_code *ret, struct json_doc **ret_doc,
+                  struct err *e);
 /* Finishes cli_code_push() after the job document has been applied: points the tag that the
  * document's "image" names at the pushed image. A failure is only a warning. */
 void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code);
