@@ -380,7 +380,7 @@ void peer_convert_report_to_result(const struct peer_report *r, struct job_resul
         .ended_us = run->ended_us,
         .usage = run->usage,
         .disk_learned = run->limits.disk_learned != 0,
-        .had_disk = run->limits.on_disk != 0,
+        .disk_bytes = run->limits.on_disk ? run->limits.disk_bytes : 0,
         .progress = run->progress,
         .detail = run->detail,
     };

@@ -320,6 +320,9 @@ static void limits_make(const struct spec_input *in, struct sandbox_limits *l)
     if (l->shm_bytes == 0) {
         l->shm_bytes = l->memory_bytes; /* the content of /dev/shm counts as memory */
     }
+    if (str_eqs(str_of(in->job->files), NEEDS_FILES_LAYER)) {
+        l->output_bytes = in->settings->image.layer_bytes;
+    }
     l->cpu_weight = spec_compute_weight(&in->run->limits, in->weight_times);
 }
 

@@ -122,20 +122,40 @@ static bool may_have_disk(const struct attempt *a, uint64_t free_bytes)
            n->executor->owner->quota(n, a->run.job).disk_bytes == UINT64_MAX;
 }
 
+/* Returns the disk for an install that asks for none. It has room for the largest layer and its
+ * downloads, but leaves two thirds free: the layer is stored again, as a result and in an image. */
+static uint64_t size_install_disk(const struct settings *s, uint64_t free_bytes)
+{
+    const uint64_t most = s->sandbox.disk_max != 0 ? s->sandbox.disk_max : NEEDS_DISK_MAX;
+    uint64_t bytes = 2 * s->image.layer_bytes;
+
+    bytes = bytes < most ? bytes : most;
+    bytes = bytes < free_bytes / 3 ? bytes : free_bytes / 3;
+    return bytes - bytes % NEEDS_DISK_MIN;
+}
+
 void attempt_choose_disk(struct attempt *a)
 {
     struct capacity *capacity = a->node->executor->capacity;
     struct run_limits *l = &a->run.limits;
     AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
+    const bool is_install = str_eqs(str_of(a->doc->job->files), NEEDS_FILES_LAYER);
 
-    if (!l->disk_learned || l->on_disk ||
-        !may_have_disk(a, inventory_free_now(inventory_of(a->node))->disk_bytes)) {
+    if (!(l->disk_learned || is_install) || l->on_disk) {
         return;
     }
+    const uint64_t free_bytes = inventory_free_now(inventory_of(a->node))->disk_bytes;
+    const uint64_t offered = is_install ? size_install_disk(&a->node->settings, free_bytes) : 0;
+    const bool is_larger = offered > l->disk_bytes;
+    if (!(l->disk_learned || is_larger) || !may_have_disk(a, free_bytes)) {
+        return;
+    }
+    const uint64_t bytes = is_larger ? offered : l->disk_bytes;
     /* Reserve the disk here: capacity_equip() skips an attempt that already has its devices. */
     (void)buf_addstr(&devices, str_of(capacity_devices_of(capacity, a->run.id)));
     l->on_disk = buf_error(&devices) == 0 &&
-                 capacity_adopt_data(capacity, a->run.id, l->disk_bytes, buf_str(&devices)) == 0;
+                 capacity_adopt_data(capacity, a->run.id, bytes, buf_str(&devices)) == 0;
+    l->disk_bytes = l->on_disk ? bytes : l->disk_bytes;
 }
 
 void attempt_hold_data(struct attempt *a, struct str devices)
@@ -177,7 +197,7 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
     };
     spec_data_explain(&a->run.limits, &end, r, detail);
     r->disk_learned = a->run.limits.disk_learned || (r->files_killed && may_learn);
-    r->had_disk = a->run.limits.on_disk;
+    r->disk_bytes = capacity_disk_of(&a->run.limits);
     memcpy(r->usage.devices, a->run.usage.devices, sizeof r->usage.devices);
     if (devices.n != 0 && (good || failed) &&
         inventory_learn_devices(inventory_of(n), devices, a->run.job, failed, loop_now_ms(n->loop),

@@ -303,7 +303,8 @@ void executor_data_start(struct node *n);
 void executor_on_inventory(void *arg, struct json_doc *inventory);
 void executor_data_tick(struct node *n); /* once a second */
 /* If earlier runs of the job have shown that it needs a real disk and not a tmpfs (disk_learned),
- * reserves one for the attempt, if there is space. Call it before capacity_equip(). */
+ * or the run is an install, reserves one for the attempt, if there is space. Call it before
+ * capacity_equip(). */
 void attempt_choose_disk(struct attempt *a);
 /* Reserves the disk and the devices that an attempt from before a restart is using. */
 void attempt_adopt_data(struct attempt *a);

@@ -172,7 +172,7 @@ struct job_result {
     uint64_t memory_bytes, memory_reserve_bytes;
     bool files_killed;       /* with OOM: much of the memory was files in the run's tmpfs */
     bool disk_learned;       /* the run's next attempts get a disk if the node has one free */
-    bool had_disk;           /* if disk_learned is set: this attempt had a real disk, not a tmpfs */
+    uint64_t disk_bytes;     /* size of this attempt's real disk; 0: it had a tmpfs */
     uint64_t retry_after_ms; /* the retry delay that the job asked for; 0: none */
     uint64_t output_bytes;
     uint64_t log_bytes;

@@ -56,6 +56,16 @@ static bool is_output_file_name(struct str file)
     return false;
 }
 
+/* Returns the largest output file that a peer may send. An install's result is a layer. */
+static uint64_t get_output_bytes_max(const struct settings *s, struct str file)
+{
+    const uint64_t most = s->sandbox.output_bytes + s->sandbox.log_bytes;
+    const uint64_t layer =
+        str_eqs(file, files_output_names[OUTPUT_RESULTS]) ? s->image.layer_bytes : 0;
+
+    return (layer > most ? layer : most) + 64 * 1024 * 1024;
+}
+
 enum answer_code runs_check_replica_upload(struct node *n, struct str file, uint64_t bytes,
                                            struct answer_error *ret)
 {
@@ -64,8 +74,7 @@ enum answer_code runs_check_replica_upload(struct node *n, struct str file, uint
     struct answer_error e = { .code = ANSWER_OK };
 
     if ((!payload && !is_output_file_name(file)) ||
-        bytes > (payload ? s->http.max_body_bytes
-                         : s->sandbox.output_bytes + s->sandbox.log_bytes + 64 * 1024 * 1024)) {
+        bytes > (payload ? s->http.max_body_bytes : get_output_bytes_max(s, file))) {
         e.code = ANSWER_CONFLICT;
         (void)snprintf(e.detail, sizeof(e.detail), "invalid file name, or file too large");
     } else if (job_store_is_full(n->store)) {
@@ -81,8 +90,6 @@ enum answer_code runs_check_output_upload(struct node *n, struct str from, struc
                                           struct answer_error *ret)
 {
     const struct runs_remote *r = find_attempt_on_peer(n, from, id);
-    const struct settings_sandbox *s = &n->settings.sandbox;
-    uint64_t most = s->output_bytes + s->log_bytes + 64 * 1024 * 1024;
     struct answer_error e = { .code = ANSWER_OK };
 
     if (!n->ready) {
@@ -92,7 +99,7 @@ enum answer_code runs_check_output_upload(struct node *n, struct str from, struc
         e.code = ANSWER_CONFLICT;
         (void)snprintf(e.detail, sizeof(e.detail),
                        "this attempt is not assigned to the requesting node");
-    } else if (!is_output_file_name(file) || bytes > most) {
+    } else if (!is_output_file_name(file) || bytes > get_output_bytes_max(&n->settings, file)) {
         e.code = ANSWER_CONFLICT;
         (void)snprintf(e.detail, sizeof(e.detail), "invalid file name, or file too large: '%.64s'",
                        file.n != 0 ? file.p : "");

@@ -85,7 +85,7 @@ static int put_head(struct pack *p, enum ustar_type type, const struct stat *st,
     if (p->bytes + head.len + entry.size > p->bytes_max) {
         return err_say(p->e, -E2BIG, "left more than %s of files as results%s",
                        str_fmt_size(most, sizeof(most), p->bytes_max),
-                       p->is_layer ? " (sandbox.output_bytes)" : "");
+                       p->is_layer ? " (image.layer_bytes)" : "");
     }
     return put(p, head.data, head.len);
 }
