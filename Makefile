@@ -129,7 +129,7 @@ $(B)/$1/.flags: FORCE | $(if $(CROSS),$(SYSROOT)/usr/include)
 $(B)/$1/%.o: %.c $(B)/$1/.flags
 	@mkdir -p $$(@D); echo "  CC $1  $$<"
 	@$$(CC_$1) $$(CFLAGS_$1) $$(if $$(filter agent/% common/%,$$<),$$(if $$(filter $$(BANNED_LATER),$$<),,$$(FIRST_$1))) -c -o $$@ $$<
-$(B)/$1/agent/cli/push/cli_install.o: agent/cli/push/list_requirements.py # which it embeds
+$(B)/$1/agent/cli/push/cli_install.o: agent/cli/push/install_python.py # which it embeds
 $(B)/$1/gen/%.o: $(B)/gen/%.c $(B)/$1/.flags
 	@mkdir -p $$(@D); echo "  CC $1  $$<"
 	@$$(CC_$1) $$(CFLAGS_$1) -c -o $$@ $$<

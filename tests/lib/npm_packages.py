@@ -16,15 +16,19 @@ TOP = pathlib.Path(__file__).resolve().parents[2]
 LIST = TOP / "tests" / "package.json"
 
 
-def install(packages, into):
-    shutil.copy(packages, into)
+def run_npm(folder, *words):
     try:
-        subprocess.run(["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund",
-                        "--no-package-lock", "--fetch-retries=1", "--fetch-timeout=20000"],
-                       cwd=into, check=True, capture_output=True, text=True, timeout=240)
+        subprocess.run(["npm", *words, "--ignore-scripts", "--no-update-notifier",
+                        "--fetch-retries=1", "--fetch-timeout=20000"],
+                       cwd=folder, check=True, capture_output=True, text=True, timeout=240)
     except (OSError, subprocess.SubprocessError) as e:
         why = str(getattr(e, "stderr", None) or e)
-        raise Unavailable(f"npm install failed: {why[:300]}") from None
+        raise Unavailable(f"npm {words[0]} failed: {why[:300]}") from None
+
+
+def install(packages, into):
+    shutil.copy(packages, into)
+    run_npm(into, "install", "--no-audit", "--no-fund", "--no-package-lock")
 
 
 def node_modules(packages=LIST):
@@ -44,6 +48,17 @@ def node_modules(packages=LIST):
                 install(packages, part)
                 part.rename(done)
     return done / "node_modules"
+
+
+def fetch_archive(spec):
+    """The bytes of a package such as "zod@3.25.76", as a registry serves them."""
+    done = TOP / "build/npm/archives" / spec.replace("/", "+")
+    if not done.exists():
+        done.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=done.parent) as scratch:
+            run_npm(scratch, "pack", spec)
+            next(pathlib.Path(scratch).glob("*.tgz")).rename(done)
+    return done.read_bytes()
 
 
 if __name__ == "__main__":

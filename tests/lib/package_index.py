@@ -1,9 +1,11 @@
-"""A private index for pip and npm on loopback, and base images with those two programs."""
+"""A private index for pip, uv and npm on loopback, and base images with those programs."""
 import base64
+import hashlib
 import http.server
 import io
 import json
 import pathlib
+import shutil
 import subprocess
 import tarfile
 import tempfile
@@ -15,6 +17,8 @@ from lambda_images import PYTHON, libraries, need, run
 
 LOGIN = "reader:7f3a9c41d2e8"
 TOKEN = "npm-5b1e07c9aa42"
+UV = shutil.which("uv") or shutil.which("/opt/agent-tests/bin/uv")
+NO_UV = "uv is not installed (packaging/deps test gets it if micromamba is there)"
 
 
 def compile_library(source):
@@ -26,20 +30,38 @@ def compile_library(source):
 
 def make_wheel(name, version, more_source=""):
     """(file name, bytes). The package's compiled function answer() returns the version."""
-    info, tag = f"{name}-{version}.dist-info", f"py3-none-linux_{run('uname', '-m').strip()}"
-    files = {
+    return pack_wheel(name, version, {
         f"{name}/__init__.py": "import ctypes\n"
                                "answer = ctypes.CDLL(__path__[0] + '/lib/a.so').answer\n"
                                "def main(): print(answer())\n" + more_source,
         f"{name}/lib/a.so": compile_library(f"int answer(void) {{ return {version}; }}"),
+        f"{name}-{version}.dist-info/entry_points.txt":
+            f"[console_scripts]\n{name} = {name}:main\n"})
+
+
+def make_uv_wheel():
+    """As on PyPI, the wheel has the script `uv`. This machine's uv finds libraries in ../lib."""
+    return pack_wheel("uv", 1, {
+        "uv-1.data/scripts/uv": '#!/bin/sh\nexec "${0%/*}/../uv/scripts/uv" "$@"',
+        "uv/scripts/uv": pathlib.Path(UV).read_bytes(),
+        **{f"uv/lib/{path.name}": path.read_bytes() for path in map(pathlib.Path, libraries(UV))}})
+
+
+def pack_wheel(name, version, files, tag=None):
+    """(file name, bytes)"""
+    info = f"{name}-{version}.dist-info"
+    tag = tag or f"py3-none-linux_{run('uname', '-m').strip()}"
+    files = {
+        **files,
         f"{info}/METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n",
-        f"{info}/WHEEL": f"Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: {tag}\n",
-        f"{info}/entry_points.txt": f"[console_scripts]\n{name} = {name}:main\n"}
+        f"{info}/WHEEL": f"Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: {tag}\n"}
     files[f"{info}/RECORD"] = "".join(f"{path},,\n" for path in [*files, f"{info}/RECORD"])
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w") as wheel:
         for path, content in files.items():
-            wheel.writestr(path, content)
+            entry = zipfile.ZipInfo(path)
+            entry.external_attr = (0o100755 if "/scripts/" in path else 0o100644) << 16
+            wheel.writestr(entry, content)
     return f"{name}-{version}-{tag}.whl", out.getvalue()
 
 
@@ -51,18 +73,39 @@ def make_npm_package(manifest):
         "cli.js": "#!/bin/node\nconsole.log(require('.').v)"}.items()))
 
 
+def list_npm_files(url, archives):
+    """{path: bytes} of a registry at that address that has these packages."""
+    files, packages = {}, {}
+    for archive in archives:
+        with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+            manifest = json.load(tar.extractfile("package/package.json"))
+        name, version = manifest["name"], manifest["version"]
+        path = f"/{name}/-/{name.rpartition('/')[2]}-{version}.tgz"
+        files[path] = archive
+        package = packages.setdefault(name, {"name": name, "versions": {}, "time": {}})
+        package["dist-tags"], package["time"][version] = {"latest": version}, "2020-01-01T00:00:00Z"
+        package["versions"][version] = {**manifest, "dist": {
+            "tarball": url + path, "shasum": hashlib.sha1(archive).hexdigest()}}
+    return files | {"/" + name.replace("/", "%2f"): json.dumps(package).encode()
+                    for name, package in packages.items()}
+
+
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         self.server.requests.append(self.path)
         allowed = self.headers["Authorization"] in (
             f"Bearer {TOKEN}", "Basic " + base64.b64encode(LOGIN.encode()).decode())
-        body = self.server.files.get(self.path, b"") if allowed else b""
+        allowed = allowed or self.server.is_public
+        body = self.server.files.get(self.path.replace("%2F", "%2f"), b"") if allowed else b""
         self.send_response(200 if body else 404 if allowed else 401)
         self.send_header("Content-Type",
                          "text/html" if self.path.endswith("/") else "application/octet-stream")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(body)
+        if self.command == "GET":
+            self.wfile.write(body)
+
+    do_HEAD = do_GET
 
     def log_message(self, *_):
         pass
@@ -71,18 +114,16 @@ class Handler(http.server.BaseHTTPRequestHandler):
 class Index(http.server.ThreadingHTTPServer):
     """Has the wheel `fast` and the npm package `pad`, each in the versions 1 and 2."""
 
-    def __init__(self):
+    def __init__(self, is_public=False):
         super().__init__(("127.0.0.1", 0), Handler)
+        self.is_public = is_public
         self.addr, self.requests = f"127.0.0.1:{self.server_port}", []
         wheels = dict(make_wheel("fast", version) for version in (1, 2))
         self.files = {f"/{name}": data for name, data in wheels.items()}
         self.files["/simple/fast/"] = "".join(f'<a href="/{n}">{n}</a>' for n in wheels).encode()
-        versions = {v: {"name": "pad", "version": v, "bin": {"pad": "cli.js"},
-                        "dist": {"tarball": f"http://{self.addr}/pad-{v}.tgz"}}
-                    for v in ("1.0.0", "2.0.0")}
-        self.files |= {f"/pad-{v}.tgz": make_npm_package(m) for v, m in versions.items()}
-        self.files["/pad"] = json.dumps(
-            {"name": "pad", "versions": versions, "dist-tags": {"latest": "2.0.0"}}).encode()
+        self.files |= list_npm_files(f"http://{self.addr}", (
+            make_npm_package({"name": "pad", "version": v, "bin": {"pad": "cli.js"}})
+            for v in ("1.0.0", "2.0.0")))
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
 
@@ -105,16 +146,25 @@ def pack_python():
     return pack_paths({p: p for p in needed})
 
 
-def push_python(node, name):
-    lab_image.push(node, name, [lab_image.base_layer(), pack_python()],
+def push_python(node, name, with_uv=False):
+    uv = [pack_paths({"/usr/local/bin/uv": UV, **{
+        f"/usr/local/lib/{pathlib.Path(p).name}": p for p in libraries(UV)}})] if with_uv else []
+    lab_image.push(node, name, [lab_image.base_layer(), pack_python(), *uv],
                    {"User": "nobody", "Env": ["PATH=/usr/local/bin:/usr/bin:/bin"]})
 
 
-def push_node(node, name):
+def pack_node():
+    """Layers with node, npm and npx."""
     program, npm = need("node"), need("npm")
     # Debian's npm keeps its dependencies beside itself.
     tree = npm.parents[2 if npm.is_relative_to("/usr/share/nodejs") else 1]
-    script = f'#!/bin/sh\nexec node {npm} "$@"'.encode()
-    lab_image.push(node, name, [
-        lab_image.base_layer(), lab_image.layer(lab_image.entry("file", "bin/npm", script, 0o755)),
-        pack_paths({"/bin/node": program, tree: tree, **libraries(program)})])
+    scripts = (lab_image.entry("file", f"bin/{name}",
+                               f'#!/bin/sh\nexec node {need(name)} "$@"'.encode(), 0o755)
+               for name in ("npm", "npx"))
+    env = lab_image.entry("file", "usr/bin/env", b'#!/bin/sh\nexec /bin/env "$@"', 0o755)
+    return [lab_image.base_layer(), lab_image.layer(*scripts, env),
+            pack_paths({"/bin/node": program, tree: tree, **libraries(program)})]
+
+
+def push_node(node, name):
+    lab_image.push(node, name, pack_node())

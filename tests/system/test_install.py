@@ -161,7 +161,7 @@ def test_an_install_runs_again_only_when_its_inputs_change(real, app):
     ({"command": "true", "memory": "much"}, "memory"),
     ({"command": "true", "files": ["Gemfile"]}, "the folder has no 'Gemfile'"),
     ({"command": "true", "file": []}, "code.install.file: is not known"),
-    ({}, 'needs "use"'), ("pip install .", "must be pip or npm"),
+    ({}, 'needs "use"'), ("pip install .", "must be pip, uv or npm"),
     ("pip", "the folder has no requirements.txt")])
 def test_a_failed_install_changes_nothing(real, app, install, said):
     def read_state():

@@ -8,51 +8,55 @@
 #define CONTENT_MEMBERS "secrets user"
 #define OTHER_MEMBERS "network egress services require memory cpus disk timeout"
 
-extern const char cli_install_list_requirements[];
+extern const char cli_install_python[];
 __asm__(".pushsection .rodata\n"
-        "cli_install_list_requirements: .incbin \"agent/cli/push/list_requirements.py\"\n"
+        "cli_install_python: .incbin \"agent/cli/push/install_python.py\"\n"
         ".byte 0\n"
         ".popsection\n");
 
-/* $1 is list_requirements.py, which reads pyproject.toml if there is no requirements.txt. It also
- * checks that file for a requirements.txt that installs the project (".") and names no other path,
- * address or list. */
-static const char pip_script[] =
-    "python=$(command -v python3 || echo python) list=requirements.txt\n"
-    "[ -e $list -o -L $list ] || list=/tmp/$list\n"
-    "if [ $list != requirements.txt ] || { grep -qsE 'tool\\.(uv|poetry|pdm)' pyproject.toml &&\n"
-    "    grep -qE '^(-e|--editable)?[ =]*\\.' $list &&\n"
-    "    ! grep -qE '^[^#]*(/[^[:space:]]|\\.whl)|^-+[rcfn]' $list; }; then\n"
-    "    $python -c \"$1\" >/tmp/requirements.txt\n"
-    "fi\n"
-    "exec $python -m pip install -r $list";
+#define FIND_PYTHON "python=$(command -v python3 || echo python)\n"
+/* The program is run from /tmp, so that no module of the folder hides one that it imports. */
+#define RUN_PYTHON(tool) \
+    "printf %s \"$1\" >/tmp/install.py\nexec $python /tmp/install.py " tool " $2"
+
+enum { PIP, UV, NPM };
 
 static const struct cli_install_tool tools[] = {
-    { .name = "pip",
-      .lists = { "requirements.txt", "pyproject.toml" },
-      .inputs = "uv.toml\npdm.toml",
-      .lock = "requirements.txt",
-      .foreign_locks = { "uv.lock", "poetry.lock", "Pipfile.lock" },
-      .script = pip_script,
-      .argument = cli_install_list_requirements },
+    /* install_python.py needs Python 3.6. An older one can still install a requirements.txt. */
+    [PIP] = { .name = "pip",
+              .lists = { "requirements.txt", "pyproject.toml" },
+              .inputs = "pyproject.toml\nuv.toml\npdm.toml",
+              .locks = { "requirements.txt" },
+              .script = FIND_PYTHON
+              "$python -c 'import sys; sys.exit(sys.version_info < (3, 6))' ||\n"
+              "    exec $python -m pip install -r requirements.txt\n" RUN_PYTHON("pip"),
+              .argument = cli_install_python },
+    [UV] = { .name = "uv",
+             .lists = { "pyproject.toml" },
+             .more_lists = "**/pyproject.toml",
+             .inputs = "uv.lock\nuv.toml",
+             .locks = { "uv.lock" },
+             .output = ".venv",
+             .script = FIND_PYTHON RUN_PYTHON("uv"),
+             .argument = cli_install_python },
     /* The script "prepare" usually needs development packages and sources, which are not there.
      * npm links to a local package without checking that it exists. */
-    { .name = "npm",
-      .lists = { "package.json" },
-      .more_lists = "**/package.json",
-      .inputs = "package-lock.json\nnpm-shrinkwrap.json\n.npmrc\npatches",
-      .lock = "package-lock.json",
-      .foreign_locks = { "yarn.lock", "pnpm-lock.yaml", "bun.lock" },
-      .output = "node_modules",
-      .script = "if grep -q '\"prepare\"' package.json; then npm pkg delete scripts.prepare; fi\n"
-                "[ -e package-lock.json ] || [ -e npm-shrinkwrap.json ] || verb=install\n"
-                "npm ${verb:-ci} --omit=dev\n"
-                "for link in node_modules/* node_modules/@*/*; do\n"
-                "    [ -L \"$link\" -a ! -e \"$link\" ] || continue\n"
-                "    echo \"the dependency ${link#*/} is outside the folder, or ignored:\" \\\n"
-                "        \"move it into the folder, or put its 'npm pack' there\" >&2\n"
-                "    exit 1\n"
-                "done" },
+    [NPM] = { .name = "npm",
+              .lists = { "package.json" },
+              .more_lists = "**/package.json",
+              .inputs = "package-lock.json\nnpm-shrinkwrap.json\n.npmrc\npatches",
+              .locks = { "package-lock.json", "npm-shrinkwrap.json" },
+              .output = "node_modules",
+              .script =
+                  "if grep -q '\"prepare\"' package.json; then npm pkg delete scripts.prepare; fi\n"
+                  "[ -e package-lock.json ] || [ -e npm-shrinkwrap.json ] || verb=install\n"
+                  "npm ${verb:-ci} --omit=dev\n"
+                  "for link in node_modules/* node_modules/@*/*; do\n"
+                  "    [ -L \"$link\" -a ! -e \"$link\" ] || continue\n"
+                  "    echo \"the dependency ${link#*/} is outside the folder, or ignored:\" \\\n"
+                  "        \"move it into the folder, or put its 'npm pack' there\" >&2\n"
+                  "    exit 1\n"
+                  "done" },
 };
 
 /* These keep caches out of the layer, and questions and advertisements out of the log. */
@@ -98,7 +102,7 @@ static int check_members(const struct json *v, struct err *e)
         }
     }
     if (command == NULL && json_given(v, "use") == NULL) {
-        return err_say(e, -EINVAL, "code.install: needs \"use\" (pip or npm) or \"command\"");
+        return err_say(e, -EINVAL, "code.install: needs \"use\" (pip, uv or npm) or \"command\"");
     }
     if (command != NULL && command->type != JSON_STRING &&
         !(is_text_list(command) && command->child != NULL)) {
@@ -133,11 +137,21 @@ int cli_install_parse(const struct json *v, struct cli_install *ret, struct err 
     }
     if (use != NULL && ret->tool == NULL) {
         return err_say(e, -EINVAL,
-                       "code.install%s: must be pip or npm; for anything else write "
+                       "code.install%s: must be pip, uv or npm; for anything else write "
                        "install: {command: \"bundle install\", files: [Gemfile]}",
                        is_object ? ".use" : "");
     }
     return is_object ? check_members(v, e) : 0;
+}
+
+static bool gets_all_files(const struct cli_install *install)
+{
+    const struct json *v = json_first(install->members, "files");
+
+    while (v != NULL && !str_among(v->u.s, ". ./ * **")) {
+        v = v->next;
+    }
+    return v != NULL;
 }
 
 static void write_command(const struct cli_install *install, struct json_w *w)
@@ -155,6 +169,7 @@ static void write_command(const struct cli_install *install, struct json_w *w)
     if (command == NULL && install->tool->argument != NULL) {
         json_w_cstr(w, "sh");
         json_w_cstr(w, install->tool->argument);
+        json_w_cstr(w, gets_all_files(install) ? "all" : "lists");
     }
     json_w_end(w);
 }
@@ -212,25 +227,12 @@ const char *cli_install_find_list(const struct cli_install_tool *tool, const str
     return NULL;
 }
 
-const char *cli_install_find_unread_lock(const struct cli_install *install,
-                                         const struct cli_folder *f)
-{
-    const struct cli_install_tool *tool = install->tool;
-
-    if (tool == NULL || json_given(install->members, "command") != NULL ||
-        cli_folder_find_at_top(f, tool->lock) != NULL) {
-        return NULL;
-    }
-    for (size_t i = 0; i < ARRAY_LEN(tool->foreign_locks); i++) {
-        if (cli_folder_find_at_top(f, tool->foreign_locks[i]) != NULL) {
-            return tool->foreign_locks[i];
-        }
-    }
-    return NULL;
-}
-
 const struct cli_install_tool *cli_install_suggest_tool(const struct cli_folder *f)
 {
+    if (cli_folder_find_at_top(f, "uv.lock") != NULL &&
+        cli_install_find_list(&tools[UV], f) != NULL) {
+        return &tools[UV];
+    }
     for (size_t i = 0; i < ARRAY_LEN(tools); i++) {
         if (cli_install_find_list(&tools[i], f) != NULL &&
             cli_folder_find_at_top(f, tools[i].output) == NULL) {

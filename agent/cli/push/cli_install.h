@@ -12,13 +12,12 @@
 struct cli_install_tool {
     const char *name;
     const char *script;
-    const char *argument;   /* the script's $1, or NULL */
+    const char *argument;   /* the script's $1, or NULL; $2 is then "all" or "lists" */
     const char *lists[2];   /* the files that list dependencies; the first that exists counts */
     const char *more_lists; /* a pattern for the lists of workspaces; or NULL */
     const char *inputs;     /* lines of patterns for further inputs */
-    const char *lock;       /* the file from which the tool takes exact package versions */
-    const char *foreign_locks[3]; /* other tools' lock files, which this tool ignores */
-    const char *output; /* the name of directories that it fills, so that local ones stay out */
+    const char *locks[2];   /* the files from which the tool takes exact package versions */
+    const char *output;     /* the name of directories that it fills, so that local ones stay out */
 };
 
 struct cli_install {
@@ -35,9 +34,6 @@ int cli_install_parse(const struct json *v, struct cli_install *ret, struct err 
 void cli_install_write(const struct cli_install *install, const char *image, struct buf *out);
 /* Returns the tool's list of dependencies that the folder has, or NULL. */
 const char *cli_install_find_list(const struct cli_install_tool *tool, const struct cli_folder *f);
-/* Returns a lock file of the folder that the install will not obey, or NULL. */
-const char *cli_install_find_unread_lock(const struct cli_install *install,
-                                         const struct cli_folder *f);
 /* Returns a tool whose list the folder has and whose output it lacks, or NULL. */
 const struct cli_install_tool *cli_install_suggest_tool(const struct cli_folder *f);
 
@@ -52,5 +48,21 @@ typedef int cli_install_read_fn(void *arg, const char *path, struct buf *out, st
  * lists that those refer to, and in their directories. Call it after cli_folder_divide(). */
 int cli_install_mark_inputs(const struct cli_install *install, struct cli_folder *f,
                             cli_install_read_fn *read_file, void *arg, struct err *e);
+
+/* ---- cli_install_warnings.c ---- */
+
+/* Each of these appends a warning, or nothing. read_file also gets paths above the folder. */
+
+/* The folder has a lock file that the install will not obey. *ret_line is the line to paste. */
+void cli_install_warn_of_lock(const struct cli_install *install, const struct cli_folder *f,
+                              cli_install_read_fn *read_file, void *arg, struct buf *out,
+                              struct buf *ret_line);
+/* The install does not read a file that says where packages come from. */
+void cli_install_warn_of_sources(const struct cli_install *install, const struct cli_folder *f,
+                                 cli_install_read_fn *read_file, void *arg, struct buf *out);
+/* The folder lies in a workspace, whose lock and sources the install does not get. Returns whether
+ * that is an error. */
+bool cli_install_warn_of_workspace(const struct cli_install *install, const struct cli_folder *f,
+                                   cli_install_read_fn *read_file, void *arg, struct buf *out);
 
 #endif

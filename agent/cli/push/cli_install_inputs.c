@@ -17,6 +17,7 @@ struct marking {
     /* Patterns as in .dockerignore, which also match all that is below a directory. */
     struct cli_ignore inputs;
     struct cli_ignore lists; /* the inputs that may refer to further inputs */
+    bool reads_uv_paths;
 };
 
 static void add_path(struct cli_ignore *to, struct str dir, struct str path)
@@ -48,8 +49,8 @@ static struct str take_word(struct str *line, struct str previous)
     while (from < line->n && strchr(separators, line->p[from]) != NULL) {
         from++;
     }
-    const bool is_quoted =
-        str_starts(previous, "-") && from > 0 && strchr("\"'", line->p[from - 1]) != NULL;
+    const bool is_quoted = (str_starts(previous, "-") || str_ends(previous, "path")) && from > 0 &&
+                           strchr("\"'", line->p[from - 1]) != NULL;
     size_t to = from;
     while (to < line->n && strchr(is_quoted ? "\"'[" : separators, line->p[to]) == NULL) {
         to++;
@@ -82,6 +83,25 @@ static void read_line(struct marking *m, struct str dir, struct str line, bool i
             add_reference(&m->inputs, dir, word);
         }
         option = word;
+    }
+}
+
+/* Adds the paths that uv's tables in a pyproject.toml name: local packages, and flat indexes. */
+static void read_uv_paths(struct marking *m, struct str dir, struct str text)
+{
+    bool is_uv_table = false;
+    struct str line;
+
+    for (struct str rest = text; str_split(&rest, '\n', &line);) {
+        struct str key = STR("");
+        is_uv_table = str_starts(line, "[") ? str_contains(line, "[tool.uv") : is_uv_table;
+        for (struct str word = take_word(&line, key);
+             is_uv_table && word.n != 0 && word.p[0] != '#'; word = take_word(&line, key)) {
+            if (str_among(key, "path {path url find-links") || str_ends(key, ".path")) {
+                add_path(&m->inputs, dir, word);
+            }
+            key = word;
+        }
     }
 }
 
@@ -148,6 +168,9 @@ static int read_new_lists(struct marking *m, cli_install_read_fn *read_file, voi
         if (str_eqs(str_slice(path, dir.n, SIZE_MAX), "package.json")) {
             read_package_json(m, dir, buf_str(&text));
         }
+        if (m->reads_uv_paths) {
+            read_uv_paths(m, dir, buf_str(&text));
+        }
         for (struct str rest = buf_str(&text); str_split(&rest, '\n', &line);) {
             read_line(m, dir, line, !str_ends(path, ".json") && !str_ends(path, ".toml"));
         }
@@ -176,6 +199,7 @@ static int mark_tool_inputs(struct marking *m, const struct cli_install_tool *to
 {
     const char *list = cli_install_find_list(tool, m->folder);
 
+    m->reads_uv_paths = str_eqs(str_of(tool->name), "uv");
     if (list == NULL) {
         return err_say(e, -ENOENT, "the folder has no %s, or %s leaves it out", tool->lists[0],
                        m->folder->ignore_file);

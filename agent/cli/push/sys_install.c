@@ -44,15 +44,8 @@ static int preview_run(const struct step_args *x, const char *image, struct err 
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf body = BUF_INIT(CLI_ANSWER_MAX);
     AUTO_JSON struct json_doc *answer = NULL;
-    const char *lock = cli_install_find_unread_lock(x->args->install, x->args->folder);
     struct str text;
 
-    if (lock != NULL) {
-        (void)cli_fail(0,
-                       "warning: job '%s': its install step ignores the versions in %s; add a "
-                       "%s, or set code.install.command",
-                       x->args->job, lock, x->args->install->tool->lock);
-    }
     cli_target(&target, "/v1/jobs/",
                str_slice(str_of(x->args->job), 0, STR_NAME_MAX - strlen(".install")),
                ".install/preview");
@@ -345,32 +338,32 @@ static struct cli_install_job *find_own_job(const struct cli_install_args *args)
     }
 }
 
-/* The install refuses the sources of the pyproject.toml that it reads (list_requirements.py). This
- * warns of those in a file that it does not read: beside a requirements.txt, or of a workspace
- * above the folder. */
-static void warn_of_unread_sources(struct step_args *x)
+static void print_warning(const struct step_args *x, struct buf *text)
 {
-    static const char *const paths[] = { "pyproject.toml", "../pyproject.toml",
-                                         "../../pyproject.toml", "../../../pyproject.toml" };
-    const struct cli_install *install = x->args->install;
+    if (text->len != 0) {
+        (void)cli_fail(0, "warning: job '%s': %s", x->args->job, buf_cstr(text));
+    }
+    buf_reset(text);
+}
 
-    if (install->tool == NULL || !str_eqs(str_of(install->tool->name), "pip") ||
-        json_given(install->members, "command") != NULL) {
-        return;
+/* Warns of a lock or a workspace that the install ignores. A change there installs nothing, so each
+ * apply warns. */
+static int check_project(struct step_args *x, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(4096);
+    AUTO_BUF struct buf line = BUF_INIT(4096);
+
+    if (cli_install_warn_of_workspace(x->args->install, x->args->folder, read_list, x, &text)) {
+        return err_say(e, -EINVAL, "%s", buf_cstr(&text));
     }
-    const bool has_list = cli_folder_find_at_top(x->args->folder, "requirements.txt") != NULL;
-    for (size_t i = has_list ? 0 : 1; i < ARRAY_LEN(paths); i++) {
-        AUTO_BUF struct buf file = BUF_INIT(CLI_ANSWER_MAX);
-        const struct str text = read_list(x, paths[i], &file, NULL) == 0 ? buf_str(&file) : STR("");
-        if ((i == 0 || str_contains(text, "[tool.uv.workspace")) &&
-            (str_contains(text, "[tool.uv.sources") || str_contains(text, "[tool.uv.index") ||
-             str_contains(text, "[tool.poetry.source") || str_contains(text, "[tool.pdm.source"))) {
-            (void)cli_fail(
-                0,
-                "warning: job '%s': pip ignores the sources in %s. A private package needs its path in requirements.txt or its index in PIP_INDEX_URL, or pip takes a public package of that name",
-                x->args->job, paths[i]);
-        }
+    print_warning(x, &text);
+    cli_install_warn_of_lock(x->args->install, x->args->folder, read_list, x, &text, &line);
+    print_warning(x, &text);
+    if (line.len != 0) {
+        (void)buf_addf(&text, "    %s\n", buf_cstr(&line));
+        (void)cli_write(STDERR_FILENO, text.data, text.len);
     }
+    return 0;
 }
 
 int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args *args,
@@ -392,7 +385,8 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
                        to->ctx->addr);
     }
     image_code_tag_prefix(args->job, to->ref.repository, x.tag_prefix);
-    int rc = cli_install_mark_inputs(args->install, args->folder, read_list, &x, e);
+    int rc = check_project(&x, e);
+    rc = rc != 0 ? rc : cli_install_mark_inputs(args->install, args->folder, read_list, &x, e);
     rc = rc != 0 ? rc : cli_layer_measure(&x.inputs, &x.inputs_blob, e);
     rc = rc != 0 ? rc : compute_hash(&x, json_root(*base), e);
     if (rc != 0) {
@@ -401,7 +395,9 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
     rc = find_result(&x, &installed, e);
     if (rc == -ENOENT) {
         const struct image_ref ref = name_result(&x, x.own);
-        warn_of_unread_sources(&x);
+        AUTO_BUF struct buf text = BUF_INIT(4096);
+        cli_install_warn_of_sources(args->install, args->folder, read_list, &x, &text);
+        print_warning(&x, &text);
         rc = preview_run(&x, image_ref_format(&ref, name), e);
         if (rc == 0 && args->dry) {
             return cli_fail(1, "job '%s': its dependencies would be installed", args->job);

@@ -54,6 +54,17 @@ def test_a_flat_list_of_wheels_does_not_replace_a_source(apply_pip, app):
     assert p.returncode == 1 and UV in p.stderr.decode(), p
 
 
+def test_a_requirements_file_takes_no_public_package_that_has_a_source(apply_pip, real, app):
+    files = {"pyproject.toml": PROJECT + '[tool.uv]\nsources.fast.path = "own"',
+             "requirements.txt": "-r base.txt", "base.txt": "FAST==1 \\\n  # via a"}
+    p = real.cli("apply", "-f", write_job(fill(app, files), "py", {"use": "pip"}, "python:3"),
+                 check=False)
+    assert p.returncode == 1 and b"takes fast from the public index" in p.stderr, p
+    assert UV in p.stderr.decode()
+    p = apply_pip(app, files)  # with an index of the user's
+    assert p.returncode == 0 and b"pip ignores the sources in pyproject.toml" in p.stderr, p
+
+
 def test_sources_that_the_install_does_not_read_give_a_warning(apply_pip, real, app):
     sources = "[tool.uv.sources]\nfast.workspace = true\n"
     fill(app.parent, {"pyproject.toml": f"[tool.uv.workspace]\n{sources}"})

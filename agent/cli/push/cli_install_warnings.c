@@ -1,0 +1,202 @@
+/* Finds what a project says of its packages in files that its install does not read. */
+#include "agent/cli/push/cli_install.h"
+
+#include "common/insist.h"
+
+enum { FILE_BYTES_MAX = 64 * 1024 * 1024, PARENTS_MAX = 8 };
+
+#define MAKE_PATHS_RELATIVE " && sed -i \"s|.*file://$(pwd -P)|.|\" requirements.txt"
+/* As for the word npm, the script "prepare" is not run. */
+#define NPX "npm pkg delete scripts.prepare; npx -y "
+#define PNPM_INSTALL " install --prod --frozen-lockfile --store-dir /tmp/pnpm"
+#define PNPM_FILES "pnpm-workspace.yaml .pnpmfile.cjs"
+
+/* How to install what a lock file says. The first row that fits counts. */
+static const struct foreign_lock {
+    const char *tools; /* the words that ignore the file */
+    const char *file;
+    const char *mark;    /* a text in the file, for formats that need another program; or NULL */
+    const char *word;    /* the word that reads it; or */
+    const char *export;  /* a command that makes a requirements.txt of it; or */
+    const char *command; /* a code.install.command */
+    const char *files;   /* what that command needs too, if the folder has it */
+} foreign_locks[] = {
+    { "pip", "uv.lock", .word = "uv" },
+    { "pip uv", "poetry.lock",
+      .export = "poetry export --without-hashes -o requirements.txt" MAKE_PATHS_RELATIVE },
+    { "pip uv", "pdm.lock",
+      .export = "pdm export --prod --no-hashes -o requirements.txt" MAKE_PATHS_RELATIVE },
+    { "pip uv", "Pipfile.lock", .export = "pipenv requirements > requirements.txt" },
+    { "uv", "requirements.txt", .word = "pip" },
+    { "npm", "pnpm-lock.yaml", "lockfileVersion: '6.", .command = NPX "pnpm@8" PNPM_INSTALL,
+      .files = PNPM_FILES },
+    { "npm", "pnpm-lock.yaml", .command = NPX "pnpm@10" PNPM_INSTALL, .files = PNPM_FILES },
+    { "npm", "yarn.lock", "\n__metadata:",
+      .command = "export YARN_NODE_LINKER=node-modules YARN_GLOBAL_FOLDER=/tmp/yarn "
+                 "YARN_ENABLE_TELEMETRY=0; " NPX
+                 "-p @yarnpkg/cli-dist@4 yarn workspaces focus --all --production",
+      .files = ".yarnrc.yml .yarn" },
+    { "npm", "yarn.lock",
+      .command = NPX "yarn@1 install --production --frozen-lockfile --non-interactive "
+                     "--cache-folder /tmp/yarn",
+      .files = ".yarnrc" },
+    { "npm", "bun.lock", .command = NULL },
+    { "npm", "bun.lockb", .command = NULL },
+};
+
+/* Is the install that of one of these words, and not the user's own command? */
+static bool uses_tool(const struct cli_install *install, const char *names)
+{
+    return install->tool != NULL && str_among(str_of(install->tool->name), names) &&
+           json_given(install->members, "command") == NULL;
+}
+
+static bool has_own_lock(const struct cli_install *install, const struct cli_folder *f)
+{
+    return cli_folder_find_at_top(f, install->tool->locks[0]) != NULL ||
+           cli_folder_find_at_top(f, install->tool->locks[1]) != NULL;
+}
+
+/* Does the file exist and contain the text? */
+static bool has_text(cli_install_read_fn *read_file, void *arg, const char *path, const char *text)
+{
+    AUTO_BUF struct buf file = BUF_INIT(FILE_BYTES_MAX);
+
+    return read_file(arg, path, &file, NULL) == 0 &&
+           (text[0] == '\0' || str_contains(buf_str(&file), text));
+}
+
+/* ---- lock files ---- */
+
+/* Writes the member "install" in a form that is both JSON and YAML. */
+static void write_install_line(const struct foreign_lock *lock, const struct cli_folder *f,
+                               struct buf *out)
+{
+    struct str word;
+
+    (void)buf_addf(out, "\"install\": {\"use\": \"npm\", \"files\": [\"%s\"", lock->file);
+    for (struct str rest = str_of(lock->files); str_split(&rest, ' ', &word);) {
+        char name[32];
+        if (str_copy(name, sizeof name, word) == 0 && cli_folder_find_at_top(f, name) != NULL) {
+            (void)buf_addf(out, ", \"%s\"", name);
+        }
+    }
+    (void)buf_addf(out, "], \"command\": \"%s\"}", lock->command);
+}
+
+void cli_install_warn_of_lock(const struct cli_install *install, const struct cli_folder *f,
+                              cli_install_read_fn *read_file, void *arg, struct buf *out,
+                              struct buf *ret_line)
+{
+    for (size_t i = 0; i < ARRAY_LEN(foreign_locks); i++) {
+        const struct foreign_lock *lock = &foreign_locks[i];
+        if (!uses_tool(install, lock->tools) || has_own_lock(install, f) ||
+            cli_folder_find_at_top(f, lock->file) == NULL ||
+            (lock->mark != NULL && !has_text(read_file, arg, lock->file, lock->mark))) {
+            continue;
+        }
+        (void)buf_addf(out, "its install step ignores the versions in %s", lock->file);
+        if (lock->word != NULL) {
+            (void)buf_adds(out, ". Write this in \"code\":");
+            (void)buf_addf(ret_line, "\"install\": \"%s\"", lock->word);
+        } else if (lock->export != NULL) {
+            (void)buf_adds(
+                out, ". Use the word pip, and run this in the folder whenever the lock changes:");
+            (void)buf_adds(ret_line, lock->export);
+        } else if (lock->command != NULL) {
+            (void)buf_adds(out, ". Write this in \"code\":");
+            write_install_line(lock, f, ret_line);
+        } else {
+            (void)buf_adds(out, "; add a package-lock.json, or set code.install.command");
+        }
+        return;
+    }
+}
+
+/* ---- sources of packages ---- */
+
+#define PIP_ADVICE \
+    "A private package needs its path in requirements.txt or its index in PIP_INDEX_URL, or pip takes a public package of that name"
+
+static bool names_sources(cli_install_read_fn *read_file, void *arg, const char *path)
+{
+    static const char *const marks[] = {
+        "[tool.uv.sources", "[tool.uv.index", "[tool.poetry.source",
+        "[tool.pdm.source", "\nsources",      "\nindex",
+        "index-url"
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(marks); i++) {
+        if (has_text(read_file, arg, path, marks[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void cli_install_warn_of_sources(const struct cli_install *install, const struct cli_folder *f,
+                                 cli_install_read_fn *read_file, void *arg, struct buf *out)
+{
+    if (uses_tool(install, "uv") && !has_own_lock(install, f) &&
+        (has_text(read_file, arg, "pyproject.toml", "[tool.poetry") ||
+         has_text(read_file, arg, "pyproject.toml", "[tool.pdm"))) {
+        (void)buf_adds(
+            out,
+            "uv ignores the dependencies and sources that pyproject.toml has for Poetry or PDM; the word pip checks them");
+    }
+    /* Without a requirements.txt, install_python.py checks the sources itself. */
+    if (!uses_tool(install, "pip") || !has_own_lock(install, f)) {
+        return;
+    }
+    if (names_sources(read_file, arg, "pyproject.toml")) {
+        (void)buf_adds(out, "pip ignores the sources in pyproject.toml. " PIP_ADVICE);
+    } else if (has_text(read_file, arg, "uv.toml", "index")) {
+        (void)buf_adds(out, "pip ignores the sources in uv.toml. " PIP_ADVICE);
+    } else if (has_text(read_file, arg, "pdm.toml", "[pypi")) {
+        (void)buf_adds(out, "pip ignores the sources in pdm.toml. " PIP_ADVICE);
+    }
+}
+
+/* Sets *path to the nearest file of this name above the folder that contains the mark. */
+static bool find_above(cli_install_read_fn *read_file, void *arg, const char *name,
+                       const char *mark, struct buf *path)
+{
+    for (int levels = 1; levels <= PARENTS_MAX; levels++) {
+        buf_reset(path);
+        for (int i = 0; i < levels; i++) {
+            (void)buf_adds(path, "../");
+        }
+        if (buf_adds(path, name) == 0 && has_text(read_file, arg, buf_cstr(path), mark)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool cli_install_warn_of_workspace(const struct cli_install *install, const struct cli_folder *f,
+                                   cli_install_read_fn *read_file, void *arg, struct buf *out)
+{
+    AUTO_BUF struct buf path = BUF_INIT(256);
+    const bool is_in_python =
+        uses_tool(install, "pip uv") &&
+        (find_above(read_file, arg, "pyproject.toml", "[tool.uv.workspace", &path) ||
+         find_above(read_file, arg, "pyproject.toml", "\nworkspace", &path));
+    const bool is_in_node = uses_tool(install, "npm") &&
+                            (find_above(read_file, arg, "package.json", "\"workspaces\"", &path) ||
+                             find_above(read_file, arg, "pnpm-workspace.yaml", "packages", &path));
+
+    if (is_in_python && uses_tool(install, "pip") &&
+        names_sources(read_file, arg, buf_cstr(&path))) {
+        (void)buf_addf(out,
+                       "pip ignores the sources in %s. " PIP_ADVICE
+                       ". Or set code.dir to that workspace, with \"install\": \"uv\"",
+                       buf_cstr(&path));
+    } else if ((is_in_python || is_in_node) && !has_own_lock(install, f)) {
+        (void)buf_addf(
+            out,
+            "the folder lies in the workspace of %s. The install would get neither its lock nor its packages, and take public ones of their names: set code.dir to that workspace, or give the folder a %s of its own",
+            buf_cstr(&path), install->tool->locks[0]);
+        return uses_tool(install, "uv");
+    }
+    return false;
+}

@@ -1,0 +1,123 @@
+"""Where a word ignores a lock file, the line in its warning installs the lock's versions. Each lock
+is written by its own tool, for version 1 of a package whose newest is 2."""
+import json
+import os
+import re
+import shutil
+import subprocess
+
+import pytest
+
+import npm_packages
+import package_index
+import test_install
+from conftest import Node
+from test_install import call, write_job
+from test_push_folder import fill
+
+app = test_install.app  # a fixture
+YARN, BERRY = "yarn@1.22.22", "@yarnpkg/cli-dist@4.19.0"
+PNPM_8, PNPM_10 = "pnpm@8.15.9", "pnpm@10.34.11"
+# No tool looks for its own updates, or reports its use.
+QUIET = {"npm_config_update_notifier": "false", "YARN_ENABLE_TELEMETRY": "0",
+         "PDM_CHECK_UPDATE": "false", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
+
+
+@pytest.fixture(scope="module")
+def index():
+    with package_index.Index(is_public=True) as server:
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture(scope="module")
+def node(index, nothing_left):
+    node = Node(services__index=index.addr).start()
+    try:
+        package_index.push_python(node, "python:3")
+        package_index.push_node(node, "node:20")
+        yield node
+    finally:
+        node.close()
+
+
+def run_in(folder, lines, env):
+    p = subprocess.run(["sh", "-ec", lines], cwd=folder, capture_output=True, text=True, env={
+        "PATH": os.environ["PATH"], "HOME": str(folder.parent), **QUIET, **env}, check=False)
+    assert p.returncode == 0, p.stdout + p.stderr
+
+
+def read_line(p):
+    return re.search(r"ignores the versions in .*:\n    (.*)", p.stderr.decode())[1]
+
+
+@pytest.mark.parametrize("spec, command, files", [
+    (YARN, "yarn install --non-interactive", {}),
+    (BERRY, "yarn install", {".yarnrc.yml": "unsafeHttpWhitelist: [127.0.0.1]\n"
+                                            "npmRegistryServer: ${npm_config_registry}"}),
+    (PNPM_8, "pnpm install", {"pnpm-workspace.yaml": "packages: [own]"}),
+    (PNPM_10, "pnpm install", {"pnpm-workspace.yaml": "packages: [own]"})],
+    ids=["yarn-1", "yarn-4", "pnpm-8", "pnpm-10"])
+def test_the_line_for_node(node, index, app, spec, command, files):
+    def apply(**install):
+        return node.cli("apply", "-f", write_job(app, "js", {
+            "use": "npm", "services": ["index"], "env": env, **install}, "node:20"), check=False)
+
+    def write_manifests(version, **more):
+        fill(app, {"own/package.json": json.dumps({
+            "name": "own", "version": "1.0.0", "dependencies": {"pad": version}}),
+            "package.json": json.dumps({"private": True, "workspaces": ["own"], **more})})
+    try:
+        index.files |= package_index.list_npm_files(f"http://{index.addr}",
+                                                    [npm_packages.fetch_archive(spec)])
+    except npm_packages.Unavailable as e:
+        pytest.skip(str(e))
+    env = {**QUIET, "npm_config_registry": f"http://{index.addr}"}
+    if spec == YARN:
+        env |= {"YARN_REGISTRY": f"http://{index.addr}", "YARN_DISABLE_SELF_UPDATE_CHECK": "true"}
+    fill(app, {"main.sh": "cd own; node -p 'require(\"pad\").v'", **files})
+    write_manifests(">=1")
+    newest = index.files["/pad"]
+    index.files["/pad"] = package_index.list_npm_files(
+        f"http://{index.addr}", [index.files["/pad/-/pad-1.0.0.tgz"]])["/pad"]
+    try:
+        run_in(app, f"npx -y -p {spec} {command}", env)
+    finally:
+        index.files["/pad"] = newest
+    write_manifests(">=1", scripts={"prepare": "husky install"})
+
+    p = apply()
+    assert p.returncode == 0 and call(node, "js") == "2.0.0\n", p.stderr.decode()
+    p = apply(**json.loads("{" + read_line(p) + "}")["install"])
+    assert p.returncode == 0 and b"agent: warning" not in p.stderr, p.stderr.decode()
+    assert call(node, "js") == "1.0.0\n"
+
+
+PROJECT = '[project]\nname = "a"\nversion = "1"\nrequires-python = ">=3.9"\ndependencies = ["fast"]\n'
+
+
+@pytest.mark.parametrize("tool, files", [
+    ("poetry", {"pyproject.toml": PROJECT + '[[tool.poetry.source]]\nname = "pypi2"\nurl = "%s"'}),
+    ("pdm", {"pyproject.toml": PROJECT + '[[tool.pdm.source]]\nname = "pypi"\nurl = "%s"'}),
+    ("pipenv", {"Pipfile": '[[source]]\nname = "pypi"\nurl = "%s"\nverify_ssl = false\n'
+                           '[packages]\nfast = "*"'})], ids=["poetry", "pdm", "pipenv"])
+def test_the_line_for_python(node, index, app, tool, files):
+    def apply():
+        return node.cli("apply", "-f", write_job(app, "py", {
+            "use": "pip", "services": ["index"], "env": env}, "python:3"), check=False)
+    if not shutil.which(tool):
+        pytest.skip(f"{tool} is not installed (conda-forge has it, and poetry-plugin-export)")
+    env = {"PIP_INDEX_URL": f"http://{index.addr}/simple"}
+    fill(app, {"main.sh": "fast", **{k: v % env["PIP_INDEX_URL"] for k, v in files.items()}})
+    both = index.files["/simple/fast/"]
+    index.files["/simple/fast/"] = both[:both.index(b"</a>") + 4]
+    try:
+        run_in(app, f"{tool} lock", env)
+    finally:
+        index.files["/simple/fast/"] = both
+
+    p = apply()
+    assert tool == "pipenv" or call(node, "py") == "2\n"  # pip reads no Pipfile
+    run_in(app, read_line(p), env)
+    p = apply()
+    assert b"ignores the versions" not in p.stderr and call(node, "py") == "1\n", p.stderr.decode()
