@@ -29,7 +29,8 @@ import netlab
 import package_index
 
 HUB, INDEX = "203.0.113.10", "203.0.113.11"
-NAMES = {"registry-1.docker.io": HUB, "auth.docker.io": HUB, "pypi.org": INDEX}
+NAMES = {"registry-1.docker.io": HUB, "auth.docker.io": HUB, "pypi.org": INDEX,
+         "files.pythonhosted.org": INDEX, "npm.test": INDEX}
 BUNDLE = "etc/ssl/certs/ca-certificates.crt"
 TABULATE = r"def tabulate(rows, tablefmt): return '\n'.join(f'{a:4}  {b}' for a, b in rows)"
 MOUNT_AND_RUN = f"""mount --bind "$1/resolv.conf" "$2/etc/resolv.conf"
@@ -55,6 +56,7 @@ class Internet:
         subprocess.run(
             ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
              "-nodes", "-subj", "/CN=mock", "-keyout", "key.pem", "-out", "cert.pem", "-addext",
+             "basicConstraints=CA:FALSE", "-addext",  # uv refuses an authority as a server
              "subjectAltName=" + ",".join(f"DNS:{name}" for name in NAMES)],
             cwd=self.dir, check=True, capture_output=True)
         self.lab = netlab.Lab(forward=False)
@@ -83,6 +85,14 @@ class Internet:
         lab_image.push(self.hub, "library/python:3", layers, blobs=layers, config={
             "Cmd": ["python3"],
             "Env": ["PATH=/usr/local/bin:/usr/bin:/bin", f"SSL_CERT_FILE=/{BUNDLE}"]})
+
+    def add_node(self, name: str, archives: list[bytes]) -> None:
+        """Gives the Hub a base image whose npm finds these packages."""
+        self.index.files |= package_index.list_npm_files("https://npm.test", archives)
+        layers = [*package_index.pack_node(), lab_image.layer(
+            lab_image.entry("file", BUNDLE, (self.dir / "cert.pem").read_bytes()))]
+        lab_image.push(self.hub, f"library/{name}", layers, blobs=layers, config={"Env": [
+            "PATH=/bin", f"NODE_EXTRA_CA_CERTS=/{BUNDLE}", "npm_config_registry=https://npm.test"]})
 
     def enter(self, *argv: object) -> list[str]:
         return self.lab.node.enter("unshare", "--mount", "sh", "-ec", MOUNT_AND_RUN, "sh",

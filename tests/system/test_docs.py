@@ -175,15 +175,12 @@ def test_the_page_on_schedules_runs(node, paste):
     assert b"job/report-gap created" in p.stdout
 
 
-def test_the_five_examples_of_the_manual_run(node, paste, tmp_path):
+def test_the_recipes_of_the_manual_run(node, paste, tmp_path):
     with_the_readmes_image(node, paste)
     done = [paste(lines, AGENT_ADDR=node.addr)
             for lines in blocks("packaging/manual/recipes.md")]
     assert [p for p in done if p.returncode != 0] == []
-    nightly, hook, alarm, chain, _ = (p.stdout.decode() for p in done)
-    assert nightly.count("Europe/Berlin") == 5
-    assert re.search(r"^report for eu of \d{4}-\d\d-\d\d\n\Z", nightly, re.M), nightly
-    assert hook.endswith('GitHub sent a push:\n{"ref": "refs/heads/main"}\n'), hook
+    alarm, chain, _ = (p.stdout.decode() for p in done)
     assert "\nyes: " in alarm
     assert chain.endswith("\n5050\n"), chain
     assert gzip.decompress((tmp_path / "numbers.txt.gz").read_bytes()).endswith(b"\n100000\n")

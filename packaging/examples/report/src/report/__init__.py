@@ -1,0 +1,1 @@
+"""A nightly report of sales."""

@@ -1,0 +1,11 @@
+name: webhook
+code: { from: "node:22", install: npm }
+command: [node, src/index.js]
+concurrency: 1
+triggers:
+  hooks:
+    - name: push
+      verify: github
+      secret: github-hook
+      when: payload.ref == 'refs/heads/main'
+      headers: [X-GitHub-Event]
