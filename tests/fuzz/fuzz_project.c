@@ -1,5 +1,5 @@
-/* The files of a project that a push parses: git's index and configuration, and the lists of pip
- * and npm. The input is each of them in turn. A list itself is always an input of the install. */
+/* The files of a project that a push parses: git's index and configuration, and the lists of pip,
+ * uv and npm. The input is each of them in turn. A list is always an input of the install. */
 #include <stddef.h>
 #include <stdint.h>
 
@@ -16,7 +16,7 @@ static int read_input(void *arg, const char *path, struct buf *out, struct err *
 
 static void try_list(const char *name, struct str text)
 {
-    const char *const paths[] = { "", name, "a.txt", "b.whl" };
+    const char *const paths[] = { "", name, "a.txt", "b.whl", "uv.lock" };
     struct cli_folder folder;
 
     cli_folder_init(&folder);
@@ -42,5 +42,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     INSIST(cli_git_config_get(text, "excludesFile", STR("")).n <= size);
     try_list("requirements.txt", text);
     try_list("package.json", text);
+    try_list("pyproject.toml", text);
     return 0;
 }

@@ -40,6 +40,11 @@ HEAVY = """
     test_dashboard.py::test_with_a_token[updates_keep_focus_and_selection]
     test_function_urls.py::test_forms_and_fetch_in_a_browser
     test_hostile_images.py::test_bombs[gzip]
+    test_install_layouts.py::test_a_requirements_file_installs_beside_any_pyproject
+    test_install_layouts.py::test_compiled_modules_that_are_not_built_give_a_warning
+    test_install_layouts.py::test_the_project_imports_and_an_edit_installs_nothing[package-dir]
+    test_install_layouts.py::test_the_project_imports_and_an_edit_installs_nothing[requirements]
+    test_install_layouts.py::test_uv_builds_a_project_whose_files_it_gets
     test_lambda_invoke.py::test_awscli
     test_leases.py::test_2000_limited_jobs_on_one_node_keep_their_limits
     test_memory.py::test_a_java_job_of_constant_need_goes_on_working

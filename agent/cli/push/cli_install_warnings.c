@@ -30,7 +30,9 @@ static const struct foreign_lock {
     { "uv", "requirements.txt", .word = "pip" },
     { "npm", "pnpm-lock.yaml", "lockfileVersion: '6.", .command = NPX "pnpm@8" PNPM_INSTALL,
       .files = PNPM_FILES },
-    { "npm", "pnpm-lock.yaml", .command = NPX "pnpm@10" PNPM_INSTALL, .files = PNPM_FILES },
+    { "npm", "pnpm-lock.yaml",
+      .command = NPX "pnpm@10" PNPM_INSTALL " --config.manage-package-manager-versions=false",
+      .files = PNPM_FILES },
     { "npm", "yarn.lock", "\n__metadata:",
       .command = "export YARN_NODE_LINKER=node-modules YARN_GLOBAL_FOLDER=/tmp/yarn "
                  "YARN_ENABLE_TELEMETRY=0; " NPX
@@ -120,14 +122,15 @@ void cli_install_warn_of_lock(const struct cli_install *install, const struct cl
 
 static bool names_sources(cli_install_read_fn *read_file, void *arg, const char *path)
 {
-    static const char *const marks[] = {
-        "[tool.uv.sources", "[tool.uv.index", "[tool.poetry.source",
-        "[tool.pdm.source", "\nsources",      "\nindex",
-        "index-url"
+    static const char *const marks[][2] = {
+        { "[tool.uv.sources", "" },  { "[tool.uv.index", "" },     { "[tool.poetry.source", "" },
+        { "[tool.pdm.source", "" },  { "[tool.uv]", "\nsources" }, { "[tool.uv]", "\nindex" },
+        { "[tool.uv", "index-url" },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(marks); i++) {
-        if (has_text(read_file, arg, path, marks[i])) {
+        if (has_text(read_file, arg, path, marks[i][0]) &&
+            has_text(read_file, arg, path, marks[i][1])) {
             return true;
         }
     }
@@ -180,7 +183,8 @@ bool cli_install_warn_of_workspace(const struct cli_install *install, const stru
     const bool is_in_python =
         uses_tool(install, "pip uv") &&
         (find_above(read_file, arg, "pyproject.toml", "[tool.uv.workspace", &path) ||
-         find_above(read_file, arg, "pyproject.toml", "\nworkspace", &path));
+         (find_above(read_file, arg, "pyproject.toml", "\nworkspace", &path) &&
+          has_text(read_file, arg, buf_cstr(&path), "[tool.uv]")));
     const bool is_in_node = uses_tool(install, "npm") &&
                             (find_above(read_file, arg, "package.json", "\"workspaces\"", &path) ||
                              find_above(read_file, arg, "pnpm-workspace.yaml", "packages", &path));

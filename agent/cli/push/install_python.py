@@ -220,7 +220,8 @@ def read_requirements(path: str, seen: List[str]) -> List[str]:
     seen.append(os.path.realpath(path))
     with open(path, "rb") as f:
         data = f.read()
-    text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig", "replace")
+    is_utf16 = data[:2] in (b"\xff\xfe", b"\xfe\xff")
+    text = data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
     lines = [line.strip() for line in re.sub(r"(?m)(^|\s)#.*", "", text).splitlines()]
     for included in re.findall(r"(?m)^(?:-r|--requirement)[ =]*(.+)", "\n".join(lines)):
         lines += read_requirements(os.path.join(os.path.dirname(path), included.strip("'\"")), seen)
@@ -264,7 +265,7 @@ def install_with_pip() -> None:
     run_program(*PIP, "install", "-r", path)
     try:
         link_project(".", top)
-    except OSError as e:
+    except (AttributeError, OSError, TypeError, ValueError) as e:  # pip needed no valid project
         print(f"warning: the project's src/ and commands are not linked: {e}", file=sys.stderr)
 
 
@@ -294,10 +295,11 @@ def pass_indexes_to_uv(lock: Table) -> None:
 
 
 def list_members(lock: Table) -> List[str]:
-    """Returns the directories of the workspace's projects. Those of the root come first."""
+    """Returns the directories of the workspace's projects."""
     names = get_member(lock, "manifest.members")
     sources = [p["source"] for p in lock.get("package", []) if p["name"] in names]
-    return sorted({".", *(s.get("editable") or s.get("virtual") or s["directory"] for s in sources)})
+    paths = (s.get("editable") or s.get("virtual") or s["directory"] for s in sources)
+    return sorted({".", *paths})
 
 
 def install_with_uv(has_all_files: bool) -> None:

@@ -84,7 +84,8 @@ def test_the_line_for_node(node, index, app, spec, command, files):
         run_in(app, f"npx -y -p {spec} {command}", env)
     finally:
         index.files["/pad"] = newest
-    write_manifests(">=1", scripts={"prepare": "husky install"})
+    write_manifests(">=1", scripts={"prepare": "husky install"},
+                    **({"packageManager": "pnpm@9.4.0"} if spec == PNPM_10 else {}))
 
     p = apply()
     assert p.returncode == 0 and call(node, "js") == "2.0.0\n", p.stderr.decode()
@@ -93,7 +94,12 @@ def test_the_line_for_node(node, index, app, spec, command, files):
     assert call(node, "js") == "1.0.0\n"
 
 
-PROJECT = '[project]\nname = "a"\nversion = "1"\nrequires-python = ">=3.9"\ndependencies = ["fast"]\n'
+PROJECT = """[project]
+name = "a"
+version = "1"
+requires-python = ">=3.9"
+dependencies = ["fast"]
+"""
 
 
 @pytest.mark.parametrize("tool, files", [
@@ -106,7 +112,7 @@ def test_the_line_for_python(node, index, app, tool, files):
         return node.cli("apply", "-f", write_job(app, "py", {
             "use": "pip", "services": ["index"], "env": env}, "python:3"), check=False)
     if not shutil.which(tool):
-        pytest.skip(f"{tool} is not installed (conda-forge has it, and poetry-plugin-export)")
+        pytest.skip(f"{tool} is not on the PATH (poetry also needs poetry-plugin-export)")
     env = {"PIP_INDEX_URL": f"http://{index.addr}/simple"}
     fill(app, {"main.sh": "fast", **{k: v % env["PIP_INDEX_URL"] for k, v in files.items()}})
     both = index.files["/simple/fast/"]

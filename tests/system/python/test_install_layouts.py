@@ -1,4 +1,4 @@
-"""The words `pip` and `uv` run the project as it is laid out, and `uv` obeys its lock and sources."""
+"""The words `pip` and `uv` run a project as it is laid out; `uv` obeys its lock and sources."""
 import os
 import subprocess
 
@@ -106,6 +106,15 @@ def test_compiled_modules_that_are_not_built_give_a_warning(apply, app):
                                  '[build-system]\nbuild-backend = "maturin"'})
     p = apply(app, "pip")
     assert p.returncode == 0 and b"compiled modules of a are not built" in p.stderr, p
+
+
+@pytest.mark.parametrize("pyproject", [
+    "[project", "[project]\nname = 1", '[tool.hatch.build]\nsources = ["src"]'])
+def test_a_requirements_file_installs_beside_any_pyproject(apply, real, app, pyproject):
+    fill(app, {"main.sh": "fast", "requirements.txt": "fast==1", "pyproject.toml": pyproject})
+    p = apply(app, "pip")
+    assert b"agent: warning" not in p.stderr and call(real, "py") == "1\n", p
+    assert p.returncode == 0
 
 
 @pytest.mark.parametrize("word, above, code", [
