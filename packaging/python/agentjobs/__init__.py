@@ -8,17 +8,17 @@ from ._worker import serve
 
 __version__ = "0.6.0.dev0"
 __all__ = ["ApiError", "Client", "Error", "Executor", "Job", "LoginError", "Pipeline",
-           "RemoteTraceback", "Run", "RunError", "Unavailable", "serve"]
+           "RemoteTraceback", "Run", "RunError", "RunFuture", "Unavailable", "serve"]
 
 _dask.configure_dask()
 
 if TYPE_CHECKING:
     from ._client import Client, Job
     from ._executor import Executor
-    from ._runs import Pipeline, Run
+    from ._runs import Pipeline, Run, RunFuture
 else:
     _MODULES = {"Client": "._client", "Job": "._client", "Executor": "._executor",
-                "Pipeline": "._runs", "Run": "._runs"}
+                "Pipeline": "._runs", "Run": "._runs", "RunFuture": "._runs"}
 
     def __getattr__(name: str) -> object:
         """Loads the client at its first use, so that a worker starts without ssl and http."""

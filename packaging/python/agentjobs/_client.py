@@ -12,7 +12,7 @@ from ._codec import Codec, RawCodec
 from ._dispatcher import Dispatcher
 from ._errors import ApiError, LoginError, RunError
 from ._login import Login, find_login
-from ._runs import FAILED, POLL_S, Run, cancel_on_interrupt
+from ._runs import FAILED, POLL_S, Run, RunFuture, cancel_on_interrupt
 from ._transport import (WAIT_S, Request, Transport, check_options, format_query, quote_name,
                          read_json)
 
@@ -139,7 +139,7 @@ class Job:
         return Run(self._transport, self._transport.send(submit, read_json)["id"], self._codec)
 
 
-def drain_list(futures: list[Future[Any]]) -> Iterable[Future[Any]]:
+def drain_list(futures: list[RunFuture[Any]]) -> Iterable[Future[Any]]:
     """Keeps no result alive that has been yielded."""
     futures.reverse()
     while futures:

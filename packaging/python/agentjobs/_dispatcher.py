@@ -21,6 +21,7 @@ from typing import Any
 from ._codec import Codec
 from ._errors import OutputLost
 from ._groups import Batch, Call, Group, Single, Target, Withdrawn
+from ._runs import RunFuture
 from ._transport import Transport, check_options
 
 FOLLOWERS_MAX = 16
@@ -63,8 +64,8 @@ class Dispatcher:
         self._steps: dict[Callable[[], bool], bool] = {}  # that have a thread: was it woken again?
         dispatchers.add(self)
 
-    def submit_payloads(self, payloads: Iterable[bytes], codec: Codec) -> list[Future[Any]]:
-        calls = [Call(payload, codec, Future()) for payload in payloads]
+    def submit_payloads(self, payloads: Iterable[bytes], codec: Codec) -> list[RunFuture[Any]]:
+        calls = [Call(payload, codec, RunFuture()) for payload in payloads]
         for call in calls:
             call.future.add_done_callback(self._notice_cancel)
         with self._lock:

@@ -4,11 +4,11 @@ import concurrent.futures
 import itertools
 import time
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future
 from typing import Any, Literal, ParamSpec, TypeVar
 
 from ._client import Client
 from ._pickles import ChunkCodec, PickledFunction, ValueCodec
+from ._runs import RunFuture
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -29,7 +29,7 @@ class Executor(concurrent.futures.Executor):
         self._max_workers = max_workers or 128  # Dask and joblib keep so many calls pending
         self._is_shut_down = False
 
-    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> RunFuture[T]:
         """The future can be cancelled until it has its result, which cancels the run."""
         payload = PickledFunction(fn).build_payload([args], kwargs)
         return self._submit_payloads([payload], ValueCodec())[0]
@@ -72,7 +72,8 @@ class Executor(concurrent.futures.Executor):
         self.shutdown(cancel_futures=isinstance(exc_val, KeyboardInterrupt))
         return False
 
-    def _submit_payloads(self, payloads: Iterable[bytes], codec: ChunkCodec) -> list[Future[Any]]:
+    def _submit_payloads(self, payloads: Iterable[bytes],
+                         codec: ChunkCodec) -> list[RunFuture[Any]]:
         if self._is_shut_down:
             raise RuntimeError("cannot schedule new futures after shutdown")
         return self._dispatcher.submit_payloads(payloads, codec)

@@ -6,17 +6,16 @@ import json
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import Future
 from dataclasses import dataclass
 from http.client import HTTPResponse
 from typing import Any
 
 from ._codec import Codec
 from ._errors import ApiError, Error, OutputLost, RunError
-from ._runs import ENDED, POLL_S, Run, build_run_error, fetch_final_output
+from ._ids import compute_run_id, format_id, parse_id
+from ._runs import ENDED, POLL_S, Run, RunFuture, build_run_error, fetch_final_output
 from ._transport import BROKEN, SILENCE_S, Request, Transport, format_query, read_json
 
-ULID_DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 LINES = "application/x-ndjson"
 CANCELS_MAX = 32  # of single runs, before the other groups get their turn
 
@@ -29,7 +28,7 @@ class Withdrawn(Error):
 class Call:
     payload: bytes
     codec: Codec
-    future: Future[Any]
+    future: RunFuture[Any]
     submits: int = 0
 
 
@@ -40,14 +39,6 @@ class Target:
     job_path: str
     options: Mapping[str, Any]
     on_end: Callable[[Call, Any, BaseException | None], None]
-
-
-def compute_run_id(batch_id: str, index: int) -> str:
-    """The ids of a batch's runs count up from its own."""
-    value = 0
-    for digit in batch_id:
-        value = value * 32 + ULID_DIGITS.index(digit)
-    return "".join(ULID_DIGITS[(value + index + 1) >> shift & 31] for shift in range(125, -1, -5))
 
 
 def read_lines(response: HTTPResponse) -> Iterator[bytes]:
@@ -170,7 +161,8 @@ def fetch_result(run: Run, codec: Codec, end: dict[str, Any], output: bytes | No
 class Single(Group):
     def submit_calls(self, concurrency: int | None) -> None:
         self._post_body("/runs" + format_query(spec=self.target.options), self.calls[0].payload, {})
-        self._run = Run(self.target.transport, self.id, Codec())
+        self._run = Run(self.target.transport, self.id, self.calls[0].codec)
+        self.calls[0].future.run = self._run
 
     def follow_ends(self) -> None:
         self._end_call(0, self.id, self._run.wait(), None)
@@ -190,6 +182,9 @@ class Batch(Group):
                         for call in self.calls.values())
         self._post_body("/batches" + format_query(spec=self.target.options, batch=rules), body,
                         {"Content-Type": LINES})
+        first = parse_id(self.id) + 1
+        for index, call in self.calls.items():
+            call.future.run = Run(self.target.transport, format_id(first + index), call.codec)
 
     def follow_ends(self) -> None:
         while not self._fetch_ends(follow=True) and self.calls:

@@ -41,3 +41,11 @@ def has_mark(context: Mapping[str, str]) -> bool:
     members = context.get("TRACESTATE", "").split(",")  # a proxy may add its own
     return (any(member.strip().startswith(mark) for member in members)
             and ("AGENT_BATCH_ID" in context or context.get("AGENT_PAYLOAD_TYPE") == TYPE))
+
+
+def remove_mark(context: Mapping[str, str]) -> dict[str, str]:
+    """Returns the run's variables without those that carry a mark."""
+    hidden = ["TRACEPARENT", "TRACESTATE"] if KEY in context.get("TRACESTATE", "") else []
+    if context.get("AGENT_PAYLOAD_TYPE") == TYPE:
+        hidden.append("AGENT_PAYLOAD_TYPE")
+    return {name: value for name, value in context.items() if name not in hidden}

@@ -4,13 +4,15 @@ import math
 import time
 import urllib.parse
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from http.client import HTTPResponse
-from typing import Any
+from typing import Any, TypeVar
 
 from ._codec import Codec
 from ._errors import ApiError, Error, OutputLost, RunError, Unavailable
 from ._transport import WAIT_S, Request, Transport, quote_name, read_json
 
+T = TypeVar("T")
 FAILED = ("failed", "timed_out", "cancelled", "lost")
 ENDED = ("succeeded", *FAILED)
 LOG_LINES = 40
@@ -146,6 +148,14 @@ class Run(Resource):
     def _fetch_bytes(self, below: str) -> bytes:
         return self._transport.send(Request("GET", self._path + below, run_exists=True),
                                     HTTPResponse.read)
+
+
+class RunFuture(Future[T]):
+    """Executor.submit() returns one. `run` is None until a node has accepted the call."""
+    run: Run | None = None
+
+    def __repr__(self) -> str:
+        return super().__repr__()[:-1] + (f" run={self.run.id}>" if self.run else ">")
 
 
 def fetch_final_output(run: Run, record: dict[str, Any]) -> bytes:

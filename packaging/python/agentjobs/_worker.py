@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import IO, Any, NoReturn
 
-from . import _mark, _pickles
+from . import _context, _mark, _pickles
 from ._errors import Error
 
 PATH = b"/2018-06-01/runtime/invocation/"
@@ -17,7 +17,6 @@ NEXT = b"GET %snext HTTP/1.1\r\nHost: agent\r\n\r\n" % PATH
 ANSWER = b"POST %s%%s/%%s HTTP/1.1\r\nHost: agent\r\nContent-Length: %%d\r\n\r\n%%s" % PATH
 LENGTH = re.compile(rb"\nContent-Length: (\d{1,13})\r")
 REQUEST_ID = re.compile(rb"\nLambda-Runtime-Aws-Request-Id: (\S+)")
-CONTEXT = re.compile(rb"\nLambda-Runtime-Client-Context: ([^\r]+)")
 RECONNECTS = 600
 RECONNECT_S = 0.1
 
@@ -82,7 +81,7 @@ def should_unpickle(head: bytes, payload: bytes, has_handler: bool, pickles: boo
     """Raises Error for a payload in an Executor's format that this worker must not execute."""
     if not _pickles.PAYLOAD_START.match(payload):
         return False
-    context = json.loads(found[1])["custom"] if (found := CONTEXT.search(head)) else {}
+    context = _context.read_sent_variables(head)
     if has_handler and _mark.is_triggered(context):
         return False
     if not pickles:
@@ -96,24 +95,29 @@ def should_unpickle(head: bytes, payload: bytes, has_handler: bool, pickles: boo
     return True
 
 
-def answer_payload(head: bytes, payload: bytes, handler: Callable[[Any], Any] | None,
-                   pickles: bool) -> tuple[bytes, bytes]:
+def answer_payload(head: bytes, request_id: bytes, payload: bytes,
+                   handler: Callable[..., Any] | None, pickles: bool) -> tuple[bytes, bytes]:
     """Returns the last segment of the answer's path, and its body."""
     is_pickle = False
     try:
+        _context.set_variables(_context.build_variables(head, request_id))
         is_pickle = should_unpickle(head, payload, handler is not None, pickles)
         if is_pickle:
             return b"response", _pickles.execute_payload(payload)
         if handler is None:
             raise Error("this job has no handler for JSON: call it through an Executor")
-        return b"response", json.dumps(handler(json.loads(payload))).encode()
+        args = [json.loads(payload)]
+        if _context.takes_lambda_context(handler):
+            args.append(_context.build_lambda_context(head, request_id))
+        return b"response", json.dumps(handler(*args)).encode()
     except Exception as error:
         return b"error", report_failure(error, is_pickle)
 
 
-def serve(handler: Callable[[Any], Any] | None = None, *, pickles: bool = False) -> NoReturn:
+def serve(handler: Callable[..., Any] | None = None, *, pickles: bool = False) -> NoReturn:
     """Calls `handler` with each run's payload, parsed as JSON. Its result, as JSON, is the output,
-    and an exception fails the run.
+    and an exception fails the run. The run's variables are in os.environ. A handler with two
+    required parameters also gets a context like AWS Lambda's.
 
     With `pickles` the worker also executes the calls of an Executor. Whoever may call the job can
     then run any code with the job's secrets. Data for `handler` is never executed."""
@@ -131,7 +135,7 @@ def serve(handler: Callable[[Any], Any] | None = None, *, pickles: bool = False)
         head, payload = runtime.fetch_next(answer)
         if not (request_id := REQUEST_ID.search(head)):
             raise Error(f"the node gives this worker no run: {payload[:200]!r}")
-        kind, body = answer_payload(head, payload, handler, pickles)
+        kind, body = answer_payload(head, request_id[1], payload, handler, pickles)
         for stream in sys.stdout, sys.stderr:
             if not getattr(stream, "closed", False):
                 stream.flush()  # what is printed after the answer may miss the run's log
