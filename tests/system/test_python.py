@@ -341,7 +341,8 @@ def test_a_full_quota_is_no_outage(node):
 @pytest.mark.parametrize("mistake, said", [
     (lambda c: agentjobs.Executor(c.job("py")), "job's name"),
     (lambda c: agentjobs.Executor("py", 4), "max_workers="),
-    (lambda c: agentjobs.Executor("py", c, initializer=print), "'initializer'"),
+    (lambda c: agentjobs.Executor("py", c, mp_context=print), "'mp_context'"),
+    (lambda c: agentjobs.Executor("py", c, initializer="load"), "initializer must"),
     (lambda c: c.job("py").call(1, key="日本"), "ASCII")])
 def test_wrong_arguments_are_named(client, mistake, said):
     with pytest.raises((TypeError, ValueError), match=said):

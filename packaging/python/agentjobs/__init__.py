@@ -2,7 +2,7 @@
 import importlib
 from typing import TYPE_CHECKING
 
-from . import _dask
+from . import _dask, _sources
 from ._errors import ApiError, Error, LoginError, RemoteTraceback, RunError, Unavailable
 from ._worker import serve
 
@@ -11,6 +11,7 @@ __all__ = ["ApiError", "Client", "Error", "Executor", "Job", "LoginError", "Pipe
            "RemoteTraceback", "Run", "RunError", "RunFuture", "Unavailable", "serve"]
 
 _dask.configure_dask()
+_sources.watch_imports()
 
 if TYPE_CHECKING:
     from ._client import Client, Job

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Literal, ParamSpec, TypeVar
 
 from ._client import Client
-from ._pickles import ChunkCodec, PickledFunction, ValueCodec
+from ._manifest import Manifest, warn_once
+from ._pickles import ChunkCodec, PickledFunction, PickledInitializer, ValueCodec
 from ._runs import RunFuture
 
 P = ParamSpec("P")
@@ -18,21 +19,33 @@ class Executor(concurrent.futures.Executor):
     """Runs functions in the workers of `job`, whose program calls serve(pickles=True). The results
     are unpickled here, so the job has to be trusted.
 
-    `max_workers` limits the calls that run at a time; without it the cluster decides. `options`
-    are those of each run, such as timeout="5m"."""
+    `max_workers` limits the calls that run at a time; without it the cluster decides. A worker
+    calls initializer(*initargs) before its first call. With `check_code`, it refuses a call if one
+    of its modules differs from the user's module of that name here. `options` are those of each
+    run, such as timeout="5m"."""
 
     def __init__(self, job: str, client: Client | None = None, *, max_workers: int | None = None,
-                 **options: Any) -> None:
+                 initializer: Callable[..., object] | None = None, initargs: Iterable[Any] = (),
+                 check_code: bool = True, **options: Any) -> None:
         if not isinstance(job, str) or not isinstance(client, Client | None):
             raise TypeError("Executor() takes a job's name, a Client, and max_workers= by keyword")
+        if initializer is not None and not callable(initializer):
+            raise TypeError("initializer must be a callable")
+        self._initializer = (None if initializer is None
+                             else PickledInitializer(initializer, initargs))
+        self._encode_manifest: Callable[[], bytes] = bytes
+        self._warn: Callable[[str], None] | None = None
+        if check_code:
+            self._encode_manifest = Manifest().encode_members
+            self._warn = lambda rest: warn_once(f"job '{job}' {rest}")
         self._dispatcher = (client or Client()).job(job)._build_dispatcher(options, max_workers)
         self._max_workers = max_workers or 128  # Dask and joblib keep so many calls pending
         self._is_shut_down = False
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> RunFuture[T]:
         """The future can be cancelled until it has its result, which cancels the run."""
-        payload = PickledFunction(fn).build_payload([args], kwargs)
-        return self._submit_payloads([payload], ValueCodec())[0]
+        payload = self._pickle_function(fn).build_payload([args], kwargs)
+        return self._submit_payloads([payload], ValueCodec(self._warn))[0]
 
     def map(self, fn: Callable[..., T], *iterables: Iterable[Any], timeout: float | None = None,
             chunksize: int = 1, buffersize: int | None = None) -> Iterator[T]:
@@ -41,7 +54,7 @@ class Executor(concurrent.futures.Executor):
         if chunksize < 1 or (buffersize is not None and buffersize < 1):
             raise ValueError("chunksize and buffersize must be at least 1")
         deadline = None if timeout is None else time.monotonic() + timeout
-        function, items, codec = PickledFunction(fn), zip(*iterables), ChunkCodec()
+        function, items, codec = self._pickle_function(fn), zip(*iterables), ChunkCodec(self._warn)
         payloads = (function.build_payload(chunk, {})
                     for chunk in iter(lambda: list(itertools.islice(items, chunksize)), []))
         futures = collections.deque(
@@ -71,6 +84,9 @@ class Executor(concurrent.futures.Executor):
     def __exit__(self, exc_type: object, exc_val: object, exc_tb: object) -> Literal[False]:
         self.shutdown(cancel_futures=isinstance(exc_val, KeyboardInterrupt))
         return False
+
+    def _pickle_function(self, function: Callable[..., Any]) -> PickledFunction:
+        return PickledFunction(function, self._initializer, self._encode_manifest)
 
     def _submit_payloads(self, payloads: Iterable[bytes],
                          codec: ChunkCodec) -> list[RunFuture[Any]]:

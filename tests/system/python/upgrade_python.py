@@ -18,6 +18,8 @@ from test_executor_mark import (  # noqa: F401 (a fixture, and tests that run wi
     test_a_retry_keeps_the_mark, test_an_executor_in_a_job_needs_no_callers,
     test_no_trigger_sets_or_inherits_the_mark)
 
+import agentjobs
+
 
 @pytest.fixture(scope="module")
 def binary():
@@ -45,6 +47,9 @@ def test_old_and_new_packages_on_both_sides(node, tmp_path):  # noqa: F811
             assert p.returncode == 1 and "upgrade the client's agentjobs" in p.stderr
         else:
             assert p.stdout == "9 0 1 4\n", (package, job, p.stderr)
+            assert p.stderr.count("may run other code") == (package != tmp_path and "old" in job)
+    executor = agentjobs.Executor("old-pool", agentjobs.Client(node.addr), initializer=print)
+    assert "another version of agentjobs" in str(executor.submit(abs, 1).exception())
 
 
 def test_the_mark_passes_between_old_and_new_nodes(node):  # noqa: F811

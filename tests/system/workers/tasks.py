@@ -2,6 +2,8 @@
 import os
 import time
 
+remembered = []
+
 
 class Awkward(Exception):
     """It can be pickled, but not unpickled."""
@@ -32,6 +34,14 @@ def hang(*_):
 
 def fail(kind, *args):
     raise kind(*args)
+
+
+def remember(value):
+    remembered.append(value)
+
+
+def recall(*_):
+    return remembered
 
 
 def die():
