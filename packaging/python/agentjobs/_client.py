@@ -9,7 +9,7 @@ from http.client import HTTPResponse
 from typing import Any
 
 from ._codec import Codec, RawCodec
-from ._dispatcher import Dispatcher
+from ._dispatcher import PENDING_BYTES, Dispatcher
 from ._errors import ApiError, LoginError, RunError
 from ._login import Login, find_login
 from ._runs import FAILED, POLL_S, Run, RunFuture, cancel_on_interrupt
@@ -116,16 +116,19 @@ class Job:
             time.sleep(POLL_S)
 
     def map(self, items: Iterable[Any], *, ordered: bool = True, return_exceptions: bool = False,
-            concurrency: int | None = None, **options: Any) -> Generator[Any, None, None]:
-        """Submits a run for each item now, and yields their outputs. An exception, Ctrl-C or
-        leaving the iteration cancels the runs that are left."""
-        dispatcher = self._build_dispatcher(options, concurrency)
+            concurrency: int | None = None, max_pending_bytes: int = PENDING_BYTES,
+            **options: Any) -> Generator[Any, None, None]:
+        """Submits a run for each item now, and yields their outputs. It waits while the payloads of
+        unfinished runs fill `max_pending_bytes`. An exception, Ctrl-C or leaving the iteration
+        cancels the runs that are left."""
+        dispatcher = self._build_dispatcher(options, concurrency, max_pending_bytes)
         futures = dispatcher.submit_payloads(map(self._codec.encode_value, items), self._codec)
         return yield_results(dispatcher, drain_list(futures) if ordered else as_completed(futures),
                              return_exceptions)
 
-    def _build_dispatcher(self, options: Mapping[str, Any], concurrency: int | None) -> Dispatcher:
-        return Dispatcher(self._transport, self._path, options, concurrency)
+    def _build_dispatcher(self, options: Mapping[str, Any], concurrency: int | None,
+                          max_pending_bytes: int) -> Dispatcher:
+        return Dispatcher(self._transport, self._path, options, concurrency, max_pending_bytes)
 
     def _build_submit(self, data: Any, key: str | None, options: Mapping[str, Any]) -> Request:
         check_options(options)

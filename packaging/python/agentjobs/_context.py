@@ -17,7 +17,7 @@ replaced: dict[bytes, bytes | None] = {}  # what os.environ had before the curre
 
 def read_sent_variables(head: bytes) -> dict[str, str]:
     """The node sends none with the first attempt of a plain call."""
-    return json.loads(found[1])["custom"] if (found := CONTEXT.search(head)) else {}
+    return dict(json.loads(found[1])["custom"]) if (found := CONTEXT.search(head)) else {}
 
 
 def read_deadline_ms(head: bytes) -> int:

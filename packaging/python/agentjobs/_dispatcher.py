@@ -4,18 +4,22 @@
                                                                     └─> the poller, until one is
 
 A thread exists only while it has work. Futures are resolved without the lock, because their
-callbacks may submit."""
+callbacks may submit.
+
+A submit waits while the payloads of the pending calls fill `max_pending_bytes`. Only the threads
+that resolve futures make room, so no submit waits for one that is held up in a callback."""
 import atexit
 import collections
 import contextlib
 import logging
+import math
 import os
 import sys
 import threading
 import time
 import weakref
 from collections.abc import Callable, Iterable, Mapping
-from concurrent.futures import Future, InvalidStateError
+from concurrent.futures import Future, InvalidStateError, TimeoutError
 from typing import Any
 
 from ._codec import Codec
@@ -28,6 +32,8 @@ FOLLOWERS_MAX = 16
 LINE_PAYLOAD_MAX = 128 * 1024  # the API's limit for a run of a batch
 BATCH_CALLS_MAX = 10_000
 BATCH_BYTES_MAX = 8 << 20
+PENDING_BYTES = 256 << 20  # the default of max_pending_bytes
+CALLBACK_S = 1.0  # a callback that takes longer may be waiting for a lock of the submitter
 SUBMITS_MAX = 3  # of a call whose output gets lost
 LINGER_S, LINGER_MAX_S = 0.005, 1.0  # for each polled group, and in all
 POLL_MIN_S, POLL_MAX_S = 0.05, 10.0  # between these, a tenth of the group's age
@@ -47,16 +53,23 @@ def start_thread(work: Callable[[], None]) -> None:
 
 class Dispatcher:
     def __init__(self, transport: Transport, job_path: str, options: Mapping[str, Any],
-                 concurrency: int | None = None) -> None:
+                 concurrency: int | None, max_pending_bytes: int) -> None:
+        if not isinstance(max_pending_bytes, int) or max_pending_bytes < 1:
+            raise ValueError("max_pending_bytes must be an integer of at least 1")
         if concurrency is not None and concurrency < 1:
             raise ValueError("concurrency must be at least 1")
         check_options(options)
         self._target = Target(transport, job_path, options, self._end_call)
         self._concurrency = concurrency
+        self.is_shut_down = False
         self._pid = os.getpid()
         self._lock = threading.RLock()  # the garbage collector may cancel a dropped map
         self._emptied = threading.Condition(self._lock)
+        self._freed = threading.Condition(self._lock)
         self._pending: set[Call] = set()  # queued, or in a group
+        self._free_bytes = self._max_pending_bytes = max_pending_bytes
+        self._has_warned = False
+        self._resolving: dict[int, float] = {}  # threads that run a future's callbacks: since when?
         self._queue: collections.deque[Call] = collections.deque()
         self._groups: set[Group] = set()
         self._polled: list[Group] = []  # groups that no thread has now
@@ -64,15 +77,63 @@ class Dispatcher:
         self._steps: dict[Callable[[], bool], bool] = {}  # that have a thread: was it woken again?
         dispatchers.add(self)
 
-    def submit_payloads(self, payloads: Iterable[bytes], codec: Codec) -> list[RunFuture[Any]]:
-        calls = [Call(payload, codec, RunFuture()) for payload in payloads]
+    def submit_payloads(self, payloads: Iterable[bytes], codec: Codec,
+                        deadline: float = math.inf) -> list[RunFuture[Any]]:
+        """Waits for room until `deadline`. An exception cancels the calls that were submitted."""
+        futures: list[RunFuture[Any]] = []
+        calls: list[Call] = []  # those that fit are queued together, and so become one batch
+        size = 0
+        try:
+            self._refuse_after_shutdown()
+            for payload in payloads:
+                if calls and size + len(payload) > self._free_bytes:
+                    futures += self._queue_calls(calls, size, deadline)
+                    calls, size = [], 0
+                if not calls:
+                    self._await_room(len(payload), deadline)
+                calls.append(Call(payload, codec, RunFuture()))
+                size += len(payload)
+            return futures + self._queue_calls(calls, size, deadline) if calls else futures
+        except BaseException:
+            for future in futures:
+                future.cancel()
+            raise
+
+    def _queue_calls(self, calls: list[Call], size: int, deadline: float) -> list[RunFuture[Any]]:
         for call in calls:
             call.future.add_done_callback(self._notice_cancel)
         with self._lock:
+            self._await_room(size, deadline)  # another thread may have taken it
+            self._free_bytes -= size
             self._pending.update(calls)
             self._queue.extend(calls)
         self._wake_step(self._send_group)
         return [call.future for call in calls]
+
+    def _await_room(self, size: int, deadline: float) -> None:
+        """After a wait there is room for a whole batch, or else each end would admit one call."""
+        with self._lock:
+            while size > self._free_bytes and self._can_make_room():
+                if not self._has_warned:
+                    self._has_warned = True
+                    log.warning("further calls wait, because the pending ones fill "
+                                "max_pending_bytes (%d): raise it, or put data that the calls "
+                                "share on a volume", self._max_pending_bytes)
+                if (left := deadline - time.monotonic()) <= 0:
+                    raise TimeoutError("the calls before this one still fill max_pending_bytes")
+                size = max(size, min(BATCH_BYTES_MAX, self._max_pending_bytes // 32))
+                self._freed.wait(min(left, 0.5))  # Windows notices Ctrl-C only between two waits
+                self._refuse_after_shutdown()
+
+    def _can_make_room(self) -> bool:
+        resolving, now = self._resolving.copy(), time.monotonic()
+        return (self._free_bytes < self._max_pending_bytes
+                and threading.get_ident() not in resolving
+                and all(now - since < CALLBACK_S for since in resolving.values()))
+
+    def _refuse_after_shutdown(self) -> None:
+        if self.is_shut_down:
+            raise RuntimeError("cannot schedule new futures after shutdown")
 
     def cancel_calls(self) -> None:
         if self._pid != os.getpid():  # the calls are the parent's
@@ -204,15 +265,12 @@ class Dispatcher:
 
     def _end_call(self, call: Call, value: Any, error: BaseException | None) -> None:
         is_repeated = isinstance(error, OutputLost) and call.submits < SUBMITS_MAX
-        with contextlib.suppress(InvalidStateError):  # the future is cancelled
-            if is_repeated:
-                log.warning("%s; the call is submitted again", error)
-            elif isinstance(error, Withdrawn):
-                is_repeated = True
-            elif error is None:
-                call.future.set_result(value)
-            else:
-                call.future.set_exception(error)
+        if is_repeated:
+            log.warning("%s; the call is submitted again", error)
+        elif isinstance(error, Withdrawn):
+            is_repeated = True
+        else:
+            self._resolve_future(call, value, error)
         with self._lock:
             if is_repeated:
                 self._queue.appendleft(call)
@@ -222,6 +280,20 @@ class Dispatcher:
                 self._emptied.notify_all()
         if self._queue:
             self._wake_step(self._send_group)
+
+    def _resolve_future(self, call: Call, value: Any, error: BaseException | None) -> None:
+        with self._lock:
+            self._free_bytes += len(call.payload)
+            self._freed.notify_all()
+        self._resolving[threading.get_ident()] = time.monotonic()
+        try:
+            with contextlib.suppress(InvalidStateError):  # the future is cancelled
+                if error is None:
+                    call.future.set_result(value)
+                else:
+                    call.future.set_exception(error)
+        finally:
+            self._resolving.pop(threading.get_ident(), None)
 
     # ---- cancels
 

@@ -48,8 +48,10 @@ def find_source(spec: ModuleSpec) -> Source | None:
 def get_namespace(name: str) -> Mapping[str, Any]:
     """Returns the attributes of a loaded module. It wakes no module that loads lazily."""
     module = sys.modules.get(name)
-    is_module = issubclass(type(module), ModuleType)
-    return object.__getattribute__(module, "__dict__") if is_module else {}
+    if not issubclass(type(module), ModuleType):
+        return {}
+    namespace: dict[str, Any] = object.__getattribute__(module, "__dict__")
+    return namespace
 
 
 def list_modules() -> Iterator[tuple[str, ModuleSpec]]:
