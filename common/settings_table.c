@@ -273,7 +273,7 @@ static const struct conf_key keys[] = {
     { AT(store, retention_bytes), .key = "retention_bytes", .type = CONF_SIZE, .def = "10GiB",
       .min = MIB(1), .max = TIB(64), .reloadable = true,
       .help =
-          "Ended runs may take this much of the disk, with their records; the oldest go first." },
+          "Ended runs may take this much of the disk, with their records; a bulky job's go first, then the oldest." },
     { AT(store, max_queued), .key = "max_queued", .type = CONF_INT, .def = "100000", .min = 1,
       .max = 10000000, .reloadable = true,
       .help =

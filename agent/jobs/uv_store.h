@@ -339,7 +339,7 @@ struct job_store_gone {
 typedef void job_store_gone_fn(void *arg, int status, const struct job_store_gone *gone, size_t n,
                                bool more);
 /* tenants: the job name prefixes of all tenants, each followed by a comma. If the byte limit is
- * exceeded, the oldest runs of the prefix with the most bytes are deleted. */
+ * exceeded, the prefix with the most bytes loses runs: those of its bulkiest job, or its oldest. */
 int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, struct str tenants,
                      job_store_gone_fn *fn, void *arg);
 

@@ -515,6 +515,70 @@ TEST(a_live_batch_is_spared_at_no_cost_to_other_runs)
     spare_live_batch(STR("red-,"));
 }
 
+enum { RUN_BYTES = 100 + JOB_STORE_RECORD_BYTES + JOB_STORE_ROW_BYTES };
+
+static struct ulid add_ended_run(struct fixture *f, const char *job, int64_t ended_us)
+{
+    struct run r = new_run(f, job, T0);
+
+    assert_int_equal(accept_run(f, &r, ""), 0);
+    finish(&r, RUN_FAILED, ended_us);
+    assert_int_equal(put(f, &r, NULL), 0);
+    return r.id;
+}
+
+/* Lets retention leave so many runs. Returns the number that it has deleted. */
+static size_t evict_down_to(struct fixture *f, uint64_t runs, const char *tenants)
+{
+    size_t deleted = 0;
+
+    keep(f, 0, 0, runs * RUN_BYTES);
+    do {
+        (void)job_store_retain(f->s, NULL, T0 + 1000000, str_of(tenants), on_gone, f);
+        await(f, 1);
+        deleted += f->n;
+    } while (f->n != 0);
+    return deleted;
+}
+
+TEST(a_jobs_bulk_evicts_no_other_jobs_runs)
+{
+    static const char *const tenants[] = { "", "red-," };
+
+    for (size_t t = 0; t < ARRAY_LEN(tenants); t++) {
+        struct fixture *f = make();
+        const struct ulid other = add_ended_run(f, "red-other", T0 + 1);
+        for (int i = 0; i < 20; i++) { /* they end at the same time, as after a cancel */
+            (void)add_ended_run(f, "red-bulk", T0 + 100);
+        }
+        assert_int_equal(evict_down_to(f, 11, tenants[t]), 10);
+        assert_int_equal(evict_down_to(f, 6, tenants[t]), 5);
+        /* A run whose end is learned late is still its job's oldest. */
+        const struct ulid late = add_ended_run(f, "red-bulk", T0 + 50);
+        assert_int_equal(evict_down_to(f, 6, tenants[t]), 1);
+        assert_int_equal(get(f, late), -ENOENT);
+        assert_int_equal(get(f, other), 0);
+        unmake(f);
+    }
+}
+
+TEST(among_small_jobs_the_oldest_runs_go)
+{
+    struct fixture *f = make();
+    struct ulid ids[40];
+    char job[16];
+
+    for (size_t i = 0; i < ARRAY_LEN(ids); i++) { /* the last job has the three newest runs */
+        (void)snprintf(job, sizeof job, "j%zu", i < 37 ? 37 - i : 0);
+        ids[i] = add_ended_run(f, job, T0 + 1 + (int64_t)i);
+    }
+    assert_int_equal(evict_down_to(f, 32, ""), 8);
+    for (size_t i = 0; i < ARRAY_LEN(ids); i++) {
+        assert_int_equal(get(f, ids[i]), i < 8 ? -ENOENT : 0);
+    }
+    unmake(f);
+}
+
 TEST(what_failed_stays_longer)
 {
     static const enum run_state ends[] = { RUN_SUCCEEDED, RUN_FAILED, RUN_CANCELLED, RUN_TIMED_OUT,

@@ -1,12 +1,15 @@
 /*
- * Chooses the ended runs to delete: the oldest. When they exceed store.retention_bytes on a node
- * with tenants, these are the oldest runs of the prefix that holds the most bytes. All jobs without
- * a tenant count as one prefix.
+ * Chooses the ended runs to delete: by age, and when they exceed store.retention_bytes.
+ *
+ * For the bytes, the tenant that holds the most gives up runs; all jobs without a tenant count as
+ * one tenant. Its largest job loses its oldest runs, so that one job's bulk evicts no runs of
+ * others. If no job is bulky, the tenant's oldest runs go: among many small jobs, a large new
+ * result would otherwise be deleted before anybody has read it.
  *
  * The runs of a live batch or pipeline are spared, but count as deleted. Otherwise a large batch
  * would have all other runs deleted as soon as they end.
  *
- * The bytes of each prefix are counted when they are first needed or the tenants have changed, and
+ * The bytes of each job are counted when they are first needed or the tenants have changed, and
  * are then updated with each write. Own runs and replicas are two separate pools.
  */
 #include <errno.h>
@@ -15,61 +18,146 @@
 #include "agent/jobs/store/sys_db_internal.h"
 #include "common/mem.h"
 
+enum {
+    RESCAN_MAX = 256, /* more skipped rows than this are not read again at each call */
+    BULKY_PART = 8,   /* a job is bulky if it holds more than this part of the limit */
+    STEP_PART = 1024, /* equal jobs or tenants take turns, each giving this part of the limit */
+};
+
+/* What one job holds. */
 struct share {
-    struct str prefix;
+    char job[RUN_JOB_CAP];
+    size_t tenant; /* index in job_db_shares.tenants */
     int64_t bytes;
-    int64_t spared_bytes; /* of the spared runs up to passed_us */
-    int64_t passed_us; /* the prefix's runs that ended up to this time are deleted, or must stay */
-    bool is_stuck;     /* this job_db_evict() call found no run of the prefix that it may delete */
+    int64_t from_us;      /* the job has no run that ended up to this time */
+    int64_t passed_us;    /* its runs that ended after from_us and up to this time must stay */
+    size_t skipped;       /* rows that were read since the first of those runs */
+    int64_t spared_bytes; /* of those runs, as far as they are spared */
+    bool is_stuck;        /* this job_db_evict() call found no run of the job that it may delete */
 };
 
 struct job_db_shares {
-    char *tenants; /* a copy of the tenant list, which the prefixes point into */
+    char *list; /* a copy of the tenant list, which the prefixes point into */
     int64_t total;
-    size_t len;
-    struct share v[]; /* v[0] has the empty prefix, for jobs without a tenant */
+    struct share *v; /* sorted by job; at most one for each job that had runs in the last minute */
+    size_t len, cap;
+    size_t tenants_len;
+    struct tenant {
+        struct str prefix; /* empty for tenants[0], which has the jobs without a tenant */
+        int64_t bytes;     /* scratch of find_victim() */
+    } tenants[];
 };
 
-static struct share *share_of(struct job_db_shares *s, struct str job)
+static size_t find_tenant(const struct job_db_shares *s, struct str job)
 {
-    struct share *longest = &s->v[0];
+    size_t longest = 0;
 
-    for (size_t i = 1; i < s->len; i++) {
-        const struct str prefix = s->v[i].prefix;
-        if (prefix.n > longest->prefix.n && str_eq(str_slice(job, 0, prefix.n), prefix)) {
-            longest = &s->v[i];
+    for (size_t i = 1; i < s->tenants_len; i++) {
+        const struct str prefix = s->tenants[i].prefix;
+        if (prefix.n > s->tenants[longest].prefix.n &&
+            str_eq(str_slice(job, 0, prefix.n), prefix)) {
+            longest = i;
         }
     }
     return longest;
 }
 
+/* Returns the job's share, or NULL. *ret_index is where that is, or belongs. */
+static struct share *find_share(const struct job_db_shares *s, struct str job, size_t *ret_index)
+{
+    size_t low = 0;
+
+    for (size_t high = s->len; low < high;) {
+        const size_t middle = low + (high - low) / 2;
+        if (str_cmp(str_of(s->v[middle].job), job) < 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    *ret_index = low;
+    return low < s->len && str_eqs(job, s->v[low].job) ? &s->v[low] : NULL;
+}
+
+static int add_to_share(struct job_db_shares *s, struct str job, int64_t ended_us, int64_t bytes)
+{
+    size_t at = 0;
+    struct share *v = find_share(s, job, &at);
+
+    if (v == NULL && s->len == s->cap) {
+        struct share *more = mem_realloc(s->v, (2 * s->cap + 16) * sizeof *more);
+        if (more == NULL) {
+            return -ENOMEM;
+        }
+        s->v = more;
+        s->cap = 2 * s->cap + 16;
+    }
+    if (v == NULL) {
+        v = &s->v[at];
+        memmove(v + 1, v, (s->len++ - at) * sizeof *v);
+        *v = (struct share){ .tenant = find_tenant(s, job),
+                             .from_us = INT64_MAX,
+                             .passed_us = INT64_MAX };
+        (void)str_copy(v->job, sizeof v->job, job);
+    }
+    v->bytes += bytes;
+    if (ended_us > 0 && ended_us <= v->from_us) {
+        v->from_us = ended_us - 1;
+        v->passed_us = v->skipped == 0 ? v->from_us : v->passed_us;
+    }
+    return 0;
+}
+
 void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char *job,
-                      int64_t bytes)
+                      int64_t ended_us, int64_t bytes)
 {
     struct job_db_shares *s = db->shares[pool];
 
     job_db_add_total(db, pool, bytes);
-    if (s != NULL && bytes != 0) {
-        share_of(s, str_of(job))->bytes += bytes;
-        s->total += bytes;
+    if (s == NULL || (bytes == 0 && ended_us == 0)) {
+        return;
+    }
+    s->total += bytes;
+    if (add_to_share(s, str_of(job), ended_us, bytes) != 0) {
+        job_db_shares_forget(db, pool);
     }
 }
 
 void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool)
 {
     if (db->shares[pool] != NULL) {
-        mem_free(db->shares[pool]->tenants);
+        mem_free(db->shares[pool]->list);
+        mem_free(db->shares[pool]->v);
         db->shares[pool] = mem_free(db->shares[pool]);
     }
+}
+
+/* Makes the next scan reconsider the runs that had to stay, for each job that has skipped no more
+ * than skipped_max rows. Drops the jobs that hold nothing. */
+static void rewind_shares(struct job_db_shares *s, size_t skipped_max)
+{
+    size_t len = 0;
+
+    for (size_t i = 0; i < s->len; i++) {
+        struct share v = s->v[i];
+        if (v.skipped <= skipped_max) {
+            v.passed_us = v.from_us;
+            v.skipped = 0;
+            v.spared_bytes = 0;
+        }
+        v.is_stuck = false;
+        s->v[len] = v;
+        len += v.bytes != 0;
+    }
+    s->len = len;
 }
 
 void job_db_shares_rewind(struct job_db *db)
 {
     for (size_t pool = 0; pool < JOB_DB_TOTALS; pool++) {
-        db->spared[pool] = (struct job_db_spared){ 0, 0 };
-        for (size_t i = 0; db->shares[pool] != NULL && i < db->shares[pool]->len; i++) {
-            db->shares[pool]->v[i].passed_us = 0;
-            db->shares[pool]->v[i].spared_bytes = 0;
+        db->spared_us[pool] = 0;
+        if (db->shares[pool] != NULL) {
+            rewind_shares(db->shares[pool], SIZE_MAX);
         }
     }
 }
@@ -86,159 +174,232 @@ static struct sys_sqlite_use ended_after(struct job_db *db, enum job_db_total_na
 }
 
 int job_db_find_oldest(struct job_db *db, enum job_db_total_name pool, int64_t until_us,
-                       int64_t over, struct job_store_gone *gone, size_t limit, size_t *ret_n)
+                       struct job_store_gone *gone, size_t limit, size_t *ret_n)
 {
-    enum { RESCAN_MAX = 256 }; /* more spared runs than this are not read again at each call */
-    struct job_db_spared spared = db->spared[pool];
-    struct sys_sqlite_use u = ended_after(db, pool, spared.until_us);
+    int64_t spared_us = db->spared_us[pool];
+    struct sys_sqlite_use u = ended_after(db, pool, spared_us);
     size_t spared_len = 0;
     size_t n = 0;
 
-    while (n < limit && sys_sqlite_row(&u) &&
-           (over > spared.bytes || sqlite3_column_int64(u.st, ENDED) <= until_us)) {
+    while (n < limit && sys_sqlite_row(&u) && sqlite3_column_int64(u.st, ENDED) <= until_us) {
         const struct str id = sys_sqlite_column(&u, ID);
         if (id.n != sizeof gone->id.b || sqlite3_column_int64(u.st, MAY_GO) == 0) {
             continue;
         }
         if (sqlite3_column_int64(u.st, IS_SPARED) != 0) {
-            spared.until_us = sqlite3_column_int64(u.st, ENDED);
-            spared.bytes += sqlite3_column_int64(u.st, BYTES);
+            spared_us = sqlite3_column_int64(u.st, ENDED);
             spared_len++;
         } else {
             memcpy(gone[n].id.b, id.p, id.n);
             gone[n++].attempts = (uint32_t)sqlite3_column_int64(u.st, ATTEMPTS);
-            over -= sqlite3_column_int64(u.st, BYTES);
         }
     }
     if (spared_len > RESCAN_MAX) {
-        db->spared[pool] = spared;
+        db->spared_us[pool] = spared_us;
     }
     *ret_n = n;
     return sys_sqlite_end(&u);
 }
 
-static int count(struct job_db *db, enum job_db_total_name pool, struct str tenants, int64_t total)
+static int count_shares(struct job_db *db, enum job_db_total_name pool, struct str tenants,
+                        int64_t total)
 {
     size_t len = 1;
+    int r = 0;
 
     for (size_t i = 0; i < tenants.n; i++) {
         len += tenants.p[i] == ',' ? 1 : 0;
     }
     job_db_shares_forget(db, pool);
-    struct job_db_shares *s = db->shares[pool] = mem_zalloc(sizeof *s + len * sizeof s->v[0]);
-    if (s == NULL || (s->tenants = mem_strndup(tenants.p, tenants.n)) == NULL) {
+    struct job_db_shares *s = db->shares[pool] = mem_zalloc(sizeof *s + len * sizeof s->tenants[0]);
+    if (s == NULL || (s->list = mem_strndup(tenants.n != 0 ? tenants.p : "", tenants.n)) == NULL) {
         job_db_shares_forget(db, pool);
         return -ENOMEM;
     }
     s->total = total;
-    s->len = len;
-    tenants = str_of(s->tenants);
+    s->tenants_len = len;
+    tenants = str_of(s->list);
     for (size_t i = 1; i < len; i++) {
-        (void)str_split(&tenants, ',', &s->v[i].prefix);
+        (void)str_split(&tenants, ',', &s->tenants[i].prefix);
     }
     struct sys_sqlite_use u = ended_after(db, pool, 0);
-    while (sys_sqlite_row(&u)) {
-        share_of(s, sys_sqlite_column(&u, JOB))->bytes += sqlite3_column_int64(u.st, BYTES);
+    while (r == 0 && sys_sqlite_row(&u)) {
+        r = add_to_share(s, sys_sqlite_column(&u, JOB), sqlite3_column_int64(u.st, ENDED),
+                         sqlite3_column_int64(u.st, BYTES));
     }
-    const int r = sys_sqlite_end(&u);
+    const int ended = sys_sqlite_end(&u);
+    r = r != 0 ? r : ended;
     if (r != 0) {
         job_db_shares_forget(db, pool);
     }
     return r;
 }
 
+/* The job's bytes that the current job_db_evict() call may still find runs for. */
+static int64_t count_open_bytes(const struct share *v)
+{
+    return v->is_stuck || v->bytes < v->spared_bytes ? 0 : v->bytes - v->spared_bytes;
+}
+
+/* Who gives up runs next. */
+struct victim {
+    size_t tenant;
+    const struct share *job; /* NULL: all jobs of the tenant */
+    int64_t bytes;
+};
+
+static bool is_victim(const struct victim *of, const struct share *v)
+{
+    return of->job != NULL ? v == of->job : v->tenant == of->tenant && !v->is_stuck;
+}
+
+/* The largest of some amounts, and the second largest. */
+struct ranking {
+    size_t index;
+    int64_t first, second;
+};
+
+static void rank_amount(struct ranking *r, size_t index, int64_t amount)
+{
+    if (amount > r->first) {
+        *r = (struct ranking){ index, amount, r->first };
+    } else if (amount > r->second) {
+        r->second = amount;
+    }
+}
+
+/* Returns false if no job has runs to delete. A victim gives up its lead over the second largest,
+ * and one step more. */
+static bool find_victim(struct job_db_shares *s, int64_t most, struct victim *ret)
+{
+    struct ranking tenants = { 0, 0, 0 };
+    struct ranking jobs = { 0, 0, 0 };
+
+    for (size_t i = 0; i < s->tenants_len; i++) {
+        s->tenants[i].bytes = 0;
+    }
+    for (size_t i = 0; i < s->len; i++) {
+        s->tenants[s->v[i].tenant].bytes += count_open_bytes(&s->v[i]);
+    }
+    for (size_t i = 0; i < s->tenants_len; i++) {
+        rank_amount(&tenants, i, s->tenants[i].bytes);
+    }
+    for (size_t i = 0; i < s->len; i++) {
+        rank_amount(&jobs, i, s->v[i].tenant == tenants.index ? count_open_bytes(&s->v[i]) : 0);
+    }
+    *ret = (struct victim){ .tenant = tenants.index, .bytes = tenants.first - tenants.second };
+    if (jobs.first > most / BULKY_PART) {
+        ret->job = &s->v[jobs.index];
+        ret->bytes = jobs.first - jobs.second < ret->bytes ? jobs.first - jobs.second : ret->bytes;
+    }
+    ret->bytes += most / STEP_PART + 1;
+    return tenants.first > 0;
+}
+
 /* The runs that one job_db_evict() call has chosen for deletion. They stay in the table, and in the
- * tenants' byte counts, until that call has returned. */
+ * jobs' byte counts, until that call has returned. */
 struct choice {
     struct job_store_gone *gone;
     size_t len, limit;
     int64_t over;
+    bool is_miscounted; /* a job has bytes, but no runs */
 };
 
-/* Adds the oldest runs of the tenant `of` to c, until they add up to `bytes`. Returns the bytes of
- * the chosen and the spared runs. */
-static int64_t choose(struct sys_sqlite_use *u, struct job_db_shares *s, struct share *of,
-                      int64_t bytes, struct choice *c)
+/* Adds the victim's run in the current row to c, or notes that it must stay. Returns the bytes that
+ * count as deleted. */
+static int64_t take_row(struct sys_sqlite_use *u, struct share *v, struct choice *c)
 {
-    int64_t given = 0;
+    const struct str id = sys_sqlite_column(u, ID);
+    const bool may_go = id.n == sizeof c->gone->id.b && sqlite3_column_int64(u->st, MAY_GO) != 0;
+    const int64_t bytes = may_go ? sqlite3_column_int64(u->st, BYTES) : 0;
 
-    while (given < bytes && c->len < c->limit && sys_sqlite_row(u)) {
-        const struct str id = sys_sqlite_column(u, ID);
-        of->passed_us = sqlite3_column_int64(u->st, ENDED);
-        if (id.n == sizeof c->gone->id.b && sqlite3_column_int64(u->st, MAY_GO) != 0 &&
-            share_of(s, sys_sqlite_column(u, JOB)) == of) {
-            if (sqlite3_column_int64(u->st, IS_SPARED) != 0) {
-                of->spared_bytes += sqlite3_column_int64(u->st, BYTES);
-            } else {
-                memcpy(c->gone[c->len].id.b, id.p, id.n);
-                c->gone[c->len++].attempts = (uint32_t)sqlite3_column_int64(u->st, ATTEMPTS);
-            }
-            given += sqlite3_column_int64(u->st, BYTES);
-        }
+    if (may_go && sqlite3_column_int64(u->st, IS_SPARED) == 0) {
+        memcpy(c->gone[c->len].id.b, id.p, id.n);
+        c->gone[c->len++].attempts = (uint32_t)sqlite3_column_int64(u->st, ATTEMPTS);
+        return bytes;
     }
-    return given;
+    if (v->skipped == 0) {
+        v->from_us = sqlite3_column_int64(u->st, ENDED) - 1;
+        v->skipped = 1;
+    }
+    v->spared_bytes += bytes;
+    return bytes;
 }
 
-/* Returns the tenant that holds the most bytes and still has runs to delete, or NULL if there is
- * none. *ret_lead is its lead in bytes over the second largest. */
-static struct share *largest(struct job_db_shares *s, int64_t *ret_lead)
-{
-    struct share *first = NULL;
-    int64_t second = 0;
-
-    for (struct share *v = s->v; v < s->v + s->len; v++) {
-        if (v->is_stuck) {
-            continue;
-        }
-        const bool is_first = first == NULL || v->bytes > first->bytes;
-        const int64_t other = !is_first ? v->bytes : first != NULL ? first->bytes : 0;
-        second = other > second ? other : second;
-        first = is_first ? v : first;
-    }
-    *ret_lead = first != NULL ? first->bytes - second : 0;
-    return first;
-}
-
-int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants, int64_t total,
-                 int64_t most, struct job_store_gone *gone, size_t limit, size_t *ret_n)
+/* Adds the victim's oldest runs to c, and moves its jobs past the rows that were read. */
+static int choose_runs(struct job_db *db, enum job_db_total_name pool, const struct victim *of,
+                       struct choice *c)
 {
     struct job_db_shares *s = db->shares[pool];
-    struct choice c = { .gone = gone, .limit = limit, .over = total - most };
-    /* A rolled-back transaction changes the tenants' byte counts in memory, but not the total in
-     * the database. Recount if the two have drifted apart. */
-    const bool is_right = s != NULL && str_eqs(tenants, s->tenants) &&
-                          s->total - total <= most / 16 && total - s->total <= most / 16;
-    int r = is_right ? 0 : count(db, pool, tenants, total);
-    int64_t lead = 0;
+    const int64_t wanted = of->bytes < c->over ? of->bytes : c->over;
+    int64_t at_us = INT64_MAX;
+    int64_t given = 0;
+    size_t rows = 0;
+
+    for (size_t i = 0; i < s->len; i++) {
+        at_us = is_victim(of, &s->v[i]) && s->v[i].passed_us < at_us ? s->v[i].passed_us : at_us;
+    }
+    struct sys_sqlite_use u = ended_after(db, pool, at_us);
+    for (size_t index; given < wanted && c->len < c->limit && sys_sqlite_row(&u); rows++) {
+        struct share *v = find_share(s, sys_sqlite_column(&u, JOB), &index);
+        at_us = sqlite3_column_int64(u.st, ENDED);
+        given += v != NULL && is_victim(of, v) && at_us > v->passed_us ? take_row(&u, v, c) : 0;
+    }
+    for (size_t i = 0; i < s->len; i++) {
+        struct share *v = &s->v[i];
+        if (!is_victim(of, v)) {
+            continue;
+        }
+        if (at_us > v->passed_us && v->skipped != 0) {
+            v->passed_us = at_us;
+            v->skipped += rows - c->len;
+        } else if (at_us > v->passed_us) { /* further runs may have ended at the same time */
+            v->passed_us = v->from_us = at_us - 1;
+        }
+        /* The job's remaining runs have pending call-backs and must stay. The other jobs do not
+         * have to make up for those bytes. */
+        if (given == 0 && c->len == 0) {
+            c->over -= count_open_bytes(v);
+            c->is_miscounted = c->is_miscounted || (v->skipped == 0 && v->bytes != 0);
+            v->is_stuck = true;
+        }
+    }
+    c->over -= given;
+    return sys_sqlite_end(&u);
+}
+
+int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants,
+                 uint64_t bytes_max, struct job_store_gone *gone, size_t limit, size_t *ret_n)
+{
+    int64_t total = 0;
+    int r = job_db_total(db, pool, &total);
+    struct victim of;
 
     *ret_n = 0;
+    if (r != 0 || bytes_max == 0 || total <= 0 || (uint64_t)total <= bytes_max || limit == 0) {
+        return r;
+    }
+    const int64_t most = (int64_t)bytes_max;
+    struct choice c = { .gone = gone, .limit = limit, .over = total - most };
+    struct job_db_shares *s = db->shares[pool];
+    /* A rolled-back transaction changes the jobs' byte counts in memory, but not the total in the
+     * database. Recount if the two have drifted apart. */
+    const bool is_right = s != NULL && str_eqs(tenants, s->list) && s->total - total <= most / 16 &&
+                          total - s->total <= most / 16;
+    r = is_right ? 0 : count_shares(db, pool, tenants, total);
     if (r != 0) {
         return r;
     }
     s = db->shares[pool];
-    AUTO_MEM struct share *before = mem_dup(s->v, s->len * sizeof s->v[0]);
-    if (before == NULL) {
-        return -ENOMEM;
-    }
+    rewind_shares(s, RESCAN_MAX);
     for (size_t i = 0; i < s->len; i++) {
-        s->v[i].bytes -= s->v[i].spared_bytes;
         c.over -= s->v[i].spared_bytes;
     }
-    for (struct share *of;
-         r == 0 && c.over > 0 && c.len < limit && (of = largest(s, &lead)) != NULL;) {
-        const size_t len = c.len;
-        struct sys_sqlite_use u = ended_after(db, pool, of->passed_us);
-        const int64_t given = choose(&u, s, of, lead < c.over ? lead + 1 : c.over, &c);
-        r = sys_sqlite_end(&u);
-        /* If no run of this tenant could be chosen, its runs have pending call-backs and must stay.
-         * The other tenants do not have to make up for those bytes. */
-        of->is_stuck = c.len == len && given == 0;
-        c.over -= of->is_stuck ? of->bytes : given;
-        of->bytes -= given;
+    while (r == 0 && c.over > 0 && c.len == 0 && find_victim(s, most, &of)) {
+        r = choose_runs(db, pool, &of, &c);
     }
-    for (size_t i = 0; i < s->len; i++) {
-        s->v[i].bytes = before[i].bytes;
-        s->v[i].is_stuck = false;
+    if (c.is_miscounted) {
+        job_db_shares_forget(db, pool);
     }
     *ret_n = c.len;
     return r;

@@ -185,13 +185,11 @@ struct job_db {
     int64_t passed_us; /* all remaining runs that ended before this time failed or are spared */
     bool has_shrunk;   /* pages were freed, so the next checkpoint shortens the file */
     bool has_deleted;  /* the write-ahead log may hold data of a run that a user has deleted */
-    /* Runs of live batches that job_db_find_oldest() skips until job_db_shares_rewind(). */
-    struct job_db_spared {
-        int64_t until_us, bytes;
-    } spared[JOB_DB_TOTALS];
+    /* Up to this time job_db_find_oldest() skips spared runs, until job_db_shares_rewind(). */
+    int64_t spared_us[JOB_DB_TOTALS];
     uint64_t excess_bytes; /* see job_store_counters */
     uint64_t dropped_keys; /* by the last job_db_trim_expired_runs() */
-    /* Bytes for each tenant (sys_db_evict.c); NULL: not counted yet. */
+    /* Bytes for each job (sys_db_evict.c); NULL: not counted yet. */
     struct job_db_shares *shares[JOB_DB_TOTALS];
 };
 
@@ -219,19 +217,19 @@ static inline void job_db_bind_id(struct sys_sqlite_use *u, const struct ulid *i
 
 /* --- sys_db_evict.c: `pool` is JOB_DB_KEPT (own runs) or JOB_DB_REPLICAS --- */
 
-/* Adds `bytes` to the stored size of own runs or of replicas (`pool`), and to the share of the
- * job's tenant in it. */
+/* Adds `bytes` to the stored size of own runs or of replicas (`pool`), and to the job's share in
+ * it. ended_us: of the run that was written; 0 for a deletion. */
 void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char *job,
-                      int64_t bytes);
-/* Lists in `gone` the runs that ended by until_us, and later ones until they add up to `over`
- * bytes. For replicas, gone[].attempts is not filled in. */
+                      int64_t ended_us, int64_t bytes);
+/* Lists in `gone` the runs that ended by until_us. For replicas, gone[].attempts is not filled in.
+ */
 int job_db_find_oldest(struct job_db *db, enum job_db_total_name pool, int64_t until_us,
-                       int64_t over, struct job_store_gone *gone, size_t limit, size_t *ret_n);
-/* Chooses ended runs whose deletion shrinks the own runs or the replicas (`pool`) from `total`
- * bytes to `most`, and lists them in `gone`. tenants: as for job_store_retain(). For replicas,
- * gone[].attempts is not filled in. */
-int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants, int64_t total,
-                 int64_t most, struct job_store_gone *gone, size_t limit, size_t *ret_n);
+                       struct job_store_gone *gone, size_t limit, size_t *ret_n);
+/* If the own runs or the replicas (`pool`) exceed bytes_max (0: no limit), lists the next runs to
+ * delete in `gone`. The caller must delete them, and calls again until none are listed. tenants: as
+ * for job_store_retain(). For replicas, gone[].attempts is not filled in. */
+int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants,
+                 uint64_t bytes_max, struct job_store_gone *gone, size_t limit, size_t *ret_n);
 /* Makes the next eviction reconsider the runs that could not be deleted earlier. */
 void job_db_shares_rewind(struct job_db *db);
 void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool);

@@ -240,7 +240,6 @@ int job_db_delete_job(struct job_db *db, struct str name)
 enum { REST_MANY = 1000 };
 
 struct old {
-    int64_t over;   /* bytes above the limit; the oldest runs are deleted, whatever their state */
     int64_t cutoff; /* runs that ended before this time are deleted, unless they failed */
     int64_t failed; /* the cutoff for failed runs; never later than `cutoff` */
 };
@@ -271,7 +270,7 @@ static int find_old(struct job_db *db, const struct old *o, struct job_store_gon
 {
     int64_t from = o->failed > db->passed_us ? o->failed : db->passed_us;
 
-    int r = job_db_find_oldest(db, JOB_DB_KEPT, o->failed, o->over, gone, limit, ret_n);
+    int r = job_db_find_oldest(db, JOB_DB_KEPT, o->failed, gone, limit, ret_n);
     *ret_more = *ret_n != 0;
     if (r != 0 || *ret_n != 0 || from >= o->cutoff) {
         return r;
@@ -389,23 +388,23 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
     struct old old = { .cutoff = before(now_us, keep->age_ms) };
     int64_t kept = 0;
     size_t n = 0;
+    size_t found = 0;
     size_t copies = 0;
     bool more = false;
 
     old.failed = keep->failed_ms > keep->age_ms ? before(now_us, keep->failed_ms) : old.cutoff;
-    int r = job_db_total(db, JOB_DB_KEPT, &kept);
-    const bool is_over = keep->bytes != 0 && kept > 0 && keep->bytes < (uint64_t)kept;
-    old.over = is_over && tenants.n == 0 ? kept - (int64_t)keep->bytes : 0;
-    r = r != 0 ? r : find_old(db, &old, gone, limit, &n, &more);
-    const bool applies_limit = n == 0 || !is_over || tenants.n == 0;
-    if (r == 0 && n == 0 && is_over && tenants.n != 0) {
-        r = job_db_evict(db, JOB_DB_KEPT, tenants, kept, (int64_t)keep->bytes, gone, limit, &n);
-    }
-    r = r != 0 ? r : delete_runs(db, gone, n, now_us);
-    if (r == 0 && applies_limit && n < limit) {
+    int r = find_old(db, &old, gone, limit, &found, &more);
+    do {
+        r = r != 0 ? r : delete_runs(db, gone + n, found, now_us);
+        n += found;
+        r = r != 0
+                ? r
+                : job_db_evict(db, JOB_DB_KEPT, tenants, keep->bytes, gone + n, limit - n, &found);
+    } while (r == 0 && found != 0);
+    if (r == 0 && n < limit) {
         r = job_db_total(db, JOB_DB_KEPT, &kept);
-        db->excess_bytes =
-            is_over && kept > (int64_t)keep->bytes ? (uint64_t)kept - keep->bytes : 0;
+        const bool is_over = keep->bytes != 0 && kept > 0 && keep->bytes < (uint64_t)kept;
+        db->excess_bytes = is_over ? (uint64_t)kept - keep->bytes : 0;
     }
     r = r != 0 ? r
                : job_db_retain_replicas(db, now_us, old.cutoff, keep->bytes, tenants, gone + n,

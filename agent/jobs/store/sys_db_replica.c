@@ -41,7 +41,7 @@ static int replica_delete(struct job_db *db, const struct run *have)
     job_db_bind_id(&u, &have->id);
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_bytes(db, JOB_DB_REPLICAS, have->job, -bytes_of(have));
+        job_db_add_bytes(db, JOB_DB_REPLICAS, have->job, 0, -bytes_of(have));
     }
     r = r != 0 ? r : job_db_forget_large_files(db, &have->id);
     return r != 0 ? r : index_row_delete(db, have);
@@ -77,7 +77,7 @@ static int replica_add(struct job_db *db, const struct job_replica *v, struct st
     sys_sqlite_bind_i64(&u, job_db_outbox_level(&v->run));
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_bytes(db, JOB_DB_REPLICAS, v->run.job, bytes_of(&v->run));
+        job_db_add_bytes(db, JOB_DB_REPLICAS, v->run.job, v->run.ended_us, bytes_of(&v->run));
     }
     r = r != 0 ? r : job_db_put_step(db, &v->run);
     return r != 0 ? r : job_db_index_row_put(db, run_owner(&v->run), &v->run);
@@ -98,7 +98,8 @@ static int replica_put(struct job_db *db, const struct run *have, const struct j
     job_db_bind_id(&u, &v->run.id);
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_bytes(db, JOB_DB_REPLICAS, v->run.job, bytes_of(&v->run) - bytes_of(have));
+        job_db_add_bytes(db, JOB_DB_REPLICAS, v->run.job, v->run.ended_us,
+                         bytes_of(&v->run) - bytes_of(have));
         r = index_row_delete(db, have);
     }
     return r != 0 ? r : job_db_index_row_put(db, run_owner(&v->run), &v->run);
@@ -448,21 +449,10 @@ int job_db_claim(struct job_db *db, struct str key, struct job_claim *c)
 
 /* ---- retention ---- */
 
-int job_db_retain_replicas(struct job_db *db, int64_t now_us, int64_t cutoff_us, uint64_t bytes,
-                           struct str tenants, struct job_store_gone *gone, size_t limit,
-                           size_t *ret_n)
+static int expire_replicas(struct job_db *db, struct job_store_gone *gone, size_t n, int64_t now_us)
 {
-    int64_t kept = 0;
-    size_t n = 0;
-    int r = job_db_total(db, JOB_DB_REPLICAS, &kept);
-    int64_t over = bytes != 0 && kept > 0 && bytes < (uint64_t)kept ? kept - (int64_t)bytes : 0;
+    int r = 0;
 
-    r = r != 0 ? r
-               : job_db_find_oldest(db, JOB_DB_REPLICAS, cutoff_us, tenants.n == 0 ? over : 0, gone,
-                                    limit, &n);
-    if (r == 0 && n == 0 && over > 0 && tenants.n != 0) {
-        r = job_db_evict(db, JOB_DB_REPLICAS, tenants, kept, (int64_t)bytes, gone, limit, &n);
-    }
     for (size_t i = 0; r == 0 && i < n; i++) {
         struct run have;
         r = job_db_read_one(db, JOB_ST_REPLICA_GET, &gone[i].id, &have);
@@ -470,6 +460,23 @@ int job_db_retain_replicas(struct job_db *db, int64_t now_us, int64_t cutoff_us,
         r = r == 0 ? job_db_note_expired_run(db, JOB_ST_REPLICA_GET, &have.id, now_us) : r;
         r = r == 0 ? replica_delete(db, &have) : r;
     }
-    *ret_n = n;
+    return r;
+}
+
+int job_db_retain_replicas(struct job_db *db, int64_t now_us, int64_t cutoff_us, uint64_t bytes,
+                           struct str tenants, struct job_store_gone *gone, size_t limit,
+                           size_t *ret_n)
+{
+    size_t len = 0;
+    size_t n = 0;
+    int r = job_db_find_oldest(db, JOB_DB_REPLICAS, cutoff_us, gone, limit, &n);
+
+    do {
+        r = r != 0 ? r : expire_replicas(db, gone + len, n, now_us);
+        len += n;
+        r = r != 0 ? r
+                   : job_db_evict(db, JOB_DB_REPLICAS, tenants, bytes, gone + len, limit - len, &n);
+    } while (r == 0 && n != 0);
+    *ret_n = len;
     return r;
 }

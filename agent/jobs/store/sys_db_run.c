@@ -174,7 +174,7 @@ int job_db_accept(struct job_db *db, const struct run *run, struct str spec, str
                : job_db_count(db, run->job, run->revision, (enum run_state)run->state,
                               run_is_batch(run), 1, run->created_us);
     if (r == 0) {
-        job_db_add_bytes(db, JOB_DB_KEPT, run->job, kept_bytes(run));
+        job_db_add_bytes(db, JOB_DB_KEPT, run->job, run->ended_us, kept_bytes(run));
     }
     return r != 0 || key.n == 0 ? r : key_put(db, run, key);
 }
@@ -246,7 +246,7 @@ static int replace_run(struct job_db *db, const struct head *h, const struct run
                    : job_db_count(db, h->job, h->revision, (enum run_state)run->state,
                                   run_is_batch(run), 1, h->created_us);
     }
-    job_db_add_bytes(db, JOB_DB_KEPT, run->job, kept_bytes(run) - h->bytes);
+    job_db_add_bytes(db, JOB_DB_KEPT, run->job, run->ended_us, kept_bytes(run) - h->bytes);
     r = r != 0 || former == NULL ? r : attempt_put(db, former);
     r = r != 0 ? r : job_db_index_row_put(db, JOB_DB_OWN, run);
     return r != 0                       ? r
@@ -313,7 +313,7 @@ int job_db_delete_run(struct job_db *db, const struct ulid *id)
     r = r != 0 ? r : job_db_index_row_is_batch(db, id, &is_batch);
     r = r != 0 ? r : job_db_count(db, h.job, h.revision, h.state, is_batch, -1, 0);
     if (r == 0) {
-        job_db_add_bytes(db, JOB_DB_KEPT, h.job, -h.bytes);
+        job_db_add_bytes(db, JOB_DB_KEPT, h.job, 0, -h.bytes);
     }
     r = r != 0 ? r : job_db_index_row_delete(db, JOB_DB_OWN, id);
     for (size_t i = 0; r == 0 && i < ARRAY_LEN(deletes); i++) {

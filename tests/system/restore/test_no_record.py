@@ -28,11 +28,10 @@ def await_deletion(nodes, run):
 
 
 def push_out(nodes, run):
-    """Large runs of another job make retention by size delete the run."""
-    put_job(nodes[0], "large", shell("true"))
+    """Large runs of the same job make retention by size delete the run."""
     for node in nodes:
         for _ in range(3):
-            node.wait_run(trigger(node, "large", os.urandom(1_000_000)))
+            node.wait_run(trigger(node, "charge", os.urandom(1_000_000)))
     await_deletion(nodes, run)
 
 
