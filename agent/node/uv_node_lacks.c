@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "agent/triggers/options.h"
 #include "agent/triggers/uv_draft.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -170,6 +171,20 @@ static void check_schedules(struct query *q, const struct job *job, const struct
     }
 }
 
+static void check_hooks(struct query *q, const struct job *job, const struct trigger_set *set)
+{
+    for (size_t i = 0; set != NULL && i < set->hooks_len; i++) {
+        const struct trigger *hook = &set->hooks[i].common;
+        if (job->worker.speaks == JOB_SPEAKS_HTTP && trigger_is_function_url(hook)) {
+            lack(q,
+                 "hook '%s' is a function URL, so the \"http\" worker gets a POST with Lambda's "
+                 "event, not the caller's method and path. Remove \"format\" to get the caller's "
+                 "body, or use a \"lambda\" worker",
+                 hook->name);
+        }
+    }
+}
+
 static void check_sensors(struct query *q, const struct trigger_set *set)
 {
     for (size_t i = 0; set != NULL && i < set->sensors_len; i++) {
@@ -291,6 +306,7 @@ static void check_all(struct query *q, const struct job *job,
     check_secrets(q, job, set);
     check_jobs(q, set, deploy);
     check_schedules(q, job, set);
+    check_hooks(q, job, set);
     check_sensors(q, set);
     check_nodes(q, job);
     if (deploy->pushes_image) {

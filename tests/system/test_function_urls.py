@@ -60,6 +60,23 @@ def test_a_signed_hook_looks_like_none_with_every_method(node):
     assert runs_of(node, "hidden") == []
 
 
+def test_a_redirect_to_a_path_stays_at_the_hook(node):
+    url = serve(node, "moved", "sed 's/.*to=\\([^\"]*\\).*/\\1/; "
+                """s/.*/{"statusCode": 302, "headers": {"location": "&"}}/'""")
+    for to in "/", "/login?next=/a":
+        assert node.http("GET", f"{url}/a?to={to}").headers["Location"] == url + to
+    for to in "next", "//a.example/b", "https://a.example/b", url + "/b", "/v1/hooks/other/in":
+        assert node.http("GET", f"{url}/a?to={to}").headers["Location"] == to
+
+
+def test_apply_warns_of_a_function_url_for_a_web_server(node):
+    for worker, form, count in ("http", "function_url", 1), ("http", "body", 0), \
+            ("lambda", "function_url", 0):
+        serve(node, "express", fields={"worker": worker}, format=form)
+        p = node.cli("apply", "-f", "-", stdin=node.http("GET", "/v1/jobs/express").body)
+        assert p.stderr.count(b"hook 'in' is a function URL") == count
+
+
 def test_the_path_arrives_as_it_was_sent(node):
     url = serve(node, "paths")
     for path in "/", "/a/", "//a//b", "/https%3A%2F%2Fa", "/" + "x" * 4000:

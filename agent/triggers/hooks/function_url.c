@@ -417,9 +417,17 @@ static bool is_valid_header_value(struct str value)
     return is;
 }
 
+/* Whether a Location is a path of the handler's own, which begins below its hook. A handler may
+ * also name a hook's whole path, or another host by "//". */
+static bool is_handler_path(struct str location)
+{
+    return str_starts(location, "/") && !str_starts(location, "//") &&
+           !str_starts(location, "/v1/hooks/");
+}
+
 /* Adds a response header, unless a handler may not set it. v is a string, a number or a boolean. */
 static int add_response_header(struct trigger_url_response *r, struct str name,
-                               const struct json *v, struct str cookie_path, struct err *e)
+                               const struct json *v, struct str hook_path, struct err *e)
 {
     const struct str left_out =
         STR("connection content-length date keep-alive proxy-* server te trailer "
@@ -444,11 +452,14 @@ static int add_response_header(struct trigger_url_response *r, struct str name,
     if (v->type == JSON_NULL || str_matches(lowercase_text(name, &low), left_out)) {
         return buf_error(&low);
     }
-    (void)buf_addf(&r->headers, "%.*s%c%.*s", STR_ARG(name), '\0', STR_ARG(value));
+    const struct str prefix =
+        str_ieqs(name, "Location") && is_handler_path(value) ? hook_path : STR("");
+    (void)buf_addf(&r->headers, "%.*s%c%.*s%.*s", STR_ARG(name), '\0', STR_ARG(prefix),
+                   STR_ARG(value));
     /* Append this hook's path to a cookie. Browsers obey the last Path attribute, so they never
      * send the cookie to other hooks. */
     if (str_ieqs(name, "Set-Cookie")) {
-        (void)buf_addf(&r->headers, "; Path=%.*s", STR_ARG(cookie_path));
+        (void)buf_addf(&r->headers, "; Path=%.*s", STR_ARG(hook_path));
     }
     return buf_addc(&r->headers, '\0') == -ENOBUFS
                ? err_say(e, -EINVAL, "the headers have over %d bytes", TRIGGER_URL_HEADERS_MAX)
@@ -457,7 +468,7 @@ static int add_response_header(struct trigger_url_response *r, struct str name,
 
 /* Reads a result's statusCode, headers and cookies. A header's value may be a list, as in streamed
  * responses from Rust handlers. */
-static int read_status_and_headers(const struct json *o, struct str cookie_path,
+static int read_status_and_headers(const struct json *o, struct str hook_path,
                                    struct trigger_url_response *r, struct err *e)
 {
     const struct json *status = json_given(o, "statusCode");
@@ -481,11 +492,11 @@ static int read_status_and_headers(const struct json *o, struct str cookie_path,
         const bool is_list = m->type == JSON_ARRAY;
         for (const struct json *v = is_list ? m->child : m; rc == 0 && v != NULL;
              v = is_list ? v->next : NULL) {
-            rc = add_response_header(r, m->key, v, cookie_path, e);
+            rc = add_response_header(r, m->key, v, hook_path, e);
         }
     }
     for (const struct json *v = json_first(o, "cookies"); rc == 0 && v != NULL; v = v->next) {
-        rc = add_response_header(r, STR("Set-Cookie"), v, cookie_path, e);
+        rc = add_response_header(r, STR("Set-Cookie"), v, hook_path, e);
     }
     return rc;
 }
@@ -499,7 +510,7 @@ void trigger_url_response_release(struct trigger_url_response *r)
 /* Converts a handler's result to a response. A handler that streams writes status and headers as
  * JSON, then eight NULs, then the body's bytes. Any other result without statusCode is the body
  * itself. */
-int trigger_url_build_response(struct str result, struct str cookie_path,
+int trigger_url_build_response(struct str result, struct str hook_path,
                                struct trigger_url_response *ret, struct err *e)
 {
     static const char gap[8] = { 0 };
@@ -517,12 +528,12 @@ int trigger_url_build_response(struct str result, struct str cookie_path,
     }
     const struct json *o = parsed == 0 ? json_root(doc) : NULL;
     if (o != NULL && o->type == JSON_OBJECT && found != NULL) {
-        const int rc = read_status_and_headers(o, cookie_path, ret, e);
+        const int rc = read_status_and_headers(o, hook_path, ret, e);
         return rc != 0 ? rc
                        : buf_addstr(&ret->body, str_slice(result, head_len + sizeof gap, SIZE_MAX));
     }
     if (json_given(o, "statusCode") != NULL) {
-        const int rc = read_status_and_headers(o, cookie_path, ret, e);
+        const int rc = read_status_and_headers(o, hook_path, ret, e);
         return rc != 0 ? rc : body_read(o, &ret->body, e);
     }
     if (o != NULL && found == NULL) {
