@@ -4,6 +4,7 @@
  * A node writes the row when it knows a later end than the row has, unless both are successes. No
  * row counts as a success, so a job that never fails causes no write. Each node compares again
  * when the row changes (uv_node_success.c), so the latest end wins even if two nodes write at once.
+ * A success for another past time of a schedule, as in a backfill, does not replace a failure.
  * The row of a success has the failure before it as "former".
  * The rows are TABLE_FIRED rows, so they are deleted with their job.
  */
@@ -23,6 +24,9 @@ struct node_end node_end_from_run(const struct run *run)
 {
     struct node_end end = { .ended_us = run->ended_us };
 
+    if (run->trigger == RUN_TRIGGER_SCHEDULE || run->trigger == RUN_TRIGGER_AFTER) {
+        end.planned_us = run->scheduled_us;
+    }
     if (run->state == RUN_SUCCEEDED) {
         return end;
     }
@@ -58,6 +62,15 @@ bool node_end_supersedes(const struct node_end *end, const struct node_end *othe
            (end->ended_us == other->ended_us && is_failure(end) && !is_failure(other));
 }
 
+/* Whether `end` is a success that leaves the work of `failure` undone: it is for another planned
+ * time, which had already passed at that failure. */
+static bool leaves_failure_open(const struct node_end *end, const struct node_end *failure)
+{
+    return !is_failure(end) && failure->planned_us != 0 && end->planned_us != 0 &&
+           end->planned_us != failure->planned_us && end->planned_us < failure->ended_us &&
+           failure->ended_us <= end->ended_us; /* or else the failure's clock was wrong */
+}
+
 struct str node_end_parse_key(struct str key)
 {
     const struct str job = str_slice(key, 0, key.n - (sizeof SUFFIX - 1));
@@ -73,6 +86,7 @@ static struct node_end parse_row(struct str value, bool is_former)
     if (json_parse(value.p, value.n, NULL, &doc, NULL) == 0) {
         const struct json *v = is_former ? json_get(json_root(doc), "former") : json_root(doc);
         (void)json_int(json_get(v, "ended_us"), &end.ended_us);
+        (void)json_int(json_get(v, "planned_us"), &end.planned_us);
         (void)str_copy(end.run, sizeof end.run, str_of(json_text(v, "run")));
         (void)str_copy(end.how, sizeof end.how, str_of(json_text(v, "how")));
     }
@@ -82,6 +96,9 @@ static struct node_end parse_row(struct str value, bool is_former)
 static void write_end(struct json_w *w, const struct node_end *end)
 {
     json_kv_int(w, "ended_us", end->ended_us);
+    if (is_failure(end) && end->planned_us != 0) {
+        json_kv_int(w, "planned_us", end->planned_us);
+    }
     json_kv_cstr(w, "run", end->run);
     json_kv_cstr(w, "how", end->how);
 }
@@ -105,7 +122,7 @@ bool node_end_publish(struct node *n, const char *job, const struct node_end *en
         published = parse_row(row.value, false);
     }
     if ((!is_failure(end) && !is_failure(&published)) || !node_end_supersedes(end, &published) ||
-        !is_registered(n, str_of(job))) {
+        leaves_failure_open(end, &published) || !is_registered(n, str_of(job))) {
         return false;
     }
     json_w_begin(&w, &value);

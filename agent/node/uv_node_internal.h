@@ -75,6 +75,7 @@ void node_import_start(struct node *n, void (*done)(void *node));
 
 struct node_end {
     int64_t ended_us;
+    int64_t planned_us;      /* the time of a schedule that the run was for; 0: none */
     char run[ULID_TEXT_CAP]; /* the failed run; "" for a success */
     char how[36];            /* "failed with exit 3" */
     bool is_new;             /* it has just happened, so it supersedes an end in the future */

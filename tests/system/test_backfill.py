@@ -8,6 +8,7 @@ import pytest
 
 from conftest import AGENT
 from data_jobs import finish
+from test_problems import await_subjects, list_problems
 from test_triggers import ended_runs, put, runs_of
 
 SHOW = "echo $AGENT_SCHEDULED_AT; cat"
@@ -46,6 +47,33 @@ def test_the_planned_time_reaches_the_run_and_its_repeats(node):
         run = node.cli("retry", "--new", "-q", *options, run).stdout.decode().strip()
         assert finish(node, run)["said"] == said + "input"
     assert node.cli("debug", run, "--", "sh", "-c", SHOW).stdout.decode() == said
+
+
+@pytest.mark.parametrize("cron, zone, options, date", [
+    ("0 0 * * *", "Europe/Berlin", "--at 2025-12-01T00:00", "2025-11-30"),
+    ("0 0 * * *", "Europe/Berlin", "--from 2025-12-01 --to 2025-12-02", "2025-11-30"),
+    ("0 22 * * *", "America/New_York", "--from 2025-12-01 --to 2025-12-02", "2025-12-03"),
+    ("0 5 * * *", "Europe/Berlin", "--from 2025-12-01 --to 2025-12-02", None),
+    ("0 0 * * *", "Europe/Berlin", "--at 2025-11-30T23:00:00Z", None)])
+def test_a_date_that_differs_in_utc_gives_a_warning(node, cron, zone, options, date):
+    put_schedule(node, {"cron": cron, "time_zone": zone})
+    said = node.cli("trigger", "fire", "past/s", *options.split()).stderr.decode()
+    assert re.findall(r"has the date (\S+) in AGENT_SCHEDULED_AT", said) == [date] * bool(date)
+
+
+def test_a_failed_day_stays_a_problem_when_other_days_succeed(node):
+    def run_day(code, *options):
+        node.wait_run(fire(node, *options, "-d", code)[0])
+    put(node, "past", "exit $(cat)", retries={"max": 0},
+        triggers={"schedules": [{"name": "s", "cron": "0 5 1 * *"}]})
+    for repair in ("--at", "2025-02-01T05:00"), ():  # the same day, or a run for the present
+        run_day("3", "--at", "2025-02-01T05:00")
+        await_subjects([node], "job_failed", "past")
+        run_day("0", "--at", "2025-03-01T05:00")
+        run_day("0", "--at", "2025-01-01T05:00")
+        assert set(list_problems(node, "job_failed")) == {"past"}
+        run_day("0", *repair)
+        await_subjects([node], "job_failed")
 
 
 def test_a_time_that_could_not_start_can_be_repeated(make_node, image_tar):

@@ -183,6 +183,36 @@ static int call_backfill(struct cli_ctx *ctx, const char *at, struct str payload
                : rc;
 }
 
+/* Warns if the planned time of the run that was fired for `at` lies, in UTC, on a day that the user
+ * has not named. A program that takes its date from that time would work on the wrong day. */
+static void warn_of_other_date(struct cli_ctx *ctx, const char *at, struct str run)
+{
+    enum { DATE_LEN = 10 };
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    const bool is_range = !cli_args_has(&ctx->args, "at");
+    const struct str first = str_of(is_range ? cli_args_value(&ctx->args, "from") : at);
+    const struct str last = str_of(is_range ? cli_args_value(&ctx->args, "to") : at);
+    struct str date = str_of(at); /* the times of a range are in UTC already */
+    struct err e;
+
+    cli_target(&target, "/v1/runs/", run, "");
+    if (!is_range && cli_get(ctx, buf_cstr(&target), &doc, &e) == 0) {
+        date = cli_json_str(json_root(doc), "scheduled_at");
+    }
+    date = str_slice(date, 0, DATE_LEN);
+    if (date.n == DATE_LEN && str_is_printable(date) &&
+        (str_cmp(date, str_slice(first, 0, DATE_LEN)) < 0 ||
+         str_cmp(date, str_slice(last, 0, DATE_LEN)) > 0)) {
+        (void)cli_fail(
+            0,
+            "warning: this run has the date %.*s in AGENT_SCHEDULED_AT, which is in UTC: "
+            "let the program convert that time to the schedule's zone before it takes "
+            "the date",
+            STR_ARG(date));
+    }
+}
+
 /* Fires the schedule for one time, and prints the run at once. */
 static int fire_time(struct cli_ctx *ctx, const char *at, struct str payload, struct err *e)
 {
@@ -199,6 +229,7 @@ static int fire_time(struct cli_ctx *ctx, const char *at, struct str payload, st
         (void)buf_addc(&ctx->out, '\n');
     }
     (void)cli_print(ctx, CLI_EXIT_OK);
+    warn_of_other_date(ctx, at, cli_json_str(json_root(doc), "id"));
     return 0;
 }
 
