@@ -2,6 +2,7 @@
 import contextlib
 import io
 import json
+import re
 import sqlite3
 import tarfile
 
@@ -63,6 +64,16 @@ def test_a_batch_becomes_a_list_and_a_tar_file(node):
         "00002/d": "", "00002/d/b": bytes(200001)}
     bad = start_map(node, "echo 1,2", "echo 3")
     assert_no_input(newest(node, "list", 2), bad["first_run"], "not one JSON value", "byte 2")
+
+
+def test_the_advice_after_a_stray_print_works(node):
+    put(node, "noisy", "echo working; echo 1")
+    follow(node, "reader", job="noisy", payload="json")
+    said = node.cli("submit", "--wait", "--pipeline", "noisy", check=False).stderr.decode()
+    assert "print anything else to stderr" in said and "retry --pipeline" not in said
+    put(node, "noisy", "echo working >&2; echo 1")
+    node.cli(*re.search(r"'agent (retry [^']*)'", said)[1].split())
+    assert read(node, newest(node, "reader", 2)).strip() == b"1"
 
 
 def test_a_join_gets_each_job_by_name(node):

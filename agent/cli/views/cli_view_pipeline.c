@@ -163,6 +163,25 @@ static void add_command(struct buf *out, const char *words, const struct json *o
     (void)buf_addf(out, "' %s\n", does);
 }
 
+/* Says what to do about a step whose input was not JSON. A retry of the pipeline would read the
+ * same output again. */
+static void advise_on_input(struct buf *out, const struct json *pipeline, struct str detail)
+{
+    if (str_contains(detail, "not one JSON value")) {
+        (void)buf_adds(out, "a step's output is all that it writes to stdout: let that job print "
+                            "anything else to stderr\n");
+    }
+    JSON_EACH (step, cli_json_list(pipeline, "steps")) {
+        const struct json *run = get_current_run(step);
+        if (json_text(run, "id")[0] != '\0' && str_contains(detail, json_text(run, "id"))) {
+            add_command(out, "retry --new --current", run,
+                        "repeats that run once its job is fixed, and then the steps after it");
+            return;
+        }
+    }
+    (void)buf_adds(out, "fix the job that gave that input, and submit the pipeline again\n");
+}
+
 void cli_pipeline_advise(struct buf *out, const struct json *pipeline)
 {
     const struct json *failure = cli_pipeline_find_failure(pipeline);
@@ -185,6 +204,9 @@ void cli_pipeline_advise(struct buf *out, const struct json *pipeline)
     }
     if (!cli_run_ended(pipeline)) {
         add_command(out, "wait --pipeline", pipeline, "waits for the end");
+    } else if (str_eqs(cli_json_str(failure, "reason"), "input") &&
+               str_contains(cli_json_str(failure, "detail"), "JSON")) {
+        advise_on_input(out, pipeline, cli_json_str(failure, "detail"));
     } else if (!str_eqs(cli_json_str(pipeline, "state"), "succeeded")) {
         add_command(out, "retry --pipeline", pipeline, "runs what did not succeed");
     }
