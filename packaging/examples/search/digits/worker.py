@@ -1,0 +1,5 @@
+"""The job's program. It executes what an Executor sends."""
+import agentjobs
+
+if __name__ == "__main__":
+    agentjobs.serve(pickles=True)
