@@ -562,6 +562,26 @@ TEST(a_jobs_bulk_evicts_no_other_jobs_runs)
     }
 }
 
+TEST(a_tenant_gains_no_room_by_having_many_jobs)
+{
+    struct fixture *f = make();
+    struct ulid others[4];
+    char job[16];
+
+    for (size_t i = 0; i < ARRAY_LEN(others); i++) {
+        others[i] = add_ended_run(f, "blue-large", T0 + 1);
+    }
+    for (int i = 0; i < 12; i++) {
+        (void)snprintf(job, sizeof job, "red-%d", i);
+        (void)add_ended_run(f, job, T0 + 100 + i);
+    }
+    assert_int_equal(evict_down_to(f, 9, "blue-,red-,"), 7);
+    for (size_t i = 0; i < ARRAY_LEN(others); i++) {
+        assert_int_equal(get(f, others[i]), 0);
+    }
+    unmake(f);
+}
+
 TEST(among_small_jobs_the_oldest_runs_go)
 {
     struct fixture *f = make();
