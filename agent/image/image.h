@@ -121,7 +121,8 @@ struct image_descriptor {
     bool has_platform;
     bool has_artifact_type;
     bool has_urls;
-    char *ref_name; /* org.opencontainers.image.ref.name, or containerd's name; or NULL */
+    bool is_referrer; /* in Docker's index.json: a signature or attestation of another entry */
+    char *ref_name;   /* org.opencontainers.image.ref.name, or containerd's name; or NULL */
 };
 
 struct image_manifest {

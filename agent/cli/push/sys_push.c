@@ -273,35 +273,77 @@ static int which(const struct image_manifest *index, struct err *e)
                    index->entries_len, buf_cstr(&names));
 }
 
-/* Finds the index entry that REPOSITORY:TAG means, by its full name or by its tag. Returns NULL if
- * none matches. */
-static const struct image_descriptor *choose(const struct push *p,
-                                             const struct image_manifest *index)
+/* How well a name in the archive fits the name that the user gave. */
+enum fit { FIT_NONE, FIT_WITHOUT_REGISTRY, FIT_EXACT };
+
+/* Docker puts the registry before each name that it saves, and users leave it out. */
+static enum fit compare_names(const char *saved, const struct image_ref *wanted)
 {
-    if (index->entries_len == 1) {
-        return &index->entries[0];
+    struct image_ref ref;
+
+    if (saved == NULL) {
+        return FIT_NONE;
     }
+    if (strcmp(saved, wanted->tag) == 0) {
+        return FIT_EXACT;
+    }
+    if (image_ref_parse(str_of(saved), &ref, NULL) != 0 || strcmp(ref.tag, wanted->tag) != 0) {
+        return FIT_NONE;
+    }
+    if (strcmp(ref.repository, wanted->repository) == 0) {
+        return FIT_EXACT;
+    }
+    return str_eq(cli_image_strip(str_of(ref.repository)),
+                  cli_image_strip(str_of(wanted->repository)))
+               ? FIT_WITHOUT_REGISTRY
+               : FIT_NONE;
+}
+
+/* Finds the entry whose name fits `wanted` best; with NULL all fit alike. Returns NULL if different
+ * images fit equally well. So an archive of one image needs no fitting name. */
+static const struct image_descriptor *choose_entry(const struct image_manifest *index,
+                                                   const struct image_ref *wanted)
+{
+    const struct image_descriptor *chosen = NULL;
+    enum fit best = FIT_NONE;
+    bool is_ambiguous = false;
+
     for (size_t i = 0; i < index->entries_len; i++) {
-        const char *name = index->entries[i].ref_name;
-        struct image_ref ref;
-        if (name != NULL && (strcmp(name, p->to.ref.tag) == 0 ||
-                             (image_ref_parse(str_of(name), &ref, NULL) == 0 &&
-                              strcmp(ref.repository, p->to.ref.repository) == 0 &&
-                              strcmp(ref.tag, p->to.ref.tag) == 0))) {
-            return &index->entries[i];
+        const struct image_descriptor *d = &index->entries[i];
+        const enum fit fit = wanted != NULL ? compare_names(d->ref_name, wanted) : FIT_NONE;
+        if (chosen == NULL || fit > best) {
+            chosen = d;
+            best = fit;
+            is_ambiguous = false;
+        } else if (fit == best && fit != FIT_EXACT && !digest_eq(&d->digest, &chosen->digest)) {
+            is_ambiguous = true;
         }
     }
-    return NULL;
+    return is_ambiguous ? NULL : chosen;
+}
+
+static void drop_referrers(struct image_manifest *index)
+{
+    size_t kept = 0;
+
+    for (size_t i = 0; i < index->entries_len; i++) {
+        if (index->entries[i].is_referrer) {
+            mem_free(index->entries[i].ref_name);
+        } else {
+            index->entries[kept++] = index->entries[i];
+        }
+    }
+    index->entries_len = kept;
 }
 
 static int push_index(struct push *p, const struct image_manifest *index, const char *name,
                       struct err *e)
 {
     if (name != NULL) {
-        const struct image_descriptor *d = choose(p, index);
+        const struct image_descriptor *d = choose_entry(index, &p->to.ref);
         return d != NULL ? push_entry(p, d, e) : which(index, e);
     }
-    if (index->entries_len > 1 && !cli_args_has(&p->to.ctx->args, "all")) {
+    if (choose_entry(index, NULL) == NULL && !cli_args_has(&p->to.ctx->args, "all")) {
         return which(index, e);
     }
     int rc = 0;
@@ -338,6 +380,7 @@ static int push_layout(struct push *p, const char *name, struct err *e)
     if (rc != 0) {
         return rc;
     }
+    drop_referrers(&index);
     if (!index.index || index.entries == NULL || index.entries_len == 0) {
         rc = err_say(e, -EINVAL, "index.json names no image");
     } else {
@@ -434,6 +477,27 @@ static int push_saved_one(struct push *p, const struct image_saved *image, struc
     return rc == 0 ? push_made(p, &config, layers, image->layers.n, e) : rc;
 }
 
+/* choose_entry() for the older format, which lists each image once, with all its names. */
+static const struct image_saved *choose_saved(const struct image_saved_list *list,
+                                              const struct image_ref *wanted)
+{
+    const struct image_saved *chosen = list->n == 1 ? &list->v[0] : NULL;
+    enum fit best = FIT_NONE;
+
+    for (size_t i = 0; i < list->n; i++) {
+        for (size_t t = 0; t < list->v[i].tags.n; t++) {
+            const enum fit fit = compare_names(list->v[i].tags.v[t], wanted);
+            if (fit > best) {
+                chosen = &list->v[i];
+                best = fit;
+            } else if (fit == best && fit == FIT_WITHOUT_REGISTRY && chosen != &list->v[i]) {
+                chosen = NULL;
+            }
+        }
+    }
+    return chosen;
+}
+
 static int push_saved_list(struct push *p, const struct image_saved_list *list, const char *name,
                            struct err *e)
 {
@@ -441,23 +505,18 @@ static int push_saved_list(struct push *p, const struct image_saved_list *list, 
     if (list->n == 0) {
         return err_say(e, -EINVAL, "manifest.json names no image");
     }
-    if (name != NULL && list->n == 1) {
-        return push_saved_one(p, &list->v[0], e);
+    const struct image_saved *chosen = name != NULL ? choose_saved(list, &p->to.ref) : NULL;
+    if (chosen != NULL) {
+        return push_saved_one(p, chosen, e);
     }
+    const bool takes_all = name == NULL && (all || list->n == 1);
     bool found = false;
     int rc = 0;
-    for (size_t i = 0; i < list->n && rc == 0; i++) {
+    for (size_t i = 0; takes_all && i < list->n && rc == 0; i++) {
         for (size_t t = 0; t < list->v[i].tags.n && rc == 0; t++) {
-            struct image_ref ref;
-            rc = image_ref_parse(cli_image_strip(str_of(list->v[i].tags.v[t])), &ref, e);
-            bool meant = name == NULL ? all || list->n == 1
-                                      : strcmp(ref.repository, p->to.ref.repository) == 0 &&
-                                            strcmp(ref.tag, p->to.ref.tag) == 0;
-            if (rc == 0 && meant) {
-                found = true;
-                p->to.ref = ref;
-                rc = push_saved_one(p, &list->v[i], e);
-            }
+            found = true;
+            rc = image_ref_parse(cli_image_strip(str_of(list->v[i].tags.v[t])), &p->to.ref, e);
+            rc = rc != 0 ? rc : push_saved_one(p, &list->v[i], e);
         }
     }
     if (rc == 0 && !found) {

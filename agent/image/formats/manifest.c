@@ -87,6 +87,8 @@ static int take_descriptor(const struct json *v, struct image_descriptor *d, str
     const struct json *urls = json_given(v, "urls");
     d->has_urls = urls != NULL && urls->type == JSON_ARRAY && urls->count > 0;
     d->has_artifact_type = json_given(v, "artifactType") != NULL;
+    d->is_referrer =
+        json_get(json_given(v, "annotations"), "io.containerd.manifest.subject") != NULL;
     r = take_string(v, "mediaType", d->media_type, sizeof(d->media_type), e);
     if (r == 0) {
         r = take_platform(v, d, e);
