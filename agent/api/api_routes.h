@@ -100,6 +100,7 @@
           MERGE(SUMS, "cancelled"), .wait_ms = 60000) \
     ROUTE("POST", "/v1/jobs/{job}/check", api_job_check, TOKEN_APPLY, JOB, NAMED) \
     ROUTE("POST", "/v1/jobs/{job}/preview", api_job_preview, TOKEN_APPLY, JOB, NAMED) \
+    ROUTE("POST", "/v1/jobs/{job}/refresh", api_job_refresh, TOKEN_APPLY, JOB, NAMED) \
     ROUTE("GET", "/v1/jobs/{job}/revisions", api_revision_list, TOKEN_READ, JOB, NAMED, \
           MERGE(REVISIONS, "revisions"), .wait_ms = 2000) \
     ROUTE("POST", "/v1/jobs/{job}/rollback", api_job_rollback, TOKEN_READ | TOKEN_APPLY, JOB, \

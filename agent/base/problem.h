@@ -46,6 +46,8 @@
     ROW(COUNTS_INCOMPLETE, "counts_incomplete", NODE, INFO, "agent runs -j JOB") \
     ROW(REPLICAS_LACKING, "replicas_lacking", CLUSTER, CRITICAL, "agent nodes") \
     ROW(ROTATION_STALLED, "rotation_stalled", CLUSTER, WARNING, "agent key show") \
+    ROW(IMAGE_OUTDATED, "image_outdated", CLUSTER, WARNING, \
+        "check the registry and its login, then agent apply") \
     ROW(NOTIFY_REFUSED, "notify_refused", CLUSTER, WARNING, "agent notify test") \
     ROW(LIST_INCOMPLETE, "list_incomplete", CLUSTER, WARNING, "agent nodes") \
     ROW(JOB_FAILED, "job_failed", JOB, WARNING, "agent inspect {}") \

@@ -38,8 +38,9 @@ struct member_news {
 /* A job document has been applied (agent/node/uv_node_jobs.c). */
 struct job_news {
     const struct job *job;
-    bool here;    /* a client applied it at this node, not at another */
-    bool changed; /* false: the same document was applied again */
+    bool here;      /* a client applied it at this node, not at another */
+    bool changed;   /* false: the same document was applied again */
+    bool refreshes; /* the image's upstream is to be asked whether its tag has moved */
 };
 
 /* The callbacks by which one part (subsystem) of a node is started, notified of events, and

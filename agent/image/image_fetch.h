@@ -106,6 +106,11 @@ typedef void image_fetch_fn(void *arg, int rc, const struct image_fetched *got, 
  */
 int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request *req,
                       image_fetch_fn *fn, void *arg, struct image_fetch **ret, struct err *e);
+/* Bytes of the blobs that the store lacked. Both are 0 until the manifest has been read. */
+struct image_progress {
+    uint64_t bytes, total_bytes;
+};
+struct image_progress image_fetch_get_progress(const struct image_fetch *fetch);
 /* Cancels the fetch; its callback is not called. Partial blobs are discarded, and complete blobs
  * stay for image_store_options.grace_ms. Accepts NULL. */
 void image_fetch_cancel(struct image_fetch *fetch);

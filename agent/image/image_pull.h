@@ -72,7 +72,8 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref,
 /* Asks only which digest ref's tag names at the upstream; fn finds it in got->digest. Errors are
  * those of image_pull_start(). */
 int image_pull_digest_of(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
-                         void *arg, struct err *e);
+                         void *arg, struct image_pull **ret, struct err *e);
+struct image_progress image_pull_get_progress(const struct image_pull *pull);
 /* Returns true if another caller waits for the same fetch. */
 bool image_pull_shared(const struct image_pull *pull);
 /* Cancels this caller's pull; fn is not called. The fetch ends when its last waiter cancels.

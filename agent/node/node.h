@@ -23,6 +23,15 @@
 /* document: the JSON text as sent. if_match: 0, or the revision that must be current. */
 void node_job_put(struct node *n, const struct caller *caller, struct str name, struct str document,
                   uint32_t if_match, answer_job_fn *fn, void *arg);
+/* What a client can say about its change of a job. */
+struct node_change {
+    uint32_t if_match;
+    bool is_refreshed; /* the client has just had the image's upstream asked */
+};
+/* node_job_put() with all of those options. */
+void node_job_put_with(struct node *n, const struct caller *caller, struct str name,
+                       struct str document, const struct node_change *how, answer_job_fn *fn,
+                       void *arg);
 /* Answers with the document as it would be kept, or with what is wrong; changes nothing. */
 void node_job_check(struct node *n, const struct caller *caller, struct str name,
                     struct str document, answer_job_fn *fn, void *arg);

@@ -16,12 +16,12 @@ enum { PAGE_JOBS = 256, AGAIN_MS = 2000 };
 
 /* ---- notifying the node's parts ---- */
 
-void node_job_in_force(struct node *n, const struct job *job, bool here, bool changed)
+void node_job_in_force(struct node *n, const struct job_news *news)
 {
-    const struct job_news news = { .job = job, .here = here, .changed = changed };
+    const struct job *job = news->job;
 
-    BASE_NOTIFY(n, job, n, &news);
-    if (changed) {
+    BASE_NOTIFY(n, job, n, news);
+    if (news->changed) {
         feed_job(n, "applied", job->name, job->revision);
         log_info("job '%s' is at revision %u", job->name, job->revision);
     }
@@ -68,7 +68,7 @@ static void on_taken(void *arg, int status, const struct job *job, bool created,
     if (status != 0) {
         node_follow_again(n, status);
     } else if (changed) {
-        node_job_in_force(n, job, false, true);
+        node_job_in_force(n, &(const struct job_news){ .job = job, .changed = true });
     }
     applied(n);
 }

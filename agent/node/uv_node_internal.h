@@ -62,7 +62,7 @@ void node_grants_forget(struct node *n, uint32_t member);
 /* -- uv_node_follow.c -- */
 /* These two functions announce an applied or a deleted job to the node's parts and the event feed.
  * Call them once the store has the change. */
-void node_job_in_force(struct node *n, const struct job *job, bool here, bool changed);
+void node_job_in_force(struct node *n, const struct job_news *news);
 void node_job_deleted(struct node *n, const char *name, uint32_t revision);
 /* Call this when the store has refused a change with `status`. It schedules a later update of the
  * store from the table. */

@@ -50,7 +50,7 @@ struct change {
     char name[RUN_JOB_CAP]; /* the job's name, for a deletion */
     struct node_locked locked;
     struct caller caller;
-    uint32_t if_match;
+    struct node_change how;
     bool created, changed;
     unsigned waits; /* pending writes: to the table and to the store */
     int status;     /* the first error of those writes */
@@ -86,7 +86,10 @@ static void on_stored(void *arg, int status, const struct job *job, bool created
     struct change *x = arg;
 
     if (status == 0) {
-        node_job_in_force(x->query->node, job, true, changed);
+        const struct job_news news = {
+            .job = job, .here = true, .changed = changed, .refreshes = !x->how.is_refreshed
+        };
+        node_job_in_force(x->query->node, &news);
     } else {
         node_follow_again(x->query->node, status);
     }
@@ -112,7 +115,7 @@ static int revision_choose(struct change *x, const struct job *now, uint32_t las
     const uint32_t last_here = current > last_stored ? current : last_stored;
     const uint32_t last = last_here > x->locked.last_revision ? last_here : x->locked.last_revision;
 
-    if (x->if_match != 0 && x->if_match != current) {
+    if (x->how.if_match != 0 && x->how.if_match != current) {
         return -EAGAIN;
     }
     x->created = now == NULL;
@@ -195,7 +198,7 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
  * refusing the change for that reason. */
 static bool refuse_if_behind(const struct change *x, const struct node_locked *locked)
 {
-    if (!locked->is_behind || x->if_match == 0) {
+    if (!locked->is_behind || x->how.if_match == 0) {
         return false;
     }
     x->query->error = (struct answer_error){
@@ -254,12 +257,21 @@ static struct job *parse(struct query *q, const struct caller *caller, struct st
 void node_job_put(struct node *n, const struct caller *caller, struct str name, struct str document,
                   uint32_t if_match, answer_job_fn *fn, void *arg)
 {
+    const struct node_change how = { .if_match = if_match };
+
+    node_job_put_with(n, caller, name, document, &how, fn, arg);
+}
+
+void node_job_put_with(struct node *n, const struct caller *caller, struct str name,
+                       struct str document, const struct node_change *how, answer_job_fn *fn,
+                       void *arg)
+{
     struct query *q = query_new(n, NULL, arg);
     struct job *job = parse(q, caller, name, document, fn, false);
 
     if (job != NULL) {
         struct change *x = change_new(q, job);
-        x->if_match = if_match;
+        x->how = *how;
         x->caller = *caller;
         node_job_lock(n, scope_of(q), job->name, on_locked_to_put, x);
     }
@@ -313,7 +325,7 @@ static void on_job_to_delete(void *arg, int status, const struct job *job, bool 
     struct query *q = x->query;
     struct node *n = q->node;
 
-    if (status == 0 && x->if_match != 0 && !is_at_revision(n, job, x->if_match)) {
+    if (status == 0 && x->how.if_match != 0 && !is_at_revision(n, job, x->how.if_match)) {
         status = -EAGAIN;
     }
     if (status != 0) {
@@ -361,7 +373,7 @@ void node_job_delete(struct node *n, struct str name, uint32_t if_match, answer_
     struct change *x = change_new(q, NULL);
 
     q->fn.job = fn;
-    x->if_match = if_match;
+    x->how.if_match = if_match;
     if (str_copy(x->name, sizeof x->name, name) != 0 || !job_name_ok(name)) {
         q->error = answer_of_store(-ENOENT, ANSWER_UNKNOWN_JOB, "job");
         scope_defer_post(scope_of(q), &q->later, answer_parsed, x);

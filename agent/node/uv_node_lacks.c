@@ -14,13 +14,16 @@
 enum { OTHERS_MAX = 10000 };
 /* How often, and how many times, to look for the row of a node that holds a tag's image. */
 enum { HOLDER_EVERY_MS = 50, HOLDER_LOOKS_MAX = 60 };
+/* A refresh that is younger than this is waited for, because most end sooner. */
+enum { REFRESH_WAIT_MS = 500 };
 
 /* The state of the query. */
 struct lacks {
     char image[RUN_IMAGE_CAP];
     char missing[RUN_IMAGE_CAP + 16]; /* an image or secret that does not exist; "": none */
     bool is_preview;
-    struct scope_timer holder_timer;
+    struct image_ref ref; /* the image, if it has an upstream */
+    struct scope_timer timer;
     unsigned holder_looks;
 };
 
@@ -220,13 +223,20 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     answer(q);
 }
 
-static void on_refreshed(void *arg, const char *warning)
+static void check_refresh(void *arg)
 {
     struct query *q = arg;
-    const struct lacks *x = q->state;
+    struct lacks *x = q->state;
+    struct supply_refresh_status s;
 
-    if (warning[0] != '\0') {
-        lack(q, "image '%s': %s", x->image, warning);
+    supply_refresh_get_status(q->node, &x->ref, &s);
+    if (s.state < SUPPLY_REFRESH_CURRENT && s.age_ms < REFRESH_WAIT_MS) {
+        scope_timer_start(scope_of(q), &x->timer, supply_refresh_get_poll_ms(&s), 0, check_refresh,
+                          q);
+        return;
+    }
+    if (s.state != SUPPLY_REFRESH_CURRENT) {
+        lack(q, "image '%s': %s", x->image, s.why);
     }
     answer(q);
 }
@@ -243,11 +253,12 @@ static void check_image(void *arg)
 
     const bool is_name = image_ref_parse(str_of(x->image), &ref, NULL) == 0;
     if (is_name && supply_has_upstream(n, ref.repository)) {
-        supply_refresh_wait(n, scope_of(q), &ref, on_refreshed, q);
+        x->ref = ref;
+        check_refresh(q);
     } else if (!is_name || supply_in_cluster(n, &ref, &theirs)) {
         answer(q);
     } else if (supply_may_hear_of_holder(n, &ref) && x->holder_looks++ < HOLDER_LOOKS_MAX) {
-        scope_timer_start(scope_of(q), &x->holder_timer, HOLDER_EVERY_MS, 0, check_image, q);
+        scope_timer_start(scope_of(q), &x->timer, HOLDER_EVERY_MS, 0, check_image, q);
     } else if (supply_lookup(n, scope_of(q), &ref, on_image, q) != 0) {
         answer(q);
     }

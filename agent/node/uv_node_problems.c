@@ -294,6 +294,7 @@ static const struct {
     { node_notify_report, NODE_PROBLEMS_CLUSTER },
     { report_missing, NODE_PROBLEMS_CLUSTER },
     { report_members, NODE_PROBLEMS_CLUSTER },
+    { supply_refresh_report_problems, NODE_PROBLEMS_OWN },
     { node_ends_report, NODE_PROBLEMS_CLUSTER },
     { triggers_report_schedule_problems, NODE_PROBLEMS_CLUSTER },
     { triggers_report_unknown_jobs, NODE_PROBLEMS_CLUSTER },

@@ -21,6 +21,8 @@ struct base_image {
     struct digest fetched; /* the manifest that was fetched last */
     unsigned fetches;
     bool no_upstream;
+    struct scope_timer poll;
+    char warning[ERR_TEXT_MAX];
 };
 
 static void fail(struct base_image *x, int rc, const char *why)
@@ -110,14 +112,27 @@ static void fetch(struct base_image *x, const struct digest *d)
     }
 }
 
+static void send_description(struct base_image *x, struct str object)
+{
+    struct query *q = x->query;
+
+    (void)buf_addstr(&q->text, str_slice(object, 0, (size_t)str_rfind(object, '}')));
+    if (x->warning[0] != '\0') {
+        (void)buf_adds(&q->text, ",\"warning\":");
+        json_w_init(&q->json, &q->text, false);
+        json_w_cstr(&q->json, x->warning);
+    }
+    (void)buf_addc(&q->text, '}');
+    query_text(q);
+}
+
 static void on_read(void *arg, int status, struct str text, const struct digest *missing,
                     const struct err *e)
 {
     struct base_image *x = arg;
 
     if (status == 0) {
-        (void)buf_addstr(&x->query->text, text);
-        query_text(x->query);
+        send_description(x, text);
     } else if (status == -ENOENT && !digest_eq(missing, &x->fetched) &&
                x->fetches <= IMAGE_BASE_PLATFORMS_MAX) {
         fetch(x, missing);
@@ -161,10 +176,8 @@ static void on_resolved(void *arg, int status, struct image_resolved *image, con
     }
 }
 
-static void on_refreshed(void *arg, const char *warning)
+static void resolve_name(struct base_image *x)
 {
-    struct base_image *x = arg;
-
     if (!x->no_upstream) {
         base_asked(supply_resolve(x->query->node, scope_of(x->query), &x->ref, on_resolved, x));
     } else if (is_elsewhere(x)) {
@@ -174,17 +187,38 @@ static void on_refreshed(void *arg, const char *warning)
     }
 }
 
-void supply_base_image(struct node *n, const struct image_ref *base, const char *repository,
-                       bool no_upstream, answer_text_fn *fn, void *arg)
+static void await_refresh(void *arg)
+{
+    struct base_image *x = arg;
+    struct supply_refresh_status s;
+
+    supply_refresh_get_status(x->query->node, &x->ref, &s);
+    if (s.state < SUPPLY_REFRESH_CURRENT) {
+        scope_timer_start(scope_of(x->query), &x->poll, supply_refresh_get_poll_ms(&s), 0,
+                          await_refresh, x);
+    } else if (s.state == SUPPLY_REFRESH_FAILED) {
+        fail(x, -EIO, s.why);
+    } else {
+        memcpy(x->warning, s.why, sizeof x->warning);
+        resolve_name(x);
+    }
+}
+
+void supply_base_image(struct node *n, const struct supply_base_args *args, answer_text_fn *fn,
+                       void *arg)
 {
     struct query *q = query_new(n, fn, arg);
     struct base_image *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct err e = { .code = 0 };
 
-    *x = (struct base_image){ .query = q, .ref = *base, .no_upstream = no_upstream };
-    (void)str_copy(x->request.repository, sizeof x->request.repository, str_of(repository));
+    *x = (struct base_image){ .query = q, .ref = *args->base, .no_upstream = args->no_upstream };
+    (void)str_copy(x->request.repository, sizeof x->request.repository, str_of(args->repository));
     platforms_find(n, &x->request);
-    if (repository[0] != '\0' && !no_upstream) {
-        supply_refresh(n, base);
+    if (!args->refreshes) {
+        resolve_name(x);
+    } else if (supply_refresh_start(n, &x->ref, &e) == 0) {
+        await_refresh(x);
+    } else {
+        fail(x, e.code, err_text(&e));
     }
-    supply_refresh_wait(n, scope_of(q), base, on_refreshed, x);
 }

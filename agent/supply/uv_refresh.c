@@ -1,35 +1,48 @@
 /*
  * Tags that may have moved at their upstream registry.
  *
- *   the upstream is asked for the tag's digest -> that digest is pulled -> the cluster's tag moves
+ *   ASKING for the tag's digest ─> PULLING that digest ─> CONFIRMING the moved tag with the members
+ *      ^   │                          │
+ *      │   v                          │
+ *     PAUSED <────────────────────────┘ after a failure, for longer each time
  *
- * Runs use the earlier image until the last step. A tag that was pushed here is never touched.
+ * Runs use the earlier image until the pull has ended. A tag that was pushed here is never touched.
  */
+#include <errno.h>
 #include <stdio.h>
 
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
+#include "common/sys/sys.h"
 
 enum {
-    REFRESHES_MAX = 256,
-    WAIT_LIMIT_MS = 500, /* how long after its start a refresh is waited for */
-    TICK_MS = 5,
-    FAILURE_KEPT_MS = 10000,
+    REFRESHES_MAX = 4096,
+    ANSWER_MS = 10 * 1000, /* clients wait so long for the digest; the request itself goes on */
+    PAUSE_FIRST_MS = 2000,
+    PAUSE_MAX_MS = 15 * 60 * 1000,
+    UNNAMED_MS = 60 * 60 * 1000, /* a tag that no job names, such as a base, is tried so long */
 };
+
+enum step { ASKING, PULLING, CONFIRMING, PAUSED };
 
 struct refresh {
     struct list link; /* in supply.refreshes */
     struct node *node;
     struct image_ref ref;
     char key[TABLE_KEY_MAX + 1];
+    enum step step;
+    struct image_pull *pull; /* while ASKING and PULLING */
     /* the tag's image before and after; new is DIGEST_NONE until the upstream names another */
     struct digest old, new;
-    uint64_t started_ms;
-    struct err failure;
-    struct scope_timer forget;
+    uint64_t wanted_ms, asked_ms;
+    bool is_wanted_again; /* since asked_ms, so the upstream's answer may be too old */
+    struct err failure;   /* the latest; it stays during the next try */
+    int64_t since_us;
+    uint64_t pause_ms;
+    struct scope_timer pause;
 };
 
-static struct refresh *find(const struct node *n, const char *key)
+static struct refresh *find_refresh(const struct node *n, const char *key)
 {
     LIST_EACH (pos, &n->supply->refreshes) {
         struct refresh *r = LIST_ITEM(pos, struct refresh, link);
@@ -40,44 +53,105 @@ static struct refresh *find(const struct node *n, const char *key)
     return NULL;
 }
 
-static void refresh_end(void *arg)
+/* Does the tag follow an upstream? If so, *ret is the image that it names in the cluster. */
+static bool find_pulled_tag(const struct node *n, const struct image_ref *ref,
+                            char key[TABLE_KEY_MAX + 1], struct digest *ret)
 {
-    struct refresh *r = arg;
+    struct tag_state now;
 
+    if (ref->digest.algo != DIGEST_NONE || !supply_tag_key(ref, key) ||
+        !supply_tag_latest(n, str_of(key), &now) || !now.pulled ||
+        !supply_has_upstream(n, ref->repository)) {
+        return false;
+    }
+    *ret = now.digest;
+    return true;
+}
+
+/* Has the tag been pushed, removed or moved by another node since the upstream was asked? */
+static bool is_overtaken(const struct refresh *r)
+{
+    char key[TABLE_KEY_MAX + 1];
+    struct digest now;
+
+    return !find_pulled_tag(r->node, &r->ref, key, &now) || !digest_eq(&now, &r->old);
+}
+
+static bool is_answer_late(const struct refresh *r)
+{
+    return r->step == ASKING && loop_now_ms(r->node->loop) - r->asked_ms >= ANSWER_MS;
+}
+
+/* ---- the steps ---- */
+
+static void ask_upstream(struct refresh *r);
+
+static void end_refresh(struct refresh *r)
+{
     list_remove(&r->link);
     r->node->supply->refreshes_len--;
     (void)scope_end(scope_of(r));
 }
 
-/* Marks the refresh as failed. It stays in the list for FAILURE_KEPT_MS, so that
- * supply_refresh_wait() can report the failure. */
-static void refresh_fail(struct refresh *r, int rc, const char *why)
+static void finish_try(struct refresh *r)
 {
-    (void)err_say(&r->failure, rc, "%s", why);
+    r->failure.code = 0;
+    if (r->is_wanted_again) {
+        ask_upstream(r);
+    } else {
+        end_refresh(r);
+    }
+}
+
+static void on_pause_over(void *arg)
+{
+    struct refresh *r = arg;
+
+    if (loop_now_ms(r->node->loop) - r->wanted_ms < UNNAMED_MS ||
+        supply_kept_names_tag(r->node, r->key)) {
+        ask_upstream(r);
+    } else {
+        end_refresh(r);
+    }
+}
+
+static void fail_try(struct refresh *r, int rc, const char *why)
+{
     log_warn("the upstream's current image for %s could not be pulled: %s", r->key, why);
-    scope_timer_start(scope_of(r), &r->forget, FAILURE_KEPT_MS, 0, refresh_end, r);
+    (void)err_say(&r->failure, rc, "%s", why);
+    r->step = PAUSED;
+    scope_timer_start(scope_of(r), &r->pause, r->pause_ms, 0, on_pause_over, r);
+    r->pause_ms = r->pause_ms < PAUSE_MAX_MS / 2 ? 2 * r->pause_ms : PAUSE_MAX_MS;
+}
+
+static void on_confirmed(void *arg, const char *missing)
+{
+    finish_try(arg);
 }
 
 static void on_pulled(void *arg, int rc, const struct image_fetched *got, const char *why)
 {
     struct refresh *r = arg;
     char text[DIGEST_TEXT_CAP];
-    struct tag_state now;
 
-    if (rc != 0) {
-        refresh_fail(r, rc, why);
-        return;
-    }
-    /* Move the tag to the new image, unless the tag was pushed or deleted during the pull. */
-    if (supply_tag_latest(r->node, str_of(r->key), &now) && now.pulled &&
-        digest_eq(&now.digest, &r->old)) {
+    r->pull = NULL;
+    if (is_overtaken(r) || (rc != 0 && r->is_wanted_again)) {
+        ask_upstream(r);
+    } else if (rc != 0) {
+        fail_try(r, rc, why);
+    } else {
         log_info("the tag %s has changed in its upstream registry, and names %s now", r->key,
                  digest_format(&r->new, text));
+        r->step = CONFIRMING;
         supply_tag_pulled(r->node, &r->ref, &r->new);
+        if (!is_overtaken(r)) {
+            fail_try(r, -EIO, "this node cannot publish the moved tag: see its log");
+            return;
+        }
         supply_retag(r->node, str_of(r->key));
         supply_retags_tick(r->node);
+        supply_tag_hooks.confirm(r->node, scope_of(r), on_confirmed, r);
     }
-    refresh_end(r);
 }
 
 static void on_digest(void *arg, int rc, const struct image_fetched *got, const char *why)
@@ -87,97 +161,136 @@ static void on_digest(void *arg, int rc, const struct image_fetched *got, const 
     struct image_ref by_digest = r->ref;
     struct err e = { .code = 0 };
 
+    r->pull = NULL;
     if (rc != 0) {
-        refresh_fail(r, rc, why);
+        fail_try(r, rc, why);
         return;
     }
     if (digest_eq(&got->digest, &r->old)) {
-        refresh_end(r);
+        finish_try(r);
         return;
     }
+    r->step = PULLING;
     r->new = by_digest.digest = got->digest;
     by_digest.tag[0] = '\0';
-    rc = image_pull_start(r->node->supply->puller, &by_digest, &on_layer, on_pulled, r, NULL, &e);
+    rc = image_pull_start(r->node->supply->puller, &by_digest, &on_layer, on_pulled, r, &r->pull,
+                          &e);
     if (rc != 0) {
-        refresh_fail(r, rc, err_text(&e));
+        fail_try(r, rc, err_text(&e));
     }
 }
 
-void supply_refresh(struct node *n, const struct image_ref *ref)
+static void ask_upstream(struct refresh *r)
 {
-    char key[TABLE_KEY_MAX + 1];
     struct err e = { .code = 0 };
-    struct tag_state now;
 
-    if (ref->digest.algo != DIGEST_NONE || !supply_has_upstream(n, ref->repository) ||
-        !supply_tag_key(ref, key) || !supply_tag_latest(n, str_of(key), &now) || !now.pulled) {
+    scope_timer_stop(&r->pause);
+    image_pull_cancel(r->pull);
+    r->pull = NULL;
+    if (!find_pulled_tag(r->node, &r->ref, r->key, &r->old)) {
+        end_refresh(r);
         return;
     }
-    struct refresh *r = find(n, key);
-    if (r != NULL && r->failure.code == 0) {
-        return; /* a refresh of this tag is already under way */
-    }
-    if (r != NULL) {
-        refresh_end(r);
-    }
-    if (n->supply->refreshes_len == REFRESHES_MAX) {
-        log_warn("%s is not refreshed: %d refreshes are already under way", key, REFRESHES_MAX);
-        return;
-    }
-    r = base_open(&n->scope, sizeof *r, NULL);
-    *r = (struct refresh){
-        .node = n, .ref = *ref, .old = now.digest, .started_ms = loop_now_ms(n->loop)
-    };
-    memcpy(r->key, key, sizeof r->key);
-    list_push_back(&n->supply->refreshes, &r->link);
-    n->supply->refreshes_len++;
-    const int rc = image_pull_digest_of(n->supply->puller, ref, on_digest, r, &e);
+    r->step = ASKING;
+    r->new = (struct digest){ .algo = DIGEST_NONE };
+    r->asked_ms = loop_now_ms(r->node->loop);
+    r->is_wanted_again = false;
+    const int rc =
+        image_pull_digest_of(r->node->supply->puller, &r->ref, on_digest, r, &r->pull, &e);
     if (rc != 0) {
-        refresh_fail(r, rc, err_text(&e));
+        fail_try(r, rc, err_text(&e));
     }
 }
 
-/* ---- waiting ---- */
-
-struct waiting {
-    struct node *node;
+int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err *e)
+{
     char key[TABLE_KEY_MAX + 1];
-    struct scope_timer timer;
-    supply_refreshed_fn *fn;
-    void *arg;
-};
+    struct digest now;
 
-static void tick(void *arg)
-{
-    struct waiting *w = arg;
-    const struct refresh *r = find(w->node, w->key);
-    char warning[ERR_TEXT_MAX] = "";
-
-    if (r != NULL && r->failure.code != 0) {
-        (void)snprintf(
-            warning, sizeof warning,
-            "runs use the copy that was pulled earlier, since its upstream failed: %.400s",
-            err_text(&r->failure));
-    } else if (r != NULL && loop_now_ms(w->node->loop) < r->started_ms + WAIT_LIMIT_MS) {
-        return;
-    } else if (r != NULL) {
-        (void)snprintf(warning, sizeof warning,
-                       "runs use the copy that was pulled earlier until %s",
-                       r->new.algo != DIGEST_NONE ? "its upstream's newer image has come"
-                                                  : "its upstream answers");
+    if (!find_pulled_tag(n, ref, key, &now)) {
+        return 0;
     }
-    scope_timer_stop(&w->timer);
-    w->fn(w->arg, warning);
+    struct refresh *r = find_refresh(n, key);
+    if (r == NULL && n->supply->refreshes_len == REFRESHES_MAX) {
+        return err_say(e, -ENOBUFS,
+                       "this node already waits for upstream registries for %d tags, which is the "
+                       "limit: see 'agent status'",
+                       REFRESHES_MAX);
+    }
+    if (r == NULL) {
+        r = base_open(&n->scope, sizeof *r, NULL);
+        *r = (struct refresh){ .node = n, .ref = *ref, .step = PAUSED, .since_us = sys_wall_us() };
+        memcpy(r->key, key, sizeof r->key);
+        list_push_back(&n->supply->refreshes, &r->link);
+        n->supply->refreshes_len++;
+    }
+    r->wanted_ms = loop_now_ms(n->loop);
+    r->pause_ms = PAUSE_FIRST_MS;
+    r->is_wanted_again = true;
+    if (r->step == PAUSED || is_answer_late(r)) {
+        ask_upstream(r);
+    }
+    return 0;
 }
 
-void supply_refresh_wait(struct node *n, struct scope *scope, const struct image_ref *ref,
-                         supply_refreshed_fn *fn, void *arg)
-{
-    struct waiting *w = base_alloc(scope, sizeof *w, NULL);
+/* ---- what clients see ---- */
 
-    *w = (struct waiting){ .node = n, .fn = fn, .arg = arg };
-    if (ref->digest.algo == DIGEST_NONE) {
-        (void)supply_tag_key(ref, w->key);
+static enum supply_refresh_state get_state(const struct refresh *r)
+{
+    if (r->step == PAUSED) {
+        return r->new.algo != DIGEST_NONE ? SUPPLY_REFRESH_FAILED : SUPPLY_REFRESH_UNANSWERED;
     }
-    scope_timer_start(scope, &w->timer, 0, TICK_MS, tick, w);
+    if (r->step == ASKING) {
+        return is_answer_late(r) ? SUPPLY_REFRESH_UNANSWERED : SUPPLY_REFRESH_ASKING;
+    }
+    return SUPPLY_REFRESH_PULLING;
+}
+
+static void explain_state(const struct refresh *r, char dst[ERR_TEXT_MAX])
+{
+    static const char kept[] = "runs use the copy that was pulled earlier";
+    const bool has_moved = r->new.algo != DIGEST_NONE;
+
+    if (r->failure.code != 0) {
+        (void)snprintf(dst, ERR_TEXT_MAX, "%s, since %s: %.400s", kept,
+                       has_moved ? "the newer one could not be pulled" : "its upstream failed",
+                       err_text(&r->failure));
+    } else {
+        (void)snprintf(dst, ERR_TEXT_MAX, "%s until %s", kept,
+                       has_moved ? "its upstream's newer image has come" : "its upstream answers");
+    }
+}
+
+void supply_refresh_get_status(const struct node *n, const struct image_ref *ref,
+                               struct supply_refresh_status *ret)
+{
+    char key[TABLE_KEY_MAX + 1];
+    struct digest now;
+    const struct refresh *r = find_pulled_tag(n, ref, key, &now) ? find_refresh(n, key) : NULL;
+
+    *ret = (struct supply_refresh_status){ .state = SUPPLY_REFRESH_CURRENT };
+    if (r == NULL || (r->step == PAUSED && is_overtaken(r))) {
+        return;
+    }
+    ret->state = get_state(r);
+    ret->age_ms = loop_now_ms(n->loop) - r->wanted_ms;
+    if (r->pull != NULL) {
+        ret->progress = image_pull_get_progress(r->pull);
+    }
+    explain_state(r, ret->why);
+}
+
+void supply_refresh_report_problems(struct node *n, const struct problem_sink *sink)
+{
+    char why[ERR_TEXT_MAX];
+
+    LIST_EACH (pos, &n->supply->refreshes) {
+        const struct refresh *r = LIST_ITEM(pos, struct refresh, link);
+        if ((r->failure.code != 0 || is_answer_late(r)) && !is_overtaken(r)) {
+            const struct problem p = { PROBLEM_IMAGE_OUTDATED, .part = str_of(r->key),
+                                       .at_us = r->since_us };
+            explain_state(r, why);
+            problem_report(sink, p, "image %s: %s", r->key, why);
+        }
+    }
 }

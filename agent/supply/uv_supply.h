@@ -8,8 +8,10 @@
 #ifndef AGENT_SUPPLY_UV_SUPPLY_H
 #define AGENT_SUPPLY_UV_SUPPLY_H
 
+#include "agent/base/problem.h"
 #include "agent/base/uv_base.h"
 #include "agent/image/image.h"
+#include "agent/image/image_fetch.h"
 #include "agent/image/image_store.h"
 #include "agent/image/programs.h"
 #include "agent/image/uv_registry.h"
@@ -94,22 +96,46 @@ struct image_puller *supply_puller(struct node *n); /* pulls from upstreams; liv
 
 /* ---- uv_refresh.c: tags that may have moved at their upstream ---- */
 
-/* Receives the outcome of supply_refresh_wait(). warning says why runs may get an outdated image;
- * it is "" if the image is current. */
-typedef void supply_refreshed_fn(void *arg, const char *warning);
-/* Waits for the check whether ref's tag has moved at its upstream, which applying a job starts. The
- * wait ends half a second after the check began at the latest. fn is called from the loop, unless
- * the scope ends first. */
-void supply_refresh_wait(struct node *n, struct scope *scope, const struct image_ref *ref,
-                         supply_refreshed_fn *fn, void *arg);
+/* If ref's tag was pulled from an upstream, asks that registry whether the tag has moved, and then
+ * pulls the new image. This happens in the background, and is repeated after a failure. Returns 0,
+ * or -ENOBUFS if too many tags are being refreshed. */
+int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err *e);
+
+enum supply_refresh_state {
+    SUPPLY_REFRESH_ASKING,
+    SUPPLY_REFRESH_PULLING,
+    /* A client waits for one of the states below. */
+    SUPPLY_REFRESH_CURRENT,    /* the tag is up to date, or follows no upstream */
+    SUPPLY_REFRESH_UNANSWERED, /* the upstream has not said what the tag names */
+    SUPPLY_REFRESH_FAILED,     /* the tag has moved, and the new image could not be pulled */
+};
+struct supply_refresh_status {
+    enum supply_refresh_state state;
+    uint64_t age_ms; /* since the last supply_refresh_start() */
+    struct image_progress progress;
+    char why[ERR_TEXT_MAX]; /* why the tag may be outdated; "" if it is current */
+};
+void supply_refresh_get_status(const struct node *n, const struct image_ref *ref,
+                               struct supply_refresh_status *ret);
+/* Returns after how long a client that waits should get the status again. */
+static inline uint64_t supply_refresh_get_poll_ms(const struct supply_refresh_status *s)
+{
+    return s->age_ms < 1000 ? 5 : 100;
+}
+void supply_refresh_report_problems(struct node *n, const struct problem_sink *sink);
 
 /* ---- uv_base_image.c ---- */
 
+struct supply_base_args {
+    const struct image_ref *base;
+    const char *repository; /* into which the base's layers are mounted; "": none */
+    bool refreshes;         /* first follow the tag, if it has moved at its upstream */
+    bool no_upstream;       /* the cluster must have the tag */
+};
 /* Fetches a base image to this node, for the platforms of all members, and responds with the text
- * of image_store_base(). The image's layers are mounted into `repository`. With "" nothing is
- * mounted and the tag is not refreshed. With no_upstream the cluster must have the tag. */
-void supply_base_image(struct node *n, const struct image_ref *base, const char *repository,
-                       bool no_upstream, answer_text_fn *fn, void *arg);
+ * of image_store_base(). That gets the member "warning" if the upstream could not be asked. */
+void supply_base_image(struct node *n, const struct supply_base_args *args, answer_text_fn *fn,
+                       void *arg);
 
 /* ---- uv_programs.c: which CPU features the programs in an image need ---- */
 

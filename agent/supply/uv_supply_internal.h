@@ -136,6 +136,8 @@ void supply_upstream_reload(struct node *n);
 struct supply_kept *supply_kept_new(struct node *n);
 void supply_kept_job(struct node *n, const struct job_news *news);
 void supply_kept_job_gone(struct node *n, const char *job);
+/* Does a registered job have "repository:tag" as its image? */
+bool supply_kept_names_tag(const struct node *n, const char *key);
 /* Drops the pins that jobs hold on ref's images, even if the jobs still name them. Call it before
  * ref is deleted. */
 void supply_kept_deleted(struct node *n, const struct image_ref *ref);
@@ -150,11 +152,6 @@ void supply_kept_pushed(struct node *n, const struct supply_tag *tag); /* the sa
 /* -- uv_code_tags.c -- */
 /* Removes the job's old code tags, if `image`, the job's present image, has such a tag. */
 void supply_code_tags_prune(struct node *n, const char *job, const struct image_ref *image);
-
-/* -- uv_refresh.c -- */
-/* If ref's tag was pulled from an upstream, asks that registry whether the tag has moved, and then
- * pulls the new image. This happens in the background. */
-void supply_refresh(struct node *n, const struct image_ref *ref);
 
 /* -- uv_named.c: the images that the cluster has to keep -- */
 int supply_named_start(struct node *n);

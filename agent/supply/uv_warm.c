@@ -156,12 +156,27 @@ void supply_keep_first(struct node *n, const struct job *job)
 
 void supply_kept_job(struct node *n, const struct job_news *news)
 {
+    struct err e = { .code = 0 };
     struct image_ref ref;
 
     keep(n, news->job, news->here);
-    if (news->here && image_ref_parse(str_of(news->job->image), &ref, NULL) == 0) {
-        supply_refresh(n, &ref);
+    if (news->refreshes && image_ref_parse(str_of(news->job->image), &ref, NULL) == 0 &&
+        supply_refresh_start(n, &ref, &e) != 0) {
+        log_warn("job '%s' may run an outdated image: %s", news->job->name, err_text(&e));
     }
+}
+
+bool supply_kept_names_tag(const struct node *n, const char *key)
+{
+    const struct list *jobs = tag_list(n->supply->kept, key);
+
+    LIST_EACH (pos, jobs) {
+        char named[IMAGE_REF_CAP];
+        if (tag_of(LIST_ITEM(pos, struct kept, tag_link), named) && strcmp(named, key) == 0) {
+            return true;
+        }
+    }
+    return false;
 }
 
 void supply_kept_job_gone(struct node *n, const char *job)

@@ -279,8 +279,17 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref,
     return err_say(e, -ENOENT, "no upstream has it");
 }
 
+struct image_progress image_pull_get_progress(const struct image_pull *pull)
+{
+    return (struct image_progress){ 0, 0 };
+}
+
+void image_pull_cancel(struct image_pull *pull)
+{
+}
+
 int image_pull_digest_of(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
-                         void *arg, struct err *e)
+                         void *arg, struct image_pull **ret, struct err *e)
 {
     return err_say(e, -ENOENT, "no upstream has it");
 }

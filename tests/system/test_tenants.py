@@ -92,7 +92,7 @@ def request(route, t):
                        path="file", name=name, worker=t.workers, node="n0", hook=f"{job}/hook",
                        trigger=f"{job}/hook", delivery=t.deliveries, callback=t.callbacks,
                        secret=f"{t.name}-secret", prefix=f"{t.name}-", file="app.js", kind="jobs")
-    if route in ("PUT /v1/jobs/{job}", "POST /v1/jobs/{job}/check"):
+    if route in ("PUT /v1/jobs/{job}", "POST /v1/jobs/{job}/check", "POST /v1/jobs/{job}/refresh"):
         return method, path, t.document
     if route == "POST /v1/jobs/{job}/preview":
         return method, path, {"document": t.document}

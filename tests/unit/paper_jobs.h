@@ -12,6 +12,13 @@ void node_job_put(struct node *node, const struct caller *caller, struct str nam
     pend(n, KIND_JOB, arg)->fn.job = fn;
 }
 
+void node_job_put_with(struct node *node, const struct caller *caller, struct str name,
+                       struct str document, const struct node_change *how, answer_job_fn *fn,
+                       void *arg)
+{
+    node_job_put(node, caller, name, document, how->if_match, fn, arg);
+}
+
 void node_job_check(struct node *node, const struct caller *caller, struct str name,
                     struct str document, answer_job_fn *fn, void *arg)
 {

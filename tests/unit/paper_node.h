@@ -360,8 +360,19 @@ int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], 
     return str_copy(dst, RUN_IMAGE_CAP, said);
 }
 
-void supply_base_image(struct node *n, const struct image_ref *base, const char *repository,
-                       bool no_upstream, answer_text_fn *fn, void *arg)
+int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err *e)
+{
+    return 0;
+}
+
+void supply_refresh_get_status(const struct node *n, const struct image_ref *ref,
+                               struct supply_refresh_status *ret)
+{
+    *ret = (struct supply_refresh_status){ .state = SUPPLY_REFRESH_CURRENT };
+}
+
+void supply_base_image(struct node *n, const struct supply_base_args *args, answer_text_fn *fn,
+                       void *arg)
 {
     fn(arg, NULL, STR("{}"));
 }

@@ -54,19 +54,21 @@ static void send_with_limits(void *arg, const struct answer_error *error, struct
 
 void api_image_base(struct api_call *c)
 {
-    static const char *const names[] = { "from", "dry_run", "no_upstream", NULL };
+    static const char *const names[] = { "from", "dry_run", "no_upstream", "refreshed", NULL };
     char said[RUN_IMAGE_CAP];
     char name[RUN_IMAGE_CAP];
     struct err e = { .code = 0 };
     struct image_ref base;
     bool dry = false;
     bool no_upstream = false;
+    bool is_refreshed = false;
 
     if (!api_query_known(c, names) || !api_query_text(c, "from", "an image", said, sizeof said)) {
         return;
     }
     if (api_query_flag(c->head->query, "dry_run", &dry, &e) != 0 ||
-        api_query_flag(c->head->query, "no_upstream", &no_upstream, &e) != 0) {
+        api_query_flag(c->head->query, "no_upstream", &no_upstream, &e) != 0 ||
+        api_query_flag(c->head->query, "refreshed", &is_refreshed, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", err_text(&e));
     } else if (!image_name_ok(str_of(c->param))) {
         api_fail(c, 400, "bad_request", "the path must end with a repository such as team/report");
@@ -74,7 +76,10 @@ void api_image_base(struct api_call *c)
                image_ref_parse(str_of(name), &base, &e) != 0) {
         api_fail(c, 400, "bad_request", "query parameter 'from': %s", err_text(&e));
     } else if (base_allowed(c, &base)) {
-        supply_base_image(c->api->node, &base, dry ? "" : c->param, no_upstream, send_with_limits,
-                          c);
+        const struct supply_base_args args = { .base = &base,
+                                               .repository = dry ? "" : c->param,
+                                               .refreshes = !dry && !no_upstream && !is_refreshed,
+                                               .no_upstream = no_upstream };
+        supply_base_image(c->api->node, &args, send_with_limits, c);
     }
 }

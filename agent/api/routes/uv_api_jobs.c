@@ -162,16 +162,17 @@ static void put_came(void *arg, const struct answer_error *error, const struct j
 static void put_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
-    uint32_t if_match = 0;
+    struct node_change how = { .if_match = 0 };
     struct err e;
     if (!api_body_ok(c, status, JOB_DOCUMENT_MAX) || !api_iron_may(c, body)) {
         return;
     }
-    if (api_job_read_if_match(c, &if_match, &e) != 0) {
+    if (api_job_read_if_match(c, &how.if_match, &e) != 0 ||
+        api_query_flag(c->head->query, "refreshed", &how.is_refreshed, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
         return;
     }
-    node_job_put(c->api->node, &c->caller, str_of(c->param), body, if_match, put_came, c);
+    node_job_put_with(c->api->node, &c->caller, str_of(c->param), body, &how, put_came, c);
 }
 
 void api_job_put(struct api_call *c)

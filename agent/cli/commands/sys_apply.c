@@ -1,7 +1,8 @@
 /*
  * `agent apply`. A step begins only if the one before it has succeeded for all documents:
  *
- *   read ─> names, labels, circles ─> push code ─> the node's check ─> put ─> prune
+ *   read ─> names, labels, circles ─> push code ─> the node's check ─> pull moved tags ─> put ─>
+ * prune
  */
 #include "agent/cli/commands/sys_apply.h"
 
@@ -29,7 +30,8 @@ static int run_step(struct cli_set *s, step_fn *fn, struct err *e)
 static int push_code(struct cli_set *s, struct cli_document *d, struct err *e)
 {
     struct json_doc *with_image = NULL;
-    const int rc = cli_code_push(s->ctx, d->file, json_root(d->doc), &d->code, &with_image, e);
+    const int rc = cli_code_push(s->ctx, d->file, json_root(d->doc), d->is_base_refreshed, &d->code,
+                                 &with_image, e);
 
     if (with_image != NULL) {
         json_free(d->doc);
@@ -57,6 +59,7 @@ static int send_document(struct cli_set *s, const struct cli_document *d, bool i
     struct json_w w;
 
     cli_target(&target, "/v1/jobs/", str_of(d->name), is_check ? "/check" : "");
+    cli_target_add(&target, "refreshed", !is_check && d->is_refreshed ? "true" : NULL);
     json_w_init(&w, &body, false);
     document_write(&w, json_root(d->doc));
     return cli_call(s->ctx, is_check ? "POST" : "PUT", buf_cstr(&target), buf_str(&body), ret_doc,
@@ -113,6 +116,11 @@ static int check_document(struct cli_set *s, struct cli_document *d, struct err 
                    : 0;
     }
     return rc;
+}
+
+static int refresh_image(struct cli_set *s, struct cli_document *d, struct err *e)
+{
+    return pushes_image(s, d) ? 0 : cli_set_refresh_image(s, d, e);
 }
 
 static int put_document(struct cli_set *s, struct cli_document *d, struct err *e)
@@ -369,9 +377,11 @@ static int prepare_set(struct cli_set *s, bool is_dry, struct err *e)
     rc = rc == 0 ? cli_set_check_labels(s, e) : rc;
     rc = rc == 0 && cli_args_has(&s->ctx->args, "prune") ? cli_set_find_obsolete(s, e) : rc;
     rc = rc == 0 ? cli_set_sort(s, e) : rc;
+    rc = rc == 0 && !is_dry ? run_step(s, cli_set_refresh_base, e) : rc;
     rc = rc == 0 ? run_step(s, push_code, e) : rc;
     /* A single document needs no separate check: applying it validates it. */
     rc = rc == 0 && (is_dry || s->len > 1) ? run_step(s, check_document, e) : rc;
+    rc = rc == 0 && !is_dry ? run_step(s, refresh_image, e) : rc;
     return rc == 0 && is_dry ? run_step(s, fetch_current, e) : rc;
 }
 

@@ -22,6 +22,7 @@ struct cli_document {
     struct json_doc *applied; /* the node's response to the PUT */
     enum { CLI_UNSEEN, CLI_ON_PATH, CLI_ORDERED } state;
     const struct cli_document *seen_from; /* the start of the last search that came here */
+    bool is_base_refreshed, is_refreshed; /* the node has followed code.from, and image, upstream */
     bool is_created;
     bool is_obsolete; /* --prune is to delete the job */
     bool is_deleted;
@@ -33,8 +34,9 @@ struct cli_set {
     struct list documents; /* as they were read */
     struct list order;     /* the same, as they are applied */
     struct list registered;
-    struct map jobs;   /* by name: the last document, or else the registered job */
-    size_t len, bytes; /* of the documents */
+    struct map jobs;      /* by name: the last document, or else the registered job */
+    struct map refreshed; /* the names of images, as keys and values */
+    size_t len, bytes;    /* of the documents */
     bool has_directory;
 };
 
@@ -61,6 +63,13 @@ bool cli_priors_next(const struct json *document, struct cli_priors *it);
 
 /* Reads the files and directories of the command line, and checks for repeated names. */
 int cli_set_read(struct cli_set *s, struct err *e);
+
+/* ---- sys_apply_refresh.c ---- */
+
+/* These have the node pull the document's code.from, or its image, if that tag has moved at its
+ * upstream. They fail if the pull fails, but not if the upstream cannot be asked. */
+int cli_set_refresh_base(struct cli_set *s, struct cli_document *d, struct err *e);
+int cli_set_refresh_image(struct cli_set *s, struct cli_document *d, struct err *e);
 
 /* ---- sys_apply_prune.c ---- */
 

@@ -11,6 +11,7 @@ void cli_set_init(struct cli_set *s, struct cli_ctx *ctx)
     list_init(&s->order);
     list_init(&s->registered);
     map_init(&s->jobs, SIZE_MAX, 0, 0);
+    map_init(&s->refreshed, SIZE_MAX, 0, 0);
 }
 
 static void free_documents(struct list *documents)
@@ -32,6 +33,11 @@ void cli_set_release(struct cli_set *s)
     free_documents(&s->documents);
     free_documents(&s->registered);
     map_release(&s->jobs);
+    char *image;
+    for (size_t at = 0; (image = map_next(&s->refreshed, &at)) != NULL;) {
+        mem_free(image);
+    }
+    map_release(&s->refreshed);
 }
 
 int cli_set_add(struct cli_set *s, const char *file, const struct json *document, struct err *e)

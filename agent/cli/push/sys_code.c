@@ -112,7 +112,8 @@ static int with_image(const struct json *document, const struct image_ref *image
 }
 
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
-                  struct cli_code *ret, struct json_doc **ret_doc, struct err *e)
+                  bool is_base_refreshed, struct cli_code *ret, struct json_doc **ret_doc,
+                  struct err *e)
 {
     const struct json *code = json_get(document, "code");
     const char *name = json_text(document, "name");
@@ -135,6 +136,7 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
     const struct cli_push_folder_args args = {
         .dir = buf_error(&dir) == 0 ? buf_cstr(&dir) : "",
         .from = json_text(code, "from"),
+        .is_base_refreshed = is_base_refreshed,
         .at = json_given(code, "at") != NULL ? json_text(code, "at") : NULL,
         .job = name,
         .install = install,

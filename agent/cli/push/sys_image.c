@@ -13,6 +13,7 @@ int cli_image_get_base(struct cli_upload *to, const struct cli_base_request *req
     cli_target_add(&target, "from", request->from);
     cli_target_add(&target, "dry_run", request->dry ? "true" : NULL);
     cli_target_add(&target, "no_upstream", request->no_upstream ? "true" : NULL);
+    cli_target_add(&target, "refreshed", request->is_refreshed ? "true" : NULL);
     cli_progress_show(&to->progress, "the node gets the base image");
     const int rc = cli_call(to->ctx, "POST", buf_cstr(&target), STR(""), &answer, &status, e);
     cli_progress_clear(&to->progress);
@@ -26,6 +27,10 @@ int cli_image_get_base(struct cli_upload *to, const struct cli_base_request *req
     if (json_first(json_root(answer), "images") == NULL ||
         json_get(json_root(answer), "images")->count > IMAGE_PLATFORMS_MAX) {
         return err_say(e, -EPROTO, "the node's answer does not have the base image");
+    }
+    if (json_get(json_root(answer), "warning") != NULL) {
+        (void)cli_fail(0, "warning: base image '%s': %s", request->from,
+                       json_text(json_root(answer), "warning"));
     }
     *ret = answer;
     answer = NULL;

@@ -10,8 +10,9 @@
 
 struct cli_base_request {
     const char *from;
-    bool dry;         /* do not add the base's layers to the repository */
-    bool no_upstream; /* take only a tag that the cluster has */
+    bool dry;          /* do not add the base's layers to the repository */
+    bool no_upstream;  /* take only a tag that the cluster has */
+    bool is_refreshed; /* the node has just asked the tag's upstream */
 };
 /* Has the node fetch a base image for the repository of `to`. The member "images" of *ret has an
  * entry for each of the cluster's platforms. Returns -ENOENT if the node cannot get the image. */

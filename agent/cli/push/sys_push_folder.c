@@ -183,7 +183,9 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
 {
     __attribute__((cleanup(pushing_release))) struct pushing p = { .to = to, .fd = -1 };
     AUTO_JSON struct json_doc *base = NULL;
-    const struct cli_base_request request = { .from = args->from, .dry = args->dry };
+    const struct cli_base_request request = { .from = args->from,
+                                              .dry = args->dry,
+                                              .is_refreshed = args->is_base_refreshed };
     char prefix[STR_NAME_MAX + 2];
     char hex[DIGEST_TEXT_CAP];
 

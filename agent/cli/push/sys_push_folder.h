@@ -13,7 +13,8 @@
 struct cli_push_folder_args {
     const char *dir;
     const char *from;
-    const char *at; /* the folder's path in the image; NULL: /app */
+    bool is_base_refreshed; /* the node has just asked the upstream of `from` */
+    const char *at;         /* the folder's path in the image; NULL: /app */
     /* The job whose `code` the folder is, or NULL. With a job, the tag comes from the digest. */
     const char *job;
     struct cli_install install;
@@ -47,7 +48,8 @@ struct cli_code {
  * copy of the document with "image" instead. Otherwise *ret_doc is unchanged. file is the
  * document's path. */
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
-                  struct cli_code *ret, struct json_doc **ret_doc, struct err *e);
+                  bool is_base_refreshed, struct cli_code *ret, struct json_doc **ret_doc,
+                  struct err *e);
 /* Finishes cli_code_push() after the job document has been applied: points the tag that the
  * document's "image" names at the pushed image. A failure is only a warning. */
 void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code);

@@ -133,6 +133,7 @@ struct image_fetch_blob;
 struct image_fetch_want {
     struct list link;
     struct image_fetch_blob *blob; /* NULL: not waiting */
+    uint64_t size;                 /* of the blob */
     bool joined;                   /* another fetch began the transfer, with its own sources */
     void (*done)(struct image_fetch_want *w, int rc, uint64_t bytes, const char *why);
 };
@@ -143,6 +144,8 @@ struct image_fetch_want {
 int image_fetch_blob_want(struct image_fetcher *f, struct image_fetch_want *w,
                           const struct image_descriptor *d, const char *repository,
                           struct image_origins *origins, size_t first);
+/* Returns the bytes that the transfer has received in all its attempts; 0 if w does not wait. */
+uint64_t image_fetch_blob_count_bytes(const struct image_fetch_want *w);
 /* Stops waiting for the blob. The transfer is cancelled when its last waiter leaves. */
 void image_fetch_blob_leave(struct image_fetch_want *w);
 

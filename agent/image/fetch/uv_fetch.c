@@ -290,6 +290,7 @@ static int want_blob(struct image_fetch *t, struct fetch_blob_want *w)
 {
     const struct image_manifest *m = &doc_of(t->job)->m;
     const struct image_descriptor *d = w->i < m->entries_len ? &m->entries[w->i] : &m->config;
+    w->want.size = d->size;
     return image_fetch_blob_want(t->fetcher, &w->want, d, t->job->repository, t->origins,
                                  t->current + w->i);
 }
@@ -696,6 +697,19 @@ int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request 
         *ret = t;
     }
     return 0;
+}
+
+struct image_progress image_fetch_get_progress(const struct image_fetch *fetch)
+{
+    struct image_progress sum = { 0, 0 };
+
+    for (size_t i = 0; i < fetch->wants_len; i++) {
+        const struct image_fetch_want *w = &fetch->wants[i].want;
+        const uint64_t bytes = image_fetch_blob_count_bytes(w);
+        sum.bytes += w->blob == NULL || bytes > w->size ? w->size : bytes;
+        sum.total_bytes += w->size;
+    }
+    return sum;
 }
 
 void image_fetch_cancel(struct image_fetch *fetch)

@@ -453,6 +453,11 @@ int image_fetch_blob_want(struct image_fetcher *f, struct image_fetch_want *w,
     return 0;
 }
 
+uint64_t image_fetch_blob_count_bytes(const struct image_fetch_want *w)
+{
+    return w->blob != NULL ? w->blob->bytes : 0;
+}
+
 void image_fetch_blob_leave(struct image_fetch_want *w)
 {
     struct image_fetch_blob *b = TAKE(w->blob);

@@ -404,9 +404,16 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref,
 }
 
 int image_pull_digest_of(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
-                         void *arg, struct err *e)
+                         void *arg, struct image_pull **ret, struct err *e)
 {
-    return pull_start(p, ref, true, NULL, fn, arg, NULL, e);
+    return pull_start(p, ref, true, NULL, fn, arg, ret, e);
+}
+
+struct image_progress image_pull_get_progress(const struct image_pull *pull)
+{
+    const struct image_fetch *fetch = pull->job->fetch;
+
+    return fetch != NULL ? image_fetch_get_progress(fetch) : (struct image_progress){ 0, 0 };
 }
 
 bool image_pull_shared(const struct image_pull *pull)
