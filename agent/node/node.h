@@ -27,6 +27,13 @@ void node_job_put(struct node *n, const struct caller *caller, struct str name, 
 struct node_change {
     uint32_t if_match;
     bool is_refreshed; /* the client has just had the image's upstream asked */
+    /* The change is part of a deploy that began age_ms ago. It is refused if a change of the job
+     * that began later has overtaken it, unless it changes nothing. */
+    bool is_deploy;
+    uint64_t age_ms;
+    /* A hash of what the image was built from; 0: none. Two installs of one source give different
+     * images, but neither overtakes the other. */
+    uint64_t source;
 };
 /* node_job_put() with all of those options. */
 void node_job_put_with(struct node *n, const struct caller *caller, struct str name,
@@ -39,6 +46,8 @@ void node_job_get(struct node *n, struct str name, uint32_t revision /* 0: newes
                   answer_job_fn *fn, void *arg);
 void node_job_delete(struct node *n, struct str name, uint32_t if_match, answer_job_fn *fn,
                      void *arg);
+void node_job_delete_with(struct node *n, struct str name, const struct node_change *how,
+                          answer_job_fn *fn, void *arg);
 
 void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_fn *fn, void *arg);
 /* The job's revisions on this node with numbers less than `below`, newest first. */

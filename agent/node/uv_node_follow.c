@@ -184,8 +184,8 @@ static int start(struct node *n, struct err *e)
 {
     n->jobs = base_new(sizeof *n->jobs, "the jobs");
     list_init(&n->jobs->locks);
-    list_init(&n->jobs->grants);
     n->jobs->last_ticket = (uint64_t)sys_wall_us();
+    node_grants_init(n);
     if (table_has_documents(n->table)) {
         follow_all(n);
     } else {
@@ -203,6 +203,7 @@ static void member_changed(struct node *n, const struct member_news *news)
 
 static void release(struct node *n)
 {
+    node_grants_release(n);
     n->jobs = mem_free(n->jobs);
 }
 

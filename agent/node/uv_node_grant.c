@@ -1,18 +1,32 @@
 /*
  * The coordinator's side of a job's lock (uv_node_lock.c). It keeps nothing on disk.
  *
- *   {"job", "ticket", "release": false}  ->  {"granted": true, "clock", "exists", "revision"}
- *                                            or {"granted": false}: ask again
- *   {"job", "ticket", "release": true}   ->  {}
+ *   {"job", "ticket", "age_ms", "source", "release": false}
+ *       ->  {"granted": true, "clock", "exists", "revision", "overtaken"}
+ *           or {"granted": false}: ask again
+ *   {"job", "ticket", "release": true}  ->  {}
  *
  * The oldest request for a job holds its lock. A node has one request for a job at a time, so a new
  * request replaces the node's earlier one, whose release may still be on its way.
+ *
+ * "overtaken" says whether a change that began later has had the lock; it is absent if no other
+ * change is remembered. Revisions cannot tell that: a deploy that reverts a slower one makes none.
+ * Requests carry ages instead of times, so the clocks of clients and nodes need not agree.
  */
 #include <string.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "common/mem.h"
 
-enum { GRANTS_MAX = 16384 };
+enum { GRANTS_MAX = 16384, LATEST_MAX = 16384 };
+
+/* Of the changes that have had a job's lock, the one that began last. */
+struct latest_change {
+    struct list link;
+    int64_t began_ms;
+    uint64_t source; /* as in struct node_change */
+    char job[RUN_JOB_CAP];
+};
 
 struct grant {
     struct list link;
@@ -20,6 +34,8 @@ struct grant {
     char job[RUN_JOB_CAP];
     uint32_t member;
     uint64_t ticket;
+    int64_t began_ms; /* when the change began, in the loop's time */
+    uint64_t source;
     bool holds;
     struct query *query; /* NULL once the response was sent */
     struct scope_hook unlink;
@@ -38,6 +54,35 @@ static struct grant *find(const struct node *n, const char *job, uint32_t member
     return NULL;
 }
 
+/* Remembers when the change began, and writes "overtaken". At the limit the job that has not been
+ * changed for longest is forgotten; `agent apply` then warns of a revision that it replaces. */
+static void compare_with_latest(const struct grant *g, struct json_w *w)
+{
+    struct jobs *all = g->node->jobs;
+    struct latest_change *latest = map_remove(&all->latest_by_job, str_of(g->job));
+    const bool is_older = latest != NULL && g->began_ms < latest->began_ms;
+
+    if (latest != NULL) {
+        json_kv_bool(w, "overtaken", is_older && (g->source == 0 || g->source != latest->source));
+    } else if (all->latest_by_job.len == LATEST_MAX) {
+        latest = LIST_ITEM(all->latest.next, struct latest_change, link);
+        (void)map_remove(&all->latest_by_job, str_of(latest->job));
+    } else {
+        latest = base_new(sizeof *latest, "the latest change of a job");
+        list_init(&latest->link);
+    }
+    if (!is_older) {
+        latest->began_ms = g->began_ms;
+        latest->source = g->source;
+    }
+    memcpy(latest->job, g->job, sizeof latest->job);
+    list_remove(&latest->link);
+    list_push_back(&all->latest, &latest->link);
+    if (map_add(&all->latest_by_job, str_of(latest->job), latest) != 0) {
+        base_out_of_memory("the latest change of a job");
+    }
+}
+
 static void answer_granted(void *arg, int status, uint32_t last_revision)
 {
     struct grant *g = arg;
@@ -50,6 +95,7 @@ static void answer_granted(void *arg, int status, uint32_t last_revision)
     json_kv_u64(&q->json, "clock", table_clock_of(table, TABLE_JOB, str_of(g->job)));
     json_kv_bool(&q->json, "exists", table_get(table, TABLE_JOB, STR(""), str_of(g->job), NULL));
     json_kv_u64(&q->json, "revision", status == 0 ? last_revision : 0);
+    compare_with_latest(g, &q->json);
     json_w_end(&q->json);
     query_text(q);
 }
@@ -143,12 +189,31 @@ void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, s
     }
     g = base_open(&n->scope, sizeof *g, NULL);
     *g = (struct grant){ .node = n, .member = member, .ticket = ticket, .query = q };
+    uint64_t age_ms = 0;
+    (void)json_uint(json_get(json_root(doc), "age_ms"), INT64_MAX, &age_ms);
+    g->began_ms = (int64_t)loop_now_ms(n->loop) - (int64_t)age_ms;
+    (void)json_uint(json_get(json_root(doc), "source"), INT64_MAX, &g->source);
     (void)str_copy(g->job, sizeof g->job, str_of(job));
     list_push_back(&n->jobs->grants, &g->link);
     n->jobs->grants_len++;
     scope_hook_add(scope_of(g), &g->unlink, grant_unlink, g);
     scope_timer_start(scope_of(g), &g->lapse, NODE_LOCK_POLL_MS, 0, end, g);
     grant_first(n, job);
+}
+
+void node_grants_init(struct node *n)
+{
+    list_init(&n->jobs->grants);
+    list_init(&n->jobs->latest);
+    map_init(&n->jobs->latest_by_job, LATEST_MAX, n->jobs->last_ticket, n->id32);
+}
+
+void node_grants_release(struct node *n)
+{
+    LIST_EACH_SAFE (pos, &n->jobs->latest) {
+        mem_free(LIST_ITEM(pos, struct latest_change, link));
+    }
+    map_release(&n->jobs->latest_by_job);
 }
 
 void node_grants_forget(struct node *n, uint32_t member)

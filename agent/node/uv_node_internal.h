@@ -23,6 +23,10 @@ struct jobs {
     /* struct grant: lock requests that this node coordinates, the oldest first */
     struct list grants;
     size_t grants_len;
+    /* struct latest_change of the jobs whose locks this node has granted: by job, and by last use
+     */
+    struct map latest_by_job;
+    struct list latest;
     uint64_t last_ticket;
 };
 
@@ -46,15 +50,19 @@ struct node_locked {
     /* a node that granted the lock has a newer row of the job, which has not reached this node in
      * time */
     bool is_behind;
+    /* a change of the job that began later than this one has had the lock */
+    bool is_overtaken;
 };
 typedef void node_locked_fn(void *arg, const struct node_locked *locked);
 /* Acquires the job's lock, which is held until the scope ends. fn is called once, from the loop,
  * unless the scope ends first. Coordinators that do not respond are skipped, so this never fails.
  */
-void node_job_lock(struct node *n, struct scope *scope, const char *job, node_locked_fn *fn,
-                   void *arg);
+void node_job_lock(struct node *n, struct scope *scope, const char *job,
+                   const struct node_change *how, node_locked_fn *fn, void *arg);
 
 /* -- uv_node_grant.c: the coordinator's side of those locks -- */
+void node_grants_init(struct node *n);
+void node_grants_release(struct node *n);
 void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, struct str body);
 /* Releases all locks of a member that has gone. */
 void node_grants_forget(struct node *n, uint32_t member);

@@ -152,6 +152,21 @@ static void refuse_row(struct query *q, int rc, const struct err *e)
     refuse(q);
 }
 
+/* Returns true after refusing a change that would undo a newer one. */
+static bool refuse_if_overtaken(const struct change *x)
+{
+    if (!x->locked.is_overtaken || !x->how.is_deploy) {
+        return false;
+    }
+    x->query->error = (struct answer_error){
+        .code = ANSWER_PRECONDITION,
+        .detail = "a newer apply or change of the job has overtaken this one, and stays in force; "
+                  "to replace it, apply again",
+    };
+    refuse(x->query);
+    return true;
+}
+
 static int row_admit(const struct node *n, const struct change *x, struct err *e)
 {
     AUTO_BUF struct buf row = BUF_INIT(ROW_MAX);
@@ -180,6 +195,9 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
     job_free(now);
     if (status != 0) {
         on_job(q, status, NULL, false, false);
+        return;
+    }
+    if (x->changed && refuse_if_overtaken(x)) {
         return;
     }
     status = x->changed ? row_admit(n, x, &e) : 0;
@@ -273,7 +291,7 @@ void node_job_put_with(struct node *n, const struct caller *caller, struct str n
         struct change *x = change_new(q, job);
         x->how = *how;
         x->caller = *caller;
-        node_job_lock(n, scope_of(q), job->name, on_locked_to_put, x);
+        node_job_lock(n, scope_of(q), job->name, how, on_locked_to_put, x);
     }
 }
 
@@ -332,6 +350,9 @@ static void on_job_to_delete(void *arg, int status, const struct job *job, bool 
         on_job(q, status, NULL, created, changed);
         return;
     }
+    if (refuse_if_overtaken(x)) {
+        return;
+    }
     x->job = job_dup(job);
     if (x->job == NULL) {
         base_out_of_memory("a job document");
@@ -359,6 +380,7 @@ static void on_locked_to_delete(void *arg, const struct node_locked *locked)
 {
     struct change *x = arg;
 
+    x->locked = *locked;
     if (refuse_if_behind(x, locked)) {
         return;
     }
@@ -369,17 +391,23 @@ static void on_locked_to_delete(void *arg, const struct node_locked *locked)
 void node_job_delete(struct node *n, struct str name, uint32_t if_match, answer_job_fn *fn,
                      void *arg)
 {
+    node_job_delete_with(n, name, &(const struct node_change){ .if_match = if_match }, fn, arg);
+}
+
+void node_job_delete_with(struct node *n, struct str name, const struct node_change *how,
+                          answer_job_fn *fn, void *arg)
+{
     struct query *q = query_new(n, NULL, arg);
     struct change *x = change_new(q, NULL);
 
     q->fn.job = fn;
-    x->how.if_match = if_match;
+    x->how = *how;
     if (str_copy(x->name, sizeof x->name, name) != 0 || !job_name_ok(name)) {
         q->error = answer_of_store(-ENOENT, ANSWER_UNKNOWN_JOB, "job");
         scope_defer_post(scope_of(q), &q->later, answer_parsed, x);
         return;
     }
-    node_job_lock(n, scope_of(q), x->name, on_locked_to_delete, x);
+    node_job_lock(n, scope_of(q), x->name, how, on_locked_to_delete, x);
 }
 
 static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t n, bool more)

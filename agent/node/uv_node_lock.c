@@ -35,6 +35,9 @@ struct job_lock {
     size_t granted; /* how many of them have granted the lock */
     /* the table's logical clock of the newest row of the job that the granting nodes know */
     uint64_t clock;
+    int64_t began_ms; /* in the loop's time; a deploy may have begun before the node */
+    uint64_t source;
+    bool is_latest; /* a coordinator knows of other changes of the job, and none began later */
     uint64_t catch_up_until_ms;
     struct node_locked locked;
     struct scope_hook release;
@@ -82,6 +85,11 @@ static void on_answer(void *arg, const struct answer_error *error, struct str te
          table_get(table_core(x->node->table), TABLE_JOB, STR(""), str_of(x->job), NULL))) {
         x->clock = clock;
     }
+    /* One denial is enough: a coordinator that was stalled takes an old request for a new one. */
+    if (json_get(root, "overtaken") != NULL) {
+        x->is_latest = x->is_latest || !json_flag(root, "overtaken");
+        x->locked.is_overtaken = !x->is_latest;
+    }
     x->granted++;
     ask_next(x);
 }
@@ -107,6 +115,8 @@ static void send_to(struct job_lock *x, uint32_t to, bool release)
     json_kv_cstr(&w, "job", x->job);
     json_kv_u64(&w, "ticket", x->ticket);
     json_kv_bool(&w, "release", release);
+    json_kv_int(&w, "age_ms", (int64_t)loop_now_ms(n->loop) - x->began_ms);
+    json_kv_u64(&w, "source", x->source);
     json_w_end(&w);
     if (to == n->id32) {
         struct query *q = release ? query_new(n, on_released, NULL) : query_new(n, on_answer, x);
@@ -205,12 +215,14 @@ static void release(void *arg)
     }
 }
 
-void node_job_lock(struct node *n, struct scope *scope, const char *job, node_locked_fn *fn,
-                   void *arg)
+void node_job_lock(struct node *n, struct scope *scope, const char *job,
+                   const struct node_change *how, node_locked_fn *fn, void *arg)
 {
     struct job_lock *x = base_alloc(scope, sizeof *x, NULL);
 
     *x = (struct job_lock){ .node = n, .ticket = ++n->jobs->last_ticket, .fn = fn, .arg = arg };
+    x->began_ms = (int64_t)loop_now_ms(n->loop) - (int64_t)how->age_ms;
+    x->source = how->source;
     (void)str_copy(x->job, sizeof x->job, str_of(job));
     if (first_of(n, job) == NULL) {
         scope_defer_post(scope, &x->begin, begin, x);

@@ -44,6 +44,12 @@ void node_job_delete(struct node *node, struct str name, uint32_t if_match, answ
     p->deletion = true;
 }
 
+void node_job_delete_with(struct node *node, struct str name, const struct node_change *how,
+                          answer_job_fn *fn, void *arg)
+{
+    node_job_delete(node, name, how->if_match, fn, arg);
+}
+
 void node_job_list(struct node *node, struct str after, size_t limit, answer_jobs_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);

@@ -28,6 +28,22 @@ int api_job_read_if_match(const struct api_call *c, uint32_t *ret, struct err *e
     return 0;
 }
 
+static int read_conditions(const struct api_call *c, struct node_change *ret, struct err *e)
+{
+    const struct str age = http1_header(c->head, "Agent-Deploy-Age");
+    const struct str source = http1_header(c->head, "Agent-Deploy-Source");
+
+    *ret = (struct node_change){ .is_deploy = age.p != NULL };
+    if (ret->is_deploy && (str_u64(age, &ret->age_ms) != 0 || ret->age_ms > UINT32_MAX)) {
+        return err_say(e, -EINVAL, "Agent-Deploy-Age takes milliseconds, from 0 to %lu",
+                       (unsigned long)UINT32_MAX);
+    }
+    if (source.p != NULL && (str_u64(source, &ret->source) != 0 || ret->source > INT64_MAX)) {
+        return err_say(e, -EINVAL, "Agent-Deploy-Source takes a number of at most 63 bits");
+    }
+    return api_job_read_if_match(c, &ret->if_match, e);
+}
+
 static void job_write(const struct api_call *c, struct json_w *w, const struct job *job)
 {
     json_w_obj(w);
@@ -162,12 +178,12 @@ static void put_came(void *arg, const struct answer_error *error, const struct j
 static void put_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
-    struct node_change how = { .if_match = 0 };
+    struct node_change how;
     struct err e;
     if (!api_body_ok(c, status, JOB_DOCUMENT_MAX) || !api_iron_may(c, body)) {
         return;
     }
-    if (api_job_read_if_match(c, &how.if_match, &e) != 0 ||
+    if (read_conditions(c, &how, &e) != 0 ||
         api_query_flag(c->head->query, "refreshed", &how.is_refreshed, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
         return;
@@ -270,13 +286,13 @@ static void delete_came(void *arg, const struct answer_error *error, const struc
 
 void api_job_delete(struct api_call *c)
 {
-    uint32_t if_match = 0;
+    struct node_change how;
     struct err e;
-    if (api_job_read_if_match(c, &if_match, &e) != 0) {
+    if (read_conditions(c, &how, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
         return;
     }
-    node_job_delete(c->api->node, str_of(c->param), if_match, delete_came, c);
+    node_job_delete_with(c->api->node, str_of(c->param), &how, delete_came, c);
 }
 
 void api_job_cancel(struct api_call *c)

@@ -45,6 +45,7 @@ static int fetch_current(struct cli_set *s, struct cli_document *d, struct err *
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     int status = 0;
 
+    d->before = json_free(d->before);
     cli_target(&target, "/v1/jobs/", str_of(d->name), "");
     const int rc = cli_call(s->ctx, "GET", buf_cstr(&target), STR(""), &d->before, &status, e);
     return status == 404 ? 0 : rc;
@@ -56,14 +57,25 @@ static int send_document(struct cli_set *s, const struct cli_document *d, bool i
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf body = BUF_INIT(CLI_DOCUMENTS_MAX);
+    AUTO_BUF struct buf headers = BUF_INIT(256);
     struct json_w w;
 
     cli_target(&target, "/v1/jobs/", str_of(d->name), is_check ? "/check" : "");
     cli_target_add(&target, "refreshed", !is_check && d->is_refreshed ? "true" : NULL);
     json_w_init(&w, &body, false);
     document_write(&w, json_root(d->doc));
-    return cli_call(s->ctx, is_check ? "POST" : "PUT", buf_cstr(&target), buf_str(&body), ret_doc,
-                    ret_status, e);
+    (void)buf_adds(&headers, "Accept: application/json\r\n");
+    if (!is_check && d->earlier == NULL) { /* a second document could seem older than the first */
+        cli_set_write_age(s, &headers);
+        (void)buf_addf(&headers, "Agent-Deploy-Source: %llu\r\n",
+                       (unsigned long long)d->code.source);
+    }
+    const struct cli_request req = { .method = is_check ? "POST" : "PUT",
+                                     .target = buf_cstr(&target),
+                                     .type = "application/json",
+                                     .headers = buf_cstr(&headers),
+                                     .body = buf_str(&body) };
+    return cli_call_as(s->ctx, &req, ret_doc, ret_status, e);
 }
 
 /* Is the document's image made from the `code` of any document of the set? */
@@ -126,7 +138,7 @@ static int refresh_image(struct cli_set *s, struct cli_document *d, struct err *
 static int put_document(struct cli_set *s, struct cli_document *d, struct err *e)
 {
     int status = 0;
-    int rc = fetch_current(s, d, e);
+    int rc = d->earlier != NULL ? fetch_current(s, d, e) : 0;
 
     if (rc == 0 && d->before != NULL && json_count(json_root(d->before), "revision") == 0) {
         rc = err_say(e, -EPROTO,
@@ -318,6 +330,20 @@ static void warn_of_default_memory(struct cli_set *s, struct cli_document *d)
     }
 }
 
+/* The other change may have been the newer one: an old or restarted node cannot tell. */
+static void warn_of_overlap(const struct cli_document *d)
+{
+    const uint64_t now = json_count(json_root(d->applied), "revision");
+    const uint64_t before = d->before != NULL ? json_count(json_root(d->before), "revision") : 0;
+
+    if (d->is_created ? d->before != NULL : now > before + 1) {
+        (void)cli_fail(0,
+                       "warning: job '%s': it was also %s while this apply ran, and has this "
+                       "apply's document now; see 'agent revisions %s'",
+                       d->name, d->is_created ? "deleted" : "changed", d->name);
+    }
+}
+
 /* Warnings come last, because one job may refer to another. */
 static void print_warnings(struct cli_set *s, bool is_dry)
 {
@@ -336,6 +362,7 @@ static void print_warnings(struct cli_set *s, bool is_dry)
             print_lacks(d->name, json_root(d->preview));
             is_old_node = json_get(json_root(d->preview), "lacks") == NULL;
         } else {
+            warn_of_overlap(d);
             cli_warn_of_lacks(s->ctx, d->name);
         }
     }
@@ -377,12 +404,12 @@ static int prepare_set(struct cli_set *s, bool is_dry, struct err *e)
     rc = rc == 0 ? cli_set_check_labels(s, e) : rc;
     rc = rc == 0 && cli_args_has(&s->ctx->args, "prune") ? cli_set_find_obsolete(s, e) : rc;
     rc = rc == 0 ? cli_set_sort(s, e) : rc;
+    rc = rc == 0 ? run_step(s, fetch_current, e) : rc;
     rc = rc == 0 && !is_dry ? run_step(s, cli_set_refresh_base, e) : rc;
     rc = rc == 0 ? run_step(s, push_code, e) : rc;
     /* A single document needs no separate check: applying it validates it. */
     rc = rc == 0 && (is_dry || s->len > 1) ? run_step(s, check_document, e) : rc;
-    rc = rc == 0 && !is_dry ? run_step(s, refresh_image, e) : rc;
-    return rc == 0 && is_dry ? run_step(s, fetch_current, e) : rc;
+    return rc == 0 && !is_dry ? run_step(s, refresh_image, e) : rc;
 }
 
 int cli_cmd_apply(struct cli_ctx *ctx)

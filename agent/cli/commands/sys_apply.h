@@ -17,7 +17,7 @@ struct cli_document {
     struct json_doc *doc;
     struct cli_document *earlier; /* the previous document with the same name, or NULL */
     struct cli_code code;
-    struct json_doc *before;  /* the job before the apply; NULL: there was none */
+    struct json_doc *before;  /* the job when the apply began; NULL: there was none */
     struct json_doc *preview; /* the node's response to the check */
     struct json_doc *applied; /* the node's response to the PUT */
     enum { CLI_UNSEEN, CLI_ON_PATH, CLI_ORDERED } state;
@@ -37,6 +37,7 @@ struct cli_set {
     struct map jobs;      /* by name: the last document, or else the registered job */
     struct map refreshed; /* the names of images, as keys and values */
     size_t len, bytes;    /* of the documents */
+    uint64_t began_ms;
     bool has_directory;
 };
 
@@ -44,6 +45,8 @@ struct cli_set {
 
 void cli_set_init(struct cli_set *s, struct cli_ctx *ctx);
 void cli_set_release(struct cli_set *s);
+/* Appends the header by which the node refuses to undo a change that began after this apply. */
+void cli_set_write_age(const struct cli_set *s, struct buf *headers);
 /* Adds a copy of a document, or with a NULL file of a registered job. */
 int cli_set_add(struct cli_set *s, const char *file, const struct json *document, struct err *e);
 /* Fills s->order so that each job follows the jobs that it comes after. Then the node never sees a

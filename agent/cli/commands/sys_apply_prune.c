@@ -1,6 +1,5 @@
 /* `agent apply --prune`: deletes the jobs that have the set's labels but no document. */
 #include <errno.h>
-#include <stdio.h>
 
 #include "agent/cli/commands/sys_apply.h"
 
@@ -95,19 +94,20 @@ int cli_set_find_obsolete(struct cli_set *s, struct err *e)
 }
 
 /* If-Match protects a job that has changed since it was listed: it may have other labels now. */
-static int delete_job(struct cli_ctx *ctx, struct cli_document *d, struct err *e)
+static int delete_job(struct cli_set *s, struct cli_document *d, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    char header[48];
+    AUTO_BUF struct buf headers = BUF_INIT(256);
     int status = 0;
 
     cli_target(&target, "/v1/jobs/", str_of(d->name), "");
-    (void)snprintf(header, sizeof header, "If-Match: \"%llu\"\r\n",
+    cli_set_write_age(s, &headers);
+    (void)buf_addf(&headers, "If-Match: \"%llu\"\r\n",
                    (unsigned long long)json_count(json_root(d->doc), "revision"));
     const struct cli_request req = { .method = "DELETE",
                                      .target = buf_cstr(&target),
-                                     .headers = header };
-    d->is_deleted = cli_call_as(ctx, &req, NULL, &status, e) == 0 || status == 404;
+                                     .headers = buf_cstr(&headers) };
+    d->is_deleted = cli_call_as(s->ctx, &req, NULL, &status, e) == 0 || status == 404;
     if (status == 412) {
         (void)err_say(e, -EAGAIN, "it was changed during this apply");
     }
@@ -123,7 +123,7 @@ int cli_set_prune(struct cli_set *s, struct err *e)
 
     LIST_EACH (pos, &s->registered) {
         struct cli_document *d = LIST_ITEM(pos, struct cli_document, link);
-        rc = rc == 0 && d->is_obsolete ? delete_job(s->ctx, d, e) : rc;
+        rc = rc == 0 && d->is_obsolete ? delete_job(s, d, e) : rc;
     }
     return rc;
 }

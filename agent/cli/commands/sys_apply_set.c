@@ -3,10 +3,11 @@
 
 #include "agent/cli/commands/sys_apply.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
 void cli_set_init(struct cli_set *s, struct cli_ctx *ctx)
 {
-    *s = (struct cli_set){ .ctx = ctx };
+    *s = (struct cli_set){ .ctx = ctx, .began_ms = sys_mono_ms() };
     list_init(&s->documents);
     list_init(&s->order);
     list_init(&s->registered);
@@ -38,6 +39,12 @@ void cli_set_release(struct cli_set *s)
         mem_free(image);
     }
     map_release(&s->refreshed);
+}
+
+void cli_set_write_age(const struct cli_set *s, struct buf *headers)
+{
+    (void)buf_addf(headers, "Agent-Deploy-Age: %llu\r\n",
+                   (unsigned long long)(sys_mono_ms() - s->began_ms));
 }
 
 int cli_set_add(struct cli_set *s, const char *file, const struct json *document, struct err *e)

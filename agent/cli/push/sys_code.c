@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "agent/cli/push/sys_push_folder.h"
+#include "common/map.h"
 
 /* ---- before the document is applied ---- */
 
@@ -111,6 +112,19 @@ static int with_image(const struct json *document, const struct image_ref *image
                : json_parse(text.data, text.len, &limits, ret, e);
 }
 
+static uint64_t hash_source(const struct cli_ctx *ctx, const struct json *document,
+                            const struct cli_pushed *pushed)
+{
+    AUTO_BUF struct buf text = BUF_INIT(CLI_ANSWER_MAX);
+    struct json_w w;
+
+    json_w_init(&w, &text, false);
+    json_w_value(&w, document);
+    const bool reinstalls = cli_args_has(&ctx->args, "reinstall");
+    return buf_error(&text) == 0 ? map_hash(pushed->source, reinstalls, text.data, text.len) >> 1
+                                 : 0;
+}
+
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
                   bool is_base_refreshed, struct cli_code *ret, struct json_doc **ret_doc,
                   struct err *e)
@@ -149,6 +163,7 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
         return err_prefix(e, "code");
     }
     ret->image = to.ref;
+    ret->source = hash_source(ctx, document, &pushed);
     ret->is_index = pushed.is_index;
     return with_image(document, &ret->image, ret_doc, e);
 }

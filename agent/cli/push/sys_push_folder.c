@@ -16,6 +16,7 @@
 #include "agent/cli/push/sys_folder.h"
 #include "agent/cli/push/sys_image.h"
 #include "agent/cli/push/sys_install.h"
+#include "common/map.h"
 #include "common/sys/sys.h"
 
 enum { PLACE_MAX = 1024 };
@@ -158,6 +159,19 @@ static int make_image(struct pushing *p, const struct json *base, struct err *e)
     return rc != 0 ? rc : cli_image_finish(&p->image, e);
 }
 
+static uint64_t hash_source(const struct pushing *p, const struct json *base)
+{
+    const struct str base_digest = json_slice(base, "digest");
+    uint64_t hash = map_hash(0, 0, base_digest.p, base_digest.n);
+    char text[DIGEST_TEXT_CAP];
+
+    for (size_t i = 0; i < p->layers_len; i++) {
+        const struct str layer = str_of(digest_format(&p->layers[i].digest, text));
+        hash = map_hash(hash, 0, layer.p, layer.n);
+    }
+    return hash;
+}
+
 int cli_push_base_check(const char *from, const struct image_ref *image, struct err *e)
 {
     struct image_ref base;
@@ -198,6 +212,7 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
     if (rc != 0) {
         return rc;
     }
+    const uint64_t source = hash_source(&p, json_root(base));
     const struct cli_install_args install = { &args->install, args->job, &p.folder,
                                               p.fd,           p.workdir, args->dry };
     rc = args->install.members != NULL ? cli_install_extend_base(to, &install, &base, e) : 0;
@@ -208,7 +223,9 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
     if (make_image(&p, json_root(base), e) != 0) {
         return err_prefix(e, "folder '%s'", args->dir);
     }
-    *ret = (struct cli_pushed){ .digest = p.image.digest, .is_index = p.image.index.text.len != 0 };
+    *ret = (struct cli_pushed){ .digest = p.image.digest,
+                                .source = source,
+                                .is_index = p.image.index.text.len != 0 };
     if (args->job != NULL) {
         image_code_tag_prefix(args->job, to->ref.repository, prefix);
         (void)snprintf(to->ref.tag, sizeof to->ref.tag, "%s%.*s", prefix, IMAGE_CODE_TAG_DIGITS,

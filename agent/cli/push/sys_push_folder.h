@@ -24,6 +24,7 @@ struct cli_push_folder_args {
 
 struct cli_pushed {
     struct digest digest;
+    uint64_t source; /* a hash of the base and the folder, without what an install adds */
     bool is_index;
 };
 
@@ -40,6 +41,7 @@ int cli_cmd_push_folder(struct cli_ctx *ctx); /* returns the exit code */
 /* The image that was pushed for the "code" folder of one job document. */
 struct cli_code {
     struct image_ref image; /* its repository is "" if nothing was pushed */
+    uint64_t source;        /* Agent-Deploy-Source: a hash of document, base and folder */
     bool is_index;
     char named_tag[IMAGE_TAG_MAX + 1]; /* the tag in the document's "image"; "": none */
 };
