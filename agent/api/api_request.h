@@ -49,6 +49,8 @@ struct api_route {
     unsigned wait_ms;   /* how long to wait for other nodes' responses; 0: the default */
     bool is_hook;       /* the handler checks the signature or the Host header itself */
     bool is_call;       /* it only starts a registered job, so the scope "call" suffices */
+    bool is_preview;    /* it changes nothing, so the scope "read" suffices */
+    bool has_dry_run;   /* with the query parameter dry_run it is a preview */
     bool shows_data;    /* it returns a run's or the cluster's data, so reads are audited */
     bool is_keystrokes; /* input for a terminal: the audit records the session, not each key */
     /* It changes the shared table, and the members confirm that. The response's Agent-Missing
@@ -73,6 +75,9 @@ struct api_match {
  * "." or ".." segment, an empty segment, a bad escape or an encoded '/' in a one-segment parameter
  * gives API_BAD_PATH. A web hook's POST route takes all other methods too. */
 enum api_found api_route_find(struct str method, struct str path, struct api_match *ret);
+
+/* Is this request to the route a preview? route may be NULL. */
+bool api_route_is_preview(const struct api_route *route, struct str query);
 
 /* -- Host, Origin and registry access -- */
 

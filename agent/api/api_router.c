@@ -118,6 +118,16 @@ static bool takes_method(const struct api_route *r, struct str method)
     return str_eqs(r->is_hook ? STR("POST") : method, r->method);
 }
 
+bool api_route_is_preview(const struct api_route *route, struct str query)
+{
+    bool is_dry = false;
+
+    if (route != NULL && route->has_dry_run) {
+        return api_query_flag(query, "dry_run", &is_dry, NULL) == 0 && is_dry;
+    }
+    return route != NULL && route->is_preview;
+}
+
 enum api_found api_route_find(struct str method, struct str path, struct api_match *ret)
 {
     enum api_found found = API_NO_PATH;

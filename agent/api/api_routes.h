@@ -99,7 +99,8 @@
     ROUTE("POST", "/v1/jobs/{job}/cancel", api_job_cancel, TOKEN_SUBMIT, JOB, NAMED, \
           MERGE(SUMS, "cancelled"), .wait_ms = 60000) \
     ROUTE("POST", "/v1/jobs/{job}/check", api_job_check, TOKEN_APPLY, JOB, NAMED) \
-    ROUTE("POST", "/v1/jobs/{job}/preview", api_job_preview, TOKEN_APPLY, JOB, NAMED) \
+    ROUTE("POST", "/v1/jobs/{job}/preview", api_job_preview, TOKEN_APPLY, JOB, NAMED, \
+          .is_preview = true) \
     ROUTE("POST", "/v1/jobs/{job}/refresh", api_job_refresh, TOKEN_APPLY, JOB, NAMED) \
     ROUTE("GET", "/v1/jobs/{job}/revisions", api_revision_list, TOKEN_READ, JOB, NAMED, \
           MERGE(REVISIONS, "revisions"), .wait_ms = 2000) \
@@ -150,7 +151,8 @@
     ROUTE("GET", "/v1/images", api_image_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("POST", "/v1/images/prune", api_image_prune, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/images/fetch", api_image_fetch, TOKEN_ADMIN, ALL, REFUSED) \
-    ROUTE("POST", "/v1/images/base/{name...}", api_image_base, TOKEN_PUSH, IMAGE, NAMED) \
+    ROUTE("POST", "/v1/images/base/{name...}", api_image_base, TOKEN_PUSH, IMAGE, NAMED, \
+          .has_dry_run = true) \
     ROUTE("GET", "/v1/backup/{kind}", api_backup_page, TOKEN_ADMIN, ALL, REFUSED, DATA) \
     ROUTE("POST", "/v1/restore/{kind}", api_backup_restore, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
     ROUTE("GET", "/v1/quotas", api_quota_list, TOKEN_READ, ALL, FILTERED) \

@@ -85,6 +85,9 @@ static enum api_audit_kind classify_request(const struct api_call *c)
 {
     const unsigned scopes = c->route != NULL ? c->route->scopes : 0;
 
+    if (api_route_is_preview(c->route, c->head->query)) {
+        return API_AUDIT_CALL; /* a token that only reads must not displace the records of acts */
+    }
     if ((scopes & (TOKEN_ADMIN | TOKEN_JOIN)) != 0) {
         return API_AUDIT_ADMIN;
     }

@@ -330,6 +330,9 @@ bool api_auth_may(struct api_call *c)
     if (c->route != NULL && c->route->is_call && token_has(t, TOKEN_CALL)) {
         needs = 0;
     }
+    if (api_route_is_preview(c->route, c->head->query) && token_has(t, TOKEN_READ)) {
+        needs = 0;
+    }
     struct api_invoke_wishes wishes;
     if (c->route != NULL && api_invoke_is_path(c->head->path) &&
         api_invoke_wishes(c->head, &wishes, NULL) == 0 && wishes.tail) {

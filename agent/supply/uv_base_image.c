@@ -20,7 +20,7 @@ struct base_image {
     struct image_base_request request;
     struct digest fetched; /* the manifest that was fetched last */
     unsigned fetches;
-    bool no_upstream;
+    bool no_upstream, stores_nothing;
     struct scope_timer poll;
     char warning[ERR_TEXT_MAX];
 };
@@ -31,6 +31,15 @@ static void fail(struct base_image *x, int rc, const char *why)
 
     query_refuse(x->query, rc == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_UNKNOWN_IMAGE,
                  "base image '%s': %s", image_ref_format(&x->ref, name), why);
+}
+
+static void refuse_to_fetch(struct base_image *x)
+{
+    char name[IMAGE_REF_CAP];
+
+    query_refuse(x->query, ANSWER_CONFLICT,
+                 "base image '%s' would have to be fetched, which needs the scope push",
+                 image_ref_format(&x->ref, name));
 }
 
 /* ---- the platforms of the cluster ---- */
@@ -133,6 +142,8 @@ static void on_read(void *arg, int status, struct str text, const struct digest 
 
     if (status == 0) {
         send_description(x, text);
+    } else if (status == -ENOENT && x->stores_nothing) {
+        refuse_to_fetch(x);
     } else if (status == -ENOENT && !digest_eq(missing, &x->fetched) &&
                x->fetches <= IMAGE_BASE_PLATFORMS_MAX) {
         fetch(x, missing);
@@ -171,6 +182,9 @@ static void on_resolved(void *arg, int status, struct image_resolved *image, con
     image_resolved_free(image);
     if (here || (status == -ENOENT && is_elsewhere(x))) {
         read_base(x);
+    } else if (status == -ENOENT && x->stores_nothing &&
+               supply_has_upstream(x->query->node, x->ref.repository)) {
+        refuse_to_fetch(x);
     } else {
         fail(x, status, err_text(e));
     }
@@ -179,7 +193,8 @@ static void on_resolved(void *arg, int status, struct image_resolved *image, con
 static void resolve_name(struct base_image *x)
 {
     if (!x->no_upstream) {
-        base_asked(supply_resolve(x->query->node, scope_of(x->query), &x->ref, on_resolved, x));
+        base_asked((x->stores_nothing ? supply_lookup : supply_resolve)(
+            x->query->node, scope_of(x->query), &x->ref, on_resolved, x));
     } else if (is_elsewhere(x)) {
         read_base(x);
     } else {
@@ -211,7 +226,10 @@ void supply_base_image(struct node *n, const struct supply_base_args *args, answ
     struct base_image *x = base_alloc(scope_of(q), sizeof *x, NULL);
     struct err e = { .code = 0 };
 
-    *x = (struct base_image){ .query = q, .ref = *args->base, .no_upstream = args->no_upstream };
+    *x = (struct base_image){ .query = q,
+                              .ref = *args->base,
+                              .no_upstream = args->no_upstream,
+                              .stores_nothing = args->stores_nothing };
     (void)str_copy(x->request.repository, sizeof x->request.repository, str_of(args->repository));
     platforms_find(n, &x->request);
     if (!args->refreshes) {

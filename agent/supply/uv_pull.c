@@ -189,6 +189,22 @@ bool supply_in_cluster(struct node *n, const struct image_ref *ref, struct diges
     return true;
 }
 
+const char *supply_find_holder(struct node *n, const struct image_ref *ref)
+{
+    struct digest d;
+
+    if (!supply_in_cluster(n, ref, &d) || supply_has(n, &d)) {
+        return NULL;
+    }
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *p = LIST_ITEM(pos, struct member, link);
+        if (p->alive && !p->hidden && has_it(n, p->name, ref->repository, &d)) {
+            return p->name;
+        }
+    }
+    return NULL;
+}
+
 void supply_fetched(struct node *n, const struct image_ref *ref)
 {
     char key[TABLE_KEY_MAX + 1];

@@ -77,6 +77,9 @@ bool supply_known(struct node *n, const struct image_ref *ref, struct digest *re
 /* Does a live member have the image that ref names? Sets *ret to its digest if so. Use this after
  * -ENOENT from the calls above. */
 bool supply_in_cluster(struct node *n, const struct image_ref *ref, struct digest *ret);
+/* If this node lacks the image that ref names, returns a live member that has it; otherwise NULL.
+ */
+const char *supply_find_holder(struct node *n, const struct image_ref *ref);
 /* Has a live member written ref's tag, which names an image that this node lacks? That member's row
  * as a holder may still be under way: a push waits until the members have the tag, but not that
  * row.
@@ -131,6 +134,8 @@ struct supply_base_args {
     const char *repository; /* into which the base's layers are mounted; "": none */
     bool refreshes;         /* first follow the tag, if it has moved at its upstream */
     bool no_upstream;       /* the cluster must have the tag */
+    /* Fetch nothing. A base that only others have gives ANSWER_CONFLICT. */
+    bool stores_nothing;
 };
 /* Fetches a base image to this node, for the platforms of all members, and responds with the text
  * of image_store_base(). That gets the member "warning" if the upstream could not be asked. */

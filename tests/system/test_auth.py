@@ -112,6 +112,7 @@ def case_of(row):
             UNUSUAL.get(route, 404 if "{" in row.path else 200))
 
 
+READERS_PREVIEW = "read", "/v1/jobs/nix/preview"  # it takes this scope as well as apply
 ROUTES = [case_of(row) for row in ROWS if row.scopes] + [
     ("GET", "/v2/", "read push", 200), ("GET", "/v2/_catalog", "read push", 200),
     ("GET", "/v2/no/such/manifests/1", "read push", 404),
@@ -123,7 +124,7 @@ ROUTES = [case_of(row) for row in ROWS if row.scopes] + [
 def test_each_scope_at_each_route(world, method, path, scope, status):
     for name in SCOPES:
         answer = world.http(method, path, None, bearer(world.keys.text[name]))
-        if name == "admin" or name in scope.split():
+        if name == "admin" or name in scope.split() or (name, path) == READERS_PREVIEW:
             assert answer.status == status, (name, answer.body)
             continue
         assert answer.status == 403, (name, answer.body)

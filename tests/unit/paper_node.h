@@ -360,6 +360,11 @@ int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], 
     return str_copy(dst, RUN_IMAGE_CAP, said);
 }
 
+const char *supply_find_holder(struct node *n, const struct image_ref *ref)
+{
+    return NULL;
+}
+
 int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err *e)
 {
     return 0;

@@ -52,6 +52,20 @@ static void send_with_limits(void *arg, const struct answer_error *error, struct
     api_send_json(c, 200, &out);
 }
 
+/* A caller that may not have the base fetched gets its description from a node that has it. */
+static void describe_base(struct api_call *c, const struct supply_base_args *args)
+{
+    const char *holder = args->stores_nothing && !api_is_hop(c)
+                             ? supply_find_holder(c->api->node, args->base)
+                             : NULL;
+
+    if (holder != NULL) {
+        api_proxy(c, holder);
+    } else {
+        supply_base_image(c->api->node, args, send_with_limits, c);
+    }
+}
+
 void api_image_base(struct api_call *c)
 {
     static const char *const names[] = { "from", "dry_run", "no_upstream", "refreshed", NULL };
@@ -79,7 +93,9 @@ void api_image_base(struct api_call *c)
         const struct supply_base_args args = { .base = &base,
                                                .repository = dry ? "" : c->param,
                                                .refreshes = !dry && !no_upstream && !is_refreshed,
-                                               .no_upstream = no_upstream };
-        supply_base_image(c->api->node, &args, send_with_limits, c);
+                                               .no_upstream = no_upstream,
+                                               .stores_nothing =
+                                                   !caller_has(&c->caller, TOKEN_PUSH) };
+        describe_base(c, &args);
     }
 }

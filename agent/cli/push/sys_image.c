@@ -21,6 +21,12 @@ int cli_image_get_base(struct cli_upload *to, const struct cli_base_request *req
         return err_say(e, rc, "the node at %s is too old to put a folder on an image: upgrade it",
                        to->ctx->addr);
     }
+    if (status == 409 && request->dry) {
+        static const char unread[] = "{\"images\":[],\"limits\":{}}";
+        (void)cli_fail(0, "note: this dry run cannot tell whether the code has changed: %s",
+                       err_text(e));
+        return json_parse(unread, sizeof unread - 1, NULL, ret, e);
+    }
     if (rc != 0) {
         return status == 422 ? -ENOENT : rc;
     }

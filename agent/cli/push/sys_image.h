@@ -15,7 +15,8 @@ struct cli_base_request {
     bool is_refreshed; /* the node has just asked the tag's upstream */
 };
 /* Has the node fetch a base image for the repository of `to`. The member "images" of *ret has an
- * entry for each of the cluster's platforms. Returns -ENOENT if the node cannot get the image. */
+ * entry for each of the cluster's platforms. Returns -ENOENT if the node cannot get the image. In a
+ * dry run whose token may not have the image fetched, "images" is empty. */
 int cli_image_get_base(struct cli_upload *to, const struct cli_base_request *request,
                        struct json_doc **ret, struct err *e);
 

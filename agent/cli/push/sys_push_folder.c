@@ -219,8 +219,9 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
     if (rc < 0) {
         return err_prefix(e, "install");
     }
-    const bool is_digest_known = rc == 0;
-    if (make_image(&p, json_root(base), e) != 0) {
+    const bool has_base = json_first(json_root(base), "images") != NULL;
+    const bool is_digest_known = rc == 0 && has_base;
+    if (has_base && make_image(&p, json_root(base), e) != 0) {
         return err_prefix(e, "folder '%s'", args->dir);
     }
     *ret = (struct cli_pushed){ .digest = p.image.digest,
