@@ -10,6 +10,7 @@
 #include <stdio.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "agent/runs/uv_delete.h"
 #include "agent/triggers/uv_rows.h"
 #include "common/sys/sys.h"
 
@@ -124,6 +125,14 @@ bool node_end_publish(struct node *n, const char *job, const struct node_end *en
     return true;
 }
 
+static bool is_run_deleted(const struct node *n, struct str job, const char *run)
+{
+    char key[RUNS_TOMBSTONE_KEY_CAP];
+
+    (void)snprintf(key, sizeof key, "%.*s/%s", STR_ARG(job), run);
+    return table_get(table_core(n->table), TABLE_DELETED, STR(""), str_of(key), NULL);
+}
+
 static void report_failures(struct node *n, bool is_former, int64_t since_us,
                             const struct problem_sink *sink)
 {
@@ -138,9 +147,12 @@ static void report_failures(struct node *n, bool is_former, int64_t since_us,
         const struct node_end end = parse_row(row.value, is_former);
         if (is_failure(&end) && end.ended_us >= since_us &&
             (!is_former || end.ended_us < sink->now_us + AHEAD_US)) {
-            const struct problem p = { PROBLEM_JOB_FAILED, .subject = job, .id = str_of(end.run),
+            const bool is_deleted = is_run_deleted(n, job, end.run);
+            const struct problem p = { PROBLEM_JOB_FAILED, .subject = job,
+                                       .id = str_of(is_deleted ? "" : end.run),
                                        .at_us = end.ended_us };
-            problem_report(sink, p, "%.*s %s", STR_ARG(job), end.how);
+            problem_report(sink, p, "%.*s %s%s", STR_ARG(job), end.how,
+                           is_deleted ? ", and that run was deleted" : "");
         }
     }
 }
