@@ -322,6 +322,10 @@ int job_store_list_revisions(struct job_store *s, struct scope *scope, struct st
 typedef void job_store_images_fn(void *arg, int status, struct str images);
 int job_store_list_images(struct job_store *s, struct scope *scope, struct str part,
                           job_store_images_fn *fn, void *arg);
+/* Lists the deleted jobs whose last revision has been purged, each as a line "NAME DELETED_US". A
+ * job is listed until 30 days after its deletion, or else for about a minute. */
+int job_store_list_gone_jobs(struct job_store *s, struct scope *scope, job_store_images_fn *fn,
+                             void *arg);
 /* Deletes a job. Its existing runs continue. -ENOENT. */
 int job_store_delete_job(struct job_store *s, struct scope *scope, struct str name,
                          job_store_done_fn *fn, void *arg);

@@ -6,15 +6,20 @@
  * still come, and a node that has joined lately lacks the earlier revisions.
  *
  * The tags of `code.install` are only a cache, because a revision's own tag holds its layers.
+ *
+ * The tags of a deleted job go with its last revision, which stays while any node has a run of it.
+ * Only the store's record of the deletion proves that a tag was a job's: a user may push any name.
  */
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/jobs/uv_store.h"
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
 
-enum { INSTALLS_KEPT = 3 };
+enum { INSTALLS_KEPT = 3, SWEEP_FIRST_MS = 500, SWEEP_MAX_MS = 20000 };
 
 struct pruning {
     struct node *node;
@@ -116,5 +121,162 @@ void supply_code_tags_prune(struct node *n, const char *job, const struct image_
         (void)image_ref_format(&stem, p->stem);
         base_asked(
             job_store_list_images(n->store, scope_of(p), str_of(stem.tag), remove_unnamed, p));
+    }
+}
+
+/* ---- the tags of deleted jobs ---- */
+
+/* The reverse of image_code_tag_prefix(). Returns "" if `code` makes no such tag. */
+static struct str find_job_of_tag(struct str key, const struct digest *digest)
+{
+    const size_t colon = (size_t)str_rfind(key, ':');
+    const struct str tag = str_slice(key, colon + 1, SIZE_MAX);
+    const ptrdiff_t dot = str_rfind(tag, '.');
+
+    if (dot < 0 && !str_starts(tag, "code-")) {
+        return STR("");
+    }
+    const struct str rest = str_slice(tag, dot < 0 ? strlen("code-") : (size_t)dot + 1, SIZE_MAX);
+    if (!is_of_kind(rest, "", digest) && !is_of_kind(rest, IMAGE_INSTALL_TAG, digest) &&
+        !is_of_kind(rest, IMAGE_INPUTS_TAG, digest)) {
+        return STR("");
+    }
+    return dot < 0 ? str_slice(key, 0, colon) : str_slice(tag, 0, (size_t)dot);
+}
+
+static bool has_runs_elsewhere(const struct node *n, struct str job)
+{
+    char key[sizeof ROW_JOB + TABLE_KEY_MAX];
+
+    (void)snprintf(key, sizeof key, ROW_JOB "%.*s", STR_ARG(job));
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), str_of(key), NULL)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct orphan {
+    struct code_tag tag;
+    char job[RUN_JOB_CAP];
+};
+
+/* Appends a struct orphan for each tag that looks like the code of a job that is not registered. */
+static void collect_orphans(const struct node *n, struct buf *out)
+{
+    struct table_walk walk = { .type = TABLE_TAG };
+    struct table_row_view row;
+    struct tag_state state;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        const bool may_be_code =
+            str_contains(row.key, ":code-") || str_rfind(row.key, '.') > str_rfind(row.key, ':');
+        if (!may_be_code || !supply_tag_state_parse(row.value, &state) ||
+            state.digest.algo == DIGEST_NONE || state.pulled) {
+            continue;
+        }
+        const struct str job = find_job_of_tag(row.key, &state.digest);
+        struct orphan orphan = { .tag.pushed_us = state.since_us };
+        if (job.n != 0 && !table_get(table_core(n->table), TABLE_JOB, STR(""), job, NULL) &&
+            !has_runs_elsewhere(n, job) && str_copy(orphan.job, sizeof orphan.job, job) == 0) {
+            (void)str_copy(orphan.tag.key, sizeof orphan.tag.key, row.key);
+            (void)buf_add(out, &orphan, sizeof orphan);
+        }
+    }
+}
+
+struct sweep {
+    struct node *node;
+    struct buf gone; /* a newline, and the lines of job_store_list_gone_jobs() */
+};
+
+static void release_sweep(void *p)
+{
+    buf_release(&((struct sweep *)p)->gone);
+}
+
+/* A tag that was pushed after the deletion may belong to an apply that is under way. */
+static bool is_job_gone(const struct sweep *x, const struct orphan *orphan)
+{
+    char start[RUN_JOB_CAP + 2];
+    uint64_t deleted_us = 0;
+
+    const size_t len = (size_t)snprintf(start, sizeof start, "\n%s ", orphan->job);
+    const char *line = memmem(x->gone.data, x->gone.len, start, len);
+    return line != NULL &&
+           str_u64((struct str){ line + len, strcspn(line + len, "\n") }, &deleted_us) == 0 &&
+           orphan->tag.pushed_us < (int64_t)deleted_us;
+}
+
+/* Removes the orphans of gone jobs that do not occur in *images. With NULL it only counts them. */
+static size_t remove_orphans(const struct sweep *x, const struct str *images)
+{
+    AUTO_BUF struct buf found = BUF_INIT(SIZE_MAX / 2); /* the table's size limits it */
+    struct image_ref ref;
+    size_t count = 0;
+
+    collect_orphans(x->node, &found);
+    const struct orphan *orphans = (void *)found.data;
+    for (size_t i = 0; i < found.len / sizeof *orphans; i++) {
+        const struct str key = str_of(orphans[i].tag.key);
+        if (!is_job_gone(x, &orphans[i]) || !supply_tag_ref(key, &ref)) {
+            continue;
+        }
+        count++;
+        if (images != NULL && memmem(images->p, images->n, key.p, key.n) == NULL) {
+            (void)supply_tags_delete(x->node, &ref, NULL, NULL, NULL);
+        }
+    }
+    return count;
+}
+
+static void on_named_images(void *arg, int status, struct str images)
+{
+    struct sweep *x = arg;
+
+    if (status == 0) {
+        (void)remove_orphans(x, &images);
+        supply_retags_tick(x->node);
+    }
+    (void)scope_end(scope_of(x));
+}
+
+static void on_gone_jobs(void *arg, int status, struct str lines)
+{
+    struct sweep *x = arg;
+
+    if (status != 0 || buf_addc(&x->gone, '\n') != 0 || buf_addstr(&x->gone, lines) != 0 ||
+        remove_orphans(x, NULL) == 0) {
+        (void)scope_end(scope_of(x)); /* after an error, the next sweep tries again */
+        return;
+    }
+    base_asked(
+        job_store_list_images(x->node->store, scope_of(x), STR("\"image\""), on_named_images, x));
+}
+
+/* Does this node know the cluster's jobs, and which of them have runs? */
+static bool knows_cluster(const struct node *n)
+{
+    return fitness_is_active(n) && !supply_is_any_node_missing(n);
+}
+
+void supply_code_tags_tick(struct node *n)
+{
+    AUTO_BUF struct buf found = BUF_INIT(SIZE_MAX / 2);
+    const uint64_t now_ms = loop_now_ms(n->loop);
+    const uint64_t up_ms = now_ms - n->started_ms;
+
+    if (now_ms < n->supply->code_sweep_ms || up_ms < SWEEP_FIRST_MS || !knows_cluster(n)) {
+        return;
+    }
+    n->supply->code_sweep_ms = now_ms + (up_ms < SWEEP_MAX_MS ? up_ms : SWEEP_MAX_MS);
+    collect_orphans(n, &found);
+    if (found.len != 0) {
+        struct sweep *x = base_open(&n->scope, sizeof *x, release_sweep);
+        x->node = n;
+        buf_init(&x->gone, SIZE_MAX / 2);
+        base_asked(job_store_list_gone_jobs(n->store, scope_of(x), on_gone_jobs, x));
     }
 }

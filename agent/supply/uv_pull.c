@@ -105,7 +105,7 @@ static void sources_find(const struct node *n, const char *first, const char *re
     }
 }
 
-static bool is_any_node_missing(const struct node *n)
+bool supply_is_any_node_missing(const struct node *n)
 {
     struct roster_absent absent;
 
@@ -124,7 +124,7 @@ bool supply_awaits_missing_node(const struct node *n, const struct run *run)
     struct image_ref ref;
     struct digest tagged;
 
-    if (d->algo == DIGEST_NONE || !is_any_node_missing(n) || supply_has(n, d) ||
+    if (d->algo == DIGEST_NONE || !supply_is_any_node_missing(n) || supply_has(n, d) ||
         image_ref_parse(str_of(run->image), &ref, NULL) != 0 ||
         supply_has_upstream(n, ref.repository) || somebody_has(n, ref.repository, d)) {
         return false;

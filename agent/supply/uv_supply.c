@@ -50,6 +50,7 @@ static void tick(struct node *n)
     supply_published_tick(n);
     supply_replicas_tick(n);
     supply_hub_tick(n);
+    supply_code_tags_tick(n);
 }
 
 static void reload(struct node *n)

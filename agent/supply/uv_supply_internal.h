@@ -59,8 +59,9 @@ struct supply {
     struct supply_published *reported; /* uv_publish.c */
     struct list refreshes;             /* uv_refresh.c */
     size_t refreshes_len;
-    uint64_t hub_check_ms; /* uv_hub.c: when the members' settings are read next */
-    bool replicas_due;     /* the tags, jobs, stores or members changed: check the replicas again */
+    uint64_t hub_check_ms;  /* uv_hub.c: when the members' settings are read next */
+    uint64_t code_sweep_ms; /* uv_code_tags.c: when deleted jobs' tags are looked for next */
+    bool replicas_due; /* the tags, jobs, stores or members changed: check the replicas again */
 };
 
 /* -- uv_reference.c -- */
@@ -96,6 +97,7 @@ void supply_sweep_spare(struct node *n, const struct digest *diff_id, uint64_t f
 
 /* -- uv_pull.c -- */
 int supply_pull_start(struct node *n, struct err *e);
+bool supply_is_any_node_missing(const struct node *n);
 enum supply_pull_mode {
     SUPPLY_PULL_STORE,
     SUPPLY_PULL_UNPACK,      /* also unpack the layers as they arrive */
@@ -152,6 +154,7 @@ void supply_kept_pushed(struct node *n, const struct supply_tag *tag); /* the sa
 /* -- uv_code_tags.c -- */
 /* Removes the job's old code tags, if `image`, the job's present image, has such a tag. */
 void supply_code_tags_prune(struct node *n, const char *job, const struct image_ref *image);
+void supply_code_tags_tick(struct node *n); /* removes those of deleted jobs */
 
 /* -- uv_named.c: the images that the cluster has to keep -- */
 int supply_named_start(struct node *n);

@@ -205,6 +205,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_REVISION_IMAGES] =
         "SELECT DISTINCT json_extract(d.document, '$.image') FROM job_revision d JOIN job j ON"
         " j.name = d.name WHERE instr(d.document, ?) AND NOT " REVISION_IS_OLD,
+    [JOB_ST_JOB_GONE] = "SELECT name || ' ' || deleted FROM job WHERE deleted > 0 AND NOT EXISTS"
+                        " (SELECT 1 FROM job_revision d WHERE d.name = job.name)",
     [JOB_ST_JOB_OLD] = "DELETE FROM job WHERE deleted > 0 AND deleted < ? AND NOT EXISTS"
                        " (SELECT 1 FROM job_revision d WHERE d.name = job.name)",
     [JOB_ST_STATS_ALL] = "SELECT state, sum(n) FROM run_count GROUP BY state",

@@ -79,6 +79,7 @@ enum job_db_statement {
     JOB_ST_REVISION_LIST,
     JOB_ST_REVISION_OLD,
     JOB_ST_REVISION_IMAGES,
+    JOB_ST_JOB_GONE,
     JOB_ST_STATS_ALL,
     JOB_ST_STATS_JOBS,
     JOB_ST_STATS_JOB,
@@ -407,6 +408,7 @@ int job_db_take_job(struct job_db *db, struct str key, const struct job_db_versi
 int job_db_get_job(struct job_db *db, struct str name, uint32_t revision, struct job **ret);
 int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct job **jobs,
                      size_t *ret_n, bool *ret_more);
+int job_db_list_gone_jobs(struct job_db *db, struct buf *out);
 int job_db_list_images(struct job_db *db, struct str part, struct buf *out);
 int job_db_list_revisions(struct job_db *db, struct str name, uint32_t below, size_t limit,
                           struct job **jobs, size_t *ret_n, bool *ret_more);

@@ -203,18 +203,30 @@ int job_db_list_revisions(struct job_db *db, struct str name, uint32_t below, si
     return read_jobs(db, &u, limit, jobs, ret_n, ret_more);
 }
 
+static int append_lines(struct sys_sqlite_use *u, struct buf *out)
+{
+    while (sys_sqlite_row(u)) {
+        (void)buf_addstr(out, sys_sqlite_column(u, 0));
+        (void)buf_addc(out, '\n');
+    }
+    const int r = sys_sqlite_end(u);
+    return r != 0 ? r : buf_error(out);
+}
+
 int job_db_list_images(struct job_db *db, struct str part, struct buf *out)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_IMAGES);
 
     sys_sqlite_bind_text(&u, part);
     sys_sqlite_bind_i64(&u, JOB_STORE_REVISIONS - 1);
-    while (sys_sqlite_row(&u)) {
-        (void)buf_addstr(out, sys_sqlite_column(&u, 0));
-        (void)buf_addc(out, '\n');
-    }
-    const int r = sys_sqlite_end(&u);
-    return r != 0 ? r : buf_error(out);
+    return append_lines(&u, out);
+}
+
+int job_db_list_gone_jobs(struct job_db *db, struct buf *out)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_JOB_GONE);
+
+    return append_lines(&u, out);
 }
 
 int job_db_delete_job(struct job_db *db, struct str name)
@@ -297,16 +309,17 @@ static int delete_rest(struct job_db *db, int64_t now_us)
         u = sys_sqlite_use(&db->sql, JOB_ST_COUNT_EMPTY);
         r = sys_sqlite_run(&u);
     }
+    /* This comes first, so that job_db_list_gone_jobs() has every job for at least one pass. */
+    if (r == 0) {
+        u = sys_sqlite_use(&db->sql, JOB_ST_JOB_OLD);
+        sys_sqlite_bind_i64(&u, now_us - TOMBSTONE_US);
+        r = sys_sqlite_run(&u);
+    }
     if (r == 0) {
         u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_OLD);
         sys_sqlite_bind_i64(&u, JOB_STORE_REVISIONS - 1);
         r = sys_sqlite_run(&u);
         db->rest_us = r == 0 && sqlite3_changes(db->sql.c) < REST_MANY ? now_us : 0;
-    }
-    if (r == 0) {
-        u = sys_sqlite_use(&db->sql, JOB_ST_JOB_OLD);
-        sys_sqlite_bind_i64(&u, now_us - TOMBSTONE_US);
-        r = sys_sqlite_run(&u);
     }
     db->passed_us = 0;
     job_db_shares_rewind(db);

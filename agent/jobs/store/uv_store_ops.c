@@ -539,6 +539,24 @@ int job_store_list_images(struct job_store *s, struct scope *scope, struct str p
     return send_read(s, q);
 }
 
+static int gone_jobs_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_list_gone_jobs(db, &q->text);
+}
+
+int job_store_list_gone_jobs(struct job_store *s, struct scope *scope, job_store_images_fn *fn,
+                             void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, gone_jobs_work, images_done, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    buf_init(&q->text, (size_t)64 << 20);
+    q->fn.images = fn;
+    return send_read(s, q);
+}
+
 static int take_job_work(struct job_db *db, struct store_request *q)
 {
     return job_db_take_job(db, name_of(q), &q->version, buf_str(&q->text), &q->created, &q->changed,
