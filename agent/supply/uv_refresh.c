@@ -7,6 +7,9 @@
  *     PAUSED <────────────────────────┘ after a failure, for longer each time
  *
  * Runs use the earlier image until the pull has ended. A tag that was pushed here is never touched.
+ *
+ * A refresh that fails or takes long gets the TABLE_DECISION row "refresh:TAG". By that row its
+ * node resumes it after a restart, and the other nodes do while that node is away.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -15,9 +18,11 @@
 #include "common/log.h"
 #include "common/sys/sys.h"
 
+#define ROW_PREFIX "refresh:"
+
 enum {
-    REFRESHES_MAX = 4096,
     ANSWER_MS = 10 * 1000, /* clients wait so long for the digest; the request itself goes on */
+    RECORD_AFTER_MS = 1000,
     PAUSE_FIRST_MS = 2000,
     PAUSE_MAX_MS = 15 * 60 * 1000,
     UNNAMED_MS = 60 * 60 * 1000, /* a tag that no job names, such as a base, is tried so long */
@@ -36,7 +41,8 @@ struct refresh {
     struct digest old, new;
     uint64_t wanted_ms, asked_ms;
     bool is_wanted_again; /* since asked_ms, so the upstream's answer may be too old */
-    struct err failure;   /* the latest; it stays during the next try */
+    bool is_recorded;
+    struct err failure; /* the latest; it stays during the next try */
     int64_t since_us;
     uint64_t pause_ms;
     struct scope_timer pause;
@@ -44,13 +50,7 @@ struct refresh {
 
 static struct refresh *find_refresh(const struct node *n, const char *key)
 {
-    LIST_EACH (pos, &n->supply->refreshes) {
-        struct refresh *r = LIST_ITEM(pos, struct refresh, link);
-        if (strcmp(r->key, key) == 0) {
-            return r;
-        }
-    }
-    return NULL;
+    return map_get(&n->supply->refreshes_by_key, str_of(key));
 }
 
 /* Does the tag follow an upstream? If so, *ret is the image that it names in the cluster. */
@@ -82,14 +82,49 @@ static bool is_answer_late(const struct refresh *r)
     return r->step == ASKING && loop_now_ms(r->node->loop) - r->asked_ms >= ANSWER_MS;
 }
 
+/* ---- the row ---- */
+
+/* Refreshes take at most half of the space of decisions, which others need more. */
+static void record_refresh(struct refresh *r)
+{
+    struct table_shell *table = r->node->table;
+    char key[sizeof ROW_PREFIX + TABLE_KEY_MAX];
+    struct err e = { .code = 0 };
+
+    if (r->is_recorded || r->node->closing) {
+        return;
+    }
+    r->is_recorded = true;
+    (void)snprintf(key, sizeof key, ROW_PREFIX "%s", r->key);
+    const int rc = table_bytes(table_core(table), TABLE_DECISION) <
+                           table_type_info(TABLE_DECISION)->rows_bytes / 2
+                       ? table_write(table, TABLE_DECISION, str_of(key), STR("{}"), NULL, NULL, &e)
+                       : err_say(&e, -EDQUOT, "too many tags are on record");
+    if (rc != 0) {
+        log_warn("a restart of this node would end its tries to pull %s: %s", r->key, err_text(&e));
+    }
+}
+
+static void remove_record(struct node *n, const char *tag_key)
+{
+    char key[sizeof ROW_PREFIX + TABLE_KEY_MAX];
+
+    (void)snprintf(key, sizeof key, ROW_PREFIX "%s", tag_key);
+    if (!n->closing &&
+        table_get(table_core(n->table), TABLE_DECISION, STR(""), str_of(key), NULL)) {
+        (void)table_remove(n->table, TABLE_DECISION, str_of(key), NULL, NULL, NULL);
+    }
+}
+
 /* ---- the steps ---- */
 
 static void ask_upstream(struct refresh *r);
 
 static void end_refresh(struct refresh *r)
 {
+    remove_record(r->node, r->key);
     list_remove(&r->link);
-    r->node->supply->refreshes_len--;
+    (void)map_remove(&r->node->supply->refreshes_by_key, str_of(r->key));
     (void)scope_end(scope_of(r));
 }
 
@@ -119,6 +154,7 @@ static void fail_try(struct refresh *r, int rc, const char *why)
 {
     log_warn("the upstream's current image for %s could not be pulled: %s", r->key, why);
     (void)err_say(&r->failure, rc, "%s", why);
+    record_refresh(r);
     r->step = PAUSED;
     scope_timer_start(scope_of(r), &r->pause, r->pause_ms, 0, on_pause_over, r);
     r->pause_ms = r->pause_ms < PAUSE_MAX_MS / 2 ? 2 * r->pause_ms : PAUSE_MAX_MS;
@@ -211,18 +247,20 @@ int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err
         return 0;
     }
     struct refresh *r = find_refresh(n, key);
-    if (r == NULL && n->supply->refreshes_len == REFRESHES_MAX) {
+    if (r == NULL && n->supply->refreshes_by_key.len == SUPPLY_REFRESHES_MAX) {
         return err_say(e, -ENOBUFS,
                        "this node already waits for upstream registries for %d tags, which is the "
                        "limit: see 'agent status'",
-                       REFRESHES_MAX);
+                       SUPPLY_REFRESHES_MAX);
     }
     if (r == NULL) {
         r = base_open(&n->scope, sizeof *r, NULL);
         *r = (struct refresh){ .node = n, .ref = *ref, .step = PAUSED, .since_us = sys_wall_us() };
         memcpy(r->key, key, sizeof r->key);
         list_push_back(&n->supply->refreshes, &r->link);
-        n->supply->refreshes_len++;
+        if (map_add(&n->supply->refreshes_by_key, str_of(r->key), r) != 0) {
+            base_out_of_memory("the refresh of a tag");
+        }
     }
     r->wanted_ms = loop_now_ms(n->loop);
     r->pause_ms = PAUSE_FIRST_MS;
@@ -231,6 +269,53 @@ int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err
         ask_upstream(r);
     }
     return 0;
+}
+
+/* Finds a recorded refresh that no live node works on, unless its tag has no upstream here. */
+static bool find_abandoned(const struct node *n, char key[TABLE_KEY_MAX + 1], bool *ret_is_pulled)
+{
+    struct table_walk walk = { .type = TABLE_DECISION };
+    struct table_row_view row;
+    struct image_ref ref;
+    struct tag_state now;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        const struct member *writer = member_find(n, row.writer);
+        const struct str tag = str_slice(row.key, strlen(ROW_PREFIX), SIZE_MAX);
+        if (!str_starts(row.key, ROW_PREFIX) || (writer != NULL && writer->alive) ||
+            !supply_tag_ref(tag, &ref) || !supply_tag_key(&ref, key) ||
+            find_refresh(n, key) != NULL) {
+            continue;
+        }
+        *ret_is_pulled = supply_tag_latest(n, tag, &now) && now.pulled;
+        if (!*ret_is_pulled || supply_has_upstream(n, ref.repository)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void supply_refresh_tick(struct node *n)
+{
+    const uint64_t now_ms = loop_now_ms(n->loop);
+    char key[TABLE_KEY_MAX + 1];
+    bool is_pulled = false;
+    struct image_ref ref;
+
+    LIST_EACH (pos, &n->supply->refreshes) {
+        struct refresh *r = LIST_ITEM(pos, struct refresh, link);
+        if (now_ms - r->asked_ms >= RECORD_AFTER_MS) {
+            record_refresh(r);
+        }
+    }
+    if (!fitness_is_active(n) || !find_abandoned(n, key, &is_pulled)) {
+        return;
+    }
+    if (is_pulled && supply_tag_ref(str_of(key), &ref)) {
+        (void)supply_refresh_start(n, &ref, NULL); /* at the limit, a later tick tries again */
+    } else {
+        remove_record(n, key);
+    }
 }
 
 /* ---- what clients see ---- */

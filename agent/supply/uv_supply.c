@@ -24,6 +24,7 @@ static int start(struct node *n, struct err *e)
     list_init(&s->images);
     list_init(&s->wants);
     list_init(&s->refreshes);
+    map_init(&s->refreshes_by_key, SUPPLY_REFRESHES_MAX, n->id32, n->started_ms);
     s->kept = supply_kept_new(n);
     s->replicas = supply_replicas_new(n);
     s->repair = supply_repair_new(n);
@@ -49,6 +50,7 @@ static void tick(struct node *n)
     supply_retags_tick(n);
     supply_published_tick(n);
     supply_replicas_tick(n);
+    supply_refresh_tick(n);
     supply_hub_tick(n);
     supply_code_tags_tick(n);
 }
@@ -87,6 +89,7 @@ static void release(struct node *n)
     supply_programs_free(n);
     supply_published_free(n);
     supply_retags_free(n);
+    map_release(&n->supply->refreshes_by_key);
     n->supply = mem_free(n->supply);
 }
 

@@ -14,6 +14,7 @@
 enum {
     SUPPLY_IMAGES_MAX = 256,         /* resolved images cached in memory */
     SUPPLY_SIZES_MAX = 256,          /* cached sizes of images that are not here */
+    SUPPLY_REFRESHES_MAX = 4096,     /* tags that are being followed upstream */
     SUPPLY_PULL_MS = 15 * 60 * 1000, /* the deadline of a fetch from members */
 };
 
@@ -58,7 +59,7 @@ struct supply {
     struct supply_retags *retags;      /* uv_retag.c */
     struct supply_published *reported; /* uv_publish.c */
     struct list refreshes;             /* uv_refresh.c */
-    size_t refreshes_len;
+    struct map refreshes_by_key;
     uint64_t hub_check_ms;  /* uv_hub.c: when the members' settings are read next */
     uint64_t code_sweep_ms; /* uv_code_tags.c: when deleted jobs' tags are looked for next */
     bool replicas_due; /* the tags, jobs, stores or members changed: check the replicas again */
@@ -155,6 +156,9 @@ void supply_kept_pushed(struct node *n, const struct supply_tag *tag); /* the sa
 /* Removes the job's old code tags, if `image`, the job's present image, has such a tag. */
 void supply_code_tags_prune(struct node *n, const char *job, const struct image_ref *image);
 void supply_code_tags_tick(struct node *n); /* removes those of deleted jobs */
+
+/* -- uv_refresh.c -- */
+void supply_refresh_tick(struct node *n);
 
 /* -- uv_named.c: the images that the cluster has to keep -- */
 int supply_named_start(struct node *n);

@@ -7,6 +7,7 @@
                                             "joe:secret" or "identity X"
     r.realm = url                           names another token service than its own
     r.refusal = 429, {headers}, body        is every answer, but to /v2/
+    r.gate = lambda method, path: ...       is called first; may block, or return a refusal
     r.names_digests = True                  sends Docker-Content-Digest with manifests
     s = Store(r)                            hands the same blobs out, at /store/DIGEST
     r.redirect = s.signed                   answers for .../blobs/DIGEST with a Location, a function
@@ -135,8 +136,9 @@ class RegistryHandler(Handler):
             basic = (self.headers["Authorization"] or "").removeprefix("Basic ")
             self.token(base64.b64decode(basic).decode())
             return
-        if r.refusal is not None:
-            status, headers, body = r.refusal
+        refusal = (r.gate and r.gate(self.command, self.path)) or r.refusal
+        if refusal is not None:
+            status, headers, body = refusal
             self.answer(status, body, **headers)
             return
         if r.may is not None and not self.bearer_may():
@@ -163,7 +165,7 @@ class RegistryHandler(Handler):
 class Registry(Server):
     def __init__(self, host="127.0.0.1", port=0, namespace=None, certificate=None, tls12=None):
         self.blobs, self.manifests, self.redirect, self.login = {}, {}, None, None
-        self.may = self.refusal = None
+        self.may = self.refusal = self.gate = None
         self.names_digests = False
         super().__init__(host, port, RegistryHandler, namespace, certificate, tls12)
         self.realm = f"http://{self.addr}/moved/token"

@@ -51,6 +51,7 @@ def test_apply_follows_the_upstream(make_node, upstream, names_digests):
     wait_until("another node moves it", lambda: apply(b, "up/app:1") and version(b) == b"three")
 
 
+@pytest.mark.fast_clock
 def test_an_upstream_that_fails_or_hangs_only_gives_a_warning(make_node, upstream):
     node = make_node(node__name="n", registry__upstreams=f"up=http://{upstream.addr}")
     apply(node, "up/app:1")
