@@ -52,6 +52,7 @@ HEAVY = """
     test_recipes.py::test_a_video
     test_tags.py::test_the_budget_for_tags_is_refused_by_name
     test_tenants.py::test_a_tenants_tags_leave_room_for_the_others
+    test_upstream_pulls.py::test_every_node_has_the_tag_when_apply_ends
 """.split()
 
 # The files that take longest, longest first: no worker then has such a file left at the end.

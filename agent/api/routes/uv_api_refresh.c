@@ -72,6 +72,8 @@ static void on_checked(void *arg, const struct answer_error *error, const struct
     } else if (image_ref_parse(str_of(job->image), &x->ref, &e) != 0) {
         api_fail(c, 422, "invalid_document", "image: %s", err_text(&e));
     } else if (supply_refresh_start(c->api->node, &x->ref, &e) != 0) {
+        /* Pool: shared by all prefixes. A tag takes one entry, however many callers ask, and only
+         * while its upstream is slow or fails. */
         api_fail(c, 503, "queue_full", "%s", err_text(&e));
     } else {
         c->on_stop = api_abort;

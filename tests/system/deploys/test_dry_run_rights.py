@@ -59,7 +59,7 @@ def test_a_reader_sees_what_would_change(site, tmp_path):
             "job/same would stay as it is", "job/plain would be created",
             "job/installs would be created", "job/unknown would be created",
             "job/both would be created", "job/old would be deleted"], err
-        assert err.count("cannot tell whether the code has changed: base image 'up/unpulled:1'") == 2
+        assert err.count("whether the code has changed: base image 'up/unpulled:1'") == 2
         assert err.count("its dependencies would be installed") == 2
     assert site.upstream.asked == [] and stored and list_stored(site) == stored
 

@@ -8,7 +8,8 @@ def test_job_failed_names_no_deleted_run(node_with_image):
     node = node_with_image()
     apply(node, job("j", image=IMAGE, command=["false"]))
     failed = node.wait_run(node.submit("j"))["id"]
-    wait_until("it is listed", lambda: [p["id"] for p in list_problems(node, "job_failed")] == [failed])
+    wait_until("it is listed",
+               lambda: [p["id"] for p in list_problems(node, "job_failed")] == [failed])
     node.cli("runs", "rm", failed)
     (problem,) = list_problems(node, "job_failed")
     assert failed not in str(problem) and problem["help"] == "agent inspect j"

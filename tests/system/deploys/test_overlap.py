@@ -69,7 +69,8 @@ def test_installs_of_the_same_files_are_no_conflict(site, tmp_path, word, status
     def coded(word):
         (tmp_path / "word").write_text(word)
         install = {"command": "cat /proc/sys/kernel/random/uuid >/made", "network": "none"}
-        return job(f"code{status}", code={"from": "up/app:a", "dir": str(tmp_path), "install": install})
+        return job(f"code{status}",
+                   code={"from": "up/app:a", "dir": str(tmp_path), "install": install})
 
     def newer(node):
         assert apply(node, coded(word), "--reinstall")[0] == 0
@@ -96,7 +97,8 @@ def test_the_newer_apply_wins_if_it_ends_last(site):
             assert newer_has_begun.wait(20)
         assert older.end()[0] == 0
     code, _, err = newer.end()
-    assert code == 0 and "also changed while this apply ran" in err and read_tag(site, "race") == "c"
+    assert code == 0 and "also changed while this apply ran" in err
+    assert read_tag(site, "race") == "c"
 
 
 @pytest.mark.parametrize("age", ["soon", "-1", "4294967296"])

@@ -66,7 +66,8 @@ def test_a_registry_that_refuses(deployed):
     upstream.refuses = lambda method, path: True
     code, _, err = apply(node, document)
     assert code == 0 and err.count("since its upstream failed") == 1, err
-    assert run(node, "j") == "one" and f"up/{tag}" in node.cli("status", check=False).stdout.decode()
+    assert run(node, "j") == "one"
+    assert f"up/{tag}" in node.cli("status", check=False).stdout.decode()
     if "code" in document:
         assert node.cli("images", "rm", f"up/{tag}") and not list_problems(node, "image_outdated")
         return
