@@ -14,6 +14,7 @@
 enum {
     SUPPLY_IMAGES_MAX = 256,         /* resolved images cached in memory */
     SUPPLY_SIZES_MAX = 256,          /* cached sizes of images that are not here */
+    SUPPLY_REFRESHES_MAX = 4096,     /* tags that are being followed upstream */
     SUPPLY_PULL_MS = 15 * 60 * 1000, /* the deadline of a fetch from members */
 };
 
@@ -58,9 +59,10 @@ struct supply {
     struct supply_retags *retags;      /* uv_retag.c */
     struct supply_published *reported; /* uv_publish.c */
     struct list refreshes;             /* uv_refresh.c */
-    size_t refreshes_len;
-    uint64_t hub_check_ms; /* uv_hub.c: when the members' settings are read next */
-    bool replicas_due;     /* the tags, jobs, stores or members changed: check the replicas again */
+    struct map refreshes_by_key;
+    uint64_t hub_check_ms;  /* uv_hub.c: when the members' settings are read next */
+    uint64_t code_sweep_ms; /* uv_code_tags.c: when deleted jobs' tags are looked for next */
+    bool replicas_due; /* the tags, jobs, stores or members changed: check the replicas again */
 };
 
 /* -- uv_reference.c -- */
@@ -96,6 +98,7 @@ void supply_sweep_spare(struct node *n, const struct digest *diff_id, uint64_t f
 
 /* -- uv_pull.c -- */
 int supply_pull_start(struct node *n, struct err *e);
+bool supply_is_any_node_missing(const struct node *n);
 enum supply_pull_mode {
     SUPPLY_PULL_STORE,
     SUPPLY_PULL_UNPACK,      /* also unpack the layers as they arrive */
@@ -136,6 +139,8 @@ void supply_upstream_reload(struct node *n);
 struct supply_kept *supply_kept_new(struct node *n);
 void supply_kept_job(struct node *n, const struct job_news *news);
 void supply_kept_job_gone(struct node *n, const char *job);
+/* Does a registered job have "repository:tag" as its image? */
+bool supply_kept_names_tag(const struct node *n, const char *key);
 /* Drops the pins that jobs hold on ref's images, even if the jobs still name them. Call it before
  * ref is deleted. */
 void supply_kept_deleted(struct node *n, const struct image_ref *ref);
@@ -150,11 +155,10 @@ void supply_kept_pushed(struct node *n, const struct supply_tag *tag); /* the sa
 /* -- uv_code_tags.c -- */
 /* Removes the job's old code tags, if `image`, the job's present image, has such a tag. */
 void supply_code_tags_prune(struct node *n, const char *job, const struct image_ref *image);
+void supply_code_tags_tick(struct node *n); /* removes those of deleted jobs */
 
 /* -- uv_refresh.c -- */
-/* If ref's tag was pulled from an upstream, asks that registry whether the tag has moved, and then
- * pulls the new image. This happens in the background. */
-void supply_refresh(struct node *n, const struct image_ref *ref);
+void supply_refresh_tick(struct node *n);
 
 /* -- uv_named.c: the images that the cluster has to keep -- */
 int supply_named_start(struct node *n);

@@ -90,6 +90,7 @@ def world(nothing_left, tmp_path_factory):
 # changes: that is 404 for a path with a parameter and 200 for any other, but for these.
 UNUSUAL = {
     "POST /v1/jobs/{job}/preview": 400, "GET /v1/jobs/{job}/revisions": 200,
+    "POST /v1/jobs/{job}/refresh": 400,
     "PUT /v1/jobs/{job}": 400, "POST /v1/jobs/{job}/check": 400, "POST /v1/runs": 400,
     "POST /v1/events": 400, "POST /v1/jobs/{job}/batches": 415, "POST /v1/jobs/{job}/cancel": 200,
     "DELETE /v1/jobs/{job}/caches": 200, "DELETE /v1/jobs/{job}/caches/{name}": 200,
@@ -111,6 +112,7 @@ def case_of(row):
             UNUSUAL.get(route, 404 if "{" in row.path else 200))
 
 
+READERS_PREVIEW = "read", "/v1/jobs/nix/preview"  # it takes this scope as well as apply
 ROUTES = [case_of(row) for row in ROWS if row.scopes] + [
     ("GET", "/v2/", "read push", 200), ("GET", "/v2/_catalog", "read push", 200),
     ("GET", "/v2/no/such/manifests/1", "read push", 404),
@@ -122,7 +124,7 @@ ROUTES = [case_of(row) for row in ROWS if row.scopes] + [
 def test_each_scope_at_each_route(world, method, path, scope, status):
     for name in SCOPES:
         answer = world.http(method, path, None, bearer(world.keys.text[name]))
-        if name == "admin" or name in scope.split():
+        if name == "admin" or name in scope.split() or (name, path) == READERS_PREVIEW:
             assert answer.status == status, (name, answer.body)
             continue
         assert answer.status == 403, (name, answer.body)

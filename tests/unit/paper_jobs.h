@@ -12,6 +12,13 @@ void node_job_put(struct node *node, const struct caller *caller, struct str nam
     pend(n, KIND_JOB, arg)->fn.job = fn;
 }
 
+void node_job_put_with(struct node *node, const struct caller *caller, struct str name,
+                       struct str document, const struct node_change *how, answer_job_fn *fn,
+                       void *arg)
+{
+    node_job_put(node, caller, name, document, how->if_match, fn, arg);
+}
+
 void node_job_check(struct node *node, const struct caller *caller, struct str name,
                     struct str document, answer_job_fn *fn, void *arg)
 {
@@ -35,6 +42,12 @@ void node_job_delete(struct node *node, struct str name, uint32_t if_match, answ
     struct pending *p = pend(n, KIND_JOB, arg);
     p->fn.job = fn;
     p->deletion = true;
+}
+
+void node_job_delete_with(struct node *node, struct str name, const struct node_change *how,
+                          answer_job_fn *fn, void *arg)
+{
+    node_job_delete(node, name, how->if_match, fn, arg);
 }
 
 void node_job_list(struct node *node, struct str after, size_t limit, answer_jobs_fn *fn, void *arg)

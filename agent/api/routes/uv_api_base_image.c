@@ -53,9 +53,24 @@ static void send_with_limits(void *arg, const struct answer_error *error, struct
     api_send_json(c, 200, &out);
 }
 
+/* A caller that may not have the base fetched gets its description from a node that has it. */
+static void describe_base(struct api_call *c, const struct supply_base_args *args)
+{
+    const char *holder = args->stores_nothing && !api_is_hop(c)
+                             ? supply_find_holder(c->api->node, args->base)
+                             : NULL;
+
+    if (holder != NULL) {
+        api_proxy(c, holder);
+    } else {
+        supply_base_image(c->api->node, args, send_with_limits, c);
+    }
+}
+
 void api_image_base(struct api_call *c)
 {
-    static const char *const names[] = { "from", "dry_run", "no_upstream", "same_tenant", NULL };
+    static const char *const names[] = { "from",      "dry_run",     "no_upstream",
+                                         "refreshed", "same_tenant", NULL };
     char said[RUN_IMAGE_CAP];
     char name[RUN_IMAGE_CAP];
     struct err e = { .code = 0 };
@@ -63,13 +78,15 @@ void api_image_base(struct api_call *c)
     bool dry = false;
     bool no_upstream = false;
     bool same_tenant = false;
+    bool is_refreshed = false;
 
     if (!api_query_known(c, names) || !api_query_text(c, "from", "an image", said, sizeof said)) {
         return;
     }
     if (api_query_flag(c->head->query, "dry_run", &dry, &e) != 0 ||
         api_query_flag(c->head->query, "no_upstream", &no_upstream, &e) != 0 ||
-        api_query_flag(c->head->query, "same_tenant", &same_tenant, &e) != 0) {
+        api_query_flag(c->head->query, "same_tenant", &same_tenant, &e) != 0 ||
+        api_query_flag(c->head->query, "refreshed", &is_refreshed, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", err_text(&e));
     } else if (!image_name_ok(str_of(c->param))) {
         api_fail(c, 400, "bad_request", "the path must end with a repository such as team/report");
@@ -80,7 +97,12 @@ void api_image_base(struct api_call *c)
                                      base_tenant_of(c->api->node, str_of(c->param))) != 0) {
         api_fail(c, 409, "conflict", "the base image's repository belongs to another tenant");
     } else if (base_allowed(c, &base)) {
-        supply_base_image(c->api->node, &base, dry ? "" : c->param, no_upstream, send_with_limits,
-                          c);
+        const struct supply_base_args args = { .base = &base,
+                                               .repository = dry ? "" : c->param,
+                                               .refreshes = !dry && !no_upstream && !is_refreshed,
+                                               .no_upstream = no_upstream,
+                                               .stores_nothing =
+                                                   !caller_has(&c->caller, TOKEN_PUSH) };
+        describe_base(c, &args);
     }
 }

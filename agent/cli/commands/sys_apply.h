@@ -17,11 +17,12 @@ struct cli_document {
     struct json_doc *doc;
     struct cli_document *earlier; /* the previous document with the same name, or NULL */
     struct cli_code code;
-    struct json_doc *before;  /* the job before the apply; NULL: there was none */
+    struct json_doc *before;  /* the job when the apply began; NULL: there was none */
     struct json_doc *preview; /* the node's response to the check */
     struct json_doc *applied; /* the node's response to the PUT */
     enum { CLI_UNSEEN, CLI_ON_PATH, CLI_ORDERED } state;
     const struct cli_document *seen_from; /* the start of the last search that came here */
+    bool is_base_refreshed, is_refreshed; /* the node has followed code.from, and image, upstream */
     bool is_created;
     bool is_obsolete; /* --prune is to delete the job */
     bool is_deleted;
@@ -33,9 +34,11 @@ struct cli_set {
     struct list documents; /* as they were read */
     struct list order;     /* the same, as they are applied */
     struct list registered;
-    struct map jobs;     /* by name: the last document, or else the registered job */
+    struct map jobs;      /* by name: the last document, or else the registered job */
+    struct map refreshed; /* the names of images, as keys and values */
+    size_t len, bytes;    /* of the documents */
+    uint64_t began_ms;
     struct buf installs; /* an array of struct cli_install_job */
-    size_t len, bytes;   /* of the documents */
     bool has_directory;
 };
 
@@ -43,6 +46,8 @@ struct cli_set {
 
 void cli_set_init(struct cli_set *s, struct cli_ctx *ctx);
 void cli_set_release(struct cli_set *s);
+/* Appends the header by which the node refuses to undo a change that began after this apply. */
+void cli_set_write_age(const struct cli_set *s, struct buf *headers);
 /* Adds a copy of a document, or with a NULL file of a registered job. */
 int cli_set_add(struct cli_set *s, const char *file, const struct json *document, struct err *e);
 /* Fills s->order so that each job follows the jobs that it comes after. Then the node never sees a
@@ -62,6 +67,13 @@ bool cli_priors_next(const struct json *document, struct cli_priors *it);
 
 /* Reads the files and directories of the command line, and checks for repeated names. */
 int cli_set_read(struct cli_set *s, struct err *e);
+
+/* ---- sys_apply_refresh.c ---- */
+
+/* These have the node pull the document's code.from, or its image, if that tag has moved at its
+ * upstream. They fail if the pull fails, but not if the upstream cannot be asked. */
+int cli_set_refresh_base(struct cli_set *s, struct cli_document *d, struct err *e);
+int cli_set_refresh_image(struct cli_set *s, struct cli_document *d, struct err *e);
 
 /* ---- sys_apply_prune.c ---- */
 

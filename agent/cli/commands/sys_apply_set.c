@@ -3,14 +3,18 @@
 
 #include "agent/cli/commands/sys_apply.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
 void cli_set_init(struct cli_set *s, struct cli_ctx *ctx)
 {
-    *s = (struct cli_set){ .ctx = ctx, .installs = BUF_INIT(SIZE_MAX / 2) };
+    *s = (struct cli_set){ .ctx = ctx,
+                           .began_ms = sys_mono_ms(),
+                           .installs = BUF_INIT(SIZE_MAX / 2) };
     list_init(&s->documents);
     list_init(&s->order);
     list_init(&s->registered);
     map_init(&s->jobs, SIZE_MAX, 0, 0);
+    map_init(&s->refreshed, SIZE_MAX, 0, 0);
 }
 
 static void free_documents(struct list *documents)
@@ -33,6 +37,17 @@ void cli_set_release(struct cli_set *s)
     free_documents(&s->registered);
     map_release(&s->jobs);
     buf_release(&s->installs);
+    char *image;
+    for (size_t at = 0; (image = map_next(&s->refreshed, &at)) != NULL;) {
+        mem_free(image);
+    }
+    map_release(&s->refreshed);
+}
+
+void cli_set_write_age(const struct cli_set *s, struct buf *headers)
+{
+    (void)buf_addf(headers, "Agent-Deploy-Age: %llu\r\n",
+                   (unsigned long long)(sys_mono_ms() - s->began_ms));
 }
 
 int cli_set_add(struct cli_set *s, const char *file, const struct json *document, struct err *e)

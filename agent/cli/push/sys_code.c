@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "agent/cli/push/sys_push_folder.h"
+#include "common/map.h"
 
 /* ---- before the document is applied ---- */
 
@@ -128,9 +129,22 @@ int cli_code_list_install(const struct json *document, struct buf *installs, str
     return rc == 0 ? 0 : err_set(e, rc, "cannot list the jobs that have an install");
 }
 
+static uint64_t hash_source(const struct cli_ctx *ctx, const struct json *document,
+                            const struct cli_pushed *pushed)
+{
+    AUTO_BUF struct buf text = BUF_INIT(CLI_ANSWER_MAX);
+    struct json_w w;
+
+    json_w_init(&w, &text, false);
+    json_w_value(&w, document);
+    const bool reinstalls = cli_args_has(&ctx->args, "reinstall");
+    return buf_error(&text) == 0 ? map_hash(pushed->source, reinstalls, text.data, text.len) >> 1
+                                 : 0;
+}
+
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
-                  struct buf *installs, struct cli_code *ret, struct json_doc **ret_doc,
-                  struct err *e)
+                  struct buf *installs, bool is_base_refreshed, struct cli_code *ret,
+                  struct json_doc **ret_doc, struct err *e)
 {
     const struct json *code = json_get(document, "code");
     const char *name = json_text(document, "name");
@@ -153,6 +167,7 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
     const struct cli_push_folder_args args = {
         .dir = buf_error(&dir) == 0 ? buf_cstr(&dir) : "",
         .from = json_text(code, "from"),
+        .is_base_refreshed = is_base_refreshed,
         .at = json_given(code, "at") != NULL ? json_text(code, "at") : NULL,
         .job = name,
         .install = install,
@@ -166,6 +181,7 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
         return err_prefix(e, "code");
     }
     ret->image = to.ref;
+    ret->source = hash_source(ctx, document, &pushed);
     ret->is_index = pushed.is_index;
     return with_image(document, &ret->image, ret_doc, e);
 }

@@ -12,7 +12,8 @@
 struct cli_push_folder_args {
     const char *dir;
     const char *from;
-    const char *at; /* the folder's path in the image; NULL: /app */
+    bool is_base_refreshed; /* the node has just asked the upstream of `from` */
+    const char *at;         /* the folder's path in the image; NULL: /app */
     /* The job whose `code` the folder is, or NULL. With a job, the tag comes from the digest. */
     const char *job;
     struct cli_install install;
@@ -23,6 +24,7 @@ struct cli_push_folder_args {
 
 struct cli_pushed {
     struct digest digest;
+    uint64_t source; /* a hash of the base and the folder, without what an install adds */
     bool is_index;
 };
 
@@ -39,6 +41,7 @@ int cli_cmd_push_folder(struct cli_ctx *ctx); /* returns the exit code */
 /* The image that was pushed for the "code" folder of one job document. */
 struct cli_code {
     struct image_ref image; /* its repository is "" if nothing was pushed */
+    uint64_t source;        /* Agent-Deploy-Source: a hash of document, base and folder */
     bool is_index;
     char named_tag[IMAGE_TAG_MAX + 1]; /* the tag in the document's "image"; "": none */
 };
@@ -49,8 +52,8 @@ int cli_code_list_install(const struct json *document, struct buf *installs, str
  * copy of the document with "image" instead. Otherwise *ret_doc is unchanged. file is the
  * document's path, and installs is what cli_code_list_install() has made of all documents. */
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
-                  struct buf *installs, struct cli_code *ret, struct json_doc **ret_doc,
-                  struct err *e);
+                  struct buf *installs, bool is_base_refreshed, struct cli_code *ret,
+                  struct json_doc **ret_doc, struct err *e);
 /* Finishes cli_code_push() after the job document has been applied: points the tag that the
  * document's "image" names at the pushed image. A failure is only a warning. */
 void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code);
