@@ -167,6 +167,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " AND ended > 0 AND ended <= ?2"
         " AND r.state NOT" HAS_FAILED " AND outbox != 2"
         " AND NOT " IS_SPARED " AND NOT " PIPELINE_IS_KEPT " ORDER BY ended LIMIT ?4",
+    [JOB_ST_PIPELINE_IS_KEPT] =
+        "SELECT 1 FROM card k WHERE k.owner = 0 AND k.id = ?1 AND " PIPELINE_IS_KEPT,
     [JOB_ST_ATTEMPT_PUT] = "INSERT OR REPLACE INTO run_attempt(id, attempt, record) VALUES(?,?,?)",
     [JOB_ST_ATTEMPTS] = "SELECT record FROM run_attempt WHERE id = ? ORDER BY attempt LIMIT ?",
     [JOB_ST_ATTEMPTS_DELETE] = "DELETE FROM run_attempt WHERE id = ?",

@@ -173,6 +173,18 @@ static struct sys_sqlite_use ended_after(struct job_db *db, enum job_db_total_na
     return u;
 }
 
+/* Has a run of this run's pipeline ended after that time? An error counts as yes. */
+static bool has_pipeline_ended_later(struct job_db *db, struct str id, int64_t us)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_PIPELINE_IS_KEPT);
+
+    sys_sqlite_bind_blob(&u, id);
+    sys_sqlite_bind_i64(&u, us);
+    sys_sqlite_bind_i64(&u, us);
+    const bool has_row = sys_sqlite_row(&u);
+    return sys_sqlite_end(&u) != 0 || has_row;
+}
+
 int job_db_find_oldest(struct job_db *db, enum job_db_total_name pool, int64_t until_us,
                        struct job_store_gone *gone, size_t limit, size_t *ret_n)
 {
@@ -186,7 +198,8 @@ int job_db_find_oldest(struct job_db *db, enum job_db_total_name pool, int64_t u
         if (id.n != sizeof gone->id.b || sqlite3_column_int64(u.st, MAY_GO) == 0) {
             continue;
         }
-        if (sqlite3_column_int64(u.st, IS_SPARED) != 0) {
+        if (sqlite3_column_int64(u.st, IS_SPARED) != 0 ||
+            (pool == JOB_DB_KEPT && has_pipeline_ended_later(db, id, until_us))) {
             spared_us = sqlite3_column_int64(u.st, ENDED);
             spared_len++;
         } else {

@@ -173,6 +173,21 @@ def test_retention_keeps_the_runs_of_a_failed_pipeline(node_with_image):
     assert close["payload_bytes"] == len('{"sales":7\n,"costs":5\n}')
 
 
+def test_retention_keeps_a_root_as_long_as_its_last_step(node_with_image):
+    node = node_with_image(store__retention="4s", store__retention_failed="4s")
+    put(node, "month")
+    follow(node, "close", f"{PAUSE}; false", job="month")
+    put(node, "other")
+    root = trigger(node, "month")
+    ended_runs(node, "month", 1)
+    first = trigger(node, "other")
+    wait_until("a later run is deleted", lambda: node.http("GET", f"/v1/runs/{first}").status == 404)
+    go_on([node])
+    close = get_runs(await_end(node, root))["close"]["id"]
+    wait_until("the root is deleted", lambda: node.http("GET", f"/v1/runs/{root}").status == 404)
+    assert node.http("GET", f"/v1/runs/{close}").status == 404
+
+
 def test_a_join_gets_a_held_branch_that_was_deleted_and_applied_again(node):
     put(node, "push")
     follow(node, "build", job="push")
