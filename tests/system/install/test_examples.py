@@ -1,5 +1,5 @@
-"""The report and the web hook of packaging/examples, deployed to a new installation as their README
-says. The machine's internet is a mock."""
+"""The projects of packaging/examples, deployed to a new installation as their README says.
+The machine's internet is a mock."""
 import hashlib
 import re
 import shlex
@@ -60,3 +60,11 @@ def test_the_web_hook(installed_node, paste, tmp_path):
     shutil.copytree(TOP / "packaging/examples/webhook", tmp_path / "webhook")
     out, installs = run_lines(installed_node, paste, blocks(README, "## A GitHub hook")[0])
     assert installs == 1 and out.endswith("push to team/shop\n4f2a9c1 Round prices to cents\n"), out
+
+
+def test_the_daily_pipeline(installed_node, paste, tmp_path):
+    shutil.copytree(TOP / "packaging/examples/pipeline", tmp_path / "pipeline")
+    out, _ = run_lines(installed_node, paste, blocks(README, "## A daily pipeline")[0])
+    assert out.endswith("2026-03-01: blog 1, shop 2; errors: 1\n"
+                        "2026-03-02: docs 2, shop 1; errors: 0\n"
+                        "2026-03-03: no visits; errors: 0\n"), out
