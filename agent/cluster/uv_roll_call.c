@@ -154,7 +154,9 @@ static void count_voters(struct node *n, struct roll_call_input *in)
         in->has_new_doubt |= is_new_doubt;
         if (has_answered(n, voter)) {
             in->answered++;
-            in->hears_active_node |= m != NULL && m->alive && m->fitness == FITNESS_ACTIVE;
+            /* Gossip's news of a state may not arrive: most of it goes to the silent nodes. */
+            in->hears_active_node |=
+                table_read_comparison(table_core(n->table), str_of(voter->name)).is_current;
         }
     }
 }

@@ -317,6 +317,7 @@ struct table_comparison {
     uint64_t covered_ms;
     bool was_current;     /* the member was active then */
     uint64_t answered_ms; /* when the member's last timely response to a query arrived; 0: never */
+    bool is_current;      /* the member was active by that response */
     bool is_clock_measured;
     int64_t ahead_ms;       /* how far the member's clock is ahead, if is_clock_measured */
     int64_t heard_ahead_ms; /* the same by its last message, which may have been delayed */

@@ -109,6 +109,7 @@ void table_on_versions(struct table *t, struct table_peer *from, struct cur *c)
         table_break_time_tie(t, from, is_current);
         from->measured_off_ms = from->off_ms;
         from->measured_ms = t->now_ms;
+        from->is_current = is_current;
     }
     table_check_goal(t, from);
     if (!cover_versions(t, from, body) &&
@@ -131,6 +132,7 @@ struct table_comparison table_read_comparison(const struct table *t, struct str 
         .covered_ms = p->covered_ms,
         .was_current = p->was_current,
         .answered_ms = p->measured_ms,
+        .is_current = p->is_current,
         .is_clock_measured = p->measured_ms != 0 && t->now_ms - p->measured_ms < MEASURED_MS,
         .ahead_ms = p->measured_off_ms,
         .heard_ahead_ms = p->said ? p->off_ms : 0,

@@ -156,7 +156,7 @@ struct table_peer {
     uint64_t down_ms; /* with is_stale: its table_down_ms() */
     bool is_stale;    /* it has said so */
     bool uses_tcp;
-    bool was_current;
+    bool was_current, is_current;
     bool awaited; /* our confirmation round waits for this peer's ack */
     bool unasked; /* awaited, but not asked yet because table_round.window was full */
     bool late; /* this peer did not acknowledge in time: confirmation rounds do not wait for it */

@@ -84,6 +84,18 @@ SCENARIO(a_minority_takes_nothing_over_and_disturbs_no_attempt)
     }
 }
 
+SCENARIO(a_minority_waits_although_its_nodes_miss_each_others_gossip)
+{
+    begin_cluster(5, HOUR_S, "");
+    virtual_split_begin(BIT(3) | BIT(4));
+    for (unsigned ms = 0; ms < 30000; ms += 50) { /* n3 never learns that n4 waits too */
+        member_find(virtual_hosts[3].node, STR("n4"))->fitness = FITNESS_ACTIVE;
+        virtual_run(virtual_now_us() + 50000);
+    }
+    assert_true(is_waiting(3) && is_waiting(4));
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_switch_that_restarts_costs_no_attempt)
 {
     begin_cluster(3, HOUR_S, ONLY_ON("n1"));
