@@ -157,6 +157,49 @@ void triggers_count_skipped_step(struct node *n, const struct triggers_follower 
     }
 }
 
+/* Two owners of a run count its end if neither has the other's row, as in a split or after a stop.
+ * The node with the higher id takes its count back when the other row arrives. */
+static void on_skip_row_changed(void *arg, const struct table_row_view *row,
+                                const struct table_row_view *old)
+{
+    struct node *n = arg;
+    const ptrdiff_t slash = row != NULL && !n->closing ? str_rfind(row->key, '/') : -1;
+    char key[KEY_CAP];
+    char name[KEY_CAP];
+    char text[SKIPS_ROW_CAP];
+    uint64_t writer = 0;
+    uint64_t created_us = 0;
+    struct str word;
+
+    if (slash < 0 || str_u64(str_slice(row->key, (size_t)slash + 1, SIZE_MAX), &writer) != 0 ||
+        writer >= n->id32 ||
+        str_copy(key, sizeof key, str_slice(row->key, 0, (size_t)slash)) != 0) {
+        return;
+    }
+    struct str marks = row->value;
+    if (!str_split(&marks, ' ', &word) || !str_split(&marks, ' ', &word) ||
+        str_u64(word, &created_us) != 0) {
+        return;
+    }
+    struct skips own = read_skip_count(n, key, (int64_t)created_us, n->id32);
+    const uint64_t count = own.count;
+    for (char mark[MARK_LEN]; own.count != 0 && str_split(&marks, ' ', &word);) {
+        char *found = word.n == MARK_LEN - 1 && str_copy(mark, sizeof mark, word) == 0
+                          ? strstr(own.marks, mark)
+                          : NULL;
+        if (found != NULL) {
+            memset(found, '-', word.n);
+            own.count--;
+        }
+    }
+    if (own.count != count) {
+        (void)snprintf(text, sizeof text, "%llu %llu %s", (unsigned long long)own.count,
+                       (unsigned long long)created_us, own.marks);
+        (void)triggers_write_row(n, TABLE_FIRED, format_skip_count_key(name, key, n->id32),
+                                 str_of(text), NULL, NULL, NULL);
+    }
+}
+
 void triggers_count_skipped_firing(struct node *n, const char *job, const struct trigger *t)
 {
     char key[KEY_CAP];
@@ -324,7 +367,8 @@ static int start_last_run_tracking(struct node *n, struct err *e)
     list_init(&all->waiting);
     map_init(&all->by_key, WAITING_MAX, sys_random_u64(), sys_random_u64());
     all->watch = watch_run(n, NULL, on_run_changed, n);
-    return 0;
+    const int rc = table_watch(n->table, &n->scope, TABLE_FIRED, on_skip_row_changed, n);
+    return rc == 0 ? 0 : err_set(e, rc, "cannot watch the triggers' counts");
 }
 
 static void close_last_run_tracking(struct node *n, void (*done)(struct node *n))

@@ -420,8 +420,7 @@ static void derive_steps(const struct due_trigger *t)
 
     for (const struct record *r = all.records; r < all.records + all.records_len; r++) {
         if (strcmp(r->run.job, t->spec.prior) == 0 && wants_end(t->spec.on, &r->run)) {
-            due_add_firing(t, base_id_text(r->run.id, id), r->run.ended_us)->may_count_twice =
-                r->run.merged != 0;
+            (void)due_add_firing(t, base_id_text(r->run.id, id), r->run.ended_us);
         }
     }
 }
@@ -439,9 +438,7 @@ static void derive_rounds(const struct due_trigger *t)
         }
         is_unknown |= read_history(t, r->run.ended_us, find_settled_us(r->run.ended_us)).was_paused;
         if (++ends % 2 == 0 || is_unknown) {
-            struct due_firing *f = due_add_firing(t, "", r->run.ended_us);
-            f->is_optional = is_unknown;
-            f->may_count_twice = r->run.merged != 0;
+            due_add_firing(t, "", r->run.ended_us)->is_optional = is_unknown;
         }
     }
 }
@@ -660,7 +657,6 @@ static struct due_totals sum_firings(const struct due_trigger *t)
             sum.missed += f->ranges;
             sum.skipped += f->runs + f->ranges == 0 && !f->is_optional && !f->may_be_uncounted;
             sum.optional += f->runs + f->ranges == 0 && (f->is_optional || f->may_be_uncounted);
-            sum.optional += h.was_paused && f->may_count_twice;
         }
     }
     return sum;

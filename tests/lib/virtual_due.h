@@ -83,7 +83,6 @@ struct due_firing {
     bool may_skip;
     bool is_ignored; /* a web hook's sender was told that it is paused */
     bool must_skip;
-    bool may_count_twice;  /* the run before it has ended on both sides of a split */
     bool may_be_uncounted; /* a skip was counted by a node that was cut off, in a row that lost */
     unsigned runs, ranges;
 };
