@@ -1,5 +1,6 @@
 /* The commands cancel, retry, pause, resume and drain; and config, which works locally. */
 #include <errno.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "agent/cli/sys_cli.h"
@@ -23,6 +24,30 @@ void cli_warn_of_outdated(struct cli_ctx *ctx, const struct json *run)
     }
 }
 
+/* The repetition of a batch's run belongs to no batch, so the steps after the batch do not see it.
+ */
+static void warn_if_step_left_its_batch(struct cli_ctx *ctx, const char *run)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    char text[ULID_TEXT_CAP];
+    struct ulid batch;
+    struct err e;
+
+    cli_target(&target, "/v1/runs/", str_of(run), "");
+    if (cli_get(ctx, buf_cstr(&target), &doc, &e) == 0 &&
+        json_given(json_get(json_root(doc), "batch"), "index") != NULL &&
+        json_given(json_get(json_root(doc), "cause"), "root") != NULL &&
+        ulid_parse(json_slice(json_get(json_root(doc), "batch"), "id"), &batch) == 0) {
+        ulid_format(batch, text);
+        (void)cli_fail(
+            0,
+            "warning: the new run is outside the batch and its pipeline, and no step follows it. To "
+            "repeat the step, name its batch: %s",
+            text);
+    }
+}
+
 bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const char *verb)
 {
     const bool is_cancel = strcmp(verb, "cancel") == 0;
@@ -39,6 +64,9 @@ bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const
     }
     const struct json *root = json_root(doc);
     cli_warn_of_outdated(ctx, root);
+    if (strcmp(verb, "again") == 0) {
+        warn_if_step_left_its_batch(ctx, run);
+    }
     if (ctx->view.format == CLI_FORMAT_TABLE) {
         cli_text_safe(&ctx->out, cli_json_str(root, "id"));
         (void)buf_addc(&ctx->out, ' ');

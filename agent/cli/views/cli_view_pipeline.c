@@ -197,6 +197,11 @@ void cli_pipeline_advise(struct buf *out, const struct json *pipeline)
             }
             (void)buf_adds(out, ": ");
             cli_text_safe(out, detail);
+            if (str_eqs(detail, "its trigger was paused")) {
+                (void)buf_adds(out, " ('agent trigger resume ");
+                cli_text_safe(out, cli_json_str(step, "job"));
+                (void)buf_adds(out, "')");
+            }
             (void)buf_addc(out, '\n');
         }
     }
