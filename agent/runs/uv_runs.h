@@ -269,7 +269,7 @@ void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
                               const char *schedule);
 void runs_overlap_release_permit(struct node *n, struct ulid run, const struct run *end);
 /* Makes the attempts of the schedule's other runs wait, until runs_overlap_release_permit(). */
-void runs_overlap_hold_turn(struct node *n, struct ulid run, const char *job, const char *schedule);
+void runs_overlap_hold_turn(struct node *n, const struct run *run, const char *schedule);
 /* At its start, this node reports to no coordinator until it has called this. */
 void runs_overlap_finish_loading_turns(struct node *n);
 

@@ -268,6 +268,7 @@ static struct trigger_entry *create_job_triggers(const struct job *job)
         x = mem_free(x);
     } else {
         (void)str_copy(x->name, sizeof x->name, str_of(job->name));
+        x->created_us = job->created_us;
         list_init(&x->behind);
     }
     mem_free(problems);

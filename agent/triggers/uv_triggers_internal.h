@@ -63,6 +63,7 @@ struct trigger_entry {
     bool is_awaited;        /* during a walk: may the job still get a step in the pipeline? */
     char name[RUN_JOB_CAP]; /* the map's key */
     const char *circle; /* a job after which this one was not started because of a cycle; or NULL */
+    int64_t created_us; /* of the job */
     struct trigger_set *set;
     struct trigger_ref *refs;
     size_t refs_len;

@@ -506,7 +506,8 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
                 "methods": ["PUT"], "origins": ["*"], "id_from": "/a", "size_from": "/a"}})
         wait_for(lambda: Stored.document(old, "step") == Stored.document(new, "step"))
     for after in {"job": "j", "each": "json"}, {"job": ["j", "step"], "rounds": False}:
-        assert "upgrade old" in put(new, "newer", status=(409,), triggers={"after": [after]})["detail"]
+        refusal = put(new, "newer", status=(409,), triggers={"after": [after]})
+        assert "upgrade old" in refusal["detail"]
     for writer, reader in (new, old), (old, new):
         name = f"from-{writer.settings['node.name']}"
         faults.put_job(writer, name, shell(

@@ -3,6 +3,7 @@
 
 #include "agent/runs/replicas/uv_ownership.h"
 #include "agent/triggers/uv_pipelines.h"
+#include "agent/triggers/uv_triggers.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
@@ -168,6 +169,65 @@ SCENARIO(a_batch_is_retried_although_its_executors_clock_is_ahead)
     assert_int_equal(retry_pipeline(root), ANSWER_OK);
     assert_int_equal(await_end(0, root), RUN_SUCCEEDED);
     virtual_cluster_stop();
+}
+
+/* ---- backfills ---- */
+
+static struct {
+    struct ulid roots[3];
+    int64_t day_us; /* the planned time of the last program that began */
+    unsigned days;
+} backfill;
+
+static int check_order_of_days(const struct virtual_execution *x, struct str payload,
+                               struct buf *output)
+{
+    assert_true(x->planned_us >= backfill.day_us);
+    backfill.days += x->planned_us != backfill.day_us;
+    backfill.day_us = x->planned_us;
+    return 0;
+}
+
+static void on_day_fired(void *arg, const struct answer_error *error, const struct run *run,
+                         bool replayed)
+{
+    assert_null(error);
+    *(struct ulid *)arg = run->id;
+}
+
+SCENARIO(a_backfill_keeps_its_order_when_its_node_is_off_for_a_moment)
+{
+    static const char *const days[] = { "2026-01-01T03:00Z", "2026-01-02T03:00Z",
+                                        "2026-01-03T03:00Z" };
+    static const unsigned off_ms[] = { 500, 2000, 3500, 5000, 8000, 60000 };
+
+    for (size_t i = 0; i < 3 * ARRAY_LEN(off_ms); i++) {
+        const size_t owner = i % 3; /* one of them is the job's coordinator */
+        begin_cluster(3,
+                      ",\"triggers\":{\"schedules\":[{\"name\":\"d\",\"cron\":\"0 3 1 1 *\","
+                      "\"overlap\":\"forbid\",\"overlap_of\":\"pipeline\"}]}",
+                      AFTER_JOB(""));
+        script_set_minority_wait(3600);
+        script_pass(2);
+        memset(&backfill, 0, sizeof backfill);
+        virtual_program = check_order_of_days;
+        virtual_jobs.run_min_us = virtual_jobs.run_max_us = 5000000;
+        for (size_t k = 0; k < ARRAY_LEN(days); k++) {
+            (void)virtual_be(&virtual_hosts[owner]);
+            triggers_fire_manually(virtual_hosts[owner].node, CALLER_NODE, STR("job/d"),
+                                   str_of(days[k]), STR(""), on_day_fired, &backfill.roots[k]);
+            SCRIPT_AWAIT(!ulid_is_zero(backfill.roots[k]));
+        }
+        SCRIPT_AWAIT(script_seen.starts == 2);
+        script_pass(1);
+        log_debug("n%zu is off for %u ms", owner, off_ms[i / 3]);
+        script_power_off(owner);
+        virtual_run(virtual_now_us() + off_ms[i / 3] * 1000ULL);
+        virtual_node_start(&virtual_hosts[owner]);
+        SCRIPT_AWAIT(backfill.days == ARRAY_LEN(days));
+        script_pass(60);
+        virtual_cluster_stop();
+    }
 }
 
 /* ---- replicas ---- */

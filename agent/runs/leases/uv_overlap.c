@@ -79,18 +79,19 @@ void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
         lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
 }
 
-void runs_overlap_hold_turn(struct node *n, struct ulid run, const char *job, const char *schedule)
+void runs_overlap_hold_turn(struct node *n, const struct run *run, const char *schedule)
 {
     struct lease_job spec;
-    const struct lease_use use = { .id = { run, LEASE_PIPELINE_ATTEMPT },
+    const struct lease_use use = { .id = { run->id, LEASE_PIPELINE_ATTEMPT },
                                    .job = &spec,
                                    .key = "",
                                    .amount.runs = 1,
                                    .schedule = schedule };
 
-    /* A coordinator of release 0.5.0 would count the turn as an attempt. */
-    if (cluster_supports_protocol(n, PROTOCOL_0_6)) {
-        (void)runs_get_job_limits(n, job, NULL, &spec);
+    /* A coordinator of release 0.5.0 would count the turn as an attempt. The flag says that no
+     * member has that release, also at a start, before the members have announced theirs. */
+    if (run->success_stands) {
+        (void)runs_get_job_limits(n, run->job, NULL, &spec);
         runs_lease_abort_if_no_memory(
             lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
     }

@@ -17,6 +17,7 @@
 #include "agent/runs/uv_firing.h"
 #include "agent/triggers/after/after.h"
 #include "agent/triggers/after/uv_after_payload.h"
+#include "agent/triggers/after/uv_entries.h"
 #include "agent/triggers/after/uv_graph.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 #include "agent/triggers/uv_outbox.h"
@@ -128,85 +129,6 @@ static void record_fan_in_completed(struct open_entry *x)
         triggers_update_outbox(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
                                on_fan_in_completion_stored, x);
     }
-}
-
-/* ---- making entries ---- */
-
-/* Does trigger r wait for this end of the run, by the current documents? */
-static bool does_trigger_match_run_end(struct node *n, const struct trigger_ref *r,
-                                       const struct run *run, const struct run_outbox_entry *end)
-{
-    const struct trigger_after *a = &r->entry->set->after[r->i];
-
-    if (a->of_pipeline != (end->role == RUN_ROLE_ENDING) ||
-        !trigger_after_matches_outcome(a, run->job, trigger_after_classify_run_end(run, end))) {
-        return false;
-    }
-    if (triggers_is_in_cycle(n, run->job, r->entry->name)) {
-        r->entry->circle = r->group->text;
-        return false;
-    }
-    return true;
-}
-
-/* origin: "" if the run is in no pipeline. */
-static enum run_outbox_role choose_outbox_entry_role(struct node *n, const char *origin,
-                                                     const struct trigger_after *a)
-{
-    if (a->jobs_len == 1) {
-        return RUN_ROLE_SINGLE;
-    }
-    return origin[0] != '\0' && triggers_is_pipeline_join(n, origin, a) ? RUN_ROLE_JOIN
-                                                                        : RUN_ROLE_ROUND;
-}
-
-/* Makes an outbox entry for each job that follows `prior`, and returns their number. If there are
- * too many jobs, `rest` (a RUN_OUTBOX_AFTER entry) stands for the remainder. Fan-ins get their own
- * entries first: they may wait for weeks, and jobs that shared their entry would start again once
- * their idempotency keys have expired. A root also gets its pipeline's entry. */
-static size_t make_outbox_entries(struct node *n, const struct run *prior,
-                                  const struct run_outbox_entry *rest,
-                                  struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
-{
-    const struct trigger_group *g = triggers_find_group(n, TRIGGER_AFTER, false, prior->job);
-    const bool is_root = !run_is_step(prior) && (g != NULL || pipelines_is_tracked(n, prior->id));
-    const struct run_step step = run_read_step(prior);
-    size_t followers = 0;
-    size_t len = 0;
-
-    if (is_root) {
-        ret[len++] = pipelines_make_root_outbox_entry(n, prior);
-    }
-    for (int pass = 0; g != NULL && pass < 2; pass++) {
-        LIST_EACH (l, &g->refs) {
-            const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
-            if ((r->entry->set->after[r->i].jobs_len > 1) != (pass == 0) ||
-                !does_trigger_match_run_end(n, r, prior, rest)) {
-                continue;
-            }
-            ret[len] = *rest;
-            if (followers++ == RUN_OUTBOX_FOLLOWERS_MAX) {
-                return len + 1;
-            }
-            ret[len].kind = RUN_OUTBOX_FOLLOWER;
-            ret[len].role = (uint8_t)choose_outbox_entry_role(n, is_root ? prior->job : step.origin,
-                                                              &r->entry->set->after[r->i]);
-            ret[len++].place = triggers_hash_follower(r);
-        }
-    }
-    return len;
-}
-
-size_t triggers_after_make_outbox_entries(struct node *n, const struct run *run,
-                                          struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
-{
-    const struct run_outbox_entry rest = run_outbox_entry_of(run, RUN_OUTBOX_AFTER, 0);
-
-    if (run->job[0] == '\0') {
-        return 0;
-    }
-    ret[0] = rest;
-    return n->triggers->loaded ? make_outbox_entries(n, run, &rest, ret) : 1;
 }
 
 /* ---- starting jobs ---- */
@@ -768,7 +690,7 @@ static void pass_ended_run_to_trigger(struct open_entry *x, const struct run *pr
     const bool keeps_role =
         after->of_pipeline || (x->entry.role != RUN_ROLE_SINGLE && after->jobs_len > 1);
     f->role = keeps_role ? (enum run_outbox_role)x->entry.role
-                         : choose_outbox_entry_role(n, step.origin, after);
+                         : triggers_choose_entry_role(n, step.origin, after);
     if (f->role == RUN_ROLE_SINGLE || f->role == RUN_ROLE_JOIN) {
         f->step = step;
         f->step.after = after->place;
@@ -813,7 +735,7 @@ static void process_outbox_entry(struct open_entry *x, const struct run *run)
                                   ? x->entry.place == triggers_hash_follower(r)
                                   : !has_follower_outbox_entry(run, x->entry.attempt, r);
         if ((is_meant || x->entry.role == RUN_ROLE_ENDING) &&
-            does_trigger_match_run_end(x->node, r, run, &x->entry)) {
+            triggers_does_end_match(x->node, r, run, &x->entry)) {
             pass_ended_run_to_trigger(x, run, r);
         }
     }
@@ -863,7 +785,7 @@ static void load_outbox_entry(struct node *n, const struct run *run,
     /* A run that ended before the documents were loaded gets its per-job entries now. */
     const size_t len =
         entry->kind == RUN_OUTBOX_AFTER && !has_follower_outbox_entry(run, entry->attempt, NULL)
-            ? make_outbox_entries(n, run, entry, named)
+            ? triggers_make_follower_entries(n, run, entry, named)
             : 0;
     if (len != 0) {
         triggers_update_outbox(n, scope_of(x), run->id, JOB_OUTBOX_ADD, named, len,
@@ -994,6 +916,12 @@ static void scan_pending_outboxes(struct node *n)
     runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_pending_outbox_found, NULL);
 }
 
+static void on_documents_loaded(struct node *n)
+{
+    pipelines_load_open_roots(n);
+    scan_pending_outboxes(n);
+}
+
 static void free_outbox_entry_map(void *p)
 {
     map_release(p);
@@ -1024,7 +952,7 @@ const struct trigger_kind triggers_kind_after = {
     .check = triggers_check_cycles,
     .own_size = sizeof(struct triggers_after),
     .start = start_after_triggers,
-    .loaded = scan_pending_outboxes,
+    .loaded = on_documents_loaded,
     .fitness = on_fitness_changed,
     .changed = on_job_changed,
     .text = get_trigger_index_key,

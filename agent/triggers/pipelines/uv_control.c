@@ -12,7 +12,7 @@
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 #include "agent/triggers/uv_outbox.h"
 
-enum { STORE_MS = 25 * 1000, SUBMITTED_PAGE = 64 };
+enum { STORE_MS = 25 * 1000, SUBMITTED_PAGE = 64, MAJORITY_MS = 5000 };
 
 struct control {
     struct node *node;
@@ -202,6 +202,13 @@ static bool is_root_being_handed_over(const struct control *x)
            roster_get_node_state(x->node, x->node->id32) == ROSTER_LEAVING;
 }
 
+/* A successor would go on without a change that has not left this side of a split. */
+static bool may_change_be_lost(struct node *n, bool is_replicated)
+{
+    return is_replicated ? fitness_is_in_minority(n)
+                         : !fitness_confirm_majority(n, loop_now_ms(n->loop) - MAJORITY_MS);
+}
+
 static void on_root_run_replicated(void *arg, bool in_time)
 {
     struct control *x = arg;
@@ -211,6 +218,9 @@ static void on_root_run_replicated(void *arg, bool in_time)
     } else if (is_root_being_handed_over(x)) {
         query_refuse(x->query, ANSWER_STARTING,
                      "the pipeline is being handed over to another node; send the request again");
+    } else if (may_change_be_lost(x->node, in_time)) {
+        query_refuse(x->query, ANSWER_STARTING,
+                     "the pipeline's node may be cut off from the others; send the request again");
     } else {
         finish_command(x, 1);
     }

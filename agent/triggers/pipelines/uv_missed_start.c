@@ -1,14 +1,17 @@
 /*
- * A run gets its outbox entries when it ends. So a join can wait for a start that no entry will
- * cause: the join or a branch was edited since, or a retry was known only to a missing node.
+ * A run gets its outbox entries when it ends. So a job can wait for a start that no entry will
+ * cause: that job or a branch was edited since, or a retry was known only to a missing node.
  */
+#include <string.h>
+
 #include "agent/triggers/after/uv_graph.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 
 struct search {
     struct node *node;
     const struct pipeline_view *view;
-    struct list needed;      /* struct trigger_entry: jobs without a step that a join waits for */
+    struct list needed;      /* struct trigger_entry: jobs without a step that should get one */
+    struct buf expected;     /* the pointers to such jobs, during a walk */
     const struct run *prior; /* the result; NULL: none yet */
     uint32_t follower;
 };
@@ -82,13 +85,42 @@ static void check_join_dependency(struct search *x, const struct trigger_entry *
     }
 }
 
+/* A job that is older than the pipeline belongs to it, even if an edit has moved its trigger. A
+ * further trigger may have been added, and then applies only to later ends. */
+static void note_expected_job(void *arg, struct trigger_entry *job, const char *origin)
+{
+    struct search *x = arg;
+
+    if (job->created_us < x->view->root->created_us && job->set->after_len == 1 &&
+        pipeline_find_newest_step(x->view, job->name) == NULL) {
+        base_asked(buf_add(&x->expected, &job, sizeof(struct trigger_entry *)));
+    }
+}
+
+static void list_expected_jobs(struct search *x)
+{
+    struct trigger_entry *job;
+
+    buf_init(&x->expected, SIZE_MAX / 2);
+    if (!x->view->lacks_step && x->view->root->job[0] != '\0') {
+        triggers_walk_followers(x->node, x->view->root->job, note_expected_job, x);
+    }
+    x->node->triggers->walks++;
+    for (size_t at = 0; at < x->expected.len; at += sizeof(struct trigger_entry *)) {
+        memcpy(&job, x->expected.data + at, sizeof(struct trigger_entry *));
+        job->walk = x->node->triggers->walks;
+        list_push_back(&x->needed, &job->behind);
+    }
+    buf_release(&x->expected);
+}
+
 const struct run *pipelines_find_missed_start(struct node *n, const struct pipeline_view *v,
                                               uint32_t *ret_follower)
 {
     struct search x = { .node = n, .view = v };
 
     list_init(&x.needed);
-    n->triggers->walks++;
+    list_expected_jobs(&x);
     for (size_t i = 0; !v->lacks_step && i < v->len; i++) {
         if (!v->steps[i].is_replaced) {
             check_unstarted_joins(&x, &v->steps[i].run);

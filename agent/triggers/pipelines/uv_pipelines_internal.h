@@ -22,8 +22,8 @@ void pipelines_describe(struct node *n, const struct pipeline_view *v, enum run_
 
 /* -- uv_missed_start.c -- */
 
-/* For a pipeline without work: returns a step after which a join, or a job that a join needs, has
- * still to be started; or NULL. */
+/* For a pipeline without work: returns a step after which a due job, or a job that such a job
+ * needs, has still to be started; or NULL. */
 const struct run *pipelines_find_missed_start(struct node *n, const struct pipeline_view *v,
                                               uint32_t *ret_follower);
 /* Returns the deleted job that alone keeps a join from starting, or NULL. */
@@ -74,6 +74,8 @@ pipelines_result_fn pipelines_send_result; /* arg is the command's query */
 /* Returns the entry that makes a run that has just ended the root of a running pipeline. */
 struct run_outbox_entry pipelines_make_root_outbox_entry(const struct node *n,
                                                          const struct run *root);
+/* Call once the documents are loaded: they say which pipelines hold their schedule's turn. */
+void pipelines_load_open_roots(struct node *n);
 /* Does this node track a pipeline with this root? */
 bool pipelines_is_tracked(const struct node *n, struct ulid root);
 /* Does this node own the root of this running pipeline? Then pipelines_is_cancelled() knows. */

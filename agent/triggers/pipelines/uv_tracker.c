@@ -567,9 +567,8 @@ static void on_pipelines_loaded(struct node *n)
     runs_overlap_finish_loading_turns(n);
 }
 
-static void load_pipelines(struct node *n)
+void pipelines_load_open_roots(struct node *n)
 {
-    n->triggers->is_loading_pipelines = true;
     runs_outbox_scan(n, JOB_OUTBOX_OPEN, track_loaded_run, on_pipelines_loaded);
 }
 
@@ -586,6 +585,7 @@ static int start_pipeline_tracking(struct node *n, struct err *e)
     list_init(&p->due);
     list_init(&p->observers);
     n->triggers->pipelines = p;
+    n->triggers->is_loading_pipelines = true;
     if (watch_run(n, NULL, on_run_changed, n) == NULL) {
         base_out_of_memory("the watch of pipelines");
     }
@@ -594,7 +594,6 @@ static int start_pipeline_tracking(struct node *n, struct err *e)
 
 const struct node_part pipelines_part = {
     .start = start_pipeline_tracking,
-    .ready = load_pipelines,
     .run_recovered = pipelines_track_recovered_run,
     .run_let_go = on_run_ownership_lost,
 };

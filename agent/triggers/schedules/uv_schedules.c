@@ -212,7 +212,7 @@ void triggers_track_begun_run(struct node *n, const struct run *run)
         runs_is_in_local_queue(n, run->id)) {
         const struct active *a = find_or_add_begun_run(n, run);
         if (triggers_has_pipeline_overlap_rule(n, run->id)) {
-            runs_overlap_hold_turn(n, a->id, a->job, a->schedule);
+            runs_overlap_hold_turn(n, run, a->schedule);
         }
     }
 }
@@ -227,7 +227,7 @@ void triggers_track_scheduled_pipeline(struct node *n, const struct run *root)
     report_active_run(n, a, triggers_find(n, str_of(a->job)));
     /* A root that is about to be retried has to wait for its turn. */
     if (root->state == RUN_SUCCEEDED && triggers_has_pipeline_overlap_rule(n, root->id)) {
-        runs_overlap_hold_turn(n, a->id, a->job, a->schedule);
+        runs_overlap_hold_turn(n, root, a->schedule);
     }
 }
 

@@ -37,7 +37,8 @@ def test_a_paused_step_is_held_until_a_retry(node):
     assert told == ["failed", "succeeded"]
 
 
-@pytest.mark.parametrize("deleted,is_running", [("test", False), ("prepare", False), ("test", True)])
+@pytest.mark.parametrize("deleted,is_running", [
+    ("test", False), ("prepare", False), ("test", True)])
 def test_a_join_that_lacks_a_job_fails_its_pipeline(node, deleted, is_running):
     def put_branch():
         follow(node, "prepare", "sh", job="push", payload="output")
@@ -166,7 +167,7 @@ def test_retention_keeps_the_runs_of_a_failed_pipeline(node_with_image):
     root = trigger(node, "month")
     assert await_end(node, root)["state"] == "failed"
     later = trigger(node, "other")
-    wait_until("a later run is deleted", lambda: node.http("GET", f"/v1/runs/{later}").status == 404)
+    wait_until("a later run is gone", lambda: node.http("GET", f"/v1/runs/{later}").status == 404)
     node.cli("pause", "close")
     ask(node, root, "/retry")
     (close,) = wait_until("the join has a run", lambda: runs_of(node, "close"))
@@ -181,7 +182,7 @@ def test_retention_keeps_a_root_as_long_as_its_last_step(node_with_image):
     root = trigger(node, "month")
     ended_runs(node, "month", 1)
     first = trigger(node, "other")
-    wait_until("a later run is deleted", lambda: node.http("GET", f"/v1/runs/{first}").status == 404)
+    wait_until("a later run is gone", lambda: node.http("GET", f"/v1/runs/{first}").status == 404)
     go_on([node])
     close = get_runs(await_end(node, root))["close"]["id"]
     wait_until("the root is deleted", lambda: node.http("GET", f"/v1/runs/{root}").status == 404)
@@ -203,3 +204,19 @@ def test_a_join_gets_a_held_branch_that_was_deleted_and_applied_again(node):
     ask(node, root, "/retry")
     assert list_states(await_end(node, root)) == (
         "succeeded", "build:succ deploy:succ push:succ test:succ")
+
+
+@pytest.mark.parametrize("before_load,steps", [
+    ("tidy", "clean:succ load:succ root:succ tidy:succ"),
+    ("root", "clean:succ load:succ root:succ tidy:skip")])
+def test_a_step_that_is_moved_during_a_run_still_runs(node, before_load, steps):
+    put(node, "root")
+    follow(node, "clean", f"{PAUSE}; true", job="root")
+    follow(node, "load", job="clean")
+    root = trigger(node, "root")
+    wait_until("clean runs", lambda: pausing([node]))
+    follow(node, "tidy", job="root")
+    follow(node, "load", job=before_load)
+    node.http("DELETE", "/v1/jobs/clean")
+    go_on([node])
+    assert list_states(await_end(node, root)) == ("succeeded", steps)

@@ -20,22 +20,34 @@ def node(node_with_image):
 def test_labels_pass_on_and_a_steps_own_win(node):
     full = {f"k{i:02}": "v" for i in range(16)}
     put(node, "list", "echo '[1, {\"a\": [2]}]'")
-    put(node, "each", labels={"stage": "map"}, triggers={"after": [{"job": "list", "each": "json"}]})
+    put(node, "each", labels={"stage": "map"},
+        triggers={"after": [{"job": "list", "each": "json"}]})
     put(node, "full", labels=full, triggers={"after": [{"job": "list"}]})
     follow(node, "sum", job=["each", "list"], payload="json")
     follow(node, "tell", pipeline="list")
-    root = node.cli("submit", "list", "-l", "customer=7", "-l", "stage=root").stdout.decode().strip()
+    labels = "-l", "customer=7", "-l", "stage=root"
+    root = node.cli("submit", "list", *labels).stdout.decode().strip()
     pipeline = await_end(node, root)
     runs = get_runs(pipeline)
     assert pipeline["state"] == "succeeded"
     assert json.loads(output(node, runs["sum"]["id"]))["each"] == [1, {"a": [2]}]
     assert runs["full"]["labels"] == full
-    for run in runs_of(node, "each") + [runs["sum"]]:
+    items = node.http("GET", f"/v1/runs?batch={runs['each']['id']}").json()["runs"]
+    for run in *items, runs["each"], runs["sum"]:
         assert run["labels"] == {"customer": "7", "stage": "map"}
     assert ended_runs(node, "tell", 1)[0]["labels"] == {"customer": "7", "stage": "root"}
     follow(node, "sum", "true", job=["each", "list"], payload="json")
     again = node.cli("retry", "--new", "--current", runs["sum"]["id"]).stdout.decode().split()[0]
     assert node.wait_run(again)["labels"]["customer"] == "7"
+
+
+def test_repeating_one_run_of_a_batch_says_that_no_step_follows(node):
+    put(node, "list", "echo [1]")
+    follow(node, "each", job="list", each="json")
+    batch = get_runs(await_end(node, trigger(node, "list")))["each"]["id"]
+    item = node.http("GET", f"/v1/runs?batch={batch}").json()["runs"][0]["id"]
+    assert f"name its batch: {batch}" in node.cli("retry", "--new", item).stderr.decode()
+    assert node.cli("retry", "--new", batch).stderr == b""
 
 
 @pytest.mark.parametrize("overlap", ["forbid", "replace"])
@@ -47,6 +59,8 @@ def test_a_backfill_runs_one_pipeline_at_a_time_through_a_restart(node, overlap)
     roots = node.cli("trigger", "fire", "extract/d", "--from", "2023-01-01",
                      "--to", "2025-01-01").stdout.decode().split()
     wait_until("the first load runs", lambda: pausing([node]))
+    for i in range(130):  # after a start, the documents are then loaded later than the pipelines
+        put(node, f"other{i}")
     node.kill()
     node.start()
     wait_until("the next day waits", lambda: node.run(roots[1]).get("waits_for") == "overlap")
