@@ -26,8 +26,8 @@ def writes(mib, path="/a"):
 
 
 def takes(mib):
-    """A script that fills so much memory as fast as it can, in one system call."""
-    return f"dd if=/dev/zero of=/dev/null bs={mib}M count=1"
+    """A script that fills so much memory as fast as it can. A signal can cut one read short."""
+    return f"dd if=/dev/zero of=/dev/null bs={mib}M count=1 iflag=fullblock"
 
 
 def holds(mib):

@@ -17,7 +17,7 @@ TOP = pathlib.Path("/sys/fs/cgroup")
 
 
 def takes(mib):
-    return f"dd if=/dev/zero of=/dev/null bs={mib}M count=1"
+    return f"dd if=/dev/zero of=/dev/null bs={mib}M count=1 iflag=fullblock"
 
 
 def make_group(name):
