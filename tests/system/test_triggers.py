@@ -201,7 +201,7 @@ def test_a_job_after_another_gets_its_output(busy):
     assert run["cause"].pop("traceparent")[3:35] == hashlib.sha256(failed.encode()).hexdigest()[:32]
     assert run["cause"] == {"trigger": "extract", "run": failed, "job": "extract",
                             "state": "failed", "exit_code": 3,
-                            "root": failed, "origin": "extract", "after": 0}
+                            "root": failed, "origin": "extract", "after": 0, "inputs": [failed]}
     assert busy.http("GET", f"/v1/runs/{run['id']}/output").body.decode().split() == [
         "AGENT_CAUSE_EXIT_CODE=3", "AGENT_CAUSE_JOB=extract", f"AGENT_CAUSE_RUN={failed}",
         "AGENT_CAUSE_STATE=failed"]
