@@ -97,7 +97,7 @@ def test_the_web_adapters_image_is_a_worker_and_a_function_url(job):
     assert answer["headers"]["cookie"] == "a=1;b=2"
     r = j.node.http("POST", url, {"status": 302,
                                   "headers": {"Location": "/x", "Set-Cookie": "s=1"}})
-    assert (r.status, r.headers["Location"]) == (302, "/x")
+    assert (r.status, r.headers["Location"]) == (302, url + "/x")
     assert r.headers["Set-Cookie"] == f"s=1; Path={url}"
     j.stop(first.worker)
     assert j.why_ended(first.worker) == "asked"

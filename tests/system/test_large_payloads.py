@@ -45,11 +45,12 @@ def test_an_output_of_any_payloads_size_is_linked(node_with_image):
 
 
 def test_a_linked_payload_outlives_the_run_that_wrote_it(node_with_image):
-    node = node_with_image(store__retention="1s")
+    node = node_with_image()
     put(node, "dump", "seq 100000")
-    put(node, "last", "false", triggers=after("dump"))  # a failed run is kept for longer
+    put(node, "last", "false", triggers=after("dump"))
     dump = node.submit("dump")
     (last,) = ended_runs(node, "last", 1)
+    wait_until("the pipeline ends", lambda: node.http("DELETE", f"/v1/runs/{dump}").status < 300)
     wait_until("the first step is deleted", lambda: not (node.data / "runs" / f"{dump}.1").exists())
     assert node.http("GET", f"/v1/runs/{last['id']}/payload").body.count(b"\n") == 100000
 

@@ -89,7 +89,9 @@ SCENARIO(a_minority_waits_although_its_nodes_miss_each_others_gossip)
     begin_cluster(5, HOUR_S, "");
     virtual_split_begin(BIT(3) | BIT(4));
     for (unsigned ms = 0; ms < 30000; ms += 50) { /* n3 never learns that n4 waits too */
-        member_find(virtual_hosts[3].node, STR("n4"))->fitness = FITNESS_ACTIVE;
+        LIST_EACH (pos, member_list(virtual_hosts[3].node)) {
+            LIST_ITEM(pos, struct member, link)->fitness = FITNESS_ACTIVE;
+        }
         virtual_run(virtual_now_us() + 50000);
     }
     assert_true(is_waiting(3) && is_waiting(4));
