@@ -177,7 +177,8 @@ static void on_skip_row_changed(void *arg, const struct table_row_view *row,
         return;
     }
     struct str marks = row->value;
-    if (!str_split(&marks, ' ', &word) || !str_split(&marks, ' ', &word) ||
+    struct str their_count;
+    if (!str_split(&marks, ' ', &their_count) || !str_split(&marks, ' ', &word) ||
         str_u64(word, &created_us) != 0) {
         return;
     }

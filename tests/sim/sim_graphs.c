@@ -300,7 +300,7 @@ static void check_success(void)
             absent += is_absent[job->inputs[k]];
         }
         if (job->follows_failure || ready + absent < job->inputs_len ||
-            (absent == 0 && job->has_condition && !inputs[0]->flag)) {
+            (absent == 0 && job->has_condition && inputs[0] != NULL && !inputs[0]->flag)) {
             continue;
         }
         current[i] = absent == 0 ? find_newest_run(i, inputs) : NULL;

@@ -84,7 +84,7 @@ static int add_to_share(struct job_db_shares *s, struct str job, int64_t ended_u
     size_t at = 0;
     struct share *v = find_share(s, job, &at);
 
-    if (v == NULL && s->len == s->cap) {
+    if (v == NULL && (s->v == NULL || s->len == s->cap)) {
         struct share *more = mem_realloc(s->v, (2 * s->cap + 16) * sizeof *more);
         if (more == NULL) {
             return -ENOMEM;
