@@ -30,7 +30,7 @@ int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *ru
         return 0;
     }
     AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
-    const struct ulid parent = run_is_of_batch(run) ? (struct ulid){ { 0 } } : cause.run;
+    const struct ulid none = { { 0 } };
     if (cause.error != 0) {
         return cause.error;
     }
@@ -47,7 +47,7 @@ int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *ru
     sys_sqlite_bind_text(&u, str_of(run_reason_name((enum run_reason)run->reason)));
     sys_sqlite_bind_text(&u, str_of(run_trigger_name((enum run_trigger)run->trigger)));
     sys_sqlite_bind_text(&u, cause.trigger);
-    bind_id_or_null(&u, &parent);
+    bind_id_or_null(&u, run_is_of_batch(run) ? &none : &cause.run);
     sys_sqlite_bind_blob(&u, (struct str){ (const char *)replica_nodes, replica_nodes_n });
     sys_sqlite_bind_text(&u, str_of(run->labels));
     return sys_sqlite_run(&u);

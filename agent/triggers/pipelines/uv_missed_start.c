@@ -2,8 +2,6 @@
  * A run gets its outbox entries when it ends. So a job can wait for a start that no entry will
  * cause: that job or a branch was edited since, or a retry was known only to a missing node.
  */
-#include <string.h>
-
 #include "agent/triggers/after/uv_graph.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 
@@ -11,7 +9,7 @@ struct search {
     struct node *node;
     const struct pipeline_view *view;
     struct list needed;      /* struct trigger_entry: jobs without a step that should get one */
-    struct buf expected;     /* the pointers to such jobs, during a walk */
+    struct buf expected;     /* the names of such jobs, during a walk */
     const struct run *prior; /* the result; NULL: none yet */
     uint32_t follower;
 };
@@ -93,21 +91,20 @@ static void note_expected_job(void *arg, struct trigger_entry *job, const char *
 
     if (job->created_us < x->view->root->created_us && job->set->after_len == 1 &&
         pipeline_find_newest_step(x->view, job->name) == NULL) {
-        base_asked(buf_add(&x->expected, &job, sizeof(struct trigger_entry *)));
+        base_asked(buf_add(&x->expected, job->name, RUN_JOB_CAP));
     }
 }
 
 static void list_expected_jobs(struct search *x)
 {
-    struct trigger_entry *job;
-
     buf_init(&x->expected, SIZE_MAX / 2);
     if (!x->view->lacks_step && x->view->root->job[0] != '\0') {
         triggers_walk_followers(x->node, x->view->root->job, note_expected_job, x);
     }
     x->node->triggers->walks++;
-    for (size_t at = 0; at < x->expected.len; at += sizeof(struct trigger_entry *)) {
-        memcpy(&job, x->expected.data + at, sizeof(struct trigger_entry *));
+    for (size_t at = 0; at < x->expected.len; at += RUN_JOB_CAP) {
+        struct trigger_entry *job =
+            triggers_find_indexed_job(x->node, str_of(x->expected.data + at));
         job->walk = x->node->triggers->walks;
         list_push_back(&x->needed, &job->behind);
     }
