@@ -114,14 +114,12 @@ void roster_note_store_change(struct node *n)
     n->cluster->roster->has_stored = true;
 }
 
-/* A node that is catching up writes no stamp: after a return to a snapshot, that write would take
- * the number of a write that the table has yet to miss. */
 static void update_stamp(struct node *n)
 {
     struct roster *r = n->cluster->roster;
     const uint64_t passed_ms = loop_now_ms(n->loop) - r->stamped_ms;
 
-    if (r->has_stored && r->len > 1 && n->cluster->announced.state != FITNESS_CATCHING_UP &&
+    if (r->has_stored && r->len > 1 &&
         (r->stamped_ms == 0 ||
          (passed_ms >= ROSTER_STAMP_MS && passed_ms >= r->len * STAMP_PER_NODE_MS))) {
         r->has_stored = false;
@@ -224,6 +222,11 @@ void roster_refresh_rows(struct node *n)
     const uint64_t now = loop_now_ms(n->loop);
 
     if (r->written_ms != 0 && now - r->written_ms < WRITE_MS) {
+        return;
+    }
+    /* After a return to a snapshot, a write before the members have answered could take the number
+     * and the key of the only lost write, and the table would miss nothing. */
+    if (n->cluster->announced.state == FITNESS_CATCHING_UP && !r->has_new_disk_id) {
         return;
     }
     r->written_ms = now;

@@ -138,6 +138,12 @@ void script_set_table_tombstone(uint64_t seconds)
     virtual_cluster_reload(&cluster.settings);
 }
 
+void script_set_labels(const char *labels)
+{
+    (void)snprintf(cluster.settings.node.labels, sizeof cluster.settings.node.labels, "%s", labels);
+    virtual_cluster_reload(&cluster.settings);
+}
+
 size_t script_host_of(uint32_t node_id)
 {
     size_t host = 0;

@@ -34,9 +34,10 @@ extern struct script_seen script_seen;
 void script_begin(const struct script_cluster *opt);
 void script_set_repair_after(uint64_t seconds);
 void script_set_minority_wait(uint64_t seconds);
-/* Set store.retention and store.retention_bytes (0: no limit), and table.tombstone. */
+/* Set store.retention and store.retention_bytes (0: no limit), table.tombstone and node.labels. */
 void script_set_retention(uint64_t seconds, uint64_t bytes);
 void script_set_table_tombstone(uint64_t seconds);
+void script_set_labels(const char *labels);
 void script_pass(uint64_t seconds);
 
 /* Lets time pass until the condition holds. Ends the program after SCRIPT_AWAIT_S. */

@@ -103,6 +103,25 @@ SCENARIO(a_reverted_node_that_has_only_stored_replicas_is_refilled)
     virtual_cluster_stop();
 }
 
+/* The zone is a reason to write the node's row before the members answer, and that row is the only
+ * write that the node has lost. */
+SCENARIO(a_reverted_node_that_starts_with_another_zone_is_refilled)
+{
+    begin_cluster(2, 2, ",\"require\":[\"node.name=n0\"]");
+    take_snapshot(1);
+    const struct ulid id = script_accept(0, "").id;
+    await_success(1, id);
+    script_pass(2);
+    script_power_off(1);
+    script_set_labels("zone=b");
+    virtual_hosts[1].group = 1;
+    start_from_snapshot(1, virtual_snapshot_revert);
+    script_pass(1);
+    virtual_hosts[1].group = 0;
+    await_success(1, id);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_snapshot_that_is_older_than_the_tombstones_of_the_table_is_noticed)
 {
     begin_cluster(3, 3, "");
