@@ -98,21 +98,32 @@ struct skips {
     char marks[MARKS_MAX * MARK_LEN + 1];
 };
 
+/* Leaves the marks in `text`. */
+static bool parse_skip_row(struct str *text, uint64_t *ret_count, int64_t *ret_created_us)
+{
+    struct str count;
+    struct str time;
+    uint64_t created_us = 0;
+    const bool is_valid = str_split(text, ' ', &count) && str_split(text, ' ', &time) &&
+                          str_u64(count, ret_count) == 0 && str_u64(time, &created_us) == 0;
+
+    *ret_created_us = (int64_t)created_us;
+    return is_valid;
+}
+
 static struct skips read_skip_count(const struct node *n, const char *key, int64_t created_us,
                                     uint32_t node)
 {
     struct skips s = { .count = 0 };
     char name[KEY_CAP];
     struct table_row_view row;
-    struct str count;
-    struct str time;
-    uint64_t row_us = 0;
+    uint64_t count = 0;
+    int64_t row_us = 0;
 
     if (table_get(table_core(n->table), TABLE_FIRED, STR(""),
                   format_skip_count_key(name, key, node), &row) &&
-        str_split(&row.value, ' ', &count) && str_split(&row.value, ' ', &time) &&
-        str_u64(time, &row_us) == 0 && (int64_t)row_us >= created_us) {
-        (void)str_u64(count, &s.count);
+        parse_skip_row(&row.value, &count, &row_us) && row_us >= created_us) {
+        s.count = count;
         run_set_text(s.marks, sizeof s.marks, row.value);
     }
     return s;
@@ -168,7 +179,8 @@ static void on_skip_row_changed(void *arg, const struct table_row_view *row,
     char name[KEY_CAP];
     char text[SKIPS_ROW_CAP];
     uint64_t writer = 0;
-    uint64_t created_us = 0;
+    uint64_t their_count = 0;
+    int64_t created_us = 0;
     struct str word;
 
     if (slash < 0 || str_u64(str_slice(row->key, (size_t)slash + 1, SIZE_MAX), &writer) != 0 ||
@@ -177,12 +189,10 @@ static void on_skip_row_changed(void *arg, const struct table_row_view *row,
         return;
     }
     struct str marks = row->value;
-    struct str their_count;
-    if (!str_split(&marks, ' ', &their_count) || !str_split(&marks, ' ', &word) ||
-        str_u64(word, &created_us) != 0) {
+    if (!parse_skip_row(&marks, &their_count, &created_us)) {
         return;
     }
-    struct skips own = read_skip_count(n, key, (int64_t)created_us, n->id32);
+    struct skips own = read_skip_count(n, key, created_us, n->id32);
     const uint64_t count = own.count;
     for (char mark[MARK_LEN]; own.count != 0 && str_split(&marks, ' ', &word);) {
         char *found = word.n == MARK_LEN - 1 && str_copy(mark, sizeof mark, word) == 0
@@ -194,8 +204,8 @@ static void on_skip_row_changed(void *arg, const struct table_row_view *row,
         }
     }
     if (own.count != count) {
-        (void)snprintf(text, sizeof text, "%llu %llu %s", (unsigned long long)own.count,
-                       (unsigned long long)created_us, own.marks);
+        (void)snprintf(text, sizeof text, "%llu %lld %s", (unsigned long long)own.count,
+                       (long long)created_us, own.marks);
         (void)triggers_write_row(n, TABLE_FIRED, format_skip_count_key(name, key, n->id32),
                                  str_of(text), NULL, NULL, NULL);
     }
