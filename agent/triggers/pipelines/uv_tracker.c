@@ -20,8 +20,8 @@ enum {
     AGAIN_MS = 1000,
     IDLE_MS = 10 * 1000,    /* the same while work is known here, whose end wakes the tracker */
     REPLICA_WAITS_MAX = 30, /* a replica node that confirms nothing delays the end this often */
-    MISSED_STARTS_MAX =
-        2 * PIPELINE_STEPS_MAX, /* in case an entry starts no step time after time */
+    /* in case an entry starts no step time after time */
+    MISSED_STARTS_MAX = 2 * PIPELINE_STEPS_MAX,
 };
 
 struct pipelines {
@@ -297,8 +297,15 @@ static void end_pipeline(struct tracker *t)
 {
     struct pipelines_command reopen = { .verb = PIPELINES_REOPEN_STEP };
     const struct run *prior = pipelines_find_missed_start(t->node, t->view, &reopen.follower);
+    char id[ULID_TEXT_CAP];
 
-    if (prior != NULL && t->missed_starts++ < MISSED_STARTS_MAX) {
+    if (prior != NULL && ++t->missed_starts == MISSED_STARTS_MAX) {
+        log_warn("pipeline %s: a step after '%s' is due, but has not started in %d tries",
+                 base_id_text(t->root, id), prior->job, MISSED_STARTS_MAX);
+    }
+    /* A pipeline never succeeds without a due step. It keeps trying until a user cancels it. */
+    if (prior != NULL &&
+        (t->missed_starts < MISSED_STARTS_MAX || t->view->outcome == RUN_SUCCEEDED)) {
         reopen.run = prior->id;
         pipelines_add_command(
             pipelines_create_command_queue(t->node, t->check, on_commands_done, t),
