@@ -280,11 +280,19 @@ static void report_error(struct making *m, int rc, const char *action)
     m->fn(m->arg);
 }
 
+/* `run` is the current source, or one of its runs if that is a batch. */
 static void report_missing_input(struct making *m, int rc, struct ulid run, const char *what)
 {
+    const struct ulid source = get_current_source_run(m->job)->record.id;
     char id[ULID_TEXT_CAP];
+    char batch[ULID_TEXT_CAP];
 
-    (void)err_say(&m->result.error, rc, "run %s: %s", base_id_text(run, id), what);
+    if (ulid_eq(run, source)) {
+        (void)err_say(&m->result.error, rc, "run %s: %s", base_id_text(run, id), what);
+    } else {
+        (void)err_say(&m->result.error, rc, "run %s: %s (that run is an item of batch %s)",
+                      base_id_text(run, id), what, base_id_text(source, batch));
+    }
     m->fn(m->arg);
 }
 

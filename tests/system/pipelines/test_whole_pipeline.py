@@ -50,6 +50,15 @@ def test_repeating_one_run_of_a_batch_says_that_no_step_follows(node):
     assert node.cli("retry", "--new", batch).stderr == b""
 
 
+def test_an_output_that_is_no_list_is_named_with_its_batch(node):
+    put(node, "list", "echo [1]")
+    follow(node, "each", "echo 7", job="list", each="json")
+    follow(node, "again", job="each", each="json")
+    runs = get_runs(await_end(node, trigger(node, "list")))
+    words = f"not a JSON list (that run is an item of batch {runs['each']['id']})"
+    assert words in runs["again"]["detail"]
+
+
 @pytest.mark.parametrize("overlap", ["forbid", "replace"])
 def test_a_backfill_runs_one_pipeline_at_a_time_through_a_restart(node, overlap):
     schedule = {"name": "d", "cron": "0 3 1 1 *", "overlap": overlap, "overlap_of": "pipeline"}
