@@ -36,7 +36,7 @@ static struct model {
     struct record *records;
     struct fault {
         int64_t from_us, to_us;
-        bool lacks_image;
+        bool lacks_image, is_split;
     } faults[FAULTS_MAX];
     size_t firings_len, records_len, faults_len, violations;
     bool is_answered;
@@ -127,6 +127,7 @@ void due_note_exit(const struct virtual_host *h, bool is_killed)
 
 void due_note_split(void)
 {
+    all.faults[all.faults_len - 1].is_split = true;
     for (struct due_trigger *t = due_triggers; t < due_triggers + due_triggers_len; t++) {
         for (struct due_reading *r = t->readings; r < t->readings + t->inputs; r++) {
             const struct virtual_host *h = r->message.reader;
@@ -153,6 +154,16 @@ static bool lacks_image(int64_t from_us, int64_t to_us)
 {
     for (const struct fault *f = all.faults; f < all.faults + all.faults_len; f++) {
         if (f->lacks_image && f->from_us <= to_us + SLACK_US && f->to_us >= from_us - SLACK_US) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool is_just_before_split(int64_t at_us)
+{
+    for (const struct fault *f = all.faults; f < all.faults + all.faults_len; f++) {
+        if (f->is_split && at_us <= f->from_us && at_us > f->from_us - DUE_SECOND_US) {
             return true;
         }
     }
@@ -420,7 +431,9 @@ static void derive_steps(const struct due_trigger *t)
 
     for (const struct record *r = all.records; r < all.records + all.records_len; r++) {
         if (strcmp(r->run.job, t->spec.prior) == 0 && wants_end(t->spec.on, &r->run)) {
-            (void)due_add_firing(t, base_id_text(r->run.id, id), r->run.ended_us);
+            due_add_firing(t, base_id_text(r->run.id, id), r->run.ended_us)->may_be_repeated =
+                r->run.epoch > 1 && is_just_before_split(r->run.ended_us) &&
+                read_history(t, r->run.ended_us, r->run.ended_us).was_paused;
         }
     }
 }
@@ -657,6 +670,7 @@ static struct due_totals sum_firings(const struct due_trigger *t)
             sum.missed += f->ranges;
             sum.skipped += f->runs + f->ranges == 0 && !f->is_optional && !f->may_be_uncounted;
             sum.optional += f->runs + f->ranges == 0 && (f->is_optional || f->may_be_uncounted);
+            sum.optional += f->runs != 0 && f->may_be_repeated;
         }
     }
     return sum;

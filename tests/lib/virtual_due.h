@@ -84,6 +84,8 @@ struct due_firing {
     bool is_ignored; /* a web hook's sender was told that it is paused */
     bool must_skip;
     bool may_be_uncounted; /* a skip was counted by a node that was cut off, in a row that lost */
+    /* The owner skipped this end in a pause and was cut off; the next owner handled it again. */
+    bool may_be_repeated;
     unsigned runs, ranges;
 };
 
