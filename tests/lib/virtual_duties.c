@@ -312,8 +312,13 @@ static void check_progress(void)
         }
     }
     for (unsigned job = SCHEDULED; job < WITHDRAWN; job++) {
-        virtual_check(!is_overdue(all.jobs[job].ended_us + (uint64_t)PERIOD_S * SECOND_US),
-                      "%s does not fire", all.jobs[job].name);
+        uint64_t last_us = all.jobs[job].ended_us;
+        for (size_t i = 0; i < duties_excuses.fired_len; i++) {
+            const struct duties_period *p = &duties_excuses.fired[i];
+            last_us = virtual_now_us() >= p->from_us && last_us < p->to_us ? p->to_us : last_us;
+        }
+        virtual_check(!is_overdue(last_us + (uint64_t)PERIOD_S * SECOND_US), "%s does not fire",
+                      all.jobs[job].name);
     }
 }
 

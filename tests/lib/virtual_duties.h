@@ -22,6 +22,11 @@ struct duties_excuses {
     uint32_t extra_s; /* the fault takes so much longer to detect */
     bool split;       /* two nodes cannot agree on keys, so both may fire a schedule */
     bool timing;      /* no node knows the time, so runs may start early */
+    /* A single node whose clock was ahead has fired these times already, and fires each once. */
+    struct duties_period {
+        uint64_t from_us, to_us;
+    } fired[4];
+    size_t fired_len;
 };
 extern struct duties_excuses duties_excuses;
 

@@ -198,6 +198,7 @@ static void revise_in_turn(const struct sick_episode *e)
 static void play_clock(const struct sick_episode *e)
 {
     struct virtual_host *h = get_host(e, 0);
+    const uint64_t began_us = virtual_now_us();
 
     duties_excuses.timing = virtual_hosts_len == 1;
     if (e->fault != SICK_CLOCK) {
@@ -218,6 +219,12 @@ static void play_clock(const struct sick_episode *e)
     }
     revise_in_turn(e);
     h->wall_off_us -= e->step_s * SECOND_US;
+    if (virtual_hosts_len == 1 && e->step_s > 0) {
+        const uint64_t ahead_us = (uint64_t)e->step_s * SECOND_US;
+        REQUIRE(duties_excuses.fired_len < ARRAY_LEN(duties_excuses.fired));
+        duties_excuses.fired[duties_excuses.fired_len++] =
+            (struct duties_period){ began_us + ahead_us, virtual_now_us() + ahead_us };
+    }
 }
 
 static void play_late_network(const struct sick_episode *e)
