@@ -452,7 +452,8 @@ int cli_run_exit(const struct json *run, struct buf *why)
          * worker never started. No program knows why it has no network. */
         if (cli_json_str(run, "detail").n != 0 &&
             (!cli_json_null(run, "worker") || cli_json_null(run, "started_at") ||
-             str_contains(cli_json_str(run, "detail"), RUN_DETAIL_NO_NETWORK))) {
+             str_contains(cli_json_str(run, "detail"), RUN_DETAIL_NO_NETWORK) ||
+             str_contains(cli_json_str(run, "detail"), RUN_DETAIL_NO_ROUTE))) {
             why_of(run, "failed", why);
         }
         return (int)code; /* the program's own code, including a shell's 126 and 127 */

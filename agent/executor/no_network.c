@@ -65,3 +65,15 @@ void spec_explain_no_network(struct job_result *r, char dst[ERR_TEXT_MAX])
                    before[0] != '\0' ? "; " : "");
     r->detail = dst;
 }
+
+void spec_explain_no_route(const struct run_limits *l, struct str log_end, struct job_result *r)
+{
+    /* glibc and Go; musl; Node.js */
+    const bool has_error = str_contains(log_end, "o route to host") ||
+                           str_contains(log_end, "Host is unreachable") ||
+                           str_contains(log_end, "EHOSTUNREACH");
+
+    if (l->network == RUN_NETWORK_NAT && has_error && str_of(r->detail).n == 0) {
+        r->detail = RUN_DETAIL_NO_ROUTE;
+    }
+}

@@ -13,5 +13,8 @@ bool spec_ends_with_network_error(struct str text);
 /* Writes r->detail, which may be dst, and RUN_DETAIL_NO_NETWORK into dst. Points r->detail at it.
  */
 void spec_explain_no_network(struct job_result *r, char dst[ERR_TEXT_MAX]);
+/* Gives a failed run on the network nat a detail if its log ends as it does behind a firewall that
+ * refuses to forward. Call it only if the node's own rules have refused nothing. */
+void spec_explain_no_route(const struct run_limits *l, struct str log_end, struct job_result *r);
 
 #endif

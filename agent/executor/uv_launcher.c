@@ -212,6 +212,9 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
                                   r->stderr_bytes != 0 ? SANDBOX_STDERR : SANDBOX_STDOUT, r)) {
         spec_explain_no_network(ret, detail);
     }
+    if (s->usage.refused.count == 0) {
+        spec_explain_no_route(&a->run.limits, log_end, ret);
+    }
     if (ret->started_us != 0 && elapsed != 0) {
         capacity_learn(n->executor->capacity, elapsed);
     }

@@ -1,13 +1,14 @@
 """`agent doctor` looks at the network from where a job is: through the firewall of the machine that
 it runs on, here one of a network namespace of the test's own."""
+import contextlib
 import json
 import os
 import shutil
 
 import pytest
 
-from conftest import AGENT
-from netlab import Lab
+from conftest import AGENT, IMAGE, Node
+from netlab import WORLD4, Lab
 from test_nat_firewall import FIREWALLS, load
 
 pytestmark = [
@@ -76,6 +77,16 @@ def test_firewalld(lab):
     row = firewall_row(lab)
     assert row["verdict"] == "warn" and "refuses" in row["found"], row
     assert "firewall-cmd --permanent --zone=trusted --add-interface=ag+" in row["fix"]
+
+
+def test_a_run_that_firewalld_stops_names_the_doctor(lab, image_tar):
+    end = "reject with icmpx admin-prohibited"
+    lab.node.run("nft", DROPS % ("firewalld", "filter_FORWARD", end))
+    with contextlib.closing(Node(lab.node)) as node:
+        node.start().cli("push", image_tar)
+        p = node.cli("submit", "--wait", "--network", "nat", IMAGE, "wget", f"http://{WORLD4}/",
+                     check=False)
+    assert b"No route to host" in p.stderr and b"'agent doctor' on its node" in p.stderr, p
 
 
 def test_iptables_legacy(lab):

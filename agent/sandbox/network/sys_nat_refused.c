@@ -104,17 +104,34 @@ static bool is_of_node(bool six, const void *addr)
     return (six && IN6_IS_ADDR_LINKLOCAL(&a.six.sin6_addr)) || bind(fd, &a.any, sizeof(a)) == 0;
 }
 
+/* Is the address closed to all jobs, or in the slots' pool? */
+static bool is_closed(const struct nat *n, bool six, const uint8_t *addr)
+{
+    const uint8_t kind = six ? EGRESS_IP6 : EGRESS_IP4;
+    struct egress_net pool = { .kind = kind,
+                               .prefix = (uint8_t)(six ? n->plan.pool6_bits : n->plan.pool4_bits) };
+
+    memcpy(pool.addr, six ? n->plan.pool6 : n->plan.pool4, six ? 16 : 4);
+    for (size_t i = 0; i < n->common.closed_len; i++) {
+        if (egress_net_holds(&n->common.closed[i], kind, addr)) {
+            return true;
+        }
+    }
+    return egress_net_holds(&pool, kind, addr);
+}
+
+/* Can our rules have refused the address? The machine's firewall sends the same error. */
+static bool is_refused_by_us(const struct slot *s, bool six, const uint8_t *addr)
+{
+    return s->nat->limited || is_closed(s->l->nat, six, addr) || is_of_node(six, addr);
+}
+
 static void describe(const struct slot *s, bool six, const struct destination *to,
                      struct sandbox_refused *ret)
 {
-    const struct nft_common *common = &s->l->nat->common;
     char text[INET6_ADDRSTRLEN] = "";
-    bool closed = !s->nat->limited;
+    const bool closed = is_closed(s->l->nat, six, to->addr);
 
-    for (size_t i = 0; i < common->closed_len; i++) {
-        closed =
-            closed || egress_net_holds(&common->closed[i], six ? EGRESS_IP6 : EGRESS_IP4, to->addr);
-    }
     ret->why = is_of_node(six, to->addr) ? SANDBOX_REFUSED_NODE
                : closed                  ? SANDBOX_REFUSED_CLOSED
                                          : SANDBOX_REFUSED_EGRESS;
@@ -141,7 +158,7 @@ static void count_refusals(const struct slot *s, bool six, struct sandbox_refuse
         }
         const void *source = six ? (const void *)&from.six.sin6_addr : &from.four.sin_addr;
         if (read_refusal(packet, (size_t)n, six, &to) && is_of_node(six, source) &&
-            ret->count++ == 0) {
+            is_refused_by_us(s, six, to.addr) && ret->count++ == 0) {
             describe(s, six, &to, ret);
         }
     }
