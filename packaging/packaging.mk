@@ -61,8 +61,11 @@ $(B)/doc/agent.conf.5: $(NATIVE)/agent
 $(SHELLS:%=$(B)/doc/agent.%): $(B)/doc/agent.%: $(NATIVE)/agent
 	@mkdir -p $(@D); $< completion $* > $@
 
+LINKED = --map $(B)/agent.map --zoneinfo $(ZONEINFO) $(if $(CROSS),--sysroot $(SYSROOT))
 deb: $(B)/agent
-	@MAKE='$(MAKE)' packaging/make-deb $(B) $(VERSION) $(ARCH)
+	@linked=$$($(PYTHON) packaging/gen-sbom --built-using $(LINKED)) || \
+		echo "warning: the package will not name the libraries that it has linked" >&2; \
+		MAKE='$(MAKE)' packaging/make-deb $(B) $(VERSION) $(ARCH) "$$linked"
 
 ARCHES ?= amd64 arm64
 RELEASE ?= $(B)/release
@@ -75,8 +78,7 @@ release-files: deb
 	@set -e; deb=$$(echo $(B)/agent_*_$(ARCH).deb); name=$(STAGE)/$$(basename $$deb .deb); \
 		install -m 644 $$deb $$name.deb; install -m 755 $(B)/agent $$name; \
 		packaging/make-image $$name $(ARCH) $$(basename $$deb | cut -d_ -f2) $$name.oci.tar; \
-		$(PYTHON) packaging/gen-sbom --binary $$name --deb $$deb --map $(B)/agent.map \
-			--zoneinfo $(ZONEINFO) $(if $(CROSS),--sysroot $(SYSROOT)) > $$name.spdx.json
+		$(PYTHON) packaging/gen-sbom --binary $$name --deb $$deb $(LINKED) > $$name.spdx.json
 
 # The release whose nodes may be in the same cluster. Without its commit the tests say so and skip.
 .PHONY: previous previous-if-known older older-if-known

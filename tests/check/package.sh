@@ -51,6 +51,10 @@ for flag in ${LIBS:?the Makefile passes its libraries} -lc; do
     grep -qE "\"sourceInfo\": .* lib${library%.a}(-[0-9.]+)?\.a[ ,]" "$name.spdx.json" ||
         fail "the SBOM does not name the library of $flag"
 done
+for source in glibc openssl sqlite3 tzdata; do
+    dpkg-deb -f "$deb" Built-Using | grep -qE "(^| )$source \(= [0-9][^)]*\)" ||
+        fail "the package does not say which $source it has linked"
+done
 git init -q "$dir/dirty" && : >"$dir/dirty/new.c"
 (cd "$dir/dirty" && DIRTY='' MAKE=false "$OLDPWD/packaging/make-release" build out "$arch" 2>&1) |
     grep -q 'not committed' || fail "a release does not refuse a tree with uncommitted changes"
