@@ -21,7 +21,7 @@ $(B)/preflight: packaging/preflight.c $(addprefix common/,sys/sys_environment.c 
 
 SYSCONFDIR ?= /etc
 SHELLS := bash zsh fish
-DOCS := $(B)/doc/agent.8 $(B)/doc/agent.conf.5 $(SHELLS:%=$(B)/doc/agent.%)
+DOCS := $(B)/doc/agent.8 $(B)/doc/agent.conf.5 $(B)/doc/job.schema.json $(SHELLS:%=$(B)/doc/agent.%)
 
 .PHONY: install deb
 install: $(B)/agent $(DOCS)
@@ -35,6 +35,7 @@ install: $(B)/agent $(DOCS)
 	install -D -m 644 $(B)/doc/agent.zsh $(DESTDIR)$(PREFIX)/share/zsh/vendor-completions/_agent
 	install -D -m 644 $(B)/doc/agent.fish \
 		$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/agent.fish
+	install -D -m 644 $(B)/doc/job.schema.json $(DESTDIR)$(PREFIX)/share/agent/job.schema.json
 	packaging/gen-docs $(DESTDIR)$(PREFIX)/share/doc/agent
 	@mkdir -p $(DESTDIR)$(PREFIX)/lib/systemd/system
 	sed 's,@PREFIX@,$(PREFIX),' packaging/agent.service.in \
@@ -58,6 +59,8 @@ $(B)/doc/agent.8: $(NATIVE)/agent
 	@mkdir -p $(@D); $< help --man > $@
 $(B)/doc/agent.conf.5: $(NATIVE)/agent
 	@mkdir -p $(@D); $< help --man-conf > $@
+$(B)/doc/job.schema.json: $(NATIVE)/agent
+	@mkdir -p $(@D); $< help --job-schema > $@
 $(SHELLS:%=$(B)/doc/agent.%): $(B)/doc/agent.%: $(NATIVE)/agent
 	@mkdir -p $(@D); $< completion $* > $@
 

@@ -869,7 +869,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       OPTIONS(version_options),
                       EXAMPLES(version_examples) },
     [CLI_HELP] = { .name = "help",
-                   .usage = "[COMMAND] [--man | --man-conf]",
+                   .usage = "[COMMAND] [--man | --man-conf | --job-schema]",
                    .summary = "show help",
                    .text = "The manual pages are made from the same text.",
                    OPTIONS(help_options),

@@ -34,6 +34,7 @@ static const struct {
     { "rm", CLI_JOBS },         { "delete", CLI_JOBS },      { "caches", CLI_CACHE },
     { "artifacts", CLI_FILES }, { "worker", CLI_WORKERS },   { "deploy", CLI_APPLY },
     { "undo", CLI_ROLLBACK },   { "revert", CLI_ROLLBACK },  { "diff", CLI_REVISIONS },
+    { "edit", CLI_APPLY },      { "new", CLI_APPLY },
 };
 
 const struct cli_command *cli_command_synonym(struct str name)
@@ -46,6 +47,18 @@ const struct cli_command *cli_command_synonym(struct str name)
     return NULL;
 }
 
+static bool has_swapped_letters(struct str word, struct str known)
+{
+    size_t i = 0;
+
+    while (i < word.n && word.n == known.n && word.p[i] == known.p[i]) {
+        i++;
+    }
+    return word.n == known.n && i + 1 < word.n && word.p[i] == known.p[i + 1] &&
+           word.p[i + 1] == known.p[i] &&
+           str_eq(str_slice(word, i + 2, SIZE_MAX), str_slice(known, i + 2, SIZE_MAX));
+}
+
 const struct cli_command *cli_command_guess(struct str name)
 {
     const struct cli_command *best = cli_command_synonym(name);
@@ -53,10 +66,10 @@ const struct cli_command *cli_command_guess(struct str name)
     if (best != NULL) {
         return best;
     }
-    unsigned best_distance = 3;
+    unsigned best_distance = name.n <= 4 ? 2 : 3; /* two typos make a short word any other */
     for (size_t i = 0; i < CLI_COMMANDS; i++) {
         struct str known = str_of(cli_commands[i].name);
-        unsigned d = str_distance(name, known);
+        unsigned d = has_swapped_letters(name, known) ? 1 : str_distance(name, known);
         /* A prefix counts as one typo, so that "sub" suggests submit. */
         if (name.n >= 2 && name.n < known.n && memcmp(name.p, known.p, name.n) == 0) {
             d = 1;

@@ -628,6 +628,7 @@ static const struct cli_example version_examples[] = {
 static const struct cli_option help_options[] = {
     { "man", 0, NULL, false, "print agent(8) as roff" },
     { "man-conf", 0, NULL, false, "print agent.conf(5) as roff" },
+    { "job-schema", 0, NULL, false, "print the JSON Schema of job documents, for editors" },
 };
 static const struct cli_example help_examples[] = {
     { "agent help submit", "the same as 'agent submit --help'" },

@@ -4,6 +4,7 @@
 #include <sys/ioctl.h>
 #include <unistd.h>
 
+#include "agent/cli/cli_schema.h"
 #include "agent/cli/sys_cli.h"
 #include "common/digest.h"
 #include "common/mem.h"
@@ -61,6 +62,11 @@ static int cmd_help(struct cli_ctx *ctx)
         cli_man(&ctx->out);
     } else if (cli_args_has(a, "man-conf")) {
         cli_man_conf(&ctx->out);
+    } else if (cli_args_has(a, "job-schema")) {
+        struct err e = { .code = 0 };
+        if (cli_schema_write(&ctx->out, &e) != 0) {
+            return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+        }
     } else if (a->pos_len == 0) {
         cli_help_all(&ctx->out);
     } else {

@@ -66,6 +66,7 @@ done <<'LIST'
 -rwxr-xr-x root/root ./usr/bin/agent
 -rw-r--r-- root/root ./lib/systemd/system/agent.service
 -rw-r--r-- root/root ./usr/share/agent/agent.conf
+-rw-r--r-- root/root ./usr/share/agent/job.schema.json
 -rw-r--r-- root/root ./usr/share/doc/agent/agent.conf.example
 -rw-r--r-- root/root ./usr/share/man/man8/agent.8.gz
 -rw-r--r-- root/root ./usr/share/man/man5/agent.conf.5.gz

@@ -7,11 +7,13 @@ import shutil
 import subprocess
 
 import pytest
+import yaml
 
-from conftest import TOP
+from conftest import AGENT, TOP
+from test_docs import blocks
 
 CLIENTS = pathlib.Path(os.environ.get("HOOK_CLIENTS", "/nowhere")) / "node_modules"
-PACKAGES = ("openapi-typescript", "@hey-api/openapi-ts", "typescript",
+PACKAGES = ("openapi-typescript", "@hey-api/openapi-ts", "typescript", "openapi-fetch", "ajv",
             "@seriousme/openapi-schema-validator")
 DOCUMENT = """{
   image: "lab/busybox:1", command: ["cat"], memory: "64MiB", timeout: 60, env: { A: "b" },
@@ -28,9 +30,16 @@ DOCUMENT = """{
   },
 }"""
 TYPES = """
-import type { components } from "./types";
+import createClient from "openapi-fetch";
+import type { components, paths } from "./types";
 type Document = components["schemas"]["JobDocument"];
 export const whole: Document = """ + DOCUMENT + """;
+const api = createClient<paths, "application/json">(), params = { path: { job: "report" } };
+export async function withoutCasts(): Promise<string> {
+  const job = await api.GET("/v1/jobs/{job}", { params });
+  await api.PUT("/v1/jobs/{job}", { params, body: { ...job.data!, priority: 3 } });
+  return (await api.POST("/v1/jobs/{job}/runs", { params, body: { n: 1 } })).data!.id;
+}
 export const wrong: Document[] = [
   // @ts-expect-error: no such member
   { image: "x", triggers: { schedules: [{ crom: "0 3 * * *" }] } },
@@ -111,10 +120,32 @@ def test_a_validator_takes_it(tool):
     assert json.loads(tool("validate-api", SPEC))["valid"] is True
 
 
+VALIDATE = """
+const Ajv = require("ajv/dist/2020"), [schema, files] = JSON.parse(require("fs").readFileSync(0));
+const validate = new Ajv({ strictTypes: false, validateFormats: false }).compile(schema);
+console.log(JSON.stringify(files.map(file => validate(file) ? null : validate.errors)));
+"""
+
+
+def test_the_schema_for_editors_takes_the_examples():
+    texts = [path.read_text() for path in (TOP / "packaging/examples").glob("*/job.yaml")]
+    right = [job for text in texts for job in yaml.safe_load_all(text)]
+    right += [json.loads(blocks("packaging/manual/documents.md")[0]), list(right),
+              {"$schema": "s", "name": "a", "code": {"from": "b", "install": {"command": "make"}}}]
+    wrong = [{"name": "a"}, {"image": "b"}, {"name": "a", "image": "b", "timout": 1},
+             {"name": "a", "code": {"from": "b", "install": "pib"}}, [{"name": "a"}]]
+    schema = json.loads(subprocess.check_output([AGENT, "help", "--job-schema"]))
+    errors = json.loads(subprocess.check_output(
+        ["node", "-e", VALIDATE], cwd=CLIENTS.parent,
+        input=json.dumps([schema, right + wrong]).encode()))
+    assert len(right) > 6 and errors[:len(right)] == [None] * len(right)
+    assert all(errors[len(right):])
+
+
 def test_a_document_with_triggers_compiles(tool, tmp_path):
     tool("openapi-typescript", SPEC, "-o", "types.d.ts")
     (tmp_path / "job.ts").write_text(TYPES)
-    tool("tsc", *CHECK, "--noEmit", "job.ts")
+    tool("tsc", *CHECK, "--module", "es2022", "--moduleResolution", "bundler", "--noEmit", "job.ts")
 
 
 def test_a_generated_client_works(tool, tmp_path, node_with_image):

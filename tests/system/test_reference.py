@@ -9,7 +9,8 @@ from conftest import TOP
 from test_fields import known, limits
 
 SCHEMAS = json.loads((TOP / "agent/api/openapi.json").read_text())["components"]["schemas"]
-IGNORED = {"revision", "created_at", "updated_at", "applied_by", "queue_paused"}  # in a sentence
+IGNORED = {"revision", "created_at", "updated_at", "applied_by", "queue_paused",
+           "$schema"}  # in a sentence
 
 
 def rows(text):

@@ -627,14 +627,28 @@ static bool secret_name_ok(struct api_call *c)
     return false;
 }
 
+/* Returns the text of a body that is a JSON string, as generated clients send it, and any other
+ * body as it is. Our own client calls every body JSON, and means its bytes. */
+static struct str unquote_secret(const struct api_call *c, struct str body, struct json_doc **doc)
+{
+    if (str_starts(body, "\"") &&
+        str_starts(http1_header(c->head, "Content-Type"), "application/json") &&
+        !str_eqs(http1_header(c->head, "User-Agent"), "agent") &&
+        json_parse(body.p, body.n, NULL, doc, NULL) == 0) {
+        (void)json_str(json_root(*doc), &body);
+    }
+    return body;
+}
+
 static void secret_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
+    AUTO_JSON struct json_doc *doc = NULL;
 
     if (!api_body_ok(c, status, CLUSTER_SECRET_MAX)) {
         return;
     }
-    body = text_unmarked(body);
+    body = unquote_secret(c, text_unmarked(body), &doc);
     if (body.n == 0) {
         api_fail(c, 422, "empty", "a secret must have 1 to %d bytes", CLUSTER_SECRET_MAX);
         return;

@@ -126,7 +126,14 @@ int cli_cmd_nodes(struct cli_ctx *ctx)
                               "agent nodes takes one NODE, activate NODE, or rm NODE ...");
     }
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    struct err e = { .code = 0 };
+    int status = 0;
     cli_target(&target, "/v1/nodes/", str_of(ctx->args.pos[0]), "");
+    /* "ls" lists, as with other commands, unless a node has that name. */
+    if (strcmp(ctx->args.pos[0], "ls") == 0 &&
+        cli_call(ctx, "GET", buf_cstr(&target), STR(""), NULL, &status, &e) != 0 && status == 404) {
+        return cli_show(ctx, "/v1/nodes", cli_view_nodes);
+    }
     return cli_show(ctx, buf_cstr(&target), cli_view_node);
 }
 

@@ -287,12 +287,13 @@ static void unknown_field(struct job_parse *p, struct str name, const struct job
 }
 
 /* Is this a member that API responses add to a registered document? Such members are ignored, so
- * that a client can fetch a document, edit it and put it back. */
+ * that a client can fetch a document, edit it and put it back. So is "$schema", which is for
+ * editors. */
 static bool is_reported(struct str member)
 {
     return str_eqs(member, "revision") || str_eqs(member, "created_at") ||
            str_eqs(member, "updated_at") || str_eqs(member, "queue_paused") ||
-           str_eqs(member, "applied_by");
+           str_eqs(member, "applied_by") || str_eqs(member, "$schema");
 }
 
 void job_parse_fields(struct job_parse *p, const struct json *o, const struct job_field *table)
