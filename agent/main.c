@@ -28,7 +28,7 @@ static int serve(int argc, char **argv)
     const struct daemon_options options = { .config = asked.config,
                                             .overrides = asked.overrides,
                                             .overrides_len = asked.overrides_len };
-    code = daemon_serve(&options);
+    code = asked.is_dev ? daemon_dev(&options) : daemon_serve(&options);
     mem_free(asked.overrides);
     return code;
 }

@@ -268,6 +268,9 @@ struct settings {
     struct settings_audit audit;
     struct settings_log log;
     struct outbound outbound; /* no keys: sys_settings_load() takes it from the environment */
+    /* No key: only `agent dev` sets it. The node runs in a user namespace whose only id is its
+     * user's (agent/sandbox/ROOTLESS.md). */
+    bool is_rootless;
 };
 
 extern const struct conf_table settings_table;

@@ -13,6 +13,7 @@
 #ifndef AGENT_CLI_CLI_H
 #define AGENT_CLI_CLI_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 #include "common/err.h"
@@ -25,18 +26,26 @@ enum {
     CLI_EXIT_AGENT = 125,
 };
 
-/* The options of `agent serve`. The strings stay valid. */
+/* The options of `agent serve` or `agent dev`. The strings stay valid. */
 struct cli_serve {
+    bool is_dev;
     const char *config;     /* path of agent.conf, or NULL */
     const char **overrides; /* "--section.key=value"; heap: free with mem_free() */
     size_t overrides_len;
 };
 
-/* Is this the command line of a daemon ("agent serve …" that is not a call for help)? */
+/* Is this the command line of a daemon ("agent serve …" or "agent dev …", but no call for help)? */
 int cli_is_serve(int argc, char **argv);
-/* Parses the command line of `agent serve`. Returns 0, or an exit code after it has printed the
+/* Parses such a command line. Returns 0, or an exit code after it has printed the
  * error to stderr. */
 int cli_serve_parse(int argc, char **argv, struct cli_serve *ret);
+
+/* Creates the file by which the user's commands find the node of `agent dev`, locks it, and appends
+ * its path to ret_path. The caller keeps listening at addr until it has closed *ret_fd. Returns
+ * -EBUSY if the user has such a node already. */
+struct buf;
+int cli_dev_publish(const char *addr, const char *token, struct buf *ret_path, int *ret_fd,
+                    struct err *e);
 
 struct settings;
 /* Validates the settings whose values other modules parse (registry.upstreams,

@@ -136,7 +136,7 @@ static bool is_setting(const struct cli_command *c, const char *arg)
     bool takes = c == &cli_commands[CLI_SERVE] || c == &cli_commands[CLI_INIT] ||
                  c == &cli_commands[CLI_JOIN] || c == &cli_commands[CLI_DOCTOR] ||
                  c == &cli_commands[CLI_CONFIG] || c == &cli_commands[CLI_BACKUP] ||
-                 c == &cli_commands[CLI_RESTORE];
+                 c == &cli_commands[CLI_RESTORE] || c == &cli_commands[CLI_DEV];
     if (!takes || strncmp(arg, "--", 2) != 0) {
         return false;
     }

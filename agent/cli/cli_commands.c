@@ -43,6 +43,18 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     .args_max = 0,
                     .words = CLI_NO_WORDS,
                     EXAMPLES(serve_examples) },
+    [CLI_DEV] = { .name = "dev",
+                  .usage = "[--section.key=value ...]",
+                  .summary = "run a temporary node without root, to try jobs",
+                  .text = "Runs a node on 127.0.0.1 that admits only you, until Ctrl-C ends its "
+                          "jobs and removes its data. Meanwhile your commands go to it, unless an "
+                          "option or a variable names another node. It reads no agent.conf and "
+                          "joins no cluster. Root is refused: root uses 'agent serve'.\n"
+                          "Settings of these sections can be given: " CLI_DEV_SECTIONS ". dev.md "
+                          "in the manual says what such a node lacks.",
+                  .args_max = 0,
+                  .words = CLI_NO_WORDS,
+                  EXAMPLES(dev_examples) },
     [CLI_STATUS] = { .name = "status",
                      .usage = "[--watch] [-o json]",
                      .summary = "show problems, then nodes and jobs",

@@ -18,8 +18,12 @@
 
 /* ---- the command table (cli_commands.c) ---- */
 
+/* The sections whose settings `agent dev` accepts. */
+#define CLI_DEV_SECTIONS "callbacks image log mqtt otlp registry services store"
+
 enum cli_id {
     CLI_SERVE,
+    CLI_DEV,
     CLI_STATUS,
     CLI_SUBMIT,
     CLI_JOBS,

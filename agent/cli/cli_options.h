@@ -17,6 +17,11 @@ static const struct cli_example serve_examples[] = {
       "a second node: b.conf gives it a name, a directory and ports of its own" },
 };
 
+static const struct cli_example dev_examples[] = {
+    { "agent dev", "then, in another terminal: agent apply -f job.yaml" },
+    { "agent dev --log.level=info", "also print the node's log" },
+};
+
 static const struct cli_option status_options[] = {
     { "watch", 'w', NULL, false, "refresh every two seconds, until q or Ctrl-C" },
 };

@@ -1,4 +1,5 @@
 /* The dispatcher: parses the command line and runs the command. */
+#include <errno.h>
 #include <fcntl.h>
 #include <string.h>
 #include <sys/ioctl.h>
@@ -83,15 +84,16 @@ static int cmd_help(struct cli_ctx *ctx)
     return cli_print(ctx, CLI_EXIT_OK);
 }
 
-/* main.c runs the daemon; this handler only prints the help of `agent serve`. */
+/* main.c runs the daemon; this handler only prints the command's help. */
 static int cmd_serve(struct cli_ctx *ctx)
 {
-    cli_help_command(&cli_commands[CLI_SERVE], &ctx->out);
+    cli_help_command(ctx->args.command, &ctx->out);
     return cli_print(ctx, CLI_EXIT_OK);
 }
 
 static int (*const handlers[CLI_COMMANDS])(struct cli_ctx *) = {
     [CLI_SERVE] = cmd_serve,
+    [CLI_DEV] = cmd_serve,
     [CLI_STATUS] = cli_cmd_status,
     [CLI_SUBMIT] = cli_cmd_submit,
     [CLI_JOBS] = cli_cmd_jobs,
@@ -241,7 +243,7 @@ int cli_main(int argc, char **argv, cli_files_fn *files, cli_scan_fn *scan)
 
 int cli_is_serve(int argc, char **argv)
 {
-    if (argc < 2 || strcmp(argv[1], "serve") != 0) {
+    if (argc < 2 || !str_among(str_of(argv[1]), "serve dev")) {
         return 0;
     }
     for (int i = 2; i < argc; i++) {
@@ -252,21 +254,38 @@ int cli_is_serve(int argc, char **argv)
     return 1;
 }
 
+static int check_dev_settings(const struct cli_args *a, struct err *e)
+{
+    for (size_t i = 0; i < a->pos_len; i++) {
+        struct str rest = str_of(a->pos[i] + strlen("--"));
+        struct str section;
+        if (!str_split(&rest, '.', &section) || !str_among(section, CLI_DEV_SECTIONS)) {
+            return err_say(e, -EINVAL,
+                           "'agent dev' takes no settings of '%.*s', only of: " CLI_DEV_SECTIONS,
+                           STR_ARG(section));
+        }
+    }
+    return 0;
+}
+
 int cli_serve_parse(int argc, char **argv, struct cli_serve *ret)
 {
     struct cli_args *a = mem_zalloc(sizeof(*a));
     const char **overrides = mem_calloc((size_t)argc, sizeof(*overrides));
+    const bool is_dev = strcmp(argv[1], "dev") == 0;
     int code = 0;
     struct err e = { .code = 0 };
     if (a == NULL || overrides == NULL) {
         code = cli_fail(CLI_EXIT_FAILED, "out of memory");
-    } else if (cli_args_parse(argc, argv, a, &e) != 0) {
+    } else if (cli_args_parse(argc, argv, a, &e) != 0 ||
+               (is_dev && check_dev_settings(a, &e) != 0)) {
         code = cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     } else {
         for (size_t i = 0; i < a->pos_len; i++) {
             overrides[i] = a->pos[i];
         }
-        *ret = (struct cli_serve){ .config = cli_settings_find_for_serve(a),
+        *ret = (struct cli_serve){ .is_dev = is_dev,
+                                   .config = is_dev ? NULL : cli_settings_find_for_serve(a),
                                    .overrides = overrides,
                                    .overrides_len = a->pos_len };
         overrides = NULL;

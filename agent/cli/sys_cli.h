@@ -31,6 +31,7 @@ struct cli_access {
     char addr[CLI_ADDR_CAP];
     char ca[PATH_MAX];
     char token[1024];
+    bool is_dev; /* they are those of the node of `agent dev` */
 };
 
 #define CLI_CONFIG_DEFAULT "/etc/agent/agent.conf"
@@ -256,6 +257,18 @@ int cli_config_path(struct buf *ret, const char *below, const char *context, str
 /* -ENOENT: no login is saved under this name */
 int cli_context_read(const char *name, struct cli_access *ret, struct err *e);
 void cli_context_current(char dst[CLI_CONTEXT_CAP]); /* gets the current login's name; "": none */
+
+/* Reads a file that sets the three variables. A relative AGENT_CA is resolved against dir. */
+int cli_access_parse(struct str text, const char *path, const char *dir, struct cli_access *ret,
+                     struct err *e);
+
+/* ---- the node of `agent dev` (sys_dev.c) ---- */
+
+/* Fills *ret if the user has such a node. Returns 0; -ENOENT if there is none; or another -Exxx if
+ * its file must not be trusted. */
+int cli_dev_find(struct cli_access *ret, struct err *e);
+/* Call it after each connect(). Fails if the node has ended, and so anybody may have its port. */
+int cli_dev_check_listener(const struct cli_access *used, struct err *e);
 
 /* Saves ctx's node address and token, and these CA certificates (PEM, or empty), as the context
  * (saved login) `name`, and makes it the current one (sys_login.c). */

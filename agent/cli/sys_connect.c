@@ -127,7 +127,7 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
     if (ctx->tls != NULL && (has_pin || ctx->ca != NULL)) {
         tls_context_accept_alias(ctx->tls, KEYRING_TLS_NAME);
     }
-    rc = rc == 0 ? set_proxy(&ctx->outbound, e) : rc;
+    rc = rc == 0 && !ctx->access.is_dev ? set_proxy(&ctx->outbound, e) : rc;
     rc = rc == 0 ? set_token(ctx, e) : rc;
     return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
 }

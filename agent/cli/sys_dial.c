@@ -84,5 +84,9 @@ int cli_dial(const struct cli_ctx *ctx, int *ret_fd, struct err *e)
         rc = connect_one(a, ret_fd);
     }
     freeaddrinfo(list);
+    if (ctx->access.is_dev && cli_dev_check_listener(&ctx->access, e) != 0) {
+        *ret_fd = rc == 0 ? fd_close(*ret_fd) : *ret_fd;
+        return -ESTALE;
+    }
     return rc == 0 ? 0 : nobody(ctx, rc, strerrordesc_np(-rc), e);
 }

@@ -6,6 +6,7 @@
  *   --context NAME        ~/.config/agent/contexts/NAME/env
  *   the environment       if any of the three variables is set
  *   AGENT_CONTEXT         like --context
+ *   `agent dev`           ~/.config/agent/dev.env, unless an option names a node, token or CA
  *   the current context   whose name is in ~/.config/agent/context
  *   a hand-written file   ~/.config/agent/env
  */
@@ -13,6 +14,7 @@
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
 #include "common/insist.h"
@@ -94,6 +96,20 @@ static int take_line(struct cli_access *to, struct str line, const char *dir, st
     return rc;
 }
 
+int cli_access_parse(struct str text, const char *path, const char *dir, struct cli_access *ret,
+                     struct err *e)
+{
+    struct str rest = text_unmarked(text);
+    struct str line;
+
+    for (unsigned number = 1; str_split(&rest, '\n', &line); number++) {
+        if (take_line(ret, line, dir, e) != 0) {
+            return e != NULL ? err_prefix(e, "%s: line %u", path, number) : -EINVAL;
+        }
+    }
+    return 0;
+}
+
 /* Reads address, CA file and token into *ret from the file of the saved login `context`, or from
  * ~/.config/agent/env if context is NULL. */
 static int read_file(const char *context, struct cli_access *ret, struct err *e)
@@ -101,16 +117,11 @@ static int read_file(const char *context, struct cli_access *ret, struct err *e)
     AUTO_BUF struct buf dir = BUF_INIT(PATH_MAX);
     AUTO_BUF struct buf path = BUF_INIT(PATH_MAX);
     AUTO_BUF struct buf text = BUF_INIT(FILE_MAX);
-    struct str line;
 
     int rc = cli_config_path(&dir, "", context, e);
     rc = rc == 0 ? cli_config_path(&path, "/env", context, e) : rc;
     rc = rc == 0 ? sys_read_file(AT_FDCWD, buf_cstr(&path), FILE_MAX, &text, e) : rc;
-    struct str rest = text_unmarked(buf_str(&text));
-    for (unsigned number = 1; rc == 0 && str_split(&rest, '\n', &line); number++) {
-        rc = take_line(ret, line, buf_cstr(&dir), e);
-        rc = rc == 0 ? 0 : err_prefix(e, "%s: line %u", buf_cstr(&path), number);
-    }
+    rc = rc == 0 ? cli_access_parse(buf_str(&text), buf_cstr(&path), buf_cstr(&dir), ret, e) : rc;
     if (text.len != 0) {
         mem_wipe(text.data, text.len);
     }
@@ -155,6 +166,22 @@ int cli_access_from_variables(struct cli_access *ret, struct err *e)
     return rc;
 }
 
+/* Says that the command goes to the node of `agent dev`, if it would otherwise go to another: that
+ * of a saved login, or whichever has the usual port. */
+static void announce_dev_node(const struct cli_access *dev, const char *current)
+{
+    AUTO_BUF struct buf path = BUF_INIT(PATH_MAX);
+
+    if (current[0] != '\0') {
+        (void)cli_fail(0, "using the node of 'agent dev', not the context '%s'", current);
+    } else if (cli_config_path(&path, "/env", NULL, NULL) == 0 &&
+               access(buf_cstr(&path), F_OK) == 0) {
+        (void)cli_fail(0, "using the node of 'agent dev', not that of %s", buf_cstr(&path));
+    } else if (!cli_addr_same(dev->addr, "127.0.0.1:7575")) {
+        (void)cli_fail(0, "using the node of 'agent dev' at %s", dev->addr);
+    }
+}
+
 int cli_access_find(const struct cli_args *a, struct cli_access *ret, struct err *e)
 {
     const char *named = cli_args_value(a, "context");
@@ -169,6 +196,15 @@ int cli_access_find(const struct cli_args *a, struct cli_access *ret, struct err
         return cli_context_read(named, ret, e);
     }
     cli_context_current(current);
+    if (node == NULL && !cli_args_has(a, "token-file") && !cli_args_has(a, "tls-ca")) {
+        const int rc = cli_dev_find(ret, e);
+        if (rc == 0) {
+            announce_dev_node(ret, current);
+        }
+        if (rc != -ENOENT) {
+            return rc;
+        }
+    }
     if (current[0] == '\0') {
         int rc = read_file(NULL, ret, e);
         return rc == -ENOENT || rc == -ENOTDIR ? 0 : rc;

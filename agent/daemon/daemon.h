@@ -32,6 +32,13 @@ struct daemon_options {
     const char *config; /* path of agent.conf; NULL: use the built-in defaults */
     const char *const *overrides;
     size_t overrides_len;
+    const struct daemon_dev *dev; /* NULL for `agent serve` */
+};
+
+/* What `agent dev` has prepared for daemon_serve(), which it calls in its user namespace. */
+struct daemon_dev {
+    int listen_fd;
+    void (*on_ready)(const struct settings *s);
 };
 
 /* If the setting gossip.join has an entry exec:PROGRAM, forks a process that runs PROGRAM
@@ -42,7 +49,9 @@ int daemon_finder_start(const struct settings *s, struct err *e);
  * (sys_pid1.c). */
 int daemon_leave_pid1(struct err *e);
 
-/* The main functions of `agent serve` and of the agent process. Both return the exit status. */
+/* The main functions of `agent serve`, `agent dev` and the agent process. They return the exit
+ * status. */
+int daemon_dev(const struct daemon_options *opt);
 int daemon_serve(const struct daemon_options *opt);
 int daemon_agent(int argc, char **argv);
 

@@ -334,7 +334,7 @@ static int open_agent_fds(const struct settings *s, struct sandbox_launcher_conf
     int rc;
 
     if ((rc = secrets_hand(s, config, e)) != 0 ||
-        (rc = listen_on(s->http.listen, &fds[DAEMON_FD_HTTP], e)) != 0) {
+        (!s->is_rootless && (rc = listen_on(s->http.listen, &fds[DAEMON_FD_HTTP], e)) != 0)) {
         return rc;
     }
     fds[DAEMON_FD_SETTINGS] = settings_hand(s, e);
@@ -366,6 +366,12 @@ static int start(const struct daemon_options *opt, struct settings *s,
     if (rc != 0) {
         return rc;
     }
+    if (opt->dev != NULL) {
+        s->is_rootless = true;
+        s->gossip.listen[0] = s->devices.dirs[0] = '\0'; /* no option can empty them */
+        config->listen_fds[DAEMON_FD_HTTP] = opt->dev->listen_fd;
+        config->on_ready = opt->dev->on_ready;
+    }
     if ((rc = cli_config_words(s, e)) != 0) {
         return rc;
     }
@@ -378,7 +384,7 @@ static int start(const struct daemon_options *opt, struct settings *s,
     if (s->outbound.problem[0] != '\0') {
         doubt(s->outbound.problem);
     }
-    if ((rc = check_environment(s, e)) != 0) {
+    if (!s->is_rootless && (rc = check_environment(s, e)) != 0) {
         return rc;
     }
     /* Check the certificate, key and token files now rather than in the agent process, so that the
@@ -416,7 +422,7 @@ int daemon_serve(const struct daemon_options *opt)
     struct err e = { .code = 0 };
 
     if (daemon_leave_pid1(&e) != 0 || start(opt, &settings, &config, &e) != 0) {
-        (void)fprintf(stderr, "agent serve: %s\n", err_text(&e));
+        (void)fprintf(stderr, "agent %s: %s\n", opt->dev != NULL ? "dev" : "serve", err_text(&e));
         return e.code == -EINVAL ? DAEMON_NEEDS_OPERATOR : 1;
     }
     const int status = sandbox_launcher_main(&config);

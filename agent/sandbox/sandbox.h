@@ -549,7 +549,15 @@ struct sandbox_launcher_config {
      * `root` as above. May be NULL. */
     void (*reload)(const void *arg, int root, struct settings *s);
     const void *reload_arg;
+    /* Called whenever an agent process has begun to serve. May be NULL. */
+    void (*on_ready)(const struct settings *s);
 };
+
+/* The two steps by which an ordinary user can run a launcher (ROOTLESS.md). The first enters a user
+ * namespace with one id; the next child of the caller is process 1 of a pid namespace. That child
+ * makes the second step. Not for root. */
+int sandbox_rootless_enter_userns(struct err *e);
+int sandbox_rootless_confine_child(struct err *e);
 
 /* First in main(): returns at once, unless this process was started as a slot's spawner (the name
  * "init", no arguments, the launcher's descriptors); then never. A spawner is this binary, executed

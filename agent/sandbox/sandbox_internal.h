@@ -85,6 +85,7 @@ struct plan_facts {
     const unsigned *layers;  /* for each of spec->layers, the n of its mount point "l/<n>" */
     const char *payload_dir; /* relative path of the top layer with the payload, or NULL */
     bool strict;             /* sandbox.strict: ignore the image's set-uid bits */
+    bool is_rootless;        /* the overlay is mounted in a user namespace */
     bool groups_v2;          /* the sandbox has a cgroup v2 leaf of its own */
     int disk;                /* with limits.on_disk: the detached mount of the run's disk */
 };

@@ -98,6 +98,7 @@ enum sandbox_hello_flag {
     SANDBOX_HELLO_PIDS = 4,
     SANDBOX_HELLO_IO = 8,
     SANDBOX_HELLO_SHARED_IDS = 16,
+    SANDBOX_HELLO_ROOTLESS = 32,
 };
 
 enum { SANDBOX_MSG_REQUEST_FDS = 3 }; /* most descriptors in a message from the agent */

@@ -38,6 +38,7 @@ struct slot_box {
     int memory_dir;
     bool limit_nproc; /* there is no pids controller, so use RLIMIT_NPROC */
     bool strict;      /* sandbox.strict: root in a job has no capabilities */
+    bool is_rootless; /* all ids above are 0, the only one there is (ROOTLESS.md) */
     int job_oom_score;
     const struct sock_fprog *filter;
     const char *resolv_conf;
@@ -291,6 +292,8 @@ int sandbox_mount_empty(void);
  * slot's /dev (with terminals) and /sys, and applies `base`, the plan from sandbox_plan_slot(). */
 int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_plan *base,
                                struct err *e);
+/* Enters the slot's network namespace, and mounts the slot's /sys, which shows that network. */
+int sandbox_mount_prepare_network(const struct slot_box *box, struct err *e);
 /* Mounts a new, still writable /dev for this sandbox over the slot's. Call it before the plan is
  * applied. */
 int sandbox_mount_own_dev(const struct slot_box *box, struct err *e);

@@ -1,10 +1,10 @@
 """What README.md and the manual tell people to paste does what the text says."""
+import contextlib
 import gzip
 import hashlib
 import json
 import os
 import re
-import shlex
 import shutil
 import ssl
 import subprocess
@@ -16,6 +16,7 @@ import mock_internet
 import readme
 from conftest import AGENT, Node, free_port, wait_for
 from data_jobs import directory, finish, needs_loop
+from dev_user import User
 from test_devices import KIND, Vendor
 from test_sensors import broker, pytestmark as needs_broker  # noqa: F401 (a fixture)
 from test_tls import tls_ready
@@ -109,13 +110,21 @@ def installed_node(nothing_left):
         net.close()
 
 
-def test_the_tutorial_can_be_pasted(installed_node, paste):
-    node = installed_node
-    lines = "\necho ====\n".join(blocks("packaging/manual/tutorial.md"))
-    p = paste(shlex.join(node.inside("bash", "-eo", "pipefail", "-c", lines)), AGENT_ADDR=node.addr)
-    assert p.returncode == 0, p
+@pytest.fixture
+def newcomer(nothing_left):
+    with contextlib.closing(mock_internet.Internet()) as net, \
+            contextlib.closing(User(net, AGENT, 1_000_000 + 2 * os.getpid())) as user:
+        user.skip_without_namespaces()
+        yield user
+
+
+@pytest.mark.not_sanitized("the binary is copied")
+def test_the_tutorial_can_be_pasted(newcomer):
+    first, *others = blocks("packaging/manual/tutorial.md")
+    newcomer.start_dev(first)
+    p = newcomer.sh("\necho ====\n".join(others))
     (_, applied, waited, later, by_curl, broken, debugged, fixed, scheduled, hooked, learned,
-     _) = p.stdout.decode().split("====\n")
+     _) = p.stdout.split("====\n")
     assert "job/words created" in applied
     for out in waited, later, by_curl, fixed, hooked:
         assert re.search(r"fish +3\ntwo +2\n", out), out
@@ -123,7 +132,7 @@ def test_the_tutorial_can_be_pasted(installed_node, paste):
     assert "the run failed" in broken and "pritn" in debugged
     assert fixed.endswith("\ndone\n") and hooked.endswith("\ndone\n")
     assert scheduled.count("Europe/Berlin") == 5 and "words" in learned
-    assert node.cli("jobs", "-q").stdout == b""
+    assert newcomer.sh("agent jobs -q").stdout == "" and newcomer.read_log() == ""
 
 
 def test_the_page_on_the_api_runs(node, paste):

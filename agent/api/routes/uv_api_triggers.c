@@ -14,6 +14,7 @@
 #include "common/digest.h"
 #include "common/mem.h"
 #include "common/seal.h"
+#include "common/sys/sys_tcp_owner.h"
 #include "common/text.h"
 
 enum { HOOK_ORIGIN_MAX = 255, ECHO_MAX = 2048, QUERY_TIME_CAP = 64 };
@@ -265,11 +266,21 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
     triggers_receive_hook(c->api->node, &call, hook_answered, c);
 }
 
-/* Checks Host for a hook without a signature, which a web page could otherwise call. Returns false
- * after sending a 403. */
+/* Guards a hook without a signature. Host is checked, or a web page could call it; and the node of
+ * `agent dev` serves only its own user. Returns false after sending a 403. */
 static bool page_may(struct api_call *c)
 {
-    return !find_rules(c).is_open || api_host_may(c);
+    const struct settings *s = &c->api->node->settings;
+
+    if (!find_rules(c).is_open) {
+        return true;
+    }
+    if (s->is_rootless && !sys_tcp_is_own_client(http_req_peer(c->req), s->http.listen)) {
+        api_fail(c, 403, "forbidden_host",
+                 "only the user who started 'agent dev' can call its hooks without a signature");
+        return false;
+    }
+    return api_host_may(c);
 }
 
 void api_hook(struct api_call *c)

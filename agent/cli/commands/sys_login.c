@@ -38,6 +38,16 @@ static int make_current(const char *name, struct err *e)
     return rc == 0 ? sys_write_file_atomic(dir, "context", line, strlen(line), 0600, e) : rc;
 }
 
+static void warn_of_dev_node(void)
+{
+    struct cli_access dev = { .is_dev = false };
+
+    if (cli_dev_find(&dev, NULL) == 0) {
+        (void)cli_fail(0, "warning: 'agent dev' is running, and wins over the current context");
+    }
+    mem_wipe(&dev, sizeof dev);
+}
+
 static void warn_of_variables(const char *name)
 {
     const char *wins = cli_access_variable();
@@ -47,6 +57,8 @@ static void warn_of_variables(const char *name)
     if (wins != NULL) {
         (void)cli_fail(0, "warning: %s is set in this shell, and wins over the current context",
                        wins);
+    } else if (other == NULL) {
+        warn_of_dev_node();
     }
 }
 
@@ -313,6 +325,7 @@ int cli_cmd_context(struct cli_ctx *ctx)
 
     if (strcmp(verb, "ls") == 0 && a->pos_len <= 1) {
         rc = list(ctx, &e);
+        warn_of_dev_node();
     } else if (strcmp(verb, "use") == 0 && a->pos_len == 2) {
         rc = use(ctx, a->pos[1], &e);
     } else if (strcmp(verb, "unset") == 0 && a->pos_len == 1) {

@@ -392,6 +392,11 @@ static int follow_to_end(struct wait *w)
             look(w);
             (void)check_attempt(w);
         }
+        struct err e;
+        if (waiting && w->ctx->access.is_dev && cli_dev_check_listener(&w->ctx->access, &e) != 0) {
+            cli_progress_clear(w->progress);
+            return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
+        }
         /* Read the clock again: look() may have just set contact_ms to a time after `now`. */
         if (waiting && sys_mono_ms() - w->contact_ms > LOST_MS) {
             cli_progress_clear(w->progress);

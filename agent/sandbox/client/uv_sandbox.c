@@ -31,6 +31,7 @@ struct sandbox_client {
     struct loop_defer hang_up; /* defers lost(), so that it never fires inside a call */
     int fd;
     bool gone; /* disconnected: nothing more is sent or reported */
+    bool is_rootless;
     const char *why;
     struct list waiting;
     size_t waiting_len;
@@ -173,6 +174,7 @@ static void report_hello(struct sandbox_client *c, const struct sandbox_msg *m)
         .cpus_milli = (uint32_t)m->number[SANDBOX_H_CPUS_MILLI],
         .uid_base = m->number[SANDBOX_H_UID_BASE],
     };
+    c->is_rootless = (flags & SANDBOX_HELLO_ROOTLESS) != 0;
     c->events->hello(c->arg, &h);
 }
 
@@ -464,6 +466,22 @@ static int seal_secrets(struct str secrets, int *ret, struct err *e)
     return 0;
 }
 
+/* A rootless launcher cannot make the network nat. Such a run gets the host's network, unless it
+ * needs a filter or a loopback of its own. */
+static int replace_nat(struct sandbox_spec *spec, struct err *e)
+{
+    if (spec->limits.network != SANDBOX_NETWORK_NAT) {
+        return 0;
+    }
+    if (spec->egress.limited || spec->ports_len != 0 || sandbox_door_is_workers(spec->door)) {
+        return err_say(e, -EINVAL,
+                       "under 'agent dev', a job with the network \"nat\" cannot have egress, "
+                       "worker, submits or services: use 'sudo agent serve'");
+    }
+    spec->limits.network = SANDBOX_NETWORK_HOST;
+    return 0;
+}
+
 int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec,
                        struct str secrets, const struct body *payload, struct sandbox_lease lease,
                        struct err *e)
@@ -475,7 +493,9 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
                                    .attempt = spec->attempt,
                                    .value = payload != NULL ? 1 : 0,
                                    .number = { lease.stop_s, lease.kill_s } };
-    int rc = seal_spec(spec, &fd, e);
+    struct sandbox_spec sent = *spec;
+    int rc = c->is_rootless ? replace_nat(&sent, e) : 0;
+    rc = rc == 0 ? seal_spec(&sent, &fd, e) : rc;
     if (rc < 0) {
         return rc;
     }

@@ -258,9 +258,11 @@ static void plan_overlay(struct sandbox_plan *p, const struct sandbox_spec *s,
     p->text_len -= p->error == 0 ? 1 : 0;
     /* "volatile" skips syncs on a disk. A tmpfs needs no syncs, and the option would only cost it
      * three more files. Without redirect_dir, the job could not rename a directory of the image.
-     * An image layer cannot express such a rename, so an install has to copy, as under Docker. */
+     * An image layer cannot express such a rename, so an install has to copy, as under Docker.
+     * In a user namespace, the kernel allows no redirects. */
+    const char *redirect = sandbox_spec_makes_layer(s) ? "off" : "on";
     keep(p, ",upperdir=u/d,workdir=u/w,%sindex=off,xino=off,metacopy=off,redirect_dir=%s",
-         s->limits.on_disk ? "volatile," : "", sandbox_spec_makes_layer(s) ? "off" : "on");
+         s->limits.on_disk ? "volatile," : "", f->is_rootless ? "nofollow,userxattr" : redirect);
     if (p->text_len - start > PLAN_OPTIONS_MAX) {
         p->error = -E2BIG;
     }

@@ -173,7 +173,12 @@ static int init_build(struct init *in, struct err *e)
     if (sandbox_keyed_unshare(CLONE_NEWCGROUP) < 0) {
         return err_set(e, -errno, "cannot create a cgroup namespace for a run's sandbox");
     }
-    if (job->spec.limits.network == SANDBOX_NETWORK_HOST &&
+    /* A rootless spawner is in the host's network, and any other in the slot's. */
+    if (job->box->is_rootless && job->spec.limits.network != SANDBOX_NETWORK_HOST &&
+        sandbox_keyed_setns(job->box->netns, CLONE_NEWNET) < 0) {
+        return err_set(e, -errno, "cannot enter the sandbox's network namespace");
+    }
+    if (!job->box->is_rootless && job->spec.limits.network == SANDBOX_NETWORK_HOST &&
         (job->box->host_netns < 0 || sandbox_keyed_setns(job->box->host_netns, CLONE_NEWNET) < 0)) {
         return err_say(e, -EPERM, "this node does not allow the host's network to jobs");
     }

@@ -362,6 +362,9 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
     if (rc == 0 && u->unnamed) {
         name_user(u);
     }
+    if (job->box->is_rootless) {
+        u->uid = u->gid = 0;
+    }
     if (rc == 0) {
         rc = make_users_dir(workdir, u, e);
     }

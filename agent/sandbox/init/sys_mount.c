@@ -71,12 +71,22 @@ static int mount_readonly(const char *path, struct err *e)
 
 /* ---- a slot's prepared mounts ---- */
 
-static int make_device(const char *path, unsigned major_number, unsigned minor_number,
-                       struct err *e)
+/* No device can be created in a user namespace, so a rootless node binds the host's. Returns false
+ * with errno set. */
+static bool create_device(const struct slot_box *box, const char *path, dev_t dev)
 {
-    dev_t dev = makedev(major_number, minor_number);
+    char from[32];
+    if (!box->is_rootless) {
+        return mknod(path, S_IFCHR | 0666, dev) == 0 && chmod(path, 0666) == 0;
+    }
+    snprintf(from, sizeof(from), "host/%s", path);
+    return mknod(path, S_IFREG, 0) == 0 && mount_bind(from, path) == 0;
+}
+
+static int make_device(const struct slot_box *box, const char *path, dev_t dev, struct err *e)
+{
     struct stat st;
-    if (mknod(path, S_IFCHR | 0666, dev) < 0 || chmod(path, 0666) < 0) {
+    if (!create_device(box, path, dev)) {
         return err_set(e, -errno, "cannot create device '%s' in the sandbox", path);
     }
     AUTO_FD int fd = open(path, O_RDWR | O_CLOEXEC | O_NOFOLLOW);
@@ -98,7 +108,7 @@ static int prepare_terminals(const struct slot_box *box, struct err *e)
     enum { TERMINALS_MAX = 64 };
     char options[96];
     snprintf(options, sizeof(options), "newinstance,ptmxmode=0666,mode=0620,gid=%u,max=%d",
-             box->root_id + 5, TERMINALS_MAX);
+             box->is_rootless ? 0 : box->root_id + 5, TERMINALS_MAX);
     return mount_at("devpts", "dev/pts", MS_NOSUID | MS_NOEXEC, options, e);
 }
 
@@ -121,12 +131,11 @@ int sandbox_mount_own_dev(const struct slot_box *box, struct err *e)
     int rc = mount_at("tmpfs", "dev", MS_NOSUID | MS_NOEXEC, "size=64k,nr_inodes=4096,mode=755", e);
     /* /dev/tty is created directly, not with make_device(), which opens a device to test it. It
      * stands for the opener's controlling terminal, and we have none. */
-    if (rc == 0 &&
-        (mknod("dev/tty", S_IFCHR | 0666, makedev(5, 0)) < 0 || chmod("dev/tty", 0666) < 0)) {
+    if (rc == 0 && !create_device(box, "dev/tty", makedev(5, 0))) {
         rc = err_set(e, -errno, "cannot create device 'dev/tty'");
     }
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(devices); i++) {
-        rc = make_device(devices[i].path, 1, devices[i].minor_number, e);
+        rc = make_device(box, devices[i].path, makedev(1, devices[i].minor_number), e);
     }
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(links); i++) {
         rc = symlink(links[i][0], links[i][1]) < 0
@@ -165,9 +174,12 @@ static int mask_thermal(struct err *e)
     return rc;
 }
 
-static int prepare_sys(struct err *e)
+int sandbox_mount_prepare_network(const struct slot_box *box, struct err *e)
 {
     const unsigned long flags = MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_RDONLY;
+    if (sandbox_keyed_setns(box->netns, CLONE_NEWNET) < 0) {
+        return err_set(e, -errno, "cannot enter the sandbox's network namespace");
+    }
     int rc = mount_at("tmpfs", "m", flags, "size=4k,nr_inodes=2,mode=755", e);
     if (rc == 0) {
         rc = mount_at("sysfs", "sys", flags, NULL, e);
@@ -183,22 +195,23 @@ static int prepare_sys(struct err *e)
 int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_plan *base,
                                struct err *e)
 {
-    static const char *const not_ours[] = { "proc", "exe" };
     static const char *const dirs[] = { "l", "u", "r", "b", "dev", "sys", "m" };
     if (sandbox_keyed_unshare(CLONE_NEWNS | (sandbox_plan_has_groups(base) ? CLONE_NEWCGROUP : 0)) <
         0) {
         return err_set(e, -errno, "cannot create a mount namespace for a run's sandbox");
     }
-    for (size_t i = 0; i < ARRAY_LEN(not_ours); i++) {
-        (void)sandbox_keyed_umount2(not_ours[i], MNT_DETACH | UMOUNT_NOFOLLOW);
+    /* In a user namespace, a /proc can be mounted only while the mount namespace has one. */
+    if (!box->is_rootless) {
+        (void)sandbox_keyed_umount2("proc", MNT_DETACH | UMOUNT_NOFOLLOW);
     }
+    (void)sandbox_keyed_umount2("exe", MNT_DETACH | UMOUNT_NOFOLLOW);
     /* The slot needs its own root file system, or it would share the launcher's. */
     int rc = mount_at("tmpfs", "slot", MS_NOSUID | MS_NODEV, "size=64k,nr_inodes=512,mode=755", e);
     if (rc < 0) {
         return rc;
     }
-    static const char *const moved[] = { "layers", "runs" };
-    for (size_t i = 0; i < ARRAY_LEN(moved); i++) {
+    static const char *const moved[] = { "layers", "runs", "host" }; /* host: only if rootless */
+    for (size_t i = 0; i < ARRAY_LEN(moved) - (box->is_rootless ? 0 : 1); i++) {
         char to[32];
         snprintf(to, sizeof(to), "slot/%s", moved[i]);
         if (mkdir(to, 0755) < 0 || sandbox_keyed_mount(moved[i], to, NULL, MS_MOVE, NULL) < 0) {
@@ -214,12 +227,7 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
             return err_set(e, -errno, "cannot make '%s' while building the sandbox", dirs[i]);
         }
     }
-    if (sandbox_keyed_setns(box->netns, CLONE_NEWNET) < 0) {
-        return err_set(e, -errno, "cannot enter the sandbox's network namespace");
-    }
-    rc = prepare_dev(box, e);
-    rc = rc == 0 ? prepare_sys(e) : rc;
-    return rc == 0 ? sandbox_mount_apply(box, base, e) : rc;
+    return prepare_dev(box, e);
 }
 
 int sandbox_mount_attach_layer(const struct slot_box *box, const char *hex, unsigned n,

@@ -18,6 +18,7 @@
 #include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include "agent/sandbox/init/sys_keyed.h"
@@ -134,6 +135,7 @@ static int spawner_plan(struct spawner *s, struct sandbox_job *job, uint32_t *at
         .layers = layers,
         .payload_dir = job->request.payload_layer != 0 ? payload : NULL,
         .strict = s->box->strict,
+        .is_rootless = s->box->is_rootless,
         .proc_needless = job->request.proc_needless,
         .groups_v2 = job->fd[SPAWN_FD_CGROUP] >= 0,
         .disk = job->attachments != NULL ? job->attachments->disk : -1,
@@ -455,8 +457,48 @@ static int forbid_exe(void)
     return rc;
 }
 
-static int spawner_prepare(const struct slot_box *box, struct sandbox_plan *plan, struct err *e)
+struct network_step {
+    struct spawner *s;
+    struct err *e;
+    int rc;
+};
+
+static int enter_network(void *arg)
 {
+    struct network_step *step = arg;
+
+    step->rc = sandbox_mount_prepare_network(step->s->box, step->e);
+    if (step->rc == 0) {
+        /* This must precede loading the seccomp filter, which refuses sock_diag sockets. */
+        sandbox_tcp_open(&step->s->tcp);
+    }
+    return 0;
+}
+
+/* Does what needs the slot's network namespace. A rootless spawner could never return to the host's
+ * network, which some runs get. It leaves this to a child that shares its memory, descriptors and
+ * mounts, and then drops the host's /dev and /sys. */
+static int prepare_network(struct spawner *s, struct err *e)
+{
+    static char stack[64 * 1024] __attribute__((aligned(64)));
+    struct network_step step = { .s = s, .e = e, .rc = -ECHILD };
+
+    if (!s->box->is_rootless) {
+        (void)enter_network(&step);
+        return step.rc;
+    }
+    const pid_t pid = clone(enter_network, stack + sizeof(stack),
+                            CLONE_VM | CLONE_VFORK | CLONE_FILES | SIGCHLD, &step);
+    if (pid < 0 || waitpid(pid, NULL, 0) < 0 ||
+        sandbox_keyed_umount2("host", MNT_DETACH | UMOUNT_NOFOLLOW) < 0) {
+        return err_set(e, -errno, "cannot prepare the sandbox's network");
+    }
+    return step.rc;
+}
+
+static int spawner_prepare(struct spawner *s, struct sandbox_plan *plan, struct err *e)
+{
+    const struct slot_box *box = s->box;
     struct buf AUTO_BUF nat = BUF_INIT(16384);
     struct buf AUTO_BUF groups = BUF_INIT(65536);
     sandbox_resolv_nat(str_of(box->resolv_conf), &nat);
@@ -473,7 +515,9 @@ static int spawner_prepare(const struct slot_box *box, struct sandbox_plan *plan
         .groups = buf_str(&groups),
     };
     rc = sandbox_plan_slot(&slot, plan, e);
-    return rc == 0 ? sandbox_mount_prepare_slot(box, plan, e) : rc;
+    rc = rc == 0 ? sandbox_mount_prepare_slot(box, plan, e) : rc;
+    rc = rc == 0 ? prepare_network(s, e) : rc;
+    return rc == 0 ? sandbox_mount_apply(box, plan, e) : rc;
 }
 
 static void spawner_main(const struct slot_box *box)
@@ -501,12 +545,10 @@ static void spawner_main(const struct slot_box *box)
     if (rc < 0) {
         err_set(&e, rc, "cannot make the agent's binary non-executable inside sandboxes");
     } else {
-        rc = spawner_prepare(box, &job->plan, &e);
+        rc = spawner_prepare(s, &job->plan, &e);
         (void)str_copy(s->memory_view, sizeof(s->memory_view),
                        str_of(sandbox_plan_memory_group(&job->plan)));
     }
-    /* This must precede loading the seccomp filter, which refuses sock_diag sockets. */
-    sandbox_tcp_open(&s->tcp);
     /* As root we can load the filter without no_new_privs, which the job's process would
      * inherit. */
     rc = rc == 0 ? sandbox_filter_load_gated(box->filter, &e) : rc;

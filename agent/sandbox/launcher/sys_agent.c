@@ -30,6 +30,9 @@ enum { BACKOFF_FIRST_MS = 200, BACKOFF_MAX_MS = 10000, LIVED_LONG_MS = 60000 };
 
 int sandbox_agent_user_find(struct launcher *l, const char *user, struct err *e)
 {
+    if (l->settings->is_rootless) {
+        return 0; /* the only id is 0; the agent process has it without capabilities */
+    }
     int rc = sys_user_find(user, &l->agent_uid, &l->agent_gid, e);
     if (rc < 0) {
         return rc;
@@ -152,7 +155,8 @@ static void agent_hello(struct launcher *l)
                                 (l->cg.can[CG_CPU] ? SANDBOX_HELLO_CPU : 0u) |
                                 (l->cg.can[CG_PIDS] ? SANDBOX_HELLO_PIDS : 0u) |
                                 (l->cg.can[CG_BLKIO] ? SANDBOX_HELLO_IO : 0u) |
-                                (sandbox_idmap_shared(l) ? SANDBOX_HELLO_SHARED_IDS : 0u);
+                                (sandbox_idmap_shared(l) ? SANDBOX_HELLO_SHARED_IDS : 0u) |
+                                (l->settings->is_rootless ? SANDBOX_HELLO_ROOTLESS : 0u);
     m.number[SANDBOX_H_MEMORY] = sandbox_launcher_memory(l);
     m.number[SANDBOX_H_MEMORY_LEFT] = sandbox_memory_measure_left(l);
     m.number[SANDBOX_H_CPUS_MILLI] = sandbox_cgroup_cpus(&l->cg);
@@ -630,6 +634,9 @@ static void on_ready(struct launcher *l, const struct sandbox_msg *m)
     l->agent_ready = true;
     l->agent_backoff_ms = 0;
     report_ready(m->text);
+    if (l->config->on_ready != NULL) {
+        l->config->on_ready(l->settings);
+    }
     if (l->hup) {
         (void)kill(l->agent, SIGHUP);
     }

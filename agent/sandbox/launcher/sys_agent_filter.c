@@ -357,6 +357,10 @@ int sandbox_agent_confine(struct err *e)
     rc = rc == 0 ? seccomp_attr_set(ctx, SCMP_FLTATR_ACT_BADARCH, SCMP_ACT_KILL_PROCESS) : rc;
     rc = rc == 0 ? add_names(ctx, SCMP_ACT_ALLOW, allowed, ARRAY_LEN(allowed)) : rc;
     rc = rc == 0 ? add_names(ctx, SCMP_ACT_ERRNO(ENOSYS), absent, ARRAY_LEN(absent)) : rc;
+    /* Only a rootless node's agent process has the id 0, for which SQLite calls fchown(). */
+    if (rc == 0 && geteuid() == 0) {
+        rc = seccomp_rule_add(ctx, SCMP_ACT_ERRNO(EPERM), SCMP_SYS(fchown), 0);
+    }
     rc = rc == 0 ? add_signal_handlers(ctx) : rc;
     rc = rc == 0 ? add_judged(ctx) : rc;
     rc = rc == 0 ? seccomp_load(ctx) : rc;

@@ -426,6 +426,9 @@ int sandbox_cgroup_find(struct cgroups *c, const struct settings *s, uint32_t ta
     for (size_t i = 0; i < CG_COUNT; i++) {
         c->parent[i] = -1;
     }
+    if (s->is_rootless) {
+        return 0; /* the cgroups that a user may change are those of that user's other programs */
+    }
     snprintf(group, sizeof(group), "agent-%08" PRIx32, tag);
     (void)str_copy(c->group, sizeof(c->group), str_of(group));
     int rc = sys_read_file(AT_FDCWD, "/proc/self/mountinfo", 1 << 20, &mountinfo, e);

@@ -1,6 +1,7 @@
 /* Tests whether layers can be id-mapped, by mounting an overlay in the way that a run does. */
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -10,11 +11,14 @@
 #include "common/log.h"
 
 /* Tries to mount an overlay over layers/, with owners mapped through userns (-1: unmapped). */
-static int try_overlay(int userns, struct err *e)
+static int try_overlay(const struct launcher *l, int userns, struct err *e)
 {
     static const char *const dirs[] = { "slot/l", "slot/u", "slot/w", "slot/m" };
-    static const char options[] = "lowerdir=slot/l,upperdir=slot/u,workdir=slot/w,volatile,"
-                                  "index=off,xino=off,metacopy=off";
+    char options[128];
+    snprintf(options, sizeof(options),
+             "lowerdir=slot/l,upperdir=slot/u,workdir=slot/w,volatile,index=off,xino=off,"
+             "metacopy=off%s",
+             l->settings->is_rootless ? ",userxattr" : "");
     if (mount("tmpfs", "slot", "tmpfs", MS_NOSUID | MS_NODEV, "size=64k,nr_inodes=32") < 0) {
         return err_set(e, -errno, "cannot mount a tmpfs to test the sandbox's file systems");
     }
@@ -61,17 +65,22 @@ void sandbox_idmap_share(struct slot_box *b)
 
 bool sandbox_idmap_shared(const struct launcher *l)
 {
-    return l->slots[0].box.root_id == l->slots[0].box.storage_id;
+    return !l->settings->is_rootless && l->slots[0].box.root_id == l->slots[0].box.storage_id;
 }
 
 int sandbox_idmap_find(struct launcher *l, struct err *e)
 {
     struct err why = { 0 };
-    int rc = try_overlay(l->storage_userns, &why);
+    if (l->settings->is_rootless) {
+        return try_overlay(l, -1, e) == 0
+                   ? 0
+                   : err_prefix(e, "no run can start (without root, Linux 5.11 is needed)");
+    }
+    int rc = try_overlay(l, l->storage_userns, &why);
     if (rc == 0) {
         return 0;
     }
-    rc = try_overlay(-1, e);
+    rc = try_overlay(l, -1, e);
     rc = rc == 0 ? try_owner(l, (uint32_t)l->settings->sandbox.uid_base, e) : rc;
     if (rc < 0) {
         return err_prefix(e, "no run can start");

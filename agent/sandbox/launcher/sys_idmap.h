@@ -15,7 +15,8 @@
  * launcher's root, after the slots are allocated and before any is used. Fails if no run could
  * start on this machine. */
 int sandbox_idmap_find(struct launcher *l, struct err *e);
-bool sandbox_idmap_shared(const struct launcher *l); /* do all slots have the same ids? */
+/* Do all slots have the storage ids, for lack of id-mapped layers? */
+bool sandbox_idmap_shared(const struct launcher *l);
 /* Makes a slot's jobs run with the storage ids, which own the layers' files on disk. */
 void sandbox_idmap_share(struct slot_box *box);
 

@@ -5,10 +5,12 @@
  */
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/mount.h>
@@ -165,6 +167,26 @@ static int own_mounts(struct launcher *l, int *ret_data, struct err *e)
     return 0;
 }
 
+/* Binds the host's /dev and /sys below root/host, for rootless spawners. They take the devices from
+ * there, and can mount a /sys only while their mount namespace has one. */
+static int bind_host_folders(const char *root, struct err *e)
+{
+    static const char *const folders[] = { "/dev", "/sys" };
+    char to[128];
+
+    snprintf(to, sizeof(to), "%s/host", root);
+    if (mkdir(to, 0755) < 0 || mount("tmpfs", to, "tmpfs", 0, "size=4k,nr_inodes=4") < 0) {
+        return err_set(e, -errno, "cannot set up sandboxing: cannot mount a tmpfs");
+    }
+    for (size_t i = 0; i < ARRAY_LEN(folders); i++) {
+        snprintf(to, sizeof(to), "%s/host%s", root, folders[i]);
+        if (mkdir(to, 0755) < 0 || mount(folders[i], to, NULL, MS_BIND | MS_REC, NULL) < 0) {
+            return err_set(e, -errno, "cannot bind %s to set up sandboxing", folders[i]);
+        }
+    }
+    return 0;
+}
+
 /* Moves into an almost empty root, because every mount in it is copied for each sandbox. */
 static int enter_empty_root(struct launcher *l, struct err *e)
 {
@@ -192,6 +214,9 @@ static int enter_empty_root(struct launcher *l, struct err *e)
     snprintf(to, sizeof(to), "%s/proc", path);
     if (mkdir(to, 0755) < 0 || mount("/proc", to, NULL, MS_BIND, NULL) < 0) {
         return err_set(e, -errno, "cannot bind /proc to set up sandboxing");
+    }
+    if (l->settings->is_rootless && (rc = bind_host_folders(path, e)) < 0) {
+        return rc;
     }
     /* The binary that spawners are executed from. Each spawner uses its own clone of this mount
      * (sys_slot_make.c). */
@@ -226,6 +251,12 @@ void sandbox_launcher_resolv(struct launcher *l)
 
 static int host_descriptors(struct launcher *l, struct err *e)
 {
+    char exe[PATH_MAX] = "/proc/self/exe";
+    /* That link leads to a mount of the namespace in which the program was started. A rootless
+     * launcher has left that namespace, and needs the same file in its own. */
+    if (l->settings->is_rootless && realpath("/proc/self/exe", exe) == NULL) {
+        return err_set(e, -errno, "cannot set up sandboxing: cannot find this program's file");
+    }
     l->exe = open("/proc/self/exe", O_PATH | O_CLOEXEC);
     l->host_mnt = open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);
     l->host_uts = open("/proc/self/ns/uts", O_RDONLY | O_CLOEXEC);
@@ -233,7 +264,7 @@ static int host_descriptors(struct launcher *l, struct err *e)
     l->host_net = l->settings->sandbox.allow_host_network
                       ? open("/proc/self/ns/net", O_RDONLY | O_CLOEXEC)
                       : -1;
-    l->exe_tree = open_tree(AT_FDCWD, "/proc/self/exe", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC);
+    l->exe_tree = open_tree(AT_FDCWD, exe, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC);
     if (l->exe_tree < 0) {
         return err_set(e, -errno,
                        "cannot set up sandboxing: cannot clone the mount of /proc/self/exe");
@@ -281,7 +312,7 @@ static void log_cgroups(const struct launcher *l)
         { CG_BLKIO, "block I/O is not counted" },
     };
     for (size_t i = 0; i < ARRAY_LEN(wanted); i++) {
-        if (!l->cg.can[wanted[i].kind]) {
+        if (!l->cg.can[wanted[i].kind] && !l->settings->is_rootless) {
             log_warn("a cgroup controller is missing: %s", wanted[i].without);
         }
     }
@@ -298,7 +329,10 @@ static int launcher_start(struct launcher *l, struct err *e)
     umask(0022);
     sandbox_rlimit_raise_nofile();
     sandbox_rlimit_raise_core();
-    prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
+    /* The id maps of a child that is not dumpable can be written only by the host's root. */
+    if (!l->settings->is_rootless) {
+        prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
+    }
     int reported = sys_sd_notify_open();
     if (reported < 0) {
         log_warn("$NOTIFY_SOCKET: %s", err_name(reported));
@@ -319,8 +353,10 @@ static int launcher_start(struct launcher *l, struct err *e)
     rc = rc == 0 ? sandbox_launcher_make_slots(l, e) : rc;
     if (rc == 0) {
         (void)sandbox_resctrl_start(l);
-        const uint32_t storage = (uint32_t)l->settings->sandbox.uid_base;
-        const struct userns_ids ids = { .outside = storage, .maker = storage };
+        const struct slot_box *box = &l->slots[0].box;
+        const struct userns_ids ids = { .outside = box->storage_id,
+                                        .maker = box->storage_id,
+                                        .single = box->is_rootless };
         rc = sandbox_userns_make(&ids, 0, &l->storage_userns, NULL, e);
     }
     /* Refuse to start if no run could: such a node looks idle, and would attract all the cluster's

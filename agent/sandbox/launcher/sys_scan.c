@@ -70,7 +70,10 @@ static void scan_disk(const struct launcher *l, int dir, struct json_w *w)
     snprintf(said, sizeof(said), "%s/" SANDBOX_DISKS, l->settings->node.data_dir);
     (void)sys_space(dir, &space);
     (void)fstat(dir, &st);
-    if (bytes == 0) {
+    if (s->is_rootless) {
+        bytes = 0;
+        err_say(&why, -EPERM, "'agent dev' has no disks, which need root");
+    } else if (bytes == 0) {
         err_say(&why, -EPERM, "node.disk is 0");
     } else if (sandbox_disk_try(dir, &why) < 0) {
         bytes = 0;
@@ -104,7 +107,7 @@ static int scan_devices(const struct launcher *l, struct json_w *w, struct err *
     (void)sys_read_file(AT_FDCWD, s->unhealthy, UNHEALTHY_MAX, &unhealthy, NULL);
     int rc = hardware_cdi_read(s->dirs, &files, e);
     rc = rc == 0 ? sandbox_filter_load(&l->filter, e) : rc;
-    rc = rc == 0 ? sandbox_init_confine(nobody, e) : rc;
+    rc = rc == 0 ? sandbox_init_confine(l->settings->is_rootless ? 0 : nobody, e) : rc;
     rc = rc == 0 ? hardware_cdi_write(files, buf_str(&unhealthy), s->left_out, w, e) : rc;
     hardware_cdi_free(files);
     return rc;

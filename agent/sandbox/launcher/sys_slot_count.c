@@ -172,7 +172,10 @@ void sandbox_launcher_add_slots(struct launcher *l, uint32_t len)
             .filter = &l->job_filter,
             .resolv_conf = l->resolv_conf,
         };
-        if (i > 0 && sandbox_idmap_shared(l)) {
+        if (l->settings->is_rootless) {
+            s->box.is_rootless = true;
+            s->box.root_id = s->box.storage_id = s->box.init_id = 0;
+        } else if (i > 0 && sandbox_idmap_shared(l)) {
             sandbox_idmap_share(&s->box);
         }
         l->slots_len = i + 1;

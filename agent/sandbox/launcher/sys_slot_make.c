@@ -52,7 +52,9 @@ static int slot_namespaces(struct slot *s, struct err *e)
 {
     enum { PIDS_MAX = 32768 };
     struct slot_box *b = &s->box;
-    const struct userns_ids ids = { .outside = b->root_id, .maker = b->init_id };
+    const struct userns_ids ids = { .outside = b->root_id,
+                                    .maker = b->init_id,
+                                    .single = b->is_rootless };
     const struct userns_ids files = { .inside = b->storage_id,
                                       .outside = b->root_id,
                                       .maker = b->init_id };
@@ -60,7 +62,7 @@ static int slot_namespaces(struct slot *s, struct err *e)
     if (b->userns < 0) {
         rc = sandbox_userns_make(&ids, b->limit_nproc ? PIDS_MAX : 0, &b->userns, &b->netns, e);
     }
-    if (rc == 0 && b->idmap < 0) {
+    if (rc == 0 && b->idmap < 0 && !b->is_rootless) {
         rc = sandbox_userns_make(&files, 0, &b->idmap, NULL, e);
     }
     return rc;

@@ -145,7 +145,7 @@ static void child_decompress(struct unpack *u)
 {
     struct err e = { 0 };
     struct child_answer a = { .done = 0 };
-    int rc = child_confine(u, "slot", NOBODY, 0, &e);
+    int rc = child_confine(u, "slot", u->l->settings->is_rootless ? 0 : NOBODY, 0, &e);
     int *fds[] = { &u->blob, &u->pipe[1], &u->result };
     child_descriptors(fds, ARRAY_LEN(fds));
     rc = child_settle(u, rc, &e);
@@ -288,6 +288,8 @@ static int judge(const struct unpack *u, const struct child_answer a[2], struct 
 static int mark_opaque(const struct unpack *u, int root, uint64_t len, struct err *e)
 {
     static char paths[OPAQUE_MAX + 1];
+    const char *mark =
+        u->l->settings->is_rootless ? "user.overlay.opaque" : "trusted.overlay.opaque";
     if (len > OPAQUE_MAX || sys_pread_full(u->opaque, paths, (size_t)len, 0) != (ssize_t)len) {
         return err_say(e, -EBADMSG,
                        "the list of directories that an image layer replaces is damaged");
@@ -299,7 +301,7 @@ static int mark_opaque(const struct unpack *u, int root, uint64_t len, struct er
         if (fd == -ENOENT || fd == -ENOTDIR || fd == -ELOOP) {
             continue; /* a later entry of the layer removed the directory */
         }
-        if (fd < 0 || fsetxattr(fd, "trusted.overlay.opaque", "y", 1, 0) < 0) {
+        if (fd < 0 || fsetxattr(fd, mark, "y", 1, 0) < 0) {
             return err_set(e, fd < 0 ? fd : -errno,
                            "cannot mark a directory that an image layer replaces (opaque)");
         }
@@ -402,7 +404,7 @@ static void mend(struct unpack *u)
     struct child_answer a;
     (void)digest_hex(&u->diff_id, u->tmp);
     AUTO_FD int root = sys_open_dir(u->l->layers, u->tmp, false);
-    if (root < 0 || has_form(root)) {
+    if (root < 0 || u->l->settings->is_rootless || has_form(root)) {
         return;
     }
     u->result = memfd_create("result", MFD_CLOEXEC);

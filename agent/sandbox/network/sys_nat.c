@@ -623,6 +623,9 @@ static void sweep_links(struct launcher *l, struct nat *n)
 void sandbox_nat_start(struct launcher *l)
 {
     struct err e = { 0 };
+    if (l->settings->is_rootless) {
+        return;
+    }
     struct nat *n = nat_get(l, &e);
     if (n == NULL) {
         log_debug("no network for runs: %s", e.text);

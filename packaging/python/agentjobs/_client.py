@@ -30,7 +30,8 @@ class Client:
         for name, value in ("address", address), ("pin", pin), ("ca", ca):
             if value is not None and not value:
                 raise LoginError(f"the argument '{name}' is empty")
-        login = find_login(context) if address is None or context else Login()
+        may_use_dev = token is None and not ca and not pin
+        login = find_login(context, may_use_dev) if address is None or context else Login()
         if address is not None:
             login.addresses = address if isinstance(address, str) else ",".join(address)
         login.token = login.token if token is None else token

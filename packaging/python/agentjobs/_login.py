@@ -4,11 +4,13 @@ import os
 import pathlib
 import re
 import shlex
+import sys
 import urllib.parse
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from ._dev import read_dev_file
 from ._errors import LoginError
 
 VARIABLES = ("AGENT_ADDR", "AGENT_CA", "AGENT_TOKEN")
@@ -31,6 +33,15 @@ class Login:
     ca: str = ""
     token: str = field(default="", repr=False)
     pin: str = ""
+    dev_file: pathlib.Path | None = None  # set for the node of `agent dev`
+
+    def has_ended(self) -> bool:
+        """Is this the node of an `agent dev` that has ended? Anybody may then have its port."""
+        try:
+            return bool(self.dev_file and
+                        read_dev_file(self.dev_file).get("AGENT_TOKEN") != self.token)
+        except LoginError:
+            return True
 
     def list_addresses(self) -> list[Address]:
         found = [parse_address(text.strip(), bool(self.ca or self.pin) or "https://" in
@@ -61,7 +72,8 @@ def parse_address(text: str, tls: bool) -> Address:
 
 
 def read_variables(values: Mapping[str, str]) -> Login:
-    return Login(*(values.get(name, "") for name in VARIABLES))
+    addresses, ca, token = (values.get(name, "") for name in VARIABLES)
+    return Login(addresses, ca, token)
 
 
 def read_env_file(folder: pathlib.Path) -> Login:
@@ -80,14 +92,19 @@ def read_env_file(folder: pathlib.Path) -> Login:
     return login
 
 
-def find_login(context: str | None) -> Login:
+def find_login(context: str | None, may_use_dev: bool = True) -> Login:
     if not context and any(map(os.environ.get, VARIABLES)):
         return read_variables(os.environ)
     top = pathlib.Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"),
                        "agent")
     context = context or os.environ.get("AGENT_CONTEXT")
+    may_use_dev = may_use_dev and not context and sys.platform == "linux"
     if not context and (top / "context").exists():
         context = (top / "context").read_text("utf-8-sig").strip()
+    if may_use_dev and (values := read_dev_file(top / "dev.env")):
+        if context or (top / "env").exists():
+            print("agentjobs: using the node of 'agent dev', not the saved login", file=sys.stderr)
+        return Login(values["AGENT_ADDR"], token=values["AGENT_TOKEN"], dev_file=top / "dev.env")
     if context:
         return read_env_file(top / "contexts" / context)
     return read_env_file(top) if (top / "env").exists() else Login()

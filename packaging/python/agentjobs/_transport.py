@@ -91,6 +91,7 @@ class Transport:
         self._given = self._addresses = login.list_addresses()
         self._current = self._given[0]
         self._headers = login.build_headers()
+        self._has_ended = login.has_ended
         self._trust = Trust(login.ca, login.pin)
         self._retry_for = retry_for
         self._was_answered = False
@@ -189,6 +190,9 @@ class Transport:
             connection.sock = self._trust.open_socket(address, CONNECT_S)
         else:
             connection.connect()
+            if self._has_ended():
+                connection.close()
+                raise LoginError("the node of 'agent dev' has ended")
         connection.sock.settimeout(SILENCE_S)
         return connection
 
