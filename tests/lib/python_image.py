@@ -18,7 +18,7 @@ print(json.dumps([(m.__file__, m.__file__.endswith(".py") and cache_from_source(
 
 def make_layer(script="", more_files=()):
     modules = json.loads(lambda_images.run(PYTHON, "-I", "-B", "-c", f"""
-import ast, json, sys, traceback, unicodedata
+import ast, json, signal, subprocess, sys, traceback, unicodedata
 sys.path.append({str(PACKAGE)!r})
 sys.modules["numpy"] = None  # optional everywhere, and large
 import agentjobs

@@ -1,7 +1,4 @@
-"""Runs an Executor's initializer in a worker.
-
-Executors share workers, and their initializers may set the same variables. So a worker remembers
-only the last initializer, and runs an earlier one again when its Executor returns.
+"""Runs an Executor's initializer, in a process that serves only that Executor (_subworker.py).
 
 cloudpickle gives the functions of a script new globals in each pickle, with the caller's values.
 What the initializer has left in its own globals is therefore copied into those of each call."""
@@ -37,17 +34,16 @@ class Unpickler(pickle.Unpickler):
 
 
 class Initialized:
-    """What the last initializer has left in this worker."""
+    """What the initializer has left in this process."""
 
     def __init__(self) -> None:
-        self._executor = ""
+        self._is_done = False
         self._globals: dict[str, Globals] = {}  # by the name of the module
 
-    def run_initializer(self, executor: str, pickled: bytes, check: Callable[[], object]) -> None:
-        """Does nothing if this Executor's was the last. Calls `check` before the initializer."""
-        if executor == self._executor:
+    def run_initializer(self, pickled: bytes, check: Callable[[], object]) -> None:
+        """Does nothing once it has succeeded. Calls `check` before the initializer."""
+        if self._is_done:
             return
-        self._executor, self._globals = "", {}
         spaces: dict[int, Globals] = {}
         initializer, args = Unpickler(io.BytesIO(pickled),
                                       lambda space: spaces.setdefault(id(space), space)).load()
@@ -58,7 +54,7 @@ class Initialized:
             self._globals.setdefault(space.get("__name__", ""), {}).update(
                 (name, value) for name, value in space.items()
                 if before[key].get(name, before) is not value or not isinstance(value, CONSTANTS))
-        self._executor = executor
+        self._is_done = True
 
     def load_pickle(self, file: io.BytesIO) -> Any:
         return Unpickler(

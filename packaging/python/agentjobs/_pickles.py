@@ -97,6 +97,13 @@ class PickledFunction:
                                          binascii.b2a_base64(pickles, newline=False))
 
 
+def read_executor(payload: bytes) -> str | None:
+    """Returns the id of the Executor if it has an initializer."""
+    if not payload.startswith(b'{"agentjobs":%d,' % FORMAT_WITH_INITIALIZER):
+        return None
+    return str(json.loads(io.BytesIO(payload).readline())["initializer"][0])
+
+
 def execute_payload(payload: bytes) -> bytes:
     line, _, rest = payload.partition(b"\n")
     head = json.loads(line.decode())
@@ -109,8 +116,7 @@ def execute_payload(payload: bytes) -> bytes:
     load: Callable[[io.BytesIO], Any] = pickle.load
     try:
         if "initializer" in head:
-            executor, size = head["initializer"]
-            initialized.run_initializer(executor, pickles.read(size), compare_modules)
+            initialized.run_initializer(pickles.read(head["initializer"][1]), compare_modules)
             load = initialized.load_pickle
         function, (chunk, kwargs) = load(pickles), load(pickles)
         compare_modules()

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import IO, Any, NoReturn
 
-from . import _context, _mark, _pickles
+from . import _context, _mark, _pickles, _subworker
 from ._errors import Error
 
 PATH = b"/2018-06-01/runtime/invocation/"
@@ -96,12 +96,15 @@ def should_unpickle(head: bytes, payload: bytes, has_handler: bool, pickles: boo
 
 
 def answer_payload(head: bytes, request_id: bytes, payload: bytes,
-                   handler: Callable[..., Any] | None, pickles: bool) -> tuple[bytes, bytes]:
+                   handler: Callable[..., Any] | None, pickles: bool,
+                   is_subworker: bool = False) -> tuple[bytes, bytes]:
     """Returns the last segment of the answer's path, and its body."""
     is_pickle = False
     try:
         _context.set_variables(_context.build_variables(head, request_id))
         is_pickle = should_unpickle(head, payload, handler is not None, pickles)
+        if is_pickle and not is_subworker and (executor := _pickles.read_executor(payload)):
+            return _subworker.find_subworker(executor).pass_call(head, request_id, payload)
         if is_pickle:
             return b"response", _pickles.execute_payload(payload)
         if handler is None:
@@ -112,6 +115,10 @@ def answer_payload(head: bytes, request_id: bytes, payload: bytes,
         return b"response", json.dumps(handler(*args)).encode()
     except Exception as error:
         return b"error", report_failure(error, is_pickle)
+    finally:
+        for stream in sys.stdout, sys.stderr:
+            if not getattr(stream, "closed", False):
+                stream.flush()  # what is printed after the answer may miss the run's log
 
 
 def serve(handler: Callable[..., Any] | None = None, *, pickles: bool = False) -> NoReturn:
@@ -130,14 +137,14 @@ def serve(handler: Callable[..., Any] | None = None, *, pickles: bool = False) -
     if (os.environ.get("PYTHONUNBUFFERED") not in ("", "0")
             and isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.closed):
         sys.stdout.reconfigure(line_buffering=True)
+    if _subworker.VARIABLE in os.environ:
+        _subworker.answer_calls(lambda head, request_id, payload: answer_payload(
+            head, request_id, payload, handler, pickles, is_subworker=True))
     answer = bytearray()
     while True:
         head, payload = runtime.fetch_next(answer)
         if not (request_id := REQUEST_ID.search(head)):
             raise Error(f"the node gives this worker no run: {payload[:200]!r}")
         kind, body = answer_payload(head, request_id[1], payload, handler, pickles)
-        for stream in sys.stdout, sys.stderr:
-            if not getattr(stream, "closed", False):
-                stream.flush()  # what is printed after the answer may miss the run's log
         answer += ANSWER % (request_id[1], kind, len(body), body)
         del payload, body  # an idle worker's memory counts

@@ -1,6 +1,7 @@
 """An Executor's initializer."""
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 
@@ -25,13 +26,29 @@ def make_executor(node, initializer, *initargs):
                               initargs=initargs)
 
 
-def test_it_runs_once_in_a_worker_and_again_after_another(node):
+def test_it_runs_once_in_a_worker_and_only_its_executor_sees_the_effect(node):
     first, second = (make_executor(node, tasks.remember, name) for name in "ab")
+    plain = make_executor(node, None)
     assert list(first.map(tasks.recall, range(3))) == [["a"]] * 3
-    assert second.submit(tasks.recall).result() == ["a", "b"]
-    assert first.submit(tasks.recall).result() == ["a", "b", "a"]
-    assert first.submit(tasks.die).exception().record["exit_code"] == 7
+    process = first.submit(os.getpid).result()
+    assert plain.submit(tasks.recall).result() == []
+    plain.submit(tasks.remember, "plain").result()
+    assert first.submit(os.getpid).result() == process
+    assert second.submit(tasks.recall).result() == ["b"]
     assert first.submit(tasks.recall).result() == ["a"]
+    assert isinstance(plain.submit(os.kill, process, 0).exception(), ProcessLookupError)
+    assert make_executor(node, os.chdir, "/tmp").submit(os.getcwd).result() == "/tmp"
+    assert [e.submit(os.getcwd).result() for e in (plain, first)] == ["/app"] * 2
+
+
+def test_its_process_prints_and_dies_like_a_worker(node):
+    executor = make_executor(node, tasks.remember, "a")
+    future = executor.submit(print, "from the call")
+    assert future.result() is None and "from the call" in str(future.run.logs())
+    assert executor.submit(bytes, 1 << 20).result() == bytes(1 << 20)
+    assert executor.submit(tasks.die).exception().record["exit_code"] == 7
+    assert executor.submit(signal.raise_signal, signal.SIGKILL).exception().record["signal"] == 9
+    assert executor.submit(tasks.recall).result() == ["a"]
 
 
 def test_its_exception_fails_each_call(node):
