@@ -21,6 +21,7 @@ struct success {
     struct node_end last;
     struct node_end hidden; /* a failure that `last` has replaced before it was published */
     int64_t ended_us;       /* 0: this node knows of no success */
+    int64_t created_us;     /* the job's; earlier ends are those of a deleted job of this name */
     char job[RUN_JOB_CAP];  /* the map's key */
 };
 
@@ -34,14 +35,18 @@ struct successes {
 };
 
 /* Adds an entry for the job to the map, unless it has one. Returns false if the map is full. */
-static bool job_add(struct node *n, const char *job)
+static bool job_add(struct node *n, const struct job *job)
 {
-    if (map_get(&n->successes->by_job, str_of(job)) != NULL) {
+    struct success *s = map_get(&n->successes->by_job, str_of(job->name));
+
+    if (s != NULL) {
+        s->created_us = job->created_us;
         return true;
     }
-    struct success *s = base_new(sizeof *s, "a job's last success");
+    s = base_new(sizeof *s, "a job's last success");
     list_init(&s->link);
-    (void)str_copy(s->job, sizeof s->job, str_of(job));
+    s->created_us = job->created_us;
+    (void)str_copy(s->job, sizeof s->job, str_of(job->name));
     if (map_add(&n->successes->by_job, str_of(s->job), s) != 0) {
         telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("last_success"), 1);
         mem_free(s);
@@ -52,7 +57,7 @@ static bool job_add(struct node *n, const char *job)
 
 static void on_job(struct node *n, const struct job_news *news)
 {
-    (void)job_add(n, news->job->name);
+    (void)job_add(n, news->job);
 }
 
 static void on_job_gone(struct node *n, const char *job)
@@ -110,6 +115,9 @@ static void record_end(struct node *n, const struct run *run, bool is_new)
         if (may_write) { /* a job beyond JOBS_MAX */
             (void)node_end_publish(n, run->job, &end);
         }
+        return;
+    }
+    if (!is_new && run->ended_us < s->created_us) {
         return;
     }
     if (run->state == RUN_SUCCEEDED && !run_is_batch(run) && run->ended_us > s->ended_us) {
@@ -202,7 +210,7 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
                  err_name(status));
         return;
     }
-    for (size_t i = 0; i < len && job_add(n, jobs[i]->name); i++) {
+    for (size_t i = 0; i < len && job_add(n, jobs[i]); i++) {
         (void)str_copy(filter.job, sizeof filter.job, str_of(jobs[i]->name));
         filter.states = BIT(RUN_SUCCEEDED);
         base_asked(job_store_find(n->store, &n->scope, &filter, NULL, on_found, n));

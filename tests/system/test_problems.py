@@ -1,6 +1,7 @@
 """The list of problems: GET /v1/problems, `agent status`, the metric and the manual's page."""
 import json
 import re
+import time
 from datetime import datetime, timedelta, timezone
 
 from conftest import TOP, free_port, wait_until
@@ -67,6 +68,13 @@ def test_a_failed_job_is_listed_until_a_real_run_succeeds(node_with_image):
     run_job(node, "b", 1)
     await_subjects([node], "job_failed", "b")
     node.http("DELETE", "/v1/jobs/b")
+    assert not list_problems(node, "job_failed")
+    put_job(node, "b", EXITS_WITH_INPUT)  # a new job, which has not failed
+    node.stop()
+    node.start()
+    wait_until("the ends are read back", lambda: re.search(
+        rb'last_success_\w+\{[^}]*"a"[^}]*\} [1-9]', node.http("GET", "/metrics").body))
+    time.sleep(1.5)  # a node publishes what it has read within a second
     assert not list_problems(node, "job_failed")
 
 
