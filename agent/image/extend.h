@@ -24,7 +24,9 @@ struct image_extend_args {
     const char *env; /* "NAME=value", which replaces the base's variable of that name; or NULL */
     /* NULL-terminated; replaces the base's entrypoint and cmd. NULL keeps them. */
     const char *const *command;
+    struct str install_files; /* the manifest's annotation IMAGE_INSTALL_FILES, unless empty */
 };
+#define IMAGE_INSTALL_FILES "agent.install.files"
 
 /* A manifest, an index or a configuration, with its digest. */
 struct image_document {

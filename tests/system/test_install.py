@@ -97,7 +97,9 @@ def test_a_python_project_with_a_compiled_wheel(real, index, app):
 
 
 def test_a_node_project(real, index, app):
-    package_index.push_node(real, "node:20")
+    lab_image.push(real, "node:20", [  # without grep, which busybox's own sh would still find
+        *package_index.pack_node(), package_index.pack_paths({"/bin/sh": "/bin/dash"}),
+        layer(entry("file", "bin/.wh.grep", b""))])
     real.cli("secret", "set", "npmrc",
              stdin=f"registry=http://{index.addr}/\n//{index.addr}/:_authToken={TOKEN}\n".encode())
     project = {"dependencies": {"pad": "^1", "own": "file:libs/own"},
@@ -108,7 +110,7 @@ def test_a_node_project(real, index, app):
                "main.sh": "node_modules/.bin/pad; node -p 'require(\"own\").v'; cat package.json"})
     p = real.cli("apply", "-f", write_job(app, "js", {
         "use": "npm", "services": ["index"], "secrets": {"npmrc": {"at": "~/.npmrc"}}}, "node:20"))
-    assert b"left out: node_modules/" in p.stderr
+    assert b"left out: node_modules/" in p.stderr and b"agent: warning" not in p.stderr
     assert call(real, "js") == "1.0.0\nown\n" + json.dumps(project)
     made = read_install_layer(real, "js")
     assert b"app/node_modules/.bin/u\0" in made

@@ -48,7 +48,10 @@ static const struct cli_install_tool tools[] = {
               .locks = { "package-lock.json", "npm-shrinkwrap.json" },
               .output = "node_modules",
               .script =
-                  "if grep -q '\"prepare\"' package.json; then npm pkg delete scripts.prepare; fi\n"
+                  "while read -r line || [ \"$line\" ]; do\n"
+                  "    case $line in *'\"prepare\"'*) has_prepare=1; esac\n"
+                  "done <package.json\n"
+                  "[ -z \"$has_prepare\" ] || npm pkg delete scripts.prepare\n"
                   "[ -e package-lock.json ] || [ -e npm-shrinkwrap.json ] || verb=install\n"
                   "npm ${verb:-ci} --omit=dev\n"
                   "for link in node_modules/* node_modules/@*/*; do\n"

@@ -53,7 +53,7 @@ void cli_image_release(struct cli_image *image)
 }
 
 int cli_image_add(struct cli_image *image, const struct json *base, const struct image_blob *layers,
-                  size_t layers_len, const char *workdir, struct err *e)
+                  size_t layers_len, const char *workdir, struct str install_files, struct err *e)
 {
     const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
     const struct str manifest_text = json_slice(base, "manifest");
@@ -69,7 +69,8 @@ int cli_image_add(struct cli_image *image, const struct json *base, const struct
                                             .base_config = json_root(config),
                                             .layers = layers,
                                             .layers_len = layers_len,
-                                            .workdir = str_of(workdir) };
+                                            .workdir = str_of(workdir),
+                                            .install_files = install_files };
     image->first_base = image->platforms_len == 0 ? base : image->first_base;
     return image_extend(&args, &image->platforms[image->platforms_len++], e);
 }

@@ -33,9 +33,9 @@ void cli_image_release(struct cli_image *image);
 #define AUTO_IMAGE __attribute__((cleanup(cli_image_release)))
 
 /* Adds the image of one platform. `base` is an entry of "images": after the first call, the entry
- * that follows the last one. */
+ * that follows the last one. install_files is a list of sys_install_files.h, or empty. */
 int cli_image_add(struct cli_image *image, const struct json *base, const struct image_blob *layers,
-                  size_t layers_len, const char *workdir, struct err *e);
+                  size_t layers_len, const char *workdir, struct str install_files, struct err *e);
 int cli_image_finish(struct cli_image *image, struct err *e);
 int cli_image_send(const struct cli_image *image, struct cli_upload *to, const char *tag,
                    struct err *e);

@@ -19,6 +19,7 @@
 #include "agent/cli/push/sys_archive.h"
 #include "agent/cli/push/sys_folder.h"
 #include "agent/cli/push/sys_image.h"
+#include "agent/cli/push/sys_install_files.h"
 #include "common/ids.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
@@ -118,7 +119,7 @@ static int run_command(const struct step_args *x, const struct json *base, char 
 
     (void)snprintf(ref.tag, sizeof ref.tag, "%s" IMAGE_INPUTS_TAG "%016" PRIx64 "%016" PRIx64,
                    x->tag_prefix, sys_random_u64(), sys_random_u64());
-    int rc = cli_image_add(&image, base, &x->inputs_blob, 1, x->args->workdir, e);
+    int rc = cli_image_add(&image, base, &x->inputs_blob, 1, x->args->workdir, STR(""), e);
     rc = rc != 0 ? rc : cli_image_finish(&image, e);
     rc = rc != 0 ? rc : cli_layer_upload(&x->inputs, &x->inputs_blob, x->to, e);
     rc = rc != 0 ? rc : cli_image_send(&image, x->to, ref.tag, e);
@@ -160,8 +161,11 @@ static ssize_t read_piece(void *arg, void *p, size_t n, struct err *e)
     return got >= 0 ? got : err_set(e, (int)got, "cannot read the layer from TMPDIR");
 }
 
-static int push_result(struct cli_upload *to, const char *id, struct image_blob *ret, struct err *e)
+/* Appends the list of the layer's files to `files`. */
+static int push_result(const struct step_args *x, const char *id, struct buf *files,
+                       struct image_blob *ret, struct err *e)
 {
+    struct cli_upload *to = x->to;
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
     AUTO_FD int file = cli_open_scratch(e);
@@ -179,7 +183,8 @@ static int push_result(struct cli_upload *to, const char *id, struct image_blob 
     }
     digest_ctx_final(hash, &ret->digest);
     ret->size = t.size;
-    return cli_upload_blob(to, &ret->digest, ret->size, read_piece, &t, e);
+    const int rc = cli_install_list_files(file, x->inputs.at, files, e);
+    return rc != 0 ? rc : cli_upload_blob(to, &ret->digest, ret->size, read_piece, &t, e);
 }
 
 static int install_platforms(const struct step_args *x, const struct json *base, const char *tag,
@@ -191,9 +196,11 @@ static int install_platforms(const struct step_args *x, const struct json *base,
     for (const struct json *v = json_first(base, "images"); rc == 0 && v != NULL; v = v->next) {
         char id[ULID_TEXT_CAP];
         struct image_blob layer;
+        AUTO_BUF struct buf files = BUF_INIT(IMAGE_MANIFEST_MAX);
         rc = run_command(x, v, id, e);
-        rc = rc != 0 ? rc : push_result(x->to, id, &layer, e);
-        rc = rc != 0 ? rc : cli_image_add(&image, v, &layer, 1, x->args->workdir, e);
+        rc = rc != 0 ? rc : push_result(x, id, &files, &layer, e);
+        rc = rc != 0 ? rc
+                     : cli_image_add(&image, v, &layer, 1, x->args->workdir, buf_str(&files), e);
     }
     rc = rc != 0 ? rc : cli_image_finish(&image, e);
     return rc != 0 ? rc : cli_image_send(&image, x->to, tag, e);
@@ -216,6 +223,7 @@ static int compute_hash(struct step_args *x, const struct json *base, struct err
     char text[DIGEST_TEXT_CAP];
     struct digest key;
 
+    (void)buf_adds(&all, IMAGE_INSTALL_FILES); /* a result of 0.5.0 lacks that list */
     cli_install_write(x->args->install, NULL, &all);
     (void)buf_adds(&all, digest_format(&x->inputs_blob.digest, text));
     for (const struct json *v = json_first(base, "images"); v != NULL; v = v->next) {
@@ -292,7 +300,9 @@ static int tag_shared_result(const struct step_args *x, const struct json *resul
     int rc = 0;
 
     for (const struct json *v = json_first(result, "images"); rc == 0 && v != NULL; v = v->next) {
-        rc = cli_image_add(&image, v, NULL, 0, x->args->workdir, e);
+        AUTO_BUF struct buf files = BUF_INIT(IMAGE_MANIFEST_MAX);
+        rc = cli_install_read_files(v, &files, e);
+        rc = rc != 0 ? rc : cli_image_add(&image, v, NULL, 0, x->args->workdir, buf_str(&files), e);
     }
     rc = rc != 0 ? rc : cli_image_finish(&image, e);
     return rc != 0 ? rc : cli_image_send(&image, x->to, ref.tag, e);
@@ -409,6 +419,7 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
         memcpy(x.own->hash, x.hash, sizeof x.hash);
         json_free(*base);
         *base = installed;
+        rc = cli_install_warn_of_hidden(args, json_root(installed), e);
     }
     return rc;
 }

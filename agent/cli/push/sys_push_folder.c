@@ -153,7 +153,7 @@ static int make_image(struct pushing *p, const struct json *base, struct err *e)
     int rc = 0;
 
     for (const struct json *v = json_first(base, "images"); rc == 0 && v != NULL; v = v->next) {
-        rc = cli_image_add(&p->image, v, p->layers, p->layers_len, p->workdir, e);
+        rc = cli_image_add(&p->image, v, p->layers, p->layers_len, p->workdir, STR(""), e);
     }
     return rc != 0 ? rc : cli_image_finish(&p->image, e);
 }

@@ -143,6 +143,11 @@ static size_t write_manifest(const struct image_extend_args *a, const struct ima
         write_descriptor(&w, IMAGE_TYPE_OCI_LAYER, &a->layers[i], NULL);
     }
     json_w_end(&w);
+    if (a->install_files.n != 0) {
+        json_kv_obj(&w, "annotations");
+        json_kv_str(&w, IMAGE_INSTALL_FILES, a->install_files);
+        json_w_end(&w);
+    }
     json_w_end(&w);
     return below + a->layers_len;
 }
