@@ -57,6 +57,10 @@ int cli_install_mark_inputs(const struct cli_install *install, struct cli_folder
 void cli_install_warn_of_lock(const struct cli_install *install, const struct cli_folder *f,
                               cli_install_read_fn *read_file, void *arg, struct buf *out,
                               struct buf *ret_line);
+/* package.json names a script that only its build makes. *ret_line is the line to paste, if any. */
+void cli_install_warn_of_build(const struct cli_install *install, const struct cli_folder *f,
+                               cli_install_read_fn *read_file, void *arg, struct buf *out,
+                               struct buf *ret_line);
 /* The install does not read a file that says where packages come from. */
 void cli_install_warn_of_sources(const struct cli_install *install, const struct cli_folder *f,
                                  cli_install_read_fn *read_file, void *arg, struct buf *out);

@@ -86,33 +86,98 @@ static void write_install_line(const struct foreign_lock *lock, const struct cli
     (void)buf_addf(out, "], \"command\": \"%s\"}", lock->command);
 }
 
+/* Returns the row of a lock file that the install ignores, or NULL. */
+static const struct foreign_lock *find_foreign_lock(const struct cli_install *install,
+                                                    const struct cli_folder *f,
+                                                    cli_install_read_fn *read_file, void *arg)
+{
+    for (size_t i = 0; i < ARRAY_LEN(foreign_locks); i++) {
+        const struct foreign_lock *lock = &foreign_locks[i];
+        if (uses_tool(install, lock->tools) && !has_own_lock(install, f) &&
+            cli_folder_find_at_top(f, lock->file) != NULL &&
+            (lock->mark == NULL || has_text(read_file, arg, lock->file, lock->mark))) {
+            return lock;
+        }
+    }
+    return NULL;
+}
+
 void cli_install_warn_of_lock(const struct cli_install *install, const struct cli_folder *f,
                               cli_install_read_fn *read_file, void *arg, struct buf *out,
                               struct buf *ret_line)
 {
-    for (size_t i = 0; i < ARRAY_LEN(foreign_locks); i++) {
-        const struct foreign_lock *lock = &foreign_locks[i];
-        if (!uses_tool(install, lock->tools) || has_own_lock(install, f) ||
-            cli_folder_find_at_top(f, lock->file) == NULL ||
-            (lock->mark != NULL && !has_text(read_file, arg, lock->file, lock->mark))) {
-            continue;
-        }
-        (void)buf_addf(out, "its install step ignores the versions in %s", lock->file);
-        if (lock->word != NULL) {
-            (void)buf_adds(out, ". Write this in \"code\":");
-            (void)buf_addf(ret_line, "\"install\": \"%s\"", lock->word);
-        } else if (lock->export != NULL) {
-            (void)buf_adds(
-                out, ". Use the word pip, and run this in the folder whenever the lock changes:");
-            (void)buf_adds(ret_line, lock->export);
-        } else if (lock->command != NULL) {
-            (void)buf_adds(out, ". Write this in \"code\":");
-            write_install_line(lock, f, ret_line);
-        } else {
-            (void)buf_adds(out, "; add a package-lock.json, or set code.install.command");
-        }
+    const struct foreign_lock *lock = find_foreign_lock(install, f, read_file, arg);
+
+    if (lock == NULL) {
         return;
     }
+    (void)buf_addf(out, "its install step ignores the versions in %s", lock->file);
+    if (lock->word != NULL) {
+        (void)buf_adds(out, ". Write this in \"code\":");
+        (void)buf_addf(ret_line, "\"install\": \"%s\"", lock->word);
+    } else if (lock->export != NULL) {
+        (void)buf_adds(out,
+                       ". Use the word pip, and run this in the folder whenever the lock changes:");
+        (void)buf_adds(ret_line, lock->export);
+    } else if (lock->command != NULL) {
+        (void)buf_adds(out, ". Write this in \"code\":");
+        write_install_line(lock, f, ret_line);
+    } else {
+        (void)buf_adds(out, "; add a package-lock.json, or set code.install.command");
+    }
+}
+
+/* ---- builds ---- */
+
+/* Returns the first of the words that is a script in a directory that the folder lacks, or "". */
+static struct str find_missing_script(const struct cli_folder *f, struct str words)
+{
+    struct str word;
+
+    while (str_split(&words, ' ', &word)) {
+        const struct str path = str_starts(word, "./") ? str_slice(word, 2, SIZE_MAX) : word;
+        const struct str top = str_slice(path, 0, (size_t)str_find(path, '/'));
+        char name[64];
+        if (top.n < path.n && str_is_name(top) && !str_eqs(top, "node_modules") &&
+            (str_ends(path, ".js") || str_ends(path, ".cjs") || str_ends(path, ".mjs")) &&
+            str_copy(name, sizeof name, top) == 0 && cli_folder_find_at_top(f, name) == NULL) {
+            return path;
+        }
+    }
+    return STR("");
+}
+
+void cli_install_warn_of_build(const struct cli_install *install, const struct cli_folder *f,
+                               cli_install_read_fn *read_file, void *arg, struct buf *out,
+                               struct buf *ret_line)
+{
+    AUTO_BUF struct buf text = BUF_INIT(FILE_BYTES_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    if (!uses_tool(install, "npm") || read_file(arg, "package.json", &text, NULL) != 0 ||
+        json_parse(text.data, text.len, NULL, &doc, NULL) != 0) {
+        return;
+    }
+    const struct json *scripts = json_get(json_root(doc), "scripts");
+    struct str path = find_missing_script(f, json_slice(scripts, "start"));
+    path = path.n != 0 ? path : find_missing_script(f, json_slice(json_root(doc), "main"));
+    if (path.n == 0 || json_get(scripts, "build") == NULL ||
+        json_get(scripts, "postinstall") != NULL) {
+        return;
+    }
+    (void)buf_addf(out, "package.json names %.*s, which is neither sent nor built",
+                   STR_ARG(str_slice(path, 0, 200)));
+    if (find_foreign_lock(install, f, read_file, arg) != NULL) {
+        (void)buf_adds(out, "; give code.install all \"files\", and a \"command\" that installs "
+                            "the development packages too and runs the script \"build\"");
+        return;
+    }
+    (void)buf_adds(out, ". Write this in \"code\":");
+    (void)buf_addf(ret_line,
+                   "\"install\": {\"use\": \"npm\", \"files\": [\".\"], \"command\": \"npm pkg "
+                   "delete scripts.prepare; npm %s --include=dev; npm run build; npm prune "
+                   "--omit=dev\"}",
+                   has_own_lock(install, f) ? "ci" : "install");
 }
 
 /* ---- sources of packages ---- */

@@ -356,8 +356,19 @@ static void print_warning(const struct step_args *x, struct buf *text)
     buf_reset(text);
 }
 
-/* Warns of a lock or a workspace that the install ignores. A change there installs nothing, so each
- * apply warns. */
+static void print_line(struct buf *line)
+{
+    AUTO_BUF struct buf text = BUF_INIT(4096);
+
+    if (line->len != 0) {
+        (void)buf_addf(&text, "    %s\n", buf_cstr(line));
+        (void)cli_write(STDERR_FILENO, text.data, text.len);
+    }
+    buf_reset(line);
+}
+
+/* Warns of a lock, a workspace or a build that the install ignores. A change there installs
+ * nothing, so each apply warns. */
 static int check_project(struct step_args *x, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(4096);
@@ -369,10 +380,10 @@ static int check_project(struct step_args *x, struct err *e)
     print_warning(x, &text);
     cli_install_warn_of_lock(x->args->install, x->args->folder, read_list, x, &text, &line);
     print_warning(x, &text);
-    if (line.len != 0) {
-        (void)buf_addf(&text, "    %s\n", buf_cstr(&line));
-        (void)cli_write(STDERR_FILENO, text.data, text.len);
-    }
+    print_line(&line);
+    cli_install_warn_of_build(x->args->install, x->args->folder, read_list, x, &text, &line);
+    print_warning(x, &text);
+    print_line(&line);
     return 0;
 }
 

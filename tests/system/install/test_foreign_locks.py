@@ -94,6 +94,19 @@ def test_the_line_for_node(node, index, app, spec, command, files):
     assert call(node, "js") == "1.0.0\n"
 
 
+def test_the_line_for_a_build(node, index, app):
+    def apply(**install):
+        return node.cli("apply", "-f", write_job(app, "built", {
+            "use": "npm", "services": ["index"], **install,
+            "env": {"npm_config_registry": f"http://{index.addr}"}}, "node:20")).stderr.decode()
+    fill(app, {"main.sh": "cat dist/main.js; ls node_modules", "package.json": json.dumps({
+        "main": "./dist/main.js", "devDependencies": {"pad": "1"},
+        "scripts": {"prepare": "husky", "build": "mkdir dist && pad >dist/main.js"}})})
+    line = re.search(r"names dist/main.js, which is neither sent nor built.*\n(.*)", apply())[1]
+    assert "agent: warning" not in apply(**json.loads("{" + line + "}")["install"])
+    assert call(node, "built") == "1.0.0\n"
+
+
 PROJECT = """[project]
 name = "a"
 version = "1"
