@@ -29,6 +29,23 @@ TEST(an_event_gives_its_body_back)
     }
 }
 
+TEST(all_cookies_arrive_and_no_forged_address)
+{
+    const struct http1_header headers[] = { { STR("Cookie"), STR("a=1; b=2") },
+                                            { STR("X_Real_IP"), STR("192.0.2.9") },
+                                            { STR("X-Real_IP"), STR("192.0.2.9") },
+                                            { STR("cookie"), STR("c=3") } };
+    const struct trigger_hook_request req = { headers, ARRAY_LEN(headers), STR(""), 0 };
+    const struct trigger_url_args args = {
+        .req = &req, .method = STR("GET"), .from = STR("[::1]:5"), .with_secrets = true
+    };
+    AUTO_BUF struct buf event = BUF_INIT(4096);
+
+    trigger_url_write_request_event(&args, &event);
+    assert_non_null(strstr(buf_cstr(&event), "\"cookies\":[\"a=1\",\"b=2\",\"c=3\"]"));
+    assert_null(strstr(buf_cstr(&event), "192.0.2.9"));
+}
+
 TEST(only_trusted_proxies_name_the_client)
 {
     static const struct {

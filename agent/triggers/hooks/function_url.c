@@ -129,7 +129,8 @@ static bool is_header_forwarded(const struct trigger_url_args *a, struct str nam
     /* WSGI and CGI would take x_forwarded_for for x-forwarded-for. */
     return !str_matches(name, STR(":* connection cookie expect keep-alive te trailer "
                                   "transfer-encoding upgrade x_forwarded* x-forwarded_* "
-                                  "x-forwarded-for x-forwarded-proto x-forwarded-port")) &&
+                                  "x-forwarded-for x-forwarded-proto x-forwarded-port "
+                                  "x_real_ip x_real-ip x-real_ip")) &&
            (a->with_secrets || !trigger_hook_is_secret_header(name));
 }
 
@@ -160,13 +161,22 @@ static void write_headers(struct json_w *w, const struct trigger_url_args *a)
 
 static void write_cookies(struct json_w *w, const struct trigger_url_args *a)
 {
-    struct str rest = trigger_hook_get_header(a->req, "Cookie");
+    bool has_begun = false;
 
-    if (a->with_secrets && rest.n != 0) {
-        json_kv_arr(w, "cookies");
+    for (size_t i = 0; a->with_secrets && i < a->req->headers_len; i++) {
+        struct str rest = a->req->headers[i].value;
+        if (!str_ieqs(a->req->headers[i].name, "Cookie") || rest.n == 0) {
+            continue;
+        }
+        if (!has_begun) {
+            json_kv_arr(w, "cookies");
+            has_begun = true;
+        }
         for (struct str one; str_split(&rest, ';', &one);) {
             json_w_str(w, str_trim(one));
         }
+    }
+    if (has_begun) {
         json_w_end(w);
     }
 }
