@@ -78,6 +78,15 @@ def test_a_failed_job_is_listed_until_a_real_run_succeeds(node_with_image):
     assert not list_problems(node, "job_failed")
 
 
+def test_two_triggers_after_one_unknown_job_are_one_series(node_with_image):
+    node = node_with_image()
+    after = [{"job": "absent", "on": on} for on in ("failed", "succeeded")]
+    put_job(node, "twice", shell("true", triggers={"after": after}))
+    series = wait_until("the problem is a metric", lambda: re.findall(
+        rb'agent_problem\{code="after_unknown".*', node.http("GET", "/metrics").body))
+    assert len(series) == 1
+
+
 def test_nodes_agree_on_a_job_and_remember_it_without_its_owner(make_node, image_tar):
     a, b = nodes = cluster(make_node, 2)
     for node in nodes:

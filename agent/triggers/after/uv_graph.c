@@ -98,11 +98,13 @@ void triggers_report_unknown_jobs(struct node *n, const struct problem_sink *sin
         if (does_job_exist(n, g->text)) {
             continue;
         }
+        const struct trigger_entry *reported = NULL; /* a job's triggers are adjacent */
         LIST_EACH (l, &g->refs) {
             const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
             const struct problem p = { PROBLEM_AFTER_UNKNOWN, .subject = str_of(r->entry->name),
                                        .part = str_of(g->text) };
-            if (!r->entry->set->after[r->i].common.paused) {
+            if (r->entry != reported && !r->entry->set->after[r->i].common.paused) {
+                reported = r->entry;
                 problem_report(sink, p, "%s waits for the job %s, which does not exist",
                                r->entry->name, g->text);
             }
