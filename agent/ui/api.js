@@ -26,7 +26,7 @@ tabs.postMessage(null);
 export async function call(path, options) {
 	const headers = {...options?.headers};
 	if (token()) headers.Authorization = `Bearer ${token()}`;
-	const answer = await fetch(`/v1/${path}`, {cache: 'no-store', ...options, headers});
+	const answer = await fetch(`v1/${path}`, {cache: 'no-store', ...options, headers});
 	const skew = Date.parse(answer.headers.get('Date')) - Date.now();
 	app.skew = Math.abs(skew) > 5000 ? skew : 0;
 	if (answer.ok) return answer;

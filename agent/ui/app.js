@@ -17,7 +17,7 @@ const LISTS = {overview, runs, jobs, nodes, triggers, images, events,
 	more: () => () => [title('More'), h('nav.rows', {'aria-label': 'More'},
 		Object.keys(LISTS).slice(4, 7).map(name => link(name, capital(name))))]};
 const ONES = {runs: run, jobs: job, nodes, workers: worker};
-let view, timer, turn = 0, seen, due, input = Date.now(), drawn, refusal;
+let view, timer, turn = 0, seen, due, input = Date.now(), drawn, refusal, proxied;
 
 function address() {
 	const [path, rest] = location.hash.replace(/^#(run|job|worker)\//, '#/$1s/').slice(2).split('?');
@@ -35,12 +35,18 @@ h('label', 'Token', h('input', {id: 'token', type: 'password', autocomplete: 'of
 	'aria-describedby': 'refusal'})),
 h('p.bad', {id: 'refusal', role: 'alert'}, refusal), h('button.main', 'Sign in'));
 
+// Behind a proxy that adds the login, loading the page leads to the company's sign-in page.
+const proxyRefusal = e => () => [title(e.status === 401 ? 'Your login has ended' : 'Your login has no access',
+	e.status === 403 && `${capital(e.message)}.`),
+h('button.main', {onclick: () => location.reload()}, e.status === 401 ? 'Log in again' : 'Try again')];
+
 function draw() {
 	const {page} = address();
 	app.stream = [];
-	patch($('header'), [h('.bar', link('', h('img', {src: '/ui/icon.svg', alt: ''}), 'agent'),
+	patch($('header'), [h('.bar', link('', h('img', {src: 'ui/icon.svg', alt: ''}), 'agent'),
 		h('nav', {'aria-label': 'Pages'}, Object.keys(LISTS).map(p => choice(p, p === page, capital(p)))),
 		token() && action('out', 'Sign out', {kind: 'plain', run: () => setToken('', true)}),
+		!token() && app.me?.name && h('span.quiet.who', {title: app.me.name}, app.me.name.replace(/^[^:]*:/, '')),
 		h('button.search', {onclick: find}, icon('find'), h('span', 'Find a run, job, node'), h('kbd', '/'))),
 	app.trouble && h('p.strip', icon('warn'), h('span', {role: 'alert'}, app.trouble,
 		seen && ` What you see is from ${clock(seen, 8)}.`),
@@ -60,10 +66,12 @@ async function load({page, name, q}) {
 	const pages = name ? ONES : LISTS, sent = token();
 	try {
 		app.me = await get('me', 60);
+		proxied = !sent && !!app.me.name;
 		if (!Object.hasOwn(pages, page)) throw URIError('There is no such page');
 		return await pages[page](decodeURIComponent(name), q);
 	} catch (e) {
 		if (token() && token() !== sent) throw e; // a later update has the new token
+		if (!sent && (e.status === 401 && proxied || e.status === 403 && !app.me)) return proxyRefusal(e);
 		if (e.status === 401 || e.status === 403 && !app.me) {
 			if (token()) refusal = e.status === 401 ? 'The cluster does not know this token.' : e.message;
 			sessionStorage.clear();

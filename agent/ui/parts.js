@@ -112,7 +112,7 @@ export const save = (label, path, download) => token() ? action(path, label, {ki
 		const href = URL.createObjectURL(await (await call(path)).blob());
 		Object.assign(document.createElement('a'), {href, download}).click();
 		setTimeout(URL.revokeObjectURL, 60000, href);
-	}}) : h('a', {href: `/v1/${path}`, download}, label);
+	}}) : h('a', {href: `v1/${path}`, download}, label);
 
 // Asks for a payload, typed or from a file, and hands it to `run`.
 export function payloadDialog(question, label, run, below) {
