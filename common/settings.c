@@ -5,6 +5,7 @@
 #include "common/egress.h"
 #include "common/insist.h"
 #include "common/log.h"
+#include "common/login.h"
 #include "common/mem.h"
 #include "common/service.h"
 #include "common/settings_join.h"
@@ -294,6 +295,16 @@ static int check_services(const struct settings *s, struct err *e)
     return service_check_all(s->services.lines, own, ARRAY_LEN(own), e);
 }
 
+static int check_logins(const struct settings *s, struct err *e)
+{
+    if (given(s->issuers.lines) && !settings_has_tokens(s)) {
+        return err_say(e, -EINVAL,
+                       "[issuers] needs a node that asks for tokens: run 'agent init', or set "
+                       "auth.tokens_file");
+    }
+    return login_check_all(s->issuers.lines, s->logins.lines, s->registry.shared, e);
+}
+
 int settings_check(const struct settings *s, struct err *e)
 {
     int r = check_node(&s->node, e);
@@ -317,6 +328,9 @@ int settings_check(const struct settings *s, struct err *e)
     }
     if (r == 0) {
         r = check_services(s, e);
+    }
+    if (r == 0) {
+        r = check_logins(s, e);
     }
     if (r == 0) {
         r = check_address_list("http.trusted_proxies", s->http.trusted_proxies, e);

@@ -100,6 +100,14 @@ struct settings_auth {
     bool insecure;
 };
 
+struct settings_issuers {
+    char lines[SETTINGS_LIST_MAX]; /* common/login.h reads them */
+};
+
+struct settings_logins {
+    char lines[4 * SETTINGS_LIST_MAX]; /* common/login.h reads them */
+};
+
 struct settings_store {
     uint64_t replicas;
     uint64_t replicas_min;
@@ -250,6 +258,8 @@ struct settings {
     struct settings_cluster cluster;
     struct settings_shared_table table;
     struct settings_auth auth;
+    struct settings_issuers issuers;
+    struct settings_logins logins;
     struct settings_store store;
     struct settings_secrets secrets;
     struct settings_image image;

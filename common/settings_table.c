@@ -33,6 +33,8 @@ static const struct conf_section sections[] = {
     { "table",
       "The table that all nodes share: job documents, and the hardware and load of each node." },
     { "auth", "Who may do what." },
+    { "issuers", "Whose JWTs are accepted in place of tokens: the company's login, or CI." },
+    { "logins", "Which rights the claims of a JWT give." },
     { "store", "Runs and their output on disk." },
     { "secrets", "Secrets of jobs and web hooks." },
     { "image", "The image store of this node." },
@@ -250,6 +252,24 @@ static const struct conf_key keys[] = {
       .help =
           "yes: listen beyond loopback without TLS, tokens or gossip key. Anyone who reaches the ports\n"
           "can then run programs on this machine." },
+
+    /* --- issuers --- */
+    { AT(issuers, lines), .key = "NAME", .type = CONF_NAMED, .def = "", .reloadable = true,
+      .unit = "the issuer's https:// address, then words behind commas",
+      .help =
+          "One line for each OpenID Connect issuer, under a name of your choice:\n"
+          "company = https://login.example.com, audience=agent\n"
+          "audience= is required. name=CLAIM: callers are named by this claim, and not by sub.\n"
+          "ca_file=PATH: the authorities of the issuer's certificate, and not the system's." },
+
+    /* --- logins --- */
+    { AT(logins, lines), .key = "NAME", .type = CONF_NAMED, .def = "", .reloadable = true,
+      .unit = "a name from [issuers], then words behind commas",
+      .help =
+          "One line for each rule, under a name of your choice. The first rule that fits decides:\n"
+          "developers = company, claim:groups=developers, scopes=read submit apply\n"
+          "claim:NAME=VALUE: a condition, in which * stands for any text. A rule needs at least one,\n"
+          "and all must hold. scopes=: any but join. tenant=PREFIX: the callers are that tenant." },
 
     /* --- store --- */
     { AT(store, replicas), .key = "replicas", .type = CONF_INT, .def = "2", .min = 1, .max = 7,

@@ -668,7 +668,7 @@ bool str_is_name(struct str s)
     return true;
 }
 
-static bool matches(struct str s, struct str pattern)
+bool str_matches_one(struct str s, struct str pattern)
 {
     size_t at = 0;
     size_t i = 0;
@@ -700,7 +700,7 @@ bool str_matches(struct str s, struct str patterns)
     struct str pattern;
 
     while (str_split(&patterns, ' ', &pattern)) {
-        if (pattern.n != 0 && matches(s, pattern)) {
+        if (pattern.n != 0 && str_matches_one(s, pattern)) {
             return true;
         }
     }

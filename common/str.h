@@ -75,7 +75,9 @@ char *str_fmt_duration(char *dst, size_t cap, uint64_t us);
 enum { STR_NAME_MAX = 63 };
 #define STR_NAME_RULE "1 to 63 letters, digits, '.', '_', '-', and begins with a letter or digit"
 bool str_is_name(struct str s);
-/* Does it match one of these patterns, which blanks divide? '*' stands for any bytes. */
+/* Does it match the pattern? '*' stands for any bytes. */
+bool str_matches_one(struct str s, struct str pattern);
+/* Does it match one of these patterns, which blanks divide? */
 bool str_matches(struct str s, struct str patterns);
 
 /* Only ASCII from the blank to the tilde? Such a text can be the value of a header. */

@@ -10,7 +10,7 @@
 #include "common/text.h"
 
 _Static_assert(TOKEN_ALL == (TOKEN_READ | TOKEN_SUBMIT | TOKEN_APPLY | TOKEN_PUSH | TOKEN_ADMIN |
-                             TOKEN_JOIN | TOKEN_CALL),
+                             TOKEN_JOIN | TOKEN_CALL | TOKEN_SECRETS),
                "every scope");
 
 static const char mark[] = "agt_";
@@ -123,9 +123,9 @@ int token_from_header(struct str value, bool basic, char dst[TOKEN_TEXT_CAP])
 static const struct {
     const char *name;
     unsigned scope;
-} scopes[] = { { "read", TOKEN_READ }, { "submit", TOKEN_SUBMIT }, { "apply", TOKEN_APPLY },
-               { "push", TOKEN_PUSH }, { "admin", TOKEN_ADMIN },   { "join", TOKEN_JOIN },
-               { "call", TOKEN_CALL } };
+} scopes[] = { { "read", TOKEN_READ }, { "submit", TOKEN_SUBMIT },  { "apply", TOKEN_APPLY },
+               { "push", TOKEN_PUSH }, { "admin", TOKEN_ADMIN },    { "join", TOKEN_JOIN },
+               { "call", TOKEN_CALL }, { "secrets", TOKEN_SECRETS } };
 
 int token_scopes_parse(struct str text, unsigned *ret, struct err *e)
 {
@@ -140,7 +140,7 @@ int token_scopes_parse(struct str text, unsigned *ret, struct err *e)
             piece = has_mark(piece) ? STR("agt_...") : piece; /* never show a secret */
             return err_say(e, -EINVAL,
                            "unknown scope '%.*s'; the scopes are read, call, submit, apply, push, "
-                           "admin and join",
+                           "secrets, admin and join",
                            (int)(piece.n < 32 ? piece.n : 32), piece.p);
         }
         found |= scopes[i].scope;
@@ -148,7 +148,7 @@ int token_scopes_parse(struct str text, unsigned *ret, struct err *e)
     if (found == 0) {
         return err_say(
             e, -EINVAL,
-            "no scope is named; read, call, submit, apply, push, admin and join are known");
+            "no scope is named; read, call, submit, apply, push, secrets, admin and join are known");
     }
     *ret = found;
     return 0;
@@ -180,6 +180,16 @@ static bool made_of(struct str s, const char *more)
     return true;
 }
 
+bool token_is_jwt(struct str text)
+{
+    size_t dots = 0;
+
+    for (size_t i = 0; i < text.n; i++) {
+        dots += text.p[i] == '.' ? 1 : 0;
+    }
+    return dots == 2 && made_of(text, "._-") && !str_starts(text, mark);
+}
+
 bool token_name_ok(struct str name)
 {
     /* Names appear in logs, so refuse a token that was pasted in place of a name. */
@@ -200,6 +210,29 @@ bool token_has(const struct token *t, unsigned needs)
 bool token_covers(const struct token *t, struct str name)
 {
     return str_starts(name, t->prefix);
+}
+
+bool token_tenant_clash(const char *a, const char *b)
+{
+    const bool a_is_shorter = strlen(a) < strlen(b);
+    const struct str shorter = str_of(a_is_shorter ? a : b);
+    const struct str longer = str_of(a_is_shorter ? b : a);
+
+    return shorter.n != 0 && shorter.n < longer.n && str_starts(longer, shorter.p) &&
+           strchr("-._/", shorter.p[shorter.n - 1]) == NULL;
+}
+
+const char *token_tenant_reserved(const char *prefix, const char *shared)
+{
+    if (str_starts(STR("registry-"), prefix) || str_starts(str_of(prefix), "registry-")) {
+        return "the logins to upstream registries, which are the secrets 'registry-HOST'";
+    }
+    for (struct str rest = str_of(shared), pattern; str_split(&rest, ',', &pattern);) {
+        if (str_starts(pattern, prefix) && str_ends(pattern, "/*")) {
+            return "the images of registry.shared";
+        }
+    }
+    return NULL;
 }
 
 /* --- the file --- */

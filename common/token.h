@@ -10,7 +10,8 @@
  *   NAME SCOPE,... [prefix=PREFIX | tenant=PREFIX] [expires=2027-01-31T00:00:00Z] [created=TIME]
  *   [by=NAME] sha256:HEX
  *
- * A release without tenants cannot parse a line with tenant=, and so grants that token nothing.
+ * A release cannot parse a line with a field or a scope that it lacks, and grants that token
+ * nothing.
  *
  * The cluster's own tokens are rows of the shared table: one such line each, keyed by NAME.
  *
@@ -32,6 +33,7 @@ enum {
     TOKEN_HASH_BYTES = 32,
     TOKEN_TEXT_LEN = 4 + 52 + 4,
     TOKEN_TEXT_CAP = TOKEN_TEXT_LEN + 1,
+    TOKEN_JWT_MAX = 16 * 1024, /* longest JWT that may be sent in place of a token, in bytes */
     TOKEN_NAME_CAP = 65,
     TOKEN_PREFIX_CAP = 129,
     TOKEN_TENANT_MAX = 62, /* longest prefix of a tenant, in bytes */
@@ -48,7 +50,9 @@ enum token_scope {
     TOKEN_ADMIN = 16, /* everything, including drain and prune */
     TOKEN_JOIN = 32,  /* get a managed cluster's keys, and so become a node */
     TOKEN_CALL = 64,  /* only start registered jobs; TOKEN_SUBMIT allows this too */
-    TOKEN_ALL = 127,
+    /* set, list and delete secrets, except the logins to registries and the node's own */
+    TOKEN_SECRETS = 128,
+    TOKEN_ALL = 255,
 };
 
 /* One token's entry. It holds no pointers and may be copied. */
@@ -72,6 +76,9 @@ char *token_format(const uint8_t secret[TOKEN_SECRET_BYTES], char dst[TOKEN_TEXT
 /* Checks a token's format and checksum. Returns 0, -EINVAL if the text is not a token, or -EILSEQ
  * if a character is wrong. */
 int token_text_check(struct str text);
+/* Has the text the form of a JWT (common/jwt.h): three parts of URL-safe Base64, with dots between
+ * them? Its length is not checked. */
+bool token_is_jwt(struct str text);
 /* Computes the SHA-256 of a token's text. Returns 0 or -ENOMEM. */
 int token_hash(struct str text, uint8_t ret[TOKEN_HASH_BYTES]);
 /* Extracts the token from an Authorization header: "Bearer TOKEN" or, if `basic` is set, "Basic
@@ -96,6 +103,13 @@ bool token_prefix_ok(struct str prefix);
 bool token_has(const struct token *t, unsigned needs);
 /* Does the token's prefix give it access to the job or repository with this name? */
 bool token_covers(const struct token *t, struct str name);
+/* Returns true if one of these tenant prefixes would cover the other's names by accident, as
+ * "team1" covers those of "team10-". Equal prefixes are one tenant. A prefix that ends with a
+ * separator does so on purpose, as "team-" covers "team-ci-". */
+bool token_tenant_clash(const char *a, const char *b);
+/* Checks whether a tenant with this prefix would own something that all share: the registry logins,
+ * or images in `shared` (the setting registry.shared). Returns a description of it, or NULL. */
+const char *token_tenant_reserved(const char *prefix, const char *shared);
 
 /* -- the file -- */
 

@@ -17,6 +17,9 @@ void api_audit_write(struct buf *out, const struct api_audit_record *r)
     json_kv_cstr(&w, "node", r->node);
     json_kv_cstr(&w, "token", r->token);
     json_kv_cstr(&w, "prefix", r->prefix);
+    if (r->subject.n != 0) {
+        json_kv_str(&w, "subject", r->subject);
+    }
     json_kv_cstr(&w, "from", r->from);
     json_kv_cstr(&w, "via", r->via);
     json_kv_str(&w, "method", r->method);

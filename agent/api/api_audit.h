@@ -2,8 +2,8 @@
  * api_audit - formats the records of the audit trail, and matches them against a search filter.
  * Pure.
  *
- * A record is one line of JSON, always with the same members. It begins with its id, a ULID, so
- * that a search can skip a line without parsing it.
+ * A record is one line of JSON, always with the same members, and `subject` for a JWT. It begins
+ * with its id, a ULID, so that a search can skip a line without parsing it.
  */
 #ifndef AGENT_API_API_AUDIT_H
 #define AGENT_API_API_AUDIT_H
@@ -17,7 +17,7 @@ enum { API_AUDIT_LINE_MAX = 8192, API_AUDIT_PATH_MAX = 300 };
 /* What a request did. The first two kinds are called acts. */
 enum api_audit_kind {
     API_AUDIT_CHANGE, /* it needed the scope apply or push */
-    API_AUDIT_ADMIN,  /* it needed the scope admin or join */
+    API_AUDIT_ADMIN,  /* it needed the scope admin, join or secrets */
     API_AUDIT_CALL,   /* it read, started or cancelled runs, or it was rejected */
 };
 
@@ -27,6 +27,7 @@ struct api_audit_record {
     int64_t at_us;
     const char *node;
     const char *token, *prefix; /* the caller's token name and prefix; "": none */
+    struct str subject;         /* the claim `sub` of the caller's JWT; empty: none */
     const char *from;
     const char *via;         /* the member that forwarded the request, if TLS proves it; else "" */
     struct str method, path; /* without the query, which may hold a token */

@@ -60,7 +60,8 @@ struct api {
     /* file_tokens plus the cluster's tokens; NULL if file_tokens is NULL */
     struct token_table *tokens;
     struct scope_timer expiry_timer;
-    int64_t expiry_us; /* Unix time when the next of these tokens expires; 0: none does */
+    int64_t expiry_us;           /* Unix time when the next of these tokens expires; 0: none does */
+    struct api_issuers *issuers; /* NULL until the settings name an issuer */
     uint64_t auth_refused_total;
     struct token inner; /* the result of the last api_inner_token() */
     struct log_limit refused_limit;
@@ -121,6 +122,10 @@ struct api_call {
     struct str second;                   /* the path's second parameter, not decoded */
     char request_id[API_REQUEST_ID_CAP];
     struct caller caller;
+    bool has_jwt; /* the caller was admitted by a JWT and a rule of [logins] */
+    /* while the request waits for an issuer's keys: that issuer, and what to call afterwards */
+    const struct api_issuer *awaited_issuer;
+    void (*on_keys)(struct api_call *c);
     bool failed;            /* the response is an error */
     bool has_listed_origin; /* the Origin of a call to a web hook is among its "origins" */
     struct share_claim as_request, as_event_client, as_follower;
@@ -352,6 +357,10 @@ void api_answer_from_table(void *arg, const struct answer_error *error, struct s
  * of `tokens`, even on failure; NULL means that no token is required. -ENOMEM. */
 int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e);
 void api_tokens_stop(struct api *a);
+/* Gathers the accepted tokens again, and ends the open requests that have lost their rights. */
+void api_tokens_renew(struct api *a);
+/* Has the open requests checked at that Unix time, at which a JWT expires. */
+void api_tokens_note_expiry(struct api *a, int64_t at_us);
 /* Returns true if this node requires tokens, and otherwise sends an error response. */
 bool api_tokens_in_use(struct api_call *c);
 /* Restores one token from a backup, and responds. An existing token with that name or hash is left

@@ -145,9 +145,9 @@
     ROUTE("DELETE", "/v1/notify", api_notify_delete, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
     ROUTE("POST", "/v1/notify/test", api_notify_test, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/jobs/{job}/notify/test", api_notify_test_job, TOKEN_APPLY, JOB, NAMED) \
-    ROUTE("GET", "/v1/secrets", api_secret_list, TOKEN_ADMIN, ALL, FILTERED) \
-    ROUTE("PUT", "/v1/secrets/{secret}", api_secret_put, TOKEN_ADMIN, ALL, NAMED, WRITE) \
-    ROUTE("DELETE", "/v1/secrets/{secret}", api_secret_delete, TOKEN_ADMIN, ALL, NAMED, WRITE) \
+    ROUTE("GET", "/v1/secrets", api_secret_list, TOKEN_SECRETS, ALL, FILTERED) \
+    ROUTE("PUT", "/v1/secrets/{secret}", api_secret_put, TOKEN_SECRETS, ALL, NAMED, WRITE) \
+    ROUTE("DELETE", "/v1/secrets/{secret}", api_secret_delete, TOKEN_SECRETS, ALL, NAMED, WRITE) \
     ROUTE("GET", "/v1/images", api_image_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("POST", "/v1/images/prune", api_image_prune, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/images/fetch", api_image_fetch, TOKEN_ADMIN, ALL, REFUSED) \

@@ -8,11 +8,13 @@
 
 /* ---- routes ---- */
 
-unsigned api_tenant_scopes(const struct api_route *r)
+unsigned api_tenant_scopes(const struct api_route *r, unsigned held)
 {
     const bool own = r->tenant == API_TENANT_NAMED || r->tenant == API_TENANT_FILTERED;
+    const bool is_replaced =
+        r->scopes == TOKEN_ADMIN || (r->scopes == TOKEN_SECRETS && (held & TOKEN_SECRETS) == 0);
 
-    return own && r->scopes == TOKEN_ADMIN ? TOKEN_APPLY : r->scopes;
+    return own && is_replaced ? TOKEN_APPLY : r->scopes;
 }
 
 static bool names_own(const char *prefix, const struct api_route *r, struct str param)
@@ -46,29 +48,6 @@ bool api_tenant_may(const char *prefix, const struct api_route *r, struct str pa
         break;
     }
     return false;
-}
-
-bool api_tenant_clash(const char *a, const char *b)
-{
-    const bool a_is_shorter = strlen(a) < strlen(b);
-    const struct str shorter = str_of(a_is_shorter ? a : b);
-    const struct str longer = str_of(a_is_shorter ? b : a);
-
-    return shorter.n != 0 && shorter.n < longer.n && str_starts(longer, shorter.p) &&
-           strchr("-._/", shorter.p[shorter.n - 1]) == NULL;
-}
-
-const char *api_tenant_reserved(const char *prefix, const char *shared)
-{
-    if (str_starts(STR("registry-"), prefix) || str_starts(str_of(prefix), "registry-")) {
-        return "the logins to upstream registries, which are the secrets 'registry-HOST'";
-    }
-    for (struct str rest = str_of(shared), pattern; str_split(&rest, ',', &pattern);) {
-        if (str_starts(pattern, prefix) && str_ends(pattern, "/*")) {
-            return "the images of registry.shared";
-        }
-    }
-    return NULL;
 }
 
 int api_tenant_key(const char *prefix, struct str key, char dst[API_TENANT_KEY_CAP])
@@ -332,6 +311,11 @@ void api_tenant_show_images(const struct api_tenant *t, struct str list, struct 
     json_w_end(&w);
 }
 
+bool api_secret_is_reserved(struct str name)
+{
+    return str_starts(name, "registry-") || str_starts(name, "_");
+}
+
 void api_tenant_show_secrets(const struct api_tenant *t, struct str list, struct buf *out)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -339,6 +323,13 @@ void api_tenant_show_secrets(const struct api_tenant *t, struct str list, struct
     struct json_w w;
 
     json_w_begin(&w, out);
-    own_write(t, &w, root, "secrets", "name");
+    json_kv_arr(&w, "secrets");
+    for (const struct json *v = json_first(root, "secrets"); v != NULL; v = v->next) {
+        const struct str name = json_slice(v, "name");
+        if (str_starts(name, t->prefix) && !api_secret_is_reserved(name)) {
+            json_w_value(&w, v);
+        }
+    }
+    json_w_end(&w);
     json_w_end(&w);
 }

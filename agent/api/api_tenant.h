@@ -13,19 +13,13 @@
 #include "agent/triggers/triggers.h"
 #include "common/json.h"
 
-/* Returns the scopes that a tenant's token needs for the route. On routes that are limited to the
- * tenant's own data, `apply` takes the place of `admin`. */
-unsigned api_tenant_scopes(const struct api_route *r);
+/* Returns the scopes that a tenant's token, which has the scopes `held`, needs for the route. On
+ * routes that are limited to the tenant's own data, `apply` takes the place of `admin`, and may
+ * take that of `secrets`. */
+unsigned api_tenant_scopes(const struct api_route *r, unsigned held);
 /* May the tenant call this route? param: the path's first parameter, decoded. */
 bool api_tenant_may(const char *prefix, const struct api_route *r, struct str param,
                     struct str query);
-/* Returns true if one of these tenant prefixes would cover the other's names by accident, as
- * "team1" covers those of "team10-". Equal prefixes are one tenant. A prefix that ends with a
- * separator does so on purpose, as "team-" covers "team-ci-". */
-bool api_tenant_clash(const char *a, const char *b);
-/* Checks whether a tenant with this prefix would own something that all share: the registry logins,
- * or images in `shared` (the setting registry.shared). Returns a description of it, or NULL. */
-const char *api_tenant_reserved(const char *prefix, const char *shared);
 
 struct api_tenant {
     const char *prefix;
@@ -46,6 +40,8 @@ int api_tenant_check(const struct api_tenant *t, const struct job *job,
 void api_tenant_show_node(const struct api_tenant *t, struct str node, struct buf *out);
 void api_tenant_show_images(const struct api_tenant *t, struct str list, struct buf *out);
 void api_tenant_show_secrets(const struct api_tenant *t, struct str list, struct buf *out);
+/* Is this secret a login to a registry, or the node's own? Only admins see and change those. */
+bool api_secret_is_reserved(struct str name);
 
 /* api_tenant_key() derives the stored form of a tenant's idempotency key, so that it cannot collide
  * with anyone else's. -ENOMEM. */

@@ -5,6 +5,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_invoke.h"
+#include "agent/api/uv_api_login.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/version.h"
@@ -168,6 +169,37 @@ static bool request_admit(struct api_call *c)
     return false;
 }
 
+static void serve_call(struct api_call *c, enum api_found found, const struct api_match *m)
+{
+    const struct api *a = c->api;
+    struct http_req *req = c->req;
+
+    if (!api_auth_may(c) || !request_admit(c)) {
+        return;
+    }
+    if (c->socket == NULL && api_is_registry(c) && a->opt.registry != NULL) {
+        if (!api_tenant_may_tag(c)) {
+            return;
+        }
+        /* The registry takes the HTTP request over, so free our api_call first. */
+        bool sees_all = c->caller.prefix[0] == '\0';
+        http_req_set_arg(req, NULL, NULL);
+        call_done(c, false);
+        a->opt.registry(a->opt.registry_arg, req, sees_all);
+        return;
+    }
+    call_dispatch(c, found, m);
+}
+
+/* Serves a request that has waited for the keys of its JWT's issuer. */
+static void resume_call(struct api_call *c)
+{
+    struct api_match m;
+    const enum api_found found = api_route_find(c->head->method, c->head->path, &m);
+
+    serve_call(c, found, &m);
+}
+
 void api_request(struct api *a, struct http_req *req, const struct api_socket *socket)
 {
     struct api_match m;
@@ -203,21 +235,10 @@ void api_request(struct api *a, struct http_req *req, const struct api_socket *s
         c->route = m.route; /* a hook's caller has no token, and gets 400 instead of 401 */
     }
     api_audit_begin(c);
-    if ((socket == NULL && api_handshake(c)) || !api_auth_may(c) || !request_admit(c)) {
+    if ((socket == NULL && api_handshake(c)) || api_login_await_keys(c, resume_call)) {
         return;
     }
-    if (socket == NULL && api_is_registry(c) && a->opt.registry != NULL) {
-        if (!api_tenant_may_tag(c)) {
-            return;
-        }
-        /* The registry takes the HTTP request over, so free our api_call first. */
-        bool sees_all = c->caller.prefix[0] == '\0';
-        http_req_set_arg(req, NULL, NULL);
-        call_done(c, false);
-        a->opt.registry(a->opt.registry_arg, req, sees_all);
-        return;
-    }
-    call_dispatch(c, found, &m);
+    serve_call(c, found, &m);
 }
 
 static void on_request(void *arg, struct http_req *req)
@@ -312,6 +333,7 @@ int api_start(const struct api_options *opt, struct api **ret, struct err *e)
         return rc;
     }
     api_sockets_start(a);
+    api_issuers_update(a);
     *ret = a;
     return 0;
 }
@@ -321,6 +343,10 @@ void api_reload(struct api *a)
     const struct http_server_options opt = times(&a->node->settings.http);
 
     http_server_set_times(a->server, &opt);
+    if (a->issuers != NULL || a->node->settings.issuers.lines[0] != '\0') {
+        api_issuers_update(a);
+        api_tokens_renew(a);
+    }
 }
 
 void api_close(struct api *a, unsigned grace_ms, void (*on_closed)(void *arg), void *arg)

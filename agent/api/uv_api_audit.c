@@ -14,6 +14,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_invoke.h"
+#include "agent/api/uv_api_login.h"
 #include "common/sys/sys.h"
 
 enum { HELD_MAX = 8 << 20, FLUSH_MS = 250 };
@@ -88,7 +89,7 @@ static enum api_audit_kind classify_request(const struct api_call *c)
     if (api_route_is_preview(c->route, c->head->query)) {
         return API_AUDIT_CALL; /* a token that only reads must not displace the records of acts */
     }
-    if ((scopes & (TOKEN_ADMIN | TOKEN_JOIN)) != 0) {
+    if ((scopes & (TOKEN_ADMIN | TOKEN_JOIN | TOKEN_SECRETS)) != 0) {
         return API_AUDIT_ADMIN;
     }
     const bool is_change = (scopes & (TOKEN_APPLY | TOKEN_PUSH)) != 0 || api_is_registry(c) ||
@@ -143,6 +144,9 @@ struct ulid api_audit_make_id(struct api *a, int64_t now_us)
 static void record(struct api *a, const struct http_req *req, int status, struct str made)
 {
     const int64_t now_us = sys_wall_us();
+    char subject[JWT_SUBJECT_MAX + 1];
+
+    api_login_read_subject(a, req, subject);
     const struct api_audit_record r = {
         .kind = classify_record(req, status),
         .id = api_audit_make_id(a, now_us),
@@ -150,6 +154,7 @@ static void record(struct api *a, const struct http_req *req, int status, struct
         .node = a->node->settings.node.name,
         .token = http_req_user(req),
         .prefix = http_req_group(req),
+        .subject = str_of(subject),
         .from = http_req_peer(req),
         .via = http_req_tls_name(req),
         .method = http_req_head(req)->method,
@@ -225,7 +230,10 @@ void api_audit(void *arg, const struct http_req *req, int status)
         return;
     }
     const bool may_log = log_limit_ok(&a->refused_limit, loop_now_ms(a->loop), &dropped);
-    if (may_log || http_req_user(req)[0] != '\0') {
+    /* A public issuer gives anybody a JWT, so one that no rule admits counts as no token. */
+    const bool is_stranger = http_req_user(req)[0] == '\0' ||
+                             (http_req_credential(req) == NULL && api_login_is_offered(a, head));
+    if (may_log || !is_stranger) {
         record(a, req, status, STR(""));
     }
     if (may_log) {

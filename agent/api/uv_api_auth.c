@@ -8,6 +8,9 @@
  * hooks without a signature: a page in a browser cannot sign. A hook's "origins" pass the check of
  * Origin.
  *
+ * A JWT takes the place of a token (uv_api_login.h). A proxy may have added it for a browser's
+ * cookie, so it counts only if no page of another origin has caused the request.
+ *
  * AWS's SDKs put a signature in Authorization, which a node cannot verify because it stores only
  * the hashes of tokens. On Lambda's paths the token is therefore sent as the session token.
  *
@@ -20,6 +23,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_invoke.h"
+#include "agent/api/uv_api_login.h"
 #include "agent/base/uv_tenants.h"
 #include "common/digest.h"
 #include "common/log.h"
@@ -85,12 +89,24 @@ bool api_host_may(struct api_call *c)
     return true;
 }
 
+/* Does the request come from the dashboard behind a proxy that changes Host? Only a browser sets
+ * Sec-Fetch-Site. Such a proxy also hides a rebound name, so the origin must be in http.names. */
+static bool is_own_page(const struct api_call *c, struct str origin)
+{
+    const ptrdiff_t slash = str_find(origin, '/');
+
+    return str_eqs(http1_header(c->head, "Sec-Fetch-Site"), "same-origin") && slash > 0 &&
+           api_host_named(c->api->node->settings.http.names,
+                          str_slice(origin, (size_t)slash + 2, origin.n));
+}
+
 /* Checks the Origin header, against cross-origin requests from web pages. Returns false after
  * sending a 403. */
 bool api_origin_may(struct api_call *c)
 {
     struct str origin = http1_header(c->head, "Origin");
-    if (origin.p != NULL && !api_origin_ok(origin, http1_header(c->head, "Host"))) {
+    if (origin.p != NULL && !api_origin_ok(origin, http1_header(c->head, "Host")) &&
+        !is_own_page(c, origin)) {
         api_fail(c, 403, "forbidden_origin",
                  "cross-origin requests from other web pages are refused");
         return false;
@@ -132,9 +148,35 @@ static bool token_header(struct api_call *c, struct str *ret, bool *ret_is_sessi
     return true;
 }
 
-/* Returns the request's token, or NULL after sending an error response. The token of root's login
- * is in no table, and is returned in *root. */
-static const struct token *token_of(struct api_call *c, struct token *root)
+/* Gets the rights that the request's JWT gives. Returns false after sending an error response. */
+static bool admit_jwt(struct api_call *c, struct token *ret)
+{
+    /* Links, images and scripts are requested without Origin, but with this header. */
+    const struct str site = http1_header(c->head, "Sec-Fetch-Site");
+    struct err e = { .code = 0 };
+
+    if (site.p != NULL && !str_among(site, "same-origin none")) {
+        refuse(c, 403, "forbidden_origin",
+               "a login does not count for requests that other web pages cause");
+        return false;
+    }
+    const int rc = api_login_admit(c, ret, &e);
+    if (rc == -ENOMEM) {
+        api_fail(c, 503, "queue_full", "out of memory");
+    } else if (rc == -EAGAIN) {
+        http_res_header(c->req, "Retry-After", "10");
+        api_fail(c, 503, "issuer_unreachable", "%s", err_text(&e));
+    } else if (rc == -EPERM) {
+        refuse(c, 403, "forbidden_scope", "%s", err_text(&e));
+    } else if (rc != 0) {
+        refuse_token(c, true, err_text(&e));
+    }
+    return rc == 0;
+}
+
+/* Returns the request's token, or NULL after sending an error response. Root's login and a JWT are
+ * in no table, and their rights are returned in *unlisted. */
+static const struct token *token_of(struct api_call *c, struct token *unlisted)
 {
     char text[TOKEN_TEXT_CAP] = "";
     uint8_t hash[TOKEN_HASH_BYTES];
@@ -142,6 +184,9 @@ static const struct token *token_of(struct api_call *c, struct token *root)
     bool is_session = false;
     if (!token_header(c, &value, &is_session)) {
         return NULL;
+    }
+    if (api_login_is_offered(c->api, c->head)) {
+        return admit_jwt(c, unlisted) ? unlisted : NULL;
     }
     int rc = is_session ? str_copy(text, sizeof(text), value)
                         : token_from_header(value, api_is_registry(c), text);
@@ -166,8 +211,8 @@ static const struct token *token_of(struct api_call *c, struct token *root)
     const struct api_options *opt = &c->api->opt;
     struct str peer;
     if (t == NULL && opt->find_root != NULL &&
-        opt->find_root(opt->arg, hash, api_peer_name(c, &peer), root)) {
-        return root;
+        opt->find_root(opt->arg, hash, api_peer_name(c, &peer), unlisted)) {
+        return unlisted;
     }
     if (t == NULL) {
         refuse_token(c, true, "the token is not known here (revoked, or of another node)");
@@ -226,6 +271,11 @@ static bool scope_may(struct api_call *c, const struct token *t, unsigned needs)
 {
     AUTO_BUF struct buf names = BUF_INIT(256);
     unsigned lacks = 0;
+    if (c->has_jwt && (needs & TOKEN_JOIN) != 0) {
+        refuse(c, 403, "forbidden_scope",
+               "a login cannot join a node, even with the scope admin: use a join token");
+        return false;
+    }
     if (api_is_registry(c)) {
         lacks = token_has(t, needs) ? 0 : needs;
     } else {
@@ -284,6 +334,18 @@ static bool peer_may(const struct api_call *c)
            api_peer_name(c, &name);
 }
 
+/* A hook's job can see the request's headers, and must not get the JWT that a proxy has added for
+ * a visitor. Returns false after sending a 403. */
+static bool hook_may(struct api_call *c)
+{
+    if (api_login_is_for_cluster(c)) {
+        refuse(c, 403, "forbidden",
+               "a web hook takes no login: let the proxy pass /v1/hooks/ on without one");
+        return false;
+    }
+    return true;
+}
+
 bool api_auth_may(struct api_call *c)
 {
     struct api *a = c->api;
@@ -305,7 +367,7 @@ bool api_auth_may(struct api_call *c)
         return api_peer_is_member(c);
     }
     if (is_hook) {
-        return true;
+        return hook_may(c);
     }
     if (a->tokens == NULL || open) {
         return api_host_may(c);
@@ -313,8 +375,8 @@ bool api_auth_may(struct api_call *c)
     if (c->route != NULL && c->route->scopes == TOKEN_JOIN && !api_join_may(c)) {
         return false;
     }
-    struct token root;
-    const struct token *t = api_is_inner(c) ? &a->inner : token_of(c, &root);
+    struct token unlisted;
+    const struct token *t = api_is_inner(c) ? &a->inner : token_of(c, &unlisted);
     if (t == NULL) {
         return false;
     }
@@ -325,7 +387,7 @@ bool api_auth_may(struct api_call *c)
                      : c->route != NULL ? c->route->scopes
                                         : 0;
     if (t->tenant && c->route != NULL) {
-        needs = api_tenant_scopes(c->route);
+        needs = api_tenant_scopes(c->route, t->scopes);
     }
     if (c->route != NULL && c->route->is_call && token_has(t, TOKEN_CALL)) {
         needs = 0;

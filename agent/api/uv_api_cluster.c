@@ -9,6 +9,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_merge.h"
+#include "agent/api/uv_api_login.h"
 #include "agent/cluster/uv_ask.h"
 #include "common/mem.h"
 
@@ -126,7 +127,9 @@ static struct http_call *create_member_call(void *arg, const struct member *m,
         return NULL;
     }
     struct str auth = http1_header(c->head, "Authorization");
-    if (auth.p != NULL && str_copy(token, sizeof(token), auth) == 0) {
+    if (c->has_jwt) {
+        api_login_forward(c, m->name, s->on_merged != NULL ? TOKEN_READ : c->route->scopes, up);
+    } else if (auth.p != NULL && str_copy(token, sizeof(token), auth) == 0) {
         http_call_header(up, "Authorization", token);
     }
     http_call_header(up, "Agent-Hop", "1");

@@ -9,6 +9,7 @@
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/api/uv_api_login.h"
 #include "agent/api/uv_api_reply.h"
 #include "common/loop/http_client.h"
 
@@ -17,7 +18,8 @@ struct proxy {
     struct http_call *up;
     char node[RUN_NODE_CAP];
     int status;
-    bool body_left;                         /* more of the request's body is still to come */
+    bool is_login_refused; /* the other node does not accept a JWT that is valid here */
+    bool body_left;        /* more of the request's body is still to come */
     void (*on_refused)(struct api_call *c); /* only for api_proxy_reply() */
 };
 
@@ -91,6 +93,10 @@ static void on_head(void *arg, struct http_call *up, const struct http1_head *he
     struct proxy *p = arg;
     struct api_call *c = p->call;
     char value[6144]; /* X-Amz-Log-Result is 4 KiB in base64 */
+    if (c->has_jwt && head->status == 401) {
+        p->is_login_refused = true;
+        return;
+    }
     api_headers(c);
     for (size_t i = 0; i < ARRAY_LEN(answer_headers); i++) {
         const char *v = text_of(http1_header(head, answer_headers[i]), value, sizeof(value));
@@ -119,6 +125,11 @@ static void on_done(void *arg, struct http_call *up, int rc, int status, const c
     bool streams = http_res_started(c->req);
     if (p->on_refused != NULL && p->status == 0) {
         p->on_refused(c);
+    } else if (p->is_login_refused) {
+        api_fail(
+            c, 502, "node_unreachable",
+            "node '%s' does not accept this login: it needs the same release, [issuers] and [logins] as this node",
+            p->node);
     } else if (rc == 0 && p->status != 204 && !str_eqs(c->head->method, "HEAD")) {
         http_res_end(c->req);
     } else if (rc != 0 && streams) {
@@ -170,6 +181,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     char target[HTTP1_TARGET_MAX + 1];
     bool body =
         instead == NULL && (c->head->chunked || (c->head->has_length && c->head->length > 0));
+    const bool has_token = c->socket == NULL && !c->has_jwt;
     events.arg = p;
     events.scope = c->scope;
     (void)text_of(c->head->method, text, sizeof(text));
@@ -183,10 +195,13 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     }
     for (size_t i = 0; i < ARRAY_LEN(request_headers); i++) {
         const char *v = text_of(http1_header(c->head, request_headers[i]), text, sizeof(text));
-        if (v != NULL && (c->socket == NULL || !str_among(str_of(request_headers[i]),
-                                                          "Authorization X-Amz-Security-Token"))) {
+        if (v != NULL && (has_token || !str_among(str_of(request_headers[i]),
+                                                  "Authorization X-Amz-Security-Token"))) {
             http_call_header(p->up, request_headers[i], v);
         }
+    }
+    if (c->has_jwt) {
+        api_login_forward(c, p->node, c->route->scopes, p->up);
     }
     /* From a run's socket: only this node knows the run's token and has checked it, so send the
      * run's rights instead. */

@@ -633,12 +633,13 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_SECRET] = { .name = "secret",
                      .usage = "set NAME | ls | rm NAME ...",
                      .summary = "set, list or delete secrets",
-                     .text = "'set' reads the secret from stdin and stores it unchanged, except "
-                             "that a single line of text loses its line break. The secret is "
-                             "encrypted with the cluster's key before it is stored or passed on, "
-                             "and cannot be read back. To rotate a web hook's secret, give the "
-                             "new one and the old ones on separate lines: web hooks accept each "
-                             "of them.",
+                     .text =
+                         "'set' reads the secret from stdin and stores it unchanged, except "
+                         "that a single line of text loses its line break. The secret is "
+                         "encrypted with the cluster's key before it is stored or passed on, "
+                         "and cannot be read back. To rotate a web hook's secret, give the "
+                         "new one and the old ones on separate lines: web hooks accept each "
+                         "of them. It needs the scope secrets, and for a registry's login admin.",
                      .groups = LISTING,
                      .args_min = 1,
                      .args_max = CLI_POS_MAX,

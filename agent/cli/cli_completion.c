@@ -51,7 +51,7 @@ static const struct {
       NULL },
     { "STATE", "waiting delivered gone failed off", NULL },
     { "queued", "queued", NULL },
-    { "SCOPE,...", "read call submit apply push admin join", NULL },
+    { "SCOPE,...", "read call submit apply push secrets admin join", NULL },
     { "TYPE", "capability load image job token secret schedule pause profile", NULL },
     { "JOB", NULL, "jobs -q" },
     { "CONTEXT", NULL, "context -q" },

@@ -485,7 +485,7 @@ static const struct cli_example quota_examples[] = {
 static const struct cli_option token_options[] = {
     { "name", 0, "NAME", false, "the token's name, which the audit trail shows" },
     { "scope", 0, "SCOPE,...", false,
-      "what it may do: read, call, submit, apply, push, admin, join" },
+      "what it may do: read, call, submit, apply, push, secrets, admin, join" },
     { "prefix", 0, "PREFIX", false,
       "make a tenant's token, limited to names that begin with PREFIX" },
     { "no-tenant", 0, NULL, false,

@@ -30,7 +30,7 @@ enum {
 struct cli_access {
     char addr[CLI_ADDR_CAP];
     char ca[PATH_MAX];
-    char token[1024];
+    char token[TOKEN_JWT_MAX + 1];
     bool is_dev; /* they are those of the node of `agent dev` */
 };
 
@@ -43,21 +43,21 @@ struct cli_ctx {
     struct cli_access access; /* from the environment or a saved login; options override it */
     char host[256];
     uint16_t port;
-    char addr[CLI_ADDR_CAP];    /* "host:port", for messages */
-    char token[TOKEN_TEXT_CAP]; /* "": no token is sent */
-    struct tls_context *tls;    /* NULL: plain HTTP */
-    const char *tls_name;       /* the name required in the node's certificate; NULL: host */
-    char root_at[TLS_NAME_CAP]; /* the node whose login for root is in use; "": another login */
-    struct outbound outbound;   /* AGENT_PROXY and no_proxy; zeroed: no proxy */
-    unsigned answer_ms;         /* timeout for a response; 0: none */
-    struct cli_http *http;      /* the connection for cli_call(); set if the command uses a node */
-    const char *ca;             /* path of the file of trusted CA certificates, or NULL */
-    struct buf out;             /* buffered output for stdout */
-    struct cli_view view;       /* writes to out */
-    cli_files_fn *files;        /* checks the files that settings name, for `agent config check` */
-    cli_scan_fn *scan;          /* probes disks and devices, for `agent doctor` */
-    bool yaml;                  /* the JSON in out is printed as YAML */
-    size_t yaml_documents;      /* the number of YAML documents printed so far */
+    char addr[CLI_ADDR_CAP];       /* "host:port", for messages */
+    char token[TOKEN_JWT_MAX + 1]; /* a token or a JWT; "": none is sent */
+    struct tls_context *tls;       /* NULL: plain HTTP */
+    const char *tls_name;          /* the name required in the node's certificate; NULL: host */
+    char root_at[TLS_NAME_CAP];    /* the node whose login for root is in use; "": another login */
+    struct outbound outbound;      /* AGENT_PROXY and no_proxy; zeroed: no proxy */
+    unsigned answer_ms;            /* timeout for a response; 0: none */
+    struct cli_http *http; /* the connection for cli_call(); set if the command uses a node */
+    const char *ca;        /* path of the file of trusted CA certificates, or NULL */
+    struct buf out;        /* buffered output for stdout */
+    struct cli_view view;  /* writes to out */
+    cli_files_fn *files;   /* checks the files that settings name, for `agent config check` */
+    cli_scan_fn *scan;     /* probes disks and devices, for `agent doctor` */
+    bool yaml;             /* the JSON in out is printed as YAML */
+    size_t yaml_documents; /* the number of YAML documents printed so far */
     bool tty_err;
     bool warned_of_outdated;
     bool closed; /* a write to stdout has failed: commands that loop must end */

@@ -20,6 +20,12 @@
 int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e)
 {
     text = str_trim(text);
+    if (token_is_jwt(text)) {
+        return str_copy(ctx->token, sizeof(ctx->token), text) == 0
+                   ? 0
+                   : err_say(e, -EINVAL, "%s: the JWT is longer than %d bytes", from,
+                             TOKEN_JWT_MAX);
+    }
     if (text.n > TOKEN_TEXT_LEN && text.p[TOKEN_TEXT_LEN] == '.') {
         text.n = TOKEN_TEXT_LEN; /* a join token, which may have other scopes, ends with a pin */
     }

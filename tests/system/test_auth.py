@@ -14,7 +14,7 @@ import patience
 from conftest import AGENT, wait_for
 from routes import ROWS
 
-SCOPES = ("read", "submit", "apply", "push", "admin")
+SCOPES = ("read", "submit", "apply", "push", "secrets", "admin")
 JOB = {"image": "lab/busybox:1", "command": ["sh", "-c", "echo out; sleep 600"]}
 RUN = "01JDCB0000000000000000000A"  # of nobody
 

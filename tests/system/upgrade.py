@@ -29,6 +29,7 @@ import test_roster as roster
 import test_tags as tags
 from cluster import await_formed
 from faults import output, shell, trigger
+from login.mock_issuer import Issuer
 from releases import (PREVIOUS, each_older_release, each_release, each_release_since_0_3,
                       each_release_since_0_4, mark_releases, node_of, require_binary)
 from small_runs import KINDS, LIMIT, Runs
@@ -154,6 +155,26 @@ def old_cluster(release, image_tar):
     finally:
         c.close()
         shutil.rmtree(path)
+
+
+def test_a_login_and_the_scope_secrets_beside_older_members(old_cluster, tmp_path):
+    alpha = old_cluster["alpha"]
+    with contextlib.closing(Issuer(tmp_path)) as issuer:
+        alpha.settings.update(issuer.list_settings())
+        old_cluster.replace("alpha", AGENT, Node.stop)
+        developer, tenant = issuer.sign(groups=["developers"]), issuer.sign(groups=["shop"])
+        run = old_cluster["beta"].http("POST", "/v1/runs", shell("sleep 600", grace="0s")).json()
+        path = f"/v1/runs/{run['id']}"
+        listed = alpha.http("GET", "/v1/runs", token=developer).json()
+        assert run["id"] in [r["id"] for r in listed["runs"]] and not listed["partial"]
+        assert alpha.http("POST", f"{path}/cancel", token=developer).status in (200, 202)
+        # An older member is told neither of a tenant nor of more than read and submit.
+        assert len(alpha.http("GET", "/v1/runs", token=tenant).json()["partial"]) == 2
+        for method, token in ("GET", tenant), ("DELETE", developer):
+            refused = alpha.http(method, path, token=token)
+            assert refused.status == 502 and b"'beta' does not accept this login" in refused.body
+    refused = alpha.http("POST", "/v1/tokens", {"name": "dev", "scopes": ["read", "secrets"]})
+    assert refused.status == 409 and b"upgrade all members" in refused.body
 
 
 class Load(threading.Thread):

@@ -171,7 +171,7 @@ TEST(scopes)
                   strcmp(r->pattern, "/2015-03-31/functions/{function}/invocations") == 0;
         assert_int_equal(r->is_hook, strcmp(r->pattern, "/v1/hooks/{hook...}") == 0);
         if (r->is_hook || strcmp(r->pattern, "/v1/secrets") == 0) {
-            assert_int_equal(r->scopes, strcmp(r->pattern, "/v1/secrets") == 0 ? TOKEN_ADMIN : 0);
+            assert_int_equal(r->scopes, strcmp(r->pattern, "/v1/secrets") == 0 ? TOKEN_SECRETS : 0);
             continue;
         }
         assert_int_equal(v1, r->scopes != 0);

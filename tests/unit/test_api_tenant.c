@@ -32,9 +32,9 @@ TEST(names)
     assert_false(may("a/", "POST", "/v1/triggers/fire/a/hook"));
     assert_true(may("a/", "DELETE", "/v1/images/a/tool"));
     assert_false(may("a-", "DELETE", "/v1/images/a-host:1/b-tool"));
-    assert_true(api_tenant_clash("team1", "team10-") && api_tenant_clash("team10-", "team1"));
-    assert_false(api_tenant_clash("team1", "team1") || api_tenant_clash("team-", "team-ci-"));
-    assert_false(api_tenant_clash("team1-", "team10-"));
+    assert_true(token_tenant_clash("team1", "team10-") && token_tenant_clash("team10-", "team1"));
+    assert_false(token_tenant_clash("team1", "team1") || token_tenant_clash("team-", "team-ci-"));
+    assert_false(token_tenant_clash("team1-", "team10-"));
 }
 
 TEST(no_pattern_shares_another_tenants_images)

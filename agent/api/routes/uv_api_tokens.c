@@ -13,6 +13,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_token.h"
+#include "agent/api/uv_api_login.h"
 #include "common/digest.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -41,7 +42,7 @@ static void gather_row(void *arg, struct str name, struct str line)
     g->rc = rc == -ENOMEM ? rc : 0;
 }
 
-/* Builds one table from the file's tokens and the cluster's. */
+/* Builds one table from the file's tokens, the tenants of [logins] and the cluster's tokens. */
 static int tokens_gather(struct api *a, struct token_table **ret)
 {
     struct gather g = { .table = token_table_new() };
@@ -51,6 +52,7 @@ static int tokens_gather(struct api *a, struct token_table **ret)
     for (size_t i = 0; i < token_table_len(a->file_tokens) && g.rc == 0; i++) {
         g.rc = token_table_add(g.table, token_table_at(a->file_tokens, i), NULL);
     }
+    g.rc = g.rc == 0 ? api_login_add_tenants(a, g.table) : g.rc;
     if (g.rc == 0) {
         cluster_visit_tokens(a->node, gather_row, &g);
     }
@@ -79,7 +81,12 @@ static void request_check(void *arg, struct http_req *req)
     const struct http1_head *head = http_req_head(req);
     const struct str path = str_slice(head->path, 0, 300);
     unsigned dropped = 0;
+    struct token login;
+    if (t == NULL && api_login_find_rights(a, req, &login)) {
+        t = &login;
+    }
     if (t != NULL && !token_expired(t, sys_wall_us())) {
+        api_tokens_note_expiry(a, t->expires_us);
         return;
     }
     const char *why = t == NULL ? "the token was revoked" : "the token has expired";
@@ -109,6 +116,14 @@ static void expiry_wait(struct api *a)
                       : left_ms < SLEEP_MAX_MS ? (uint64_t)left_ms
                                                : SLEEP_MAX_MS,
                       0, expiry_fired, a);
+}
+
+void api_tokens_note_expiry(struct api *a, int64_t at_us)
+{
+    if (at_us != 0 && (a->expiry_us == 0 || at_us < a->expiry_us)) {
+        a->expiry_us = at_us;
+        expiry_wait(a);
+    }
 }
 
 static void expiry_find(struct api *a)
@@ -149,7 +164,7 @@ static void expiry_fired(void *arg)
 
 /* -- updating the tokens when the file or the shared table changes -- */
 
-static void tokens_renew(struct api *a)
+void api_tokens_renew(struct api *a)
 {
     struct token_table *next = NULL;
     if (a->file_tokens != NULL && tokens_gather(a, &next) != 0) {
@@ -163,14 +178,14 @@ static void tokens_renew(struct api *a)
 
 static void rows_changed(void *arg)
 {
-    tokens_renew(arg);
+    api_tokens_renew(arg);
 }
 
 void api_set_tokens(struct api *a, struct token_table *tokens)
 {
     a->file_tokens = token_table_free(a->file_tokens);
     a->file_tokens = tokens;
-    tokens_renew(a);
+    api_tokens_renew(a);
 }
 
 int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e)
@@ -217,6 +232,9 @@ void api_token_list(struct api_call *c)
     json_kv_arr(&w, "tokens");
     for (size_t i = 0; i < token_table_len(all); i++) {
         const struct token *t = token_table_at(all, i);
+        if (t->scopes == 0) {
+            continue; /* it stands for a tenant of [logins] */
+        }
         bool file = token_table_named(c->api->file_tokens, str_of(t->name)) != NULL;
         json_w_obj(&w);
         api_token_write(&w, t, file ? "file" : "cluster");
@@ -291,15 +309,51 @@ static bool tenant_fits(struct api_call *c, const struct token *t)
 {
     for (size_t i = 0; i < token_table_len(c->api->tokens); i++) {
         const struct token *other = token_table_at(c->api->tokens, i);
-        if (other->tenant && api_tenant_clash(other->prefix, t->prefix)) {
-            api_fail(
-                c, 409, "conflict",
-                "the prefixes '%s' and '%s' (of the token '%s') overlap: end prefixes with '-'",
-                t->prefix, other->prefix, other->name);
+        const bool is_rule = other->scopes == 0; /* its name begins with a colon */
+        if (other->tenant && token_tenant_clash(other->prefix, t->prefix)) {
+            api_fail(c, 409, "conflict",
+                     "the prefixes '%s' and '%s' (of the %s '%s') overlap: end prefixes with '-'",
+                     t->prefix, other->prefix, is_rule ? "login rule" : "token",
+                     other->name + (is_rule ? 1 : 0));
             return false;
         }
     }
     return true;
+}
+
+/* Checks that the caller may give these scopes, and that every member can read them. Returns false
+ * after sending an error response. */
+static bool scopes_fit(struct api_call *c, const struct token *t)
+{
+    if (c->has_jwt && token_has(t, TOKEN_JOIN)) {
+        api_fail(
+            c, 403, "forbidden_scope",
+            "a login cannot make a token with the scope admin or join, which could join a node: use an admin token, or root on a member");
+        return false;
+    }
+    if ((t->scopes & TOKEN_SECRETS) != 0 &&
+        !cluster_supports_protocol(c->api->node, PROTOCOL_0_6)) {
+        api_fail(
+            c, 409, "conflict",
+            "the scope secrets is not supported by nodes of an earlier release: upgrade all members first");
+        return false;
+    }
+    return true;
+}
+
+/* Records the caller as the token's creator. A line can hold only a token's name, so the other
+ * characters of a login's name become '-'. */
+static void set_creator(struct token *t, const char *user)
+{
+    (void)str_copy(t->by, sizeof t->by, str_of(user));
+    for (size_t i = 0; t->by[i] != '\0'; i++) {
+        if (!token_name_ok((struct str){ t->by, i + 1 })) {
+            t->by[i] = '-';
+        }
+    }
+    if (!token_name_ok(str_of(t->by))) {
+        t->by[0] = '\0';
+    }
 }
 
 static void create_body(void *arg, struct http_req *req, int status, struct str body)
@@ -334,17 +388,17 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
         return;
     }
     const char *taken =
-        api_tenant_reserved(m->token.prefix, c->api->node->settings.registry.shared);
+        token_tenant_reserved(m->token.prefix, c->api->node->settings.registry.shared);
     if (m->token.tenant && taken != NULL) {
         api_fail(c, 409, "conflict", "a tenant cannot have the prefix '%s': it would own %s",
                  m->token.prefix, taken);
         return;
     }
-    if (m->token.tenant && !tenant_fits(c, &m->token)) {
+    if (!scopes_fit(c, &m->token) || (m->token.tenant && !tenant_fits(c, &m->token))) {
         return;
     }
     AUTO_BUF struct buf line = BUF_INIT(2048);
-    (void)str_copy(m->token.by, sizeof(m->token.by), str_of(http_req_user(c->req)));
+    set_creator(&m->token, http_req_user(c->req));
     token_line_write(&line, &m->token);
     rc = buf_error(&line) != 0 ? buf_error(&line)
                                : cluster_token_put(c->api->node, str_of(m->token.name),
@@ -399,7 +453,7 @@ void api_token_restore(struct api_call *c, struct str name, const struct json *v
     if (named != NULL || hashed != NULL) {
         api_answer_text(c, NULL,
                         named == hashed ? STR("{\"existed\":true}") : STR("{\"name_taken\":true}"));
-    } else if (t.tenant && !tenant_fits(c, &t)) {
+    } else if (!scopes_fit(c, &t) || (t.tenant && !tenant_fits(c, &t))) {
         return;
     } else if (token_table_len(all) >= TOKEN_ENTRIES_MAX) {
         api_fail(c, 409, "too_many_tokens", "the limit of %d tokens is reached: revoke some first",
@@ -430,7 +484,7 @@ void api_token_revoke(struct api_call *c)
     if (!api_tokens_in_use(c)) {
         return;
     }
-    if (str_eqs(name, http_req_user(c->req))) {
+    if (!c->has_jwt && str_eqs(name, http_req_user(c->req))) {
         /* a token revokes itself: unbind this request, so that it still gets its response */
         http_req_set_credential(c->req, NULL);
     }
@@ -440,7 +494,7 @@ void api_token_revoke(struct api_call *c)
                  "that file. A token of the cluster with that name stays valid until you "
                  "revoke it afterwards",
                  c->param);
-    } else if (token_table_named(c->api->tokens, name) == NULL) {
+    } else if (!token_name_ok(name) || token_table_named(c->api->tokens, name) == NULL) {
         api_fail(c, 404, "unknown_token", "no token '%.64s'", c->param);
     } else if (cluster_token_delete(c->api->node, name, revoke_written, c, &e) != 0) {
         /* Pool: only admins write tokens, so no tenant can use up the space for them. */
@@ -455,6 +509,11 @@ void api_me(struct api_call *c)
     const struct token *t = hash != NULL ? token_table_find(c->api->tokens, hash) : NULL;
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
+    struct token login = { .scopes = 0 };
+    if (c->has_jwt) {
+        (void)api_login_find_rights(c->api, c->req, &login);
+        t = &login;
+    }
     json_w_begin(&w, &b);
     (void)str_copy(admin.name, sizeof admin.name, str_of(http_req_user(c->req)));
     api_token_rights_write(&w, t != NULL ? t : &admin);

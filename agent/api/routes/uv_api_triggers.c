@@ -628,6 +628,13 @@ void api_trigger_resume(struct api_call *c)
 
 static bool secret_name_ok(struct api_call *c)
 {
+    if (!caller_has(&c->caller, TOKEN_ADMIN) && api_secret_is_reserved(str_of(c->param))) {
+        api_fail(
+            c, 403, "forbidden_scope",
+            "'%.64s' is a login to a registry or a secret of the node, and needs the scope admin",
+            c->param);
+        return false;
+    }
     if (job_name_ok(str_of(c->param))) {
         return true;
     }
@@ -689,7 +696,16 @@ void api_secret_delete(struct api_call *c)
 
 static void secrets_came(void *arg, const struct answer_error *error, struct str text)
 {
-    api_tenant_answer(arg, error, text, api_tenant_show_secrets);
+    struct api_call *c = arg;
+    const struct api_tenant t = api_tenant_of(c);
+    struct buf b = BUF_INIT(API_JSON_MAX);
+
+    if (error != NULL || caller_has(&c->caller, TOKEN_ADMIN)) {
+        api_answer_text(c, error, text);
+        return;
+    }
+    api_tenant_show_secrets(&t, text, &b);
+    api_send_json(c, 200, &b);
 }
 
 void api_secret_list(struct api_call *c)

@@ -107,7 +107,7 @@ int cli_context_save(const struct cli_ctx *ctx, const char *name, struct str aut
 {
     AUTO_FD int dir = -1;
     const bool has_ca = authorities.n != 0;
-    char text[CLI_ADDR_CAP + TOKEN_TEXT_CAP + 64];
+    char text[CLI_ADDR_CAP + sizeof ctx->token + 64];
 
     int rc = open_dir(name, &dir, e);
     rc = rc == 0 && has_ca

@@ -52,6 +52,8 @@ class Login:
         return found
 
     def build_headers(self) -> dict[str, str]:
+        if re.fullmatch(r"(?!agt_)[\w-]+\.[\w-]+\.[\w-]+", self.token.strip(), re.ASCII):  # a JWT
+            return {"Authorization": f"Bearer {self.token.strip()}"}
         token = self.token.strip().partition(".")[0]  # a join token ends with a pin
         if token and not re.fullmatch(r"agt_[!-~]+", token):
             raise LoginError("the token is not valid: a token begins with agt_")
