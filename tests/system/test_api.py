@@ -241,10 +241,10 @@ def test_dashboard(api):
     assert "default-src 'none'" in policy and "unsafe" not in policy
     assert answer.headers["Content-Type"] == "text/html; charset=utf-8"
     refs = re.findall(r'(?:src|href)="([^"#]+)"', page)
-    assert "/ui/app.js" in refs
+    assert "ui/app.js" in refs
     for ref in refs:
-        assert ref.startswith("/"), "the page loads from itself only"
-        assert api("GET", ref).status == 200, ref
+        assert ref.startswith("ui/"), "the page loads from itself only, also below a proxy's path"
+        assert api("GET", f"/{ref}").status == 200, ref
     assert "<script>" not in page and "style=" not in page and "onclick" not in page
     again = api("GET", "/", headers={"If-None-Match": answer.headers["ETag"]})
     assert again.status == 304 and again.body == b""

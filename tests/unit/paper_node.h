@@ -723,6 +723,11 @@ static void (*paper_tokens_changed)(void *arg);
 static void *paper_tokens_arg;
 static int paper_token_refusal; /* of the next write */
 
+bool cluster_supports_protocol(const struct node *n, enum protocol_level level)
+{
+    return true;
+}
+
 void cluster_visit_tokens(const struct node *node, cluster_token_fn *fn, void *arg)
 {
     for (size_t i = 0; i < ARRAY_LEN(paper_tokens); i++) {

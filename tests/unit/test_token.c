@@ -106,8 +106,8 @@ TEST(scopes)
     assert_non_null(strstr(e.text, "'write'"));
     assert_int_equal(token_scopes_parse(STR(""), &set, &e), -EINVAL);
     assert_int_equal(token_scopes_parse(STR("read,,push"), &set, &e), -EINVAL);
-    assert_int_equal(token_scopes_parse(STR("agt_secret"), &set, &e), -EINVAL);
-    assert_null(strstr(e.text, "secret"));
+    assert_int_equal(token_scopes_parse(STR("agt_hidden"), &set, &e), -EINVAL);
+    assert_null(strstr(e.text, "hidden"));
     /* Only admin implies anything. */
     for (unsigned has = 1; has <= TOKEN_ADMIN; has <<= 1) {
         for (unsigned needs = 1; needs <= TOKEN_ADMIN; needs <<= 1) {
