@@ -32,7 +32,7 @@ async function actFromAnotherOrigin() {
     await fetch(`${api}/jobs/report`, options).catch(() => {});
   }, `${dashboard}v1`);
   const [answer] = await Promise.all([foreign.waitForNavigation(),
-    foreign.evaluate((url) => { location.href = url; }, `${dashboard}v1/secrets`)]);
+    foreign.evaluate(`location.href = "${dashboard}v1/secrets"`)]);
   assert.equal((await answer.json()).code, "forbidden_origin");
   await foreign.close();
 }
