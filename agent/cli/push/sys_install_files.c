@@ -14,7 +14,8 @@ enum { DIGITS = 16, RECORD = 2 * DIGITS, FILES_MAX = 4096, NAMED_MAX = 6, CHUNK 
 #define ANY_CONTENT "----------------"
 /* Package managers rewrite these without changing what the job runs. */
 #define NOT_COMPARED \
-    "package.json package-lock.json npm-shrinkwrap.json yarn.lock pnpm-lock.yaml uv.lock *.pyc"
+    "package.json package-lock.json npm-shrinkwrap.json yarn.lock pnpm-lock.yaml uv.lock *.pyc " \
+    "install-state.gz"
 
 static void hash_path(struct str path, char dst[DIGITS + 1])
 {
