@@ -17,7 +17,8 @@
 enum {
     REFRESH_MS = 10 * 60 * 1000,
     RETRY_MS = 30 * 1000,
-    DEMAND_PAUSE_MS = 10 * 1000, /* between fetches that requests cause */
+    /* the least time between two fetches that a JWT with an unknown key starts */
+    DEMAND_PAUSE_MS = 10 * 1000,
     REQUEST_MS = 5000,
     KEYS_AGE_MAX_MS = 24 * 3600 * 1000,
 };

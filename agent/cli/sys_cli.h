@@ -258,7 +258,8 @@ int cli_config_path(struct buf *ret, const char *below, const char *context, str
 int cli_context_read(const char *name, struct cli_access *ret, struct err *e);
 void cli_context_current(char dst[CLI_CONTEXT_CAP]); /* gets the current login's name; "": none */
 
-/* Reads a file that sets the three variables. A relative AGENT_CA is resolved against dir. */
+/* Parses lines that set AGENT_ADDR, AGENT_CA and AGENT_TOKEN. Errors name `path`. A relative
+ * AGENT_CA is resolved against dir. */
 int cli_access_parse(struct str text, const char *path, const char *dir, struct cli_access *ret,
                      struct err *e);
 

@@ -57,7 +57,8 @@ int cli_install_mark_inputs(const struct cli_install *install, struct cli_folder
 void cli_install_warn_of_lock(const struct cli_install *install, const struct cli_folder *f,
                               cli_install_read_fn *read_file, void *arg, struct buf *out,
                               struct buf *ret_line);
-/* package.json names a script that only its build makes. *ret_line is the line to paste, if any. */
+/* Appends a warning to `out` if the entry point in package.json is not in the folder, and the
+ * install does not build it. Appends the line to paste, if there is one, to ret_line. */
 void cli_install_warn_of_build(const struct cli_install *install, const struct cli_folder *f,
                                cli_install_read_fn *read_file, void *arg, struct buf *out,
                                struct buf *ret_line);

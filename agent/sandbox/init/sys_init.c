@@ -173,7 +173,8 @@ static int init_build(struct init *in, struct err *e)
     if (sandbox_keyed_unshare(CLONE_NEWCGROUP) < 0) {
         return err_set(e, -errno, "cannot create a cgroup namespace for a run's sandbox");
     }
-    /* A rootless spawner is in the host's network, and any other in the slot's. */
+    /* Init inherits the spawner's network namespace: the host's on a rootless node, and otherwise
+     * the slot's. It switches if the run wants the other namespace. */
     if (job->box->is_rootless && job->spec.limits.network != SANDBOX_NETWORK_HOST &&
         sandbox_keyed_setns(job->box->netns, CLONE_NEWNET) < 0) {
         return err_set(e, -errno, "cannot enter the sandbox's network namespace");
