@@ -50,6 +50,7 @@ struct awaited_node {
     bool is_excused;    /* it was missing already when this process stalled or became unfit */
     bool was_in_roster; /* so its absence from the roster means a removal */
     bool is_given_up;   /* silent since an earlier roll call, so roll calls do not count the node */
+    uint64_t asked_ms;  /* when a roll call last asked the node */
     enum gossip_state gossip_state; /* at the last step of the roll call */
     char name[RUN_NODE_CAP];
 };

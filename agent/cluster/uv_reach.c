@@ -20,6 +20,9 @@
 
 enum {
     PROBE_MS = 3000, /* a probe's deadline, and the interval between probes */
+    /* Both grow by PROBE_MS for each so many members whose probes fail: many failures are a sign of
+     * overload, and each failed probe costs the next one a handshake. */
+    FAILING_PER_STEP = 4,
     FAILURES_MIN = 3,
     /* Concurrent probes. A member for which there is no room gets its probe at a later failure. */
     PROBES_MAX = 16,
@@ -33,7 +36,8 @@ struct probe {
     uint64_t boot, sent_ms;
     unsigned failures;
     bool is_sent;
-    bool is_heard; /* a message of the member has arrived since the last probe ended */
+    bool has_failed; /* the last probe has, whether or not that counted in `failures` */
+    bool is_heard;   /* a message of the member has arrived since the last probe ended */
 };
 
 struct fitness_reach {
@@ -151,6 +155,7 @@ static void on_probe_response(void *arg, struct http_call *call, int rc, int sta
         n->cluster->gossip != NULL && gossip_health(n->cluster->gossip) != 0;
     const bool is_running = (m->state == GOSSIP_ALIVE && !is_gossip_slow) || p->is_heard;
     p->is_heard = false;
+    p->has_failed = true;
     if (fitness_is_in_minority(n)) {
         p->failures = 0;
         return;
@@ -167,8 +172,22 @@ static void on_probe_response(void *arg, struct http_call *call, int rc, int sta
     }
 }
 
+static uint64_t get_probe_interval_ms(const struct node *n)
+{
+    uint64_t failing = 0;
+
+    for (size_t i = 0; i < PROBES_MAX; i++) {
+        const struct probe *p = &n->cluster->fitness->reach->probes[i];
+        const struct member *m = p->has_failed ? member_find(n, str_of(p->name)) : NULL;
+        failing += m != NULL && m->alive;
+    }
+    return failing > FAILING_PER_STEP
+               ? (failing + FAILING_PER_STEP - 1) / FAILING_PER_STEP * PROBE_MS
+               : PROBE_MS;
+}
+
 /* The body is larger than a frame, so that a path that drops large frames fails too. */
-static void send_probe(struct probe *p, const struct http_target *to)
+static void send_probe(struct probe *p, const struct http_target *to, uint64_t deadline_ms)
 {
     struct node *n = p->node;
     const struct http_call_events events = { .on_done = on_probe_response,
@@ -187,12 +206,13 @@ static void send_probe(struct probe *p, const struct http_target *to)
     peer_add_node_header(n, call);
     http_call_header(call, "Content-Type", "application/json");
     http_call_body(call, body, CLUSTER_PROBE_BYTES);
-    http_call_deadline(call, PROBE_MS);
+    http_call_deadline(call, deadline_ms);
     http_call_send(call);
 }
 
 void fitness_send_due_probes(struct node *n, struct gossip_fitness *ret)
 {
+    const uint64_t interval_ms = get_probe_interval_ms(n);
     size_t named = 0;
 
     for (size_t i = 0; i < PROBES_MAX; i++) {
@@ -209,9 +229,9 @@ void fitness_send_due_probes(struct node *n, struct gossip_fitness *ret)
             p->boot = m->boot;
             p->failures = 0;
         }
-        if (m->alive && !p->is_sent && loop_now_ms(n->loop) - p->sent_ms >= PROBE_MS &&
+        if (m->alive && !p->is_sent && loop_now_ms(n->loop) - p->sent_ms >= interval_ms &&
             peer_find_address(n, str_of(p->name), &to)) {
-            send_probe(p, &to);
+            send_probe(p, &to, interval_ms);
         }
         if (p->failures == FAILURES_MIN && named < GOSSIP_UNREACHED_MAX) {
             ret->unreached[named++] = m->id;

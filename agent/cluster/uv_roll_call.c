@@ -3,7 +3,7 @@
 #include "agent/cluster/uv_keyring.h"
 #include "common/code_probe.h"
 
-enum { ASK_MS = 500, NAMED_MAX = 3, MINUTE_MS = 60000 };
+enum { ASK_MS = 500, REPEATS_MAX = 8, NAMED_MAX = 3, MINUTE_MS = 60000 };
 
 static struct fitness_roll_call *get_roll_call(const struct node *n)
 {
@@ -161,23 +161,41 @@ static void count_voters(struct node *n, struct roll_call_input *in)
     }
 }
 
+/* Has this roll call asked a voter that may be alive, and got no answer that still counts? */
+static bool is_voter_silent(const struct node *n, const struct awaited_node *voter)
+{
+    return voter->asked_ms >= get_roll_call(n)->core.began_ms && !has_answered(n, voter) &&
+           (voter->gossip_state == GOSSIP_ALIVE || voter->gossip_state == GOSSIP_SUSPECT);
+}
+
 /* Every node of the cluster hears of a suspicion, so the first round asks only as many voters as
- * are needed. A voter is asked again before its answer stops counting. */
+ * are needed. A voter is asked again before its answer stops counting. Silent voters may be
+ * overloaded, so they are asked again in turn, REPEATS_MAX in a round. */
 static void ask_voters(struct node *n, size_t voters)
 {
     struct fitness_roll_call *r = get_roll_call(n);
     const uint64_t now = loop_now_ms(n->loop);
     const bool is_first_round = r->asked_ms < r->core.began_ms;
     size_t left = is_first_round ? (voters - 1) / 2 : voters;
-    const struct awaited_node *voter;
+    size_t repeats_left = REPEATS_MAX;
+    size_t silent = 0;
+    struct awaited_node *voter;
 
     if (!is_first_round && now - r->asked_ms < ASK_MS) {
         return;
     }
     r->asked_ms = now;
+    for (size_t pos = 0; (voter = get_next_voter(n, &pos)) != NULL;) {
+        silent += is_voter_silent(n, voter);
+    }
+    const uint64_t turn_ms = (silent + REPEATS_MAX - 1) / REPEATS_MAX * ASK_MS;
     for (size_t pos = 0; left != 0 && (voter = get_next_voter(n, &pos)) != NULL;) {
-        if (!is_first_round || voter->gossip_state == GOSSIP_ALIVE) {
-            table_catch_up(n->table, str_of(voter->name));
+        const bool is_repeat = is_voter_silent(n, voter);
+        if (is_repeat ? repeats_left != 0 && now - voter->asked_ms >= turn_ms
+                      : !is_first_round || voter->gossip_state == GOSSIP_ALIVE) {
+            table_call_member(n->table, str_of(voter->name));
+            voter->asked_ms = now;
+            repeats_left -= is_repeat;
             left--;
         }
     }

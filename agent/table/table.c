@@ -302,6 +302,7 @@ static void on_message(struct table *t, struct str name, struct str bytes)
     uint64_t progress = t->progress;
     uint64_t created_ms = 0;
     bool had_delta = false;
+    bool is_roll_call = false;
 
     if (from == NULL) {
         return;
@@ -347,8 +348,14 @@ static void on_message(struct table *t, struct str name, struct str bytes)
         case TABLE_PART_FALLBACK:
             table_on_fallback(t, from, &body);
             break;
+        case TABLE_PART_ROLL_CALL:
+            is_roll_call = true;
+            break;
+        case TABLE_PART_PRESENT:
+            table_on_present(t, from, &body);
+            break;
         case TABLE_PART_QUERY:
-            table_on_query(t, from, &body);
+            table_on_query(t, from, &body, is_roll_call);
             return; /* a query is the only part of its message that is read */
         case TABLE_PART_VERSIONS:
             table_on_versions(t, from, &body);
@@ -396,7 +403,8 @@ void table_step(struct table *t, const struct table_event *ev, struct table_effe
         table_confirm_begin(t);
         break;
     case TABLE_EV_CATCH_UP:
-        table_catch_up_ask(t, ev->peer);
+    case TABLE_EV_ROLL_CALL:
+        table_catch_up_ask(t, ev->peer, ev->type == TABLE_EV_ROLL_CALL);
         break;
     case TABLE_EV_TICK:
     default:

@@ -286,6 +286,7 @@ enum table_event_type {
     TABLE_EV_CONFIRM,   /* start a round in which members acknowledge this node's durable writes */
     /* ask `peer` whether this node missed a write while it was down or stalled */
     TABLE_EV_CATCH_UP,
+    TABLE_EV_ROLL_CALL, /* the same, but only for a sign of life, which fits into a datagram */
 };
 
 enum table_member { TABLE_MEMBER_UP, TABLE_MEMBER_DOWN, TABLE_MEMBER_REAPED };

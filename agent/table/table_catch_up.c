@@ -8,6 +8,8 @@
  *                                       buckets, which begin a comparison
  *
  * The node has caught up when it has those versions, however much is written meanwhile.
+ *
+ * In a roll call every node asks many members at once. Its query gets only the two times.
  */
 #include "agent/table/table_internal.h"
 #include "common/mem.h"
@@ -19,7 +21,7 @@ enum {
     MEASURED_MS = 10000,      /* how long a measurement of that clock is used */
 };
 
-void table_catch_up_ask(struct table *t, struct str member)
+void table_catch_up_ask(struct table *t, struct str member, bool is_roll_call)
 {
     struct table_peer *p = table_peer_find(t, member);
     AUTO_BUF struct buf body = BUF_INIT(16);
@@ -29,6 +31,9 @@ void table_catch_up_ask(struct table *t, struct str member)
         return;
     }
     table_message_begin(&message);
+    if (is_roll_call) {
+        table_part_add(&message, TABLE_PART_ROLL_CALL, &body);
+    }
     (void)buf_add_le64(&body, t->now_ms);
     table_part_add(&message, TABLE_PART_QUERY, &body);
     table_send(t, table_peer_name(p), &message, true);
@@ -37,7 +42,7 @@ void table_catch_up_ask(struct table *t, struct str member)
 
 /* ---- versions ---- */
 
-void table_on_query(struct table *t, struct table_peer *from, struct cur *c)
+void table_on_query(struct table *t, struct table_peer *from, struct cur *c, bool is_roll_call)
 {
     AUTO_BUF struct buf body = BUF_INIT(TABLE_MESSAGE_MAX / 2);
     const struct table_stream *s;
@@ -46,7 +51,7 @@ void table_on_query(struct table *t, struct table_peer *from, struct cur *c)
     (void)buf_add_le64(&body, cur_le64(c));
     (void)buf_add_u8(&body, t->is_current);
     (void)buf_add_le64(&body, (uint64_t)(t->wall_ms - t->off_ms));
-    for (size_t pos = 0; (s = map_next(&t->streams, &pos)) != NULL;) {
+    for (size_t pos = 0; !is_roll_call && (s = map_next(&t->streams, &pos)) != NULL;) {
         if (s->kind == TABLE_KIND_CLUSTER && table_stream_listed(s)) {
             (void)buf_add_le64(&body, s->id);
             table_put_varint(&body, s->report);
@@ -56,8 +61,10 @@ void table_on_query(struct table *t, struct table_peer *from, struct cur *c)
         return;
     }
     table_message_begin(&message);
-    table_part_add(&message, TABLE_PART_VERSIONS, &body);
-    table_put_buckets(t, &message, 0);
+    table_part_add(&message, is_roll_call ? TABLE_PART_PRESENT : TABLE_PART_VERSIONS, &body);
+    if (!is_roll_call) {
+        table_put_buckets(t, &message, 0);
+    }
     table_send(t, table_peer_name(from), &message, true);
 }
 
@@ -93,16 +100,16 @@ void table_check_goal(const struct table *t, struct table_peer *p)
     }
 }
 
-void table_on_versions(struct table *t, struct table_peer *from, struct cur *c)
+/* Reads the times with which each response to a query begins. Returns false for a response to an
+ * earlier process. */
+static bool read_response_times(struct table *t, struct table_peer *from, struct cur *c)
 {
-    const struct str body = cur_bytes(c, cur_left(c));
-
-    cur_init(c, body.p, body.n);
     const uint64_t asked_ms = cur_le64(c);
     const bool is_current = cur_u8(c) != 0;
+
     from->requested_ms = 0;
     if (asked_ms > t->now_ms) {
-        return;
+        return false;
     }
     if (t->now_ms - asked_ms <= ROUND_TRIP_MAX_MS) {
         table_hear_time(t, from, cur_le64(c));
@@ -110,6 +117,22 @@ void table_on_versions(struct table *t, struct table_peer *from, struct cur *c)
         from->measured_off_ms = from->off_ms;
         from->measured_ms = t->now_ms;
         from->is_current = is_current;
+    }
+    return true;
+}
+
+void table_on_present(struct table *t, struct table_peer *from, struct cur *c)
+{
+    (void)read_response_times(t, from, c);
+}
+
+void table_on_versions(struct table *t, struct table_peer *from, struct cur *c)
+{
+    const struct str body = cur_bytes(c, cur_left(c));
+
+    cur_init(c, body.p, body.n);
+    if (!read_response_times(t, from, c)) {
+        return;
     }
     table_check_goal(t, from);
     if (!cover_versions(t, from, body) &&

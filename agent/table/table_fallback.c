@@ -16,6 +16,9 @@ enum signal { PROPOSE, ACCEPT, PING, PONG }; /* the body of TABLE_PART_FALLBACK 
 enum {
     RESPONSE_MS = 500, /* a write is still confirmed within TABLE_CONFIRM_MS */
     PROPOSE_EVERY_MS = 5000,
+    /* No proposal for this long after a pong. The member may be overloaded, and a connection for
+     * each message would add to that. */
+    AFTER_PONG_MS = 60000,
     /* A member compares with its peers in turn, in a new order each round. So this time, times the
      * number of peers, is more than the gap between two of its messages. */
     PEER_SILENCE_MS = 3 * TABLE_SYNC_IDLE_MS,
@@ -77,5 +80,6 @@ void table_on_fallback(struct table *t, struct table_peer *from, struct cur *c)
         send_signal(t, from, PONG);
     } else if (signal == PONG) {
         from->uses_tcp = false;
+        from->next_proposal_ms = t->now_ms + AFTER_PONG_MS;
     }
 }

@@ -370,6 +370,9 @@ enum table_part {
     TABLE_PART_QUERY = 12,
     TABLE_PART_VERSIONS = 13,
     TABLE_PART_FALLBACK = 14,
+    /* precedes a query: the response needs no versions. Release 0.5.0 skips it, and sends them. */
+    TABLE_PART_ROLL_CALL = 15,
+    TABLE_PART_PRESENT = 16, /* that response */
 };
 enum { TABLE_WIRE_VERSION = 1, TABLE_FLAG_STALE = 1, TABLE_FLAG_BULK = 1 };
 
@@ -473,8 +476,9 @@ void table_on_ack(struct table *t, struct table_peer *from, struct cur *c);
 void table_acknowledge(struct table *t, struct table_peer *to);
 
 /* --- table_catch_up.c --- */
-void table_catch_up_ask(struct table *t, struct str member);
-void table_on_query(struct table *t, struct table_peer *from, struct cur *c);
+void table_catch_up_ask(struct table *t, struct str member, bool is_roll_call);
+void table_on_query(struct table *t, struct table_peer *from, struct cur *c, bool is_roll_call);
+void table_on_present(struct table *t, struct table_peer *from, struct cur *c);
 void table_on_versions(struct table *t, struct table_peer *from, struct cur *c);
 void table_check_goal(const struct table *t, struct table_peer *p);
 

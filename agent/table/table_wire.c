@@ -221,6 +221,11 @@ static bool part_check(enum table_part part, struct cur *c)
     case TABLE_PART_FALLBACK:
         cur_skip(c, 1);
         break;
+    case TABLE_PART_ROLL_CALL:
+        break;
+    case TABLE_PART_PRESENT:
+        cur_skip(c, 8 + 1 + 8);
+        break;
     case TABLE_PART_VERSIONS:
         cur_skip(c, 8 + 1 + 8);
         while (cur_ok(c) && cur_left(c) != 0) {

@@ -104,6 +104,8 @@ bool table_is_applying(const struct table_shell *s);
 /* Asks a member what its table has; table_read_comparison() gives the outcome. Must not be called
  * from a watch callback. */
 void table_catch_up(struct table_shell *s, struct str member);
+/* The same for a roll call: the outcome has no covered_ms, and costs two small datagrams. */
+void table_call_member(struct table_shell *s, struct str member);
 
 /* The gossip calls these for membership changes and received messages. */
 void table_on_member(struct table_shell *s, struct str name, enum table_member state, bool speaks);

@@ -43,6 +43,15 @@ void table_rounds_run(struct table_shell *s)
 
 /* --- a node that was away --- */
 
+void table_call_member(struct table_shell *s, struct str member)
+{
+    struct table_event ev = { .type = TABLE_EV_ROLL_CALL, .peer = member };
+
+    if (!s->closing) {
+        table_shell_step(s, &ev);
+    }
+}
+
 void table_catch_up(struct table_shell *s, struct str member)
 {
     struct table_event ev = { .type = TABLE_EV_CATCH_UP, .peer = member };
