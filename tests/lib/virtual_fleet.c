@@ -30,7 +30,10 @@ enum {
     LEAVE_MAX_S = 120,
     SETTLE_MAX_S = 400, /* the third try of a call-back comes after five minutes */
     FAILOVER_MAX_S = 90,
-    ROUND_S = 10, /* between two looks at the fan-in */
+    CHURN_WAIT_MAX_S = 20,
+    CHURN_ROUNDS = 4,
+    STEADY_HOSTS = 3, /* the churn passes the first so many hosts by */
+    ROUND_S = 10,     /* between two looks at the fan-in */
     FIRING_S = 20,
     FIRINGS_MAX = 256,
     END_CAP = 128,
@@ -70,6 +73,10 @@ static struct {
     struct virtual_host *doomed; /* is cut off when it tells the success of a run without retries */
     uint32_t pending;            /* answers to the final questions */
     const char *why;             /* the final state is not reached */
+    struct {
+        struct virtual_host *host;  /* is going down, or is down; or NULL */
+        uint64_t since_us, next_us; /* next_us is 0 in a world without churn */
+    } churn;
     char payload[VIRTUAL_PAYLOAD_LARGE];
 } fleet;
 
@@ -322,6 +329,37 @@ static void play_fan_in(void)
     }
 }
 
+static void check_wait(uint64_t since_us, uint64_t *longest_us, const char *what, const char *name)
+{
+    const uint64_t waited_us = virtual_now_us() - since_us;
+
+    virtual_check(waited_us <= CHURN_WAIT_MAX_S * (uint64_t)SECOND_US, "%s %s takes over %d s",
+                  what, name, CHURN_WAIT_MAX_S);
+    *longest_us = waited_us > *longest_us ? waited_us : *longest_us;
+}
+
+/* One machine after the other stops or leaves, and starts again. */
+static void advance_churn(void)
+{
+    struct virtual_host *h = fleet.churn.host;
+    const uint64_t now_us = virtual_now_us();
+
+    if (h != NULL && !virtual_node_is_down(h)) {
+        check_wait(fleet.churn.since_us, &fleet.n->leave_max_us, "the stop of", h->name);
+        fleet.churn.next_us = now_us + SECOND_US;
+    } else if (h != NULL && now_us >= fleet.churn.next_us) {
+        *(h->has_left ? &fleet.n->left : &fleet.n->restarted) += 1;
+        virtual_node_start(h);
+        fleet.churn.host = NULL;
+        fleet.churn.next_us = now_us + virtual_between(3 * SECOND_US, 7 * SECOND_US);
+    } else if (fleet.loaded && fleet.churn.next_us != 0 && now_us >= fleet.churn.next_us) {
+        h = fleet.churn.host = &virtual_hosts[virtual_between(STEADY_HOSTS, fleet.size - 1)];
+        fleet.churn.since_us = now_us;
+        log_debug("%s stops or leaves", h->name);
+        (virtual_chance(500) ? virtual_node_leave : virtual_node_hand_over)(h);
+    }
+}
+
 static void pass_seconds(uint64_t seconds)
 {
     for (uint64_t i = 0; i < seconds * SECOND_US / TICK_US; i++) {
@@ -336,6 +374,7 @@ static void pass_seconds(uint64_t seconds)
             fleet.round_us = virtual_now_us() + ROUND_S * (uint64_t)SECOND_US;
             play_fan_in();
         }
+        advance_churn();
     }
 }
 
@@ -672,6 +711,55 @@ static void fail_over_outboxes(struct settings settings)
     fleet.n->returned++;
 }
 
+/* ---- while the churn goes on ---- */
+
+static void leave_under_churn(struct virtual_host *h)
+{
+    log_debug("%s leaves", h->name);
+    virtual_node_hand_over(h);
+    for (const uint64_t since_us = virtual_now_us(); !virtual_node_is_down(h);) {
+        pass_seconds(1);
+        check_wait(since_us, &fleet.n->leave_max_us, "the leave of", h->name);
+    }
+    fleet.n->left++;
+}
+
+static void die_with_callbacks(struct virtual_host *h)
+{
+    const struct runs_submit_args s = { .job = STR("first") };
+    struct virtual_host *was = virtual_be(h);
+
+    for (unsigned i = 0; i < 10; i++) {
+        runs_submit(h->node, &s, on_submitted, NULL);
+    }
+    (void)virtual_be(was);
+    pass_seconds(4);
+    const uint32_t len = fleet.runs_len;
+    power_off(h);
+    fleet.n->died++;
+    for (uint32_t i = 0; i < len; i++) {
+        while (awaits_callback(&fleet.runs[i]) && fleet.runs[i].ended_us <= fleet.loss_us) {
+            pass_seconds(1);
+            check_wait(fleet.loss_us, &fleet.n->callback_max_us, "the call-back of run",
+                       name_of(&fleet.runs[i]));
+        }
+    }
+}
+
+static void play_under_churn(void)
+{
+    fleet.churn.next_us = virtual_now_us();
+    for (uint32_t round = 0; round < CHURN_ROUNDS; round++) {
+        struct virtual_host *dead = &virtual_hosts[round % STEADY_HOSTS];
+        struct virtual_host *leaving = &virtual_hosts[(round + 1) % STEADY_HOSTS];
+        pass_seconds(virtual_between(10, 20));
+        die_with_callbacks(dead);
+        leave_under_churn(leaving);
+        come_back(leaving, 0, false);
+        come_back(dead, 0, false);
+    }
+}
+
 /* ---- the final state ---- */
 
 static void check_bytes(const struct virtual_host *h, const struct run *run)
@@ -774,7 +862,7 @@ static void settle(int64_t firings)
     }
 }
 
-void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret)
+static void play_world(uint64_t seed, bool churns, struct virtual_fleet_counts *ret)
 {
     static struct virtual_cluster cluster;
 
@@ -782,9 +870,9 @@ void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret)
     *ret = (struct virtual_fleet_counts){ .runs = 0 };
     fleet.n = ret;
     fleet.round_us = UINT64_MAX;
-    fleet.rough = seed % 2 == 1;
+    fleet.rough = seed % 2 == 1 || churns;
     fleet.zones = seed % 3 == 0;
-    fleet.size = (fleet.zones ? 4 : 2) + (uint32_t)(seed / 6 % 3);
+    fleet.size = (churns ? 6 : fleet.zones ? 4 : 2) + (uint32_t)(seed / 6 % 3);
     map_init(&fleet.by_id, SIZE_MAX, 1, 2);
     cluster = (struct virtual_cluster){
         .seed = seed, .nodes = HOSTS, .zones = fleet.zones ? 2 : 0, .on_start = on_start
@@ -794,7 +882,9 @@ void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret)
     cluster.settings.cluster.minority_wait_ms = VIRTUAL_MINORITY_WAIT_MS;
     cluster.settings.store.replicas = seed % 5 == 0 ? 3 : 2;
     cluster.settings.store.replicate_output_bytes = REPLICATED_BYTES;
-    cluster.settings.cluster.repair_after_ms = REPAIR_AFTER_S * UINT64_C(1000);
+    if (!churns) {
+        cluster.settings.cluster.repair_after_ms = REPAIR_AFTER_S * UINT64_C(1000);
+    }
     virtual_network = (struct virtual_network){ .delay_max_us = 1000 };
     virtual_jobs = (struct virtual_jobs){
         .run_min_us = 5000, .run_max_us = 3000000, .write_permille = 600, .slots = 3
@@ -803,6 +893,9 @@ void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret)
     virtual_box_began = on_began;
     virtual_receive = on_callback;
     virtual_cluster_start(&cluster);
+    for (uint32_t i = 0; churns && i < HOSTS; i++) {
+        virtual_hosts[i].wall_off_us = 0; /* a call-back is due by its former owner's clock */
+    }
     const uint64_t began_us = virtual_now_us();
     join(fleet.size);
     apply_jobs();
@@ -813,10 +906,10 @@ void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret)
     fleet.tries_max = seed % 7 == 0 ? 3 : 2; /* 3: outboxes stay open for five minutes */
     pass_seconds(20);
     fleet.tries_max = 2;
-    replace_all();
+    (churns ? play_under_churn : replace_all)();
     pass_seconds(10);
     fleet.loaded = false;
-    if (fleet.rough) {
+    if (fleet.rough && !churns) {
         fail_over_outboxes(cluster.settings);
     }
     settle((int64_t)((virtual_now_us() - applied_us) / SECOND_US / FIRING_S) - 1);
@@ -826,4 +919,14 @@ void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret)
     virtual_box_began = NULL;
     virtual_receive = NULL;
     map_release(&fleet.by_id);
+}
+
+void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret)
+{
+    play_world(seed, false, ret);
+}
+
+void virtual_fleet_play_churn(uint64_t seed, struct virtual_fleet_counts *ret)
+{
+    play_world(seed, true, ret);
 }

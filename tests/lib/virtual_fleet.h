@@ -30,11 +30,16 @@ struct virtual_fleet_counts {
     uint32_t runs, replayed, followers, rounds, firings;
     uint32_t calls, replaced; /* at the receiver; ends `lost` that a real end replaced there */
     uint32_t joined, left, died, wiped, restarted, returned;
+    uint64_t leave_max_us, callback_max_us; /* the longest waits under churn */
     uint64_t seconds;
     uint64_t trace; /* equal for equal worlds */
 };
 
 /* The seed chooses the size, store.replicas, zones, and whether the world is rough (odd seeds). */
 void virtual_fleet(uint64_t seed, struct virtual_fleet_counts *ret);
+/* A world with the same clients and checks, and the default of cluster.repair_after, in which a
+ * machine restarts or leaves every few seconds. Meanwhile other machines leave or die. Each leave,
+ * and each call-back of a dead owner, may take 20 s. */
+void virtual_fleet_play_churn(uint64_t seed, struct virtual_fleet_counts *ret);
 
 #endif

@@ -40,6 +40,26 @@ bool runs_is_membership_settled(const struct node *n)
            loop_now_ms(n->loop) >= n->started_ms + DISCOVERY_MS;
 }
 
+/* A node that restarts in a running cluster gets the whole list of members at once. */
+static bool has_established_member(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        const int64_t started_ms = (int64_t)(m->boot >> 20); /* see gossip_meta.boot */
+        if (member_is_alive(m) && m->fitness == FITNESS_ACTIVE && m->boot != 0 &&
+            sys_wall_us() / 1000 - started_ms >= DISCOVERY_MS) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool runs_may_adopt_ended_runs(const struct node *n)
+{
+    return runs_is_membership_settled(n) ||
+           (fitness_is_active(n) && !fitness_may_be_cut_off(n) && has_established_member(n));
+}
+
 static enum ownership_owner classify_owner(const struct node *n, const struct run *run)
 {
     const struct contact_observer observer = runs_get_contact_observer(n);

@@ -7,6 +7,9 @@
  *                    └─ images: agent/supply
  *   nothing is left ─> POST /v1/peer/lacking: has each member replaced its replicas on this node,
  *                      and does some member have all jobs, tags, secrets and tokens?
+ *
+ * A member that has said yes gives this node no further replicas, and is not asked again. So a
+ * leave needs no moment in which the whole cluster is calm.
  */
 #include "agent/cluster/uv_ask.h"
 #include "agent/runs/replicas/uv_ownership.h"
@@ -24,8 +27,11 @@ struct runs_leave {
     void *arg;
     bool drained;
     bool ended, safe;
-    size_t calls;   /* requests in flight: hand-overs and /v1/peer/lacking */
-    uint64_t asked; /* the roster's version when the members were asked; 0: ask again */
+    size_t calls;  /* requests in flight: hand-overs and /v1/peer/lacking */
+    bool is_asked; /* the members were asked since this node last handed a run over */
+    /* the members that have responded since then that none of their runs lacks a replica */
+    uint32_t done[MEMBER_IDS_MAX];
+    size_t done_len;
     /* runs of other members that lack a replica, summed over the last complete set of responses */
     uint64_t elsewhere;
     uint64_t adding;  /* the sum for `elsewhere`, while the responses are still arriving */
@@ -33,6 +39,16 @@ struct runs_leave {
     bool has_rows;    /* some member had the same jobs, tags, secrets and tokens as this node */
     uint64_t say_ms;
 };
+
+void runs_leave_note_hand_over(struct node *n)
+{
+    struct runs_leave *l = n->replicas->leave;
+
+    if (l != NULL) {
+        l->is_asked = false;
+        l->done_len = 0;
+    }
+}
 
 /* ---- unfinished runs ---- */
 
@@ -116,6 +132,7 @@ static void ask_successors_to_adopt(struct runs_leave *l, const struct peer_abou
             }
         }
         l->calls++;
+        runs_leave_note_hand_over(l->node);
         runs_request_adoption(l->node, scope_of(h), h->successor, h->v, h->len,
                               on_handover_response, h);
     }
@@ -172,8 +189,11 @@ static int64_t hash_user_written_rows(const struct node *n)
 
 static bool write_count_request(void *arg, const struct member *m, struct buf *body)
 {
+    const struct runs_leave *l = arg;
+
     (void)buf_adds(body, "{}");
-    return roster_is_valid_replica_node(((struct runs_leave *)arg)->node, m->id);
+    return roster_is_valid_replica_node(l->node, m->id) &&
+           (!l->has_rows || !runs_id_list_contains(l->done, l->done_len, m->id));
 }
 
 static bool read_missing_replica_count(void *arg, const struct cluster_reply *reply)
@@ -188,9 +208,13 @@ static bool read_missing_replica_count(void *arg, const struct cluster_reply *re
         (void)json_int(json_get(json_root(doc), "runs"), &runs);
         (void)json_int(json_get(json_root(doc), "writes"), &writes);
     }
-    l->adding += runs > 0 ? (uint64_t)runs : 0;
     l->has_rows = l->has_rows || (writes >= 0 && writes == hash_user_written_rows(l->node));
-    return runs >= 0;
+    const bool is_done = runs_id_list_contains(l->done, l->done_len, reply->id);
+    if (runs == 0 && !is_done && l->is_asked && l->done_len < ARRAY_LEN(l->done)) {
+        l->done[l->done_len++] = reply->id;
+    }
+    l->adding += runs > 0 && !is_done ? (uint64_t)runs : 0;
+    return runs >= 0 || is_done;
 }
 
 /* A missing member is not waited for: its runs have failed over, or their replicas here have kept
@@ -211,14 +235,15 @@ static void request_missing_replica_counts(struct runs_leave *l)
                                                       .on_reply = read_missing_replica_count,
                                                       .on_done = on_missing_replicas_counted };
 
-    l->asked = roster_get_version(l->node);
+    l->is_asked = true;
     l->adding = 0;
     l->calls++;
     cluster_ask_nodes(l->node, &l->node->scope, &question, l);
 }
 
-/* Tells a leaving node how many runs lack replicas here. The count is valid only if it was made
- * after this node learned of the leave. */
+/* Tells a leaving node how many runs lack replicas here, except for runs without an owner: the
+ * leaving node adopts those of which it has a replica. The count is valid only if it was made after
+ * this node learned of the leave. */
 void runs_serve_missing_replica_count(struct node *n, struct query *q, struct str from,
                                       struct str body)
 {
@@ -231,7 +256,8 @@ void runs_serve_missing_replica_count(struct node *n, struct query *q, struct st
         return;
     }
     json_w_begin(&w, &q->text);
-    json_kv_u64(&w, "runs", lacking + runs_replication_count_unsent(n));
+    json_kv_u64(&w, "runs",
+                runs_count_under_replicated_with_owner(n) + runs_replication_count_unsent(n));
     json_kv_u64(&w, "writes", (uint64_t)hash_user_written_rows(n));
     json_w_end(&w);
     query_text(q);
@@ -311,7 +337,7 @@ static const char *explain_leave_wait(const struct runs_leave *l, size_t success
            : !runs_failover_may_node_stop(n) ? "the leave waits for the runs of an absent owner"
            : !runs_are_claims_replicated(n)
                ? "the leave waits until other nodes have its idempotency keys"
-           : l->asked == 0  ? "the leave waits for the hand-over"
+           : !l->is_asked   ? "the leave waits for the hand-over"
            : l->unconfirmed ? "the leave waits for the members to create new replicas"
                             : "the leave waits for a member to have the shared table";
 }
@@ -339,9 +365,8 @@ void runs_leave_tick(struct node *n)
             finish_leave(l, false); /* not safe: at least the jobs and secrets exist only here */
         }
     } else if (!is_empty) {
-        l->asked = 0;
         hand_over_unfinished_runs(l, successors, count);
-    } else if (l->asked != roster_get_version(n) || l->unconfirmed || !l->has_rows) {
+    } else if (!l->is_asked || l->unconfirmed || !l->has_rows) {
         request_missing_replica_counts(l);
     } else {
         finish_leave(l, true);

@@ -74,6 +74,9 @@ uint32_t runs_find_successor(const struct node *n, const struct run *run);
 bool runs_may_take_over(const struct node *n);
 /* Is this node active, and has it run long enough to know the live members? */
 bool runs_is_membership_settled(const struct node *n);
+/* True then, and earlier after a restart beside members that have run for long. An owner that is
+ * itself restarting may then be taken for gone, which at worst repeats one of its call-backs. */
+bool runs_may_adopt_ended_runs(const struct node *n);
 
 /* -- uv_adopt.c -- */
 

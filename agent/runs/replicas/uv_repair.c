@@ -30,6 +30,7 @@ struct runs_repair {
     uint64_t not_before_ms;
     /* since when walks have found runs without an owner; 0: the last found none */
     uint64_t orphans_ms;
+    uint64_t owned; /* the part of the last count of ended runs whose owner is present */
     uint64_t ended, unfinished; /* counts of runs that lack replicas */
     bool counted;               /* `ended` is the result of a complete count */
     bool unsettled;             /* the last walk left something to do */
@@ -132,7 +133,7 @@ static void snapshot_cluster_state(struct node *n, struct view *v)
     const uint64_t now = loop_now_ms(n->loop);
 
     v->leaving = runs_is_node_leaving(n);
-    v->may_adopt = runs_is_membership_settled(n);
+    v->may_adopt = runs_may_adopt_ended_runs(n);
     v->len = v->leaving ? runs_list_possible_successors(n, v->ids)
                         : runs_list_replica_candidates(n, v->ids);
     for (size_t k = 0; k < AVOID_MAX; k++) {
@@ -301,6 +302,7 @@ static void finish_under_replicated_count(struct walk *w)
     log_debug("ended runs: %llu lack replicas, %llu are to move", (unsigned long long)w->lacking,
               (unsigned long long)w->todo);
     r->ended = w->lacking;
+    r->owned = w->lacking - w->orphans;
     r->counted = !w->page.incomplete;
     r->unsettled = w->todo != 0 || w->waiting;
     r->orphans_ms = w->orphans == 0 ? 0 : r->orphans_ms != 0 ? r->orphans_ms : loop_now_ms(n->loop);
@@ -321,6 +323,7 @@ static void on_runs_moved(void *arg, const struct runs_moved *result)
     struct runs_repair *r = n->replicas->repair;
     const uint64_t per_s = runs_is_node_leaving(n) ? 0 : n->settings.cluster.repair_bytes_per_s;
 
+    runs_leave_note_hand_over(n);
     w->moved += result->done;
     r->ended -= r->ended > result->done ? result->done : 0; /* an estimate until the next count */
     if (result->refused != 0) {
@@ -443,6 +446,11 @@ static bool is_replica_count_current(const struct node *n)
 uint64_t runs_get_last_under_replicated_count(const struct node *n)
 {
     return n->replicas->repair->ended + n->replicas->repair->unfinished;
+}
+
+uint64_t runs_count_under_replicated_with_owner(const struct node *n)
+{
+    return n->replicas->repair->owned + n->replicas->repair->unfinished;
 }
 
 uint64_t runs_count_under_replicated(const struct node *n)

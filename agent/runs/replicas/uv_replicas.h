@@ -67,6 +67,11 @@ uint64_t runs_count_under_replicated(const struct node *n);
 /* Like runs_count_under_replicated(), but returns the last count even if it is out of date. It is
  * used to show progress. */
 uint64_t runs_get_last_under_replicated_count(const struct node *n);
+/* The same without the replicas that wait for a new owner. */
+uint64_t runs_count_under_replicated_with_owner(const struct node *n);
+/* Makes a leaving node ask all members again whether they depend on it, because it has given one of
+ * them a run. Does nothing on another node. */
+void runs_leave_note_hand_over(struct node *n);
 
 /* -- uv_move.c -- */
 
