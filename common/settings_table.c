@@ -383,7 +383,7 @@ static const struct conf_key keys[] = {
       .help = "How a node is chosen among those that can run a job." },
     { AT(routing, probes), .key = "probes", .type = CONF_INT, .def = "4", .min = 1, .max = 64,
       .reloadable = true,
-      .help = "Candidates that are asked for their present load before a run is placed." },
+      .help = "Has no effect: a node learns a peer's load from the response to an offer." },
 
     /* --- sandbox --- */
     { AT(sandbox, strict), .key = "strict", .type = CONF_BOOL, .def = "no",

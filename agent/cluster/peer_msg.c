@@ -86,9 +86,14 @@ static void write_base64_field(struct json_w *w, const char *key, const void *p,
 
 /* ---- responses ---- */
 
+bool peer_has_answer_load(enum peer_says says)
+{
+    return says <= PEER_SAYS_DRAINING;
+}
+
 static bool has_capacity_fields(const void *s)
 {
-    return ((const struct peer_answer *)s)->says <= PEER_SAYS_DRAINING;
+    return peer_has_answer_load(((const struct peer_answer *)s)->says);
 }
 
 static void write_workers_field(struct json_w *w, const struct fields_row *f, const void *s)

@@ -59,9 +59,10 @@ struct peer_answer {
     struct facts_cpu cpu;
     uint64_t memory_free_bytes;
     uint64_t wait_us;
-    /* the node's workers; only in the response to a probe (a request for the node's load) */
-    struct route_workers workers;
+    struct route_workers workers; /* release 0.5.0 lists them only in the response to a probe */
 };
+/* Does such a response carry the node's load, which is all of its other fields? */
+bool peer_has_answer_load(enum peer_says says);
 void peer_answer_write(struct buf *out, const struct peer_answer *a);
 /* Returns 0 or -EINVAL. */
 int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e);

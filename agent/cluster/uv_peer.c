@@ -11,7 +11,13 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { STREAMS_PER_HOST = 256 };
+enum {
+    STREAMS_PER_HOST = 256,
+    /* A TLS handshake costs as much as several runs, so all connections to members stay open, for
+     * almost as long as the default of http.idle_timeout lets them. */
+    IDLE_MAX = 4096,
+    IDLE_MS = 70000,
+};
 
 bool peer_find_address(const struct node *n, struct str name, struct http_target *ret)
 {
@@ -314,8 +320,9 @@ struct http_call *peer_put_file(struct node *n, const char *peer, const char *ta
 
 int peer_start_http_clients(struct node *n, struct err *e)
 {
+    const struct http_client_options calls = { .idle_max = IDLE_MAX, .idle_timeout_ms = IDLE_MS };
     const struct http_client_options streams = { .per_host_max = STREAMS_PER_HOST };
-    int rc = http_client_start(n->loop, NULL, &n->cluster->http, e);
+    int rc = http_client_start(n->loop, &calls, &n->cluster->http, e);
 
     return rc == 0 ? http_client_start(n->loop, &streams, &n->cluster->streams, e) : rc;
 }

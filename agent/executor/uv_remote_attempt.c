@@ -73,14 +73,17 @@ bool executor_has_remote_attempt(struct node *n, struct ulid run, uint32_t attem
 
 void executor_say(struct query *q, enum peer_says says)
 {
-    struct capacity_load load;
+    struct peer_answer a = { .says = says };
 
-    capacity_load_of(q->node->executor->capacity, loop_now_ms(q->node->loop), &load);
-    const struct peer_answer a = { .says = says,
-                                   .slots_free = load.slots_free,
-                                   .cpu = load.cpu,
-                                   .memory_free_bytes = load.memory_free_bytes,
-                                   .wait_us = load.wait_us };
+    if (peer_has_answer_load(says)) {
+        struct capacity_load load;
+        capacity_load_of(q->node->executor->capacity, loop_now_ms(q->node->loop), &load);
+        a.slots_free = load.slots_free;
+        a.cpu = load.cpu;
+        a.memory_free_bytes = load.memory_free_bytes;
+        a.wait_us = load.wait_us;
+        executor_workers_publish(q->node, &a.workers);
+    }
     peer_answer_write(&q->text, &a);
     query_text(q);
 }

@@ -60,6 +60,8 @@ enum {
     /* The most runs that may be in placement at once (PLACE effects without a response). After a
      * NO_ROOM event the limit drops to one, then grows again. */
     JOB_PLACING_MAX = 16,
+    /* Runs that were offered to another node do not count as such, up to this number. */
+    JOB_OFFERED_MAX = 1024,
     JOB_PLACE_SLOW_MS = 10, /* once a PLACE has taken this long, another may start beside it */
     JOB_MISSES_MAX = 8,     /* after this many NO_ROOM events in a row the queue backs off */
     JOB_PASSED_MAX = 64,    /* a run goes first once after finding no capacity here this often */
@@ -88,6 +90,8 @@ enum job_event_type {
     JOB_EV_SUBMIT, /* run (accepted by the API, in the state queued), token */
     JOB_EV_STORED, /* id, seq, status: the STORE effect with this seq has completed */
     JOB_EV_PLACED, /* id, attempt, node, elsewhere */
+    /* id, attempt: the placement waits for another node's response, and holds up no other */
+    JOB_EV_OFFERED,
     /* id, attempt: during recovery, another node has this attempt or is being asked about it */
     JOB_EV_HELD,
     /* id, attempt, node: that node has the attempt of a waiting run, whose placement was lost in a

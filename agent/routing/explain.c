@@ -270,11 +270,11 @@ static void absent_to_json(struct json_w *w, unsigned absent)
     json_w_end(w);
 }
 
-void route_to_json(struct json_w *w, const struct route_request *req,
-                   const struct route_candidate *candidates, size_t candidates_len,
-                   const struct route_verdict *verdicts, const struct route_decision *decision)
+/* Writes all members of the decision's object but its candidates. */
+static void write_outcome(struct json_w *w, const struct route_request *req,
+                          const struct route_candidate *candidates,
+                          const struct route_decision *decision)
 {
-    json_w_obj(w);
     json_kv_cstr(w, "policy", route_policy_name(req->policy));
     json_kv_cstr(w, "basis", route_basis_name(decision->basis));
     json_w_key(w, "node");
@@ -313,6 +313,35 @@ void route_to_json(struct json_w *w, const struct route_request *req,
     if (req->absent != 0) {
         absent_to_json(w, req->absent);
     }
+}
+
+void route_write_brief_decision(struct json_w *w, const struct route_request *req,
+                                const struct route_candidate *candidates, size_t candidates_len,
+                                const struct route_verdict *verdicts,
+                                const struct route_decision *decision)
+{
+    struct route_shown shown;
+
+    route_pick_shown(candidates, candidates_len, verdicts, decision, &shown);
+    json_w_obj(w);
+    write_outcome(w, req, candidates, decision);
+    if (shown.len < candidates_len) {
+        json_kv_u64(w, "candidates_omitted", candidates_len - shown.len);
+    }
+    json_kv_arr(w, "candidates");
+    for (size_t i = 0; i < shown.len; i++) {
+        candidate_to_json(w, req, &candidates[shown.v[i]], &verdicts[shown.v[i]]);
+    }
+    json_w_end(w);
+    json_w_end(w);
+}
+
+void route_to_json(struct json_w *w, const struct route_request *req,
+                   const struct route_candidate *candidates, size_t candidates_len,
+                   const struct route_verdict *verdicts, const struct route_decision *decision)
+{
+    json_w_obj(w);
+    write_outcome(w, req, candidates, decision);
     json_kv_arr(w, "candidates");
     for (size_t i = 0; i < candidates_len; i++) {
         candidate_to_json(w, req, &candidates[i], &verdicts[i]);

@@ -142,10 +142,9 @@ bool route_could_take(const struct route_request *req, const struct route_candid
     return is_equipped(&v);
 }
 
-static bool eligible(const struct route_request *req, const struct route_candidate *c,
-                     const struct route_verdict *v)
+static bool eligible(const struct route_verdict *v)
 {
-    return v->kind == ROUTE_FIT && !v->job_full && (!req->probed_only || c->probed || c->local);
+    return v->kind == ROUTE_FIT && !v->job_full;
 }
 
 /* Is a to be taken before b? A total order: failures, preferences, score, local, draw, name. */
@@ -176,13 +175,13 @@ static bool before(const struct route_candidate *c, const struct route_verdict *
     return str_cmp(c[a].node, c[b].node) < 0;
 }
 
-static ptrdiff_t best_of(const struct route_request *req, const struct route_candidate *c, size_t n,
-                         const struct route_verdict *v, bool by_mean)
+static ptrdiff_t best_of(const struct route_candidate *c, size_t n, const struct route_verdict *v,
+                         bool by_mean)
 {
     ptrdiff_t best = -1;
 
     for (size_t i = 0; i < n; i++) {
-        if (eligible(req, &c[i], &v[i]) && (best < 0 || before(c, v, i, (size_t)best, by_mean))) {
+        if (eligible(&v[i]) && (best < 0 || before(c, v, i, (size_t)best, by_mean))) {
             best = (ptrdiff_t)i;
         }
     }
@@ -294,10 +293,10 @@ static ptrdiff_t prefer_local(const struct route_request *req, const struct rout
                               size_t n, const struct route_verdict *v, ptrdiff_t best)
 {
     for (size_t i = 0; i < n && best >= 0 && !c[best].local; i++) {
-        if (c[i].local && eligible(req, &c[i], &v[i]) && c[i].fails <= c[best].fails &&
+        if (c[i].local && eligible(&v[i]) && c[i].fails <= c[best].fails &&
             (!c[i].failed_last || c[best].failed_last) && v[i].preferred == v[best].preferred &&
             !is_worth_leaving(req, c, v, i, (size_t)best)) {
-            const ptrdiff_t by_mean = best_of(req, c, n, v, true);
+            const ptrdiff_t by_mean = best_of(c, n, v, true);
             return is_worth_leaving(req, c, v, i, (size_t)by_mean) ? by_mean : (ptrdiff_t)i;
         }
     }
@@ -312,14 +311,14 @@ static enum route_basis find_basis(const struct route_request *req, const struct
         return ROUTE_BASIS_LOCAL;
     }
     for (size_t i = 0; i < n; i++) {
-        if (eligible(req, &c[i], &v[i]) && v[i].preferred < v[chosen].preferred) {
+        if (eligible(&v[i]) && v[i].preferred < v[chosen].preferred) {
             return ROUTE_BASIS_PREFER;
         }
     }
     if (c[chosen].run_us == 0 || !timed) {
         return ROUTE_BASIS_WAIT;
     }
-    return chosen == best_of(req, c, n, v, true) || (req->batch_waiting != 0 && !v[chosen].trial)
+    return chosen == best_of(c, n, v, true) || (req->batch_waiting != 0 && !v[chosen].trial)
                ? ROUTE_BASIS_LEARNED
                : ROUTE_BASIS_EXPLORE;
 }
@@ -329,14 +328,14 @@ static void choose_learned(const struct route_request *req, const struct route_c
                            size_t n, const struct route_verdict *v, bool timed,
                            struct route_decision *d)
 {
-    const ptrdiff_t alone = prefer_local(req, c, n, v, best_of(req, c, n, v, false));
+    const ptrdiff_t alone = prefer_local(req, c, n, v, best_of(c, n, v, false));
     const ptrdiff_t for_turn = find_node_for_turn(req, c, n, v, alone);
     const ptrdiff_t best = for_turn >= 0 ? for_turn : alone;
 
     if (best < 0) {
         return;
     }
-    const bool is_full = !eligible(req, &c[best], &v[best]);
+    const bool is_full = !eligible(&v[best]);
     d->hold = is_full ? best : worth_waiting(req, c, n, v, (size_t)best);
     d->waits_for_job = d->hold >= 0 && (is_full || v[d->hold].job_full);
     if (d->hold < 0) {
@@ -347,11 +346,10 @@ static void choose_learned(const struct route_request *req, const struct route_c
 }
 
 /* The k-th of those that may be chosen and hold the most preferences. */
-static ptrdiff_t nth(const struct route_request *req, const struct route_candidate *c, size_t n,
-                     const struct route_verdict *v, unsigned preferred, uint64_t k)
+static ptrdiff_t nth(size_t n, const struct route_verdict *v, unsigned preferred, uint64_t k)
 {
     for (size_t i = 0; i < n; i++) {
-        if (eligible(req, &c[i], &v[i]) && v[i].preferred == preferred && k-- == 0) {
+        if (eligible(&v[i]) && v[i].preferred == preferred && k-- == 0) {
             return (ptrdiff_t)i;
         }
     }
@@ -367,7 +365,7 @@ static void choose_drawn(const struct route_request *req, const struct route_can
     uint64_t count = 0;
 
     for (size_t i = 0; i < n; i++) {
-        if (!eligible(req, &c[i], &v[i])) {
+        if (!eligible(&v[i])) {
             continue;
         }
         if (count == 0 || v[i].preferred > preferred) {
@@ -384,13 +382,13 @@ static void choose_drawn(const struct route_request *req, const struct route_can
         rng = &fixed;
     }
     uint64_t first = rng_below(rng, count);
-    d->chosen = nth(req, c, n, v, preferred, first);
+    d->chosen = nth(n, v, preferred, first);
     d->basis = ROUTE_BASIS_RANDOM;
     if (req->policy == ROUTE_POWER_OF_TWO) {
         d->basis = ROUTE_BASIS_POWER_OF_TWO;
         if (count > 1) {
             uint64_t second = rng_below(rng, count - 1);
-            ptrdiff_t other = nth(req, c, n, v, preferred, second < first ? second : second + 1);
+            ptrdiff_t other = nth(n, v, preferred, second < first ? second : second + 1);
             d->chosen = before(c, v, (size_t)other, (size_t)d->chosen, false) ? other : d->chosen;
         }
     }
@@ -423,7 +421,7 @@ void route_decide(const struct route_request *req, const struct route_candidate 
         choose_learned(req, candidates, candidates_len, verdicts, timed, &d);
         break;
     case ROUTE_LEAST_LOADED:
-        d.chosen = best_of(req, candidates, candidates_len, verdicts, false);
+        d.chosen = best_of(candidates, candidates_len, verdicts, false);
         d.basis = ROUTE_BASIS_LEAST_LOADED;
         break;
     case ROUTE_POWER_OF_TWO:
@@ -445,29 +443,67 @@ void route_decide(const struct route_request *req, const struct route_candidate 
     *ret = d;
 }
 
-size_t route_shortlist(const struct route_request *req, const struct route_candidate *candidates,
-                       size_t candidates_len, const struct route_verdict *verdicts, size_t max,
-                       size_t *ret)
+static bool is_shown(const struct route_shown *shown, size_t i)
 {
-    size_t len = 0;
-
-    for (size_t i = 0; i < candidates_len; i++) {
-        if (candidates[i].local || candidates[i].probed ||
-            !eligible(req, &candidates[i], &verdicts[i])) {
-            continue;
+    for (size_t k = 0; k < shown->len; k++) {
+        if (shown->v[k] == i) {
+            return true;
         }
-        size_t at = len;
-        while (at > 0 && before(candidates, verdicts, i, ret[at - 1], false)) {
-            at--;
-        }
-        if (at >= max) {
-            continue;
-        }
-        len += len < max;
-        for (size_t k = len - 1; k > at; k--) {
-            ret[k] = ret[k - 1];
-        }
-        ret[at] = i;
     }
-    return len;
+    return false;
+}
+
+static void add_shown(struct route_shown *shown, size_t i)
+{
+    size_t at = shown->len++;
+
+    for (; at > 0 && shown->v[at - 1] > i; at--) {
+        shown->v[at] = shown->v[at - 1];
+    }
+    shown->v[at] = i;
+}
+
+/* Returns how much candidate i would add to the shown candidates; more is better. */
+static unsigned rate_rival(const struct route_candidate *c, const struct route_verdict *v,
+                           const struct route_shown *shown, size_t i)
+{
+    bool is_new = true;
+
+    for (size_t k = 0; k < shown->len && is_new; k++) {
+        const size_t other = shown->v[k];
+        is_new = route_is_scored(&v[i])
+                     ? !route_is_scored(&v[other]) || !str_eq(c[i].class_id, c[other].class_id)
+                     : v[i].kind != v[other].kind;
+    }
+    return (route_is_scored(&v[i]) ? 4U : 0) + (is_new ? 2U : 0) + (eligible(&v[i]) ? 1U : 0);
+}
+
+void route_pick_shown(const struct route_candidate *candidates, size_t candidates_len,
+                      const struct route_verdict *verdicts, const struct route_decision *decision,
+                      struct route_shown *ret)
+{
+    const ptrdiff_t wanted = decision->chosen >= 0 ? decision->chosen : decision->hold;
+
+    ret->len = 0;
+    for (size_t i = 0; i < candidates_len && ret->len < ROUTE_SHOWN_MAX; i++) {
+        if (candidates[i].local || (ptrdiff_t)i == wanted) {
+            add_shown(ret, i);
+        }
+    }
+    while (ret->len < ROUTE_SHOWN_MAX && ret->len < candidates_len) {
+        size_t best = SIZE_MAX;
+        unsigned best_rate = 0;
+        for (size_t i = 0; i < candidates_len; i++) {
+            if (is_shown(ret, i)) {
+                continue;
+            }
+            const unsigned rate = rate_rival(candidates, verdicts, ret, i);
+            if (best == SIZE_MAX || rate > best_rate ||
+                (rate == best_rate && before(candidates, verdicts, i, best, false))) {
+                best = i;
+                best_rate = rate;
+            }
+        }
+        add_shown(ret, best);
+    }
 }

@@ -109,7 +109,7 @@ struct route_candidate {
     bool failed_last;    /* for a retry: the job's newest failure was there */
     bool only_failed;    /* the job has failed there, and has succeeded only on other nodes */
     bool refused;        /* it has refused this run, or did not answer: not chosen again */
-    bool probed;         /* wait_us and slots_free are its own word of just now */
+    bool probed;         /* the load is from the node's recent response, not from its load row */
     struct str arch;     /* "x86_64", "arm64"; empty: not known, never filtered */
     uint8_t isa;         /* x86-64 level that programs can use, 1 to 4; 0: not known */
     struct str class_id; /* node class; empty: nothing can be learned of it */
@@ -133,7 +133,7 @@ struct route_candidate {
     size_t facts_len;
 };
 
-enum { ROUTE_PROBE_ROUNDS = 3, ROUTE_PLATFORMS_MAX = 16 };
+enum { ROUTE_PLATFORMS_MAX = 16 };
 
 /* One of the images in an index. */
 struct route_platform {
@@ -153,7 +153,6 @@ struct route_request {
     /* Runs of this run's batch that could start now, with this run; 0: it belongs to no batch. */
     uint32_t batch_waiting;
     struct route_turn turn;
-    bool probed_only;            /* only probed candidates and the local one may be chosen */
     uint64_t memory_bytes;       /* that room is held for */
     uint64_t memory_limit_bytes; /* that the run may use at most; 0: the same */
     uint32_t cpu_milli;          /* 0: no quota asked */
@@ -307,22 +306,27 @@ void route_decide(const struct route_request *req, const struct route_candidate 
 /* Has the node what the run needs, whether it has room now or not? */
 bool route_could_take(const struct route_request *req, const struct route_candidate *c);
 
-/* The candidates to probe: the best `max` by the same order that are not probed yet, those with
- * room, into ret (max indexes); how many. The local one needs no probe
- * and is left out.
- *
- * Probing goes: decide; if the chosen one is neither probed nor local, probe the shortlist, put
- * what was answered into the candidates, and decide again; at most ROUTE_PROBE_ROUNDS times. The
- * second round matters: when the best nodes turn out busy, the choice is between their queue and
- * nodes that nobody has asked yet. */
-size_t route_shortlist(const struct route_request *req, const struct route_candidate *candidates,
-                       size_t candidates_len, const struct route_verdict *verdicts, size_t max,
-                       size_t *ret);
+/* The candidates that explain a decision. */
+enum { ROUTE_SHOWN_MAX = 5 };
+struct route_shown {
+    size_t len;
+    size_t v[ROUTE_SHOWN_MAX]; /* indexes of candidates, ascending */
+};
+/* Picks the local node, the node that was chosen or is waited for, and its best rivals. The best
+ * node of each further class comes first, because nodes of one class tell much the same. */
+void route_pick_shown(const struct route_candidate *candidates, size_t candidates_len,
+                      const struct route_verdict *verdicts, const struct route_decision *decision,
+                      struct route_shown *ret);
 
 const char *route_basis_name(enum route_basis basis);
 /* The whole decision as one JSON object, for GET /v1/runs/{id}/placement. */
 void route_to_json(struct json_w *w, const struct route_request *req,
                    const struct route_candidate *candidates, size_t candidates_len,
                    const struct route_verdict *verdicts, const struct route_decision *decision);
+/* The same with only the candidates of route_pick_shown(), and the number of the others. */
+void route_write_brief_decision(struct json_w *w, const struct route_request *req,
+                                const struct route_candidate *candidates, size_t candidates_len,
+                                const struct route_verdict *verdicts,
+                                const struct route_decision *decision);
 
 #endif

@@ -2,7 +2,7 @@
  * warm - how long a run would wait for a worker of its job on each node. Pure.
  *
  * Each node reports this wait for its most recently used jobs (struct route_workers), in its load
- * row and in the response to a probe. A node that does not list the job has to start a worker
+ * row and in the response to an offer. A node that does not list the job has to start a worker
  * first.
  */
 #ifndef AGENT_ROUTING_WARM_H

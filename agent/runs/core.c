@@ -221,35 +221,6 @@ void runs_core_preview_placement(struct runs_core *c, const struct run *run,
     ret->verdicts = c->verdicts;
 }
 
-size_t runs_core_choose_peers_to_probe(struct runs_core *c, const struct run *run,
-                                       const struct runs_event *place, size_t max, const char **ret)
-{
-    struct route_request req = place->request;
-    struct rng before = c->rng;
-    struct route_decision d;
-    size_t at[RUNS_PROBES_MAX];
-    size_t len;
-
-    decide_placement(c, run, &req, &place->image, &d, &len);
-    c->rng = before; /* the real decision has to use the same random draws */
-    if (req.has_worker && d.hold > 0 && !d.waits_for_job && !c->candidates[d.hold].probed &&
-        max != 0) {
-        /* The decision is to wait for a busy worker on a peer. Probe that peer: short runs end long
-         * before its next load row arrives. */
-        ret[0] = c->peers[d.hold - 1]->name;
-        return 1;
-    }
-    if (c->policy != ROUTE_LEARNED || d.chosen <= 0 || c->candidates[d.chosen].probed) {
-        return 0;
-    }
-    max = max < RUNS_PROBES_MAX ? max : RUNS_PROBES_MAX;
-    size_t n = route_shortlist(&req, c->candidates, len, c->verdicts, max, at);
-    for (size_t i = 0; i < n; i++) {
-        ret[i] = c->peers[at[i] - 1]->name;
-    }
-    return n;
-}
-
 bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request *request,
                                 struct route_verdict *verdict)
 {
@@ -429,6 +400,19 @@ static void describe_wait(struct runs_core *c, const struct route_request *req,
     }
 }
 
+/* Short runs end long before their node's next load row arrives. So a run does not wait for a
+ * peer's worker on the word of a row: the run is offered, and waits only after a refusal. */
+static void offer_before_waiting(const struct runs_core *c, const struct route_request *req,
+                                 struct route_decision *d)
+{
+    if (req->has_worker && d->hold > 0 && !d->waits_for_job && !c->candidates[d->hold].probed &&
+        c->peers[d->hold - 1]->blocked_ms <= c->now_ms) {
+        d->chosen = d->hold;
+        d->hold = -1;
+        d->basis = ROUTE_BASIS_WAIT;
+    }
+}
+
 static void place_run(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
 {
     struct job_event answer = ev->job;
@@ -449,7 +433,9 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
     fx->decided = true;
     fx->candidates = c->candidates;
     fx->verdicts = c->verdicts;
-    if (fx->decision.chosen > 0 && ev->tries >= RUNS_TRIES_MAX) {
+    if (ev->tries < RUNS_TRIES_MAX) {
+        offer_before_waiting(c, &req, &fx->decision);
+    } else if (fx->decision.chosen > 0) {
         fx->decision.chosen = -1; /* too many peers have refused although they seemed free */
     }
     if (known && fx->decision.chosen >= 0) {
@@ -457,10 +443,9 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
     }
     fx->turn = req.turn;
     if (fx->decision.chosen > 0) {
-        struct runs_core_peer *p = c->peers[fx->decision.chosen - 1];
-        runs_core_reserve_peer_capacity(
-            p, &req, route_get_cores_on(&req, &c->candidates[fx->decision.chosen]));
-        fx->offer = p->name;
+        fx->offer = c->peers[fx->decision.chosen - 1]->name;
+        answer.type = JOB_EV_OFFERED;
+        job_step(c->jobs, &answer, &fx->jobs);
         return;
     }
     describe_wait(c, &req, fx, &answer);
@@ -483,8 +468,8 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
     }
 }
 
-/* Does the load that came with a refusal show that the run has to wait for its own job there? */
-static bool is_refused_for_turn(const struct runs_core_peer *p, const struct runs_event *ev)
+/* Does the load that came with a refusal show that the peer has no room for the run? */
+static bool is_refused_for_load(const struct runs_core_peer *p, const struct runs_event *ev)
 {
     const struct route_candidate there = { .memory_bytes = p->p.size.memory_bytes,
                                            .memory_free_bytes = ev->peer.memory_free_bytes,
@@ -495,7 +480,7 @@ static bool is_refused_for_turn(const struct runs_core_peer *p, const struct run
                                            .slots = p->p.size.slots,
                                            .slots_free = ev->peer.slots_free };
 
-    return route_judge_room(&ev->request, &there) == ROUTE_ROOM_TURN;
+    return !route_has_room(&ev->request, &there);
 }
 
 static void handle_offer_response(struct runs_core *c, const struct runs_event *ev,
@@ -510,7 +495,14 @@ static void handle_offer_response(struct runs_core *c, const struct runs_event *
         answer.elsewhere = true;
         job_step(c->jobs, &answer, &fx->jobs);
         fx->recall = !is_attempt_still_placed(c, &answer);
-        if (fx->recall && p != NULL) {
+        if (p == NULL) {
+            return;
+        }
+        runs_core_confirm_placement(p, ev->job.id);
+        if ((ev->peer.has & RUNS_PEER_HAS_LOAD) != 0) {
+            runs_core_apply_answered_load(c, &ev->peer);
+        }
+        if (fx->recall) {
             runs_core_end_placement(c, p, ev->job.id, ev->request.memory_bytes,
                                     route_cores_of(&ev->request));
         }
@@ -520,23 +512,22 @@ static void handle_offer_response(struct runs_core *c, const struct runs_event *
     if (p == NULL) {
         return;
     }
-    /* The peer has not taken the run. Undo the reservation, and send the peer no offers for a
-     * while. Do not mark it as full: it publishes its load only on a change, so capacity that is
-     * free again soon would go unnoticed. */
     runs_core_end_placement(c, p, ev->job.id, ev->request.memory_bytes,
                             route_cores_of(&ev->request));
     p->lets_pass = ev->offered == RUNS_OFFER_REFUSED && !ev->request.turn.is_short &&
                    ev->request.turn.priority == 0;
-    if (ev->offered == RUNS_OFFER_REFUSED && is_refused_for_turn(p, ev)) {
-        runs_core_apply_probe_result(c, &ev->peer); /* which keeps only this job off the peer */
-    } else if (ev->offered == RUNS_OFFER_REFUSED) {
+    if (ev->offered == RUNS_OFFER_UNREACHED) {
+        p->blocked_ms = c->now_ms + RUNS_UNREACHED_MS;
+        return;
+    }
+    runs_core_apply_answered_load(c, &ev->peer);
+    p->inventory_stale = false;
+    /* The load keeps only runs like this one off the peer. A peer with another reason gets no
+     * offers at all for a while. */
+    if (!is_refused_for_load(p, ev)) {
         uint64_t wait_ms = ev->peer.wait_us / 1000;
         wait_ms = wait_ms < RUNS_REFUSED_MIN_MS ? RUNS_REFUSED_MIN_MS : wait_ms;
         p->blocked_ms = c->now_ms + (wait_ms < RUNS_REFUSED_MS ? wait_ms : RUNS_REFUSED_MS);
-        p->p.wait_us = ev->peer.wait_us;
-        p->inventory_stale = false;
-    } else {
-        p->blocked_ms = c->now_ms + RUNS_UNREACHED_MS;
     }
 }
 
@@ -558,7 +549,7 @@ static void dispatch_event(struct runs_core *c, const struct runs_event *ev,
         fx->capacity_freed = runs_core_update_peer(c, &ev->peer);
         return;
     case RUNS_EV_PROBED:
-        runs_core_apply_probe_result(c, &ev->peer);
+        runs_core_apply_answered_load(c, &ev->peer);
         return;
     case RUNS_EV_OFFERED:
         handle_offer_response(c, ev, fx);

@@ -8,9 +8,9 @@
  *
  *   this machine  the capacity is reserved and the queue is notified; JOB_FX_LAUNCH follows
  *   a peer        the effect `offer`: the shell offers the run and reports the result with
- *                 RUNS_EV_OFFERED. If the peer accepted, the queue is notified. Otherwise the core
- *                 updates its view of the peer, and the shell sends RUNS_EV_PLACE again. After
- *                 RUNS_TRIES_MAX offers the run waits
+ *                 RUNS_EV_OFFERED, which also updates the core's view of the peer's load. If the
+ *                 peer accepted, the queue is notified. Otherwise the shell sends RUNS_EV_PLACE
+ *                 again. After RUNS_TRIES_MAX offers the run waits
  *   no node       NO_ROOM: the run waits here. Capacity that becomes free here or at a peer wakes
  *                 the queue (`capacity_freed`)
  *
@@ -29,15 +29,14 @@
 
 enum {
     RUNS_PEERS_MAX = 4096,
-    RUNS_PROBES_MAX = 64, /* upper limit of the setting routing.probes */
     RUNS_PEER_IMAGES_MAX = 4096,
     RUNS_TRIES_MAX = 6,        /* offers of one run before it waits */
     RUNS_REFUSED_MIN_MS = 100, /* minimum pause before the next offer to a peer that refused */
     /* Maximum pause before the next offer to a peer that refused. Within these bounds the pause
      * lasts for the wait that the peer named, or until the peer's next load row arrives. */
     RUNS_REFUSED_MS = 1000,
-    RUNS_UNREACHED_MS = 3000,  /* pause before the next offer to a peer that could not be reached */
-    RUNS_PROBE_FRESH_MS = 500, /* a response to a probe counts as current for this long */
+    RUNS_UNREACHED_MS = 3000, /* pause before the next offer to a peer that could not be reached */
+    RUNS_ANSWER_FRESH_MS = 500, /* the load in a peer's response counts as current for this long */
     RUNS_WORKERS_FRESH_MS = 3000, /* a peer's row shows a change of its workers within this time */
     /* A run of priority 0 waits this long before it claims (reserves) capacity on a node; a run of
      * the highest priority waits a tenth of it. A run that is known to be long waits a tenth again.
@@ -87,14 +86,14 @@ struct runs_peer {
     /* LOAD: cost of its cold starts; cold.runs is 0 if not published */
     struct route_cold_line cold;
     struct route_stock stock;            /* LOAD */
-    const struct route_workers *workers; /* LOAD; NULL: the peer lists no workers */
+    const struct route_workers *workers; /* LOAD; NULL: the message lists no workers */
     uint64_t age_ms;
     const uint64_t *images; /* IMAGES: row_hash_image_digest() of the peer's images, in any order */
     size_t images_len;
 };
 
 enum runs_offer_end {
-    RUNS_OFFER_ACCEPTED,
+    RUNS_OFFER_ACCEPTED, /* `peer` has the peer's load if RUNS_PEER_HAS_LOAD is set */
     RUNS_OFFER_REFUSED,  /* `peer` has the peer's load, and the wait that it expects */
     RUNS_OFFER_UNREACHED /* the peer has certainly not accepted the run */
 };
@@ -106,7 +105,7 @@ enum runs_event_type {
     RUNS_EV_CAPACITY, /* the launcher has reported the capacity, or some became free here */
     RUNS_EV_PLACE,    /* job.id, job.attempt, request, image: the response to the effect PLACE */
     RUNS_EV_PEER,     /* peer: new information about a peer */
-    RUNS_EV_PROBED,   /* peer.name and its load: the peer's response to a probe */
+    RUNS_EV_PROBED,   /* peer.name and its load: the response to a worker's prestart */
     RUNS_EV_OFFERED,  /* job.id, job.attempt, request, peer.name, offered: an offer's result */
     RUNS_EV_CLAIM,    /* claim: a peer's run claims capacity here */
     RUNS_EV_CLAIMED,  /* job.id, peer.name, ready: a peer's response to a claim of this node */
@@ -179,12 +178,6 @@ bool runs_core_is_peer_discovery_done(const struct runs_core *c, uint64_t now_ms
 bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request *request,
                                 struct route_verdict *verdict);
 
-/* Chooses the peers to probe for their current load before RUNS_EV_PLACE. Probes are needed if the
- * decision would now pick a peer that was not probed lately, or wait for such a peer's worker.
- * Stores up to `max` names in ret, valid until the next step, and returns their number. */
-size_t runs_core_choose_peers_to_probe(struct runs_core *c, const struct run *run,
-                                       const struct runs_event *place, size_t max,
-                                       const char **ret);
 /* Writes a sentence into dst[ERR_TEXT_MAX] that says why no node can take the run, based on this
  * node's verdict. */
 void runs_core_explain_why_no_node_fits(const struct route_verdict *v,

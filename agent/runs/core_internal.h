@@ -12,18 +12,16 @@ struct runs_placement; /* core_placements.c */
 struct runs_core_peer {
     struct runs_peer p; /* its facts, images and workers point to memory that this struct owns */
     uint64_t seen_ms;   /* when the load in `p` was measured */
-    /* The load from the last probe. It is kept apart from `p`, because the peer sends its load row
-     * again only when the row changes. */
-    uint64_t probed_ms; /* when the probe's response arrived; 0: none is valid */
-    unsigned probe_slots_free;
-    struct facts_cpu probe_cpu;
-    uint64_t probe_memory_free, probe_wait_us;
-    uint64_t blocked_ms; /* the peer gets no offers before this time */
-    bool lets_pass;      /* but for those of runs that pass: it has refused only an ordinary run */
+    /* The load in the peer's last response. It is kept apart from `p`, because the peer sends its
+     * load row again only when the row changes. */
+    struct runs_peer answered;
+    uint64_t answered_ms; /* when that response arrived; 0: none is valid */
+    uint64_t blocked_ms;  /* the peer gets no offers before this time */
+    bool lets_pass;       /* but for those of runs that pass: it has refused only an ordinary run */
     /* a run of this node has freed disk or devices there since p.stock was published */
     bool inventory_stale;
     struct route_workers workers; /* as in the peer's load row */
-    /* The peer's workers as seen since its last load row: in a probe's response, or from the end of
+    /* The peer's workers as seen since its last load row: in a response, or from the end of
      * a run on the peer. */
     struct route_workers fresh_workers;
     uint64_t fresh_workers_ms; /* when fresh_workers was last updated; 0: never */
@@ -92,9 +90,16 @@ void runs_core_on_claim_answer(struct runs_core *c, struct ulid run, const char 
 bool runs_core_claims_tick(struct runs_core *c);
 uint64_t runs_core_get_claims_deadline_ms(const struct runs_core *c);
 void runs_core_free_claims(struct runs_core *c);
-/* Records that the run goes to this candidate (core_placements.c). */
+/* Records that the run goes to this candidate, and reserves its capacity in this node's view of a
+ * peer (core_placements.c). */
 void runs_core_record_placement(struct runs_core *c, const struct run *run,
                                 const struct route_request *req, size_t candidate);
+/* Records that the peer has accepted the run, so that the loads that it reports include the run. */
+void runs_core_confirm_placement(struct runs_core_peer *p, struct ulid run);
+/* Reserves the capacity of the unanswered offers to the peer in a load that it has just reported.
+ */
+void runs_core_reserve_open_offers(const struct runs_core *c, const struct runs_core_peer *p,
+                                   struct runs_peer *load);
 /* Gives a run's capacity back to this node's view of the peer. cores_milli is used if the placement
  * was not recorded. */
 void runs_core_end_placement(struct runs_core *c, struct runs_core_peer *p, struct ulid run,
@@ -121,14 +126,8 @@ int runs_core_peers_init(struct runs_core *c); /* -ENOMEM */
 struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str name);
 /* Handles RUNS_EV_PEER. Returns true if the peer may have more free capacity than before. */
 bool runs_core_update_peer(struct runs_core *c, const struct runs_peer *p);
-void runs_core_apply_probe_result(struct runs_core *c,
-                                  const struct runs_peer *p); /* RUNS_EV_PROBED */
-/* These two functions adjust this node's view of a peer's load: `reserve` when a run is offered to
- * the peer, `return` when the run no longer needs its capacity there. */
-void runs_core_reserve_peer_capacity(struct runs_core_peer *p, const struct route_request *req,
-                                     uint32_t cores_milli);
-void runs_core_return_peer_capacity(struct runs_core_peer *p, uint64_t memory_bytes,
-                                    uint32_t cores_milli);
+/* Takes the load and the workers from a peer's response. */
+void runs_core_apply_answered_load(struct runs_core *c, const struct runs_peer *p);
 /* Marks the job's worker on the peer as idle, because it has just finished a run. */
 void runs_core_peer_set_idle_workers(const struct runs_core *c, struct runs_core_peer *p,
                                      struct str job);

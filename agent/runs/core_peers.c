@@ -256,25 +256,30 @@ bool runs_core_update_peer(struct runs_core *c, const struct runs_peer *p)
         peer->p.polluters = p->polluters;
         peer->seen_ms = c->now_ms > p->age_ms ? c->now_ms - p->age_ms : 0;
         peer->blocked_ms = 0;
-        if (peer->seen_ms >= peer->probed_ms) {
-            /* the peer's load row is newer than the last probe, so discard the probe */
-            peer->probed_ms = 0;
+        if (peer->seen_ms >= peer->answered_ms) {
+            peer->answered_ms = 0; /* the row is newer than the last response */
         }
+        runs_core_reserve_open_offers(c, peer, &peer->p);
     }
     return more && p->state == RUNS_PEER_ALIVE;
 }
 
-void runs_core_apply_probe_result(struct runs_core *c, const struct runs_peer *p)
+void runs_core_apply_answered_load(struct runs_core *c, const struct runs_peer *p)
 {
     struct runs_core_peer *peer = runs_core_peer_find(c, str_of(p->name));
 
-    if (peer != NULL) {
-        peer->probe_slots_free = p->slots_free;
-        peer->probe_cpu = p->cpu;
-        peer->probe_memory_free = p->memory_free_bytes;
-        peer->probe_wait_us = p->wait_us;
-        peer->probed_ms = c->now_ms;
-        copy_peer_workers(&peer->fresh_workers, p);
+    if (peer == NULL) {
+        return;
+    }
+    peer->answered = (struct runs_peer){ .size = peer->p.size,
+                                         .slots_free = p->slots_free,
+                                         .cpu = p->cpu,
+                                         .memory_free_bytes = p->memory_free_bytes,
+                                         .wait_us = p->wait_us };
+    peer->answered_ms = c->now_ms;
+    runs_core_reserve_open_offers(c, peer, &peer->answered);
+    if (p->workers != NULL) {
+        peer->fresh_workers = *p->workers;
         peer->fresh_workers_ms = peer->fresh_whole_ms = c->now_ms;
     }
 }
@@ -288,43 +293,6 @@ void runs_core_peer_set_idle_workers(const struct runs_core *c, struct runs_core
     }
     p->fresh_workers_ms = c->now_ms;
     route_workers_set_idle(&p->fresh_workers, route_kind_hash(job));
-}
-
-static void reserve_cpu(struct facts_cpu *cpu, const struct route_request *req,
-                        uint32_t cores_milli)
-{
-    cpu->held_milli =
-        cpu->held_milli < UINT32_MAX - cores_milli ? cpu->held_milli + cores_milli : UINT32_MAX;
-    route_sharing_add(&cpu->sharing, req, cores_milli);
-}
-
-void runs_core_reserve_peer_capacity(struct runs_core_peer *p, const struct route_request *req,
-                                     uint32_t cores_milli)
-{
-    const uint64_t memory_bytes = req->memory_bytes;
-
-    reserve_cpu(&p->probe_cpu, req, cores_milli);
-    reserve_cpu(&p->p.cpu, req, cores_milli);
-    p->probe_slots_free -= p->probe_slots_free > 0 ? 1 : 0;
-    p->probe_memory_free -=
-        p->probe_memory_free > memory_bytes ? memory_bytes : p->probe_memory_free;
-    p->p.slots_free -= p->p.slots_free > 0 ? 1 : 0;
-    p->p.memory_free_bytes -=
-        p->p.memory_free_bytes > memory_bytes ? memory_bytes : p->p.memory_free_bytes;
-}
-
-void runs_core_return_peer_capacity(struct runs_core_peer *p, uint64_t memory_bytes,
-                                    uint32_t cores_milli)
-{
-    p->p.cpu.held_milli -= p->p.cpu.held_milli > cores_milli ? cores_milli : p->p.cpu.held_milli;
-    p->probed_ms = 0; /* the probe's result is out of date now */
-    if (p->p.slots_free < p->p.size.slots) {
-        p->p.slots_free++;
-    }
-    uint64_t most = p->p.size.memory_bytes;
-    uint64_t now = p->p.memory_free_bytes;
-    p->p.memory_free_bytes =
-        most - (now < most ? now : most) > memory_bytes ? now + memory_bytes : most;
 }
 
 static bool has_image(const struct runs_core_peer *p, uint64_t image)
@@ -345,28 +313,27 @@ size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t i
     for (size_t i = 0; i < c->peers_len; i++) {
         const struct runs_core_peer *p = c->peers[i];
         bool blocked = p->blocked_ms > c->now_ms;
-        bool probed = p->probed_ms != 0 && c->now_ms - p->probed_ms <= RUNS_PROBE_FRESH_MS;
+        bool probed = p->answered_ms != 0 && c->now_ms - p->answered_ms <= RUNS_ANSWER_FRESH_MS;
+        const struct runs_peer *load = probed ? &p->answered : &p->p;
         c->candidates[i + 1] = (struct route_candidate){
             .node = str_of(p->name),
             .draining = p->p.state != RUNS_PEER_ALIVE,
             .probed = probed,
             .image_warm = has_image(p, image),
             .memory_bytes = p->p.size.memory_bytes,
-            .memory_free_bytes = probed ? p->probe_memory_free : p->p.memory_free_bytes,
+            .memory_free_bytes = load->memory_free_bytes,
             .cpu_milli = p->p.size.cpu_milli,
-            .cpu_held_milli = probed ? p->probe_cpu.held_milli : p->p.cpu.held_milli,
+            .cpu_held_milli = load->cpu.held_milli,
             .cpu_room_milli = p->p.size.cpu_room_milli,
-            .sharing = probed ? p->probe_cpu.sharing : p->p.cpu.sharing,
+            .sharing = load->cpu.sharing,
             .slots = p->p.size.slots,
-            .slots_free = blocked  ? 0
-                          : probed ? p->probe_slots_free
-                                   : p->p.slots_free,
+            .slots_free = blocked ? 0 : load->slots_free,
             .queued = p->p.queued,
-            .wait_us = probed ? p->probe_wait_us : p->p.wait_us,
+            .wait_us = load->wait_us,
             .polluters = p->p.polluters,
             .cold_us = route_cold_us(p->p.cold.runs != 0 ? &p->p.cold : &guess, image_bytes),
             .cold_runs = p->p.cold.runs,
-            .age_us = get_age_ms(c, probed ? p->probed_ms : p->seen_ms) * 1000,
+            .age_us = get_age_ms(c, probed ? p->answered_ms : p->seen_ms) * 1000,
             .stock = p->inventory_stale ? NULL : &p->p.stock,
             .workers = get_peer_workers(c, p),
             .facts = p->p.facts,

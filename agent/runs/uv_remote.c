@@ -198,7 +198,8 @@ static void give_up_attempt(struct runs_remote *r, const char *why, uint64_t sil
 
 /* ---- offers ---- */
 
-static void handle_offer_accepted(struct runs_remote *r)
+/* `a` is the peer's response, or NULL if none has come. */
+static void handle_offer_accepted(struct runs_remote *r, const struct peer_answer *a)
 {
     struct node *n = r->node;
     struct runs_event ev = { .type = RUNS_EV_OFFERED,
@@ -208,6 +209,9 @@ static void handle_offer_accepted(struct runs_remote *r)
                                           .cores_milli = r->cores_milli },
                              .offered = RUNS_OFFER_ACCEPTED };
 
+    if (a != NULL) {
+        ev.peer = runs_describe_answered_load(r->peer, a);
+    }
     r->offer = peer_ignore_answer(r->offer);
     r->state = REMOTE_TAKEN;
     r->heard_ms = loop_now_ms(n->loop);
@@ -231,10 +235,7 @@ static void handle_offer_refused(struct runs_remote *r, const struct peer_answer
                              .offered = a != NULL ? RUNS_OFFER_REFUSED : RUNS_OFFER_UNREACHED };
 
     if (a != NULL) {
-        ev.peer.slots_free = a->slots_free;
-        ev.peer.cpu = a->cpu;
-        ev.peer.memory_free_bytes = a->memory_free_bytes;
-        ev.peer.wait_us = a->wait_us;
+        ev.peer = runs_describe_answered_load(r->peer, a);
     }
     (void)runs_process_event(n, &ev);
     free_remote_attempt(r);
@@ -256,7 +257,7 @@ static void handle_offer_unanswered(struct runs_remote *r, const char *why)
 
     (void)str_copy(peer, sizeof(peer), str_of(r->peer));
     send_cancel(n, peer, r->id, r->epoch, r->attempt);
-    handle_offer_accepted(r);
+    handle_offer_accepted(r, NULL);
     (void)runs_process_event(n, &slow); /* prefer other peers for a while */
     r = runs_find_remote_attempt(n, id);
     if (r != NULL) {
@@ -278,7 +279,7 @@ static void on_offer_response(void *arg, const struct peer_call_end *end)
     } else if (peer_answer_parse(end->text, &a, &e) != 0) {
         handle_offer_unanswered(r, err_text(&e));
     } else if (a.says == PEER_SAYS_TAKEN) {
-        handle_offer_accepted(r);
+        handle_offer_accepted(r, &a);
     } else {
         handle_offer_refused(r, &a);
     }
@@ -393,7 +394,7 @@ static struct runs_remote *find_reported_attempt(struct node *n, struct str from
     runs_restore_placement(n, from, &about);
     struct runs_remote *r = find_attempt_of_report(n, from, run);
     if (r != NULL && r->state == REMOTE_OFFERED) {
-        handle_offer_accepted(r);
+        handle_offer_accepted(r, NULL);
         r = find_attempt_of_report(n, from, run);
     }
     if (r != NULL && r->epoch == run->epoch) {

@@ -50,7 +50,6 @@ struct runs {
     void (*report_claims)(struct node *n);
 
     struct list placing;     /* uv_place.c: runs that are being placed */
-    uint64_t placings;       /* counter that numbers the entries of `placing` */
     size_t placings_reading; /* entries of `placing` that wait for the store */
     /* an image whose inspection took too long; runs no longer wait for it */
     struct digest slow_image;
@@ -359,6 +358,10 @@ enum runs_peer_state runs_find_peer_state(const struct member *m);
 void runs_publish_node_load(struct node *n);
 
 /* -- uv_probe.c -- */
+/* Describes the load in a peer's response for the core. The result points into *a. */
+struct runs_peer runs_describe_answered_load(const char *peer, const struct peer_answer *a);
+/* Makes `node`, which may be this node, start a worker for later runs like `run`. */
+void runs_prestart_worker(struct node *n, const char *node, const struct run *run, struct doc *doc);
 /* Sets request->has_worker. If the job has a worker, also gives the core this node's workers. */
 void runs_add_workers_to_placement(struct node *n, const struct job *job,
                                    struct route_request *request);

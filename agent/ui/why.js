@@ -41,6 +41,7 @@ export default function (p, kinds) {
 		: VERDICTS[c.verdict] ?? c.verdict.replaceAll('_', ' '));
 	const left = groups(all.filter(c => !fit.includes(c)), why).map(same =>
 		`${same[3] ? count(same.length, 'node') : list(same.map(c => c.node))}: ${why(same[0])}`);
+	if (p.candidates_omitted) left.push(`${count(p.candidates_omitted, 'other node')}: no better`);
 	return p.basis && section(p.node ? `Why ${p.node}` : 'Why it waits', capital(reason(p)), '',
 		table('why', 'Node|~Processor|~Waits and runs|>Expected|Why', fit.map(c => {
 			const waits = (total(c) - runTime(c)) / top, best = c === chosen && 'best';

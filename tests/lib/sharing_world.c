@@ -28,7 +28,6 @@ enum {
     PROFILE_US = 10 * SECOND_US, /* between two profile rows of a job */
     QUIET_US = 2 * SECOND_US,    /* played after each change of a demand, and before the next */
     DAY_S = 86400,
-    PROBES = 4,
     NEED_BYTES = 32 << 20,
     JOBS_MAX = 16,
     RUNS_MAX = 1 << 15,
@@ -79,7 +78,7 @@ struct task {
     struct machine *executor;
     struct sharing_process process;
     struct route_turn turn;
-    unsigned tries, probe_rounds, probes_out;
+    unsigned tries;
     uint64_t submitted_us, started_us, ended_us;
 };
 
@@ -204,7 +203,7 @@ static void apply_effect(struct sharing_world *w, struct machine *n, const struc
         post_event(w, STORE_US, on_stored, e);
     } else if (fx->type == JOB_FX_PLACE) {
         e.task->run = *fx->run;
-        e.task->tries = e.task->probe_rounds = 0;
+        e.task->tries = 0;
         post_event(w, 0, place_run, e);
     } else if (fx->type == JOB_FX_LAUNCH) {
         post_event(w, SANDBOX_US, start_process, e);
@@ -394,7 +393,7 @@ struct sharing_group *sharing_world_submit_runs(struct sharing_world *w, struct 
     return g;
 }
 
-/* ---- probes, offers and claims (runs/placement, runs/uv_remote.c) ---- */
+/* ---- offers and claims (runs/placement, runs/uv_remote.c) ---- */
 
 static void describe_request(const struct task *t, struct str texts[CAPACITY_TEXTS_MAX],
                              struct route_request *ret)
@@ -433,6 +432,7 @@ static struct runs_event parse_answer(const struct event *e, enum runs_event_typ
     return (struct runs_event){ .type = type,
                                 .job = { .id = e->task->run.id, .attempt = e->task->run.attempt },
                                 .peer = { .name = e->from->name,
+                                          .has = RUNS_PEER_HAS_LOAD,
                                           .slots_free = a.slots_free,
                                           .cpu = a.cpu,
                                           .memory_free_bytes = a.memory_free_bytes,
@@ -440,19 +440,6 @@ static struct runs_event parse_answer(const struct event *e, enum runs_event_typ
                                 .offered = a.says == PEER_SAYS_TAKEN ? RUNS_OFFER_ACCEPTED
                                                                      : RUNS_OFFER_REFUSED,
                                 .ready = a.says == PEER_SAYS_TAKEN };
-}
-
-static void on_probe_answer(struct sharing_world *w, const struct event *e)
-{
-    (void)step_core(w, e->node, parse_answer(e, RUNS_EV_PROBED));
-    if (--e->task->probes_out == 0) {
-        place_run(w, e);
-    }
-}
-
-static void serve_probe(struct sharing_world *w, const struct event *e)
-{
-    send_answer(w, e, true, on_probe_answer);
 }
 
 static void on_offer_answer(struct sharing_world *w, const struct event *e)
@@ -509,7 +496,6 @@ static void place_run(struct sharing_world *w, const struct event *e)
     struct machine *n = e->node;
     const struct progress *batch = &t->group->progress;
     struct str texts[CAPACITY_TEXTS_MAX];
-    const char *peers[PROBES];
     struct runs_event ev = { .type = RUNS_EV_PLACE,
                              .job = { .id = t->run.id, .attempt = t->run.attempt },
                              .image = { .hash = IMAGE_HASH, .warm = true, .here = true },
@@ -526,17 +512,7 @@ static void place_run(struct sharing_world *w, const struct event *e)
     if (t->group->submit.is_batch) {
         ev.request.batch_waiting = batch->counts[RUN_QUEUED] + progress_count_startable_runs(batch);
     }
-    const size_t probes =
-        t->probe_rounds < ROUTE_PROBE_ROUNDS
-            ? runs_core_choose_peers_to_probe(n->core, &t->run, &ev, PROBES, peers)
-            : 0;
-    t->probes_out = (unsigned)probes;
-    t->probe_rounds += probes != 0;
-    for (size_t i = 0; i < probes; i++) {
-        post_event(w, MESSAGE_US, serve_probe,
-                   (struct event){ .node = find_node(w, peers[i]), .from = n, .task = t });
-    }
-    struct machine *peer = probes == 0 ? step_core(w, n, ev) : NULL;
+    struct machine *peer = step_core(w, n, ev);
     if (peer != NULL) {
         post_event(w, MESSAGE_US, serve_offer,
                    (struct event){ .node = peer, .from = n, .task = t });

@@ -282,21 +282,20 @@ def test_concurrency_holds_when_rows_are_seconds_late(image_tar):
         slow.close()
 
 
-def test_a_peer_is_asked_before_it_is_chosen(cluster):
-    """Whoever gets a run has said just before how busy it is; explain shows it."""
-    def chosen_was_asked():
-        """the chosen peer answered in time"""
-        run = start(cluster["alpha"], "true", "gamma")
-        await_state(cluster["alpha"], run, ["succeeded"])
-        placement = cluster["alpha"].http("GET", f"/v1/runs/{run}/placement").json()
+def test_the_response_to_an_offer_tells_the_peers_load(cluster):
+    """The next decision goes by that response; explain shows it."""
+    def chosen_has_just_answered():
+        """the second run was placed within half a second of the first run's offer"""
+        runs = []
+        for _ in range(2):
+            runs.append(start(cluster["alpha"], "sleep 0.2", "gamma"))
+            await_state(cluster["alpha"], runs[-1], ["running", "succeeded"])
+        await_state(cluster["alpha"], runs[1], ["succeeded"])
+        placement = cluster["alpha"].http("GET", f"/v1/runs/{runs[1]}/placement").json()
         gamma, = [c for c in placement["candidates"] if c["node"] == "gamma"]
         assert placement["node"] == "gamma"
         return gamma["probed"] and gamma["age_seconds"] < 1
-    wait_for(chosen_was_asked, 30, 0.6)
-    run = start(cluster["alpha"], "true", "alpha")
-    await_state(cluster["alpha"], run, ["succeeded"])
-    placement = cluster["alpha"].http("GET", f"/v1/runs/{run}/placement").json()
-    assert placement["node"] == "alpha"  # which needs no asking
+    wait_for(chosen_has_just_answered, 30, 0.6)
 
 
 def status(node):

@@ -94,7 +94,7 @@ def test_an_entry_node_without_a_worker_sends_runs_to_the_warm_one(nodes):
     assert {w["node"] for w in workers(node, "?job=warm")} == {first["node"]}
 
     said = candidates(node, f"/v1/runs/{runs[0]['id']}")
-    assert said[first["node"]]["worker"]["idle"] and said[first["node"]]["probed"]
+    assert said[first["node"]]["worker"]["idle"]
     for cold in said[entry], said[other]:
         assert cold["worker"]["source"] == "class" and not cold["worker"]["idle"]
         assert cold["score"] >= cold["worker"]["wait_seconds"] >= 0.25

@@ -557,30 +557,30 @@ TEST(policies_do_what_they_are_called)
     assert_true(taken[1] > 150 && taken[0] > 60 && taken[2] == 0);
 }
 
-TEST(shortlist_holds_the_best_that_nobody_asked)
+TEST(a_decision_shows_the_chosen_node_and_its_best_rivals)
 {
-    struct route_candidate c[6];
+    static const char *const names[] = { "a", "b", "c", "d", "e", "f", "g", "h", "i" };
+    struct route_candidate c[ARRAY_LEN(names)];
     struct route_request req = { 0 };
-    struct route_verdict v[6];
+    struct route_verdict v[ARRAY_LEN(names)];
     struct route_decision d;
-    size_t list[3];
-    static const char *const names[] = { "a", "b", "c", "d", "e", "f" };
+    struct route_shown shown;
 
-    for (size_t i = 0; i < 6; i++) {
-        c[i] = node(names[i], i == 0, 1000 * (6 - i));
+    for (size_t i = 0; i < ARRAY_LEN(c); i++) {
+        c[i] = node(names[i], i == 0, 100000 * (ARRAY_LEN(c) - i));
+        c[i].class_id = i == 2 ? STR("other") : STR("usual");
     }
-    c[4].probed = true;
-    c[3].draining = true;
-    route_decide(&req, c, 6, v, &d);
-    assert_int_equal(d.chosen, 5);
-    assert_int_equal(route_shortlist(&req, c, 6, v, 3, list), 3);
-    assert_int_equal(list[0], 5);
-    assert_int_equal(list[1], 2);
-    assert_int_equal(list[2], 1);
-    assert_int_equal(route_shortlist(&req, c, 6, v, 1, list), 1);
-    req.probed_only = true;
-    route_decide(&req, c, 6, v, &d);
-    assert_int_equal(d.chosen, 4);
+    c[7].draining = true;
+    route_decide(&req, c, ARRAY_LEN(c), v, &d);
+    assert_int_equal(d.chosen, 8);
+    route_pick_shown(c, ARRAY_LEN(c), v, &d, &shown);
+    /* the local node, the only one of its class, the two fastest that can, and the chosen node */
+    const size_t expected[] = { 0, 2, 5, 6, 8 };
+    assert_int_equal(shown.len, ARRAY_LEN(expected));
+    assert_memory_equal(shown.v, expected, sizeof expected);
+    route_decide(&req, c, 3, v, &d);
+    route_pick_shown(c, 3, v, &d, &shown);
+    assert_int_equal(shown.len, 3);
 }
 
 /* Eight busy runs come to node a, and b, c and d are idle and alike. */

@@ -596,69 +596,81 @@ TEST_WITH_FIXTURE(who_is_refused_often_keeps_no_room_here)
     assert_int_equal(f->fx.decision.chosen, 0);
 }
 
-/* Whatever comes in whatever order: no peer is given more than it said it has, figures stay within
- * what there is. */
-static size_t to_probe(struct runs_case *f, const char *require, size_t max, const char **names)
+static void accept_with_load(struct runs_case *f, struct ulid id, const char *name,
+                             unsigned slots_free)
 {
-    struct str r = str_of(require);
-    const struct runs_event ev = {
-        .request = { .memory_bytes = 100, .require = &r, .require_len = require != NULL ? 1 : 0 },
-        .image = { .hash = 77, .warm = true, .here = true }
-    };
-
-    return runs_core_choose_peers_to_probe(f->core, NULL, &ev, max, names);
-}
-
-static void probed(struct runs_case *f, const char *name, unsigned slots_free, uint64_t wait_us)
-{
-    runs_case_step(f, (struct runs_event){ .type = RUNS_EV_PROBED,
+    runs_case_step(f, (struct runs_event){ .type = RUNS_EV_OFFERED,
+                                           .job = { .id = id, .attempt = 1 },
                                            .peer = { .name = name,
+                                                     .has = RUNS_PEER_HAS_LOAD,
                                                      .slots_free = slots_free,
-                                                     .memory_free_bytes = 4000,
-                                                     .wait_us = wait_us } });
+                                                     .memory_free_bytes = 4000 },
+                                           .offered = RUNS_OFFER_ACCEPTED });
 }
 
-/* A decision for a peer is made by what that peer says now. */
-TEST_WITH_FIXTURE(peers_are_asked_before_they_are_chosen)
+static struct ulid offer_big_run(struct runs_case *f)
+{
+    const struct ulid id = runs_case_submit(f, 100);
+
+    runs_case_place(f, id, 100, "big");
+    return id;
+}
+
+TEST_WITH_FIXTURE(the_response_to_an_offer_counts_in_place_of_the_row)
 {
     struct runs_case *f = *state;
-    const char *names[RUNS_PROBES_MAX];
     struct runs_peer p;
 
-    peer(f, "p1", 1);
-    peer(f, "p2", 1);
-    peer(f, "p3", 1);
-    assert_int_equal(to_probe(f, NULL, 4, names), 0); /* this node takes it */
-    assert_int_equal(to_probe(f, "big", 2, names), 2);
-    assert_int_equal(to_probe(f, "big", 4, names), 3);
-    assert_int_equal(to_probe(f, "nothing", 4, names), 0);
-    /* All but one turn out to be full: the table's word does not count any more. */
-    probed(f, "p1", 0, 9000000);
-    probed(f, "p3", 0, 9000000);
+    peer(f, "p1", 4);
+    accept_with_load(f, offer_big_run(f), "p1", 0); /* other owners have filled it */
+    const struct ulid id = offer_big_run(f);
+    assert_null(f->fx.offer);
+    assert_true(f->fx.candidates[1].probed);
     assert_true(runs_core_get_peer_state(f->core, STR("p1"), &p));
-    assert_int_equal(p.slots_free, 1); /* what it says to all is kept: it only says it once */
-    assert_int_equal(to_probe(f, "big", 4, names), 1);
-    assert_string_equal(names[0], "p2");
-    probed(f, "p2", 1, 0);
-    assert_int_equal(to_probe(f, "big", 4, names), 0);
-    struct ulid id = runs_case_submit(f, 100);
-    runs_case_place(f, id, 100, "big");
-    assert_string_equal(f->fx.offer, "p2");
-    assert_true(f->fx.candidates[f->fx.decision.chosen].probed);
-    offered(f, id, "p2", RUNS_OFFER_ACCEPTED, 0);
-    probed(f, "p1", 0, 9000000);
-    peer(f, "p1", 1); /* newer word */
-    assert_int_equal(to_probe(f, "big", 4, names), 1);
-    /* What was said half a second ago is asked again; who is not known is passed over. */
-    f->now_ms += RUNS_PROBE_FRESH_MS + 1;
+    assert_int_equal(p.slots_free, 3); /* the row is kept, since it is sent only once */
+    f->now_ms += JOB_NO_ROOM_MS;
     runs_case_step(f, (struct runs_event){ .type = RUNS_EV_JOB, .job = { .type = JOB_EV_TICK } });
-    assert_int_equal(to_probe(f, "big", 4, names), 2); /* p2 has what it was given */
-    probed(f, "nobody", 5, 0);
-    /* Only learned placement asks. */
-    runs_core_set_policy(f->core, ROUTE_RANDOM);
-    assert_int_equal(to_probe(f, "big", 4, names), 0);
+    runs_case_place(f, id, 100, "big");
+    assert_string_equal(f->fx.offer, "p1");
+    assert_false(f->fx.candidates[1].probed);
 }
 
+TEST_WITH_FIXTURE(unanswered_offers_stay_reserved_when_a_load_arrives)
+{
+    struct runs_case *f = *state;
+
+    peer(f, "p1", 4);
+    const struct ulid first = offer_big_run(f);
+    (void)offer_big_run(f);
+    (void)offer_big_run(f);
+    peer(f, "p1", 4);
+    (void)offer_big_run(f);
+    assert_int_equal(f->fx.candidates[1].slots_free, 1);
+    accept_with_load(f, first, "p1", 3);
+    (void)offer_big_run(f);
+    assert_null(f->fx.offer);
+}
+
+TEST_WITH_FIXTURE(an_unanswered_offer_holds_up_no_other_placement)
+{
+    struct runs_case *f = *state;
+    char name[8];
+
+    for (unsigned i = 0; i < JOB_PLACING_MAX; i++) {
+        (void)snprintf(name, sizeof name, "p%u", i);
+        peer(f, name, 3);
+    }
+    for (unsigned i = 0; i < 3 * JOB_PLACING_MAX; i++) {
+        struct job_counts counts;
+        (void)offer_big_run(f);
+        assert_non_null(f->fx.offer);
+        job_core_counts(runs_core_get_queue(f->core), &counts);
+        assert_int_equal(counts.placing, i + 1);
+    }
+}
+
+/* Whatever comes in whatever order: no peer is given more than it said it has, figures stay within
+ * what there is. */
 TEST_WITH_FIXTURE(figures_stay_within_bounds)
 {
     struct runs_case *f = *state;

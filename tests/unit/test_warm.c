@@ -429,7 +429,8 @@ TEST_BETWEEN(rows_and_probes_tell_the_core, setup, teardown)
 {
     struct runs_case *f = *state;
     const struct route_workers idle = says(500, 0);
-    struct runs_event probed = row_of_n2(NULL);
+    const struct route_workers none = { .len = 0 };
+    struct runs_event probed = row_of_n2(&none);
 
     runs_case_step(f, row_of_n2(NULL));
     assert_false(goes_to_n2(f));

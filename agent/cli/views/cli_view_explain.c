@@ -382,6 +382,10 @@ static void print_candidates(struct cli_view *v, const struct json *root)
     (void)buf_addc(v->out, '\n');
     (void)cli_table_render(&t, v);
     cli_table_release(&t);
+    if (cli_json_num(root, "candidates_omitted") > 0) {
+        (void)buf_addf(v->out, "and %.0f more; 'agent explain --job JOB' compares all nodes\n",
+                       cli_json_num(root, "candidates_omitted"));
+    }
 }
 
 /* ---- the lines below the table ---- */

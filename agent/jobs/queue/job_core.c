@@ -42,6 +42,13 @@ bool job_core_is_active(const struct job_core *c, struct ulid id)
     return e != NULL && is_active(e);
 }
 
+static void leave_placing(struct job_core *c, struct job_entry *e)
+{
+    c->n_placing--;
+    c->n_offered -= e->is_offered;
+    e->is_offered = false;
+}
+
 /* Removes an active entry from the counters, lists and timers of active entries. */
 void job_core_leave_active(struct job_core *c, struct job_entry *e)
 {
@@ -49,7 +56,7 @@ void job_core_leave_active(struct job_core *c, struct job_entry *e)
         return;
     }
     if (is_phase(e, JOB_PH_PLACING)) {
-        c->n_placing--;
+        leave_placing(c, e);
     } else {
         c->n_active--;
     }
@@ -473,6 +480,16 @@ static struct job_entry *expect(const struct job_core *c, const struct job_event
     return e != NULL && e->attempt == ev->attempt && (BIT(e->phase) & phases) != 0 ? e : NULL;
 }
 
+static void on_offered(struct job_core *c, const struct job_event *ev)
+{
+    struct job_entry *e = expect(c, ev, BIT(JOB_PH_PLACING));
+
+    if (e != NULL && !e->is_offered && c->n_offered < JOB_OFFERED_MAX) {
+        e->is_offered = true;
+        c->n_offered++;
+    }
+}
+
 static void on_placed(struct job_core *c, const struct job_event *ev)
 {
     struct job_entry *e = expect(c, ev, BIT(JOB_PH_PLACING));
@@ -499,7 +516,7 @@ static void on_placed(struct job_core *c, const struct job_event *ev)
     run_move(r, RUN_PLACED, c->now_us);
     run_move(r, RUN_PREPARING, c->now_us);
     job_core_pack(e, r);
-    c->n_placing--;
+    leave_placing(c, e);
     c->n_active++;
     e->phase = JOB_PH_LAUNCHING;
     e->elsewhere = ev->elsewhere;
@@ -800,6 +817,9 @@ static void on_event(struct job_core *c, const struct job_event *ev)
         break;
     case JOB_EV_STORED:
         on_stored(c, ev);
+        break;
+    case JOB_EV_OFFERED:
+        on_offered(c, ev);
         break;
     case JOB_EV_PLACED:
         on_placed(c, ev);

@@ -137,6 +137,7 @@ struct job_entry {
     /* The entry waits in job_key.beside, behind runs with the same profile_key value, and is in no
      * heap of its queue. */
     bool beside_key : 1;
+    bool is_offered : 1;   /* in the phase PLACING: counted in job_core.n_offered */
     bool in_window : 1;    /* counted in job_queue.window */
     bool asked_by_key : 1; /* counted in job_key.asked */
     uint8_t permit;        /* enum job_permit */
@@ -199,7 +200,7 @@ struct job_core {
     unsigned placing_max;
     unsigned placed_row; /* PLACED events since the last NO_ROOM */
     uint64_t place_ms;   /* time of the last PLACE */
-    size_t n_storing, n_waiting, n_placing, n_active, n_running, n_elsewhere, n_ending;
+    size_t n_storing, n_waiting, n_placing, n_offered, n_active, n_running, n_elsewhere, n_ending;
     bool recovered;
     bool draining;
     bool drain_forward;

@@ -348,10 +348,17 @@ static void place(struct job_core *c, struct job_queue *q)
     (void)job_core_fx(c, JOB_FX_PLACE, e, r);
 }
 
+/* Returns the number of placements that this node is still deciding. */
+static size_t count_deciding(const struct job_core *c)
+{
+    return c->n_placing - c->n_offered;
+}
+
 static bool may_place(const struct job_core *c)
 {
     return c->recovered && !c->suspended && (!c->draining || c->drain_forward) &&
-           c->misses < JOB_MISSES_MAX && c->ready.root != NULL && c->n_placing < JOB_PLACING_MAX;
+           c->misses < JOB_MISSES_MAX && c->ready.root != NULL &&
+           count_deciding(c) < JOB_PLACING_MAX;
 }
 
 /* May another placement begin now? Yes if fewer than placing_max are pending, or the last one is
@@ -359,7 +366,7 @@ static bool may_place(const struct job_core *c)
  * placements would fail. */
 static bool is_turn(const struct job_core *c)
 {
-    return c->n_placing < c->placing_max || c->now_ms >= c->place_ms + JOB_PLACE_SLOW_MS;
+    return count_deciding(c) < c->placing_max || c->now_ms >= c->place_ms + JOB_PLACE_SLOW_MS;
 }
 
 void job_core_dispatch(struct job_core *c)

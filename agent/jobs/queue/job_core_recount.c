@@ -6,7 +6,7 @@
 /* Sums over all entries and queues. */
 struct totals {
     size_t entries, phases[JOB_PH_END_AGAIN + 1];
-    size_t elsewhere, timers, linked, beside, asked_by_key;
+    size_t elsewhere, timers, linked, beside, asked_by_key, offered;
     size_t ready, skipped, asking, in_quota;
 };
 
@@ -28,6 +28,7 @@ static const char *check_entry(const struct job_entry *e)
     RECOUNT(e->timer.in || (e->phase != JOB_PH_DELAYED && e->phase != JOB_PH_END_AGAIN));
     RECOUNT(e->permit != JOB_RETURNING || !list_empty(&e->link));
     RECOUNT(e->permit == JOB_NO_PERMIT || e->phase < JOB_PH_ENDING);
+    RECOUNT(!e->is_offered || e->phase == JOB_PH_PLACING);
     RECOUNT((e->askers != 0) == (e->answer_seq != 0));
     return NULL;
 }
@@ -39,6 +40,7 @@ static void add_entry(const struct job_entry *e, struct sums *sum, struct totals
     all->timers += e->timer.in;
     all->linked += !list_empty(&e->link);
     all->beside += e->beside_key;
+    all->offered += e->is_offered;
     all->asked_by_key += e->asked_by_key;
     sum->entries++;
     sum->waiting += e->phase == JOB_PH_WAITING || e->phase == JOB_PH_DELAYED;
@@ -125,6 +127,7 @@ const char *job_core_recount(const struct job_core *c)
     RECOUNT(c->n_storing == all.phases[JOB_PH_STORING]);
     RECOUNT(c->n_waiting == all.phases[JOB_PH_WAITING] + all.phases[JOB_PH_DELAYED]);
     RECOUNT(c->n_placing == all.phases[JOB_PH_PLACING]);
+    RECOUNT(c->n_offered == all.offered);
     RECOUNT(c->n_active == all.phases[JOB_PH_LAUNCHING] + all.phases[JOB_PH_RUNNING]);
     RECOUNT(c->n_running == all.phases[JOB_PH_RUNNING]);
     RECOUNT(c->n_ending == all.phases[JOB_PH_ENDING]);

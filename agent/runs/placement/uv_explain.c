@@ -11,10 +11,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum {
-    DECISIONS_MAX = 4096, /* recent decisions that are remembered */
-    CANDIDATES_MAX = 32,  /* candidates that are shown per decision */
-};
+enum { DECISIONS_MAX = 4096 }; /* recent decisions that are remembered */
 
 struct decision {
     struct ulid id;
@@ -71,32 +68,15 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
 {
     struct decision *p = &n->runs->decisions->v[n->runs->decisions->next];
     AUTO_BUF struct buf out = BUF_INIT(64 * 1024);
-    struct route_candidate candidates[CANDIDATES_MAX];
-    struct route_verdict verdicts[CANDIDATES_MAX];
-    struct route_decision decision = fx->decision;
     struct route_request request = ev->request;
-    size_t len = 0;
     struct json_w w;
 
-    ptrdiff_t wanted = decision.chosen >= 0 ? decision.chosen : decision.hold;
-
-    /* In a large cluster keep only this node, the chosen node, and some of the others. */
-    for (size_t i = 0; i < fx->candidates_len; i++) {
-        bool is_it = (ptrdiff_t)i == wanted;
-        bool later = !is_it && wanted > (ptrdiff_t)i;
-        if (len + (later ? 1 : 0) >= CANDIDATES_MAX) {
-            continue;
-        }
-        decision.chosen = is_it && decision.chosen >= 0 ? (ptrdiff_t)len : decision.chosen;
-        decision.hold = is_it && decision.hold >= 0 ? (ptrdiff_t)len : decision.hold;
-        candidates[len] = fx->candidates[i];
-        verdicts[len++] = fx->verdicts[i];
-    }
     json_w_init(&w, &out, false);
     request.turn = fx->turn;
     request.policy = (enum route_policy)n->settings.routing.policy;
-    route_to_json(&w, &request, candidates, len, verdicts, &decision);
-    char *text = buf_take(&out);
+    route_write_brief_decision(&w, &request, fx->candidates, fx->candidates_len, fx->verdicts,
+                               &fx->decision);
+    char *text = buf_error(&out) == 0 ? mem_strdup(buf_cstr(&out)) : NULL; /* without spare bytes */
     if (text == NULL) {
         return;
     }

@@ -2,15 +2,10 @@
  * Places runs: from JOB_FX_PLACE until an executor has the attempt, or the run goes back to the
  * queue. Each step may have to wait.
  *
- *   document ─> the image's requirements ─> probes of the best peers ─> decision
- *                                               ┌──────────────────────────┘
+ *   document ─> the image's requirements ─> decision
  *                                               ├─ here: capacity is reserved, LAUNCH follows
  *                                               ├─ a peer: offer (uv_remote.c); if refused, again
  *                                               └─ nowhere: the run waits in the queue
- *
- * Probes: a peer's load row can be seconds old. So before a run goes to a peer, the best few peers
- * (routing.probes) are asked for their current load. They have 5 ms to respond; a later response
- * still counts for the next runs. A probe can also ask the peer to start a worker for later runs.
  */
 #include <errno.h>
 
@@ -28,8 +23,6 @@ enum {
     /* longest wait for the inspection that finds what the programs in a run's image need */
     PROGRAMS_MS = 30 * 1000,
     SIZED_FOR_US = 100 * 1000, /* a younger run keeps the size that it was created with */
-    PROBE_WAIT_MS = 5,
-    PROBE_ANSWER_MS = 500,
 };
 
 struct runs_placing {
@@ -40,19 +33,19 @@ struct runs_placing {
     struct doc *doc;
     struct body payload; /* only a small payload, which is a row of the store */
     bool is_reading;     /* the document and the payload are being read from the store */
-    uint64_t number;     /* distinguishes this placement from other placements of the run */
     unsigned tries;      /* offers so far */
     struct scope_defer later;
     /* programs.fn is set while the run waits for the image's inspection */
     struct supply_wait programs;
     uint64_t programs_until_ms; /* deadline of that wait; 0: the run has not waited */
-    unsigned probe_rounds, probes_out;
-    struct scope_timer probes_late; /* active while the run waits for responses to probes */
 };
 
 static struct runs_placing *find_placement(const struct node *n, struct ulid id)
 {
-    LIST_EACH (pos, &n->runs->placing) {
+    const struct list *head = &n->runs->placing;
+
+    /* Most older placements wait for the response to an offer, and are not looked for. */
+    for (struct list *pos = head->prev; pos != head; pos = pos->prev) {
         struct runs_placing *p = LIST_ITEM(pos, struct runs_placing, link);
         if (ulid_eq(p->run.id, id)) {
             return p;
@@ -195,105 +188,6 @@ static bool awaits_image_inspection(struct runs_placing *p)
     return false;
 }
 
-/* ---- probing the load of peers ---- */
-
-/* A probe (a request for a peer's current load) in flight. It outlives the placement that sent it,
- * because a late response counts for the next runs. */
-struct probe {
-    struct node *node;
-    struct ulid run;
-    uint64_t number; /* runs_placing.number of the placement that waits */
-    unsigned round;
-    char peer[RUN_NODE_CAP];
-};
-
-static void try_placement(void *arg);
-
-static void end_probing(void *arg)
-{
-    struct runs_placing *p = arg;
-
-    scope_timer_stop(&p->probes_late);
-    scope_defer_post(scope_of(p), &p->later, try_placement, p);
-}
-
-static void on_probe_response(void *arg, const struct peer_call_end *end)
-{
-    struct probe *x = arg;
-    struct node *n = x->node;
-    struct peer_answer a;
-
-    if (end->rc == 0 && peer_answer_parse(end->text, &a, NULL) == 0) {
-        struct runs_event ev = { .type = RUNS_EV_PROBED,
-                                 .peer = { .name = x->peer,
-                                           .slots_free = a.slots_free,
-                                           .cpu = a.cpu,
-                                           .memory_free_bytes = a.memory_free_bytes,
-                                           .wait_us = a.wait_us,
-                                           .workers = &a.workers } };
-        (void)runs_process_event(n, &ev);
-    }
-    struct runs_placing *p = find_placement(n, x->run);
-    if (p != NULL && p->number == x->number && p->probe_rounds == x->round &&
-        scope_timer_active(&p->probes_late) && --p->probes_out == 0) {
-        end_probing(p);
-    }
-    (void)scope_end(scope_of(x));
-}
-
-/* `round` is 0 if the placement does not wait for the response. */
-static void send_probe(const struct runs_placing *p, const char *peer, unsigned round,
-                       struct buf *body)
-{
-    struct probe *x = base_open(&p->node->scope, sizeof *x, NULL);
-
-    *x = (struct probe){ .node = p->node, .run = p->run.id, .number = p->number, .round = round };
-    (void)str_copy(x->peer, sizeof x->peer, str_of(peer));
-    peer_post(p->node, scope_of(x), peer, "/v1/peer/probe", body, PROBE_ANSWER_MS,
-              on_probe_response, x);
-}
-
-/* The probe's body describes the worker, in the form of an offer. The response tells whether the
- * worker is ready, sooner than the peer's load row would. */
-static void prestart_worker_on_peer(const struct runs_placing *p, const char *node)
-{
-    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-
-    if (base_is_self(p->node, str_of(node))) {
-        executor_start_worker_ahead(p->node, &p->run, p->doc);
-        return;
-    }
-    struct run without_payload = p->run;
-    without_payload.payload_bytes = 0;
-    peer_write_run_offer(&body, &without_payload, p->doc->job, STR(""));
-    send_probe(p, node, 0, &body);
-}
-
-/* Sends probes if any are needed, and then returns true. Placement continues when the peers have
- * responded or PROBE_WAIT_MS has passed. */
-static bool send_needed_probes(struct runs_placing *p, const struct runs_event *ev)
-{
-    struct runs *r = p->node->runs;
-    const char *peers[RUNS_PROBES_MAX];
-    size_t max = (size_t)p->node->settings.routing.probes;
-    size_t len = p->probe_rounds < ROUTE_PROBE_ROUNDS
-                     ? runs_core_choose_peers_to_probe(r->core, &p->run, ev, max, peers)
-                     : 0;
-
-    if (len == 0) {
-        return false;
-    }
-    p->probe_rounds++;
-    p->probes_out = (unsigned)len;
-    scope_timer_start(scope_of(p), &p->probes_late, PROBE_WAIT_MS, 0, end_probing, p);
-    for (size_t i = 0; i < len; i++) {
-        AUTO_BUF struct buf body = BUF_INIT(16);
-        (void)buf_adds(&body, "{}");
-        send_probe(p, peers[i], p->probe_rounds, &body);
-    }
-    return true;
-}
-
 /* ---- deciding ---- */
 
 /* A run was sized when it was created. If it has waited since then, as in a new or edited job's
@@ -331,9 +225,6 @@ static void decide_placement(struct runs_placing *p)
     ev.image.warm = supply_is_warm(n, image);
     ev.image.here = ev.image.warm || supply_has(n, image);
     ev.image.cold = supply_cold(n, ev.image.here ? ROUTE_COLD_HERE : ROUTE_COLD_AWAY);
-    if (send_needed_probes(p, &ev)) {
-        return;
-    }
     struct runs_outcome said = runs_process_event(n, &ev);
     if (said.ask_absent) {
         ev.absent = runs_find_fitting_absent_node(n, &ev.request) != NULL ? RUNS_ABSENT_FITS
@@ -341,7 +232,7 @@ static void decide_placement(struct runs_placing *p)
         said = runs_process_event(n, &ev);
     }
     if (said.start_ahead[0] != '\0') {
-        prestart_worker_on_peer(p, said.start_ahead);
+        runs_prestart_worker(n, said.start_ahead, &p->run, p->doc);
     }
     if (said.offer[0] != '\0') {
         runs_offer_run_to_peer(n, p, &p->run, p->doc->job, get_payload(p), &said);
@@ -460,7 +351,6 @@ void runs_place_run(struct node *n, const struct run *run)
 
     p->node = n;
     p->run = *run;
-    p->number = ++n->runs->placings;
     scope_hook_add(scope_of(p), &p->unlink, unlink_placement, p);
     list_push_back(&n->runs->placing, &p->link);
     p->doc = runs_get_cached_document(n, run->id);

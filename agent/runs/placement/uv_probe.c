@@ -1,6 +1,61 @@
-/* This node's current load and workers: for a peer's probe, and for placement on this node. */
+/*
+ * POST /v1/peer/probe, which asks a node for its load, and may ask it to start a worker for later
+ * runs. Placement needs no probes, since the response to an offer has the load too. Members of
+ * release 0.5.0 send probes before their offers.
+ */
 #include "agent/runs/uv_runs_internal.h"
 #include "common/mem.h"
+
+enum { PRESTART_MS = 500 };
+
+struct runs_peer runs_describe_answered_load(const char *peer, const struct peer_answer *a)
+{
+    return (struct runs_peer){ .name = peer,
+                               .has = RUNS_PEER_HAS_LOAD,
+                               .slots_free = a->slots_free,
+                               .cpu = a->cpu,
+                               .memory_free_bytes = a->memory_free_bytes,
+                               .wait_us = a->wait_us,
+                               /* release 0.5.0 lists no workers in the response to an offer */
+                               .workers = a->workers.len != 0 ? &a->workers : NULL };
+}
+
+struct prestart {
+    struct node *node;
+    char peer[RUN_NODE_CAP];
+};
+
+static void on_prestart_response(void *arg, const struct peer_call_end *end)
+{
+    struct prestart *x = arg;
+    struct peer_answer a;
+
+    if (end->rc == 0 && peer_answer_parse(end->text, &a, NULL) == 0) {
+        struct runs_event ev = { .type = RUNS_EV_PROBED,
+                                 .peer = runs_describe_answered_load(x->peer, &a) };
+        (void)runs_process_event(x->node, &ev);
+    }
+    (void)scope_end(scope_of(x));
+}
+
+/* The probe's body describes the worker, in the form of an offer. The response tells whether the
+ * worker is ready, sooner than the peer's load row would. */
+void runs_prestart_worker(struct node *n, const char *node, const struct run *run, struct doc *doc)
+{
+    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+
+    if (base_is_self(n, str_of(node))) {
+        executor_start_worker_ahead(n, run, doc);
+        return;
+    }
+    struct run without_payload = *run;
+    struct prestart *x = base_open(&n->scope, sizeof *x, NULL);
+    without_payload.payload_bytes = 0;
+    x->node = n;
+    (void)str_copy(x->peer, sizeof x->peer, str_of(node));
+    peer_write_run_offer(&body, &without_payload, doc->job, STR(""));
+    peer_post(n, scope_of(x), node, "/v1/peer/probe", &body, PRESTART_MS, on_prestart_response, x);
+}
 
 /* A probe whose body is an offer asks for a worker of that run's job. The run itself is not taken.
  */
@@ -26,16 +81,11 @@ void runs_serve_load_probe(struct node *n, struct query *q, struct str from, str
 
     prestart_worker_for_probe(n, body);
     capacity_load_of(executor_capacity(n), loop_now_ms(n->loop), &load);
-    struct peer_answer a = { .says = load.draining          ? PEER_SAYS_DRAINING
-                                     : load.slots_free == 0 ? PEER_SAYS_BUSY
-                                                            : PEER_SAYS_TAKEN,
-                             .slots_free = load.slots_free,
-                             .cpu = load.cpu,
-                             .memory_free_bytes = load.memory_free_bytes,
-                             .wait_us = load.wait_us };
-    executor_workers_publish(n, &a.workers);
-    peer_answer_write(&q->text, &a);
-    query_text(q);
+    if (load.draining) {
+        executor_say(q, PEER_SAYS_DRAINING);
+    } else {
+        executor_say(q, load.slots_free == 0 ? PEER_SAYS_BUSY : PEER_SAYS_TAKEN);
+    }
 }
 
 void runs_add_workers_to_placement(struct node *n, const struct job *job,
