@@ -148,8 +148,8 @@ $(B)/cov/unit/%: $(B)/cov/tests/unit/%.o $(B)/cov/libtest.a $(B)/cov/libagent.a
 SIM := $(patsubst tests/sim/%.c,$(B)/sim/%,$(wildcard tests/sim/sim_*.c))
 SIM_WORLDS := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/lib/*_world*.c))
 SIM_NODES := $(addprefix $(B)/sim/sim_,node replica storm fleet limits sick triggers pipelines graphs)
-$(SIM_NODES): $(VIRTUAL_SRC:%.c=$(B)/obj/%.o)
-$(SIM_NODES:=.clang): $(VIRTUAL_SRC:%.c=$(B)/clang/%.o)
+$(SIM_NODES) $(B)/sim/sim_scale: $(VIRTUAL_SRC:%.c=$(B)/obj/%.o)
+$(SIM_NODES:=.clang) $(B)/sim/sim_scale.clang: $(VIRTUAL_SRC:%.c=$(B)/clang/%.o)
 .PHONY: sim soak check-sim-short check-sim check-sim-large
 sim: $(SIM)
 	@for s in $^; do $$s $(SIM_ARGS) || exit 1; done
@@ -166,6 +166,7 @@ soak: $(B)/sim/sim_gossip $(SIM_NODES)
 		$(B)/sim/sim_gossip --quick --plain --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_node --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_fleet --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
+		$(B)/sim/sim_fleet --churn --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_limits --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_sick --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_triggers --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
@@ -185,7 +186,8 @@ check-sim-short: $(SIM_NODES)
 check-sim: $(SIM)
 	@$(call simulate,$(foreach s,$(SIM_NODES),'$s --seed 4 --worlds 3') \
 		'$(B)/sim/sim_table --nodes 100' '$(B)/sim/sim_gossip --quick' \
-		'$(B)/sim/sim_sharing --processors 16')
+		'$(B)/sim/sim_sharing --processors 16' '$(B)/sim/sim_scale' \
+		'$(B)/sim/sim_fleet --churn --worlds 2')
 check-sim-large: $(SIM)
 	@$(call simulate,$^)
 
