@@ -15,6 +15,8 @@
 #   make bench-bullmq [TASKS=n] [AGENT=program]   of that, only a batch beside BullMQ
 #   make bench-python [QUICK=1] [AGENT=program]   of that, only a Python map beside Celery and Dask
 #   make bench-edit [QUICK=1] [AGENT=program]     from saving a Python file to its result
+#   make bench-fleet [QUICK=1] [AGENT=program] [NODES=3,100] [PARTS=run,page] [FLEET_ARGS=options]
+#                                     a run, a join, a backlog, a page and an image on 3 to 100 nodes
 #   make bench-cluster                membership, beside memberlist
 #   make bench-isolation              what a job can reach, beside docker, podman, runc, bwrap
 #   make check-interop                mixed clusters with Debian's Go memberlist
@@ -99,6 +101,12 @@ $(B)/bench/stencil: tests/bench/stencil.c
 
 bench-queued: $(MEASURED) $(B)/bench/submit
 	$(call bench_queued,$<)
+
+.PHONY: bench-fleet
+bench-fleet: $(MEASURED) $(B)/bench/echo
+	packaging/deps bench || true
+	$(call bench_part,fleet,$<) $(if $(PARTS),--only '$(PARTS)') $(if $(NODES),--nodes '$(NODES)') \
+		--out $(B)/bench/fleet.json $(FLEET_ARGS)
 
 .PHONY: bench-scale
 bench-scale: $(B)/agent $(B)/bench/submit
