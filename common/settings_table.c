@@ -375,7 +375,8 @@ static const struct conf_key keys[] = {
           "Whether a client that asks /v2 for an image of an upstream gets it pulled, and then served." },
     { AT(registry, pull_timeout_ms), .key = "pull_timeout", .type = CONF_DURATION, .def = "30m",
       .min = SECONDS(1), .max = DAYS(7), .reloadable = true,
-      .help = "A pull that takes longer than this is abandoned, and its partial data is deleted." },
+      .help =
+          "A pull that receives less than a MiB in this time is abandoned, and its partial data is deleted." },
 
     /* --- routing --- */
     { AT(routing, policy), .key = "policy", .type = CONF_CHOICE, .def = "learned",

@@ -28,11 +28,22 @@ struct loop;
 struct image_fetcher;
 struct image_fetch;
 
+enum { IMAGE_SOURCES_MAX = 16, IMAGE_SOURCE_HEADERS_MAX = 8 };
+
+/* Lists the members that have the image now, in random order, and returns their number. The strings
+ * in ret are copied at once. */
+typedef size_t image_holders_fn(void *arg, const char *repository, const struct digest *d,
+                                struct http_target ret[IMAGE_SOURCES_MAX]);
+
 struct image_fetcher_options {
     unsigned fetches_max;     /* concurrent fetches; more fail with -EAGAIN. 0: 256 */
     unsigned blobs_max;       /* concurrent blob transfers over all fetches; 0: 6 */
     unsigned attempts_max;    /* tries without progress per blob or manifest; 0: 6 */
     uint64_t image_bytes_max; /* config and layers of one image; 0: 64 GiB */
+    /* For a fetcher whose sources are members, and differ only in their targets; else NULL. Members
+     * may refuse a large blob (spread.h). The fetch then waits for one of them without a limit. */
+    image_holders_fn *list_holders;
+    void *holders_arg;
 };
 
 /* Creates a fetcher, which runs all image downloads. It is freed when the store closes, and no
@@ -45,8 +56,6 @@ int image_fetcher_new(struct loop *l, struct image_store *store, struct http_cli
 struct image_header {
     const char *name, *value;
 };
-
-enum { IMAGE_SOURCES_MAX = 16, IMAGE_SOURCE_HEADERS_MAX = 8 };
 
 /* A registry to fetch from. All members are copied; the TLS contexts are referenced until the fetch
  * has ended. */
@@ -64,12 +73,14 @@ struct image_source {
 };
 
 /* Reports the layers of a runnable image while its other blobs are still downloading. fn is called
- * once for each layer whose blob is in the store, after the config has arrived. Layers that
- * complete last are not reported. diff_id, the digest of the uncompressed layer, is taken from the
- * config unverified. fn must not end the fetch, and arg must outlive the store. */
+ * once for each layer whose blob is in the store, after the config has arrived. diff_id, the digest
+ * of the uncompressed layer, is taken from the config. is_verified: the download has just hashed
+ * the blob, and its digest is diff_id. Of the layers that complete last, only such a layer is
+ * reported. fn must not end the fetch, and arg must outlive the store. */
 struct image_layer_hook {
     /* NULL: no layers are reported. */
-    void (*fn)(void *arg, const struct digest *blob, const struct digest *diff_id);
+    void (*fn)(void *arg, const struct digest *blob, const struct digest *diff_id,
+               bool is_verified);
     void *arg;
 };
 
@@ -78,8 +89,8 @@ struct image_fetch_request {
     struct digest digest;   /* of a manifest or an index; DIGEST_NONE: fetch by tag */
     const char *tag;        /* set in the local store once the image is complete; may be NULL */
     const struct image_source *sources;
-    size_t sources_len;   /* 1 … IMAGE_SOURCES_MAX */
-    uint64_t deadline_ms; /* from now; 0: none */
+    size_t sources_len;  /* 1 … IMAGE_SOURCES_MAX */
+    uint64_t timeout_ms; /* the fetch fails if it gets less than a MiB in this time; 0: never */
     /* The caller's scope, or NULL. If it ends, the fetch goes on, but the callback of
      * image_fetch_start() is not called. */
     struct scope *caller;

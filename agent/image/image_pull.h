@@ -24,7 +24,7 @@ struct image_puller_options {
     const char *ca_file;             /* PEM; "" or NULL: the system's CA file, if there is one */
     const struct outbound *outbound; /* outlives the puller */
     const char *user_agent;
-    uint64_t deadline_ms; /* time limit of one pull; 0: none */
+    uint64_t timeout_ms; /* as in struct image_fetch_request */
     /* May Docker Hub be asked now for a repository that `upstreams` does not cover? NULL: never. */
     bool (*hub_allows)(void *arg, const char *repository);
     void *hub_arg;

@@ -116,8 +116,9 @@ int image_store_base(struct image_store *s, struct scope *scope,
 int image_store_blob_open(struct image_store *s, const struct digest *d, uint64_t *ret_size);
 
 /* A pinned manifest (or index) and everything it refers to stay in the store, whatever happens to
- * its tags. Pins are counted, so each needs an unpin. They are kept in memory only: after a
- * restart, pin again before the first prune, which comes grace_ms after the start at the earliest.
+ * its tags; so does a pinned blob. Pins are counted, so each needs an unpin. They are kept in
+ * memory only: after a restart, pin again before the first prune, which comes grace_ms after the
+ * start at the earliest.
  */
 int image_store_pin(struct image_store *s, const struct digest *d); /* 0 or -ENOMEM */
 void image_store_unpin(struct image_store *s, const struct digest *d);

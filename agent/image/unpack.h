@@ -36,8 +36,9 @@ struct image_stream_counts {
 /* Decompresses in_fd to out_fd. The first bytes decide the format, whatever the media type said:
  * gzip (any number of members), zstd (any number of frames, including skippable ones), or
  * uncompressed. zstd windows over 128 MiB are rejected. *ret_diff_id is the output's digest with
- * `algo`. Returns -EBADMSG for damaged or truncated input or trailing data, -E2BIG over a limit, or
- * a read or write error. */
+ * `algo`. With DIGEST_NONE nothing is hashed, and compressed input is rejected: the caller knows
+ * the input's digest, and takes it for the output's. Returns -EBADMSG for damaged or truncated
+ * input or trailing data, -E2BIG over a limit, or a read or write error. */
 int image_decompress_stream(int in_fd, int out_fd, enum digest_algo algo,
                             const struct image_limits *limits, struct digest *ret_diff_id,
                             struct image_stream_counts *ret_counts, struct err *e);

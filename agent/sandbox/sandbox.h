@@ -508,7 +508,8 @@ struct sandbox_unpack_limits {
  * long. 0 or -Exxx with the sentence. */
 struct sandbox_unpack_ops {
     /* Decompresses in_fd (a blob, as stored) to out_fd, and gives the digest of what it wrote. Of
-     * both children only this one sees compressed bytes. */
+     * both children only this one sees compressed bytes. With DIGEST_NONE it gives no digest, and
+     * rejects a compressed blob. */
     int (*decompress)(int in_fd, int out_fd, enum digest_algo algo,
                       const struct sandbox_unpack_limits *limits, struct digest *ret_diff_id,
                       struct err *e);

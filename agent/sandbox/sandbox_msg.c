@@ -33,7 +33,7 @@ static const struct {
     [SANDBOX_MSG_PING] = { 0, 1, 0, 0 },
     [SANDBOX_MSG_RUN] = { HAS_RUN | HAS_VALUE | HAS_NUMBER, 1, 1, 3 },
     [SANDBOX_MSG_STOP] = { HAS_RUN, 1, 0, 0 },
-    [SANDBOX_MSG_UNPACK] = { HAS_DIGEST, 1, 1, 1 },
+    [SANDBOX_MSG_UNPACK] = { HAS_DIGEST | HAS_VALUE, 1, 1, 1 },
     [SANDBOX_MSG_REMOVE_RUN] = { HAS_RUN, 1, 0, 0 },
     [SANDBOX_MSG_ADOPT] = { 0, 1, 0, 1 },
     [SANDBOX_MSG_KEEP_LAYERS] = { 0, 1, 1, 1 },

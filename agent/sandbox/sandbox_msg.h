@@ -23,7 +23,7 @@ enum sandbox_msg_type {
     /* run, attempt, number: a lease; fds: spec, payload (if value is 1), secrets */
     SANDBOX_MSG_RUN = 3,
     SANDBOX_MSG_STOP = 4,       /* run, attempt */
-    SANDBOX_MSG_UNPACK = 6,     /* digest; fd: blob */
+    SANDBOX_MSG_UNPACK = 6,     /* digest, value: not 0 if the blob is verified; fd: blob */
     SANDBOX_MSG_REMOVE_RUN = 7, /* run, attempt */
     SANDBOX_MSG_ADOPT = 9,      /* fd (if any): names of directories, SANDBOX_DIR_CAP bytes each */
     SANDBOX_MSG_KEEP_LAYERS = 10,     /* fd: digests, one a line */

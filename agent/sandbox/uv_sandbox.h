@@ -143,8 +143,10 @@ int sandbox_client_ask_fullness(struct sandbox_client *c, struct ulid run, uint3
 int sandbox_client_egress(struct sandbox_client *c, struct ulid run, uint32_t attempt,
                           const struct egress_net *nets, size_t n);
 /* blob_fd: the compressed layer, opened for reading; stays the caller's. An UNPACK of a layer that
- * is there already gives 0 at once; two of the same are joined. */
-int sandbox_client_unpack(struct sandbox_client *c, const struct digest *diff_id, int blob_fd);
+ * is there already gives 0 at once; two of the same are joined. is_verified: the caller has just
+ * hashed the blob and found diff_id, so the launcher does not hash it again. */
+int sandbox_client_unpack(struct sandbox_client *c, const struct digest *diff_id, int blob_fd,
+                          bool is_verified);
 int sandbox_client_remove_run(struct sandbox_client *c, struct ulid run, uint32_t attempt);
 /* These are the layers that images refer to: any other that no live sandbox uses is removed, each
  * with its layer_removed. -ENOBUFS: the list is longer than SANDBOX_KEEP_MAX bytes. */

@@ -10,11 +10,31 @@
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
-int supply_pull_start(struct node *n, struct err *e)
+typedef bool has_image_fn(const struct node *n, const char *member, const char *repository,
+                          const struct digest *d);
+
+/* Does the member report the image d as held for the cluster, or as ready? Unlike has_it(), this
+ * reads only two rows. */
+static bool is_held_or_ready(const struct node *n, const char *member, const char *repository,
+                             const struct digest *d)
 {
-    return image_fetcher_new(n->loop, n->images, peer_get_stream_client(n), NULL,
-                             &n->supply->fetcher, e);
+    struct table_row_view row;
+    uint64_t ready[256];
+
+    if (supply_held_by(n, member, supply_held_hash(repository, d))) {
+        return true;
+    }
+    const size_t len = table_get(table_core(n->table), TABLE_IMAGE, str_of(member), STR(""), &row)
+                           ? row_parse_ready_images(row.value, ready, ARRAY_LEN(ready))
+                           : 0;
+    for (size_t i = 0; i < len; i++) {
+        if (ready[i] == row_hash_image_digest(d)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Does the member `owner` report in the shared table that it has the image d? */
@@ -23,24 +43,15 @@ static bool has_it(const struct node *n, const char *owner, const char *reposito
 {
     struct table_walk walk = { .type = TABLE_IMAGE, .owner = str_of(owner) };
     struct table_row_view row;
-    uint64_t ready[256];
     struct row_tag t;
 
-    if (supply_held_by(n, owner, supply_held_hash(repository, d))) {
+    if (is_held_or_ready(n, owner, repository, d)) {
         return true;
     }
     while (table_next(table_core(n->table), &walk, &row)) {
-        if (row.key.n != 0) {
-            if (row_parse_image_tag(row.value, &t, NULL) == 0 && digest_eq(&t.digest, d)) {
-                return true;
-            }
-            continue;
-        }
-        size_t len = row_parse_ready_images(row.value, ready, ARRAY_LEN(ready));
-        for (size_t i = 0; i < len; i++) {
-            if (ready[i] == row_hash_image_digest(d)) {
-                return true;
-            }
+        if (row.key.n != 0 && row_parse_image_tag(row.value, &t, NULL) == 0 &&
+            digest_eq(&t.digest, d)) {
+            return true;
         }
     }
     return false;
@@ -57,52 +68,66 @@ static bool somebody_has(const struct node *n, const char *repository, const str
     return false;
 }
 
-struct sources {
-    struct image_header identity;
-    struct image_source v[IMAGE_SOURCES_MAX];
-    size_t n;
-};
-
-static void source_add(const struct node *n, struct sources *s, const struct member *p)
+/* Picks up to IMAGE_SOURCES_MAX live members at random among those for which `has` is true (NULL:
+ * all), and returns their number. `first` is always picked if it qualifies, and is ret[0] then. */
+static size_t sample_members(const struct node *n, has_image_fn *has, const char *first,
+                             const char *repository, const struct digest *d,
+                             struct http_target ret[IMAGE_SOURCES_MAX])
 {
-    struct http_target to;
+    size_t seen = 0;
+    size_t fixed = 0;
 
-    if (s->n < IMAGE_SOURCES_MAX && p->alive && !p->hidden &&
-        peer_find_address(n, str_of(p->name), &to)) {
-        s->v[s->n++] =
-            (struct image_source){ .target = to, .headers = &s->identity, .headers_len = 1 };
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *p = LIST_ITEM(pos, struct member, link);
+        struct http_target to;
+        if (!p->alive || p->hidden || (has != NULL && !has(n, p->name, repository, d)) ||
+            !peer_find_address(n, str_of(p->name), &to)) {
+            continue;
+        }
+        const bool is_first = strcmp(p->name, first) == 0;
+        const size_t at = is_first ? 0 : fixed + sys_random_u64() % (seen - fixed + 1);
+        if (at < seen && seen < IMAGE_SOURCES_MAX) {
+            ret[seen] = ret[at];
+        }
+        if (at < IMAGE_SOURCES_MAX) {
+            ret[at] = to;
+        }
+        fixed += is_first;
+        seen++;
     }
+    return seen < IMAGE_SOURCES_MAX ? seen : IMAGE_SOURCES_MAX;
 }
 
-/* Chooses the members to fetch from: `first` (which offered the run), then all that report having
- * the image. If none does, a row may still be on its way or the image may have lost its tag, so any
- * member is tried. */
-static void sources_find(const struct node *n, const char *first, const char *repository,
-                         const struct digest *d, struct sources *s)
+/* Chooses the members to fetch from: those that report having the image, in random order. If none
+ * does, a row may still be on its way or the image may have lost its tag, so any member is tried,
+ * beginning with `first` (which offered the run). */
+static size_t sources_find(const struct node *n, const char *first, const char *repository,
+                           const struct digest *d, struct http_target ret[IMAGE_SOURCES_MAX])
 {
-    const struct member *owner = member_find(n, str_of(first));
+    const size_t len = sample_members(n, has_it, first, repository, d, ret);
 
-    if (owner != NULL && has_it(n, first, repository, d)) {
-        source_add(n, s, owner);
+    if (len == 0) {
+        return sample_members(n, NULL, first, repository, d, ret);
     }
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *p = LIST_ITEM(pos, struct member, link);
-        if (strcmp(p->name, first) != 0 && has_it(n, p->name, repository, d)) {
-            source_add(n, s, p);
-        }
-    }
-    if (s->n != 0) {
-        return;
-    }
-    if (owner != NULL) {
-        source_add(n, s, owner);
-    }
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *p = LIST_ITEM(pos, struct member, link);
-        if (strcmp(p->name, first) != 0) {
-            source_add(n, s, p);
-        }
-    }
+    const size_t at = sys_random_u64() % len;
+    const struct http_target moved = ret[0];
+    ret[0] = ret[at];
+    ret[at] = moved;
+    return len;
+}
+
+static size_t list_holders(void *node, const char *repository, const struct digest *d,
+                           struct http_target ret[IMAGE_SOURCES_MAX])
+{
+    return sample_members(node, is_held_or_ready, "", repository, d, ret);
+}
+
+int supply_pull_start(struct node *n, struct err *e)
+{
+    const struct image_fetcher_options opt = { .list_holders = list_holders, .holders_arg = n };
+
+    return image_fetcher_new(n->loop, n->images, peer_get_stream_client(n), &opt,
+                             &n->supply->fetcher, e);
 }
 
 bool supply_is_any_node_missing(const struct node *n)
@@ -120,7 +145,7 @@ bool supply_is_any_node_missing(const struct node *n)
 bool supply_awaits_missing_node(const struct node *n, const struct run *run)
 {
     const struct digest *d = &run->image_digest;
-    struct sources s = { .n = 0 };
+    struct http_target members[IMAGE_SOURCES_MAX];
     struct image_ref ref;
     struct digest tagged;
 
@@ -130,26 +155,31 @@ bool supply_awaits_missing_node(const struct node *n, const struct run *run)
         return false;
     }
     /* Members need not report an image that has no tag, so a fetch has to try them. */
-    sources_find(n, "", ref.repository, d, &s);
-    return s.n == 0 || (supply_tag(n, ref.repository, ref.tag, &tagged) && digest_eq(&tagged, d));
+    return sample_members(n, NULL, "", ref.repository, d, members) == 0 ||
+           (supply_tag(n, ref.repository, ref.tag, &tagged) && digest_eq(&tagged, d));
 }
 
 int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,
                        const struct digest *d, const char *first, enum supply_pull_mode mode,
                        image_fetch_fn *fn, void *arg, struct err *e)
 {
-    struct sources s = { .identity = { "Agent-Node", n->settings.node.name } };
+    const struct image_header identity = { "Agent-Node", n->settings.node.name };
+    struct http_target targets[IMAGE_SOURCES_MAX];
+    struct image_source sources[IMAGE_SOURCES_MAX];
+    const size_t len = sources_find(n, first, repository, d, targets);
 
-    sources_find(n, first, repository, d, &s);
-    if (s.n == 0) {
+    if (len == 0) {
         return err_say(e, -ENOENT, "no reachable node has the image");
+    }
+    for (size_t i = 0; i < len; i++) {
+        sources[i] =
+            (struct image_source){ .target = targets[i], .headers = &identity, .headers_len = 1 };
     }
     const struct image_fetch_request req = {
         .repository = repository,
         .digest = *d,
-        .sources = s.v,
-        .sources_len = s.n,
-        .deadline_ms = SUPPLY_PULL_MS,
+        .sources = sources,
+        .sources_len = len,
         .caller = scope,
         .on_layer = { mode == SUPPLY_PULL_UNPACK ? supply_unpack_early : NULL, n },
         .index_alone = mode == SUPPLY_PULL_INDEX_ALONE,

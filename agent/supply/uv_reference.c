@@ -18,6 +18,8 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
+enum { SPARE_EARLY_LAYER_MS = 15 * 60 * 1000 };
+
 struct supply_reference {
     struct list link; /* in supply.wants while its image is being unpacked */
     struct node *node;
@@ -171,14 +173,15 @@ void supply_ready(struct node *n, struct supply_image *img)
 
 /* Asks the launcher to unpack one layer while the rest of its image is still being fetched. The
  * result is ignored: supply_unpack() asks for the layer again later, and sees any failure. */
-void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id)
+void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id,
+                         bool is_verified)
 {
     struct node *n = node;
     AUTO_FD int fd = image_store_blob_open(n->images, blob, NULL);
 
     if (fd >= 0) {
-        supply_sweep_spare(n, diff_id, SUPPLY_PULL_MS);
-        (void)sandbox_client_unpack(n->launcher, diff_id, fd);
+        supply_sweep_spare(n, diff_id, SPARE_EARLY_LAYER_MS);
+        (void)sandbox_client_unpack(n->launcher, diff_id, fd, is_verified);
     }
 }
 
@@ -195,7 +198,7 @@ void supply_unpack(struct node *n, struct supply_image *img)
          * temporary protection that supply_unpack_early() gave the layer. */
         supply_sweep_spare(n, &layer->diff_id, 0);
         AUTO_FD int fd = image_store_blob_open(n->images, &layer->digest, NULL);
-        int rc = fd < 0 ? fd : sandbox_client_unpack(n->launcher, &layer->diff_id, fd);
+        int rc = fd < 0 ? fd : sandbox_client_unpack(n->launcher, &layer->diff_id, fd, false);
         if (rc != 0) {
             img->state = SUPPLY_COLD;
             (void)snprintf(why, sizeof why, "layer %s of the image: %s",

@@ -12,10 +12,9 @@
 #include "common/map.h"
 
 enum {
-    SUPPLY_IMAGES_MAX = 256,         /* resolved images cached in memory */
-    SUPPLY_SIZES_MAX = 256,          /* cached sizes of images that are not here */
-    SUPPLY_REFRESHES_MAX = 4096,     /* tags that are being followed upstream */
-    SUPPLY_PULL_MS = 15 * 60 * 1000, /* the deadline of a fetch from members */
+    SUPPLY_IMAGES_MAX = 256,     /* resolved images cached in memory */
+    SUPPLY_SIZES_MAX = 256,      /* cached sizes of images that are not here */
+    SUPPLY_REFRESHES_MAX = 4096, /* tags that are being followed upstream */
 };
 
 /* SUPPLY_READING: the layers are unpacked, and the scan of the image's programs is under way. */
@@ -76,7 +75,8 @@ void supply_forget(struct node *n, struct supply_image *img);
 void supply_unpack(struct node *n, struct supply_image *img);
 /* An image_layer_hook, with the node as arg: unpacks a layer of an image that is still being
  * fetched. */
-void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id);
+void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id,
+                         bool is_verified);
 /* Marks an unpacked and scanned image as ready, and notifies the references that wait for it. */
 void supply_ready(struct node *n, struct supply_image *img);
 
@@ -105,9 +105,9 @@ enum supply_pull_mode {
     SUPPLY_PULL_INDEX_ALONE, /* for a multi-platform index, fetch only the index itself */
 };
 /* Fetches an image by digest from the members into that repository. The member `first` ("": none)
- * is tried first if it has the image. After a return of 0, fn is called unless the scope ends
- * first; the fetch continues even then. Returns -ENOENT if no member is reachable, or an error of
- * image_fetch_start(). */
+ * is always among the sources, unless only other members report the image. After a return of 0, fn
+ * is called unless the scope ends first; the fetch continues even then. Returns -ENOENT if no
+ * member is reachable, or an error of image_fetch_start(). */
 int supply_pull_digest(struct node *n, struct scope *scope, const char *repository,
                        const struct digest *d, const char *first, enum supply_pull_mode mode,
                        image_fetch_fn *fn, void *arg, struct err *e);

@@ -20,7 +20,7 @@ static struct image_puller_options options(struct node *n)
         .ca_file = s->ca_file,
         .outbound = &n->settings.outbound,
         .user_agent = "agent",
-        .deadline_ms = s->pull_timeout_ms,
+        .timeout_ms = s->pull_timeout_ms,
     };
 }
 

@@ -521,7 +521,8 @@ int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t atte
     return 0;
 }
 
-int sandbox_client_unpack(struct sandbox_client *c, const struct digest *diff_id, int blob_fd)
+int sandbox_client_unpack(struct sandbox_client *c, const struct digest *diff_id, int blob_fd,
+                          bool is_verified)
 {
     c->host->unpack_us[0] = virtual_now_us();
     say(c->host, &(struct message){ .word = SAY_UNPACKED, .layer = *diff_id });

@@ -39,6 +39,8 @@ enum mode {
     LOOP,
     DEAF,      /* never answers */
     BUSY_LONG, /* answers for manifests once they have waited for WORK_MS */
+    REFUSES,   /* a member that is sending to others: 429 for each blob */
+    FAILS,     /* 500 for each blob */
 };
 
 struct server {
@@ -77,7 +79,9 @@ struct fixture {
     struct image_fetched got;
     struct digest held;  /* requests for this blob are not answered */
     struct digest layer; /* the last that was told */
-    unsigned layers_told;
+    unsigned layers_told, layers_verified;
+    uint64_t timeout_ms;
+    size_t holders; /* the first so many servers are listed as holders */
     bool closed[2 + SERVERS];
 };
 
@@ -160,7 +164,13 @@ static void blob(struct server *s, struct http_req *req, const struct thing *t)
                          (unsigned long long)from + (s->mode == BAD_RANGE),
                          (unsigned long long)(from + n - 1), t->body.len);
     }
-    if (breaks) {
+    if (s->mode == REFUSES) {
+        assert_non_null(http1_header(http_req_head(req), IMAGE_CAN_WAIT_HEADER).p);
+        http_res_header(req, IMAGE_BUSY_HEADER, "yes");
+        http_res_send(req, 429, NULL, NULL, 0);
+    } else if (s->mode == FAILS) {
+        http_res_send(req, 500, NULL, NULL, 0);
+    } else if (breaks) {
         s->broken++;
         part(req, status, t, from, (n + 1) / 2);
     } else if (s->mode == SHORT) {
@@ -374,7 +384,8 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     snprintf(f->why, sizeof(f->why), "%s", why);
 }
 
-static void on_layer(void *arg, const struct digest *blob, const struct digest *diff_id)
+static void on_layer(void *arg, const struct digest *blob, const struct digest *diff_id,
+                     bool is_verified)
 {
     struct fixture *f = arg;
     int AUTO_FD fd = image_store_blob_open(f->store, blob, NULL);
@@ -382,6 +393,7 @@ static void on_layer(void *arg, const struct digest *blob, const struct digest *
     assert_true(digest_eq(blob, diff_id)); /* the layers here are not compressed */
     f->layer = *blob;
     f->layers_told++;
+    f->layers_verified += is_verified;
 }
 
 static int start(struct fixture *f, const char *repo, const struct digest *d, const char *tag,
@@ -400,6 +412,7 @@ static int start(struct fixture *f, const char *repo, const struct digest *d, co
         .tag = tag,
         .sources = s,
         .sources_len = sources,
+        .timeout_ms = f->timeout_ms,
         .on_layer = { on_layer, f },
     };
     return image_fetch_start(f->fetcher, &req, on_fetched, f, ret, &f->e);
@@ -722,9 +735,113 @@ TEST_WITH_FETCHER(layers_are_told_before_the_image_is_whole)
         }
         assert_int_equal(f->done, 0);
         assert_int_equal(f->layers_told, i);
+        assert_int_equal(f->layers_verified, 1); /* only by the fetch that downloaded it */
         assert_true(digest_eq(&f->layer, &first));
         image_fetch_cancel(running);
     }
+}
+
+static size_t list_holders(void *arg, const char *repository, const struct digest *d,
+                           struct http_target ret[IMAGE_SOURCES_MAX])
+{
+    const struct fixture *f = arg;
+    for (size_t i = 0; i < f->holders; i++) {
+        ret[i] = (struct http_target){ .host = "127.0.0.1", .port = f->servers[i].port };
+    }
+    return f->holders;
+}
+
+static void turn_until_count(struct fixture *f, const unsigned *count, unsigned least)
+{
+    while (*count < least && f->done == 0) {
+        uv_run(&f->uv, UV_RUN_ONCE);
+    }
+}
+
+/* The first server refuses more often than attempts_max allows, and the second is of no use. The
+ * third becomes a holder later. */
+static void wait_for_a_new_holder(struct fixture *f, enum mode second)
+{
+    struct digest d = offer_image(f, "a", NULL, "tree");
+    f->fetcher->opt.list_holders = list_holders;
+    f->fetcher->opt.holders_arg = f;
+    f->fetcher->opt.attempts_max = 1;
+    f->holders = 2;
+    f->servers[0].mode = REFUSES;
+    f->servers[1].mode = second;
+    assert_int_equal(start(f, "a", &d, NULL, 2, NULL), 0);
+    turn_until_count(f, &f->servers[0].blobs, 2 * 3);
+    assert_int_equal(f->done, 0);
+    f->holders = 3;
+    turn_until_count(f, &f->done, 1);
+    assert_int_equal(f->rc, 0);
+    assert_true(is_here(f, "", &d, NULL));
+    assert_int_equal(f->servers[2].blobs, 3);
+    assert_int_equal(f->fetcher->refused, 0);
+}
+
+TEST_WITH_FETCHER(a_failing_holder_does_not_end_the_wait_for_a_busy_one)
+{
+    wait_for_a_new_holder(*state, FAILS);
+}
+
+TEST_WITH_FETCHER(a_holder_of_wrong_bytes_stays_excluded_in_new_lists)
+{
+    struct fixture *f = *state;
+    wait_for_a_new_holder(f, WRONG);
+    assert_int_equal(f->servers[1].blobs, 3);
+}
+
+TEST_WITH_FETCHER(the_wait_ends_when_the_busy_holder_fails)
+{
+    struct fixture *f = *state;
+    struct digest d = offer_image(f, "a", NULL, "gone");
+    f->fetcher->opt.list_holders = list_holders;
+    f->fetcher->opt.holders_arg = f;
+    f->fetcher->opt.blobs_max = 1;
+    f->servers[0].mode = REFUSES;
+    assert_int_equal(start(f, "a", &d, NULL, 1, NULL), 0);
+    /* All three blobs are small, so none waits behind the refused one. */
+    turn_until_count(f, &f->fetcher->refused, 3);
+    f->servers[0].mode = ABSENT;
+    turn_until_count(f, &f->done, 1);
+    assert_int_equal(f->rc, -ENOENT);
+}
+
+/* Starts a fetch whose first layer never comes, and returns when the big layer is in the store. */
+static struct image_fetch *fetch_all_but_one_layer(struct fixture *f)
+{
+    struct digest d = offer_image(f, "a", NULL, "held");
+    struct image_fetch *running = NULL;
+    assert_int_equal(digest_of(DIGEST_SHA256, "held", 4, &f->held), 0);
+    assert_int_equal(start(f, "a", &d, NULL, 1, &running), 0);
+    turn_until_count(f, &f->layers_told, 1);
+    assert_int_equal(f->done, 0);
+    return running;
+}
+
+TEST_WITH_FETCHER(the_timeout_ends_only_a_fetch_without_progress)
+{
+    struct fixture *f = *state;
+    const uint64_t began_ms = loop_now_ms(&f->loop);
+    f->timeout_ms = 1500;
+    (void)fetch_all_but_one_layer(f);
+    turn_until_count(f, &f->done, 1);
+    assert_int_equal(f->rc, -ETIMEDOUT);
+    assert_true((loop_now_ms(&f->loop) - began_ms) / f->timeout_ms >= 2);
+}
+
+TEST_WITH_FETCHER(the_blobs_of_a_fetch_outlast_the_grace_time)
+{
+    struct fixture *f = *state;
+    struct image_fetch *running = fetch_all_but_one_layer(f);
+    struct image_pruned pruned = { 0 };
+    f->store->opt.grace_ms = 0;
+    assert_int_equal(image_store_collect(f->store, false, 0, &pruned, &f->e), 0);
+    assert_int_equal(pruned.blobs, 0);
+    image_fetch_cancel(running);
+    assert_int_equal(image_store_collect(f->store, false, 0, &pruned, &f->e), 0);
+    assert_int_equal(pruned.blobs, 2);
 }
 
 /* Each allocation fails once: no leak, no hang, and either it worked or it says why. */

@@ -13,6 +13,7 @@
 
 #include "agent/image/image_fetch.h"
 #include "agent/image/origin.h"
+#include "agent/image/spread.h"
 #include "agent/image/store/store_internal.h"
 #include "common/list.h"
 #include "common/map.h"
@@ -40,11 +41,18 @@ struct image_origin {
 
 struct image_origins {
     unsigned refs;
+    struct digest image; /* the requested digest, for listing the image's holders again */
     size_t n;
     struct image_origin v[IMAGE_SOURCES_MAX];
 };
 
 int image_origins_new(const struct image_fetch_request *req, struct image_origins **ret);
+/* Returns new origins: first old->v[keep], then the other members that have the image now. Returns
+ * NULL if the fetcher has no list_holders, if no holder is known, or if out of memory. */
+struct image_origins *image_origins_relist(const struct image_fetcher *f,
+                                           const struct image_origins *old, size_t keep);
+/* Returns the position of the origin with this host and port, or -1. */
+int image_origins_find(const struct image_origins *o, const struct http_target *target);
 struct image_origins *image_origins_ref(struct image_origins *o);
 struct image_origins *image_origins_unref(struct image_origins *o); /* returns NULL */
 
@@ -60,6 +68,7 @@ struct image_fetcher {
     struct list waiting;     /* blobs that wait until fewer than blobs_max are active */
     struct scope_defer kick; /* starts waiting blobs from the loop */
     unsigned active;         /* blobs in transfer */
+    unsigned refused;        /* those of the active blobs that wait for a busy member */
 };
 
 /* ---- uv_fetch_ask.c ---- */
@@ -73,7 +82,8 @@ struct image_ask_events {
     void (*on_data)(void *arg, struct str data);
     /* Called last; the request is already freed. rc is 0, the error of on_head or of the
      * connection, or follows from the status: -ENOENT (404), -EACCES (401, 403), -ERANGE (416),
-     * -EAGAIN (429 and 5xx: a retry may work), -EOPNOTSUPP (others). wait_ms is the source's
+     * -EBUSY (a member is sending to others), -EAGAIN (other 429 and 5xx: a retry may work),
+     * -EOPNOTSUPP (others). wait_ms is the source's
      * Retry-After, or 0. */
     void (*on_done)(void *arg, int rc, const char *why, uint64_t wait_ms);
     void *arg;

@@ -23,7 +23,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { DOCS_MAX = IMAGE_INDEX_DEPTH_MAX + 1 };
+enum { DOCS_MAX = IMAGE_INDEX_DEPTH_MAX + 1, PROGRESS_MIN_BYTES = 1 << 20 };
 
 static const char accept_all[] = IMAGE_TYPE_OCI_MANIFEST
     ", " IMAGE_TYPE_OCI_INDEX ", " IMAGE_TYPE_DOCKER_MANIFEST ", " IMAGE_TYPE_DOCKER_LIST;
@@ -86,8 +86,10 @@ struct image_fetch {
     struct image_fetcher *fetcher;
     struct fetch_job *job;
     struct scope_hook ended, caller_gone;
-    struct scope_timer deadline, rest;
-    uint64_t until_ms; /* the deadline in loop time; 0: none */
+    struct scope_timer timeout, rest;
+    uint64_t timeout_ms;
+    uint64_t until_ms;      /* when the progress is checked next; 0: never */
+    uint64_t checked_bytes; /* the progress at the previous check */
     enum fetch_state state;
     image_fetch_fn *fn; /* NULL: the caller's scope has ended */
     void *arg;
@@ -101,6 +103,8 @@ struct image_fetch {
 
     struct fetch_blob_want *wants;
     size_t wants_len, pending;
+    struct digest *pinned; /* the image's blobs, which nothing else keeps until it is stored */
+    size_t pinned_len;
     struct image_layer_hook on_layer;
     bool index_alone;
     bool digest_only;
@@ -144,6 +148,9 @@ static void fetch_ended(void *arg)
     for (size_t i = 0; i < t->wants_len; i++) {
         image_fetch_blob_leave(&t->wants[i].want);
     }
+    for (size_t i = 0; i < t->pinned_len; i++) {
+        image_store_unpin(t->fetcher->store, &t->pinned[i]);
+    }
     t->origins = image_origins_unref(t->origins);
     t->fetcher->fetches_len--;
 }
@@ -174,11 +181,26 @@ static int job_result(struct image_fetch *t)
 
 /* ---- reporting layers before the image is complete ---- */
 
+static bool was_downloaded(const struct image_fetch *t, size_t layer)
+{
+    for (size_t i = 0; i < t->wants_len; i++) {
+        if (t->wants[i].i == layer) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void report_layer(const struct image_fetch *t, size_t i)
 {
     const struct config_job *c = t->config;
-    if (t->pending > 0 && c != NULL && c->rc == 0 && t->job->here[i]) {
-        t->on_layer.fn(t->on_layer.arg, &c->m.entries[i].digest, &c->config.diff_ids[i]);
+    if (t->state != FETCH_TRANSFERRING || c == NULL || c->rc != 0 || !t->job->here[i]) {
+        return;
+    }
+    const struct digest *blob = &c->m.entries[i].digest;
+    const bool is_verified = digest_eq(blob, &c->config.diff_ids[i]) && was_downloaded(t, i);
+    if (t->pending > 0 || is_verified) {
+        t->on_layer.fn(t->on_layer.arg, blob, &c->config.diff_ids[i], is_verified);
     }
 }
 
@@ -353,6 +375,24 @@ static int check_sizes(const struct image_fetch *t, struct err *e)
     return 0;
 }
 
+/* Without pins, the store would remove the first blobs of a fetch that outlasts its grace time. */
+static int pin_blobs(struct image_fetch *t)
+{
+    const struct image_manifest *m = &doc_of(t->job)->m;
+    t->pinned = scope_alloc(scope_of(t), (m->entries_len + 1) * sizeof(*t->pinned), NULL);
+    if (t->pinned == NULL) {
+        return -ENOMEM;
+    }
+    for (size_t i = 0; i <= m->entries_len; i++) {
+        t->pinned[i] = i < m->entries_len ? m->entries[i].digest : m->config.digest;
+        if (image_store_pin(t->fetcher->store, &t->pinned[i]) != 0) {
+            return -ENOMEM;
+        }
+        t->pinned_len++;
+    }
+    return 0;
+}
+
 static void look(struct image_fetch *t)
 {
     size_t n = doc_of(t->job)->m.entries_len + 1;
@@ -362,7 +402,7 @@ static void look(struct image_fetch *t)
         return;
     }
     t->wants = scope_alloc(scope_of(t), n * sizeof(*t->wants), NULL);
-    if (t->wants == NULL) {
+    if (t->wants == NULL || pin_blobs(t) != 0) {
         fetch_fail(t, -ENOMEM, "out of memory");
         return;
     }
@@ -601,9 +641,16 @@ static void source_failed(struct image_fetch *t, int rc, uint64_t wait_ms)
                       t);
 }
 
-static void too_late(void *t)
+static void check_progress(void *arg)
 {
-    fetch_fail(t, -ETIMEDOUT, "the download of the image timed out");
+    struct image_fetch *t = arg;
+    const uint64_t bytes = image_fetch_get_progress(t).bytes;
+    if (bytes < t->checked_bytes + PROGRESS_MIN_BYTES) {
+        fetch_fail(t, -ETIMEDOUT, "the download of the image timed out");
+        return;
+    }
+    t->checked_bytes = bytes;
+    t->until_ms = loop_now_ms(t->fetcher->loop) + t->timeout_ms;
 }
 
 /* ---- starting a fetch ---- */
@@ -655,9 +702,11 @@ static struct image_fetch *fetch_new(struct image_fetcher *f, const struct image
     if (req->caller != NULL) {
         scope_hook_add(req->caller, &t->caller_gone, caller_gone, t);
     }
-    if (req->deadline_ms > 0) {
-        t->until_ms = loop_now_ms(f->loop) + req->deadline_ms;
-        scope_timer_start(scope_of(t), &t->deadline, req->deadline_ms, 0, too_late, t);
+    if (req->timeout_ms > 0) {
+        t->timeout_ms = req->timeout_ms;
+        t->until_ms = loop_now_ms(f->loop) + t->timeout_ms;
+        scope_timer_start(scope_of(t), &t->timeout, t->timeout_ms, t->timeout_ms, check_progress,
+                          t);
     }
     return t;
 }
@@ -743,6 +792,8 @@ int image_fetcher_new(struct loop *l, struct image_store *store, struct http_cli
     f->opt.blobs_max = opt->blobs_max > 0 ? opt->blobs_max : 6;
     f->opt.attempts_max = opt->attempts_max > 0 ? opt->attempts_max : 6;
     f->opt.image_bytes_max = opt->image_bytes_max > 0 ? opt->image_bytes_max : 64ULL << 30;
+    f->opt.list_holders = opt->list_holders;
+    f->opt.holders_arg = opt->holders_arg;
     sys_random(key, sizeof(key));
     map_init(&f->blobs, (size_t)f->opt.fetches_max * IMAGE_FETCH_BLOBS_MAX, key[0], key[1]);
     list_init(&f->waiting);

@@ -38,9 +38,10 @@ struct image_ask {
     unsigned wait_limit;
     bool head;
 
-    int status;  /* of the current response; 0: none yet */
-    int refused; /* the return value of on_head */
-    bool taking; /* the response body goes to on_data */
+    int status;   /* of the current response; 0: none yet */
+    int refused;  /* the return value of on_head */
+    bool taking;  /* the response body goes to on_data */
+    bool is_busy; /* the response is a member's refusal (spread.h) */
     uint64_t wait_ms;
     unsigned redirects;
     unsigned challenges; /* 401 challenges handled so far */
@@ -129,6 +130,8 @@ static void note_head(struct image_ask *a, const struct http1_head *head)
 {
     struct str value;
     a->status = head->status;
+    a->is_busy = a->status == 429 && a->fetcher->opt.list_holders != NULL &&
+                 http1_header(head, IMAGE_BUSY_HEADER).p != NULL;
     a->wait_ms = a->status < 400
                      ? 0
                      : http1_retry_after_ms(http1_header(head, "Retry-After"), sys_wall_us());
@@ -274,7 +277,7 @@ static void question_done(void *arg, struct http_call *call, int rc, int status,
     } else {
         rc = image_ask_refusal(a->elsewhere ? NULL : a->origin, a->place.host, status,
                                buf_str(&a->refusal), a->wait_ms, &e);
-        ask_end(a, rc, err_text(&e));
+        ask_end(a, a->is_busy ? -EBUSY : rc, err_text(&e));
     }
 }
 
@@ -294,6 +297,9 @@ static void add_headers(struct image_ask *a)
     }
     if (a->elsewhere) {
         return;
+    }
+    if (a->fetcher->opt.list_holders != NULL) {
+        http_call_header(a->call, IMAGE_CAN_WAIT_HEADER, "yes");
     }
     if (o->auth == IMAGE_AUTH_BEARER && o->token != NULL) {
         http_call_headerf(a->call, "Authorization", "Bearer %s", o->token);

@@ -14,6 +14,9 @@
  * If the digest is wrong and one source sent all the bytes, that source is excluded. After any
  * wrong digest, bytes from different sources are no longer combined (`solo`), so the bad one can be
  * found.
+ *
+ * A member that refuses because it is busy (spread.h) has the blob, so no failure is counted while
+ * there is such a member. The transfer rests, lists the holders again, and asks each in turn.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -78,6 +81,10 @@ struct image_fetch_blob {
 
     uint32_t excluded; /* bit mask of sources that lack the blob or sent wrong bytes */
     uint32_t given;    /* bit mask of sources that sent the bytes so far */
+    uint32_t busy;     /* bit mask of members whose latest response was a refusal */
+    uint64_t retry_ms[IMAGE_SOURCES_MAX]; /* while any is busy: when each may be asked again */
+    uint64_t listed_ms;                   /* when the holders were last listed again */
+    bool is_refused;                      /* the transfer counts in fetcher->refused */
     bool solo;
     unsigned attempts; /* consecutive attempts without progress */
     bool wrong;        /* a source has sent wrong content */
@@ -98,6 +105,16 @@ static void blob_move(struct image_fetch_blob *b, enum blob_state to)
 
 static void kick(void *arg);
 
+static void set_refused(struct image_fetch_blob *b, bool is_refused)
+{
+    struct image_fetcher *f = b->fetcher;
+    if (b->is_refused != is_refused) {
+        b->is_refused = is_refused;
+        f->refused = is_refused ? f->refused + 1 : f->refused - 1;
+        scope_defer_post(scope_of(f), &f->kick, kick, f);
+    }
+}
+
 static void blob_release(void *p)
 {
     struct image_fetch_blob *b = p;
@@ -114,6 +131,7 @@ static void blob_ended(void *arg)
     list_remove(&b->place);
     map_remove(&f->blobs, str_of(b->key));
     f->active -= b->placed ? 1 : 0;
+    set_refused(b, false);
     scope_defer_post(scope_of(f), &f->kick, kick, f);
 }
 
@@ -135,19 +153,83 @@ static bool is_excluded(const struct image_fetch_blob *b, size_t i)
     return (b->excluded & (1U << i)) != 0;
 }
 
+static void select_source(struct image_fetch_blob *b, size_t i)
+{
+    if (b->solo && i != b->current && b->file->size > 0) {
+        b->restart = true;
+    }
+    b->current = i;
+}
+
 static bool next_source(struct image_fetch_blob *b)
 {
     for (size_t k = 1; k <= b->origins->n; k++) {
         size_t i = (b->current + k) % b->origins->n;
         if (!is_excluded(b, i)) {
-            if (b->solo && i != b->current && b->file->size > 0) {
-                b->restart = true;
-            }
-            b->current = i;
+            select_source(b, i);
             return true;
         }
     }
     return false;
+}
+
+/* Replaces the sources by the members that have the image now, and keeps what is known of each. The
+ * source `keep` stays even if it is not listed, and becomes the current one. */
+static void relist_sources(struct image_fetch_blob *b, size_t keep)
+{
+    struct image_origins *fresh = image_origins_relist(b->fetcher, b->origins, keep);
+    uint64_t retry_ms[IMAGE_SOURCES_MAX] = { 0 };
+    uint32_t excluded = 0;
+    uint32_t busy = 0;
+    b->listed_ms = loop_now_ms(b->fetcher->loop);
+    if (fresh == NULL) {
+        return;
+    }
+    for (size_t i = 0; i < fresh->n; i++) {
+        const int old = i == 0 ? (int)keep : image_origins_find(b->origins, &fresh->v[i].target);
+        if (old >= 0) {
+            retry_ms[i] = b->retry_ms[old];
+            excluded |= (b->excluded >> old & 1U) << i;
+            busy |= (b->busy >> old & 1U) << i;
+        }
+    }
+    select_source(b, keep);
+    memcpy(b->retry_ms, retry_ms, sizeof(retry_ms));
+    b->excluded = excluded;
+    b->busy = busy;
+    /* A sender may have left the list, so no single source is blamed for bytes of others. */
+    b->given = b->given == 1U << keep ? 1U : (b->given != 0) * UINT32_MAX;
+    b->current = 0;
+    image_origins_unref(b->origins);
+    b->origins = fresh;
+}
+
+static void ask_next_holder(void *arg)
+{
+    struct image_fetch_blob *b = arg;
+    const uint64_t now_ms = loop_now_ms(b->fetcher->loop);
+    if (now_ms >= b->listed_ms + IMAGE_RELIST_MS) {
+        relist_sources(b, (size_t)__builtin_ctz(b->busy));
+    }
+    const int i =
+        image_spread_pick_source(b->retry_ms, b->origins->n, b->current, b->excluded, now_ms);
+    if (i < 0) {
+        scope_timer_start(scope_of(b), &b->rest, IMAGE_RELIST_MS, 0, ask_next_holder, b);
+        return;
+    }
+    select_source(b, (size_t)i);
+    ask_source(b);
+}
+
+/* The current source has refused or failed, and some member is busy. */
+static void wait_for_holder(struct image_fetch_blob *b)
+{
+    b->attempts = 0;
+    b->retry_ms[b->current] =
+        image_spread_get_retry_ms(loop_now_ms(b->fetcher->loop), sys_random_u64());
+    set_refused(b, true);
+    blob_move(b, BLOB_RESTING);
+    scope_timer_start(scope_of(b), &b->rest, 0, 0, ask_next_holder, b);
 }
 
 /* Schedules the next download attempt. Every registry is tried once without delay; then the delay
@@ -166,9 +248,15 @@ static void rest(struct image_fetch_blob *b, uint64_t wait_ms)
     scope_timer_start(scope_of(b), &b->rest, ms, 0, ask_source, b);
 }
 
-static bool may_go_on(struct image_fetch_blob *b)
+static void retry_or_fail(struct image_fetch_blob *b, int rc, uint64_t wait_ms)
 {
-    return b->attempts < b->fetcher->opt.attempts_max + b->origins->n - 1 && next_source(b);
+    if (b->busy != 0) {
+        wait_for_holder(b);
+    } else if (b->attempts < b->fetcher->opt.attempts_max + b->origins->n - 1 && next_source(b)) {
+        rest(b, wait_ms);
+    } else {
+        blob_end(b, b->wrong ? -EBADMSG : rc);
+    }
 }
 
 /* Returns true if the last request delivered at least PROGRESS_BYTES, or a quarter of what was
@@ -186,18 +274,17 @@ static void source_failed(struct image_fetch_blob *b, int rc, uint64_t wait_ms)
         blob_end(b, rc);
         return;
     }
-    if (image_ask_is_final(rc)) {
+    if (rc == -EBUSY) {
+        b->busy |= 1U << b->current;
+    } else if (image_ask_is_final(rc)) {
         b->excluded |= 1U << b->current;
     } else if (made_progress(b)) {
         b->attempts = 0;
+        relist_sources(b, b->current); /* others may have finished during a long transfer */
     } else {
         b->attempts++;
     }
-    if (!may_go_on(b)) {
-        blob_end(b, b->wrong ? -EBADMSG : rc);
-        return;
-    }
-    rest(b, wait_ms);
+    retry_or_fail(b, rc, wait_ms);
 }
 
 /* ---- pool jobs ---- */
@@ -239,11 +326,7 @@ static void finish_done(void *arg)
     }
     b->solo = true;
     b->attempts++;
-    if (!may_go_on(b)) {
-        blob_end(b, -EBADMSG);
-        return;
-    }
-    rest(b, 0);
+    retry_or_fail(b, -EBADMSG, 0);
 }
 
 /* ---- requesting the blob ---- */
@@ -257,6 +340,7 @@ static int answer_head(void *arg, const struct http1_head *head)
     uint64_t from = 0;
     uint64_t total = 0;
     struct str range = http1_header(head, "Content-Range");
+    set_refused(b, false);
     b->skip = 0;
     if (head->status == 206) {
         ptrdiff_t dash = str_find(range, '-');
@@ -322,6 +406,7 @@ static void ask_source(void *arg)
         b->given = 0;
         digest_ctx_reset(b->file->hash);
     }
+    b->busy &= ~(1U << b->current);
     b->over = false;
     b->over_rc = 0;
     b->paused = false;
@@ -385,12 +470,19 @@ static void open_done(void *b)
     }
 }
 
-/* Starts waiting blobs while fewer than blobs_max are in transfer. */
+/* Starts waiting blobs while fewer than blobs_max are in transfer. No member refuses a small blob,
+ * so a small blob does not wait behind refused ones. */
 static void kick(void *arg)
 {
     struct image_fetcher *f = arg;
-    while (f->active < f->opt.blobs_max && !list_empty(&f->waiting)) {
-        struct image_fetch_blob *b = LIST_ITEM(f->waiting.next, struct image_fetch_blob, place);
+    LIST_EACH_SAFE (pos, &f->waiting) {
+        struct image_fetch_blob *b = LIST_ITEM(pos, struct image_fetch_blob, place);
+        if (f->active - f->refused >= f->opt.blobs_max) {
+            return;
+        }
+        if (f->active >= f->opt.blobs_max && b->size >= IMAGE_LARGE_BYTES) {
+            continue;
+        }
         list_remove(&b->place);
         b->placed = true;
         f->active++;

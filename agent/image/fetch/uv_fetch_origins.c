@@ -70,6 +70,7 @@ int image_origins_new(const struct image_fetch_request *req, struct image_origin
     int r = o == NULL ? -ENOMEM : 0;
     if (o != NULL) {
         o->refs = 1;
+        o->image = req->digest;
     }
     for (size_t i = 0; r == 0 && i < req->sources_len; i++) {
         o->n = i + 1;
@@ -81,6 +82,54 @@ int image_origins_new(const struct image_fetch_request *req, struct image_origin
     }
     *ret = o;
     return 0;
+}
+
+static bool is_same_server(const struct http_target *a, const struct http_target *b)
+{
+    return a->port == b->port && strcmp(a->host, b->host) == 0;
+}
+
+int image_origins_find(const struct image_origins *o, const struct http_target *target)
+{
+    for (size_t i = 0; i < o->n; i++) {
+        if (is_same_server(&o->v[i].target, target)) {
+            return (int)i;
+        }
+    }
+    return -1;
+}
+
+struct image_origins *image_origins_relist(const struct image_fetcher *f,
+                                           const struct image_origins *old, size_t keep)
+{
+    const struct image_origin *kept = &old->v[keep];
+    struct http_target targets[IMAGE_SOURCES_MAX];
+    struct image_header headers[IMAGE_SOURCE_HEADERS_MAX];
+    struct image_source sources[IMAGE_SOURCES_MAX];
+    struct image_fetch_request req = { .repository = kept->repository,
+                                       .digest = old->image,
+                                       .sources = sources };
+    struct image_origins *fresh = NULL;
+    const size_t len =
+        f->opt.list_holders != NULL
+            ? f->opt.list_holders(f->opt.holders_arg, kept->repository, &old->image, targets)
+            : 0;
+    if (len == 0) {
+        return NULL;
+    }
+    for (size_t i = 0; i < kept->headers_len; i++) {
+        headers[i] = (struct image_header){ kept->headers[i].name, kept->headers[i].value };
+    }
+    sources[req.sources_len++] = (struct image_source){ .target = kept->target,
+                                                        .headers = headers,
+                                                        .headers_len = kept->headers_len };
+    for (size_t i = 0; i < len && req.sources_len < IMAGE_SOURCES_MAX; i++) {
+        if (!is_same_server(&targets[i], &kept->target)) {
+            sources[req.sources_len] = sources[0];
+            sources[req.sources_len++].target = targets[i];
+        }
+    }
+    return image_origins_new(&req, &fresh) == 0 ? fresh : NULL;
 }
 
 struct image_origins *image_origins_ref(struct image_origins *o)

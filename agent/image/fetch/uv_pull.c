@@ -28,7 +28,7 @@ struct setup {
     struct image_logins logins;
     struct tls_context
         *tls; /* NULL: no upstreams, or no CA file and none in `upstreams` needs it */
-    uint64_t deadline_ms;
+    uint64_t timeout_ms;
 };
 
 struct image_puller {
@@ -109,7 +109,7 @@ static int take_authorities(struct setup *s, const char *file, struct err *e)
 static int setup_read(struct setup *s, const struct image_puller_options *opt, struct err *e)
 {
     memset(s, 0, sizeof(*s));
-    s->deadline_ms = opt->deadline_ms;
+    s->timeout_ms = opt->timeout_ms;
     int r = image_upstreams_parse(str_of(opt->upstreams), &s->upstreams, e);
     if (r < 0) {
         return err_prefix(e, "registry.upstreams"), r;
@@ -327,7 +327,7 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
         .tag = sets_tag ? job->ref.tag : NULL,
         .sources = sources,
         .sources_len = n,
-        .deadline_ms = p->setup.deadline_ms,
+        .timeout_ms = p->setup.timeout_ms,
         .on_layer = job->on_layer,
         .digest_only = job->digest_only,
     };

@@ -21,7 +21,7 @@ struct inflater {
     int in_fd, out_fd;
     const struct image_limits *limits;
     struct image_stream_counts counts;
-    struct digest_ctx *digest;
+    struct digest_ctx *digest; /* NULL: the output is not hashed */
     uint8_t *in, *out;
     size_t in_len; /* the unconsumed bytes of `in` are those from in_at to in_len */
     size_t in_at;
@@ -73,7 +73,9 @@ static int emit(struct inflater *f, const void *p, size_t n, struct err *e)
         return err_say(e, -E2BIG, "the layer's compression ratio is over the limit of %llu:1",
                        (unsigned long long)f->limits->ratio_max);
     }
-    digest_ctx_update(f->digest, p, n);
+    if (f->digest != NULL) {
+        digest_ctx_update(f->digest, p, n);
+    }
     int r = sys_write_full(f->out_fd, p, n);
     return r < 0 ? err_set(e, r, "cannot pass on the decompressed image layer") : 0;
 }
@@ -226,12 +228,17 @@ static int inflate_by_magic(struct inflater *f, struct err *e)
     f->in_len = (size_t)n;
     f->counts.in_bytes = (uint64_t)n;
     const uint8_t *p = f->in;
-    if (n >= 2 && p[0] == 0x1f && p[1] == 0x8b) {
-        return gunzip(f, e);
-    }
+    bool gzip = n >= 2 && p[0] == 0x1f && p[1] == 0x8b;
     bool zstd = n == 4 && memcmp(p, "\x28\xb5\x2f\xfd", 4) == 0;
     bool skippable = n == 4 && (p[0] & 0xf0) == 0x50 && memcmp(p + 1, "\x2a\x4d\x18", 3) == 0;
-    return zstd || skippable ? unzstd(f, e) : copy_plain(f, e);
+    if (!gzip && !zstd && !skippable) {
+        return copy_plain(f, e);
+    }
+    if (f->digest == NULL) {
+        return err_say(e, -EBADMSG,
+                       "the layer is compressed, but its image's config says it is not (diff_id)");
+    }
+    return gzip ? gunzip(f, e) : unzstd(f, e);
 }
 
 int image_decompress_stream(int in_fd, int out_fd, enum digest_algo algo,
@@ -241,7 +248,7 @@ int image_decompress_stream(int in_fd, int out_fd, enum digest_algo algo,
     uint8_t AUTO_MEM *in = mem_alloc(IN_SIZE);
     uint8_t AUTO_MEM *out = mem_alloc(OUT_SIZE);
     struct digest_ctx AUTO_DIGEST_CTX *digest = NULL;
-    if (in == NULL || out == NULL || digest_ctx_new(algo, &digest) < 0) {
+    if (in == NULL || out == NULL || (algo != DIGEST_NONE && digest_ctx_new(algo, &digest) < 0)) {
         return err_set(e, -ENOMEM, "cannot decompress a layer");
     }
     struct inflater f = {
@@ -256,7 +263,9 @@ int image_decompress_stream(int in_fd, int out_fd, enum digest_algo algo,
     if (r < 0) {
         return r == -ENOMEM ? err_set(e, r, "cannot decompress a layer") : r;
     }
-    digest_ctx_final(digest, ret_diff_id);
+    if (digest != NULL) {
+        digest_ctx_final(digest, ret_diff_id);
+    }
     if (ret_counts != NULL) {
         *ret_counts = f.counts;
     }

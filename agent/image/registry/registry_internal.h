@@ -6,6 +6,7 @@
 #define AGENT_IMAGE_REGISTRY_REGISTRY_INTERNAL_H
 
 #include "agent/image/image_pull.h"
+#include "agent/image/spread.h"
 #include "agent/image/store/store_internal.h"
 #include "agent/image/uv_registry.h"
 #include "common/share.h"
@@ -23,6 +24,7 @@ struct image_registry {
     struct image_puller *puller; /* fetches missing images from upstream registries; NULL: off */
     const struct image_tag_hooks *hooks; /* NULL: none */
     void *hooks_arg;
+    struct image_slots slots; /* the members that are getting large blobs */
 };
 
 /* The arguments and results of an operation; this struct is passed to the pool thread. */

@@ -16,6 +16,7 @@
 #include "common/insist.h"
 #include "common/json.h"
 #include "common/mem.h"
+#include "common/rendezvous.h"
 #include "common/sys/sys.h"
 
 enum { NAMES_DEFAULT = 1000, NAMES_MAX = 10000, REFERRERS_MAX = 1000, LIST_BYTES_MAX = 8 << 20 };
@@ -307,6 +308,57 @@ static void blob_headers(struct http_req *req, const struct digest *d)
     http_res_headerf(req, "ETag", "\"%s\"", text);
 }
 
+struct slot_transfer {
+    struct image_registry *registry;
+    uint64_t slot;
+};
+
+static void end_slot_transfer(void *arg, bool aborted)
+{
+    struct slot_transfer *x = arg;
+    image_slots_end_transfer(&x->registry->slots, x->slot, !aborted,
+                             loop_now_ms(x->registry->loop));
+    scope_end(scope_of(x));
+}
+
+/* Returns the name of the member that sent the request, if it can wait for a slot; else "". With
+ * TLS only the certificate counts, so that other clients cannot take the members' slots. */
+static struct str get_waiting_member(const struct http_req *req)
+{
+    const struct http1_head *head = http_req_head(req);
+    if (http1_header(head, IMAGE_CAN_WAIT_HEADER).p == NULL) {
+        return STR("");
+    }
+    return http_req_is_tls(req) ? str_of(http_req_tls_name(req)) : http1_header(head, "Agent-Node");
+}
+
+/* Takes a slot for a member's download of `len` bytes, if it needs one. The slot's record then
+ * follows the request in op's place. Returns false after it has sent a refusal. */
+static bool admit_download(struct image_reg_op *op, uint64_t len)
+{
+    struct image_registry *r = op->registry;
+    const struct str member = get_waiting_member(op->req);
+    if (op->head || len < IMAGE_LARGE_BYTES || member.n == 0) {
+        return true;
+    }
+    struct slot_transfer *x = scope_open(scope_of(r), sizeof(*x), NULL);
+    if (x != NULL) {
+        x->registry = r;
+        x->slot = image_slots_begin_transfer(&r->slots,
+                                             rendezvous_key(str_of(op->job->route.ref.repository)),
+                                             rendezvous_key(member), loop_now_ms(r->loop));
+    }
+    if (x == NULL || x->slot == 0) {
+        scope_end(x != NULL ? scope_of(x) : NULL);
+        http_res_header(op->req, IMAGE_BUSY_HEADER, "yes");
+        image_registry_error(op->req, 429, "TOOMANYREQUESTS",
+                             "this node is sending images to other members; ask another holder");
+        return false;
+    }
+    http_req_set_arg(TAKE(op->req), x, end_slot_transfer);
+    return true;
+}
+
 static void blob_answer(struct image_reg_op *op)
 {
     static const char type[] = "application/octet-stream";
@@ -320,6 +372,9 @@ static void blob_answer(struct image_reg_op *op)
     struct str range = http1_header(http_req_head(req), "Range");
     int r = range.p != NULL && !op->head ? image_range_parse(range, op->job->size, &from, &len)
                                          : -ENOENT;
+    if (r != -ERANGE && !admit_download(op, len)) {
+        return;
+    }
     blob_headers(req, &op->job->route.ref.digest);
     http_res_header(req, "Accept-Ranges", "bytes");
     http_res_header(req, "Cache-Control", "max-age=31536000, immutable");

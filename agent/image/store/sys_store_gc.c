@@ -3,8 +3,9 @@
  *
  *   - A manifest's rows are removed when no repository holds it, no index lists it, and it is not
  *     pinned.
- *   - A blob is removed when no manifest refers to it and no client has pushed, mounted or
- *     requested it within the grace time (that client may be about to push a manifest for it).
+ *   - A blob is removed when no manifest refers to it, no fetch has pinned it, and no client has
+ *     pushed, mounted or requested it within the grace time (that client may be about to push a
+ *     manifest for it).
  *   - The blobs of a removed manifest get no further grace time: storing the manifest has zeroed
  *     the timestamps of their links, and removing it zeroes those of the blobs.
  *
@@ -141,16 +142,31 @@ static int let_go(struct image_store *s, int64_t repo, const char *digest, unsig
 
 /* ---- blobs ---- */
 
-static int list_dead(struct image_store *s, struct digest_list *list, struct err *e)
+static int list_dead(struct image_store *s, const char *after, struct digest_list *list,
+                     struct err *e)
 {
     sqlite3_stmt AUTO_QUERY *q = image_db_query(
         &s->db, "SELECT digest, size FROM blobs b WHERE added < ?1"
                 " AND NOT EXISTS(SELECT 1 FROM manifests m WHERE m.digest = b.digest)"
                 " AND NOT EXISTS(SELECT 1 FROM refs r WHERE r.digest = b.digest AND r.kind <> 4)"
                 " AND NOT EXISTS(SELECT 1 FROM links l WHERE l.digest = b.digest"
-                "  AND l.added >= ?1) LIMIT 256");
+                "  AND l.added >= ?1) AND digest > ?2 ORDER BY digest LIMIT 256");
     image_db_int(q, 1, image_store_get_grace_start_us(s));
+    image_db_text(q, 2, after);
     return list_texts(s, q, list, e);
+}
+
+/* Takes the blobs that a fetch has pinned out of the list. */
+static void skip_pinned(struct image_store *s, struct digest_list *list)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < list->n; i++) {
+        if (!image_store_is_pinned(s, list->v[i])) {
+            memmove(list->v[kept], list->v[i], sizeof(list->v[i]));
+            list->size[kept++] = list->size[i];
+        }
+    }
+    list->n = kept;
 }
 
 static int delete_rows(struct image_store *s, const struct digest_list *list, struct err *e)
@@ -176,9 +192,15 @@ static int remove_dead(struct image_store *s, struct image_pruned *ret, struct e
     if (list == NULL) {
         return -ENOMEM;
     }
-    do {
-        int r = list_dead(s, list, e);
+    char after[DIGEST_TEXT_CAP] = "";
+    for (bool has_more = true; has_more;) {
+        int r = list_dead(s, after, list, e);
         if (r == 0) {
+            has_more = list->n == BATCH;
+            if (has_more) {
+                memcpy(after, list->v[BATCH - 1], sizeof(after));
+            }
+            skip_pinned(s, list);
             r = delete_rows(s, list, e);
         }
         if (r < 0) {
@@ -193,7 +215,7 @@ static int remove_dead(struct image_store *s, struct image_pruned *ret, struct e
             ret->blobs++;
             ret->bytes += list->size[i];
         }
-    } while (list->n == BATCH);
+    }
     return 0;
 }
 

@@ -586,9 +586,12 @@ int sandbox_client_egress(struct sandbox_client *c, struct ulid run, uint32_t at
     return client_send(c, &m, -1);
 }
 
-int sandbox_client_unpack(struct sandbox_client *c, const struct digest *diff_id, int blob_fd)
+int sandbox_client_unpack(struct sandbox_client *c, const struct digest *diff_id, int blob_fd,
+                          bool is_verified)
 {
-    const struct sandbox_msg m = { .type = SANDBOX_MSG_UNPACK, .digest = *diff_id };
+    const struct sandbox_msg m = { .type = SANDBOX_MSG_UNPACK,
+                                   .value = is_verified,
+                                   .digest = *diff_id };
     return client_send(c, &m, blob_fd);
 }
 

@@ -681,7 +681,7 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         on_egress(l, m);
         break;
     case SANDBOX_MSG_UNPACK:
-        sandbox_helper_layer(l, HELPER_UNPACK, &m->digest, fd_take(&fd[0]));
+        sandbox_helper_unpack(l, &m->digest, fd_take(&fd[0]), m->value != 0);
         break;
     case SANDBOX_MSG_REMOVE_RUN:
         sandbox_helper_remove_run(l, m->run, m->attempt);

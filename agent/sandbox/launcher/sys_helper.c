@@ -140,7 +140,7 @@ static void helper_child(struct helper *w, pid_t launcher, int report)
     sigprocmask(SIG_SETMASK, &none, NULL);
     close_sockets(w->l);
     if (w->kind == HELPER_UNPACK) {
-        sandbox_unpack_layer(w->l, &w->layer, w->blob, &a);
+        sandbox_unpack_layer(w->l, &w->layer, w->blob, w->is_verified, &a);
     } else if (w->kind == HELPER_SYNC_LAYERS) {
         close_all_but(w->l->layers, report);
         a.rc = sandbox_layers_sync(w->l->layers, &e);
@@ -385,11 +385,23 @@ void sandbox_helper_remove_run(struct launcher *l, struct ulid run, uint32_t att
     }
 }
 
-void sandbox_helper_layer(struct launcher *l, enum helper_kind kind, const struct digest *layer,
-                          int blob)
+void sandbox_helper_unpack(struct launcher *l, const struct digest *layer, int blob,
+                           bool is_verified)
+{
+    const struct helper w = { .l = l,
+                              .kind = HELPER_UNPACK,
+                              .layer = *layer,
+                              .blob = blob,
+                              .is_verified = is_verified,
+                              .report = -1,
+                              .watch = { .fd = -1 } };
+    helper_add(l, &w);
+}
+
+void sandbox_helper_layer(struct launcher *l, enum helper_kind kind, const struct digest *layer)
 {
     const struct helper w = {
-        .l = l, .kind = kind, .layer = *layer, .blob = blob, .report = -1, .watch = { .fd = -1 }
+        .l = l, .kind = kind, .layer = *layer, .blob = -1, .report = -1, .watch = { .fd = -1 }
     };
     helper_add(l, &w);
 }
@@ -428,7 +440,7 @@ void sandbox_helper_keep_layers(struct launcher *l, int list_fd)
     while (d != NULL && l->helpers_len < JOBS_MAX / 2 && (entry = readdir(d)) != NULL) {
         if (sandbox_layer_of_name(str_of(entry->d_name), &layer) &&
             map_get(&keep, str_of(digest_format(&layer, id))) == NULL) {
-            sandbox_helper_layer(l, HELPER_REMOVE_LAYER, &layer, -1);
+            sandbox_helper_layer(l, HELPER_REMOVE_LAYER, &layer);
         }
     }
     if (d != NULL) {
@@ -447,7 +459,7 @@ static void sync_layers(struct launcher *l)
             return;
         }
     }
-    sandbox_helper_layer(l, HELPER_SYNC_LAYERS, &(const struct digest){ .algo = DIGEST_NONE }, -1);
+    sandbox_helper_layer(l, HELPER_SYNC_LAYERS, &(const struct digest){ .algo = DIGEST_NONE });
 }
 
 void sandbox_helper_on_exit(struct helper *w)

@@ -511,7 +511,8 @@ struct helper {
     struct digest layer;
     struct ulid run;
     uint32_t attempt;
-    int blob;           /* HELPER_UNPACK: the compressed layer */
+    int blob;         /* HELPER_UNPACK: the compressed layer */
+    bool is_verified; /* HELPER_UNPACK: the agent process has found that the blob has this digest */
     struct watch watch; /* the helper's pidfd; fd is -1 while it is queued */
     pid_t pid;
     int report; /* read end of the pipe for its struct helper_answer */
@@ -528,9 +529,11 @@ struct helper_answer {
     bool made; /* HELPER_UNPACK: the layer did not exist before */
 };
 void sandbox_helper_remove_run(struct launcher *l, struct ulid run, uint32_t attempt);
-/* Unpacks a layer from `blob`, or removes a layer (blob is -1). Takes ownership of blob. */
-void sandbox_helper_layer(struct launcher *l, enum helper_kind kind, const struct digest *layer,
-                          int blob);
+/* Unpacks a layer from `blob`, and takes ownership of blob. */
+void sandbox_helper_unpack(struct launcher *l, const struct digest *layer, int blob,
+                           bool is_verified);
+/* Removes a layer, or syncs the new layers. */
+void sandbox_helper_layer(struct launcher *l, enum helper_kind kind, const struct digest *layer);
 /* Removes one of the run directories that are queued for removal. False: the queue is empty. */
 bool sandbox_helper_chore(struct launcher *l);
 /* Removes every layer whose digest is not in list_fd's text. */
@@ -547,7 +550,7 @@ enum { SANDBOX_INDEX_NAME_CAP = DIGEST_TEXT_CAP + 8 };
 void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_CAP]);
 /* sys_unpack.c: unpacks and verifies one layer. Runs in a helper process. */
 void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int blob,
-                          struct helper_answer *ret);
+                          bool is_verified, struct helper_answer *ret);
 /* sys_layer_sync.c: runs may use a new layer before it is synced to disk. Until then, the layer's
  * directory is marked with an extended attribute. */
 enum layer_sync { LAYER_SYNCED, LAYER_UNSYNCED, LAYER_SYNC_FAILED };

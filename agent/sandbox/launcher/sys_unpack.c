@@ -38,6 +38,7 @@ struct unpack {
     struct sandbox_unpack_limits limits;
     char tmp[DIGEST_TEXT_CAP + 8];
     int blob;
+    bool is_verified; /* the agent process has hashed the blob, and found diff_id */
     int helper; /* pidfd of the helper process, by which its children see whether it has died */
     int pipe[2];
     int result;  /* memfd with each child's struct child_answer, at a fixed offset */
@@ -150,8 +151,8 @@ static void child_decompress(struct unpack *u)
     child_descriptors(fds, ARRAY_LEN(fds));
     rc = child_settle(u, rc, &e);
     if (rc == 0) {
-        rc = u->l->config->unpack->decompress(u->blob, u->pipe[1], u->diff_id.algo, &u->limits,
-                                              &a.digest, &e);
+        const enum digest_algo algo = u->is_verified ? DIGEST_NONE : u->diff_id.algo;
+        rc = u->l->config->unpack->decompress(u->blob, u->pipe[1], algo, &u->limits, &a.digest, &e);
         e.code = rc;
     }
     answer(u, 0, &a, &e);
@@ -278,7 +279,7 @@ static int judge(const struct unpack *u, const struct child_answer a[2], struct 
     if (a[0].rc < 0) {
         return err_say(e, a[0].rc, "%s", a[0].text);
     }
-    if (!digest_eq(&a[0].digest, &u->diff_id)) {
+    if (!u->is_verified && !digest_eq(&a[0].digest, &u->diff_id)) {
         return err_say(e, -EBADMSG,
                        "the layer's content is not what its image's config says (diff_id)");
     }
@@ -426,9 +427,9 @@ void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_
 }
 
 void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int blob,
-                          struct helper_answer *ret)
+                          bool is_verified, struct helper_answer *ret)
 {
-    struct unpack u = { .l = l, .diff_id = *diff_id, .blob = blob };
+    struct unpack u = { .l = l, .diff_id = *diff_id, .blob = blob, .is_verified = is_verified };
     struct child_answer a[2];
     struct err e = { 0 };
     char hex[DIGEST_TEXT_CAP];

@@ -1,0 +1,59 @@
+"""A holder sends a large blob to three members at a time, and the others find another holder."""
+import contextlib
+import gzip
+import http.client
+import json
+import os
+
+import lab_image
+from cluster import Cluster
+from conftest import wait_until
+from lab_image import entry, layer, sha
+from mock_registry import Registry
+
+SENT, REFUSALS = "agent_image_download_bytes_total", 'agent_http_responses_total{class="4xx"}'
+
+
+def begin_download(stack, node, blob, member=None):
+    """Returns the status. Nothing reads the body, so a large download stalls."""
+    link = stack.enter_context(contextlib.closing(http.client.HTTPConnection(node.addr)))
+    link.request("GET", f"/v2/big/blobs/{sha(blob)}",
+                 headers={"Agent-Node": member, "Agent-Can-Wait": "yes"} if member else {})
+    return link.getresponse().status
+
+
+def sum_metric(node, name):
+    return sum(float(line.split()[-1]) for line in
+               node.http("GET", "/metrics").body.decode().splitlines()
+               if line.startswith(name))
+
+
+def test_a_refused_member_gets_the_image_from_a_new_holder():
+    small, large = lab_image.base_layer(), layer(entry("file", "large", os.urandom(16 << 20)))
+    with contextlib.ExitStack() as stack:
+        busy, waiting, new = stack.enter_context(
+            contextlib.closing(Cluster(("busy", "waiting", "new"), store__replicas=1)))
+        lab_image.push(busy, "big:1", [small, large], blobs=[small, large])
+        assert [begin_download(stack, busy, large, m) for m in "abcd"] == [200, 200, 200, 429]
+        assert begin_download(stack, busy, large) == 200, "docker pull, or an older member"
+        assert begin_download(stack, busy, small, "d") == 200
+        sent, refusals = sum_metric(busy, SENT), sum_metric(busy, REFUSALS)
+
+        run = busy.submit("--require", "node.name=waiting", "big:1", "--", "test", "-s", "/large")
+        wait_until("the member was refused twice",
+                   lambda: sum_metric(busy, REFUSALS) >= refusals + 2)
+        lab_image.push(new, "big:1", [small, large], blobs=[small, large])
+        ended = busy.wait_run(run)
+        assert (ended["state"], ended["attempt"]) == ("succeeded", 1), json.dumps(ended)
+        assert sum_metric(busy, SENT) - sent < len(large)
+
+
+def test_a_compressed_blob_cannot_pass_for_its_own_diff_id(make_node):
+    """An uncompressed layer is hashed only by its download, since its digest is its diff_id."""
+    blob = gzip.compress(lab_image.base_layer(), 1)
+    with contextlib.closing(Registry()) as registry:
+        node = make_node(registry__upstreams=f"hub=http://127.0.0.1:{registry.server_port}")
+        lab_image.push(registry, "x/y:1", [blob], blobs=[blob])
+        ended = node.cli("submit", "--wait", "hub/x/y:1", "--", "true", check=False)
+    assert ended.returncode == 125 and b"diff_id" in ended.stderr, ended
+    assert not (node.data / "layers" / sha(blob).split(":")[1]).exists()
