@@ -33,6 +33,9 @@ struct supply_reference {
     struct scope_hook ended;
     bool fetched; /* the image was fetched once; it is not fetched again */
     bool is_new;  /* supply_reference_new() has not returned, so the result is deferred */
+    /* The image has an upstream, but the members are tried before it. The run's owner has probably
+     * just pulled the image, and its offer is faster than the row that says so. */
+    bool is_pull_deferred;
     int rc;
     char why[ERR_TEXT_MAX];
     struct loop_defer later;
@@ -289,12 +292,23 @@ static int use(struct supply_reference *w, struct supply_image *img)
 
 static void resolve(struct supply_reference *w);
 
+/* The members did not provide the image. Turns to the upstream if that was deferred, or fails. */
+static void pull_or_fail(struct supply_reference *w, int rc, const char *why)
+{
+    if (w->is_pull_deferred) {
+        w->is_pull_deferred = false;
+        resolve(w);
+    } else {
+        say(w, rc, why);
+    }
+}
+
 static void on_fetched(void *arg, int rc, const struct image_fetched *got, const char *why)
 {
     struct supply_reference *w = arg;
 
     if (rc != 0) {
-        say(w, rc == -EAGAIN ? -EIO : rc, why);
+        pull_or_fail(w, rc == -EAGAIN ? -EIO : rc, why);
         return;
     }
     struct image_ref ref;
@@ -320,7 +334,7 @@ static void fetch(struct supply_reference *w, const struct err *missing)
         }
     }
     if (rc != 0) {
-        say(w, rc, rc == -ENOENT ? err_text(missing) : err_text(&e));
+        pull_or_fail(w, rc, rc == -ENOENT ? err_text(missing) : err_text(&e));
     }
 }
 
@@ -367,7 +381,12 @@ static void resolve(struct supply_reference *w)
         w->scope = base_scope(&w->node->scope);
         scope_hook_add(w->scope, &w->ended, scope_gone, w);
     }
-    if (supply_resolve(w->node, w->scope, &ref, on_resolved, w) != 0) {
+    if (w->is_new) {
+        w->is_pull_deferred = w->first[0] != '\0' && supply_has_upstream(w->node, ref.repository);
+    }
+    const int rc = w->is_pull_deferred ? supply_lookup(w->node, w->scope, &ref, on_resolved, w)
+                                       : supply_resolve(w->node, w->scope, &ref, on_resolved, w);
+    if (rc != 0) {
         say(w, -EAGAIN, "the image store is busy");
     }
 }
