@@ -31,16 +31,20 @@ static int copy_decompress(int in_fd, int out_fd, enum digest_algo algo,
     struct digest_ctx AUTO_DIGEST_CTX *ctx = NULL;
     uint64_t total = 0;
     ssize_t n;
-    int rc = digest_ctx_new(algo, &ctx);
+    int rc = algo != DIGEST_NONE ? digest_ctx_new(algo, &ctx) : 0;
     while (rc == 0 && (n = sys_read(in_fd, piece, sizeof(piece))) > 0) {
         total += (uint64_t)n;
-        digest_ctx_update(ctx, piece, (size_t)n);
+        if (ctx != NULL) {
+            digest_ctx_update(ctx, piece, (size_t)n);
+        }
         rc = total > limits->bytes ? -E2BIG : sys_write_full(out_fd, piece, (size_t)n);
     }
     if (rc < 0) {
         return err_set(e, rc, "copy");
     }
-    digest_ctx_final(ctx, ret);
+    if (ctx != NULL) {
+        digest_ctx_final(ctx, ret);
+    }
     return 0;
 }
 

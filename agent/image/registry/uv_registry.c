@@ -341,6 +341,7 @@ static bool admit_download(struct image_reg_op *op, uint64_t len)
     if (op->head || len < IMAGE_LARGE_BYTES || member.n == 0) {
         return true;
     }
+    /* Pool: only members take slots, each repository has at most three, and every slot expires. */
     struct slot_transfer *x = scope_open(scope_of(r), sizeof(*x), NULL);
     if (x != NULL) {
         x->registry = r;

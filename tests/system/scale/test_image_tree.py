@@ -6,10 +6,12 @@ import json
 import os
 
 import lab_image
+import sandbox_client as sc
 from cluster import Cluster
 from conftest import wait_until
 from lab_image import entry, layer, sha
 from mock_registry import Registry
+from test_sandbox import fresh  # noqa: F401 (a fixture)
 
 SENT, REFUSALS = "agent_image_download_bytes_total", 'agent_http_responses_total{class="4xx"}'
 
@@ -46,6 +48,26 @@ def test_a_refused_member_gets_the_image_from_a_new_holder():
         ended = busy.wait_run(run)
         assert (ended["state"], ended["attempt"]) == ("succeeded", 1), json.dumps(ended)
         assert sum_metric(busy, SENT) - sent < len(large)
+
+
+def test_an_upstream_sends_one_copy():
+    layers = [lab_image.base_layer(), layer(entry("file", "new", "1"))]
+    with contextlib.closing(Registry()) as registry, contextlib.closing(Cluster(
+            ("owner", "b"), store__replicas=1,
+            registry__upstreams=f"hub=http://127.0.0.1:{registry.server_port}")) as cluster:
+        cluster.whole()
+        lab_image.push(registry, "x/y:1", layers, blobs=layers)
+        cluster["owner"].cli("submit", "--wait", "--require", "node.name=b", "hub/x/y:1", "true")
+        assert sum(sha(layers[1]) in str(request) for request in registry.asked) == 1
+
+
+def test_the_launcher_does_not_hash_a_verified_blob_again(fresh):  # noqa: F811
+    box = fresh()
+    (box.dir / "blob").write_bytes(b"bytes with another digest")
+    for is_verified in False, True:
+        with open(box.dir / "blob", "rb") as blob:
+            box.send(sc.encode(sc.UNPACK, digest=b"\5" * 32, value=is_verified), [blob.fileno()])
+        assert (box.wait("unpacked")["rc"] == 0) == is_verified
 
 
 def test_a_compressed_blob_cannot_pass_for_its_own_diff_id(make_node):
