@@ -88,6 +88,7 @@ static const char beside[] =
     " PRIMARY KEY(owner, id)) WITHOUT ROWID;"
     "CREATE INDEX IF NOT EXISTS card_by_parent ON card(owner, parent, id) WHERE parent IS NOT NULL;"
     "CREATE INDEX IF NOT EXISTS card_of_batch ON card(owner, id) WHERE batch = id;"
+    "CREATE INDEX IF NOT EXISTS card_in_batch ON card(owner, job) WHERE batch != id;"
     "CREATE TABLE IF NOT EXISTS step(id BLOB NOT NULL PRIMARY KEY, root BLOB NOT NULL) WITHOUT ROWID;"
     "CREATE INDEX IF NOT EXISTS step_by_root ON step(root);"
     "CREATE TABLE IF NOT EXISTS disk("
@@ -404,6 +405,7 @@ int job_db_open(const char *dir, bool writer, uint64_t max_bytes, struct job_db 
         /* Small pages make commits faster: a commit changes a few bytes in each of a dozen tables
          * and indexes, and SQLite writes every changed page whole. */
         .first = "PRAGMA page_size=1024; PRAGMA auto_vacuum=INCREMENTAL;",
+        /* The limit is JOB_DB_LOG_BYTES. */
         .pragmas = "PRAGMA journal_size_limit=16777216; PRAGMA cache_size=-2048;",
         .beside = beside,
         .value_max = DB_TEXT_MAX,
@@ -453,6 +455,14 @@ struct job_db *job_db_close(struct job_db *db)
     return NULL;
 }
 
+uint64_t job_db_read_log_size(struct job_db *db)
+{
+    struct stat st;
+    const char *wal = sqlite3_filename_wal(sqlite3_db_filename(db->sql.c, "main"));
+
+    return wal != NULL && stat(wal, &st) == 0 ? (uint64_t)st.st_size : 0;
+}
+
 uint64_t job_db_file_bytes(struct job_db *db)
 {
     int64_t pages = 0;
@@ -460,8 +470,5 @@ uint64_t job_db_file_bytes(struct job_db *db)
     if (sys_sqlite_i64(db->sql.c, "PRAGMA page_count", &pages) != 0) {
         return 0;
     }
-    struct stat st;
-    const char *wal = sqlite3_filename_wal(sqlite3_db_filename(db->sql.c, "main"));
-    uint64_t log = wal != NULL && stat(wal, &st) == 0 ? (uint64_t)st.st_size : 0;
-    return (uint64_t)(pages * db->page_bytes) + log;
+    return (uint64_t)(pages * db->page_bytes) + job_db_read_log_size(db);
 }

@@ -1,5 +1,6 @@
 /* Lists and counts of runs. A list filtered only by job and state uses the indexes of the table
- * `run`. Every other query reads the index rows (sys_db_index.c). */
+ * `run`. Its counts use those indexes and `run_count`. Every other query reads the index rows
+ * (sys_db_index.c). */
 #include <errno.h>
 
 #include "agent/jobs/store/sys_db_internal.h"
@@ -275,14 +276,120 @@ static int count_index_rows(const struct search *s, uint32_t owner)
     return finalize(&u, 0);
 }
 
+/* ---- counting without the index rows ---- */
+
+static const struct ulid id_max = { { 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
+                                      0xff, 0xff, 0xff, 0xff, 0xff, 0xff } };
+
+/* Prepares `head`, the condition on the filter's job if it has one, and `tail`. The job is the
+ * parameter 1, and the caller binds the parameters from 2 on. */
+static struct sys_sqlite_use prepare_for_job(const struct search *s, const char *head,
+                                             const char *tail)
+{
+    AUTO_BUF struct buf sql = BUF_INIT(SQL_MAX);
+
+    buf_addf(&sql, "%s AND %s%s", head, s->f->job[0] != '\0' ? "job = ?1" : "?1 = ''", tail);
+    struct sys_sqlite_use u = prepare(s->db, &sql);
+    sys_sqlite_bind_text(&u, str_of(s->f->job));
+    return u;
+}
+
+static int read_number(struct sys_sqlite_use *u, int64_t *ret)
+{
+    *ret = sys_sqlite_row(u) ? sqlite3_column_int64(u->st, 0) : 0;
+    return finalize(u, 0);
+}
+
+/* Counts the runs in one state with from <= id < before, but stops at `max`. */
+static int count_range(const struct search *s, struct str state, const struct ulid *from,
+                       const struct ulid *before, int64_t max, int64_t *ret)
+{
+    struct sys_sqlite_use u = prepare_for_job(
+        s, "SELECT count(*) FROM (SELECT 1 FROM run WHERE state = ?2 AND id >= ?3 AND id < ?4",
+        " LIMIT ?5)");
+
+    sys_sqlite_bind_text(&u, state);
+    job_db_bind_id(&u, from);
+    job_db_bind_id(&u, before);
+    sys_sqlite_bind_i64(&u, max);
+    return read_number(&u, ret);
+}
+
+/* Counts the filter's runs in a state that has `total` runs. It counts either the runs within the
+ * filter's range of ids or those outside it, and tries both with a growing limit to find the
+ * smaller set. */
+static int count_state(const struct search *s, struct str state, int64_t total, int64_t *ret)
+{
+    const struct ulid id_min = { { 0 } };
+    const struct ulid *from = &s->f->from;
+    const struct ulid *before = ulid_is_zero(s->f->before) ? &id_max : &s->f->before;
+
+    for (int64_t max = 256;; max *= 4) {
+        int64_t older = 0;
+        int64_t newer = 0;
+        int r = count_range(s, state, from, before, max, ret);
+        if (r != 0 || *ret < max) {
+            return r;
+        }
+        r = count_range(s, state, &id_min, from, max, &older);
+        r = r != 0 ? r : count_range(s, state, before, &id_max, max, &newer);
+        if (r != 0 || (older < max && newer < max)) {
+            *ret = total - older - newer;
+            return r;
+        }
+    }
+}
+
+static int count_records(const struct search *s)
+{
+    struct sys_sqlite_use u =
+        prepare_for_job(s, "SELECT state, sum(n) FROM run_count WHERE n > 0", " GROUP BY state");
+    int r = 0;
+
+    while (r == 0 && sys_sqlite_row(&u)) {
+        const struct str name = sys_sqlite_column(&u, 0);
+        enum run_state state;
+        int64_t count = 0;
+        if (run_state_parse(name, &state) == 0 &&
+            (s->f->states == 0 || (s->f->states & BIT(state)) != 0)) {
+            r = count_state(s, name, sqlite3_column_int64(u.st, 1), &count);
+            s->found->counts[state] += count > 0 ? (uint64_t)count : 0;
+        }
+    }
+    return finalize(&u, r);
+}
+
+/* Counts this node's own runs, for a filter that needs no index rows. Only the index rows tell a
+ * batch's runs from other runs, so they are read after all if the filter has to exclude any. */
+static int count_own_runs(const struct search *s)
+{
+    int64_t has_batched = 0;
+    int r = 0;
+
+    if (s->f->batched == RUN_FILTER_NO_BATCHED) {
+        struct sys_sqlite_use u = prepare_for_job(
+            s, "SELECT 1 FROM card INDEXED BY card_in_batch WHERE owner = 0 AND batch != id", "");
+        r = read_number(&u, &has_batched);
+    }
+    if (r != 0) {
+        return r;
+    }
+    return has_batched != 0 || s->f->batched == RUN_FILTER_ONE_BATCH || s->found->incomplete
+               ? count_index_rows(s, JOB_DB_OWN)
+               : count_records(s);
+}
+
 /* ---- this node's runs, then those of each owner that is gone ---- */
 
 static int search_of(const struct search *s, uint32_t owner)
 {
-    int r = owner == JOB_DB_OWN && !needs_index_rows(s->f) ? list_records(s)
-                                                           : list_index_rows(s, owner);
+    const bool uses_records = owner == JOB_DB_OWN && !needs_index_rows(s->f);
+    const int r = uses_records ? list_records(s) : list_index_rows(s, owner);
 
-    return r != 0 || !s->f->counts ? r : count_index_rows(s, owner);
+    if (r != 0 || !s->f->counts) {
+        return r;
+    }
+    return uses_records ? count_own_runs(s) : count_index_rows(s, owner);
 }
 
 /* Advances *owner to the next owner that has index rows here, or to JOB_DB_OWN if there is none. */
@@ -306,7 +413,7 @@ int job_db_find(struct job_db *db, const struct run_filter *f,
         s.last_parent = ulid_plus(f->parent, f->parent_batch_len);
     }
     if (ulid_is_zero(s.before)) {
-        memset(s.before.b, 0xff, sizeof s.before.b);
+        s.before = id_max;
     }
     if (!ulid_is_zero(f->after) && ulid_cmp(f->after, s.before) < 0) {
         s.before = f->after;

@@ -211,6 +211,9 @@ void job_db_end_read(struct job_db *db);
 /* Is a transaction open? SQLite ends one by itself after some failures. */
 bool job_db_in_transaction(const struct job_db *db);
 uint64_t job_db_file_bytes(struct job_db *db);
+/* The write-ahead log is cut back to this size whenever it starts anew. */
+enum { JOB_DB_LOG_BYTES = 16 * 1024 * 1024 };
+uint64_t job_db_read_log_size(struct job_db *db);
 
 static inline void job_db_bind_id(struct sys_sqlite_use *u, const struct ulid *id)
 {

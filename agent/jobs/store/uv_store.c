@@ -230,11 +230,35 @@ static void gather(struct store_lane *l)
     }
 }
 
+static bool is_searcher(const struct store_lane *l)
+{
+    return l == &l->store->lanes[STORE_SEARCHER];
+}
+
+/* The writer can only start the write-ahead log anew while no search runs. If searches follow each
+ * other without a gap, the log grows without end. So the searcher pauses when the log is too large.
+ */
+static void await_checkpoint(struct store_lane *l)
+{
+    enum { POLL_MS = 5 };
+    uint64_t bytes = job_db_read_log_size(l->db);
+    const bool has_grown = bytes > l->log_bytes;
+
+    for (unsigned ms = 0; has_grown && bytes > JOB_DB_LOG_BYTES && ms < STORE_PAUSE_MS;
+         ms += POLL_MS) {
+        uv_sleep(POLL_MS);
+        bytes = job_db_read_log_size(l->db);
+    }
+    l->log_bytes = bytes;
+}
+
 static void take_batch(struct store_lane *l, struct list *batch)
 {
+    /* A batch is answered as a whole, and no search should wait for a later search. */
+    const size_t max = is_searcher(l) ? 1 : STORE_BATCH_MAX;
     size_t n = 0;
 
-    while (n < STORE_BATCH_MAX && !list_empty(&l->in)) {
+    while (n < max && !list_empty(&l->in)) {
         struct list *i = l->in.next;
         list_remove(i);
         list_push_back(batch, i);
@@ -263,6 +287,9 @@ static void lane_main(void *arg)
         } else if (l->writes) {
             write_batch(l, &batch);
         } else {
+            if (is_searcher(l)) {
+                await_checkpoint(l);
+            }
             read_batch(l, &batch);
         }
         uv_mutex_lock(&l->mutex);
@@ -613,10 +640,12 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
     int r = s->dirfd < 0 ? err_set(e, s->dirfd, "cannot open '%s'", cfg->dir) : 0;
     r = r != 0 ? r : lane_init(s, &s->lanes[STORE_WRITER], true, e);
     r = r != 0 ? r : lane_init(s, &s->lanes[STORE_READER], false, e);
+    r = r != 0 ? r : lane_init(s, &s->lanes[STORE_SEARCHER], false, e);
     r = r != 0 ? r : job_store_bodies_open(cfg->dir, &s->bodies, e);
     if (r != 0) {
-        lane_release(&s->lanes[STORE_WRITER]);
-        lane_release(&s->lanes[STORE_READER]);
+        for (size_t i = 0; i < ARRAY_LEN(s->lanes); i++) {
+            lane_release(&s->lanes[i]);
+        }
         s->dirfd = s->dirfd >= 0 ? fd_close(s->dirfd) : -1;
         mem_free(s);
         return r;
@@ -628,9 +657,10 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
     loop_owner_init(&s->owner, loop, store_closed);
     loop_timer_init(&s->lazy_timer, &s->owner, lazy_due);
     loop_timer_init(&s->bodies_timer, &s->owner, job_store_bodies_due);
-    r = lane_start(&s->lanes[STORE_WRITER], e);
-    s->lanes[STORE_READER].joined = r != 0; /* if the writer failed, the reader is never started */
-    r = r != 0 ? r : lane_start(&s->lanes[STORE_READER], e);
+    for (size_t i = 0; i < ARRAY_LEN(s->lanes); i++) {
+        s->lanes[i].joined = r != 0; /* after a failure, the other lanes are never started */
+        r = r != 0 ? r : lane_start(&s->lanes[i], e);
+    }
     if (r != 0) {
         job_store_close(s, NULL, NULL);
         return r;

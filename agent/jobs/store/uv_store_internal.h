@@ -38,6 +38,7 @@ enum {
     STORE_RETAIN_MAX = 128,     /* runs deleted by one request, which takes a few milliseconds */
     STORE_ATTEMPTS_MAX = 1000,
     STORE_STATS_JOBS_MAX = 1000,
+    STORE_PAUSE_MS = 250, /* the longest that the searcher waits for a checkpoint */
 };
 
 struct store_request;
@@ -135,12 +136,13 @@ struct store_lane {
     bool joined; /* the thread was joined, or never started */
     uv_thread_t thread;
     uv_async_t async;
-    uint64_t space_ms; /* when to check the free disk space next */
-    uv_mutex_t mutex;  /* guards the members below */
+    uint64_t space_ms;  /* when to check the free disk space next */
+    uint64_t log_bytes; /* the searcher: the write-ahead log's size after its last pause */
+    uv_mutex_t mutex;   /* guards the members below */
     uv_cond_t cond;
     struct list in;
     struct list out;
-    bool closing;
+    _Atomic bool closing;   /* a running search reads this without the mutex */
     uint32_t wait_limit_us; /* the smallest wait limit among the requests in `in` */
     uint64_t done_us;       /* when the last transaction ended */
     bool crowded;           /* the last transaction had many requests */
@@ -148,7 +150,8 @@ struct store_lane {
     struct job_store_counters counters;
 };
 
-enum { STORE_READER, STORE_WRITER };
+/* The searcher is a second reader, for the searches that take long (uv_store_find.c). */
+enum { STORE_READER, STORE_WRITER, STORE_SEARCHER };
 
 /* The state of uv_store_health.c. */
 struct store_health {
@@ -169,7 +172,7 @@ struct job_store {
     struct loop_owner owner;
     struct job_store_config cfg;
     int dirfd;
-    struct store_lane lanes[2];
+    struct store_lane lanes[3];
     _Atomic bool is_full;
     _Atomic uint64_t min_free_bytes;
     /* Only the loop's thread uses the members below. */
@@ -194,7 +197,7 @@ struct job_store {
 /* Allocates a request. Returns NULL if memory runs out. */
 struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work,
                                             store_done_fn *done, void *arg);
-/* Queues the request for the reader's or the writer's thread, whichever l is. Ownership of q passes
+/* Queues the request for the thread of the lane l. Ownership of q passes
  * to the store. */
 void job_store_send(struct job_store *s, struct store_lane *l, struct store_request *q);
 /* Holds the write of the record q->runs[0] back for up to STORE_LAZY_MS, so that a later write of
