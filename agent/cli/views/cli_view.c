@@ -408,14 +408,16 @@ static void add_node_state_cell(struct cli_table *t, const struct json *node)
 }
 
 /* Prints the table of nodes. The DISK and HAS columns appear only if some node has the member
- * "volumes", which none has in the response for `agent status`. */
-static void nodes_table(struct cli_view *v, const struct json *nodes)
+ * "volumes", which none has in the response for `agent status`. Of the nodes that are gone,
+ * the first gone_max get a row. */
+static void nodes_table(struct cli_view *v, const struct json *nodes, size_t gone_max)
 {
     const char *heads[] = { "NODE",    "4ADDRESS", "STATE",  "1CLASS", "7CAN",   ">CPUS",
                             ">MEMORY", ">RUN",     ">QUEUE", ">SLOTS", ">6LOAD", "2VERSION",
                             ">5UP",    ">3KNOWN",  ">8DISK", "9HAS",   NULL };
     struct cli_table t;
     bool data = false;
+    size_t gone = 0;
     JSON_EACH (node, nodes) {
         data = data || json_get(node, "volumes") != NULL;
     }
@@ -424,6 +426,9 @@ static void nodes_table(struct cli_view *v, const struct json *nodes)
     }
     cli_table_init(&t, heads);
     for (const struct json *node = NULL; (node = cli_next_by_name(nodes, node)) != NULL;) {
+        if (str_among(cli_json_str(node, "state"), "dead missing left") && ++gone > gone_max) {
+            continue;
+        }
         double load = 0;
         const struct json *loads = json_get(node, "load");
         bool has_load =
@@ -450,6 +455,10 @@ static void nodes_table(struct cli_view *v, const struct json *nodes)
         }
     }
     finish(v, &t);
+    if (gone > gone_max) {
+        (void)buf_addf(v->out, "... and %zu more that are gone: 'agent nodes' lists all\n",
+                       gone - gone_max);
+    }
 }
 
 struct node_line {
@@ -472,7 +481,7 @@ void cli_view_nodes(struct cli_view *v, const struct json *list)
     if (cli_no_table(v, list, nodes, "node", "name")) {
         return;
     }
-    nodes_table(v, nodes);
+    nodes_table(v, nodes, SIZE_MAX);
     for (const struct json *n = nodes->child; v->heads && n != NULL; n = n->next) {
         cli_data_each_out(n, out_line, &(struct node_line){ v->out, cli_json_str(n, "name") });
     }
@@ -960,7 +969,7 @@ void cli_view_status(struct cli_view *v, const struct json *status)
     status_line(v, status);
     cli_view_savings(v, json_get(json_get(status, "cluster"), "savings"));
     headline(v, "Nodes");
-    nodes_table(v, members_of(status, "nodes"));
+    nodes_table(v, members_of(status, "nodes"), 3);
     if (json_first(json_get(status, "cluster"), "quotas") != NULL) {
         headline(v, "Quotas");
         cli_view_quotas(v, json_get(status, "cluster"));

@@ -1,7 +1,8 @@
 /* The top of `agent status`: the list of problems, as the nodes have computed it. */
 #include "agent/cli/cli_internal.h"
 
-enum { SHOWN_PER_CODE = 20, AGE_MIN_US = 5 * 1000 * 1000 };
+/* Machines go missing by the dozen, and their entries differ only in the name. */
+enum { SHOWN_PER_CODE = 20, SHOWN_MISSING = 3, AGE_MIN_US = 5 * 1000 * 1000 };
 
 static void print_code(struct cli_view *v, const struct json *problem, size_t width)
 {
@@ -40,15 +41,17 @@ static void print_problems(struct cli_view *v, const struct json *problems)
         width = len > width ? len : width;
     }
     JSON_EACH (p, problems) {
-        if (++alike <= SHOWN_PER_CODE) {
+        const size_t shown =
+            str_eqs(cli_json_str(p, "code"), "node_missing") ? SHOWN_MISSING : SHOWN_PER_CODE;
+        if (++alike <= shown) {
             print_problem(v, p, width);
         }
         if (str_eq(cli_json_str(p, "code"), cli_json_str(p->next, "code"))) {
             continue;
         }
-        if (alike > SHOWN_PER_CODE) {
+        if (alike > shown) {
             print_code(v, p, width);
-            (void)buf_addf(v->out, "and %zu more: agent status -o json\n", alike - SHOWN_PER_CODE);
+            (void)buf_addf(v->out, "and %zu more: agent status -o json\n", alike - shown);
         }
         alike = 0;
     }
