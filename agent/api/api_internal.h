@@ -341,6 +341,8 @@ bool api_proxy_node(struct api_call *c);
  * api_routes.h says, and sends the result. If the request came from another node that does so, it
  * sends just `own`. Releases own. */
 void api_send_all(struct api_call *c, struct buf *own);
+/* Writes "partial" with this node's name, if its own part of a list is incomplete. */
+void api_write_own_partial(const struct api_call *c, struct json_w *w, bool is_incomplete);
 /* Like api_send_all(), but the members get a GET of `target`, and fn gets the result, possibly
  * inside this call. It replaces c->state. */
 typedef void api_merged_fn(struct api_call *c, struct str merged);

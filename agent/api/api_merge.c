@@ -1,6 +1,7 @@
 /* Merges the JSON responses of several nodes. */
 #include "agent/api/api_merge.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -101,34 +102,74 @@ static const struct json *greatest(const struct json **heads, size_t n, size_t *
     return best;
 }
 
+/* Returns an array with the first element of each part's list, or NULL if memory runs out. */
+static const struct json **create_heads(const char *key, const struct api_part *parts, size_t n)
+{
+    const struct json **heads = mem_calloc(n + 1, sizeof(const struct json *));
+
+    for (size_t i = 0; heads != NULL && i < n; i++) {
+        heads[i] = json_first(parts[i].root, key);
+    }
+    return heads;
+}
+
+/* Returns the element with the greatest id, or NULL, and moves the heads past it. */
+static const struct json *take_newest(const struct json **heads, size_t n)
+{
+    size_t at = 0;
+    const struct json *v = greatest(heads, n, &at);
+    const struct str id = text_of(v, "id");
+
+    /* Skip duplicates: two nodes may both own a run while they disagree about which nodes are
+     * alive. */
+    for (size_t k = 0; v != NULL && k < n; k++) {
+        bool same = k == at || (heads[k] != NULL && str_eq(text_of(heads[k], "id"), id));
+        heads[k] = same ? heads[k]->next : heads[k];
+    }
+    return v;
+}
+
 /* Merges the parts' arrays `key`, newest first, up to `limit`. *ret_last is the last id written.
  * Returns true if elements are left. */
 static bool newest_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
                          size_t limit, struct str *ret_last)
 {
-    const struct json **heads = mem_calloc(n + 1, sizeof(const struct json *));
+    const struct json **heads = create_heads(key, parts, n);
     const struct json *v = NULL;
-    size_t at = 0;
 
     *ret_last = (struct str){ NULL, 0 };
     json_kv_arr(w, key);
-    for (size_t i = 0; heads != NULL && i < n; i++) {
-        heads[i] = json_first(parts[i].root, key);
-    }
-    for (size_t i = 0; heads != NULL && i < limit && (v = greatest(heads, n, &at)) != NULL; i++) {
+    for (size_t i = 0; heads != NULL && i < limit && (v = take_newest(heads, n)) != NULL; i++) {
         json_w_value(w, v);
         *ret_last = text_of(v, "id");
-        /* Skip duplicates: two nodes may both own a run while they disagree about which nodes are
-         * alive. */
-        for (size_t k = 0; k < n; k++) {
-            bool same = k == at || (heads[k] != NULL && str_eq(text_of(heads[k], "id"), *ret_last));
-            heads[k] = same ? heads[k]->next : heads[k];
-        }
     }
-    bool more = heads == NULL || greatest(heads, n, &at) != NULL;
+    bool more = heads == NULL || take_newest(heads, n) != NULL;
     json_w_end(w);
     mem_free(heads);
     return more;
+}
+
+int api_merge_rank_ends(const char *key, const struct api_part *parts, size_t n, size_t limit,
+                        size_t *ranks)
+{
+    const struct json **heads = create_heads(key, parts, n);
+
+    if (heads == NULL) {
+        return -ENOMEM;
+    }
+    for (size_t i = 0; i < n; i++) {
+        ranks[i] = heads[i] != NULL ? 1 : 0;
+    }
+    for (size_t rank = 1; rank <= limit && take_newest(heads, n) != NULL; rank++) {
+        for (size_t i = 0; i < n; i++) {
+            ranks[i] += heads[i] != NULL ? 1 : 0;
+        }
+    }
+    for (size_t i = 0; i < n; i++) {
+        ranks[i] = heads[i] != NULL ? 0 : ranks[i];
+    }
+    mem_free(heads);
+    return 0;
 }
 
 /* ---- runs ---- */
@@ -168,6 +209,35 @@ static void page_write(struct json_w *w, const char *key, const struct api_part 
         more = more || json_flag(parts[i].root, "more");
     }
     json_kv_bool(w, "more", more);
+}
+
+/* ---- summaries of runs ---- */
+
+void api_merge_select_list(const char *key, const char *name, const struct api_part *parts,
+                           size_t n, struct api_part *pages)
+{
+    for (size_t i = 0; i < n; i++) {
+        pages[i] = parts[i];
+        pages[i].root = json_get(json_get(parts[i].root, key), name);
+    }
+}
+
+static void write_lists(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
+                        size_t limit)
+{
+    AUTO_MEM struct api_part *pages = mem_calloc(n, sizeof *pages);
+    const struct json *own = pages != NULL ? json_get(parts[0].root, key) : NULL;
+
+    json_kv_obj(w, key);
+    for (const struct json *list = own != NULL ? own->child : NULL; list != NULL;
+         list = list->next) {
+        api_merge_select_list(key, list->key.p, parts, n, pages);
+        json_kv_obj(w, list->key.p);
+        page_write(w, "runs", pages, n, limit);
+        json_w_end(w);
+    }
+    json_w_end(w);
+    names_write(w, "left_out", parts, n, is_older);
 }
 
 /* ---- nodes, caches, workers ---- */
@@ -460,6 +530,9 @@ void api_merge(struct buf *out, enum api_merge how, const char *key, const struc
         break;
     case API_MERGE_RUNS:
         runs_write(&w, key, parts, n, limit);
+        break;
+    case API_MERGE_LISTS:
+        write_lists(&w, key, parts, n, limit);
         break;
     case API_MERGE_SUMS:
         object_write(&w, key, parts, n);

@@ -43,6 +43,8 @@ enum api_merge {
     API_MERGE_NEWEST,
     /* like API_MERGE_NEWEST, with a "next" cursor instead of "more"; adds up "counts" */
     API_MERGE_RUNS,
+    /* The object `key` has pages of "runs" by name. Each is merged as by API_MERGE_NEWEST. */
+    API_MERGE_LISTS,
     API_MERGE_SUMS, /* add up the numbers in the objects `key` */
     /* The cluster status: nodes, jobs with their counts added up, the last failures, warnings. The
      * time is linear in the members and in their job entries. */
@@ -61,6 +63,13 @@ extern const struct json_limits api_merge_limits;
 /* Appends the merged document. The first part is this node's. */
 void api_merge(struct buf *out, enum api_merge how, const char *key, const struct api_part *parts,
                size_t n, size_t limit);
+/* Sets ranks[i] to the position, from 1, of part i's last element in the merged list of the newest.
+ * It is 0 if the part has no element, or one beyond `limit`. Returns 0 or -ENOMEM. */
+int api_merge_rank_ends(const char *key, const struct api_part *parts, size_t n, size_t limit,
+                        size_t *ranks);
+/* For API_MERGE_LISTS: copies the parts to `pages`, each with its page `name` as the root. */
+void api_merge_select_list(const char *key, const char *name, const struct api_part *parts,
+                           size_t n, struct api_part *pages);
 /* Writes the members for API_MERGE_PROBLEMS into an open JSON object. */
 void api_merge_problems(struct json_w *w, const struct api_part *parts, size_t n);
 

@@ -44,6 +44,8 @@
     ROUTE("POST", "/2015-03-31/functions/{function}/invocations", api_invoke, TOKEN_SUBMIT, JOB, \
           NAMED, CALL) \
     ROUTE("GET", "/v1/runs", api_run_list, TOKEN_READ, QUERY, FILTERED, MERGE(RUNS, "runs")) \
+    ROUTE("GET", "/v1/run-summaries", api_summary_list, TOKEN_READ, ALL, FILTERED, \
+          MERGE(LISTS, "lists"), .wait_ms = 2000) \
     /* A one-off run has no name that could be a tenant's. */ \
     ROUTE("POST", "/v1/runs", api_run_submit, TOKEN_SUBMIT, ALL, REFUSED) \
     ROUTE("GET", "/v1/runs/{id}", api_run_get, TOKEN_READ, RUN, LOOKED_UP) \

@@ -3,23 +3,27 @@
  *
  *   local response ─> the same request to every member (Agent-Hop) ─> merged when all have
  *                                       responded, or after ASK_MS with what has arrived
+ *                     a list of the newest takes up to four such rounds (api_shares.h)
  *   local status ─> every member's data in the shared table ─> merged at once
  */
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_merge.h"
+#include "agent/api/api_shares.h"
 #include "agent/api/uv_api_login.h"
 #include "agent/cluster/uv_ask.h"
 #include "common/mem.h"
+#include "common/protocol.h"
 
-/* How long to wait for the members' responses: ASK_MS for a plain read, and COUNT_MS for a change
- * or for ?counts, for which a member may scan all its runs. */
-enum { ASK_MS = 900, COUNT_MS = 5000, PART_MAX = 4 * 1024 * 1024 };
+/* How long to wait for the members' responses: ASK_MS for a plain read, and SCAN_MS for a change,
+ * or for a search or count, for which a member may scan all its runs. */
+enum { ASK_MS = 900, SCAN_MS = 5000, PART_MAX = 4 * 1024 * 1024 };
 
 struct part {
     struct scatter *scatter;
     struct buf text;
+    struct json_doc *doc; /* `text`, once it has been parsed */
     char node[RUN_NODE_CAP];
     char address[96];
     const char *state;
@@ -27,7 +31,7 @@ struct part {
     bool whole;   /* `text` is a complete response */
     bool less;    /* `text` has only some of the node's data */
     bool wanted;  /* a response from this node is expected */
-    bool older;   /* it refused a valid request, so its release is older */
+    bool older;   /* its release does not know the request */
     bool missing; /* it is in the roster, but not alive according to gossip */
 };
 
@@ -35,6 +39,8 @@ struct scatter {
     struct api_call *call;
     char target[HTTP1_TARGET_MAX + 1]; /* "" if it is too long */
     api_merged_fn *on_merged;          /* for api_get_from_all(), else NULL */
+    unsigned rounds;                   /* how many rounds of requests are over */
+    struct buf *follow_ups; /* for each part, the target of this round after the first, or empty */
     size_t n;
     struct part parts[];
 };
@@ -44,47 +50,86 @@ static void scatter_release(void *arg)
     struct scatter *s = arg;
     for (size_t i = 0; i < s->n; i++) {
         buf_release(&s->parts[i].text);
+        json_free(s->parts[i].doc);
+        buf_release(&s->follow_ups[i]);
     }
 }
 
+static struct api_shares_args describe_list(const struct api_call *c)
+{
+    struct api_shares_args list = { c->route->merge, c->route->merge_key, c->head->target, 0 };
+
+    (void)api_query_limit(c->head->query, &list.limit, NULL); /* the handler has checked it */
+    return list;
+}
+
+static struct api_part parse_part(struct part *p)
+{
+    if (p->whole && p->doc == NULL) {
+        p->whole = json_parse(p->text.data, p->text.len, &api_merge_limits, &p->doc, NULL) == 0;
+    }
+    const bool is_whole = p->whole && !p->less;
+    return (struct api_part){ .node = p->node,
+                              .state = p->state,
+                              .address = p->address,
+                              .fitness = p->fitness,
+                              .root = p->doc != NULL ? json_root(p->doc) : NULL,
+                              .whole = is_whole,
+                              .missed = !is_whole && p->wanted,
+                              .older = p->older,
+                              .missing = p->missing };
+}
+
+/* Returns the number of members that are asked again, or -ENOMEM. */
+static int plan_follow_ups(struct scatter *s, const struct api_part *parts)
+{
+    const struct api_shares_args list = describe_list(s->call);
+    int count = 0;
+
+    for (size_t i = 0; i < s->n; i++) {
+        buf_reset(&s->follow_ups[i]);
+    }
+    if (api_shares_are_used(&list) &&
+        api_shares_plan_round(&list, parts, s->n, ++s->rounds, s->follow_ups) != 0) {
+        return -ENOMEM;
+    }
+    for (size_t i = 0; i < s->n; i++) {
+        if (s->follow_ups[i].len != 0 || buf_error(&s->follow_ups[i]) != 0) {
+            s->parts[i].less = true; /* until the member has answered */
+            count++;
+        }
+    }
+    return count;
+}
+
+static void ask_members(struct scatter *s);
+
+/* Begins the next round, or merges the responses and sends the result. */
 static void scatter_send(void *arg, const struct cluster_tally *tally)
 {
     struct scatter *s = arg;
     struct api_call *c = s->call;
-    struct api_part *parts = mem_calloc(s->n, sizeof(*parts));
-    struct json_doc **docs = mem_calloc(s->n, sizeof(struct json_doc *));
-    struct buf out = BUF_INIT(API_JSON_MAX);
-    for (size_t i = 0; parts != NULL && docs != NULL && i < s->n; i++) {
-        const struct part *p = &s->parts[i];
-        parts[i] = (struct api_part){ .node = p->node, .state = p->state, .address = p->address };
-        if (p->whole &&
-            json_parse(p->text.data, p->text.len, &api_merge_limits, &docs[i], NULL) == 0) {
-            parts[i].root = json_root(docs[i]);
-        }
-        parts[i].whole = parts[i].root != NULL && !p->less;
-        parts[i].fitness = p->fitness;
-        parts[i].older = p->older;
-        parts[i].missing = p->missing;
-        parts[i].missed = !parts[i].whole && p->wanted;
+    AUTO_MEM struct api_part *parts = mem_calloc(s->n, sizeof(*parts));
+    AUTO_BUF struct buf out = BUF_INIT(API_JSON_MAX);
+
+    for (size_t i = 0; parts != NULL && i < s->n; i++) {
+        parts[i] = parse_part(&s->parts[i]);
     }
-    if (parts == NULL || docs == NULL) {
+    const int follow_ups = parts != NULL ? plan_follow_ups(s, parts) : -ENOMEM;
+    if (follow_ups < 0) {
         api_fail(c, 503, "queue_full", "out of memory");
+        return;
+    }
+    if (follow_ups > 0) {
+        ask_members(s);
+        return;
+    }
+    api_merge(&out, c->route->merge, c->route->merge_key, parts, s->n, describe_list(c).limit);
+    if (s->on_merged != NULL) {
+        s->on_merged(c, buf_str(&out));
     } else {
-        size_t limit = 0;
-        (void)api_query_limit(c->head->query, &limit, NULL); /* the handler has checked it */
-        api_merge(&out, c->route->merge, c->route->merge_key, parts, s->n, limit);
-        if (s->on_merged != NULL) {
-            s->on_merged(c, buf_str(&out));
-        } else {
-            api_send_json(c, 200, &out);
-        }
+        api_send_json(c, 200, &out);
     }
-    for (size_t i = 0; docs != NULL && i < s->n; i++) {
-        docs[i] = json_free(docs[i]);
-    }
-    mem_free(parts);
-    mem_free(docs);
-    buf_release(&out);
 }
 
 static struct part *find_part(struct scatter *s, const char *node)
@@ -97,15 +142,71 @@ static struct part *find_part(struct scatter *s, const char *node)
     return NULL;
 }
 
+/* Adds the response to a follow-up to what the member has sent before. */
+static void join_response(struct part *p, struct str text)
+{
+    const struct api_shares_args list = describe_list(p->scatter->call);
+    AUTO_JSON struct json_doc *later = NULL;
+
+    if (json_parse(text.p, text.n, &api_merge_limits, &later, NULL) == 0) {
+        buf_reset(&p->text);
+        api_shares_join_responses(&p->text, &list, json_root(p->doc), json_root(later));
+        p->doc = json_free(p->doc);
+        p->whole = buf_error(&p->text) == 0;
+        p->less = false;
+    }
+}
+
 static bool keep_response(void *arg, const struct cluster_reply *reply)
 {
+    const struct scatter *s = arg;
     struct part *p = find_part(arg, reply->name);
 
-    if (reply->kind != CLUSTER_MISSING) {
+    if (s->rounds == 0 && reply->kind != CLUSTER_MISSING) {
         p->whole = reply->kind == CLUSTER_ANSWERED && buf_addstr(&p->text, reply->text) == 0;
         p->older = reply->status == 400;
+    } else if (reply->kind == CLUSTER_ANSWERED) {
+        join_response(p, reply->text);
     }
     return true;
+}
+
+/* Returns the target of this round's request to the member, or "" if it is not asked. */
+static const char *find_target(const struct scatter *s, const struct part *p)
+{
+    if (s->rounds == 0) {
+        return p->wanted && !p->whole && !p->older ? s->target : "";
+    }
+    const struct buf *follow_up = &s->follow_ups[p - s->parts];
+    return buf_error(follow_up) == 0 ? buf_cstr(follow_up) : "";
+}
+
+/* May a member have to scan all its runs for this list? A tenant's list has a filter by prefix. */
+static bool is_search(const struct api_call *c)
+{
+    static const char *const names[] = { "counts", "node", "trigger", "reason", "label" };
+    char value[RUN_JOB_CAP];
+
+    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
+        if (http1_query(c->head->query, names[i], 0, value, sizeof value) != -ENOENT) {
+            return true;
+        }
+    }
+    if (http1_query(c->head->query, "job", 0, value, sizeof value) != 0) {
+        value[0] = '\0';
+    }
+    return str_ends(str_of(api_tenant_jobs(c, value)), "*");
+}
+
+static unsigned choose_wait_ms(const struct api_call *c)
+{
+    if (c->route->wait_ms != 0) {
+        return c->route->wait_ms;
+    }
+    if (strcmp(c->route->method, "GET") != 0) {
+        return SCAN_MS;
+    }
+    return c->route->merge == API_MERGE_RUNS && is_search(c) ? SCAN_MS : ASK_MS;
 }
 
 static struct http_call *create_member_call(void *arg, const struct member *m,
@@ -116,13 +217,18 @@ static struct http_call *create_member_call(void *arg, const struct member *m,
     const struct part *p = find_part(s, m->name);
     struct http_target to;
     char token[1024];
-    if (p == NULL || !p->wanted || p->whole || s->target[0] != '/' ||
-        !peer_find_address(c->api->node, str_of(m->name), &to)) {
+    const char *target = p != NULL ? find_target(s, p) : "";
+    if (target[0] != '/' || !peer_find_address(c->api->node, str_of(m->name), &to)) {
         return NULL;
+    }
+    AUTO_BUF struct buf for_older = BUF_INIT(HTTP1_TARGET_MAX + 1);
+    if (c->route->merge == API_MERGE_RUNS && m->level < PROTOCOL_0_6) {
+        api_shares_omit_parameters(&for_older, str_of(target), "summary"); /* it sends records */
+        target = buf_error(&for_older) == 0 ? buf_cstr(&for_older) : target;
     }
     struct http_call *up =
         http_call_new(peer_get_stream_client(c->api->node), &to,
-                      s->on_merged != NULL ? "GET" : c->route->method, s->target, PART_MAX, events);
+                      s->on_merged != NULL ? "GET" : c->route->method, target, PART_MAX, events);
     if (up == NULL) {
         return NULL;
     }
@@ -134,11 +240,17 @@ static struct http_call *create_member_call(void *arg, const struct member *m,
     }
     http_call_header(up, "Agent-Hop", "1");
     peer_add_node_header(c->api->node, up);
-    bool counts = false;
-    (void)api_query_flag(c->head->query, "counts", &counts, NULL);
-    const bool slow = counts || strcmp(c->route->method, "GET") != 0;
-    http_call_deadline(up, c->route->wait_ms != 0 ? c->route->wait_ms : slow ? COUNT_MS : ASK_MS);
+    http_call_deadline(up, choose_wait_ms(c));
     return up;
+}
+
+static void ask_members(struct scatter *s)
+{
+    static const struct cluster_question question = { .create_call = create_member_call,
+                                                      .on_reply = keep_response,
+                                                      .on_done = scatter_send };
+
+    cluster_ask_nodes(s->call->api->node, s->call->scope, &question, s);
 }
 
 /* Returns true if the query's `node` parameter selects a node other than `name`. Only routes with
@@ -166,6 +278,7 @@ static void fill_asking(struct part *p, const struct member *m)
         /* This node's own list says why a member is hidden, but a tenant does not see that. */
         p->wanted = m->alive && m->port != 0 && !m->foreign && (!m->hidden || c->caller.tenant);
     }
+    p->older = c->route->merge == API_MERGE_LISTS && m->alive && m->level < PROTOCOL_0_6;
     p->state = m->alive ? "unreachable" : gossip_state_name(m->state);
 }
 
@@ -179,6 +292,7 @@ static void fill_from_table(struct part *p, const struct member *m)
 
 static struct part *part_add(struct scatter *s, const char *node)
 {
+    buf_init(&s->follow_ups[s->n], HTTP1_TARGET_MAX);
     struct part *p = &s->parts[s->n++];
 
     p->scatter = s;
@@ -247,20 +361,36 @@ static void missing_add(struct scatter *s)
     }
 }
 
+static void limit_target_to_share(struct scatter *s)
+{
+    const struct api_shares_args list = describe_list(s->call);
+    AUTO_BUF struct buf target = BUF_INIT(HTTP1_TARGET_MAX);
+    size_t nodes = 1;
+
+    if (!api_shares_are_used(&list)) {
+        return;
+    }
+    for (size_t i = 0; i < s->n; i++) {
+        nodes += s->parts[i].wanted && !s->parts[i].missing ? 1 : 0;
+    }
+    api_shares_write_first_target(&target, &list, nodes);
+    if (buf_error(&target) == 0) {
+        (void)str_copy(s->target, sizeof s->target, buf_str(&target));
+    }
+}
+
 static void scatter_fill(struct api_call *c, struct str own,
                          void (*fill)(struct part *p, const struct member *m), const char *target,
                          api_merged_fn *on_merged)
 {
-    static const struct cluster_question question = { .create_call = create_member_call,
-                                                      .on_reply = keep_response,
-                                                      .on_done = scatter_send };
     struct node *n = c->api->node;
     size_t members = member_count(n) + absent_count(c);
-    struct scatter *s =
-        api_state_new(c, sizeof(*s) + (members + 1) * sizeof(s->parts[0]), scatter_release);
+    const size_t node_bytes = sizeof(struct part) + sizeof(struct buf);
+    struct scatter *s = api_state_new(c, sizeof(*s) + (members + 1) * node_bytes, scatter_release);
     if (s == NULL) {
         return;
     }
+    s->follow_ups = (struct buf *)(void *)&s->parts[members + 1];
     s->call = c;
     (void)str_copy(s->target, sizeof s->target, target != NULL ? str_of(target) : c->head->target);
     s->on_merged = on_merged;
@@ -285,7 +415,8 @@ static void scatter_fill(struct api_call *c, struct str own,
         missing_add(s);
     }
     if (fill == fill_asking && member_count(n) != 0) {
-        cluster_ask_nodes(n, c->scope, &question, s);
+        limit_target_to_share(s);
+        ask_members(s);
     } else {
         scatter_send(s, NULL);
     }
@@ -301,6 +432,15 @@ static bool is_alone(const struct api_call *c)
     return api_is_hop(c) || (how != API_MERGE_ALL && how != API_MERGE_SUMS &&
                              how != API_MERGE_PROBLEMS && how != API_MERGE_REVISIONS &&
                              list_empty(member_list(c->api->node)) && absent_count(c) == 0);
+}
+
+void api_write_own_partial(const struct api_call *c, struct json_w *w, bool is_incomplete)
+{
+    if (is_incomplete) {
+        json_kv_arr(w, "partial");
+        json_w_cstr(w, c->api->node->settings.node.name);
+        json_w_end(w);
+    }
 }
 
 void api_send_all(struct api_call *c, struct buf *own)

@@ -556,6 +556,27 @@ def test_a_node_of_the_previous_release_is_missed(make_node):
     assert "old is missing" in roster.head(new)
 
 
+def test_lists_beside_a_node_of_the_previous_release(make_node, image_tar):
+    new = make_node(node__name="new")
+    old = make_node(start=False, node__name="old", gossip__join=new.settings["gossip.listen"])
+    old.binary = require_binary(PREVIOUS)
+    await_formed([new, old.start()])
+    new.cli("push", image_tar)
+    put(new, "j", "true")
+    wait_until("the job is known", lambda: old.http("GET", "/v1/jobs/j").status == 200)
+    runs = sorted((node.submit("j", "--delay", "1h") for node in [new] * 6 + [old] * 6),
+                  reverse=True)
+    for node, more in (old, ""), (new, ""), (new, "&summary=true"):
+        for limit in 5, 11, 12:
+            page = node.http("GET", f"/v1/runs?job=j&counts=true&limit={limit}{more}").json()
+            assert [r["id"] for r in page["runs"]] == runs[:limit]
+            assert page["next"] == (runs[limit - 1] if runs[limit:] else None)
+            assert (page["counts"]["queued"], page["partial"]) == (12, [])
+    summaries = new.http("GET", "/v1/run-summaries?jobs=j").json()
+    assert summaries["left_out"] == summaries["partial"] == ["old"]
+    assert [r["id"] for r in summaries["lists"]["j"]["runs"]] == runs[6:]
+
+
 def test_leases_of_sandboxes_across_an_upgrade_and_back(make_node, image_tar):
     """The previous release's init ignores its lease, and that release reads an expired one."""
     def quit_all():

@@ -162,6 +162,7 @@ static void list_came(void *arg, const struct answer_error *error,
     }
     json_w_end(&w);
     json_kv_bool(&w, "more", found->more);
+    api_write_own_partial(c, &w, found->incomplete);
     json_w_end(&w);
     api_send_all(c, &b);
 }

@@ -3,6 +3,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/base/uv_bodies.h"
+#include "agent/jobs/run_summary.h"
 #include "common/sys/sys.h"
 
 /* -- list -- */
@@ -15,16 +16,18 @@ static void list_came(void *arg, const struct answer_error *error,
     struct json_w w;
     char cursor[ULID_TEXT_CAP];
     bool counts = false;
+    bool summary = false;
     if (error != NULL) {
         api_fail_node(c, error);
         return;
     }
-    /* cannot fail: api_runs_filter() has checked it */
+    /* cannot fail: api_run_list() has checked them */
+    (void)api_query_flag(c->head->query, "summary", &summary, NULL);
     (void)api_query_flag(c->head->query, "counts", &counts, NULL);
     json_w_begin(&w, &b);
     json_kv_arr(&w, "runs");
     for (size_t i = 0; i < found->n; i++) {
-        run_to_json(&w, &found->runs[i]);
+        (summary ? run_write_summary : run_to_json)(&w, &found->runs[i]);
     }
     json_w_end(&w);
     json_w_key(&w, "next");
@@ -40,11 +43,7 @@ static void list_came(void *arg, const struct answer_error *error,
         }
         json_w_end(&w);
     }
-    if (found->incomplete) {
-        json_kv_arr(&w, "partial");
-        json_w_cstr(&w, c->api->node->settings.node.name);
-        json_w_end(&w);
-    }
+    api_write_own_partial(c, &w, found->incomplete);
     json_w_end(&w);
     api_send_all(c, &b);
 }
@@ -84,9 +83,13 @@ bool api_runs_filter(struct api_call *c, struct run_filter *f)
 
 void api_run_list(struct api_call *c)
 {
-    static const char *const names[] = { RUN_FILTER_NAMES, "limit", "counts", NULL };
+    static const char *const names[] = { RUN_FILTER_NAMES, "limit", "counts", "summary", NULL };
     struct run_filter filter = { .batched = RUN_FILTER_NO_BATCHED };
-    if (api_query_known(c, names) && api_runs_filter(c, &filter)) {
+    bool summary = false;
+    struct err e;
+    if (api_query_flag(c->head->query, "summary", &summary, &e) != 0) {
+        api_fail(c, 400, "bad_request", "%s", e.text);
+    } else if (api_query_known(c, names) && api_runs_filter(c, &filter)) {
         runs_find(c->api->node, &filter, list_came, c);
     }
 }
