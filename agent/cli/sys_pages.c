@@ -5,7 +5,7 @@
 
 #include "agent/cli/sys_cli.h"
 
-enum { PAGE = 1000 };
+enum { PAGE = 1000, PARTIAL_MAX = 1024 * 1024 };
 
 void cli_warn_of_partial(const struct json *root, const char *items)
 {
@@ -57,12 +57,27 @@ static size_t filter_page(const struct cli_ctx *ctx, const struct cli_pages *p,
     return dropped;
 }
 
-int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *fn, void *arg,
-                  struct err *e)
+/* Adds the names in a page's "partial" to `nodes`, each once and followed by a space. Returns true
+ * if any was new. */
+static bool collect_partial_nodes(struct buf *nodes, const struct json *root)
+{
+    const size_t before = nodes->len;
+    struct str name;
+
+    for (const struct json *v = json_first(root, "partial"); json_str(v, &name); v = v->next) {
+        if (!str_among(name, buf_cstr(nodes))) {
+            (void)buf_addf(nodes, "%.*s ", STR_ARG(name));
+        }
+    }
+    return nodes->len != before;
+}
+
+/* Does the work of cli_each_page(), and collects the nodes whose part any page lacks. */
+static int read_pages(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *fn, void *arg,
+                      struct buf *partial, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf after = BUF_INIT(CLI_TARGET_MAX);
-    bool warned = false;
 
     for (uint64_t have = 0; p->limit == 0 || have < p->limit;) {
         uint64_t want = p->limit == 0 || p->limit - have > PAGE ? PAGE : p->limit - have;
@@ -78,9 +93,8 @@ int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *f
             return rc;
         }
         const struct json *root = json_root(doc);
-        if (!warned && json_first(root, "partial") != NULL) {
+        if (collect_partial_nodes(partial, root)) {
             cli_warn_of_partial(root, json_get(root, "revisions") != NULL ? "revisions" : "runs");
-            warned = true;
         }
         const size_t dropped = filter_page(ctx, p, root);
         const struct json *list = json_get(root, p->key);
@@ -96,6 +110,14 @@ int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *f
         cli_escape_url(&after, next, false);
     }
     return 1;
+}
+
+int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *fn, void *arg,
+                  struct err *e)
+{
+    AUTO_BUF struct buf partial = BUF_INIT(PARTIAL_MAX);
+
+    return read_pages(ctx, p, fn, arg, &partial, e);
 }
 
 struct showing {
@@ -156,22 +178,47 @@ static int page_show(struct cli_ctx *ctx, const struct json *root, void *arg, st
     return rc == 0 ? 0 : err_set(e, rc, "cannot write to stdout");
 }
 
+/* Ends the JSON or YAML document, with the member "partial" if the list lacks some node's part. */
+static void end_document(struct cli_ctx *ctx, struct showing *s, struct str partial)
+{
+    struct str name;
+
+    if (ctx->yaml && partial.n == 0) {
+        return;
+    }
+    if (ctx->yaml) { /* cli_print() converts this object into further lines of the document */
+        json_w_begin(&s->json, &ctx->out);
+        ctx->yaml_documents = 0;
+    } else {
+        json_w_end(&s->json);
+    }
+    if (partial.n != 0) {
+        json_kv_arr(&s->json, "partial");
+        while (str_split(&partial, ' ', &name)) {
+            json_w_str(&s->json, name);
+        }
+        json_w_end(&s->json);
+    }
+    json_w_end(&s->json);
+    (void)buf_addc(&ctx->out, '\n');
+    cli_text_json(&ctx->out, 0);
+}
+
 int cli_show_pages(struct cli_ctx *ctx, const struct cli_pages *p)
 {
     size_t widths[CLI_COLUMNS_MAX] = { 0 };
+    AUTO_BUF struct buf partial = BUF_INIT(PARTIAL_MAX);
     struct showing s = { .pages = p };
     struct err e;
 
     ctx->view.widths = widths;
-    int rc = cli_each_page(ctx, p, page_show, &s, &e);
+    int rc = read_pages(ctx, p, page_show, &s, &partial, &e);
     ctx->view.widths = NULL;
     if (rc < 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
-    if (ctx->view.format == CLI_FORMAT_JSON && !ctx->yaml) {
-        json_w_end(&s.json);
-        json_w_end(&s.json);
-        (void)buf_addc(&ctx->out, '\n');
+    if (ctx->view.format == CLI_FORMAT_JSON) {
+        end_document(ctx, &s, buf_str(&partial));
         if (cli_print(ctx, CLI_EXIT_OK) != CLI_EXIT_OK) {
             return CLI_EXIT_FAILED;
         }

@@ -187,8 +187,25 @@ static int target_run(struct cli_ctx *ctx, struct buf *target, const char *optio
 
 static void view_counts(struct cli_view *v, const struct json *root)
 {
+    const struct json *counts = json_get(root, "counts");
+    const size_t start = v->out->len;
+    struct json_w w;
+
     cli_warn_of_partial(root, "runs");
-    cli_view_counts(v, json_get(root, "counts"));
+    if (v->format != CLI_FORMAT_JSON || counts == NULL || json_first(root, "partial") == NULL) {
+        cli_view_counts(v, counts);
+        return;
+    }
+    json_w_init(&w, v->out, true);
+    json_w_obj(&w);
+    JSON_EACH (state, counts) {
+        json_w_keystr(&w, state->key);
+        json_w_value(&w, state);
+    }
+    json_kv_value(&w, "partial", json_get(root, "partial"));
+    json_w_end(&w);
+    (void)buf_addc(v->out, '\n');
+    cli_text_json(v->out, start);
 }
 
 int cli_target_runs(struct cli_ctx *ctx, const char *job, struct buf *target, struct err *e)

@@ -1,0 +1,85 @@
+"""Lists of a cluster: put together from shares, summarized for many jobs, and honest about gaps."""
+import contextlib
+import json
+
+import pytest
+
+from cluster import Cluster
+from test_find import find
+from test_triggers import put
+
+ABSENT = "01JDCB0000000000000000000A"
+
+
+def submit_held(node, job):
+    return node.submit(job, "--delay", "1h", "-l", "k=v")
+
+
+@pytest.fixture(scope="module")
+def listed(nothing_left, image_tar):
+    """Gamma owns all runs of `one`. The runs of `many` are spread, and gamma owns the newest."""
+    with contextlib.closing(Cluster()) as c:
+        c.whole()
+        a, b, g = c
+        a.cli("push", image_tar)
+        for job in "one", "many", "none":
+            put(a, job, "true")
+            c.knows(job)
+        owners = {"many": [a, b, g, b, b] * 3 + [g] * 6, "one": [g] * 9}
+        c.runs = {job: sorted((submit_held(node, job) for node in nodes), reverse=True)
+                  for job, nodes in owners.items()}
+        yield c
+
+
+@pytest.mark.parametrize("query", ["job=one", "job=many", "job=many&label=k"])
+def test_pages_follow_each_other(listed, query):
+    runs = listed.runs[query[4:].split("&")[0]]
+    for limit in 1, 4, len(runs) - 1, len(runs), 100:
+        for start in range(0, len(runs), limit):
+            after = runs[start - 1] if start else ""
+            page = find(listed["alpha"], f"{query}&limit={limit}&counts=true&after={after}")
+            assert [r["id"] for r in page["runs"]] == runs[start:start + limit]
+            assert page["next"] == (runs[start + limit - 1] if runs[start + limit:] else None)
+            assert (page["counts"]["queued"], page["partial"]) == (len(runs), [])
+
+
+def test_summaries_equal_the_lists(listed):
+    a, one = listed["alpha"], listed.runs["one"][3]
+    for limit in 1, 9, 12, 40:
+        answer = a.http("GET", f"/v1/run-summaries?jobs=one,many,none,one&ids={one},{ABSENT}"
+                               f"&limit={limit}").json()
+        assert answer["partial"] == []
+        lists = answer["lists"]
+        assert list(lists) == ["one", "many", "none", one, ABSENT]
+        assert [[r["id"] for r in lists[run]["runs"]] for run in (one, ABSENT)] == [[one], []]
+        for job in "one", "many", "none":
+            page = find(a, f"job={job}&limit={limit}")
+            assert lists[job]["more"] == (page["next"] is not None)
+            assert lists[job]["runs"] == find(a, f"job={job}&limit={limit}&summary=true")["runs"]
+            assert len(lists[job]["runs"]) == len(page["runs"])
+            for short, whole in zip(lists[job]["runs"], page["runs"]):
+                assert short.items() < whole.items()
+                assert {"id", "state", "created_at", "run_seconds"} <= set(short)
+
+
+@pytest.mark.parametrize("query", ["jobs=o*", "jobs=one:5", "jobs=one,,many", "ids=one", "job=one",
+                                   "limit=101", "jobs=" + ",".join(f"j{i}" for i in range(101))],
+                         ids=lambda query: query[:16])
+def test_a_bad_request_for_summaries(listed, query):
+    assert listed["alpha"].http("GET", f"/v1/run-summaries?{query}").status == 400
+
+
+def test_a_list_without_a_node_says_so():
+    with contextlib.closing(Cluster(["alpha", "beta"])) as c:
+        c.whole()
+        a = c["alpha"]
+        assert json.loads(a.cli("runs", "-o", "json").stdout) == {"runs": []}
+        c.kill("beta")
+        done = a.cli("runs", "-o", "json")
+        assert json.loads(done.stdout) == {"runs": [], "partial": ["beta"]}
+        assert done.returncode == 0 and b"may lack runs from these nodes: beta" in done.stderr
+        assert a.cli("runs", "-o", "yaml").stdout.split() == b"runs: [] partial: - beta".split()
+        for words in ["runs", "--count"], ["batches"], ["workers"]:
+            assert json.loads(a.cli(*words, "-o", "json").stdout)["partial"] == ["beta"], words
+        assert b"may lack runs from these nodes: beta" in a.cli("top", "--once").stdout
+        assert a.http("GET", "/v1/run-summaries?jobs=a").json()["partial"] == ["beta"]
