@@ -1,7 +1,7 @@
 // One job, and what was learned of it.
-import {action, among, app, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, finding, get, h, kindsOf,
-	learn, link, list, mark, maybe, note, number, openRun, payloadDialog, percent, range, section, send, span, sum,
-	table, time, title, todo, WAITING, without} from './kit.js';
+import {action, among, app, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, finding, get, getSummaries,
+	h, kindsOf, learn, link, list, mark, maybe, note, number, openRun, payloadDialog, percent, range, section, send,
+	span, sum, table, time, title, todo, WAITING, without} from './kit.js';
 import {nextOf, runBars} from './jobs.js';
 import {describeProblem, queueButton} from './overview.js';
 import {optionFields, readOptions} from './submit.js';
@@ -44,8 +44,8 @@ function memory(job, {memory: m, limits, asked_memory_bytes: asked}) {
 }
 
 // The path of a receiver's address may be its password, so only the host is shown.
-const listCallbacks = ({callbacks = [], partial}) => callbacks[0] && section('Last call-backs', '', '',
-	without({partial}), table('callbacks', 'Run|~Receiver|Delivery|>Tries', callbacks.map(c => [c.id,
+const listCallbacks = ({callbacks = []}) => callbacks[0] && section('Last call-backs', '', '',
+	table('callbacks', 'Run|~Receiver|Delivery|>Tries', callbacks.map(c => [c.id,
 		link(`runs/${c.run}`, `${c.event.split('.').at(-1)} `, time(c.created_at)), c.url.split(/[/?]/)[2] ?? c.url,
 		h('span', {class: /failed|gone/.test(c.state) && 'bad'}, c.state, c.detail && `: ${c.detail}`),
 		number(c.tries)])));
@@ -66,13 +66,15 @@ function describeHealth(things, health, runs) {
 export default async function (name, q) {
 	const job = await get(`jobs/${enc(name)}`), own = `job=${enc(name)}`;
 	if (q.revisions) return loadRevisionsPage(job, q);
-	const [{runs}, {counts}, {nodes}, {triggers = []}, {lacks = []}, {workers = []}] = await Promise.all([
-		get(`runs?${own}&limit=80`), get(`runs?${own}&since=7d&limit=1&counts=true`, 4), maybe('nodes', 30),
-		maybe(`triggers?${own}`), maybe(`jobs/${enc(name)}/lacks`, 10), job.worker ? maybe(`workers?${own}`) : {}]);
+	const [page, counted, {nodes}, {triggers = []}, {lacks = []}, working] = await Promise.all([
+		getSummaries(`runs?${own}&limit=80`), getSummaries(`runs?${own}&since=7d&limit=1&counts=true`, 4),
+		maybe('nodes', 30), maybe(`triggers?${own}`), maybe(`jobs/${enc(name)}/lacks`, 10),
+		job.worker ? maybe(`workers?${own}`) : {}]);
+	const {runs} = page, {counts} = counted, {workers = []} = working;
 	const profile = counts?.succeeded ? await maybe(`profiles/${enc(name)}`, 10) : {};
 	const kinds = kindsOf(nodes).filter(k => k.slots), l = learn(profile, kinds), text = JSON.stringify(job, null, 2);
 	const slower = profile.slower_image;
-	const [health, sent] = await Promise.all([maybe('problems'),
+	const [health, sent, results] = await Promise.all([maybe('problems'),
 		job.callbacks ? maybe(`callbacks?${own}&limit=10`, 4) : {}, loadResults(triggers)]);
 	const things = [...listProblems(name, health), job.queue_paused && ['paused', 'paused', 'Its queue is paused',
 		`Runs are taken in and wait: ${count(among(counts, WAITING), 'run')}.`],
@@ -86,7 +88,8 @@ export default async function (name, q) {
 		h('a.button', {href: `#/jobs/${enc(name)}?revisions=1`}, 'Revisions'),
 		action('now', 'Run now', {right: 'submit', kind: 'main', key: 'n', run: () => runNow(name)})],
 			link('jobs', 'Jobs')),
-	h('section', h('h2.finding', describeHealth(things, health, runs)), without(health), todo(things)),
+	h('section', h('h2.finding', describeHealth(things, health, runs)),
+		without(health, page, counted, working, sent, ...results), todo(things)),
 	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),
 	h('section', counts?.succeeded && h('h2.finding', finding(l, kinds)),
 		h('.two.aside', times(l), facts('pairs', {

@@ -1,5 +1,5 @@
 // The keyboard, and the dialog that finds a run, a job or a node.
-import {$, app, choices, close, dialog, enc, facts, h, link, maybe, nameOf, note, quiet} from './kit.js';
+import {$, app, choices, close, dialog, enc, facts, h, link, maybe, nameOf, note, quiet, without} from './kit.js';
 
 export function find() {
 	let status = {}, latest = {}, older = {}, text = '';
@@ -20,7 +20,7 @@ export function find() {
 			onkeydown: e => e.key === 'Enter' && (e.preventDefault(), $('dialog a')?.click())}),
 		h('.rows', {onclick: close}, found.map(([page, name, what]) =>
 			link(`${page}/${enc(name)}`, name, quiet(what)))),
-		!found.length && text && note('Nothing has that name.'), choices()];
+		!found.length && text && note('Nothing has that name.'), without(latest, older), choices()];
 	});
 	oninput();
 }

@@ -43,16 +43,17 @@ function costs({classes, reference, changes, oversized, notes}) {
 }
 
 export default async function (only) {
-	const [answer, history, profiles, {runs = []}, {members}, {workers = []}, advice] = await Promise.all([
+	const [answer, history, profiles, active, {members}, working, advice] = await Promise.all([
 		get('nodes'), maybe('history', 30), maybe('profiles?classes=true', 10),
 		maybe('runs?state=running&batch=any&limit=500', 4), maybe('members'), maybe('workers', 4),
 		only ? {} : maybe('advice', 30)]);
+	const {runs = []} = active, {workers = []} = working;
 	const nodes = answer.nodes.filter(n => n.state !== 'left'), live = field => sum(nodes.filter(up), n => n[field]);
 	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);
 	const suits = (job, id) => learned.get(job)?.on.some(c => c.best && c.class === id);
 	return () => [title(nodesUp(nodes), `${of(live('running'), live('slots'))} slots are busy. ${
 		bytes(live('memory_reserved_bytes'))} of ${bytes(live('memory_bytes'))} of memory are held for runs.`,
-	'', only && link('nodes', 'All nodes')), without(answer), !only && history.buckets?.[1] && day(history),
+	'', only && link('nodes', 'All nodes')), without(answer, active, working), !only && history.buckets?.[1] && day(history),
 	kinds.map(k => {
 		const mine = k.nodes.filter(n => !only || n.name === only),
 			jobs = [...learned.keys()].filter(job => suits(job, k.id));

@@ -1,7 +1,7 @@
 // The first page: what needs a look comes first.
 import {action, among, bars, by, bytes, capital, clock, count, enc, FAILED, get, h, hours, icon,
 	jobLink, kindsOf, learnAll, link, list, maybe, meter, nameOf, note, now, number, of, query, quiet,
-	schedule, section, send, since, span, sum, table, time, title, todo, took, up, WAITING} from './kit.js';
+	schedule, section, send, since, span, sum, table, time, title, todo, took, up, WAITING, without} from './kit.js';
 import {failureButtons} from './runs.js';
 import firstSteps from './first.js';
 import savings from './savings.js';
@@ -47,8 +47,9 @@ function day({buckets, step_seconds: step}) {
 		}), buckets.length), hours(buckets[0].at));
 }
 
-function running(runs, learned) {
-	return section('Running', runs[0] ? 'and the time that it usually takes' : 'nothing now', '',
+function running(page, learned) {
+	const {runs} = page;
+	return section('Running', runs[0] ? 'and the time that it usually takes' : 'nothing now', '', without(page),
 		table('running', 'Job|~Node|Progress|>Time', runs.map(r => {
 			const usual = learned.get(r.job)?.usual, all = r.batch?.counts;
 			const done = all && among(all, `${FAILED},succeeded`);
@@ -68,7 +69,7 @@ function next(triggers) {
 }
 
 export default async function (_, q) {
-	const [status, history, profiles, {runs}, {problems}, {triggers = []}, {jobs = []}] = await Promise.all([
+	const [status, history, profiles, active, {problems}, {triggers = []}, {jobs = []}] = await Promise.all([
 		get('status'), maybe('history', 10), maybe('profiles?classes=true', 10), get('runs?state=running&limit=6'),
 		get('problems'), maybe('triggers', 4), maybe('jobs?limit=1000', 20)]);
 	const ended = states => history.buckets && sum(history.buckets, b => among(b, states));
@@ -90,7 +91,7 @@ export default async function (_, q) {
 		status.cluster.quotas?.map(quota),
 		todo(q.all ? things : things.slice(0, SHOWN)),
 		!q.all && n > SHOWN && h('p.more', link('overview?all=1', `${n - SHOWN} more`)),
-		saved(), history.buckets?.[0] && day(history), h('.two', running(runs, learned), next(triggers))];
+		saved(), history.buckets?.[0] && day(history), h('.two', running(active, learned), next(triggers))];
 	};
 }
 

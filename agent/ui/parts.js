@@ -31,8 +31,12 @@ export const section = (name, words, right, ...body) => h('section',
 	h('.head', h('h2', name), quiet(words), h('span.quiet.end', right)), body);
 export const facts = (kind, pairs) => h(`dl.${kind}`,
 	Object.entries(pairs).map(([name, value]) => value && h('', h('dt', name), h('dd', value))));
-export const without = ({partial}) => partial?.length > 0 &&
-	note(icon('warn'), `Without ${list(partial)}, which did not answer.`);
+// Names the nodes whose part any of these responses lacks.
+export function without(...answers) {
+	const nodes = [...new Set(answers.flatMap(answer => answer.partial ?? []))];
+	const named = nodes[8] ? `${list(nodes.slice(0, 5))} and ${nodes.length - 5} more` : list(nodes);
+	return nodes[0] && note(icon('warn'), `Without ${named}, which did not answer.`);
+}
 export const more = (to, text = 'Show 100 more') => h('p.more', h('a.button', {href: `#/${to}`}, text));
 
 // Each thing is [key, icon, what, consequence, buttons…].

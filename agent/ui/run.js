@@ -1,7 +1,7 @@
 // One run, or one batch.
 import {$, action, among, axis, bytes, capital, choice, clock, copy, count, curve, enc, facts, FAILED, failed,
 	fate, get, h, icon, jobLink, KINDS, kindsOf, link, list, mark, maybe, meter, more, nameOf, nodeLink, note, now,
-	of, openRun, outcome, query, save, section, send, short, since, span, spoken, table, time, title, took}
+	of, openRun, outcome, query, save, section, send, short, since, span, spoken, table, time, title, took, without}
 	from './kit.js';
 import {pathOf, retry, runsTable} from './runs.js';
 import log from './log.js';
@@ -80,9 +80,9 @@ function filesTable(run, {files = [], problem}, limit, to) {
 }
 
 async function batch(run) {
-	const [b, {runs}, graph] = await Promise.all([get(pathOf(run)), get(`runs?batch=${run.id}&state=${FAILED}&limit=20`),
+	const [b, page, graph] = await Promise.all([get(pathOf(run)), get(`runs?batch=${run.id}&state=${FAILED}&limit=20`),
 		pipeline(run)]);
-	const good = b.counts.succeeded / b.count, verb = b.paused ? 'resume' : 'pause';
+	const {runs} = page, good = b.counts.succeeded / b.count, verb = b.paused ? 'resume' : 'pause';
 	return () => [head(run, run.ended_at ? ['It ended at ', time(run.ended_at, 8), '.']
 		: `${list([`${b.counts.running} running`, `${b.counts.queued} waiting`, b.paused ? 'paused'
 			: b.remaining_seconds && `about ${span(b.remaining_seconds)} to go`])}.`,
@@ -90,7 +90,7 @@ async function batch(run) {
 		{right: 'submit', busy: 'Telling its node', run: () => send(`${pathOf(run)}/${verb}`)})),
 	h('.meter.tall', mark('', good), mark('bad', among(b.counts, FAILED) / b.count, good)), graph(),
 	section('Failures', runs[0] ? `the newest ${of(runs.length, among(b.counts, FAILED))}` : 'none',
-		link(`runs?batch=${run.id}`, `All ${count(b.count, 'run')}`), runsTable(runs))];
+		link(`runs?batch=${run.id}`, `All ${count(b.count, 'run')}`), without(page), runsTable(runs))];
 }
 
 // Scrolls to the log, once for each visit of an address that asks for it.

@@ -1,7 +1,7 @@
 // The list of runs, with failures first. A batch is one line.
-import {action, among, bytes, choice, count, FAILED, failed, fate, get, groups, h, icon, KINDS, link, maybe,
-	more, nameOf, note, number, openRun, outcome, query, quiet, section, select, send, span, sum, table, time, title,
-	todo, took, WAITING, without} from './kit.js';
+import {action, among, bytes, choice, count, FAILED, failed, fate, get, getSummaries, groups, h, icon, KINDS, link,
+	maybe, more, nameOf, note, number, openRun, outcome, query, quiet, section, select, send, span, sum, table, time,
+	title, todo, took, WAITING, without} from './kit.js';
 
 const STATES = {failed: FAILED, running: 'running', waiting: WAITING};
 const TIMES = {'1h': 'hour', '24h': '24 hours', '7d': '7 days', '90d': '90 days'};
@@ -39,12 +39,13 @@ export default async function (_, q) {
 	const {job, node, batch, until, state, after} = q, limit = Math.min(+q.limit || 100, 1000);
 	const since = q.since ?? (batch || /running|waiting/.test(state) ? '90d' : '24h');
 	const filter = {job, node, batch, since, until};
-	const [page, {counts}, bad, status] = await Promise.all([
+	const [page, counted, bad, status] = await Promise.all([
 		get(`runs${query({...filter, state: STATES[state] ?? state, limit, after})}`),
-		get(`runs${query({...filter, limit: 1, counts: true})}`, 4),
-		!state || state === 'failed' ? get(`runs${query({...filter, state: FAILED, limit: 200})}`, 4) : {runs: []},
+		getSummaries(`runs${query({...filter, limit: 1, counts: true})}`, 4),
+		!state || state === 'failed' ? getSummaries(`runs${query({...filter, state: FAILED, limit: 200})}`, 4)
+			: {runs: []},
 		maybe('status', 20)]);
-	const to = change => `runs${query({...q, limit: '', after: '', ...change})}`;
+	const {counts} = counted, to = change => `runs${query({...q, limit: '', after: '', ...change})}`;
 	const pick = (name, chosen, options) => select(name, chosen, options, value =>
 		location.hash = `#/${to({[name]: value, until: name !== 'since' && until})}`);
 	const names = (all = [], chosen) => [...new Set([...all.map(x => x.name), chosen])].filter(Boolean).map(n => [n]);
@@ -65,7 +66,7 @@ export default async function (_, q) {
 					last.node && `, last on ${last.node}`],
 				...failureButtons(all)];
 		}))),
-		section('Newest first', '', '', without(page), runsTable(page.runs),
+		section('Newest first', '', '', without(page, counted, bad), runsTable(page.runs),
 			!page.runs[0] && note(`No ${state ?? ''} run${job ? ` of ${job}` : ''}${node ? ` on ${node}` : ''} in `,
 				TIMES[since] ? `the last ${TIMES[since]}. ` : 'that time. ', link('runs', 'Clear filters')),
 			page.next && (limit < 1000 ? more(to({limit: limit + 100, after}))

@@ -1,6 +1,7 @@
 // What sets jobs off.
-import {action, by, capital, count, enc, failed, fate, get, h, hours, jobLink, KINDS, link, mark, maybe, more, now,
-	number, openRun, payloadDialog, quiet, schedule, section, send, since, table, time, title} from './kit.js';
+import {action, by, capital, count, enc, failed, fate, get, h, hours, jobLink, KINDS, link, mark, more, now,
+	number, openRun, payloadDialog, quiet, schedule, section, send, since, summarize, table, time, title,
+	without} from './kit.js';
 
 const AHEAD = 12 * 3600;
 const pathOf = t => [t.job, t.kind, t.name].map(enc).join('/');
@@ -15,10 +16,16 @@ const ask = (t, label, then) => action(label + pathOf(t), label, {right: 'submit
 const buttons = t => [ask(t, 'Test', a => `It would ${a.would_fire ? '' : 'not '}fire: ${a.detail}.`),
 	ask(t, 'Fire', openRun), pauseButton(pathOf(t), t.paused)];
 
-// Gives each schedule its last run as `result`. That is {} if the run is not kept any more.
-export const loadResults = triggers => Promise.all(triggers.filter(t => t.cron && t.last).map(async t => {
-	t.result = await maybe(`runs/${t.last.run}`, 10);
-}));
+// Gives each schedule its last run as `result`, if that run is still kept. A request covers 100 schedules.
+export async function loadResults(triggers) {
+	const fired = triggers.filter(t => t.cron && t.last?.run), answers = [];
+	while (fired[0]) {
+		const some = fired.splice(0, 100), answer = await summarize('ids', some.map(t => t.last.run).sort(), 10);
+		for (const t of some) t.result = answer.lists[t.last.run]?.runs[0];
+		answers.push(answer);
+	}
+	return answers;
+}
 
 function describePast({result, last, missed, last_missed: gap, skipped, problem, refused}) {
 	const parts = [result?.state && h('a', {href: `#/runs/${last.run}`, class: failed(result) && 'bad'},
@@ -56,9 +63,10 @@ export default async function (_, q) {
 	const {triggers} = await get('triggers'), limit = +q.limit || 100;
 	const timed = triggers.filter(t => t.kind === 'schedule').sort(by(t => t.next?.[0]?.at ?? 'z'));
 	const others = triggers.filter(t => t.kind !== 'schedule'), paused = triggers.filter(t => t.paused).length;
-	await loadResults(timed.slice(0, limit));
+	const results = await loadResults(timed.slice(0, limit));
 	return () => [title(count(triggers.length, 'trigger'),
 		!triggers[0] ? 'A job names its triggers in its document.' : paused && `${paused} paused.`),
+		without(...results),
 		timed[0] && section('Next 12 hours', '', '', h('.lanes.wide', hours(now(), 3)),
 			table('timed', 'Job|~Firings|Schedule|>When|>Actions', timed.slice(0, limit).map(t =>
 				[pathOf(t), jobLink(t.job), lane(t), [quiet(schedule(t)), describePast(t)], when(t), buttons(t)]),

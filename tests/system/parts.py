@@ -37,6 +37,7 @@ HEAVY = """
     test_dashboard.py::test_with_a_token[an_empty_log]
     test_dashboard.py::test_with_a_token[by_keyboard]
     test_dashboard.py::test_with_a_token[figures_that_were_not_measured]
+    test_dashboard.py::test_with_a_token[requests_for_many_jobs]
     test_dashboard.py::test_with_a_token[updates_keep_focus_and_selection]
     test_function_urls.py::test_forms_and_fetch_in_a_browser
     test_hostile_images.py::test_bombs[gzip]

@@ -79,6 +79,15 @@ class ClosedLab(Closed):
     def go_on(self):
         faults.go_on(list(self.nodes.values()))
 
+    def add_fired_jobs(self, first, end):
+        """Each job has a schedule that has fired once."""
+        for i in range(first, end):
+            self.api("PUT", f"jobs/bulk-{i}", shell("true", triggers={
+                "schedules": [{"cron": "* * * * * *", "run_times": 1}]}))
+        wait_until("all have run", lambda: end == sum(
+            r["job"].startswith("bulk-")
+            for r in self.api("GET", "runs?state=succeeded&trigger=schedule")["runs"]), 60)
+
 
 @pytest.fixture(scope="module")
 def closed(nothing_left, tmp_path_factory, image_tar):
@@ -102,7 +111,7 @@ def closed(nothing_left, tmp_path_factory, image_tar):
 @pytest.mark.parametrize("scenario", ["updates_keep_focus_and_selection", "a_long_log",
                                       "by_keyboard", "addresses", "a_large_cluster", "every_page",
                                       "figures_that_were_not_measured", "an_empty_log",
-                                      "a_rollback"])
+                                      "a_rollback", "requests_for_many_jobs"])
 def test_with_a_token(node_modules, closed, scenario):
     visit(node_modules, scenario, f"https://{closed.nodes['alpha'].addr}", closed, closed.admin)
 

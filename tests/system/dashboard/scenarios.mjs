@@ -472,3 +472,41 @@ export async function a_rollback({ api, audit, expected, heading, page, sees, si
   assert.equal(await page.evaluate(async () =>
     (await import("/ui/words.js")).clock(new Date().setHours(36, 30))), "tomorrow 12:30");
 }
+
+export async function requests_for_many_jobs({ api, ask, context, heading, origin, page, requests,
+  signIn, until }) {
+  await signIn("/more", "More");
+  async function load(address, title, isComplete) {
+    await page.goto("about:blank");
+    const first = requests.length;
+    await page.goto(`${origin}/#${address}`);
+    await heading(title);
+    await until(`${address} is complete`, isComplete);
+    return new Set(requests.slice(first).filter((r) => r.startsWith("GET /v1/"))).size;
+  }
+  const jobs = (n) => load("/jobs", "jobs", async () =>
+    await page.locator("#jobs tr", { hasText: "bulk-", has: page.locator(".bars a") }).count() === n);
+  const triggers = (n) => load("/triggers", "triggers", async () =>
+    await page.locator("#timed tr", { hasText: /bulk-.*last run succeeded/ }).count() === n);
+  await ask("add_fired_jobs", 0, 3);
+  const few = [await jobs(3), await triggers(3)];
+  await ask("add_fired_jobs", 3, 30);
+  assert.deepEqual([await jobs(30), await triggers(30)], few);
+
+  // While a member of an earlier release is left out, the pages ask for each job.
+  await context.route(/v1\/run-summaries/, (route) =>
+    route.fulfill({ json: { lists: {}, partial: ["old"], left_out: ["old"] } }));
+  assert.equal(await triggers(30), few[1] + 30);
+  assert(await jobs(30) >= few[0] + 30);
+  await context.unrouteAll({ behavior: "ignoreErrors" });
+
+  await context.route(/v1\/(runs|run-summaries)\?/, async (route) => {
+    const response = await route.fetch();
+    await route.fulfill({ response, json: { ...await response.json(), partial: ["silent"] } });
+  });
+  for (const address of ["/", "/runs", "/jobs", "/jobs/bulk-0", "/nodes", "/triggers"]) {
+    await load(address, /./, () => page.getByText("Without silent, which did not").isVisible());
+  }
+  await context.unrouteAll({ behavior: "ignoreErrors" });
+  for (let i = 0; i < 30; i++) await api("DELETE", `jobs/bulk-${i}`);
+}
