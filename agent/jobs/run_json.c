@@ -6,7 +6,6 @@
 #include "agent/jobs/job_retry.h"
 #include "agent/jobs/jobs_internal.h"
 #include "agent/jobs/run.h"
-#include "agent/jobs/run_summary.h"
 
 /* --- limits: common/limits.h has their table --- */
 
@@ -568,20 +567,6 @@ void run_members_json(struct json_w *w, const struct run *r)
 void run_to_json(struct json_w *w, const struct run *r)
 {
     fields_write_object(w, run_fields, r, FIELDS_EXTERNAL);
-}
-
-void run_write_summary(struct json_w *w, const struct run *r)
-{
-    static const char members[] = "id job node state reason exit_code signal waits_for debug batch "
-                                  "created_at ended_at run_seconds";
-
-    json_w_obj(w);
-    FIELDS_EACH (f, run_fields) {
-        if (str_among(f->name, members) || (r->job[0] == '\0' && str_eqs(f->name, "image"))) {
-            fields_write_row(w, f, r, FIELDS_EXTERNAL);
-        }
-    }
-    json_w_end(w);
 }
 
 void run_attempt_json(struct json_w *w, const struct run *r)

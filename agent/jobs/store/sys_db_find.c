@@ -300,44 +300,60 @@ static int read_number(struct sys_sqlite_use *u, int64_t *ret)
     return finalize(u, 0);
 }
 
-/* Counts the runs in one state with from <= id < before, but stops at `max`. */
+/* Counts the runs in one state with from <= id < before. */
 static int count_range(const struct search *s, struct str state, const struct ulid *from,
-                       const struct ulid *before, int64_t max, int64_t *ret)
+                       const struct ulid *before, int64_t *ret)
 {
     struct sys_sqlite_use u = prepare_for_job(
-        s, "SELECT count(*) FROM (SELECT 1 FROM run WHERE state = ?2 AND id >= ?3 AND id < ?4",
-        " LIMIT ?5)");
+        s, "SELECT count(*) FROM run WHERE state = ?2 AND id >= ?3 AND id < ?4", "");
 
     sys_sqlite_bind_text(&u, state);
     job_db_bind_id(&u, from);
     job_db_bind_id(&u, before);
-    sys_sqlite_bind_i64(&u, max);
     return read_number(&u, ret);
 }
 
-/* Counts the filter's runs in a state that has `total` runs. It counts either the runs within the
- * filter's range of ids or those outside it, and tries both with a growing limit to find the
- * smaller set. */
+/* Reads the time of the oldest or of the newest run in one state. */
+static int read_end_time(const struct search *s, struct str state, bool is_newest, uint64_t *ret_ms)
+{
+    struct sys_sqlite_use u = prepare_for_job(s, "SELECT id FROM run WHERE state = ?2",
+                                              is_newest ? " ORDER BY id DESC" : " ORDER BY id");
+    struct ulid id = { { 0 } };
+
+    sys_sqlite_bind_text(&u, state);
+    if (sys_sqlite_row(&u) && sys_sqlite_column(&u, 0).n == sizeof id.b) {
+        memcpy(id.b, sys_sqlite_column(&u, 0).p, sizeof id.b);
+    }
+    *ret_ms = ulid_ms(id);
+    return finalize(&u, 0);
+}
+
+/* Counts the filter's runs in a state that has `total` runs. If the filter covers most of the time
+ * of those runs, it is faster to count the runs outside its range, and to subtract them. */
 static int count_state(const struct search *s, struct str state, int64_t total, int64_t *ret)
 {
     const struct ulid id_min = { { 0 } };
     const struct ulid *from = &s->f->from;
     const struct ulid *before = ulid_is_zero(s->f->before) ? &id_max : &s->f->before;
+    uint64_t oldest_ms = 0;
+    uint64_t newest_ms = 0;
+    int64_t older = 0;
+    int64_t newer = 0;
+    int r = read_end_time(s, state, false, &oldest_ms);
 
-    for (int64_t max = 256;; max *= 4) {
-        int64_t older = 0;
-        int64_t newer = 0;
-        int r = count_range(s, state, from, before, max, ret);
-        if (r != 0 || *ret < max) {
-            return r;
-        }
-        r = count_range(s, state, &id_min, from, max, &older);
-        r = r != 0 ? r : count_range(s, state, before, &id_max, max, &newer);
-        if (r != 0 || (older < max && newer < max)) {
-            *ret = total - older - newer;
-            return r;
-        }
+    r = r != 0 ? r : read_end_time(s, state, true, &newest_ms);
+    if (r != 0) {
+        return r;
     }
+    const uint64_t first_ms = ulid_ms(*from) > oldest_ms ? ulid_ms(*from) : oldest_ms;
+    const uint64_t last_ms = ulid_ms(*before) < newest_ms ? ulid_ms(*before) : newest_ms;
+    if (last_ms <= first_ms + (newest_ms - oldest_ms) / 2) {
+        return count_range(s, state, from, before, ret);
+    }
+    r = count_range(s, state, &id_min, from, &older);
+    r = r != 0 ? r : count_range(s, state, before, &id_max, &newer);
+    *ret = total - older - newer;
+    return r;
 }
 
 static int count_records(const struct search *s)
