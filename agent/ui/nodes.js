@@ -53,7 +53,8 @@ export default async function (only) {
 	const suits = (job, id) => learned.get(job)?.on.some(c => c.best && c.class === id);
 	return () => [title(nodesUp(nodes), `${of(live('running'), live('slots'))} slots are busy. ${
 		bytes(live('memory_reserved_bytes'))} of ${bytes(live('memory_bytes'))} of memory are held for runs.`,
-	'', only && link('nodes', 'All nodes')), without(answer, active, working), !only && history.buckets?.[1] && day(history),
+	'', only && link('nodes', 'All nodes')), without(answer, active, working),
+	!only && history.buckets?.[1] && day(history),
 	kinds.map(k => {
 		const mine = k.nodes.filter(n => !only || n.name === only),
 			jobs = [...learned.keys()].filter(job => suits(job, k.id));

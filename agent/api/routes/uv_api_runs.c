@@ -2,8 +2,8 @@
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/base/answer_summary.h"
 #include "agent/base/uv_bodies.h"
-#include "agent/jobs/run_summary.h"
 #include "common/sys/sys.h"
 
 /* -- list -- */
@@ -27,7 +27,7 @@ static void list_came(void *arg, const struct answer_error *error,
     json_w_begin(&w, &b);
     json_kv_arr(&w, "runs");
     for (size_t i = 0; i < found->n; i++) {
-        (summary ? run_write_summary : run_to_json)(&w, &found->runs[i]);
+        (summary ? answer_write_summary : run_to_json)(&w, &found->runs[i]);
     }
     json_w_end(&w);
     json_w_key(&w, "next");

@@ -1,6 +1,6 @@
 /* Summaries of runs: the newest of many jobs, or many runs by id, in one request. */
 #include "agent/api/api_internal.h"
-#include "agent/jobs/run_summary.h"
+#include "agent/base/answer_summary.h"
 
 /* With these limits, a member's response fits into a part, and the names into a target. */
 enum { LISTS_MAX = 100, RUNS_MAX = 100, NAMES_CAP = LISTS_MAX * (RUN_JOB_CAP + 4) };
@@ -39,7 +39,7 @@ static void write_list(void *arg, const struct answer_error *error,
     json_kv_obj(&s->json, s->lists[s->next++].name);
     json_kv_arr(&s->json, "runs");
     for (size_t i = 0; i < found->n; i++) {
-        run_write_summary(&s->json, &found->runs[i]);
+        answer_write_summary(&s->json, &found->runs[i]);
     }
     json_w_end(&s->json);
     json_kv_bool(&s->json, "more", found->more);
