@@ -2,16 +2,16 @@
  * uv_store - the durable store of a node: runs, job documents, idempotency keys, and small
  * payloads and outputs (uv_store_bodies.h), in one SQLite file.
  *
- * There are two threads: a writer that puts all waiting requests into one transaction (group
- * commit; WAL, synchronous=FULL), and a reader with a read-only connection. The loop never waits
- * for the disk. Call all functions from the loop's thread. Callbacks run later on the loop, never
- * inside the call, and in the order of each thread's requests. A callback's arguments are valid
- * only during the callback. Status 0 for a durable write means that the data survives kill -9 and a
- * power cut.
+ * There are three threads: a writer that puts all waiting requests into one transaction (group
+ * commit; WAL, synchronous=FULL), a reader, and a second reader for long searches. The loop never
+ * waits for the disk. Call all functions from the loop's thread. Callbacks run later on the loop,
+ * never inside the call, and in the order of each thread's requests. A callback's arguments are
+ * valid only during the callback. Status 0 for a durable write means that the data survives kill -9
+ * and a power cut.
  *
  * A request belongs to the scope that it is given. If the scope ends, the request is still carried
- * out and keeps the scope's memory alive until then, but its callback is not called. With a NULL
- * scope the callback is always called.
+ * out and keeps the scope's memory alive until then, but its callback is not called. Only a long
+ * search is broken off. With a NULL scope the callback is always called.
  *
  * A read sees every write whose callback ran before the read was requested.
  *
