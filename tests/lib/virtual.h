@@ -147,6 +147,13 @@ struct virtual_wire_counts {
     uint64_t calls, refused, broken, silent;
 };
 extern struct virtual_wire_counts virtual_wire_counts;
+/* Requests between nodes, with the bytes of their bodies and of their responses' bodies. */
+struct virtual_traffic {
+    uint64_t requests, bytes;
+};
+/* Returns the traffic of /v1/peer/`route` since the last reset. NULL stands for all routes. */
+struct virtual_traffic virtual_get_traffic(const char *route);
+void virtual_reset_traffic(void);
 
 /* -- the launcher (virtual_sandbox.c) -- */
 

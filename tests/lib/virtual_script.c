@@ -82,10 +82,16 @@ void script_step(uint64_t since_us, const char *awaited)
 
 void script_begin(const struct script_cluster *opt)
 {
+    script_begin_in_zones(opt, 0);
+}
+
+void script_begin_in_zones(const struct script_cluster *opt, uint32_t zones)
+{
     const uint64_t hour_us = (uint64_t)HOUR_S * SECOND_US;
 
     cluster =
         (struct virtual_cluster){ .seed = opt->seed, .nodes = SCRIPT_HOSTS, .on_start = on_start };
+    cluster.zones = zones;
     settings_defaults(&cluster.settings);
     cluster.settings.store.replicas = opt->replicas;
     cluster.settings.store.replicas_min = opt->replicas_min != 0 ? opt->replicas_min : 1;

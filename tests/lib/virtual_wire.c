@@ -32,6 +32,7 @@ enum {
     GIVE_UP_US = 20 * 1000000, /* and gives up what nobody waits for any more */
     PATIENCE_MS = 30000,
     BODY_MAX = 64 * 1024 * 1024,
+    ROUTES_MAX = 64,
 };
 
 struct virtual_network virtual_network = { .delay_max_us = 1000 };
@@ -95,6 +96,53 @@ uint64_t virtual_delay_us(void)
     uint64_t us = virtual_between(50, virtual_network.delay_max_us);
 
     return virtual_chance(virtual_network.late_permille) ? us + virtual_between(1000, 3000000) : us;
+}
+
+/* ---- traffic by route ---- */
+
+static struct route_traffic {
+    char route[32];
+    struct virtual_traffic sum;
+} traffic[ROUTES_MAX];
+static size_t traffic_len;
+
+static void count_traffic(const struct exchange *x, uint64_t requests, uint64_t bytes)
+{
+    struct str rest = str_slice(str_of(x->target), strlen("/v1/peer/"), SIZE_MAX);
+    struct str route;
+    size_t at = 0;
+
+    if (x->to == &receiver || !str_split(&rest, '/', &route)) {
+        return;
+    }
+    while (at < traffic_len && !str_eqs(route, traffic[at].route)) {
+        at++;
+    }
+    if (at == traffic_len) {
+        INSIST(traffic_len++ < ROUTES_MAX);
+        traffic[at] = (struct route_traffic){ .route = "" };
+        INSIST(str_copy(traffic[at].route, sizeof traffic[at].route, route) == 0);
+    }
+    traffic[at].sum.requests += requests;
+    traffic[at].sum.bytes += bytes;
+}
+
+struct virtual_traffic virtual_get_traffic(const char *route)
+{
+    struct virtual_traffic sum = { 0, 0 };
+
+    for (size_t i = 0; i < traffic_len; i++) {
+        if (route == NULL || strcmp(route, traffic[i].route) == 0) {
+            sum.requests += traffic[i].sum.requests;
+            sum.bytes += traffic[i].sum.bytes;
+        }
+    }
+    return sum;
+}
+
+void virtual_reset_traffic(void)
+{
+    traffic_len = 0;
 }
 
 /* ---- the caller's side ---- */
@@ -193,6 +241,7 @@ static void goes_back(struct virtual_event *ev)
 static void reply(struct exchange *x, int rc, int status)
 {
     list_remove(&x->link);
+    count_traffic(x, 0, x->answer.len);
     x->rc = rc;
     x->status = status;
     virtual_in(&x->ev, NULL, virtual_delay_us(), goes_back);
@@ -504,6 +553,7 @@ void http_call_send(struct http_call *call)
         http_call_deadline(call, PATIENCE_MS);
     }
     virtual_wire_counts.calls++;
+    count_traffic(x, 1, x->body.len);
     if (virtual_sent != NULL) {
         virtual_sent(x->from, x->to, x->target, buf_str(&x->body));
     }
