@@ -132,13 +132,15 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
         .node = n, .fn = fn, .arg = arg, .is_large = body->len >= CLUSTER_PROBE_BYTES
     };
     (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
-    buf_init(&c->answer, PEER_MSG_ANSWER_MAX);
+    /* A replica node that refuses a whole message returns a record for each entry. That is more
+     * than PEER_MSG_ANSWER_MAX, which is all that release 0.5.0 reads. */
+    buf_init(&c->answer, QUERY_TEXT_MAX);
     if (scope_ended(scope) || !peer_find_address(n, str_of(peer), &to)) {
         scope_defer_post(scope_of(c), &c->unreachable, fail_unreachable_call, c);
         return c;
     }
     struct http_call *http =
-        http_call_new(n->cluster->http, &to, "POST", target, PEER_MSG_ANSWER_MAX, &events);
+        http_call_new(n->cluster->http, &to, "POST", target, QUERY_TEXT_MAX, &events);
     if (http == NULL) {
         base_out_of_memory("a message to a peer");
     }
