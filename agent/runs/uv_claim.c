@@ -497,7 +497,10 @@ static void continue_voting_round(struct claiming *x)
         /* The silent arbiters may be granting the key on the other side of a split. */
         scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, on_voting_round_begun, x);
     } else if (granted != 0 || x->voters == 0) {
-        x->node->runs->claims->short_of_quorum += !has_quorum(x);
+        if (!has_quorum(x)) {
+            x->node->runs->claims->short_of_quorum++;
+            runs_mark_key_for_move(x->node, JOB_STORE_RUN_KEYS, str_of(x->key));
+        }
         report_claim_won(x);
     } else if (x->rounds < ROUNDS_MAX) {
         end_voting_round(x);

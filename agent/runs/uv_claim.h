@@ -1,4 +1,4 @@
-/* uv_claim - what uv_claim.c, which claims keys, and uv_claim_move.c, which moves claims, share. */
+/* uv_claim - what the files that claim keys and move claims share. */
 #ifndef AGENT_RUNS_UV_CLAIM_H
 #define AGENT_RUNS_UV_CLAIM_H
 
@@ -19,10 +19,11 @@ struct runs_claims {
     uint64_t fingerprint;     /* equal on nodes that name the same arbiters for every key */
     /* the stored claims have to be sent to their arbiters again (a "walk", uv_claim_move.c) */
     bool is_due;
-    bool has_skipped; /* the last walk did not reach every arbiter */
+    bool has_skipped; /* a claim has not reached an arbiter that is missing */
     bool are_placed;  /* the last walk found a quorum for every claim */
     uint64_t next_ms;
     struct runs_claims_walk *walk; /* NULL: no walk is under way */
+    struct runs_claim_changes *changes;
 };
 
 /* -- uv_claim.c -- */
@@ -36,11 +37,25 @@ int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err 
 /* -- uv_claim_move.c -- */
 
 /* Notes that a claim of this idempotency or event key is written to this node's store. If this node
- * is not one of the key's arbiters, the claim is sent to them later. */
+ * is not one of the key's arbiters, or an arbiter is missing, the claim is sent to them later. */
 void runs_on_claim_stored(struct node *n, struct str key);
 /* Might this node or live member have claims that it has not yet sent to their current arbiters? */
 bool runs_may_have_unsent_claims(struct node *n, const char *name);
 /* Stores an array of claims that another node moves here, and responds to the query. */
 void runs_store_moved_claims(struct node *n, struct query *q, const struct json *claims);
+
+/* -- uv_claim_changes.c -- */
+
+void runs_init_claim_changes(struct node *n);
+/* Call whenever the roster's fingerprint has changed. */
+void runs_record_roster_for_claims(struct node *n);
+/* Makes the next walk send the key, whether or not its arbiters have changed. */
+void runs_mark_key_for_move(struct node *n, enum job_store_keys which, struct str key);
+/* Call these before and after a walk. The walk marks each key that an arbiter has not confirmed. */
+void runs_begin_claim_selection(struct node *n);
+void runs_end_claim_selection(struct node *n, bool has_read_all);
+/* Does the walk have to send the key to its present arbiters? */
+bool runs_must_key_move(struct node *n, enum job_store_keys which, struct str key,
+                        const uint32_t *arbiters, size_t len);
 
 #endif

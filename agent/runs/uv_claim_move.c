@@ -1,7 +1,8 @@
 /*
  * Moves claims of keys to their current arbiters. Whenever the roster changes, each node walks the
- * keys that it knows and sends them, a page at a time and at cluster.repair_bytes_per_s. A start
- * counts as a change, since the node may have crashed during a walk. When a quorum has every key,
+ * keys that it knows, and sends those that an arbiter may lack (uv_claim_changes.c), a page at a
+ * time and at cluster.repair_bytes_per_s. After a start it sends all keys, since the node may have
+ * crashed during a walk. When a quorum has every key,
  * the node publishes the roster's fingerprint in its row "claims" of the shared table. Until that
  * row matches the roster, each new claim also checks this node. Claims that have moved stay here
  * until they expire.
@@ -25,14 +26,15 @@ struct runs_claims_walk {
     struct node *node;
     enum job_store_keys which;
     bool has_failed; /* some claim has not reached a quorum */
-    size_t pending;  /* arbiters that have not responded for this page */
-    uint64_t bytes;  /* bytes sent for this page */
+    bool has_read_error;
+    size_t pending; /* arbiters that have not responded for this page */
+    uint64_t bytes; /* bytes sent for this page */
     struct scope_timer pause;
     size_t len;
     struct job_store_key page[JOB_STORE_KEYS_PAGE];
     struct {
         uint32_t arbiters[RUNS_ARBITERS];
-        size_t len, placed;
+        size_t len, placed; /* len is 0 for a key that need not move */
     } of[JOB_STORE_KEYS_PAGE];
 };
 
@@ -50,6 +52,7 @@ static void detect_roster_change(struct node *n)
         c->fingerprint = roster_get_fingerprint(n);
         c->is_due = true;
         c->next_ms = 0;
+        runs_record_roster_for_claims(n);
     }
 }
 
@@ -80,18 +83,6 @@ bool runs_may_have_unsent_claims(struct node *n, const char *name)
            !str_eq(row.value, format_fingerprint(n->runs->claims, text));
 }
 
-void runs_on_claim_stored(struct node *n, struct str key)
-{
-    uint32_t arbiters[RUNS_ARBITERS];
-    bool is_arbiter = false;
-
-    for (size_t i = runs_get_key_arbiters(n, key, arbiters); i-- > 0;) {
-        is_arbiter = is_arbiter || arbiters[i] == n->id32;
-    }
-    n->runs->claims->may_have_claims = true;
-    n->runs->claims->is_due = n->runs->claims->is_due || !is_arbiter;
-}
-
 static size_t count_live_arbiters(const struct node *n, const uint32_t *arbiters, size_t len)
 {
     size_t alive = 0;
@@ -100,6 +91,28 @@ static size_t count_live_arbiters(const struct node *n, const uint32_t *arbiters
         alive += arbiters[i] == n->id32 || member_find_live_by_id(n, arbiters[i]) != NULL ? 1 : 0;
     }
     return alive;
+}
+
+static void note_stored_key(struct node *n, enum job_store_keys which, struct str key)
+{
+    struct runs_claims *c = n->runs->claims;
+    uint32_t arbiters[RUNS_ARBITERS];
+    const size_t len = runs_get_key_arbiters(n, key, arbiters);
+    const bool is_arbiter = runs_id_list_contains(arbiters, len, n->id32);
+    const bool lacks_arbiter = count_live_arbiters(n, arbiters, len) < len;
+
+    detect_roster_change(n);
+    if (!is_arbiter || lacks_arbiter) {
+        runs_mark_key_for_move(n, which, key);
+    }
+    c->may_have_claims = true;
+    c->is_due |= !is_arbiter;
+    c->has_skipped |= lacks_arbiter;
+}
+
+void runs_on_claim_stored(struct node *n, struct str key)
+{
+    note_stored_key(n, JOB_STORE_CLAIMS, key);
 }
 
 /* ---- receiving ---- */
@@ -148,7 +161,8 @@ void runs_store_moved_claims(struct node *n, struct query *q, const struct json 
     JSON_EACH (v, claims) {
         uint32_t arbiters[RUNS_ARBITERS];
         (void)runs_claim_read(v, &k, NULL);
-        runs_on_claim_stored(n, str_of(k.key));
+        note_stored_key(n, k.tombstone[0] != '\0' ? JOB_STORE_EXPIRED : JOB_STORE_CLAIMS,
+                        str_of(k.key));
         const size_t len = runs_get_key_arbiters(n, str_of(k.key), arbiters);
         /* If too few of the key's arbiters are alive for a quorum, this node has to pass the claim
          * on when one is back, because the sender may be leaving. */
@@ -215,6 +229,9 @@ static void finish_claim_page(struct runs_claims_walk *w)
 
     for (size_t i = 0; i < w->len; i++) {
         w->has_failed |= !is_claim_on_enough_arbiters(w, i);
+        if (w->of[i].placed < w->of[i].len) {
+            runs_mark_key_for_move(w->node, w->which, str_of(w->page[i].key));
+        }
     }
     if (w->len == JOB_STORE_KEYS_PAGE) {
         scope_timer_start(scope_of(w), &w->pause, get_page_pause_ms(w), 0, read_next_claim_page, w);
@@ -222,6 +239,7 @@ static void finish_claim_page(struct runs_claims_walk *w)
         w->which++;
         read_claim_page(w, STR(""));
     } else {
+        runs_end_claim_selection(w->node, !w->has_read_error);
         c->are_placed = !w->has_failed;
         c->next_ms = c->is_due && c->next_ms == 0 ? 0 : loop_now_ms(w->node->loop) + AGAIN_MS;
         c->walk = NULL;
@@ -256,9 +274,15 @@ static void send_claim_page(struct runs_claims_walk *w, uint32_t arbiter)
     AUTO_BUF struct buf body = BUF_INIT(PAGE_BYTES);
     struct json_w json;
 
-    /* An older member would store a tombstone as a claim, so it is passed over. */
-    if (arbiter == n->id32 ||
-        (w->which == JOB_STORE_EXPIRED && m != NULL && m->level < PROTOCOL_0_6)) {
+    /* An older member would store a tombstone as a claim, so it is passed over until a later walk.
+     */
+    const bool is_too_old = w->which == JOB_STORE_EXPIRED && m != NULL && m->level < PROTOCOL_0_6;
+    for (size_t i = 0; is_too_old && i < w->len; i++) {
+        if (is_claim_for_node(w, i, arbiter)) {
+            runs_mark_key_for_move(n, w->which, str_of(w->page[i].key));
+        }
+    }
+    if (arbiter == n->id32 || is_too_old) {
         count_arbiter_confirmation(w, arbiter);
         return;
     }
@@ -288,7 +312,9 @@ static void on_claim_page_read(void *arg, int status, const struct job_store_key
     uint32_t sent[JOB_STORE_KEYS_PAGE * RUNS_ARBITERS];
     size_t sent_len = 0;
 
+    detect_roster_change(w->node);
     c->is_due |= status != 0;
+    w->has_read_error |= status != 0;
     c->may_have_claims |= w->which == JOB_STORE_CLAIMS && (len != 0 || status != 0);
     w->len = len;
     w->bytes = 0;
@@ -296,6 +322,10 @@ static void on_claim_page_read(void *arg, int status, const struct job_store_key
         w->page[i] = keys[i];
         w->of[i].placed = 0;
         w->of[i].len = runs_get_key_arbiters(w->node, str_of(keys[i].key), w->of[i].arbiters);
+        if (!runs_must_key_move(w->node, w->which, str_of(keys[i].key), w->of[i].arbiters,
+                                w->of[i].len)) {
+            w->of[i].len = 0;
+        }
     }
     for (size_t i = 0; i < len; i++) {
         for (size_t a = 0; a < w->of[i].len; a++) {
@@ -319,6 +349,24 @@ static void read_claim_page(struct runs_claims_walk *w, struct str after)
                               on_claim_page_read, w));
 }
 
+static void on_earlier_writes_done(void *arg, int status, const struct job_claim *claim)
+{
+    read_claim_page(arg, STR(""));
+}
+
+/* The walk must see every claim that was marked before it, or it would use up the mark without
+ * sending the claim. So it first waits for a request that passes through the store's writer. */
+static void begin_claim_walk(struct node *n)
+{
+    struct runs_claims_walk *w = base_open(&n->scope, sizeof *w, NULL);
+    const struct job_claim look = { .how = JOB_CLAIM_LOOK, .at_us = sys_wall_us() };
+
+    w->node = n;
+    n->runs->claims->walk = w;
+    runs_begin_claim_selection(n);
+    base_asked(job_store_claim(n->store, scope_of(w), STR("-"), &look, on_earlier_writes_done, w));
+}
+
 /* ---- hooks that uv_runs.c calls ---- */
 
 void runs_rebalance_claims(struct node *n)
@@ -334,9 +382,7 @@ void runs_rebalance_claims(struct node *n)
     if (c->is_due && c->walk == NULL && loop_now_ms(n->loop) >= c->next_ms) {
         c->is_due = c->are_placed = c->has_skipped = false;
         c->next_ms = UINT64_MAX;
-        c->walk = base_open(&n->scope, sizeof *c->walk, NULL);
-        c->walk->node = n;
-        read_claim_page(c->walk, STR(""));
+        begin_claim_walk(n);
     }
     cluster_publish_node_row(n, TABLE_RUNS, STR(ROW_KEY),
                              runs_are_claims_replicated(n) ? format_fingerprint(c, text)
@@ -352,6 +398,7 @@ void runs_claims_init(struct node *n)
 {
     n->runs->claims = base_alloc(&n->scope, sizeof *n->runs->claims, NULL);
     list_init(&n->runs->claims->pending);
+    runs_init_claim_changes(n);
 }
 
 void runs_write_claim_metrics(const struct node *n, struct buf *out)

@@ -6,7 +6,7 @@
 
 #include "agent/base/files.h"
 #include "agent/base/problem.h"
-#include "agent/runs/uv_runs_internal.h"
+#include "agent/runs/uv_claim.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -132,10 +132,14 @@ static void on_runs_deleted(void *arg, int status, const struct job_store_gone *
 {
     struct node *n = arg;
     struct job_store_counters counters;
+    char id[ULID_TEXT_CAP];
 
     n->runs->retention->asking = false;
     if (status != 0) {
         return;
+    }
+    for (size_t i = 0; i < len; i++) { /* a new tombstone is not at its arbiters yet */
+        runs_mark_key_for_move(n, JOB_STORE_EXPIRED, str_of(base_id_text(gone[i].id, id)));
     }
     runs_retention_remove_files(n, gone, len);
     job_store_counters(n->store, &counters);

@@ -649,7 +649,7 @@ static void report_to_restarted_owner(bool has_ended)
     script_intercept(0, 1, "check", VIRTUAL_HELD);
     script_intercept(0, 1, "replicate", VIRTUAL_HELD);
     restart_owner();
-    script_pass(2);
+    script_pass(3); /* a report that was refused just before is repeated after 2 s and a tick */
     assert_string_equal(script_record(0, id).node, "n1");
     script_intercept(0, 1, "check", VIRTUAL_DELIVERED);
     script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
