@@ -10,7 +10,7 @@
  *   GET  /v1/peer/reply/{run}?form=&wait_ms=&text=     to the owner: the response to a replay
  *   POST /v1/peer/job-lock                     writer to coordinator (agent/node/README.md)
  *   POST /v1/peer/problems                     from the node that sends notifications
- *   POST /v1/peer/replicate                    owner to replica nodes: records, as bytes
+ *   POST /v1/peer/replicate                    owner to replica nodes: records or hashes, as bytes
  *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to replica nodes: a file, before its record
  *   POST /v1/peer/link                         instead of that, if the node has the bytes
  *   POST /v1/peer/copies                       what has become of these replicated runs?

@@ -1,12 +1,13 @@
-/* uv_store_replicas - the store's record of which nodes keep replicas of ended runs. The repair
- * loop uses it (agent/runs/replicas/uv_repair.c). The rules of uv_store.h apply. The caller owns
- * the arguments and must keep them valid until fn is called. */
+/* uv_store_replicas - the store's record of which nodes keep replicas of ended runs, for the repair
+ * loop (agent/runs/replicas/uv_repair.c), and the hashes of unfinished replicas. The rules of
+ * uv_store.h apply. The caller owns the arguments and must keep them valid until fn is called. */
 #ifndef AGENT_JOBS_UV_STORE_REPLICAS_H
 #define AGENT_JOBS_UV_STORE_REPLICAS_H
 
+#include "agent/jobs/replica_hash.h"
 #include "agent/jobs/uv_store.h"
 
-enum { JOB_PLACEMENTS_MAX = 512 };
+enum { JOB_PLACEMENTS_MAX = 512, JOB_REPLICA_HASHES_MAX = 512 };
 
 /* The nodes that keep one ended run. It is read from the run's index row, so no record is parsed.
  */
@@ -63,5 +64,31 @@ int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_di
 /* Forgets that the node has confirmed replicas of this node's ended runs. */
 int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint32_t node,
                                   job_store_done_fn *fn, void *arg);
+
+struct job_replica_hashes {
+    uint32_t owner;
+    struct ulid after; /* the cursor, as in struct job_placements */
+    size_t len;
+    bool more;
+    struct job_replica_hash v[JOB_REPLICA_HASHES_MAX];
+};
+/* Hashes the next page of one owner's unfinished replicas. No record is parsed. */
+int job_store_list_replica_hashes(struct job_store *s, struct scope *scope,
+                                  struct job_replica_hashes *page, job_store_done_fn *fn,
+                                  void *arg);
+
+struct job_replica_check {
+    uint32_t owner;
+    const struct job_replica_hash *hashes; /* of the owner's records */
+    size_t len;
+    /* The result, with room for `len` entries: the runs that have no replica with that hash here.
+     * `said` is JOB_REPLICA_REFUSED, with `stands`, if the run is unfinished here under another
+     * owner, and else JOB_REPLICA_WANTED. */
+    struct job_replica *others;
+    size_t others_len;
+};
+/* Compares an owner's records with the replicas, after all writes that were requested before. */
+int job_store_check_replicas(struct job_store *s, struct scope *scope,
+                             struct job_replica_check *check, job_store_done_fn *fn, void *arg);
 
 #endif

@@ -3,6 +3,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "agent/cluster/peer_digest.h"
 #include "agent/cluster/peer_msg.h"
 #include "agent/cluster/peer_replica.h"
 #include "agent/cluster/rows.h"
@@ -24,6 +25,17 @@ static void copies(struct str s)
         INSIST(n <= 64);
         mem_free(answers);
     }
+}
+
+static void parse_digests(struct str s)
+{
+    static const struct peer_digest empty;
+    struct peer_hash_list list;
+    struct peer_differences d;
+
+    INSIST(peer_parse_hash_list(s, &list) != 0 || list.len <= PEER_HASHES_MAX);
+    INSIST(peer_compare_digest(s, &empty, &d) != 0 || d.len <= PEER_BUCKETS_MAX);
+    INSIST(peer_parse_differences(s, 4, &d) != 0 || !d.differs[4]);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -75,6 +87,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     offer(s);
     report(s);
     copies(s);
+    parse_digests(s);
     (void)peer_answer_parse(s, &answer, NULL);
     (void)peer_parse_file_link_request(s, &(struct peer_link){ .files = false }, NULL);
     (void)peer_parse_attempt_list(s, about, 4, &n, NULL);

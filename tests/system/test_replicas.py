@@ -364,6 +364,22 @@ def test_a_holder_may_ask_before_the_owner_has_written_the_run(cluster):
     assert accepted == [run] and g.wait_run(run)["epoch"] == 1
 
 
+def test_nodes_answer_hashes_of_records_and_refuse_malformed_ones(cluster):
+    _, g = cluster(names=("alpha", "gamma"))
+
+    def post(route, body):
+        return g.http("POST", f"/v1/peer/{route}", headers={"Agent-Node": "alpha"}, body=body)
+
+    unknown_run = b"AGH1" + bytes(range(24))
+    assert post("copies", b"AGS1" + bytes(8)).json() == {"differing": []}
+    assert post("copies", b"AGS1" + bytes(8) + b"12345678").json() == {"differing": [1]}
+    assert post("copies", unknown_run).json() == {"differing": [0]}
+    assert [x["said"] for x in post("replicate", unknown_run).json()["others"]] == ["wanted"]
+    for body in b"AGS1", b"AGS1" + bytes(24), b"AGH1", unknown_run[:-1], b"AGH1" + bytes(24 * 257):
+        assert post("copies", body).status == 400
+        assert post("replicate", body).status == 400
+
+
 # ---- the end ----
 
 @pytest.fixture

@@ -238,7 +238,7 @@ static const char *const statements[JOB_ST_COUNT_] = {
                              " FROM copy c LEFT JOIN card k ON k.owner = c.owner AND k.id = c.id"
                              " WHERE c.ended > ? AND c.ended > 0 ORDER BY c.ended",
     [JOB_ST_REPLICAS] =
-        "SELECT record FROM copy WHERE ended = 0 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
+        "SELECT record, id FROM copy WHERE ended = 0 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_REPLICAS_ALL] = "SELECT record FROM copy WHERE ended = 0 AND (owner, id) > (?, ?)"
                             " ORDER BY owner, id LIMIT ?",
     [JOB_ST_PLACEMENTS] =

@@ -363,6 +363,8 @@ int job_db_retain_replicas(struct job_db *db, int64_t now_us, int64_t cutoff_us,
 /* --- sys_db_placement.c: uv_store_replicas.h describes these operations --- */
 
 int job_db_placements(struct job_db *db, struct job_placements *page);
+int job_db_list_replica_hashes(struct job_db *db, struct job_replica_hashes *page);
+int job_db_check_replicas(struct job_db *db, struct job_replica_check *check);
 int job_db_set_replica_nodes(struct job_db *db, const struct run *run);
 /* These use the table large_files. Node 0 adds the run's row, and leaves an existing row as it is.
  */

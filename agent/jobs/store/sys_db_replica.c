@@ -405,6 +405,81 @@ int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret)
     return sys_sqlite_end(&u);
 }
 
+/* ---- comparing by hashes ---- */
+
+int job_db_list_replica_hashes(struct job_db *db, struct job_replica_hashes *page)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REPLICAS);
+    size_t len = 0;
+    bool is_damaged = false;
+
+    sys_sqlite_bind_i64(&u, page->owner);
+    job_db_bind_id(&u, &page->after);
+    sys_sqlite_bind_i64(&u, JOB_REPLICA_HASHES_MAX);
+    while (!is_damaged && sys_sqlite_row(&u)) {
+        const struct str id = sys_sqlite_column(&u, 1);
+        is_damaged = id.n != sizeof page->after.b;
+        if (!is_damaged) {
+            memcpy(page->v[len].id.b, id.p, id.n);
+            page->v[len++].hash = job_replica_hash_record(sys_sqlite_column(&u, 0));
+        }
+    }
+    const int r = sys_sqlite_end(&u);
+    if (r != 0 || is_damaged) {
+        return r != 0 ? r : -EBADMSG;
+    }
+    page->len = len;
+    page->more = len == JOB_REPLICA_HASHES_MAX;
+    page->after = len != 0 ? page->v[len - 1].id : page->after;
+    return 0;
+}
+
+/* Hashes the record that the statement finds. *ret is 0 if there is none. */
+static int hash_stored_record(struct job_db *db, enum job_db_statement which, const struct ulid *id,
+                              uint64_t *ret)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, which);
+
+    job_db_bind_id(&u, id);
+    *ret = sys_sqlite_row(&u) ? job_replica_hash_record(sys_sqlite_column(&u, 0)) : 0;
+    return sys_sqlite_end(&u);
+}
+
+static int check_replica(struct job_db *db, struct job_replica_check *check,
+                         const struct job_replica_hash *come)
+{
+    uint64_t replica = 0;
+    uint64_t own = 0;
+    int r = hash_stored_record(db, JOB_ST_REPLICA_GET, &come->id, &replica);
+
+    r = r != 0 ? r : hash_stored_record(db, JOB_ST_RUN_GET, &come->id, &own);
+    if (r != 0 || (replica != 0 && replica == come->hash && own == 0)) {
+        return r;
+    }
+    struct job_replica *v = &check->others[check->others_len++];
+    v->run.id = come->id;
+    v->said = JOB_REPLICA_WANTED;
+    if ((replica != 0) == (own != 0)) {
+        return 0; /* with both rows, judge_beside_replica() needs the record */
+    }
+    r = job_db_read_one(db, own != 0 ? JOB_ST_RUN_GET : JOB_ST_REPLICA_GET, &come->id, &v->stands);
+    if (r == 0 && !run_is_ended(&v->stands) && run_owner(&v->stands) != check->owner) {
+        v->said = JOB_REPLICA_REFUSED;
+    }
+    return r;
+}
+
+int job_db_check_replicas(struct job_db *db, struct job_replica_check *check)
+{
+    int r = 0;
+
+    check->others_len = 0;
+    for (size_t i = 0; r == 0 && i < check->len; i++) {
+        r = check_replica(db, check, &check->hashes[i]);
+    }
+    return r;
+}
+
 /* ---- claims ---- */
 
 int job_db_claim(struct job_db *db, struct str key, struct job_claim *c)

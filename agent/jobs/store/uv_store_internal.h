@@ -98,6 +98,8 @@ struct store_request {
         struct job_placements *page;
         const struct run *runs;
         struct job_disk *disks;
+        struct job_replica_hashes *hashes;
+        struct job_replica_check *check;
     } replicas; /* owned by the caller */
     enum job_outbox_level level;
     enum job_outbox_change change;

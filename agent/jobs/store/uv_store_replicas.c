@@ -1,4 +1,4 @@
-/* The store's operations on the replica nodes of ended runs (uv_store_replicas.h). */
+/* The store's operations of uv_store_replicas.h. */
 #include "agent/jobs/uv_store_replicas.h"
 
 #include <errno.h>
@@ -120,6 +120,46 @@ int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint
         return -ENOMEM;
     }
     q->owner = node;
+    job_store_send(s, &s->lanes[STORE_WRITER], q);
+    return 0;
+}
+
+static int list_hashes_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_list_replica_hashes(db, q->replicas.hashes);
+}
+
+int job_store_list_replica_hashes(struct job_store *s, struct scope *scope,
+                                  struct job_replica_hashes *page, job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = request(scope, list_hashes_work, 0, fn, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    q->replicas.hashes = page;
+    job_store_send(s, &s->lanes[STORE_READER], q);
+    return 0;
+}
+
+static int check_replicas_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_check_replicas(db, q->replicas.check);
+}
+
+/* The writer does this reading, so that an adoption that waits for the disk is not overlooked. */
+int job_store_check_replicas(struct job_store *s, struct scope *scope,
+                             struct job_replica_check *check, job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = request(scope, check_replicas_work, 0, fn, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    q->replicas.check = check;
+    for (size_t i = 0; i < check->len; i++) {
+        job_store_lazy_first(s, &check->hashes[i].id);
+    }
     job_store_send(s, &s->lanes[STORE_WRITER], q);
     return 0;
 }

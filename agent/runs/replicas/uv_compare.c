@@ -1,6 +1,7 @@
 /*
  * While this node was away, its runs may have failed over. So it sends the records of its
  * unfinished runs and open outboxes to their replica nodes, which refuse a record that has lost.
+ * Of an unchanged unfinished run it sends the hash first (uv_send.c), which is mostly enough.
  * The node is active when the live replica nodes have responded. A run whose replica nodes are all
  * absent waits by itself.
  */

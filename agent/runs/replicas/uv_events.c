@@ -29,6 +29,7 @@ void runs_init_replicas(struct node *n)
 
 void runs_free_replicas(struct node *n)
 {
+    runs_log_given_up_runs(n, true);
     runs_replications_free(n);
     runs_senders_free(n);
     runs_free_contacts(n);
@@ -47,6 +48,7 @@ void runs_tick_replicas(struct node *n)
     runs_repair_tick(n);
     runs_leave_tick(n);
     runs_expire_early_payloads(n);
+    runs_log_given_up_runs(n, false);
 }
 
 void runs_track_stored_run(struct node *n, const struct run *run)

@@ -2,6 +2,8 @@
  * Finds the replicas that need a verdict (uv_judge.c): scans the store for the unfinished runs of
  * dead and unfit owners, and has the live owners asked about theirs (uv_witness.c).
  */
+#include <string.h>
+
 #include "agent/runs/replicas/uv_ownership.h"
 
 enum {
@@ -62,6 +64,11 @@ static void on_replica_chunk_read(void *arg, int status, const struct run *runs,
         h->after_owner = run_owner(&runs[i]);
         successors[i] = runs_find_successor(n, &runs[i]);
         h->orphans += successors[i] != 0 ? 1 : 0;
+    }
+    if (h->owner == 0 && more &&
+        contact_does_node_keep_runs(&runs_get_contact(n, h->after_owner)->core,
+                                    loop_now_ms(n->loop))) {
+        memset(h->after.b, 0xff, sizeof h->after.b); /* no run of this owner needs a verdict */
     }
     if (h->owner == 0) {
         runs_ask_successors_about_replicas(n, runs, successors, len);

@@ -243,9 +243,13 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
 
 void runs_serve_run_states(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct answering *x = base_alloc(scope_of(q), sizeof(*x), NULL);
     struct err e = { .code = 0 };
 
+    if (peer_is_digest(body) || peer_is_hash_list(body)) {
+        runs_serve_digest(n, q, cluster_hash_node_name(from), body);
+        return;
+    }
+    struct answering *x = base_alloc(scope_of(q), sizeof(*x), NULL);
     if (peer_parse_attempt_list(body, x->v, PEER_MSG_CHECK_MAX, &x->len, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;

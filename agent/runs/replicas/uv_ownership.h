@@ -97,6 +97,8 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v);
  * record that wins over `come`. */
 void runs_reclaim_if_running(struct node *n, const struct run *come);
 void runs_delete_replica(struct node *n, struct ulid id);
+/* Logs one line for the runs that were given up, once no more follow, or with `is_final` now. */
+void runs_log_given_up_runs(struct node *n, bool is_final);
 
 /* -- uv_failover.c -- */
 
@@ -118,6 +120,19 @@ void runs_ask_owner_about_replicas(struct node *n, uint32_t owner);
  * replica, because its disk was full or is new. */
 void runs_ask_successors_about_replicas(struct node *n, const struct run *runs,
                                         const uint32_t *successors, size_t len);
+
+/* -- uv_digest.c -- */
+
+/* Lists the replicas of an owner's unfinished runs that differ from that owner's records. fn gets
+ * up to PEER_MSG_CHECK_MAX of them at a time; after `more`, the caller continues the search. The
+ * search lives in the scope. The owner must have PROTOCOL_0_6. */
+struct runs_digest_search;
+struct runs_digest_search *runs_begin_digest_search(struct node *n, struct scope *scope,
+                                                    uint32_t owner, job_store_runs_fn *fn,
+                                                    void *arg);
+void runs_continue_digest_search(struct runs_digest_search *x);
+/* Answers a digest or hash list of such a search. */
+void runs_serve_digest(struct node *n, struct query *q, uint32_t asker, struct str body);
 
 /* -- uv_compare.c -- */
 

@@ -1,6 +1,7 @@
 /*
  * The replica loop, which restores missing replicas. Unfinished runs are in memory, and are checked
- * four times a second. Ended runs are walked in the store after a change of the roster:
+ * four times a second while anything changes. Ended runs are walked in the store after a change of
+ * the roster:
  *
  *   note the members' disks ─> count ─ nothing to do ─> report, idle
  *                                └─ some ─> move them (uv_move.c) in chunks ─> count again
@@ -12,6 +13,7 @@
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
+#include "common/rendezvous.h"
 
 enum {
     UNFINISHED_MAX = 1024, /* runs that get a new replica node in one tick */
@@ -33,7 +35,10 @@ struct runs_repair {
     uint64_t owned; /* the part of the last count of ended runs whose owner is present */
     uint64_t ended, unfinished; /* counts of runs that lack replicas */
     bool counted;               /* `ended` is the result of a complete count */
-    bool unsettled;             /* the last walk left something to do */
+    /* The last check of the unfinished runs found nothing to do under this hash of the usable
+     * members; 0: it found something. */
+    uint64_t settled_members;
+    bool unsettled; /* the last walk left something to do */
     struct {
         uint32_t id;
         uint64_t until_ms;
@@ -75,10 +80,22 @@ static void add_replica_node(struct node *n, struct ulid id)
     }
 }
 
+/* Hashes what the check of the unfinished runs depends on, besides the runs. */
+static uint64_t hash_usable_members(const struct node *n, const uint32_t *good, size_t len,
+                                    size_t takers)
+{
+    const uint64_t facts[] = { rendezvous_key(
+                                   (struct str){ (const char *)good, len * sizeof *good }),
+                               takers, roster_get_version(n), n->settings.store.replicas };
+
+    return rendezvous_key((struct str){ (const char *)facts, sizeof facts });
+}
+
 /* Adds replica nodes to unfinished runs that have too few. A missing replica node is not waited
  * for, because the run could not fail over meanwhile. */
 static void repair_unfinished_runs(struct node *n)
 {
+    struct runs_repair *r = n->replicas->repair;
     uint32_t good[MEMBER_IDS_MAX];
     struct ulid ids[UNFINISHED_MAX];
     const size_t takers = runs_list_replica_candidates(n, good);
@@ -97,6 +114,12 @@ static void repair_unfinished_runs(struct node *n)
             good[good_len++] = m->id;
         }
     }
+    const uint64_t members = hash_usable_members(n, good, good_len, takers);
+    if (!n->replicas->are_entries_changed && r->settled_members == members) {
+        return;
+    }
+    n->replicas->are_entries_changed = false;
+    r->settled_members = members;
     const size_t zones = runs_count_replica_zones(n, good, takers);
     LIST_EACH (pos, &n->replicas->list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
@@ -113,10 +136,14 @@ static void repair_unfinished_runs(struct node *n)
                 confirmed += c->to[i].has || c->run != NULL ? 1 : 0;
             }
         }
-        n->replicas->repair->unfinished += confirmed < want ? 1 : 0;
-        if (c->run == NULL && c->hold == RUNS_HOLD_NONE && len < UNFINISHED_MAX &&
-            (chosen < want ||
-             (zones > 1 && runs_count_replica_zones(n, replica_nodes, chosen) < zones))) {
+        const bool needs_node =
+            chosen < want ||
+            (zones > 1 && runs_count_replica_zones(n, replica_nodes, chosen) < zones);
+        r->unfinished += confirmed < want ? 1 : 0;
+        if (needs_node || confirmed < want || c->run != NULL) {
+            r->settled_members = 0;
+        }
+        if (needs_node && c->run == NULL && c->hold == RUNS_HOLD_NONE && len < UNFINISHED_MAX) {
             ids[len++] = c->id;
         }
     }

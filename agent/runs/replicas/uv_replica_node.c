@@ -2,6 +2,7 @@
  * The replica node's side of replication: stores replicas, and says which it has.
  *
  *   POST /v1/peer/replicate   records, small payloads and outputs: all stored in one transaction
+ *                             or a hash list: does this node have these records?
  *   PUT  /v1/peer/copy        a large payload (uv_ahead.c) or file, ahead of its record
  *   POST /v1/peer/where       does this node have a run? "run" (as its owner), "copy" (a replica),
  *                             "none" (perhaps with the run's tombstone) or "accepting"
@@ -13,6 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "agent/jobs/uv_store_replicas.h"
 #include "agent/jobs/uv_store_tombstones.h"
 #include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_ownership.h"
@@ -200,8 +202,7 @@ static void store_replicas(void *arg)
                                    on_replicas_stored, x));
 }
 
-void runs_serve_replication_request(struct node *n, struct query *q, struct str from,
-                                    struct str body)
+static void serve_records(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct holding *x = base_alloc(scope_of(q), sizeof(*x), NULL);
     struct replicas_job *job = base_alloc(scope_of(q), sizeof(*job), free_received_replicas);
@@ -242,6 +243,54 @@ void runs_serve_replication_request(struct node *n, struct query *q, struct str 
         SCOPE_WORK(&x->job, link_files_in_thread, store_replicas, x);
     } else {
         store_replicas(x);
+    }
+}
+
+/* ---- hash lists ---- */
+
+struct checking {
+    struct query *query;
+    struct peer_hash_list list;
+    struct job_replica_check check;
+};
+
+static void on_replicas_checked(void *arg, int status)
+{
+    const struct checking *x = arg;
+
+    if (status != 0) {
+        query_refuse(x->query, ANSWER_STARTING, "the replicas could not be read: %s",
+                     err_name(status));
+        return;
+    }
+    peer_replica_answer_write(&x->query->text, x->check.others, x->check.others_len);
+    query_text(x->query);
+}
+
+static void serve_hash_list(struct node *n, struct query *q, uint32_t owner, struct str body)
+{
+    struct checking *x = base_alloc(scope_of(q), sizeof *x, NULL);
+
+    if (peer_parse_hash_list(body, &x->list) != 0) {
+        query_refuse(q, ANSWER_BAD_JSON,
+                     "another node sent invalid data: a list of hashes has a wrong length");
+        return;
+    }
+    runs_get_contact(n, owner)->core.heard_ms = loop_now_ms(n->loop);
+    x->query = q;
+    x->check =
+        (struct job_replica_check){ .owner = owner, .hashes = x->list.v, .len = x->list.len };
+    x->check.others = base_alloc(scope_of(q), x->list.len * sizeof *x->check.others, NULL);
+    base_asked(job_store_check_replicas(n->store, scope_of(q), &x->check, on_replicas_checked, x));
+}
+
+void runs_serve_replication_request(struct node *n, struct query *q, struct str from,
+                                    struct str body)
+{
+    if (peer_is_hash_list(body)) {
+        serve_hash_list(n, q, cluster_hash_node_name(from), body);
+    } else {
+        serve_records(n, q, from, body);
     }
 }
 

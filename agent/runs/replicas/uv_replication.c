@@ -86,6 +86,7 @@ static struct runs_replication_at *find_or_add_replica_node(struct runs_replicat
 /* Adds the replica nodes that the record lists to the entry. */
 static void sync_replica_nodes(struct runs_replication *c, const struct run *run, bool has)
 {
+    c->node->replicas->are_entries_changed = true;
     for (size_t i = 0; i < run->replica_nodes_len; i++) {
         (void)find_or_add_replica_node(c, run->replica_nodes[i], has, run->replica_nodes,
                                        run->replica_nodes_len);
@@ -142,6 +143,7 @@ static void serialize_record(struct runs_replication *c, const struct run *run)
     if (buf_error(&c->record) != 0) {
         base_out_of_memory("a run's record");
     }
+    c->hash = run_is_ended(run) ? 0 : job_replica_hash_record(buf_str(&c->record));
     c->payload_bytes = run->payload_bytes;
     c->output_bytes = run->output_bytes;
     c->log_bytes = run->log_bytes;
@@ -420,6 +422,10 @@ void runs_replication_on_failure(struct runs_replication_at *h)
     if (h->comparison == RUNS_COMPARISON_ASKED) {
         h->comparison = RUNS_COMPARISON_FAILED;
     }
+    if (c->run == NULL && h->is_check) {
+        runs_queue_replica_check(h);
+        return;
+    }
     if (c->run == NULL) {
         runs_queue_replica_send(h, false); /* resend when the node is reachable again */
         return;
@@ -437,6 +443,7 @@ void runs_replication_on_failure(struct runs_replication_at *h)
             struct runs_replication_at moved = c->to[i + 1];
             runs_dequeue_replica_send(&c->to[i + 1]);
             c->to[i] = moved;
+            c->to[i].confirmed_hash = 0;
             list_init(&c->to[i].link);
             if (moved.dirty) {
                 runs_queue_replica_send(&c->to[i], true);
@@ -481,6 +488,24 @@ static bool get_current_record(const struct node *n, struct ulid id, struct run 
         run_before_end(ret); /* hide that the run has ended until that is durable here */
     }
     return true;
+}
+
+bool runs_replication_load_record(struct runs_replication *c)
+{
+    struct run now;
+
+    if (c->record.len == 0 && get_current_record(c->node, c->id, &now)) {
+        serialize_record(c, &now);
+    }
+    return c->record.len != 0;
+}
+
+uint64_t runs_replication_get_hash(struct runs_replication *c)
+{
+    if (c->hash == 0 && c->record.len == 0 && runs_replication_load_record(c)) {
+        buf_release(&c->record);
+    }
+    return c->hash;
 }
 
 /* Could the run have more replica nodes that count, or replica nodes in more zones? */
@@ -532,6 +557,8 @@ void runs_replicate_changed_record(struct node *n, const struct run *run)
         queue_send_to_all_replicas(c, ended);
     } else if (ended) {
         runs_replication_free(c);
+    } else {
+        c->hash = 0;
     }
 }
 
@@ -588,18 +615,10 @@ void runs_replicate_recovered_run(struct node *n, const struct run *run)
 
 void runs_replication_verify_ownership(struct runs_replication *c)
 {
-    struct run now;
-
-    if (c == NULL || c->n == 0 || c->run != NULL) {
-        return;
-    }
-    if (c->record.len == 0 && get_current_record(c->node, c->id, &now)) {
-        serialize_record(c, &now);
-    }
-    for (unsigned i = 0; i < c->n && c->record.len != 0; i++) {
+    for (unsigned i = 0; c != NULL && c->run == NULL && i < c->n; i++) {
         c->is_doubted = true;
         c->to[i].comparison = RUNS_COMPARISON_ASKED;
-        runs_queue_replica_send(&c->to[i], true);
+        runs_queue_replica_check(&c->to[i]);
     }
 }
 
@@ -844,21 +863,12 @@ void runs_replication_on_member_changed(struct node *n, uint32_t id, bool came)
     LIST_EACH (pos, &n->replicas->list) {
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         struct runs_replication_at *h = runs_replication_find_node(c, id);
-        struct run now;
-        /* The node that first accepted the run has to learn that it no longer owns it. */
-        bool entry = ulid_node(c->id) == id;
-        if (h == NULL && !entry) {
-            continue;
-        }
-        if (c->record.len == 0 && get_current_record(n, c->id, &now)) {
-            serialize_record(c, &now);
-        }
-        if (h == NULL && c->n < RUN_REPLICA_NODES_MAX) {
+        if (h != NULL) {
+            runs_queue_replica_check(h);
+        } else if (ulid_node(c->id) == id && c->n < RUN_REPLICA_NODES_MAX) {
+            /* The node that first accepted the run has to learn that it no longer owns it. */
             add_replica_node(c, id, true);
-            h = &c->to[c->n - 1];
-        }
-        if (h != NULL && c->record.len != 0) {
-            runs_queue_replica_send(h, true);
+            runs_queue_replica_send(&c->to[c->n - 1], true);
         }
     }
     runs_resume_sending_to_node(n, id);

@@ -5,6 +5,7 @@
 #ifndef AGENT_RUNS_REPLICAS_UV_REPLICATION_H
 #define AGENT_RUNS_REPLICAS_UV_REPLICATION_H
 
+#include "agent/cluster/peer_digest.h"
 #include "agent/cluster/peer_replica.h"
 #include "agent/jobs/replica.h"
 #include "agent/runs/replicas/ownership.h"
@@ -36,6 +37,9 @@ enum runs_stored_hold {
 struct runs_replication_at {
     struct list link; /* in the sender's queue, while the replica waits to be sent */
     struct runs_replication *copy;
+    /* The hash of the unfinished record that the node has confirmed, while no newer record is to be
+     * sent; else 0. These hashes make up runs_get_confirmed_digest(). */
+    uint64_t confirmed_hash;
     uint32_t id; /* the replica node */
     /* bits of the files that were sent ahead: 1 for the payload, 2 << i for output file i */
     unsigned files;
@@ -43,6 +47,7 @@ struct runs_replication_at {
     bool has;           /* the node has the run's document and payload */
     bool dirty;         /* the newest record is to be sent */
     bool sending;
+    bool is_check;      /* the node probably has that record, so its hash is sent first */
     uint8_t comparison; /* enum runs_comparison */
     uint8_t said;   /* enum ownership_witness: whether the replica node last said it has the run */
     bool drop;      /* the node is no longer a replica node, and is told to drop its replica */
@@ -58,7 +63,8 @@ struct runs_replication {
     struct ulid id; /* the run's id, and the key in runs_replicas.by_run */
     /* as in the run's record; the runs of a batch use the batch's replica nodes */
     uint32_t batch_index;
-    struct buf record;
+    struct buf record; /* may be empty for an unfinished run: runs_replication_load_record() */
+    uint64_t hash;     /* of the newest record; 0: not computed yet */
     uint64_t payload_bytes, output_bytes, log_bytes, files_bytes;
     uint32_t epoch, attempt;
     int64_t ended_us;
@@ -103,10 +109,11 @@ typedef void runs_judged_fn(void *arg, const struct runs_judged *result);
 struct runs_replicas {
     struct list list; /* struct runs_replication */
     struct map by_run;
-    size_t pending;        /* entries of ended runs that are still to be sent */
-    unsigned yielding;     /* writes in flight of winning records that replace this node's own */
-    unsigned outbox_scans; /* that runs_begin_replica_comparison() has under way */
-    bool changed;          /* uv_repair.c has to check the replicas of the stored runs again */
+    size_t pending;           /* entries of ended runs that are still to be sent */
+    unsigned yielding;        /* writes in flight of winning records that replace this node's own */
+    unsigned outbox_scans;    /* that runs_begin_replica_comparison() has under way */
+    bool changed;             /* uv_repair.c has to check the replicas of the stored runs again */
+    bool are_entries_changed; /* the same for the unfinished runs in `list` */
     /* Replication does not call the queue or the failover directly. It uses these hooks.
      * on_event passes JOB_EV_STORED and JOB_EV_REPLICA_NODES to the queue. */
     void (*on_event)(struct node *n, struct job_event *ev);
@@ -140,6 +147,11 @@ struct runs_replicas {
         bool lacks_answer; /* a silent member is still waited for */
         size_t calls;      /* questions under way */
     } lost_placements;
+    struct { /* uv_yield.c: runs that were given up, and are not in the log yet */
+        uint64_t count, first_ms, last_ms;
+        struct ulid first;
+        uint32_t owner, epoch; /* of the first run's winning record */
+    } given_up;
     struct scope_timer resume;        /* uv_events.c */
     struct list askings;              /* uv_inquiry.c */
     struct list adoptions;            /* uv_adopt.c */
@@ -183,8 +195,8 @@ void runs_replicate_changed_record(struct node *n, const struct run *run);
 void runs_replication_send_outbox(struct node *n, const struct run *run);
 /* Starts replication for an unfinished run that was loaded from the store after a restart. */
 void runs_replicate_recovered_run(struct node *n, const struct run *run);
-/* Sends the record to the replica nodes, whose responses show whether this node still owns the run.
- * c may be NULL. */
+/* Sends the record or its hash to the replica nodes, whose responses show whether this node still
+ * owns the run. c may be NULL. */
 void runs_replication_verify_ownership(struct runs_replication *c);
 /* Starts replication for a run that this node has taken over: sends its
  * record, document and payload to its replica nodes. */
@@ -223,6 +235,10 @@ void runs_replications_free(struct node *n);
 struct runs_replication *runs_replication_find(const struct node *n, struct ulid id);
 struct runs_replication_at *runs_replication_find_node(struct runs_replication *c,
                                                        uint32_t replica_node);
+/* Fills c->record from the queue if it is empty. Returns false if the run is not there. */
+bool runs_replication_load_record(struct runs_replication *c);
+/* Returns the hash of the run's newest record, or 0 if the run is not in the queue. */
+uint64_t runs_replication_get_hash(struct runs_replication *c);
 /* Call when the replica node has confirmed everything that it was sent. */
 void runs_replication_on_ack(struct runs_replication_at *h);
 /* Call when the replica node could not be reached, or has responded with an error. */
@@ -234,9 +250,14 @@ void runs_replication_free(struct runs_replication *c);
 /* -- uv_send.c -- */
 void runs_senders_init(struct node *n);
 void runs_senders_free(struct node *n);
-void runs_senders_tick(struct node *n); /* frees the idle senders to nodes that are forgotten */
+/* Ends pauses after timeouts, and frees the idle senders to nodes that are forgotten. */
+void runs_senders_tick(struct node *n);
 void runs_queue_replica_send(struct runs_replication_at *h,
                              bool soon); /* queues the record for sending */
+/* Has the node confirm an unchanged record. The record is sent only if its hash differs there. */
+void runs_queue_replica_check(struct runs_replication_at *h);
+/* Returns the digest of the unfinished runs whose newest record that node has confirmed. */
+const struct peer_digest *runs_get_confirmed_digest(struct node *n, uint32_t replica_node);
 void runs_resume_sending_to_node(struct node *n, uint32_t replica_node);
 /* Records how long a request to a member took, which was sent at since_ms and has now completed or
  * failed. A slow member (slow disk, or hanging) is remembered for a minute. */

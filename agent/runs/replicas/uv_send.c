@@ -4,6 +4,7 @@
  *
  *   marked ─> queue ─┬─ large files first (PUT /v1/peer/copy), one after the other ─> queue
  *                    └─ POST /v1/peer/replicate ─> kept │ wanted: resend in full │ refused │ retry
+ *   unchanged ─> checks ─> a hash list, to the same route ─> kept │ refused │ differs: queue
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -20,6 +21,8 @@
 enum {
     LATE_MS = 20,   /* a non-urgent change (placed, running) waits this long to share a message */
     AGAIN_MS = 250, /* pause after a failure */
+    /* Each further timeout in a row doubles that pause and halves the message, so many times. */
+    BACKOFF_STEPS = 4,
     SWEEP_MS = 10 * 1000,    /* interval between two searches for senders that can be freed */
     SLOW_FOR_MS = 60 * 1000, /* a slow node is tried again after this time */
     SLOW_DISK_BYTES_PER_MS = 20 * 1000,
@@ -29,7 +32,14 @@ struct sender {
     struct list link;
     struct node *node;
     uint32_t id;
-    struct list queue; /* struct runs_replication_at */
+    struct list queue;  /* struct runs_replication_at */
+    struct list checks; /* those with is_check; messages take turns between the two lists */
+    bool is_checking;   /* the last message was a hash list */
+    struct peer_digest confirmed;
+    size_t confirmed_len;
+    unsigned timeouts;   /* in a row */
+    uint64_t backoff_ms; /* the end of the longer pause after them; 0: none */
+    bool has_submit;     /* a client may wait for a run in `queue`, so timeouts slow nothing down */
     struct peer_call *call;
     bool is_putting;     /* a file is being uploaded or linked */
     struct ulid putting; /* the run whose file is being uploaded */
@@ -38,9 +48,10 @@ struct sender {
     uint64_t asked_ms; /* when the last message was sent */
     /* duration of the last slow request; until when the node counts as slow */
     uint64_t took_ms, slow_ms;
-    size_t batch_len;
-    struct ulid batch[PEER_REPLICA_BATCH_MAX];
+    struct peer_hash_list batch; /* the runs of the last message */
 };
+
+_Static_assert((int)PEER_HASHES_MAX == PEER_REPLICA_BATCH_MAX, "`batch` serves both messages");
 
 static struct sender *find_or_add_sender(struct node *n, uint32_t id)
 {
@@ -54,6 +65,7 @@ static struct sender *find_or_add_sender(struct node *n, uint32_t id)
     s->node = n;
     s->id = id;
     list_init(&s->queue);
+    list_init(&s->checks);
     list_push_back(&n->replicas->senders.list, &s->link);
     return s;
 }
@@ -89,13 +101,33 @@ size_t runs_sort_slow_nodes_last(const struct node *n, uint32_t *ids, size_t len
     return len;
 }
 
-void runs_queue_replica_send(struct runs_replication_at *h, bool soon)
+const struct peer_digest *runs_get_confirmed_digest(struct node *n, uint32_t replica_node)
+{
+    return &find_or_add_sender(n, replica_node)->confirmed;
+}
+
+static void set_confirmed_hash(struct runs_replication_at *h, uint64_t hash)
+{
+    h->copy->node->replicas->are_entries_changed = true;
+    if (h->confirmed_hash != hash) {
+        struct sender *s = find_or_add_sender(h->copy->node, h->id);
+        peer_remove_from_digest(&s->confirmed, h->confirmed_hash);
+        peer_add_to_digest(&s->confirmed, hash);
+        s->confirmed_len += hash != 0;
+        s->confirmed_len -= h->confirmed_hash != 0;
+        h->confirmed_hash = hash;
+    }
+}
+
+static void enqueue_replica(struct runs_replication_at *h, bool soon)
 {
     struct node *n = h->copy->node;
 
     h->dirty = true;
     if (!h->sending && list_empty(&h->link)) {
-        list_push_back(&find_or_add_sender(n, h->id)->queue, &h->link);
+        struct sender *s = find_or_add_sender(n, h->id);
+        list_push_back(h->is_check ? &s->checks : &s->queue, &h->link);
+        s->has_submit |= h->copy->run != NULL;
     }
     if (soon) {
         schedule_sending(n);
@@ -104,8 +136,30 @@ void runs_queue_replica_send(struct runs_replication_at *h, bool soon)
     }
 }
 
+void runs_queue_replica_send(struct runs_replication_at *h, bool soon)
+{
+    if (h->is_check) {
+        list_remove(&h->link);
+        h->is_check = false;
+    }
+    set_confirmed_hash(h, 0);
+    enqueue_replica(h, soon);
+}
+
+void runs_queue_replica_check(struct runs_replication_at *h)
+{
+    if (h->copy->ended || h->copy->run != NULL || !h->has || h->drop ||
+        (h->dirty && !h->is_check)) {
+        runs_queue_replica_send(h, true);
+    } else {
+        h->is_check = true;
+        enqueue_replica(h, true);
+    }
+}
+
 void runs_dequeue_replica_send(struct runs_replication_at *h)
 {
+    set_confirmed_hash(h, 0);
     list_remove(&h->link);
     h->dirty = false;
     h->sending = false;
@@ -459,8 +513,9 @@ static void record_ownership_check(struct runs_replication_at *h, bool is_ours)
     }
 }
 
+/* `a` is NULL if the node has the record that was sent, whose hash is `hash`. */
 static void handle_replica_answer(struct sender *s, struct runs_replication_at *h,
-                                  const struct peer_replica_answer *a)
+                                  const struct peer_replica_answer *a, uint64_t hash)
 {
     struct node *n = s->node;
     const bool is_wanted = a != NULL && a->said == JOB_REPLICA_WANTED;
@@ -503,14 +558,55 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
             return;
         }
     }
+    set_confirmed_hash(h, a == NULL && !h->dirty && !h->copy->ended ? hash : 0);
     if (h->dirty) {
         h->has = true;
-        runs_queue_replica_send(h, true);
+        enqueue_replica(h, true);
         if (h->copy->run == NULL) {
             return;
         }
     }
     runs_replication_on_ack(h);
+}
+
+/* A replica node that got only a hash returns any record of another owner, without comparing. Would
+ * it refuse this node's record for that one, and learn nothing from it, such as a cancel? */
+static bool is_record_superseded(const struct node *n, const struct peer_replica_answer *a)
+{
+    struct run own;
+
+    return a->said == JOB_REPLICA_REFUSED && job_core_run(get_run_queue(n), a->id, &own) &&
+           !run_is_ended(&own) && !own.cancel_asked &&
+           job_replica_judge(&a->stands, &own) == JOB_REPLICA_STALE;
+}
+
+static void fail_queued_comparisons(struct list *queue)
+{
+    LIST_EACH (pos, queue) {
+        struct runs_replication_at *h = LIST_ITEM(pos, struct runs_replication_at, link);
+        if (h->comparison == RUNS_COMPARISON_ASKED) {
+            h->comparison = RUNS_COMPARISON_FAILED;
+        }
+    }
+}
+
+static unsigned count_backoff_steps(const struct sender *s)
+{
+    return s->has_submit || s->timeouts == 0 ? 0 : s->timeouts - 1;
+}
+
+/* A node that times out is probably overloaded, and the same load again would keep it so. */
+static void back_off_after_timeout(struct sender *s)
+{
+    s->timeouts += s->timeouts <= BACKOFF_STEPS;
+    if (s->timeouts > 1) {
+        CODE_PROBE(replica_sender_backs_off);
+        s->backoff_ms = loop_now_ms(s->node->loop) + ((uint64_t)AGAIN_MS << (s->timeouts - 1));
+        /* A node that is catching up does not wait for one more timeout for each message of its
+         * backlog. These runs wait by themselves: see runs_find_awaited_replica(). */
+        fail_queued_comparisons(&s->queue);
+        fail_queued_comparisons(&s->checks);
+    }
 }
 
 static void on_records_response(void *arg, const struct peer_call_end *end)
@@ -525,16 +621,22 @@ static void on_records_response(void *arg, const struct peer_call_end *end)
     s->call = NULL;
     runs_record_peer_latency(n, s->id, s->asked_ms);
     rc = rc == 0 ? peer_replica_answer_parse(end->text, PEER_REPLICA_BATCH_MAX, &v, &len, &e) : rc;
+    if (rc == -ETIMEDOUT) {
+        back_off_after_timeout(s);
+    } else {
+        s->timeouts -= s->timeouts != 0;
+        s->backoff_ms = 0;
+    }
     if (rc != 0) {
         s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
-        log_debug("a replica node did not store %zu records: %s", s->batch_len,
+        log_debug("a replica node did not store %zu records: %s", s->batch.len,
                   end->rc != 0 ? end->why : err_text(&e));
     }
-    for (size_t i = 0; i < s->batch_len; i++) {
-        struct runs_replication_at *h = find_replica_state(s, s->batch[i]);
+    for (size_t i = 0; i < s->batch.len; i++) {
+        struct runs_replication_at *h = find_replica_state(s, s->batch.v[i].id);
         const struct peer_replica_answer *a = NULL;
         for (size_t k = 0; k < len && a == NULL; k++) {
-            a = ulid_eq(v[k].id, s->batch[i]) ? &v[k] : NULL;
+            a = ulid_eq(v[k].id, s->batch.v[i].id) ? &v[k] : NULL;
         }
         if (h == NULL || !h->sending) {
             continue;
@@ -542,11 +644,16 @@ static void on_records_response(void *arg, const struct peer_call_end *end)
         if (rc != 0) {
             h->sending = false;
             runs_replication_on_failure(h);
+        } else if (s->is_checking && a != NULL && !is_record_superseded(n, a)) {
+            CODE_PROBE(replica_check_finds_difference);
+            h->sending = false;
+            runs_queue_replica_send(h, true);
         } else {
-            handle_replica_answer(s, h, a);
+            CODE_PROBE_IF(replica_check_finds_new_owner, s->is_checking && a != NULL);
+            handle_replica_answer(s, h, a, s->batch.v[i].hash);
         }
     }
-    s->batch_len = 0;
+    s->batch.len = 0;
     mem_free(v);
     send_pending_records(s);
 }
@@ -569,6 +676,67 @@ static void let_submit_pass_repair(struct sender *s)
     }
 }
 
+static void add_to_batch(struct sender *s, struct runs_replication_at *h)
+{
+    h->dirty = false;
+    h->sending = true;
+    s->batch.v[s->batch.len++] = (struct job_replica_hash){ h->copy->id, h->copy->hash };
+}
+
+/* The run has left the queue since it was marked, so there is no record to send or to confirm. */
+static void skip_replica(struct runs_replication_at *h)
+{
+    runs_dequeue_replica_send(h);
+    h->comparison = RUNS_COMPARISON_NONE;
+}
+
+static void write_record_message(struct sender *s, const struct member *p, struct buf *body)
+{
+    const size_t most = (size_t)PEER_REPLICA_BATCH_MAX >> count_backoff_steps(s);
+    struct list later;
+
+    let_submit_pass_repair(s);
+    peer_replica_begin_message(body);
+    list_init(&later);
+    while (!list_empty(&s->queue) && s->batch.len < most && body->len < PEER_REPLICA_BYTES_MAX) {
+        struct runs_replication_at *h = LIST_ITEM(s->queue.next, struct runs_replication_at, link);
+        if (!runs_replication_load_record(h->copy)) {
+            skip_replica(h);
+            continue;
+        }
+        unsigned ahead = get_unsent_files(h);
+        list_remove(&h->link);
+        if (ahead != 0 && s->is_putting) {
+            list_push_back(&later, &h->link);
+        } else if (ahead != 0) {
+            send_file(s, h, p, ahead);
+        } else if (append_replica_or_update(h, body)) {
+            add_to_batch(s, h);
+        }
+    }
+    while (!list_empty(&later)) {
+        struct list *l = later.prev;
+        list_remove(l);
+        list_push_front(&s->queue, l);
+    }
+    s->has_submit &= !list_empty(&s->queue);
+}
+
+static void write_check_message(struct sender *s, struct buf *body)
+{
+    while (!list_empty(&s->checks) && s->batch.len < PEER_HASHES_MAX) {
+        struct runs_replication_at *h = LIST_ITEM(s->checks.next, struct runs_replication_at, link);
+        if (runs_replication_get_hash(h->copy) == 0) {
+            runs_queue_replica_send(h, true);
+        } else {
+            list_remove(&h->link);
+            add_to_batch(s, h);
+        }
+    }
+    buf_reset(body);
+    peer_write_hash_list(body, &s->batch);
+}
+
 static void send_pending_records(struct sender *s)
 {
     struct node *n = s->node;
@@ -576,7 +744,8 @@ static void send_pending_records(struct sender *s)
     uint64_t now = loop_now_ms(n->loop);
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
 
-    if (s->call != NULL || list_empty(&s->queue) || p == NULL) {
+    if (s->call != NULL || (list_empty(&s->queue) && list_empty(&s->checks)) || p == NULL ||
+        (s->backoff_ms != 0 && !s->has_submit)) {
         return;
     }
     if (now < s->not_before_ms) {
@@ -586,31 +755,17 @@ static void send_pending_records(struct sender *s)
         }
         return;
     }
-    let_submit_pass_repair(s);
-    peer_replica_begin_message(&body);
-    struct list later;
-    list_init(&later);
-    while (!list_empty(&s->queue) && s->batch_len < PEER_REPLICA_BATCH_MAX &&
-           body.len < PEER_REPLICA_BYTES_MAX) {
-        struct runs_replication_at *h = LIST_ITEM(s->queue.next, struct runs_replication_at, link);
-        unsigned ahead = get_unsent_files(h);
-        list_remove(&h->link);
-        if (ahead != 0 && s->is_putting) {
-            list_push_back(&later, &h->link);
-        } else if (ahead != 0) {
-            send_file(s, h, p, ahead);
-        } else if (append_replica_or_update(h, &body)) {
-            h->dirty = false;
-            h->sending = true;
-            s->batch[s->batch_len++] = h->copy->id;
-        }
+    while (p->level < PROTOCOL_0_6 && !list_empty(&s->checks)) {
+        runs_queue_replica_send(LIST_ITEM(s->checks.next, struct runs_replication_at, link), true);
     }
-    while (!list_empty(&later)) {
-        struct list *l = later.prev;
-        list_remove(l);
-        list_push_front(&s->queue, l);
+    if (!list_empty(&s->queue) && (s->is_checking || list_empty(&s->checks))) {
+        write_record_message(s, p, &body);
     }
-    if (s->batch_len != 0) {
+    s->is_checking = s->batch.len == 0 && !list_empty(&s->checks);
+    if (s->is_checking) {
+        write_check_message(s, &body);
+    }
+    if (s->batch.len != 0) {
         s->asked_ms = now;
         s->call = peer_post(n, &n->scope, p->name, "/v1/peer/replicate", &body,
                             RUNS_REPLICATION_ANSWER_MS, on_records_response, s);
@@ -640,20 +795,30 @@ void runs_senders_init(struct node *n)
 
 void runs_resume_sending_to_node(struct node *n, uint32_t replica_node)
 {
-    find_or_add_sender(n, replica_node)->not_before_ms = 0;
+    struct sender *s = find_or_add_sender(n, replica_node);
+
+    s->not_before_ms = s->backoff_ms = 0;
+    s->timeouts = 0;
     schedule_sending(n);
 }
 
 void runs_senders_tick(struct node *n)
 {
+    LIST_EACH (pos, &n->replicas->senders.list) {
+        struct sender *s = LIST_ITEM(pos, struct sender, link);
+        if (s->backoff_ms != 0 && loop_now_ms(n->loop) >= s->backoff_ms) {
+            s->backoff_ms = 0;
+            schedule_sending(n);
+        }
+    }
     if (loop_now_ms(n->loop) < n->replicas->senders.sweep_ms) {
         return;
     }
     n->replicas->senders.sweep_ms = loop_now_ms(n->loop) + SWEEP_MS;
     LIST_EACH_SAFE (pos, &n->replicas->senders.list) {
         struct sender *s = LIST_ITEM(pos, struct sender, link);
-        if (list_empty(&s->queue) && s->call == NULL && !s->is_putting &&
-            member_get_name(n, s->id) == NULL) {
+        if (list_empty(&s->queue) && list_empty(&s->checks) && s->confirmed_len == 0 &&
+            s->call == NULL && !s->is_putting && member_get_name(n, s->id) == NULL) {
             list_remove(&s->link);
             mem_free(s);
         }

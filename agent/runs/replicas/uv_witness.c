@@ -1,6 +1,7 @@
 /*
  * A replica node asks the witness of its replicas (ownership.h) whether it has the runs. The
- * witness sends the records that it has, and the runs that it lacks get a verdict (uv_judge.c).
+ * witness sends the records that it has, and the runs that it lacks get a verdict (uv_judge.c). An
+ * owner is asked only about the unfinished runs whose replicas differ (uv_digest.c).
  *
  * The owner is also asked about ended runs whose outbox (call-backs and `after` jobs) has an
  * overdue entry. A replica node that was away may have missed the update that marks the entry as
@@ -20,7 +21,9 @@ struct check {
     struct node *node;
     enum subject subject;
     uint32_t witness;
-    struct ulid last; /* cursor in the store */
+    uint64_t began_ms;
+    struct runs_digest_search *search; /* NULL: the pages come from the store */
+    struct ulid last;                  /* cursor in the store */
     bool more;
     bool is_unsettled; /* a run has got no verdict, so the witness has to be asked again */
     /* The current page: */
@@ -58,7 +61,10 @@ static void finish_check(struct check *x)
     const uint64_t now = loop_now_ms(n->loop);
 
     if (x->subject == UNFINISHED_AT_OWNER && x->is_unsettled) {
-        runs_get_contact(n, x->witness)->asked_ms = now - CONTACT_ASK_MS + RUNS_ASK_AGAIN_MS;
+        /* The pause grows with the time that the check took, so a slow owner gets a rest. */
+        const uint64_t pause_ms = RUNS_ASK_AGAIN_MS + now - x->began_ms;
+        runs_get_contact(n, x->witness)->asked_ms =
+            pause_ms < CONTACT_ASK_MS ? now - CONTACT_ASK_MS + pause_ms : now;
     } else if (x->subject == UNFINISHED_AT_OWNER) {
         runs_get_contact(n, x->witness)->core.reported_ms = now;
     } else if (x->subject == UNFINISHED_AT_SUCCESSOR && x->is_unsettled) {
@@ -78,6 +84,8 @@ static void read_next_page(struct check *x)
     x->questions = scope_free(x->questions);
     if (!x->more) {
         finish_check(x);
+    } else if (x->search != NULL) {
+        runs_continue_digest_search(x->search);
     } else if (x->subject == OUTBOXES_AT_OWNER) {
         base_asked(job_store_open_replicas(store, scope_of(x), x->witness, x->last,
                                            PEER_MSG_CHECK_MAX, on_page_read, x));
@@ -165,14 +173,22 @@ static struct check *create_check(struct node *n, enum subject subject, uint32_t
 {
     struct check *x = base_open(&n->scope, sizeof *x, NULL);
 
-    *x = (struct check){ n, subject, witness, .more = subject != UNFINISHED_AT_SUCCESSOR };
+    *x = (struct check){ n, subject, witness, loop_now_ms(n->loop),
+                         .more = subject != UNFINISHED_AT_SUCCESSOR };
     return x;
 }
 
 void runs_ask_owner_about_replicas(struct node *n, uint32_t owner)
 {
+    const struct member *m = member_find_live_by_id(n, owner);
+    struct check *x = create_check(n, UNFINISHED_AT_OWNER, owner);
+
     runs_get_contact(n, owner)->asked_ms = loop_now_ms(n->loop);
-    read_next_page(create_check(n, UNFINISHED_AT_OWNER, owner));
+    if (m != NULL && m->level >= PROTOCOL_0_6) {
+        x->search = runs_begin_digest_search(n, scope_of(x), owner, on_page_read, x);
+    } else {
+        read_next_page(x);
+    }
     read_next_page(create_check(n, OUTBOXES_AT_OWNER, owner));
 }
 
