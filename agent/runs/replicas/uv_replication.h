@@ -135,7 +135,8 @@ struct runs_replicas {
         struct list list;
         struct scope_defer now;
         struct scope_timer late;
-        uint64_t sweep_ms; /* when idle senders are freed next */
+        uint64_t sweep_ms;     /* when idle senders are freed next */
+        size_t document_reads; /* under way */
     } senders;
     struct {              /* uv_contacts.c */
         struct list list; /* the newest last */

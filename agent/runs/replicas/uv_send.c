@@ -26,6 +26,8 @@ enum {
     SWEEP_MS = 10 * 1000,    /* interval between two searches for senders that can be freed */
     SLOW_FOR_MS = 60 * 1000, /* a slow node is tried again after this time */
     SLOW_DISK_BYTES_PER_MS = 20 * 1000,
+    /* Documents are read only this far ahead, or the cache would drop them before they are sent. */
+    DOCUMENT_READS_MAX = 256,
 };
 
 struct sender {
@@ -392,6 +394,9 @@ static void on_document_read(void *arg, int status, const struct run *run, const
     char key[ULID_TEXT_CAP];
 
     (void)scope_end(scope_of(arg));
+    if (n->replicas->senders.document_reads-- == DOCUMENT_READS_MAX) {
+        schedule_sending(n);
+    }
     if (c == NULL) {
         return;
     }
@@ -412,8 +417,11 @@ static void on_document_read(void *arg, int status, const struct run *run, const
     /* Queue the record again. If the document was not found because the run is still being accepted
      * and is not in the store yet, the next send repeats the read. */
     for (unsigned i = 0; i < c->n; i++) {
-        if (c->to[i].dirty) {
-            runs_queue_replica_send(&c->to[i], doc != NULL);
+        struct runs_replication_at *h = &c->to[i];
+        if (h->dirty && !h->sending && list_empty(&h->link) && doc != NULL) {
+            move_to_queue_front(find_or_add_sender(n, h->id), h);
+        } else if (h->dirty) {
+            runs_queue_replica_send(h, doc != NULL);
         }
     }
 }
@@ -424,6 +432,7 @@ static void request_run_document(struct runs_replication *c)
 
     *a = (struct asking){ .node = c->node, .id = c->id };
     c->asking = true;
+    c->node->replicas->senders.document_reads++;
     base_asked(job_store_get_run(c->node->store, scope_of(a), c->id, on_document_read, a));
 }
 
@@ -690,6 +699,19 @@ static void skip_replica(struct runs_replication_at *h)
     h->comparison = RUNS_COMPARISON_NONE;
 }
 
+/* Would the entry need a read of its document, while too many are under way? */
+static bool must_await_document_reads(const struct runs_replication_at *h)
+{
+    struct node *n = h->copy->node;
+
+    if (h->has || n->replicas->senders.document_reads < DOCUMENT_READS_MAX) {
+        return false;
+    }
+    struct doc *doc = runs_get_cached_document(n, h->copy->id);
+    doc_unref(doc);
+    return doc == NULL;
+}
+
 static void write_record_message(struct sender *s, const struct member *p, struct buf *body)
 {
     const size_t most = (size_t)PEER_REPLICA_BATCH_MAX >> count_backoff_steps(s);
@@ -703,6 +725,9 @@ static void write_record_message(struct sender *s, const struct member *p, struc
         if (!runs_replication_load_record(h->copy)) {
             skip_replica(h);
             continue;
+        }
+        if (must_await_document_reads(h)) {
+            break;
         }
         unsigned ahead = get_unsent_files(h);
         list_remove(&h->link);
