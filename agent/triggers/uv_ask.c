@@ -126,7 +126,7 @@ void triggers_write_comparison_results(struct json_w *w, const struct trigger_wh
                                        const struct json *const *values, const struct err *payload)
 {
     struct trigger_when_part part;
-    int64_t budget = TRIGGER_WHEN_BUDGET;
+    AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
     size_t next = 0;
 
     if (when == NULL) {
@@ -136,14 +136,14 @@ void triggers_write_comparison_results(struct json_w *w, const struct trigger_wh
         json_kv_cstr(w, "payload_problem", err_text(payload));
     }
     json_kv_arr(w, "parts");
-    while (trigger_explain_next_comparison(when, values, &budget, &next, &part)) {
+    while (trigger_explain_next_comparison(when, values, &work, &next, &part)) {
         json_w_obj(w);
         json_kv_str(w, "condition", part.text);
         json_kv_bool(w, "holds", part.holds);
         json_kv_cstr(w, "found", part.found);
         json_w_end(w);
     }
-    if (budget < 0) {
+    if (work.budget < 0) {
         json_w_obj(w);
         json_kv_str(w, "condition", part.text);
         json_kv_bool(w, "holds", false);

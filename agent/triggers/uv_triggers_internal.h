@@ -165,7 +165,8 @@ void triggers_free_parse_problems(struct map *known);
  * shared table's row that reports such a problem. */
 void triggers_check_message_parsable(struct map *known, struct node *n, const char *job,
                                      const struct trigger_sensor_def *def, struct str topic,
-                                     const struct json *const *values);
+                                     const struct json *const *values,
+                                     struct trigger_when_work *work);
 /* Forgets which of a job's sensors got messages that their conditions could not be applied to.
  * Called when the job's document is replaced. */
 void triggers_clear_parse_problems(struct map *known, struct node *n,

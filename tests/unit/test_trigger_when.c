@@ -1,7 +1,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/triggers/conditions/when.h"
+#include "agent/triggers/conditions/when_internal.h"
 #include "agent/triggers/sensors/sensor.h"
 #include "agent/triggers/triggers.h"
 #include "common/insist.h"
@@ -200,17 +200,17 @@ static void parts(const char *text, struct buf *out)
     struct trigger_when_part part;
     struct str blame;
     struct err e = { 0 };
+    AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
     size_t next = 0;
 
     assert_int_equal(json_parse(document, strlen(document), &limits, &doc, &e), 0);
     assert_int_equal(trigger_compile_condition(str_of(text), names, &w, &e), 0);
     const struct json *values[] = { json_root(doc), NULL, NULL, NULL };
     buf_reset(out);
-    while (trigger_explain_next_comparison(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &next,
-                                           &part)) {
+    while (trigger_explain_next_comparison(w, values, &work, &next, &part)) {
         (void)buf_addf(out, "%d %.*s: %s\n", part.holds, STR_ARG(part.text), part.found);
     }
-    assert_false(trigger_eval_with_reason(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame));
+    assert_false(trigger_eval_with_reason(w, values, &work, &blame));
     (void)buf_addstr(out, blame);
     trigger_free_condition(w);
 }
@@ -245,17 +245,12 @@ TEST(each_part_tells_what_it_met)
     }
 }
 
-/* Replaces the C library's function, to count the searches that `contains` makes. */
+/* Replaces when_search.c, to count the searches that `contains` makes. */
 static size_t searches;
-void *memmem(const void *haystack, size_t haystack_len, const void *needle, size_t needle_len)
+bool trigger_search_text(struct str text, struct str wanted, int64_t *budget)
 {
     searches++;
-    for (size_t at = 0; at + needle_len <= haystack_len; at++) {
-        if (memcmp((const char *)haystack + at, needle, needle_len) == 0) {
-            return (void *)((uintptr_t)haystack + at);
-        }
-    }
-    return NULL;
+    return memmem(text.p, text.n, wanted.p, wanted.n) != NULL;
 }
 
 TEST(finding_the_blamed_part_makes_each_comparison_once)
@@ -273,6 +268,7 @@ TEST(finding_the_blamed_part_makes_each_comparison_once)
     for (size_t i = 0; i < ARRAY_LEN(joined); i++) {
         AUTO_BUF struct buf text = BUF_INIT(TRIGGER_WHEN_TEXT_MAX + 1);
         struct trigger_when *w = NULL;
+        AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
         struct str blame;
 
         (void)buf_adds(&text, first[i]);
@@ -282,8 +278,7 @@ TEST(finding_the_blamed_part_makes_each_comparison_once)
         (void)buf_adds(&text, last[i]);
         assert_int_equal(trigger_compile_condition(buf_str(&text), names, &w, NULL), 0);
         searches = 0;
-        assert_false(
-            trigger_eval_with_reason(w, values, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame));
+        assert_false(trigger_eval_with_reason(w, values, &work, &blame));
         assert_int_equal(searches, PARTS);
         assert_true(str_eqs(blame, blamed[i]));
         trigger_free_condition(w);
@@ -315,10 +310,11 @@ TEST(what_no_comparison_can_be_made_with)
         struct json value = { .type = JSON_INT, .u.i = 5 };
         struct trigger_when *w = NULL;
         struct trigger_when_part part = { .holds = true };
+        AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
         assert_int_equal(json_parse(document, strlen(document), &limits, &doc, NULL), 0);
         assert_int_equal(trigger_compile_condition(str_of(rows[i].text), names, &w, NULL), 0);
         const struct json *values[] = { json_root(doc), &value, NULL, NULL };
-        bool judges = trigger_is_condition_applicable(w, values, &part);
+        bool judges = trigger_is_condition_applicable(w, values, &work, &part);
         if (judges != (rows[i].found == NULL) ||
             (!judges && strstr(part.found, rows[i].found) == NULL)) {
             fail_msg("%s: %s", rows[i].text, part.found);

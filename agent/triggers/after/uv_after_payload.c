@@ -250,10 +250,13 @@ static void evaluate_condition(void *p)
     }
     if (job->rc == 0) {
         const struct json *const values[] = { json_root(payload), json_root(run) };
-        job->holds = trigger_eval_condition(job->when, values, NULL);
+        AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
         struct trigger_when_part part;
-        if (!job->holds && job->input.has_text &&
-            !trigger_is_condition_applicable(job->when, values, &part)) {
+        job->holds = trigger_eval_with_work(job->when, values, &work, NULL);
+        if (work.budget < 0) {
+            job->rc = err_say(&job->input.error, -E2BIG, TRIGGER_WHEN_SPENT);
+        } else if (!job->holds && job->input.has_text &&
+                   !trigger_is_condition_applicable(job->when, values, &work, &part)) {
             job->rc = err_say(&job->input.error, -ENODATA, "it is not JSON");
         }
     }

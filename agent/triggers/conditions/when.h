@@ -16,7 +16,8 @@
  * alone is true when it exists and is not false, null, 0 or empty. Inside quotes a backslash
  * escapes the next character.
  *
- * Pure, bounded: a condition is compiled once into a flat program; evaluating it allocates nothing.
+ * Pure, bounded: a condition is compiled once into a flat program. Evaluating it allocates only
+ * indexes of long arrays and large objects, and works without them if memory is short.
  */
 #ifndef AGENT_TRIGGERS_CONDITIONS_WHEN_H
 #define AGENT_TRIGGERS_CONDITIONS_WHEN_H
@@ -26,6 +27,7 @@
 
 #include "common/err.h"
 #include "common/json.h"
+#include "common/map.h"
 #include "common/str.h"
 
 enum {
@@ -36,13 +38,25 @@ enum {
 };
 
 /* The evaluation budget: how many bytes all conditions of one request may examine together. Each
- * JSON member or array item visited costs TRIGGER_WHEN_STEP bytes. */
+ * JSON member or array item visited costs TRIGGER_WHEN_STEP bytes, or less with an index. Slow
+ * steps are charged more, so that the budget also bounds the time. */
 enum { TRIGGER_WHEN_BUDGET = 256 << 20, TRIGGER_WHEN_STEP = 32 };
 #define TRIGGER_WHEN_SPENT \
     "the condition is too costly: the conditions of a request may look at 256 MiB, and those of " \
     "a tenant at their share of that"
 
 struct trigger_when;
+
+/* What the evaluations of one request share. */
+struct trigger_when_work {
+    int64_t budget; /* below 0: used up */
+    struct map indexes;
+};
+struct trigger_when_work trigger_begin_work(void); /* with a full budget */
+/* Frees the indexes and keeps the budget. Call it before other values take the memory of the
+ * evaluated values. */
+void trigger_release_indexes(struct trigger_when_work *work);
+#define AUTO_WHEN_WORK __attribute__((cleanup(trigger_release_indexes)))
 
 /* Compiles a condition; text is copied. names is the NULL-terminated list of variables that may
  * begin a path, and JSON pointers refer to the first. Returns 0, -EINVAL (e has the reason and the
@@ -61,6 +75,9 @@ bool trigger_condition_uses_variable(const struct trigger_when *w, size_t variab
  * budget ran out. The result is false whenever *missing is set. */
 bool trigger_eval_condition(const struct trigger_when *w, const struct json *const *values,
                             bool *missing);
+/* The same with the budget and the indexes of *work. */
+bool trigger_eval_with_work(const struct trigger_when *w, const struct json *const *values,
+                            struct trigger_when_work *work, bool *missing);
 
 /* ---- explaining a result (when_explain.c) ---- */
 
@@ -73,19 +90,20 @@ struct trigger_when_part {
     char found[TRIGGER_WHEN_FOUND_MAX + 1];
 };
 /* Iterates over the comparisons and evaluates each; start with *at = 0. Returns false at the end,
- * or when *budget is used up. */
+ * or when the budget is used up. */
 bool trigger_explain_next_comparison(const struct trigger_when *w, const struct json *const *values,
-                                     int64_t *budget, size_t *at, struct trigger_when_part *ret);
-/* Returns true if at least one comparison can be applied to these values. Otherwise (`value > 80`
- * gets 'warm', an object or nothing) *ret describes the first comparison. */
-bool trigger_is_condition_applicable(const struct trigger_when *w, const struct json *const *values,
+                                     struct trigger_when_work *work, size_t *at,
                                      struct trigger_when_part *ret);
+/* Returns true if at least one comparison can be applied to these values. Otherwise (`value > 80`
+ * gets 'warm', an object or nothing) *ret describes the first comparison, unless the budget is
+ * used up. */
+bool trigger_is_condition_applicable(const struct trigger_when *w, const struct json *const *values,
+                                     struct trigger_when_work *work, struct trigger_when_part *ret);
 /* Evaluates the condition like trigger_eval_condition(), and finds in the same pass the first
  * comparison that is responsible for the result. *ret_blame is the path that this comparison reads,
  * such as "payload.ref", or empty if it reads none. It reveals neither side's value, so it may be
- * shown to a web hook's sender. *budget is reduced; below 0 it is used up, and the result is false.
- */
+ * shown to a web hook's sender. The result is false if the budget is used up. */
 bool trigger_eval_with_reason(const struct trigger_when *w, const struct json *const *values,
-                              int64_t *budget, struct str *ret_blame);
+                              struct trigger_when_work *work, struct str *ret_blame);
 
 #endif

@@ -2,11 +2,13 @@
 #include "agent/triggers/conditions/when_internal.h"
 #include "common/insist.h"
 
+enum { WALKED_MAX = 16 }; /* members of an array or object that are visited without an index */
+
 /* Charges `bytes` plus one step to the budget. Returns false when the budget is used up. */
 static bool consume_eval_budget(struct trigger_when_eval *ev, size_t bytes)
 {
-    ev->budget -= ev->budget >= 0 ? (int64_t)(bytes + TRIGGER_WHEN_STEP) : 0;
-    return ev->budget >= 0;
+    ev->work->budget -= ev->work->budget >= 0 ? (int64_t)(bytes + TRIGGER_WHEN_STEP) : 0;
+    return ev->work->budget >= 0;
 }
 
 /* Charges the budget for comparing two values. Two strings cost the shorter length; a string beside
@@ -20,6 +22,45 @@ static bool consume_comparison_budget(struct trigger_when_eval *ev, const struct
     return consume_eval_budget(ev, a->type != b->type ? x + y : x < y ? x : y);
 }
 
+/* Is m the member of `parent` with the wanted key, or an item that equals the wanted value? */
+static bool is_wanted_member(struct trigger_when_eval *ev, const struct json *parent,
+                             const struct json *m, const struct json *wanted)
+{
+    if (parent->type == JSON_OBJECT) {
+        return consume_eval_budget(ev, m->key.n == wanted->u.s.n ? m->key.n : 0) &&
+               str_eq(m->key, wanted->u.s);
+    }
+    return consume_comparison_budget(ev, m, wanted) &&
+           trigger_are_values_equal(m, wanted, &ev->work->budget);
+}
+
+/* Finds an object's member by its key, or an array's item by its value. */
+static const struct json *find_member(struct trigger_when_eval *ev, const struct json *parent,
+                                      const struct json *wanted)
+{
+    const struct trigger_when_index *index = NULL;
+    const struct json *m = parent->child;
+
+    for (size_t i = 0; m != NULL && ev->work->budget >= 0; i++, m = m->next) {
+        if (i == WALKED_MAX && parent->count > 2 * WALKED_MAX &&
+            (index = trigger_get_index(ev->work, parent)) != NULL) {
+            break;
+        }
+        if (is_wanted_member(ev, parent, m, wanted)) {
+            return m;
+        }
+    }
+    if (index == NULL) {
+        return NULL;
+    }
+    struct trigger_when_lookup lookup =
+        trigger_begin_lookup(index, wanted, WALKED_MAX, &ev->work->budget);
+    do {
+        m = trigger_find_next_match(&lookup, &ev->work->budget);
+    } while (m != NULL && !is_wanted_member(ev, parent, m, wanted));
+    return m;
+}
+
 /* Looks up a member of an object. In `headers` the lookup ignores case, and relies on the JSON
  * parser's keys being NUL-terminated. */
 static const struct json *find_object_member(struct trigger_when_eval *ev, const struct json *v,
@@ -30,11 +71,14 @@ static const struct json *find_object_member(struct trigger_when_eval *ev, const
     if (v->type != JSON_OBJECT) {
         return NULL;
     }
+    if (!any_case) {
+        return find_member(ev, v, &(struct json){ .type = JSON_STRING, .u.s = key });
+    }
     JSON_EACH (m, v) {
         if (!consume_eval_budget(ev, m->key.n == key.n ? key.n : 0)) {
             break;
         }
-        if (any_case ? str_ieqs(key, m->key.p) : str_eq(m->key, key)) {
+        if (m->key.n == key.n && str_ieqs(key, m->key.p)) {
             return m;
         }
     }
@@ -44,10 +88,15 @@ static const struct json *find_object_member(struct trigger_when_eval *ev, const
 static const struct json *find_array_element(struct trigger_when_eval *ev, const struct json *v,
                                              uint64_t i)
 {
-    return v->type == JSON_ARRAY && i < v->count &&
-                   consume_eval_budget(ev, (size_t)i * TRIGGER_WHEN_STEP)
-               ? json_at(v, (size_t)i)
-               : NULL;
+    if (v->type != JSON_ARRAY || i >= v->count || ev->work->budget < 0) {
+        return NULL;
+    }
+    const struct trigger_when_index *index =
+        i > 2 * WALKED_MAX ? trigger_get_index(ev->work, v) : NULL;
+    if (!consume_eval_budget(ev, (index != NULL ? WALKED_MAX : (size_t)i) * TRIGGER_WHEN_STEP)) {
+        return NULL;
+    }
+    return index != NULL ? trigger_get_indexed_member(index, (size_t)i) : json_at(v, (size_t)i);
 }
 
 static const struct json *resolve_path(struct trigger_when_eval *ev,
@@ -147,22 +196,12 @@ static bool contains_value(struct trigger_when_eval *ev, const struct json *a, c
 {
     if (a->type == JSON_STRING && b->type == JSON_STRING) {
         return b->u.s.n == 0 || (consume_eval_budget(ev, a->u.s.n) &&
-                                 memmem(a->u.s.p, a->u.s.n, b->u.s.p, b->u.s.n) != NULL);
+                                 trigger_search_text(a->u.s, b->u.s, &ev->work->budget));
     }
     if (a->type == JSON_OBJECT && b->type == JSON_STRING) {
         return find_object_member(ev, a, b->u.s) != NULL;
     }
-    if (a->type == JSON_ARRAY) {
-        JSON_EACH (item, a) {
-            if (!consume_comparison_budget(ev, item, b)) {
-                break;
-            }
-            if (trigger_are_values_equal(item, b)) {
-                return true;
-            }
-        }
-    }
-    return false;
+    return a->type == JSON_ARRAY && find_member(ev, a, b) != NULL;
 }
 
 static bool has_prefix_or_suffix(const struct json *a, const struct json *b, bool end)
@@ -185,7 +224,7 @@ static void record_non_numeric_operand(struct trigger_when_eval *ev, enum op op,
         return;
     }
     if (op >= OP_LT && op <= OP_GE
-            ? !trigger_compare_values(v, other, &order)
+            ? !trigger_compare_values(v, other, &ev->work->budget, &order)
             : v->type == JSON_STRING && str_among(v->u.s, "unavailable unknown")) {
         ev->no_number = v;
     }
@@ -200,7 +239,7 @@ static bool is_in_list(struct trigger_when_eval *ev, const struct json *v, uint1
             continue;
         }
         record_non_numeric_operand(ev, OP_EQ, v, item);
-        if (trigger_are_values_equal(v, item)) {
+        if (trigger_are_values_equal(v, item, &ev->work->budget)) {
             return true;
         }
     }
@@ -210,21 +249,22 @@ static bool is_in_list(struct trigger_when_eval *ev, const struct json *v, uint1
 static bool compare_values(struct trigger_when_eval *ev, enum op op, const struct json *a,
                            const struct json *b)
 {
+    int64_t *budget = &ev->work->budget;
     int o = 0;
 
     switch (op) {
     case OP_EQ:
-        return trigger_are_values_equal(a, b);
+        return trigger_are_values_equal(a, b, budget);
     case OP_NE:
-        return !trigger_are_values_equal(a, b);
+        return !trigger_are_values_equal(a, b, budget);
     case OP_LT:
-        return trigger_compare_values(a, b, &o) && o < 0;
+        return trigger_compare_values(a, b, budget, &o) && o < 0;
     case OP_LE:
-        return trigger_compare_values(a, b, &o) && o <= 0;
+        return trigger_compare_values(a, b, budget, &o) && o <= 0;
     case OP_GT:
-        return trigger_compare_values(a, b, &o) && o > 0;
+        return trigger_compare_values(a, b, budget, &o) && o > 0;
     case OP_GE:
-        return trigger_compare_values(a, b, &o) && o >= 0;
+        return trigger_compare_values(a, b, budget, &o) && o >= 0;
     case OP_CONTAINS:
         return contains_value(ev, a, b);
     case OP_STARTS:
@@ -340,16 +380,24 @@ static bool is_numeric_operand_missing(struct trigger_when_eval ev, bool holds)
     return is_read && ev.no_number != NULL;
 }
 
-bool trigger_eval_condition(const struct trigger_when *w, const struct json *const *values,
-                            bool *missing)
+bool trigger_eval_with_work(const struct trigger_when *w, const struct json *const *values,
+                            struct trigger_when_work *work, bool *missing)
 {
-    struct trigger_when_eval ev = { .w = w, .values = values, .budget = TRIGGER_WHEN_BUDGET };
+    struct trigger_when_eval ev = { .w = w, .values = values, .work = work };
     bool r = trigger_eval_syntax_node(&ev, w->root);
 
     if (missing != NULL) {
-        *missing = ev.missing || ev.budget < 0 ||
-                   (ev.no_number != NULL && is_numeric_operand_missing(ev, r));
+        *missing = ev.missing || (ev.no_number != NULL && is_numeric_operand_missing(ev, r)) ||
+                   work->budget < 0;
         return r && !*missing;
     }
-    return r && ev.budget >= 0;
+    return r && work->budget >= 0;
+}
+
+bool trigger_eval_condition(const struct trigger_when *w, const struct json *const *values,
+                            bool *missing)
+{
+    AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
+
+    return trigger_eval_with_work(w, values, &work, missing);
 }

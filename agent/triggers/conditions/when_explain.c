@@ -54,9 +54,10 @@ static void describe_operand(struct trigger_when_eval *ev, uint16_t i, bool alon
 }
 
 bool trigger_explain_next_comparison(const struct trigger_when *w, const struct json *const *values,
-                                     int64_t *budget, size_t *at, struct trigger_when_part *ret)
+                                     struct trigger_when_work *work, size_t *at,
+                                     struct trigger_when_part *ret)
 {
-    struct trigger_when_eval ev = { .w = w, .values = values, .budget = *budget };
+    struct trigger_when_eval ev = { .w = w, .values = values, .work = work };
     AUTO_BUF struct buf found = BUF_INIT(4096);
 
     while (*at < w->n && !is_comparison((enum op)w->nodes[*at].op)) {
@@ -79,18 +80,17 @@ bool trigger_explain_next_comparison(const struct trigger_when *w, const struct 
     (void)str_copy(ret->found, sizeof ret->found,
                    str_slice(buf_str(&found), 0, TRIGGER_WHEN_FOUND_MAX));
     (*at)++;
-    *budget = ev.budget;
-    return ev.budget >= 0;
+    return work->budget >= 0;
 }
 
 /* Can the operator be applied to values of these types? */
-static bool are_comparable(enum op op, const struct json *a, const struct json *b)
+static bool are_comparable(enum op op, const struct json *a, const struct json *b, int64_t *budget)
 {
     bool lists = a->type == JSON_ARRAY || a->type == JSON_OBJECT;
     int order;
 
     if (op >= OP_LT && op <= OP_GE) {
-        return trigger_compare_values(a, b, &order);
+        return trigger_compare_values(a, b, budget, &order);
     }
     return op == OP_CONTAINS                  ? lists || a->type == JSON_STRING
            : op == OP_STARTS || op == OP_ENDS ? a->type == JSON_STRING
@@ -98,15 +98,14 @@ static bool are_comparable(enum op op, const struct json *a, const struct json *
 }
 
 bool trigger_is_condition_applicable(const struct trigger_when *w, const struct json *const *values,
-                                     struct trigger_when_part *ret)
+                                     struct trigger_when_work *work, struct trigger_when_part *ret)
 {
-    struct trigger_when_eval ev = { .w = w, .values = values, .budget = TRIGGER_WHEN_BUDGET };
-    int64_t budget = TRIGGER_WHEN_BUDGET;
+    struct trigger_when_eval ev = { .w = w, .values = values, .work = work };
     struct json made_a;
     struct json made_b;
     size_t first = 0;
 
-    for (uint16_t i = 0; i < w->n; i++) {
+    for (uint16_t i = 0; i < w->n && work->budget >= 0; i++) {
         const struct trigger_when_node *n = &w->nodes[i];
         enum op op = (enum op)n->op;
         if (!is_comparison(op)) {
@@ -115,24 +114,23 @@ bool trigger_is_condition_applicable(const struct trigger_when *w, const struct 
         const struct json *a = trigger_eval_operand(&ev, n->a, &made_a);
         const struct json *b =
             op == OP_TRUTH || op == OP_IN ? a : trigger_eval_operand(&ev, n->b, &made_b);
-        if (op == OP_TRUTH || (a != NULL && b != NULL && are_comparable(op, a, b))) {
+        if (op == OP_TRUTH || (a != NULL && b != NULL && are_comparable(op, a, b, &work->budget))) {
             return true;
         }
     }
-    (void)trigger_explain_next_comparison(w, values, &budget, &first, ret);
+    (void)trigger_explain_next_comparison(w, values, work, &first, ret);
     return false;
 }
 
 bool trigger_eval_with_reason(const struct trigger_when *w, const struct json *const *values,
-                              int64_t *budget, struct str *ret_blame)
+                              struct trigger_when_work *work, struct str *ret_blame)
 {
-    struct trigger_when_eval ev = { .w = w, .values = values, .budget = *budget };
+    struct trigger_when_eval ev = { .w = w, .values = values, .work = work };
     const bool holds = trigger_eval_syntax_node(&ev, w->root);
     const struct trigger_when_node *n = &w->nodes[ev.decider];
 
     *ret_blame = is_path_lookup((enum op)w->nodes[n->a].op)                   ? w->nodes[n->a].text
                  : n->b != NONE && is_path_lookup((enum op)w->nodes[n->b].op) ? w->nodes[n->b].text
                                                                               : (struct str){ 0 };
-    *budget = ev.budget;
-    return holds && ev.budget >= 0;
+    return holds && work->budget >= 0;
 }

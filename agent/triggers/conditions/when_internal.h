@@ -58,10 +58,10 @@ struct trigger_when {
 struct trigger_when_eval {
     const struct trigger_when *w;
     const struct json *const *values;
-    int64_t budget;               /* below 0: used up, and evaluation stops */
-    bool missing;                 /* an operand was missing */
-    const struct json *no_number; /* the last value that stood where a number is needed */
-    uint16_t decider;             /* the first comparison that is responsible for the last result */
+    struct trigger_when_work *work; /* evaluation stops when its budget is used up */
+    bool missing;                   /* an operand was missing */
+    const struct json *no_number;   /* the last value that stood where a number is needed */
+    uint16_t decider; /* the first comparison that is responsible for the last result */
 };
 
 /* Returns the value of operand node i, or NULL if it is missing. *made is storage for a computed
@@ -73,11 +73,41 @@ bool trigger_eval_syntax_node(struct trigger_when_eval *ev, uint16_t i);
 
 /* ---- comparing values (when_value.c) ---- */
 
-/* Are two JSON values equal? Numbers compare with numbers and with strings that are wholly a
+/* *budget is charged for numbers that are slow to parse.
+ *
+ * Are two JSON values equal? Numbers compare with numbers and with strings that are wholly a
  * number. Strings compare with strings, byte by byte. Integers of up to 64 bits compare exactly. */
-bool trigger_are_values_equal(const struct json *a, const struct json *b);
+bool trigger_are_values_equal(const struct json *a, const struct json *b, int64_t *budget);
 /* Sets *ret to -1, 0 or 1 if a is less than, equal to or greater than b. Returns false if the two
  * values have no order. */
-bool trigger_compare_values(const struct json *a, const struct json *b, int *ret);
+bool trigger_compare_values(const struct json *a, const struct json *b, int64_t *budget, int *ret);
+/* Computes a hash that equal numbers share. Returns false if v is no number or numeric string. */
+bool trigger_hash_number(const struct json *v, int64_t *budget, uint64_t *ret);
+
+/* ---- searching a text (when_search.c) ---- */
+
+/* Does `text` contain `wanted`? The caller charges the text's length. *budget is charged only if
+ * the text has very many near matches. */
+bool trigger_search_text(struct str text, struct str wanted, int64_t *budget);
+
+/* ---- indexes (when_index.c) ---- */
+
+struct trigger_when_index;
+/* Returns the index of an array or object, which is built at the first call. NULL: no memory. */
+const struct trigger_when_index *trigger_get_index(struct trigger_when_work *work,
+                                                   const struct json *parent);
+const struct json *trigger_get_indexed_member(const struct trigger_when_index *x, size_t i);
+
+struct trigger_when_lookup {
+    const struct trigger_when_index *index;
+    size_t at;
+    uint32_t text, number, number_mask;
+};
+/* Begins to look for an object's key or an array's item, at the member with the position `from`. */
+struct trigger_when_lookup trigger_begin_lookup(const struct trigger_when_index *x,
+                                                const struct json *wanted, size_t from,
+                                                int64_t *budget);
+/* Returns the next member that may be the wanted one, or NULL at the end or without budget. */
+const struct json *trigger_find_next_match(struct trigger_when_lookup *k, int64_t *budget);
 
 #endif

@@ -1,10 +1,18 @@
 /* How the values of conditions compare. */
 #include <math.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "agent/triggers/conditions/when_internal.h"
 
-enum { NUMBER_MAX = 128 }; /* longest string that is parsed as a number */
+enum {
+    NUMBER_MAX = 128,  /* longest string that is parsed as a number */
+    SHORT_DIGITS = 15, /* so many digits, and as many powers of ten, are exact in a double */
+    /* What the budget is charged for a call of strtod(), and for each byte that it or the removal
+     * of blanks reads. */
+    PARSE_COST = 256,
+    PARSE_BYTE_COST = 8,
+};
 
 /* A number that keeps all digits of an integer of up to 64 bits, which a double does not. */
 struct number {
@@ -21,18 +29,62 @@ static struct number make_number_from_double(double d)
     return (struct number){ .d = d, .whole = whole, .size = whole ? (uint64_t)size : 0 };
 }
 
-/* Parses a string that is wholly a decimal number: "19.99", "+85", "085", " 7 ", "-1.5e3". */
-static bool parse_decimal_number(struct str s, struct number *ret)
+/* Parses the usual forms without strtod(): an integer of up to 64 bits, or a few digits with a
+ * point. Returns false for all other texts. */
+static bool parse_plain_number(struct str s, struct number *ret)
 {
+    const bool is_negative = s.p[0] == '-';
+    uint64_t digits = 0;
+    size_t count = 0;
+    double divisor = 1;
+    bool has_point = false;
+
+    for (size_t i = is_negative || s.p[0] == '+'; i < s.n; i++) {
+        const unsigned digit = (unsigned char)s.p[i] - (unsigned)'0';
+        if (s.p[i] == '.' && !has_point) {
+            has_point = true;
+            continue;
+        }
+        if (digit > 9 || ++count > 20 || __builtin_mul_overflow(digits, 10U, &digits) ||
+            __builtin_add_overflow(digits, digit, &digits)) {
+            return false;
+        }
+        divisor *= has_point ? 10 : 1;
+    }
+    if (count == 0 || (has_point && count > SHORT_DIGITS)) {
+        return false;
+    }
+    const double d = (is_negative ? -1 : 1) * ((double)digits / divisor);
+    *ret = has_point ? make_number_from_double(d) : (struct number){ d, true, digits };
+    return true;
+}
+
+/* Parses a string that is wholly a decimal number: "19.99", "+85", "085", " 7 ", "-1.5e3". */
+static bool parse_decimal_number(struct str s, int64_t *budget, struct number *ret)
+{
+    const size_t untrimmed = s.n;
     char text[NUMBER_MAX + 1];
     char *end;
     uint64_t size;
 
     s = str_trim(s);
-    if (s.n == 0 || str_copy(text, sizeof text, s) != 0 ||
-        strspn(text, "0123456789.eE+-") != s.n) { /* strtod() would also accept "inf" and "0x1f" */
+    *budget -= (int64_t)((untrimmed - s.n) * PARSE_BYTE_COST);
+    if (s.n == 0 || s.n > NUMBER_MAX) {
         return false;
     }
+    if (parse_plain_number(s, ret)) {
+        return true;
+    }
+    for (size_t i = 0; i < s.n; i++) { /* strtod() would also accept "inf" and "0x1f" */
+        text[i] = s.p[i];
+        if ((text[i] < '0' || text[i] > '9') && text[i] != '.' && text[i] != 'e' &&
+            text[i] != 'E' && text[i] != '+' && text[i] != '-') {
+            *budget -= (int64_t)(i * PARSE_BYTE_COST / 2);
+            return false;
+        }
+    }
+    text[s.n] = '\0';
+    *budget -= (int64_t)(PARSE_COST + s.n * PARSE_BYTE_COST);
     double d = strtod(text, &end); /* the process never leaves the "C" locale */
     if (*end != '\0' || !isfinite(d)) {
         return false;
@@ -46,7 +98,7 @@ static bool parse_decimal_number(struct str s, struct number *ret)
 }
 
 /* Converts a JSON number or a numeric string to a struct number. Returns false if v is neither. */
-static bool convert_json_number(const struct json *v, struct number *ret)
+static bool convert_json_number(const struct json *v, int64_t *budget, struct number *ret)
 {
     if (v->type == JSON_INT) {
         uint64_t size = v->u.i < 0 ? 0 - (uint64_t)v->u.i : (uint64_t)v->u.i;
@@ -54,12 +106,32 @@ static bool convert_json_number(const struct json *v, struct number *ret)
         return true;
     }
     if (v->type == JSON_REAL) {
-        if (v->u.text == NULL || !parse_decimal_number(str_of(v->u.text), ret)) {
+        /* The text says more than the double only for an integer that a double cannot hold. */
+        const bool may_be_rounded = fabs(v->u.d) >= 0x1p53 && fabs(v->u.d) <= 0x1p64;
+        if (v->u.text == NULL || !may_be_rounded ||
+            !parse_decimal_number((struct str){ v->u.text, strnlen(v->u.text, NUMBER_MAX + 1) },
+                                  budget, ret)) {
             *ret = make_number_from_double(v->u.d);
         }
         return true;
     }
-    return v->type == JSON_STRING && parse_decimal_number(v->u.s, ret);
+    return v->type == JSON_STRING && parse_decimal_number(v->u.s, budget, ret);
+}
+
+bool trigger_hash_number(const struct json *v, int64_t *budget, uint64_t *ret)
+{
+    struct number x;
+    uint64_t bits;
+
+    if (!convert_json_number(v, budget, &x)) {
+        return false;
+    }
+    memcpy(&bits, &x.d, sizeof bits);
+    if (x.whole && fabs(x.d) < 0x1p64) { /* a larger integer equals the double that it rounds to */
+        bits = x.d < 0 ? ~x.size : x.size;
+    }
+    *ret = map_hash(0, 0, &bits, sizeof bits);
+    return true;
 }
 
 static int compare_numbers(struct number a, struct number b)
@@ -73,24 +145,25 @@ static int compare_numbers(struct number a, struct number b)
 
 /* Compares two values as numbers, if possible. Two strings are never compared as numbers: "1e3" is
  * not "1000". */
-static bool compare_as_numbers(const struct json *a, const struct json *b, int *ret_order)
+static bool compare_as_numbers(const struct json *a, const struct json *b, int64_t *budget,
+                               int *ret_order)
 {
     struct number x;
     struct number y;
 
-    if ((a->type == JSON_STRING && b->type == JSON_STRING) || !convert_json_number(a, &x) ||
-        !convert_json_number(b, &y)) {
+    if ((a->type == JSON_STRING && b->type == JSON_STRING) || !convert_json_number(a, budget, &x) ||
+        !convert_json_number(b, budget, &y)) {
         return false;
     }
     *ret_order = compare_numbers(x, y);
     return true;
 }
 
-bool trigger_are_values_equal(const struct json *a, const struct json *b)
+bool trigger_are_values_equal(const struct json *a, const struct json *b, int64_t *budget)
 {
     int order;
 
-    if (compare_as_numbers(a, b, &order)) {
+    if (compare_as_numbers(a, b, budget, &order)) {
         return order == 0;
     }
     if (a->type != b->type) {
@@ -100,9 +173,9 @@ bool trigger_are_values_equal(const struct json *a, const struct json *b)
            (a->type == JSON_STRING && str_eq(a->u.s, b->u.s));
 }
 
-bool trigger_compare_values(const struct json *a, const struct json *b, int *ret)
+bool trigger_compare_values(const struct json *a, const struct json *b, int64_t *budget, int *ret)
 {
-    if (compare_as_numbers(a, b, ret)) {
+    if (compare_as_numbers(a, b, budget, ret)) {
         return true;
     }
     if (a->type != JSON_STRING || b->type != JSON_STRING) {

@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { PART_SHOWN_MAX = 200 };
+enum { PART_SHOWN_MAX = 200, EXPLANATION_BUDGET = TRIGGER_WHEN_BUDGET / 4 };
 
 void trigger_explain_refusal_to_sender(struct str blame, const struct err *payload,
                                        char dst[ERR_TEXT_MAX])
@@ -24,14 +24,13 @@ void trigger_explain_refusal_to_sender(struct str blame, const struct err *paylo
 
 void trigger_explain_refusal_to_owner(const struct trigger_when *when,
                                       const struct json *const *values,
-                                      const struct json *const *shown, const struct err *payload,
+                                      const struct json *const *shown,
+                                      struct trigger_when_work *work, const struct err *payload,
                                       char dst[ERR_TEXT_MAX])
 {
     AUTO_BUF struct buf text = BUF_INIT(TRIGGER_WHEN_NODES_MAX * (TRIGGER_WHEN_FOUND_MAX + 2));
     struct trigger_when_part part;
     struct trigger_when_part stripped;
-    int64_t budget = TRIGGER_WHEN_BUDGET;
-    int64_t stripped_budget = TRIGGER_WHEN_BUDGET;
     size_t next = 0;
     size_t stripped_next = 0;
 
@@ -40,9 +39,10 @@ void trigger_explain_refusal_to_owner(const struct trigger_when *when,
     if (unread) {
         (void)buf_addf(&text, ": %s", err_text(payload));
     }
-    while (
-        trigger_explain_next_comparison(when, values, &budget, &next, &part) &&
-        trigger_explain_next_comparison(when, shown, &stripped_budget, &stripped_next, &stripped)) {
+    work->budget = EXPLANATION_BUDGET;
+    while (text.len < ERR_TEXT_MAX &&
+           trigger_explain_next_comparison(when, values, work, &next, &part) &&
+           trigger_explain_next_comparison(when, shown, work, &stripped_next, &stripped)) {
         bool said = unread && str_ends(str_of(part.found), "there is none");
         if (!part.holds && !said && part.found[0] != '\0') {
             (void)buf_addf(&text, ": %s",
@@ -51,6 +51,7 @@ void trigger_explain_refusal_to_owner(const struct trigger_when *when,
                                : "a secret parameter or header does not match");
         }
     }
+    (void)buf_adds(&text, work->budget < 0 ? ": the rest is too costly to explain" : "");
     struct str cut = str_slice(buf_str(&text), 0, ERR_TEXT_MAX - 1);
     cut.n = str_utf8_span(cut);
     (void)str_copy(dst, ERR_TEXT_MAX, cut);

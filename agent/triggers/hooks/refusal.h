@@ -14,7 +14,8 @@ void trigger_explain_refusal_to_sender(struct str blame, const struct err *paylo
  * same variables as `values`, without their secrets. */
 void trigger_explain_refusal_to_owner(const struct trigger_when *when,
                                       const struct json *const *values,
-                                      const struct json *const *shown, const struct err *payload,
+                                      const struct json *const *shown,
+                                      struct trigger_when_work *work, const struct err *payload,
                                       char dst[ERR_TEXT_MAX]);
 
 #endif

@@ -52,6 +52,7 @@ struct events {
     const struct caller *caller;
     bool is_seen; /* bindings and problem have been computed for `now` */
     struct trigger_bindings bindings;
+    struct trigger_when_work work; /* has the indexes of `bindings` */
     struct err problem;
     int64_t budget;   /* the evaluation budget left for all conditions */
     struct buf spent; /* struct spending, for each tenant whose conditions were evaluated */
@@ -136,13 +137,14 @@ static bool eval_event_condition(struct events *x, const char *job, const struct
             ? x->budget
             : (int64_t)share_left(TRIGGER_WHEN_BUDGET, (uint64_t)(TRIGGER_WHEN_BUDGET - x->budget),
                                   (uint64_t)own->bytes);
-    int64_t budget = left;
 
     if (!x->is_seen) {
         x->is_seen = true;
         x->bindings = bind_event_vars(x->now, &x->problem);
     }
-    const bool holds = trigger_eval_with_reason(t->when, x->bindings.values, &budget, ret_blame);
+    x->work.budget = left;
+    const bool holds = trigger_eval_with_reason(t->when, x->bindings.values, &x->work, ret_blame);
+    const int64_t budget = x->work.budget;
     own->bytes += left - (budget > 0 ? budget : 0);
     x->budget -= left - (budget > 0 ? budget : 0);
     *ret_is_spent = budget < 0;
@@ -268,6 +270,7 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
     x->wanted = wanted;
     x->caller = caller;
     x->budget = TRIGGER_WHEN_BUDGET;
+    x->work = trigger_begin_work();
     buf_init(&x->spent, (TOKEN_ENTRIES_MAX + 2) * sizeof(struct spending));
     json_w_init(&x->w, &q->text, false);
     json_w_obj(&x->w);
@@ -281,6 +284,7 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
         x->is_seen = false;
         x->problem = (struct err){ .code = 0 };
         submit_matching_trigger_runs(x);
+        trigger_release_indexes(&x->work);
         trigger_bindings_release(&x->bindings);
     }
     if (x->matched > x->runs) {

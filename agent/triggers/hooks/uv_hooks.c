@@ -282,9 +282,10 @@ static enum answer_code check_delivery_starts_run(
     }
     s = bind_hook_vars(payload, in);
     struct str blame;
-    int64_t budget = TRIGGER_WHEN_BUDGET;
-    bool wanted = trigger_eval_with_reason(h->when, s.values, &budget, &blame);
-    if (budget < 0) {
+    struct trigger_when_work work = trigger_begin_work();
+    bool wanted = trigger_eval_with_reason(h->when, s.values, &work, &blame);
+    const bool is_spent = work.budget < 0;
+    if (is_spent) {
         (void)str_copy(detail, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
         (void)str_copy(seen, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
     } else if (!wanted) {
@@ -293,10 +294,11 @@ static enum answer_code check_delivery_starts_run(
         const struct json *const shown[] = { payload, trigger_bindings_get_root(headers),
                                              trigger_bindings_get_root(query) };
         trigger_explain_refusal_to_sender(blame, problem, detail);
-        trigger_explain_refusal_to_owner(h->when, s.values, shown, problem, seen);
+        trigger_explain_refusal_to_owner(h->when, s.values, shown, &work, problem, seen);
     }
+    trigger_release_indexes(&work);
     trigger_bindings_release(&s);
-    return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
+    return wanted ? ANSWER_OK : is_spent ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
 }
 
 /* Builds the JSON event that a function URL's handler gets (function_url.h). With verify "none" it

@@ -29,8 +29,10 @@ enum {
     TICK_MS = 1000,      /* interval for own readings, `for` timers and filter ownership */
     REPORTED_MAX = 2000, /* most sensor states published per tick */
     AT_ONCE_MAX = 16,    /* changes of state per tick that do not wait for the next tick */
-    RETURN_TICKS = 3,    /* see should_await_restarting_nodes() */
-    OLD_DAYS = 7,        /* days after which the row of a deleted sensor is removed */
+    /* Sensors share a message's budget for conditions. Each has this much if others used it up. */
+    OWN_BUDGET = 64 * 1024,
+    RETURN_TICKS = 3, /* see should_await_restarting_nodes() */
+    OLD_DAYS = 7,     /* days after which the row of a deleted sensor is removed */
     OLD_BYTES = 1024 * 1024,
     PASSWORD_MAX = 4096,
     SESSIONS_MAX = 1024,         /* most topic filters on this node */
@@ -136,7 +138,7 @@ struct passing {
 };
 
 static void apply_sensor_reading(struct str job, const struct trigger_sensor_def *def,
-                                 const struct passing *p)
+                                 const struct passing *p, struct trigger_when_work *work)
 {
     struct triggers_sensors *s = p->s;
     struct trigger_stream *x =
@@ -151,8 +153,12 @@ static void apply_sensor_reading(struct str job, const struct trigger_sensor_def
         return;
     }
     trigger_stream_reset_if_stale(x, &def->common);
-    bool holds = trigger_eval_condition(def->when, p->values, &missing);
-    bool rearm = def->rearm != NULL && trigger_eval_condition(def->rearm, p->values, &unused);
+    bool holds = trigger_eval_with_work(def->when, p->values, work, &missing);
+    bool rearm = def->rearm != NULL && trigger_eval_with_work(def->rearm, p->values, work, &unused);
+    if (work->budget < 0) {
+        record_message_loss(map_get(&s->mine, str_of(def->mqtt)),
+                            "a sensor missed a message, because its condition is too costly");
+    }
     x->heard = true;
     x->crossing = x->state.state == TRIGGER_SENSOR_PENDING ? x->crossing : 0;
     if (p->old) {
@@ -321,14 +327,17 @@ static struct json make_json_string(struct str s)
 
 static void pass_message_to_sensor(const struct trigger_group *g, const struct passing *p)
 {
+    AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
+
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const struct trigger_sensor_def *def = &r->entry->set->sensors[r->i];
         if (!def->common.paused) {
-            apply_sensor_reading(str_of(r->entry->name), def, p);
+            work.budget = work.budget > OWN_BUDGET ? work.budget : OWN_BUDGET;
+            apply_sensor_reading(str_of(r->entry->name), def, p, &work);
             if (def->mqtt[0] != '\0') {
                 triggers_check_message_parsable(&p->s->unparsable, p->s->node, r->entry->name, def,
-                                                p->place, p->values);
+                                                p->place, p->values, &work);
             }
         }
     }

@@ -69,7 +69,8 @@ void triggers_free_parse_problems(struct map *known)
 
 void triggers_check_message_parsable(struct map *known, struct node *n, const char *job,
                                      const struct trigger_sensor_def *def, struct str topic,
-                                     const struct json *const *values)
+                                     const struct json *const *values,
+                                     struct trigger_when_work *work)
 {
     char key[KEY_CAP];
     char text[TRIGGER_WHEN_FOUND_MAX + 2 * TOPIC_SHOWN_MAX];
@@ -79,10 +80,10 @@ void triggers_check_message_parsable(struct map *known, struct node *n, const ch
     if (x == NULL || x->judged) {
         return;
     }
-    if (trigger_is_condition_applicable(def->when, values, &part)) {
+    if (trigger_is_condition_applicable(def->when, values, work, &part)) {
         x->judged = true;
         delete_problem_row(n, str_of(x->key));
-    } else if (!x->reported) {
+    } else if (!x->reported && work->budget >= 0) {
         x->reported = true;
         topic = str_slice(topic, 0, TOPIC_SHOWN_MAX);
         topic.n = str_utf8_span(topic);
