@@ -365,6 +365,7 @@ static void close_all(struct node *n, void (*done)(struct node *n))
 {
     struct sandbox_dns *dns = n->executor->dns;
 
+    learn_publish_all(n);
     n->executor->dns = NULL;
     sandbox_dns_close(dns, dns_closed, base_closing_new(n, done));
 }
@@ -393,6 +394,7 @@ const struct node_part executor_part = {
     .job = note_job_change,
     .job_gone = job_gone,
     .run_recovered = name_unfinished,
+    .drained = learn_publish_all,
     .close = close_all,
     .release = release,
 };

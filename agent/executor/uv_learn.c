@@ -7,6 +7,7 @@
 #include "agent/cluster/rows.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "agent/routing/fold.h"
 #include "agent/routing/size.h"
 #include "common/insist.h"
 #include "common/log.h"
@@ -15,6 +16,8 @@
 
 /* A node's health is the logarithm of how much slower it is than others of its class. */
 static const char health_key[] = "health";
+
+enum { HOLD_MS = 120 * 1000 }; /* how long a row with little news waits to be published */
 
 _Static_assert((int)ROUTE_LEARNED == (int)SETTINGS_POLICY_LEARNED &&
                    (int)ROUTE_LEAST_LOADED == (int)SETTINGS_POLICY_LEAST_LOADED &&
@@ -26,6 +29,8 @@ struct learn {
     int health_published; /* the health value that was last published, in thousandths */
     bool said;            /* the warning about an invalid row was logged */
     uint64_t most_bytes;  /* memory of the largest node, from learn_set_cluster() */
+    bool is_stopping;     /* no row waits any more */
+    struct scope_timer *hold_timer;
 };
 
 struct route_learn *learn_model(const struct node *n)
@@ -105,7 +110,8 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
         n->executor->learn->health_published =
             str_eqs(old->owner, n->settings.node.name) ? 0 : n->executor->learn->health_published;
         route_learn_health_put(learn_model(n), old->owner, 0);
-    } else if (old != NULL) {
+    } else if (old != NULL && !route_learn_is_row_folded(learn_model(n), old->key, old->value)) {
+        /* What the learner still has under a folded row's key are newer attempts. */
         route_learn_remove(learn_model(n), old->key);
     }
 }
@@ -132,6 +138,10 @@ int learn_start(struct node *n, struct err *e)
     int rc = route_learn_new(&cfg, &n->executor->learn->model);
     if (rc != 0) {
         return err_set(e, rc, "cannot start learning the jobs' resource use");
+    }
+    n->executor->learn->hold_timer = base_alloc(&n->scope, sizeof(struct scope_timer), NULL);
+    if ((rc = learn_start_folding(n)) != 0) {
+        return err_set(e, rc, "cannot watch the cluster's shared state");
     }
     while (table_next(table_core(n->table), &walk, &row)) {
         row_take(n, &row);
@@ -160,6 +170,39 @@ static void publish(struct node *n, const struct route_row *row)
     }
 }
 
+static void publish_held_rows(void *arg)
+{
+    struct node *n = arg;
+    const struct route_row *row;
+
+    table_begin_group(n->table);
+    while ((row = route_learn_take_unpublished(learn_model(n), false)) != NULL) {
+        publish(n, row);
+    }
+    table_end_group(n->table);
+}
+
+void learn_publish_all(struct node *n)
+{
+    n->executor->learn->is_stopping = true;
+    scope_timer_stop(n->executor->learn->hold_timer);
+    publish_held_rows(n);
+}
+
+/* Publishes the rows with news now, and the others within HOLD_MS. */
+static void publish_news(struct node *n)
+{
+    struct learn *x = n->executor->learn;
+    const struct route_row *row;
+
+    while ((row = route_learn_take_unpublished(x->model, !x->is_stopping)) != NULL) {
+        publish(n, row);
+    }
+    if (!x->is_stopping && !scope_timer_active(x->hold_timer)) {
+        scope_timer_start(&n->scope, x->hold_timer, HOLD_MS, 0, publish_held_rows, n);
+    }
+}
+
 /* Adds an observation to a profile and publishes the profile. Returns false if the observation was
  * dropped, which is counted in a metric. */
 static bool observe(struct node *n, struct str name, uint32_t variant,
@@ -173,7 +216,7 @@ static bool observe(struct node *n, struct str name, uint32_t variant,
         return false;
     }
     const bool is_new = row->runs == 1;
-    publish(n, row);
+    publish_news(n);
     for (size_t len; is_new && (len = route_learn_surplus(learn_model(n), name, key)) != 0;) {
         route_learn_remove(learn_model(n), (struct str){ key, len });
         (void)table_remove(n->table, TABLE_PROFILE, (struct str){ key, len }, NULL, NULL, NULL);

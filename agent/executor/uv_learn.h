@@ -46,6 +46,10 @@ struct route_size_ask learn_ask(const struct node *n, const struct run_limits *l
                                 bool one_off);
 int learn_start(struct node *n, struct err *e);
 void learn_release(struct node *n);
+/* Publishes the rows that were held back, because the node stops. Later rows are not held back. */
+void learn_publish_all(struct node *n);
+/* Starts uv_learn_fold.c, which folds the rows of departed nodes. */
+int learn_start_folding(struct node *n);
 /* Corrections to what is learned from a run's measurements, for runs in a worker or with a growing
  * memory limit. */
 struct learn_lesson {

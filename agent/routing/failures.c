@@ -7,7 +7,6 @@
 #include "agent/routing/learn_internal.h"
 
 enum {
-    STREAK_MIN = 3,      /* failures in a row that make a node suspect without any other evidence */
     STREAK_COUNTED = 64, /* a longer streak adds no more evidence */
     /* if a job never succeeded and failed on this many nodes, no node is blamed */
     EVERYWHERE_NODES = 3,
@@ -27,13 +26,20 @@ struct tally {
     unsigned nodes_failed; /* nodes whose last attempt failed */
 };
 
+static bool is_fold(const struct route_row *r)
+{
+    return strcmp(r->origin, ROUTE_FOLD_ORIGIN) == 0;
+}
+
 static void counters_add(struct tally *t, const struct route_row *r, uint64_t tick, int sign)
 {
     const double f = sign * route_row_decay(r, tick);
 
     t->tries = fmax(0, t->tries + f * (double)r->tries);
     t->fails = fmin(t->tries, fmax(0, t->fails + f * (double)r->fails));
-    t->nodes_failed += sign > 0 && r->streak != 0;
+    if (sign > 0) {
+        t->nodes_failed += is_fold(r) ? r->failing_nodes : r->streak != 0;
+    }
 }
 
 static bool has_success(const struct tally *t)
@@ -56,7 +62,12 @@ static struct evidence evidence_of(const struct route_profile *p)
     for (size_t i = 0; i < p->len; i++) {
         const struct route_row *r = &p->rows[i]->row;
         counters_add(&e.all, r, p->tick, 1);
-        if (r->streak < STREAK_MIN) {
+        if (is_fold(r)) {
+            const double f = route_row_decay(r, p->tick);
+            e.sound.tries += f * fmax(0, (double)(r->tries - r->stuck_tries));
+            e.sound.fails += f * fmax(0, (double)(r->fails - r->stuck_fails));
+            e.sound.fails = fmin(e.sound.fails, e.sound.tries);
+        } else if (r->streak < ROUTE_STREAK_MIN) {
             counters_add(&e.sound, r, p->tick, 1);
         }
     }
@@ -105,11 +116,11 @@ static enum route_fails judge_node(const struct evidence *e, const struct route_
     if (r->fails <= 0 || (!has_success(&e->all) && e->all.nodes_failed >= EVERYWHERE_NODES)) {
         return ROUTE_FAILS_NONE;
     }
-    if (r->streak < STREAK_MIN) {
+    if (r->streak < ROUTE_STREAK_MIN) {
         counters_add(&elsewhere, r, e->profile->tick, -1);
     }
     const double chance = streak_chance(r, &elsewhere);
-    if (r->streak >= STREAK_MIN && (elsewhere.fails < 0.5 || chance < impossible)) {
+    if (r->streak >= ROUTE_STREAK_MIN && (elsewhere.fails < 0.5 || chance < impossible)) {
         return ROUTE_FAILS_ALL;
     }
     counters_add(&here, r, e->profile->tick, 1);

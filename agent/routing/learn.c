@@ -24,6 +24,7 @@ int route_learn_new(const struct route_learn_config *cfg, struct route_learn **r
     l->rows_max = cfg->rows_max != 0 ? cfg->rows_max : ROWS_DEFAULT;
     map_init(&l->rows, l->rows_max, cfg->k0, cfg->k1);
     list_init(&l->others);
+    list_init(&l->unpublished);
     map_init(&l->by_name, l->rows_max, cfg->k0, cfg->k1);
     map_init(&l->health, ROUTE_HEALTH_MAX, cfg->k0, cfg->k1);
     l->nodes = 1;
@@ -39,6 +40,7 @@ struct route_learn *route_learn_free(struct route_learn *l)
         return NULL;
     }
     for (size_t i = 0; (v = map_next(&l->rows, &i)) != NULL;) {
+        mem_free(((struct route_entry *)v)->fold);
         mem_free(v);
     }
     for (size_t i = 0; (v = map_next(&l->health, &i)) != NULL;) {
@@ -330,7 +332,7 @@ void route_learn_changed(struct route_learn *l, struct route_entry *e)
 {
     struct route_known *j = e->profile->job;
 
-    if (strcmp(e->row.origin, l->node) != 0) {
+    if (strcmp(e->row.origin, l->node) != 0 && e->fold == NULL) {
         list_remove(&e->link);
         list_push_back(&l->others, &e->link);
     }
@@ -353,8 +355,9 @@ int route_learn_put(struct route_learn *l, struct str key, struct str value, str
 {
     struct route_row row = { .variant = 0 };
     struct route_entry *entry;
+    struct route_fold fold;
 
-    if (route_row_key_parse(key, &row) != 0) {
+    if (route_row_key_parse(key, &row) != 0 || strcmp(row.origin, ROUTE_FOLD_ORIGIN) == 0) {
         return err_say(e, -EINVAL, "'%.*s' is not a valid key of a job's profile",
                        (int)(key.n < 64 ? key.n : 64), key.n != 0 ? key.p : "");
     }
@@ -362,21 +365,24 @@ int route_learn_put(struct route_learn *l, struct str key, struct str value, str
     if (rc != 0) {
         return rc;
     }
+    if (route_learn_load_fold(l, &row, &fold) && !route_fold_trim_row(&fold, &row)) {
+        return 0;
+    }
     const bool known = map_get(&l->rows, key) != NULL;
     if ((rc = route_learn_entry(l, &row, &entry)) != 0) {
         return err_set(e, rc, "cannot store a job's resource profile");
     }
-    const uint64_t runs = entry->row.runs;
-    const bool is_behind =
-        strcmp(row.origin, l->node) == 0
-            ? known && row.runs <= runs
-            : entry->ahead && row.runs < runs && row.ended_us < entry->row.ended_us;
+    const uint64_t had = entry->row.skipped + entry->row.runs;
+    const uint64_t runs = row.skipped + row.runs;
+    const bool is_behind = strcmp(row.origin, l->node) == 0
+                               ? known && runs <= had
+                               : entry->ahead && runs < had && row.ended_us < entry->row.ended_us;
     entry->published_us = row.ended_us;
     if (is_behind) {
         return 0;
     }
-    if (known && row.runs > runs && strchr(row.job, part_mark) == NULL) {
-        route_health_pass(l, row.runs - runs);
+    if (known && runs > had && strchr(row.job, part_mark) == NULL) {
+        route_health_pass(l, runs - had);
     }
     entry->row = row;
     entry->ahead = false;
@@ -399,6 +405,7 @@ void route_learn_remove(struct route_learn *l, struct str key)
     memmove(&p->rows[at], &p->rows[at + 1], (p->len - at - 1) * sizeof(void *));
     p->len--;
     list_remove(&e->link);
+    mem_free(e->fold);
     mem_free(e);
     profile_changed(l, p);
     if (p->len == 0) {

@@ -40,13 +40,16 @@ int route_learn_put(struct route_learn *l, struct str key, struct str value, str
 void route_learn_remove(struct route_learn *l, struct str key);
 size_t route_learn_rows(const struct route_learn *l);
 
-/* Adds an attempt that ended on this node to this node's row. *ret is that row, for the caller to
- * publish; it is valid until the next call. After -ENOBUFS or -ENOMEM the attempt is not counted.
- */
+/* Adds an attempt that ended on this node to this node's row. *ret is that row; it is valid until
+ * the next call. After -ENOBUFS or -ENOMEM the attempt is not counted. */
 int route_learn_observe(struct route_learn *l, struct str job, uint32_t variant,
                         const struct route_observation *o, const struct route_row **ret);
+/* Returns the next of this node's rows that have changed since this function last returned them,
+ * for the caller to publish; or NULL. With only_news, it leaves out the rows that have only gained
+ * a few runs like those that the other nodes know already. */
+const struct route_row *route_learn_take_unpublished(struct route_learn *l, bool only_news);
 /* Adds an attempt that this node owns and that ended on a peer. `at` gives the peer's name, class
- * and features. The peer's row may take ten seconds to arrive, so the attempt is added to the local
+ * and features. The peer's row may take minutes to arrive, so the attempt is added to the local
  * copy of that row at once, unless the copy includes it already. If memory runs out, the attempt
  * counts only when the peer's row arrives. */
 void route_learn_heard(struct route_learn *l, struct str job, uint32_t variant,

@@ -3,6 +3,7 @@
 #ifndef AGENT_ROUTING_LEARN_INTERNAL_H
 #define AGENT_ROUTING_LEARN_INTERNAL_H
 
+#include "agent/routing/fold.h"
 #include "agent/routing/learn.h"
 #include "common/list.h"
 
@@ -13,12 +14,18 @@ enum {
 };
 
 struct route_entry {
-    struct list link; /* in route_learn.others, unless it is this node's own row */
+    /* Another node's row is in route_learn.others. This node's row may be in .unpublished. */
+    struct list link;
     char key[ROUTE_KEY_MAX];
     size_t key_len;
     struct route_profile *profile;
     int64_t published_us; /* ended_us of the latest row that came from the table */
-    bool ahead; /* attempts were added locally that the shared table's row does not have yet */
+    bool ahead;   /* attempts were added locally that the shared table's row does not have yet */
+    bool is_news; /* this node's row has a change that the other nodes should know soon */
+    unsigned
+        unpublished; /* attempts of this node that route_learn_take_unpublished() has to give */
+    char *fold;      /* if the row is the sum of a fold: the fold's value; else NULL */
+    size_t fold_len;
     struct route_row row;
 };
 
@@ -64,6 +71,7 @@ struct route_learn {
     size_t rows_max;
     struct map rows;           /* struct route_entry by key */
     struct list others;        /* other nodes' rows, the least recently updated first */
+    struct list unpublished;   /* this node's changed rows; those with news first */
     struct map by_name;        /* struct route_known by name */
     struct route_known **jobs; /* ascending by name */
     size_t jobs_len, jobs_cap;
@@ -111,6 +119,14 @@ enum route_response { ROUTE_TIME, ROUTE_CPU };
  * `level` 0. Returns the number of cells. */
 size_t route_profile_cells(const struct route_profile *p, enum route_response response,
                            struct route_cell *ret, size_t max);
+
+/* Moves r's times towards the median of the n rows of its class, as the model does. */
+void route_pull_in_row(struct route_entry *const *rows, size_t n, struct route_row *r);
+
+/* -- learn_fold.c -- */
+/* Finds the fold for the job, variant and class of r. Returns false if there is none. */
+bool route_learn_load_fold(const struct route_learn *l, const struct route_row *r,
+                           struct route_fold *ret);
 
 /* -- health.c -- */
 /* Moves the estimate of how much slower than its class this node is back towards 0, because `runs`

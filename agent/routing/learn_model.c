@@ -52,6 +52,19 @@ static void pull_in(struct route_sums *s, const struct route_sums *median)
     s->y += shift * s->n;
 }
 
+void route_pull_in_row(struct route_entry *const *rows, size_t n, struct route_row *r)
+{
+    const struct route_sums *time = median_of(rows, n, ROUTE_TIME);
+    const struct route_sums *cpu = median_of(rows, n, ROUTE_CPU);
+
+    if (time != NULL && r->time.n > 0) {
+        pull_in(&r->time, time);
+    }
+    if (cpu != NULL && r->cpu.n > 0) {
+        pull_in(&r->cpu, cpu);
+    }
+}
+
 /* Adds up the rows of all nodes of one class, pulling outliers towards their median. */
 static struct route_cell cell_of(struct route_entry *const *rows, size_t n, uint64_t tick,
                                  enum route_response response)

@@ -10,6 +10,13 @@ static const double health_runs = 8;
 /* runs of a variant on a node class after which a far-off time counts as an outlier */
 static const double settled_runs = 3;
 
+/* decayed runs of a variant on a node class after which another ordinary run is little news */
+static const double known_runs = 64;
+static const double news_sds = 3;
+/* So many ordinary runs are news together: they may show a drift, and they fade the nodes' health.
+ */
+enum { NEWS_RUNS = 16 };
+
 static struct route_candidate self_of(const struct route_learn *l)
 {
     return (struct route_candidate){ .node = str_of(l->node),
@@ -71,6 +78,73 @@ static struct route_expected expect(struct route_learn *l, const struct route_ro
     return e;
 }
 
+/* Could the attempt change what other nodes decide? Call this before it is added to e's row. */
+static bool is_news(struct route_learn *l, const struct route_entry *e,
+                    const struct route_observation *o, const struct route_expected *expected)
+{
+    const struct route_row *r = &e->row;
+    const struct route_posterior *p = route_learn_model(l, str_of(r->job), r->variant);
+    const struct route_model_class *class =
+        p != NULL ? route_posterior_class(p, r->class_id) : NULL;
+    struct route_totals known;
+
+    if (class == NULL || class->own_runs < known_runs || e->unpublished + 1 >= NEWS_RUNS ||
+        (o->outcome != ROUTE_OUTCOME_OK && o->outcome != ROUTE_OUTCOME_CUT) || r->streak != 0 ||
+        o->revision != e->profile->revision ||
+        e->profile != e->profile->job->profiles[e->profile->job->len - 1]) {
+        return true;
+    }
+    if (route_observed_time(o) &&
+        fabs(route_observed_excess(o, expected)) > news_sds * expected->sd) {
+        return true;
+    }
+    return o->memory_need_bytes != 0 &&
+           (!route_learn_totals(l, str_of(r->job), r->variant, &known) ||
+            o->size_bytes > known.largest_size_bytes ||
+            route_memory_bucket(o->memory_need_bytes) > route_dense_quantile(&known.memory, 0.99));
+}
+
+static void mark_unpublished(struct route_learn *l, struct route_entry *e, bool has_news)
+{
+    e->unpublished++;
+    e->is_news = e->is_news || has_news;
+    list_remove(&e->link);
+    if (e->is_news) {
+        list_push_front(&l->unpublished, &e->link);
+    } else {
+        list_push_back(&l->unpublished, &e->link);
+    }
+}
+
+const struct route_row *route_learn_take_unpublished(struct route_learn *l, bool only_news)
+{
+    if (list_empty(&l->unpublished)) {
+        return NULL;
+    }
+    struct route_entry *e = LIST_ITEM(l->unpublished.next, struct route_entry, link);
+    if (only_news && !e->is_news) {
+        return NULL;
+    }
+    list_remove(&e->link);
+    e->unpublished = 0;
+    e->is_news = false;
+    return &e->row;
+}
+
+/* Lets a new row begin after its node's attempts that a fold has. Returns false if an attempt that
+ * ended at ended_us is among those. */
+static bool skip_folded_runs(const struct route_learn *l, struct route_row *r, int64_t ended_us)
+{
+    struct route_fold f;
+
+    if (!route_learn_load_fold(l, r, &f)) {
+        return true;
+    }
+    const struct route_fold_node *listed = route_fold_find_node(&f, r->origin);
+    r->skipped = listed != NULL ? listed->runs : 0;
+    return ended_us > (listed != NULL ? listed->ended_us : f.floor_us);
+}
+
 static void learn_output(struct route_known *j, const struct route_observation *o)
 {
     static const double window_runs = 16;
@@ -95,6 +169,10 @@ static int add_end(struct route_learn *l, struct str job, uint32_t variant,
     if (rc != 0 || (rc = route_learn_entry(l, &keyed, &e)) != 0) {
         return rc;
     }
+    if (e->row.runs == 0 && !skip_folded_runs(l, &e->row, o->ended_us) && !here) {
+        route_learn_remove(l, (struct str){ e->key, e->key_len });
+        return 0;
+    }
     *ret = e;
     learn_output(map_get(&l->by_name, job), o);
     if (!here && e->row.runs != 0 && o->ended_us <= e->published_us) {
@@ -102,6 +180,9 @@ static int add_end(struct route_learn *l, struct str job, uint32_t variant,
     }
     e->row.features = at->features;
     const struct route_expected expected = expect(l, &e->row, o, &runs);
+    if (here) {
+        mark_unpublished(l, e, e->is_news || is_news(l, e, o, &expected));
+    }
     if (!o->mixed) {
         route_health_pass(l, 1);
     }

@@ -73,15 +73,12 @@ double route_row_decay(const struct route_row *r, uint64_t tick)
     return tick > r->tick ? route_decay(tick - r->tick) : 1;
 }
 
-void route_row_age(struct route_row *r, uint64_t tick)
+void route_row_scale(struct route_row *r, double factor, double hist_factor)
 {
-    if (tick <= r->tick) {
-        return;
-    }
-    double f = route_decay(tick - r->tick);
-    float ff = (float)f;
-    sums_scale(&r->time, f);
-    sums_scale(&r->cpu, f);
+    const float ff = (float)factor;
+
+    sums_scale(&r->time, factor);
+    sums_scale(&r->cpu, factor);
     r->weight *= ff;
     r->cpu_s *= ff;
     r->read_bytes *= ff;
@@ -93,12 +90,20 @@ void route_row_age(struct route_row *r, uint64_t tick)
     r->bandwidth *= ff;
     r->tries *= ff;
     r->fails *= ff;
-    double fh = route_decay_hist(tick - r->tick);
-    route_hist_scale(&r->memory, fh);
-    sums_scale(&r->memory_line, fh);
-    route_hist_scale(&r->memory_ratio, fh);
-    route_hist_scale(&r->cores, fh);
-    r->tick = tick;
+    r->stuck_tries *= ff;
+    r->stuck_fails *= ff;
+    route_hist_scale(&r->memory, hist_factor);
+    sums_scale(&r->memory_line, hist_factor);
+    route_hist_scale(&r->memory_ratio, hist_factor);
+    route_hist_scale(&r->cores, hist_factor);
+}
+
+void route_row_age(struct route_row *r, uint64_t tick)
+{
+    if (tick > r->tick) {
+        route_row_scale(r, route_decay(tick - r->tick), route_decay_hist(tick - r->tick));
+        r->tick = tick;
+    }
 }
 
 void route_memory_point(struct route_sums *line, uint64_t size_bytes, uint64_t need_bytes)

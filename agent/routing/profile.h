@@ -37,6 +37,8 @@ enum {
     ROUTE_CLASS_CAP = 17, /* hardware_class(): 16 hex digits and a NUL */
     ROUTE_KEY_MAX = 224,
     ROUTE_VALUE_MAX = 1024,
+    /* failures in a row that make a node suspect without any other evidence */
+    ROUTE_STREAK_MIN = 3,
 
     ROUTE_MEMORY_BUCKETS = 284, /* each 5 % wider than the last, from 1 MiB to 1 TiB */
     ROUTE_CORES_BUCKETS = 128,  /* each 10 % wider than the last, from 0.01 to 1,900 processors */
@@ -100,6 +102,7 @@ struct route_row {
     int64_t ended_us;   /* when the row's latest attempt ended, by the clock of the node `origin` */
     uint64_t runs;      /* all attempts that ended on the origin, not decayed */
     uint64_t oom;       /* how many of those were killed for lack of memory */
+    uint64_t skipped;   /* earlier attempts on the origin, which a fold holds instead (fold.h) */
     /* The logical clock when the sums were last decayed. It counts the variant's attempts on all
      * nodes. */
     uint64_t tick;
@@ -130,6 +133,10 @@ struct route_row {
     int64_t streak_us;    /* when the first of those failures ended */
     int64_t failed_us;    /* when the latest failure ended */
     uint64_t failed_tick; /* the logical clock (see `tick`) at the latest failure */
+    /* Only in a fold: how many of its nodes ended with a failure, and the part of `tries` and
+     * `fails` from the nodes that ended with ROUTE_STREAK_MIN failures or more. */
+    uint32_t failing_nodes;
+    float stuck_tries, stuck_fails;
 
     struct route_hist memory; /* the memory that the runs needed */
     /* Regression of memory need on input size: x = MiB of input, y = MiB needed, w = 1 / y^2. */
@@ -198,6 +205,9 @@ void route_memory_point(struct route_sums *line, uint64_t size_bytes, uint64_t n
 /* Decays the row's sums up to `tick`, the number of the variant's attempts on all nodes so far. An
  * earlier tick changes nothing. */
 void route_row_age(struct route_row *r, uint64_t tick);
+/* Multiplies the row's decayed sums by `factor`, and its histograms and memory_line by
+ * hist_factor. */
+void route_row_scale(struct route_row *r, double factor, double hist_factor);
 /* Returns the factor by which the row's sums have decayed, given that the variant has had `tick`
  * attempts on all nodes by now. */
 double route_row_decay(const struct route_row *r, uint64_t tick);
@@ -222,10 +232,10 @@ double route_observed_excess(const struct route_observation *o, const struct rou
 
 /* ---- encoding ---- */
 
-/* Appends the row's value, without its key: version 3, little-endian, at most ROUTE_VALUE_MAX
- * bytes. */
+/* Appends the row's value, without its key: little-endian, at most ROUTE_VALUE_MAX bytes. It has
+ * version 3, which release 0.5.0 reads, unless `skipped` is set. */
 void route_row_encode(const struct route_row *r, struct buf *out);
-/* Decodes a value of version 1 to 3 into *ret, and keeps the key fields of *ret. Returns -EINVAL,
+/* Decodes a value of version 1 to 4 into *ret, and keeps the key fields of *ret. Returns -EINVAL,
  * with *ret unchanged, for another version, a truncated value, trailing bytes, or numbers that are
  * not finite or cannot be sums of measurements. */
 int route_row_decode(struct str value, struct route_row *ret, struct err *e);

@@ -16,8 +16,9 @@
  *   version 3   f64 x, xx, xy of the time; the sums of cpu and of memory_line (f64 n, x, xx, y, xy,
  *               yy); u8 files_killed, u32 revision, u64 image, created_us, ended_us, free_runs,
  *               f64 free_cpu_s, f32 tries, fails, u32 illegal, streak, u64 streak_us, failed_us,
- *               failed_tick, largest_size_bytes, largest_need_bytes; the histogram memory_ratio */
-enum { VERSION = 3, V1_UNUSED_BYTES = 12, V2_UNUSED_BYTES = 52, FEATURE_BITS_ALL = 15 };
+ *               failed_tick, largest_size_bytes, largest_need_bytes; the histogram memory_ratio
+ *   version 4   as version 3, then u64 skipped */
+enum { VERSION = 4, V1_UNUSED_BYTES = 12, V2_UNUSED_BYTES = 52, FEATURE_BITS_ALL = 15 };
 
 /* The largest decayed weight is 1 / (1 - 0.998) = 500. This adds a margin for rounding. */
 static const double weight_max = 520;
@@ -91,7 +92,7 @@ void route_row_encode(const struct route_row *r, struct buf *out)
                             r->write_bytes, r->io_ops,    r->cache_weight,
                             r->cache_mean,  r->cache_max, r->bandwidth };
 
-    (void)buf_add_u8(out, VERSION);
+    (void)buf_add_u8(out, r->skipped != 0 ? 4 : 3);
     (void)buf_add_u8(out, r->features.bits);
     add_f32(out, r->features.llc_mib);
     add_f32(out, r->features.ghz);
@@ -105,6 +106,9 @@ void route_row_encode(const struct route_row *r, struct buf *out)
         add_f32(out, usage[i]);
     }
     add_version_3(out, r);
+    if (r->skipped != 0) {
+        (void)buf_add_le64(out, r->skipped);
+    }
     add_hist(out, &r->memory);
     add_hist(out, &r->cores);
 }
@@ -281,8 +285,9 @@ int route_row_decode(struct str value, struct route_row *ret, struct err *e)
     r.time.y = get_sum(&c);
     r.time.yy = get_sum(&c);
     get_usage(&c, &r);
-    if (version == VERSION) {
+    if (version >= 3) {
         get_version_3(&c, &r);
+        r.skipped = version == 4 ? get_count(&c, count_max) : 0;
     } else {
         cur_skip(&c, version == 1 ? V1_UNUSED_BYTES : V2_UNUSED_BYTES);
     }

@@ -325,7 +325,7 @@ static bool flush_table_before_stop(struct node *n)
     if (r->confirm_ms == 0) {
         r->confirm_ms = now;
         BASE_NOTIFY(n, drained, n);
-        r->are_rows_confirmed = table_confirm(n->table, on_table_flushed, n) != 0;
+        r->are_rows_confirmed = table_confirm_all(n->table, on_table_flushed, n) != 0;
     }
     return r->are_rows_confirmed || now - r->confirm_ms > 2 * (uint64_t)TABLE_CONFIRM_MS;
 }

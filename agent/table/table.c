@@ -400,7 +400,10 @@ void table_step(struct table *t, const struct table_event *ev, struct table_effe
         table_on_persisted(t, ev->persist_seq);
         break;
     case TABLE_EV_CONFIRM:
-        table_confirm_begin(t);
+        table_confirm_begin(t, TABLE_KIND_CLUSTER);
+        break;
+    case TABLE_EV_CONFIRM_PROFILES:
+        table_confirm_begin(t, TABLE_KIND_CLUSTER | TABLE_KIND_VOLATILE);
         break;
     case TABLE_EV_CATCH_UP:
     case TABLE_EV_ROLL_CALL:

@@ -71,6 +71,7 @@ enum table_type {
     TABLE_FIRING = 28,   /* cluster-owned: firings of sensors whose runs are not accepted yet */
     TABLE_DELETED = 29,  /* cluster-owned: the runs that users have deleted */
     TABLE_DECISION = 30, /* cluster-owned: lasting decisions; a key begins with its subject */
+    TABLE_FOLD = 31,     /* cluster-owned: the summed profile rows of nodes that have departed */
 };
 
 enum {
@@ -266,6 +267,10 @@ int table_put_again(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned 
 /* Deletes a cluster-owned row, or one of this node's own rows. -ENOENT: no such row. */
 int table_delete(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type, struct str key,
                  struct table_effects *fx, struct err *e);
+/* Removes a per-origin row of any owner from this node only, without a tombstone. Every node must
+ * come to the same decision, because members that keep the row send it again. -ENOENT, -ENOMEM. */
+int table_drop_row(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type,
+                   struct str owner, struct str key, struct table_effects *fx);
 /* Publishes at once the values that their type's interval_ms still holds back. Call it before a
  * clean shutdown. */
 int table_flush(struct table *t, uint64_t now_ms, int64_t wall_ms, struct table_effects *fx);
@@ -287,6 +292,7 @@ enum table_event_type {
     /* ask `peer` whether this node missed a write while it was down or stalled */
     TABLE_EV_CATCH_UP,
     TABLE_EV_ROLL_CALL, /* the same, but only for a sign of life, which fits into a datagram */
+    TABLE_EV_CONFIRM_PROFILES, /* like TABLE_EV_CONFIRM, for this node's per-origin rows */
 };
 
 enum table_member { TABLE_MEMBER_UP, TABLE_MEMBER_DOWN, TABLE_MEMBER_REAPED };

@@ -5,7 +5,8 @@
  *   delta (if it fits), confirm  ------->   requests the rows that it lacks (want, delta)
  *                                <-------   ack, when it has the stream up to that version
  *
- * One round runs at a time and covers all of the writer's stable cluster-owned rows. The request is
+ * One round runs at a time and covers all of the writer's stable cluster-owned rows, or all its
+ * profile rows. The request is
  * repeated until the round's deadline. A member that misses the deadline is marked late: it still
  * gets requests, but no round waits for it until it has acknowledged one. So a stalled member, or a
  * member of a release without confirmations, delays one write and not every write.
@@ -68,9 +69,9 @@ static void ask_more(struct table *t)
     r->deadline_ms = t->now_ms + TABLE_CONFIRM_MS;
 }
 
-void table_confirm_begin(struct table *t)
+void table_confirm_begin(struct table *t, unsigned kind)
 {
-    const struct table_stream *s = t->own[TABLE_KIND_CLUSTER];
+    const struct table_stream *s = t->own[kind];
     struct table_round *r = &t->round;
 
     REQUIRE(r->awaited == 0);

@@ -249,6 +249,25 @@ static void sweep_rows(struct table *t, struct table_rows *a)
     }
 }
 
+int table_drop_row(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type,
+                   struct str owner, struct str key, struct table_effects *fx)
+{
+    REQUIRE(table_limits(type)->ownership == TABLE_PER_ORIGIN);
+    table_begin(t, now_ms, wall_ms);
+    struct table_row *r = table_row_find(t, type, owner, key);
+    int rc = r == NULL || (r->flags & TABLE_ROW_DELETED) != 0 ? -ENOENT : 0;
+    rc = rc == 0 && !table_fx_room(t, 4) ? -ENOMEM : rc;
+    if (rc == 0) {
+        struct table_stream *s = r->stream;
+        table_fx_row(t, r, true);
+        table_fx_changed(t, NULL, r);
+        table_row_remove(t, r);
+        table_stream_rehash(t, s);
+    }
+    table_end(t, fx);
+    return rc;
+}
+
 static void sweep_streams(struct table *t)
 {
     struct table_stream *gone[SWEEP_STREAMS];

@@ -462,7 +462,7 @@ void table_check_datagrams(struct table *t, struct table_peer *p); /* with each 
 void table_on_fallback(struct table *t, struct table_peer *from, struct cur *c);
 
 /* --- table_confirm.c --- */
-void table_confirm_begin(struct table *t);
+void table_confirm_begin(struct table *t, unsigned kind);
 void table_confirm_tick(struct table *t);
 /* Stops waiting for the peer's ack in the running confirmation round, and clears p->late. */
 void table_confirm_release(struct table *t, struct table_peer *p);

@@ -3,6 +3,7 @@
 
 #include <errno.h>
 
+#include "agent/table/table_internal.h"
 #include "agent/table/uv_table_internal.h"
 #include "common/insist.h"
 #include "common/map.h"
@@ -128,6 +129,7 @@ static void batch_failed(struct table_shell *s, uint64_t seq, int status)
         return;
     }
     keep_last_words(s);
+    s->urgent_seq = s->persist_seq;
     loop_timer_start(&s->retry, TABLE_RETRY_MS, 0);
 }
 
@@ -179,10 +181,17 @@ static struct table_db_incarnation life_now(const struct table_shell *s)
                                           .alone = alone };
 }
 
+static bool is_batch_due(const struct table_shell *s)
+{
+    return s->life_due || s->documents_due ||
+           (!list_empty(&s->kept) &&
+            (s->urgent_seq > s->durable_seq || s->kept_len > TABLE_LAZY_MAX || s->closing));
+}
+
 static void begin_batch(struct table_shell *s)
 {
     if (s->db == NULL || s->writing || s->is_grouping || loop_timer_active(&s->retry) ||
-        (list_empty(&s->kept) && !s->life_due && !s->documents_due)) {
+        !is_batch_due(s)) {
         return;
     }
     s->batch =
@@ -239,6 +248,16 @@ static _Noreturn void abort_out_of_memory(void)
     insist_failed("INSIST", "memory", __FILE__, __LINE__);
 }
 
+/* May the record wait for a later transaction? A write of this node is followed by the record of
+ * its own stream, which may not. */
+static bool may_record_wait(const struct table_record *r)
+{
+    if (r->op == TABLE_ROW_PUT || r->op == TABLE_ROW_DROP) {
+        return r->type == TABLE_PROFILE;
+    }
+    return r->kind == table_kind_of(table_type_info(TABLE_PROFILE)) && !r->own;
+}
+
 static void keep(struct table_shell *s, const struct table_record *r, uint64_t seq)
 {
     struct table_kept *k =
@@ -260,6 +279,7 @@ static void keep(struct table_shell *s, const struct table_record *r, uint64_t s
     }
     list_push_back(&s->kept, &k->link);
     s->kept_len++;
+    s->urgent_seq = may_record_wait(r) ? s->urgent_seq : seq;
 }
 
 /* --- effects --- */
@@ -318,6 +338,7 @@ static void carry_out(struct table_shell *s, const struct table_effects *fx)
         switch (fx->v[i].type) {
         case TABLE_FX_SEND:
             if (fx->v[i].is_ack) {
+                s->urgent_seq = seq;
                 table_acks_add(s, &fx->v[i], seq);
             } else if (s->send != NULL) {
                 s->send(s->send_arg, fx->v[i].peer, fx->v[i].bytes, fx->v[i].reliable);
@@ -453,9 +474,11 @@ int table_write_node(struct table_shell *s, unsigned type, struct str key, struc
     return rc;
 }
 
-/* Queues the waiter until the effects up to seq are durable, which they may be already. */
-static void wait_for_disk(struct table_shell *s, struct table_waiter *w, uint64_t seq)
+/* Queues the waiter until the records so far are durable, apart from those that may wait. */
+static void wait_for_disk(struct table_shell *s, struct table_waiter *w)
 {
+    const uint64_t seq = s->urgent_seq;
+
     w->seq = seq;
     list_push_back(&s->waiters, &w->link);
     if (s->db == NULL || seq <= s->durable_seq) {
@@ -504,7 +527,7 @@ static int write_shared(struct table_shell *s, write_fn *fn, unsigned type, stru
         return rc;
     }
     w->needs_round = done != NULL && table_type_info(type)->is_confirmed;
-    wait_for_disk(s, w, s->persist_seq);
+    wait_for_disk(s, w);
     return 0;
 }
 
@@ -527,7 +550,7 @@ int table_remove(struct table_shell *s, unsigned type, struct str key, table_don
     return write_shared(s, delete_row, type, key, (struct str){ NULL, 0 }, done, arg, e);
 }
 
-int table_confirm(struct table_shell *s, table_done_fn *done, void *arg)
+static int await_round(struct table_shell *s, bool needs_profiles, table_done_fn *done, void *arg)
 {
     REQUIRE(!s->telling);
     if (s->closing) {
@@ -537,9 +560,41 @@ int table_confirm(struct table_shell *s, table_done_fn *done, void *arg)
     if (w == NULL) {
         return -ENOMEM;
     }
-    *w = (struct table_waiter){ .needs_round = true, .done = done, .arg = arg };
-    wait_for_disk(s, w, s->persist_seq);
+    *w = (struct table_waiter){
+        .needs_round = true, .needs_profiles = needs_profiles, .done = done, .arg = arg
+    };
+    wait_for_disk(s, w);
     return 0;
+}
+
+int table_confirm(struct table_shell *s, table_done_fn *done, void *arg)
+{
+    return await_round(s, false, done, arg);
+}
+
+int table_confirm_all(struct table_shell *s, table_done_fn *done, void *arg)
+{
+    struct table_effects fx;
+
+    REQUIRE(!s->telling);
+    if (!s->closing) {
+        (void)table_flush(s->core, loop_now_ms(s->loop), wall_ms(), &fx);
+        carry_out(s, &fx);
+    }
+    return await_round(s, true, done, arg);
+}
+
+int table_drop(struct table_shell *s, unsigned type, struct str owner, struct str key)
+{
+    struct table_effects fx;
+
+    REQUIRE(!s->telling);
+    if (s->closing) {
+        return -ECANCELED;
+    }
+    const int rc = table_drop_row(s->core, loop_now_ms(s->loop), wall_ms(), type, owner, key, &fx);
+    carry_out(s, &fx);
+    return rc;
 }
 
 static void write_later(struct table_shell *s, const struct table_later *l)

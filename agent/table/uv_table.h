@@ -77,6 +77,11 @@ int table_rewrite(struct table_shell *s, unsigned type, struct str key, struct s
  * it returns -ENOMEM or -ECANCELED, done() is not called. With done NULL, the call only sends the
  * writes to all members as soon as they are durable. */
 int table_confirm(struct table_shell *s, table_done_fn *done, void *arg);
+/* Like table_confirm(), for a node that is about to stop: also publishes the values that wait for
+ * their interval, and has the members confirm this node's per-origin rows. */
+int table_confirm_all(struct table_shell *s, table_done_fn *done, void *arg);
+/* See table_drop_row(). Must not be called from a watch callback. */
+int table_drop(struct table_shell *s, unsigned type, struct str owner, struct str key);
 /* The writes between these calls reach the disk in one transaction. Call both in the same event of
  * the loop. */
 void table_begin_group(struct table_shell *s);
@@ -91,7 +96,7 @@ void table_forget(struct table_shell *s, const void *arg);
 typedef void table_watch_fn(void *arg, const struct table_row_view *row,
                             const struct table_row_view *old);
 /* Calls fn for every change to rows of this type (0: all types) until the scope ends. The scope is
- * NULL, or a root scope that outlives the table. -ENOBUFS: there are already 32 watches. */
+ * NULL, or a root scope that outlives the table. -ENOBUFS: there are already 64 watches. */
 int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table_watch_fn *fn,
                 void *arg);
 /* A watch callback that acts on a changed row asynchronously calls these before and after that

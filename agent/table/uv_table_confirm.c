@@ -26,9 +26,26 @@ static void answer(struct table_shell *s, struct list *waiters)
     }
 }
 
+/* Does a writer of the round that has just ended need a second round, for the profile rows? */
+static bool take_profile_requests(struct table_shell *s)
+{
+    bool is_needed = false;
+
+    LIST_EACH (i, &s->in_round) {
+        struct table_waiter *w = LIST_ITEM(i, struct table_waiter, link);
+        is_needed = is_needed || w->needs_profiles;
+        w->needs_profiles = false;
+    }
+    return is_needed;
+}
+
 void table_rounds_run(struct table_shell *s)
 {
     if (table_is_confirming(s->core) && !s->closing) {
+        return;
+    }
+    if (!s->closing && take_profile_requests(s)) {
+        table_shell_step(s, &(struct table_event){ .type = TABLE_EV_CONFIRM_PROFILES });
         return;
     }
     answer(s, &s->in_round);

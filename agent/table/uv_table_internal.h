@@ -6,6 +6,9 @@
  * order. A failed transaction is retried every second, together with newer records. Only the latest
  * record of each row and stream is kept then, so the queue for a failing disk grows no larger than
  * the table.
+ *
+ * Profile rows of other nodes begin no transaction: the members have them, and send them again
+ * after a crash. They are written with the next transaction, which comes within TABLE_LIFE_MS.
  */
 #ifndef AGENT_TABLE_UV_TABLE_INTERNAL_H
 #define AGENT_TABLE_UV_TABLE_INTERNAL_H
@@ -16,9 +19,10 @@
 #include "common/log.h"
 
 enum {
-    TABLE_WATCHES_MAX = 32,
+    TABLE_WATCHES_MAX = 64,
     TABLE_RETRY_MS = 1000,     /* delay before a failed transaction is retried */
     TABLE_LIFE_MS = 60 * 1000, /* how often the database records that this node is alive */
+    TABLE_LAZY_MAX = 4096,     /* the most records that wait for a later transaction */
 };
 
 /* A copy of a record that waits to be written to disk, in one allocation. */
@@ -35,6 +39,7 @@ struct table_waiter { /* a writer that waits for its done() callback */
     uint64_t seq;
     int status;
     bool needs_round; /* once the write is durable, also wait for the members to acknowledge it */
+    bool needs_profiles; /* and then for a round that confirms this node's per-origin rows */
     table_done_fn *done;
     void *arg;
 };
@@ -82,6 +87,7 @@ struct table_shell {
     struct list kept; /* table_kept records that are not durable yet */
     size_t kept_len;
     uint64_t persist_seq, durable_seq;
+    uint64_t urgent_seq; /* the records up to this number may not wait for a later transaction */
     /* A table_waiter moves through these lists in this order: it waits for the disk, for the next
      * confirmation round to begin, for that round to end, and for its done() to be called. */
     struct list waiters, next_round, in_round, answers;

@@ -25,7 +25,7 @@ TEST(types)
     assert_int_equal(table_type_of(STR("job")), TABLE_JOB);
     assert_int_equal(table_type_of(STR("nothing")), 0);
     assert_null(table_type_info(0));
-    assert_null(table_type_info(31));
+    assert_null(table_type_info(26));
     assert_int_equal(table_type_info(TABLE_PROFILE)->ownership, TABLE_PER_ORIGIN);
     assert_true(table_type_info(TABLE_SECRET)->is_private);
 }
