@@ -263,6 +263,10 @@ static void unknown_field(struct job_parse *p, struct str name, const struct job
     const char *best = NULL;
     char shown[64];
 
+    if (p->problems->n == JOB_PROBLEMS_MAX) {
+        p->problems->more++; /* the search for a similar name is slow, and nobody would read it */
+        return;
+    }
     run_set_text(shown, sizeof shown, name);
     const char *hint = p->within[0] == '\0' ? docker_hint(name) : NULL;
     if (p->within[0] == '\0' && str_eqs(name, "code")) {
