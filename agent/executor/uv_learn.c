@@ -140,7 +140,7 @@ int learn_start(struct node *n, struct err *e)
         return err_set(e, rc, "cannot start learning the jobs' resource use");
     }
     n->executor->learn->hold_timer = base_alloc(&n->scope, sizeof(struct scope_timer), NULL);
-    if ((rc = learn_start_folding(n)) != 0) {
+    if ((rc = learn_start_folding(n, learn_model(n))) != 0) {
         return err_set(e, rc, "cannot watch the cluster's shared state");
     }
     while (table_next(table_core(n->table), &walk, &row)) {

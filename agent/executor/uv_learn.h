@@ -49,7 +49,7 @@ void learn_release(struct node *n);
 /* Publishes the rows that were held back, because the node stops. Later rows are not held back. */
 void learn_publish_all(struct node *n);
 /* Starts uv_learn_fold.c, which folds the rows of departed nodes. */
-int learn_start_folding(struct node *n);
+int learn_start_folding(struct node *n, struct route_learn *model);
 /* Corrections to what is learned from a run's measurements, for runs in a worker or with a growing
  * memory limit. */
 struct learn_lesson {

@@ -31,6 +31,7 @@ static const int64_t life_ms = INT64_C(56) * 24 * HOUR_MS;
 
 struct folding {
     struct node *node;
+    struct route_learn *model;
     struct scope_timer fold_timer, drop_timer;
     /* what the last pass that found nothing to do has seen, and when */
     uint64_t roster_version, passed_ms;
@@ -59,7 +60,7 @@ static void drop_folded_rows(void *arg)
         return;
     }
     while (names.len < PASS_BYTES && table_next(table_core(n->table), &walk, &row)) {
-        if (route_learn_is_row_folded(learn_model(n), row.key, row.value)) {
+        if (route_learn_is_row_folded(x->model, row.key, row.value)) {
             add_text(&names, row.owner);
             add_text(&names, row.key);
         }
@@ -87,7 +88,7 @@ static void on_profile_row(void *arg, const struct table_row_view *row,
 {
     struct folding *x = arg;
 
-    if (row != NULL && route_learn_is_row_folded(learn_model(x->node), row->key, row->value)) {
+    if (row != NULL && route_learn_is_row_folded(x->model, row->key, row->value)) {
         schedule_drop(x);
     }
 }
@@ -107,7 +108,7 @@ static void take_fold(struct folding *x, struct str key, struct str value)
 {
     struct err e = { .code = 0 };
 
-    if (route_learn_put_fold(learn_model(x->node), key, value, &e) == 0) {
+    if (route_learn_put_fold(x->model, key, value, &e) == 0) {
         schedule_drop(x);
     } else if (base_may_warn(x->node)) {
         log_warn("job measurements of departed nodes are ignored: %s", err_text(&e));
@@ -145,7 +146,7 @@ static void on_fold_row(void *arg, const struct table_row_view *row,
     } else if (sys_wall_us() / 1000 - old->written_ms < life_ms / 2) {
         write_fold(x->node, old->key, old->value); /* the node that deleted it had an older fold */
     } else {
-        route_learn_remove(learn_model(x->node), old->key);
+        route_learn_remove(x->model, old->key);
     }
 }
 
@@ -217,8 +218,9 @@ static void delete_old_folds(struct node *n)
 }
 
 /* Returns false if there was nothing to write, or no room. */
-static bool write_new_folds(struct node *n)
+static bool write_new_folds(const struct folding *x)
 {
+    struct node *n = x->node;
     const bool has_fetched = loop_now_ms(n->loop) - fitness_get_state_start_ms(n) > FETCHED_MS;
     AUTO_BUF struct buf ids = BUF_INIT((MEMBER_IDS_MAX + ROSTER_NODES_MAX + 1) * sizeof(uint32_t));
     AUTO_BUF struct buf folds = BUF_INIT(PASS_BYTES);
@@ -231,7 +233,7 @@ static bool write_new_folds(struct node *n)
         .complete_us = has_fetched ? sys_wall_us() - HOUR_MS * INT64_C(1000) : 0,
     };
     if (buf_error(&ids) == 0) {
-        route_learn_make_folds(learn_model(n), &args, &folds);
+        route_learn_make_folds(x->model, &args, &folds);
     }
     if (folds.len == 0 || buf_error(&folds) != 0) {
         return false;
@@ -259,25 +261,26 @@ static void fold_departed_rows(void *arg)
     const uint64_t now_ms = loop_now_ms(n->loop);
 
     if (!should_fold(n) ||
-        (x->roster_version == roster_get_version(n) &&
-         x->rows == route_learn_rows(learn_model(n)) && now_ms - x->passed_ms < RECHECK_MS)) {
+        (x->roster_version == roster_get_version(n) && x->rows == route_learn_rows(x->model) &&
+         now_ms - x->passed_ms < RECHECK_MS)) {
         return;
     }
     table_begin_group(n->table);
     delete_old_folds(n);
-    x->roster_version = write_new_folds(n) ? 0 : roster_get_version(n);
+    x->roster_version = write_new_folds(x) ? 0 : roster_get_version(n);
     table_end_group(n->table);
-    x->rows = route_learn_rows(learn_model(n));
+    x->rows = route_learn_rows(x->model);
     x->passed_ms = now_ms;
 }
 
-int learn_start_folding(struct node *n)
+int learn_start_folding(struct node *n, struct route_learn *model)
 {
     struct folding *x = base_alloc(&n->scope, sizeof *x, NULL);
     struct table_walk walk = { .type = TABLE_FOLD };
     struct table_row_view row;
 
     x->node = n;
+    x->model = model;
     while (table_next(table_core(n->table), &walk, &row)) {
         take_fold(x, row.key, row.value);
     }

@@ -4,10 +4,12 @@
 #include <errno.h>
 #include <math.h>
 #include <string.h>
-#include <sys/param.h>
 
 #include "common/cur.h"
 #include "common/insist.h"
+
+#define MIN(a, b) ((a) < (b) ? (a) : (b))
+#define MAX(a, b) ((a) > (b) ? (a) : (b))
 
 /* A fold's value, little-endian:
  *   u8 version, u8 sized, u32 failing_nodes, f32 stuck_tries, stuck_fails, u64 floor_us,

@@ -2,7 +2,6 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/param.h>
 
 #include "agent/routing/learn_internal.h"
 #include "common/insist.h"
@@ -106,7 +105,8 @@ static bool add_row(struct route_fold *f, const struct class_rows *rows, struct 
  * entries that are old enough. */
 static bool shorten_list(struct route_fold *f, const struct class_rows *rows, int64_t complete_us)
 {
-    const int64_t floor_us = MIN(complete_us, MAX(1, f->nodes[f->len / 2].ended_us));
+    const int64_t middle_us = f->nodes[f->len / 2].ended_us + 1; /* a floor of 0 is none */
+    const int64_t floor_us = middle_us < complete_us ? middle_us : complete_us;
 
     if (floor_us <= f->floor_us || floor_us < f->nodes[0].ended_us) {
         return false;
