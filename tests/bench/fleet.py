@@ -23,14 +23,16 @@ import fleet_lab
 import scale
 from fleet_lab import Failure, Meter, map_in_threads, wait_until
 
-# What the dashboard requests to show a page (agent/ui). A request with {each} is made for each job.
+# What the dashboard requests to show a page (agent/ui).
 FAILED = "failed,timed_out,lost"
 PAGES = {
-    "Runs": ["runs?since=24h&limit=100", "runs?since=24h&limit=1&counts=true",
-             f"runs?since=24h&state={FAILED}&limit=200", "status"],
+    "Runs": ["runs?since=24h&limit=100", "runs?since=24h&limit=1&counts=true&summary=true",
+             f"runs?since=24h&state={FAILED}&limit=200&summary=true", "status"],
     "Jobs": ["jobs?limit=1000", "status", "profiles?classes=true", "triggers",
-             f"runs?state={FAILED}&since=7d&limit=200", "runs?job={each}&limit=40"],
-    "Job": ["jobs/plain", "runs?job=plain&limit=80", "runs?job=plain&since=7d&limit=1&counts=true"],
+             f"runs?state={FAILED}&since=7d&limit=200&summary=true",
+             "run-summaries?jobs={jobs}&limit=40"],
+    "Job": ["jobs/plain", "runs?job=plain&limit=80&summary=true",
+            "runs?job=plain&since=7d&limit=1&counts=true&summary=true"],
 }
 BROWSER_CONNECTIONS = 6
 MEASUREMENTS = ["run", "join", "idle", "page", "image", "history", "dask"]
@@ -87,8 +89,7 @@ def visit_sites(network, sites, measure):
 
 
 def load_page(node, page, jobs):
-    paths = [path.format(each=job) for path in PAGES[page]
-             for job in (jobs if "{each}" in path else [""])]
+    paths = [path.format(jobs=",".join(jobs)) for path in PAGES[page]]
     return map_in_threads(node.get, paths, BROWSER_CONNECTIONS)
 
 
