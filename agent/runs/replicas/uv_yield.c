@@ -3,6 +3,10 @@
  * owner stores that record as a replica, and gives the run up. If its own record had reached an
  * end, that is kept aside. Only an owner that may reclaim the run (ownership.h) keeps it.
  */
+#include <errno.h>
+#include <fcntl.h>
+#include <unistd.h>
+
 #include "agent/base/files.h"
 #include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_ownership.h"
@@ -11,11 +15,16 @@
 enum { LOG_QUIET_MS = 2000, LOG_LATEST_MS = 60 * 1000 };
 
 /* Removes the directories of the run's ended attempts. A live attempt's directory is removed when
- * that attempt ends. */
+ * that attempt ends. A queued run has none, and asking anyway costs the launcher a process. */
 static void remove_attempt_dirs(struct node *n, const struct run *own)
 {
+    char name[SANDBOX_DIR_CAP];
+
     for (uint32_t a = 1; a <= own->attempt; a++) {
-        executor_remove_ended(n, own->id, a);
+        sandbox_dir_name(own->id, a, name);
+        if (faccessat(executor_dir_of(&n->dirs, name), name, F_OK, 0) == 0 || errno != ENOENT) {
+            executor_remove_ended(n, own->id, a);
+        }
     }
 }
 
