@@ -703,11 +703,12 @@ static void skip_replica(struct runs_replication_at *h)
 static bool must_await_document_reads(const struct runs_replication_at *h)
 {
     struct node *n = h->copy->node;
+    char id[ULID_TEXT_CAP];
 
     if (h->has || n->replicas->senders.document_reads < DOCUMENT_READS_MAX) {
         return false;
     }
-    struct doc *doc = runs_get_cached_document(n, h->copy->id);
+    struct doc *doc = docs_get(&n->runs->docs, str_of(base_id_text(h->copy->id, id)));
     doc_unref(doc);
     return doc == NULL;
 }
