@@ -371,8 +371,9 @@ def test_nodes_answer_hashes_of_records_and_refuse_malformed_ones(cluster):
         return g.http("POST", f"/v1/peer/{route}", headers={"Agent-Node": "alpha"}, body=body)
 
     unknown_run = b"AGH1" + bytes(range(24))
-    wait_until("the fixture's runs have ended",
-               lambda: post("copies", b"AGS1" + bytes(8)).json() == {"differing": []}, 20)
+    wait_until("the fixture's runs have ended", lambda: all(
+        run["state"] in ENDED for run in g.http("GET", "/v1/runs").json()["runs"]), 20)
+    assert post("copies", b"AGS1" + bytes(8)).json() == {"differing": []}
     assert post("copies", b"AGS1" + bytes(8) + b"12345678").json() == {"differing": [1]}
     assert post("copies", unknown_run).json() == {"differing": [0]}
     assert [x["said"] for x in post("replicate", unknown_run).json()["others"]] == ["wanted"]
