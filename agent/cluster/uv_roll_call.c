@@ -191,6 +191,10 @@ static void ask_voters(struct node *n, size_t voters)
     const uint64_t turn_ms = (silent + REPEATS_MAX - 1) / REPEATS_MAX * ASK_MS;
     for (size_t pos = 0; left != 0 && (voter = get_next_voter(n, &pos)) != NULL;) {
         const bool is_repeat = is_voter_silent(n, voter);
+        if (voters > REPEATS_MAX && has_answered(n, voter) &&
+            now - voter->asked_ms < ROLL_CALL_MS / 2) {
+            continue; /* among many voters, one lost answer matters little */
+        }
         if (is_repeat ? repeats_left != 0 && now - voter->asked_ms >= turn_ms
                       : !is_first_round || voter->gossip_state == GOSSIP_ALIVE) {
             table_call_member(n->table, str_of(voter->name));

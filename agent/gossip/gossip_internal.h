@@ -27,7 +27,9 @@ enum {
     /* The largest rise of a member's incarnation (the version number of its record) that we accept
      * from a node other than that member. */
     GOSSIP_JUMP_MAX = 1 << 20,
-    GOSSIP_REPLAY_WINDOW = 64, /* how far the user messages of one sender may be reordered */
+    /* How far the user messages of one sender may be reordered. The sender counts its messages to
+     * all members, and a connection is often overtaken by a round of datagrams. */
+    GOSSIP_REPLAY_WINDOW = 1024,
 };
 #define GOSSIP_NEVER UINT64_MAX
 #define GOSSIP_NONE UINT32_MAX
@@ -171,7 +173,8 @@ struct gossip_lost {
 struct gossip_peer {
     uint64_t boot;
     uint64_t reported; /* the boot id in the sender's latest metadata */
-    uint64_t window;   /* bit i is set if message number high - i was seen */
+    /* Of the last numbers up to `high`, those that were seen, each at its remainder's bit. */
+    uint64_t window[GOSSIP_REPLAY_WINDOW / 64];
     uint32_t high;
     /* A series of failed TCP connects to this process of the member. */
     uint32_t refusals;

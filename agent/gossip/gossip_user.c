@@ -7,6 +7,7 @@
  * identify a message, so that duplicates and replays are dropped.
  */
 #include <errno.h>
+#include <string.h>
 
 #include "agent/gossip/gossip_internal.h"
 #include "common/insist.h"
@@ -78,6 +79,17 @@ int gossip_user_send(struct gossip *g, const struct gossip_event *ev)
     return 0;
 }
 
+/* Sets the number's bit in the window to is_seen, and returns its former value. */
+static bool swap_window_bit(struct gossip_peer *p, uint32_t number, bool is_seen)
+{
+    uint64_t *word = &p->window[number % GOSSIP_REPLAY_WINDOW / 64];
+    const uint64_t bit = UINT64_C(1) << number % 64;
+    const bool was_seen = (*word & bit) != 0;
+
+    *word = is_seen ? *word | bit : *word & ~bit;
+    return was_seen;
+}
+
 /* Returns true if the sender's message `number` was not seen before, and records it. Messages may
  * be reordered within GOSSIP_REPLAY_WINDOW. If the sender's metadata has a boot id, messages with
  * other boot ids are rejected; otherwise a second node with the same name could silence the sender.
@@ -88,23 +100,16 @@ static bool fresh(struct gossip_peer *p, uint64_t boot, uint32_t number)
         if (p->reported != 0 || boot < p->boot) {
             return false;
         }
-        *p = (struct gossip_peer){
-            .boot = boot, .reported = p->reported, .window = 1, .high = number
-        };
-        return true;
+        *p = (struct gossip_peer){ .boot = boot, .reported = p->reported, .high = number };
     }
-    if (number > p->high) {
-        uint32_t by = number - p->high;
-        p->window = by < GOSSIP_REPLAY_WINDOW ? p->window << by | 1 : 1;
+    if (number > p->high && number - p->high >= GOSSIP_REPLAY_WINDOW) {
+        memset(p->window, 0, sizeof p->window);
         p->high = number;
-        return true;
     }
-    uint32_t back = p->high - number;
-    if (back >= GOSSIP_REPLAY_WINDOW || (p->window >> back & 1) != 0) {
-        return false;
+    while (p->high < number) {
+        (void)swap_window_bit(p, ++p->high, false);
     }
-    p->window |= 1ULL << back;
-    return true;
+    return p->high - number < GOSSIP_REPLAY_WINDOW && !swap_window_bit(p, number, true);
 }
 
 static struct gossip_peer *peer_of(struct gossip *g, uint32_t slot)
@@ -128,7 +133,8 @@ static struct gossip_peer *peer_of(struct gossip *g, uint32_t slot)
         if (p->boot != meta.boot) {
             p->boot = meta.boot;
             p->high = p->refusals = 0;
-            p->window = 1; /* marks message number 0, which is never sent, as seen */
+            memset(p->window, 0, sizeof p->window);
+            (void)swap_window_bit(p, 0, true); /* no message has the number 0 */
         }
     }
     return p;

@@ -16,6 +16,11 @@ enum signal { PROPOSE, ACCEPT, PING, PONG }; /* the body of TABLE_PART_FALLBACK 
 enum {
     RESPONSE_MS = 500, /* a write is still confirmed within TABLE_CONFIRM_MS */
     PROPOSE_EVERY_MS = 5000,
+    /* Proposals to all members together: a burst, and then one in each interval. Many silent
+     * members are more likely overloaded; and if this node's own datagrams fail, each member
+     * proposes too. */
+    PROPOSALS_BURST = 8,
+    PROPOSALS_INTERVAL_MS = 4000,
     /* No proposal for this long after a pong. The member may be overloaded, and a connection for
      * each message would add to that. */
     AFTER_PONG_MS = 60000,
@@ -39,7 +44,11 @@ static void send_signal(struct table *t, const struct table_peer *p, enum signal
 
 static void propose_tcp(struct table *t, struct table_peer *p)
 {
-    if (t->now_ms >= p->next_proposal_ms) {
+    const uint64_t free_ms = t->proposals_ms > t->now_ms ? t->proposals_ms : t->now_ms;
+
+    if (t->now_ms >= p->next_proposal_ms &&
+        free_ms - t->now_ms < (uint64_t)PROPOSALS_BURST * PROPOSALS_INTERVAL_MS) {
+        t->proposals_ms = free_ms + PROPOSALS_INTERVAL_MS;
         p->next_proposal_ms = t->now_ms + PROPOSE_EVERY_MS;
         send_signal(t, p, PROPOSE);
     }

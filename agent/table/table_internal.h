@@ -266,6 +266,7 @@ struct table {
     bool fx_are_lost; /* table_effects.are_lost; never cleared */
     void **garbage;   /* memory that this step's effects may point into; freed at the next step */
     size_t garbage_len, garbage_cap;
+    uint64_t proposals_ms; /* when a whole burst of proposals of TCP is allowed again */
     struct table_counters counters;
 };
 
