@@ -110,7 +110,9 @@ void callbacks_leave_on_disk(struct callbacks *c, const struct run_outbox_entry 
     b->len += is_counted_by_scan ? 0 : 1;
     /* A scan counts the entries that it has yet to reach when it gets there. */
     b->recounted += is_counted_by_scan || entry->ended_us < b->cursor_us ? 1 : 0;
-    b->due_us = entry->at_us < b->due_us ? entry->at_us : b->due_us;
+    /* Other callers than a scan may count an entry twice, so a scan follows and counts anew. */
+    const int64_t due_us = is_counted_by_scan ? entry->at_us : 0;
+    b->due_us = due_us < b->due_us ? due_us : b->due_us;
     callbacks_watch_backlog(c);
 }
 
