@@ -3,7 +3,7 @@
 #include "agent/cluster/uv_keyring.h"
 #include "common/code_probe.h"
 
-enum { ASK_MS = 500, REPEATS_MAX = 8, NAMED_MAX = 3, MINUTE_MS = 60000 };
+enum { ASK_MS = 500, DOUBT_MS = 1000, REPEATS_MAX = 8, NAMED_MAX = 3, MINUTE_MS = 60000 };
 
 static struct fitness_roll_call *get_roll_call(const struct node *n)
 {
@@ -231,7 +231,12 @@ bool fitness_update_roll_call(struct node *n, bool has_stalled)
         return false;
     }
     count_voters(n, &in);
-    r->halved_ms = 2 * in.doubted >= in.voters ? in.now_ms : r->halved_ms;
+    /* At the end of a split, the other side's gossip makes live voters suspects for a moment. */
+    if (2 * in.doubted < in.voters) {
+        r->whole_ms = in.now_ms;
+    } else if (in.now_ms - r->whole_ms >= DOUBT_MS) {
+        r->halved_ms = in.now_ms;
+    }
     const bool gives_up = roll_call_advance_state(&r->core, &in);
     r->is_requested = false;
     r->is_wait_ended &= r->core.state != ROLL_CALL_IDLE;
