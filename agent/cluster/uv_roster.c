@@ -15,6 +15,7 @@ enum {
     NEW_NODE_MS = 30 * 60 * 1000, /* for this long after its join, a node may replace another */
     SAME_AGE_MS = 60 * 1000,      /* see find_end_of_setup_ms() */
     RESTART_MS = 10 * 1000,       /* a node that is missing for less may only restart its process */
+    ROW_WAIT_MS = 5000,           /* a new member counts after this time even without its row */
     REPLACED_DIVISOR = 30, /* a replaced node is awaited for this part of cluster.repair_after */
 };
 
@@ -257,7 +258,10 @@ void roster_update_node_state(struct node *n, struct roster_node *node)
                             (!node->counts || n->cluster->announced.state == FITNESS_ACTIVE);
     const bool dropped =
         is_overdue || node->is_replaced || (!node->alive && node->row.dropped_us != 0);
-    const bool counts = state < ROSTER_LEAVING && !dropped;
+    /* Until its row has come, a new member's zone is unknown, and data would move twice. */
+    const bool awaits_row =
+        !node->has_row && !node->counts && loop_now_ms(n->loop) - node->added_ms < ROW_WAIT_MS;
+    const bool counts = state < ROSTER_LEAVING && !dropped && !awaits_row;
 
     if (node->counts && dropped && node->missing_ms != 0) {
         log_warn("node '%s' is still missing: its runs and images get new replicas", node->name);
@@ -292,6 +296,7 @@ static struct roster_node *find_or_add_node(struct node *n, struct str name)
     const struct member *m = member_find(n, name);
     node = base_new(sizeof *node, "a node of the roster");
     node->id = id;
+    node->added_ms = loop_now_ms(n->loop);
     node->alive = m != NULL && m->alive;
     (void)str_copy(node->name, sizeof node->name, name);
     for (size_t i = r->len++; i > at; i--) {
@@ -427,6 +432,7 @@ static void refresh_roster(struct node *n)
     for (size_t i = r->len; i-- > 0;) {
         struct roster_node *node = r->nodes[i];
         if (node->alive && !node->is_cut_off) {
+            roster_update_node_state(n, node);
             continue;
         }
         node->missing_ms += passed;

@@ -17,6 +17,7 @@ struct roster_node {
     bool said_goodbye;   /* the node has announced in gossip that it stops */
     bool is_replaced;    /* the node is missing, and a new machine has taken its place */
     uint64_t missing_ms; /* how long this process has seen the node not alive */
+    uint64_t added_ms;   /* when this process first heard of the node */
     /* roster_update_node_state() derives the next two fields from those above. When either changes,
      * the roster gets a new version. */
     enum roster_state state;
