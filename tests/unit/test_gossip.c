@@ -178,6 +178,48 @@ TEST_WITH_GOSSIP(precedence)
     assert_int_equal(gossip_counter(f->g, GOSSIP_C_DROP_UNKNOWN), 1);
 }
 
+/* Delivers the user message with this number from member "a". Returns whether it was accepted. */
+static bool deliver_user_message(struct fixture *f, uint32_t number)
+{
+    AUTO_BUF struct buf b = BUF_INIT(64);
+
+    (void)buf_add_u8(&b, GOSSIP_USER);
+    (void)buf_add_u8(&b, 0x41);
+    (void)buf_add_be32(&b, 0);
+    (void)buf_add_be32(&b, 77); /* the boot id */
+    (void)buf_add_be32(&b, number);
+    (void)buf_add(&b, "\1a\0x", 4); /* the name with its length, the channel, the payload */
+    (void)step(
+        f, (struct gossip_event){ .type = GOSSIP_EV_PACKET, .from = there, .bytes = buf_str(&b) });
+    return effect(f, GOSSIP_FX_MESSAGE) != NULL;
+}
+
+TEST_WITH_GOSSIP(a_message_that_hundreds_have_overtaken_is_accepted_once)
+{
+    struct fixture *f = *state;
+    struct gossip_msg m = alive_of("a", 1, &there);
+
+    m.meta = (struct str){ (const char *)f->meta, f->meta_len };
+    say(f, GOSSIP_MSG_ALIVE, &m, &there);
+    assert_true(deliver_user_message(f, 1));
+    assert_true(deliver_user_message(f, 500));
+    assert_true(deliver_user_message(f, 2));
+    assert_false(deliver_user_message(f, 2));
+    assert_false(deliver_user_message(f, 1));
+    assert_false(deliver_user_message(f, 500));
+
+    /* Numbers that take over the bits of 1 and 2. */
+    assert_true(deliver_user_message(f, GOSSIP_REPLAY_WINDOW + 3));
+    assert_true(deliver_user_message(f, GOSSIP_REPLAY_WINDOW + 1));
+    assert_false(deliver_user_message(f, 3)); /* too old to tell */
+    assert_true(deliver_user_message(f, 4));
+    assert_false(deliver_user_message(f, 500));
+
+    assert_true(deliver_user_message(f, 10 * GOSSIP_REPLAY_WINDOW));
+    assert_true(deliver_user_message(f, 9 * GOSSIP_REPLAY_WINDOW + 500));
+    assert_false(deliver_user_message(f, GOSSIP_REPLAY_WINDOW + 2));
+}
+
 TEST_WITH_GOSSIP(refutation)
 {
     struct fixture *f = *state;
