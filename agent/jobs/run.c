@@ -148,6 +148,15 @@ static void run_forget_attempt(struct run *r)
     r->node[0] = '\0';
 }
 
+void run_set_start_time(struct run *r, int64_t started_us)
+{
+    const int64_t latest_us = started_us > r->queued_us ? started_us : r->queued_us;
+
+    r->started_us = started_us;
+    r->placed_us = r->placed_us < latest_us ? r->placed_us : latest_us;
+    r->preparing_us = r->preparing_us < latest_us ? r->preparing_us : latest_us;
+}
+
 void run_move(struct run *r, enum run_state to, int64_t now_us)
 {
     INSIST(run_may_move((enum run_state)r->state, to));
@@ -164,7 +173,7 @@ void run_move(struct run *r, enum run_state to, int64_t now_us)
     } else if (to == RUN_PREPARING) {
         r->preparing_us = now_us;
     } else if (to == RUN_RUNNING) {
-        r->started_us = now_us;
+        run_set_start_time(r, now_us);
     } else {
         r->ended_us = now_us;
         r->retry_at_us = 0;

@@ -593,6 +593,9 @@ bool run_may_move(enum run_state from, enum run_state to);
 /* Changes the run's state and sets the matching timestamp; all state transitions go through here.
  * The move must be legal. A move back to queued clears the data of the previous attempt. */
 void run_move(struct run *r, enum run_state to, int64_t now_us);
+/* Also moves the placement back to that time: a peer may start an attempt before the owner reads
+ * the response to its offer. */
+void run_set_start_time(struct run *r, int64_t started_us);
 bool run_is_ended(const struct run *r);
 /* Resets an ended run to how it was just before it ended. This is for clients that must not see the
  * outcome before it is on disk. */

@@ -69,6 +69,20 @@ TEST(a_new_attempt_starts_clean)
     assert_true(run_queue_us(&r, &us) && us == 0);
 }
 
+TEST(a_start_on_a_peer_is_never_before_the_placement)
+{
+    static const int64_t cases[][2] = { { 1500, 1500 }, { 500, 1000 } }; /* the start, and placed */
+
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        struct run r = { .state = RUN_QUEUED, .queued_us = 1000 };
+        run_move(&r, RUN_PLACED, 2000);
+        run_move(&r, RUN_PREPARING, 2000);
+        run_move(&r, RUN_RUNNING, cases[i][0]);
+        assert_int_equal(r.placed_us, cases[i][1]);
+        assert_int_equal(r.preparing_us, cases[i][1]);
+    }
+}
+
 TEST(reasons_mean_states)
 {
     assert_int_equal(run_state_of(RUN_REASON_EXIT, 0), RUN_SUCCEEDED);

@@ -19,7 +19,7 @@ void job_run_end(struct run *r, enum run_reason why, const struct job_result *re
 
     job_run_advance(r, end, res->started_us != 0 ? res->started_us : now_us);
     if (res->started_us != 0) {
-        r->started_us = res->started_us;
+        run_set_start_time(r, res->started_us);
     }
     run_move(r, end, res->ended_us != 0 ? res->ended_us : now_us);
     r->reason = (uint8_t)why;
