@@ -124,7 +124,8 @@ static bool print_attempt(struct cli_ctx *ctx, struct printing *p, uint32_t atte
         p->is_incomplete = true;
         (void)cli_fail(
             0,
-            "the log of run %s, attempt %u, is missing: the node that had it was lost or has left",
+            "the log of run %s, attempt %u, is missing: its node was lost or has left, or a "
+            "failover skipped that number",
             p->run, attempt);
     }
     return true;
