@@ -14,6 +14,7 @@
 
 enum {
     WRITE_MS = 1000,
+    GOODBYE_MS = 2000,       /* then every node that has seen a goodbye records it */
     STAMP_PER_NODE_MS = 500, /* so a large cluster changes two stamps a second at most */
     /* time for all nodes to count their missing replicas after a node was dropped */
     COUNT_MS = 60 * 1000,
@@ -141,6 +142,13 @@ static bool should_write_for_absent_nodes(const struct node *n)
     return n->cluster->announced.state == FITNESS_ACTIVE;
 }
 
+/* The node with the duty may have joined or restarted after a leaving node's goodbye. */
+static bool is_goodbye_unrecorded(const struct roster_node *node)
+{
+    return node->state == ROSTER_REMOVED && node->row.state == ROSTER_LEAVING &&
+           node->missing_ms > GOODBYE_MS;
+}
+
 int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,
                        struct err *e)
 {
@@ -233,11 +241,9 @@ void roster_refresh_rows(struct node *n)
     update_stamp(n);
     write_capabilities(n, r->self->name);
     write_node_row(n, r->self->name, &r->self->row, NULL);
-    if (!should_write_for_absent_nodes(n)) {
-        return;
-    }
+    const bool has_duty = should_write_for_absent_nodes(n);
     for (size_t i = r->len; i-- > 0;) { /* backwards, because a removal shifts the later nodes */
-        if (!r->nodes[i]->alive) {
+        if (!r->nodes[i]->alive && (has_duty || is_goodbye_unrecorded(r->nodes[i]))) {
             write_absent_node_row(n, r->nodes[i]);
         }
     }
