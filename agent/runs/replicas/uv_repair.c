@@ -91,6 +91,27 @@ static uint64_t hash_usable_members(const struct node *n, const uint32_t *good, 
     return rendezvous_key((struct str){ (const char *)facts, sizeof facts });
 }
 
+/* An end that only this node has cannot wait for cluster.repair_after: if this node failed too, a
+ * returning replica node would execute the run. So a walk gives the run other replica nodes. */
+static void detect_stranded_end(struct node *n, struct runs_replication *c)
+{
+    bool is_stranded = !c->gone && !c->moving && !c->is_stranded;
+    unsigned listed = 0;
+
+    for (unsigned i = 0; i < c->n && is_stranded; i++) {
+        const struct runs_replication_at *h = &c->to[i];
+        if (runs_is_replica_node_in_record(h)) {
+            listed++;
+            is_stranded =
+                (h->dirty || h->sending) && runs_get_contact(n, h->id)->core.state == CONTACT_DEAD;
+        }
+    }
+    if (is_stranded && listed != 0) {
+        CODE_PROBE(replica_end_stranded);
+        c->is_stranded = n->replicas->changed = true;
+    }
+}
+
 /* Adds replica nodes to unfinished runs that have too few. A missing replica node is not waited
  * for, because the run could not fail over meanwhile. */
 static void repair_unfinished_runs(struct node *n)
@@ -122,11 +143,12 @@ static void repair_unfinished_runs(struct node *n)
     r->settled_members = members;
     const size_t zones = runs_count_replica_zones(n, good, takers);
     LIST_EACH (pos, &n->replicas->list) {
-        const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
+        struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
         size_t chosen = 0;
         size_t confirmed = 0;
         if (c->ended) {
+            detect_stranded_end(n, c);
             continue;
         }
         for (unsigned i = 0; i < c->n; i++) {
@@ -184,10 +206,14 @@ static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job
     size_t have = 0;
     bool differs = false;
     bool all_answer = true;
+    const struct runs_replication *c = runs_replication_find(n, p->id);
 
     for (size_t i = 0; i < p->replica_nodes_len; i++) {
         const uint32_t id = p->replica_nodes[i];
-        const bool counts = id != n->id32 && roster_is_valid_replica_node(n, id);
+        const bool lacks_end = c != NULL && c->is_stranded &&
+                               member_find_live_by_id(n, id) == NULL &&
+                               !runs_replication_is_confirmed(n, p->id, id);
+        const bool counts = id != n->id32 && roster_is_valid_replica_node(n, id) && !lacks_end;
         have += counts ? 1 : 0;
         all_answer = all_answer && (!counts || member_find_live_by_id(n, id) != NULL);
         if (counts && !runs_id_list_contains(v->ids, len, id)) {

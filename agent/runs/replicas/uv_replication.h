@@ -83,9 +83,10 @@ struct runs_replication {
     /* the run came from another owner, and its former nodes are still to be notified */
     bool adopted;
     uint32_t refused_by; /* a replica node whose winning record is being stored here; else 0 */
-    bool is_doubted; /* this node was away, and no replica node has confirmed the record since */
-    bool moved;      /* the replica nodes differ from those in the stored record */
-    uint8_t hold;    /* enum runs_stored_hold */
+    bool is_doubted;  /* this node was away, and no replica node has confirmed the record since */
+    bool is_stranded; /* the run has ended, and its replica nodes have died without that record */
+    bool moved;       /* the replica nodes differ from those in the stored record */
+    uint8_t hold;     /* enum runs_stored_hold */
     unsigned n;
     /* array of RUN_REPLICA_NODES_MAX entries, n of them used; NULL until the first is added */
     struct runs_replication_at *to;
