@@ -65,6 +65,11 @@ const char *member_get_name(const struct node *n, uint32_t id)
     return m != NULL ? m->name : NULL;
 }
 
+bool member_is_reported_dead(const struct node *n, const char *name)
+{
+    return n->cluster->gossip != NULL && gossip_is_reported_dead(n->cluster->gossip, str_of(name));
+}
+
 uint32_t cluster_hash_node_name(struct str name)
 {
     struct digest d = { .algo = DIGEST_NONE };

@@ -79,6 +79,8 @@ const struct member *member_find(const struct node *n, struct str name);
 const struct member *member_find_live_by_id(const struct node *n, uint32_t id);
 /* Returns the name of the member with this id, or NULL if it is unknown. */
 const char *member_get_name(const struct node *n, uint32_t id);
+/* Do the members say that this node is dead, which died before this process could meet it? */
+bool member_is_reported_dead(const struct node *n, const char *name);
 /* Adds or updates a member, and notifies the node's parts. m->host must be a literal address. */
 void member_add_or_update(struct node *n, const struct member *m);
 /* Fills `ids` with the nodes that may be given work: the live members that take duties,

@@ -340,6 +340,9 @@ enum gossip_mismatch {
 bool gossip_is_port_closed(const struct gossip *g, struct str name);
 /* Returns a number that grows whenever this node learns that it had been declared dead. */
 uint64_t gossip_read_own_death(const struct gossip *g);
+/* Has a member reported the death of this node, which our list of members lacks? That is so for a
+ * death before our start, which no event announces. Only the last 32 such reports are kept. */
+bool gossip_is_reported_dead(const struct gossip *g, struct str name);
 /* Returns true if another node has used this node's name within the last two minutes. */
 bool gossip_has_twin(const struct gossip *g);
 /* The setting gossip.join can name a program ("exec:") that prints the addresses to join. They are

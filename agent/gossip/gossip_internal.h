@@ -239,11 +239,14 @@ struct gossip {
     uint64_t bumped_ms;
     bool joins_self;
     uint64_t dead_below; /* see gossip_read_own_death() */
-    uint64_t meta_ms;    /* when this node last changed its metadata; 0: never */
-    uint64_t twin_ms;    /* when we last heard of another node with our name */
-    bool is_twin_older;  /* it started before us, so it may be this node at its former address */
-    bool hushed;         /* do not broadcast the member list being merged: the others know it */
-    bool urgent;         /* send the queued broadcasts at the end of this step */
+    /* For gossip_is_reported_dead(): hashes of names. A new entry replaces the oldest. */
+    uint64_t reported_dead[32];
+    uint32_t reported_dead_count;
+    uint64_t meta_ms;   /* when this node last changed its metadata; 0: never */
+    uint64_t twin_ms;   /* when we last heard of another node with our name */
+    bool is_twin_older; /* it started before us, so it may be this node at its former address */
+    bool hushed;        /* do not broadcast the member list being merged: the others know it */
+    bool urgent;        /* send the queued broadcasts at the end of this step */
 
     uint64_t probe_at, gossip_at, gossiped_ms, pull_at, reap_at;
     bool settling;

@@ -17,6 +17,7 @@
 #include "agent/gossip/gossip_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/rendezvous.h"
 
 enum {
     TOKENS_MAX = 8,
@@ -552,11 +553,29 @@ void gossip_accuse(struct gossip *g, uint32_t slot, enum gossip_tcp evidence)
     }
 }
 
+bool gossip_is_reported_dead(const struct gossip *g, struct str name)
+{
+    const uint64_t hash = rendezvous_key(name);
+
+    for (size_t i = 0; i < ARRAY_LEN(g->reported_dead); i++) {
+        if (g->reported_dead[i] == hash) {
+            return gossip_slot(g, name) == GOSSIP_NONE;
+        }
+    }
+    return false;
+}
+
 void gossip_note_death(struct gossip *g, const struct gossip_msg *m)
 {
     if (gossip_slot(g, m->node) == GOSSIP_SELF && m->incarnation >= g->dead_below &&
         !jumps(g, GOSSIP_SELF, m->incarnation) && !g->leaving) {
         g->dead_below = (uint64_t)m->incarnation + 1;
+    }
+    const bool has_left = str_eq(m->from, m->node);
+    if (!has_left && gossip_slot(g, m->node) == GOSSIP_NONE &&
+        !gossip_is_reported_dead(g, m->node)) {
+        g->reported_dead[g->reported_dead_count++ % ARRAY_LEN(g->reported_dead)] =
+            rendezvous_key(m->node);
     }
 }
 

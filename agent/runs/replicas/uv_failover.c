@@ -180,6 +180,18 @@ static uint32_t choose_owner_to_scan(const struct node *n, uint64_t now)
             next = m->id;
         }
     }
+    /* Until the first scan of all replicas, an owner that died before this process started would be
+     * overlooked, and for good on a node that keeps restarting. */
+    struct roster_absent absent;
+    for (size_t pos = 0;
+         !runs_is_membership_settled(n) && roster_next_absent_node(n, &pos, &absent);) {
+        const uint32_t id = cluster_hash_node_name(str_of(absent.name));
+        if (member_is_reported_dead(n, absent.name) &&
+            runs_get_contact(n, id)->scanned_ms < oldest_ms) {
+            oldest_ms = runs_get_contact(n, id)->scanned_ms;
+            next = id;
+        }
+    }
     return next;
 }
 
