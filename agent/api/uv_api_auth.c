@@ -25,6 +25,7 @@
 #include "agent/api/api_invoke.h"
 #include "agent/api/uv_api_login.h"
 #include "agent/base/uv_tenants.h"
+#include "agent/cluster/uv_fitness.h"
 #include "common/digest.h"
 #include "common/log.h"
 #include "common/sys/sys.h"
@@ -214,7 +215,9 @@ static const struct token *token_of(struct api_call *c, struct token *unlisted)
         opt->find_root(opt->arg, hash, api_peer_name(c, &peer), unlisted)) {
         return unlisted;
     }
-    if (t == NULL) {
+    if (t == NULL && fitness_awaits_first_data(c->api->node)) {
+        api_fail(c, 503, "starting", "this node is joining its cluster, and has no tokens yet");
+    } else if (t == NULL) {
         refuse_token(c, true, "the token is not known here (revoked, or of another node)");
     } else if (token_expired(t, sys_wall_us())) {
         refuse_token(c, true, "the token has expired");

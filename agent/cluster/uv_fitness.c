@@ -124,6 +124,14 @@ bool fitness_is_node_isolated(const struct node *n)
            loop_now_ms(n->loop) - fitness_get_state_start_ms(n) >= FITNESS_FAILOVER_MS;
 }
 
+bool fitness_awaits_first_data(const struct node *n)
+{
+    const struct fitness_shell *f = get_fitness_state(n);
+
+    return f->core.state == FITNESS_CATCHING_UP && !f->has_been_active &&
+           n->settings.gossip.join[0] != '\0' && roster_has_new_disk_id(n);
+}
+
 bool fitness_has_stayed_in_cluster(const struct node *n)
 {
     return !fitness_has_process_stalled(n) && !has_clock_jumped(n) &&

@@ -17,6 +17,8 @@ static inline bool fitness_is_active(const struct node *n)
 {
     return fitness_get_own_state(n) == FITNESS_ACTIVE;
 }
+/* Is this node joining with a new disk, so that it may lack any job or token of the cluster? */
+bool fitness_awaits_first_data(const struct node *n);
 /* May this node start its own runs and deliver their outboxes? Besides an active node, a node with
  * a full disk may if runs have no replicas, from which others could take them over. */
 bool fitness_may_start_runs(const struct node *n);

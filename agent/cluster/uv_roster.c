@@ -188,6 +188,11 @@ const char *roster_list_unconfirmed_nodes(const struct node *n, char dst[ROSTER_
     return dst;
 }
 
+bool roster_has_new_disk_id(const struct node *n)
+{
+    return get_roster(n)->has_new_disk_id;
+}
+
 bool roster_is_drain_persistent(const struct node *n)
 {
     return get_roster(n)->self->state == ROSTER_DRAINING;

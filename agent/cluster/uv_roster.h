@@ -31,6 +31,8 @@ bool roster_is_valid_replica_node(const struct node *n, uint32_t id);
  * treated as already used. */
 size_t roster_choose_replica_nodes(const struct node *n, uint64_t key, uint32_t owner,
                                    uint32_t *ret, size_t want);
+/* Has this process begun with an empty data directory, or with a restored one? */
+bool roster_has_new_disk_id(const struct node *n);
 /* Returns the number of nodes whose replicas count (roster_is_valid_replica_node()). */
 size_t roster_count_replica_nodes(const struct node *n);
 const char *roster_get_zone(const struct node *n, uint32_t id); /* "" for none */

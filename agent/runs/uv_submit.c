@@ -663,6 +663,8 @@ static void resume_waiting_submit(struct waiting_submit *h, int status, struct d
     if (doc != NULL) {
         r->doc = doc_ref(doc);
         apply_submit_options(r, h->submit);
+    } else if (status == -ENOENT && fitness_awaits_first_data(r->node)) {
+        request_fail(r, ANSWER_STARTING, 0, NULL, "this node is joining, and has no jobs yet");
     } else if (status == -ENOENT) {
         request_fail(r, ANSWER_UNKNOWN_JOB, 0, NULL, "there is no job '%s'", h->submit->job.p);
     } else {

@@ -326,7 +326,10 @@ static void on_job_read(void *arg, int status, const struct job *job, bool creat
     struct str options = b->submit->document;
 
     t->is_caller = status == 0 && !base_caller_could_apply(b->query->node, &b->submit->caller, job);
-    if (status != 0) {
+    if (status == -ENOENT && fitness_awaits_first_data(b->query->node)) {
+        e.code = ANSWER_STARTING;
+        (void)snprintf(e.detail, sizeof e.detail, "this node is joining, and has no jobs yet");
+    } else if (status != 0) {
         e = answer_of_store(status, ANSWER_UNKNOWN_JOB, "job");
     } else if ((t->job = job_dup(job)) == NULL) {
         base_out_of_memory("a batch");

@@ -477,7 +477,8 @@ void triggers_receive_hook(struct node *n, const struct triggers_hook_call *call
     AUTO_BUF struct buf query = BUF_INIT(call->query.n + 1);
     enum answer_code code = ANSWER_OK;
 
-    if (!n->triggers->loaded) { /* the hook may be in a document that is not loaded yet */
+    /* The hook may be in a document that is not loaded yet, or has not arrived. */
+    if (!n->triggers->loaded || fitness_awaits_first_data(n)) {
         triggers_refuse_request(n, ANSWER_STARTING, "this node is starting", fn, arg);
         return;
     }
