@@ -360,8 +360,6 @@ void runs_publish_node_load(struct node *n);
 /* -- uv_probe.c -- */
 /* Describes the load in a peer's response for the core. The result points into *a. */
 struct runs_peer runs_describe_answered_load(const char *peer, const struct peer_answer *a);
-/* Makes `node`, which may be this node, start a worker for later runs like `run`. */
-void runs_prestart_worker(struct node *n, const char *node, const struct run *run, struct doc *doc);
 /* Sets request->has_worker. If the job has a worker, also gives the core this node's workers. */
 void runs_add_workers_to_placement(struct node *n, const struct job *job,
                                    struct route_request *request);

@@ -307,8 +307,7 @@ static void on_message(struct table *t, struct str name, struct str bytes)
     if (from == NULL) {
         return;
     }
-    cur_init(&c, bytes.p, bytes.n);
-    (void)cur_u8(&c);
+    cur_init(&c, bytes.p + 1, bytes.n - 1); /* after the version, which is checked */
     while (table_next_part(&c, &part, &body)) {
         switch (part) {
         case TABLE_PART_CREATED:

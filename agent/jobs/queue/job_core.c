@@ -986,22 +986,3 @@ void job_step(struct job_core *c, const struct job_event *ev, struct job_effects
     run_drain(c);
     c->fx = NULL;
 }
-
-uint64_t job_deadline_ms(const struct job_core *c)
-{
-    uint64_t at = c->timers.root != NULL ? c->timers.root->key : UINT64_MAX;
-
-    if (c->more) {
-        return 0;
-    }
-    if (c->wake_ms < at) {
-        at = c->wake_ms;
-    }
-    if (job_core_dispatch_ms(c) < at) {
-        at = job_core_dispatch_ms(c);
-    }
-    if (c->draining && !c->drain_stopped && c->drain_deadline_ms < at) {
-        at = c->drain_deadline_ms;
-    }
-    return at;
-}

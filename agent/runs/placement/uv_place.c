@@ -188,6 +188,49 @@ static bool awaits_image_inspection(struct runs_placing *p)
     return false;
 }
 
+/* ---- starting a worker ahead ---- */
+
+enum { PRESTART_MS = 500 };
+
+struct prestart {
+    struct node *node;
+    char peer[RUN_NODE_CAP];
+};
+
+static void on_prestart_response(void *arg, const struct peer_call_end *end)
+{
+    struct prestart *x = arg;
+    struct peer_answer a;
+
+    if (end->rc == 0 && peer_answer_parse(end->text, &a, NULL) == 0) {
+        struct runs_event ev = { .type = RUNS_EV_PROBED,
+                                 .peer = runs_describe_answered_load(x->peer, &a) };
+        (void)runs_process_event(x->node, &ev);
+    }
+    (void)scope_end(scope_of(x));
+}
+
+/* Makes `node`, which may be this node, start a worker for later runs like `run`. The probe's body
+ * describes the worker, in the form of an offer. The response tells whether the worker is ready,
+ * sooner than the peer's load row would. */
+static void prestart_worker(struct node *n, const char *node, const struct run *run,
+                            struct doc *doc)
+{
+    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+
+    if (base_is_self(n, str_of(node))) {
+        executor_start_worker_ahead(n, run, doc);
+        return;
+    }
+    struct run without_payload = *run;
+    struct prestart *x = base_open(&n->scope, sizeof *x, NULL);
+    without_payload.payload_bytes = 0;
+    x->node = n;
+    (void)str_copy(x->peer, sizeof x->peer, str_of(node));
+    peer_write_run_offer(&body, &without_payload, doc->job, STR(""));
+    peer_post(n, scope_of(x), node, "/v1/peer/probe", &body, PRESTART_MS, on_prestart_response, x);
+}
+
 /* ---- deciding ---- */
 
 /* A run was sized when it was created. If it has waited since then, as in a new or edited job's
@@ -232,7 +275,7 @@ static void decide_placement(struct runs_placing *p)
         said = runs_process_event(n, &ev);
     }
     if (said.start_ahead[0] != '\0') {
-        runs_prestart_worker(n, said.start_ahead, &p->run, p->doc);
+        prestart_worker(n, said.start_ahead, &p->run, p->doc);
     }
     if (said.offer[0] != '\0') {
         runs_offer_run_to_peer(n, p, &p->run, p->doc->job, get_payload(p), &said);

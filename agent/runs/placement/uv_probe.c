@@ -6,8 +6,6 @@
 #include "agent/runs/uv_runs_internal.h"
 #include "common/mem.h"
 
-enum { PRESTART_MS = 500 };
-
 struct runs_peer runs_describe_answered_load(const char *peer, const struct peer_answer *a)
 {
     return (struct runs_peer){ .name = peer,
@@ -18,43 +16,6 @@ struct runs_peer runs_describe_answered_load(const char *peer, const struct peer
                                .wait_us = a->wait_us,
                                /* release 0.5.0 lists no workers in the response to an offer */
                                .workers = a->workers.len != 0 ? &a->workers : NULL };
-}
-
-struct prestart {
-    struct node *node;
-    char peer[RUN_NODE_CAP];
-};
-
-static void on_prestart_response(void *arg, const struct peer_call_end *end)
-{
-    struct prestart *x = arg;
-    struct peer_answer a;
-
-    if (end->rc == 0 && peer_answer_parse(end->text, &a, NULL) == 0) {
-        struct runs_event ev = { .type = RUNS_EV_PROBED,
-                                 .peer = runs_describe_answered_load(x->peer, &a) };
-        (void)runs_process_event(x->node, &ev);
-    }
-    (void)scope_end(scope_of(x));
-}
-
-/* The probe's body describes the worker, in the form of an offer. The response tells whether the
- * worker is ready, sooner than the peer's load row would. */
-void runs_prestart_worker(struct node *n, const char *node, const struct run *run, struct doc *doc)
-{
-    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-
-    if (base_is_self(n, str_of(node))) {
-        executor_start_worker_ahead(n, run, doc);
-        return;
-    }
-    struct run without_payload = *run;
-    struct prestart *x = base_open(&n->scope, sizeof *x, NULL);
-    without_payload.payload_bytes = 0;
-    x->node = n;
-    (void)str_copy(x->peer, sizeof x->peer, str_of(node));
-    peer_write_run_offer(&body, &without_payload, doc->job, STR(""));
-    peer_post(n, scope_of(x), node, "/v1/peer/probe", &body, PRESTART_MS, on_prestart_response, x);
 }
 
 /* A probe whose body is an offer asks for a worker of that run's job. The run itself is not taken.
