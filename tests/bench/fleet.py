@@ -149,15 +149,19 @@ class Bench:
                             f"moved; {used['store_requests']:,.0f} store requests")
 
     def measure_idle(self, size):
+        jobs = "paused", "paused-too"  # one job may not fill a node's queue
+        self.add_paused_job(jobs[1])
         try:
-            self.first.submit_many("paused", self.args.backlog)
+            for job in jobs:
+                self.first.submit_many(job, self.args.backlog // 2)
             time.sleep(3)
             meter = Meter(self.fleet)
             time.sleep(self.args.idle_seconds)
             self.report.add_row("an idle minute", size, meter.read(self.args.idle_seconds / 60),
                                 f"{self.args.backlog:,} paused runs")
         finally:
-            self.cancel_runs("paused")
+            for job in jobs:
+                self.cancel_runs(job)
 
     def store_runs_for_pages(self):
         if not self.jobs:
