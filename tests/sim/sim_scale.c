@@ -10,6 +10,7 @@
 #include "agent/cluster/uv_fitness.h"
 #include "agent/cluster/uv_roster.h"
 #include "agent/gossip/uv_gossip.h"
+#include "agent/runs/batches/progress.h"
 #include "common/str.h"
 #include "tests/lib/virtual_play.h"
 #include "tests/lib/virtual_script.h"
@@ -130,7 +131,11 @@ static void measure_runs(void)
     virtual_network.delay_max_us = FAR_US;
     const double far_s = play_batch(runs);
     check_figure("requests for a run 80 ms away", (double)(seen.all - seen.records) / runs, 3.5);
-    check_figure("a batch's time 80 ms away, to that nearby", far_s / near_s, 2);
+    /* A batch has few runs in the queue, each for two round trips: to its replica and its executor.
+     * That limit decides from about 50 nodes. */
+    const double limit_s = 2.0 * FAR_US / SECOND_US * runs / PROGRESS_WAITING_MAX;
+    check_figure("a batch's time 80 ms away, to that nearby or its queue's limit",
+                 far_s / (near_s > limit_s ? near_s : limit_s), 2);
     virtual_network.delay_max_us = 1000;
 }
 
