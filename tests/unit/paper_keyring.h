@@ -36,6 +36,11 @@ enum fitness fitness_get_own_state(const struct node *n)
     return FITNESS_ACTIVE;
 }
 
+bool fitness_awaits_first_data(const struct node *n)
+{
+    return false;
+}
+
 enum fitness fitness_get_own_fault(const struct node *n)
 {
     return FITNESS_ACTIVE;
