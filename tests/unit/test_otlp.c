@@ -67,7 +67,8 @@ TEST(no_span_ends_before_it_begins_or_quotes_the_job)
     run_init(&r, (struct ulid){ { 1 } }, 1000);
     run_move(&r, RUN_PLACED, 5000);
     run_move(&r, RUN_PREPARING, 5000);
-    run_move(&r, RUN_RUNNING, 4000); /* by the executor's clock */
+    run_move(&r, RUN_RUNNING, 5000);
+    r.started_us = 4000; /* by the executor's clock */
     run_move(&r, RUN_FAILED, 9000);
     run_set_text(r.detail, sizeof r.detail, STR("hush"));
     run_set_text(r.command, sizeof r.command, STR("[\"hush\"]"));
