@@ -263,9 +263,10 @@ void roster_update_node_state(struct node *n, struct roster_node *node)
                             (!node->counts || n->cluster->announced.state == FITNESS_ACTIVE);
     const bool dropped =
         is_overdue || node->is_replaced || (!node->alive && node->row.dropped_us != 0);
-    /* Until its row has come, a new member's zone is unknown, and data would move twice. */
-    const bool awaits_row =
-        !node->has_row && !node->counts && loop_now_ms(n->loop) - node->added_ms < ROW_WAIT_MS;
+    /* A new member's zone is unknown until its row has come: among zones, data would move twice. */
+    const bool awaits_row = !node->has_row && !node->counts &&
+                            get_roster(n)->counted.zones != NULL &&
+                            loop_now_ms(n->loop) - node->added_ms < ROW_WAIT_MS;
     const bool counts = state < ROSTER_LEAVING && !dropped && !awaits_row;
 
     if (node->counts && dropped && node->missing_ms != 0) {
