@@ -122,14 +122,15 @@ def test_a_schedule_goes_on_when_its_run_was_taken_over(own_cluster):  # noqa: F
     node, pid = c[owner], c[owner].agent_pid()
     others = [n for n in c if n is not node]
     before = all_runs(c, "slow")[owner]
+    (run,) = before
+    taken = f"has taken over run {run}"  # a run of the fixture may fail over too
     os.kill(pid, signal.SIGSTOP)
     try:
-        wait_for(lambda: any("has taken over run" in n.log() for n in others), 60, 0.1)
+        wait_for(lambda: any(taken in n.log() for n in others), 60, 0.1)
     finally:
         os.kill(pid, signal.SIGCONT)
-    wait_for(lambda: "this node drops it" in node.log(), 30, 0.1)
-    (run,) = before
-    taker = next(n for n in others if "has taken over run" in n.log())
+    wait_for(lambda: "this node drops" in node.log(), 30, 0.1)
+    taker = next(n for n in others if taken in n.log())
     state = taker.http("GET", f"/v1/runs/{run}").json()["state"]
     assert state in ("queued", "preparing", "running")
     assert set(all_runs(c, "slow")[owner]) == {run}, "`forbid` holds while another node has the run"
