@@ -434,9 +434,10 @@ static void on_applied(void *arg, const struct answer_error *error, const struct
 
 static void apply_job(const char *name, const char *after)
 {
-    bool is_applied = false;
+    static bool is_applied; /* static, or clang takes the wait below for an endless loop */
     char text[512];
 
+    is_applied = false;
     (void)snprintf(text, sizeof text,
                    "{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\",\"%s\"],"
                    "\"retries\":{\"max\":%d,\"delay\":\"0s\"},\"triggers\":{\"after\":[%s]}}",

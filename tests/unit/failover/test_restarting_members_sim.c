@@ -109,3 +109,24 @@ SCENARIO(a_joining_node_does_not_deny_that_a_job_exists)
     (void)script_accept(3, "");
     virtual_cluster_stop();
 }
+
+SCENARIO(a_leaving_node_adopts_nothing_from_an_owner_that_restarts)
+{
+    struct script_answer answer;
+
+    begin_cluster(5);
+    const struct run run = script_accept_delayed(0, DELAY_S);
+    const size_t replica = script_host_of(run.replica_nodes[0]);
+
+    script_cancel(0, run.id, &answer);
+    SCRIPT_AWAIT(script_record(replica, run.id).state == RUN_CANCELLED);
+    virtual_node_leave(&virtual_hosts[0]);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[0]));
+    virtual_node_hand_over(&virtual_hosts[replica]);
+    script_pass(LIFE_S);
+    start_host(0);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[replica]));
+    script_pass(10);
+    assert_int_equal(script_record(0, run.id).epoch, 1);
+    virtual_cluster_stop();
+}
