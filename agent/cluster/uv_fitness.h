@@ -17,7 +17,8 @@ static inline bool fitness_is_active(const struct node *n)
 {
     return fitness_get_own_state(n) == FITNESS_ACTIVE;
 }
-/* Is this node joining with a new disk, so that it may lack any job or token of the cluster? */
+/* Has this node started with an empty or restored data directory, and not yet caught up with the
+ * cluster that it joins? A job or token that it does not know may then still exist. */
 bool fitness_awaits_first_data(const struct node *n);
 /* May this node start its own runs and deliver their outboxes? Besides an active node, a node with
  * a full disk may if runs have no replicas, from which others could take them over. */

@@ -9,8 +9,9 @@
 struct fitness_roll_call {
     struct roll_call core;
     uint64_t asked_ms;
-    uint64_t halved_ms; /* when gossip last doubted half of the voters or more, for a second */
-    uint64_t whole_ms;  /* when gossip last doubted fewer */
+    /* when half of the voters or more had last been suspected or dead for at least a second */
+    uint64_t halved_ms;
+    uint64_t whole_ms;  /* when fewer than half of the voters were last suspected or dead */
     bool is_enabled;    /* fitness_is_minority_wait_enabled() */
     bool is_requested;  /* by fitness_confirm_majority() */
     bool is_wait_ended; /* by fitness_stop_awaiting_nodes() */

@@ -15,7 +15,7 @@ enum {
     NEW_NODE_MS = 30 * 60 * 1000, /* for this long after its join, a node may replace another */
     SAME_AGE_MS = 60 * 1000,      /* see find_end_of_setup_ms() */
     RESTART_MS = 10 * 1000,       /* a node that is missing for less may only restart its process */
-    ROW_WAIT_MS = 5000,           /* a new member counts after this time even without its row */
+    ROW_WAIT_MS = 5000,           /* longest wait for the row with a new member's zone */
     REPLACED_DIVISOR = 30, /* a replaced node is awaited for this part of cluster.repair_after */
 };
 

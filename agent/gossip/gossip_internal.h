@@ -239,7 +239,8 @@ struct gossip {
     uint64_t bumped_ms;
     bool joins_self;
     uint64_t dead_below; /* see gossip_read_own_death() */
-    /* For gossip_is_reported_dead(): hashes of names. A new entry replaces the oldest. */
+    /* Hashes of the names of nodes that members have reported dead, and that our list of members
+     * lacks. A new entry replaces the oldest. */
     uint64_t reported_dead[32];
     uint32_t reported_dead_count;
     uint64_t meta_ms;   /* when this node last changed its metadata; 0: never */

@@ -268,7 +268,8 @@ static bool plan_replica_repair(struct walk *w, const struct view *v, const stru
         return false;
     }
     const bool is_late = r->orphans_ms != 0 && now - r->orphans_ms >= SECOND_CHOICE_MS;
-    /* A leaving node waits for that too: it could not tell the owner of the adoption. */
+    /* Even a leaving node waits for an owner that may be restarting, because the leaving node would
+     * be gone before it could tell that owner of the adoption. */
     const bool may_return = !has_batch && roster_is_valid_replica_node(n, p->owner) &&
                             contact_may_node_be_restarting(owner, now);
     const struct ownership_facts facts = {

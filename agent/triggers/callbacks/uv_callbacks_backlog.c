@@ -110,7 +110,8 @@ void callbacks_leave_on_disk(struct callbacks *c, const struct run_outbox_entry 
     b->len += is_counted_by_scan ? 0 : 1;
     /* A scan counts the entries that it has yet to reach when it gets there. */
     b->recounted += is_counted_by_scan || entry->ended_us < b->cursor_us ? 1 : 0;
-    /* Other callers than a scan may count an entry twice, so a scan follows and counts anew. */
+    /* Outside a scan, the same call-back can be added to `len` twice. The time 0 makes the next
+     * scan due at once, and that scan corrects the count. */
     const int64_t due_us = is_counted_by_scan ? entry->at_us : 0;
     b->due_us = due_us < b->due_us ? due_us : b->due_us;
     callbacks_watch_backlog(c);
