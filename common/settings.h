@@ -24,6 +24,7 @@ enum {
     SETTINGS_LIST_MAX = 4096, /* comma lists */
 };
 
+enum settings_role { SETTINGS_ROLE_FULL, SETTINGS_ROLE_RUNNER };
 enum settings_network { SETTINGS_NETWORK_NONE, SETTINGS_NETWORK_HOST, SETTINGS_NETWORK_NAT };
 enum settings_profile { SETTINGS_PROFILE_LAN, SETTINGS_PROFILE_WAN, SETTINGS_PROFILE_LOCAL };
 enum settings_policy {
@@ -39,6 +40,7 @@ struct settings_node {
     char name[SETTINGS_TEXT_MAX]; /* "": the host name; sys_settings_load fills it in */
     char data_dir[SETTINGS_PATH_MAX];
     char user[SETTINGS_TEXT_MAX];
+    unsigned role;                             /* enum settings_role */
     uint64_t slots;                            /* runs at a time; 0: auto */
     uint64_t memory;                           /* bytes for runs; 0: auto */
     uint64_t disk;                             /* bytes for runs' disks; UINT64_MAX: auto */
@@ -88,6 +90,9 @@ struct settings_cluster {
     uint64_t repair_after_ms;
     uint64_t repair_bytes_per_s;
     bool leave_on_stop;
+    uint64_t leave_when_idle_ms; /* UINT64_MAX: never */
+    uint64_t scale_horizon_ms;
+    uint64_t order_timeout_ms;
 };
 
 struct settings_shared_table {

@@ -17,6 +17,7 @@
 /* NOLINTEND(bugprone-macro-parentheses) */
 
 /* The names of the enum values in settings.h and log.h, in the same order. */
+static const char *const roles[] = { "full", "runner", NULL };
 static const char *const networks[] = { "none", "host", "nat", NULL };
 static const char *const hub_uses[] = { "no", "yes", "auto", NULL };
 static const char *const demands[] = { "required", "optional", NULL };
@@ -69,6 +70,10 @@ static const struct conf_key keys[] = {
       .help =
           "The unprivileged account that the network-facing process runs as: a name, or uid:gid.\n"
           "On a machine without the user agent, the default is the id 60757." },
+    { AT(node, role), .key = "role", .type = CONF_CHOICE, .def = "full", .choices = roles,
+      .help =
+          "full: the node keeps runs, images and keys, and executes. runner: it only executes, so its\n"
+          "machine may go at any time. A cluster needs full members, all of this release or later." },
     { AT(node, slots), .key = "slots", .type = CONF_INT, .def = "auto", .min = 1, .max = 4096,
       .zero = "auto",
       .help =
@@ -229,6 +234,18 @@ static const struct conf_key keys[] = {
       .reloadable = true,
       .help = "yes: stopping the service is an 'agent leave', for machines that never come back.\n"
               "A restart is none." },
+    { AT(cluster, leave_when_idle_ms), .key = "leave_when_idle", .type = CONF_DURATION,
+      .def = "never", .min = SECONDS(1), .max = DAYS(365), .most = "never", .reloadable = true,
+      .help = "A runner that has had no work for this long leaves the cluster and exits." },
+    { AT(cluster, scale_horizon_ms), .key = "scale_horizon", .type = CONF_DURATION, .def = "5m",
+      .min = SECONDS(1), .max = DAYS(1), .reloadable = true,
+      .help = "'agent scale' wants no machine for the runs that the present machines will start\n"
+              "within this time. The same on all full members." },
+    { AT(cluster, order_timeout_ms), .key = "order_timeout", .type = CONF_DURATION, .def = "10m",
+      .min = SECONDS(1), .max = DAYS(1), .reloadable = true,
+      .help =
+          "A machine that has not joined this long after its order is a problem, and its pool's\n"
+          "demand goes to the next pool. The same on all full members." },
 
     /* --- table --- */
     { AT(table, tombstone_ms), .key = "tombstone", .type = CONF_DURATION, .def = "7d",

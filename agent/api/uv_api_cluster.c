@@ -248,7 +248,8 @@ static void ask_members(struct scatter *s)
 {
     static const struct cluster_question question = { .create_call = create_member_call,
                                                       .on_reply = keep_response,
-                                                      .on_done = scatter_send };
+                                                      .on_done = scatter_send,
+                                                      .asks_runners = true };
 
     cluster_ask_nodes(s->call->api->node, s->call->scope, &question, s);
 }

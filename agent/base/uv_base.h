@@ -167,6 +167,7 @@ struct node {
     struct runs *runs;
     struct runs_replicas *replicas; /* of runs; runs_part starts and frees this too */
     struct history *history;
+    struct runs_pools *pools;
     struct triggers *triggers;
     struct firings *firings;
     struct callbacks *callbacks;
@@ -197,6 +198,11 @@ void *base_open(struct scope *parent, size_t size, scope_fn *release);
 void *base_alloc(struct scope *s, size_t size, scope_fn *release);
 struct scope *base_scope(struct scope *parent);
 bool base_is_self(const struct node *n, struct str name);
+/* Does this node only execute, and keep no data (node.role)? */
+static inline bool base_is_runner(const struct node *n)
+{
+    return n->settings.node.role == SETTINGS_ROLE_RUNNER;
+}
 static inline const char *base_id_text(struct ulid id, char dst[ULID_TEXT_CAP])
 {
     ulid_format(id, dst);

@@ -40,6 +40,9 @@ static bool has_caught_up(const struct fitness_core *c, const struct fitness_inp
     if (waited_ms >= in->alone_after_ms) {
         return true;
     }
+    if (in->is_runner) {
+        return in->are_runs_compared && in->compared_active;
+    }
     if (in->awaited == 0) {
         return !in->may_find_members || waited_ms >= FITNESS_SEARCH_MS;
     }

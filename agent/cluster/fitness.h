@@ -53,11 +53,12 @@ struct fitness_input {
     bool was_away;      /* the node may have missed writes since the last step */
     bool has_rejoined;  /* the node has just left a minority, so its wait for others restarts */
     enum fitness fault; /* FITNESS_ACTIVE: none */
-    bool has_stand_in;  /* a member is neither unfit nor draining, and has no fault */
+    bool has_stand_in;  /* a full member is neither unfit nor draining, and has no fault */
     /* The rest is read only while the node is catching up. */
     /* The node has read its stored runs into its queue, and has not closed gossip in order to stop.
      * While this is false, the node cannot become active. */
     bool is_loaded;
+    bool is_runner;          /* the node has no vote, so only an active node can make it active */
     bool may_be_cut_off;     /* true keeps the node from becoming active */
     size_t awaited;          /* other nodes that may have newer data */
     size_t compared;         /* those of them whose rows this node has got since it was away */

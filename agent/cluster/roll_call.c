@@ -24,7 +24,7 @@ static bool is_wait_over(const struct roll_call *c, const struct roll_call_input
 
 bool roll_call_advance_state(struct roll_call *c, const struct roll_call_input *in)
 {
-    REQUIRE(in->answered >= 1 && in->answered <= in->voters && in->now_ms >= c->state_ms);
+    REQUIRE(in->answered <= in->voters && in->now_ms >= c->state_ms);
     const bool has_half = 2 * in->answered >= in->voters;
 
     if ((c->state == ROLL_CALL_IDLE && in->has_new_doubt) ||

@@ -1,6 +1,7 @@
 /*
- * roll_call - whether a node reaches at least half of the voters, which are the node itself and
- * the nodes that it awaits (uv_awaited.c). Pure; uv_roll_call.c drives it.
+ * roll_call - whether a node reaches at least half of the voters, which are the nodes that it
+ * awaits (uv_awaited.c) and, unless it is a runner, the node itself. Pure; uv_roll_call.c drives
+ * it.
  *
  *   idle ── a doubt ─> asking ── half have answered ─> idle
  *                        └─ not within ROLL_CALL_MS ─> minority ── the wait is over ─> idle
@@ -38,8 +39,8 @@ struct roll_call {
 
 struct roll_call_input {
     uint64_t now_ms;
-    size_t voters; /* including this node */
-    /* voters with an answer since roll_call_get_answer_start_ms(), and this node */
+    size_t voters; /* including this node, if it is one */
+    /* voters with an answer since roll_call_get_answer_start_ms(); this node needs none */
     size_t answered;
     size_t doubted; /* voters that gossip does not call alive */
     bool has_new_doubt;

@@ -18,6 +18,7 @@ static const char *const states[] = { [ROSTER_SERVING] = "serving",
 
 static const struct fields_row row_fields[] = {
     ROW(state, "state", ENUM, .words = states, .flags = FIELDS_REQUIRED),
+    ROW(is_runner, "runner", BOOL, .flags = FIELDS_OMIT),
     ROW(disk, "disk", UINT, .flags = FIELDS_OMIT),
     ROW(zone, "zone", TEXT, .flags = FIELDS_OMIT),
     ROW(address, "address", TEXT, .flags = FIELDS_OMIT),

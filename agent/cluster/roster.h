@@ -5,7 +5,7 @@
  * Rows of the table's type `roster`, which are cluster-owned and so outlive their node:
  *
  *   key "node:NAME"   struct roster_row
- *   key "offer:NAME"  the node's last capability row (rows.h)
+ *   key "offer:NAME"  the node's last capability row (rows.h); a runner has none
  */
 #ifndef AGENT_CLUSTER_ROSTER_H
 #define AGENT_CLUSTER_ROSTER_H
@@ -32,6 +32,7 @@ enum roster_item { ROSTER_RUNS, ROSTER_IMAGES, ROSTER_ITEMS };
 struct roster_row {
     /* DRAINING: set by `agent drain --keep`. REMOVED: the node has stopped after `agent leave`. */
     enum roster_state state;
+    bool is_runner;
     uint64_t disk; /* id of the node's data directory; 0: unknown */
     char zone[ROSTER_TEXT_CAP];
     char address[ROSTER_TEXT_CAP]; /* gossip address; "" until the node has found its cluster */

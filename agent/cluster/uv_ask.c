@@ -170,7 +170,7 @@ static void begin_asking(void *arg)
     x->nodes = base_alloc(scope_of(x), cap * sizeof *x->nodes, NULL);
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive) {
+        if (m->alive && (!m->is_runner || x->question.asks_runners || x->question.only != 0)) {
             add_addressee(x, m->name);
         }
     }

@@ -54,6 +54,9 @@ struct cluster_question {
      */
     struct http_call *(*create_call)(void *arg, const struct member *m,
                                      const struct http_call_events *events);
+    /* Runners keep no data, so they are left out unless this is set, or `only` names one. A runner
+     * that is down is never reported as missing. */
+    bool asks_runners;
 };
 
 /* Copies *q. All its functions are called from the loop, unless the scope ends first. */

@@ -1,7 +1,7 @@
 /*
  * The nodes that may have newer data than this node, and that it therefore awaits after a start.
  * The file db/awaited has their names, one on each line. Without that file, as after a restore,
- * they are the whole roster.
+ * they are all full members of the roster.
  */
 #include <fcntl.h>
 #include <stdio.h>
@@ -151,7 +151,8 @@ static bool node_has_no_new_data(const struct node *n, struct awaited_node *node
         return node->was_in_roster || is_active;
     }
     node->was_in_roster = listed->has_row;
-    return !listed->alive && (!listed->counts || (listed->said_goodbye && is_active));
+    return listed->is_runner ||
+           (!listed->alive && (!listed->counts || (listed->said_goodbye && is_active)));
 }
 
 void fitness_update_awaited_nodes(struct node *n)
@@ -161,7 +162,7 @@ void fitness_update_awaited_nodes(struct node *n)
     struct awaited_node *node;
 
     for (size_t i = 0; i < r->len; i++) {
-        if (r->nodes[i] != r->self && r->nodes[i]->alive) {
+        if (r->nodes[i] != r->self && r->nodes[i]->alive && !r->nodes[i]->is_runner) {
             add_awaited_node(a, r->nodes[i]->id, str_of(r->nodes[i]->name));
         }
     }

@@ -88,10 +88,32 @@ bool member_can_take_work(const struct node *n, const struct member *m)
 {
     const unsigned state = m != NULL ? m->announced.state : n->cluster->announced.state;
 
-    if (m != NULL ? m->draining : n->draining) {
+    if (m != NULL ? m->draining || m->is_runner : n->draining || base_is_runner(n)) {
         return false;
     }
     return state == FITNESS_ACTIVE;
+}
+
+bool cluster_is_first_active_member(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (member_takes_requests(m) && !m->is_runner && m->fitness == FITNESS_ACTIVE &&
+            m->id < n->id32) {
+            return false;
+        }
+    }
+    return !base_is_runner(n) && n->cluster->announced.state == FITNESS_ACTIVE;
+}
+
+bool cluster_has_other_full_member(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        if (!LIST_ITEM(pos, struct member, link)->is_runner) {
+            return true;
+        }
+    }
+    return false;
 }
 
 bool member_has_older_release(const struct member *m, enum protocol_level level)
@@ -295,6 +317,7 @@ static void read_member_from_gossip(const struct node *n, struct member *m,
     m->port = meta.http_port;
     m->boot = meta.boot;
     m->tls = meta.tls;
+    m->is_runner = meta.is_runner;
     m->level = meta.level;
     m->outdated = meta.level < PROTOCOL_OLDEST;
     m->foreign = meta.cluster != 0 && roster_hash_cluster_id(n) != 0 &&

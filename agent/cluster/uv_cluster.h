@@ -36,6 +36,7 @@ struct member {
     enum gossip_state state;
     uint8_t level; /* enum protocol_level */
     bool tls;
+    bool is_runner; /* the member only executes: it keeps no data, and has no duty and no vote */
     bool alive;
     bool draining;
     bool hidden;         /* not an agent, or refused: the member gets no requests */
@@ -67,9 +68,14 @@ static inline bool member_supports_protocol_level(const struct member *m, unsign
 bool member_has_older_release(const struct member *m, enum protocol_level level);
 /* Are all members at this protocol level or above? */
 bool cluster_supports_protocol(const struct node *n, enum protocol_level level);
-/* May schedules, coordination and runs be given to that member, or for NULL to this node? All nodes
- * must choose alike, so the state that counts is the announced state. */
+/* May schedules, coordination and the ownership of runs be given to that member, or for NULL to
+ * this node? All nodes must choose alike, so the state that counts is the announced state. */
 bool member_can_take_work(const struct node *n, const struct member *m);
+
+/* Is this node the active full member with the lowest id, which does the rare chores? */
+bool cluster_is_first_active_member(const struct node *n);
+/* Does gossip know a full member besides this node, alive or not? */
+bool cluster_has_other_full_member(const struct node *n);
 
 /* Returns the other members in no particular order, as a list of struct member (by `link`). */
 const struct list *member_list(const struct node *n);
@@ -83,7 +89,7 @@ const char *member_get_name(const struct node *n, uint32_t id);
 bool member_is_reported_dead(const struct node *n, const char *name);
 /* Adds or updates a member, and notifies the node's parts. m->host must be a literal address. */
 void member_add_or_update(struct node *n, const struct member *m);
-/* Fills `ids` with the nodes that may be given work: the live members that take duties,
+/* Fills `ids` with the nodes that may be given work: the live full members that take duties,
  * including this node. Members that see each other get the same set, so rendezvous hashing picks
  * the same node on all of them. Returns how many ids there are. `cap` must be above 0. */
 size_t member_list_schedulable_ids(const struct node *n, uint32_t *ids, size_t cap);

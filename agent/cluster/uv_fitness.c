@@ -335,8 +335,8 @@ static void summarize_member_fitness(struct node *n, struct fitness_input *in)
             continue;
         }
         f->has_members = true;
-        in->has_stand_in |=
-            !m->draining && !fitness_is_unfit(m->fitness) && m->fault == FITNESS_ACTIVE;
+        in->has_stand_in |= !m->is_runner && !m->draining && !fitness_is_unfit(m->fitness) &&
+                            m->fault == FITNESS_ACTIVE;
     }
 }
 
@@ -354,6 +354,7 @@ static void count_synced_members(struct node *n, struct fitness_input *in)
 {
     const char *name;
 
+    in->is_runner = base_is_runner(n);
     in->is_loaded = n->ready && !cluster_is_gossip_closed(n);
     in->may_be_cut_off = fitness_may_be_cut_off(n);
     in->alone_after_ms = get_longest_wait_ms(n);
@@ -388,7 +389,7 @@ static void request_table_versions(struct node *n)
     }
     for (size_t i = 0; i < r->len && asked < ASKED_MAX; i++) {
         const struct member *m = member_find(n, str_of(r->nodes[(first + i) % r->len]->name));
-        if (m != NULL && m->alive &&
+        if (m != NULL && m->alive && !m->is_runner &&
             (!is_table_synced_with_member(n, m->name) ||
              (m->fitness == FITNESS_ACTIVE && !read_table_sync_state(n, m->name).was_current))) {
             table_catch_up(n->table, str_of(m->name));

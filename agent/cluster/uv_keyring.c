@@ -141,8 +141,9 @@ static void add_member_addresses(const struct node *n, struct keyring_file *f)
             const struct member *m = LIST_ITEM(pos, struct member, link);
             const bool is_missing =
                 !m->alive && m->state != GOSSIP_LEFT && roster_get_node_name(n, m->id) != NULL;
-            if (wants_live != 0 ? is_node_live(m)
-                                : is_missing && f->peers_len < KEYRING_PEERS_MAX / 2) {
+            if (!m->is_runner &&
+                (wants_live != 0 ? is_node_live(m)
+                                 : is_missing && f->peers_len < KEYRING_PEERS_MAX / 2)) {
                 AUTO_BUF struct buf http = BUF_INIT(KEYRING_ADDRESS_CAP);
                 outbound_address_write(&http, m->host, m->port);
                 add_peer_address_by_name(n, f, m->name, buf_cstr(&http));
@@ -452,15 +453,10 @@ static void reseal_secrets_if_responsible(struct node *n)
     const struct cluster_keyring *k = n->cluster->keyring;
 
     if (!n->cluster->has_old_secret || !fitness_is_active(n) ||
+        !cluster_is_first_active_member(n) ||
         (k != NULL &&
          (k->file.ring.step != KEYRING_STEADY || count_nodes_blocking_rotation(k, NULL) != 0))) {
         return;
-    }
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (is_node_live(m) && m->id < n->id32) {
-            return;
-        }
     }
     cluster_secrets_reseal(n);
 }

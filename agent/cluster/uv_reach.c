@@ -245,7 +245,7 @@ static size_t add_broken_links(const struct node *n, uint32_t from,
 {
     for (size_t i = 0; i < GOSSIP_UNREACHED_MAX && said->unreached[i] != 0; i++) {
         const struct roster_node *to = roster_find_node(n, said->unreached[i]);
-        if (len < BREAKS_MAX && to != NULL && to->alive) {
+        if (len < BREAKS_MAX && to != NULL && to->alive && !to->is_runner) {
             const bool is_cut_off =
                 to->id == n->id32 ? n->cluster->announced.is_cut_off : to->is_cut_off;
             v[len++] = (struct fitness_break){ from, to->id, is_cut_off };
@@ -254,14 +254,42 @@ static size_t add_broken_links(const struct node *n, uint32_t from,
     return len;
 }
 
+static bool names_unreached_node(const struct gossip_fitness *said, uint32_t id)
+{
+    for (size_t i = 0; i < GOSSIP_UNREACHED_MAX; i++) {
+        if (said->unreached[i] == id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Runners have no vote, so a runner yields to any full member that the others still work with. */
+static bool is_runner_unreachable(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (member_takes_requests(m) && !m->is_runner &&
+            (names_unreached_node(&m->announced, n->id32) ||
+             names_unreached_node(&n->cluster->announced, m->id))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool fitness_is_own_node_unreachable(const struct node *n)
 {
     struct fitness_break v[BREAKS_MAX];
+
+    if (base_is_runner(n)) {
+        return is_runner_unreachable(n);
+    }
     size_t len = add_broken_links(n, n->id32, &n->cluster->announced, v, 0);
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive) {
+        if (m->alive && !m->is_runner) {
             len = add_broken_links(n, m->id, &m->announced, v, len);
         }
     }

@@ -10,6 +10,11 @@ static struct fitness_roll_call *get_roll_call(const struct node *n)
     return &n->cluster->fitness->roll_call;
 }
 
+static size_t count_own_votes(const struct node *n)
+{
+    return base_is_runner(n) ? 0 : 1;
+}
+
 /* Iterates over the voters besides this node. Start with *pos = 0. */
 static struct awaited_node *get_next_voter(const struct node *n, size_t *pos)
 {
@@ -93,7 +98,7 @@ bool fitness_speaks_for_minority(const struct node *n)
             return false;
         }
     }
-    return fitness_is_in_minority(n);
+    return fitness_is_in_minority(n) && !base_is_runner(n);
 }
 
 void fitness_explain_minority(const struct node *n, struct buf *out)
@@ -101,7 +106,7 @@ void fitness_explain_minority(const struct node *n, struct buf *out)
     const uint64_t waited_ms = loop_now_ms(n->loop) - get_roll_call(n)->core.state_ms;
     const uint64_t wait_ms = get_wait_ms(n);
     const struct awaited_node *voter;
-    size_t voters = 1;
+    size_t voters = count_own_votes(n);
     size_t silent = 0;
     char time[32];
 
@@ -140,7 +145,7 @@ static void count_voters(struct node *n, struct roll_call_input *in)
 {
     struct awaited_node *voter;
 
-    in->voters = in->answered = 1;
+    in->voters = in->answered = count_own_votes(n);
     get_roll_call(n)->has_given_up = false;
     for (size_t pos = 0; (voter = fitness_get_next_known_node(n, &pos)) != NULL;) {
         const struct member *m = member_find(n, str_of(voter->name));
@@ -176,7 +181,7 @@ static void ask_voters(struct node *n, size_t voters)
     struct fitness_roll_call *r = get_roll_call(n);
     const uint64_t now = loop_now_ms(n->loop);
     const bool is_first_round = r->asked_ms < r->core.began_ms;
-    size_t left = is_first_round ? (voters - 1) / 2 : voters;
+    size_t left = is_first_round ? (voters + 1) / 2 - count_own_votes(n) : voters;
     size_t repeats_left = REPEATS_MAX;
     size_t silent = 0;
     struct awaited_node *voter;

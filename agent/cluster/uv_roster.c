@@ -155,7 +155,7 @@ bool roster_next_absent_node(const struct node *n, size_t *pos, struct roster_ab
 
     while (*pos < r->len) {
         const struct roster_node *node = r->nodes[(*pos)++];
-        if (!node->alive && node->has_row) {
+        if (!node->alive && node->has_row && !node->is_runner) {
             *ret = (struct roster_absent){ .name = node->name,
                                            .is_missing = node->state != ROSTER_REMOVED,
                                            .counts = node->counts,
@@ -164,6 +164,19 @@ bool roster_next_absent_node(const struct node *n, size_t *pos, struct roster_ab
         }
     }
     return false;
+}
+
+uint32_t roster_get_next_silent_runner(const struct node *n, size_t *pos)
+{
+    const struct roster *r = get_roster(n);
+
+    while (*pos < r->len) {
+        const struct roster_node *node = r->nodes[(*pos)++];
+        if (node->is_runner && !node->alive && node->has_row && !node->said_goodbye) {
+            return node->id;
+        }
+    }
+    return 0;
 }
 
 const char *roster_list_unconfirmed_nodes(const struct node *n, char dst[ROSTER_UNCONFIRMED_CAP])
@@ -267,14 +280,15 @@ void roster_update_node_state(struct node *n, struct roster_node *node)
     const bool awaits_row = !node->has_row && !node->counts &&
                             get_roster(n)->counted.zones != NULL &&
                             loop_now_ms(n->loop) - node->added_ms < ROW_WAIT_MS;
-    const bool counts = state < ROSTER_LEAVING && !dropped && !awaits_row;
+    const bool counts = !node->is_runner && state < ROSTER_LEAVING && !dropped && !awaits_row;
+    const bool has_changed = counts != node->counts || (state != node->state && !node->is_runner);
 
     if (node->counts && dropped && node->missing_ms != 0) {
         log_warn("node '%s' is still missing: its runs and images get new replicas", node->name);
     }
-    if (state != node->state || counts != node->counts) {
-        node->state = state;
-        node->counts = counts;
+    node->state = state;
+    node->counts = counts;
+    if (has_changed) {
         increment_roster_version(get_roster(n));
     }
 }
@@ -304,6 +318,7 @@ static struct roster_node *find_or_add_node(struct node *n, struct str name)
     node->id = id;
     node->added_ms = loop_now_ms(n->loop);
     node->alive = m != NULL && m->alive;
+    node->is_runner = m != NULL && m->is_runner;
     (void)str_copy(node->name, sizeof node->name, name);
     for (size_t i = r->len++; i > at; i--) {
         r->nodes[i] = r->nodes[i - 1];
@@ -318,8 +333,10 @@ static void remove_node(struct roster *r, struct roster_node *node)
         r->nodes[i - 1] = r->nodes[i];
     }
     r->len--;
+    if (!node->is_runner) {
+        increment_roster_version(r);
+    }
     mem_free(node);
-    increment_roster_version(r);
 }
 
 static void on_roster_row_changed(void *arg, const struct table_row_view *row,
@@ -347,8 +364,9 @@ static void on_roster_row_changed(void *arg, const struct table_row_view *row,
     const bool moved = said.disk != node->row.disk || strcmp(said.zone, node->row.zone) != 0;
     node->row = said;
     node->has_row = row != NULL;
+    node->is_runner = node->alive ? node->is_runner : said.is_runner;
     roster_update_node_state(n, node);
-    if (moved) {
+    if (moved && !node->is_runner) {
         increment_roster_version(get_roster(n));
     }
 }
@@ -364,6 +382,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
         return;
     }
     node->alive = m->alive;
+    node->is_runner = m->alive || !node->has_row ? m->is_runner : node->is_runner;
     node->is_replaced = node->is_replaced && !m->alive;
     node->said_goodbye = m->state == GOSSIP_LEFT;
     node->is_cut_off = m->is_cut_off;
@@ -471,6 +490,7 @@ static void add_self_to_roster(struct node *n)
     INSIST(r->self != NULL);
     r->self->id = n->id32;
     r->self->alive = r->self->has_row = true;
+    r->self->is_runner = r->self->row.is_runner = base_is_runner(n);
     r->self->row.disk = r->identity.disk;
     r->self->row.joined_us = sys_wall_us();
     r->self->row.is_restored = r->identity.restored_us != 0;

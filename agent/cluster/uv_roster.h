@@ -5,7 +5,8 @@
  * (roster.h). An unreachable node that has a row is "missing". A missing node still "counts" (its
  * replicas are not replaced) until this process has seen it missing for cluster.repair_after, or a
  * new node has taken its place. A member that gossip knows and that has no row yet is treated as
- * serving.
+ * serving. A runner never counts and is never missing, and its changes give the roster no new
+ * version.
  */
 #ifndef AGENT_CLUSTER_UV_ROSTER_H
 #define AGENT_CLUSTER_UV_ROSTER_H
@@ -22,8 +23,9 @@ enum roster_state roster_get_node_state(const struct node *n, uint32_t id);
  * that it stops. */
 void roster_set_own_state(struct node *n, enum roster_state s);
 
-/* Does a replica on that node count? Yes, unless the node is leaving, removed, unknown, or has been
- * missing for longer than cluster.repair_after, or is missing and replaced by a new node. */
+/* Does a replica on that node count? Yes, unless the node is a runner, leaving, removed, unknown,
+ * or has been missing for longer than cluster.repair_after, or is missing and replaced by a new
+ * node. */
 bool roster_is_valid_replica_node(const struct node *n, uint32_t id);
 /* Chooses up to `want` replica nodes for the hash `key`, and returns how many it chose. They are
  * taken by rendezvous hashing from the nodes whose replicas count (roster_is_valid_replica_node()),
@@ -72,8 +74,11 @@ struct roster_absent {
     bool counts;
     uint64_t away_ms; /* time since the node went; at most the time since this process started */
 };
-/* Iterates over the unreachable nodes that have a row. Start with *pos = 0. */
+/* Iterates over the unreachable full members that have a row. Start with *pos = 0. */
 bool roster_next_absent_node(const struct node *n, size_t *pos, struct roster_absent *ret);
+/* Returns the id of the next unreachable runner on which attempts may still run, or 0. Such a
+ * runner keeps its row for cluster.lease. Start with *pos = 0. */
+uint32_t roster_get_next_silent_runner(const struct node *n, size_t *pos);
 /* roster_list_unconfirmed_nodes() lists, as "a, b", the nodes that may lack a write which the
  * shared table has just confirmed: missing nodes whose replicas still count, and live nodes that
  * were too slow to confirm. The list ends with "..." if more do not fit, and is "" if there are

@@ -13,13 +13,14 @@ struct roster_node {
     bool has_row;
     uint64_t first_disk; /* row.disk as this node's disk had it at the start; 0: unknown */
     bool alive;          /* as gossip says */
+    bool is_runner;      /* as gossip says, or as the row says while the node is not alive */
     bool is_cut_off;     /* alive, but its replicas cannot be read, as if it were missing */
     bool said_goodbye;   /* the node has announced in gossip that it stops */
     bool is_replaced;    /* the node is missing, and a new machine has taken its place */
     uint64_t missing_ms; /* how long this process has seen the node not alive */
     uint64_t added_ms;   /* when this process first heard of the node */
-    /* roster_update_node_state() derives the next two fields from those above. When either changes,
-     * the roster gets a new version. */
+    /* roster_update_node_state() derives the next two fields from those above. When either changes
+     * for a full member, the roster gets a new version. */
     enum roster_state state;
     bool counts;
 };

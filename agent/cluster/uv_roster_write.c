@@ -1,15 +1,17 @@
 /*
  * Writes the roster's rows. Each node writes its own row, and writes it again whenever the table
- * has a different one. The live node with the lowest id also writes for the nodes that cannot:
+ * has a different one. The full member with the lowest id also writes for the nodes that cannot:
  *
  *   missing for cluster.repair_after ─> dropped ─┬─ no item lacks a replica ─> repaired
  *   leaving, and has stopped ─> removed ─────────┘                 a day later the row is deleted
+ *   a runner that has stopped, or is silent for cluster.lease ─> the row is deleted
  */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "agent/cluster/uv_roster_internal.h"
+#include "common/code_probe.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -131,17 +133,6 @@ static void update_stamp(struct node *n)
 
 /* ---- the rows of other nodes ---- */
 
-static bool should_write_for_absent_nodes(const struct node *n)
-{
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && m->fitness == FITNESS_ACTIVE && m->id < n->id32) {
-            return false;
-        }
-    }
-    return n->cluster->announced.state == FITNESS_ACTIVE;
-}
-
 /* The node with the duty may have joined or restarted after a leaving node's goodbye. */
 static bool is_goodbye_unrecorded(const struct roster_node *node)
 {
@@ -224,6 +215,16 @@ static void write_absent_node_row(struct node *n, const struct roster_node *node
     write_node_row(n, node->name, &row, NULL);
 }
 
+/* A runner's row outlives its attempts' leases, so that a coordinator which starts meanwhile still
+ * waits for their end. */
+static void remove_absent_runner_row(struct node *n, const struct roster_node *node)
+{
+    if (node->has_row && (node->said_goodbye || node->missing_ms > n->settings.cluster.lease_ms)) {
+        CODE_PROBE_IF(roster_silent_runner_removed, !node->said_goodbye);
+        (void)roster_remove_rows(n, node->name, NULL, NULL, NULL);
+    }
+}
+
 void roster_refresh_rows(struct node *n)
 {
     struct roster *r = n->cluster->roster;
@@ -239,12 +240,21 @@ void roster_refresh_rows(struct node *n)
     }
     r->written_ms = now;
     update_stamp(n);
-    write_capabilities(n, r->self->name);
     write_node_row(n, r->self->name, &r->self->row, NULL);
-    const bool has_duty = should_write_for_absent_nodes(n);
+    if (base_is_runner(n)) {
+        return;
+    }
+    write_capabilities(n, r->self->name);
+    const bool has_duty = cluster_is_first_active_member(n);
     for (size_t i = r->len; i-- > 0;) { /* backwards, because a removal shifts the later nodes */
-        if (!r->nodes[i]->alive && (has_duty || is_goodbye_unrecorded(r->nodes[i]))) {
-            write_absent_node_row(n, r->nodes[i]);
+        const struct roster_node *node = r->nodes[i];
+        if (node->alive || !(has_duty || is_goodbye_unrecorded(node))) {
+            continue;
+        }
+        if (node->is_runner) {
+            remove_absent_runner_row(n, node);
+        } else {
+            write_absent_node_row(n, node);
         }
     }
 }

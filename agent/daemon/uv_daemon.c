@@ -664,6 +664,7 @@ static int gossip_start(struct daemon *d, struct err *e)
     (void)snprintf(dir, sizeof(dir), "%s/db", d->settings.node.data_dir);
     gossip_settings(d, &settings);
     http_place(&d->settings, &opt.meta);
+    opt.meta.is_runner = base_is_runner(d->node);
     opt.meta.cluster = roster_hash_cluster_id(d->node);
     opt.meta.fitness = cluster_set_fitness_callback(d->node, announce_fitness, d);
     table_set_send(d->node->table, to_member, d);

@@ -277,7 +277,8 @@ static void update_leases(struct node *n)
         struct attempt *a = LIST_ITEM(pos, struct attempt, link);
         const bool is_launching = a->stage == ATTEMPT_LAUNCHING;
         if (a->invocation == NULL && (is_launching || a->stage == ATTEMPT_RUNNING)) {
-            executor_update_sandbox_lease(n, a->run.id, a->run.attempt, &a->run, &a->lease_state);
+            executor_update_sandbox_lease(n, a->run.id, a->run.attempt, &a->run, a->confirmed_ms,
+                                          &a->lease);
         } else if (is_launching && executor_lacks_lease(n, &a->run)) {
             /* The attempt has no worker yet, so the stop returns the run to its owner's queue. */
             attempt_stop(a);

@@ -51,7 +51,11 @@ struct report {
 enum executor_lease_state {
     EXECUTOR_LEASE_UNKNOWN, /* nothing: an earlier process may have given it a lease */
     EXECUTOR_LEASE_NONE,
-    EXECUTOR_LEASE_HELD, /* the launcher passes each renewal on to it */
+    EXECUTOR_LEASE_HELD, /* it gets each renewal */
+};
+struct executor_sandbox_lease {
+    enum executor_lease_state state;
+    struct sandbox_lease times; /* at a runner, where each sandbox has its own */
 };
 
 struct invocation;
@@ -67,8 +71,10 @@ struct attempt {
     enum attempt_stage stage;
     bool stop; /* its owner has asked to stop it */
     bool is_stopped_for_deadline;
-    enum executor_lease_state lease_state; /* of its own sandbox; a worker has its own state */
-    bool decrypted; /* its decrypted payload goes to the sandbox as a secret */
+    struct executor_sandbox_lease lease; /* of its own sandbox; a worker has its own */
+    uint64_t
+        confirmed_ms; /* sys_boot_ms() when an active owner last wanted the attempt; 0: never */
+    bool decrypted;   /* its decrypted payload goes to the sandbox as a secret */
     struct supply_reference *image;
     struct invocation *invocation; /* for a job with a worker, from LAUNCHING on; else NULL */
     /* Why the attempt did not start, for the deferred callback to the queue. NONE: queue it
@@ -264,9 +270,15 @@ bool executor_lacks_lease(struct node *n, const struct run *run);
 /* Returns the lease with which the attempt's sandbox is to start, and records that it has it. */
 struct sandbox_lease attempt_take_lease(struct attempt *a);
 /* Gives a sandbox this node's lease if `run` needs it, and lifts it otherwise. `run` is NULL for an
- * idle worker. The launcher gets a message only if *state changes. */
+ * idle worker. A runner's lease counts from confirmed_ms, the oldest confirmation of the sandbox's
+ * attempts. The launcher gets a message only if *told changes. */
 void executor_update_sandbox_lease(struct node *n, struct ulid id, uint32_t attempt,
-                                   const struct run *run, enum executor_lease_state *state);
+                                   const struct run *run, uint64_t confirmed_ms,
+                                   struct executor_sandbox_lease *told);
+bool executor_has_sandbox_lease_expired(const struct node *n,
+                                        const struct executor_sandbox_lease *told);
+/* Call when the attempt's owner has shown that it still wants the attempt. */
+void attempt_note_confirmation(struct attempt *a);
 
 /* -- uv_keep.c -- */
 

@@ -1,9 +1,9 @@
 /*
  * Folds the profile rows of departed nodes (routing/fold.h), and removes them from the table.
  *
- * The active node with the lowest id writes the folds. Two nodes may do so at once, and the table
- * then keeps the later write. So a node that sees its fold replaced by a fold that lacks something
- * writes the merge of both. Each node drops the rows that its folds contain.
+ * The active full member with the lowest id writes the folds. Two nodes may do so at once, and the
+ * table then keeps the later write. So a node that sees its fold replaced by a fold that lacks
+ * something writes the merge of both. Each node drops the rows that its folds contain.
  */
 #include <errno.h>
 #include <stdlib.h>
@@ -154,13 +154,8 @@ static void on_fold_row(void *arg, const struct table_row_view *row,
 
 static bool should_fold(const struct node *n)
 {
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (member_takes_requests(m) && m->fitness == FITNESS_ACTIVE && m->id < n->id32) {
-            return false;
-        }
-    }
-    return !n->closing && fitness_is_active(n) && cluster_supports_protocol(n, PROTOCOL_0_6);
+    return !n->closing && fitness_is_active(n) && cluster_is_first_active_member(n) &&
+           cluster_supports_protocol(n, PROTOCOL_0_6);
 }
 
 static void add_id(struct buf *ids, const char *name)

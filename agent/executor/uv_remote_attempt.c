@@ -28,6 +28,7 @@
 enum {
     AGAIN_MS = 250,      /* delay before a retry */
     AGAIN_MAX_MS = 5000, /* how long a drain waits for owners to accept results */
+    FAILOVER_MS = 25000, /* the same at a runner */
     SLOT_TRIES = 40,
     FETCH_TRIES = 5,
     REMOTE_ATTEMPTS_MAX = 65536, /* including ended ones whose result is not accepted yet */
@@ -416,6 +417,7 @@ static void take(struct node *n, struct query *q, struct peer_offer *o, const ch
 {
     struct attempt *a = remote_attempt_new(n, o, owner, ATTEMPT_NOTING);
 
+    a->confirmed_ms = sys_boot_ms();
     a->noting = base_alloc(scope_of(a), sizeof *a->noting, note_release);
     a->noting->dir = n->dirs.remote_attempts;
     sandbox_dir_name(a->run.id, a->run.attempt, a->noting->name);
@@ -673,9 +675,11 @@ void executor_checked(struct node *n, struct query *q, struct str from, struct s
                 v[i].known = executor_has_remote_attempt(n, v[i].id, v[i].attempt);
                 continue;
             }
-            const struct attempt *a = attempt_find(n, v[i].id);
+            struct attempt *a = attempt_find(n, v[i].id);
             v[i].known = remote_attempt_match(n, from, &v[i]) != NULL || adopt(n, &v[i], from);
-            if (!v[i].known && a != NULL && a->run.epoch > v[i].epoch) {
+            if (v[i].known) {
+                attempt_note_confirmation(a);
+            } else if (a != NULL && a->run.epoch > v[i].epoch) {
                 v[i].epoch = a->run.epoch; /* tell the sender that a newer owner exists */
             }
         }
@@ -823,9 +827,10 @@ bool executor_is_drained(struct node *n)
     if (x->remote_attempts == 0) {
         return true;
     }
-    /* Results that their owners do not accept in time are kept for the next start. */
+    /* Results that their owners do not accept in time are kept for the next start. A runner may
+     * have no next start, so it waits for as long as a failover of the owner takes. */
     if (x->remote_attempts_wait_ms == 0) {
-        x->remote_attempts_wait_ms = now + AGAIN_MAX_MS;
+        x->remote_attempts_wait_ms = now + (base_is_runner(n) ? FAILOVER_MS : AGAIN_MAX_MS);
     }
     return now >= x->remote_attempts_wait_ms;
 }

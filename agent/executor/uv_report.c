@@ -60,6 +60,8 @@ static void on_reported(void *arg, const struct peer_call_end *end)
     a->reported = true;
     if (answer.says != PEER_SAYS_KEPT) {
         remote_attempt_let_go(a); /* the run has another owner or attempt, or has ended */
+    } else {
+        attempt_note_confirmation(a);
     }
 }
 
@@ -82,15 +84,18 @@ void report_started(struct attempt *a)
     }
 }
 
-/* Called when a progress report has been sent; the response is ignored. If the request failed,
- * clears the progress's time, so that it is read and sent again. */
+/* If the request failed, clears the progress's time, so that it is read and sent again. An owner
+ * does not ask about an attempt that reports progress, so its response is the confirmation. */
 static void on_progress_reported(void *arg, const struct peer_call_end *end)
 {
     struct attempt *a = arg;
+    struct peer_answer answer;
 
     a->call = NULL;
     if (end->rc != 0) {
         a->run.progress.at_us = 0;
+    } else if (peer_answer_parse(end->text, &answer, NULL) == 0 && answer.says == PEER_SAYS_KEPT) {
+        attempt_note_confirmation(a);
     }
 }
 

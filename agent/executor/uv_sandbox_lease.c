@@ -2,7 +2,8 @@
  * Other nodes reuse the permits of a silent node after cluster.lease. So the sandbox of an attempt
  * with a concurrency, a quota or an `overlap` has a lease, at whose end its init stops it. This
  * file decides which sandboxes have one, and renews it while the other nodes can count on this
- * node. README.md, "Leases of sandboxes", explains the times.
+ * node. Only its owner counts on an attempt at a runner, so that lease is renewed only as far as
+ * the owner confirms the attempt. README.md, "Leases of sandboxes", explains the times.
  */
 #include "agent/executor/uv_executor_internal.h"
 #include "common/code_probe.h"
@@ -57,7 +58,7 @@ void executor_renew_lease_if_due(struct node *n)
         x->lease.times = SANDBOX_NO_LEASE;
     } else if (may_renew && is_due) {
         const struct sandbox_lease next = compute_lease(boot_ms, n->settings.cluster.lease_ms);
-        if (sandbox_client_renew_leases(n->launcher, next) == 0) {
+        if (base_is_runner(n) || sandbox_client_renew_leases(n->launcher, next) == 0) {
             x->lease.times = next;
             x->lease.renewed_ms = boot_ms;
         }
@@ -82,27 +83,61 @@ bool executor_lacks_lease(struct node *n, const struct run *run)
     return times->stop_s == 0 || sandbox_lease_has_expired(*times, sys_boot_ms());
 }
 
+void attempt_note_confirmation(struct attempt *a)
+{
+    const struct member *owner = member_find(a->node, str_of(a->owner));
+
+    if (owner != NULL && owner->fitness == FITNESS_ACTIVE) {
+        a->confirmed_ms = sys_boot_ms();
+    }
+}
+
+/* Returns SANDBOX_NO_LEASE until this process has renewed, or has heard from the owner. */
+static struct sandbox_lease choose_lease(const struct node *n, uint64_t confirmed_ms)
+{
+    const struct executor *x = n->executor;
+
+    if (!base_is_runner(n) || x->lease.times.stop_s == 0 || confirmed_ms >= x->lease.renewed_ms) {
+        return x->lease.times;
+    }
+    return confirmed_ms != 0 ? compute_lease(confirmed_ms, n->settings.cluster.lease_ms)
+                             : SANDBOX_NO_LEASE;
+}
+
 struct sandbox_lease attempt_take_lease(struct attempt *a)
 {
     const bool is_needed = needs_lease(a->node, &a->run);
 
-    a->lease_state = is_needed ? EXECUTOR_LEASE_HELD : EXECUTOR_LEASE_NONE;
-    return is_needed ? a->node->executor->lease.times : SANDBOX_NO_LEASE;
+    a->lease.state = is_needed ? EXECUTOR_LEASE_HELD : EXECUTOR_LEASE_NONE;
+    a->lease.times = is_needed ? choose_lease(a->node, a->confirmed_ms) : SANDBOX_NO_LEASE;
+    return a->lease.times;
 }
 
 void executor_update_sandbox_lease(struct node *n, struct ulid id, uint32_t attempt,
-                                   const struct run *run, enum executor_lease_state *state)
+                                   const struct run *run, uint64_t confirmed_ms,
+                                   struct executor_sandbox_lease *told)
 {
     const bool is_needed = run != NULL && needs_lease(n, run);
-    const enum executor_lease_state next = is_needed ? EXECUTOR_LEASE_HELD : EXECUTOR_LEASE_NONE;
-    const struct sandbox_lease lease = is_needed ? n->executor->lease.times : SANDBOX_NO_LEASE;
+    const struct executor_sandbox_lease next = {
+        .state = is_needed ? EXECUTOR_LEASE_HELD : EXECUTOR_LEASE_NONE,
+        .times = is_needed ? choose_lease(n, confirmed_ms) : SANDBOX_NO_LEASE,
+    };
+    const bool is_renewal = base_is_runner(n) && next.times.stop_s != told->times.stop_s;
 
-    /* Until this process has renewed, a sandbox keeps the lease that an earlier process gave it. */
-    if (next == *state || (is_needed && lease.stop_s == 0)) {
+    /* Without a new lease, a sandbox keeps the lease that an earlier process gave it. */
+    if ((next.state == told->state && !is_renewal) || (is_needed && next.times.stop_s == 0)) {
         return;
     }
-    if (sandbox_client_set_lease(n->launcher, id, attempt, lease) == 0) {
-        CODE_PROBE_IF(sandbox_lease_lifted, *state == EXECUTOR_LEASE_HELD);
-        *state = next;
+    if (sandbox_client_set_lease(n->launcher, id, attempt, next.times) == 0) {
+        CODE_PROBE_IF(sandbox_lease_lifted, told->state == EXECUTOR_LEASE_HELD && !is_needed);
+        *told = next;
     }
+}
+
+bool executor_has_sandbox_lease_expired(const struct node *n,
+                                        const struct executor_sandbox_lease *told)
+{
+    return told->state == EXECUTOR_LEASE_HELD &&
+           sandbox_lease_has_expired(base_is_runner(n) ? told->times : n->executor->lease.times,
+                                     sys_boot_ms());
 }

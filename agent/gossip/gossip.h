@@ -84,6 +84,7 @@ struct gossip_meta {
     /* The node's enum protocol_level. A newer release's is above PROTOCOL_CURRENT. */
     uint8_t level;
     bool tls;            /* the HTTP port speaks TLS */
+    bool is_runner;      /* the node only executes, and keeps no data */
     uint16_t http_port;  /* 0: none */
     uint8_t http_ip[16]; /* set only if it differs from the gossip address */
     uint8_t http_ip_len; /* 0, 4 or 16 */

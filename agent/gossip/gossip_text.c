@@ -253,7 +253,7 @@ enum meta_tag {
 };
 
 /* Bits of the field META_FEATURES. Do not reuse bits 1 to 9: releases 0.3 and 0.4 set them. */
-enum { FEATURE_TLS = 1 };
+enum { FEATURE_TLS = 1, FEATURE_RUNNER = 0x8000 };
 /* Bits of the field META_FITNESS. */
 enum { FLAG_CUT_OFF = 1 << 16, FLAG_SYNCHRONISED = 1 << 17, FLAG_OUTVOTED = 1 << 18 };
 
@@ -295,7 +295,8 @@ void gossip_meta_write(const struct gossip_meta *m, uint8_t dst[GOSSIP_META_OWN_
 
     REQUIRE(m->http_ip_len == 0 || m->http_ip_len == 4 || m->http_ip_len == 16);
     (void)buf_add_be16(&b, META_MAGIC);
-    put_number(&b, META_FEATURES, m->tls ? FEATURE_TLS : 0U, 2);
+    put_number(&b, META_FEATURES,
+               (m->tls ? FEATURE_TLS : 0U) | (m->is_runner ? FEATURE_RUNNER : 0U), 2);
     put_number(&b, META_HTTP_PORT, m->http_port, 2);
     if (m->http_ip_len != 0) {
         (void)buf_add_u8(&b, META_HTTP_IP);
@@ -326,6 +327,7 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
     switch (tag) {
     case META_FEATURES:
         m->tls = (number_of(value) & FEATURE_TLS) != 0;
+        m->is_runner = (number_of(value) & FEATURE_RUNNER) != 0;
         break;
     case META_LEVEL:
         m->level = (uint8_t)number_of(value);

@@ -132,6 +132,7 @@ struct lease_member {
     bool draining;     /* the member coordinates only if all members are draining */
     bool said_goodbye; /* the member shut down cleanly, so it starts nothing more */
     bool is_awaited;   /* the member may have been working when this process started */
+    bool is_runner;    /* the member owns no runs, and coordinates only while it is alone */
 };
 /* Sets the list of members, including this node. A member that is not listed is not present.
  * Returns how many members have stopped being present, or -ENOMEM. */

@@ -109,12 +109,15 @@ static bool may_have_unreported_attempts(const struct lease *l, const struct lea
 }
 
 /* Returns a silent member that may run attempts which no present member knows, or NULL. That takes
- * as many silent members as a run has replicas, or a restart of this node. */
+ * as many silent members as a run has replicas, or a restart of this node. An owner knows its
+ * attempts on runners, so silent runners count only beside a silent full member, and then as one.
+ */
 static const struct lease_link *find_member_with_unreported_attempts(const struct lease *l,
                                                                      size_t shard)
 {
     const struct lease_link *found = NULL;
     uint64_t silent = 0;
+    bool has_silent_runner = false;
 
     if (l->leases == 0 || l->cfg.replicas == 0) {
         return NULL;
@@ -125,10 +128,11 @@ static const struct lease_link *find_member_with_unreported_attempts(const struc
             CODE_PROBE(lease_waits_for_member_silent_since_start);
             return link;
         }
-        silent += link->has_lease ? 1 : 0;
+        silent += link->has_lease && !link->member.is_runner ? 1 : 0;
+        has_silent_runner |= link->has_lease && link->member.is_runner;
         found = link->has_lease && may_have_unreported_attempts(l, link, shard) ? link : found;
     }
-    return silent >= l->cfg.replicas ? found : NULL;
+    return silent != 0 && silent + has_silent_runner >= l->cfg.replicas ? found : NULL;
 }
 
 static struct lease_why check_unresponsive_members(const struct lease *l,

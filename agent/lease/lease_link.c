@@ -106,8 +106,10 @@ static struct lease_link *pick_shard_coordinator(const struct lease *l, size_t s
 
     LIST_EACH (pos, &l->links) {
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
-        const uint64_t weight =
-            (uint64_t)!link->member.draining << 63 | rendezvous_weight(key, link->member.id) >> 1;
+        const uint64_t weight = link->member.is_runner
+                                    ? 0
+                                    : (uint64_t)!link->member.draining << 63 |
+                                          rendezvous_weight(key, link->member.id) >> 1;
         if ((link->member.present || (or_silent && link->has_lease)) &&
             (best == NULL || weight > best_weight)) {
             best = link;
@@ -169,6 +171,7 @@ static bool update_member_presence(struct lease *l, struct lease_link *link,
     /* Keep an absent member's last `draining` flag: it may still coordinate the shards that it had
      * then. */
     link->member.draining = m->present ? m->draining : link->member.draining;
+    link->member.is_runner = m->is_runner;
     link->member.present = m->present;
     link->member.said_goodbye = m->said_goodbye;
     link->member.is_awaited = m->is_awaited;
@@ -184,7 +187,8 @@ static void choose_coordinators_if_changed(struct lease *l)
 
     LIST_EACH (pos, &l->links) {
         const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
-        const uint64_t hash = rendezvous_weight(link->member.draining, link->member.id);
+        const uint64_t hash =
+            rendezvous_weight(link->member.is_runner ? 2 : link->member.draining, link->member.id);
         view += link->member.present ? hash : 0;
         leases += (link->has_lease ? hash : 0) + (link->is_unheard ? hash : 0);
     }

@@ -116,13 +116,13 @@ static uint64_t weigh_node(uint32_t id, enum fitness state)
 /* Returns the sender's name, or "" if no node can send. */
 static const char *choose_sender(const struct node *n)
 {
-    uint64_t best = weigh_node(n->id32, fitness_get_own_state(n));
+    uint64_t best = base_is_runner(n) ? 0 : weigh_node(n->id32, fitness_get_own_state(n));
     const char *name = best != 0 ? n->settings.node.name : "";
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         const uint64_t weight = weigh_node(m->id, m->fitness);
-        if (member_takes_requests(m) && weight > best) {
+        if (member_takes_requests(m) && !m->is_runner && weight > best) {
             best = weight;
             name = m->name;
         }
@@ -355,10 +355,12 @@ static bool report_minority(struct notifier *x)
 
 static void begin_round(void *arg)
 {
-    static const struct cluster_question question = { "/v1/peer/problems", ASK_MS,
+    static const struct cluster_question question = { "/v1/peer/problems",
+                                                      ASK_MS,
                                                       .write_request = write_problems_request,
                                                       .on_reply = keep_report,
-                                                      .on_done = send_changes };
+                                                      .on_done = send_changes,
+                                                      .asks_runners = true };
     struct notifier *x = arg;
     const bool was_sender = x->was_sender;
 
@@ -374,7 +376,7 @@ static void begin_round(void *arg)
     if (!was_sender) {
         x->read_us = fitness_get_schedule_time_us(x->node) - ROUND_MS * INT64_C(1000);
     }
-    if (!x->was_sender || (!was_sender && member_count(x->node) != 0)) {
+    if (!x->was_sender || (!was_sender && cluster_has_other_full_member(x->node))) {
         await_next_round(x);
         return;
     }

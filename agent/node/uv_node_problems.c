@@ -56,6 +56,18 @@ static const struct {
     [FITNESS_REFUSED] = { PROBLEM_NODE_REFUSED, "its cluster has not admitted it" },
 };
 
+/* Runners join all the time, so a runner itself reports its catching up, and only after a minute.
+ */
+static bool is_runner_joining(const struct node *n, const struct member *m)
+{
+    enum { JOIN_MS = 60 * 1000 };
+
+    if (m != NULL) {
+        return m->is_runner;
+    }
+    return base_is_runner(n) && loop_now_ms(n->loop) - fitness_get_state_start_ms(n) < JOIN_MS;
+}
+
 /* Reports the state of the member m or, for NULL, of this node. The part is the reason's name. */
 static void report_fitness(const struct node *n, const struct member *m,
                            const struct problem_sink *sink)
@@ -68,7 +80,7 @@ static void report_fitness(const struct node *n, const struct member *m,
     const char *verb = "is catching up";
     char text[FITNESS_TEXT_CAP];
 
-    if (reason == FITNESS_ACTIVE) {
+    if (reason == FITNESS_ACTIVE || (reason == FITNESS_CATCHING_UP && is_runner_joining(n, m))) {
         return;
     }
     struct problem p = make_node_problem(reasons[reason].code, name, 0);
@@ -227,7 +239,7 @@ static void report_members(struct node *n, const struct problem_sink *sink)
             continue;
         }
         report_fitness(n, m, sink);
-        if (m->state == GOSSIP_SUSPECT) {
+        if (m->state == GOSSIP_SUSPECT && !m->is_runner) {
             problem_report(sink, make_node_problem(PROBLEM_NODE_SILENT, m->name, 0),
                            "%s does not answer gossip", m->name);
         }

@@ -88,7 +88,8 @@ static void member_metrics(struct node *n, struct buf *out)
     struct roster_absent absent;
 
     LIST_EACH (pos, member_list(n)) {
-        counts[LIST_ITEM(pos, struct member, link)->state]++;
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        counts[m->is_runner && m->state == GOSSIP_DEAD ? GOSSIP_LEFT : m->state]++;
     }
     telemetry_prom_family(out, missing, TELEMETRY_GAUGE,
                           "How long this node has seen a node of the roster missing.");

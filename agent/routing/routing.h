@@ -89,6 +89,7 @@ struct route_candidate {
     struct str node;
     bool local;
     bool draining;
+    bool is_surplus;       /* a runner beyond what its pool needs (scale.h) */
     bool image_warm;       /* every layer is unpacked there */
     uint64_t memory_bytes; /* what the node can give to runs in all */
     uint64_t memory_free_bytes;

@@ -253,7 +253,7 @@ static size_t write_absent_nodes(const struct node *n, struct json_w *w)
     json_kv_arr(w, "absent");
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (!m->alive) {
+        if (!m->alive && !m->is_runner) {
             json_w_cstr(w, m->name);
             count++;
         }

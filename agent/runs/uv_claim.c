@@ -233,7 +233,7 @@ static bool is_node_slow(const struct node *n, uint32_t id)
 
 static bool is_only_member(const struct node *n)
 {
-    return list_empty(member_list(n)) && roster_count_replica_nodes(n) <= 1;
+    return !cluster_has_other_full_member(n) && roster_count_replica_nodes(n) <= 1;
 }
 
 /* Should the claim wait? A node that has just started may have an old roster, and may not know the
@@ -253,7 +253,7 @@ static bool should_await_member_discovery(struct node *n, struct str key)
     }
     LIST_EACH (l, member_list(n)) {
         const struct member *m = LIST_ITEM(l, struct member, link);
-        agrees = agrees || (m->alive && !runs_may_have_unsent_claims(n, m->name));
+        agrees = agrees || (m->alive && !m->is_runner && !runs_may_have_unsent_claims(n, m->name));
     }
     for (size_t i = runs_get_key_arbiters(n, key, arbiters); i-- > 0;) {
         live += is_node_reachable(n, arbiters[i]);
@@ -278,7 +278,8 @@ static void add_non_voting_nodes(struct claiming *x)
     }
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && may_node_have_unsent_claims(n, m->id, m->name)) {
+        if (member_takes_requests(m) && !m->is_runner &&
+            may_node_have_unsent_claims(n, m->id, m->name)) {
             lagging[len++] = m->id;
         }
     }

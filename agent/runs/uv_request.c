@@ -245,10 +245,11 @@ static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, 
         e.code = ANSWER_STARTING;
         e.retry_after_s = RETRY_AFTER_DRAIN_S;
         (void)snprintf(e.detail, sizeof e.detail, "%s", roster_describe_identity_problem(doubt));
-    } else if (!n->ready) {
+    } else if (!n->ready || base_is_runner(n)) {
         e.code = ANSWER_STARTING;
         e.retry_after_s = RETRY_AFTER_S;
-        (void)snprintf(e.detail, sizeof e.detail, "this node is starting");
+        (void)snprintf(e.detail, sizeof e.detail, "this node is %s",
+                       n->ready ? "a runner, which owns no runs" : "starting");
     } else if (fitness_is_unfit(fitness_get_own_state(n)) && !job_store_is_full(n->store)) {
         char why[FITNESS_TEXT_CAP];
         e.code = ANSWER_DRAINING;

@@ -49,7 +49,8 @@ const struct member *runs_get_next_result_node(const struct node *n, struct runs
     }
     LIST_EACH (l, member_list(n)) {
         const struct member *m = LIST_ITEM(l, struct member, link);
-        if (m->alive && !m->hidden && m->id > h->last_other && (next == NULL || m->id < next->id) &&
+        if (member_takes_requests(m) && !m->is_runner && m->id > h->last_other &&
+            (next == NULL || m->id < next->id) &&
             !runs_id_list_contains(h->named, h->named_len, m->id)) {
             next = m;
         }

@@ -145,7 +145,8 @@ static struct replica_nodes holders_find(const struct node *n, const struct item
             continue;
         }
         h.source = live ? m : h.source;
-        h.at_leaving = h.at_leaving || (live && !roster_is_valid_replica_node(n, m->id));
+        h.at_leaving =
+            h.at_leaving || (live && !m->is_runner && !roster_is_valid_replica_node(n, m->id));
         if (roster_is_valid_replica_node(n, m->id)) {
             h.live += live;
             h.first = live && (h.first == 0 || m->id < h.first) ? m->id : h.first;
@@ -241,6 +242,9 @@ static bool counts_here(const struct node *n, const struct item *x, const struct
 {
     if (!x->here) {
         return v->is_first && is_tag_lost(x, h);
+    }
+    if (base_is_runner(n)) {
+        return false;
     }
     if (!roster_is_valid_replica_node(n, n->id32)) {
         return x->can_be_pulled ? h->live == 0 : v->lacks;

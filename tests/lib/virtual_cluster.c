@@ -122,6 +122,7 @@ static void start_gossip(struct virtual_host *h)
                                         .udp_fd = -1,
                                         .tcp_fd = -1,
                                         .meta = { .level = PROTOCOL_CURRENT,
+                                                  .is_runner = h->is_runner,
                                                   .http_port = 8080,
                                                   .cluster = roster_hash_cluster_id(h->node),
                                                   .fitness = cluster_set_fitness_callback(
@@ -178,12 +179,15 @@ static const struct settings *settings_of(const struct virtual_host *h, bool ful
 
     s = all.opt.settings;
     s.store.min_free_bytes = full ? UINT64_MAX : 0;
+    s.node.role = h->is_runner ? SETTINGS_ROLE_RUNNER : SETTINGS_ROLE_FULL;
     (void)str_copy(s.node.name, sizeof s.node.name, str_of(h->name));
     (void)snprintf(s.node.data_dir, sizeof s.node.data_dir, "%s/%s", all.dir, h->name);
     (void)str_copy(s.gossip.join, sizeof s.gossip.join, str_of(all.seats[h->i].join));
     (void)snprintf(s.gossip.advertise, sizeof s.gossip.advertise, "10.0.%u.%u:7946", h->i >> 8,
                    h->i & 0xff);
-    if (all.opt.zones != 0) {
+    if (h->labels != NULL) {
+        (void)str_copy(s.node.labels, sizeof s.node.labels, str_of(h->labels));
+    } else if (all.opt.zones != 0) {
         (void)snprintf(s.node.labels, sizeof s.node.labels, "zone=z%u", h->i % all.opt.zones);
     }
     return &s;

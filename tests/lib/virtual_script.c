@@ -119,6 +119,21 @@ void script_begin_in_zones(const struct script_cluster *opt, uint32_t zones)
     }
 }
 
+static bool is_seen_active(const struct virtual_host *h)
+{
+    const struct member *m = member_find(virtual_hosts[0].node, str_of(h->name));
+
+    return m != NULL && m->alive && m->boot == virtual_node_life(h) && m->fitness == FITNESS_ACTIVE;
+}
+
+void script_start_runner(size_t host, const char *labels)
+{
+    virtual_hosts[host].is_runner = true;
+    virtual_hosts[host].labels = labels;
+    virtual_node_start(&virtual_hosts[host]);
+    SCRIPT_AWAIT(is_seen_active(&virtual_hosts[host]));
+}
+
 void script_set_repair_after(uint64_t seconds)
 {
     cluster.settings.cluster.repair_after_ms = seconds * 1000;

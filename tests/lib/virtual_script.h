@@ -34,6 +34,8 @@ extern struct script_seen script_seen;
 void script_begin(const struct script_cluster *opt);
 /* The same, with the hosts in so many zones, in turn. */
 void script_begin_in_zones(const struct script_cluster *opt, uint32_t zones);
+/* Starts that host as a runner, and waits until host 0 sees it active. `labels` may be NULL. */
+void script_start_runner(size_t host, const char *labels);
 void script_set_repair_after(uint64_t seconds);
 void script_set_minority_wait(uint64_t seconds);
 /* Set store.retention and store.retention_bytes (0: no limit), table.tombstone and node.labels. */

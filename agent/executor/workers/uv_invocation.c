@@ -398,8 +398,7 @@ static void memory_tick(struct invocation *v, struct executor_worker *w)
 static void excuse_failure_after_lease(struct invocation *v)
 {
     if (v->result.reason == SANDBOX_EXIT && v->result.exit_code != 0 &&
-        v->worker->lease_state == EXECUTOR_LEASE_HELD &&
-        sandbox_lease_has_expired(v->node->executor->lease.times, sys_boot_ms())) {
+        executor_has_sandbox_lease_expired(v->node, &v->worker->lease)) {
         set_outcome(v, SANDBOX_LOST, 0, SANDBOX_LEASE_EXPIRED);
         v->result.signal = SIGTERM;
     }

@@ -223,15 +223,28 @@ void executor_worker_set_weight(struct executor_worker *w, const struct attempt 
 
 /* ---- the lease ---- */
 
+/* Returns 0 if the worker has no attempt. */
+static uint64_t find_oldest_confirmation_ms(const struct executor_worker *w)
+{
+    uint64_t oldest_ms = UINT64_MAX;
+
+    LIST_EACH (pos, &w->runs) {
+        const struct attempt *a = LIST_ITEM(pos, struct invocation, link)->attempt;
+        oldest_ms = a != NULL && a->confirmed_ms < oldest_ms ? a->confirmed_ms : oldest_ms;
+    }
+    return oldest_ms != UINT64_MAX ? oldest_ms : 0;
+}
+
 void executor_worker_update_lease(struct executor_worker *w)
 {
     /* A worker that is being stopped may still be working on a run that it has lost. */
     const bool is_busy = !list_empty(&w->runs) ||
-                         (w->rules.state == WORKER_ENDING && w->lease_state != EXECUTOR_LEASE_NONE);
+                         (w->rules.state == WORKER_ENDING && w->lease.state != EXECUTOR_LEASE_NONE);
 
     if (w->started) {
         executor_update_sandbox_lease(w->pool->node, w->facts.id, ATTEMPT,
-                                      is_busy ? &w->pool->run : NULL, &w->lease_state);
+                                      is_busy ? &w->pool->run : NULL,
+                                      find_oldest_confirmation_ms(w), &w->lease);
     }
 }
 
@@ -392,7 +405,7 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
         invoke_function_of(in.job, in.config->env.v, in.config->env.n,
                            invoke_variable(spec.env.v, spec.env.n, "_HANDLER"), &w->function);
         executor_note_write(w);
-        w->lease_state = EXECUTOR_LEASE_NONE;
+        w->lease.state = EXECUTOR_LEASE_NONE;
         rc = sandbox_client_run(n->launcher, &spec.spec, secrets, NULL, SANDBOX_NO_LEASE, e);
         spec_release(&spec);
     }

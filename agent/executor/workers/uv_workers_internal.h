@@ -86,7 +86,7 @@ struct executor_worker {
     bool asked;     /* the launcher was asked to start it */
     bool started;   /* the launcher has reported that its program runs */
     bool yields_devices;
-    enum executor_lease_state lease_state;
+    struct executor_sandbox_lease lease;
     bool gone; /* it has left its pool, and is closing */
     int note;  /* descriptor of the file that records it for a restart (uv_worker_notes.c), or -1 */
     bool note_is_old; /* that file has an earlier release's format */

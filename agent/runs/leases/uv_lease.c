@@ -361,10 +361,27 @@ bool runs_lease_may_process_exit(struct node *n)
 
 /* ---- members ---- */
 
+static bool has_started_earlier(const struct node *n, const struct member *m)
+{
+    const int64_t started_ms = (int64_t)(m->boot >> 20); /* see gossip_meta.boot */
+
+    return sys_wall_us() / 1000 - started_ms > (int64_t)(loop_now_ms(n->loop) - n->started_ms);
+}
+
 static struct lease_member make_lease_member(struct node *n, const struct member *m)
 {
     const bool is_silent = m->is_cut_off || (!m->alive && !m->hidden);
 
+    if (m->is_runner) {
+        return (struct lease_member){
+            .id = m->id,
+            .present = member_takes_requests(m),
+            .said_goodbye = m->state == GOSSIP_LEFT,
+            .is_awaited = m->state != GOSSIP_LEFT && roster_get_node_name(n, m->id) != NULL &&
+                          has_started_earlier(n, m),
+            .is_runner = true,
+        };
+    }
     return (struct lease_member){
         .id = m->id,
         .present = is_silent ? !n->runs->leases->has_failed_over(n, m) : !m->hidden,
@@ -397,9 +414,12 @@ static void update_lease_members(struct runs_leases *x)
     struct roster_absent absent;
     size_t len = 0;
 
-    v[len++] = (struct lease_member){ .id = n->id32,
-                                      .present = true,
-                                      .draining = !member_can_take_work(n, NULL) };
+    v[len++] =
+        (struct lease_member){ .id = n->id32,
+                               .present = true,
+                               .draining =
+                                   base_is_runner(n) ? n->draining : !member_can_take_work(n, NULL),
+                               .is_runner = base_is_runner(n) };
     LIST_EACH (pos, member_list(n)) {
         v[len++] = make_lease_member(n, LIST_ITEM(pos, struct member, link));
     }
@@ -411,6 +431,13 @@ static void update_lease_members(struct runs_leases *x)
                                               .present = is_unmet && absent.counts,
                                               .said_goodbye = is_unmet || !absent.is_missing,
                                               .is_awaited = fitness_awaits_node(n, id) };
+        }
+    }
+    uint32_t runner;
+    for (size_t pos = 0;
+         len < ARRAY_LEN(v) && (runner = roster_get_next_silent_runner(n, &pos)) != 0;) {
+        if (member_get_name(n, runner) == NULL) {
+            v[len++] = (struct lease_member){ .id = runner, .is_awaited = true, .is_runner = true };
         }
     }
     const int lost = lease_set_members(runs_get_lease_core(n), v, len);

@@ -85,7 +85,7 @@ void runs_update_replicas_for_member(struct node *n, const struct member_news *n
         runs_replication_on_member_changed(n, m->id, false);
     }
     n->replicas->changed |= news->came || news->went || m->unfit_ms != 0;
-    if (news->died) {
+    if (news->died && !m->is_runner) {
         runs_failover_on_member_gone(n, m->id);
     }
     if (news->came) {

@@ -174,7 +174,7 @@ static uint32_t choose_owner_to_scan(const struct node *n, uint64_t now)
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         const struct runs_contact *c = runs_get_contact(n, m->id);
-        if ((m->alive ? m->unfit_ms != 0 : !m->hidden) &&
+        if (!m->is_runner && (m->alive ? m->unfit_ms != 0 : !m->hidden) &&
             now >= contact_get_failover_time_ms(&c->core) && c->scanned_ms < oldest_ms) {
             oldest_ms = c->scanned_ms;
             next = m->id;
@@ -211,7 +211,7 @@ void runs_failover_tick(struct node *n)
     }
     query_next_owner_run_states(n, now);
     if ((now >= n->replicas->full_scan_ms && runs_is_membership_settled(n)) ||
-        (runs_is_node_leaving(n) && !list_empty(member_list(n)))) {
+        (runs_is_node_leaving(n) && cluster_has_other_full_member(n))) {
         n->replicas->full_scan_ms = now + STRANGERS_MS;
         start_replica_scan(n, 0);
         return;

@@ -112,6 +112,7 @@ void runs_inquire_about_runs(struct node *n, struct scope *scope, uint32_t only,
             .write_request = write_part,
             .on_reply = read_reply,
             .on_done = finish_part,
+            .asks_runners = !is_record,
         };
         struct part *p = &x->parts[kind];
         p->asking = x;
@@ -176,7 +177,8 @@ void runs_ask_for_lost_placements(struct node *n, uint32_t only)
                                                only,
                                                .write_request = write_attempts_request,
                                                .on_reply = read_attempt_list,
-                                               .on_done = on_attempts_listed };
+                                               .on_done = on_attempts_listed,
+                                               .asks_runners = true };
 
     if (n->replicas->lost_placements.are_possible && n->ready && member_count(n) != 0) {
         n->replicas->lost_placements.lacks_answer &= only != 0;

@@ -31,7 +31,8 @@ bool runs_may_take_over(const struct node *n)
 {
     const bool is_ready = fitness_is_active(n) && !n->runs->stopping;
 
-    return (is_ready || runs_is_node_leaving(n)) && !fitness_may_be_cut_off(n);
+    return !base_is_runner(n) && (is_ready || runs_is_node_leaving(n)) &&
+           !fitness_may_be_cut_off(n);
 }
 
 bool runs_is_membership_settled(const struct node *n)
@@ -46,7 +47,7 @@ static bool has_established_member(const struct node *n)
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         const int64_t started_ms = (int64_t)(m->boot >> 20); /* see gossip_meta.boot */
-        if (member_is_alive(m) && m->fitness == FITNESS_ACTIVE && m->boot != 0 &&
+        if (member_is_alive(m) && !m->is_runner && m->fitness == FITNESS_ACTIVE && m->boot != 0 &&
             sys_wall_us() / 1000 - started_ms >= DISCOVERY_MS) {
             return true;
         }

@@ -350,6 +350,12 @@ void runs_leave_tick(struct node *n)
     if (l == NULL || l->ended || l->calls != 0) {
         return;
     }
+    if (base_is_runner(n)) {
+        if (l->drained) {
+            finish_leave(l, true);
+        }
+        return;
+    }
     const size_t count = runs_list_possible_successors(n, successors);
     const uint64_t ended = runs_count_under_replicated(n);
     const uint64_t images = roster_get_missing_replicas(n, ROSTER_IMAGES);

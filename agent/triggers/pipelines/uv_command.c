@@ -213,7 +213,8 @@ void pipelines_queue_child_run_cancels(struct pipelines_commands *all,
         pipelines_add_command(all, all->node->id32, &command);
         LIST_EACH (pos, member_list(all->node)) {
             const struct member *m = LIST_ITEM(pos, struct member, link);
-            if (member_takes_requests(m) || may_absent_member_own_runs(all->node, m)) {
+            if ((member_takes_requests(m) && !m->is_runner) ||
+                may_absent_member_own_runs(all->node, m)) {
                 pipelines_add_command(all, m->id, &command);
             }
         }

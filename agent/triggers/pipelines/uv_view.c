@@ -99,10 +99,12 @@ static bool add_page_to_view(void *arg, const struct cluster_reply *reply)
     return true;
 }
 
-static const struct cluster_question steps_question = { "/v1/peer/steps", RESPONSE_MS,
+static const struct cluster_question steps_question = { "/v1/peer/steps",
+                                                        RESPONSE_MS,
                                                         .write_request = write_first_page_request,
                                                         .on_reply = add_page_to_view,
-                                                        .on_done = finish_or_repeat_step_query };
+                                                        .on_done = finish_or_repeat_step_query,
+                                                        .asks_runners = true };
 
 static void on_stored_steps_read(void *arg, int status, const struct run *runs, size_t len,
                                  bool more)

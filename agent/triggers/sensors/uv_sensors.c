@@ -496,11 +496,12 @@ bool triggers_is_mqtt_broker_down(const struct node *n)
 
 bool triggers_sensors_have_broker(const struct node *n)
 {
-    bool heard = n->settings.mqtt.url[0] != '\0';
+    bool heard = n->settings.mqtt.url[0] != '\0' && !base_is_runner(n);
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        heard = heard || str_eqs(runs_get_member_fact(n, m->name, FACT_MQTT), "true");
+        heard = heard ||
+                (!m->is_runner && str_eqs(runs_get_member_fact(n, m->name, FACT_MQTT), "true"));
     }
     return heard;
 }
