@@ -7,6 +7,7 @@
 #include <errno.h>
 #include <inttypes.h>
 
+#include "agent/cluster/uv_ask.h"
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
@@ -167,30 +168,53 @@ static void on_local_results_read(void *arg, int status, const struct job_store_
     continue_listing_results(x);
 }
 
+/* Reads a row of a page of `count` runs. Returns false if the row is malformed. */
+static bool parse_result_row(const struct json *row, uint32_t count, uint32_t *ret_index,
+                             struct runs_result *ret)
+{
+    uint64_t index;
+    uint64_t attempt;
+    struct str name;
+    enum run_state state;
+
+    if (!json_uint(json_at(row, 0), count - 1, &index) ||
+        !json_uint(json_at(row, 1), RUN_ATTEMPT_MAX, &attempt) || attempt == 0 ||
+        !json_str(json_at(row, 2), &name) || run_state_parse(name, &state) != 0 ||
+        !json_uint(json_at(row, 3), INT64_MAX, &ret->output_bytes) ||
+        !json_uint(json_at(row, 4), INT64_MAX, &ret->files_bytes)) {
+        return false;
+    }
+    ret->attempt = (uint16_t)attempt;
+    ret->state = (uint8_t)state;
+    *ret_index = (uint32_t)index;
+    return true;
+}
+
+static void write_page_request(struct buf *body, struct ulid after, uint32_t count)
+{
+    struct json_w w;
+
+    json_w_begin(&w, body);
+    json_kv_ulid(&w, "after", after);
+    json_kv_u64(&w, "count", count);
+    json_w_end(&w);
+}
+
 /* Returns false if the response is malformed. */
 static bool merge_result_page(struct listing *x, struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct runs_result r = { .node = cluster_hash_node_name(str_of(x->peer)) };
+    uint32_t index;
 
     if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0) {
         return false;
     }
     for (const struct json *row = json_first(json_root(doc), "runs"); row != NULL;
          row = row->next) {
-        uint64_t index;
-        uint64_t attempt;
-        struct str name;
-        enum run_state state;
-        if (!json_uint(json_at(row, 0), x->count - 1, &index) ||
-            !json_uint(json_at(row, 1), RUN_ATTEMPT_MAX, &attempt) || attempt == 0 ||
-            !json_str(json_at(row, 2), &name) || run_state_parse(name, &state) != 0 ||
-            !json_uint(json_at(row, 3), INT64_MAX, &r.output_bytes) ||
-            !json_uint(json_at(row, 4), INT64_MAX, &r.files_bytes)) {
+        if (!parse_result_row(row, x->count, &index, &r)) {
             return false;
         }
-        r.attempt = (uint16_t)attempt;
-        r.state = (uint8_t)state;
         merge_result(&x->v[x->from + index], r);
     }
     return true;
@@ -211,7 +235,6 @@ static void read_result_page(struct listing *x)
 {
     AUTO_BUF struct buf body = BUF_INIT(128);
     const struct ulid after = ulid_plus(x->batch->id, x->from);
-    struct json_w w;
 
     x->count = x->batch->batch_len - x->from < PAGE ? x->batch->batch_len - x->from : PAGE;
     if (x->peer[0] == '\0') {
@@ -219,10 +242,7 @@ static void read_result_page(struct listing *x)
                                      on_local_results_read, x));
         return;
     }
-    json_w_begin(&w, &body);
-    json_kv_ulid(&w, "after", after);
-    json_kv_u64(&w, "count", x->count);
-    json_w_end(&w);
+    write_page_request(&body, after, x->count);
     (void)peer_post(x->node, scope_of(x), x->peer, "/v1/peer/results", &body, ANSWER_MS,
                     on_peer_results_received, x);
 }
@@ -235,6 +255,79 @@ void runs_list_results(struct node *n, struct scope *scope, const struct run *ba
     *x = (struct listing){ .node = n, .batch = batch, .v = v, .fn = fn, .arg = arg };
     runs_init_result_node_iterator(&x->holders, batch, 0);
     read_result_page(x);
+}
+
+/* ---- searching the members for the runs of an unfinished batch ---- */
+
+struct search {
+    struct node *node;
+    struct runs_batch_search asked; /* `from` is the current page */
+    uint32_t count;
+    bool has_rows;
+};
+
+static bool write_search_request(void *arg, const struct member *m, struct buf *body)
+{
+    const struct search *x = arg;
+
+    write_page_request(body, ulid_plus(x->asked.batch, x->asked.from), x->count);
+    return true;
+}
+
+static bool report_found_runs(void *arg, const struct cluster_reply *reply)
+{
+    struct search *x = arg;
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct runs_result r;
+    uint32_t index;
+
+    if (reply->kind != CLUSTER_ANSWERED ||
+        json_parse(reply->text.p, reply->text.n, NULL, &doc, NULL) != 0) {
+        return false;
+    }
+    for (const struct json *row = json_first(json_root(doc), "runs");
+         row != NULL && parse_result_row(row, x->count, &index, &r); row = row->next) {
+        x->has_rows = true;
+        x->asked.on_found(x->asked.arg, x->asked.from + index, (enum run_state)r.state);
+    }
+    return true;
+}
+
+static void search_page(struct search *x);
+
+/* A batch creates its runs in order, so none lies beyond a page that no node has a run of. */
+static void on_page_searched(void *arg, const struct cluster_tally *tally)
+{
+    struct search *x = arg;
+
+    x->asked.from += x->count;
+    if (x->asked.from < x->asked.len && (x->has_rows || x->asked.from < x->asked.known_len)) {
+        search_page(x);
+    } else {
+        (void)scope_end(scope_of(x));
+        x->asked.on_done(x->asked.arg);
+    }
+}
+
+static void search_page(struct search *x)
+{
+    static const struct cluster_question question = { "/v1/peer/results", ANSWER_MS,
+                                                      .write_request = write_search_request,
+                                                      .on_reply = report_found_runs,
+                                                      .on_done = on_page_searched };
+
+    x->count = x->asked.len - x->asked.from < PAGE ? x->asked.len - x->asked.from : PAGE;
+    x->has_rows = false;
+    cluster_ask_nodes(x->node, scope_of(x), &question, x);
+}
+
+void runs_search_members_for_batch_runs(struct node *n, struct scope *scope,
+                                        const struct runs_batch_search *asked)
+{
+    struct search *x = base_open(scope, sizeof *x, NULL);
+
+    *x = (struct search){ .node = n, .asked = *asked };
+    search_page(x);
 }
 
 /* ---- POST /v1/peer/results ---- */

@@ -36,6 +36,20 @@ typedef void runs_results_fn(void *arg, const struct err *e, uint32_t awaited);
 void runs_list_results(struct node *n, struct scope *scope, const struct run *batch,
                        struct runs_result *v, runs_results_fn *fn, void *arg);
 
+struct runs_batch_search {
+    struct ulid batch;
+    uint32_t len;       /* of the batch */
+    uint32_t from;      /* the first index to look for; below len */
+    uint32_t known_len; /* the batch is known to have created so many runs */
+    /* Is called for each record that a member has, so a run may be reported several times. */
+    void (*on_found)(void *arg, uint32_t index, enum run_state state);
+    void (*on_done)(void *arg);
+    void *arg;
+};
+/* Asks the live members for their records of an unfinished batch's runs. Copies *asked. */
+void runs_search_members_for_batch_runs(struct node *n, struct scope *scope,
+                                        const struct runs_batch_search *asked);
+
 /* Serves POST /v1/peer/results. {"after": ID, "count": N} asks for the N ids
  * that follow ID. The response is {"runs": [[index, attempt, state, output bytes, files bytes]]}.
  */

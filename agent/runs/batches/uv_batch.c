@@ -2,7 +2,8 @@
  * Active batches. A batch is a run whose program is this file: it creates a run for each of its
  * lines, a few ahead of those that are running, and ends when they have all ended. These are normal
  * runs, which are placed, replicated and retried. So only the batch's record and lines are stored,
- * and a node that takes the batch over finds the existing runs in its own store.
+ * and a node that takes the batch over finds the existing runs in its own store, or else at the
+ * members.
  *
  *   PLACE ─> document, rules, existing runs ─> feed ─┬─ a line ─> SUBMIT ─> CHANGED ─> feed
  *                                                    └─ all have ended ─> ENDED
@@ -15,6 +16,8 @@
 #include "agent/runs/batches/progress.h"
 #include "agent/runs/uv_firing.h"
 #include "agent/runs/uv_request.h"
+#include "agent/runs/uv_results.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -62,6 +65,7 @@ struct runs_batch {
     bool is_new_retry; /* a user's retry, which begins in this process */
     bool asked;        /* loading of the document, the rules and the existing runs has begun */
     bool ready;        /* that loading is complete */
+    bool is_searching; /* the members are being asked for the runs that the store lacks */
     bool cancelled;    /* the batch was cancelled, so its runs have to end */
     bool swept;        /* its live runs were sent a cancel */
     bool ended;        /* all its runs have ended */
@@ -495,7 +499,8 @@ static void cancel_remaining_runs(struct runs_batch *b)
  * old payload must be removed before the new one is written. */
 static bool is_batch_paused(const struct runs_batch *b)
 {
-    return loop_now_ms(b->node->loop) < b->pause_ms || b->node->runs->batches.forgetting != 0;
+    return loop_now_ms(b->node->loop) < b->pause_ms || b->node->runs->batches.forgetting != 0 ||
+           b->is_searching;
 }
 
 static bool must_cancel_runs(const struct runs_batch *b)
@@ -599,6 +604,46 @@ static void check_run_states(struct runs_batch *b)
 
 /* ---- loading the document, the rules and the existing runs ---- */
 
+/* A member's record of a failure may predate a user's retry, but a success stays. */
+static void on_run_found_at_member(void *arg, uint32_t index, enum run_state state)
+{
+    struct runs_batch *b = arg;
+    const bool is_final =
+        state == RUN_SUCCEEDED ||
+        ((BIT(state) & RUN_STATES_ENDED) != 0 && b->run.user_retries == 0 && !b->run.is_reopened);
+
+    if (is_final && b->progress.states[index] == PROGRESS_MISSING) {
+        CODE_PROBE(batch_run_found_at_member);
+        progress_set_run_state(&b->progress, index, (uint8_t)state);
+    }
+}
+
+static void on_members_searched(void *arg)
+{
+    ((struct runs_batch *)arg)->is_searching = false;
+    schedule_batch_advance(arg);
+}
+
+/* A node that has only lately become the batch's replica node lacks runs that ended before. */
+static void search_members_after_failover(struct runs_batch *b)
+{
+    struct runs_batch_search search = { .batch = b->run.id,
+                                        .len = b->progress.len,
+                                        .on_found = on_run_found_at_member,
+                                        .on_done = on_members_searched,
+                                        .arg = b };
+
+    for (uint32_t i = 0; i < search.len; i++) {
+        const bool is_known = b->progress.states[i] != PROGRESS_MISSING;
+        search.from += is_known && search.from == i;
+        search.known_len = is_known ? i + 1 : search.known_len;
+    }
+    b->is_searching = b->run.epoch > 1 && search.from < search.len;
+    if (b->is_searching) {
+        runs_search_members_for_batch_runs(b->node, scope_of(b), &search);
+    }
+}
+
 static void on_batch_runs_read(void *arg, int status, const struct job_store_batched *v, size_t len)
 {
     struct runs_batch *b = arg;
@@ -625,6 +670,7 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
         record_run_state(b, v[i].index, state, v[i].ended_us);
     }
     b->ready = true;
+    search_members_after_failover(b);
     schedule_batch_advance(b);
 }
 
