@@ -120,8 +120,9 @@ void fitness_load_awaited_nodes(struct node *n)
 
     n->cluster->fitness->awaited = a;
     a->write = w;
-    /* The file's size and the roster bound the set. */
-    map_init(&a->nodes, SIZE_MAX, sys_random_u64(), sys_random_u64());
+    /* The file's size and the roster bound the set. A roll call asks in the map's order, which this
+     * key makes different on each node, and the same in each replay of a simulation. */
+    map_init(&a->nodes, SIZE_MAX, n->id32, 0);
     buf_init(&w->text, FILE_MAX + 1);
     (void)snprintf(w->path, sizeof w->path, "%s/db/awaited", n->settings.node.data_dir);
     if (sys_read_file(AT_FDCWD, w->path, FILE_MAX, &w->text, NULL) != 0) {
