@@ -59,7 +59,7 @@ enum fault { QUIT, STOP, KILL, STALL, POWER };
 
 static struct {
     struct virtual_limits_counts *n;
-    bool rough, loaded, answered, has_minority_wait;
+    bool rough, loaded, answered, has_minority_wait, has_runners;
     uint32_t next_host, version, deaths;
     uint64_t lease_s;
     uint64_t calm_us; /* no fault holds up a run from then on */
@@ -81,18 +81,23 @@ static bool is_serving(const struct virtual_host *h)
     return virtual_node_is_ready(h) && !h->node->draining && h->hung_until_us <= virtual_now_us();
 }
 
-/* NULL: no node serves. */
-static struct virtual_host *some_server(void)
+static struct virtual_host *pick_serving_host(bool or_runner)
 {
     struct virtual_host *servers[HOSTS];
     uint32_t len = 0;
 
     for (uint32_t i = 0; i < HOSTS; i++) {
-        if (is_serving(&virtual_hosts[i])) {
+        if (is_serving(&virtual_hosts[i]) && (or_runner || !virtual_hosts[i].is_runner)) {
             servers[len++] = &virtual_hosts[i];
         }
     }
     return len == 0 ? NULL : servers[virtual_between(0, len - 1)];
+}
+
+/* NULL: no full member serves. */
+static struct virtual_host *some_server(void)
+{
+    return pick_serving_host(false);
 }
 
 static void on_submitted(void *arg, const struct answer_error *error, const struct run *run,
@@ -263,7 +268,7 @@ static uint32_t submit_everywhere(struct ledger_run *ret[HOSTS])
     uint32_t len = 0;
 
     for (uint32_t i = 0; i < HOSTS; i++) {
-        if (is_serving(&virtual_hosts[i])) {
+        if (is_serving(&virtual_hosts[i]) && !virtual_hosts[i].is_runner) {
             ret[len] = submit(&virtual_hosts[i], WRITTEN, 0);
             ret[len++]->version = world.version;
         }
@@ -305,12 +310,13 @@ static void on_start(struct virtual_host *h)
     (void)h;
 }
 
+/* Counts the full members that are up. */
 static uint32_t count_up(void)
 {
     uint32_t len = 0;
 
     for (uint32_t i = 0; i < HOSTS; i++) {
-        len += virtual_node_is_down(&virtual_hosts[i]) ? 0 : 1;
+        len += virtual_node_is_down(&virtual_hosts[i]) || virtual_hosts[i].is_runner ? 0 : 1;
     }
     return len;
 }
@@ -340,7 +346,8 @@ static void join(void)
     struct virtual_host *h = &virtual_hosts[world.next_host++];
 
     INSIST(world.next_host <= HOSTS);
-    log_debug("%s joins", h->name);
+    h->is_runner = world.has_runners && h->i != 0 && virtual_chance(600);
+    log_debug("%s joins%s", h->name, h->is_runner ? " as a runner" : "");
     virtual_node_start(h);
     await_serving(h);
 }
@@ -409,11 +416,23 @@ static struct ledger_silence *silence(struct virtual_host *h, enum fault fault, 
     return s;
 }
 
+static uint32_t count_full_members(struct virtual_host *const *hosts, uint32_t len)
+{
+    uint32_t count = 0;
+
+    for (uint32_t i = 0; i < len; i++) {
+        count += hosts[i]->is_runner ? 0 : 1;
+    }
+    return count;
+}
+
 /* Nodes that have all restarted wait for the dead nodes, unless they are the majority. The operator
  * ends that wait with `agent nodes activate`. */
 static void activate_minority(struct virtual_host *const *hosts, uint32_t len)
 {
-    if (len != count_up() || world.deaths < len) {
+    const uint32_t full_members = count_full_members(hosts, len);
+
+    if (full_members != count_up() || world.deaths < full_members) {
         return;
     }
     pass_seconds(3);
@@ -497,8 +516,9 @@ static void split(struct virtual_host *const hosts[2], uint64_t seconds)
     log_debug("%s and %s are cut off, for %llu s", hosts[0]->name, hosts[1]->name,
               (unsigned long long)seconds);
     world.n->silences++;
-    s->is_fenced = world.has_minority_wait && count_up() != (hosts[0] == hosts[1] ? 2 : 4);
-    prolong(some_server(), seconds);
+    s->is_fenced = world.has_minority_wait &&
+                   count_up() != 2 * count_full_members(hosts, hosts[0] == hosts[1] ? 1 : 2);
+    prolong(pick_serving_host(true), seconds);
     virtual_split_begin(BIT(hosts[0]->i) | BIT(hosts[1]->i));
     pass_seconds(seconds);
     virtual_split_end();
@@ -513,7 +533,7 @@ static void die(struct virtual_host *h)
 {
     struct ledger_silence *s = silence(h, POWER, world.lease_s + NOTICED_S);
 
-    world.deaths++;
+    world.deaths += h->is_runner ? 0 : 1;
     world.n->outlasted++;
     pass_seconds(world.lease_s + NOTICED_S);
     s->until_us = virtual_now_us(); /* the other nodes do without it */
@@ -521,11 +541,11 @@ static void die(struct virtual_host *h)
 
 static void play_event(void)
 {
-    struct virtual_host *const hosts[] = { some_server(), some_server() };
+    struct virtual_host *const hosts[] = { pick_serving_host(true), pick_serving_host(true) };
     const uint64_t what = virtual_between(0, world.rough ? 12 : 6);
-    const bool can_shrink = count_up() > 2;
 
     INSIST(hosts[0] != NULL && hosts[1] != NULL);
+    const bool can_shrink = count_up() > 2 || hosts[0]->is_runner;
     world.n->changes += what < 3 ? 1 : 0;
     if (what == 0 || ((what == 1 || what == 7) && !can_shrink)) {
         join();
@@ -589,6 +609,7 @@ void virtual_limits(uint64_t seed, struct virtual_limits_counts *ret)
     world.n = ret;
     world.rough = seed % 4 != 0;
     world.has_minority_wait = seed % 3 != 0;
+    world.has_runners = seed % 5 == 2 || seed % 5 == 4;
     /* A short lease makes a world cheaper. Sandboxes keep none below 30 s. */
     world.lease_s = world.has_minority_wait ? 30 : 20;
     world.lease_s = seed % 10 == 1 ? 60 : world.lease_s;

@@ -27,7 +27,8 @@ struct virtual_limits_counts {
     uint64_t trace; /* equal for equal worlds */
 };
 
-/* The seed chooses the size, the lease, and whether the world is rough (three seeds of four). */
+/* The seed chooses the size, the lease, whether the world is rough (three seeds of four), and
+ * whether some nodes are runners (two of five). */
 void virtual_limits(uint64_t seed, struct virtual_limits_counts *ret);
 
 #endif

@@ -86,7 +86,7 @@ static void client_submits(struct virtual_event *ev);
 static struct virtual_host *some_host(uint32_t entries)
 {
     bool busy = virtual_chance(900);
-    uint64_t i = virtual_between(0, (busy ? entries : play.opt.nodes) - 1);
+    uint64_t i = virtual_between(0, (busy ? entries : play.opt.nodes - play.opt.runners) - 1);
 
     return &virtual_hosts[i];
 }
@@ -360,7 +360,8 @@ static void fault(void)
     struct virtual_host *h = &virtual_hosts[i];
     uint64_t us = virtual_between(200000, 20 * SECOND_US);
 
-    if (in_trouble(t) || !virtual_node_is_ready(h) || (f == VIRTUAL_WIPE && !may_wipe()) ||
+    if (in_trouble(t) || !virtual_node_is_ready(h) ||
+        (f == VIRTUAL_WIPE && !h->is_runner && !may_wipe()) ||
         (f == VIRTUAL_SPLIT && !may_split()) ||
         (f == VIRTUAL_REVERT && !(may_wipe() && virtual_snapshot_is_ripe(h)))) {
         return;
@@ -381,7 +382,7 @@ static void fault(void)
         return;
     case VIRTUAL_WIPE:
     case VIRTUAL_REVERT:
-        play.wiped_us = virtual_now_us();
+        play.wiped_us = h->is_runner ? play.wiped_us : virtual_now_us();
         virtual_node_kill(h, true);
         virtual_in(&t->ev, NULL, us, f == VIRTUAL_WIPE ? wiped : reverted);
         return;
@@ -528,6 +529,7 @@ void virtual_play(const struct virtual_play *opt, struct virtual_counts *ret)
     virtual_cluster_start(&cluster);
     virtual_runs_start(4 * opt->runs, &ret->runs);
     for (uint32_t i = 0; i < opt->nodes; i++) {
+        virtual_hosts[i].is_runner = i >= opt->nodes - opt->runners;
         virtual_node_start(&virtual_hosts[i]);
     }
     virtual_run(virtual_now_us() + SETTLE_US);
@@ -555,15 +557,15 @@ void virtual_play(const struct virtual_play *opt, struct virtual_counts *ret)
 static void print(const char *what, const struct virtual_play *opt, const struct virtual_counts *n)
 {
     printf(
-        "ok   %s seed %llu: %u nodes, %u runs (%u denied, %u unanswered, %u replayed), %u "
+        "ok   %s seed %llu: %u nodes, %u runners, %u runs (%u denied, %u unanswered, %u replayed), %u "
         "cancelled, %u retried in %llu s; %u killed, %u down, %u disks lost, %u hung, %u splits, "
         "%u cuts, %u left, %u slow, %u full, %u reverted\n",
-        what, (unsigned long long)opt->seed, opt->nodes, n->accepted, n->denied, n->unanswered,
-        n->replayed, n->cancelled, n->retried, (unsigned long long)(n->load_ms / 1000),
-        n->faults[VIRTUAL_KILL], n->faults[VIRTUAL_POWER], n->faults[VIRTUAL_WIPE],
-        n->faults[VIRTUAL_HANG], n->faults[VIRTUAL_SPLIT], n->faults[VIRTUAL_CUT],
-        n->faults[VIRTUAL_LEAVE], n->faults[VIRTUAL_SLOW], n->faults[VIRTUAL_FULL],
-        n->faults[VIRTUAL_REVERT]);
+        what, (unsigned long long)opt->seed, opt->nodes, opt->runners, n->accepted, n->denied,
+        n->unanswered, n->replayed, n->cancelled, n->retried,
+        (unsigned long long)(n->load_ms / 1000), n->faults[VIRTUAL_KILL], n->faults[VIRTUAL_POWER],
+        n->faults[VIRTUAL_WIPE], n->faults[VIRTUAL_HANG], n->faults[VIRTUAL_SPLIT],
+        n->faults[VIRTUAL_CUT], n->faults[VIRTUAL_LEAVE], n->faults[VIRTUAL_SLOW],
+        n->faults[VIRTUAL_FULL], n->faults[VIRTUAL_REVERT]);
     printf(
         "     %u programs began, %u on peers, %u runs twice, %u taken over; all ended after %llu "
         "s; %llu calls, trace %016llx\n",
@@ -622,12 +624,16 @@ int virtual_play_main(const char *what, const struct virtual_play *opt, uint64_t
         if (strcmp(argv[i], "--log") == 0) {
             virtual_play_log(what);
         } else if (i + 1 == argc || str_u64(str_of(argv[i + 1]), &v) != 0) {
-            printf("usage: sim_%s [--worlds N] [--seed N] [--nodes N] [--runs N] [--log]\n", what);
+            printf(
+                "usage: sim_%s [--worlds N] [--seed N] [--nodes N] [--runners N] [--runs N] [--log]\n",
+                what);
             return 2;
         } else if (strcmp(argv[i], "--seed") == 0) {
             p.seed = v;
         } else if (strcmp(argv[i], "--nodes") == 0) {
             p.nodes = (uint32_t)v;
+        } else if (strcmp(argv[i], "--runners") == 0) {
+            p.runners = (uint32_t)v;
         } else if (strcmp(argv[i], "--runs") == 0) {
             p.runs = (uint32_t)v;
         } else if (strcmp(argv[i], "--worlds") == 0) {
@@ -642,6 +648,8 @@ int virtual_play_main(const char *what, const struct virtual_play *opt, uint64_t
         }
         one.nodes = one.nodes != 0 ? one.nodes : 5 + (uint32_t)(p.seed * 5 % 8);
         one.entries = p.entries != 0 ? p.entries : 1 + one.nodes / 4;
+        one.runners = p.runners != 0 || p.seed % 4 != 3 ? p.runners : 2 + (uint32_t)(p.seed % 3);
+        one.nodes += one.runners;
         virtual_play(&one, &n);
         print(what, &one, &n);
         (void)fflush(stdout);

@@ -24,6 +24,7 @@ enum virtual_fault {
 struct virtual_play {
     uint64_t seed;
     uint32_t nodes;
+    uint32_t runners; /* the last so many of the nodes; their disks may be lost at any time */
     uint32_t runs;
     uint32_t per_s;    /* submits in a second */
     uint32_t entries;  /* nodes that nine of ten runs are submitted to; 0: a quarter */
@@ -50,8 +51,8 @@ void virtual_play(const struct virtual_play *opt, struct virtual_counts *ret);
 /* Prints what the nodes log, each line behind the time and the node's name. */
 void virtual_play_log(const char *what);
 /* A simulator: plays so many worlds, one seed after the other, and prints each. nodes 0: five to
- * twelve, as the seed says. --worlds, --seed, --nodes and --runs change *opt; --log tells what the
- * nodes log, and more. Returns the exit code. */
+ * twelve, as the seed says; every fourth seed adds runners. --worlds, --seed, --nodes, --runners
+ * and --runs change *opt; --log tells what the nodes log, and more. Returns the exit code. */
 int virtual_play_main(const char *what, const struct virtual_play *opt, uint64_t worlds, int argc,
                       char **argv);
 

@@ -151,8 +151,8 @@ static bool has_half_of_nodes(const struct virtual_host *h)
     uint32_t beside = 0;
 
     for (struct virtual_host *o = virtual_hosts; o < virtual_hosts + virtual_hosts_len; o++) {
-        members += virtual_node_life(o) != 0 && !o->has_left;
-        beside += !virtual_node_is_down(o) && is_cut_off(o) == is_cut_off(h);
+        members += !o->is_runner && virtual_node_life(o) != 0 && !o->has_left;
+        beside += !o->is_runner && !virtual_node_is_down(o) && is_cut_off(o) == is_cut_off(h);
     }
     return 2 * beside >= members;
 }

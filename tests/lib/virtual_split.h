@@ -5,8 +5,8 @@
  *   - A node that has reported a run's success reports no other end later, except a cancel.
  *   - A success that was reported during a split keeps its output.
  *   - No attempt is stopped whose executor and whose run's owner were on one side with at least
- *     half of the nodes, unless the run was cancelled or has succeeded. This is judged only if the
- *     split met no other fault. Of two attempts that run in equal halves, one that began during
+ *     half of the full members, unless the run was cancelled or has succeeded. This is judged only
+ * if the split met no other fault. Of two attempts that run in equal halves, one that began during
  *     the split may be stopped.
  */
 #ifndef TESTS_LIB_VIRTUAL_SPLIT_H

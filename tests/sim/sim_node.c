@@ -4,7 +4,7 @@
  * while processes are killed, machines go down, hang, leave and are cut off. virtual_runs.h says
  * what must hold. Prints the seed and what it came to; the same seed gives the same lines.
  *
- *   sim_node [--worlds N] [--seed N] [--nodes N] [--runs N] [--log]
+ *   sim_node [--worlds N] [--seed N] [--nodes N] [--runners N] [--runs N] [--log]
  */
 #include "tests/lib/virtual_play.h"
 

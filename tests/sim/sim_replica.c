@@ -4,7 +4,7 @@
  * that heal, heirs that die, and idempotency keys that several clients use at the same time on
  * different nodes. virtual_runs.h says what must hold. The same seed gives the same lines.
  *
- *   sim_replica [--worlds N] [--seed N] [--nodes N] [--runs N] [--log]
+ *   sim_replica [--worlds N] [--seed N] [--nodes N] [--runners N] [--runs N] [--log]
  */
 #include "tests/lib/virtual_play.h"
 

@@ -3,7 +3,7 @@
  * Where all kinds are mixed, one fault excuses what another one did: a run may begin twice after a
  * split, but not when only disks were slow. Nodes and checks are those of sim_node.
  *
- *   sim_storm [--worlds N] [--seed N] [--nodes N] [--runs N] [--log]
+ *   sim_storm [--worlds N] [--seed N] [--nodes N] [--runners N] [--runs N] [--log]
  */
 #include "tests/lib/virtual_play.h"
 
