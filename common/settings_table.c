@@ -73,7 +73,8 @@ static const struct conf_key keys[] = {
     { AT(node, role), .key = "role", .type = CONF_CHOICE, .def = "full", .choices = roles,
       .help =
           "full: the node keeps runs, images and keys, and executes. runner: it only executes, so its\n"
-          "machine may go at any time. A cluster needs full members, all of this release or later." },
+          "machine may go at any time. A cluster needs full members, all of this release or later.\n"
+          "The variable AGENT_NODE_ROLE sets it too." },
     { AT(node, slots), .key = "slots", .type = CONF_INT, .def = "auto", .min = 1, .max = 4096,
       .zero = "auto",
       .help =
@@ -521,7 +522,8 @@ static const struct conf_key keys[] = {
           "it a writable volume keeps all ids, from sandbox.uid_base on, and must begin empty.\n"
           "jobs=render-* backup: only jobs of these names. ids=server: no ids are mapped, as the NFS\n"
           "server gives all writers one. ids=host, with read-only: owners 0 to 65535 show as they are,\n"
-          "and root in a job reads all their files." },
+          "and root in a job reads all their files. shared: the directory is on a file server or\n"
+          "another disk that outlives this machine; a runner offers no other writable volume." },
 
     /* --- services --- */
     { AT(services, lines), .key = "NAME", .type = CONF_NAMED, .def = "", .reloadable = true,

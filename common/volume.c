@@ -29,6 +29,8 @@ static const char *word_take(struct str word, struct volume *v)
 
     if (str_among(word, "read-only ro")) {
         v->read_only = true;
+    } else if (str_eqs(word, "shared")) {
+        v->is_shared = true;
     } else if (str_eqs(word, "ids=server")) {
         v->server_ids = true;
     } else if (str_eqs(word, "ids=host")) {
@@ -42,7 +44,7 @@ static const char *word_take(struct str word, struct volume *v)
                    ? NULL
                    : "may be given only once, with up to 127 bytes of names separated by blanks";
     } else {
-        return "is not known: write read-only, owner=UID:GID, jobs=NAME NAME*, ids=host or ids=server";
+        return "is not known: write read-only, shared, owner=UID:GID, jobs=NAME NAME*, ids=host or ids=server";
     }
     return NULL;
 }

@@ -20,6 +20,7 @@ struct volume {
     struct str path; /* absolute, without a trailing slash */
     struct str jobs; /* patterns for str_matches(); empty: all jobs, and one-off runs */
     bool read_only;
+    bool is_shared;  /* the directory outlives this machine, so a runner may offer it for writing */
     bool server_ids; /* ids=server: user and group ids are not mapped */
     bool host_ids;   /* jobs see the ids 0 to 65535 as they are on the host; needs read_only */
     bool has_owner;

@@ -55,9 +55,9 @@ struct api_options {
      * their own grace to end within deadline_ms; UINT64_MAX: no deadline. If this callback is NULL,
      * the node cannot leave. */
     void (*leave)(void *arg, const uint64_t *grace_ms, uint64_t deadline_ms);
-    /* Looks up the hash of a token that `tokens` lacks among root's logins. is_forwarded: the
-     * request comes from a member. May be NULL. */
-    bool (*find_root)(void *arg, const uint8_t *hash, bool is_forwarded, struct token *ret);
+    /* Looks up the hash of a token that `tokens` lacks among root's logins. `node` is the node
+     * whose login counts; NULL: that of any member. May be NULL. */
+    bool (*find_root)(void *arg, const uint8_t *hash, const char *node, struct token *ret);
     void *arg; /* passed to iron, members, table, metrics, leave and find_root */
     /* Write the audit trail into the node's data directory. Otherwise audit lines go only to the
      * log. */

@@ -50,6 +50,7 @@ struct api {
     struct loop *loop;
     struct node *node;
     struct http_server *server;
+    struct http_client *forwarder; /* a runner's calls to full members; NULL before the first */
     unsigned servers;      /* HTTP servers still open: the node's, and one per sandbox socket */
     struct list sockets;   /* struct api_socket */
     struct list terminals; /* the terminals of debug runs (uv_api_terminals.c) */
@@ -122,7 +123,10 @@ struct api_call {
     struct str second;                   /* the path's second parameter, not decoded */
     char request_id[API_REQUEST_ID_CAP];
     struct caller caller;
-    bool has_jwt; /* the caller was admitted by a JWT and a rule of [logins] */
+    char runner[RUN_NODE_CAP]; /* the runner that forwarded the request (uv_api_forward.h), or "" */
+    bool has_runners_host;     /* Host is a name of that runner */
+    bool is_runners_own;       /* that runner's own process made the request */
+    bool has_jwt;              /* the caller was admitted by a JWT and a rule of [logins] */
     /* while the request waits for an issuer's keys: that issuer, and what to call afterwards */
     const struct api_issuer *awaited_issuer;
     void (*on_keys)(struct api_call *c);
@@ -248,8 +252,9 @@ void api_terminal_ended(struct api *a, struct ulid run, int exit_code);
 bool api_auth_may(struct api_call *c);
 /* Checks only Host and Origin, for requests without a token. Returns false after sending a 403. */
 bool api_page_may(struct api_call *c);
-bool api_origin_may(struct api_call *c); /* checks only Origin */
-bool api_host_may(struct api_call *c);   /* checks only Host */
+bool api_origin_may(struct api_call *c);          /* checks only Origin */
+bool api_host_may(struct api_call *c);            /* checks only Host */
+bool api_is_host_known(const struct api_call *c); /* the same, without a response */
 
 /* -- uv_api_cors.c -- */
 
@@ -267,6 +272,8 @@ void api_audit_take_chunk(struct api_call *c, struct str chunk);
 /* Marks the request for auditing if it needs a record. Call it before authorization, with c->route
  * set if there is one. */
 void api_audit_begin(struct api_call *c);
+/* The request gets no record here, because the node that it is forwarded to writes one. */
+void api_audit_omit_record(struct api_call *c);
 /* Writes the audit record as soon as the run is durable, because the response may come much later.
  * `status` goes into the record. */
 void api_audit_accepted(struct api_call *c, const struct run *run, int status);
@@ -316,7 +323,7 @@ bool api_iron_may(struct api_call *c, struct str document);
 bool api_is_peer(const struct api_call *c);
 void api_peer(struct api_call *c);
 /* Gets the authenticated name of the node that sent the request. Returns false if the sender is not
- * a node. */
+ * a node, or is a runner that forwards its client's request. */
 bool api_peer_name(const struct api_call *c, struct str *ret);
 /* If the sender is a node, checks that gossip knows it as a member: a certificate alone is not
  * enough. Returns false after sending an error response. */

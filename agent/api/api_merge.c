@@ -249,6 +249,7 @@ static void missing_write(struct json_w *w, const struct api_part *p)
     json_kv_cstr(w, "id", "");
     json_kv_cstr(w, "address", p->address);
     json_kv_cstr(w, "state", p->state);
+    json_kv_cstr(w, "role", p->is_runner ? "runner" : "full");
     if (p->missed) {
         row_write_fitness_json(w, p->fitness);
     }

@@ -30,6 +30,7 @@ struct api_part {
     /* This node is known to be down and was not asked. The merged document names the node in
      * "missing", unless a responding node took it for alive: see "absent" in runs_cancel_job(). */
     bool missing;
+    bool is_runner;
 };
 
 /* How the documents are merged. `key` names a member that each of them has. */

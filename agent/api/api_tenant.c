@@ -270,7 +270,7 @@ void api_tenant_show_node(const struct api_tenant *t, struct str node, struct bu
     static const char common[] =
         "name id address state version class brand cpus memory_bytes memory_reserved_bytes slots "
         "slots_max cpus_reserved running active queued load age_seconds uptime_seconds capabilities labels kernel cgroup "
-        "disk hardware fitness unfit_reason";
+        "disk hardware fitness unfit_reason role";
     AUTO_JSON struct json_doc *doc = NULL;
     const struct json *root = answer_read(node, &doc, out);
     struct json_w w;

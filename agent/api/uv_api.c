@@ -5,6 +5,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_invoke.h"
+#include "agent/api/uv_api_forward.h"
 #include "agent/api/uv_api_login.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -210,17 +211,11 @@ void api_request(struct api *a, struct http_req *req, const struct api_socket *s
         return;
     }
     c->socket = socket;
-    if (socket == NULL && api_is_peer(c)) {
-        api_peer(c);
+    if (!api_unwrap_forwarded(c)) {
         return;
     }
-    if (socket == NULL && api_is_iron(c) && a->opt.iron != NULL) {
-        api_audit_begin(c);
-        if (a->tokens != NULL ? api_origin_may(c) : api_page_may(c)) {
-            http_req_set_arg(req, NULL, NULL);
-            call_done(c, false);
-            a->opt.iron(a->opt.arg, req, NULL);
-        }
+    if (c->socket == NULL && api_is_peer(c)) {
+        api_peer(c);
         return;
     }
     enum api_found found = api_route_find(c->head->method, c->head->path, &m);
@@ -234,8 +229,19 @@ void api_request(struct api *a, struct http_req *req, const struct api_socket *s
     } else if (m.route != NULL && m.route->is_hook) {
         c->route = m.route; /* a hook's caller has no token, and gets 400 instead of 401 */
     }
+    if (api_forward_if_runner(c)) {
+        return;
+    }
     api_audit_begin(c);
-    if ((socket == NULL && api_handshake(c)) || api_login_await_keys(c, resume_call)) {
+    if (c->socket == NULL && api_is_iron(c) && a->opt.iron != NULL) {
+        if (a->tokens != NULL ? api_origin_may(c) : api_page_may(c)) {
+            http_req_set_arg(req, NULL, NULL);
+            call_done(c, false);
+            a->opt.iron(a->opt.arg, req, NULL);
+        }
+        return;
+    }
+    if ((c->socket == NULL && api_handshake(c)) || api_login_await_keys(c, resume_call)) {
         return;
     }
     serve_call(c, found, &m);
@@ -273,6 +279,11 @@ void api_server_gone(void *arg)
         return;
     }
     INSIST(list_empty(&a->calls));
+    if (a->forwarder != NULL) {
+        a->servers++;
+        http_client_close(TAKE(a->forwarder), api_server_gone, a);
+        return;
+    }
     a->server = NULL;
     (void)scope_end(&a->scope);
     loop_owner_close(&a->owner);

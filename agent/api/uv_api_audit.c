@@ -113,6 +113,11 @@ void api_audit_begin(struct api_call *c)
     }
 }
 
+void api_audit_omit_record(struct api_call *c)
+{
+    http_req_set_mark(c->req, RECORD_WRITTEN);
+}
+
 /* ---- writing ---- */
 
 static void report_write(struct api *a, int rc)

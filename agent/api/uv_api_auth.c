@@ -74,13 +74,20 @@ static void refuse_token(struct api_call *c, bool given, const char *why)
 
 /* -- host and origin -- */
 
+bool api_is_host_known(const struct api_call *c)
+{
+    const struct str host = http1_header(c->head, "Host");
+
+    return host.n == 0 || c->has_runners_host || api_host_ok(&c->api->hosts, host) ||
+           api_host_named(c->api->node->settings.http.names, host);
+}
+
 /* Checks the Host header, and returns false after sending a 403. This guards against DNS rebinding:
  * a web page must not reach a local node through a name of its own that resolves to our address. */
 bool api_host_may(struct api_call *c)
 {
     struct str host = http1_header(c->head, "Host");
-    if (host.n > 0 && !api_host_ok(&c->api->hosts, host) &&
-        !api_host_named(c->api->node->settings.http.names, host)) {
+    if (!api_is_host_known(c)) {
         api_fail(c, 403, "forbidden_host",
                  "this node does not accept the host name '%.*s'; use its address, or add "
                  "the name to http.names in agent.conf",
@@ -175,6 +182,18 @@ static bool admit_jwt(struct api_call *c, struct token *ret)
     return rc == 0;
 }
 
+/* Root's login counts at its own node's port, and wherever that node forwards the request. Returns
+ * the node whose login the request may have, or NULL for any. */
+static const char *find_login_node(const struct api_call *c)
+{
+    struct str peer;
+
+    if (c->runner[0] != '\0') {
+        return c->runner;
+    }
+    return api_peer_name(c, &peer) ? NULL : c->api->node->settings.node.name;
+}
+
 /* Returns the request's token, or NULL after sending an error response. Root's login and a JWT are
  * in no table, and their rights are returned in *unlisted. */
 static const struct token *token_of(struct api_call *c, struct token *unlisted)
@@ -210,9 +229,8 @@ static const struct token *token_of(struct api_call *c, struct token *unlisted)
     }
     const struct token *t = token_table_find(c->api->tokens, hash);
     const struct api_options *opt = &c->api->opt;
-    struct str peer;
     if (t == NULL && opt->find_root != NULL &&
-        opt->find_root(opt->arg, hash, api_peer_name(c, &peer), unlisted)) {
+        opt->find_root(opt->arg, hash, find_login_node(c), unlisted)) {
         return unlisted;
     }
     if (t == NULL && fitness_awaits_first_data(c->api->node)) {
@@ -228,15 +246,12 @@ static const struct token *token_of(struct api_call *c, struct token *unlisted)
     return t;
 }
 
-/* If the token is that of c->socket, sets c->caller to the socket's run and returns true. */
-static bool socket_admit(struct api_call *c, struct str token)
+/* Sets c->caller to the run of c->socket. */
+static void admit_run(struct api_call *c)
 {
     const struct api_socket *s = c->socket;
     char id[ULID_TEXT_CAP];
 
-    if (token.n != TOKEN_TEXT_LEN || !mem_equal_ct(token.p, s->caller.token, TOKEN_TEXT_LEN)) {
-        return false;
-    }
     c->caller = (struct caller){ .lacks = TOKEN_ALL & ~(unsigned)(TOKEN_CALL | TOKEN_READ) };
     (void)snprintf(c->caller.name, sizeof c->caller.name, API_RUN_CALLER "%s",
                    base_id_text(s->caller.run, id));
@@ -245,7 +260,6 @@ static bool socket_admit(struct api_call *c, struct str token)
     c->caller.tenant = c->caller.prefix[0] != '\0';
     http_req_set_user(c->req, c->caller.name);
     http_req_set_group(c->req, c->caller.prefix);
-    return true;
 }
 
 /* Authorizes a request on a sandbox's socket, or returns false after sending a 401. The socket
@@ -255,14 +269,21 @@ static bool socket_may(struct api_call *c)
     char text[TOKEN_TEXT_CAP] = "";
     struct str value;
     bool is_session = false;
+    if (c->runner[0] != '\0') { /* the runner has checked the token */
+        admit_run(c);
+        return true;
+    }
     if (!token_header(c, &value, &is_session)) {
         return false;
     }
     const int rc =
         is_session ? str_copy(text, sizeof(text), value) : token_from_header(value, false, text);
-    const bool may = rc == 0 && socket_admit(c, str_of(text));
+    const bool may = rc == 0 && strlen(text) == TOKEN_TEXT_LEN &&
+                     mem_equal_ct(text, c->socket->caller.token, TOKEN_TEXT_LEN);
     mem_wipe(text, sizeof(text));
-    if (!may) {
+    if (may) {
+        admit_run(c);
+    } else {
         refuse_token(c, true, "this port takes only the token that the run has as AGENT_TOKEN");
     }
     return may;

@@ -33,6 +33,8 @@ struct part {
     bool wanted;  /* a response from this node is expected */
     bool older;   /* its release does not know the request */
     bool missing; /* it is in the roster, but not alive according to gossip */
+    bool is_runner;
+    bool has_refused; /* it has answered with a status 4xx */
 };
 
 struct scatter {
@@ -69,13 +71,16 @@ static struct api_part parse_part(struct part *p)
         p->whole = json_parse(p->text.data, p->text.len, &api_merge_limits, &p->doc, NULL) == 0;
     }
     const bool is_whole = p->whole && !p->less;
+    /* A runner may come or go at any time, so its silence leaves nothing missing. */
+    const bool is_awaited = p->wanted && (!p->is_runner || p->has_refused);
     return (struct api_part){ .node = p->node,
                               .state = p->state,
                               .address = p->address,
                               .fitness = p->fitness,
                               .root = p->doc != NULL ? json_root(p->doc) : NULL,
                               .whole = is_whole,
-                              .missed = !is_whole && p->wanted,
+                              .missed = !is_whole && is_awaited,
+                              .is_runner = p->is_runner,
                               .older = p->older,
                               .missing = p->missing };
 }
@@ -165,6 +170,7 @@ static bool keep_response(void *arg, const struct cluster_reply *reply)
     if (s->rounds == 0 && reply->kind != CLUSTER_MISSING) {
         p->whole = reply->kind == CLUSTER_ANSWERED && buf_addstr(&p->text, reply->text) == 0;
         p->older = reply->status == 400;
+        p->has_refused = reply->status / 100 == 4;
     } else if (reply->kind == CLUSTER_ANSWERED) {
         join_response(p, reply->text);
     }
@@ -317,6 +323,13 @@ static bool is_lacking(const struct api_call *c, const struct roster_absent *abs
            !selects_another(c, absent->name);
 }
 
+/* Runners have their own nodes, workers, caches, problems and audit records, and nothing else. */
+static bool has_part_of_runners(const struct api_call *c)
+{
+    return str_among(str_of(c->route->pattern), "/v1/problems /v1/audit") || lists_nodes(c) ||
+           c->route->merge == API_MERGE_ALL;
+}
+
 static size_t absent_count(const struct api_call *c)
 {
     struct roster_absent absent;
@@ -404,7 +417,11 @@ static void scatter_fill(struct api_call *c, struct str own,
              */
             continue;
         }
+        if (m->is_runner && !has_part_of_runners(c)) {
+            continue;
+        }
         struct part *p = part_add(s, m->name);
+        p->is_runner = m->is_runner;
         (void)node_member_address(m, p->address);
         p->wanted = m->alive;
         p->fitness = m->fitness;

@@ -63,7 +63,7 @@ const struct token *api_inner_token(struct api_call *c)
     (void)str_split(&rest, ' ', &scopes);
     (void)str_split(&rest, ' ', &name);
     *t = (struct token){ 0 };
-    if ((!http_req_is_inner(c->req) && !api_peer_name(c, &peer)) ||
+    if ((!http_req_is_inner(c->req) && !c->is_runners_own && !api_peer_name(c, &peer)) ||
         token_scopes_parse(scopes, &t->scopes, NULL) != 0 || (t->scopes & ~most) != 0 ||
         str_copy(t->name, sizeof t->name, name) != 0 ||
         str_copy(t->prefix, sizeof t->prefix, rest) != 0) {

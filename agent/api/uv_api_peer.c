@@ -73,6 +73,9 @@ bool api_peer_name(const struct api_call *c, struct str *ret)
     const struct settings *s = &c->api->node->settings;
     struct str name = http1_header(c->head, "Agent-Node");
 
+    if (c->runner[0] != '\0') {
+        return false;
+    }
     if (http_req_is_tls(c->req)) {
         *ret = str_of(http_req_tls_name(c->req));
         return ret->n != 0 && ret->n < RUN_NODE_CAP;
@@ -262,6 +265,16 @@ static bool rest_is(struct api_call *c, const char *word)
            str_copy(c->param, sizeof(c->param), str_slice(rest, n + 1, rest.n)) == 0;
 }
 
+/* A member that has not yet learned that this node is a runner must not rely on its disk. */
+static bool is_refused_by_runner(const struct api_call *c)
+{
+    const struct str rest = str_slice(c->head->path, strlen("/v1/peer/"), c->head->path.n);
+
+    return base_is_runner(c->api->node) &&
+           (str_starts(rest, "copy/") ||
+            str_among(rest, "replicate link claim adopt audit job-lock"));
+}
+
 void api_peer(struct api_call *c)
 {
     struct str from;
@@ -285,9 +298,12 @@ void api_peer(struct api_call *c)
         return;
     }
     http_req_set_user(c->req, "peer");
-    if (str_eqs(c->head->method, "POST") &&
-        str_copy(c->param, sizeof(c->param),
-                 str_slice(c->head->path, strlen("/v1/peer/"), c->head->path.n)) == 0) {
+    if (is_refused_by_runner(c)) {
+        api_fail(c, 409, "conflict", "node '%s' is a runner, and keeps no data",
+                 c->api->node->settings.node.name);
+    } else if (str_eqs(c->head->method, "POST") &&
+               str_copy(c->param, sizeof(c->param),
+                        str_slice(c->head->path, strlen("/v1/peer/"), c->head->path.n)) == 0) {
         http_req_read_all(c->req, PEER_BODY_MAX, question_came, c);
     } else if (str_eqs(c->head->method, "GET") && rest_is(c, "payload")) {
         payload_send(c, from);

@@ -270,7 +270,7 @@ void cli_text_paragraph(struct buf *out, const char *text, size_t width);
 /* ---- tables (cli_table.c) ---- */
 
 enum cli_colour { CLI_PLAIN, CLI_RED, CLI_GREEN, CLI_YELLOW, CLI_BLUE, CLI_DIM, CLI_BOLD };
-enum { CLI_COLUMNS_MAX = 16, CLI_TABLE_MAX = 64 * 1024 * 1024 };
+enum { CLI_COLUMNS_MAX = 17, CLI_TABLE_MAX = 64 * 1024 * 1024 };
 
 struct cli_table {
     /* Column headings. A leading '>' aligns the column to the right. A digit after that lets a

@@ -533,6 +533,7 @@ static const struct cli_option join_options[] = {
 static const struct cli_example join_examples[] = {
     { "agent join 10.0.0.1 --token-file token", "any member will do" },
     { "agent join nodes.example.org --token-file token --node.labels=zone=b", "with a setting" },
+    { "agent join 10.0.0.1 --token-file token --node.role=runner", "a node that only executes" },
 };
 static const struct cli_option key_options[] = {
     { "authority", 0, NULL, false, "rotate: replace the authority too" },

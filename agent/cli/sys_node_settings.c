@@ -16,7 +16,8 @@
 enum { FILE_MAX = 256 * 1024 };
 
 #define ALL_VARIABLES \
-    SETTINGS_JOIN_VARIABLE " SSL_CERT_FILE http_proxy HTTP_PROXY https_proxy HTTPS_PROXY " \
+    SETTINGS_JOIN_VARIABLE " " SYS_SETTINGS_ROLE_VARIABLE \
+                           " SSL_CERT_FILE http_proxy HTTP_PROXY https_proxy HTTPS_PROXY " \
                            "no_proxy NO_PROXY"
 
 const char *cli_settings_find(const char *given, char dst[PATH_MAX])

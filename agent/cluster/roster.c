@@ -1,5 +1,6 @@
 #include "agent/cluster/roster.h"
 
+#include <errno.h>
 #include <string.h>
 
 #include "common/fields.h"
@@ -18,7 +19,6 @@ static const char *const states[] = { [ROSTER_SERVING] = "serving",
 
 static const struct fields_row row_fields[] = {
     ROW(state, "state", ENUM, .words = states, .flags = FIELDS_REQUIRED),
-    ROW(is_runner, "runner", BOOL, .flags = FIELDS_OMIT),
     ROW(disk, "disk", UINT, .flags = FIELDS_OMIT),
     ROW(zone, "zone", TEXT, .flags = FIELDS_OMIT),
     ROW(address, "address", TEXT, .flags = FIELDS_OMIT),
@@ -30,9 +30,19 @@ static const struct fields_row row_fields[] = {
     FIELDS_END,
 };
 
+/* A runner's row has no "state", so release 0.5.0 ignores it instead of missing a full member. */
+static const struct fields_row runner_fields[] = {
+    ROW(state, "runner", ENUM, .words = states, .flags = FIELDS_REQUIRED),
+    ROW(disk, "disk", UINT, .flags = FIELDS_OMIT),
+    ROW(zone, "zone", TEXT, .flags = FIELDS_OMIT),
+    ROW(address, "address", TEXT, .flags = FIELDS_OMIT),
+    ROW(joined_us, "joined_us", UINT, .flags = FIELDS_OMIT),
+    FIELDS_END,
+};
+
 void roster_row_write(struct buf *out, const struct roster_row *row)
 {
-    fields_format(out, row_fields, row);
+    fields_format(out, row->is_runner ? runner_fields : row_fields, row);
 }
 
 int roster_row_parse(struct str text, struct roster_row *ret, struct err *e)
@@ -40,6 +50,10 @@ int roster_row_parse(struct str text, struct roster_row *ret, struct err *e)
     struct roster_row row = { .state = ROSTER_SERVING };
     int rc = fields_parse(text, row_fields, &row, NULL, "the roster's row", e);
 
+    if (rc == -EINVAL) {
+        row = (struct roster_row){ .is_runner = true };
+        rc = fields_parse(text, runner_fields, &row, NULL, "the roster's row", NULL);
+    }
     if (rc == 0) {
         *ret = row;
     }

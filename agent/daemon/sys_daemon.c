@@ -316,6 +316,12 @@ static int enrol(const struct settings *s, struct err *e)
     const bool has_variable = variable != NULL && variable[0] != '\0';
     char token[2 * SETTINGS_TEXT_MAX];
 
+    if (s->node.role == SETTINGS_ROLE_RUNNER &&
+        (s->gossip.listen[0] == '\0' || s->gossip.join[0] == '\0')) {
+        return err_say(e, -EINVAL,
+                       "node.role is runner, but the settings name no cluster to join: run 'agent "
+                       "join', or set " SETTINGS_JOIN_VARIABLE ", cluster.join or gossip.join");
+    }
     (void)snprintf(token, sizeof(token), "%s", has_variable ? variable : s->cluster.token);
     sys_env_forget(SETTINGS_TOKEN_VARIABLE);
     const int rc = s->cluster.managed ? cli_enrol_if_needed(s, token, e)

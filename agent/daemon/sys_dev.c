@@ -26,6 +26,7 @@
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_settings.h"
 #include "common/token.h"
 
 #define DATA_NAME "data"
@@ -182,6 +183,7 @@ static int serve_with_settings(const struct daemon_options *given)
         all[i] = i < ARRAY_LEN(own) ? own[i] : given->overrides[i - ARRAY_LEN(own)];
     }
     sys_env_forget(SETTINGS_JOIN_VARIABLE);
+    sys_env_forget(SYS_SETTINGS_ROLE_VARIABLE);
     sys_env_forget(SETTINGS_TOKEN_VARIABLE);
     const struct daemon_options options = { .overrides = all,
                                             .overrides_len = len,

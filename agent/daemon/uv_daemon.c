@@ -13,6 +13,7 @@
 #include "agent/cluster/uv_keyring.h"
 #include "agent/daemon/daemon.h"
 #include "agent/daemon/secrets.h"
+#include "agent/daemon/sys_role.h"
 #include "agent/daemon/uv_root.h"
 #include "agent/gossip/uv_gossip.h"
 #include "agent/image/uv_registry.h"
@@ -167,7 +168,12 @@ static void on_handed_over(void *arg)
 static void on_runs_handed_over(void *arg)
 {
     struct daemon *d = arg;
+    struct runs_leave_progress progress;
 
+    runs_get_leave_progress(d->node, &progress);
+    if (progress.safe) {
+        daemon_record_leave(&d->settings);
+    }
     if (!d->closing) {
         api_audit_hand_over(d->api, on_handed_over, d);
     }
@@ -446,6 +452,16 @@ static void on_ready(void *arg)
              d->settings.http.listen, d->settings.node.name);
 }
 
+/* Returns the exit status after which the launcher starts no other agent process. */
+static int ask_for_operator(const char *why)
+{
+    if (why != NULL) {
+        log_error("%s", why);
+    }
+    (void)eventfd_write(STATUS_FD, DAEMON_NEEDS_OPERATOR);
+    return SANDBOX_AGENT_DONE;
+}
+
 /* Logs why the process cannot go on, and returns its exit status. The launcher starts another agent
  * process, unless that one would meet the same damaged database. */
 static int report_failure(struct daemon *d, const char *why)
@@ -457,11 +473,7 @@ static int report_failure(struct daemon *d, const char *why)
         sys_sqlite_watch_take_error(&d->databases, &damage) != -EBADMSG) {
         return 1;
     }
-    if (strstr(why, damage.text) == NULL) {
-        log_error("%s", damage.text);
-    }
-    (void)eventfd_write(STATUS_FD, DAEMON_NEEDS_OPERATOR);
-    return SANDBOX_AGENT_DONE;
+    return ask_for_operator(strstr(why, damage.text) == NULL ? damage.text : NULL);
 }
 
 static void on_broken(void *arg, const char *why)
@@ -521,11 +533,11 @@ static int table_rows(void *arg, struct str type, struct str after, size_t limit
     return table_json(d->node->table, number, after, limit, out);
 }
 
-static bool find_root(void *arg, const uint8_t *hash, bool is_forwarded, struct token *ret)
+static bool find_root(void *arg, const uint8_t *hash, const char *node, struct token *ret)
 {
     const struct daemon *d = arg;
 
-    return daemon_root_find(&d->root, hash, is_forwarded, ret);
+    return daemon_root_find(&d->root, hash, node, ret);
 }
 
 static void tls_metrics(const struct daemon *d, struct buf *out)
@@ -686,8 +698,9 @@ static int start(struct daemon *d, struct err *e)
                                        .on_broken = on_broken,
                                        .arg = d };
     struct token_table *tokens = NULL;
-    int rc = node_start(&node, &d->node, e);
+    int rc = daemon_prepare_store_for_role(&d->settings, e);
 
+    rc = rc == 0 ? node_start(&node, &d->node, e) : rc;
     if (rc != 0) {
         return rc;
     }
@@ -785,7 +798,8 @@ int daemon_agent(int argc, char **argv)
     loop_owner_init(&d.owner, &d.loop, signals_closed);
     (void)signal(SIGPIPE, SIG_IGN);
     if (secrets_take(&d, &e) != 0 || start(&d, &e) != 0) {
-        return report_failure(&d, err_text(&e));
+        return e.code == -ENOTEMPTY ? ask_for_operator(err_text(&e))
+                                    : report_failure(&d, err_text(&e));
     }
     signal_on(&d, &d.term, SIGTERM, on_term);
     signal_on(&d, &d.intr, SIGINT, on_term);

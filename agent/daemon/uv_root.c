@@ -52,14 +52,14 @@ static const char *find_publisher(const struct node *n, const uint8_t hash[TOKEN
 }
 
 bool daemon_root_find(const struct daemon_root *r, const uint8_t hash[TOKEN_HASH_BYTES],
-                      bool is_forwarded, struct token *ret)
+                      const char *only, struct token *ret)
 {
     const char *node = r->node->settings.node.name;
 
     if (!mem_equal_ct(hash, r->hash, sizeof r->hash)) {
-        node = is_forwarded ? find_publisher(r->node, hash) : NULL;
+        node = find_publisher(r->node, hash);
     }
-    if (node == NULL) {
+    if (node == NULL || (only != NULL && strcmp(node, only) != 0)) {
         return false;
     }
     *ret = (struct token){ .scopes = TOKEN_ADMIN };

@@ -18,9 +18,9 @@ struct daemon_root {                /* embedded in the daemon, which outlives th
 
 /* Keeps r->hash published until the node closes. */
 void daemon_root_start(struct daemon_root *r, struct node *n);
-/* Is this the hash of this node's token or, if a member has forwarded it, of any member's? Then
+/* Is this the hash of the token of the node `only` or, for NULL, of any member's? Then
  * *ret is an admin token named root@NODE. */
 bool daemon_root_find(const struct daemon_root *r, const uint8_t hash[TOKEN_HASH_BYTES],
-                      bool is_forwarded, struct token *ret);
+                      const char *only, struct token *ret);
 
 #endif

@@ -250,6 +250,8 @@ enum meta_tag {
     META_FITNESS = 9, /* flags, fault, state: a byte each */
     META_CLOCK_SET = 10,
     META_UNREACHED = 11,
+    /* A runner's HTTP port. Release 0.5.0 finds no port, and so takes the runner for no agent. */
+    META_RUNNER_PORT = 12,
 };
 
 /* Bits of the field META_FEATURES. Do not reuse bits 1 to 9: releases 0.3 and 0.4 set them. */
@@ -297,7 +299,7 @@ void gossip_meta_write(const struct gossip_meta *m, uint8_t dst[GOSSIP_META_OWN_
     (void)buf_add_be16(&b, META_MAGIC);
     put_number(&b, META_FEATURES,
                (m->tls ? FEATURE_TLS : 0U) | (m->is_runner ? FEATURE_RUNNER : 0U), 2);
-    put_number(&b, META_HTTP_PORT, m->http_port, 2);
+    put_number(&b, m->is_runner ? META_RUNNER_PORT : META_HTTP_PORT, m->http_port, 2);
     if (m->http_ip_len != 0) {
         (void)buf_add_u8(&b, META_HTTP_IP);
         (void)buf_add_u8(&b, m->http_ip_len);
@@ -333,6 +335,7 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
         m->level = (uint8_t)number_of(value);
         break;
     case META_HTTP_PORT:
+    case META_RUNNER_PORT:
         m->http_port = (uint16_t)number_of(value);
         break;
     case META_HTTP_IP:

@@ -398,6 +398,7 @@ static void show(struct node *n, struct json_w *w, const struct member *p, const
     json_kv_cstr(w, "id", id);
     json_kv_cstr(w, "address", p->port != 0 || p->hidden ? node_member_address(p, address) : "");
     json_kv_cstr(w, "state", state);
+    json_kv_cstr(w, "role", p->is_runner ? "runner" : "full");
     if (member_is_alive(p) && !p->outdated) {
         row_write_fitness_json(w, p->fitness);
     }

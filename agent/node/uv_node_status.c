@@ -72,6 +72,7 @@ static void brief_write(struct node *n, struct json_w *w)
     json_kv_cstr(w, "id", id);
     json_kv_cstr(w, "address", cluster_get_own_address(n, address));
     json_kv_cstr(w, "state", state_of(n));
+    json_kv_cstr(w, "role", base_is_runner(n) ? "runner" : "full");
     row_write_fitness_json(w, fitness_get_own_state(n));
     if (roster_is_drain_persistent(n)) {
         json_kv_bool(w, "drain_kept", true);

@@ -96,6 +96,7 @@ struct volume_host {
     uint32_t storage_id;
     int userns;      /* any user namespace, to test whether a file system supports id mapping */
     bool shared_ids; /* no id mapping: all jobs run with the ids from storage_id on */
+    bool is_runner;
 };
 /* Checks the volumes that `lines`, the configuration's section [volumes], defines. Describes each
  * in w, as the member "volumes" of the node's inventory. */

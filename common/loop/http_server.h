@@ -123,6 +123,8 @@ const struct http1_head *http_req_head(const struct http_req *req);
 struct str http_req_trailer(const struct http_req *req, const char *name);
 /* "127.0.0.1:40312". */
 const char *http_req_peer(const struct http_req *req);
+/* Replaces that address with the one that a trusted proxy names, unless that is too long. */
+void http_req_set_peer(struct http_req *req, struct str address);
 bool http_req_is_inner(const struct http_req *req); /* it came by http_server_connect() */
 bool http_req_is_tls(const struct http_req *req);
 /* The first DNS name in the peer's certificate, verified against the context's authorities, still
@@ -199,6 +201,10 @@ void http_res_send_file(struct http_req *req, int status, const char *type, int 
  * once after each write that answered false, when everything written so far has left. */
 void http_res_begin(struct http_req *req, int status, const char *type,
                     void (*on_drain)(void *arg, struct http_req *req), void *arg);
+/* The same with Content-Length, unless length is UINT64_MAX; the caller writes exactly that many
+ * bytes. Content-Type is among the headers that the caller has added. */
+void http_res_begin_length(struct http_req *req, int status, uint64_t length,
+                           void (*on_drain)(void *arg, struct http_req *req), void *arg);
 /* Copies. False: more than 256 KiB wait in the queue; write no more until on_drain. */
 bool http_res_write(struct http_req *req, const void *p, size_t n);
 void http_res_end(struct http_req *req);

@@ -203,6 +203,13 @@ const char *http_req_peer(const struct http_req *creq)
     return creq->peer;
 }
 
+void http_req_set_peer(struct http_req *req, struct str address)
+{
+    if (address.n < sizeof(req->peer)) {
+        (void)str_copy(req->peer, sizeof(req->peer), address);
+    }
+}
+
 bool http_req_is_inner(const struct http_req *req)
 {
     return req->conn->inner;

@@ -200,11 +200,11 @@ void http_res_problem(struct http_conn *c, int status, const char *detail)
 
 /* -- streams -- */
 
-void http_res_begin(struct http_req *req, int status, const char *type,
-                    void (*on_drain)(void *arg, struct http_req *req), void *arg)
+static void begin_stream(struct http_req *req, int status, const char *type, uint64_t length,
+                         void (*on_drain)(void *arg, struct http_req *req), void *arg)
 {
     struct http_conn *c = req->conn;
-    if (c->closing || !res_head(req, status, type, UINT64_MAX)) {
+    if (c->closing || !res_head(req, status, type, length)) {
         return;
     }
     req->streaming = true;
@@ -212,6 +212,18 @@ void http_res_begin(struct http_req *req, int status, const char *type,
     req->drain_arg = arg;
     uv_buf_t iov = loop_buf(c->server->out.data, c->server->out.len);
     http_conn_write(c, &iov, 1);
+}
+
+void http_res_begin(struct http_req *req, int status, const char *type,
+                    void (*on_drain)(void *arg, struct http_req *req), void *arg)
+{
+    begin_stream(req, status, type, UINT64_MAX, on_drain, arg);
+}
+
+void http_res_begin_length(struct http_req *req, int status, uint64_t length,
+                           void (*on_drain)(void *arg, struct http_req *req), void *arg)
+{
+    begin_stream(req, status, NULL, length, on_drain, arg);
 }
 
 bool http_res_write(struct http_req *req, const void *p, size_t n)

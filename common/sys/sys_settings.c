@@ -210,8 +210,9 @@ int sys_settings_read(int root, const char *path, const char *const *overrides,
         list[i] = (struct settings_file){ f.paths[i], buf_str(&f.texts[i]) };
     }
     AUTO_BUF struct buf join = BUF_INIT(2 * (size_t)SETTINGS_LIST_MAX);
-    AUTO_MEM const char **all = mem_calloc(overrides_len + 1, sizeof *all);
+    AUTO_MEM const char **all = mem_calloc(overrides_len + 2, sizeof *all);
     const char *variable = getenv(SETTINGS_JOIN_VARIABLE);
+    const char *role = getenv(SYS_SETTINGS_ROLE_VARIABLE);
     size_t len = 0;
     if (r != 0 || all == NULL) {
         return r != 0 ? r : err_set(e, -ENOMEM, "cannot read the settings");
@@ -222,6 +223,12 @@ int sys_settings_read(int root, const char *path, const char *const *overrides,
                            SETTINGS_LIST_MAX);
         }
         all[len++] = buf_cstr(&join);
+    }
+    if (role != NULL && role[0] != '\0') {
+        if (!str_among(str_of(role), "full runner")) {
+            return err_say(e, -EINVAL, SYS_SETTINGS_ROLE_VARIABLE " takes full or runner");
+        }
+        all[len++] = strcmp(role, "full") == 0 ? "--node.role=full" : "--node.role=runner";
     }
     for (size_t i = 0; i < overrides_len; i++) {
         all[len++] = overrides[i];

@@ -12,6 +12,8 @@
 
 #include "common/settings.h"
 
+#define SYS_SETTINGS_ROLE_VARIABLE "AGENT_NODE_ROLE" /* sets node.role */
+
 enum { SYS_SETTINGS_CONF_D_MAX = 64 }; /* files that are read from conf.d; more are an error */
 
 /* Reads path (NULL: no file, defaults and overrides only) and its conf.d, applies AGENT_JOIN and

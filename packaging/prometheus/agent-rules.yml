@@ -30,7 +30,8 @@ groups:
   - name: agent-nodes
     rules:
       - alert: AgentNodeDown
-        expr: up{job=~"agent(-.+)?"} == 0
+        # Runners come and go. Their targets have the label role="runner".
+        expr: up{job=~"agent(-.+)?", role!="runner"} == 0
         for: 5m
         labels: {severity: critical}
         annotations:

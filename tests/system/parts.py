@@ -57,6 +57,7 @@ HEAVY = """
     test_rdt.py::test_many_cache_domains
     test_recipes.py::test_a_pdf
     test_recipes.py::test_a_video
+    test_runner_life.py::test_runners_are_killed_at_once_under_load[10]
     test_search_example.py::test_the_search_equals_a_local_one_and_notices_an_edit
     test_tags.py::test_the_budget_for_tags_is_refused_by_name
     test_tenants.py::test_a_tenants_tags_leave_room_for_the_others

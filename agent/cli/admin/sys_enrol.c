@@ -135,6 +135,7 @@ static int ask_address(const struct attempt *a, struct cli_ctx *ctx, struct buf 
     json_w_begin(&w, &body);
     json_kv_cstr(&w, "name", a->settings->node.name);
     json_kv_bool(&w, "again", a->is_again);
+    json_kv_bool(&w, "runner", a->settings->node.role == SETTINGS_ROLE_RUNNER);
     json_w_end(&w);
     const struct cli_request request = {
         .method = "POST", .target = "/v1/join", .type = "application/json", .body = buf_str(&body)

@@ -28,7 +28,7 @@ struct setup {
     const char *config;
     char dir[PATH_MAX]; /* the directory of config */
     char first[WORD_CAP];
-    const char *overrides[CLI_POS_MAX + 2];
+    const char *overrides[CLI_POS_MAX + 3];
     size_t overrides_len;
     struct settings settings;
     struct keyring_file keys;
@@ -69,6 +69,10 @@ static int setup_read(const struct cli_args *a, struct setup *s, struct err *e)
                        "'%s' was written by hand and would be replaced: rename it first", path);
     }
     s->overrides[s->overrides_len++] = s->first;
+    const char *role = cli_variable(SYS_SETTINGS_ROLE_VARIABLE);
+    if (role != NULL && strcmp(role, "runner") == 0) { /* the service will not have the variable */
+        s->overrides[s->overrides_len++] = "--node.role=runner";
+    }
     for (size_t i = 0; i < a->pos_len; i++) {
         if (conf_is_override(a->pos[i])) {
             s->overrides[s->overrides_len++] = a->pos[i];
@@ -335,6 +339,11 @@ static int init(struct cli_ctx *ctx, struct setup *s, struct err *e)
 
     (void)snprintf(s->first, sizeof s->first, "--cluster.managed=yes");
     int rc = setup_read(&ctx->args, s, e);
+    if (rc == 0 && s->settings.node.role == SETTINGS_ROLE_RUNNER) {
+        return err_say(e, -EINVAL,
+                       "node.role is runner, but a cluster's first node has to keep its data: run "
+                       "'agent init' on a full member, and 'agent join' here");
+    }
     if (rc == 0 && cli_keyring_read(&s->settings, &s->keys, NULL) != -ENOENT) {
         return err_say(
             e, -EEXIST,

@@ -106,7 +106,9 @@ static int rotate(struct cli_ctx *ctx)
             "The authority, the gossip key and the key of secrets are new. All join tokens are revoked, and other clients log in again:\n\n    agent login %s --tls-pin ",
             ctx->root_at[0] != '\0' ? "ADDRESS" : ctx->addr);
         cli_text_safe(&ctx->out, json_slice(json_root(keys), "pin"));
-        (void)buf_addc(&ctx->out, '\n');
+        (void)buf_adds(
+            &ctx->out,
+            "\n\nPools of runners, and other machines that join by themselves, need a new join token:\n\n    agent token create --name NAME --scope join --expires 90d\n");
     } else {
         (void)buf_adds(&ctx->out, "The gossip key and the key of secrets are new.\n");
     }

@@ -408,21 +408,26 @@ static void add_node_state_cell(struct cli_table *t, const struct json *node)
 }
 
 /* Prints the table of nodes. The DISK and HAS columns appear only if some node has the member
- * "volumes", which none has in the response for `agent status`. Of the nodes that are gone,
- * the first gone_max get a row. */
+ * "volumes", which none has in the response for `agent status`. ROLE appears only with a runner. Of
+ * the nodes that are gone, the first gone_max get a row. */
 static void nodes_table(struct cli_view *v, const struct json *nodes, size_t gone_max)
 {
-    const char *heads[] = { "NODE",    "4ADDRESS", "STATE",  "1CLASS", "7CAN",   ">CPUS",
-                            ">MEMORY", ">RUN",     ">QUEUE", ">SLOTS", ">6LOAD", "2VERSION",
-                            ">5UP",    ">3KNOWN",  ">8DISK", "9HAS",   NULL };
+    const char *heads[] = { "NODE",     "4ADDRESS", "STATE",   "ROLE",   "1CLASS", "7CAN",
+                            ">CPUS",    ">MEMORY",  ">RUN",    ">QUEUE", ">SLOTS", ">6LOAD",
+                            "2VERSION", ">5UP",     ">3KNOWN", ">8DISK", "9HAS",   NULL };
     struct cli_table t;
     bool data = false;
+    bool has_runner = false;
     size_t gone = 0;
     JSON_EACH (node, nodes) {
         data = data || json_get(node, "volumes") != NULL;
+        has_runner = has_runner || str_eqs(cli_json_str(node, "role"), "runner");
     }
     if (!data) {
         heads[ARRAY_LEN(heads) - 3] = NULL;
+    }
+    for (size_t i = 3; !has_runner && i + 1 < ARRAY_LEN(heads); i++) {
+        heads[i] = heads[i + 1];
     }
     cli_table_init(&t, heads);
     for (const struct json *node = NULL; (node = cli_next_by_name(nodes, node)) != NULL;) {
@@ -436,6 +441,9 @@ static void nodes_table(struct cli_view *v, const struct json *nodes, size_t gon
         text_cell(&t, cli_json_str(node, "name"));
         text_cell(&t, cli_json_str(node, "address"));
         add_node_state_cell(&t, node);
+        if (has_runner) {
+            text_cell(&t, cli_json_str(node, "role"));
+        }
         text_cell(&t, cli_json_str(node, "class"));
         caps_cell(&t, node);
         number_cell(&t, node, "cpus");

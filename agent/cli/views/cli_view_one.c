@@ -835,9 +835,16 @@ void cli_view_node(struct cli_view *v, const struct json *node)
     static const struct {
         const char *name, *key;
     } texts[] = {
-        { "node", "name" },       { "id", "id" },           { "address", "address" },
-        { "state", "state" },     { "fitness", "fitness" }, { "unfit for", "unfit_reason" },
-        { "version", "version" }, { "class", "class" },     { "kernel", "kernel" },
+        { "node", "name" },
+        { "id", "id" },
+        { "address", "address" },
+        { "state", "state" },
+        { "role", "role" },
+        { "fitness", "fitness" },
+        { "unfit for", "unfit_reason" },
+        { "version", "version" },
+        { "class", "class" },
+        { "kernel", "kernel" },
     };
     for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
         row_json(v, texts[i].name, json_get(node, texts[i].key));

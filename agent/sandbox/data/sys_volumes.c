@@ -157,6 +157,12 @@ static void examine(struct found *all, size_t n, struct found *f, const struct v
                 f->path, closed);
         return;
     }
+    if (host->is_runner && !f->v.read_only && !f->v.is_shared) {
+        err_say(&f->out, -EPERM,
+                "a runner's disk goes with its machine: add 'shared' if the directory outlives "
+                "it, or 'read-only'");
+        return;
+    }
     for (size_t i = 0; i < n; i++) {
         const struct str other = str_of(all[i].path);
         if (other.n != 0 && other.n < path.n && needs_path_within(path, other)) {

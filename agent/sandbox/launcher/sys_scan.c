@@ -140,7 +140,8 @@ static int scan_main(const struct launcher *l, int file, struct err *e)
     const struct volume_host host = { .data_dir = l->settings->node.data_dir,
                                       .storage_id = (uint32_t)l->settings->sandbox.uid_base,
                                       .userns = fds[USERNS],
-                                      .shared_ids = sandbox_idmap_shared(l) };
+                                      .shared_ids = sandbox_idmap_shared(l),
+                                      .is_runner = l->settings->node.role == SETTINGS_ROLE_RUNNER };
     json_w_begin(&w, &text);
     scan_disk(l, fds[DISKS], &w);
     sandbox_volume_scan(l->scan.settings->volumes.lines, &host, &w);
