@@ -162,7 +162,8 @@ static void report_member_change(struct node *n, const struct member *m, const s
     };
 
     if (m->alive != (was != NULL && was->alive)) {
-        feed_member(n, m->alive ? "joined" : m->state == GOSSIP_LEFT ? "left" : "failed", m->name);
+        const bool has_left = m->state == GOSSIP_LEFT || m->is_runner;
+        feed_member(n, m->alive ? "joined" : has_left ? "left" : "failed", m->name);
     }
     BASE_NOTIFY(n, member, n, &news);
 }

@@ -187,8 +187,9 @@ const char *roster_list_unconfirmed_nodes(const struct node *n, char dst[ROSTER_
     dst[0] = '\0';
     for (size_t i = 0; i < r->len; i++) {
         const struct roster_node *node = r->nodes[i];
-        if (node->alive ? !table_is_late(table_core(n->table), str_of(node->name))
-                        : !node->counts) {
+        if (node->is_runner ||
+            (node->alive ? !table_is_late(table_core(n->table), str_of(node->name))
+                         : !node->counts)) {
             continue;
         }
         const bool fits = len + strlen(node->name) + sizeof ", , ..." <= ROSTER_UNCONFIRMED_CAP;

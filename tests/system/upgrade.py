@@ -32,6 +32,7 @@ from faults import output, shell, trigger
 from login.mock_issuer import Issuer
 from releases import (PREVIOUS, each_older_release, each_release, each_release_since_0_3,
                       each_release_since_0_4, mark_releases, node_of, require_binary)
+from runners.fleet import Fleet
 from small_runs import KINDS, LIMIT, Runs
 from test_auth import bearer, new_token
 from test_due import HOURLY, await_time, format_time, list_triggers
@@ -214,6 +215,32 @@ class Load(threading.Thread):
         for client in self.clients:
             client.join(60)
         assert len(self.accepted) == len(self.clients), "some were never accepted"
+
+
+def test_a_runner_is_refused_beside_an_older_member(release):
+    with contextlib.closing(Fleet(require_binary(release))) as fleet:
+        old, new = fleet.first, fleet.add("full2", "full")
+        fleet.await_formed()
+        refused = fleet.add("refused", at=new, wait=False)
+        assert refused.process.wait(30) == 2
+        assert "node 'full1' has an earlier release" in refused.log()
+
+        runner = fleet.add("runner", at=old)  # the older member knows no reason to refuse it
+        wait_until("the runner is unfit",
+                   lambda: b"a member has an earlier release" in runner.http("GET", "/readyz").body)
+        wait_until("the older member has the runner's row", lambda: "node:runner" in {
+            row["key"] for row in old.get("/v1/table?type=roster")["rows"]})
+        assert "runner" not in {n["name"] for n in old.get("/v1/status")["nodes"] if n["version"]}
+        faults.kill_launcher(runner)
+        wait_until("the older member knows of its death", lambda: "dead" in {
+            m["state"] for m in old.get("/v1/members")["members"]}, 60)
+        assert {n["name"] for n in old.get("/v1/nodes")["nodes"]} == {"full1", "full2"}
+
+        runner.start()
+        old.stop()
+        old.binary = AGENT
+        old.start()
+        fleet.await_formed()
 
 
 def leave(node):

@@ -2,10 +2,12 @@
 directories and ports, the nodes have default settings."""
 import concurrent.futures
 import json
+import os
 import ssl
+import subprocess
 
 from cluster import await_formed
-from conftest import Node, wait_until
+from conftest import AGENT, Node, wait_until
 from test_auth import bearer
 
 
@@ -34,22 +36,24 @@ class Member(Node):
         assert r.status == 200, (path, r.status, r.body)
         return r.json()
 
-    def run_setup(self, *args, check=True, env=None):
+    def run_setup(self, *args, check=True, env=None, binary=AGENT):
         """`agent init` or `agent join`, with this node's settings."""
-        return Node.cli(self, *args, "--config", self.dir / "agent/agent.conf",
-                        *(f"--{k}={v}" for k, v in self.settings.items()), check=check,
-                        env={"HOME": str(self.dir), "XDG_CONFIG_HOME": "", **(env or {})})
+        return subprocess.run(
+            [binary, *args, "--config", self.dir / "agent/agent.conf",
+             *(f"--{k}={v}" for k, v in self.settings.items())], check=check, capture_output=True,
+            env={**os.environ, "HOME": str(self.dir), "XDG_CONFIG_HOME": "", **(env or {})})
 
 
 class Fleet:
-    def __init__(self, **settings):
+    def __init__(self, binary=AGENT, **settings):
         self.nodes, self.settings = [], settings
         self.first = self.make("full1")
-        made = json.loads(self.first.run_setup("init", "-o", "json").stdout)
+        made = json.loads(self.first.run_setup("init", "-o", "json", binary=binary).stdout)
         self.first.settings["config"] = self.first.dir / "agent/agent.conf"
         self.admin, self.join_token = made["admin_token"], made["join_token"]
         self.ca = self.first.dir / ".config/agent/contexts/cluster/ca.pem"
         self.tls = ssl.create_default_context(cafile=self.ca)
+        self.first.binary = binary
         self.first.start()
 
     def make(self, name, **settings):

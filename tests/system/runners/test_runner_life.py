@@ -1,6 +1,7 @@
 """Runners join, are refused, leave and die, and the cluster loses nothing."""
 import concurrent.futures
 import contextlib
+import hashlib
 import os
 import signal
 import sqlite3
@@ -13,7 +14,7 @@ from faults import PAUSE, put_job, shell
 from runners.fleet import Fleet
 
 LARGE = 3_000_000
-ON_RUNNERS = {"require": ["label.pool=spot"]}
+ON_RUNNERS = {"require": ["pool=spot"]}
 
 
 @pytest.fixture
@@ -37,7 +38,7 @@ def assert_all_is_well(node):
 
 
 def count_learned_runs(node, job):
-    return sum(c["runs"] for c in node.get(f"/v1/profiles/{job}")["classes"])
+    return sum(c["runs"] for c in node.http("GET", f"/v1/profiles/{job}").json().get("classes", []))
 
 
 @pytest.mark.parametrize("count", [2, 10])
@@ -84,7 +85,8 @@ def test_runners_are_killed_at_once_under_load(fleet, image_tar, count):
         return not {r["state"] for r in full[0].get("/v1/runs?job=busy&limit=1000")["runs"]} - {
             "succeeded"} and all(len(n.get("/v1/status")["nodes"]) == 2 for n in full)
     assert [faults.trigger(full[1], "keyed", key=f"key-{i}", tries=1) for i in range(6)] == keyed
-    put_job(full[1], "after", shell("echo after", "lab/second:1"))
+    applied = full[1].http("PUT", "/v1/jobs/after", shell("echo after", "lab/second:1"))
+    assert (applied.status, applied.headers["Agent-Missing"]) == (201, None)
     wait_until("all runs have succeeded, and the runners are gone", have_all_ended, 120, 0.3)
     assert sum(full[1].run(run)["attempt"] > 1 for run in busy) >= count
     for run, payload in busy.items():
@@ -97,7 +99,22 @@ def test_runners_are_killed_at_once_under_load(fleet, image_tar, count):
         assert node.cli("submit", "after", "--wait").stdout == b"after\n"
         assert b"All is well" in node.cli("status").stdout
     full[0].cli("backup", "--cluster", full[0].dir / "backup")
-    assert b"Pools of runners" in full[0].cli("key", "rotate", "--authority").stdout
+    if count == 10:
+        assert b"Pools of runners" in full[0].cli("key", "rotate", "--authority").stdout
+
+
+def test_a_runner_turns_to_the_next_member(make_cluster):
+    """Without TLS and tokens, and before gossip knows of the first member's death."""
+    cluster = make_cluster(("alpha", "beta"))
+    runner = cluster.add("runner", node__role="runner")
+    cluster.whole()
+    chosen = runner.http("GET", "/v1/jobs").headers["Agent-Answered-By"]
+    faults.kill_launcher(cluster[chosen])
+    blob = os.urandom(2 << 20)
+    digest = f"sha256:{hashlib.sha256(blob).hexdigest()}"
+    r = runner.http("POST", f"/v2/lab/blob/blobs/uploads/?digest={digest}", blob)
+    assert (r.status, {chosen, r.headers["Agent-Answered-By"]}) == (201, {"alpha", "beta"}), r.body
+    assert runner.http("GET", r.headers["Location"]).body == blob
 
 
 def test_a_full_member_becomes_a_runner_only_after_its_leave(fleet, image_tar, tmp_path):

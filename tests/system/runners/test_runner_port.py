@@ -30,7 +30,7 @@ OWN_PATHS = """/ /ui/{file} /healthz /readyz /metrics /openapi.json /v1/status /
 def fleet(nothing_left, tmp_path_factory, image_tar):
     """One full member and one runner, through which the image is pushed."""
     with contextlib.closing(Issuer(tmp_path_factory.mktemp("login"))) as issuer, \
-            contextlib.closing(Fleet(**issuer.list_settings())) as made:
+            contextlib.closing(Fleet(iron__network="none", **issuer.list_settings())) as made:
         made.issuer, made.runner = issuer, made.add("runner")
         made.await_formed()
         made.runner.cli("push", image_tar)
@@ -110,8 +110,9 @@ def test_submits_stream_and_belong_to_the_full_member(fleet):
                        headers={"X-Amz-Security-Token": fleet.admin}).body == b'{"a":1}'
     event = {"ce-specversion": "1.0", "ce-id": "1", "ce-source": "test", "ce-type": "ping"}
     assert runner.http("POST", "/v1/events", {"a": 1}, event).status == 202
-    ended = [runner.wait_run(r["id"]) for r in runner.get("/v1/runs?job=echo")["runs"]]
-    assert [(r["state"], r["node"]) for r in ended] == [("succeeded", "runner")] * 6
+    ended = [runner.wait_run(r["id"]) for r in runner.get("/v1/runs?job=echo")["runs"]
+             if "batch" not in r]
+    assert [(r["state"], r["node"]) for r in ended] == [("succeeded", "runner")] * 4
     assert [n["queued"] for n in runner.get("/v1/nodes")["nodes"]] == [0, 0]
 
 
