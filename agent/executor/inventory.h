@@ -1,6 +1,6 @@
 /*
  * inventory - this machine's disk, volumes, caches and devices: what the launcher reports
- * (agent/sandbox/DATA.md), what attempts have reserved, and what was learned from them. Pure.
+ * (sandbox/data/README.md), what attempts have reserved, and what was learned from them. Pure.
  *
  * A device's id is "kind=name", with the first of its names. A run's devices are a comma-separated
  * list of such ids. Reservations refer to ids, so they survive a new report from the launcher.

@@ -3,7 +3,7 @@
  * field grows with that use.
  *
  * "Use" excludes the page cache, which the kernel reclaims when it needs the memory. The section
- * "Memory" of ../sandbox/README.md says which process enforces which limit.
+ * ../sandbox/launcher/RESOURCES.md says which process enforces which limit.
  *
  * Pure.
  */

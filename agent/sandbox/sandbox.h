@@ -88,7 +88,7 @@ static inline bool sandbox_door_is_workers(enum sandbox_door door)
 }
 
 /* What a sandbox on SANDBOX_NETWORK_NAT may reach, names already resolved. Closed to every sandbox
- * whatever it says: README.md, "Network". */
+ * whatever it says: network/README.md. */
 struct sandbox_egress {
     bool limited; /* false: everything that is not closed; then no nets */
     const struct egress_net *nets;
@@ -158,7 +158,7 @@ struct sandbox_spec {
     size_t ports_len;
     struct sandbox_limits limits;
     struct sandbox_egress egress; /* all zero unless limits.network is NAT */
-    /* Its data (DATA.md). Volumes and devices are names of the node's inventory. */
+    /* Its data (data/README.md). Volumes and devices are names of the node's inventory. */
     const char *job;    /* whose volumes and caches they are; "": a one-off's */
     uint8_t tenant_len; /* so many bytes of `job` are its tenant's prefix */
     const struct needs_mount *mounts;
@@ -489,7 +489,7 @@ int sandbox_door_ask(int door);
 /* An unconnected TCP socket, which does not block; -EAGAIN: none has come; -Exxx. */
 int sandbox_door_take(int door);
 
-/* ---- the inventory: a node's disk, volumes, caches and devices, as JSON (DATA.md) ---- */
+/* ---- the inventory: a node's disk, volumes, caches and devices, as JSON (data/README.md) ---- */
 
 /* Reads and parses its memory file. -EINVAL, -E2BIG, -ENOMEM. */
 int sandbox_inventory_read(int fd, struct json_doc **ret, struct err *e);

@@ -1,6 +1,7 @@
 /*
  * sys_data - declarations for the files that give a run its disk, volumes, caches and devices.
- * DATA.md shows the flow. These functions may block, so they run outside the launcher's process.
+ * data/README.md shows the flow. These functions may block, so they run outside the launcher's
+ * process.
  */
 #ifndef AGENT_SANDBOX_SYS_DATA_H
 #define AGENT_SANDBOX_SYS_DATA_H

@@ -1,6 +1,6 @@
 /*
  * uv_pipelines - a pipeline is a run (its root) and the runs that follow it by `after` or `then`
- * (its steps). README.md has the rules.
+ * (its steps). pipelines/README.md has the rules.
  */
 #ifndef AGENT_TRIGGERS_UV_PIPELINES_H
 #define AGENT_TRIGGERS_UV_PIPELINES_H

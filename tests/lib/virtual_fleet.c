@@ -305,7 +305,7 @@ static uint32_t starts_of_round(void)
 
 /* A round of the fan-in begins when the round before has started its follower. A submit without an
  * answer is repeated under its key. Nodes that have just come back get none: such a node may count
- * an end for a round that is over (agent/triggers/README.md, "Jobs after jobs"). */
+ * an end for a round that is over (agent/triggers/after/README.md). */
 static void play_fan_in(void)
 {
     static const char *const jobs[] = { "left", "right" };

@@ -1,7 +1,7 @@
 """Next firing times against Debian's python3-croniter: random expressions, zones of the host.
 
 Left out is what the two mean differently on purpose: days on which a zone's clock changes
-(agent/triggers/README.md says what we do then), and days that are all days without being '*', as
+(agent/triggers/schedules/README.md has our rule), and days that are all days without being '*', as
 "0-6" is, which croniter takes for '*' and cron(8) does not. AGENT_CRON_SEED repeats a run.
 """
 import os

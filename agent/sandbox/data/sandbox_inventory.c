@@ -1,5 +1,5 @@
 /* Looks devices up in a node's inventory, the JSON that describes its disk, volumes, caches and
- * devices (DATA.md). Pure. */
+ * devices (README.md). Pure. */
 #include "agent/sandbox/sandbox.h"
 
 const struct json *sandbox_inventory_device(const struct json_doc *inventory, struct str id)

@@ -1,5 +1,5 @@
 /*
- * Limits the memory of all runs together (README.md, "Memory").
+ * Limits the memory of all runs together (RESOURCES.md, "Memory").
  *
  * The kernel enforces each sandbox's own limit, which for a job without "memory" is the most that
  * it may ever grow to. So no allocation waits for the launcher. The launcher enforces the node's
