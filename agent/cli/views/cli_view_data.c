@@ -1,4 +1,5 @@
-/* Describes disks, volumes and devices as text, for the views of nodes and for the doctor. */
+/* Describes features, disks, volumes and devices as text, for the views of nodes and for the
+ * doctor. */
 #include "agent/cli/cli_internal.h"
 
 void cli_data_count(struct buf *out, double n)
@@ -82,5 +83,28 @@ void cli_data_each_out(const struct json *node, void (*fn)(void *arg, struct str
         buf_reset(&b);
         (void)buf_addf(&b, "%s has a problem: %s", json_text(p, "file"), json_text(p, "why"));
         fn(arg, buf_str(&b));
+    }
+}
+
+void cli_text_features(struct buf *out, const struct json *node)
+{
+    static const struct {
+        const char *nfd, *word;
+    } wanted[] = {
+        { "cpu-cpuid.AESNI", "aes" }, { "cpu-cpuid.AES", "aes" },        { "cpu-cpuid.SHA", "sha" },
+        { "cpu-cpuid.AVX2", "avx2" }, { "cpu-cpuid.AVX512F", "avx512" }, { "cpu-rdt.", "rdt" },
+    };
+    const char *last = "";
+    for (size_t i = 0; i < ARRAY_LEN(wanted); i++) {
+        size_t n = strlen(wanted[i].nfd);
+        bool family = wanted[i].nfd[n - 1] == '.';
+        JSON_EACH (cap, members_of(node, "capabilities")) {
+            struct str name = { NULL, 0 };
+            if (json_str(cap, &name) && strcmp(last, wanted[i].word) != 0 &&
+                (family ? str_starts(name, wanted[i].nfd) : str_eqs(name, wanted[i].nfd))) {
+                last = wanted[i].word;
+                (void)buf_addf(out, "%s%s", out->len > 0 ? "," : "", last);
+            }
+        }
     }
 }

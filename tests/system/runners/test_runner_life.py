@@ -25,7 +25,8 @@ def fleet():
 
 def list_stored(node):
     """The ids of a node's runs and replicas, and its claims of keys."""
-    with contextlib.closing(sqlite3.connect(f"file:{node.data}/db/agent.db?mode=ro", uri=True)) as db:
+    path = f"file:{node.data}/db/agent.db?mode=ro"
+    with contextlib.closing(sqlite3.connect(path, uri=True)) as db:
         return [sorted(db.execute(f"SELECT {column} FROM {table}"))
                 for table, column in (("run", "id"), ("copy", "id"), ("claim", "key"))]
 
@@ -38,7 +39,7 @@ def assert_all_is_well(node):
 
 
 def count_learned_runs(node, job):
-    return sum(c["runs"] for c in node.http("GET", f"/v1/profiles/{job}").json().get("classes", []))
+    return node.http("GET", f"/v1/profiles/{job}").json().get("runs")
 
 
 @pytest.mark.parametrize("count", [2, 10])
@@ -66,7 +67,7 @@ def test_runners_are_killed_at_once_under_load(fleet, image_tar, count):
     put_job(runners[-1], "busy", shell(f'[ "$AGENT_ATTEMPT" != 1 ] || {PAUSE}; cat'))
     large = [faults.trigger(runner, "large") for runner in runners]
     assert {full[0].wait_run(run)["state"] for run in large} == {"succeeded"}
-    wait_until("the runs are learned", lambda: count_learned_runs(full[0], "large") == count, 60)
+    wait_until("the runs are learned", lambda: count_learned_runs(full[0], "large") == count, 40)
     busy = {}
     while len(faults.pausing(runners)) < count or len(busy) < 3 * count:
         payload = b"payload %d" % len(busy)

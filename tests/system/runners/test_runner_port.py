@@ -184,9 +184,10 @@ def test_a_runner_stores_nothing_for_a_member(fleet, tmp_path):
         subprocess.run(["openssl", *words], cwd=tmp_path, check=True, capture_output=True)
     authority = json.loads((fleet.first.data / "db/keyring").read_text())["authorities"][0]
     (tmp_path / "ca.pem").write_text(authority["cert"] + authority["key"])
-    run_openssl("req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=full1", "-CA", "ca.pem",
+    run_openssl("req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=full1",
+                "-CA", "ca.pem", "-keyout", "key", "-out", "cert",
                 "-addext", "subjectAltName=DNS:full1", "-addext", "basicConstraints=CA:FALSE",
-                "-addext", "extendedKeyUsage=serverAuth,clientAuth", "-keyout", "key", "-out", "cert")
+                "-addext", "extendedKeyUsage=serverAuth,clientAuth")
     tls = ssl.create_default_context(cafile=fleet.ca)
     tls.load_cert_chain(tmp_path / "cert", tmp_path / "key")
     for method, name in *(("POST", name) for name in ("replicate", "claim", "adopt", "link")), (
