@@ -1,6 +1,9 @@
 /* Describes features, disks, volumes and devices as text, for the views of nodes and for the
  * doctor. */
+#include <string.h>
+
 #include "agent/cli/cli_internal.h"
+#include "common/insist.h"
 
 void cli_data_count(struct buf *out, double n)
 {
@@ -98,7 +101,8 @@ void cli_text_features(struct buf *out, const struct json *node)
     for (size_t i = 0; i < ARRAY_LEN(wanted); i++) {
         size_t n = strlen(wanted[i].nfd);
         bool family = wanted[i].nfd[n - 1] == '.';
-        JSON_EACH (cap, members_of(node, "capabilities")) {
+        for (const struct json *cap = json_first(node, "capabilities"); cap != NULL;
+             cap = cap->next) {
             struct str name = { NULL, 0 };
             if (json_str(cap, &name) && strcmp(last, wanted[i].word) != 0 &&
                 (family ? str_starts(name, wanted[i].nfd) : str_eqs(name, wanted[i].nfd))) {

@@ -116,6 +116,24 @@ def test_submits_stream_and_belong_to_the_full_member(fleet):
     assert [n["queued"] for n in runner.get("/v1/nodes")["nodes"]] == [0, 0]
 
 
+def test_an_upload_is_refused_early_or_broken_off(fleet):
+    def begin_upload(link, token):
+        link.request("POST", "/v1/jobs/sink/runs", bytes(100_000),
+                     {**bearer(token), "Content-Length": str(50 << 20)})
+    put_job(fleet.runner, "sink", shell("true"))
+    spool = fleet.first.data / "spool"
+    before = set(spool.iterdir())
+    with connect(fleet) as link:
+        begin_upload(link, "wrong")
+        assert link.getresponse().status == 401
+    with connect(fleet) as link:
+        begin_upload(link, fleet.admin)
+        link.send(bytes(4 << 20))
+        wait_until("the member has a part", lambda: set(spool.iterdir()) - before)
+    wait_until("the member has dropped it", lambda: not set(spool.iterdir()) - before)
+    assert fleet.runner.get("/v1/runs?job=sink")["runs"] == []
+
+
 def test_logs_and_events_arrive_while_the_run_goes_on(fleet):
     with connect(fleet) as events, connect(fleet) as logs:
         events.request("GET", "/v1/events", headers=bearer(fleet.admin))
