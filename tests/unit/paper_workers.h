@@ -16,6 +16,11 @@ const struct member *member_find(const struct node *n, struct str name)
     return is_other ? LIST_ITEM(member_list(n)->next, struct member, link) : NULL;
 }
 
+bool member_has_older_release(const struct member *m, enum protocol_level level)
+{
+    return m->level < level;
+}
+
 const struct member *member_find_live_by_id(const struct node *n, uint32_t id)
 {
     return NULL;

@@ -41,7 +41,8 @@ TEST(replicas_go_to_other_zones_first)
 TEST(a_row_is_read_as_it_was_written)
 {
     AUTO_BUF struct buf out = BUF_INIT(ROSTER_ROW_BYTES);
-    const struct roster_row row = { ROSTER_LEAVING, 77, "eu-1", "10.0.0.1:7946", 4, true, 7, 5, 6 };
+    const struct roster_row row = { ROSTER_LEAVING, false, 77, "eu-1", "10.0.0.1:7946", 4,
+                                    true,           7,     5,  6 };
     struct roster_row got;
 
     roster_row_write(&out, &row);
@@ -52,4 +53,10 @@ TEST(a_row_is_read_as_it_was_written)
     assert_string_equal(got.address, row.address);
     assert_int_equal(roster_row_parse(STR("{\"state\":\"asleep\"}"), &got, NULL), -EINVAL);
     assert_int_equal(roster_row_parse(STR("{}"), &got, NULL), -EINVAL);
+
+    buf_reset(&out);
+    roster_row_write(&out, &(struct roster_row){ .state = ROSTER_LEAVING, .is_runner = true });
+    assert_string_equal(buf_cstr(&out), "{\"runner\":\"leaving\"}");
+    assert_int_equal(roster_row_parse(buf_str(&out), &got, NULL), 0);
+    assert_true(got.is_runner && got.state == ROSTER_LEAVING);
 }
