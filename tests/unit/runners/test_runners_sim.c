@@ -220,7 +220,10 @@ SCENARIO(dead_runners_hold_up_no_other_limited_job)
     for (size_t i = 2; i < SCRIPT_HOSTS; i++) {
         script_power_off(i);
     }
-    script_pass(15);
+    for (size_t i = 2; i < SCRIPT_HOSTS; i++) {
+        SCRIPT_AWAIT(member_find_live_by_id(get_node(0), get_id(i)) == NULL);
+    }
+    assert_true(is_in_roster(2) && is_in_roster(3) && is_in_roster(4));
     script_apply(0, LIMITED);
     (void)script_accept(0, "");
     script_pass(5);
