@@ -4,6 +4,7 @@ import contextlib
 import hashlib
 import os
 import signal
+import socket
 import sqlite3
 
 import pytest
@@ -36,6 +37,15 @@ def assert_all_is_well(node):
         listed = node.get(path)
         assert not [key for key in ("partial", "missing", "problems") if listed.get(key)], listed
     assert node.http("GET", "/readyz").status == 200
+
+
+def kill_and_await_closed_port(node):
+    """A request on a connection that the dying process has not closed yet would get 502."""
+    def is_closed():
+        with socket.socket() as s:
+            return s.connect_ex((node.ip, node.port)) != 0
+    faults.kill_launcher(node)
+    wait_until("the killed node's port is closed", is_closed)
 
 
 def count_learned_runs(node, job):
@@ -111,7 +121,7 @@ def test_a_runner_turns_to_the_next_member(make_cluster):
     runner = cluster.add("runner", node__role="runner")
     cluster.whole()
     chosen = runner.http("GET", "/v1/jobs").headers["Agent-Answered-By"]
-    faults.kill_launcher(cluster[chosen])
+    kill_and_await_closed_port(cluster[chosen])
     blob = os.urandom(2 << 20)
     digest = f"sha256:{hashlib.sha256(blob).hexdigest()}"
     r = runner.http("POST", f"/v2/lab/blob/blobs/uploads/?digest={digest}", blob)
@@ -149,7 +159,7 @@ def test_a_full_member_becomes_a_runner_only_after_its_leave(fleet, image_tar, t
         "own": True, "common": False, "data": False}
     assert b"add 'shared'" in fleet.first.cli("nodes").stdout
 
-    faults.kill_launcher(fleet.first)
+    kill_and_await_closed_port(fleet.first)
     r = node.http("POST", "/v1/jobs/job/runs", b"payload")
     assert (r.status, r.headers["Retry-After"]) == (503, "1") and b"no full member" in r.body
     assert node.http("GET", "/v1/status").status == 200
