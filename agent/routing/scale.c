@@ -1,0 +1,595 @@
+/* Decides how many machines each pool wants (scale.h). README.md, "Scaling", has the rules. */
+#include "agent/routing/scale.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "common/insist.h"
+#include "common/mem.h"
+
+/* What one machine can start within the horizon. Runs use up fractions of it. */
+#define WHOLE (UINT64_C(1) << 32)
+/* With these two limits, no product of runs, machines and fractions overflows. */
+#define STARTS_MAX (UINT64_C(1) << 31)
+#define MACHINES_MAX (UINT64_C(1) << 30)
+
+enum {
+    /* The machines are grouped: the runners of each pool, other runners, full members. */
+    GROUP_NO_POOL = ROUTE_SCALE_POOLS_MAX,
+    GROUP_FULL,
+    GROUPS,
+    /* An unmeasured pool is not tried if it is expected to cost this many times the best pool. */
+    TRIAL_COST_FACTOR = 4,
+};
+
+struct host {
+    const struct route_scale_machine *machine;
+    size_t index, group;
+    uint64_t unused; /* of WHOLE */
+    bool is_needed;
+};
+
+struct supply {
+    uint64_t used; /* of ordered and further machines, in units of WHOLE */
+    uint64_t work_used_max;
+    unsigned needed, staying; /* present machines that the work needs; that are busy or full */
+    enum route_scale_reason reason;
+};
+
+/* How well the time of a run in a pool is known. */
+enum evidence { MEASURED, UNMEASURED, UNSEEN };
+
+/* A pool that fits a work. */
+struct option {
+    const struct route_scale_pool *pool;
+    size_t index;
+    enum evidence evidence;
+    uint64_t time_us, cost;
+    uint64_t starts; /* runs that a new machine starts within the horizon */
+    uint64_t used;   /* by this work, as in struct supply */
+};
+
+struct demand {
+    const struct plan *plan;
+    const struct route_scale_work *work;
+    uint64_t runs;          /* that no machine has yet */
+    struct option *options; /* the best first */
+    size_t options_len;
+    bool is_new_job;
+};
+
+struct plan {
+    const struct route_scale_args *args;
+    const struct route_scale_result *result;
+    uint64_t horizon_us;
+    struct host *hosts; /* by group, and in each the runner to keep longest first */
+    size_t group_start[GROUPS + 1];
+    struct supply supply[ROUTE_SCALE_POOLS_MAX];
+};
+
+static uint64_t get_min(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static uint64_t get_max(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static uint64_t subtract_to_zero(uint64_t a, uint64_t b)
+{
+    return a > b ? a - b : 0;
+}
+
+static uint64_t multiply_to_max(uint64_t a, uint64_t b)
+{
+    uint64_t product = 0;
+
+    return __builtin_mul_overflow(a, b, &product) ? UINT64_MAX : product;
+}
+
+static uint64_t divide_up(uint64_t a, uint64_t b)
+{
+    return a / b + (a % b != 0);
+}
+
+/* Compares pairs of keys in turn; the first pair that differs decides. */
+static int compare_keys(const uint64_t (*keys)[2], size_t n)
+{
+    for (size_t i = 0; i < n; i++) {
+        if (keys[i][0] != keys[i][1]) {
+            return keys[i][0] < keys[i][1] ? -1 : 1;
+        }
+    }
+    return 0;
+}
+
+/* ---------------------------------------------------------------- what a machine can start */
+
+/* Processors are rounded to the nearest run, since a measured 1.02 cores still fit twice into 2. */
+static uint64_t count_places(const struct route_scale_work *w, struct route_scale_size room)
+{
+    const uint64_t cores_milli = w->cores_milli != 0 ? w->cores_milli : 1000;
+    const uint64_t places = get_min(room.slots, (room.cpu_milli + cores_milli / 2) / cores_milli);
+
+    return w->memory_bytes != 0 ? get_min(places, room.memory_bytes / w->memory_bytes) : places;
+}
+
+static struct route_scale_size get_room(const struct route_scale_machine *m)
+{
+    return (struct route_scale_size){
+        .cpu_milli = (uint32_t)subtract_to_zero(m->size.cpu_milli, m->held_cpu_milli),
+        .memory_bytes = subtract_to_zero(m->size.memory_bytes, m->held_memory_bytes),
+        .slots = (unsigned)subtract_to_zero(m->size.slots, m->runs),
+    };
+}
+
+static bool can_take(const struct route_scale_work *w, struct route_scale_size size,
+                     uint64_t time_us)
+{
+    return time_us != ROUTE_SCALE_UNFIT && w->memory_bytes <= size.memory_bytes;
+}
+
+/* How many runs start within `span_us` in `places` that are free at its beginning. */
+static uint64_t count_starts(uint64_t places, uint64_t span_us, uint64_t time_us)
+{
+    return get_min(STARTS_MAX, multiply_to_max(places, divide_up(span_us, time_us)));
+}
+
+static uint64_t count_host_starts(const struct demand *d, const struct host *h)
+{
+    const struct route_scale_machine *m = h->machine;
+    const uint64_t horizon_us = d->plan->horizon_us;
+    uint64_t time_us = d->work->machine_us[h->index];
+
+    if (!can_take(d->work, m->size, time_us)) {
+        return 0;
+    }
+    time_us = time_us != 0 ? time_us : horizon_us;
+    const uint64_t places = get_max(1, count_places(d->work, m->size));
+    const uint64_t free_now = m->runs == 0 ? places : count_places(d->work, get_room(m));
+    const uint64_t later_us = m->left_us != 0 ? subtract_to_zero(horizon_us, m->left_us) : 0;
+
+    return get_min(STARTS_MAX, count_starts(free_now, horizon_us, time_us) +
+                                   count_starts(places - free_now, later_us, time_us));
+}
+
+/* Gives runs to `room`, in units of WHOLE, of machines that each start `starts` of them. Returns
+ * the room used. That is rounded down, so that three thirds fit into one machine. */
+static uint64_t take_runs(struct demand *d, uint64_t room, uint64_t starts)
+{
+    const uint64_t runs = get_min(d->runs, room / WHOLE * starts + room % WHOLE * starts / WHOLE);
+
+    d->runs -= runs;
+    return runs == 0 ? 0 : runs / starts * WHOLE + runs % starts * WHOLE / starts;
+}
+
+/* ---------------------------------------------------------------- the orders of things */
+
+static int compare_hosts(const void *left, const void *right)
+{
+    const struct host *g = left, *h = right;
+    const struct route_scale_machine *a = g->machine, *b = h->machine;
+    const uint64_t keys[][2] = {
+        { g->group, h->group },
+        { a->runs == 0, b->runs == 0 },
+        { a->was_surplus, b->was_surplus },
+        { b->held_cpu_milli, a->held_cpu_milli },
+        { b->runs, a->runs },
+        { b->held_memory_bytes, a->held_memory_bytes },
+    };
+    const int order = compare_keys(keys, ARRAY_LEN(keys));
+
+    return order != 0 ? order : str_cmp(a->name, b->name);
+}
+
+static int compare_options(const void *left, const void *right)
+{
+    const struct option *a = left, *b = right;
+    const uint64_t keys[][2] = {
+        { a->evidence, b->evidence },
+        { a->pool->price_milli == 0, b->pool->price_milli == 0 },
+        { a->cost, b->cost },
+        { a->time_us, b->time_us },
+    };
+    const int order = compare_keys(keys, ARRAY_LEN(keys));
+
+    return order != 0 ? order : str_cmp(a->pool->name, b->pool->name);
+}
+
+/* Work with few pools to choose from goes first, and large runs go before small runs. */
+static int compare_demands(const void *left, const void *right)
+{
+    const struct demand *d = left, *e = right;
+    const struct route_scale_work *a = d->work, *b = e->work;
+    const struct plan *p = d->plan;
+    const uint64_t keys[][2] = {
+        { d->options_len, e->options_len },
+        { d->is_new_job, e->is_new_job },
+        { d->options_len != 0 ? d->options[0].starts : 0,
+          e->options_len != 0 ? e->options[0].starts : 0 },
+        { b->memory_bytes, a->memory_bytes },
+        { b->cores_milli, a->cores_milli },
+        { b->runs, a->runs },
+        { a->measured_pools, b->measured_pools },
+    };
+    int order = compare_keys(keys, ARRAY_LEN(keys));
+
+    order = order != 0 ? order : str_cmp(a->job, b->job);
+    for (size_t i = 0; order == 0 && i < p->args->pools_len; i++) {
+        order = (a->pool_us[i] > b->pool_us[i]) - (a->pool_us[i] < b->pool_us[i]);
+    }
+    for (size_t i = 0; order == 0 && i < p->args->machines_len; i++) {
+        const size_t k = p->hosts[i].index;
+        order = (a->machine_us[k] > b->machine_us[k]) - (a->machine_us[k] < b->machine_us[k]);
+    }
+    return order;
+}
+
+static void list_hosts(struct plan *p)
+{
+    for (size_t i = 0; i < p->args->machines_len; i++) {
+        const struct route_scale_machine *m = &p->args->machines[i];
+        size_t group = GROUP_NO_POOL;
+
+        if (m->pool != ROUTE_SCALE_NO_POOL) {
+            REQUIRE(m->pool < p->args->pools_len);
+            p->result->pools[m->pool].machines++;
+            group = m->pool;
+        }
+        group = m->may_leave ? group : GROUP_FULL;
+        p->hosts[i] = (struct host){ m, i, group, WHOLE, !m->may_leave };
+        p->group_start[group + 1]++;
+    }
+    for (size_t g = 0; g < GROUPS; g++) {
+        p->group_start[g + 1] += p->group_start[g];
+    }
+    qsort(p->hosts, p->args->machines_len, sizeof(*p->hosts), compare_hosts);
+}
+
+/* The least time that is expected anywhere; 0 if the job has never run. */
+static uint64_t find_least_time(const struct route_scale_args *args,
+                                const struct route_scale_work *w)
+{
+    uint64_t least_us = ROUTE_SCALE_UNFIT;
+
+    for (size_t i = 0; i < args->pools_len; i++) {
+        least_us = w->pool_us[i] != 0 ? get_min(least_us, w->pool_us[i]) : least_us;
+    }
+    for (size_t i = 0; i < args->machines_len; i++) {
+        least_us = w->machine_us[i] != 0 ? get_min(least_us, w->machine_us[i]) : least_us;
+    }
+    return least_us != ROUTE_SCALE_UNFIT ? least_us : 0;
+}
+
+/* A machine that was never seen counts as one processor. */
+static void list_options(struct demand *d)
+{
+    const struct plan *p = d->plan;
+    const struct route_scale_work *w = d->work;
+    const uint64_t least_us = find_least_time(p->args, w);
+
+    d->is_new_job = least_us == 0;
+    for (size_t i = 0; i < p->args->pools_len; i++) {
+        const struct route_scale_pool *pool = &p->args->pools[i];
+        struct option o = { .pool = pool, .index = i, .evidence = UNSEEN, .time_us = least_us };
+        uint64_t places = 1;
+
+        if (pool->is_seen ? !can_take(w, pool->size, w->pool_us[i])
+                          : w->pool_us[i] == ROUTE_SCALE_UNFIT || pool->maximum == 0) {
+            continue;
+        }
+        if (pool->is_seen) {
+            o.time_us = w->pool_us[i];
+            o.evidence = o.time_us != 0 && (w->measured_pools >> i & 1) ? MEASURED : UNMEASURED;
+            places = get_max(1, count_places(w, pool->size));
+        }
+        o.time_us = o.time_us != 0 ? o.time_us : p->horizon_us;
+        o.starts = count_starts(places, p->horizon_us, o.time_us);
+        o.cost = pool->price_milli != 0 ? multiply_to_max(pool->price_milli, o.time_us) / places
+                                        : o.time_us;
+        d->options[d->options_len++] = o;
+    }
+    qsort(d->options, d->options_len, sizeof(*d->options), compare_options);
+}
+
+static bool fits_nowhere(const struct demand *d)
+{
+    const struct route_scale_args *args = d->plan->args;
+
+    for (size_t i = 0; d->options_len == 0 && i < args->machines_len; i++) {
+        if (can_take(d->work, args->machines[i].size, d->work->machine_us[i])) {
+            return false;
+        }
+    }
+    return d->options_len == 0;
+}
+
+/* ---------------------------------------------------------------- runs go to machines */
+
+static void fill_hosts(struct plan *p, struct demand *d, size_t group)
+{
+    for (size_t i = p->group_start[group]; d->runs != 0 && i < p->group_start[group + 1]; i++) {
+        struct host *h = &p->hosts[i];
+
+        if (h->unused != 0) {
+            h->unused -= take_runs(d, h->unused, count_host_starts(d, h));
+            h->is_needed |= h->unused != WHOLE;
+        }
+    }
+}
+
+/* The reasons are declared in the order in which they override each other, but for a trial. */
+static void give_reason(struct supply *s, enum route_scale_reason reason)
+{
+    if (reason == ROUTE_SCALE_TRIAL ? s->reason <= ROUTE_SCALE_RUNNING
+                                    : reason > s->reason || s->reason == ROUTE_SCALE_TRIAL) {
+        s->reason = reason;
+    }
+}
+
+/* Gives runs to the first `machines` of the pool's ordered and further machines. */
+static void fill_pool(struct plan *p, struct demand *d, struct option *o, uint64_t machines)
+{
+    struct supply *s = &p->supply[o->index];
+    struct route_scale_verdict *v = &p->result->pools[o->index];
+    const uint64_t room = subtract_to_zero(get_min(machines, MACHINES_MAX) * WHOLE, s->used);
+    const uint64_t runs = d->runs;
+    const uint64_t used = o->pool->is_late ? 0 : take_runs(d, room, o->starts);
+
+    if (used == 0) {
+        return;
+    }
+    s->used += used;
+    v->runs += runs - d->runs;
+    o->used += used;
+    if (o->used > s->work_used_max) {
+        s->work_used_max = o->used;
+        v->work = (size_t)(d->work - p->args->work);
+    }
+    const bool is_trial = o->evidence == UNSEEN || (o->evidence == UNMEASURED && !d->is_new_job &&
+                                                    v->machines == 0 && s->used <= WHOLE);
+    give_reason(s, is_trial ? ROUTE_SCALE_TRIAL : ROUTE_SCALE_WAITING);
+}
+
+/* How many ordered and further machines the maximum allows. */
+static uint64_t count_allowed(const struct plan *p, const struct option *o)
+{
+    return subtract_to_zero(o->pool->maximum, p->result->pools[o->index].machines);
+}
+
+static bool can_grow(const struct plan *p, const struct option *o)
+{
+    return !o->pool->is_late &&
+           count_allowed(p, o) > get_max(o->pool->ordered, p->supply[o->index].used / WHOLE);
+}
+
+/* Work that needs several further machines takes one of them from each empty pool on which it was
+ * not measured. The trial replaces a machine of the best pool, so it adds none. */
+static void try_pools(struct plan *p, struct demand *d, struct option *best)
+{
+    fill_pool(p, d, best, (uint64_t)best->pool->ordered + 1);
+    for (struct option *o = best + 1; o < d->options + d->options_len; o++) {
+        const bool is_comparable = (o->pool->price_milli == 0) == (best->pool->price_milli == 0);
+
+        if (o->evidence == MEASURED || p->result->pools[o->index].machines != 0 ||
+            o->pool->maximum == 0) {
+            continue;
+        }
+        if (o->evidence == UNSEEN ||
+            (!d->is_new_job && (!is_comparable || o->cost / TRIAL_COST_FACTOR < best->cost))) {
+            fill_pool(p, d, o, 1);
+        }
+    }
+}
+
+static enum route_scale_reason explain_limit(const struct route_scale_pool *pool)
+{
+    if (pool->is_late) {
+        return ROUTE_SCALE_LATE;
+    }
+    return pool->maximum == 0 ? ROUTE_SCALE_NO_MAXIMUM : ROUTE_SCALE_AT_MAXIMUM;
+}
+
+static void grow_pools(struct plan *p, struct demand *d)
+{
+    bool has_tried = false;
+
+    for (struct option *o = d->options; d->runs != 0 && o < d->options + d->options_len; o++) {
+        const uint64_t allowed = count_allowed(p, o);
+        const uint64_t machines = p->result->pools[o->index].machines;
+        /* Without a measurement the pool at most doubles, once its last orders have joined. */
+        const uint64_t step = o->pool->ordered != 0 ? o->pool->ordered : get_max(1, machines);
+        const uint64_t limit = o->evidence == MEASURED ? allowed : get_min(allowed, step);
+
+        if (!has_tried && limit > o->pool->ordered && can_grow(p, o)) {
+            try_pools(p, d, o);
+            has_tried = true;
+        }
+        fill_pool(p, d, o, limit);
+        if (d->runs == 0) {
+            return;
+        }
+        if (limit == allowed || o->pool->is_late) {
+            give_reason(&p->supply[o->index], explain_limit(o->pool));
+        } else if (o->evidence == UNMEASURED) {
+            /* The other runs wait for the next step, or one job would double every pool. */
+            give_reason(&p->supply[o->index],
+                        d->is_new_job || machines != 0 ? ROUTE_SCALE_NEW_JOB : ROUTE_SCALE_TRIAL);
+            return;
+        }
+    }
+}
+
+static void place_demands(struct plan *p, struct demand *demands)
+{
+    struct demand *const end = demands + p->args->work_len;
+
+    /* Each work has its best pool's runners before any other work has them. */
+    for (struct demand *d = demands; d < end; d++) {
+        fill_hosts(p, d, GROUP_FULL);
+        if (d->options_len != 0) {
+            fill_hosts(p, d, d->options[0].index);
+        }
+    }
+    for (struct demand *d = demands; d < end; d++) {
+        uint64_t filled = 0;
+
+        for (size_t i = 0; i < d->options_len; i++) {
+            filled |= UINT64_C(1) << d->options[i].index;
+            if (i != 0) {
+                fill_hosts(p, d, d->options[i].index);
+            }
+        }
+        /* A runner can fit although the remembered machine of its pool does not. */
+        for (size_t i = 0; i < p->args->pools_len; i++) {
+            if (!(filled >> i & 1)) {
+                fill_hosts(p, d, i);
+            }
+        }
+        fill_hosts(p, d, GROUP_NO_POOL);
+        if (d->options_len != 0) {
+            fill_pool(p, d, &d->options[0], d->options[0].pool->ordered);
+        }
+    }
+    for (struct demand *d = demands; d < end; d++) {
+        for (size_t i = 1; i < d->options_len; i++) {
+            fill_pool(p, d, &d->options[i], d->options[i].pool->ordered);
+        }
+    }
+    for (struct demand *d = demands; d < end; d++) {
+        grow_pools(p, d);
+    }
+}
+
+/* ---------------------------------------------------------------- surplus runners */
+
+enum { CPU, MEMORY, SLOTS, RESOURCES };
+
+/* Memory is counted in KiB, so that no sum overflows. */
+static void add_load(uint64_t sum[RESOURCES], const struct route_scale_machine *m)
+{
+    sum[CPU] += m->held_cpu_milli;
+    sum[MEMORY] += m->held_memory_bytes >> 10;
+    sum[SLOTS] += m->runs;
+}
+
+/* Room counts only if no waiting run will take it, and if a run like those there fits into it. */
+static void add_room(uint64_t sum[RESOURCES], const struct host *h)
+{
+    const struct route_scale_machine *m = h->machine;
+    const struct route_scale_size room = get_room(m);
+    const uint64_t runs = get_max(1, m->runs);
+
+    if (h->unused == WHOLE && room.slots != 0 && room.cpu_milli >= m->held_cpu_milli / runs / 2 &&
+        room.memory_bytes >= m->held_memory_bytes / runs) {
+        sum[CPU] += room.cpu_milli;
+        sum[MEMORY] += room.memory_bytes >> 10;
+        sum[SLOTS] += room.slots;
+    }
+}
+
+/* Keeps runners of the group until the load of the others would fit into the room of those kept,
+ * and of the full members. That load is then taken from `full_room`. */
+static void keep_runners(struct plan *p, size_t group, uint64_t full_room[RESOURCES])
+{
+    struct host *const first = p->hosts + p->group_start[group];
+    struct host *const end = p->hosts + p->group_start[group + 1];
+    uint64_t load[RESOURCES] = { 0 }, room[RESOURCES] = { 0 };
+
+    for (struct host *h = first; h < end; h++) {
+        if (!h->is_needed) {
+            add_load(load, h->machine);
+        }
+    }
+    for (struct host *h = first; h < end; h++) {
+        bool fits = true;
+
+        for (size_t r = 0; r < RESOURCES; r++) {
+            fits &= load[r] <= room[r] + full_room[r];
+        }
+        if (!fits && !h->is_needed) {
+            h->is_needed = true;
+            add_load(room, h->machine); /* its own load has room where it is */
+            add_room(room, h);
+        }
+    }
+    for (size_t r = 0; r < RESOURCES; r++) {
+        full_room[r] = subtract_to_zero(full_room[r], subtract_to_zero(load[r], room[r]));
+    }
+}
+
+static void mark_surplus(struct plan *p)
+{
+    uint64_t full_room[RESOURCES] = { 0 };
+
+    for (size_t i = p->group_start[GROUP_FULL]; i < p->args->machines_len; i++) {
+        add_room(full_room, &p->hosts[i]);
+    }
+    for (size_t group = 0; group < GROUP_FULL; group++) {
+        keep_runners(p, group, full_room);
+    }
+    for (const struct host *h = p->hosts; h < p->hosts + p->args->machines_len; h++) {
+        const struct route_scale_machine *m = h->machine;
+        const bool is_staying = m->runs != 0 || !m->may_leave;
+
+        p->result->is_surplus[h->index] = !h->is_needed;
+        if (m->pool == ROUTE_SCALE_NO_POOL) {
+            continue;
+        }
+        p->supply[m->pool].staying += is_staying;
+        p->supply[m->pool].needed += is_staying || h->is_needed;
+        if (p->supply[m->pool].reason == ROUTE_SCALE_IDLE && (m->runs != 0 || h->unused != WHOLE)) {
+            p->supply[m->pool].reason = ROUTE_SCALE_RUNNING;
+        }
+    }
+}
+
+static void finish_verdict(const struct route_scale_pool *pool, const struct supply *s,
+                           struct route_scale_verdict *v)
+{
+    const uint64_t coming = divide_up(s->used, WHOLE);
+    /* A cloud's group that follows `wanted` adds a machine only beyond those that it has. */
+    uint64_t wanted = coming != 0 ? v->machines + coming : s->needed;
+
+    wanted = pool->maximum != 0 ? get_min(wanted, pool->maximum) : get_min(wanted, v->machines);
+    v->wanted = (unsigned)get_max(wanted, s->staying);
+    v->to_order = (unsigned)subtract_to_zero(coming, pool->ordered);
+    v->reason = s->reason;
+    INSIST(v->to_order == 0 || v->machines + coming <= pool->maximum);
+}
+
+int route_scale_decide(const struct route_scale_args *args, const struct route_scale_result *ret)
+{
+    REQUIRE(args->pools_len <= ROUTE_SCALE_POOLS_MAX);
+    struct host AUTO_MEM *hosts = mem_calloc(args->machines_len + 1, sizeof(*hosts));
+    struct demand AUTO_MEM *demands = mem_calloc(args->work_len + 1, sizeof(*demands));
+    struct option AUTO_MEM *options =
+        mem_calloc(args->work_len * args->pools_len + 1, sizeof(*options));
+    struct plan p = { args, ret, get_max(1, args->horizon_us), hosts, { 0 }, { { 0 } } };
+
+    if (hosts == NULL || demands == NULL || options == NULL) {
+        return -ENOMEM;
+    }
+    for (size_t i = 0; i < args->pools_len; i++) {
+        ret->pools[i] = (struct route_scale_verdict){ 0 };
+    }
+    list_hosts(&p);
+    for (size_t i = 0; i < args->work_len; i++) {
+        demands[i] = (struct demand){ .plan = &p,
+                                      .work = &args->work[i],
+                                      .runs = args->work[i].runs,
+                                      .options = options + i * args->pools_len };
+        list_options(&demands[i]);
+        ret->fits_nowhere[i] = fits_nowhere(&demands[i]);
+    }
+    qsort(demands, args->work_len, sizeof(*demands), compare_demands);
+    place_demands(&p, demands);
+    mark_surplus(&p);
+    for (size_t i = 0; i < args->pools_len; i++) {
+        finish_verdict(&args->pools[i], &p.supply[i], &ret->pools[i]);
+    }
+    return 0;
+}
