@@ -160,6 +160,14 @@
     ROUTE("GET", "/v1/quotas", api_quota_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("PUT", "/v1/quotas/{prefix}", api_quota_put, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
     ROUTE("DELETE", "/v1/quotas/{prefix}", api_quota_delete, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    ROUTE("GET", "/v1/pools", api_pool_list, TOKEN_READ, ALL, REFUSED) \
+    ROUTE("PUT", "/v1/pools/{pool}", api_pool_put, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    ROUTE("DELETE", "/v1/pools/{pool}", api_pool_delete, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    ROUTE("DELETE", "/v1/pools/{pool}/orders", api_order_clear, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    /* An order stays within the maximum, and a token that may submit can cause orders anyway. */ \
+    ROUTE("POST", "/v1/pools/{pool}/orders", api_order_create, TOKEN_SUBMIT, ALL, REFUSED, WRITE) \
+    ROUTE("POST", "/v1/pools/{pool}/orders/{order}/fail", api_order_fail, TOKEN_SUBMIT, ALL, \
+          REFUSED, WRITE) \
     ROUTE("GET", "/v1/audit", api_audit_list, TOKEN_ADMIN, ALL, REFUSED, MERGE(NEWEST, "records"), \
           .wait_ms = 10000) \
     ROUTE("POST", "/v1/join", api_join, TOKEN_JOIN, ALL, REFUSED) \

@@ -10,6 +10,7 @@
  *   GET  /v1/peer/reply/{run}?form=&wait_ms=&text=     to the owner: the response to a replay
  *   POST /v1/peer/job-lock                     writer to coordinator (agent/node/README.md)
  *   POST /v1/peer/problems                     from the node that sends notifications
+ *   POST /v1/peer/work                         from the node that scales the pools
  *   POST /v1/peer/replicate                    owner to replica nodes: records or hashes, as bytes
  *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to replica nodes: a file, before its record
  *   POST /v1/peer/link                         instead of that, if the node has the bytes
@@ -60,6 +61,7 @@ static const struct {
     { "steps", NODE_ASK_STEPS },
     { "pipeline", NODE_ASK_PIPELINE },
     { "problems", NODE_ASK_PROBLEMS },
+    { "work", NODE_ASK_WORK },
     { "job-lock", NODE_ASK_JOB_LOCK },
 };
 

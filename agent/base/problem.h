@@ -49,6 +49,9 @@
     ROW(IMAGE_OUTDATED, "image_outdated", CLUSTER, WARNING, \
         "check the registry and its login, then agent apply") \
     ROW(NOTIFY_REFUSED, "notify_refused", CLUSTER, WARNING, "agent notify test") \
+    ROW(POOL_LATE, "pool_late", CLUSTER, WARNING, \
+        "check the pool's machines, then agent scale {} --clear-orders") \
+    ROW(POOL_IGNORED, "pool_ignored", CLUSTER, WARNING, "agent scale") \
     ROW(LIST_INCOMPLETE, "list_incomplete", CLUSTER, WARNING, "agent nodes") \
     ROW(JOB_FAILED, "job_failed", JOB, WARNING, "agent inspect {}") \
     ROW(RUN_ENDED_TWICE, "run_ended_twice", JOB, WARNING, "agent inspect {}") \

@@ -694,6 +694,19 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     .list = "ls set rm",
                     .then = "quota ls -q",
                     EXAMPLES(quota_examples) },
+    [CLI_SCALE] = { .name = "scale",
+                    .usage =
+                        "[POOL --max N | POOL --clear-orders | POOL --remove | --exec PROGRAM]",
+                    .summary = "show how many machines each pool wants, and order them",
+                    .text = "A pool is the nodes with one value of the label pool. Waiting runs "
+                            "count for the pool on which they cost least. With --exec, each order "
+                            "is stored before PROGRAM runs, and counts against the maximum until "
+                            "its machines join. --exec needs the scopes read and submit, and a "
+                            "change of a pool needs admin. See manual/scaling.md.",
+                    OPTIONS(scale_options),
+                    .groups = LISTING,
+                    .args_max = 1,
+                    EXAMPLES(scale_examples) },
     [CLI_IRON] = { .name = "iron",
                    .usage = "env [--project ID] [--json]",
                    .summary = "point IronWorker's clients at this node",
@@ -805,19 +818,20 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_BACKUP] = { .name = "backup",
                      .usage = "FILE [--cluster | [--config FILE] [--section.key=value ...]]",
                      .summary = "write this node's data, or the cluster's, to one file",
-                     .text = "Saves job documents, token hashes, encrypted secrets, profiles, and "
-                             "runs with their payloads and finished outputs. Each database is a "
-                             "consistent snapshot. FILE is a tar archive with a checksum, mode "
-                             "0600; an existing file is never replaced. The secrets cannot be "
-                             "decrypted without secrets.key_file: keep that file, or include it "
-                             "with --keys and protect FILE like the key. If secrets.key_file is "
-                             "not set, FILE always contains the node's own key and needs the same "
-                             "protection.\n"
-                             "With --cluster and an admin token, saves the cluster's job "
-                             "documents, tags with their images, encrypted secrets, token hashes, "
-                             "quotas and pauses through any node. Runs are not included. An image "
-                             "that no node can supply is reported and left out, and the exit code "
-                             "is 1.",
+                     .text =
+                         "Saves job documents, token hashes, encrypted secrets, profiles, and "
+                         "runs with their payloads and finished outputs. Each database is a "
+                         "consistent snapshot. FILE is a tar archive with a checksum, mode "
+                         "0600; an existing file is never replaced. The secrets cannot be "
+                         "decrypted without secrets.key_file: keep that file, or include it "
+                         "with --keys and protect FILE like the key. If secrets.key_file is "
+                         "not set, FILE always contains the node's own key and needs the same "
+                         "protection.\n"
+                         "With --cluster and an admin token, saves the cluster's job "
+                         "documents, tags with their images, encrypted secrets, token hashes, "
+                         "quotas, maximums of pools and pauses through any node. Runs are not included. An image "
+                         "that no node can supply is reported and left out, and the exit code "
+                         "is 1.",
                      .groups = CLI_HAS_NODE | CLI_HAS_QUIET,
                      OPTIONS(backup_options),
                      .args_min = 1,

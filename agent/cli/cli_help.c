@@ -63,6 +63,7 @@ static const struct {
     { NULL, CLI_IRON },
     { NULL, CLI_TOKEN },
     { NULL, CLI_QUOTA },
+    { NULL, CLI_SCALE },
     { NULL, CLI_KEY },
     { NULL, CLI_AUDIT },
     { NULL, CLI_CA },

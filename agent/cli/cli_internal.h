@@ -68,6 +68,7 @@ enum cli_id {
     CLI_SECRET,
     CLI_TOKEN,
     CLI_QUOTA,
+    CLI_SCALE,
     CLI_IRON,
     CLI_LOGIN,
     CLI_CONTEXT,
@@ -393,6 +394,8 @@ void cli_text_features(struct buf *out, const struct json *node);
 /* Prints the quotas in the response's member "quotas", with their current use (cli_view_quotas.c).
  */
 void cli_view_quotas(struct cli_view *v, const struct json *root);
+/* Prints the response of GET /v1/pools (cli_view_pools.c). */
+void cli_view_pools(struct cli_view *v, const struct json *root);
 
 /* ---- pipelines, as GET /v1/runs/ID/pipeline describes them (cli_view_pipeline.c) ---- */
 

@@ -482,6 +482,20 @@ static const struct cli_example quota_examples[] = {
     { "agent quota ls", "how much of each is used" },
 };
 
+static const struct cli_option scale_options[] = {
+    { "json", 0, NULL, false, "the same as -o json" },
+    { "max", 0, "N", false, "the most machines that POOL may have; 0: it is never grown" },
+    { "clear-orders", 0, NULL, false, "forget the machines that POOL has not delivered" },
+    { "remove", 0, NULL, false, "forget POOL's machine, maximum and orders" },
+    { "exec", 0, "PROGRAM", false, "keep ordering machines, by running PROGRAM POOL NUMBER" },
+    { "exec-timeout", 0, "DURATION", false, "stop PROGRAM after this time (default 2m)" },
+};
+static const struct cli_example scale_examples[] = {
+    { "agent scale spot --max 20", "let the nodes with the label pool=spot grow to 20" },
+    { "agent scale", "what each pool has and wants, and why" },
+    { "agent scale --exec ./add-machines", "order the machines that are wanted" },
+};
+
 static const struct cli_option token_options[] = {
     { "name", 0, "NAME", false, "the token's name, which the audit trail shows" },
     { "scope", 0, "SCOPE,...", false,

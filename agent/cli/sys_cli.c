@@ -147,6 +147,7 @@ static int (*const handlers[CLI_COMMANDS])(struct cli_ctx *) = {
     [CLI_LOGIN] = cli_cmd_login,
     [CLI_CONTEXT] = cli_cmd_context,
     [CLI_QUOTA] = cli_cmd_quota,
+    [CLI_SCALE] = cli_cmd_scale,
     [CLI_IRON] = cli_cmd_iron,
     [CLI_INIT] = cli_cmd_init,
     [CLI_JOIN] = cli_cmd_join,

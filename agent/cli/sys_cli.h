@@ -430,6 +430,7 @@ int cli_cmd_hook(struct cli_ctx *ctx);
 int cli_cmd_secret(struct cli_ctx *ctx);
 int cli_cmd_token(struct cli_ctx *ctx);
 int cli_cmd_quota(struct cli_ctx *ctx);
+int cli_cmd_scale(struct cli_ctx *ctx);
 int cli_cmd_iron(struct cli_ctx *ctx);
 int cli_cmd_login(struct cli_ctx *ctx);
 int cli_cmd_context(struct cli_ctx *ctx);

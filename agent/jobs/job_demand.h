@@ -21,11 +21,26 @@ struct job_demand_sum {
     uint64_t memory_bytes;
 };
 
+enum { JOB_DEMAND_KINDS_MAX = 256 };
+
+/* Waiting runs by kind. Runs of one kind have the same job, revision, image, requirement and
+ * profile_key value, and about the same size, so one run can stand for all of them. */
+struct job_demand_kinds {
+    uint64_t left_out; /* runs whose kind did not fit into `v` */
+    size_t len;
+    struct job_demand_kind {
+        uint64_t hash;
+        uint64_t runs;
+        struct ulid sample; /* a run of this kind that is in the queue */
+    } v[JOB_DEMAND_KINDS_MAX];
+};
+
 /* The processors and memory that waiting runs need, summed for each distinct node requirement
  * (run.requirement). A zeroed struct means no demand. */
 struct job_demand {
-    struct job_demand_sum plain; /* runs without a requirement */
-    struct job_demand_sum other; /* runs whose requirement did not fit into `rows` */
+    struct job_demand_kinds *kinds; /* if set, the functions below also count the runs there */
+    struct job_demand_sum plain;    /* runs without a requirement */
+    struct job_demand_sum other;    /* runs whose requirement did not fit into `rows` */
     size_t len;
     struct job_demand_row {
         char requirement[RUN_REQUIREMENT_CAP];

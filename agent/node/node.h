@@ -110,6 +110,7 @@ enum node_ask {
     NODE_ASK_STEPS,     /* which records of this pipeline do you have? */
     NODE_ASK_PIPELINE,  /* cancel or retry this pipeline, or this step of it */
     NODE_ASK_PROBLEMS,  /* which problems do only you know? */
+    NODE_ASK_WORK,      /* which of your runs wait or run, and how long would they take? */
 };
 /* from: who asks, as it was authenticated. Any answer_error is said before anything was taken. */
 void node_peer_asks(struct node *n, enum node_ask ask, struct str from, struct str body,

@@ -9,6 +9,7 @@
 #include "agent/node/uv_node_internal.h"
 #include "agent/node/uv_node_notify.h"
 #include "agent/otlp/uv_otlp.h"
+#include "agent/runs/uv_pools.h"
 #include "agent/runs/uv_results.h"
 #include "agent/triggers/uv_pipelines.h"
 #include "common/insist.h"
@@ -20,11 +21,27 @@ enum { TICK_MS = 250 };
 /* The node's parts (subsystems), in the order in which they start. A part may call the earlier
  * parts directly, and notifies the later parts through the hooks of their struct node_part. */
 static const struct node_part *const parts[] = {
-    &base_part,          &cluster_part,      &roster_part,      &cluster_keyring_part,
-    &fitness_part,       &supply_part,       &executor_part,    &executor_workers_part,
-    &runs_part,          &history_part,      &triggers_part,    &pipelines_part,
-    &triggers_last_part, &callbacks_part,    &otlp_part,        &jobs_part,
-    &status_part,        &node_success_part, &node_notify_part, NULL,
+    &base_part,
+    &cluster_part,
+    &roster_part,
+    &cluster_keyring_part,
+    &fitness_part,
+    &supply_part,
+    &executor_part,
+    &executor_workers_part,
+    &runs_part,
+    &history_part,
+    &runs_pools_part,
+    &triggers_part,
+    &pipelines_part,
+    &triggers_last_part,
+    &callbacks_part,
+    &otlp_part,
+    &jobs_part,
+    &status_part,
+    &node_success_part,
+    &node_notify_part,
+    NULL,
 };
 
 struct whole {
@@ -156,6 +173,7 @@ static const struct {
     [NODE_ASK_CLAIM] = { runs_serve_key_claim, true },
     [NODE_ASK_LEASE] = { runs_serve_permit_report, false },
     [NODE_ASK_PROBLEMS] = { node_asked_for_problems, false },
+    [NODE_ASK_WORK] = { runs_serve_work_report, false },
     [NODE_ASK_HOLD] = { runs_serve_hold, false },
     [NODE_ASK_STEPS] = { pipelines_serve_steps, false },
     [NODE_ASK_PIPELINE] = { pipelines_serve_command, false },

@@ -10,6 +10,7 @@
 
 #include "agent/node/uv_node_internal.h"
 #include "agent/runs/quota.h"
+#include "agent/runs/uv_pools.h"
 #include "common/base64.h"
 #include "common/mem.h"
 #include "common/seal.h"
@@ -290,7 +291,7 @@ static int quota_write(struct json_w *w, const struct table_row_view *row)
     return rc;
 }
 
-static void on_quota_put(void *arg, const struct answer_error *error, struct str text)
+static void on_record_put(void *arg, const struct answer_error *error, struct str text)
 {
     struct query *q = arg;
 
@@ -312,7 +313,48 @@ static int quota_restore(const struct restoring *x, struct err *e)
     if (rc == 0 && x->check_only) {
         query_written(x->query, 0);
     } else if (rc == 0) {
-        runs_quota_put(x->query->node, prefix, buf_str(&text), on_quota_put, x->query);
+        runs_quota_put(x->query->node, prefix, buf_str(&text), on_record_put, x->query);
+    }
+    return rc;
+}
+
+/* ---- the maximums of pools; a record has the name of its row ---- */
+
+static bool pool_wanted(const struct table_row_view *row)
+{
+    return str_starts(row->key, RUNS_POOL_KEY_MAXIMUM);
+}
+
+static int pool_write(struct json_w *w, const struct table_row_view *row)
+{
+    unsigned maximum;
+    const int rc = runs_parse_pool_maximum(row->value, &maximum, NULL);
+
+    if (rc == 0) {
+        json_w_obj(w);
+        json_kv_u64(w, "maximum", maximum);
+        json_w_end(w);
+    }
+    return rc;
+}
+
+static int pool_restore(const struct restoring *x, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(256);
+    const struct str name = str_slice(x->name, strlen(RUNS_POOL_KEY_MAXIMUM), x->name.n);
+    char pool[STR_NAME_MAX + 1];
+    unsigned maximum;
+
+    if (!str_starts(x->name, RUNS_POOL_KEY_MAXIMUM) || !str_is_name(name) ||
+        str_copy(pool, sizeof pool, name) != 0) {
+        return err_say(e, -EINVAL, "name: is not \"" RUNS_POOL_KEY_MAXIMUM "\" and a pool's name");
+    }
+    int rc = text_of(x->value, &text, e);
+    rc = rc == 0 ? runs_parse_pool_maximum(buf_str(&text), &maximum, e) : rc;
+    if (rc == 0 && x->check_only) {
+        query_written(x->query, 0);
+    } else if (rc == 0) {
+        runs_set_pool_maximum(x->query->node, pool, buf_str(&text), on_record_put, x->query);
     }
     return rc;
 }
@@ -333,6 +375,7 @@ static const struct node_backup_kind kinds[] = {
     { "secrets", TABLE_SECRET, NULL, secret_write, secret_restore },
     { "tokens", TABLE_TOKEN, NULL, token_write, NULL },
     { "quotas", TABLE_QUOTA, NULL, quota_write, quota_restore },
+    { "pools", TABLE_ROSTER, pool_wanted, pool_write, pool_restore },
     { "pauses", TABLE_PAUSE, pause_wanted, pause_write, pause_restore },
 };
 

@@ -6,6 +6,7 @@
 #include "agent/node/uv_node_internal.h"
 #include "agent/node/uv_node_notify.h"
 #include "agent/runs/uv_firing.h"
+#include "agent/runs/uv_pools.h"
 #include "agent/triggers/uv_problems.h"
 #include "agent/triggers/uv_rows.h"
 #include "common/sys/sys.h"
@@ -306,6 +307,8 @@ static const struct {
     { node_notify_report, NODE_PROBLEMS_CLUSTER },
     { report_missing, NODE_PROBLEMS_CLUSTER },
     { report_members, NODE_PROBLEMS_CLUSTER },
+    { runs_report_pool_problems, NODE_PROBLEMS_CLUSTER },
+    { runs_report_ignored_pool, NODE_PROBLEMS_OWN },
     { supply_refresh_report_problems, NODE_PROBLEMS_OWN },
     { node_ends_report, NODE_PROBLEMS_CLUSTER },
     { triggers_report_schedule_problems, NODE_PROBLEMS_CLUSTER },

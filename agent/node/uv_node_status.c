@@ -10,6 +10,7 @@
 #include "agent/node/uv_node_problems.h"
 #include "agent/otlp/uv_otlp.h"
 #include "agent/routing/savings.h"
+#include "agent/runs/uv_pools.h"
 #include "common/insist.h"
 #include "common/loop/tls.h"
 #include "common/mem.h"
@@ -527,6 +528,7 @@ void node_metrics(struct node *n, struct buf *out)
     counter(out, "agent_store_lazy_failed_total", "Writes nobody waited for that failed.",
             store.lazy_failed);
     runs_write_demand_metrics(n, out);
+    runs_write_pool_metrics(n, out);
     runs_write_claim_metrics(n, out);
     callbacks_write_metrics(n, out);
     triggers_write_sensor_metrics(n, out);

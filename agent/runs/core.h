@@ -161,8 +161,11 @@ void runs_core_handle_event(struct runs_core *c, const struct runs_event *ev,
                             struct runs_effects *fx);
 uint64_t runs_core_get_deadline_ms(const struct runs_core *c);
 struct job_core *runs_core_get_queue(struct runs_core *c); /* the queue, for read-only use */
+/* Sets the memory size of the largest machine that runs may wait for: an absent node or a pool's.
+ */
+void runs_core_set_absent_capacity(struct runs_core *c, uint64_t memory_bytes);
 /* Returns the memory size of the largest node, this node included. Draining nodes count, because
- * they may resume. */
+ * they may resume, and so does the absent capacity. */
 uint64_t runs_core_get_largest_capacity(const struct runs_core *c);
 /* Gets what the core knows about a peer. Returns false if the peer is unknown. ret->facts and
  * ret->images remain owned by the core. */

@@ -46,6 +46,7 @@ struct runs_core {
     int64_t now_us;      /* wall clock */
     struct runs_core_peer **peers; /* sorted by name */
     size_t peers_len, peers_cap;
+    uint64_t absent_memory_bytes;
     struct route_learn *learn; /* owned by the caller; may be NULL */
     enum route_policy policy;
     struct route_workers workers;      /* of this node */

@@ -365,9 +365,15 @@ bool runs_core_get_peer_state(const struct runs_core *c, struct str name, struct
     return p != NULL;
 }
 
+void runs_core_set_absent_capacity(struct runs_core *c, uint64_t memory_bytes)
+{
+    c->absent_memory_bytes = memory_bytes;
+}
+
 uint64_t runs_core_get_largest_capacity(const struct runs_core *c)
 {
-    uint64_t most = capacity_size_of(c->capacity)->memory_bytes;
+    const uint64_t here = capacity_size_of(c->capacity)->memory_bytes;
+    uint64_t most = here > c->absent_memory_bytes ? here : c->absent_memory_bytes;
 
     for (size_t i = 0; i < c->peers_len; i++) {
         uint64_t there = c->peers[i]->p.size.memory_bytes;

@@ -117,6 +117,9 @@ void runs_on_capacity_freed(struct node *n);
 /* Returns the name of a missing or departed node that could take such a run, or NULL. */
 const char *runs_find_fitting_absent_node(const struct node *n,
                                           const struct route_request *request);
+/* The same for a pool. A pool that can grow is preferred. */
+const char *runs_find_fitting_pool(const struct node *n, const struct route_request *request);
+bool runs_could_absent_machine_take(const struct node *n, const struct route_request *request);
 
 /* -- uv_capacity.c -- */
 void runs_send_capacity_claims(struct node *n);

@@ -253,7 +253,7 @@ static bool check_run_can_be_placed(struct request *r)
     supply_programs_request(r->node, &r->run, r->doc->job, &req);
     if (r->doc->job->wait_for_node ||
         runs_core_can_any_node_run(r->node->runs->core, &req, &verdict) ||
-        runs_find_fitting_absent_node(r->node, &req) != NULL) {
+        runs_could_absent_machine_take(r->node, &req)) {
         return true;
     }
     if (runs_may_have_undiscovered_nodes(r->node)) {

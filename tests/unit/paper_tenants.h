@@ -4,6 +4,7 @@
 
 #include "agent/node/uv_node_notify.h"
 #include "agent/node/uv_node_problems.h"
+#include "agent/runs/uv_pools.h"
 
 void node_problems_write(struct node *n, enum node_problems_reach reach, const char *prefix,
                          struct buf *out)
@@ -39,6 +40,53 @@ void runs_quota_put(struct node *n, const char *prefix, struct str document, ans
 }
 
 void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+bool runs_has_any_pool(const struct node *n)
+{
+    return true;
+}
+
+bool runs_has_pool(const struct node *n, const char *name)
+{
+    return true;
+}
+
+const char *runs_find_pool_coordinator(const struct node *n)
+{
+    return NULL;
+}
+
+void runs_list_pools(struct node *n, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void runs_remove_pool(struct node *n, const char *pool, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void runs_order_machines(struct node *n, const char *pool, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void runs_clear_orders(struct node *n, const char *pool, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void runs_fail_order(struct node *n, const char *pool, uint64_t order, answer_text_fn *fn,
+                     void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void runs_set_pool_maximum(struct node *n, const char *pool, struct str document,
+                           answer_text_fn *fn, void *arg)
 {
     text_pend(paper_of(n), "{}", fn, arg);
 }

@@ -11,7 +11,7 @@ static const struct node_backup_kind *kind_of(struct api_call *c)
     if (kind == NULL) {
         api_fail(c, 404, "not_found",
                  "unknown kind of backup record '%.64s': expected jobs, images, secrets, "
-                 "tokens, quotas or pauses",
+                 "tokens, quotas, pools or pauses",
                  c->param);
         return NULL;
     }

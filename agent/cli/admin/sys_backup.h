@@ -56,6 +56,7 @@ enum backup_kind {
     BACKUP_IMAGES,
     BACKUP_SECRETS,
     BACKUP_QUOTAS,
+    BACKUP_POOLS, /* release 0.5.0 has none */
     BACKUP_TOKENS,
     BACKUP_PAUSES,
     BACKUP_JOBS,

@@ -85,7 +85,8 @@ int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *re
 
 const char *const cli_backup_kinds[BACKUP_KINDS] = {
     [BACKUP_IMAGES] = "images", [BACKUP_SECRETS] = "secrets", [BACKUP_QUOTAS] = "quotas",
-    [BACKUP_TOKENS] = "tokens", [BACKUP_PAUSES] = "pauses",   [BACKUP_JOBS] = "jobs",
+    [BACKUP_POOLS] = "pools",   [BACKUP_TOKENS] = "tokens",   [BACKUP_PAUSES] = "pauses",
+    [BACKUP_JOBS] = "jobs",
 };
 
 char *cli_backup_page_name(char dst[BACKUP_NAME_CAP], const char *kind, unsigned page)
@@ -117,6 +118,9 @@ void cli_backup_summary(struct buf *out, const size_t counts[BACKUP_KINDS])
 {
     for (size_t i = BACKUP_KINDS; i-- > 0;) {
         const int len = (int)strlen(cli_backup_kinds[i]) - (counts[i] == 1 ? 1 : 0);
-        (void)buf_addf(out, "%zu %.*s%s", counts[i], len, cli_backup_kinds[i], i > 0 ? ", " : "");
+        if (i != BACKUP_POOLS || counts[i] != 0) {
+            (void)buf_addf(out, "%zu %.*s%s", counts[i], len, cli_backup_kinds[i],
+                           i > 0 ? ", " : "");
+        }
     }
 }

@@ -185,7 +185,7 @@ static int page_restore(struct restoring *r, size_t kind, const char *member, st
 }
 
 /* Restores, or only checks, all records in the archive, kind by kind and page by page. Page 0 of
- * every kind must exist. */
+ * every kind but the pools must exist. */
 static int all_restore(struct restoring *r, bool check_only, struct err *e)
 {
     char member[BACKUP_NAME_CAP];
@@ -195,7 +195,7 @@ static int all_restore(struct restoring *r, bool check_only, struct err *e)
     for (size_t kind = 0; rc == 0 && kind < BACKUP_KINDS; kind++) {
         for (unsigned page = 0; rc == 0; page++) {
             cli_backup_page_name(member, cli_backup_kinds[kind], page);
-            if (page > 0 && !cli_archive_has(r->archive, member)) {
+            if ((page > 0 || kind == BACKUP_POOLS) && !cli_archive_has(r->archive, member)) {
                 break;
             }
             rc = page_restore(r, kind, member, e);

@@ -6,6 +6,7 @@
 
 #include "agent/jobs/queue/job_core_internal.h"
 #include "common/mem.h"
+#include "common/rendezvous.h"
 
 /* Values of job_entry.demand_group. */
 enum { GROUP_NONE, GROUP_PLAIN, GROUP_OTHER, GROUP_FIRST };
@@ -43,6 +44,162 @@ static void subtract(struct job_demand_sum *from, struct job_demand_sum s)
     from->runs = less(from->runs, s.runs);
     from->cpu_milli = less(from->cpu_milli, s.cpu_milli);
     from->memory_bytes = less(from->memory_bytes, s.memory_bytes);
+}
+
+/* ---- kinds of runs ---- */
+
+enum { QUEUE_KINDS_MAX = 128 };
+
+/* Clears all but the highest `bits` bits of a value. */
+static uint64_t round_down(uint64_t value, int bits)
+{
+    const int low = value != 0 ? 64 - __builtin_clzll(value) - bits : 0;
+
+    return low > 0 ? value >> low << low : value;
+}
+
+static uint64_t mix_number(uint64_t hash, uint64_t value)
+{
+    hash = (hash ^ value) * UINT64_C(0x9e3779b97f4a7c15);
+    return hash ^ hash >> 32;
+}
+
+static uint64_t hash_kind(const struct run *r)
+{
+    const struct run_limits *l = &r->limits;
+    const char *const texts[] = { r->job, r->image, r->requirement, r->profile };
+    const uint64_t size = r->size != 0 ? r->size : r->payload_bytes;
+    uint64_t hash = mix_number(r->revision, size < 1024 && r->size == 0 ? 0 : round_down(size, 2));
+
+    hash = mix_number(hash, round_down(l->memory_bytes, l->memory_learned ? 3 : 64));
+    hash = mix_number(hash, l->cpus_milli);
+    hash = mix_number(hash, l->network);
+    for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
+        hash = mix_number(hash, rendezvous_key(str_of(texts[i])));
+    }
+    return hash;
+}
+
+/* Finds or creates the queue's counts for a kind, and returns their job_entry.demand_kind. Beyond
+ * QUEUE_KINDS_MAX, a run counts as one of another kind. */
+static uint8_t find_queue_kind(struct job_queue_demand *d, uint64_t hash)
+{
+    size_t unused = d->kinds_len;
+
+    for (size_t i = 0; i < d->kinds_len; i++) {
+        if (d->kinds[i].hash == hash) {
+            return (uint8_t)(i + 1);
+        }
+        unused = d->kinds[i].waiting == 0 ? i : unused;
+    }
+    if (unused == d->kinds_len) {
+        struct job_queue_kind *more =
+            unused < QUEUE_KINDS_MAX ? mem_realloc(d->kinds, (unused + 1) * sizeof *more) : NULL;
+        if (more == NULL) {
+            return unused != 0 ? (uint8_t)(hash % unused + 1) : 0;
+        }
+        d->kinds = more;
+        d->kinds_len++;
+    }
+    d->kinds[unused] = (struct job_queue_kind){ .hash = hash };
+    return (uint8_t)(unused + 1);
+}
+
+static void enter_kind(struct job_entry *e, const struct run *r)
+{
+    e->demand_kind = find_queue_kind(&e->queue->demand, hash_kind(r));
+    if (e->demand_kind != 0) {
+        struct job_queue_kind *k = &e->queue->demand.kinds[e->demand_kind - 1];
+        if (k->waiting++ == 0 || memcmp(&e->id, &k->sample, sizeof e->id) > 0) {
+            k->sample = e->id;
+        }
+        k->granted += e->demand_granted;
+    }
+}
+
+static void leave_kind(struct job_entry *e)
+{
+    if (e->demand_kind != 0) {
+        struct job_queue_kind *k = &e->queue->demand.kinds[e->demand_kind - 1];
+        k->waiting--;
+        k->granted -= e->demand_granted;
+        e->demand_kind = 0;
+    }
+}
+
+/* Returns a waiting run of the queue's kind. The newest run usually leaves last, so the search is
+ * rare. */
+static struct ulid find_sample(const struct job_core *c, const struct job_queue *q, size_t kind)
+{
+    struct job_queue_kind *k = &q->demand.kinds[kind];
+    const struct job_entry *e = job_core_find(c, &k->sample);
+
+    for (size_t pos = 0; e == NULL || e->queue != q || e->demand_kind != kind + 1;) {
+        e = map_next(&c->entries, &pos);
+        INSIST(e != NULL);
+    }
+    k->sample = e->id;
+    return e->id;
+}
+
+static struct job_demand_kind *find_kind(struct job_demand_kinds *all, uint64_t hash)
+{
+    for (size_t i = 0; i < all->len; i++) {
+        if (all->v[i].hash == hash) {
+            return &all->v[i];
+        }
+    }
+    return NULL;
+}
+
+static void add_kind(struct job_demand_kinds *all, struct job_demand_kind kind)
+{
+    struct job_demand_kind *known = find_kind(all, kind.hash);
+
+    if (known != NULL) {
+        known->runs += kind.runs;
+    } else if (all->len < JOB_DEMAND_KINDS_MAX) {
+        all->v[all->len++] = kind;
+    } else {
+        all->left_out += kind.runs;
+    }
+}
+
+/* A job with limits asks for only a few permits at a time. While none is refused, its concurrency
+ * says better how many runs could start. */
+static size_t count_startable_of_kind(const struct job_core *c, const struct job_queue *q,
+                                      size_t kind)
+{
+    const struct job_queue_kind *k = &q->demand.kinds[kind];
+    struct run r;
+
+    if (q->limits == 0) {
+        return k->waiting;
+    }
+    if (k->granted == 0 || q->asked.root != NULL) {
+        return k->granted;
+    }
+    job_core_read(job_core_find(c, &k->sample), &r);
+    const size_t free = less(r.policy.concurrency, q->active);
+    if (free <= k->granted) {
+        return k->granted;
+    }
+    return free < k->waiting ? free : k->waiting;
+}
+
+static void add_queue_kinds(const struct job_core *c, const struct job_queue *q,
+                            struct job_demand_kinds *all)
+{
+    for (size_t i = 0; i < q->demand.kinds_len; i++) {
+        if (q->demand.kinds[i].waiting == 0) {
+            continue;
+        }
+        const struct ulid sample = find_sample(c, q, i);
+        const size_t runs = count_startable_of_kind(c, q, i);
+        if (runs != 0) {
+            add_kind(all, (struct job_demand_kind){ q->demand.kinds[i].hash, runs, sample });
+        }
+    }
 }
 
 /* ---- a queue's sums ---- */
@@ -91,6 +248,7 @@ void job_core_demand_enter(struct job_entry *e, const struct run *r)
     struct job_demand_pair *p = pair_of(&e->queue->demand, e->demand_group);
     add(&p->waiting, sum_of(r, 1));
     add(&p->granted, sum_of(r, e->demand_granted));
+    enter_kind(e, r);
 }
 
 bool job_core_demand_leave(struct job_entry *e)
@@ -104,6 +262,7 @@ bool job_core_demand_leave(struct job_entry *e)
     struct job_demand_pair *p = pair_of(&e->queue->demand, e->demand_group);
     subtract(&p->waiting, sum_of(&r, 1));
     subtract(&p->granted, sum_of(&r, e->demand_granted));
+    leave_kind(e);
     e->demand_group = GROUP_NONE;
     return true;
 }
@@ -141,11 +300,19 @@ static struct job_demand_sum *row_for(struct job_demand *d, const char *requirem
 void job_demand_add(struct job_demand *d, const struct run *r, uint64_t runs)
 {
     add(row_for(d, r->requirement), sum_of(r, runs));
+    if (d->kinds != NULL && runs != 0) {
+        add_kind(d->kinds, (struct job_demand_kind){ hash_kind(r), runs, r->id });
+    }
 }
 
 void job_demand_subtract(struct job_demand *d, const struct run *r)
 {
+    struct job_demand_kind *kind = d->kinds != NULL ? find_kind(d->kinds, hash_kind(r)) : NULL;
+
     subtract(row_for(d, r->requirement), sum_of(r, 1));
+    if (kind != NULL) {
+        kind->runs = less(kind->runs, 1);
+    }
 }
 
 /* Do this queue's waiting runs count as demand for capacity? Those of a paused job do not, and a
@@ -166,6 +333,9 @@ void job_core_demand(const struct job_core *c, struct job_demand *d)
         const struct job_queue *q = LIST_ITEM(l, struct job_queue, link);
         if (!counts(q)) {
             continue;
+        }
+        if (d->kinds != NULL) {
+            add_queue_kinds(c, q, d->kinds);
         }
         add(&d->plain, counted(q, &q->demand.plain));
         add(&d->other, counted(q, &q->demand.other));

@@ -279,6 +279,7 @@ static void queue_drop(struct job_core *c, struct job_queue *q)
         list_remove(&q->link);
         map_remove(&c->names, str_of(q->name));
         mem_free(q->demand.groups);
+        mem_free(q->demand.kinds);
         mem_free(q);
     }
 }
@@ -360,6 +361,7 @@ void job_core_release(struct job_core *c)
     LIST_EACH_SAFE (l, &c->queues) {
         struct job_queue *q = LIST_ITEM(l, struct job_queue, link);
         mem_free(q->demand.groups);
+        mem_free(q->demand.kinds);
         mem_free(q);
     }
 }

@@ -68,6 +68,12 @@ struct job_queue_demand {
         struct job_demand_pair sums;
     } * groups;
     size_t len;
+    struct job_queue_kind {
+        uint64_t hash;
+        size_t waiting, granted;
+        struct ulid sample; /* the newest run that has entered; it may have left */
+    } * kinds;
+    size_t kinds_len;
 };
 
 struct job_queue {
@@ -146,6 +152,7 @@ struct job_entry {
      * job_core_demand.c); 0: none */
     uint8_t demand_group;
     bool demand_granted; /* also counted in the sum of runs with a permit */
+    uint8_t demand_kind; /* with demand_group: 1 + the index in queue->demand.kinds; 0: none */
     uint32_t packed_cap;
     /* from PLACING to RUNNING: what the run adds to queue->memory_bytes and queue->disk_bytes */
     uint32_t memory_mib, disk_mib;

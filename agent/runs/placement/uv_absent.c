@@ -1,25 +1,9 @@
-/* Finds a missing or departed node of the roster that could take a run. A run that no live node can
- * take waits while there is such a node. */
+/* Finds a pool, or a missing or departed node of the roster, that could take a run. A run that no
+ * live node can take waits while there is such a pool or node. */
 #include "agent/cluster/rows.h"
 #include "agent/cluster/uv_roster.h"
-#include "agent/runs/uv_runs_internal.h"
+#include "agent/runs/pools/uv_pools_internal.h"
 #include "common/mem.h"
-
-static bool could_node_take_run(const struct route_request *request, const char *name,
-                                const struct row_capability *offer)
-{
-    struct route_candidate candidate = { .node = str_of(name),
-                                         .memory_bytes = offer->size.memory_bytes,
-                                         .cpu_milli = offer->size.cpu_milli,
-                                         .slots = offer->size.slots,
-                                         .facts = offer->facts,
-                                         .facts_len = offer->facts_len };
-    struct facts_class class_of;
-
-    facts_read_machine_class(offer->facts, offer->facts_len, &class_of);
-    facts_copy_class_to_candidate(&class_of, &candidate);
-    return route_could_take(request, &candidate);
-}
 
 static bool do_saved_capabilities_fit(const struct node *n, const struct route_request *request,
                                       const char *name)
@@ -29,7 +13,8 @@ static bool do_saved_capabilities_fit(const struct node *n, const struct route_r
     if (row_capability_parse(roster_get_capabilities(n, name), offer, NULL) != 0) {
         return false;
     }
-    const bool found = could_node_take_run(request, name, offer);
+    const struct route_candidate candidate = runs_describe_saved_machine(name, offer);
+    const bool found = route_could_take(request, &candidate);
     row_capability_release(offer);
     return found;
 }
@@ -55,4 +40,39 @@ const char *runs_find_fitting_absent_node(const struct node *n, const struct rou
         }
     }
     return NULL;
+}
+
+/* Nothing is known of a pool that was never seen, so only the runs that ask for it wait for it. */
+static bool does_run_ask_for_pool(const struct route_request *request)
+{
+    for (size_t i = 0; i < request->require_len; i++) {
+        if (runs_is_requirement_about(request->require[i], RUNS_POOL_LABEL) &&
+            !route_require_holds(request->require[i], NULL, 0)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+const char *runs_find_fitting_pool(const struct node *n, const struct route_request *request)
+{
+    const char *found = NULL;
+
+    for (size_t i = 0; i < n->pools->len; i++) {
+        const struct runs_pool *pool = n->pools->v[i];
+        if ((pool->machine != NULL || (pool->maximum != 0 && does_run_ask_for_pool(request))) &&
+            runs_pools_could_take(pool, request)) {
+            if (pool->maximum != 0 && !runs_pools_is_late(n, pool)) {
+                return pool->name;
+            }
+            found = pool->name;
+        }
+    }
+    return found;
+}
+
+bool runs_could_absent_machine_take(const struct node *n, const struct route_request *request)
+{
+    return runs_find_fitting_pool(n, request) != NULL ||
+           runs_find_fitting_absent_node(n, request) != NULL;
 }

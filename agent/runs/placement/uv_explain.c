@@ -134,6 +134,12 @@ static bool explain_wait_for_node(struct node *n, const struct run *run, const s
     if (runs_core_can_any_node_run(n->runs->core, &request, &verdict)) {
         return false;
     }
+    const char *pool = runs_find_fitting_pool(n, &request);
+    if (pool != NULL) {
+        (void)snprintf(why, RUN_DETAIL_CAP,
+                       "waits for a machine of pool '%s': no live node can take it", pool);
+        return true;
+    }
     const char *name = runs_find_fitting_absent_node(n, &request);
     if (name != NULL) {
         (void)snprintf(why, RUN_DETAIL_CAP,
@@ -318,7 +324,8 @@ bool runs_can_place_job(struct node *n, const struct job *job, char *why)
     capacity_request_of(run, job, texts, &request);
     bool possible = (runs_core_can_any_node_run(n->runs->core, &request, &verdict) &&
                      verdict.kind != ROUTE_NO_VOLUME && verdict.kind != ROUTE_NO_DEVICE) ||
-                    job->wait_for_node || runs_may_have_undiscovered_nodes(n);
+                    job->wait_for_node || runs_may_have_undiscovered_nodes(n) ||
+                    runs_find_fitting_pool(n, &request) != NULL;
     if (!possible) {
         runs_core_explain_why_no_node_fits(&verdict, &request, why);
     }

@@ -270,8 +270,8 @@ static void decide_placement(struct runs_placing *p)
     ev.image.cold = supply_cold(n, ev.image.here ? ROUTE_COLD_HERE : ROUTE_COLD_AWAY);
     struct runs_outcome said = runs_process_event(n, &ev);
     if (said.ask_absent) {
-        ev.absent = runs_find_fitting_absent_node(n, &ev.request) != NULL ? RUNS_ABSENT_FITS
-                                                                          : RUNS_ABSENT_NONE;
+        ev.absent =
+            runs_could_absent_machine_take(n, &ev.request) ? RUNS_ABSENT_FITS : RUNS_ABSENT_NONE;
         said = runs_process_event(n, &ev);
     }
     if (said.start_ahead[0] != '\0') {

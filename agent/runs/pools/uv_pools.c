@@ -1,0 +1,282 @@
+/* The pools as a part of a node: which node is their coordinator, when it decides, and the requests
+ * of the API. */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/runs/pools/uv_pools_internal.h"
+#include "common/mem.h"
+
+enum { ROUND_MS = 2000 };
+
+/* Returns 0 if no member can have the duty. */
+static uint32_t choose_coordinator(const struct node *n)
+{
+    uint32_t ids[MEMBER_IDS_MAX];
+    uint32_t id = 0;
+
+    (void)rendezvous_pick(rendezvous_key(STR("pools")), ids,
+                          member_list_schedulable_ids(n, ids, ARRAY_LEN(ids)), &id, 1);
+    return id;
+}
+
+const char *runs_find_pool_coordinator(const struct node *n)
+{
+    const struct member *m = member_find_live_by_id(n, choose_coordinator(n));
+
+    return m != NULL && m->level >= PROTOCOL_0_6 ? m->name : NULL;
+}
+
+bool runs_is_pool_coordinator(const struct node *n)
+{
+    return !n->closing && !base_is_runner(n) && fitness_is_active(n) &&
+           !fitness_may_be_cut_off(n) && choose_coordinator(n) == n->id32 &&
+           cluster_supports_protocol(n, PROTOCOL_0_6);
+}
+
+/* ---- requests ---- */
+
+static bool refuse_for_older_member(struct query *q)
+{
+    LIST_EACH (l, member_list(q->node)) {
+        const struct member *m = LIST_ITEM(l, struct member, link);
+        if (member_has_older_release(m, PROTOCOL_0_6)) {
+            query_refuse(q, ANSWER_CONFLICT,
+                         "pools are not supported by nodes of an earlier release: upgrade %s",
+                         m->name);
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns NULL after a refusal, if this node is not the coordinator. */
+static struct query *open_request(struct node *n, answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+
+    if (refuse_for_older_member(q)) {
+        return NULL;
+    }
+    if (!n->ready || !runs_is_pool_coordinator(n)) {
+        query_refuse(q, ANSWER_STARTING, "no member coordinates the pools at the moment");
+        return NULL;
+    }
+    return q;
+}
+
+static void unlink_request(void *arg)
+{
+    list_remove(&((struct runs_pool_request *)arg)->link);
+}
+
+static void await_decision(struct query *q, const char *pool,
+                           void (*respond)(struct runs_pool_request *r, struct runs_scaling *s))
+{
+    struct runs_pool_request *r = base_alloc(scope_of(q), sizeof *r, NULL);
+
+    r->query = q;
+    r->respond = respond;
+    (void)str_copy(r->pool, sizeof r->pool, str_of(pool));
+    list_push_back(&q->node->pools->requests, &r->link);
+    scope_hook_add(scope_of(q), &r->unlink, unlink_request, r);
+    runs_start_round(q->node);
+}
+
+static void respond_with_pools(struct runs_pool_request *r, struct runs_scaling *scaling)
+{
+    runs_write_pools_json(r->query->node, scaling, &r->query->text);
+    query_text(r->query);
+}
+
+void runs_list_pools(struct node *n, answer_text_fn *fn, void *arg)
+{
+    if (!runs_has_any_pool(n) && fitness_is_active(n)) {
+        struct query *q = query_new(n, fn, arg);
+        (void)buf_adds(&q->text, "{\"pools\":[],\"unfit\":[],\"uncounted_runs\":0}");
+        query_text(q);
+        return;
+    }
+    struct query *q = open_request(n, fn, arg);
+    if (q != NULL) {
+        await_decision(q, "", respond_with_pools);
+    }
+}
+
+static struct runs_orders *copy_orders(struct query *q, const char *name)
+{
+    const struct runs_pool *pool = runs_pools_find(q->node, str_of(name));
+    struct runs_orders *orders = base_alloc(scope_of(q), sizeof *orders, NULL);
+
+    if (pool != NULL) {
+        *orders = pool->orders;
+    }
+    return orders;
+}
+
+static void respond_with_order(struct runs_pool_request *r, struct runs_scaling *scaling)
+{
+    struct query *q = r->query;
+    const struct runs_pool *pool = runs_pools_find(q->node, str_of(r->pool));
+    struct runs_pool_outcome *outcome = NULL;
+
+    for (size_t i = 0; i < scaling->pools_len; i++) {
+        outcome = strcmp(scaling->pools[i].name, r->pool) == 0 ? &scaling->pools[i] : outcome;
+    }
+    /* If the client has gone, nobody would run the program. */
+    const unsigned machines = pool != NULL && outcome != NULL && q->fn.text != NULL
+                                  ? runs_count_machines_to_order(q->node, pool, outcome)
+                                  : 0;
+    if (machines == 0) {
+        (void)buf_adds(&q->text, "{\"machines\":0}");
+        query_text(q);
+        return;
+    }
+    struct runs_orders *orders = copy_orders(q, r->pool);
+    json_w_begin(&q->json, &q->text);
+    json_kv_u64(&q->json, "machines", machines);
+    json_kv_u64(&q->json, "order", runs_orders_add(orders, machines, runs_pools_get_wall_ms()));
+    runs_write_pool_reason(q->node, scaling, outcome, &q->json);
+    json_w_end(&q->json);
+    outcome->verdict.to_order -= machines; /* for the round's further requests */
+    log_info("%u more machines are ordered for pool '%s'", machines, r->pool);
+    runs_pools_write_orders(q->node, r->pool, orders, q);
+}
+
+void runs_order_machines(struct node *n, const char *pool, answer_text_fn *fn, void *arg)
+{
+    struct query *q = open_request(n, fn, arg);
+
+    if (q != NULL) {
+        await_decision(q, pool, respond_with_order);
+    }
+}
+
+void runs_fail_order(struct node *n, const char *pool, uint64_t order, answer_text_fn *fn,
+                     void *arg)
+{
+    struct query *q = open_request(n, fn, arg);
+
+    if (q != NULL) {
+        struct runs_orders *orders = copy_orders(q, pool);
+        (void)buf_adds(&q->text, "{}");
+        if (runs_orders_fail(orders, order)) {
+            runs_pools_write_orders(n, pool, orders, q);
+        } else {
+            query_text(q); /* its machines have joined all the same */
+        }
+    }
+}
+
+void runs_clear_orders(struct node *n, const char *pool, answer_text_fn *fn, void *arg)
+{
+    struct query *q = open_request(n, fn, arg);
+
+    if (q != NULL) {
+        struct runs_orders *orders = copy_orders(q, pool);
+        (void)buf_addf(&q->text, "{\"cleared\":%u}", runs_orders_count_machines(orders));
+        orders->len = 0;
+        runs_pools_write_orders(n, pool, orders, q);
+    }
+}
+
+void runs_remove_pool(struct node *n, const char *pool, answer_text_fn *fn, void *arg)
+{
+    struct query *q = open_request(n, fn, arg);
+
+    if (q != NULL) {
+        (void)buf_adds(&q->text, "{}");
+        runs_pools_remove_rows(n, pool, q);
+        n->pools->has_news = true; /* a live machine of the pool is remembered again */
+    }
+}
+
+void runs_set_pool_maximum(struct node *n, const char *pool, struct str document,
+                           answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+    struct err e = { .code = 0 };
+    unsigned maximum;
+
+    if (!str_is_name(str_of(pool))) {
+        query_refuse(q, ANSWER_INVALID_DOCUMENT, "a pool's name has %s", STR_NAME_RULE);
+    } else if (runs_parse_pool_maximum(document, &maximum, &e) != 0) {
+        query_refuse(q, ANSWER_INVALID_DOCUMENT, "%s", err_text(&e));
+    } else if (!runs_has_pool(n, pool) && n->pools->len == ROUTE_SCALE_POOLS_MAX) {
+        query_refuse(q, ANSWER_CONFLICT,
+                     "the limit of %d pools is reached: use 'agent scale POOL --remove'",
+                     ROUTE_SCALE_POOLS_MAX);
+    } else if (!refuse_for_older_member(q)) {
+        (void)buf_addf(&q->text, "{\"maximum\":%u}", maximum);
+        runs_pools_write_row(n, RUNS_POOL_MAXIMUM, pool, &q->text, q);
+    }
+}
+
+/* ---- the part ---- */
+
+/* A pool of full members without a maximum has nothing to decide. */
+static bool needs_decisions(const struct node *n)
+{
+    for (size_t i = 0; i < n->pools->len; i++) {
+        const struct runs_pool *pool = n->pools->v[i];
+        if (pool->maximum != 0 || pool->orders.len != 0 || pool->decision.wanted != 0 ||
+            pool->decision.machines != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void tick_pools(struct node *n)
+{
+    struct runs_pools *all = n->pools;
+    const bool is_due = loop_now_ms(n->loop) - all->decided_ms >= ROUND_MS && needs_decisions(n);
+
+    if (all->is_largest_outdated) {
+        runs_pools_update_largest_machine(n);
+    }
+    if (all->round != NULL || (!is_due && !all->has_news)) {
+        return;
+    }
+    if (runs_is_pool_coordinator(n)) {
+        runs_start_round(n);
+    } else {
+        all->ignored_node[0] = '\0';
+        all->decided_ms = loop_now_ms(n->loop);
+    }
+}
+
+static void on_capabilities_changed(void *arg, const struct table_row_view *row,
+                                    const struct table_row_view *old)
+{
+    static const char label[] = "\"" RUNS_POOL_LABEL "\"";
+    const struct str text = row != NULL ? row->value : old->value;
+    struct node *n = arg;
+
+    n->pools->has_news |= text.n != 0 && memmem(text.p, text.n, label, strlen(label)) != NULL;
+}
+
+static int start_pools(struct node *n, struct err *e)
+{
+    n->pools = base_new(sizeof *n->pools, "the pools");
+    list_init(&n->pools->requests);
+    const int rc = runs_pools_load_rows(n);
+    return rc != 0 ? rc
+                   : table_watch(n->table, &n->scope, TABLE_CAPABILITY, on_capabilities_changed, n);
+}
+
+static void release_pools(struct node *n)
+{
+    if (n->pools != NULL) {
+        runs_pools_free_rows(n);
+        n->pools = mem_free(n->pools);
+    }
+}
+
+bool runs_has_any_pool(const struct node *n)
+{
+    return n->pools->len != 0 || n->pools->has_news;
+}
+
+const struct node_part runs_pools_part = { .start = start_pools,
+                                           .tick = tick_pools,
+                                           .release = release_pools };

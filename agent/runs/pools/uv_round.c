@@ -1,0 +1,362 @@
+/*
+ * One decision of the pools' coordinator, a "round":
+ *
+ *   census -> every owner reports its runs (uv_work.c) -> route_scale_decide() -> rows, responses
+ *
+ * Rounds never overlap, and only a census settles orders. So a machine is either in the round's
+ * census or in its orders.
+ */
+#include <string.h>
+
+#include "agent/cluster/uv_ask.h"
+#include "agent/cluster/uv_roster.h"
+#include "agent/runs/pools/uv_pools_internal.h"
+#include "common/mem.h"
+
+enum {
+    REPORT_MS = 2000,
+    FAILOVER_MS = 30 * 1000, /* by then, other owners have the runs of a missing owner */
+    WORK_MAX = 4096,
+    REPORT_NODES_MAX = 1024 * 1024,
+};
+
+struct runs_round {
+    struct node *node;
+    struct runs_census *census;
+    struct buf request;
+    struct buf partial;
+    struct list requests;
+    unsigned pending; /* this node's report, and those of the others */
+    struct runs_scaling scaling;
+    struct runs_work *work;
+    struct route_scale_machine *machines; /* their left_us is a sum until all have reported */
+    size_t machines_len;
+};
+
+/* ---- reports ---- */
+
+static uint64_t get_number(const struct json *v)
+{
+    uint64_t number = 0;
+
+    (void)json_uint(v, UINT64_C(1) << 50, &number);
+    return number;
+}
+
+static void read_times(const struct json *report, uint64_t *times_us, size_t len)
+{
+    size_t i = 0;
+
+    for (const struct json *v = json_first(report, "times"); v != NULL && v->next != NULL;
+         v = v->next->next) {
+        for (uint64_t k = get_number(v); k > 0 && i < len; k--) {
+            times_us[i++] = v->next->type == JSON_NULL ? ROUTE_SCALE_UNFIT : get_number(v->next);
+        }
+    }
+    while (i < len) {
+        times_us[i++] = ROUTE_SCALE_UNFIT;
+    }
+}
+
+static void add_work(struct runs_round *r, const struct json *report)
+{
+    const size_t len = r->scaling.pools_len + r->machines_len;
+    const uint64_t runs = get_number(json_get(report, "runs"));
+
+    if (r->scaling.work_len == WORK_MAX) {
+        r->scaling.left_out += runs;
+        return;
+    }
+    struct runs_work *more = mem_realloc(r->work, (r->scaling.work_len + 1) * sizeof *more);
+    if (more == NULL) {
+        base_out_of_memory("waiting work");
+    }
+    r->work = more;
+    struct runs_work *work = &more[r->scaling.work_len++];
+    *work = (struct runs_work){
+        .runs = runs,
+        .cores_milli = (uint32_t)get_number(json_get(report, "cores_milli")),
+        .memory_bytes = get_number(json_get(report, "memory_bytes")),
+        .times_us = base_alloc(scope_of(r), (len + 1) * sizeof(uint64_t), NULL),
+    };
+    run_set_text(work->job, sizeof work->job, json_slice(report, "job"));
+    for (const struct json *v = json_first(report, "measured"); v != NULL; v = v->next) {
+        work->measured_pools |= UINT64_C(1) << get_number(v) % ROUTE_SCALE_POOLS_MAX;
+    }
+    read_times(report, work->times_us, len);
+}
+
+static bool add_report(struct runs_round *r, struct str text)
+{
+    const struct json_limits limits = { .nodes_max = REPORT_NODES_MAX };
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    if (json_parse(text.p, text.n, &limits, &doc, NULL) != 0) {
+        return false;
+    }
+    for (const struct json *v = json_first(json_root(doc), "waiting"); v != NULL; v = v->next) {
+        add_work(r, v);
+    }
+    for (const struct json *v = json_first(json_root(doc), "active"); v != NULL; v = v->next) {
+        if (get_number(json_at(v, 0)) < r->machines_len) {
+            struct route_scale_machine *m = &r->machines[get_number(json_at(v, 0))];
+            m->runs += (unsigned)get_number(json_at(v, 1));
+            m->held_cpu_milli += (uint32_t)get_number(json_at(v, 2));
+            m->held_memory_bytes += get_number(json_at(v, 3));
+            m->left_us += get_number(json_at(v, 4));
+        }
+    }
+    r->scaling.left_out += json_count(json_root(doc), "left_out");
+    return true;
+}
+
+static void note_unreported_owner(struct runs_round *r, const char *name)
+{
+    (void)buf_addf(&r->partial, "%s%s", r->partial.len != 0 ? "," : "", name);
+}
+
+/* ---- the decision ---- */
+
+static struct route_scale_size convert_size(const struct facts_size *size)
+{
+    return (struct route_scale_size){ size->cpu_milli, size->memory_bytes, size->slots };
+}
+
+static struct route_scale_pool describe_pool(const struct node *n, const char *name)
+{
+    const struct runs_pool *pool = runs_pools_find(n, str_of(name));
+    struct route_scale_pool ret = { .name = str_of(name) };
+
+    if (pool != NULL) {
+        ret.maximum = pool->maximum;
+        ret.ordered = runs_orders_count_machines(&pool->orders);
+        ret.is_late = runs_pools_is_late(n, pool);
+    }
+    if (pool != NULL && pool->machine != NULL) {
+        ret.is_seen = true;
+        ret.size = convert_size(&pool->machine->size);
+        ret.price_milli = pool->machine->price_milli;
+    }
+    return ret;
+}
+
+/* Without the runs of every owner, no number falls and no further runner becomes surplus. */
+static void store_decision(struct runs_round *r, size_t index, const bool *is_surplus)
+{
+    struct runs_pool_outcome *outcome = &r->scaling.pools[index];
+    const struct runs_pool *pool = runs_pools_find(r->node, str_of(outcome->name));
+    AUTO_MEM struct runs_pool_decision *d = base_new(sizeof *d, "a decision");
+    const bool is_partial = r->partial.len != 0;
+
+    if (pool == NULL) {
+        return;
+    }
+    const unsigned before = pool->decision.wanted < pool->maximum || pool->maximum == 0
+                                ? pool->decision.wanted
+                                : pool->maximum;
+    if (is_partial && outcome->verdict.wanted < before) {
+        outcome->verdict.wanted = before;
+        outcome->is_kept = true;
+    }
+    d->machines = outcome->machines;
+    d->wanted = outcome->verdict.wanted;
+    for (size_t i = 0; i < r->machines_len && d->surplus_len < ARRAY_LEN(d->surplus); i++) {
+        const struct route_scale_machine *m = &r->machines[i];
+        if (m->pool == index && is_surplus[i] && (!is_partial || m->was_surplus)) {
+            d->surplus[d->surplus_len++] = runs_pools_hash_name(m->name.p);
+        }
+    }
+    runs_pools_write_decision(r->node, outcome->name, d);
+}
+
+static void decide(struct runs_round *r)
+{
+    struct runs_scaling *s = &r->scaling;
+    struct route_scale_pool pools[ROUTE_SCALE_POOLS_MAX];
+    struct route_scale_verdict verdicts[ROUTE_SCALE_POOLS_MAX];
+    struct route_scale_work *work = base_alloc(scope_of(r), (s->work_len + 1) * sizeof *work, NULL);
+    const struct route_scale_result result = {
+        .pools = verdicts,
+        .is_surplus = base_alloc(scope_of(r), (r->machines_len + 1) * sizeof(bool), NULL),
+        .fits_nowhere = base_alloc(scope_of(r), (s->work_len + 1) * sizeof(bool), NULL),
+    };
+
+    for (size_t i = 0; i < s->pools_len; i++) {
+        pools[i] = describe_pool(r->node, s->pools[i].name);
+    }
+    for (size_t i = 0; i < r->machines_len; i++) {
+        struct route_scale_machine *m = &r->machines[i];
+        m->left_us = m->runs != 0 ? m->left_us / m->runs + 1 : 0;
+    }
+    for (size_t i = 0; i < s->work_len; i++) {
+        const struct runs_work *w = &r->work[i];
+        work[i] = (struct route_scale_work){ .job = str_of(w->job),
+                                             .runs = w->runs,
+                                             .cores_milli = w->cores_milli,
+                                             .memory_bytes = w->memory_bytes,
+                                             .pool_us = w->times_us,
+                                             .machine_us = w->times_us + s->pools_len,
+                                             .measured_pools = w->measured_pools };
+    }
+    const struct route_scale_args args = {
+        .horizon_us = r->node->settings.cluster.scale_horizon_ms * 1000,
+        .pools = pools,
+        .pools_len = s->pools_len,
+        .machines = r->machines,
+        .machines_len = r->machines_len,
+        .work = work,
+        .work_len = s->work_len,
+    };
+    if (route_scale_decide(&args, &result) != 0) {
+        base_out_of_memory("a decision about pools");
+    }
+    for (size_t i = 0; i < s->pools_len; i++) {
+        s->pools[i].verdict = verdicts[i];
+        store_decision(r, i, result.is_surplus);
+    }
+    s->work = r->work;
+    s->fits_nowhere = result.fits_nowhere;
+    s->partial = buf_str(&r->partial);
+}
+
+static void count_report(struct runs_round *r)
+{
+    struct node *n = r->node;
+
+    if (--r->pending != 0) {
+        return;
+    }
+    const bool has_duty = runs_is_pool_coordinator(n);
+    if (has_duty) {
+        decide(r);
+    }
+    while (!list_empty(&r->requests)) {
+        struct runs_pool_request *request =
+            LIST_ITEM(r->requests.next, struct runs_pool_request, link);
+        list_remove(&request->link);
+        if (has_duty) {
+            request->respond(request, &r->scaling);
+        } else {
+            query_refuse(request->query, ANSWER_STARTING, "the pools have a new coordinator");
+        }
+    }
+    n->pools->round = NULL;
+    n->pools->decided_ms = loop_now_ms(n->loop);
+    (void)scope_end(scope_of(r));
+    if (!list_empty(&n->pools->requests)) {
+        runs_start_round(n);
+    }
+}
+
+/* ---- asking the owners ---- */
+
+static bool write_request(void *arg, const struct member *m, struct buf *body)
+{
+    const struct runs_round *r = arg;
+
+    (void)buf_addstr(body, buf_str(&r->request));
+    return true;
+}
+
+static bool on_reply(void *arg, const struct cluster_reply *reply)
+{
+    struct runs_round *r = arg;
+
+    if (reply->kind == CLUSTER_SILENT ||
+        (reply->kind == CLUSTER_ANSWERED && !add_report(r, reply->text))) {
+        note_unreported_owner(r, reply->name);
+    }
+    return true;
+}
+
+static void on_all_replied(void *arg, const struct cluster_tally *tally)
+{
+    struct runs_round *r = arg;
+    struct roster_absent absent;
+
+    for (size_t pos = 0; roster_next_absent_node(r->node, &pos, &absent);) {
+        if (absent.is_missing && absent.counts && absent.away_ms < FAILOVER_MS) {
+            note_unreported_owner(r, absent.name);
+        }
+    }
+    count_report(r);
+}
+
+static void on_own_report(void *arg, const struct answer_error *error, struct str text)
+{
+    struct runs_round *r = arg;
+
+    if (error != NULL || !add_report(r, text)) {
+        note_unreported_owner(r, r->node->settings.node.name);
+    }
+    count_report(r);
+}
+
+static void describe_machines(struct runs_round *r)
+{
+    const struct runs_pools *all = r->node->pools;
+
+    r->scaling.pools_len = all->len;
+    for (size_t i = 0; i < all->len; i++) {
+        memcpy(r->scaling.pools[i].name, all->v[i]->name, sizeof all->v[i]->name);
+    }
+    r->machines = base_alloc(scope_of(r), (r->census->len + 1) * sizeof *r->machines, NULL);
+    for (size_t i = 0; i < r->census->len; i++) {
+        const struct runs_machine *m = &r->census->v[i];
+        size_t pool = 0;
+        while (pool < all->len && strcmp(all->v[pool]->name, m->pool) != 0) {
+            pool++;
+        }
+        if (pool < all->len) {
+            r->scaling.pools[pool].machines++;
+        }
+        if (m->takes_runs) {
+            r->machines[r->machines_len++] = (struct route_scale_machine){
+                .name = str_of(m->name),
+                .pool = pool < all->len ? pool : ROUTE_SCALE_NO_POOL,
+                .may_leave = m->is_runner,
+                .size = convert_size(&m->size),
+                .was_surplus = runs_is_surplus_runner(r->node, m->name),
+            };
+        }
+    }
+}
+
+static void free_round(void *arg)
+{
+    struct runs_round *r = arg;
+
+    while (!list_empty(&r->requests)) {
+        list_remove(r->requests.next);
+    }
+    mem_free(r->census);
+    mem_free(r->work);
+    buf_release(&r->request);
+    buf_release(&r->partial);
+}
+
+void runs_start_round(struct node *n)
+{
+    static const struct cluster_question question = { .target = "/v1/peer/work",
+                                                      .deadline_ms = REPORT_MS,
+                                                      .write_request = write_request,
+                                                      .on_reply = on_reply,
+                                                      .on_done = on_all_replied };
+
+    if (n->pools->round != NULL) {
+        return;
+    }
+    struct runs_round *r = base_open(&n->scope, sizeof *r, free_round);
+    n->pools->round = r;
+    r->node = n;
+    r->pending = 2;
+    buf_init(&r->request, PEER_MSG_MAX);
+    buf_init(&r->partial, MEMBERS_MAX * RUN_NODE_CAP);
+    list_init(&r->requests);
+    list_move_all(&r->requests, &n->pools->requests);
+    r->census = runs_take_census(n);
+    describe_machines(r);
+    runs_write_work_request(n, r->census, &r->request);
+    cluster_ask_nodes(n, scope_of(r), &question, r);
+    runs_serve_work_report(n, query_new(n, on_own_report, r), STR(""), buf_str(&r->request));
+}
