@@ -305,9 +305,22 @@ static int check_logins(const struct settings *s, struct err *e)
     return login_check_all(s->issuers.lines, s->logins.lines, s->registry.shared, e);
 }
 
+static int check_leave_when_idle(const struct settings *s, struct err *e)
+{
+    if (s->cluster.leave_when_idle_ms != UINT64_MAX && s->node.role != SETTINGS_ROLE_RUNNER) {
+        return err_say(e, -EINVAL,
+                       "cluster.leave_when_idle needs node.role = runner: a full member keeps the "
+                       "cluster's data, and must not leave by itself");
+    }
+    return 0;
+}
+
 int settings_check(const struct settings *s, struct err *e)
 {
     int r = check_node(&s->node, e);
+    if (r == 0) {
+        r = check_leave_when_idle(s, e);
+    }
     if (r == 0) {
         r = settings_managed_check(s, e);
     }

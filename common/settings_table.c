@@ -236,7 +236,8 @@ static const struct conf_key keys[] = {
               "A restart is none." },
     { AT(cluster, leave_when_idle_ms), .key = "leave_when_idle", .type = CONF_DURATION,
       .def = "never", .min = SECONDS(1), .max = DAYS(365), .most = "never", .reloadable = true,
-      .help = "A runner that has had no work for this long leaves the cluster and exits." },
+      .help = "A runner that has had no work for this long leaves the cluster, and exits with\n"
+              "status 10. Only with node.role = runner." },
     { AT(cluster, scale_horizon_ms), .key = "scale_horizon", .type = CONF_DURATION, .def = "5m",
       .min = SECONDS(1), .max = DAYS(1), .reloadable = true,
       .help = "'agent scale' wants no machine for the runs that the present machines will start\n"

@@ -54,8 +54,8 @@ struct settings;
 int cli_config_words(const struct settings *s, struct err *e);
 
 /* If the node lacks its cluster's keys, fetches them from a member with the join token ("": none),
- * and waits indefinitely for one to respond. `agent serve` calls this if cluster.managed is set.
- * Returns -EINVAL if the token is refused. */
+ * and waits for one to respond. `agent serve` calls this if cluster.managed is set. Returns -EINVAL
+ * if the token is refused, and -ETIME if no member responds within cluster.leave_when_idle. */
 int cli_enrol_if_needed(const struct settings *s, const char *token, struct err *e);
 
 /* Checks the files that the settings name, as `agent serve` would. main.c supplies this function

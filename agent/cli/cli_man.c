@@ -123,7 +123,8 @@ void cli_man(struct buf *out)
     }, codes[] = {
         { "0", "Done." },
         { "1", "The request failed, or no node answered." },
-        { "2", "Wrong usage." },
+        { "2", "Wrong usage. serve: a wrong setting, a refused join token or a damaged database." },
+        { "10", "serve: the runner has had no work for cluster.leave_when_idle. As process 1 of a container it exits with 0 instead." },
         { "124", "submit --wait: the run timed out." },
         { "125", "submit --wait: the agent's side failed (image, node, queue, connection)." },
         { "126, 127", "submit --wait: the program could not be executed, was not found." },

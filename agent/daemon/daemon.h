@@ -25,8 +25,11 @@ enum {
     DAEMON_FDS
 };
 
-/* The exit status for a fault that no restart mends. The systemd unit knows it. */
-enum { DAEMON_NEEDS_OPERATOR = 2 };
+/* Exit statuses after which the systemd unit does not restart the node. */
+enum {
+    DAEMON_NEEDS_OPERATOR = 2, /* a fault that no restart mends */
+    DAEMON_IDLE = 10,          /* a runner has had no work for cluster.leave_when_idle */
+};
 
 struct daemon_options {
     const char *config; /* path of agent.conf; NULL: use the built-in defaults */

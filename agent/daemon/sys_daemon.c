@@ -423,6 +423,9 @@ int daemon_serve(const struct daemon_options *opt)
 
     if (daemon_leave_pid1(&e) != 0 || start(opt, &settings, &config, &e) != 0) {
         (void)fprintf(stderr, "agent %s: %s\n", opt->dev != NULL ? "dev" : "serve", err_text(&e));
+        if (e.code == -ETIME) {
+            return DAEMON_IDLE;
+        }
         return e.code == -EINVAL ? DAEMON_NEEDS_OPERATOR : 1;
     }
     const int status = sandbox_launcher_main(&config);

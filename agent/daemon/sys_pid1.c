@@ -14,7 +14,10 @@
 /* Passes signals on and reaps orphans. Returns the child's exit code.
  *
  * A child that exits with 0 without a stop signal has left its cluster. Then this waits for such a
- * signal, because Kubernetes restarts a container that exits, and the node would rejoin. */
+ * signal, because Kubernetes restarts a container that exits, and the node would rejoin.
+ *
+ * An idle runner's container exits at once, with 0. Container engines take every other code for a
+ * failure, so a Job of Kubernetes could not complete. */
 static int supervise(pid_t child, const sigset_t *signals)
 {
     bool is_stopping = false;
@@ -39,7 +42,7 @@ static int supervise(pid_t child, const sigset_t *signals)
             }
         }
     }
-    return code;
+    return code == DAEMON_IDLE ? 0 : code;
 }
 
 int daemon_leave_pid1(struct err *e)

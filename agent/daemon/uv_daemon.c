@@ -70,9 +70,10 @@ struct daemon {
     struct scope_timer renewal; /* renews the certificate, if the node issues its own */
     int64_t issued_us;
     bool draining, closing;
-    /* the API has asked the node to leave the cluster: the launcher exits too, and does not restart
+    /* the node leaves the cluster without a signal: the launcher exits too, and does not restart
      * this process */
     bool leaving;
+    bool is_idle;  /* the reason for `leaving` is cluster.leave_when_idle */
     bool stopping; /* a signal has begun the shutdown */
     int status;
 };
@@ -226,6 +227,18 @@ static void leave(void *arg, const uint64_t *grace_ms, uint64_t deadline_ms)
         d->leaving = true;
         executor_set_deadline(d->node, deadline_ms);
         hand_over(d, grace_ms != NULL ? *grace_ms : d->settings.sandbox.grace_ms);
+    }
+}
+
+static void on_idle(void *arg)
+{
+    struct daemon *d = arg;
+
+    if (!d->stopping && !d->closing && !d->leaving) {
+        log_info("this runner has had no work for %llu s (cluster.leave_when_idle)",
+                 (unsigned long long)(d->settings.cluster.leave_when_idle_ms / 1000));
+        d->leaving = d->is_idle = true;
+        hand_over(d, UINT64_MAX);
     }
 }
 
@@ -684,6 +697,7 @@ static int start(struct daemon *d, struct err *e)
                                        .tls = d->tls_client,
                                        .on_ready = on_ready,
                                        .on_broken = on_broken,
+                                       .on_idle = on_idle,
                                        .arg = d };
     struct token_table *tokens = NULL;
     int rc = node_start(&node, &d->node, e);
@@ -799,5 +813,8 @@ int daemon_agent(int argc, char **argv)
     (void)uv_loop_close(&d.uv);
     (void)tls_context_unref(d.tls_server);
     (void)tls_context_unref(d.tls_client);
+    if (d.is_idle && d.status == SANDBOX_AGENT_DONE) {
+        (void)eventfd_write(STATUS_FD, DAEMON_IDLE);
+    }
     return d.status;
 }

@@ -102,6 +102,7 @@ void attempt_free(struct attempt *a)
     }
     list_remove(&a->link);
     x->remote_attempts -= attempt_is_own(a) ? 0 : 1;
+    x->last_attempt_ms = loop_now_ms(a->node->loop);
     telemetry_fds_close(&a->fds);
     (void)scope_end(scope_of(a));
 }

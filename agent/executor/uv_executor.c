@@ -224,6 +224,7 @@ static int start(struct node *n, struct err *e)
     x->node = n;
     x->began_us = sys_mono_us();
     list_init(&x->attempts);
+    x->last_attempt_ms = n->started_ms;
     list_init(&x->services);
     executor_removals_init(n);
     job_store_on_body_kept(n->store, executor_on_body_kept, n);
@@ -247,6 +248,14 @@ static int start(struct node *n, struct err *e)
         sample_from_now(n);
     }
     return rc;
+}
+
+bool executor_is_idle_too_long(const struct node *n)
+{
+    const struct executor *x = n->executor;
+
+    return base_is_runner(n) && list_empty(&x->attempts) &&
+           loop_now_ms(n->loop) - x->last_attempt_ms >= n->settings.cluster.leave_when_idle_ms;
 }
 
 void executor_set_deadline(struct node *n, uint64_t in_ms)

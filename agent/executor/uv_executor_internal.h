@@ -173,6 +173,7 @@ struct executor {
     struct sandbox_dns *dns; /* NULL once it is closed */
     struct list attempts;
     struct map by_run;
+    uint64_t last_attempt_ms; /* when an attempt was last freed, or else the node's start */
     /* A struct ulid for each run whose sandbox from before a restart is being stopped, because
      * another node has taken the run over. */
     struct buf strays;

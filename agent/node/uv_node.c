@@ -30,7 +30,8 @@ static const struct node_part *const parts[] = {
 struct whole {
     struct node node;
     struct scope_timer tick;
-    size_t closing; /* the number of parts that are still to be closed */
+    void (*on_idle)(void *arg); /* NULL once it was called */
+    size_t closing;             /* the number of parts that are still to be closed */
     void (*on_closed)(void *arg);
     void *closed_arg;
 };
@@ -40,9 +41,15 @@ struct whole {
 static void on_look(void *arg)
 {
     struct node *n = arg;
+    struct whole *w = CONTAINER_OF(n, struct whole, node);
 
-    if (n->ready) {
-        BASE_NOTIFY(n, tick, n);
+    if (!n->ready) {
+        return;
+    }
+    BASE_NOTIFY(n, tick, n);
+    if (w->on_idle != NULL && executor_is_idle_too_long(n)) {
+        w->on_idle(n->arg);
+        w->on_idle = NULL;
     }
 }
 
@@ -60,6 +67,7 @@ int node_start(const struct node_options *opt, struct node **ret, struct err *e)
     n->launcher_fd = opt->launcher_fd;
     n->on_ready = opt->on_ready;
     n->on_broken = opt->on_broken;
+    w->on_idle = opt->on_idle;
     n->arg = opt->arg;
     n->parts = parts;
     n->started_ms = loop_now_ms(opt->loop);

@@ -155,6 +155,11 @@ static void on_broken(void *arg, const char *why)
     virtual_check(false, "%s leaves: %s", h->name, why);
 }
 
+static void on_idle(void *arg)
+{
+    virtual_node_hand_over(arg);
+}
+
 static void disk_make(struct virtual_host *h)
 {
     INSIST(mkdirat(h->dir, "runs", 0700) == 0 && mkdirat(h->dir, "spool", 0700) == 0);
@@ -229,6 +234,7 @@ void virtual_node_start(struct virtual_host *h)
                                       .launcher_fd = -1,
                                       .on_ready = on_ready,
                                       .on_broken = on_broken,
+                                      .on_idle = on_idle,
                                       .arg = h };
     int rc = node_start(&opt, &h->node, &e);
     virtual_check(rc == 0, "%s does not start: %s", h->name, err_text(&e));

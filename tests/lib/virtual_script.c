@@ -134,6 +134,12 @@ void script_start_runner(size_t host, const char *labels)
     SCRIPT_AWAIT(is_seen_active(&virtual_hosts[host]));
 }
 
+void script_set_leave_when_idle(uint64_t seconds)
+{
+    cluster.settings.cluster.leave_when_idle_ms = seconds * 1000;
+    virtual_cluster_reload(&cluster.settings);
+}
+
 void script_set_repair_after(uint64_t seconds)
 {
     cluster.settings.cluster.repair_after_ms = seconds * 1000;

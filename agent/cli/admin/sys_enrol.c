@@ -220,7 +220,8 @@ static int ask_as_user(void *arg, struct buf *out, struct err *e)
 
 static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, struct err *e)
 {
-    const uint64_t until_ms = sys_mono_ms() + seconds * UINT64_C(1000);
+    const uint64_t began_ms = sys_mono_ms();
+    const uint64_t until_ms = began_ms + seconds * UINT64_C(1000);
     struct err logged = { .code = 0 };
 
     for (unsigned pause_s = 1;; pause_s += pause_s < PAUSE_MAX_S ? 1 : 0) {
@@ -230,6 +231,10 @@ static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, s
         }
         if (rc == 0 || (seconds != 0 && sys_mono_ms() >= until_ms)) {
             return rc;
+        }
+        if (seconds == 0 && sys_mono_ms() - began_ms >= a->settings->cluster.leave_when_idle_ms) {
+            (void)err_prefix(e, "this runner has not joined within cluster.leave_when_idle");
+            return e->code = -ETIME;
         }
         if (seconds == 0 && strcmp(err_text(e), logged.text) != 0) {
             logged = *e;
