@@ -42,6 +42,8 @@ void facts_read_machine_class(const struct route_fact *facts, size_t n, struct f
             c.disk_bytes = parse_bounded_number(f->value, INT64_MAX);
         } else if (str_eqs(f->name, ROUTE_FACT_DISK_SPEED)) {
             c.disk_mib_per_s = (uint32_t)parse_bounded_number(f->value, UINT32_MAX);
+        } else if (str_eqs(f->name, FACT_LEAVES)) {
+            c.leaves_when_idle = str_eqs(f->value, "true");
         } else if (str_starts(f->name, ROUTE_FACT_DEVICE)) {
             c.has_devices = c.has_devices || parse_bounded_number(f->value, UINT32_MAX) != 0;
         } else {

@@ -24,6 +24,8 @@ enum { FACTS_MAX = 320 }; /* per node */
 /* "false" if the node cannot give runs the network "nat"; otherwise the fact is absent. */
 #define FACT_NAT "node.nat"
 #define FACT_NAT_REQUIREMENT FACT_NAT "!=false"
+/* "true" on a runner with cluster.leave_when_idle; otherwise the fact is absent. */
+#define FACT_LEAVES "node.leaves-when-idle"
 
 /* The resources that a machine offers to runs. */
 struct facts_size {
@@ -72,6 +74,7 @@ struct facts_class {
     uint64_t disk_bytes;
     uint32_t disk_mib_per_s;
     bool has_devices;
+    bool leaves_when_idle;
 };
 void facts_read_machine_class(const struct route_fact *facts, size_t n, struct facts_class *ret);
 /* Copies a node's class, disk and device figures into `to`, which describes that node to the code

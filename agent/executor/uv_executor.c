@@ -181,6 +181,9 @@ void executor_publish_capacity(struct node *n)
     if (n->executor->lacks_nat) {
         facts_add(&n->executor->facts, STR(FACT_NAT), STR("false"));
     }
+    if (base_is_runner(n) && n->settings.cluster.leave_when_idle_ms != UINT64_MAX) {
+        facts_add(&n->executor->facts, STR(FACT_LEAVES), STR("true"));
+    }
     executor_services_facts(n);
     inventory_facts(capacity_inventory(n->executor->capacity), &n->executor->facts);
     capacity_set(n->executor->capacity, &size, n->executor->facts.v, n->executor->facts.len);

@@ -23,6 +23,7 @@ static const char *route_verdict_name(enum route_verdict_kind kind)
         [ROUTE_NO_DEVICE] = "no_device",
         [ROUTE_DISK_TAKEN] = "disk_taken",
         [ROUTE_DEVICE_TAKEN] = "device_taken",
+        [ROUTE_SURPLUS] = "surplus",
     };
 
     REQUIRE((size_t)kind < ARRAY_LEN(names));
@@ -212,6 +213,11 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
     warmth_to_json(w, &v->warmth);
     if (route_is_scored(v)) {
         write_score(w, req, c, v);
+    }
+    if (v->kind == ROUTE_SURPLUS) {
+        json_kv_cstr(w, "detail", "its pool does not need it, and another node has room");
+    } else if (c->is_surplus) {
+        json_kv_bool(w, "surplus", true);
     }
     if (c->fails != ROUTE_FAILS_NONE) {
         json_kv_bool(w, "fails_there", true);

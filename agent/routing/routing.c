@@ -6,6 +6,7 @@
 #include "agent/routing/data.h"
 #include "agent/routing/real.h"
 #include "agent/routing/score.h"
+#include "agent/routing/surplus.h"
 #include "agent/routing/warm.h"
 #include "common/insist.h"
 
@@ -412,6 +413,7 @@ void route_decide(const struct route_request *req, const struct route_candidate 
         d.equipped = d.equipped || is_equipped(&verdicts[i]);
         d.possible = d.possible || d.equipped || kind == ROUTE_NO_VOLUME || kind == ROUTE_NO_DEVICE;
     }
+    route_exclude_surplus(candidates, candidates_len, verdicts);
     route_data_weigh(req, candidates, candidates_len, verdicts);
     route_warm_weigh(req, candidates, candidates_len, verdicts);
     const bool timed = route_score_candidates(req, candidates, candidates_len, verdicts);

@@ -5,7 +5,8 @@
  * with a verdict for each candidate, so that `agent explain` shows what was really decided. Hard
  * filters come first (draining, the user's requirements, architecture, instructions that the image
  * needs, sizes that can never fit, volumes and devices: data.h), then whether the job fails there,
- * then the user's preferences, then room (sharing.h), then the policy:
+ * then whether the node is surplus (surplus.h), then the user's preferences, then room (sharing.h),
+ * then the policy:
  *
  *   learned         the least score (score.h). A run leaves the local node only for a trial or a
  *                   clear gain, and the last runs of a batch wait for a fast node (batch.h).
@@ -89,7 +90,7 @@ struct route_candidate {
     struct str node;
     bool local;
     bool draining;
-    bool is_surplus;       /* a runner beyond what its pool needs (scale.h) */
+    bool is_surplus;       /* a runner beyond what its pool needs, which leaves when idle */
     bool image_warm;       /* every layer is unpacked there */
     uint64_t memory_bytes; /* what the node can give to runs in all */
     uint64_t memory_free_bytes;
@@ -197,6 +198,7 @@ enum route_verdict_kind {
     ROUTE_NO_DEVICE,
     ROUTE_DISK_TAKEN, /* other runs hold it */
     ROUTE_DEVICE_TAKEN,
+    ROUTE_SURPLUS, /* a surplus runner, while another node has room (surplus.h) */
 };
 
 enum route_caches { ROUTE_CACHES_NONE, ROUTE_CACHES_COLD, ROUTE_CACHES_WARM };

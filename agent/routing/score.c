@@ -190,7 +190,8 @@ static bool is_trial(const struct route_request *req, const struct route_candida
     const struct route_learned *l = &c->learned;
     const double tries = l->class_tries + 1;
 
-    if (!l->may_try || v->kind != ROUTE_FIT || l->mean_us <= mean_min_us || mean_min_us == 0) {
+    if (!l->may_try || c->is_surplus || v->kind != ROUTE_FIT || l->mean_us <= mean_min_us ||
+        mean_min_us == 0) {
         return false;
     }
     const double ratio = (double)l->mean_us / (double)mean_min_us;

@@ -306,6 +306,7 @@ static const char *explain_why_no_node_fits(const struct route_verdict *v,
     case ROUTE_BUSY:
     case ROUTE_DRAINING:
     case ROUTE_REFUSED:
+    case ROUTE_SURPLUS:
         (void)err_say(e, -ENOENT, "no node accepts the run");
         break;
     }

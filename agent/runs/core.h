@@ -167,6 +167,9 @@ uint64_t runs_core_get_largest_capacity(const struct runs_core *c);
 /* Gets what the core knows about a peer. Returns false if the peer is unknown. ret->facts and
  * ret->images remain owned by the core. */
 bool runs_core_get_peer_state(const struct runs_core *c, struct str name, struct runs_peer *ret);
+/* Says whether the peer's pool needs the peer. Placement heeds that only for a peer that leaves
+ * when idle. An unknown peer is ignored. */
+void runs_core_set_surplus(struct runs_core *c, struct str name, bool is_surplus);
 size_t runs_core_count_peers(const struct runs_core *c);
 /* Iterates over the peers in the order of their names. Start with *pos = 0. */
 bool runs_core_get_next_peer(const struct runs_core *c, size_t *pos, struct runs_peer *ret);

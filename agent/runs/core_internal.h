@@ -20,6 +20,7 @@ struct runs_core_peer {
     bool lets_pass;       /* but for those of runs that pass: it has refused only an ordinary run */
     /* a run of this node has freed disk or devices there since p.stock was published */
     bool inventory_stale;
+    bool is_surplus;
     struct route_workers workers; /* as in the peer's load row */
     /* The peer's workers as seen since its last load row: in a response, or from the end of
      * a run on the peer. */

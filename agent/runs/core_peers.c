@@ -295,6 +295,15 @@ void runs_core_peer_set_idle_workers(const struct runs_core *c, struct runs_core
     route_workers_set_idle(&p->fresh_workers, route_kind_hash(job));
 }
 
+void runs_core_set_surplus(struct runs_core *c, struct str name, bool is_surplus)
+{
+    struct runs_core_peer *p = runs_core_peer_find(c, name);
+
+    if (p != NULL) {
+        p->is_surplus = is_surplus;
+    }
+}
+
 static bool has_image(const struct runs_core_peer *p, uint64_t image)
 {
     return p->p.images_len != 0 &&
@@ -318,6 +327,7 @@ size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t i
         c->candidates[i + 1] = (struct route_candidate){
             .node = str_of(p->name),
             .draining = p->p.state != RUNS_PEER_ALIVE,
+            .is_surplus = p->is_surplus && p->class_of.leaves_when_idle,
             .probed = probed,
             .image_warm = has_image(p, image),
             .memory_bytes = p->p.size.memory_bytes,

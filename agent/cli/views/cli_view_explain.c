@@ -275,6 +275,9 @@ static void add_load_notes(struct buf *b, const struct json *c)
         (void)buf_adds(b, ", delays others by ");
         cli_text_seconds(b, delay);
     }
+    if (json_flag(c, "surplus")) {
+        (void)buf_adds(b, ", surplus in its pool");
+    }
     if (json_flag(c, "batch_full")) {
         (void)buf_adds(b, ", full with this batch");
     } else if (json_flag(c, "job_full")) {
