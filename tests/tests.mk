@@ -23,7 +23,7 @@
 #   make check-fresh [CODENAME=trixie] [SKIP='make check']   README's commands, in a new root of Debian
 #   make check-vm [GUEST=base] [PART=quick|slow]   the virtual machine lab (tests/vm)
 #   make check-arm64                   the same for arm64, and a cluster of both architectures
-#   make check-kubernetes [FAMILY=ipv4|ipv6] [KUBERNETES_BIN=folder]   the DaemonSet in the lab (root)
+#   make check-kubernetes [PART=members|runners] [FAMILY=ipv4|ipv6] [KUBERNETES_BIN=folder]   packaging/fleet in the lab (root)
 #   make check-clients                 the system tests that need clients from npm
 #   make format                        clang-format on every C file
 
@@ -453,7 +453,7 @@ check-vm: $(B)/agent $(PROBES)
 .PHONY: check-kubernetes
 check-kubernetes: $(B)/agent
 	@$(PYTHON) tests/vm/kubernetes/check.py --agent $(B)/agent --build $(B)/vm \
-		--results $(B)/results/kubernetes.json $(FAMILY:%=--family %) \
+		--results $(B)/results/kubernetes.json $(FAMILY:%=--family %) $(PART:%=--steps %) \
 		$(KUBERNETES_BIN:%=--kubernetes-bin %)
 
 .PHONY: check-arm64

@@ -1,6 +1,6 @@
 #cloud-config
-# A Debian 12 machine that joins a cluster at its first boot, and hands its data over when it is shut
-# down. Replace the four values in capitals. manual/fleets.md has the steps.
+# A Debian 12 machine that joins a cluster as a full member at its first boot, and hands its data over
+# when it is shut down. Replace the four values in capitals. manual/fleets.md has the steps.
 write_files:
   - path: /etc/agent/agent.env
     permissions: "0600"
@@ -9,9 +9,6 @@ write_files:
       AGENT_JOIN_TOKEN=JOIN_TOKEN
   - path: /etc/agent/conf.d/fleet.conf
     content: |
-      [node]
-      # Add the machine's zone, so that replicas lie in different zones: pool=spot,zone=eu-1a
-      labels = pool=spot
       [cluster]
       leave_on_stop = yes
       # Most machines may vanish at once. The rest then wait this long, in case they are only cut off.
@@ -22,6 +19,8 @@ packages: [curl, ca-certificates]
 runcmd:
   - |
     set -e
+    zone=$(cloud-init query v1.availability_zone)  # so that replicas lie in different zones
+    printf '[node]\nlabels = pool=fixed,zone=%s\n' "$zone" >/etc/agent/conf.d/labels.conf
     curl -fsSL --retry 5 -o /root/agent.deb URL_OF_THE_PACKAGE
     echo "SHA256_OF_THE_PACKAGE  /root/agent.deb" | sha256sum -c
     apt-get install -y /root/agent.deb

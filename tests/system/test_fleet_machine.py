@@ -3,6 +3,7 @@ import contextlib
 import json
 import pathlib
 import re
+import signal
 import subprocess
 import textwrap
 
@@ -15,9 +16,9 @@ from test_root_login import run_as_root
 CLOUD_INIT = pathlib.Path(__file__).parents[2] / "packaging/fleet/cloud-init.yaml"
 
 
-def boot_machine(site):
+def boot_machine(site, file=CLOUD_INIT):
     m = site.machine()
-    text = CLOUD_INIT.read_text().replace("=MEMBERS_NAME_OR_ADDRESS", f"={site.made['address']}")
+    text = file.read_text().replace("=MEMBERS_NAME_OR_ADDRESS", f"={site.made['address']}")
     text = text.replace("=JOIN_TOKEN", f"={site.made['join_token']}")
     for name, content in re.findall(r"path: /(\S+)[^|]+\|\n((?: {6}.*\n)+)", text):
         (m.dir / name).parent.mkdir(parents=True, exist_ok=True)
@@ -86,6 +87,21 @@ def test_a_member_without_its_variables_does_not_serve_its_data_openly():
 def test_a_command_without_a_login_says_how_to_get_one(machine):
     said = run_as_root(machine, "leave", "--node", machine.addr, status=1)
     assert "agent login" in said and "leave out --node" in said
+
+
+def test_only_an_idle_runner_powers_its_machine_off(machine, tmp_path):
+    runner = boot_machine(machine.site, CLOUD_INIT.with_name("runner-cloud-init.yaml"))
+    machine.site.machines.remove(runner)
+    with contextlib.closing(runner):
+        settings = runner.dir / "etc/agent/conf.d/fleet.conf"
+        settings.write_text(settings.read_text().replace("idle = 5m", "idle = 1s"))
+        runner.process.send_signal(signal.SIGHUP)
+        status = runner.process.wait(30)
+        (tmp_path / "systemctl").write_text('#!/bin/sh\necho "$@"\n')
+        (tmp_path / "systemctl").chmod(0o755)
+        assert [subprocess.check_output(["/bin/sh", runner.dir / "usr/local/sbin/agent-power-off"],
+                                        env={"PATH": tmp_path, "EXIT_STATUS": str(each)})
+                for each in (status, 0, "KILL")] == [b"--no-block poweroff\n", b"", b""]
 
 
 def test_root_lets_a_spot_machine_leave(machine):

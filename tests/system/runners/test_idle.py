@@ -25,7 +25,8 @@ def test_a_runner_leaves_when_its_work_is_done(cluster):  # noqa: F811
 
 def test_a_runner_that_cannot_join_exits(site):  # noqa: F811
     a, b = site.found(), site.machine(**RUNNER)
-    b.start(wait=False, env={"AGENT_JOIN": f"{a.ip}:1", "AGENT_JOIN_TOKEN": site.made["join_token"]})
+    b.start(wait=False, env={"AGENT_JOIN": f"{a.ip}:1",
+                             "AGENT_JOIN_TOKEN": site.made["join_token"]})
     assert b.process.wait(30) == IDLE, b.log()
     assert "has not joined within cluster.leave_when_idle" in b.log()
 
@@ -34,7 +35,7 @@ def test_a_runner_that_cannot_join_exits(site):  # noqa: F811
 def test_a_runner_that_finds_no_member_exits(is_process_1, status):
     node = Node(gossip__join="127.0.0.1:1", **RUNNER)
     if is_process_1:
-        node.inside = lambda *command: ("unshare", "--pid", "--mount-proc", "--kill-child", *command)
+        node.inside = lambda *words: ("unshare", "--pid", "--mount-proc", "--kill-child", *words)
     try:
         assert node.start(wait=False).process.wait(30) == status, node.log()
         assert "has had no work for 1 s" in node.log()
@@ -43,6 +44,7 @@ def test_a_runner_that_finds_no_member_exits(is_process_1, status):
 
 
 def test_a_full_member_refuses_the_setting(tmp_path):
-    p = subprocess.run([AGENT, "serve", f"--node.data_dir={tmp_path}", "--cluster.leave_when_idle=5m"],
+    p = subprocess.run([AGENT, "serve", f"--node.data_dir={tmp_path}",
+                        "--cluster.leave_when_idle=5m"],
                        capture_output=True, text=True, timeout=30)
     assert p.returncode == 2 and "cluster.leave_when_idle needs node.role = runner" in p.stderr

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""make check-kubernetes: runs steps.py on a new Kubernetes for each address family.
+"""make check-kubernetes: runs each list of steps on a new Kubernetes, for each address family.
 
 After fetching the programs, it runs itself again (--inside) in new network, mount and process
 namespaces. So no packet leaves the lab, and no process outlives the check."""
@@ -17,15 +17,18 @@ import traceback
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 import lab  # noqa: E402
+import runner_steps  # noqa: E402
+import steps  # noqa: E402
 from cluster import NETWORKS, Cluster  # noqa: E402
 from programs import Programs  # noqa: E402
-from steps import STEPS, Fleet  # noqa: E402
+
+STEPS = {"members": steps.STEPS, "runners": runner_steps.STEPS}
 
 
 def save_state(fleet, logs):
     (logs / "pods.log").write_text(
         fleet.kubectl("describe", "pods", check=False)
-        + fleet.kubectl("logs", "-l", "app.kubernetes.io/name=agent", "--prefix", "--tail=-1",
+        + fleet.kubectl("logs", "-l", "app.kubernetes.io/name", "--prefix", "--tail=-1",
                         "--ignore-errors", check=False))
     status = fleet.call("status", check=False)
     (logs / "status.log").write_text(status.stdout + status.stderr)
@@ -34,11 +37,11 @@ def save_state(fleet, logs):
 def run_steps(args, programs):
     """Stops at the first failure. Returns the exit code."""
     family = args.inside
-    logs = args.build / f"kubernetes-{family}"
+    logs = args.build / f"kubernetes-{args.steps}-{family}"
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir()
-    fleet = Fleet(Cluster(programs, args.agent, NETWORKS[family], pathlib.Path.home(), logs))
-    for step in STEPS:
+    fleet = steps.Fleet(Cluster(programs, args.agent, NETWORKS[family], pathlib.Path.home(), logs))
+    for step in STEPS[args.steps]:
         name, began = f"kubernetes {family}: {step.__name__}", time.monotonic()
         try:
             step(fleet)
@@ -55,11 +58,11 @@ def run_steps(args, programs):
     return 0
 
 
-def run_in_namespaces(family):
+def run_in_namespaces(name, family):
     """With an empty home and environment: the user's logins and proxies do not apply."""
     with tempfile.TemporaryDirectory() as home:
         p = subprocess.run(["unshare", "--net", "--pid", "--mount-proc", "--kill-child",
-                            sys.executable, "-u", *sys.argv, "--inside", family],
+                            sys.executable, "-u", *sys.argv, "--steps", name, "--inside", family],
                            env={"PATH": os.environ["PATH"], "HOME": home})
     return "failed" if p.returncode else "passed"
 
@@ -75,6 +78,7 @@ def main():
     ap.add_argument("--results", required=True, type=resolve_path)
     ap.add_argument("--kubernetes-bin", type=resolve_path, help="instead of micromamba")
     ap.add_argument("--family", choices=NETWORKS, help="only this one")
+    ap.add_argument("--steps", choices=STEPS, help="only these")
     ap.add_argument("--inside", choices=NETWORKS, help=argparse.SUPPRESS)
     args = ap.parse_args()
     counts = {"passed": 0, "failed": 0, "skipped": 0}
@@ -84,8 +88,9 @@ def main():
         programs = Programs(args.build, args.kubernetes_bin)
         if args.inside:
             return run_steps(args, programs)
-        for family in [args.family] if args.family else NETWORKS:
-            counts[run_in_namespaces(family)] += 1
+        for name in [args.steps] if args.steps else STEPS:
+            for family in [args.family] if args.family else NETWORKS:
+                counts[run_in_namespaces(name, family)] += 1
     except lab.Unavailable as e:
         if args.inside:
             raise

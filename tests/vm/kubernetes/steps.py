@@ -23,6 +23,7 @@ class Fleet:
 
     def __init__(self, cluster):
         self.cluster, self.wait_until = cluster, cluster.wait_until
+        self.members = list(MACHINES)  # the machines that the DaemonSet runs on
         self.accepted = {}  # run id: the output that the run has to have
         self.repeated = []  # the error of each command that had to be repeated
 
@@ -59,16 +60,16 @@ class Fleet:
     def await_pods(self, replaced=()):
         """Until each machine has a ready pod that is not among `replaced`."""
         old = {pod["metadata"]["uid"] for pod in replaced}
-        for count in range(1, len(MACHINES) + 1):
+        for count in range(1, len(self.members) + 1):
             self.wait_until(f"{count} new pods are ready", lambda count=count: count <= sum(
                 is_ready(pod) and pod["metadata"]["uid"] not in old
                 for pod in self.cluster.get("pods")))
-        assert [count_restarts(pod) for pod in self.cluster.get("pods")] == [0] * len(MACHINES)
+        assert [count_restarts(pod) for pod in self.cluster.get("pods")] == [0] * len(self.members)
 
     def await_health(self):
         self.wait_until("all is well",
                         lambda: "All is well" in self.call("status", check=False).stdout)
-        assert sorted(self.call_until_answered("nodes", "-q").split()) == list(MACHINES)
+        assert sorted(self.call_until_answered("nodes", "-q").split()) == self.members
 
     def submit(self, *args):
         return self.call_until_answered("submit", "--idempotency-key", uuid.uuid4().hex,
