@@ -461,7 +461,8 @@ static const struct conf_key keys[] = {
       .help = "The initial memory limit of jobs that set none. It grows from there." },
     { AT(sandbox, memory_max), .key = "memory_max", .type = CONF_SIZE, .def = "auto", .min = MIB(4),
       .max = TIB(64), .zero = "auto", .reloadable = true,
-      .help = "The highest memory limit that a job may ask for, or grow to. auto: node.memory." },
+      .help = "The highest memory limit that a job may ask for, or grow to.\n"
+              "auto: the memory of the largest node or pool." },
     { AT(sandbox, pids), .key = "pids", .type = CONF_INT, .def = "2048", .min = 4, .max = 1000000,
       .reloadable = true, .help = "The default limit on a run's processes and threads." },
     { AT(sandbox, timeout_ms), .key = "timeout", .type = CONF_DURATION, .def = "1h", .min = 100,

@@ -6,6 +6,7 @@
  *
  *   key "node:NAME"   struct roster_row
  *   key "offer:NAME"  the node's last capability row (rows.h); a runner has none
+ *   keys "pool-…"     belong to agent/runs/pools
  */
 #ifndef AGENT_CLUSTER_ROSTER_H
 #define AGENT_CLUSTER_ROSTER_H

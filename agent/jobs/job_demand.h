@@ -31,6 +31,7 @@ struct job_demand_kinds {
     struct job_demand_kind {
         uint64_t hash;
         uint64_t runs;
+        uint64_t held_back; /* further runs, which a limit lets start only after those */
         struct ulid sample; /* a run of this kind that is in the queue */
     } v[JOB_DEMAND_KINDS_MAX];
 };
@@ -51,6 +52,8 @@ struct job_demand {
 /* Adds `runs` runs with the size and requirement of r, or subtracts one such run. */
 void job_demand_add(struct job_demand *d, const struct run *r, uint64_t runs);
 void job_demand_subtract(struct job_demand *d, const struct run *r);
+/* Adds runs that wait for a limit to the kind of r, if d has that kind. */
+void job_demand_hold_back(struct job_demand *d, const struct run *r, uint64_t runs);
 
 /* Adds the demand of the queue's waiting runs to d. Runs that are being placed are not counted. */
 void job_core_demand(const struct job_core *c, struct job_demand *d);

@@ -1,6 +1,6 @@
 /*
  * uv_pools - pools of machines: what the cluster remembers of them, how many machines each wants,
- * and the orders for further machines. README.md, "Pools", has the design.
+ * and the orders for further machines. pools/README.md has the design.
  *
  * Every node knows the pools from the shared table. One full member, the pools' coordinator,
  * decides and writes the orders.

@@ -15,7 +15,8 @@ function day({buckets, step_seconds: step}) {
 }
 
 function row(n, best, members) {
-	const name = link(`runs?node=${enc(n.name)}`, n.name), drains = n.state === 'draining';
+	const name = [link(`runs?node=${enc(n.name)}`, n.name), n.role === 'runner' && [' ', quiet('runner')]];
+	const drains = n.state === 'draining';
 	const inactive = n.unfit_reason ? `Unfit: ${n.unfit_reason}` : n.fitness === 'catching_up' && 'Catching up';
 	if (!up(n)) return [n.name, [name, ' ', icon('warn')], '', '', '', '', inactive || capital(silence(n, members)), ''];
 	const has = [...(n.volumes ?? []).map(v => [`volume ${v.name}`, v.out]),
@@ -33,6 +34,16 @@ function row(n, best, members) {
 			run: () => send(`nodes/${enc(n.name)}/drain`, {draining: !drains})})];
 }
 
+function poolsTable({pools, unfit = []}) {
+	const size = m => m ? list([count(m.cpus, 'processor'), bytes(m.memory_bytes), m.price && `${m.price} an hour`])
+		: quiet('never seen');
+	return section('Pools', 'what each has, what it wants, and why', '',
+		table('pools', 'Pool|~Machine|>Has|>Wants|>~Ordered|>~Maximum|Why', pools.map(p => [p.name, p.name, size(p.machine),
+			`${p.machines}`, `${p.wanted}`, `${p.ordered}`, p.maximum || quiet('none'),
+			h('span', {class: p.reason === 'late' && 'bad'}, capital(p.why))])),
+		unfit.map(u => note(`No node and no pool fits ${count(u.runs, 'waiting run')} of ${u.job ?? 'one-offs'}.`)));
+}
+
 function costs({classes, reference, changes, oversized, notes}) {
 	const ratio = (c, r) => c.class === reference ? r && 'reference' : range(r);
 	return section('What the jobs cost', 'at equal size, with 95 % ranges', '',
@@ -43,17 +54,18 @@ function costs({classes, reference, changes, oversized, notes}) {
 }
 
 export default async function (only) {
-	const [answer, history, profiles, active, {members}, working, advice] = await Promise.all([
+	const [answer, history, profiles, active, {members}, working, advice, scaling] = await Promise.all([
 		get('nodes'), maybe('history', 30), maybe('profiles?classes=true', 10),
 		maybe('runs?state=running&batch=any&limit=500', 4), maybe('members'), maybe('workers', 4),
-		only ? {} : maybe('advice', 30)]);
+		only ? {} : maybe('advice', 30), only ? {} : get('pools', 2).catch(() => ({}))]);
 	const {runs = []} = active, {workers = []} = working;
 	const nodes = answer.nodes.filter(n => n.state !== 'left'), live = field => sum(nodes.filter(up), n => n[field]);
 	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);
 	const suits = (job, id) => learned.get(job)?.on.some(c => c.best && c.class === id);
 	return () => [title(nodesUp(nodes), `${of(live('running'), live('slots'))} slots are busy. ${
 		bytes(live('memory_reserved_bytes'))} of ${bytes(live('memory_bytes'))} of memory are held for runs.`,
-	'', only && link('nodes', 'All nodes')), without(answer, active, working),
+	'', only && link('nodes', 'All nodes')), without(answer, active, working, scaling),
+	scaling.pools?.[0] && poolsTable(scaling),
 	!only && history.buckets?.[1] && day(history),
 	kinds.map(k => {
 		const mine = k.nodes.filter(n => !only || n.name === only),

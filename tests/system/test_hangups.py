@@ -169,6 +169,9 @@ class Scene:
                                f"/v1/profiles/{name}"),
             "change a job": bare("POST", job + "/cancel", job + "/resume", job + "/rollback",
                                  f"/v1/triggers/resume/{name}"),
+            "pool": pick([with_json("PUT", "/v1/pools/t", {"maximum": 2}), bare("GET", "/v1/pools"),
+                          bare("POST", "/v1/pools/t/orders", "/v1/pools/t/orders/1/fail"),
+                          bare("DELETE", "/v1/pools/t", "/v1/pools/t/orders")]),
             "secret": ("PUT", "/v1/secrets/t-secret", {}, b"s"),
             "worker": pick([bare("GET", worker, worker + "/logs"), bare("DELETE", worker)]),
             "list": bare("GET", "/metrics", *below(

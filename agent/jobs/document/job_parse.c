@@ -349,7 +349,7 @@ static void defaults(struct job *j, const struct settings_sandbox *s)
 static struct run_limits most_of(const struct settings *s)
 {
     return (struct run_limits){
-        .memory_bytes = s->sandbox.memory_max != 0 ? s->sandbox.memory_max : s->node.memory,
+        .memory_bytes = s->sandbox.memory_max,
         .disk_bytes = s->sandbox.disk_bytes,
         .timeout_ms = s->sandbox.timeout_max_ms,
     };

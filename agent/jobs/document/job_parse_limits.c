@@ -39,8 +39,7 @@ static const char *name_setting(const struct limits_row *row)
     if (row == limits_find(STR("timeout"))) {
         return " (the setting sandbox.timeout_max)";
     }
-    return row == limits_find(STR("memory")) ? " (the setting sandbox.memory_max, or node.memory)"
-                                             : NULL;
+    return row == limits_find(STR("memory")) ? " (the setting sandbox.memory_max)" : NULL;
 }
 
 void job_parse_limit(struct job_parse *p, const struct json *v)

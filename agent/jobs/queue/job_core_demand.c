@@ -158,6 +158,7 @@ static void add_kind(struct job_demand_kinds *all, struct job_demand_kind kind)
 
     if (known != NULL) {
         known->runs += kind.runs;
+        known->held_back += kind.held_back;
     } else if (all->len < JOB_DEMAND_KINDS_MAX) {
         all->v[all->len++] = kind;
     } else {
@@ -165,39 +166,15 @@ static void add_kind(struct job_demand_kinds *all, struct job_demand_kind kind)
     }
 }
 
-/* A job with limits asks for only a few permits at a time. While none is refused, its concurrency
- * says better how many runs could start. */
-static size_t count_startable_of_kind(const struct job_core *c, const struct job_queue *q,
-                                      size_t kind)
-{
-    const struct job_queue_kind *k = &q->demand.kinds[kind];
-    struct run r;
-
-    if (q->limits == 0) {
-        return k->waiting;
-    }
-    if (k->granted == 0 || q->asked.root != NULL) {
-        return k->granted;
-    }
-    job_core_read(job_core_find(c, &k->sample), &r);
-    const size_t free = less(r.policy.concurrency, q->active);
-    if (free <= k->granted) {
-        return k->granted;
-    }
-    return free < k->waiting ? free : k->waiting;
-}
-
 static void add_queue_kinds(const struct job_core *c, const struct job_queue *q,
                             struct job_demand_kinds *all)
 {
     for (size_t i = 0; i < q->demand.kinds_len; i++) {
-        if (q->demand.kinds[i].waiting == 0) {
-            continue;
-        }
-        const struct ulid sample = find_sample(c, q, i);
-        const size_t runs = count_startable_of_kind(c, q, i);
+        const struct job_queue_kind *k = &q->demand.kinds[i];
+        const size_t runs = q->limits != 0 ? k->granted : k->waiting;
         if (runs != 0) {
-            add_kind(all, (struct job_demand_kind){ q->demand.kinds[i].hash, runs, sample });
+            add_kind(all, (struct job_demand_kind){ k->hash, runs, k->waiting - runs,
+                                                    find_sample(c, q, i) });
         }
     }
 }
@@ -301,7 +278,7 @@ void job_demand_add(struct job_demand *d, const struct run *r, uint64_t runs)
 {
     add(row_for(d, r->requirement), sum_of(r, runs));
     if (d->kinds != NULL && runs != 0) {
-        add_kind(d->kinds, (struct job_demand_kind){ hash_kind(r), runs, r->id });
+        add_kind(d->kinds, (struct job_demand_kind){ hash_kind(r), runs, 0, r->id });
     }
 }
 
@@ -312,6 +289,15 @@ void job_demand_subtract(struct job_demand *d, const struct run *r)
     subtract(row_for(d, r->requirement), sum_of(r, 1));
     if (kind != NULL) {
         kind->runs = less(kind->runs, 1);
+    }
+}
+
+void job_demand_hold_back(struct job_demand *d, const struct run *r, uint64_t runs)
+{
+    struct job_demand_kind *kind = d->kinds != NULL ? find_kind(d->kinds, hash_kind(r)) : NULL;
+
+    if (kind != NULL) {
+        kind->held_back += runs;
     }
 }
 

@@ -897,14 +897,17 @@ static void add_unsubmitted_runs_to_demand(struct runs_batch *b, struct job_dema
     const uint32_t ahead =
         b->progress.counts[RUN_QUEUED] != 0 ? progress_count_startable_runs(&b->progress) : 0;
     struct run run;
+    uint32_t i = ahead != 0 ? progress_find_next_run_to_start(&b->progress) : 0;
     int has = -ENOENT;
 
-    for (uint32_t i = ahead != 0 ? progress_find_next_run_to_start(&b->progress) : 0;
-         i > 0 && has < 0; i--) {
+    for (; i > 0 && has < 0; i--) {
         has = find_demand_of_queued_run(b, i - 1, &run);
     }
     if (has == 1) {
         job_demand_add(d, &run, ahead);
+    } else if (has == 0 &&
+               job_core_run(get_run_queue(b->node), ulid_plus(b->run.id, (int64_t)i + 1), &run)) {
+        job_demand_hold_back(d, &run, ahead);
     }
 }
 

@@ -21,6 +21,7 @@ static const char *const prefixes[RUNS_POOL_ROWS] = {
 static const struct fields_row decision_fields[] = {
     FIELD(runs_pool_decision, machines, "machines", UINT),
     FIELD(runs_pool_decision, wanted, "wanted", UINT),
+    FIELD(runs_pool_decision, has_runners, "runners", BOOL),
     FIELD(runs_pool_decision, surplus, "surplus", LIST,
           FIELDS_LEN(runs_pool_decision, surplus, surplus_len)),
     FIELDS_END,

@@ -6,30 +6,39 @@
 #include "agent/runs/pools/uv_pools_internal.h"
 #include "common/mem.h"
 
-enum { ROUND_MS = 2000 };
+enum { ROUND_MS = 2000, WATCH_MS = 30 * 1000 };
 
-/* Returns 0 if no member can have the duty. */
-static uint32_t choose_coordinator(const struct node *n)
+/* Chooses among the active full members by rendezvous hashing. Members that drain count, since the
+ * only full member may be drained so that runners do all the work. NULL: this node, or nobody. */
+static const struct member *choose_coordinator(const struct node *n)
 {
-    uint32_t ids[MEMBER_IDS_MAX];
-    uint32_t id = 0;
+    const uint64_t key = rendezvous_key(STR("pools"));
+    const struct member *chosen = NULL;
+    uint64_t most =
+        !base_is_runner(n) && fitness_is_active(n) ? rendezvous_weight(key, n->id32) : 0;
 
-    (void)rendezvous_pick(rendezvous_key(STR("pools")), ids,
-                          member_list_schedulable_ids(n, ids, ARRAY_LEN(ids)), &id, 1);
-    return id;
+    LIST_EACH (l, member_list(n)) {
+        const struct member *m = LIST_ITEM(l, struct member, link);
+        if (member_supports_protocol_level(m, PROTOCOL_0_6) && !m->is_runner &&
+            m->fitness == FITNESS_ACTIVE && rendezvous_weight(key, m->id) > most) {
+            most = rendezvous_weight(key, m->id);
+            chosen = m;
+        }
+    }
+    return chosen;
 }
 
 const char *runs_find_pool_coordinator(const struct node *n)
 {
-    const struct member *m = member_find_live_by_id(n, choose_coordinator(n));
+    const struct member *m = choose_coordinator(n);
 
-    return m != NULL && m->level >= PROTOCOL_0_6 ? m->name : NULL;
+    return m != NULL ? m->name : NULL;
 }
 
 bool runs_is_pool_coordinator(const struct node *n)
 {
     return !n->closing && !base_is_runner(n) && fitness_is_active(n) &&
-           !fitness_may_be_cut_off(n) && choose_coordinator(n) == n->id32 &&
+           !fitness_may_be_cut_off(n) && choose_coordinator(n) == NULL &&
            cluster_supports_protocol(n, PROTOCOL_0_6);
 }
 
@@ -213,17 +222,17 @@ void runs_set_pool_maximum(struct node *n, const char *pool, struct str document
 
 /* ---- the part ---- */
 
-/* A pool of full members without a maximum has nothing to decide. */
+/* A pool of full members without a maximum changes only when a member comes or goes. */
 static bool needs_decisions(const struct node *n)
 {
     for (size_t i = 0; i < n->pools->len; i++) {
         const struct runs_pool *pool = n->pools->v[i];
-        if (pool->maximum != 0 || pool->orders.len != 0 || pool->decision.wanted != 0 ||
-            pool->decision.machines != 0) {
+        if (pool->maximum != 0 || pool->orders.len != 0 || pool->decision.has_runners ||
+            pool->decision.wanted > pool->decision.machines) {
             return true;
         }
     }
-    return false;
+    return loop_now_ms(n->loop) < n->pools->watch_until_ms;
 }
 
 static void tick_pools(struct node *n)
@@ -245,6 +254,13 @@ static void tick_pools(struct node *n)
     }
 }
 
+/* A node's membership, its capabilities and its row in the roster arrive in any order. */
+static void note_news(struct node *n)
+{
+    n->pools->has_news = true;
+    n->pools->watch_until_ms = loop_now_ms(n->loop) + WATCH_MS;
+}
+
 static void on_capabilities_changed(void *arg, const struct table_row_view *row,
                                     const struct table_row_view *old)
 {
@@ -252,7 +268,16 @@ static void on_capabilities_changed(void *arg, const struct table_row_view *row,
     const struct str text = row != NULL ? row->value : old->value;
     struct node *n = arg;
 
-    n->pools->has_news |= text.n != 0 && memmem(text.p, text.n, label, strlen(label)) != NULL;
+    if (text.n != 0 && memmem(text.p, text.n, label, strlen(label)) != NULL) {
+        note_news(n);
+    }
+}
+
+static void on_member_changed(struct node *n, const struct member_news *news)
+{
+    if (n->pools != NULL && n->pools->len != 0 && (news->came || news->went)) {
+        note_news(n);
+    }
 }
 
 static int start_pools(struct node *n, struct err *e)
@@ -277,6 +302,6 @@ bool runs_has_any_pool(const struct node *n)
     return n->pools->len != 0 || n->pools->has_news;
 }
 
-const struct node_part runs_pools_part = { .start = start_pools,
-                                           .tick = tick_pools,
-                                           .release = release_pools };
+const struct node_part runs_pools_part = {
+    .start = start_pools, .tick = tick_pools, .member = on_member_changed, .release = release_pools
+};

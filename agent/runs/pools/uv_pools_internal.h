@@ -26,6 +26,7 @@ enum runs_pool_row {
 /* The part of the coordinator's last decision that every node needs. */
 struct runs_pool_decision {
     unsigned machines, wanted;
+    bool has_runners;
     size_t surplus_len;
     uint32_t surplus[RUNS_POOL_MACHINES_MAX]; /* hashes of the runners' names, ascending */
 };
@@ -44,7 +45,8 @@ struct runs_pools {
     size_t len;
     struct runs_pool *v[ROUTE_SCALE_POOLS_MAX]; /* sorted by name */
     bool has_left_out;                          /* the table has more pools than `v` */
-    bool has_news;            /* a node has published its capabilities since the last census */
+    bool has_news;            /* a machine may have come or gone since the last census */
+    uint64_t watch_until_ms;  /* decisions go on until then, even if no pool needs them */
     bool is_largest_outdated; /* a saved capability row has changed */
     uint64_t largest_bytes;   /* memory of the largest machine in a saved capability row */
     /* Only at the coordinator. */

@@ -162,6 +162,7 @@ static void store_decision(struct runs_round *r, size_t index, const bool *is_su
     d->wanted = outcome->verdict.wanted;
     for (size_t i = 0; i < r->machines_len && d->surplus_len < ARRAY_LEN(d->surplus); i++) {
         const struct route_scale_machine *m = &r->machines[i];
+        d->has_runners |= m->pool == index && m->may_leave;
         if (m->pool == index && is_surplus[i] && (!is_partial || m->was_surplus)) {
             d->surplus[d->surplus_len++] = runs_pools_hash_name(m->name.p);
         }

@@ -14,6 +14,7 @@
 
 #include "agent/jobs/job_demand.h"
 #include "agent/routing/failures.h"
+#include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/pools/uv_pools_internal.h"
 #include "common/mem.h"
 
@@ -127,6 +128,11 @@ static void predict_times(const struct node *n, const struct run *run, unsigned 
         candidates[i].learned = (struct route_learned){ .mean_us = 0 };
     }
     route_learn_predict(learn_model(n), &query, candidates, len);
+    for (size_t i = 0; i < len; i++) {
+        if (candidates[i].learned.runs <= 0) {
+            candidates[i].learned.mean_us = 0; /* it is only the model's prior */
+        }
+    }
 }
 
 /* ---- waiting runs ---- */
@@ -167,14 +173,66 @@ static void write_times(const struct report *r, const struct route_request *requ
     json_w_end(w);
 }
 
+static uint64_t get_min(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+/* A job under a quota returns its permits when it finds no room, so they say too little. */
+static uint64_t count_quota_room(const struct node *n, const struct run *run)
+{
+    const struct job_amount most = runs_quota_get_limits(n, run->job);
+    const struct job_amount used = runs_get_quota_usage(n, run->job).active;
+    const struct job_amount each = job_amount_of(run);
+    const uint64_t amounts[][3] = { { most.runs, used.runs, 1 },
+                                    { most.memory_bytes, used.memory_bytes, each.memory_bytes },
+                                    { most.disk_bytes, used.disk_bytes, each.disk_bytes } };
+    uint64_t room = UINT64_MAX;
+
+    for (size_t i = 0; i < ARRAY_LEN(amounts); i++) {
+        const uint64_t *a = amounts[i];
+        room = a[2] != 0 ? get_min(room, (a[0] - get_min(a[0], a[1])) / a[2]) : room;
+    }
+    return room != 0 ? room : 1;
+}
+
+/* Counts the runs that their job's limits let start within the horizon: each run that may start now
+ * makes way for another when it ends. */
+static uint64_t count_startable_runs(const struct report *r, const struct run *run,
+                                     const struct job_demand_kind *kind)
+{
+    const struct node *n = r->query->node;
+    const uint64_t horizon_ms = n->settings.cluster.scale_horizon_ms;
+    uint64_t longest_us = 0;
+    struct lease_job job;
+
+    if (runs_get_job_limits(n, run->job, run, &job) == 0) {
+        return kind->runs;
+    }
+    uint64_t runs = kind->runs + kind->held_back;
+    uint64_t at_once =
+        job.quota_prefix[0] != '\0' ? get_min(runs, count_quota_room(n, run)) : kind->runs;
+    for (const struct lease_limit *l = job.limits; l < job.limits + LEASE_SCOPES; l++) {
+        at_once = l->concurrency != 0 ? get_min(at_once, l->concurrency) : at_once;
+        if (l->starts != 0 && l->period_ms != 0) {
+            runs = get_min(runs, at_once + l->starts * horizon_ms / l->period_ms);
+        }
+    }
+    for (size_t i = 0; i < r->len; i++) {
+        const uint64_t time_us = r->candidates[i].learned.mean_us;
+        longest_us = time_us > longest_us ? time_us : longest_us;
+    }
+    return get_min(runs,
+                   at_once * (longest_us != 0 ? (horizon_ms * 1000 - 1) / longest_us + 1 : 1));
+}
+
 static void write_waiting_kind(struct report *r, struct run *run, const struct job *job,
-                               uint64_t runs, struct json_w *w)
+                               const struct job_demand_kind *kind, struct json_w *w)
 {
     struct node *n = r->query->node;
     struct str texts[CAPACITY_TEXTS_MAX];
     struct route_request request;
     char name[ROUTE_JOB_CAP];
-    const uint32_t concurrency = run->policy.concurrency;
     const struct route_failures_query failures = { .job = learn_name(run, false, name),
                                                    .variant = learn_variant(run),
                                                    .now_us = sys_wall_us() };
@@ -186,7 +244,7 @@ static void write_waiting_kind(struct report *r, struct run *run, const struct j
     predict_times(n, run, request.absent, r->candidates, r->len);
     json_w_obj(w);
     json_kv_cstr(w, "job", run->job);
-    json_kv_u64(w, "runs", concurrency != 0 && concurrency < runs ? concurrency : runs);
+    json_kv_u64(w, "runs", count_startable_runs(r, run, kind));
     json_kv_u64(w, "cores_milli", request.cores_milli);
     json_kv_u64(w, "memory_bytes", request.memory_bytes);
     json_kv_arr(w, "measured");
@@ -270,7 +328,7 @@ static void send_report(struct report *r)
     for (size_t i = 0; i < r->kinds.len; i++) {
         if (r->docs[i] != NULL) {
             *run = r->samples[i];
-            write_waiting_kind(r, run, r->docs[i]->job, r->kinds.v[i].runs, &w);
+            write_waiting_kind(r, run, r->docs[i]->job, &r->kinds.v[i], &w);
         } else {
             r->kinds.left_out += r->kinds.v[i].runs;
         }

@@ -367,6 +367,15 @@ export async function every_page({ api, ask, audit, expected, open, page, sees, 
   await api("POST", `runs/${id}/cancel`);
 }
 
+export async function pools({ audit, open, page }) {
+  await open("/nodes", "nodes are up");
+  const rows = page.locator("#pools tr");
+  await rows.filter({ hasText: /gpu\s*never seen\s*0\s*1\s*0\s*3\s*1 run waits, of job 'train'/ }).waitFor();
+  await rows.filter({ hasText: /spot.*512 MiB, 0.04 an hour\s*1\s*0\s*0\s*none\s*No work/ }).waitFor();
+  await page.locator("tr", { hasText: "spot-1 runner" }).waitFor();
+  await audit("the pools");
+}
+
 export async function nodes_come_and_go({ ask, audit, expected, heading, open, page, sees }) {
   await open("/", "Ready for the first run");
   await audit("first steps");

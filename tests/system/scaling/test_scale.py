@@ -6,9 +6,10 @@ import subprocess
 
 import pytest
 
+import faults
 from conftest import AGENT, IMAGE, wait_until
+from test_dashboard import needs_browser, visit
 
-MIB = 1 << 20
 LOCAL = {"gossip__profile": "local", "sandbox__grace": "1s"}
 
 
@@ -113,3 +114,162 @@ def test_two_scalers_order_one_machine_and_its_join_settles_the_order(head, add_
     await_pool(head, "gpu", machines=1, wanted=0, ordered=0, surplus=1)
     assert [s.stop() for s in scalers] == [0, 0]
     assert scalers[0].list_calls() + scalers[1].list_calls() == ["gpu 1"]
+
+
+def test_the_wanted_number_follows_learned_times_memory_and_fit(head, add_runner):
+    small = {"memory": "16MiB", "grace": "0s"}
+    in_pool = {"require": ["pool=spot"], **small}
+    add_runner("spot-1", "spot", node__slots=2)
+    head.cli("scale", "spot", "--max", "100")
+
+    def start_batch(job, count):
+        r = head.http("POST", f"/v1/jobs/{job}/batches", {"count": count})
+        assert r.status == 202, r.body
+        return r.json()["id"]
+
+    def cancel(job):
+        assert head.http("POST", f"/v1/jobs/{job}/cancel").status == 200
+        await_pool(head, "spot", machines=1, wanted=0, surplus=1, reason="idle")
+
+    # Runs of some milliseconds: the machine starts all of them within the horizon.
+    apply(head, "quick", "true", **in_pool)
+    assert head.wait_run(start_batch("quick", 10))["state"] == "succeeded"
+    start_batch("quick", 3000)
+    await_pool(head, "spot", wanted=1, reason="running")
+    cancel("quick")
+
+    # A job that never ran, and names no pool, at most doubles the pool.
+    apply(head, "new", "sleep 600", **small)
+    start_batch("new", 488)
+    assert "'new'" in await_pool(head, "spot", wanted=2, reason="new_job")["why"]
+    head.cli("pause", "new")
+    await_pool(head, "spot", wanted=1, reason="running")
+    cancel("new")
+
+    # A run that fits no machine of the pool asks for nothing.
+    apply(head, "huge", "true", memory="4GiB", wait_for_node=True)
+    submit(head, "huge")
+    assert b"1 waiting run of huge fits no node and no pool" in head.cli("scale").stdout
+    await_pool(head, "spot", wanted=0)
+
+    # Idle machines are all surplus.
+    for i in 2, 3, 4:
+        add_runner(f"spot-{i}", "spot")
+    await_pool(head, "spot", machines=4, wanted=0, surplus=4)
+
+
+def test_learned_runs_want_machines_by_their_time_and_memory(node_with_image, make_node):
+    head = node_with_image(node__name="head", cluster__scale_horizon="1s", **LOCAL)
+    runner = make_node(node__name="spot-1", node__role="runner", node__labels="pool=spot",
+                       node__slots=2, node__memory="256MiB",
+                       gossip__join=head.settings["gossip.listen"], **LOCAL)
+    await_pool(head, "spot", machines=1)
+    head.cli("scale", "spot", "--max", "1000")
+    counts = {"narrow": ("16MiB", 8, 4), "wide": ("200MiB", 20, 20), "many": ("16MiB", 488, 244)}
+    for job, (memory, _, _) in counts.items():
+        apply(head, job, "sleep 1.2", memory=memory, require=["pool=spot"])
+    for run in [submit(head, job) for job in counts]:
+        assert head.wait_run(run)["state"] == "succeeded"
+    runner.stop()
+    await_pool(head, "spot", machines=0, wanted=0)
+    for job, (_, runs, machines) in counts.items():
+        assert head.http("POST", f"/v1/jobs/{job}/batches", {"count": runs}).status == 202
+        await_pool(head, "spot", wanted=machines, reason="waiting")
+        assert head.http("POST", f"/v1/jobs/{job}/cancel").status == 200
+        await_pool(head, "spot", wanted=0)
+
+    # A limit bounds the number, however many runs wait.
+    apply(head, "many", "sleep 1.2", memory="16MiB", require=["pool=spot"], concurrency=6)
+    assert head.http("POST", "/v1/jobs/many/batches", {"count": 488}).status == 202
+    await_pool(head, "spot", wanted=3)
+    assert head.http("POST", "/v1/jobs/many/cancel").status == 200
+    head.cli("quota", "set", "narrow", "--runs", "10")
+    assert head.http("POST", "/v1/jobs/narrow/batches", {"count": 488}).status == 202
+    await_pool(head, "spot", wanted=5)
+
+
+def test_a_job_that_needs_a_larger_machine_waits_for_its_pool(head, add_runner):
+    runner = add_runner("large-1", "large")
+    apply(head, "fixed", "true", memory="300MiB")
+    for job in "grows", "unlearned":
+        apply(head, job, "dd if=/dev/zero of=/dev/null bs=200M count=1")
+    assert head.wait_run(submit(head, "grows"))["state"] == "succeeded"
+    runner.stop()
+    await_pool(head, "large", machines=0)
+    head.cli("scale", "large", "--max", "3")
+    runs = [submit(head, job) for job in ("grows", "fixed", "unlearned")]
+    for run in runs:
+        wait_until("it waits for the pool",
+                   lambda run=run: b"pool 'large'" in head.cli("explain", run).stdout)
+    assert get_pools(head)["large"]["wanted"] >= 1
+    add_runner("large-2", "large")
+    assert [head.wait_run(run)["state"] for run in runs] == ["succeeded"] * 3
+
+
+def test_a_program_that_fails_hangs_or_delivers_nothing_is_reported(node_with_image, start_scaler,
+                                                                    tmp_path):
+    head = node_with_image(cluster__order_timeout="2s", **LOCAL)
+    for pool in "fails", "hangs", "idles":
+        head.cli("scale", pool, "--max", "3")
+        apply(head, pool, "true", require=[f"pool={pool}"])
+        submit(head, pool)
+    child = tmp_path / "child"
+    scaler = start_scaler(
+        head, f'case $1 in fails) exit 3;; hangs) sleep 600 & echo $! >{child}; wait;; esac',
+        "--exec-timeout", "500ms")
+    scaler.await_line("has exited with 3")
+    scaler.await_line("has not ended within")
+    scaler.await_line("idles: 1 ordered machine has not joined")
+    assert "program has failed" in list_problems(head)["pool_late", "fails"]["detail"]
+    assert {part for code, part in list_problems(head) if code == "pool_late"} == {
+        "fails", "hangs", "idles"}
+    faults.await_death(int(child.read_text()))
+
+    head.stop()
+    scaler.await_line("will try again")
+    head.start()
+    wait_until("the node serves", lambda: head.http("GET", "/v1/pools").status == 200)
+    assert [p["ordered"] for p in get_pools(head).values()] == [1, 1, 1]
+    assert scaler.list_calls() == ["fails 1", "hangs 1", "idles 1"]
+    head.cli("scale", "idles", "--clear-orders")
+    wait_until("the pool is tried again", lambda: scaler.list_calls()[3:] == ["idles 1"])
+    assert scaler.stop() == 0
+
+
+def test_every_member_serves_the_pools(make_cluster):
+    cluster = make_cluster(("alpha", "beta"))
+    cluster["alpha"].cli("scale", "gpu", "--max", "1")
+    for node in cluster:
+        apply(node, "train", "true", require=["pool=gpu"])
+        submit(node, "train")
+    for node in cluster:
+        await_pool(node, "gpu", wanted=1, reason="at_maximum")
+    assert [n.http("POST", "/v1/pools/gpu/orders").json()["machines"] for n in cluster] == [1, 0]
+
+
+def test_bad_input_is_refused_and_a_backup_has_the_maximums(node, make_node, tmp_path):
+    for args, code, words in [
+            (["spot"], 2, b"--max N"), (["--max", "3"], 2, b"POOL"),
+            (["spot", "--max", "x"], 2, b"whole number"), (["a/b", "--max", "1"], 2, b"name"),
+            (["spot", "--max", "1001"], 1, b"0 to 1000"), (["spot", "--remove"], 1, b"no pool"),
+            (["--exec", str(tmp_path / "none")], 2, b"executable")]:
+        r = node.cli("scale", *args, check=False)
+        assert r.returncode == code and words in r.stderr, (args, r.stderr)
+    for i in range(64):
+        assert node.http("PUT", f"/v1/pools/p{i}", {"maximum": i}).status == 200
+    assert b"limit of 64 pools" in node.cli("scale", "more", "--max", "1", check=False).stderr
+    node.cli("scale", "p0", "--remove")
+    node.cli("backup", "--cluster", tmp_path / "backup.tar")
+    other = make_node()
+    other.cli("restore", tmp_path / "backup.tar")
+    assert {name: p["maximum"] for name, p in get_pools(other).items()} == {
+        f"p{i}": i for i in range(1, 64)}
+
+
+@needs_browser
+def test_the_dashboard_shows_the_pools(head, add_runner, node_modules):
+    add_runner("spot-1", "spot", node__price="0.04")
+    head.cli("scale", "gpu", "--max", "3")
+    apply(head, "train", "true", require=["pool=gpu"])
+    submit(head, "train")
+    visit(node_modules, "pools", f"http://{head.addr}", None)

@@ -1,0 +1,257 @@
+/* Pools on whole nodes: orders, a change of the coordinator, and runs that wait for a pool. */
+#include "agent/cluster/uv_roster.h"
+#include "agent/runs/pools/uv_pools_internal.h"
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+#define IN_POOL ",\"require\":[\"pool=spot\"]"
+#define IN_ANY_POOL ",\"require\":[\"pool in (spot, dear)\"]"
+
+enum { ORDER_TIMEOUT_S = 600, FULL_MEMBERS = 3 };
+
+struct response {
+    bool has_come;
+    enum answer_code code;
+    char text[2048];
+};
+
+static struct node *get_node(size_t host)
+{
+    return virtual_hosts[host].node;
+}
+
+static void keep_response(void *arg, const struct answer_error *error, struct str text)
+{
+    struct response *r = arg;
+
+    r->has_come = true;
+    r->code = error != NULL ? error->code : ANSWER_OK;
+    (void)str_copy(r->text, sizeof r->text, error != NULL ? STR("{}") : text);
+}
+
+static size_t find_coordinator(void)
+{
+    size_t host = 0;
+
+    while (host < FULL_MEMBERS && (virtual_node_is_down(&virtual_hosts[host]) ||
+                                   !runs_is_pool_coordinator(get_node(host)))) {
+        host++;
+    }
+    return host;
+}
+
+static struct node *await_coordinator(void)
+{
+    SCRIPT_AWAIT(find_coordinator() < FULL_MEMBERS);
+    return get_node(find_coordinator());
+}
+
+static void set_maximum(const char *pool, const char *document)
+{
+    struct response r = { .has_come = false };
+
+    runs_set_pool_maximum(get_node(0), pool, str_of(document), keep_response, &r);
+    SCRIPT_AWAIT(r.has_come);
+    assert_int_equal(r.code, ANSWER_OK);
+}
+
+static uint64_t read_number(const struct response *r, const char *key)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    assert_int_equal(r->code, ANSWER_OK);
+    assert_int_equal(json_parse(r->text, strlen(r->text), NULL, &doc, NULL), 0);
+    return json_count(json_root(doc), key);
+}
+
+/* Two scalers ask at once. Returns how many machines they are told to start. */
+static uint64_t order_machines(const char *pool)
+{
+    struct response r[2] = { { .has_come = false } };
+    struct node *n = await_coordinator();
+
+    runs_order_machines(n, pool, keep_response, &r[0]);
+    runs_order_machines(n, pool, keep_response, &r[1]);
+    SCRIPT_AWAIT(r[0].has_come && r[1].has_come);
+    return read_number(&r[0], "machines") + read_number(&r[1], "machines");
+}
+
+static const struct runs_pool *get_pool(size_t host)
+{
+    return runs_pools_find(get_node(host), STR("spot"));
+}
+
+static unsigned count_ordered(size_t host)
+{
+    return runs_orders_count_machines(&get_pool(host)->orders);
+}
+
+static void count_late_pool(void *arg, const struct problem *p)
+{
+    *(unsigned *)arg += p->code == PROBLEM_POOL_LATE;
+}
+
+static unsigned count_problems(size_t host)
+{
+    unsigned count = 0;
+
+    runs_report_pool_problems(get_node(host), &(struct problem_sink){ count_late_pool, &count, 0 });
+    return count;
+}
+
+static void begin_cluster(const char *document, const char *maximum)
+{
+    script_begin(&(struct script_cluster){
+        .seed = test_seed("pools"), .nodes = FULL_MEMBERS, .replicas = 2 });
+    set_maximum("spot", maximum);
+    script_apply(0, document);
+    script_pass(5);
+}
+
+static void submit_runs(size_t host, unsigned runs)
+{
+    for (unsigned i = 0; i < runs; i++) {
+        (void)script_accept(host, "");
+    }
+}
+
+SCENARIO(orders_count_against_the_maximum_across_a_change_of_the_coordinator)
+{
+    begin_cluster(IN_POOL, "{\"maximum\":2}");
+    const size_t first = find_coordinator();
+    const size_t owner = (first + 1) % FULL_MEMBERS;
+    submit_runs(owner, 40);
+    assert_int_equal(order_machines("spot"), 1);
+    script_power_off(first);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[first]));
+    assert_int_equal(order_machines("spot"), 0);
+    assert_int_equal(count_ordered(owner), 1);
+    virtual_node_start(&virtual_hosts[first]);
+    SCRIPT_AWAIT(find_coordinator() == first);
+    script_start_runner(3, "pool=spot");
+    SCRIPT_AWAIT(count_ordered(owner) == 0);
+    script_pass(5);
+    assert_int_equal(order_machines("spot"), 1);
+    assert_int_equal(order_machines("spot"), 0);
+    script_start_runner(4, "pool=spot");
+    script_pass(30);
+    assert_int_equal(order_machines("spot"), 0);
+    assert_int_equal(count_ordered(owner) + count_problems(owner), 0);
+    assert_int_equal(get_pool(owner)->decision.wanted, 2);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_runner_that_restarts_settles_no_second_order)
+{
+    begin_cluster(IN_POOL, "{\"maximum\":2}");
+    submit_runs(0, 40);
+    assert_int_equal(order_machines("spot"), 1);
+    script_start_runner(3, "pool=spot");
+    script_pass(5);
+    assert_int_equal(order_machines("spot"), 1);
+    virtual_node_kill(&virtual_hosts[3], false);
+    script_pass(30);
+    assert_int_equal(get_pool(0)->decision.machines, 0);
+    script_start_runner(3, "pool=spot");
+    script_pass(10);
+    assert_int_equal(get_pool(0)->decision.machines, 1);
+    assert_int_equal(count_ordered(0), 1);
+    assert_int_equal(order_machines("spot"), 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(the_demand_of_a_pool_that_delivers_nothing_goes_to_the_next_pool)
+{
+    struct response r = { .has_come = false };
+
+    begin_cluster(IN_ANY_POOL, "{\"maximum\":5}");
+    submit_runs(1, 1);
+    assert_int_equal(order_machines("spot"), 1);
+    script_pass(ORDER_TIMEOUT_S - 10);
+    assert_int_equal(count_problems(2), 0);
+    script_pass(10);
+    assert_int_equal(count_problems(2), 1);
+    set_maximum("dear", "{\"maximum\":5}");
+    assert_int_equal(order_machines("spot"), 0);
+    assert_int_equal(order_machines("dear"), 1);
+    runs_clear_orders(await_coordinator(), "spot", keep_response, &r);
+    SCRIPT_AWAIT(r.has_come);
+    assert_int_equal(read_number(&r, "cleared"), 1);
+    assert_int_equal(count_problems(2), 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_silent_owner_lowers_no_wanted_number)
+{
+    struct response r = { .has_come = false };
+
+    begin_cluster(IN_POOL, "{\"maximum\":5}");
+    const size_t coordinator = find_coordinator();
+    const size_t owner = (coordinator + 1) % FULL_MEMBERS;
+    submit_runs(owner, 3);
+    SCRIPT_AWAIT(get_pool(coordinator)->decision.wanted == 1);
+    script_intercept(coordinator, owner, "work", VIRTUAL_HELD);
+    runs_list_pools(get_node(coordinator), keep_response, &r);
+    SCRIPT_AWAIT(r.has_come);
+    script_pass(10);
+    r.has_come = false;
+    runs_list_pools(get_node(coordinator), keep_response, &r);
+    SCRIPT_AWAIT(r.has_come);
+    assert_non_null(strstr(r.text, "\"partial\":["));
+    assert_non_null(strstr(r.text, "\"wanted\":1"));
+    script_power_off(owner);
+    for (unsigned s = 0; s < 60; s++) {
+        script_pass(1);
+        assert_int_equal(get_pool(coordinator)->decision.wanted, 1);
+    }
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_run_waits_for_an_empty_pool_until_the_pool_is_removed)
+{
+    struct response r = { .has_come = false };
+
+    begin_cluster(",\"require\":[\"gpu=yes\"]", "{\"maximum\":0}");
+    script_start_runner(3, "pool=spot,gpu=yes");
+    script_pass(5);
+    assert_true(runs_is_surplus_runner(get_node(1), virtual_hosts[3].name));
+    script_power_off(3);
+    script_pass(120);
+    const struct ulid id = script_accept(0, "").id;
+    script_pass(120);
+    assert_int_equal(script_record(0, id).state, RUN_QUEUED);
+    assert_int_equal(order_machines("spot"), 0);
+    runs_remove_pool(await_coordinator(), "spot", keep_response, &r);
+    SCRIPT_AWAIT(script_record(0, id).reason == RUN_REASON_NO_MATCH);
+    assert_null(get_pool(1));
+    virtual_cluster_stop();
+}
+
+SCENARIO(runs_beyond_their_concurrency_want_no_machine)
+{
+    begin_cluster(IN_POOL ",\"concurrency\":1", "{\"maximum\":5}");
+    submit_runs(0, 40);
+    SCRIPT_AWAIT(get_pool(0)->decision.wanted == 1);
+    script_start_runner(3, "pool=spot");
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_pass(10);
+    assert_int_equal(order_machines("spot"), 0);
+    assert_int_equal(get_pool(0)->decision.wanted, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_cluster_without_pools_sends_no_request_about_them)
+{
+    script_begin(&(struct script_cluster){
+        .seed = test_seed("pools"), .nodes = FULL_MEMBERS, .replicas = 2 });
+    for (size_t i = 0; i < (size_t)FULL_MEMBERS * FULL_MEMBERS; i++) {
+        script_intercept(i / FULL_MEMBERS, i % FULL_MEMBERS, "work", VIRTUAL_RESET);
+    }
+    script_start_runner(3, NULL);
+    script_pass(60);
+    assert_int_equal(script_seen.requests, 0);
+    set_maximum("spot", "{\"maximum\":1}");
+    SCRIPT_AWAIT(script_seen.requests != 0);
+    virtual_cluster_stop();
+}
