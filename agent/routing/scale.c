@@ -10,6 +10,7 @@
 
 /* What one machine can start within the horizon. Runs use up fractions of it. */
 #define WHOLE (UINT64_C(1) << 32)
+#define SPENT (WHOLE / 256) /* a present machine with less left is skipped, which saves time */
 /* With these two limits, no product of runs, machines and fractions overflows. */
 #define STARTS_MAX (UINT64_C(1) << 31)
 #define MACHINES_MAX (UINT64_C(1) << 30)
@@ -21,12 +22,14 @@ enum {
     GROUPS,
     /* An unmeasured pool is not tried if it is expected to cost this many times the best pool. */
     TRIAL_COST_FACTOR = 4,
+    COSTLY_DIVISOR = 10, /* a pool's runners are replaced if a run costs a tenth more there */
 };
 
 struct host {
     const struct route_scale_machine *machine;
     size_t index, group;
     uint64_t unused; /* of WHOLE */
+    bool is_taken;   /* its runs hold all processors for the whole horizon */
     bool is_needed;
 };
 
@@ -54,6 +57,7 @@ struct demand {
     const struct plan *plan;
     const struct route_scale_work *work;
     uint64_t runs;          /* that no machine has yet */
+    uint64_t costly_runs;   /* that runners of a much costlier pool have */
     struct option *options; /* the best first */
     size_t options_len;
     bool is_new_job;
@@ -138,6 +142,12 @@ static uint64_t count_starts(uint64_t places, uint64_t span_us, uint64_t time_us
     return get_min(STARTS_MAX, multiply_to_max(places, divide_up(span_us, time_us)));
 }
 
+/* How much of the horizon remains when the machine's runs have ended. */
+static uint64_t compute_later_us(const struct plan *p, const struct route_scale_machine *m)
+{
+    return m->left_us != 0 ? subtract_to_zero(p->horizon_us, m->left_us) : 0;
+}
+
 static uint64_t count_host_starts(const struct demand *d, const struct host *h)
 {
     const struct route_scale_machine *m = h->machine;
@@ -150,7 +160,7 @@ static uint64_t count_host_starts(const struct demand *d, const struct host *h)
     time_us = time_us != 0 ? time_us : horizon_us;
     const uint64_t places = get_max(1, count_places(d->work, m->size));
     const uint64_t free_now = m->runs == 0 ? places : count_places(d->work, get_room(m));
-    const uint64_t later_us = m->left_us != 0 ? subtract_to_zero(horizon_us, m->left_us) : 0;
+    const uint64_t later_us = compute_later_us(d->plan, m);
 
     return get_min(STARTS_MAX, count_starts(free_now, horizon_us, time_us) +
                                    count_starts(places - free_now, later_us, time_us));
@@ -240,7 +250,14 @@ static void list_hosts(struct plan *p)
             group = m->pool;
         }
         group = m->may_leave ? group : GROUP_FULL;
-        p->hosts[i] = (struct host){ m, i, group, WHOLE, !m->may_leave };
+        p->hosts[i] = (struct host){
+            .machine = m,
+            .index = i,
+            .group = group,
+            .unused = WHOLE,
+            .is_taken = m->runs != 0 && get_room(m).cpu_milli == 0 && compute_later_us(p, m) == 0,
+            .is_needed = !m->may_leave,
+        };
         p->group_start[group + 1]++;
     }
     for (size_t g = 0; g < GROUPS; g++) {
@@ -314,7 +331,7 @@ static void fill_hosts(struct plan *p, struct demand *d, size_t group)
     for (size_t i = p->group_start[group]; d->runs != 0 && i < p->group_start[group + 1]; i++) {
         struct host *h = &p->hosts[i];
 
-        if (h->unused != 0) {
+        if (h->unused >= SPENT && !h->is_taken) {
             h->unused -= take_runs(d, h->unused, count_host_starts(d, h));
             h->is_needed |= h->unused != WHOLE;
         }
@@ -354,32 +371,31 @@ static void fill_pool(struct plan *p, struct demand *d, struct option *o, uint64
     give_reason(s, is_trial ? ROUTE_SCALE_TRIAL : ROUTE_SCALE_WAITING);
 }
 
-/* How many ordered and further machines the maximum allows. */
-static uint64_t count_allowed(const struct plan *p, const struct option *o)
+/* Gives runs to the room that other work leaves on the pool's further machines. */
+static void share_pool(struct plan *p, struct demand *d, struct option *o)
 {
-    return subtract_to_zero(o->pool->maximum, p->result->pools[o->index].machines);
+    fill_pool(p, d, o, divide_up(p->supply[o->index].used, WHOLE));
 }
 
-static bool can_grow(const struct plan *p, const struct option *o)
+/* A cost is a time if the pool has no price. */
+static bool is_comparable(const struct option *a, const struct option *b)
 {
-    return !o->pool->is_late &&
-           count_allowed(p, o) > get_max(o->pool->ordered, p->supply[o->index].used / WHOLE);
+    return (a->pool->price_milli == 0) == (b->pool->price_milli == 0);
 }
 
-/* Work that needs several further machines takes one of them from each empty pool on which it was
- * not measured. The trial replaces a machine of the best pool, so it adds none. */
+/* An empty pool on which the job was not measured gets a machine that `best` would get otherwise.
+ * `best` has a machine first, so the runs do not depend on a pool that may never deliver. */
 static void try_pools(struct plan *p, struct demand *d, struct option *best)
 {
-    fill_pool(p, d, best, (uint64_t)best->pool->ordered + 1);
+    if (p->result->pools[best->index].machines == 0) {
+        fill_pool(p, d, best, 1);
+    }
+    share_pool(p, d, best);
     for (struct option *o = best + 1; o < d->options + d->options_len; o++) {
-        const bool is_comparable = (o->pool->price_milli == 0) == (best->pool->price_milli == 0);
+        const bool may_pay = !is_comparable(o, best) || o->cost / TRIAL_COST_FACTOR < best->cost;
 
-        if (o->evidence == MEASURED || p->result->pools[o->index].machines != 0 ||
-            o->pool->maximum == 0) {
-            continue;
-        }
-        if (o->evidence == UNSEEN ||
-            (!d->is_new_job && (!is_comparable || o->cost / TRIAL_COST_FACTOR < best->cost))) {
+        if (p->result->pools[o->index].machines == 0 && o->pool->maximum != 0 &&
+            (o->evidence == UNSEEN || (o->evidence == UNMEASURED && !d->is_new_job && may_pay))) {
             fill_pool(p, d, o, 1);
         }
     }
@@ -395,29 +411,94 @@ static enum route_scale_reason explain_limit(const struct route_scale_pool *pool
 
 static void grow_pools(struct plan *p, struct demand *d)
 {
-    bool has_tried = false;
+    struct option *const end = d->options + d->options_len;
 
-    for (struct option *o = d->options; d->runs != 0 && o < d->options + d->options_len; o++) {
-        const uint64_t allowed = count_allowed(p, o);
+    /* Otherwise a few runs too many, of several jobs, would add a machine to each pool. */
+    if (d->options_len != 0 && p->result->pools[d->options[0].index].machines != 0) {
+        for (struct option *o = d->options; o < end; o++) {
+            share_pool(p, d, o);
+        }
+    }
+    for (struct option *o = d->options; d->runs != 0 && o < end; o++) {
+        struct supply *s = &p->supply[o->index];
         const uint64_t machines = p->result->pools[o->index].machines;
+        const uint64_t allowed = subtract_to_zero(o->pool->maximum, machines);
         /* Without a measurement the pool at most doubles, once its last orders have joined. */
         const uint64_t step = o->pool->ordered != 0 ? o->pool->ordered : get_max(1, machines);
         const uint64_t limit = o->evidence == MEASURED ? allowed : get_min(allowed, step);
 
-        if (!has_tried && limit > o->pool->ordered && can_grow(p, o)) {
+        if (!o->pool->is_late && limit > o->pool->ordered) {
             try_pools(p, d, o);
-            has_tried = true;
         }
         fill_pool(p, d, o, limit);
         if (d->runs == 0) {
             return;
         }
-        if (limit == allowed || o->pool->is_late) {
-            give_reason(&p->supply[o->index], explain_limit(o->pool));
+        if (limit == allowed || o->pool->is_late || divide_up(s->used, WHOLE) >= allowed) {
+            give_reason(s, explain_limit(o->pool));
         } else if (o->evidence == UNMEASURED) {
-            /* The other runs wait for the next step, or one job would double every pool. */
-            give_reason(&p->supply[o->index],
-                        d->is_new_job || machines != 0 ? ROUTE_SCALE_NEW_JOB : ROUTE_SCALE_TRIAL);
+            if (o->used != 0) {
+                give_reason(s, d->is_new_job || machines != 0 ? ROUTE_SCALE_NEW_JOB
+                                                              : ROUTE_SCALE_TRIAL);
+            }
+            return; /* the other runs wait for the next step, or one job would double every pool */
+        }
+    }
+}
+
+static bool is_costly(const struct option *o, const struct option *best)
+{
+    return o->evidence == MEASURED && is_comparable(o, best) &&
+           o->cost - best->cost > best->cost / COSTLY_DIVISOR;
+}
+
+/* A runner gets waiting runs whatever they cost there, so it leaves only after the queue has been
+ * empty. A pool that grows anyway therefore also gets the runs of the costlier pools' runners. */
+static void replace_costly_runners(struct plan *p, struct demand *d)
+{
+    struct option *best = d->options;
+
+    if (d->costly_runs != 0 &&
+        divide_up(p->supply[best->index].used, WHOLE) > best->pool->ordered) {
+        d->runs = d->costly_runs;
+        fill_pool(p, d, best,
+                  subtract_to_zero(best->pool->maximum, p->result->pools[best->index].machines));
+    }
+}
+
+static void fill_other_hosts(struct plan *p, struct demand *d)
+{
+    uint64_t filled = 0;
+
+    for (size_t i = 0; i < d->options_len; i++) {
+        const uint64_t runs = d->runs;
+
+        filled |= UINT64_C(1) << d->options[i].index;
+        if (i != 0) {
+            fill_hosts(p, d, d->options[i].index);
+        }
+        d->costly_runs += is_costly(&d->options[i], d->options) ? runs - d->runs : 0;
+    }
+    /* A runner can fit although the remembered machine of its pool does not. */
+    for (size_t i = 0; i < p->args->pools_len; i++) {
+        if (!(filled >> i & 1)) {
+            fill_hosts(p, d, i);
+        }
+    }
+    fill_hosts(p, d, GROUP_NO_POOL);
+}
+
+/* Gives runs to ordered machines in the pools from which the work itself would order. */
+static void fill_own_orders(struct plan *p, struct demand *d, enum evidence worst)
+{
+    for (struct option *o = d->options; o < d->options + d->options_len; o++) {
+        const uint64_t coming = (uint64_t)p->result->pools[o->index].machines + o->pool->ordered;
+
+        if (o->evidence > worst) {
+            return;
+        }
+        fill_pool(p, d, o, o->pool->ordered);
+        if (coming < o->pool->maximum && !o->pool->is_late) {
             return;
         }
     }
@@ -427,7 +508,7 @@ static void place_demands(struct plan *p, struct demand *demands)
 {
     struct demand *const end = demands + p->args->work_len;
 
-    /* Each work has its best pool's runners before any other work has them. */
+    /* Each work has its best pool's machines before any other work has them. */
     for (struct demand *d = demands; d < end; d++) {
         fill_hosts(p, d, GROUP_FULL);
         if (d->options_len != 0) {
@@ -435,32 +516,25 @@ static void place_demands(struct plan *p, struct demand *demands)
         }
     }
     for (struct demand *d = demands; d < end; d++) {
-        uint64_t filled = 0;
-
-        for (size_t i = 0; i < d->options_len; i++) {
-            filled |= UINT64_C(1) << d->options[i].index;
-            if (i != 0) {
-                fill_hosts(p, d, d->options[i].index);
-            }
-        }
-        /* A runner can fit although the remembered machine of its pool does not. */
-        for (size_t i = 0; i < p->args->pools_len; i++) {
-            if (!(filled >> i & 1)) {
-                fill_hosts(p, d, i);
-            }
-        }
-        fill_hosts(p, d, GROUP_NO_POOL);
-        if (d->options_len != 0) {
-            fill_pool(p, d, &d->options[0], d->options[0].pool->ordered);
-        }
+        fill_other_hosts(p, d);
+    }
+    /* A job would order again at each decision, if other jobs took the machines of its order. */
+    for (struct demand *d = demands; d < end; d++) {
+        fill_own_orders(p, d, MEASURED);
     }
     for (struct demand *d = demands; d < end; d++) {
-        for (size_t i = 1; i < d->options_len; i++) {
-            fill_pool(p, d, &d->options[i], d->options[i].pool->ordered);
+        fill_own_orders(p, d, UNSEEN);
+    }
+    for (struct demand *d = demands; d < end; d++) {
+        for (struct option *o = d->options; o < d->options + d->options_len; o++) {
+            fill_pool(p, d, o, o->pool->ordered);
         }
     }
     for (struct demand *d = demands; d < end; d++) {
         grow_pools(p, d);
+    }
+    for (struct demand *d = demands; d < end; d++) {
+        replace_costly_runners(p, d);
     }
 }
 

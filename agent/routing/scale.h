@@ -86,7 +86,7 @@ enum route_scale_reason {
 
 struct route_scale_verdict {
     unsigned machines; /* that the pool has */
-    unsigned wanted;   /* in all: present, ordered and further machines */
+    unsigned wanted;   /* in all: the present, ordered and further machines that are needed */
     unsigned to_order; /* further machines */
     enum route_scale_reason reason;
     uint64_t runs; /* waiting runs that count for the pool's ordered and further machines */
