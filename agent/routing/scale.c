@@ -63,8 +63,12 @@ struct demand {
     bool is_new_job;
 };
 
+/* Lives only during route_scale_decide(). */
 struct plan {
-    const struct route_scale_args *args;
+    const struct route_scale_pool *pools;
+    const struct route_scale_machine *machines;
+    const struct route_scale_work *work;
+    size_t pools_len, machines_len, work_len;
     const struct route_scale_result *result;
     uint64_t horizon_us;
     struct host *hosts; /* by group, and in each the runner to keep longest first */
@@ -228,10 +232,10 @@ static int compare_demands(const void *left, const void *right)
     int order = compare_keys(keys, ARRAY_LEN(keys));
 
     order = order != 0 ? order : str_cmp(a->job, b->job);
-    for (size_t i = 0; order == 0 && i < p->args->pools_len; i++) {
+    for (size_t i = 0; order == 0 && i < p->pools_len; i++) {
         order = (a->pool_us[i] > b->pool_us[i]) - (a->pool_us[i] < b->pool_us[i]);
     }
-    for (size_t i = 0; order == 0 && i < p->args->machines_len; i++) {
+    for (size_t i = 0; order == 0 && i < p->machines_len; i++) {
         const size_t k = p->hosts[i].index;
         order = (a->machine_us[k] > b->machine_us[k]) - (a->machine_us[k] < b->machine_us[k]);
     }
@@ -240,12 +244,12 @@ static int compare_demands(const void *left, const void *right)
 
 static void list_hosts(struct plan *p)
 {
-    for (size_t i = 0; i < p->args->machines_len; i++) {
-        const struct route_scale_machine *m = &p->args->machines[i];
+    for (size_t i = 0; i < p->machines_len; i++) {
+        const struct route_scale_machine *m = &p->machines[i];
         size_t group = GROUP_NO_POOL;
 
         if (m->pool != ROUTE_SCALE_NO_POOL) {
-            REQUIRE(m->pool < p->args->pools_len);
+            REQUIRE(m->pool < p->pools_len);
             p->result->pools[m->pool].machines++;
             group = m->pool;
         }
@@ -263,19 +267,18 @@ static void list_hosts(struct plan *p)
     for (size_t g = 0; g < GROUPS; g++) {
         p->group_start[g + 1] += p->group_start[g];
     }
-    qsort(p->hosts, p->args->machines_len, sizeof(*p->hosts), compare_hosts);
+    qsort(p->hosts, p->machines_len, sizeof(*p->hosts), compare_hosts);
 }
 
 /* The least time that is expected anywhere; 0 if the job has never run. */
-static uint64_t find_least_time(const struct route_scale_args *args,
-                                const struct route_scale_work *w)
+static uint64_t find_least_time(const struct plan *p, const struct route_scale_work *w)
 {
     uint64_t least_us = ROUTE_SCALE_UNFIT;
 
-    for (size_t i = 0; i < args->pools_len; i++) {
+    for (size_t i = 0; i < p->pools_len; i++) {
         least_us = w->pool_us[i] != 0 ? get_min(least_us, w->pool_us[i]) : least_us;
     }
-    for (size_t i = 0; i < args->machines_len; i++) {
+    for (size_t i = 0; i < p->machines_len; i++) {
         least_us = w->machine_us[i] != 0 ? get_min(least_us, w->machine_us[i]) : least_us;
     }
     return least_us != ROUTE_SCALE_UNFIT ? least_us : 0;
@@ -286,11 +289,11 @@ static void list_options(struct demand *d)
 {
     const struct plan *p = d->plan;
     const struct route_scale_work *w = d->work;
-    const uint64_t least_us = find_least_time(p->args, w);
+    const uint64_t least_us = find_least_time(p, w);
 
     d->is_new_job = least_us == 0;
-    for (size_t i = 0; i < p->args->pools_len; i++) {
-        const struct route_scale_pool *pool = &p->args->pools[i];
+    for (size_t i = 0; i < p->pools_len; i++) {
+        const struct route_scale_pool *pool = &p->pools[i];
         struct option o = { .pool = pool, .index = i, .evidence = UNSEEN, .time_us = least_us };
         uint64_t places = 1;
 
@@ -314,10 +317,10 @@ static void list_options(struct demand *d)
 
 static bool fits_nowhere(const struct demand *d)
 {
-    const struct route_scale_args *args = d->plan->args;
+    const struct plan *p = d->plan;
 
-    for (size_t i = 0; d->options_len == 0 && i < args->machines_len; i++) {
-        if (can_take(d->work, args->machines[i].size, d->work->machine_us[i])) {
+    for (size_t i = 0; d->options_len == 0 && i < p->machines_len; i++) {
+        if (can_take(d->work, p->machines[i].size, d->work->machine_us[i])) {
             return false;
         }
     }
@@ -364,7 +367,7 @@ static void fill_pool(struct plan *p, struct demand *d, struct option *o, uint64
     o->used += used;
     if (o->used > s->work_used_max) {
         s->work_used_max = o->used;
-        v->work = (size_t)(d->work - p->args->work);
+        v->work = (size_t)(d->work - p->work);
     }
     const bool is_trial = o->evidence == UNSEEN || (o->evidence == UNMEASURED && !d->is_new_job &&
                                                     v->machines == 0 && s->used <= WHOLE);
@@ -480,7 +483,7 @@ static void fill_other_hosts(struct plan *p, struct demand *d)
         d->costly_runs += is_costly(&d->options[i], d->options) ? runs - d->runs : 0;
     }
     /* A runner can fit although the remembered machine of its pool does not. */
-    for (size_t i = 0; i < p->args->pools_len; i++) {
+    for (size_t i = 0; i < p->pools_len; i++) {
         if (!(filled >> i & 1)) {
             fill_hosts(p, d, i);
         }
@@ -506,7 +509,7 @@ static void fill_own_orders(struct plan *p, struct demand *d, enum evidence wors
 
 static void place_demands(struct plan *p, struct demand *demands)
 {
-    struct demand *const end = demands + p->args->work_len;
+    struct demand *const end = demands + p->work_len;
 
     /* Each work has its best pool's machines before any other work has them. */
     for (struct demand *d = demands; d < end; d++) {
@@ -599,13 +602,13 @@ static void mark_surplus(struct plan *p)
 {
     uint64_t full_room[RESOURCES] = { 0 };
 
-    for (size_t i = p->group_start[GROUP_FULL]; i < p->args->machines_len; i++) {
+    for (size_t i = p->group_start[GROUP_FULL]; i < p->machines_len; i++) {
         add_room(full_room, &p->hosts[i]);
     }
     for (size_t group = 0; group < GROUP_FULL; group++) {
         keep_runners(p, group, full_room);
     }
-    for (const struct host *h = p->hosts; h < p->hosts + p->args->machines_len; h++) {
+    for (const struct host *h = p->hosts; h < p->hosts + p->machines_len; h++) {
         const struct route_scale_machine *m = h->machine;
         const bool is_staying = m->runs != 0 || !m->may_leave;
 
@@ -642,7 +645,15 @@ int route_scale_decide(const struct route_scale_args *args, const struct route_s
     struct demand AUTO_MEM *demands = mem_calloc(args->work_len + 1, sizeof(*demands));
     struct option AUTO_MEM *options =
         mem_calloc(args->work_len * args->pools_len + 1, sizeof(*options));
-    struct plan p = { args, ret, get_max(1, args->horizon_us), hosts, { 0 }, { { 0 } } };
+    struct plan p = { .pools = args->pools,
+                      .machines = args->machines,
+                      .work = args->work,
+                      .pools_len = args->pools_len,
+                      .machines_len = args->machines_len,
+                      .work_len = args->work_len,
+                      .result = ret,
+                      .horizon_us = get_max(1, args->horizon_us),
+                      .hosts = hosts };
 
     if (hosts == NULL || demands == NULL || options == NULL) {
         return -ENOMEM;
