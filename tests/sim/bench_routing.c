@@ -15,6 +15,7 @@
 struct options {
     unsigned seeds;
     const char *data;
+    bool is_only_scaling;
 };
 
 static unsigned missed;
@@ -175,6 +176,40 @@ static void memory(const struct options *o)
     rsim_memory_release(&m);
 }
 
+/* ---- scaling ---- */
+
+static void print_scalers(const struct options *o)
+{
+    static const struct {
+        const char *title;
+        struct rsim_market market;
+    } rows[] = {
+        { "Squash, a job for each function", { .fleet = RSIM_TRACE, .is_by_function = true } },
+        { "Squash, a job for each call", { .fleet = RSIM_TRACE } },
+        { "the same, priced by speed", { .fleet = RSIM_TRACE, .is_priced_by_speed = true } },
+        { "mixed, a job for each function", { .fleet = RSIM_MIXED, .is_by_function = true } },
+        { "mixed, a job for each call", { .fleet = RSIM_MIXED } },
+    };
+    static struct rsim_calls calls;
+
+    if (o->data == NULL || !bench_trace_read_calls(o->data, &calls)) {
+        (void)printf("\nscaling: left out, DATA has no azure2019/100/invocations.csv\n");
+        return;
+    }
+    (void)printf("\n%-36s%8s%10s%8s%26s\n", "scaling", "horizon", "response", "cost",
+                 "in % of: by queue, fixed");
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        struct rsim_scaling s[RSIM_HORIZONS];
+        rsim_compare_scalers(&calls, &rows[i].market, o->seeds / 20, s);
+        for (size_t k = 0; k < RSIM_HORIZONS; k++) {
+            (void)printf("  %-34s%6.0f s%8.1f s%8.1f%+18.1f%+8.1f", k == 0 ? rows[i].title : "",
+                         s[k].horizon_s, s[k].own.response_s, s[k].own.cost, s[k].over_queue,
+                         s[k].over_fixed);
+            verdict(s[k].over_queue <= (rows[i].market.fleet == RSIM_MIXED ? -15 : 0));
+        }
+    }
+}
+
 /* ---- the time of a decision ---- */
 
 enum { NODES = 100, CLASSES = 8 };
@@ -250,21 +285,26 @@ int main(int argc, char **argv)
     for (int i = 1; i < argc; i++) {
         if (strcmp(argv[i], "--quick") == 0) {
             o.seeds = 20;
+        } else if (strcmp(argv[i], "--scaling") == 0) {
+            o.is_only_scaling = true;
         } else if (strcmp(argv[i], "--data") == 0 && i + 1 < argc) {
             o.data = argv[++i];
         } else {
-            (void)fprintf(stderr, "usage: routing [--quick] [--data DIR]\n");
+            (void)fprintf(stderr, "usage: routing [--quick] [--scaling] [--data DIR]\n");
             return 2;
         }
     }
-    (void)printf("%d nodes of %d processors, %u seeds\n", RSIM_NODES, RSIM_PROCESSORS, o.seeds);
-    print_rivals(&o);
-    regrets(&o);
-    slowdowns(&o);
-    print_batches(&o);
-    savings(&o);
-    memory(&o);
-    decision_time();
+    if (!o.is_only_scaling) {
+        (void)printf("%d nodes of %d processors, %u seeds\n", RSIM_NODES, RSIM_PROCESSORS, o.seeds);
+        print_rivals(&o);
+        regrets(&o);
+        slowdowns(&o);
+        print_batches(&o);
+        savings(&o);
+        memory(&o);
+        decision_time();
+    }
+    print_scalers(&o);
     (void)printf("\n%u of the goals missed\n", missed);
     return 0;
 }

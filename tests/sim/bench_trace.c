@@ -7,7 +7,7 @@
 
 #include "common/insist.h"
 
-enum { LINE_MAX_BYTES = 1024, FIELDS_MAX = 16 };
+enum { LINE_MAX_BYTES = 8192, FIELDS_MAX = 512 };
 
 struct table {
     char line[LINE_MAX_BYTES];
@@ -96,4 +96,24 @@ bool bench_trace_azure(const char *dir, unsigned each, struct rsim_memory *m)
     }
     (void)fclose(f);
     return true;
+}
+
+bool bench_trace_read_calls(const char *dir, struct rsim_calls *ret)
+{
+    enum { FIRST_COLUMN = 4 };
+    struct table t;
+    FILE *f = open_file(dir, "azure2019/100/invocations.csv", &t);
+
+    if (f == NULL) {
+        return false;
+    }
+    ret->minutes = RSIM_MINUTES;
+    for (ret->functions = 0; ret->functions < RSIM_FUNCTIONS && next_line(f, &t);) {
+        for (size_t i = 0; i < RSIM_MINUTES; i++) {
+            ret->count[ret->functions][i] = (unsigned)number(&t, FIRST_COLUMN + i);
+        }
+        ret->functions++;
+    }
+    (void)fclose(f);
+    return ret->functions != 0;
 }

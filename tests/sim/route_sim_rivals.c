@@ -6,7 +6,13 @@
 
 #include "common/insist.h"
 
-enum { JOBS = 28, INPUTS = 14, MACHINES = 6, PROCESSORS = 4, RUNS = 3000 };
+enum {
+    JOBS = RSIM_TRACE_JOBS,
+    INPUTS = RSIM_TRACE_INPUTS,
+    MACHINES = 6,
+    PROCESSORS = 4,
+    RUNS = 3000
+};
 
 /* In the order of the trace's columns. */
 static const struct route_features machines[MACHINES] = {
@@ -21,11 +27,6 @@ static const unsigned machines_of[RSIM_FLEETS][RSIM_CLASSES] = {
     [RSIM_TRACE] = { 0, 1, 2, 3 },
     [RSIM_TRACE_SLOW] = { 0, 3, 4, 5 },
     [RSIM_MIXED] = { 0, 1, 2, 3 },
-};
-
-struct workload {
-    enum rsim_fleet fleet;
-    struct rsim_input input[JOBS][INPUTS];
 };
 
 /* A line has job, input, bytes, and the seconds on each machine. */
@@ -48,7 +49,7 @@ static struct rsim_input parse_input(char *line, enum rsim_fleet fleet)
     return input;
 }
 
-static void read_trace(struct workload *w)
+static void read_trace(struct rsim_workload *w)
 {
     FILE *f = fopen("tests/sim/squash/runs.csv", "re");
     char line[256];
@@ -65,7 +66,7 @@ static void read_trace(struct workload *w)
 
 /* Keeps the trace's sizes and its times on the first machine. A job takes 1.2 to 2.4 times as long
  * on each class but its best, whatever the features say. */
-static void draw_best_classes(struct workload *w, unsigned seed)
+static void draw_best_classes(struct rsim_workload *w, unsigned seed)
 {
     struct rng rng;
 
@@ -80,9 +81,18 @@ static void draw_best_classes(struct workload *w, unsigned seed)
     }
 }
 
+void rsim_load_workload(enum rsim_fleet fleet, unsigned seed, struct rsim_workload *ret)
+{
+    ret->fleet = fleet;
+    read_trace(ret);
+    if (fleet == RSIM_MIXED) {
+        draw_best_classes(ret, seed);
+    }
+}
+
 /* Gives the jobs their inputs, tells the rivals the truth, and returns the runs a second that the
  * fleet can take if every class gets the same mix of jobs. */
-static double set_up_fleet(struct rsim *s, const struct workload *w, bool is_told_each_job)
+static double set_up_fleet(struct rsim *s, const struct rsim_workload *w, bool is_told_each_job)
 {
     double throughput = 0;
 
@@ -110,8 +120,8 @@ static double set_up_fleet(struct rsim *s, const struct workload *w, bool is_tol
 
 enum contestant { LEAST_LOADED, LEARNED, FASTEST_FREE, ORACLE, CONTESTANTS };
 
-static void play_stream(const struct workload *w, enum contestant who, double load, unsigned seed,
-                        struct rsim_standing *sum)
+static void play_stream(const struct rsim_workload *w, enum contestant who, double load,
+                        unsigned seed, struct rsim_standing *sum)
 {
     struct rsim *s =
         rsim_new(who == LEARNED ? ROUTE_LEARNED : ROUTE_LEAST_LOADED, seed, RSIM_CLASSES);
@@ -140,13 +150,10 @@ static struct rsim_standing compare_sums(const struct rsim_standing *sums, enum 
 struct rsim_contest rsim_compare_rivals(enum rsim_fleet fleet, double load, unsigned seeds)
 {
     struct rsim_standing sums[CONTESTANTS] = { { 0, 0 } };
-    struct workload w = { .fleet = fleet };
+    struct rsim_workload w;
 
     for (unsigned seed = 1; seed <= seeds; seed++) {
-        read_trace(&w);
-        if (fleet == RSIM_MIXED) {
-            draw_best_classes(&w, seed);
-        }
+        rsim_load_workload(fleet, seed, &w);
         for (enum contestant who = LEAST_LOADED; who < CONTESTANTS; who++) {
             play_stream(&w, who, load, seed, &sums[who]);
         }

@@ -13,6 +13,14 @@ enum rsim_fleet {
     RSIM_FLEETS,
 };
 
+enum { RSIM_TRACE_JOBS = 28, RSIM_TRACE_INPUTS = 14 };
+
+struct rsim_workload {
+    enum rsim_fleet fleet;
+    struct rsim_input input[RSIM_TRACE_JOBS][RSIM_TRACE_INPUTS];
+};
+void rsim_load_workload(enum rsim_fleet fleet, unsigned seed, struct rsim_workload *ret);
+
 /* Sums over all runs, the first included, in percent more than under least-loaded. */
 struct rsim_standing {
     double cpu, response;
