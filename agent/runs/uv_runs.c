@@ -318,6 +318,7 @@ static void tick_runs_subsystem(struct node *n)
     runs_retry_waiting_submits(n);
     runs_retry_due_firings(n);
     runs_publish_node_load(n);
+    runs_mark_surplus_runners(n);
     runs_rebalance_claims(n);
     runs_batches_tick(n);
     runs_deleted_jobs_tick(n);

@@ -359,6 +359,8 @@ int runs_watch_peer_rows(struct node *n);
 void runs_replay_member_rows(struct node *n, struct str name);
 enum runs_peer_state runs_find_peer_state(const struct member *m);
 void runs_publish_node_load(struct node *n);
+/* Tells placement which runners the pools' last decision does not need. */
+void runs_mark_surplus_runners(struct node *n);
 
 /* -- uv_probe.c -- */
 /* Describes the load in a peer's response for the core. The result points into *a. */

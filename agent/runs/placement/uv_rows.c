@@ -1,5 +1,6 @@
 /* Feeds the peers' rows of the shared table to placement, and publishes this node's load row. */
 #include "agent/cluster/rows.h"
+#include "agent/runs/uv_pools.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -170,6 +171,17 @@ struct str runs_get_member_fact(const struct node *n, const char *member, const 
         }
     }
     return STR("");
+}
+
+void runs_mark_surplus_runners(struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->is_runner) {
+            runs_core_set_surplus(n->runs->core, str_of(m->name),
+                                  runs_is_surplus_runner(n, m->name));
+        }
+    }
 }
 
 /* ---- this node's load ---- */

@@ -3,8 +3,8 @@ import subprocess
 
 import pytest
 
-from conftest import AGENT, Node
-from faults import output
+from conftest import AGENT, Node, wait_until
+from faults import output, put_job, shell, trigger
 from test_cluster import own_cluster as cluster  # noqa: F401 (a fixture)
 from test_cluster import start
 from test_join import site  # noqa: F401 (a fixture)
@@ -21,6 +21,15 @@ def test_a_runner_leaves_when_its_work_is_done(cluster):  # noqa: F811
     assert (c["alpha"].run(run)["state"], output(c["alpha"], run)) == ("succeeded", b"done\n")
     members = c["alpha"].http("GET", "/v1/members").json()["members"]
     assert [m["state"] for m in members if m["name"] == "spot"] in (["left"], [])
+
+
+def test_explain_says_why_a_surplus_runner_gets_no_run(cluster):  # noqa: F811
+    c = cluster(names=("alpha",))
+    c.add("spot", node__role="runner", node__labels="pool=spot", cluster__leave_when_idle="1h")
+    put_job(c["alpha"], "job", shell("true", prefer=["pool=spot"]))
+    wait_until("the runner is surplus", lambda: b"surplus: its pool does not need it" in
+               c["alpha"].cli("explain", "--job", "job").stdout)
+    assert c["alpha"].wait_run(trigger(c["alpha"], "job", b""))["node"] == "alpha"
 
 
 def test_a_runner_that_cannot_join_exits(site):  # noqa: F811

@@ -77,7 +77,7 @@ static void finish_on_next_runner(struct ulid id)
 {
     SCRIPT_AWAIT(has_left(1));
     script_start_runner(2, "pool=spot");
-    SCRIPT_AWAIT(count_programs(2) == 1);
+    SCRIPT_AWAIT(script_seen.starts == 1);
     script_finish(2);
     SCRIPT_AWAIT(script_record(0, id).state == RUN_SUCCEEDED);
     assert_int_equal(script_seen.starts, 1);
@@ -101,4 +101,67 @@ SCENARIO(an_offer_that_the_leave_leaves_unanswered_costs_no_retry)
     const struct ulid id = script_accept(0, "").id;
     SCRIPT_AWAIT(script_seen.requests != 0);
     finish_on_next_runner(id);
+}
+
+/* ---- surplus runners ---- */
+
+/* Submits a run of two seconds every five seconds, for several idle times. */
+static void run_trickle(void)
+{
+    for (unsigned i = 0; i < 4 * IDLE_S / 5; i++) {
+        const struct ulid id = script_accept(0, "").id;
+        script_pass(2);
+        for (size_t host = 0; host < SCRIPT_HOSTS; host++) {
+            if (count_programs(host) != 0) {
+                script_finish(host);
+            }
+        }
+        script_pass(3);
+        assert_int_equal(script_record(0, id).state, RUN_SUCCEEDED);
+    }
+}
+
+static size_t count_staying_runners(void)
+{
+    size_t count = 0;
+
+    for (size_t host = 1; host < SCRIPT_HOSTS; host++) {
+        count += virtual_hosts[host].node != NULL;
+    }
+    return count;
+}
+
+SCENARIO(a_trickle_that_only_prefers_the_pool_keeps_no_runner)
+{
+    begin_cluster(4, ",\"prefer\":[\"pool=spot\"]");
+    run_trickle();
+    assert_int_equal(count_staying_runners(), 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_trickle_that_requires_the_pool_keeps_one_runner)
+{
+    static struct settings at_random;
+
+    begin_cluster(4, IN_POOL);
+    at_random = virtual_hosts[0].node->settings;
+    at_random.routing.policy = SETTINGS_POLICY_RANDOM;
+    struct virtual_host *was = virtual_be(&virtual_hosts[0]);
+    node_reload(virtual_hosts[0].node, &at_random);
+    (void)virtual_be(was);
+    run_trickle();
+    assert_int_equal(count_staying_runners(), 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_runner_that_never_leaves_gets_the_runs_that_prefer_it)
+{
+    script_begin(&(struct script_cluster){ .seed = test_seed("idle"), .nodes = 1, .replicas = 1 });
+    script_start_runner(1, "pool=spot");
+    script_apply(0, ",\"prefer\":[\"pool=spot\"]");
+    script_pass(IDLE_S);
+    (void)script_accept(0, "");
+    script_pass(2);
+    assert_int_equal(count_programs(1), 1);
+    virtual_cluster_stop();
 }
