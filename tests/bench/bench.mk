@@ -26,6 +26,7 @@
 #   make demo-cluster                  five nodes with TLS and tokens; one is killed (root)
 #   make demo-routing                  a cluster of real agents that differ; who runs what (root)
 #   make demo-pipeline                 a video on three agents, one of which is killed (root)
+#   make demo-scale                    two pools that grow for the job that suits them, and return to zero (root)
 #   make demo-dashboard                make demo KEEP=1, with more kinds of jobs to look at (root)
 #   make demo-triggers                 all that sets a job off; owners killed, a split, counted (root)
 
@@ -185,7 +186,7 @@ prepare_demo = @packaging/deps $1 && $(MAKE) -s preflight && \
 	packaging/show-progress $(words $(call objects,obj)) $(MAKE) -j$(JOBS) all && packaging/chown-build $(B)
 run_demo = @$(PYTHON) -B tests/demo/$1.py --agent $(abspath $(B)/agent) $(DEMO_ARGS)
 
-.PHONY: demo-dashboard demo-routing demo-pipeline demo-triggers bench-short-runs
+.PHONY: demo-dashboard demo-routing demo-pipeline demo-scale demo-triggers bench-short-runs
 demo:
 	$(call prepare_demo,demo)
 	$(call run_demo,demo) $(if $(filter-out 0 no,$(KEEP)),--keep)
@@ -201,6 +202,10 @@ demo-routing:
 demo-pipeline:
 	$(call prepare_demo,demo-pipeline)
 	$(call run_demo,pipeline)
+
+demo-scale:
+	$(call prepare_demo,demo)
+	$(call run_demo,scale)
 
 demo-triggers:
 	$(call prepare_demo,demo-triggers)

@@ -68,6 +68,7 @@ SLOW = Plan(
         Step("heavy", "system PART=heavy", "system.xml"),
         Step("slow", "system SLOW=1 REAL_CLOCK=1 MARKS='slow or fast_clock'", "system.xml"),
         Step("clients", "check-clients", "system.xml"),
+        Step("demo-scale", "demo-scale"),
     ],
     beside_build=Step("programs", "build-address build-thread build-sim"),
     beside=[
