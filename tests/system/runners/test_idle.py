@@ -8,6 +8,7 @@ from faults import output, put_job, shell, trigger
 from test_cluster import own_cluster as cluster  # noqa: F401 (a fixture)
 from test_cluster import start
 from test_join import site  # noqa: F401 (a fixture)
+from worker_jobs import Job
 
 IDLE = 10
 RUNNER = {"node__role": "runner", "cluster__leave_when_idle": "1s"}
@@ -21,6 +22,16 @@ def test_a_runner_leaves_when_its_work_is_done(cluster):  # noqa: F811
     assert (c["alpha"].run(run)["state"], output(c["alpha"], run)) == ("succeeded", b"done\n")
     members = c["alpha"].http("GET", "/v1/members").json()["members"]
     assert [m["state"] for m in members if m["name"] == "spot"] in (["left"], [])
+
+
+def test_an_idle_worker_keeps_no_runner(cluster):  # noqa: F811
+    c = cluster(names=("alpha",))
+    job = Job(c["alpha"], "cpp", require=["node.name=spot"], wait_for_node=True)
+    run = job.start()
+    runner = c.add("spot", node__role="runner", cluster__leave_when_idle="3s")
+    assert runner.process.wait(30) == IDLE, runner.log()
+    assert (c["alpha"].run(run)["state"], c["alpha"].run(run)["start_kind"]) == (
+        "succeeded", "worker")
 
 
 def test_explain_says_why_a_surplus_runner_gets_no_run(cluster):  # noqa: F811
