@@ -68,6 +68,7 @@ enum cli_id {
     CLI_SECRET,
     CLI_TOKEN,
     CLI_QUOTA,
+    CLI_SCALE,
     CLI_IRON,
     CLI_LOGIN,
     CLI_CONTEXT,
@@ -270,7 +271,7 @@ void cli_text_paragraph(struct buf *out, const char *text, size_t width);
 /* ---- tables (cli_table.c) ---- */
 
 enum cli_colour { CLI_PLAIN, CLI_RED, CLI_GREEN, CLI_YELLOW, CLI_BLUE, CLI_DIM, CLI_BOLD };
-enum { CLI_COLUMNS_MAX = 16, CLI_TABLE_MAX = 64 * 1024 * 1024 };
+enum { CLI_COLUMNS_MAX = 17, CLI_TABLE_MAX = 64 * 1024 * 1024 };
 
 struct cli_table {
     /* Column headings. A leading '>' aligns the column to the right. A digit after that lets a
@@ -393,6 +394,8 @@ void cli_text_features(struct buf *out, const struct json *node);
 /* Prints the quotas in the response's member "quotas", with their current use (cli_view_quotas.c).
  */
 void cli_view_quotas(struct cli_view *v, const struct json *root);
+/* Prints the response of GET /v1/pools (cli_view_pools.c). */
+void cli_view_pools(struct cli_view *v, const struct json *root);
 
 /* ---- pipelines, as GET /v1/runs/ID/pipeline describes them (cli_view_pipeline.c) ---- */
 

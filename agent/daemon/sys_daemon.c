@@ -316,6 +316,12 @@ static int enrol(const struct settings *s, struct err *e)
     const bool has_variable = variable != NULL && variable[0] != '\0';
     char token[2 * SETTINGS_TEXT_MAX];
 
+    if (s->node.role == SETTINGS_ROLE_RUNNER &&
+        (s->gossip.listen[0] == '\0' || s->gossip.join[0] == '\0')) {
+        return err_say(e, -EINVAL,
+                       "node.role is runner, but the settings name no cluster to join: run 'agent "
+                       "join', or set " SETTINGS_JOIN_VARIABLE ", cluster.join or gossip.join");
+    }
     (void)snprintf(token, sizeof(token), "%s", has_variable ? variable : s->cluster.token);
     sys_env_forget(SETTINGS_TOKEN_VARIABLE);
     const int rc = s->cluster.managed ? cli_enrol_if_needed(s, token, e)
@@ -423,6 +429,9 @@ int daemon_serve(const struct daemon_options *opt)
 
     if (daemon_leave_pid1(&e) != 0 || start(opt, &settings, &config, &e) != 0) {
         (void)fprintf(stderr, "agent %s: %s\n", opt->dev != NULL ? "dev" : "serve", err_text(&e));
+        if (e.code == -ETIME) {
+            return DAEMON_IDLE;
+        }
         return e.code == -EINVAL ? DAEMON_NEEDS_OPERATOR : 1;
     }
     const int status = sandbox_launcher_main(&config);

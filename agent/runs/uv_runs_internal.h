@@ -117,6 +117,9 @@ void runs_on_capacity_freed(struct node *n);
 /* Returns the name of a missing or departed node that could take such a run, or NULL. */
 const char *runs_find_fitting_absent_node(const struct node *n,
                                           const struct route_request *request);
+/* The same for a pool. A pool that can grow is preferred. */
+const char *runs_find_fitting_pool(const struct node *n, const struct route_request *request);
+bool runs_could_absent_machine_take(const struct node *n, const struct route_request *request);
 
 /* -- uv_capacity.c -- */
 void runs_send_capacity_claims(struct node *n);
@@ -356,6 +359,8 @@ int runs_watch_peer_rows(struct node *n);
 void runs_replay_member_rows(struct node *n, struct str name);
 enum runs_peer_state runs_find_peer_state(const struct member *m);
 void runs_publish_node_load(struct node *n);
+/* Tells placement which runners the pools' last decision does not need. */
+void runs_mark_surplus_runners(struct node *n);
 
 /* -- uv_probe.c -- */
 /* Describes the load in a peer's response for the core. The result points into *a. */
