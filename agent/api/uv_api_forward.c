@@ -4,7 +4,6 @@
 #include <errno.h>
 #include <limits.h>
 
-#include "agent/image/spread.h"
 #include "common/loop/http_client.h"
 #include "common/rendezvous.h"
 
@@ -119,8 +118,8 @@ static bool is_connection_header(struct str name)
 static bool is_request_header_dropped(const struct api_call *c, struct str name)
 {
     return is_connection_header(name) ||
-           is_among(name, "Host Expect Agent-Hop Agent-Node " API_CLIENT_HEADER
-                          " " API_CLIENT_RUN_HEADER " " IMAGE_CAN_WAIT_HEADER) ||
+           is_among(name, "Host Expect Agent-Hop Agent-Node Agent-Can-Wait " API_CLIENT_HEADER
+                          " " API_CLIENT_RUN_HEADER) ||
            (c->socket != NULL && is_among(name, "Authorization X-Amz-Security-Token"));
 }
 
@@ -321,6 +320,7 @@ static bool send_to_next_member(struct forward *f)
         return false;
     }
     if ((f->up = create_call(f, m)) == NULL) {
+        /* Pool: each request has one call, and the member limits open requests per token prefix. */
         api_fail(c, 503, "queue_full", "the request cannot be forwarded to node '%s'", m->name);
         return false;
     }

@@ -17,7 +17,8 @@
 /* A node's health is the logarithm of how much slower it is than others of its class. */
 static const char health_key[] = "health";
 
-enum { HOLD_MS = 120 * 1000 }; /* how long a row with little news waits to be published */
+/* How long a row with little news waits to be published. A runner's waiting rows die with it. */
+enum { HOLD_MS = 120 * 1000, RUNNER_HOLD_MS = 10 * 1000 };
 
 _Static_assert((int)ROUTE_LEARNED == (int)SETTINGS_POLICY_LEARNED &&
                    (int)ROUTE_LEAST_LOADED == (int)SETTINGS_POLICY_LEAST_LOADED &&
@@ -199,7 +200,8 @@ static void publish_news(struct node *n)
         publish(n, row);
     }
     if (!x->is_stopping && !scope_timer_active(x->hold_timer)) {
-        scope_timer_start(&n->scope, x->hold_timer, HOLD_MS, 0, publish_held_rows, n);
+        scope_timer_start(&n->scope, x->hold_timer, base_is_runner(n) ? RUNNER_HOLD_MS : HOLD_MS, 0,
+                          publish_held_rows, n);
     }
 }
 

@@ -354,29 +354,6 @@ void cli_view_jobs(struct cli_view *v, const struct json *list)
     finish(v, &t);
 }
 
-void cli_text_features(struct buf *out, const struct json *node)
-{
-    static const struct {
-        const char *nfd, *word;
-    } wanted[] = {
-        { "cpu-cpuid.AESNI", "aes" }, { "cpu-cpuid.AES", "aes" },        { "cpu-cpuid.SHA", "sha" },
-        { "cpu-cpuid.AVX2", "avx2" }, { "cpu-cpuid.AVX512F", "avx512" }, { "cpu-rdt.", "rdt" },
-    };
-    const char *last = "";
-    for (size_t i = 0; i < ARRAY_LEN(wanted); i++) {
-        size_t n = strlen(wanted[i].nfd);
-        bool family = wanted[i].nfd[n - 1] == '.';
-        JSON_EACH (cap, members_of(node, "capabilities")) {
-            struct str name = { NULL, 0 };
-            if (json_str(cap, &name) && strcmp(last, wanted[i].word) != 0 &&
-                (family ? str_starts(name, wanted[i].nfd) : str_eqs(name, wanted[i].nfd))) {
-                last = wanted[i].word;
-                (void)buf_addf(out, "%s%s", out->len > 0 ? "," : "", last);
-            }
-        }
-    }
-}
-
 static void caps_cell(struct cli_table *t, const struct json *node)
 {
     AUTO_BUF struct buf b = BUF_INIT(256);

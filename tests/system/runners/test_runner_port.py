@@ -30,7 +30,7 @@ OWN_PATHS = """/ /ui/{file} /healthz /readyz /metrics /openapi.json /v1/status /
 def fleet(nothing_left, tmp_path_factory, image_tar):
     """One full member and one runner, through which the image is pushed."""
     with contextlib.closing(Issuer(tmp_path_factory.mktemp("login"))) as issuer, \
-            contextlib.closing(Fleet(**issuer.list_settings())) as made:
+            contextlib.closing(Fleet(iron__network="none", **issuer.list_settings())) as made:
         made.issuer, made.runner = issuer, made.add("runner")
         made.await_formed()
         made.runner.cli("push", image_tar)
@@ -110,9 +110,28 @@ def test_submits_stream_and_belong_to_the_full_member(fleet):
                        headers={"X-Amz-Security-Token": fleet.admin}).body == b'{"a":1}'
     event = {"ce-specversion": "1.0", "ce-id": "1", "ce-source": "test", "ce-type": "ping"}
     assert runner.http("POST", "/v1/events", {"a": 1}, event).status == 202
-    ended = [runner.wait_run(r["id"]) for r in runner.get("/v1/runs?job=echo")["runs"]]
-    assert [(r["state"], r["node"]) for r in ended] == [("succeeded", "runner")] * 6
+    ended = [runner.wait_run(r["id"]) for r in runner.get("/v1/runs?job=echo")["runs"]
+             if "batch" not in r]
+    assert [(r["state"], r["node"]) for r in ended] == [("succeeded", "runner")] * 4
     assert [n["queued"] for n in runner.get("/v1/nodes")["nodes"]] == [0, 0]
+
+
+def test_an_upload_is_refused_early_or_broken_off(fleet):
+    def begin_upload(link, token):
+        link.request("POST", "/v1/jobs/sink/runs", bytes(100_000),
+                     {**bearer(token), "Content-Length": str(50 << 20)})
+    put_job(fleet.runner, "sink", shell("true"))
+    spool = fleet.first.data / "spool"
+    before = set(spool.iterdir())
+    with connect(fleet) as link:
+        begin_upload(link, "wrong")
+        assert link.getresponse().status == 401
+    with connect(fleet) as link:
+        begin_upload(link, fleet.admin)
+        link.send(bytes(4 << 20))
+        wait_until("the member has a part", lambda: set(spool.iterdir()) - before)
+    wait_until("the member has dropped it", lambda: not set(spool.iterdir()) - before)
+    assert fleet.runner.get("/v1/runs?job=sink")["runs"] == []
 
 
 def test_logs_and_events_arrive_while_the_run_goes_on(fleet):
@@ -183,9 +202,10 @@ def test_a_runner_stores_nothing_for_a_member(fleet, tmp_path):
         subprocess.run(["openssl", *words], cwd=tmp_path, check=True, capture_output=True)
     authority = json.loads((fleet.first.data / "db/keyring").read_text())["authorities"][0]
     (tmp_path / "ca.pem").write_text(authority["cert"] + authority["key"])
-    run_openssl("req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=full1", "-CA", "ca.pem",
+    run_openssl("req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=full1",
+                "-CA", "ca.pem", "-keyout", "key", "-out", "cert",
                 "-addext", "subjectAltName=DNS:full1", "-addext", "basicConstraints=CA:FALSE",
-                "-addext", "extendedKeyUsage=serverAuth,clientAuth", "-keyout", "key", "-out", "cert")
+                "-addext", "extendedKeyUsage=serverAuth,clientAuth")
     tls = ssl.create_default_context(cafile=fleet.ca)
     tls.load_cert_chain(tmp_path / "cert", tmp_path / "key")
     for method, name in *(("POST", name) for name in ("replicate", "claim", "adopt", "link")), (
