@@ -78,7 +78,8 @@ class Demo(local_cluster.Cluster):
         self.push()
         for job, script in JOBS.items():
             size = 200_000
-            size = math.ceil(size * RUN_SECONDS / self.run_on_host(script.format(size))[1])
+            for _ in range(3):  # a small size mostly measures the start of the programs
+                size = math.ceil(size * RUN_SECONDS / self.run_on_host(script.format(size))[1])
             self.outputs[job] = self.run_on_host(script.format(size))[0]
             self.put_job(job, f"TMPDIR=${{TMPDIR:-/tmp}}; {script.format(size)}")
 

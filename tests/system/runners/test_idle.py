@@ -26,7 +26,7 @@ def test_a_runner_leaves_when_its_work_is_done(cluster):  # noqa: F811
 
 def test_an_idle_worker_keeps_no_runner(cluster):  # noqa: F811
     c = cluster(names=("alpha",))
-    job = Job(c["alpha"], "cpp", require=["node.name=spot"], wait_for_node=True)
+    job = Job(c["alpha"], "python", require=["node.name=spot"], wait_for_node=True)
     run = job.start()
     runner = c.add("spot", node__role="runner", cluster__leave_when_idle="3s")
     assert runner.process.wait(30) == IDLE, runner.log()
