@@ -237,7 +237,8 @@ static const struct conf_key keys[] = {
               "A restart is none." },
     { AT(cluster, leave_when_idle_ms), .key = "leave_when_idle", .type = CONF_DURATION,
       .def = "never", .min = SECONDS(1), .max = DAYS(365), .most = "never", .reloadable = true,
-      .help = "A runner that has had no work for this long leaves the cluster and exits." },
+      .help = "A runner that has had no work for this long leaves the cluster, and exits with\n"
+              "status 10. Only with node.role = runner." },
     { AT(cluster, scale_horizon_ms), .key = "scale_horizon", .type = CONF_DURATION, .def = "5m",
       .min = SECONDS(1), .max = DAYS(1), .reloadable = true,
       .help = "'agent scale' wants no machine for the runs that the present machines will start\n"
@@ -460,7 +461,8 @@ static const struct conf_key keys[] = {
       .help = "The initial memory limit of jobs that set none. It grows from there." },
     { AT(sandbox, memory_max), .key = "memory_max", .type = CONF_SIZE, .def = "auto", .min = MIB(4),
       .max = TIB(64), .zero = "auto", .reloadable = true,
-      .help = "The highest memory limit that a job may ask for, or grow to. auto: node.memory." },
+      .help = "The highest memory limit that a job may ask for, or grow to.\n"
+              "auto: the memory of the largest node or pool." },
     { AT(sandbox, pids), .key = "pids", .type = CONF_INT, .def = "2048", .min = 4, .max = 1000000,
       .reloadable = true, .help = "The default limit on a run's processes and threads." },
     { AT(sandbox, timeout_ms), .key = "timeout", .type = CONF_DURATION, .def = "1h", .min = 100,

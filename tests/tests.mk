@@ -23,7 +23,7 @@
 #   make check-fresh [CODENAME=trixie] [SKIP='make check']   README's commands, in a new root of Debian
 #   make check-vm [GUEST=base] [PART=quick|slow]   the virtual machine lab (tests/vm)
 #   make check-arm64                   the same for arm64, and a cluster of both architectures
-#   make check-kubernetes [FAMILY=ipv4|ipv6] [KUBERNETES_BIN=folder]   the DaemonSet in the lab (root)
+#   make check-kubernetes [PART=members|runners] [FAMILY=ipv4|ipv6] [KUBERNETES_BIN=folder]   packaging/fleet in the lab (root)
 #   make check-clients                 the system tests that need clients from npm
 #   make format                        clang-format on every C file
 
@@ -72,7 +72,7 @@ HOT := $(wildcard $(patsubst %,%.c, \
 	$(addprefix agent/table/table_,incarnation push recount rows stream sync types wire write) \
 	agent/table/table agent/table/uv_table \
 	$(addprefix tests/,lib/calls lib/sharing_world_cpu lib/virtual_loop lib/virtual_recount sim/route_sim \
-		unit/test_http_server unit/test_image_fetch unit/test_job_sim)))
+		sim/route_sim_pools unit/test_http_server unit/test_image_fetch unit/test_job_sim)))
 $(foreach f,san tsan,$(eval $(HOT:%.c=$(B)/$f/%.o): private CFLAGS_$f += -O2))
 # These files parse no input, so libFuzzer's coverage counters would only slow them down.
 WITHOUT_COVERAGE := tests/unit/% tests/lib/% tests/sim/% %_recount common/heap common/map common/mem \
@@ -453,7 +453,7 @@ check-vm: $(B)/agent $(PROBES)
 .PHONY: check-kubernetes
 check-kubernetes: $(B)/agent
 	@$(PYTHON) tests/vm/kubernetes/check.py --agent $(B)/agent --build $(B)/vm \
-		--results $(B)/results/kubernetes.json $(FAMILY:%=--family %) \
+		--results $(B)/results/kubernetes.json $(FAMILY:%=--family %) $(PART:%=--steps %) \
 		$(KUBERNETES_BIN:%=--kubernetes-bin %)
 
 .PHONY: check-arm64

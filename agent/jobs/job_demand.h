@@ -21,11 +21,27 @@ struct job_demand_sum {
     uint64_t memory_bytes;
 };
 
+enum { JOB_DEMAND_KINDS_MAX = 256 };
+
+/* Waiting runs by kind. Runs of one kind have the same job, revision, image, requirement and
+ * profile_key value, and about the same size, so one run can stand for all of them. */
+struct job_demand_kinds {
+    uint64_t left_out; /* runs whose kind did not fit into `v` */
+    size_t len;
+    struct job_demand_kind {
+        uint64_t hash;
+        uint64_t runs;
+        uint64_t held_back; /* further runs, which a limit lets start only after those */
+        struct ulid sample; /* a run of this kind that is in the queue */
+    } v[JOB_DEMAND_KINDS_MAX];
+};
+
 /* The processors and memory that waiting runs need, summed for each distinct node requirement
  * (run.requirement). A zeroed struct means no demand. */
 struct job_demand {
-    struct job_demand_sum plain; /* runs without a requirement */
-    struct job_demand_sum other; /* runs whose requirement did not fit into `rows` */
+    struct job_demand_kinds *kinds; /* if set, the functions below also count the runs there */
+    struct job_demand_sum plain;    /* runs without a requirement */
+    struct job_demand_sum other;    /* runs whose requirement did not fit into `rows` */
     size_t len;
     struct job_demand_row {
         char requirement[RUN_REQUIREMENT_CAP];
@@ -36,6 +52,8 @@ struct job_demand {
 /* Adds `runs` runs with the size and requirement of r, or subtracts one such run. */
 void job_demand_add(struct job_demand *d, const struct run *r, uint64_t runs);
 void job_demand_subtract(struct job_demand *d, const struct run *r);
+/* Adds runs that wait for a limit to the kind of r, if d has that kind. */
+void job_demand_hold_back(struct job_demand *d, const struct run *r, uint64_t runs);
 
 /* Adds the demand of the queue's waiting runs to d. Runs that are being placed are not counted. */
 void job_core_demand(const struct job_core *c, struct job_demand *d);

@@ -9,6 +9,7 @@
 #include "agent/node/uv_node_internal.h"
 #include "agent/node/uv_node_notify.h"
 #include "agent/otlp/uv_otlp.h"
+#include "agent/runs/uv_pools.h"
 #include "agent/runs/uv_results.h"
 #include "agent/triggers/uv_pipelines.h"
 #include "common/insist.h"
@@ -20,17 +21,34 @@ enum { TICK_MS = 250 };
 /* The node's parts (subsystems), in the order in which they start. A part may call the earlier
  * parts directly, and notifies the later parts through the hooks of their struct node_part. */
 static const struct node_part *const parts[] = {
-    &base_part,          &cluster_part,      &roster_part,      &cluster_keyring_part,
-    &fitness_part,       &supply_part,       &executor_part,    &executor_workers_part,
-    &runs_part,          &history_part,      &triggers_part,    &pipelines_part,
-    &triggers_last_part, &callbacks_part,    &otlp_part,        &jobs_part,
-    &status_part,        &node_success_part, &node_notify_part, NULL,
+    &base_part,
+    &cluster_part,
+    &roster_part,
+    &cluster_keyring_part,
+    &fitness_part,
+    &supply_part,
+    &executor_part,
+    &executor_workers_part,
+    &runs_part,
+    &history_part,
+    &runs_pools_part,
+    &triggers_part,
+    &pipelines_part,
+    &triggers_last_part,
+    &callbacks_part,
+    &otlp_part,
+    &jobs_part,
+    &status_part,
+    &node_success_part,
+    &node_notify_part,
+    NULL,
 };
 
 struct whole {
     struct node node;
     struct scope_timer tick;
-    size_t closing; /* the number of parts that are still to be closed */
+    void (*on_idle)(void *arg); /* NULL once it was called */
+    size_t closing;             /* the number of parts that are still to be closed */
     void (*on_closed)(void *arg);
     void *closed_arg;
 };
@@ -40,9 +58,15 @@ struct whole {
 static void on_look(void *arg)
 {
     struct node *n = arg;
+    struct whole *w = CONTAINER_OF(n, struct whole, node);
 
-    if (n->ready) {
-        BASE_NOTIFY(n, tick, n);
+    if (!n->ready) {
+        return;
+    }
+    BASE_NOTIFY(n, tick, n);
+    if (w->on_idle != NULL && executor_is_idle_too_long(n)) {
+        w->on_idle(n->arg);
+        w->on_idle = NULL;
     }
 }
 
@@ -60,6 +84,7 @@ int node_start(const struct node_options *opt, struct node **ret, struct err *e)
     n->launcher_fd = opt->launcher_fd;
     n->on_ready = opt->on_ready;
     n->on_broken = opt->on_broken;
+    w->on_idle = opt->on_idle;
     n->arg = opt->arg;
     n->parts = parts;
     n->started_ms = loop_now_ms(opt->loop);
@@ -156,6 +181,7 @@ static const struct {
     [NODE_ASK_CLAIM] = { runs_serve_key_claim, true },
     [NODE_ASK_LEASE] = { runs_serve_permit_report, false },
     [NODE_ASK_PROBLEMS] = { node_asked_for_problems, false },
+    [NODE_ASK_WORK] = { runs_serve_work_report, false },
     [NODE_ASK_HOLD] = { runs_serve_hold, false },
     [NODE_ASK_STEPS] = { pipelines_serve_steps, false },
     [NODE_ASK_PIPELINE] = { pipelines_serve_command, false },

@@ -1,0 +1,275 @@
+"""`agent scale` on real nodes: wanted numbers, waiting for a pool, and the operator's program."""
+import json
+import os
+import signal
+import subprocess
+
+import pytest
+
+import faults
+from conftest import AGENT, IMAGE, wait_until
+from test_dashboard import needs_browser, visit
+
+LOCAL = {"gossip__profile": "local", "sandbox__grace": "1s"}
+
+
+@pytest.fixture
+def head(node_with_image):
+    return node_with_image(node__name="head", node__memory="128MiB", **LOCAL)
+
+
+@pytest.fixture
+def add_runner(head, make_node):
+    def add(name, pool, **settings):
+        before = get_pools(head).get(pool, {}).get("machines", 0)
+        node = make_node(node__name=name, node__role="runner", node__labels=f"pool={pool}",
+                         gossip__join=head.settings["gossip.listen"],
+                         **{"node__memory": "512MiB", **LOCAL, **settings})
+        await_pool(head, pool, machines=before + 1)
+        return node
+    return add
+
+
+def get_pools(node):
+    return {p["name"]: p for p in json.loads(node.cli("scale", "--json").stdout)["pools"]}
+
+
+def await_pool(node, name, **wanted):
+    seen = {}
+
+    def holds():
+        seen.update(get_pools(node).get(name, {}))
+        return all(seen.get(key) == value for key, value in wanted.items())
+    try:
+        wait_until(f"pool {name} has {wanted}", holds, 30, 0.1)
+    except AssertionError as e:
+        raise AssertionError(f"{e}: {seen}") from None
+    return seen
+
+
+def apply(node, name, script, **more):
+    r = node.http("PUT", f"/v1/jobs/{name}",
+                  {"image": IMAGE, "command": ["sh", "-c", script], **more})
+    assert r.status in (200, 201), r.body
+
+
+def submit(node, job):
+    r = node.http("POST", f"/v1/jobs/{job}/runs", b"")
+    assert r.status == 202, r.body
+    return r.json()["id"]
+
+
+def list_problems(node):
+    return {(p["code"], p["part"]): p for p in node.http("GET", "/v1/problems").json()["problems"]}
+
+
+class Scaler:
+    """`agent scale --exec` with a shell script that first notes its arguments."""
+
+    def __init__(self, node, directory, script, *more):
+        directory.mkdir(exist_ok=True)
+        self.calls, self.log, program = (directory / name for name in ("calls", "log", "program"))
+        self.calls.touch()
+        program.write_text(f'#!/bin/sh\necho "$1 $2" >>{self.calls}\n{script}\n')
+        program.chmod(0o755)
+        with self.log.open("w") as log:
+            self.process = subprocess.Popen(
+                [AGENT, "scale", "--exec", program, *more], stdout=log, stderr=log,
+                env={"PATH": os.environ["PATH"], "AGENT_ADDR": node.settings["http.listen"]})
+
+    def list_calls(self):
+        return self.calls.read_text().splitlines()
+
+    def await_line(self, text):
+        wait_until(f"the scaler says '{text}'", lambda: text in self.log.read_text(), 30)
+
+    def stop(self):
+        self.process.send_signal(signal.SIGTERM)
+        return self.process.wait(20)
+
+
+@pytest.fixture
+def start_scaler(tmp_path):
+    started = []
+
+    def start(node, script, *more):
+        started.append(Scaler(node, tmp_path / str(len(started)), script, *more))
+        return started[-1]
+    yield start
+    for scaler in started:
+        scaler.stop()
+
+
+def test_two_scalers_order_one_machine_and_its_join_settles_the_order(head, add_runner,
+                                                                      start_scaler):
+    apply(head, "train", "true", require=["pool=gpu"])
+    head.cli("scale", "gpu", "--max", "1")
+    run = submit(head, "train")
+    assert b"pool 'gpu'" in head.cli("explain", run).stdout
+    scalers = [start_scaler(head, "true") for _ in range(2)]
+    await_pool(head, "gpu", machines=0, wanted=1, ordered=1)
+    assert b'agent_pool_wanted_machines{pool="gpu"} 1\n' in head.http("GET", "/metrics").body
+    add_runner("gpu-1", "gpu")
+    assert head.wait_run(run)["state"] == "succeeded"
+    await_pool(head, "gpu", machines=1, wanted=0, ordered=0, surplus=1)
+    assert [s.stop() for s in scalers] == [0, 0]
+    assert scalers[0].list_calls() + scalers[1].list_calls() == ["gpu 1"]
+
+
+def test_the_wanted_number_follows_learned_times_memory_and_fit(head, add_runner):
+    small = {"memory": "16MiB", "grace": "0s"}
+    in_pool = {"require": ["pool=spot"], **small}
+    add_runner("spot-1", "spot", node__slots=2)
+    head.cli("scale", "spot", "--max", "100")
+
+    def start_batch(job, count):
+        r = head.http("POST", f"/v1/jobs/{job}/batches", {"count": count})
+        assert r.status == 202, r.body
+        return r.json()["id"]
+
+    def cancel(job):
+        assert head.http("POST", f"/v1/jobs/{job}/cancel").status == 200
+        await_pool(head, "spot", machines=1, wanted=0, surplus=1, reason="idle")
+
+    # Runs of some milliseconds: the machine starts all of them within the horizon.
+    apply(head, "quick", "true", **in_pool)
+    assert head.wait_run(start_batch("quick", 10))["state"] == "succeeded"
+    start_batch("quick", 3000)
+    await_pool(head, "spot", wanted=1, reason="running")
+    cancel("quick")
+
+    # A job that never ran, and names no pool, at most doubles the pool.
+    apply(head, "new", "sleep 600", **small)
+    start_batch("new", 488)
+    assert "'new'" in await_pool(head, "spot", wanted=2, reason="new_job")["why"]
+    head.cli("pause", "new")
+    await_pool(head, "spot", wanted=1, reason="running")
+    cancel("new")
+
+    # A run that fits no machine of the pool asks for nothing.
+    apply(head, "huge", "true", memory="4GiB", wait_for_node=True)
+    submit(head, "huge")
+    assert b"1 waiting run of huge fits no node and no pool" in head.cli("scale").stdout
+    await_pool(head, "spot", wanted=0)
+
+    # Idle machines are all surplus.
+    for i in 2, 3, 4:
+        add_runner(f"spot-{i}", "spot")
+    await_pool(head, "spot", machines=4, wanted=0, surplus=4)
+
+
+def test_learned_runs_want_machines_by_their_time_and_memory(node_with_image, make_node):
+    head = node_with_image(node__name="head", cluster__scale_horizon="1s", **LOCAL)
+    runner = make_node(node__name="spot-1", node__role="runner", node__labels="pool=spot",
+                       node__slots=2, node__memory="256MiB",
+                       gossip__join=head.settings["gossip.listen"], **LOCAL)
+    await_pool(head, "spot", machines=1)
+    head.cli("scale", "spot", "--max", "1000")
+    counts = {"narrow": ("16MiB", 8, 4), "wide": ("200MiB", 20, 20), "many": ("16MiB", 488, 244)}
+    for job, (memory, _, _) in counts.items():
+        apply(head, job, "sleep 1.2", memory=memory, require=["pool=spot"])
+    for run in [submit(head, job) for job in counts]:
+        assert head.wait_run(run)["state"] == "succeeded"
+    runner.stop()
+    await_pool(head, "spot", machines=0, wanted=0)
+    for job, (_, runs, machines) in counts.items():
+        assert head.http("POST", f"/v1/jobs/{job}/batches", {"count": runs}).status == 202
+        await_pool(head, "spot", wanted=machines, reason="waiting")
+        assert head.http("POST", f"/v1/jobs/{job}/cancel").status == 200
+        await_pool(head, "spot", wanted=0)
+
+    # A limit bounds the number, however many runs wait.
+    apply(head, "many", "sleep 1.2", memory="16MiB", require=["pool=spot"], concurrency=6)
+    assert head.http("POST", "/v1/jobs/many/batches", {"count": 488}).status == 202
+    await_pool(head, "spot", wanted=3)
+    assert head.http("POST", "/v1/jobs/many/cancel").status == 200
+    head.cli("quota", "set", "narrow", "--runs", "10")
+    assert head.http("POST", "/v1/jobs/narrow/batches", {"count": 488}).status == 202
+    await_pool(head, "spot", wanted=5)
+
+
+def test_a_job_that_needs_a_larger_machine_waits_for_its_pool(head, add_runner):
+    runner = add_runner("large-1", "large")
+    apply(head, "fixed", "true", memory="300MiB")
+    for job in "grows", "unlearned":
+        apply(head, job, "dd if=/dev/zero of=/dev/null bs=200M count=1")
+    assert head.wait_run(submit(head, "grows"))["state"] == "succeeded"
+    runner.stop()
+    await_pool(head, "large", machines=0)
+    head.cli("scale", "large", "--max", "3")
+    runs = [submit(head, job) for job in ("grows", "fixed", "unlearned")]
+    for run in runs:
+        wait_until("it waits for the pool",
+                   lambda run=run: b"pool 'large'" in head.cli("explain", run).stdout)
+    assert get_pools(head)["large"]["wanted"] >= 1
+    add_runner("large-2", "large")
+    assert [head.wait_run(run)["state"] for run in runs] == ["succeeded"] * 3
+
+
+def test_a_program_that_fails_hangs_or_delivers_nothing_is_reported(node_with_image, start_scaler,
+                                                                    tmp_path):
+    head = node_with_image(cluster__order_timeout="2s", **LOCAL)
+    for pool in "fails", "hangs", "idles":
+        head.cli("scale", pool, "--max", "3")
+        apply(head, pool, "true", require=[f"pool={pool}"])
+        submit(head, pool)
+    child = tmp_path / "child"
+    scaler = start_scaler(
+        head, f'case $1 in fails) exit 3;; hangs) sleep 600 & echo $! >{child}; wait;; esac',
+        "--exec-timeout", "500ms")
+    scaler.await_line("has exited with 3")
+    scaler.await_line("has not ended within")
+    scaler.await_line("idles: 1 ordered machine has not joined")
+    assert "program has failed" in list_problems(head)["pool_late", "fails"]["detail"]
+    assert {part for code, part in list_problems(head) if code == "pool_late"} == {
+        "fails", "hangs", "idles"}
+    faults.await_death(int(child.read_text()))
+
+    head.stop()
+    scaler.await_line("will try again")
+    head.start()
+    wait_until("the node serves", lambda: head.http("GET", "/v1/pools").status == 200)
+    assert [p["ordered"] for p in get_pools(head).values()] == [1, 1, 1]
+    assert scaler.list_calls() == ["fails 1", "hangs 1", "idles 1"]
+    head.cli("scale", "idles", "--clear-orders")
+    wait_until("the pool is tried again", lambda: scaler.list_calls()[3:] == ["idles 1"])
+    assert scaler.stop() == 0
+
+
+def test_every_member_serves_the_pools(make_cluster):
+    cluster = make_cluster(("alpha", "beta"))
+    cluster["alpha"].cli("scale", "gpu", "--max", "1")
+    for node in cluster:
+        apply(node, "train", "true", require=["pool=gpu"])
+        submit(node, "train")
+    for node in cluster:
+        await_pool(node, "gpu", wanted=1, reason="at_maximum")
+    assert [n.http("POST", "/v1/pools/gpu/orders").json()["machines"] for n in cluster] == [1, 0]
+
+
+def test_bad_input_is_refused_and_a_backup_has_the_maximums(node, make_node, tmp_path):
+    for args, code, words in [
+            (["spot"], 2, b"--max N"), (["--max", "3"], 2, b"POOL"),
+            (["spot", "--max", "x"], 2, b"whole number"), (["a/b", "--max", "1"], 2, b"name"),
+            (["spot", "--max", "1001"], 1, b"0 to 1000"), (["spot", "--remove"], 1, b"no pool"),
+            (["--exec", str(tmp_path / "none")], 2, b"executable")]:
+        r = node.cli("scale", *args, check=False)
+        assert r.returncode == code and words in r.stderr, (args, r.stderr)
+    for i in range(64):
+        assert node.http("PUT", f"/v1/pools/p{i}", {"maximum": i}).status == 200
+    assert b"limit of 64 pools" in node.cli("scale", "more", "--max", "1", check=False).stderr
+    node.cli("scale", "p0", "--remove")
+    node.cli("backup", "--cluster", tmp_path / "backup.tar")
+    other = make_node()
+    other.cli("restore", tmp_path / "backup.tar")
+    assert {name: p["maximum"] for name, p in get_pools(other).items()} == {
+        f"p{i}": i for i in range(1, 64)}
+
+
+@needs_browser
+def test_the_dashboard_shows_the_pools(head, add_runner, node_modules):
+    add_runner("spot-1", "spot", node__price="0.04")
+    head.cli("scale", "gpu", "--max", "3")
+    apply(head, "train", "true", require=["pool=gpu"])
+    submit(head, "train")
+    visit(node_modules, "pools", f"http://{head.addr}", None)
