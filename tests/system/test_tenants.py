@@ -91,7 +91,8 @@ def request(route, t):
     path = path.format(job=job, function=job, id=t.batch if "batches" in path else t.run,
                        path="file", name=name, worker=t.workers, node="n0", hook=f"{job}/hook",
                        trigger=f"{job}/hook", delivery=t.deliveries, callback=t.callbacks,
-                       secret=f"{t.name}-secret", prefix=f"{t.name}-", file="app.js", kind="jobs")
+                       secret=f"{t.name}-secret", prefix=f"{t.name}-", file="app.js", kind="jobs",
+                       pool="spot", order=1)
     if route in ("PUT /v1/jobs/{job}", "POST /v1/jobs/{job}/check", "POST /v1/jobs/{job}/refresh"):
         return method, path, t.document
     if route == "POST /v1/jobs/{job}/preview":

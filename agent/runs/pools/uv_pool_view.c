@@ -84,7 +84,7 @@ void runs_write_pool_reason(const struct node *n, const struct runs_scaling *sca
         describe_late_order(n, pool, &why);
     } else if (of->is_kept) {
         json_kv_cstr(w, "reason", "partial");
-        (void)buf_adds(&why, "as before, because a member has not reported its runs");
+        (void)buf_adds(&why, "as before, until all members have reported");
     } else {
         json_kv_cstr(w, "reason", reasons[reason].name);
         if (reason != ROUTE_SCALE_IDLE && reason != ROUTE_SCALE_RUNNING) {

@@ -52,6 +52,7 @@ struct runs_pools {
     /* Only at the coordinator. */
     char ignored_node[RUN_NODE_CAP]; /* a node whose pool cannot be kept; "": none */
     struct runs_round *round;        /* NULL: no decision is under way */
+    bool has_met_machines; /* a census since the start was as large as the stored decisions */
     uint64_t decided_ms;
     struct list requests; /* struct runs_pool_request that wait for the next round */
 };

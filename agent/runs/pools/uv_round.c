@@ -16,6 +16,7 @@
 enum {
     REPORT_MS = 2000,
     FAILOVER_MS = 30 * 1000, /* by then, other owners have the runs of a missing owner */
+    SEARCH_MS = 15 * 1000,   /* by then, a node that starts has met the runners */
     WORK_MAX = 4096,
     REPORT_NODES_MAX = 1024 * 1024,
 };
@@ -158,6 +159,10 @@ static void store_decision(struct runs_round *r, size_t index, const bool *is_su
         outcome->verdict.wanted = before;
         outcome->is_kept = true;
     }
+    if (!r->node->pools->has_met_machines) {
+        outcome->verdict.to_order = 0;
+        return;
+    }
     d->machines = outcome->machines;
     d->wanted = outcome->verdict.wanted;
     for (size_t i = 0; i < r->machines_len && d->surplus_len < ARRAY_LEN(d->surplus); i++) {
@@ -168,6 +173,23 @@ static void store_decision(struct runs_round *r, size_t index, const bool *is_su
         }
     }
     runs_pools_write_decision(r->node, outcome->name, d);
+}
+
+/* After a start, the machines of the stored decisions may be busy and only not known yet. */
+static bool is_search_for_machines_over(const struct runs_round *r)
+{
+    struct node *n = r->node;
+
+    for (size_t i = 0; i < r->scaling.pools_len && !n->pools->has_met_machines; i++) {
+        const struct runs_pool_outcome *outcome = &r->scaling.pools[i];
+        const struct runs_pool *pool = runs_pools_find(n, str_of(outcome->name));
+        if (pool != NULL && outcome->machines < pool->decision.machines &&
+            loop_now_ms(n->loop) - n->started_ms < SEARCH_MS) {
+            return false;
+        }
+    }
+    n->pools->has_met_machines = true;
+    return true;
 }
 
 static void decide(struct runs_round *r)
@@ -210,6 +232,9 @@ static void decide(struct runs_round *r)
     };
     if (route_scale_decide(&args, &result) != 0) {
         base_out_of_memory("a decision about pools");
+    }
+    if (!is_search_for_machines_over(r)) {
+        note_unreported_owner(r, r->node->settings.node.name);
     }
     for (size_t i = 0; i < s->pools_len; i++) {
         s->pools[i].verdict = verdicts[i];

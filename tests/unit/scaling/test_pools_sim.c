@@ -208,6 +208,26 @@ SCENARIO(a_silent_owner_lowers_no_wanted_number)
     virtual_cluster_stop();
 }
 
+SCENARIO(a_starting_coordinator_waits_for_the_machines_that_it_had)
+{
+    script_begin(&(struct script_cluster){ .seed = test_seed("pools"), .nodes = 1, .replicas = 2 });
+    set_maximum("spot", "{\"maximum\":1}");
+    script_apply(0, IN_POOL);
+    script_start_runner(3, "pool=spot");
+    submit_runs(0, 1);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_pass(5);
+    virtual_hosts[3].group = 1;
+    virtual_node_kill(&virtual_hosts[0], false);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[0]));
+    virtual_node_start(&virtual_hosts[0]);
+    assert_int_equal(order_machines("spot"), 0);
+    assert_int_equal(get_pool(0)->decision.wanted, 1);
+    assert_int_equal(get_pool(0)->decision.machines, 1);
+    virtual_hosts[3].group = 0;
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_run_waits_for_an_empty_pool_until_the_pool_is_removed)
 {
     struct response r = { .has_come = false };
