@@ -18,14 +18,23 @@
 
 enum { AGAIN_MS = 250, AGAIN_MAX_MS = 5000, STARTED_MS = 5000, END_MS = 30 * 1000 };
 
-/* Schedules a retry with exponential backoff. If the owner stays down for the retention time of
- * runs, the attempt is dropped. */
+/* Returns how long a result is kept for an owner that is down; 0: without limit. A runner that
+ * leaves when idle is paid for by the hour, and the owner starts a lost attempt again. */
+static uint64_t get_result_keep_ms(const struct node *n)
+{
+    enum { HOUR_MS = 3600 * 1000 };
+
+    return n->settings.cluster.leave_when_idle_ms != UINT64_MAX ? HOUR_MS
+                                                                : n->settings.store.retention_ms;
+}
+
+/* Schedules a retry with exponential backoff, or drops the attempt if its owner stays down. */
 static void again(struct attempt *a, const char *why)
 {
     struct node *n = a->node;
     uint64_t now = loop_now_ms(n->loop);
     uint64_t wait = (uint64_t)AGAIN_MS << (a->tries < 5 ? a->tries : 5);
-    uint64_t keep = n->settings.store.retention_ms;
+    uint64_t keep = get_result_keep_ms(n);
     const struct member *p = member_find(n, str_of(a->owner));
     char id[ULID_TEXT_CAP];
 

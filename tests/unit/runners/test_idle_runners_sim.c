@@ -58,6 +58,20 @@ SCENARIO(a_runner_stays_until_the_owner_has_accepted_the_result)
     virtual_cluster_stop();
 }
 
+SCENARIO(a_result_for_a_missing_owner_keeps_a_runner_for_an_hour)
+{
+    begin_cluster(1, IN_POOL);
+    (void)script_accept(0, "");
+    SCRIPT_AWAIT(count_programs(1) == 1);
+    script_power_off(0);
+    script_finish(1);
+    script_pass(3500);
+    assert_false(virtual_hosts[1].has_left);
+    script_pass(100 + IDLE_S + 3 * LEAVE_S);
+    assert_true(has_left(1));
+    virtual_cluster_stop();
+}
+
 SCENARIO(an_idle_runner_leaves_without_its_cluster)
 {
     begin_cluster(2, "");

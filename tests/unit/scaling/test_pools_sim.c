@@ -161,6 +161,22 @@ SCENARIO(a_runner_that_restarts_settles_no_second_order)
     virtual_cluster_stop();
 }
 
+SCENARIO(a_runner_behind_a_closed_port_counts_against_the_maximum)
+{
+    begin_cluster(IN_POOL, "{\"maximum\":1}");
+    submit_runs(0, 40);
+    assert_int_equal(order_machines("spot"), 1);
+    virtual_hosts[3].firewall.in = VIRTUAL_API;
+    virtual_hosts[3].is_runner = true;
+    virtual_hosts[3].labels = "pool=spot";
+    virtual_node_start(&virtual_hosts[3]);
+    script_pass(60);
+    assert_true(member_find(get_node(0), STR("n3"))->is_cut_off);
+    assert_int_equal(order_machines("spot"), 0);
+    assert_int_equal(get_pool(0)->decision.machines, 1);
+    virtual_cluster_stop();
+}
+
 SCENARIO(the_demand_of_a_pool_that_delivers_nothing_goes_to_the_next_pool)
 {
     struct response r = { .has_come = false };
