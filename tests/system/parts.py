@@ -20,6 +20,7 @@ CORE = """
 HEAVY = """
     test_foreign_locks.py test_hangups.py test_pools.py test_python_install.py
     test_login_proxy.py test_sandbox_programs.py
+    test_scale.py::test_the_dashboard_shows_the_pools
     test_advice.py::test_a_job_that_placement_keeps_off_a_class_counts_against_it
     test_batches.py::test_long_lines_are_not_used_while_they_are_read
     test_given_up.py::test_call_backs_beyond_the_memory_wait_on_disk
