@@ -24,6 +24,7 @@ static const char *route_verdict_name(enum route_verdict_kind kind)
         [ROUTE_DISK_TAKEN] = "disk_taken",
         [ROUTE_DEVICE_TAKEN] = "device_taken",
         [ROUTE_SURPLUS] = "surplus",
+        [ROUTE_SLOW_RUNNER] = "slow_runner",
     };
 
     REQUIRE((size_t)kind < ARRAY_LEN(names));
@@ -216,6 +217,8 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
     }
     if (v->kind == ROUTE_SURPLUS) {
         json_kv_cstr(w, "detail", "its pool does not need it, and another node has room");
+    } else if (v->kind == ROUTE_SLOW_RUNNER) {
+        json_kv_cstr(w, "detail", "its processors are busy, and the job is much faster elsewhere");
     } else if (c->is_surplus) {
         json_kv_bool(w, "surplus", true);
     }

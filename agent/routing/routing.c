@@ -413,6 +413,7 @@ void route_decide(const struct route_request *req, const struct route_candidate 
         d.equipped = d.equipped || is_equipped(&verdicts[i]);
         d.possible = d.possible || d.equipped || kind == ROUTE_NO_VOLUME || kind == ROUTE_NO_DEVICE;
     }
+    route_exclude_slow_runners(req, candidates, candidates_len, verdicts);
     route_exclude_surplus(candidates, candidates_len, verdicts);
     route_data_weigh(req, candidates, candidates_len, verdicts);
     route_warm_weigh(req, candidates, candidates_len, verdicts);

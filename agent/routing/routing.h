@@ -5,8 +5,8 @@
  * with a verdict for each candidate, so that `agent explain` shows what was really decided. Hard
  * filters come first (draining, the user's requirements, architecture, instructions that the image
  * needs, sizes that can never fit, volumes and devices: data.h), then whether the job fails there,
- * then whether the node is surplus (surplus.h), then the user's preferences, then room (sharing.h),
- * then the policy:
+ * then whether the node is a surplus or slow runner (surplus.h), then the user's preferences, then
+ * room (sharing.h), then the policy:
  *
  *   learned         the least score (score.h). A run leaves the local node only for a trial or a
  *                   clear gain, and the last runs of a batch wait for a fast node (batch.h).
@@ -91,6 +91,8 @@ struct route_candidate {
     bool local;
     bool draining;
     bool is_surplus;       /* a runner beyond what its pool needs, which leaves when idle */
+    bool leaves_when_idle; /* a runner that is paid by the hour */
+    uint64_t price_milli;  /* of the machine for an hour; 0: not set */
     bool image_warm;       /* every layer is unpacked there */
     uint64_t memory_bytes; /* what the node can give to runs in all */
     uint64_t memory_free_bytes;
@@ -152,6 +154,7 @@ struct route_request {
     /* This run has waited so long already. It goes on waiting for a busy node only while that node
      * promises more than the wait has cost; UINT64_MAX: it takes what there is. */
     uint64_t waited_us;
+    uint64_t horizon_us; /* cluster.scale_horizon, which bounds the wait of surplus.h */
     /* Runs of this run's batch that could start now, with this run; 0: it belongs to no batch. */
     uint32_t batch_waiting;
     struct route_turn turn;
@@ -198,7 +201,8 @@ enum route_verdict_kind {
     ROUTE_NO_DEVICE,
     ROUTE_DISK_TAKEN, /* other runs hold it */
     ROUTE_DEVICE_TAKEN,
-    ROUTE_SURPLUS, /* a surplus runner, while another node has room (surplus.h) */
+    ROUTE_SURPLUS,     /* a surplus runner, while another node has room (surplus.h) */
+    ROUTE_SLOW_RUNNER, /* a busy runner, while another node suits the job much better (surplus.h) */
 };
 
 enum route_caches { ROUTE_CACHES_NONE, ROUTE_CACHES_COLD, ROUTE_CACHES_WARM };

@@ -455,7 +455,7 @@ static bool is_costly(const struct option *o, const struct option *best)
            o->cost - best->cost > best->cost / COSTLY_DIVISOR;
 }
 
-/* A runner gets waiting runs whatever they cost there, so it leaves only after the queue has been
+/* A free processor gets a waiting run at any cost, so a runner leaves only after the queue has been
  * empty. A pool that grows anyway therefore also gets the runs of the costlier pools' runners. */
 static void replace_costly_runners(struct plan *p, struct demand *d)
 {

@@ -61,3 +61,76 @@ void route_exclude_surplus(const struct route_candidate *c, size_t n, struct rou
         }
     }
 }
+
+/* ---- slow runners ---- */
+
+void route_add_effort(struct route_best_efforts *best, struct route_effort effort)
+{
+    if (effort.time > 0 && (best->fastest.time <= 0 || effort.time < best->fastest.time)) {
+        best->fastest = effort;
+    }
+    if (effort.cost > 0 && (best->cheapest.cost <= 0 || effort.cost < best->cheapest.cost)) {
+        best->cheapest = effort;
+    }
+}
+
+static bool is_clearly_worse(struct route_effort a, struct route_effort b)
+{
+    return b.time > 0 && a.time > slow_ratio * b.time &&
+           (a.cost <= 0 || a.cost > slow_ratio * b.cost);
+}
+
+bool route_is_effort_wasteful(const struct route_best_efforts *best, struct route_effort effort)
+{
+    return is_clearly_worse(effort, best->fastest) || is_clearly_worse(effort, best->cheapest);
+}
+
+static struct route_effort estimate_effort(const struct route_candidate *c)
+{
+    const double us = c->learned.class_runs > ROUTE_MEASURED_RUNS ? estimate_class_us(c) : 0;
+    const double price = c->cpu_milli != 0 ? (double)c->price_milli / c->cpu_milli : 0;
+
+    return (struct route_effort){ .time = us, .cost = us * price };
+}
+
+/* Rounds to the nearest run, as scale.c does when it counts what a machine will start. */
+static bool lacks_free_processors(const struct route_request *req, const struct route_candidate *c)
+{
+    const uint32_t idle = c->sharing.presumed_milli;
+    const uint64_t busy = c->cpu_held_milli > idle ? c->cpu_held_milli - idle : 0;
+
+    return busy != 0 && busy + route_get_cores_on(req, c) / 2 > c->cpu_milli;
+}
+
+void route_exclude_slow_runners(const struct route_request *req, const struct route_candidate *c,
+                                size_t n, struct route_verdict *v)
+{
+    struct route_best_efforts best = { 0 };
+    unsigned preferred = 0;
+    bool has_runner = false;
+
+    if (req->waited_us >= req->horizon_us || req->turn.priority != 0) {
+        return;
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (c[i].is_surplus && has_room(&v[i])) {
+            return; /* the run would go to that runner, and keep it from leaving */
+        }
+        if (route_is_scored(&v[i])) {
+            has_runner = has_runner || c[i].leaves_when_idle;
+            preferred = v[i].preferred > preferred ? v[i].preferred : preferred;
+        }
+    }
+    for (size_t i = 0; has_runner && i < n; i++) {
+        if (route_is_scored(&v[i]) && v[i].preferred == preferred &&
+            c[i].fails == ROUTE_FAILS_NONE && !c[i].failed_last) {
+            route_add_effort(&best, estimate_effort(&c[i]));
+        }
+    }
+    for (size_t i = 0; has_runner && i < n; i++) {
+        if (c[i].leaves_when_idle && route_is_scored(&v[i]) && lacks_free_processors(req, &c[i]) &&
+            route_is_effort_wasteful(&best, estimate_effort(&c[i]))) {
+            v[i] = (struct route_verdict){ .kind = ROUTE_SLOW_RUNNER };
+        }
+    }
+}

@@ -32,6 +32,7 @@ int runs_core_new(const struct runs_core_config *cfg, struct runs_core **ret)
     c->capacity = cfg->capacity;
     rng_init(&c->rng, cfg->jobs.seed ^ 0x726f757465);
     c->settle_ms = cfg->settle_ms;
+    c->scale_horizon_ms = cfg->scale_horizon_ms;
     *ret = c;
     return 0;
 }
@@ -307,6 +308,7 @@ static const char *explain_why_no_node_fits(const struct route_verdict *v,
     case ROUTE_DRAINING:
     case ROUTE_REFUSED:
     case ROUTE_SURPLUS:
+    case ROUTE_SLOW_RUNNER:
         (void)err_say(e, -ENOENT, "no node accepts the run");
         break;
     }

@@ -61,6 +61,7 @@ struct runs_core_config {
      * about to appear. So during this time a run that no known node can take waits, and is not
      * refused. */
     uint64_t settle_ms;
+    uint64_t scale_horizon_ms;
 };
 
 enum runs_peer_state { RUNS_PEER_ALIVE, RUNS_PEER_DRAINING, RUNS_PEER_GONE };
@@ -75,6 +76,7 @@ struct runs_peer {
     enum runs_peer_state state; /* GONE: the core forgets the peer */
     unsigned has;
     struct facts_size size; /* set with RUNS_PEER_HAS_FACTS */
+    uint64_t price_milli;   /* the same */
     const struct route_fact *facts;
     size_t facts_len;
     unsigned slots_free;  /* set with RUNS_PEER_HAS_LOAD, like the fields marked LOAD */

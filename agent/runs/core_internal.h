@@ -41,7 +41,8 @@ struct runs_core {
     struct job_core *jobs;
     struct capacity *capacity; /* owned by the caller */
     uint64_t now_ms;
-    uint64_t settle_ms;  /* as configured */
+    uint64_t settle_ms; /* as configured */
+    uint64_t scale_horizon_ms;
     uint64_t settled_ms; /* when settle_ms is over; 0 before the first RUNS_EV_CAPACITY */
     uint64_t wanted_ms;  /* until this time a queued run may want the next free capacity here */
     int64_t now_us;      /* wall clock */

@@ -39,6 +39,7 @@ void runs_core_predict_costs(struct runs_core *c, const struct run *run, struct 
 
     req->policy = c->policy;
     req->rng = &c->rng;
+    req->horizon_us = c->scale_horizon_ms * 1000;
     for (size_t i = 1; i < len; i++) {
         facts_copy_class_to_candidate(&c->peers[i - 1]->class_of, &c->candidates[i]);
     }

@@ -164,6 +164,7 @@ static void copy_peer_facts(struct runs_core_peer *to, const struct runs_peer *f
     to->p.facts_len = n;
     to->facts_text = text;
     to->p.size = from->size;
+    to->p.price_milli = from->price_milli;
     to->p.id = from->id;
     facts_read_machine_class(facts, n, &to->class_of);
 }
@@ -328,6 +329,8 @@ size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t i
             .node = str_of(p->name),
             .draining = p->p.state != RUNS_PEER_ALIVE,
             .is_surplus = p->is_surplus && p->class_of.leaves_when_idle,
+            .leaves_when_idle = p->class_of.leaves_when_idle,
+            .price_milli = p->p.price_milli,
             .probed = probed,
             .image_warm = has_image(p, image),
             .memory_bytes = p->p.size.memory_bytes,

@@ -271,6 +271,7 @@ static int start_runs_subsystem(struct node *n, struct err *e)
                   .k1 = k1 },
         .capacity = executor_capacity(n),
         .settle_ms = SETTLE_MS,
+        .scale_horizon_ms = n->settings.cluster.scale_horizon_ms,
     };
 
     n->runs = r;

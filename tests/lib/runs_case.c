@@ -21,6 +21,7 @@ struct runs_case *runs_case_new(unsigned slots, uint64_t settle_ms)
         .jobs = { .max_queued = 1000, .seed = 1, .k0 = 2, .k1 = 3 },
         .capacity = c->room,
         .settle_ms = settle_ms,
+        .scale_horizon_ms = RUNS_CASE_HORIZON_MS,
     };
     assert_int_equal(runs_core_new(&cfg, &c->core), 0);
     capacity_set(c->room,

@@ -7,6 +7,8 @@
 
 #include "agent/runs/core.h"
 
+enum { RUNS_CASE_HORIZON_MS = 300000 }; /* cluster.scale_horizon */
+
 struct runs_case {
     struct capacity *room; /* 1,000 bytes of memory, 2 processors; a fact: own=true */
     struct runs_core *core;

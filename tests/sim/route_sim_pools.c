@@ -4,6 +4,7 @@
 
 #include "agent/routing/scale.h"
 #include "agent/routing/score.h"
+#include "agent/routing/surplus.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -108,6 +109,35 @@ static bool has_room(const struct machine *m, size_t job)
     return m->has_joined && m->runs < PLACES && m->job_runs[job] < PROCESSORS;
 }
 
+static struct route_effort estimate_effort(const struct world *w, size_t job, unsigned pool)
+{
+    const struct profile *p = &w->profile[job];
+    const double seconds = p->class_runs[pool] > ROUTE_MEASURED_RUNS ? p->expected_s[pool] : 0;
+
+    return (struct route_effort){ seconds, seconds * w->demand->price[pool] };
+}
+
+/* As route_exclude_slow_runners(). A rival has one pool, so none of its machines is slow. */
+static bool is_slow_runner(const struct world *w, const struct machine *m,
+                           const struct rsim_arrival *a)
+{
+    struct route_best_efforts best = { 0 };
+
+    if (w->scaler.kind != RSIM_PRODUCT || m->runs < PROCESSORS ||
+        w->now_s - a->at_s >= w->scaler.setting) {
+        return false;
+    }
+    for (const struct machine *other = w->machine; other < w->machine + w->machines; other++) {
+        if (other->is_surplus && has_room(other, a->job)) {
+            return false;
+        }
+        if (other->has_joined) {
+            route_add_effort(&best, estimate_effort(w, a->job, other->pool));
+        }
+    }
+    return route_is_effort_wasteful(&best, estimate_effort(w, a->job, m->pool));
+}
+
 static void start_run(struct world *w, struct machine *m, const struct rsim_arrival *a)
 {
     advance_machine(w, m);
@@ -133,8 +163,9 @@ static double score_machine(const struct profile *p, const struct machine *m)
 }
 
 /* A surplus machine comes last. Of several, the oldest of a fast class does, as in surplus.c. */
-static struct machine *choose_machine(struct world *w, size_t job)
+static struct machine *choose_machine(struct world *w, const struct rsim_arrival *a)
 {
+    const size_t job = a->job;
     const struct profile *p = &w->profile[job];
     struct machine *const end = w->machine + w->machines;
     struct machine *best = NULL;
@@ -142,7 +173,7 @@ static struct machine *choose_machine(struct world *w, size_t job)
     double fastest_s = INFINITY;
 
     for (struct machine *m = w->machine; m < end; m++) {
-        if (has_room(m, job)) {
+        if (has_room(m, job) && !is_slow_runner(w, m, a)) {
             const double score = m->is_surplus ? INFINITY : score_machine(p, m);
             best = score < best_score ? m : best;
             best_score = get_smaller(score, best_score);
@@ -150,7 +181,9 @@ static struct machine *choose_machine(struct world *w, size_t job)
         }
     }
     for (struct machine *m = w->machine; best == NULL && m < end; m++) {
-        best = has_room(m, job) && p->expected_s[m->pool] <= 1.25 * fastest_s ? m : NULL;
+        best = m->is_surplus && has_room(m, job) && p->expected_s[m->pool] <= 1.25 * fastest_s
+                   ? m
+                   : NULL;
     }
     return best;
 }
@@ -158,7 +191,7 @@ static struct machine *choose_machine(struct world *w, size_t job)
 static void submit_run(struct world *w, size_t index)
 {
     const struct rsim_arrival *a = &w->demand->arrivals[index];
-    struct machine *m = w->waiting[a->job] == 0 ? choose_machine(w, a->job) : NULL;
+    struct machine *m = w->waiting[a->job] == 0 ? choose_machine(w, a) : NULL;
 
     if (m != NULL) {
         start_run(w, m, a);
@@ -169,7 +202,7 @@ static void submit_run(struct world *w, size_t index)
     w->all_waiting++;
 }
 
-/* The oldest waiting runs take the room, however slow the machine is for them. */
+/* The oldest waiting runs take the room, except those for which the machine is a slow runner. */
 static void fill_machine(struct world *w, struct machine *m)
 {
     while (w->all_waiting != 0 && m->runs < PLACES) {
@@ -177,7 +210,8 @@ static void fill_machine(struct world *w, struct machine *m)
 
         for (size_t job = 0; job < JOBS; job++) {
             if (w->waiting[job] != 0 && has_room(m, job) &&
-                (oldest == JOBS || w->head[job] < w->head[oldest])) {
+                (oldest == JOBS || w->head[job] < w->head[oldest]) &&
+                !is_slow_runner(w, m, &w->demand->arrivals[w->head[job]])) {
                 oldest = job;
             }
         }
@@ -360,7 +394,6 @@ static void change_fleet(struct world *w)
         if (!m->has_joined && (is_fixed || w->now_s >= m->ordered_s + BOOT_S)) {
             m->has_joined = true;
             m->idle_since_s = w->now_s;
-            fill_machine(w, m);
         }
         if (!is_fixed && m->has_joined && m->runs == 0 && w->now_s >= m->idle_since_s + IDLE_S) {
             pay_machine(w, m);
@@ -369,6 +402,10 @@ static void change_fleet(struct world *w)
         }
     }
     w->machines = kept;
+    /* The queue places waiting runs again: a machine may have joined, or a wait have ended. */
+    for (struct machine *m = w->machine; m < w->machine + w->machines; m++) {
+        fill_machine(w, m);
+    }
     if (w->scaler.kind == RSIM_PRODUCT) {
         scale_by_product(w);
     } else if (!is_fixed) {

@@ -84,6 +84,7 @@ static void on_capability_row_changed(struct node *n, const struct table_row_vie
         }
         ev.peer.has = RUNS_PEER_HAS_FACTS;
         ev.peer.size = c->size;
+        ev.peer.price_milli = c->price_milli;
         ev.peer.facts = c->facts;
         ev.peer.facts_len = c->facts_len;
         (void)runs_process_event(n, &ev);
