@@ -1,4 +1,6 @@
 /* Waiting runs stay off the busy runners that are slow for their job. */
+#include <string.h>
+
 #include "agent/executor/learn.h"
 #include "agent/routing/data.h"
 #include "tests/lib/cases.h"
@@ -52,6 +54,20 @@ TEST(a_run_stays_off_a_busy_slow_runner_until_it_has_waited_for_the_horizon)
     assert_int_equal(verdicts[SLOW].kind, ROUTE_SLOW_RUNNER);
     request.waited_us++;
     assert_int_equal(choose_node(), SLOW);
+}
+
+TEST(the_record_of_the_decision_says_why)
+{
+    AUTO_BUF struct buf out = BUF_INIT(8192);
+    struct route_decision d;
+    struct json_w w;
+
+    reset_nodes();
+    route_decide(&request, nodes, NODES, verdicts, &d);
+    json_w_init(&w, &out, false);
+    route_to_json(&w, &request, nodes, NODES, verdicts, &d);
+    assert_non_null(strstr(buf_cstr(&out), "\"verdict\":\"slow_runner\""));
+    assert_non_null(strstr(buf_cstr(&out), "much faster elsewhere"));
 }
 
 TEST(a_slow_runner_takes_a_run_for_each_free_processor)
@@ -162,7 +178,7 @@ static void place_runs(struct cluster *c)
         size_t job = 0;
 
         assert_true(job_core_run(runs_core_get_queue(c->owner->core), id, &run));
-        while (!str_eqs(str_of(run.job), jobs[job])) {
+        while (job < OTHER && !str_eqs(str_of(run.job), jobs[job])) {
             job++;
         }
         struct runs_event ev = { .type = RUNS_EV_PLACE,
