@@ -277,9 +277,10 @@ static void count_active_run(struct report *r, const struct run *run)
     r->active[i].runs++;
     r->active[i].cpu_milli += capacity_cores_of(&run->limits);
     r->active[i].memory_bytes += capacity_reserve_of(&run->limits);
-    r->active[i].left_us += mean_us != 0
-                                ? route_estimate_left_us(mean_us, age_us > 0 ? (uint64_t)age_us : 0)
-                                : n->settings.cluster.scale_horizon_ms * 1000;
+    /* Without the cap, one long run would make its whole machine look taken. */
+    const uint64_t horizon_us = n->settings.cluster.scale_horizon_ms * 1000;
+    const uint64_t left_us = route_estimate_left_us(mean_us, age_us > 0 ? (uint64_t)age_us : 0);
+    r->active[i].left_us += mean_us != 0 ? get_min(left_us, horizon_us) : horizon_us;
 }
 
 static void write_active_runs(struct report *r, struct run *run, struct json_w *w)
