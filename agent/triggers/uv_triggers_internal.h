@@ -235,7 +235,8 @@ void triggers_test_after_trigger(const struct triggers_one *t, const struct trig
                                  struct json_w *w);
 /* For `overlap_of: pipeline`: count a schedule's run as unfinished between these two calls. */
 void triggers_track_scheduled_pipeline(struct node *n, const struct run *root);
-void triggers_untrack_scheduled_pipeline(struct node *n, struct ulid root);
+/* has_ended is false if the pipeline goes on at the root's owner, whose turn must then stay. */
+void triggers_untrack_scheduled_pipeline(struct node *n, struct ulid root, bool has_ended);
 /* An attempt of the run is placed, so the schedule's other runs wait for this run's pipeline. */
 void triggers_track_begun_run(struct node *n, const struct run *run);
 /* Does the `overlap` of this run's schedule apply to the run's pipeline? */

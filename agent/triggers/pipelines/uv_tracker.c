@@ -147,7 +147,7 @@ static void end_pipeline_check(struct tracker *t, bool is_done)
     } else if (!is_done) {
         scope_timer_start(scope_of(t), &t->again, AGAIN_MS, 0, wake_tracker, t);
     } else if (t->holds == 0) {
-        triggers_untrack_scheduled_pipeline(t->node, t->root);
+        triggers_untrack_scheduled_pipeline(t->node, t->root, true);
         (void)map_remove(&p->trackers, ulid_key(&t->root));
         (void)scope_end(scope_of(t));
     }
@@ -323,9 +323,13 @@ static void on_root_owner_notified(void *arg, const struct pipelines_result *res
 {
     struct tracker *t = arg;
     const struct run_outbox_entry *e = t->view->entry;
+    const bool goes_on =
+        result->error.code == ANSWER_OK && e != NULL && e->state == RUN_OUTBOX_WAITING;
 
-    end_pipeline_check(t, result->error.code == ANSWER_OK && e != NULL &&
-                              e->state == RUN_OUTBOX_WAITING);
+    if (goes_on) {
+        triggers_untrack_scheduled_pipeline(t->node, t->root, false);
+    }
+    end_pipeline_check(t, goes_on);
 }
 
 static void check_pipeline_owned_by_peer(struct tracker *t)

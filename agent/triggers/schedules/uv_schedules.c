@@ -231,12 +231,13 @@ void triggers_track_scheduled_pipeline(struct node *n, const struct run *root)
     }
 }
 
-void triggers_untrack_scheduled_pipeline(struct node *n, struct ulid root)
+void triggers_untrack_scheduled_pipeline(struct node *n, struct ulid root, bool has_ended)
 {
+    const struct run end = { .reason = RUN_REASON_EXIT };
     struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&root));
 
     if (a != NULL && a->has_pipeline && !runs_is_in_local_queue(n, root)) {
-        runs_overlap_release_permit(n, root, &(const struct run){ .reason = RUN_REASON_EXIT });
+        runs_overlap_release_permit(n, root, has_ended ? &end : NULL);
         drop_active_run(get_schedules_state(n), a);
     }
 }
