@@ -161,11 +161,11 @@ TEST(a_start_waits_for_memory)
     struct world w;
 
     struct run r = world_with_one(&w);
-    mem_fail_after(1, 1); /* the smaller record, and no more */
+    mem_fail_after(2, 1); /* the counts by kind, the smaller record, and no more */
     step(&w, (struct job_event){ .type = JOB_EV_RECOVERED });
     long asked = mem_fail_count();
     mem_fail_after(-1, 0);
-    assert_true(asked >= 2);
+    assert_true(asked >= 3);
     assert_null(fx_of(&w, JOB_FX_PLACE));
     same(&w, &r);
     w.now_ms += JOB_NO_ROOM_MS;

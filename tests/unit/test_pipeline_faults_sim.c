@@ -323,6 +323,7 @@ SCENARIO(a_cancel_from_behind_a_split_does_not_change_a_success)
     script_finish(1);
     script_finish(2);
     SCRIPT_AWAIT(read_state(1, root) == RUN_SUCCEEDED && answer.came);
+    SCRIPT_AWAIT(script_record(0, last_step).state == RUN_CANCELLED);
     virtual_hosts[0].group = 0;
     SCRIPT_AWAIT(script_record(1, last_step).state == RUN_CANCELLED);
     script_pass(20);
