@@ -89,7 +89,7 @@ void runs_core_record_peer_measurements(struct runs_core *c, const struct run *r
     char name[ROUTE_JOB_CAP];
 
     learn_observation_of(run, result, NULL, &o);
-    if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT) {
+    if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT || run->debug != RUN_DEBUG_NONE) {
         return;
     }
     facts_copy_class_to_candidate(&peer->class_of, &at);
