@@ -260,6 +260,19 @@ static void write_waiting_kind(struct report *r, struct run *run, const struct j
 
 /* ---- active runs ---- */
 
+/* Returns at most the horizon, or one long run would make its whole machine look taken. The profile
+ * says nothing about a run that is far overdue, such as a parent whose child has no machine. */
+static uint64_t estimate_left_us(const struct node *n, uint64_t mean_us, uint64_t age_us)
+{
+    enum { OVERDUE_FACTOR = 8, OVERDUE_MIN_US = 10 * 1000 * 1000 };
+    const uint64_t horizon_us = n->settings.cluster.scale_horizon_ms * 1000;
+
+    if (mean_us == 0 || age_us > OVERDUE_MIN_US + OVERDUE_FACTOR * mean_us) {
+        return horizon_us;
+    }
+    return get_min(route_estimate_left_us(mean_us, age_us), horizon_us);
+}
+
 static void count_active_run(struct report *r, const struct run *run)
 {
     struct node *n = r->query->node;
@@ -277,10 +290,7 @@ static void count_active_run(struct report *r, const struct run *run)
     r->active[i].runs++;
     r->active[i].cpu_milli += capacity_cores_of(&run->limits);
     r->active[i].memory_bytes += capacity_reserve_of(&run->limits);
-    /* Without the cap, one long run would make its whole machine look taken. */
-    const uint64_t horizon_us = n->settings.cluster.scale_horizon_ms * 1000;
-    const uint64_t left_us = route_estimate_left_us(mean_us, age_us > 0 ? (uint64_t)age_us : 0);
-    r->active[i].left_us += mean_us != 0 ? get_min(left_us, horizon_us) : horizon_us;
+    r->active[i].left_us += estimate_left_us(n, mean_us, age_us > 0 ? (uint64_t)age_us : 0);
 }
 
 static void write_active_runs(struct report *r, struct run *run, struct json_w *w)
