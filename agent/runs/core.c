@@ -459,7 +459,9 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
         answer.node = c->candidates[0].node.p;
     } else if (no_match) {
         answer.type = JOB_EV_REFUSED;
-        refusal.detail = explain_why_no_node_fits(&fx->verdicts[0], &ev->request, &why);
+        refusal.detail = ev->no_match != NULL
+                             ? ev->no_match
+                             : explain_why_no_node_fits(&fx->verdicts[0], &ev->request, &why);
         answer.result = &refusal;
     }
     job_step(c->jobs, &answer, &fx->jobs);

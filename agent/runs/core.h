@@ -132,6 +132,7 @@ struct runs_event {
     struct runs_image image;
     unsigned tries;          /* PLACE: how many offers of the run have just been refused */
     enum runs_absent absent; /* PLACE */
+    const char *no_match;    /* PLACE: why no absent machine fits, if that says more; or NULL */
     struct runs_peer peer;
     enum runs_offer_end offered;
     const struct peer_capacity *claim;

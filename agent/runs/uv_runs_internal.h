@@ -120,6 +120,12 @@ const char *runs_find_fitting_absent_node(const struct node *n,
 /* The same for a pool. A pool that can grow is preferred. */
 const char *runs_find_fitting_pool(const struct node *n, const struct route_request *request);
 bool runs_could_absent_machine_take(const struct node *n, const struct route_request *request);
+/* For a run that nothing fits. If it requires a remembered pool, writes what that pool's machine
+ * lacks, in ERR_TEXT_MAX bytes, and returns true. */
+bool runs_explain_unfit_pool(const struct node *n, const struct route_request *request, char *why);
+/* The same, but otherwise explains `own`, the verdict on this node. */
+void runs_explain_no_match(const struct node *n, const struct route_verdict *own,
+                           const struct route_request *request, char *why);
 
 /* -- uv_capacity.c -- */
 void runs_send_capacity_claims(struct node *n);

@@ -263,7 +263,7 @@ static bool check_run_can_be_placed(struct request *r)
         }
         return false;
     }
-    runs_core_explain_why_no_node_fits(&verdict, &req, why);
+    runs_explain_no_match(r->node, &verdict, &req, why);
     request_fail(r, ANSWER_NO_MATCH, 0, NULL, "%s", why);
     return false;
 }

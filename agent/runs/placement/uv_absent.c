@@ -1,5 +1,7 @@
 /* Finds a pool, or a missing or departed node of the roster, that could take a run. A run that no
  * live node can take waits while there is such a pool or node. */
+#include <stdio.h>
+
 #include "agent/cluster/rows.h"
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/pools/uv_pools_internal.h"
@@ -75,4 +77,35 @@ bool runs_could_absent_machine_take(const struct node *n, const struct route_req
 {
     return runs_find_fitting_pool(n, request) != NULL ||
            runs_find_fitting_absent_node(n, request) != NULL;
+}
+
+bool runs_explain_unfit_pool(const struct node *n, const struct route_request *request, char *why)
+{
+    for (size_t i = 0; does_run_ask_for_pool(request) && i < n->pools->len; i++) {
+        const struct runs_pool *pool = n->pools->v[i];
+        struct route_verdict verdict;
+        struct route_decision decision;
+        char lack[ERR_TEXT_MAX];
+        if (pool->machine == NULL || !runs_pools_is_allowed(pool, request)) {
+            continue;
+        }
+        const struct route_candidate machine = runs_describe_saved_machine("", pool->machine);
+        route_decide(request, &machine, 1, &verdict, &decision);
+        runs_core_explain_why_no_node_fits(&verdict, request, lack);
+        (void)snprintf(
+            why, ERR_TEXT_MAX,
+            "in pool '%s', %.200s; if the pool's machines have changed, use 'agent scale "
+            "POOL --remove' and set its maximum again",
+            pool->name, lack);
+        return true;
+    }
+    return false;
+}
+
+void runs_explain_no_match(const struct node *n, const struct route_verdict *own,
+                           const struct route_request *request, char *why)
+{
+    if (!runs_explain_unfit_pool(n, request, why)) {
+        runs_core_explain_why_no_node_fits(own, request, why);
+    }
 }

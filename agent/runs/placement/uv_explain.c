@@ -146,7 +146,7 @@ static bool explain_wait_for_node(struct node *n, const struct run *run, const s
                        "waits for node '%s' or one like it: no other node can take it", name);
     } else if (job->wait_for_node) {
         char lack[ERR_TEXT_MAX];
-        runs_core_explain_why_no_node_fits(&verdict, &request, lack);
+        runs_explain_no_match(n, &verdict, &request, lack);
         (void)snprintf(why, RUN_DETAIL_CAP, "waits for a new node (wait_for_node): %.200s", lack);
     }
     return name != NULL || job->wait_for_node;
@@ -327,7 +327,7 @@ bool runs_can_place_job(struct node *n, const struct job *job, char *why)
                     job->wait_for_node || runs_may_have_undiscovered_nodes(n) ||
                     runs_find_fitting_pool(n, &request) != NULL;
     if (!possible) {
-        runs_core_explain_why_no_node_fits(&verdict, &request, why);
+        runs_explain_no_match(n, &verdict, &request, why);
     }
     mem_free(run);
     return possible;

@@ -270,8 +270,10 @@ static void decide_placement(struct runs_placing *p)
     ev.image.cold = supply_cold(n, ev.image.here ? ROUTE_COLD_HERE : ROUTE_COLD_AWAY);
     struct runs_outcome said = runs_process_event(n, &ev);
     if (said.ask_absent) {
-        ev.absent =
-            runs_could_absent_machine_take(n, &ev.request) ? RUNS_ABSENT_FITS : RUNS_ABSENT_NONE;
+        char why[ERR_TEXT_MAX];
+        const bool fits = runs_could_absent_machine_take(n, &ev.request);
+        ev.absent = fits ? RUNS_ABSENT_FITS : RUNS_ABSENT_NONE;
+        ev.no_match = !fits && runs_explain_unfit_pool(n, &ev.request, why) ? why : NULL;
         said = runs_process_event(n, &ev);
     }
     if (said.start_ahead[0] != '\0') {

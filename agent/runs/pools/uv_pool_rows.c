@@ -302,12 +302,17 @@ bool runs_is_requirement_about(struct str require, const char *fact)
 
 bool runs_pools_could_take(const struct runs_pool *pool, const struct route_request *request)
 {
+    if (pool->machine == NULL) {
+        return runs_pools_is_allowed(pool, request);
+    }
+    const struct route_candidate machine = runs_describe_saved_machine("", pool->machine);
+    return route_could_take(request, &machine);
+}
+
+bool runs_pools_is_allowed(const struct runs_pool *pool, const struct route_request *request)
+{
     const struct route_fact label = { STR(RUNS_POOL_LABEL), str_of(pool->name) };
 
-    if (pool->machine != NULL) {
-        const struct route_candidate machine = runs_describe_saved_machine("", pool->machine);
-        return route_could_take(request, &machine);
-    }
     for (size_t i = 0; i < request->require_len; i++) {
         const struct str require = request->require[i];
         if (runs_is_requirement_about(require, "node.name") &&

@@ -88,6 +88,8 @@ struct route_candidate runs_describe_saved_machine(const char *name,
                                                    const struct row_capability *saved);
 /* Is the requirement (routing.h) about this fact? */
 bool runs_is_requirement_about(struct str require, const char *fact);
+/* Do the run's requirements on the label `pool` and on the node's name allow the pool? */
+bool runs_pools_is_allowed(const struct runs_pool *pool, const struct route_request *request);
 /* Could a machine of the pool take the run? Of a pool that was never seen, only the requirements on
  * its label are known. */
 bool runs_pools_could_take(const struct runs_pool *pool, const struct route_request *request);
