@@ -101,6 +101,9 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
 /* Calls cli_connect() for the node that --node, the environment or a saved login names; by default
  * 127.0.0.1:7575. */
 int cli_use_node(struct cli_ctx *ctx, struct err *e);
+/* For commands that run for long: reads the token and the authorities again, and keeps the present
+ * ones if that fails. */
+void cli_renew_login(struct cli_ctx *ctx);
 /* Sets the API token that requests send. Returns -EINVAL if the text is not a valid token; `from`
  * names its source in the error message. */
 int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e);

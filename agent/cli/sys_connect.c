@@ -229,3 +229,26 @@ int cli_use_node(struct cli_ctx *ctx, struct err *e)
                ? cli_connect(ctx, given, "--node", e)
                : cli_connect(ctx, saved[0] != '\0' ? saved : "127.0.0.1:7575", "AGENT_ADDR", e);
 }
+
+void cli_renew_login(struct cli_ctx *ctx)
+{
+    struct cli_http *http = TAKE(ctx->http);
+    struct tls_context *tls = TAKE(ctx->tls);
+    char token[sizeof ctx->token];
+    struct err e;
+
+    memcpy(token, ctx->token, sizeof token);
+    ctx->token[0] = '\0';
+    /* Root's login is absent while its node is down, and must not give way to another address. */
+    const int rc = ctx->root_at[0] != '\0' ? try_root_login(ctx, &e) : cli_use_node(ctx, &e);
+    if (rc != 0 || ctx->http == NULL) {
+        (void)tls_context_unref(ctx->tls);
+        ctx->http = http;
+        ctx->tls = tls;
+        memcpy(ctx->token, token, sizeof token);
+    } else {
+        (void)cli_http_free(http);
+        (void)tls_context_unref(tls);
+    }
+    mem_wipe(token, sizeof token);
+}

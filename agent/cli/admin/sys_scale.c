@@ -162,6 +162,17 @@ static bool can_find_program(const char *program)
 
 /* ---- the loop ---- */
 
+/* A restart of the node or a rotation of the authority may have changed the login. Returns true if
+ * the token is another now. */
+static bool renew_login(struct cli_ctx *ctx)
+{
+    AUTO_WIPED struct buf before = BUF_INIT(sizeof ctx->token + 1);
+
+    (void)buf_adds(&before, ctx->token);
+    cli_renew_login(ctx);
+    return !str_eqs(buf_str(&before), ctx->token);
+}
+
 /* Returns NULL after it has reported the error. */
 static struct json_doc *call_node(struct scaler *s, const char *method, const char *target)
 {
@@ -170,7 +181,7 @@ static struct json_doc *call_node(struct scaler *s, const char *method, const ch
     int status = 0;
 
     if (cli_call(s->ctx, method, target, STR(""), &doc, &status, &e) != 0 && !await_signal(s, 0)) {
-        s->has_failed = status == 401 || status == 403;
+        s->has_failed = !renew_login(s->ctx) && (status == 401 || status == 403);
         report_once(s, s->has_failed ? "cannot go on" : "will try again", str_of(e.text));
     }
     return doc;
