@@ -49,6 +49,7 @@
     ROW(IMAGE_OUTDATED, "image_outdated", CLUSTER, WARNING, \
         "check the registry and its login, then agent apply") \
     ROW(NOTIFY_REFUSED, "notify_refused", CLUSTER, WARNING, "agent notify test") \
+    ROW(MEMBERS_DRAINING, "members_draining", CLUSTER, WARNING, "agent drain NODE --resume") \
     ROW(POOL_LATE, "pool_late", CLUSTER, WARNING, \
         "check the pool's machines, then agent scale {} --clear-orders") \
     ROW(POOL_IGNORED, "pool_ignored", CLUSTER, WARNING, "agent scale") \

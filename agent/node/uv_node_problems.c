@@ -247,6 +247,26 @@ static void report_members(struct node *n, const struct problem_sink *sink)
     }
 }
 
+/* Live runners make the cluster look able to work, but only a full member accepts a run. */
+static void report_draining_members(struct node *n, const struct problem_sink *sink)
+{
+    bool has_runner = base_is_runner(n);
+    size_t members = !has_runner;
+    size_t draining = !has_runner && n->draining;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        has_runner |= m->alive && m->is_runner;
+        members += member_is_alive(m) && !m->is_runner;
+        draining += member_is_alive(m) && !m->is_runner && m->draining;
+    }
+    if (has_runner && members != 0 && draining == members) {
+        problem_report(
+            sink, (struct problem){ .code = PROBLEM_MEMBERS_DRAINING },
+            "all full members are draining, so no run is accepted and no schedule fires");
+    }
+}
+
 static void report_published_warnings(struct node *n, const struct problem_sink *sink)
 {
     struct table_row_view row;
@@ -307,6 +327,7 @@ static const struct {
     { node_notify_report, NODE_PROBLEMS_CLUSTER },
     { report_missing, NODE_PROBLEMS_CLUSTER },
     { report_members, NODE_PROBLEMS_CLUSTER },
+    { report_draining_members, NODE_PROBLEMS_CLUSTER },
     { runs_report_pool_problems, NODE_PROBLEMS_CLUSTER },
     { runs_report_ignored_pool, NODE_PROBLEMS_OWN },
     { supply_refresh_report_problems, NODE_PROBLEMS_OWN },

@@ -1,4 +1,5 @@
 """`agent scale` on real nodes: wanted numbers, waiting for a pool, and the operator's program."""
+import contextlib
 import json
 import os
 import signal
@@ -8,6 +9,7 @@ import pytest
 
 import faults
 from conftest import AGENT, IMAGE, wait_until
+from runners.fleet import Fleet
 from test_dashboard import needs_browser, visit
 
 LOCAL = {"gossip__profile": "local", "sandbox__grace": "1s"}
@@ -66,7 +68,7 @@ def list_problems(node):
 class Scaler:
     """`agent scale --exec` with a shell script that first notes its arguments."""
 
-    def __init__(self, node, directory, script, *more):
+    def __init__(self, node, directory, script, *more, **env):
         directory.mkdir(exist_ok=True)
         self.calls, self.log, program = (directory / name for name in ("calls", "log", "program"))
         self.calls.touch()
@@ -75,7 +77,7 @@ class Scaler:
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
                 [AGENT, "scale", "--exec", program, *more], stdout=log, stderr=log,
-                env={"PATH": os.environ["PATH"], "AGENT_ADDR": node.settings["http.listen"]})
+                env={"PATH": os.environ["PATH"], "AGENT_ADDR": node.settings["http.listen"], **env})
 
     def list_calls(self):
         return self.calls.read_text().splitlines()
@@ -92,8 +94,8 @@ class Scaler:
 def start_scaler(tmp_path):
     started = []
 
-    def start(node, script, *more):
-        started.append(Scaler(node, tmp_path / str(len(started)), script, *more))
+    def start(node, script, *more, **env):
+        started.append(Scaler(node, tmp_path / str(len(started)), script, *more, **env))
         return started[-1]
     yield start
     for scaler in started:
@@ -234,6 +236,69 @@ def test_a_program_that_fails_hangs_or_delivers_nothing_is_reported(node_with_im
     head.cli("scale", "idles", "--clear-orders")
     wait_until("the pool is tried again", lambda: scaler.list_calls()[3:] == ["idles 1"])
     assert scaler.stop() == 0
+
+
+def test_a_debug_session_on_a_runner_teaches_nothing(head, add_runner):
+    add_runner("spot-1", "spot")
+    apply(head, "job", "true", require=["pool=spot"])
+    run = head.wait_run(submit(head, "job"))["id"]
+    for _ in range(2):
+        head.cli("debug", run, stdin=b"exit 0")
+    head.wait_run(submit(head, "job"))
+    assert head.http("GET", "/v1/profiles/job").json()["runs"] == 2
+
+
+def test_a_run_that_fits_no_machine_of_its_pool_is_told_what_they_lack(head, add_runner):
+    apply(head, "huge", "true", require=["pool=spot"], memory="8GiB")
+    head.cli("scale", "spot", "--max", "1")
+    run = submit(head, "huge")
+    add_runner("spot-1", "spot")
+    lack = "in pool 'spot', no node has 8192 MiB"
+    ended = head.wait_run(run)
+    assert ended["reason"] == "no_match" and lack in ended["detail"], ended
+    refused = head.http("POST", "/v1/jobs/huge/runs", b"")
+    assert refused.status == 422 and lack in refused.json()["detail"]
+
+
+def test_a_run_that_is_far_overdue_holds_its_machine(head, add_runner):
+    add_runner("one-1", "one", node__slots="1")
+    head.cli("scale", "one", "--max", "2")
+    apply(head, "job", 'sleep "$(cat)"', require=["pool=one"])
+
+    def sleep(seconds):
+        return head.http("POST", "/v1/jobs/job/runs", seconds).json()["id"]
+    assert head.wait_run(sleep(b"0"))["state"] == "succeeded"
+    sleep(b"900")
+    sleep(b"900")
+    await_pool(head, "one", machines=1, wanted=2)
+
+
+def test_draining_the_last_full_member_is_a_problem(head, add_runner):
+    add_runner("spot-1", "spot")
+    head.cli("drain", "head")
+    assert "members_draining" in {code for code, _ in list_problems(head)}
+    head.cli("drain", "head", "--resume")
+    assert "members_draining" not in {code for code, _ in list_problems(head)}
+
+
+def test_the_scaler_reads_a_new_authority_and_token(image_tar, start_scaler, tmp_path):
+    ca, token = tmp_path / "ca.pem", tmp_path / "token"
+    with contextlib.closing(Fleet()) as other:
+        ca.write_bytes(other.ca.read_bytes())
+        token.write_text(other.admin)
+    with contextlib.closing(Fleet()) as fleet:
+        head = fleet.first
+        head.cli("push", image_tar)
+        apply(head, "train", "true", require=["pool=gpu"])
+        head.cli("scale", "gpu", "--max", "1")
+        submit(head, "train")
+        scaler = start_scaler(head, "true", "--token-file", token,
+                              AGENT_ADDR=f"https://{head.addr}", AGENT_CA=str(ca))
+        scaler.await_line("will try again")
+        token.write_text(fleet.admin)
+        ca.write_bytes(fleet.ca.read_bytes())
+        wait_until("the machine is ordered", lambda: scaler.list_calls() == ["gpu 1"], 30)
+        assert scaler.stop() == 0
 
 
 def test_every_member_serves_the_pools(make_cluster):
