@@ -109,6 +109,7 @@ def test_a_run_waits_for_the_successor_of_its_only_node(make_node, image_tar):
     a.cli("push", image_tar)
     gpu = make_node(node__name="gpu1", node__labels="pool=gpu", **join)
     wait_rows(a, "gpu1")
+    wait_for(lambda: a.http("GET", "/v1/pools").json().get("pools"))
     assert gpu.stop() == 0
     run = a.http("POST", "/v1/runs", shell("true", require=["pool=gpu"])).json()["id"]
     assert b"waits for node 'gpu1' or one like it" in a.cli("explain", run).stdout

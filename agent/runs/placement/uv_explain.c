@@ -134,22 +134,20 @@ static bool explain_wait_for_node(struct node *n, const struct run *run, const s
     if (runs_core_can_any_node_run(n->runs->core, &request, &verdict)) {
         return false;
     }
-    const char *pool = runs_find_fitting_pool(n, &request);
-    if (pool != NULL) {
-        (void)snprintf(why, RUN_DETAIL_CAP,
-                       "waits for a machine of pool '%s': no live node can take it", pool);
-        return true;
-    }
     const char *name = runs_find_fitting_absent_node(n, &request);
+    const char *pool = runs_find_fitting_pool(n, &request);
     if (name != NULL) {
         (void)snprintf(why, RUN_DETAIL_CAP,
                        "waits for node '%s' or one like it: no other node can take it", name);
+    } else if (pool != NULL) {
+        (void)snprintf(why, RUN_DETAIL_CAP,
+                       "waits for a machine of pool '%s': no live node can take it", pool);
     } else if (job->wait_for_node) {
         char lack[ERR_TEXT_MAX];
         runs_explain_no_match(n, &verdict, &request, lack);
         (void)snprintf(why, RUN_DETAIL_CAP, "waits for a new node (wait_for_node): %.200s", lack);
     }
-    return name != NULL || job->wait_for_node;
+    return name != NULL || pool != NULL || job->wait_for_node;
 }
 
 /* Explains a run that is queued here. The values of "basis" are part of the API, and differ in part
