@@ -20,6 +20,8 @@ def find_gap(names, get):
                if n["name"] in names and n.get("fitness") == "catching_up"]
     if waiting:
         return f"{waiting} are catching up"
+    if b'"not_joined"' in get("/readyz").body:
+        return "its shared table has not matched a member's yet"
     for kind in "capability", "load":
         rows = get(f"/v1/table?type={kind}").json()["rows"]
         if lacking := names - {row["owner"] for row in rows}:
