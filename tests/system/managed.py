@@ -1,5 +1,6 @@
 """Machines for `agent init` and `agent join`: each has a network namespace on one bridge, a host
 name, and its own /etc/agent."""
+import itertools
 import json
 import os
 import pathlib
@@ -98,12 +99,13 @@ class Site:
         self.env = {k: v for k, v in os.environ.items() if not k.startswith(("AGENT_", "XDG_"))}
         self.env["HOME"] = self.home.name
         self.machines = []
+        self.numbers = itertools.count(1)  # the kernel frees a closed machine's link only later
         self.made = {}
         self.switch = Namespace()
         self.switch.sh("ip link add br0 type bridge; ip link set br0 up")
 
     def machine(self, **settings):
-        self.machines.append(Machine(self, len(self.machines) + 1, **settings))
+        self.machines.append(Machine(self, next(self.numbers), **settings))
         return self.machines[-1]
 
     def found(self, **settings):
