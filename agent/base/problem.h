@@ -52,6 +52,7 @@
     ROW(MEMBERS_DRAINING, "members_draining", CLUSTER, WARNING, "agent drain NODE --resume") \
     ROW(POOL_LATE, "pool_late", CLUSTER, WARNING, \
         "check the pool's machines, then agent scale {} --clear-orders") \
+    ROW(POOL_UNSERVED, "pool_unserved", CLUSTER, WARNING, "agent scale") \
     ROW(POOL_IGNORED, "pool_ignored", CLUSTER, WARNING, "agent scale") \
     ROW(LIST_INCOMPLETE, "list_incomplete", CLUSTER, WARNING, "agent nodes") \
     ROW(JOB_FAILED, "job_failed", JOB, WARNING, "agent inspect {}") \

@@ -22,6 +22,7 @@ static const struct fields_row decision_fields[] = {
     FIELD(runs_pool_decision, machines, "machines", UINT),
     FIELD(runs_pool_decision, wanted, "wanted", UINT),
     FIELD(runs_pool_decision, has_runners, "runners", BOOL),
+    FIELD(runs_pool_decision, unserved_ms, "unserved_ms", UINT),
     FIELD(runs_pool_decision, surplus, "surplus", LIST,
           FIELDS_LEN(runs_pool_decision, surplus, surplus_len)),
     FIELDS_END,
@@ -213,13 +214,14 @@ static void on_row_changed(void *arg, const struct table_row_view *row,
                            const struct table_row_view *old)
 {
     struct node *n = arg;
-    const struct str key = row != NULL ? row->key : old->key;
+    const bool is_new = old == NULL;
+    const struct str key = is_new ? row->key : old->key;
 
     apply_row(n, key);
     if (n->pools->has_left_out && n->pools->len < ROUTE_SCALE_POOLS_MAX) {
         apply_all_rows(n);
     }
-    if (is_saved_machine(key) && old == NULL) {
+    if (is_saved_machine(key) && is_new) {
         count_saved_machine(n, row->value);
     } else if (is_saved_machine(key)) {
         n->pools->is_largest_outdated = true;

@@ -206,6 +206,21 @@ void runs_write_pool_metrics(const struct node *n, struct buf *out)
     }
 }
 
+static void report_unserved_pool(const struct node *n, const struct runs_pool *pool,
+                                 const struct problem_sink *sink)
+{
+    const uint64_t since_ms = pool->decision.unserved_ms;
+    const struct problem problem = { PROBLEM_POOL_UNSERVED, .part = str_of(pool->name),
+                                     .at_us = (int64_t)since_ms * 1000 };
+
+    if (since_ms != 0 &&
+        runs_pools_get_wall_ms() >= since_ms + n->settings.cluster.order_timeout_ms) {
+        problem_report(sink, problem, "runs wait for machines of pool '%s', %s", pool->name,
+                       pool->maximum != 0 ? "and nothing orders or starts them"
+                                          : "which has no maximum and so does not grow");
+    }
+}
+
 void runs_report_pool_problems(struct node *n, const struct problem_sink *sink)
 {
     const struct runs_pools *all = n->pools;
@@ -218,6 +233,7 @@ void runs_report_pool_problems(struct node *n, const struct problem_sink *sink)
             problem_report(sink, (struct problem){ PROBLEM_POOL_LATE, .part = name, .id = name },
                            "pool '%s' gets no further orders: %s", name.p, buf_cstr(&why));
         }
+        report_unserved_pool(n, all->v[i], sink);
     }
     if (all->has_left_out) {
         problem_report(sink, (struct problem){ .code = PROBLEM_POOL_IGNORED },

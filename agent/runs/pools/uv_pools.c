@@ -6,7 +6,7 @@
 #include "agent/runs/pools/uv_pools_internal.h"
 #include "common/mem.h"
 
-enum { ROUND_MS = 2000, WATCH_MS = 30 * 1000 };
+enum { ROUND_MS = 2000, SLOW_ROUND_MS = 30 * 1000, WATCH_MS = 30 * 1000 };
 
 /* Chooses among the active full members by rendezvous hashing. Members that drain count, since the
  * only full member may be drained so that runners do all the work. NULL: this node, or nobody. */
@@ -222,28 +222,33 @@ void runs_set_pool_maximum(struct node *n, const char *pool, struct str document
 
 /* ---- the part ---- */
 
-/* A pool of full members without a maximum changes only when a member comes or goes. */
-static bool needs_decisions(const struct node *n)
+/* A pool of full members without a maximum changes only when a member comes or goes. Of an empty
+ * pool without a maximum, a round only finds out whether runs wait for it. */
+static bool is_round_due(const struct node *n)
 {
-    for (size_t i = 0; i < n->pools->len; i++) {
+    const uint64_t now_ms = loop_now_ms(n->loop);
+    uint64_t period_ms = now_ms < n->pools->watch_until_ms ? ROUND_MS : UINT64_MAX;
+
+    for (size_t i = 0; i < n->pools->len && period_ms != ROUND_MS; i++) {
         const struct runs_pool *pool = n->pools->v[i];
         if (pool->maximum != 0 || pool->orders.len != 0 || pool->decision.has_runners ||
             pool->decision.wanted > pool->decision.machines) {
-            return true;
+            period_ms = ROUND_MS;
+        } else if (pool->decision.machines == 0 || pool->decision.unserved_ms != 0) {
+            period_ms = SLOW_ROUND_MS;
         }
     }
-    return loop_now_ms(n->loop) < n->pools->watch_until_ms;
+    return now_ms - n->pools->decided_ms >= period_ms;
 }
 
 static void tick_pools(struct node *n)
 {
     struct runs_pools *all = n->pools;
-    const bool is_due = loop_now_ms(n->loop) - all->decided_ms >= ROUND_MS && needs_decisions(n);
 
     if (all->is_largest_outdated) {
         runs_pools_update_largest_machine(n);
     }
-    if (all->round != NULL || (!is_due && !all->has_news)) {
+    if (all->round != NULL || (!is_round_due(n) && !all->has_news)) {
         return;
     }
     if (runs_is_pool_coordinator(n)) {

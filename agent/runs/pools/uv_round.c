@@ -141,6 +141,40 @@ static struct route_scale_pool describe_pool(const struct node *n, const char *n
     return ret;
 }
 
+/* Do runs wait that a machine of the pool could take, and no live machine? */
+static bool does_work_depend_on_pool(const struct runs_round *r, size_t index)
+{
+    for (size_t w = 0; w < r->scaling.work_len; w++) {
+        const uint64_t *machine_us = r->work[w].times_us + r->scaling.pools_len;
+        size_t i = 0;
+        while (i < r->machines_len && machine_us[i] == ROUTE_SCALE_UNFIT) {
+            i++;
+        }
+        if (i == r->machines_len && r->work[w].times_us[index] != ROUTE_SCALE_UNFIT) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns 0 if the pool needs no machine, has ordered some, or has just grown. */
+static uint64_t find_unserved_since_ms(const struct runs_round *r, size_t index,
+                                       const struct runs_pool *pool)
+{
+    const struct runs_pool_outcome *outcome = &r->scaling.pools[index];
+    const bool is_lacking =
+        runs_count_machines_to_order(r->node, pool, outcome) != 0 ||
+        (outcome->verdict.reason == ROUTE_SCALE_NO_MAXIMUM && does_work_depend_on_pool(r, index));
+
+    if (pool->orders.len != 0 || outcome->machines > pool->decision.machines) {
+        return 0;
+    }
+    if (!is_lacking) {
+        return r->partial.len != 0 ? pool->decision.unserved_ms : 0;
+    }
+    return pool->decision.unserved_ms != 0 ? pool->decision.unserved_ms : runs_pools_get_wall_ms();
+}
+
 /* Without the runs of every owner, no number falls and no further runner becomes surplus. */
 static void store_decision(struct runs_round *r, size_t index, const bool *is_surplus)
 {
@@ -165,6 +199,7 @@ static void store_decision(struct runs_round *r, size_t index, const bool *is_su
     }
     d->machines = outcome->machines;
     d->wanted = outcome->verdict.wanted;
+    d->unserved_ms = find_unserved_since_ms(r, index, pool);
     for (size_t i = 0; i < r->machines_len && d->surplus_len < ARRAY_LEN(d->surplus); i++) {
         const struct route_scale_machine *m = &r->machines[i];
         d->has_runners |= m->pool == index && m->may_leave;
@@ -196,7 +231,7 @@ static void decide(struct runs_round *r)
 {
     struct runs_scaling *s = &r->scaling;
     struct route_scale_pool pools[ROUTE_SCALE_POOLS_MAX];
-    struct route_scale_verdict verdicts[ROUTE_SCALE_POOLS_MAX];
+    struct route_scale_verdict verdicts[ROUTE_SCALE_POOLS_MAX] = { 0 };
     struct route_scale_work *work = base_alloc(scope_of(r), (s->work_len + 1) * sizeof *work, NULL);
     const struct route_scale_result result = {
         .pools = verdicts,

@@ -87,17 +87,24 @@ static unsigned count_ordered(size_t host)
     return runs_orders_count_machines(&get_pool(host)->orders);
 }
 
-static void count_late_pool(void *arg, const struct problem *p)
+struct problem_count {
+    enum problem_code code;
+    unsigned count;
+};
+
+static void count_problem(void *arg, const struct problem *p)
 {
-    *(unsigned *)arg += p->code == PROBLEM_POOL_LATE;
+    struct problem_count *c = arg;
+
+    c->count += p->code == c->code;
 }
 
-static unsigned count_problems(size_t host)
+static unsigned count_problems(size_t host, enum problem_code code)
 {
-    unsigned count = 0;
+    struct problem_count c = { .code = code };
 
-    runs_report_pool_problems(get_node(host), &(struct problem_sink){ count_late_pool, &count, 0 });
-    return count;
+    runs_report_pool_problems(get_node(host), &(struct problem_sink){ count_problem, &c, 0 });
+    return c.count;
 }
 
 static void begin_cluster(const char *document, const char *maximum)
@@ -137,7 +144,7 @@ SCENARIO(orders_count_against_the_maximum_across_a_change_of_the_coordinator)
     script_start_runner(4, "pool=spot");
     script_pass(30);
     assert_int_equal(order_machines("spot"), 0);
-    assert_int_equal(count_ordered(owner) + count_problems(owner), 0);
+    assert_int_equal(count_ordered(owner) + count_problems(owner, PROBLEM_POOL_LATE), 0);
     assert_int_equal(get_pool(owner)->decision.wanted, 2);
     virtual_cluster_stop();
 }
@@ -185,16 +192,31 @@ SCENARIO(the_demand_of_a_pool_that_delivers_nothing_goes_to_the_next_pool)
     submit_runs(1, 1);
     assert_int_equal(order_machines("spot"), 1);
     script_pass(ORDER_TIMEOUT_S - 10);
-    assert_int_equal(count_problems(2), 0);
+    assert_int_equal(count_problems(2, PROBLEM_POOL_LATE), 0);
     script_pass(10);
-    assert_int_equal(count_problems(2), 1);
+    assert_int_equal(count_problems(2, PROBLEM_POOL_LATE), 1);
     set_maximum("dear", "{\"maximum\":5}");
     assert_int_equal(order_machines("spot"), 0);
     assert_int_equal(order_machines("dear"), 1);
     runs_clear_orders(await_coordinator(), "spot", keep_response, &r);
     SCRIPT_AWAIT(r.has_come);
     assert_int_equal(read_number(&r, "cleared"), 1);
-    assert_int_equal(count_problems(2), 0);
+    assert_int_equal(count_problems(2, PROBLEM_POOL_LATE), 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(machines_that_nobody_orders_are_a_problem)
+{
+    begin_cluster(IN_POOL, "{\"maximum\":5}");
+    script_pass(ORDER_TIMEOUT_S);
+    submit_runs(1, 1);
+    script_pass(ORDER_TIMEOUT_S - 10);
+    assert_int_equal(count_problems(2, PROBLEM_POOL_UNSERVED), 0);
+    script_pass(20);
+    assert_int_equal(count_problems(2, PROBLEM_POOL_UNSERVED), 1);
+    assert_int_equal(order_machines("spot"), 1);
+    script_pass(5);
+    assert_int_equal(count_problems(2, PROBLEM_POOL_UNSERVED), 0);
     virtual_cluster_stop();
 }
 
@@ -255,7 +277,10 @@ SCENARIO(a_run_waits_for_an_empty_pool_until_the_pool_is_removed)
     script_power_off(3);
     script_pass(120);
     const struct ulid id = script_accept(0, "").id;
-    script_pass(120);
+    script_pass(ORDER_TIMEOUT_S - 10);
+    assert_int_equal(count_problems(1, PROBLEM_POOL_UNSERVED), 0);
+    script_pass(60);
+    assert_int_equal(count_problems(1, PROBLEM_POOL_UNSERVED), 1);
     assert_int_equal(script_record(0, id).state, RUN_QUEUED);
     assert_int_equal(order_machines("spot"), 0);
     runs_remove_pool(await_coordinator(), "spot", keep_response, &r);
