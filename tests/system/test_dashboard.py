@@ -87,6 +87,9 @@ class ClosedLab(Closed):
         wait_until("all have run", lambda: end == sum(
             r["job"].startswith("bulk-")
             for r in self.api("GET", "runs?state=succeeded&trigger=schedule")["runs"]), 60)
+        wait_until("each schedule names its run", lambda: end == sum(
+            t["job"].startswith("bulk-") and bool(t.get("last"))
+            for t in self.api("GET", "triggers")["triggers"]))
 
 
 @pytest.fixture(scope="module")

@@ -310,7 +310,7 @@ export async function a_reader({ api, ask, audit, open, page, requests, sees, si
 }
 
 export async function a_tenant({ expected, open, page, sees, signIn }) {
-  expected.push(/403.*(history|advice)/);
+  expected.push(/403.*(history|advice|pools)/);
   await signIn("/", "One thing needs a look");
   await sees("Quota of fail: runs 0 of 4, memory 0 B of 1.0 GiB");
   for (const [address, text] of [["/", "a look"], ["/runs", "Runs"], ["/jobs", /^1 job$/],
