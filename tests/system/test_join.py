@@ -200,6 +200,7 @@ def test_a_node_that_is_catching_up_admits_only_with_a_new_token(site):
     a, b = site.found(), site.join()
     site.await_members([a, b])
     wait_until("the first node awaits the second", (a.data / "db/awaited").exists)
+    before = a.cli("token", "create", "--name", "before", "--scope", "join").stdout.decode()
     for number, machine in enumerate((a, b), 21):
         machine.stop()
         machine.move(f"198.51.100.{number}")
@@ -207,8 +208,7 @@ def test_a_node_that_is_catching_up_admits_only_with_a_new_token(site):
     wait_until("the status names the way out", lambda: b"agent join" in a.cli("status").stdout)
     old = b.namespace.run(
         "curl", "-s", "--noproxy", "*", "--cacert", site.ca_file(), "-X", "POST", "-H",
-        f"Authorization: Bearer {site.made['join_token'].split('.')[0]}",
-        f"https://{a.addr}/v1/join").stdout
+        f"Authorization: Bearer {before.split('.')[0]}", f"https://{a.addr}/v1/join").stdout
     assert "not synchronized with its cluster" in old
     token = a.cli("token", "create", "--name", "again", "--scope", "join").stdout.decode().strip()
     b.setup("join", a.ip, "--token", token)

@@ -86,9 +86,7 @@ static bool has_fresh_token(const struct api_call *c)
         t = token_table_find(c->api->tokens, hash);
     }
     mem_wipe(text, sizeof text);
-    /* A token's time is stored in whole seconds. */
-    return t != NULL && t->created_us <= sys_wall_us() &&
-           t->created_us + 1000000 > sys_wall_us() - up_us;
+    return t != NULL && t->created_us <= sys_wall_us() && t->created_us >= sys_wall_us() - up_us;
 }
 
 bool api_join_may(struct api_call *c)
