@@ -222,8 +222,9 @@ void runs_set_pool_maximum(struct node *n, const char *pool, struct str document
 
 /* ---- the part ---- */
 
-/* A pool of full members without a maximum changes only when a member comes or goes. Of an empty
- * pool without a maximum, a round only finds out whether runs wait for it. */
+/* Pools that can grow or shrink need a round every ROUND_MS. An empty pool without a maximum needs
+ * only slow rounds, which notice runs that wait for the pool. A pool of full members without a
+ * maximum needs no periodic round: it changes only when a member comes or goes. */
 static bool is_round_due(const struct node *n)
 {
     const uint64_t now_ms = loop_now_ms(n->loop);

@@ -27,7 +27,8 @@ enum runs_pool_row {
 struct runs_pool_decision {
     unsigned machines, wanted;
     bool has_runners;
-    uint64_t unserved_ms; /* wall clock: since then runs wait for machines that nobody orders */
+    /* The wall-clock time since which the pool has lacked machines that are not ordered, or 0. */
+    uint64_t unserved_ms;
     size_t surplus_len;
     uint32_t surplus[RUNS_POOL_MACHINES_MAX]; /* hashes of the runners' names, ascending */
 };

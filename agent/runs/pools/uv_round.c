@@ -141,7 +141,7 @@ static struct route_scale_pool describe_pool(const struct node *n, const char *n
     return ret;
 }
 
-/* Do runs wait that a machine of the pool could take, and no live machine? */
+/* True if a waiting run fits the machines of the pool at `index`, and fits no live machine. */
 static bool does_work_depend_on_pool(const struct runs_round *r, size_t index)
 {
     for (size_t w = 0; w < r->scaling.work_len; w++) {
@@ -157,18 +157,19 @@ static bool does_work_depend_on_pool(const struct runs_round *r, size_t index)
     return false;
 }
 
-/* Returns 0 if the pool needs no machine, has ordered some, or has just grown. */
+/* Returns the wall-clock time since which the pool has lacked machines that are not ordered, or 0.
+ * An order or a new machine resets that time. A round that lacks an owner's report keeps it. */
 static uint64_t find_unserved_since_ms(const struct runs_round *r, size_t index,
                                        const struct runs_pool *pool)
 {
     const struct runs_pool_outcome *outcome = &r->scaling.pools[index];
-    const bool is_lacking =
-        runs_count_machines_to_order(r->node, pool, outcome) != 0 ||
-        (outcome->verdict.reason == ROUTE_SCALE_NO_MAXIMUM && does_work_depend_on_pool(r, index));
 
     if (pool->orders.len != 0 || outcome->machines > pool->decision.machines) {
         return 0;
     }
+    const bool is_lacking =
+        runs_count_machines_to_order(r->node, pool, outcome) != 0 ||
+        (outcome->verdict.reason == ROUTE_SCALE_NO_MAXIMUM && does_work_depend_on_pool(r, index));
     if (!is_lacking) {
         return r->partial.len != 0 ? pool->decision.unserved_ms : 0;
     }
