@@ -19,7 +19,10 @@ def roster(node):
 
 
 def wait_rows(node, *names):
+    """A roster has two rows for each node, which arrive apart: its address and its capabilities."""
     wait_for(lambda: all(roster(node).get(name, {}).get("address") for name in names), 30)
+    wait_for(lambda: {f"offer:{name}" for name in names} <= {
+        row["key"] for row in node.http("GET", "/v1/table?type=roster").json()["rows"]}, 30)
 
 
 def head(node, **kw):
