@@ -1,6 +1,6 @@
 /*
  * problem - one entry of the list of problems (GET /v1/problems), and the table of their codes.
- * Pure. agent/node/README.md says how to add a code.
+ * Pure. agent/node/problems/README.md says how to add a code.
  */
 #ifndef AGENT_BASE_PROBLEM_H
 #define AGENT_BASE_PROBLEM_H

@@ -6,8 +6,8 @@
 
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/uv_keyring.h"
+#include "agent/node/problems/uv_notify.h"
 #include "agent/node/uv_node_internal.h"
-#include "agent/node/uv_node_notify.h"
 #include "agent/otlp/uv_otlp.h"
 #include "agent/runs/uv_pools.h"
 #include "agent/runs/uv_results.h"

@@ -7,7 +7,7 @@
 
 extern const struct node_part jobs_part;         /* uv_node_follow.c */
 extern const struct node_part status_part;       /* uv_node_status.c, uv_node_publish.c */
-extern const struct node_part node_success_part; /* uv_node_success.c */
+extern const struct node_part node_success_part; /* problems/uv_success.c */
 
 struct status;
 
@@ -79,7 +79,7 @@ void node_follow_again(struct node *n, int status);
 /* -- uv_node_import.c -- */
 void node_import_start(struct node *n, void (*done)(void *node));
 
-/* -- uv_node_ends.c: the last end of each job, in the whole cluster -- */
+/* -- problems/uv_ends.c: the last end of each job, in the whole cluster -- */
 
 struct node_end {
     int64_t ended_us;
@@ -98,7 +98,7 @@ void node_ends_report(struct node *n, const struct problem_sink *sink);
 /* Reports the failures since that time which a success has followed. */
 void node_ends_report_former(struct node *n, int64_t since_us, const struct problem_sink *sink);
 
-/* -- uv_node_success.c -- */
+/* -- problems/uv_success.c -- */
 void node_success_metrics(const struct node *n, struct buf *out);
 
 /* -- uv_node_status.c -- */
@@ -112,7 +112,7 @@ int64_t node_published_since_us(const struct node *n, enum row_warning bit);
 void node_published_set_store(struct row_published *t, const struct job_store_stats *stats);
 void node_published_set_images(struct row_published *t, struct node *n);
 
-/* -- uv_node_risks.c -- */
+/* -- problems/uv_risks.c -- */
 
 /* Writes the refused schedules and the missing replicas into the open JSON object "cluster" of GET
  * /v1/status. `wanted` selects a tenant's jobs, in the form that run_filter_has_job() takes. */

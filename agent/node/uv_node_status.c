@@ -6,8 +6,8 @@
 #include <string.h>
 
 #include "agent/jobs/uv_store_health.h"
+#include "agent/node/problems/uv_list.h"
 #include "agent/node/uv_node_internal.h"
-#include "agent/node/uv_node_problems.h"
 #include "agent/otlp/uv_otlp.h"
 #include "agent/routing/savings.h"
 #include "agent/runs/uv_pools.h"

@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "agent/cluster/uv_fitness.h"
-#include "agent/node/uv_node_problems.h"
+#include "agent/node/problems/uv_list.h"
 #include "common/insist.h"
 #include "common/log.h"
 #include "tests/lib/virtual_duties.h"

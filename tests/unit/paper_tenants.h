@@ -2,8 +2,8 @@
 #ifndef TESTS_UNIT_PAPER_TENANTS_H
 #define TESTS_UNIT_PAPER_TENANTS_H
 
-#include "agent/node/uv_node_notify.h"
-#include "agent/node/uv_node_problems.h"
+#include "agent/node/problems/uv_list.h"
+#include "agent/node/problems/uv_notify.h"
 #include "agent/runs/uv_pools.h"
 
 void node_problems_write(struct node *n, enum node_problems_reach reach, const char *prefix,

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "agent/api/api_internal.h"
-#include "agent/node/uv_node_problems.h"
+#include "agent/node/problems/uv_list.h"
 #include "agent/ui/ui.h"
 #include "common/version.h"
 

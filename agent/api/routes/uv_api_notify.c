@@ -1,6 +1,6 @@
 /* Notifications: the cluster's default receiver, and test messages. */
 #include "agent/api/api_internal.h"
-#include "agent/node/uv_node_notify.h"
+#include "agent/node/problems/uv_notify.h"
 #include "common/text.h"
 
 void api_notify_get(struct api_call *c)

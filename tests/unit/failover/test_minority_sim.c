@@ -1,5 +1,5 @@
 /* Splits of the network, on whole nodes (tests/lib/virtual_script.h). */
-#include "agent/node/uv_node_problems.h"
+#include "agent/node/problems/uv_list.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"

@@ -1,7 +1,7 @@
-/* uv_node_problems - the list of problems as this node knows it. It is computed from memory when
+/* uv_list - the list of problems as this node knows it. It is computed from memory when
  * somebody asks: no request is sent, and the disk is not read. */
-#ifndef AGENT_NODE_UV_NODE_PROBLEMS_H
-#define AGENT_NODE_UV_NODE_PROBLEMS_H
+#ifndef AGENT_NODE_PROBLEMS_UV_LIST_H
+#define AGENT_NODE_PROBLEMS_UV_LIST_H
 
 #include "agent/base/problem.h"
 #include "agent/base/uv_base.h"

@@ -1,5 +1,5 @@
 /* When each registered job last succeeded, for /metrics, and how its last run ended, for the list
- * of problems (uv_node_ends.c). A node knows this only for the runs that it owns, and reads it back
+ * of problems (uv_ends.c). A node knows this only for the runs that it owns, and reads it back
  * from the store after a restart. Debug runs and cancelled runs do not count. */
 #include "agent/node/uv_node_internal.h"
 #include "common/mem.h"

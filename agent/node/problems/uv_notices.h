@@ -1,7 +1,7 @@
-/* uv_node_notices - what the default receiver has been sent, as TABLE_NOTICE rows. A notice is the
+/* uv_notices - what the default receiver has been sent, as TABLE_NOTICE rows. A notice is the
  * state of one problem, under the key "CODE/SUBJECT/PART". */
-#ifndef AGENT_NODE_UV_NODE_NOTICES_H
-#define AGENT_NODE_UV_NODE_NOTICES_H
+#ifndef AGENT_NODE_PROBLEMS_UV_NOTICES_H
+#define AGENT_NODE_PROBLEMS_UV_NOTICES_H
 
 #include "agent/base/uv_base.h"
 

@@ -3,7 +3,7 @@
  *
  * A node writes the row when it knows a later end than the row has, unless both are successes. No
  * row counts as a success, so a job that never fails causes no write. Each node compares again
- * when the row changes (uv_node_success.c), so the latest end wins even if two nodes write at once.
+ * when the row changes (uv_success.c), so the latest end wins even if two nodes write at once.
  * A success for another past time of a schedule, as in a backfill, does not replace a failure.
  * The row of a success has the failure before it as "former".
  * The rows are TABLE_FIRED rows, so they are deleted with their job.

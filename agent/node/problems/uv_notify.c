@@ -6,13 +6,13 @@
  * Between rounds all state is in the shared table, so any node can do the next round. Without a
  * receiver no timer runs.
  */
-#include "agent/node/uv_node_notify.h"
+#include "agent/node/problems/uv_notify.h"
 
 #include "agent/cluster/uv_ask.h"
 #include "agent/node/node.h"
+#include "agent/node/problems/uv_list.h"
+#include "agent/node/problems/uv_notices.h"
 #include "agent/node/uv_node_internal.h"
-#include "agent/node/uv_node_notices.h"
-#include "agent/node/uv_node_problems.h"
 #include "agent/triggers/chat.h"
 #include "common/rendezvous.h"
 

@@ -1,10 +1,10 @@
 /* The list of problems: the table of its sources, and the sources for nodes and for the cluster. */
-#include "agent/node/uv_node_problems.h"
+#include "agent/node/problems/uv_list.h"
 
 #include "agent/base/uv_disk.h"
 #include "agent/cluster/uv_keyring.h"
+#include "agent/node/problems/uv_notify.h"
 #include "agent/node/uv_node_internal.h"
-#include "agent/node/uv_node_notify.h"
 #include "agent/runs/uv_firing.h"
 #include "agent/runs/uv_pools.h"
 #include "agent/triggers/uv_problems.h"

@@ -1,4 +1,4 @@
-#include "agent/node/uv_node_notices.h"
+#include "agent/node/problems/uv_notices.h"
 
 #include <stdio.h>
 #include <stdlib.h>

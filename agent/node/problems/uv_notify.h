@@ -1,7 +1,7 @@
-/* uv_node_notify - the cluster's default receiver, a chat that hears when a problem of the list
+/* uv_notify - the cluster's default receiver, a chat that hears when a problem of the list
  * appears and when it ends. Its address is the secret TRIGGER_DEFAULT_SECRET. */
-#ifndef AGENT_NODE_UV_NODE_NOTIFY_H
-#define AGENT_NODE_UV_NODE_NOTIFY_H
+#ifndef AGENT_NODE_PROBLEMS_UV_NOTIFY_H
+#define AGENT_NODE_PROBLEMS_UV_NOTIFY_H
 
 #include "agent/base/problem.h"
 #include "agent/base/uv_base.h"
