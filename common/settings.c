@@ -193,6 +193,18 @@ static int check_limits(const struct settings *s, struct err *e)
     return 0;
 }
 
+static int check_dashboard_url(struct str url, struct err *e)
+{
+    const bool has_scheme = str_starts(url, "https://") || str_starts(url, "http://");
+
+    if (url.n != 0 && (!has_scheme || str_find(url, ' ') >= 0 || str_find(url, '#') >= 0)) {
+        return err_say(
+            e, -EINVAL,
+            "http.dashboard_url must begin with https:// or http://, and have no blank and no '#'");
+    }
+    return 0;
+}
+
 /* Checks the [mqtt] settings. The messages do not quote the URL, because users put passwords into
  * it. */
 static int check_mqtt(const struct settings_mqtt *m, struct err *e)
@@ -335,6 +347,9 @@ int settings_check(const struct settings *s, struct err *e)
     }
     if (r == 0) {
         r = check_mqtt(&s->mqtt, e);
+    }
+    if (r == 0) {
+        r = check_dashboard_url(str_of(s->http.dashboard_url), e);
     }
     if (r == 0) {
         r = volume_check_all(s->volumes.lines, s->node.data_dir, e);

@@ -52,6 +52,7 @@ struct settings_node {
 struct settings_http {
     char listen[SETTINGS_TEXT_MAX];
     char advertise[SETTINGS_TEXT_MAX];       /* "": listen */
+    char dashboard_url[SETTINGS_TEXT_MAX];   /* "": this node's own address */
     char names[SETTINGS_LIST_MAX];           /* other names of the cluster, "a,b" */
     char trusted_proxies[SETTINGS_LIST_MAX]; /* networks whose X-Forwarded-For counts */
     char tls_cert[SETTINGS_PATH_MAX];

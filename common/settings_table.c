@@ -112,6 +112,11 @@ static const struct conf_key keys[] = {
       .help =
           "Other host names that reach this cluster, such as hooks.example.com: requests and images may\n"
           "name them. Signed web hooks arrive at any name." },
+    { AT(http, dashboard_url), .key = "dashboard_url", .type = CONF_TEXT, .def = "",
+      .reloadable = true,
+      .help =
+          "Where people open the dashboard, such as https://jobs.example.com/, for the links in chat\n"
+          "messages. Not set: the address of the node that sends the message." },
     { AT(http, trusted_proxies), .key = "trusted_proxies", .type = CONF_LIST, .def = "",
       .reloadable = true,
       .help =

@@ -31,6 +31,8 @@
     ROUTE("GET", "/v1/status", api_status, TOKEN_READ, ALL, FILTERED, MERGE(STATUS, "")) \
     ROUTE("GET", "/v1/problems", api_problem_list, TOKEN_READ, ALL, FILTERED, \
           MERGE(PROBLEMS, "problems"), .wait_ms = 2000) \
+    ROUTE("POST", "/v1/jobs/{job}/acknowledge", api_problem_acknowledge, TOKEN_APPLY, JOB, NAMED, \
+          WRITE) \
     /* The history is kept by node, not by job. */ \
     ROUTE("GET", "/v1/history", api_history, TOKEN_READ, ALL, REFUSED) \
     ROUTE("GET", "/v1/me", api_me, TOKEN_READ, ANY, COMMON) \

@@ -26,6 +26,7 @@
 #include "agent/api/uv_api_login.h"
 #include "agent/base/uv_tenants.h"
 #include "agent/cluster/uv_fitness.h"
+#include "agent/node/problems/uv_list.h"
 #include "common/digest.h"
 #include "common/log.h"
 #include "common/sys/sys.h"
@@ -232,6 +233,9 @@ static const struct token *token_of(struct api_call *c, struct token *unlisted)
     if (t == NULL && opt->find_root != NULL &&
         opt->find_root(opt->arg, hash, find_login_node(c), unlisted)) {
         return unlisted;
+    }
+    if (t != NULL) {
+        node_note_token_use(c->api->node, t);
     }
     if (t == NULL && fitness_awaits_first_data(c->api->node)) {
         api_fail(c, 503, "starting", "this node is joining its cluster, and has no tokens yet");

@@ -9,6 +9,7 @@
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/node/problems/uv_list.h"
 #include "common/sys/sys.h"
 
 int api_token_find(struct api *a, struct http_req *req, struct str text, struct token *ret,
@@ -23,6 +24,9 @@ int api_token_find(struct api *a, struct http_req *req, struct str text, struct 
     const int rc = token_text_check(text);
     const struct token *t =
         rc == 0 && token_hash(text, hash) == 0 ? token_table_find(a->tokens, hash) : NULL;
+    if (t != NULL) {
+        node_note_token_use(a->node, t);
+    }
     if (t != NULL && !token_expired(t, sys_wall_us())) {
         *ret = *t;
         http_req_set_credential(req, hash);

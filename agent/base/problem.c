@@ -6,7 +6,7 @@
 #include <string.h>
 
 enum { DETAIL_CAP = 768, HELP_CAP = 256 };
-enum kind { NODE, CLUSTER, JOB };
+enum kind { NODE, CLUSTER, JOB, JOB_EVENT };
 enum severity { CRITICAL, WARNING, INFO };
 
 #define ROW(constant, code, kind, severity, help) { code, kind, severity, help },
@@ -22,16 +22,32 @@ const char *problem_code_name(enum problem_code code)
     return codes[code].name;
 }
 
-const char *problem_severity_name(enum problem_code code)
+bool problem_find_code(struct str name, enum problem_code *ret)
+{
+    for (size_t i = 0; i < sizeof codes / sizeof codes[0]; i++) {
+        if (str_eqs(name, codes[i].name)) {
+            *ret = (enum problem_code)i;
+            return true;
+        }
+    }
+    return false;
+}
+
+const char *problem_severity_name(const struct problem *p)
 {
     static const char *const names[] = { "critical", "warning", "info" };
 
-    return names[codes[code].severity];
+    return names[p->is_acknowledged ? INFO : codes[p->code].severity];
+}
+
+bool problem_can_be_acknowledged(enum problem_code code)
+{
+    return codes[code].kind == JOB_EVENT;
 }
 
 bool problem_is_of_job(enum problem_code code)
 {
-    return codes[code].kind == JOB;
+    return codes[code].kind == JOB || codes[code].kind == JOB_EVENT;
 }
 
 void problem_report(const struct problem_sink *sink, struct problem p, const char *fmt, ...)
@@ -72,13 +88,13 @@ static const char *format_help(const struct problem *p, char dst[HELP_CAP])
 
 void problem_write(void *writer, const struct problem *p)
 {
-    static const char *const kinds[] = { "node", "cluster", "job" };
+    static const char *const kinds[] = { "node", "cluster", "job", "job" };
     struct json_w *w = writer;
     char help[HELP_CAP];
 
     json_w_obj(w);
     json_kv_cstr(w, "code", problem_code_name(p->code));
-    json_kv_cstr(w, "severity", problem_severity_name(p->code));
+    json_kv_cstr(w, "severity", problem_severity_name(p));
     json_kv_cstr(w, "kind", kinds[codes[p->code].kind]);
     json_kv_str(w, "subject", p->subject);
     json_kv_str(w, "part", p->part);
@@ -88,5 +104,8 @@ void problem_write(void *writer, const struct problem *p)
     json_kv_time(w, "at", p->at_us);
     json_kv_cstr(w, "detail", p->detail);
     json_kv_cstr(w, "help", format_help(p, help));
+    if (problem_can_be_acknowledged(p->code) && p->subject.n != 0) {
+        json_kv_bool(w, "acknowledged", p->is_acknowledged);
+    }
     json_w_end(w);
 }

@@ -8,7 +8,8 @@
 #include "common/json.h"
 
 /* ROW(constant, code, kind of subject, severity, help). A code never changes. In the help, "{}"
- * stands for the entry's id or, without one, for its subject (JOB/PART if a job's has a part). */
+ * stands for the entry's id or, without one, for its subject (JOB/PART if a job's has a part).
+ * A JOB_EVENT is a job's problem that happened at a fixed time, and so can be acknowledged. */
 /* clang-format off */
 #define PROBLEM_CODES(ROW) \
     ROW(NODE_CATCHING_UP, "node_catching_up", NODE, WARNING, \
@@ -54,22 +55,27 @@
         "check the pool's machines, then agent scale {} --clear-orders") \
     ROW(POOL_UNSERVED, "pool_unserved", CLUSTER, WARNING, "agent scale") \
     ROW(POOL_IGNORED, "pool_ignored", CLUSTER, WARNING, "agent scale") \
+    ROW(TOKEN_EXPIRES, "token_expires", CLUSTER, WARNING, PROBLEM_HELP_TOKEN) \
+    ROW(TOKEN_EXPIRED, "token_expired", CLUSTER, WARNING, PROBLEM_HELP_TOKEN) \
     ROW(LIST_INCOMPLETE, "list_incomplete", CLUSTER, WARNING, "agent nodes") \
-    ROW(JOB_FAILED, "job_failed", JOB, WARNING, "agent inspect {}") \
-    ROW(RUN_ENDED_TWICE, "run_ended_twice", JOB, WARNING, "agent inspect {}") \
+    ROW(JOB_FAILED, "job_failed", JOB_EVENT, WARNING, "agent inspect {}") \
+    ROW(RUN_ENDED_TWICE, "run_ended_twice", JOB_EVENT, WARNING, "agent inspect {}") \
     ROW(QUEUE_PAUSED, "queue_paused", JOB, INFO, "agent resume {}") \
+    ROW(TRIGGER_PAUSED, "trigger_paused", JOB, INFO, "agent trigger resume {}") \
     ROW(SCHEDULE_REFUSED, "schedule_refused", JOB, WARNING, "agent trigger ls") \
-    ROW(SCHEDULE_SKIPPED, "schedule_skipped", JOB, WARNING, "agent trigger fire {}") \
-    ROW(SCHEDULE_MISSED, "schedule_missed", JOB, WARNING, "agent retry {}") \
+    ROW(SCHEDULE_SKIPPED, "schedule_skipped", JOB_EVENT, WARNING, "agent trigger fire {}") \
+    ROW(SCHEDULE_REPLACED, "schedule_replaced", JOB_EVENT, WARNING, "agent inspect {}") \
+    ROW(SCHEDULE_MISSED, "schedule_missed", JOB_EVENT, WARNING, "agent retry {}") \
     ROW(FIRING_WAITS, "firing_waits", JOB, WARNING, "agent nodes, or agent quota ls") \
     ROW(AFTER_UNKNOWN, "after_unknown", JOB, WARNING, "agent trigger ls") \
     ROW(AFTER_CIRCLE, "after_circle", JOB, WARNING, "agent trigger ls") \
     ROW(SENSOR_BLOCKED, "sensor_blocked", JOB, WARNING, "agent trigger ls") \
     ROW(TRIGGER_STATE_FULL, "trigger_state_full", JOB, WARNING, "agent trigger ls") \
-    ROW(CALLBACK_REFUSED, "callback_refused", JOB, WARNING, "agent callback retry {}") \
-    ROW(CALLBACK_GIVEN_UP, "callback_given_up", JOB, WARNING, "agent callback ls")
+    ROW(CALLBACK_REFUSED, "callback_refused", JOB_EVENT, WARNING, "agent callback retry {}") \
+    ROW(CALLBACK_GIVEN_UP, "callback_given_up", JOB_EVENT, WARNING, "agent callback ls")
 /* clang-format on */
 #define PROBLEM_HELP_LOG "journalctl -u agent on {}"
+#define PROBLEM_HELP_TOKEN "give its users a new token, then agent token revoke {}"
 #define PROBLEM_HELP_DOCTOR "agent doctor on {}"
 
 #define ROW(constant, code, kind, severity, help) PROBLEM_##constant,
@@ -83,9 +89,10 @@ struct problem {
     enum problem_code code;
     struct str subject; /* a node's or a job's name; empty for the cluster and for one-off runs */
     struct str part;    /* such as a schedule's name; may be empty */
-    struct str id;      /* of the run or call-back that shows the problem; may be empty */
+    struct str id;      /* of the run, call-back or token that shows the problem; may be empty */
     int64_t at_us;      /* when it began or last happened; 0: use the sink's now_us */
     const char *detail; /* a sentence that names the subject; problem_report() sets it */
+    bool is_acknowledged;
 };
 
 typedef void problem_fn(void *arg, const struct problem *p);
@@ -101,7 +108,10 @@ void problem_report(const struct problem_sink *sink, struct problem p, const cha
 void problem_report_cut(const struct problem_sink *sink);
 
 const char *problem_code_name(enum problem_code code);
-const char *problem_severity_name(enum problem_code code);
+/* Returns false if no code has this name. */
+bool problem_find_code(struct str name, enum problem_code *ret);
+const char *problem_severity_name(const struct problem *p); /* "info" if it is acknowledged */
+bool problem_can_be_acknowledged(enum problem_code code);
 bool problem_is_of_job(enum problem_code code);
 /* Appends the entry to an open JSON array. It is a problem_fn whose argument is a struct json_w. */
 void problem_write(void *writer, const struct problem *p);

@@ -175,6 +175,7 @@ struct node {
     struct jobs *jobs;
     struct status *status;
     struct successes *successes;
+    struct token_uses *token_uses;
 };
 
 extern const struct node_part base_part;

@@ -40,6 +40,7 @@ static const struct {
     { NULL, CLI_NOTIFY },
     { NULL, CLI_EVENTS },
     { "Monitoring and placement", CLI_STATUS },
+    { NULL, CLI_ACKNOWLEDGE },
     { NULL, CLI_TOP },
     { NULL, CLI_HISTORY },
     { NULL, CLI_PROFILE },

@@ -62,6 +62,7 @@ enum cli_id {
     CLI_SCHEDULE,
     CLI_HOOK,
     CLI_CALLBACK,
+    CLI_ACKNOWLEDGE,
     CLI_NOTIFY,
     CLI_AUDIT,
     CLI_EVENTS,

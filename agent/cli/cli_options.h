@@ -403,6 +403,9 @@ static const struct cli_example callback_examples[] = {
     { "agent callback ls --state failed", "call-backs that could not be delivered" },
     { "agent callback ls -q -s failed | xargs agent callback retry", "send them all again" },
 };
+static const struct cli_example acknowledge_examples[] = {
+    { "agent acknowledge report", "its failure is known; list the next one" },
+};
 static const struct cli_example notify_examples[] = {
     { "agent notify set < address.txt", "send the cluster's problems to this web hook" },
     { "agent notify test report", "send a sample to the chat call-backs of a job" },

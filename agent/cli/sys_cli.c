@@ -127,6 +127,7 @@ static int (*const handlers[CLI_COMMANDS])(struct cli_ctx *) = {
     [CLI_HOOK] = cli_cmd_hook,
     [CLI_SECRET] = cli_cmd_secret,
     [CLI_CALLBACK] = cli_cmd_callback,
+    [CLI_ACKNOWLEDGE] = cli_cmd_acknowledge,
     [CLI_NOTIFY] = cli_cmd_notify,
     [CLI_AUDIT] = cli_cmd_audit,
     [CLI_EVENTS] = cli_cmd_events,

@@ -426,6 +426,7 @@ int cli_cmd_failed(struct cli_ctx *ctx);
 int cli_cmd_trigger(struct cli_ctx *ctx);
 int cli_cmd_audit(struct cli_ctx *ctx);
 int cli_cmd_callback(struct cli_ctx *ctx);
+int cli_cmd_acknowledge(struct cli_ctx *ctx);
 int cli_cmd_notify(struct cli_ctx *ctx);
 int cli_cmd_events(struct cli_ctx *ctx);
 int cli_cmd_schedule(struct cli_ctx *ctx);

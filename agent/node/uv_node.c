@@ -21,27 +21,17 @@ enum { TICK_MS = 250 };
 /* The node's parts (subsystems), in the order in which they start. A part may call the earlier
  * parts directly, and notifies the later parts through the hooks of their struct node_part. */
 static const struct node_part *const parts[] = {
-    &base_part,
-    &cluster_part,
-    &roster_part,
-    &cluster_keyring_part,
-    &fitness_part,
-    &supply_part,
-    &executor_part,
-    &executor_workers_part,
-    &runs_part,
-    &history_part,
-    &runs_pools_part,
-    &triggers_part,
-    &pipelines_part,
-    &triggers_last_part,
-    &callbacks_part,
-    &otlp_part,
-    &jobs_part,
-    &status_part,
-    &node_success_part,
-    &node_notify_part,
-    NULL,
+    &base_part,         &cluster_part,
+    &roster_part,       &cluster_keyring_part,
+    &fitness_part,      &supply_part,
+    &executor_part,     &executor_workers_part,
+    &runs_part,         &history_part,
+    &runs_pools_part,   &triggers_part,
+    &pipelines_part,    &triggers_last_part,
+    &callbacks_part,    &otlp_part,
+    &jobs_part,         &status_part,
+    &node_success_part, &node_tokens_part,
+    &node_notify_part,  NULL,
 };
 
 struct whole {

@@ -8,6 +8,7 @@
 extern const struct node_part jobs_part;         /* uv_node_follow.c */
 extern const struct node_part status_part;       /* uv_node_status.c, uv_node_publish.c */
 extern const struct node_part node_success_part; /* problems/uv_success.c */
+extern const struct node_part node_tokens_part;  /* problems/uv_tokens.c */
 
 struct status;
 
@@ -100,6 +101,12 @@ void node_ends_report_former(struct node *n, int64_t since_us, const struct prob
 
 /* -- problems/uv_success.c -- */
 void node_success_metrics(const struct node *n, struct buf *out);
+
+/* -- problems/uv_acknowledge.c -- */
+bool node_is_problem_acknowledged(const struct node *n, const struct problem *p);
+
+/* -- problems/uv_tokens.c -- */
+void node_report_tokens(struct node *n, const struct problem_sink *sink);
 
 /* -- uv_node_status.c -- */
 unsigned node_warnings(const struct node *n); /* enum row_warning bits */

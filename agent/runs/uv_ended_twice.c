@@ -5,6 +5,7 @@
 #include "agent/base/problem.h"
 #include "agent/jobs/replica.h"
 #include "agent/runs/uv_runs_internal.h"
+#include "common/sys/sys.h"
 
 enum { JOBS_MAX = 64, LISTED_MS = 24 * 3600 * 1000 };
 
@@ -15,6 +16,7 @@ struct runs_ended_twice {
         uint8_t lost_state; /* of the end that was set aside */
         bool has_more;      /* other runs of the job have ended twice too */
         uint64_t at_ms;     /* 0: unused */
+        int64_t wall_us;    /* the same moment by the wall clock */
     } jobs[JOBS_MAX];
 };
 
@@ -58,7 +60,8 @@ void runs_note_merged_end(struct node *n, const struct job_replica *v)
     *x = (struct twice_ended_job){ .last = v->run.id,
                                    .lost_state = v->doubled_state,
                                    .has_more = is_known_job,
-                                   .at_ms = loop_now_ms(n->loop) };
+                                   .at_ms = loop_now_ms(n->loop),
+                                   .wall_us = sys_wall_us() };
     memcpy(x->job, v->run.job, sizeof x->job);
 }
 
@@ -72,9 +75,7 @@ void runs_report_ended_twice(struct node *n, const struct problem_sink *sink)
             continue;
         }
         const struct problem p = { PROBLEM_RUN_ENDED_TWICE, .subject = str_of(x->job),
-                                   .id = str_of(base_id_text(x->last, id)),
-                                   .at_us = sink->now_us -
-                                            (int64_t)(loop_now_ms(n->loop) - x->at_ms) * 1000 };
+                                   .id = str_of(base_id_text(x->last, id)), .at_us = x->wall_us };
         problem_report(sink, p,
                        "%s of %s ended twice while nodes did not reach each other, and a result "
                        "(%s) was set aside",

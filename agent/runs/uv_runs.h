@@ -31,7 +31,8 @@ struct runs_above {
     bool (*is_output_taken)(const struct node *n, const char *job, bool files);
     /* Retries a step that lacked its input: builds the payload again, for a new run. */
     void (*restart_step)(struct node *n, const struct run *step, answer_run_fn *fn, void *arg);
-    /* For `overlap: replace`: cancels the run's pipeline, if its schedule asks for that. */
+    /* Called when `overlap: replace` ends a run. Cancels the run's pipeline, if its schedule asks
+     * for that, and returns whether it does. */
     bool (*replace_pipeline)(struct node *n, struct ulid run);
 };
 void runs_set_trigger_hooks(struct node *n, const struct runs_above *above);

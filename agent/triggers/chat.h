@@ -13,8 +13,8 @@ enum {
 
 /* Appends untrusted text as inline code, in which it can neither format nor mention. */
 void trigger_chat_quote_text(struct buf *out, struct str text);
-/* Appends the message for a run that has ended. */
-void trigger_chat_describe_run(struct buf *out, const struct run *run);
+/* Appends the message for a run that has ended, with a link below the dashboard's URL. */
+void trigger_chat_describe_run(struct buf *out, const struct run *run, const char *dashboard);
 /* Appends the JSON body for the receiver whose URL has this path and query. */
 void trigger_chat_write_body(struct buf *out, struct str target, struct str text);
 
@@ -22,6 +22,10 @@ void trigger_chat_write_body(struct buf *out, struct str target, struct str text
  * state: the time at which it is full. Returns false if it is empty. */
 bool trigger_chat_consume_rate_token(int64_t *full_s, int64_t now_s, int64_t burst,
                                      int64_t period_s);
+
+/* Returns the wait before a message is sent again that a chat's rate limit (429) has refused for
+ * age_s seconds. `random` (any 64 bits) spreads the messages that were refused together. */
+uint64_t trigger_chat_choose_retry_delay_s(uint64_t age_s, uint64_t retry_after_s, uint64_t random);
 
 /* What the chat call-backs of one job have been sent. */
 struct trigger_chat_job {

@@ -27,6 +27,7 @@ enum {
     CALLBACKS_MAX = 10000, /* deliveries in memory, finished ones included; more wait on disk */
     CALLBACKS_FLYING = 32, /* requests in flight at a time */
     CALLBACKS_TO_ONE = 4,  /* requests in flight to one host and port */
+    CALLBACKS_LINK_CAP = SETTINGS_TEXT_MAX + 8,
     CALLBACKS_BODY_MAX = 64 * 1024,
     CALLBACKS_ANSWER_MAX = 64 * 1024, /* most bytes read of a response */
 };
@@ -76,6 +77,8 @@ void callbacks_write_metrics(struct node *n, struct buf *out);
 #define CALLBACKS_DEFAULT \
     ((struct trigger_callback){ .url_secret = TRIGGER_DEFAULT_SECRET, .is_chat = true })
 bool callbacks_has_default_receiver(const struct node *n);
+/* Returns the dashboard's URL for links in messages, without a slash at its end. */
+const char *callbacks_format_dashboard_url(const struct node *n, char dst[CALLBACKS_LINK_CAP]);
 /* Returns 0, -EINVAL (no URL) or -EPERM (not public). The message has no part of the URL. */
 int callbacks_check_secret_url(const struct node *n, struct str url, struct err *e);
 /* failure: why the receiver has not accepted the message, or "". */

@@ -86,6 +86,7 @@ static bool cancel_overlapping_pipeline(struct node *n, struct ulid run)
 {
     const bool is_covered = triggers_has_pipeline_overlap_rule(n, run);
 
+    triggers_mark_replaced_run(n, run);
     if (is_covered) {
         pipelines_request_cancel(n, run, "");
     }

@@ -9,6 +9,7 @@
 
 #include "agent/cluster/uv_fitness.h"
 #include "agent/table/uv_table.h"
+#include "agent/triggers/uv_problems.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -102,6 +103,55 @@ void triggers_delete_job_pauses(struct node *n, struct str job)
     }
     for (struct str rest = buf_str(&keys); str_split(&rest, '\n', &key);) {
         (void)table_remove(n->table, TABLE_PAUSE, key, NULL, NULL, NULL);
+    }
+}
+
+/* ---- for the list of problems ---- */
+
+static void report_paused_trigger(const struct node *n, const struct trigger_entry *x, size_t kind,
+                                  const struct trigger *t, const struct problem_sink *sink)
+{
+    char key[KEY_CAP];
+    char part[KEY_CAP];
+    const struct pause one =
+        read_pause_state(n, format_pause_key(key, x->name, x->set->kinds[kind], t));
+
+    if (one.is_paused) {
+        (void)snprintf(part, sizeof part, "%s/%s", x->set->kinds[kind]->name, t->name);
+        const struct problem p = { PROBLEM_TRIGGER_PAUSED, .subject = str_of(x->name),
+                                   .part = str_of(part), .at_us = one.since_us };
+        problem_report(sink, p, "%s has a paused trigger, %s", x->name, part);
+    }
+}
+
+static void report_job_pauses(const struct node *n, const struct trigger_entry *x,
+                              const struct problem_sink *sink)
+{
+    bool has_paused = false;
+
+    for (size_t kind = 0; kind < TRIGGER_KINDS_LEN; kind++) {
+        for (size_t i = 0; i < x->set->lists[kind].len; i++) {
+            const struct trigger *t = trigger_get_by_index(x->set, kind, i);
+            if (t->paused && !t->paused_by_document) {
+                has_paused = true;
+                report_paused_trigger(n, x, kind, t, sink);
+            }
+        }
+    }
+    const struct pause whole = has_paused ? read_pause_state(n, x->name) : (struct pause){ 0 };
+    if (whole.is_paused) {
+        const struct problem p = { PROBLEM_TRIGGER_PAUSED, .subject = str_of(x->name),
+                                   .at_us = whole.since_us };
+        problem_report(sink, p, "%s has paused triggers", x->name);
+    }
+}
+
+void triggers_report_pauses(struct node *n, const struct problem_sink *sink)
+{
+    const struct trigger_entry *x;
+
+    for (size_t pos = 0; (x = map_next(&n->triggers->jobs, &pos)) != NULL;) {
+        report_job_pauses(n, x, sink);
     }
 }
 

@@ -5,8 +5,11 @@
 #include "agent/base/problem.h"
 #include "agent/base/uv_base.h"
 
-/* Reports the schedules of the whole cluster that are refused, or skipped because of `overlap`. */
+/* Reports the schedules of the whole cluster that are refused, or skipped or replaced because of
+ * `overlap`. */
 void triggers_report_schedule_problems(struct node *n, const struct problem_sink *sink);
+/* Reports the jobs whose triggers a user has paused, unless their documents do that too. */
+void triggers_report_pauses(struct node *n, const struct problem_sink *sink);
 /* Reports the jobs of the whole cluster that have had a missed run. */
 void triggers_report_missed_runs(struct node *n, const struct problem_sink *sink);
 /* Reports the `after` triggers that name a job which does not exist. */

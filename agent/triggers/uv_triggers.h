@@ -56,6 +56,8 @@ void triggers_untrack_scheduled_run(struct node *n, struct ulid run);
 /* Implements triggers_on_run_end() and triggers_untrack_scheduled_run(). end is the ended run's
  * record, or NULL when the run went to another node. */
 void triggers_schedule_on_run_end(struct node *n, struct ulid run, const struct run *end);
+/* Records that `overlap: replace` is cancelling the run, or its pipeline. */
+void triggers_mark_replaced_run(struct node *n, struct ulid run);
 
 /* Returns the compiled triggers of a job, or NULL if it has none. The set is valid until the next
  * call of a function in this header. */

@@ -337,4 +337,9 @@ void triggers_update_missed_run_status(struct node *n, const struct run *run);
 void triggers_write_last_missed_run(const struct triggers_one *t, struct json_w *w);
 void triggers_delete_missed_run_row(struct node *n, const char *job, const char *id);
 
+/* -- schedules/uv_replaced.c; `id` is a schedule's -- */
+void triggers_count_replaced_run(struct node *n, const char *job, const char *id, struct ulid run);
+void triggers_clear_replaced_runs(struct node *n, const char *job, const char *id);
+void triggers_report_replaced_runs(const struct triggers_one *t, const struct problem_sink *sink);
+
 #endif

@@ -95,6 +95,7 @@ UNUSUAL = {
     "POST /v1/events": 400, "POST /v1/jobs/{job}/batches": 415, "POST /v1/jobs/{job}/cancel": 200,
     "DELETE /v1/jobs/{job}/caches": 200, "DELETE /v1/jobs/{job}/caches/{name}": 200,
     "DELETE /v1/images/{name}": 422, "PUT /v1/secrets/{secret}": 422, "POST /v1/tokens": 422,
+    "POST /v1/jobs/{job}/acknowledge": 400,
     "PUT /v1/notify": 422, "DELETE /v1/notify": 404, "POST /v1/notify/test": 404,
     "PUT /v1/quotas/{prefix}": 422, "PUT /v1/pools/{pool}": 422, "POST /v1/images/fetch": 400,
     "POST /v1/images/base/{name}": 400, "POST /v1/jobs/{job}/installs": 400,

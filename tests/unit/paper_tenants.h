@@ -101,6 +101,16 @@ void callbacks_test_chat(struct node *n, struct str job, answer_text_fn *fn, voi
     text_pend(paper_of(n), "{}", fn, arg);
 }
 
+void node_acknowledge_problem(struct node *n, struct str job, enum problem_code code,
+                              int64_t until_us, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void node_note_token_use(struct node *n, const struct token *t)
+{
+}
+
 void node_notify_set(struct node *n, struct str url, answer_text_fn *fn, void *arg)
 {
     text_pend(paper_of(n), "{}", fn, arg);

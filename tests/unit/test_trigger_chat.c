@@ -29,7 +29,7 @@ TEST(a_detail_is_sent_only_if_no_program_can_have_written_it)
         const struct run run = { .state = RUN_FAILED,
                                  .reason = (uint8_t)reason,
                                  .detail = "hunter2" };
-        trigger_chat_describe_run(&out, &run);
+        trigger_chat_describe_run(&out, &run, "https://n1:7575");
         assert_int_equal(
             str_contains(buf_str(&out), "hunter2"),
             str_among(str_of(run_reason_name(reason)), "image no_match deadline secret missed"));
@@ -108,4 +108,12 @@ TEST(an_unsent_problem_is_kept_after_its_end)
     assert_true(trigger_chat_update_problem_state(&p, false, START_S + 1));
     assert_true(trigger_chat_update_problem_state(&p, false, START_S + WEEK_S));
     assert_true(p.is_start_unsent && p.is_end_unsent);
+}
+
+TEST(a_rate_limit_is_obeyed_in_seconds_and_the_wait_grows)
+{
+    assert_int_equal(trigger_chat_choose_retry_delay_s(0, 30, 0), 31);
+    assert_int_equal(trigger_chat_choose_retry_delay_s(0, 2000, 9), 10);
+    assert_int_equal(trigger_chat_choose_retry_delay_s(0, 0, 309), 10);
+    assert_int_equal(trigger_chat_choose_retry_delay_s(600, 0, 309), 310);
 }

@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "agent/api/api_internal.h"
-#include "agent/node/problems/uv_list.h"
 #include "agent/ui/ui.h"
 #include "common/version.h"
 
@@ -145,15 +144,6 @@ void api_status(struct api_call *c)
     } else {
         node_status(c->api->node, api_answer_from_table, c);
     }
-}
-
-void api_problem_list(struct api_call *c)
-{
-    struct buf own = BUF_INIT(API_JSON_MAX);
-
-    node_problems_write(c->api->node, api_is_hop(c) ? NODE_PROBLEMS_OWN : NODE_PROBLEMS_ALL,
-                        c->caller.tenant ? c->caller.prefix : "", &own);
-    api_send_all(c, &own);
 }
 
 void api_node_list(struct api_call *c)

@@ -27,7 +27,17 @@ static void print_problem(struct cli_view *v, const struct json *problem, size_t
         cli_text_age(v->out, v->now_us, at_us);
         (void)buf_adds(v->out, " ago)");
     }
-    (void)buf_addc(v->out, '\n');
+    (void)buf_adds(v->out, json_flag(problem, "acknowledged") ? "  (acknowledged)\n" : "\n");
+}
+
+static size_t count_unacknowledged(const struct json *problems)
+{
+    size_t count = 0;
+
+    JSON_EACH (p, problems) {
+        count += !json_flag(p, "acknowledged");
+    }
+    return count;
 }
 
 /* Entries with the same code follow each other. */
@@ -84,8 +94,13 @@ void cli_view_attention(struct cli_view *v, const struct json *status)
     } else if (problems->count == 0) {
         (void)buf_addf(v->out, "All is well%s\n", off);
     } else {
-        (void)buf_addf(v->out, "%zu %s a look%s\n", problems->count,
-                       problems->count == 1 ? "thing needs" : "things need", off);
+        const size_t count = count_unacknowledged(problems);
+        if (count == 0) {
+            (void)buf_addf(v->out, "Nothing new%s\n", off);
+        } else {
+            (void)buf_addf(v->out, "%zu %s a look%s\n", count,
+                           count == 1 ? "thing needs" : "things need", off);
+        }
         print_problems(v, problems);
     }
     (void)buf_addc(v->out, '\n');

@@ -331,6 +331,7 @@ static const struct {
     { runs_report_pool_problems, NODE_PROBLEMS_CLUSTER },
     { runs_report_ignored_pool, NODE_PROBLEMS_OWN },
     { supply_refresh_report_problems, NODE_PROBLEMS_OWN },
+    { node_report_tokens, NODE_PROBLEMS_OWN },
     { node_ends_report, NODE_PROBLEMS_CLUSTER },
     { triggers_report_schedule_problems, NODE_PROBLEMS_CLUSTER },
     { triggers_report_unknown_jobs, NODE_PROBLEMS_CLUSTER },
@@ -344,10 +345,12 @@ static const struct {
     { callbacks_report_failing_receivers, NODE_PROBLEMS_OWN },
     { callbacks_report_backlog, NODE_PROBLEMS_OWN },
     { report_paused_queues, NODE_PROBLEMS_OWN },
+    { triggers_report_pauses, NODE_PROBLEMS_CLUSTER },
     { report_published_warnings, NODE_PROBLEMS_ALL },
 };
 
 struct filter {
+    const struct node *node;
     struct problem_sink to;
     const char *prefix;
     size_t count;
@@ -360,14 +363,16 @@ static void filter_problem(void *arg, const struct problem *p)
                             (problem_is_of_job(p->code) && str_starts(p->subject, f->prefix));
 
     if (is_visible && ++f->count <= PROBLEMS_MAX) {
-        f->to.fn(f->to.arg, p);
+        struct problem entry = *p;
+        entry.is_acknowledged = node_is_problem_acknowledged(f->node, p);
+        f->to.fn(f->to.arg, &entry);
     }
 }
 
 static void list_problems(struct node *n, enum node_problems_reach reach, const char *prefix,
                           problem_fn *fn, void *arg)
 {
-    struct filter f = { .to = { fn, arg, sys_wall_us() }, .prefix = prefix };
+    struct filter f = { .node = n, .to = { fn, arg, sys_wall_us() }, .prefix = prefix };
     const struct problem_sink sink = { filter_problem, &f, f.to.now_us };
 
     if (n->closing) {
@@ -418,7 +423,7 @@ static void write_sample(void *out, const struct problem *p)
 {
     const struct telemetry_label labels[] = {
         { "code", str_of(problem_code_name(p->code)) },
-        { "severity", str_of(problem_severity_name(p->code)) },
+        { "severity", str_of(problem_severity_name(p)) },
         { "subject", p->subject },
         { "part", p->part },
     };

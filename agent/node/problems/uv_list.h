@@ -23,4 +23,11 @@ void node_problems_write(struct node *n, enum node_problems_reach reach, const c
                          struct buf *out);
 void node_problems_write_metric(struct node *n, struct buf *out);
 
+/* Acknowledges the job's problems of that code which happened until that time, and responds with
+ * {}. The code must pass problem_can_be_acknowledged(). */
+void node_acknowledge_problem(struct node *n, struct str job, enum problem_code code,
+                              int64_t until_us, answer_text_fn *fn, void *arg);
+/* Records that a request came with this token, which may have expired. */
+void node_note_token_use(struct node *n, const struct token *t);
+
 #endif

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "agent/base/problem.h"
+#include "agent/base/uv_tenants.h"
 #include "agent/node/node.h"
 #include "agent/triggers/chat.h"
 #include "common/sys/sys.h"
@@ -12,7 +13,8 @@ enum {
     NOTICES_MAX = 3000,
     ROW_MAX = 2048,
     TEXT_CAP = 2 * TRIGGER_CHAT_QUOTE_MAX + 8,
-    LABELS_MAX = 128, /* bytes of a line's label and of the message's last line */
+    PAGE_CAP = RUN_JOB_CAP + 8,
+    LAST_LINE_MAX = 80, /* bytes of the line that counts further problems */
 };
 #define OVERFLOW_KEY "list_incomplete//notices"
 
@@ -21,8 +23,11 @@ struct notice {
     char key[TABLE_KEY_MAX + 1];
     char source[RUN_NODE_CAP]; /* the node that must answer before the problem can end, or "" */
     char text[TEXT_CAP];       /* the quoted sentence, and the quoted help */
-    uint64_t rank;             /* the lowest comes first in a message */
+    char page[PAGE_CAP];       /* of the dashboard, as "runs/ID" or "jobs/NAME"; "": the overview */
+    uint64_t rank;             /* the lowest comes first in a message; odd for a job's problem */
+    size_t turn;               /* how many unsent notices of its tenant come before it */
     bool is_listed;
+    bool is_acknowledged; /* that is why it is not listed */
 };
 
 struct node_notices {
@@ -73,6 +78,8 @@ static void parse_notice(struct notice *x, struct str value)
     x->rank = json_count(v, "rank");
     (void)str_copy(x->source, sizeof x->source, json_slice(v, "source"));
     (void)str_copy(x->text, sizeof x->text, json_slice(v, "text"));
+    (void)str_copy(x->page, sizeof x->page, json_slice(v, "page"));
+    x->is_acknowledged = json_flag(v, "acknowledged");
 }
 
 void node_notices_write_row(struct node *n, const char *key, const struct buf *value)
@@ -108,6 +115,8 @@ static void write_notice(struct node *n, const struct notice *x)
     json_kv_u64(&w, "rank", x->rank);
     json_kv_cstr(&w, "source", x->source);
     json_kv_cstr(&w, "text", x->text);
+    json_kv_cstr(&w, "page", x->page);
+    json_kv_bool(&w, "acknowledged", x->is_acknowledged);
     json_w_end(&w);
     node_notices_write_row(n, x->key, &value);
 }
@@ -171,6 +180,29 @@ static struct str cut_quoted_data(struct str detail)
     return detail;
 }
 
+static void set_page(struct notice *x, const struct json *p)
+{
+    const bool has_job = str_eqs(json_slice(p, "kind"), "job");
+    struct ulid run;
+
+    x->page[0] = '\0';
+    if (has_job && ulid_parse(json_slice(p, "id"), &run) == 0) {
+        (void)snprintf(x->page, sizeof x->page, "runs/%s", json_text(p, "id"));
+    } else if (has_job && job_name_ok(json_slice(p, "subject"))) {
+        (void)snprintf(x->page, sizeof x->page, "jobs/%s", json_text(p, "subject"));
+    }
+}
+
+/* An acknowledged problem ends without the delay of a problem that keeps returning, so that its
+ * next occurrence is sent. */
+static void acknowledge_notice(struct notice *x)
+{
+    if (x != NULL && x->state.is_open) {
+        x->is_acknowledged = true;
+        x->state.ends = 0;
+    }
+}
+
 static void add_problem(struct node_notices *all, const char *source, const struct json *p)
 {
     const bool is_of_job = str_eqs(json_slice(p, "kind"), "job");
@@ -180,6 +212,10 @@ static void add_problem(struct node_notices *all, const char *source, const stru
 
     (void)snprintf(key, sizeof key, "%s/%s/%s", json_text(p, "code"), json_text(p, "subject"),
                    json_text(p, "part"));
+    if (json_flag(p, "acknowledged")) {
+        acknowledge_notice(map_get(&all->by_key, str_of(key)));
+        return;
+    }
     struct notice *x = get_notice(all, str_of(key));
     if (x == NULL && (x = get_notice(all, STR(OVERFLOW_KEY))) != NULL) {
         list_notice(x, STR("there are too many problems to send a message for each"),
@@ -188,10 +224,13 @@ static void add_problem(struct node_notices *all, const char *source, const stru
     if (x == NULL || x->is_listed) {
         return;
     }
+    if (!x->state.is_open) {
+        set_page(x, p);
+    }
     list_notice(x, cut_quoted_data(json_slice(p, "detail")), json_slice(p, "help"));
     (void)str_copy(x->source, sizeof x->source,
                    is_of_node ? json_slice(p, "subject") : str_of(source));
-    x->state.is_transient = !is_of_job || source[0] != '\0';
+    x->state.is_transient = !is_of_job || source[0] != '\0' || str_eqs(severity, "info");
     x->rank = 2U * !str_eqs(severity, "critical") + 2U * str_eqs(severity, "info") + is_of_job;
 }
 
@@ -244,7 +283,39 @@ static int compare_notices(const void *x, const void *y)
     int order = (int)b->state.is_open - (int)a->state.is_open;
 
     order = order != 0 ? order : (a->rank > b->rank) - (a->rank < b->rank);
+    order = order != 0 ? order : (a->turn > b->turn) - (a->turn < b->turn);
     return order != 0 ? order : strcmp(a->key, b->key);
+}
+
+static bool is_unsent(const struct notice *x)
+{
+    return x->state.is_start_unsent || x->state.is_end_unsent;
+}
+
+static bool is_job_notice(const struct notice *x)
+{
+    return x->rank % 2 == 1;
+}
+
+/* Lets the tenants take turns, so that the failures of one do not fill a message. */
+static void assign_turns(struct node_notices *all)
+{
+    struct map last_by_tenant;
+
+    map_init(&last_by_tenant, NOTICES_MAX + 1, all->by_key.k0, all->by_key.k1);
+    for (size_t i = 0; i < all->len; i++) {
+        struct notice *x = all->items[i];
+        struct str rest = str_of(x->key);
+        struct str job = STR("");
+        if (is_unsent(x) && is_job_notice(x) && str_split(&rest, '/', &job) &&
+            str_split(&rest, '/', &job)) {
+            const struct str tenant = str_of(base_tenant_of(all->node, job));
+            const struct notice *last = map_remove(&last_by_tenant, tenant);
+            x->turn = last != NULL ? last->turn + 1 : 0;
+            (void)map_add(&last_by_tenant, tenant, x);
+        }
+    }
+    map_release(&last_by_tenant);
 }
 
 void node_notices_update(struct node_notices *all, int64_t now_s)
@@ -252,6 +323,7 @@ void node_notices_update(struct node_notices *all, int64_t now_s)
     for (size_t i = 0; i < all->len; i++) {
         struct notice *x = all->items[i];
         const bool exists = x->is_listed || (x->state.is_open && !is_covered(all, x));
+        x->is_acknowledged = x->is_acknowledged && !x->is_listed;
         if (trigger_chat_update_problem_state(&x->state, exists, now_s)) {
             write_notice(all->node, x);
         } else {
@@ -259,36 +331,57 @@ void node_notices_update(struct node_notices *all, int64_t now_s)
         }
     }
     qsort(all->items, all->len, sizeof(struct notice *), compare_notices);
+    assign_turns(all);
+    qsort(all->items, all->len, sizeof(struct notice *), compare_notices);
 }
 
 /* ---- messages ---- */
 
-static bool is_unsent(const struct notice *x)
+bool node_notices_have_cluster_news(const struct node_notices *all)
 {
-    return x->state.is_start_unsent || x->state.is_end_unsent;
+    for (size_t i = 0; i < all->len; i++) {
+        if (is_unsent(all->items[i]) && !is_job_notice(all->items[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void write_line(struct buf *out, const struct notice *x, const char *dashboard)
+{
+    const struct str text = str_of(x->text);
+    const int sentence_len = (int)str_find(str_slice(text, 1, text.n), '`') + 2;
+
+    if (x->state.is_start_unsent) {
+        (void)buf_addf(out, "%s: %s, or see %s/#/%s",
+                       x->state.is_open || x->is_acknowledged ? "Problem" : "Problem, ended since",
+                       x->text, dashboard, x->page);
+    } else {
+        (void)buf_addf(out, "%s: %.*s", x->is_acknowledged ? "Acknowledged" : "Ended", sentence_len,
+                       x->text);
+    }
 }
 
 void node_notices_describe(const struct node_notices *all, struct buf *out)
 {
+    AUTO_BUF struct buf line = BUF_INIT(TRIGGER_CHAT_TEXT_MAX);
+    char dashboard[CALLBACKS_LINK_CAP];
     size_t more_open = 0;
     size_t more_ended = 0;
 
+    (void)callbacks_format_dashboard_url(all->node, dashboard);
     for (size_t i = 0; i < all->len; i++) {
         const struct notice *x = all->items[i];
-        const char *label = x->state.is_open ? "Problem" : "Problem, ended since";
-        struct str text = str_of(x->text);
         if (!is_unsent(x)) {
             continue;
         }
-        if (!x->state.is_start_unsent) {
-            label = "Ended";
-            text = str_slice(text, 0, (size_t)(str_find(str_slice(text, 1, text.n), '`') + 2));
-        }
-        if (out->len + text.n + LABELS_MAX > TRIGGER_CHAT_TEXT_MAX) {
+        buf_reset(&line);
+        write_line(&line, x, dashboard);
+        if (out->len + line.len + LAST_LINE_MAX > TRIGGER_CHAT_TEXT_MAX) {
             more_open += x->state.is_open;
             more_ended += !x->state.is_open;
         } else {
-            (void)buf_addf(out, "%s%s: %.*s", out->len != 0 ? "\n" : "", label, STR_ARG(text));
+            (void)buf_addf(out, "%s%s", out->len != 0 ? "\n" : "", buf_cstr(&line));
         }
     }
     if (more_open + more_ended != 0) {

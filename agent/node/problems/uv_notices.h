@@ -15,6 +15,8 @@ struct node_notices *node_notices_read(struct node *n, struct scope *scope);
 void node_notices_add_list(struct node_notices *all, const char *source, struct str list);
 /* Opens and ends problems according to the added lists. */
 void node_notices_update(struct node_notices *all, int64_t now_s);
+/* Is there an unsent change of a problem of a node or of the cluster? */
+bool node_notices_have_cluster_news(const struct node_notices *all);
 /* Appends one message with all unsent changes, or nothing if there are none. */
 void node_notices_describe(const struct node_notices *all, struct buf *out);
 void node_notices_mark_sent(struct node_notices *all);

@@ -4,7 +4,8 @@
  *   ask the members for their problems -> update the notices -> send the changes -> mark them sent
  *
  * Between rounds all state is in the shared table, so any node can do the next round. Without a
- * receiver no timer runs.
+ * receiver no timer runs. After a failed delivery the next node becomes the sender, since the fault
+ * may be the node's own, such as its proxy.
  */
 #include "agent/node/problems/uv_notify.h"
 
@@ -23,9 +24,9 @@ enum {
     SPREAD_US = 2000000,     /* time for the row of a run's end to reach the sender */
     ANSWER_MAX = 240 * 1024, /* peer_post() takes 256 KiB */
     BURST = 10,              /* messages; then one per PERIOD_S */
-    PERIOD_S = 600,
+    PERIOD_S = 60,
     RETRY_MIN_S = 5,
-    RETRY_MAX_S = 300,
+    RETRY_MAX_S = 60,
     RETRY_AFTER_MAX_S = 3600,
     ROW_MAX = 2048,
     /* A minority sends its message after this time, and again this long after a failed try. */
@@ -35,7 +36,10 @@ enum {
 
 /* The row RECEIVER_KEY. */
 struct receiver {
-    int64_t full_s; /* the state of the token bucket */
+    /* The states of two token buckets. The second is a reserve for nodes and the cluster. */
+    int64_t full_s, cluster_full_s;
+    uint32_t failed_id; /* the node whose delivery failed last; 0: none */
+    int64_t read_us;    /* when that node had read the lists */
     int64_t sent_s;
     int64_t failing_s; /* since when messages have failed */
     int64_t retry_s;
@@ -77,6 +81,9 @@ static struct receiver read_receiver(const struct node *n)
         json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == 0) {
         const struct json *v = json_root(doc);
         r.full_s = (int64_t)json_count(v, "full_s");
+        r.cluster_full_s = (int64_t)json_count(v, "cluster_full_s");
+        r.failed_id = (uint32_t)json_count(v, "failed_id");
+        r.read_us = (int64_t)json_count(v, "read_us");
         r.sent_s = (int64_t)json_count(v, "sent_s");
         r.failing_s = (int64_t)json_count(v, "failing_s");
         r.retry_s = (int64_t)json_count(v, "retry_s");
@@ -92,6 +99,9 @@ static void write_receiver(struct node *n, const struct receiver *r)
 
     json_w_begin(&w, &value);
     json_kv_int(&w, "full_s", r->full_s);
+    json_kv_int(&w, "cluster_full_s", r->cluster_full_s);
+    json_kv_u64(&w, "failed_id", r->failed_id);
+    json_kv_int(&w, "read_us", r->read_us);
     json_kv_int(&w, "sent_s", r->sent_s);
     json_kv_int(&w, "failing_s", r->failing_s);
     json_kv_int(&w, "retry_s", r->retry_s);
@@ -102,26 +112,38 @@ static void write_receiver(struct node *n, const struct receiver *r)
 
 /* ---- the sender ---- */
 
-/* An unfit node sends if no node is active, so a single node reports its own disk. A node that is
- * catching up does not know what has been sent. */
-static uint64_t weigh_node(uint32_t id, enum fitness state)
+static uint64_t compute_ring_position(uint32_t id)
 {
+    return rendezvous_weight(rendezvous_key(STR("notify")), id) >> 1;
+}
+
+/* The nodes take turns in the descending order of their positions, beginning after the node that
+ * failed last. An unfit node sends if no node is active, so a single node reports its own disk. A
+ * node that is catching up does not know what has been sent. */
+static uint64_t weigh_node(uint32_t id, enum fitness state, uint32_t failed_id)
+{
+    const uint64_t start = failed_id != 0 ? compute_ring_position(failed_id) : 0;
+
     if (state == FITNESS_CATCHING_UP || state == FITNESS_REFUSED) {
         return 0;
     }
     return ((uint64_t)(state == FITNESS_ACTIVE) << 63) |
-           (rendezvous_weight(rendezvous_key(STR("notify")), id) >> 1);
+           ((compute_ring_position(id) - start) & INT64_MAX) | 1;
 }
 
 /* Returns the sender's name, or "" if no node can send. */
 static const char *choose_sender(const struct node *n)
 {
-    uint64_t best = base_is_runner(n) ? 0 : weigh_node(n->id32, fitness_get_own_state(n));
+    /* Members of release 0.5.0 always choose the highest position. */
+    const uint32_t failed_id =
+        cluster_supports_protocol(n, PROTOCOL_0_6) ? read_receiver(n).failed_id : 0;
+    uint64_t best =
+        base_is_runner(n) ? 0 : weigh_node(n->id32, fitness_get_own_state(n), failed_id);
     const char *name = best != 0 ? n->settings.node.name : "";
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        const uint64_t weight = weigh_node(m->id, m->fitness);
+        const uint64_t weight = weigh_node(m->id, m->fitness, failed_id);
         if (member_takes_requests(m) && !m->is_runner && weight > best) {
             best = weight;
             name = m->name;
@@ -152,6 +174,15 @@ static int64_t clamp_time(int64_t value, int64_t low, int64_t high)
     return value > low ? value : low;
 }
 
+/* Takes a token for the unsent changes. Failing jobs cannot use up those of nodes and the cluster.
+ */
+static bool consume_token(const struct notifier *x, struct receiver *r, int64_t now_s)
+{
+    return trigger_chat_consume_rate_token(&r->full_s, now_s, BURST, PERIOD_S) ||
+           (node_notices_have_cluster_news(x->notices) &&
+            trigger_chat_consume_rate_token(&r->cluster_full_s, now_s, BURST, PERIOD_S));
+}
+
 static void on_sent(void *arg, const char *failure, uint64_t retry_after_s)
 {
     struct notifier *x = arg;
@@ -159,8 +190,8 @@ static void on_sent(void *arg, const char *failure, uint64_t retry_after_s)
     const int64_t now_s = read_clock_s(x->node);
 
     if (failure[0] == '\0') {
-        r = (struct receiver){ .full_s = r.full_s, .sent_s = now_s };
-        (void)trigger_chat_consume_rate_token(&r.full_s, now_s, BURST, PERIOD_S);
+        r = (struct receiver){ r.full_s, r.cluster_full_s, r.failed_id, .sent_s = now_s };
+        (void)consume_token(x, &r, now_s);
         node_notices_mark_sent(x->notices);
     } else {
         if (r.failure[0] == '\0') {
@@ -169,7 +200,10 @@ static void on_sent(void *arg, const char *failure, uint64_t retry_after_s)
         }
         const int64_t backoff_s = clamp_time(now_s - r.failing_s, RETRY_MIN_S, RETRY_MAX_S);
         r.retry_s = now_s + clamp_time((int64_t)retry_after_s, backoff_s, RETRY_AFTER_MAX_S);
-        (void)str_copy(r.failure, sizeof r.failure, str_of(failure));
+        r.failed_id = x->node->id32;
+        r.read_us = x->read_us;
+        (void)snprintf(r.failure, sizeof r.failure, "%s (sent by %s)", failure,
+                       x->node->settings.node.name);
     }
     write_receiver(x->node, &r);
     (void)table_confirm(x->node->table, NULL, NULL);
@@ -229,8 +263,7 @@ static void send_changes(void *arg, const struct cluster_tally *tally)
         write_receiver(n, &r);
     }
     /* The token is taken from a copy: only a delivered message uses one up. */
-    if (text.len != 0 && !is_early &&
-        trigger_chat_consume_rate_token(&r.full_s, now_s, BURST, PERIOD_S)) {
+    if (text.len != 0 && !is_early && consume_token(x, &r, now_s)) {
         callbacks_send_chat(n, x->round, &CALLBACKS_DEFAULT, buf_str(&text), on_sent, x);
     } else {
         await_next_round(x);
@@ -374,7 +407,9 @@ static void begin_round(void *arg)
     /* A new sender skips a round, in which the previous sender's last rows can arrive. */
     x->was_sender = is_sender(x->node);
     if (!was_sender) {
-        x->read_us = fitness_get_schedule_time_us(x->node) - ROUND_MS * INT64_C(1000);
+        const struct receiver r = read_receiver(x->node);
+        const int64_t round_us = fitness_get_schedule_time_us(x->node) - ROUND_MS * INT64_C(1000);
+        x->read_us = r.failure[0] != '\0' && r.read_us != 0 ? r.read_us : round_us;
     }
     if (!x->was_sender || (!was_sender && cluster_has_other_full_member(x->node))) {
         await_next_round(x);

@@ -63,7 +63,7 @@ static bool may_send_detail(const struct run *run)
            (run_is_batch(run) && run->reason == RUN_REASON_EXIT);
 }
 
-void trigger_chat_describe_run(struct buf *out, const struct run *run)
+void trigger_chat_describe_run(struct buf *out, const struct run *run, const char *dashboard)
 {
     const bool is_failure = (BIT(run->state) & RUN_STATES_FAILED) != 0;
     char id[ULID_TEXT_CAP];
@@ -86,7 +86,7 @@ void trigger_chat_describe_run(struct buf *out, const struct run *run)
         trigger_chat_quote_text(out, str_of(run->detail));
     }
     ulid_format(run->id, id);
-    (void)buf_addf(out, ". See `agent inspect %s`", id);
+    (void)buf_addf(out, ". See `agent inspect %s` or %s/#/runs/%s", id, dashboard, id);
     if (is_failure && run->job[0] != '\0') {
         (void)buf_addf(out, "\nIf it keeps failing, the next message comes in %d hours.",
                        REMIND_S / HOUR_S);
@@ -128,6 +128,16 @@ bool trigger_chat_consume_rate_token(int64_t *full_s, int64_t now_s, int64_t bur
     }
     *full_s += period_s;
     return true;
+}
+
+uint64_t trigger_chat_choose_retry_delay_s(uint64_t age_s, uint64_t retry_after_s, uint64_t random)
+{
+    enum { SPREAD_S = 10, RETRY_AFTER_MAX_S = 60 };
+    /* Discord gives Retry-After in milliseconds at some addresses, so a large value is ignored. The
+     * wait still grows with the age. */
+    const uint64_t least_s = retry_after_s <= RETRY_AFTER_MAX_S ? retry_after_s : 0;
+
+    return least_s + 1 + random % (SPREAD_S + age_s / 2);
 }
 
 bool trigger_chat_should_send_run_end(struct trigger_chat_job *job, enum run_state end,

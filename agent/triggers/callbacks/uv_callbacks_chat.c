@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "agent/cluster/rows.h"
+#include "agent/cluster/uv_cluster.h"
 #include "agent/triggers/callbacks/uv_callbacks_internal.h"
 #include "agent/triggers/chat.h"
 #include "agent/triggers/uv_rows.h"
@@ -191,4 +192,18 @@ bool callbacks_has_default_receiver(const struct node *n)
 {
     return table_get(table_core(n->table), TABLE_SECRET, STR(""), STR(TRIGGER_DEFAULT_SECRET),
                      NULL);
+}
+
+const char *callbacks_format_dashboard_url(const struct node *n, char dst[CALLBACKS_LINK_CAP])
+{
+    const struct str url = str_of(n->settings.http.dashboard_url);
+    char address[SETTINGS_TEXT_MAX];
+
+    if (url.n != 0) {
+        (void)str_copy(dst, CALLBACKS_LINK_CAP, str_slice(url, 0, url.n - str_ends(url, "/")));
+    } else {
+        (void)snprintf(dst, CALLBACKS_LINK_CAP, "%s://%s", n->tls != NULL ? "https" : "http",
+                       cluster_get_own_address(n, address));
+    }
+    return dst;
 }

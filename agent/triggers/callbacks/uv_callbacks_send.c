@@ -14,9 +14,23 @@
 
 enum {
     TICK_MS = 60 * 1000, /* the timer's longest wait, because the wall clock may jump */
+    RATE_LIMITED_MAX_S = 3600,
 };
 
 static void send_due_deliveries(struct callbacks *c);
+
+static uint64_t compute_age_s(const struct callbacks_delivery *d)
+{
+    const int64_t age_us = sys_wall_us() - d->entry.ended_us;
+
+    return age_us > 0 ? (uint64_t)age_us / 1000000 : 0;
+}
+
+/* Has a chat's rate limit refused a recent message? That uses up no try but the first. */
+static bool is_rate_limited(const struct callbacks_delivery *d, int status)
+{
+    return d->is_chat && status == 429 && compute_age_s(d) < RATE_LIMITED_MAX_S;
+}
 
 static void apply_response_status(struct callbacks *c, struct callbacks_delivery *d,
                                   const struct callbacks_request *f, bool final)
@@ -34,6 +48,10 @@ static void apply_response_status(struct callbacks *c, struct callbacks_delivery
         log_warn("call-back %s: %s answered HTTP 410 (Gone): it gets no more call-backs "
                  "of job '%s' until the job is applied again",
                  d->id, d->url, d->job);
+    } else if (is_rate_limited(d, f->status)) {
+        const uint64_t wait_s =
+            trigger_chat_choose_retry_delay_s(compute_age_s(d), f->retry_after_s, sys_random_u64());
+        callbacks_schedule_delivery(c, d, sys_wall_us() + (int64_t)wait_s * 1000000);
     } else if (final || verdict == TRIGGER_CALLBACK_GONE ||
                !trigger_callback_get_retry_delay(d->entry.tries, sys_random_u64(), f->retry_after_s,
                                                  &wait_ms)) {
@@ -77,10 +95,15 @@ static void finish_delivery_attempt(struct callbacks_request *f, bool final, con
         const bool is_delivered =
             trigger_callback_classify_status(f->status) == TRIGGER_CALLBACK_DELIVERED;
         (void)scope_end(scope_of(f));
-        f->fn(f->arg, is_delivered ? "" : detail, f->retry_after_s);
+        f->fn(f->arg, is_delivered ? "" : detail,
+              f->status == 429
+                  ? trigger_chat_choose_retry_delay_s(0, f->retry_after_s, sys_random_u64())
+                  : f->retry_after_s);
         return;
     }
-    d->entry.tries++;
+    if (d->entry.tries == 0 || !is_rate_limited(d, f->status)) {
+        d->entry.tries++;
+    }
     d->entry.status = (uint16_t)f->status;
     c->answers_total[f->status >= 100 && f->status < 600 ? f->status / 100 : 0]++;
     (void)str_copy(d->detail, sizeof d->detail,
@@ -318,9 +341,11 @@ void callbacks_send_chat(struct node *n, struct scope *scope, const struct trigg
 static void build_request_body(struct callbacks_request *f)
 {
     AUTO_BUF struct buf message = BUF_INIT(TRIGGER_CHAT_TEXT_MAX);
+    char dashboard[CALLBACKS_LINK_CAP];
 
     if (f->to.is_chat) {
-        trigger_chat_describe_run(&message, &f->body->run);
+        trigger_chat_describe_run(&message, &f->body->run,
+                                  callbacks_format_dashboard_url(f->c->node, dashboard));
     }
     prepare_request(f, buf_str(&message));
 }

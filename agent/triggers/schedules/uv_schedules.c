@@ -27,6 +27,7 @@ struct active {
     char job[RUN_JOB_CAP];
     char schedule[TRIGGER_NAME_MAX + 1]; /* its id; "": not identified yet */
     bool has_pipeline; /* the run's pipeline is running; the run itself may have ended */
+    bool is_replaced;  /* a later firing has asked to cancel the run or its pipeline */
 };
 
 struct triggers_schedules {
@@ -231,12 +232,35 @@ void triggers_track_scheduled_pipeline(struct node *n, const struct run *root)
     }
 }
 
+void triggers_mark_replaced_run(struct node *n, struct ulid run)
+{
+    struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&run));
+
+    if (a != NULL) {
+        a->is_replaced = true;
+    }
+}
+
+/* Counts a replaced run, or ends the count. A run that has ended by itself just before it was
+ * replaced has not been cancelled. */
+static void record_replacement(struct node *n, const struct active *a, bool is_cancelled)
+{
+    if (a->is_replaced && is_cancelled) {
+        triggers_count_replaced_run(n, a->job, a->schedule, a->id);
+    } else if (!is_cancelled && a->schedule[0] != '\0') {
+        triggers_clear_replaced_runs(n, a->job, a->schedule);
+    }
+}
+
 void triggers_untrack_scheduled_pipeline(struct node *n, struct ulid root, bool has_ended)
 {
     const struct run end = { .reason = RUN_REASON_EXIT };
     struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&root));
 
     if (a != NULL && a->has_pipeline && !runs_is_in_local_queue(n, root)) {
+        if (has_ended && triggers_has_pipeline_overlap_rule(n, root)) {
+            record_replacement(n, a, a->is_replaced);
+        }
         runs_overlap_release_permit(n, root, has_ended ? &end : NULL);
         drop_active_run(get_schedules_state(n), a);
     }
@@ -284,6 +308,9 @@ void triggers_schedule_on_run_end(struct node *n, struct ulid run, const struct 
 
     if (a != NULL && !n->closing &&
         !(end != NULL && a->has_pipeline && triggers_has_pipeline_overlap_rule(n, run))) {
+        if (end != NULL) {
+            record_replacement(n, a, end->state == RUN_CANCELLED);
+        }
         runs_overlap_release_permit(n, run, end);
         drop_active_run(t, a);
     }
@@ -419,6 +446,7 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
                                NULL, NULL);
             triggers_publish_schedule_refusal(n, before->name, id, NULL);
             triggers_delete_missed_run_row(n, before->name, id);
+            triggers_clear_replaced_runs(n, before->name, id);
         }
     }
 }
@@ -559,6 +587,9 @@ void triggers_report_schedule_problems(struct node *n, const struct problem_sink
             t.common = &t.job->set->schedules[i].common;
             if (t.job->set->schedules[i].overlap == TRIGGER_OVERLAP_FORBID && !t.common->paused) {
                 report_skipped_firings(&t, sink);
+            }
+            if (t.job->set->schedules[i].overlap == TRIGGER_OVERLAP_REPLACE && !t.common->paused) {
+                triggers_report_replaced_runs(&t, sink);
             }
         }
     }
