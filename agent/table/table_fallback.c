@@ -21,9 +21,9 @@ enum {
      * proposes too. */
     PROPOSALS_BURST = 8,
     PROPOSALS_INTERVAL_MS = 4000,
-    /* No proposal for this long after a pong. The member may be overloaded, and a connection for
-     * each message would add to that. */
-    AFTER_PONG_MS = 60000,
+    /* No proposal for this long after a fallback has begun. If it was a false alarm, the member may
+     * be overloaded, and a connection for each message would add to that. */
+    AFTER_FALLBACK_MS = 60000,
     /* A member compares with its peers in turn, in a new order each round. So this time, times the
      * number of peers, is more than the gap between two of its messages. */
     PEER_SILENCE_MS = 3 * TABLE_SYNC_IDLE_MS,
@@ -83,12 +83,13 @@ void table_on_fallback(struct table *t, struct table_peer *from, struct cur *c)
         send_signal(t, from, ACCEPT);
     }
     if (signal == PROPOSE || signal == ACCEPT) {
+        from->fallback_ms = from->uses_tcp ? from->fallback_ms : t->now_ms;
         from->uses_tcp = true;
         send_signal(t, from, PING);
     } else if (signal == PING) {
         send_signal(t, from, PONG);
     } else if (signal == PONG) {
         from->uses_tcp = false;
-        from->next_proposal_ms = t->now_ms + AFTER_PONG_MS;
+        from->next_proposal_ms = from->fallback_ms + AFTER_FALLBACK_MS;
     }
 }

@@ -64,6 +64,16 @@ SCENARIO(a_node_catches_up_in_a_network_without_udp)
     play_fault(3, SICK_NO_UDP, 25, 0);
 }
 
+SCENARIO(writes_spread_when_udp_fails_again_soon_after_a_repair)
+{
+    const struct sick_episode e = { .fault = SICK_NO_UDP, .host = 1, .seconds = 115 };
+
+    sick_begin(14, 2);
+    sick_play(&e);
+    sick_play(&e);
+    (void)sick_end();
+}
+
 SCENARIO(a_clock_that_steps_a_year_ahead_deletes_nothing)
 {
     play_fault(3, SICK_CLOCK, SICK_LONG_S, 365 * 86400);
