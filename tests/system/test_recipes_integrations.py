@@ -178,7 +178,8 @@ def test_each_entry_of_a_stream_is_one_run(start_node, paste, tmp_path):
         wait_until("the schedule replaces the bridge", lambda: [
             run["state"] for run in runs_of(node, "bridge")][-before - 1:] ==
             ["running"] + ["cancelled"] * before, 150)
-        assert b"bridge" not in node.http("GET", "/v1/problems").body
+        assert {p["code"] for p in node.http("GET", "/v1/problems").json()["problems"]
+                if p["subject"] == "bridge"} <= {"schedule_replaced"}
 
 
 def test_snakemake_runs_its_tasks(start_node, paste, tmp_path):

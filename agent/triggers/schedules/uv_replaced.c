@@ -5,12 +5,13 @@
 
 #include "agent/triggers/uv_rows.h"
 #include "agent/triggers/uv_triggers_internal.h"
+#include "common/sys/sys.h"
 
 enum { KEY_CAP = TABLE_KEY_MAX + 1, ROW_MAX = 256, LISTED_FROM = 2 };
 
 struct replaced {
     uint64_t count;
-    int64_t at_us;
+    int64_t at_us; /* when the count reached LISTED_FROM */
     char run[ULID_TEXT_CAP]; /* the run that was replaced last */
 };
 
@@ -25,7 +26,7 @@ static struct replaced read_replaced_row(const struct node *n, const char *job, 
     if (table_get(table_core(n->table), TABLE_FIRED, STR(""), str_of(key), &row) &&
         json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == 0) {
         r.count = json_count(json_root(doc), "count");
-        r.at_us = row.written_ms * 1000;
+        r.at_us = (int64_t)json_count(json_root(doc), "at_us");
         (void)str_copy(r.run, sizeof r.run, json_slice(json_root(doc), "run"));
     }
     return r;
@@ -36,9 +37,12 @@ void triggers_count_replaced_run(struct node *n, const char *job, const char *id
     AUTO_BUF struct buf value = BUF_INIT(ROW_MAX);
     char key[KEY_CAP];
     struct json_w w;
+    const struct replaced r = read_replaced_row(n, job, id, key);
 
     json_w_begin(&w, &value);
-    json_kv_u64(&w, "count", read_replaced_row(n, job, id, key).count + 1);
+    json_kv_u64(&w, "count", r.count + 1);
+    /* The time stays, so that a job which is replaced on purpose is acknowledged only once. */
+    json_kv_int(&w, "at_us", r.count < LISTED_FROM ? sys_wall_us() : r.at_us);
     json_kv_ulid(&w, "run", run);
     json_w_end(&w);
     (void)triggers_write_row(n, TABLE_FIRED, str_of(key), buf_str(&value), NULL, NULL, NULL);

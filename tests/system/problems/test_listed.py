@@ -74,6 +74,10 @@ def test_a_job_that_is_always_replaced_is_listed_until_a_run_ends(node_with_imag
     problem = await_subjects([node], "schedule_replaced", "backup")["backup"]
     assert problem["part"] == "often" and "runs in a row" in problem["detail"]
     follow_help(node, problem)
+    node.cli("acknowledge", "backup")
+    wait_until("another run is replaced",
+               lambda: list_problems(node, "schedule_replaced")["backup"]["id"] != problem["id"])
+    assert list_problems(node, "schedule_replaced")["backup"]["acknowledged"]
     apply_jobs("true")
     await_subjects([node], "schedule_replaced")
 
