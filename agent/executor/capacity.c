@@ -371,9 +371,17 @@ struct capacity_claims *capacity_claims(struct capacity *r)
 
 int capacity_claim(struct capacity *r, const struct peer_capacity *claim, bool own, uint64_t now_ms)
 {
-    return map_get(&r->holds, ulid_key(&claim->id)) == NULL
-               ? capacity_claims_set(&r->claims, claim, own, now_ms)
-               : 0;
+    struct route_sharing sharing = { .len = 0 };
+
+    if (map_get(&r->holds, ulid_key(&claim->id)) != NULL) {
+        return 0;
+    }
+    const int rc = capacity_claims_set(&r->claims, claim, own, now_ms);
+    if (r->size.cpu_room_milli != 0) {
+        capacity_list_shares(r, &sharing);
+        capacity_claims_favour_small_shares(&r->claims, &sharing);
+    }
+    return rc;
 }
 
 bool capacity_claim_ready(const struct capacity *r, struct ulid run)

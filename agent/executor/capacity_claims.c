@@ -253,6 +253,33 @@ void capacity_claims_note_passed(struct capacity_claims *c, const struct route_s
     }
 }
 
+static bool may_pass_claim(const struct claim *claim, const struct claim *ahead,
+                           const struct route_sharing *sharing)
+{
+    const struct route_share own = route_find_share(sharing, claim->key);
+    const struct route_share other = route_find_share(sharing, ahead->key);
+    const bool is_larger = ahead->cores_milli > claim->cores_milli ||
+                           ahead->memory_bytes > 2 * claim->memory_bytes ||
+                           ahead->disk_bytes > claim->disk_bytes || ahead->devices != NULL;
+
+    return !is_larger && 2 * (uint64_t)own.held_milli * (1 + other.priority) <
+                             (uint64_t)other.held_milli * (1 + own.priority);
+}
+
+void capacity_claims_favour_small_shares(struct capacity_claims *c,
+                                         const struct route_sharing *sharing)
+{
+    for (size_t i = 1; i < c->len; i++) {
+        struct claim *claim = c->v[i];
+        size_t at = i;
+        for (; at > 0 && may_pass_claim(claim, c->v[at - 1], sharing); at--) {
+            c->v[at] = c->v[at - 1];
+            claim->counts = true;
+        }
+        c->v[at] = claim;
+    }
+}
+
 bool capacity_claims_counts(const struct capacity_claims *c, struct ulid run)
 {
     const size_t i = index_of(c, run);

@@ -26,7 +26,7 @@ enum { CAPACITY_CLAIMS_MAX = 256 };
 
 /* Embedded in struct capacity. All zero means no claims. */
 struct capacity_claims {
-    struct claim *v[CAPACITY_CLAIMS_MAX]; /* the oldest first */
+    struct claim *v[CAPACITY_CLAIMS_MAX]; /* the oldest first, but for small shares */
     size_t len;
 };
 
@@ -54,6 +54,11 @@ void capacity_claims_note_large(struct capacity_claims *c, const struct inventor
  * run. A job's holds are divided by 1 + its priority. `sharing` lists this machine's shares. */
 void capacity_claims_note_passed(struct capacity_claims *c, const struct route_sharing *sharing,
                                  const struct route_share *starter);
+/* Moves each claim ahead of the claims for no larger runs whose jobs hold more than twice as much,
+ * and puts it into effect. A job has one claim in the whole cluster, and would otherwise get only
+ * one turn in several on one node. */
+void capacity_claims_favour_small_shares(struct capacity_claims *c,
+                                         const struct route_sharing *sharing);
 /* Returns true if the run has a claim that is in effect, so that capacity is withheld for it. */
 bool capacity_claims_counts(const struct capacity_claims *c, struct ulid run);
 /* Returns true if the run's claim is in effect and fits into *node after the older claims. */

@@ -304,6 +304,41 @@ TEST_ON_NODE(a_claim_for_a_share_holds_back_only_that_job)
     assert_int_equal(capacity_ask(s->room, claim.id, 1, &req, 0), CAPACITY_TAKEN);
 }
 
+/* Returns whether a job that holds nothing gets the next free place, before an older claim of this
+ * size by a job that holds two processors. */
+static bool does_small_share_pass(struct scene *s, uint64_t older_bytes)
+{
+    struct peer_capacity claim = { .id = make_id(1000),
+                                   .since_us = 1,
+                                   .lease_ms = 3000,
+                                   .memory_bytes = older_bytes,
+                                   .cores_milli = 1000,
+                                   .key = 1 };
+    const struct route_request req = make_known_job(5, hour_us, 1000);
+
+    fill_with_long_jobs(s);
+    assert_int_equal(capacity_claim(s->room, &claim, false, 0), 0);
+    claim = (struct peer_capacity){ .id = make_id(1001),
+                                    .since_us = 2,
+                                    .lease_ms = 3000,
+                                    .memory_bytes = 1,
+                                    .cores_milli = 1000,
+                                    .key = 5 };
+    assert_int_equal(capacity_claim(s->room, &claim, false, 0), 0);
+    assert_true(capacity_release(s->room, make_id(s->runs), 1));
+    return capacity_ask(s->room, claim.id, 1, &req, 0) == CAPACITY_TAKEN;
+}
+
+TEST_ON_NODE(a_job_that_holds_little_passes_an_older_claim)
+{
+    assert_true(does_small_share_pass(*state, 1));
+}
+
+TEST_ON_NODE(a_job_that_holds_little_passes_no_claim_for_a_large_run)
+{
+    assert_false(does_small_share_pass(*state, MEMORY / 2));
+}
+
 /* ---- threads ---- */
 
 TEST_ON_NODE(a_run_alone_keeps_the_machine_and_a_batch_divides_it)
