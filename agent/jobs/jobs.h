@@ -40,6 +40,7 @@ enum {
     JOB_LABEL_TEXT_MAX = 63,      /* bytes of a label's name, and of its value */
     JOB_PAYLOAD_MAX = 128 * 1024, /* bytes of a payload inside a one-off's document */
     JOB_TRIGGERS_MAX = 64 * 1024, /* bytes of "triggers" or "callbacks" as compact JSON */
+    JOB_DESCRIPTION_MAX = 1024,   /* bytes */
     JOB_PROBLEMS_MAX = 32,
     JOB_SECRETS_MAX = 16,
     JOB_SUBMITS_MAX = 16,
@@ -99,6 +100,7 @@ struct job {
      * it tells the job's profile whether two runs executed the same program. */
     uint32_t variant;
     char name[RUN_JOB_CAP]; /* "" in a one-off */
+    char *description;      /* text for people, which may have several lines; NULL: none */
     char image[RUN_IMAGE_CAP];
     bool has_entrypoint; /* false: use the image's entrypoint */
     bool has_command;    /* false: use the image's command, or none if has_entrypoint is set */

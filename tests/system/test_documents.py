@@ -202,3 +202,31 @@ def test_a_missing_interpreter_is_named(shared_node):
                            ("/gone", "No such file")):
         run = run_of(shared_node, "scripts:1", command=[program], retries={"max": 0})
         assert run["exit_code"] == 127 and words in run["detail"], run
+
+
+def test_a_description_is_shown_and_changes_nothing_that_was_learned(shared_node, image):
+    def put(description):
+        return shared_node.http("PUT", "/v1/jobs/described",
+                                faults.shell("true", description=description))
+
+    def run_and_count(runs):
+        shared_node.wait_run(faults.trigger(shared_node, "described"))
+        wait_until(f"the profile has {runs} runs", lambda: runs == shared_node.http(
+            "GET", "/v1/profiles/described").json().get("runs"))
+
+    assert "description" not in put("").json()
+    run_and_count(1)
+    assert b"DESCRIPTION" not in shared_node.cli("jobs").stdout
+    text = "Sums the day's orders of all shops, by region.\nhttps://wiki.example.org/sums \x9b\n"
+    assert put(text).json()["description"] == text
+    run_and_count(2)
+    assert (b"description     Sums the day's orders of all shops, by region.\n"
+            b"                https://wiki.example.org/sums \\x9b\nimage "
+            in shared_node.cli("inspect", "described").stdout)
+    assert b"  Sums the day's orders of all shops, by r...\n" in shared_node.cli("jobs").stdout
+
+    assert put("x" * 1024).status == 200
+    for bad, said in (("x" * 1025, b"at most 1024"), ("\x1b[2J", b"control characters"),
+                      (7, b"must be a string")):
+        assert put(bad).status == 422 and said in put(bad).body
+    shared_node.http("DELETE", "/v1/jobs/described")

@@ -20,6 +20,7 @@ PLAIN = {"image": IMAGE, "command": ["sh", "-c", "sleep 3; cat"]}
 # For each field a value that is not its default, and what a document with it needs besides.
 REGISTERED = {
     "name": ("name", {}),
+    "description": ("Sums orders.\nhttps://example.org/runbook", {}),
     "image": (IMAGE, {}),
     "entrypoint": (["sh", "-c"], {"command": ["sleep 3"]}),
     "command": (["sleep", "3"], {}),

@@ -178,6 +178,12 @@ def test_a_login_and_the_scope_secrets_beside_older_members(old_cluster, tmp_pat
     assert refused.status == 409 and b"upgrade all members" in refused.body
 
 
+def test_a_description_is_refused_beside_older_members(old_cluster):
+    old_cluster.replace("alpha", AGENT, Node.stop)
+    refused = old_cluster["alpha"].http("PUT", "/v1/jobs/sums", shell("true", description="Sums."))
+    assert refused.status == 409 and '"description" is not supported' in refused.json()["detail"]
+
+
 class Load(threading.Thread):
     """Ten submits a second, each with a key, stubborn, at whichever node is there. At most eight
     wait at once, or their retries would keep a slow machine from ever catching up."""

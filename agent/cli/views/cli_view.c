@@ -312,48 +312,6 @@ void cli_view_batches(struct cli_view *v, const struct json *list)
     finish(v, &t);
 }
 
-void cli_view_jobs(struct cli_view *v, const struct json *list)
-{
-    static const char *const heads[] = { "JOB",   ">3REV",    "IMAGE",    "MEMORY",
-                                         "1CPUS", "2TIMEOUT", ">CHANGED", NULL };
-    const struct json *jobs = members_of(list, "jobs");
-    if (cli_no_table(v, list, jobs, "job", "name")) {
-        return;
-    }
-    struct cli_table t;
-    cli_table_init(&t, heads);
-    JSON_EACH (job, jobs) {
-        text_cell(&t, cli_json_str(job, "name"));
-        number_cell(&t, job, "revision");
-        text_cell(&t, cli_json_str(job, "image"));
-        for (size_t i = 0; i < 3; i++) {
-            /* Print a limit that the document gives as text unchanged, and a number with its unit.
-             */
-            static const char *const keys[] = { "memory", "cpus", "timeout" };
-            const struct json *value = json_get(job, keys[i]);
-            struct str s = { NULL, 0 };
-            double d = 0;
-            AUTO_BUF struct buf b = BUF_INIT(64);
-            if (json_str(value, &s)) {
-                text_cell(&t, s);
-                continue;
-            }
-            if (!json_real(value, &d)) {
-                (void)buf_addc(&b, '-');
-            } else if (i == 0) {
-                cli_text_bytes(&b, d);
-            } else if (i == 1) {
-                (void)buf_addf(&b, d > 0 ? "%g" : "all", d);
-            } else {
-                cli_text_seconds(&b, d);
-            }
-            cli_table_cell(&t, CLI_PLAIN, buf_str(&b));
-        }
-        age_cell(v, &t, cli_json_time(job, "updated_at"));
-    }
-    finish(v, &t);
-}
-
 static void caps_cell(struct cli_table *t, const struct json *node)
 {
     AUTO_BUF struct buf b = BUF_INIT(256);

@@ -23,6 +23,15 @@ static void row_if(struct cli_view *v, const char *name, struct str text)
     }
 }
 
+/* Prints each line of the text, and the name beside the first. */
+static void row_lines(struct cli_view *v, const char *name, struct str text)
+{
+    text = str_trim(text);
+    for (struct str line; text.n > 0 && str_split(&text, '\n', &line); name = "") {
+        row(v, name, line);
+    }
+}
+
 /* Prints any JSON value on one line. */
 static void row_json(struct cli_view *v, const char *name, const struct json *value)
 {
@@ -703,6 +712,8 @@ static void job_member(struct cli_view *v, const struct json *job, const struct 
     const char *name = buf_cstr(&text);
     if (str_ends(item->key, "_at")) {
         row_time(v, name, job, name);
+    } else if (strcmp(name, "description") == 0) {
+        row_lines(v, name, cli_json_str(job, name));
     } else if (strcmp(name, "command") == 0 || strcmp(name, "entrypoint") == 0) {
         row_command(v, name, item);
     } else if (strcmp(name, "triggers") == 0 && item->type == JSON_OBJECT) {

@@ -101,6 +101,30 @@ static void add_job_labels(struct job_parse *p, const struct json *v, struct lab
     }
 }
 
+void job_parse_description(struct job_parse *p, const struct json *v)
+{
+    struct str s;
+
+    if (!json_str(v, &s)) {
+        job_parse_bad(p, "description", "must be a string, not %s", json_type_name(v->type));
+        return;
+    }
+    if (!p->stored && s.n > JOB_DESCRIPTION_MAX) {
+        job_parse_bad(p, "description", "has %zu bytes, and may have at most %d", s.n,
+                      JOB_DESCRIPTION_MAX);
+        return;
+    }
+    for (size_t i = 0; i < s.n; i++) {
+        if (((unsigned char)s.p[i] < 0x20 && s.p[i] != '\n' && s.p[i] != '\t') || s.p[i] == 0x7f) {
+            job_parse_bad(p, "description", "may hold no control characters but newlines and tabs");
+            return;
+        }
+    }
+    if (s.n != 0) {
+        job_parse_copy(p, s, &p->j->description);
+    }
+}
+
 void job_parse_labels(struct job_parse *p, const struct json *v)
 {
     AUTO_BUF struct buf b = BUF_INIT(sizeof p->j->labels - 1);

@@ -105,8 +105,9 @@ void job_fields_raise_level(const struct job_field *table, struct job_level *l, 
 /* Parses each member of the object o by its row in `table`. */
 void job_parse_fields(struct job_parse *p, const struct json *o, const struct job_field *table);
 
-/* Name, labels, profile key, triggers and call-backs (job_parse.c). */
-job_parse_fn job_parse_name, job_parse_labels, job_parse_profile, job_parse_trigger_ids;
+/* Name, description, labels, profile key, triggers and call-backs (job_parse.c). */
+job_parse_fn job_parse_name, job_parse_description;
+job_parse_fn job_parse_labels, job_parse_profile, job_parse_trigger_ids;
 job_parse_fn job_parse_triggers, job_parse_trigger_options, job_parse_callbacks, job_parse_delivery;
 /* job_given.c: reads a stored "given", and adds the names of a run's options to it. */
 job_parse_fn job_parse_given;

@@ -1,0 +1,73 @@
+/* The table of `agent jobs`. */
+#include "agent/cli/cli_internal.h"
+
+static void add_text_cell(struct cli_table *t, struct str s)
+{
+    cli_table_cell(t, CLI_PLAIN, s.n > 0 ? s : STR("-"));
+}
+
+static void format_cpus(struct buf *out, double cpus)
+{
+    (void)buf_addf(out, cpus > 0 ? "%g" : "all", cpus);
+}
+
+/* Adds a limit that the document gives as text unchanged, and a number with its unit. */
+static void add_limit_cell(struct cli_table *t, const struct json *value,
+                           void (*format)(struct buf *out, double d))
+{
+    AUTO_BUF struct buf b = BUF_INIT(64);
+    struct str s = STR("");
+    double d = 0;
+
+    if (!json_str(value, &s) && json_real(value, &d)) {
+        format(&b, d);
+        s = buf_str(&b);
+    }
+    add_text_cell(t, s);
+}
+
+/* Adds the beginning of the description's first line. */
+static void add_description_cell(struct cli_table *t, const struct json *job)
+{
+    enum { SHOWN_BYTES = 40 };
+    struct str rest = str_trim(cli_json_str(job, "description"));
+    struct str line = STR("-");
+
+    (void)str_split(&rest, '\n', &line);
+    const size_t len = str_utf8_span(str_slice(line, 0, SHOWN_BYTES));
+    cli_table_cellf(t, CLI_PLAIN, "%.*s%s", (int)len, line.p, len < line.n ? "..." : "");
+}
+
+void cli_view_jobs(struct cli_view *v, const struct json *list)
+{
+    const struct json *jobs = cli_json_list(list, "jobs");
+    const char *description = NULL; /* the last column exists only if some job has a description */
+    struct cli_table t;
+
+    if (cli_no_table(v, list, jobs, "job", "name")) {
+        return;
+    }
+    JSON_EACH (job, jobs) {
+        description = cli_json_null(job, "description") ? description : "1DESCRIPTION";
+    }
+    const char *const heads[] = { "JOB",      ">3REV",    "IMAGE",     "MEMORY", "1CPUS",
+                                  "2TIMEOUT", ">CHANGED", description, NULL };
+    cli_table_init(&t, heads);
+    JSON_EACH (job, jobs) {
+        AUTO_BUF struct buf age = BUF_INIT(64);
+        add_text_cell(&t, cli_json_str(job, "name"));
+        cli_table_cellf(&t, CLI_PLAIN, cli_json_null(job, "revision") ? "-" : "%.0f",
+                        cli_json_num(job, "revision"));
+        add_text_cell(&t, cli_json_str(job, "image"));
+        add_limit_cell(&t, json_get(job, "memory"), cli_text_bytes);
+        add_limit_cell(&t, json_get(job, "cpus"), format_cpus);
+        add_limit_cell(&t, json_get(job, "timeout"), cli_text_seconds);
+        cli_text_age(&age, v->now_us, cli_json_time(job, "updated_at"));
+        add_text_cell(&t, buf_str(&age));
+        if (description != NULL) {
+            add_description_cell(&t, job);
+        }
+    }
+    (void)cli_table_render(&t, v);
+    cli_table_release(&t);
+}
