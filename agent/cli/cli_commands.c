@@ -212,8 +212,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .summary = "show one run, job or worker in full",
                       .text =
                           "A run: state and reason, times, limits, what it used, and the steps "
-                          "of its pipeline. A job: its "
-                          "document, as the node understands it. A worker: its state, runs and memory, or why it ended.",
+                          "of its pipeline; if it failed, also its job's description and the last "
+                          "10 lines of its log. A job: its document, as the node understands it. A worker: its state, runs and memory, or why it ended.",
                       .groups = TABLE,
                       .args_min = 1,
                       .args_max = 1,

@@ -334,6 +334,10 @@ void cli_view_json(struct cli_view *v, const struct json *root);
 /* Each view prints one response of the API. List views take the whole response ({"runs": […]}). */
 void cli_view_runs(struct cli_view *v, const struct json *list);
 void cli_view_run(struct cli_view *v, const struct json *run);
+/* Prints each line of the text as a row of that page, with the name beside the first. */
+void cli_view_lines(struct cli_view *v, const char *name, struct str text);
+/* The same for lines of a log: it drops their colours, and shortens long ones. */
+void cli_view_log_end(struct cli_view *v, const char *name, struct str text);
 void cli_view_counts(struct cli_view *v, const struct json *counts); /* run counts by state */
 void cli_view_batches(struct cli_view *v, const struct json *list);
 void cli_view_workers(struct cli_view *v, const struct json *list);

@@ -677,7 +677,7 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
 }
 
 /* Prints a run and its pipeline. The tree of the runs that caused it or that it caused follows, if
- * it has further runs. --tree prints only that tree. */
+ * it has further runs, and then the error of a failed run. --tree prints only that tree. */
 static int show_run(struct cli_ctx *ctx, const struct json *run)
 {
     AUTO_JSON struct json_doc *chain = NULL;
@@ -699,7 +699,9 @@ static int show_run(struct cli_ctx *ctx, const struct json *run)
         (void)buf_addc(&ctx->out, '\n');
         cli_view_runs(&ctx->view, json_root(chain));
     }
-    return cli_print(ctx, CLI_EXIT_OK);
+    const int code = cli_print(ctx, CLI_EXIT_OK); /* the node that has the log may be slow */
+    cli_show_failure(ctx, run);
+    return cli_print(ctx, code);
 }
 
 int cli_cmd_inspect(struct cli_ctx *ctx)

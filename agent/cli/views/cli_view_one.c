@@ -23,12 +23,49 @@ static void row_if(struct cli_view *v, const char *name, struct str text)
     }
 }
 
-/* Prints each line of the text, and the name beside the first. */
-static void row_lines(struct cli_view *v, const char *name, struct str text)
+void cli_view_lines(struct cli_view *v, const char *name, struct str text)
 {
     text = str_trim(text);
     for (struct str line; text.n > 0 && str_split(&text, '\n', &line); name = "") {
         row(v, name, line);
+    }
+}
+
+/* Appends a line of a log without its colours, and without the text that a carriage return has
+ * overwritten. A tab becomes a blank. */
+static void add_plain_line(struct buf *out, struct str line)
+{
+    struct str last = STR("");
+
+    for (struct str part; str_split(&line, '\r', &part);) {
+        last = part.n > 0 ? part : last;
+    }
+    for (size_t i = 0; i < last.n; i++) {
+        if (str_starts(str_slice(last, i, last.n), "\033[")) {
+            size_t end = i + 2;
+            while (end < last.n && last.p[end] >= '0' && last.p[end] <= ';') {
+                end++;
+            }
+            if (end < last.n && last.p[end] == 'm') {
+                i = end;
+                continue;
+            }
+        }
+        (void)buf_addc(out, last.p[i] == '\t' ? ' ' : last.p[i]);
+    }
+}
+
+void cli_view_log_end(struct cli_view *v, const char *name, struct str text)
+{
+    enum { SHOWN_BYTES = 300 };
+
+    for (struct str line; str_split(&text, '\n', &line); name = "") {
+        AUTO_BUF struct buf plain = BUF_INIT(line.n + 1);
+        AUTO_BUF struct buf shown = BUF_INIT(SHOWN_BYTES + sizeof "...");
+        add_plain_line(&plain, line);
+        (void)buf_addstr(&shown, str_slice(buf_str(&plain), 0, SHOWN_BYTES));
+        (void)buf_adds(&shown, plain.len > SHOWN_BYTES ? "..." : "");
+        row(v, name, buf_str(&shown));
     }
 }
 
@@ -713,7 +750,7 @@ static void job_member(struct cli_view *v, const struct json *job, const struct 
     if (str_ends(item->key, "_at")) {
         row_time(v, name, job, name);
     } else if (strcmp(name, "description") == 0) {
-        row_lines(v, name, cli_json_str(job, name));
+        cli_view_lines(v, name, cli_json_str(job, name));
     } else if (strcmp(name, "command") == 0 || strcmp(name, "entrypoint") == 0) {
         row_command(v, name, item);
     } else if (strcmp(name, "triggers") == 0 && item->type == JSON_OBJECT) {

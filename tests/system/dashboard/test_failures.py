@@ -1,0 +1,50 @@
+"""From an alert to the error: in `agent inspect`."""
+import pytest
+
+import faults
+from faults import shell
+from test_cli import agent, finished, node  # noqa: F401 (a fixture)
+
+
+def inspect_run(at, script, *options, **fields):
+    faults.put_job(at, "inspected", shell(script, **fields))
+    run = at.wait_run(faults.trigger(at, "inspected"))
+    return at.cli("inspect", run["id"], *options).stdout.decode()
+
+
+def test_inspect_ends_with_the_description_and_the_log(shared_node, image):
+    script = r"echo out; exec >&2; seq 30; printf '1%%\r\033[31mno\tdb\033[0m\033[2J\r\n'; exit 3"
+    text = inspect_run(shared_node, script, description="Sums.\nAsk Ann.")
+    assert text.split("\n\n")[-1].splitlines() == [
+        "description     Sums.", "                Ask Ann.", "end of log      22",
+        *(f"{'':16}{n}" for n in range(23, 31)), rf"{'':16}no db\x1b[2J"]
+    assert "Ann" not in inspect_run(shared_node, script, "-o", "json", description="Ann")
+
+
+@pytest.mark.parametrize("script, end", [
+    ("echo no db; exit 1", "\n\nend of output   no db\n"),
+    ("printf %0900d 0 >&2; exit 1", f"\n\nend of log      {'0' * 300}...\n"),
+    ("printf %05000000d 0 >&2; exit 1", "its last lines are too long; see 'agent logs'\n"),
+    ("head -c 900 /bin/sh; exit 1", None), ("exit 1", None), ("echo fine >&2", None)],
+    ids=["stdout", "long", "huge", "binary", "silent", "success"])
+def test_inspect_of_other_logs(shared_node, image, script, end):
+    text = inspect_run(shared_node, script)
+    assert text.endswith(end) if end else "end of" not in text, text
+
+
+def test_inspect_of_a_batch_shows_a_run_that_failed(shared_node, image):
+    faults.put_job(shared_node, "odd", shell("echo line $AGENT_INDEX >&2; [ $AGENT_INDEX != 1 ]"))
+    batch = shared_node.http("POST", "/v1/jobs/odd/batches", {"count": 3}).json()["id"]
+    shared_node.wait_run(batch)
+    [run] = shared_node.http("GET", f"/v1/runs?batch={batch}&state=failed").json()["runs"]
+    assert shared_node.cli("inspect", batch).stdout.decode().endswith(
+        f"\n\nfailed run      {run['id']}\nend of log      line 1\n")
+
+
+def test_inspect_of_a_log_that_the_token_may_not_read(node):  # noqa: F811
+    node.script = lambda run: (run.write(err=b"secret\n"), run.end("failed", "exit", 3))
+    node.stream = lambda conn, *_: node.problem(conn, 403, "forbidden", "no right to logs")
+    finished(node, 1)
+    p = agent(node, "inspect", "last")
+    assert (p.returncode, p.stderr) == (0, b"") and b"exit code 3" in p.stdout
+    assert b"\n\nend of log      cannot be shown: no right to logs" in p.stdout
