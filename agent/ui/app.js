@@ -35,6 +35,12 @@ h('label', 'Token', h('input', {id: 'token', type: 'password', autocomplete: 'of
 	'aria-describedby': 'refusal'})),
 h('p.bad', {id: 'refusal', role: 'alert'}, refusal), h('button.main', 'Sign in'));
 
+function explainRefusal({status, message}) {
+	if (status !== 401) return message;
+	return /has expired/.test(message) ? 'This token has expired. An admin makes a new one with agent token create.'
+		: 'The cluster does not know this token.';
+}
+
 // Behind a proxy that adds the login, loading the page leads to the company's sign-in page.
 const proxyRefusal = e => () => [title(e.status === 401 ? 'Your login has ended' : 'Your login has no access',
 	e.status === 403 && `${capital(e.message)}.`),
@@ -73,7 +79,7 @@ async function load({page, name, q}) {
 		if (token() && token() !== sent) throw e; // a later update has the new token
 		if (!sent && (e.status === 401 && proxied || e.status === 403 && !app.me)) return proxyRefusal(e);
 		if (e.status === 401 || e.status === 403 && !app.me) {
-			if (token()) refusal = e.status === 401 ? 'The cluster does not know this token.' : e.message;
+			if (token()) refusal = explainRefusal(e);
 			sessionStorage.clear();
 			return signIn;
 		}
