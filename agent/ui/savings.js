@@ -47,26 +47,26 @@ function flow(all, kinds) {
 			[j.job, ...j.on.map(c => `${c.kind.brand}, ${c.kind.words}: ${number(c.share * 100)} %`)])));
 }
 
-async function memory(learned, documents) {
+// Only jobs that ask for memory count: the default limit is no saving.
+async function memory(learned) {
 	const jobs = (await Promise.all(learned.slice(0, JOBS).map(async ({job, runs}) => {
-		const {limits} = await maybe(`profiles/${enc(job)}`, 30), held = limits?.memory_reserved_bytes;
-		return {job, held, runs: runs < ENOUGH_RUNS ? 0 : runs,
-			asked: Math.max(held, documents.find(d => d.name === job)?.memory)};
+		const {limits, asked_memory_bytes: asked} = await maybe(`profiles/${enc(job)}`, 30);
+		const held = limits?.memory_reserved_bytes;
+		return {job, held, runs: runs < ENOUGH_RUNS ? 0 : runs, asked: asked && Math.max(held, asked)};
 	}))).filter(j => j.asked).sort(by(j => -j.asked));
 	return () => jobs[0] && figure('', 1 - sum(jobs, j => j.held * j.runs) / sum(jobs, j => j.asked * j.runs),
-		false, 'less memory held, because each job gets what its runs need.',
+		false, 'less memory held than was asked for, because each job gets what its runs need.',
 		'All nodes have the same processor. With a second kind this page shows which work runs best where.',
-		h('.asked', h('small', 'Job'), h('small', legend('held', 'held for a run'),
-			legend('free', 'asked, or the default')),
+		h('.asked', h('small', 'Job'), h('small', legend('held', 'held for a run'), legend('free', 'asked')),
 			h('span'), jobs.map(j => [h('', jobLink(j.job)),
 				h('', {css: {width: `${100 * j.asked / jobs[0].asked}%`}}, meter(j.held / j.asked, 'box')),
 				quiet(`${bytes(j.held)} of ${bytes(j.asked)}`)])));
 }
 
-export default function ({cluster: {savings: s}}, allKinds, learned, documents) {
+export default function ({cluster: {savings: s}}, allKinds, learned) {
 	const kinds = allKinds.filter(k => k.slots);
 	const jobs = [...learned.values()].filter(j => j.usual && !j.job.includes('#')).sort(by(j => -j.cpu));
-	if (!kinds[1]) return memory(jobs, documents);
+	if (!kinds[1]) return memory(jobs);
 	return () => jobs[0] && figure('best', s?.share, s?.about,
 		'less processor time, because work goes where it runs best.',
 		[s ? `${span(s.spread_cpu_seconds - s.cpu_seconds)} saved in ${count(s.runs, 'run')}, against the same runs spread evenly` +
