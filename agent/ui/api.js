@@ -4,9 +4,10 @@
 export const app = {me: null, trouble: '', skew: 0};
 export const now = () => Date.now() + app.skew;
 export const enc = encodeURIComponent;
+// A member that is an array is repeated. The node does not read + as a blank.
 export function query(members) {
-	const text = String(new URLSearchParams(Object.entries(members).filter(([, value]) => value)));
-	return text && `?${text}`;
+	const pairs = Object.entries(members).flatMap(([name, all]) => [all].flat().filter(Boolean).map(v => [name, v]));
+	return pairs[0] ? `?${new URLSearchParams(pairs)}`.replaceAll('+', '%20') : '';
 }
 
 // The token lives in this tab's sessionStorage. A new tab asks the open ones for it.
@@ -36,10 +37,10 @@ export async function call(path, options) {
 		{status: answer.status});
 }
 
-export async function send(path, body, method = 'POST') {
-	const type = body?.constructor === Object ? 'json' : 'octet-stream';
-	const answer = await call(path, {method, body: type === 'json' ? JSON.stringify(body) : body,
-		headers: {'Content-Type': `application/${type}`}});
+export async function send(path, body, method = 'POST', type = 'application/octet-stream') {
+	const isJson = body?.constructor === Object;
+	const answer = await call(path, {method, body: isJson ? JSON.stringify(body) : body,
+		headers: {'Content-Type': isJson ? 'application/json' : type}});
 	return answer.json().catch(() => ({}));
 }
 

@@ -27,6 +27,7 @@ function update(node, {props, kids}) {
 		if (value === old[name] || name === 'key' || name === 'own') continue;
 		if (name.startsWith('on')) node[name] = e => void value(e); // false would cancel the event
 		else if (name === 'selected') node.selected = value;
+		else if (name === 'text') node === document.activeElement || (node.value = value ?? ''); // the user may be typing
 		else if (name === 'css') for (const k in value) node.style.setProperty(k, value[k]);
 		else if (value == null || value === false) node.removeAttribute(name);
 		else node.setAttribute(name, value);

@@ -1,25 +1,15 @@
 // One job, and what was learned of it.
-import {action, among, app, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, finding, get, getSummaries,
-	h, kindsOf, learn, link, list, mark, maybe, note, number, openRun, payloadDialog, percent, range, section, send,
-	span, sum, table, time, title, todo, WAITING, without} from './kit.js';
-import {nextOf, runBars} from './jobs.js';
-import {describeProblem, queueButton} from './overview.js';
-import {optionFields, readOptions} from './submit.js';
+import {action, among, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, failed, finding, get, getSummaries,
+	h, kindsOf, learn, link, list, mark, maybe, note, number, percent, range, section, since, span, sum, table, time,
+	title, todo, WAITING, without} from './kit.js';
+import {showDescription} from './failure.js';
+import {findSuccess, nextOf, runBars} from './jobs.js';
+import {describeProblems, findFailure, queueButton} from './problems.js';
 import {loadRevisionsPage} from './revisions.js';
+import {groupFailures} from './runs.js';
+import {runNow} from './submit.js';
 import {loadResults, pauseButton, triggersTable} from './triggers.js';
 import {workersTable} from './workers.js';
-import {reason, runTime} from './why.js';
-
-async function runNow(name) {
-	let p;
-	payloadDialog(`Run ${name}`, 'Run', payload => send(`jobs/${enc(name)}/runs${readOptions()}`, payload).then(openRun), () => {
-		const c = p?.candidates?.find(x => x.node === p.node);
-		return [optionFields(), p?.basis && h('p.command', h('span', p.node && [h('b', `Goes to ${p.node}`),
-			c && runTime(c) > 0 && `, where a run of the usual size takes about ${span(runTime(c))}`, '. '], reason(p)))];
-	});
-	p = await maybe(`jobs/${enc(name)}/placement`);
-	app.draw();
-}
 
 // The pale stretch shows how far the expected time may be off.
 function times({on}) {
@@ -33,12 +23,12 @@ function times({on}) {
 	}));
 }
 
-function memory(job, {memory: m, limits, asked_memory_bytes: asked}) {
-	const held = limits?.memory_reserved_bytes, top = Math.max(job.memory, held);
+function memory({memory: m, limits, asked_memory_bytes: asked}) {
+	const held = limits?.memory_reserved_bytes, top = Math.max(asked, held);
 	return section('Memory', m?.p99_bytes ? `${asked ? `asks ${bytes(asked)}, ` : ''}needs ${bytes(m.p99_bytes)}`
 		: 'not measured yet', '',
 		m?.p99_bytes && [axis([`${bytes(m.p99_bytes)} used`, `${bytes(held)} held`,
-			`${bytes(job.memory)} ${asked ? 'asked' : 'by default'}`]),
+			...asked ? [`${bytes(asked)} asked`] : []]),
 			h('.meter.box', mark('held', held / top), mark('', m.p99_bytes / top)),
 			held < top && h('small', `So ${bytes(top - held)} of each run stay free for others.`)]);
 }
@@ -50,14 +40,11 @@ const listCallbacks = ({callbacks = []}) => callbacks[0] && section('Last call-b
 		h('span', {class: /failed|gone/.test(c.state) && 'bad'}, c.state, c.detail && `: ${c.detail}`),
 		number(c.tries)])));
 
-// Makes rows for todo() of the job's entries in the list of problems, without the button that leads to this page.
-const listProblems = (name, {problems = []}) => problems
-	.filter(p => p.kind === 'job' && p.subject === name && p.code !== 'queue_paused')
-	.map(p => describeProblem(p).slice(0, p.code === 'job_failed' ? undefined : 4));
-
-function describeHealth(things, health, runs) {
-	if (things.some(([, state]) => state === 'failed')) return 'Its last run failed.';
-	if (things[0]) return things[1] ? `${things.length} things need a look.` : 'One thing needs a look.';
+// `n` things need a look. `recent` has the job's runs of the last 24 hours.
+function describeHealth(n, failure, health, runs, recent) {
+	if (failure) return 'Its last run failed.';
+	if (n) return n > 1 ? `${n} things need a look.` : 'One thing needs a look.';
+	if (recent.some(failed)) return `${recent.filter(failed).length} of its last ${count(recent.length, 'run')} failed.`;
 	const isWhole = health.problems?.every(p => !['list_incomplete', 'node_silent'].includes(p.code));
 	if (!isWhole || health.partial?.[0]) return 'Its health is not fully known.';
 	return runs[0] ? 'All is well.' : 'It has no runs.';
@@ -74,9 +61,14 @@ export default async function (name, q) {
 	const profile = counts?.succeeded ? await maybe(`profiles/${enc(name)}`, 10) : {};
 	const kinds = kindsOf(nodes).filter(k => k.slots), l = learn(profile, kinds), text = JSON.stringify(job, null, 2);
 	const slower = profile.slower_image;
-	const [health, sent, results] = await Promise.all([maybe('problems'),
-		job.callbacks ? maybe(`callbacks?${own}&limit=10`, 4) : {}, loadResults(triggers)]);
-	const things = [...listProblems(name, health), job.queue_paused && ['paused', 'paused', 'Its queue is paused',
+	const [health, sent, results, good] = await Promise.all([maybe('problems'),
+		job.callbacks ? maybe(`callbacks?${own}&limit=10`, 4) : {}, loadResults(triggers),
+		findSuccess(runs) ?? (page.next && getSummaries(`runs?${own}&state=succeeded&limit=10`, 30)
+			.then(older => findSuccess(older.runs)))]);
+	const problems = (health.problems ?? [])
+		.filter(p => p.kind === 'job' && p.subject === name && p.code !== 'queue_paused');
+	const failure = findFailure(problems, name), recent = runs.filter(r => !r.debug && since(r.ended_at) < 86400);
+	const things = [job.queue_paused && ['paused', 'paused', 'Its queue is paused',
 		`Runs are taken in and wait: ${count(among(counts, WAITING), 'run')}.`],
 		slower && ['slower', 'warn', 'Its newest image is slower',
 			`At equal size a run takes ${range(slower.ratio)} times as long as with the image before.`],
@@ -88,12 +80,15 @@ export default async function (name, q) {
 		h('a.button', {href: `#/jobs/${enc(name)}?revisions=1`}, 'Revisions'),
 		action('now', 'Run now', {right: 'submit', kind: 'main', key: 'n', run: () => runNow(name)})],
 			link('jobs', 'Jobs')),
-	h('section', h('h2.finding', describeHealth(things, health, runs)),
-		without(health, page, counted, working, sent, ...results), todo(things)),
+	showDescription(job),
+	h('section', h('h2.finding', describeHealth(problems.length + things.length, failure, health, runs, recent)),
+		without(health, page, counted, working, sent, ...results),
+		todo([...describeProblems(problems), ...things, ...failure ? [] : groupFailures(recent.filter(failed))])),
 	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),
-	h('section', counts?.succeeded && h('h2.finding', finding(l, kinds)),
+	h('section', counts?.succeeded && kinds[1] && h('h2.finding', finding(l, kinds)),
 		h('.two.aside', times(l), facts('pairs', {
 		'Runs in 7 days': number(sum(Object.values(counts ?? {}))), Failed: number(among(counts, FAILED)),
+		'Last success': good && link(`runs/${good.id}`, time(good.ended_at)),
 		'Usually takes': span(l.usual), 'Usual size': profile.usual_size_bytes ? bytes(profile.usual_size_bytes) : '',
 		Next: time(nextOf(triggers, name)),
 		Secrets: list(Array.isArray(job.secrets) ? job.secrets : Object.keys(job.secrets ?? {})),
@@ -102,7 +97,7 @@ export default async function (name, q) {
 	runs[0] && section(`Last ${count(runs.length, 'run')}`, 'and the time that they took',
 		link(`runs?${own}&since=7d`, 'All runs'),
 		runBars(runs, 80), axis([clock(runs.at(-1).created_at), runs[79] && clock(runs[0].created_at)])),
-	h('.two', memory(job, profile), section('Triggers', '', '',
+	h('.two', memory(profile), section('Triggers', '', '',
 		triggers[0] ? triggersTable(triggers) : note('It runs only when it is submitted.'))),
 	listCallbacks(sent), workersTable(workers)];
 }

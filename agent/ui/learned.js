@@ -45,10 +45,8 @@ export const learnAll = ({profiles = []}, kinds) =>
 
 export function finding({runs, on, young, gain, gains}, kinds) {
 	const best = on.filter(c => c.best), tried = on.filter(c => c.runs).length;
-	if (young) {
-		return `Still learning: ${count(runs, 'run')}${kinds[1] ? ` on ${tried} of ${kinds.length} kinds` : ''}.`;
-	}
-	if (!gains) return kinds[1] ? 'It runs as well on any processor here.' : 'All nodes have the same processor.';
+	if (young) return `Still learning: ${count(runs, 'run')} on ${tried} of ${kinds.length} kinds.`;
+	if (!gains) return 'It runs as well on any processor here.';
 	const cause = on[0].kind.has.find(f => !on.at(-1).kind.has.includes(f));
 	return `${short(gain)} times as fast on ${cause ? `a processor with ${cause}` : on[0].kind.brand}${
 		sum(best, c => c.share) > 0.5 ? ', so that is where it runs' : ''}.`;

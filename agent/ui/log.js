@@ -1,11 +1,12 @@
 // A run's log. It follows at its end and stays where the reader has scrolled to.
 import {$, app, count, h, lines, selected} from './kit.js';
+import {dropColours, isBinary} from './failure.js';
 
 const KEPT = 5000;
 const atEnd = box => box.scrollHeight - box.scrollTop - box.clientHeight < 24;
 
 // The node begins each line with its time.
-const readText = text => text.slice(text.indexOf(' ') + 1).replace(/\x1b\[[\d;]*m|\r$/g, '').replaceAll('\r', '\n');
+const readText = text => dropColours(text.slice(text.indexOf(' ') + 1)).replace(/\r$/, '').replaceAll('\r', '\n');
 const markMatches = (text, pattern) => text.split(pattern).map((textContent, i) =>
 	i % 2 ? Object.assign(document.createElement('mark'), {textContent}) : textContent);
 
@@ -14,6 +15,19 @@ function line(text, pattern) {
 	at.append(`${new Date(text.slice(0, cut)).toTimeString().slice(0, 8)}${text.slice(19, 23)}  `);
 	row.append(at, ...markMatches(readText(text.slice(0, 10000)), pattern));
 	return row;
+}
+
+// The paths of the logs in which binary data was seen.
+export const binaryLogs = new Set();
+
+// Gives the line, or a remark in place of binary data, or nothing if the line before was binary too. Binary data has
+// line breaks by chance, so the short lines that follow it count as binary.
+function hideBinary(text, path, state) {
+	const own = readText(text), wasBinary = state.inBinary;
+	state.inBinary = isBinary(own) || wasBinary && (own.length < 8 || /[\0\ufffd]/.test(own));
+	if (!state.inBinary) return text;
+	binaryLogs.add(path);
+	return !wasBinary && `${text.slice(0, text.indexOf(' '))} (binary data)`;
 }
 
 // A stream that was closed goes on at the time of its last line and skips what came then.
@@ -25,23 +39,25 @@ async function read(path, find, signal) {
 	let skip = pre.same;
 	await lines(`${path}&follow=true&times=true${pre.last ? `&since=${pre.last}` : find ? '' : `&tail=${KEPT}`}`,
 		{signal}, (whole, rest) => {
-			const follows = atEnd(box), wasEmpty = !pre.firstElementChild, rows = [];
+			const follows = atEnd(box), wasEmpty = !pre.firstElementChild, wasBinary = binaryLogs.has(path), rows = [];
 			for (const text of whole) {
 				const at = text.slice(0, text.indexOf(' '));
 				if (skip > 0 && (at < pre.last || at === pre.last && skip--)) continue;
 				pre.same = at === pre.last ? pre.same + 1 : 1;
 				pre.last = at;
-				if (matches(text)) rows.push(text);
+				const shown = hideBinary(text, path, pre);
+				if (shown && matches(shown)) rows.push(shown);
 			}
+			const last = rest.includes(' ') && hideBinary(rest, path, {inBinary: pre.inBinary});
 			pre.rest?.remove();
 			pre.append(...rows.slice(-KEPT).map(text => line(text, pattern)),
-				pre.rest = rest.includes(' ') && matches(rest) ? line(rest, pattern) : new Text());
+				pre.rest = last && matches(last) ? line(last, pattern) : new Text());
 			pre.found = (pre.found ?? 0) + rows.length;
 			const kept = selected(pre) || !follows ? 4 * KEPT : KEPT;
 			for (let n = pre.childElementCount - kept; n > 0; n--) pre.firstChild.remove();
 			box.unseen = follows ? 0 : (box.unseen ?? 0) + rows.length;
 			if (follows) box.scrollTop = box.scrollHeight;
-			if (!follows || wasEmpty) app.draw();
+			if (!follows || wasEmpty || binaryLogs.has(path) !== wasBinary) app.draw();
 		});
 	pre.complete = true;
 	app.draw();

@@ -1,38 +1,18 @@
 // The first page: what needs a look comes first.
-import {action, among, bars, by, bytes, capital, clock, count, enc, FAILED, get, h, hours, icon,
-	jobLink, kindsOf, learnAll, link, list, maybe, meter, nameOf, note, now, number, of, query, quiet,
-	schedule, section, send, since, span, sum, table, time, title, todo, took, up, WAITING, without} from './kit.js';
-import {failureButtons} from './runs.js';
+import {among, bars, by, bytes, clock, count, FAILED, get, getSummaries, h, hours, icon, jobLink, kindsOf, learnAll,
+	link, list, maybe, meter, nameOf, note, now, number, of, query, quiet, schedule, section, since, span, sum, table,
+	time, title, todo, took, up, WAITING, without} from './kit.js';
+import {describeProblems, findFailure} from './problems.js';
+import {groupFailures} from './runs.js';
 import firstSteps from './first.js';
 import savings from './savings.js';
 
 const SHOWN = 5;
 
-// Makes a row for todo() of one entry of the nodes' list of problems.
-export function describeProblem({code, kind, subject, part, id, at, detail, help}, status) {
-	const key = `${code} ${subject} ${part}`;
-	const what = subject && detail.startsWith(subject) ? [h('b', subject), detail.slice(subject.length)]
-		: capital(detail);
-	const below = [h('code', code), since(at) >= 5 && [' at ', time(at)], `: ${help}`];
-	if (code === 'job_failed') return [key, 'failed', what, below, ...failureButtons([{id}])];
-	if (code === 'queue_paused') {
-		const queued = status.jobs.find(j => j.name === subject)?.queued;
-		return [key, 'paused', what, queued ? `Its queue holds ${count(queued, 'run')}.` : below,
-			queueButton({name: subject, queue_paused: true})];
-	}
-	return [key, 'warn', what, below, subject && h('a.button', {href: `#/${kind}s/${enc(subject)}`}, capital(kind))];
-}
-
 export function silence(node, members = []) {
 	const ms = members.find(m => m.name === node.name && m.state !== 'alive')?.state_ms;
 	return ms == null ? 'does not answer' : `does not answer, since ${clock(now() - ms)}`;
 }
-
-export const queueButton = (job, kind) => {
-	const verb = job.queue_paused ? 'resume' : 'pause';
-	return action(`queue ${job.name}`, `${capital(verb)} queue`, {right: 'apply', kind, busy: 'Telling all nodes',
-		run: () => send(`jobs/${enc(job.name)}/${verb}`)});
-};
 
 const quota = q => note(`Quota of ${q.prefix}: `, list(Object.entries(q.used).map(([key, n]) => q[key] != null &&
 	`${key.split('_')[0]} ${/_/.test(key) ? `${bytes(n)} of ${bytes(q[key])}` : of(n, q[key])}`)));
@@ -68,10 +48,22 @@ function next(triggers) {
 	}), 'bare line'));
 }
 
+// `earlier` has the failed runs of the last 24 hours that no problem stands for.
+function writeHeading(problems, earlier, hasFailures) {
+	const n = problems.length, word = ['One', 'Two', 'Three', 'Four', 'Five'][n - 1] ?? n;
+	const names = [...new Set(earlier.map(nameOf))];
+	const named = names[3] ? `${list(names.slice(0, 2))} and ${names.length - 2} others`
+		: list(names).replace(/, (?=[^,]*$)/, ' and ');
+	if (n) return `${word} ${n > 1 ? 'things need' : 'thing needs'} a look${named && `, and ${named} failed earlier`}`;
+	if (named) return `${named} failed in the last 24 hours`;
+	return hasFailures ? 'Nothing needs a look now' : 'All is well';
+}
+
 export default async function (_, q) {
-	const [status, history, profiles, active, {problems}, {triggers = []}, {jobs = []}] = await Promise.all([
+	const [status, history, profiles, active, {problems}, {triggers = []}, {jobs = []}, bad] = await Promise.all([
 		get('status'), maybe('history', 10), maybe('profiles?classes=true', 10), get('runs?state=running&limit=6'),
-		get('problems'), maybe('triggers', 4), maybe('jobs?limit=1000', 20)]);
+		get('problems'), maybe('triggers', 4), maybe('jobs?limit=1000', 20),
+		getSummaries(`runs?state=${FAILED}&since=24h&limit=200`, 4)]);
 	const ended = states => history.buckets && sum(history.buckets, b => among(b, states));
 	const total = sum(Object.values(status.runs));
 	const nodes = status.nodes.filter(n => n.state !== 'left');
@@ -80,17 +72,19 @@ export default async function (_, q) {
 		return firstSteps(status, total, jobs);
 	}
 	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);
-	const saved = await savings(status, kinds, learned, jobs);
+	const saved = await savings(status, kinds, learned);
+	const earlier = bad.runs.filter(r => !r.debug && !findFailure(problems, r.job));
 	return () => {
-		const things = problems.map(p => describeProblem(p, status));
-		const n = things.length, word = ['One', 'Two', 'Three', 'Four', 'Five'][n - 1] ?? n;
-		return [title(n ? `${word} ${n > 1 ? 'things need' : 'thing needs'} a look` : 'All is well', [
+		const n = problems.length;
+		return [title(writeHeading(problems, earlier, ended(FAILED)), [
 			nodes[0] && `${nodesUp(nodes)}. `, `${count(status.runs.running, 'run')} in progress, `,
 			`${number(among(status.runs, WAITING))} waiting. `, history.buckets &&
 				`${of(ended(FAILED), ended(`${FAILED},succeeded,cancelled`))} failed in the last 24 hours.`]),
 		status.cluster.quotas?.map(quota),
-		todo(q.all ? things : things.slice(0, SHOWN)),
+		todo(describeProblems(q.all ? problems : problems.slice(0, SHOWN), status, jobs)),
 		!q.all && n > SHOWN && h('p.more', link('overview?all=1', `${n - SHOWN} more`)),
+		earlier[0] && section('Earlier failures', 'in the last 24 hours', link('runs?state=failed', 'All failed runs'),
+			todo(groupFailures(earlier, jobs))),
 		saved(), history.buckets?.[0] && day(history), h('.two', running(active, learned), next(triggers))];
 	};
 }

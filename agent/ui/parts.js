@@ -42,7 +42,7 @@ export const more = (to, text = 'Show 100 more') => h('p.more', h('a.button', {h
 // Each thing is [key, icon, what, consequence, buttons…].
 export const todo = things => things.length > 0 && h('ul.todo', things.map(
 	([key, state, what, below, ...buttons]) =>
-		h('li', {key}, icon(state), h('', h('p', what), note(below)), h('.buttons', buttons))));
+		h('li', {key}, icon(state), h('', h('p', what), h('.quiet', below)), h('.buttons', buttons))));
 
 // A row is [key, cells…]. A head that begins with > is of figures, with ~ not for phones.
 export const shown = new Map();
@@ -70,6 +70,13 @@ export const select = (name, chosen, options, go) => h('select',
 	options.map(([value, text = value]) =>
 		h('option', {key: value, value, selected: value === (chosen ?? '')}, text)));
 
+// A field that puts its text into the address `to(text)`: on Enter, when it is emptied or, if `isLive`, on each key.
+export function searchField(name, text, to, {hint = name, isLive} = {}) {
+	const go = e => location.replace(`#/${to(e.target.value)}`);
+	return h('input', {type: 'search', 'aria-label': name, placeholder: hint, text, onchange: go,
+		oninput: e => (isLive || !e.target.value) && go(e)});
+}
+
 export function dialog(question, body) {
 	const box = $('dialog');
 	app.dialog = () => patch(box, [h('h2', {id: 'question'}, question), body()]);
@@ -80,12 +87,13 @@ export function dialog(question, body) {
 export const close = () => $('dialog').close();
 export const choices = (...buttons) => h('.buttons', h('button', {onclick: close}, 'Close'), buttons);
 
+export const hasRight = right => app.me?.scopes?.some(scope => scope === right || scope === 'admin');
+
 // A button that needs a `right`, may `ask` first, says `busy` meanwhile and shows what `run` gives.
 export const said = new Map();
 export function action(id, label, {right, run, ask, busy, kind, key}) {
-	const scopes = app.me?.scopes ?? [], state = said.get(id) ?? {};
-	const off = right && (app.trouble ? 'the node does not answer'
-		: !scopes.includes('admin') && !scopes.includes(right) && `needs the right ${right}`);
+	const state = said.get(id) ?? {};
+	const off = right && (app.trouble ? 'the node does not answer' : !hasRight(right) && `needs the right ${right}`);
 	const say = what => (said.set(id, what), app.draw());
 	async function go() {
 		say({busy: true});
@@ -119,10 +127,10 @@ export const save = (label, path, download) => token() ? action(path, label, {ki
 	}}) : h('a', {href: `v1/${path}`, download}, label);
 
 // Asks for a payload, typed or from a file, and hands it to `run`.
-export function payloadDialog(question, label, run, below) {
+export function payloadDialog(question, label, run, below, text) {
 	said.delete('payload');
 	dialog(question, () => [
-		h('label', 'Payload ', quiet('it comes on standard input'), h('textarea', {rows: 4})),
+		h('label', 'Payload ', quiet('it comes on standard input'), h('textarea', {rows: 4}, text)),
 		h('label', quiet('or '), h('input', {type: 'file'})), below?.(),
 		choices(action('payload', label, {right: 'submit', kind: 'main', key: 'Control+Enter', busy: label,
 			run: () => run($('dialog input').files[0] ?? $('dialog textarea').value)}))]);

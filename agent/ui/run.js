@@ -1,10 +1,12 @@
 // One run, or one batch.
 import {$, action, among, axis, bytes, capital, choice, clock, copy, count, curve, enc, facts, FAILED, failed,
-	fate, get, h, icon, jobLink, KINDS, kindsOf, link, list, mark, maybe, meter, more, nameOf, nodeLink, note, now,
-	of, openRun, outcome, query, save, section, send, short, since, span, spoken, table, time, title, took, without}
-	from './kit.js';
+	fate, get, h, hasRight, icon, jobLink, KINDS, kindsOf, link, list, mark, maybe, meter, more, nameOf, nodeLink, note,
+	now, of, openRun, outcome, query, save, searchField, section, send, short, since, span, spoken, table, time, title,
+	took, without} from './kit.js';
+import {showDescription} from './failure.js';
 import {pathOf, retry, runsTable} from './runs.js';
-import log from './log.js';
+import {changeAndRun, readPayloadText} from './submit.js';
+import log, {binaryLogs} from './log.js';
 import pipeline from './pipeline.js';
 import why from './why.js';
 
@@ -31,13 +33,14 @@ function head(run, below, button) {
 	[link('runs', 'Runs'), ' / ', run.job && [jobLink(run.job), ' / '], h('code', run.id)]);
 }
 
-function cause(run, a, good) {
+function cause(run, a, good, job) {
 	const field = {oom: 'memory', timeout: 'timeout'}[a.reason];
 	return h('.cause', h('p', `${capital(a.detail ?? `it ${fate(a)}`)}. `, good && [
 		link(`runs/${good.id}`, `Revision ${good.revision}`), ` needed ${list([span(good.run_seconds),
 			bytes(good.resources?.memory_peak_bytes)])} and last succeeded at `, time(good.ended_at), '.']),
 	field && run.job && note(h('code', `"${field}"`), ' in its ', link(`jobs/${enc(run.job)}?document=1`, 'document'),
-		' sets the limit.', field === 'memory' && ' Without it the cluster gives a job what its runs need.'));
+		' sets the limit.', field === 'memory' && ' Without it the cluster gives a job what its runs need.'),
+	showDescription(job));
 }
 
 function timeline(attempts, chosen, to) {
@@ -101,41 +104,58 @@ function revealLog() {
 	revealed = true;
 }
 
+const TEXT_TYPE = /^text\/|json|xml|yaml|javascript|csv|charset=/i;
+
+// Says why the log shows only stderr unless the user chooses a stream; gives nothing if it shows both.
+function explainStderr({output_type: type}, pathOfBoth) {
+	if (type && !TEXT_TYPE.test(type)) return `Stdout is ${type}, so only stderr is shown. `;
+	return binaryLogs.has(pathOfBoth) && 'The log has binary data, so only stderr is shown. ';
+}
+
+const linkLabels = ({labels}) => Object.entries(labels).map(pair => pair.join('='))
+	.map((label, i) => [i > 0 && ', ', link(`runs${query({label})}`, label)]);
+
 export default async function (id, q) {
 	const path = `runs/${enc(id)}`, run = await get(path);
 	if (run.batch?.counts) return batch(run);
 	const attempts = run.attempts ?? [run], last = !q.attempt || +q.attempt === run.attempt;
 	const a = !last && attempts.find(x => x.attempt === +q.attempt) || run, age = a.ended_at ? 30 : 0;
 	const which = `?attempt=${a.attempt}`;
-	const [graph, placement, {samples = []}, {nodes}, {runs: [good] = []}] = await Promise.all([pipeline(run),
-		maybe(`${path}/placement${which}`, age), a.started_at ? maybe(`${path}/samples${which}`, age) : {},
-			maybe('nodes', 30),
-		failed(run) && run.job ? maybe(`runs?job=${enc(run.job)}&state=succeeded&limit=1`, 30) : {}]);
+	const [graph, placement, {samples = []}, {nodes}, {runs: [good] = []}, job, payload] = await Promise.all([
+		pipeline(run), maybe(`${path}/placement${which}`, age),
+		a.started_at ? maybe(`${path}/samples${which}`, age) : {}, maybe('nodes', 30),
+		failed(run) && run.job ? maybe(`runs?job=${enc(run.job)}&state=succeeded&limit=1`, 30) : {},
+		run.job ? maybe(`jobs/${enc(run.job)}`, 30) : {}, hasRight('submit') && readPayloadText(run)]);
 	const files = a === run && run.files_count ? await get(`${path}/files${which}`, 300).catch(e => ({problem: e.message}))
 		: {};
 	const there = placement.candidates?.find(c => c.node === a.node)?.learned, usual = there?.runs > 0 && there.seconds;
-	const to = change => path + query({...q, ...change}), stream = q.stream ?? 'both', live = run.state === 'running';
+	const to = change => path + query({...q, ...change}), live = run.state === 'running';
 	const file = (label, part, end) => save(label, `${path}/${part}`, `${run.job || 'run'}-${run.id.slice(-4)}.${end}`);
 	return () => {
+		const whyStderr = !q.stream && explainStderr(job, `${path}/logs${which}&stream=both`);
+		const stream = q.stream ?? (whyStderr ? 'stderr' : 'both');
 		const [box, follows, found] = log(`${path}/logs${which}&stream=${enc(stream)}`, !a.ended_at,
 			failed(a) && capital(outcome(a)), q.find);
-		const search = h('.in-log', h('input', {type: 'search', 'aria-label': 'Search the log', value: q.find,
-			placeholder: 'Search the log', onchange: e => location.replace(`#/${to({find: e.target.value})}`),
-			oninput: e => e.target.value || e.target.onchange(e)}), h('span.quiet', {role: 'status'}, found));
+		const search = h('.in-log', searchField('Search the log', q.find, find => to({find})),
+			h('span.quiet', {role: 'status'}, found));
 		const s = took(run), p = run.progress;
 		if (q.show === 'log') requestAnimationFrame(revealLog);
 		return [head(run, run.ended_at ? ['At ', time(run.ended_at, 8), run.node && [' on ', nodeLink(run.node)],
 			s != null && `, after ${span(s)}`, run.attempt > 1 && `, in attempt ${run.attempt}`, '.']
 			: live ? ['On ', nodeLink(run.node), ` for ${span(s)}.`, usual && ` It usually takes ${span(usual)} there.`]
-			: ['Since ', time(run.queued_at, 8), run.retry_at && [', until ', time(run.retry_at, 8)], '.']),
-		failed(a) && cause(run, a, good), attempts[1] && timeline(attempts, a.attempt, to),
+			: ['Since ', time(run.queued_at, 8), run.retry_at && [', until ', time(run.retry_at, 8)], '.'],
+		job.name && !run.debug && action('change', 'Change and run', {right: 'submit', run: () => changeAndRun(run, job)})),
+		failed(a) && cause(run, a, good, job), attempts[1] && timeline(attempts, a.attempt, to),
 		live && (p || usual) && h('section', meter(p ? p.percent / 100 : s / usual, 'tall'),
 			axis([p ? `${p.percent} % ${p.text}` : '',
 				usual > s && `ends at about ${clock(now() + (usual - s) * 1000, 8)}`])),
 		graph(), h('.two.uneven', section('Log', h('span.tabs', ['both', 'stderr', 'stdout'].map(name =>
 			choice(to({stream: name}), name === stream, name))),
-				[follows, file('Save', `logs${which}&stream=${enc(stream)}`, 'log')], search, box),
+				[follows, file('Save', `logs${which}&stream=${enc(stream)}`, 'log')], search, box,
+				whyStderr && note(whyStderr, run.output_bytes && file('Save the output', 'output', 'out'))),
 		used(run, a, samples, Math.max(samples.at(-1)?.t ?? 0, !a.ended_at && usual))),
+		payload && section('Payload', run.cause?.content_type, copy('Copy', payload),
+			h('pre.log.payload', {tabindex: 0}, payload)),
 		filesTable(run, files, +q.files || 20, to), why(placement, kindsOf(nodes)),
 		facts('facts', {Image: run.image, Command: run.command?.[0] && h('code', run.command.map(quoted).join(' ')),
 			Payload: run.payload_bytes && file(bytes(run.payload_bytes), 'payload', 'in'),
@@ -145,6 +165,6 @@ export default async function (id, q) {
 			'Time limit': run.limits.timeout_seconds && span(run.limits.timeout_seconds), Network: run.limits.network,
 			Worker: run.worker && link(`workers/${run.worker.id}`, `its run ${run.worker.run}`),
 			Batch: run.batch && link(`runs/${run.batch.id}`, `line ${run.batch.index}`), Devices: run.devices?.join(' '),
-			Caches: run.caches, Labels: list(Object.entries(run.labels).map(pair => pair.join('=')))})];
+			Caches: run.caches, Labels: Object.keys(run.labels)[0] && linkLabels(run)})];
 	};
 }

@@ -1,21 +1,87 @@
-// The arguments and variables in the dialog "Run now".
-import {$, h, query, quiet} from './kit.js';
+// The dialog "Run now", empty or filled from an earlier run.
+import {$, app, bytes, call, enc, h, maybe, note, openRun, payloadDialog, query, quiet, send, span} from './kit.js';
+import {isBinary} from './failure.js';
+import {reason, runTime} from './why.js';
 
-const field = (id, name, hint) => h('label', `${name} `, quiet(hint), h('textarea', {id, rows: 2, spellcheck: 'false'}));
+const TEXT_MAX = 64 * 1024;
+
+const field = (id, name, hint, lines = []) => h('label', `${name} `, quiet(hint),
+	h('textarea', {id, rows: 2, spellcheck: 'false'}, lines.join('\n')));
 const readLines = id => $(`#${id}`).value.split('\n').filter(Boolean);
 
-export const optionFields = () => [field('args', 'Arguments', 'one on each line, added to the command'),
-	field('env', 'Variables', 'NAME=value on each line')];
-
-function parseVariable(line) {
-	const cut = line.indexOf('=');
-	if (cut < 1) throw Error(`"${line}" is not NAME=value`);
-	return [line.slice(0, cut), line.slice(cut + 1)];
+function readPairs(id) {
+	const pairs = readLines(id).map(line => {
+		const cut = line.indexOf('=');
+		if (cut < 1) throw Error(`"${line}" is not NAME=value`);
+		return [line.slice(0, cut), line.slice(cut + 1)];
+	});
+	return pairs[0] && Object.fromEntries(pairs);
 }
 
 // Gives the submit's query. An empty field is left out, because the token may not be allowed to set it.
-export function readOptions() {
-	const args = readLines('args'), env = readLines('env').map(parseVariable);
-	const spec = JSON.stringify({args: args[0] && args, env: env[0] && Object.fromEntries(env)});
-	return query({spec: spec !== '{}' && spec}).replaceAll('+', '%20');
+function readOptions() {
+	const args = readLines('args');
+	const spec = JSON.stringify({args: args[0] && args, env: readPairs('env'), labels: readPairs('labels')});
+	return query({spec: spec !== '{}' && spec});
+}
+
+// `filled` has what the fields begin with, a `remark`, and `submit`, which sends the payload to a path.
+export async function runNow(name, filled = {}) {
+	const {text, args, labels, remark, submit = send} = filled;
+	let p;
+	payloadDialog(`Run ${name}`, 'Run', payload => submit(`jobs/${enc(name)}/runs${readOptions()}`, payload).then(openRun),
+		() => {
+			const c = p?.candidates?.find(x => x.node === p.node);
+			return [field('args', 'Arguments', 'one on each line, added to the command', args),
+				field('env', 'Variables', 'NAME=value on each line'),
+				field('labels', 'Labels', 'NAME=value on each line', labels), remark && note(remark),
+				p?.basis && h('p.command', h('span', p.node && [h('b', `Goes to ${p.node}`),
+					c && runTime(c) > 0 && `, where a run of the usual size takes about ${span(runTime(c))}`, '. '],
+				reason(p)))];
+		}, text);
+	p = await maybe(`jobs/${enc(name)}/placement`);
+	app.draw();
+}
+
+const fetchPayload = async (run, signal) => (await call(`runs/${run.id}/payload`, {signal})).blob();
+
+// Gives a run's payload if that is a small text, or else undefined. The node audits each read of a payload, so the
+// last one is kept.
+let kept;
+export function readPayloadText(run) {
+	if (!run.payload_bytes || run.payload_bytes > TEXT_MAX) return undefined;
+	if (kept?.id !== run.id) {
+		kept = {id: run.id, text: fetchPayload(run, AbortSignal.timeout(15000)).then(blob => blob.arrayBuffer())
+			.then(data => new TextDecoder('utf-8', {fatal: true}).decode(data))
+			.then(text => isBinary(text, 1) ? undefined : text, () => undefined)};
+	}
+	return kept.text;
+}
+
+// Gives the words that the run added to its document's command. Gives null if it replaced that command, if its record
+// has only the command's beginning, or if a word cannot be written as a line.
+function findArguments(run, {command: base = []}) {
+	const command = run.command ?? [], args = command.slice(base.length);
+	const isWhole = command.at(-1) !== '…' && base.every((word, i) => word === command[i]);
+	return isWhole && args.every(word => /^[^\r\n]+$/.test(word)) ? args : null;
+}
+
+// Opens "Run now" with the run's payload, and with the arguments and labels that its revision of the job does not have.
+export async function changeAndRun(run, job) {
+	const {revisions = []} = job.revision === run.revision ? {revisions: [job]}
+		: await maybe(`jobs/${enc(job.name)}/revisions?after=${run.revision + 1}&limit=1`);
+	const base = revisions.find(r => r.revision === run.revision) ?? job;
+	const text = await readPayloadText(run) ?? '', args = findArguments(run, base);
+	const labels = Object.entries(run.labels).filter(([k, v]) => base.labels?.[k] !== v && !k.startsWith('iron.'));
+	const remark = [run.payload_bytes && !text
+		&& `The run's payload of ${bytes(run.payload_bytes)} is sent again, unless you give another.`,
+	!args && 'Its arguments cannot be filled in.', 'Variables and limits that it was given are not copied.'];
+	async function submit(path, payload) {
+		// A text field turns CR LF into LF, so an unchanged payload is sent as it was stored.
+		const isSame = run.payload_bytes && payload === text.replace(/\r\n?/g, '\n');
+		return send(path, isSame ? await fetchPayload(run) : payload, 'POST',
+			payload instanceof File ? undefined : run.cause?.content_type);
+	}
+	return runNow(job.name, {text, args: args ?? [], labels: labels.map(pair => pair.join('=')),
+		remark: remark.filter(Boolean).join(' '), submit});
 }

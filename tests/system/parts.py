@@ -40,6 +40,7 @@ HEAVY = """
     test_dashboard.py::test_with_a_token[figures_that_were_not_measured]
     test_dashboard.py::test_with_a_token[requests_for_many_jobs]
     test_dashboard.py::test_with_a_token[updates_keep_focus_and_selection]
+    test_failures.py::test_in_the_dashboard
     test_function_urls.py::test_forms_and_fetch_in_a_browser
     test_hostile_images.py::test_bombs[gzip]
     test_install_layouts.py::test_a_requirements_file_installs_beside_any_pyproject

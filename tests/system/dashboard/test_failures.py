@@ -1,9 +1,50 @@
-"""From an alert to the error: in `agent inspect`."""
+"""From an alert to the error: in `agent inspect`, and in the dashboard (failures.mjs)."""
 import pytest
 
 import faults
+import members
+from conftest import ENDED, wait_until
 from faults import shell
+from test_auth import bearer, new_token
 from test_cli import agent, finished, node  # noqa: F401 (a fixture)
+from test_dashboard import needs_browser, visit
+
+
+class Lab:
+    """One node with tokens."""
+
+    def __init__(self, make_node, image_tar, folder):
+        self.admin, line = new_token("root", "admin")
+        self.node = make_node(auth__tokens_file=members.key_file(folder, "tokens", line))
+        self.node.cli("push", image_tar, env={"AGENT_TOKEN": self.admin})
+
+    def api(self, method, path, body=None):
+        r = self.node.http(method, f"/v1/{path}", body, bearer(self.admin))
+        assert r.status < 300, (path, r.body)
+        return r.json() if r.headers["Content-Type"] == "application/json" else r.body.hex()
+
+    def put(self, job, script, fields=None):
+        self.api("PUT", f"jobs/{job}", shell(script, **fields or {}))
+
+    def ran(self, job, payload="", spec="", times=1):
+        """Returns the id of the last run. A payload's characters are its bytes."""
+        path = f"jobs/{job}/runs" + (spec and f"?spec={spec}")
+        ids = [self.api("POST", path, payload.encode("latin-1"))["id"] for _ in range(times)]
+        return [self.ended(run) for run in ids][-1]
+
+    def ended(self, run):
+        wait_until("the run ends", lambda: self.api("GET", f"runs/{run}")["state"] in ENDED, 60)
+        return run
+
+
+@needs_browser
+@pytest.mark.parametrize("scenario", [
+    "an_error_in_one_step", "failures_before_a_success", "which_jobs_failed", "a_run_by_its_label",
+    "the_jobs_of_one_team", "a_changed_payload", "binary_output", "memory_that_was_asked_for",
+    "a_link_and_an_expired_token"])
+def test_in_the_dashboard(node_modules, make_node, image_tar, tmp_path, scenario):
+    lab = Lab(make_node, image_tar, tmp_path)
+    visit(node_modules, scenario, f"http://{lab.node.addr}", lab, lab.admin)
 
 
 def inspect_run(at, script, *options, **fields):
