@@ -42,8 +42,9 @@ const listCallbacks = ({callbacks = []}) => callbacks[0] && section('Last call-b
 
 // `n` things need a look. `recent` has the job's runs of the last 24 hours.
 function describeHealth(n, failure, health, runs, recent) {
-	if (failure) return 'Its last run failed.';
+	if (failure && !failure.acknowledged) return 'Its last run failed.';
 	if (n) return n > 1 ? `${n} things need a look.` : 'One thing needs a look.';
+	if (failure) return 'Its last failure is acknowledged.';
 	if (recent.some(failed)) return `${recent.filter(failed).length} of its last ${count(recent.length, 'run')} failed.`;
 	const isWhole = health.problems?.every(p => !['list_incomplete', 'node_silent'].includes(p.code));
 	if (!isWhole || health.partial?.[0]) return 'Its health is not fully known.';
@@ -73,6 +74,7 @@ export default async function (name, q) {
 		slower && ['slower', 'warn', 'Its newest image is slower',
 			`At equal size a run takes ${range(slower.ratio)} times as long as with the image before.`],
 		...lacks.map((lack, i) => [i, 'warn', capital(lack)])].filter(Boolean);
+	const open = problems.filter(p => !p.acknowledged).length + things.length;
 	return () => [title(name, [`${job.image}, revision ${job.revision} of `, time(job.updated_at)], [
 		triggers[0] && pauseButton(name, triggers.every(t => t.paused), ' triggers'), queueButton(job),
 		h('a.button', {href: `#/jobs/${enc(name)}${q.document ? '' : '?document=1'}`},
@@ -81,7 +83,7 @@ export default async function (name, q) {
 		action('now', 'Run now', {right: 'submit', kind: 'main', key: 'n', run: () => runNow(name)})],
 			link('jobs', 'Jobs')),
 	showDescription(job),
-	h('section', h('h2.finding', describeHealth(problems.length + things.length, failure, health, runs, recent)),
+	h('section', h('h2.finding', describeHealth(open, failure, health, runs, recent)),
 		without(health, page, counted, working, sent, ...results),
 		todo([...describeProblems(problems), ...things, ...failure ? [] : groupFailures(recent.filter(failed))])),
 	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),

@@ -37,8 +37,9 @@ function matchesFilter({name, description, labels = {}}, filter = '') {
 
 // Gives the icon and the word for a job's state.
 function describeState(job, failure, counts) {
-	if (failure) return ['failed', job.queue_paused ? 'failed, paused' : 'failed'];
+	if (failure && !failure.acknowledged) return ['failed', job.queue_paused ? 'failed, paused' : 'failed'];
 	if (job.queue_paused) return ['paused', 'paused'];
+	if (failure) return ['cancelled', 'acknowledged'];
 	return counts?.running ? ['running', 'running'] : [counts?.succeeded && 'succeeded'];
 }
 
@@ -58,7 +59,8 @@ export default async function (_, q) {
 		maybe('triggers', 10), get('problems', 1)]);
 	const limit = +q.limit || 100, counts = new Map(status.jobs.map(j => [j.name, j]));
 	const failures = new Map(health.problems.filter(p => p.code === 'job_failed').map(p => [p.subject, p]));
-	const failing = j => failures.has(j.name), to = change => `jobs${query({...q, limit: '', ...change})}`;
+	const failing = j => failures.has(j.name) && !failures.get(j.name).acknowledged;
+	const to = change => `jobs${query({...q, limit: '', ...change})}`;
 	const jobs = page.jobs.filter(j => matchesFilter(j, q.find)).sort(by(j => !failing(j)));
 	const kinds = kindsOf(status.nodes), learned = learnAll(profiles, kinds), bad = jobs.filter(failing).length;
 	const areKindsMixed = kinds.filter(k => k.slots)[1];

@@ -50,13 +50,13 @@ function next(triggers) {
 
 // `earlier` has the failed runs of the last 24 hours that no problem stands for.
 function writeHeading(problems, earlier, hasFailures) {
-	const n = problems.length, word = ['One', 'Two', 'Three', 'Four', 'Five'][n - 1] ?? n;
+	const n = problems.filter(p => !p.acknowledged).length, word = ['One', 'Two', 'Three', 'Four', 'Five'][n - 1] ?? n;
 	const names = [...new Set(earlier.map(nameOf))];
 	const named = names[3] ? `${list(names.slice(0, 2))} and ${names.length - 2} others`
 		: list(names).replace(/, (?=[^,]*$)/, ' and ');
 	if (n) return `${word} ${n > 1 ? 'things need' : 'thing needs'} a look${named && `, and ${named} failed earlier`}`;
 	if (named) return `${named} failed in the last 24 hours`;
-	return hasFailures ? 'Nothing needs a look now' : 'All is well';
+	return hasFailures || problems[0] ? 'Nothing needs a look now' : 'All is well';
 }
 
 export default async function (_, q) {
@@ -75,13 +75,13 @@ export default async function (_, q) {
 	const saved = await savings(status, kinds, learned);
 	const earlier = bad.runs.filter(r => !r.debug && !findFailure(problems, r.job));
 	return () => {
-		const n = problems.length;
+		const n = problems.length, ordered = problems.toSorted(by(p => !!p.acknowledged));
 		return [title(writeHeading(problems, earlier, ended(FAILED)), [
 			nodes[0] && `${nodesUp(nodes)}. `, `${count(status.runs.running, 'run')} in progress, `,
 			`${number(among(status.runs, WAITING))} waiting. `, history.buckets &&
 				`${of(ended(FAILED), ended(`${FAILED},succeeded,cancelled`))} failed in the last 24 hours.`]),
 		status.cluster.quotas?.map(quota),
-		todo(describeProblems(q.all ? problems : problems.slice(0, SHOWN), status, jobs)),
+		todo(describeProblems(q.all ? ordered : ordered.slice(0, SHOWN), status, jobs)),
 		!q.all && n > SHOWN && h('p.more', link('overview?all=1', `${n - SHOWN} more`)),
 		earlier[0] && section('Earlier failures', 'in the last 24 hours', link('runs?state=failed', 'All failed runs'),
 			todo(groupFailures(earlier, jobs))),
