@@ -228,3 +228,26 @@ export async function a_link_and_an_expired_token({ api, ask, heading, open, pag
   await page.goto("about:blank");
   await signIn("/jobs/a.b", /^a\.b$/);
 }
+
+export async function an_acknowledged_failure({ api, ask, audit, heading, open, page, sees, signIn }) {
+  await ask("put", "sums", "exit 3");
+  await ask("ran", "sums");
+  await signIn("/", "One thing needs a look");
+  await press(page, "Acknowledge");
+  await heading("Nothing needs a look now");
+  await sees("(acknowledged)");
+  assert.equal(await page.locator("main .icon.failed").count(), 0);
+  assert.equal(await page.getByRole("button", { name: "Acknowledge" }).count(), 0);
+  await audit("an acknowledged failure");
+  await open("/jobs", "1 job");
+  await page.locator("#jobs").getByText("acknowledged").waitFor();
+  assert.doesNotMatch(await readMain(page), /The last run of/);
+  await open("/jobs/sums", /^sums$/);
+  await sees("Its last failure is acknowledged.");
+
+  await ask("ran", "sums");
+  await sees("Its last run failed.");
+  await press(page, "Acknowledge");
+  await sees("Its last failure is acknowledged.");
+  assert((await api("GET", "problems")).problems.every((p) => p.acknowledged));
+}
