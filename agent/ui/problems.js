@@ -1,5 +1,5 @@
 // The entries of the nodes' list of problems, as rows for todo().
-import {action, capital, count, enc, h, quiet, send, since, time} from './kit.js';
+import {action, capital, count, enc, h, query, quiet, send, since, time} from './kit.js';
 import {showDescription, showLogEnd} from './failure.js';
 import {failureButtons} from './runs.js';
 
@@ -33,14 +33,14 @@ function describeProblem(p, hasLog, status, jobs) {
 	return [key, code.endsWith('_paused') ? 'paused' : 'warn', what, [below, description], toSubject];
 }
 
-const acknowledgeButton = ({code, subject, part}) => action(`acknowledge ${code} ${subject} ${part}`, 'Acknowledge',
-	{right: 'apply', busy: 'Acknowledging', run: () => send('problems/acknowledge', {code, subject, part})});
+const acknowledgeButton = ({code, subject, part, at}) => action(`acknowledge ${code} ${subject} ${part}`, 'Acknowledge',
+	{right: 'apply', busy: 'Acknowledging', run: () => send(`jobs/${enc(subject)}/acknowledge${query({code, at})}`)});
 
 export function describeProblems(problems, status, jobs) {
 	const withLog = problems.filter(p => p.code === 'job_failed' && !p.acknowledged).slice(0, LOGS_MAX);
 	return problems.map(p => {
 		const [key, state, what, below, buttons] = describeProblem(p, withLog.includes(p), status, jobs);
 		return p.acknowledged ? [key, 'cancelled', [what, quiet(' (acknowledged)')], below, buttons]
-			: [key, state, what, below, buttons, p.kind === 'job' && acknowledgeButton(p)];
+			: [key, state, what, below, buttons, p.acknowledged === false && acknowledgeButton(p)];
 	});
 }
