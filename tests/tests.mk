@@ -7,7 +7,7 @@
 #   make fuzz [TARGET=http1] [SECONDS=60]   every fuzz target, or one, for a time
 #   make sim [SIM_ARGS='--seed 7']     thousands of nodes on a virtual clock
 #   make soak SEEDS=100 [SEED=n|new]   the simulators' scenarios with as many seeds, from SEED on
-#   make soak MINUTES=30 [SEED=n]      real nodes under load: faults, replaced machines, limits; a table for each
+#   make soak MINUTES=30 [SEED=n]      real nodes under load: faults, a team's day, limits; a table for each
 #   make system [K=expression] [FILES=paths] [PART=core|rest|heavy] [MARKS=expression]   pytest against build/agent
 #   make system SAN=address|thread     the same with a sanitized agent process
 #   make system-address system-thread  the part of that which stresses the event loop
@@ -158,8 +158,8 @@ sim: $(SIM)
 SEEDS ?= 20
 ifneq ($(MINUTES),)
 soak: $(B)/agent $(B)/fault_layer
-	printf '%s\n' soak soak_replace soak_limits | AGENT=$(abspath $(B)/agent) xargs -P 3 -I@ \
-		$(PYTHON) tests/system/@.py --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
+	printf '%s\n' soak.py team_day soak_limits.py | AGENT=$(abspath $(B)/agent) xargs -P 3 -I@ \
+		$(PYTHON) tests/system/@ --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 else
 soak: $(B)/sim/sim_gossip $(SIM_NODES)
 	@first=$(patsubst new,$$RANDOM,$(or $(SEED),1)); for seed in $$(seq $$first $$((first + $(SEEDS) - 1))); do \

@@ -1,0 +1,1 @@
+"""The soak "a team's day". README.md describes it."""
