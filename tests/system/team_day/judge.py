@@ -9,12 +9,13 @@ import time
 from collections.abc import Iterator
 
 from team_day import results
-from team_day.record import Execution, Failure, Fault, Message, Record
+from team_day.record import Execution, Failure, Fault, Message, Record, Request
 
 CHAT_S = 120
 # A node that is cut off starts runs for some seconds more, and an end takes a moment to reach a
 # replica. This bounds both on a busy machine.
 NEAR_S = 10
+REUNION_S = 15  # the sides of a split find each other within this time after the repair
 STEPS = ("receipt", "traffic-count", "traffic-errors", "traffic-report")
 
 
@@ -129,8 +130,20 @@ def find_wrong_results(record: Record) -> Iterator[str]:
                    f"{answer.run}, which no execution of that request wrote")
 
 
+def find_oldest_view(record: Record, request: Request) -> float:
+    """Returns the time after which the node that took the request may have missed deploys. A node
+    that is cut off stores a backfill, which has no key. It accepts a key with an outdated job only
+    if the cable was back before the node noticed."""
+    cuts = [f for f in record.faults if f.kind == "cable" and not f.is_runner
+            and f.began <= request.accepted and request.sent <= f.ended + REUNION_S
+            and request.node in ("", f.node)
+            and (request.kind == "backfill" or f.ended - f.began < NEAR_S)]
+    return min([request.sent, *(f.began for f in cuts)])
+
+
 def find_wrong_versions(record: Record) -> Iterator[str]:
-    sent = {(r.job, r.key): r.sent for r in record.requests}
+    sent = {(r.job, r.key): r.sent if r.kind == "slot" else find_oldest_view(record, r)
+            for r in record.requests}
     nodes = {(r.job, r.key): f" at {r.node}" for r in record.requests if r.node}
     deploys = group_by(record.deploys, lambda d: d.job)
     by_run = group_by(record.executions, lambda e: e.run)

@@ -99,6 +99,19 @@ def test_a_version_was_current_between_submit_and_start(day, later, is_right):
     assert list_failed_checks(day) == ([] if is_right else ["wrong versions"])
 
 
+@pytest.mark.parametrize("job, fault, may_be_old", [
+    ("order", Fault("cable", "n1", False, 94, 99), True),
+    ("order", Fault("cable", "n2", False, 94, 99), False),
+    ("order", Fault("cable", "n1", False, 60, 99), False),
+    ("order", Fault("reboot", "n1", False, 94, 99), False),
+    ("traffic-extract", Fault("cable", "n1", False, 60, 99), True)])
+def test_a_node_that_was_cut_off_may_lack_a_deploy(day, job, fault, may_be_old):
+    day.requests[0].node = "n1"
+    day.deploys.append(Deploy(job, 2, 95, 97))
+    day.faults.append(fault)
+    assert list_failed_checks(day) == ([] if may_be_old else ["wrong versions"])
+
+
 @pytest.mark.parametrize("fault, is_cause", [
     (Fault("reboot", "n1", True, 101), True), (Fault("cable", "n3", False, 99), True),
     (Fault("death", "n4", True, 101), False), (Fault("leave", "n1", False, 101), False),
