@@ -235,10 +235,11 @@ def find_causeless_failures(record: Record) -> Iterator[str]:
 
 def measure_chat_delay(chat: list[Message], failure: Failure) -> float:
     """Returns the seconds until a line of the chat named the failure's job or node as a problem.
-    That is 0 if an earlier such line still stood: a problem that keeps returning is sent once."""
+    That is 0 if an earlier such line still stood: a problem that keeps returning is sent once.
+    Lines about call-backs name jobs too, and do not count."""
     name = re.compile(rf"(?<![\w-]){re.escape(failure.name)}(?![\w-])")
     lines = [(m.at, bool(re.match(r"\W*Ended", line))) for m in list(chat)
-             for line in m.text.splitlines() if name.search(line)]
+             for line in m.text.splitlines() if name.search(line) and "call-back" not in line]
     earlier = [is_end for at, is_end in lines if at < failure.began]
     if any(earlier) and not earlier[-1]:
         return 0

@@ -23,6 +23,13 @@ def format_planned(at: float) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(at))
 
 
+def find_planned_time(date: datetime.date, time_of_day: datetime.time, zone: str) -> float:
+    """A time that daylight saving skips is planned for the change, which is on a full hour."""
+    planned = datetime.datetime.combine(date, time_of_day, zoneinfo.ZoneInfo(zone))
+    is_skipped = datetime.datetime.fromtimestamp(planned.timestamp(), planned.tzinfo) != planned
+    return (planned.replace(minute=0) if is_skipped else planned).timestamp()
+
+
 def submit_call(day: Day, job: str, order: dict, waits: bool):
     """Returns the run's record, and the node that accepted it."""
     headers = {"Idempotency-Key": order["key"], **({"Prefer": "wait=5"} if waits else {})}
@@ -95,9 +102,9 @@ def backfill_days(day: Day, schedule: tuple, dates: list[datetime.date]) -> None
         p = day.office.try_command("trigger", "fire", f"{job}/{name}",
                                    "--from", dates[0], "--to", dates[-1])
         for run in p.stdout.split():
-            planned = datetime.datetime.combine(dates.pop(0), time_of_day, zoneinfo.ZoneInfo(zone))
-            day.record.requests.append(Request(job, format_planned(planned.timestamp()), sent,
-                                               time.time(), "backfill", [run], tries=tries))
+            planned = format_planned(find_planned_time(dates.pop(0), time_of_day, zone))
+            day.record.requests.append(
+                Request(job, planned, sent, time.time(), "backfill", [run], tries=tries))
             tries = 1
         if dates and (p.returncode == 0 or time.monotonic() > end):
             raise GaveUp(f"the backfill of {job} left out {dates[0]}: {p.stderr}")

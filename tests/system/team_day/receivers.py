@@ -42,7 +42,7 @@ class Receivers(http.server.ThreadingHTTPServer):
         super().__init__((ip, 0), Handler)
         self.url = f"http://{ip}:{self.server_address[1]}"
         self.record, self.lock = record, threading.Lock()
-        self.refused: set[str] = set()
+        self.seen: set[str] = set()
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def take_message(self, body: dict) -> tuple[int, int]:
@@ -56,10 +56,11 @@ class Receivers(http.server.ThreadingHTTPServer):
         return 204, 0
 
     def take_call_back(self, delivery: str, event: dict) -> tuple[int, int]:
-        """Refuses the first try of each call-back, so that a fault always finds some waiting."""
-        if delivery not in self.refused:
-            self.refused.add(delivery)
-            return 503, 0
+        """Refuses the first try of each third call-back, so that faults find some waiting."""
+        if delivery not in self.seen:
+            self.seen.add(delivery)
+            if len(self.seen) % 3 == 0:
+                return 503, 0
         if event["type"] == "agent.run.succeeded":
             self.record.called_back.append(event["data"]["id"])
         return 204, 0

@@ -152,6 +152,7 @@ def test_a_retry_hides_no_failure(day):
 @pytest.mark.parametrize("chat, is_told", [
     ([], False), ([(419, "`n1` is gone")], True), ([(421, "`n1` is gone")], False),
     ([(310, "`n12` is gone")], False), ([(310, "Ended: `n1 is gone`")], False),
+    ([(310, "n1 has a call-back that waits")], False),
     ([(10, "n1 is gone")], False), ([(10, "n1 is gone"), (50, "Ended: n1")], False),
     ([(10, "n1 is gone"), (50, "Ended: n1"), (90, "n1 is gone")], True)])
 def test_a_lasting_failure_reaches_the_chat_in_two_minutes(day, chat, is_told):

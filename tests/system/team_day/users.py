@@ -101,12 +101,12 @@ class Users:
 
     def add_failing_job(self, rng: random.Random) -> None:
         """A new job fails at each time of its schedule, until it is deleted."""
-        name = f"sync-{rng.randrange(10**6)}"
+        name, began = f"sync-{rng.randrange(10**6)}", time.time()
         self.office.run_command("apply", "-f", "-", stdin=json.dumps({
             "name": name, "image": BASE, "command": ["python3", "-c", "raise SystemExit(3)"],
             "triggers": {"schedules": [{"run_every": "10s"}]}}))
         self.day.log_event(f"{name} keeps failing")
-        self.day.await_chat(Failure("a job that keeps failing", name, time.time() + 10))
+        self.day.await_chat(Failure("a job that keeps failing", name, began))
         self.office.send_request("DELETE", f"/v1/jobs/{name}")
 
     def keep_breaking(self) -> None:
