@@ -149,6 +149,12 @@ static uint64_t get_longest_wait_ms(const struct node *n)
                            : n->settings.cluster.start_alone_after_ms;
 }
 
+bool fitness_may_catch_up_soon(const struct node *n)
+{
+    return fitness_get_own_state(n) == FITNESS_CATCHING_UP && !fitness_is_in_minority(n) &&
+           loop_now_ms(n->loop) - get_fitness_state(n)->waits_ms < FITNESS_CATCH_UP_MS;
+}
+
 bool fitness_awaits_node(const struct node *n, uint32_t id)
 {
     return loop_now_ms(n->loop) - get_fitness_state(n)->waits_ms < get_longest_wait_ms(n) &&

@@ -74,6 +74,9 @@ static inline bool fitness_is_member_search_over(const struct node *n)
 {
     return loop_now_ms(n->loop) - n->started_ms >= FITNESS_SEARCH_MS;
 }
+/* Is this node catching up, outside of a minority, and has it waited for other nodes for so short a
+ * time that it will probably be active in a moment? */
+bool fitness_may_catch_up_soon(const struct node *n);
 /* May that node have data from the time when this node was away, and is it still waited for? */
 bool fitness_awaits_node(const struct node *n, uint32_t id);
 /* Ends all waits for other nodes, also that of a minority, on an operator's word. A refused node

@@ -3,6 +3,7 @@
  * in reverse order.
  *
  *   runs_submit                       checks admission; gets the job's document
+ *   load_job_when_caught_up           only at a node that may have missed a change of the job
  *   apply_submit_options              applies the submit's options to the document
  *   build_run_record                  sets limits, replica nodes, payload and profile
  *   on_image_resolved                 has the image's digest, from here or from the cluster
@@ -24,6 +25,7 @@
 
 /* Retries of a submit whose image or node is not known yet, one every 250 ms. */
 enum { IMAGE_TRIES = 6, NODE_TRIES = 16 };
+enum { CATCH_UP_POLL_MS = 50 };
 
 /* The digest of a run that never starts. No image has it. */
 static const struct digest no_image = { .algo = DIGEST_SHA256 };
@@ -594,6 +596,7 @@ struct waiting_submit {
     struct list others; /* submits of the same job that arrived during the read */
     struct request *request;
     const struct runs_submit_args *submit;
+    struct scope_timer timer; /* runs while the node catches up */
 };
 
 static struct waiting_submit *create_waiting_submit(struct request *r,
@@ -717,6 +720,24 @@ static void load_job(struct request *r, const struct runs_submit_args *s)
     base_asked(job_store_get_job(r->node->store, scope_of(r), s->job, 0, on_job_read, h));
 }
 
+/* A run keeps the revision with which it was accepted, and a node that has been away may lack the
+ * current revision. So the submit waits a moment for it. A minority refuses a key before it reads
+ * the job, because the minority may end before the key is claimed. */
+static void load_job_when_caught_up(void *arg)
+{
+    struct waiting_submit *h = arg;
+    struct request *r = h->request;
+
+    if (fitness_may_catch_up_soon(r->node)) {
+        scope_timer_start(scope_of(r), &h->timer, CATCH_UP_POLL_MS, 0, load_job_when_caught_up, h);
+    } else if (r->key[0] != '\0' && fitness_is_in_minority(r->node)) {
+        r->run.trigger = h->submit->trigger;
+        on_key_claimed(r, ANSWER_STARTING, NULL);
+    } else {
+        load_job(r, h->submit);
+    }
+}
+
 static void continue_submit(void *arg)
 {
     const struct waiting_submit *h = arg;
@@ -791,6 +812,11 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
         error = (struct answer_error){ .code = ANSWER_UNKNOWN_JOB };
         (void)snprintf(error.detail, sizeof error.detail, "the job's name is not valid");
         request_refuse(r, &error);
+        return;
+    }
+    if (!s->is_install && fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
+        scope_defer_post(scope_of(r), &r->later, load_job_when_caught_up,
+                         create_waiting_submit(r, s));
         return;
     }
     struct doc *doc = s->is_install ? NULL : docs_get(&n->runs->requests.jobs, s->job);
