@@ -326,13 +326,16 @@ static bool is_any(const struct gossip_addr *a)
 
 /* Determines the address that other members use to reach us: gossip.advertise if it is set, or else
  * the bound address. For a wildcard bind it is our source address towards the first join address,
- * or towards the default route. */
+ * or towards the default route of IPv4 or, if the socket takes it, of IPv6. */
 static int advertised(const struct gossip_shell *s, const struct gossip_addr *bound,
                       struct gossip_addr *ret, struct err *e)
 {
     struct str rest = str_of(s->settings.join);
     struct str first;
     struct gossip_addr to = { .ip = { 192, 0, 2, 1 }, .len = 4, .port = 9 };
+    const struct gossip_addr far_ipv6 = { .ip = { 0x20, 0x01, 0x0d, 0xb8, [15] = 1 },
+                                          .len = 16,
+                                          .port = 9 };
 
     if (s->settings.advertise[0] != '\0') {
         if (gossip_addr_parse(str_of(s->settings.advertise), ret) != 0) {
@@ -350,7 +353,8 @@ static int advertised(const struct gossip_shell *s, const struct gossip_addr *bo
         struct gossip_addr seed;
         to = gossip_addr_parse(first, &seed) == 0 ? seed : to;
     }
-    if (gossip_sock_source(&to, ret) != 0) {
+    if (gossip_sock_source(&to, ret) != 0 &&
+        (bound->len != 16 || gossip_sock_source(&far_ipv6, ret) != 0)) {
         *ret = (struct gossip_addr){ .ip = { 127, 0, 0, 1 }, .len = 4 };
         log_warn("gossip: no address of this machine that others could reach: set "
                  "gossip.advertise");

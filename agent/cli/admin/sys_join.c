@@ -28,7 +28,7 @@ struct setup {
     const char *config;
     char dir[PATH_MAX]; /* the directory of config */
     char first[WORD_CAP];
-    const char *overrides[CLI_POS_MAX + 3];
+    const char *overrides[CLI_POS_MAX + 5];
     size_t overrides_len;
     struct settings settings;
     struct keyring_file keys;
@@ -42,6 +42,12 @@ static void setup_free(struct setup **s)
     mem_free(*s);
 }
 #define AUTO_SETUP __attribute__((cleanup(setup_free)))
+
+static int load_settings(struct setup *s, struct err *e)
+{
+    return sys_settings_load(access(s->config, F_OK) == 0 ? s->config : NULL, s->overrides,
+                             s->overrides_len, &s->settings, e);
+}
 
 /* Checks the options and loads the resulting settings into s->settings; writes nothing. The caller
  * has put the setting that the command implies into s->first, e.g. "--cluster.managed=yes". */
@@ -78,8 +84,19 @@ static int setup_read(const struct cli_args *a, struct setup *s, struct err *e)
             s->overrides[s->overrides_len++] = a->pos[i];
         }
     }
-    return sys_settings_load(access(s->config, F_OK) == 0 ? s->config : NULL, s->overrides,
-                             s->overrides_len, &s->settings, e);
+    return load_settings(s, e);
+}
+
+/* Replaces the default listeners, which take only IPv4, and loads the settings again. */
+static int listen_on_ipv6(struct setup *s, struct err *e)
+{
+    if (strcmp(s->settings.http.listen, "0.0.0.0:7575") == 0) {
+        s->overrides[s->overrides_len++] = "--http.listen=[::]:7575";
+    }
+    if (strcmp(s->settings.gossip.listen, "0.0.0.0:7946") == 0) {
+        s->overrides[s->overrides_len++] = "--gossip.listen=[::]:7946";
+    }
+    return load_settings(s, e);
 }
 
 /* ---- the settings ---- */
@@ -203,6 +220,11 @@ static int start_node(struct cli_ctx *ctx, const struct setup *s)
 
 /* ---- join ---- */
 
+static bool is_ipv6_cluster(const struct settings *s)
+{
+    return s->cluster.join[0] == '[' && s->gossip.advertise[0] == '\0';
+}
+
 int cli_cmd_join(struct cli_ctx *ctx)
 {
     AUTO_SETUP struct setup *s = mem_zalloc(sizeof *s);
@@ -228,8 +250,9 @@ int cli_cmd_join(struct cli_ctx *ctx)
             CLI_EXIT_USAGE,
             "'agent join' needs one address and --token: 'agent init' has printed both");
     }
-    if (setup_read(a, s, &e) != 0 || cli_enrol(&s->settings, token, JOIN_S, &e) != 0 ||
-        settings_write(s, &e) != 0) {
+    if (setup_read(a, s, &e) != 0 ||
+        (is_ipv6_cluster(&s->settings) && listen_on_ipv6(s, &e) != 0) ||
+        cli_enrol(&s->settings, token, JOIN_S, &e) != 0 || settings_write(s, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     (void)buf_addf(&ctx->out, "Node '%s' has joined the cluster.\n", s->settings.node.name);
@@ -353,6 +376,7 @@ static int init(struct cli_ctx *ctx, struct setup *s, struct err *e)
         s->overrides[s->overrides_len++] = "--cluster.minority_wait=1h";
     }
     rc = rc == 0 ? own_address(ctx, &s->settings, e) : rc;
+    rc = rc == 0 && strchr(ctx->host, ':') != NULL ? listen_on_ipv6(s, e) : rc;
     rc = rc == 0 ? sys_keyring_new(&s->keys.ring, e) : rc;
     if (rc == 0 &&
         (token_add(&s->keys, (struct token){ .name = "root", .scopes = TOKEN_ADMIN }, ctx->token) !=
