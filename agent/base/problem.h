@@ -92,6 +92,8 @@ struct problem {
     struct str id;      /* of the run, call-back or token that shows the problem; may be empty */
     int64_t at_us;      /* when it began or last happened; 0: use the sink's now_us */
     const char *detail; /* a sentence that names the subject; problem_report() sets it */
+    const char
+        *tenant; /* the prefix of a tenant that may see this problem of the cluster, or NULL */
     bool is_acknowledged;
 };
 

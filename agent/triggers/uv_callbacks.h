@@ -70,6 +70,9 @@ void callbacks_drop_run_deliveries(struct node *n, struct ulid run);
 /* Turns the job's receivers that had answered 410 Gone back on. Called when the job is applied on
  * this node. */
 void callbacks_on_job_applied(struct node *n, const char *job);
+/* Lets the job's next failure be sent to its own chat, because a message was not delivered, or the
+ * failure has been acknowledged. */
+void callbacks_chat_clear_failure_state(struct node *n, const char *job);
 void callbacks_write_metrics(struct node *n, struct buf *out);
 
 /* ---- chat messages that belong to no run ---- */

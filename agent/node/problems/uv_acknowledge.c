@@ -52,6 +52,9 @@ void node_acknowledge_problem(struct node *n, struct str job, enum problem_code 
         query_refuse(q, ANSWER_UNKNOWN_JOB, "there is no job '%.*s'", STR_ARG(job));
         return;
     }
+    if (code == PROBLEM_JOB_FAILED && str_copy(key, sizeof key, job) == 0) {
+        callbacks_chat_clear_failure_state(n, key);
+    }
     const int64_t before_us = read_acknowledgement(n, job, code, key).until_us;
     (void)time_format(until_us > before_us ? until_us : before_us, until);
     int rc = triggers_write_row(n, TABLE_FIRED, str_of(key), str_of(until), NULL, NULL, &e);

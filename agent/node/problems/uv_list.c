@@ -360,6 +360,7 @@ static void filter_problem(void *arg, const struct problem *p)
 {
     struct filter *f = arg;
     const bool is_visible = f->prefix[0] == '\0' || p->code == PROBLEM_LIST_INCOMPLETE ||
+                            (p->tenant != NULL && str_starts(str_of(p->tenant), f->prefix)) ||
                             (problem_is_of_job(p->code) && str_starts(p->subject, f->prefix));
 
     if (is_visible && ++f->count <= PROBLEMS_MAX) {

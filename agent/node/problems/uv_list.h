@@ -17,8 +17,8 @@ enum node_problems_reach {
  */
 void node_problems_each(struct node *n, problem_fn *fn, void *arg);
 void node_problems_each_own(struct node *n, problem_fn *fn, void *arg); /* NODE_PROBLEMS_OWN */
-/* Appends {"at", "problems": […]}. With a tenant's prefix it has only that tenant's jobs. Call it
- * only directly from the loop. */
+/* Appends {"at", "problems": […]}. With a tenant's prefix it has only that tenant's jobs and
+ * tokens. Call it only directly from the loop. */
 void node_problems_write(struct node *n, enum node_problems_reach reach, const char *prefix,
                          struct buf *out);
 void node_problems_write_metric(struct node *n, struct buf *out);

@@ -347,15 +347,22 @@ bool node_notices_have_cluster_news(const struct node_notices *all)
     return false;
 }
 
+static const char *choose_start_label(const struct notice *x)
+{
+    if (x->state.is_open) {
+        return "Problem";
+    }
+    return x->is_acknowledged ? "Problem, acknowledged since" : "Problem, ended since";
+}
+
 static void write_line(struct buf *out, const struct notice *x, const char *dashboard)
 {
     const struct str text = str_of(x->text);
     const int sentence_len = (int)str_find(str_slice(text, 1, text.n), '`') + 2;
 
     if (x->state.is_start_unsent) {
-        (void)buf_addf(out, "%s: %s, or see %s/#/%s",
-                       x->state.is_open || x->is_acknowledged ? "Problem" : "Problem, ended since",
-                       x->text, dashboard, x->page);
+        (void)buf_addf(out, "%s: %s, or see %s/#/%s", choose_start_label(x), x->text, dashboard,
+                       x->page);
     } else {
         (void)buf_addf(out, "%s: %.*s", x->is_acknowledged ? "Acknowledged" : "Ended", sentence_len,
                        x->text);

@@ -76,7 +76,8 @@ static void report_token(const struct token *t, int64_t used_us, const struct pr
     const int64_t listed_us = compute_lifetime_us(t) < DAY_US ? 10 * MINUTE_US : 2 * DAY_US;
     const bool has_expired = token_expired(t, sink->now_us);
     const struct problem p = { has_expired ? PROBLEM_TOKEN_EXPIRED : PROBLEM_TOKEN_EXPIRES,
-                               .part = str_of(t->name), .id = str_of(t->name), .at_us = used_us };
+                               .part = str_of(t->name), .id = str_of(t->name), .at_us = used_us,
+                               .tenant = t->tenant ? t->prefix : NULL };
     char time[TIME_TEXT_CAP];
 
     if (sink->now_us - used_us < listed_us) {

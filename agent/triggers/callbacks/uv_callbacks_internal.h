@@ -222,8 +222,6 @@ int callbacks_resolve_url(struct node *n, struct trigger_callback *to, struct tr
  * of them asks for such ends. */
 bool callbacks_chat_admit_message(struct node *n, const struct run *run,
                                   const struct run_outbox_entry *end, bool is_wanted);
-/* Lets the job's next failure be sent, because a message was not delivered. */
-void callbacks_chat_clear_failure_state(struct node *n, const char *job);
 
 /* -- uv_callbacks_send.c -- */
 

@@ -8,7 +8,7 @@ from faults import put_job, shell
 from members import cluster, key_file
 from tenants import Caller, Cluster
 from test_auth import new_token
-from test_notify import await_line, find_lines
+from test_notify import await_line, await_notice, find_lines
 from test_problems import EXITS_WITH_INPUT, await_subjects, follow_help, list_problems, run_job
 
 caller, receiver = test_callbacks.caller, test_callbacks.receiver  # fixtures
@@ -19,11 +19,12 @@ def read_heading(node):
 
 
 def test_a_failure_is_acknowledged_until_the_next(caller, receiver):
-    node, chat = caller(), receiver()
+    node, own, chat = caller(), receiver(), receiver()
     node.cli("notify", "set", stdin=chat.url().encode())
-    put_job(node, "j", EXITS_WITH_INPUT)
+    put_job(node, "j", {**EXITS_WITH_INPUT, "callbacks": [{"url": own.url(), "format": "chat"}]})
     for exit_code in 3, 4, 5:
         run_job(node, "j", exit_code)
+        await_line(own, f"failed with exit {exit_code}")
         await_line(chat, f"Problem: `j failed with exit {exit_code}`")
         assert list_problems(node, "job_failed")["j"]["acknowledged"] is False
         before = read_heading(node)
@@ -35,6 +36,16 @@ def test_a_failure_is_acknowledged_until_the_next(caller, receiver):
     assert await_subjects([node], "job_failed", "j")["j"]["acknowledged"]
     assert 'code="job_failed",severity="info"' in node.http("GET", "/metrics").body.decode()
     assert len(find_lines(chat, "`j failed")) == 6
+
+
+def test_a_late_message_says_that_its_problem_is_acknowledged(caller, receiver):
+    node, chat = caller(), receiver(*[500] * 100)
+    node.cli("notify", "set", stdin=chat.url().encode())
+    put_job(node, "j", EXITS_WITH_INPUT)
+    run_job(node, "j", 3)
+    await_notice(node, "job_failed/j/", open=True)
+    node.cli("acknowledge", "j")
+    await_line(chat, "Problem, acknowledged since: `j failed with exit 3`")
 
 
 def test_an_acknowledgement_covers_only_what_was_seen(make_node, image_tar):
@@ -114,14 +125,16 @@ def test_a_token_is_listed_only_if_it_is_used_near_or_after_its_end(tmp_path):
         wait_until("the node answers", lambda: admin.cli("status", check=False).returncode == 0)
         for name in "ending", "ended", "young", "short":
             Caller(texts[name], [node]).http("GET", "/v1/me")
-        app = admin.cli("token", "create", "--name", "app", "--scope", "read", "--expires", "3s")
-        wait_until("the token is refused", lambda: Caller(
-            app.stdout.decode().strip(), [node]).http("GET", "/v1/me").status == 401)
+        shop, lab = site.tenant("shop-"), site.tenant("lab-")
+        document = {"name": "app", "scopes": ["read"], "prefix": "shop-", "expires": "1s"}
+        app = Caller(admin.ok("POST", "/v1/tokens", document)["token"], [node])
+        wait_until("the token is refused", lambda: app.http("GET", "/v1/me").status == 401)
 
-        def list_tokens():
-            return {p["part"]: p["code"] for p in admin.ok("GET", "/v1/problems")["problems"]
+        def list_tokens(reader=admin):
+            return {p["part"]: p["code"] for p in reader.ok("GET", "/v1/problems")["problems"]
                     if p["code"].startswith("token_")}
         assert list_tokens() == {"ending": "token_expires", "ended": "token_expired",
                                  "app": "token_expired"}
+        assert set(list_tokens(shop)) == {"app"} and not list_tokens(lab)
         admin.cli("token", "revoke", "app")
         assert set(list_tokens()) == {"ending", "ended"}
