@@ -339,6 +339,8 @@ void cli_view_run(struct cli_view *v, const struct json *run);
 void cli_view_lines(struct cli_view *v, const char *name, struct str text);
 /* The same for lines of a log: it drops their colours, and shortens long ones. */
 void cli_view_log_end(struct cli_view *v, const char *name, struct str text);
+/* Keeps about `most` bytes (at least 8) of a longer text: its beginning, "..." and its end. */
+void cli_cut_middle(struct buf *text, size_t most);
 void cli_view_counts(struct cli_view *v, const struct json *counts); /* run counts by state */
 void cli_view_batches(struct cli_view *v, const struct json *list);
 void cli_view_workers(struct cli_view *v, const struct json *list);

@@ -378,8 +378,9 @@ int cli_get_pipeline(struct cli_ctx *ctx, struct str run, struct json_doc **ret,
 /* Appends the run's pipeline to ctx->out, if it has several steps. Returns how many runs it shows.
  */
 size_t cli_show_pipeline(struct cli_ctx *ctx, struct str run);
-/* If the run has failed, appends its job's description and the end of its log to ctx->out. */
-void cli_show_failure(struct cli_ctx *ctx, const struct json *run);
+/* Appends the job's description and the end of the log to ctx->out: of the run if it has failed,
+ * or else of a failed attempt, or of a failed step of its pipeline. */
+void cli_show_failure(struct cli_ctx *ctx, const struct json *run, bool has_pipeline);
 /* Warns, once per command, if the node's response about a run has "outdated": the run keeps an
  * older revision or image than its job now has. */
 void cli_warn_of_outdated(struct cli_ctx *ctx, const struct json *run);

@@ -80,7 +80,7 @@ def test_the_last_steps_outputs_come_in_the_order_of_their_names(node):
 
 def test_a_failed_step_is_shown_and_retried(node):
     put(node, "w1", "echo first")
-    put(node, "w2", "exit 3", "w1")
+    put(node, "w2", "echo no db >&2; exit 3", "w1")
     put(node, "w3", "echo last", "w2")
     assert say(node, "submit", "w1", "--wait") == "first\n"
     p = node.cli("wait", "--pipeline", "w1", check=False)
@@ -90,6 +90,7 @@ def test_a_failed_step_is_shown_and_retried(node):
     for text in page, p.stderr.decode():
         assert f"pipeline {root} failed: w2" in text and f"'agent logs {second}'" in text
         assert f"'agent retry --pipeline {root}'" in text
+    assert page.endswith(f"\n\nfailed step     w2, run {second}\nend of log      no db\n"), page
     name = node.run(second)["node"]
     assert re.search(rf"\nw2 +w1 +failed +exit 3 +[\d.]+ \S+ +{name} +\w.* {second}\n", page), page
     assert re.search(r"\nw3 +w2 +skipped ", page) and "`- " not in page

@@ -700,7 +700,7 @@ static int show_run(struct cli_ctx *ctx, const struct json *run)
         cli_view_runs(&ctx->view, json_root(chain));
     }
     const int code = cli_print(ctx, CLI_EXIT_OK); /* the node that has the log may be slow */
-    cli_show_failure(ctx, run);
+    cli_show_failure(ctx, run, shown != 0);
     return cli_print(ctx, code);
 }
 

@@ -31,27 +31,21 @@ void cli_view_lines(struct cli_view *v, const char *name, struct str text)
     }
 }
 
-/* Appends a line of a log without its colours, and without the text that a carriage return has
- * overwritten. A tab becomes a blank. */
+/* Appends a line of a log without its colours. A tab becomes a blank. */
 static void add_plain_line(struct buf *out, struct str line)
 {
-    struct str last = STR("");
-
-    for (struct str part; str_split(&line, '\r', &part);) {
-        last = part.n > 0 ? part : last;
-    }
-    for (size_t i = 0; i < last.n; i++) {
-        if (str_starts(str_slice(last, i, last.n), "\033[")) {
+    for (size_t i = 0; i < line.n; i++) {
+        if (str_starts(str_slice(line, i, line.n), "\033[")) {
             size_t end = i + 2;
-            while (end < last.n && last.p[end] >= '0' && last.p[end] <= ';') {
+            while (end < line.n && line.p[end] >= '0' && line.p[end] <= ';') {
                 end++;
             }
-            if (end < last.n && last.p[end] == 'm') {
+            if (end < line.n && line.p[end] == 'm') {
                 i = end;
                 continue;
             }
         }
-        (void)buf_addc(out, last.p[i] == '\t' ? ' ' : last.p[i]);
+        (void)buf_addc(out, line.p[i] == '\t' ? ' ' : line.p[i]);
     }
 }
 
@@ -60,13 +54,33 @@ void cli_view_log_end(struct cli_view *v, const char *name, struct str text)
     enum { SHOWN_BYTES = 300 };
 
     for (struct str line; str_split(&text, '\n', &line); name = "") {
-        AUTO_BUF struct buf plain = BUF_INIT(line.n + 1);
-        AUTO_BUF struct buf shown = BUF_INIT(SHOWN_BYTES + sizeof "...");
+        AUTO_BUF struct buf plain = BUF_INIT(line.n + sizeof "...");
         add_plain_line(&plain, line);
-        (void)buf_addstr(&shown, str_slice(buf_str(&plain), 0, SHOWN_BYTES));
-        (void)buf_adds(&shown, plain.len > SHOWN_BYTES ? "..." : "");
-        row(v, name, buf_str(&shown));
+        cli_cut_middle(&plain, SHOWN_BYTES);
+        row(v, name, buf_str(&plain));
     }
+}
+
+void cli_cut_middle(struct buf *text, size_t most)
+{
+    const struct str all = buf_str(text);
+
+    if (all.n <= most + strlen("...")) {
+        return;
+    }
+    size_t head = most / 2;
+    size_t tail = all.n - most / 2;
+    /* A character of UTF-8 has up to three continuation bytes, and stays whole. */
+    for (int i = 0; i < 3; i++) {
+        head -= (all.p[head] & 0xc0) == 0x80;
+        tail += (all.p[tail] & 0xc0) == 0x80;
+    }
+    AUTO_BUF struct buf cut = BUF_INIT(all.n + 1);
+    (void)buf_addstr(&cut, str_slice(all, 0, head));
+    (void)buf_adds(&cut, "...");
+    (void)buf_addstr(&cut, str_slice(all, tail, all.n));
+    buf_reset(text);
+    (void)buf_addstr(text, buf_str(&cut));
 }
 
 /* Prints any JSON value on one line. */
@@ -289,8 +303,9 @@ static void run_limits(struct cli_view *v, const struct json *limits)
         (void)buf_adds(&b, ", /dev/shm ");
         cli_text_bytes(&b, cli_json_num(limits, "shm_bytes"));
     }
-    (void)buf_adds(&b, ", time ");
-    cli_text_seconds(&b, cli_json_num(limits, "timeout_seconds"));
+    if (cli_json_num(limits, "timeout_seconds") > 0) { /* a batch has no time limit of its own */
+        (void)add_time(limits, "time", "timeout_seconds", &b);
+    }
     (void)buf_adds(&b, ", network ");
     (void)buf_addstr(&b, cli_json_str(limits, "network"));
     row(v, "limits", buf_str(&b));

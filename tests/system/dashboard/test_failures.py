@@ -64,10 +64,15 @@ def test_inspect_ends_with_the_description_and_the_log(shared_node, image):
 
 @pytest.mark.parametrize("script, end", [
     ("echo no db; exit 1", "\n\nend of output   no db\n"),
-    ("printf %0900d 0 >&2; exit 1", f"\n\nend of log      {'0' * 300}...\n"),
-    ("printf %05000000d 0 >&2; exit 1", "its last lines are too long; see 'agent logs'\n"),
+    ("printf a%0900dz 0 >&2; exit 1", f"\n\nend of log      a{'0' * 149}...{'0' * 149}z\n"),
+    ("printf a%05000000dz 0 >&2; exit 1", f"\n\nend of log      a{'0' * 149}...{'0' * 149}z\n"),
+    (f"echo a{'ö' * 200}z; exit 1", f"\n\nend of output   a{'ö' * 74}...{'ö' * 74}z\n"),
+    (r"seq 700000 | tr '\n' '\r' >&2; echo no db >&2; exit 1", "\n\nend of log      no db\n"),
+    ("exec >&2; echo no db; yes '' | head -n 12; exit 1", "\n\nend of log      no db\n"),
+    ("echo no db; echo >&2; exit 1", "\n\nend of output   no db\n"),
     ("head -c 900 /bin/sh; exit 1", None), ("exit 1", None), ("echo fine >&2", None)],
-    ids=["stdout", "long", "huge", "binary", "silent", "success"])
+    ids=["stdout", "long", "huge", "utf8", "progress", "blank_end", "blank", "binary", "silent",
+         "success"])
 def test_inspect_of_other_logs(shared_node, image, script, end):
     text = inspect_run(shared_node, script)
     assert text.endswith(end) if end else "end of" not in text, text
@@ -80,6 +85,24 @@ def test_inspect_of_a_batch_shows_a_run_that_failed(shared_node, image):
     [run] = shared_node.http("GET", f"/v1/runs?batch={batch}&state=failed").json()["runs"]
     assert shared_node.cli("inspect", batch).stdout.decode().endswith(
         f"\n\nfailed run      {run['id']}\nend of log      line 1\n")
+
+
+def test_inspect_of_a_batch_whose_run_timed_out(shared_node, image):
+    faults.put_job(shared_node, "slow", shell("sleep 60", timeout="1s", grace="0s"))
+    batch = shared_node.http("POST", "/v1/jobs/slow/batches", {"count": 1}).json()["id"]
+    shared_node.wait_run(batch)
+    text = shared_node.cli("inspect", batch).stdout.decode()
+    assert "time 0 us" not in text and "\nits state       timed_out (timeout" in text, text
+
+
+def test_inspect_after_a_cancelled_retry(shared_node, image):
+    faults.put_job(shared_node, "held", shell("echo no db; exit 1"))
+    run = shared_node.wait_run(faults.trigger(shared_node, "held"))["id"]
+    for path in "jobs/held/pause", f"runs/{run}/retry", f"runs/{run}/cancel":
+        assert shared_node.http("POST", f"/v1/{path}").status < 300
+    assert shared_node.wait_run(run)["state"] == "cancelled"
+    assert shared_node.cli("inspect", run).stdout.decode().endswith(
+        "\n\nfailed attempt  1\nend of output   no db\n")
 
 
 def test_inspect_of_a_log_that_the_token_may_not_read(node):  # noqa: F811
