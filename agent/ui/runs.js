@@ -47,11 +47,21 @@ export const runsTable = runs => table('runs', 'Job|Outcome|>Started|>Took|>~Pea
 		says(r), time(r.started_at ?? r.created_at, 8), span(took(r)), bytes(r.resources?.memory_peak_bytes),
 		r.node ?? quiet('none yet'), quiet(KINDS[r.trigger]), h('code.quiet', `…${r.id.slice(-4)}`)]));
 
+// A label's value may have blanks, commas and =, so a text can be one label or several. This gives the reading with the
+// fewest labels that finds a run.
+async function readLabels(text, filter) {
+	const readings = [[text], text.split(/,*\s[\s,]*(?=[^\s,=]+=)/), text.split(/[\s,]+(?=[^\s,=]+=)/)];
+	for (const label of readings.filter((r, i) => r.length < readings[i + 1]?.length)) {
+		if ((await maybe(`runs${query({...filter, label, limit: 1})}`, 4)).runs?.[0]) return label;
+	}
+	return readings.at(-1);
+}
+
 export default async function (_, q) {
 	const {job, node, batch, until, state, after} = q, limit = Math.min(+q.limit || 100, 1000);
 	const since = q.since ?? (batch || q.label || /running|waiting/.test(state) ? '90d' : '24h');
-	// A label's value may have blanks and commas, so a new label begins only where a name and = follow.
-	const filter = {job, node, batch, since, until, label: q.label?.trim().split(/[\s,]+(?=[^\s,=]+=)/)};
+	const filter = {job, node, batch, since, until};
+	if (q.label) filter.label = await readLabels(q.label.trim(), filter);
 	const [page, counted, bad, status] = await Promise.all([
 		get(`runs${query({...filter, state: STATES[state] ?? state, limit, after})}`),
 		getSummaries(`runs${query({...filter, limit: 1, counts: true})}`, 4),

@@ -113,6 +113,13 @@ export async function a_run_by_its_label({ ask, audit, expected, heading, page, 
   await heading("bill succeeded");
   await page.getByRole("link", { name: "customer=47110" }).click();
   await shows(ids[2]);
+
+  const comma = await ask("ran", "bill", "", encode({ labels: { k: "a,b=c", shop: "Rome" } }));
+  for (const [text, id] of [["k=a,b=c", comma], ["shop=New York,customer=4711", ids[0]],
+    ["k=a,b=c shop=Rome", comma]]) {
+    await filter(text);
+    await shows(id);
+  }
 }
 
 export async function the_jobs_of_one_team({ ask, audit, heading, page, sees, signIn }) {
