@@ -37,10 +37,10 @@ export async function call(path, options) {
 		{status: answer.status});
 }
 
-export async function send(path, body, method = 'POST', type = 'application/octet-stream') {
+export async function send(path, body, method = 'POST', type = 'application/octet-stream', headers = {}) {
 	const isJson = body?.constructor === Object;
 	const answer = await call(path, {method, body: isJson ? JSON.stringify(body) : body,
-		headers: {'Content-Type': isJson ? 'application/json' : type}});
+		headers: {...headers, 'Content-Type': isJson ? 'application/json' : type}});
 	return answer.json().catch(() => ({}));
 }
 

@@ -52,7 +52,7 @@ export function readPayloadText(run) {
 	if (!run.payload_bytes || run.payload_bytes > TEXT_MAX) return undefined;
 	if (kept?.id !== run.id) {
 		kept = {id: run.id, text: fetchPayload(run, AbortSignal.timeout(15000)).then(blob => blob.arrayBuffer())
-			.then(data => new TextDecoder('utf-8', {fatal: true}).decode(data))
+			.then(data => new TextDecoder('utf-8', {fatal: true, ignoreBOM: true}).decode(data))
 			.then(text => isBinary(text, 1) ? undefined : text, () => undefined)};
 	}
 	return kept.text;
@@ -66,21 +66,33 @@ function findArguments(run, {command: base = []}) {
 	return isWhole && args.every(word => /^[^\r\n]+$/.test(word)) ? args : null;
 }
 
+// A text field has only LF as its line end. This gives the text for the field, and a function that gives an edited text
+// the byte order mark and the line ends of the stored one.
+function prepareText(stored) {
+	const bom = stored.startsWith('\ufeff') ? '\ufeff' : '', ends = [...new Set(stored.match(/\r\n?|\n/g))];
+	return {text: stored.slice(bom.length).replace(/\r\n?/g, '\n'), isMixed: ends.length > 1,
+		restore: edited => edited && bom + edited.replaceAll('\n', ends.length === 1 ? ends[0] : '\n')};
+}
+
+// Gives the header for a payload's file name, in the encoding of RFC 8187.
+const encodeFileName = name => name && {'Content-Disposition':
+	`attachment; filename*=UTF-8''${enc(name).replace(/['()*]/g, c => `%${c.charCodeAt(0).toString(16)}`)}`};
+
 // Opens "Run now" with the run's payload, and with the arguments and labels that its revision of the job does not have.
 export async function changeAndRun(run, job) {
 	const {revisions = []} = job.revision === run.revision ? {revisions: [job]}
 		: await maybe(`jobs/${enc(job.name)}/revisions?after=${run.revision + 1}&limit=1`);
 	const base = revisions.find(r => r.revision === run.revision) ?? job;
-	const text = await readPayloadText(run) ?? '', args = findArguments(run, base);
+	const {text, isMixed, restore} = prepareText(await readPayloadText(run) ?? ''), args = findArguments(run, base);
 	const labels = Object.entries(run.labels).filter(([k, v]) => base.labels?.[k] !== v && !k.startsWith('iron.'));
 	const remark = [run.payload_bytes && !text
 		&& `The run's payload of ${bytes(run.payload_bytes)} is sent again, unless you give another.`,
+	isMixed && 'The payload has mixed line ends. If you edit it, all of them become LF.',
 	!args && 'Its arguments cannot be filled in.', 'Variables and limits that it was given are not copied.'];
 	async function submit(path, payload) {
-		// A text field turns CR LF into LF, so an unchanged payload is sent as it was stored.
-		const isSame = run.payload_bytes && payload === text.replace(/\r\n?/g, '\n');
-		return send(path, isSame ? await fetchPayload(run) : payload, 'POST',
-			payload instanceof File ? undefined : run.cause?.content_type);
+		if (payload instanceof File) return send(path, payload, 'POST', undefined, encodeFileName(payload.name));
+		return send(path, run.payload_bytes && payload === text ? await fetchPayload(run) : restore(payload), 'POST',
+			run.cause?.content_type, encodeFileName(run.cause?.file_name));
 	}
 	return runNow(job.name, {text, args: args ?? [], labels: labels.map(pair => pair.join('=')),
 		remark: remark.filter(Boolean).join(' '), submit});

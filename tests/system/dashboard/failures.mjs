@@ -175,6 +175,18 @@ export async function a_changed_payload({ api, ask, audit, open, page, sees, sig
     await sees("Its arguments cannot be filled in");
     assert.equal((await submit())[0], bytes);
   }
+
+  // An edit keeps the byte order mark, the line ends and the name. The dialog warns of mixed line ends.
+  for (const [bytes, added] of [["\xef\xbb\xbfa;b\r\n1;2\r\n", "3;4\r\n"], ["a\r\nb\n", ""]]) {
+    const other = await ask("ran_file", "bill", bytes, "Ann's Größe (1).csv");
+    await open(`/runs/${other}`, "bill");
+    await sees(other);
+    await press(page, "Change and run");
+    if (added) await field.fill(`${await field.inputValue()}3;4\n`);
+    else await sees("mixed line ends");
+    const [edited, { cause }] = await submit();
+    assert.deepEqual([edited, cause.file_name], [bytes + added, "Ann's Größe (1).csv"]);
+  }
 }
 
 export async function binary_output({ ask, audit, open, page, sees, signIn }) {

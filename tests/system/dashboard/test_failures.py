@@ -1,4 +1,6 @@
 """From an alert to the error: in `agent inspect`, and in the dashboard (failures.mjs)."""
+from urllib.parse import quote
+
 import pytest
 
 import faults
@@ -31,6 +33,11 @@ class Lab:
         path = f"jobs/{job}/runs" + (spec and f"?spec={spec}")
         ids = [self.api("POST", path, payload.encode("latin-1"))["id"] for _ in range(times)]
         return [self.ended(run) for run in ids][-1]
+
+    def ran_file(self, job, payload, name):
+        named = {"Content-Disposition": f"attachment; filename*=UTF-8''{quote(name)}"}
+        return self.ended(self.node.http("POST", f"/v1/jobs/{job}/runs", payload.encode("latin-1"),
+                                         {**bearer(self.admin), **named}).json()["id"])
 
     def ended(self, run):
         wait_until("the run ends", lambda: self.api("GET", f"runs/{run}")["state"] in ENDED, 60)
