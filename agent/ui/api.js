@@ -89,11 +89,15 @@ export function follow(name, read) {
 	read?.(mine.signal).catch(() => open === mine && (open = null));
 }
 
-// Tells of the whole lines that came, and of the unfinished one behind them.
+// Gives the beginning and the end of a text that has more than `most` characters, with `sign` between them.
+export const cutMiddle = (text, most, sign = ' [… a part of this long line is left out …] ') =>
+	text.length > most ? text.slice(0, most / 2) + sign + text.slice(-most / 2) : text;
+
+// Tells of the whole lines that came, and of the unfinished one behind them. A very long line loses its middle.
 export async function lines(path, options, tell) {
 	const reader = (await call(path, options)).body.pipeThrough(new TextDecoderStream()).getReader();
 	for (let rest = '', part; !(part = await reader.read()).done;) {
 		const whole = (rest + part.value).split('\n');
-		tell(whole, rest = whole.pop().slice(0, 65536));
+		tell(whole, rest = cutMiddle(whole.pop(), 65536));
 	}
 }

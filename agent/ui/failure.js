@@ -1,8 +1,9 @@
 // What is shown with a failure: the job's description, and the end of the run's log.
-import {app, call, FAILED, get, h, note, token} from './kit.js';
+import {app, cutMiddle, FAILED, failed, get, h, lines, note, token} from './kit.js';
 
-const LINES = 5, LINE_MAX = 300, TAIL_MAX = 1 << 20, KEPT = 500, RETRY_MS = 30000;
-const URL_IN_TEXT = /(https?:\/\/[^\s<>"]*[^\s<>".,:;!?')\]])/i;
+const LINES = 5, LINES_READ = 200, LINE_MAX = 300, KEPT = 500, RETRY_MS = 30000;
+// An address ends with a parenthesis only if it has the opening one too.
+const URL_IN_TEXT = /(https?:\/\/[^\s<>"]*(?:[^\s<>".,:;!?')\]]|\)(?<=:\/\/\S*\([^\s()]*\))))/i;
 
 export const showDescription = job => job?.description && h('p.description', job.description.trim()
 	.split(URL_IN_TEXT).map((part, i) => i % 2 ? h('a', {href: part, target: '_blank', rel: 'noreferrer'}, part) : part));
@@ -14,26 +15,33 @@ export const isBinary = (line, least = 8) =>
 // eslint-disable-next-line no-control-regex
 export const dropColours = text => text.replace(/\x1b\[[\d;]*m/g, '');
 
-async function readTail(id, stream) {
-	const response = await call(`runs/${id}/logs?stream=${stream}&tail=${LINES}`, {signal: AbortSignal.timeout(15000)});
-	const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-	let text = '';
-	for (let part; !(part = await reader.read()).done;) {
-		if ((text += part.value).length <= TAIL_MAX) continue;
-		await reader.cancel();
-		throw Object.assign(Error('its last lines are too long'), {status: 413});
-	}
-	return text;
+// Gives the last lines of a stream that are not blank, each without the text that a carriage return has overwritten.
+async function readTail({id, attempt}, stream) {
+	const dropOverwritten = line => line.split('\r').findLast(Boolean) ?? '';
+	let kept = [], last = [];
+	await lines(`runs/${id}/logs?stream=${stream}&tail=${LINES_READ}&attempt=${attempt}`,
+		{signal: AbortSignal.timeout(15000)}, (whole, rest) => {
+			const clean = all => all.map(line => dropColours(dropOverwritten(line)).trimEnd()).filter(Boolean);
+			kept = [...kept, ...clean(whole)].slice(-LINES);
+			last = clean([rest]);
+		});
+	return [...kept, ...last].slice(-LINES);
 }
 
-// Gives the end of stderr or, if that is empty, of stdout. A batch gives that of its newest failed run.
+// Gives the run if it has failed, or else the last of its attempts that did.
+export const findFailedAttempt = run => failed(run) ? run : run.attempts?.findLast(failed);
+
+// Gives the end of stderr or, if that is blank, of stdout. A batch gives that of its newest failed run.
 async function readLogEnd(id) {
 	let run = await get(`runs/${id}`);
 	if (run.batch?.counts) [run] = (await get(`runs?batch=${id}&state=${FAILED}&limit=1`)).runs;
-	const text = run?.log_bytes || run?.output_bytes ? await readTail(run.id, run.log_bytes ? 'stderr' : 'stdout') : '';
-	const lines = isBinary(text) ? [] : dropColours(text).trimEnd().split(/\r*\n/)
-		.map(line => line.split('\r').pop()).map(line => line[LINE_MAX] ? `${line.slice(0, LINE_MAX)}…` : line);
-	return lines.join('') ? h('pre.log-end', lines.join('\n')) : run?.reason !== 'exit' && run?.detail && note(run.detail);
+	if (!run) return undefined;
+	const a = {id: run.id, ...findFailedAttempt(run) ?? run};
+	// The record of an earlier attempt has no sizes.
+	let tail = a.log_bytes === 0 ? [] : await readTail(a, 'stderr');
+	if (!tail[0] && a.output_bytes !== 0) tail = await readTail(a, 'stdout');
+	const text = tail.map(line => cutMiddle(line, LINE_MAX, '…')).join('\n');
+	return text && !isBinary(text) ? h('pre.log-end', text) : a.reason !== 'exit' && a.detail && note(a.detail);
 }
 
 // Shows the end of a run's log once it has arrived. The node audits each read of a log, so the page reads it only once

@@ -1,5 +1,5 @@
 // A run's log. It follows at its end and stays where the reader has scrolled to.
-import {$, app, count, h, lines, selected} from './kit.js';
+import {$, app, count, cutMiddle, h, lines, selected} from './kit.js';
 import {dropColours, isBinary} from './failure.js';
 
 const KEPT = 5000;
@@ -13,7 +13,7 @@ const markMatches = (text, pattern) => text.split(pattern).map((textContent, i) 
 function line(text, pattern) {
 	const cut = text.indexOf(' '), row = document.createElement('div'), at = document.createElement('span');
 	at.append(`${new Date(text.slice(0, cut)).toTimeString().slice(0, 8)}${text.slice(19, 23)}  `);
-	row.append(at, ...markMatches(readText(text.slice(0, 10000)), pattern));
+	row.append(at, ...markMatches(readText(cutMiddle(text, 10000)), pattern));
 	return row;
 }
 

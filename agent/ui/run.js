@@ -3,7 +3,7 @@ import {$, action, among, axis, bytes, capital, choice, clock, copy, count, curv
 	fate, get, h, hasRight, icon, jobLink, KINDS, kindsOf, link, list, mark, maybe, meter, more, nameOf, nodeLink, note,
 	now, of, openRun, outcome, query, save, searchField, section, send, short, since, span, spoken, table, time, title,
 	took, without} from './kit.js';
-import {showDescription} from './failure.js';
+import {findFailedAttempt, showDescription, showLogEnd} from './failure.js';
 import {pathOf, retry, runsTable} from './runs.js';
 import {changeAndRun, readPayloadText} from './submit.js';
 import log, {binaryLogs} from './log.js';
@@ -41,6 +41,13 @@ function cause(run, a, good, job) {
 	field && run.job && note(h('code', `"${field}"`), ' in its ', link(`jobs/${enc(run.job)}?document=1`, 'document'),
 		' sets the limit.', field === 'memory' && ' Without it the cluster gives a job what its runs need.'),
 	showDescription(job));
+}
+
+// A run whose retry was cancelled shows the error that it was retried for.
+function showEarlierFailure(run, job) {
+	const a = run.state === 'cancelled' && findFailedAttempt(run);
+	return a && h('.cause', h('p', `Attempt ${a.attempt} ${fate(a)}.`), showDescription(job),
+		showLogEnd(run.id, run.ended_at));
 }
 
 function timeline(attempts, chosen, to) {
@@ -83,14 +90,17 @@ function filesTable(run, {files = [], problem}, limit, to) {
 }
 
 async function batch(run) {
-	const [b, page, graph] = await Promise.all([get(pathOf(run)), get(`runs?batch=${run.id}&state=${FAILED}&limit=20`),
-		pipeline(run)]);
+	const [b, page, graph, job] = await Promise.all([get(pathOf(run)),
+		get(`runs?batch=${run.id}&state=${FAILED}&limit=20`), pipeline(run),
+		run.job ? maybe(`jobs/${enc(run.job)}`, 30) : {}]);
 	const {runs} = page, good = b.counts.succeeded / b.count, verb = b.paused ? 'resume' : 'pause';
 	return () => [head(run, run.ended_at ? ['It ended at ', time(run.ended_at, 8), '.']
 		: `${list([`${b.counts.running} running`, `${b.counts.queued} waiting`, b.paused ? 'paused'
 			: b.remaining_seconds && `about ${span(b.remaining_seconds)} to go`])}.`,
 	!run.ended_at && action('hold', capital(verb),
 		{right: 'submit', busy: 'Telling its node', run: () => send(`${pathOf(run)}/${verb}`)})),
+	runs[0] && h('.cause', h('p', link(`runs/${runs[0].id}`, 'Its newest failed run'), ` ${fate(runs[0])}.`),
+		showDescription(job), showLogEnd(runs[0].id, runs[0].ended_at)),
 	h('.meter.tall', mark('', good), mark('bad', among(b.counts, FAILED) / b.count, good)), graph(),
 	section('Failures', runs[0] ? `the newest ${of(runs.length, among(b.counts, FAILED))}` : 'none',
 		link(`runs?batch=${run.id}`, `All ${count(b.count, 'run')}`), without(page), runsTable(runs))];
@@ -145,7 +155,8 @@ export default async function (id, q) {
 			: live ? ['On ', nodeLink(run.node), ` for ${span(s)}.`, usual && ` It usually takes ${span(usual)} there.`]
 			: ['Since ', time(run.queued_at, 8), run.retry_at && [', until ', time(run.retry_at, 8)], '.'],
 		job.name && !run.debug && action('change', 'Change and run', {right: 'submit', run: () => changeAndRun(run, job)})),
-		failed(a) && cause(run, a, good, job), attempts[1] && timeline(attempts, a.attempt, to),
+		failed(a) ? cause(run, a, good, job) : a === run && showEarlierFailure(run, job),
+		attempts[1] && timeline(attempts, a.attempt, to),
 		live && (p || usual) && h('section', meter(p ? p.percent / 100 : s / usual, 'tall'),
 			axis([p ? `${p.percent} % ${p.text}` : '',
 				usual > s && `ends at about ${clock(now() + (usual - s) * 1000, 8)}`])),

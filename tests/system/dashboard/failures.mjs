@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 
 const MARKUP = "<img src=x>";
 const RUNBOOK = "https://wiki.example.org/sums?a=1#top";
+const WIKI = "https://wiki.example.org/Größe_(x)";
 const encode = (spec) => encodeURIComponent(JSON.stringify(spec));
 const press = (within, name) => within.getByRole("button", { name, exact: true }).click();
 const readMain = (page) => page.locator("main").innerText();
@@ -10,7 +11,7 @@ const readMain = (page) => page.locator("main").innerText();
 export async function an_error_in_one_step({ api, ask, audit, context, expected, open, page, requests,
   sees, signIn, updates }) {
   await ask("put", "sums", `echo out; exec >&2; seq 30; echo '${MARKUP} no db'; exit 3`,
-    { description: `Sums ${MARKUP}. javascript:alert(1)\nRunbook (${RUNBOOK}).` });
+    { description: `Sums ${MARKUP}. javascript:alert(1)\nRunbook (${RUNBOOK}). ${WIKI}, (${WIKI})` });
   await ask("put", "prints", "echo only on stdout; exit 1");
   await ask("put", "odd", "echo line $AGENT_INDEX >&2; [ $AGENT_INDEX != 1 ]");
   const id = await ask("ran", "sums");
@@ -22,7 +23,7 @@ export async function an_error_in_one_step({ api, ask, audit, context, expected,
     await open(address, text);
     await sees(`${MARKUP} no db`);
     assert.deepEqual(await page.locator(".description a").evaluateAll((all) => all.map((a) => a.href)),
-      [RUNBOOK]);
+      [RUNBOOK, encodeURI(WIKI), encodeURI(WIKI)]);
     assert.equal(await page.locator("main img").count(), 0);
     await audit(`the error at ${address}`);
   }
@@ -38,6 +39,40 @@ export async function an_error_in_one_step({ api, ask, audit, context, expected,
   await page.reload();
   await sees("Its log cannot be read: no right");
   await sees("sums failed with exit 3");
+}
+
+export async function the_page_of_a_failed_batch({ api, ask, audit, page, sees, signIn }) {
+  await ask("put", "odd", "echo row $AGENT_INDEX >&2; [ $AGENT_INDEX != 1 ]", { description: "Ask Ann." });
+  await signIn(`/runs/${await ask("ended", (await api("POST", "jobs/odd/batches", { count: 3 })).id)}`, "odd");
+  await sees("Ask Ann.");
+  assert.equal(await page.locator(".log-end").innerText(), "row 1");
+  await audit("a failed batch");
+}
+
+export async function logs_that_hide_their_error({ ask, open, page, sees, signIn }) {
+  const put = (job, script) => ask("put", job, `exec >&2; ${script}; exit 1`);
+  await put("bar", "seq 300000 | tr '\\n' '\\r'; echo Traceback; echo ValueError");
+  await put("blank", "echo no licence; yes '' | head -n 12");
+  await put("json", "printf 'begin%0900d the cause\\n' 0");
+  const id = await ask("ran", "bar");
+  for (const job of ["blank", "json"]) await ask("ran", job);
+  await signIn("/", "Three things need a look");
+  for (const text of [/^Traceback\sValueError$/, "no licence", /^begin0+…0+ the cause$/]) await sees(text);
+  await open(`/runs/${id}`, "bar ended");
+  await page.locator("#log").getByText("ValueError").waitFor();
+  assert.match(await page.locator("#log").innerText(), / 1\n2\n[^]*left out[^]*\n300000\nTraceback\n/);
+}
+
+export async function a_cancelled_retry({ api, ask, open, sees, signIn }) {
+  await ask("put", "sums", "echo no db >&2; exit 1");
+  const id = await ask("ran", "sums");
+  for (const path of ["jobs/sums/pause", `runs/${id}/retry`, `runs/${id}/cancel`]) await api("POST", path);
+  await ask("ended", id);
+  await signIn("/jobs/sums", /^sums$/);
+  await sees(/^no db$/);
+  await open(`/runs/${id}`, "cancelled");
+  await sees("Attempt 1 ended with exit code 1");
+  await sees(/^no db$/);
 }
 
 export async function failures_before_a_success({ api, ask, audit, heading, open, page, sees, signIn,

@@ -48,7 +48,8 @@ class Lab:
 @pytest.mark.parametrize("scenario", [
     "an_error_in_one_step", "failures_before_a_success", "which_jobs_failed", "a_run_by_its_label",
     "the_jobs_of_one_team", "a_changed_payload", "binary_output", "memory_that_was_asked_for",
-    "a_link_and_an_expired_token", "an_acknowledged_failure"])
+    "a_link_and_an_expired_token", "an_acknowledged_failure", "the_page_of_a_failed_batch",
+    "logs_that_hide_their_error", "a_cancelled_retry"])
 def test_in_the_dashboard(node_modules, make_node, image_tar, tmp_path, scenario):
     lab = Lab(make_node, image_tar, tmp_path)
     visit(node_modules, scenario, f"http://{lab.node.addr}", lab, lab.admin)
