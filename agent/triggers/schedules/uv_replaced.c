@@ -11,7 +11,7 @@ enum { KEY_CAP = TABLE_KEY_MAX + 1, ROW_MAX = 256, LISTED_FROM = 2 };
 
 struct replaced {
     uint64_t count;
-    int64_t at_us; /* when the count reached LISTED_FROM */
+    int64_t at_us;           /* when the count reached LISTED_FROM */
     char run[ULID_TEXT_CAP]; /* the run that was replaced last */
 };
 
