@@ -4,11 +4,14 @@
  *   read record ─┬─ same document ───────────────────────────────────────────────────┬─> the queue
  *                └─ another revision ─> resolve image, as a submit ─> re-read record ┘
  *
+ * A user's retry first asks the members for a later record: a node that was away learns only some
+ * seconds after its return that another node has adopted, and perhaps retried, its ended runs.
  * The record is read again because a pull may take minutes, in which others may retry the run.
  */
 #include <errno.h>
 #include <string.h>
 
+#include "agent/runs/replicas/uv_ownership.h"
 #include "agent/runs/uv_request.h"
 
 static void begin_retry(struct request *r);
@@ -238,6 +241,41 @@ static void begin_retry(struct request *r)
     }
 }
 
+struct record_check {
+    struct request *request;
+    struct inquiry inquiry;
+};
+
+/* A silent member does not stop the retry, which would otherwise need every node. */
+static void on_members_asked(void *arg)
+{
+    const struct record_check *x = arg;
+    char id[ULID_TEXT_CAP];
+
+    if (x->inquiry.answers.has_later_record) {
+        request_fail(
+            x->request, ANSWER_CONFLICT, 0, NULL,
+            "another node has taken over run %s, and may have retried it: look at the run again",
+            base_id_text(x->request->id, id));
+    } else {
+        begin_retry(x->request);
+    }
+}
+
+static void ask_for_later_record(void *arg, int status, const struct run *run,
+                                 const struct job *spec)
+{
+    struct request *r = arg;
+
+    if (status != 0 || !run_is_ended(run) || run->state == RUN_SUCCEEDED) {
+        begin_retry(r);
+        return;
+    }
+    struct record_check *x = base_alloc(scope_of(r), sizeof *x, NULL);
+    *x = (struct record_check){ r, inquiry_make_question(run) };
+    runs_inquire_about_runs(r->node, scope_of(r), 0, &x->inquiry, 1, on_members_asked, x);
+}
+
 void runs_retry(struct node *n, const struct caller *caller, struct ulid id, bool current,
                 answer_run_fn *fn, void *arg)
 {
@@ -247,7 +285,11 @@ void runs_retry(struct node *n, const struct caller *caller, struct ulid id, boo
     r->caller = *caller;
     r->current = current;
     r->before_response = reopen_batch;
-    begin_retry(r);
+    if (cluster_has_other_full_member(n)) {
+        base_asked(job_store_get_record(n->store, scope_of(r), id, ask_for_later_record, r));
+    } else {
+        begin_retry(r);
+    }
 }
 
 void runs_retry_batch_run(struct node *n, const struct run *batch, uint32_t index,
