@@ -9,13 +9,14 @@ import time
 from collections.abc import Iterator
 
 from team_day import results
-from team_day.record import Execution, Failure, Fault, Message, Record, Request
+from team_day.record import Answer, Execution, Failure, Fault, Message, Record, Request
 
 CHAT_S = 120
 # A node that is cut off starts runs for some seconds more, and an end takes a moment to reach a
 # replica. This bounds both on a busy machine.
 NEAR_S = 10
 REUNION_S = 15  # the sides of a split find each other within this time after the repair
+LOST_RETRIES = 3
 STEPS = ("receipt", "traffic-count", "traffic-errors", "traffic-report")
 
 
@@ -211,6 +212,15 @@ def find_overlapping_pipelines(record: Record) -> Iterator[str]:
             yield f"{describe_execution(later[0])} began before {earlier[0].pipeline} had ended"
 
 
+def is_line_lost(record: Record, batch: Answer, key: str) -> bool:
+    """Have faults cut off every attempt of the batch's line, until it had no retry left?"""
+    attempts = [e for e in record.executions
+                if identify_work(e) == (batch.job, key) and e.began < batch.at]
+    ends = [e.began for e in attempts[1:]] + [batch.at]
+    return len(attempts) > LOST_RETRIES and all(
+        e.ended is None and list_faults(record, e.began, end) for e, end in zip(attempts, ends))
+
+
 def find_causeless_failures(record: Record) -> Iterator[str]:
     """Users retry every failed run, which would hide a failure that the cluster has caused."""
     broken = {(d.job, d.version) for d in record.deploys if d.is_broken}
@@ -224,6 +234,8 @@ def find_causeless_failures(record: Record) -> Iterator[str]:
         if answer.state == "lost" and any(list_faults(record, e.began, e.ended or answer.at)
                                           for e in executions):
             continue
+        if any(is_line_lost(record, answer, key) for key in record.batches.get(answer.run, ())):
+            continue
         # An image is lost if the node that took its push dies before it has replicas.
         if answer.reason == "image" and any(
                 f.kind == "death" and not f.is_runner for d in record.deploys if d.job == answer.job
@@ -236,10 +248,11 @@ def find_causeless_failures(record: Record) -> Iterator[str]:
 def measure_chat_delay(chat: list[Message], failure: Failure) -> float:
     """Returns the seconds until a line of the chat named the failure's job or node as a problem.
     That is 0 if an earlier such line still stood: a problem that keeps returning is sent once.
-    Lines about call-backs name jobs too, and do not count."""
+    Lines about call-backs and about runs that ended twice name jobs too, and do not count."""
     name = re.compile(rf"(?<![\w-]){re.escape(failure.name)}(?![\w-])")
     lines = [(m.at, bool(re.match(r"\W*Ended", line))) for m in list(chat)
-             for line in m.text.splitlines() if name.search(line) and "call-back" not in line]
+             for line in m.text.splitlines()
+             if name.search(line) and not re.search("call-back|ended twice", line)]
     earlier = [is_end for at, is_end in lines if at < failure.began]
     if any(earlier) and not earlier[-1]:
         return 0

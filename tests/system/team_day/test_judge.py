@@ -149,10 +149,22 @@ def test_a_retry_hides_no_failure(day):
     assert list_failed_checks(day) == []
 
 
+@pytest.mark.parametrize("attempts, is_right", [(3, False), (4, True)])
+def test_a_batch_may_fail_when_faults_have_used_up_the_retries(day, attempts, is_right):
+    day.failed_runs.append(Answer("B", "simulate", 90, "failed"))
+    for at in range(10, 10 + 20 * attempts, 20):
+        day.executions.append(dataclasses.replace(day.executions[2], began=at, ended=None,
+                                                  output=None))
+        day.faults.append(Fault("reboot", "n1", False, at + 5, at + 6))
+    assert (not list(judge.find_causeless_failures(day))) == is_right
+
+
 @pytest.mark.parametrize("chat, is_told", [
     ([], False), ([(419, "`n1` is gone")], True), ([(421, "`n1` is gone")], False),
     ([(310, "`n12` is gone")], False), ([(310, "Ended: `n1 is gone`")], False),
     ([(310, "n1 has a call-back that waits")], False),
+    ([(10, "n1 is gone"), (50, "Ended: n1"), (60, "n1 is gone"), (90, "Ended: n1 ended twice")],
+     True),
     ([(10, "n1 is gone")], False), ([(10, "n1 is gone"), (50, "Ended: n1")], False),
     ([(10, "n1 is gone"), (50, "Ended: n1"), (90, "n1 is gone")], True)])
 def test_a_lasting_failure_reaches_the_chat_in_two_minutes(day, chat, is_told):
