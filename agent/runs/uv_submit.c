@@ -731,7 +731,7 @@ static void load_job_when_caught_up(void *arg)
     if (fitness_may_catch_up_soon(r->node)) {
         scope_timer_start(scope_of(r), &h->timer, CATCH_UP_POLL_MS, 0, load_job_when_caught_up, h);
     } else if (r->key[0] != '\0' && fitness_is_in_minority(r->node)) {
-        r->run.trigger = h->submit->trigger;
+        r->run.trigger = (uint8_t)h->submit->trigger;
         on_key_claimed(r, ANSWER_STARTING, NULL);
     } else {
         load_job(r, h->submit);
