@@ -58,6 +58,9 @@ struct contact_observer runs_get_contact_observer(const struct node *n);
  * the loop when the answers are in `v`, which must live as long as the scope. */
 void runs_inquire_about_runs(struct node *n, struct scope *scope, uint32_t only, struct inquiry *v,
                              size_t len, void (*fn)(void *arg), void *arg);
+
+/* -- uv_lost_placements.c -- */
+
 /* Asks the node `only`, or with 0 all members, which attempts they execute for this node. Does
  * nothing unless this node is catching up after a start with unfinished runs. */
 void runs_ask_for_lost_placements(struct node *n, uint32_t only);
