@@ -105,6 +105,8 @@ def request(route, t):
         path += "?hub.challenge=x&hub.verify_token=x"
     if route == "GET /v1/run-summaries":
         path += f"?jobs=red-job,blue-job&ids={t.run}"
+    if route.endswith("/acknowledge"):
+        path += "?code=job_failed"
     if "/backfill/" in route:
         query = "from=2025-01-01&to=2025-01-01" if method == "GET" else "at=2025-01-01T12:00"
         path = path.replace("/hook", f"/past?{query}")
