@@ -814,7 +814,8 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
         request_refuse(r, &error);
         return;
     }
-    if (!s->is_install && fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
+    if (!s->is_install && fitness_get_own_state(n) == FITNESS_CATCHING_UP &&
+        !fitness_awaits_first_data(n)) {
         scope_defer_post(scope_of(r), &r->later, load_job_when_caught_up,
                          create_waiting_submit(r, s));
         return;
