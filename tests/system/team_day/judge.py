@@ -248,11 +248,11 @@ def find_causeless_failures(record: Record) -> Iterator[str]:
 def measure_chat_delay(chat: list[Message], failure: Failure) -> float:
     """Returns the seconds until a line of the chat named the failure's job or node as a problem.
     That is 0 if an earlier such line still stood: a problem that keeps returning is sent once.
-    Lines about call-backs and about runs that ended twice name jobs too, and do not count."""
+    Lines about call-backs, runs that ended twice or a minority's wait do not count."""
     name = re.compile(rf"(?<![\w-]){re.escape(failure.name)}(?![\w-])")
     lines = [(m.at, bool(re.match(r"\W*Ended", line))) for m in list(chat)
              for line in m.text.splitlines()
-             if name.search(line) and not re.search("call-back|ended twice", line)]
+             if name.search(line) and not re.search("call-back|ended twice|is waiting", line)]
     earlier = [is_end for at, is_end in lines if at < failure.began]
     if any(earlier) and not earlier[-1]:
         return 0

@@ -165,6 +165,8 @@ def test_a_batch_may_fail_when_faults_have_used_up_the_retries(day, attempts, is
     ([(310, "n1 has a call-back that waits")], False),
     ([(10, "n1 is gone"), (50, "Ended: n1"), (60, "n1 is gone"), (90, "Ended: n1 ended twice")],
      True),
+    ([(10, "n1 is gone"), (50, "Ended: n1"), (60, "n1 is gone"), (90, "Ended: n1 is waiting")],
+     True),
     ([(10, "n1 is gone")], False), ([(10, "n1 is gone"), (50, "Ended: n1")], False),
     ([(10, "n1 is gone"), (50, "Ended: n1"), (90, "n1 is gone")], True)])
 def test_a_lasting_failure_reaches_the_chat_in_two_minutes(day, chat, is_told):
