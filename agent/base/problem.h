@@ -89,7 +89,7 @@ struct problem {
     enum problem_code code;
     struct str subject; /* a node's or a job's name; empty for the cluster and for one-off runs */
     struct str part;    /* such as a schedule's name; may be empty */
-    struct str id;      /* of the run, call-back or token that shows the problem; may be empty */
+    struct str id;      /* a run's or call-back's id, or a token's name; may be empty */
     int64_t at_us;      /* when it began or last happened; 0: use the sink's now_us */
     const char *detail; /* a sentence that names the subject; problem_report() sets it */
     const char

@@ -33,7 +33,8 @@ enum {
     /* Time for gossip to find nodes that may be running, although they are not known to have newer
      * data. */
     FITNESS_SEARCH_MS = 3000,
-    FITNESS_CATCH_UP_MS = 4000, /* a node that reaches the others is usually active sooner */
+    /* A node that reaches the others usually finishes catching up within this time. */
+    FITNESS_CATCH_UP_MS = 4000,
     FITNESS_STALL_MS = 2000,    /* a longer gap between ticks means that the process did not run */
     FITNESS_YIELD_MS = 2000,    /* a shorter fault makes no node unfit */
     FITNESS_FAILOVER_MS = 5000, /* an unfit owner keeps its runs this long */

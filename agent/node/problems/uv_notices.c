@@ -24,10 +24,11 @@ struct notice {
     char source[RUN_NODE_CAP]; /* the node that must answer before the problem can end, or "" */
     char text[TEXT_CAP];       /* the quoted sentence, and the quoted help */
     char page[PAGE_CAP];       /* of the dashboard, as "runs/ID" or "jobs/NAME"; "": the overview */
-    uint64_t rank;             /* the lowest comes first in a message; odd for a job's problem */
-    size_t turn;               /* how many unsent notices of its tenant come before it */
+    /* A message lists notices by ascending rank. The lowest bit is set for a problem of a job. */
+    uint64_t rank;
+    size_t turn; /* how many unsent notices of its tenant come before it */
     bool is_listed;
-    bool is_acknowledged; /* that is why it is not listed */
+    bool is_acknowledged; /* a user has acknowledged the problem, so it counts as not listed */
 };
 
 struct node_notices {

@@ -41,7 +41,7 @@ void triggers_count_replaced_run(struct node *n, const char *job, const char *id
 
     json_w_begin(&w, &value);
     json_kv_u64(&w, "count", r.count + 1);
-    /* The time stays, so that a job which is replaced on purpose is acknowledged only once. */
+    /* Further replacements keep the problem's time, so that one acknowledgement covers them all. */
     json_kv_int(&w, "at_us", r.count < LISTED_FROM ? sys_wall_us() : r.at_us);
     json_kv_ulid(&w, "run", run);
     json_w_end(&w);
