@@ -1,12 +1,13 @@
 /*
- * Finds the node that has a run. This node's own record or replica is used first; otherwise all
- * members are asked. If none of them shows a record, the run either does not exist, or may be on a
- * node that is silent or missing (may_run_be_out_of_reach()).
+ * Finds the node that has a run. All members are asked, unless this node has a current record or
+ * a replica. If no member shows a record, the run either does not exist, or may be on a node that
+ * is silent or missing (may_run_be_out_of_reach()).
  */
 #include <errno.h>
 #include <stdio.h>
 
 #include "agent/cluster/uv_ask.h"
+#include "agent/cluster/uv_fitness.h"
 #include "agent/cluster/uv_roster.h"
 #include "agent/executor/uv_executor.h"
 #include "agent/jobs/uv_store_tombstones.h"
@@ -149,12 +150,27 @@ static void query_all_members(struct locating *x)
     cluster_ask_nodes(x->node, scope_of(x), &question, x);
 }
 
+/* May another node have adopted and retried this node's run while this node was away? The replica
+ * loop learns of such adoptions only some seconds after the node has caught up. */
+static bool may_have_missed_retry(const struct node *n, const struct run *run)
+{
+    const int64_t back_for_us = (int64_t)fitness_get_catch_up_age_ms(n) * 1000;
+
+    return run_is_ended(run) && run->state != RUN_SUCCEEDED &&
+           (!fitness_is_active(n) ||
+            (back_for_us != 0 && run->ended_us < sys_wall_us() - back_for_us));
+}
+
 static void on_local_record_read(void *arg, int status, const struct run *run, bool own)
 {
     struct locating *x = arg;
     struct node *n = x->node;
 
-    if (status == 0) {
+    if (status == 0 && own && !x->is_for_claim && may_have_missed_retry(n, run)) {
+        x->found = x->owned = true;
+        x->run = *run;
+        query_all_members(x);
+    } else if (status == 0) {
         const struct member *p = own ? NULL : member_find_live_by_id(n, run_owner(run));
         report_location(x, p != NULL ? p->name : "", run);
     } else if (status == -ENOENT) {

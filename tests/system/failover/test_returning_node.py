@@ -41,5 +41,6 @@ def test_a_retry_repeats_no_run_that_has_succeeded_elsewhere(make_cluster):
         "retry", "--current", run, check=False).returncode == 0, 90, 0.5)
     output = alpha.cli("wait", run).stdout
     beta.start()
+    assert gamma.cli("wait", run).stdout == output  # gamma asks beta, the run's entry node
     assert beta.http("POST", f"/v1/runs/{run}/retry/current").status == 409
     assert gamma.cli("wait", run).stdout == output
