@@ -470,7 +470,13 @@ static void prepare_join_step(struct following *f, const struct trigger_after *a
         make_join_key(f, a);
     }
     triggers_hash_request(str_of(f->what.key), hash);
-    if (f->retry == NULL && pipeline_has_step_with_request_hash(f->view, hash)) {
+    /* Until a replaced input has its new run, the key is still that of the outdated step. */
+    const bool awaits_new_input =
+        join == PIPELINE_JOIN_EARLY &&
+        pipeline_find_follower_step(f->view, run_outbox_follower(str_of(f->what.job), a->place)) ==
+            NULL;
+    if (f->retry == NULL && !awaits_new_input &&
+        pipeline_has_step_with_request_hash(f->view, hash)) {
         skip_follower_run(f, PIPELINE_STARTED, "");
     } else if (f->retry == NULL && prior != NULL && prior->is_replaced) {
         skip_follower_run(f, PIPELINE_EARLY, "the preceding step was replaced");

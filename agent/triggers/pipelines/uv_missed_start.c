@@ -43,12 +43,14 @@ static bool check_dependencies_ended(struct search *x, const struct trigger_afte
     return pipeline_compute_join_state(x->view, a) == PIPELINE_JOIN_READY;
 }
 
+/* Checks the joins after `run` that have no step, or only an outdated step. */
 static void check_unstarted_joins(struct search *x, const struct run *run)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
+        const bool has_started = e->outcome == PIPELINE_STARTED;
         if (e->role != RUN_ROLE_JOIN || e->attempt != run->attempt ||
-            (e->outcome != PIPELINE_EARLY && e->outcome != PIPELINE_LACKS_JOB) ||
+            (!has_started && e->outcome != PIPELINE_EARLY && e->outcome != PIPELINE_LACKS_JOB) ||
             pipeline_find_follower_step(x->view, e->place) != NULL ||
             pipeline_find_follower_outcome(x->view, e->place) != e->outcome) {
             continue;
@@ -56,7 +58,7 @@ static void check_unstarted_joins(struct search *x, const struct run *run)
         const struct trigger_after *a = triggers_find_follower(x->node, run->job, e->place);
         const bool lacks_job = a != NULL && pipelines_find_lacking_job(x->node, x->view, a) != NULL;
         if (lacks_job != (e->outcome == PIPELINE_LACKS_JOB) ||
-            (a != NULL && check_dependencies_ended(x, a))) {
+            (a != NULL && check_dependencies_ended(x, a) && !has_started)) {
             x->prior = run;
             x->follower = e->place;
         }

@@ -66,6 +66,28 @@ def test_a_join_that_lacks_a_job_fails_its_pipeline(node, deleted, is_running):
         "succeeded", "build:succ deploy:succ prepare:succ push:succ test:succ")
 
 
+@pytest.mark.parametrize("first,last", [("build", "test"), ("test", "build")])
+def test_a_join_is_due_again_after_a_repetition_although_a_job_is_deleted(node, first, last):
+    put(node, "push")
+    follow(node, "build", job="push")
+    follow(node, "prepare", job="push")
+    follow(node, "test", job="prepare")
+    follow(node, "deploy", job=["build", "test"])
+    node.cli("pause", last)
+    root = trigger(node, "push")
+    ended_runs(node, first, 1)
+    node.cli("resume", last)
+    pipeline = await_end(node, root)
+    node.http("DELETE", "/v1/jobs/test")
+    repeat_step(node, pipeline, "prepare")
+    pipeline = await_end(node, root)
+    assert (pipeline["state"], pipeline["detail"]) == ("failed", "a join lacks a job")
+    follow(node, "test", job="prepare")
+    ask(node, root, "/retry")
+    assert await_end(node, root)["state"] == "succeeded"
+    assert [r["state"] for r in runs_of(node, "deploy")] == ["succeeded"] * 2
+
+
 def test_a_round_with_a_job_that_is_not_applied_yet_fails_nothing(node):
     put(node, "sales")
     follow(node, "close", job=["sales", "costs"])
