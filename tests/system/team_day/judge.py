@@ -212,13 +212,20 @@ def find_overlapping_pipelines(record: Record) -> Iterator[str]:
             yield f"{describe_execution(later[0])} began before {earlier[0].pipeline} had ended"
 
 
+def has_ended_behind_split(record: Record, e: Execution) -> bool:
+    """The other nodes treat a node that is cut off as crashed, and retry its attempts."""
+    return any(f.kind == "cable" and f.node == e.node and f.began <= e.ended <= f.ended
+               for f in record.faults)
+
+
 def is_line_lost(record: Record, batch: Answer, key: str) -> bool:
     """Have faults cut off every attempt of the batch's line, until it had no retry left?"""
     attempts = [e for e in record.executions
                 if identify_work(e) == (batch.job, key) and e.began < batch.at]
     ends = [e.began for e in attempts[1:]] + [batch.at]
     return len(attempts) > LOST_RETRIES and all(
-        e.ended is None and list_faults(record, e.began, end) for e, end in zip(attempts, ends))
+        list_faults(record, e.began, end) if e.ended is None else has_ended_behind_split(record, e)
+        for e, end in zip(attempts, ends))
 
 
 def find_causeless_failures(record: Record) -> Iterator[str]:

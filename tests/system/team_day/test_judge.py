@@ -159,6 +159,20 @@ def test_a_batch_may_fail_when_faults_have_used_up_the_retries(day, attempts, is
     assert (not list(judge.find_causeless_failures(day))) == is_right
 
 
+@pytest.mark.parametrize("fault, is_right", [
+    (Fault("cable", "n1", False, 15, 25), True), (Fault("cable", "n2", False, 15, 25), False),
+    (Fault("cable", "n1", False, 12, 15), False), (Fault("cable", "n1", False, 22, 25), False)])
+def test_an_attempt_that_ends_on_a_node_that_is_cut_off_is_lost(day, fault, is_right):
+    day.failed_runs.append(Answer("B", "simulate", 90, "failed"))
+    day.executions.append(dataclasses.replace(day.executions[2], began=10, ended=20))
+    day.faults.append(fault)
+    for at in (30, 50, 70):
+        day.executions.append(dataclasses.replace(day.executions[2], began=at, ended=None,
+                                                  output=None))
+        day.faults.append(Fault("reboot", "n1", False, at + 5, at + 6))
+    assert (not list(judge.find_causeless_failures(day))) == is_right
+
+
 @pytest.mark.parametrize("chat, is_told", [
     ([], False), ([(419, "`n1` is gone")], True), ([(421, "`n1` is gone")], False),
     ([(310, "`n12` is gone")], False), ([(310, "Ended: `n1 is gone`")], False),
