@@ -1,5 +1,6 @@
 """Of two applies that overlap, the one that began later wins."""
 import contextlib
+import time
 
 import pytest
 
@@ -9,6 +10,9 @@ from deploying import Apply, Upstream, apply, job, run
 
 OVERTAKEN = "a newer apply or change of the job has overtaken this one"
 PRUNE = "--prune", "-l", "app=x"
+# A node infers an apply's start from the age in a request, so that start is late by the request's
+# time in transit. The newer change begins this much later, which is more than any such time.
+HEAD_START_S = 1
 
 
 @pytest.fixture(scope="module")
@@ -36,6 +40,7 @@ def overtake(site, documents, newer, *options):
     with upstream.hold("/manifests/b") as has_begun:
         older = Apply(nodes[0], documents, *options)
         assert has_begun.wait(20)
+        time.sleep(HEAD_START_S)
         newer(nodes[1])
     return older.end()
 
@@ -93,6 +98,7 @@ def test_the_newer_apply_wins_if_it_ends_last(site):
         with upstream.hold("/manifests/b") as older_has_begun:
             older = Apply(nodes[0], version("race", "b"))
             assert older_has_begun.wait(20)
+            time.sleep(HEAD_START_S)
             newer = Apply(nodes[1], version("race", "c"))
             assert newer_has_begun.wait(20)
         assert older.end()[0] == 0
