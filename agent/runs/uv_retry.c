@@ -11,7 +11,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/runs/replicas/uv_ownership.h"
+#include "agent/jobs/replica.h"
 #include "agent/runs/uv_request.h"
 
 static void begin_retry(struct request *r);
@@ -243,16 +243,17 @@ static void begin_retry(struct request *r)
 
 struct record_check {
     struct request *request;
-    struct inquiry inquiry;
+    struct run own;
 };
 
-/* A silent member does not stop the retry, which would otherwise need every node. */
-static void on_members_asked(void *arg)
+/* A record with the same end does not stop the retry, and loses to it. Nor does a silent member,
+ * because a retry would otherwise need every node. */
+static void on_winning_record_found(void *arg, const char *name, const struct run *run)
 {
     const struct record_check *x = arg;
     char id[ULID_TEXT_CAP];
 
-    if (x->inquiry.answers.has_later_record) {
+    if (!job_replica_is_same_end(&x->own, run)) {
         request_fail(
             x->request, ANSWER_CONFLICT, 0, NULL,
             "another node has taken over run %s, and may have retried it: look at the run again",
@@ -272,8 +273,8 @@ static void ask_for_later_record(void *arg, int status, const struct run *run,
         return;
     }
     struct record_check *x = base_alloc(scope_of(r), sizeof *x, NULL);
-    *x = (struct record_check){ r, inquiry_make_question(run) };
-    runs_inquire_about_runs(r->node, scope_of(r), 0, &x->inquiry, 1, on_members_asked, x);
+    *x = (struct record_check){ r, *run };
+    runs_find_winning_record(r->node, scope_of(r), run, on_winning_record_found, x);
 }
 
 void runs_retry(struct node *n, const struct caller *caller, struct ulid id, bool current,

@@ -279,9 +279,12 @@ void runs_untrack_remote_attempt(struct node *n, struct ulid id);
  *   no run, no name     no node has the run
  *   no run, but a name  that node may have the run, but is silent or missing */
 typedef void runs_locate_fn(void *arg, const char *name, const struct run *run);
-/* Finds the node that has a run. All members are asked if this node has no record. */
+/* Finds the node that has a run. All members are asked if this node has no current record. */
 void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, runs_locate_fn *fn,
                      void *arg);
+/* Asks all members about a run of this node. fn gets `own`, unless a member's record wins. */
+void runs_find_winning_record(struct node *n, struct scope *scope, const struct run *own,
+                              runs_locate_fn *fn, void *arg);
 /* Returns the error for a result without a run. `what` names the run, such as "run's batch". */
 struct answer_error runs_describe_unfound_run(const struct node *n, const char *what,
                                               const char *name);

@@ -291,6 +291,15 @@ void script_cancel(size_t host, struct ulid id, struct script_answer *ret)
     (void)virtual_be(was);
 }
 
+void script_retry(size_t host, struct ulid id, struct script_answer *ret)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+
+    memset(ret, 0, sizeof *ret);
+    runs_retry(virtual_hosts[host].node, CALLER_NODE, id, false, on_answer, ret);
+    (void)virtual_be(was);
+}
+
 static struct run await_acceptance(const struct script_answer *answer)
 {
     SCRIPT_AWAIT(answer->came);

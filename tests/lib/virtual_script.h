@@ -57,6 +57,7 @@ void script_apply_named(size_t host, const char *name, const char *more); /* a f
 /* These fill *ret when the node responds. `key` is an idempotency key, or "". */
 void script_submit(size_t host, const char *key, struct script_answer *ret);
 void script_cancel(size_t host, struct ulid id, struct script_answer *ret);
+void script_retry(size_t host, struct ulid id, struct script_answer *ret);
 /* Submits a run, and waits until it is accepted. */
 struct run script_accept(size_t host, const char *key);
 struct run script_accept_delayed(size_t host, unsigned seconds);

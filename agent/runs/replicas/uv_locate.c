@@ -150,6 +150,13 @@ static void query_all_members(struct locating *x)
     cluster_ask_nodes(x->node, scope_of(x), &question, x);
 }
 
+static void compare_own_record(struct locating *x, const struct run *own)
+{
+    x->found = x->owned = true;
+    x->run = *own;
+    query_all_members(x);
+}
+
 /* May another node have adopted and retried this node's run while this node was away? The replica
  * loop learns of such adoptions only some seconds after the node has caught up. */
 static bool may_have_missed_retry(const struct node *n, const struct run *run)
@@ -167,9 +174,7 @@ static void on_local_record_read(void *arg, int status, const struct run *run, b
     struct node *n = x->node;
 
     if (status == 0 && own && !x->is_for_claim && may_have_missed_retry(n, run)) {
-        x->found = x->owned = true;
-        x->run = *run;
-        query_all_members(x);
+        compare_own_record(x, run);
     } else if (status == 0) {
         const struct member *p = own ? NULL : member_find_live_by_id(n, run_owner(run));
         report_location(x, p != NULL ? p->name : "", run);
@@ -198,6 +203,12 @@ void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, runs_l
                      void *arg)
 {
     read_local_record(create_search(n, scope, id, fn, arg));
+}
+
+void runs_find_winning_record(struct node *n, struct scope *scope, const struct run *own,
+                              runs_locate_fn *fn, void *arg)
+{
+    compare_own_record(create_search(n, scope, own->id, fn, arg), own);
 }
 
 /* ---- has the run of a repeated idempotency key been accepted? ---- */

@@ -1,0 +1,70 @@
+/* A user retries a run at its former owner, which does not know yet that the run was adopted. */
+#include "agent/cluster/uv_fitness.h"
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+/* Returns a cancelled run of host 0. That host is down, and host 1 has adopted the run. */
+static struct ulid make_adopted_run(void)
+{
+    struct script_answer answer;
+
+    script_begin(
+        &(struct script_cluster){ .seed = test_seed("returning"), .nodes = 2, .replicas = 2 });
+    script_set_repair_after(1);
+    script_apply(0, "");
+    const struct ulid id = script_accept_delayed(0, 600).id;
+    script_cancel(0, id, &answer);
+    SCRIPT_AWAIT(answer.came && script_record(1, id).state == RUN_CANCELLED);
+    script_power_off(0);
+    SCRIPT_AWAIT(script_owns_run(1, id));
+    return id;
+}
+
+/* Host 0 stays unaware of the adoption, because no record passes between the hosts. */
+static enum answer_code retry_at_former_owner(struct ulid id)
+{
+    struct script_answer answer;
+
+    script_intercept(0, 1, "replicate", VIRTUAL_RESET);
+    script_intercept(1, 0, "replicate", VIRTUAL_RESET);
+    virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[0]) &&
+                 fitness_is_active(virtual_hosts[0].node));
+    assert_true(script_owns_run(0, id));
+    script_retry(0, id, &answer);
+    SCRIPT_AWAIT(answer.came);
+    script_intercept(0, 1, NULL, VIRTUAL_DELIVERED);
+    script_intercept(1, 0, NULL, VIRTUAL_DELIVERED);
+    return answer.code;
+}
+
+static void await_only_success(struct ulid id)
+{
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_finish(0);
+    script_finish(1);
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_SUCCEEDED &&
+                 script_record(1, id).state == RUN_SUCCEEDED);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(an_adoption_alone_does_not_stop_a_retry)
+{
+    const struct ulid id = make_adopted_run();
+
+    assert_int_equal(retry_at_former_owner(id), ANSWER_OK);
+    await_only_success(id);
+}
+
+SCENARIO(a_retry_at_the_new_owner_stops_a_retry_at_the_former)
+{
+    const struct ulid id = make_adopted_run();
+    struct script_answer answer;
+
+    script_retry(1, id, &answer);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    assert_int_equal(retry_at_former_owner(id), ANSWER_CONFLICT);
+    await_only_success(id);
+}
