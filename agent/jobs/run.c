@@ -185,6 +185,11 @@ bool run_is_ended(const struct run *r)
     return (BIT(r->state) & RUN_STATES_ENDED) != 0;
 }
 
+bool run_has_ended_unsuccessfully(const struct run *r)
+{
+    return run_is_ended(r) && r->state != RUN_SUCCEEDED;
+}
+
 void run_before_end(struct run *r)
 {
     REQUIRE(run_is_ended(r));

@@ -597,6 +597,7 @@ void run_move(struct run *r, enum run_state to, int64_t now_us);
  * the response to its offer. */
 void run_set_start_time(struct run *r, int64_t started_us);
 bool run_is_ended(const struct run *r);
+bool run_has_ended_unsuccessfully(const struct run *r); /* a cancelled run counts too */
 /* Resets an ended run to how it was just before it ended. This is for clients that must not see the
  * outcome before it is on disk. */
 void run_before_end(struct run *r);

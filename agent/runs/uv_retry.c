@@ -147,7 +147,7 @@ static void on_replica_read(void *arg, int status, const struct run *run, const 
  * was accepted as failed has no image yet. */
 static bool should_change_job_revision(const struct request *r, const struct run *run)
 {
-    if (!run_is_ended(run) || run->state == RUN_SUCCEEDED) {
+    if (!run_has_ended_unsuccessfully(run)) {
         return false;
     }
     return r->follows_batch ? r->batch_revision > run->revision ||
@@ -221,7 +221,7 @@ static void on_run_or_batch_read(void *arg, int status, const struct run *run,
 {
     struct request *r = arg;
 
-    if (status != 0 || !run_is_batch(run) || !run_is_ended(run) || run->state == RUN_SUCCEEDED) {
+    if (status != 0 || !run_is_batch(run) || !run_has_ended_unsuccessfully(run)) {
         on_run_read(r, status, run, spec);
         return;
     }
@@ -268,7 +268,7 @@ static void ask_for_later_record(void *arg, int status, const struct run *run,
 {
     struct request *r = arg;
 
-    if (status != 0 || !run_is_ended(run) || run->state == RUN_SUCCEEDED) {
+    if (status != 0 || !run_has_ended_unsuccessfully(run)) {
         begin_retry(r);
         return;
     }

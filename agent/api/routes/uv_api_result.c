@@ -167,7 +167,7 @@ static void drained(void *arg, struct http_req *req)
 
 static void begin_stream(struct result *r)
 {
-    const bool has_failed = run_is_ended(&r->run) && r->run.state != RUN_SUCCEEDED;
+    const bool has_failed = run_has_ended_unsuccessfully(&r->run);
 
     r->streams = true;
     /* A client that repeats its call after a broken stream has to learn that the run has failed. */

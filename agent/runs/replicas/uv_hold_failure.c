@@ -23,7 +23,7 @@ struct held_failure {
 
 bool runs_must_hold_failure(const struct node *n, const struct run *run)
 {
-    return run_is_ended(run) && run->state != RUN_SUCCEEDED && run->state != RUN_CANCELLED &&
+    return run_has_ended_unsuccessfully(run) && run->state != RUN_CANCELLED &&
            run->replica_nodes_len != 0 && fitness_is_minority_wait_enabled(n);
 }
 

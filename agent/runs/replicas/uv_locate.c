@@ -163,7 +163,7 @@ static bool may_have_missed_retry(const struct node *n, const struct run *run)
 {
     const int64_t back_for_us = (int64_t)fitness_get_catch_up_age_ms(n) * 1000;
 
-    return run_is_ended(run) && run->state != RUN_SUCCEEDED &&
+    return run_has_ended_unsuccessfully(run) &&
            (!fitness_is_active(n) ||
             (back_for_us != 0 && run->ended_us < sys_wall_us() - back_for_us));
 }

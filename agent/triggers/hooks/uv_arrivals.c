@@ -67,8 +67,8 @@ static void on_run_submitted(void *arg, const struct answer_error *error, const 
     struct node *n = q->node;
     char id[ULID_TEXT_CAP];
 
-    if (error == NULL && replayed && run_is_ended(run) && run->state != RUN_SUCCEEDED &&
-        !a->automatic && a->runs < RUNS_MAX) {
+    if (error == NULL && replayed && run_has_ended_unsuccessfully(run) && !a->automatic &&
+        a->runs < RUNS_MAX) {
         (void)buf_addf(&a->known, "\n%s", base_id_text(run->id, id));
         submit_run(a);
         return;
