@@ -89,11 +89,12 @@ struct problem {
     enum problem_code code;
     struct str subject; /* a node's or a job's name; empty for the cluster and for one-off runs */
     struct str part;    /* such as a schedule's name; may be empty */
-    struct str id;      /* a run's or call-back's id, or a token's name; may be empty */
+    /* What the problem is about: a run's or call-back's id, or a token's name. May be empty. */
+    struct str id;
     int64_t at_us;      /* when it began or last happened; 0: use the sink's now_us */
     const char *detail; /* a sentence that names the subject; problem_report() sets it */
-    const char
-        *tenant; /* the prefix of a tenant that may see this problem of the cluster, or NULL */
+    /* The prefix of a tenant that may see this problem of the cluster, or NULL. */
+    const char *tenant;
     bool is_acknowledged;
 };
 

@@ -246,8 +246,8 @@ struct record_check {
     struct run own;
 };
 
-/* A record with the same end does not stop the retry, and loses to it. Nor does a silent member,
- * because a retry would otherwise need every node. */
+/* Refuses the retry if a member's record wins over this node's and has another end, or none. A
+ * silent member does not stop the retry, which would otherwise need every node. */
 static void on_winning_record_found(void *arg, const char *name, const struct run *run)
 {
     const struct record_check *x = arg;

@@ -7,9 +7,9 @@ enum { LINES_SHOWN = 10, LINES_READ = 200, LINE_BYTES_MAX = 8192 };
 
 /* The end of a log, collected as it arrives. */
 struct tail {
-    struct buf lines; /* the last whole lines that are not blank */
-    unsigned count;
-    struct buf line; /* the unfinished line */
+    struct buf lines; /* up to LINES_SHOWN finished lines of the log; blank lines are left out */
+    unsigned count;   /* how many lines `lines` has */
+    struct buf line;  /* the unfinished line */
     bool after_return;
 };
 
@@ -79,7 +79,7 @@ static bool show_stream(struct cli_ctx *ctx, struct cli_view *v, struct str id, 
     return has_text;
 }
 
-/* Shows stderr or, if that is blank, stdout. */
+/* Prints the last lines of the run's stderr, or of its stdout if those lines are blank. */
 static void show_log_end(struct cli_ctx *ctx, struct cli_view *v, const struct json *run)
 {
     const struct str id = cli_json_str(run, "id");
@@ -97,7 +97,8 @@ static bool has_failed(const struct json *run)
     return str_among(cli_json_str(run, "state"), "failed timed_out lost");
 }
 
-/* Says how a run failed, unless it exited by itself: then its log says why. */
+/* Prints a failed run's state, reason and detail, such as those of a timeout. Prints nothing if the
+ * run's program has exited by itself, because the log explains such a failure. */
 static void show_state(struct cli_view *v, const struct json *run)
 {
     AUTO_BUF struct buf b = BUF_INIT(4096);

@@ -303,7 +303,8 @@ static void run_limits(struct cli_view *v, const struct json *limits)
         (void)buf_adds(&b, ", /dev/shm ");
         cli_text_bytes(&b, cli_json_num(limits, "shm_bytes"));
     }
-    if (cli_json_num(limits, "timeout_seconds") > 0) { /* a batch has no time limit of its own */
+    /* A batch's record has the timeout 0, because only the batch's runs have a time limit. */
+    if (cli_json_num(limits, "timeout_seconds") > 0) {
         (void)add_time(limits, "time", "timeout_seconds", &b);
     }
     (void)buf_adds(&b, ", network ");

@@ -24,7 +24,8 @@ struct notice {
     char source[RUN_NODE_CAP]; /* the node that must answer before the problem can end, or "" */
     char text[TEXT_CAP];       /* the quoted sentence, and the quoted help */
     char page[PAGE_CAP];       /* of the dashboard, as "runs/ID" or "jobs/NAME"; "": the overview */
-    /* A message lists notices by ascending rank. The lowest bit is set for a problem of a job. */
+    /* Orders the notices in a chat message, lowest first: 0 for a critical problem, 2 for a warning
+     * and 4 for information, plus 1 if the problem is a job's and not the cluster's. */
     uint64_t rank;
     size_t turn; /* how many unsent notices of its tenant come before it */
     bool is_listed;

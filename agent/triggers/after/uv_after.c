@@ -470,7 +470,8 @@ static void prepare_join_step(struct following *f, const struct trigger_after *a
         make_join_key(f, a);
     }
     triggers_hash_request(str_of(f->what.key), hash);
-    /* Until a replaced input has its new run, the key is still that of the outdated step. */
+    /* When a join's input is replaced, the join's idempotency key changes only once that input has
+     * a new run. Until then a step with that key is outdated, and does not count as the start. */
     const bool awaits_new_input =
         join == PIPELINE_JOIN_EARLY &&
         pipeline_find_follower_step(f->view, run_outbox_follower(str_of(f->what.job), a->place)) ==

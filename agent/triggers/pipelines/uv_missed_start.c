@@ -43,7 +43,9 @@ static bool check_dependencies_ended(struct search *x, const struct trigger_afte
     return pipeline_compute_join_state(x->view, a) == PIPELINE_JOIN_READY;
 }
 
-/* Checks the joins after `run` that have no step, or only an outdated step. */
+/* Looks at each join that follows `run` and has no step, or only a step whose input was replaced.
+ * Makes that join the search's result if it can start now, or if a job that it needs has been
+ * deleted or applied again since the end of `run` was processed. */
 static void check_unstarted_joins(struct search *x, const struct run *run)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
