@@ -518,7 +518,7 @@ def test_a_run_whose_end_is_forgotten_is_not_begun_again(cluster):
 @pytest.mark.fast_clock
 def test_a_run_that_nobody_can_tell_of_is_forgotten(cluster):
     """Alpha was away for longer than ends are kept, and the run's owner is gone for good."""
-    c = cluster(names=("gamma", "alpha"), store__retention="5s")
+    c = cluster(names=("gamma", "alpha"), store__retention="5s", cluster__start_alone_after="10s")
     g, a = c
     run = running(g, "sleep 600", "gamma")
     faults.kill_all_but_sandboxes(a)
