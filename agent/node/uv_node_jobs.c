@@ -201,14 +201,16 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
         return;
     }
     status = x->changed ? row_admit(n, x, &e) : 0;
-    if (status == 0 && x->changed) {
+    /* An unchanged document is written too, with its revision. Otherwise an earlier change on the
+     * other side of a network split would replace it after the repair. */
+    if (status == 0) {
         status = node_job_write_row(n, x->job, change_step_done, x, &e);
     }
     if (status != 0) {
         refuse_row(q, status, &e);
         return;
     }
-    x->waits = x->changed ? 2 : 1;
+    x->waits = 2;
     base_asked(job_store_take_job(n->store, scope_of(q), x->job, on_stored, x));
 }
 

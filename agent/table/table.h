@@ -92,9 +92,12 @@ enum table_ownership { TABLE_OF_NODE, TABLE_OF_CLUSTER, TABLE_PER_ORIGIN };
 struct table_type_info {
     const char *name; /* for example "job" */
     enum table_ownership ownership;
-    bool is_volatile;   /* changes all the time: exchanged with members after all other types */
-    bool is_private;    /* values are never shown (GET /v1/table) */
-    bool is_confirmed;  /* written by users: the write completes when the members have the row */
+    bool is_volatile;  /* changes all the time: exchanged with members after all other types */
+    bool is_private;   /* values are never shown (GET /v1/table) */
+    bool is_confirmed; /* written by users: the write completes when the members have the row */
+    /* Writing the current value again gives the row a new clock, so that it wins over an earlier
+     * write on the other side of a network split. For users' values that contain no time. */
+    bool writes_equal_value;
     uint32_t value_max; /* bytes of one value */
     /* Budget for keys and values: per node for node-owned and per-origin types, otherwise for the
      * whole cluster. Members of the previous release keep only 8 MiB of a type that is new. */
@@ -246,7 +249,8 @@ struct table_effects {
 /* --- writing --- */
 
 /* These functions fill *fx as table_step() does. now_ms is monotonic, and wall_ms is Unix time.
- * Writing a value that equals the current one does nothing. e says which limit was reached:
+ * Writing a value that equals the current one does nothing, unless the type has writes_equal_value.
+ * e says which limit was reached:
  *   -EINVAL   no such type, wrong ownership for the call, key longer than TABLE_KEY_MAX
  *   -E2BIG    the value is longer than the type's value_max
  *   -EDQUOT   the type's rows_bytes would be exceeded, and the type does not evict old rows

@@ -35,6 +35,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_JOB] = { .name = "job",
                     .ownership = TABLE_OF_CLUSTER,
                     .is_confirmed = true,
+                    .writes_equal_value = true,
                     .value_max = 272 * KIB, /* a document and its header */
                     .rows_bytes = 64 * MIB },
     [TABLE_TOKEN] = { .name = "token",
@@ -96,6 +97,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_QUOTA] = { .name = "quota",
                       .ownership = TABLE_OF_CLUSTER,
                       .is_confirmed = true,
+                      .writes_equal_value = true,
                       .value_max = 512,
                       .rows_bytes = 1 * MIB },
     [TABLE_QUOTA_USE] = { .name = "quota_use",

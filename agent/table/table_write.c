@@ -254,7 +254,7 @@ static int write_row(struct table *t, const struct table_type_info *i, unsigned 
     struct table_stream *s = table_own_stream(t, table_kind_of(i));
 
     flags |= i->ownership != TABLE_OF_CLUSTER ? TABLE_ROW_OWNED : 0U;
-    if (old != NULL && old->flags == flags && !old->stream->doubtful &&
+    if (old != NULL && !i->writes_equal_value && old->flags == flags && !old->stream->doubtful &&
         str_eq(table_row_value(old), value) && !table_expired(t, type, flags, old->clock)) {
         return 0;
     }

@@ -337,13 +337,19 @@ TEST(watch)
 
     start(f, 0);
     assert_int_equal(table_watch(f->s[0], NULL, TABLE_JOB, count_change, f), 0);
-    write_job(f, 0, "a", "1");
-    write_job(f, 0, "a", "1");
+    assert_int_equal(table_watch(f->s[0], NULL, TABLE_PAUSE, count_change, f), 0);
+    for (unsigned i = 0; i < 2; i++) {
+        assert_int_equal(table_write(f->s[0], TABLE_PAUSE, STR("a"), STR("1"), NULL, NULL, NULL),
+                         0);
+    }
     assert_int_equal(f->changes, 1);
+    write_job(f, 0, "a", "1");
+    write_job(f, 0, "a", "1"); /* the type has writes_equal_value */
+    assert_int_equal(f->changes, 3);
     assert_int_equal(table_remove(f->s[0], TABLE_JOB, STR("a"), NULL, NULL, NULL), 0);
-    assert_int_equal(f->changes, 2);
+    assert_int_equal(f->changes, 4);
     assert_int_equal(table_write_node(f->s[0], TABLE_LOAD, STR(""), STR("x"), NULL), 0);
-    assert_int_equal(f->changes, 2);
+    assert_int_equal(f->changes, 4);
     /* Whoever went away is not called. */
     unsigned done = f->done;
     assert_int_equal(table_write(f->s[0], TABLE_JOB, STR("d"), STR("1"), on_done, f, NULL), 0);

@@ -89,6 +89,22 @@ def test_a_pulled_cable_costs_the_other_machines_nothing(site):
     assert "has taken over" not in c.log()
 
 
+def test_a_rollback_at_a_machine_that_missed_the_deploy_stands(site):
+    a, _, c = site.machines
+    apply_job(a, "hello", "echo good", require=[f"node.name={c.name}"])
+    a.cli("submit", "--wait", "hello")  # a rollback is refused where the image cannot be had
+    site.switch.run("ip", "link", "set", c.name, "nomaster")
+    apply_job(a, "hello", "echo bad")
+    c.cli("rollback", "hello", "1")
+    site.switch.run("ip", "link", "set", c.name, "master", "br0")
+
+    site.await_members(site.machines)
+    wait_until("the rollback has arrived",
+               lambda: a.json("inspect", "hello")["revision"] == 1, 60, 0.3)
+    for machine in site.machines:
+        assert machine.cli("submit", "--wait", "hello").stdout == b"good\n"
+
+
 def test_the_survivor_tells_a_person_how_to_go_on(site, tmp_path):
     a, b, c = site.machines
     heard = tmp_path / "chat"
