@@ -46,6 +46,7 @@ struct tracked {
     bool accepted, has_follower, has_callback, may_be_lost;
     bool exposed; /* a machine went without notice before the end could reach the replicas */
     uint32_t begun, followers, owners;
+    uint32_t interrupted; /* attempts that outlasted the grace of a stopping node */
     uint64_t ended_us;
     int64_t scheduled_us;
     const struct virtual_host *success_at; /* told of its success, and still has that disk */
@@ -75,6 +76,7 @@ static struct {
     const char *why;             /* the final state is not reached */
     struct {
         struct virtual_host *host;  /* is going down, or is down; or NULL */
+        bool is_stop;               /* it stops as on SIGTERM, and does not leave */
         uint64_t since_us, next_us; /* next_us is 0 in a world without churn */
     } churn;
     char payload[VIRTUAL_PAYLOAD_LARGE];
@@ -129,9 +131,17 @@ static void on_began(const struct virtual_host *h, struct ulid run, uint32_t att
     const bool excused = (fleet.loss_us != 0 && may_be_untold(x)) || (fleet.stalls && x->exposed);
 
     log_debug("attempt %u of run %s begins", attempt, name_of(x));
-    virtual_check(x->begun++ == 0 || excused, "run %s begins again on %s", name_of(x), h->name);
+    virtual_check(x->begun++ <= x->interrupted || excused, "run %s begins again on %s", name_of(x),
+                  h->name);
     if (x->scheduled_us != 0) {
         note_firing(x);
+    }
+}
+
+static void count_interruption(const struct virtual_execution *x)
+{
+    if (!x->completed && x->host == fleet.churn.host && fleet.churn.is_stop) {
+        track(x->run)->interrupted++;
     }
 }
 
@@ -356,7 +366,8 @@ static void advance_churn(void)
         h = fleet.churn.host = &virtual_hosts[virtual_between(STEADY_HOSTS, fleet.size - 1)];
         fleet.churn.since_us = now_us;
         log_debug("%s stops or leaves", h->name);
-        (virtual_chance(500) ? virtual_node_leave : virtual_node_hand_over)(h);
+        fleet.churn.is_stop = virtual_chance(500);
+        (fleet.churn.is_stop ? virtual_node_leave : virtual_node_hand_over)(h);
     }
 }
 
@@ -891,6 +902,7 @@ static void play_world(uint64_t seed, bool churns, struct virtual_fleet_counts *
     };
     virtual_sent = NULL;
     virtual_box_began = on_began;
+    virtual_box_ended = count_interruption;
     virtual_receive = on_callback;
     virtual_cluster_start(&cluster);
     for (uint32_t i = 0; churns && i < HOSTS; i++) {
@@ -917,6 +929,7 @@ static void play_world(uint64_t seed, bool churns, struct virtual_fleet_counts *
     ret->trace = virtual_trace();
     virtual_cluster_stop();
     virtual_box_began = NULL;
+    virtual_box_ended = NULL;
     virtual_receive = NULL;
     map_release(&fleet.by_id);
 }

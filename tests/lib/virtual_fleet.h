@@ -13,7 +13,7 @@
  *
  *   - every accepted run ends with success, has one owner, and keeps its payload and its output
  *   - only an exposed run without retries ends as `lost`, and only if no disk has its success
- *   - no program begins twice, unless its run is exposed
+ *   - no program begins twice, unless its run is exposed or outlasts the grace of a stopping node
  *   - a key names one run, and so does each time of the schedule
  *   - each run of the first job, each batch and each round of the fan-in has started its follower
  *   - the receiver has taken each final end, and has heard of one success under one webhook-id;
