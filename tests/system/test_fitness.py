@@ -77,8 +77,10 @@ def read_run(node, run):
     return node.http("GET", f"/v1/runs/{run}").json()
 
 
-@pytest.mark.parametrize("fault, code", [("fail_disk", "node_disk"), ("skew_clock", "node_clock"),
-                                         ("close_port", "node_unreachable")])
+@pytest.mark.parametrize("fault, code", [
+    ("fail_disk", "node_disk"), ("close_port", "node_unreachable"),
+    pytest.param("skew_clock", "node_clock", marks=pytest.mark.not_sanitized(
+        "the clock is moved by patching the static binary"))])
 def test_a_sick_node_gives_up_its_duties_and_returns(lab, fault, code):
     healthy, _, sick = lab.nodes
     lab.put_job("waits")

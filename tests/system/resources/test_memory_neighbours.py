@@ -109,6 +109,7 @@ def test_runs_wait_for_the_memory_of_another_program(machine):
     assert "memory_taken" not in list_problems(node)
 
 
+@pytest.mark.not_sanitized("the sanitizer's memory fills what the other program leaves")
 def test_a_run_that_grows_is_killed_instead_of_the_other_program(machine):
     other = machine.start_program(250)
     node = machine.start_node(sandbox__memory="16MiB", node__disk="0")
