@@ -96,7 +96,7 @@ struct table_type_info {
     bool is_private;   /* values are never shown (GET /v1/table) */
     bool is_confirmed; /* written by users: the write completes when the members have the row */
     /* Writing the current value again gives the row a new clock, so that it wins over an earlier
-     * write on the other side of a network split. For users' values that contain no time. */
+     * write on the other side of a network split. Set where a user's command can repeat a value. */
     bool writes_equal_value;
     uint32_t value_max; /* bytes of one value */
     /* Budget for keys and values: per node for node-owned and per-origin types, otherwise for the

@@ -58,6 +58,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_PAUSE] = { .name = "pause",
                       .ownership = TABLE_OF_CLUSTER,
                       .is_confirmed = true,
+                      .writes_equal_value = true,
                       .value_max = 256,
                       .rows_bytes = 1 * MIB },
     [TABLE_HISTORY] = { .name = "history",

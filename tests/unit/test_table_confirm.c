@@ -167,20 +167,23 @@ TEST(a_node_catches_up_with_a_member_that_keeps_writing)
     }
 }
 
-TEST(the_later_of_two_quotas_wins_although_its_node_had_that_value)
+TEST(the_later_of_two_writes_wins_although_its_node_had_that_value)
 {
-    struct world *w = world_three((struct world_config){ .persist = true, .down_ms = 60000 });
+    static const unsigned types[] = { TABLE_JOB, TABLE_QUOTA, TABLE_PAUSE };
 
-    assert_int_equal(world_put(w, 0, TABLE_QUOTA, "team-", "old"), 0);
-    world_run(w, 1000);
-    world_group(w, 2, 1);
-    assert_int_equal(world_put(w, 0, TABLE_QUOTA, "team-", "new"), 0);
-    world_run(w, 1000);
-    assert_int_equal(world_put(w, 2, TABLE_QUOTA, "team-", "old"), 0);
-    world_heal(w);
-    world_run(w, 30000);
-    for (size_t i = 0; i < 3; i++) {
-        assert_true(world_has(w, i, TABLE_QUOTA, "", "team-", "old"));
+    for (size_t t = 0; t < sizeof types / sizeof *types; t++) {
+        struct world *w = world_three((struct world_config){ .persist = true, .down_ms = 60000 });
+        assert_int_equal(world_put(w, 0, types[t], "a", "old"), 0);
+        world_run(w, 1000);
+        world_group(w, 2, 1);
+        assert_int_equal(world_put(w, 0, types[t], "a", "new"), 0);
+        world_run(w, 1000);
+        assert_int_equal(world_put(w, 2, types[t], "a", "old"), 0);
+        world_heal(w);
+        world_run(w, 30000);
+        for (size_t i = 0; i < 3; i++) {
+            assert_true(world_has(w, i, types[t], "", "a", "old"));
+        }
+        world_free(w);
     }
-    world_free(w);
 }

@@ -337,9 +337,9 @@ TEST(watch)
 
     start(f, 0);
     assert_int_equal(table_watch(f->s[0], NULL, TABLE_JOB, count_change, f), 0);
-    assert_int_equal(table_watch(f->s[0], NULL, TABLE_PAUSE, count_change, f), 0);
+    assert_int_equal(table_watch(f->s[0], NULL, TABLE_SCHEDULE, count_change, f), 0);
     for (unsigned i = 0; i < 2; i++) {
-        assert_int_equal(table_write(f->s[0], TABLE_PAUSE, STR("a"), STR("1"), NULL, NULL, NULL),
+        assert_int_equal(table_write(f->s[0], TABLE_SCHEDULE, STR("a"), STR("1"), NULL, NULL, NULL),
                          0);
     }
     assert_int_equal(f->changes, 1);
