@@ -162,6 +162,8 @@ TEST(a_text_in_place_of_a_number_is_missing)
         { "/off != 0", false, true },
         { "/off in [1, 2]", false, true },
         { "/ref contains 'main' and /off < 50", false, true },
+        { "/off < 50 or exists(/n) > 1", false, true },
+        { "/off < 50 or 'text' > 1", false, true },
         { "/price < 5", false, false },
         { "/ref != 200", true, false },
         { "/off == 'on'", false, false },

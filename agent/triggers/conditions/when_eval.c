@@ -212,14 +212,16 @@ static bool has_prefix_or_suffix(const struct json *a, const struct json *b, boo
     return str_eq(str_slice(a->u.s, end ? a->u.s.n - b->u.s.n : 0, b->u.s.n), b->u.s);
 }
 
-/* Notes v if it is compared with a number, and says nothing about that number: it cannot be
- * ordered, or it is a text by which devices report that they have no reading. */
-static void record_non_numeric_operand(struct trigger_when_eval *ev, enum op op,
+/* Notes v, the value of an operand, if the operand is a path that is compared with a number, and v
+ * says nothing about that number: v cannot be ordered, or is a text by which devices report that
+ * they have no reading. */
+static void record_non_numeric_operand(struct trigger_when_eval *ev, enum op op, uint16_t operand,
                                        const struct json *v, const struct json *other)
 {
     int order;
 
-    if ((other->type != JSON_INT && other->type != JSON_REAL) || v->type == JSON_INT ||
+    if (ev->w->nodes[operand].op != OP_PATH ||
+        (other->type != JSON_INT && other->type != JSON_REAL) || v->type == JSON_INT ||
         v->type == JSON_REAL) {
         return;
     }
@@ -230,15 +232,17 @@ static void record_non_numeric_operand(struct trigger_when_eval *ev, enum op op,
     }
 }
 
-static bool is_in_list(struct trigger_when_eval *ev, const struct json *v, uint16_t list_at)
+/* Evaluates the comparison `in`. v is the value of its left operand. */
+static bool is_in_list(struct trigger_when_eval *ev, const struct trigger_when_node *in,
+                       const struct json *v)
 {
-    for (uint16_t i = ev->w->nodes[list_at].a; i != NONE; i = ev->w->nodes[i].next) {
+    for (uint16_t i = ev->w->nodes[in->b].a; i != NONE; i = ev->w->nodes[i].next) {
         struct json made;
         const struct json *item = trigger_eval_operand(ev, ev->w->nodes[i].a, &made);
         if (item == NULL || !consume_comparison_budget(ev, v, item)) {
             continue;
         }
-        record_non_numeric_operand(ev, OP_EQ, v, item);
+        record_non_numeric_operand(ev, OP_EQ, in->a, v, item);
         if (trigger_are_values_equal(v, item, &ev->work->budget)) {
             return true;
         }
@@ -328,14 +332,14 @@ bool trigger_eval_syntax_node(struct trigger_when_eval *ev, uint16_t i)
         return is_truthy(a);
     }
     if (n->op == OP_IN) {
-        return is_in_list(ev, a, n->b);
+        return is_in_list(ev, n, a);
     }
     const struct json *b = trigger_eval_operand(ev, n->b, &made_b);
     if (b == NULL || !consume_comparison_budget(ev, a, b)) {
         return false;
     }
-    record_non_numeric_operand(ev, (enum op)n->op, a, b);
-    record_non_numeric_operand(ev, (enum op)n->op, b, a);
+    record_non_numeric_operand(ev, (enum op)n->op, n->a, a, b);
+    record_non_numeric_operand(ev, (enum op)n->op, n->b, b, a);
     return compare_values(ev, (enum op)n->op, a, b);
 }
 
