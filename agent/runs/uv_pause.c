@@ -230,15 +230,23 @@ static void on_batch_pause_written(void *arg, int status)
     scope_defer_post(scope_of(q), &q->later, respond_with_batch_record, q);
 }
 
-/* Refuses to pause or resume a batch that is not active here. The error says either that the id is
- * unknown, or that no such batch is at work (it has ended, or belongs to another node). */
+/* Refuses to pause or resume a batch that is not active here. The error says that the id is
+ * unknown, that no such batch is at work, or that this node has only a replica of the batch. */
 static void refuse_inactive_batch(void *arg, const struct answer_error *error,
                                   const struct run *run, bool replayed)
 {
     static const struct answer_error idle = { .code = ANSWER_CONFLICT,
                                               .detail = "no batch with this id is in progress" };
+    static const struct answer_error away = {
+        .code = ANSWER_TOO_FEW,
+        .detail = "the node that owns this batch cannot be reached from here: try again",
+        .retry_after_s = 5,
+    };
 
-    query_answer_run(arg, error != NULL ? error : &idle, NULL, false);
+    if (error == NULL) {
+        error = run_is_batch(run) && !run_is_ended(run) ? &away : &idle;
+    }
+    query_answer_run(arg, error, NULL, false);
 }
 
 void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid id, bool paused,

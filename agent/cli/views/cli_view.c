@@ -290,7 +290,8 @@ void cli_view_batches(struct cli_view *v, const struct json *list)
     cli_table_init(&t, heads);
     JSON_EACH (b, batches) {
         const struct json *counts = json_get(b, "counts");
-        struct str state = cli_json_str(b, "state");
+        const bool is_paused = json_flag(b, "paused") && cli_json_null(b, "ended_at");
+        const struct str state = is_paused ? STR("paused") : cli_json_str(b, "state");
         AUTO_BUF struct buf left = BUF_INIT(64);
         text_cell(&t, cli_json_str(b, "id"));
         text_cell(&t, cli_json_str(b, "job"));
@@ -301,7 +302,7 @@ void cli_view_batches(struct cli_view *v, const struct json *list)
         cli_table_cellf(&t, CLI_PLAIN, "%.0f",
                         cli_json_num(counts, "failed") + cli_json_num(counts, "timed_out") +
                             cli_json_num(counts, "lost"));
-        if (cli_json_null(b, "remaining_seconds")) {
+        if (is_paused || cli_json_null(b, "remaining_seconds")) {
             (void)buf_addc(&left, '-');
         } else {
             cli_text_seconds(&left, cli_json_num(b, "remaining_seconds"));
