@@ -272,6 +272,9 @@ int job_options_copy_rest(const struct job *base, const struct job *run, struct 
 /* Turns j, a copy of r's document, into a `base` for the functions above, for a node that lacks r's
  * revision. Returns -ENOENT if the document does not say which options it was given, or -ENOMEM. */
 int job_remove_given(struct job *j, const struct run *r);
+/* Can the run, with its document j, have been made from that revision of its job? Only the image
+ * and the fields of job.variant are compared. */
+bool job_matches_revision(const struct job *j, const struct run *r, const struct job *revision);
 
 /* job_make_debug() turns a run's document into that of a debug run: `command` (a JSON array, or
  * NULL for `shell`) runs once in a sandbox of its own, preferably on `node`, without call-backs.

@@ -185,6 +185,12 @@ bool run_is_ended(const struct run *r)
     return (BIT(r->state) & RUN_STATES_ENDED) != 0;
 }
 
+bool run_has_other_document(const struct run *a, const struct run *b)
+{
+    return a->revision != b->revision || a->variant != b->variant ||
+           strcmp(a->image, b->image) != 0;
+}
+
 bool run_has_ended_unsuccessfully(const struct run *r)
 {
     return run_is_ended(r) && r->state != RUN_SUCCEEDED;

@@ -597,6 +597,9 @@ void run_move(struct run *r, enum run_state to, int64_t now_us);
  * the response to its offer. */
 void run_set_start_time(struct run *r, int64_t started_us);
 bool run_is_ended(const struct run *r);
+/* Do two records of a run have different documents, as after a retry with the current revision?
+ * The revision does not always tell: both sides of a network split can use one number. */
+bool run_has_other_document(const struct run *a, const struct run *b);
 bool run_has_ended_unsuccessfully(const struct run *r); /* a cancelled run counts too */
 /* Resets an ended run to how it was just before it ended. This is for clients that must not see the
  * outcome before it is on disk. */

@@ -89,10 +89,11 @@ typedef void job_store_done_fn(void *arg, int status);
 /* The callback of job_store_accept_run(). `known` is the earlier run with the same idempotency key;
  * it is set only if status is -EEXIST, or if status is 0 and `replayed` is true. */
 typedef void job_store_accept_fn(void *arg, int status, bool replayed, const struct run *known);
-/* Writes a new run, its own document and its idempotency key in one transaction. spec: the
- * normalised document of a one-off or an override; NULL for a plain run of a registered job. key:
- * empty for none. If the key is known, nothing is written and fn gets the earlier run: with status
- * 0 and `replayed` if request_hash is the same, otherwise with -EEXIST. -EALREADY: the id is taken.
+/* Writes a new run, its document and its idempotency key in one transaction. spec: the run's
+ * document, which takes no space if it equals the job's at the run's revision; NULL stands for that
+ * one. key: empty for none. If the key is known, nothing is written and fn gets the earlier run:
+ * with status 0 and `replayed` if request_hash is the same, otherwise with -EEXIST. -EALREADY: the
+ * id is taken.
  */
 int job_store_accept_run(struct job_store *s, struct scope *scope, const struct run *run,
                          const struct job *spec, struct str key, job_store_accept_fn *fn,

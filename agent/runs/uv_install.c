@@ -76,6 +76,5 @@ bool request_parse_install_document(struct request *r, const struct runs_submit_
     if (job->files == NULL || (r->doc = doc_new(job)) == NULL) {
         base_out_of_memory("a job document");
     }
-    r->has_spec = true;
     return true;
 }

@@ -35,6 +35,7 @@ static void request_release(void *p)
 
     payload_remove(r);
     doc_unref(r->doc);
+    doc_unref(r->batch_doc);
     mem_free(r->inline_payload);
     mem_free(r->callback_url);
     mem_free(r->known);

@@ -24,8 +24,8 @@ struct request {
     struct ulid id;
     struct run run;
     struct doc *doc;
-    bool has_spec;                    /* the run has a document of its own */
-    struct list gossip_wait;          /* link in requests.gossip_waits */
+    struct doc *batch_doc;   /* is stored instead of doc, if the run's line has no options */
+    struct list gossip_wait; /* link in requests.gossip_waits */
     void (*again)(struct request *r); /* the step that is retried after waiting for gossip */
     unsigned tries;
     /* programs.fn is set while the request waits for the inspection of its image */
@@ -93,7 +93,8 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
 /* What a line of a batch says about its run. */
 struct runs_line {
     struct doc *doc;
-    bool differs;           /* doc differs from the job's document */
+    struct doc *batch_doc;
+    bool differs;           /* the line has options, so doc differs from batch_doc */
     struct batch_file file; /* if doc has a payload, that is the file's content */
 };
 /* Submits run number `index` of a batch; the image and the replica nodes are the batch's. fn may be

@@ -5,7 +5,8 @@
  *   new revision + its trigger's options + the caller's options = the new document
  *
  * A node that lacks the old revision finds the caller's options by their names in the run's
- * document. The new document is checked like that of a new submit.
+ * document. So does a node that has another document under that number, after a network split. The
+ * new document is checked like that of a new submit.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -144,7 +145,8 @@ static void on_new_revision_read(void *arg, int status, const struct job *job, b
 
     if (status != 0) {
         refuse_revision(x, status, "is deleted");
-    } else if (job->revision == x->run.revision) {
+    } else if (job->revision == x->run.revision &&
+               job_matches_revision(x->document, &x->run, job)) {
         finish_with_unchanged_document(x);
     } else if (x->old == NULL && (status = derive_old_revision(x, job)) != 0) {
         refuse_revision(x, status,
@@ -163,7 +165,7 @@ static void on_old_revision_read(void *arg, int status, const struct job *job, b
         refuse_revision(x, status, "cannot be read");
         return;
     }
-    x->old = status == 0 ? copy_job(job) : NULL;
+    x->old = status == 0 && job_matches_revision(x->document, &x->run, job) ? copy_job(job) : NULL;
     base_asked(job_store_get_job(x->node->store, scope_of(x), str_of(x->run.job), x->revision,
                                  on_new_revision_read, x));
 }

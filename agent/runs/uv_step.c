@@ -160,7 +160,7 @@ static void store_run(struct node *n, const struct job_effect *fx)
         runs_hold_failure(n, scope_of(w), fx->run, sync_and_store_end, w);
     } else if (run_is_ended(fx->run)) {
         sync_and_store_end(w, true);
-    } else if (fx->former != NULL && fx->former->revision != fx->run->revision) {
+    } else if (fx->former != NULL && run_has_other_document(fx->former, fx->run)) {
         store_revised_run(w, fx);
     } else {
         base_asked(

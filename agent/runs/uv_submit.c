@@ -397,7 +397,6 @@ static bool add_callback(struct request *r)
     } else {
         doc_unref(r->doc);
         r->doc = doc_new(job);
-        r->has_spec = true;
     }
     mem_free(problems);
     if (rc == 0 && r->doc == NULL) {
@@ -415,7 +414,6 @@ static void add_hook_delivery_to_document(struct request *r, struct str delivery
     }
     doc_unref(r->doc);
     r->doc = doc_new(job);
-    r->has_spec = true;
     if (r->doc == NULL) {
         base_out_of_memory("a web hook");
     }
@@ -581,7 +579,6 @@ static bool parse_document(struct request *r, struct str text, enum job_mode mod
     } else {
         doc_unref(r->doc);
         r->doc = doc_new(job);
-        r->has_spec = true;
         if (r->doc == NULL) {
             base_out_of_memory("a job document");
         }
@@ -631,7 +628,6 @@ static void inherit_labels(struct request *r, struct str labels)
                  job->name, dropped, JOB_LABELS_MAX, sizeof job->labels - 1);
     }
     doc_unref(r->doc);
-    r->has_spec = true;
     if ((r->doc = doc_new(job)) == NULL) {
         base_out_of_memory("a job document");
     }
@@ -838,7 +834,6 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
     if (doc == NULL) {
         base_out_of_memory("a job document");
     }
-    r->has_spec = true;
     memcpy(r->profile, earlier->profile, sizeof r->profile);
     REQUIRE(str_copy(r->spool_name, sizeof r->spool_name, s->spool_name) == 0);
     if (s->debug != RUN_DEBUG_NONE) {
@@ -864,7 +859,7 @@ void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t ind
     int64_t now_us = sys_wall_us();
 
     r->doc = doc_ref(line->doc);
-    r->has_spec = line->differs;
+    r->batch_doc = line->differs ? NULL : doc_ref(line->batch_doc);
     r->id = ulid_plus(batch->id, (int64_t)index + 1);
     job_make_run(job, r->id, now_us, &r->run);
     r->run.batch_len = batch->batch_len;
@@ -943,6 +938,6 @@ void runs_store_and_replicate_new_run(struct node *n, const struct job_effect *f
     }
     runs_replicate_new_run(n, fx->run, fx->seq, &r->linked);
     base_asked(job_store_accept_run(n->store, scope_of(a), fx->run,
-                                    r->has_spec ? r->doc->job : NULL, str_of(r->key),
-                                    on_run_accepted, a));
+                                    (r->batch_doc != NULL ? r->batch_doc : r->doc)->job,
+                                    str_of(r->key), on_run_accepted, a));
 }

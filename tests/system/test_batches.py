@@ -1,5 +1,6 @@
 """Many runs with one request."""
 import json
+import sqlite3
 import subprocess
 
 import pytest
@@ -228,6 +229,15 @@ def test_the_same_batch_once_and_anew(node):
     done = node.http("GET", f"/v1/batches/{new['id']}", headers={"Prefer": "wait=60"}).json()
     assert (done["state"], done["cause"]["run"]) == ("succeeded", first)
     assert output(node, new) == b"0/2 X \n1/2 X \n"
+
+
+def test_only_a_run_with_options_is_stored_with_a_document(node):
+    put(node, "nightly", triggers={"schedules": [{"cron": "@yearly"}]})
+    node.cli("submit", "-w", "nightly", stdin=b"x")
+    ended(node, batch(node, "nightly", [{"payload": "x"}, {"delay": "1ms"}, {"env": {"A": "b"}}]))
+    with sqlite3.connect(f"file:{node.data}/db/agent.db?mode=ro", uri=True) as db:
+        rows = db.execute("SELECT spec IS NOT NULL FROM run WHERE job = 'nightly' ORDER BY id")
+        assert [has_document for has_document, in rows] == [0, 0, 0, 0, 1]
 
 
 def test_a_paused_batch_holds_up_no_other_run(node):

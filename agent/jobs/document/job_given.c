@@ -181,3 +181,25 @@ int job_remove_given(struct job *j, const struct run *r)
     }
     return rc;
 }
+
+static bool has_given_variant(const struct job *j)
+{
+    for (size_t i = 0; i < j->given.n; i++) {
+        struct str name = str_of(j->given.v[i]);
+        struct str option = STR("");
+        (void)str_split(&name, '.', &option);
+        if (str_among(option, "env args command cpus")) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool job_matches_revision(const struct job *j, const struct run *r, const struct job *revision)
+{
+    /* A run that was made from a stored document, as that of a batch, has its options hashed in. */
+    const bool is_unknown = r->variant == 0 || (r->variant == j->variant && has_given_variant(j));
+
+    return strcmp(j->image, revision->image) == 0 &&
+           (is_unknown || r->variant == revision->variant);
+}

@@ -137,8 +137,10 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_READ_BEGIN] = "BEGIN",
     [JOB_ST_WRITE_BEGIN] = "BEGIN IMMEDIATE",
     [JOB_ST_COMMIT] = "COMMIT",
-    [JOB_ST_RUN_ADD] = "INSERT INTO run(id, job, revision, state, epoch, attempt, created, ended,"
-                       " bytes, record, spec, outbox) VALUES(?,?,?,?,?,?,?,?,?,?,nullif(?,''),?)",
+    [JOB_ST_RUN_ADD] =
+        "INSERT INTO run(id, job, revision, state, epoch, attempt, created, ended, bytes, record,"
+        " spec, outbox) VALUES(?,?,?,?,?,?,?,?,?,?,nullif(nullif(?,''),"
+        " (SELECT document FROM job_revision WHERE name = ?2 AND revision = ?3)),?)",
     [JOB_ST_RUN_HEAD] = "SELECT job, revision, state, epoch, attempt, ended, bytes, created"
                         " FROM run WHERE id = ?",
     [JOB_ST_RUN_PUT] = "UPDATE run SET state = ?, epoch = ?, attempt = ?, ended = ?, bytes = ?,"
@@ -200,6 +202,9 @@ static const char *const statements[JOB_ST_COUNT_] = {
         "SELECT j.revision, j.created, j.updated, d.document, d.applied_by, j.name FROM job j JOIN"
         " job_revision d ON d.name = j.name AND d.revision = j.revision"
         " WHERE j.name > ? AND j.deleted = 0 ORDER BY j.name",
+    [JOB_ST_REVISION_COPY_TO_RUNS] =
+        "UPDATE run SET spec = d.document FROM job_revision d WHERE d.name = ?1 AND d.revision = ?2"
+        " AND d.document != ?3 AND run.job = ?1 AND run.revision = ?2 AND run.spec IS NULL",
     [JOB_ST_REVISION_PUT] =
         "INSERT OR REPLACE INTO job_revision(name, revision, created, document, applied_by)"
         " VALUES(?,?,?,?,?)",

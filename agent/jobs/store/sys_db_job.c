@@ -86,6 +86,19 @@ static int job_put(struct job_db *db, struct str name, const struct job_head *h)
     return sys_sqlite_run(&u);
 }
 
+/* After a network split another document can arrive under a stored revision's number. The runs that
+ * refer to that revision then get the stored document as their own. */
+static int copy_replaced_revision_to_runs(struct job_db *db, struct str name, uint32_t revision,
+                                          struct str new_document)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_COPY_TO_RUNS);
+
+    sys_sqlite_bind_text(&u, name);
+    sys_sqlite_bind_i64(&u, revision);
+    sys_sqlite_bind_text(&u, new_document);
+    return sys_sqlite_run(&u);
+}
+
 static int revision_put(struct job_db *db, struct str name, const struct job_db_version *v,
                         struct str document)
 {
@@ -147,6 +160,7 @@ int job_db_take_job(struct job_db *db, struct str key, const struct job_db_versi
         h.created_us = v->created_us;
         h.updated_us = v->updated_us;
         r = job_put(db, key, &h);
+        r = r != 0 ? r : copy_replaced_revision_to_runs(db, key, v->revision, document);
         r = r != 0 ? r : revision_put(db, key, v, document);
     }
     return r != 0 ? r : job_db_get_job(db, key, 0, ret);

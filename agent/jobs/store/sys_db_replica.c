@@ -85,7 +85,7 @@ static int replica_add(struct job_db *db, const struct job_replica *v, struct st
 
 static int replica_put(struct job_db *db, const struct run *have, const struct job_replica *v)
 {
-    if (have->revision != v->run.revision) {
+    if (run_has_other_document(have, &v->run)) {
         const int r = replica_delete(db, have);
         return r != 0 ? r : replica_add(db, v, v->spec);
     }
@@ -189,7 +189,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
         v->said = JOB_REPLICA_REFUSED;
         break;
     case JOB_REPLICA_TAKE:
-        if (have->revision != v->run.revision && !v->full) { /* a retry changed the document */
+        if (run_has_other_document(have, &v->run) && !v->full) {
             v->said = JOB_REPLICA_WANTED;
             return 0;
         }

@@ -82,7 +82,6 @@ struct runs_batch {
     bool checking;
     struct progress progress;
     struct doc *doc; /* the document for the batch's runs, before each line's options are applied */
-    bool differs;    /* doc differs from the job's document */
     uint32_t first;  /* index of the line in v[0] */
     uint32_t len;
     struct runs_line *v;
@@ -101,6 +100,7 @@ static void free_parsed_lines(struct runs_batch *b)
 {
     for (uint32_t i = 0; i < b->len; i++) {
         b->v[i].doc = doc_unref(b->v[i].doc);
+        b->v[i].batch_doc = doc_unref(b->v[i].batch_doc);
     }
     b->len = 0;
     b->v = mem_free(b->v);
@@ -371,8 +371,8 @@ static void on_lines_read(void *arg)
 
     b->v = r->len != 0 ? base_new(r->len * sizeof *b->v, "the lines of a batch") : NULL;
     for (b->len = 0; b->len < r->len; b->len++) {
-        b->v[b->len] = (struct runs_line){ doc_new(r->jobs[b->len]),
-                                           r->differs[b->len] || b->differs, r->files[b->len] };
+        b->v[b->len] = (struct runs_line){ doc_new(r->jobs[b->len]), doc_ref(b->doc),
+                                           r->differs[b->len], r->files[b->len] };
         if (b->v[b->len].doc == NULL) {
             base_out_of_memory("the lines of a batch");
         }
@@ -702,20 +702,6 @@ static void on_rules_read(void *arg)
                                  on_batch_runs_read, b));
 }
 
-static void on_job_read(void *arg, int status, const struct job *job, bool created, bool changed)
-{
-    AUTO_BUF struct buf own = BUF_INIT(JOB_TEXT_MAX);
-    AUTO_BUF struct buf jobs = BUF_INIT(JOB_TEXT_MAX);
-    struct runs_batch *b = arg;
-
-    job_to_text(b->doc->job, &own);
-    if (status == 0) {
-        job_to_text(job, &jobs);
-    }
-    b->differs = !str_eq(buf_str(&own), buf_str(&jobs));
-    start_reading_batch_file(b, 0, read_batch_rules, on_rules_read);
-}
-
 static void on_document_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct runs_batch *b = arg;
@@ -730,8 +716,7 @@ static void on_document_read(void *arg, int status, const struct run *run, const
     if (b->doc == NULL) {
         base_out_of_memory("a job document");
     }
-    base_asked(job_store_get_job(b->node->store, scope_of(b), str_of(run->job), run->revision,
-                                 on_job_read, b));
+    start_reading_batch_file(b, 0, read_batch_rules, on_rules_read);
 }
 
 /* Marks the batch as running, and returns false if the queue no longer lets it run. A batch needs

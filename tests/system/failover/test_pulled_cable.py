@@ -105,6 +105,60 @@ def test_a_rollback_at_a_machine_that_missed_the_deploy_stands(site):
         assert machine.cli("submit", "--wait", "hello").stdout == b"good\n"
 
 
+def test_a_retry_keeps_the_document_of_a_deploy_that_lost_a_split(site):
+    """Both deploys get revision 2."""
+    a, _, c = site.machines
+
+    def deploy(machine, version):
+        apply_job(machine, "hello", f"echo {version} $FROM $MINE; exit 1", env={"FROM": version})
+
+    def retry(run, *options):
+        run = a.cli("retry", "-q", *options, run).stdout.decode().strip() or run
+        wait_until("the retry has failed", lambda: read_end(a, run)[1] == "failed", 60, 0.1)
+        return a.cli("output", run, check=False).stdout.decode().strip()
+
+    deploy(a, "first")
+    wait_until("all have the job", lambda: c.cli("inspect", "hello", check=False).returncode == 0)
+    site.switch.run("ip", "link", "set", c.name, "nomaster")
+    deploy(a, "lost")
+    plain, own = submit_run(a, "hello"), submit_run(a, "hello", "-e", "MINE=mine")
+    wait_until("both have failed",
+               lambda: {read_end(a, run)[1] for run in (plain, own)} == {"failed"}, 60, 0.3)
+    a.cli("pause", "hello")
+    batch = submit_run(a, "hello", "--count", "1")  # creates its run after the repair
+    deploy(c, "won")
+    site.switch.run("ip", "link", "set", c.name, "master", "br0")
+    site.await_members(site.machines)
+    wait_until("the later deploy has arrived",
+               lambda: a.json("inspect", "hello")["env"] == {"FROM": "won"}, 60, 0.3)
+    assert a.json("inspect", "hello")["revision"] == 2
+    a.cli("resume", "hello")
+    wait_until("the batch has ended", lambda: a.json("inspect", batch)["state"] == "failed", 60)
+    item = a.cli("runs", "-q", "--batch", batch).stdout.decode().strip()
+
+    assert [retry(run) for run in (plain, item)] == ["lost lost"] * 2
+    assert retry(plain, "--new") == "lost lost"
+    assert retry(own, "--new", "--current") == "won won mine"
+    assert retry(plain, "--current") == "won won"
+    assert retry(plain) == "won won"
+    deploy(a, "next")
+    assert retry(own, "--current") == "next next mine"
+
+
+def test_a_cut_off_machine_does_not_deny_a_batch_that_it_cannot_pause(site):
+    a, _, c = site.machines
+    apply_job(a, "slow", "sleep 600", require=[f"node.name={a.name}"])
+    batches = [submit_run(a, "slow", "--count", "2", "-j", "1") for _ in range(6)]
+    a.cli("pause", batches[0])
+    states = {line.split()[0]: line.split()[2]
+              for line in a.cli("batches").stdout.decode().splitlines()}
+    assert [states[batch] for batch in batches] == ["paused"] + ["running"] * 5
+    site.switch.run("ip", "link", "set", c.name, "nomaster")
+    wait_until("it knows that it is cut off", lambda: is_waiting(c), 60, 0.3)
+    for batch in batches:  # of some it has a replica
+        assert b"(503)" in c.cli("pause", batch, check=False).stderr
+
+
 def test_the_survivor_tells_a_person_how_to_go_on(site, tmp_path):
     a, b, c = site.machines
     heard = tmp_path / "chat"
