@@ -149,6 +149,8 @@ def test_a_cut_off_machine_does_not_deny_a_batch_that_it_cannot_pause(site):
     a, _, c = site.machines
     apply_job(a, "slow", "sleep 600", require=[f"node.name={a.name}"])
     batches = [submit_run(a, "slow", "--count", "2", "-j", "1") for _ in range(6)]
+    wait_until("all have begun",
+               lambda: {a.json("inspect", batch)["state"] for batch in batches} == {"running"})
     a.cli("pause", batches[0])
     states = {line.split()[0]: line.split()[2]
               for line in a.cli("batches").stdout.decode().splitlines()}
