@@ -158,6 +158,7 @@ struct table_peer {
     uint64_t down_ms;
     bool is_stale; /* the peer has reported that it may have missed deletes */
     bool uses_tcp;
+    bool is_fallback_repeated; /* the last fallback began soon after the one before */
     bool was_current, is_current;
     bool awaited; /* our confirmation round waits for this peer's ack */
     bool unasked; /* awaited, but not asked yet because table_round.window was full */

@@ -1,6 +1,8 @@
 /* One scenario for each kind of fault in tests/lib/virtual_sick.h, which has the checks. */
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
+#include "tests/lib/virtual_duties.h"
+#include "tests/lib/virtual_script.h"
 #include "tests/lib/virtual_sick.h"
 
 static void play_fault(uint32_t nodes, enum sick_fault fault, uint32_t seconds, int64_t step_s)
@@ -62,6 +64,19 @@ SCENARIO(writes_reach_a_node_that_gets_no_datagrams)
 SCENARIO(a_node_catches_up_in_a_network_without_udp)
 {
     play_fault(3, SICK_NO_UDP, 25, 0);
+}
+
+SCENARIO(writes_spread_when_udp_fails_soon_after_a_short_fallback_to_tcp)
+{
+    const struct sick_episode e = { .fault = SICK_NO_UDP, .host = 1, .seconds = 25 };
+
+    sick_begin(test_seed("sick"), 2);
+    virtual_hosts[1].firewall.in = VIRTUAL_GOSSIP_UDP;
+    assert_true(duties_revise(&virtual_hosts[0]));
+    virtual_hosts[1].firewall.in = 0;
+    script_pass(6);
+    sick_play(&e);
+    (void)sick_end();
 }
 
 SCENARIO(writes_spread_when_udp_fails_again_soon_after_a_repair)
