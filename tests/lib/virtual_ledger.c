@@ -15,6 +15,7 @@ enum {
     SECOND_US = 1000000,
     HEARD_US = 3 * SECOND_US,    /* the nodes have heard of each other after a silence */
     STOPPED_US = 15 * SECOND_US, /* and have stopped the attempts that were replaced */
+    LAZY_WRITE_US = 50000,       /* an owner begins to store a start */
     TEXT_CAP = 160,
     REPLICAS = 2, /* the default of store.replicas */
 };
@@ -205,6 +206,15 @@ uint64_t ledger_clock_spread_us(void)
     return (uint64_t)(most - least);
 }
 
+/* Did x start on a runner just before a full member went down? A runner stores no records, so that
+ * member's may have been the only one. */
+static bool is_start_in_last_moment(const struct virtual_execution *x,
+                                    const struct ledger_silence *s)
+{
+    return x->host->is_runner && s->host != NULL && !s->host->is_runner &&
+           s->from_us >= x->began_us && s->from_us - x->began_us <= LAZY_WRITE_US;
+}
+
 /* May the cluster have lost the start of `other` by at_us, or have only its time in a record? */
 static bool may_miss_start(const struct ledger_limit *limit, const struct virtual_execution *other,
                            uint64_t at_us)
@@ -216,6 +226,9 @@ static bool may_miss_start(const struct ledger_limit *limit, const struct virtua
         const struct ledger_silence *s = &ledger.silences[i];
         touched += touches(s, HEARD_US, other->began_us, at_us) ? 1 : 0;
         silent += touches(s, 0, at_us, at_us) ? 1 : 0;
+        if (is_start_in_last_moment(other, s)) {
+            return true;
+        }
     }
     return silent >= REPLICAS ||
            (touched != 0 && at_us - other->began_us + ledger_clock_spread_us() >=
