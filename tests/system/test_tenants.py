@@ -258,18 +258,20 @@ def test_a_document_names_only_its_own(world, field, members):
     world.admin.ok("POST", "/v1/jobs/red-new/check", document)  # nothing else is wrong with it
 
 
-def test_a_tenants_tags_leave_room_for_the_others(world):
-    lime = world.tenant("lime-")
-    lime.push(world.directory, "lime-image:1")
+def test_a_tenants_tags_leave_room_for_the_others(tmp_path_factory):
+    """Has its own cluster: sanitized nodes stall for seconds over so many tags, also afterwards."""
+    with Cluster(tmp_path_factory.mktemp("tags"), 2) as world:
+        lime = world.tenant("lime-")
+        lime.push(world.directory, "lime-image:1")
 
-    def http(method, path, body=None, headers=None):
-        return lime.http(method, path, body, {**basic(lime.token), **(headers or {})})
-    r, count = fill_with_tags(http, "lime-image", http("GET", "/v2/lime-image/manifests/1"))
-    assert r.status == 507 and b"used up its share" in r.body and 10_000 < count < 13_000
-    world.admin.push(world.directory, "public/more:1")
-    lime.ok("DELETE", "/v1/images/lime-image")
-    lime.push(world.directory, "lime-image:2")
-    world.admin.ok("DELETE", "/v1/images/public/more")
+        def http(method, path, body=None, headers=None):
+            return lime.http(method, path, body, {**basic(lime.token), **(headers or {})})
+        r, count = fill_with_tags(http, "lime-image", http("GET", "/v2/lime-image/manifests/1"))
+        assert r.status == 507 and b"used up its share" in r.body and 10_000 < count < 13_000
+        world.admin.push(world.directory, "public/more:1")
+        lime.ok("DELETE", "/v1/images/lime-image")
+        lime.push(world.directory, "lime-image:2")
+        world.admin.ok("DELETE", "/v1/images/public/more")
 
 
 def test_shared_images_are_run_and_not_changed(world):
