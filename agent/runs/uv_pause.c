@@ -242,11 +242,14 @@ static void refuse_inactive_batch(void *arg, const struct answer_error *error,
         .detail = "the node that owns this batch cannot be reached from here: try again",
         .retry_after_s = 5,
     };
+    struct query *q = arg;
 
     if (error == NULL) {
-        error = run_is_batch(run) && !run_is_ended(run) ? &away : &idle;
+        /* The owner's stored record is not ended either while the batch's end is being written. */
+        const bool is_replica = run_owner(run) != q->node->id32;
+        error = is_replica && run_is_batch(run) && !run_is_ended(run) ? &away : &idle;
     }
-    query_answer_run(arg, error, NULL, false);
+    query_answer_run(q, error, NULL, false);
 }
 
 void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid id, bool paused,

@@ -263,3 +263,13 @@ def test_an_output_is_resumed_from_an_index(node):
     assert node.http("GET", path + "2").body.split() == [b"2/4", b"3/4"]
     assert node.http("GET", path + "5").body == b""
     assert node.http("GET", path + "-1").status == 400
+
+
+def test_a_batch_that_is_ending_is_not_said_to_be_out_of_reach(node):
+    """An ended batch leaves the queue before its record is stored."""
+    put(node, "fails", "false", retries={"max": 0})
+    for _ in range(20):
+        resume = f"/v1/batches/{batch(node, 'fails', [{}])['id']}/resume"
+        while (answer := node.http("POST", resume)).status == 202:
+            pass
+        assert answer.status == 409, answer.body
