@@ -156,7 +156,7 @@ def test_a_cut_off_machine_does_not_deny_a_batch_that_it_cannot_pause(site):
               for line in a.cli("batches").stdout.decode().splitlines()}
     assert [states[batch] for batch in batches] == ["paused"] + ["running"] * 5
     site.switch.run("ip", "link", "set", c.name, "nomaster")
-    wait_until("it knows that it is cut off", lambda: is_waiting(c), 60, 0.3)
+    wait_until("it takes the others for dead", lambda: c.log().count(") died") >= 2, 120, 0.3)
     for batch in batches:  # of some it has a replica
         assert b"(503)" in c.cli("pause", batch, check=False).stderr
 
