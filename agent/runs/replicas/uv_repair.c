@@ -18,7 +18,7 @@
 enum {
     UNFINISHED_MAX = 1024, /* runs that get a new replica node in one tick */
     AGAIN_MS = 1000,       /* pause between two walks (passes over the stored ended runs) */
-    STUCK_MS = 5000,       /* that pause if the last walk achieved nothing */
+    STUCK_MS = 5000,       /* that pause if the last walk achieved nothing, and nothing changes */
     AVOID_MS = 60 * 1000,  /* a node that refused replicas gets none for this long */
     AVOID_MAX = 8,
     RECHECK_MS = 30 * 1000,
@@ -27,9 +27,10 @@ enum {
 };
 
 struct runs_repair {
-    struct walk *walk; /* NULL: no walk is under way */
-    uint64_t version;  /* the roster's version when the last walk began */
-    uint64_t not_before_ms;
+    struct walk *walk;  /* NULL: no walk is under way */
+    uint64_t version;   /* the roster's version when the last walk began */
+    uint64_t walked_ms; /* when the last walk ended */
+    uint64_t pause_ms;  /* how long after that the next may begin */
     /* since when walks have found runs without an owner; 0: the last found none */
     uint64_t orphans_ms;
     uint64_t owned; /* the part of the last count of ended runs whose owner is present */
@@ -323,7 +324,8 @@ static void end_repair_scan(struct walk *w, uint64_t pause_ms)
 {
     struct runs_repair *r = w->node->replicas->repair;
 
-    r->not_before_ms = loop_now_ms(w->node->loop) + pause_ms;
+    r->walked_ms = loop_now_ms(w->node->loop);
+    r->pause_ms = pause_ms;
     r->walk = NULL;
     (void)scope_end(scope_of(w));
 }
@@ -519,8 +521,11 @@ uint64_t runs_count_under_replicated(const struct node *n)
 void runs_repair_tick(struct node *n)
 {
     struct runs_repair *r = n->replicas->repair;
-    const bool is_urgent = runs_is_node_leaving(n) && !is_replica_count_current(n);
 
+    if (!is_replica_count_current(n)) {
+        const uint64_t pause_max_ms = runs_is_node_leaving(n) ? 0 : AGAIN_MS;
+        r->pause_ms = r->pause_ms < pause_max_ms ? r->pause_ms : pause_max_ms;
+    }
     r->unfinished = 0;
     if (!list_empty(&n->replicas->list)) {
         repair_unfinished_runs(n);
@@ -530,7 +535,7 @@ void runs_repair_tick(struct node *n)
                                        runs_get_last_under_replicated_count(n));
     }
     if (r->walk == NULL && (r->unsettled || !is_replica_count_current(n)) &&
-        (is_urgent || loop_now_ms(n->loop) >= r->not_before_ms)) {
+        loop_now_ms(n->loop) >= r->walked_ms + r->pause_ms) {
         begin_repair_scan(n);
     }
 }
