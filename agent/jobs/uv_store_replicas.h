@@ -52,8 +52,8 @@ int job_store_note_files_sent(struct job_store *s, struct scope *scope, struct u
 struct job_disk {
     uint32_t node;
     uint64_t disk; /* the id of the node's data directory */
-    /* Set by job_store_note_disks(): since its last call, this node has become the owner of ended
-     * runs that `node` owned. */
+    /* Set by job_store_note_disks(): since its last call, ended runs that `node` owned have got a
+     * new owner, which is this node or the owner in a replica here. */
     bool adopted_from;
 };
 /* Records the id of each node's data directory. A changed id means that the node has lost its data:

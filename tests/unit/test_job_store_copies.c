@@ -5,6 +5,7 @@
 #include <uv.h>
 
 #include "agent/jobs/replica.h"
+#include "agent/jobs/uv_store_replicas.h"
 #include "tests/lib/cases.h"
 #include "tests/unit/paper_store.h"
 
@@ -233,5 +234,37 @@ TEST(a_run_that_a_batch_created_beside_its_replica_is_given_up)
     assert_int_equal(accept_run(f, &own, ""), 0);
     assert_int_equal(replicate(f, &theirs, NULL).said, JOB_REPLICA_DEMOTED);
     assert_int_equal(get(f, own.id), -ENOENT);
+    unmake(f);
+}
+
+static bool must_recheck_runs(struct fixture *f, uint32_t node)
+{
+    struct job_disk disk = { .node = node, .disk = 1 };
+
+    assert_int_equal(job_store_note_disks(f->s, NULL, &disk, 1, on_done, f), 0);
+    await(f, 1);
+    assert_int_equal(f->status, 0);
+    return disk.adopted_from;
+}
+
+/* A returning owner compares a run only with its replica nodes, and the adopter need not be one. */
+TEST(a_replica_node_remembers_whose_ended_run_was_adopted)
+{
+    struct fixture *f = make();
+    struct run r = new_run(f, "", T0);
+
+    r.owner = 9;
+    finish(&r, RUN_SUCCEEDED, T0 + 1);
+    assert_int_equal(replicate(f, &r, "x").said, JOB_REPLICA_KEPT);
+    assert_false(must_recheck_runs(f, 9));
+    r.owner = 11;
+    r.epoch++;
+    assert_int_equal(replicate(f, &r, NULL).said, JOB_REPLICA_KEPT);
+    close_store(f);
+    open_store(f, (struct job_store_config){ 0 });
+    f->answers = 0;
+    assert_true(must_recheck_runs(f, 9));
+    assert_false(must_recheck_runs(f, 9));
+    assert_false(must_recheck_runs(f, 11));
     unmake(f);
 }

@@ -202,6 +202,10 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
         r = r != 0 || v->former == 0 || job_replica_is_same_end(have, &v->run)
                 ? r
                 : job_db_bodies_drop_from(db, &have->id, v->run.attempt);
+        /* The former owner compares the run only with its replica nodes, so the adopter's own note
+         * does not suffice if the adopter had a surplus replica. */
+        r = r != 0 || v->former == 0 || !run_is_ended(have) ? r
+                                                            : job_db_note_adoption(db, v->former);
         break;
     }
     const struct run *other = stands == have ? &v->run : have;

@@ -426,7 +426,7 @@ static void continue_repair_scan(void *arg)
 
 /* Called when the store has saved the id of each member's data directory, by which a replaced disk
  * is recognized. Before the scan of the runs goes on, each returned member whose ended runs this
- * node has adopted is asked to recheck its runs, because it does not know of the adoption yet. */
+ * node knows to be adopted is asked to recheck its runs, because it may not know that yet. */
 static void on_disk_ids_stored(void *arg, int status)
 {
     AUTO_BUF struct buf body = BUF_INIT(16);
@@ -455,9 +455,9 @@ static void on_replica_acks_cleared(void *arg, int status)
     query_written(q, status);
 }
 
-/* Handles POST /v1/peer/recheck, from a member that has adopted runs of this node. The store
- * forgets that the member has replicas, so the replica loop sends it those records again, and the
- * member refuses the records of the runs that it has adopted. */
+/* Handles POST /v1/peer/recheck, from a member that knows runs of this node to be adopted. The
+ * store forgets that the member has replicas, so the replica loop sends it those records again, and
+ * the member refuses the records of the adopted runs. */
 void runs_serve_replica_recheck(struct node *n, struct query *q, struct str from, struct str body)
 {
     base_asked(job_store_forget_replica_node(n->store, scope_of(q), cluster_hash_node_name(from),
