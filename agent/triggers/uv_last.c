@@ -149,6 +149,13 @@ static bool is_skip_already_counted(const struct node *n, const struct firing *f
     return strstr(s.marks, mark) != NULL;
 }
 
+static struct str format_step_mark(char dst[MARK_LEN + 1], const struct triggers_follower *step)
+{
+    (void)snprintf(dst, MARK_LEN + 1, "%08x ",
+                   (uint32_t)map_hash(0, 0, step->key, strlen(step->key)));
+    return str_of(dst);
+}
+
 void triggers_count_skipped_step(struct node *n, const struct triggers_follower *step,
                                  const struct trigger *t)
 {
@@ -156,8 +163,7 @@ void triggers_count_skipped_step(struct node *n, const struct triggers_follower 
     char mark[MARK_LEN + 1];
 
     (void)format_trigger_id_key(f.key, step->job, RUN_TRIGGER_AFTER, t);
-    (void)snprintf(mark, sizeof mark, "%08x ",
-                   (uint32_t)map_hash(0, 0, step->key, strlen(step->key)));
+    (void)format_step_mark(mark, step);
     bool is_counted = is_skip_already_counted(n, &f, n->id32, mark);
     LIST_EACH (l, member_list(n)) {
         is_counted = is_counted ||
@@ -168,32 +174,15 @@ void triggers_count_skipped_step(struct node *n, const struct triggers_follower 
     }
 }
 
-/* Two owners of a run count its end if neither has the other's row, as in a split or after a stop.
- * The node with the higher id takes its count back when the other row arrives. */
-static void on_skip_row_changed(void *arg, const struct table_row_view *row,
-                                const struct table_row_view *old)
+/* Removes the steps with these marks from this node's count, if it has them. */
+static void take_back_skips(struct node *n, const char *key, int64_t created_us, struct str marks)
 {
-    struct node *n = arg;
-    const ptrdiff_t slash = row != NULL && !n->closing ? str_rfind(row->key, '/') : -1;
-    char key[KEY_CAP];
     char name[KEY_CAP];
     char text[SKIPS_ROW_CAP];
-    uint64_t writer = 0;
-    uint64_t their_count = 0;
-    int64_t created_us = 0;
     struct str word;
-
-    if (slash < 0 || str_u64(str_slice(row->key, (size_t)slash + 1, SIZE_MAX), &writer) != 0 ||
-        writer >= n->id32 ||
-        str_copy(key, sizeof key, str_slice(row->key, 0, (size_t)slash)) != 0) {
-        return;
-    }
-    struct str marks = row->value;
-    if (!parse_skip_row(&marks, &their_count, &created_us)) {
-        return;
-    }
     struct skips own = read_skip_count(n, key, created_us, n->id32);
     const uint64_t count = own.count;
+
     for (char mark[MARK_LEN]; own.count != 0 && str_split(&marks, ' ', &word);) {
         char *found = word.n == MARK_LEN - 1 && str_copy(mark, sizeof mark, word) == 0
                           ? strstr(own.marks, mark)
@@ -208,6 +197,39 @@ static void on_skip_row_changed(void *arg, const struct table_row_view *row,
                        (long long)created_us, own.marks);
         (void)triggers_write_row(n, TABLE_FIRED, format_skip_count_key(name, key, n->id32),
                                  str_of(text), NULL, NULL, NULL);
+    }
+}
+
+void triggers_uncount_skipped_step(struct node *n, const struct triggers_follower *step,
+                                   const struct trigger *t)
+{
+    char key[KEY_CAP];
+    char mark[MARK_LEN + 1];
+
+    (void)format_trigger_id_key(key, step->job, RUN_TRIGGER_AFTER, t);
+    take_back_skips(n, key, t->created_us, format_step_mark(mark, step));
+}
+
+/* Two owners of a run count its end if neither has the other's row, as in a split or after a stop.
+ * The node with the higher id takes its count back when the other row arrives. */
+static void on_skip_row_changed(void *arg, const struct table_row_view *row,
+                                const struct table_row_view *old)
+{
+    struct node *n = arg;
+    const ptrdiff_t slash = row != NULL && !n->closing ? str_rfind(row->key, '/') : -1;
+    char key[KEY_CAP];
+    uint64_t writer = 0;
+    uint64_t their_count = 0;
+    int64_t created_us = 0;
+
+    if (slash < 0 || str_u64(str_slice(row->key, (size_t)slash + 1, SIZE_MAX), &writer) != 0 ||
+        writer >= n->id32 ||
+        str_copy(key, sizeof key, str_slice(row->key, 0, (size_t)slash)) != 0) {
+        return;
+    }
+    struct str marks = row->value;
+    if (parse_skip_row(&marks, &their_count, &created_us)) {
+        take_back_skips(n, key, created_us, marks);
     }
 }
 

@@ -326,6 +326,9 @@ void triggers_count_skipped_firing(struct node *n, const char *job, const struct
 /* The same for `after`. A step that recurs after a crash or a failover is counted once. */
 void triggers_count_skipped_step(struct node *n, const struct triggers_follower *step,
                                  const struct trigger *t);
+/* Takes that count back, if this node has made it, for a step that has started after all. */
+void triggers_uncount_skipped_step(struct node *n, const struct triggers_follower *step,
+                                   const struct trigger *t);
 /* Writes that count as the trigger's "skipped" member for a list. */
 void triggers_write_skip_count(const struct triggers_one *t, struct json_w *w);
 void triggers_delete_last_run_row(const struct triggers_one *t);

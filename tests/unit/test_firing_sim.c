@@ -324,6 +324,25 @@ SCENARIO(a_power_cut_neither_loses_nor_repeats_the_skip_of_a_step)
     assert_int_equal(firing_end().skipped, 12);
 }
 
+SCENARIO(a_step_that_starts_after_a_stop_and_a_resume_is_not_counted_as_skipped)
+{
+    firing_begin(test_seed("firing"), 2, 0);
+    firing_apply("left");
+    struct due_trigger *t = apply_trigger(&(struct due_spec){
+        .kind = DUE_AFTER, .job = "next", .prior = "left", .on = DUE_ON_ENDED });
+    for (unsigned i = 0; i < 8; i++) {
+        firing_pause(t, true);
+        script_pass(2);
+        assert_true(firing_submit("left")); /* its end is the last thing before its node stops */
+        firing_begin_fault(FIRING_STOP, FIRING_ALL_HOSTS);
+        script_pass(20);
+        recover_cluster();
+        firing_pause(t, false);
+        script_pass(20);
+    }
+    (void)firing_end();
+}
+
 SCENARIO(two_owners_of_a_pending_sensor_start_one_run)
 {
     for (unsigned host = 0; host < 2; host++) {

@@ -200,10 +200,27 @@ static void skip_follower_run(struct following *f, enum pipeline_outcome outcome
     finish_pending_start(f);
 }
 
+/* Returns the follower's `after` trigger in the current document, or NULL if it no longer applies.
+ */
+static const struct trigger_after *find_after_trigger(const struct node *n,
+                                                      const struct triggers_follower *o)
+{
+    const struct trigger_after *a =
+        trigger_after_find_by_position(triggers_find(n, str_of(o->job)), o->place);
+
+    return a != NULL && trigger_after_matches_outcome(a, o->prior, o->end) ? a : NULL;
+}
+
 static void finish_firing(struct runs_firing *firing, const struct run *run)
 {
     struct following *f = (struct following *)firing;
+    const bool was_reloaded = run != NULL && f->entry != NULL && f->entry->earlier;
+    const struct trigger_after *a = was_reloaded ? find_after_trigger(f->node, &f->what) : NULL;
 
+    /* An earlier process may have counted a skip, and ended before it had closed the entry. */
+    if (a != NULL) {
+        triggers_uncount_skipped_step(f->node, &f->what, &a->common);
+    }
     if (f->retry != NULL) {
         answer_retry_request(f->retry, run, "its job is gone");
     }
@@ -224,17 +241,6 @@ static void on_start_refused(struct runs_firing *firing)
     } else if (f->role == RUN_ROLE_ROUND) {
         record_fan_in_completed(f->entry);
     }
-}
-
-/* Returns the follower's `after` trigger in the current document, or NULL if it no longer applies.
- */
-static const struct trigger_after *find_after_trigger(const struct node *n,
-                                                      const struct triggers_follower *o)
-{
-    const struct trigger_after *a =
-        trigger_after_find_by_position(triggers_find(n, str_of(o->job)), o->place);
-
-    return a != NULL && trigger_after_matches_outcome(a, o->prior, o->end) ? a : NULL;
 }
 
 static void on_skip_count_stored(void *arg, int status)
