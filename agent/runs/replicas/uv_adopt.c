@@ -142,7 +142,8 @@ static void on_payload_linked(void *arg)
 }
 
 /* Makes this node the owner in an ended run's record. The record may list only replica nodes that
- * have confirmed their replica, so none is added here: uv_repair.c does that later. */
+ * have confirmed their replica, so none is added here: uv_repair.c does that later. An absent node
+ * is not kept: it would count as having the new record, though it may even own the run by now. */
 static void take_over_ended_run(const struct node *n, struct run *run)
 {
     const struct run before = *run;
@@ -152,7 +153,7 @@ static void take_over_ended_run(const struct node *n, struct run *run)
     run->replica_nodes_len = 0;
     memset(run->replica_nodes, 0, sizeof run->replica_nodes);
     for (size_t i = 0; i < before.replica_nodes_len; i++) {
-        if (before.replica_nodes[i] != n->id32 &&
+        if (member_find_live_by_id(n, before.replica_nodes[i]) != NULL &&
             roster_is_valid_replica_node(n, before.replica_nodes[i])) {
             run->replica_nodes[run->replica_nodes_len++] = before.replica_nodes[i];
         }
