@@ -463,7 +463,8 @@ static void on_replica_read_for_cancel(void *arg, int status, const struct run *
 }
 
 /* In a minority a cancel has no effect on a run that the majority may have taken over. It is still
- * worth stopping an attempt on this machine. `own` is NULL if this node is not the run's owner. */
+ * worth stopping an attempt on this machine; a batch is no attempt, though it names its owner as
+ * its node. `own` is NULL if this node is not the run's owner. */
 static bool is_cancel_in_vain(const struct node *n, const struct run *own)
 {
     bool has_silent_replica = own == NULL;
@@ -472,7 +473,8 @@ static bool is_cancel_in_vain(const struct node *n, const struct run *own)
         has_silent_replica |= member_find_live_by_id(n, own->replica_nodes[i]) == NULL;
     }
     return fitness_is_in_minority(n) && has_silent_replica &&
-           (own == NULL || own->state != RUN_RUNNING || !base_is_self(n, str_of(own->node)));
+           (own == NULL || run_is_batch(own) || own->state != RUN_RUNNING ||
+            !base_is_self(n, str_of(own->node)));
 }
 
 static void on_run_read_for_cancel(void *arg, int status, const struct run *run,

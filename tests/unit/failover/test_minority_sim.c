@@ -140,6 +140,25 @@ SCENARIO(a_minority_cancels_only_what_it_can_stop)
     virtual_cluster_stop();
 }
 
+/* A batch is "running" at its owner, but the majority's new owner goes on creating its runs. */
+SCENARIO(a_minority_does_not_cancel_its_own_batch)
+{
+    struct script_answer answer;
+
+    begin_cluster(3, HOUR_S, ONLY_ON("n1"));
+    const struct ulid batch = script_accept_batch(2, "{\"count\": 2}").id;
+    SCRIPT_AWAIT(script_record(2, batch).state == RUN_RUNNING);
+    script_pass(2);
+    virtual_split_begin(BIT(2));
+    script_pass(DEAD_S);
+    script_cancel(2, batch, &answer);
+    SCRIPT_AWAIT(answer.came);
+    assert_int_equal(answer.code, ANSWER_STARTING);
+    heal_split();
+    assert_false(script_record(2, batch).cancel_asked);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_minority_refuses_keys_and_keeps_other_runs_for_later)
 {
     struct script_answer answer;
