@@ -159,7 +159,7 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
     } else if (run_lacks_input(run, x->error.detail)) {
         x->error.code = ANSWER_CONFLICT;
     } else if (x->current) {
-        const struct runs_revise_args args = { &x->caller, run, spec, 0 };
+        const struct runs_revise_args args = { &x->caller, run, spec, 0, false };
         runs_revise_document(n, scope_of(x), &args, on_document_revised, x);
         return;
     } else if (runs_may_caller_repeat_run(n, &x->caller, run->job, spec, &x->error) &&

@@ -56,6 +56,9 @@ struct request {
     void (*before_response)(struct request *r, const struct run *run);
     uint32_t batch_revision;
     struct digest batch_image;
+    /* The job.variant of the batch's record and of its document, which has the batch's options too.
+     * A run with neither comes from another document, though its revision may have that number. */
+    uint32_t batch_variants[2];
 };
 
 struct request *request_new(struct node *n, enum request_op op, answer_run_fn *fn, void *arg);
@@ -82,9 +85,10 @@ bool request_check_queue_limits(struct request *r, const char *job);
  */
 void request_find_image(struct request *r);
 void runs_resume_retry_after_node_check(struct request *r);
-/* Retries run number `index` of a batch, with the batch's revision and image. */
-void runs_retry_batch_run(struct node *n, const struct run *batch, uint32_t index,
-                          answer_run_fn *fn, void *arg);
+/* Retries run number `index` of a batch, with the revision and image of the batch, whose document
+ * is `document`. */
+void runs_retry_batch_run(struct node *n, const struct run *batch, const struct job *document,
+                          uint32_t index, answer_run_fn *fn, void *arg);
 
 /* Submits a new run that repeats `earlier`, with the document `job`, whose ownership passes to this
  * function. The document and the idempotency key in *s are ignored. */
@@ -110,6 +114,7 @@ struct runs_revise_args {
     const struct run *run;
     const struct job *document; /* the run's current document */
     uint32_t revision;          /* the target revision; 0: the job's current one */
+    bool is_replaced; /* the run's revision is known to be replaced by another of that number */
 };
 /* Parses the document of an install into r->doc (uv_install.c). Returns false after
  * it has sent an error response. */

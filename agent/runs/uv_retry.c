@@ -107,10 +107,18 @@ static void on_document_revised(void *arg, const struct answer_error *error, str
     }
 }
 
+/* Has the run's batch moved to a revision with the same number, as after a network split? */
+static bool has_batch_replaced_revision(const struct request *r, const struct run *run)
+{
+    return r->follows_batch && r->batch_revision == run->revision && run->variant != 0 &&
+           run->variant != r->batch_variants[0] && run->variant != r->batch_variants[1];
+}
+
 /* Moves the run to another revision. */
 static void change_job_revision(struct request *r, const struct run *run, const struct job *spec)
 {
-    const struct runs_revise_args args = { &r->caller, run, spec, r->batch_revision };
+    const struct runs_revise_args args = { &r->caller, run, spec, r->batch_revision,
+                                           has_batch_replaced_revision(r, run) };
 
     r->run = *run;
     runs_revise_document(r->node, scope_of(r), &args, on_document_revised, r);
@@ -150,10 +158,11 @@ static bool should_change_job_revision(const struct request *r, const struct run
     if (!run_has_ended_unsuccessfully(run)) {
         return false;
     }
-    return r->follows_batch ? r->batch_revision > run->revision ||
-                                  (r->batch_revision == run->revision &&
-                                   !digest_eq(&r->batch_image, &run->image_digest))
-                            : r->current || run_read_refusal(run, NULL) != RUN_REASON_NONE;
+    return r->follows_batch
+               ? r->batch_revision > run->revision || has_batch_replaced_revision(r, run) ||
+                     (r->batch_revision == run->revision &&
+                      !digest_eq(&r->batch_image, &run->image_digest))
+               : r->current || run_read_refusal(run, NULL) != RUN_REASON_NONE;
 }
 
 static void on_step_restarted(void *arg, const struct answer_error *error, const struct run *run,
@@ -293,8 +302,8 @@ void runs_retry(struct node *n, const struct caller *caller, struct ulid id, boo
     }
 }
 
-void runs_retry_batch_run(struct node *n, const struct run *batch, uint32_t index,
-                          answer_run_fn *fn, void *arg)
+void runs_retry_batch_run(struct node *n, const struct run *batch, const struct job *document,
+                          uint32_t index, answer_run_fn *fn, void *arg)
 {
     struct request *r = request_new(n, REQUEST_RETRY, fn, arg);
 
@@ -302,6 +311,8 @@ void runs_retry_batch_run(struct node *n, const struct run *batch, uint32_t inde
     r->follows_batch = true;
     r->batch_revision = batch->revision;
     r->batch_image = batch->image_digest;
+    r->batch_variants[0] = batch->variant;
+    r->batch_variants[1] = document->variant;
     begin_retry(r);
 }
 

@@ -22,6 +22,7 @@ struct revising {
     struct caller caller;
     struct run run;
     uint32_t revision;
+    bool is_replaced;
     struct job *document; /* the run's document */
     struct job *old;      /* the job at the run's revision */
     bool lacks_old;       /* `old` comes from job_remove_given() */
@@ -138,6 +139,12 @@ static int derive_old_revision(struct revising *x, const struct job *job)
     return job_remove_given(x->old, &x->run);
 }
 
+static bool is_revision_of_run(const struct revising *x, const struct job *job)
+{
+    return job->revision == x->run.revision && !x->is_replaced &&
+           job_matches_revision(x->document, &x->run, job);
+}
+
 static void on_new_revision_read(void *arg, int status, const struct job *job, bool created,
                                  bool changed)
 {
@@ -145,8 +152,7 @@ static void on_new_revision_read(void *arg, int status, const struct job *job, b
 
     if (status != 0) {
         refuse_revision(x, status, "is deleted");
-    } else if (job->revision == x->run.revision &&
-               job_matches_revision(x->document, &x->run, job)) {
+    } else if (is_revision_of_run(x, job)) {
         finish_with_unchanged_document(x);
     } else if (x->old == NULL && (status = derive_old_revision(x, job)) != 0) {
         refuse_revision(x, status,
@@ -165,7 +171,7 @@ static void on_old_revision_read(void *arg, int status, const struct job *job, b
         refuse_revision(x, status, "cannot be read");
         return;
     }
-    x->old = status == 0 && job_matches_revision(x->document, &x->run, job) ? copy_job(job) : NULL;
+    x->old = status == 0 && is_revision_of_run(x, job) ? copy_job(job) : NULL;
     base_asked(job_store_get_job(x->node->store, scope_of(x), str_of(x->run.job), x->revision,
                                  on_new_revision_read, x));
 }
@@ -179,6 +185,7 @@ void runs_revise_document(struct node *n, struct scope *scope, const struct runs
     x->caller = *a->caller;
     x->run = *a->run;
     x->revision = a->revision;
+    x->is_replaced = a->is_replaced;
     x->document = copy_job(a->document);
     x->fn = fn;
     x->arg = arg;

@@ -459,7 +459,7 @@ static void submit_batch_run(struct runs_batch *b, uint32_t index, const struct 
     b->making++;
     scope_hook_add(scope_of(b), &a->forget, detach_submit_callback, a);
     if (a->otherwise == PROGRESS_AGAIN) {
-        runs_retry_batch_run(b->node, &b->run, index, on_run_submitted, a);
+        runs_retry_batch_run(b->node, &b->run, b->doc->job, index, on_run_submitted, a);
     } else {
         INSIST(line != NULL);
         uint32_t attempt = index < b->anew && b->tried < RUN_ATTEMPT_MAX ? b->tried + 1 : 1;

@@ -122,8 +122,9 @@ def test_a_retry_keeps_the_document_of_a_deploy_that_lost_a_split(site):
     site.switch.run("ip", "link", "set", c.name, "nomaster")
     deploy(a, "lost")
     plain, own = submit_run(a, "hello"), submit_run(a, "hello", "-e", "MINE=mine")
-    wait_until("both have failed",
-               lambda: {read_end(a, run)[1] for run in (plain, own)} == {"failed"}, 60, 0.3)
+    moved = [submit_run(a, "hello", "--count", "2", *more) for more in ([], ["-e", "MINE=mine"])]
+    wait_until("all have failed", lambda: all(read_end(a, run)[1] == "failed"
+                                              for run in (plain, own, *moved)), 60, 0.3)
     a.cli("pause", "hello")
     batch = submit_run(a, "hello", "--count", "1")  # creates its run after the repair
     deploy(c, "won")
@@ -141,6 +142,9 @@ def test_a_retry_keeps_the_document_of_a_deploy_that_lost_a_split(site):
     assert retry(own, "--new", "--current") == "won won mine"
     assert retry(plain, "--current") == "won won"
     assert retry(plain) == "won won"
+    assert retry(moved[1]).split("\n") == ["lost lost mine"] * 2
+    assert retry(moved[0], "--current").split("\n") == ["won won"] * 2
+    assert retry(moved[1], "--current").split("\n") == ["won won mine"] * 2
     deploy(a, "next")
     assert retry(own, "--current") == "next next mine"
 
