@@ -112,6 +112,8 @@ size_t route_profile_cells(const struct route_profile *p, enum route_response re
 static bool fit(const struct route_learn *l, struct str job, uint32_t variant, unsigned absent,
                 struct route_posterior *ret)
 {
+    /* Lighter cells are left out: a row's margin for rounding lets their mean have any value. */
+    static const double weight_min = 1e-6;
     struct route_cell cells[ROUTE_CELLS_MAX];
     struct route_relatives all;
     size_t len = 0;
@@ -131,7 +133,9 @@ static bool fit(const struct route_learn *l, struct str job, uint32_t variant, u
                                                      ROUTE_CELLS_MAX - len);
         for (; len < end; len++) {
             struct route_sums aged = { .n = 0 };
-            route_sums_add(&aged, &cells[len].sums, all.v[i].factor);
+            if (cells[len].sums.n >= weight_min) {
+                route_sums_add(&aged, &cells[len].sums, all.v[i].factor);
+            }
             cells[len].sums = aged;
             runs += aged.n;
             cells[len].tries *= all.v[i].factor;
