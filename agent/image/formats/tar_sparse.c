@@ -101,7 +101,9 @@ int image_sparse_pax(struct image_sparse *s, struct str what, struct str value, 
         return bad(e);
     }
     if (str_eqs(what, "offset") || str_eqs(what, "numbytes")) {
-        return (s->numbers % 2 == 0) == str_eqs(what, "offset") ? take(s, v, e) : bad(e);
+        /* GNU tar refuses a map whose length does not come first, and libarchive misreads it. */
+        const bool is_due = s->has_blocks && (s->numbers % 2 == 0) == str_eqs(what, "offset");
+        return is_due ? take(s, v, e) : bad(e);
     }
     if (v <= 1 && (str_eqs(what, "major") || str_eqs(what, "minor"))) {
         s->version |= (uint8_t)(v << str_eqs(what, "major"));
