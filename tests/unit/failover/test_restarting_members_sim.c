@@ -130,3 +130,28 @@ SCENARIO(a_leaving_node_adopts_nothing_from_an_owner_that_restarts)
     assert_int_equal(script_record(0, run.id).epoch, 1);
     virtual_cluster_stop();
 }
+
+SCENARIO(two_adopters_of_an_ended_run_that_missed_each_other_leave_one_owner)
+{
+    struct script_answer answer;
+
+    script_begin(&(struct script_cluster){ test_seed("churn"), 3, 3, 1 });
+    script_apply(0, "");
+    const struct run run = script_accept_delayed(0, DELAY_S);
+    const size_t first = script_host_of(run.replica_nodes[0]);
+    const size_t second = script_host_of(run.replica_nodes[1]);
+
+    script_cancel(0, run.id, &answer);
+    script_pass(10);
+    script_power_off(0);
+    script_intercept(first, second, "replicate", VIRTUAL_RESET);
+    script_take_over(first, run.id);
+    script_power_off(first);
+    script_intercept(first, second, NULL, VIRTUAL_DELIVERED);
+    script_pass(30);
+    script_take_over(second, run.id);
+    script_pass(10);
+    start_host(first);
+    SCRIPT_AWAIT(script_owns_run(first, run.id) != script_owns_run(second, run.id));
+    virtual_cluster_stop();
+}
