@@ -8,6 +8,7 @@
  *  - It accepts overlong UTF-8, lone surrogates and \u0000 (and drops the character after a lone
  *    surrogate). We check the text before yajl sees it.
  *  - It does not detect duplicate keys or numbers that do not fit. Our callbacks do.
+ *  - It accepts a string that begins after the value and never ends. We look for its quote.
  */
 #include "common/json.h"
 
@@ -503,7 +504,11 @@ static int json_run(struct json_parser *p, struct err *e)
         status = yajl_complete_parse(p->yajl);
     }
     if (status == yajl_status_ok) {
-        return 0;
+        struct str rest = str_slice((struct str){ p->text, p->n }, p->token_end, SIZE_MAX);
+        ptrdiff_t quote = str_find(rest, '"');
+        return quote < 0 ? 0
+                         : json_fail(p, p->token_end + (size_t)quote, -EINVAL,
+                                     "parse error: trailing garbage", e);
     }
     if (p->error == -ENOMEM) {
         return err_set(e, -ENOMEM, "cannot parse JSON");

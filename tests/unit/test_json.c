@@ -145,6 +145,9 @@ TEST(yajl_traps)
 {
     bad("[1 // x\n]", "no comments");
     bad("[1] // x", "trailing garbage");
+    bad("{\"a\":1}\"", "line 1, column 8: parse error: trailing garbage");
+    bad("1.1 \"a", "line 1, column 5: parse error: trailing garbage");
+    bad("\"a\"\"b", "line 1, column 4: parse error: trailing garbage");
     bad("/* x */ [1]", "no comments");
     bad("{\"a\":1,\"b\":2,\"a\":3}", "line 1, column 14: key \"a\" appears twice");
     bad("{\"a\":1,\"\\u0061\":3}", "key \"a\" appears twice"); /* after unescaping */
