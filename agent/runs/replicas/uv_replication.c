@@ -174,6 +174,23 @@ static bool are_all_replicas_current(const struct runs_replication *c)
 
 /* ---- accepting ---- */
 
+/* The first `quick` of `ids` are the preferred nodes. Adds slow nodes to those, where a run would
+ * otherwise be lost with one zone, but no node that fails to respond. Returns the new number. */
+static size_t prefer_nodes_of_unused_zones(const struct node *n, uint32_t *ids, size_t len,
+                                           size_t quick)
+{
+    for (size_t i = quick; i < len; i++) {
+        const uint32_t id = ids[i];
+        if (roster_get_zone(n, id)[0] != '\0' && !runs_has_last_send_failed(n, id)) {
+            ids[i] = ids[quick];
+            ids[quick] = id;
+            quick += runs_count_replica_zones(n, ids, quick + 1) >
+                     runs_count_replica_zones(n, ids, quick);
+        }
+    }
+    return quick;
+}
+
 /* Gets up to `want` nodes that could take a replica of the run, in order of preference, with slow
  * nodes last. Returns their number. */
 static size_t rank_replica_nodes(const struct node *n, const struct run *run, uint32_t *ret,
@@ -184,6 +201,8 @@ static size_t rank_replica_nodes(const struct node *n, const struct run *run, ui
     uint32_t live[MEMBER_IDS_MAX];
     size_t all = runs_list_replica_candidates(n, live);
     size_t quick = runs_sort_slow_nodes_last(n, live, all, RUNS_SLOW_MS);
+
+    quick = prefer_nodes_of_unused_zones(n, live, all, quick);
     size_t len = runs_get_replica_nodes(n, run->id, batch, pipeline, live, quick, ret, want);
 
     return len + runs_get_replica_nodes(n, run->id, batch, pipeline, live + quick, all - quick,

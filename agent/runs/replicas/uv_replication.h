@@ -267,6 +267,7 @@ void runs_record_peer_latency(struct node *n, uint32_t replica_node, uint64_t si
 /* Moves the nodes that lately took longer than most_ms to the end of `ids`. Returns the number of
  * the remaining, quick nodes. */
 size_t runs_sort_slow_nodes_last(const struct node *n, uint32_t *ids, size_t len, uint64_t most_ms);
+bool runs_has_last_send_failed(const struct node *n, uint32_t replica_node);
 void runs_dequeue_replica_send(struct runs_replication_at *h);
 
 /* -- uv_linked.c -- */

@@ -40,6 +40,7 @@ struct sender {
     struct peer_digest confirmed;
     size_t confirmed_len;
     unsigned timeouts;   /* in a row */
+    bool has_failed;     /* the last message got no valid response */
     uint64_t backoff_ms; /* the end of the longer pause after them; 0: none */
     bool has_submit;     /* a client may wait for a run in `queue`, so timeouts slow nothing down */
     struct peer_call *call;
@@ -101,6 +102,17 @@ size_t runs_sort_slow_nodes_last(const struct node *n, uint32_t *ids, size_t len
         }
     }
     return len;
+}
+
+bool runs_has_last_send_failed(const struct node *n, uint32_t replica_node)
+{
+    LIST_EACH (pos, &n->replicas->senders.list) {
+        const struct sender *s = LIST_ITEM(pos, struct sender, link);
+        if (s->id == replica_node) {
+            return s->has_failed;
+        }
+    }
+    return false;
 }
 
 const struct peer_digest *runs_get_confirmed_digest(struct node *n, uint32_t replica_node)
@@ -630,6 +642,7 @@ static void on_records_response(void *arg, const struct peer_call_end *end)
     s->call = NULL;
     runs_record_peer_latency(n, s->id, s->asked_ms);
     rc = rc == 0 ? peer_replica_answer_parse(end->text, PEER_REPLICA_BATCH_MAX, &v, &len, &e) : rc;
+    s->has_failed = rc != 0;
     if (rc == -ETIMEDOUT) {
         back_off_after_timeout(s);
     } else {
