@@ -70,6 +70,7 @@ struct claiming {
     struct question questions[RUNS_ARBITERS + LOOKS_MAX];
     size_t len, voters;
     struct job_claim theirs; /* the claim of the other run that has the key */
+    bool awaits_missing;     /* the key is not taken from a run that may be on missing nodes */
     unsigned waits, rounds;
     struct scope_timer again;
     uint64_t round_ms; /* when the current round began */
@@ -387,7 +388,8 @@ static void find_winning_run(void *arg)
         memcmp(x->theirs.hash, x->claim.hash, sizeof(x->claim.hash)) != 0) {
         finish_claim(x, ANSWER_KEY_REUSED, NULL);
     } else {
-        runs_locate_accepted_run(x->node, scope_of(x), x->theirs.run, on_run_located, x);
+        runs_locate_accepted_run(x->node, scope_of(x), x->theirs.run, x->awaits_missing,
+                                 on_run_located, x);
     }
 }
 
@@ -635,8 +637,8 @@ void runs_find_other_run_with_key(struct node *n, struct scope *scope, struct st
     begin_voting_round(x);
 }
 
-bool runs_claim_key(struct node *n, struct scope *scope, struct str key, struct ulid run,
-                    const uint8_t hash[32], runs_claim_fn *fn, void *arg)
+bool runs_claim_key(struct node *n, struct scope *scope, struct str key, const struct run *run,
+                    runs_claim_fn *fn, void *arg)
 {
     if (is_only_member(n) && !n->runs->claims->may_have_claims && runs_are_claims_replicated(n) &&
         !should_await_member_discovery(n, key)) {
@@ -644,8 +646,10 @@ bool runs_claim_key(struct node *n, struct scope *scope, struct str key, struct 
     }
     struct claiming *x = create_claim(n, scope, key, fn, arg);
     x->claim.how = JOB_CLAIM_ASK;
-    x->claim.run = run;
-    memcpy(x->claim.hash, hash, sizeof(x->claim.hash));
+    x->claim.run = run->id;
+    memcpy(x->claim.hash, run->request_hash, sizeof(x->claim.hash));
+    /* A client can repeat its request, but a firing needs its run while nodes are dead. */
+    x->awaits_missing = !runs_is_run_of_firing(run);
     begin_voting_round(x);
     return true;
 }

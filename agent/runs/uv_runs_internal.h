@@ -290,9 +290,9 @@ struct answer_error runs_describe_unfound_run(const struct node *n, const char *
                                               const char *name);
 /* Like runs_locate_run(), for a repeated request that will get this run as its response. If fn gets
  * a name but no run, the run is still being accepted and may yet be refused, or a live member is
- * silent. Missing nodes are taken not to have the run. */
+ * silent. With awaits_missing that is also the result if missing nodes may have all its copies. */
 void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid id,
-                              runs_locate_fn *fn, void *arg);
+                              bool awaits_missing, runs_locate_fn *fn, void *arg);
 
 /* Is this node in a cluster whose nodes it may not all know yet, because it has just started or a
  * peer has just gone? */
@@ -314,8 +314,8 @@ bool runs_is_stored_run_held(const struct node *n, struct ulid id);
 typedef void runs_claim_fn(void *arg, enum answer_code code, const struct run *run);
 /* Claims an idempotency or event key for `run` in the whole cluster. Returns false, and does not
  * call fn, if this node is alone: then its own store knows all keys. */
-bool runs_claim_key(struct node *n, struct scope *scope, struct str key, struct ulid run,
-                    const uint8_t hash[32], runs_claim_fn *fn, void *arg);
+bool runs_claim_key(struct node *n, struct scope *scope, struct str key, const struct run *run,
+                    runs_claim_fn *fn, void *arg);
 void runs_claim_drop(struct node *n, struct str key, struct ulid run);
 
 /* -- uv_claim_move.c -- */

@@ -161,9 +161,10 @@ static void on_key_claimed(void *arg, enum answer_code code, const struct run *r
     } else if (code == ANSWER_KEY_REUSED) {
         request_fail_key_reused(r);
     } else if (code == ANSWER_KEY_IN_FLIGHT) {
-        request_fail(r, code, 0, NULL, "a run %s is being accepted by another node; try again",
-                     r->run.trigger == RUN_TRIGGER_API ? "with this Idempotency-Key"
-                                                       : "for this delivery");
+        request_fail(
+            r, code, 0, NULL,
+            "a run %s is being accepted by another node, or is on nodes that do not answer; try again",
+            r->run.trigger == RUN_TRIGGER_API ? "with this Idempotency-Key" : "for this delivery");
     } else {
         request_fail(r, code, RETRY_AFTER_S, NULL, "the nodes that know %s cannot be reached now",
                      r->run.trigger == RUN_TRIGGER_API ? "the Idempotency-Key"
@@ -180,8 +181,8 @@ static void claim_idempotency_key(struct request *r)
     }
     if (r->key[0] != '\0' && fitness_is_in_minority(r->node)) {
         on_key_claimed(r, ANSWER_STARTING, NULL);
-    } else if (r->key[0] == '\0' || !runs_claim_key(r->node, scope_of(r), str_of(r->key), r->id,
-                                                    r->run.request_hash, on_key_claimed, r)) {
+    } else if (r->key[0] == '\0' ||
+               !runs_claim_key(r->node, scope_of(r), str_of(r->key), &r->run, on_key_claimed, r)) {
         store_payload(r);
     }
 }

@@ -45,11 +45,35 @@ SCENARIO(a_key_whose_run_is_gone_goes_to_the_next_client)
 {
     begin_cluster(3, 1);
     const struct ulid gone = script_accept(0, "key").id;
+    script_set_repair_after(40);
     script_power_off(0);
     script_pass(15); /* the claim must be old enough */
+    script_submit(1, "key", &second);
+    SCRIPT_AWAIT(second.came);
+    assert_int_equal(second.code, ANSWER_KEY_IN_FLIGHT); /* n0 may be rebooting */
+    script_pass(40);
     const struct ulid id = script_accept(1, "key").id;
     assert_false(ulid_eq(id, gone));
     assert_true(ulid_eq(script_accept(2, "key").id, id));
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_key_holds_while_all_nodes_with_its_run_are_down)
+{
+    begin_cluster(5, 2);
+    const struct run run = script_accept(0, "key");
+    const size_t replica = script_host_of(run.replica_nodes[0]);
+    const size_t other = replica == 1 ? 2 : 1;
+    script_pass(15);
+    script_power_off(0);
+    script_power_off(replica);
+    script_pass(15);
+    script_submit(other, "key", &second);
+    SCRIPT_AWAIT(second.came);
+    assert_int_equal(second.code, ANSWER_KEY_IN_FLIGHT);
+    virtual_node_start(&virtual_hosts[replica]);
+    script_pass(15);
+    assert_true(ulid_eq(script_accept(other, "key").id, run.id));
     virtual_cluster_stop();
 }
 

@@ -22,7 +22,7 @@ enum { WHERE_MS = 2000 };
 struct locating {
     struct node *node;
     struct ulid id;
-    bool is_for_claim; /* for runs_locate_accepted_run() */
+    bool is_for_claim, awaits_missing; /* for runs_locate_accepted_run() */
     runs_locate_fn *fn;
     void *arg;
     bool found, owned;
@@ -131,8 +131,9 @@ static void on_members_asked(void *arg, const struct cluster_tally *tally)
     if (x->found || (x->is_for_claim && x->run.is_deleted)) {
         report_location(x, x->name, &x->run);
     } else if (x->is_for_claim) {
-        /* A claim does not wait for missing nodes: a firing needs its run while a node is dead. */
-        report_location(x, x->is_being_accepted || tally->silent != 0 ? x->unheard : NULL, NULL);
+        const bool may_exist = x->is_being_accepted || tally->silent != 0 ||
+                               (x->awaits_missing && may_run_be_out_of_reach(x, tally));
+        report_location(x, may_exist ? x->unheard : NULL, NULL);
     } else {
         const bool is_unsure = !x->run.is_deleted && may_run_be_out_of_reach(x, tally);
         report_location(x, is_unsure ? x->unheard : NULL, NULL);
@@ -217,7 +218,7 @@ struct settling {
     struct node *node;
     char name[RUN_NODE_CAP];
     struct run run;
-    bool may_exist; /* no record was found, but a member is silent or is accepting the run */
+    bool may_exist; /* no record was found, but a node that may have the run is unheard */
     runs_locate_fn *fn;
     void *arg;
 };
@@ -308,13 +309,14 @@ static void on_run_located(void *arg, const char *name, const struct run *run)
 }
 
 void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid id,
-                              runs_locate_fn *fn, void *arg)
+                              bool awaits_missing, runs_locate_fn *fn, void *arg)
 {
     struct settling *x = base_open(scope, sizeof(*x), NULL);
 
     *x = (struct settling){ .node = n, .run.id = id, .fn = fn, .arg = arg };
     struct locating *search = create_search(n, scope_of(x), id, on_run_located, x);
     search->is_for_claim = true;
+    search->awaits_missing = awaits_missing;
     read_local_record(search);
 }
 
