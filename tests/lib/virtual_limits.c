@@ -426,6 +426,14 @@ static uint32_t count_full_members(struct virtual_host *const *hosts, uint32_t l
     return count;
 }
 
+static void activate_node(struct virtual_host *h)
+{
+    struct virtual_host *was = virtual_be(h);
+
+    fitness_stop_awaiting_nodes(h->node);
+    (void)virtual_be(was);
+}
+
 /* Nodes that have all restarted wait for the dead nodes, unless they are the majority. The operator
  * ends that wait with `agent nodes activate`. */
 static void activate_minority(struct virtual_host *const *hosts, uint32_t len)
@@ -437,9 +445,7 @@ static void activate_minority(struct virtual_host *const *hosts, uint32_t len)
     }
     pass_seconds(3);
     for (uint32_t i = 0; i < len; i++) {
-        struct virtual_host *was = virtual_be(hosts[i]);
-        fitness_stop_awaiting_nodes(hosts[i]->node);
-        (void)virtual_be(was);
+        activate_node(hosts[i]);
     }
 }
 
@@ -470,16 +476,23 @@ static void interrupt(struct virtual_host *const *hosts, uint32_t len, uint64_t 
     }
 }
 
-static void restart_all(bool at_once)
+static uint32_t list_serving_hosts(struct virtual_host *ret[HOSTS])
 {
-    struct virtual_host *hosts[HOSTS];
     uint32_t len = 0;
 
     for (uint32_t i = 0; i < HOSTS; i++) {
         if (is_serving(&virtual_hosts[i])) {
-            hosts[len++] = &virtual_hosts[i];
+            ret[len++] = &virtual_hosts[i];
         }
     }
+    return len;
+}
+
+static void restart_all(bool at_once)
+{
+    struct virtual_host *hosts[HOSTS];
+    const uint32_t len = list_serving_hosts(hosts);
+
     for (uint32_t i = 0; i < (at_once ? 1 : len); i++) {
         interrupt(&hosts[i], at_once ? len : 1, virtual_between(0, 2));
         pass_seconds(virtual_between(0, 2));
@@ -531,11 +544,22 @@ static void split(struct virtual_host *const hosts[2], uint64_t seconds)
 
 static void die(struct virtual_host *h)
 {
+    struct virtual_host *hosts[HOSTS];
+    const uint32_t len = list_serving_hosts(hosts);
     struct ledger_silence *s = silence(h, POWER, world.lease_s + NOTICED_S);
 
     world.deaths += h->is_runner ? 0 : 1;
     world.n->outlasted++;
-    pass_seconds(world.lease_s + NOTICED_S);
+    pass_seconds(NOTICED_S);
+    /* Survivors that are a minority wait for the operator. */
+    if (world.has_minority_wait && world.deaths > count_up()) {
+        for (uint32_t i = 0; i < len; i++) {
+            if (hosts[i] != h) {
+                activate_node(hosts[i]);
+            }
+        }
+    }
+    pass_seconds(world.lease_s);
     s->until_us = virtual_now_us(); /* the other nodes do without it */
 }
 
