@@ -303,6 +303,14 @@ void runs_replication_delete_run(struct runs_replication *c, const struct run *r
     }
 }
 
+void runs_replication_send_deletion(struct node *n, const struct run *run, uint32_t replica_node)
+{
+    struct run listed = *run;
+
+    run_set_replica_nodes(&listed, &replica_node, 1);
+    runs_replication_delete_run(runs_replication_new(n, &listed, true), &listed);
+}
+
 /* Refuses a run that is being accepted, and deletes it everywhere. No client was told that it is
  * accepted. */
 static void refuse_run(struct runs_replication *c, int status)
@@ -310,6 +318,9 @@ static void refuse_run(struct runs_replication *c, int status)
     struct node *n = c->node;
     struct job_event ev = { .type = JOB_EV_STORED, .id = c->id, .seq = c->seq, .status = status };
 
+    if (c->moved || !are_all_replicas_current(c)) {
+        runs_remember_refused_run(n, c->run);
+    }
     runs_replication_delete_run(c, c->run);
     n->replicas->on_event(n, &ev);
 }

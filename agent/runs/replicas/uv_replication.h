@@ -154,6 +154,10 @@ struct runs_replicas {
         struct ulid first;
         uint32_t owner, epoch; /* of the first run's winning record */
     } given_up;
+    struct { /* uv_refused.c: a ring, in which a new run replaces the oldest */
+        struct run *runs[256];
+        size_t count;
+    } refused;
     struct scope_timer resume;        /* uv_events.c */
     struct list askings;              /* uv_inquiry.c */
     struct list adoptions;            /* uv_adopt.c */
@@ -247,6 +251,8 @@ void runs_replication_on_ack(struct runs_replication_at *h);
 void runs_replication_on_failure(struct runs_replication_at *h);
 /* Deletes a run that has not started from the store and the replica nodes. May free c. */
 void runs_replication_delete_run(struct runs_replication *c, const struct run *run);
+/* Deletes the replica on that node of a run that this node has refused, and tracks no longer. */
+void runs_replication_send_deletion(struct node *n, const struct run *run, uint32_t replica_node);
 void runs_replication_free(struct runs_replication *c);
 
 /* -- uv_send.c -- */
@@ -293,6 +299,13 @@ void runs_end_storing_early_payload(struct node *n, struct ulid id, bool good);
  * runs_begin_storing_early_payload() and runs_end_storing_early_payload(). Returns false if the
  * payload is missing or incomplete. */
 bool runs_link_early_payload(const struct node_dirs *dirs, struct ulid id, uint64_t bytes);
+
+/* -- uv_refused.c -- */
+void runs_remember_refused_run(struct node *n, const struct run *run);
+/* Call when a replica node asks about a run of which this node has no record and no entry. Returns
+ * true if this node has refused the run, and now deletes that replica. */
+bool runs_delete_refused_replica(struct node *n, const struct peer_about *asked,
+                                 uint32_t replica_node);
 
 /* -- uv_hold_failure.c -- */
 /* Is this final record a failure that must not be stored until the run is known to be ours? */

@@ -356,3 +356,28 @@ SCENARIO(the_original_attempt_outlives_a_takeover)
         virtual_cluster_stop();
     }
 }
+
+/* TCP delivers a request after the split although its sender has stopped waiting. */
+SCENARIO(a_refused_run_does_not_start_when_its_replica_arrives_after_the_split)
+{
+    struct script_answer answer;
+
+    script_begin(&(struct script_cluster){ test_seed("minority"), 3, 2, 2 });
+    script_apply(0, "");
+    script_pass(20);
+    virtual_split_begin(BIT(0));
+    script_submit(0, "", &answer);
+    SCRIPT_AWAIT(answer.came);
+    assert_int_not_equal(answer.code, ANSWER_OK);
+    /* A replica that is there when its owner is declared dead may be of an accepted run. */
+    SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[1], &virtual_hosts[0]) &&
+                 !virtual_node_sees(&virtual_hosts[2], &virtual_hosts[0]));
+    script_pass(1);
+    virtual_split_end();
+    script_pass(DEAD_S);
+    assert_int_equal(script_seen.starts, 0);
+    script_power_off(0); /* no replica is left that could fail over */
+    script_pass(DEAD_S);
+    assert_int_equal(script_seen.starts, 0);
+    virtual_cluster_stop();
+}
