@@ -414,8 +414,11 @@ static void apply_jobs(void)
     static const char callback[] = ",\"callbacks\":[{\"url\":\"http://" VIRTUAL_RECEIVER "/\"}]";
     char schedule[128];
 
+    /* After a zone's death the survivors may wait for 40 s as a minority. With clocks that are 30 s
+     * apart, that outage exceeds the default start_deadline. */
     (void)snprintf(schedule, sizeof schedule,
-                   ",\"triggers\":{\"schedules\":[{\"cron\":\"@every %ds\"}]}", FIRING_S);
+                   ",\"triggers\":{\"schedules\":[{\"cron\":\"@every %ds\"%s}]}", FIRING_S,
+                   fleet.zones ? ",\"catch_up\":\"all\"" : "");
     apply("first", RETRIES, callback);
     apply("follower", RETRIES, ",\"triggers\":{\"after\":[{\"job\":\"first\"}]}");
     apply("once", 0, callback);
