@@ -39,7 +39,8 @@ static enum ownership_verdict decide_as_owner(const struct ownership_facts *f)
         is_answer_awaited(f)) {
         return OWNERSHIP_WAIT; /* 5 */
     }
-    if (f->age == OWNERSHIP_RESTORED && !f->answers.were_asked) {
+    if ((f->age == OWNERSHIP_RESTORED || f->witness == OWNERSHIP_WITNESS_LACKS) &&
+        !f->answers.were_asked) {
         return OWNERSHIP_ASK; /* 6 */
     }
     if (f->age == OWNERSHIP_RESTORED && f->witness == OWNERSHIP_WITNESS_LACKS) {

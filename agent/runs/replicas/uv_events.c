@@ -16,7 +16,7 @@ void runs_init_replicas(struct node *n)
     map_init(&r->by_run, RUNS_MAX, sys_random_u64(), sys_random_u64());
     r->on_event = runs_process_job_event;
     r->on_refused = runs_yield_to_record;
-    r->on_missing = runs_check_for_duplicate_run;
+    r->on_missing = runs_handle_missing_replica;
     r->judge = runs_judge_replicas;
     r->is_adopting = runs_is_adopting_run;
     runs_senders_init(n);

@@ -6,6 +6,9 @@
  *     ─> this node is active ─┬─ keep ─> released
  *                             └─ ask all members, since replicas move ─> drop: the run is `lost`
  *
+ * On any disk, a run that a witness lacks after this node's absence is held until all members have
+ * been asked: another node may own it by now.
+ *
  * The witnesses' statements are their responses to the records that uv_compare.c sends.
  */
 #include "agent/runs/replicas/uv_ownership.h"
@@ -78,7 +81,7 @@ enum ownership_witness runs_weigh_statement(struct node *n, uint32_t id,
 }
 
 static enum ownership_witness hear_witness(const struct runs_replication_at *h,
-                                           const struct run *run)
+                                           const struct run *run, enum ownership_age age)
 {
     struct node *n = h->copy->node;
 
@@ -92,7 +95,19 @@ static enum ownership_witness hear_witness(const struct runs_replication_at *h,
         return h->said == OWNERSHIP_WITNESS_KNOWS ? OWNERSHIP_WITNESS_KNOWS
                                                   : OWNERSHIP_WITNESS_VOID;
     }
-    return runs_weigh_statement(n, h->id, h->said, run->created_us);
+    /* Only on an old disk does a "no" lose the run. Otherwise it just leads to a search. */
+    return age == OWNERSHIP_RESTORED ? runs_weigh_statement(n, h->id, h->said, run->created_us)
+                                     : (enum ownership_witness)h->said;
+}
+
+static bool does_any_witness_lack_run(const struct runs_replication *c)
+{
+    for (unsigned i = 0; i < c->n; i++) {
+        if (c->to[i].said == OWNERSHIP_WITNESS_LACKS) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* ---- this node's runs ---- */
@@ -171,15 +186,15 @@ static void judge_run(struct runs_replication *c)
     struct ownership_facts f = { .owner = OWNERSHIP_OWNER_SELF,
                                  .age = runs_find_record_age(n, c->id),
                                  .answers.were_asked = c->hold == RUNS_HOLD_SEARCHED };
-    struct run run = { .attempt = 0 }; /* read only from an old disk */
+    struct run run = { .attempt = 0 }; /* read only if the witnesses are heard */
 
-    if (f.age == OWNERSHIP_RESTORED) {
+    if (f.age == OWNERSHIP_RESTORED || does_any_witness_lack_run(c)) {
         if (!job_core_run(get_run_queue(n), c->id, &run)) {
             return;
         }
         f.answers.has_later_record = c->refused_by != 0;
         for (unsigned i = 0; i < c->n; i++) {
-            const enum ownership_witness said = hear_witness(&c->to[i], &run);
+            const enum ownership_witness said = hear_witness(&c->to[i], &run, f.age);
             f.witness = said > f.witness ? said : f.witness;
         }
     }
@@ -199,6 +214,16 @@ void runs_hold_stored_run(struct runs_replication *c)
         c->hold = RUNS_HOLD_ASKING;
         c->node->replicas->old_disk->may_hold_runs = true;
     }
+}
+
+void runs_handle_missing_replica(struct node *n, struct ulid id, uint32_t replica_node)
+{
+    struct runs_replication *c = runs_replication_find(n, id);
+
+    if (c->hold == RUNS_HOLD_NONE && !c->ended && c->run == NULL) {
+        runs_hold_stored_run(c);
+    }
+    runs_check_for_duplicate_run(n, id, replica_node);
 }
 
 void runs_judge_held_runs(struct node *n)

@@ -152,6 +152,8 @@ void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t repli
 void runs_init_old_disk_check(struct node *n);
 /* Holds a run that was loaded from the store, if it has replica nodes. */
 void runs_hold_stored_run(struct runs_replication *c);
+/* Call when a replica node lacks a run from before this node was away. */
+void runs_handle_missing_replica(struct node *n, struct ulid id, uint32_t replica_node);
 /* Releases held runs, or ends them as lost. Call at each tick, and when the node becomes active. */
 void runs_judge_held_runs(struct node *n);
 enum ownership_age runs_find_record_age(const struct node *n, struct ulid run);

@@ -1,8 +1,10 @@
-/* A user retries a run at its former owner, which does not know yet that the run was adopted. */
+/* A former owner returns, and does not know yet that its run was adopted. */
 #include "agent/cluster/uv_fitness.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
+#include "tests/lib/virtual_split.h"
 
 /* Returns a cancelled run of host 0. That host is down, and host 1 has adopted the run. */
 static struct ulid make_adopted_run(void)
@@ -67,4 +69,48 @@ SCENARIO(a_retry_at_the_new_owner_stops_a_retry_at_the_former)
     SCRIPT_AWAIT(script_seen.starts == 1);
     assert_int_equal(retry_at_former_owner(id), ANSWER_CONFLICT);
     await_only_success(id);
+}
+
+/* n0 goes away with a run. Its only replica node takes the run over, and leaves. When n0 returns,
+ * that node is back, but has dropped its surplus replica. */
+static void return_to_witness_without_replica(bool is_cable_pulled)
+{
+    script_begin(
+        &(struct script_cluster){ .seed = test_seed("returning"), .nodes = 5, .replicas = 2 });
+    script_set_minority_wait(3600);
+    script_set_repair_after(1);
+    script_apply(0, "");
+    const struct run run = script_accept_delayed(0, 20);
+    const size_t witness = script_host_of(run.replica_nodes[0]);
+    is_cable_pulled ? virtual_split_begin(BIT(0)) : script_power_off(0);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    for (size_t host = 1; host < 5; host++) {
+        script_finish(host);
+    }
+    SCRIPT_AWAIT(script_record(witness, run.id).state == RUN_SUCCEEDED);
+    virtual_node_hand_over(&virtual_hosts[witness]);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[witness]));
+    virtual_node_start(&virtual_hosts[witness]);
+    script_pass(30);
+    (void)virtual_be(&virtual_hosts[witness]);
+    assert_false(script_owns_run(witness, run.id));
+    runs_delete_replica(virtual_hosts[witness].node, run.id);
+    for (size_t host = 1; host < 5; host++) { /* no node sends its record unasked */
+        script_intercept(host, 0, "replicate", VIRTUAL_RESET);
+    }
+    is_cable_pulled ? virtual_split_end() : virtual_node_start(&virtual_hosts[0]);
+    script_pass(60);
+    assert_int_equal(script_seen.starts, 1);
+    assert_false(script_owns_run(0, run.id));
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_restarted_owner_asks_all_members_about_a_run_that_its_replica_node_lacks)
+{
+    return_to_witness_without_replica(false);
+}
+
+SCENARIO(so_does_an_owner_that_was_cut_off)
+{
+    return_to_witness_without_replica(true);
 }
