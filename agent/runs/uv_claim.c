@@ -70,7 +70,9 @@ struct claiming {
     struct question questions[RUNS_ARBITERS + LOOKS_MAX];
     size_t len, voters;
     struct job_claim theirs; /* the claim of the other run that has the key */
-    bool awaits_missing;     /* the key is not taken from a run that may be on missing nodes */
+    /* If the key names a run that may be only on nodes that are down, the result is
+     * ANSWER_KEY_IN_FLIGHT. Without this flag the new run gets the key. */
+    bool awaits_missing;
     unsigned waits, rounds;
     struct scope_timer again;
     uint64_t round_ms; /* when the current round began */
@@ -648,7 +650,8 @@ bool runs_claim_key(struct node *n, struct scope *scope, struct str key, const s
     x->claim.how = JOB_CLAIM_ASK;
     x->claim.run = run->id;
     memcpy(x->claim.hash, run->request_hash, sizeof(x->claim.hash));
-    /* A client can repeat its request, but a firing needs its run while nodes are dead. */
+    /* An API client gets 409 and tries again later. A schedule, a sensor or an `after` trigger has
+     * to start its run even while nodes are down. */
     x->awaits_missing = !runs_is_run_of_firing(run);
     begin_voting_round(x);
     return true;

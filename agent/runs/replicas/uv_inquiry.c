@@ -174,11 +174,11 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
     struct node *n = x->query->node;
     const struct runs_replication *c = runs_replication_find(n, one->about->id);
 
-    if (status != 0) {
+    if (status == -ENOENT && c == NULL) {
+        one->about->known = runs_delete_refused_replica(n, one->about, x->asker);
+    } else if (status != 0) {
         /* A read error, or a record that is still being written, is not reported as unknown. */
-        one->about->known =
-            status != -ENOENT || (c != NULL ? !c->ended || c->gone
-                                            : runs_delete_refused_replica(n, one->about, x->asker));
+        one->about->known = status != -ENOENT || !c->ended || c->gone;
     } else if (inquiry_does_record_count(one->about, run, own, n->id32, x->asker)) {
         one->about->known = true;
         runs_replication_send_record(n, run, x->asker);

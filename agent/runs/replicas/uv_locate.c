@@ -22,7 +22,8 @@ enum { WHERE_MS = 2000 };
 struct locating {
     struct node *node;
     struct ulid id;
-    bool is_for_claim, awaits_missing; /* for runs_locate_accepted_run() */
+    bool is_for_claim;   /* the search is for the run that an idempotency key names */
+    bool awaits_missing; /* that run may exist while the nodes that could have it are down */
     runs_locate_fn *fn;
     void *arg;
     bool found, owned;
@@ -218,7 +219,9 @@ struct settling {
     struct node *node;
     char name[RUN_NODE_CAP];
     struct run run;
-    bool may_exist; /* no record was found, but a node that may have the run is unheard */
+    /* No record was found, but a node is still accepting the run, or may have it and has not
+     * answered. */
+    bool may_exist;
     runs_locate_fn *fn;
     void *arg;
 };

@@ -95,7 +95,8 @@ static enum ownership_witness hear_witness(const struct runs_replication_at *h,
         return h->said == OWNERSHIP_WITNESS_KNOWS ? OWNERSHIP_WITNESS_KNOWS
                                                   : OWNERSHIP_WITNESS_VOID;
     }
-    /* Only on an old disk does a "no" lose the run. Otherwise it just leads to a search. */
+    /* After a restore, a run that its replica node lacks may end as `lost`, so that node's answer
+     * is checked first. Without a restore the answer only makes this node ask all members. */
     return age == OWNERSHIP_RESTORED ? runs_weigh_statement(n, h->id, h->said, run->created_us)
                                      : (enum ownership_witness)h->said;
 }

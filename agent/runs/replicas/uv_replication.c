@@ -174,8 +174,9 @@ static bool are_all_replicas_current(const struct runs_replication *c)
 
 /* ---- accepting ---- */
 
-/* The first `quick` of `ids` are the preferred nodes. Adds slow nodes to those, where a run would
- * otherwise be lost with one zone, but no node that fails to respond. Returns the new number. */
+/* `ids` lists `quick` preferred nodes, and then the slow nodes. Moves a slow node among the
+ * preferred nodes if it adds a zone that a run's copies need, unless the last request to that node
+ * has failed. Returns the new number of preferred nodes. */
 static size_t prefer_nodes_of_unused_zones(const struct node *n, uint32_t *ids, size_t len,
                                            size_t quick)
 {

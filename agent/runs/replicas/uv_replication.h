@@ -154,7 +154,9 @@ struct runs_replicas {
         struct ulid first;
         uint32_t owner, epoch; /* of the first run's winning record */
     } given_up;
-    struct { /* uv_refused.c: a ring, in which a new run replaces the oldest */
+    /* uv_refused.c: the last runs that this node has refused, and whose records may still reach a
+     * replica node. When the array is full, the oldest run is overwritten. */
+    struct {
         struct run *runs[256];
         size_t count;
     } refused;
@@ -251,7 +253,8 @@ void runs_replication_on_ack(struct runs_replication_at *h);
 void runs_replication_on_failure(struct runs_replication_at *h);
 /* Deletes a run that has not started from the store and the replica nodes. May free c. */
 void runs_replication_delete_run(struct runs_replication *c, const struct run *run);
-/* Deletes the replica on that node of a run that this node has refused, and tracks no longer. */
+/* Tells replica_node to delete its replica of a run that this node has refused. The run must have
+ * no entry: runs_replication_find() returns NULL. */
 void runs_replication_send_deletion(struct node *n, const struct run *run, uint32_t replica_node);
 void runs_replication_free(struct runs_replication *c);
 

@@ -40,7 +40,7 @@ struct sender {
     struct peer_digest confirmed;
     size_t confirmed_len;
     unsigned timeouts;   /* in a row */
-    bool has_failed;     /* the last message got no valid response */
+    bool has_failed;     /* the last replication request to this node has failed */
     uint64_t backoff_ms; /* the end of the longer pause after them; 0: none */
     bool has_submit;     /* a client may wait for a run in `queue`, so timeouts slow nothing down */
     struct peer_call *call;
