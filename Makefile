@@ -26,7 +26,7 @@ $(MAKECMDGOALS): under-sudo
 	@:
 else
 
-VERSION := 0.6.0-dev
+VERSION := 0.7.0-dev
 # make ARCH=arm64 on an amd64 machine: another compiler (packaging/deps arm64), libraries in SYSROOT,
 # and a build directory of its own. SYSROOT=/ where the libraries are installed as foreign packages.
 BUILDER := $(patsubst aarch64,arm64,$(patsubst x86_64,amd64,$(shell uname -m)))

@@ -11,10 +11,11 @@ enum protocol_level {
     PROTOCOL_NONE = 0, /* releases before 0.4 announce no level */
     PROTOCOL_0_5 = 3,
     PROTOCOL_0_6 = 4,
+    PROTOCOL_0_7 = 5,
 
-    PROTOCOL_OLDEST = PROTOCOL_0_5, /* a cluster member below this level is refused */
-    PROTOCOL_CURRENT = PROTOCOL_0_6,
+    PROTOCOL_OLDEST = PROTOCOL_0_6, /* a cluster member below this level is refused */
+    PROTOCOL_CURRENT = PROTOCOL_0_7,
 };
-#define PROTOCOL_OLDEST_RELEASE "0.5.0" /* the release of PROTOCOL_OLDEST, for messages */
+#define PROTOCOL_OLDEST_RELEASE "0.6.0" /* the release of PROTOCOL_OLDEST, for messages */
 
 #endif

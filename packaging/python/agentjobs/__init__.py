@@ -6,7 +6,7 @@ from . import _dask, _sources
 from ._errors import ApiError, Error, LoginError, RemoteTraceback, RunError, Unavailable
 from ._worker import serve
 
-__version__ = "0.6.0.dev0"
+__version__ = "0.7.0.dev0"
 __all__ = ["ApiError", "Client", "Error", "Executor", "Job", "LoginError", "Pipeline",
            "RemoteTraceback", "Run", "RunError", "RunFuture", "Unavailable", "serve"]
 
