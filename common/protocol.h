@@ -9,7 +9,6 @@
 
 enum protocol_level {
     PROTOCOL_NONE = 0, /* releases before 0.4 announce no level */
-    PROTOCOL_0_5 = 3,
     PROTOCOL_0_6 = 4,
     PROTOCOL_0_7 = 5,
 

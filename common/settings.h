@@ -162,7 +162,6 @@ struct settings_iron {
 
 struct settings_routing {
     unsigned policy; /* enum settings_policy */
-    uint64_t probes;
 };
 
 struct settings_sandbox {

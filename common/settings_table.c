@@ -406,9 +406,6 @@ static const struct conf_key keys[] = {
     { AT(routing, policy), .key = "policy", .type = CONF_CHOICE, .def = "learned",
       .choices = policies, .reloadable = true,
       .help = "How a node is chosen among those that can run a job." },
-    { AT(routing, probes), .key = "probes", .type = CONF_INT, .def = "4", .min = 1, .max = 64,
-      .reloadable = true,
-      .help = "Has no effect: a node learns a peer's load from the response to an offer." },
 
     /* --- sandbox --- */
     { AT(sandbox, strict), .key = "strict", .type = CONF_BOOL, .def = "no",

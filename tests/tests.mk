@@ -12,7 +12,7 @@
 #   make system SAN=address|thread     the same with a sanitized agent process
 #   make system-address system-thread  the part of that which stresses the event loop
 #   make upgrade                       a rolling upgrade from the release before, under load (root)
-#   make upgrade-old                   the data and the contracts of the releases before that (root)
+#   make upgrade-old                   the data of the releases before that (root)
 #   make upgrade-all                   both, side by side (root)
 #   make static                        structural checks, format, linters
 #   make quick [SINCE=main]            what a change touched, in about two minutes (root)
@@ -320,7 +320,7 @@ upgrade upgrade-old upgrade-all: $(B)/agent
 	@mkdir -p $(B)/results
 	@AGENT=$(abspath $(B)/agent) $(PYTHON) -m pytest -q $(if $(K),,-n 4 --dist loadgroup) $(PYTEST_ARGS) \
 		-k '$(RELEASES)$(if $(K), and ($(K)))' --junitxml=$(B)/results/$@.xml \
-		tests/system/upgrade.py tests/system/upgrade_contracts.py tests/system/python/upgrade_python.py
+		tests/system/upgrade.py tests/system/upgrade_contracts.py
 
 # ---------------------------------------------------------------- checks
 

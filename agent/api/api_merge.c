@@ -36,11 +36,6 @@ static void partial_write(struct json_w *w, const struct api_part *parts, size_t
     json_w_end(w);
 }
 
-static bool is_older(const struct api_part *parts, size_t n, size_t i)
-{
-    return parts[i].older;
-}
-
 /* Returns true if this response has "absent" and the node is not in it. The responding node then
  * took that node for alive, and passed over the replicas of its runs. */
 static bool has_passed_over(const struct json *root, const char *node)
@@ -194,7 +189,6 @@ static void runs_write(struct json_w *w, const char *key, const struct api_part 
     if (n != 0 && json_get(parts[0].root, "counts") != NULL) {
         object_write(w, "counts", parts, n);
     }
-    names_write(w, "left_out", parts, n, is_older);
 }
 
 /* ---- call-backs, web hooks ---- */
@@ -237,7 +231,6 @@ static void write_lists(struct json_w *w, const char *key, const struct api_part
         json_w_end(w);
     }
     json_w_end(w);
-    names_write(w, "left_out", parts, n, is_older);
 }
 
 /* ---- nodes, caches, workers ---- */

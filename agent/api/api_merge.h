@@ -24,9 +24,6 @@ struct api_part {
     /* This node was expected to respond, but its data is incomplete. The merged document names the
      * node in "partial". */
     bool missed;
-    /* This node's release does not know the request. A merged list of runs names the node in
-     * "left_out". */
-    bool older;
     /* This node is known to be down and was not asked. The merged document names the node in
      * "missing", unless a responding node took it for alive: see "absent" in runs_cancel_job(). */
     bool missing;

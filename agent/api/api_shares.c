@@ -15,7 +15,7 @@ bool api_shares_are_used(const struct api_shares_args *a)
            a->target.n + TARGET_GROWTH <= HTTP1_TARGET_MAX;
 }
 
-void api_shares_omit_parameters(struct buf *out, struct str target, const char *names)
+static void omit_parameters(struct buf *out, struct str target, const char *names)
 {
     struct str path = target;
     struct str piece;
@@ -34,7 +34,7 @@ void api_shares_omit_parameters(struct buf *out, struct str target, const char *
 /* Writes the client's target into the empty `out`, with another limit and without `omitted`. */
 static void write_target(struct buf *out, struct str target, size_t limit, const char *omitted)
 {
-    api_shares_omit_parameters(out, target, omitted);
+    omit_parameters(out, target, omitted);
     (void)buf_addf(out, "%climit=%zu", str_find(buf_str(out), '?') < 0 ? '?' : '&', limit);
 }
 

@@ -22,8 +22,6 @@ struct api_shares_args {
 
 /* Are the members asked for shares, or once with the client's target? */
 bool api_shares_are_used(const struct api_shares_args *a);
-/* Appends the target without the query parameters in `names`, which blanks divide. */
-void api_shares_omit_parameters(struct buf *out, struct str target, const char *names);
 /* Writes into the empty `out` the target of the first round, in which `nodes` nodes take part. */
 void api_shares_write_first_target(struct buf *out, const struct api_shares_args *a, size_t nodes);
 /* Plans the next round after `rounds` rounds. Appends to targets[i], which is empty, the request

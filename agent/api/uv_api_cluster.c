@@ -31,7 +31,6 @@ struct part {
     bool whole;   /* `text` is a complete response */
     bool less;    /* `text` has only some of the node's data */
     bool wanted;  /* a response from this node is expected */
-    bool older;   /* its release does not know the request */
     bool missing; /* it is in the roster, but not alive according to gossip */
     bool is_runner;
     bool has_refused; /* it has answered with a status 4xx */
@@ -81,7 +80,6 @@ static struct api_part parse_part(struct part *p)
                               .whole = is_whole,
                               .missed = !is_whole && is_awaited,
                               .is_runner = p->is_runner,
-                              .older = p->older,
                               .missing = p->missing };
 }
 
@@ -169,7 +167,6 @@ static bool keep_response(void *arg, const struct cluster_reply *reply)
 
     if (s->rounds == 0 && reply->kind != CLUSTER_MISSING) {
         p->whole = reply->kind == CLUSTER_ANSWERED && buf_addstr(&p->text, reply->text) == 0;
-        p->older = reply->status == 400;
         p->has_refused = reply->status / 100 == 4;
     } else if (reply->kind == CLUSTER_ANSWERED) {
         join_response(p, reply->text);
@@ -181,7 +178,7 @@ static bool keep_response(void *arg, const struct cluster_reply *reply)
 static const char *find_target(const struct scatter *s, const struct part *p)
 {
     if (s->rounds == 0) {
-        return p->wanted && !p->whole && !p->older ? s->target : "";
+        return p->wanted && !p->whole ? s->target : "";
     }
     const struct buf *follow_up = &s->follow_ups[p - s->parts];
     return buf_error(follow_up) == 0 ? buf_cstr(follow_up) : "";
@@ -227,11 +224,6 @@ static struct http_call *create_member_call(void *arg, const struct member *m,
     if (target[0] != '/' || !peer_find_address(c->api->node, str_of(m->name), &to)) {
         return NULL;
     }
-    AUTO_BUF struct buf for_older = BUF_INIT(HTTP1_TARGET_MAX + 1);
-    if (c->route->merge == API_MERGE_RUNS && m->level < PROTOCOL_0_6) {
-        api_shares_omit_parameters(&for_older, str_of(target), "summary"); /* it sends records */
-        target = buf_error(&for_older) == 0 ? buf_cstr(&for_older) : target;
-    }
     struct http_call *up =
         http_call_new(peer_get_stream_client(c->api->node), &to,
                       s->on_merged != NULL ? "GET" : c->route->method, target, PART_MAX, events);
@@ -240,7 +232,7 @@ static struct http_call *create_member_call(void *arg, const struct member *m,
     }
     struct str auth = http1_header(c->head, "Authorization");
     if (c->has_jwt) {
-        api_login_forward(c, m->name, s->on_merged != NULL ? TOKEN_READ : c->route->scopes, up);
+        api_login_forward(c, up);
     } else if (auth.p != NULL && str_copy(token, sizeof(token), auth) == 0) {
         http_call_header(up, "Authorization", token);
     }
@@ -285,7 +277,6 @@ static void fill_asking(struct part *p, const struct member *m)
         /* This node's own list says why a member is hidden, but a tenant does not see that. */
         p->wanted = m->alive && m->port != 0 && !m->foreign && (!m->hidden || c->caller.tenant);
     }
-    p->older = c->route->merge == API_MERGE_LISTS && m->alive && m->level < PROTOCOL_0_6;
     p->state = m->alive ? "unreachable" : gossip_state_name(m->state);
 }
 

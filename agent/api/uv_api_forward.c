@@ -80,7 +80,6 @@ static uint64_t weigh_member(const struct node *n, const struct member *m)
     return rank << 61 | rendezvous_weight(n->id32, m->id) >> 3;
 }
 
-/* A member of an earlier release would give the request the rights of the runner's certificate. */
 static const struct member *choose_member(const struct forward *f)
 {
     const struct node *n = f->call->api->node;
@@ -88,8 +87,8 @@ static const struct member *choose_member(const struct forward *f)
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (!m->is_runner && member_supports_protocol_level(m, PROTOCOL_0_6) &&
-            !was_tried(f, m->id) && (best == NULL || weigh_member(n, m) > weigh_member(n, best))) {
+        if (!m->is_runner && member_takes_requests(m) && !was_tried(f, m->id) &&
+            (best == NULL || weigh_member(n, m) > weigh_member(n, best))) {
             best = m;
         }
     }

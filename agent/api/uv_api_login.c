@@ -163,21 +163,11 @@ void api_login_read_subject(const struct api *a, const struct http_req *req,
     }
 }
 
-void api_login_forward(const struct api_call *c, const char *node, unsigned needs,
-                       struct http_call *up)
+void api_login_forward(const struct api_call *c, struct http_call *up)
 {
-    const struct member *m = member_find(c->api->node, str_of(node));
-    const unsigned stated = (TOKEN_READ | TOKEN_SUBMIT) & ~c->caller.lacks;
     AUTO_OFFER struct offer o = { .decoded_len = 0 };
-    AUTO_BUF struct buf scopes = BUF_INIT(64);
 
-    /* A member of an earlier release verifies no JWT. It believes another member that a caller may
-     * read and submit, but cannot be told of a tenant. */
-    token_scopes_write(&scopes, stated);
-    if (m != NULL && m->level < PROTOCOL_0_6 && !c->caller.tenant && (needs & ~stated) == 0) {
-        http_call_headerf(up, "Authorization", API_INNER_SCHEME "%s %s", buf_cstr(&scopes),
-                          c->caller.name);
-    } else if (find_jwt(c->head, &o)) {
+    if (find_jwt(c->head, &o)) {
         http_call_headerf(up, "Authorization", "Bearer %.*s", STR_ARG(o.text));
     }
 }

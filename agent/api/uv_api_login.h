@@ -43,10 +43,8 @@ bool api_login_find_rights(const struct api *a, const struct http_req *req, stru
 /* Copies the claim `sub` if the request's JWT was verified; otherwise dst is "". */
 void api_login_read_subject(const struct api *a, const struct http_req *req,
                             char dst[JWT_SUBJECT_MAX + 1]);
-/* For a caller with a JWT: adds Authorization to a request to that member, which needs the scopes
- * `needs`. */
-void api_login_forward(const struct api_call *c, const char *node, unsigned needs,
-                       struct http_call *up);
+/* Adds the caller's JWT to a request to another member. */
+void api_login_forward(const struct api_call *c, struct http_call *up);
 /* Adds an entry without scopes for each rule with a tenant, by which the node knows that tenant.
  * No token has its name or its hash. Returns 0 or -ENOMEM. */
 int api_login_add_tenants(const struct api *a, struct token_table *tokens);

@@ -128,7 +128,7 @@ static void on_done(void *arg, struct http_call *up, int rc, int status, const c
     } else if (p->is_login_refused) {
         api_fail(
             c, 502, "node_unreachable",
-            "node '%s' does not accept this login: it needs the same release, [issuers] and [logins] as this node",
+            "node '%s' does not accept this login: it needs the same [issuers] and [logins] as this node",
             p->node);
     } else if (rc == 0 && p->status != 204 && !str_eqs(c->head->method, "HEAD")) {
         http_res_end(c->req);
@@ -201,7 +201,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
         }
     }
     if (c->has_jwt) {
-        api_login_forward(c, p->node, c->route->scopes, p->up);
+        api_login_forward(c, p->up);
     }
     /* From a run's socket: only this node knows the run's token and has checked it, so send the
      * run's rights instead. */

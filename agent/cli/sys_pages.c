@@ -16,10 +16,8 @@ void cli_warn_of_partial(const struct json *root, const char *items)
         cli_text_safe(&names, name);
     }
     if (names.len != 0) {
-        (void)cli_fail(
-            0, "warning: the list may lack %s from these nodes: %s%s", items, buf_cstr(&names),
-            cli_json_null(root, "left_out") ? ""
-                                            : ": an earlier release does not support this filter");
+        (void)cli_fail(0, "warning: the list may lack %s from these nodes: %s", items,
+                       buf_cstr(&names));
     }
 }
 

@@ -1,6 +1,6 @@
 /*
  * peer_digest - the messages by which an owner and a replica node compare unfinished runs without
- * sending their records. Members below PROTOCOL_0_6 do not know them.
+ * sending their records.
  *
  * Pure. All numbers are little-endian:
  *

@@ -59,7 +59,7 @@ struct peer_answer {
     struct facts_cpu cpu;
     uint64_t memory_free_bytes;
     uint64_t wait_us;
-    struct route_workers workers; /* release 0.5.0 lists them only in the response to a probe */
+    struct route_workers workers;
 };
 /* Does such a response carry the node's load, which is all of its other fields? */
 bool peer_has_answer_load(enum peer_says says);
@@ -89,8 +89,8 @@ struct peer_offer {
     bool has_payload;
     char *payload;
     size_t payload_len;
-    struct peer_link link;  /* the output that the payload is; `bytes` is 0 if there is none */
-    struct route_turn turn; /* all zero from a member of release 0.5.0 */
+    struct peer_link link; /* the output that the payload is; `bytes` is 0 if there is none */
+    struct route_turn turn;
 };
 /* If payload.p is NULL, the offer does not include the payload. */
 void peer_write_run_offer(struct buf *out, const struct run *run, const struct job *job,

@@ -302,7 +302,6 @@ static const struct fields_row published_fields[] = {
     FIELD_KEY("store", TUPLE, .rows = store_fields),
     FIELD_KEY("images", TUPLE, .rows = images_fields),
     REPORTED(warnings, "warn", UINT, .flags = FIELDS_OMIT),
-    REPORTED(lacks_nat, "no_nat", BOOL, .flags = FIELDS_OMIT),
     REPORTED(lacking, "lacking", LIST, FIELDS_ITEMS(row_published, lacking)),
     REPORTED(jobs_left_out, "left_out", UINT, .flags = FIELDS_OMIT),
     FIELDS_END,

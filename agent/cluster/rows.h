@@ -113,7 +113,6 @@ struct row_published {
     uint64_t store_bytes, kept_bytes, runs, jobs;
     uint64_t images, image_bytes, image_limit_bytes;
     unsigned warnings;
-    bool lacks_nat;                 /* runs with the network "nat" fail on the node */
     uint64_t lacking[ROSTER_ITEMS]; /* the node's runs and images that have too few replicas */
     unsigned jobs_left_out;         /* jobs whose counts did not fit into the rows */
 };

@@ -208,11 +208,6 @@ static void explain_catch_up_wait(const struct node *n, struct buf *out)
     }
 }
 
-static bool is_runner_too_early(const struct node *n)
-{
-    return base_is_runner(n) && !cluster_supports_protocol(n, PROTOCOL_0_6);
-}
-
 static void explain_fault(const struct node *n, struct buf *out)
 {
     const struct fitness_shell *f = get_fitness_state(n);
@@ -233,10 +228,7 @@ static void explain_fault(const struct node *n, struct buf *out)
                        cluster_get_own_address(n, text));
         return;
     case FITNESS_REFUSED:
-        (void)buf_adds(
-            out, is_runner_too_early(n)
-                     ? "it is a runner, and a member has an earlier release: upgrade that member"
-                     : "its cluster has a new authority, and has not admitted it");
+        (void)buf_adds(out, "its cluster has a new authority, and has not admitted it");
         return;
     case FITNESS_ACTIVE:
     case FITNESS_CATCHING_UP:
@@ -320,7 +312,7 @@ static enum fitness find_node_fault(struct node *n)
     struct fitness_shell *f = get_fitness_state(n);
     const enum disk_fault disk = disk_find_fault(n);
 
-    if ((cluster_keyring_is_refused(n) && !f->ignores_refusal) || is_runner_too_early(n)) {
+    if (cluster_keyring_is_refused(n) && !f->ignores_refusal) {
         return FITNESS_REFUSED;
     }
     if (disk != DISK_OK) {

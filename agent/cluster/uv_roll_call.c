@@ -49,13 +49,6 @@ uint64_t fitness_get_minority_wait_setting_ms(const struct node *n)
                                            n->settings.cluster.minority_wait_ms);
 }
 
-static uint64_t get_wait_ms(const struct node *n)
-{
-    const uint64_t wait_ms = fitness_get_minority_wait_setting_ms(n);
-
-    return wait_ms != 0 && cluster_supports_protocol(n, PROTOCOL_0_6) ? wait_ms : 0;
-}
-
 bool fitness_is_minority_wait_enabled(const struct node *n)
 {
     /* A reload counts at once, not from the next step. */
@@ -104,7 +97,7 @@ bool fitness_speaks_for_minority(const struct node *n)
 void fitness_explain_minority(const struct node *n, struct buf *out)
 {
     const uint64_t waited_ms = loop_now_ms(n->loop) - get_roll_call(n)->core.state_ms;
-    const uint64_t wait_ms = get_wait_ms(n);
+    const uint64_t wait_ms = fitness_get_minority_wait_setting_ms(n);
     const struct awaited_node *voter;
     size_t voters = count_own_votes(n);
     size_t silent = 0;
@@ -223,7 +216,7 @@ static void give_up_silent_voters(struct node *n, uint64_t answers_ms)
 bool fitness_update_roll_call(struct node *n, bool has_stalled)
 {
     struct fitness_roll_call *r = get_roll_call(n);
-    const uint64_t wait_ms = get_wait_ms(n);
+    const uint64_t wait_ms = fitness_get_minority_wait_setting_ms(n);
     struct roll_call_input in = { .now_ms = loop_now_ms(n->loop),
                                   .has_new_doubt = r->is_requested,
                                   .has_stalled = has_stalled,

@@ -55,8 +55,7 @@ static void drop_folded_rows(void *arg)
     struct table_row_view row;
     struct cur c;
 
-    /* An older member would keep the rows, and send them again and again. */
-    if (n->closing || !cluster_supports_protocol(n, PROTOCOL_0_6)) {
+    if (n->closing) {
         return;
     }
     while (names.len < PASS_BYTES && table_next(table_core(n->table), &walk, &row)) {
@@ -154,8 +153,7 @@ static void on_fold_row(void *arg, const struct table_row_view *row,
 
 static bool should_fold(const struct node *n)
 {
-    return !n->closing && fitness_is_active(n) && cluster_is_first_active_member(n) &&
-           cluster_supports_protocol(n, PROTOCOL_0_6);
+    return !n->closing && fitness_is_active(n) && cluster_is_first_active_member(n);
 }
 
 static void add_id(struct buf *ids, const char *name)

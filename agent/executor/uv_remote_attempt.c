@@ -445,8 +445,8 @@ static bool leave_stop_to_owner(struct attempt *a, struct str from)
 {
     const struct member *owner = member_find(a->node, str_of(a->owner));
 
-    if (a->stop || a->stage < ATTEMPT_RUNNING || !a->run.success_stands ||
-        str_eqs(from, a->owner) || owner == NULL || !member_takes_requests(owner)) {
+    if (a->stop || a->stage < ATTEMPT_RUNNING || str_eqs(from, a->owner) || owner == NULL ||
+        !member_takes_requests(owner)) {
         return false;
     }
     CODE_PROBE(executor_leaves_stop_to_owner);

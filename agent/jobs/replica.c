@@ -56,37 +56,30 @@ static int cmp_rest(const struct run *a, const struct run *b)
     return c != 0 ? c : memcmp(a->replica_nodes, b->replica_nodes, sizeof a->replica_nodes);
 }
 
-/* Returns a number that grows with each retry that a user requests. Release 0.3.0 cannot tell such
- * a retry from a failover, so for its runs (no ends_stand) this is the epoch. */
-static uint64_t round_of(const struct run *r)
-{
-    return r->ends_stand ? (uint64_t)r->user_retries + 1 : r->epoch;
-}
-
 /* Does the record have an end that wins over a higher epoch? */
 static bool has_standing_end(const struct run *r)
 {
-    return r->ends_stand && run_is_ended(r) && r->state != RUN_LOST;
+    return run_is_ended(r) && r->state != RUN_LOST;
 }
 
 /* Ranks a record for step 2 of the merge order (replica.h); the higher rank wins. 2: cancelled.
  * 1: succeeded. 0: any other record. */
 static unsigned rank_of(const struct run *r)
 {
-    if (r->ends_stand && r->state == RUN_CANCELLED) {
+    if (r->state == RUN_CANCELLED) {
         return 2;
     }
-    return r->ends_stand && r->success_stands && r->state == RUN_SUCCEEDED;
+    return r->state == RUN_SUCCEEDED;
 }
 
 uint32_t job_replica_get_open_round(const struct run *r)
 {
-    return r->ends_stand && !run_is_ended(r) ? (uint32_t)round_of(r) : 0;
+    return !run_is_ended(r) ? r->user_retries + 1U : 0;
 }
 
 bool job_replica_ends_round(const struct run *r, uint32_t open_round)
 {
-    return open_round != 0 && has_standing_end(r) && round_of(r) >= open_round;
+    return open_round != 0 && has_standing_end(r) && r->user_retries + 1U >= open_round;
 }
 
 bool job_replica_is_same_end(const struct run *a, const struct run *b)
@@ -99,7 +92,7 @@ int job_replica_cmp(const struct run *a, const struct run *b)
 {
     bool ended_a = run_is_ended(a);
     bool ended_b = run_is_ended(b);
-    int c = order(round_of(a), round_of(b));
+    int c = order(a->user_retries, b->user_retries);
 
     REQUIRE(ulid_eq(a->id, b->id));
     c = c != 0 ? c : order(rank_of(a), rank_of(b));
@@ -136,7 +129,7 @@ enum job_replica_verdict job_replica_judge(const struct run *have, const struct 
 bool job_replica_drops_cancel(const struct run *have, const struct run *come)
 {
     return have->cancel_asked && !come->cancel_asked && !run_is_ended(come) &&
-           round_of(have) == round_of(come);
+           have->user_retries == come->user_retries;
 }
 
 bool job_replica_doubled(const struct run *stands, const struct run *other)
@@ -150,11 +143,11 @@ bool job_replica_doubled(const struct run *stands, const struct run *other)
 
 bool job_replica_should_reclaim(const struct run *own, const struct run *come)
 {
-    if (!own->success_stands || own->state != RUN_RUNNING || own->cancel_asked ||
-        come->cancel_asked || rank_of(come) != 0) {
+    if (own->state != RUN_RUNNING || own->cancel_asked || come->cancel_asked ||
+        rank_of(come) != 0) {
         return false;
     }
-    return run_owner(come) != run_owner(own) && round_of(come) == round_of(own) &&
+    return run_owner(come) != run_owner(own) && come->user_retries == own->user_retries &&
            come->reclaims == own->reclaims && own->reclaims < UINT16_MAX &&
            come->epoch >= own->epoch && job_replica_cmp(come, own) > 0;
 }

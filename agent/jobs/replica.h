@@ -20,11 +20,6 @@
  *
  * This is a total order, so merging is commutative, associative and idempotent.
  *
- * A stored run that was accepted in a cluster with release 0.3.0 lacks `ends_stand`. All nodes have
- * to agree on its order, so such a run is always merged epoch first. Likewise a run from a cluster
- * with release 0.5.0 lacks `success_stands`: its success ranks as a failure, and it is not
- * reclaimed.
- *
  * Within one epoch an owner's record never goes from ended to not ended: a retry that a user
  * requests begins a new epoch.
  */

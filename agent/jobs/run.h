@@ -385,11 +385,9 @@ struct run {
     uint16_t user_retries; /* how often a user has asked for a retry */
     /* how often an owner has undone a takeover that was made in a split (replica.h) */
     uint16_t reclaims;
-    /* In a merge, an ended record beats a higher epoch (replica.h). Set if no member ran release
-     * 0.3.0 when the run was accepted. */
+    /* Set in every new run, and read by nobody here. A member of release 0.6.0 needs both to merge
+     * in the order of replica.h. */
     uint8_t ends_stand;
-    /* In a merge, a success beats a failure (replica.h). Set if no member ran release 0.5.0 when
-     * the run was accepted. */
     uint8_t success_stands;
     uint8_t is_empty_batch; /* a batch, although batch_len is 0 */
     uint8_t is_reopened;    /* a batch whose attempt was begun by the retry of one of its runs */

@@ -190,7 +190,6 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
         n->status->warning_since_us[__builtin_ctz(begun)] = sys_wall_us();
     }
     *t = (struct row_published){ .started_us = n->status->started_us, .warnings = warnings };
-    t->lacks_nat = executor_lacks_nat(n);
     node_published_set_store(t, stats);
     node_published_set_images(t, n);
     roster_count_local_missing_replicas(n, t->lacking);
@@ -223,8 +222,7 @@ void node_published_tick(struct node *n)
     roster_count_local_missing_replicas(n, lacking);
     if (memcmp(lacking, n->status->row.lacking, sizeof lacking) == 0 &&
         n->status->commits == store.commits && n->status->images_stamp == supply_stamp(n) &&
-        n->status->row.warnings == node_warnings(n) &&
-        n->status->row.lacks_nat == executor_lacks_nat(n) && !load_moved(n)) {
+        n->status->row.warnings == node_warnings(n) && !load_moved(n)) {
         return;
     }
     n->status->commits = store.commits;

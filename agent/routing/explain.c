@@ -254,7 +254,6 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
     json_kv_u64(w, "memory_free_bytes", c->memory_free_bytes);
     json_kv_real(w, "crowding", route_crowding(req, c), 3);
     json_kv_u64(w, "polluters", c->polluters);
-    json_kv_u64(w, "cache_sensitive", 0); /* deprecated, but programs may read the member */
     json_w_end(w);
 }
 

@@ -217,6 +217,5 @@ void route_size_to_json(struct json_w *w, const struct route_size *s)
     json_kv_bool(w, "memory_follows_size", s->by_size);
     json_kv_real(w, "memory_margin", s->margin, 3);
     json_kv_real(w, "runs", s->runs, 1);
-    json_kv_u64(w, "cpu_weight", 100); /* deprecated, but programs may read the member */
     json_w_end(w);
 }

@@ -274,15 +274,7 @@ static void send_claim_page(struct runs_claims_walk *w, uint32_t arbiter)
     AUTO_BUF struct buf body = BUF_INIT(PAGE_BYTES);
     struct json_w json;
 
-    /* An older member would store a tombstone as a claim, so it is passed over until a later walk.
-     */
-    const bool is_too_old = w->which == JOB_STORE_EXPIRED && m != NULL && m->level < PROTOCOL_0_6;
-    for (size_t i = 0; is_too_old && i < w->len; i++) {
-        if (is_claim_for_node(w, i, arbiter)) {
-            runs_mark_key_for_move(n, w->which, str_of(w->page[i].key));
-        }
-    }
-    if (arbiter == n->id32 || is_too_old) {
+    if (arbiter == n->id32) {
         count_arbiter_confirmation(w, arbiter);
         return;
     }

@@ -100,7 +100,7 @@ static bool write_hold_request(void *arg, const struct member *m, struct buf *bo
     json_w_begin(&w, body);
     json_kv_cstr(&w, "job", x->job);
     json_w_end(&w);
-    return member_supports_protocol_level(m, PROTOCOL_0_6);
+    return member_takes_requests(m);
 }
 
 /* A member that stays silent does not stop the cancel, whose response names such members. */

@@ -520,7 +520,7 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
         convert_to_batch(&r->run, s);
     }
     r->run.ends_stand = true;
-    r->run.success_stands = cluster_supports_protocol(n, PROTOCOL_0_6);
+    r->run.success_stands = true;
     run_set_text(r->run.entry_node, sizeof r->run.entry_node, str_of(n->settings.node.name));
     r->run.trigger = (uint8_t)s->trigger;
     memcpy(r->run.cause, r->cause, sizeof r->run.cause);
@@ -867,8 +867,8 @@ void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t ind
     r->run.batch_index = index + 1;
     r->run.attempt = attempt;
     r->run.epoch = batch->epoch;
-    r->run.ends_stand = batch->ends_stand;
-    r->run.success_stands = batch->success_stands;
+    r->run.ends_stand = true;
+    r->run.success_stands = true;
     /* Count the earlier attempts as retries, so that this record wins over every earlier record of
      * this run at the replica nodes. */
     r->run.user_retries = (uint16_t)(attempt - 1);

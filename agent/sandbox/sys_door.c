@@ -139,17 +139,13 @@ static int socket_of_init(const struct slot *s, int number, bool *ret_listens)
     return fd_take(&fd);
 }
 
-/* Fetches the socket at INIT_FD_DOOR from the init of an adopted run that is not a worker. It is a
- * debug run's terminal socket, unless it listens: an init of release 0.3.0 keeps the listening
- * socket for an IronWorker task's port at that number. */
+/* Fetches a debug run's terminal socket from the init of an adopted run that is not a worker. */
 void sandbox_door_adopt_of_run(struct slot *s)
 {
     bool listens = false;
     AUTO_FD int fd = socket_of_init(s, INIT_FD_DOOR, &listens);
 
-    if (fd >= 0 && listens) {
-        s->ports[s->ports_len++] = fd_take(&fd);
-    } else if (fd >= 0 && (s->log = fd_dup(fd, 3)) >= 0) {
+    if (fd >= 0 && (s->log = fd_dup(fd, 3)) >= 0) {
         s->door = fd_take(&fd);
     }
 }

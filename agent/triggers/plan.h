@@ -63,10 +63,9 @@ struct trigger_firing {
     uint64_t missed;           /* the number of missed times; 0: an ordinary run */
     /* ALLOW for a time that is made up for: its run waits for the earlier runs in the queue */
     enum trigger_overlap overlap;
-    bool waits_for_pipeline; /* wait for the previous run's pipeline; do not skip the time */
-    bool waits_for_job;      /* if the job cannot start, wait; store no further failed run */
-    int64_t chosen_us;       /* last_us as chosen; the caller may change last_us and `missed` */
-    int64_t backlog_us;      /* `catch_up` makes up for the times until then; 0: no backlog */
+    bool waits_for_job; /* if the job cannot start, wait; store no further failed run */
+    int64_t chosen_us;  /* last_us as chosen; the caller may change last_us and `missed` */
+    int64_t backlog_us; /* `catch_up` makes up for the times until then; 0: no backlog */
 };
 
 enum trigger_outcome {

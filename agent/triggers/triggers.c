@@ -700,14 +700,12 @@ void trigger_read_after_trigger(struct trigger_doc *d, const struct json *v, voi
             a->files = choice == 1;
             a->json = choice == 2;
             a->each = a->payload = true;
-            a->new_member = a->json ? "each: json" : a->new_member;
         } else if (str_eqs(m->key, "rounds")) {
             struct err e = { 0 };
             bool has_rounds = true;
             (void)record_parse_result(d, "rounds",
                                       trigger_parse_bool_field(m, "rounds", &has_rounds, &e), &e);
             a->refuses_rounds = !has_rounds;
-            a->new_member = "after.rounds";
         } else if (str_eqs(m->key, "batch")) {
             read_batch_rules(d, m, a);
         } else if (str_eqs(m->key, "when")) {

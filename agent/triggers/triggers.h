@@ -122,9 +122,8 @@ struct trigger_after {
     bool payload;     /* the preceding run's output becomes the payload */
     bool files;       /* with `payload`: pass the tar file of its results instead of the output */
     bool json;        /* with `payload`: the outputs must be JSON, and become one JSON value */
-    const char *new_member; /* a part that release 0.5.0 rejects; NULL: none */
-    bool each;           /* with `payload`: start a batch, with a run for each line, file or item */
-    bool refuses_rounds; /* ends from outside a join's pipeline do not count */
+    bool each;        /* with `payload`: start a batch, with a run for each line, file or item */
+    bool refuses_rounds;       /* ends from outside a join's pipeline do not count */
     struct batch_rules *batch; /* with `each`; NULL: no rules */
     struct trigger_when *when; /* NULL: always. Its variables: payload, run */
 };

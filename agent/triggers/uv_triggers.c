@@ -111,18 +111,6 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
     trigger_set_unref(set);
 }
 
-static int check_members_support_triggers(const struct node *n, const struct trigger_set *set,
-                                          struct err *e)
-{
-    for (size_t i = 0; set != NULL && i < set->after_len; i++) {
-        const struct job_level needed = { PROTOCOL_0_6, set->after[i].new_member };
-        if (needed.field != NULL) {
-            return runs_check_protocol_level(n, &needed, e);
-        }
-    }
-    return 0;
-}
-
 /* Checks that the run overrides in the trigger options would be accepted at submit. */
 static int check_run_overrides(struct node *n, const struct job *job, const struct trigger_set *set,
                                struct job_problems *problems)
@@ -174,7 +162,6 @@ int triggers_check_document(struct node *n, struct job *job, struct job_problems
     }
     if (rc == 0 || rc == -EINVAL) {
         rc = job_problems_say(problems, e);
-        rc = rc == 0 && job->revision == 0 ? check_members_support_triggers(n, set, e) : rc;
     } else {
         rc = err_set(e, rc, "cannot start the triggers");
     }

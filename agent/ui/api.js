@@ -62,23 +62,12 @@ export const maybe = (path, age) => get(path, age).catch(e => {
 	return {};
 });
 
-// Gives a list of runs with only the members that say how each went. A node of an earlier release gives whole runs.
-export const getSummaries = (path, age) => get(`${path}&summary=true`, age).catch(e => {
-	if (e.status !== 400) throw e;
-	return get(path, age);
-});
+// Gives a list of runs with only the members that say how each went.
+export const getSummaries = (path, age) => get(`${path}&summary=true`, age);
 
 // Gives the newest 40 runs of each of 100 jobs at most, or the runs with these ids, as `lists` by name or id.
-// While the cluster has a node of an earlier release, that takes a request for each.
-export async function summarize(kind, names, age) {
-	if (!names[0]) return {lists: {}};
-	const all = await maybe(`run-summaries?${kind}=${names.map(enc)}&limit=40`, age);
-	if (all.lists && !all.left_out) return all;
-	const pages = await Promise.all(names.map(name => kind === 'jobs' ? get(`runs?job=${enc(name)}&limit=40`, age)
-		: maybe(`runs/${name}`, age).then(run => ({runs: [run]}))));
-	return {lists: Object.fromEntries(names.map((name, i) => [name, pages[i]])),
-		partial: pages.flatMap(page => page.partial ?? [])};
-}
+export const summarize = async (kind, names, age) =>
+	({lists: {}, ...names[0] && await maybe(`run-summaries?${kind}=${names.map(enc)}&limit=40`, age)});
 
 // Keeps the stream of this name and no other. The next update opens a broken one again.
 let open;

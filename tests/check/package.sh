@@ -74,18 +74,9 @@ done <<'LIST'
 -rw-r--r-- root/root ./usr/share/zsh/vendor-completions/_agent
 -rw-r--r-- root/root ./usr/share/fish/vendor_completions.d/agent.fish
 -rw-r--r-- root/root ./usr/share/doc/agent/manual/README.md
--rw-r--r-- root/root ./usr/share/doc/agent/IRON.md
--rw-r--r-- root/root ./usr/share/doc/agent/JOBS.md
--rw-r--r-- root/root ./usr/share/doc/agent/LAMBDA.md
--rw-r--r-- root/root ./usr/share/doc/agent/CLUSTER.md
--rw-r--r-- root/root ./usr/share/doc/agent/FLEETS.md
 -rw-r--r-- root/root ./usr/share/doc/agent/fleet/daemonset.yaml
--rw-r--r-- root/root ./usr/share/doc/agent/LEARNING.md
--rw-r--r-- root/root ./usr/share/doc/agent/MEMORY.md
--rw-r--r-- root/root ./usr/share/doc/agent/MONITORING.md
 -rw-r--r-- root/root ./usr/share/doc/agent/prometheus/agent-rules.yml
 -rw-r--r-- root/root ./usr/share/doc/agent/grafana/agent.json
--rw-r--r-- root/root ./usr/share/doc/agent/TENANTS.md
 -rw-r--r-- root/root ./usr/share/doc/agent/copyright
 -rw-r--r-- root/root ./usr/share/doc/agent/changelog.gz
 LIST

@@ -86,7 +86,6 @@ class FakeNode:
         self.runs, self.jobs, self.images, self.blobs, self.manifests = [], {}, [], {}, {}
         self.lacks = []
         self.rows = []  # of the shared table
-        self.checks = True  # False: as releases before 0.3
         self.requests = []       # (method, target, headers, body)
         self.cut_follow = []     # byte counts: the next follows of output break after so many
         self.early = None        # (status, document): answers a POST before its body was read
@@ -299,17 +298,17 @@ class FakeNode:
             return self.answer(conn, 200, {"jobs": list(self.jobs.values()), "next": None})
         if rest.endswith("/lacks"):
             return self.answer(conn, 200, {"lacks": self.lacks})
-        check = self.checks and method == "POST" and rest.endswith("/check")
-        name = urllib.parse.unquote(rest[1:-len("/check")] if check else rest[1:])
+        check = method == "POST" and rest.endswith("/preview")
+        name = urllib.parse.unquote(rest[1:-len("/preview")] if check else rest[1:])
         if method == "PUT" or check:
-            doc = json.loads(body)
+            doc = json.loads(body)["document"] if check else json.loads(body)
             unknown = [k for k in doc if k == "imagee"]
             if unknown:
                 return self.problem(conn, 422, "invalid_document", "the document has mistakes",
                                     [{"field": "imagee",
                                       "detail": "unknown field; did you mean 'image'?"}])
             if check:
-                return self.answer(conn, 200, doc)
+                return self.answer(conn, 200, {"document": doc, "lacks": self.lacks})
             old = self.jobs.get(name)
             new = dict(doc, revision=1)
             if old:

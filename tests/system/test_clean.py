@@ -181,8 +181,7 @@ def test_a_start_reads_what_lives_and_finds_the_rest_later(node_with_image):
     wait_until("it pauses", lambda: faults.pausing([node]))
     runs = node.data / "runs"
     faults.kill_launcher(node)
-    (node.data / "slots").chmod(0o700)  # as release 0.2.0 leaves both
-    (node.data / "recent").write_bytes(b"")
+    (node.data / "recent").unlink()
     node.start()
     faults.kill_launcher(node)
     shutil.copytree(runs / f"{old}.1", runs / f"{'0' * 25}1.1")  # of no run

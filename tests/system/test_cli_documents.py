@@ -60,8 +60,6 @@ def test_one_bad_document_changes_nothing(node, tmp_path):
     g.write_text('{"name":"c","image":"x:1"}\n{"name":"d",\n "image":}')
     p = agent(node, "apply", "-f", str(g))
     assert p.returncode == 1 and b"more.json: line 3, column 10" in p.stderr and not node.jobs
-    node.checks = False  # an older node says it when it is asked for the job itself
-    assert agent(node, "apply", "-f", str(f)).returncode == 1 and set(node.jobs) == {"a"}
 
 
 def test_apply_dry_run(node):
@@ -73,9 +71,6 @@ def test_apply_dry_run(node):
     assert text(p) == "job/a would stay as it is\njob/b would change\n" \
         '  - image: "x:1"\n  + image: "x:2"\njob/c would be created\n'
     assert not [r for r in node.requests if r[0] == "PUT"]
-    node.checks = False
-    p = agent(node, "apply", "-f", "-", "--dry-run", input=documents)
-    assert p.returncode == 1 and b"too old to check" in p.stderr
 
 
 @pytest.mark.parametrize("saved", [

@@ -34,9 +34,7 @@ def test_links_in_the_tree():
 
 
 def test_links_of_the_installed_pages(tmp_path):
-    """These include the pages of earlier releases, with their headings."""
     subprocess.run([TOP / "packaging/gen-docs", tmp_path], check=True)
-    assert {"fields", "web-hooks", "retries"} <= anchors(tmp_path / "JOBS.md")
     assert "](manual/tutorial.md)" in (tmp_path / "README.md").read_text()
     assert broken(tmp_path.rglob("*.md")) == []
 

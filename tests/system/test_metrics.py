@@ -77,7 +77,6 @@ def test_no_two_families_have_one_name_in_openmetrics(shared_node):
     names = [n[:-6] if kind == "counter" else n
              for n, kind in re.findall(r"^# TYPE (\S+) (\S+)$", text, re.M)]
     assert len(names) == len(set(names)), sorted(n for n in names if names.count(n) > 1)
-    assert re.search(r"^agent_http_connections_total \d+$", text, re.M)
 
 
 def test_members_are_counted(make_node):

@@ -163,7 +163,6 @@ def test_only_cpus_changes_the_weight_of_a_run(ready):
     faults.put_job(node, "lazy", shell("sleep $(cat)"))
     for _ in range(5):
         assert node.wait_run(trigger(node, "lazy", b"0.2"))["state"] == "succeeded"
-    assert profile(node, "lazy")["limits"]["cpu_weight"] == 100
 
     def seen(run):
         got = share(node, run)

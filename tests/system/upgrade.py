@@ -29,13 +29,11 @@ import test_roster as roster
 import test_tags as tags
 from cluster import await_formed
 from faults import output, shell, trigger
-from login.mock_issuer import Issuer
 from releases import (PREVIOUS, each_older_release, each_release, each_release_since_0_3,
-                      each_release_since_0_4, mark_releases, node_of, require_binary)
-from runners.fleet import Fleet
+                      each_release_since_0_4, node_of, require_binary)
 from small_runs import KINDS, LIMIT, Runs
 from test_auth import bearer, new_token
-from test_due import HOURLY, await_time, format_time, list_triggers
+from test_due import HOURLY, list_triggers
 from test_replicas import copies, ended
 from test_tls import Authority
 from test_triggers import ended_runs, put, runs_of
@@ -158,32 +156,6 @@ def old_cluster(release, image_tar):
         shutil.rmtree(path)
 
 
-def test_a_login_and_the_scope_secrets_beside_older_members(old_cluster, tmp_path):
-    alpha = old_cluster["alpha"]
-    with contextlib.closing(Issuer(tmp_path)) as issuer:
-        alpha.settings.update(issuer.list_settings())
-        old_cluster.replace("alpha", AGENT, Node.stop)
-        developer, tenant = issuer.sign(groups=["developers"]), issuer.sign(groups=["shop"])
-        run = old_cluster["beta"].http("POST", "/v1/runs", shell("sleep 600", grace="0s")).json()
-        path = f"/v1/runs/{run['id']}"
-        listed = alpha.http("GET", "/v1/runs", token=developer).json()
-        assert run["id"] in [r["id"] for r in listed["runs"]] and not listed["partial"]
-        assert alpha.http("POST", f"{path}/cancel", token=developer).status in (200, 202)
-        # An older member is told neither of a tenant nor of more than read and submit.
-        assert len(alpha.http("GET", "/v1/runs", token=tenant).json()["partial"]) == 2
-        for method, token in ("GET", tenant), ("DELETE", developer):
-            refused = alpha.http(method, path, token=token)
-            assert refused.status == 502 and b"'beta' does not accept this login" in refused.body
-    refused = alpha.http("POST", "/v1/tokens", {"name": "dev", "scopes": ["read", "secrets"]})
-    assert refused.status == 409 and b"upgrade all members" in refused.body
-
-
-def test_a_description_is_refused_beside_older_members(old_cluster):
-    old_cluster.replace("alpha", AGENT, Node.stop)
-    refused = old_cluster["alpha"].http("PUT", "/v1/jobs/sums", shell("true", description="Sums."))
-    assert refused.status == 409 and '"description" is not supported' in refused.json()["detail"]
-
-
 class Load(threading.Thread):
     """Ten submits a second, each with a key, stubborn, at whichever node is there. At most eight
     wait at once, or their retries would keep a slow machine from ever catching up."""
@@ -221,32 +193,6 @@ class Load(threading.Thread):
         for client in self.clients:
             client.join(60)
         assert len(self.accepted) == len(self.clients), "some were never accepted"
-
-
-def test_a_runner_is_refused_beside_an_older_member(release):
-    with contextlib.closing(Fleet(require_binary(release))) as fleet:
-        old, new = fleet.first, fleet.add("full2", "full")
-        fleet.await_formed()
-        refused = fleet.add("refused", at=new, wait=False)
-        assert refused.process.wait(30) == 2
-        assert "node 'full1' has an earlier release" in refused.log()
-
-        runner = fleet.add("runner", at=old)  # the older member knows no reason to refuse it
-        wait_until("the runner is unfit",
-                   lambda: b"a member has an earlier release" in runner.http("GET", "/readyz").body)
-        wait_until("the older member has the runner's row", lambda: "node:runner" in {
-            row["key"] for row in old.get("/v1/table?type=roster")["rows"]})
-        assert "runner" not in {n["name"] for n in old.get("/v1/status")["nodes"] if n["version"]}
-        faults.kill_launcher(runner)
-        wait_until("the older member knows of its death", lambda: "dead" in {
-            m["state"] for m in old.get("/v1/members")["members"]}, 60)
-        assert {n["name"] for n in old.get("/v1/nodes")["nodes"]} == {"full1", "full2"}
-
-        runner.start()
-        old.stop()
-        old.binary = AGENT
-        old.start()
-        fleet.await_formed()
 
 
 def leave(node):
@@ -554,14 +500,12 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
         new.cli("runs", "rm", run["id"])
         wait_for(lambda: old.http("GET", f"/v1/runs/{run['id']}").status == 404)
     for after in ({"pipeline": "j"}, {"job": "j", "each": "line"}, {"job": "j", "when": "payload"},
-                  {"job": "j", "payload": "json"}, {"job": "j", "on": "missed"}):
+                  {"job": "j", "payload": "json"}, {"job": "j", "on": "missed"},
+                  {"job": "j", "each": "json"}):
         put(new, "step", triggers={"after": [after], "hooks": [{"name": "h", "verify": "none"}]},
             callbacks=[{"url_secret": "chat", "format": "chat"}], trigger_options={"hook/h": {
                 "methods": ["PUT"], "origins": ["*"], "id_from": "/a", "size_from": "/a"}})
         wait_for(lambda: Stored.document(old, "step") == Stored.document(new, "step"))
-    for after in {"job": "j", "each": "json"}, {"job": ["j", "step"], "rounds": False}:
-        refusal = put(new, "newer", status=(409,), triggers={"after": [after]})
-        assert "upgrade old" in refusal["detail"]
     for writer, reader in (new, old), (old, new):
         name = f"from-{writer.settings['node.name']}"
         faults.put_job(writer, name, shell(
@@ -606,51 +550,8 @@ def test_lists_beside_a_node_of_the_previous_release(make_node, image_tar):
             assert page["next"] == (runs[limit - 1] if runs[limit:] else None)
             assert (page["counts"]["queued"], page["partial"]) == (12, [])
     summaries = new.http("GET", "/v1/run-summaries?jobs=j").json()
-    assert summaries["left_out"] == summaries["partial"] == ["old"]
-    assert [r["id"] for r in summaries["lists"]["j"]["runs"]] == runs[6:]
-
-
-def test_leases_of_sandboxes_across_an_upgrade_and_back(make_node, image_tar):
-    """The previous release's init ignores its lease, and that release reads an expired one."""
-    def quit_all():
-        for node in nodes:
-            node.process.send_signal(signal.SIGQUIT)
-        for node in nodes:
-            node.process.wait(30)
-
-    def start_all(binary):
-        for node in nodes:
-            node.binary = binary
-            node.start()
-        await_formed(nodes)
-
-    def start_limited(job, count):
-        faults.put_job(alpha, job, shell(f"[ $AGENT_ATTEMPT = 2 ] || {faults.PAUSE}; true",
-                                         concurrency=1, require=["node.name=alpha"]))
-        run = trigger(alpha, job)
-        wait_until(f"'{job}' pauses", lambda: len(faults.pausing([alpha])) == count)
-        return run
-
-    alpha = node_of(PREVIOUS, make_node, node__name="alpha", cluster__lease="30s")
-    nodes = [alpha, node_of(PREVIOUS, make_node, node__name="beta",
-                            gossip__join=alpha.settings["gossip.listen"])]
-    await_formed(nodes)
-    alpha.cli("push", image_tar)
-    old = start_limited("old", 1)
-    quit_all()
-    alpha.settings["cluster.minority_wait"] = "1h"
-    start_all(AGENT)
-    new = start_limited("new", 2)
-    quit_all()
-    wait_until("a lease expires", lambda: len(faults.pausing([alpha])) < 2, 40, 0.2)
-    del alpha.settings["cluster.minority_wait"]
-    start_all(str(PREVIOUS))
-    run = alpha.wait_run(new)
-    assert (run["state"], run["attempt"]) == ("succeeded", 2)
-    assert "cluster.lease" in run["attempts"][0]["detail"]
-    faults.go_on([alpha])
-    run = alpha.wait_run(old)
-    assert (run["state"], run["attempt"]) == ("succeeded", 1)
+    assert summaries["partial"] == []
+    assert [r["id"] for r in summaries["lists"]["j"]["runs"]] == runs
 
 
 def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):
@@ -709,39 +610,6 @@ def test_the_stored_state_of_triggers_follows_them_through_an_edit(release, make
     assert len(runs_of(node, "j")) == 3
 
 
-@mark_releases(["older/0.4.0"])
-def test_the_client_says_what_an_older_node_lacks(release, make_node):
-    node = node_of(release, make_node)
-    assert node.cli("status").stdout.startswith(b"This node's release lists no problems")
-    put(node, "past", triggers={"schedules": [{"name": "s", "cron": "30 2 1 1 *"}]})
-    for words in "--at 2025-01-01T02:30", "--from 2025-01-01 --to 2025-01-02":
-        p = node.cli("trigger", "fire", "past/s", *words.split(), check=False)
-        assert p.returncode == 1 and b"needs a node of 0.5.0" in p.stderr
-    assert runs_of(node, "past") == []
-
-
-def test_an_older_member_takes_over_a_missed_run_and_the_audit_trail(make_node):
-    new = make_node(node__name="new", gossip__profile="local")
-    old = node_of(PREVIOUS, make_node, node__name="old", gossip__profile="local",
-                  gossip__join=new.settings["gossip.listen"])
-    roster.wait_rows(new, "old")
-    wait_for(lambda: "this node is active" in new.log())  # or it would wait a minute for old
-    old.stop()
-    new.cli("drain", "new")
-    due = int(time.time()) + 4
-    put(new, "j", triggers={"schedules": [{"start_at": format_time(due), "start_deadline": "1s"}]})
-    await_time(due + 1)
-    new.cli("drain", "new", "--resume")
-    (run,) = ended_runs(new, "j", 1)
-    assert run["reason"] == "missed"
-    old.start()
-    wait_for(lambda: old.http("GET", "/v1/jobs/j").status == 200)
-    new.cli("leave", "new", "--wait")
-    kept = old.wait_run(run["id"])
-    assert (kept["reason"], kept["detail"]) == ("missed", run["detail"])
-    assert "new" in {r["node"] for r in old.http("GET", "/v1/audit").json()["records"]}
-
-
 @each_release
 def test_what_a_lone_node_stored_opens(release, make_node, image_tar, tmp_path):
     node = node_of(release, make_node, node__name="alone",
@@ -777,8 +645,8 @@ def test_a_running_node_is_refused(release, make_node, node_with_image, image_ta
     new = node_with_image(node__name="new")
     faults.put_job(new, "ours", shell("true"))
     old = node_of(release, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
-    sentence = "node 'old' is refused: it runs a release before 0.5.0; upgrade that node"
-    wait_for(lambda: "before 0.5.0 is refused" in str(new.http("GET", "/v1/status").json()))
+    sentence = "node 'old' is refused: it runs a release before 0.6.0; upgrade that node"
+    wait_for(lambda: "before 0.6.0 is refused" in str(new.http("GET", "/v1/status").json()))
     assert new.log().count(sentence) == 1
     r = new.http("POST", "/v1/peer/where", {}, {"Agent-Node": "old"})
     assert (r.status, r.json()["detail"]) == (403, sentence)

@@ -1,4 +1,4 @@
-"""What a release promised to programs still holds: routes, members, flags, settings and metrics.
+"""What the previous release promised still holds: routes, members, flags, settings and metrics.
 
 Each test lists the promises of both binaries as lines of text, and fails with the lines that only
 the earlier release has. openapi.json can keep a member that the node no longer sends, so the
@@ -11,22 +11,16 @@ import subprocess
 
 import faults
 from conftest import AGENT, wait_until
-from releases import each_release, node_of, require_binary
+from releases import PREVIOUS, node_of, require_binary
 
 CURRENT = pathlib.Path(AGENT)
-# Differences that correct an earlier release's statement, or that its programs cannot see.
+# Differences that NEWS.md names, or that are chance.
 CORRECTED = re.compile("|".join((
-    # 0.3.0 completed the states of call-backs here, which the command never took.
-    r"^cancel (-s|--state) (waiting|delivered|gone|failed|off)$",
-    # As a counter it collides with a gauge in OpenMetrics. The series is still there, untyped.
-    r"^agent_http_connections_total is a counter$",
-    # 0.2.0 required the member too, but its openapi.json did not say so.
-    r" takes .*\.hooks\[\]\.verify is required$",
-    # The answer repeats the request's document. It lacks `url` only if that had `url_secret`,
-    # which earlier releases refuse.
-    r"^POST /v1/jobs/\*/check answers 200 .* \.callbacks\[\]\.url is required$",
-    # A figure that was not measured is absent, where 0.3.0 had 0. Which figures a short run has
-    # is chance, so only test_openapi holds the others.
+    r"^routing\.probes ",
+    r"^agent_http_connections_total\b",
+    r"\.(left_out|cache_sensitive)\b",
+    r"^/v1/profiles.*\.limits\.cpu_weight\b",
+    # Which figures a short run has is chance, so only test_openapi holds the others.
     r"^/v1/runs.*\.resources\.(?!cpu_seconds|memory_peak_source|samples)",
 )))
 
@@ -106,9 +100,8 @@ def list_api(node):
     return lines - demands, demands
 
 
-@each_release
-def test_openapi(release, make_node):
-    before, demanded = list_api(node_of(release, make_node))
+def test_openapi(make_node):
+    before, demanded = list_api(node_of(PREVIOUS, make_node))
     now, demands = list_api(make_node())
     assert_kept(before, now, 'GET /v1/runs/* answers 200 application/json .state may be "lost"')
     # Only a route or an object that is new may require something new.
@@ -130,9 +123,8 @@ def list_commands(binary):
                 yield from (f"{command} {name} {word}" for word in ("VALUE", *words))
 
 
-@each_release
-def test_commands_and_flags(release):
-    assert_kept(set(list_commands(release)), set(list_commands(CURRENT)), "runs --state lost")
+def test_commands_and_flags():
+    assert_kept(set(list_commands(PREVIOUS)), set(list_commands(CURRENT)), "runs --state lost")
 
 
 def list_settings(binary):
@@ -143,9 +135,8 @@ def list_settings(binary):
             yield from (f"{section}.{name} takes {value}" for value in values)
 
 
-@each_release
-def test_settings(release):
-    assert_kept(set(list_settings(release)), set(list_settings(CURRENT)), "log.format takes json")
+def test_settings():
+    assert_kept(set(list_settings(PREVIOUS)), set(list_settings(CURRENT)), "log.format takes json")
 
 
 # -- what a running node sends
@@ -183,17 +174,15 @@ def list_responses(node, image_tar):
     yield from list_metrics(node)
 
 
-@each_release
-def test_responses_and_metrics_of_a_node(release, make_node, image_tar):
+def test_responses_and_metrics_of_a_node(make_node, image_tar):
     before, now = (set(list_responses(node_of(binary, make_node, node__name="n"), image_tar))
-                   for binary in (release, CURRENT))
+                   for binary in (PREVIOUS, CURRENT))
     assert_kept(before, now, "agent_runs_total has the label job")
 
 
-@each_release
-def test_names_of_metrics(release):
+def test_names_of_metrics():
     """Some metrics appear only after a fault or with certain hardware, so this reads the binary."""
-    require_binary(release)
+    require_binary(PREVIOUS)
     before, now = (set(re.findall(r"\bagent_[a-z0-9_]+", binary.read_text("latin-1"), re.ASCII))
-                   for binary in (release, CURRENT))
+                   for binary in (PREVIOUS, CURRENT))
     assert_kept(before, now, "agent_runs_total")

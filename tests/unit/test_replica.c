@@ -44,13 +44,11 @@ static void random_run(struct rng *r, struct run *ret)
     }
 }
 
-/* The same, accepted with or without members of release 0.3.0, and with retries and marks. */
-static void random_run_of_any_release(struct rng *r, struct run *ret)
+/* The same, with retries and marks. */
+static void random_retried_run(struct rng *r, struct run *ret)
 {
     random_run(r, ret);
-    ret->ends_stand = below(r, 4) != 0;
-    ret->success_stands = ret->ends_stand && below(r, 2) != 0;
-    ret->reclaims = ret->success_stands ? (uint16_t)below(r, 2) : 0;
+    ret->reclaims = (uint16_t)below(r, 2);
     ret->user_retries = (uint16_t)below(r, 2);
     ret->epoch += ret->user_retries;
     ret->outbox.version = (uint32_t)below(r, 2);
@@ -69,7 +67,7 @@ TEST(merging_is_a_total_order)
     rng_init(&r, test_seed("replica"));
     for (int i = 0; i < 200000; i++) {
         for (size_t k = 0; k < 3; k++) {
-            random_run_of_any_release(&r, &v[k]);
+            random_retried_run(&r, &v[k]);
         }
         int ab = job_replica_cmp(&v[0], &v[1]);
         assert_int_equal(job_replica_cmp(&v[0], &v[0]), 0);           /* idempotent */
@@ -78,17 +76,6 @@ TEST(merging_is_a_total_order)
         const struct run *left = better(better(&v[0], &v[1]), &v[2]);
         const struct run *right = better(&v[0], better(&v[1], &v[2])); /* associative */
         assert_int_equal(job_replica_cmp(left, right), 0);
-        if (v[0].ends_stand || v[1].ends_stand) {
-            continue;
-        }
-        /* As release 0.3.0 has it. */
-        if (v[0].epoch != v[1].epoch) {
-            assert_true((ab > 0) == (v[0].epoch > v[1].epoch));
-        } else if (run_is_ended(&v[0]) != run_is_ended(&v[1])) {
-            assert_true((ab > 0) == run_is_ended(&v[0]));
-        } else if (run_is_ended(&v[0]) && v[0].ended_us != v[1].ended_us) {
-            assert_true((ab > 0) == (v[0].ended_us < v[1].ended_us));
-        }
     }
 }
 
@@ -97,7 +84,6 @@ static struct run record_of(uint16_t user_retries, uint32_t epoch, enum run_stat
     struct run r;
 
     run_init(&r, (struct ulid){ { 1 } }, 1000);
-    r.ends_stand = 1;
     r.user_retries = user_retries;
     r.epoch = r.owner = epoch;
     r.state = (uint8_t)state;
@@ -111,7 +97,7 @@ TEST(an_end_that_was_told_stands)
     const struct run v[] = {
         record_of(0, 1, RUN_RUNNING),   record_of(0, 1, RUN_LOST),
         record_of(0, 2, RUN_RUNNING),   record_of(0, 3, RUN_LOST),
-        record_of(0, 1, RUN_SUCCEEDED), record_of(0, 2, RUN_FAILED),
+        record_of(0, 2, RUN_FAILED),    record_of(0, 1, RUN_SUCCEEDED),
         record_of(0, 1, RUN_CANCELLED), record_of(0, 9, RUN_CANCELLED),
         record_of(1, 4, RUN_QUEUED),    record_of(1, 2, RUN_FAILED),
         record_of(2, 3, RUN_QUEUED),
@@ -131,7 +117,6 @@ static struct run make_current_record(uint16_t reclaims, uint32_t epoch, enum ru
 {
     struct run r = record_of(0, epoch, state);
 
-    r.success_stands = 1;
     r.reclaims = reclaims;
     return r;
 }
@@ -158,14 +143,12 @@ TEST(only_the_owner_of_a_running_attempt_reclaims_and_only_once)
     const struct run own = make_current_record(0, 1, RUN_RUNNING);
     const struct run reclaimed = make_current_record(1, 3, RUN_RUNNING);
     const struct run queued = make_current_record(0, 1, RUN_QUEUED);
-    const struct run of_older_cluster = record_of(0, 1, RUN_RUNNING);
     struct run come = make_current_record(0, 2, RUN_RUNNING);
 
     assert_true(job_replica_should_reclaim(&own, &come));
     assert_false(job_replica_should_reclaim(&come, &own));
     assert_false(job_replica_should_reclaim(&come, &reclaimed));
     assert_false(job_replica_should_reclaim(&queued, &come));
-    assert_false(job_replica_should_reclaim(&of_older_cluster, &come));
     for (unsigned end = RUN_SUCCEEDED; end < RUN_STATE_COUNT; end++) {
         come = make_current_record(0, 2, (enum run_state)end);
         assert_int_equal(job_replica_should_reclaim(&own, &come),
@@ -187,18 +170,15 @@ TEST(a_failure_that_a_user_has_retried_elsewhere_is_no_second_end)
 
 TEST(an_adopted_end_is_no_second_end)
 {
-    for (uint8_t ends_stand = 0; ends_stand < 2; ends_stand++) {
-        for (unsigned end = RUN_SUCCEEDED; end < RUN_STATE_COUNT; end++) {
-            struct run before = record_of(0, 1, (enum run_state)end);
-            before.ends_stand = ends_stand;
-            struct run adopted = before;
-            adopted.epoch++;
-            adopted.owner++;
-            before.outbox.version = 5;
-            assert_int_equal(job_replica_judge(&before, &adopted), JOB_REPLICA_TAKE);
-            assert_int_equal(job_replica_judge(&adopted, &before), JOB_REPLICA_STALE);
-            assert_false(job_replica_doubled(&adopted, &before));
-        }
+    for (unsigned end = RUN_SUCCEEDED; end < RUN_STATE_COUNT; end++) {
+        struct run before = record_of(0, 1, (enum run_state)end);
+        struct run adopted = before;
+        adopted.epoch++;
+        adopted.owner++;
+        before.outbox.version = 5;
+        assert_int_equal(job_replica_judge(&before, &adopted), JOB_REPLICA_TAKE);
+        assert_int_equal(job_replica_judge(&adopted, &before), JOB_REPLICA_STALE);
+        assert_false(job_replica_doubled(&adopted, &before));
     }
 }
 
@@ -227,10 +207,9 @@ TEST(what_comes_never_undoes_what_stands)
         random_run(&r, &have);
         random_run(&r, &come);
         enum job_replica_verdict v = job_replica_judge(&have, &come);
-        if (come.epoch < have.epoch) {
-            assert_int_equal(v, JOB_REPLICA_STALE);
-        } else if (come.epoch > have.epoch) {
-            assert_int_equal(v, JOB_REPLICA_TAKE);
+        if (come.epoch != have.epoch) {
+            const bool is_better = job_replica_cmp(&come, &have) > 0;
+            assert_int_equal(v, is_better ? JOB_REPLICA_TAKE : JOB_REPLICA_STALE);
         } else if (run_is_ended(&have) && !run_is_ended(&come)) {
             assert_int_equal(v, JOB_REPLICA_STALE); /* a tombstone outlives every retry */
         } else if (run_owner(&have) != run_owner(&come)) {

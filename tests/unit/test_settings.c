@@ -74,7 +74,6 @@ TEST(fixed_names)
         { "store", "retention_failed", "30d" },
         { "store", "retention_bytes", "10GiB" },
         { "routing", "policy", "learned" },
-        { "routing", "probes", "4" },
         { "sandbox", "network", "none" },
         { "sandbox", "allow_host_network", "no" },
         { "sandbox", "uid_base", "1879048192" },

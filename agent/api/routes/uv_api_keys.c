@@ -134,17 +134,6 @@ static bool is_node_name(struct str name)
     return name.n != 0 && name.n < RUN_NODE_CAP;
 }
 
-static const struct member *find_older_member(const struct node *n)
-{
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (member_has_older_release(m, PROTOCOL_0_6)) {
-            return m;
-        }
-    }
-    return NULL;
-}
-
 static void join_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
@@ -155,8 +144,6 @@ static void join_body(void *arg, struct http_req *req, int status, struct str bo
     }
     const struct str name = json_slice(json_root(doc), "name");
     const struct member *m = member_find(c->api->node, name);
-    const struct member *older =
-        json_flag(json_root(doc), "runner") ? find_older_member(c->api->node) : NULL;
     if (!is_node_name(name)) {
         api_fail(c, 422, "invalid_document",
                  "name: node.name must have 1 to %d printable characters", RUN_NODE_CAP - 1);
@@ -166,10 +153,6 @@ static void join_body(void *arg, struct http_req *req, int status, struct str bo
             c, 409, "name_taken",
             "the cluster has a live node '%.*s' already: give this machine another host name, or set node.name",
             STR_ARG(name));
-    } else if (older != NULL) {
-        api_fail(c, 409, "conflict",
-                 "node '%s' has an earlier release, which knows no runners: upgrade it first",
-                 older->name);
     } else {
         log_info("audit: '%s' from %s: node '%.*s' gets the cluster's keys", http_req_user(req),
                  http_req_peer(req), STR_ARG(name));

@@ -99,10 +99,6 @@ void api_metrics(struct api_call *c)
     metric(&b, "agent_http_connections", "gauge", "Open connections.", st->connections);
     metric(&b, "agent_http_accepted_total", "counter", "Connections accepted.",
            st->connections_total);
-    /* Untyped, because OpenMetrics strips _total from a counter, which would collide with the gauge
-     * above. */
-    metric(&b, "agent_http_connections_total", "untyped",
-           "agent_http_accepted_total by its old name.", st->connections_total);
     metric(&b, "agent_http_connections_refused_total", "counter",
            "Connections refused because there were too many.", st->connections_refused);
     metric(&b, "agent_http_bad_requests_total", "counter", "Requests that were not valid HTTP.",

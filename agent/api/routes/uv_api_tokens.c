@@ -321,21 +321,13 @@ static bool tenant_fits(struct api_call *c, const struct token *t)
     return true;
 }
 
-/* Checks that the caller may give these scopes, and that every member can read them. Returns false
- * after sending an error response. */
+/* Checks that the caller may give these scopes. Returns false after sending an error response. */
 static bool scopes_fit(struct api_call *c, const struct token *t)
 {
     if (c->has_jwt && token_has(t, TOKEN_JOIN)) {
         api_fail(
             c, 403, "forbidden_scope",
             "a login cannot make a token with the scope admin or join, which could join a node: use an admin token, or root on a member");
-        return false;
-    }
-    if ((t->scopes & TOKEN_SECRETS) != 0 &&
-        !cluster_supports_protocol(c->api->node, PROTOCOL_0_6)) {
-        api_fail(
-            c, 409, "conflict",
-            "the scope secrets is not supported by nodes of an earlier release: upgrade all members first");
         return false;
     }
     return true;

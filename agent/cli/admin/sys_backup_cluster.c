@@ -239,16 +239,12 @@ static int page_get(struct saving *s, const char *kind, const char *after, struc
     cli_target_add(&target, "after", after[0] != '\0' ? after : NULL);
     const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
     int rc = cli_http_call(s->ctx->http, &req, text, &status, e);
-    if (rc == 0 && status == 404 && strcmp(kind, cli_backup_kinds[BACKUP_POOLS]) != 0) {
-        return err_say(e, -ENOTSUP, "the node at %s is too old to back up its cluster: upgrade it",
-                       s->ctx->addr);
-    }
     if (rc == 0 && status != 200) {
         rc = cli_problem(status, buf_str(text), code, e);
-        if (strcmp(code, "no_tokens") != 0 && status != 404) {
+        if (strcmp(code, "no_tokens") != 0) {
             return rc;
         }
-        /* A node without auth.tokens_file has no tokens, and an older node has no pools. */
+        /* A node without auth.tokens_file has no tokens. */
         buf_reset(text);
         rc = buf_adds(text, "{\"records\":[],\"next\":null}");
     }

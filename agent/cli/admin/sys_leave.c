@@ -116,7 +116,7 @@ int cli_cmd_leave(struct cli_ctx *ctx)
         node = cli_json_str(nodes != NULL ? nodes->child : NULL, "name");
     }
     if (deadline != NULL) {
-        /* The last third is for handing the data over. Release 0.5.0 ignores the deadline. */
+        /* The last third is for handing the data over. */
         const unsigned long long runs_ms = ms - ms / 3;
         (void)snprintf(what, sizeof what, "/leave?grace=%llums&deadline=%llums", runs_ms, runs_ms);
     } else if (waits) {

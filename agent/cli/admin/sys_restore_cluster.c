@@ -140,10 +140,7 @@ static int record_post(struct restoring *r, const char *kind, const struct json 
         r->refused_tokens += r->check_only ? 0 : 1;
         return 0;
     }
-    return status != 404
-               ? rc
-               : err_say(e, -ENOTSUP, "the node at %s is too old to restore a backup: upgrade it",
-                         r->ctx->addr);
+    return rc;
 }
 
 static int record_restore(struct restoring *r, size_t kind, const struct json *record,

@@ -177,14 +177,6 @@ static void document_of(const struct token *t, bool with_tenant, struct buf *out
     json_w_end(&w);
 }
 
-static bool knows_tenants(struct cli_ctx *ctx)
-{
-    AUTO_JSON struct json_doc *me = NULL;
-    int status = 0;
-    int rc = cli_call(ctx, "GET", "/v1/me", STR(""), &me, &status, NULL);
-    return rc == 0 ? json_get(json_root(me), "tenant") != NULL : status != 404;
-}
-
 /* Appends to a join token's text a dot and the pin (a fingerprint) of the cluster's CA certificate,
  * which it gets from the node. */
 static int pin_append(struct cli_ctx *ctx, char text[TOKEN_TEXT_CAP + KEYRING_PIN_CAP],
@@ -211,9 +203,7 @@ static int token_create(struct cli_ctx *ctx)
     if (cli_token_make(&t, text) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "out of memory");
     }
-    /* Always send "tenant" for a tenant's token: a node too old to know tenants then refuses the
-     * request, rather than create a token with more rights. */
-    document_of(&t, t.tenant || (t.prefix[0] != '\0' && knows_tenants(ctx)), &body);
+    document_of(&t, t.tenant || t.prefix[0] != '\0', &body);
     int rc = (t.scopes & TOKEN_JOIN) != 0 ? pin_append(ctx, text, &e) : 0;
     rc = rc == 0 ? cli_call(ctx, "POST", "/v1/tokens", buf_str(&body), NULL, NULL, &e) : rc;
     if (rc != 0) {

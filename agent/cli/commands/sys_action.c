@@ -142,14 +142,11 @@ static int cancel_all(struct cli_ctx *ctx, const char *job)
     AUTO_BUF struct buf silent = BUF_INIT(4096);
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
-    int status = 0;
 
     cli_target(&target, "/v1/jobs/", str_of(job), "/cancel");
     cli_target_option(ctx, &target, "state");
-    if (cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, &status, &e) != 0) {
-        return cli_fail(CLI_EXIT_FAILED, "%s",
-                        status == 404 ? "this node's release cannot cancel all runs of a job"
-                                      : e.text);
+    if (cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, NULL, &e) != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     const struct json *cancelled = json_get(json_root(doc), "cancelled");
     const double runs = cli_json_num(cancelled, "runs");
@@ -175,8 +172,8 @@ static int cancel_all(struct cli_ctx *ctx, const char *job)
     return silent.len == 0
                ? code
                : cli_fail(CLI_EXIT_FAILED,
-                          "runs on %s may not be cancelled: those nodes did not answer, or run an "
-                          "older release; repeat the command, and check with 'agent runs -j %s'",
+                          "runs on %s may not be cancelled: those nodes did not answer; "
+                          "repeat the command, and check with 'agent runs -j %s'",
                           buf_cstr(&silent), job);
 }
 

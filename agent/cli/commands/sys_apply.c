@@ -56,26 +56,26 @@ static int fetch_current(struct cli_set *s, struct cli_document *d, struct err *
     return status == 404 ? 0 : rc;
 }
 
-/* Sends the document, normalised so that nodes of every release accept it. */
-static int send_document(struct cli_set *s, const struct cli_document *d, bool is_check,
-                         struct json_doc **ret_doc, int *ret_status, struct err *e)
+/* Sends the document. */
+static int send_document(struct cli_set *s, const struct cli_document *d, struct json_doc **ret_doc,
+                         int *ret_status, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf body = BUF_INIT(CLI_DOCUMENTS_MAX);
     AUTO_BUF struct buf headers = BUF_INIT(256);
     struct json_w w;
 
-    cli_target(&target, "/v1/jobs/", str_of(d->name), is_check ? "/check" : "");
-    cli_target_add(&target, "refreshed", !is_check && d->is_refreshed ? "true" : NULL);
+    cli_target(&target, "/v1/jobs/", str_of(d->name), "");
+    cli_target_add(&target, "refreshed", d->is_refreshed ? "true" : NULL);
     json_w_init(&w, &body, false);
     document_write(&w, json_root(d->doc));
     (void)buf_adds(&headers, "Accept: application/json\r\n");
-    if (!is_check && d->earlier == NULL) { /* a second document could seem older than the first */
+    if (d->earlier == NULL) { /* a second document could seem older than the first */
         cli_set_write_age(s, &headers);
         (void)buf_addf(&headers, "Agent-Deploy-Source: %llu\r\n",
                        (unsigned long long)d->code.source);
     }
-    const struct cli_request req = { .method = is_check ? "POST" : "PUT",
+    const struct cli_request req = { .method = "PUT",
                                      .target = buf_cstr(&target),
                                      .type = "application/json",
                                      .headers = buf_cstr(&headers),
@@ -101,15 +101,13 @@ static bool pushes_image(const struct cli_set *s, const struct cli_document *d)
     return false;
 }
 
-/* Has the node check the document as part of the set. A node of release 0.4.0 checks it by itself.
- * An even older one checks nothing, which is an error only with --dry-run. */
+/* Has the node check the document as part of the set. */
 static int check_document(struct cli_set *s, struct cli_document *d, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf body = BUF_INIT(CLI_DOCUMENTS_MAX);
     const bool is_dry = cli_args_has(&s->ctx->args, "dry-run");
     struct json_w w;
-    int status = 0;
 
     cli_target(&target, "/v1/jobs/", str_of(d->name), "/preview");
     json_w_begin(&w, &body);
@@ -119,20 +117,7 @@ static int check_document(struct cli_set *s, struct cli_document *d, struct err 
     /* A real apply asks for its warnings later, so the node need not look for the image now. */
     json_kv_bool(&w, "pushes_image", !is_dry || pushes_image(s, d));
     json_w_end(&w);
-    int rc = cli_call(s->ctx, "POST", buf_cstr(&target), buf_str(&body), &d->preview, &status, e);
-    if (status == 404 || status == 405) {
-        status = 0;
-        rc = send_document(s, d, true, &d->preview, &status, e);
-    }
-    if (status == 404 || status == 405) {
-        return is_dry
-                   ? err_say(e, rc,
-                             "the node at %s is too old to check a document without applying it: "
-                             "upgrade it",
-                             s->ctx->addr)
-                   : 0;
-    }
-    return rc;
+    return cli_call(s->ctx, "POST", buf_cstr(&target), buf_str(&body), &d->preview, NULL, e);
 }
 
 static int refresh_image(struct cli_set *s, struct cli_document *d, struct err *e)
@@ -149,7 +134,7 @@ static int put_document(struct cli_set *s, struct cli_document *d, struct err *e
         rc = err_say(e, -EPROTO,
                      "the job was not applied: the node did not report its current revision");
     }
-    rc = rc == 0 ? send_document(s, d, false, &d->applied, &status, e) : rc;
+    rc = rc == 0 ? send_document(s, d, &d->applied, &status, e) : rc;
     if (rc == 0) {
         d->is_created = status == 201;
         cli_code_applied(s->ctx, &d->code);
@@ -165,8 +150,7 @@ static const struct json *get_result(const struct cli_document *d, bool is_dry)
     if (!is_dry) {
         return d->applied != NULL ? json_root(d->applied) : NULL;
     }
-    const struct json *document = json_get(json_root(d->preview), "document");
-    return document != NULL ? document : json_root(d->preview);
+    return json_get(json_root(d->preview), "document");
 }
 
 static bool changes_job(const struct cli_document *d, bool is_dry)
@@ -352,8 +336,6 @@ static void warn_of_overlap(const struct cli_document *d)
 /* Warnings come last, because one job may refer to another. */
 static void print_warnings(struct cli_set *s, bool is_dry)
 {
-    bool is_old_node = false;
-
     LIST_EACH (pos, &s->documents) {
         struct cli_document *d = LIST_ITEM(pos, struct cli_document, link);
         if (get_result(d, is_dry) == NULL || map_get(&s->jobs, str_of(d->name)) != d) {
@@ -365,17 +347,12 @@ static void print_warnings(struct cli_set *s, bool is_dry)
         }
         if (is_dry) {
             print_lacks(d->name, json_root(d->preview));
-            is_old_node = json_get(json_root(d->preview), "lacks") == NULL;
         } else {
             warn_of_overlap(d);
             cli_warn_of_lacks(s->ctx, d->name);
         }
     }
     cli_set_warn_of_followers(s, is_dry);
-    if (is_old_node) {
-        (void)cli_fail(
-            0, "note: the node is too old to report missing images, secrets or nodes in a dry run");
-    }
 }
 
 /* ---- the command ---- */

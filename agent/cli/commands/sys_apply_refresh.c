@@ -74,7 +74,7 @@ static int read_lines(void *arg, struct str data, struct err *e)
 }
 
 /* Refreshes `image`, which the document in `body` names. Returns 1 if that is done, also by an
- * earlier call; 0 if the node is too old or refuses the document, which a later request reports;
+ * earlier call; 0 if the node refuses the document, which a later request reports;
  * or -Exxx. `warning` gets the reason if the upstream could not be asked. */
 static int refresh_image(struct cli_set *s, const char *job, struct str image, struct str body,
                          struct buf *warning, struct err *e)

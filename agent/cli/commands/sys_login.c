@@ -64,17 +64,13 @@ static void warn_of_variables(const char *name)
 
 /* ---- login ---- */
 
-/* Checks the token with GET /v1/me. An older node without that route is tested with /v1/status
- * instead. A 403 also counts as success: the token is valid but may not read. In both cases *ret_me
- * stays NULL. Returns -EACCES if the node requires a token or rejects this one. */
+/* Checks the token with GET /v1/me. A 403 counts as success: the token is valid but may not read,
+ * and *ret_me stays NULL. Returns -EACCES if the node requires a token or rejects this one. */
 static int ask_node(struct cli_ctx *ctx, struct json_doc **ret_me, struct err *e)
 {
     int status = 0;
 
     int rc = cli_call(ctx, "GET", "/v1/me", STR(""), ret_me, &status, e);
-    if (rc != 0 && status == 404) {
-        rc = cli_call(ctx, "GET", "/v1/status", STR(""), NULL, &status, e);
-    }
     if (rc != 0 && status == 403 && ctx->token[0] != '\0') {
         return 0;
     }

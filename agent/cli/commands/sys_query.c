@@ -12,8 +12,7 @@
 
 enum { RUNS_DEFAULT = 20 };
 
-/* Prints the Status with the list of problems as one more member. A node of release 0.4.0 has no
- * such list, and answers 404. */
+/* Prints the Status with the list of problems as one more member. */
 static int show_status(struct cli_ctx *ctx)
 {
     AUTO_BUF struct buf text = BUF_INIT(CLI_ANSWER_MAX);
@@ -23,10 +22,9 @@ static int show_status(struct cli_ctx *ctx)
     struct json_w w;
     struct err e;
     const struct json_limits limits = { .nodes_max = CLI_ANSWER_MAX };
-    int http = 0;
 
     if (cli_get(ctx, "/v1/status", &status, &e) != 0 ||
-        (cli_call(ctx, "GET", "/v1/problems", STR(""), &list, &http, &e) != 0 && http != 404)) {
+        cli_get(ctx, "/v1/problems", &list, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     json_w_begin(&w, &text);
@@ -34,7 +32,7 @@ static int show_status(struct cli_ctx *ctx)
         json_w_keystr(&w, member->key);
         json_w_value(&w, member);
     }
-    const struct json *problems = http == 200 ? json_get(json_root(list), "problems") : NULL;
+    const struct json *problems = json_get(json_root(list), "problems");
     if (problems != NULL) {
         json_kv_value(&w, "problems", problems);
     }

@@ -177,10 +177,7 @@ static int call_backfill(struct cli_ctx *ctx, const char *at, struct str payload
     if (status / 100 == 2) {
         return json_parse(buf_cstr(&answer), answer.len, NULL, ret_doc, e);
     }
-    rc = cli_problem(status, buf_str(&answer), code, e);
-    return strcmp(code, "not_found") == 0
-               ? err_prefix(e, "a backfill needs a node of 0.5.0 or later")
-               : rc;
+    return cli_problem(status, buf_str(&answer), code, e);
 }
 
 /* Warns if the planned time of the run that was fired for `at` lies, in UTC, on a day that the user

@@ -18,10 +18,6 @@ int cli_image_get_base(struct cli_upload *to, const struct cli_base_request *req
     cli_progress_show(&to->progress, "the node gets the base image");
     const int rc = cli_call(to->ctx, "POST", buf_cstr(&target), STR(""), &answer, &status, e);
     cli_progress_clear(&to->progress);
-    if (rc != 0 && (status == 404 || status == 405)) {
-        return err_say(e, rc, "the node at %s is too old to put a folder on an image: upgrade it",
-                       to->ctx->addr);
-    }
     if (status == 409 && request->dry) {
         static const char unread[] = "{\"images\":[],\"limits\":{}}";
         (void)cli_fail(0, "note: this dry run cannot tell whether the code has changed: %s",

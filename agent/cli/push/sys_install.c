@@ -399,12 +399,6 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
     struct json_doc *installed = NULL;
     char name[IMAGE_REF_CAP];
 
-    if (json_get(json_root(*base), "limits") == NULL) {
-        return err_say(e, -ENOTSUP,
-                       "the node at %s is too old to install a job's dependencies "
-                       "(code.install): upgrade it",
-                       to->ctx->addr);
-    }
     image_code_tag_prefix(args->job, to->ref.repository, x.tag_prefix);
     int rc = check_project(&x, e);
     rc = rc != 0 ? rc : cli_install_mark_inputs(args->install, args->folder, read_list, &x, e);

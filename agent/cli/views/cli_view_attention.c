@@ -67,17 +67,6 @@ static void print_problems(struct cli_view *v, const struct json *problems)
     }
 }
 
-static void print_warnings(struct cli_view *v, const struct json *object)
-{
-    struct str text;
-
-    for (const struct json *w = json_first(object, "warnings"); json_str(w, &text); w = w->next) {
-        (void)buf_adds(v->out, "warning  ");
-        cli_text_safe(v->out, text);
-        (void)buf_addc(v->out, '\n');
-    }
-}
-
 void cli_view_attention(struct cli_view *v, const struct json *status)
 {
     const struct json *problems = json_get(status, "problems");
@@ -85,12 +74,7 @@ void cli_view_attention(struct cli_view *v, const struct json *status)
 
     (void)buf_adds(v->out, cli_colour_on(CLI_BOLD, v->colour));
     if (problems == NULL || problems->type != JSON_ARRAY) {
-        (void)buf_addf(v->out,
-                       "This node's release lists no problems%s: see the tables below and "
-                       "'agent trigger ls', or ask an upgraded node\n",
-                       off);
-        print_warnings(v, json_get(status, "cluster"));
-        print_warnings(v, status);
+        (void)buf_addf(v->out, "The node sent no list of problems%s\n", off);
     } else if (problems->count == 0) {
         (void)buf_addf(v->out, "All is well%s\n", off);
     } else {

@@ -38,7 +38,7 @@ static struct times read_times(const struct json *c)
         t.start = cli_json_num(expected, "start_seconds");
         t.run = cli_json_num(expected, "run_seconds");
         t.delay_to_others = cli_json_num(expected, "delay_to_others_seconds");
-    } else { /* another policy than "learned", or a node of release 0.4.0 */
+    } else { /* another policy than "learned" */
         t.wait = cli_json_num(c, "wait_seconds");
         t.start = cli_json_num(c, "cold_seconds") + cli_json_num(c, "data_seconds") +
                   cli_json_num(json_get(c, "worker"), "wait_seconds");

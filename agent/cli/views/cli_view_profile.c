@@ -170,34 +170,24 @@ static void add_comparison(struct buf *out, const struct json *class_, const str
     }
 }
 
-/* A node of release 0.4.0 reports only the weighted runs of all revisions. */
-static double count_runs(const struct json *class_)
-{
-    const bool exact = !cli_json_null(class_, "revision_runs");
-
-    return round(cli_json_num(class_, exact ? "revision_runs" : "runs"));
-}
-
 /* Prints the title, whose counts are the sums of the table's. */
 static void print_title(struct cli_view *v, const struct json *root)
 {
     AUTO_BUF struct buf b = BUF_INIT(4096);
     double runs = 0;
     double earlier = 0;
-    bool exact = true;
 
     JSON_EACH (c, cli_json_list(root, "classes")) {
-        runs += count_runs(c);
+        runs += cli_json_num(c, "revision_runs");
         earlier += cli_json_num(c, "earlier_runs");
-        exact = exact && !cli_json_null(c, "revision_runs");
     }
     cli_text_safe(&b, cli_json_str(root, "job"));
-    (void)buf_addf(&b, ", revision %.0f: %.0f run%s%s", cli_json_num(root, "revision"), runs,
-                   runs == 1 ? "" : "s", exact ? "" : " of all revisions");
+    (void)buf_addf(&b, ", revision %.0f: %.0f run%s", cli_json_num(root, "revision"), runs,
+                   runs == 1 ? "" : "s");
     if (earlier > 0) {
         (void)buf_addf(&b, " (+%.0f of earlier revisions)", earlier);
     }
-    if (exact && cli_json_num(root, "runs") > runs) {
+    if (cli_json_num(root, "runs") > runs) {
         (void)buf_addf(&b, ", and %.0f without a measured time", cli_json_num(root, "runs") - runs);
     }
     (void)buf_adds(&b, "\nTIME is for its usual size of ");
@@ -217,9 +207,10 @@ static void add_class_row(struct cli_table *t, const struct json *class_, struct
     seconds_cell(t, class_, "seconds");
     cli_table_cell(t, CLI_PLAIN, comparison);
     if (earlier > 0) {
-        cli_table_cellf(t, CLI_PLAIN, "%.0f (+%.0f)", count_runs(class_), earlier);
+        cli_table_cellf(t, CLI_PLAIN, "%.0f (+%.0f)", cli_json_num(class_, "revision_runs"),
+                        earlier);
     } else {
-        cli_table_cellf(t, CLI_PLAIN, "%.0f", count_runs(class_));
+        cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(class_, "revision_runs"));
     }
     cli_table_cell(t, CLI_DIM, cli_json_str(class_, "brand"));
 }

@@ -7,7 +7,8 @@
  *   the events that its extensions registered for (rewritten in place); its region and handler
  *   the stamp of its secrets; a run and its job document, encoded as in an offer
  *
- * A note that begins with "AWN1" lacks the second line.
+ * A note that begins with "AWN1" lacks the second line. Its run is settled, and its worker is
+ * stopped.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -40,7 +41,7 @@ static void head_write(const struct executor_worker *w, struct buf *out)
     const struct invocation *v = invocation_of(w);
     const struct ulid run = v != NULL ? v->id : (struct ulid){ { 0 } };
 
-    (void)buf_add(out, w->note_is_old ? old_magic : magic, sizeof magic);
+    (void)buf_add(out, magic, sizeof magic);
     (void)buf_add_le64(out, w->facts.init_us);
     (void)buf_add_le32(out, w->rules.runs);
     (void)buf_add(out, run.b, sizeof run.b);
@@ -110,7 +111,7 @@ void executor_note_extensions(const struct executor_worker *w)
     uint8_t saved[SANDBOX_EXTENSIONS_MAX];
 
     lambda_extensions_save(w, saved);
-    if (w->note >= 0 && !w->note_is_old) {
+    if (w->note >= 0) {
         (void)sys_pwrite_full(w->note, saved, sizeof saved, HEAD);
     }
 }
@@ -148,15 +149,16 @@ static void load_one(void *arg, const char *name, struct str text)
 
     cur_init(&c, text.p, text.n);
     const bool whole = head_read(&c, &head);
-    if (!head.is_old) {
-        cur_copy(&c, extensions, sizeof extensions);
-        cur_copy(&c, function.region, sizeof function.region);
-        cur_copy(&c, function.handler, sizeof function.handler);
-        function.region[sizeof function.region - 1] = '\0';
-        function.handler[sizeof function.handler - 1] = '\0';
+    if (whole) {
+        recovered_add(n, head.run, head.attempt);
     }
+    cur_copy(&c, extensions, sizeof extensions);
+    cur_copy(&c, function.region, sizeof function.region);
+    cur_copy(&c, function.handler, sizeof function.handler);
+    function.region[sizeof function.region - 1] = '\0';
+    function.handler[sizeof function.handler - 1] = '\0';
     const uint64_t secrets = cur_le64(&c);
-    if (!whole || ulid_parse(str_of(name), &id) != 0 ||
+    if (!whole || head.is_old || ulid_parse(str_of(name), &id) != 0 ||
         peer_parse_run_offer(cur_bytes(&c, cur_left(&c)), &o, NULL) != 0) {
         files_remove(n->dirs.workers, name);
         return;
@@ -169,16 +171,11 @@ static void load_one(void *arg, const char *name, struct str text)
     struct executor_worker *w =
         executor_worker_new(executor_pool_of(n, &o.run, doc, secrets, buf_str(&devices)), id);
     w->asked = w->inherited = true;
-    w->note_is_old = head.is_old;
     w->function = function;
-    if (!str_is_name(str_of(function.region))) {
-        invoke_function_of(doc->job, NULL, 0, "", &w->function);
-    }
     lambda_extensions_load(w, extensions);
     w->note = note_open(w, 0);
     w->facts.init_us = head.init_us;
     w->facts.runs = head.runs;
-    recovered_add(n, head.run, head.attempt);
     sandbox_dir_name(id, 1, dir);
     (void)buf_add(&n->executor->unfinished, dir, sizeof dir);
     doc_unref(doc);

@@ -89,7 +89,6 @@ struct executor_worker {
     struct executor_sandbox_lease lease;
     bool gone; /* it has left its pool, and is closing */
     int note;  /* descriptor of the file that records it for a restart (uv_worker_notes.c), or -1 */
-    bool note_is_old; /* that file has an earlier release's format */
     uint64_t exec_us; /* when its program started, on the monotonic clock */
     struct list runs; /* its current invocations, oldest first */
     /* Its log. */

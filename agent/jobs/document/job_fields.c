@@ -118,8 +118,7 @@ static void w_limits(struct json_w *w, const struct fields_row *f, const void *s
  * keep their order, and a new row has FIELDS_OMIT. A limit of common/limits.h needs no row. */
 const struct job_field job_fields[] = {
     { JOB(name, "name", TEXT, .flags = FIELDS_OMIT), M_ALL, .read = job_parse_name, IN_RUN(job) },
-    { STRING(description, "description"), M_JOB, .read = job_parse_description,
-      .since = PROTOCOL_0_6 },
+    { STRING(description, "description"), M_JOB, .read = job_parse_description },
     { JOB(image, "image", TEXT), M_DEFINES, .read = job_parse_image, IN_RUN(image) },
     { LIST_IF(entrypoint, "entrypoint", has_entrypoint), M_DEFINES, .read = job_parse_entrypoint },
     { LIST_IF(command, "command", has_command), M_ALL, .read = job_parse_command },

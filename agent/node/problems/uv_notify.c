@@ -134,9 +134,7 @@ static uint64_t weigh_node(uint32_t id, enum fitness state, uint32_t failed_id)
 /* Returns the sender's name, or "" if no node can send. */
 static const char *choose_sender(const struct node *n)
 {
-    /* Members of release 0.5.0 always choose the highest position. */
-    const uint32_t failed_id =
-        cluster_supports_protocol(n, PROTOCOL_0_6) ? read_receiver(n).failed_id : 0;
+    const uint32_t failed_id = read_receiver(n).failed_id;
     uint64_t best =
         base_is_runner(n) ? 0 : weigh_node(n->id32, fitness_get_own_state(n), failed_id);
     const char *name = best != 0 ? n->settings.node.name : "";

@@ -88,13 +88,9 @@ void runs_overlap_hold_turn(struct node *n, const struct run *run, const char *s
                                    .amount.runs = 1,
                                    .schedule = schedule };
 
-    /* A coordinator of release 0.5.0 would count the turn as an attempt. The flag says that no
-     * member has that release, also at a start, before the members have announced theirs. */
-    if (run->success_stands) {
-        (void)runs_get_job_limits(n, run->job, NULL, &spec);
-        runs_lease_abort_if_no_memory(
-            lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
-    }
+    (void)runs_get_job_limits(n, run->job, NULL, &spec);
+    runs_lease_abort_if_no_memory(
+        lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
 }
 
 void runs_overlap_finish_loading_turns(struct node *n)

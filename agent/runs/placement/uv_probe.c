@@ -1,7 +1,6 @@
 /*
- * POST /v1/peer/probe, which asks a node for its load, and may ask it to start a worker for later
- * runs. Placement needs no probes, since the response to an offer has the load too. Members of
- * release 0.5.0 send probes before their offers.
+ * POST /v1/peer/probe, which tests that a node can be reached (cluster/uv_reach.c), and may ask it
+ * to start a worker for later runs. The response has the node's load, as that to an offer has.
  */
 #include "agent/runs/uv_runs_internal.h"
 #include "common/mem.h"
@@ -14,7 +13,6 @@ struct runs_peer runs_describe_answered_load(const char *peer, const struct peer
                                .cpu = a->cpu,
                                .memory_free_bytes = a->memory_free_bytes,
                                .wait_us = a->wait_us,
-                               /* release 0.5.0 lists no workers in the response to an offer */
                                .workers = a->workers.len != 0 ? &a->workers : NULL };
 }
 

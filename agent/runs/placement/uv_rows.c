@@ -60,28 +60,12 @@ static void on_load_row_changed(struct node *n, const struct table_row_view *row
     }
 }
 
-/* A member of release 0.5.0 has no FACT_NAT, but says the same in its row of statistics. */
-static bool does_older_member_lack_nat(const struct node *n, struct str name)
-{
-    const struct member *m = member_find(n, name);
-    struct row_published stats;
-    struct table_row_view row;
-
-    return m != NULL && m->level < PROTOCOL_0_6 &&
-           table_get(table_core(n->table), TABLE_RUNS, name, STR(""), &row) &&
-           row_parse_node_stats(row.value, &stats, NULL) == 0 && stats.lacks_nat;
-}
-
 static void on_capability_row_changed(struct node *n, const struct table_row_view *row)
 {
     struct row_capability *c = base_new(sizeof(*c), "a member's capabilities");
     struct runs_event ev;
 
     if (prepare_peer_event(n, row->owner, &ev) && row_capability_parse(row->value, c, NULL) == 0) {
-        if (does_older_member_lack_nat(n, row->owner) && c->facts_len < ARRAY_LEN(c->facts)) {
-            c->facts[c->facts_len++] =
-                (struct route_fact){ .name = STR(FACT_NAT), .value = STR("false") };
-        }
         ev.peer.has = RUNS_PEER_HAS_FACTS;
         ev.peer.size = c->size;
         ev.peer.price_milli = c->price_milli;
@@ -91,19 +75,6 @@ static void on_capability_row_changed(struct node *n, const struct table_row_vie
     }
     row_capability_release(c);
     mem_free(c);
-}
-
-static void on_stats_row_changed(struct node *n, const struct table_row_view *row)
-{
-    const struct member *m = row->key.n == 0 ? member_find(n, row->owner) : NULL;
-    struct table_row_view capability;
-
-    if (m != NULL && m->level < PROTOCOL_0_6 &&
-        does_older_member_lack_nat(n, row->owner) !=
-            str_eqs(runs_get_member_fact(n, m->name, FACT_NAT), "false") &&
-        table_get(table_core(n->table), TABLE_CAPABILITY, row->owner, STR(""), &capability)) {
-        on_capability_row_changed(n, &capability);
-    }
 }
 
 static void on_images_row_changed(struct node *n, const struct table_row_view *row)
@@ -134,9 +105,6 @@ static void on_member_row_changed(void *arg, const struct table_row_view *row,
     case TABLE_LOAD:
         on_load_row_changed(n, row);
         return;
-    case TABLE_RUNS:
-        on_stats_row_changed(n, row);
-        return;
     case TABLE_IMAGE:
         on_images_row_changed(n, row);
         return;
@@ -147,7 +115,7 @@ static void on_member_row_changed(void *arg, const struct table_row_view *row,
 
 /* The row types that placement reads. Only the row with the empty key is used; some types have
  * other rows too. */
-static const unsigned reported[] = { TABLE_CAPABILITY, TABLE_LOAD, TABLE_IMAGE, TABLE_RUNS };
+static const unsigned reported[] = { TABLE_CAPABILITY, TABLE_LOAD, TABLE_IMAGE };
 
 /* Feeds a member's existing rows to the core, when the member has joined or returned. */
 void runs_replay_member_rows(struct node *n, struct str name)

@@ -19,8 +19,8 @@ static const struct member *choose_coordinator(const struct node *n)
 
     LIST_EACH (l, member_list(n)) {
         const struct member *m = LIST_ITEM(l, struct member, link);
-        if (member_supports_protocol_level(m, PROTOCOL_0_6) && !m->is_runner &&
-            m->fitness == FITNESS_ACTIVE && rendezvous_weight(key, m->id) > most) {
+        if (member_takes_requests(m) && !m->is_runner && m->fitness == FITNESS_ACTIVE &&
+            rendezvous_weight(key, m->id) > most) {
             most = rendezvous_weight(key, m->id);
             chosen = m;
         }
@@ -38,34 +38,16 @@ const char *runs_find_pool_coordinator(const struct node *n)
 bool runs_is_pool_coordinator(const struct node *n)
 {
     return !n->closing && !base_is_runner(n) && fitness_is_active(n) &&
-           !fitness_may_be_cut_off(n) && choose_coordinator(n) == NULL &&
-           cluster_supports_protocol(n, PROTOCOL_0_6);
+           !fitness_may_be_cut_off(n) && choose_coordinator(n) == NULL;
 }
 
 /* ---- requests ---- */
-
-static bool refuse_for_older_member(struct query *q)
-{
-    LIST_EACH (l, member_list(q->node)) {
-        const struct member *m = LIST_ITEM(l, struct member, link);
-        if (member_has_older_release(m, PROTOCOL_0_6)) {
-            query_refuse(q, ANSWER_CONFLICT,
-                         "pools are not supported by nodes of an earlier release: upgrade %s",
-                         m->name);
-            return true;
-        }
-    }
-    return false;
-}
 
 /* Returns NULL after a refusal, if this node is not the coordinator. */
 static struct query *open_request(struct node *n, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
 
-    if (refuse_for_older_member(q)) {
-        return NULL;
-    }
     if (!n->ready || !runs_is_pool_coordinator(n)) {
         query_refuse(q, ANSWER_STARTING, "no member coordinates the pools at the moment");
         return NULL;
@@ -214,7 +196,7 @@ void runs_set_pool_maximum(struct node *n, const char *pool, struct str document
         query_refuse(q, ANSWER_CONFLICT,
                      "the limit of %d pools is reached: use 'agent scale POOL --remove'",
                      ROUTE_SCALE_POOLS_MAX);
-    } else if (!refuse_for_older_member(q)) {
+    } else {
         (void)buf_addf(&q->text, "{\"maximum\":%u}", maximum);
         runs_pools_write_row(n, RUNS_POOL_MAXIMUM, pool, &q->text, q);
     }

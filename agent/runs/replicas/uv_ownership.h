@@ -128,7 +128,7 @@ void runs_ask_successors_about_replicas(struct node *n, const struct run *runs,
 
 /* Lists the replicas of an owner's unfinished runs that differ from that owner's records. fn gets
  * up to PEER_MSG_CHECK_MAX of them at a time; after `more`, the caller continues the search. The
- * search lives in the scope. The owner must have PROTOCOL_0_6. */
+ * search lives in the scope. */
 struct runs_digest_search;
 struct runs_digest_search *runs_begin_digest_search(struct node *n, struct scope *scope,
                                                     uint32_t owner, job_store_runs_fn *fn,

@@ -794,9 +794,6 @@ static void send_pending_records(struct sender *s)
         }
         return;
     }
-    while (p->level < PROTOCOL_0_6 && !list_empty(&s->checks)) {
-        runs_queue_replica_send(LIST_ITEM(s->checks.next, struct runs_replication_at, link), true);
-    }
     if (!list_empty(&s->queue) && (s->is_checking || list_empty(&s->checks))) {
         write_record_message(s, p, &body);
     }

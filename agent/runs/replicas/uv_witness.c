@@ -184,7 +184,7 @@ void runs_ask_owner_about_replicas(struct node *n, uint32_t owner)
     struct check *x = create_check(n, UNFINISHED_AT_OWNER, owner);
 
     runs_get_contact(n, owner)->asked_ms = loop_now_ms(n->loop);
-    if (m != NULL && m->level >= PROTOCOL_0_6) {
+    if (m != NULL) {
         x->search = runs_begin_digest_search(n, scope_of(x), owner, on_page_read, x);
     } else {
         read_next_page(x);

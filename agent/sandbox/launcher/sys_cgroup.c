@@ -407,8 +407,6 @@ static int open_v2(struct cgroups *c, const struct settings *s, struct str mount
     const bool top = own.n <= 1;
     if (!top && (in_leaf || is_ours(path)) && has_all_controllers(path) &&
         open_v2_at(c, path, group) == 0) {
-        snprintf(path, sizeof(path), "%s/%s", mount, group);
-        c->earlier = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
         return 0;
     }
     int rc = open_v2_at(c, mount, group);
@@ -422,7 +420,7 @@ int sandbox_cgroup_find(struct cgroups *c, const struct settings *s, uint32_t ta
     char group[32];
     char mount[512];
     struct str own;
-    *c = (struct cgroups){ .earlier = -1, .memory_limit = UINT64_MAX, .cpus_milli = UINT64_MAX };
+    *c = (struct cgroups){ .memory_limit = UINT64_MAX, .cpus_milli = UINT64_MAX };
     for (size_t i = 0; i < CG_COUNT; i++) {
         c->parent[i] = -1;
     }
@@ -497,9 +495,6 @@ void sandbox_cgroup_open_existing(const struct cgroups *c, uint32_t slot, struct
         ret->fd[i] = c->parent[i] < 0 ? -1
                                       : openat(c->parent[i], name,
                                                O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
-    }
-    if (ret->fd[CG_V2] < 0 && c->earlier >= 0) {
-        ret->fd[CG_V2] = openat(c->earlier, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
     }
 }
 
@@ -715,9 +710,6 @@ int sandbox_cgroup_remove(const struct cgroups *c, uint32_t slot)
             rc = -errno;
         }
     }
-    if (c->earlier >= 0 && unlinkat(c->earlier, name, AT_REMOVEDIR) < 0 && errno != ENOENT) {
-        rc = -errno;
-    }
     /* Remove the temporary cgroup that is left if a spawner died in sandbox_cgroup_renew(). */
     if (c->parent[CG_MEMORY] >= 0) {
         next_name(slot, name);
@@ -805,7 +797,6 @@ void sandbox_cgroup_end(const struct cgroups *c)
     for (size_t i = 0; i < CG_COUNT; i++) {
         end_parent(c, c->parent[i]);
     }
-    end_parent(c, c->earlier);
 }
 
 static bool is_in_container(void)
@@ -837,7 +828,6 @@ int sandbox_cgroup_try(const struct settings *s, struct err *e)
     for (size_t i = 0; i < CG_COUNT; i++) {
         fd_close(c.parent[i]);
     }
-    fd_close(c.earlier);
     return rc;
 }
 

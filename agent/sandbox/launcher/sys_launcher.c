@@ -140,8 +140,6 @@ static int make_directories(struct launcher *l, struct err *e)
             l->runs = fd_take(&fd);
         } else if (strcmp(dirs[i].name, "layers") == 0) {
             l->layers = fd_take(&fd);
-        } else if (strcmp(dirs[i].name, "slots") == 0) {
-            l->slots_dir = fd_take(&fd);
         } else if (strcmp(dirs[i].name, SANDBOX_DISKS) == 0) {
             l->disks = fd_take(&fd);
         }

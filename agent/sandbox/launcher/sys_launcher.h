@@ -61,11 +61,9 @@ enum cgroup_kind {
 };
 
 struct cgroups {
-    int version;          /* cgroup version 2 or 1; 0: no cgroups */
-    int parent[CG_COUNT]; /* directories that hold the slots' cgroups, or -1 */
-    bool can[CG_COUNT];   /* which controllers are usable for limits or accounting */
-    /* cgroup v2: the parent cgroup that an older release made at the top level, or -1 */
-    int earlier;
+    int version;           /* cgroup version 2 or 1; 0: no cgroups */
+    int parent[CG_COUNT];  /* directories that hold the slots' cgroups, or -1 */
+    bool can[CG_COUNT];    /* which controllers are usable for limits or accounting */
     uint64_t memory_limit; /* lowest limit of our cgroup and its ancestors; UINT64_MAX: none */
     uint64_t cpus_milli;   /* likewise for CPU time, in thousandths of a CPU */
     char group[32];        /* name of the parent directories */
@@ -698,7 +696,7 @@ struct launcher {
         uint64_t at;   /* read offset in that file */
         uint32_t slot; /* the next slot to report */
     } adopt;
-    int recent, slots_dir; /* the file `recent` and the folder `slots`: see sys_recent.c */
+    int recent; /* the file `recent`: see sys_recent.c */
     bool recent_whole;
 };
 

@@ -1,10 +1,7 @@
 /*
  * The file `recent` in data_dir names the last run of each slot. Only those runs can be alive or
  * have unread totals, so a starting launcher opens only their directories. The file is never
- * synced, because no run survives a power cut.
- *
- * Release 0.2.0 does not write the file, but resets the mode of the folder `slots` at each start.
- * So we set that folder's sticky bit to record that the file is complete.
+ * synced, because no run survives a power cut. Without the file, all directories are opened.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -16,8 +13,7 @@
 int sandbox_recent_open(struct launcher *l, int data, struct err *e)
 {
     struct stat st;
-    l->recent_whole = fstatat(data, "slots", &st, 0) == 0 && (st.st_mode & S_ISVTX) != 0 &&
-                      fstatat(data, "recent", &st, 0) == 0;
+    l->recent_whole = fstatat(data, "recent", &st, 0) == 0;
     l->recent = openat(data, "recent", O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
     return l->recent < 0 ? err_set(e, -errno, "cannot open 'recent' in node.data_dir") : 0;
 }
@@ -58,8 +54,4 @@ void sandbox_recent_each(struct launcher *l, void (*fn)(struct launcher *l, cons
         const struct slot *s = &l->slots[i];
         rc = s->state == SLOT_ADOPTED ? sandbox_recent_note(l, i, s->run, s->attempt) : 0;
     }
-    if (rc == 0) {
-        (void)fchmod(l->slots_dir, S_ISVTX | 0700);
-    }
-    l->slots_dir = fd_close(l->slots_dir);
 }

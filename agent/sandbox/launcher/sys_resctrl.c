@@ -781,12 +781,6 @@ void sandbox_resctrl_adopt(struct slot *s)
 {
     struct resctrl *r = s->l->resctrl;
     s->rdt_live = true;
-    /* The run is in a class of service of an older release. sandbox_resctrl_sweep() removes that
-     * class and its monitoring groups. */
-    if (s->file.cache == SANDBOX_CACHE_RETIRED) {
-        s->file.cache = SANDBOX_CACHE_DEFAULT;
-        s->file.rdt_group = 0;
-    }
     if (s->file.rdt_group == 0) {
         return;
     }

@@ -312,8 +312,8 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
     d->place = hash_receiver_host(c, to);
     d->is_chat = to->is_chat;
     /* Two owners can end one attempt in different ways, and the receiver must not take the second
-     * end for a repeat. Release 0.5.0 adds no state, so the runs that it may own get none. */
-    d->has_state_in_id = run->success_stands && entry->end != RUN_SUCCEEDED;
+     * end for a repeat. */
+    d->has_state_in_id = entry->end != RUN_SUCCEEDED;
     (void)callbacks_delivery_find(c, run->id, entry, d->id);
     (void)str_copy(d->secret, sizeof d->secret, str_of(to->secret));
     struct callbacks_delivery *first = map_get(&c->runs, ulid_key(&d->run));

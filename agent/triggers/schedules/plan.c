@@ -371,8 +371,6 @@ void trigger_plan_choose_firing_times(const struct trigger_plan *p, struct trigg
                                  ? f->backlog_us != 0
                                  : is_in_backlog && e->s->catch_up == TRIGGER_CATCH_UP_ALL);
     f->overlap = f->missed != 0 || takes_turn ? TRIGGER_OVERLAP_ALLOW : e->s->overlap;
-    f->waits_for_pipeline = f->missed == 0 && takes_turn && e->s->overlap_of_pipeline;
-    f->overlap = f->waits_for_pipeline ? TRIGGER_OVERLAP_FORBID : f->overlap;
     f->waits_for_job = e->failures >= TRIGGER_PLAN_FAILURES &&
                        p->now_us < add_ms_saturating(e->failed_us, TRIGGER_PLAN_FAILURE_PERIOD_MS);
 }

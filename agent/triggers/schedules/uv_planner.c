@@ -196,8 +196,6 @@ static void on_overlap_verdict(void *arg, int status)
 
     if (s == NULL) {
         triggers_finish_due_firing(due, TRIGGER_ABANDONED);
-    } else if (status == -EBUSY && due->times.waits_for_pipeline) {
-        runs_firing_postpone(&due->firing, "");
     } else if (status == -EBUSY) {
         triggers_finish_due_firing(due, TRIGGER_OVERLAPPED);
     } else if (status != 0) {

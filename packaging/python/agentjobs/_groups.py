@@ -174,7 +174,6 @@ class Single(Group):
 
 class Batch(Group):
     _polled_ends = 0
-    _can_resume = True
 
     def submit_calls(self, concurrency: int | None) -> None:
         rules = {"concurrency": concurrency} if concurrency else {}
@@ -206,17 +205,11 @@ class Batch(Group):
 
     def _fetch_ends(self, follow: bool) -> bool:
         """Returns whether the response was complete."""
-        first = min(self.calls) if self._can_resume else 0
+        first = min(self.calls)
         path = f"/v1/batches/{self.id}/output?order=ended&follow={json.dumps(follow)}"
         request = Request("GET", path + (f"&from={first}" if first else ""), None,
                           {"Accept": LINES}, run_exists=True)
-        try:
-            return self.target.transport.send(request, lambda got: self._read_ends(got, follow))
-        except ApiError as error:
-            if error.status != 400 or not first:
-                raise
-            self._can_resume = False  # a node of 0.4.0 does not know `from`
-            return False
+        return self.target.transport.send(request, lambda got: self._read_ends(got, follow))
 
     def _read_ends(self, response: HTTPResponse, follow: bool) -> bool:
         began, pending = time.monotonic(), len(self.calls)

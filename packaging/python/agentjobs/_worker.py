@@ -1,5 +1,4 @@
 """serve(): the program of a job with "worker": "lambda"."""
-import io
 import json
 import os
 import re
@@ -133,10 +132,6 @@ def serve(handler: Callable[..., Any] | None = None, *, pickles: bool = False) -
     if "AWS_LAMBDA_RUNTIME_API" not in os.environ:
         raise Error('serve() works only in a job with "worker": "lambda"')
     runtime = Runtime(os.environ["AWS_LAMBDA_RUNTIME_API"])
-    # A node of 0.5.0 does not set the variable, and `python -I` ignores it.
-    if (os.environ.get("PYTHONUNBUFFERED") not in ("", "0")
-            and isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.closed):
-        sys.stdout.reconfigure(line_buffering=True)
     if _subworker.VARIABLE in os.environ:
         _subworker.answer_calls(lambda head, request_id, payload: answer_payload(
             head, request_id, payload, handler, pickles, is_subworker=True))

@@ -6,7 +6,6 @@ import faults
 import pytest
 from conftest import wait_until
 from members import metric, states
-from releases import PREVIOUS, require_binary
 from test_callbacks import (Receiver, change_entry, first_try, listed, multiply, put, run,
                             wait_state)
 from test_replicas import copies, rows
@@ -62,30 +61,6 @@ def test_the_real_end_after_lost_is_no_repeat(make_cluster, receiver):
     assert [(i, e["id"], e["type"]) for i, e in events[1:]] == [
         (f"{run_id}.1.0.lost", f"{run_id}.1.0.lost", "agent.run.lost"),
         (f"{run_id}.1.0", f"{run_id}.1.0", "agent.run.succeeded")]
-
-
-def test_a_failure_keeps_its_id_through_an_upgrade(node, make_node, receiver):
-    old = make_node(start=False, node__name="old", callbacks__allow_private="yes",
-                    gossip__join=node.settings["gossip.listen"])
-    old.binary = require_binary(PREVIOUS)
-    old.start()
-    wait_until("they are a cluster", lambda: list(states(node).values()) == ["alive"] * 2)
-    receiver.answers = [LATER] * 3
-    put(node, "work", {"url": receiver.url()}, script="exit 1")
-    record = run(node, "work", want="failed")
-    wait_until("the replica has the try", lambda: copies(old).get(record["id"], {}).get(
-        "outbox", {}).get("entries", [{}])[0].get("tries"))
-    node.kill()
-    wait_until("the older release has adopted it", lambda: faults.open_outboxes(old), 60)
-    old.cli("callback", "retry", wait_state(old, record["id"], "waiting")["id"])
-    receiver.wait(2)
-    node.start()
-    old.stop()
-    old.binary = node.binary
-    old.start()
-    old.cli("callback", "retry", wait_state(old, record["id"], "waiting")["id"])
-    receiver.wait(3)
-    assert [h["webhook-id"] for _, h, _ in receiver.came] == [f"{record['id']}.1.0"] * 3
 
 
 def test_a_call_back_that_is_given_up_shows_until_it_is_sent_again(node, receiver):

@@ -502,13 +502,6 @@ export async function requests_for_many_jobs({ api, ask, context, heading, origi
   await ask("add_fired_jobs", 3, 30);
   assert.deepEqual([await jobs(30), await triggers(30)], few);
 
-  // While a member of an earlier release is left out, the pages ask for each job.
-  await context.route(/v1\/run-summaries/, (route) =>
-    route.fulfill({ json: { lists: {}, partial: ["old"], left_out: ["old"] } }));
-  assert.equal(await triggers(30), few[1] + 30);
-  assert(await jobs(30) >= few[0] + 30);
-  await context.unrouteAll({ behavior: "ignoreErrors" });
-
   await context.route(/v1\/(runs|run-summaries)\?/, async (route) => {
     const response = await route.fetch();
     await route.fulfill({ response, json: { ...await response.json(), partial: ["silent"] } });

@@ -9,10 +9,9 @@ import lab_image
 import managed
 import mock_internet
 import python_image
-from conftest import BUILD, IMAGE, TOP, Node, wait_until
+from conftest import IMAGE, TOP, Node, wait_until
 
 INSTALLED = TOP / "packaging/agent.conf"
-PREVIOUS = BUILD / "previous/agent"
 
 
 @pytest.fixture(scope="module")
@@ -29,12 +28,11 @@ def start(net, tmp_path):
     """Starts a node on the machine. conf: the text of its agent.conf."""
     nodes = []
 
-    def start_node(name="new", conf=INSTALLED.read_text(), join=None, binary=None, **settings):
+    def start_node(name="new", conf=INSTALLED.read_text(), join=None, **settings):
         (tmp_path / f"{name}.conf").write_text(conf)
         if join:
             settings["gossip__join"] = join.settings["gossip.listen"]
         node = Node(net, config=tmp_path / f"{name}.conf", node__name=name, **settings)
-        node.binary = binary or node.binary
         nodes.append(node)
         return node.start()
     net.hub.asked.clear()
@@ -51,12 +49,6 @@ def try_image(node, image):
 
 def list_asked(net):
     return {m[1] for _, path, _ in net.hub.asked if (m := re.match("/v2/(.*)/manifests/", path))}
-
-
-def find_previous():
-    if not PREVIOUS.exists():
-        pytest.skip("the previous release is not built (make previous)")
-    return PREVIOUS
 
 
 def write_project(folder, **fields):
@@ -132,12 +124,11 @@ def test_a_node_without_authorities_starts(net, start, monkeypatch):
     assert "ca-certificates" in try_image(start(), "alpine:1")
 
 
-@pytest.mark.parametrize("release", ["this", "previous"])
-def test_a_cluster_without_the_hub_stays_so(net, start, release):
+def test_a_cluster_without_the_hub_stays_so(net, start):
     def await_refusal(node):
         wait_until("the node follows its cluster",
                    lambda: "this cluster does not use" in try_image(node, "alpine:1"))
-    old = start("old", conf="", binary=find_previous() if release == "previous" else None)
+    old = start("old", conf="")
     old.stop()
     new = start()  # the package starts a node before its owner can make it join
     new.stop()
@@ -175,22 +166,19 @@ def test_nodes_follow_a_managed_cluster(nothing_left, request, founder):
 
 # ---- the network ----
 
-@pytest.mark.parametrize("previous", [None, "off", "on"])
-def test_nat_is_a_requirement_of_placement(start, image_tar, previous):
+def test_nat_is_a_requirement_of_placement(start, image_tar):
     """The nodes share the machine's forwarding, so `off` lacks nat by its settings."""
     def submit(*args):
         return on.cli("submit", "--wait", *args, check=False)
-    binaries = {previous: find_previous()} if previous else {}
-    on = start("on", "[sandbox]\nnat_forwarding = yes\n", binary=binaries.get("on"))
-    start("off", "[sandbox]\nallow_nat = no\n", join=on, binary=binaries.get("off"))
+    on = start("on", "[sandbox]\nnat_forwarding = yes\n")
+    start("off", "[sandbox]\nallow_nat = no\n", join=on)
     on.cli("push", image_tar)
     wait_until("off takes runs",
                lambda: submit("--require", "node.name=off", IMAGE, "true").returncode == 0)
     on.cli("apply", "-f", "-", stdin=json.dumps({
         "name": "fetch", "image": IMAGE, "network": "nat", "prefer": ["node.name=off"]}).encode())
-    if previous != "on":  # that release offers the run to `off`, which declines
-        wait_until("placement knows that off lacks nat",
-                   lambda: submit("fetch") and b"node.nat" in on.cli("explain", "last").stdout)
+    wait_until("placement knows that off lacks nat",
+               lambda: submit("fetch") and b"node.nat" in on.cli("explain", "last").stdout)
     for _ in range(3):
         on.cli("submit", "--wait", "fetch", timeout=60)
 

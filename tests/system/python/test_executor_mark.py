@@ -1,4 +1,4 @@
-"""Only an Executor's calls are unpickled. upgrade_python.py repeats these tests on older nodes."""
+"""Only an Executor's calls are unpickled."""
 import contextlib
 import json
 import pathlib
@@ -33,15 +33,9 @@ def put_script(node, name, *script, like="py", **fields):
 
 
 @pytest.fixture(scope="module")
-def binary():
-    return AGENT
-
-
-@pytest.fixture(scope="module")
-def node(binary, tmp_path_factory, image_tar):
+def node(tmp_path_factory, image_tar):
     """The job `py` has a handler and takes pickles, and `pool` has no handler."""
     with contextlib.closing(Node(node__name="first", node__slots=4)) as node:
-        node.binary = binary
         node.start().cli("push", image_tar)
         for name in "whole", "lines":
             put_job(node, name, shell("cat"))

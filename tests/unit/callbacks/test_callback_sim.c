@@ -65,13 +65,11 @@ SCENARIO(the_real_end_after_lost_has_another_id)
 }
 
 /* n0 reports a failure in vain, and dies. Returns the run when n1 has reported it again. */
-static struct ulid report_failure_from_two_owners(bool has_older_member)
+static struct ulid report_failure_from_two_owners(void)
 {
     begin_cluster(2, CALLBACK ",\"retries\":{\"max\":0}", 503);
     virtual_jobs.run_min_us = virtual_jobs.run_max_us = 1000;
     virtual_jobs.fail_permille = 1000;
-    struct member *n1 = LIST_ITEM(member_list(virtual_hosts[0].node)->next, struct member, link);
-    n1->level = has_older_member ? PROTOCOL_0_5 : n1->level;
     const struct ulid id = script_accept(0, "").id;
     SCRIPT_AWAIT(receiver.len == 1 && script_record(1, id).state == RUN_FAILED);
     script_power_off(0);
@@ -82,18 +80,10 @@ static struct ulid report_failure_from_two_owners(bool has_older_member)
 
 SCENARIO(a_failure_keeps_its_id_through_a_failover)
 {
-    const struct ulid id = report_failure_from_two_owners(false);
+    const struct ulid id = report_failure_from_two_owners();
 
     assert_heard(0, id, ".1.0.failed");
     assert_heard(1, id, ".1.0.failed");
-}
-
-SCENARIO(a_run_that_an_older_member_may_own_has_the_ids_of_that_release)
-{
-    const struct ulid id = report_failure_from_two_owners(true);
-
-    assert_heard(0, id, ".1.0");
-    assert_heard(1, id, ".1.0");
 }
 
 /* The tenants' shares and the real size of the memory are left to the system tests. */

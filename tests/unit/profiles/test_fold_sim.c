@@ -168,24 +168,6 @@ SCENARIO(a_long_absence_and_a_backup_bring_no_row_back)
     virtual_cluster_stop();
 }
 
-SCENARIO(nothing_is_folded_beside_an_older_member)
-{
-    begin_cluster(4);
-    end_runs(3, 1);
-    leave_cluster(3);
-    for (unsigned ms = 0; ms < 30000; ms += 50) {
-        for (size_t i = 0; i < 3; i++) {
-            LIST_EACH (pos, member_list(virtual_hosts[i].node)) {
-                LIST_ITEM(pos, struct member, link)->level = PROTOCOL_0_5;
-            }
-        }
-        virtual_run(virtual_now_us() + 50000);
-    }
-    assert_int_equal(count_rows(0, TABLE_FOLD), 0);
-    assert_int_equal(count_rows(0, TABLE_PROFILE), 1);
-    virtual_cluster_stop();
-}
-
 SCENARIO(received_rows_share_a_commit_and_survive_a_stop)
 {
     begin_cluster(2);

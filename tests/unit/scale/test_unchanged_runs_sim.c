@@ -235,35 +235,3 @@ SCENARIO(records_are_repeated_less_often_and_fewer_at_a_time_after_timeouts)
     SCRIPT_AWAIT(count_owned_runs(2) == MANY);
     virtual_cluster_stop();
 }
-
-static unsigned new_messages;
-
-static void count_new_message(const struct virtual_host *from, const struct virtual_host *to,
-                              const char *target, struct str body)
-{
-    new_messages += str_starts(body, "AGH1") || str_starts(body, "AGS1");
-}
-
-static void set_member_levels(uint8_t level)
-{
-    for (size_t host = 0; host < NODES; host++) {
-        LIST_EACH (pos, member_list(virtual_hosts[host].node)) {
-            LIST_ITEM(pos, struct member, link)->level = level;
-        }
-    }
-}
-
-SCENARIO(older_members_exchange_records_and_no_hashes)
-{
-    begin_with_backlog(FEW);
-    set_member_levels(PROTOCOL_0_5);
-    new_messages = 0;
-    virtual_sent = count_new_message;
-    assert_in_range(measure_round_bytes(), RECORD_BYTES * FEW, 4 * RECORD_BYTES * FEW);
-    struct virtual_host *was = virtual_be(&virtual_hosts[0]);
-    runs_begin_replica_comparison(virtual_hosts[0].node);
-    (void)virtual_be(was);
-    SCRIPT_AWAIT(runs_is_replica_comparison_done(virtual_hosts[0].node));
-    assert_int_equal(new_messages, 0);
-    virtual_cluster_stop();
-}
