@@ -369,8 +369,13 @@ class FakeNode:
                 "runs": {"queued": 0, "running": 0, "succeeded": 2, "failed": len(failed),
                          "timed_out": 3, "lost": 4},
                 "failures": failed, "store": {"bytes": 1, "runs": len(self.runs)},
-                "images": {"count": len(self.images), "bytes": 5 << 20},
-                "warnings": ["disk is \x1b[31mnearly full"]})
+                "images": {"count": len(self.images), "bytes": 5 << 20}})
+        if path == "/v1/problems":
+            return self.answer(conn, 200, {"problems": [
+                {"code": "disk_low", "severity": "warning",
+                 "detail": "disk is \x1b[31mnearly full", "help": "free some"}]})
+        if path == "/v1/me":
+            return self.answer(conn, 200, {})
         if path.startswith("/v1/triggers/test/"):
             return self.answer(conn, 200, {"would_fire": False, "detail": "\x1b[31mno"})
         if path.startswith("/v1/tokens/"):

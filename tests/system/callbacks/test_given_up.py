@@ -5,7 +5,7 @@ import sqlite3
 import faults
 import pytest
 from conftest import wait_until
-from members import metric, states
+from members import metric
 from test_callbacks import (Receiver, change_entry, first_try, listed, multiply, put, run,
                             wait_state)
 from test_replicas import copies, rows
