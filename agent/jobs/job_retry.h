@@ -25,8 +25,15 @@
 enum {
     JOB_RETRY_AFTER_MAX_MS = 24 * 3600 * 1000,
     JOB_BUDGET_WINDOW_MS = 60 * 1000,
-    JOB_BUDGET_FLOOR = 10, /* retries that are always allowed in a window */
+    JOB_BUDGET_FLOOR = 10,        /* retries that are always allowed in a window */
+    JOB_IRON_MAX_DELAY_S = 86400, /* retries.max_delay of every code that /2 uploads */
 };
+
+/* Did a user write "retries": {"max": 0}? Such a run never starts a second time, whatever ended its
+ * attempt. A code without retries has that maximum too, but nobody has asked for it, and
+ * IronWorker runs a task again after a shutdown. A run's record tells the two apart only by the
+ * back-off that /2 writes, which has no other effect with a maximum of 0. */
+bool job_starts_once(const struct run_policy *p);
 
 /* Counts one job's first attempts and retries in the current and the previous window. Start with a
  * zeroed struct. */

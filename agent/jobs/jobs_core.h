@@ -168,6 +168,8 @@ struct job_result {
      * TIMEOUT, too many of the job's runs were started, and the run is retried with its processors
      * unknown. */
     bool uncharged;
+    /* With NODE_LOST: a node had taken the attempt, and nobody knows whether it has begun. */
+    bool may_have_begun;
     /* If `reason` is OOM: retry at once with this memory reservation and at least this limit,
      * without using up a retry. 0: the normal retry policy applies. */
     uint64_t grow_bytes;

@@ -185,6 +185,7 @@ static void give_up_attempt(struct runs_remote *r, const char *why, uint64_t sil
         .reason = RUN_REASON_NODE_LOST,
         .exit_code = -1,
         .uncharged = !r->started,
+        .may_have_begun = !r->is_unanswered,
         .detail = detail,
     };
 
@@ -257,6 +258,7 @@ static void handle_offer_unanswered(struct runs_remote *r, const char *why)
 
     (void)str_copy(peer, sizeof(peer), str_of(r->peer));
     send_cancel(n, peer, r->id, r->epoch, r->attempt);
+    r->is_unanswered = true;
     handle_offer_accepted(r, NULL);
     (void)runs_process_event(n, &slow); /* prefer other peers for a while */
     r = runs_find_remote_attempt(n, id);

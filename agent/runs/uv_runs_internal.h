@@ -234,10 +234,11 @@ struct runs_remote {
     char peer[RUN_NODE_CAP];
     enum runs_remote_state state;
     bool started;
-    bool stop;         /* the attempt is to be stopped; the cancel is repeated until it ends */
-    bool ending;       /* the attempt's end is being stored */
-    bool held;         /* the run is being handed over, so the next owner is to get its end */
-    uint64_t heard_ms; /* when the peer last confirmed the attempt, or was asked about it */
+    bool is_unanswered; /* the offer got no response, so the peer is taken not to have begun */
+    bool stop;          /* the attempt is to be stopped; the cancel is repeated until it ends */
+    bool ending;        /* the attempt's end is being stored */
+    bool held;          /* the run is being handed over, so the next owner is to get its end */
+    uint64_t heard_ms;  /* when the peer last confirmed the attempt, or was asked about it */
     /* The peer has not confirmed this owner's epoch yet, and would not report a cancelled end. */
     bool is_adopting;
     uint64_t missing_ms;          /* since when the peer is not a live member; 0 while it is */

@@ -12,6 +12,7 @@ import faults
 import patience
 from conftest import AGENT, wait_for, wait_until
 from faults import PAUSE, STREAM, STREAM_LOG, STREAM_OUTPUT, shell, trigger
+from iron_api import Iron
 
 AGAIN = "test $AGENT_ATTEMPT = 1 || { echo again; exit 0; }; "
 POLITE = AGAIN + "trap 'echo told; exit 5' TERM; echo here; while :; do sleep 0.05; done"
@@ -112,6 +113,19 @@ def test_sigterm_stops_what_outlasts_the_grace(draining):
         assert (record["state"], record["attempt"]) == ("succeeded", 2), record
         assert faults.output(node, run) == b"again\n"
     assert faults.attempts_kept(node) == {polite: [1, 2], deaf: [1, 2], waiting: [1]}
+
+
+def test_only_a_job_that_starts_once_is_lost_in_a_shutdown(node_with_image):
+    node = node_with_image(node__slots=4, sandbox__grace="1s", iron__network="none")
+    faults.put_job(node, "once", shell(POLITE, retries={"max": 0}))
+    Iron(node).register("code", POLITE)
+    runs = trigger(node, "once"), trigger(node, "code")
+    for run in runs:
+        faults.await_output(node, run, b"here\n")
+    assert node.stop() == 0
+    node.start()
+    assert [(r["state"], r["attempt"]) for r in map(node.wait_run, runs)] == [
+        ("lost", 1), ("succeeded", 2)]
 
 
 def test_a_second_sigterm_does_not_wait(draining):

@@ -632,7 +632,8 @@ static void run_started(struct job_core *c, struct job_entry *e, const struct jo
         run_move(r, RUN_RUNNING, at_us);
         r->start = (uint8_t)ev->start;
         job_core_pack(e, r);
-        (void)job_core_store(c, e, r, false);
+        /* After a power loss, a run whose start is not on the disk would start again. */
+        (void)job_core_store(c, e, r, job_starts_once(&r->policy));
         changed(c, e, r);
     }
     job_core_permit_notify(c, e, JOB_PERMIT_STARTED);

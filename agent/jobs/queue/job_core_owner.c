@@ -16,6 +16,7 @@ static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_ov
         .reason = RUN_REASON_NODE_LOST,
         .exit_code = -1,
         .uncharged = r->state != RUN_RUNNING,
+        .may_have_begun = r->state == RUN_PREPARING,
         .started_us = r->started_us,
         .detail = "the attempt was lost when the node that owned the run went down",
     };

@@ -185,6 +185,14 @@ int job_exit_rules_read(struct str text, struct run_policy *p)
 
 /* ---- delays ---- */
 
+bool job_starts_once(const struct run_policy *p)
+{
+    const bool is_iron = p->retry_backoff_milli == 1000 && p->retry_jitter_milli == 0 &&
+                         p->retry_max_delay_ms == JOB_IRON_MAX_DELAY_S * UINT64_C(1000);
+
+    return p->retries_asked_max == 0 && !is_iron;
+}
+
 /* The cap on a retry's delay. Documents may ask for 7 days at most; this cap only keeps the
  * arithmetic below from overflowing. */
 #define DELAY_MAX_MS (UINT64_C(30) * 24 * 3600 * 1000)

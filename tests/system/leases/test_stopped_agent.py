@@ -56,7 +56,7 @@ def test_a_stalled_agent_loses_its_busy_worker_and_keeps_its_idle_one(make_clust
     """Both nodes stall, so that the runs stay with their owner."""
     c = make_cluster(("alpha", "beta"), node__slots=4, **SETTINGS)
     alpha = c["alpha"]
-    fields = {"concurrency": 1, "require": ON_ALPHA, "retries": {"max": 0}}
+    fields = {"concurrency": 1, "require": ON_ALPHA}
     idle, busy = (Job(alpha, worker={"idle_timeout": "10m"}, **fields) for _ in range(2))
     before, = finish([], alpha, idle.start())
     in_worker, _ = busy.paused()

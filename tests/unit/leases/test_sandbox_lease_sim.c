@@ -140,7 +140,7 @@ SCENARIO(a_new_limit_gives_the_lease_without_waiting_for_a_tick)
 
 SCENARIO(an_attempt_whose_lease_has_expired_is_lost_and_uses_no_retry)
 {
-    begin_cluster(HOUR_S, LIMITED ONLY_ON_N1 ",\"retries\":{\"max\":0}");
+    begin_cluster(HOUR_S, LIMITED ONLY_ON_N1);
     const struct ulid id = start_run_on_n1(1);
     for (size_t i = 0; i < 3; i++) { /* so that no node takes the run over */
         stall_agent(i, TWO_LEASES_S);
@@ -151,6 +151,20 @@ SCENARIO(an_attempt_whose_lease_has_expired_is_lost_and_uses_no_retry)
     SCRIPT_AWAIT(script_record(1, id).state == RUN_SUCCEEDED);
     assert_int_equal(script_record(1, id).attempt, 2);
     assert_int_equal(script_record(1, id).retries, 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_run_that_starts_once_is_lost_with_its_lease)
+{
+    begin_cluster(HOUR_S, LIMITED ONLY_ON_N1 ",\"retries\":{\"max\":0}");
+    const struct ulid id = start_run_on_n1(1);
+    for (size_t i = 0; i < 3; i++) {
+        stall_agent(i, TWO_LEASES_S);
+    }
+    script_pass(TWO_LEASES_S);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_LOST);
+    script_pass(TWO_LEASES_S);
+    assert_int_equal(script_seen.starts, 1);
     virtual_cluster_stop();
 }
 

@@ -39,7 +39,7 @@ def order_runner(fleet):
                           cluster.agent, "scale", "--exec", folder / "order-runners")
     fleet.call_until_answered("apply", "-f", "-", stdin=(
         f"name: in-pool\nimage: {IMAGE}\nrequire: [pool=spot]\nwait_for_node: true\n"
-        "retries: {max: 0}\ncommand: [sh]\n"))
+        "command: [sh]\n"))
     run = fleet.await_end(fleet.submit("in-pool", "--data", "echo first"))
     [pod] = list_runner_pods(fleet)
     assert (run["state"], run["node"]) == ("succeeded", pod["metadata"]["name"]), run
@@ -48,7 +48,7 @@ def order_runner(fleet):
 
 
 def drain_busy_machine(fleet):
-    """The run outlasts the grace. Its job allows no retry, and the drain must not use one up."""
+    """The run outlasts the grace."""
     run = fleet.submit("in-pool", "--data",
                        '[ "$AGENT_ATTEMPT" -gt 1 ] || exec sleep 9999; echo again')
     fleet.accepted[run] = "again\n"

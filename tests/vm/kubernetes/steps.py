@@ -203,7 +203,7 @@ def reach_service_by_nat(fleet):
 
 def update_under_load(fleet):
     old = fleet.cluster.get("pods")
-    fleet.start_endless_attempt("--retries", "0")  # an update uses up no retry
+    fleet.start_endless_attempt()
     with fleet.keep_loaded():
         fleet.kubectl("set", "image", "daemonset/agent", "agent=registry.example.org/agent:NEXT")
         fleet.await_pods(replaced=old)
