@@ -63,6 +63,18 @@ static void add_python_hash_seed(const struct spec_input *in, struct buf *out)
     }
 }
 
+/* A worker's stdout is a log, which is to show each print with its run. A plain run's stdout is its
+ * result, where this variable would mix the lines of parallel processes. */
+static void add_python_unbuffered(const struct spec_input *in, struct buf *out)
+{
+    static const struct invoke_lambda_row row = { .name = "PYTHONUNBUFFERED",
+                                                  .kind = INVOKE_VARIABLE };
+
+    if (is_ours_to_set(in, &row)) {
+        (void)buf_addf(out, "%s=1%c", row.name, '\0');
+    }
+}
+
 static void lambda_env(const struct spec_input *in, const struct image_strv *argv, struct buf *out)
 {
     const struct run_limits *l = &in->run->limits;
@@ -98,6 +110,7 @@ void spec_worker_env(const struct spec_input *in, const struct image_strv *argv,
 
     ulid_format(in->run->id, id);
     (void)buf_addf(out, "AGENT_WORKER_ID=%s%c", id, '\0');
+    add_python_unbuffered(in, out);
     if (in->job->worker.speaks == JOB_SPEAKS_HTTP) {
         (void)buf_addf(out, "PORT=%" PRIu32 "%c", in->job->worker.port, '\0');
     } else {

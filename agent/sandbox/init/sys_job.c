@@ -166,15 +166,13 @@ static bool env_has(char **env, const char *name)
     return false;
 }
 
-/* Builds the job's environment: the spec's entries, plus defaults. Python buffers a stdout that is
- * a pipe, and would lose what it has printed when a timeout or a kill ends it. */
+/* Builds the job's environment: the spec's entries, plus defaults. */
 static char **make_env(const struct sandbox_spec *s, const struct sandbox_user *u)
 {
     static char home[300];
     static char hostname[96];
     static char path[128];
-    static char unbuffered[] = "PYTHONUNBUFFERED=1";
-    static const char *const names[] = { "PATH", "HOSTNAME", "HOME", "PYTHONUNBUFFERED" };
+    static const char *const names[] = { "PATH", "HOSTNAME", "HOME" };
     char **env = mem_calloc(s->env_len + ARRAY_LEN(names) + 1 + SANDBOX_SECRETS_MAX, sizeof(*env));
     if (env == NULL) {
         return NULL;
@@ -184,7 +182,7 @@ static char **make_env(const struct sandbox_spec *s, const struct sandbox_user *
     snprintf(home, sizeof(home), "HOME=%s", u->home);
     snprintf(hostname, sizeof(hostname), "HOSTNAME=%s", s->hostname);
     snprintf(path, sizeof(path), "PATH=%s", default_path);
-    char *const defaults[] = { path, hostname, home, unbuffered };
+    char *const defaults[] = { path, hostname, home };
     for (size_t i = 0; i < ARRAY_LEN(names); i++) {
         if (!env_has(env, names[i])) {
             env[n++] = defaults[i];

@@ -1,17 +1,16 @@
-"""What Python prints can be read at once, and survives a timeout or a kill."""
+"""What Python prints into a log can be read at once, and its lines in a result do not mix."""
 import contextlib
 
 import pytest
 
-import lab_image
 from conftest import Node, wait_until
-from faults import put_job, shell
+from faults import put_job
 from python_image import PYTHON
 from python_jobs import deploy
 
 SCRIPT = """import agentjobs, json, os, sys, time
 def handle(end):
-    print("step", end)
+    print("step", end, file=sys.stdout if "AGENT_WORKER_ID" in os.environ else sys.stderr)
     os.kill(os.getpid(), 9) if end == "kill" else time.sleep(3600)
 agentjobs.serve(handle) if "AGENT_WORKER_ID" in os.environ else handle(json.load(sys.stdin))"""
 
@@ -23,12 +22,10 @@ def node(tmp_path_factory):
         yield node
 
 
-@pytest.mark.parametrize("flag, fields, stream", [
-    ("-c", {}, "output"), ("-c", {"worker": "lambda"}, "logs"),
-    ("-Ec", {"worker": "lambda"}, "logs")], ids=["plain", "worker", "worker-without-variable"])
-def test_prints_are_live_and_survive(node, flag, fields, stream):
+@pytest.mark.parametrize("fields", [{}, {"worker": "lambda"}], ids=["plain", "worker"])
+def test_prints_are_live_and_survive(node, fields):
     def read_prints(run):
-        return node.http("GET", f"/v1/runs/{run}/{stream}").body
+        return node.http("GET", f"/v1/runs/{run}/logs").body
 
     def print_before_timeout():
         """On a busy machine Python may need longer than the timeout to start."""
@@ -36,7 +33,7 @@ def test_prints_are_live_and_survive(node, flag, fields, stream):
         assert node.wait_run(run)["state"] == "timed_out"
         return read_prints(run)
     put_job(node, "j", {"image": node.http("GET", "/v1/jobs/py").json()["image"],
-                        "command": [PYTHON, flag, SCRIPT], **fields})
+                        "command": [PYTHON, "-c", SCRIPT], **fields})
     assert read_prints(node.wait_run(node.submit("j", "-d", '"kill"'))["id"]) == b"step kill\n"
     run = node.submit("j", "-d", '"live"')
     wait_until("the print is visible", lambda: read_prints(run) == b"step live\n")
@@ -45,9 +42,18 @@ def test_prints_are_live_and_survive(node, flag, fields, stream):
     assert (print_before_timeout() or print_before_timeout()) == b"step timeout\n"
 
 
-def test_the_variable_of_an_image_or_a_job_wins(node):
-    lab_image.push(node, "own:1", [lab_image.base_layer()], {"Env": ["PYTHONUNBUFFERED=0"]})
-    for env, value in ({}, b"0"), ({"PYTHONUNBUFFERED": ""}, b""):
-        put_job(node, "own", shell("cat /proc/$$/environ | tr '\\0' '\\n' | grep PYTHON",
-                                   "own:1", env=env))
-        assert node.cli("submit", "--wait", "own").stdout == b"PYTHONUNBUFFERED=%s\n" % value
+ROWS = """import os
+for child in range(4):
+    if os.fork() == 0:
+        for row in range(2000):
+            print(child, row, flush=True)
+        os._exit(0)
+for child in range(4):
+    os.wait()"""
+
+
+def test_the_lines_of_parallel_processes_do_not_mix(node):
+    put_job(node, "rows", {"image": node.http("GET", "/v1/jobs/py").json()["image"],
+                           "command": [PYTHON, "-c", ROWS]})
+    lines = node.cli("submit", "--wait", "rows").stdout.decode().splitlines()
+    assert set(lines) == {f"{child} {row}" for child in range(4) for row in range(2000)}
