@@ -1,10 +1,6 @@
 /*
  * The configuration parser: typed values, files (read through inih) and command-line overrides.
  * conf_print.c converts values back to text.
- *
- * inih silently truncates long lines, skips NUL and byte-order marks, takes "key: value" for an
- * assignment, joins indented lines, knows no quotes and reports no line numbers. So our reader
- * passes inih one checked line at a time, counts the lines, and parses the value itself.
  */
 #include "common/conf.h"
 
@@ -15,7 +11,6 @@
 
 #include "common/conf_value.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/text.h"
 
 const struct conf_key *conf_find(const struct conf_table *t, struct str section, struct str key)
@@ -194,7 +189,6 @@ static int set_choice(const struct conf_key *k, struct str value, void *obj)
     return -EINVAL;
 }
 
-/* Parses the value into obj. Returns -EINVAL or -ERANGE on failure and leaves obj unchanged. */
 /* Does the line only repeat a switch? Scripts append such lines to the installed agent.conf. */
 static bool is_same_switch(const struct conf_key *k, struct str value, const void *obj)
 {
@@ -204,6 +198,7 @@ static bool is_same_switch(const struct conf_key *k, struct str value, const voi
            memcmp((const char *)obj + k->offset, &b, sizeof b) == 0;
 }
 
+/* Parses the value into obj. Returns -EINVAL or -ERANGE on failure and leaves obj unchanged. */
 static int set_value(const struct conf_key *k, struct str value, void *obj)
 {
     switch (k->type) {
@@ -413,10 +408,10 @@ struct reader {
     const struct conf_table *table;
     const char *name;
     struct str rest;
-    struct str value; /* the text after the '=' of the current line */
     uint32_t line;
     void *obj;
     struct conf_seen *seen;
+    struct buf *doubts;
     struct err *e;
     int error;
 };
@@ -436,40 +431,7 @@ __attribute__((format(printf, 2, 3))) static char *reader_fail(struct reader *rd
     return NULL;
 }
 
-/* Returns an error message for a line that inih would read differently from our manual, else NULL.
- */
-static const char *line_problem(struct str line)
-{
-    if (str_find(line, '\0') >= 0) {
-        return "a NUL byte";
-    }
-    if (!str_is_utf8(line)) {
-        return "not valid UTF-8";
-    }
-    struct str text = str_trim(line);
-    if (text.n == 0 || text.p[0] == '#' || text.p[0] == ';') {
-        return NULL;
-    }
-    if (text.p[0] == '[') {
-        ptrdiff_t close = str_find(text, ']');
-        struct str behind = str_trim(str_slice(text, close < 0 ? 0 : (size_t)close + 1, SIZE_MAX));
-        bool ok = close > 1 && (behind.n == 0 || behind.p[0] == '#' || behind.p[0] == ';');
-        return ok ? NULL : "a section line must be '[name]'";
-    }
-    ptrdiff_t equals = str_find(text, '=');
-    ptrdiff_t colon = str_find(text, ':');
-    if (equals < 0 || (colon >= 0 && colon < equals)) {
-        return "expected 'key = value', '[section]' or a comment";
-    }
-    if (equals == 0) {
-        return "there is no key before '='";
-    }
-    /* "key=;x" is ambiguous: some parsers see a comment, others a value. */
-    bool semicolon = str_starts(str_slice(text, (size_t)equals + 1, SIZE_MAX), ";");
-    return semicolon ? "a value cannot begin with ';'" : NULL;
-}
-
-/* The callback from which inih reads lines, like fgets(). */
+/* Passes inih one line, like fgets(), and counts it. Refuses what inih would drop in silence. */
 static char *read_line(char *dst, int room, void *arg)
 {
     struct reader *rd = arg;
@@ -479,41 +441,46 @@ static char *read_line(char *dst, int room, void *arg)
         return NULL;
     }
     rd->line++;
-    if (line.n > CONF_LINE_MAX || room < 0 || line.n + 2 > (size_t)room) {
+    if (line.n > CONF_LINE_MAX) {
         return reader_fail(rd, "the line is longer than %d bytes", CONF_LINE_MAX);
     }
-    const char *problem = line_problem(line);
-    if (problem != NULL) {
-        return reader_fail(rd, "%s", problem);
+    if (str_find(line, '\0') >= 0) {
+        return reader_fail(rd, "a NUL byte");
     }
-    struct str text = str_trim(line);
-    if (text.n != 0 && text.p[0] == '[') {
-        struct str section = str_slice(text, 1, (size_t)str_find(text, ']') - 1);
-        if (!section_known(rd->table, section)) {
-            char where[300];
-            (void)snprintf(where, sizeof where, "%s:%u: ", rd->name, rd->line);
-            rd->error = unknown_key(rd->table, where, section, STR(""), rd->e);
-            return NULL;
-        }
+    const ptrdiff_t close = str_starts(str_trim(line), "[") ? str_find(line, ']') : -1;
+    if (close >= 0 &&
+        conf_value(str_slice(line, (size_t)close + 1, SIZE_MAX), false, NULL).n != 0) {
+        return reader_fail(rd, "only a comment may follow '[section]' in its line");
     }
-    ptrdiff_t equals = str_find(text, '=');
-    if (equals > 0 && strchr("[#;", text.p[0]) == NULL) {
-        rd->value = str_slice(text, (size_t)equals + 1, SIZE_MAX);
-        text.n = (size_t)equals + 1;
-    }
-    if (text.n != 0) {
-        memcpy(dst, text.p, text.n);
-    }
-    dst[text.n] = '\n';
-    dst[text.n + 1] = '\0';
+    (void)snprintf(dst, (size_t)room, "%.*s\n", STR_ARG(line));
     return dst;
+}
+
+static int read_file(struct reader *rd, ini_handler handler)
+{
+    /* Debian's inih reads these options at run time. By default it limits lines to 200 bytes, joins
+     * indented lines, and ends a quoted value at " ;". */
+    ini_use_stack = false;
+    ini_initial_alloc = CONF_LINE_MAX + 4;
+    ini_max_line = CONF_LINE_MAX + 4;
+    ini_allow_multiline = false;
+    ini_allow_inline_comments = false;
+    ini_stop_on_first_error = true;
+
+    const int rc = ini_parse_stream(read_line, rd, handler, rd);
+    if (rc == -2) {
+        return err_set(rd->e, -ENOMEM, "cannot read %s", rd->name);
+    }
+    if (rc != 0) {
+        (void)reader_fail(rd, "expected 'key = value', '[section]' or a comment");
+    }
+    return rd->error;
 }
 
 static int on_assignment(void *arg, const char *section, const char *key, const char *value)
 {
     struct reader *rd = arg;
     const struct conf_key *k = conf_find(rd->table, str_of(section), str_of(key));
-    bool doubt;
     char where[300];
 
     if (rd->error != 0) {
@@ -525,7 +492,7 @@ static int on_assignment(void *arg, const char *section, const char *key, const 
     }
     (void)snprintf(where, sizeof where, "%s:%u: ", rd->name, rd->line);
     rd->error = assign(rd->table, where, str_of(section), str_of(key),
-                       conf_value(rd->value, k != NULL && conf_holds_text(k), &doubt), rd->line,
+                       conf_value(str_of(value), k != NULL && conf_holds_text(k), NULL), rd->line,
                        rd->obj, rd->seen, rd->e);
     return rd->error == 0;
 }
@@ -536,40 +503,40 @@ int conf_parse(const struct conf_table *t, const char *name, struct str text, vo
     if (text.n > CONF_FILE_MAX) {
         return err_say(e, -E2BIG, "%s is larger than %d bytes", name, CONF_FILE_MAX);
     }
-    struct conf_seen *own = NULL;
-    if (seen == NULL) {
-        own = mem_zalloc(sizeof *own);
-        if (own == NULL) {
-            return err_set(e, -ENOMEM, "cannot read %s", name);
-        }
-        seen = own;
-    }
-    /* Debian's inih reads these options at run time. By default it limits lines to 200 bytes, on
-     * the stack. */
-    ini_use_stack = false;
-    ini_initial_alloc = CONF_LINE_MAX + 4;
-    ini_max_line = CONF_LINE_MAX + 4;
-    ini_allow_multiline = false;
-    ini_stop_on_first_error = true;
-
-    text = text_unmarked(text);
     if (text_is_utf16(text)) {
-        mem_free(own);
         return err_say(e, -EINVAL, "%s: the file is UTF-16: save it as UTF-8", name);
     }
-    struct reader rd = { .table = t, .name = name, .rest = text, .obj = obj, .seen = seen, .e = e };
-    int r = ini_parse_stream(read_line, &rd, on_assignment, &rd);
-    mem_free(own);
-    if (rd.error != 0) {
-        return rd.error;
+    struct conf_seen own = { .line = { 0 } };
+    struct reader rd = { .table = t,
+                         .name = name,
+                         .rest = text_unmarked(text),
+                         .obj = obj,
+                         .seen = seen != NULL ? seen : &own,
+                         .e = e };
+    return read_file(&rd, on_assignment);
+}
+
+static int note_doubt(void *arg, const char *section, const char *key, const char *value)
+{
+    const struct reader *rd = arg;
+    const struct conf_key *k = conf_find(rd->table, str_of(section), str_of(key));
+    bool doubt = false;
+
+    (void)conf_value(str_of(value), k != NULL && conf_holds_text(k), &doubt);
+    if (doubt) {
+        (void)buf_addf(rd->doubts,
+                       "%s:%u: %s.%s: the '#' is part of the value; for a comment put a "
+                       "blank behind it, else the value in quotes\n",
+                       rd->name, rd->line, section, key);
     }
-    if (r == -2) {
-        return err_set(e, -ENOMEM, "cannot read %s", name);
-    }
-    if (r != 0) {
-        return err_say(e, -EINVAL, "%s:%u: malformed line", name, rd.line);
-    }
-    return 0;
+    return 1;
+}
+
+void conf_doubts(const struct conf_table *t, const char *name, struct str text, struct buf *out)
+{
+    struct reader rd = { .table = t, .name = name, .rest = text_unmarked(text), .doubts = out };
+
+    (void)read_file(&rd, note_doubt);
 }
 
 /* --- overrides --- */

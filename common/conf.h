@@ -5,8 +5,8 @@
  * goes, its type, default, range and help; the same table prints the example file and the manual,
  * so they cannot disagree. Refused, with file, line, key and what is allowed: unknown sections and
  * keys (the nearest known one is suggested), duplicates (but a CONF_BOOL may repeat its value),
- * lines without '=', over-long lines, UTF-16, NUL, invalid UTF-8, values that do not parse or are
- * out of range.
+ * lines that inih cannot parse, over-long lines, UTF-16, NUL, values that are not UTF-8, do not
+ * parse or are out of range.
  *
  * Syntax: "[section]" once or more, "key = value"; blanks around both are dropped, leading blanks
  * of a line too, and quotes round a value; comments are whole lines that begin with '#' or ';', and
@@ -95,6 +95,8 @@ void conf_defaults(const struct conf_table *t, void *obj);
  * what an earlier file has set. -EINVAL, -E2BIG, -ENOMEM. */
 int conf_parse(const struct conf_table *t, const char *name, struct str text, void *obj,
                struct conf_seen *seen, struct err *e);
+/* Appends a warning line for each value in which a '#' may have been meant as a comment. */
+void conf_doubts(const struct conf_table *t, const char *name, struct str text, struct buf *out);
 /* "--section.key=value" or "section.key=value". The last one wins over earlier ones and the
  * file. */
 int conf_override(const struct conf_table *t, const char *arg, void *obj, struct conf_seen *seen,

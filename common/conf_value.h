@@ -9,18 +9,16 @@
 
 #include <stdbool.h>
 
-#include "common/buf.h"
 #include "common/conf.h"
 #include "common/str.h"
 
 /* Returns the value as a slice of s, without the surrounding blanks and quotes. `text` says that
- * the value may contain a '#'. *ret_doubt is set if it contains a '#' that looks like a comment. */
+ * the value may contain a '#'. A '#' in it that looks like a comment sets *ret_doubt, unless NULL.
+ */
 struct str conf_value(struct str s, bool text, bool *ret_doubt);
 /* May the values of this key contain a '#'? */
 bool conf_holds_text(const struct conf_key *k);
 /* Returns s without its quotes if all of s is quoted, else s unchanged. */
 struct str conf_unquoted(struct str s);
-/* Appends a warning line for each value in which a '#' may have been meant as a comment. */
-void conf_doubts(const struct conf_table *t, const char *name, struct str text, struct buf *out);
 
 #endif

@@ -618,30 +618,27 @@ bool str_is_utf8(struct str s)
 unsigned str_distance(struct str a, struct str b)
 {
     enum { MAX = 64 };
-    unsigned row[MAX + 1];
+    uint8_t d[MAX + 1][MAX + 1]; /* between the first i bytes of a and the first j of b */
 
     if (a.n > MAX || b.n > MAX) {
         return 99;
     }
-    for (unsigned j = 0; j <= b.n; j++) {
-        row[j] = j;
-    }
-    for (unsigned i = 1; i <= a.n; i++) {
-        unsigned diagonal = row[0];
-        row[0] = i;
-        for (unsigned j = 1; j <= b.n; j++) {
-            unsigned best = diagonal + (a.p[i - 1] != b.p[j - 1]);
-            diagonal = row[j];
-            if (row[j] + 1 < best) {
-                best = row[j] + 1;
+    for (size_t i = 0; i <= a.n; i++) {
+        for (size_t j = 0; j <= b.n; j++) {
+            size_t best = i + j;
+            if (i > 0 && j > 0) {
+                const size_t gap = 1U + (d[i - 1][j] < d[i][j - 1] ? d[i - 1][j] : d[i][j - 1]);
+                best = d[i - 1][j - 1] + (a.p[i - 1] != b.p[j - 1] ? 1U : 0U);
+                best = gap < best ? gap : best;
             }
-            if (row[j - 1] + 1 < best) {
-                best = row[j - 1] + 1;
+            if (i > 1 && j > 1 && a.p[i - 1] == b.p[j - 2] && a.p[i - 2] == b.p[j - 1] &&
+                d[i - 2][j - 2] < best) {
+                best = d[i - 2][j - 2] + 1U;
             }
-            row[j] = best;
+            d[i][j] = (uint8_t)best;
         }
     }
-    return row[b.n];
+    return d[a.n][b.n];
 }
 
 const char *str_nearer(struct str written, const char *best, const char *other)

@@ -86,7 +86,8 @@ bool str_is_printable(struct str s);
 bool str_is_utf8(struct str s);
 /* Length of the longest front part of which that is true. */
 size_t str_utf8_span(struct str s);
-/* Levenshtein distance, for "did you mean"; strings over 64 bytes give 99. */
+/* Edit distance, in which a swap of neighbours counts once, for "did you mean". Strings over 64
+ * bytes give 99. */
 unsigned str_distance(struct str a, struct str b);
 /* Which of two names is nearer to what was written: a known one, or NULL for none yet, and another.
  * NULL: neither is within two mistakes. */

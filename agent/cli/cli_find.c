@@ -47,18 +47,6 @@ const struct cli_command *cli_command_synonym(struct str name)
     return NULL;
 }
 
-static bool has_swapped_letters(struct str word, struct str known)
-{
-    size_t i = 0;
-
-    while (i < word.n && word.n == known.n && word.p[i] == known.p[i]) {
-        i++;
-    }
-    return word.n == known.n && i + 1 < word.n && word.p[i] == known.p[i + 1] &&
-           word.p[i + 1] == known.p[i] &&
-           str_eq(str_slice(word, i + 2, SIZE_MAX), str_slice(known, i + 2, SIZE_MAX));
-}
-
 const struct cli_command *cli_command_guess(struct str name)
 {
     const struct cli_command *best = cli_command_synonym(name);
@@ -69,7 +57,7 @@ const struct cli_command *cli_command_guess(struct str name)
     unsigned best_distance = name.n <= 4 ? 2 : 3; /* two typos make a short word any other */
     for (size_t i = 0; i < CLI_COMMANDS; i++) {
         struct str known = str_of(cli_commands[i].name);
-        unsigned d = has_swapped_letters(name, known) ? 1 : str_distance(name, known);
+        unsigned d = str_distance(name, known);
         /* A prefix counts as one typo, so that "sub" suggests submit. */
         if (name.n >= 2 && name.n < known.n && memcmp(name.p, known.p, name.n) == 0) {
             d = 1;

@@ -9,7 +9,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "common/conf_value.h"
 #include "common/mem.h"
 #include "common/sys/sys_fd.h"
 #include "common/sys/sys_file.h"

@@ -16,8 +16,7 @@ static inline bool is_text(const struct conf_key *k)
 /* In quotes when it would be read as something else without them, behind "key = ". */
 static inline void put_text(struct buf *out, struct str text)
 {
-    bool doubt;
-    bool plain = str_eq(conf_value(text, true, &doubt), text) && !str_starts(text, ";") &&
+    bool plain = str_eq(conf_value(text, true, NULL), text) && !str_starts(text, ";") &&
                  !str_starts(text, "#");
     const char *quote = plain ? "" : str_find(text, '"') >= 0 ? "'" : "\"";
     buf_addf(out, "%s%.*s%s", quote, STR_ARG(text), quote);

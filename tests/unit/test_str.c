@@ -291,6 +291,7 @@ TEST(distances)
     char long_text[70];
     memset(long_text, 'x', sizeof long_text);
     assert_int_equal(str_distance(STR("kitten"), STR("sitting")), 3);
+    assert_int_equal(str_distance(STR("lgos"), STR("logs")), 1);
     assert_int_equal(str_distance(STR(""), STR("abc")), 3);
     assert_int_equal(str_distance(STR("abc"), STR("")), 3);
     assert_int_equal(str_distance(STR("same"), STR("same")), 0);
