@@ -222,9 +222,6 @@ void cluster_secret_list(struct node *n, answer_text_fn *fn, void *arg);
 /* Appends the secret's bytes to *out, which the caller must wipe. Returns 0, -ENOENT, -EBADMSG
  * (sealed with another key) or -ENOMEM. */
 int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct err *e);
-/* Like cluster_secret_get(), for a secret that is used as text: ASCII that an editor saved with a
- * byte-order mark, or as UTF-16, is converted to plain ASCII. */
-int cluster_get_secret_text(struct node *n, struct str name, struct buf *out, struct err *e);
 /* Can `sealed`, the encrypted value of the secret `name`, be decrypted with one of this node's
  * keys? */
 bool cluster_can_decrypt_secret(const struct node *n, struct str name, struct str sealed);

@@ -83,35 +83,6 @@ int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct 
     return rc < 0 ? err_set(e, rc, "cannot decrypt secret '%.*s'", STR_ARG(name)) : 0;
 }
 
-static bool is_ascii_text(struct str s)
-{
-    for (size_t i = 0; i < s.n; i++) {
-        if ((s.p[i] < ' ' || s.p[i] > '~') && s.p[i] != '\t' && s.p[i] != '\n' && s.p[i] != '\r') {
-            return false;
-        }
-    }
-    return true;
-}
-
-/* Gets a secret, and converts it to plain text if it has a byte-order mark or is UTF-16. The
- * converted text is used only if it is ASCII, because a binary key may happen to begin like a
- * byte-order mark. */
-int cluster_get_secret_text(struct node *n, struct str name, struct buf *out, struct err *e)
-{
-    AUTO_WIPED struct buf text = BUF_INIT(2 * CLUSTER_SECRET_MAX);
-    const size_t from = out->len;
-    const int rc = cluster_secret_get(n, name, out, e);
-    const struct str bytes = str_slice(buf_str(out), from, SIZE_MAX);
-
-    if (rc == 0 && (text_is_utf16(bytes) || text_unmarked(bytes).n != bytes.n) &&
-        buf_reserve(&text, bytes.n * 3 / 2) != NULL && text_to_utf8(bytes, &text, NULL) == 0 &&
-        is_ascii_text(buf_str(&text))) {
-        out->len = from;
-        (void)buf_addstr(out, buf_str(&text));
-    }
-    return rc;
-}
-
 int cluster_find_secret_key(const struct node *n, struct str name, struct str sealed)
 {
     AUTO_BUF struct buf plain = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);

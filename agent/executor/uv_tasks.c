@@ -21,7 +21,7 @@ static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, str
     AUTO_BODY struct body payload = { .form = BODY_NONE };
 
     (void)snprintf(name, sizeof name, "%s" KEY_SECRET, prefix);
-    int rc = cluster_get_secret_text(n, str_of(name), &key, e);
+    int rc = cluster_secret_get(n, str_of(name), &key, e);
     if (rc != 0) {
         return rc == -ENOENT ? 0 : rc;
     }

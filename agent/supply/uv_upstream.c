@@ -26,7 +26,7 @@ static struct image_puller_options options(struct node *n)
 
 static int read_secret(void *arg, struct str name, struct buf *out)
 {
-    return cluster_get_secret_text(arg, name, out, NULL);
+    return cluster_secret_get(arg, name, out, NULL);
 }
 
 int supply_upstream_start(struct node *n, struct err *e)

@@ -39,7 +39,8 @@ LINES = "one\r\ntwo\r\n"
 @pytest.mark.parametrize("given, stored", [
     (b"word\n", b"word"), (b"word\r\n", b"word"), (b"word", b"word"),
     ("pässword\r\n".encode("utf-16"), "pässword".encode()), (b"\xef\xbb\xbfword\n", b"word"),
-    (b"one\ntwo\n", None), (b"word\n\n", None), (LINES.encode("utf-16"), None),
+    (b"one\ntwo\n", None), (b"word\n\n", None), (LINES.encode("utf-16"), LINES.encode()),
+    (b'"quoted"\n', b'"quoted"'),
     (b"\xff\xfe\x00\xd8key\n", None), (b"\x01\x02\x03\n", None), (b"caf\xe9\n", None)])
 def test_only_one_line_of_text_loses_its_line_break(node, given, stored):
     node.cli("secret", "set", "bytes", stdin=given)

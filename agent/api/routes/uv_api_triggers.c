@@ -646,12 +646,11 @@ static bool secret_name_ok(struct api_call *c)
 }
 
 /* Returns the text of a body that is a JSON string, as generated clients send it, and any other
- * body as it is. Our own client calls every body JSON, and means its bytes. */
+ * body as it is. */
 static struct str unquote_secret(const struct api_call *c, struct str body, struct json_doc **doc)
 {
     if (str_starts(body, "\"") &&
         str_starts(http1_header(c->head, "Content-Type"), "application/json") &&
-        !str_eqs(http1_header(c->head, "User-Agent"), "agent") &&
         json_parse(body.p, body.n, NULL, doc, NULL) == 0) {
         (void)json_str(json_root(*doc), &body);
     }

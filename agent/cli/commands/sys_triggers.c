@@ -339,7 +339,11 @@ static int secret_change(struct cli_ctx *ctx, const char *method, const char *na
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
 
     cli_target(&target, "/v1/secrets/", str_of(name), "");
-    if (cli_call(ctx, method, buf_cstr(&target), body, &doc, NULL, &e) != 0) {
+    const struct cli_request request = { .method = method,
+                                         .target = buf_cstr(&target),
+                                         .type = "application/octet-stream",
+                                         .body = body };
+    if (cli_call_as(ctx, &request, &doc, NULL, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s: %s", name, e.text);
     }
     if (ctx->view.format != CLI_FORMAT_QUIET) {
@@ -351,22 +355,25 @@ static int secret_change(struct cli_ctx *ctx, const char *method, const char *na
                           : cli_fail(code, "warning: secret '%s': %.*s", name, STR_ARG(warning));
 }
 
-/* Returns the value to store for the secret that was read as `raw`. One line of text, as from echo
- * or an editor, is converted to UTF-8 (in `text`) and loses its line break. Anything else is kept
- * unchanged: ssh refuses a key without its final line break. */
+/* Returns the value to store for the secret that was read as `raw`. Text is converted to UTF-8 (in
+ * `text`), and anything else is kept unchanged. Only a single line, as from echo, loses its line
+ * break: ssh refuses a key without its final one. */
 static struct str secret_value(struct str raw, struct buf *text)
 {
-    if (text_to_utf8(raw, text, NULL) != 0) {
+    if (text_to_utf8(raw, text, NULL) != 0 || !str_is_utf8(buf_str(text))) {
         return raw;
     }
     struct str line = buf_str(text);
     line.n -= str_ends(line, "\r\n") ? 2 : str_ends(line, "\n") ? 1 : 0;
+    bool is_one_line = true;
     for (size_t i = 0; i < line.n; i++) {
-        if (((unsigned char)line.p[i] < ' ' && line.p[i] != '\t') || line.p[i] == 0x7f) {
+        if (line.p[i] == '\n' || line.p[i] == '\r') {
+            is_one_line = false;
+        } else if (((unsigned char)line.p[i] < ' ' && line.p[i] != '\t') || line.p[i] == 0x7f) {
             return raw;
         }
     }
-    return str_is_utf8(line) ? line : raw;
+    return is_one_line ? line : buf_str(text);
 }
 
 static int secret_set(struct cli_ctx *ctx)

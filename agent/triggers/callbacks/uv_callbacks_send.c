@@ -189,7 +189,7 @@ static int sign_request(struct callbacks_request *f, int64_t now_s, struct buf *
     if (f->to.secret[0] == '\0') {
         return 0;
     }
-    rc = cluster_get_secret_text(f->c->node, str_of(f->to.secret), &secret, e);
+    rc = cluster_secret_get(f->c->node, str_of(f->to.secret), &secret, e);
     rc = rc == 0 ? trigger_callback_sign(buf_str(&secret), str_of(f->body->id), now_s,
                                          buf_str(&f->body->text), out, e)
                  : rc;

@@ -45,7 +45,7 @@ int callbacks_resolve_url(struct node *n, struct trigger_callback *to, struct tr
     AUTO_WIPED struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
 
     if (to->url_secret[0] != '\0') {
-        const int rc = cluster_get_secret_text(n, str_of(to->url_secret), &secret, e);
+        const int rc = cluster_secret_get(n, str_of(to->url_secret), &secret, e);
         const struct str url = str_trim(buf_str(&secret));
         if (rc != 0) {
             return rc;

@@ -125,7 +125,7 @@ static bool is_public_function_url(const struct trigger_hook *h)
 static int read_hook_secret(struct node *n, const struct trigger_hook *h, struct buf *out,
                             struct err *e)
 {
-    return h->secret[0] != '\0' ? cluster_get_secret_text(n, str_of(h->secret), out, e) : 0;
+    return h->secret[0] != '\0' ? cluster_secret_get(n, str_of(h->secret), out, e) : 0;
 }
 
 /* ---- refusals: the reason goes to the job's owners, never to the sender ---- */
