@@ -352,8 +352,14 @@ void api_send_all(struct api_call *c, struct buf *own);
 void api_write_own_partial(const struct api_call *c, struct json_w *w, bool is_incomplete);
 /* Like api_send_all(), but the members get a GET of `target`, and fn gets the result, possibly
  * inside this call. It replaces c->state. */
-typedef void api_merged_fn(struct api_call *c, struct str merged);
-void api_get_from_all(struct api_call *c, const char *target, struct str own, api_merged_fn *fn);
+struct api_gather {
+    enum api_merge how; /* as in the route of `target` */
+    const char *key;
+    void (*fn)(void *arg, struct str merged);
+    void *arg;
+};
+void api_get_from_all(struct api_call *c, const char *target, struct str own,
+                      const struct api_gather *gather);
 /* An answer_text_fn that does the same as api_send_all(), with the text as this node's part. */
 void api_answer_all(void *arg, const struct answer_error *error, struct str text);
 /* An answer_text_fn for the status: merges the text with the members' data from the shared
@@ -384,9 +390,12 @@ API_ROUTES(API_DECLARE)
 
 /* uv_api_jobs.c */
 /* Writes the document with its revision, times and author into an open JSON object. */
-void api_job_write_members(struct json_w *w, const struct job *job);
+void api_job_write_members(const struct api_call *c, struct json_w *w, const struct job *job);
 /* Reads the revision in If-Match, or 0 if there is no such header. -EINVAL. */
 int api_job_read_if_match(const struct api_call *c, uint32_t *ret, struct err *e);
+/* uv_api_revisions.c */
+void api_revisions_write(const struct api_call *c, struct buf *out, const struct job *const *jobs,
+                         size_t len); /* this node's part of the list */
 /* uv_api_runs.c */
 /* Reads the run id from the path, and the attempt from the query (0 if absent). Returns false after
  * sending an error response. */

@@ -39,7 +39,7 @@ struct part {
 struct scatter {
     struct api_call *call;
     char target[HTTP1_TARGET_MAX + 1]; /* "" if it is too long */
-    api_merged_fn *on_merged;          /* for api_get_from_all(), else NULL */
+    struct api_gather gather;          /* zeroed, except for api_get_from_all() */
     unsigned rounds;                   /* how many rounds of requests are over */
     struct buf *follow_ups; /* for each part, the target of this round after the first, or empty */
     size_t n;
@@ -127,10 +127,11 @@ static void scatter_send(void *arg, const struct cluster_tally *tally)
         ask_members(s);
         return;
     }
-    api_merge(&out, c->route->merge, c->route->merge_key, parts, s->n, describe_list(c).limit);
-    if (s->on_merged != NULL) {
-        s->on_merged(c, buf_str(&out));
+    if (s->gather.fn != NULL) {
+        api_merge(&out, s->gather.how, s->gather.key, parts, s->n, describe_list(c).limit);
+        s->gather.fn(s->gather.arg, buf_str(&out));
     } else {
+        api_merge(&out, c->route->merge, c->route->merge_key, parts, s->n, describe_list(c).limit);
         api_send_json(c, 200, &out);
     }
 }
@@ -226,7 +227,7 @@ static struct http_call *create_member_call(void *arg, const struct member *m,
     }
     struct http_call *up =
         http_call_new(peer_get_stream_client(c->api->node), &to,
-                      s->on_merged != NULL ? "GET" : c->route->method, target, PART_MAX, events);
+                      s->gather.fn != NULL ? "GET" : c->route->method, target, PART_MAX, events);
     if (up == NULL) {
         return NULL;
     }
@@ -386,7 +387,7 @@ static void limit_target_to_share(struct scatter *s)
 
 static void scatter_fill(struct api_call *c, struct str own,
                          void (*fill)(struct part *p, const struct member *m), const char *target,
-                         api_merged_fn *on_merged)
+                         const struct api_gather *gather)
 {
     struct node *n = c->api->node;
     size_t members = member_count(n) + absent_count(c);
@@ -398,7 +399,7 @@ static void scatter_fill(struct api_call *c, struct str own,
     s->follow_ups = (struct buf *)(void *)&s->parts[members + 1];
     s->call = c;
     (void)str_copy(s->target, sizeof s->target, target != NULL ? str_of(target) : c->head->target);
-    s->on_merged = on_merged;
+    s->gather = gather != NULL ? *gather : (struct api_gather){ .fn = NULL };
     struct part *self = part_add(s, n->settings.node.name);
     self->whole = buf_addstr(&self->text, own) == 0;
     LIST_EACH (pos, member_list(n)) {
@@ -480,7 +481,8 @@ void api_answer_from_table(void *arg, const struct answer_error *error, struct s
     }
 }
 
-void api_get_from_all(struct api_call *c, const char *target, struct str own, api_merged_fn *fn)
+void api_get_from_all(struct api_call *c, const char *target, struct str own,
+                      const struct api_gather *gather)
 {
-    scatter_fill(c, own, fill_asking, target, fn);
+    scatter_fill(c, own, fill_asking, target, gather);
 }

@@ -9,6 +9,13 @@ static bool is_of_answer(struct str key)
     return str_among(key, "revision created_at updated_at applied_by queue_paused");
 }
 
+/* Is this member left out of a comparison of two documents? Another image has another digest. */
+static bool is_left_out(struct str key, const struct json *a, const struct json *b)
+{
+    return is_of_answer(key) || (str_eqs(key, "image_digest") &&
+                                 !str_eq(json_slice(a, "image"), json_slice(b, "image")));
+}
+
 static void write_document(struct buf *out, const struct json *job)
 {
     struct json_w w;
@@ -110,12 +117,12 @@ static void diff(struct cli_view *v, struct str path, const struct json *old,
 
     if (is_object(old) && is_object(now)) {
         JSON_EACH (m, old) {
-            if (path.n != 0 || !is_of_answer(m->key)) {
+            if (path.n != 0 || !is_left_out(m->key, old, now)) {
                 diff(v, path_to(&below, path, m->key), m, member(now, m->key));
             }
         }
         JSON_EACH (m, now) {
-            if ((path.n != 0 || !is_of_answer(m->key)) && member(old, m->key) == NULL) {
+            if ((path.n != 0 || !is_left_out(m->key, old, now)) && member(old, m->key) == NULL) {
                 diff_whole(v, path_to(&below, path, m->key), NULL, m);
             }
         }
@@ -141,9 +148,9 @@ static void name_change(struct buf *out, struct str key, const struct json *old,
     AUTO_BUF struct buf goes = BUF_INIT(DOCUMENT_MAX);
     AUTO_BUF struct buf comes = BUF_INIT(DOCUMENT_MAX);
 
-    write_value(&goes, old);
-    write_value(&comes, now);
-    if (!is_of_answer(key) && !str_eq(buf_str(&goes), buf_str(&comes))) {
+    write_value(&goes, member(old, key));
+    write_value(&comes, member(now, key));
+    if (!is_left_out(key, old, now) && !str_eq(buf_str(&goes), buf_str(&comes))) {
         (void)buf_addf(out, "%s%.*s", out->len != 0 ? "," : "", STR_ARG(key));
     }
 }
@@ -151,11 +158,11 @@ static void name_change(struct buf *out, struct str key, const struct json *old,
 void cli_documents_name_changes(struct buf *out, const struct json *old, const struct json *now)
 {
     JSON_EACH (m, now) {
-        name_change(out, m->key, member(old, m->key), m);
+        name_change(out, m->key, old, now);
     }
     JSON_EACH (m, old) {
         if (member(now, m->key) == NULL) {
-            name_change(out, m->key, m, NULL);
+            name_change(out, m->key, old, now);
         }
     }
 }

@@ -601,6 +601,8 @@ static const struct fields_row revision_fields[] = {
     FIELD(job, created_us, "created_us", INT),
     FIELD(job, updated_us, "updated_us", INT),
     FIELD(job, applied_by, "applied_by", TEXT, .flags = FIELDS_OMIT),
+    FIELD(job, change_began_us, "change_began_us", INT, .flags = FIELDS_OMIT),
+    FIELD(job, change_source, "change_source", UINT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 
@@ -659,6 +661,8 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
     job->revision = head.revision;
     job->created_us = head.created_us;
     job->updated_us = head.updated_us;
+    job->change_began_us = head.change_began_us;
+    job->change_source = head.change_source;
     memcpy(job->applied_by, head.applied_by, sizeof job->applied_by);
     *ret = job;
     return 0;

@@ -4,8 +4,9 @@
 #include <stdio.h>
 
 #include "agent/iron/iron.h"
+#include "agent/jobs/job_retry.h"
 
-enum { PRIORITY_STEP = 50, RETRIES_MAX = 100, RETRY_DELAY_MAX_S = 86400, AT_ONCE_MAX = 100000 };
+enum { PRIORITY_STEP = 50, RETRIES_MAX = 100, AT_ONCE_MAX = 100000 };
 
 int iron_upload_name(const struct json *data, struct str *ret, struct err *e)
 {
@@ -28,7 +29,8 @@ int iron_upload_name(const struct json *data, struct str *ret, struct err *e)
 
 /* Copies the old job's members that an upload cannot set, such as memory, secrets or triggers added
  * with `agent apply`. */
-static int keep_members(struct json_w *w, const struct job *old, struct err *e)
+static int keep_members(struct json_w *w, const struct job *old, uint64_t memory_default,
+                        struct err *e)
 {
     static const char uploaded[] = "image command env retries concurrency priority iron";
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
@@ -36,7 +38,7 @@ static int keep_members(struct json_w *w, const struct job *old, struct err *e)
     struct json_w shown;
 
     json_w_begin(&shown, &text);
-    job_to_json(&shown, old);
+    job_to_json(&shown, old, memory_default);
     json_w_end(&shown);
     if (buf_error(&text) != 0 || json_parse(text.data, text.len, NULL, &doc, NULL) != 0) {
         return err_set(e, -ENOMEM, "cannot build the job's document");
@@ -78,13 +80,14 @@ static int write_policy(struct json_w *w, const struct json *data, struct err *e
     int priority = 0;
     int rc = iron_read_count(data, "retries", RETRIES_MAX, &retries, e);
 
-    rc = rc != 0 ? rc : iron_read_count(data, "retries_delay", RETRY_DELAY_MAX_S, &delay_s, e);
+    rc = rc != 0 ? rc : iron_read_count(data, "retries_delay", JOB_IRON_MAX_DELAY_S, &delay_s, e);
     rc = rc != 0 ? rc : iron_read_count(data, "max_concurrency", AT_ONCE_MAX, &at_once, e);
     iron_read_priority(data, "default_priority", &priority);
     json_kv_obj(w, "retries");
     json_kv_u64(w, "max", retries);
     json_kv_u64(w, "delay", delay_s);
-    json_kv_u64(w, "max_delay", RETRY_DELAY_MAX_S);
+    /* job_starts_once() knows a code by these three */
+    json_kv_u64(w, "max_delay", JOB_IRON_MAX_DELAY_S);
     json_kv_u64(w, "backoff", 1);
     json_kv_u64(w, "jitter", 0);
     json_w_end(w);
@@ -145,7 +148,7 @@ int iron_upload_document(const struct iron_project *p, const struct json *data, 
     int rc = write_program(&w, p, data, image, e);
     rc = rc != 0 ? rc : write_policy(&w, data, e);
     if (old != NULL) {
-        rc = rc != 0 ? rc : keep_members(&w, old, e);
+        rc = rc != 0 ? rc : keep_members(&w, old, settings->sandbox.memory, e);
     } else {
         json_kv_cstr(&w, "network", networks[settings->iron.network]);
     }

@@ -94,6 +94,11 @@ struct job {
     int64_t created_us;
     int64_t updated_us;
     char applied_by[JOB_APPLIED_BY_CAP]; /* the name of the token that applied this revision */
+    /* Only in the table's row: when the latest change began (Unix time), and its
+     * node_change.source.
+     */
+    int64_t change_began_us;
+    uint64_t change_source;
 
     /* A hash of the registered document's command, environment and `cpus`; a run's options do not
      * change it. 0 in a one-off (a run without a registered job). Together with the image's digest,
@@ -102,6 +107,9 @@ struct job {
     char name[RUN_JOB_CAP]; /* "" in a one-off */
     char *description;      /* text for people, which may have several lines; NULL: none */
     char image[RUN_IMAGE_CAP];
+    /* What the image's tag named when this revision was applied, if that is known. Only a rollback
+     * reads it: runs follow the tag. */
+    struct digest image_digest;
     bool has_entrypoint; /* false: use the image's entrypoint */
     bool has_command;    /* false: use the image's command, or none if has_entrypoint is set */
     struct job_list entrypoint;
@@ -211,8 +219,13 @@ struct job *job_dup(const struct job *j); /* copies all but the payload; NULL: n
 /* Writes the members of the normalised document ("name" unless it is a one-off, "image", …) into a
  * JSON object that the caller opens and closes. Revision and times are not written. job_parse()
  * accepts the result in the same mode, for a registered job even with the revision and times that
- * an API response adds. */
-void job_to_json(struct json_w *w, const struct job *j);
+ * an API response adds. A "memory" of memory_default (sandbox.memory) that nobody has asked for is
+ * left out, since it would come back as a limit. */
+void job_to_json(struct json_w *w, const struct job *j, uint64_t memory_default);
+/* Writes a document of a backup or of a member's revisions so that it can be applied again: without
+ * a "memory" that is the number memory_default, and with that image unless it is NULL. */
+void job_write_again(struct buf *out, const struct json *kept, uint64_t memory_default,
+                     const char *image);
 /* Writes the document as one compact object, for the store and for other nodes. Equal text
  * means equal jobs. job_parse_stored() reads it. Lack of memory shows as the buffer's sticky error.
  */

@@ -11,12 +11,14 @@
  *
  * "overtaken" says whether a change that began later has had the lock; it is absent if no other
  * change is remembered. Revisions cannot tell that: a deploy that reverts a slower one makes none.
- * Requests carry ages instead of times, so the clocks of clients and nodes need not agree.
+ * Requests carry ages instead of times, so the clocks of clients and nodes need not agree. Only a
+ * change that began before this node started is compared with the time in the job's row.
  */
 #include <string.h>
 
 #include "agent/node/uv_node_internal.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
 enum { GRANTS_MAX = 16384, LATEST_MAX = 16384 };
 
@@ -54,22 +56,51 @@ static struct grant *find(const struct node *n, const char *job, uint32_t member
     return NULL;
 }
 
+/* Reads the latest change from the job's row or tombstone. Its time is from another node's clock.
+ * It is taken to be no later than this node's start, so that a clock that is ahead refuses no
+ * change that begins afterwards. */
+static void recall_latest(const struct grant *g, struct latest_change *ret)
+{
+    const struct node *n = g->node;
+    const struct table *table = table_core(n->table);
+    struct table_row_view row;
+    struct job *job = NULL;
+    int64_t at_ms = 0;
+
+    if (table_get(table, TABLE_JOB, STR(""), str_of(g->job), &row) &&
+        row_job_parse(row.key, row.value, &job, NULL) == 0) {
+        at_ms = job->change_began_us / 1000;
+    } else {
+        (void)table_deleted(table, TABLE_JOB, STR(""), str_of(g->job), &at_ms);
+    }
+    at_ms += (int64_t)loop_now_ms(n->loop) - sys_wall_us() / 1000;
+    ret->began_ms = at_ms < (int64_t)n->started_ms ? at_ms : (int64_t)n->started_ms;
+    ret->source = job != NULL ? job->change_source : 0;
+    job_free(job);
+}
+
 /* Remembers when the change began, and writes "overtaken". At the limit the job that has not been
  * changed for longest is forgotten; `agent apply` then warns of a revision that it replaces. */
 static void compare_with_latest(const struct grant *g, struct json_w *w)
 {
     struct jobs *all = g->node->jobs;
     struct latest_change *latest = map_remove(&all->latest_by_job, str_of(g->job));
-    const bool is_older = latest != NULL && g->began_ms < latest->began_ms;
+    const bool is_remembered = latest != NULL;
 
-    if (latest != NULL) {
-        json_kv_bool(w, "overtaken", is_older && (g->source == 0 || g->source != latest->source));
-    } else if (all->latest_by_job.len == LATEST_MAX) {
-        latest = LIST_ITEM(all->latest.next, struct latest_change, link);
-        (void)map_remove(&all->latest_by_job, str_of(latest->job));
-    } else {
-        latest = base_new(sizeof *latest, "the latest change of a job");
-        list_init(&latest->link);
+    if (!is_remembered) {
+        if (all->latest_by_job.len == LATEST_MAX) {
+            latest = LIST_ITEM(all->latest.next, struct latest_change, link);
+            (void)map_remove(&all->latest_by_job, str_of(latest->job));
+        } else {
+            latest = base_new(sizeof *latest, "the latest change of a job");
+            list_init(&latest->link);
+        }
+        recall_latest(g, latest);
+    }
+    const bool is_older = g->began_ms < latest->began_ms;
+    const bool is_overtaken = is_older && (g->source == 0 || g->source != latest->source);
+    if (is_remembered || is_overtaken) {
+        json_kv_bool(w, "overtaken", is_overtaken);
     }
     if (!is_older) {
         latest->began_ms = g->began_ms;

@@ -35,6 +35,8 @@ struct jobs {
 /* Writes the job's row like table_write(). It does not update the store. */
 int node_job_write_row(struct node *n, const struct job *job, table_done_fn *done, void *arg,
                        struct err *e);
+/* Adds to a parsed document what an apply would: the triggers' ids, and its image_digest. */
+void node_job_inherit(struct node *n, struct job *job);
 
 /* -- uv_node_lock.c: one change of a job at a time, in the whole cluster -- */
 

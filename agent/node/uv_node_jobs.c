@@ -10,6 +10,7 @@
 #include <errno.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "agent/supply/uv_supply.h"
 #include "agent/triggers/uv_triggers.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -51,6 +52,7 @@ struct change {
     struct node_locked locked;
     struct caller caller;
     struct node_change how;
+    int64_t began_us;
     bool created, changed;
     unsigned waits; /* pending writes: to the table and to the store */
     int status;     /* the first error of those writes */
@@ -107,6 +109,55 @@ static bool same_document(const struct job *a, const struct job *b)
            str_eq(buf_str(&first), buf_str(&second));
 }
 
+/* Returns the job as the table has it, or NULL. */
+static struct job *read_current(const struct node *n, const char *name)
+{
+    struct table_row_view row;
+    struct job *job = NULL;
+
+    if (table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(name), &row) &&
+        row_job_parse(row.key, row.value, &job, NULL) == -ENOMEM) {
+        base_out_of_memory("a job document");
+    }
+    return job;
+}
+
+/* Completes a new document from the current one, which may be NULL. A tag that has moved makes the
+ * two differ, but the first arrival of its image does not. */
+static void inherit(struct node *n, struct job *job, const struct job *now)
+{
+    struct image_ref ref;
+    struct digest tagged;
+
+    /* A member of 0.6.0 would drop the digest from the revision. */
+    if (!cluster_supports_protocol(n, PROTOCOL_0_7) ||
+        !supply_find_movable_tag(n, str_of(job->image), &ref, &tagged)) {
+        tagged = (struct digest){ .algo = DIGEST_NONE };
+    }
+    if (now != NULL && now->trigger_ids != NULL &&
+        (job->trigger_ids = mem_strdup(now->trigger_ids)) == NULL) {
+        base_out_of_memory("a job document");
+    }
+    job->image_digest = now != NULL ? now->image_digest : tagged;
+    if (now == NULL) {
+        return;
+    }
+    const bool is_known = now->image_digest.algo != DIGEST_NONE;
+    if (!same_document(now, job) ||
+        (tagged.algo != DIGEST_NONE &&
+         (is_known || supply_has_moved_since(n, &ref, now->updated_us)))) {
+        job->image_digest = tagged;
+    }
+}
+
+void node_job_inherit(struct node *n, struct job *job)
+{
+    struct job *now = read_current(n, job->name);
+
+    inherit(n, job, now);
+    job_free(now);
+}
+
 /* Gives x->job its revision and times. A name's revisions only grow, even across a deletion, so
  * that an old If-Match cannot match a new job. Returns -EAGAIN if If-Match does not match. */
 static int revision_choose(struct change *x, const struct job *now, uint32_t last_stored)
@@ -119,10 +170,10 @@ static int revision_choose(struct change *x, const struct job *now, uint32_t las
         return -EAGAIN;
     }
     x->created = now == NULL;
-    if (now != NULL && now->trigger_ids != NULL &&
-        (x->job->trigger_ids = mem_strdup(now->trigger_ids)) == NULL) {
-        return -ENOMEM;
-    }
+    inherit(x->query->node, x->job, now);
+    const bool is_latest = now == NULL || !x->locked.is_overtaken;
+    x->job->change_began_us = is_latest ? x->began_us : now->change_began_us;
+    x->job->change_source = is_latest ? x->how.source : now->change_source;
     x->changed = now == NULL || x->locked.is_behind || !same_document(now, x->job);
     x->job->revision = x->changed ? last + 1 : current;
     x->job->updated_us = x->changed ? sys_wall_us() : now->updated_us;
@@ -182,15 +233,9 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
     struct change *x = arg;
     struct query *q = x->query;
     struct node *n = q->node;
-    struct table_row_view row;
-    struct job *now = NULL;
+    struct job *now = read_current(n, x->job->name);
     struct err e = { .code = 0 };
 
-    if (status == 0 &&
-        table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(x->job->name), &row) &&
-        row_job_parse(row.key, row.value, &now, NULL) == -ENOMEM) {
-        base_out_of_memory("a job document");
-    }
     status = status == 0 ? revision_choose(x, now, last_stored) : status;
     job_free(now);
     if (status != 0) {
@@ -292,6 +337,7 @@ void node_job_put_with(struct node *n, const struct caller *caller, struct str n
     if (job != NULL) {
         struct change *x = change_new(q, job);
         x->how = *how;
+        x->began_us = sys_wall_us() - (int64_t)how->age_ms * 1000;
         x->caller = *caller;
         node_job_lock(n, scope_of(q), job->name, how, on_locked_to_put, x);
     }
@@ -326,14 +372,9 @@ static void on_deleted(void *arg, int status)
 /* Is that the job's current revision? The store's copy may lag behind the table's row. */
 static bool is_at_revision(const struct node *n, const struct job *stored, uint32_t revision)
 {
-    struct table_row_view row;
-    struct job *now = NULL;
+    struct job *now = read_current(n, stored->name);
+    const bool is_same = (now != NULL ? now : stored)->revision == revision;
 
-    if (!table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(stored->name), &row)) {
-        return stored->revision == revision;
-    }
-    const bool is_same =
-        row_job_parse(row.key, row.value, &now, NULL) == 0 && now->revision == revision;
     job_free(now);
     return is_same;
 }

@@ -284,23 +284,6 @@ static void check_image(void *arg)
     }
 }
 
-/* Only the document as it was written shows this: a stored job has the number in any case. */
-static void warn_of_default_memory(struct query *q, const struct json *document)
-{
-    enum { MIB = 1 << 20 };
-    const unsigned long long bytes = q->node->settings.sandbox.memory;
-    int64_t given;
-
-    if (json_int(json_get(document, "memory"), &given) && (unsigned long long)given == bytes) {
-        json_kv_arr(&q->json, "warnings");
-        lack(q,
-             "\"memory\": %llu is the default, so the limit grows as without \"memory\": write "
-             "\"%llu%s\" for a fixed limit",
-             bytes, bytes % MIB == 0 ? bytes / MIB : bytes, bytes % MIB == 0 ? "MiB" : "");
-        json_w_end(&q->json);
-    }
-}
-
 /* Writes the response and sends it. For a registered job, `deploy` is empty. */
 static void check_all(struct query *q, const struct job *job,
                       const struct node_preview_args *deploy)
@@ -313,9 +296,8 @@ static void check_all(struct query *q, const struct job *job,
     json_w_begin(&q->json, &q->text);
     if (x->is_preview) {
         json_kv_obj(&q->json, "document");
-        job_to_json(&q->json, job);
+        job_to_json(&q->json, job, q->node->settings.sandbox.memory);
         json_w_end(&q->json);
-        warn_of_default_memory(q, deploy->document);
     }
     write_notes(q, set);
     json_kv_arr(&q->json, "lacks");
@@ -400,6 +382,7 @@ void node_job_preview(struct node *n, const struct caller *caller, struct str na
             OTHERS_MAX);
     }
     if (job != NULL && base_tenant_fits(n, caller, job, q->problems, &q->error)) {
+        node_job_inherit(n, job);
         check_all(q, job, args);
     } else {
         query_text(q);

@@ -16,11 +16,12 @@
 #include "common/digest.h"
 #include "common/str.h"
 
-enum { SUPPLY_TAG_STATE_MAX = 192 }; /* bytes of a row's value */
+enum { SUPPLY_TAG_STATE_MAX = 256 }; /* bytes of a row's value */
 
 struct tag_state {
     struct digest digest; /* DIGEST_NONE: the tag was deleted */
     int64_t since_us;     /* Unix time of the change */
+    int64_t moved_us;     /* when the tag last went from one image to another; 0: never */
     bool pushed;          /* the tag was pushed; set only in a repository that has an upstream */
     bool pulled; /* the tag is known to come from an upstream, so it may follow that registry */
 };

@@ -89,6 +89,12 @@ bool supply_may_hear_of_holder(struct node *n, const struct image_ref *ref);
 bool supply_awaits_missing_node(const struct node *n, const struct run *run);
 /* Gets the digest that the cluster's tag names. Returns false if there is no such tag. */
 bool supply_tag(const struct node *n, const char *repository, const char *tag, struct digest *ret);
+/* Can the image with this name change? Not if the name has a digest, or is the tag of a job's
+ * `code`. If it can, gets the parsed name, and the digest that the tag names now or DIGEST_NONE. */
+bool supply_find_movable_tag(const struct node *n, struct str image, struct image_ref *ret_ref,
+                             struct digest *ret_now);
+/* Has ref's tag gone to another image after that Unix time? */
+bool supply_has_moved_since(const struct node *n, const struct image_ref *ref, int64_t since_us);
 uint64_t supply_tag_count(const struct node *n); /* tags in the whole cluster */
 /* Hooks for the registry, with the node as their arg. They publish pushes and deletions to the
  * cluster. */

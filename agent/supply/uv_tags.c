@@ -110,6 +110,31 @@ bool supply_tag(const struct node *n, const char *repository, const char *tag, s
     return true;
 }
 
+bool supply_find_movable_tag(const struct node *n, struct str image, struct image_ref *ret_ref,
+                             struct digest *ret_now)
+{
+    char hex[DIGEST_TEXT_CAP];
+
+    *ret_now = (struct digest){ .algo = DIGEST_NONE };
+    if (image_ref_parse(image, ret_ref, NULL) != 0 || ret_ref->digest.algo != DIGEST_NONE) {
+        return false;
+    }
+    if (!supply_tag(n, ret_ref->repository, ret_ref->tag, ret_now)) {
+        return true;
+    }
+    digest_hex(ret_now, hex)[IMAGE_CODE_TAG_DIGITS] = '\0';
+    return !str_ends(str_of(ret_ref->tag), hex);
+}
+
+bool supply_has_moved_since(const struct node *n, const struct image_ref *ref, int64_t since_us)
+{
+    char key[TABLE_KEY_MAX + 1];
+    struct tag_state latest;
+
+    return supply_tag_key(ref, key) && supply_tag_latest(n, str_of(key), &latest) &&
+           latest.digest.algo != DIGEST_NONE && latest.moved_us > since_us;
+}
+
 uint64_t supply_tag_count(const struct node *n)
 {
     struct table_walk walk = { .type = TABLE_TAG };
@@ -132,9 +157,14 @@ static bool row_write(struct node *n, struct str key, const struct tag_state *s,
                       table_done_fn *done, void *arg)
 {
     AUTO_BUF struct buf value = BUF_INIT(SUPPLY_TAG_STATE_MAX);
+    struct tag_state now = *s;
+    struct tag_state known;
     struct err e = { 0 };
 
-    supply_tag_state_write(&value, s);
+    if (supply_tag_latest(n, key, &known)) {
+        now.moved_us = digest_eq(&known.digest, &s->digest) ? known.moved_us : s->since_us;
+    }
+    supply_tag_state_write(&value, &now);
     if (buf_error(&value) != 0) {
         base_out_of_memory("a tag");
     }

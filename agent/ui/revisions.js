@@ -11,7 +11,8 @@ const areRows = (a, b) => Array.isArray(a) && Array.isArray(b) && a.length === b
 function compareValues(a, b, path = '') {
 	if (areRows(a, b)) return a.flatMap((row, i) => compareValues(row, b[i], `${path}[${i}]`));
 	if (isObject(a) && isObject(b)) {
-		return Object.keys({...a, ...b}).filter(key => path || !METADATA.test(key))
+		const isShown = key => !METADATA.test(key) && (key !== 'image_digest' || a.image === b.image);
+		return Object.keys({...a, ...b}).filter(key => path || isShown(key))
 			.flatMap(key => compareValues(a[key], b[key], path ? `${path}.${key}` : key));
 	}
 	const [old, now] = [a, b].map(value => JSON.stringify(value));

@@ -262,14 +262,16 @@ def test_revisions_come_in_pages(node):
 
 
 @pytest.mark.parametrize("kind, fields", [("image", {"image": "gone:1"}),
+                                          ("image", {"image": "gone:1@sha256:" + "0" * 64}),
                                           ("secret", {"secrets": ["gone"]})])
 def test_a_rollback_to_what_is_gone(node, kind, fields):
-    apply(node, job(kind, **fields))
-    assert "no earlier revision" in run(node, "rollback", kind)[2]
-    apply(node, job(kind))
-    code, _, err = run(node, "rollback", kind)
+    name = f"{kind}{len(str(fields))}"
+    apply(node, job(name, **fields))
+    assert "no earlier revision" in run(node, "rollback", name)[2]
+    apply(node, job(name))
+    code, _, err = run(node, "rollback", name)
     assert code == 1 and f"revision 1 needs the {kind} 'gone" in err
-    code, out, err = run(node, "rollback", kind, "--force")
+    code, out, err = run(node, "rollback", name, "--force")
     assert code == 0 and "as revision 3" in out and f"{kind} 'gone" in err
 
 

@@ -467,7 +467,7 @@ TEST(secrets_as_variables)
     j = good(JOB_REGISTERED, stored.data);
     json_w_init(&w, &shown, false);
     json_w_obj(&w);
-    job_to_json(&w, j);
+    job_to_json(&w, j, 0);
     json_w_end(&w);
     assert_non_null(strstr(shown.data, "{\"db\":{\"env\":\"DB_PASSWORD\"}}"));
     job_free(j);
@@ -738,7 +738,12 @@ TEST(normal_form_is_a_fixed_point)
         AUTO_BUF struct buf three = BUF_INIT(65536);
         struct job *a = good(JOB_REGISTERED, texts[i]);
         job_to_text(a, &one);
-        struct job *b = good(JOB_REGISTERED, buf_cstr(&one));
+        AUTO_BUF struct buf shown = BUF_INIT(65536);
+        struct json_w w;
+        json_w_begin(&w, &shown);
+        job_to_json(&w, a, a->limits.memory_bytes);
+        json_w_end(&w);
+        struct job *b = good(JOB_REGISTERED, buf_cstr(&shown));
         job_to_text(b, &two);
         assert_string_equal(buf_cstr(&one), buf_cstr(&two));
         assert_int_equal(a->policy.retries_asked_max, b->policy.retries_asked_max);

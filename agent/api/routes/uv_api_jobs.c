@@ -6,9 +6,9 @@
 
 enum { PREVIEW_MAX = 8 * JOB_DOCUMENT_MAX };
 
-void api_job_write_members(struct json_w *w, const struct job *job)
+void api_job_write_members(const struct api_call *c, struct json_w *w, const struct job *job)
 {
-    job_to_json(w, job);
+    job_to_json(w, job, c->api->node->settings.sandbox.memory);
     json_kv_u64(w, "revision", job->revision);
     json_kv_time(w, "created_at", job->created_us);
     json_kv_time(w, "updated_at", job->updated_us);
@@ -47,7 +47,7 @@ static int read_conditions(const struct api_call *c, struct node_change *ret, st
 static void job_write(const struct api_call *c, struct json_w *w, const struct job *job)
 {
     json_w_obj(w);
-    api_job_write_members(w, job);
+    api_job_write_members(c, w, job);
     if (runs_is_job_paused(c->api->node, job->name)) {
         json_kv_bool(w, "queue_paused", true);
     }
@@ -207,7 +207,7 @@ static void check_came(void *arg, const struct answer_error *error, const struct
     }
     struct json_w w;
     json_w_begin(&w, &b);
-    job_to_json(&w, job);
+    job_to_json(&w, job, c->api->node->settings.sandbox.memory);
     json_w_end(&w);
     api_send_json(c, 200, &b);
 }

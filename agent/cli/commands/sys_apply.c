@@ -300,26 +300,7 @@ void cli_warn_of_lacks(struct cli_ctx *ctx, const char *job)
     }
 }
 
-/* Prints the node's warning of a number in "memory" that is no limit. A document that was fetched
- * from a node, and so has a revision, has that number without its author's doing. */
-static void warn_of_default_memory(struct cli_set *s, struct cli_document *d)
-{
-    const struct json *document = json_root(d->doc);
-    struct err e;
-    struct str text;
-    int64_t bytes;
-
-    if (!json_int(json_get(document, "memory"), &bytes) || json_get(document, "revision") != NULL ||
-        (d->preview == NULL && check_document(s, d, &e) != 0) || d->preview == NULL) {
-        return;
-    }
-    for (const struct json *v = json_first(json_root(d->preview), "warnings"); json_str(v, &text);
-         v = v->next) {
-        (void)cli_fail(0, "warning: job '%s': %.*s", d->name, STR_ARG(text));
-    }
-}
-
-/* The other change may have been the newer one: an old or restarted node cannot tell. */
+/* The other change may have been the newer one: a new coordinator of the job cannot always tell. */
 static void warn_of_overlap(const struct cli_document *d)
 {
     const uint64_t now = json_count(json_root(d->applied), "revision");
@@ -341,7 +322,6 @@ static void print_warnings(struct cli_set *s, bool is_dry)
         if (get_result(d, is_dry) == NULL || map_get(&s->jobs, str_of(d->name)) != d) {
             continue;
         }
-        warn_of_default_memory(s, d);
         if (changes_job(d, is_dry)) {
             cli_warn_of_waiting(s->ctx, get_result(d, is_dry));
         }

@@ -59,7 +59,11 @@ void cli_view_jobs(struct cli_view *v, const struct json *list)
         cli_table_cellf(&t, CLI_PLAIN, cli_json_null(job, "revision") ? "-" : "%.0f",
                         cli_json_num(job, "revision"));
         add_text_cell(&t, cli_json_str(job, "image"));
-        add_limit_cell(&t, json_get(job, "memory"), cli_text_bytes);
+        if (cli_json_null(job, "memory")) {
+            add_text_cell(&t, STR("learned"));
+        } else {
+            add_limit_cell(&t, json_get(job, "memory"), cli_text_bytes);
+        }
         add_limit_cell(&t, json_get(job, "cpus"), format_cpus);
         add_limit_cell(&t, json_get(job, "timeout"), cli_text_seconds);
         cli_text_age(&age, v->now_us, cli_json_time(job, "updated_at"));

@@ -53,12 +53,15 @@ static void w_rates(struct json_w *w, const struct fields_row *f, const void *s)
 }
 
 /* Writes "memory" as a number, or as a string if it was set explicitly. The string distinguishes an
- * explicit value from a default of the same size. */
+ * explicit value from a default of the same size. 0: job_to_json() leaves the member out. */
 static void w_memory(struct json_w *w, const struct run_limits *l)
 {
     enum { MIB = 1024 * 1024 };
     char text[32];
 
+    if (l->memory_bytes == 0) {
+        return;
+    }
     if (!l->memory_said) {
         json_kv_u64(w, "memory", l->memory_bytes);
     } else if (l->memory_bytes % MIB == 0) {
@@ -120,6 +123,8 @@ const struct job_field job_fields[] = {
     { JOB(name, "name", TEXT, .flags = FIELDS_OMIT), M_ALL, .read = job_parse_name, IN_RUN(job) },
     { STRING(description, "description"), M_JOB, .read = job_parse_description },
     { JOB(image, "image", TEXT), M_DEFINES, .read = job_parse_image, IN_RUN(image) },
+    { JOB(image_digest, "image_digest", DIGEST, .flags = FIELDS_OMIT), .modes = 0,
+      .read = job_parse_image_digest },
     { LIST_IF(entrypoint, "entrypoint", has_entrypoint), M_DEFINES, .read = job_parse_entrypoint },
     { LIST_IF(command, "command", has_command), M_ALL, .read = job_parse_command },
     { LIST(env, "env", .write = job_w_env), M_ALL, .read = job_parse_env },
@@ -285,9 +290,33 @@ static void w_fields(struct json_w *w, const struct job_field *table, const stru
     }
 }
 
-void job_to_json(struct json_w *w, const struct job *j)
+void job_to_json(struct json_w *w, const struct job *j, uint64_t memory_default)
 {
-    w_fields(w, job_fields, j, FIELDS_EXTERNAL);
+    struct job shown = *j;
+
+    if (!j->limits.memory_said && j->limits.memory_bytes == memory_default) {
+        shown.limits.memory_bytes = 0;
+    }
+    w_fields(w, job_fields, &shown, FIELDS_EXTERNAL);
+}
+
+void job_write_again(struct buf *out, const struct json *kept, uint64_t memory_default,
+                     const char *image)
+{
+    struct json_w w;
+    uint64_t bytes;
+
+    json_w_begin(&w, out);
+    JSON_EACH (v, kept) {
+        if (image != NULL && str_eqs(v->key, "image")) {
+            json_kv_cstr(&w, "image", image);
+        } else if (!str_eqs(v->key, "memory") || !json_uint(v, INT64_MAX, &bytes) ||
+                   bytes != memory_default) {
+            json_w_keystr(&w, v->key);
+            json_w_value(&w, v);
+        }
+    }
+    json_w_end(&w);
 }
 
 void job_to_text(const struct job *j, struct buf *out)

@@ -232,6 +232,15 @@ void job_parse_trigger_ids(struct job_parse *p, const struct json *v)
     get_raw(p, "trigger_ids", v, JSON_OBJECT, json_w_value, &p->j->trigger_ids);
 }
 
+void job_parse_image_digest(struct job_parse *p, const struct json *v)
+{
+    struct str text;
+
+    if (!json_str(v, &text) || digest_parse(text, &p->j->image_digest, NULL) != 0) {
+        job_parse_bad(p, "image_digest", "must be a digest");
+    }
+}
+
 void job_parse_delivery(struct job_parse *p, const struct json *v)
 {
     get_raw(p, "delivery", v, JSON_OBJECT, json_w_value, &p->j->delivery);
@@ -319,9 +328,8 @@ static void unknown_field(struct job_parse *p, struct str name, const struct job
  * editors. */
 static bool is_reported(struct str member)
 {
-    return str_eqs(member, "revision") || str_eqs(member, "created_at") ||
-           str_eqs(member, "updated_at") || str_eqs(member, "queue_paused") ||
-           str_eqs(member, "applied_by") || str_eqs(member, "$schema");
+    return str_among(member,
+                     "revision created_at updated_at queue_paused applied_by image_digest $schema");
 }
 
 void job_parse_fields(struct job_parse *p, const struct json *o, const struct job_field *table)

@@ -109,6 +109,7 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct jo
 job_parse_fn job_parse_name, job_parse_description;
 job_parse_fn job_parse_labels, job_parse_profile, job_parse_trigger_ids;
 job_parse_fn job_parse_triggers, job_parse_trigger_options, job_parse_callbacks, job_parse_delivery;
+job_parse_fn job_parse_image_digest;
 /* job_given.c: reads a stored "given", and adds the names of a run's options to it. */
 job_parse_fn job_parse_given;
 int job_note_given(struct job *j, const struct job *base, const struct json *options);

@@ -82,17 +82,16 @@ void job_parse_limit(struct job_parse *p, const struct json *v)
     limits_set(&p->j->limits, row, value);
 }
 
-/* Parses "memory", and notes in memory_said whether it was set explicitly. Normalised documents
- * write a default as a number, so only a string counts as explicit. A value in a run's options is
- * always explicit. */
+/* Parses "memory". Any size but the default is a limit by itself, so memory_said matters only for
+ * that size. A stored document has the default as a number, and a limit of that size as a string.
+ */
 void job_parse_memory(struct job_parse *p, const struct json *v)
 {
     struct run_limits *l = &p->j->limits;
 
     job_parse_limit(p, v);
-    l->memory_said =
-        p->mode == JOB_OVERRIDE ||
-        (v->type == JSON_STRING && (p->stored || l->memory_bytes == p->memory_default));
+    l->memory_said = p->mode == JOB_OVERRIDE ||
+                     (p->stored ? v->type == JSON_STRING : l->memory_bytes == p->memory_default);
 }
 
 void job_parse_network(struct job_parse *p, const struct json *v)

@@ -107,6 +107,22 @@ def test_the_newer_apply_wins_if_it_ends_last(site):
     assert read_tag(site, "race") == "c"
 
 
+@pytest.mark.parametrize("method", ["PUT", "DELETE"])
+def test_a_restart_keeps_the_order(make_node, method):
+    node = make_node()
+    began = time.monotonic() - HEAD_START_S
+    for step in ("PUT", method):
+        body = version("j", "new") if step == "PUT" else None
+        assert node.http(step, "/v1/jobs/j", body).status // 100 == 2
+    node.stop()
+    node.start()
+    age = {"Agent-Deploy-Age": str(int((time.monotonic() - began) * 1000))}
+    answer = node.http("PUT", "/v1/jobs/j", version("j", "old"), age)
+    assert answer.status == 412 and OVERTAKEN in answer.json()["detail"]
+    answer = node.http("PUT", "/v1/jobs/j", version("j", "old"), {"Agent-Deploy-Age": "0"})
+    assert answer.status // 100 == 2
+
+
 @pytest.mark.parametrize("age", ["soon", "-1", "4294967296"])
 def test_a_bad_age(site, age):
     answer = site[0][0].http("PUT", "/v1/jobs/bad", version("bad", "a"), {"Agent-Deploy-Age": age})

@@ -1,21 +1,35 @@
-"""A number in "memory" that equals the default is no limit, and apply says so."""
+"""A number that is applied in "memory" is a limit, also if it equals the default."""
 import json
 
-from faults import shell
+from faults import put_job, shell, trigger
 
 DEFAULT = 512 << 20
 
 
-def warnings_of(node, memory, *options):
-    document = json.dumps({"name": "j", **shell("true", memory=memory)})
-    return node.cli("apply", "-f", "-", *options, stdin=document.encode()).stderr.decode()
+def is_learned(node):
+    run = node.wait_run(trigger(node, "j"))
+    assert run["state"] == "succeeded"
+    return run["limits"]["memory_basis"] == "learned"
 
 
-def test_apply_names_the_form_that_is_a_limit(node_with_image):
+def test_the_default_number_is_a_limit(node_with_image):
     node = node_with_image()
-    for options in (["--dry-run"], []):
-        assert warnings_of(node, DEFAULT, *options).count('write "512MiB" for a fixed limit') == 1
+    put_job(node, "j", shell("true", memory=DEFAULT))
+    assert not is_learned(node)
+    assert node.http("GET", "/v1/jobs/j").json()["memory"] == "512MiB"
+
+
+def test_learned_memory_survives_an_export_a_rollback_and_a_restore(node_with_image, tmp_path):
+    node = node_with_image()
+    put_job(node, "j", shell("true"))
     fetched = node.http("GET", "/v1/jobs/j").body
-    assert json.loads(fetched)["memory"] == DEFAULT
-    assert node.cli("apply", "-f", "-", stdin=fetched).stderr == b""
-    assert [warnings_of(node, memory) for memory in ("512MiB", DEFAULT // 2, None)] == [""] * 3
+    assert "memory" not in json.loads(fetched)
+    assert b"unchanged" in node.cli("apply", "-f", "-", stdin=fetched).stdout
+    assert b" learned " in node.cli("jobs").stdout
+    put_job(node, "j", shell("true", memory="64MiB"))
+    node.cli("rollback", "j")
+    assert is_learned(node)
+    node.cli("backup", "--cluster", tmp_path / "backup")
+    node.cli("jobs", "rm", "j")
+    node.cli("restore", tmp_path / "backup")
+    assert is_learned(node)

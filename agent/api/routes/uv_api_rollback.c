@@ -1,0 +1,302 @@
+/*
+ * The rollback of a job. A node has only some of the revisions and runs, so all members are asked.
+ *
+ *   the revision and its successor ─> the image that ran ─> preview ─> put, as the caller
+ */
+#include <stdio.h>
+
+#include "agent/api/api_internal.h"
+#include "agent/api/api_merge.h"
+#include "agent/supply/uv_supply.h"
+#include "common/sys/sys.h"
+
+/* A deploy pushes and then applies, and runs of the earlier revision get the new image meanwhile.
+ */
+#define DEPLOY_US (INT64_C(10) * 60 * 1000000)
+enum { RUNS_READ = 20 }; /* more than one, because a run that never began may have no image */
+
+/* Lives as long as the call, and is its state except while the members are asked. */
+struct rollback {
+    struct api_call *call;
+    uint64_t to; /* 0: the revision before the current one */
+    uint32_t if_match;
+    bool is_forced;
+    struct json_doc *list;
+    const struct json *revision; /* in the list */
+    struct image_ref image;      /* the revision's */
+    struct digest tagged;        /* what its tag names now */
+    struct digest deployed; /* the image that replaced it, or none once the search is past it */
+    int64_t until_us;       /* runs that were accepted before this time are searched */
+    struct buf document;
+};
+
+static void release_rollback(void *arg)
+{
+    struct rollback *r = arg;
+
+    json_free(r->list);
+    buf_release(&r->document);
+}
+
+static int64_t read_time(const struct json *revision)
+{
+    int64_t at_us = 0;
+
+    (void)time_parse(json_slice(revision, "updated_at"), &at_us);
+    return at_us;
+}
+
+/* Returns the image_digest of a revision or a run, or `otherwise`. */
+static struct digest read_image(const struct json *v, struct digest otherwise)
+{
+    struct digest d;
+
+    return digest_parse(json_slice(v, "image_digest"), &d, NULL) == 0 ? d : otherwise;
+}
+
+/* ---- applying the document ---- */
+
+static void send_result(void *arg, const struct answer_error *error, const struct job *job,
+                        bool created, bool changed)
+{
+    struct api_call *c = arg;
+    const struct rollback *r = c->state;
+    struct buf out = BUF_INIT(API_JSON_MAX);
+    struct json_w w;
+
+    if (error != NULL) {
+        api_fail_node(c, error);
+        return;
+    }
+    json_w_begin(&w, &out);
+    json_kv_u64(&w, "restored", r->to);
+    json_kv_bool(&w, "changed", changed);
+    json_kv_obj(&w, "job");
+    api_job_write_members(c, &w, job);
+    json_w_end(&w);
+    json_w_end(&w);
+    api_send_json(c, 200, &out);
+}
+
+static void put_previewed(void *arg, const struct answer_error *error, struct str text)
+{
+    struct api_call *c = arg;
+    const struct rollback *r = c->state;
+    AUTO_JSON struct json_doc *preview = NULL;
+
+    if (error != NULL) {
+        api_fail_node(c, error);
+    } else if (json_parse(text.p, text.n, &api_merge_limits, &preview, NULL) != 0) {
+        api_fail(c, 503, "queue_full", "out of memory");
+    } else if (!r->is_forced && json_get(json_root(preview), "missing") != NULL) {
+        api_fail(c, 409, "revision_incomplete",
+                 "revision %u needs the %s, which is gone: restore it, or use 'agent rollback "
+                 "--force'",
+                 (unsigned)r->to, json_text(json_root(preview), "missing"));
+    } else {
+        node_job_put(c->api->node, &c->caller, str_of(c->param), buf_str(&r->document), r->if_match,
+                     send_result, c);
+    }
+}
+
+/* Applies the revision with the image that ran, which may be unknown. */
+static void restore(struct rollback *r, struct digest ran)
+{
+    struct api_call *c = r->call;
+    struct node *n = c->api->node;
+    AUTO_JSON struct json_doc *doc = NULL;
+    char text[IMAGE_REF_CAP];
+    const char *image = NULL;
+
+    if (ran.algo != DIGEST_NONE && !digest_eq(&ran, &r->tagged)) {
+        r->image.digest = ran;
+        image = image_ref_format(&r->image, text);
+    }
+    job_write_again(&r->document, r->revision, n->settings.sandbox.memory, image);
+    if (json_parse(r->document.data, r->document.len, &api_merge_limits, &doc, NULL) != 0) {
+        api_fail(c, 503, "queue_full", "out of memory");
+        return;
+    }
+    const struct node_preview_args args = { .document = json_root(doc) };
+    node_job_preview(n, &c->caller, str_of(c->param), &args, put_previewed, c);
+}
+
+/* ---- the image that ran ---- */
+
+static void search_runs(struct rollback *r);
+
+static void take_back_state(struct rollback *r)
+{
+    api_state_end(r->call);
+    r->call->state = r;
+}
+
+static void choose_image(void *arg, struct str merged)
+{
+    struct rollback *r = arg;
+    AUTO_JSON struct json_doc *list = NULL;
+    struct digest ran = { .algo = DIGEST_NONE };
+
+    take_back_state(r);
+    if (json_parse(merged.p, merged.n, &api_merge_limits, &list, NULL) != 0) {
+        api_fail(r->call, 503, "queue_full", "out of memory");
+        return;
+    }
+    for (const struct json *run = json_first(json_root(list), "runs");
+         run != NULL && ran.algo == DIGEST_NONE; run = run->next) {
+        ran = json_count(run, "revision") == r->to ? read_image(run, ran) : ran;
+    }
+    if (ran.algo != DIGEST_NONE && digest_eq(&ran, &r->deployed)) {
+        r->deployed.algo = DIGEST_NONE;
+        r->until_us -= DEPLOY_US;
+        search_runs(r);
+        return;
+    }
+    ran = ran.algo != DIGEST_NONE ? ran : read_image(r->revision, ran);
+    if (ran.algo == DIGEST_NONE && !r->is_forced &&
+        supply_has_moved_since(r->call->api->node, &r->image, read_time(r->revision))) {
+        api_fail(r->call, 409, "revision_incomplete",
+                 "the tag '%s' has moved since revision %u, and no record says which image it "
+                 "had: push that image again if need be, and use 'agent rollback --force'",
+                 json_text(r->revision, "image"), (unsigned)r->to);
+    } else {
+        restore(r, ran);
+    }
+}
+
+static void ask_for_runs(void *arg, const struct answer_error *error,
+                         const struct job_store_found *found)
+{
+    struct api_call *c = arg;
+    struct rollback *r = c->state;
+    AUTO_BUF struct buf own = BUF_INIT(API_JSON_MAX);
+    char target[API_PARAM_CAP + 128];
+    char until[TIME_TEXT_CAP];
+    struct json_w w;
+
+    if (error != NULL) {
+        api_fail_node(c, error);
+        return;
+    }
+    json_w_begin(&w, &own);
+    json_kv_arr(&w, "runs");
+    for (size_t i = 0; i < found->n; i++) {
+        run_to_json(&w, &found->runs[i]);
+    }
+    json_w_end(&w);
+    json_w_end(&w);
+    (void)snprintf(target, sizeof target, "/v1/runs?job=%s&batch=any&limit=%d&until=%s", c->param,
+                   RUNS_READ, time_format(r->until_us, until));
+    const struct api_gather gather = { API_MERGE_RUNS, "runs", choose_image, r };
+    api_get_from_all(c, target, buf_str(&own), &gather);
+}
+
+static void search_runs(struct rollback *r)
+{
+    struct run_filter filter = { .batched = RUN_FILTER_ALL_BATCHED, .limit = RUNS_READ };
+    char until[TIME_TEXT_CAP];
+
+    (void)run_filter_set(&filter, "job", str_of(r->call->param), 0, NULL);
+    (void)run_filter_set(&filter, "until", str_of(time_format(r->until_us, until)), 0, NULL);
+    runs_find(r->call->api->node, &filter, ask_for_runs, r->call);
+}
+
+/* `successor` is the revision that replaced the chosen one, or NULL. */
+static void find_image(struct rollback *r, const struct json *successor)
+{
+    if (!supply_find_movable_tag(r->call->api->node, json_slice(r->revision, "image"), &r->image,
+                                 &r->tagged)) {
+        restore(r, r->tagged);
+        return;
+    }
+    r->deployed = read_image(successor, r->tagged);
+    r->until_us = successor != NULL ? read_time(successor) : sys_wall_us();
+    search_runs(r);
+}
+
+/* ---- the revision ---- */
+
+static void choose_revision(void *arg, struct str merged)
+{
+    struct rollback *r = arg;
+    struct api_call *c = r->call;
+    struct str silent;
+
+    take_back_state(r);
+    if (json_parse(merged.p, merged.n, &api_merge_limits, &r->list, NULL) != 0) {
+        api_fail(c, 503, "queue_full", "out of memory");
+        return;
+    }
+    const struct json *first = json_first(json_root(r->list), "revisions");
+    const uint32_t newest = (uint32_t)json_count(first, "revision");
+    if (r->to == 0 && first == NULL) {
+        api_fail(c, 404, "unknown_job", "there is no such job");
+        return;
+    }
+    if (r->to == 0) {
+        r->if_match = r->if_match != 0 ? r->if_match : newest;
+        r->to = newest - 1;
+    }
+    r->revision = newest > r->to ? first->next : first;
+    if (r->revision != NULL && json_count(r->revision, "revision") == r->to) {
+        find_image(r, newest > r->to ? first : NULL);
+    } else if (r->to == 0) {
+        api_fail(c, 404, "unknown_revision", "the job has no earlier revision");
+    } else if (json_str(json_first(json_root(r->list), "partial"), &silent)) {
+        api_fail(c, 503, "node_unreachable",
+                 "revision %u was not found; it may be on the node %s, which did not send "
+                 "its revisions",
+                 (unsigned)r->to, silent.p);
+    } else {
+        api_fail(c, 404, "unknown_revision",
+                 "no node has revision %u of this job (see 'agent revisions')", (unsigned)r->to);
+    }
+}
+
+/* Returns the cursor of a list that begins with the wanted revision's successor. */
+static uint32_t compute_cursor(const struct rollback *r)
+{
+    return r->to != 0 ? (uint32_t)r->to + 2 : UINT32_MAX;
+}
+
+static void ask_for_revisions(void *arg, const struct answer_error *error,
+                              const struct job *const *jobs, size_t len, const char *next)
+{
+    AUTO_BUF struct buf own = BUF_INIT(API_JSON_MAX);
+    struct api_call *c = arg;
+    struct rollback *r = c->state;
+    char target[API_PARAM_CAP + 64];
+
+    if (error != NULL) {
+        api_fail_node(c, error);
+        return;
+    }
+    (void)snprintf(target, sizeof target, "/v1/jobs/%s/revisions?limit=2&after=%u", c->param,
+                   compute_cursor(r));
+    api_revisions_write(c, &own, jobs, len);
+    const struct api_gather gather = { API_MERGE_REVISIONS, "revisions", choose_revision, r };
+    api_get_from_all(c, target, buf_str(&own), &gather);
+}
+
+void api_job_rollback(struct api_call *c)
+{
+    static const char *const names[] = { "to", "force", NULL };
+    struct err e;
+
+    if (!api_query_known(c, names)) {
+        return;
+    }
+    struct rollback *r = base_alloc(scope_of(c), sizeof *r, release_rollback);
+    *r = (struct rollback){ .call = c, .document = BUF_INIT(API_JSON_MAX) };
+    c->state = r;
+    if (api_query_u64(c->head->query, "to", 1, INT32_MAX, 0, &r->to, &e) != 0 ||
+        api_query_flag(c->head->query, "force", &r->is_forced, &e) != 0 ||
+        api_job_read_if_match(c, &r->if_match, &e) != 0) {
+        api_fail(c, 400, "bad_request", "%s", e.text);
+    } else if (!job_name_ok(str_of(c->param))) {
+        api_fail(c, 404, "unknown_job", "there is no such job");
+    } else {
+        node_job_list_revisions(c->api->node, str_of(c->param), compute_cursor(r), 2,
+                                ask_for_revisions, c);
+    }
+}
