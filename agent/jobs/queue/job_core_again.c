@@ -38,6 +38,15 @@ void job_core_set_other_class(struct job_core *c, struct ulid id, bool other_cla
     }
 }
 
+/* Did the attempt die of SIGILL because placement chose an unsuitable processor? */
+static bool is_sigill_retry_free(const struct job_entry *e, const struct run *r,
+                                 const struct job_result *res)
+{
+    return e->other_class && r->reason == res->reason && job_result_is_illegal(res) &&
+           r->policy.retries_asked_max != 0 && r->attempt <= CLASSES_TRIED_MAX &&
+           job_exit_means(&r->policy, r->exit_code) != RUN_EXIT_FAILS;
+}
+
 static enum job_again may_again(const struct job_core *c, const struct job_entry *e,
                                 const struct run *r, const struct job_result *res)
 {
@@ -46,10 +55,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     if (r->attempt >= RUN_ATTEMPT_MAX) {
         return JOB_AGAIN_NO;
     }
-    if (e->other_class && r->reason == res->reason && job_result_is_illegal(res) &&
-        r->policy.retries_asked_max != 0 && r->attempt <= CLASSES_TRIED_MAX &&
-        job_exit_means(&r->policy, r->exit_code) != RUN_EXIT_FAILS) {
-        /* SIGILL: placement chose an unsuitable processor, so this retry does not count */
+    if (is_sigill_retry_free(e, r, res)) {
         return JOB_AGAIN_FREE;
     }
     switch ((enum run_reason)r->reason) {
