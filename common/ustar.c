@@ -70,6 +70,7 @@ void ustar_head(const struct ustar_entry *entry, struct buf *out)
     } records[] = {
         { "path", entry->name, entry->name.n > NAME_MAX_BYTES },
         { "linkpath", entry->link, entry->link.n > NAME_MAX_BYTES },
+        { "SCHILY.xattr." USTAR_SAME_AS, entry->same_as, entry->same_as.n != 0 },
         { "size", str_of(size), entry->size >> NUMBER_BITS != 0 },
     };
     const size_t n = sizeof records / sizeof records[0];
@@ -90,4 +91,32 @@ void ustar_head(const struct ustar_entry *entry, struct buf *out)
     buf_add(out, zeroes, ustar_padding(pax.size));
     ustar_block(entry, block);
     buf_add(out, block, sizeof block);
+}
+
+bool ustar_link_stays_inside(struct str name, struct str target)
+{
+    size_t depth = 0;
+    struct str part;
+
+    if (target.n == 0 || str_starts(target, "/")) {
+        return false;
+    }
+    for (struct str dir = str_slice(name, 0, (size_t)(str_rfind(name, '/') + 1));
+         str_split(&dir, '/', &part);) {
+        if (str_eqs(part, "..")) {
+            return false;
+        }
+        depth += part.n != 0 && !str_eqs(part, ".") ? 1 : 0;
+    }
+    while (str_split(&target, '/', &part)) {
+        if (str_eqs(part, "..")) {
+            if (depth == 0) {
+                return false;
+            }
+            depth--;
+        } else if (part.n != 0 && !str_eqs(part, ".")) {
+            depth = 0; /* the name may be a link, so its ".." is unknown */
+        }
+    }
+    return true;
 }

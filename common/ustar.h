@@ -10,13 +10,18 @@
 #include "common/str.h"
 
 enum { USTAR_BLOCK = 512, USTAR_END = 2 * USTAR_BLOCK /* zero bytes at the end */ };
-enum ustar_type { USTAR_FILE = '0', USTAR_LINK = '2', USTAR_DIR = '5' };
+enum ustar_type { USTAR_FILE = '0', USTAR_HARD_LINK = '1', USTAR_LINK = '2', USTAR_DIR = '5' };
+
+/* An extended attribute of a file that is a hard link, but has its content in the archive too, so
+ * that any entry can be read alone. The value is the name of the file's first entry. */
+#define USTAR_SAME_AS "user.agent.same_as"
 
 /* One entry of an archive. */
 struct ustar_entry {
     enum ustar_type type;
     struct str name;
-    struct str link; /* the link's target, for USTAR_LINK */
+    struct str link;    /* a link's target */
+    struct str same_as; /* the value of USTAR_SAME_AS, or empty */
     uint32_t mode;
     uint16_t uid, gid;
     uint64_t size;
@@ -30,5 +35,8 @@ void ustar_block(const struct ustar_entry *entry, char dst[USTAR_BLOCK]);
 void ustar_head(const struct ustar_entry *entry, struct buf *out);
 /* Returns the number of zero bytes that must follow content of this size. */
 size_t ustar_padding(uint64_t size);
+/* Does the symbolic link `name` lead to a place inside the archive, whatever its other links are
+ * that pass this test? That needs a relative target in which no ".." follows a name. */
+bool ustar_link_stays_inside(struct str name, struct str target);
 
 #endif

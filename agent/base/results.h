@@ -15,8 +15,8 @@
 /* Appends an object for each tar entry to the open JSON array: path, type, size, mode, modified_at,
  * and target for a link. Returns 0, an error of image/tar.h such as -EBADMSG, or a read error. */
 int files_results_list(int tar_fd, struct json_w *w, struct err *e);
-/* Finds the offset and size of a regular file's content in the tar file. A link at the end of the
- * path is followed. -ENOENT, -EISDIR and -ELOOP come with a message for the user; other errors are
+/* Finds the offset and size of a regular file's content in the tar file. Links in the
+ * path are followed. -ENOENT, -EISDIR and -ELOOP come with a message for the user; other errors are
  * those of files_results_list(). */
 int files_results_find(int tar_fd, struct str path, uint64_t *ret_at, uint64_t *ret_bytes,
                        struct err *e);

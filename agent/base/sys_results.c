@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "agent/base/results.h"
+#include "agent/image/image.h"
 #include "agent/image/tar.h"
 #include "common/ids.h"
 #include "common/mem.h"
@@ -101,26 +102,34 @@ struct search {
     uint64_t at, bytes;
 };
 
-/* An entry_fn that stops the walk (returns 1) at the entry whose path is s->path, and records its
- * type and position. If the entry is a link, s->path becomes the link's target, for the next walk.
- */
+/* An entry_fn that stops the walk (returns 1) at the entry whose path is s->path, or at a link in
+ * that path, and records its type and position. A link is replaced in s->path by its target, for
+ * the next walk. */
 static int find_one(void *arg, const struct image_tar_entry *entry, uint64_t at)
 {
     struct search *s = arg;
+    const struct str name = unslashed(entry->path);
+    const struct str below = str_slice(buf_str(&s->path), name.n, SIZE_MAX);
+    const bool is_link = entry->type == IMAGE_TAR_SYMLINK;
+    char target[IMAGE_PATH_MAX];
+    char rest[IMAGE_PATH_MAX];
 
-    if (!str_eq(unslashed(entry->path), buf_str(&s->path))) {
+    if (!str_eq(name, str_slice(buf_str(&s->path), 0, name.n)) ||
+        (below.n != 0 && !(is_link && below.p[0] == '/'))) {
         return 0;
     }
     s->type = entry->type;
     s->at = at;
     s->bytes = entry->stored;
-    if (entry->type == IMAGE_TAR_SYMLINK) {
-        const struct str to = entry->link;
-        buf_reset(&s->path);
-        (void)buf_addstr(&s->path,
-                         str_slice(entry->path, 0, (size_t)(str_rfind(entry->path, '/') + 1)));
-        (void)buf_addstr(&s->path, str_starts(to, "./") ? str_slice(to, 2, to.n) : to);
+    if (!is_link) {
+        return 1;
     }
+    if (image_archive_link(entry->path.p, entry->link, target) != 0 ||
+        str_copy(rest, sizeof rest, str_slice(below, target[0] == '\0' ? 1 : 0, SIZE_MAX)) != 0) {
+        return 0;
+    }
+    buf_reset(&s->path);
+    (void)buf_addf(&s->path, "%s%s", target, rest);
     return 1;
 }
 

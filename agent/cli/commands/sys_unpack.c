@@ -9,8 +9,8 @@
 
 #include "agent/cli/sys_cli.h"
 #include "agent/image/tar.h"
-#include "common/needs.h"
 #include "common/sys/sys.h"
+#include "common/ustar.h"
 
 struct unpacking {
     const char *dir;
@@ -33,18 +33,57 @@ static int file_end(struct unpacking *u, struct err *e)
     return close(fd_take(&u->file)) == 0 ? 0 : err_set(e, -errno, "cannot write into '%s'", u->dir);
 }
 
+/* Opens the directory of `whole` below the root. *ret_name, in `path`, is the last part. */
+static int open_parent(const struct unpacking *u, struct str whole,
+                       char path[IMAGE_TAR_PATH_MAX + 1], const char **ret_name)
+{
+    const ptrdiff_t slash = str_rfind(whole, '/');
+    const int rc = str_copy(path, IMAGE_TAR_PATH_MAX + 1, whole);
+
+    if (rc != 0) {
+        return rc;
+    }
+    if (slash >= 0) {
+        path[slash] = '\0';
+    }
+    *ret_name = path + slash + 1;
+    return sys_open_beneath(u->root, slash >= 0 ? path : ".", O_PATH | O_DIRECTORY, 0,
+                            SYS_NO_SYMLINKS);
+}
+
+/* Makes a further name of a file that was unpacked before. */
+static int make_hard_link(const struct unpacking *u, struct str first, int dir, const char *name)
+{
+    char path[IMAGE_TAR_PATH_MAX + 1];
+    const char *first_name = NULL;
+    struct stat st;
+    AUTO_FD int first_dir = open_parent(u, first, path, &first_name);
+
+    if (first_dir < 0) {
+        return first_dir;
+    }
+    /* A symbolic link would lead elsewhere from another directory. */
+    if (fstatat(first_dir, first_name, &st, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(st.st_mode)) {
+        return -EPERM;
+    }
+    return linkat(first_dir, first_name, dir, name, 0) == 0 ? 0 : -errno;
+}
+
 static int make(struct unpacking *u, const struct image_tar_entry *x, int dir, const char *name)
 {
-    const struct str link = str_starts(x->link, "./") ? str_slice(x->link, 2, x->link.n) : x->link;
-
     if (x->type == IMAGE_TAR_DIR) {
         return mkdirat(dir, name, (x->mode & 0777) | 0700) == 0 || errno == EEXIST ? 0 : -errno;
     }
-    if (x->type == IMAGE_TAR_SYMLINK && needs_is_below(link)) {
+    if (x->type == IMAGE_TAR_SYMLINK && ustar_link_stays_inside(x->path, x->link)) {
         return symlinkat(x->link.p, dir, name) == 0 ? 0 : -errno;
     }
     if (x->type != IMAGE_TAR_FILE || x->stored != x->size) {
         return -EPERM;
+    }
+    for (size_t i = 0; i < x->xattrs_len; i++) {
+        if (str_eqs(x->xattrs[i].name, USTAR_SAME_AS)) {
+            return make_hard_link(u, x->xattrs[i].value, dir, name);
+        }
     }
     u->file = openat(dir, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, x->mode & 0777);
     u->modified = (struct timespec){ .tv_sec = x->mtime_s };
@@ -68,22 +107,15 @@ static int entry_begin(struct unpacking *u, const struct image_tar_entry *x, str
 {
     char path[IMAGE_TAR_PATH_MAX + 1];
     const struct str whole = str_slice(x->path, 0, x->path.n - (str_ends(x->path, "/") ? 1 : 0));
-    const ptrdiff_t slash = str_rfind(whole, '/');
+    const char *name = NULL;
     int rc = file_end(u, e);
 
     rc = rc == 0 && u->root < 0 ? root_open(u, e) : rc;
     if (rc != 0) {
         return rc;
     }
-    rc = str_copy(path, sizeof(path), whole);
-    if (rc == 0) {
-        if (slash >= 0) {
-            path[slash] = '\0';
-        }
-        AUTO_FD int dir = sys_open_beneath(u->root, slash >= 0 ? path : ".", O_PATH | O_DIRECTORY,
-                                           0, SYS_NO_SYMLINKS);
-        rc = dir < 0 ? dir : make(u, x, dir, path + slash + 1);
-    }
+    AUTO_FD int dir = open_parent(u, whole, path, &name);
+    rc = dir < 0 ? dir : make(u, x, dir, name);
     return rc == 0 ? 0 : err_set(e, rc, "cannot create '%.150s' in '%s'", x->path.p, u->dir);
 }
 
@@ -100,7 +132,8 @@ static int on_data(void *arg, struct str rest, struct err *e)
         u->whole = event == IMAGE_TAR_END;
         if (event == IMAGE_TAR_ENTRY) {
             rc = entry_begin(u, image_tar_entry(u->tar), e);
-        } else if (event == IMAGE_TAR_DATA && (rc = sys_write_full(u->file, data.p, data.n)) != 0) {
+        } else if (event == IMAGE_TAR_DATA && u->file >= 0 &&
+                   (rc = sys_write_full(u->file, data.p, data.n)) != 0) {
             (void)err_set(e, rc, "cannot write into '%s'", u->dir);
         } else if (event < 0) {
             rc = event;

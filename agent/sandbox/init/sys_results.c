@@ -3,12 +3,14 @@
  * directory. By then all job processes are dead and init is root of the job's user namespace. So it
  * can read exactly what the job could read, and nothing changes meanwhile.
  *
- * It keeps regular files, directories, and links that point below their own directory, so that
- * unpacking the archive cannot reach outside the target directory. An absolute link to such a path
- * is made relative. The run's detail text says how many entries were left out.
+ * It keeps regular files, directories, and links that stay in the folder, so that unpacking the
+ * archive cannot reach outside the target directory. An absolute link into the folder is made
+ * relative, and any other link fails the run. The run's detail text counts the sockets and FIFOs
+ * that were left out. A hard link has its content again, and the mark USTAR_SAME_AS.
  *
  * The result of an install is an OCI layer instead, made of the overlay's upper directory. A layer
- * also has owners, set-id bits, all links, and whiteouts for what was deleted.
+ * also has owners, set-id bits, all links, hard links without content, and whiteouts for what was
+ * deleted.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -23,6 +25,8 @@
 #include <unistd.h>
 
 #include "agent/sandbox/sys_sandbox.h"
+#include "common/map.h"
+#include "common/mem.h"
 #include "common/ustar.h"
 
 enum { DEPTH_MAX = 64, NAME_BYTES_MAX = 2048, CHUNK = 8 << 20 };
@@ -40,6 +44,12 @@ struct level {
     size_t path_len; /* length of the directory's path in the archive, with its slash */
 };
 
+/* A file that has several names. */
+struct inode {
+    uint64_t key[2]; /* device and number */
+    char first_path[];
+};
+
 struct pack {
     int out;
     uint64_t bytes, bytes_max;
@@ -49,6 +59,8 @@ struct pack {
     const struct sandbox_secret_parts *secrets; /* what a layer must not contain */
     uint64_t left_out;
     char first_left_out[100];
+    char lost_link[100]; /* the first link that cannot be kept, or "" */
+    struct map inodes;   /* of struct inode */
     char path[NAME_BYTES_MAX + NAME_MAX + sizeof(".wh./")];
     struct level levels[DEPTH_MAX];
     size_t depth;
@@ -62,11 +74,13 @@ static int put(struct pack *p, const void *data, size_t n)
     return rc < 0 ? err_set(p->e, rc, "its files could not be stored") : 0;
 }
 
+/* For a file, `link` is the path of an earlier entry of that file, or empty. */
 static int put_head(struct pack *p, enum ustar_type type, const struct stat *st, struct str link)
 {
     const struct ustar_entry entry = { .type = type,
                                        .name = str_of(p->path),
-                                       .link = link,
+                                       .link = type != USTAR_FILE ? link : STR(""),
+                                       .same_as = type == USTAR_FILE ? link : STR(""),
                                        .mode = st->st_mode & (p->is_layer ? 07777 : 0777),
                                        .uid = p->is_layer ? (uint16_t)st->st_uid : 0,
                                        .gid = p->is_layer ? (uint16_t)st->st_gid : 0,
@@ -90,15 +104,44 @@ static int put_head(struct pack *p, enum ustar_type type, const struct stat *st,
     return put(p, head.data, head.len);
 }
 
+/* Sets *ret to the path under which the archive has this file already. Otherwise remembers the
+ * current path for the file's other names. */
+static int find_first_path(struct pack *p, const struct stat *st, struct str *ret)
+{
+    const uint64_t key[2] = { st->st_dev, st->st_ino };
+    struct inode *inode = map_get(&p->inodes, (struct str){ (const char *)key, sizeof key });
+
+    if (inode != NULL) {
+        *ret = str_of(inode->first_path);
+        return 0;
+    }
+    inode = mem_alloc(sizeof *inode + strlen(p->path) + 1);
+    if (inode != NULL) {
+        memcpy(inode->key, key, sizeof key);
+        memcpy(inode->first_path, p->path, strlen(p->path) + 1);
+    }
+    if (inode == NULL ||
+        map_add(&p->inodes, (struct str){ (const char *)inode->key, sizeof key }, inode) != 0) {
+        mem_free(inode);
+        return err_set(p->e, -ENOMEM, "its files could not be stored");
+    }
+    return 0;
+}
+
 /* Adds a regular file. The archive's dirty pages count as the job's memory, so they are flushed
  * after every chunk. */
 static int put_file(struct pack *p, int dir, const char *name, const struct stat *st)
 {
+    struct str first = STR("");
+    int rc = st->st_nlink > 1 ? find_first_path(p, st, &first) : 0;
+
+    if (rc != 0 || (p->is_layer && first.n != 0)) {
+        return rc != 0 ? rc : put_head(p, USTAR_HARD_LINK, st, first);
+    }
     AUTO_FD int fd = openat(dir, name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
     uint64_t left = (uint64_t)st->st_size;
-    int rc = fd < 0 ? err_set(p->e, -errno, "cannot read its result '%.150s'", p->path)
-                    : put_head(p, USTAR_FILE, st, STR(""));
-
+    rc = fd < 0 ? err_set(p->e, -errno, "cannot read its result '%.150s'", p->path)
+                : put_head(p, USTAR_FILE, st, first);
     if (rc == 0 && p->is_layer) {
         rc = sandbox_secrets_search(p->secrets, fd, left, p->path, p->e);
     }
@@ -118,40 +161,65 @@ static int put_file(struct pack *p, int dir, const char *name, const struct stat
     return rc < 0 ? rc : put(p, zeroes, ustar_padding((uint64_t)st->st_size));
 }
 
+/* Copies the start of the current path to dst, for a message, unless dst has one. */
+static void note_first_path(const struct pack *p, char *dst, size_t cap)
+{
+    const struct str path = str_slice(str_of(p->path), 0, cap - 1);
+
+    if (dst[0] == '\0') {
+        (void)str_copy(dst, cap,
+                       str_utf8_span(path) != 0 ? str_slice(path, 0, str_utf8_span(path))
+                                                : STR("?"));
+    }
+}
+
 static int leave_out(struct pack *p)
 {
-    if (p->left_out++ == 0) {
-        const struct str path = str_slice(str_of(p->path), 0, sizeof(p->first_left_out) - 1);
-        (void)str_copy(p->first_left_out, sizeof(p->first_left_out),
-                       str_slice(path, 0, str_utf8_span(path)));
-    }
+    p->left_out++;
+    note_first_path(p, p->first_left_out, sizeof p->first_left_out);
     return 0;
 }
 
-/* Makes an absolute link target relative if it lies below the link's own directory. */
-static struct str relative_target(const struct pack *p, struct str target)
+/* Appends a link's target. An absolute one that lies in the folder is made relative. */
+static void write_target(const struct pack *p, struct str target, struct buf *out)
 {
     const size_t n = strlen(p->folder);
-    const struct str dir = { p->path, p->levels[p->depth - 1].path_len };
-    const bool within = str_starts(target, p->folder) && target.n > n && target.p[n] == '/' &&
-                        str_eq(str_slice(target, n + 1, dir.n), dir);
+    size_t depth = p->depth - 1;
 
-    return within ? str_slice(target, n + 1 + dir.n, SIZE_MAX) : target;
+    if (!str_starts(target, p->folder) || (target.n > n && target.p[n] != '/')) {
+        (void)buf_addstr(out, target);
+        return;
+    }
+    target = str_slice(target, n + 1, SIZE_MAX);
+    while (!str_eq(str_slice(target, 0, p->levels[depth].path_len),
+                   (struct str){ p->path, p->levels[depth].path_len })) {
+        (void)buf_adds(out, "../");
+        depth--;
+    }
+    target = str_slice(target, p->levels[depth].path_len, SIZE_MAX);
+    (void)buf_adds(out, target.n == 0 || str_starts(target, "/") ? "." : "");
+    (void)buf_addstr(out, target);
 }
 
 static int put_link(struct pack *p, int dir, const char *name, const struct stat *st)
 {
+    AUTO_BUF struct buf link = BUF_INIT(PATH_MAX - 1);
     char target[PATH_MAX];
     const ssize_t n = readlinkat(dir, name, target, sizeof(target));
-    if (p->is_layer && n > 0) {
-        const struct str whole = { target, (size_t)n };
+
+    if (n < 0) {
+        return err_set(p->e, -errno, "cannot read its result '%.150s'", p->path);
+    }
+    const struct str whole = { target, (size_t)n };
+    if (p->is_layer) {
         return str_starts(whole, "/run/agent/secrets/") ? 0 : put_head(p, USTAR_LINK, st, whole);
     }
-    const struct str link =
-        relative_target(p, (struct str){ target, n > 0 && n < NAME_BYTES_MAX ? (size_t)n : 0 });
-    const struct str below = str_starts(link, "./") ? str_slice(link, 2, SIZE_MAX) : link;
-
-    return needs_is_below(below) ? put_head(p, USTAR_LINK, st, link) : leave_out(p);
+    write_target(p, whole, &link);
+    if (buf_error(&link) != 0 || !ustar_link_stays_inside(str_of(p->path), buf_str(&link))) {
+        note_first_path(p, p->lost_link, sizeof p->lost_link);
+        return leave_out(p);
+    }
+    return put_head(p, USTAR_LINK, st, buf_str(&link));
 }
 
 static int by_name(const struct dirent **a, const struct dirent **b)
@@ -273,7 +341,7 @@ static void say_left_out(const struct pack *p, struct sandbox_result *r)
         (r->exit_code == 0 || (r->hits == 0 && r->exit_code < 128))) {
         (void)snprintf(r->text, sizeof(r->text),
                        "left out %llu of its results, beginning with '%s': only files, directories "
-                       "and links that do not lead upwards are kept",
+                       "and links that stay inside are kept",
                        (unsigned long long)p->left_out, p->first_left_out);
     }
 }
@@ -282,13 +350,19 @@ static void say_left_out(const struct pack *p, struct sandbox_result *r)
 static int pack_tree(struct pack *p, int dir, struct sandbox_result *r)
 {
     int rc = level_enter(p, dir);
+    void *inode;
 
+    map_init(&p->inodes, SANDBOX_FILES_MAX + 1, 0, 0);
     while (rc == 0 && p->depth > 0) {
         rc = put_next(p);
     }
     while (p->depth > 0) {
         level_leave(p);
     }
+    for (size_t i = 0; (inode = map_next(&p->inodes, &i)) != NULL;) {
+        mem_free(inode);
+    }
+    map_release(&p->inodes);
     rc = rc == 0 && p->count != 0 ? put(p, zeroes, USTAR_END) : rc;
     if (rc < 0) {
         (void)!ftruncate(p->out, 0);
@@ -296,6 +370,12 @@ static int pack_tree(struct pack *p, int dir, struct sandbox_result *r)
     }
     r->files_bytes = p->bytes;
     r->files_count = p->count;
+    if (p->lost_link[0] != '\0' && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
+        return err_say(p->e, -EXDEV,
+                       "left the link '%s', which may lead out of its results: copy the file, or "
+                       "remove the link",
+                       p->lost_link);
+    }
     say_left_out(p, r);
     return 0;
 }
