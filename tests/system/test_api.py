@@ -578,7 +578,8 @@ def test_follow_sees_lines_as_they_come(api, job, shared_node):
         assert answer.readline() == f"line {i}\n".encode()
     assert api("GET", f"/v1/runs/{run['id']}").json()["state"] == "running"
     assert api("POST", f"/v1/runs/{run['id']}/cancel").status == 200
-    assert answer.read() == b""
+    with pytest.raises(http.client.IncompleteRead):  # that is no whole result
+        answer.read()
     connection.close()
 
 

@@ -10,6 +10,9 @@
  * attempt has ended, its files are on this node. If the peer's response breaks off (its agent was
  * restarted, say), a following client waits for the peer or the files, and gets the rest. If the
  * position to resume from is unknown, the client's connection is broken instead.
+ *
+ * A followed /output that names no attempt is the run's result. It has the bytes of one attempt,
+ * and its connection is broken unless that attempt succeeds.
  */
 #include <errno.h>
 
@@ -62,6 +65,8 @@ struct follow {
     bool raw;     /* /output (bytes, with ranges) and not /logs (text) */
     bool in_line; /* the last line sent has no newline yet */
     bool run_ended;
+    bool run_succeeded;
+    bool has_sent; /* the client has got bytes */
     /* The ended run's record counts bytes of the requested stdout or stderr, so a missing file
      * means lost output and not empty output. */
     bool wrote;
@@ -307,12 +312,27 @@ static void follow_begin(struct follow *f)
     }
 }
 
+static bool is_result(const struct follow *f)
+{
+    return f->raw && f->follow && !f->attempt_given && !str_eqs(f->call->head->method, "HEAD");
+}
+
+/* May the response end properly after the selected attempt's last byte? */
+static bool may_end(const struct follow *f)
+{
+    return !is_result(f) || (f->run_succeeded && f->sel.attempt == f->latest);
+}
+
 static void follow_end(struct follow *f)
 {
     api_due_clear(f->call);
     f->call->on_stop = NULL;
     follow_begin(f);
-    http_res_end(f->call->req);
+    if (may_end(f)) {
+        http_res_end(f->call->req);
+    } else {
+        http_res_abort(f->call->req);
+    }
 }
 
 static void follow_fail(struct follow *f, int rc)
@@ -338,7 +358,9 @@ static struct str skip_known(struct follow *f, struct str data)
 static void follow_next(struct follow *f)
 {
     bool ended = f->run_ended;
-    if (f->follow && !f->attempt_given && f->latest > f->sel.attempt) {
+    if (is_result(f) && f->has_sent && f->latest > f->sel.attempt) {
+        follow_end(f);
+    } else if (f->follow && !f->attempt_given && f->latest > f->sel.attempt) {
         f->source->out = sandbox_output_free(f->source->out);
         f->sel.attempt++;
         f->passed = 0;
@@ -385,6 +407,7 @@ static void peer_data(void *arg, struct http_call *up, struct str data)
     }
     data = skip_known(f, data);
     f->passed += data.n;
+    f->has_sent = f->has_sent || data.n > 0;
     if (data.n > 0 && !http_res_write(f->call->req, data.p, data.n)) {
         http_call_pause(up);
     }
@@ -533,7 +556,8 @@ static void opened(void *arg)
         follow_end(f); /* the attempt ended without writing anything */
     } else if (rc != 0) {
         follow_fail(f, rc);
-    } else if (f->raw && f->source->stat.ended && !more && !http_res_started(f->call->req)) {
+    } else if (f->raw && f->source->stat.ended && !more && may_end(f) &&
+               !http_res_started(f->call->req)) {
         file_send(f);
     } else {
         follow_begin(f);
@@ -593,6 +617,7 @@ static void was_read(void *arg)
         follow_fail(f, buf_error(&timed));
         return;
     }
+    f->has_sent = f->has_sent || data.n > 0;
     bool room = data.n == 0 || http_res_write(f->call->req, data.p, data.n);
     if (!f->follow && !f->source->stat.ended && f->source->left == 0) {
         follow_end(f);
@@ -619,6 +644,7 @@ static void run_changed(void *arg, const struct run *run)
     f->wrote = has_final_bytes(run, &f->sel);
     f->latest = run->attempt;
     f->run_ended = run_is_ended(run);
+    f->run_succeeded = run->state == RUN_SUCCEEDED;
     if (f->waits || f->opens) {
         api_due_set(c, 0, f->waits ? poll_end : poll_open);
     } else if (f->reads && (f->run_ended || f->latest > f->sel.attempt)) {
@@ -648,6 +674,7 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         struct run here; /* this node may know of the attempt's end before the owner does */
         f->latest = run->attempt;
         f->wrote = has_final_bytes(run, &f->sel);
+        f->run_succeeded = run->state == RUN_SUCCEEDED;
         f->run_ended = run_is_ended(
             f->remote_attempt && executor_remote_attempt(c->api->node, f->sel.id, &here) ? &here
                                                                                          : run);
