@@ -97,7 +97,8 @@ def test_into_a_cluster_with_another_key(saved, tmp_path):
 def test_the_same_key_needs_no_file_and_an_open_node_takes_no_token(saved, make_node):
     node = make_node(secrets__key_file=saved.settings["secrets__key_file"])
     faults.put_job(node, "own", faults.shell("true"))
-    p = node.cli("restore", saved.file)
+    p = node.cli("restore", saved.file, check=False)
+    assert p.returncode == 1
     assert b"1 tokens are left out" in p.stderr and b"3 jobs, 1 pause, 0 tokens" in p.stdout
     assert output_of(node, "t-tell") == b"sesame"
     assert names(node, "jobs") == ["own", "t-clock", "t-held", "t-tell"]
@@ -168,7 +169,8 @@ def test_pages_indexes_digests_and_an_image_that_is_gone(make_node, tmp_path):
     with tarfile.open(tmp_path / "backup") as tar:
         assert "records/jobs/1" in tar.getnames()
     new = make_node()
-    p = new.cli("restore", tmp_path / "backup")
+    p = new.cli("restore", tmp_path / "backup", check=False)
+    assert p.returncode == 1
     assert b"gone:1" in p.stderr and b"42 jobs" in p.stdout and b"3 images" in p.stdout
     assert (output_of(new, "pinned"), output_of(new, "multi")) == (b"first", b"second")
     assert names(new, "images") == [n for n in names(old, "images") if not n.startswith("gone")]

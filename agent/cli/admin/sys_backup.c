@@ -40,7 +40,7 @@ struct backup {
     bool of_cluster;
     bool has_secrets;   /* a cluster backup has sealed secrets, and never their key */
     struct buf summary; /* the record counts of a cluster backup, as text */
-    unsigned missing;   /* images that could not be fetched and were left out */
+    unsigned missing;   /* not 0: images or schedules were left out */
     char buf[BACKUP_BUF];
 };
 

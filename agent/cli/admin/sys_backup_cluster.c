@@ -19,9 +19,10 @@ struct saving {
     struct backup *file;
     struct map blobs; /* the set of blob paths that are already in the archive */
     struct digest_ctx *hash;
-    uint64_t left;    /* remaining bytes of the blob that is being copied */
-    bool broken;      /* the archive is unusable: the last error aborts the backup */
-    unsigned missing; /* the number of images that are left out */
+    uint64_t left;        /* remaining bytes of the blob that is being copied */
+    bool broken;          /* the archive is unusable: the last error aborts the backup */
+    unsigned missing;     /* the number of images that are left out */
+    bool lacks_schedules; /* those of /2 are left out */
 };
 
 static int put_entry(struct saving *s, const char *name, struct str content, struct err *e)
@@ -267,8 +268,9 @@ static int save_kind(struct saving *s, const char *kind, size_t *ret_count, stru
         const struct json *root = json_root(doc);
         const struct json *records = json_get(root, "records");
         if (page == 0 && json_count(root, "iron_schedules") != 0) {
+            s->lacks_schedules = true;
             (void)cli_fail(0,
-                           "warning: %llu schedules that were made through the IronWorker API (/2) "
+                           "%llu schedules that were made through the IronWorker API (/2) "
                            "are left out of the backup",
                            (unsigned long long)json_count(root, "iron_schedules"));
         }
@@ -309,6 +311,6 @@ int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *sum
     }
     map_release(&s.blobs);
     (void)digest_ctx_free(s.hash);
-    *ret_missing = s.missing;
+    *ret_missing = s.missing + (s.lacks_schedules ? 1 : 0);
     return rc;
 }

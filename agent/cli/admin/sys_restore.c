@@ -322,6 +322,7 @@ int cli_cmd_restore(struct cli_ctx *ctx)
     (void)digest_ctx_free(r->hash);
     mem_wipe(r->buf, sizeof(r->buf));
     mem_free(r);
-    return rc == 0 ? cli_print(ctx, CLI_EXIT_OK)
-                   : cli_fail(misused ? CLI_EXIT_USAGE : CLI_EXIT_FAILED, "%s", e.text);
+    return rc == 0
+               ? cli_print(ctx, CLI_EXIT_OK)
+               : cli_fail(cli_print(ctx, misused ? CLI_EXIT_USAGE : CLI_EXIT_FAILED), "%s", e.text);
 }

@@ -21,6 +21,7 @@ struct restoring {
     bool has_old_key;
     struct seal_keys old_keys;
     size_t counts[BACKUP_KINDS];
+    size_t left_out;       /* images that the backup lacks */
     size_t refused_tokens; /* tokens not restored, because the node has no auth.tokens_file */
     struct buf paused;     /* the names of the paused schedules, one per line */
     struct buf tokens;     /* the names of the tokens that the cluster did not have */
@@ -74,8 +75,8 @@ static int image_push(struct restoring *r, const struct json *record, struct err
         return rc;
     }
     if (!cli_archive_has(r->archive, image_layout_blob(&ref.digest, path))) {
-        (void)cli_fail(0, "warning: image %s was left out of this backup",
-                       image_ref_format(&ref, name));
+        r->left_out++;
+        (void)cli_fail(0, "image %s was left out of this backup", image_ref_format(&ref, name));
         return 0;
     }
     rc = cli_push_stored(r->ctx, r->archive, &ref, e);
@@ -206,7 +207,7 @@ static void report(struct restoring *r)
     struct buf *out = &r->ctx->out;
 
     if (r->refused_tokens != 0) {
-        (void)cli_fail(0, "warning: %zu tokens are left out: the node has no auth.tokens_file",
+        (void)cli_fail(0, "%zu tokens are left out: the node has no auth.tokens_file",
                        r->refused_tokens);
     }
     if (r->ctx->view.format != CLI_FORMAT_QUIET) {
@@ -239,6 +240,9 @@ int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e)
     }
     if (rc == 0) {
         report(&r);
+    }
+    if (rc == 0 && r.left_out + r.refused_tokens != 0) {
+        rc = err_say(e, -ENODATA, "the restore is incomplete: it lacks what is named above");
     }
     cli_restore_warn_of_tokens(&r.tokens); /* also if only a part was restored */
     mem_wipe(&r.old_keys, sizeof r.old_keys);
