@@ -266,14 +266,14 @@ static struct str match_option_name(const struct cli_command *c, const char *arg
     return str_slice(name, 0, 2);
 }
 
-static struct str find_passed_option(const struct cli_args *a)
+static struct str find_passed_option(const struct cli_args *a, bool only_long)
 {
     for (size_t i = 0; i < a->rest_len && strcmp(a->rest[i], "--") != 0; i++) {
         const struct str name = match_option_name(a->command, a->rest[i]);
         /* as in "agent debug RUN df -h" */
         const bool is_for_program =
-            a->command == &cli_commands[CLI_DEBUG] && str_among(name, "-h --help");
-        if (name.n != 0 && !is_for_program) {
+            (only_long || a->command == &cli_commands[CLI_DEBUG]) && str_among(name, "-h --help");
+        if (name.n > (only_long ? 2 : 0) && !is_for_program) {
             return name;
         }
     }
@@ -305,7 +305,8 @@ int cli_args_parse(int argc, char **argv, struct cli_args *ret, struct err *e)
             ret->rest_given = true;
             ret->rest = &argv[w.at];
             ret->rest_len = (size_t)(argc - w.at);
-            ret->passed_option = find_passed_option(ret);
+            ret->passed_option = find_passed_option(ret, false);
+            ret->passed_long_option = find_passed_option(ret, true);
             break;
         }
         if (arg[0] != '-' || arg[1] == '\0' || is_setting(ret->command, arg)) {

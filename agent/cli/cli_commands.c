@@ -78,16 +78,18 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                          "Arguments after an image, or after '--', replace the image's Cmd "
                          "and keep its Entrypoint. Arguments after a job are appended to the "
                          "job's command. Write options before the arguments: an option among a "
-                         "job's arguments is refused at a terminal, and elsewhere passed on with "
-                         "a warning, unless '--' precedes it.\n"
+                         "job's arguments, or a long one among an image's, is refused unless '--' "
+                         "precedes it.\n"
                          "Options marked 'image' apply only to a one-off run "
                          "of an image; a job sets these in its document. The other options "
                          "apply to this one run. A token that may only submit can use them as "
                          "far as the job's \"callers\" allows.\n"
                          "Without --wait the run's id is printed. A file on stdin (agent "
                          "submit JOB < FILE) or a pipeline (COMMAND | agent submit JOB) "
-                         "becomes the payload. The input of a shell loop, a script on stdin "
-                         "and a pipe into sudo are not read; '-p -' always reads stdin.\n"
+                         "becomes the payload, also through sudo, timeout or flock. The command "
+                         "refuses a stdin that it shares with a loop or script, and a socket or "
+                         "ssh connection that is silent for 3 seconds: '-p -' sends stdin, and "
+                         "'< /dev/null' sends nothing.\n"
                          "With --wait, stdin is the payload unless it is a terminal, and the "
                          "run's stdout and stderr are passed through. Ctrl-C cancels the run; "
                          "a second Ctrl-C exits at once. --payload and --data take precedence "
@@ -178,7 +180,11 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_OUTPUT] = { .name = "output",
                      .usage = "[-f] RUN",
                      .summary = "print a run's stdout, raw",
-                     .text = "stdout is the result of a run, kept whole and unchanged.",
+                     .text = "stdout is the result of a run, kept whole and unchanged. The command "
+                             "prints one attempt, and exits with 1 unless that attempt has "
+                             "succeeded. If a run is retried, -f starts a file anew, and stops "
+                             "at a pipe that has got a part. 'agent logs --stdout' prints "
+                             "whatever there is.",
                      OPTIONS(output_options),
                      .groups = CLI_HAS_NODE,
                      .args_min = 1,
@@ -191,7 +197,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     .text = "What a job leaves in the folder that its document names as \"files\" "
                             "is kept with the run when it ends. With PATH that file's bytes are "
                             "printed. --to replaces no file, follows no link, and writes nothing "
-                            "outside of DIR.",
+                            "outside of DIR. The exit code is 1 unless the attempt has succeeded.",
                     OPTIONS(files_options),
                     .groups = LISTING,
                     .args_min = 1,

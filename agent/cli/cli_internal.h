@@ -174,6 +174,7 @@ struct cli_args {
     bool rest_given; /* there was a "--" */
     /* The first of the command's own options in `rest` that no "--" precedes; empty: none. */
     struct str passed_option;
+    struct str passed_long_option; /* the same without letters and --help, for an image's command */
     struct cli_given given[CLI_GIVEN_MAX];
     const char *pos[CLI_POS_MAX];
 };

@@ -40,6 +40,8 @@ static const struct cli_option submit_options[] = {
       "wait for the end: stdin is the payload, stdout and stderr are the run's" },
     { "pipeline", 0, NULL, false,
       "with --wait: also wait for the steps that follow, and print the last ones' outputs" },
+    { "to", 0, "DIR", false,
+      "with --wait: if the run succeeds, unpack its files into DIR, as 'agent files' does" },
     { "detach", 0, NULL, false, "print the run's id at once (the default)" },
     { "payload", 'p', "FILE", false, "send FILE as the payload ('-': stdin)" },
     { "data", 'd', "TEXT|@FILE", false, "send TEXT, or FILE's content, as the payload" },
@@ -372,7 +374,7 @@ static const struct cli_example trigger_examples[] = {
     { "agent trigger pause report", "until 'agent trigger resume report'" },
 };
 static const struct cli_option trigger_options[] = {
-    { "payload", 'p', "FILE", false, "test, fire: the input ('-': stdin; default: nothing)" },
+    { "payload", 'p', "FILE", false, "test, fire: the input ('-': stdin; default: as for submit)" },
     { "data", 'd', "TEXT|@FILE", false, "test, fire: the input itself" },
     { "header", 'H', "HEADER", true, "test: a header of a web hook or event: 'X-Event: push'" },
     { "query", 0, "QUERY", false, "test: the query of a web hook's URL: 'n=5&user=ann'" },
@@ -385,7 +387,7 @@ static const struct cli_example schedule_examples[] = {
     { "agent schedule next report", "when will it run?" },
 };
 static const struct cli_option hook_options[] = {
-    { "payload", 'p', "FILE", false, "test: the body ('-': stdin; default: {})" },
+    { "payload", 'p', "FILE", false, "test: the body ('-': stdin; default: as for submit, or {})" },
     { "data", 'd', "TEXT|@FILE", false, "test: the body itself" },
     { "header", 'H', "HEADER", true, "test: a further header: 'X-GitHub-Event: push'" },
     { "limit", 0, "N", false, "deliveries: at most this many (100)" },

@@ -85,6 +85,12 @@ int cli_stream(struct cli_ctx *ctx, const struct cli_request *req, cli_sink_fn *
 int cli_show(struct cli_ctx *ctx, const char *target,
              void (*view)(struct cli_view *v, const struct json *root))
 {
+    return cli_show_items(ctx, target, view, "entries");
+}
+
+int cli_show_items(struct cli_ctx *ctx, const char *target,
+                   void (*view)(struct cli_view *v, const struct json *root), const char *items)
+{
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
 
@@ -92,7 +98,7 @@ int cli_show(struct cli_ctx *ctx, const char *target,
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     view(&ctx->view, json_root(doc));
-    return cli_print(ctx, CLI_EXIT_OK);
+    return cli_check_partial(json_root(doc), items, cli_print(ctx, CLI_EXIT_OK));
 }
 
 void cli_silent_nodes(struct buf *names, const struct json *root)

@@ -184,17 +184,13 @@ static int prepare(struct cli_ctx *ctx, struct err *e)
     return rc;
 }
 
-int cli_check_passed_option(const struct cli_args *a)
+int cli_refuse_passed_option(const struct cli_args *a, struct str option)
 {
-    if (a->passed_option.n == 0) {
-        return CLI_EXIT_OK;
-    }
-    const bool refuses = cli_is_tty(STDERR_FILENO);
-    return cli_fail(refuses ? CLI_EXIT_USAGE : CLI_EXIT_OK,
-                    "%s'%.*s' %s to the run's program, not to 'agent %s': put the option before "
-                    "the program's arguments, or put '--' before those to pass it on",
-                    refuses ? "" : "warning: ", STR_ARG(a->passed_option),
-                    refuses ? "would go" : "goes", a->command->name);
+    return cli_fail(
+        CLI_EXIT_USAGE,
+        "'%.*s' would go to the run's program, not to 'agent %s': put the option before "
+        "the program's arguments, or put '--' before those to pass it on",
+        STR_ARG(option), a->command->name);
 }
 
 static int run(struct cli_ctx *ctx, int argc, char **argv)

@@ -60,7 +60,9 @@ struct cli_ctx {
     size_t yaml_documents; /* the number of YAML documents printed so far */
     bool tty_err;
     bool warned_of_outdated;
-    bool closed; /* a write to stdout has failed: commands that loop must end */
+    bool has_partial_list; /* a list that the command has read lacks some node's part */
+    bool is_stdout_log;    /* a run's stdout is shown to a person, and is not the result */
+    bool closed;           /* a write to stdout has failed: commands that loop must end */
 };
 
 /* ---- messages, stdout, input files, choosing the node (sys_io.c, sys_connect.c) ---- */
@@ -76,6 +78,11 @@ int cli_print(struct cli_ctx *ctx, int code);
  * -Exxx. */
 ssize_t cli_read(int fd, void *p, size_t n);
 int cli_write(int fd, const void *p, size_t n);
+/* Notes where a run's output begins on stdout, for cli_take_back_output(). */
+off_t cli_mark_output(void);
+/* Removes a failed attempt's output from stdout. Returns false if a pipe or file keeps it, so that
+ * another attempt's output must not follow. A terminal or /dev/null keeps nothing. */
+bool cli_take_back_output(off_t mark);
 /* Writes a job's untrusted data to stdout or stderr. On a terminal, control sequences other than
  * colours are escaped. */
 int cli_write_foreign(int fd, struct str piece);
@@ -89,8 +96,7 @@ int cli_read_input(const char *file, struct buf *out, struct err *e);
 /* Reads the file of --token-file into text. *ret is its first line, without a byte order mark. */
 enum { CLI_TOKEN_FILE_MAX = 128 * 1024 };
 int cli_read_token_file(const char *file, struct buf *text, struct str *ret, struct err *e);
-/* Appends the payload given by --payload or --data, or the text `otherwise` if neither was given.
- */
+/* Appends the payload given by --payload, --data or stdin, or else the text `otherwise`. */
 int cli_read_payload(const struct cli_args *a, const char *otherwise, struct buf *out,
                      struct err *e);
 /* Checks that each --header has the form "Name: value". Returns 0 or -EINVAL. */
@@ -113,19 +119,14 @@ int cli_wants_progress(const struct cli_ctx *ctx, bool *ret, struct err *e);
 
 /* ---- deciding whether stdin is a payload (sys_stdin.c) ---- */
 
-/* Should a command with --wait read stdin as its payload? Not if it is a terminal, /dev/null or
- * closed. */
-bool cli_stdin_is_payload(void);
-/* Is stdin a regular file at offset 0? A partly read file must not become a payload: it is the
- * input of a shell loop, or the script that the shell is running. */
-bool cli_stdin_is_fresh_file(void);
-/* Is stdin a pipe that only this process reads and that will deliver data? That is so in a shell
- * pipeline, or if bytes arrive within a moment. A pipe from ssh or a CI runner may stay silent for
- * ever. */
-bool cli_stdin_is_pipeline(void);
-/* Is stdin a pipe or socket that has unread bytes and is not the parent's stdin too? Then the user
- * probably meant those bytes as a payload, and `submit` warns that it has ignored them. */
-bool cli_stdin_is_ignored(void);
+enum cli_stdin {
+    CLI_STDIN_NONE,   /* there is no payload */
+    CLI_STDIN_FILE,   /* a whole file; its offset must stay 0 for the caller's next command */
+    CLI_STDIN_STREAM, /* to be read to its end */
+};
+/* Waits until it is known whether stdin is the payload. A filter takes its caller's input too, as
+ * ssh does. Returns -EINVAL, with the cure, if stdin is ambiguous. */
+int cli_stdin_classify(bool is_filter, enum cli_stdin *ret, struct err *e);
 
 /* ---- the progress line (sys_terminal.c) ---- */
 
@@ -147,9 +148,9 @@ void cli_progress_wrote(struct cli_progress *p, int fd, struct str data);
 /* Erases the progress line. */
 void cli_progress_clear(struct cli_progress *p);
 bool cli_is_tty(int fd);
-/* Reports a->passed_option, if any. Returns CLI_EXIT_USAGE if stderr is a terminal. Elsewhere it
- * only warns and returns CLI_EXIT_OK, because a script may mean to pass that word on. */
-int cli_check_passed_option(const struct cli_args *a);
+/* Reports an option of the command that stands among the program's arguments. Returns
+ * CLI_EXIT_USAGE. */
+int cli_refuse_passed_option(const struct cli_args *a, struct str option);
 /* Waits between two screen refreshes. Returns true if the user pressed q. */
 bool cli_pause(int ms);
 /* Appends a line from stdin to out. On a terminal it shows the prompt and turns echo off. */
@@ -308,6 +309,9 @@ int cli_stream(struct cli_ctx *ctx, const struct cli_request *req, cli_sink_fn *
 /* GETs the JSON at target and prints it with the function `view`. Returns the exit code. */
 int cli_show(struct cli_ctx *ctx, const char *target,
              void (*view)(struct cli_view *v, const struct json *root));
+/* The same for a list of `items`, such as "runs", which all nodes make together. */
+int cli_show_items(struct cli_ctx *ctx, const char *target,
+                   void (*view)(struct cli_view *v, const struct json *root), const char *items);
 /* Appends the names in a response's "partial" list: the nodes whose data the response lacks. */
 void cli_silent_nodes(struct buf *names, const struct json *root);
 
@@ -336,6 +340,9 @@ int cli_push_stored(struct cli_ctx *ctx, struct cli_archive *archive, const stru
 /* Downloads the tar file at `target` and unpacks it into dir (sys_unpack.c). Returns the exit code.
  */
 int cli_unpack(struct cli_ctx *ctx, const char *target, const char *dir);
+
+/* Unpacks the files of a run that has ended into dir (sys_logs.c). Returns the exit code. */
+int cli_fetch_files(struct cli_ctx *ctx, const char *run, const char *dir);
 
 /* Reads --limit. Returns 0 or an exit code. */
 int cli_read_limit(const struct cli_ctx *ctx, uint64_t standard, uint64_t *ret);
@@ -366,8 +373,9 @@ int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *f
 int cli_show_pages(struct cli_ctx *ctx, const struct cli_pages *p);
 int cli_show_list(struct cli_ctx *ctx, const char *target,
                   void (*view)(struct cli_view *v, const struct json *root), const char *advice);
-/* Warns that `items`, such as "runs", may be missing if the response's "partial" names nodes. */
-void cli_warn_of_partial(const struct json *root, const char *items);
+/* If the response's "partial" names nodes, says that `items`, such as "runs", may be missing, and
+ * returns CLI_EXIT_FAILED. Otherwise returns `code`. */
+int cli_check_partial(const struct json *root, const char *items, int code);
 
 /* POSTs to /v1/runs/RUN/VERB (plus /current with --current) and prints the run. Returns false after
  * it has printed the error, in which the run is called `shown`. */

@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
@@ -37,6 +38,22 @@ int cli_write(int fd, const void *p, size_t n)
         }
     }
     return 0;
+}
+
+off_t cli_mark_output(void)
+{
+    return (fcntl(STDOUT_FILENO, F_GETFL) & O_APPEND) == 0 ? lseek(STDOUT_FILENO, 0, SEEK_CUR) : -1;
+}
+
+bool cli_take_back_output(off_t mark)
+{
+    struct stat st;
+
+    if (fstat(STDOUT_FILENO, &st) == 0 && S_ISCHR(st.st_mode)) {
+        return true;
+    }
+    return mark >= 0 && ftruncate(STDOUT_FILENO, mark) == 0 &&
+           lseek(STDOUT_FILENO, mark, SEEK_SET) == mark;
 }
 
 int cli_fail(int code, const char *fmt, ...)
@@ -165,6 +182,17 @@ int cli_read_payload(const struct cli_args *a, const char *otherwise, struct buf
     if (data != NULL && data[0] == '@') {
         file = data + 1;
     }
-    return file != NULL ? cli_read_input(file, out, e)
-                        : buf_adds(out, data != NULL ? data : otherwise);
+    if (file != NULL || data != NULL) {
+        return file != NULL ? cli_read_input(file, out, e) : buf_adds(out, data);
+    }
+    enum cli_stdin input = CLI_STDIN_NONE;
+    int rc = cli_stdin_classify(cli_args_has(a, "wait"), &input, e);
+    if (rc != 0 || input == CLI_STDIN_NONE) {
+        return rc != 0 ? rc : buf_adds(out, otherwise);
+    }
+    rc = cli_read_input("-", out, e);
+    if (input == CLI_STDIN_FILE) {
+        (void)lseek(STDIN_FILENO, 0, SEEK_SET);
+    }
+    return rc;
 }

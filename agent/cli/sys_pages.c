@@ -7,18 +7,16 @@
 
 enum { PAGE = 1000, PARTIAL_MAX = 1024 * 1024 };
 
-void cli_warn_of_partial(const struct json *root, const char *items)
+int cli_check_partial(const struct json *root, const char *items, int code)
 {
     AUTO_BUF struct buf names = BUF_INIT(8192);
-    struct str name;
-    for (size_t i = 0; json_str(json_at(json_get(root, "partial"), i), &name); i++) {
-        (void)buf_adds(&names, i > 0 ? ", " : "");
-        cli_text_safe(&names, name);
+
+    cli_silent_nodes(&names, root);
+    if (names.len == 0) {
+        return code;
     }
-    if (names.len != 0) {
-        (void)cli_fail(0, "warning: the list may lack %s from these nodes: %s", items,
-                       buf_cstr(&names));
-    }
+    return cli_fail(CLI_EXIT_FAILED, "the list may lack %s from these nodes: %s", items,
+                    buf_cstr(&names));
 }
 
 static bool is_unwanted(const struct cli_ctx *ctx, const struct cli_pages *p,
@@ -92,7 +90,9 @@ static int read_pages(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_f
         }
         const struct json *root = json_root(doc);
         if (collect_partial_nodes(partial, root)) {
-            cli_warn_of_partial(root, json_get(root, "revisions") != NULL ? "revisions" : "runs");
+            ctx->has_partial_list = true;
+            (void)cli_check_partial(root,
+                                    json_get(root, "revisions") != NULL ? "revisions" : "runs", 0);
         }
         const size_t dropped = filter_page(ctx, p, root);
         const struct json *list = json_get(root, p->key);
@@ -225,7 +225,7 @@ int cli_show_pages(struct cli_ctx *ctx, const struct cli_pages *p)
         (void)cli_fail(0, "there are more than these %llu %s: -n 0 lists all",
                        (unsigned long long)p->limit, p->key);
     }
-    return CLI_EXIT_OK;
+    return ctx->has_partial_list ? CLI_EXIT_FAILED : CLI_EXIT_OK;
 }
 
 int cli_show_list(struct cli_ctx *ctx, const char *target,
@@ -240,10 +240,9 @@ int cli_show_list(struct cli_ctx *ctx, const char *target,
     }
     view(&ctx->view, json_root(doc));
     int code = cli_print(ctx, CLI_EXIT_OK);
-    cli_warn_of_partial(json_root(doc), "entries");
     (void)json_bool(json_get(json_root(doc), "more"), &more);
     if (more && code == CLI_EXIT_OK && !cli_args_has(&ctx->args, "limit")) {
         (void)cli_fail(0, "the list is cut short: %s", advice);
     }
-    return code;
+    return cli_check_partial(json_root(doc), "entries", code);
 }

@@ -1,5 +1,19 @@
-/* Decides whether stdin is a payload for `submit`, or input that the calling shell still needs. */
-#include <dirent.h>
+/*
+ * Decides whether stdin is a command's payload, if no option names one.
+ *
+ *   stdin                                   a filter (--wait, --each)    any other command
+ *   a terminal, a device, or closed         none                         none
+ *   a file that nobody has read             payload                      payload, and stays unread
+ *   a pipe of this command alone            payload                      payload
+ *   a socket of this command alone          payload, unless silent       payload, unless silent
+ *   a pipe from an ssh server               payload                      payload, unless silent
+ *   a partly read file; the caller's pipe   payload                      refused, unless at its end
+ *
+ * The last row may be the payload, or the rest of a loop's lines or of a script. A silent socket
+ * may have a slow writer, or one that never closes it. Time only ever leads to a refusal, so no
+ * data is dropped.
+ */
+#include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
 #include <stdio.h>
@@ -10,125 +24,133 @@
 #include "agent/cli/sys_cli.h"
 #include "common/sys/sys_file.h"
 
-enum { WRITER_BEGINS_MS = 50 };
+enum { SILENT_MS = 3000, WRAPPERS_MAX = 16 };
 
-bool cli_stdin_is_payload(void)
-{
-    struct stat st;
-    if (fstat(STDIN_FILENO, &st) != 0 || cli_is_tty(STDIN_FILENO)) {
-        return false;
-    }
-    return !S_ISCHR(st.st_mode);
-}
+/* Programs that wait for one command, and leave their stdin to that command. */
+#define WRAPPERS "sudo timeout flock time"
+/* Programs that make a pipe for a command, and keep it open as long as their client's stdin. */
+#define SSH_SERVERS "sshd sshd-session dropbear"
 
-bool cli_stdin_is_fresh_file(void)
-{
-    struct stat st;
-    return fstat(STDIN_FILENO, &st) == 0 && S_ISREG(st.st_mode) &&
-           lseek(STDIN_FILENO, 0, SEEK_CUR) == 0;
-}
+enum origin { ORIGIN_OWN, ORIGIN_SSH, ORIGIN_SHARED };
+enum content { CONTENT_DATA, CONTENT_END, CONTENT_SILENCE };
 
-static bool is_same(const struct stat *a, const struct stat *b)
-{
-    return a->st_dev == b->st_dev && a->st_ino == b->st_ino;
-}
-
-/* Does the parent process have the same stdin? Then it may go on reading it: the lines of a loop,
- * or its script. Returns `unknown` if the parent cannot be inspected. */
-static bool parent_has(const struct stat *own, bool unknown)
+/* Reads a process's name and parent. Every user may read those. */
+static bool read_process(uint64_t pid, char name[64], uint64_t *ret_parent)
 {
     char path[48];
-    struct stat its;
-    (void)snprintf(path, sizeof(path), "/proc/%ld/fd/0", (long)getppid());
-    return stat(path, &its) == 0 ? is_same(&its, own) : unknown;
-}
+    char text[2048];
+    struct str parent;
 
-/* Does the process have the pipe open for writing? All its descriptors are checked, because a child
- * that a shell has just forked holds the pipe under another number before it moves it to stdout. */
-static bool writes_to(struct str pid, const struct stat *pipe)
-{
-    char path[48];
-    bool found = false;
-    (void)snprintf(path, sizeof(path), "/proc/%.*s/fd", STR_ARG(str_slice(pid, 0, 20)));
-    DIR *dir = opendir(path);
-    if (dir == NULL) {
+    (void)snprintf(path, sizeof path, "/proc/%llu/stat", (unsigned long long)pid);
+    if (sys_read_text(AT_FDCWD, path, text, sizeof text) <= 0) {
         return false;
     }
-    for (const struct dirent *d; !found && (d = readdir(dir)) != NULL;) {
-        struct stat st;
-        /* The permissions of the /proc link show the mode in which the file was opened. */
-        found = fstatat(dirfd(dir), d->d_name, &st, 0) == 0 && is_same(&st, pipe) &&
-                fstatat(dirfd(dir), d->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0 &&
-                (st.st_mode & S_IWUSR) != 0;
-    }
-    (void)closedir(dir);
-    /* The process may have moved the pipe to stdout while its descriptors were being listed. */
-    struct stat out;
-    (void)snprintf(path, sizeof(path), "/proc/%.*s/fd/1", STR_ARG(str_slice(pid, 0, 20)));
-    return found || (stat(path, &out) == 0 && is_same(&out, pipe));
+    const struct str line = str_of(text); /* "PID (NAME) S PARENT ..." */
+    const ptrdiff_t from = str_find(line, '(') + 1;
+    const ptrdiff_t to = str_rfind(line, ')');
+    struct str rest = str_slice(line, (size_t)to + strlen(") S "), SIZE_MAX);
+    return from > 0 && to >= from &&
+           str_copy(name, 64, str_slice(line, (size_t)from, (size_t)(to - from))) == 0 &&
+           str_split(&rest, ' ', &parent) && str_u64(parent, ret_parent) == 0;
 }
 
-static bool a_child_writes_to(pid_t parent, const struct stat *pipe)
+/* Finds out whether the caller has the same stdin, and so may go on reading it. A caller that
+ * cannot be inspected counts as one that has. */
+static enum origin find_origin(const struct stat *own)
 {
-    char path[64];
-    char children[4096];
-    struct str pid;
-    (void)snprintf(path, sizeof(path), "/proc/%ld/task/%ld/children", (long)parent, (long)parent);
-    if (sys_read_text(AT_FDCWD, path, children, sizeof(children)) <= 0) {
-        return false;
-    }
-    for (struct str rest = str_of(children); str_split(&rest, ' ', &pid);) {
-        if (pid.n != 0 && writes_to(pid, pipe)) {
-            return true;
+    uint64_t pid = (uint64_t)getppid();
+
+    for (int i = 0; i < WRAPPERS_MAX; i++) {
+        char path[48];
+        char name[64];
+        uint64_t parent = 0;
+        struct stat its;
+        if (!read_process(pid, name, &parent)) {
+            return ORIGIN_SHARED;
         }
+        if (str_among(str_of(name), SSH_SERVERS)) {
+            return ORIGIN_SSH;
+        }
+        (void)snprintf(path, sizeof path, "/proc/%llu/fd/0", (unsigned long long)pid);
+        if (stat(path, &its) != 0) {
+            return errno == ENOENT ? ORIGIN_OWN : ORIGIN_SHARED;
+        }
+        if (its.st_dev != own->st_dev || its.st_ino != own->st_ino) {
+            return ORIGIN_OWN;
+        }
+        if (!str_among(str_of(name), WRAPPERS)) {
+            return ORIGIN_SHARED;
+        }
+        pid = parent;
     }
-    return false;
+    return ORIGIN_SHARED;
 }
 
-static bool is_own_pipe(const struct stat *st)
-{
-    return S_ISFIFO(st->st_mode) && !parent_has(st, true);
-}
-
-static bool has_bytes_within(int ms)
+/* Waits for the first byte or the end of a pipe or socket, and reads nothing. */
+static enum content await_content(int timeout_ms)
 {
     struct pollfd p = { .fd = STDIN_FILENO, .events = POLLIN };
     int bytes = 0;
-    return poll(&p, 1, ms) > 0 && ioctl(STDIN_FILENO, FIONREAD, &bytes) == 0 && bytes > 0;
+
+    if (poll(&p, 1, timeout_ms) <= 0) {
+        return CONTENT_SILENCE;
+    }
+    return ioctl(STDIN_FILENO, FIONREAD, &bytes) == 0 && bytes == 0 ? CONTENT_END : CONTENT_DATA;
 }
 
-/* Does a sibling process write to the pipe, as in a shell pipeline? False if the parent itself
- * writes: it may never close the pipe, and each child that it forks holds the pipe for a moment. */
-static bool a_sibling_writes_to(const struct stat *pipe)
+static int refuse(const char *what, struct err *e)
 {
-    char parent[24];
-    (void)snprintf(parent, sizeof(parent), "%ld", (long)getppid());
-    return !writes_to(str_of(parent), pipe) && a_child_writes_to(getppid(), pipe);
+    return err_say(
+        e, -EINVAL,
+        "stdin %s: add '-p -' to send it as the payload, or '< /dev/null' (in a program: "
+        "close stdin) to send none",
+        what);
 }
 
-bool cli_stdin_is_pipeline(void)
+static int classify_file(const struct stat *st, enum cli_stdin *ret, struct err *e)
 {
-    struct pollfd p = { .fd = STDIN_FILENO, .events = POLLIN };
+    const off_t at = lseek(STDIN_FILENO, 0, SEEK_CUR);
+
+    if (at != 0 && at < st->st_size) {
+        return refuse("is a partly read file, such as the input of a loop", e);
+    }
+    *ret = at == 0 ? CLI_STDIN_FILE : CLI_STDIN_NONE;
+    return 0;
+}
+
+static int classify_stream(const struct stat *st, enum cli_stdin *ret, struct err *e)
+{
+    const enum origin origin = find_origin(st);
+    const bool is_pipeline = origin == ORIGIN_OWN && S_ISFIFO(st->st_mode);
+    const enum content content = await_content(is_pipeline ? -1 : SILENT_MS);
+
+    if (content != CONTENT_END && origin == ORIGIN_SHARED) {
+        return refuse("may be the input of the calling loop or script", e);
+    }
+    if (content == CONTENT_SILENCE) {
+        return refuse("is open but silent", e);
+    }
+    *ret = content == CONTENT_DATA ? CLI_STDIN_STREAM : CLI_STDIN_NONE;
+    return 0;
+}
+
+int cli_stdin_classify(bool is_filter, enum cli_stdin *ret, struct err *e)
+{
     struct stat st;
-    if (fstat(STDIN_FILENO, &st) != 0 || !is_own_pipe(&st)) {
-        return false;
-    }
-    /* An open but empty pipe may have a slow writer: a sibling, or our own child in `agent submit
-     * JOB < <(command)`. */
-    if (poll(&p, 1, 0) == 0 && (a_sibling_writes_to(&st) || a_child_writes_to(getpid(), &st))) {
-        return true;
-    }
-    return has_bytes_within(WRITER_BEGINS_MS);
-}
 
-bool cli_stdin_is_ignored(void)
-{
-    struct stat st;
-    if (fstat(STDIN_FILENO, &st) != 0 || !(S_ISFIFO(st.st_mode) || S_ISSOCK(st.st_mode)) ||
-        parent_has(&st, false)) {
-        return false;
+    if (fstat(STDIN_FILENO, &st) != 0 || S_ISCHR(st.st_mode)) {
+        *ret = CLI_STDIN_NONE;
+        return 0;
     }
-    /* Wait a moment for bytes, except for a pipe that only we read: cli_stdin_is_pipeline() has
-     * already waited for that. */
-    return has_bytes_within(is_own_pipe(&st) ? 0 : WRITER_BEGINS_MS);
+    if (is_filter && S_ISSOCK(st.st_mode) && await_content(SILENT_MS) == CONTENT_SILENCE) {
+        return refuse("is open but silent", e);
+    }
+    if (!is_filter && S_ISREG(st.st_mode)) {
+        return classify_file(&st, ret, e);
+    }
+    if (!is_filter && (S_ISFIFO(st.st_mode) || S_ISSOCK(st.st_mode))) {
+        return classify_stream(&st, ret, e);
+    }
+    *ret = CLI_STDIN_STREAM;
+    return 0;
 }

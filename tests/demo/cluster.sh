@@ -8,6 +8,7 @@
 # one is killed in the middle of a run and brought back. At the end nothing may be left: no process,
 # mount, cgroup or file.
 set -euo pipefail
+exec </dev/null # no run gets the caller's stdin
 
 agent=$(realpath "${AGENT:-build/agent}")
 here=$(cd "$(dirname "$0")/../.." && pwd)

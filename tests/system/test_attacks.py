@@ -232,7 +232,8 @@ def test_the_gossip_key_alone(closed, make_node):  # noqa: F811
     assert run.get("state") in ("queued", "failed", "timed_out") or status in (422, 503), run
     assert not run.get("node") and not run.get("started_at"), run
     assert run.get("node", "") in (None, ""), run
-    assert json.loads(intruder.cli("runs", "-n", "0", "-o", "json").stdout).get("runs") == []
+    listed = intruder.cli("runs", "-n", "0", "-o", "json", check=False)
+    assert json.loads(listed.stdout).get("runs") == []
     intruder.stop()
 
 

@@ -44,7 +44,7 @@ def test_a_trace_goes_to_job_callback_and_next_job(node_with_image, receiver):
     many = ended(node, batch(node, "second", [{}, {}], traceparent=PARENT))
     spans = {PARENT, span, *output(node, many).decode().split(),
              faults.output(node, second["id"]).decode().split()[0],
-             node.cli("output", "--attempt", 1, run["id"]).stdout.decode().split()[0]}
+             node.cli("logs", "--stdout", "--attempt", 1, run["id"]).stdout.decode().split()[0]}
     assert len(spans) == 6 and {(s[:36], s[52:]) for s in spans} == {(f"00-{TRACE}-", "-01")}
 
 

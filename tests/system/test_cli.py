@@ -410,7 +410,7 @@ def test_payload_ways(job, tmp_path):
     agent(job, "submit", "j", "-d", f"@{f}", check=True)
     assert job.requests[-1][3] == f.read_bytes()
     agent(job, "submit", "j", "-p", "-", input=b"x" * 500_000, check=True)
-    assert job.requests[-1][2]["transfer-encoding"] == "chunked"
+    assert job.requests[-1][2]["content-length"] == "500000"
     assert job.requests[-1][3] == b"x" * 500_000
     with open(f, "rb") as opened:
         opened.seek(1_000_000)
@@ -434,7 +434,7 @@ def test_a_file_on_stdin_is_the_payload(job, tmp_path):
             agent(job, "submit", "j", stdin=opened, check=True)
             assert job.requests[-1][3] == f.read_bytes()
         assert opened.read(3) == b"one"
-        agent(job, "submit", "j", stdin=opened, check=True)  # somebody is reading it
+        agent(job, "submit", "j", stdin=opened, check=True)  # the buffer has taken all of it
         assert job.requests[-1][3] == b""
     with open(f, "rb") as opened:
         agent(job, "submit", "j", "-d", "text", stdin=opened, check=True)
@@ -446,8 +446,7 @@ def test_a_file_on_stdin_is_the_payload(job, tmp_path):
 
 @pytest.mark.parametrize("shell", ["bash", "sh"])
 @pytest.mark.parametrize("script,lines,payloads", [
-    ("while read x; do echo $x; agent submit j; done < f", 3, [b""] * 3),
-    ("cat f | while read x; do echo $x; agent submit j; done", 3, [b""] * 3),
+    ("while read x; do echo $x; agent submit j < /dev/null; done < f", 3, [b""] * 3),
     ("agent submit j; echo after; agent submit j", 1, [b""] * 2),  # itself on stdin
     ("for i in 1 2; do agent submit j; done < f", 0, [b"one\ntwo\nthree\n"] * 2),
 ])
@@ -482,24 +481,15 @@ def test_a_pipeline_is_the_payload(job, shell, script, payload):
     assert job.requests[-1][3] == payload
 
 
-def test_a_programs_pipe_is_read_when_it_brings_something(job):
-    for written, closed in (b"text", True), (b"", False):  # ssh leaves a silent one open
-        reader, writer = os.pipe()
-        with open(reader, "rb") as stdin, open(writer, "wb", buffering=0) as other_end:
-            other_end.write(written)
-            if closed:
-                other_end.close()
-            assert agent(job, "submit", "j", stdin=stdin, check=True).stderr == b""
-        assert job.requests[-1][3] == written
-
-
-def test_a_socket_that_nobody_reads_is_said(job):
+def test_a_programs_pipe_or_socket_is_the_payload(job):
+    assert agent(job, "submit", "j", input=b"text", check=True).stderr == b""
+    assert job.requests[-1][3] == b"text"
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        ours.sendall(b"text")
-        p = agent(job, "submit", "j", stdin=theirs, check=True)
-    assert p.stderr.startswith(b"agent: warning: the run got no payload") and b"'-p -'" in p.stderr
-    assert job.requests[-1][3] == b""
+        ours.sendall(b"more")
+        ours.shutdown(socket.SHUT_WR)
+        assert agent(job, "submit", "j", stdin=theirs, check=True).stderr == b""
+    assert job.requests[-1][3] == b"more"
 
 
 def test_one_off_document(node):
@@ -635,8 +625,8 @@ def test_wait_over_attempts(job, tmp_path):
     p = waiting_client(job)
     assert p.stdout.read(21) == b"half of the first att"
     shown.release()
-    assert p.stdout.read() == b"second\n" and b"attempt 2 begins" in p.stderr.read()
-    assert p.wait(60) == 0
+    assert p.stdout.read() == b"" and b"succeeded in attempt 2" in p.stderr.read()
+    assert p.wait(60) == 125
 
 
 def interrupted(node, times, script):

@@ -86,7 +86,8 @@ def test_runs_are_cancelled_just_after_their_owner_has_stopped(cluster):
     wait_states(a, {"gamma": "left"})
     assert list_absent() == ["gamma"]
     assert a.http("POST", f"/v1/runs/{runs[0]}/cancel").json()["state"] == "cancelled"
-    assert a.cli("cancel", "--all", "-j", "late").stdout == b"job/late: 9 runs cancelled\n"
+    p = a.cli("cancel", "--all", "-j", "late", check=False)  # gamma may have further runs
+    assert (p.returncode, p.stdout) == (1, b"job/late: 9 runs cancelled\n")
     g.start()
     wait_for(lambda: not own(g).keys() & set(runs))
     wait_for(lambda: {n.run(run)["state"] for n in c for run in runs} == {"cancelled"})
@@ -104,8 +105,10 @@ def test_the_cancel_of_a_deleted_job_says_whether_to_repeat_it(cluster):
 
     def cancel():
         p = a.cli("cancel", "--all", "-j", "old", check=False)
-        assert p.returncode == 0 or b"repeat the command" in p.stderr, p.stderr
-        return p.returncode == 0
+        is_done = b"were cancelled on the nodes that hold replicas" in p.stderr
+        assert is_done or b"repeat the command" in p.stderr, p.stderr
+        return is_done
     wait_for(cancel, 40)
     assert a.wait_run(run)["state"] == "cancelled"
-    assert a.cli("cancel", "--all", "-j", "old").stdout == b"job/old: 0 runs cancelled\n"
+    assert a.cli("cancel", "--all", "-j", "old", check=False).stdout == \
+        b"job/old: 0 runs cancelled\n"

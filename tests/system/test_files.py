@@ -2,6 +2,7 @@
 import hashlib
 import http.server
 import io
+import json
 import os
 import signal
 import tarfile
@@ -122,7 +123,7 @@ def test_unpacking_follows_no_link(node, left, tmp_path):
 
 
 @pytest.mark.parametrize("name, link", [("../x", None), ("d/../../x", None), ("l", "../x"),
-                                        ("l", "/x")])
+                                        ("l", "/x"), ("d/l", "../../x"), ("d/l", "up/../x")])
 def test_unpacking_trusts_no_name_of_the_node(node, left, tmp_path, name, link):
     def fill(tar):
         entry = tarfile.TarInfo(name)
@@ -132,13 +133,16 @@ def test_unpacking_trusts_no_name_of_the_node(node, left, tmp_path, name, link):
 
     class Liar(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
+            data = body if ".tar" in self.path else json.dumps(left).encode()
+            self.wfile.write(b"HTTP/1.1 200 OK\r\nConnection: close\r\n"
+                             b"Content-Length: %d\r\n\r\n" % len(data) + data)
 
     (tmp_path / "to" / "d").mkdir(parents=True)
     with http.server.HTTPServer(("127.0.0.1", 0), Liar) as server:
-        threading.Thread(target=server.handle_request, daemon=True).start()
+        threading.Thread(target=server.serve_forever, daemon=True).start()
         p = node.cli("files", left["id"], "--to", tmp_path / "to", "--node",
                      f"127.0.0.1:{server.server_port}", check=False)
+        server.shutdown()
     assert p.returncode == 1 and f"cannot create '{name}'".encode() in p.stderr
     assert sorted(p.name for p in tmp_path.rglob("*")) == ["d", "to"]
 
@@ -162,28 +166,42 @@ def test_long_and_odd_names(node, tmp_path):
     assert (tmp_path / long / "ü ?%#").read_text() == "deep\n"
 
 
-def test_links_that_lead_out_are_left_out(node):
-    run = ran(node, "cd /out; echo x > x; ln -s /etc/passwd abs; ln -s ../etc up; ln -s o o; "
-                    "mkfifo pipe")["id"]
-    assert list(listed(node, run)) == ["o", "x"]
-    assert refusal(get(node, run, "/o")) == (404, "unknown_file")
-    assert "left out 3 of its results, beginning with 'abs'" in node.run(run)["detail"]
+@pytest.mark.parametrize("target", ["/etc/passwd", "../etc", "/outer", "/out/../etc", "o/../x"])
+def test_a_link_that_may_lead_out_fails_the_run(node, target):
+    run = ran(node, f"cd /out; echo x > x; ln -s . o; ln -s {target} bad")
+    assert run["state"] == "failed" and "left the link 'bad'" in run["detail"]
+    assert list(listed(node, run["id"])) == ["o", "x"]
 
 
-def test_an_absolute_link_to_a_result_is_kept(node):
-    run = ran(node, "mkdir -p /out/d/e /outer; cd /out; echo x > d/e/x; ln -s $PWD/d/e/x latest; "
-                    "ln -s $PWD/d/e/x d/near; ln -s /outer other; ln -s /out/../etc up")
+def test_what_has_no_content_is_left_out(node):
+    run = ran(node, "cd /out; ln -s o o; mkfifo pipe")
+    assert list(listed(node, run["id"])) == ["o"]
+    assert refusal(get(node, run["id"], "/o")) == (404, "unknown_file")
+    assert run["state"] == "succeeded"
+    assert b"left out 1 of its results, beginning with 'pipe'" in \
+        node.cli("inspect", run["id"]).stdout
+
+
+def test_links_that_stay_inside_are_kept(node, tmp_path):
+    run = ran(node, "mkdir -p /out/d/e /out/bin; cd /out; echo x > d/e/x; ln -s $PWD/d/e/x latest; "
+                    "ln -s $PWD/d/e/x d/near; ln -s ../d/e/x bin/up; ln -s $PWD/d/e bin/far; "
+                    "ln -s /out bin/top; ln d/e/x hard")
+    assert (run["state"], run["detail"]) == ("succeeded", None)
     assert {p: f["target"] for p, f in listed(node, run["id"]).items() if f["type"] == "link"} == {
-        "latest": "d/e/x", "d/near": "e/x"}
-    assert run["state"] == "succeeded" and "left out 2 of" in run["detail"]
-    assert b"left out 2 of" in node.cli("inspect", run["id"]).stdout
+        "latest": "d/e/x", "d/near": "e/x", "bin/up": "../d/e/x", "bin/far": "../d/e",
+        "bin/top": "../."}
+    node.cli("files", run["id"], "--to", tmp_path)
+    for path in "latest", "d/near", "bin/up", "bin/far/x", "bin/top/latest", "hard":
+        assert get(node, run["id"], "/" + path).body == b"x\n", path
+        assert (tmp_path / path).samefile(tmp_path / "d/e/x"), path
 
 
 def test_each_attempt_has_its_own(node):
     run = ran(node, "echo $AGENT_ATTEMPT > /out/n; exit $((2 - AGENT_ATTEMPT))",
               retries={"max": 1, "delay": "0s"})["id"]
     assert node.cli("files", run, "n").stdout == b"2\n"
-    assert node.cli("files", run, "n", "--attempt", "1").stdout == b"1\n"
+    p = node.cli("files", run, "n", "--attempt", "1", check=False)
+    assert (p.returncode, p.stdout) == (1, b"1\n")
 
 
 def followed(node, job, count):

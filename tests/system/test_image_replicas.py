@@ -198,7 +198,7 @@ def test_a_run_waits_while_only_a_missing_node_has_its_image(bare_cluster):
         "submit", "app", check=False).stdout.decode().strip())
     holder.stop()
     wait_until("the holder is missing", lambda: b"node_missing" in owner.cli("status").stdout)
-    assert b"holder" in owner.cli("audit").stderr
+    assert b"holder" in owner.cli("audit", check=False).stderr
     assert not holds(owner, "app", digest)
     owner.cli("resume", "app")
     wait_until("the run says why", lambda: b"for its image" in owner.cli("explain", run).stdout)

@@ -174,7 +174,8 @@ def test_the_wait_outlives_its_node_and_the_owner(make_cluster):
         with start(b, "wait", "--pipeline", "first", "--progress", "always") as elsewhere:
             assert b"1 of 2 steps" in elsewhere.stderr.readline()
             c.kill("alpha")
-            assert len(list_runs(b, "--pipeline", "second")) == 2
+            p = b.cli("runs", "-q", "--pipeline", "second", check=False)
+            assert (p.returncode, len(p.stdout.split())) == (1, 2) and b"alpha" in p.stderr
             faults.go_on(c)
             assert (elsewhere.communicate()[0], elsewhere.returncode) == (b"done\n", 0)
         a.start()

@@ -66,7 +66,7 @@ def test_the_job_says_when(busy):  # noqa: F811
 
 
 def test_wait_gives_one_attempt(busy, tmp_path):  # noqa: F811
-    """Output of attempts that failed is taken back, or told apart; nobody else's ever goes."""
+    """A failed attempt's output is taken back, or fails the command; nobody else's ever goes."""
     put(busy, "twice", 'cat; echo "attempt $AGENT_ATTEMPT"; [ $AGENT_ATTEMPT = 3 ] || exit 75',
         retries={"max": 2, "delay": "200ms", "jitter": 0})
     put(busy, "quick", 'cat; echo "attempt $AGENT_ATTEMPT"; [ $AGENT_ATTEMPT = 3 ] || exit 75',
@@ -85,17 +85,15 @@ def test_wait_gives_one_attempt(busy, tmp_path):  # noqa: F811
         p = subprocess.run([AGENT, "submit", "twice", "--wait"], input=b"", stdout=f,
                            stderr=subprocess.PIPE, env=env)
     # An attempt that was over before the client looked is passed over.
-    lines = out.read_bytes().splitlines()
-    assert lines[0] == b"kept" and lines[-1] == b"attempt 3", lines
-    assert lines[1:] == sorted(set(lines[1:])), lines
-    assert p.returncode == 0 and p.stderr.count(b"begins") == len(lines) - 2
-    p = busy.cli("submit", "twice", "--wait")
-    assert p.stdout.endswith(b"attempt 3\n")
-    assert p.stderr.count(b"begins") == p.stdout.count(b"\n") - 1
+    outcomes = {b"attempt 1\n": 125, b"attempt 2\n": 125, b"attempt 3\n": 0}
+    assert out.read_bytes()[:5] == b"kept\n" and outcomes[out.read_bytes()[5:]] == p.returncode
+    p = busy.cli("submit", "twice", "--wait", check=False)
+    assert outcomes[p.stdout] == p.returncode
 
 
 def test_followers_see_every_attempt(busy):  # noqa: F811
-    """And none twice or in part, when the node's agent dies in the second one."""
+    """And none twice or in part, when the node's agent dies in the second one. The output is a
+    result, so it has one attempt."""
     put(busy, "steps", 'for i in 1 2 3 4 5 6; do echo $AGENT_ATTEMPT $i; echo $AGENT_ATTEMPT $i '
         f'>&2; [ $i != 2 ] || {{ {faults.PAUSE}; }} 2>/dev/null; sleep 0.3; done; '
         '[ $AGENT_ATTEMPT = 2 ] || exit 75',
@@ -111,10 +109,10 @@ def test_followers_see_every_attempt(busy):  # noqa: F811
     wait_for(lambda: faults.pausing([busy]))
     assert faults.kill_agent(busy)
     faults.go_on([busy])
-    for p in followers:
+    for p, attempts, code in zip(followers, [(1,), (1, 2), (1, 2)], [1, 0, 0]):
         assert p.communicate(timeout=60)[0] == \
-            b"".join(b"%d %d\n" % (a, i) for a in (1, 2) for i in range(1, 7))
-        assert p.returncode == 0
+            b"".join(b"%d %d\n" % (a, i) for a in attempts for i in range(1, 7))
+        assert p.returncode == code
 
 
 def test_a_budget(busy):  # noqa: F811

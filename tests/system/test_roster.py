@@ -84,8 +84,8 @@ def test_answers_that_lack_a_missing_node_name_it(make_node):
     assert named() == {("n1", "n1")}
     restart(a)  # gossip does not know n1 now
     assert named() == {("n1", "n1")}
-    assert b"may lack runs from these nodes: n1" in a.cli("runs").stderr
-    assert b"warning: no answer from n1" in a.cli("cancel", "--all", "-j", "job").stderr
+    assert b"may lack runs from these nodes: n1" in a.cli("runs", check=False).stderr
+    assert b"no answer from n1" in a.cli("cancel", "--all", "-j", "job", check=False).stderr
     assert a.http("GET", "/v1/workers?node=n0").json()["partial"] == []
     a.cli("nodes", "rm", "n1")
     assert named() == {()}

@@ -277,9 +277,8 @@ static int show_pools(struct cli_ctx *ctx)
     if (cli_get(ctx, "/v1/pools", &doc, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
-    cli_warn_of_partial(json_root(doc), "waiting runs");
     cli_view_pools(&ctx->view, json_root(doc));
-    return cli_print(ctx, CLI_EXIT_OK);
+    return cli_check_partial(json_root(doc), "waiting runs", cli_print(ctx, CLI_EXIT_OK));
 }
 
 static int change_pool(struct cli_ctx *ctx, const char *pool)

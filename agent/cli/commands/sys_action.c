@@ -164,8 +164,8 @@ static int cancel_all(struct cli_ctx *ctx, const char *job)
     }
     int code = cli_print(ctx, CLI_EXIT_OK);
     if (silent.len != 0 && is_complete) {
-        return cli_fail(code,
-                        "warning: no answer from %s: their runs were cancelled on the nodes that "
+        return cli_fail(CLI_EXIT_FAILED,
+                        "no answer from %s: their runs were cancelled on the nodes that "
                         "hold replicas; runs without a live replica may go on",
                         buf_cstr(&silent));
     }

@@ -8,8 +8,10 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "agent/cli/cli_each.h"
 #include "agent/cli/sys_cli.h"
 #include "common/base64.h"
+#include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -23,7 +25,9 @@ struct batch {
     int fd;     /* the input */
     bool ended; /* the input has reached its end */
     struct buf input;
-    struct str lines; /* the current batch's lines, at the front of input */
+    struct str lines;  /* the current batch's lines, at the front of input */
+    ptrdiff_t script;  /* the index of the argument that is a shell's script, or -1 */
+    ptrdiff_t doubted; /* that of an argument which may be one, or -1 */
     char id[64];
     unsigned posted; /* the number of batches submitted so far */
 };
@@ -75,27 +79,91 @@ static bool has_place(const struct cli_args *a)
     return false;
 }
 
-/* Appends one run as a line of JSON, with each {} in its arguments replaced by the input line. */
-static void write_words(const struct cli_args *a, struct str line, struct buf *out)
+static size_t add_words(const struct json *job, const char *member, struct str *words, size_t len)
 {
+    for (const struct json *v = json_first(job, member); json_str(v, &words[len]); v = v->next) {
+        len++;
+    }
+    return len;
+}
+
+/* Sets b->script. The words before the arguments are unknown if they come from the image, or if the
+ * token may not read the job. Then b->doubted is the first operand, if it has several words. */
+static int find_script(struct batch *b, struct err *e)
+{
+    const struct cli_args *a = &b->ctx->args;
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    int status = 0;
+
+    cli_target(&target, "/v1/jobs/", str_of(a->pos[0]), "");
+    const int rc = cli_call(b->ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, e);
+    if (rc != 0 && status / 100 != 4) {
+        return rc;
+    }
+    const struct json *job = doc != NULL ? json_root(doc) : NULL;
+    const struct json *lists[] = { json_get(job, "entrypoint"), json_get(job, "command") };
+    AUTO_MEM struct str *words =
+        mem_calloc((lists[0] != NULL ? lists[0]->count : 0) +
+                       (lists[1] != NULL ? lists[1]->count : 0) + a->rest_len,
+                   sizeof *words);
+    if (words == NULL) {
+        return err_set(e, -ENOMEM, "cannot read the job's command");
+    }
+    const size_t before = add_words(job, "command", words, add_words(job, "entrypoint", words, 0));
+    const size_t len = before + a->rest_len;
+    for (size_t i = before; i < len; i++) {
+        words[i] = str_of(a->rest[i - before]);
+    }
+    const ptrdiff_t script = cli_each_find_script(words, len);
+    size_t operand = 0;
+    while (operand < len && str_starts(words[operand], "-")) {
+        operand++;
+    }
+    if (script >= (ptrdiff_t)before) {
+        b->script = script - (ptrdiff_t)before;
+    } else if (operand >= before && operand < len && json_first(job, "entrypoint") == NULL &&
+               str_find(words[operand], ' ') >= 0 && str_contains(words[operand], "{}")) {
+        b->doubted = (ptrdiff_t)(operand - before);
+    }
+    return 0;
+}
+
+/* Appends one run as a line of JSON, with each {} in its arguments replaced by the input line. */
+static int write_words(const struct batch *b, struct str line, struct buf *out, struct err *e)
+{
+    const struct cli_args *a = &b->ctx->args;
     AUTO_BUF struct buf word = BUF_INIT(INPUT_MAX);
     struct json_w w;
+    int rc = 0;
 
+    if (!str_is_utf8(line) || str_find(line, '\0') >= 0) {
+        return err_say(e, -EINVAL, "a line for {} must be UTF-8 text; without {} it is a payload");
+    }
+    if (b->doubted >= 0 && !cli_each_is_plain(line)) {
+        return err_say(e, -EINVAL,
+                       "a shell may execute the line '%.*s', because the job's \"entrypoint\" is "
+                       "not set or cannot be read; set it, or make {} an argument of its own",
+                       STR_ARG(str_slice(line, 0, 60)));
+    }
     json_w_begin(&w, out);
     json_kv_arr(&w, "args");
-    for (size_t i = 0; i < a->rest_len; i++) {
-        const char *at = a->rest[i];
+    for (size_t i = 0; rc == 0 && i < a->rest_len; i++) {
         buf_reset(&word);
-        for (const char *place; (place = strstr(at, "{}")) != NULL; at = place + 2) {
-            (void)buf_add(&word, at, (size_t)(place - at));
-            (void)buf_addstr(&word, line);
+        if ((ptrdiff_t)i == b->script) {
+            rc = cli_each_write_script(str_of(a->rest[i]), line, &word, e);
+        } else {
+            cli_each_write_word(str_of(a->rest[i]), line, &word);
         }
-        (void)buf_adds(&word, at);
+        if (buf_error(&word) != 0) {
+            return err_set(e, buf_error(&word), "cannot build the lines of the batch");
+        }
         json_w_str(&w, buf_str(&word));
     }
     json_w_end(&w);
     json_w_end(&w);
     (void)buf_addc(out, '\n');
+    return rc;
 }
 
 /* Reads until b->input holds 100,000 lines or the input ends. *ret_n is the size of those lines in
@@ -148,13 +216,13 @@ static int next_lines(struct batch *b, struct buf *body, struct err *e)
         (void)buf_addstr(body, lines);
     } else {
         struct str line;
-        while (str_split(&lines, '\n', &line)) {
+        while (rc == 0 && str_split(&lines, '\n', &line)) {
             line.n -= str_ends(line, "\r") ? 1 : 0;
-            write_words(a, line, body);
+            rc = write_words(b, line, body, e);
         }
     }
-    return buf_error(body) == 0
-               ? 0
+    return rc != 0 || buf_error(body) == 0
+               ? rc
                : err_set(e, buf_error(body), "cannot build the lines of the batch");
 }
 
@@ -269,10 +337,23 @@ static int each(struct batch *b, bool waits, struct err *e)
     return code;
 }
 
+static int open_lines(struct batch *b, struct err *e)
+{
+    const char *file = cli_args_value(&b->ctx->args, "payload");
+    enum cli_stdin input;
+
+    if (cli_args_has(&b->ctx->args, "data")) {
+        return err_say(e, -EINVAL,
+                       "'--each' takes its lines from stdin or '--payload', not '--data'");
+    }
+    int rc = file == NULL ? cli_stdin_classify(true, &input, e) : 0;
+    rc = rc == 0 ? cli_open_input(file != NULL ? file : "-", &b->fd, e) : rc;
+    return rc == 0 && has_place(&b->ctx->args) ? find_script(b, e) : rc;
+}
+
 int cli_submit_batch(struct cli_ctx *ctx, bool waits, struct cli_progress *progress)
 {
-    const char *file = cli_args_value(&ctx->args, "payload");
-    struct batch b = { .ctx = ctx, .progress = progress, .fd = -1 };
+    struct batch b = { .ctx = ctx, .progress = progress, .fd = -1, .script = -1, .doubted = -1 };
     struct err e = { 0 };
     int rc = 0;
 
@@ -284,7 +365,7 @@ int cli_submit_batch(struct cli_ctx *ctx, bool waits, struct cli_progress *progr
                      "a batch needs a job, and '%s' is an image: register a job with 'agent apply'",
                      ctx->args.pos[0]);
     } else if (!cli_args_has(&ctx->args, "count")) {
-        rc = cli_open_input(file != NULL ? file : "-", &b.fd, &e);
+        rc = open_lines(&b, &e);
     }
     rc = rc == 0 ? each(&b, waits, &e) : rc;
     b.fd = b.fd > STDERR_FILENO ? fd_close(b.fd) : -1;

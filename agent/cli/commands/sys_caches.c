@@ -3,12 +3,6 @@
 
 #include "agent/cli/sys_cli.h"
 
-static void view(struct cli_view *v, const struct json *root)
-{
-    cli_warn_of_partial(root, "caches");
-    cli_view_caches(v, root);
-}
-
 static int remove_one(struct cli_ctx *ctx, const char *word)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -58,7 +52,7 @@ int cli_cmd_cache(struct cli_ctx *ctx)
         AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
         (void)buf_adds(&target, "/v1/caches");
         cli_target_add(&target, "job", a->pos_len == 2 ? a->pos[1] : NULL);
-        return cli_show(ctx, buf_cstr(&target), view);
+        return cli_show_items(ctx, buf_cstr(&target), cli_view_caches, "caches");
     }
     if (strcmp(a->pos[0], "rm") != 0 || a->pos_len < 2) {
         return cli_fail(CLI_EXIT_USAGE, "agent cache takes ls [JOB], or rm JOB[/NAME] ...");

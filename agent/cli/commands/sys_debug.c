@@ -282,8 +282,8 @@ int cli_cmd_debug(struct cli_ctx *ctx)
     struct err e = { .code = 0 };
     sigset_t set;
 
-    if (cli_check_passed_option(&ctx->args) != CLI_EXIT_OK) {
-        return CLI_EXIT_USAGE;
+    if (ctx->args.passed_option.n != 0) {
+        return cli_refuse_passed_option(&ctx->args, ctx->args.passed_option);
     }
     s.size_changed = s.is_terminal;
     int rc = start(&s, &e);

@@ -233,14 +233,15 @@ static int list_names(struct buf *names, struct err *e)
                : err_say(e, -E2BIG, "%s has more than %d contexts", buf_cstr(&path), CONTEXTS_MAX);
 }
 
-/* Writes one context (saved login) as a JSON object. One that cannot be read is left out, with a
- * warning. */
-static void write_context(struct json_w *w, const char *name, const char *current)
+/* Writes one context (saved login) as a JSON object. Returns false after it has said why the
+ * context cannot be read. */
+static bool write_context(struct json_w *w, const char *name, const char *current)
 {
     struct cli_access saved = { .addr = "" };
     struct err e;
+    const bool is_read = cli_context_read(name, &saved, &e) == 0;
 
-    if (cli_context_read(name, &saved, &e) == 0) {
+    if (is_read) {
         json_w_obj(w);
         json_kv_cstr(w, "name", name);
         json_kv_bool(w, "current", strcmp(name, current) == 0);
@@ -248,9 +249,10 @@ static void write_context(struct json_w *w, const char *name, const char *curren
         json_kv_bool(w, "has_token", saved.token[0] != '\0');
         json_w_end(w);
     } else {
-        (void)cli_fail(0, "warning: %s", e.text);
+        (void)cli_fail(0, "%s", e.text);
     }
     mem_wipe(&saved, sizeof saved);
+    return is_read;
 }
 
 static int list(struct cli_ctx *ctx, struct err *e)
@@ -266,7 +268,9 @@ static int list(struct cli_ctx *ctx, struct err *e)
     json_w_begin(&w, &text);
     json_kv_arr(&w, "contexts");
     for (size_t at = 0; rc == 0 && at < names.len; at += CLI_CONTEXT_CAP) {
-        write_context(&w, names.data + at, current);
+        if (!write_context(&w, names.data + at, current)) {
+            ctx->has_partial_list = true;
+        }
     }
     json_w_end(&w);
     json_w_end(&w);
@@ -333,6 +337,6 @@ int cli_cmd_context(struct cli_ctx *ctx)
     } else {
         return cli_fail(CLI_EXIT_USAGE, "usage: agent context %s", a->command->usage);
     }
-    int code = cli_print(ctx, CLI_EXIT_OK);
+    int code = cli_print(ctx, ctx->has_partial_list ? CLI_EXIT_FAILED : CLI_EXIT_OK);
     return rc == 0 ? code : cli_fail(CLI_EXIT_FAILED, "%s", e.text);
 }

@@ -77,56 +77,65 @@ static int copy_stream(struct cli_ctx *ctx, const char *target, bool resume, uin
     }
 }
 
-/* Gets the run's current attempt, and whether the run has ended. Retries for a while if the node is
- * unreachable. */
-static int look(struct cli_ctx *ctx, const char *run, int64_t *ret_attempt, bool *ret_ended,
-                struct err *e)
+/* What a run's record said at one moment. */
+struct sighting {
+    uint64_t attempt; /* the latest */
+    bool has_ended;
+    char state[16];
+};
+
+/* Reads the run's record. Retries for a while if the node is unreachable. Returns the exit code. */
+static int look(struct cli_ctx *ctx, const char *run, struct sighting *ret)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+    struct err e;
     (void)buf_addf(&target, "/v1/runs/%s", run);
     for (int tries = 0;; tries++) {
         AUTO_JSON struct json_doc *doc = NULL;
         int status = 0;
-        int rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, e);
-        if (rc == 0 && json_int(json_get(json_root(doc), "attempt"), ret_attempt)) {
-            *ret_ended = cli_run_ended(json_root(doc));
-            return 0;
+        int rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, &e);
+        if (rc == 0 && json_uint(json_get(json_root(doc), "attempt"), UINT32_MAX, &ret->attempt)) {
+            ret->has_ended = cli_run_ended(json_root(doc));
+            (void)str_copy(ret->state, sizeof ret->state, cli_json_str(json_root(doc), "state"));
+            return CLI_EXIT_OK;
         }
-        if (status != 0 || tries >= TRIES_MAX) {
-            return rc != 0 ? rc : err_say(e, -EBADMSG, "the node's answer is not a run");
+        /* A node that has never answered is not waited for. */
+        if (status != 0 || tries >= TRIES_MAX || ret->state[0] == '\0') {
+            return cli_fail(CLI_EXIT_FAILED, "%s",
+                            rc != 0 ? e.text : "the node's answer is not a run");
         }
         sys_sleep_ms(PAUSE_MS);
     }
 }
 
-/* Copies a run's log or output (the URL `path`) to stdout as it grows, until the run ends. Each
- * attempt is requested separately, so that a broken download never resumes in another attempt's
- * stream. */
-static int follow(struct cli_ctx *ctx, const char *run, const char *path, uint64_t *bytes)
+/* Copies one attempt's log or output (the URL `path`) to stdout as it grows. Then updates *seen,
+ * until the run has ended or has a later attempt. The request names the attempt, so that a broken
+ * download never resumes in another attempt's stream. */
+static int follow_attempt(struct cli_ctx *ctx, const char *run, const char *path, uint64_t attempt,
+                          struct sighting *seen, uint64_t *bytes)
 {
-    int64_t attempt = 0;
-    for (;;) {
-        struct err e;
-        int64_t latest = 0;
-        bool ended = false;
-        if (look(ctx, run, &latest, &ended, &e) != 0) {
-            return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
-        }
-        if (attempt == latest && ended) {
-            return CLI_EXIT_OK;
-        }
-        if (attempt == latest) {
-            sys_sleep_ms(PAUSE_MS); /* the run will soon end or begin its next attempt */
-            continue;
-        }
-        attempt = attempt == 0 ? latest : attempt + 1;
-        AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
-        (void)buf_addf(&target, "%sfollow=1&attempt=%lld", path, (long long)attempt);
-        int code = copy_stream(ctx, buf_cstr(&target), true, bytes);
-        if (code != CLI_EXIT_OK) {
-            return code;
-        }
+    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+
+    (void)buf_addf(&target, "%sfollow=1&attempt=%llu", path, (unsigned long long)attempt);
+    int code = copy_stream(ctx, buf_cstr(&target), true, bytes);
+    while (code == CLI_EXIT_OK && (code = look(ctx, run, seen)) == CLI_EXIT_OK &&
+           !seen->has_ended && seen->attempt == attempt) {
+        sys_sleep_ms(PAUSE_MS);
     }
+    return code;
+}
+
+/* Copies the logs of the run's current and later attempts, until the run ends. */
+static int follow_logs(struct cli_ctx *ctx, const char *run, const char *path, uint64_t *bytes)
+{
+    struct sighting seen = { .attempt = 0 };
+    int code = look(ctx, run, &seen);
+
+    for (uint64_t attempt = seen.attempt; code == CLI_EXIT_OK && attempt <= seen.attempt;
+         attempt++) {
+        code = follow_attempt(ctx, run, path, attempt, &seen, bytes);
+    }
+    return code;
 }
 
 static int find_run(struct cli_ctx *ctx, char *run, size_t cap)
@@ -184,7 +193,7 @@ static int print_logs(struct cli_ctx *ctx, const char *run, const char *stream, 
     (void)buf_addf(&target, "/v1/runs/%s/logs?stream=%s&%s", run, stream,
                    cli_args_has(a, "times") ? "times=1&" : "");
     if (whole && !one && cli_args_has(a, "follow")) {
-        return follow(ctx, run, buf_cstr(&target), bytes);
+        return follow_logs(ctx, run, buf_cstr(&target), bytes);
     }
     (void)buf_addf(&target, "follow=%d", cli_args_has(a, "follow") ? 1 : 0);
     int code = add_number(ctx, "tail", &target);
@@ -296,23 +305,86 @@ int cli_cmd_logs(struct cli_ctx *ctx)
     return code;
 }
 
+/* Reads the run's record, and chooses the attempt of --attempt or else the latest. */
+static int choose_attempt(struct cli_ctx *ctx, const char *run, struct sighting *seen,
+                          uint64_t *ret_attempt)
+{
+    const char *given = cli_args_value(&ctx->args, "attempt");
+
+    if (given != NULL && str_u64(str_of(given), ret_attempt) != 0) {
+        return cli_fail(CLI_EXIT_USAGE, "'--attempt %s': expected a number", given);
+    }
+    const int code = look(ctx, run, seen);
+    if (given == NULL) {
+        *ret_attempt = seen->attempt;
+    }
+    return code;
+}
+
+/* Returns the exit code of a command that has delivered this attempt's output or files. */
+static int judge_attempt(const char *run, uint64_t attempt, const struct sighting *seen)
+{
+    if (attempt < seen->attempt) {
+        return cli_fail(CLI_EXIT_FAILED,
+                        "this is not the result of run %s: attempt %llu did not succeed, and "
+                        "'agent wait %s' prints the last attempt's output",
+                        run, (unsigned long long)attempt, run);
+    }
+    if (!seen->has_ended) {
+        return cli_fail(CLI_EXIT_FAILED,
+                        "the result is incomplete: run %s is %s; 'agent wait %s' waits for it", run,
+                        seen->state, run);
+    }
+    if (strcmp(seen->state, "succeeded") != 0) {
+        return cli_fail(
+            CLI_EXIT_FAILED,
+            "the result may be incomplete: run %s has ended as %s; see 'agent inspect %s'", run,
+            seen->state, run);
+    }
+    return CLI_EXIT_OK;
+}
+
+/* Follows *attempt. Without --attempt it goes on to a later one, if stdout keeps nothing of the
+ * earlier one. */
+static int follow_output(struct cli_ctx *ctx, const char *run, const char *path, uint64_t *attempt,
+                         struct sighting *seen)
+{
+    const off_t mark = cli_mark_output();
+
+    for (;;) {
+        uint64_t bytes = 0;
+        const int code = follow_attempt(ctx, run, path, *attempt, seen, &bytes);
+        if (code != CLI_EXIT_OK || seen->attempt <= *attempt ||
+            cli_args_has(&ctx->args, "attempt") || (bytes != 0 && !cli_take_back_output(mark))) {
+            return code;
+        }
+        *attempt = seen->attempt;
+        if (ctx->tty_err) {
+            (void)cli_fail(0, "run %s: attempt %llu begins", run, (unsigned long long)*attempt);
+        }
+    }
+}
+
 int cli_cmd_output(struct cli_ctx *ctx)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+    struct sighting seen = { .attempt = 0 };
+    uint64_t attempt = 0;
+    uint64_t bytes = 0;
     char run[64];
     int code = find_run(ctx, run, sizeof(run));
+    code = code == 0 ? choose_attempt(ctx, run, &seen, &attempt) : code;
     if (code != 0) {
         return code;
     }
-    bool following = cli_args_has(&ctx->args, "follow");
-    uint64_t bytes = 0;
-    if (following && !cli_args_has(&ctx->args, "attempt")) {
-        (void)buf_addf(&target, "/v1/runs/%s/output?", run);
-        return follow(ctx, run, buf_cstr(&target), &bytes);
+    (void)buf_addf(&target, "/v1/runs/%s/output?", run);
+    if (cli_args_has(&ctx->args, "follow")) {
+        code = follow_output(ctx, run, buf_cstr(&target), &attempt, &seen);
+    } else {
+        (void)buf_addf(&target, "follow=0&attempt=%llu", (unsigned long long)attempt);
+        code = copy_stream(ctx, buf_cstr(&target), true, &bytes);
     }
-    (void)buf_addf(&target, "/v1/runs/%s/output?follow=%d", run, following ? 1 : 0);
-    code = add_number(ctx, "attempt", &target);
-    return code != 0 ? code : copy_stream(ctx, buf_cstr(&target), true, &bytes);
+    return code != 0 ? code : judge_attempt(run, attempt, &seen);
 }
 
 int cli_cmd_payload(struct cli_ctx *ctx)
@@ -328,6 +400,14 @@ int cli_cmd_payload(struct cli_ctx *ctx)
     return copy_stream(ctx, buf_cstr(&target), true, &bytes);
 }
 
+int cli_fetch_files(struct cli_ctx *ctx, const char *run, const char *dir)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+
+    cli_target(&target, "/v1/runs/", str_of(run), "/files.tar");
+    return cli_unpack(ctx, buf_cstr(&target), dir);
+}
+
 int cli_cmd_files(struct cli_ctx *ctx)
 {
     const struct cli_args *a = &ctx->args;
@@ -336,6 +416,8 @@ int cli_cmd_files(struct cli_ctx *ctx)
     const bool tar = cli_args_has(a, "tar");
     const bool one = a->pos_len > 1;
     char run[64];
+    struct sighting seen = { .attempt = 0 };
+    uint64_t attempt = 0;
     uint64_t bytes = 0;
     if (one + tar + (to != NULL) > 1) {
         return cli_fail(CLI_EXIT_USAGE, "PATH, '--tar' and '--to' exclude each other");
@@ -345,6 +427,7 @@ int cli_cmd_files(struct cli_ctx *ctx)
                         "cannot write a tar file to a terminal: add '> FILE', or use '--to DIR'");
     }
     int code = find_run(ctx, run, sizeof(run));
+    code = code == 0 ? choose_attempt(ctx, run, &seen, &attempt) : code;
     if (code != 0) {
         return code;
     }
@@ -356,12 +439,13 @@ int cli_cmd_files(struct cli_ctx *ctx)
         const struct str path = str_of(a->pos[1]);
         cli_escape_url(&target, str_starts(path, "./") ? str_slice(path, 2, path.n) : path, true);
     }
-    cli_target_option(ctx, &target, "attempt");
+    (void)buf_addf(&target, "?attempt=%llu", (unsigned long long)attempt);
     if (to != NULL) {
-        return cli_unpack(ctx, buf_cstr(&target), to);
+        code = cli_unpack(ctx, buf_cstr(&target), to);
+    } else if (one || tar) {
+        code = copy_stream(ctx, buf_cstr(&target), true, &bytes);
+    } else {
+        code = cli_show(ctx, buf_cstr(&target), cli_view_files);
     }
-    /* Resume a broken download only with --attempt: otherwise the run's last attempt may be a
-     * different one after a reconnect. */
-    return one || tar ? copy_stream(ctx, buf_cstr(&target), cli_args_has(a, "attempt"), &bytes)
-                      : cli_show(ctx, buf_cstr(&target), cli_view_files);
+    return code != 0 ? code : judge_attempt(run, attempt, &seen);
 }

@@ -73,6 +73,7 @@ static int top_once(struct cli_ctx *ctx, struct err *e)
         (rc = cli_get(ctx, buf_cstr(&target), &runs, e)) != 0) {
         return rc;
     }
+    ctx->has_partial_list = json_first(json_root(runs), "partial") != NULL;
     if (ctx->view.format == CLI_FORMAT_JSON) {
         cli_view_json(&ctx->view, json_root(runs));
         return 0;
@@ -115,7 +116,7 @@ int cli_cmd_top(struct cli_ctx *ctx)
         }
         int code = cli_print(ctx, CLI_EXIT_OK);
         if (!live || code != CLI_EXIT_OK) {
-            return code;
+            return ctx->has_partial_list ? CLI_EXIT_FAILED : code;
         }
         buf_reset(&ctx->out);
         if (cli_pause(TOP_MS)) {

@@ -189,7 +189,6 @@ static void view_counts(struct cli_view *v, const struct json *root)
     const size_t start = v->out->len;
     struct json_w w;
 
-    cli_warn_of_partial(root, "runs");
     if (v->format != CLI_FORMAT_JSON || counts == NULL || json_first(root, "partial") == NULL) {
         cli_view_counts(v, counts);
         return;
@@ -291,7 +290,7 @@ int cli_cmd_runs(struct cli_ctx *ctx)
     if (cli_args_has(&ctx->args, "count")) {
         cli_target_add(&target, "counts", "true");
         cli_target_add(&target, "limit", "1");
-        return cli_show(ctx, buf_cstr(&target), view_counts);
+        return cli_show_items(ctx, buf_cstr(&target), view_counts, "runs");
     }
     p.target = buf_cstr(&target);
     return cli_show_pages(ctx, &p);
@@ -348,7 +347,7 @@ static int retry_all(struct cli_ctx *ctx)
         code = cli_print(
             ctx, cli_run_post(ctx, ids.data + at, ids.data + at, "retry") ? code : CLI_EXIT_FAILED);
     }
-    return code;
+    return ctx->has_partial_list ? CLI_EXIT_FAILED : code;
 }
 
 int cli_cmd_failed(struct cli_ctx *ctx)

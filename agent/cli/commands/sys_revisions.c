@@ -93,7 +93,7 @@ static int list_revisions(struct cli_ctx *ctx)
         (void)cli_fail(0, "there are more than these %d revisions: -n 0 lists all",
                        REVISIONS_DEFAULT);
     }
-    return code;
+    return ctx->has_partial_list ? CLI_EXIT_FAILED : code;
 }
 
 int cli_cmd_revisions(struct cli_ctx *ctx)

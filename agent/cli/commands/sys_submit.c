@@ -6,17 +6,25 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "agent/cli/push/sys_archive.h"
 #include "agent/cli/sys_cli.h"
 #include "common/docker.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
 
-enum { TARGET_MAX = 64 * 1024, DOCUMENT_MAX = 1024 * 1024 };
+enum {
+    TARGET_MAX = 64 * 1024,
+    DOCUMENT_MAX = 1024 * 1024,
+    HELD_MAX = 1024 * 1024,           /* a shorter stream needs no temporary file */
+    SPOOLED_MAX = 1024 * 1024 * 1024, /* the default of http.max_body_bytes */
+};
 
 struct payload {
     int fd;        /* -1: there is no payload, or it is in text */
     bool in_place; /* use pread() at `sent`, so that the shared file offset does not move */
+    int rest_fd;   /* a stream that goes on after the end of fd, or -1 */
     struct str text;
+    struct buf held;  /* the bytes of a stream that were read last */
     const char *name; /* the payload's file name; NULL: none */
     bool has_length;
     uint64_t length;
@@ -29,6 +37,9 @@ static ssize_t payload_source(void *arg, void *p, size_t n, struct err *e)
     struct payload *load = arg;
     ssize_t got =
         load->in_place ? sys_pread_full(load->fd, p, n, load->sent) : cli_read(load->fd, p, n);
+    if (got == 0 && load->rest_fd >= 0) {
+        got = cli_read(load->rest_fd, p, n);
+    }
     if (got < 0) {
         return err_set(e, (int)got, "cannot read the payload");
     }
@@ -50,8 +61,56 @@ static ssize_t payload_source(void *arg, void *p, size_t n, struct err *e)
     return got;
 }
 
-/* Sets the payload's length to the remaining size of a regular file. The length stays unknown for
- * pipes and devices, and for files in /proc, which report size 0. */
+/* Replaces load->held with the stream's next bytes. Fewer than HELD_MAX are its last. */
+static int hold_next(struct payload *load, struct err *e)
+{
+    buf_reset(&load->held);
+    char *room = buf_reserve(&load->held, HELD_MAX);
+    ssize_t got = room != NULL ? 1 : -ENOMEM;
+    size_t len = 0;
+
+    while (got > 0 && len < HELD_MAX) {
+        got = cli_read(load->rest_fd, room + len, HELD_MAX - len);
+        len += got > 0 ? (size_t)got : 0;
+    }
+    if (got < 0) {
+        return err_set(e, (int)got, "cannot read the payload");
+    }
+    buf_grow(&load->held, len);
+    return 0;
+}
+
+/* Reads a pipe or socket before the request begins, because a node breaks off a body that pauses.
+ * Beyond SPOOLED_MAX the upload begins, so that the node can refuse an endless stream. */
+static int spool(struct payload *load, struct err *e)
+{
+    load->rest_fd = fd_take(&load->fd);
+    int rc = hold_next(load, e);
+    if (rc != 0 || load->held.len < HELD_MAX) {
+        load->text = (struct str){ buf_cstr(&load->held), load->held.len };
+        return rc;
+    }
+    load->fd = cli_open_scratch(e);
+    load->in_place = true;
+    for (rc = load->fd < 0 ? load->fd : 0; rc == 0; rc = hold_next(load, e)) {
+        rc = sys_write_full(load->fd, load->held.data, load->held.len);
+        if (rc != 0) {
+            return err_set(e, rc, "cannot write the payload to TMPDIR");
+        }
+        load->length += load->held.len;
+        load->has_length = load->held.len < HELD_MAX;
+        if (load->has_length) {
+            load->rest_fd = fd_close(load->rest_fd);
+        }
+        if (load->has_length || load->length > SPOOLED_MAX) {
+            break;
+        }
+    }
+    return rc;
+}
+
+/* Finds the payload's length. It stays unknown for devices, and for files in /proc, which report
+ * size 0. */
 static int measure(struct payload *load, struct err *e)
 {
     struct stat st;
@@ -60,6 +119,9 @@ static int measure(struct payload *load, struct err *e)
     }
     if (S_ISDIR(st.st_mode)) {
         return err_say(e, -EISDIR, "the payload is a directory");
+    }
+    if (S_ISFIFO(st.st_mode) || S_ISSOCK(st.st_mode)) {
+        return spool(load, e);
     }
     if (S_ISREG(st.st_mode)) {
         off_t at = lseek(load->fd, 0, SEEK_CUR);
@@ -84,12 +146,13 @@ static int open_payload(const struct cli_ctx *ctx, bool wait, struct payload *lo
         file = data + 1;
     }
     if (file == NULL) {
-        load->in_place = !wait && cli_stdin_is_fresh_file();
-        const bool whole = wait ? cli_stdin_is_payload() : cli_stdin_is_pipeline();
-        file = load->in_place || whole ? "-" : NULL;
-    }
-    if (file == NULL) {
-        return 0;
+        enum cli_stdin input = CLI_STDIN_NONE;
+        const int refused = cli_stdin_classify(wait, &input, e);
+        if (refused != 0 || input == CLI_STDIN_NONE) {
+            return refused;
+        }
+        load->in_place = input == CLI_STDIN_FILE;
+        file = "-";
     }
     struct stat st;
     if (strcmp(file, "-") != 0 && !str_starts(str_of(file), "/dev/") && stat(file, &st) == 0 &&
@@ -272,7 +335,9 @@ static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
 static int submit(struct cli_ctx *ctx, bool wait, struct cli_progress *progress,
                   struct json_doc **ret_doc, struct err *e)
 {
-    struct payload load = { .fd = -1, .progress = progress };
+    struct payload load = {
+        .fd = -1, .rest_fd = -1, .held = BUF_INIT(HELD_MAX + 1), .progress = progress
+    };
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
     int rc = open_payload(ctx, wait, &load, e);
@@ -282,8 +347,62 @@ static int submit(struct cli_ctx *ctx, bool wait, struct cli_progress *progress,
     if (rc == 0) {
         rc = post(ctx, &load, buf_cstr(&target), &document, ret_doc, e);
     }
-    load.fd = fd_close(load.fd);
+    fd_close(load.fd);
+    fd_close(load.rest_fd);
+    buf_release(&load.held);
     return rc;
+}
+
+/* Returns the exit code for options that are misplaced or exclude each other, or CLI_EXIT_OK. */
+static int check_options(struct cli_ctx *ctx)
+{
+    const struct cli_args *a = &ctx->args;
+    const bool wait = cli_args_has(a, "wait");
+
+    if (a->passed_option.n != 0) {
+        const struct str option =
+            is_job(ctx, str_of(a->pos[0])) ? a->passed_option : a->passed_long_option;
+        if (option.n != 0) {
+            return cli_refuse_passed_option(a, option);
+        }
+    }
+    if (wait && cli_args_has(a, "detach")) {
+        return cli_fail(CLI_EXIT_USAGE, "'--wait' and '--detach' exclude each other");
+    }
+    if (cli_args_has(a, "pipeline") &&
+        (!wait || cli_args_has(a, "tag") || cli_args_has(a, "as-ended"))) {
+        return cli_fail(CLI_EXIT_USAGE,
+                        "'--pipeline' needs '--wait', and excludes '--tag' and '--as-ended'");
+    }
+    if (cli_args_has(a, "to") && (!wait || cli_args_has(a, "pipeline") || cli_args_has(a, "each") ||
+                                  cli_args_has(a, "count"))) {
+        return cli_fail(CLI_EXIT_USAGE,
+                        "'--to' needs '--wait', and excludes '--pipeline', '--each' and '--count'");
+    }
+    return CLI_EXIT_OK;
+}
+
+static int await_result(struct cli_ctx *ctx, const char *id, struct cli_progress *progress)
+{
+    const char *dir = cli_args_value(&ctx->args, "to");
+    struct err e;
+    AUTO_FD int signals = cli_catch_signals(&e);
+
+    if (signals < 0) {
+        return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
+    }
+    if (cli_args_has(&ctx->args, "pipeline")) {
+        return cli_wait_pipeline(ctx, id, signals, progress);
+    }
+    const int code = cli_wait_run(ctx, id, signals, progress);
+    if (code != CLI_EXIT_OK || dir == NULL) {
+        return code;
+    }
+    cli_unblock_signals();
+    if (cli_fetch_files(ctx, id, dir) != CLI_EXIT_OK) {
+        return cli_fail(CLI_EXIT_AGENT, "run %s succeeded, but its files were not fetched", id);
+    }
+    return CLI_EXIT_OK;
 }
 
 int cli_cmd_submit(struct cli_ctx *ctx)
@@ -293,18 +412,8 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     struct cli_progress progress;
     bool shown = false;
     bool wait = cli_args_has(&ctx->args, "wait");
-    if (ctx->args.passed_option.n != 0 && is_job(ctx, str_of(ctx->args.pos[0])) &&
-        cli_check_passed_option(&ctx->args) != CLI_EXIT_OK) {
+    if (check_options(ctx) != CLI_EXIT_OK) {
         return CLI_EXIT_USAGE;
-    }
-    if (wait && cli_args_has(&ctx->args, "detach")) {
-        return cli_fail(CLI_EXIT_USAGE, "'--wait' and '--detach' exclude each other");
-    }
-    const bool is_pipeline = cli_args_has(&ctx->args, "pipeline");
-    if (is_pipeline &&
-        (!wait || cli_args_has(&ctx->args, "tag") || cli_args_has(&ctx->args, "as-ended"))) {
-        return cli_fail(CLI_EXIT_USAGE,
-                        "'--pipeline' needs '--wait', and excludes '--tag' and '--as-ended'");
     }
     if (cli_wants_progress(ctx, &shown, &e) != 0) {
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
@@ -340,16 +449,7 @@ int cli_cmd_submit(struct cli_ctx *ctx)
                         "this idempotency key has started run %s, which was deleted", id);
     }
     if (wait) {
-        AUTO_FD int signals = cli_catch_signals(&e);
-        if (signals < 0) {
-            return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
-        }
-        return (is_pipeline ? cli_wait_pipeline : cli_wait_run)(ctx, id, signals, &progress);
-    }
-    if (!cli_args_has(&ctx->args, "payload") && !cli_args_has(&ctx->args, "data") &&
-        cli_stdin_is_ignored()) {
-        (void)cli_fail(0, "warning: the run got no payload: the data on stdin was ignored; add '-p "
-                          "-' to send it");
+        return await_result(ctx, id, &progress);
     }
     if (ctx->view.format == CLI_FORMAT_TABLE) {
         ctx->view.format = CLI_FORMAT_QUIET; /* print only the id, for scripts */

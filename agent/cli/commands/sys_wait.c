@@ -4,15 +4,14 @@
  * Two connections stream the run's stdout and stderr. A third one polls its state, for the progress
  * line and at the end. A broken stream resumes where it stopped, so the command survives a restart
  * of the agent. Each request names one attempt, so that the bytes of two attempts are never joined;
- * when a failed attempt is retried, both streams start over.
+ * when a failed attempt is retried, both streams start over. A pipe that has got a part of the
+ * failed attempt's stdout gets no more, and the command fails when the run has ended.
  */
 #include <errno.h>
-#include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
 #include <string.h>
 #include <sys/signalfd.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
@@ -56,11 +55,10 @@ struct wait {
     int64_t attempt;
     bool has_explained_wait;
     bool has_asked_for_rest; /* stdout was too short at the end, and was requested once more */
-    /* The offset at which our stdout began, to truncate a failed attempt's output. -1 unless stdout
-     * is a regular file without O_APPEND. */
-    off_t stdout_start;
-    uint64_t contact_ms; /* when the node last responded */
-    uint64_t state_ms;   /* when to poll the state again */
+    off_t stdout_mark;
+    bool is_stdout_spoilt; /* stdout keeps a failed attempt's output */
+    uint64_t contact_ms;   /* when the node last responded */
+    uint64_t state_ms;     /* when to poll the state again */
     unsigned end_pause_ms;
     struct json_doc *run;
 };
@@ -78,6 +76,10 @@ static int write_stream(void *arg, struct str data, struct err *e)
     }
     data = str_slice(data, (size_t)f->skip, data.n);
     f->skip = 0;
+    if (f->fd == STDOUT_FILENO && f->w->is_stdout_spoilt) {
+        f->seen += data.n;
+        return 0;
+    }
     cli_progress_clear(f->w->progress);
     int rc = cli_write_foreign(f->fd, data);
     if (rc != 0) {
@@ -137,16 +139,9 @@ static void look(struct wait *w)
  * The rest of that attempt's streams is not waited for. */
 static void next_attempt(struct wait *w, int64_t attempt)
 {
-    bool written = w->streams[0].seen > 0 || w->streams[1].seen > 0;
-    if (w->streams[0].seen > 0 && w->stdout_start >= 0 &&
-        ftruncate(STDOUT_FILENO, w->stdout_start) == 0) {
-        (void)lseek(STDOUT_FILENO, w->stdout_start, SEEK_SET);
-    } else if (w->streams[0].seen > 0) {
-        cli_progress_clear(w->progress);
-        (void)cli_fail(
-            0, "run %s: attempt %lld begins; the output above is from an attempt that failed",
-            w->id, (long long)attempt);
-        written = false;
+    const bool written = w->streams[0].seen > 0 || w->streams[1].seen > 0;
+    if (w->streams[0].seen > 0 && !w->ctx->is_stdout_log && !cli_take_back_output(w->stdout_mark)) {
+        w->is_stdout_spoilt = true;
     }
     if (written && w->ctx->tty_err) {
         cli_progress_clear(w->progress);
@@ -408,6 +403,13 @@ static int follow_to_end(struct wait *w)
         show_progress(w);
     }
     cli_progress_clear(w->progress);
+    if (w->is_stdout_spoilt && str_eqs(cli_json_str(json_root(w->run), "state"), "succeeded")) {
+        return cli_fail(
+            CLI_EXIT_AGENT,
+            "the run succeeded in attempt %lld, but the output above is from an attempt "
+            "that failed: 'agent output %s' prints the result",
+            (long long)w->attempt, w->id);
+    }
     if (lacks_output(w)) {
         return cli_fail(CLI_EXIT_AGENT,
                         "the run succeeded, but the node sent only %llu of its %llu bytes of "
@@ -454,11 +456,6 @@ void cli_unblock_signals(void)
 static int prepare(struct wait *w, struct err *e)
 {
     static const char *const paths[] = { "output?follow=1", "logs?follow=1&stream=stderr" };
-    struct stat st;
-    int flags = fcntl(STDOUT_FILENO, F_GETFL);
-    if (fstat(STDOUT_FILENO, &st) == 0 && S_ISREG(st.st_mode) && (flags & O_APPEND) == 0) {
-        w->stdout_start = lseek(STDOUT_FILENO, 0, SEEK_CUR);
-    }
     int rc = 0;
     cli_http_stop_on(w->ctx->http, w->signals); /* so that Ctrl-C works while a node hangs */
     for (size_t i = 0; i < 2 && rc == 0; i++) {
@@ -479,7 +476,7 @@ int cli_wait_run(struct cli_ctx *ctx, const char *id, int signals, struct cli_pr
                       .progress = progress,
                       .streams = { { .w = &w }, { .w = &w } },
                       .signals = signals,
-                      .stdout_start = -1,
+                      .stdout_mark = cli_mark_output(),
                       .contact_ms = sys_mono_ms(),
                       .end_pause_ms = 1 };
     int rc = prepare(&w, &e);

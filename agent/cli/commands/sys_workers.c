@@ -70,12 +70,6 @@ static int stop_one(struct cli_ctx *ctx, const char *word)
     return CLI_EXIT_OK;
 }
 
-static void view(struct cli_view *v, const struct json *root)
-{
-    cli_warn_of_partial(root, "workers");
-    cli_view_workers(v, root);
-}
-
 int cli_cmd_workers(struct cli_ctx *ctx)
 {
     const struct cli_args *a = &ctx->args;
@@ -92,7 +86,7 @@ int cli_cmd_workers(struct cli_ctx *ctx)
         cli_target_add(&target, "job", str_starts(str_of(word), "job/") ? word + 4 : word);
         cli_target_add(&target, "node", cli_args_value(a, "on"));
         cli_target_add(&target, "all", cli_args_has(a, "all") ? "1" : NULL);
-        return cli_show(ctx, buf_cstr(&target), view);
+        return cli_show_items(ctx, buf_cstr(&target), cli_view_workers, "workers");
     }
     for (size_t i = 1; i < a->pos_len; i++) {
         code = stop_one(ctx, a->pos[i]) != CLI_EXIT_OK ? CLI_EXIT_FAILED : code;

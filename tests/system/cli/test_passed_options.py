@@ -39,23 +39,24 @@ def run_at_terminal(node, line):
     ("submit -w say -d --", "--node=x", "--node"),
     ("submit -w --each say", "--context=staging", "--context"),
     ("submit -w --count 1 say", "-j 2", "-j"),
+    (f"submit -w {IMAGE} echo", "--context staging", "--context"),
+    ("submit -w bare echo", "-e A --wait", "--wait"),
     ("debug ran echo", "--current", "--current")])
-def test_a_terminal_refuses_and_a_script_is_warned(node, command, words, option):
+def test_a_late_option_is_refused(node, command, words, option):
     line, runs = f"{command} today {words}", node.cli("runs", "-q").stdout
     code, out, said = run_at_terminal(node, line)
     assert (code, out) == (2, "") and f"'{option}'" in said and "'--'" in said
+    p = node.cli(*line.split(), stdin=b"line\n", check=False)
+    assert (p.returncode, p.stdout) == (2, b"") and f"'{option}'" in p.stderr.decode()
     assert node.cli("runs", "-q").stdout == runs
-    p = node.cli(*line.split(), stdin=b"line\n")
-    assert p.stdout.decode() == f"today {words}\n"
-    assert p.stderr.decode().count(f"warning: '{option}'") == 1
 
 
 @pytest.mark.parametrize("command, words", [
     ("submit -w say --", "today --context staging"),
     ("submit -w say", "today -- --context staging"),
     ("submit -w say", "today --contexts --= - -5 -x -threads 4 -quality wait"),
-    (f"submit -w {IMAGE} echo", "today --context staging"),
-    ("submit -w bare echo", "today --context staging"),
+    (f"submit -w {IMAGE} -- echo", "today --context staging"),
+    ("submit -w bare echo", "today -w -e A --help"),
     ("debug ran -- echo", "today --current"),
     ("debug ran echo", "today -h --help --wait")])
 def test_other_words_are_passed_on_silently(node, command, words):

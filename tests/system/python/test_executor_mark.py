@@ -61,7 +61,7 @@ def send_code(node, job, path, headers=None):
 
 
 def read_outcome(node, run):
-    output = node.cli("output", run).stdout
+    output = node.http("GET", f"/v1/runs/{run}/output").body
     assert not output.startswith(b"\x80"), "the pickle was executed"
     return json.loads(output)
 

@@ -75,11 +75,19 @@ def test_a_list_without_a_node_says_so():
         a = c["alpha"]
         assert json.loads(a.cli("runs", "-o", "json").stdout) == {"runs": []}
         c.kill("beta")
-        done = a.cli("runs", "-o", "json")
+
+        def list_partly(*words):
+            p = a.cli(*words, check=False)
+            assert p.returncode == 1, words
+            return p
+        done = list_partly("runs", "-o", "json")
         assert json.loads(done.stdout) == {"runs": [], "partial": ["beta"]}
-        assert done.returncode == 0 and b"may lack runs from these nodes: beta" in done.stderr
-        assert a.cli("runs", "-o", "yaml").stdout.split() == b"runs: [] partial: - beta".split()
+        assert b"may lack runs from these nodes: beta" in done.stderr
+        assert list_partly("runs", "-o", "yaml").stdout.split() == \
+            b"runs: [] partial: - beta".split()
         for words in ["runs", "--count"], ["batches"], ["workers"]:
-            assert json.loads(a.cli(*words, "-o", "json").stdout)["partial"] == ["beta"], words
-        assert b"may lack runs from these nodes: beta" in a.cli("top", "--once").stdout
+            assert json.loads(list_partly(*words, "-o", "json").stdout)["partial"] == ["beta"]
+        for words in ["failed"], ["cache", "ls"], ["audit"], ["callback", "ls"]:
+            assert b"from these nodes: beta" in list_partly(*words).stderr
+        assert b"may lack runs from these nodes: beta" in list_partly("top", "--once").stdout
         assert a.http("GET", "/v1/run-summaries?jobs=a").json()["partial"] == ["beta"]

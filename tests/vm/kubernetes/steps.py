@@ -79,7 +79,7 @@ class Fleet:
         """Returns the ended run, and its output."""
         run = self.submit(IMAGE, "--require", f"node.name={machine}", *options, "--", "sh", "-c",
                           script)
-        return self.await_end(run), self.call_until_answered("output", run)
+        return self.await_end(run), self.call_until_answered("logs", "--stdout", run)
 
     def start_endless_attempt(self, *options):
         """Starts a run that can succeed only in a later attempt."""

@@ -1,0 +1,105 @@
+"""`agent output`, `agent files` and `submit --wait` exit with 0 only for a whole result."""
+import http.client
+import os
+import subprocess
+
+import pytest
+
+import faults
+from conftest import AGENT, IMAGE, wait_until
+from faults import PAUSE, put_job
+
+PART = "echo part $AGENT_ATTEMPT | tee /out/part"
+JOBS = {"half": f"{PART}; {PAUSE}; exit 3",
+        "again": f"{PART}; [ $AGENT_ATTEMPT = 2 ] || {{ {PAUSE}; exit 75; }}",
+        "quiet": f"[ $AGENT_ATTEMPT = 2 ] || {{ {PAUSE}; exit 75; }}; {PART}",
+        "copy": "cat > /out/copy; echo done; grep -q good /out/copy"}
+
+
+@pytest.fixture(scope="module")
+def node(shared_node, image):
+    for name, script in JOBS.items():
+        put_job(shared_node, name, {"image": IMAGE, "command": ["sh", "-c", script],
+                                    "files": "/out", "retries": {"delay": "0s"}})
+    return shared_node
+
+
+def start(node, job):
+    run = node.submit(job)
+    wait_until("the run pauses", lambda: faults.pausing([node]))
+    return run
+
+
+def follow(node, *args, stdout):
+    return subprocess.Popen([AGENT, *args], stdin=subprocess.DEVNULL, stdout=stdout,
+                            stderr=subprocess.PIPE, env={**os.environ, "AGENT_ADDR": node.addr})
+
+
+def result(node, *args):
+    p = node.cli(*args, check=False)
+    return p.returncode, p.stdout
+
+
+def test_a_run_that_has_not_succeeded(node, tmp_path):
+    queued = node.submit("half", "--delay", "1h")
+    assert result(node, "output", queued) == (1, b"")
+    node.cli("cancel", queued)
+    assert result(node, "output", queued) == (1, b"")
+    run = start(node, "half")
+    assert result(node, "output", run) == (1, b"part 1\n")
+    assert result(node, "logs", "--stdout", run) == (0, b"part 1\n")
+    faults.go_on([node], 1)
+    assert result(node, "output", "-f", run) == (1, b"part 1\n")
+    assert result(node, "output", run) == result(node, "files", run, "part") == (1, b"part 1\n")
+    assert result(node, "files", run, "--tar")[0] == 1
+    assert result(node, "files", run, "--to", tmp_path)[0] == 1
+    assert (tmp_path / "part").read_text() == "part 1\n"
+
+
+@pytest.mark.parametrize("command, code", [(["output", "-f"], 1), (["wait"], 125)])
+def test_a_pipe_gets_one_attempt(node, command, code):
+    run = start(node, "again")
+    with follow(node, *command, run, stdout=subprocess.PIPE) as p:
+        assert p.stdout.readline() == b"part 1\n"
+        faults.go_on([node], 1)
+        assert (p.stdout.read(), p.wait()) == (b"", code) and run.encode() in p.stderr.read()
+    assert result(node, "output", "-f", run) == (0, b"part 2\n")
+    assert result(node, "output", "--attempt", "1", run) == (1, b"part 1\n")
+
+
+@pytest.mark.parametrize("mode, code, text", [("w", 0, "part 2\n"), ("a", 1, "part 1\n")])
+def test_a_file_gets_one_attempt(node, tmp_path, mode, code, text):
+    run, path = start(node, "again"), tmp_path / "out"
+    with open(path, mode) as file, follow(node, "output", "-f", run, stdout=file) as p:
+        wait_until("the first attempt's output has come", path.read_text)
+        faults.go_on([node], 1)
+        assert (p.wait(), path.read_text()) == (code, text)
+
+
+@pytest.mark.parametrize("job, whole", [("half", None), ("again", None), ("quiet", b"part 2\n")])
+def test_a_stream_breaks_off_when_its_attempt_fails(node, job, whole):
+    run = start(node, job)
+    connection = http.client.HTTPConnection(node.ip, node.port, timeout=60)
+    connection.request("GET", f"/v1/runs/{run}/output?follow=true")
+    response = connection.getresponse()
+    assert whole or response.read(7) == b"part 1\n"
+    faults.go_on([node], 1)
+    if whole:
+        assert response.read() == whole
+    else:
+        with pytest.raises((http.client.IncompleteRead, ConnectionError)):
+            response.read()
+    connection.close()
+    node.wait_run(run)
+    assert node.http("GET", f"/v1/runs/{run}/output?follow=true&attempt=1").status == 200
+
+
+def test_submit_fetches_its_own_files(node, tmp_path):
+    calls = [follow(node, "submit", "copy", "--wait", "--to", tmp_path / text, "-d", text,
+                    stdout=subprocess.PIPE) for text in ("good-1", "good-2", "bad")]
+    assert [(p.communicate()[0], p.returncode) for p in calls] == [
+        (b"done\n", 0), (b"done\n", 0), (b"done\n", 1)]
+    assert {d.name: (d / "copy").read_text() for d in tmp_path.iterdir()} == {
+        "good-1": "good-1", "good-2": "good-2"}
+    assert result(node, "submit", "copy", "-w", "--to", tmp_path / "good-1", "-d", "good")[0] == 125
+    assert result(node, "submit", "copy", "--to", tmp_path)[0] == 2
