@@ -105,8 +105,7 @@ def test_one_name_in_two_files(node, tmp_path):
     fill(tmp_path, {"a.json": job("twice", command=["a"]), "b.json": job("twice", command=["b"])})
     assert run(node, "apply", "-f", tmp_path)[0] == 1 and not list_jobs(node)
     code, _, err = run(node, "apply", "-f", tmp_path / "a.json", tmp_path / "b.json")
-    assert code == 0 and "warning: job 'twice' has two documents" in err
-    assert node.http("GET", "/v1/jobs/twice").json()["command"] == ["b"]
+    assert code == 1 and "job 'twice' has two documents" in err and not list_jobs(node)
 
 
 # ---- --prune ----

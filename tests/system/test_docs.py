@@ -54,7 +54,7 @@ def test_the_readme_can_be_pasted(node, paste, tmp_path):
     p = paste(lines, AGENT_ADDR=node.addr)
     out = p.stdout.decode()
     assert p.returncode == 0, p
-    assert re.fullmatch(rb"(agent: folder .sum/.: .* left out: nothing\n){3}", p.stderr), p
+    assert re.fullmatch(rb"(agent: folder .sum/.: .* left out: job.json\n){3}", p.stderr), p
     digest = hashlib.sha256((tmp_path / "README.md").read_bytes()).hexdigest()
     assert out.count(digest + "  -") == 2, out  # by --wait, and by 'agent output'
     assert out.count(digest + "  -\ndone\n") == 1, out  # after the edit

@@ -89,7 +89,10 @@ def test_a_python_project_with_a_compiled_wheel(real, index, app):
 
     (app / "requirements.txt").unlink()
     fill(app, {"pyproject.toml": '[project]\ndependencies = ["fast>=2"]\n', "uv.lock": ""})
-    assert b"ignores the versions in uv.lock" in real.cli("apply", "-f", path).stderr
+    assert b"ignore the versions in uv.lock" in real.cli("apply", "-f", path, check=False).stderr
+    assert call(real, "py") == "1\n"
+    (app / "uv.lock").unlink()
+    real.cli("apply", "-f", path)
     assert call(real, "py") == "2\n"
     asked = len(index.requests)
     real.cli("rollback", "py")
@@ -110,7 +113,7 @@ def test_a_node_project(real, index, app):
                "main.sh": "node_modules/.bin/pad; node -p 'require(\"own\").v'; cat package.json"})
     p = real.cli("apply", "-f", write_job(app, "js", {
         "use": "npm", "services": ["index"], "secrets": {"npmrc": {"at": "~/.npmrc"}}}, "node:20"))
-    assert b"left out: node_modules/" in p.stderr and b"agent: warning" not in p.stderr
+    assert b"left out: job.json, node_modules/" in p.stderr and b"agent: warning" not in p.stderr
     assert call(real, "js") == "1.0.0\nown\n" + json.dumps(project)
     made = read_install_layer(real, "js")
     assert b"app/node_modules/.bin/u\0" in made

@@ -102,7 +102,7 @@ def test_files_arrive_for_any_user(real, app):
              "stat -c %a . tool private private/key read-only"
     out = real.cli("submit", "--wait", "--user", "nobody", "folder:1", "--", "sh", "-c", script)
     assert out.stdout.decode().split("\n") == [
-        "/srv/my app", "tool", "secret", "long", "/etc", "empty", "755", "755", "755", "644", "444",
+        "/srv/my app", "tool", "secret", "long", "/etc", "empty", "755", "755", "755", "644", "644",
         ""]
     push(real, app, "--at", "/")
     assert real.cli("submit", "--wait", "folder:1", "--", "sh", "main.sh").stdout == b"one\n"
@@ -182,13 +182,20 @@ def test_gitignore_drops_no_tracked_file(real, tmp_path, monkeypatch, version, h
         "7 files (4 B); left out: lib/built.py, lib/module/b.so, z.so.so\n")
 
 
+def refusal(node, folder):
+    p = node.cli("push", folder, "folder:1", "--from", IMAGE, check=False)
+    assert p.returncode == 1
+    return p.stderr.decode()
+
+
 def test_an_index_that_cannot_be_read_is_named(real, app):
     git(app, "init")
     git(app, "add", ".")
     git(app, "update-index", "--split-index")
-    assert "git update-index --no-split-index" in report(real, app)
+    assert "git update-index --no-split-index" in refusal(real, app)
     os.truncate(app / ".git/index", 30)
-    assert "may leave out tracked files" in report(real, app)
+    assert "could leave out tracked files" in refusal(real, app)
+    assert "tracked" not in report(real, fill(app, {".dockerignore": ""}))
 
 
 @pytest.mark.parametrize("end", [10, -1, -21], ids=["header", "checksum", "extension"])
@@ -199,7 +206,7 @@ def test_a_truncated_index_is_named(real, app, end):
     assert "warning" not in report(real, app)
     index = app / ".git/index"
     index.write_bytes(index.read_bytes()[:end])
-    assert "cannot be read: it is damaged" in report(real, app)
+    assert "cannot be read: it is damaged" in refusal(real, app)
 
 
 @pytest.mark.parametrize("rules, more", [

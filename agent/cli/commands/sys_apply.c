@@ -70,11 +70,8 @@ static int send_document(struct cli_set *s, const struct cli_document *d, struct
     json_w_init(&w, &body, false);
     document_write(&w, json_root(d->doc));
     (void)buf_adds(&headers, "Accept: application/json\r\n");
-    if (d->earlier == NULL) { /* a second document could seem older than the first */
-        cli_set_write_age(s, &headers);
-        (void)buf_addf(&headers, "Agent-Deploy-Source: %llu\r\n",
-                       (unsigned long long)d->code.source);
-    }
+    cli_set_write_age(s, &headers);
+    (void)buf_addf(&headers, "Agent-Deploy-Source: %llu\r\n", (unsigned long long)d->code.source);
     const struct cli_request req = { .method = "PUT",
                                      .target = buf_cstr(&target),
                                      .type = "application/json",
@@ -128,16 +125,15 @@ static int refresh_image(struct cli_set *s, struct cli_document *d, struct err *
 static int put_document(struct cli_set *s, struct cli_document *d, struct err *e)
 {
     int status = 0;
-    int rc = d->earlier != NULL ? fetch_current(s, d, e) : 0;
 
-    if (rc == 0 && d->before != NULL && json_count(json_root(d->before), "revision") == 0) {
-        rc = err_say(e, -EPROTO,
-                     "the job was not applied: the node did not report its current revision");
+    if (d->before != NULL && json_count(json_root(d->before), "revision") == 0) {
+        return err_say(e, -EPROTO,
+                       "the job was not applied: the node did not report its current revision");
     }
-    rc = rc == 0 ? send_document(s, d, &d->applied, &status, e) : rc;
+    int rc = send_document(s, d, &d->applied, &status, e);
     if (rc == 0) {
         d->is_created = status == 201;
-        cli_code_applied(s->ctx, &d->code);
+        rc = cli_code_applied(s->ctx, &d->code, e);
     }
     return rc;
 }

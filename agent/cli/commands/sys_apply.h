@@ -15,7 +15,6 @@ struct cli_document {
     char *file;        /* NULL for a registered job */
     char *name;
     struct json_doc *doc;
-    struct cli_document *earlier; /* the previous document with the same name, or NULL */
     struct cli_code code;
     struct json_doc *before;  /* the job when the apply began; NULL: there was none */
     struct json_doc *preview; /* the node's response to the check */

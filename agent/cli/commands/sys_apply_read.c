@@ -273,23 +273,6 @@ static int read_path(struct cli_set *s, const char *path, struct err *e)
     return rc;
 }
 
-static int check_names(const struct cli_set *s, struct err *e)
-{
-    LIST_EACH (pos, &s->documents) {
-        const struct cli_document *d = LIST_ITEM(pos, struct cli_document, link);
-        if (d->earlier == NULL) {
-            continue;
-        }
-        (void)err_say(e, -EEXIST, "job '%s' has two documents, in %s and in %s", d->name,
-                      d->earlier->file, d->file);
-        if (s->has_directory || cli_args_has(&s->ctx->args, "prune")) {
-            return -EEXIST;
-        }
-        (void)cli_fail(0, "warning: %s; the second replaces the first", e->text);
-    }
-    return 0;
-}
-
 int cli_set_read(struct cli_set *s, struct err *e)
 {
     const struct cli_args *args = &s->ctx->args;
@@ -302,5 +285,5 @@ int cli_set_read(struct cli_set *s, struct err *e)
     for (i = 0; rc == 0 && i < args->pos_len; i++) {
         rc = read_path(s, args->pos[i], e);
     }
-    return rc == 0 ? check_names(s, e) : rc;
+    return rc;
 }

@@ -77,7 +77,11 @@ int cli_set_add(struct cli_set *s, const char *file, const struct json *document
                        file, (int)(CLI_DOCUMENTS_MAX >> 20));
     }
     d->name = mem_strdup(json_text(document, "name"));
-    d->earlier = map_remove(&s->jobs, str_of(d->name));
+    const struct cli_document *other = map_get(&s->jobs, str_of(d->name));
+    if (other != NULL && file != NULL) {
+        return err_say(e, -EEXIST, "job '%s' has two documents, in %s and in %s", d->name,
+                       other->file, d->file);
+    }
     if (d->name == NULL || (file != NULL && d->file == NULL) ||
         map_add(&s->jobs, str_of(d->name), d) != 0) {
         return err_set(e, -ENOMEM, "cannot store a document");
@@ -142,10 +146,8 @@ static int order_job(struct cli_set *s, struct cli_document *d, struct err *e)
         }
     }
     d->state = CLI_ORDERED;
-    /* Each document of this name is inserted before the one that replaces it. */
-    for (struct list *next = &s->order; d != NULL && d->file != NULL; d = d->earlier) {
-        list_push_back(next, &d->order);
-        next = &d->order;
+    if (d->file != NULL) {
+        list_push_back(&s->order, &d->order);
     }
     return 0;
 }

@@ -168,7 +168,11 @@ static void write_command(const struct cli_install *install, struct json_w *w)
     json_kv_arr(w, "entrypoint");
     json_w_cstr(w, "sh");
     json_w_cstr(w, "-ec");
-    json_w_str(w, command != NULL ? command->u.s : str_of(install->tool->script));
+    if (command != NULL) {
+        json_w_str(w, command->u.s);
+    } else {
+        json_w_cstr(w, install->lock_script != NULL ? install->lock_script : install->tool->script);
+    }
     if (command == NULL && install->tool->argument != NULL) {
         json_w_cstr(w, "sh");
         json_w_cstr(w, install->tool->argument);

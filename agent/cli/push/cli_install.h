@@ -23,6 +23,8 @@ struct cli_install_tool {
 struct cli_install {
     const struct json *members;          /* NULL: nothing is installed */
     const struct cli_install_tool *tool; /* NULL: only the user's command */
+    const char *lock_script; /* replaces the tool's script, for the lock of Yarn or pnpm; or NULL */
+    const char *lock_inputs; /* lines of patterns for the further inputs of lock_script */
 };
 
 /* ---- cli_install.c ---- */
@@ -51,23 +53,21 @@ int cli_install_mark_inputs(const struct cli_install *install, struct cli_folder
 
 /* ---- cli_install_warnings.c ---- */
 
-/* Each of these appends a warning, or nothing. read_file also gets paths above the folder. */
+/* read_file also gets paths above the folder. */
 
-/* The folder has a lock file that the install will not obey. *ret_line is the line to paste. */
-void cli_install_warn_of_lock(const struct cli_install *install, const struct cli_folder *f,
-                              cli_install_read_fn *read_file, void *arg, struct buf *out,
-                              struct buf *ret_line);
+/* Makes the install obey the folder's lock file: sets lock_script and lock_inputs if the lock needs
+ * another program. Returns -EINVAL if the install would ignore a lock, a workspace or a list of
+ * dependencies; ret_line then gets the line to paste, if there is one. */
+int cli_install_obey_lock(struct cli_install *install, const struct cli_folder *f,
+                          cli_install_read_fn *read_file, void *arg, struct buf *ret_line,
+                          struct err *e);
 /* Appends a warning to `out` if the entry point in package.json is not in the folder, and the
  * install does not build it. Appends the line to paste, if there is one, to ret_line. */
 void cli_install_warn_of_build(const struct cli_install *install, const struct cli_folder *f,
                                cli_install_read_fn *read_file, void *arg, struct buf *out,
                                struct buf *ret_line);
-/* The install does not read a file that says where packages come from. */
+/* Appends a warning if pip does not read a file that says where packages come from. */
 void cli_install_warn_of_sources(const struct cli_install *install, const struct cli_folder *f,
                                  cli_install_read_fn *read_file, void *arg, struct buf *out);
-/* The folder lies in a workspace, whose lock and sources the install does not get. Returns whether
- * that is an error. */
-bool cli_install_warn_of_workspace(const struct cli_install *install, const struct cli_folder *f,
-                                   cli_install_read_fn *read_file, void *arg, struct buf *out);
 
 #endif

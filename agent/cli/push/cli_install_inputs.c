@@ -237,7 +237,10 @@ int cli_install_mark_inputs(const struct cli_install *install, struct cli_folder
 
     cli_ignore_init(&m.inputs, true);
     cli_ignore_init(&m.lists, true);
-    int rc = install->tool != NULL ? mark_tool_inputs(&m, install->tool, read_file, arg, e) : 0;
+    int rc = cli_ignore_add(&m.inputs, 0, str_of(install->lock_inputs), e);
+    if (rc == 0 && install->tool != NULL) {
+        rc = mark_tool_inputs(&m, install->tool, read_file, arg, e);
+    }
     for (const struct json *v = json_first(install->members, "files"); rc == 0 && v != NULL;
          v = v->next) {
         add_path(&m.inputs, STR(""), v->u.s);

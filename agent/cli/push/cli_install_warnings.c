@@ -1,6 +1,8 @@
 /* Finds what a project says of its packages in files that its install does not read. */
 #include "agent/cli/push/cli_install.h"
 
+#include <errno.h>
+
 #include "common/insist.h"
 
 enum { FILE_BYTES_MAX = 64 * 1024 * 1024, PARENTS_MAX = 8 };
@@ -9,7 +11,7 @@ enum { FILE_BYTES_MAX = 64 * 1024 * 1024, PARENTS_MAX = 8 };
 /* As for the word npm, the script "prepare" is not run. */
 #define NPX "npm pkg delete scripts.prepare; npx -y "
 #define PNPM_INSTALL " install --prod --frozen-lockfile --store-dir /tmp/pnpm"
-#define PNPM_FILES "pnpm-workspace.yaml .pnpmfile.cjs"
+#define PNPM_FILES "pnpm-lock.yaml\npnpm-workspace.yaml\n.pnpmfile.cjs"
 
 /* How to install what a lock file says. The first row that fits counts. */
 static const struct foreign_lock {
@@ -18,8 +20,8 @@ static const struct foreign_lock {
     const char *mark;    /* a text in the file, for formats that need another program; or NULL */
     const char *word;    /* the word that reads it; or */
     const char *export;  /* a command that makes a requirements.txt of it; or */
-    const char *command; /* a code.install.command */
-    const char *files;   /* what that command needs too, if the folder has it */
+    const char *command; /* a script that the install runs instead of its own */
+    const char *files;   /* lines of patterns for what that script needs */
 } foreign_locks[] = {
     { "pip", "uv.lock", .word = "uv" },
     { "pip uv", "poetry.lock",
@@ -37,11 +39,11 @@ static const struct foreign_lock {
       .command = "export YARN_NODE_LINKER=node-modules YARN_GLOBAL_FOLDER=/tmp/yarn "
                  "YARN_ENABLE_TELEMETRY=0; " NPX
                  "-p @yarnpkg/cli-dist@4 yarn workspaces focus --all --production",
-      .files = ".yarnrc.yml .yarn" },
+      .files = "yarn.lock\n.yarnrc.yml\n.yarn\n!.yarn/install-state.gz" },
     { "npm", "yarn.lock",
       .command = NPX "yarn@1 install --production --frozen-lockfile --non-interactive "
                      "--cache-folder /tmp/yarn",
-      .files = ".yarnrc" },
+      .files = "yarn.lock\n.yarnrc" },
     { "npm", "bun.lock", .command = NULL },
     { "npm", "bun.lockb", .command = NULL },
 };
@@ -70,22 +72,6 @@ static bool has_text(cli_install_read_fn *read_file, void *arg, const char *path
 
 /* ---- lock files ---- */
 
-/* Writes the member "install" in a form that is both JSON and YAML. */
-static void write_install_line(const struct foreign_lock *lock, const struct cli_folder *f,
-                               struct buf *out)
-{
-    struct str word;
-
-    (void)buf_addf(out, "\"install\": {\"use\": \"npm\", \"files\": [\"%s\"", lock->file);
-    for (struct str rest = str_of(lock->files); str_split(&rest, ' ', &word);) {
-        char name[32];
-        if (str_copy(name, sizeof name, word) == 0 && cli_folder_find_at_top(f, name) != NULL) {
-            (void)buf_addf(out, ", \"%s\"", name);
-        }
-    }
-    (void)buf_addf(out, "], \"command\": \"%s\"}", lock->command);
-}
-
 /* Returns the row of a lock file that the install ignores, or NULL. */
 static const struct foreign_lock *find_foreign_lock(const struct cli_install *install,
                                                     const struct cli_folder *f,
@@ -102,29 +88,18 @@ static const struct foreign_lock *find_foreign_lock(const struct cli_install *in
     return NULL;
 }
 
-void cli_install_warn_of_lock(const struct cli_install *install, const struct cli_folder *f,
-                              cli_install_read_fn *read_file, void *arg, struct buf *out,
-                              struct buf *ret_line)
+static int refuse_lock(const struct foreign_lock *lock, struct buf *ret_line, struct err *e)
 {
-    const struct foreign_lock *lock = find_foreign_lock(install, f, read_file, arg);
+    const char *cure = "add a package-lock.json, or set code.install.command";
 
-    if (lock == NULL) {
-        return;
-    }
-    (void)buf_addf(out, "its install step ignores the versions in %s", lock->file);
     if (lock->word != NULL) {
-        (void)buf_adds(out, ". Write this in \"code\":");
+        cure = "write the line above in \"code\"";
         (void)buf_addf(ret_line, "\"install\": \"%s\"", lock->word);
     } else if (lock->export != NULL) {
-        (void)buf_adds(out,
-                       ". Use the word pip, and run this in the folder whenever the lock changes:");
+        cure = "use the word pip, and run the line above in the folder whenever the lock changes";
         (void)buf_adds(ret_line, lock->export);
-    } else if (lock->command != NULL) {
-        (void)buf_adds(out, ". Write this in \"code\":");
-        write_install_line(lock, f, ret_line);
-    } else {
-        (void)buf_adds(out, "; add a package-lock.json, or set code.install.command");
     }
+    return err_say(e, -EINVAL, "the install would ignore the versions in %s: %s", lock->file, cure);
 }
 
 /* ---- builds ---- */
@@ -202,29 +177,6 @@ static bool names_sources(cli_install_read_fn *read_file, void *arg, const char 
     return false;
 }
 
-void cli_install_warn_of_sources(const struct cli_install *install, const struct cli_folder *f,
-                                 cli_install_read_fn *read_file, void *arg, struct buf *out)
-{
-    if (uses_tool(install, "uv") && !has_own_lock(install, f) &&
-        (has_text(read_file, arg, "pyproject.toml", "[tool.poetry") ||
-         has_text(read_file, arg, "pyproject.toml", "[tool.pdm"))) {
-        (void)buf_adds(
-            out,
-            "uv ignores the dependencies and sources that pyproject.toml has for Poetry or PDM; the word pip checks them");
-    }
-    /* Without a requirements.txt, install_python.py checks the sources itself. */
-    if (!uses_tool(install, "pip") || !has_own_lock(install, f)) {
-        return;
-    }
-    if (names_sources(read_file, arg, "pyproject.toml")) {
-        (void)buf_adds(out, "pip ignores the sources in pyproject.toml. " PIP_ADVICE);
-    } else if (has_text(read_file, arg, "uv.toml", "index")) {
-        (void)buf_adds(out, "pip ignores the sources in uv.toml. " PIP_ADVICE);
-    } else if (has_text(read_file, arg, "pdm.toml", "[pypi")) {
-        (void)buf_adds(out, "pip ignores the sources in pdm.toml. " PIP_ADVICE);
-    }
-}
-
 /* Sets *path to the nearest file of this name above the folder that contains the mark. */
 static bool find_above(cli_install_read_fn *read_file, void *arg, const char *name,
                        const char *mark, struct buf *path)
@@ -241,31 +193,81 @@ static bool find_above(cli_install_read_fn *read_file, void *arg, const char *na
     return false;
 }
 
-bool cli_install_warn_of_workspace(const struct cli_install *install, const struct cli_folder *f,
-                                   cli_install_read_fn *read_file, void *arg, struct buf *out)
+/* Sets *path to the file that defines a Python workspace above the folder. */
+static bool find_python_workspace(cli_install_read_fn *read_file, void *arg, struct buf *path)
+{
+    return find_above(read_file, arg, "pyproject.toml", "[tool.uv.workspace", path) ||
+           (find_above(read_file, arg, "pyproject.toml", "\nworkspace", path) &&
+            has_text(read_file, arg, buf_cstr(path), "[tool.uv]"));
+}
+
+void cli_install_warn_of_sources(const struct cli_install *install, const struct cli_folder *f,
+                                 cli_install_read_fn *read_file, void *arg, struct buf *out)
 {
     AUTO_BUF struct buf path = BUF_INIT(256);
-    const bool is_in_python =
-        uses_tool(install, "pip uv") &&
-        (find_above(read_file, arg, "pyproject.toml", "[tool.uv.workspace", &path) ||
-         (find_above(read_file, arg, "pyproject.toml", "\nworkspace", &path) &&
-          has_text(read_file, arg, buf_cstr(&path), "[tool.uv]")));
-    const bool is_in_node = uses_tool(install, "npm") &&
-                            (find_above(read_file, arg, "package.json", "\"workspaces\"", &path) ||
-                             find_above(read_file, arg, "pnpm-workspace.yaml", "packages", &path));
 
-    if (is_in_python && uses_tool(install, "pip") &&
+    /* Without a requirements.txt, install_python.py checks the sources itself. */
+    if (!uses_tool(install, "pip") || !has_own_lock(install, f)) {
+        return;
+    }
+    if (names_sources(read_file, arg, "pyproject.toml")) {
+        (void)buf_adds(out, "pip ignores the sources in pyproject.toml. " PIP_ADVICE);
+    } else if (has_text(read_file, arg, "uv.toml", "index")) {
+        (void)buf_adds(out, "pip ignores the sources in uv.toml. " PIP_ADVICE);
+    } else if (has_text(read_file, arg, "pdm.toml", "[pypi")) {
+        (void)buf_adds(out, "pip ignores the sources in pdm.toml. " PIP_ADVICE);
+    }
+    if (find_python_workspace(read_file, arg, &path) &&
         names_sources(read_file, arg, buf_cstr(&path))) {
+        (void)buf_adds(out, out->len != 0 ? ". " : "");
         (void)buf_addf(out,
                        "pip ignores the sources in %s. " PIP_ADVICE
                        ". Or set code.dir to that workspace, with \"install\": \"uv\"",
                        buf_cstr(&path));
-    } else if ((is_in_python || is_in_node) && !has_own_lock(install, f)) {
-        (void)buf_addf(
-            out,
+    }
+}
+
+/* ---- all that an install must obey ---- */
+
+static bool find_workspace(const struct cli_install *install, cli_install_read_fn *read_file,
+                           void *arg, struct buf *path)
+{
+    if (uses_tool(install, "npm")) {
+        return find_above(read_file, arg, "package.json", "\"workspaces\"", path) ||
+               find_above(read_file, arg, "pnpm-workspace.yaml", "packages", path);
+    }
+    return find_python_workspace(read_file, arg, path);
+}
+
+int cli_install_obey_lock(struct cli_install *install, const struct cli_folder *f,
+                          cli_install_read_fn *read_file, void *arg, struct buf *ret_line,
+                          struct err *e)
+{
+    AUTO_BUF struct buf path = BUF_INIT(256);
+
+    if (!uses_tool(install, "pip uv npm") || has_own_lock(install, f)) {
+        return 0;
+    }
+    const struct foreign_lock *lock = find_foreign_lock(install, f, read_file, arg);
+    if (lock != NULL && lock->command != NULL) {
+        install->lock_script = lock->command;
+        install->lock_inputs = lock->files;
+        return 0;
+    }
+    if (lock != NULL) {
+        return refuse_lock(lock, ret_line, e);
+    }
+    if (find_workspace(install, read_file, arg, &path)) {
+        return err_say(
+            e, -EINVAL,
             "the folder lies in the workspace of %s. The install would get neither its lock nor its packages, and take public ones of their names: set code.dir to that workspace, or give the folder a %s of its own",
             buf_cstr(&path), install->tool->locks[0]);
-        return uses_tool(install, "uv");
     }
-    return false;
+    if (uses_tool(install, "uv") && (has_text(read_file, arg, "pyproject.toml", "[tool.poetry") ||
+                                     has_text(read_file, arg, "pyproject.toml", "[tool.pdm"))) {
+        return err_say(e, -EINVAL,
+                       "uv ignores the dependencies and sources that pyproject.toml has for Poetry "
+                       "or PDM: use the word pip, which checks them, or add a uv.lock");
+    }
+    return 0;
 }

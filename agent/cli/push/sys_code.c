@@ -5,10 +5,12 @@
  * unchanged one does not, and the push alone changes no job.
  */
 #include <errno.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 #include "agent/cli/push/sys_push_folder.h"
 #include "common/map.h"
+#include "common/mem.h"
 
 /* ---- before the document is applied ---- */
 
@@ -129,17 +131,54 @@ int cli_code_list_install(const struct json *document, struct buf *installs, str
     return rc == 0 ? 0 : err_set(e, rc, "cannot list the jobs that have an install");
 }
 
-static uint64_t hash_source(const struct cli_ctx *ctx, const struct json *document,
-                            const struct cli_pushed *pushed)
+static int compare_keys(const void *a, const void *b)
 {
-    AUTO_BUF struct buf text = BUF_INIT(CLI_ANSWER_MAX);
+    return str_cmp((*(const struct json *const *)a)->key, (*(const struct json *const *)b)->key);
+}
+
+/* Writes v with each object's members in the order of their keys. The parser limits the depth. */
+static void write_sorted(struct json_w *w, const struct json *v, struct buf *out)
+{
+    if (v->type != JSON_OBJECT && v->type != JSON_ARRAY) {
+        json_w_value(w, v);
+        return;
+    }
+    AUTO_MEM const struct json **members = mem_calloc(v->count + 1, sizeof(const struct json *));
+    size_t len = 0;
+    if (members == NULL) {
+        out->error = -ENOMEM;
+        return;
+    }
+    JSON_EACH (m, v) {
+        members[len++] = m;
+    }
+    if (v->type == JSON_OBJECT) {
+        qsort(members, len, sizeof(const struct json *), compare_keys);
+        json_w_obj(w);
+    } else {
+        json_w_arr(w);
+    }
+    for (size_t i = 0; i < len; i++) {
+        if (v->type == JSON_OBJECT) {
+            json_w_keystr(w, members[i]->key);
+        }
+        write_sorted(w, members[i], out);
+    }
+    json_w_end(w);
+}
+
+/* Makes a copy of the document that does not depend on the order of its keys, as hashes must not.
+ * `text` gets the copy's JSON. */
+static int sort_document(const struct json *document, struct buf *text, struct json_doc **ret,
+                         struct err *e)
+{
+    const struct json_limits limits = { .keep_numbers = true };
     struct json_w w;
 
-    json_w_init(&w, &text, false);
-    json_w_value(&w, document);
-    const bool reinstalls = cli_args_has(&ctx->args, "reinstall");
-    return buf_error(&text) == 0 ? map_hash(pushed->source, reinstalls, text.data, text.len) >> 1
-                                 : 0;
+    json_w_init(&w, text, false);
+    write_sorted(&w, document, text);
+    return buf_error(text) != 0 ? err_set(e, buf_error(text), "cannot copy the job document")
+                                : json_parse(text->data, text->len, &limits, ret, e);
 }
 
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
@@ -147,6 +186,8 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
                   struct json_doc **ret_doc, struct err *e)
 {
     const struct json *code = json_get(document, "code");
+    AUTO_BUF struct buf sorted_text = BUF_INIT(CLI_ANSWER_MAX);
+    AUTO_JSON struct json_doc *sorted = NULL;
     const char *name = json_text(document, "name");
     AUTO_BUF struct buf dir = BUF_INIT((size_t)2 * PATH_MAX);
     struct cli_install install;
@@ -157,7 +198,11 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
         return 0;
     }
     int rc = code_check(code, e);
-    rc = rc != 0 ? rc : cli_install_parse(json_given(code, "install"), &install, e);
+    rc = rc != 0 ? rc : sort_document(document, &sorted_text, &sorted, e);
+    if (rc == 0) {
+        rc = cli_install_parse(json_given(json_get(json_root(sorted), "code"), "install"), &install,
+                               e);
+    }
     rc = rc != 0 ? rc : names_read(document, ret, e);
     rc = rc != 0 ? rc : cli_push_base_check(json_text(code, "from"), &ret->image, e);
     if (rc != 0) {
@@ -181,7 +226,8 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
         return err_prefix(e, "code");
     }
     ret->image = to.ref;
-    ret->source = hash_source(ctx, document, &pushed);
+    const bool reinstalls = cli_args_has(&ctx->args, "reinstall");
+    ret->source = map_hash(pushed.source, reinstalls, sorted_text.data, sorted_text.len) >> 1;
     ret->is_index = pushed.is_index;
     return with_image(document, &ret->image, ret_doc, e);
 }
@@ -206,13 +252,11 @@ static int named_tag_set(struct cli_ctx *ctx, const struct cli_code *code, struc
                                code->named_tag, e);
 }
 
-void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code)
+int cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code, struct err *e)
 {
-    const char *repository = code->image.repository;
-    struct err e = { .code = 0 };
-
-    if (code->named_tag[0] != '\0' && named_tag_set(ctx, code, &e) != 0) {
-        (void)cli_fail(0, "warning: the tag %s:%s was not set: %s", repository, code->named_tag,
-                       e.text);
+    if (code->named_tag[0] != '\0' && named_tag_set(ctx, code, e) != 0) {
+        return err_prefix(e, "the job was applied, but the tag %s:%s was not set",
+                          code->image.repository, code->named_tag);
     }
+    return 0;
 }

@@ -75,41 +75,44 @@ static void read_excludes(struct cli_filter *f, int repository, size_t dir_len, 
     (void)read_rules(&f->git_all, repository, "info/exclude", dir_len, NULL);
 }
 
-/* Returns false if the directory is not the top of a work tree. */
-static bool read_repository(struct cli_filter *f, int dir, size_t dir_len,
-                            struct cli_git_index *index)
+/* Returns 1 if the directory is the top of a work tree, 0 if not, or -Exxx. */
+static int read_repository(struct cli_filter *f, int dir, size_t dir_len,
+                           struct cli_git_index *index, struct err *e)
 {
     AUTO_BUF struct buf config = BUF_INIT((size_t)4 * CLI_IGNORE_BYTES_MAX);
     AUTO_BUF struct buf file = BUF_INIT(CLI_GIT_INDEX_MAX + 1);
     AUTO_FD int own = open_git_dir(dir, ".git");
-    struct err e = { .code = 0 };
 
     if (own < 0) {
-        return false;
+        return 0;
     }
     AUTO_FD int common = open_git_dir(own, "commondir");
     read_excludes(f, common >= 0 ? common : own, dir_len, &config);
     const struct str hash = cli_git_config_get(buf_str(&config), "objectFormat", STR("sha1"));
-    int rc = sys_read_file(own, "index", CLI_GIT_INDEX_MAX, &file, &e);
+    int rc = sys_read_file(own, "index", CLI_GIT_INDEX_MAX, &file, e);
     if (rc == 0) {
-        rc = cli_git_index_parse(
-            buf_str(&file), str_eqs(hash, "sha256") ? CLI_GIT_SHA256 : CLI_GIT_SHA1, index, &e);
+        rc = cli_git_index_parse(buf_str(&file),
+                                 str_eqs(hash, "sha256") ? CLI_GIT_SHA256 : CLI_GIT_SHA1, index, e);
     }
-    if (rc != 0 && rc != -ENOENT) {
-        (void)cli_fail(
-            0,
-            "warning: .gitignore may leave out tracked files, because git's index of './%.*s' cannot be read: %s",
-            (int)dir_len, f->path, e.text);
+    if (rc != 0 && rc != -ENOENT && !f->has_dockerignore) {
+        return err_prefix(e,
+                          ".gitignore could leave out tracked files (add a .dockerignore), because "
+                          "git's index of './%.*s' cannot be read",
+                          (int)dir_len, f->path);
     }
-    return true;
+    return 1;
 }
 
 int cli_filter_enter(struct cli_filter *f, int dir, size_t dir_len, struct cli_verdict *v,
                      struct cli_git_index *index, struct err *e)
 {
+    const int is_top = read_repository(f, dir, dir_len, index, e);
     struct stat st;
 
-    if (read_repository(f, dir, dir_len, index)) {
+    if (is_top < 0) {
+        return is_top;
+    }
+    if (is_top == 1) {
         v->index = index;
         v->index_at = dir_len;
     }

@@ -13,10 +13,16 @@
 
 enum { DEPTH_MAX = 200, NAMES_MAX = 256 * 1024 * 1024 };
 
+/* The names by which `agent apply` knows a job's document. */
+#define DOCUMENT_NAMES \
+    "job.json job.jsonc job.yaml job.yml *.job.json *.job.jsonc *.job.yaml *.job.yml"
+
 struct scan {
     struct cli_folder *folder;
     struct cli_filter filter;
     const char *installed;
+    bool omits_documents;
+    bool has_document; /* one was left out */
     unsigned depth;
 };
 
@@ -49,20 +55,19 @@ static bool is_checked_pyc(int dir, const char *name)
 }
 
 /* Returns a file's type and mode for the image. Files belong to root there, but the job may run as
- * any user. So everyone may read them, and execute what the owner may. Set-id bits are dropped, as
- * they would grant root's rights. */
+ * any user. So everyone may read them, and execute what the owner may. No other bit is kept that
+ * depends on a umask; a directory with the mode of /tmp was made so on purpose. */
 static struct cli_entry entry_of(const struct stat *st)
 {
-    const uint32_t mode = (st->st_mode & 01777) | 0444;
-
     if (S_ISLNK(st->st_mode)) {
         return (struct cli_entry){ .type = USTAR_LINK, .mode = 0777 };
     }
     if (S_ISDIR(st->st_mode)) {
-        return (struct cli_entry){ .type = USTAR_DIR, .mode = mode | 0111 };
+        const bool is_public = (st->st_mode & 01777) == 01777;
+        return (struct cli_entry){ .type = USTAR_DIR, .mode = is_public ? 01777 : 0755 };
     }
     return (struct cli_entry){ .type = USTAR_FILE,
-                               .mode = (mode & 0100) != 0 ? mode | 0111 : mode,
+                               .mode = (st->st_mode & 0100) != 0 ? 0755 : 0644,
                                .stamp = cli_file_stamp_of(st) };
 }
 
@@ -144,7 +149,10 @@ static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name,
     if (in_pycache && !(S_ISREG(st.st_mode) && is_checked_pyc(dir, name))) {
         return 0;
     }
-    if ((v.is_left_out && !v.may_have_included) ||
+    const bool is_document = s->omits_documents && dir_len == s->filter.top_len && !is_dir &&
+                             str_matches(str_of(name), STR(DOCUMENT_NAMES));
+    s->has_document = s->has_document || is_document;
+    if (is_document || (v.is_left_out && !v.may_have_included) ||
         (!v.is_tracked && str_eq(str_of(name), str_of(s->installed)))) {
         const int rc = buf_addf(&s->folder->left_out, "%s%s%c", s->filter.path + s->filter.top_len,
                                 is_dir ? "/" : "", '\0');
@@ -217,10 +225,10 @@ static int scan_dir(struct scan *s, int dir, size_t dir_len, struct cli_verdict 
     return rc;
 }
 
-int cli_folder_scan(int fd, const char *dir, const char *installed, struct cli_folder *f,
-                    struct err *e)
+int cli_folder_scan(int fd, const char *dir, const char *installed, bool omits_documents,
+                    struct cli_folder *f, struct err *e)
 {
-    struct scan s = { .folder = f, .installed = installed };
+    struct scan s = { .folder = f, .installed = installed, .omits_documents = omits_documents };
     struct cli_verdict top;
     struct stat st;
 
@@ -236,7 +244,7 @@ int cli_folder_scan(int fd, const char *dir, const char *installed, struct cli_f
         return rc;
     }
     cli_folder_at(f, 0)->end = cli_folder_len(f);
-    if (cli_folder_len(f) == 1) {
+    if (cli_folder_len(f) == 1 && !s.has_document) {
         return err_say(e, -ENOENT, "it is empty, or %s leaves out all of its files",
                        f->ignore_file);
     }

@@ -17,9 +17,10 @@
 
 /* Fills the empty *f with the directory's entries that are not ignored. fd is the open directory
  * and dir its path. Sockets, FIFOs and devices are left out with a warning. So are, without
- * one, untracked entries with the name `installed`, which may be NULL. */
-int cli_folder_scan(int fd, const char *dir, const char *installed, struct cli_folder *f,
-                    struct err *e);
+ * one, untracked entries with the name `installed`, which may be NULL. omits_documents leaves out
+ * the job documents at the top, so that their form is no part of the code. */
+int cli_folder_scan(int fd, const char *dir, const char *installed, bool omits_documents,
+                    struct cli_folder *f, struct err *e);
 struct cli_file_stamp cli_file_stamp_of(const struct stat *st);
 
 /* ---- sys_folder_report.c ---- */

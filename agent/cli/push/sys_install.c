@@ -29,6 +29,7 @@
 struct step_args {
     struct cli_upload *to;
     const struct cli_install_args *args;
+    struct cli_install install; /* args->install, with what the folder's lock needs */
     struct cli_install_job *own;
     struct cli_layer inputs;
     struct image_blob inputs_blob;
@@ -51,7 +52,7 @@ static int preview_run(const struct step_args *x, const char *image, struct err 
                str_slice(str_of(x->args->job), 0, STR_NAME_MAX - strlen(".install")),
                ".install/preview");
     (void)buf_adds(&body, "{\"pushes_image\":true,\"document\":");
-    cli_install_write(x->args->install, image, &body);
+    cli_install_write(&x->install, image, &body);
     (void)buf_addc(&body, '}');
     const int rc =
         cli_call(x->to->ctx, "POST", buf_cstr(&target), buf_str(&body), &answer, NULL, e);
@@ -74,7 +75,7 @@ static int submit_run(const struct step_args *x, const struct image_ref *image,
     char name[IMAGE_REF_CAP];
 
     cli_target(&target, "/v1/jobs/", str_of(x->args->job), "/installs");
-    cli_install_write(x->args->install, image_ref_format(image, name), &document);
+    cli_install_write(&x->install, image_ref_format(image, name), &document);
     const int rc =
         cli_call(x->to->ctx, "POST", buf_cstr(&target), buf_str(&document), &run, NULL, e);
     if (rc == 0 && str_copy(id, ULID_TEXT_CAP, json_slice(json_root(run), "id")) != 0) {
@@ -94,7 +95,9 @@ static int follow_run(const struct step_args *x, const char *id, struct err *e)
     }
     (void)cli_fail(0, "job '%s': installing its dependencies in run %s", x->args->job, id);
     (void)dup2(STDERR_FILENO, STDOUT_FILENO);
+    x->to->ctx->is_stdout_log = true;
     const int code = cli_wait_run(x->to->ctx, id, signals, &x->to->progress);
+    x->to->ctx->is_stdout_log = false;
     (void)dup2(own_stdout, STDOUT_FILENO);
     cli_unblock_signals();
     /* Codes above those of signals are the command's own: npm exits with 254 for a missing file. */
@@ -224,7 +227,7 @@ static int compute_hash(struct step_args *x, const struct json *base, struct err
     struct digest key;
 
     (void)buf_adds(&all, IMAGE_INSTALL_FILES); /* a result of 0.5.0 lacks that list */
-    cli_install_write(x->args->install, NULL, &all);
+    cli_install_write(&x->install, NULL, &all);
     (void)buf_adds(&all, digest_format(&x->inputs_blob.digest, text));
     for (const struct json *v = json_first(base, "images"); v != NULL; v = v->next) {
         (void)buf_addstr(&all, json_slice(v, "manifest"));
@@ -367,21 +370,19 @@ static void print_line(struct buf *line)
     buf_reset(line);
 }
 
-/* Warns of a lock, a workspace or a build that the install ignores. A change there installs
- * nothing, so each apply warns. */
+/* Makes the install obey the folder's lock, and warns of a build that it lacks. A change there
+ * installs nothing, so each apply checks. */
 static int check_project(struct step_args *x, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(4096);
     AUTO_BUF struct buf line = BUF_INIT(4096);
+    const int rc = cli_install_obey_lock(&x->install, x->args->folder, read_list, x, &line, e);
 
-    if (cli_install_warn_of_workspace(x->args->install, x->args->folder, read_list, x, &text)) {
-        return err_say(e, -EINVAL, "%s", buf_cstr(&text));
-    }
-    print_warning(x, &text);
-    cli_install_warn_of_lock(x->args->install, x->args->folder, read_list, x, &text, &line);
-    print_warning(x, &text);
     print_line(&line);
-    cli_install_warn_of_build(x->args->install, x->args->folder, read_list, x, &text, &line);
+    if (rc != 0) {
+        return rc;
+    }
+    cli_install_warn_of_build(&x->install, x->args->folder, read_list, x, &text, &line);
     print_warning(x, &text);
     print_line(&line);
     return 0;
@@ -393,6 +394,7 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
     struct step_args x = {
         .to = to,
         .args = args,
+        .install = *args->install,
         .own = find_own_job(args),
         .inputs = { args->folder, args->fd, str_of(args->workdir + 1), CLI_INSTALL_INPUTS },
     };
@@ -401,7 +403,7 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
 
     image_code_tag_prefix(args->job, to->ref.repository, x.tag_prefix);
     int rc = check_project(&x, e);
-    rc = rc != 0 ? rc : cli_install_mark_inputs(args->install, args->folder, read_list, &x, e);
+    rc = rc != 0 ? rc : cli_install_mark_inputs(&x.install, args->folder, read_list, &x, e);
     rc = rc != 0 ? rc : cli_layer_measure(&x.inputs, &x.inputs_blob, e);
     rc = rc != 0 ? rc : compute_hash(&x, json_root(*base), e);
     if (rc != 0) {
@@ -424,7 +426,7 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
         memcpy(x.own->hash, x.hash, sizeof x.hash);
         json_free(*base);
         *base = installed;
-        rc = cli_install_warn_of_hidden(args, json_root(installed), e);
+        rc = cli_install_refuse_hidden(args, json_root(installed), e);
     }
     return rc;
 }

@@ -12,6 +12,8 @@
 enum { DIGITS = 16, RECORD = 2 * DIGITS, FILES_MAX = 4096, NAMED_MAX = 6, CHUNK = 64 * 1024 };
 
 #define ANY_CONTENT "----------------"
+/* These hold installed packages only, so the folder must have no copy of them. */
+#define PACKAGE_DIRS "node_modules .venv"
 /* Package managers rewrite these without changing what the job runs. */
 #define NOT_COMPARED \
     "package.json package-lock.json npm-shrinkwrap.json yarn.lock pnpm-lock.yaml uv.lock *.pyc " \
@@ -63,7 +65,7 @@ static struct str shorten_path(struct str path, size_t records)
         return STR("");
     }
     for (struct str rest = path; str_split(&rest, '/', &name);) {
-        if (records >= FILES_MAX || str_among(name, "node_modules .venv")) {
+        if (records >= FILES_MAX || str_among(name, PACKAGE_DIRS)) {
             return str_slice(path, 0, (size_t)(name.p - path.p) + name.n);
         }
     }
@@ -76,8 +78,10 @@ static void start_record(struct listing *l, const struct image_tar_entry *t, str
     char key[DIGITS + 1];
 
     finish_record(l);
-    if (t->type == IMAGE_TAR_DIR || image_archive_name(t->path, name) != 0 ||
-        !str_eq(str_slice(str_of(name), 0, at.n), at) || (at.n != 0 && name[at.n] != '/')) {
+    /* A hard link has no content here; the file is compared by its first name. */
+    if (t->type == IMAGE_TAR_DIR || t->type == IMAGE_TAR_HARDLINK ||
+        image_archive_name(t->path, name) != 0 || !str_eq(str_slice(str_of(name), 0, at.n), at) ||
+        (at.n != 0 && name[at.n] != '/')) {
         return;
     }
     const struct str path = str_of(name + (at.n != 0 ? at.n + 1 : 0));
@@ -193,9 +197,19 @@ static int name_differing(const struct cli_install_args *args, const struct buf 
         const struct str path = cli_folder_path(args->folder, x);
         hash_path(path, key);
         const char *content = map_get(&records, str_of(key));
-        if (content != NULL && !has_content(args, x, (struct str){ content, DIGITS }) &&
-            count++ < NAMED_MAX) {
-            (void)buf_addf(out, "%s%.200s%s", count > 1 ? ", " : "", i == 0 ? "." : path.p,
+        if (content == NULL || has_content(args, x, (struct str){ content, DIGITS })) {
+            continue;
+        }
+        const struct str name = str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
+        const char *shown = i == 0 ? "." : path.p;
+        if (x->type == USTAR_DIR && content[0] == ANY_CONTENT[0] &&
+            !str_among(name, PACKAGE_DIRS)) {
+            (void)cli_fail(0,
+                           "warning: job '%s': its install step made too many files in %.200s/ to "
+                           "compare them; where the folder has the same name, its copy counts",
+                           args->job, shown);
+        } else if (count++ < NAMED_MAX) {
+            (void)buf_addf(out, "%s%.200s%s", count > 1 ? ", " : "", shown,
                            x->type == USTAR_DIR ? "/" : "");
         }
     }
@@ -203,8 +217,8 @@ static int name_differing(const struct cli_install_args *args, const struct buf 
     return count;
 }
 
-int cli_install_warn_of_hidden(const struct cli_install_args *args, const struct json *installed,
-                               struct err *e)
+int cli_install_refuse_hidden(const struct cli_install_args *args, const struct json *installed,
+                              struct err *e)
 {
     AUTO_BUF struct buf names = BUF_INIT(4096);
     int count = 0;
@@ -223,10 +237,10 @@ int cli_install_warn_of_hidden(const struct cli_install_args *args, const struct
     }
     if (count > 0) {
         const char *ignore_file = args->folder->ignore_file;
-        (void)cli_fail(0,
-                       "warning: job '%s': the job gets the folder's copy instead of what its "
-                       "install step made: %s; delete that copy, or list it in %s%s",
-                       args->job, buf_cstr(&names), ignore_file,
+        return err_say(e, -EEXIST,
+                       "the job would get the folder's copy instead of what its install step "
+                       "made: %s; delete that copy, or list it in %s%s",
+                       buf_cstr(&names), ignore_file,
                        strcmp(ignore_file, ".gitignore") == 0 ? " and do not track it" : "");
     }
     return count >= 0 ? 0 : err_set(e, count, "cannot compare the folder with the installed files");

@@ -16,8 +16,8 @@
 int cli_install_list_files(int layer, struct str at, struct buf *out, struct err *e);
 /* Appends the list of `image`, an entry of "images" in a result of cli_image_get_base(). */
 int cli_install_read_files(const struct json *image, struct buf *out, struct err *e);
-/* Prints a warning if files of the folder differ from those in the lists of `installed`. */
-int cli_install_warn_of_hidden(const struct cli_install_args *args, const struct json *installed,
-                               struct err *e);
+/* Fails if files of the folder differ from those in the lists of `installed`. */
+int cli_install_refuse_hidden(const struct cli_install_args *args, const struct json *installed,
+                              struct err *e);
 
 #endif

@@ -66,7 +66,8 @@ static int scan_folder(struct pushing *p, const struct cli_push_folder_args *arg
     if (p->fd < 0) {
         return err_set(e, -errno, "cannot open the folder '%s'", args->dir);
     }
-    if (cli_folder_scan(p->fd, args->dir, tool != NULL ? tool->output : NULL, &p->folder, e) != 0) {
+    if (cli_folder_scan(p->fd, args->dir, tool != NULL ? tool->output : NULL, args->job != NULL,
+                        &p->folder, e) != 0) {
         return err_prefix(e, "folder '%s'", args->dir);
     }
     cli_folder_divide(&p->folder);

@@ -55,7 +55,7 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
                   struct buf *installs, bool is_base_refreshed, struct cli_code *ret,
                   struct json_doc **ret_doc, struct err *e);
 /* Finishes cli_code_push() after the job document has been applied: points the tag that the
- * document's "image" names at the pushed image. A failure is only a warning. */
-void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code);
+ * document's "image" names at the pushed image. */
+int cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code, struct err *e);
 
 #endif

@@ -1,4 +1,4 @@
-"""Where a word ignores a lock file, the line in its warning installs the lock's versions. Each lock
+"""A word obeys another tool's lock file, or refuses and prints the line that does. Each lock
 is written by its own tool, for version 1 of a package whose newest is 2."""
 import json
 import os
@@ -48,7 +48,7 @@ def run_in(folder, lines, env):
 
 
 def read_line(p):
-    return re.search(r"ignores the versions in .*:\n    (.*)", p.stderr.decode())[1]
+    return re.search(r"    (.*)\n.*would ignore the versions in ", p.stderr.decode())[1]
 
 
 @pytest.mark.parametrize("spec, command, files", [
@@ -58,10 +58,10 @@ def read_line(p):
     (PNPM_8, "pnpm install", {"pnpm-workspace.yaml": "packages: [own]"}),
     (PNPM_10, "pnpm install", {"pnpm-workspace.yaml": "packages: [own]"})],
     ids=["yarn-1", "yarn-4", "pnpm-8", "pnpm-10"])
-def test_the_line_for_node(node, index, app, spec, command, files):
-    def apply(**install):
+def test_npm_runs_the_tool_of_the_lock(node, index, app, spec, command, files):
+    def apply():
         return node.cli("apply", "-f", write_job(app, "js", {
-            "use": "npm", "services": ["index"], "env": env, **install}, "node:20"), check=False)
+            "use": "npm", "services": ["index"], "env": env}, "node:20"), check=False)
 
     def write_manifests(version, **more):
         fill(app, {"own/package.json": json.dumps({
@@ -88,8 +88,6 @@ def test_the_line_for_node(node, index, app, spec, command, files):
                     **({"packageManager": "pnpm@9.4.0"} if spec == PNPM_10 else {}))
 
     p = apply()
-    assert p.returncode == 0 and call(node, "js") == "2.0.0\n", p.stderr.decode()
-    p = apply(**json.loads("{" + read_line(p) + "}")["install"])
     assert p.returncode == 0 and b"agent: warning" not in p.stderr, p.stderr.decode()
     assert call(node, "js") == "1.0.0\n"
 
@@ -105,6 +103,14 @@ def test_the_line_for_a_build(node, index, app):
     line = re.search(r"names dist/main.js, which is neither sent nor built.*\n(.*)", apply())[1]
     assert "agent: warning" not in apply(**json.loads("{" + line + "}")["install"])
     assert call(node, "built") == "1.0.0\n"
+
+
+@pytest.mark.parametrize("lock", ["poetry.lock", "pdm.lock", "Pipfile.lock", "uv.lock"])
+def test_pip_refuses_a_lock_that_it_would_ignore(node, app, lock):
+    fill(app, {"pyproject.toml": PROJECT, lock: ""})
+    p = node.cli("apply", "-f", write_job(app, "locked", "pip", "python:3"), check=False)
+    assert p.returncode == 1 and read_line(p) and lock.encode() in p.stderr
+    assert node.http("GET", "/v1/jobs/locked").status == 404
 
 
 PROJECT = """[project]
@@ -136,7 +142,7 @@ def test_the_line_for_python(node, index, app, tool, files):
         index.files["/simple/fast/"] = both
 
     p = apply()
-    assert tool == "pipenv" or call(node, "py") == "2\n"  # pip reads no Pipfile
+    assert p.returncode == 1
     run_in(app, read_line(p), env)
     p = apply()
-    assert b"ignores the versions" not in p.stderr and call(node, "py") == "1\n", p.stderr.decode()
+    assert p.returncode == 0 and call(node, "py") == "1\n", p.stderr.decode()

@@ -1,4 +1,4 @@
-"""A file of the folder hides the one that the install made, and `apply` says so."""
+"""A file of the folder would hide the one that the install made, so `apply` refuses."""
 import re
 import shutil
 
@@ -10,10 +10,11 @@ app, index, real = test_install.app, test_install.index, test_install.real  # fi
 
 
 def apply(node, *words):
-    """Returns the names in each job's warning, and the number of installs."""
-    said = node.cli("apply", *words).stderr
-    return (re.findall(r"instead of what its install step made: (.*); delete", said.decode()),
-            said.count(INSTALLING))
+    """Returns the names in the error, and the number of installs."""
+    p = node.cli("apply", *words, check=False)
+    names = re.findall(r"instead of what its install step made: (.*); delete", p.stderr.decode())
+    assert p.returncode == (1 if names else 0), p
+    return names, p.stderr.count(INSTALLING)
 
 
 def test_each_apply_names_the_copies_that_differ(real, app):
@@ -25,11 +26,11 @@ def test_each_apply_names_the_copies_that_differ(real, app):
     fill(app, {"dist/x.js": "old", "dist/same": "b\n", "dist/own": ""})
     (app / "dist/link").symlink_to("a")
     assert apply(real, "-f", job) == apply(real, "-f", job, "--dry-run") == (["dist/x.js"], 0)
-    assert call(real, "built") == "old"
+    assert call(real, "built") == "new"
 
     fill(app, {"sharing.job.json": job.read_text().replace("built", "sharing")})
-    assert apply(real, "-f", app) == (["dist/x.js"] * 2, 0)
-    assert apply(real, "-f", app / "sharing.job.json") == (["dist/x.js"], 0)
+    assert apply(real, "-f", app) == (["dist/x.js"], 0)
+    assert apply(real, "-f", app / "sharing.job.json") == (["dist/x.js"], 1)
     assert apply(real, "-f", write_job(app, "built", {**install, "files": ["."]})) == (
         ["dist/x.js"], 1)
     shutil.rmtree(app / "dist")
@@ -39,6 +40,9 @@ def test_each_apply_names_the_copies_that_differ(real, app):
 
 def test_a_directory_stands_for_many_files(real, app):
     fill(app, {"a/node_modules/own": "", "many/own": "", "other/own": ""})
-    assert apply(real, "-f", write_job(app, "many", {
+    job = write_job(app, "many", {
         "command": "mkdir -p a/node_modules many; touch a/node_modules/x; cd many; "
-                   "seq 9000 | xargs touch"})) == (["a/node_modules/, many/"], 1)
+                   "seq 9000 | xargs touch"})
+    assert apply(real, "-f", job) == (["a/node_modules/"], 1)
+    shutil.rmtree(app / "a")
+    assert b"too many files in many/ to compare" in real.cli("apply", "-f", job).stderr

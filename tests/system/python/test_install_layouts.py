@@ -60,10 +60,9 @@ def test_uv_installs_what_the_lock_says(apply, real, index, app):
     lock(index, app, "--upgrade-package", "fast==1")
     p = real.cli("apply", "--dry-run", "-f", write_job(app, "py", None, "python:3"))
     assert b'add "install: uv"' in p.stderr
-    for _ in range(2):  # also when nothing is installed
-        p = apply(app, "pip")
-        assert b'versions in uv.lock. Write this in "code":\n    "install": "uv"\n' in p.stderr
-    assert call(real, "py") == "2\n"
+    p = apply(app, "pip")
+    assert p.returncode == 1 and b'\n    "install": "uv"\n' in p.stderr
+    assert b"would ignore the versions in uv.lock" in p.stderr
     p = apply(app, "uv")
     assert b"agent: warning" not in p.stderr and call(real, "py") == "1\n", p.stderr.decode()
     assert LOGIN.partition(":")[2].encode() not in real.http(
@@ -117,17 +116,17 @@ def test_a_requirements_file_installs_beside_any_pyproject(apply, real, app, pyp
     assert p.returncode == 0
 
 
-@pytest.mark.parametrize("word, above, code", [
-    ("uv", {"pyproject.toml": "[tool.uv.workspace]"}, 1),
-    ("pip", {"pyproject.toml": '[tool.uv]\nworkspace.members = ["a/*"]'}, 0),
-    ("npm", {"package.json": '{"workspaces": ["a/*"]}'}, 0),
-    ("npm", {"pnpm-workspace.yaml": "packages: [a/*]"}, 0)])
-def test_a_workspace_above_the_folder_is_named(apply, real, app, word, above, code):
+@pytest.mark.parametrize("word, above", [
+    ("uv", {"pyproject.toml": "[tool.uv.workspace]"}),
+    ("pip", {"pyproject.toml": '[tool.uv]\nworkspace.members = ["a/*"]'}),
+    ("npm", {"package.json": '{"workspaces": ["a/*"]}'}),
+    ("npm", {"pnpm-workspace.yaml": "packages: [a/*]"})])
+def test_a_workspace_above_the_folder_is_named(apply, real, app, word, above):
     def preview():
         return real.cli("apply", "--dry-run", "-f", path, check=False)
     member = fill(fill(app, above) / "a/b/c/d", {"pyproject.toml": "", "package.json": "{}"})
     path = write_job(member, "member", {"use": word}, "python:3")
     p = preview()
-    assert p.returncode == code and f"workspace of ../../../../{[*above][0]}" in p.stderr.decode()
+    assert p.returncode == 1 and f"workspace of ../../../../{[*above][0]}" in p.stderr.decode()
     fill(member, {"uv.lock": "", "requirements.txt": "", "package-lock.json": ""})
     assert b"workspace of" not in preview().stderr
