@@ -2,6 +2,8 @@
 
 #include <string.h>
 
+#include "common/text.h"
+
 /* What the next byte has to be. The states up to SEPARATOR allow white space first. */
 enum {
     VALUE,
@@ -148,4 +150,15 @@ bool json_check_feed(struct json_check *c, struct str bytes)
 bool json_check_finish(struct json_check *c)
 {
     return c->state != INVALID && read_byte(c, ' ') == SEPARATOR && c->depth == 0;
+}
+
+bool json_check_opens_container(struct str text)
+{
+    size_t i = 0;
+
+    text = text_unmarked(text);
+    while (i < text.n && is_among(text.p[i], " \t\r\n")) {
+        i++;
+    }
+    return i < text.n && is_among(text.p[i], "{[");
 }

@@ -28,5 +28,7 @@ struct json_check {
 bool json_check_feed(struct json_check *c, struct str bytes);
 /* Were the bytes one complete value? */
 bool json_check_finish(struct json_check *c);
+/* Does the text begin with '{' or '[', after a byte order mark and white space? */
+bool json_check_opens_container(struct str text);
 
 #endif

@@ -43,6 +43,7 @@ static const struct {
     [ANSWER_OVER_QUOTA] = { "over_quota", 422 },
     [ANSWER_UNKNOWN_NODE] = { "unknown_node", 404 },
     [ANSWER_TOO_COSTLY] = { "condition_too_costly", 422 },
+    [ANSWER_UNREADABLE] = { "unreadable_payload", 422 },
     [ANSWER_INTERNAL] = { "internal", 500 },
 };
 

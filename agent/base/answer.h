@@ -46,11 +46,12 @@ enum answer_code {
     ANSWER_UNKNOWN_DELIVERY, /* 404 */
     ANSWER_INVALID_OPTIONS,  /* 400: a run's options are invalid; problems lists them */
     ANSWER_JOB_QUEUE_FULL,   /* 429 + Retry-After: this job's part of the queue is full */
-    ANSWER_TOO_LARGE,        /* 413: a batch of too many runs */
+    ANSWER_TOO_LARGE,        /* 413: a batch, or a request with events, has too many runs */
     ANSWER_UNKNOWN_QUOTA,    /* 404 */
     ANSWER_OVER_QUOTA,       /* 422: one run needs more than its whole quota */
     ANSWER_UNKNOWN_NODE,     /* 404 */
     ANSWER_TOO_COSTLY,       /* 422: a condition has used up its evaluation budget */
+    ANSWER_UNREADABLE,       /* 422: a condition or a key needs a payload that cannot be read */
     ANSWER_INTERNAL,         /* 500 */
 };
 

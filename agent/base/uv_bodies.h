@@ -13,6 +13,19 @@
 /* Opens the payload of a run that this node owns or holds a replica of. Returns -ENOENT if the
  * payload is gone or there was none. */
 int bodies_open_payload(const struct node_dirs *from, struct ulid id, struct body *ret);
+/* Reads a payload to its end. Returns 0 or -Exxx. */
+int bodies_compute_checksum(const struct body *payload, uint32_t *ret);
+/* Compares a payload with the length and the checksum in its run's record; a record from before
+ * release 0.7.0 has the checksum 0. Returns 0, or -Exxx with a message such as "it has 4 bytes
+ * instead of 8". */
+int bodies_verify_payload(const struct body *payload, uint64_t bytes, uint32_t checksum,
+                          struct err *e);
+/* The same for the event loop; takes *payload over. Calls fn unless the scope has ended: at once
+ * for a payload in memory, and otherwise after a pool job. The payload is valid during that call,
+ * and e->code is 0 if it is whole. */
+typedef void bodies_verified_fn(void *arg, const struct body *payload, const struct err *e);
+void bodies_begin_verifying_payload(struct scope *scope, const struct run *run,
+                                    struct body *payload, bodies_verified_fn *fn, void *arg);
 /* Opens the output of an attempt that runs or ran here, or whose output another node has sent here.
  * Returns -ENOENT otherwise. */
 int bodies_open_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,

@@ -2,6 +2,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/base/uv_bodies.h"
 #include "agent/base/uv_tenants.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
@@ -311,32 +312,11 @@ void attempt_refused(struct attempt *a, int rc, const char *why)
     }
 }
 
-/* Compares the stored payload's length with the run's record. A payload that cannot be opened is
- * reported later, by the launcher or the worker. */
-static int check_payload_length(const struct attempt *a, struct err *e)
-{
-    AUTO_BODY struct body file = { .form = BODY_NONE };
-    const struct body *payload = body_exists(&a->payload) ? &a->payload : &file;
-
-    if (a->run.payload_bytes == 0 || (payload == &file && attempt_open_payload(a, &file) != 0) ||
-        body_size(payload) == a->run.payload_bytes) {
-        return 0;
-    }
-    return err_say(e, -EBADMSG,
-                   "the payload is damaged on node '%s': it has %llu bytes instead of %llu",
-                   a->node->settings.node.name, (unsigned long long)body_size(payload),
-                   (unsigned long long)a->run.payload_bytes);
-}
-
 static void launch(struct attempt *a)
 {
     struct err e = { 0 };
 
     if (!may_begin(a)) {
-        return;
-    }
-    if (check_payload_length(a, &e) != 0) {
-        attempt_not_started(a, RUN_REASON_SANDBOX, err_text(&e));
         return;
     }
     attempt_move(a, ATTEMPT_LAUNCHING);
@@ -375,12 +355,41 @@ static void announce_and_launch(struct attempt *a)
     }
 }
 
+static void on_payload_verified(void *arg, const struct body *payload, const struct err *e)
+{
+    struct attempt *a = arg;
+    char why[ERR_TEXT_MAX];
+
+    if (a->stage != ATTEMPT_PREPARING || a->image == NULL) { /* it was stopped meanwhile */
+        return;
+    }
+    if (e->code == 0) {
+        announce_and_launch(a);
+        return;
+    }
+    (void)snprintf(why, sizeof why, "the payload is damaged on node '%.63s': %.300s",
+                   a->node->settings.node.name, err_text(e));
+    attempt_not_started(a, RUN_REASON_SANDBOX, why);
+}
+
+/* A payload that cannot be opened is reported later, by the launcher or the worker. */
+static void verify_payload(struct attempt *a)
+{
+    struct body payload = { .form = BODY_NONE };
+
+    if (a->run.payload_bytes == 0 || attempt_open_payload(a, &payload) != 0) {
+        announce_and_launch(a);
+    } else {
+        bodies_begin_verifying_payload(scope_of(a), &a->run, &payload, on_payload_verified, a);
+    }
+}
+
 static void on_image(void *arg, int rc, const char *why)
 {
     struct attempt *a = arg;
 
     if (rc == 0) {
-        announce_and_launch(a);
+        verify_payload(a);
     } else {
         /* A full disk is this node's fault; any other error is the image's. */
         attempt_not_started(a,
@@ -398,7 +407,7 @@ void attempt_prepare(struct attempt *a)
     attempt_move(a, ATTEMPT_PREPARING);
     a->image = supply_reference_new(a->node, &a->run, a->owner, on_image, a, &ready);
     if (ready) {
-        announce_and_launch(a);
+        verify_payload(a);
     }
 }
 

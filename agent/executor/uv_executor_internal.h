@@ -28,7 +28,7 @@ enum attempt_stage {
     ATTEMPT_NOTING,
     ATTEMPT_BACK,      /* new, or from before a restart and waiting for the launcher's report */
     ATTEMPT_FETCHING,  /* the payload is being fetched from the owner */
-    ATTEMPT_PREPARING, /* waiting for the image */
+    ATTEMPT_PREPARING, /* waiting for the image, then verifying the payload */
     ATTEMPT_WAITING,   /* waiting for a retry: no slot was free, or fetching the payload failed */
     ATTEMPT_LAUNCHING, /* the launcher was asked to start its sandbox */
     ATTEMPT_RUNNING,

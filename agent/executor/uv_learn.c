@@ -7,6 +7,7 @@
 #include "agent/cluster/rows.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "agent/jobs/job_key.h"
 #include "agent/routing/fold.h"
 #include "agent/routing/size.h"
 #include "common/insist.h"
@@ -241,23 +242,11 @@ static void observe_run(struct node *n, const struct run *run, struct route_obse
     publish_health(n);
 }
 
-void learn_profile(struct node *n, const struct job *job, struct str payload, struct str header,
-                   struct run *run)
+void learn_limit_profiles(struct node *n, const struct job *job, struct run *run)
 {
-    struct str unused;
     char name[ROUTE_JOB_CAP];
 
-    if (job->profile_key == NULL) {
-        return;
-    }
-    if (!job_profile_header(job, &unused)) {
-        job_profile_of(job, payload, run->profile);
-    } else if (header.n != 0) {
-        run_set_text(run->profile, sizeof run->profile, header);
-    }
-    bool is_counted = job->policy.concurrency_per_key != 0 || job->rate_per_key.starts != 0 ||
-                      job->worker.per_key;
-    if (!is_counted &&
+    if (job->profile_key != NULL && !job_key_is_enforced(job) &&
         !route_learn_fits(learn_model(n), learn_name(run, true, name), run->revision)) {
         run->profile[0] = '\0'; /* too many distinct values: use only the job's whole profile */
     }

@@ -21,11 +21,9 @@ void learn_size(struct node *n, struct run *run);
 /* Sizes the first attempt of a job's run anew, by what is known now. Returns true if that
  * has changed its limits. */
 bool learn_size_again(struct node *n, struct run *run);
-/* Sets run->profile to the run's value of the job's profile_key; runs are learned separately for
- * each value. It comes from the payload, or from `header` if the key names a request header
- * (formatted by job_profile_text()). */
-void learn_profile(struct node *n, const struct job *job, struct str payload, struct str header,
-                   struct run *run);
+/* Runs are learned separately for each run->profile. Clears it if the job has too many values
+ * already, unless limits or workers depend on it. */
+void learn_limit_profiles(struct node *n, const struct job *job, struct run *run);
 /* The first function writes {"profiles": […], "health": …}. The second writes all that is known
  * about one job; it writes nothing and returns false if no run of the job has ended on any node. */
 void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct json_w *w);

@@ -316,19 +316,11 @@ void job_w_rates(struct json_w *w, const struct job *j);
 
 /* ---- profile_key ---- */
 
-enum { JOB_PROFILE_KEY_MAX = 128, JOB_PROFILE_PAYLOAD_MAX = 64 * 1024 };
+enum { JOB_PROFILE_KEY_MAX = 128 };
 /* Sets the profile_key that another node sends separately from the document. -EINVAL (the job is
  * unchanged), -ENOMEM. */
 int job_take_profile_key(struct job *j, const struct json *v);
 /* If the profile_key names a request header, returns true and that header's name. */
 bool job_profile_header(const struct job *j, struct str *ret_name);
-/* Extracts the profile_key's value from the payload, formatted by job_profile_text(). Gives "" if
- * the job has no key, the key names a header, the payload is not JSON, or the key points to no
- * string, number or boolean. */
-void job_profile_of(const struct job *j, struct str payload, char dst[RUN_PROFILE_CAP]);
-/* Formats a value for use in a profile's name, which allows letters, digits, '.', '_' and '-'. If
- * the value has other characters or is too long, the result ends with '~' and a hash of the whole
- * value. */
-void job_profile_text(struct str value, char dst[RUN_PROFILE_CAP]);
 
 #endif

@@ -425,6 +425,7 @@ struct run {
     /* How many records of this run, written by other owners around a failover, lost against this
      * one (replica.h). The store computes the number on each read. */
     uint32_t merged;
+    uint32_t payload_checksum; /* from run_finish_checksum(); 0: the record has none */
     struct digest image_digest;
     /* SHA-256 of the request that created the run; not shown to clients */
     uint8_t request_hash[32];
@@ -490,6 +491,12 @@ void run_payload_read(struct str content_type, struct str disposition, struct ru
 /* Reads the payload's content type and file name from a run's record, with the checks of
  * run_payload_read(). */
 void run_payload_of(const struct run *r, struct run_payload *ret);
+
+/* A payload's checksum is its CRC-32, or 1 in place of 0. For a payload in pieces, begin with 0,
+ * add each piece, and finish. */
+uint32_t run_compute_checksum(struct str payload);
+uint32_t run_add_to_checksum(uint32_t crc, struct str piece);
+uint32_t run_finish_checksum(uint32_t crc);
 
 /* Makes a payload's file name from the last component of any path. Bytes that the name may not have
  * become '_'. */

@@ -1,4 +1,7 @@
-/* Extracts the content type and file name of a run's payload from untrusted headers. */
+/* What a run's record says about its payload: the content type and file name from untrusted
+ * headers, and the checksum. */
+#include <zlib.h>
+
 #include "agent/jobs/run.h"
 
 enum {
@@ -187,4 +190,21 @@ void run_make_file_name(struct str path, char dst[RUN_FILE_NAME_CAP])
     }
     dst[0] = '\0';
     (void)name_take(name, dst);
+}
+
+/* ---- the checksum ---- */
+
+uint32_t run_add_to_checksum(uint32_t crc, struct str piece)
+{
+    return piece.n != 0 ? (uint32_t)crc32_z(crc, (const unsigned char *)piece.p, piece.n) : crc;
+}
+
+uint32_t run_finish_checksum(uint32_t crc)
+{
+    return crc != 0 ? crc : 1;
+}
+
+uint32_t run_compute_checksum(struct str payload)
+{
+    return run_finish_checksum(run_add_to_checksum(0, payload));
 }

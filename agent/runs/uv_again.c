@@ -109,6 +109,7 @@ static void submit_new_run(struct again *x, struct job *job)
         .caller = x->caller,
         .spool_name = str_of(name),
         .payload_bytes = run->payload_bytes,
+        .payload_checksum = run->payload_checksum,
         .trigger = RUN_TRIGGER_API,
         .is_batch = run_is_batch(run),
         .batch_len = run_is_batch(run) ? run->batch_len : 0,

@@ -148,6 +148,7 @@ static enum run_reason refusal_to_failure_reason(const struct runs_firing *f,
         [ANSWER_INVALID_OPTIONS] = RUN_REASON_SANDBOX,
         [ANSWER_FORBIDDEN] = RUN_REASON_SANDBOX,
         [ANSWER_KEY_REUSED] = RUN_REASON_SANDBOX,
+        [ANSWER_UNREADABLE] = RUN_REASON_INPUT,
     };
 
     if (error->is_pull_error && f->refusals < PULL_REFUSALS && !f->waits_for_job) {

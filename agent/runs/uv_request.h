@@ -33,9 +33,10 @@ struct request {
     uint64_t programs_until_ms;
     bool replayed;
     bool key_reused;
-    bool is_pull_error; /* see struct answer_error */
-    bool confirm;       /* a cancel whose response waits until a replica has it */
-    bool claimed;       /* the idempotency key is claimed for this run in the whole cluster */
+    bool is_pull_error;         /* see struct answer_error */
+    bool is_accepted_as_failed; /* the run's cause has a refusal, so the run never starts */
+    bool confirm;               /* a cancel whose response waits until a replica has it */
+    bool claimed; /* the idempotency key is claimed for this run in the whole cluster */
     char key[JOB_STORE_KEY_MAX + 1];
     char spool_name[64]; /* the payload's file in spool/; "": there is no file to remove */
     char *inline_payload;
@@ -47,6 +48,7 @@ struct request {
     char callback_secret[RUN_JOB_CAP];
     struct peer_link linked;
     struct payload_job *keeping;
+    struct key_job *key_reading;
     struct scope_defer later;
     struct run *known;
     /* A retry that changes the run's document: to the job's current revision, or to its batch's. */
@@ -106,6 +108,15 @@ struct runs_line {
 void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t index,
                            uint32_t attempt, const struct runs_line *line, answer_run_fn *fn,
                            void *arg);
+
+/* -- uv_submit_payload.c: steps of a submit. Each calls `next`, perhaps at once, or sends an error
+ * response. -- */
+
+/* Sets r->run.profile, the run's value of its job's profile_key. */
+void request_read_profile_key(struct request *r, void (*next)(struct request *r));
+/* Sets the payload's checksum. Stores a large payload; a small one is left in r->inline_payload, to
+ * go with the record. */
+void request_store_payload(struct request *r, void (*next)(struct request *r));
 
 /* -- uv_revise.c -- */
 

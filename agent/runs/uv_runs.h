@@ -34,6 +34,8 @@ struct runs_above {
     /* Called when `overlap: replace` ends a run. Cancels the run's pipeline, if its schedule asks
      * for that, and returns whether it does. */
     bool (*replace_pipeline)(struct node *n, struct ulid run);
+    /* Must the run wait, as a step of a retried pipeline, for another pipeline of its schedule? */
+    bool (*must_await_turn)(struct node *n, const struct run *run);
 };
 void runs_set_trigger_hooks(struct node *n, const struct runs_above *above);
 /* Sends the record that job_store_change_outbox() has just written to the run's replica nodes. Set
@@ -73,8 +75,9 @@ struct runs_submit_args {
      * Ownership of the file passes to the submit, which always renames or removes it. */
     struct str spool_name;
     uint64_t payload_bytes;
-    struct str payload;       /* instead of a file: the bytes themselves; copied */
-    bool is_output, is_files; /* the payload is the output, or the result files, of cause.end */
+    uint32_t payload_checksum; /* of the earlier run whose payload this is; 0: compute it */
+    struct str payload;        /* instead of a file: the bytes themselves; copied */
+    bool is_output, is_files;  /* the payload is the output, or the result files, of cause.end */
     enum run_trigger trigger;
     struct run_cause cause; /* the trigger and the event that started the run */
     int64_t scheduled_us;   /* the planned time; 0: none */
@@ -270,7 +273,12 @@ void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
                               const char *schedule);
 void runs_overlap_release_permit(struct node *n, struct ulid run, const struct run *end);
 /* Makes the attempts of the schedule's other runs wait, until runs_overlap_release_permit(). */
-void runs_overlap_hold_turn(struct node *n, const struct run *run, const char *schedule);
+void runs_overlap_hold_turn(struct node *n, struct ulid root, const char *job,
+                            const char *schedule);
+/* Asks for the turn, ahead of the schedule's runs that wait. Once it is granted, hold it. */
+void runs_overlap_request_turn(struct node *n, struct ulid root, const char *job,
+                               const char *schedule);
+bool runs_overlap_is_turn_granted(struct node *n, struct ulid root, const char *job);
 /* At its start, this node reports to no coordinator until it has called this. */
 void runs_overlap_finish_loading_turns(struct node *n);
 

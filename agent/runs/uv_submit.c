@@ -5,7 +5,8 @@
  *   runs_submit                       checks admission; gets the job's document
  *   load_job_when_caught_up           only at a node that may have missed a change of the job
  *   apply_submit_options              applies the submit's options to the document
- *   build_run_record                  sets limits, replica nodes, payload and profile
+ *   build_run_record                  sets limits, replica nodes and payload
+ *   request_read_profile_key          reads the value of the job's profile_key from the payload
  *   on_image_resolved                 has the image's digest, from here or from the cluster
  *   await_image_inspection            then checks: could any node ever take the run?
  *   claim_idempotency_key             claims the key in the whole cluster
@@ -17,7 +18,7 @@
 #include <stdio.h>
 
 #include "agent/base/files.h"
-#include "agent/base/uv_bodies.h"
+#include "agent/jobs/job_key.h"
 #include "agent/runs/uv_request.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -49,102 +50,9 @@ static void enqueue_run(struct request *r)
     runs_process_job_event(n, &ev); /* may free r */
 }
 
-struct payload_job {
-    int spool;
-    char from[64]; /* the file in spool/; "": the bytes below */
-    char *bytes;
-    size_t len;
-    /* Unless `offset` is 0, `from` is first made of `len` bytes of this batch's payload. */
-    struct node_dirs dirs;
-    struct ulid batch;
-    uint64_t offset;
-    /* The file's permanent name. "" if the file is small and is read into `bytes`, or once the
-     * request owns the file. */
-    char id[ULID_TEXT_CAP];
-    int rc;
-};
-
-static void payload_release(void *p)
-{
-    struct payload_job *job = p;
-
-    if (job->rc == 0 && job->id[0] != '\0') {
-        files_remove(job->spool, job->id);
-    }
-    mem_free(job->bytes);
-}
-
-static int copy_payload_from_batch(const struct payload_job *job)
-{
-    AUTO_BODY struct body lines = { .form = BODY_NONE };
-    const int rc = bodies_open_payload(&job->dirs, job->batch, &lines);
-    AUTO_FD int fd = rc == 0 ? body_open(&lines) : rc;
-
-    return fd < 0 ? fd : files_copy_range(job->spool, fd, job->offset, job->len, job->from);
-}
-
-static void store_payload_in_thread(void *p)
-{
-    struct payload_job *job = p;
-    AUTO_BUF struct buf bytes = BUF_INIT(JOB_BODY_MAX);
-
-    if (job->offset != 0 && (job->rc = copy_payload_from_batch(job)) != 0) {
-        return;
-    }
-    if (job->id[0] != '\0') {
-        job->rc = files_keep(job->spool, job->from, job->bytes, job->len, job->id);
-        return;
-    }
-    job->rc = sys_read_file(job->spool, job->from, JOB_BODY_MAX, &bytes, NULL);
-    job->len = bytes.len;
-    job->bytes = buf_take(&bytes);
-    files_remove(job->spool, job->from);
-}
-
-static void on_payload_stored(void *arg)
-{
-    struct request *r = arg;
-
-    if (r->keeping->rc != 0) {
-        request_fail_with_store_error(r, r->keeping->rc);
-        return;
-    }
-    if (r->keeping->id[0] == '\0') {
-        r->inline_payload = TAKE(r->keeping->bytes);
-        r->inline_payload_len = r->keeping->len;
-    } else {
-        r->keeping->id[0] = '\0';
-        ulid_format(r->id, r->spool_name);
-    }
-    enqueue_run(r);
-}
-
 static void store_payload(struct request *r)
 {
-    const bool is_small = r->run.payload_bytes <= JOB_BODY_MAX;
-
-    if (r->run.payload_bytes == 0 || (is_small && r->inline_payload != NULL)) {
-        enqueue_run(r);
-        return;
-    }
-    r->keeping = base_alloc(scope_of(r), sizeof *r->keeping, payload_release);
-    r->keeping->spool = r->node->dirs.spool;
-    r->keeping->bytes = TAKE(r->inline_payload);
-    r->keeping->len = r->inline_payload_len;
-    memcpy(r->keeping->from, r->spool_name, sizeof r->keeping->from);
-    r->spool_name[0] = '\0';
-    if (!is_small) {
-        ulid_format(r->id, r->keeping->id);
-    }
-    if (r->batch_offset != 0) {
-        r->keeping->dirs = r->node->dirs;
-        r->keeping->batch = run_batch(&r->run);
-        r->keeping->offset = r->batch_offset;
-        r->keeping->len = r->run.payload_bytes;
-        (void)snprintf(r->keeping->from, sizeof r->keeping->from, "item-%llu",
-                       (unsigned long long)r->token);
-    }
-    SCOPE_WORK(&r->keeping, store_payload_in_thread, on_payload_stored, r);
+    request_store_payload(r, enqueue_run);
 }
 
 static void on_key_claimed(void *arg, enum answer_code code, const struct run *run)
@@ -301,6 +209,24 @@ static void continue_submit_with_image(struct request *r)
 
 static void find_image(struct request *r);
 
+/* May a node that this node cannot reach now have the run's image? */
+static bool may_missing_node_have_image(const struct request *r)
+{
+    struct image_ref ref;
+    struct run tagged = r->run;
+
+    if (fitness_is_in_minority(r->node)) {
+        return true;
+    }
+    if (image_ref_parse(str_of(r->run.image), &ref, NULL) != 0) {
+        return false;
+    }
+    tagged.image_digest = ref.digest;
+    return (ref.digest.algo != DIGEST_NONE ||
+            supply_tag(r->node, ref.repository, ref.tag, &tagged.image_digest)) &&
+           supply_awaits_missing_node(r->node, &tagged);
+}
+
 static void on_image_resolved(void *arg, int status, struct image_resolved *image,
                               const struct err *e)
 {
@@ -325,6 +251,11 @@ static void on_image_resolved(void *arg, int status, struct image_resolved *imag
         retry_after_gossip(r, find_image, IMAGE_TRIES)) {
         return;
     }
+    if (!here && status == -ENOENT && may_missing_node_have_image(r)) {
+        request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
+                     "image '%s' is on no node that can be reached now", r->run.image);
+        return;
+    }
     if (!here) {
         bool busy = status == -EAGAIN; /* too many requests wait for pulls */
         struct err said = { .code = 0 };
@@ -332,6 +263,12 @@ static void on_image_resolved(void *arg, int status, struct image_resolved *imag
         (void)err_say(&said, -ENOENT, "%s", err_text(e));
         if (!str_starts(str_of(said.text), "image '")) {
             (void)err_prefix(&said, "image '%s'", r->run.image);
+        }
+        /* The sender of a web hook or an event cannot mend a pull, and drops what gets a 422. */
+        if (r->is_pull_error && !busy && status != -ENOMEM &&
+            (r->run.trigger == RUN_TRIGGER_HOOK || r->run.trigger == RUN_TRIGGER_EVENT)) {
+            request_fail(r, ANSWER_STARTING, RETRY_AFTER_DRAIN_S, NULL, "%s", said.text);
+            return;
         }
         /* Pool: requests that wait for a pull. Each of them is an API request, and the API gives
          * each tenant a share of those. */
@@ -420,26 +357,6 @@ static void add_hook_delivery_to_document(struct request *r, struct str delivery
     }
 }
 
-/* Sets the run's profile key, the value by which the job's measurements are kept apart. It comes
- * from a request header or from a small payload. */
-static void choose_profile_key(struct request *r)
-{
-    struct node *n = r->node;
-    AUTO_BUF struct buf file = BUF_INIT(JOB_PROFILE_PAYLOAD_MAX);
-    struct str payload = { r->inline_payload, r->inline_payload_len };
-    struct str unused;
-
-    if (r->doc->job->profile_key == NULL || r->run.payload_bytes > JOB_PROFILE_PAYLOAD_MAX) {
-        payload.n = 0;
-    } else if (r->inline_payload == NULL && r->spool_name[0] != '\0' &&
-               !job_profile_header(r->doc->job, &unused) &&
-               sys_read_file(n->dirs.spool, r->spool_name, JOB_PROFILE_PAYLOAD_MAX, &file, NULL) ==
-                   0) {
-        payload = buf_str(&file);
-    }
-    learn_profile(n, r->doc->job, payload, str_of(r->profile), &r->run);
-}
-
 /* Keeps in r the header that the job's profile_key names. */
 static void copy_profile_key_header(struct request *r, const struct job *job,
                                     const struct runs_submit_args *s)
@@ -450,8 +367,8 @@ static void copy_profile_key_header(struct request *r, const struct job *job,
 
     if (job_profile_header(job, &name) && str_copy(folded, sizeof folded, name) == 0) {
         const struct str value = http1_header(&head, folded);
-        if (value.p != NULL) {
-            job_profile_text(value, r->profile);
+        if (value.p != NULL && job_key_format(job, value, r->profile) != 0) {
+            base_out_of_memory("a profile_key");
         }
     }
 }
@@ -508,6 +425,18 @@ static bool check_secrets(struct request *r)
     return true;
 }
 
+static void choose_image(struct request *r)
+{
+    if (r->is_accepted_as_failed) {
+        claim_idempotency_key(r);
+    } else if (r->run.image_digest.algo == DIGEST_NONE ||
+               digest_eq(&r->run.image_digest, &no_image)) {
+        request_find_image(r);
+    } else {
+        continue_submit_with_image(r);
+    }
+}
+
 /* Builds the run's record from its final document, then resolves its image. */
 static void build_run_record(struct request *r, const struct runs_submit_args *s)
 {
@@ -530,6 +459,7 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
         return;
     }
     r->run.payload_bytes = s->payload_bytes;
+    r->run.payload_checksum = s->payload_checksum;
     memcpy(r->run.request_hash, s->request_hash, sizeof r->run.request_hash);
     if (r->inline_payload != NULL) {
         r->run.payload_bytes = r->inline_payload_len;
@@ -540,13 +470,11 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
             r->spool_name[0] = '\0';
         }
         r->linked.bytes = 0;
+        r->run.payload_checksum = 0;
         mem_free(r->inline_payload);
         r->inline_payload = TAKE(r->doc->job->payload);
         r->inline_payload_len = r->doc->job->payload_len;
         r->run.payload_bytes = r->inline_payload_len;
-    }
-    if (!s->is_batch) {
-        choose_profile_key(r);
     }
     if (s->delivery.n != 0) {
         add_hook_delivery_to_document(r, s->delivery);
@@ -556,14 +484,15 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
     }
     r->run.debug = (uint8_t)s->debug;
     r->run.image_digest = s->image;
-    if (!s->must_be_startable && run_read_refusal(&r->run, NULL) != RUN_REASON_NONE) {
-        claim_idempotency_key(r);
-    } else if (s->checks_secrets && !check_secrets(r)) {
+    r->is_accepted_as_failed =
+        !s->must_be_startable && run_read_refusal(&r->run, NULL) != RUN_REASON_NONE;
+    if (!r->is_accepted_as_failed && s->checks_secrets && !check_secrets(r)) {
         return;
-    } else if (s->image.algo == DIGEST_NONE || digest_eq(&s->image, &no_image)) {
-        request_find_image(r);
+    }
+    if (s->is_batch) {
+        choose_image(r);
     } else {
-        continue_submit_with_image(r);
+        request_read_profile_key(r, choose_image);
     }
 }
 
@@ -851,6 +780,15 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
     }
 }
 
+static void size_and_store_batch_run(struct request *r)
+{
+    learn_size(r->node, &r->run);
+    runs_quota_cap_learned_memory(r->node, &r->run);
+    if (apply_start_delay(r, r->run.created_us)) {
+        store_payload(r);
+    }
+}
+
 void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t index,
                            uint32_t attempt, const struct runs_line *line, answer_run_fn *fn,
                            void *arg)
@@ -886,12 +824,7 @@ void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t ind
         r->batch_offset = line->file.offset;
         run_add_file_name(&r->run, line->file.name);
     }
-    choose_profile_key(r);
-    learn_size(n, &r->run);
-    runs_quota_cap_learned_memory(n, &r->run);
-    if (apply_start_delay(r, now_us)) {
-        store_payload(r);
-    }
+    request_read_profile_key(r, size_and_store_batch_run);
 }
 
 /* ---- JOB_FX_STORE of a new run ---- */

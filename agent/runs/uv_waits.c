@@ -141,6 +141,10 @@ enum run_waits runs_explain_wait(const struct node *n, const struct run *run,
         explain_lease_wait(n, &why, &out);
         break;
     case RUN_WAITS_OVERLAP:
+        if (run->trigger != RUN_TRIGGER_SCHEDULE) {
+            (void)buf_adds(&out, "waits for the end of another pipeline of its schedule");
+            break;
+        }
         (void)buf_addf(&out, "waits for the end of an earlier run of its schedule '%s'",
                        runs_find_schedule_with_overlap_rule(n, run));
         explain_unresponsive_node(n, &out);

@@ -42,7 +42,6 @@ struct trigger_cloudevent {
     size_t attributes_len;
     size_t text_len; /* total bytes of attribute names and values */
     struct buf data; /* what the run gets as its payload */
-    bool data_is_json;
     /* the data is known to be JSON: it was a JSON value in a structured event */
     bool data_is_typed_json;
 };

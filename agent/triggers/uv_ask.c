@@ -123,7 +123,8 @@ void triggers_write_test_result(struct json_w *w, const struct triggers_one *t, 
 }
 
 void triggers_write_comparison_results(struct json_w *w, const struct trigger_when *when,
-                                       const struct json *const *values, const struct err *payload)
+                                       const struct json *const *values, unsigned unread,
+                                       const struct err *payload)
 {
     struct trigger_when_part part;
     AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
@@ -135,12 +136,15 @@ void triggers_write_comparison_results(struct json_w *w, const struct trigger_wh
     if (err_text(payload)[0] != '\0') {
         json_kv_cstr(w, "payload_problem", err_text(payload));
     }
+    work.unread = unread;
     json_kv_arr(w, "parts");
     while (trigger_explain_next_comparison(when, values, &work, &next, &part)) {
+        AUTO_BUF struct buf text = BUF_INIT(part.text.n + sizeof "not ()");
+        (void)buf_addf(&text, part.is_negated ? "not (%.*s)" : "%.*s", STR_ARG(part.text));
         json_w_obj(w);
-        json_kv_str(w, "condition", part.text);
+        json_kv_str(w, "condition", buf_str(&text));
         json_kv_bool(w, "holds", part.holds);
-        json_kv_cstr(w, "found", part.found);
+        json_kv_cstr(w, "found", part.is_undecided ? "it cannot be read" : part.found);
         json_w_end(w);
     }
     if (work.budget < 0) {

@@ -93,7 +93,18 @@ static bool cancel_overlapping_pipeline(struct node *n, struct ulid run)
     return is_covered;
 }
 
+static bool must_await_turn(struct node *n, const struct run *run)
+{
+    if (run->scheduled_us == 0 || run->trigger == RUN_TRIGGER_SCHEDULE) {
+        return false;
+    }
+    const struct run_step step = run_read_step(run);
+    return !ulid_is_zero(step.root) && triggers_has_schedule_with_pipeline_rule(n, step.origin) &&
+           (pipelines_is_being_reopened(n, step.root) || !triggers_take_turn(n, step.root));
+}
+
 static const struct runs_above above = {
+    .must_await_turn = must_await_turn,
     .restart_step = triggers_after_restart_step,
     .replace_pipeline = cancel_overlapping_pipeline,
     .store_end = store_ended_run_with_outbox,

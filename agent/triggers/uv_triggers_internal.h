@@ -153,9 +153,11 @@ void triggers_refuse_request(struct node *n, enum answer_code code, const char *
 void triggers_write_test_result(struct json_w *w, const struct triggers_one *t, bool would,
                                 const char *why);
 /* Writes "parts" of a test's result: the values that each comparison of the condition saw. when may
- * be NULL. payload: the error from parsing the payload, or NULL. */
+ * be NULL. unread: see struct trigger_when_work. payload: the error from parsing the payload, or
+ * NULL. */
 void triggers_write_comparison_results(struct json_w *w, const struct trigger_when *when,
-                                       const struct json *const *values, const struct err *payload);
+                                       const struct json *const *values, unsigned unread,
+                                       const struct err *payload);
 
 /* -- uv_unparsable.c; `known` is a map that uv_sensors.c owns -- */
 
@@ -239,6 +241,9 @@ void triggers_track_scheduled_pipeline(struct node *n, const struct run *root);
 void triggers_untrack_scheduled_pipeline(struct node *n, struct ulid root, bool has_ended);
 /* An attempt of the run is placed, so the schedule's other runs wait for this run's pipeline. */
 void triggers_track_begun_run(struct node *n, const struct run *run);
+bool triggers_has_schedule_with_pipeline_rule(const struct node *n, const char *job);
+/* Returns false while the root's pipeline, which a retry has reopened, waits for its turn. */
+bool triggers_take_turn(struct node *n, struct ulid root);
 /* Does the `overlap` of this run's schedule apply to the run's pipeline? */
 bool triggers_has_pipeline_overlap_rule(const struct node *n, struct ulid run);
 /* See runs_above.is_output_taken. */

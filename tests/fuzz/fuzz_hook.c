@@ -109,7 +109,7 @@ static void said(const struct trigger_hook_rule *r, struct str secret,
     int rc = trigger_payload_parse(req->body, trigger_hook_get_header(req, "Content-Type"), &typed,
                                    NULL);
     INSIST((rc == 0) == (typed != NULL));
-    (void)trigger_form_parse(req->body, NULL, &doc);
+    (void)trigger_form_parse(req->body, NULL, &doc, NULL);
     const struct json *payload = doc != NULL ? json_root(doc) : NULL;
     struct trigger_hook_known k = trigger_hook_identify_delivery(r, req, payload);
     INSIST(k.id.n == 0 || k.id.p != NULL);

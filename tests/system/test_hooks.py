@@ -101,7 +101,7 @@ def test_a_form_in_parts(hooked):
     assert "payload.subject" in curl("-F", "subject=ho")["detail"]
     # Of what is neither, the sender hears why its condition does not hold.
     said = curl("-H", "Content-Type: text/plain", "-d", "hi")
-    assert said["accepted"] is False and "the payload is not JSON: line 1" in said["detail"]
+    assert said["status"] == 422 and "the payload is not JSON: line 1" in said["detail"]
 
 
 def test_senders_as_they_are(hooked):

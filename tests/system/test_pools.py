@@ -125,10 +125,10 @@ def conditions(world, others):
     world.red.apply("red-e", **job("true", triggers={"events": [costly] * 60}))
     world.blue.apply("blue-e", **job("true", triggers={"events": [
         {"type": "blue-*", "when": "payload.a contains 'aa'"}]}))
-    runs = world.admin.ok("POST", "/v1/events", {"a": "a" * 200000},
-                          {**EVENT, "ce-id": "1"})["runs"]
-    assert {r["job"]: r.get("code") for r in runs} == {"red-e": "condition_too_costly",
-                                                       "blue-e": None}
+    answer = world.admin.http("POST", "/v1/events", {"a": "a" * 200000}, {**EVENT, "ce-id": "1"})
+    assert (answer.status, answer.json()["code"]) == (422, "condition_too_costly")
+    assert "red-e" in answer.json()["detail"]
+    assert len(world.blue.ok("GET", "/v1/runs?job=blue-e")["runs"]) == 1
     world.red.apply("red-h", **job("true", triggers={"hooks": [
         {"name": "h", "verify": "none", "when": costly["when"]}]}))
     answer = world.red.http("POST", "/v1/hooks/red-h/h", {"a": "a" * 8000000})

@@ -355,7 +355,7 @@ def test_hooks_that_are_not_genuine(hooked):
     # Whatever was wrong, the answer is the same.
     assert len({r.json()["detail"] for r in refused}) == 1
     assert github(hooked, b'{"ref":"refs/heads/dev"}', "2").json()["accepted"] is False
-    assert github(hooked, b"no json", "3").json()["accepted"] is False
+    assert github(hooked, b"no json", "3").status == 422
     assert hooked.http("POST", "/v1/hooks/deploy", b"").status == 404
     stamp = str(int(time.time()) - 3600)
     sign = hmac.new(SECRET.encode(), f"v0:{stamp}:x".encode(), hashlib.sha256).hexdigest()
@@ -437,7 +437,8 @@ def test_events_find_their_jobs(busy):
     batch = [event(id="3", data={"celsius": 90}), event(id="4", source="/x", data_base64="AAE=")]
     r = busy.http("POST", "/v1/events", json.dumps(batch),
                   {"Content-Type": "application/cloudevents-batch+json"})
-    assert r.json()["matched"] == 2
+    assert (r.status, r.json()["code"]) == (422, "unreadable_payload")
+    assert "2 other runs are stored" in r.json()["detail"]
     for bad in (event(specversion="0.3"), {"specversion": "1.0"},
                 event(data=1, data_base64="AA=="),
                 event(**{f"x{i}": "\x01" * 1024 for i in range(25)})):
@@ -626,7 +627,7 @@ def test_a_test_shows_what_each_part_met(many):
     assert "there is no such member" in ask("h", body=main)[1]
     assert ask("h", *push, body=b"payload=%7B%22ref%22%3A%22refs%2Fheads%2Fmain%22%7D")[0] == 0
     assert "payload is not JSON: line 2, column 1" in ask("h", *push, body=b'{"ref":1,\n}')[1]
-    assert "payload is UTF-16" in ask("h", *push, body='{"ref":1}'.encode("utf-16"))[1]
+    assert "the text is UTF-16" in ask("h", *push, body='{"ref":1}'.encode("utf-16"))[1]
     assert ask("h", *push, body=b"\xef\xbb\xbf" + main)[0] == 0
     assert ask("n", "--query", "n=5&user=ann lee")[0] == 0
     assert "payload.missing: there is no such member" in ask("n", "--query", "n=4", body=b"{}")[1]

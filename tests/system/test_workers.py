@@ -586,6 +586,8 @@ def test_per_key_keeps_customers_apart(job):
     assert again.worker == a.worker and len({a.worker, b.worker, nobody.worker}) == 3
     assert [j.call(customer=f"c{n}").answer["count"] for n in range(18)] == [1] * 18
     assert [j.call(customer="long" * 100 + end).answer["count"] for end in "ab"] == [1, 1]
+    assert [j.call(customer=10**18 + n).answer["count"] for n in (1, 2)] == [1, 1]
+    assert [j.call(customer=c, unused="x" * 90_000).answer["count"] for c in "xy"] == [1, 1]
 
 
 def test_without_per_key_customers_share_a_worker(job):

@@ -45,6 +45,12 @@ int bodies_open_payload(const struct node_dirs *from, struct ulid id, struct bod
     return -ENOENT;
 }
 
+void bodies_begin_verifying_payload(struct scope *scope, const struct run *run,
+                                    struct body *payload, bodies_verified_fn *fn, void *arg)
+{
+    fn(arg, payload, &(struct err){ .code = 0 });
+}
+
 int bodies_open_stdout(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                        uint64_t bytes)
 {

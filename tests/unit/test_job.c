@@ -535,39 +535,16 @@ TEST(destinations)
     set.sandbox.allow_nat = false;
 }
 
-static void key_of(const struct job *j, const char *payload, const char *wanted)
-{
-    char key[RUN_PROFILE_CAP];
-
-    job_profile_of(j, str_of(payload), key);
-    assert_string_equal(key, wanted);
-}
-
-/* What part of a profile a run belongs to: whatever is sent, a bounded name. */
-TEST(profile_keys_are_found_in_payloads)
+/* test_job_key.c has the values. */
+TEST(a_profile_key_may_name_a_header)
 {
     struct job *j = good(JOB_REGISTERED, "{\"image\":\"a:1\",\"profile_key\":\"/a~1b/1/~0\"}");
-    char key[RUN_PROFILE_CAP];
     struct str name;
 
-    key_of(j, "{\"a/b\":[0,{\"~\":\"big\"}]}", "big");
-    key_of(j, "{\"a/b\":[0,{\"~\":-1.50}]}", "-1.5");
-    key_of(j, "{\"a/b\":[0,{\"~\":4096}]}", "4096");
-    key_of(j, "{\"a/b\":[0,{\"~\":true}]}", "true");
-    key_of(j, "{\"a/b\":[0,{\"~\":null}]}", "");
-    key_of(j, "{\"a/b\":[0,{\"~\":{}}]}", "");
-    key_of(j, "{\"a/b\":[0]}", "");
-    key_of(j, "not JSON", "");
-    key_of(j, "", "");
-    key_of(j, "{\"a/b\":[0,{\"~\":\"a b\"}]}", "a_b~10a3f9f2");
-    job_profile_text(STR("0123456789012345678901234567890123456789012345678"), key);
-    assert_int_equal(strlen(key), RUN_PROFILE_CAP - 1);
-    assert_int_equal(key[RUN_PROFILE_CAP - 10], '~');
     assert_false(job_profile_header(j, &name));
     job_free(j);
     j = good(JOB_REGISTERED, "{\"image\":\"a:1\",\"profile_key\":\"header:X-Size\"}");
     assert_true(job_profile_header(j, &name) && str_eqs(name, "X-Size"));
-    key_of(j, "{\"X-Size\":1}", "");
     AUTO_BUF struct buf wire = BUF_INIT(4096);
     job_to_text(j, &wire);
     assert_non_null(strstr(buf_cstr(&wire), "\"profile_key\":\"header:X-Size\""));

@@ -556,15 +556,14 @@ TEST(forms)
         AUTO_JSON struct json_doc *doc = NULL;
         AUTO_BUF struct buf out = BUF_INIT(1024);
         struct json_w w;
-        assert_int_equal(trigger_form_parse(str_of(rows[i].form), NULL, &doc), 0);
+        assert_int_equal(trigger_form_parse(str_of(rows[i].form), NULL, &doc, NULL), 0);
         json_w_init(&w, &out, false);
         json_w_value(&w, json_root(doc));
         assert_string_equal(buf_cstr(&out), rows[i].json);
     }
-    assert_true(
-        trigger_is_form_content_type(STR("Application/X-WWW-Form-Urlencoded; charset=utf-8")));
-    assert_false(trigger_is_form_content_type(STR("application/json")));
-    assert_false(trigger_is_form_content_type(STR("")));
+    assert_true(form_is_content_type(STR("Application/X-WWW-Form-Urlencoded; charset=utf-8")));
+    assert_false(form_is_content_type(STR("application/json")));
+    assert_false(form_is_content_type(STR("")));
 }
 
 /* What is kept of a delivery holds no secret of its sender. */

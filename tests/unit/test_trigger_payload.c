@@ -58,8 +58,11 @@ TEST(payloads_of_all_kinds)
         { STR("```json\n{\"a\":1}\n```"), "", "the payload is not JSON: line 1, column 1: " },
         { STR("{\"a\":\"\xe4\"}"), "",
           "the payload is not JSON: line 1, column 7: malformed UTF-8" },
-        { STR("\xff\xfe{\0}\0"), "", "the payload is UTF-16" },
-        { STR("\0{\0}"), "", "the payload is UTF-16" },
+        { STR("\xff\xfe{\0}\0"), "",
+          "the payload is not JSON: line 1, column 1: the text is UTF-16" },
+        { STR("\0{\0}"), "", "the payload is not JSON" },
+        { STR("{\"a\":1"), FORM, "the payload is not JSON" },
+        { STR("payload=%7B%22a%22%3A1"), FORM, "the form cannot be read" },
         { STR(""), "", "the payload is empty" },
     };
     AUTO_BUF struct buf out = BUF_INIT(4096);

@@ -232,7 +232,7 @@ TEST(each_part_tells_what_it_met)
           "0 topic == 'x': there is none\n0 size(/commits) > 2: size(/commits) is 2\n"
           "topic" },
         { "not (payload.yes and 1 < 2)",
-          "1 payload.yes: payload.yes is true\n1 1 < 2: \npayload.yes" },
+          "0 payload.yes: payload.yes is true\n0 1 < 2: \npayload.yes" },
         { "payload.n > 1 and 'x' in [payload.labels]",
           "1 payload.n > 1: payload.n is 12\n0 'x' in [payload.labels]: \n" },
         { "exists(payload.x) || payload.labels contains 'x'",

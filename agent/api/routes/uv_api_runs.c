@@ -226,6 +226,15 @@ void api_run_cancel(struct api_call *c)
     }
 }
 
+static void send_verified_payload(void *arg, const struct body *payload, const struct err *e)
+{
+    if (e->code != 0) {
+        api_fail(arg, 410, "gone", "the payload is damaged on this node: %s", err_text(e));
+    } else {
+        api_send_body(arg, payload, "the payload");
+    }
+}
+
 static void payload_came(void *arg, const struct answer_error *error, const struct run *run,
                          bool replayed)
 {
@@ -238,10 +247,8 @@ static void payload_came(void *arg, const struct answer_error *error, const stru
     if (run->payload_bytes != 0 &&
         bodies_open_payload(&c->api->node->dirs, run->id, &payload) != 0) {
         api_fail(c, 410, "gone", "this node no longer stores the run's payload");
-    } else if (run->payload_bytes != 0 && body_size(&payload) != run->payload_bytes) {
-        api_fail(c, 410, "gone", "the payload is damaged on this node: its length is wrong");
     } else {
-        api_send_body(c, &payload, "the payload");
+        bodies_begin_verifying_payload(scope_of(c), run, &payload, send_verified_payload, c);
     }
 }
 

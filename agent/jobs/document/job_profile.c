@@ -1,7 +1,6 @@
 /* The field "profile_key": the payload field or request header by which a job's runs are grouped in
  * its profile. */
 #include <errno.h>
-#include <stdio.h>
 
 #include "agent/jobs/jobs_internal.h"
 #include "common/json_pointer.h"
@@ -10,7 +9,6 @@
 static const char header_prefix[] = "header:";
 static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
 
-enum { HASH_HEX = 8, DEPTH_MAX = 16 };
 _Static_assert((int)JOB_PROFILE_KEY_MAX <= (int)JSON_POINTER_MAX, "a key may be a pointer");
 
 static bool header_ok(struct str name)
@@ -75,56 +73,4 @@ bool job_profile_header(const struct job *j, struct str *ret_name)
     }
     *ret_name = str_of(j->profile_key + sizeof header_prefix - 1);
     return true;
-}
-
-void job_profile_text(struct str value, char dst[RUN_PROFILE_CAP])
-{
-    enum { ROOM = RUN_PROFILE_CAP - 1 };
-    /* FNV-1a; keeps values apart that are truncated or have characters replaced */
-    uint32_t hash = 2166136261U;
-    bool same = value.n <= ROOM;
-    size_t n = 0;
-
-    for (size_t i = 0; i < value.n; i++) {
-        hash = (hash ^ (unsigned char)value.p[i]) * 16777619U;
-        bool kept = value.p[i] != '\0' && strchr(plain, value.p[i]) != NULL;
-        same = same && kept;
-        if (n < ROOM) {
-            dst[n++] = kept ? value.p[i] : '_';
-        }
-    }
-    dst[n] = '\0';
-    if (!same) {
-        n = n < ROOM - HASH_HEX - 1 ? n : ROOM - HASH_HEX - 1;
-        (void)snprintf(dst + n, RUN_PROFILE_CAP - n, "~%08x", hash);
-    }
-}
-
-void job_profile_of(const struct job *j, struct str payload, char dst[RUN_PROFILE_CAP])
-{
-    AUTO_JSON struct json_doc *doc = NULL;
-    const struct json_limits limits = { .depth_max = DEPTH_MAX, .big_numbers = true };
-    struct str name;
-    struct str s;
-    double d;
-    bool b;
-    char number[32];
-
-    dst[0] = '\0';
-    if (j->profile_key == NULL || job_profile_header(j, &name) || payload.n == 0 ||
-        json_parse(payload.p, payload.n, &limits, &doc, NULL) != 0) {
-        return;
-    }
-    const struct json *v = json_pointer_find(json_root(doc), str_of(j->profile_key));
-    if (v == NULL) {
-        return;
-    }
-    if (json_str(v, &s)) {
-        job_profile_text(s, dst);
-    } else if (json_bool(v, &b)) {
-        job_profile_text(b ? STR("true") : STR("false"), dst);
-    } else if (json_real(v, &d)) {
-        (void)snprintf(number, sizeof number, "%.15g", d);
-        job_profile_text(str_of(number), dst);
-    }
 }

@@ -588,6 +588,7 @@ static void on_no_room(struct job_core *c, const struct job_event *ev)
     back_to_queue(c, e, job_core_unpack(c, e));
     if (is_phase(e, JOB_PH_WAITING) && ev->paused) {
         job_core_delay(c, e, JOB_NO_ROOM_MS);
+        e->waits_for = ev->waits_for == RUN_WAITS_OVERLAP ? RUN_WAITS_OVERLAP : RUN_WAITS_PAUSE;
     } else if (is_phase(e, JOB_PH_WAITING) && !ev->lapsed) {
         e->waits_for = ev->waits_for == RUN_WAITS_NODE ? RUN_WAITS_NODE : RUN_WAITS_ROOM;
         e->queue->awaits_own = ev->awaits_own;

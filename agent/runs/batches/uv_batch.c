@@ -40,6 +40,8 @@ struct position {
 struct reading {
     struct node_dirs dirs;
     struct ulid id;
+    uint64_t payload_bytes;
+    uint32_t payload_checksum, batch_len;
     struct doc *doc; /* the pool job's own reference to the document, which is immutable */
     struct settings settings;
     struct sys_lines lines;
@@ -89,6 +91,7 @@ struct runs_batch {
     bool is_reading;
     struct batch_rules rules;
     struct reading *reading;
+    char *refusal; /* why a line can never become a run; NULL: there is no such line */
 };
 
 static struct runs_batch *find_batch(const struct node *n, struct ulid id)
@@ -122,6 +125,7 @@ static void free_batch_state(void *p)
 
     free_parsed_lines(b);
     doc_unref(b->doc);
+    mem_free(b->refusal);
     progress_release(&b->progress);
 }
 
@@ -220,8 +224,8 @@ static void submit_follow_up_job(struct runs_firing *firing)
         on_follow_up_job_submitted(firing, NULL);
         return;
     }
-    (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id),
-                   b->run.user_retries + 1U);
+    /* One key for all attempts: a cancel can end the batch after this submit. */
+    (void)snprintf(key, sizeof key, "then:%s:1", base_id_text(b->run.id, id));
     struct runs_submit_args s = {
         .cause = { .trigger = str_of(b->run.job), .run = b->run.id, .job = str_of(b->run.job) },
         .scheduled_us = b->run.scheduled_us,
@@ -260,6 +264,9 @@ static void start_reading_batch_file(struct runs_batch *b, uint32_t wanted, void
 
     r->dirs = b->node->dirs;
     r->id = b->run.id;
+    r->payload_bytes = b->run.payload_bytes;
+    r->payload_checksum = b->run.payload_checksum;
+    r->batch_len = b->run.batch_len;
     r->doc = doc_ref(b->doc);
     r->settings = b->node->settings;
     r->lines.fd = -1;
@@ -289,6 +296,21 @@ static int open_batch_file(struct reading *r, struct position at)
     sys_lines_open(&r->lines, fd, BATCH_LINE_MAX);
     r->lines.line = at.line;
     return sys_lines_skip(&r->lines, at.offset, &at.offset);
+}
+
+static int verify_batch_file(struct reading *r)
+{
+    AUTO_BODY struct body lines = { .form = BODY_NONE };
+    int rc = bodies_open_payload(&r->dirs, r->id, &lines);
+
+    if (rc != 0) {
+        return err_set(&r->why, rc, "cannot open the batch's input file");
+    }
+    rc = bodies_verify_payload(&lines, r->payload_bytes, r->payload_checksum, &r->why);
+    if (rc != 0) {
+        (void)err_prefix(&r->why, "the batch's input file is damaged");
+    }
+    return rc;
 }
 
 /* Like sys_lines_next(). A file's line goes to r->files, and reads as a line without options. */
@@ -342,6 +364,12 @@ static void read_batch_lines(void *p)
     bool one = r->rules.count != 0;
     size_t before = (one ? 0 : r->wanted) + 1; /* lines to skip: the rules, and earlier runs */
 
+    /* The file is verified when the batch begins. Before its last lines it is verified again, so
+     * that damage in between does not end in a success. */
+    if (!one && r->wanted != 0 && r->wanted + CHUNK >= r->batch_len &&
+        (r->status = verify_batch_file(r)) != 0) {
+        return;
+    }
     r->status =
         open_batch_file(r, r->position.line <= before ? r->position : (struct position){ 0 });
     while (r->status == 0 && r->lines.line < before) {
@@ -437,6 +465,10 @@ static void on_run_submitted(void *arg, const struct answer_error *error, const 
         progress_set_run_state(&b->progress, a.index, PROGRESS_MISSING);
         b->anew = a.index < b->anew ? b->anew : a.index + 1;
     } else if (error != NULL) {
+        if (error->code == ANSWER_UNREADABLE && b->refusal == NULL) {
+            b->refusal = base_new(ERR_TEXT_MAX, "a batch");
+            (void)snprintf(b->refusal, ERR_TEXT_MAX, "item %u: %.400s", a.index + 1, error->detail);
+        }
         progress_set_run_state(&b->progress, a.index, a.otherwise);
         b->pause_ms = loop_now_ms(b->node->loop) + REFUSED_MS;
     } else if (b->swept) {
@@ -500,7 +532,7 @@ static void cancel_remaining_runs(struct runs_batch *b)
 static bool is_batch_paused(const struct runs_batch *b)
 {
     return loop_now_ms(b->node->loop) < b->pause_ms || b->node->runs->batches.forgetting != 0 ||
-           b->is_searching;
+           b->is_searching || b->refusal != NULL;
 }
 
 static bool must_cancel_runs(const struct runs_batch *b)
@@ -678,8 +710,9 @@ static void read_batch_rules(void *p)
 {
     struct reading *r = p;
     struct str line = { 0 };
-    int rc = open_batch_file(r, (struct position){ 0 });
+    int rc = verify_batch_file(r);
 
+    rc = rc == 0 ? open_batch_file(r, (struct position){ 0 }) : rc;
     rc = rc == 0 ? sys_lines_next(&r->lines, &line) : rc;
     rc = rc == 1 ? batch_rules_are(line, &r->rules, &r->why) : rc;
     r->status = rc == 1   ? 0
@@ -747,6 +780,10 @@ static void start_or_continue_batch(void *arg)
     }
     if (!b->placed && !mark_batch_running(b)) {
         (void)scope_end(scope_of(b)); /* the batch was cancelled */
+    } else if (b->refusal != NULL && b->making == 0) {
+        char detail[ERR_TEXT_MAX];
+        memcpy(detail, b->refusal, sizeof detail);
+        report_batch_end(b, RUN_REASON_SANDBOX, detail);
     } else if (b->ready) {
         submit_next_runs(b);
     } else if (!b->asked) {

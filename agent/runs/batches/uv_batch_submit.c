@@ -11,6 +11,7 @@
 #include "agent/base/files.h"
 #include "agent/jobs/batch.h"
 #include "agent/jobs/job_fields.h"
+#include "agent/jobs/job_key.h"
 #include "agent/runs/uv_request.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -103,6 +104,14 @@ static int flush_lines(struct taking *t, size_t keep)
     return rc;
 }
 
+static int check_profile_key(struct taking *t, struct str payload)
+{
+    const struct job_key_args args = { .bytes = payload.n, .memory = payload.p };
+    char value[RUN_PROFILE_CAP];
+
+    return job_key_is_enforced(t->base) ? job_key_read(t->base, &args, value, &t->why) : 0;
+}
+
 /* Checks one line and appends it to the file. The rules are written before the first run; they
  * cannot change after that. */
 static int append_run_line(struct taking *t, struct str line)
@@ -123,7 +132,8 @@ static int append_run_line(struct taking *t, struct str line)
             return err_say(&t->why, -E2BIG, "it is over %d bytes", JOB_PAYLOAD_MAX);
         }
         batch_text_line(line, &t->out);
-        return flush_lines(t, BUFFERED);
+        rc = check_profile_key(t, line);
+        return rc != 0 ? rc : flush_lines(t, BUFFERED);
     }
     if (t->is_caller) {
         rc = job_callers_check(t->job, line, &t->why);
@@ -131,7 +141,10 @@ static int append_run_line(struct taking *t, struct str line)
     rc = rc != 0 ? rc : batch_run(line, t->base, &t->settings, &job, &differs, &t->why);
     if (rc == 0) {
         job_level_raise(&t->level, job, t->base);
+        rc = check_profile_key(t, (struct str){ job->payload, job->payload_len });
         job_free(job);
+    }
+    if (rc == 0) {
         (void)buf_addstr(&t->out, line);
         (void)buf_addc(&t->out, '\n');
         rc = flush_lines(t, BUFFERED);

@@ -243,10 +243,10 @@ static void dispatch_permit_verdicts(struct runs_leases *x)
         struct job_event ev = {
             .type = JOB_EV_PERMIT, .id = id.run, .attempt = id.attempt, .waits_for = waits[verdict]
         };
-        if (id.attempt != 0) {
-            x->on_event(x->node, &ev);
-        } else {
+        if (id.attempt == 0) {
             x->overlap_news(x->node, id, verdict);
+        } else if (id.attempt != LEASE_PIPELINE_ATTEMPT) { /* waiting steps ask for that verdict */
+            x->on_event(x->node, &ev);
         }
     }
 }

@@ -79,18 +79,40 @@ void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
         lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
 }
 
-void runs_overlap_hold_turn(struct node *n, const struct run *run, const char *schedule)
+static struct lease_use describe_turn(const struct node *n, struct ulid root, const char *job,
+                                      const char *schedule, struct lease_job *ret_spec)
+{
+    (void)runs_get_job_limits(n, job, NULL, ret_spec);
+    return (struct lease_use){ .id = { root, LEASE_PIPELINE_ATTEMPT },
+                               .job = ret_spec,
+                               .key = "",
+                               .amount.runs = 1,
+                               .schedule = schedule };
+}
+
+void runs_overlap_hold_turn(struct node *n, struct ulid root, const char *job, const char *schedule)
 {
     struct lease_job spec;
-    const struct lease_use use = { .id = { run->id, LEASE_PIPELINE_ATTEMPT },
-                                   .job = &spec,
-                                   .key = "",
-                                   .amount.runs = 1,
-                                   .schedule = schedule };
+    const struct lease_use use = describe_turn(n, root, job, schedule, &spec);
 
-    (void)runs_get_job_limits(n, run->job, NULL, &spec);
     runs_lease_abort_if_no_memory(
         lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
+}
+
+void runs_overlap_request_turn(struct node *n, struct ulid root, const char *job,
+                               const char *schedule)
+{
+    struct lease_job spec;
+    const struct lease_use use = describe_turn(n, root, job, schedule, &spec);
+
+    runs_lease_abort_if_no_memory(lease_request_permit(runs_get_lease_core(n), &use, 0, 0));
+}
+
+bool runs_overlap_is_turn_granted(struct node *n, struct ulid root, const char *job)
+{
+    const struct lease_id id = { root, LEASE_PIPELINE_ATTEMPT };
+
+    return lease_get_wait_reason(runs_get_lease_core(n), id, job).verdict == LEASE_GRANTED;
 }
 
 void runs_overlap_finish_loading_turns(struct node *n)

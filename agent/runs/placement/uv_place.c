@@ -332,6 +332,8 @@ static void try_placement(void *arg)
         end_placement_with_event(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
     } else if (runs_is_batch_paused(n, &p->run)) {
         requeue_run(p, (struct job_event){ .paused = true });
+    } else if (n->runs->above->must_await_turn(n, &p->run)) {
+        requeue_run(p, (struct job_event){ .paused = true, .waits_for = RUN_WAITS_OVERLAP });
     } else if (supply_awaits_missing_node(n, &p->run)) {
         abandon_placement(p, JOB_EV_NO_ROOM, "");
     } else {

@@ -252,11 +252,15 @@ static void evaluate_condition(void *p)
         const struct json *const values[] = { json_root(payload), json_root(run) };
         AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
         struct trigger_when_part part;
+        /* A condition that compares the text itself expects outputs that are not JSON. */
+        work.has_text = job->input.has_text &&
+                        !trigger_condition_reads_string(job->when, values, &work, WHEN_PAYLOAD);
         job->holds = trigger_eval_with_work(job->when, values, &work, NULL);
         if (work.budget < 0) {
             job->rc = err_say(&job->input.error, -E2BIG, TRIGGER_WHEN_SPENT);
-        } else if (!job->holds && job->input.has_text &&
-                   !trigger_is_condition_applicable(job->when, values, &work, &part)) {
+        } else if (work.is_undecided ||
+                   (!job->holds && job->input.has_text &&
+                    !trigger_is_condition_applicable(job->when, values, &work, &part))) {
             job->rc = err_say(&job->input.error, -ENODATA, "it is not JSON");
         }
     }

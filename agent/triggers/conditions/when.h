@@ -51,6 +51,13 @@ struct trigger_when;
 struct trigger_when_work {
     int64_t budget; /* below 0: used up */
     struct map indexes;
+    /* Set by the caller: the variables, as bits of their indexes, that could not be read; and
+     * whether the values have strings that stand for texts which are not JSON. */
+    unsigned unread;
+    bool has_text;
+    /* Set by each evaluation: the result depends on such a variable, or on a member of such a
+     * text. The evaluation then returns false. */
+    bool is_undecided;
 };
 struct trigger_when_work trigger_begin_work(void); /* with a full budget */
 /* Frees the indexes and keeps the budget. Call it before other values take the memory of the
@@ -79,12 +86,18 @@ bool trigger_eval_condition(const struct trigger_when *w, const struct json *con
 bool trigger_eval_with_work(const struct trigger_when *w, const struct json *const *values,
                             struct trigger_when_work *work, bool *missing);
 
+/* Does a path that begins with this variable lead to a string? */
+bool trigger_condition_reads_string(const struct trigger_when *w, const struct json *const *values,
+                                    struct trigger_when_work *work, size_t variable);
+
 /* ---- explaining a result (when_explain.c) ---- */
 
 /* One of the comparisons that `and`, `or` and `not` join. */
 struct trigger_when_part {
     struct str text; /* the comparison's source text */
-    bool holds;
+    bool is_negated; /* by an odd number of `not` */
+    bool holds;      /* with that negation */
+    bool is_undecided;
     /* The values that the comparison saw: "payload.ref is 'refs/heads/dev'", "there is no such
      * member". Empty if it has only literals. */
     char found[TRIGGER_WHEN_FOUND_MAX + 1];

@@ -104,9 +104,11 @@ static const struct json *resolve_path(struct trigger_when_eval *ev,
 {
     const struct json *v = ev->values[n->a];
 
+    ev->is_undecided |= (ev->work->unread >> n->a & 1) != 0;
     for (uint16_t i = n->next; v != NULL && i != NONE; i = ev->w->nodes[i].next) {
         const struct trigger_when_node *step = &ev->w->nodes[i];
         uint64_t index;
+        ev->is_undecided |= ev->work->has_text && v->type == JSON_STRING;
         if (step->op == OP_INDEX) {
             v = find_array_element(ev, v, step->a);
         } else if (step->op == OP_TOKEN && v->type == JSON_ARRAY) {
@@ -300,14 +302,20 @@ static bool eval_and_or(struct trigger_when_eval *ev, const struct trigger_when_
 {
     const bool left = trigger_eval_syntax_node(ev, n->a);
     const uint16_t left_decider = ev->decider;
+    const bool is_left_undecided = ev->is_undecided;
+    const bool decisive = n->op == OP_OR;
 
-    if (left == (n->op == OP_OR)) {
+    if (left == decisive && !is_left_undecided) {
         return left;
     }
     const bool right = trigger_eval_syntax_node(ev, n->b);
+    if (right == decisive && !ev->is_undecided) {
+        return right;
+    }
     if (right == left) {
         ev->decider = left_decider;
     }
+    ev->is_undecided |= is_left_undecided;
     return right;
 }
 
@@ -324,6 +332,7 @@ bool trigger_eval_syntax_node(struct trigger_when_eval *ev, uint16_t i)
         return !trigger_eval_syntax_node(ev, n->a);
     }
     ev->decider = i;
+    ev->is_undecided = false;
     const struct json *a = trigger_eval_operand(ev, n->a, &made_a);
     if (!consume_eval_budget(ev, 0) || a == NULL) {
         return false;
@@ -390,12 +399,29 @@ bool trigger_eval_with_work(const struct trigger_when *w, const struct json *con
     struct trigger_when_eval ev = { .w = w, .values = values, .work = work };
     bool r = trigger_eval_syntax_node(&ev, w->root);
 
+    work->is_undecided = ev.is_undecided;
+    r = r && !ev.is_undecided;
     if (missing != NULL) {
-        *missing = ev.missing || (ev.no_number != NULL && is_numeric_operand_missing(ev, r)) ||
-                   work->budget < 0;
+        *missing = ev.missing || ev.is_undecided ||
+                   (ev.no_number != NULL && is_numeric_operand_missing(ev, r)) || work->budget < 0;
         return r && !*missing;
     }
     return r && work->budget >= 0;
+}
+
+bool trigger_condition_reads_string(const struct trigger_when *w, const struct json *const *values,
+                                    struct trigger_when_work *work, size_t variable)
+{
+    struct trigger_when_eval ev = { .w = w, .values = values, .work = work };
+
+    for (uint16_t i = 0; i < w->n; i++) {
+        const struct trigger_when_node *n = &w->nodes[i];
+        const struct json *v = n->op == OP_PATH && n->a == variable ? resolve_path(&ev, n) : NULL;
+        if (v != NULL && v->type == JSON_STRING) {
+            return true;
+        }
+    }
+    return false;
 }
 
 bool trigger_eval_condition(const struct trigger_when *w, const struct json *const *values,

@@ -53,6 +53,21 @@ static void describe_operand(struct trigger_when_eval *ev, uint16_t i, bool alon
                                                    : "there is no such member");
 }
 
+/* An `and`, `or` or `not` comes after its operands in w->nodes. */
+static bool is_negated(const struct trigger_when *w, uint16_t i)
+{
+    bool is = false;
+
+    for (uint16_t k = i; k < w->n; k++) {
+        const struct trigger_when_node *n = &w->nodes[k];
+        if (n->op <= OP_NOT && (n->a == i || (n->op != OP_NOT && n->b == i))) {
+            is = is != (n->op == OP_NOT);
+            i = k;
+        }
+    }
+    return is;
+}
+
 bool trigger_explain_next_comparison(const struct trigger_when *w, const struct json *const *values,
                                      struct trigger_when_work *work, size_t *at,
                                      struct trigger_when_part *ret)
@@ -75,8 +90,11 @@ bool trigger_explain_next_comparison(const struct trigger_when *w, const struct 
     if (right) {
         describe_operand(&ev, n->b, !left, &found);
     }
+    const bool is_true = trigger_eval_syntax_node(&ev, (uint16_t)*at);
     *ret = (struct trigger_when_part){ .text = n->text,
-                                       .holds = trigger_eval_syntax_node(&ev, (uint16_t)*at) };
+                                       .is_negated = is_negated(w, (uint16_t)*at),
+                                       .is_undecided = ev.is_undecided };
+    ret->holds = is_true != ret->is_negated && !ev.is_undecided;
     (void)str_copy(ret->found, sizeof ret->found,
                    str_slice(buf_str(&found), 0, TRIGGER_WHEN_FOUND_MAX));
     (*at)++;
@@ -132,5 +150,6 @@ bool trigger_eval_with_reason(const struct trigger_when *w, const struct json *c
     *ret_blame = is_path_lookup((enum op)w->nodes[n->a].op)                   ? w->nodes[n->a].text
                  : n->b != NONE && is_path_lookup((enum op)w->nodes[n->b].op) ? w->nodes[n->b].text
                                                                               : (struct str){ 0 };
-    return holds && work->budget >= 0;
+    work->is_undecided = ev.is_undecided;
+    return holds && !ev.is_undecided && work->budget >= 0;
 }

@@ -60,6 +60,7 @@ struct trigger_when_eval {
     const struct json *const *values;
     struct trigger_when_work *work; /* evaluation stops when its budget is used up */
     bool missing;                   /* an operand was missing */
+    bool is_undecided;              /* of the last result; see struct trigger_when_work */
     const struct json *no_number;   /* the last value of a path where a number is needed */
     uint16_t decider; /* the first comparison that is responsible for the last result */
 };

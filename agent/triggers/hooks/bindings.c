@@ -22,7 +22,20 @@ void trigger_bindings_release(struct trigger_bindings *b)
 }
 
 bool trigger_bindings_meet_condition(const struct trigger_when *when,
-                                     const struct trigger_bindings *b)
+                                     const struct trigger_bindings *b, const char **ret_why)
 {
-    return when == NULL || trigger_eval_condition(when, b->values, NULL);
+    AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
+
+    work.unread = b->unread;
+    if (when == NULL || trigger_eval_with_work(when, b->values, &work, NULL)) {
+        return true;
+    }
+    if (work.budget < 0) {
+        *ret_why = "the request is refused, because its condition is too costly";
+    } else if (work.is_undecided) {
+        *ret_why = "the request is refused, because its condition needs what cannot be read";
+    } else {
+        *ret_why = "its condition does not hold";
+    }
+    return false;
 }

@@ -1,5 +1,7 @@
 #include "agent/triggers/cloudevent.h"
 
+#include "agent/triggers/hooks/payload.h"
+
 #include <errno.h>
 #include <stdio.h>
 
@@ -10,9 +12,10 @@
 
 enum { DATA_MAX = 64 * 1024 * 1024 };
 
-const struct json_limits trigger_event_limits = {
-    .depth_max = 128, .big_numbers = true, .keep_numbers = true, .nodes_max = 256 * 1024
-};
+const struct json_limits trigger_event_limits = { .depth_max = 128,
+                                                  .big_numbers = true,
+                                                  .keep_numbers = true,
+                                                  .nodes_max = TRIGGER_PAYLOAD_VALUES_MAX };
 
 enum trigger_event_mode trigger_event_get_content_mode(struct str content_type)
 {
@@ -250,7 +253,6 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
     }
     if (rc == 0) {
         (void)buf_addstr(&ev.data, body);
-        ev.data_is_json = is_json_content_type(trigger_event_get_attribute(&ev, "datacontenttype"));
         rc = check_required_attributes(&ev, e);
         rc = rc != 0 && find_attribute(&ev, "specversion") == NULL
                  ? explain_wrong_content_type(body, e)
@@ -280,7 +282,7 @@ static int add_json_member(struct trigger_cloudevent *ev, const struct json *m, 
         }
         json_w_init(&w, &ev->data, false);
         json_w_value(&w, m);
-        ev->data_is_json = ev->data_is_typed_json = true;
+        ev->data_is_typed_json = true;
         return buf_error(&ev->data);
     }
     if (str_eqs(m->key, "data_base64")) {

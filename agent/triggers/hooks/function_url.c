@@ -190,17 +190,16 @@ static bool join_parameter_values(struct str query, struct str at, struct buf *o
     struct str name;
     struct str value;
 
-    trigger_form_decode(at, &wanted);
-    for (size_t i = 0;
-         i < TRIGGER_FORM_FIELDS_MAX && trigger_form_next_field(&query, &name, &value); i++) {
+    form_decode(at, &wanted);
+    for (size_t i = 0; i < TRIGGER_FORM_FIELDS_MAX && form_next_field(&query, &name, &value); i++) {
         buf_reset(&other);
-        trigger_form_decode(name, &other);
+        form_decode(name, &other);
         if (str_eq(buf_str(&other), buf_str(&wanted))) {
             if (name.p < at.p) {
                 return false;
             }
             (void)buf_adds(out, name.p > at.p ? "," : "");
-            trigger_form_decode(value, out);
+            form_decode(value, out);
         }
     }
     return true;
@@ -217,11 +216,10 @@ static void write_query_parameters(struct json_w *w, struct str query)
     struct str unused;
 
     json_kv_obj(w, "queryStringParameters");
-    for (size_t i = 0;
-         i < TRIGGER_FORM_FIELDS_MAX && trigger_form_next_field(&rest, &name, &unused); i++) {
+    for (size_t i = 0; i < TRIGGER_FORM_FIELDS_MAX && form_next_field(&rest, &name, &unused); i++) {
         buf_reset(&key);
         buf_reset(&values);
-        trigger_form_decode(name, &key);
+        form_decode(name, &key);
         if (join_parameter_values(query, name, &values) && str_is_utf8(buf_str(&key)) &&
             str_is_utf8(buf_str(&values))) {
             json_kv_str(w, buf_cstr(&key), buf_str(&values));

@@ -212,7 +212,7 @@ static int verify_form_payload_field(struct scheme *s, struct str secret, struct
 {
     AUTO_BUF struct buf payload = BUF_INIT(req->body.n + 1);
 
-    if (trigger_form_get_field(req->body, "payload", &payload) == -ENOMEM) {
+    if (form_get_field(req->body, "payload", &payload) == -ENOMEM) {
         return err_set(e, -ENOMEM, "cannot check the request's signature");
     }
     s->pieces[0] = buf_str(&payload);
@@ -230,7 +230,7 @@ static int verify_github(struct str secret, const struct trigger_hook_request *r
     value = value.n != 0 ? value : trigger_hook_get_header(req, "X-Hub-Signature");
     int rc = check_hmac_signature(&s, secret, value, e);
     if (rc == -EACCES && value.n != 0 &&
-        trigger_is_form_content_type(trigger_hook_get_header(req, "Content-Type"))) {
+        form_is_content_type(trigger_hook_get_header(req, "Content-Type"))) {
         rc = verify_form_payload_field(&s, secret, value, req, e);
     }
     return rc;

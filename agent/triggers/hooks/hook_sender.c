@@ -157,9 +157,9 @@ static void remove_secret_parameters(struct str query, struct str secret, bool c
         const ptrdiff_t eq = str_find(pair, '=');
         const size_t name_len = eq < 0 ? pair.n : (size_t)eq;
         buf_reset(&plain);
-        trigger_form_decode(str_slice(pair, 0, name_len), &plain);
+        form_decode(str_slice(pair, 0, name_len), &plain);
         const bool by_name = checks_names && is_secret_parameter(buf_str(&plain));
-        trigger_form_decode(str_slice(pair, name_len, SIZE_MAX), &plain);
+        form_decode(str_slice(pair, name_len, SIZE_MAX), &plain);
         if (pair.n != 0 && !by_name && buf_error(&plain) == 0 &&
             !contains_secret_line(pair, secret) && !contains_secret_line(buf_str(&plain), secret)) {
             (void)buf_adds(out, out->len != 0 ? "&" : "");

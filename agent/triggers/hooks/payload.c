@@ -4,93 +4,62 @@
 #include <limits.h>
 
 #include "agent/triggers/hooks/form.h"
+#include "common/json_check.h"
 #include "common/json_pointer.h"
-#include "common/multipart.h"
 
-/* Detects UTF-16 by a byte order mark, or by an ASCII first character with its NUL byte. */
-static bool is_utf16(struct str s)
+struct json_limits trigger_payload_get_limits(size_t bytes)
 {
-    return s.n >= 2 && (memcmp(s.p, "\xff\xfe", 2) == 0 || memcmp(s.p, "\xfe\xff", 2) == 0 ||
-                        (s.p[0] == '\0') != (s.p[1] == '\0'));
-}
+    /* Beyond 32 MB the limit grows with the body: few values take less than 16 bytes. */
+    const size_t values = bytes / 16;
 
-/* Appends s, and escapes only the characters that have a meaning in a form. */
-static void append_form_encoded(struct str s, struct buf *out)
-{
-    for (size_t i = 0; i < s.n; i++) {
-        const char c = s.p[i];
-        if (c == '%' || c == '&' || c == '+' || c == '=') {
-            char escape[4] = "%";
-            str_hex(escape + 1, &c, 1);
-            (void)buf_add(out, escape, 3);
-        } else {
-            (void)buf_addc(out, c);
-        }
-    }
-}
-
-/* Parses a multipart form by converting its parts, except files, to a URL-encoded form. */
-static int parse_multipart(struct str body, struct multipart *parts,
-                           const struct json_limits *limits, struct json_doc **ret)
-{
-    AUTO_BUF struct buf form = BUF_INIT(3 * body.n + 1);
-    struct str got = STR("");
-    bool wanted = false;
-
-    for (int event = 0; event >= 0 && body.n != 0;) {
-        event = multipart_feed(parts, &body, &got, NULL);
-        if (event == MULTIPART_PART || event == MULTIPART_END) {
-            (void)buf_adds(&form, wanted ? "&" : "");
-            wanted = event == MULTIPART_PART && got.n != 0 && !parts->is_file;
-        }
-        if (wanted && (event == MULTIPART_PART || event == MULTIPART_BYTES)) {
-            append_form_encoded(got, &form);
-            (void)buf_adds(&form, event == MULTIPART_PART ? "=" : "");
-        }
-    }
-    const int rc = multipart_is_whole(parts) ? buf_error(&form) : -EBADMSG;
-    return rc == 0 ? trigger_form_parse(buf_str(&form), limits, ret) : rc;
+    return (struct json_limits){
+        .depth_max = 128,
+        .big_numbers = true,
+        .keep_numbers = true,
+        .nodes_max = values > TRIGGER_PAYLOAD_VALUES_MAX ? values : TRIGGER_PAYLOAD_VALUES_MAX,
+    };
 }
 
 int trigger_payload_parse(struct str body, struct str type, struct json_doc **ret, struct err *e)
 {
-    /* The limit on JSON values grows with the body: few values take less than 16 bytes. */
-    const struct json_limits limits = { .depth_max = 128,
-                                        .big_numbers = true,
-                                        .keep_numbers = true,
-                                        .nodes_max = 65536 + body.n / 16 };
-    size_t mark = str_starts(body, "\xef\xbb\xbf") ? 3 : 0;
+    const struct json_limits limits = trigger_payload_get_limits(body.n);
+    AUTO_BUF struct buf converted = BUF_INIT(3 * body.n + 1);
+    struct form_converter converter = { .is_in_field = false };
 
     if (body.n == 0) {
-        return err_say(e, -EINVAL, "the payload is empty");
+        return err_say(e, -ENODATA, "the payload is empty");
     }
-    if (is_utf16(body)) {
-        return err_say(e, -EINVAL, "the payload is UTF-16: JSON is UTF-8");
-    }
-    /* Try JSON first, whatever the Content-Type says. */
-    struct multipart parts;
-    const bool multipart = multipart_init(&parts, type, UINT_MAX, NULL) == 0;
-    bool form = trigger_is_form_content_type(type);
-    int rc = json_parse(body.p + mark, body.n - mark, &limits, ret, form || multipart ? NULL : e);
+    /* Try JSON first, whatever the Content-Type says: curl calls every body a form. */
+    const bool is_multipart = multipart_init(&converter.parts, type, UINT_MAX, NULL) == 0;
+    const bool may_be_form =
+        (is_multipart || form_is_content_type(type)) && !json_check_opens_container(body);
+    int rc = json_parse(body.p, body.n, &limits, ret, may_be_form ? NULL : e);
     if (rc == 0) {
         return 0;
     }
-    if (form || multipart) {
-        rc = form ? trigger_form_parse(body, &limits, ret)
-                  : parse_multipart(body, &parts, &limits, ret);
-        if (rc == -ENOBUFS) {
-            return err_say(
-                e, rc,
-                "the form's fields have too many bytes that are not text: send binary data as a file of a multipart form");
-        }
-        return rc == 0 || form
-                   ? rc
-                   : err_say(e, rc,
-                             "the payload is not a multipart form with the boundary of its "
-                             "Content-Type");
+    if (!may_be_form) {
+        (void)err_prefix(e, "the payload %s", rc == -EINVAL ? "is not JSON" : "cannot be read");
+        return rc;
     }
-    (void)err_prefix(e, "the payload is not JSON");
+    if (is_multipart) {
+        if (form_convert_multipart(&converter, body, &converted) != 0 ||
+            !multipart_is_whole(&converter.parts)) {
+            return err_say(
+                e, -EBADMSG,
+                "the payload is not a multipart form with the boundary of its Content-Type");
+        }
+        body = buf_str(&converted);
+    }
+    rc = trigger_form_parse(body, &limits, ret, e);
+    if (rc != 0) {
+        (void)err_prefix(e, "the form cannot be read");
+    }
     return rc;
+}
+
+bool trigger_payload_is_unread(const struct err *parsing)
+{
+    return parsing->code != 0 && parsing->code != -ENODATA;
 }
 
 int trigger_payload_read_id(const struct json *payload, const char *pointers, struct buf *out)

@@ -9,10 +9,16 @@
 #include "common/json.h"
 #include "common/str.h"
 
+enum { TRIGGER_PAYLOAD_VALUES_MAX = 2000000 };
+
+struct json_limits trigger_payload_get_limits(size_t bytes);
 /* Parses JSON (a byte order mark is allowed), or a URL-encoded or multipart form if `type`, the
- * Content-Type, says so; type may be empty. Returns 0, or -EINVAL, -E2BIG or -ENOMEM with a message
- * such as "the payload is not JSON: line 5, column 3: …". */
+ * Content-Type, says so; type may be empty. Returns 0, -ENODATA for an empty body, or another -Exxx
+ * with a message such as "the payload is not JSON: line 5, column 3: …". */
 int trigger_payload_parse(struct str body, struct str type, struct json_doc **ret, struct err *e);
+/* Does this error of trigger_payload_parse() mean that there is a payload, which no condition may
+ * judge? */
+bool trigger_payload_is_unread(const struct err *parsing);
 
 enum { TRIGGER_PAYLOAD_ID_MAX = 16 * 1024 };
 

@@ -3,6 +3,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/triggers/hooks/payload.h"
+
 enum { PART_SHOWN_MAX = 200, EXPLANATION_BUDGET = TRIGGER_WHEN_BUDGET / 4 };
 
 void trigger_explain_refusal_to_sender(struct str blame, const struct err *payload,
@@ -20,6 +22,14 @@ void trigger_explain_refusal_to_sender(struct str blame, const struct err *paylo
     (void)snprintf(dst, ERR_TEXT_MAX, "the condition does not hold%s%.*s%s",
                    part.n != 0 ? ": " : "", STR_ARG(part),
                    part.n != 0 ? " does not have the required value" : "");
+}
+
+void trigger_explain_unread_input(const struct err *payload, char dst[ERR_TEXT_MAX])
+{
+    (void)snprintf(dst, ERR_TEXT_MAX, "the condition cannot be evaluated: %.300s",
+                   trigger_payload_is_unread(payload)
+                       ? err_text(payload)
+                       : "the query has too many parameters, or one that is not text");
 }
 
 void trigger_explain_refusal_to_owner(const struct trigger_when *when,

@@ -17,5 +17,8 @@ void trigger_explain_refusal_to_owner(const struct trigger_when *when,
                                       const struct json *const *shown,
                                       struct trigger_when_work *work, const struct err *payload,
                                       char dst[ERR_TEXT_MAX]);
+/* Writes the message for a condition that is undecided. payload is the error from parsing the
+ * payload; without one, the query was the cause. */
+void trigger_explain_unread_input(const struct err *payload, char dst[ERR_TEXT_MAX]);
 
 #endif

@@ -1,6 +1,7 @@
 /* Posted CloudEvents: finds the triggers that match, evaluates their conditions, and submits the
  * runs. */
 #include <errno.h>
+#include <stdio.h>
 
 #include "agent/triggers/cloudevent.h"
 #include "agent/triggers/hooks/bindings.h"
@@ -23,9 +24,10 @@ static struct trigger_bindings bind_event_vars(const struct trigger_cloudevent *
 
     json_w_init(&w, &text, false);
     trigger_event_to_json(ev, &w);
-    if (ev->data_is_json) {
-        (void)trigger_payload_parse(buf_str(&ev->data), STR(""), &s.docs[0], e);
-    }
+    (void)trigger_payload_parse(buf_str(&ev->data),
+                                str_of(trigger_event_get_attribute(ev, "datacontenttype")),
+                                &s.docs[0], e);
+    s.unread = trigger_payload_is_unread(e) ? 1U : 0U;
     s.docs[1] = trigger_bindings_parse_text(&text);
     s.values[0] = trigger_bindings_get_root(s.docs[0]);
     s.values[1] = trigger_bindings_get_root(s.docs[1]);
@@ -35,8 +37,6 @@ static struct trigger_bindings bind_event_vars(const struct trigger_cloudevent *
 struct spending {
     const char *prefix;
     int64_t bytes;
-    /* the response already says that this tenant's budget for conditions is used up */
-    bool is_named;
 };
 
 /* The state of one request with events. The response is sent when all runs that they start are
@@ -46,7 +46,9 @@ struct events {
     struct node *node;
     size_t waiting;
     size_t matched; /* matching triggers, including those beyond EVENT_RUNS_MAX */
-    size_t runs;
+    size_t runs;    /* submitted */
+    size_t stored;
+    struct answer_error refusal;          /* the response, unless its code is ANSWER_OK */
     const struct trigger_cloudevent *now; /* the event that is being matched */
     struct str wanted; /* filter for the jobs to consider; valid only while matching */
     const struct caller *caller;
@@ -70,10 +72,44 @@ static void free_event_request(void *p)
     buf_release(&((struct events *)p)->spent);
 }
 
+/* Does this refusal end without a change of the request or the job? */
+static bool is_passing_refusal(enum answer_code code)
+{
+    const int status = answer_code_status(code);
+
+    return status >= 500 || status == 429;
+}
+
+/* Keeps the first refusal, or the first passing one: the sender then repeats the request. */
+static void record_refusal(struct events *x, const struct answer_error *error)
+{
+    struct answer_error e = *error;
+
+    e.problems = NULL;
+    if (e.code == ANSWER_KEY_IN_FLIGHT) { /* senders do not repeat after a 409 */
+        e.code = ANSWER_STARTING;
+        e.retry_after_s = 1;
+    }
+    if (x->refusal.code == ANSWER_OK ||
+        (is_passing_refusal(e.code) && !is_passing_refusal(x->refusal.code))) {
+        x->refusal = e;
+    }
+}
+
 static void send_events_response(struct events *x)
 {
     struct query *q = x->query;
 
+    if (x->refusal.code != ANSWER_OK) {
+        q->error = x->refusal;
+        if (x->stored != 0) {
+            (void)snprintf(q->error.detail, sizeof q->error.detail,
+                           "%.400s; %zu other runs are stored, and a repeat does not double them",
+                           x->refusal.detail, x->stored);
+        }
+        query_text(q);
+        return;
+    }
     json_w_end(&x->w);
     json_kv_u64(&x->w, "matched", x->matched);
     json_w_end(&x->ignored_w);
@@ -91,17 +127,18 @@ static void on_event_run_submitted(void *arg, const struct answer_error *error,
     struct events *x = arg;
     char id[ULID_TEXT_CAP];
 
-    json_w_obj(&x->w);
-    if (error != NULL) {
-        json_kv_cstr(&x->w, "code", answer_code_name(error->code));
-        json_kv_cstr(&x->w, "detail", error->detail);
-    } else {
-        ulid_format(run->id, id);
-        json_kv_cstr(&x->w, "id", id);
+    if (error == NULL) {
+        x->stored++;
+        json_w_obj(&x->w);
+        json_kv_cstr(&x->w, "id", base_id_text(run->id, id));
         json_kv_cstr(&x->w, "job", run->job);
         json_kv_bool(&x->w, "replayed", replayed);
+        json_w_end(&x->w);
+    } else if (error->code == ANSWER_UNKNOWN_JOB) { /* it was deleted meanwhile */
+        x->matched--;
+    } else {
+        record_refusal(x, error);
     }
-    json_w_end(&x->w);
     if (--x->waiting == 0) {
         send_events_response(x);
     }
@@ -127,9 +164,9 @@ static struct spending *get_tenant_eval_budget(struct events *x, const char *job
 }
 
 /* Returns whether the trigger's condition holds for the current event. The evaluation is limited to
- * the budget that the job's tenant has left; *ret_is_spent says that it ran out. */
+ * the budget that the job's tenant has left. x->work then says whether there was a result. */
 static bool eval_event_condition(struct events *x, const char *job, const struct trigger_event *t,
-                                 struct str *ret_blame, bool *ret_is_spent)
+                                 struct str *ret_blame)
 {
     struct spending *own = get_tenant_eval_budget(x, job);
     const int64_t left =
@@ -143,23 +180,28 @@ static bool eval_event_condition(struct events *x, const char *job, const struct
         x->bindings = bind_event_vars(x->now, &x->problem);
     }
     x->work.budget = left;
+    x->work.unread = x->bindings.unread;
     const bool holds = trigger_eval_with_reason(t->when, x->bindings.values, &x->work, ret_blame);
     const int64_t budget = x->work.budget;
     own->bytes += left - (budget > 0 ? budget : 0);
     x->budget -= left - (budget > 0 ? budget : 0);
-    *ret_is_spent = budget < 0;
-    if (budget < 0 && !own->is_named) {
-        own->is_named = true;
-        json_w_obj(&x->w);
-        json_kv_cstr(&x->w, "code", answer_code_name(ANSWER_TOO_COSTLY));
-        json_kv_cstr(&x->w, "job", job);
-        json_kv_cstr(&x->w, "detail", TRIGGER_WHEN_SPENT);
-        json_w_end(&x->w);
-        if (base_may_warn(x->node)) {
-            log_warn("job '%s' and further ones missed an event: " TRIGGER_WHEN_SPENT, job);
-        }
-    }
     return holds;
+}
+
+static void refuse_undecided_condition(struct events *x, const char *job)
+{
+    struct answer_error error = { .code = ANSWER_TOO_COSTLY };
+    char why[ERR_TEXT_MAX] = TRIGGER_WHEN_SPENT;
+
+    if (x->work.budget >= 0) {
+        error.code = ANSWER_UNREADABLE;
+        trigger_explain_unread_input(&x->problem, why);
+    }
+    (void)snprintf(error.detail, sizeof error.detail, "job '%.100s': %.380s", job, why);
+    if (x->refusal.code == ANSWER_OK && base_may_warn(x->node)) {
+        log_warn("an event is refused: %s", error.detail);
+    }
+    record_refusal(x, &error);
 }
 
 /* Does the trigger's condition hold? If not, the trigger is added to "ignored" in the response,
@@ -168,12 +210,13 @@ static bool is_event_wanted(struct events *x, const char *job, const struct trig
 {
     char detail[ERR_TEXT_MAX];
     struct str blame;
-    bool is_spent = false;
 
-    if (t->when == NULL || eval_event_condition(x, job, t, &blame, &is_spent)) {
+    if (t->when == NULL || eval_event_condition(x, job, t, &blame)) {
         return true;
     }
-    if (!is_spent && x->ignored_len < EVENT_IGNORED_MAX) {
+    if (x->work.budget < 0 || x->work.is_undecided) {
+        refuse_undecided_condition(x, job);
+    } else if (x->ignored_len < EVENT_IGNORED_MAX) {
         x->ignored_len++;
         trigger_explain_refusal_to_sender(blame, &x->problem, detail);
         json_w_obj(&x->ignored_w);
@@ -260,8 +303,12 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
 {
     struct query *q = query_new(n, fn, arg);
 
-    if (!n->triggers->loaded) {
+    if (!n->triggers->loaded || fitness_awaits_first_data(n) || fitness_may_catch_up_soon(n)) {
         query_refuse(q, ANSWER_STARTING, "this node is starting");
+        return;
+    }
+    if (fitness_is_in_minority(n)) { /* the other side may have further triggers */
+        query_refuse(q, ANSWER_STARTING, "this node reaches fewer than half of the nodes");
         return;
     }
     struct events *x = base_alloc(scope_of(q), sizeof *x, free_event_request);
@@ -288,9 +335,11 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
         trigger_bindings_release(&x->bindings);
     }
     if (x->matched > x->runs) {
-        log_warn("the events of one request matched %zu triggers; %zu of them start no "
-                 "run, as the limit of runs per request is reached",
-                 x->matched, x->matched - x->runs);
+        x->refusal.code = ANSWER_TOO_LARGE;
+        (void)snprintf(x->refusal.detail, sizeof x->refusal.detail,
+                       "the events match %zu triggers, and a request may start %d runs: send "
+                       "fewer events at a time",
+                       x->matched, EVENT_RUNS_MAX);
     }
     x->waiting--;
     if (x->waiting == 0) {
@@ -335,13 +384,14 @@ static void test_event_trigger(const struct triggers_one *t, const struct trigge
     }
     const struct trigger_event *own = t->item;
     struct trigger_bindings s = bind_event_vars(&ev, &e);
-    bool fits = trigger_event_matches(own, &ev);
-    bool wanted = fits && trigger_bindings_meet_condition(own->when, &s);
-    triggers_write_test_result(w, t, wanted,
-                               wanted ? "its filters and its condition hold"
-                               : fits ? "its condition does not hold"
-                                      : "its type, source or subject does not match");
-    triggers_write_comparison_results(w, own->when, s.values, wanted ? NULL : &e);
+    const char *why = "its filters and its condition hold";
+    if (!trigger_event_matches(own, &ev)) {
+        triggers_write_test_result(w, t, false, "its type, source or subject does not match");
+    } else {
+        const bool wanted = trigger_bindings_meet_condition(own->when, &s, &why);
+        triggers_write_test_result(w, t, wanted, why);
+        triggers_write_comparison_results(w, own->when, s.values, s.unread, wanted ? NULL : &e);
+    }
     trigger_bindings_release(&s);
     trigger_event_release(&ev);
 }

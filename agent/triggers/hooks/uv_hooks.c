@@ -45,25 +45,29 @@ static struct json_doc *build_headers_json(const struct triggers_input *call)
     return trigger_bindings_parse_text(&text);
 }
 
+/* Returns NULL if the query cannot be read whole. */
 static struct json_doc *build_query_json(struct str query)
 {
     AUTO_BUF struct buf text = BUF_INIT(DOCUMENT_MAX);
     struct json_w w;
 
     json_w_init(&w, &text, false);
-    trigger_form_to_json(query, &w);
-    return trigger_bindings_parse_text(&text);
+    return trigger_form_to_json(query, &w) ? trigger_bindings_parse_text(&text) : NULL;
 }
 
-/* Builds the variables payload, headers and query. The caller keeps ownership of payload. */
-static struct trigger_bindings bind_hook_vars(const struct json *payload,
+/* Builds the variables payload, headers and query. The caller keeps ownership of payload; problem
+ * is the error from parsing it. */
+static struct trigger_bindings bind_hook_vars(const struct json *payload, const struct err *problem,
                                               const struct triggers_input *in)
 {
+    enum { PAYLOAD, HEADERS, QUERY };
     struct trigger_bindings s = { .docs = { build_headers_json(in), build_query_json(in->query) } };
 
-    s.values[0] = payload;
-    s.values[1] = trigger_bindings_get_root(s.docs[0]);
-    s.values[2] = trigger_bindings_get_root(s.docs[1]);
+    s.values[PAYLOAD] = payload;
+    s.values[HEADERS] = trigger_bindings_get_root(s.docs[0]);
+    s.values[QUERY] = trigger_bindings_get_root(s.docs[1]);
+    s.unread = (trigger_payload_is_unread(problem) ? BIT(PAYLOAD) : 0U) |
+               (s.values[QUERY] == NULL ? BIT(QUERY) : 0U);
     return s;
 }
 
@@ -280,15 +284,22 @@ static enum answer_code check_delivery_starts_run(
         (void)str_copy(seen, ERR_TEXT_MAX, str_of(why));
         return why != NULL ? ANSWER_IGNORED : ANSWER_OK;
     }
-    s = bind_hook_vars(payload, in);
+    s = bind_hook_vars(payload, problem, in);
     struct str blame;
     struct trigger_when_work work = trigger_begin_work();
-    bool wanted = trigger_eval_with_reason(h->when, s.values, &work, &blame);
-    const bool is_spent = work.budget < 0;
-    if (is_spent) {
+    enum answer_code code = ANSWER_OK;
+    work.unread = s.unread;
+    const bool wanted = trigger_eval_with_reason(h->when, s.values, &work, &blame);
+    if (work.budget < 0) {
+        code = ANSWER_TOO_COSTLY;
         (void)str_copy(detail, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
         (void)str_copy(seen, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
+    } else if (work.is_undecided) {
+        code = ANSWER_UNREADABLE;
+        trigger_explain_unread_input(problem, detail);
+        trigger_explain_unread_input(problem, seen);
     } else if (!wanted) {
+        code = ANSWER_IGNORED;
         AUTO_JSON struct json_doc *headers = trigger_bindings_parse_text(&d->headers);
         AUTO_JSON struct json_doc *query = build_query_json(d->row.query);
         const struct json *const shown[] = { payload, trigger_bindings_get_root(headers),
@@ -298,7 +309,7 @@ static enum answer_code check_delivery_starts_run(
     }
     trigger_release_indexes(&work);
     trigger_bindings_release(&s);
-    return wanted ? ANSWER_OK : is_spent ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
+    return code;
 }
 
 /* Builds the JSON event that a function URL's handler gets (function_url.h). With verify "none" it
@@ -432,7 +443,9 @@ static void accept_hook(struct node *n, const struct trigger_hook *h,
     const struct json *payload = trigger_bindings_get_root(doc);
     enum answer_code code = check_delivery_starts_run(h, payload, &e, &req, &in, d, detail, seen);
     if (code != ANSWER_OK) {
-        triggers_deliveries_add(get_hooks_state(n)->deliveries, d, DELIVERY_IGNORED, NULL, seen);
+        triggers_deliveries_add(get_hooks_state(n)->deliveries, d,
+                                code == ANSWER_IGNORED ? DELIVERY_IGNORED : DELIVERY_FAILED, NULL,
+                                seen);
         triggers_refuse_request(n, code, detail, fn, arg);
         return;
     }
@@ -595,15 +608,16 @@ static void test_hook_trigger(const struct triggers_one *t, const struct trigger
                                               .headers_len = in->headers_len };
     struct err e = { 0 };
     AUTO_JSON struct json_doc *doc = parse_body(in, &e);
-    struct trigger_bindings s = bind_hook_vars(trigger_bindings_get_root(doc), in);
-    bool ping = !is_public_function_url(h) && trigger_hook_is_ping(&req);
-    bool wanted = !ping && trigger_bindings_meet_condition(h->when, &s);
+    struct trigger_bindings s = bind_hook_vars(trigger_bindings_get_root(doc), &e, in);
+    const char *why = "its condition holds (the signature was not checked)";
 
-    triggers_write_test_result(w, t, wanted,
-                               wanted ? "its condition holds (the signature was not checked)"
-                               : ping ? "a ping starts no run"
-                                      : "its condition does not hold");
-    triggers_write_comparison_results(w, h->when, s.values, wanted ? NULL : &e);
+    if (!is_public_function_url(h) && trigger_hook_is_ping(&req)) {
+        triggers_write_test_result(w, t, false, "a ping starts no run");
+    } else {
+        const bool wanted = trigger_bindings_meet_condition(h->when, &s, &why);
+        triggers_write_test_result(w, t, wanted, why);
+        triggers_write_comparison_results(w, h->when, s.values, s.unread, wanted ? NULL : &e);
+    }
     trigger_bindings_release(&s);
 }
 

@@ -63,12 +63,11 @@ static void add_query_variables(struct variables *v, struct str query)
     struct str name;
     struct str value;
 
-    for (size_t i = 0; i < TRIGGER_PARAMETERS_MAX && trigger_form_next_field(&query, &name, &value);
-         i++) {
+    for (size_t i = 0; i < TRIGGER_PARAMETERS_MAX && form_next_field(&query, &name, &value); i++) {
         buf_reset(&text);
-        trigger_form_decode(name, &text);
+        form_decode(name, &text);
         const size_t name_len = text.len;
-        trigger_form_decode(value, &text);
+        form_decode(value, &text);
         if (name_len != 0 && str_is_utf8(buf_str(&text))) { /* str_is_utf8() refuses NULs too */
             add_variable(v, "HOOK_QUERY_", str_slice(buf_str(&text), 0, name_len),
                          str_slice(buf_str(&text), name_len, SIZE_MAX));

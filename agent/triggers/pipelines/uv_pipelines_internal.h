@@ -82,6 +82,8 @@ bool pipelines_is_tracked(const struct node *n, struct ulid root);
 bool pipelines_is_running_locally(const struct node *n, struct ulid root);
 bool pipelines_is_cancelled(const struct node *n, struct ulid root);
 bool pipelines_is_job_cancelled(const struct node *n, struct ulid root, const char *job);
+/* For a pipeline with an unfinished step here: has the tracker yet to read or reopen its entry? */
+bool pipelines_is_being_reopened(const struct node *n, struct ulid root);
 /* False if this node knows that no step of the pipeline was retried or repeated. */
 bool pipelines_may_have_replaced_steps(const struct node *n, struct ulid root);
 /* Report a record of this node's own, which has been stored; or loaded or adopted. */

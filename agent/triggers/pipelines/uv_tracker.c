@@ -46,6 +46,7 @@ struct tracker {
     enum pipelines_verb request; /* CANCEL or RETRY, until that is stored; else WAKE */
     enum pipelines_verb writing; /* the request that is being stored */
     bool is_open, is_cancelled;  /* as in the entry of a root that this node owns */
+    bool is_root_elsewhere;      /* as of the last check */
     bool may_have_replaced_steps;
     bool may_have_needless_steps;    /* since the last check */
     char cancel_prefix[RUN_JOB_CAP]; /* while a cancel is requested or stored */
@@ -359,7 +360,9 @@ static void on_pipeline_read(void *arg, const struct pipeline_view *v)
 
     t->view = v;
     t->may_have_replaced_steps = v->retries != 0 || (t->may_have_replaced_steps && t->is_changed);
-    if (v->root == NULL || run_owner(v->root) != t->node->id32 || !v->steps[0].is_from_owner) {
+    t->is_root_elsewhere =
+        v->root == NULL || run_owner(v->root) != t->node->id32 || !v->steps[0].is_from_owner;
+    if (t->is_root_elsewhere) {
         check_pipeline_owned_by_peer(t);
         return;
     }
@@ -421,6 +424,13 @@ bool pipelines_is_running_locally(const struct node *n, struct ulid root)
     const struct tracker *t = find_tracker(n, root);
 
     return t != NULL && t->is_open;
+}
+
+bool pipelines_is_being_reopened(const struct node *n, struct ulid root)
+{
+    const struct tracker *t = find_tracker(n, root);
+
+    return t != NULL && !t->is_open && !t->is_root_elsewhere;
 }
 
 bool pipelines_is_cancelled(const struct node *n, struct ulid root)

@@ -27,7 +27,8 @@ struct active {
     char job[RUN_JOB_CAP];
     char schedule[TRIGGER_NAME_MAX + 1]; /* its id; "": not identified yet */
     bool has_pipeline; /* the run's pipeline is running; the run itself may have ended */
-    bool is_replaced;  /* a later firing has asked to cancel the run or its pipeline */
+    enum { TURN_NONE, TURN_REQUESTED, TURN_HELD } turn; /* with `overlap_of: pipeline` */
+    bool is_replaced; /* a later firing has asked to cancel the run or its pipeline */
 };
 
 struct triggers_schedules {
@@ -196,8 +197,10 @@ static struct active *find_or_add_begun_run(struct node *n, const struct run *ru
     return a;
 }
 
-static bool has_schedule_with_pipeline_rule(const struct trigger_set *set)
+bool triggers_has_schedule_with_pipeline_rule(const struct node *n, const char *job)
 {
+    const struct trigger_set *set = triggers_find(n, str_of(job));
+
     for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
         if (set->schedules[i].overlap_of_pipeline) {
             return true;
@@ -206,14 +209,33 @@ static bool has_schedule_with_pipeline_rule(const struct trigger_set *set)
     return false;
 }
 
+static void hold_turn(struct node *n, struct active *a)
+{
+    a->turn = TURN_HELD;
+    runs_overlap_hold_turn(n, a->id, a->job, a->schedule);
+}
+
+bool triggers_take_turn(struct node *n, struct ulid root)
+{
+    struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&root));
+
+    if (a == NULL || a->turn != TURN_REQUESTED || !triggers_has_pipeline_overlap_rule(n, root)) {
+        return true;
+    }
+    if (runs_overlap_is_turn_granted(n, root, a->job)) {
+        hold_turn(n, a);
+    }
+    return a->turn == TURN_HELD;
+}
+
 void triggers_track_begun_run(struct node *n, const struct run *run)
 {
     if (run->trigger == RUN_TRIGGER_SCHEDULE && !run_is_of_batch(run) &&
-        has_schedule_with_pipeline_rule(triggers_find(n, str_of(run->job))) &&
+        triggers_has_schedule_with_pipeline_rule(n, run->job) &&
         runs_is_in_local_queue(n, run->id)) {
-        const struct active *a = find_or_add_begun_run(n, run);
+        struct active *a = find_or_add_begun_run(n, run);
         if (triggers_has_pipeline_overlap_rule(n, run->id)) {
-            runs_overlap_hold_turn(n, run, a->schedule);
+            hold_turn(n, a);
         }
     }
 }
@@ -227,8 +249,16 @@ void triggers_track_scheduled_pipeline(struct node *n, const struct run *root)
     a->has_pipeline = true;
     report_active_run(n, a, triggers_find(n, str_of(a->job)));
     /* A root that is about to be retried has to wait for its turn. */
-    if (root->state == RUN_SUCCEEDED && triggers_has_pipeline_overlap_rule(n, root->id)) {
-        runs_overlap_hold_turn(n, root, a->schedule);
+    if (root->state != RUN_SUCCEEDED || !triggers_has_pipeline_overlap_rule(n, root->id)) {
+        return;
+    }
+    /* A pipeline that has ended before has given its turn away. */
+    const struct run_outbox_entry *entry = run_find_pipeline_entry(root);
+    if (a->turn == TURN_HELD || entry == NULL || entry->end == RUN_RUNNING) {
+        hold_turn(n, a);
+    } else if (a->turn == TURN_NONE) {
+        a->turn = TURN_REQUESTED;
+        runs_overlap_request_turn(n, a->id, a->job, a->schedule);
     }
 }
 

@@ -11,6 +11,7 @@
 #include <stdio.h>
 
 #include "agent/cluster/uv_roster.h"
+#include "agent/triggers/hooks/payload.h"
 #include "agent/triggers/sensors/sys_reading.h"
 #include "agent/triggers/sensors/uv_firings.h"
 #include "agent/triggers/sensors/uv_mqtt.h"
@@ -18,6 +19,7 @@
 #include "agent/triggers/uv_callbacks.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/insist.h"
+#include "common/json_check.h"
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/rendezvous.h"
@@ -134,7 +136,9 @@ struct passing {
     struct str place;
     struct str payload;
     const struct json *const *values; /* payload, value, topic, node */
-    bool old;                         /* a retained message from before this node subscribed */
+    unsigned unread;                  /* see struct trigger_when_work */
+    bool has_text;
+    bool old; /* a retained message from before this node subscribed */
 };
 
 static void apply_sensor_reading(struct str job, const struct trigger_sensor_def *def,
@@ -153,6 +157,8 @@ static void apply_sensor_reading(struct str job, const struct trigger_sensor_def
         return;
     }
     trigger_stream_reset_if_stale(x, &def->common);
+    work->unread = p->unread;
+    work->has_text = p->has_text;
     bool holds = trigger_eval_with_work(def->when, p->values, work, &missing);
     bool rearm = def->rearm != NULL && trigger_eval_with_work(def->rearm, p->values, work, &unused);
     if (work->budget < 0) {
@@ -348,6 +354,8 @@ struct heard {
     struct json_doc *doc;
     struct json text, topic, node;
     const struct json *values[4]; /* payload, value, topic, node */
+    unsigned unread;              /* see struct trigger_when_work */
+    bool has_text;
 };
 
 /* Builds the condition's variables. The payload is parsed as JSON, or else used as a string. The
@@ -355,7 +363,7 @@ struct heard {
 static void build_message_variables(struct heard *h, const struct node *n, struct str topic,
                                     struct str payload)
 {
-    static const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
+    const struct json_limits limits = trigger_payload_get_limits(payload.n);
 
     *h = (struct heard){ .text = make_json_string(payload),
                          .topic = make_json_string(topic),
@@ -364,6 +372,9 @@ static void build_message_variables(struct heard *h, const struct node *n, struc
         h->values[0] = h->values[1] = json_root(h->doc);
     } else if (str_is_utf8(payload)) {
         h->values[0] = h->values[1] = &h->text;
+        h->has_text = json_check_opens_container(payload);
+    } else {
+        h->unread = BIT(0) | BIT(1);
     }
     h->values[2] = topic.n != 0 ? &h->topic : NULL;
     h->values[3] = &h->node;
@@ -378,9 +389,13 @@ static void on_mqtt_message(void *arg, struct str topic, struct str payload, boo
 
     if (g != NULL) {
         build_message_variables(&h, n, topic, payload);
-        const struct passing p = {
-            .s = f->s, .place = topic, .payload = payload, .values = h.values, .old = old
-        };
+        const struct passing p = { .s = f->s,
+                                   .place = topic,
+                                   .payload = payload,
+                                   .values = h.values,
+                                   .unread = h.unread,
+                                   .has_text = h.has_text,
+                                   .old = old };
         pass_message_to_sensor(g, &p);
         json_free(h.doc);
     }
@@ -931,16 +946,19 @@ static void test_sensor(const struct triggers_one *t, const struct triggers_inpu
         return;
     }
     build_message_variables(&h, t->node, in->topic, in->body);
-    bool holds = trigger_eval_condition(def->when, h.values, &missing);
+    AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
+    work.unread = h.unread;
+    work.has_text = h.has_text;
+    bool holds = trigger_eval_with_work(def->when, h.values, &work, &missing);
     triggers_write_test_result(w, t, holds,
                                missing ? "its condition uses a value that the input lacks"
                                : holds
                                    ? "its condition holds (for, rearm and every were not checked)"
                                    : "its condition does not hold");
     json_kv_bool(w, "rearms",
-                 def->rearm != NULL ? trigger_eval_condition(def->rearm, h.values, &unused)
+                 def->rearm != NULL ? trigger_eval_with_work(def->rearm, h.values, &work, &unused)
                                     : !holds && !missing);
-    triggers_write_comparison_results(w, def->when, h.values, NULL);
+    triggers_write_comparison_results(w, def->when, h.values, h.unread, NULL);
     json_free(h.doc);
 }
 

@@ -29,7 +29,7 @@ from ._initializer import initialized
 PAYLOAD_START = re.compile(rb'\{"agentjobs":\d+,"python":"')
 FORMAT, FORMAT_WITH_INITIALIZER = 1, 2
 PYTHON = f"{sys.implementation.name} {sys.version_info[0]}.{sys.version_info[1]}"
-INLINE_MAX = 47 * 1024  # a profile_key is read from payloads of up to 64 KiB
+INLINE_MAX = 47 * 1024  # learning reads a profile_key from payloads of up to 64 KiB
 NOT_COMPARED = ("may run other code than the caller has loaded: upgrade its agentjobs to 0.6.0 or "
                 "later, which compares the two")
 

@@ -64,7 +64,7 @@ def test_the_lines_of_a_batch(shared_node, image):
     shared_node.start()
     shared_node.cli("resume", "map")
     record = shared_node.wait_run(r.json()["id"])
-    assert record["state"] == "failed" and "line 4 cannot be read" in record["detail"], record
+    assert record["state"] == "failed" and "input file is damaged" in record["detail"], record
 
 
 def test_a_run_on_a_node_without_a_replica(make_cluster):

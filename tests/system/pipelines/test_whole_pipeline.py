@@ -82,6 +82,25 @@ def test_a_backfill_runs_one_pipeline_at_a_time_through_a_restart(node, overlap)
         assert get_runs(earlier)["load"]["ended_at"] <= get_runs(later)["extract"]["started_at"]
 
 
+@pytest.mark.parametrize("options", [[], ["--pipeline"]], ids=["step", "pipeline"])
+def test_a_retried_step_waits_for_its_turn_in_a_backfill(node, options):
+    schedule = {"name": "d", "cron": "0 3 1 1 *", "overlap": "forbid", "overlap_of": "pipeline"}
+    put(node, "extract", "true", triggers={"schedules": [schedule]})
+    follow(node, "load", "case $AGENT_SCHEDULED_AT/$AGENT_ATTEMPT in 2023*/1) exit 1;; "
+           f"2024*) {PAUSE};; esac; true", job="extract")
+    roots = node.cli("trigger", "fire", "extract/d", "--from", "2023-01-01",
+                     "--to", "2025-01-01").stdout.decode().split()
+    step = get_runs(await_end(node, roots[0]))["load"]["id"]
+    wait_until("the second load runs", lambda: pausing([node]))
+    node.cli("retry", *options, step)
+    wait_until("the step waits", lambda: node.run(step).get("waits_for") == "overlap", 10)
+    go_on([node])
+    first, second, third = (get_runs(await_end(node, root)) for root in roots)
+    assert first["load"]["state"] == third["load"]["state"] == "succeeded"
+    assert second["load"]["ended_at"] <= first["load"]["started_at"]
+    assert first["load"]["ended_at"] <= third["extract"]["started_at"]
+
+
 def test_a_cancel_has_its_callers_rights(tmp_path):
     with Cluster(tmp_path, 1) as world:
         shop, admin = world.tenant("shop-"), world.admin
