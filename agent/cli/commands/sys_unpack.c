@@ -55,7 +55,7 @@ static int open_parent(const struct unpacking *u, struct str whole,
 static int make_hard_link(const struct unpacking *u, struct str first, int dir, const char *name)
 {
     char path[IMAGE_TAR_PATH_MAX + 1];
-    const char *first_name = NULL;
+    const char *first_name = "";
     struct stat st;
     AUTO_FD int first_dir = open_parent(u, first, path, &first_name);
 
@@ -107,7 +107,7 @@ static int entry_begin(struct unpacking *u, const struct image_tar_entry *x, str
 {
     char path[IMAGE_TAR_PATH_MAX + 1];
     const struct str whole = str_slice(x->path, 0, x->path.n - (str_ends(x->path, "/") ? 1 : 0));
-    const char *name = NULL;
+    const char *name = "";
     int rc = file_end(u, e);
 
     rc = rc == 0 && u->root < 0 ? root_open(u, e) : rc;
