@@ -99,7 +99,7 @@ class Net(test_netns.Net):
 
 
 class Member(Node):
-    def __init__(self, net, i, layered, volume):
+    def __init__(self, net, i, layered, volume=None):
         ip = net.ip(i)
         super().__init__(node__name=f"n{i}", http__listen=f"{ip}:7575",
                          gossip__listen=f"{ip}:7946", gossip__profile="local",
@@ -107,7 +107,7 @@ class Member(Node):
                          auth__insecure="yes", node__slots=4, node__memory="1GiB",
                          sandbox__grace="1s", sandbox__prepared="none",
                          store__min_free_bytes="16MiB", node__disk="64MiB",
-                         volumes__shared=volume)
+                         **({"volumes__shared": volume} if volume else {}))
         self.net, self.i, self.ip, self.port = net, i, ip, 7575
         self.addr = f"{ip}:7575"
         self.lock = threading.Lock()
