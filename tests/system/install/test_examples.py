@@ -10,6 +10,7 @@ import pytest
 import mock_internet
 import npm_packages
 import package_index
+import readme
 import test_docs
 from conftest import TOP
 from test_docs import blocks
@@ -68,3 +69,11 @@ def test_the_daily_pipeline(installed_node, paste, tmp_path):
     assert out.endswith("2026-03-01: blog 1, shop 2; errors: 1\n"
                         "2026-03-02: docs 2, shop 1; errors: 0\n"
                         "2026-03-03: no visits; errors: 0\n"), out
+
+
+def test_the_projects_readme_in_its_order(installed_node, paste, tmp_path):
+    readme.publish_dependency(installed_node.namespace)
+    shutil.copy(TOP / "README.md", tmp_path)
+    lines = blocks("README.md", "## A Python script", "## More machines")
+    out, installs = run_lines(installed_node, paste, "\n".join(lines))
+    assert installs == 1 and readme.PYTHON_OUTPUT in out and '"accepted":true' in out, out
