@@ -109,14 +109,16 @@ void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t ind
                            uint32_t attempt, const struct runs_line *line, answer_run_fn *fn,
                            void *arg);
 
-/* -- uv_submit_payload.c: steps of a submit. Each calls `next`, perhaps at once, or sends an error
- * response. -- */
+/* -- uv_submit_payload.c: steps of a submit -- */
 
+/* Continues the submit, perhaps at once. rc is 0 or -Exxx; for -EBADMSG, `why` says why the job
+ * cannot take the payload. */
+typedef void request_payload_fn(struct request *r, int rc, const char *why);
 /* Sets r->run.profile, the run's value of its job's profile_key. */
-void request_read_profile_key(struct request *r, void (*next)(struct request *r));
+void request_read_profile_key(struct request *r, request_payload_fn *next);
 /* Sets the payload's checksum. Stores a large payload; a small one is left in r->inline_payload, to
  * go with the record. */
-void request_store_payload(struct request *r, void (*next)(struct request *r));
+void request_store_payload(struct request *r, request_payload_fn *next);
 
 /* -- uv_revise.c -- */
 

@@ -50,9 +50,18 @@ static void enqueue_run(struct request *r)
     runs_process_job_event(n, &ev); /* may free r */
 }
 
+static void on_payload_stored(struct request *r, int rc, const char *why)
+{
+    if (rc != 0) {
+        request_fail_with_store_error(r, rc);
+    } else {
+        enqueue_run(r);
+    }
+}
+
 static void store_payload(struct request *r)
 {
-    request_store_payload(r, enqueue_run);
+    request_store_payload(r, on_payload_stored);
 }
 
 static void on_key_claimed(void *arg, enum answer_code code, const struct run *run)
@@ -251,11 +260,6 @@ static void on_image_resolved(void *arg, int status, struct image_resolved *imag
         retry_after_gossip(r, find_image, IMAGE_TRIES)) {
         return;
     }
-    if (!here && status == -ENOENT && may_missing_node_have_image(r)) {
-        request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
-                     "image '%s' is on no node that can be reached now", r->run.image);
-        return;
-    }
     if (!here) {
         bool busy = status == -EAGAIN; /* too many requests wait for pulls */
         struct err said = { .code = 0 };
@@ -263,6 +267,11 @@ static void on_image_resolved(void *arg, int status, struct image_resolved *imag
         (void)err_say(&said, -ENOENT, "%s", err_text(e));
         if (!str_starts(str_of(said.text), "image '")) {
             (void)err_prefix(&said, "image '%s'", r->run.image);
+        }
+        if (status == -ENOENT && may_missing_node_have_image(r)) {
+            request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
+                         "%.400s; a missing node may have it", said.text);
+            return;
         }
         /* The sender of a web hook or an event cannot mend a pull, and drops what gets a 422. */
         if (r->is_pull_error && !busy && status != -ENOMEM &&
@@ -425,8 +434,23 @@ static bool check_secrets(struct request *r)
     return true;
 }
 
-static void choose_image(struct request *r)
+/* Takes the result of request_read_profile_key(). Returns false after it has sent an error
+ * response. */
+static bool check_profile_key(struct request *r, int rc, const char *why)
 {
+    if (rc == -EBADMSG) {
+        request_fail(r, ANSWER_UNREADABLE, 0, NULL, "%s", why);
+    } else if (rc != 0) {
+        request_fail_with_store_error(r, rc);
+    }
+    return rc == 0;
+}
+
+static void choose_image(struct request *r, int rc, const char *why)
+{
+    if (!check_profile_key(r, rc, why)) {
+        return;
+    }
     if (r->is_accepted_as_failed) {
         claim_idempotency_key(r);
     } else if (r->run.image_digest.algo == DIGEST_NONE ||
@@ -490,7 +514,7 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
         return;
     }
     if (s->is_batch) {
-        choose_image(r);
+        choose_image(r, 0, "");
     } else {
         request_read_profile_key(r, choose_image);
     }
@@ -780,8 +804,11 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
     }
 }
 
-static void size_and_store_batch_run(struct request *r)
+static void size_and_store_batch_run(struct request *r, int rc, const char *why)
 {
+    if (!check_profile_key(r, rc, why)) {
+        return;
+    }
     learn_size(r->node, &r->run);
     runs_quota_cap_learned_memory(r->node, &r->run);
     if (apply_start_delay(r, r->run.created_us)) {

@@ -13,7 +13,7 @@
 /* ---- the value of the profile_key ---- */
 
 struct key_job {
-    void (*next)(struct request *r);
+    request_payload_fn *next;
     struct doc *doc;
     struct body file;
     uint64_t offset; /* of the payload in `file` */
@@ -61,23 +61,19 @@ static void on_key_read(void *arg)
 {
     struct request *r = arg;
     const struct key_job *job = r->key_reading;
-    void (*next)(struct request *) = job->next;
+    request_payload_fn *next = job->next;
 
-    if (job->rc == -EBADMSG && !r->is_accepted_as_failed) {
-        request_fail(r, ANSWER_UNREADABLE, 0, NULL, "%s", err_text(&job->error));
-        return;
-    }
-    if (job->rc != 0 && job->rc != -EBADMSG) {
-        request_fail_with_store_error(r, job->rc);
+    if (job->rc != 0 && (job->rc != -EBADMSG || !r->is_accepted_as_failed)) {
+        next(r, job->rc, err_text(&job->error));
         return;
     }
     memcpy(r->run.profile, job->value, sizeof r->run.profile);
     r->key_reading = scope_free(r->key_reading);
     learn_limit_profiles(r->node, r->doc->job, &r->run);
-    next(r);
+    next(r, 0, "");
 }
 
-void request_read_profile_key(struct request *r, void (*next)(struct request *r))
+void request_read_profile_key(struct request *r, request_payload_fn *next)
 {
     const struct node_dirs *dirs = &r->node->dirs;
     struct str header;
@@ -87,7 +83,7 @@ void request_read_profile_key(struct request *r, void (*next)(struct request *r)
         learn_limit_profiles(r->node, r->doc->job, &r->run);
     }
     if (!job_key_needs_payload(r->doc->job, r->run.payload_bytes)) {
-        next(r);
+        next(r, 0, "");
         return;
     }
     struct key_job *job = r->key_reading = base_alloc(scope_of(r), sizeof *job, release_key_job);
@@ -113,7 +109,7 @@ void request_read_profile_key(struct request *r, void (*next)(struct request *r)
 /* ---- storing ---- */
 
 struct payload_job {
-    void (*next)(struct request *r);
+    request_payload_fn *next;
     uint32_t checksum; /* 0: it has yet to be computed */
     int spool;
     char from[64]; /* the file in spool/; "": the bytes below */
@@ -187,7 +183,7 @@ static void on_payload_stored(void *arg)
     struct request *r = arg;
 
     if (r->keeping->rc != 0) {
-        request_fail_with_store_error(r, r->keeping->rc);
+        r->keeping->next(r, r->keeping->rc, "");
         return;
     }
     if (r->keeping->id[0] == '\0') {
@@ -198,15 +194,15 @@ static void on_payload_stored(void *arg)
         ulid_format(r->id, r->spool_name);
     }
     r->run.payload_checksum = r->keeping->checksum;
-    r->keeping->next(r);
+    r->keeping->next(r, 0, "");
 }
 
-void request_store_payload(struct request *r, void (*next)(struct request *r))
+void request_store_payload(struct request *r, request_payload_fn *next)
 {
     const bool is_small = r->run.payload_bytes <= JOB_BODY_MAX;
 
     if (r->run.payload_bytes == 0) {
-        next(r);
+        next(r, 0, "");
         return;
     }
     if (is_small && r->inline_payload != NULL) {
@@ -214,7 +210,7 @@ void request_store_payload(struct request *r, void (*next)(struct request *r))
             r->run.payload_checksum =
                 run_compute_checksum((struct str){ r->inline_payload, r->inline_payload_len });
         }
-        next(r);
+        next(r, 0, "");
         return;
     }
     r->keeping = base_alloc(scope_of(r), sizeof *r->keeping, payload_release);

@@ -97,7 +97,7 @@ def test_an_older_push_never_runs_again(nodes):
     wait_until("the registry serves the old push no longer", lambda: served(a) is None)
     forget([a], b)
     status, detail = runs(a)
-    assert status == 422 and f"names {digest}, which no reachable node holds" in detail
+    assert status == 503 and f"names {digest}, which no reachable node holds" in detail
     b.start()
     wait_until("it runs again", lambda: runs(a, **here(a)) == "new")
     wait_until("the fetched image has its tag", lambda: served(a) == digest)
