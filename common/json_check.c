@@ -77,7 +77,10 @@ static uint8_t begin_value(struct json_check *c, char byte)
 
 static uint8_t read_string(struct json_check *c, char byte)
 {
-    if (c->seen != 0 || (uint8_t)byte >= 0x80) {
+    if (c->seen != 0 && (uint8_t)byte < 0x80) {
+        return INVALID; /* at once: json_find.c must not take this byte for the string's end */
+    }
+    if ((uint8_t)byte >= 0x80) {
         c->character[c->seen++] = byte;
         c->seen = str_is_utf8((struct str){ c->character, c->seen }) ? 0 : c->seen;
         return c->seen < sizeof c->character ? STRING : INVALID;

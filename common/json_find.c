@@ -11,8 +11,8 @@ void json_find_init(struct json_find *f, struct str pointer)
 {
     REQUIRE(json_pointer_is_valid(pointer));
     *f = (struct json_find){ .pointer = pointer, .is_selected = true };
-    for (size_t i = 0; i < pointer.n; i++) {
-        f->tokens += pointer.p[i] == '/';
+    for (struct str rest = str_slice(pointer, 1, SIZE_MAX), token; str_split(&rest, '/', &token);) {
+        f->tokens++;
     }
     buf_init(&f->key, KEY_MAX);
     buf_init(&f->value, JSON_FIND_VALUE_MAX);

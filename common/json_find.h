@@ -12,7 +12,8 @@
 
 enum { JSON_FIND_VALUE_MAX = 1024 * 1024 }; /* bytes of the value as it is written */
 
-/* Embedded in its owner. The members are private, except that callers may read `check`. */
+/* Embedded in its owner. The members are private, except that callers may read `check` and
+ * `tokens`. */
 struct json_find {
     struct json_check check;
     struct str pointer; /* borrowed */

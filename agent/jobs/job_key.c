@@ -194,7 +194,7 @@ static int format_form_value(const struct job *j, struct reader *r, char dst[RUN
         (void)json_find_feed(&r->json, text_unmarked(buf_str(&value)));
         return format_found_value(j, &r->json, dst, e);
     }
-    if (rc != 0 || str_rfind(pointer, '/') != 0) { /* a field has no members */
+    if (rc != 0 || r->json.tokens != 1) { /* a field has no members */
         return rc;
     }
     buf_reset(&value);

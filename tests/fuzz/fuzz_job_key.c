@@ -18,7 +18,9 @@ static void compare_with_tree(struct str pointer, struct str body)
     AUTO_JSON struct json_doc *value = NULL;
     struct str text = STR("");
 
-    if (json_parse(body.p, body.n, NULL, &doc, NULL) != 0) {
+    /* json_parse() takes these two as white space, which RFC 8259 and json_find do not. */
+    if (str_find(body, '\v') >= 0 || str_find(body, '\f') >= 0 ||
+        json_parse(body.p, body.n, NULL, &doc, NULL) != 0) {
         return;
     }
     const struct json *wanted = json_pointer_find(json_root(doc), pointer);

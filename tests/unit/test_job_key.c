@@ -51,12 +51,14 @@ TEST(values_in_json)
         { "{\"a/b\":[0,{\"~\":1,\"~\":2}]}", NULL },
         { "{\"a/b\":[0,{\"~\":1}]}\n{}", NULL },
         { "{\"a/b\":[0,{\"~\":1}]", NULL },
+        { "\"\xf8\",\"", NULL },
         { "not JSON", NULL },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         check_key("/a~1b/1/~0", "", str_of(rows[i][0]), rows[i][1]);
     }
+    check_key("/a/", "", STR("{\"a\":1}"), "1"); /* as json_pointer_find() reads it */
     check_key("header:a", "", STR("{\"a\":1}"), "");
 }
 
