@@ -58,11 +58,6 @@ static inline bool member_takes_requests(const struct member *m)
 {
     return m->alive && !m->hidden;
 }
-/* May the member be sent a request that needs this enum protocol_level? */
-static inline bool member_supports_protocol_level(const struct member *m, unsigned level)
-{
-    return member_takes_requests(m) && m->level >= level;
-}
 /* Is this member below the protocol level? A member that is down counts, because it may come back
  * with its old release; a member that has left does not. */
 bool member_has_older_release(const struct member *m, enum protocol_level level);

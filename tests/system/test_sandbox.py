@@ -993,6 +993,6 @@ def test_owners(box):
     assert modes.pop("sandbox") == (0, 65534, "0o600")
     assert set(modes) == {"stdout", "stderr", "stderr.tail", "index", "exit", "usage"}
     assert set(modes.values()) == {(0, 65534, "0o640")}
-    for name, mode in (("layers", "0o700"), ("slots", "0o1700"), ("spool", "0o700")):
+    for name, mode in (("layers", "0o700"), ("slots", "0o700"), ("spool", "0o700")):
         assert oct((box.data / name).stat().st_mode & 0o7777) == mode
     assert (box.data / "layers").stat().st_uid == 0 and (box.data / "spool").stat().st_uid == 65534

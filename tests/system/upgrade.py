@@ -456,6 +456,7 @@ def test_payloads_outputs_and_logs_are_whole(release, make_node, image_tar):
                    lambda: stays.http("GET", f"/v1/runs/{run}").json().get("epoch") == 2, 90, 0.1)
     orphans.tell(stays, "resume").wait(stays).assert_whole(stays)
     copied.assert_whole(stays, payloads=False)
+    dies.binary = AGENT
     dies.start().stop()  # ends the workers that it left
 
 
@@ -619,7 +620,7 @@ def test_what_a_lone_node_stored_opens(release, make_node, image_tar, tmp_path):
     faults.put_job(node, "j", shell("cat - $AGENT_SECRETS_DIR/word", secrets={"word": "word"},
                                     profile_key="/who", concurrency_per_key=1))
     before = node.wait_run(trigger(node, "j", b"ended "))
-    document = node.http("GET", "/v1/jobs/j").json()
+    document = Stored.document(node, "j")
     lab_image.push(node, "lab/marked:1", [lab_image.base_layer(), MARKED])
     run_marked(node)
     assert marks(node) == (1 if release.parent.name == "0.2.0" else 0)
@@ -635,7 +636,9 @@ def test_what_a_lone_node_stored_opens(release, make_node, image_tar, tmp_path):
     assert output(node, before["id"]) == b"ended sealed"
     faults.go_on([node])
     assert node.wait_run(waiting)["attempt"] == 1 and output(node, waiting) == b"went on\n"
-    assert output(node, node.wait_run(trigger(node, "j", b"new "))["id"]) == b"new sealed"
+    new = node.wait_run(trigger(node, "j", b"new "))
+    assert (output(node, new["id"]), new["limits"]["memory_basis"]) == (b"new sealed", "learned")
+    assert node.http("PUT", "/v1/jobs/j", document).json() == document  # with no new revision
     run_marked(node)
     assert marks(node) == 0
 
@@ -652,8 +655,8 @@ def test_a_running_node_is_refused(release, make_node, node_with_image, image_ta
     assert (r.status, r.json()["detail"]) == (403, sentence)
     old.cli("push", image_tar)
     faults.put_job(old, "theirs", shell("true"))
-    for node, job in ((old, "theirs"), (new, "ours")):  # each works alone
-        assert node.wait_run(trigger(node, job))["node"] == node.settings["node.name"]
+    theirs = trigger(old, "theirs")  # 0.5.0 starts nothing while a member refuses it
+    assert new.wait_run(trigger(new, "ours"))["node"] == "new"
     assert not copies(new) and not copies(old)
     assert new.http("GET", "/v1/jobs/theirs").status == 404
     leave(old)
@@ -663,3 +666,4 @@ def test_a_running_node_is_refused(release, make_node, node_with_image, image_ta
     wait_for(lambda: new.http("POST", "/v1/runs", shell("true", require=["node.name=old"])).status
              == 202)
     assert new.wait_run(pinned(new, "old", "true"))["state"] == "succeeded"
+    assert old.wait_run(theirs)["state"] == "succeeded"

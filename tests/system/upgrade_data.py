@@ -124,7 +124,9 @@ class Stored:
 
     @staticmethod
     def document(node, job):
-        return node.http("GET", f"/v1/jobs/{job}").json()
+        """Without the default memory, which only releases before 0.7.0 show."""
+        shown = node.http("GET", f"/v1/jobs/{job}").json()
+        return {key: value for key, value in shown.items() if (key, value) != ("memory", 512 << 20)}
 
     def works(self):
         """At any time, whichever nodes are old: hooks, secrets, tokens, schedules and images."""
