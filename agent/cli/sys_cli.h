@@ -318,6 +318,10 @@ void cli_silent_nodes(struct buf *names, const struct json *root);
 /* Resolves `word` to a full run id. It may be an id, the beginning or end of an id, the name of a
  * job or an image, or "last". cap must be at least 64. */
 int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap, struct err *e);
+/* The same for a command that prints a run's result or changes a run. A list that lacks a node's
+ * part cannot tell which run is meant: -EAGAIN. */
+int cli_resolve_run_exactly(struct cli_ctx *ctx, const char *word, char *dst, size_t cap,
+                            struct err *e);
 
 /* Sends a request about the worker whose id is, begins with or ends with `word` (sys_workers.c).
  * The response describes the worker. */

@@ -365,6 +365,17 @@ const char *supply_find_holder(struct node *n, const struct image_ref *ref)
     return NULL;
 }
 
+bool supply_find_movable_tag(const struct node *n, struct str image, struct image_ref *ret_ref,
+                             struct digest *ret_now)
+{
+    return false;
+}
+
+bool supply_has_moved_since(const struct node *n, const struct image_ref *ref, int64_t since_us)
+{
+    return false;
+}
+
 int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err *e)
 {
     return 0;

@@ -86,7 +86,7 @@ static int each_run(struct cli_ctx *ctx, const char *verb)
     const bool is_pipeline = cli_args_has(&ctx->args, "pipeline");
     for (size_t i = 0; i < ctx->args.pos_len; i++) {
         char run[64];
-        if (cli_resolve_run(ctx, ctx->args.pos[i], run, sizeof(run), &e) != 0) {
+        if (cli_resolve_run_exactly(ctx, ctx->args.pos[i], run, sizeof(run), &e) != 0) {
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", ctx->args.pos[i], e.text);
         } else if (!(is_pipeline ? cli_pipeline_post : cli_run_post)(ctx, run, ctx->args.pos[i],
                                                                      verb)) {

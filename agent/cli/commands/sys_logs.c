@@ -141,7 +141,7 @@ static int follow_logs(struct cli_ctx *ctx, const char *run, const char *path, u
 static int find_run(struct cli_ctx *ctx, char *run, size_t cap)
 {
     struct err e;
-    int rc = cli_resolve_run(ctx, ctx->args.pos[0], run, cap, &e);
+    int rc = cli_resolve_run_exactly(ctx, ctx->args.pos[0], run, cap, &e);
     return rc == 0 ? 0 : cli_fail(CLI_EXIT_FAILED, "%s", e.text);
 }
 

@@ -260,7 +260,7 @@ static int remove_runs(struct cli_ctx *ctx)
         const bool is_vague = strchr(a->pos[i], '*') != NULL || a->pos[i][0] == '\0' ||
                               strcmp(a->pos[i], "job/") == 0;
         const int rc = is_vague ? err_say(&e, -EINVAL, "name one run, by its id")
-                                : cli_resolve_run(ctx, a->pos[i], id, sizeof id, &e);
+                                : cli_resolve_run_exactly(ctx, a->pos[i], id, sizeof id, &e);
         cli_target(&target, "/v1/runs/", str_of(id), "");
         if (rc != 0 || cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), NULL, NULL, &e) != 0) {
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", a->pos[i], e.text);
@@ -601,6 +601,7 @@ static int newest_run(struct cli_ctx *ctx, struct str job, char *dst, size_t cap
             /* an error response means that this is not a job's name */
             return status != 0 ? -ENOENT : rc;
         }
+        ctx->has_partial_list = json_first(json_root(doc), "partial") != NULL;
         seen = 0;
         for (const struct json *r = json_first(json_root(doc), "runs"); r != NULL; r = r->next) {
             if (json_get(r, "debug") == NULL) {
@@ -671,6 +672,20 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
                        STR_ARG(w));
     }
     return rc == -ENOENT ? err_say(e, rc, "there is no run '%s' (see 'agent runs')", word) : rc;
+}
+
+int cli_resolve_run_exactly(struct cli_ctx *ctx, const char *word, char *dst, size_t cap,
+                            struct err *e)
+{
+    ctx->has_partial_list = false;
+    const int rc = cli_resolve_run(ctx, word, dst, cap, e);
+
+    return rc != 0 || !ctx->has_partial_list
+               ? rc
+               : err_say(e, -EAGAIN,
+                         "a node does not answer, so '%s' may mean another run than %s: name "
+                         "the run by its whole id",
+                         word, dst);
 }
 
 /* Prints a run and its pipeline. The tree of the runs that caused it or that it caused follows, if

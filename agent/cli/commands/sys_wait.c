@@ -502,7 +502,7 @@ int cli_cmd_wait(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     }
     cli_progress_init(&progress, shown);
-    if (cli_resolve_run(ctx, ctx->args.pos[0], id, sizeof id, &e) != 0) {
+    if (cli_resolve_run_exactly(ctx, ctx->args.pos[0], id, sizeof id, &e) != 0) {
         return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
     }
     cli_target(&target, "/v1/runs/", str_of(id), "");

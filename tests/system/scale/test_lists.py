@@ -91,3 +91,17 @@ def test_a_list_without_a_node_says_so():
             assert b"from these nodes: beta" in list_partly(*words).stderr
         assert b"may lack runs from these nodes: beta" in list_partly("top", "--once").stdout
         assert a.http("GET", "/v1/run-summaries?jobs=a").json()["partial"] == ["beta"]
+
+
+def test_a_partial_list_does_not_tell_a_jobs_newest_run(image_tar):
+    with contextlib.closing(Cluster(["alpha", "beta"])) as c:
+        c.whole()
+        a = c["alpha"]
+        a.cli("push", image_tar)
+        put(a, "j", "echo old", require=["node.name=alpha"])
+        run = a.wait_run(a.submit("j"))["id"]
+        c.kill("beta")
+        for command in "output", "wait", "retry":
+            p = a.cli(command, "j", check=False)
+            assert p.returncode != 0 and not p.stdout and run.encode() in p.stderr, p
+        assert a.cli("output", run).stdout == a.cli("logs", "--stdout", "j").stdout == b"old\n"
