@@ -145,7 +145,7 @@ static void inherit(struct node *n, struct job *job, const struct job *now)
     const bool is_known = now->image_digest.algo != DIGEST_NONE;
     if (!same_document(now, job) ||
         (tagged.algo != DIGEST_NONE &&
-         (is_known || supply_has_moved_since(n, &ref, now->updated_us)))) {
+         (is_known || supply_get_tag_times(n, &ref).moved_us > now->updated_us))) {
         job->image_digest = tagged;
     }
 }

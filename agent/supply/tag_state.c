@@ -7,7 +7,7 @@
 static const struct fields_row state_fields[] = {
     FIELD(tag_state, digest, "digest", DIGEST, .flags = FIELDS_OMIT | FIELDS_STRICT),
     FIELD(tag_state, since_us, "since_us", UINT, .max = INT64_MAX / 2, .flags = FIELDS_REQUIRED),
-    FIELD(tag_state, moved_us, "moved_us", INT),
+    FIELD(tag_state, moved_us, "moved_us", INT, .flags = FIELDS_OMIT),
     FIELD(tag_state, pushed, "pushed", BOOL, .flags = FIELDS_OMIT),
     FIELD(tag_state, pulled, "pulled", BOOL, .flags = FIELDS_OMIT),
     FIELDS_END,
@@ -20,13 +20,10 @@ void supply_tag_state_write(struct buf *out, const struct tag_state *s)
 
 bool supply_tag_state_parse(struct str text, struct tag_state *ret)
 {
-    struct tag_state s = { .moved_us = -1 };
+    struct tag_state s = { .since_us = 0 };
 
     if (fields_parse(text, state_fields, &s, NULL, "", NULL) != 0) {
         return false;
-    }
-    if (s.moved_us < 0) { /* in a row from before 0.7.0, any push may have moved the tag */
-        s.moved_us = s.pulled ? 0 : s.since_us;
     }
     *ret = s;
     return true;

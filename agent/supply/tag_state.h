@@ -21,8 +21,8 @@ enum { SUPPLY_TAG_STATE_MAX = 256 }; /* bytes of a row's value */
 struct tag_state {
     struct digest digest; /* DIGEST_NONE: the tag was deleted */
     int64_t since_us;     /* Unix time of the change */
-    int64_t moved_us;     /* when the tag last went from one image to another; 0: never */
-    bool pushed;          /* the tag was pushed; set only in a repository that has an upstream */
+    int64_t moved_us; /* when the tag last went from one image to another; 0: not known to have */
+    bool pushed;      /* the tag was pushed; set only in a repository that has an upstream */
     bool pulled; /* the tag is known to come from an upstream, so it may follow that registry */
 };
 

@@ -93,8 +93,12 @@ bool supply_tag(const struct node *n, const char *repository, const char *tag, s
  * `code`. If it can, gets the parsed name, and the digest that the tag names now or DIGEST_NONE. */
 bool supply_find_movable_tag(const struct node *n, struct str image, struct image_ref *ret_ref,
                              struct digest *ret_now);
-/* Has ref's tag gone to another image after that Unix time? */
-bool supply_has_moved_since(const struct node *n, const struct image_ref *ref, int64_t since_us);
+struct supply_tag_times {
+    int64_t moved_us; /* when the tag last went to another image; 0: not known to have */
+    /* The same, but any push counts: a node of 0.6.0 did not record whether it moved the tag. */
+    int64_t may_have_moved_us;
+};
+struct supply_tag_times supply_get_tag_times(const struct node *n, const struct image_ref *ref);
 uint64_t supply_tag_count(const struct node *n); /* tags in the whole cluster */
 /* Hooks for the registry, with the node as their arg. They publish pushes and deletions to the
  * cluster. */

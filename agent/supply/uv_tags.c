@@ -126,13 +126,16 @@ bool supply_find_movable_tag(const struct node *n, struct str image, struct imag
     return !str_ends(str_of(ret_ref->tag), hex);
 }
 
-bool supply_has_moved_since(const struct node *n, const struct image_ref *ref, int64_t since_us)
+struct supply_tag_times supply_get_tag_times(const struct node *n, const struct image_ref *ref)
 {
     char key[TABLE_KEY_MAX + 1];
-    struct tag_state latest;
+    struct tag_state s;
 
-    return supply_tag_key(ref, key) && supply_tag_latest(n, str_of(key), &latest) &&
-           latest.digest.algo != DIGEST_NONE && latest.moved_us > since_us;
+    if (!supply_tag_key(ref, key) || !supply_tag_latest(n, str_of(key), &s) ||
+        s.digest.algo == DIGEST_NONE) {
+        return (struct supply_tag_times){ .moved_us = 0 };
+    }
+    return (struct supply_tag_times){ s.moved_us, s.pulled ? s.moved_us : s.since_us };
 }
 
 uint64_t supply_tag_count(const struct node *n)
@@ -161,7 +164,7 @@ static bool row_write(struct node *n, struct str key, const struct tag_state *s,
     struct tag_state known;
     struct err e = { 0 };
 
-    if (supply_tag_latest(n, key, &known)) {
+    if (s->digest.algo != DIGEST_NONE && supply_tag_latest(n, key, &known)) {
         now.moved_us = digest_eq(&known.digest, &s->digest) ? known.moved_us : s->since_us;
     }
     supply_tag_state_write(&value, &now);

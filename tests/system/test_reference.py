@@ -10,7 +10,8 @@ from test_fields import known, limits
 
 SCHEMAS = json.loads((TOP / "agent/api/openapi.json").read_text())["components"]["schemas"]
 IGNORED = {"revision", "created_at", "updated_at", "applied_by", "queue_paused",
-           "$schema"}  # in a sentence
+           "$schema",
+           "image_digest"}  # in a sentence
 
 
 def rows(text):

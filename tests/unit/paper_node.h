@@ -371,9 +371,9 @@ bool supply_find_movable_tag(const struct node *n, struct str image, struct imag
     return false;
 }
 
-bool supply_has_moved_since(const struct node *n, const struct image_ref *ref, int64_t since_us)
+struct supply_tag_times supply_get_tag_times(const struct node *n, const struct image_ref *ref)
 {
-    return false;
+    return (struct supply_tag_times){ .moved_us = 0 };
 }
 
 int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err *e)

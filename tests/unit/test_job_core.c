@@ -427,14 +427,15 @@ TEST(which_ends_are_tried_again)
         uint32_t max, asked;
         bool again;
     } cases[] = {
-        { RUN_REASON_EXIT, 0, 9, 9, false },      { RUN_REASON_EXIT, 1, 0, 3, false },
-        { RUN_REASON_EXIT, 75, 0, 3, true },      { RUN_REASON_EXIT, 75, 0, 0, false },
-        { RUN_REASON_EXIT, 1, 1, 1, true },       { RUN_REASON_SIGNAL, -1, 1, 1, true },
-        { RUN_REASON_TIMEOUT, -1, 1, 1, true },   { RUN_REASON_IMAGE, -1, 1, 1, true },
-        { RUN_REASON_SANDBOX, -1, 1, 1, true },   { RUN_REASON_NODE_LOST, -1, 1, 1, true },
-        { RUN_REASON_OUTPUT, -1, 9, 9, false },   { RUN_REASON_QUOTA, -1, 9, 9, false },
-        { RUN_REASON_NO_MATCH, -1, 9, 9, false }, { RUN_REASON_SECRET, -1, 9, 9, false },
-        { RUN_REASON_CANCELLED, -1, 0, 0, true }, /* no user has asked for this stop */
+        { RUN_REASON_EXIT, 0, 9, 9, false },       { RUN_REASON_EXIT, 1, 0, 3, false },
+        { RUN_REASON_EXIT, 75, 0, 3, true },       { RUN_REASON_EXIT, 75, 0, 0, false },
+        { RUN_REASON_EXIT, 1, 1, 1, true },        { RUN_REASON_SIGNAL, -1, 1, 1, true },
+        { RUN_REASON_TIMEOUT, -1, 1, 1, true },    { RUN_REASON_IMAGE, -1, 1, 1, true },
+        { RUN_REASON_SANDBOX, -1, 1, 1, true },    { RUN_REASON_NODE_LOST, -1, 1, 1, true },
+        { RUN_REASON_OUTPUT, -1, 9, 9, false },    { RUN_REASON_QUOTA, -1, 9, 9, false },
+        { RUN_REASON_NO_MATCH, -1, 9, 9, false },  { RUN_REASON_SECRET, -1, 9, 9, false },
+        { RUN_REASON_CANCELLED, -1, 0, 3, true }, /* no user has asked for this stop */
+        { RUN_REASON_CANCELLED, -1, 0, 0, false },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
@@ -599,6 +600,7 @@ TEST(a_drain_stops_and_keeps)
     struct run r = run_of(b, "", 0);
     struct run waits = run_of(b, "", 0);
 
+    r.policy.retries_asked_max = 3; /* as in a document without "retries" */
     recovered(b);
     struct ulid id = submit(b, &r);
     start(b, must(b, JOB_FX_PLACE));

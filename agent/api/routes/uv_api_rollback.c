@@ -154,9 +154,10 @@ static void choose_image(void *arg, struct str merged)
     }
     ran = ran.algo != DIGEST_NONE ? ran : read_image(r->revision, ran);
     if (ran.algo == DIGEST_NONE && !r->is_forced &&
-        supply_has_moved_since(r->call->api->node, &r->image, read_time(r->revision))) {
+        supply_get_tag_times(r->call->api->node, &r->image).may_have_moved_us >
+            read_time(r->revision)) {
         api_fail(r->call, 409, "revision_incomplete",
-                 "the tag '%s' has moved since revision %u, and no record says which image it "
+                 "the tag '%s' was set after revision %u, and no record says which image it "
                  "had: push that image again if need be, and use 'agent rollback --force'",
                  json_text(r->revision, "image"), (unsigned)r->to);
     } else {

@@ -99,7 +99,7 @@ def test_an_image_that_nobody_recorded(site, tmp_path):
     app.push("bad")
     app.apply()
     p = app.other.cli("rollback", "unknown", check=False)
-    assert p.returncode == 1 and b"has moved since revision 1" in p.stderr
+    assert p.returncode == 1 and b"was set after revision 1" in p.stderr
     assert app.roll_back("--force") == "bad"
 
 
