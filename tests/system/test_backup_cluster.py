@@ -92,6 +92,11 @@ def test_into_a_cluster_with_another_key(saved, tmp_path):
         assert admin.ok("GET", "/v1/runs?job=t-clock")["runs"] == []
         admin.cli("trigger", "resume", "t-clock/schedule/tick")
         wait_until("the schedule fires", lambda: admin.ok("GET", "/v1/runs?job=t-clock")["runs"])
+        admin.ok("DELETE", "/v1/tokens/t-token")
+        new.tenant("t-")
+        p = admin.cli("restore", saved.file, "--secrets-key", saved.settings["secrets__key_file"],
+                      check=False)
+        assert p.returncode == 1 and b"token 't-token' is left out" in p.stderr
 
 
 def test_the_same_key_needs_no_file_and_an_open_node_takes_no_token(saved, make_node):

@@ -21,7 +21,7 @@ struct restoring {
     bool has_old_key;
     struct seal_keys old_keys;
     size_t counts[BACKUP_KINDS];
-    size_t left_out;       /* images that the backup lacks */
+    size_t left_out;       /* images that the backup lacks, and tokens whose name is taken */
     size_t refused_tokens; /* tokens not restored, because the node has no auth.tokens_file */
     struct buf paused;     /* the names of the paused schedules, one per line */
     struct buf tokens;     /* the names of the tokens that the cluster did not have */
@@ -101,7 +101,9 @@ static int answer_note(struct restoring *r, const struct json *record, bool is_t
     }
     if (json_flag(json_root(doc), "name_taken")) {
         cli_text_safe(&name, cli_json_str(record, "name"));
-        (void)cli_fail(0, "warning: token '%s' is left out: another token has its name or its hash",
+        /* Each cluster from `agent init` has these two of its own. */
+        r->left_out += str_among(buf_str(&name), "root join") ? 0 : 1;
+        (void)cli_fail(0, "token '%s' is left out: another token has its name or its hash",
                        buf_cstr(&name));
         return 0;
     }
