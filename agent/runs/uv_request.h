@@ -56,6 +56,8 @@ struct request {
     bool is_reopening; /* the retry of a batch, caused by that of one of its runs */
     /* A last step, which the first request_succeed() calls instead of responding; may be NULL. */
     void (*before_response)(struct request *r, const struct run *run);
+    /* The profile_key whose value run.profile is known to have; "": none. */
+    char read_key[JOB_PROFILE_KEY_MAX + 1];
     uint32_t batch_revision;
     struct digest batch_image;
     /* The job.variant of the batch's record and of its document, which has the batch's options too.

@@ -11,6 +11,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "agent/jobs/job_key.h"
 #include "agent/jobs/replica.h"
 #include "agent/runs/uv_request.h"
 
@@ -95,6 +96,13 @@ static void on_document_revised(void *arg, const struct answer_error *error, str
     if ((r->doc = doc_new(job)) == NULL) {
         base_out_of_memory("a job document");
     }
+    if (!r->follows_batch && job_key_is_enforced(job) &&
+        strcmp(r->read_key, job->profile_key) != 0) {
+        request_fail(r, ANSWER_CONFLICT, 0, NULL,
+                     "the run lacks its value of the job's new profile_key, on which limits or "
+                     "workers depend: submit it again, as with 'agent retry --new --current'");
+        return;
+    }
     job_make_run(job, r->id, r->run.created_us, &made);
     copy_document_fields(&r->run, &made);
     if (r->follows_batch) {
@@ -121,6 +129,9 @@ static void change_job_revision(struct request *r, const struct run *run, const 
                                            has_batch_replaced_revision(r, run) };
 
     r->run = *run;
+    if (job_key_is_enforced(spec) || run->profile[0] != '\0') {
+        (void)str_copy(r->read_key, sizeof r->read_key, str_of(spec->profile_key));
+    }
     runs_revise_document(r->node, scope_of(r), &args, on_document_revised, r);
 }
 

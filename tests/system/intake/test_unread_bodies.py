@@ -149,3 +149,13 @@ def test_steps_with_an_unreadable_key_fail(node):
         if step["job"] != "lists":
             assert step["state"] == "failed" and "profile_key" in step["run"]["detail"], step
     assert len(pipeline["steps"]) == 3
+
+
+def test_a_retry_does_not_pass_a_new_limit_by_key(node):
+    put(node, "late", "false")
+    run = node.wait_run(trigger(node, "late", b'{"who": "ann"}'))["id"]
+    put(node, "late", "true", profile_key="/who", concurrency_per_key=1)
+    p = node.cli("retry", "--current", run, check=False)
+    assert p.returncode == 1 and b"--new --current" in p.stderr
+    new = node.wait_run(node.cli("retry", "-q", "--new", "--current", run).stdout.decode().strip())
+    assert (new["state"], new["profile_key"]) == ("succeeded", "ann")
