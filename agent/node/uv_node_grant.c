@@ -79,22 +79,31 @@ static void recall_latest(const struct grant *g, struct latest_change *ret)
     job_free(job);
 }
 
-/* Remembers when the change began, and writes "overtaken". At the limit the job that has not been
- * changed for longest is forgotten; `agent apply` then warns of a revision that it replaces. */
+/* Returns an entry that is not in the map. At the limit it is that of the job that has not been
+ * changed for longest; `agent apply` then warns of a revision that it replaces. */
+static struct latest_change *allocate_latest(struct jobs *all)
+{
+    struct latest_change *latest;
+
+    if (all->latest_by_job.len == LATEST_MAX) {
+        latest = LIST_ITEM(all->latest.next, struct latest_change, link);
+        (void)map_remove(&all->latest_by_job, str_of(latest->job));
+    } else {
+        latest = base_new(sizeof *latest, "the latest change of a job");
+        list_init(&latest->link);
+    }
+    return latest;
+}
+
+/* Remembers when the change began, and writes "overtaken". */
 static void compare_with_latest(const struct grant *g, struct json_w *w)
 {
     struct jobs *all = g->node->jobs;
-    struct latest_change *latest = map_remove(&all->latest_by_job, str_of(g->job));
-    const bool is_remembered = latest != NULL;
+    const bool is_remembered = map_get(&all->latest_by_job, str_of(g->job)) != NULL;
+    struct latest_change *latest =
+        is_remembered ? map_remove(&all->latest_by_job, str_of(g->job)) : allocate_latest(all);
 
     if (!is_remembered) {
-        if (all->latest_by_job.len == LATEST_MAX) {
-            latest = LIST_ITEM(all->latest.next, struct latest_change, link);
-            (void)map_remove(&all->latest_by_job, str_of(latest->job));
-        } else {
-            latest = base_new(sizeof *latest, "the latest change of a job");
-            list_init(&latest->link);
-        }
         recall_latest(g, latest);
     }
     const bool is_older = g->began_ms < latest->began_ms;
