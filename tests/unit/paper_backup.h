@@ -1,8 +1,10 @@
-/* paper_backup - a paper node has nothing to back up, and nothing to hand over when it leaves. */
+/* paper_backup - a paper node has nothing to back up or roll back, and nothing to hand over when it
+ * leaves. */
 #ifndef TESTS_UNIT_PAPER_BACKUP_H
 #define TESTS_UNIT_PAPER_BACKUP_H
 
 #include "agent/node/node.h"
+#include "agent/supply/uv_supply.h"
 #include "tests/lib/cases.h"
 
 const struct node_backup_kind *node_backup_kind(struct str name)
@@ -20,6 +22,17 @@ void node_backup_restore(struct node *n, const struct node_backup_kind *kind, st
                          const struct json *record, bool check_only, answer_text_fn *fn, void *arg)
 {
     fail();
+}
+
+bool supply_find_movable_tag(const struct node *n, struct str image, struct image_ref *ret_ref,
+                             struct digest *ret_now)
+{
+    return false;
+}
+
+struct supply_tag_times supply_get_tag_times(const struct node *n, const struct image_ref *ref)
+{
+    return (struct supply_tag_times){ .moved_us = 0 };
 }
 
 void supply_fetch(struct node *n, const struct image_ref *ref, answer_text_fn *fn, void *arg)

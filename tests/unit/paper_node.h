@@ -365,17 +365,6 @@ const char *supply_find_holder(struct node *n, const struct image_ref *ref)
     return NULL;
 }
 
-bool supply_find_movable_tag(const struct node *n, struct str image, struct image_ref *ret_ref,
-                             struct digest *ret_now)
-{
-    return false;
-}
-
-struct supply_tag_times supply_get_tag_times(const struct node *n, const struct image_ref *ref)
-{
-    return (struct supply_tag_times){ .moved_us = 0 };
-}
-
 int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err *e)
 {
     return 0;

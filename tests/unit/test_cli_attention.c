@@ -30,9 +30,7 @@ static void status_says(const char *status, const char *want)
 TEST(only_an_empty_list_means_that_all_is_well)
 {
     status_says("{'problems':[],'failures':[{'job':'a'}]}", "All is well\n\n");
-    status_says("{'warnings':['disk\\u001b is full']}",
-                "This node's release lists no problems: see the tables below and "
-                "'agent trigger ls', or ask an upgraded node\nwarning  disk\\x1b is full\n\n");
+    status_says("{'warnings':[]}", "The node sent no list of problems\n\n");
 }
 
 TEST(a_problem_is_shown_with_its_code_help_and_age)

@@ -49,15 +49,16 @@ TEST(a_profile_blames_only_the_nodes_with_failures)
                   "failed  on bad: 3 of");
 }
 
-TEST(an_untidy_profile_of_release_0_4)
+TEST(an_untidy_profile)
 {
-    const char *json = "{'job':'j','revision':2,'runs':16,'classes':["
-                       "{'brand':'X','runs':0,'failures':3,'nodes':[{'node':'broken'}]},"
-                       "{'seconds':1,'runs':6.6,'nodes':[{'node':'sold'}]},"
-                       "{'brand':'X','seconds':2,'runs':49.6,'nodes':[{'node':'ip-10-0-0-11'},"
-                       "{'node':'ip-10-0-0-12'},{'node':'z'}]}]}";
+    const char *json =
+        "{'job':'j','revision':2,'runs':16,'classes':["
+        "{'brand':'X','runs':0,'failures':3,'nodes':[{'node':'broken'}]},"
+        "{'seconds':1,'revision_runs':7,'nodes':[{'node':'sold'}]},"
+        "{'brand':'X','seconds':2,'revision_runs':50,'nodes':[{'node':'ip-10-0-0-11'},"
+        "{'node':'ip-10-0-0-12'},{'node':'z'}]}]}";
 
-    assert_prints(cli_view_profile, json, "j, revision 2: 57 runs of all revisions\n");
+    assert_prints(cli_view_profile, json, "j, revision 2: 57 runs\n");
     assert_prints(cli_view_profile, json,
                   "sold                     1.00 s  no such node is left     7\n"
                   "ip-10-0-0-11 and 2 more  2.00 s  best                    50  X\n"
