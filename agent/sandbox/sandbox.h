@@ -80,6 +80,8 @@ enum { SANDBOX_TERMINAL_DATA_MAX = 32 * 1024 };
 
 /* When PAYLOAD_FILE names a file in this directory, that file has the payload, too. It is no
  * symbolic link, because Chromium judges a file by the name that a link leads to. */
+/* Has a sitecustomize.py that makes Python write whole lines at once (init/sandbox_plan.c). */
+#define SANDBOX_PYTHON_DIR "/run/agent/python"
 #define SANDBOX_PAYLOAD_DIR "/run/agent/in/"
 
 static inline bool sandbox_door_is_workers(enum sandbox_door door)

@@ -63,8 +63,7 @@ static void add_python_hash_seed(const struct spec_input *in, struct buf *out)
     }
 }
 
-/* A worker's stdout is a log, which is to show each print with its run. A plain run's stdout is its
- * result, where this variable would mix the lines of parallel processes. */
+/* A worker's stdout is a log, which is to show even a part of a line with its run. */
 static void add_python_unbuffered(const struct spec_input *in, struct buf *out)
 {
     static const struct invoke_lambda_row row = { .name = "PYTHONUNBUFFERED",

@@ -126,6 +126,16 @@ static void plan_upper(struct sandbox_plan *p, const struct sandbox_spec *s,
     }
 }
 
+/* Python buffers a stdout that is a pipe in blocks. Those mix the lines of parallel processes, and
+ * are lost at a kill, as when `with Pool()` ends. PYTHONUNBUFFERED mixes lines too, and no variable
+ * asks for line buffering. The last lines hand over to the image's own module of this name. */
+static const char python_sitecustomize[] = "import sys\n"
+                                           "if hasattr(sys.stdout, 'reconfigure'):\n"
+                                           "    sys.stdout.reconfigure(line_buffering=True)\n"
+                                           "sys.path.remove('" SANDBOX_PYTHON_DIR "')\n"
+                                           "del sys.modules['sitecustomize']\n"
+                                           "import sitecustomize\n";
+
 /* Plans the slot's base layer, which has the files that are the same for all its runs. */
 static void plan_base(struct sandbox_plan *p, const char *at, const char *resolv_conf)
 {
@@ -141,6 +151,11 @@ static void plan_base(struct sandbox_plan *p, const char *at, const char *resolv
     add_dir(p, keep(p, "%s" SANDBOX_PAYLOAD_DIR, at), 0777);     /* filled by sys_job.c */
     add_file(p, keep(p, "%s/run/agent/progress", at), "", 0666); /* read by sys_notes.c */
     add_file(p, keep(p, "%s/run/agent/response", at), "", 0666);
+    add_dir(p, keep(p, "%s" SANDBOX_PYTHON_DIR, at), 0755);
+    add_file(p, keep(p, "%s" SANDBOX_PYTHON_DIR "/sitecustomize.py", at), python_sitecustomize,
+             0644);
+    /* A file, so that Python writes no bytecode into the run's layer. */
+    add_file(p, keep(p, "%s" SANDBOX_PYTHON_DIR "/__pycache__", at), "", 0444);
 }
 
 /* The cgroup v1 controllers in which programs look up their own limits. */

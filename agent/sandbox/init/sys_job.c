@@ -155,15 +155,33 @@ static int enter_workdir(const char *path, struct err *e)
     return 0;
 }
 
-static bool env_has(char **env, const char *name)
+/* Returns the variable's place in env, or that of the final NULL. */
+static char **env_find(char **env, const char *name)
 {
-    size_t n = strlen(name);
-    for (size_t i = 0; env[i] != NULL; i++) {
-        if (strncmp(env[i], name, n) == 0 && env[i][n] == '=') {
-            return true;
-        }
+    const size_t n = strlen(name);
+
+    while (*env != NULL && (strncmp(*env, name, n) != 0 || (*env)[n] != '=')) {
+        env++;
     }
-    return false;
+    return env;
+}
+
+/* Appends our directory to PYTHONPATH, unless the job or its image has chosen Python's buffering.
+ */
+static bool add_python_path(char **env)
+{
+    char **place = env_find(env, "PYTHONPATH");
+    const char *before = *place != NULL ? *place : "PYTHONPATH=";
+    const size_t cap = strlen(before) + sizeof ":" SANDBOX_PYTHON_DIR;
+
+    if (*env_find(env, "PYTHONUNBUFFERED") != NULL) {
+        return true;
+    }
+    if ((*place = mem_alloc(cap)) != NULL) {
+        snprintf(*place, cap, "%s%s" SANDBOX_PYTHON_DIR, before,
+                 strcmp(before, "PYTHONPATH=") != 0 ? ":" : "");
+    }
+    return *place != NULL;
 }
 
 /* Builds the job's environment: the spec's entries, plus defaults. */
@@ -173,7 +191,7 @@ static char **make_env(const struct sandbox_spec *s, const struct sandbox_user *
     static char hostname[96];
     static char path[128];
     static const char *const names[] = { "PATH", "HOSTNAME", "HOME" };
-    char **env = mem_calloc(s->env_len + ARRAY_LEN(names) + 1 + SANDBOX_SECRETS_MAX, sizeof(*env));
+    char **env = mem_calloc(s->env_len + ARRAY_LEN(names) + 2 + SANDBOX_SECRETS_MAX, sizeof(*env));
     if (env == NULL) {
         return NULL;
     }
@@ -184,11 +202,11 @@ static char **make_env(const struct sandbox_spec *s, const struct sandbox_user *
     snprintf(path, sizeof(path), "PATH=%s", default_path);
     char *const defaults[] = { path, hostname, home };
     for (size_t i = 0; i < ARRAY_LEN(names); i++) {
-        if (!env_has(env, names[i])) {
+        if (*env_find(env, names[i]) == NULL) {
             env[n++] = defaults[i];
         }
     }
-    return env;
+    return add_python_path(env) ? env : mem_free(env);
 }
 
 /* Calls execve(), searching PATH as a shell does. Returns the most informative error: EACCES takes

@@ -1,4 +1,4 @@
-"""What Python prints into a log can be read at once, and its lines in a result do not mix."""
+"""What Python prints can be read at once, survives a timeout or a kill, and does not mix."""
 import contextlib
 
 import pytest
@@ -10,7 +10,7 @@ from python_jobs import deploy
 
 SCRIPT = """import agentjobs, json, os, sys, time
 def handle(end):
-    print("step", end, file=sys.stdout if "AGENT_WORKER_ID" in os.environ else sys.stderr)
+    print("step", end)
     os.kill(os.getpid(), 9) if end == "kill" else time.sleep(3600)
 agentjobs.serve(handle) if "AGENT_WORKER_ID" in os.environ else handle(json.load(sys.stdin))"""
 
@@ -22,10 +22,11 @@ def node(tmp_path_factory):
         yield node
 
 
-@pytest.mark.parametrize("fields", [{}, {"worker": "lambda"}], ids=["plain", "worker"])
-def test_prints_are_live_and_survive(node, fields):
+@pytest.mark.parametrize("fields, stream", [({}, "output"), ({"worker": "lambda"}, "logs")],
+                         ids=["plain", "worker"])
+def test_prints_are_live_and_survive(node, fields, stream):
     def read_prints(run):
-        return node.http("GET", f"/v1/runs/{run}/logs").body
+        return node.http("GET", f"/v1/runs/{run}/{stream}").body
 
     def print_before_timeout():
         """On a busy machine Python may need longer than the timeout to start."""
@@ -42,18 +43,37 @@ def test_prints_are_live_and_survive(node, fields):
     assert (print_before_timeout() or print_before_timeout()) == b"step timeout\n"
 
 
+# As in `with multiprocessing.Pool()`, the children are killed after their last line.
 ROWS = """import os
 for child in range(4):
     if os.fork() == 0:
-        for row in range(2000):
-            print(child, row, flush=True)
-        os._exit(0)
+        for i in range(child, 8000, 4):
+            print(i, "x" * 50)
+        os.kill(os.getpid(), 15)
 for child in range(4):
     os.wait()"""
 
 
-def test_the_lines_of_parallel_processes_do_not_mix(node):
+def run_python(node, script, **fields):
     put_job(node, "rows", {"image": node.http("GET", "/v1/jobs/py").json()["image"],
-                           "command": [PYTHON, "-c", ROWS]})
-    lines = node.cli("submit", "--wait", "rows").stdout.decode().splitlines()
-    assert set(lines) == {f"{child} {row}" for child in range(4) for row in range(2000)}
+                           "command": [PYTHON, "-c", script], **fields})
+    return node.cli("submit", "--wait", "rows").stdout.decode()
+
+
+def test_the_lines_of_a_pool_are_whole_and_complete(node):
+    assert sorted(run_python(node, ROWS).splitlines()) == sorted(
+        f"{i} {'x' * 50}" for i in range(8000))
+
+
+def test_a_job_keeps_its_own_path_and_sitecustomize(node):
+    script = """import os, subprocess, sys
+open("/tmp/sitecustomize.py", "w").write("print('own')")
+open("/tmp/mine.py", "w").write("import sys; print(sys.stdout.line_buffering, sys.path[1])")
+subprocess.run([sys.executable, "-c", "import mine"],
+               env={"PYTHONPATH": ":".join(reversed(os.environ["PYTHONPATH"].split(":")))})"""
+    assert run_python(node, script, env={"PYTHONPATH": "/tmp"}) == "own\nTrue /tmp\n"
+
+
+def test_a_job_can_choose_the_buffering(node):
+    script = "import os, sys; print(sys.stdout.line_buffering, 'PYTHONPATH' in os.environ)"
+    assert run_python(node, script, env={"PYTHONUNBUFFERED": ""}) == "False False\n"
