@@ -585,6 +585,35 @@ static void init_serve_terminal(struct init *in)
     }
 }
 
+/* Lets the processes that are still at work when the job's own has ended finish, within the grace
+ * period: a shell does not wait for the reader in `exec > >(tee log)`. Those that sleep are not
+ * waited for. One look is not enough, because work may pass between processes during it. */
+static void init_await_busy(struct init *in)
+{
+    enum { IDLE_LOOKS = 3, BUSY_MS = 5 };
+    const uint64_t until_us = sys_mono_us() + in->job->spec.limits.grace_ms * 1000;
+
+    in->deadline_us = 0;
+    for (int idle = 0; idle < IDLE_LOOKS && !in->alone && in->why == 0;) {
+        struct pollfd p[] = {
+            { .fd = in->signals, .events = POLLIN },
+            { .fd = in->pump.out.pipe, .events = POLLIN },
+            { .fd = in->pump.err.pipe, .events = POLLIN },
+        };
+        idle = sandbox_has_busy_process() ? 0 : idle + 1;
+        if (idle == 0 && sys_mono_us() >= until_us) {
+            sandbox_text(in->result.text, "a process was still busy after the job's own had ended "
+                                          "and its grace had passed, and was killed");
+            return;
+        }
+        (void)init_timers(in);
+        (void)poll(p, ARRAY_LEN(p), idle == 0 ? BUSY_MS : 1);
+        init_pump(in, p[1].revents);
+        init_take_signals(in);
+        init_reap(in);
+    }
+}
+
 static void init_serve(struct init *in)
 {
     const bool pumps =
@@ -604,6 +633,9 @@ static void init_serve(struct init *in)
         }
         init_take_signals(in);
         init_reap(in);
+    }
+    if (pumps) {
+        init_await_busy(in);
     }
 }
 

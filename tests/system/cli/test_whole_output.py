@@ -103,3 +103,19 @@ def test_submit_fetches_its_own_files(node, tmp_path):
         "good-1": "good-1", "good-2": "good-2"}
     assert result(node, "submit", "copy", "-w", "--to", tmp_path / "good-1", "-d", "good")[0] == 125
     assert result(node, "submit", "copy", "--to", tmp_path)[0] == 2
+
+
+def test_a_process_that_the_shell_does_not_wait_for_finishes(node):
+    """As after `exec > >(filter)`. The sleeper is not waited for."""
+    put_job(node, "filter", {"image": IMAGE, "grace": "5m", "command": ["sh", "-c", """
+        mkfifo /tmp/p; sleep 9999 &
+        { cat; seq 500000 | gzip | gunzip | wc -l; } < /tmp/p &
+        exec > /tmp/p; echo first"""]})
+    assert result(node, "submit", "--wait", "filter") == (0, b"first\n500000\n")
+
+
+def test_a_process_that_stays_busy_is_killed_and_named(node):
+    put_job(node, "spins", {"image": IMAGE, "grace": "100ms",
+                            "command": ["sh", "-c", "while :; do :; done &"]})
+    run = node.wait_run(node.submit("spins"))
+    assert run["state"] == "succeeded" and "still busy" in run["detail"]
