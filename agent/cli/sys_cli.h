@@ -81,8 +81,9 @@ int cli_write(int fd, const void *p, size_t n);
 /* Notes where a run's output begins on stdout, for cli_take_back_output(). */
 off_t cli_mark_output(void);
 /* Removes a failed attempt's output from stdout. Returns false if a pipe or file keeps it, so that
- * another attempt's output must not follow. A terminal or /dev/null keeps nothing. */
-bool cli_take_back_output(off_t mark);
+ * another attempt's output must not follow. A terminal or /dev/null keeps nothing. A file that has
+ * more after the mark than the attempt's bytes on stdout and stderr is shared, and is not cut. */
+bool cli_take_back_output(off_t mark, uint64_t out_bytes, uint64_t err_bytes);
 /* Writes a job's untrusted data to stdout or stderr. On a terminal, control sequences other than
  * colours are escaped. */
 int cli_write_foreign(int fd, struct str piece);

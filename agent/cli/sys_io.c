@@ -45,15 +45,22 @@ off_t cli_mark_output(void)
     return (fcntl(STDOUT_FILENO, F_GETFL) & O_APPEND) == 0 ? lseek(STDOUT_FILENO, 0, SEEK_CUR) : -1;
 }
 
-bool cli_take_back_output(off_t mark)
+bool cli_take_back_output(off_t mark, uint64_t out_bytes, uint64_t err_bytes)
 {
-    struct stat st;
+    struct stat out;
+    struct stat err;
 
-    if (fstat(STDOUT_FILENO, &st) == 0 && S_ISCHR(st.st_mode)) {
+    if (fstat(STDOUT_FILENO, &out) != 0) {
+        return false;
+    }
+    if (S_ISCHR(out.st_mode)) {
         return true;
     }
-    return mark >= 0 && ftruncate(STDOUT_FILENO, mark) == 0 &&
-           lseek(STDOUT_FILENO, mark, SEEK_SET) == mark;
+    const bool has_both =
+        fstat(STDERR_FILENO, &err) == 0 && err.st_dev == out.st_dev && err.st_ino == out.st_ino;
+    const uint64_t own = out_bytes + (has_both ? err_bytes : 0);
+    return mark >= 0 && (uint64_t)out.st_size == (uint64_t)mark + own &&
+           ftruncate(STDOUT_FILENO, mark) == 0 && lseek(STDOUT_FILENO, mark, SEEK_SET) == mark;
 }
 
 int cli_fail(int code, const char *fmt, ...)

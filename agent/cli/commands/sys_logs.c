@@ -355,7 +355,8 @@ static int follow_output(struct cli_ctx *ctx, const char *run, const char *path,
         uint64_t bytes = 0;
         const int code = follow_attempt(ctx, run, path, *attempt, seen, &bytes);
         if (code != CLI_EXIT_OK || seen->attempt <= *attempt ||
-            cli_args_has(&ctx->args, "attempt") || (bytes != 0 && !cli_take_back_output(mark))) {
+            cli_args_has(&ctx->args, "attempt") ||
+            (bytes != 0 && !cli_take_back_output(mark, bytes, 0))) {
             return code;
         }
         *attempt = seen->attempt;

@@ -400,7 +400,11 @@ static int await_result(struct cli_ctx *ctx, const char *id, struct cli_progress
     }
     cli_unblock_signals();
     if (cli_fetch_files(ctx, id, dir) != CLI_EXIT_OK) {
-        return cli_fail(CLI_EXIT_AGENT, "run %s succeeded, but its files were not fetched", id);
+        return cli_fail(
+            CLI_EXIT_AGENT,
+            "run %s succeeded, but its files were not fetched: 'agent files %s --to DIR' "
+            "fetches them into a directory that lacks them",
+            id, id);
     }
     return CLI_EXIT_OK;
 }

@@ -140,7 +140,8 @@ static void look(struct wait *w)
 static void next_attempt(struct wait *w, int64_t attempt)
 {
     const bool written = w->streams[0].seen > 0 || w->streams[1].seen > 0;
-    if (w->streams[0].seen > 0 && !w->ctx->is_stdout_log && !cli_take_back_output(w->stdout_mark)) {
+    if (w->streams[0].seen > 0 && !w->ctx->is_stdout_log &&
+        !cli_take_back_output(w->stdout_mark, w->streams[0].seen, w->streams[1].seen)) {
         w->is_stdout_spoilt = true;
     }
     if (written && w->ctx->tty_err) {

@@ -76,6 +76,15 @@ def test_a_file_gets_one_attempt(node, tmp_path, mode, code, text):
         assert (p.wait(), path.read_text()) == (code, text)
 
 
+def test_a_file_keeps_what_others_wrote(node, tmp_path):
+    run, path = start(node, "again"), tmp_path / "out"
+    with open(path, "w") as file, follow(node, "wait", run, stdout=file) as p:
+        wait_until("the first attempt's output has come", path.read_text)
+        print("other", file=file, flush=True)
+        faults.go_on([node], 1)
+        assert (p.wait(), path.read_text()) == (125, "part 1\nother\n")
+
+
 @pytest.mark.parametrize("job, whole", [("half", None), ("again", None), ("quiet", b"part 2\n")])
 def test_a_stream_breaks_off_when_its_attempt_fails(node, job, whole):
     run = start(node, job)
