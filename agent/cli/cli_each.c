@@ -62,8 +62,8 @@ bool cli_each_is_plain(struct str line)
 struct quoting {
     char closers[DEPTH_MAX + 1]; /* the characters that end the open parts; [0] is NUL */
     size_t depth;
-    size_t arithmetic_depth; /* where "((" is open; 0: nowhere */
-    bool is_unknown;         /* after the start of a here-document, or nested too deep */
+    size_t code_depth; /* where "((" or an inner shell's script is open; 0: nowhere */
+    bool is_unknown;   /* after the start of a here-document, or nested too deep */
     bool is_in_word;
 };
 
@@ -76,6 +76,18 @@ static void open_part(struct quoting *q, char closer)
     q->closers[++q->depth] = closer;
 }
 
+/* Returns the length of `sh -c '` and its like at the start of s, or 0. */
+static size_t span_inner_shell(struct str s)
+{
+    size_t n = strlen("sh -");
+
+    while (str_starts(s, "sh -") && n < s.n && s.p[n] >= 'a' && s.p[n] <= 'z') {
+        n++;
+    }
+    const struct str end = str_starts(s, "sh -") ? str_slice(s, n - 1, 3) : STR("");
+    return str_eqs(end, "c '") || str_eqs(end, "c \"") ? n + 2 : 0;
+}
+
 /* Takes the next token, and returns its length. */
 static size_t scan_token(struct quoting *q, struct str rest)
 {
@@ -85,7 +97,7 @@ static size_t scan_token(struct quoting *q, struct str rest)
 
     q->is_in_word = str_find(STR(" \t\n;&|("), c) < 0;
     if (q->depth != 0 && c == closer) {
-        q->arithmetic_depth = q->arithmetic_depth == q->depth ? 0 : q->arithmetic_depth;
+        q->code_depth = q->code_depth == q->depth ? 0 : q->code_depth;
         q->depth--;
         return 1;
     }
@@ -98,10 +110,16 @@ static size_t scan_token(struct quoting *q, struct str rest)
     if (str_starts(rest, "$(") || (c == '(' && closer != '"')) {
         const size_t len = c == '$' ? 2 : 1;
         open_part(q, ')');
-        if (q->arithmetic_depth == 0 && str_starts(str_slice(rest, len, 1), "(")) {
-            q->arithmetic_depth = q->depth;
+        if (q->code_depth == 0 && str_starts(str_slice(rest, len, 1), "(")) {
+            q->code_depth = q->depth;
         }
         return len;
+    }
+    const size_t inner = closer != '"' ? span_inner_shell(rest) : 0;
+    if (inner != 0) {
+        open_part(q, rest.p[inner - 1]);
+        q->code_depth = q->code_depth != 0 ? q->code_depth : q->depth;
+        return inner;
     }
     if (c == '`' || c == '"' || (c == '\'' && closer != '"')) {
         open_part(q, c);
@@ -109,7 +127,7 @@ static size_t scan_token(struct quoting *q, struct str rest)
         open_part(q, '\n');
     } else if (closer != '"' && str_starts(rest, "<<<")) {
         return 3;
-    } else if (closer != '"' && q->arithmetic_depth == 0 && str_starts(rest, "<<")) {
+    } else if (closer != '"' && q->code_depth == 0 && str_starts(rest, "<<")) {
         q->is_unknown = true;
     }
     return 1;
@@ -119,12 +137,13 @@ static int write_reference(const struct quoting *q, struct str line, struct buf 
 {
     const char closer = q->closers[q->depth];
 
-    if (q->is_unknown || q->arithmetic_depth != 0) {
+    if (q->is_unknown || q->code_depth != 0) {
         if (!cli_each_is_plain(line)) {
-            return err_say(e, -EINVAL,
-                           "the line '%.*s' cannot stay text in arithmetic or after '<<'; pass it "
-                           "as an argument: sh -c '... \"$1\"' sh {}",
-                           STR_ARG(str_slice(line, 0, 60)));
+            return err_say(
+                e, -EINVAL,
+                "the line '%.*s' cannot stay text in arithmetic, an inner 'sh -c' or after '<<'; pass it "
+                "as an argument: sh -c '... \"$1\"' sh {}",
+                STR_ARG(str_slice(line, 0, 60)));
         }
         (void)buf_addstr(out, line);
     } else if (closer == '\'') {

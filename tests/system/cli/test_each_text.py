@@ -26,6 +26,7 @@ def each(node, job, *words, lines=LINES):
     ("shell", ["printf '%s\\n' '<{}>'"]),
     ("shell", ["# it's {}\nprintf '<%s>\\n' \"$(printf %s {})\""]),
     ("shell", ["printf '<%s>\\n' \"$1\"", "sh", "{}"]),
+    ("shell", ["sh -c 'printf \"<%s>\\n\" \"$1\"' sh {}"]),
     ("bare", ["/bin/sh", "-o", "errexit", "-uc", "printf '<%s>\\n' {}"]),
     ("bare", ["printf", "<%s>\\n", "{}"])])
 def test_a_line_arrives_as_it_is(node, job, words):
@@ -33,7 +34,8 @@ def test_a_line_arrives_as_it_is(node, job, words):
     assert (p.returncode, p.stdout.decode().splitlines()) == (0, [f"<{x}>" for x in LINES]), p
 
 
-@pytest.mark.parametrize("script", ["echo $(({} + 0))", "cat <<E\n{}\nE"])
+@pytest.mark.parametrize("script", ["echo $(({} + 0))", "cat <<E\n{}\nE",
+                                    "timeout 5 sh -c 'echo {}'", 'sh -ec "echo {}"'])
 def test_where_no_quoting_holds_only_plain_lines_pass(node, script):
     assert each(node, "shell", script, lines=["7"]).stdout == b"7\n"
     p = each(node, "shell", script, lines=["7", "$(echo 8)"])
