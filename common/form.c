@@ -10,6 +10,11 @@ bool form_is_content_type(struct str content_type)
     return str_ieqs(str_trim(type), "application/x-www-form-urlencoded");
 }
 
+bool form_has_fields(struct str text)
+{
+    return str_find(text, '=') > 0 && !str_starts(str_trim(text), "<");
+}
+
 bool form_next_field(struct str *rest, struct str *ret_name, struct str *ret_value)
 {
     struct str pair;

@@ -13,6 +13,8 @@
 
 /* Is the Content-Type that of a URL-encoded form? Parameters such as charset are ignored. */
 bool form_is_content_type(struct str content_type);
+/* Does the text have a "name=value"? curl calls every body a form, also plain text and XML. */
+bool form_has_fields(struct str text);
 /* Takes the next "name=value" off *rest; both stay encoded. */
 bool form_next_field(struct str *rest, struct str *ret_name, struct str *ret_value);
 /* Appends the decoded bytes of a field's name or value. */

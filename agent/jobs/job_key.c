@@ -189,6 +189,9 @@ static int format_form_value(const struct job *j, struct reader *r, char dst[RUN
     if (r->kind == READS_FORM ? !str_is_utf8(form) : !multipart_is_whole(&r->converter.parts)) {
         return err_say(e, -EINVAL, "it is not the form that its Content-Type announces");
     }
+    if (!form_has_fields(form)) {
+        return err_say(e, -EINVAL, "it is not JSON, and has no field of a form");
+    }
     int rc = read_only_field(form, STR("payload"), &value, e);
     if (rc == 0 && json_check_opens_container(buf_str(&value))) {
         (void)json_find_feed(&r->json, text_unmarked(buf_str(&value)));

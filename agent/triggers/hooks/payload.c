@@ -50,6 +50,9 @@ int trigger_payload_parse(struct str body, struct str type, struct json_doc **re
         }
         body = buf_str(&converted);
     }
+    if (!form_has_fields(body)) {
+        return err_say(e, -EBADMSG, "the payload is not JSON, and has no field of a form");
+    }
     rc = trigger_form_parse(body, &limits, ret, e);
     if (rc != 0) {
         (void)err_prefix(e, "the form cannot be read");

@@ -43,6 +43,10 @@ UNREADABLE = {
     "deep": (b'{"kind": "test", "a": %s%s}' % (b"[" * 200, b"]" * 200), JSON),
     "many": (b'{"kind": "test", "a": [%s0]}' % (b"0," * 2_000_000), JSON),
     "utf16": ('{"kind": "test"}'.encode("utf-16"), JSON),
+    "xml": (b'<?xml version="1.0"?><kind>test</kind>', FORM),
+    "text": (b"kind:test", FORM),
+    "file": (b'--x\r\nContent-Disposition: form-data; name=payload; filename=p.json\r\n\r\n'
+             b'{"kind": "test"}\r\n--x--', {"Content-Type": "multipart/form-data; boundary=x"}),
     "names": ("".join(f"a{i}=1&" for i in range(300)) + "kind=test", FORM),
 }
 
@@ -133,6 +137,8 @@ def test_a_payload_without_a_readable_key_is_refused(node, limit):
         for path in f"/v1/jobs/{job}/runs", f"/v1/hooks/{job}/h":
             r = node.http("POST", path, body, JSON)
             assert (r.status, r.json().get("code")) == (422, "unreadable_payload"), r.body
+    for name in "xml", "text", "file":
+        assert node.http("POST", f"/v1/jobs/{job}/runs", *UNREADABLE[name]).status == 422, name
     r = node.http("POST", f"/v1/jobs/{job}/batches", b"{}\nx\n", {"Content-Type": "text/plain"})
     assert r.status == 400 and "line 2" in r.json()["detail"], r.body
     assert runs_of(node, job) == []
