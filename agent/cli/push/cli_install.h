@@ -51,6 +51,12 @@ typedef int cli_install_read_fn(void *arg, const char *path, struct buf *out, st
 int cli_install_mark_inputs(const struct cli_install *install, struct cli_folder *f,
                             cli_install_read_fn *read_file, void *arg, struct err *e);
 
+/* ---- cli_install_pins.c ---- */
+
+/* Returns -ESTALE, with the line, if a requirement names a package of the lock without pinning it
+ * to one of the lock's versions. Otherwise 0, or a buffer's error. */
+int cli_install_compare_pins(struct str requirements, struct str lock, struct str *ret_line);
+
 /* ---- cli_install_warnings.c ---- */
 
 /* read_file also gets paths above the folder. */

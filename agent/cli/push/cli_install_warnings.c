@@ -29,6 +29,10 @@ static const struct foreign_lock {
     { "pip uv", "pdm.lock",
       .export = "pdm export --prod --no-hashes -o requirements.txt" MAKE_PATHS_RELATIVE },
     { "pip uv", "Pipfile.lock", .export = "pipenv requirements > requirements.txt" },
+    { "pip uv", "requirements.lock",
+      .export = "grep -v '^-e file:.$' requirements.lock > requirements.txt" },
+    { "pip uv", "pylock.toml", .command = NULL },
+    { "pip uv", "pixi.lock", .command = NULL },
     { "uv", "requirements.txt", .word = "pip" },
     { "npm", "pnpm-lock.yaml", "lockfileVersion: '6.", .command = NPX "pnpm@8" PNPM_INSTALL,
       .files = PNPM_FILES },
@@ -90,7 +94,9 @@ static const struct foreign_lock *find_foreign_lock(const struct cli_install *in
 
 static int refuse_lock(const struct foreign_lock *lock, struct buf *ret_line, struct err *e)
 {
-    const char *cure = "add a package-lock.json, or set code.install.command";
+    const char *cure = str_eqs(str_of(lock->tools), "npm")
+                           ? "add a package-lock.json, or set code.install.command"
+                           : "export it as requirements.txt, or set code.install.command";
 
     if (lock->word != NULL) {
         cure = "write the line above in \"code\"";
@@ -100,6 +106,36 @@ static int refuse_lock(const struct foreign_lock *lock, struct buf *ret_line, st
         (void)buf_adds(ret_line, lock->export);
     }
     return err_say(e, -EINVAL, "the install would ignore the versions in %s: %s", lock->file, cure);
+}
+
+/* Refuses a requirements.txt that disagrees with a lock beside it, as after a forgotten export. */
+static int check_export(const struct cli_folder *f, cli_install_read_fn *read_file, void *arg,
+                        struct buf *ret_line, struct err *e)
+{
+    for (size_t i = 0; i < ARRAY_LEN(foreign_locks); i++) {
+        const struct foreign_lock *lock = &foreign_locks[i];
+        AUTO_BUF struct buf requirements = BUF_INIT(FILE_BYTES_MAX);
+        AUTO_BUF struct buf text = BUF_INIT(FILE_BYTES_MAX);
+        struct str line;
+        if (!str_among(STR("pip"), lock->tools) || cli_folder_find_at_top(f, lock->file) == NULL) {
+            continue;
+        }
+        int rc = read_file(arg, "requirements.txt", &requirements, e);
+        rc = rc != 0 ? rc : read_file(arg, lock->file, &text, e);
+        if (rc != 0) {
+            return rc;
+        }
+        rc = cli_install_compare_pins(buf_str(&requirements), buf_str(&text), &line);
+        if (rc == -ESTALE) {
+            (void)refuse_lock(lock, ret_line, e);
+            (void)err_prefix(e, "requirements.txt has '%.*s'", STR_ARG(str_slice(line, 0, 60)));
+            return -EINVAL;
+        }
+        if (rc != 0) {
+            return err_set(e, rc, "cannot compare requirements.txt with %s", lock->file);
+        }
+    }
+    return 0;
 }
 
 /* ---- builds ---- */
@@ -245,6 +281,9 @@ int cli_install_obey_lock(struct cli_install *install, const struct cli_folder *
 {
     AUTO_BUF struct buf path = BUF_INIT(256);
 
+    if (uses_tool(install, "pip") && has_own_lock(install, f)) {
+        return check_export(f, read_file, arg, ret_line, e);
+    }
     if (!uses_tool(install, "pip uv npm") || has_own_lock(install, f)) {
         return 0;
     }

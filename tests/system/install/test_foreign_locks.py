@@ -113,6 +113,26 @@ def test_pip_refuses_a_lock_that_it_would_ignore(node, app, lock):
     assert node.http("GET", "/v1/jobs/locked").status == 404
 
 
+TOML_LOCK = '[[package]]\nname = "other"\nversion = "2"\n\n[[package]]\nname = "fast"\nversion = "1"\n'
+
+
+@pytest.mark.parametrize("lock, text", [
+    ("poetry.lock", TOML_LOCK), ("uv.lock", TOML_LOCK), ("pylock.toml", TOML_LOCK),
+    ("requirements.lock", "# rye\n-e file:.\nfast==1\n    # via a\n"),
+    ("Pipfile.lock", json.dumps({"default": {"fast": {"hashes": ["x"], "version": "==1"}}},
+                                indent=4))], ids=lambda text: text[:8])
+def test_requirements_must_agree_with_the_lock(node, app, lock, text):
+    def try_apply(requirements):
+        fill(app, {"requirements.txt": requirements, lock: text})
+        return node.cli("apply", "--dry-run", "-f", write_job(app, "stale", "pip", "python:3"),
+                        check=False)
+    for stale in "fast", "fast==2", "Fast[x]>=1", "fast==1.1":
+        p = try_apply(f"# mine\n{stale}\n")
+        assert p.returncode == 1 and f"'{stale}'" in p.stderr.decode(), p
+    p = try_apply('Fast[x]==1 ; python_version >= "3" \\\r\n    --hash=sha256:0\r\nmore\r\n')
+    assert p.returncode == 0, p
+
+
 PROJECT = """[project]
 name = "a"
 version = "1"
