@@ -148,8 +148,8 @@ def test_extensions_can_be_left_out(job):
 
 
 def test_extensions_and_a_restart_of_the_agent(job):
-    """The watcher asks again and misses no event. The adapter exits, and its run is not charged."""
-    watched, adapted = extended(job), job("adapter", retries={"max": 0})
+    """The watcher asks again and misses no event. The adapter exits, and its run starts again."""
+    watched, adapted = extended(job), job("adapter")
     watched.apply(env={"AWS_DEFAULT_REGION": "eu-west-1"})
     first = watched.call()
     run, _ = adapted.paused()

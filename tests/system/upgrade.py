@@ -516,7 +516,7 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
             require=[f"node.name={reader.settings['node.name']}"]))
         path = f"/v1/jobs/{name}"
         wait_for(lambda: reader.http("GET", path).status == 200)
-        assert reader.http("GET", path).json() == writer.http("GET", path).json()
+        assert Stored.document(reader, name) == Stored.document(writer, name)
         assert writer.wait_run(trigger(writer, name))["state"] == "succeeded"
 
 
@@ -636,8 +636,8 @@ def test_what_a_lone_node_stored_opens(release, make_node, image_tar, tmp_path):
     assert output(node, before["id"]) == b"ended sealed"
     faults.go_on([node])
     assert node.wait_run(waiting)["attempt"] == 1 and output(node, waiting) == b"went on\n"
-    new = node.wait_run(trigger(node, "j", b"new "))
-    assert (output(node, new["id"]), new["limits"]["memory_basis"]) == (b"new sealed", "learned")
+    new = node.wait_run(trigger(node, "j", b"{} "))
+    assert (output(node, new["id"]), new["limits"]["memory_basis"]) == (b"{} sealed", "learned")
     assert node.http("PUT", "/v1/jobs/j", document).json() == document  # with no new revision
     run_marked(node)
     assert marks(node) == 0

@@ -46,7 +46,7 @@ static int open_parent(const struct unpacking *u, struct str whole,
     if (slash >= 0) {
         path[slash] = '\0';
     }
-    *ret_name = path + slash + 1;
+    *ret_name = path + (slash + 1);
     return sys_open_beneath(u->root, slash >= 0 ? path : ".", O_PATH | O_DIRECTORY, 0,
                             SYS_NO_SYMLINKS);
 }
