@@ -113,7 +113,8 @@ def test_pip_refuses_a_lock_that_it_would_ignore(node, app, lock):
     assert node.http("GET", "/v1/jobs/locked").status == 404
 
 
-TOML_LOCK = '[[package]]\nname = "other"\nversion = "2"\n\n[[package]]\nname = "fast"\nversion = "1"\n'
+TOML_LOCK = "".join(f'[[package]]\nname = "{name}"\nversion = "{version}"\n\n'
+                    for name, version in (("other", 2), ("fast", 1)))
 
 
 @pytest.mark.parametrize("lock, text", [
