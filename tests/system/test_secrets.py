@@ -119,7 +119,7 @@ def test_a_run_without_secrets_has_no_directory(seen):
     put(seen, "none", 'echo "[$AGENT_SECRETS_DIR]"; ls /run/agent')
     run = run_of(seen, "none")
     assert seen.http("GET", f"/v1/runs/{run['id']}/output").body.split() == [
-        b"[]", b"in", b"payload", b"progress", b"response", b"retry-after"]
+        b"[]", b"in", b"payload", b"progress", b"python", b"response", b"retry-after"]
 
 
 def test_a_secret_that_is_not_there(seen):
