@@ -144,6 +144,8 @@ def test_the_wanted_number_follows_learned_times_memory_and_fit(head, add_runner
     apply(head, "new", "sleep 600", **small)
     start_batch("new", 488)
     assert "'new'" in await_pool(head, "spot", wanted=2, reason="new_job")["why"]
+    wait_until("the runner has a run", lambda: head.http(
+        "GET", "/v1/runs?job=new&batch=any&state=running&node=spot-1").json()["runs"])
     head.cli("pause", "new")
     await_pool(head, "spot", wanted=1, reason="running")
     cancel("new")
