@@ -40,8 +40,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     INSIST(!cli_git_index_has(&index, STR("lib")) || rc == 0);
     cli_git_index_release(&index);
     INSIST(cli_git_config_get(text, "excludesFile", STR("")).n <= size);
-    struct str line;
-    INSIST(cli_install_compare_pins(text, text, &line) == 0 || line.n <= size);
     try_list("requirements.txt", text);
     try_list("package.json", text);
     try_list("pyproject.toml", text);

@@ -47,13 +47,14 @@ def make_uv_wheel():
         **{f"uv/lib/{path.name}": path.read_bytes() for path in map(pathlib.Path, libraries(UV))}})
 
 
-def pack_wheel(name, version, files, tag=None):
+def pack_wheel(name, version, files, tag=None, requires=()):
     """(file name, bytes)"""
     info = f"{name}-{version}.dist-info"
     tag = tag or f"py3-none-linux_{run('uname', '-m').strip()}"
     files = {
         **files,
-        f"{info}/METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n",
+        f"{info}/METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
+                            + "".join(f"Requires-Dist: {other}\n" for other in requires),
         f"{info}/WHEEL": f"Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: {tag}\n"}
     files[f"{info}/RECORD"] = "".join(f"{path},,\n" for path in [*files, f"{info}/RECORD"])
     out = io.BytesIO()

@@ -56,6 +56,8 @@ struct str cli_folder_path(const struct cli_folder *f, const struct cli_entry *x
 struct str cli_folder_link(const struct cli_folder *f, const struct cli_entry *x);
 /* Returns the entry of this name directly in the folder, or NULL. name may be NULL. */
 const struct cli_entry *cli_folder_find_at_top(const struct cli_folder *f, const char *name);
+/* Has the scan left out the file with this path? name may be NULL. */
+bool cli_folder_is_left_out(const struct cli_folder *f, const char *name);
 /* Adds an entry with the type, mode, stamp and is_hidden of *x. The caller sets a directory's `end`
  * after adding its entries. Returns -ENOBUFS if there are too many entries, or -ENOMEM. */
 int cli_folder_add(struct cli_folder *f, const struct cli_entry *x, struct str path,

@@ -22,14 +22,23 @@ __asm__(".pushsection .rodata\n"
 enum { PIP, UV, NPM };
 
 static const struct cli_install_tool tools[] = {
-    /* install_python.py needs Python 3.6. An older one can still install a requirements.txt. */
+    /* install_python.py needs Python 3.6. An older one can still install a requirements.txt
+     * that has no lock beside it. */
     [PIP] = { .name = "pip",
               .lists = { "requirements.txt", "pyproject.toml" },
-              .inputs = "pyproject.toml\nuv.toml\npdm.toml",
+              .inputs =
+                  "pyproject.toml\nuv.toml\npdm.toml\n"
+                  "uv.lock\npoetry.lock\npdm.lock\nPipfile.lock\nrequirements.lock\npylock.toml",
               .locks = { "requirements.txt" },
               .script = FIND_PYTHON
-              "$python -c 'import sys; sys.exit(sys.version_info < (3, 6))' ||\n"
-              "    exec $python -m pip install -r requirements.txt\n" RUN_PYTHON("pip"),
+              "if $python -c 'import sys; sys.exit(sys.version_info >= (3, 6))'; then\n"
+              "    for lock in *.lock pylock.toml; do\n"
+              "        [ -e \"$lock\" ] || continue\n"
+              "        echo \"obeying $lock needs Python 3.6: set code.install.command\" >&2\n"
+              "        exit 1\n"
+              "    done\n"
+              "    exec $python -m pip install -r requirements.txt\n"
+              "fi\n" RUN_PYTHON("pip"),
               .argument = cli_install_python },
     [UV] = { .name = "uv",
              .lists = { "pyproject.toml" },

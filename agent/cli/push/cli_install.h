@@ -51,13 +51,7 @@ typedef int cli_install_read_fn(void *arg, const char *path, struct buf *out, st
 int cli_install_mark_inputs(const struct cli_install *install, struct cli_folder *f,
                             cli_install_read_fn *read_file, void *arg, struct err *e);
 
-/* ---- cli_install_pins.c ---- */
-
-/* Returns -ESTALE, with the line, if a requirement names a package of the lock without pinning it
- * to one of the lock's versions. Otherwise 0, or a buffer's error. */
-int cli_install_compare_pins(struct str requirements, struct str lock, struct str *ret_line);
-
-/* ---- cli_install_warnings.c ---- */
+/* ---- cli_install_checks.c ---- */
 
 /* read_file also gets paths above the folder. */
 
@@ -67,13 +61,10 @@ int cli_install_compare_pins(struct str requirements, struct str lock, struct st
 int cli_install_obey_lock(struct cli_install *install, const struct cli_folder *f,
                           cli_install_read_fn *read_file, void *arg, struct buf *ret_line,
                           struct err *e);
-/* Appends a warning to `out` if the entry point in package.json is not in the folder, and the
- * install does not build it. Appends the line to paste, if there is one, to ret_line. */
-void cli_install_warn_of_build(const struct cli_install *install, const struct cli_folder *f,
-                               cli_install_read_fn *read_file, void *arg, struct buf *out,
-                               struct buf *ret_line);
-/* Appends a warning if pip does not read a file that says where packages come from. */
-void cli_install_warn_of_sources(const struct cli_install *install, const struct cli_folder *f,
-                                 cli_install_read_fn *read_file, void *arg, struct buf *out);
+/* Returns -EINVAL if the entry point in package.json is not in the folder, and the install does not
+ * build it. ret_line is as above. */
+int cli_install_check_build(const struct cli_install *install, const struct cli_folder *f,
+                            cli_install_read_fn *read_file, void *arg, struct buf *ret_line,
+                            struct err *e);
 
 #endif

@@ -8,13 +8,14 @@ be, and an edit of them needs no install.
 
 pip does not read where uv, Poetry and PDM take a package from, and would install whatever has that
 name in its own index. So `pip` fails if a dependency has such a source, or if the project has an
-index that pip was not given.
+index that pip was not given. The versions in a lock beside requirements.txt are pip's constraints.
 
 cli_install.c embeds this text, which counts for an install's hash: after an edit, each job installs
 again. It runs on the base image's Python, from 3.6 on.
 """
 import glob
-import importlib
+import importlib.util
+import json
 import os
 import re
 import shutil
@@ -22,7 +23,7 @@ import site
 import subprocess
 import sys
 import sysconfig
-from typing import Any, Dict, Iterable, Iterator, List, NamedTuple
+from typing import Any, Dict, Iterable, Iterator, List, NamedTuple, Set, Tuple
 
 Table = Dict[str, Any]
 PIP = [sys.executable, "-m", "pip"]
@@ -36,6 +37,12 @@ MAKE_PATHS_RELATIVE = ' && sed -i "s|.*file://$(pwd -P)|.|" requirements.txt'
 UV_EXPORT = "uv export --no-hashes --no-dev --no-emit-project --no-editable -o requirements.txt"
 POETRY_EXPORT = "poetry export --without-hashes -o requirements.txt" + MAKE_PATHS_RELATIVE
 PDM_EXPORT = "pdm export --prod --no-hashes -o requirements.txt" + MAKE_PATHS_RELATIVE
+LOCK_EXPORTS = {
+    "uv.lock": UV_EXPORT, "poetry.lock": POETRY_EXPORT, "pdm.lock": PDM_EXPORT,
+    "Pipfile.lock": "pipenv requirements > requirements.txt",
+    "requirements.lock": "grep -v '^-e file:.$' requirements.lock > requirements.txt",
+    "pylock.toml": "(by the tool that wrote the lock)"}
+TOML_MODULES = ("tomllib", "pip._vendor.tomli", "pip._vendor.toml", "pip._vendor.pytoml")
 
 
 class Source(NamedTuple):
@@ -47,8 +54,7 @@ class Source(NamedTuple):
 def load_toml(path: str) -> Table:
     if not os.path.exists(path):
         return {}
-    toml = importlib.import_module("tomllib" if sys.version_info >= (3, 11)
-                                   else "pip._vendor.tomli")
+    toml = importlib.import_module(next(filter(importlib.util.find_spec, TOML_MODULES), "tomllib"))
     with open(path, encoding="utf-8") as f:
         return dict(toml.loads(f.read()))
 
@@ -135,8 +141,9 @@ def link_project(directory: str, top: Table) -> None:
             python=sys.executable, module=module, function=function), 0o755)
     if get_member(top, "build-system").get("build-backend", "").startswith(COMPILING_BACKENDS) or \
             get_member(top, "tool.setuptools.ext-modules"):
-        print(f"warning: the compiled modules of {name} are not built. To build them, write\n"
-              '    "install": {"use": "uv", "files": ["."]}', file=sys.stderr)
+        sys.exit(f"the compiled modules of {name} would not be built. To build them, add the line "
+                 '"." to requirements.txt, or write\n    "install": {"use": "uv", "files": ["."]}\n'
+                 "If the job does not need them, set code.install.command")
 
 
 # ---- pip ----
@@ -179,8 +186,8 @@ def read_pip_config() -> str:
 
 
 def find_errors(requirements: List[str], tools: Table, list_text: str = "") -> Iterator[str]:
-    """list_text is that of a requirements.txt. The user has written it for pip, so it is refused
-    only if pip is certain to take a package with a source from the public index."""
+    """list_text is that of a requirements.txt. The user has written it for pip, so it may take any
+    package from an index that replaces the public one."""
     names = {normalize_name(line) for line in requirements if "@" not in line.split(";")[0]}
     uv, poetry, pdm = (tools.get(name, {}) for name in ("uv", "poetry", "pdm"))
     uv.update(load_toml("uv.toml"))
@@ -189,24 +196,26 @@ def find_errors(requirements: List[str], tools: Table, list_text: str = "") -> I
               if any(map(s.fields.get, ("path", "file", "git", "url", "workspace")))]
     indexes = {shorten_url(os.path.expandvars(url))
                for url in list_index_urls(uv, poetry, pdm, sources)} - {"pypi.org"}
-    if list_text:
-        if direct and not re.search(r"(?m)^-[if]|index-url|find-links|no-index",
-                                    list_text + "\n" + read_pip_config()):
-            yield (f"requirements.txt takes {direct[0].package} from the public index, but "
-                   "pyproject.toml gives it another source. If an index has the right package, set "
-                   "PIP_INDEX_URL in code.install.env. Otherwise run this, and apply again:\n"
-                   f"    {direct[0].export}")
+    if not direct and not (names and indexes):
         return
-    if direct:
+    options = os.path.expandvars(list_text) + "\n" + read_pip_config()
+    has_no_index = re.search(r"(?im)^--no-index|no-index='(1|t|y|on)", options)
+    main_urls = re.findall(r"(?m)(?:^-i|^--index-url|\.index-url)[ =']*([^\s']+)", options)
+    if list_text and (has_no_index or set(map(shorten_url, main_urls)) - {"pypi.org"}):
+        return
+    if direct and list_text:
+        yield (f"requirements.txt takes {direct[0].package} from the public index, but "
+               "pyproject.toml gives it another source. If an index has the right package, set "
+               "PIP_INDEX_URL in code.install.env. Otherwise run this, and apply again:\n"
+               f"    {direct[0].export}")
+    elif direct:
         other = 'Write "install": "uv", or run' if direct[0].export == UV_EXPORT else "Run"
         yield (f"pip ignores the source of {direct[0].package} in pyproject.toml, and would take "
                f"that name from an index. {other} this, and apply again:\n    {direct[0].export}")
-    if not names or not indexes:
+    if has_no_index:
         return
-    config = read_pip_config()
-    if re.search(r"(?i)no-index='(1|t|y|on)", config):
-        return
-    for index in sorted(indexes.difference(map(shorten_url, re.split(r"[\s']|\\n", config)))):
+    given = re.split(r"[\s'\"]|\\n|(?<=url)=|(?<=links)=", options)
+    for index in sorted(indexes.difference(map(shorten_url, given))):
         yield (f"pip ignores the index {index} of this project, and would take its packages from "
                "another index. Give its address to pip in code.install, as a secret or in env: "
                "PIP_INDEX_URL, PIP_EXTRA_INDEX_URL for a further index, or PIP_FIND_LINKS for a "
@@ -228,8 +237,7 @@ def read_requirements(path: str, seen: List[str]) -> List[str]:
     return lines
 
 
-def check_requirements(top: Table) -> List[str]:
-    lines = read_requirements("requirements.txt", [])
+def check_requirements(top: Table, lines: List[str]) -> List[str]:
     text = "\n".join(lines)
     names = [line for line in lines if re.match(r"\w[\w.-]*\s*($|[\[<>=!~;(\\])", line)]
     if re.search(r"(?m)^(-e|--editable)?[ =]*\.", text) and \
@@ -250,6 +258,62 @@ def write_requirements(top: Table, path: str) -> List[str]:
     return list(find_errors(requirements, top.get("tool", {})))
 
 
+def read_pin(requirement: str) -> str:
+    """Returns the version after "==", or ""."""
+    match = re.match(r"[^;=]*===?\s*([^\s;\\]+)", requirement)
+    return match[1] if match else ""
+
+
+def list_locked(lock: str, list_text: str) -> Iterator[Tuple[str, str]]:
+    """Yields names and versions. A directory that requirements.txt names may have any version."""
+    if lock == "requirements.lock":
+        yield from ((line, read_pin(line)) for line in read_requirements(lock, []))
+    elif lock == "Pipfile.lock":
+        with open(lock, encoding="utf-8") as f:
+            groups = [group for name, group in json.load(f).items() if name != "_meta"]
+        yield from ((name, read_pin(package.get("version", "")))
+                    for group in groups for name, package in group.items())
+    else:
+        top = load_toml(lock)
+        for package in top.get("package", top.get("packages", [])):
+            paths = (get_member(package, key) for key in (
+                "source.directory", "source.editable", "source.url", "path", "directory.path"))
+            is_from_index = get_member(package, "source.type") == "legacy"
+            if is_from_index or not any(os.path.normpath(p) in list_text for p in paths if p):
+                yield package["name"], package.get("version", "")
+
+
+def list_constraints(lock: str, lines: List[str]) -> Iterator[str]:
+    """A lock may have a package in several versions, for different platforms. An export chooses
+    among them. Without that choice the constraint demands all, so pip cannot take the package."""
+    locked: Dict[str, Set[str]] = {}
+    for name, version in list_locked(lock, "\n".join(lines)):
+        if version and name[0].isalnum():
+            locked.setdefault(normalize_name(name), set()).add(version)
+    for name, versions in locked.items():
+        if len(versions) > 1:
+            chosen = {read_pin(line) for line in lines if normalize_name(line) == name}
+            if chosen and chosen <= versions:
+                continue
+        yield name + ",".join("==" + version for version in sorted(versions))
+
+
+def install_locked(path: str, lines: List[str]) -> None:
+    locks = [lock for lock in LOCK_EXPORTS if os.path.exists(lock)]
+    with open("/tmp/locked.txt", "w", encoding="utf-8") as f:
+        for lock in locks:
+            try:
+                print(*list_constraints(lock, lines), sep="\n", file=f)
+            except (AttributeError, ImportError, KeyError, TypeError, ValueError) as e:
+                sys.exit(f"cannot read {lock}: {e}")
+    code = subprocess.call([*PIP, "install", "-r", path, "-c", f.name])
+    if code != 0:
+        for lock in locks:
+            print(f"pip may take only the versions in {lock}. If requirements.txt conflicts with "
+                  f"them, export it again:\n    {LOCK_EXPORTS[lock]}", file=sys.stderr)
+        sys.exit(code)
+
+
 def install_with_pip() -> None:
     has_list = os.path.lexists("requirements.txt")
     path = "requirements.txt" if has_list else "/tmp/requirements.txt"
@@ -259,14 +323,15 @@ def install_with_pip() -> None:
         if not has_list:
             sys.exit(f"cannot read pyproject.toml: {e}")
         top = {}
-    errors = check_requirements(top) if has_list else write_requirements(top, path)
+    lines = read_requirements("requirements.txt", [])
+    errors = check_requirements(top, lines) if has_list else write_requirements(top, path)
     if errors:
         sys.exit("\n".join(errors))
-    run_program(*PIP, "install", "-r", path)
+    install_locked(path, lines)
     try:
         link_project(".", top)
-    except (AttributeError, OSError, TypeError, ValueError) as e:  # pip needed no valid project
-        print(f"warning: the project's src/ and commands are not linked: {e}", file=sys.stderr)
+    except (AttributeError, OSError, TypeError, ValueError) as e:
+        sys.exit(f"cannot provide the modules and commands that pyproject.toml describes: {e}")
 
 
 # ---- uv ----

@@ -226,7 +226,7 @@ static int compute_hash(struct step_args *x, const struct json *base, struct err
     char text[DIGEST_TEXT_CAP];
     struct digest key;
 
-    (void)buf_adds(&all, IMAGE_INSTALL_FILES); /* a result of 0.5.0 lacks that list */
+    (void)buf_adds(&all, IMAGE_INSTALL_FILES " 2"); /* the version of that list */
     cli_install_write(&x->install, NULL, &all);
     (void)buf_adds(&all, digest_format(&x->inputs_blob.digest, text));
     for (const struct json *v = json_first(base, "images"); v != NULL; v = v->next) {
@@ -351,41 +351,20 @@ static struct cli_install_job *find_own_job(const struct cli_install_args *args)
     }
 }
 
-static void print_warning(const struct step_args *x, struct buf *text)
-{
-    if (text->len != 0) {
-        (void)cli_fail(0, "warning: job '%s': %s", x->args->job, buf_cstr(text));
-    }
-    buf_reset(text);
-}
-
-static void print_line(struct buf *line)
-{
-    AUTO_BUF struct buf text = BUF_INIT(4096);
-
-    if (line->len != 0) {
-        (void)buf_addf(&text, "    %s\n", buf_cstr(line));
-        (void)cli_write(STDERR_FILENO, text.data, text.len);
-    }
-    buf_reset(line);
-}
-
-/* Makes the install obey the folder's lock, and warns of a build that it lacks. A change there
- * installs nothing, so each apply checks. */
+/* A change of what is checked may install nothing, so each apply checks. */
 static int check_project(struct step_args *x, struct err *e)
 {
-    AUTO_BUF struct buf text = BUF_INIT(4096);
     AUTO_BUF struct buf line = BUF_INIT(4096);
-    const int rc = cli_install_obey_lock(&x->install, x->args->folder, read_list, x, &line, e);
+    AUTO_BUF struct buf text = BUF_INIT(4096);
+    int rc = cli_install_obey_lock(&x->install, x->args->folder, read_list, x, &line, e);
 
-    print_line(&line);
-    if (rc != 0) {
-        return rc;
+    rc = rc != 0 ? rc
+                 : cli_install_check_build(&x->install, x->args->folder, read_list, x, &line, e);
+    if (line.len != 0) {
+        (void)buf_addf(&text, "    %s\n", buf_cstr(&line));
+        (void)cli_write(STDERR_FILENO, text.data, text.len);
     }
-    cli_install_warn_of_build(&x->install, x->args->folder, read_list, x, &text, &line);
-    print_warning(x, &text);
-    print_line(&line);
-    return 0;
+    return rc;
 }
 
 int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args *args,
@@ -412,9 +391,6 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
     rc = find_result(&x, &installed, e);
     if (rc == -ENOENT) {
         const struct image_ref ref = name_result(&x, x.own);
-        AUTO_BUF struct buf text = BUF_INIT(4096);
-        cli_install_warn_of_sources(args->install, args->folder, read_list, &x, &text);
-        print_warning(&x, &text);
         rc = preview_run(&x, image_ref_format(&ref, name), e);
         if (rc == 0 && args->dry) {
             return cli_fail(1, "job '%s': its dependencies would be installed", args->job);

@@ -9,9 +9,10 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { DIGITS = 16, RECORD = 2 * DIGITS, FILES_MAX = 4096, NAMED_MAX = 6, CHUNK = 64 * 1024 };
+enum { DIGITS = 16, RECORD = 2 * DIGITS, NAMED_MAX = 6, CHUNK = 64 * 1024 };
 
 #define ANY_CONTENT "----------------"
+#define DIRECTORY "////////////////"
 /* These hold installed packages only, so the folder must have no copy of them. */
 #define PACKAGE_DIRS "node_modules .venv"
 /* Package managers rewrite these without changing what the job runs. */
@@ -55,50 +56,56 @@ static void finish_record(struct listing *l)
     l->is_in_file = false;
 }
 
-/* Returns the start of the path that gets a record: all of it, or a directory that has too many
- * files. */
-static struct str shorten_path(struct str path, size_t records)
+/* Returns the start of the path that gets a record: all of it, or a directory of packages. */
+static struct str shorten_path(struct str path)
 {
     struct str name;
 
-    if (records >= (size_t)2 * FILES_MAX) {
-        return STR("");
-    }
     for (struct str rest = path; str_split(&rest, '/', &name);) {
-        if (records >= FILES_MAX || str_among(name, PACKAGE_DIRS)) {
+        if (str_among(name, PACKAGE_DIRS)) {
             return str_slice(path, 0, (size_t)(name.p - path.p) + name.n);
         }
     }
     return path;
 }
 
+/* Returns the part of a path of the layer that lies below `at`, or "". It points into `name`. */
+static struct str find_in_folder(struct str path, struct str at, char name[IMAGE_PATH_MAX])
+{
+    if (image_archive_name(path, name) != 0 || !str_eq(str_slice(str_of(name), 0, at.n), at) ||
+        (at.n != 0 && name[at.n] != '/')) {
+        return STR("");
+    }
+    return str_of(name + (at.n != 0 ? at.n + 1 : 0));
+}
+
 static void start_record(struct listing *l, const struct image_tar_entry *t, struct str at)
 {
     char name[IMAGE_PATH_MAX];
     char key[DIGITS + 1];
+    const struct str path = find_in_folder(t->path, at, name);
+    const struct str base = str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
+    const struct str listed = shorten_path(path);
 
     finish_record(l);
-    /* A hard link has no content here; the file is compared by its first name. */
-    if (t->type == IMAGE_TAR_DIR || t->type == IMAGE_TAR_HARDLINK ||
-        image_archive_name(t->path, name) != 0 || !str_eq(str_slice(str_of(name), 0, at.n), at) ||
-        (at.n != 0 && name[at.n] != '/')) {
-        return;
-    }
-    const struct str path = str_of(name + (at.n != 0 ? at.n + 1 : 0));
-    const struct str listed = shorten_path(path, l->out->len / RECORD);
     hash_path(listed, key);
-    if (str_matches(str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX),
-                    STR(NOT_COMPARED)) ||
+    if (path.n == 0 || str_matches(base, STR(NOT_COMPARED)) ||
+        (t->type == IMAGE_TAR_DIR && str_among(base, PACKAGE_DIRS)) ||
         (l->out->len >= RECORD &&
          str_eqs(str_slice(buf_str(l->out), l->out->len - RECORD, DIGITS), key))) {
         return;
     }
     (void)buf_adds(l->out, key);
-    l->is_in_file = listed.n == path.n;
-    if (l->is_in_file) {
-        digest_ctx_update(l->hash, t->link.p, t->link.n);
-    } else {
+    if (listed.n != path.n) {
         (void)buf_adds(l->out, ANY_CONTENT);
+    } else if (t->type == IMAGE_TAR_DIR) {
+        (void)buf_adds(l->out, DIRECTORY);
+    } else if (t->type == IMAGE_TAR_HARDLINK) {
+        hash_path(find_in_folder(t->link, at, name), key);
+        (void)buf_adds(l->out, key);
+    } else {
+        l->is_in_file = true;
+        digest_ctx_update(l->hash, t->link.p, t->link.n);
     }
 }
 
@@ -152,7 +159,7 @@ int cli_install_read_files(const struct json *image, struct buf *out, struct err
 
 /* ---- the folder's files ---- */
 
-/* Has the entry this content? A directory or an unreadable file has not. */
+/* Has the entry this content? An unreadable file has not. */
 static bool has_content(const struct cli_install_args *args, const struct cli_entry *x,
                         struct str content)
 {
@@ -161,7 +168,10 @@ static bool has_content(const struct cli_install_args *args, const struct cli_en
     char text[DIGEST_TEXT_CAP];
     ssize_t got = 0;
 
-    if (x->type == USTAR_DIR || piece == NULL || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
+    if (x->type == USTAR_DIR) {
+        return str_eqs(content, DIRECTORY);
+    }
+    if (piece == NULL || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
         return false;
     }
     if (x->type == USTAR_LINK) {
@@ -197,19 +207,13 @@ static int name_differing(const struct cli_install_args *args, const struct buf 
         const struct str path = cli_folder_path(args->folder, x);
         hash_path(path, key);
         const char *content = map_get(&records, str_of(key));
-        if (content == NULL || has_content(args, x, (struct str){ content, DIGITS })) {
+        if (content == NULL) {
             continue;
         }
-        const struct str name = str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
-        const char *shown = i == 0 ? "." : path.p;
-        if (x->type == USTAR_DIR && content[0] == ANY_CONTENT[0] &&
-            !str_among(name, PACKAGE_DIRS)) {
-            (void)cli_fail(0,
-                           "warning: job '%s': its install step made too many files in %.200s/ to "
-                           "compare them; where the folder has the same name, its copy counts",
-                           args->job, shown);
-        } else if (count++ < NAMED_MAX) {
-            (void)buf_addf(out, "%s%.200s%s", count > 1 ? ", " : "", shown,
+        const char *linked = map_get(&records, (struct str){ content, DIGITS });
+        if (!has_content(args, x, (struct str){ linked != NULL ? linked : content, DIGITS }) &&
+            count++ < NAMED_MAX) {
+            (void)buf_addf(out, "%s%.200s%s", count > 1 ? ", " : "", path.p,
                            x->type == USTAR_DIR ? "/" : "");
         }
     }

@@ -4,7 +4,9 @@
  *
  * Their list is an annotation of the install's manifest, so an apply that installs nothing can
  * check the folder without the layer. Each record has 16 hex digits of a hash of the path, and 16
- * of the content's digest. A record whose content is all dashes stands for a whole directory.
+ * of the content's digest. Instead of a digest, a hard link has the hash of its first name, a
+ * directory has slashes, and a directory of packages has dashes, which stand for all its files. The
+ * 100,000 entries that a layer may have fit into a manifest.
  */
 #ifndef AGENT_CLI_PUSH_SYS_INSTALL_FILES_H
 #define AGENT_CLI_PUSH_SYS_INSTALL_FILES_H

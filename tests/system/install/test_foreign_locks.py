@@ -1,5 +1,6 @@
 """A word obeys another tool's lock file, or refuses and prints the line that does. Each lock
 is written by its own tool, for version 1 of a package whose newest is 2."""
+import hashlib
 import json
 import os
 import re
@@ -96,12 +97,15 @@ def test_the_line_for_a_build(node, index, app):
     def apply(**install):
         return node.cli("apply", "-f", write_job(app, "built", {
             "use": "npm", "services": ["index"], **install,
-            "env": {"npm_config_registry": f"http://{index.addr}"}}, "node:20")).stderr.decode()
+            "env": {"npm_config_registry": f"http://{index.addr}"}}, "node:20"), check=False)
     fill(app, {"main.sh": "cat dist/main.js; ls node_modules", "package.json": json.dumps({
         "main": "./dist/main.js", "devDependencies": {"pad": "1"},
         "scripts": {"prepare": "husky", "build": "mkdir dist && pad >dist/main.js"}})})
-    line = re.search(r"names dist/main.js, which is neither sent nor built.*\n(.*)", apply())[1]
-    assert "agent: warning" not in apply(**json.loads("{" + line + "}")["install"])
+    p = apply()
+    assert p.returncode == 1 and node.http("GET", "/v1/jobs/built").status == 404
+    line = re.search(r"(.*)\n.*names dist/main.js, which is neither sent", p.stderr.decode())[1]
+    p = apply(**json.loads("{" + line + "}")["install"])
+    assert p.returncode == 0 and b"agent: warning" not in p.stderr, p
     assert call(node, "built") == "1.0.0\n"
 
 
@@ -113,25 +117,99 @@ def test_pip_refuses_a_lock_that_it_would_ignore(node, app, lock):
     assert node.http("GET", "/v1/jobs/locked").status == 404
 
 
-TOML_LOCK = "".join(f'[[package]]\nname = "{name}"\nversion = "{version}"\n\n'
-                    for name, version in (("other", 2), ("fast", 1)))
+def preview(node, app, install):
+    p = node.cli("apply", "--dry-run", "-f", write_job(app, "dry", install, "python:3"),
+                 check=False)
+    return p.returncode, p.stderr.decode()
+
+
+@pytest.mark.parametrize("install, lock, files", [
+    *(("npm", lock, {}) for lock in ("package-lock.json", "npm-shrinkwrap.json", "yarn.lock",
+                                     "pnpm-lock.yaml", "bun.lock")),
+    ({"use": "npm", "command": "npm install"}, "package-lock.json", {}),
+    ("uv", "uv.lock", {}), ("uv", "poetry.lock", {}), ("pip", "requirements.txt", {}),
+    ("pip", "uv.lock", {}), ("pip", "Pipfile.lock", {"requirements.txt": ""})])
+@pytest.mark.parametrize("ignore_file", [".gitignore", ".dockerignore"])
+def test_a_lock_that_is_left_out_is_refused(node, app, install, lock, files, ignore_file):
+    fill(app, {"pyproject.toml": PROJECT, "package.json": "{}", lock: "", ignore_file: lock,
+               **files})
+    code, said = preview(node, app, install)
+    assert code == 1 and f"{lock}, because {ignore_file} leaves it out" in said, said
+    fill(app, {ignore_file: lock + "\n" + re.search(r"add the line (\S+)", said)[1]})
+    assert "leaves it out" not in preview(node, app, install)[1]
+
+
+@pytest.mark.parametrize("sent, left_out", [("yarn.lock", "package-lock.json"),
+                                            ("package-lock.json", "yarn.lock")])
+def test_a_second_lock_may_be_left_out(node, app, sent, left_out):
+    fill(app, {"package.json": "{}", sent: "", left_out: "", ".gitignore": left_out})
+    assert preview(node, app, "npm")[0] == 0
+
+
+def test_a_link_is_no_lock(node, app):
+    fill(app, {"package.json": "{}", "locks/a.json": "{}"})
+    (app / "package-lock.json").symlink_to("locks/a.json")
+    code, said = preview(node, app, "npm")
+    assert code == 1 and "package-lock.json, because it is a symbolic link" in said
+
+
+def test_pip_cannot_obey_pixi(node, app):
+    fill(app, {"requirements.txt": "fast", "pixi.lock": ""})
+    code, said = preview(node, app, "pip")
+    assert code == 1 and "ignore the versions in pixi.lock" in said
+
+
+def write_toml_lock(*packages, table="package"):
+    return "".join(f'[[{table}]]\nname = "{name}"\nversion = "{version}"\n\n'
+                   for name, version in packages)
+
+
+@pytest.fixture
+def apply_list(node, index, app):
+    """Applies a requirements.txt. The local wheel TOP depends on any version of `fast`."""
+    def apply(requirements, files):
+        fill(app, {"main.sh": "fast", "requirements.txt": requirements, **files})
+        return node.cli("apply", "-f", write_job(app, "pinned", {
+            "use": "pip", "services": ["index"],
+            "env": {"PIP_INDEX_URL": f"http://{index.addr}/simple"}}, "python:3"), check=False)
+    fill(app, dict([package_index.pack_wheel("top", 1, {}, "py3-none-any", ["fast"])]))
+    return apply
+
+
+TOP = "./top-1-py3-none-any.whl"
+LOCKED = ("linter", 2), ("Fast", 1)  # no index has the first
 
 
 @pytest.mark.parametrize("lock, text", [
-    ("poetry.lock", TOML_LOCK), ("uv.lock", TOML_LOCK), ("pylock.toml", TOML_LOCK),
+    ("poetry.lock", write_toml_lock(*LOCKED)), ("pdm.lock", write_toml_lock(*LOCKED)),
+    ("uv.lock", write_toml_lock(*LOCKED)),
+    ("pylock.toml", write_toml_lock(*LOCKED, table="packages")),
     ("requirements.lock", "# rye\n-e file:.\nfast==1\n    # via a\n"),
-    ("Pipfile.lock", json.dumps({"default": {"fast": {"hashes": ["x"], "version": "==1"}}},
-                                indent=4))], ids=lambda text: text[:8])
-def test_requirements_must_agree_with_the_lock(node, app, lock, text):
-    def try_apply(requirements):
-        fill(app, {"requirements.txt": requirements, lock: text})
-        return node.cli("apply", "--dry-run", "-f", write_job(app, "stale", "pip", "python:3"),
-                        check=False)
-    for stale in "fast", "fast==2", "Fast[x]>=1", "fast==1.1":
-        p = try_apply(f"# mine\n{stale}\n")
-        assert p.returncode == 1 and f"'{stale}'" in p.stderr.decode(), p
-    p = try_apply('Fast[x]==1 ; python_version >= "3" \\\r\n    --hash=sha256:0\r\nmore\r\n')
-    assert p.returncode == 0, p
+    ("Pipfile.lock", json.dumps({"_meta": {"pipfile-spec": 6},
+                                 "default": {"fast": {"hashes": ["x"], "version": "==1"}},
+                                 "develop": {"linter": {"version": "==2"}}}))],
+    ids="poetry pdm uv pylock rye pipenv".split())
+def test_an_indirect_dependency_has_the_version_of_the_lock(node, apply_list, lock, text):
+    p = apply_list(TOP, {lock: text})
+    assert p.returncode == 0 and call(node, "pinned") == "1\n", p
+
+
+def test_requirements_must_agree_with_the_lock(node, index, apply_list):
+    files = {"poetry.lock": write_toml_lock(*LOCKED), "more.txt": "fast==2"}
+    p = apply_list("-r more.txt", files)
+    assert p.returncode == 1 and b"export it again:\n    poetry export" in p.stderr, p
+    wheel = next(data for path, data in index.files.items() if path.startswith("/fast-1-"))
+    p = apply_list('Fast==1 ; python_version >= "3" \\\r\n'
+                   f"    --hash=sha256:{hashlib.sha256(wheel).hexdigest()}\r\n", files)
+    assert p.returncode == 0 and call(node, "pinned") == "1\n", p
+
+
+def test_an_export_chooses_among_the_versions_of_a_lock(node, apply_list):
+    files = {"uv.lock": write_toml_lock(("fast", 0), ("fast", 1))}
+    p = apply_list(TOP, files)
+    assert p.returncode == 1 and b"only the versions in uv.lock" in p.stderr, p
+    p = apply_list('fast==0 ; python_version < "3"\nfast==1 ; python_version >= "3"', files)
+    assert p.returncode == 0 and call(node, "pinned") == "1\n", p
 
 
 PROJECT = """[project]

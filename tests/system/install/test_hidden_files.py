@@ -38,11 +38,22 @@ def test_each_apply_names_the_copies_that_differ(real, app):
     assert call(real, "built") == "new"
 
 
-def test_a_directory_stands_for_many_files(real, app):
+def test_every_file_of_a_large_install_is_compared(real, app):
     fill(app, {"a/node_modules/own": "", "many/own": "", "other/own": ""})
     job = write_job(app, "many", {
-        "command": "mkdir -p a/node_modules many; touch a/node_modules/x; cd many; "
+        "command": "mkdir -p a/node_modules many z; touch a/node_modules/x z/last; cd many; "
                    "seq 9000 | xargs touch"})
     assert apply(real, "-f", job) == (["a/node_modules/"], 1)
     shutil.rmtree(app / "a")
-    assert b"too many files in many/ to compare" in real.cli("apply", "-f", job).stderr
+    assert b"warning" not in real.cli("apply", "-f", job).stderr
+    fill(app, {"many/1": "old", "many/8": "", "many/999": "old", "z/last": "old"})
+    assert apply(real, "-f", job) == (["many/1, many/999, z/last"], 0)
+
+
+def test_hard_links_and_directories_are_compared(real, app):
+    fill(app, {"a": "1\n", "b": "1\n", "c": "1\n"})
+    job = write_job(app, "linked", {"command": "echo 1 >a; ln a b; ln a c; mkdir d; touch d/x"})
+    assert apply(real, "-f", job) == ([], 1)
+    fill(app, {"a": "old", "b": "old", "c": "old"})
+    (app / "d").symlink_to("/tmp")
+    assert apply(real, "-f", job) == (["a, b, c, d"], 0)

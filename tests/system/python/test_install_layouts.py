@@ -100,16 +100,21 @@ def test_uv_builds_a_project_whose_files_it_gets(apply, real, app):
     assert p.returncode == 0 and call(real, "py") == "uv", p.stderr.decode()
 
 
-def test_compiled_modules_that_are_not_built_give_a_warning(apply, app):
+def test_compiled_modules_that_are_not_built_are_refused(apply, app):
     fill(app, {"pyproject.toml": '[project]\nname = "a"\nversion = "1"\n'
                                  '[build-system]\nbuild-backend = "maturin"'})
     p = apply(app, "pip")
-    assert p.returncode == 0 and b"compiled modules of a are not built" in p.stderr, p
+    assert p.returncode == 1 and b"compiled modules of a would not be built" in p.stderr, p
 
 
-@pytest.mark.parametrize("pyproject", [
-    "[project", "[project]\nname = 1", '[tool.hatch.build]\nsources = ["src"]'])
-def test_a_requirements_file_installs_beside_any_pyproject(apply, real, app, pyproject):
+def test_a_project_that_cannot_be_linked_is_refused(apply, app):
+    fill(app, {"requirements.txt": "", "pyproject.toml": "[project]\nname = 1"})
+    p = apply(app, "pip")
+    assert p.returncode == 1 and b"cannot provide the modules and commands" in p.stderr, p
+
+
+@pytest.mark.parametrize("pyproject", ["[project", '[tool.hatch.build]\nsources = ["src"]'])
+def test_requirements_install_beside_an_unusable_pyproject(apply, real, app, pyproject):
     fill(app, {"main.sh": "fast", "requirements.txt": "fast==1", "pyproject.toml": pyproject})
     p = apply(app, "pip")
     assert b"agent: warning" not in p.stderr and call(real, "py") == "1\n", p

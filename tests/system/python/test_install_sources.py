@@ -62,15 +62,33 @@ def test_a_requirements_file_takes_no_public_package_that_has_a_source(apply_pip
     assert p.returncode == 1 and b"takes fast from the public index" in p.stderr, p
     assert UV in p.stderr.decode()
     p = apply_pip(app, files)  # with an index of the user's
-    assert p.returncode == 0 and b"pip ignores the sources in pyproject.toml" in p.stderr, p
+    assert p.returncode == 0 and b"agent: warning" not in p.stderr, p
 
 
-def test_sources_that_the_install_does_not_read_give_a_warning(apply_pip, real, app):
-    sources = "[tool.uv.sources]\nfast.workspace = true\n"
-    fill(app.parent, {"pyproject.toml": f"[tool.uv.workspace]\n{sources}"})
-    fill(app, {"pyproject.toml": PROJECT + sources, "requirements.txt": "fast"})
-    p = real.cli("apply", "--dry-run", "-f", write_job(app, "py", {"use": "pip"}, "python:3"))
-    assert b"sources in pyproject.toml" in p.stderr and b"sources in ../pyproject.toml" in p.stderr
+def test_a_requirements_file_needs_the_index_of_the_project(apply_pip, real, index, app):
+    def apply(options):
+        fill(app, {"requirements.txt": f"{options}\nfast==1"})
+        return real.cli("apply", "-f", write_job(app, "py", {
+            "use": "pip", "services": ["index"]}, "python:3"), check=False)
+    fill(app, {"main.sh": "fast", "pyproject.toml": PROJECT + (
+        f'[[tool.uv.index]]\nurl = "http://{index.addr}/simple"')})
+    for options in "", "-i https://pypi.org/simple":
+        p = apply(options)
+        assert p.returncode == 1 and f"ignores the index {index.addr}" in p.stderr.decode(), p
+    p = apply(f"--index-url=http://{LOGIN}@{index.addr}/simple")
+    assert p.returncode == 0 and call(real, "py") == "1\n", p
+
+
+def test_the_sources_of_a_workspace_above_a_requirements_file_are_refused(apply_pip, real, app):
+    def preview():
+        return real.cli("apply", "--dry-run", "-f",
+                        write_job(app, "py", {"use": "pip"}, "python:3"), check=False)
+    fill(app.parent, {"pyproject.toml": "[tool.uv.workspace]\n[tool.uv.sources]\nfast.path = 'a'"})
+    fill(app, {"requirements.txt": "fast"})
+    assert preview().returncode == 0  # the folder is no member
+    fill(app, {"pyproject.toml": PROJECT})
+    p = preview()
+    assert p.returncode == 1 and b"sources in ../pyproject.toml" in p.stderr, p
 
 
 def test_sources_that_pip_has_or_does_not_need_are_accepted(apply_pip, real, index, app):

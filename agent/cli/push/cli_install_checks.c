@@ -1,4 +1,4 @@
-/* Finds what a project says of its packages in files that its install does not read. */
+/* Refuses an install that would ignore what a project says of its packages. */
 #include "agent/cli/push/cli_install.h"
 
 #include <errno.h>
@@ -8,6 +8,7 @@
 enum { FILE_BYTES_MAX = 64 * 1024 * 1024, PARENTS_MAX = 8 };
 
 #define MAKE_PATHS_RELATIVE " && sed -i \"s|.*file://$(pwd -P)|.|\" requirements.txt"
+#define SET_COMMAND "set code.install.command"
 /* As for the word npm, the script "prepare" is not run. */
 #define NPX "npm pkg delete scripts.prepare; npx -y "
 #define PNPM_INSTALL " install --prod --frozen-lockfile --store-dir /tmp/pnpm"
@@ -20,6 +21,7 @@ static const struct foreign_lock {
     const char *mark;    /* a text in the file, for formats that need another program; or NULL */
     const char *word;    /* the word that reads it; or */
     const char *export;  /* a command that makes a requirements.txt of it; or */
+    const char *cure;    /* what else the user can do; or */
     const char *command; /* a script that the install runs instead of its own */
     const char *files;   /* lines of patterns for what that script needs */
 } foreign_locks[] = {
@@ -31,8 +33,9 @@ static const struct foreign_lock {
     { "pip uv", "Pipfile.lock", .export = "pipenv requirements > requirements.txt" },
     { "pip uv", "requirements.lock",
       .export = "grep -v '^-e file:.$' requirements.lock > requirements.txt" },
-    { "pip uv", "pylock.toml", .command = NULL },
-    { "pip uv", "pixi.lock", .command = NULL },
+    { "pip uv", "pylock.toml",
+      .cure = "export it as requirements.txt for the word pip, or " SET_COMMAND },
+    { "pip uv", "pixi.lock", .cure = SET_COMMAND },
     { "uv", "requirements.txt", .word = "pip" },
     { "npm", "pnpm-lock.yaml", "lockfileVersion: '6.", .command = NPX "pnpm@8" PNPM_INSTALL,
       .files = PNPM_FILES },
@@ -48,8 +51,8 @@ static const struct foreign_lock {
       .command = NPX "yarn@1 install --production --frozen-lockfile --non-interactive "
                      "--cache-folder /tmp/yarn",
       .files = "yarn.lock\n.yarnrc" },
-    { "npm", "bun.lock", .command = NULL },
-    { "npm", "bun.lockb", .command = NULL },
+    { "npm", "bun.lock", .cure = "add a package-lock.json, or " SET_COMMAND },
+    { "npm", "bun.lockb", .cure = "add a package-lock.json, or " SET_COMMAND },
 };
 
 /* Is the install that of one of these words, and not the user's own command? */
@@ -94,9 +97,7 @@ static const struct foreign_lock *find_foreign_lock(const struct cli_install *in
 
 static int refuse_lock(const struct foreign_lock *lock, struct buf *ret_line, struct err *e)
 {
-    const char *cure = str_eqs(str_of(lock->tools), "npm")
-                           ? "add a package-lock.json, or set code.install.command"
-                           : "export it as requirements.txt, or set code.install.command";
+    const char *cure = lock->cure;
 
     if (lock->word != NULL) {
         cure = "write the line above in \"code\"";
@@ -108,34 +109,49 @@ static int refuse_lock(const struct foreign_lock *lock, struct buf *ret_line, st
     return err_say(e, -EINVAL, "the install would ignore the versions in %s: %s", lock->file, cure);
 }
 
-/* Refuses a requirements.txt that disagrees with a lock beside it, as after a forgotten export. */
-static int check_export(const struct cli_folder *f, cli_install_read_fn *read_file, void *arg,
-                        struct buf *ret_line, struct err *e)
+/* Refuses a lock that is on disk, but that the install would not get. It gets the target of a link
+ * only for a requirements.txt. */
+static int check_lock_is_sent(const struct cli_folder *f, const char *name, struct err *e)
 {
-    for (size_t i = 0; i < ARRAY_LEN(foreign_locks); i++) {
-        const struct foreign_lock *lock = &foreign_locks[i];
-        AUTO_BUF struct buf requirements = BUF_INIT(FILE_BYTES_MAX);
-        AUTO_BUF struct buf text = BUF_INIT(FILE_BYTES_MAX);
-        struct str line;
-        if (!str_among(STR("pip"), lock->tools) || cli_folder_find_at_top(f, lock->file) == NULL) {
-            continue;
-        }
-        int rc = read_file(arg, "requirements.txt", &requirements, e);
-        rc = rc != 0 ? rc : read_file(arg, lock->file, &text, e);
-        if (rc != 0) {
-            return rc;
-        }
-        rc = cli_install_compare_pins(buf_str(&requirements), buf_str(&text), &line);
-        if (rc == -ESTALE) {
-            (void)refuse_lock(lock, ret_line, e);
-            (void)err_prefix(e, "requirements.txt has '%.*s'", STR_ARG(str_slice(line, 0, 60)));
-            return -EINVAL;
-        }
-        if (rc != 0) {
-            return err_set(e, rc, "cannot compare requirements.txt with %s", lock->file);
-        }
+    const struct cli_entry *x = cli_folder_find_at_top(f, name);
+
+    if (cli_folder_is_left_out(f, name)) {
+        return err_say(e, -EINVAL,
+                       "the install would ignore the versions in %s, because %s leaves it out: add "
+                       "the line !%s at the end of the folder's %s, or delete %s",
+                       name, f->ignore_file, name, f->ignore_file, name);
+    }
+    if (x != NULL && x->type == USTAR_LINK && !str_eqs(str_of(name), "requirements.txt")) {
+        return err_say(e, -EINVAL,
+                       "the install would ignore the versions in %s, because it is a symbolic "
+                       "link: replace it by the file",
+                       name);
     }
     return 0;
+}
+
+/* npm and uv obey one lock, so another may be left out, as package-lock.json is in a project of
+ * Yarn. pip obeys requirements.txt and each lock beside it. */
+static int check_locks_are_sent(const struct cli_install *install, const struct cli_folder *f,
+                                const struct foreign_lock *found, struct err *e)
+{
+    int rc = 0;
+
+    if (found != NULL && found->command != NULL) {
+        return check_lock_is_sent(f, found->file, e);
+    }
+    for (size_t i = 0; rc == 0 && i < ARRAY_LEN(install->tool->locks); i++) {
+        rc = check_lock_is_sent(f, install->tool->locks[i], e);
+    }
+    if (has_own_lock(install, f) && !uses_tool(install, "pip")) {
+        return rc;
+    }
+    for (size_t i = 0; rc == 0 && i < ARRAY_LEN(foreign_locks); i++) {
+        if (uses_tool(install, foreign_locks[i].tools)) {
+            rc = check_lock_is_sent(f, foreign_locks[i].file, e);
+        }
+    }
+    return rc;
 }
 
 /* ---- builds ---- */
@@ -158,43 +174,41 @@ static struct str find_missing_script(const struct cli_folder *f, struct str wor
     return STR("");
 }
 
-void cli_install_warn_of_build(const struct cli_install *install, const struct cli_folder *f,
-                               cli_install_read_fn *read_file, void *arg, struct buf *out,
-                               struct buf *ret_line)
+int cli_install_check_build(const struct cli_install *install, const struct cli_folder *f,
+                            cli_install_read_fn *read_file, void *arg, struct buf *ret_line,
+                            struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(FILE_BYTES_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
 
     if (!uses_tool(install, "npm") || read_file(arg, "package.json", &text, NULL) != 0 ||
         json_parse(text.data, text.len, NULL, &doc, NULL) != 0) {
-        return;
+        return 0;
     }
     const struct json *scripts = json_get(json_root(doc), "scripts");
     struct str path = find_missing_script(f, json_slice(scripts, "start"));
     path = path.n != 0 ? path : find_missing_script(f, json_slice(json_root(doc), "main"));
     if (path.n == 0 || json_get(scripts, "build") == NULL ||
         json_get(scripts, "postinstall") != NULL) {
-        return;
+        return 0;
     }
-    (void)buf_addf(out, "package.json names %.*s, which is neither sent nor built",
-                   STR_ARG(str_slice(path, 0, 200)));
-    if (find_foreign_lock(install, f, read_file, arg) != NULL) {
-        (void)buf_adds(out, "; give code.install all \"files\", and a \"command\" that installs "
-                            "the development packages too and runs the script \"build\"");
-        return;
+    const char *cure = "give code.install all \"files\", and a \"command\" that installs the "
+                       "development packages too and runs the script \"build\"";
+    if (install->lock_script == NULL) {
+        cure = "write the line above in \"code\"";
+        (void)buf_addf(ret_line,
+                       "\"install\": {\"use\": \"npm\", \"files\": [\".\"], \"command\": \"npm pkg "
+                       "delete scripts.prepare; npm %s --include=dev; npm run build; npm prune "
+                       "--omit=dev\"}",
+                       has_own_lock(install, f) ? "ci" : "install");
     }
-    (void)buf_adds(out, ". Write this in \"code\":");
-    (void)buf_addf(ret_line,
-                   "\"install\": {\"use\": \"npm\", \"files\": [\".\"], \"command\": \"npm pkg "
-                   "delete scripts.prepare; npm %s --include=dev; npm run build; npm prune "
-                   "--omit=dev\"}",
-                   has_own_lock(install, f) ? "ci" : "install");
+    return err_say(e, -EINVAL,
+                   "package.json names %.*s, which is neither sent nor built: %s. If the job does "
+                   "not need that file, set a \"command\" that only installs",
+                   STR_ARG(str_slice(path, 0, 100)), cure);
 }
 
-/* ---- sources of packages ---- */
-
-#define PIP_ADVICE \
-    "A private package needs its path in requirements.txt or its index in PIP_INDEX_URL, or pip takes a public package of that name"
+/* ---- workspaces ---- */
 
 static bool names_sources(cli_install_read_fn *read_file, void *arg, const char *path)
 {
@@ -237,30 +251,29 @@ static bool find_python_workspace(cli_install_read_fn *read_file, void *arg, str
             has_text(read_file, arg, buf_cstr(path), "[tool.uv]"));
 }
 
-void cli_install_warn_of_sources(const struct cli_install *install, const struct cli_folder *f,
-                                 cli_install_read_fn *read_file, void *arg, struct buf *out)
+/* install_python.py checks a requirements.txt against the folder's own locks and sources. This
+ * refuses what that program cannot obey or see. A folder without a pyproject.toml is no member of a
+ * workspace. */
+static int check_beside_requirements(const struct cli_folder *f, cli_install_read_fn *read_file,
+                                     void *arg, struct err *e)
 {
     AUTO_BUF struct buf path = BUF_INIT(256);
 
-    /* Without a requirements.txt, install_python.py checks the sources itself. */
-    if (!uses_tool(install, "pip") || !has_own_lock(install, f)) {
-        return;
+    if (cli_folder_find_at_top(f, "pixi.lock") != NULL) {
+        return err_say(e, -EINVAL,
+                       "the install would ignore the versions in pixi.lock: " SET_COMMAND);
     }
-    if (names_sources(read_file, arg, "pyproject.toml")) {
-        (void)buf_adds(out, "pip ignores the sources in pyproject.toml. " PIP_ADVICE);
-    } else if (has_text(read_file, arg, "uv.toml", "index")) {
-        (void)buf_adds(out, "pip ignores the sources in uv.toml. " PIP_ADVICE);
-    } else if (has_text(read_file, arg, "pdm.toml", "[pypi")) {
-        (void)buf_adds(out, "pip ignores the sources in pdm.toml. " PIP_ADVICE);
-    }
-    if (find_python_workspace(read_file, arg, &path) &&
+    if (cli_folder_find_at_top(f, "pyproject.toml") != NULL &&
+        find_python_workspace(read_file, arg, &path) &&
         names_sources(read_file, arg, buf_cstr(&path))) {
-        (void)buf_adds(out, out->len != 0 ? ". " : "");
-        (void)buf_addf(out,
-                       "pip ignores the sources in %s. " PIP_ADVICE
-                       ". Or set code.dir to that workspace, with \"install\": \"uv\"",
+        return err_say(e, -EINVAL,
+                       "pip would ignore the sources in %s, and take public packages of their "
+                       "names: set code.dir to that workspace, with \"install\": \"uv\". If "
+                       "requirements.txt needs none of them, set code.install.command to \"pip "
+                       "install -r requirements.txt\"",
                        buf_cstr(&path));
     }
+    return 0;
 }
 
 /* ---- all that an install must obey ---- */
@@ -281,13 +294,17 @@ int cli_install_obey_lock(struct cli_install *install, const struct cli_folder *
 {
     AUTO_BUF struct buf path = BUF_INIT(256);
 
+    const struct foreign_lock *lock = find_foreign_lock(install, f, read_file, arg);
+    const int rc = install->tool != NULL ? check_locks_are_sent(install, f, lock, e) : 0;
+    if (rc != 0) {
+        return rc;
+    }
     if (uses_tool(install, "pip") && has_own_lock(install, f)) {
-        return check_export(f, read_file, arg, ret_line, e);
+        return check_beside_requirements(f, read_file, arg, e);
     }
     if (!uses_tool(install, "pip uv npm") || has_own_lock(install, f)) {
         return 0;
     }
-    const struct foreign_lock *lock = find_foreign_lock(install, f, read_file, arg);
     if (lock != NULL && lock->command != NULL) {
         install->lock_script = lock->command;
         install->lock_inputs = lock->files;
