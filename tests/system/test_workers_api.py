@@ -84,10 +84,12 @@ def test_an_entry_node_without_a_worker_sends_runs_to_the_warm_one(nodes):
     node = nodes[int(entry[1])]
 
     def known():
-        """the entry node has heard of the idle worker, and would send a run there"""
+        """the entry node knows the idle worker and its start-up time, and would send a run there"""
         now = node.http("GET", "/v1/jobs/warm/placement").json()
         (there,) = (c for c in now["candidates"] if c["node"] == first["node"])
-        return now["node"] == first["node"] and there["worker"]["idle"] and there["image_warm"]
+        # An offer's answer shows that a worker is idle. Its start-up time comes later, by gossip.
+        return (now["node"] == first["node"] and there["worker"]["idle"] and there["image_warm"] and
+                all(c["worker"]["source"] != "guess" for c in now["candidates"]))
     wait_for(known)
     runs = [call(node, "warm") for _ in range(12)]
     assert {r["node"] for r in runs} == {first["node"]}
