@@ -6,6 +6,7 @@
 #include "agent/base/uv_tenants.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "agent/jobs/job_retry.h"
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -337,19 +338,35 @@ static void launch(struct attempt *a)
     }
 }
 
-static void on_announced(void *arg, bool in_time)
+void attempt_announced(void *arg, bool is_confirmed)
 {
     struct attempt *a = arg;
 
-    if (a->image != NULL) { /* else attempt_not_started() came first */
+    if (a->image == NULL) { /* attempt_not_started() came first */
+        return;
+    }
+    if (is_confirmed || !job_starts_once(&a->run.policy)) {
         launch(a);
+    } else {
+        a->slotless = attempt_is_own(a);
+        attempt_not_started(a, RUN_REASON_NONE, "the run's owner node did not confirm the start");
     }
 }
 
+/* A run that starts only once is lost if it fails after its announcement, so it is checked before
+ * that too. */
 static void announce_and_launch(struct attempt *a)
 {
+    const bool starts_once = job_starts_once(&a->run.policy);
+
+    if (starts_once && !may_begin(a)) {
+        return;
+    }
     if (attempt_is_own(a)) {
-        a->node->executor->owner->announce_start(a->node, scope_of(a), &a->run, on_announced, a);
+        a->node->executor->owner->announce_start(a->node, scope_of(a), &a->run, attempt_announced,
+                                                 a);
+    } else if (starts_once) {
+        report_before_only_start(a);
     } else {
         launch(a);
     }

@@ -46,9 +46,10 @@ struct executor_owner {
     /* Does the run's job have a concurrency, a quota or an `overlap` now? */
     bool (*is_exclusive)(const struct node *n, const struct run *run);
     /* Calls fn, possibly at once, when an attempt of this node's own run may be launched: when its
-     * start will count against its job's rates even if this node dies. */
+     * start will count against its job's rates even if this node dies. A run that starts only once
+     * must not be launched unless `is_confirmed` is true. */
     void (*announce_start)(struct node *n, struct scope *scope, const struct run *run,
-                           void (*fn)(void *arg, bool in_time), void *arg);
+                           void (*fn)(void *arg, bool is_confirmed), void *arg);
     /* An attempt of another node's run was accepted here, and has begun here. */
     void (*remote_attempt_taken)(struct node *n, const struct run *run);
     void (*remote_attempt_began)(struct node *n, const struct run *run);

@@ -238,6 +238,8 @@ void attempt_move(struct attempt *a, enum attempt_stage to);
 void attempt_notify_queue(struct attempt *a);
 /* Gets the image ready, and then launches the attempt. */
 void attempt_prepare(struct attempt *a);
+/* Launches the attempt `arg`, whose owner has been told that it is about to start. */
+void attempt_announced(void *arg, bool is_confirmed);
 /* Reports that the attempt did not start. With RUN_REASON_NONE it is tried again later. */
 void attempt_not_started(struct attempt *a, enum run_reason reason, const char *why);
 /* Like attempt_not_started(), when the launcher has refused the attempt with the error rc. */
@@ -382,6 +384,8 @@ struct run_refused executor_services_end(struct node *n, struct ulid sandbox);
 void executor_services_facts(struct node *n);
 
 /* -- uv_report.c -- */
+/* Asks the owner whether a run that starts only once may start, then calls attempt_announced(). */
+void report_before_only_start(struct attempt *a);
 void report_started(struct attempt *a);
 void report_progress(struct attempt *a);
 void report_end(struct attempt *a); /* takes the next step in reporting the result */

@@ -147,9 +147,12 @@ static bool adopt(struct node *n, const struct peer_about *about, struct str own
         note_write(a, &note);
         (void)files_write(n->dirs.remote_attempts, name, note.data, note.len);
     }
+    const bool awaits_start = a->stage == ATTEMPT_PREPARING && a->call != NULL;
     a->call = peer_cancel(a->call);
     a->put = http_call_cancel(a->put);
-    if (a->stage == ATTEMPT_RUNNING || a->stage == ATTEMPT_ENDED) {
+    if (awaits_start) {
+        report_before_only_start(a);
+    } else if (a->stage == ATTEMPT_RUNNING || a->stage == ATTEMPT_ENDED) {
         a->due_ms = 1; /* report to the new owner at the next tick */
     }
     return true;
@@ -268,7 +271,7 @@ void remote_attempt_not_started(struct attempt *a, enum run_reason reason, const
         due_in(a, AGAIN_MS);
     } else {
         end_as(a, RUN_REASON_NODE_LOST, true,
-               "the node accepted the run, but then had no free slot");
+               detail[0] != '\0' ? detail : "the node accepted the run, but then had no free slot");
     }
 }
 

@@ -54,6 +54,34 @@ static void again(struct attempt *a, const char *why)
 
 /* ---- started ---- */
 
+static void on_only_start_answered(void *arg, const struct peer_call_end *end)
+{
+    struct attempt *a = arg;
+    struct peer_answer answer;
+
+    a->call = NULL;
+    if (end->rc != 0 || peer_answer_parse(end->text, &answer, NULL) != 0) {
+        attempt_announced(a, false);
+    } else if (answer.says != PEER_SAYS_KEPT) {
+        remote_attempt_let_go(a);
+    } else {
+        attempt_note_confirmation(a);
+        attempt_announced(a, true);
+    }
+}
+
+void report_before_only_start(struct attempt *a)
+{
+    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+    struct peer_report r = { .run = a->run };
+
+    run_move(&r.run, RUN_RUNNING, sys_wall_us());
+    r.run.may_have_begun = 1;
+    peer_write_attempt_report(&body, &r);
+    a->call = peer_post(a->node, scope_of(a), a->owner, "/v1/peer/started", &body, END_MS,
+                        on_only_start_answered, a);
+}
+
 static void on_reported(void *arg, const struct peer_call_end *end)
 {
     struct attempt *a = arg;

@@ -137,6 +137,7 @@ enum job_event_type {
     JOB_EV_RECLAIMED, /* id, run: only run->epoch and run->reclaims are copied */
     JOB_EV_ABANDON,   /* id, result (reason, detail): the run ends without a retry, if it waits */
     JOB_EV_REPLICA_NODES, /* id, run: only run->replica_nodes is copied */
+    JOB_EV_MAY_BEGIN,     /* id: sets the record's may_have_begun */
     JOB_EV_PROGRESS,      /* id, run: only run->progress is copied */
     JOB_EV_SIZED,         /* id, run: only run->limits is copied, while the run is being placed */
     JOB_EV_TICK,          /* only time has passed */
@@ -168,8 +169,6 @@ struct job_result {
      * TIMEOUT, too many of the job's runs were started, and the run is retried with its processors
      * unknown. */
     bool uncharged;
-    /* With NODE_LOST: a node had taken the attempt, and nobody knows whether it has begun. */
-    bool may_have_begun;
     /* If `reason` is OOM: retry at once with this memory reservation and at least this limit,
      * without using up a retry. 0: the normal retry policy applies. */
     uint64_t grow_bytes;

@@ -399,6 +399,9 @@ struct run {
     uint8_t output_truncated;
     uint8_t log_truncated;
     uint8_t cancel_asked; /* a cancel was requested, and the end is still to come */
+    /* The run starts only once, and the executor of this attempt may have been told to launch it
+     * (agent/runs/uv_start_once.c). */
+    uint8_t may_have_begun;
     uint8_t replica_nodes_len;
     uint8_t debug;      /* enum run_debug */
     uint8_t waits_for;  /* enum run_waits; set only in responses to clients */

@@ -185,7 +185,6 @@ static void give_up_attempt(struct runs_remote *r, const char *why, uint64_t sil
         .reason = RUN_REASON_NODE_LOST,
         .exit_code = -1,
         .uncharged = !r->started,
-        .may_have_begun = !r->is_unanswered,
         .detail = detail,
     };
 
@@ -258,7 +257,6 @@ static void handle_offer_unanswered(struct runs_remote *r, const char *why)
 
     (void)str_copy(peer, sizeof(peer), str_of(r->peer));
     send_cancel(n, peer, r->id, r->epoch, r->attempt);
-    r->is_unanswered = true;
     handle_offer_accepted(r, NULL);
     (void)runs_process_event(n, &slow); /* prefer other peers for a while */
     r = runs_find_remote_attempt(n, id);
@@ -406,6 +404,16 @@ static struct runs_remote *find_reported_attempt(struct node *n, struct str from
     return r;
 }
 
+static void on_only_start_recorded(void *arg, bool may_begin)
+{
+    if (may_begin) {
+        executor_say(arg, PEER_SAYS_KEPT);
+    } else {
+        query_refuse(arg, ANSWER_STARTING, "the attempt's start could not be recorded");
+    }
+}
+
+/* A report with may_have_begun comes before the start, and asks whether the program may start. */
 void runs_serve_start_report(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_report report;
@@ -416,6 +424,11 @@ void runs_serve_start_report(struct node *n, struct query *q, struct str from, s
         return;
     }
     struct runs_remote *r = find_reported_attempt(n, from, &report.run);
+    if (r != NULL && report.run.may_have_begun) {
+        runs_record_only_start(n, scope_of(q), &report.run, on_only_start_recorded, q);
+        peer_free_attempt_report(&report);
+        return;
+    }
     struct job_event ev = { .type = JOB_EV_STARTED,
                             .id = report.run.id,
                             .attempt = report.run.attempt,

@@ -1,6 +1,7 @@
 /* Starts and stops the runs part, and handles events from members, job documents and the executor.
  */
 #include "agent/runs/uv_runs.h"
+#include "agent/jobs/job_retry.h"
 #include "agent/runs/uv_delete.h"
 
 #include <errno.h>
@@ -195,7 +196,9 @@ static bool is_run_owned_or_being_adopted(struct node *n, struct ulid run)
 static void replicate_before_attempt_start(struct node *n, struct scope *scope,
                                            const struct run *run, runs_confirmed_fn *fn, void *arg)
 {
-    if (run->replica_nodes_len != 0 && runs_is_rate_limit_coordinator(n, run)) {
+    if (job_starts_once(&run->policy)) {
+        runs_record_only_start(n, scope, run, fn, arg);
+    } else if (run->replica_nodes_len != 0 && runs_is_rate_limit_coordinator(n, run)) {
         runs_await_replicas(n, scope, &run->id, 1, fn, arg);
     } else {
         fn(arg, true);

@@ -234,11 +234,10 @@ struct runs_remote {
     char peer[RUN_NODE_CAP];
     enum runs_remote_state state;
     bool started;
-    bool is_unanswered; /* the offer got no response, so the peer is taken not to have begun */
-    bool stop;          /* the attempt is to be stopped; the cancel is repeated until it ends */
-    bool ending;        /* the attempt's end is being stored */
-    bool held;          /* the run is being handed over, so the next owner is to get its end */
-    uint64_t heard_ms;  /* when the peer last confirmed the attempt, or was asked about it */
+    bool stop;         /* the attempt is to be stopped; the cancel is repeated until it ends */
+    bool ending;       /* the attempt's end is being stored */
+    bool held;         /* the run is being handed over, so the next owner is to get its end */
+    uint64_t heard_ms; /* when the peer last confirmed the attempt, or was asked about it */
     /* The peer has not confirmed this owner's epoch yet, and would not report a cancelled end. */
     bool is_adopting;
     uint64_t missing_ms;          /* since when the peer is not a live member; 0 while it is */
@@ -273,6 +272,12 @@ void runs_renew_remote_attempt_epoch(struct node *n, const struct run *run);
 /* Stops tracking the attempt of a run that another node owns now. The peer will report to that
  * node. */
 void runs_untrack_remote_attempt(struct node *n, struct ulid id);
+
+/* -- uv_start_once.c -- */
+/* Records that the attempt of a run that starts only once is about to begin. Calls fn from the
+ * loop, with true if the program may be launched. */
+void runs_record_only_start(struct node *n, struct scope *scope, const struct run *attempt,
+                            runs_confirmed_fn *fn, void *arg);
 
 /* -- uv_locate.c -- */
 /* Receives the result of runs_locate_run(). `name` is a node, or "" for this node.

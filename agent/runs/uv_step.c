@@ -10,6 +10,7 @@
 #include "agent/base/files.h"
 #include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -118,11 +119,21 @@ static void store_revised_run(struct writing *w, const struct job_effect *fx)
     doc_unref(doc);
 }
 
+/* A failure ends a run only when its owner knows that it is not cut off. Programs fail on a machine
+ * without a network, and such an end would win over the attempt that the majority has begun since.
+ */
+static bool must_hold_failure(const struct node *n, const struct run *run)
+{
+    return run_has_ended_unsuccessfully(run) && run->state != RUN_CANCELLED &&
+           run->replica_nodes_len != 0 && fitness_is_minority_wait_enabled(n);
+}
+
 static void sync_and_store_end(void *arg, bool is_still_ours)
 {
     struct writing *w = arg;
 
     if (!is_still_ours) {
+        CODE_PROBE(failure_in_minority_dropped);
         (void)scope_end(scope_of(w));
     } else if (has_unsynced_files(w->node, w->run)) {
         w->sync = base_alloc(scope_of(w), sizeof *w->sync, NULL);
@@ -156,8 +167,9 @@ static void store_run(struct node *n, const struct job_effect *fx)
         w->run = base_alloc(scope_of(w), sizeof *w->run, NULL);
         *w->run = *fx->run;
     }
-    if (runs_must_hold_failure(n, fx->run)) {
-        runs_hold_failure(n, scope_of(w), fx->run, sync_and_store_end, w);
+    if (must_hold_failure(n, fx->run)) {
+        enum { SILENCE_MS = 500 };
+        runs_confirm_ownership(n, scope_of(w), fx->run, SILENCE_MS, sync_and_store_end, w);
     } else if (run_is_ended(fx->run)) {
         sync_and_store_end(w, true);
     } else if (fx->former != NULL && run_has_other_document(fx->former, fx->run)) {

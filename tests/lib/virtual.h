@@ -116,7 +116,13 @@ uint64_t virtual_trace(void);
 /* -- the network (virtual_wire.c) -- */
 
 /* A held request waits on its way until its fate changes; it is lost if its caller gives up. */
-enum virtual_fate { VIRTUAL_DELIVERED, VIRTUAL_HELD, VIRTUAL_RESET, VIRTUAL_TLS_REFUSED };
+enum virtual_fate {
+    VIRTUAL_DELIVERED,
+    VIRTUAL_HELD,
+    VIRTUAL_RESET,
+    VIRTUAL_ANSWER_LOST,
+    VIRTUAL_TLS_REFUSED
+};
 
 struct virtual_network {
     uint32_t delay_max_us;

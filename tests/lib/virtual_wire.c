@@ -65,6 +65,7 @@ struct exchange {
     struct buf body, answer;
     int status, rc;
     uint64_t until_us;
+    bool loses_answer;
 };
 
 struct http_call {
@@ -252,7 +253,7 @@ static void answered(void *arg, const struct answer_error *error, struct str tex
     struct exchange *x = arg;
 
     (void)buf_addstr(&x->answer, error != NULL ? str_of(error->detail) : text);
-    if (virtual_chance(virtual_network.reset_permille)) {
+    if (x->loses_answer || virtual_chance(virtual_network.reset_permille)) {
         virtual_wire_counts.broken++;
         reply(x, -ECONNRESET, 0);
     } else {
@@ -430,6 +431,7 @@ static void travels(struct virtual_event *ev)
         const int status = virtual_receive(x->webhook_id, buf_str(&x->body));
         reply(x, status < 0 ? status : 0, status < 0 ? 0 : status);
     } else {
+        x->loses_answer = fate == VIRTUAL_ANSWER_LOST;
         virtual_in(&x->ev, x->to, 0, arrives);
     }
 }

@@ -640,7 +640,7 @@ static void finish_only_attempt(struct ulid id, unsigned starts)
 /* The owner's requests are held, so it learns of the attempt only from the executor's report. */
 static void report_to_restarted_owner(bool has_ended)
 {
-    const struct ulid id = lose_placement(ONLY_ON("n1") NO_RETRIES);
+    const struct ulid id = lose_placement(ONLY_ON("n1"));
     const unsigned starts = script_seen.starts;
 
     if (has_ended) {
@@ -669,7 +669,7 @@ SCENARIO(an_owner_that_has_lost_a_placement_accepts_the_report_of_the_end)
 /* A second offer could go to any node, and the program would then run on two. */
 SCENARIO(an_owner_that_has_lost_a_placement_finds_it_before_it_offers_the_run)
 {
-    const struct ulid id = lose_placement(ONLY_ON("n1") NO_RETRIES);
+    const struct ulid id = lose_placement(ONLY_ON("n1"));
     const unsigned starts = script_seen.starts;
 
     script_intercept(1, 0, "started", VIRTUAL_HELD);
@@ -684,7 +684,7 @@ SCENARIO(an_owner_that_has_lost_a_placement_finds_it_before_it_offers_the_run)
 
 SCENARIO(an_owner_that_has_lost_a_placement_waits_for_a_silent_executor)
 {
-    const struct ulid id = lose_placement(NO_RETRIES ONLY_ON("n1"));
+    const struct ulid id = lose_placement(ONLY_ON("n1"));
     const unsigned starts = script_seen.starts;
 
     script_intercept(1, 0, "started", VIRTUAL_HELD);
@@ -717,7 +717,7 @@ SCENARIO(an_attempt_whose_placement_was_lost_counts_against_its_concurrency)
 
 SCENARIO(a_cancel_stops_an_attempt_whose_placement_was_lost)
 {
-    const struct ulid id = lose_placement(ONLY_ON("n1") NO_RETRIES);
+    const struct ulid id = lose_placement(ONLY_ON("n1"));
     struct script_answer cancel;
 
     script_intercept(1, 0, "started", VIRTUAL_HELD);

@@ -359,14 +359,14 @@ static void on_recover(struct job_core *c, const struct job_event *ev)
     }
 }
 
-/* Resolves a recovered run that the launcher did not report: a running run is lost, and any other
- * run is requeued. */
+/* Resolves a recovered run that the launcher did not report: a run that may have begun is lost,
+ * and any other run is requeued. */
 static void settle(struct job_core *c, struct job_entry *e)
 {
     struct run *r = job_core_unpack(c, e);
 
     list_remove(&e->link);
-    if (r->state == RUN_RUNNING) {
+    if (r->state == RUN_RUNNING || r->may_have_begun) {
         const struct job_result lost = {
             .reason = RUN_REASON_NODE_LOST,
             .exit_code = -1,
@@ -633,8 +633,7 @@ static void run_started(struct job_core *c, struct job_entry *e, const struct jo
         run_move(r, RUN_RUNNING, at_us);
         r->start = (uint8_t)ev->start;
         job_core_pack(e, r);
-        /* After a power loss, a run whose start is not on the disk would start again. */
-        (void)job_core_store(c, e, r, job_starts_once(&r->policy));
+        (void)job_core_store(c, e, r, false);
         changed(c, e, r);
     }
     job_core_permit_notify(c, e, JOB_PERMIT_STARTED);
@@ -872,6 +871,7 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_RECLAIMED:
     case JOB_EV_ABANDON:
     case JOB_EV_REPLICA_NODES:
+    case JOB_EV_MAY_BEGIN:
     case JOB_EV_PROGRESS:
     case JOB_EV_SIZED:
         job_core_owner(c, ev);

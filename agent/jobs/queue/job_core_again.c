@@ -86,7 +86,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     case RUN_REASON_SANDBOX:
         break;
     case RUN_REASON_NODE_LOST:
-        if (job_starts_once(&r->policy) && (r->started_us != 0 || res->may_have_begun)) {
+        if (job_starts_once(&r->policy) && (r->started_us != 0 || r->may_have_begun)) {
             return JOB_AGAIN_NO;
         }
         if (res->uncharged || res->reason == RUN_REASON_CANCELLED ||

@@ -16,7 +16,6 @@ static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_ov
         .reason = RUN_REASON_NODE_LOST,
         .exit_code = -1,
         .uncharged = r->state != RUN_RUNNING,
-        .may_have_begun = r->state == RUN_PREPARING,
         .started_us = r->started_us,
         .detail = "the attempt was lost when the node that owned the run went down",
     };
@@ -121,8 +120,8 @@ static void on_fence(struct job_core *c, const struct job_event *ev)
     job_core_forget(c, e);
 }
 
-/* Handles JOB_EV_REPLICA_NODES, JOB_EV_RECLAIMED and JOB_EV_PROGRESS, which change one part of a
- * record but not the run's state. */
+/* Handles JOB_EV_REPLICA_NODES, JOB_EV_RECLAIMED, JOB_EV_MAY_BEGIN and JOB_EV_PROGRESS, which
+ * change one part of a record but not the run's state. */
 static void on_amend(struct job_core *c, const struct job_event *ev)
 {
     struct job_entry *e = job_core_find(c, &ev->id);
@@ -138,6 +137,8 @@ static void on_amend(struct job_core *c, const struct job_event *ev)
     } else if (ev->type == JOB_EV_RECLAIMED) {
         r->epoch = ev->run->epoch;
         r->reclaims = ev->run->reclaims;
+    } else if (ev->type == JOB_EV_MAY_BEGIN) {
+        r->may_have_begun = 1;
     } else {
         r->progress = ev->run->progress;
     }

@@ -385,6 +385,9 @@ int job_db_adopt(struct job_db *db, const struct run *run)
                                                 !job_replica_is_same_end(&have, run)))) {
         return -ESTALE; /* meanwhile another node took over, or the run ended */
     }
+    if (r == 0 && have.may_have_begun && !run->may_have_begun) {
+        return -ESTALE; /* meanwhile the owner has let the program start */
+    }
     bool replayed = false;
     r = r != 0 || !run_is_ended(run) ? r : job_db_note_adoption(db, run_owner(&have));
     r = r != 0 ? r : replica_delete(db, &have);

@@ -1,33 +1,26 @@
 /*
- * A failure ends a run only when its owner knows that it is not cut off. Programs fail on a machine
- * without a network, and such an end would win over the attempt that the majority has begun since.
+ * Makes sure that this node still owns a run and is not cut off, before a step that cannot be
+ * undone: storing a failure, or starting a run that starts only once.
  *
- *   a run fails ─> ask its replica nodes whether it is still ours ─┬─ yes ─> store the end
- *                                                                  ├─ no ─> the run is given up
- *                     half of the nodes answer a roll call <─ silence
+ *   send the record to its replica nodes ─┬─ they keep it ─> the run is ours
+ *                                         ├─ one refuses it ─> the run is given up
+ *                                         └─ silence ─> half of the nodes answer a roll call
  */
 #include "agent/runs/replicas/uv_replication.h"
-#include "common/code_probe.h"
 
-enum { POLL_MS = 1, POLL_MAX_MS = 256, SILENCE_MS = 500 };
+enum { POLL_MS = 1, POLL_MAX_MS = 256 };
 
-struct held_failure {
+struct confirmation {
     struct node *node;
     struct ulid id;
     uint32_t epoch;
-    uint64_t since_ms, poll_ms;
+    uint64_t since_ms, silence_ms, poll_ms;
     struct scope_timer timer;
     runs_confirmed_fn *fn;
     void *arg;
 };
 
-bool runs_must_hold_failure(const struct node *n, const struct run *run)
-{
-    return run_has_ended_unsuccessfully(run) && run->state != RUN_CANCELLED &&
-           run->replica_nodes_len != 0 && fitness_is_minority_wait_enabled(n);
-}
-
-static bool is_ownership_certain(const struct held_failure *x)
+static bool is_ownership_certain(const struct confirmation *x)
 {
     struct node *n = x->node;
     const struct runs_replication *c = runs_replication_find(n, x->id);
@@ -44,7 +37,7 @@ static bool is_ownership_certain(const struct held_failure *x)
             unconfirmed += c->to[i].comparison != RUNS_COMPARISON_NONE;
         }
     }
-    if (unconfirmed != 0 && loop_now_ms(n->loop) - x->since_ms < SILENCE_MS) {
+    if (unconfirmed != 0 && loop_now_ms(n->loop) - x->since_ms < x->silence_ms) {
         return false;
     }
     return fitness_confirm_majority(n, confirmed != 0 && unconfirmed == 0 ? 0 : x->since_ms);
@@ -52,7 +45,7 @@ static bool is_ownership_certain(const struct held_failure *x)
 
 static void poll_ownership(void *arg)
 {
-    struct held_failure *x = arg;
+    struct confirmation *x = arg;
     struct run now;
     const bool is_ours = job_core_run(get_run_queue(x->node), x->id, &now) && now.epoch == x->epoch;
 
@@ -61,21 +54,21 @@ static void poll_ownership(void *arg)
         scope_timer_start(scope_of(x), &x->timer, x->poll_ms, 0, poll_ownership, x);
         return;
     }
-    CODE_PROBE_IF(failure_in_minority_dropped, !is_ours);
     (void)scope_end(scope_of(x));
     x->fn(x->arg, is_ours);
 }
 
-void runs_hold_failure(struct node *n, struct scope *scope, const struct run *run,
-                       runs_confirmed_fn *fn, void *arg)
+void runs_confirm_ownership(struct node *n, struct scope *scope, const struct run *run,
+                            uint64_t silence_ms, runs_confirmed_fn *fn, void *arg)
 {
-    struct held_failure *x = base_open(scope, sizeof *x, NULL);
+    struct confirmation *x = base_open(scope, sizeof *x, NULL);
     struct runs_replication *c = runs_replication_find(n, run->id);
 
-    *x = (struct held_failure){ .node = n,
+    *x = (struct confirmation){ .node = n,
                                 .id = run->id,
                                 .epoch = run->epoch,
                                 .since_ms = loop_now_ms(n->loop),
+                                .silence_ms = silence_ms,
                                 .poll_ms = POLL_MS,
                                 .fn = fn,
                                 .arg = arg };

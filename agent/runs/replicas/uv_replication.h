@@ -310,12 +310,10 @@ void runs_remember_refused_run(struct node *n, const struct run *run);
 bool runs_delete_refused_replica(struct node *n, const struct peer_about *asked,
                                  uint32_t replica_node);
 
-/* -- uv_hold_failure.c -- */
-/* Is this final record a failure that must not be stored until the run is known to be ours? */
-bool runs_must_hold_failure(const struct node *n, const struct run *run);
-/* Calls fn from the loop: with true when the failure may be stored, or with false when another node
- * owns the run. */
-void runs_hold_failure(struct node *n, struct scope *scope, const struct run *run,
-                       runs_confirmed_fn *fn, void *arg);
+/* -- uv_confirm.c -- */
+/* Calls fn from the loop: with true when the run is known to be this node's, or with false when
+ * another node owns it. A live replica node is waited for until silence_ms have passed. */
+void runs_confirm_ownership(struct node *n, struct scope *scope, const struct run *run,
+                            uint64_t silence_ms, runs_confirmed_fn *fn, void *arg);
 
 #endif

@@ -1,0 +1,75 @@
+/*
+ * Lets a run with "retries": {"max": 0} start at most once. Its program is launched only when every
+ * node that could later queue the run again knows that the attempt may have begun:
+ *
+ *   the executor is ready ─> may_have_begun is durable here ─> the replica nodes have it ─> launch
+ *
+ * An attempt that is lost without that mark has not begun, and is placed again.
+ */
+#include "agent/runs/replicas/uv_replication.h"
+
+/* How long a live replica node may stay silent before the majority's word is enough. */
+enum { SILENCE_MS = 10 * 1000 };
+
+struct only_start {
+    struct node *node;
+    struct ulid id;
+    uint32_t attempt;
+    runs_confirmed_fn *fn;
+    void *arg;
+    struct scope_defer later;
+};
+
+static bool find_unstarted_attempt(const struct only_start *x, struct run *ret)
+{
+    return job_core_run(get_run_queue(x->node), x->id, ret) && ret->attempt == x->attempt &&
+           ret->state == RUN_PREPARING && !x->node->runs->stopping;
+}
+
+static void answer_executor(void *arg, bool is_recorded)
+{
+    const struct only_start x = *(struct only_start *)arg;
+    struct run run;
+
+    (void)scope_end(scope_of(arg));
+    x.fn(x.arg, is_recorded && find_unstarted_attempt(&x, &run) && run.may_have_begun);
+}
+
+static void on_mark_stored(void *arg, int status)
+{
+    struct only_start *x = arg;
+    struct run run;
+
+    if (status == 0 && find_unstarted_attempt(x, &run) && run.replica_nodes_len != 0) {
+        runs_confirm_ownership(x->node, scope_of(x), &run, SILENCE_MS, answer_executor, x);
+    } else {
+        answer_executor(x, status == 0);
+    }
+}
+
+static void store_mark(void *arg)
+{
+    struct only_start *x = arg;
+    struct job_event ev = { .type = JOB_EV_MAY_BEGIN, .id = x->id };
+    struct run run;
+
+    if (!find_unstarted_attempt(x, &run)) {
+        answer_executor(x, false);
+        return;
+    }
+    runs_process_job_event(x->node, &ev);
+    /* The queue's write is lazy. When this write is durable, that one is too. */
+    run.may_have_begun = 1;
+    base_asked(job_store_put_run(x->node->store, scope_of(x), &run, NULL, on_mark_stored, x));
+}
+
+void runs_record_only_start(struct node *n, struct scope *scope, const struct run *attempt,
+                            runs_confirmed_fn *fn, void *arg)
+{
+    struct only_start *x = base_open(scope, sizeof *x, NULL);
+
+    *x = (struct only_start){
+        .node = n, .id = attempt->id, .attempt = attempt->attempt, .fn = fn, .arg = arg
+    };
+    scope_defer_post(scope_of(x), &x->later, store_mark, x); /* the queue may be in a step */
+}

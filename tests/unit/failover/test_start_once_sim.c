@@ -1,0 +1,149 @@
+/* A run with "retries": {"max": 0} starts once, on whole nodes (tests/lib/virtual_script.h). */
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+#define ONCE ",\"retries\":{\"max\":0}"
+#define ONLY_ON(node) ",\"require\":[\"node.name=" node "\"]"
+
+enum { SETTLE_S = 100 };
+
+static void begin_cluster(uint32_t nodes, const char *document)
+{
+    script_begin(
+        &(struct script_cluster){ .seed = test_seed("start once"), .nodes = nodes, .replicas = 2 });
+    script_apply(0, document);
+}
+
+/* Lets every attempt end that starts from now on, and checks the run's end on that host. */
+static void expect_one_start(size_t host, struct ulid id, enum run_state end)
+{
+    for (unsigned second = 0; second < SETTLE_S; second++) {
+        script_pass(1);
+        for (size_t i = 0; end == RUN_SUCCEEDED && i < SCRIPT_HOSTS; i++) {
+            script_finish(i);
+        }
+    }
+    assert_int_equal(script_seen.starts, 1);
+    assert_int_equal(script_record(host, id).state, end);
+    virtual_cluster_stop();
+}
+
+static void cut_power_at_once(size_t host)
+{
+    virtual_node_kill(&virtual_hosts[host], true);
+    virtual_hosts[host].writes_left = 0;
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[host]));
+}
+
+SCENARIO(an_offer_whose_answer_is_lost_starts_no_second_program)
+{
+    begin_cluster(2, ONCE ONLY_ON("n1"));
+    script_intercept(0, 1, "offer", VIRTUAL_ANSWER_LOST);
+    script_intercept(0, 1, "cancel", VIRTUAL_HELD);
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_seen.requests >= 2); /* the offer, and then its cancel */
+    script_intercept(0, 1, "offer", VIRTUAL_HELD);
+    script_pass(2);
+    script_intercept(0, 1, "offer", VIRTUAL_DELIVERED);
+    expect_one_start(0, id, RUN_SUCCEEDED);
+}
+
+SCENARIO(an_executor_that_misses_the_permission_asks_again)
+{
+    begin_cluster(2, ONCE ONLY_ON("n1"));
+    script_intercept(1, 0, "started", VIRTUAL_ANSWER_LOST);
+    const struct ulid id = script_accept(0, "").id;
+    script_pass(2);
+    script_intercept(1, 0, "started", VIRTUAL_DELIVERED);
+    expect_one_start(0, id, RUN_SUCCEEDED);
+}
+
+/* A power loss would leave no trace of the start. */
+SCENARIO(the_program_waits_until_its_start_is_on_the_disk)
+{
+    begin_cluster(1, ONCE);
+    virtual_hosts[0].unpack_delay_us = 1000000;
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_PREPARING);
+    virtual_disk_set(&virtual_hosts[0], VIRTUAL_DISK_HANGS);
+    script_pass(5);
+    assert_int_equal(script_seen.starts, 0);
+    virtual_disk_set(&virtual_hosts[0], VIRTUAL_DISK_WORKS);
+    expect_one_start(0, id, RUN_SUCCEEDED);
+}
+
+SCENARIO(the_program_waits_until_the_successor_knows_of_its_start)
+{
+    begin_cluster(2, ONCE);
+    const struct ulid id = script_accept_delayed(0, 1).id;
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    script_pass(3);
+    script_power_off(0);
+    expect_one_start(1, id, RUN_SUCCEEDED);
+}
+
+SCENARIO(a_replica_node_that_never_answers_does_not_strand_the_run)
+{
+    begin_cluster(2, ONCE ONLY_ON("n0"));
+    const struct ulid id = script_accept_delayed(0, 1).id;
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    expect_one_start(0, id, RUN_SUCCEEDED);
+}
+
+SCENARIO(a_successor_knows_of_a_start_on_the_owner)
+{
+    begin_cluster(2, ONCE ",\"wait_for_node\":true" ONLY_ON("n0"));
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    cut_power_at_once(0);
+    SCRIPT_AWAIT(script_owns_run(1, id));
+    virtual_node_start(&virtual_hosts[0]);
+    expect_one_start(1, id, RUN_LOST);
+}
+
+SCENARIO(an_executor_that_loses_power_at_the_start_loses_the_run)
+{
+    begin_cluster(2, ONCE ONLY_ON("n1"));
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    cut_power_at_once(1);
+    virtual_node_start(&virtual_hosts[1]);
+    expect_one_start(0, id, RUN_LOST);
+}
+
+SCENARIO(an_attempt_that_waits_for_its_image_survives_its_executor)
+{
+    begin_cluster(2, ONCE ",\"wait_for_node\":true" ONLY_ON("n1"));
+    virtual_hosts[1].unpack_delay_us = 5000000;
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_PREPARING);
+    script_power_off(1);
+    SCRIPT_AWAIT(script_record(0, id).state != RUN_PREPARING);
+    virtual_node_start(&virtual_hosts[1]);
+    expect_one_start(0, id, RUN_SUCCEEDED);
+}
+
+SCENARIO(an_attempt_that_waits_for_its_image_survives_its_owner)
+{
+    begin_cluster(2, ONCE ONLY_ON("n1"));
+    virtual_hosts[1].unpack_delay_us = 1000000;
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_PREPARING);
+    script_power_off(0);
+    expect_one_start(1, id, RUN_SUCCEEDED);
+}
+
+/* The owner would start the run in the seconds before it knows that it is in a minority. */
+SCENARIO(an_owner_that_is_cut_off_leaves_the_start_to_the_majority)
+{
+    begin_cluster(3, ONCE);
+    script_set_minority_wait(3600);
+    script_pass(10);
+    const struct ulid id = script_accept_delayed(0, 2).id;
+    script_pass(1);
+    virtual_hosts[0].group = 1;
+    script_pass(SETTLE_S);
+    virtual_hosts[0].group = 0;
+    expect_one_start(0, id, RUN_SUCCEEDED);
+}
