@@ -22,7 +22,7 @@
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
-#include "common/sys/sys_file.h"
+#include "common/sys/sys_proc.h"
 
 enum { SILENT_MS = 3000, WRAPPERS_MAX = 16 };
 
@@ -34,54 +34,33 @@ enum { SILENT_MS = 3000, WRAPPERS_MAX = 16 };
 enum origin { ORIGIN_OWN, ORIGIN_SSH, ORIGIN_SHARED };
 enum content { CONTENT_DATA, CONTENT_END, CONTENT_SILENCE };
 
-/* Reads a process's name and parent. Every user may read those. */
-static bool read_process(uint64_t pid, char name[64], uint64_t *ret_parent)
-{
-    char path[48];
-    char text[2048];
-    struct str parent;
-
-    (void)snprintf(path, sizeof path, "/proc/%llu/stat", (unsigned long long)pid);
-    if (sys_read_text(AT_FDCWD, path, text, sizeof text) <= 0) {
-        return false;
-    }
-    const struct str line = str_of(text); /* "PID (NAME) S PARENT ..." */
-    const ptrdiff_t from = str_find(line, '(') + 1;
-    const ptrdiff_t to = str_rfind(line, ')');
-    struct str rest = str_slice(line, (size_t)to + strlen(") S "), SIZE_MAX);
-    return from > 0 && to >= from &&
-           str_copy(name, 64, str_slice(line, (size_t)from, (size_t)(to - from))) == 0 &&
-           str_split(&rest, ' ', &parent) && str_u64(parent, ret_parent) == 0;
-}
-
 /* Finds out whether the caller has the same stdin, and so may go on reading it. A caller that
  * cannot be inspected counts as one that has. */
 static enum origin find_origin(const struct stat *own)
 {
-    uint64_t pid = (uint64_t)getppid();
+    pid_t pid = getppid();
 
     for (int i = 0; i < WRAPPERS_MAX; i++) {
         char path[48];
-        char name[64];
-        uint64_t parent = 0;
+        struct sys_proc_stat caller;
         struct stat its;
-        if (!read_process(pid, name, &parent)) {
+        if (sys_proc_read_stat(pid, &caller) != 0) {
             return ORIGIN_SHARED;
         }
-        if (str_among(str_of(name), SSH_SERVERS)) {
+        if (str_among(str_of(caller.name), SSH_SERVERS)) {
             return ORIGIN_SSH;
         }
-        (void)snprintf(path, sizeof path, "/proc/%llu/fd/0", (unsigned long long)pid);
+        (void)snprintf(path, sizeof path, "/proc/%d/fd/0", pid);
         if (stat(path, &its) != 0) {
             return errno == ENOENT ? ORIGIN_OWN : ORIGIN_SHARED;
         }
         if (its.st_dev != own->st_dev || its.st_ino != own->st_ino) {
             return ORIGIN_OWN;
         }
-        if (!str_among(str_of(name), WRAPPERS)) {
+        if (!str_among(str_of(caller.name), WRAPPERS)) {
             return ORIGIN_SHARED;
         }
-        pid = parent;
+        pid = caller.parent;
     }
     return ORIGIN_SHARED;
 }
@@ -98,7 +77,7 @@ static enum content await_content(int timeout_ms)
     return ioctl(STDIN_FILENO, FIONREAD, &bytes) == 0 && bytes == 0 ? CONTENT_END : CONTENT_DATA;
 }
 
-static int refuse(const char *what, struct err *e)
+static int refuse_input(const char *what, struct err *e)
 {
     return err_say(
         e, -EINVAL,
@@ -112,7 +91,7 @@ static int classify_file(const struct stat *st, enum cli_stdin *ret, struct err 
     const off_t at = lseek(STDIN_FILENO, 0, SEEK_CUR);
 
     if (at != 0 && at < st->st_size) {
-        return refuse("is a partly read file, such as the input of a loop", e);
+        return refuse_input("is a partly read file, such as the input of a loop", e);
     }
     *ret = at == 0 ? CLI_STDIN_FILE : CLI_STDIN_NONE;
     return 0;
@@ -125,10 +104,10 @@ static int classify_stream(const struct stat *st, enum cli_stdin *ret, struct er
     const enum content content = await_content(is_pipeline ? -1 : SILENT_MS);
 
     if (content != CONTENT_END && origin == ORIGIN_SHARED) {
-        return refuse("may be the input of the calling loop or script", e);
+        return refuse_input("may be the input of the calling loop or script", e);
     }
     if (content == CONTENT_SILENCE) {
-        return refuse("is open but silent", e);
+        return refuse_input("is open but silent", e);
     }
     *ret = content == CONTENT_DATA ? CLI_STDIN_STREAM : CLI_STDIN_NONE;
     return 0;
@@ -143,7 +122,7 @@ int cli_stdin_classify(bool is_filter, enum cli_stdin *ret, struct err *e)
         return 0;
     }
     if (is_filter && S_ISSOCK(st.st_mode) && await_content(SILENT_MS) == CONTENT_SILENCE) {
-        return refuse("is open but silent", e);
+        return refuse_input("is open but silent", e);
     }
     if (!is_filter && S_ISREG(st.st_mode)) {
         return classify_file(&st, ret, e);

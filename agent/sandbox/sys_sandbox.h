@@ -403,8 +403,10 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
 /* Updates r's disk peaks from the current usage of the sandbox's root file system. With `hits`,
  * also sets the enum sandbox_hit bits of file systems that are full. Runs inside the sandbox. */
 void sandbox_hits_check(struct sandbox_result *r, bool hits);
-/* Is a process other than init running, ready to run or waiting for a disk? Runs in init. */
-bool sandbox_has_busy_process(void);
+/* Returns a process that computes, waits for a disk, or has unread input in a pipe without writers;
+ * or 0. With counts_readers, any process counts whose stdin is such a pipe, even an empty one.
+ * Runs in init. */
+pid_t sandbox_find_busy_process(bool counts_readers);
 /* Lets the launcher measure how full a live sandbox's file systems are, through its init's /proc
  * entry. Values that cannot be read stay 0. */
 void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret);

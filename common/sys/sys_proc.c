@@ -28,10 +28,12 @@ int sys_pidfd_signal(int pidfd, int sig)
     return syscall(SYS_pidfd_send_signal, pidfd, sig, NULL, 0U) < 0 ? -errno : 0;
 }
 
-int sys_proc_start_time(pid_t pid, uint64_t *ret_ticks)
+int sys_proc_read_stat(pid_t pid, struct sys_proc_stat *ret)
 {
-    /* field numbers in /proc/PID/stat: starttime, and the first field after "(name) " */
-    enum { FIELD = 22, FIRST = 3 };
+    /* field numbers in /proc/PID/stat, which begins with "PID (NAME) " */
+    enum { STATE = 3, PARENT = 4, START_TIME = 22 };
+    struct str fields[START_TIME + 1];
+    uint64_t parent = 0;
     char path[32];
     char text[1024];
 
@@ -43,13 +45,32 @@ int sys_proc_start_time(pid_t pid, uint64_t *ret_ticks)
     struct str s = { text, (size_t)n };
     ptrdiff_t close = str_rfind(s, ')'); /* the name may hold blanks and parentheses */
     struct str rest = str_slice(s, close < 0 ? SIZE_MAX : (size_t)close + 2, SIZE_MAX);
-    struct str field = { NULL, 0 };
-    for (int i = FIRST; i <= FIELD; i++) {
-        if (!str_split(&rest, ' ', &field)) {
+    for (int i = STATE; i <= START_TIME; i++) {
+        if (!str_split(&rest, ' ', &fields[i])) {
             return -EBADMSG;
         }
     }
-    return str_u64(field, ret_ticks) == 0 ? 0 : -EBADMSG;
+    const struct str name =
+        str_slice(str_slice(s, 0, (size_t)close), (size_t)(str_find(s, '(') + 1), SIZE_MAX);
+    if (fields[STATE].n != 1 || str_u64(fields[PARENT], &parent) != 0 ||
+        str_u64(fields[START_TIME], &ret->start_ticks) != 0 ||
+        str_copy(ret->name, sizeof ret->name, name) != 0) {
+        return -EBADMSG;
+    }
+    ret->state = fields[STATE].p[0];
+    ret->parent = (pid_t)parent;
+    return 0;
+}
+
+int sys_proc_start_time(pid_t pid, uint64_t *ret_ticks)
+{
+    struct sys_proc_stat st;
+    const int rc = sys_proc_read_stat(pid, &st);
+
+    if (rc == 0) {
+        *ret_ticks = st.start_ticks;
+    }
+    return rc;
 }
 
 int sys_pidfd_open_started(pid_t pid, uint64_t start_ticks)

@@ -12,6 +12,16 @@
 int sys_pidfd_open(pid_t pid);
 /* 0 or -Exxx (-ESRCH: it ended). */
 int sys_pidfd_signal(int pidfd, int sig);
+
+/* What every user may know of a process or a thread. */
+struct sys_proc_stat {
+    char name[64];
+    char state; /* as ps shows it */
+    pid_t parent;
+    uint64_t start_ticks;
+};
+/* 0, -ESRCH or another -Exxx. */
+int sys_proc_read_stat(pid_t pid, struct sys_proc_stat *ret);
 /* Field 22 of /proc/PID/stat: clock ticks after boot; tells a recycled pid from the one that was
  * meant. 0 or -Exxx (-ESRCH). */
 int sys_proc_start_time(pid_t pid, uint64_t *ret_ticks);

@@ -23,6 +23,7 @@
 #include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/sys_data.h"
 #include "common/insist.h"
+#include "common/sys/sys_proc.h"
 
 enum { PIPE_BYTES = 1 << 20, OOM_GRACE_US = 50000, JOB_STACK = 128 * 1024 };
 
@@ -61,9 +62,10 @@ struct init {
     struct sandbox_lease lease;
     bool is_stopped_for_lease; /* `why` is SANDBOX_LOST because the lease has expired */
     enum sandbox_reason why;   /* why init ended the job; 0: it ended by itself */
-    /* The key that the seccomp filter demands for setns() (sys_keyed.h). It is kept only to enter
-     * the job's user namespace at the end, to read the job's results. */
+    /* The key that the seccomp filter demands (sys_keyed.h). It is kept for the job's end: to look
+     * at the processes that are left, and to enter the job's user namespace for its results. */
     uint64_t filter_key;
+    bool has_cut_work; /* the job's process succeeded, and another was killed at work */
 };
 
 /* Sends a STARTED or ENDED report. Whichever comes first carries the mount namespace. */
@@ -297,7 +299,7 @@ static int init_clone(struct init *in, struct err *e)
     if (!one && job->request.ahead != 0) {
         init_rehearse(in);
     }
-    in->filter_key = has_results(in) ? sandbox_seccomp_key() : 0;
+    in->filter_key = sandbox_seccomp_key();
     in->child = clone(sandbox_job_main, stack + sizeof(stack), CLONE_VM | SIGCHLD, job);
     if (in->child < 0) {
         return err_set(e, -errno, "cannot create the job's process");
@@ -585,33 +587,58 @@ static void init_serve_terminal(struct init *in)
     }
 }
 
-/* Lets the processes that are still at work when the job's own has ended finish, within the grace
- * period: a shell does not wait for the reader in `exec > >(tee log)`. Those that sleep are not
- * waited for. One look is not enough, because work may pass between processes during it. */
-static void init_await_busy(struct init *in)
+/* Waits until sandbox_find_busy_process() finds none. Returns 0, or the process that it still finds
+ * after wait_ms. One look is not enough, because work may pass between processes during it. */
+static pid_t init_await_busy(struct init *in, bool counts_readers, uint64_t wait_ms)
 {
     enum { IDLE_LOOKS = 3, BUSY_MS = 5 };
-    const uint64_t until_us = sys_mono_us() + in->job->spec.limits.grace_ms * 1000;
+    const uint64_t until_us = sys_mono_us() + wait_ms * 1000;
 
-    in->deadline_us = 0;
     for (int idle = 0; idle < IDLE_LOOKS && !in->alone && in->why == 0;) {
         struct pollfd p[] = {
             { .fd = in->signals, .events = POLLIN },
             { .fd = in->pump.out.pipe, .events = POLLIN },
             { .fd = in->pump.err.pipe, .events = POLLIN },
         };
-        idle = sandbox_has_busy_process() ? 0 : idle + 1;
-        if (idle == 0 && sys_mono_us() >= until_us) {
-            sandbox_text(in->result.text, "a process was still busy after the job's own had ended "
-                                          "and its grace had passed, and was killed");
-            return;
+        const pid_t busy = sandbox_find_busy_process(counts_readers);
+        if (busy != 0 && sys_mono_us() >= until_us) {
+            return busy;
         }
+        idle = busy != 0 ? 0 : idle + 1;
         (void)init_timers(in);
         (void)poll(p, ARRAY_LEN(p), idle == 0 ? BUSY_MS : 1);
         init_pump(in, p[1].revents);
         init_take_signals(in);
         init_reap(in);
     }
+    return 0;
+}
+
+/* Gives the processes that outlive the job's own the grace period to finish: a shell does not wait
+ * for the reader in `exec > >(curl ...)`. One that still works then fails the run. A reader that
+ * has read everything and sleeps does not, because it is probably a server that ignores its stdin.
+ */
+static void init_await_rest(struct init *in)
+{
+    enum { LAST_WAIT_MS = 1000 }; /* so that a sleeper that has just woken does not count */
+    struct sys_proc_stat st = { .name = "" };
+
+    in->deadline_us = 0;
+    sandbox_seccomp_set_key(in->filter_key);
+    const pid_t left = init_await_busy(in, true, in->job->spec.limits.grace_ms);
+    if (left == 0 || in->status != 0) {
+        return;
+    }
+    const pid_t busy = init_await_busy(in, false, LAST_WAIT_MS);
+    if (in->alone || in->why != 0) {
+        return;
+    }
+    (void)sys_proc_read_stat(busy != 0 ? busy : left, &st);
+    (void)snprintf(
+        in->result.text, sizeof in->result.text,
+        "'%.16s' was still %s after the job's own process had ended and its grace had passed, and was killed: wait for it or end it, or raise 'grace'",
+        st.name, busy != 0 ? "at work" : "there");
+    in->has_cut_work = busy != 0;
 }
 
 static void init_serve(struct init *in)
@@ -635,7 +662,7 @@ static void init_serve(struct init *in)
         init_reap(in);
     }
     if (pumps) {
-        init_await_busy(in);
+        init_await_rest(in);
     }
 }
 
@@ -685,7 +712,7 @@ static void result_status(struct init *in, struct sandbox_result *r)
         r->exit_code = 128 + r->signal;
         r->reason = SANDBOX_SIGNAL;
     } else {
-        r->exit_code = WEXITSTATUS(in->status);
+        r->exit_code = in->has_cut_work ? 1 : WEXITSTATUS(in->status);
         r->reason = SANDBOX_EXIT;
     }
     if (in->why == 0 && in->shutdown_us != 0 && r->ended_mono_us - in->shutdown_us < SHUTDOWN_US) {

@@ -75,6 +75,11 @@ int sandbox_keyed_setns(int fd, int type)
     return (int)syscall(SYS_setns, fd, type, 0, 0, 0, the_key);
 }
 
+int sandbox_keyed_pidfd_getfd(int pidfd, int fd)
+{
+    return (int)syscall(SYS_pidfd_getfd, pidfd, fd, 0, 0, 0, the_key);
+}
+
 int sandbox_keyed_sethostname(const char *name, size_t len)
 {
     return (int)syscall(SYS_sethostname, name, len, 0, 0, 0, the_key);

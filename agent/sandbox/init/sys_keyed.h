@@ -34,6 +34,7 @@ int sandbox_keyed_fsmount(int fs, unsigned flags, unsigned attributes);
 int sandbox_keyed_chroot(const char *path);
 int sandbox_keyed_unshare(int flags);
 int sandbox_keyed_setns(int fd, int type);
+int sandbox_keyed_pidfd_getfd(int pidfd, int fd);
 int sandbox_keyed_sethostname(const char *name, size_t len);
 int sandbox_keyed_new_keyring(void); /* the caller gets a session keyring of its own */
 pid_t sandbox_keyed_clone3(struct clone_args *a, size_t size);

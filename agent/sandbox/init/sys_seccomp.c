@@ -409,11 +409,12 @@ static const char *const usual[] = {
     "ptrace",
 };
 
-/* The calls that build a sandbox, apart from clone3. A slot's filter allows them only if their
- * sixth argument is the spawner's secret key (sys_keyed.h). */
+/* The calls that build a sandbox, apart from clone3, and one with which init looks at the job. A
+ * slot's filter allows them only if their sixth argument is the spawner's secret key (sys_keyed.h).
+ */
 static const char *const gated[] = {
-    "chroot",     "fsconfig",  "fsmount",     "fsopen", "keyctl",  "mount",   "mount_setattr",
-    "move_mount", "open_tree", "sethostname", "setns",  "umount2", "unshare",
+    "chroot",     "fsconfig",  "fsmount",     "fsopen",      "keyctl", "mount",   "mount_setattr",
+    "move_mount", "open_tree", "pidfd_getfd", "sethostname", "setns",  "umount2", "unshare",
 };
 
 #define LOAD(field) \

@@ -123,8 +123,23 @@ def test_a_process_that_the_shell_does_not_wait_for_finishes(node):
     assert result(node, "submit", "--wait", "filter") == (0, b"first\n500000\n")
 
 
-def test_a_process_that_stays_busy_is_killed_and_named(node):
-    put_job(node, "spins", {"image": IMAGE, "grace": "100ms",
-                            "command": ["sh", "-c", "while :; do :; done &"]})
-    run = node.wait_run(node.submit("spins"))
-    assert run["state"] == "succeeded" and "still busy" in run["detail"]
+@pytest.mark.parametrize("user", ["0", "1000"])
+@pytest.mark.parametrize("reader", ["sleep 0.3; cat", "read -r line; sleep 0.3; echo $line"])
+def test_a_reader_that_sleeps_finishes(node, user, reader):
+    """As curl does, while its server answers. A pipe whose writer stays is not waited for."""
+    put_job(node, "slow", {"image": IMAGE, "grace": "5m", "user": user, "command": [
+        "sh", "-c", f"sleep 9999 | cat & exec > >({reader}); echo first"]})
+    assert result(node, "submit", "--wait", "slow") == (0, b"first\n")
+
+
+@pytest.mark.parametrize("script, state, exit_code, said", [
+    ("while :; do :; done &", "failed", 1, "'sh' was still at work"),
+    ("echo unread > >(exec sleep 9999)", "failed", 1, "'sleep' was still at work"),
+    ("true > >(exec sleep 9999)", "succeeded", 0, "'sleep' was still there"),
+    ("while :; do :; done & exit 3", "failed", 3, ""),
+])
+def test_work_that_outlasts_the_grace_fails_the_run(node, script, state, exit_code, said):
+    put_job(node, "stays", {"image": IMAGE, "grace": "100ms", "command": ["sh", "-c", script]})
+    run = node.wait_run(node.submit("stays"))
+    assert (run["state"], run["exit_code"]) == (state, exit_code)
+    assert said in (run["detail"] or "")
