@@ -222,6 +222,10 @@ struct job *job_dup(const struct job *j); /* copies all but the payload; NULL: n
  * an API response adds. A "memory" of memory_default (sandbox.memory) that nobody has asked for is
  * left out, since it would come back as a limit. */
 void job_to_json(struct json_w *w, const struct job *j, uint64_t memory_default);
+/* Is this a member that API responses add to a registered document? Such members are ignored, so
+ * that a client can fetch a document, edit it and put it back. So is "$schema", which is for
+ * editors. */
+bool job_is_reported_member(struct str member);
 /* Writes a document of a backup or of a member's revisions so that it can be applied again: without
  * a "memory" that is the number memory_default, and with that image unless it is NULL. */
 void job_write_again(struct buf *out, const struct json *kept, uint64_t memory_default,

@@ -124,7 +124,7 @@ static struct job *read_current(const struct node *n, const char *name)
 
 /* Completes a new document from the current one, which may be NULL. A tag that has moved makes the
  * two differ, but the first arrival of its image does not. */
-static void inherit(struct node *n, struct job *job, const struct job *now)
+static void inherit_from_current(struct node *n, struct job *job, const struct job *now)
 {
     struct image_ref ref;
     struct digest tagged;
@@ -154,7 +154,7 @@ void node_job_inherit(struct node *n, struct job *job)
 {
     struct job *now = read_current(n, job->name);
 
-    inherit(n, job, now);
+    inherit_from_current(n, job, now);
     job_free(now);
 }
 
@@ -170,7 +170,7 @@ static int revision_choose(struct change *x, const struct job *now, uint32_t las
         return -EAGAIN;
     }
     x->created = now == NULL;
-    inherit(x->query->node, x->job, now);
+    inherit_from_current(x->query->node, x->job, now);
     const bool is_latest = now == NULL || !x->locked.is_overtaken;
     x->job->change_began_us = is_latest ? x->began_us : now->change_began_us;
     x->job->change_source = is_latest ? x->how.source : now->change_source;

@@ -25,8 +25,10 @@ struct rollback {
     const struct json *revision; /* in the list */
     struct image_ref image;      /* the revision's */
     struct digest tagged;        /* what its tag names now */
-    struct digest deployed; /* the image that replaced it, or none once the search is past it */
-    int64_t until_us;       /* runs that were accepted before this time are searched */
+    struct digest deployed;      /* the image that replaced it */
+    bool is_same_document;       /* only the image was replaced */
+    bool is_before_deploy;       /* the search has gone back to the time before that image's push */
+    int64_t until_us;            /* runs that were accepted before this time are searched */
     struct buf document;
 };
 
@@ -52,6 +54,30 @@ static struct digest read_image(const struct json *v, struct digest otherwise)
     struct digest d;
 
     return digest_parse(json_slice(v, "image_digest"), &d, NULL) == 0 ? d : otherwise;
+}
+
+static void write_document(struct buf *out, const struct json *revision)
+{
+    struct json_w w;
+
+    json_w_begin(&w, out);
+    JSON_EACH (v, revision) {
+        if (!job_is_reported_member(v->key)) {
+            json_w_keystr(&w, v->key);
+            json_w_value(&w, v);
+        }
+    }
+    json_w_end(&w);
+}
+
+static bool have_same_document(const struct json *a, const struct json *b)
+{
+    AUTO_BUF struct buf first = BUF_INIT(API_JSON_MAX);
+    AUTO_BUF struct buf second = BUF_INIT(API_JSON_MAX);
+
+    write_document(&first, a);
+    write_document(&second, b);
+    return str_eq(buf_str(&first), buf_str(&second));
 }
 
 /* ---- applying the document ---- */
@@ -100,7 +126,7 @@ static void put_previewed(void *arg, const struct answer_error *error, struct st
 }
 
 /* Applies the revision with the image that ran, which may be unknown. */
-static void restore(struct rollback *r, struct digest ran)
+static void restore_revision(struct rollback *r, struct digest ran)
 {
     struct api_call *c = r->call;
     struct node *n = c->api->node;
@@ -131,6 +157,18 @@ static void take_back_state(struct rollback *r)
     r->call->state = r;
 }
 
+/* Returns when the deploy began that replaced the revision. If the document stayed the same, the
+ * push was that deploy, however long before the apply it came. */
+static int64_t find_deploy_start(const struct rollback *r)
+{
+    const int64_t moved_us = supply_get_tag_times(r->call->api->node, &r->image).moved_us;
+    const int64_t earliest_us = r->is_same_document ? 0 : r->until_us - DEPLOY_US;
+
+    return digest_eq(&r->deployed, &r->tagged) && moved_us > earliest_us && moved_us < r->until_us
+               ? moved_us
+               : r->until_us - DEPLOY_US;
+}
+
 static void choose_image(void *arg, struct str merged)
 {
     struct rollback *r = arg;
@@ -146,13 +184,16 @@ static void choose_image(void *arg, struct str merged)
          run != NULL && ran.algo == DIGEST_NONE; run = run->next) {
         ran = json_count(run, "revision") == r->to ? read_image(run, ran) : ran;
     }
-    if (ran.algo != DIGEST_NONE && digest_eq(&ran, &r->deployed)) {
-        r->deployed.algo = DIGEST_NONE;
-        r->until_us -= DEPLOY_US;
+    const bool is_deployed = ran.algo != DIGEST_NONE && digest_eq(&ran, &r->deployed);
+    if (is_deployed && !r->is_before_deploy) {
+        r->is_before_deploy = true;
+        r->until_us = find_deploy_start(r);
         search_runs(r);
         return;
     }
-    ran = ran.algo != DIGEST_NONE ? ran : read_image(r->revision, ran);
+    if (ran.algo == DIGEST_NONE || (is_deployed && r->is_same_document)) {
+        ran = read_image(r->revision, (struct digest){ .algo = DIGEST_NONE });
+    }
     if (ran.algo == DIGEST_NONE && !r->is_forced &&
         supply_get_tag_times(r->call->api->node, &r->image).may_have_moved_us >
             read_time(r->revision)) {
@@ -161,7 +202,7 @@ static void choose_image(void *arg, struct str merged)
                  "had: push that image again if need be, and use 'agent rollback --force'",
                  json_text(r->revision, "image"), (unsigned)r->to);
     } else {
-        restore(r, ran);
+        restore_revision(r, ran);
     }
 }
 
@@ -207,15 +248,32 @@ static void find_image(struct rollback *r, const struct json *successor)
 {
     if (!supply_find_movable_tag(r->call->api->node, json_slice(r->revision, "image"), &r->image,
                                  &r->tagged)) {
-        restore(r, r->tagged);
+        restore_revision(r, r->tagged);
         return;
     }
     r->deployed = read_image(successor, r->tagged);
+    r->is_same_document = successor == NULL || have_same_document(r->revision, successor);
     r->until_us = successor != NULL ? read_time(successor) : sys_wall_us();
     search_runs(r);
 }
 
 /* ---- the revision ---- */
+
+/* Has a user pushed another image to the revision's tag since its apply? */
+static bool has_later_push(const struct node *n, const struct json *revision)
+{
+    struct image_ref ref;
+    struct digest tagged;
+
+    if (!supply_find_movable_tag(n, json_slice(revision, "image"), &ref, &tagged) ||
+        tagged.algo == DIGEST_NONE || supply_has_upstream(n, ref.repository)) {
+        return false;
+    }
+    const struct digest applied = read_image(revision, (struct digest){ .algo = DIGEST_NONE });
+    return applied.algo != DIGEST_NONE
+               ? !digest_eq(&applied, &tagged)
+               : supply_get_tag_times(n, &ref).moved_us > read_time(revision);
+}
 
 static void choose_revision(void *arg, struct str merged)
 {
@@ -234,9 +292,18 @@ static void choose_revision(void *arg, struct str merged)
         api_fail(c, 404, "unknown_job", "there is no such job");
         return;
     }
+    const bool is_pushed = r->to == 0 && has_later_push(c->api->node, first);
+    if (is_pushed && newest > 1) {
+        api_fail(
+            c, 409, "revision_incomplete",
+            "'%s' was pushed after revision %u, so name a revision: 'agent rollback %s %u' undoes "
+            "the push, and 'agent rollback %s %u' also that revision",
+            json_text(first, "image"), newest, c->param, newest, c->param, newest - 1);
+        return;
+    }
     if (r->to == 0) {
         r->if_match = r->if_match != 0 ? r->if_match : newest;
-        r->to = newest - 1;
+        r->to = is_pushed ? newest : newest - 1;
     }
     r->revision = newest > r->to ? first->next : first;
     if (r->revision != NULL && json_count(r->revision, "revision") == r->to) {

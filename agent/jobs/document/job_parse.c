@@ -323,10 +323,7 @@ static void unknown_field(struct job_parse *p, struct str name, const struct job
     }
 }
 
-/* Is this a member that API responses add to a registered document? Such members are ignored, so
- * that a client can fetch a document, edit it and put it back. So is "$schema", which is for
- * editors. */
-static bool is_reported(struct str member)
+bool job_is_reported_member(struct str member)
 {
     return str_among(member,
                      "revision created_at updated_at queue_paused applied_by image_digest $schema");
@@ -336,7 +333,8 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct jo
 {
     JSON_EACH (v, o) {
         const struct job_field *f = find_field(p, v->key, table);
-        if (f == NULL && (p->stored || (p->mode == JOB_REGISTERED && is_reported(v->key)))) {
+        if (f == NULL &&
+            (p->stored || (p->mode == JOB_REGISTERED && job_is_reported_member(v->key)))) {
             continue; /* a field of a newer agent, or one that an API response added */
         } else if (f == NULL) {
             unknown_field(p, v->key, table);

@@ -31,7 +31,7 @@ class App:
 
         def read_tags(node):
             return {(i["repository"], i["digest"])
-                    for i in node.http("GET", "/v1/images").json()["images"]}
+                    for i in node.http("GET", "/v1/images").json()["images"] if i["tag"]}
         wait_until("both know the tag", lambda: read_tags(self.node) == read_tags(self.other))
 
     def apply(self, *options, **fields):
@@ -110,3 +110,26 @@ def test_a_tag_of_an_upstream(site):
         assert apply(node, job("up", image="up/app:latest"))[0] == 0 and run(node, "up") == word
     other.cli("rollback", "up")
     assert run(other, "up") == "good"
+
+
+def test_a_push_since_the_current_revision(app):
+    app.push("bad")
+    assert run(app.node, app.name) == "bad"
+    assert app.roll_back() == "good"
+
+
+def test_a_push_since_the_second_revision(app):
+    app.push("better")
+    app.apply()
+    app.push("bad")
+    p = app.other.cli("rollback", app.name, check=False)
+    assert p.returncode == 1 and f"'agent rollback {app.name} 2' undoes".encode() in p.stderr
+    assert app.roll_back("2") == "better"
+
+
+def test_each_push_ran_before_the_apply(app):
+    for word in ("better", "bad"):
+        app.push(word)
+        assert run(app.node, app.name) == word
+    app.apply()
+    assert app.roll_back() == "better"
