@@ -136,6 +136,10 @@ struct api_call {
     /* For a web hook, which has no token: the tenant of its job, against whose limits the request
      * counts. */
     char hook_tenant[TOKEN_PREFIX_CAP];
+    struct {
+        struct ulid run;
+        const char *state; /* NULL: the response is not a partial result */
+    } partial;             /* set by api_check_result() */
 };
 
 /* -- uv_api_state.c: what a request holds while it waits -- */
@@ -173,6 +177,11 @@ void api_abort(struct api_call *c);
 /* Sends and releases body. If the buffer ran out of memory, it sends a 500 instead. */
 void api_send_json(struct api_call *c, int status, struct buf *body);
 void api_send_text(struct api_call *c, int status, const char *type, struct str text);
+/* Call this before sending a run's output or files. If the run has not succeeded, and the request
+ * does not ask for partial data, the data will be sent with the status 409. */
+void api_check_result(struct api_call *c, const struct run *run);
+/* Returns the status for that data, and adds the headers that explain a 409. */
+int api_begin_result(struct api_call *c);
 /* Sends the body, or the range that the request asks for. `what` names it in errors: "the
  * output". */
 void api_send_body(struct api_call *c, const struct body *body, const char *what);
@@ -431,7 +440,9 @@ void api_function_url_result(struct api_call *c, const struct run *run, uint64_t
 /* uv_api_batches.c */
 void api_batch_send(struct api_call *c, int status, const struct run *batch);
 /* uv_api_batch_output.c */
-void api_outputs(struct api_call *c, struct ulid batch, enum sandbox_stream stream, bool follow);
+/* `is_result`: a followed stream breaks off unless it is the output of a batch that succeeds. */
+void api_outputs(struct api_call *c, struct ulid batch, enum sandbox_stream stream, bool follow,
+                 bool is_result);
 /* Copies the request's headers into dst, and returns their number. The copies point into head. */
 size_t api_headers_of(const struct http1_head *head, struct http1_header dst[HTTP1_HEADERS_MAX]);
 

@@ -4,6 +4,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_invoke.h"
+#include "agent/cluster/uv_cluster.h"
 #include "common/sys/sys.h"
 
 bool api_is_registry(const struct api_call *c)
@@ -63,6 +64,45 @@ void api_send_json(struct api_call *c, int status, struct buf *body)
     buf_release(body);
 }
 
+static bool asks_for_partial_data(const struct api_call *c)
+{
+    static const char *const names[] = { "attempt", "follow", "from" };
+    char value[32];
+
+    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
+        if (http1_query(c->head->query, names[i], 0, value, sizeof value) != -ENOENT) {
+            return true;
+        }
+    }
+    /* The agent command reads the run's state itself. */
+    return http1_header(c->head, "Range").p != NULL ||
+           str_eqs(http1_header(c->head, "User-Agent"), "agent");
+}
+
+void api_check_result(struct api_call *c, const struct run *run)
+{
+    /* A node of 0.6.0 forwards neither User-Agent nor Agent-Run, by which clients tell this 409
+     * from a problem document. */
+    if (run->state != RUN_SUCCEEDED && !asks_for_partial_data(c) &&
+        cluster_supports_protocol(c->api->node, PROTOCOL_0_7)) {
+        c->partial.run = run->id;
+        c->partial.state = run_state_name((enum run_state)run->state);
+    }
+}
+
+int api_begin_result(struct api_call *c)
+{
+    char id[ULID_TEXT_CAP];
+
+    if (c->partial.state == NULL) {
+        return 200;
+    }
+    ulid_format(c->partial.run, id);
+    http_res_header(c->req, "Agent-Run", id);
+    http_res_header(c->req, "Agent-State", c->partial.state);
+    return 409;
+}
+
 void api_send_body(struct api_call *c, const struct body *body, const char *what)
 {
     const uint64_t total = body_size(body);
@@ -100,7 +140,7 @@ void api_send_slice(struct api_call *c, int file, uint64_t at, uint64_t total, c
         http_res_headerf(c->req, "Content-Range", "bytes %llu-%llu/%llu", (unsigned long long)from,
                          (unsigned long long)(from + len - 1), (unsigned long long)total);
     }
-    int status = range == API_RANGE_PART ? 206 : 200;
+    int status = range == API_RANGE_PART ? 206 : api_begin_result(c);
     if (fd < 0) {
         http_res_send(c->req, status, type, NULL, 0);
     } else {

@@ -25,11 +25,14 @@ struct proxy {
 
 static const char *const request_headers[] = {
     "Authorization", "Accept", "Content-Type",         "Idempotency-Key", "Range",
-    "If-Match",      "Prefer", "X-Amz-Security-Token", "X-Amz-Log-Type",  "amz-sdk-invocation-id"
+    "If-Match",      "Prefer", "X-Amz-Security-Token", "X-Amz-Log-Type",  "amz-sdk-invocation-id",
+    "User-Agent"
 };
 static const char *const answer_headers[] = { "Location",
                                               "ETag",
                                               "Agent-Missing",
+                                              "Agent-Run",
+                                              "Agent-State",
                                               "Retry-After",
                                               "Accept-Ranges",
                                               "Content-Range",

@@ -13,7 +13,8 @@
 #include "common/str.h"
 
 /* Appends an object for each tar entry to the open JSON array: path, type, size, mode, modified_at,
- * and target for a link. Returns 0, an error of image/tar.h such as -EBADMSG, or a read error. */
+ * and target for a link; also path_base64 or target_base64 for a name that is not UTF-8. Returns 0,
+ * an error of image/tar.h such as -EBADMSG, or a read error. */
 int files_results_list(int tar_fd, struct json_w *w, struct err *e);
 /* Finds the offset and size of a regular file's content in the tar file. Links in the
  * path are followed. -ENOENT, -EISDIR and -ELOOP come with a message for the user; other errors are

@@ -5,6 +5,7 @@
 #include "agent/base/results.h"
 #include "agent/image/image.h"
 #include "agent/image/tar.h"
+#include "common/base64.h"
 #include "common/ids.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -67,6 +68,19 @@ static struct str unslashed(struct str path)
     return str_ends(path, "/") ? str_slice(path, 0, path.n - 1) : path;
 }
 
+/* JSON cannot hold a name that is not UTF-8, so its bytes are added in base64. */
+static int add_exact_name(struct json_w *w, const char *key, struct str name)
+{
+    AUTO_BUF struct buf coded = BUF_INIT(2 * IMAGE_TAR_PATH_MAX);
+
+    if (str_is_utf8(name)) {
+        return 0;
+    }
+    const int rc = base64_encode(&coded, name.p, name.n);
+    json_kv_str(w, key, buf_str(&coded));
+    return rc;
+}
+
 static int list_one(void *arg, const struct image_tar_entry *entry, uint64_t at)
 {
     struct json_w *w = arg;
@@ -75,6 +89,7 @@ static int list_one(void *arg, const struct image_tar_entry *entry, uint64_t at)
 
     json_w_obj(w);
     json_kv_str(w, "path", unslashed(entry->path));
+    int rc = add_exact_name(w, "path_base64", unslashed(entry->path));
     json_kv_cstr(w, "type",
                  entry->type == IMAGE_TAR_DIR       ? "directory"
                  : entry->type == IMAGE_TAR_SYMLINK ? "link"
@@ -86,9 +101,10 @@ static int list_one(void *arg, const struct image_tar_entry *entry, uint64_t at)
     json_kv_cstr(w, "modified_at", time_format(s * 1000000, text));
     if (entry->type == IMAGE_TAR_SYMLINK) {
         json_kv_str(w, "target", entry->link);
+        rc = rc == 0 ? add_exact_name(w, "target_base64", entry->link) : rc;
     }
     json_w_end(w);
-    return 0;
+    return rc;
 }
 
 int files_results_list(int tar_fd, struct json_w *w, struct err *e)

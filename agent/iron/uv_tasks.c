@@ -150,7 +150,7 @@ void iron_task_log(struct iron_call *c)
 
 void iron_task_outlog(struct iron_call *c)
 {
-    send_log(c, "/output");
+    send_log(c, "/output?follow=false"); /* a log: whatever there is, also after a failure */
 }
 
 /* ---- cancel ---- */

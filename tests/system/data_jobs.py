@@ -22,7 +22,7 @@ def start(node, script, job="j", **fields):
 def finish(node, run):
     """The record of its end; "said" is its output and "log" its stderr."""
     record = node.wait_run(run)
-    for name, route in (("said", "output"), ("log", "logs")):
+    for name, route in (("said", "output?follow=false"), ("log", "logs")):
         r = node.http("GET", f"/v1/runs/{run}/{route}")
         record[name] = r.body.decode() if r.status == 200 else ""
     return record

@@ -121,7 +121,8 @@ def records(node, ids):
 
 
 def output(node, run):
-    r = node.http("GET", f"/v1/runs/{run}/output", timeout=60)
+    """What the run has written, in whichever state."""
+    r = node.http("GET", f"/v1/runs/{run}/output?follow=false", timeout=60)
     assert r.status == 200, r.body
     return r.body
 

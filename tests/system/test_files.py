@@ -170,7 +170,7 @@ def test_long_and_odd_names(node, tmp_path):
 def test_a_link_that_may_lead_out_fails_the_run(node, target):
     run = ran(node, f"cd /out; echo x > x; ln -s . o; ln -s {target} bad")
     assert run["state"] == "failed" and "left the link 'bad'" in run["detail"]
-    assert list(listed(node, run["id"])) == ["o", "x"]
+    assert list(listed(node, run["id"], "?attempt=1")) == ["o", "x"]
 
 
 def test_what_has_no_content_is_left_out(node):
@@ -194,6 +194,9 @@ def test_links_that_stay_inside_are_kept(node, tmp_path):
     for path in "latest", "d/near", "bin/up", "bin/far/x", "bin/top/latest", "hard":
         assert get(node, run["id"], "/" + path).body == b"x\n", path
         assert (tmp_path / path).samefile(tmp_path / "d/e/x"), path
+    for path in "hard", "d/e/x":
+        assert listed(node, run["id"])[path]["size"] == 2
+        assert node.cli("files", run["id"], path).stdout == b"x\n"
 
 
 def test_each_attempt_has_its_own(node):

@@ -23,7 +23,7 @@ from python_jobs import ENV, SERVE, deploy
 
 import agentjobs
 import tasks
-from agentjobs import _client, _dispatcher, _groups, _login, _pickles, _worker
+from agentjobs import _client, _dispatcher, _groups, _login, _pickles, _runs, _worker
 
 
 @pytest.fixture(scope="module")
@@ -78,6 +78,33 @@ def test_a_handlers_exception_fails_the_run(client):
     assert error.record["state"] == "failed" and "in handle" in error.log
     half, error = client.job("py").map([{"divisor": 2}, {"divisor": 0}], return_exceptions=True)
     assert half == 0.5 and "in handle" in error.log
+
+
+def test_half_a_result_is_an_error(client, node):
+    job = client.apply({"name": "half", **shell("tee /out/part; ! grep -q 2 /out/part",
+                                                files="/out")}, raw=True)
+    failed, waiting = job.submit("2"), job.submit("1", delay="1h")
+    batch = client.run(node.http("POST", "/v1/jobs/half/batches", b"1\n2\n",
+                                 {"Content-Type": "text/plain"}).json()["id"])
+    assert failed.wait()["state"] == batch.wait()["state"] == "failed"
+    for read, partial in [(failed.output, b"2"), (failed.files, ["part"]),
+                          (lambda **which: failed.read_file("part", **which), b"2"),
+                          (waiting.output, b""), (waiting.files, None), (batch.output, b"12")]:
+        with pytest.raises(agentjobs.RunError) as caught:
+            read()
+        assert pickle.loads(pickle.dumps(caught.value)).partial == partial
+        assert partial is None or read(attempt=1) == partial
+    waiting.cancel()
+
+
+def test_each_listed_file_can_be_read(client):
+    run = client.apply({"name": "links", **shell(
+        "cd /out; mkdir d; odd=$(printf 'caf\\351'); echo x > d/a; ln d/a hard; cp d/a $odd; "
+        "ln -s $odd soft; ln -s d dir; ln -s ../dir/a d/up; ln -s none broken; ln -s loop loop",
+        files="/out")}).submit()
+    run.result()
+    assert {path: run.read_file(path) for path in run.files()} == dict.fromkeys(
+        ["caf\udce9", "d/a", "d/up", "hard", "soft"], b"x\n")
 
 
 def test_plain_jobs_with_bytes_files_and_a_pipeline(client):
@@ -249,14 +276,14 @@ def test_a_program_that_exits_waits_for_its_calls(node):
 
 
 def test_a_call_whose_output_is_lost_is_submitted_again(node, executor, monkeypatch):
-    output, asked = agentjobs.Run.output, []
+    output, asked = _runs.fetch_written_output, []
 
     def lose_output(run):
         asked.append(run.id)
         if len(asked) <= 4:
             raise agentjobs.ApiError(410, "gone", "its node is away")
         return output(run)
-    monkeypatch.setattr(agentjobs.Run, "output", lose_output)
+    monkeypatch.setattr(_runs, "fetch_written_output", lose_output)
     assert "away" in str(executor.submit(abs, -1).exception()) and len(set(asked)) == 3
     assert executor.submit(abs, -2).result() == 2
 

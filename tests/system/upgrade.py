@@ -555,6 +555,22 @@ def test_lists_beside_a_node_of_the_previous_release(make_node, image_tar):
     assert [r["id"] for r in summaries["lists"]["j"]["runs"]] == runs
 
 
+def test_the_previous_release_reads_a_failed_runs_data(make_node, image_tar):
+    """Its command at a new node, and then any client at its node."""
+    new = make_node(node__name="new")
+    new.cli("push", image_tar)
+    faults.put_job(new, "j", shell("echo part | tee /out/f; exit 3", files="/out"))
+    run = new.wait_run(new.submit("j"))["id"]
+    assert new.http("GET", f"/v1/runs/{run}/output").status == 409
+    for args in ("output", run), ("files", run, "f"):
+        assert subprocess.check_output([require_binary(PREVIOUS), *args],
+                                       env={"AGENT_ADDR": new.addr}) == b"part\n"
+    old = node_of(PREVIOUS, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
+    await_formed([new, old])
+    answer = old.http("GET", f"/v1/runs/{run}/output")
+    assert (answer.status, answer.body) == (200, b"part\n")
+
+
 def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):
     new = make_node(node__name="new", gossip__profile="local")
     new.stop()

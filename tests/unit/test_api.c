@@ -514,8 +514,10 @@ TEST(output)
     struct paper n;
     start(&n);
     n.output_missing = true;
+    STATUS(get(&n, "/v1/runs/" RUN_ID "/output?attempt=1"), "200");
     char *got = get(&n, "/v1/runs/" RUN_ID "/output");
-    STATUS(got, "200");
+    STATUS(got, "409");
+    HAS(got, "Agent-Run: " RUN_ID "\r\n");
     HAS(got, "application/octet-stream");
     n.output_missing = false;
     n.text_len = (size_t)snprintf(n.text, sizeof(n.text), "one\ntwo\nthree\nfour\n");
@@ -869,7 +871,8 @@ TEST(proxy)
     a = get(&n, "/v1/runs/" RUN_ID "/logs");
     STATUS(a, "200");
     HAS(a, "Agent-Answered-By: other");
-    STATUS(ask(&n, "HEAD", "/v1/runs/" RUN_ID "/output", NULL, NULL), "200");
+    STATUS(ask(&n, "HEAD", "/v1/runs/" RUN_ID "/output?attempt=1", NULL, NULL), "200");
+    STATUS(ask(&n, "HEAD", "/v1/runs/" RUN_ID "/output", NULL, NULL), "409");
     STATUS(ask(&n, "POST", "/v1/runs/" RUN_ID "/cancel", NULL, "{}"), "200");
     /* One hop only. */
     a = ask(&n, "GET", "/v1/runs/" RUN_ID, "Agent-Hop: 1\r\n", NULL);

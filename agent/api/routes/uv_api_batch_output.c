@@ -2,7 +2,8 @@
  * Streams the results of a batch, in input order or as its runs end: either the raw bytes of one
  * stream, or a line of JSON for each run. With follow it waits for runs that have not ended;
  * otherwise it skips them. A lost record or output gives a line with "output_gone". In a raw stream
- * it gives 410, or breaks off a response that has begun.
+ * it gives 410, or breaks off a response that has begun. A followed raw output also breaks off
+ * unless the batch succeeds.
  *
  *   the batch ─> its next run ─┬─ has ended ─> read a chunk, or its line (pool) ─> write ─> …
  *        ^                     └─ has not: wait for its end, or the batch's
@@ -35,6 +36,7 @@ enum mark {
 struct wish {
     enum sandbox_stream stream;
     bool follow;
+    bool is_result; /* the output, and not the log or a named attempt */
     bool as_ended;
     bool logs;      /* JSON lines include the log */
     uint32_t first; /* runs before this index are left out */
@@ -65,11 +67,16 @@ struct outputs {
      * record. A batch counts the runs that it never created as cancelled. */
     uint32_t expected, found;
     bool only_succeeded;
-    uint32_t from;    /* no run before this index needs to be fetched */
+    /* The runs that the batch has counted as succeeded, and those of them that were sent. */
+    uint32_t succeeded, succeeded_sent;
+    bool has_succeeded;   /* the batch */
+    bool has_failed_part; /* the client has got output of a run that did not succeed */
+    uint32_t from;        /* no run before this index needs to be fetched */
     uint32_t fetched; /* the run that was fetched last, and unless `idle` may still be on its way */
     bool over;        /* the batch has ended */
-    bool idle;        /* waiting for a run to end */
-    bool blocked;     /* waiting for the client to read */
+    bool is_end_unread;    /* the watch has seen the batch end since its record was asked for */
+    bool idle;             /* waiting for a run to end */
+    bool blocked;          /* waiting for the client to read */
     struct reading recent; /* its text has the lines that were made from memory and are not sent */
     struct scope_defer send;
 };
@@ -125,7 +132,7 @@ static void stream_write(struct reading *o, enum sandbox_stream s, struct json_w
     AUTO_BUF struct buf coded = BUF_INIT(2 * LINE_STREAM_MAX);
     const bool out = s == SANDBOX_STDOUT;
     char id[ULID_TEXT_CAP];
-    char url[64];
+    char url[80];
 
     o->pos = 0;
     const bool large = bytes_of(&o->run, s) > LINE_STREAM_MAX;
@@ -134,8 +141,8 @@ static void stream_write(struct reading *o, enum sandbox_stream s, struct json_w
         o->rc = 0;
         json_kv_bool(w, out ? "output_gone" : "log_gone", true);
     } else if (large) {
-        (void)snprintf(url, sizeof url, "/v1/runs/%s/%s", base_id_text(o->run.id, id),
-                       out ? "output" : "logs");
+        (void)snprintf(url, sizeof url, "/v1/runs/%s/%s?attempt=%u", base_id_text(o->run.id, id),
+                       out ? "output" : "logs", (unsigned)o->run.attempt);
         json_kv_cstr(w, out ? "output_url" : "log_url", url);
     } else if (str_is_utf8(buf_str(&text))) {
         json_kv_str(w, out ? "output" : "log", buf_str(&text));
@@ -200,7 +207,7 @@ static void begin_response(struct outputs *o)
     if (!http_res_started(c->req)) {
         api_headers(c);
         http_res_header(c->req, "X-Accel-Buffering", "no");
-        http_res_begin(c->req, 200,
+        http_res_begin(c->req, api_begin_result(c),
                        o->job->lines ? "application/x-ndjson" : "application/octet-stream",
                        outputs_drained, o);
     }
@@ -237,6 +244,20 @@ static void was_read(void *arg)
     }
 }
 
+/* Does the way in which the response ends tell the client whether it has the batch's result? */
+static bool is_followed_result(const struct outputs *o)
+{
+    return o->wish.is_result && o->wish.follow && !o->job->lines &&
+           !str_eqs(o->call->head->method, "HEAD");
+}
+
+/* A batch may succeed after a run of it was passed as failed: by stop_after, or by a retry. */
+static bool has_sent_result(const struct outputs *o)
+{
+    return o->has_succeeded && !o->has_failed_part &&
+           o->wish.first + o->succeeded_sent >= o->succeeded;
+}
+
 /* Writes a line for each record that is gone, and then ends the response. Runs are created in
  * order, so those are the first runs without a record. */
 static void end_response(struct outputs *o)
@@ -267,7 +288,11 @@ static void end_response(struct outputs *o)
         }
     }
     o->call->on_stop = NULL;
-    http_res_end(o->call->req);
+    if (is_followed_result(o) && !has_sent_result(o)) {
+        http_res_abort(o->call->req);
+    } else {
+        http_res_end(o->call->req);
+    }
 }
 
 static void read_more(struct outputs *o)
@@ -307,6 +332,11 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         mark_done(o, o->job->index, error == NULL ? run : NULL);
     }
     if (ended && (run->state == RUN_SUCCEEDED || !o->only_succeeded)) {
+        if (run->state == RUN_SUCCEEDED) {
+            o->succeeded_sent++;
+        } else if (run->output_bytes != 0) {
+            o->has_failed_part = true;
+        }
         o->job->run = *run;
         read_more(o);
     } else {
@@ -358,7 +388,7 @@ static void next(struct outputs *o)
         read_more(o);
     } else if (!o->job->lines && o->found + (o->len - o->done) < o->expected) {
         fail_response(o, -ESTALE);
-    } else if (o->done == o->len) {
+    } else if (o->done == o->len && (o->over || !is_followed_result(o))) {
         end_response(o);
     } else if (o->from < o->len && o->marks[o->from] == MARK_ASK) {
         o->job->index = o->fetched = o->from;
@@ -367,7 +397,7 @@ static void next(struct outputs *o)
     } else {
         begin_response(o);
         o->idle = true;
-        api_due_set(c, TICK_MS, ask_batch);
+        api_due_set(c, o->is_end_unread ? 0 : TICK_MS, ask_batch);
     }
 }
 
@@ -422,6 +452,7 @@ static void on_changed(void *arg, const struct run *run)
     if (run_is_of_batch(run) && !add_recent(o, run)) {
         ask_again(o, run->batch_index - 1);
     }
+    o->is_end_unread = o->is_end_unread || run_is_batch(run);
     if (o->idle && run_is_batch(run)) {
         ask_batch(c);
     } else if (o->idle &&
@@ -453,8 +484,10 @@ static bool begin(struct outputs *o, const struct answer_error *error, const str
     memset(o->marks, MARK_DONE, o->from);
     c->watch = o->wish.follow ? watch_run(c->api->node, NULL, on_changed, c) : NULL;
     c->on_stop = api_abort;
-    o->only_succeeded =
-        batch->state == RUN_SUCCEEDED && !o->job->lines && o->wish.stream == SANDBOX_STDOUT;
+    /* Each line of JSON has its run's state, so the lines of a batch that has ended are whole. */
+    if (o->wish.is_result && !(o->job->lines && run_is_ended(batch))) {
+        api_check_result(c, batch);
+    }
     return true;
 }
 
@@ -467,10 +500,17 @@ static void batch_came(void *arg, const struct answer_error *error, const struct
     if (o->marks == NULL && !begin(o, error, run)) {
         return;
     }
+    if (error != NULL && o->done == o->len) { /* the batch's end cannot be learned */
+        http_res_abort(c->req);
+        return;
+    }
     /* Look at the awaited runs again at each poll of the batch, because the watch misses runs that
      * another node ended or that were never created. */
     o->over = error == NULL && run_is_ended(run);
+    o->has_succeeded = error == NULL && run->state == RUN_SUCCEEDED;
+    o->only_succeeded = o->has_succeeded && !o->job->lines && o->wish.stream == SANDBOX_STDOUT;
     if (error == NULL) {
+        o->succeeded = (uint32_t)run_batch_sum(run, BIT(RUN_SUCCEEDED));
         o->expected = (uint32_t)run_batch_sum(run, BIT(RUN_SUCCEEDED) | RUN_STATES_FAILED);
     }
     ask_again(o, o->from);
@@ -485,6 +525,7 @@ static void ask_batch(struct api_call *c)
     struct outputs *o = c->state;
 
     o->idle = false;
+    o->is_end_unread = false;
     api_due_clear(c);
     runs_get(c->api->node, o->batch, batch_came, c);
 }
@@ -507,15 +548,17 @@ static void outputs_start(struct api_call *c, struct ulid batch, struct wish wis
     ask_batch(c);
 }
 
-void api_outputs(struct api_call *c, struct ulid batch, enum sandbox_stream stream, bool follow)
+void api_outputs(struct api_call *c, struct ulid batch, enum sandbox_stream stream, bool follow,
+                 bool is_result)
 {
-    outputs_start(c, batch, (struct wish){ .stream = stream, .follow = follow });
+    outputs_start(c, batch,
+                  (struct wish){ .stream = stream, .follow = follow, .is_result = is_result });
 }
 
 void api_batch_output(struct api_call *c)
 {
     static const char *const names[] = { "follow", "order", "logs", "from", NULL };
-    struct wish wish = { .stream = SANDBOX_STDOUT };
+    struct wish wish = { .stream = SANDBOX_STDOUT, .is_result = true };
     char order[16];
     uint64_t first = 0;
     struct ulid id;

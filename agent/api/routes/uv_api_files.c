@@ -73,7 +73,7 @@ static void was_read(void *arg)
     } else if (r->rc != 0) {
         api_fail(c, 500, "internal", "the run's files could not be read: %s", r->why.text);
     } else if (r->wanted == WANTED_LIST) {
-        api_send_json(c, 200, &r->list);
+        api_send_json(c, api_begin_result(c), &r->list);
     } else {
         api_send_slice(c, fd_take(&r->fd), r->at, r->bytes, "the file");
     }
@@ -91,6 +91,7 @@ static void read_begin(struct api_call *c, const struct run *attempt)
                      : "the run left no files in a folder that its job names as \"files\"");
         return;
     }
+    api_check_result(c, attempt);
     r->attempt = attempt->attempt;
     r->bytes = attempt->files_bytes;
     api_state_work(c, work_read, was_read);

@@ -12,7 +12,8 @@
  * position to resume from is unknown, the client's connection is broken instead.
  *
  * A followed /output that names no attempt is the run's result. It has the bytes of one attempt,
- * and its connection is broken unless that attempt succeeds.
+ * and its connection is broken unless that attempt succeeds. For one that is not followed, see
+ * api_check_result().
  */
 #include <errno.h>
 
@@ -308,7 +309,7 @@ static void follow_begin(struct follow *f)
     if (!http_res_started(c->req)) {
         api_headers(c);
         http_res_header(c->req, "X-Accel-Buffering", "no");
-        http_res_begin(c->req, 200, follow_type(f), follow_drained, f);
+        http_res_begin(c->req, api_begin_result(c), follow_type(f), follow_drained, f);
     }
 }
 
@@ -662,7 +663,7 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         return;
     }
     if (run_is_batch(run)) {
-        api_outputs(c, run->id, f->sel.stream, f->follow);
+        api_outputs(c, run->id, f->sel.stream, f->follow, f->raw && !f->attempt_given);
         return;
     }
     if (f->attempt_given && f->sel.attempt > run->attempt) {
@@ -678,6 +679,9 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         f->run_ended = run_is_ended(
             f->remote_attempt && executor_remote_attempt(c->api->node, f->sel.id, &here) ? &here
                                                                                          : run);
+    }
+    if (f->raw) {
+        api_check_result(c, run);
     }
     f->sel.attempt = f->attempt_given ? f->sel.attempt : run->attempt;
     c->on_stop = follow_stop;

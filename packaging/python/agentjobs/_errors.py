@@ -30,11 +30,13 @@ class OutputLost(Error):
 
 
 class RunError(Error):
-    """A run, batch or pipeline did not succeed. `log` is the end of the run's log."""
+    """A run, batch or pipeline has not succeeded. `log` is the end of the run's log. `partial` is
+    what output(), files() or read_file() has read, if one of them raised this."""
 
     def __init__(self, record: dict[str, Any], log: str = "") -> None:
         super().__init__(record, log)
         self.record, self.log = record, log
+        self.partial: Any = None
 
     def __repr__(self) -> str:
         return f"RunError({str(self).splitlines()[0]!r})"

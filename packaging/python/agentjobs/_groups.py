@@ -13,7 +13,8 @@ from typing import Any
 from ._codec import Codec
 from ._errors import ApiError, Error, OutputLost, RunError
 from ._ids import compute_run_id, format_id, parse_id
-from ._runs import ENDED, POLL_S, Run, RunFuture, build_run_error, fetch_final_output
+from ._runs import (ENDED, POLL_S, Run, RunFuture, build_run_error, fetch_final_output,
+                    fetch_written_output)
 from ._transport import BROKEN, SILENCE_S, Request, Transport, format_query, read_json
 
 LINES = "application/x-ndjson"
@@ -145,7 +146,7 @@ def fetch_result(run: Run, codec: Codec, end: dict[str, Any], output: bytes | No
         if state == "succeeded":
             output = fetch_final_output(run, end if "output_bytes" in end else run.record())
         elif output is None:
-            output = run.output()
+            output = fetch_written_output(run)
     except ApiError as error:
         if error.status != 410:
             raise

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from ._codec import Codec
 from ._errors import ApiError, Error, OutputLost, RunError, Unavailable
+from ._files import list_readable_paths
 from ._transport import WAIT_S, Request, Transport, quote_name, read_json
 
 T = TypeVar("T")
@@ -122,28 +123,51 @@ class Run(Resource):
             raise build_run_error(self, record)
         return self._codec.decode_output(fetch_final_output(self, record))
 
-    def output(self) -> bytes:
-        """Returns what the run has written so far."""
-        return self._fetch_bytes("/output")
+    def output(self, *, attempt: int | None = None) -> bytes:
+        """Returns the output of a run that has succeeded, or raises RunError. It does not wait.
+        With `attempt` it returns what that attempt has written so far, in whichever state."""
+        if attempt is not None:
+            return self._fetch_bytes(f"/output?attempt={attempt}")
+        record = self.record()
+        if record["state"] != "succeeded":
+            raise self._build_partial_error(record, lambda number: self.output(attempt=number))
+        return fetch_final_output(self, record)
 
     def logs(self, tail: int | None = None) -> str:
         """Returns the log so far, or its last `tail` lines."""
         query = "" if tail is None else f"?tail={tail}"
         return self._fetch_bytes(f"/logs{query}").decode(errors="replace")
 
-    def files(self) -> list[str]:
-        """Returns the paths of an ended run's result files."""
-        return [entry["path"] for entry in self._fetch_json("GET", "/files")["files"]
-                if entry["type"] == "file"]
+    def files(self, *, attempt: int | None = None) -> list[str]:
+        """Returns the paths of the result files, and of links to them. Without `attempt` it raises
+        RunError unless the run has succeeded."""
+        return self._read_attempt(attempt, lambda number: list_readable_paths(
+            self._fetch_json("GET", f"/files?attempt={number}")["files"]))
 
-    def read_file(self, path: str) -> bytes:
-        """Returns the content of a result file."""
-        return self._fetch_bytes(f"/files/{urllib.parse.quote(path)}")
+    def read_file(self, path: str, *, attempt: int | None = None) -> bytes:
+        """Returns the content of a result file. `attempt` is as for files()."""
+        quoted = urllib.parse.quote(path, errors="surrogateescape")
+        return self._read_attempt(
+            attempt, lambda number: self._fetch_bytes(f"/files/{quoted}?attempt={number}"))
 
     def retry(self, *, current: bool = False) -> "Run":
         """Retries a run that did not succeed; with `current`, by the job's current document."""
         record = self._fetch_json("POST", "/retry/current" if current else "/retry")
         return Run(self._transport, record["id"], self._codec)
+
+    def _read_attempt(self, attempt: int | None, read: Callable[[int], T]) -> T:
+        if attempt is not None:
+            return read(attempt)
+        record = self.record()
+        if record["state"] != "succeeded":
+            raise self._build_partial_error(record, read)
+        return read(record["attempt"])
+
+    def _build_partial_error(self, record: dict[str, Any], read: Callable[[int], Any]) -> RunError:
+        error = build_run_error(self, record)
+        with contextlib.suppress(ApiError):  # the attempt has left no such data
+            error.partial = read(record["attempt"])
+        return error
 
     def _fetch_bytes(self, below: str) -> bytes:
         return self._transport.send(Request("GET", self._path + below, run_exists=True),
@@ -158,12 +182,17 @@ class RunFuture(Future[T]):
         return super().__repr__()[:-1] + (f" run={self.run.id}>" if self.run else ">")
 
 
+def fetch_written_output(run: Run) -> bytes:
+    """Returns what the latest attempt has written, in whichever state."""
+    return run._fetch_bytes("/output?follow=false")
+
+
 def fetch_final_output(run: Run, record: dict[str, Any]) -> bytes:
     """Returns the output of a run that was seen to succeed. If its owner has died since, before a
     replica had that end, the run is executed again, and a node sends what is written so far."""
     if record["state"] != "succeeded":
         raise OutputLost(f"run {run.id}: its success was lost with its node")
-    output, expected = run.output(), record["output_bytes"]
+    output, expected = fetch_written_output(run), record["output_bytes"]
     if expected not in (0, len(output)):  # a batch's record does not count its runs' outputs
         raise OutputLost(f"run {run.id} has succeeded, but the node sent {len(output)} bytes of "
                          f"output instead of {expected}")

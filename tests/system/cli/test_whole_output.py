@@ -1,4 +1,4 @@
-"""`agent output`, `agent files` and `submit --wait` exit with 0 only for a whole result."""
+"""`agent output`, `agent files`, `submit --wait` and the API succeed only for a whole result."""
 import http.client
 import os
 import subprocess
@@ -101,6 +101,57 @@ def test_a_stream_breaks_off_when_its_attempt_fails(node, job, whole):
     connection.close()
     node.wait_run(run)
     assert node.http("GET", f"/v1/runs/{run}/output?follow=true&attempt=1").status == 200
+
+
+def said(node, path, **headers):
+    r = node.http("GET", path, headers=headers)
+    return r.status, r.headers["Agent-State"], r.body
+
+
+def test_the_status_says_that_a_result_is_partial(node):
+    path = f"/v1/runs/{(run := start(node, 'half'))}"
+    assert said(node, path + "/output") == (409, "running", b"part 1\n")
+    faults.go_on([node], 1)
+    node.wait_run(run)
+    for part in "/output", "/files", "/files/part", "/files.tar":
+        status, _, body = said(node, f"{path}{part}?attempt=1")
+        assert status == 200 and said(node, path + part) == (409, "failed", body)
+        assert said(node, path + part, **{"User-Agent": "agent"}) == (200, None, body)
+    assert said(node, path + "/output", Range="bytes=5-") == (206, None, b"1\n")
+    for part in "/output?follow=false", "/logs?stream=stdout":
+        assert said(node, path + part) == (200, None, b"part 1\n")
+    assert said(node, path + "/files/none")[:2] == (404, None)
+
+
+def test_another_node_passes_the_status_on(make_cluster):
+    cluster = make_cluster(("alpha", "beta"))
+    run = cluster["alpha"].submit(IMAGE, "--files", "/out", "--", "sh", "-c", f"{PART}; exit 3")
+    for each in cluster:
+        each.wait_run(run)
+        assert said(each, f"/v1/runs/{run}/output") == (409, "failed", b"part 1\n")
+        assert said(each, f"/v1/runs/{run}/files/part", **{"User-Agent": "agent"})[0] == 200
+
+
+def start_batch(node, lines):
+    return node.http("POST", "/v1/jobs/copy/batches", lines,
+                     {"Content-Type": "text/plain"}).json()["id"]
+
+
+@pytest.mark.parametrize("kind", ["runs", "batches"])
+def test_a_batch_says_whether_its_output_is_whole(node, kind):
+    good, bad = start_batch(node, b"good\ngood\n"), start_batch(node, b"good\nbad\n")
+    both = b"done\ndone\n"
+    for query in "?follow=true", "":
+        assert said(node, f"/v1/{kind}/{good}/output{query}") == (200, None, both)
+    path = f"/v1/{kind}/{bad}/output"
+    for _ in "while it runs", "after its end":
+        with pytest.raises((http.client.IncompleteRead, ConnectionError)):
+            node.http("GET", path + "?follow=true")
+    assert said(node, path) == (409, "failed", both)
+    for query in "?follow=true", "":
+        assert said(node, path + query, Accept="application/x-ndjson")[0] == 200
+    assert said(node, f"/v1/runs/{bad}/output?follow=true&attempt=1") == (200, None, both)
+    assert said(node, f"/v1/runs/{bad}/logs?follow=true")[0] == 200
 
 
 def test_submit_fetches_its_own_files(node, tmp_path):

@@ -8,6 +8,7 @@ from python_jobs import deploy
 from test_replicas import copies
 
 import agentjobs
+from agentjobs import _runs
 import tasks
 
 LARGE = "x" * 2_000_000  # too large for a line of a batch's output
@@ -38,8 +39,9 @@ def client(shared_node, tmp_path_factory):
 
 def empty_outputs(monkeypatch, count):
     """The next outputs are those of a successor that has no end, and has queued the run again."""
-    output, left = agentjobs.Run.output, [b""] * count
-    monkeypatch.setattr(agentjobs.Run, "output", lambda run: left.pop() if left else output(run))
+    output, left = _runs.fetch_written_output, [b""] * count
+    monkeypatch.setattr(_runs, "fetch_written_output",
+                        lambda run: left.pop() if left else output(run))
     return left
 
 
