@@ -43,8 +43,8 @@ HEAVY = """
     test_failures.py::test_in_the_dashboard
     test_function_urls.py::test_forms_and_fetch_in_a_browser
     test_hostile_images.py::test_bombs[gzip]
-    test_install_layouts.py::test_a_requirements_file_installs_beside_any_pyproject
-    test_install_layouts.py::test_compiled_modules_that_are_not_built_give_a_warning
+    test_install_layouts.py::test_requirements_install_beside_an_unusable_pyproject
+    test_install_layouts.py::test_compiled_modules_that_are_not_built_are_refused
     test_install_layouts.py::test_the_project_imports_and_an_edit_installs_nothing[package-dir]
     test_install_layouts.py::test_the_project_imports_and_an_edit_installs_nothing[requirements]
     test_install_layouts.py::test_uv_builds_a_project_whose_files_it_gets
