@@ -85,7 +85,7 @@ struct sighting {
 };
 
 /* Reads the run's record. Retries for a while if the node is unreachable. Returns the exit code. */
-static int look(struct cli_ctx *ctx, const char *run, struct sighting *ret)
+static int fetch_run_state(struct cli_ctx *ctx, const char *run, struct sighting *ret)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     struct err e;
@@ -118,7 +118,7 @@ static int follow_attempt(struct cli_ctx *ctx, const char *run, const char *path
 
     (void)buf_addf(&target, "%sfollow=1&attempt=%llu", path, (unsigned long long)attempt);
     int code = copy_stream(ctx, buf_cstr(&target), true, bytes);
-    while (code == CLI_EXIT_OK && (code = look(ctx, run, seen)) == CLI_EXIT_OK &&
+    while (code == CLI_EXIT_OK && (code = fetch_run_state(ctx, run, seen)) == CLI_EXIT_OK &&
            !seen->has_ended && seen->attempt == attempt) {
         sys_sleep_ms(PAUSE_MS);
     }
@@ -129,7 +129,7 @@ static int follow_attempt(struct cli_ctx *ctx, const char *run, const char *path
 static int follow_logs(struct cli_ctx *ctx, const char *run, const char *path, uint64_t *bytes)
 {
     struct sighting seen = { .attempt = 0 };
-    int code = look(ctx, run, &seen);
+    int code = fetch_run_state(ctx, run, &seen);
 
     for (uint64_t attempt = seen.attempt; code == CLI_EXIT_OK && attempt <= seen.attempt;
          attempt++) {
@@ -314,7 +314,7 @@ static int choose_attempt(struct cli_ctx *ctx, const char *run, struct sighting 
     if (given != NULL && str_u64(str_of(given), ret_attempt) != 0) {
         return cli_fail(CLI_EXIT_USAGE, "'--attempt %s': expected a number", given);
     }
-    const int code = look(ctx, run, seen);
+    const int code = fetch_run_state(ctx, run, seen);
     if (given == NULL) {
         *ret_attempt = seen->attempt;
     }

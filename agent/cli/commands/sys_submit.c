@@ -82,7 +82,7 @@ static int hold_next(struct payload *load, struct err *e)
 
 /* Reads a pipe or socket before the request begins, because a node breaks off a body that pauses.
  * Beyond SPOOLED_MAX the upload begins, so that the node can refuse an endless stream. */
-static int spool(struct payload *load, struct err *e)
+static int read_stream_ahead(struct payload *load, struct err *e)
 {
     load->rest_fd = fd_take(&load->fd);
     int rc = hold_next(load, e);
@@ -121,7 +121,7 @@ static int measure(struct payload *load, struct err *e)
         return err_say(e, -EISDIR, "the payload is a directory");
     }
     if (S_ISFIFO(st.st_mode) || S_ISSOCK(st.st_mode)) {
-        return spool(load, e);
+        return read_stream_ahead(load, e);
     }
     if (S_ISREG(st.st_mode)) {
         off_t at = lseek(load->fd, 0, SEEK_CUR);
