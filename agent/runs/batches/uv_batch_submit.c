@@ -220,6 +220,12 @@ static int parse_run_count_body(struct taking *t)
     struct batch_rules rules;
     int rc = sys_read_file(t->spool, t->body, BATCH_LINE_MAX, &body, &t->why);
 
+    if (rc == -EFBIG) {
+        return err_say(&t->why, rc,
+                       "the request is too large: the payload that a batch with a count gives to "
+                       "all its runs may have %d KiB",
+                       JOB_PAYLOAD_MAX / 1024);
+    }
     rc = rc == 0 ? batch_one(buf_str(&body), &rules, &line, &t->why) : rc;
     if (rc != 0) {
         return rc;

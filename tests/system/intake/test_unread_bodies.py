@@ -165,3 +165,9 @@ def test_a_retry_does_not_pass_a_new_limit_by_key(node):
     assert p.returncode == 1 and b"--new --current" in p.stderr
     new = node.wait_run(node.cli("retry", "-q", "--new", "--current", run).stdout.decode().strip())
     assert (new["state"], new["profile_key"]) == ("succeeded", "ann")
+
+
+def test_a_shared_payload_that_is_too_large_is_named(node):
+    put(node, "counted", "true")
+    p = node.cli("submit", "--count", "2", "counted", stdin=b"x" * 300_000, check=False)
+    assert p.returncode == 1 and b"all its runs may have 128 KiB" in p.stderr, p.stderr
