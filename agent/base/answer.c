@@ -44,6 +44,8 @@ static const struct {
     [ANSWER_UNKNOWN_NODE] = { "unknown_node", 404 },
     [ANSWER_TOO_COSTLY] = { "condition_too_costly", 422 },
     [ANSWER_UNREADABLE] = { "unreadable_payload", 422 },
+    [ANSWER_ENCODED] = { "unsupported_media_type", 415 },
+    [ANSWER_PULL_FAILED] = { "pull_failed", 503 },
     [ANSWER_INTERNAL] = { "internal", 500 },
 };
 

@@ -52,6 +52,8 @@ enum answer_code {
     ANSWER_UNKNOWN_NODE,     /* 404 */
     ANSWER_TOO_COSTLY,       /* 422: a condition has used up its evaluation budget */
     ANSWER_UNREADABLE,       /* 422: a condition or a key needs a payload that cannot be read */
+    ANSWER_ENCODED,          /* 415: the node has to read a body that has a Content-Encoding */
+    ANSWER_PULL_FAILED,      /* 503: the image may exist, but its registry does not give it now */
     ANSWER_INTERNAL,         /* 500 */
 };
 
@@ -59,7 +61,7 @@ struct answer_error {
     enum answer_code code;
     char detail[ERR_TEXT_MAX];
     unsigned retry_after_s; /* 0: none */
-    bool is_pull_error; /* ANSWER_UNKNOWN_IMAGE: the image may exist, but could not be fetched */
+    bool is_pull_error;     /* the image may exist, but its pull has failed, perhaps for good */
     /* the mistakes found in a job document or in a run's options; or NULL */
     const struct job_problems *problems;
 };

@@ -46,7 +46,7 @@ static void resolved(void *arg, int status, struct image_resolved *image, const 
         }
     } else if (status != 0) {
         image_resolved_free(image);
-        iron_say(c, status == -EAGAIN ? 503 : 400,
+        iron_say(c, status == -EAGAIN || status == -EBUSY ? 503 : 400,
                  "image '%s': %s; push it first, or name its registry in registry.upstreams",
                  x->run.image, err_text(e));
     } else {

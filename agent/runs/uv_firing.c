@@ -151,8 +151,9 @@ static enum run_reason refusal_to_failure_reason(const struct runs_firing *f,
         [ANSWER_UNREADABLE] = RUN_REASON_INPUT,
     };
 
-    if (error->is_pull_error && f->refusals < PULL_REFUSALS && !f->waits_for_job) {
-        return RUN_REASON_NONE;
+    if (error->is_pull_error) {
+        return f->refusals < PULL_REFUSALS && !f->waits_for_job ? RUN_REASON_NONE
+                                                                : RUN_REASON_IMAGE;
     }
     return (enum run_reason)reasons[error->code];
 }

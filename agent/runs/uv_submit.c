@@ -236,6 +236,48 @@ static bool may_missing_node_have_image(const struct request *r)
            supply_awaits_missing_node(r->node, &tagged);
 }
 
+/* Should the sender repeat a request whose image has failed with this error? */
+static bool should_repeat_after_pull(const struct request *r, int status)
+{
+    if (status == -ENOENT) {
+        return false;
+    }
+    /* The sender of a web hook or an event cannot mend a login, and drops what gets a 422. */
+    if (r->run.trigger == RUN_TRIGGER_HOOK || r->run.trigger == RUN_TRIGGER_EVENT) {
+        return true;
+    }
+    return status != -EACCES && status != -EINVAL && status != -ENOTSUP && status != -EBADMSG &&
+           status != -EFBIG && status != -E2BIG;
+}
+
+/* status and e are those of an image_resolve_fn, or of an image_fetch_fn if there was a pull. */
+static void refuse_without_image(struct request *r, int status, const struct err *e)
+{
+    struct err said = { .code = 0 };
+
+    (void)err_say(&said, -ENOENT, "%s", err_text(e));
+    if (!str_starts(str_of(said.text), "image '")) {
+        (void)err_prefix(&said, "image '%s'", r->run.image);
+    }
+    /* A trigger's firing waits as long as the registry asks for a retry (-EAGAIN). */
+    r->is_pull_error =
+        status != -ENOENT && status != -EAGAIN && status != -EBUSY && status != -ENOMEM;
+    if (status == -ENOMEM) {
+        request_fail(r, ANSWER_INTERNAL, 0, NULL, "%s", said.text);
+    } else if (status == -EBUSY) {
+        /* Pool: requests that wait for a pull. Each of them is an API request, and the API gives
+         * each tenant a share of those. */
+        request_fail(r, ANSWER_QUEUE_FULL, RETRY_AFTER_S, NULL, "%s", said.text);
+    } else if (status == -ENOENT && may_missing_node_have_image(r)) {
+        request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL, "%.400s; a missing node may have it",
+                     said.text);
+    } else if (should_repeat_after_pull(r, status)) {
+        request_fail(r, ANSWER_PULL_FAILED, RETRY_AFTER_DRAIN_S, NULL, "%s", said.text);
+    } else {
+        request_fail(r, ANSWER_UNKNOWN_IMAGE, 0, NULL, "%s", said.text);
+    }
+}
+
 static void on_image_resolved(void *arg, int status, struct image_resolved *image,
                               const struct err *e)
 {
@@ -261,31 +303,7 @@ static void on_image_resolved(void *arg, int status, struct image_resolved *imag
         return;
     }
     if (!here) {
-        bool busy = status == -EAGAIN; /* too many requests wait for pulls */
-        struct err said = { .code = 0 };
-        r->is_pull_error = status != -ENOENT;
-        (void)err_say(&said, -ENOENT, "%s", err_text(e));
-        if (!str_starts(str_of(said.text), "image '")) {
-            (void)err_prefix(&said, "image '%s'", r->run.image);
-        }
-        if (status == -ENOENT && may_missing_node_have_image(r)) {
-            request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
-                         "%.400s; a missing node may have it", said.text);
-            return;
-        }
-        /* The sender of a web hook or an event cannot mend a pull, and drops what gets a 422. */
-        if (r->is_pull_error && !busy && status != -ENOMEM &&
-            (r->run.trigger == RUN_TRIGGER_HOOK || r->run.trigger == RUN_TRIGGER_EVENT)) {
-            request_fail(r, ANSWER_STARTING, RETRY_AFTER_DRAIN_S, NULL, "%s", said.text);
-            return;
-        }
-        /* Pool: requests that wait for a pull. Each of them is an API request, and the API gives
-         * each tenant a share of those. */
-        request_fail(r,
-                     busy                ? ANSWER_QUEUE_FULL
-                     : status == -ENOMEM ? ANSWER_INTERNAL
-                                         : ANSWER_UNKNOWN_IMAGE,
-                     busy ? RETRY_AFTER_S : 0, NULL, "%s", said.text);
+        refuse_without_image(r, status, e);
         return;
     }
     r->run.image_digest = image->digest;

@@ -261,7 +261,8 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
     const struct image_layer_hook on_layer = { supply_unpack_early, n };
     int rc = image_pull_start(n->supply->puller, &x->ref, &on_layer, on_pulled, x, NULL, &why);
     if (rc != 0) {
-        resolve_failed(x, rc, err_text(&why));
+        /* -EAGAIN is left to a registry that asks for a retry. */
+        resolve_failed(x, rc == -EAGAIN ? -EBUSY : rc, err_text(&why));
     }
 }
 

@@ -83,7 +83,7 @@ struct image_ask_events {
     /* Called last; the request is already freed. rc is 0, the error of on_head or of the
      * connection, or follows from the status: -ENOENT (404), -EACCES (401, 403), -ERANGE (416),
      * -EBUSY (a member is sending to others), -EAGAIN (other 429 and 5xx: a retry may work),
-     * -EOPNOTSUPP (others). wait_ms is the source's
+     * -ETIME (the same, but only after a long wait), -EOPNOTSUPP (others). wait_ms is the source's
      * Retry-After, or 0. */
     void (*on_done)(void *arg, int rc, const char *why, uint64_t wait_ms);
     void *arg;

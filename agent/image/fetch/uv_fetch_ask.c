@@ -172,11 +172,11 @@ static void question_data(void *arg, struct http_call *call, struct str data)
     }
 }
 
-/* Maps an HTTP status to an error. 429 and 5xx give -EAGAIN (retry), but -EACCES if the Retry-After
+/* Maps an HTTP status to an error. 429 and 5xx give -EAGAIN (retry), but -ETIME if the Retry-After
  * (wait_ms) is above IMAGE_FETCH_WAIT_MAX_MS. */
 static int status_error(int status, uint64_t wait_ms)
 {
-    int later = wait_ms <= IMAGE_FETCH_WAIT_MAX_MS ? -EAGAIN : -EACCES;
+    int later = wait_ms <= IMAGE_FETCH_WAIT_MAX_MS ? -EAGAIN : -ETIME;
     switch (status) {
     case 404:
         return -ENOENT;
@@ -228,7 +228,7 @@ int image_ask_refusal(const struct image_origin *o, const char *who, int status,
 bool image_ask_is_final(int rc)
 {
     return rc == -ENOENT || rc == -EACCES || rc == -EOPNOTSUPP || rc == -EFBIG || rc == -ERANGE ||
-           rc == -EBADMSG;
+           rc == -EBADMSG || rc == -ETIME;
 }
 
 static bool is_redirect(int status)

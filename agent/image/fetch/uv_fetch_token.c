@@ -127,7 +127,7 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
     } else {
         (void)snprintf(who, sizeof(who), "the token service of %s", t->origin->host);
         rc = image_ask_refusal(t->origin, who, status, buf_str(&t->answer), t->wait_ms, &e);
-        rc = rc == -EAGAIN ? rc : -EACCES;
+        rc = rc == -EAGAIN || rc == -ETIME ? rc : -EACCES;
     }
     token_end(t, rc, &e);
 }

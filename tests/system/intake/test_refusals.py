@@ -1,5 +1,9 @@
 """Each way in against each refusal: a 2xx has a stored run, a passing fault has a status that
 senders repeat, and the repeat gives one run."""
+import http.server
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 from cluster import QUICK, Cluster
 from conftest import IMAGE, wait_until
@@ -160,6 +164,45 @@ def test_a_missing_image(request, broker):  # noqa: F811
     broker.publish("in", "1")
     assert ended_runs(node, "in-sensor", 1)[0]["reason"] == "image"
     assert count_runs(node) == {**for_all(0), "sensor": 1}
+
+
+class Refusing(http.server.BaseHTTPRequestHandler):
+    """A registry that gives every request the server's `answer`."""
+
+    def do_GET(self) -> None:
+        status, headers = self.server.answer
+        self.send_response(status)
+        for name, value in {**headers, "Content-Length": "0"}.items():
+            self.send_header(name, value)
+        self.end_headers()
+
+    do_HEAD = do_GET
+
+
+def test_a_failed_pull(request, broker):  # noqa: F811
+    registry = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Refusing)
+    registry.answer = 404, {}
+    threading.Thread(target=registry.serve_forever, daemon=True).start()
+    request.addfinalizer(registry.server_close)
+    node = World(request, broker).start(
+        registry__upstreams=f"*=http://127.0.0.1:{registry.server_address[1]}")
+    node.cli("images", "rm", IMAGE)
+
+    def send_all():
+        with ThreadPoolExecutor(len(REQUESTS)) as pool:
+            return dict(zip(REQUESTS, pool.map(lambda way: send(node, way), REQUESTS)))
+    missing = for_all(422, invoke=400, iron=400)
+    for registry.answer, expected in [
+        ((404, {}), missing),
+        ((403, {}), {**missing, "hook": 503, "url": 503, "event": 503}),
+        ((500, {}), for_all(503)),
+        ((429, {"Retry-After": "3600"}), for_all(503)),
+    ]:
+        assert send_all() == expected, registry.answer
+    registry.shutdown()
+    registry.server_close()
+    assert send_all() == for_all(503)
+    assert count_runs(node) == {**for_all(0), "sensor": 0}
 
 
 def test_a_body_past_a_limit(request, broker):  # noqa: F811
