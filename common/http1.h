@@ -110,6 +110,12 @@ bool http1_header_next(const struct http1_head *head, const char *name, size_t *
 /* Does a comma-separated header list hold the token (any case)? Looks at all headers of the
  * name. */
 bool http1_has_token(const struct http1_head *head, const char *name, const char *token);
+/* Do the headers name a Content-Encoding other than "identity"? */
+bool http1_is_encoded(const struct http1_header *headers, size_t headers_len);
+/* What to tell the sender of such a body, where the body has to be read. */
+#define HTTP1_ENCODED_TEXT \
+    "the body has a Content-Encoding, which the node does not decode: send the body uncompressed, " \
+    "without that header"
 
 /* Percent-decodes src into dst (cap with NUL). '+' stays. -EINVAL: bad escape, NUL or control
  * character; -ENAMETOOLONG. */

@@ -42,6 +42,19 @@ bool http1_has_token(const struct http1_head *head, const char *name, const char
     return false;
 }
 
+bool http1_is_encoded(const struct http1_header *headers, size_t headers_len)
+{
+    const struct http1_head head = { .headers = headers, .headers_len = headers_len };
+    struct str value;
+
+    for (size_t i = 0; http1_header_next(&head, "Content-Encoding", &i, &value);) {
+        if (value.n != 0 && !str_ieqs(value, "identity")) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static int unescape(struct str src, bool plus, char *dst, size_t cap, size_t *ret_len)
 {
     size_t n = 0;

@@ -211,6 +211,10 @@ void api_read_json(struct api_call *c,
                    void (*on_body)(void *arg, struct http_req *req, int status, struct str body));
 /* Checks the status with which reading the request body ended. Returns true if it is 0, and
  * otherwise sends an error response; `max` is the size limit that a 413 names. */
+bool api_payload_ok(struct api_call *c, int status, uint64_t max);
+/* Returns false after sending a 415 if the request has a Content-Encoding. */
+bool api_encoding_ok(struct api_call *c);
+/* Makes both checks. Use it for a body that the node itself reads. */
 bool api_body_ok(struct api_call *c, int status, uint64_t max);
 /* Sends the run as JSON, 64 KiB at most. */
 void api_send_run(struct api_call *c, int status, const struct run *run);

@@ -121,10 +121,10 @@ static bool is_unknown_operation(const char *code)
 static struct api_invoke_error error_of(int status, const char *code)
 {
     static const struct api_invoke_error by_status[] = {
-        { 401, "UnrecognizedClientException" }, { 403, "AccessDeniedException" },
-        { 404, "ResourceNotFoundException" },   { 409, "ResourceConflictException" },
-        { 410, "ResourceNotFoundException" },   { 413, "RequestTooLargeException" },
-        { 429, "TooManyRequestsException" },
+        { 401, "UnrecognizedClientException" },   { 403, "AccessDeniedException" },
+        { 404, "ResourceNotFoundException" },     { 409, "ResourceConflictException" },
+        { 410, "ResourceNotFoundException" },     { 413, "RequestTooLargeException" },
+        { 415, "UnsupportedMediaTypeException" }, { 429, "TooManyRequestsException" },
     };
 
     /* Report both of these errors as 429: AWS's SDKs then wait and retry, which is the right

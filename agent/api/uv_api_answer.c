@@ -334,7 +334,7 @@ bool api_query_text(struct api_call *c, const char *name, const char *what, char
     return rc == 0;
 }
 
-bool api_body_ok(struct api_call *c, int status, uint64_t max)
+bool api_payload_ok(struct api_call *c, int status, uint64_t max)
 {
     if (status == -EFBIG) {
         api_fail(c, 413, "body_too_large", "the body is larger than %llu bytes",
@@ -343,6 +343,21 @@ bool api_body_ok(struct api_call *c, int status, uint64_t max)
         api_fail(c, 500, "internal", "the body could not be read: %s", err_name(status));
     }
     return status == 0;
+}
+
+bool api_encoding_ok(struct api_call *c)
+{
+    const bool is_encoded = http1_is_encoded(c->head->headers, c->head->headers_len);
+
+    if (is_encoded) {
+        api_fail(c, 415, "unsupported_media_type", HTTP1_ENCODED_TEXT);
+    }
+    return !is_encoded;
+}
+
+bool api_body_ok(struct api_call *c, int status, uint64_t max)
+{
+    return api_payload_ok(c, status, max) && api_encoding_ok(c);
 }
 
 void api_read_json(struct api_call *c,

@@ -56,7 +56,7 @@ static size_t get_body_room(void *arg, size_t least, char **ret)
 static void body_end(void *arg, struct http_req *req, int status)
 {
     struct spool *s = arg;
-    if (s->receiver != NULL && api_body_ok(s->call, status, s->max)) {
+    if (s->receiver != NULL && api_payload_ok(s->call, status, s->max)) {
         receiver_finish(s->receiver);
     } else if (s->receiver != NULL) {
         (void)scope_end(scope_of(TAKE(s->receiver)));

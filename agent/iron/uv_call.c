@@ -131,6 +131,10 @@ bool iron_body_parse(struct iron_call *c, struct str text)
     text = str_trim(text).n != 0 ? text : STR("{}");
     c->body = json_free(c->body);
     int rc = json_parse(text.p, text.n, &limits, &c->body, &e);
+    if (rc != 0 && http1_is_encoded(c->head->headers, c->head->headers_len)) {
+        iron_say(c, 415, HTTP1_ENCODED_TEXT);
+        return false;
+    }
     if (rc != 0) {
         (void)err_prefix(&e, "the request is not JSON");
     } else if (json_root(c->body)->type != JSON_OBJECT) {

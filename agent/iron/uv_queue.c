@@ -58,6 +58,32 @@ bool iron_options_ok(struct iron_call *c, const struct iron_options *options)
     return ok;
 }
 
+/* Does the node itself set this header in its request to /v1? */
+static bool is_header_of_inner_request(struct str name)
+{
+    return str_ieqs(name, "Host") || str_ieqs(name, "Content-Length") ||
+           str_ieqs(name, "Transfer-Encoding") || str_ieqs(str_slice(name, 0, 6), "Agent-");
+}
+
+/* Passes on to /v1 the header on which the run's profile_key value depends. */
+static void add_key_header(struct iron_call *c)
+{
+    char name[JOB_PROFILE_KEY_MAX + 1];
+    struct str wanted;
+
+    if (c->job->profile_key == NULL) {
+        return;
+    }
+    if (!job_profile_header(c->job, &wanted)) {
+        wanted = STR("Content-Encoding");
+    }
+    (void)str_copy(name, sizeof name, wanted);
+    const struct str value = http1_header(c->head, name);
+    if (value.p != NULL && !is_header_of_inner_request(wanted)) {
+        http_call_headerf(c->up, name, "%.*s", STR_ARG(value));
+    }
+}
+
 static void submit(struct iron_call *c, const struct iron_options *options, struct str payload,
                    iron_step_fn *then)
 {
@@ -75,6 +101,7 @@ static void submit(struct iron_call *c, const struct iron_options *options, stru
         base_out_of_memory("a task's options");
     }
     if (iron_ask_new(c, IRON_AS_CALLER, "POST", buf_cstr(&target), then, NULL) != NULL) {
+        add_key_header(c);
         http_call_body(c->up, payload.p, payload.n);
         http_call_send(c->up);
     }

@@ -4,12 +4,23 @@
 #include <limits.h>
 #include <stdio.h>
 
+#include "common/base64.h"
 #include "common/form.h"
+#include "common/http1.h"
 #include "common/json_find.h"
 #include "common/mem.h"
 #include "common/text.h"
 
 enum { PIECE = 64 * 1024, STRONG_HASH_HEX = 32, EXACT_DIGITS = 15 };
+
+bool job_key_is_payload_wrapped(const struct job *j)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    return j->delivery != NULL &&
+           json_parse(j->delivery, strlen(j->delivery), NULL, &doc, NULL) == 0 &&
+           json_flag(json_root(doc), "wrapped");
+}
 
 bool job_key_is_enforced(const struct job *j)
 {
@@ -195,9 +206,9 @@ static int format_form_value(const struct job *j, struct reader *r, char dst[RUN
     int rc = read_only_field(form, STR("payload"), &value, e);
     if (rc == 0 && json_check_opens_container(buf_str(&value))) {
         (void)json_find_feed(&r->json, text_unmarked(buf_str(&value)));
-        return format_found_value(j, &r->json, dst, e);
+        rc = format_found_value(j, &r->json, dst, e);
     }
-    if (rc != 0 || r->json.tokens != 1) { /* a field has no members */
+    if (rc != 0 || dst[0] != '\0' || r->json.tokens != 1) { /* a field has no members */
         return rc;
     }
     buf_reset(&value);
@@ -222,6 +233,11 @@ static int read_value(const struct job *j, const struct job_key_args *payload, s
 {
     int rc = 0;
 
+    if (payload->is_encoded) {
+        return err_say(e, -EMEDIUMTYPE,
+                       "the job's profile_key '%s' cannot be read: " HTTP1_ENCODED_TEXT,
+                       j->profile_key);
+    }
     for (uint64_t at = 0; rc == 0 && !r->is_done && at < payload->bytes; at += PIECE) {
         const size_t n = payload->bytes - at < PIECE ? (size_t)(payload->bytes - at) : PIECE;
         struct str piece = { payload->memory != NULL ? payload->memory + at : r->piece, n };
@@ -246,6 +262,64 @@ static int read_value(const struct job *j, const struct job_key_args *payload, s
     return rc;
 }
 
+/* ---- a function URL's event ---- */
+
+/* Does the pointer name something that the event says about the request? A body cannot override
+ * that, or a caller could choose its own /requestContext/http/sourceIp. */
+static bool is_pointer_into_event(const char *pointer)
+{
+    return str_matches(str_of(pointer),
+                       STR("/rawPath /rawQueryString /body /isBase64Encoded /cookies/* "
+                           "/headers/* /queryStringParameters/* /requestContext/*"));
+}
+
+static int parse_event(const struct job_key_args *payload, struct json_doc **ret, struct err *e)
+{
+    const size_t n = (size_t)payload->bytes;
+
+    if (payload->memory != NULL) {
+        return json_parse(payload->memory, n, NULL, ret, e);
+    }
+    AUTO_MEM char *text = mem_alloc(n);
+    const int rc = text != NULL ? payload->read(payload->arg, text, n, 0) : -ENOMEM;
+    return rc != 0 ? err_set(e, rc, "cannot read the payload") : json_parse(text, n, NULL, ret, e);
+}
+
+static int read_value_of_event(const struct job *j, const struct job_key_args *payload,
+                               struct reader *r, char dst[RUN_PROFILE_CAP], struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_MEM char *decoded = NULL;
+    struct job_key_args request = *payload;
+
+    if (is_pointer_into_event(j->profile_key)) {
+        request.is_encoded = false;
+        return read_value(j, &request, r, dst, e);
+    }
+    const int rc = parse_event(payload, &doc, e);
+    if (rc != 0) {
+        return rc;
+    }
+    const struct json *event = json_root(doc);
+    struct str body = json_slice(event, "body");
+    if (body.n == 0) {
+        return 0;
+    }
+    if (json_flag(event, "isBase64Encoded")) {
+        const struct str text = body;
+        if ((body.p = decoded = mem_alloc(text.n)) == NULL) {
+            return -ENOMEM;
+        }
+        if (base64_read(text, decoded, text.n, &body.n) != 0) {
+            return err_say(e, -EBADMSG, "the body in the function URL's event is not base64");
+        }
+    }
+    request.content_type = json_slice(json_get(event, "headers"), "content-type");
+    request.memory = body.p;
+    request.bytes = body.n;
+    return read_value(j, &request, r, dst, e);
+}
+
 int job_key_read(const struct job *j, const struct job_key_args *payload, char dst[RUN_PROFILE_CAP],
                  struct err *e)
 {
@@ -259,7 +333,9 @@ int job_key_read(const struct job *j, const struct job_key_args *payload, char d
         memset(r, 0, offsetof(struct reader, piece));
         json_find_init(&r->json, str_of(j->profile_key));
         buf_init(&r->form, JOB_KEY_FORM_MAX);
-        rc = read_value(j, payload, r, dst, job_key_is_enforced(j) ? e : NULL);
+        e = job_key_is_enforced(j) ? e : NULL;
+        rc = job_key_is_payload_wrapped(j) ? read_value_of_event(j, payload, r, dst, e)
+                                           : read_value(j, payload, r, dst, e);
         json_find_release(&r->json);
         buf_release(&r->form);
     }

@@ -7,6 +7,7 @@
 
 #include "agent/base/uv_bodies.h"
 #include "agent/base/uv_tenants.h"
+#include "agent/jobs/job_key.h"
 #include "agent/runs/uv_request.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -19,9 +20,10 @@ struct again {
     uint64_t delay_ms;
     bool current;
     enum run_debug debug;
-    struct json_doc *command; /* NULL: a shell */
-    struct str term;          /* in the scope's memory */
-    struct run run;           /* the earlier run */
+    struct json_doc *command;               /* NULL: a shell */
+    struct str term;                        /* in the scope's memory */
+    struct run run;                         /* the earlier run */
+    char read_key[JOB_PROFILE_KEY_MAX + 1]; /* the profile_key of that run; "": none */
     struct answer_error error;
 };
 
@@ -80,6 +82,20 @@ static void make_debug_document(struct again *x, struct job *job)
     }
 }
 
+/* Of the earlier run's request, keeps only what the new run's profile_key value depends on. */
+static void keep_key_sources(struct again *x, struct job *job)
+{
+    const bool is_wrapped = job_key_is_payload_wrapped(job);
+
+    job->delivery = mem_free(job->delivery);
+    if (is_wrapped && (job->delivery = mem_strdup(JOB_KEY_WRAPPED)) == NULL) {
+        base_out_of_memory("a job document");
+    }
+    if (!str_eqs(str_of(job->profile_key), x->read_key)) {
+        x->run.profile[0] = '\0'; /* the value of another key */
+    }
+}
+
 /* Submits the new run, or responds with x->error, and frees the query. Ownership of `job`, which is
  * NULL after an error, passes to this function. */
 static void submit_new_run(struct again *x, struct job *job)
@@ -123,7 +139,7 @@ static void submit_new_run(struct again *x, struct job *job)
     s.cause.step = run_is_of_batch(run) ? s.cause.step : run_read_step(run);
     job->delay_ms = x->delay_ms;
     job->size = run->size;
-    job->delivery = mem_free(job->delivery);
+    keep_key_sources(x, job);
     (void)body_bytes(&payload, &s.payload);
     run_payload_of(run, &s.cause.payload);
     runs_submit_document(q->node, job, run, &s, q->fn.run, q->arg);
@@ -152,6 +168,7 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
         return;
     }
     x->run = *run;
+    (void)str_copy(x->read_key, sizeof x->read_key, str_of(spec != NULL ? spec->profile_key : ""));
     if (spec == NULL) {
         set_error_response(x, ANSWER_CONFLICT, "the job's document is not in the store any more");
     } else if (run->debug != RUN_DEBUG_NONE) {

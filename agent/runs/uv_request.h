@@ -43,6 +43,7 @@ struct request {
     size_t inline_payload_len;
     uint64_t batch_offset; /* of the payload within that of the run's batch; 0: it is not there */
     char profile[RUN_PROFILE_CAP]; /* the profile value from a request header; "": none */
+    bool is_encoded;               /* the payload came with a Content-Encoding */
     char cause[RUN_CAUSE_CAP];     /* becomes run.cause */
     char *callback_url;            /* a call-back in addition to the document's; NULL: none */
     char callback_secret[RUN_JOB_CAP];
@@ -113,8 +114,8 @@ void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t ind
 
 /* -- uv_submit_payload.c: steps of a submit -- */
 
-/* Continues the submit, perhaps at once. rc is 0 or -Exxx; for -EBADMSG, `why` says why the job
- * cannot take the payload. */
+/* Continues the submit, perhaps at once. rc is 0 or -Exxx; for -EBADMSG and -EMEDIUMTYPE,
+ * `why` says why the job cannot take the payload. */
 typedef void request_payload_fn(struct request *r, int rc, const char *why);
 /* Sets r->run.profile, the run's value of its job's profile_key. */
 void request_read_profile_key(struct request *r, request_payload_fn *next);

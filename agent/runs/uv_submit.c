@@ -456,8 +456,8 @@ static bool check_secrets(struct request *r)
  * response. */
 static bool check_profile_key(struct request *r, int rc, const char *why)
 {
-    if (rc == -EBADMSG) {
-        request_fail(r, ANSWER_UNREADABLE, 0, NULL, "%s", why);
+    if (rc == -EBADMSG || rc == -EMEDIUMTYPE) {
+        request_fail(r, rc == -EBADMSG ? ANSWER_UNREADABLE : ANSWER_ENCODED, 0, NULL, "%s", why);
     } else if (rc != 0) {
         request_fail_with_store_error(r, rc);
     }
@@ -506,6 +506,7 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
     if (r->inline_payload != NULL) {
         r->run.payload_bytes = r->inline_payload_len;
     }
+    r->is_encoded = !r->doc->job->has_payload && http1_is_encoded(s->headers, s->headers_len);
     if (r->doc->job->has_payload) {
         if (r->spool_name[0] != '\0') { /* a payload in the document overrides an uploaded one */
             files_remove(n->dirs.spool, r->spool_name);
@@ -532,6 +533,7 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
         return;
     }
     if (s->is_batch) {
+        memcpy(r->run.profile, r->profile, sizeof r->run.profile); /* for the batch's runs */
         choose_image(r, 0, "");
     } else {
         request_read_profile_key(r, choose_image);
@@ -859,6 +861,7 @@ void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t ind
     r->run.trigger = batch->trigger;
     r->run.scheduled_us = batch->scheduled_us;
     r->run.image_digest = batch->image_digest;
+    memcpy(r->profile, batch->profile, sizeof r->profile);
     memcpy(r->run.cause, batch->cause, sizeof r->run.cause);
     memcpy(r->run.entry_node, batch->entry_node, sizeof r->run.entry_node);
     runs_replication_choose_nodes(n, &r->run);

@@ -19,6 +19,7 @@ struct key_job {
     uint64_t offset; /* of the payload in `file` */
     uint64_t bytes;
     struct run_payload said;
+    bool is_encoded;
     char value[RUN_PROFILE_CAP];
     struct err error;
     int rc;
@@ -46,8 +47,9 @@ static int read_payload_piece(void *arg, char *dst, size_t n, uint64_t offset)
 /* memory: the payload, or NULL if it is in job->file. */
 static void read_key(struct key_job *job, const char *memory)
 {
-    const struct job_key_args payload = { str_of(job->said.content_type), job->bytes, memory,
-                                          read_payload_piece, job };
+    const struct job_key_args payload = {
+        str_of(job->said.content_type), job->bytes, memory, read_payload_piece, job, job->is_encoded
+    };
 
     job->rc = job_key_read(job->doc->job, &payload, job->value, &job->error);
 }
@@ -55,6 +57,16 @@ static void read_key(struct key_job *job, const char *memory)
 static void read_key_in_thread(void *job)
 {
     read_key(job, NULL);
+}
+
+static void set_key_value(struct request *r, const char *value)
+{
+    const struct job *job = r->doc->job;
+    const bool is_missing = value[0] == '\0' && job_key_is_enforced(job);
+
+    (void)str_copy(r->run.profile, sizeof r->run.profile,
+                   str_of(is_missing ? JOB_KEY_NONE : value));
+    learn_limit_profiles(r->node, job, &r->run);
 }
 
 static void on_key_read(void *arg)
@@ -67,9 +79,8 @@ static void on_key_read(void *arg)
         next(r, job->rc, err_text(&job->error));
         return;
     }
-    memcpy(r->run.profile, job->value, sizeof r->run.profile);
+    set_key_value(r, job->value);
     r->key_reading = scope_free(r->key_reading);
-    learn_limit_profiles(r->node, r->doc->job, &r->run);
     next(r, 0, "");
 }
 
@@ -78,11 +89,8 @@ void request_read_profile_key(struct request *r, request_payload_fn *next)
     const struct node_dirs *dirs = &r->node->dirs;
     struct str header;
 
-    if (job_profile_header(r->doc->job, &header)) {
-        memcpy(r->run.profile, r->profile, sizeof r->run.profile);
-        learn_limit_profiles(r->node, r->doc->job, &r->run);
-    }
     if (!job_key_needs_payload(r->doc->job, r->run.payload_bytes)) {
+        set_key_value(r, job_profile_header(r->doc->job, &header) ? r->profile : "");
         next(r, 0, "");
         return;
     }
@@ -90,6 +98,7 @@ void request_read_profile_key(struct request *r, request_payload_fn *next)
     job->next = next;
     job->doc = doc_ref(r->doc);
     job->bytes = r->run.payload_bytes;
+    job->is_encoded = r->is_encoded;
     run_payload_of(&r->run, &job->said);
     if (r->inline_payload != NULL) {
         read_key(job, r->inline_payload);

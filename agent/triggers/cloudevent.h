@@ -44,6 +44,7 @@ struct trigger_cloudevent {
     struct buf data; /* what the run gets as its payload */
     /* the data is known to be JSON: it was a JSON value in a structured event */
     bool data_is_typed_json;
+    bool data_is_encoded; /* the request of an event in binary mode has a Content-Encoding */
 };
 
 /* JSON parser limits for structured events, chosen so that the data keeps all digits and nesting

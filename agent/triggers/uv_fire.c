@@ -127,7 +127,8 @@ static int parse_planned_time(const struct triggers_one *t, struct str at, int64
 }
 
 void triggers_fire_manually(struct node *n, const struct caller *caller, struct str trigger,
-                            struct str at, struct str payload, answer_run_fn *fn, void *arg)
+                            struct str at, const struct http1_head *head, struct str payload,
+                            answer_run_fn *fn, void *arg)
 {
     struct triggers_one t;
     struct err e = { 0 };
@@ -147,6 +148,8 @@ void triggers_fire_manually(struct node *n, const struct caller *caller, struct 
                                   .payload = payload.n != 0 ? payload
                                                             : trigger_get_payload_option(t.common),
                                   .document = trigger_get_run_overrides(t.common),
+                                  .headers = head->headers,
+                                  .headers_len = head->headers_len,
                                   .trigger = run,
                                   .cause = { .trigger = str_of(t.common->name) },
                                   .scheduled_us = run == RUN_TRIGGER_SCHEDULE ? planned_us : 0 };

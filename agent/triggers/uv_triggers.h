@@ -150,10 +150,11 @@ void triggers_redeliver(struct node *n, const struct caller *caller, struct str 
                         answer_run_fn *fn, void *arg);
 /* Submits a run for every trigger that one of the events matches. When all runs are durable,
  * responds with {"runs": [{"id", "job", "replayed"} or {"code", "detail"}], "matched": n}. Only
- * jobs that pass the filter `wanted` (run_filter_has_job()) are considered. */
+ * jobs that pass the filter `wanted` (run_filter_has_job()) are considered. `head` is the
+ * request's. */
 void triggers_receive_events(struct node *n, const struct caller *caller, struct str wanted,
-                             const struct trigger_cloudevent *events, size_t events_len,
-                             answer_text_fn *fn, void *arg);
+                             const struct http1_head *head, const struct trigger_cloudevent *events,
+                             size_t events_len, answer_text_fn *fn, void *arg);
 /* Responds with {"triggers": [...]} for one job, or for all if job is empty: kind, name, next
  * firing, … */
 void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg);
@@ -167,9 +168,11 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
 void triggers_set_paused(struct node *n, const struct caller *caller, struct str trigger,
                          bool paused, answer_text_fn *fn, void *arg);
 /* Submits a run for the trigger now, ignoring its condition and any pause. payload is the run's
- * payload. `at`, unless empty, is the planned time of a schedule's run, in the past. */
+ * payload. `at`, unless empty, is the planned time of a schedule's run, in the past. `head` is the
+ * request's. */
 void triggers_fire_manually(struct node *n, const struct caller *caller, struct str trigger,
-                            struct str at, struct str payload, answer_run_fn *fn, void *arg);
+                            struct str at, const struct http1_head *head, struct str payload,
+                            answer_run_fn *fn, void *arg);
 /* Responds with {"times": […]}: a schedule's past times in a range that includes both ends. */
 void triggers_list_past_schedule_times(struct node *n, struct str trigger, struct str from,
                                        struct str to, answer_text_fn *fn, void *arg);

@@ -42,7 +42,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     char text[JOB_PROFILE_KEY_MAX + 1];
     char key[RUN_PROFILE_CAP];
-    const struct job job = { .profile_key = text, .policy.concurrency_per_key = 1 };
+    char wrapped[] = JOB_KEY_WRAPPED;
+    struct job job = { .profile_key = text, .policy.concurrency_per_key = 1 };
     struct str body = { (const char *)data, size };
     struct str pointer = STR("");
     struct str type = STR("");
@@ -54,9 +55,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         str_copy(text, sizeof text, pointer) != 0) {
         return 0;
     }
-    const struct job_key_args payload = { type, body.n, body.p, NULL, NULL };
+    const struct job_key_args payload = { type, body.n, body.p, NULL, NULL, false };
     const int rc = job_key_read(&job, &payload, key, &e);
     INSIST(rc == 0 || (rc == -EBADMSG && key[0] == '\0' && e.text[0] != '\0'));
     compare_with_tree(pointer, body);
+    job.delivery = wrapped;
+    INSIST(job_key_read(&job, &payload, key, &e) == 0 || key[0] == '\0');
     return 0;
 }

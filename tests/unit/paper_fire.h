@@ -9,7 +9,8 @@ void triggers_list_past_schedule_times(struct node *node, struct str trigger, st
 }
 
 void triggers_fire_manually(struct node *node, const struct caller *caller, struct str trigger,
-                            struct str at, struct str payload, answer_run_fn *fn, void *arg)
+                            struct str at, const struct http1_head *head, struct str payload,
+                            answer_run_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     struct pending *p = pend(n, KIND_RUN, arg);

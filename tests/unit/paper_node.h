@@ -545,8 +545,8 @@ void triggers_redeliver(struct node *node, const struct caller *caller, struct s
 }
 
 void triggers_receive_events(struct node *node, const struct caller *caller, struct str wanted,
-                             const struct trigger_cloudevent *events, size_t events_len,
-                             answer_text_fn *fn, void *arg)
+                             const struct http1_head *head, const struct trigger_cloudevent *events,
+                             size_t events_len, answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"runs\":[],\"matched\":0}", fn, arg);

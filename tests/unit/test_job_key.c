@@ -19,7 +19,7 @@ static void check_key(const char *pointer, const char *type, struct str payload,
 {
     char text[JOB_PROFILE_KEY_MAX + 1];
     struct job j = { .profile_key = text };
-    struct job_key_args args = { str_of(type), payload.n, payload.p, read_piece, &payload };
+    struct job_key_args args = { str_of(type), payload.n, payload.p, read_piece, &payload, false };
     char key[RUN_PROFILE_CAP];
 
     assert_int_equal(str_copy(text, sizeof text, str_of(pointer)), 0);
@@ -66,6 +66,8 @@ TEST(values_in_forms)
 {
     check_key("/a", FORM, STR("b=1&%61=x%2Dy"), "x-y");
     check_key("/a", FORM, STR("a=1&payload=%7B%22a%22%3A2%7D"), "2");
+    check_key("/a", FORM, STR("a=7&payload=%7B%22b%22%3A2%7D"), "7");
+    check_key("/a/b", FORM, STR("a=7&payload=%7B%7D"), "");
     check_key("/a", FORM, STR("{\"a\":3}"), "3");
     check_key("/a", FORM, STR("b=1"), "");
     check_key("/a", FORM, STR("a=1&a=2"), NULL);

@@ -215,7 +215,8 @@ SCENARIO(a_backfill_keeps_its_order_when_its_node_is_off_for_a_moment)
         for (size_t k = 0; k < ARRAY_LEN(days); k++) {
             (void)virtual_be(&virtual_hosts[owner]);
             triggers_fire_manually(virtual_hosts[owner].node, CALLER_NODE, STR("job/d"),
-                                   str_of(days[k]), STR(""), on_day_fired, &backfill.roots[k]);
+                                   str_of(days[k]), &(struct http1_head){ .headers_len = 0 },
+                                   STR(""), on_day_fired, &backfill.roots[k]);
             SCRIPT_AWAIT(!ulid_is_zero(backfill.roots[k]));
         }
         SCRIPT_AWAIT(script_seen.starts == 2);

@@ -502,7 +502,8 @@ void api_batch_submit(struct api_call *c)
 {
     static const char *const names[] = { "spec", "batch", NULL };
     struct submit *s = api_query_known(c, names) ? submit_new(c) : NULL;
-    if (s == NULL || !spec_read(s) || !query_read(c, "batch", &s->rules) || !form_read(s)) {
+    if (s == NULL || !spec_read(s) || !query_read(c, "batch", &s->rules) || !form_read(s) ||
+        !api_encoding_ok(c)) {
         return;
     }
     s->is_batch = true;

@@ -29,7 +29,7 @@ size_t api_headers_of(const struct http1_head *head, struct http1_header dst[HTT
     return n;
 }
 
-/* Like api_body_ok(), for a body with events: its limit is http.max_event_bytes. */
+/* Like api_payload_ok(), for a body with events: its limit is http.max_event_bytes. */
 static bool event_ok(struct api_call *c, int status)
 {
     uint64_t max = c->api->node->settings.http.max_event_bytes;
@@ -39,7 +39,7 @@ static bool event_ok(struct api_call *c, int status)
                  "the body is larger than %llu bytes (http.max_event_bytes)",
                  (unsigned long long)max);
     }
-    return status != -EFBIG && api_body_ok(c, status, max);
+    return status != -EFBIG && api_payload_ok(c, status, max);
 }
 
 /* ---- hooks ---- */
@@ -435,7 +435,7 @@ static void events_body(void *arg, struct http_req *req, int status, struct str 
         api_fail(c, n == -ENOMEM ? 503 : 400, "bad_event", "%s", err_text(&e));
     } else {
         triggers_receive_events(c->api->node, &c->caller, str_of(api_tenant_jobs(c, wanted)),
-                                events, (size_t)n, api_answer_accepted, c);
+                                c->head, events, (size_t)n, api_answer_accepted, c);
     }
     for (int i = 0; i < n; i++) {
         trigger_event_release(&events[i]);
@@ -445,8 +445,13 @@ static void events_body(void *arg, struct http_req *req, int status, struct str 
 
 void api_event_post(struct api_call *c)
 {
-    if (trigger_event_get_content_mode(http1_header(c->head, "Content-Type")) ==
-        TRIGGER_EVENT_OTHER) {
+    const enum trigger_event_mode mode =
+        trigger_event_get_content_mode(http1_header(c->head, "Content-Type"));
+
+    if (mode != TRIGGER_EVENT_BINARY && !api_encoding_ok(c)) {
+        return;
+    }
+    if (mode == TRIGGER_EVENT_OTHER) {
         api_fail(c, 415, "unsupported_media_type",
                  "events must be sent as application/cloudevents+json, "
                  "application/cloudevents-batch+json, or with ce-* headers");
@@ -564,7 +569,7 @@ static void fire_body(void *arg, struct http_req *req, int status, struct str bo
     struct api_call *c = arg;
 
     if (event_ok(c, status)) {
-        triggers_fire_manually(c->api->node, &c->caller, str_of(c->param), STR(""), body,
+        triggers_fire_manually(c->api->node, &c->caller, str_of(c->param), STR(""), c->head, body,
                                api_answer_hook, c);
     }
 }
@@ -604,8 +609,8 @@ static void on_backfill_body(void *arg, struct http_req *req, int status, struct
     char at[QUERY_TIME_CAP];
 
     if (event_ok(c, status) && api_query_known(c, names) && read_query_time(c, "at", at)) {
-        triggers_fire_manually(c->api->node, &c->caller, str_of(c->param), str_of(at), body,
-                               api_answer_hook, c);
+        triggers_fire_manually(c->api->node, &c->caller, str_of(c->param), str_of(at), c->head,
+                               body, api_answer_hook, c);
     }
 }
 

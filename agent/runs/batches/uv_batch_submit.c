@@ -391,7 +391,6 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *s, enum ru
     q->fn.run = fn;
     *b = (struct batch_submit){ q, runs_submit_keep(scope_of(q), s), t };
     b->submit->document = str_trim(b->submit->document);
-    b->submit->headers_len = 0; /* the headers describe the batch's body, not its runs */
     t->spool = n->dirs.spool;
     t->form = form;
     t->fd = -1;

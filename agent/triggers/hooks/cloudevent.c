@@ -253,6 +253,7 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
     }
     if (rc == 0) {
         (void)buf_addstr(&ev.data, body);
+        ev.data_is_encoded = http1_is_encoded(headers, n);
         rc = check_required_attributes(&ev, e);
         rc = rc != 0 && find_attribute(&ev, "specversion") == NULL
                  ? explain_wrong_content_type(body, e)

@@ -4,6 +4,7 @@
 #include <limits.h>
 
 #include "agent/triggers/hooks/form.h"
+#include "common/http1.h"
 #include "common/json_check.h"
 #include "common/json_pointer.h"
 
@@ -58,6 +59,15 @@ int trigger_payload_parse(struct str body, struct str type, struct json_doc **re
         (void)err_prefix(e, "the form cannot be read");
     }
     return rc;
+}
+
+int trigger_payload_parse_body(struct str body, struct str type, bool is_encoded,
+                               struct json_doc **ret, struct err *e)
+{
+    if (is_encoded && body.n != 0) {
+        return err_say(e, -EMEDIUMTYPE, HTTP1_ENCODED_TEXT);
+    }
+    return trigger_payload_parse(body, type, ret, e);
 }
 
 bool trigger_payload_is_unread(const struct err *parsing)

@@ -16,6 +16,9 @@ struct json_limits trigger_payload_get_limits(size_t bytes);
  * Content-Type, says so; type may be empty. Returns 0, -ENODATA for an empty body, or another -Exxx
  * with a message such as "the payload is not JSON: line 5, column 3: …". */
 int trigger_payload_parse(struct str body, struct str type, struct json_doc **ret, struct err *e);
+/* The same for a request's body, which gives -EMEDIUMTYPE if it has a Content-Encoding. */
+int trigger_payload_parse_body(struct str body, struct str type, bool is_encoded,
+                               struct json_doc **ret, struct err *e);
 /* Does this error of trigger_payload_parse() mean that there is a payload, which no condition may
  * judge? */
 bool trigger_payload_is_unread(const struct err *parsing);

@@ -24,9 +24,9 @@ static struct trigger_bindings bind_event_vars(const struct trigger_cloudevent *
 
     json_w_init(&w, &text, false);
     trigger_event_to_json(ev, &w);
-    (void)trigger_payload_parse(buf_str(&ev->data),
-                                str_of(trigger_event_get_attribute(ev, "datacontenttype")),
-                                &s.docs[0], e);
+    (void)trigger_payload_parse_body(buf_str(&ev->data),
+                                     str_of(trigger_event_get_attribute(ev, "datacontenttype")),
+                                     ev->data_is_encoded, &s.docs[0], e);
     s.unread = trigger_payload_is_unread(e) ? 1U : 0U;
     s.docs[1] = trigger_bindings_parse_text(&text);
     s.values[0] = trigger_bindings_get_root(s.docs[0]);
@@ -52,7 +52,8 @@ struct events {
     const struct trigger_cloudevent *now; /* the event that is being matched */
     struct str wanted; /* filter for the jobs to consider; valid only while matching */
     const struct caller *caller;
-    bool is_seen; /* bindings and problem have been computed for `now` */
+    const struct http1_head *head; /* of the request; valid only while matching */
+    bool is_seen;                  /* bindings and problem have been computed for `now` */
     struct trigger_bindings bindings;
     struct trigger_when_work work; /* has the indexes of `bindings` */
     struct err problem;
@@ -194,7 +195,7 @@ static void refuse_undecided_condition(struct events *x, const char *job)
     char why[ERR_TEXT_MAX] = TRIGGER_WHEN_SPENT;
 
     if (x->work.budget >= 0) {
-        error.code = ANSWER_UNREADABLE;
+        error.code = x->problem.code == -EMEDIUMTYPE ? ANSWER_ENCODED : ANSWER_UNREADABLE;
         trigger_explain_unread_input(&x->problem, why);
     }
     (void)snprintf(error.detail, sizeof error.detail, "job '%.100s': %.380s", job, why);
@@ -248,6 +249,8 @@ static void submit_event_run(struct events *x, struct str job, const struct trig
                                   .caller = *x->caller,
                                   .document = buf_str(&document),
                                   .payload = buf_str(&ev->data),
+                                  .headers = x->head->headers,
+                                  .headers_len = x->head->headers_len,
                                   .trigger = RUN_TRIGGER_EVENT,
                                   .cause = { .trigger = str_of(t->name) },
                                   .idempotency_key = triggers_make_delivery_key(
@@ -298,8 +301,8 @@ static void submit_matching_trigger_runs(struct events *x)
 }
 
 void triggers_receive_events(struct node *n, const struct caller *caller, struct str wanted,
-                             const struct trigger_cloudevent *events, size_t events_len,
-                             answer_text_fn *fn, void *arg)
+                             const struct http1_head *head, const struct trigger_cloudevent *events,
+                             size_t events_len, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
 
@@ -316,6 +319,7 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
     x->query = q;
     x->wanted = wanted;
     x->caller = caller;
+    x->head = head;
     x->budget = TRIGGER_WHEN_BUDGET;
     x->work = trigger_begin_work();
     buf_init(&x->spent, (TOKEN_ENTRIES_MAX + 2) * sizeof(struct spending));

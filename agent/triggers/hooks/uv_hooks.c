@@ -29,7 +29,8 @@ static struct json_doc *parse_body(const struct triggers_input *in, struct err *
                                               .headers_len = in->headers_len };
     struct json_doc *doc = NULL;
 
-    (void)trigger_payload_parse(in->body, trigger_hook_get_header(&req, "Content-Type"), &doc, e);
+    (void)trigger_payload_parse_body(in->body, trigger_hook_get_header(&req, "Content-Type"),
+                                     http1_is_encoded(in->headers, in->headers_len), &doc, e);
     return doc;
 }
 
@@ -263,6 +264,14 @@ static bool answer_handshake(struct node *n, const struct trigger_hook *h,
     return is;
 }
 
+/* Does the hook have "id_from" or "size_from"? */
+static bool has_body_pointers(const struct trigger_hook *h)
+{
+    const struct trigger_options *o = h->common.options;
+
+    return o != NULL && (o->id_from != NULL || o->size_from != NULL);
+}
+
 /* Returns ANSWER_OK if a verified delivery should start a run. Otherwise detail[ERR_TEXT_MAX] gets
  * the message for the sender, and seen[ERR_TEXT_MAX] the message for the delivery log. problem is
  * the error from parsing the payload. */
@@ -278,6 +287,11 @@ static enum answer_code check_delivery_starts_run(
         why = "a ping: the connection works, and no run is started for it";
     } else if (h->common.paused) {
         why = "the hook is paused";
+    }
+    if (why == NULL && problem->code == -EMEDIUMTYPE && has_body_pointers(h)) {
+        (void)str_copy(detail, ERR_TEXT_MAX, str_of(err_text(problem)));
+        (void)str_copy(seen, ERR_TEXT_MAX, str_of(err_text(problem)));
+        return ANSWER_ENCODED;
     }
     if (why != NULL || h->when == NULL) {
         (void)str_copy(detail, ERR_TEXT_MAX, str_of(why));
@@ -295,7 +309,7 @@ static enum answer_code check_delivery_starts_run(
         (void)str_copy(detail, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
         (void)str_copy(seen, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
     } else if (work.is_undecided) {
-        code = ANSWER_UNREADABLE;
+        code = problem->code == -EMEDIUMTYPE ? ANSWER_ENCODED : ANSWER_UNREADABLE;
         trigger_explain_unread_input(problem, detail);
         trigger_explain_unread_input(problem, seen);
     } else if (!wanted) {
@@ -368,10 +382,7 @@ static void write_dedup_key(const struct trigger_hook *h, const struct triggers_
 
 static bool needs_parsed_payload(const struct trigger_hook *h)
 {
-    const struct trigger_options *o = h->common.options;
-
-    return h->when != NULL || trigger_hook_is_id_in_body(&h->rule) ||
-           (o != NULL && (o->id_from != NULL || o->size_from != NULL));
+    return h->when != NULL || trigger_hook_is_id_in_body(&h->rule) || has_body_pointers(h);
 }
 
 static void append_delivery_detail(struct delivery *d, const char *text)
