@@ -84,6 +84,12 @@ static int check_node(const struct settings_node *n, struct err *e)
         if (str_find(piece, '=') <= 0) {
             return err_say(e, -EINVAL, "node.labels: '%.*s' is not key=value", STR_ARG(piece));
         }
+        const struct str value =
+            str_trim(str_slice(piece, (size_t)str_find(piece, '=') + 1, SIZE_MAX));
+        if (str_find(value, ' ') >= 0 && str_find(value, ' ') < str_rfind(value, '=')) {
+            return err_say(e, -EINVAL, "node.labels: put a comma between the labels in '%.*s'",
+                           STR_ARG(piece));
+        }
     }
     return 0;
 }

@@ -183,6 +183,7 @@ TEST(rules_between_keys)
     bad("[node]\nname = -a", "node.name");
     bad("[node]\nname = ..", "node.name");
     bad("[node]\nlabels = a=b,c", "'c' is not key=value");
+    bad("[node]\nlabels = a=1 b=2", "put a comma");
     bad("[gossip]\nvsn = 1,5,2,0,0", "six numbers");
     bad("[gossip]\nvsn = 1,5,2,0,0,256", "'256'");
     bad("[gossip]\njoin = a:1,b:0", "'b:0'");
