@@ -40,10 +40,10 @@ static void on_mark_stored(void *arg, int status)
     struct only_start *x = arg;
     struct run run;
 
-    if (status == 0 && find_unstarted_attempt(x, &run) && run.replica_nodes_len != 0) {
+    if (status == 0 && find_unstarted_attempt(x, &run)) {
         runs_confirm_ownership(x->node, scope_of(x), &run, SILENCE_MS, answer_executor, x);
     } else {
-        answer_executor(x, status == 0);
+        answer_executor(x, false);
     }
 }
 

@@ -131,6 +131,8 @@ static void on_began(const struct virtual_host *h, struct ulid run, uint32_t att
     const bool excused = (fleet.loss_us != 0 && may_be_untold(x)) || (fleet.stalls && x->exposed);
 
     log_debug("attempt %u of run %s begins", attempt, name_of(x));
+    virtual_check(x->begun == 0 || !x->may_be_lost,
+                  "run %s allows no retry, and begins again on %s", name_of(x), h->name);
     virtual_check(x->begun++ <= x->interrupted || excused, "run %s begins again on %s", name_of(x),
                   h->name);
     if (x->scheduled_us != 0) {
