@@ -377,6 +377,7 @@ void peer_convert_report_to_result(const struct peer_report *r, struct job_resul
         .output_truncated = run->output_truncated != 0,
         .log_truncated = run->log_truncated != 0,
         .uncharged = r->uncharged,
+        .is_start_unknown = run->launch_boot != 0,
         .output_bytes = run->output_bytes,
         .log_bytes = run->log_bytes,
         .files_bytes = run->files_bytes,

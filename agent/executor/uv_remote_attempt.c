@@ -17,6 +17,7 @@
 #include "agent/base/files.h"
 #include "agent/cluster/uv_roster.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "agent/jobs/job_retry.h"
 #include "agent/jobs/uv_store.h"
 #include "agent/jobs/uv_store_health.h"
 #include "agent/jobs/uv_store_tombstones.h"
@@ -102,6 +103,9 @@ static void note_write(const struct attempt *a, struct buf *out)
     if (run.state != RUN_QUEUED) {
         run.state = RUN_QUEUED;
         run.reason = RUN_REASON_NONE;
+    }
+    if (job_starts_once(&run.policy) && run.launch_boot == 0) {
+        run.launch_boot = a->node->executor->hello.boot_hash;
     }
     (void)body_bytes(&a->payload, &payload);
     peer_write_run_offer(&offer, &run, a->doc->job, payload);
@@ -732,6 +736,11 @@ static void load_one(void *arg, const char *name, struct str text)
          * accepted, or this node owns the run now. */
         files_remove(n->dirs.remote_attempts, name);
         return;
+    }
+    /* Only an attempt of an earlier boot keeps its mark, which tells the owner that the program may
+     * have begun although the launcher does not know of it. */
+    if (o.run.launch_boot == n->executor->hello.boot_hash) {
+        o.run.launch_boot = 0;
     }
     if (attempt_find(n, o.run.id) == NULL && n->executor->remote_attempts < REMOTE_ATTEMPTS_MAX) {
         (void)capacity_hold_again(n->executor->capacity, &o.run, o.job);

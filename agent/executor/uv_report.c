@@ -76,7 +76,7 @@ void report_before_only_start(struct attempt *a)
     struct peer_report r = { .run = a->run };
 
     run_move(&r.run, RUN_RUNNING, sys_wall_us());
-    r.run.may_have_begun = 1;
+    r.run.launch_boot = a->node->executor->hello.boot_hash;
     peer_write_attempt_report(&body, &r);
     a->call = peer_post(a->node, scope_of(a), a->owner, "/v1/peer/started", &body, END_MS,
                         on_only_start_answered, a);

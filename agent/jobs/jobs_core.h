@@ -137,7 +137,7 @@ enum job_event_type {
     JOB_EV_RECLAIMED, /* id, run: only run->epoch and run->reclaims are copied */
     JOB_EV_ABANDON,   /* id, result (reason, detail): the run ends without a retry, if it waits */
     JOB_EV_REPLICA_NODES, /* id, run: only run->replica_nodes is copied */
-    JOB_EV_MAY_BEGIN,     /* id: sets the record's may_have_begun */
+    JOB_EV_MAY_BEGIN,     /* id, run: only run->launch_boot is copied */
     JOB_EV_PROGRESS,      /* id, run: only run->progress is copied */
     JOB_EV_SIZED,         /* id, run: only run->limits is copied, while the run is being placed */
     JOB_EV_TICK,          /* only time has passed */
@@ -169,6 +169,9 @@ struct job_result {
      * TIMEOUT, too many of the job's runs were started, and the run is retried with its processors
      * unknown. */
     bool uncharged;
+    /* With NODE_LOST: the executor is gone or its machine has restarted, so a started_us of 0 does
+     * not prove that the program has not begun. */
+    bool is_start_unknown;
     /* If `reason` is OOM: retry at once with this memory reservation and at least this limit,
      * without using up a retry. 0: the normal retry policy applies. */
     uint64_t grow_bytes;
@@ -233,7 +236,8 @@ struct job_event {
     enum run_waits waits_for;
     const char *job;
     const char *node;
-    /* set for JOB_EV_SUBMIT, _RETRY, _RECOVER, _TAKE, _REPLICA_NODES, _PROGRESS and _SIZED */
+    /* set for JOB_EV_SUBMIT, _RETRY, _RECOVER, _TAKE, _REPLICA_NODES, _MAY_BEGIN, _PROGRESS and
+     * _SIZED */
     const struct run *run;
     const struct job_result *result; /* set for JOB_EV_REFUSED and JOB_EV_ENDED */
     /* For JOB_EV_ENDED: the most memory that a retry after an OOM kill may get; 0: no limit. */

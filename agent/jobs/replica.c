@@ -44,7 +44,7 @@ static int cmp_rest(const struct run *a, const struct run *b)
 
     c = c != 0 ? c : order(a->outbox.version, b->outbox.version);
     c = c != 0 ? c : order((uint64_t)a->started_us, (uint64_t)b->started_us);
-    c = c != 0 ? c : order(a->may_have_begun, b->may_have_begun);
+    c = c != 0 ? c : order(a->launch_boot, b->launch_boot);
     c = c != 0 ? c : order((uint64_t)a->placed_us, (uint64_t)b->placed_us);
     c = c != 0 ? c : order(a->reason, b->reason);
     c = c != 0 ? c : order((uint64_t)a->exit_code + 1, (uint64_t)b->exit_code + 1);

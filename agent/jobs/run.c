@@ -144,7 +144,7 @@ static void run_forget_attempt(struct run *r)
         memset(&r->progress, 0, sizeof r->progress);
     }
     r->started_us = 0;
-    r->may_have_begun = 0;
+    r->launch_boot = 0;
     r->start = RUN_START_NONE;
     r->node[0] = '\0';
 }

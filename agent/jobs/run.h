@@ -399,9 +399,6 @@ struct run {
     uint8_t output_truncated;
     uint8_t log_truncated;
     uint8_t cancel_asked; /* a cancel was requested, and the end is still to come */
-    /* The run starts only once, and the executor of this attempt may have been told to launch it
-     * (agent/runs/uv_start_once.c). */
-    uint8_t may_have_begun;
     uint8_t replica_nodes_len;
     uint8_t debug;      /* enum run_debug */
     uint8_t waits_for;  /* enum run_waits; set only in responses to clients */
@@ -429,6 +426,9 @@ struct run {
      * one (replica.h). The store computes the number on each read. */
     uint32_t merged;
     uint32_t payload_checksum; /* from run_finish_checksum(); 0: the record has none */
+    /* Not 0 once the executor of a run that starts only once may launch this attempt: the
+     * executor's sandbox_hello.boot_hash at that time (agent/runs/uv_start_once.c). */
+    uint32_t launch_boot;
     struct digest image_digest;
     /* SHA-256 of the request that created the run; not shown to clients */
     uint8_t request_hash[32];

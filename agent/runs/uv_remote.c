@@ -185,6 +185,7 @@ static void give_up_attempt(struct runs_remote *r, const char *why, uint64_t sil
         .reason = RUN_REASON_NODE_LOST,
         .exit_code = -1,
         .uncharged = !r->started,
+        .is_start_unknown = true,
         .detail = detail,
     };
 
@@ -413,7 +414,7 @@ static void on_only_start_recorded(void *arg, bool may_begin)
     }
 }
 
-/* A report with may_have_begun comes before the start, and asks whether the program may start. */
+/* A report with a launch_boot comes before the start, and asks whether the program may start. */
 void runs_serve_start_report(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_report report;
@@ -424,7 +425,7 @@ void runs_serve_start_report(struct node *n, struct query *q, struct str from, s
         return;
     }
     struct runs_remote *r = find_reported_attempt(n, from, &report.run);
-    if (r != NULL && report.run.may_have_begun) {
+    if (r != NULL && report.run.launch_boot != 0) {
         runs_record_only_start(n, scope_of(q), &report.run, on_only_start_recorded, q);
         peer_free_attempt_report(&report);
         return;

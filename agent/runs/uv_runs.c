@@ -60,9 +60,13 @@ static void on_run_page_loaded(void *arg, int status, const struct run *runs, si
     struct node *n = arg;
 
     for (size_t i = 0; status == 0 && i < len; i++) {
-        struct job_event ev = { .type = JOB_EV_RECOVER, .id = runs[i].id, .run = &runs[i] };
+        struct run run = runs[i];
+        struct job_event ev = { .type = JOB_EV_RECOVER, .id = run.id, .run = &run };
         if (yield_run_without_payload(n, &runs[i])) {
             continue;
+        }
+        if (base_is_self(n, str_of(run.node)) && run.launch_boot == executor_hello(n)->boot_hash) {
+            run.launch_boot = 0; /* the launcher knows whether the attempt has begun */
         }
         runs_process_job_event(n, &ev);
         if (run_is_batch(&runs[i])) {
@@ -197,7 +201,9 @@ static void replicate_before_attempt_start(struct node *n, struct scope *scope,
                                            const struct run *run, runs_confirmed_fn *fn, void *arg)
 {
     if (job_starts_once(&run->policy)) {
-        runs_record_only_start(n, scope, run, fn, arg);
+        struct run marked = *run;
+        marked.launch_boot = executor_hello(n)->boot_hash;
+        runs_record_only_start(n, scope, &marked, fn, arg);
     } else if (run->replica_nodes_len != 0 && runs_is_rate_limit_coordinator(n, run)) {
         runs_await_replicas(n, scope, &run->id, 1, fn, arg);
     } else {

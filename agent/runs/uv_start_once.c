@@ -2,9 +2,11 @@
  * Lets a run with "retries": {"max": 0} start at most once. Its program is launched only when every
  * node that could later queue the run again knows that the attempt may have begun:
  *
- *   the executor is ready ─> may_have_begun is durable here ─> the replica nodes have it ─> launch
+ *   the executor is ready ─> launch_boot is durable here ─> the replica nodes have it ─> launch
  *
- * An attempt that is lost without that mark has not begun, and is placed again.
+ * An attempt that is lost without that mark has not begun, and is placed again. With the mark, only
+ * the executor can tell that it has not, and only until its machine restarts: a power loss may take
+ * the sandbox's files, which are not synced.
  */
 #include "agent/runs/replicas/uv_replication.h"
 
@@ -14,7 +16,7 @@ enum { SILENCE_MS = 10 * 1000 };
 struct only_start {
     struct node *node;
     struct ulid id;
-    uint32_t attempt;
+    uint32_t attempt, launch_boot;
     runs_confirmed_fn *fn;
     void *arg;
     struct scope_defer later;
@@ -32,7 +34,7 @@ static void answer_executor(void *arg, bool is_recorded)
     struct run run;
 
     (void)scope_end(scope_of(arg));
-    x.fn(x.arg, is_recorded && find_unstarted_attempt(&x, &run) && run.may_have_begun);
+    x.fn(x.arg, is_recorded && find_unstarted_attempt(&x, &run) && run.launch_boot != 0);
 }
 
 static void on_mark_stored(void *arg, int status)
@@ -50,16 +52,16 @@ static void on_mark_stored(void *arg, int status)
 static void store_mark(void *arg)
 {
     struct only_start *x = arg;
-    struct job_event ev = { .type = JOB_EV_MAY_BEGIN, .id = x->id };
     struct run run;
+    struct job_event ev = { .type = JOB_EV_MAY_BEGIN, .id = x->id, .run = &run };
 
     if (!find_unstarted_attempt(x, &run)) {
         answer_executor(x, false);
         return;
     }
+    run.launch_boot = x->launch_boot;
     runs_process_job_event(x->node, &ev);
     /* The queue's write is lazy. When this write is durable, that one is too. */
-    run.may_have_begun = 1;
     base_asked(job_store_put_run(x->node->store, scope_of(x), &run, NULL, on_mark_stored, x));
 }
 
@@ -68,8 +70,11 @@ void runs_record_only_start(struct node *n, struct scope *scope, const struct ru
 {
     struct only_start *x = base_open(scope, sizeof *x, NULL);
 
-    *x = (struct only_start){
-        .node = n, .id = attempt->id, .attempt = attempt->attempt, .fn = fn, .arg = arg
-    };
+    *x = (struct only_start){ .node = n,
+                              .id = attempt->id,
+                              .attempt = attempt->attempt,
+                              .launch_boot = attempt->launch_boot,
+                              .fn = fn,
+                              .arg = arg };
     scope_defer_post(scope_of(x), &x->later, store_mark, x); /* the queue may be in a step */
 }

@@ -91,6 +91,7 @@ enum {
     SANDBOX_H_WORKER_SLOTS,
     SANDBOX_H_EXTRA_SLOTS,
     SANDBOX_H_MEMORY_LEFT,
+    SANDBOX_H_BOOT_HASH,
 };
 enum sandbox_hello_flag {
     SANDBOX_HELLO_MEMORY = 1,

@@ -33,6 +33,7 @@ struct sandbox_hello {
     uint64_t memory_left_bytes; /* the part of memory_bytes that other programs leave now */
     uint32_t cpus_milli;
     uint64_t uid_base;
+    uint32_t boot_hash; /* changes when the machine restarts; never 0 */
 };
 
 enum sandbox_start_kind { SANDBOX_COLD, SANDBOX_CACHED, SANDBOX_WARM };

@@ -68,8 +68,9 @@ struct virtual_host {
     uint64_t unpack_us[2];         /* when the last unpacking of an image began, and ended */
     uint64_t unpack_delay_us;      /* an unpacking takes so much longer */
     bool off;                      /* the machine, not only the process */
-    bool has_left;                 /* it has handed everything over, and is no member now */
-    bool defers_removals;          /* the launcher is too busy to remove directories */
+    uint32_t power_cuts;
+    bool has_left;        /* it has handed everything over, and is no member now */
+    bool defers_removals; /* the launcher is too busy to remove directories */
     struct {
         uint64_t queue, lease, table, hashes;
     } recounted; /* the steps of each core at its last recount */

@@ -288,6 +288,7 @@ void virtual_node_kill(struct virtual_host *h, bool power)
     h->hung_until_us = 0;
     h->off = power;
     if (power) {
+        h->power_cuts++;
         virtual_boxes_kill(h);
     }
     end(h);

@@ -101,7 +101,8 @@ static void message_comes(struct virtual_event *ev)
                                          .cgroup_version = 2,
                                          .memory_bytes = UINT64_C(16) << 30,
                                          .memory_left_bytes = UINT64_C(16) << 30,
-                                         .cpus_milli = 8000 };
+                                         .cpus_milli = 8000,
+                                         .boot_hash = m.ev.host->power_cuts + 1 };
     const struct sandbox_ended ended = {
         .run = m.run, .attempt = m.attempt, .adopted = m.adopted, .result = m.result
     };

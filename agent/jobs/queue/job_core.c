@@ -366,7 +366,7 @@ static void settle(struct job_core *c, struct job_entry *e)
     struct run *r = job_core_unpack(c, e);
 
     list_remove(&e->link);
-    if (r->state == RUN_RUNNING || r->may_have_begun) {
+    if (r->state == RUN_RUNNING || r->launch_boot != 0) {
         const struct job_result lost = {
             .reason = RUN_REASON_NODE_LOST,
             .exit_code = -1,

@@ -47,6 +47,14 @@ static bool is_sigill_retry_free(const struct job_entry *e, const struct run *r,
            job_exit_means(&r->policy, r->exit_code) != RUN_EXIT_FAILS;
 }
 
+/* An entry in limbo has an attempt from before a restart or a failover. */
+static bool may_have_begun(const struct job_entry *e, const struct run *r,
+                           const struct job_result *res)
+{
+    return r->started_us != 0 ||
+           (r->launch_boot != 0 && (res->is_start_unknown || e->phase == JOB_PH_LIMBO));
+}
+
 static enum job_again may_again(const struct job_core *c, const struct job_entry *e,
                                 const struct run *r, const struct job_result *res)
 {
@@ -86,7 +94,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     case RUN_REASON_SANDBOX:
         break;
     case RUN_REASON_NODE_LOST:
-        if (job_starts_once(&r->policy) && (r->started_us != 0 || r->may_have_begun)) {
+        if (job_starts_once(&r->policy) && may_have_begun(e, r, res)) {
             return JOB_AGAIN_NO;
         }
         if (res->uncharged || res->reason == RUN_REASON_CANCELLED ||

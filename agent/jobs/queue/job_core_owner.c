@@ -138,7 +138,7 @@ static void on_amend(struct job_core *c, const struct job_event *ev)
         r->epoch = ev->run->epoch;
         r->reclaims = ev->run->reclaims;
     } else if (ev->type == JOB_EV_MAY_BEGIN) {
-        r->may_have_begun = 1;
+        r->launch_boot = ev->run->launch_boot;
     } else {
         r->progress = ev->run->progress;
     }

@@ -385,7 +385,7 @@ int job_db_adopt(struct job_db *db, const struct run *run)
                                                 !job_replica_is_same_end(&have, run)))) {
         return -ESTALE; /* meanwhile another node took over, or the run ended */
     }
-    if (r == 0 && have.may_have_begun && !run->may_have_begun) {
+    if (r == 0 && have.launch_boot != 0 && run->launch_boot == 0) {
         return -ESTALE; /* meanwhile the owner has let the program start */
     }
     bool replayed = false;

@@ -173,6 +173,7 @@ static void report_hello(struct sandbox_client *c, const struct sandbox_msg *m)
         .memory_left_bytes = m->number[SANDBOX_H_MEMORY_LEFT],
         .cpus_milli = (uint32_t)m->number[SANDBOX_H_CPUS_MILLI],
         .uid_base = m->number[SANDBOX_H_UID_BASE],
+        .boot_hash = (uint32_t)m->number[SANDBOX_H_BOOT_HASH],
     };
     c->is_rootless = (flags & SANDBOX_HELLO_ROOTLESS) != 0;
     c->events->hello(c->arg, &h);

@@ -20,6 +20,7 @@
 #include "agent/sandbox/network/sys_nat.h"
 #include "agent/sandbox/sys_data.h"
 #include "common/log.h"
+#include "common/map.h"
 #include "common/mem.h"
 #include "common/sys/sys_child.h"
 #include "common/sys/sys_user.h"
@@ -161,6 +162,7 @@ static void agent_hello(struct launcher *l)
     m.number[SANDBOX_H_MEMORY_LEFT] = sandbox_memory_measure_left(l);
     m.number[SANDBOX_H_CPUS_MILLI] = sandbox_cgroup_cpus(&l->cg);
     m.number[SANDBOX_H_UID_BASE] = l->settings->sandbox.uid_base;
+    m.number[SANDBOX_H_BOOT_HASH] = (uint32_t)map_hash(0, 0, l->boot_id, strlen(l->boot_id)) | 1;
     sandbox_agent_send(l, &m, NULL, 0);
 }
 

@@ -112,6 +112,54 @@ SCENARIO(an_executor_that_loses_power_at_the_start_loses_the_run)
     expect_one_start(0, id, RUN_LOST);
 }
 
+/* The mark is stored, but the executor n1 has not heard so. */
+static struct ulid mark_without_launch(void)
+{
+    begin_cluster(2, ONCE ",\"wait_for_node\":true" ONLY_ON("n1"));
+    script_intercept(1, 0, "started", VIRTUAL_ANSWER_LOST);
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(0, id).launch_boot != 0);
+    return id;
+}
+
+static void restart_executor(bool loses_power)
+{
+    virtual_node_kill(&virtual_hosts[1], loses_power);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[1]));
+    script_intercept(1, 0, "started", VIRTUAL_DELIVERED);
+    virtual_node_start(&virtual_hosts[1]);
+}
+
+SCENARIO(a_restarted_agent_knows_that_it_has_launched_nothing)
+{
+    const struct ulid id = mark_without_launch();
+    restart_executor(false);
+    expect_one_start(0, id, RUN_SUCCEEDED);
+}
+
+SCENARIO(a_restarted_machine_does_not_know_what_it_has_launched)
+{
+    const struct ulid id = mark_without_launch();
+    restart_executor(true);
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_LOST);
+    assert_int_equal(script_seen.starts, 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(an_owner_does_not_know_what_it_had_launched_before_a_power_loss)
+{
+    begin_cluster(2, ONCE ONLY_ON("n0"));
+    const struct ulid id = script_accept_delayed(0, 1).id;
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    SCRIPT_AWAIT(script_record(0, id).launch_boot != 0);
+    cut_power_at_once(0);
+    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
+    virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_LOST);
+    assert_int_equal(script_seen.starts, 0);
+    virtual_cluster_stop();
+}
+
 SCENARIO(an_attempt_that_waits_for_its_image_survives_its_executor)
 {
     begin_cluster(2, ONCE ",\"wait_for_node\":true" ONLY_ON("n1"));
