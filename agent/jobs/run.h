@@ -427,7 +427,7 @@ struct run {
     uint32_t merged;
     uint32_t payload_checksum; /* from run_finish_checksum(); 0: the record has none */
     /* Not 0 once the executor of a run that starts only once may launch this attempt: the
-     * executor's sandbox_hello.boot_hash at that time (agent/runs/uv_start_once.c). */
+     * executor's sandbox_hello.boot_hash at that time (agent/runs/replicas/uv_start_once.c). */
     uint32_t launch_boot;
     struct digest image_digest;
     /* SHA-256 of the request that created the run; not shown to clients */

@@ -273,12 +273,6 @@ void runs_renew_remote_attempt_epoch(struct node *n, const struct run *run);
  * node. */
 void runs_untrack_remote_attempt(struct node *n, struct ulid id);
 
-/* -- uv_start_once.c -- */
-/* Records that the attempt of a run that starts only once is about to begin, with its launch_boot.
- * Calls fn from the loop, with true if the program may be launched. */
-void runs_record_only_start(struct node *n, struct scope *scope, const struct run *attempt,
-                            runs_confirmed_fn *fn, void *arg);
-
 /* -- uv_locate.c -- */
 /* Receives the result of runs_locate_run(). `name` is a node, or "" for this node.
  *   a run, and a name   the best record that was found, and the node to ask about the run

@@ -116,7 +116,7 @@ struct runs_replicas {
     bool changed;             /* uv_repair.c has to check the replicas of the stored runs again */
     bool are_entries_changed; /* the same for the unfinished runs in `list` */
     /* Replication does not call the queue or the failover directly. It uses these hooks.
-     * on_event passes JOB_EV_STORED and JOB_EV_REPLICA_NODES to the queue. */
+     * on_event passes JOB_EV_STORED, JOB_EV_REPLICA_NODES and JOB_EV_MAY_BEGIN to the queue. */
     void (*on_event)(struct node *n, struct job_event *ev);
     /* a replica node has refused a record, because its record `stands` wins */
     void (*on_refused)(struct node *n, const struct run *stands);
@@ -315,5 +315,11 @@ bool runs_delete_refused_replica(struct node *n, const struct peer_about *asked,
  * another node owns it. A live replica node is waited for until silence_ms have passed. */
 void runs_confirm_ownership(struct node *n, struct scope *scope, const struct run *run,
                             uint64_t silence_ms, runs_confirmed_fn *fn, void *arg);
+
+/* -- uv_start_once.c -- */
+/* Records that the attempt of a run that starts only once is about to begin, with its launch_boot.
+ * Calls fn from the loop, with true if the program may be launched. */
+void runs_record_only_start(struct node *n, struct scope *scope, const struct run *attempt,
+                            runs_confirmed_fn *fn, void *arg);
 
 #endif

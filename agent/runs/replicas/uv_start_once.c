@@ -60,7 +60,7 @@ static void store_mark(void *arg)
         return;
     }
     run.launch_boot = x->launch_boot;
-    runs_process_job_event(x->node, &ev);
+    x->node->replicas->on_event(x->node, &ev);
     /* The queue's write is lazy. When this write is durable, that one is too. */
     base_asked(job_store_put_run(x->node->store, scope_of(x), &run, NULL, on_mark_stored, x));
 }
