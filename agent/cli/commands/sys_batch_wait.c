@@ -34,7 +34,8 @@ struct batch {
     uint64_t contact_ms, state_ms;
     int broken; /* -Exxx if a result could not be printed; else 0 */
     struct err why;
-    unsigned gone; /* runs whose output was lost; they count as failures */
+    unsigned shown_failed; /* they count even if a user has retried them since */
+    unsigned gone;         /* runs whose output was lost; they count as failures */
     struct json_doc *state;
 };
 
@@ -130,6 +131,7 @@ static int show_run(struct batch *b, struct err *e)
         b->gone++;
     } else if (!str_among(cli_json_str(run, "state"), "succeeded cancelled")) {
         cli_text_safe(&why, cli_json_str(run, "detail"));
+        b->shown_failed++;
     } else if (!cli_json_null(run, "output_gone")) {
         (void)buf_adds(&why, "its output was lost with its node (store.replicate_output_bytes)");
         b->gone++;
@@ -174,7 +176,9 @@ static double count_of(const struct batch *b, const char *state)
 
 static double failed_of(const struct batch *b)
 {
-    return cli_json_num(json_root(b->state), "count") - count_of(b, "succeeded") + b->gone;
+    const double failed = cli_json_num(json_root(b->state), "count") - count_of(b, "succeeded");
+
+    return (failed > b->shown_failed ? failed : b->shown_failed) + b->gone;
 }
 
 static void look(struct batch *b)

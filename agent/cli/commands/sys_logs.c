@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
+#include "agent/jobs/run.h"
 #include "common/ids.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
@@ -14,6 +15,7 @@ enum { TARGET_MAX = 8 * 1024, TRIES_MAX = 20, PAUSE_MS = 250 };
 /* The progress of copying a stream to stdout, so that a broken download can resume. */
 struct stream {
     uint64_t seen; /* bytes written so far */
+    uint32_t crc;  /* of those bytes */
     uint64_t skip; /* bytes at the start of this response that were already written */
     bool closed;   /* a write to stdout failed: do not retry */
 };
@@ -33,6 +35,7 @@ static int to_stdout(void *arg, struct str data, struct err *e)
         return err_set(e, rc, "cannot write to stdout");
     }
     s->seen += data.n;
+    s->crc = run_add_to_checksum(s->crc, data);
     return 0;
 }
 
@@ -45,29 +48,28 @@ static int report_incomplete(uint64_t bytes)
         (unsigned long long)bytes);
 }
 
-/* Copies the response for target to stdout, and adds the bytes written to *bytes. resume says that
+/* Copies the response for target to stdout, and counts it in a zeroed *s. resume says that
  * a repeated request gives the same bytes, so a broken download can continue. Returns the exit
  * code. */
-static int copy_stream(struct cli_ctx *ctx, const char *target, bool resume, uint64_t *bytes)
+static int copy_counted_stream(struct cli_ctx *ctx, const char *target, bool resume,
+                               struct stream *s)
 {
     const struct cli_request req = { .method = "GET", .target = target };
-    struct stream s = { .seen = 0 };
     struct err e;
     for (int tries = 0;; tries++) {
-        uint64_t before = s.seen;
+        uint64_t before = s->seen;
         int status = 0;
-        s.skip = s.seen;
-        int rc = cli_stream(ctx, &req, to_stdout, &s, &status, &e);
+        s->skip = s->seen;
+        int rc = cli_stream(ctx, &req, to_stdout, s, &status, &e);
         if (rc == 0) {
-            *bytes += s.seen;
             return CLI_EXIT_OK;
         }
         bool broken =
-            status == 0 || (status == 200 && !s.closed && (rc == -ECONNRESET || rc == -EPIPE));
-        tries = s.seen > before ? 0 : tries;
-        bool begun = s.seen > 0 || tries > 0;
+            status == 0 || (status == 200 && !s->closed && (rc == -ECONNRESET || rc == -EPIPE));
+        tries = s->seen > before ? 0 : tries;
+        bool begun = s->seen > 0 || tries > 0;
         if (!broken || !resume || !begun || tries >= TRIES_MAX) {
-            return broken && status == 200 ? report_incomplete(s.seen)
+            return broken && status == 200 ? report_incomplete(s->seen)
                                            : cli_fail(CLI_EXIT_FAILED, "%s", e.text);
         }
         if (tries == 0 && ctx->tty_err) {
@@ -77,10 +79,20 @@ static int copy_stream(struct cli_ctx *ctx, const char *target, bool resume, uin
     }
 }
 
+/* The same, but adds the bytes written to *bytes. */
+static int copy_stream(struct cli_ctx *ctx, const char *target, bool resume, uint64_t *bytes)
+{
+    struct stream s = { .seen = 0 };
+    const int code = copy_counted_stream(ctx, target, resume, &s);
+
+    *bytes += s.seen;
+    return code;
+}
+
 /* What a run's record said at one moment. */
 struct sighting {
     uint64_t attempt; /* the latest */
-    bool has_ended;
+    bool has_ended, is_batch;
     char state[16];
 };
 
@@ -95,6 +107,7 @@ static int fetch_run_state(struct cli_ctx *ctx, const char *run, struct sighting
         int status = 0;
         int rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, &e);
         if (rc == 0 && json_uint(json_get(json_root(doc), "attempt"), UINT32_MAX, &ret->attempt)) {
+            ret->is_batch = cli_batch_counts(json_root(doc)) != NULL;
             ret->has_ended = cli_run_ended(json_root(doc));
             (void)str_copy(ret->state, sizeof ret->state, cli_json_str(json_root(doc), "state"));
             return CLI_EXIT_OK;
@@ -112,12 +125,12 @@ static int fetch_run_state(struct cli_ctx *ctx, const char *run, struct sighting
  * until the run has ended or has a later attempt. The request names the attempt, so that a broken
  * download never resumes in another attempt's stream. */
 static int follow_attempt(struct cli_ctx *ctx, const char *run, const char *path, uint64_t attempt,
-                          struct sighting *seen, uint64_t *bytes)
+                          struct sighting *seen, struct stream *s)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
 
     (void)buf_addf(&target, "%sfollow=1&attempt=%llu", path, (unsigned long long)attempt);
-    int code = copy_stream(ctx, buf_cstr(&target), true, bytes);
+    int code = copy_counted_stream(ctx, buf_cstr(&target), true, s);
     while (code == CLI_EXIT_OK && (code = fetch_run_state(ctx, run, seen)) == CLI_EXIT_OK &&
            !seen->has_ended && seen->attempt == attempt) {
         sys_sleep_ms(PAUSE_MS);
@@ -133,7 +146,9 @@ static int follow_logs(struct cli_ctx *ctx, const char *run, const char *path, u
 
     for (uint64_t attempt = seen.attempt; code == CLI_EXIT_OK && attempt <= seen.attempt;
          attempt++) {
-        code = follow_attempt(ctx, run, path, attempt, &seen, bytes);
+        struct stream s = { .seen = 0 };
+        code = follow_attempt(ctx, run, path, attempt, &seen, &s);
+        *bytes += s.seen;
     }
     return code;
 }
@@ -344,6 +359,35 @@ static int judge_attempt(const char *run, uint64_t attempt, const struct sightin
     return CLI_EXIT_OK;
 }
 
+static int to_checksum(void *arg, struct str data, struct err *e)
+{
+    uint32_t *crc = arg;
+
+    *crc = run_add_to_checksum(*crc, data);
+    return 0;
+}
+
+/* A batch can succeed after the output of a failed run was printed: by stop_after, or by a retry of
+ * that run. So what was printed is compared with the batch's output at its end. */
+static int compare_with_result(struct cli_ctx *ctx, const char *batch, const char *path,
+                               const struct stream *printed)
+{
+    const struct cli_request req = { .method = "GET", .target = path };
+    uint32_t crc = 0;
+    struct err e;
+    int status;
+
+    if (cli_stream(ctx, &req, to_checksum, &crc, &status, &e) != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    }
+    return crc == printed->crc
+               ? CLI_EXIT_OK
+               : cli_fail(CLI_EXIT_FAILED,
+                          "this is not the result of batch %s: it has the output of a run that "
+                          "failed; 'agent output %s' prints the result",
+                          batch, batch);
+}
+
 /* Follows *attempt. Without --attempt it goes on to a later one, if stdout keeps nothing of the
  * earlier one. */
 static int follow_output(struct cli_ctx *ctx, const char *run, const char *path, uint64_t *attempt,
@@ -352,11 +396,15 @@ static int follow_output(struct cli_ctx *ctx, const char *run, const char *path,
     const off_t mark = cli_mark_output();
 
     for (;;) {
-        uint64_t bytes = 0;
-        const int code = follow_attempt(ctx, run, path, *attempt, seen, &bytes);
+        struct stream s = { .seen = 0 };
+        const int code = follow_attempt(ctx, run, path, *attempt, seen, &s);
+        if (code == CLI_EXIT_OK && seen->is_batch && seen->attempt == *attempt &&
+            strcmp(seen->state, "succeeded") == 0) {
+            return compare_with_result(ctx, run, path, &s);
+        }
         if (code != CLI_EXIT_OK || seen->attempt <= *attempt ||
             cli_args_has(&ctx->args, "attempt") ||
-            (bytes != 0 && !cli_take_back_output(mark, bytes, 0))) {
+            (s.seen != 0 && !cli_take_back_output(mark, s.seen, 0))) {
             return code;
         }
         *attempt = seen->attempt;

@@ -194,3 +194,22 @@ def test_work_that_outlasts_the_grace_fails_the_run(node, script, state, exit_co
     run = node.wait_run(node.submit("stays"))
     assert (run["state"], run["exit_code"]) == (state, exit_code)
     assert said in (run["detail"] or "")
+
+
+@pytest.mark.parametrize("command", [("output", "-f"), ("wait",)])
+def test_a_batch_that_succeeds_after_a_failed_part_was_printed(node, command):
+    """The first run fails, and is retried by hand while the second pauses."""
+    put_job(node, "mended", {"image": IMAGE, "command": ["sh", "-c", f"""
+        echo attempt $AGENT_ATTEMPT
+        if [ $AGENT_INDEX = 0 ]; then [ $AGENT_ATTEMPT = 2 ]; else {PAUSE}; true; fi"""]})
+    batch = node.http("POST", "/v1/jobs/mended/batches", {"count": 2}).json()["id"]
+    p = follow(node, *command, batch, stdout=subprocess.PIPE)
+    assert p.stdout.readline() == b"attempt 1\n"
+    (failed,) = node.http("GET", f"/v1/runs?batch={batch}&state=failed").json()["runs"]
+    node.cli("retry", failed["id"])
+    assert node.wait_run(failed["id"])["state"] == "succeeded"
+    wait_until("the second run pauses", lambda: faults.pausing([node]))
+    faults.go_on([node], 1)
+    p.communicate()
+    assert (node.wait_run(batch)["state"], p.returncode) == ("succeeded", 1)
+    assert result(node, *command, batch) == (0, b"attempt 2\nattempt 1\n")
