@@ -96,7 +96,10 @@ def test_old_caches_go(node_with_image):
 
 def test_the_longest_unused_cache_makes_room(node_with_image):
     node = node_with_image(caches__max_bytes="50MiB")
-    for job in ("a", "b", "a", "c"):
+    for job in ("a", "b"):
+        count(node, job)
+    restart(node)  # the kernel's write-back of a mounted cache would count as a use
+    for job in ("a", "c"):
         count(node, job)
     assert kept(node) == ["a+kept", "c+kept"]
     await_metric(node, 'agent_cache_dropped_total{why="room"}', 1)
