@@ -112,4 +112,8 @@ const struct limits_row *limits_find(struct str field);
 uint64_t limits_get(const void *limits, const struct limits_row *row);
 void limits_set(void *limits, const struct limits_row *row, uint64_t value);
 
+/* In the detail of a run that has failed for a process that outlived the job's own. */
+#define LIMITS_GRACE_PASSED \
+    "was still at work after the job's own process had ended and its grace had passed"
+
 #endif

@@ -449,10 +449,12 @@ int cli_run_exit(const struct json *run, struct buf *why)
     if (has_code && str_eqs(reason, "exit")) {
         /* An ordinary program has printed its own errors, so nothing is added. The errors of a
          * worker (a program that serves many runs) are only in the run's "detail", also when the
-         * worker never started. No program knows why it has no network. */
+         * worker never started. No program knows why it has no network, or that its work was cut
+         * off. */
         if (cli_json_str(run, "detail").n != 0 &&
             (!cli_json_null(run, "worker") || cli_json_null(run, "started_at") ||
              str_contains(cli_json_str(run, "detail"), RUN_DETAIL_NO_NETWORK) ||
+             str_contains(cli_json_str(run, "detail"), LIMITS_GRACE_PASSED) ||
              str_contains(cli_json_str(run, "detail"), RUN_DETAIL_NO_ROUTE))) {
             why_of(run, "failed", why);
         }

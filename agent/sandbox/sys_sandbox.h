@@ -403,10 +403,18 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
 /* Updates r's disk peaks from the current usage of the sandbox's root file system. With `hits`,
  * also sets the enum sandbox_hit bits of file systems that are full. Runs inside the sandbox. */
 void sandbox_hits_check(struct sandbox_result *r, bool hits);
-/* Returns a process that computes, waits for a disk, or has unread input in a pipe without writers;
- * or 0. With counts_readers, any process counts whose stdin is such a pipe, even an empty one.
- * Runs in init. */
-pid_t sandbox_find_busy_process(bool counts_readers);
+/* What the processes do that have outlived the job's own. A reader is a process whose stdin is a
+ * pipe. */
+struct sandbox_work {
+    /* A process that computes or waits for a disk, or a reader of a closed pipe that is the client
+     * of a TCP connection; or 0. */
+    pid_t busy;
+    pid_t reader;          /* one whose closed pipe still has input; or 0 */
+    uint64_t unread_bytes; /* in the fullest such pipe */
+};
+/* These run in init. */
+struct sandbox_work sandbox_find_work(void);
+void sandbox_kill_all_but_readers(void);
 /* Lets the launcher measure how full a live sandbox's file systems are, through its init's /proc
  * entry. Values that cannot be read stay 0. */
 void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret);

@@ -174,26 +174,41 @@ def test_a_process_that_the_shell_does_not_wait_for_finishes(node):
     assert result(node, "submit", "--wait", "filter") == (0, b"first\n500000\n")
 
 
+LISTEN = "nc -l -p 8000 -e sh -c '{}' & until netstat -ltn | grep -q 8000; do sleep 0.01; done; "
+
+
 @pytest.mark.parametrize("user", ["0", "1000"])
-@pytest.mark.parametrize("reader", ["sleep 0.3; cat", "read -r line; sleep 0.3; echo $line"])
-def test_a_reader_that_sleeps_finishes(node, user, reader):
-    """As curl does, while its server answers. A pipe whose writer stays is not waited for."""
-    put_job(node, "slow", {"image": IMAGE, "grace": "5m", "user": user, "command": [
-        "sh", "-c", f"sleep 9999 | cat & exec > >({reader}); echo first"]})
+@pytest.mark.parametrize("script", [
+    "exec > >(sleep 0.3; cat); echo first",
+    LISTEN.format("read -r line; sleep 0.3; echo $line") +
+    "exec > >(nc 127.0.0.1 8000); echo first",
+    "exec > >(sort); sleep 9999 & echo first",
+], ids=["unread", "client", "held open"])
+def test_a_reader_that_sleeps_finishes(node, user, script):
+    put_job(node, "slow", {"image": IMAGE, "grace": "5m", "user": user,
+                           "command": ["sh", "-c", script]})
     assert result(node, "submit", "--wait", "slow") == (0, b"first\n")
 
 
-@pytest.mark.parametrize("script, state, exit_code, said", [
-    ("while :; do :; done &", "failed", 1, "'sh' was still at work"),
-    ("echo unread > >(exec sleep 9999)", "failed", 1, "'sleep' was still at work"),
-    ("true > >(exec sleep 9999)", "succeeded", 0, "'sleep' was still there"),
-    ("while :; do :; done & exit 3", "failed", 3, ""),
-])
-def test_work_that_outlasts_the_grace_fails_the_run(node, script, state, exit_code, said):
+@pytest.mark.parametrize("script", ["true > >(exec sleep 9999)", "echo unread > >(exec sleep 9999)",
+                                    "sleep 9999 | cat &", "true > >(exec httpd -f -p 8000)"])
+def test_an_idle_process_with_a_pipe_is_left_running_and_killed(node, script):
+    put_job(node, "idle", {"image": IMAGE, "grace": "5m", "command": ["sh", "-c", script]})
+    run = node.wait_run(node.submit("idle"))
+    assert (run["state"], run["detail"]) == ("succeeded", None)
+
+
+@pytest.mark.parametrize("script, exit_code, said", [
+    ("while :; do :; done &", 1, b"'sh' was still at work"),
+    ("seq 999 > >(while read -r line; do sleep 0.1; done)", 1, b"was still at work"),
+    (LISTEN.format("sleep 9999") + "echo sent > >(exec nc 127.0.0.1 8000)", 1,
+     b"was still at work"),
+    ("while :; do :; done & exit 3", 3, b""),
+], ids=["computes", "reads", "sends", "failed"])
+def test_work_that_outlasts_the_grace_fails_the_run(node, script, exit_code, said):
     put_job(node, "stays", {"image": IMAGE, "grace": "100ms", "command": ["sh", "-c", script]})
-    run = node.wait_run(node.submit("stays"))
-    assert (run["state"], run["exit_code"]) == (state, exit_code)
-    assert said in (run["detail"] or "")
+    p = node.cli("submit", "--wait", "stays", check=False)
+    assert p.returncode == exit_code and said in p.stderr, p
 
 
 @pytest.mark.parametrize("command", [("output", "-f"), ("wait",)])
