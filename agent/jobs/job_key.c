@@ -331,11 +331,20 @@ int job_key_read(const struct job *j, const struct job_key_args *payload, char d
     int rc = -ENOMEM;
     if (r != NULL) {
         memset(r, 0, offsetof(struct reader, piece));
-        json_find_init(&r->json, str_of(j->profile_key));
+        char pointer[JOB_PROFILE_KEY_MAX + 1];
+        const bool is_wrapped = job_key_is_payload_wrapped(j);
+        (void)str_copy(pointer, sizeof pointer, str_of(j->profile_key));
+        if (is_wrapped && str_starts(str_of(pointer), "/headers/")) {
+            for (char *c = pointer; *c != '\0';
+                 c++) { /* as the event writes the names of headers */
+                *c = *c >= 'A' && *c <= 'Z' ? (char)(*c + ('a' - 'A')) : *c;
+            }
+        }
+        json_find_init(&r->json, str_of(pointer));
         buf_init(&r->form, JOB_KEY_FORM_MAX);
         e = job_key_is_enforced(j) ? e : NULL;
-        rc = job_key_is_payload_wrapped(j) ? read_value_of_event(j, payload, r, dst, e)
-                                           : read_value(j, payload, r, dst, e);
+        rc = is_wrapped ? read_value_of_event(j, payload, r, dst, e)
+                        : read_value(j, payload, r, dst, e);
         json_find_release(&r->json);
         buf_release(&r->form);
     }

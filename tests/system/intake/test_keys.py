@@ -103,12 +103,14 @@ def test_each_way_in(node_with_image: Any, broker: Any, key: str,  # noqa: F811
 
 
 @pytest.mark.parametrize("key, value", [("/queryStringParameters/x", "query"),
-                                        ("/requestContext/http/method", "POST")])
+                                        ("/requestContext/http/method", "POST"),
+                                        ("/headers/X-Customer", "acme")])
 def test_a_body_cannot_override_a_pointer_into_the_event(node: Node, key: str, value: str) -> None:
     put(node, "wrapper", "true", profile_key=key, concurrency_per_key=1, **HOOKS)
     forged = {"queryStringParameters": {"x": "body"}, "requestContext": {"http": {"method": "X"}}}
     for body, headers in (forged, {}), (b"\xff", {}), (b"\xff", {"Content-Encoding": "gzip"}):
-        assert key_of(node, post(node, "/v1/hooks/wrapper/url?x=query", body, headers)) == value
+        run = post(node, "/v1/hooks/wrapper/url?x=query", body, {**headers, "X-Customer": "acme"})
+        assert key_of(node, run) == value
 
 
 def test_a_function_url_refuses_a_body_that_its_key_cannot_read(node: Node) -> None:
