@@ -48,7 +48,9 @@ bool http1_is_encoded(const struct http1_header *headers, size_t headers_len)
     struct str value;
 
     for (size_t i = 0; http1_header_next(&head, "Content-Encoding", &i, &value);) {
-        if (value.n != 0 && !str_ieqs(value, "identity")) {
+        /* Some clients put the character set there. */
+        if (value.n != 0 && !str_ieqs(value, "identity") && !str_ieqs(value, "utf-8") &&
+            !str_ieqs(value, "utf8")) {
             return true;
         }
     }

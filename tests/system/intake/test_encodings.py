@@ -50,8 +50,9 @@ def test_what_the_node_reads_is_refused(node: Node) -> None:
         r = node.http(method, path, BODY, headers)
         assert r.status == 415 and b"Content-Encoding" in r.body, (path, r.status, r.body)
     assert [runs_of(node, job) for job in ("plain", "keyed", "judged", "known")] == [[]] * 4
-    identity = {"Content-Type": "text/plain", "Content-Encoding": "Identity"}
-    assert node.http("POST", "/v1/jobs/plain/batches", b"1\n", identity).status == 202
+    for name in "Identity", "UTF-8":
+        plain = {"Content-Type": "text/plain", "Content-Encoding": name}
+        assert node.http("POST", "/v1/jobs/plain/batches", b"1\n", plain).status == 202
 
 
 def test_what_only_passes_reaches_the_job(node: Node) -> None:
