@@ -288,6 +288,21 @@ static bool find_workspace(const struct cli_install *install, cli_install_read_f
     return find_python_workspace(read_file, arg, path);
 }
 
+/* A project may have several locks called pylock.NAME.toml, and nothing says which one applies. */
+static int check_named_pylocks(const struct cli_folder *f, struct err *e)
+{
+    for (size_t i = 1; i < cli_folder_len(f); i = cli_folder_at(f, i)->end) {
+        const struct str name = cli_folder_path(f, cli_folder_at(f, i));
+        if (str_matches_one(name, STR("pylock.*.toml"))) {
+            return err_say(e, -EINVAL,
+                           "the install would ignore the versions in %.*s: copy the lock that "
+                           "applies to pylock.toml, or " SET_COMMAND,
+                           STR_ARG(name));
+        }
+    }
+    return 0;
+}
+
 int cli_install_obey_lock(struct cli_install *install, const struct cli_folder *f,
                           cli_install_read_fn *read_file, void *arg, struct buf *ret_line,
                           struct err *e)
@@ -295,7 +310,12 @@ int cli_install_obey_lock(struct cli_install *install, const struct cli_folder *
     AUTO_BUF struct buf path = BUF_INIT(256);
 
     const struct foreign_lock *lock = find_foreign_lock(install, f, read_file, arg);
-    const int rc = install->tool != NULL ? check_locks_are_sent(install, f, lock, e) : 0;
+    int rc = install->tool != NULL ? check_locks_are_sent(install, f, lock, e) : 0;
+    if (rc == 0 && uses_tool(install, "pip uv") &&
+        cli_folder_find_at_top(f, "pylock.toml") == NULL &&
+        cli_folder_find_at_top(f, "uv.lock") == NULL) {
+        rc = check_named_pylocks(f, e);
+    }
     if (rc != 0) {
         return rc;
     }

@@ -153,10 +153,11 @@ def test_a_link_is_no_lock(node, app):
     assert code == 1 and "package-lock.json, because it is a symbolic link" in said
 
 
-def test_pip_cannot_obey_pixi(node, app):
-    fill(app, {"requirements.txt": "fast", "pixi.lock": ""})
+@pytest.mark.parametrize("lock", ["pixi.lock", "pylock.prod.toml"])
+def test_a_lock_that_pip_cannot_obey(node, app, lock):
+    fill(app, {"requirements.txt": "fast", lock: ""})
     code, said = preview(node, app, "pip")
-    assert code == 1 and "ignore the versions in pixi.lock" in said
+    assert code == 1 and f"ignore the versions in {lock}" in said
 
 
 def write_toml_lock(*packages, table="package"):
