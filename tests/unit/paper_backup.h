@@ -35,6 +35,11 @@ struct supply_tag_times supply_get_tag_times(const struct node *n, const struct 
     return (struct supply_tag_times){ .moved_us = 0 };
 }
 
+bool supply_has_upstream(const struct node *n, const char *repository)
+{
+    return false;
+}
+
 void supply_fetch(struct node *n, const struct image_ref *ref, answer_text_fn *fn, void *arg)
 {
     fail();

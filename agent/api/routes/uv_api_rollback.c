@@ -185,14 +185,17 @@ static void choose_image(void *arg, struct str merged)
         ran = json_count(run, "revision") == r->to ? read_image(run, ran) : ran;
     }
     const bool is_deployed = ran.algo != DIGEST_NONE && digest_eq(&ran, &r->deployed);
-    if (is_deployed && !r->is_before_deploy) {
+    const struct digest applied = read_image(r->revision, (struct digest){ .algo = DIGEST_NONE });
+    /* Between two applies with the same image, no push was part of a deploy. */
+    if (is_deployed && !r->is_before_deploy &&
+        (r->is_same_document || !digest_eq(&ran, &applied))) {
         r->is_before_deploy = true;
         r->until_us = find_deploy_start(r);
         search_runs(r);
         return;
     }
     if (ran.algo == DIGEST_NONE || (is_deployed && r->is_same_document)) {
-        ran = read_image(r->revision, (struct digest){ .algo = DIGEST_NONE });
+        ran = applied;
     }
     if (ran.algo == DIGEST_NONE && !r->is_forced &&
         supply_get_tag_times(r->call->api->node, &r->image).may_have_moved_us >

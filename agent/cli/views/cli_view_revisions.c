@@ -90,6 +90,11 @@ void cli_view_rollback(struct cli_view *v, const struct json *before, const stru
         (void)buf_addf(v->out, " rolled back to revision %.0f (as revision %.0f)\n", restored,
                        cli_json_num(job, "revision"));
         cli_documents_diff(v, before, job);
+        if (str_contains(cli_json_str(job, "image"), "@") &&
+            !str_contains(cli_json_str(before, "image"), "@")) {
+            (void)buf_adds(v->out,
+                           "The job keeps this image until its next apply, also after a push.\n");
+        }
     } else {
         (void)buf_addf(v->out, " unchanged: it equals revision %.0f\n", restored);
     }

@@ -115,7 +115,8 @@ def test_a_tag_of_an_upstream(site):
 def test_a_push_since_the_current_revision(app):
     app.push("bad")
     assert run(app.node, app.name) == "bad"
-    assert app.roll_back() == "good"
+    assert b"keeps this image until its next apply" in app.other.cli("rollback", app.name).stdout
+    assert run(app.other, app.name) == "good"
 
 
 def test_a_push_since_the_second_revision(app):
@@ -133,3 +134,11 @@ def test_each_push_ran_before_the_apply(app):
         assert run(app.node, app.name) == word
     app.apply()
     assert app.roll_back() == "better"
+
+
+def test_a_push_that_was_undone_before_the_apply(app):
+    for word in ("bad", "good"):
+        app.push(word)
+        assert run(app.node, app.name) == word
+    app.apply(env={"V": "2"})
+    assert app.roll_back() == "good"
