@@ -37,6 +37,8 @@ enum {
     RUNS_REFUSED_MS = 1000,
     RUNS_UNREACHED_MS = 3000, /* pause before the next offer to a peer that could not be reached */
     RUNS_ANSWER_FRESH_MS = 500, /* the load in a peer's response counts as current for this long */
+    /* The table may hold a load row back for so long, and dates it by its publication. */
+    RUNS_ROW_HELD_MS = 1000,
     RUNS_WORKERS_FRESH_MS = 3000, /* a peer's row shows a change of its workers within this time */
     /* A run of priority 0 waits this long before it claims (reserves) capacity on a node; a run of
      * the highest priority waits a tenth of it. A run that is known to be long waits a tenth again.

@@ -203,7 +203,8 @@ static void copy_peer_workers(struct route_workers *to, const struct runs_peer *
 static const struct route_workers *get_peer_workers(const struct runs_core *c,
                                                     const struct runs_core_peer *p)
 {
-    const bool fresh = p->fresh_workers_ms != 0 && p->fresh_workers_ms >= p->seen_ms &&
+    const bool fresh = p->fresh_workers_ms != 0 &&
+                       p->fresh_workers_ms + RUNS_ROW_HELD_MS >= p->seen_ms &&
                        c->now_ms - p->fresh_workers_ms <= RUNS_WORKERS_FRESH_MS;
 
     return fresh ? &p->fresh_workers : &p->workers;

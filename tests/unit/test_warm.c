@@ -473,6 +473,9 @@ TEST_BETWEEN(the_end_of_a_run_tells_of_an_idle_worker_before_the_row_does, setup
                                          .result = &done });
     assert_true(goes_to_n2(f));
     f->now_ms += 10;
+    runs_case_step(f, row_of_n2(NULL)); /* it may be from before the end */
+    assert_true(goes_to_n2(f));
+    f->now_ms += RUNS_ROW_HELD_MS;
     runs_case_step(f, row_of_n2(NULL));
     assert_false(goes_to_n2(f));
 }
