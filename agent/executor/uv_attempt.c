@@ -353,8 +353,8 @@ void attempt_announced(void *arg, bool is_confirmed)
     }
 }
 
-/* A run that starts only once is lost if it fails after its announcement, so it is checked before
- * that too. */
+/* A run that starts only once is lost if its node dies after the announcement. So it is announced
+ * only if it may begin. */
 static void announce_and_launch(struct attempt *a)
 {
     const bool starts_once = job_starts_once(&a->run.policy);
