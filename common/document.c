@@ -7,7 +7,7 @@
 #define OF_RETRIES "delay max_delay"
 #define OF_TRIGGERS "tolerance jitter start_deadline run_every for debounce every"
 
-enum { DURATION_CAP = 64 };
+enum { DURATION_CAP = 64, COMPARED_MAX = 4 * 1024 * 1024 };
 
 static bool is_duration(struct str key, const char *names)
 {
@@ -198,4 +198,30 @@ void document_write(struct json_w *w, const struct json *document)
         }
     }
     json_w_end(w);
+}
+
+static void write_compared_members(struct buf *out, const struct json *document,
+                                   bool (*is_ignored)(struct str key))
+{
+    struct json_w w;
+
+    json_w_begin(&w, out);
+    JSON_EACH (m, document) {
+        if (!is_ignored(m->key)) {
+            json_w_keystr(&w, m->key);
+            json_w_value(&w, m);
+        }
+    }
+    json_w_end(&w);
+}
+
+bool document_equals(const struct json *a, const struct json *b, bool (*is_ignored)(struct str key))
+{
+    AUTO_BUF struct buf first = BUF_INIT(COMPARED_MAX);
+    AUTO_BUF struct buf second = BUF_INIT(COMPARED_MAX);
+
+    write_compared_members(&first, a, is_ignored);
+    write_compared_members(&second, b, is_ignored);
+    return buf_error(&first) == 0 && buf_error(&second) == 0 &&
+           str_eq(buf_str(&first), buf_str(&second));
 }

@@ -17,6 +17,10 @@ void document_write_triggers(struct json_w *w, const struct json *triggers);
 /* Writes the value of the document's member "trigger_options", which must be an object. */
 void document_write_trigger_options(struct json_w *w, const struct json *options);
 
+/* Do two documents have the same text, apart from the members for which is_ignored is true? */
+bool document_equals(const struct json *a, const struct json *b,
+                     bool (*is_ignored)(struct str key));
+
 /* Converts a value of "env" to text: a string, or a number or boolean as it was written. A real
  * number keeps its spelling if it was parsed with keep_numbers. *ret may point into *scratch.
  * Returns false for any other type. */

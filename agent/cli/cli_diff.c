@@ -1,5 +1,6 @@
 /* Compares a job's current document with a new one. */
 #include "agent/cli/cli_internal.h"
+#include "common/document.h"
 
 enum { DOCUMENT_MAX = 4 * 1024 * 1024 };
 
@@ -16,29 +17,9 @@ static bool is_left_out(struct str key, const struct json *a, const struct json 
                                  !str_eq(json_slice(a, "image"), json_slice(b, "image")));
 }
 
-static void write_document(struct buf *out, const struct json *job)
-{
-    struct json_w w;
-
-    json_w_begin(&w, out);
-    JSON_EACH (m, job) {
-        if (!is_of_answer(m->key)) {
-            json_w_keystr(&w, m->key);
-            json_w_value(&w, m);
-        }
-    }
-    json_w_end(&w);
-}
-
 bool cli_documents_same(const struct json *a, const struct json *b)
 {
-    AUTO_BUF struct buf first = BUF_INIT(DOCUMENT_MAX);
-    AUTO_BUF struct buf second = BUF_INIT(DOCUMENT_MAX);
-
-    write_document(&first, a);
-    write_document(&second, b);
-    return buf_error(&first) == 0 && buf_error(&second) == 0 &&
-           str_eq(buf_str(&first), buf_str(&second));
+    return document_equals(a, b, is_of_answer);
 }
 
 /* Appends the value as compact JSON; nothing if it is missing or null. */

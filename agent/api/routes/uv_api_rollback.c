@@ -8,6 +8,7 @@
 #include "agent/api/api_internal.h"
 #include "agent/api/api_merge.h"
 #include "agent/supply/uv_supply.h"
+#include "common/document.h"
 #include "common/sys/sys.h"
 
 /* A deploy pushes and then applies, and runs of the earlier revision get the new image meanwhile.
@@ -54,30 +55,6 @@ static struct digest read_image(const struct json *v, struct digest otherwise)
     struct digest d;
 
     return digest_parse(json_slice(v, "image_digest"), &d, NULL) == 0 ? d : otherwise;
-}
-
-static void write_document(struct buf *out, const struct json *revision)
-{
-    struct json_w w;
-
-    json_w_begin(&w, out);
-    JSON_EACH (v, revision) {
-        if (!job_is_reported_member(v->key)) {
-            json_w_keystr(&w, v->key);
-            json_w_value(&w, v);
-        }
-    }
-    json_w_end(&w);
-}
-
-static bool have_same_document(const struct json *a, const struct json *b)
-{
-    AUTO_BUF struct buf first = BUF_INIT(API_JSON_MAX);
-    AUTO_BUF struct buf second = BUF_INIT(API_JSON_MAX);
-
-    write_document(&first, a);
-    write_document(&second, b);
-    return str_eq(buf_str(&first), buf_str(&second));
 }
 
 /* ---- applying the document ---- */
@@ -255,7 +232,8 @@ static void find_image(struct rollback *r, const struct json *successor)
         return;
     }
     r->deployed = read_image(successor, r->tagged);
-    r->is_same_document = successor == NULL || have_same_document(r->revision, successor);
+    r->is_same_document =
+        successor == NULL || document_equals(r->revision, successor, job_is_reported_member);
     r->until_us = successor != NULL ? read_time(successor) : sys_wall_us();
     search_runs(r);
 }
