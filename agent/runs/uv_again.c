@@ -82,7 +82,9 @@ static void make_debug_document(struct again *x, struct job *job)
     }
 }
 
-/* Of the earlier run's request, keeps only what the new run's profile_key value depends on. */
+/* Removes the earlier run's web hook delivery from the document, except for the flag that its
+ * payload is a function URL's event. Forgets its key's value if the job's profile_key has changed.
+ */
 static void keep_key_sources(struct again *x, struct job *job)
 {
     const bool is_wrapped = job_key_is_payload_wrapped(job);

@@ -74,7 +74,7 @@ struct outputs {
     uint32_t from;        /* no run before this index needs to be fetched */
     uint32_t fetched; /* the run that was fetched last, and unless `idle` may still be on its way */
     bool over;        /* the batch has ended */
-    bool is_end_unread;    /* the watch has seen the batch end since its record was asked for */
+    bool is_end_unread;    /* the batch has ended since its record was last requested */
     bool idle;             /* waiting for a run to end */
     bool blocked;          /* waiting for the client to read */
     struct reading recent; /* its text has the lines that were made from memory and are not sent */

@@ -10,7 +10,8 @@
  */
 #include "agent/runs/replicas/uv_replication.h"
 
-/* How long a live replica node may stay silent before the majority's word is enough. */
+/* How long a start waits for a live replica node to confirm the mark. After that the run starts if
+ * half of the nodes answer a roll call. */
 enum { SILENCE_MS = 10 * 1000 };
 
 struct only_start {

@@ -20,7 +20,7 @@ enum { DESCRIPTORS_CHECKED = 64 };
 
 typedef void id_fn(pid_t id, struct sandbox_work *work);
 
-/* Calls fn for each process or thread in the directory, except init. */
+/* Calls fn for each id in `path`, which is /proc or a process's task directory, except init's. */
 static void visit_ids(const char *path, id_fn *fn, struct sandbox_work *work)
 {
     DIR *dir = opendir(path);
