@@ -394,7 +394,7 @@ bool api_tokens_in_use(struct api_call *c);
 /* Restores one token from a backup, and responds. An existing token with that name or hash is left
  * unchanged. */
 void api_token_restore(struct api_call *c, struct str name, const struct json *value,
-                       bool check_only);
+                       struct node_restore_options options);
 
 /* -- the handlers of routes, and what they share -- */
 

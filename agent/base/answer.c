@@ -46,6 +46,8 @@ static const struct {
     [ANSWER_UNREADABLE] = { "unreadable_payload", 422 },
     [ANSWER_ENCODED] = { "unsupported_media_type", 415 },
     [ANSWER_PULL_FAILED] = { "pull_failed", 503 },
+    [ANSWER_OTHER_KEY] = { "other_key", 422 },
+    [ANSWER_SECRET_CHANGED] = { "secret_changed", 409 },
     [ANSWER_INTERNAL] = { "internal", 500 },
 };
 

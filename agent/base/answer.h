@@ -54,6 +54,8 @@ enum answer_code {
     ANSWER_UNREADABLE,       /* 422: a condition or a key needs a payload that cannot be read */
     ANSWER_ENCODED,          /* 415: the node has to read a body that has a Content-Encoding */
     ANSWER_PULL_FAILED,      /* 503: the image may exist, but its registry does not give it now */
+    ANSWER_OTHER_KEY,        /* 422: no key of this cluster decrypts a backup's secret */
+    ANSWER_SECRET_CHANGED,   /* 409: a restore would undo the change or removal of a secret */
     ANSWER_INTERNAL,         /* 500 */
 };
 

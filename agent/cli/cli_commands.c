@@ -832,10 +832,11 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                          "line everywhere, then take the old one away.",
                      EXAMPLES(keygen_examples) },
     [CLI_BACKUP] = { .name = "backup",
-                     .usage = "FILE [--cluster | [--config FILE] [--section.key=value ...]]",
+                     .usage =
+                         "FILE [--cluster --key-to FILE | [--config FILE] [--section.key=value ...]]",
                      .summary = "write this node's data, or the cluster's, to one file",
                      .text =
-                         "Saves job documents, token hashes, encrypted secrets, profiles, and "
+                         "Saves job documents, images, token hashes, encrypted secrets, profiles, and "
                          "runs with their payloads and finished outputs. Each database is a "
                          "consistent snapshot. FILE is a tar archive with a checksum, mode "
                          "0600; an existing file is never replaced. The secrets cannot be "
@@ -847,7 +848,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                          "documents, tags with their images, encrypted secrets, token hashes, "
                          "quotas, maximums of pools and pauses through any node. Runs are not included. An image "
                          "that no node can supply is reported and left out, and the exit code "
-                         "is 1.",
+                         "is 1. It is also 1 if there are secrets, and neither --key-to nor --no-key is given.",
                      .groups = CLI_HAS_NODE | CLI_HAS_QUIET,
                      OPTIONS(backup_options),
                      .args_min = 1,
@@ -858,15 +859,18 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .usage =
                           "FILE [--secrets-key FILE | [--config FILE] [--section.key=value ...]]",
                       .summary = "restore a backup of a node, or of a cluster",
-                      .text = "Verifies all of FILE, then unpacks it for node.user. node.data_dir "
-                              "must be missing or empty, so first stop the node and move its data "
-                              "away. The node then gets newer data from the cluster automatically. "
-                              "Never run two nodes with the same name.\n"
-                              "A backup of a cluster can be restored into any running cluster, "
-                              "with an admin token. Everything is checked first and then written; "
-                              "nothing is deleted, and existing tokens stay. The jobs' schedules "
-                              "are paused, because the old cluster may still run them; -q prints "
-                              "only their names.",
+                      .text =
+                          "Verifies all of FILE, then unpacks it for node.user. node.data_dir "
+                          "must be missing or empty, so first stop the node and move its data "
+                          "away. The node then gets newer data from the cluster automatically. "
+                          "Never run two nodes with the same name.\n"
+                          "A backup of a cluster can be restored into any running cluster, "
+                          "with an admin token. Everything is checked first and then written; "
+                          "nothing is deleted. Secrets that the cluster has changed stay, and tokens are "
+                          "restored only with --tokens. Without the key of the secrets all else is "
+                          "restored, and the exit code is 1. The jobs' schedules "
+                          "are paused, because the old cluster may still run them; -q prints "
+                          "only their names.",
                       .groups = CLI_HAS_NODE | CLI_HAS_QUIET,
                       OPTIONS(restore_options),
                       .args_min = 1,

@@ -622,23 +622,27 @@ static const struct cli_example completion_examples[] = {
 
 static const struct cli_option backup_options[] = {
     { "config", 'c', "FILE", false, "the node's agent.conf (default: /etc/agent/agent.conf)" },
-    { "images", 0, NULL, false, "include images" },
+    { "images", 0, NULL, false, "include images (the default)" },
     { "keys", 0, NULL, false,
       "include the key files, certificates and tokens that agent.conf names" },
     { "cluster", 0, NULL, false, "the cluster's jobs, images and access, through the API" },
+    { "key-to", 0, "FILE", false, "with --cluster: save the key of the secrets in FILE" },
+    { "no-key", 0, NULL, false, "with --cluster: do not save that key" },
 };
 static const struct cli_example backup_examples[] = {
     { "agent backup -c /etc/agent/agent.conf /backup/node-1", "while the node runs" },
-    { "agent backup --cluster /backup/cluster", "from any machine, with an admin token" },
+    { "agent backup --cluster /backup/cluster --key-to old.key", "with an admin token" },
 };
 static const struct cli_option restore_options[] = {
     { "config", 'c', "FILE", false, "the node's agent.conf (default: /etc/agent/agent.conf)" },
     { "keys", 0, "DIR", false, "create DIR and unpack the backup's key files into it" },
-    { "secrets-key", 0, "FILE", false, "the old cluster's secrets key, if this one has another" },
+    { "secrets-key", 0, "FILE", false, "the file from 'agent backup --key-to'" },
+    { "tokens", 0, NULL, false, "also restore the cluster's tokens" },
+    { "replace", 0, NULL, false, "undo later changes of secrets and, with --tokens, revocations" },
 };
 static const struct cli_example restore_examples[] = {
     { "agent restore -c /etc/agent/agent.conf /backup/node-1", "node.data_dir missing or empty" },
-    { "agent restore /backup/cluster --secrets-key old.key", "into a new cluster that runs" },
+    { "agent restore /backup/cluster --secrets-key old.key --tokens", "into a new cluster" },
 };
 
 static const struct cli_option version_options[] = {

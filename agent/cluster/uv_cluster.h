@@ -190,6 +190,8 @@ struct peer_fetch *peer_fetch_cancel(struct peer_fetch *f); /* accepts NULL; ret
  * validated here. */
 typedef void cluster_token_fn(void *arg, struct str name, struct str line);
 void cluster_visit_tokens(const struct node *n, cluster_token_fn *fn, void *arg);
+/* Was a token of this name revoked? The cluster remembers that for table.tombstone. */
+bool cluster_is_token_revoked(const struct node *n, struct str name);
 /* cluster_token_put() and cluster_token_delete() return 0 if the change is in force: here at once,
  * on other nodes within seconds. fn(arg, status) is then called when the change is durable here,
  * unless query_forget() is called first. On -Exxx fn is not called; -ENOBUFS means that the table
@@ -217,9 +219,9 @@ void cluster_secret_list(struct node *n, answer_text_fn *fn, void *arg);
 /* Appends the secret's bytes to *out, which the caller must wipe. Returns 0, -ENOENT, -EBADMSG
  * (sealed with another key) or -ENOMEM. */
 int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct err *e);
-/* Can `sealed`, the encrypted value of the secret `name`, be decrypted with one of this node's
- * keys? */
-bool cluster_can_decrypt_secret(const struct node *n, struct str name, struct str sealed);
+/* Returns the keys with which this node encrypts and decrypts secrets (common/seal.h). */
+struct seal_keys;
+const struct seal_keys *cluster_get_secret_keys(const struct node *n);
 /* Encodes the job's secrets as sandbox_client_run() takes them; writes nothing if there are none.
  * The caller must wipe *out. `more` holds additional files, for which the job must have left space.
  * Returns the same errors as cluster_secret_get(). */

@@ -92,9 +92,9 @@ int cluster_find_secret_key(const struct node *n, struct str name, struct str se
     return key;
 }
 
-bool cluster_can_decrypt_secret(const struct node *n, struct str name, struct str sealed)
+const struct seal_keys *cluster_get_secret_keys(const struct node *n)
 {
-    return cluster_find_secret_key(n, name, sealed) >= 0;
+    return &n->cluster->secrets_keys;
 }
 
 static int seal_secret(const struct node *n, struct str name, struct str value, struct buf *out)

@@ -29,6 +29,13 @@ void cluster_visit_tokens(const struct node *n, cluster_token_fn *fn, void *arg)
     }
 }
 
+bool cluster_is_token_revoked(const struct node *n, struct str name)
+{
+    int64_t when_ms;
+
+    return table_deleted(table_core(n->table), TABLE_TOKEN, STR(""), name, &when_ms);
+}
+
 int cluster_token_put(struct node *n, struct str name, struct str line, cluster_written_fn *fn,
                       void *arg, struct err *e)
 {

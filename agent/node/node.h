@@ -72,17 +72,23 @@ void node_job_preview(struct node *n, const struct caller *caller, struct str na
 
 /* -- a backup of the cluster -- */
 
-/* "jobs", "images", "secrets", "tokens", "quotas" or "pauses"; NULL for any other name. */
+/* "jobs", "images", "secrets", "tokens", "quotas", "pools", "pauses" or "key"; NULL for any other
+ * name. */
 struct node_backup_kind;
 const struct node_backup_kind *node_backup_kind(struct str name);
 /* {"records": [{"name", "value"}], "next": …}: about 2 MiB of the records whose names follow
  * `after`. */
 void node_backup_page(struct node *n, const struct node_backup_kind *kind, const char *after,
                       answer_text_fn *fn, void *arg);
-/* Writes one record anew; not a token or an image. A job's schedules are paused, and the answer
- * lists them as "paused". check_only: answers the same, and changes nothing. */
+struct node_restore_options {
+    bool check_only; /* answer the same, and change nothing */
+    bool replace;    /* also undo the change or removal of a secret, or a token's revocation */
+};
+/* Writes one record anew; not a token, an image or the key. A job's schedules are paused, and the
+ * answer lists them as "paused". */
 void node_backup_restore(struct node *n, const struct node_backup_kind *kind, struct str name,
-                         const struct json *record, bool check_only, answer_text_fn *fn, void *arg);
+                         const struct json *record, struct node_restore_options options,
+                         answer_text_fn *fn, void *arg);
 
 /* -- other nodes -- */
 

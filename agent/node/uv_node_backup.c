@@ -23,12 +23,13 @@ struct restoring {
     struct str name;
     const struct json *value;
     const struct json *fired; /* of a job: numbers of firings by schedule; may be NULL */
-    bool check_only;
+    bool check_only, replace;
+    bool is_decrypted; /* of a secret: the value is not sealed */
 };
 
 struct node_backup_kind {
     const char *name;
-    unsigned table; /* the row type; 0 for images, whose records have only a name */
+    unsigned table; /* the row type; 0 for the key, and for images, which have only a name */
     /* selects the rows to back up; NULL: all rows */
     bool (*wanted)(const struct table_row_view *row);
     int (*write)(struct json_w *w, const struct table_row_view *row);
@@ -246,8 +247,41 @@ static int secret_write(struct json_w *w, const struct table_row_view *row)
     return rc;
 }
 
+static void on_record_put(void *arg, const struct answer_error *error, struct str text)
+{
+    struct query *q = arg;
+
+    (void)buf_addstr(&q->text, text);
+    on_job_put(q, error, NULL, false, false);
+}
+
+/* Sets a secret that the cluster does not know. One that it has, or has deleted, may be newer than
+ * the backup; the clocks of two clusters cannot tell. */
+static void put_secret_unless_changed(const struct restoring *x, struct str value)
+{
+    AUTO_BUF struct buf now = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
+    struct query *q = x->query;
+    const bool is_known = table_clock_of(table_core(q->node->table), TABLE_SECRET, x->name) != 0;
+
+    if (cluster_secret_get(q->node, x->name, &now, NULL) == 0 && str_eq(buf_str(&now), value)) {
+        (void)buf_adds(&q->text, "{\"existed\":true}");
+        query_text(q);
+    } else if (is_known && !x->replace) {
+        query_refuse(
+            q, ANSWER_SECRET_CHANGED,
+            "the cluster has changed or removed the secret '%.*s'; replace=true undoes that",
+            STR_ARG(x->name));
+    } else if (x->check_only) {
+        query_written(q, 0);
+    } else {
+        cluster_secret_put(q->node, x->name, value, on_record_put, q);
+    }
+    buf_wipe(&now);
+}
+
 static int secret_restore(const struct restoring *x, struct err *e)
 {
+    AUTO_BUF struct buf plain = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
     AUTO_MEM char *bytes = NULL;
     struct str text;
     size_t len = 0;
@@ -255,16 +289,42 @@ static int secret_restore(const struct restoring *x, struct err *e)
     if (!job_name_ok(x->name) && !str_eqs(x->name, TRIGGER_DEFAULT_SECRET)) {
         return err_say(e, -EINVAL, "name: is not a valid name for a secret");
     }
-    if (!json_str(x->value, &text) || base64_decode(text, &bytes, &len) != 0) {
-        return err_say(e, -EINVAL, "value: must be an encrypted secret in base64");
+    if (!json_str(x->value, &text) || base64_decode(text, &bytes, &len) != 0 ||
+        len > (size_t)CLUSTER_SECRET_MAX + (x->is_decrypted ? 0 : SEAL_OVERHEAD)) {
+        return err_say(e, -EINVAL, "value: must be a secret in base64");
     }
-    const struct str sealed = { bytes, len };
-    if (!cluster_can_decrypt_secret(x->query->node, x->name, sealed)) {
-        return err_say(e, -EINVAL,
-                       "value: was encrypted with a key other than this cluster's; name the old "
-                       "key's file (agent restore --secrets-key FILE)");
+    const struct str value = { bytes, len };
+    if (x->is_decrypted) {
+        put_secret_unless_changed(x, value);
+    } else if (seal_keys_open(cluster_get_secret_keys(x->query->node), x->name, value, &plain) >=
+               0) {
+        put_secret_unless_changed(x, buf_str(&plain));
+    } else {
+        query_refuse(x->query, ANSWER_OTHER_KEY,
+                     "value: was encrypted with a key other than this cluster's; name the old "
+                     "key's file (agent restore --secrets-key FILE)");
     }
-    return write_row(x, TABLE_SECRET, sealed, e);
+    mem_wipe(bytes, len);
+    buf_wipe(&plain);
+    return 0;
+}
+
+/* Responds with one record, whose value is the text of a key file. */
+static void send_key(struct query *q)
+{
+    char text[SEAL_KEYS_TEXT_CAP];
+
+    json_w_begin(&q->json, &q->text);
+    json_kv_arr(&q->json, "records");
+    json_w_obj(&q->json);
+    json_kv_cstr(&q->json, "name", "secrets");
+    json_kv_cstr(&q->json, "value", seal_keys_format(cluster_get_secret_keys(q->node), text));
+    json_w_end(&q->json);
+    json_w_end(&q->json);
+    json_kv_null(&q->json, "next");
+    json_w_end(&q->json);
+    mem_wipe(text, sizeof text);
+    query_text(q);
 }
 
 /* ---- quotas ---- */
@@ -290,14 +350,6 @@ static int quota_write(struct json_w *w, const struct table_row_view *row)
         json_w_end(w);
     }
     return rc;
-}
-
-static void on_record_put(void *arg, const struct answer_error *error, struct str text)
-{
-    struct query *q = arg;
-
-    (void)buf_addstr(&q->text, text);
-    on_job_put(q, error, NULL, false, false);
 }
 
 static int quota_restore(const struct restoring *x, struct err *e)
@@ -378,6 +430,7 @@ static const struct node_backup_kind kinds[] = {
     { "quotas", TABLE_QUOTA, NULL, quota_write, quota_restore },
     { "pools", TABLE_ROSTER, pool_wanted, pool_write, pool_restore },
     { "pauses", TABLE_PAUSE, pause_wanted, pause_write, pause_restore },
+    { "key", 0, NULL, NULL, NULL },
 };
 
 const struct node_backup_kind *node_backup_kind(struct str name)
@@ -510,6 +563,10 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
                      roster_describe_identity_problem(roster_find_identity_problem(n)));
         return;
     }
+    if (strcmp(kind->name, "key") == 0) {
+        send_key(q);
+        return;
+    }
     names_find(n, kind, &names);
     AUTO_MEM const char **sorted = base_new((names.len + 1) * sizeof *sorted, "a backup");
     for (size_t i = 0, at = 0; i < names.len; i++) {
@@ -522,10 +579,16 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
 }
 
 void node_backup_restore(struct node *n, const struct node_backup_kind *kind, struct str name,
-                         const struct json *record, bool check_only, answer_text_fn *fn, void *arg)
+                         const struct json *record, struct node_restore_options options,
+                         answer_text_fn *fn, void *arg)
 {
-    const struct restoring x = { query_new(n, fn, arg), name, json_get(record, "value"),
-                                 json_given(record, "fired"), check_only };
+    const struct restoring x = { .query = query_new(n, fn, arg),
+                                 .name = name,
+                                 .value = json_get(record, "value"),
+                                 .fired = json_given(record, "fired"),
+                                 .check_only = options.check_only,
+                                 .replace = options.replace,
+                                 .is_decrypted = json_flag(record, "decrypted") };
     struct err e = { 0 };
 
     if (!n->ready) {
@@ -535,8 +598,7 @@ void node_backup_restore(struct node *n, const struct node_backup_kind *kind, st
     const int rc =
         kind->restore != NULL
             ? kind->restore(&x, &e)
-            : err_say(&e, -EINVAL,
-                      "%s cannot be restored by this request: push them to the registry API (/v2)",
+            : err_say(&e, -EINVAL, "%s cannot be restored by this request: use agent restore",
                       kind->name);
     if (rc != 0) {
         query_refuse(x.query,

@@ -84,10 +84,12 @@ def test_there_and_back(full, tmp_path):
 
 
 def restore_without_images(node, tmp_path):
+    """As from a backup that 0.6.0 has made without --images."""
     assert agent("backup", tmp_path / "backup", *places(node)).returncode == 0
     node.stop()
     node.data.rename(tmp_path / "old")
     assert agent("restore", tmp_path / "backup", *places(node)).returncode == 0
+    shutil.rmtree(node.data / "blobs")
     node.start()
 
 
@@ -117,6 +119,15 @@ def test_a_member_fetches_the_images_whose_files_it_has_lost(make_cluster, tmp_p
     os.truncate(max(blobs, key=blobs.get), 1000)
     node.start()
     wait_until("the layer is whole", lambda: measure_blobs(node) == blobs)
+
+
+def test_a_blob_that_does_not_fit_is_named_and_an_upload_is_skipped(full, tmp_path):
+    (full.data / "blobs/sha512" / ("0" * 128)).touch()
+    (full.data / "blobs/uploads/unfinished").touch()
+    p = agent("backup", tmp_path / "backup", *places(full))
+    assert p.returncode == 1 and b"an image is left out: 'blobs/sha512/00" in p.stderr, p
+    saved = (tmp_path / "backup").read_bytes()
+    assert b"blobs/sha256/" in saved and b"blobs/uploads" not in saved
 
 
 def test_large_payloads_are_in_it(full, tmp_path):
@@ -192,7 +203,7 @@ def test_a_data_directory_that_is_a_disk(full, tmp_path):
         (disk / "x").unlink()
         p = agent("restore", file, *to)
         assert p.returncode == 0, p.stderr
-        assert sorted(os.listdir(disk)) == ["db", "lost+found", "spool"]
+        assert sorted(os.listdir(disk)) == ["blobs", "db", "lost+found", "spool"]
         assert (disk / "db/agent.db").stat().st_uid != 0
     finally:
         subprocess.run(["umount", disk], check=True)

@@ -50,9 +50,10 @@ def saved(nothing_left, tmp_path_factory):
         tenant = old.tenant("t-")
         admin.everywhere("the tag is known", "/v1/backup/images",
                          lambda a: a.json().get("records"))
-        said = admin.cli("backup", "--cluster", directory / "backup", at=1).stdout.decode()
+        said = admin.cli("backup", "--cluster", directory / "backup", "--no-key",
+                         at=1).stdout.decode()
         assert "3 jobs, 1 pause, 1 token, 1 quota, 1 secret, 1 image;" in said
-        assert "only with the key of its secrets" in said
+        assert tenant.http("GET", "/v1/backup/key").status == 403
         refused = tenant.cli("backup", "--cluster", directory / "stolen", check=False)
         assert refused.returncode == 1 and not list(directory.glob("stolen*"))
         old.file, old.token = directory / "backup", tenant.token
@@ -68,13 +69,12 @@ def test_into_a_cluster_with_another_key(saved, tmp_path):
         admin = new.admin
         admin.everywhere("the nodes have joined", "/v1/backup/jobs")
         other = key_file(tmp_path, "other", key())
-        for more, why in (([], b"--secrets-key FILE"),
-                          (["--secrets-key", other], b"does not decrypt")):
+        for more in [], ["--secrets-key", other]:
             p = admin.cli("restore", saved.file, *more, check=False)
-            assert p.returncode == 1 and b"nothing was restored" in p.stderr and why in p.stderr
-        assert admin.ok("GET", "/v1/backup/images")["records"] == []
+            assert p.returncode == 1 and b"or set them anew): t-word\n" in p.stderr
+            assert b"3 jobs, 1 pause, 0 tokens, 1 quota, 0 secrets, 1 image" in p.stdout
         for is_repeat in False, True:
-            p = admin.cli("restore", saved.file, "-q",
+            p = admin.cli("restore", saved.file, "-q", "--tokens",
                           "--secrets-key", saved.settings["secrets__key_file"])
             assert p.stdout == b"t-clock/schedule/tick\n"
             assert p.stderr == b"" if is_repeat else b"these tokens: t-token\n" in p.stderr
@@ -95,14 +95,14 @@ def test_into_a_cluster_with_another_key(saved, tmp_path):
         admin.ok("DELETE", "/v1/tokens/t-token")
         new.tenant("t-")
         p = admin.cli("restore", saved.file, "--secrets-key", saved.settings["secrets__key_file"],
-                      check=False)
+                      "--tokens", check=False)
         assert p.returncode == 1 and b"token 't-token' is left out" in p.stderr
 
 
 def test_the_same_key_needs_no_file_and_an_open_node_takes_no_token(saved, make_node):
     node = make_node(secrets__key_file=saved.settings["secrets__key_file"])
     faults.put_job(node, "own", faults.shell("true"))
-    p = node.cli("restore", saved.file, check=False)
+    p = node.cli("restore", saved.file, "--tokens", check=False)
     assert p.returncode == 1
     assert b"1 tokens are left out" in p.stderr and b"3 jobs, 1 pause, 0 tokens" in p.stdout
     assert output_of(node, "t-tell") == b"sesame"
@@ -138,6 +138,7 @@ def test_a_bad_file_changes_nothing(saved, make_node, tmp_path):
     for args in (["restore", saved.file, "--keys", tmp_path / "keys"],
                  ["restore", saved.file, "--node.data_dir=/nowhere"],
                  ["backup", tmp_path / "file", "--cluster", "--images"],
+                 ["backup", tmp_path / "file", "--key-to", tmp_path / "key"],
                  ["backup", tmp_path / "file", "--node", node.addr]):
         p = node.cli(*args, check=False)
         assert p.returncode == 2 and b"applies only to a backup of" in p.stderr, p.stderr

@@ -173,7 +173,7 @@ def test_backups_open_after_a_rotation(site, image_tar, tmp_path):
     a = site.found()
     a.cli("push", image_tar)
     a.cli("secret", "set", "s", stdin=b"hush")
-    a.cli("backup", "--cluster", tmp_path / "cluster")
+    a.cli("backup", "--cluster", tmp_path / "cluster", "--no-key")
     a.cli("key", "rotate")
     said = a.setup("backup", tmp_path / "node", "--images").stdout
     assert b"has all keys of the cluster" in said

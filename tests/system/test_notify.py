@@ -204,7 +204,7 @@ def test_the_manuals_recipes_apply_and_a_backup_has_the_receiver(caller, receive
     run(node, "heartbeat")
     assert json.loads(switch.wait(1)[0][2])["type"] == "agent.run.succeeded"
     node.cli("notify", "set", stdin=chat.url().encode())
-    node.cli("backup", "--cluster", tmp_path / "backup")
+    node.cli("backup", "--cluster", tmp_path / "backup", "--no-key")
     restored = caller(secrets__key_file=shared)
     restored.cli("restore", tmp_path / "backup")
     restored.cli("notify", "test")

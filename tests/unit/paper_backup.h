@@ -3,6 +3,7 @@
 #ifndef TESTS_UNIT_PAPER_BACKUP_H
 #define TESTS_UNIT_PAPER_BACKUP_H
 
+#include "agent/cluster/uv_cluster.h"
 #include "agent/node/node.h"
 #include "agent/supply/uv_supply.h"
 #include "tests/lib/cases.h"
@@ -19,9 +20,15 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
 }
 
 void node_backup_restore(struct node *n, const struct node_backup_kind *kind, struct str name,
-                         const struct json *record, bool check_only, answer_text_fn *fn, void *arg)
+                         const struct json *record, struct node_restore_options options,
+                         answer_text_fn *fn, void *arg)
 {
     fail();
+}
+
+bool cluster_is_token_revoked(const struct node *n, struct str name)
+{
+    return false;
 }
 
 bool supply_find_movable_tag(const struct node *n, struct str image, struct image_ref *ret_ref,

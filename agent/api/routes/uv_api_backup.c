@@ -11,7 +11,7 @@ static const struct node_backup_kind *kind_of(struct api_call *c)
     if (kind == NULL) {
         api_fail(c, 404, "not_found",
                  "unknown kind of backup record '%.64s': expected jobs, images, secrets, "
-                 "tokens, quotas, pools or pauses",
+                 "tokens, quotas, pools, pauses or key",
                  c->param);
         return NULL;
     }
@@ -35,14 +35,15 @@ static void restore_body(void *arg, struct http_req *req, int status, struct str
     static const struct json_limits limits = { .depth_max = 64, .keep_numbers = true };
     struct api_call *c = arg;
     AUTO_JSON struct json_doc *doc = NULL;
-    bool check_only = false;
+    struct node_restore_options options = { .check_only = false };
     struct str name;
     struct err e;
 
     if (!api_body_ok(c, status, JOB_TEXT_MAX)) {
         return;
     }
-    if (api_query_flag(c->head->query, "check", &check_only, &e) != 0) {
+    if (api_query_flag(c->head->query, "check", &options.check_only, &e) != 0 ||
+        api_query_flag(c->head->query, "replace", &options.replace, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
         return;
     }
@@ -57,16 +58,16 @@ static void restore_body(void *arg, struct http_req *req, int status, struct str
     } else if (value == NULL) {
         api_fail(c, 422, "invalid_document", "value: is required in a record to restore");
     } else if (strcmp(c->param, "tokens") == 0) {
-        api_token_restore(c, name, value, check_only);
+        api_token_restore(c, name, value, options);
     } else {
         node_backup_restore(c->api->node, node_backup_kind(str_of(c->param)), name, json_root(doc),
-                            check_only, api_answer_text, c);
+                            options, api_answer_text, c);
     }
 }
 
 void api_backup_restore(struct api_call *c)
 {
-    static const char *const names[] = { "check", NULL };
+    static const char *const names[] = { "check", "replace", NULL };
 
     if (kind_of(c) != NULL && api_query_known(c, names)) {
         http_req_read_all(c->req, JOB_TEXT_MAX, restore_body, c);

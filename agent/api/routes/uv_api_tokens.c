@@ -425,7 +425,7 @@ static void restore_written(void *arg, int status)
 }
 
 void api_token_restore(struct api_call *c, struct str name, const struct json *value,
-                       bool check_only)
+                       struct node_restore_options options)
 {
     const struct token_table *all = c->api->tokens;
     struct err e = { .code = 0 };
@@ -445,12 +445,15 @@ void api_token_restore(struct api_call *c, struct str name, const struct json *v
     if (named != NULL || hashed != NULL) {
         api_answer_text(c, NULL,
                         named == hashed ? STR("{\"existed\":true}") : STR("{\"name_taken\":true}"));
+    } else if (!options.replace && cluster_is_token_revoked(c->api->node, name)) {
+        api_fail(c, 409, "token_revoked", "the token '%s' was revoked; replace=true undoes that",
+                 t.name);
     } else if (!scopes_fit(c, &t) || (t.tenant && !tenant_fits(c, &t))) {
         return;
     } else if (token_table_len(all) >= TOKEN_ENTRIES_MAX) {
         api_fail(c, 409, "too_many_tokens", "the limit of %d tokens is reached: revoke some first",
                  TOKEN_ENTRIES_MAX);
-    } else if (check_only) {
+    } else if (options.check_only) {
         restore_written(c, 0);
     } else if (cluster_token_put(c->api->node, name, str_trim(line), restore_written, c, &e) != 0) {
         /* Pool: only admins write tokens, so no tenant can use up the space for them. */

@@ -24,10 +24,6 @@
 
 enum { PAGES_AT_ONCE = 256, TRIES = 2000, WAIT_MS = 10 };
 
-#define KEY_ADVICE \
-    "Another cluster can restore it only with the key of its secrets, which it lacks. Keep a " \
-    "copy of a node's secrets.key_file or, without that setting, of its db/secrets.key.\n"
-
 struct backup {
     struct settings settings;
     struct digest_ctx *hash;
@@ -38,7 +34,7 @@ struct backup {
     unsigned entries;
     bool own_key; /* the archive has db/secrets.key, which decrypts the secrets */
     bool of_cluster;
-    bool has_secrets;   /* a cluster backup has sealed secrets, and never their key */
+    bool has_secrets;   /* a cluster backup has sealed secrets; their key is never in the archive */
     struct buf summary; /* the record counts of a cluster backup, as text */
     unsigned missing;   /* not 0: images or schedules were left out */
     char buf[BACKUP_BUF];
@@ -236,6 +232,9 @@ static int put_one(struct backup *b, int dirfd, const char *dir, const char *bas
     if (fstatat(dirfd, base, &st, AT_SYMLINK_NOFOLLOW) != 0) {
         return errno == ENOENT ? 0 : err_set(e, -errno, "cannot read '%s'", name);
     }
+    if (strcmp(name, "blobs/uploads") == 0) {
+        return 0; /* unfinished pushes, which a node discards at its start */
+    }
     if (S_ISDIR(st.st_mode)) {
         return put_tree(b, dirfd, name, depth, e);
     }
@@ -247,6 +246,13 @@ static int put_one(struct backup *b, int dirfd, const char *dir, const char *bas
     AUTO_FD int fd = openat(dirfd, base, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
     if (fd < 0) {
         return errno == ENOENT ? 0 : err_set(e, -errno, "cannot read '%s'", name);
+    }
+    char head[BACKUP_BLOCK];
+    if (str_starts(str_of(name), "blobs/") &&
+        cli_backup_head(head, name, (uint64_t)st.st_size, e) != 0) {
+        (void)cli_fail(0, "an image is left out: %s", e->text);
+        b->missing++;
+        return 0;
     }
     b->own_key = b->own_key || strcmp(name, "db/secrets.key") == 0;
     return put_file(b, name, fd, e);
@@ -370,7 +376,7 @@ static int put_node(struct backup *b, const struct cli_args *a, struct err *e)
     rc = rc == 0 ? put_runs(b, dir, "runs", put_output, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "db/answers", put_output, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "spool", put_payload, e) : rc;
-    rc = rc == 0 && cli_args_has(a, "images") ? put_tree(b, dir, "blobs", 0, e) : rc;
+    rc = rc == 0 ? put_tree(b, dir, "blobs", 0, e) : rc;
     return rc == 0 && cli_args_has(a, "keys") ? put_keys(b, e) : rc;
 }
 
@@ -433,8 +439,9 @@ static int backup(struct backup *b, struct cli_ctx *ctx, struct err *e)
 int cli_backup_check_options(const struct cli_args *a, bool of_cluster, struct err *e)
 {
     static const char *const of_node[] = { "config", "images", "keys", NULL };
-    static const char *const of_api[] = { "node",    "tls-ca",      "token-file",
-                                          "context", "secrets-key", NULL };
+    static const char *const of_api[] = { "node",        "tls-ca", "token-file", "context",
+                                          "secrets-key", "key-to", "no-key",     "tokens",
+                                          "replace",     NULL };
     const char *other = of_cluster ? "one node" : "the cluster (agent backup --cluster)";
 
     for (const char *const *name = of_cluster ? of_node : of_api; *name != NULL; name++) {
@@ -442,9 +449,33 @@ int cli_backup_check_options(const struct cli_args *a, bool of_cluster, struct e
             return err_say(e, -EINVAL, "--%s applies only to a backup of %s", *name, other);
         }
     }
+    if (cli_args_has(a, "key-to") && cli_args_has(a, "no-key")) {
+        return err_say(e, -EINVAL, "--key-to and --no-key exclude each other");
+    }
     return of_cluster && a->pos_len > 1
                ? err_say(e, -EINVAL, "'%s' applies only to a backup of one node", a->pos[1])
                : 0;
+}
+
+/* Saves the key of a finished backup of the cluster. Returns false, after a message, if the backup
+ * needs a key that is not saved, unless --no-key has asked for that. */
+static bool save_key(const struct backup *b, struct cli_ctx *ctx)
+{
+    const char *path = cli_args_value(&ctx->args, "key-to");
+    struct err e = { .code = 0 };
+
+    if (path != NULL && cli_backup_save_key(ctx, path, &e) != 0) {
+        (void)cli_fail(0, "the backup is written, but the key of its secrets is not saved: %s",
+                       e.text);
+        return false;
+    }
+    if (path == NULL && b->has_secrets && !cli_args_has(&ctx->args, "no-key")) {
+        (void)cli_fail(0, "the backup is written, but its secrets are lost with the last node, "
+                          "which has their key: add --key-to FILE, or --no-key if you keep the "
+                          "key elsewhere");
+        return false;
+    }
+    return true;
 }
 
 int cli_cmd_backup(struct cli_ctx *ctx)
@@ -465,13 +496,13 @@ int cli_cmd_backup(struct cli_ctx *ctx)
     b->of_cluster = of_cluster;
     buf_init(&b->summary, 1024);
     int rc = backup(b, ctx, &e);
-    const int code = b->missing == 0 ? CLI_EXIT_OK : CLI_EXIT_FAILED;
+    const bool lacks_key = rc == 0 && of_cluster && !save_key(b, ctx);
+    const int code = b->missing == 0 && !lacks_key ? CLI_EXIT_OK : CLI_EXIT_FAILED;
     if (rc == 0 && ctx->view.format == CLI_FORMAT_QUIET) {
         (void)buf_addf(&ctx->out, "%s\n", ctx->args.pos[0]);
     } else if (rc == 0 && of_cluster) {
         (void)buf_addf(&ctx->out, "%s: %s; %llu bytes\n", ctx->args.pos[0], buf_cstr(&b->summary),
                        (unsigned long long)b->bytes);
-        (void)buf_adds(&ctx->out, b->has_secrets ? KEY_ADVICE : "");
     } else if (rc == 0) {
         (void)buf_addf(&ctx->out, "%s: %u files, %llu bytes%s\n", ctx->args.pos[0], b->entries,
                        (unsigned long long)b->bytes,

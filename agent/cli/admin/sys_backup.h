@@ -1,8 +1,8 @@
 /*
  * sys_backup - what `agent backup` writes and `agent restore` reads: a ustar archive of regular
  * files that any tar can list and unpack. The first entry is "agent-backup-1": its name gives the
- * format's version, and its text names the node. Then come "db/...", "blobs/..." (with --images)
- * and "keys/SECTION.KEY" (with --keys). The last entry is "SHA256", the hex digest of every byte
+ * format's version, and its text names the node. Then come "db/...", "blobs/..." and
+ * "keys/SECTION.KEY" (with --keys). The last entry is "SHA256", the hex digest of every byte
  * before it.
  *
  * A backup of the cluster begins with "agent-cluster-backup-1". It has "records/KIND/N", the pages
@@ -90,18 +90,24 @@ struct cli_ctx;
  * *ret_missing. */
 int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *summary,
                        unsigned *ret_missing, bool *ret_has_secrets, struct err *e);
+/* Adds the keys of the cluster's secrets to the file at `path`, which is created if necessary. */
+int cli_backup_save_key(struct cli_ctx *ctx, const char *path, struct err *e);
 /* Restores a cluster backup whose checksum the caller has verified. Writes a summary to ctx->out.
  */
 int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e);
 
-/* ---- sys_restore_tokens.c ---- */
+/* ---- sys_restore_credentials.c ---- */
 
 /* Appends the name of the token in this line of a tokens file to a list, unless it has expired. */
 void cli_restore_note_token(struct buf *names, struct str line);
 /* Warns that a restore has made the cluster's tokens in that list valid again, if there are any. */
 void cli_restore_warn_of_tokens(const struct buf *names);
-/* The same for the tokens in a restored data directory, and in the directory of restored key files
- * (NULL: there is none). */
-void cli_restore_warn_of_node_tokens(const char *data_dir, const char *keys_dir);
+/* Warns that the secrets in the list have got their values from the backup, if there are any. */
+void cli_restore_warn_of_secrets(const struct buf *names);
+/* Both warnings for a restored data directory, and for the directory of restored key files (NULL:
+ * there is none). */
+void cli_restore_warn_of_node_credentials(const char *data_dir, const char *keys_dir);
+/* Prints "agent: TEXT: NAMES" to stderr, unless the list is empty. */
+void cli_restore_print_names(const char *text, const struct buf *names);
 
 #endif

@@ -287,7 +287,7 @@ static int restore_node(struct restore *r, const struct cli_args *a, struct err 
         (void)sys_remove_tree(AT_FDCWD, keys, NULL);
     }
     if (rc == 0) {
-        cli_restore_warn_of_node_tokens(r->settings.node.data_dir, keys);
+        cli_restore_warn_of_node_credentials(r->settings.node.data_dir, keys);
     }
     return rc;
 }

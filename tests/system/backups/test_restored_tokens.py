@@ -1,4 +1,4 @@
-"""A restore names the tokens that it brings back."""
+"""A restore brings back no token or secret silently."""
 import subprocess
 
 from conftest import AGENT
@@ -11,14 +11,20 @@ def run_agent(*args):
     return subprocess.run([AGENT, *map(str, args)], capture_output=True, timeout=60, check=True)
 
 
-def test_a_cluster_backup_names_the_revoked_tokens(nothing_left, tmp_path):
+def test_a_revoked_token_returns_only_on_request(nothing_left, tmp_path):
     with Cluster(tmp_path, 1) as cluster:
         for prefix in "kept-", "leaked-":
             cluster.tenant(prefix)
         cluster.admin.cli("backup", "--cluster", tmp_path / "backup")
-        assert cluster.admin.cli("restore", tmp_path / "backup").stderr == b""
+        restore = "restore", tmp_path / "backup"
+        assert cluster.admin.cli(*restore, "--tokens").stderr == b""
         cluster.admin.cli("token", "revoke", "leaked-token")
-        said = cluster.admin.cli("restore", tmp_path / "backup").stderr
+        for more, words in (([], b"without --tokens; the backup has 2\n"),
+                            (["--replace"], b"without --tokens"),
+                            (["--tokens"], b"unless you add --replace: leaked-token\n")):
+            assert words in cluster.admin.cli(*restore, *more).stderr
+            assert b"leaked-token" not in cluster.admin.cli("token", "ls", "-q").stdout
+        said = cluster.admin.cli(*restore, "--tokens", "--replace").stderr
         assert WARNING + b": leaked-token\n" in said and b"'agent token revoke NAME'" in said
 
 

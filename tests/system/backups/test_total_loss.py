@@ -1,0 +1,118 @@
+"""The recipes of backups.md lead from a total loss to a finished run, and secrets are kept."""
+import contextlib
+import json
+import os
+import pathlib
+import shutil
+import subprocess
+from collections.abc import Callable, Sequence
+
+import faults
+from conftest import AGENT, IMAGE, Node
+from managed import Site
+from members import key, key_file
+from test_docs import blocks
+
+PAGE = "packaging/manual/backups.md"
+
+
+def apply_report(node: Node, folder: pathlib.Path, image_tar: pathlib.Path) -> None:
+    """A job that needs its code, a pushed image and a secret."""
+    folder.mkdir()
+    (folder / "main.sh").write_text("busybox cat $AGENT_SECRETS_DIR/word\n")
+    (folder / "job.json").write_text(json.dumps({
+        "name": "report", "code": {"from": IMAGE}, "command": ["busybox", "sh", "main.sh"],
+        "secrets": ["word"], "triggers": {"schedules": [{"name": "yearly", "cron": "@yearly"}]}}))
+    node.cli("push", image_tar, IMAGE)
+    node.cli("secret", "set", "word", stdin=b"sesame")
+    node.cli("apply", "-f", folder / "job.json")
+
+
+def paste(lines: str, folder: pathlib.Path, env: dict[str, str],
+          enter: Sequence[str] = ()) -> subprocess.CompletedProcess[bytes]:
+    path = f"{os.path.dirname(os.path.realpath(AGENT))}:{os.environ['PATH']}"
+    p = subprocess.run([*enter, "sh", "-ec", lines], cwd=folder, env={**env, "PATH": path},
+                       stdin=subprocess.DEVNULL, capture_output=True, timeout=60, check=False)
+    assert p.returncode == 0, p
+    return p
+
+
+def test_the_recipe_for_one_node(make_node: Callable[..., Node], image_tar: pathlib.Path,
+                                 tmp_path: pathlib.Path) -> None:
+    save, recover = blocks(PAGE, "## One node", "## A cluster")
+    old = make_node()
+    apply_report(old, tmp_path / "report", image_tar)
+
+    def run_on(node: Node, lines: str) -> subprocess.CompletedProcess[bytes]:
+        config = tmp_path / "agent.conf"
+        config.write_text(f"[node]\ndata_dir = {node.data}\nuser = nobody\n")
+        return paste(lines.replace("sudo ", "").replace("/var/lib/agent", str(node.data)), tmp_path,
+                     {**os.environ, "AGENT_CONFIG": str(config), "AGENT_ADDR": node.addr})
+    run_on(old, save)
+    old.stop()
+    shutil.rmtree(old.data)
+    new = make_node()
+    stop, move, restore, start, submit = recover.strip().splitlines()
+    assert (stop, start) == ("sudo systemctl stop agent", "sudo systemctl start agent")
+    new.stop()
+    assert b"have changed since: word\n" in run_on(new, f"{move}\n{restore}").stderr
+    new.start()
+    assert run_on(new, submit).stdout == b"sesame"
+
+
+def test_the_recipe_for_a_cluster(nothing_left: None, image_tar: pathlib.Path,
+                                  tmp_path: pathlib.Path) -> None:
+    save, recover = blocks(PAGE, "## A cluster", "## What runs again")
+    with contextlib.closing(Site()) as site:
+        old = site.found()
+        apply_report(old, tmp_path / "report", image_tar)
+        old.cli("token", "create", "--name", "ci", "--scope", "read")
+        paste(save, tmp_path, site.env, old.inside())
+        old.stop()
+        shutil.rmtree(old.data)
+        new = site.found()
+        p = paste(recover, tmp_path, site.env, new.inside())
+        assert p.stdout.endswith(b"sesame") and b"have changed since: word\n" in p.stderr
+        assert "ci" in new.cli("token", "ls", "-q").stdout.decode().split()
+        assert [t["paused"] for t in new.json("trigger", "ls")["triggers"]] == [False]
+
+
+def test_a_backup_takes_its_key_along_or_is_told_not_to(make_node: Callable[..., Node],
+                                                        tmp_path: pathlib.Path) -> None:
+    node = make_node()
+    node.cli("secret", "set", "word", stdin=b"sesame")
+    p = node.cli("backup", "--cluster", tmp_path / "neither", check=False)
+    assert p.returncode == 1 and b"add --key-to FILE, or --no-key" in p.stderr
+    node.cli("restore", tmp_path / "neither")
+    assert node.cli("backup", "--cluster", tmp_path / "told", "--no-key").stderr == b""
+    own = (node.data / "db/secrets.key").read_text().split()
+    earlier = key()
+    saved = pathlib.Path(key_file(tmp_path, "key", earlier))
+    for name in "first", "second":
+        node.cli("backup", "--cluster", tmp_path / name, "--key-to", saved)
+        assert saved.read_text().split() == [earlier, *own]
+        assert own[0].encode() not in (tmp_path / name).read_bytes()
+    assert saved.stat().st_mode & 0o777 == 0o600
+    notes = tmp_path / "notes"
+    notes.write_text("no key\n")
+    p = node.cli("backup", "--cluster", tmp_path / "third", "--key-to", notes, check=False)
+    assert p.returncode == 1 and b"is not saved" in p.stderr and notes.read_text() == "no key\n"
+
+
+def test_a_restore_undoes_no_change_of_a_secret(node_with_image: Callable[..., Node],
+                                                tmp_path: pathlib.Path) -> None:
+    node = node_with_image()
+    faults.put_job(node, "tell", faults.shell("cat $AGENT_SECRETS_DIR/*", secrets=["changed"]))
+    for name in "changed", "removed", "same":
+        node.cli("secret", "set", name, stdin=b"old")
+    node.cli("backup", "--cluster", tmp_path / "backup", check=False)
+    node.cli("secret", "set", "changed", stdin=b"new")
+    node.cli("secret", "rm", "removed")
+    for more in [], ["--secrets-key", node.data / "db/secrets.key"]:
+        said = node.cli("restore", tmp_path / "backup", *more).stderr
+        assert node.cli("submit", "tell", "--wait").stdout == b"new"
+        assert b"removed" not in node.cli("secret", "ls").stdout
+        assert said.endswith(b"unless you add --replace: changed, removed\n")
+    said = node.cli("restore", tmp_path / "backup", "--replace").stderr
+    assert said.endswith(b"have changed since: changed, removed\n")
+    assert node.cli("submit", "tell", "--wait").stdout == b"old"
