@@ -158,6 +158,9 @@ struct peer_about {
     /* About a replica: its job_replica_get_open_round(). A record that ends this round counts as
      * known, whatever its epoch. 0: not compared. */
     uint32_t open_round;
+    /* Before an adoption: the run starts only once, and the replica knows of no start. A record of
+     * the preceding epoch counts as known if this or a later attempt may have begun. */
+    bool is_unstarted;
 };
 void peer_write_attempt_list(struct buf *out, const struct peer_about *v, size_t n);
 /* Parses up to `max` attempts into v. Returns 0, -E2BIG if there are more, or -EINVAL. */

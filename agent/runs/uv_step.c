@@ -168,8 +168,7 @@ static void store_run(struct node *n, const struct job_effect *fx)
         *w->run = *fx->run;
     }
     if (must_hold_failure(n, fx->run)) {
-        enum { SILENCE_MS = 500 };
-        runs_confirm_ownership(n, scope_of(w), fx->run, SILENCE_MS, sync_and_store_end, w);
+        runs_confirm_ownership(n, scope_of(w), fx->run, sync_and_store_end, w);
     } else if (run_is_ended(fx->run)) {
         sync_and_store_end(w, true);
     } else if (fx->former != NULL && run_has_other_document(fx->former, fx->run)) {

@@ -24,6 +24,7 @@ struct peer_about inquiry_write_request(const struct inquiry *q, enum inquiry_pa
         about = (struct peer_about){ about.id, PEER_ANY_EPOCH, about.attempt, .known = false };
     } else if ((to == q->owner && !q->is_owner_replaced) || to == q->preferred) {
         about.outbox = 0;
+        about.is_unstarted = false;
     } else {
         about.epoch++;
     }
@@ -53,6 +54,13 @@ static bool has_newer_outbox(const struct run *run, const struct peer_about *ask
            run->attempt == asked->attempt && run->outbox.version > asked->outbox;
 }
 
+/* An adoption from the asking node's replica would start the program a second time. */
+static bool knows_of_start(const struct run *run, const struct peer_about *asked)
+{
+    return asked->is_unstarted && run->launch_boot != 0 && run->epoch + 1 == asked->epoch &&
+           run->attempt >= asked->attempt;
+}
+
 bool inquiry_does_record_count(const struct peer_about *asked, const struct run *have, bool is_own,
                                uint32_t self, uint32_t asker)
 {
@@ -65,7 +73,7 @@ bool inquiry_does_record_count(const struct peer_about *asked, const struct run 
         return false; /* two owners with the same epoch have each given the run up to the other */
     }
     return have->epoch >= asked->epoch || has_newer_outbox(have, asked) ||
-           job_replica_ends_round(have, asked->open_round);
+           knows_of_start(have, asked) || job_replica_ends_round(have, asked->open_round);
 }
 
 bool inquiry_is_from_successor(const struct peer_about *asked, const struct run *have,

@@ -5,16 +5,22 @@
  *   send the record to its replica nodes ─┬─ they keep it ─> the run is ours
  *                                         ├─ one refuses it ─> the run is given up
  *                                         └─ silence ─> half of the nodes answer a roll call
+ *
+ * A start also needs its record on another node, if one is alive: a successor that has missed the
+ * record finds it there.
  */
 #include "agent/runs/replicas/uv_replication.h"
 
 enum { POLL_MS = 1, POLL_MAX_MS = 256 };
+/* How long a failure and a start wait for a live replica node. */
+enum { FAILURE_SILENCE_MS = 500, START_SILENCE_MS = 10 * 1000 };
 
 struct confirmation {
     struct node *node;
     struct ulid id;
     uint32_t epoch;
-    uint64_t since_ms, silence_ms, poll_ms;
+    bool is_start;
+    uint64_t since_ms, poll_ms;
     struct scope_timer timer;
     runs_confirmed_fn *fn;
     void *arg;
@@ -23,7 +29,8 @@ struct confirmation {
 static bool is_ownership_certain(const struct confirmation *x)
 {
     struct node *n = x->node;
-    const struct runs_replication *c = runs_replication_find(n, x->id);
+    struct runs_replication *c = runs_replication_find(n, x->id);
+    const uint64_t silence_ms = x->is_start ? START_SILENCE_MS : FAILURE_SILENCE_MS;
     unsigned confirmed = 0;
     unsigned unconfirmed = 0;
 
@@ -32,13 +39,24 @@ static bool is_ownership_certain(const struct confirmation *x)
         return false;
     }
     for (unsigned i = 0; c != NULL && i < c->n; i++) {
-        if (member_find_live_by_id(n, c->to[i].id) != NULL) {
-            confirmed += c->to[i].comparison == RUNS_COMPARISON_NONE;
-            unconfirmed += c->to[i].comparison != RUNS_COMPARISON_NONE;
+        const struct runs_replication_at *h = &c->to[i];
+        if (!h->drop && member_find_live_by_id(n, h->id) != NULL) {
+            const bool has_record = h->has && h->comparison == RUNS_COMPARISON_NONE;
+            confirmed += has_record;
+            unconfirmed += !has_record;
         }
     }
-    if (unconfirmed != 0 && loop_now_ms(n->loop) - x->since_ms < x->silence_ms) {
+    if (unconfirmed != 0 && loop_now_ms(n->loop) - x->since_ms < silence_ms) {
         return false;
+    }
+    if (x->is_start && confirmed == 0 && c != NULL && c->n != 0) {
+        const uint32_t next = runs_pick_next_replica_node(c, 0);
+        if (next != 0) {
+            runs_replication_add_node(n, x->id, next);
+        }
+        if (next != 0 || unconfirmed != 0) {
+            return false;
+        }
     }
     return fitness_confirm_majority(n, confirmed != 0 && unconfirmed == 0 ? 0 : x->since_ms);
 }
@@ -59,7 +77,7 @@ static void poll_ownership(void *arg)
 }
 
 void runs_confirm_ownership(struct node *n, struct scope *scope, const struct run *run,
-                            uint64_t silence_ms, runs_confirmed_fn *fn, void *arg)
+                            runs_confirmed_fn *fn, void *arg)
 {
     struct confirmation *x = base_open(scope, sizeof *x, NULL);
     struct runs_replication *c = runs_replication_find(n, run->id);
@@ -68,7 +86,7 @@ void runs_confirm_ownership(struct node *n, struct scope *scope, const struct ru
                                 .id = run->id,
                                 .epoch = run->epoch,
                                 .since_ms = loop_now_ms(n->loop),
-                                .silence_ms = silence_ms,
+                                .is_start = !run_is_ended(run),
                                 .poll_ms = POLL_MS,
                                 .fn = fn,
                                 .arg = arg };

@@ -5,6 +5,7 @@
  *                                ├─ adopt, attach ─> uv_adopt.c
  *                                └─ drop ─> the replica is deleted
  */
+#include "agent/jobs/job_retry.h"
 #include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
 #include "common/insist.h"
@@ -264,6 +265,8 @@ void runs_judge_replicas(struct node *n, struct scope *scope, const struct run *
     scope_hook_add(scope, &x->detach, detach_caller, x);
     for (size_t i = 0; i < len; i++) {
         struct inquiry q = inquiry_make_question(&runs[i]);
+        q.about.is_unstarted =
+            job_starts_once(&runs[i].policy) && !run_is_ended(&runs[i]) && runs[i].launch_boot == 0;
         if (!judge_replica(x, &runs[i], &q)) {
             continue;
         }

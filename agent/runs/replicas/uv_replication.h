@@ -312,9 +312,9 @@ bool runs_delete_refused_replica(struct node *n, const struct peer_about *asked,
 
 /* -- uv_confirm.c -- */
 /* Calls fn from the loop: with true when the run is known to be this node's, or with false when
- * another node owns it. A live replica node is waited for until silence_ms have passed. */
+ * another node owns it. `run` has failed, or is about to start. */
 void runs_confirm_ownership(struct node *n, struct scope *scope, const struct run *run,
-                            uint64_t silence_ms, runs_confirmed_fn *fn, void *arg);
+                            runs_confirmed_fn *fn, void *arg);
 
 /* -- uv_start_once.c -- */
 /* Records that the attempt of a run that starts only once is about to begin, with its launch_boot.

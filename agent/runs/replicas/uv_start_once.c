@@ -10,10 +10,6 @@
  */
 #include "agent/runs/replicas/uv_replication.h"
 
-/* How long a start waits for a live replica node to confirm the mark. After that the run starts if
- * half of the nodes answer a roll call. */
-enum { SILENCE_MS = 10 * 1000 };
-
 struct only_start {
     struct node *node;
     struct ulid id;
@@ -44,7 +40,7 @@ static void on_mark_stored(void *arg, int status)
     struct run run;
 
     if (status == 0 && find_unstarted_attempt(x, &run)) {
-        runs_confirm_ownership(x->node, scope_of(x), &run, SILENCE_MS, answer_executor, x);
+        runs_confirm_ownership(x->node, scope_of(x), &run, answer_executor, x);
     } else {
         answer_executor(x, false);
     }

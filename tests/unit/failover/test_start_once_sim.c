@@ -83,12 +83,67 @@ SCENARIO(the_program_waits_until_the_successor_knows_of_its_start)
     expect_one_start(1, id, RUN_SUCCEEDED);
 }
 
+/* Accepts a run on host 0 of three, and returns the host of its replica. */
+static size_t accept_delayed_on_three_nodes(const char *document, unsigned seconds,
+                                            struct ulid *ret)
+{
+    begin_cluster(3, document);
+    const struct run run = script_accept_delayed(0, seconds);
+    *ret = run.id;
+    return script_host_of(run.replica_nodes[0]);
+}
+
 SCENARIO(a_replica_node_that_never_answers_does_not_strand_the_run)
 {
-    begin_cluster(2, ONCE ONLY_ON("n0"));
+    struct ulid id;
+    const size_t silent = accept_delayed_on_three_nodes(ONCE ONLY_ON("n0"), 1, &id);
+
+    script_intercept(0, silent, "replicate", VIRTUAL_HELD);
+    expect_one_start(0, id, RUN_SUCCEEDED);
+}
+
+SCENARIO(the_program_waits_as_long_as_the_only_other_node_is_silent)
+{
+    begin_cluster(2, ONCE);
     const struct ulid id = script_accept_delayed(0, 1).id;
     script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    script_pass(60);
+    assert_int_equal(script_seen.starts, 0);
+    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
     expect_one_start(0, id, RUN_SUCCEEDED);
+}
+
+static void expect_no_start_after_owners_return(struct ulid id)
+{
+    script_pass(60);
+    virtual_node_start(&virtual_hosts[0]);
+    expect_one_start(0, id, RUN_LOST);
+}
+
+SCENARIO(a_successor_that_was_silent_learns_of_the_start_from_another_node)
+{
+    struct ulid id;
+    const size_t silent =
+        accept_delayed_on_three_nodes(ONCE ",\"wait_for_node\":true" ONLY_ON("n0"), 1, &id);
+
+    script_intercept(0, silent, "replicate", VIRTUAL_HELD);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    cut_power_at_once(0);
+    script_intercept(0, silent, "replicate", VIRTUAL_DELIVERED);
+    expect_no_start_after_owners_return(id);
+}
+
+SCENARIO(a_successor_that_was_down_learns_of_the_start_from_another_node)
+{
+    struct ulid id;
+    const size_t down =
+        accept_delayed_on_three_nodes(ONCE ",\"wait_for_node\":true" ONLY_ON("n0"), 1, &id);
+
+    script_power_off(down);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    cut_power_at_once(0);
+    virtual_node_start(&virtual_hosts[down]);
+    expect_no_start_after_owners_return(id);
 }
 
 SCENARIO(a_successor_knows_of_a_start_on_the_owner)
