@@ -587,19 +587,11 @@ static void init_serve_terminal(struct init *in)
     }
 }
 
-/* What init has seen of the input that is left in closed pipes. */
-struct reading {
-    uint64_t unread_bytes;
-    uint64_t changed_us;
-    bool has_read;
-};
-
 /* Waits until no process works. Returns 0, or one that still does at until_us. One look is not
- * enough, because work may pass between processes during it. A reader with unread input counts for
- * READ_MS after each read: it may also be a server that has only inherited the pipe. */
-static pid_t init_await_work(struct init *in, struct reading *seen, uint64_t until_us)
+ * enough, because work may pass between processes during it. */
+static pid_t init_await_work(struct init *in, uint64_t until_us)
 {
-    enum { IDLE_LOOKS = 3, BUSY_MS = 5, READ_MS = 2000 };
+    enum { IDLE_LOOKS = 3, BUSY_MS = 5 };
 
     for (int idle = 0; idle < IDLE_LOOKS && !in->alone && in->why == 0;) {
         struct pollfd p[] = {
@@ -607,16 +599,11 @@ static pid_t init_await_work(struct init *in, struct reading *seen, uint64_t unt
             { .fd = in->pump.out.pipe, .events = POLLIN },
             { .fd = in->pump.err.pipe, .events = POLLIN },
         };
-        const struct sandbox_work work = sandbox_find_work();
-        const uint64_t now_us = sys_mono_us();
-        if (work.unread_bytes != seen->unread_bytes) {
-            *seen = (struct reading){ work.unread_bytes, now_us, seen->unread_bytes != 0 };
+        const pid_t busy = sandbox_find_busy_process();
+        if (busy != 0 && sys_mono_us() >= until_us) {
+            return busy;
         }
-        const pid_t reader = now_us - seen->changed_us < READ_MS * UINT64_C(1000) ? work.reader : 0;
-        if (now_us >= until_us && (work.busy != 0 || (reader != 0 && seen->has_read))) {
-            return work.busy != 0 ? work.busy : reader;
-        }
-        idle = work.busy != 0 || (reader != 0 && now_us < until_us) ? 0 : idle + 1;
+        idle = busy != 0 ? 0 : idle + 1;
         (void)init_timers(in);
         (void)poll(p, ARRAY_LEN(p), idle == 0 ? BUSY_MS : 1);
         init_pump(in, p[1].revents);
@@ -635,15 +622,14 @@ static void init_await_rest(struct init *in)
     const uint64_t until_us =
         sys_mono_us() + (grace_ms > WAIT_MIN_MS ? grace_ms : WAIT_MIN_MS) * 1000;
     struct sys_proc_stat st = { .name = "" };
-    struct reading seen = { .has_read = false };
 
     in->deadline_us = 0;
     sandbox_seccomp_set_key(in->filter_key);
-    pid_t busy = init_await_work(in, &seen, until_us);
+    pid_t busy = init_await_work(in, until_us);
     if (busy == 0 && !in->alone && in->why == 0) {
         /* A server that was left running may keep a reader from seeing the end of its input. */
         sandbox_kill_all_but_readers();
-        busy = init_await_work(in, &seen, until_us + WAIT_MIN_MS * UINT64_C(1000));
+        busy = init_await_work(in, until_us + WAIT_MIN_MS * UINT64_C(1000));
     }
     if (busy != 0 && in->status == 0) {
         (void)sys_proc_read_stat(busy, &st);

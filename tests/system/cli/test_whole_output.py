@@ -179,7 +179,7 @@ LISTEN = "nc -l -p 8000 -e sh -c '{}' & until netstat -ltn | grep -q 8000; do sl
 
 @pytest.mark.parametrize("user", ["0", "1000"])
 @pytest.mark.parametrize("script", [
-    "exec > >(sleep 0.3; cat); echo first",
+    "exec > >(sleep 2.5; cat); echo first",
     LISTEN.format("read -r line; sleep 0.3; echo $line") +
     "exec > >(nc 127.0.0.1 8000); echo first",
     "exec > >(sort); sleep 9999 & echo first",
@@ -190,8 +190,10 @@ def test_a_reader_that_sleeps_finishes(node, user, script):
     assert result(node, "submit", "--wait", "slow") == (0, b"first\n")
 
 
-@pytest.mark.parametrize("script", ["true > >(exec sleep 9999)", "echo unread > >(exec sleep 9999)",
-                                    "sleep 9999 | cat &", "true > >(exec httpd -f -p 8000)"])
+@pytest.mark.parametrize("script", ["true > >(exec sleep 9999)", "sleep 9999 | cat &",
+                                    "true > >(exec httpd -f -p 8000)",
+                                    "echo unread > >(httpd -f -p 8000; true)",
+                                    "yes | httpd -f -p 8000 &"])
 def test_an_idle_process_with_a_pipe_is_left_running_and_killed(node, script):
     put_job(node, "idle", {"image": IMAGE, "grace": "5m", "command": ["sh", "-c", script]})
     run = node.wait_run(node.submit("idle"))
@@ -203,8 +205,9 @@ def test_an_idle_process_with_a_pipe_is_left_running_and_killed(node, script):
     ("seq 999 > >(while read -r line; do sleep 0.1; done)", 1, b"was still at work"),
     (LISTEN.format("sleep 9999") + "echo sent > >(exec nc 127.0.0.1 8000)", 1,
      b"was still at work"),
+    ("echo unread > >(sleep 9999; cat)", 1, b"was still at work"),
     ("while :; do :; done & exit 3", 3, b""),
-], ids=["computes", "reads", "sends", "failed"])
+], ids=["computes", "reads", "sends", "sleeps", "failed"])
 def test_work_that_outlasts_the_grace_fails_the_run(node, script, exit_code, said):
     put_job(node, "stays", {"image": IMAGE, "grace": "100ms", "command": ["sh", "-c", script]})
     p = node.cli("submit", "--wait", "stays", check=False)
