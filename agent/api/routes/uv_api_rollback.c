@@ -22,6 +22,7 @@ struct rollback {
     uint64_t to; /* 0: the revision before the current one */
     uint32_t if_match;
     bool is_forced;
+    bool is_named; /* the user has chosen `to` */
     struct json_doc *list;
     const struct json *revision; /* in the list */
     struct image_ref image;      /* the revision's */
@@ -174,9 +175,19 @@ static void choose_image(void *arg, struct str merged)
     if (ran.algo == DIGEST_NONE || (is_deployed && r->is_same_document)) {
         ran = applied;
     }
-    if (ran.algo == DIGEST_NONE && !r->is_forced &&
-        supply_get_tag_times(r->call->api->node, &r->image).may_have_moved_us >
-            read_time(r->revision)) {
+    /* An image that ran just before a change of settings may be the good one, or the fault. */
+    const bool is_ambiguous = r->is_before_deploy && !r->is_same_document && !r->is_named &&
+                              !digest_eq(&ran, &r->deployed);
+    if (is_ambiguous && r->is_forced) {
+        restore_revision(r, r->deployed);
+    } else if (is_ambiguous && ran.algo != DIGEST_NONE) {
+        api_fail(r->call, 409, "revision_incomplete",
+                 "a new image ran just before the last apply, so choose: 'agent rollback %s %u' "
+                 "undoes both, and 'agent rollback %s --force' keeps the image",
+                 r->call->param, (unsigned)r->to, r->call->param);
+    } else if (ran.algo == DIGEST_NONE && !r->is_forced &&
+               supply_get_tag_times(r->call->api->node, &r->image).may_have_moved_us >
+                   read_time(r->revision)) {
         api_fail(r->call, 409, "revision_incomplete",
                  "the tag '%s' was set after revision %u, and no record says which image it "
                  "had: push that image again if need be, and use 'agent rollback --force'",
@@ -282,6 +293,7 @@ static void choose_revision(void *arg, struct str merged)
             json_text(first, "image"), newest, c->param, newest, c->param, newest - 1);
         return;
     }
+    r->is_named = r->to != 0;
     if (r->to == 0) {
         r->if_match = r->if_match != 0 ? r->if_match : newest;
         r->to = is_pushed ? newest : newest - 1;

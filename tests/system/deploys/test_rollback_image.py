@@ -69,11 +69,19 @@ def test_only_the_image_changed(app):
     assert app.roll_back() == "good"
 
 
-def test_a_run_between_push_and_apply(app):
-    app.push("bad")
-    assert run(app.node, app.name) == "bad"
+@pytest.mark.parametrize("choice, word", [("1", "good"), ("--force", "new")])
+def test_a_run_between_push_and_apply(site, tmp_path, choice, word):
+    """The push and the apply may be one deploy, or two."""
+    app = App(site[0], f"between-{word}", tmp_path)
+    app.push("good")
+    app.apply()
+    app.push("new")
+    assert run(app.node, app.name) == "new"
     app.apply(env={"V": "2"})
-    assert app.roll_back() == "good"
+    p = app.other.cli("rollback", app.name, check=False)
+    assert p.returncode == 1 and f"'agent rollback {app.name} {choice}'".encode() in p.stderr
+    assert app.roll_back(choice) == word
+    assert not app.other.http("GET", f"/v1/jobs/{app.name}").json()["env"]
 
 
 def test_a_push_without_an_apply(app):
