@@ -28,11 +28,12 @@ static const struct cli_install_tool tools[] = {
               .lists = { "requirements.txt", "pyproject.toml" },
               .inputs =
                   "pyproject.toml\nuv.toml\npdm.toml\n"
-                  "uv.lock\npoetry.lock\npdm.lock\nPipfile.lock\nrequirements.lock\npylock.toml",
+                  "uv.lock\npoetry.lock\npdm.lock\nPipfile.lock\nrequirements.lock\npylock.toml\n"
+                  "requirements-lock.txt\nrequirements_lock.txt\nrequirements.lock.txt",
               .locks = { "requirements.txt" },
               .script = FIND_PYTHON
               "if $python -c 'import sys; sys.exit(sys.version_info >= (3, 6))'; then\n"
-              "    for lock in *.lock pylock.toml; do\n"
+              "    for lock in *.lock pylock.toml requirements?lock.txt; do\n"
               "        [ -e \"$lock\" ] || continue\n"
               "        echo \"obeying $lock needs Python 3.6: set code.install.command\" >&2\n"
               "        exit 1\n"

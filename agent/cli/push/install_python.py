@@ -37,10 +37,17 @@ MAKE_PATHS_RELATIVE = ' && sed -i "s|.*file://$(pwd -P)|.|" requirements.txt'
 UV_EXPORT = "uv export --no-hashes --no-dev --no-emit-project --no-editable -o requirements.txt"
 POETRY_EXPORT = "poetry export --without-hashes -o requirements.txt" + MAKE_PATHS_RELATIVE
 PDM_EXPORT = "pdm export --prod --no-hashes -o requirements.txt" + MAKE_PATHS_RELATIVE
+TEXT_LOCKS = ("requirements.lock", "requirements-lock.txt", "requirements_lock.txt",
+              "requirements.lock.txt")
+# The version of a package that is locked to git, a URL or a path. No index has it.
+OTHER_SOURCE = "0+locked.to.another.source"
+SOURCE_KEYS = ("source.git", "source.url", "source.path", "source.directory", "source.editable",
+               "git", "url", "path", "file", "vcs.url", "archive.url", "archive.path",
+               "directory.path")
 LOCK_EXPORTS = {
     "uv.lock": UV_EXPORT, "poetry.lock": POETRY_EXPORT, "pdm.lock": PDM_EXPORT,
     "Pipfile.lock": "pipenv requirements > requirements.txt",
-    "requirements.lock": "grep -v '^-e file:.$' requirements.lock > requirements.txt",
+    **{lock: f"grep -v '^-e file:.$' {lock} > requirements.txt" for lock in TEXT_LOCKS},
     "pylock.toml": "(by the tool that wrote the lock)"}
 TOML_MODULES = ("tomllib", "pip._vendor.tomli", "pip._vendor.toml", "pip._vendor.pytoml")
 
@@ -264,30 +271,37 @@ def read_pin(requirement: str) -> str:
     return match[1] if match else ""
 
 
-def list_locked(lock: str, list_text: str) -> Iterator[Tuple[str, str]]:
-    """Yields names and versions. A directory that requirements.txt names may have any version."""
-    if lock == "requirements.lock":
-        yield from ((line, read_pin(line)) for line in read_requirements(lock, []))
-    elif lock == "Pipfile.lock":
+def list_locked(lock: str) -> Iterator[Tuple[str, str, str]]:
+    """Yields each package's name, its version, and its path or URL unless an index has it."""
+    if lock in TEXT_LOCKS:
+        for line in read_requirements(lock, []):
+            yield line, read_pin(line), line.split(";")[0].partition("@")[2].strip(" \\")
+        return
+    if lock == "Pipfile.lock":
         with open(lock, encoding="utf-8") as f:
-            groups = [group for name, group in json.load(f).items() if name != "_meta"]
-        yield from ((name, read_pin(package.get("version", "")))
-                    for group in groups for name, package in group.items())
+            packages = [{**package, "name": name, "version": read_pin(package.get("version", ""))}
+                        for key, group in json.load(f).items() if key != "_meta"
+                        for name, package in group.items()]
     else:
         top = load_toml(lock)
-        for package in top.get("package", top.get("packages", [])):
-            paths = (get_member(package, key) for key in (
-                "source.directory", "source.editable", "source.url", "path", "directory.path"))
-            is_from_index = get_member(package, "source.type") == "legacy"
-            if is_from_index or not any(os.path.normpath(p) in list_text for p in paths if p):
-                yield package["name"], package.get("version", "")
+        packages = top.get("package", top.get("packages", []))
+    for package in packages:
+        is_from_index = get_member(package, "source.type") == "legacy"
+        source = next(filter(None, (get_member(package, key) for key in SOURCE_KEYS)), "")
+        yield package["name"], package.get("version", ""), "" if is_from_index else source
 
 
 def list_constraints(lock: str, lines: List[str]) -> Iterator[str]:
     """A lock may have a package in several versions, for different platforms. An export chooses
     among them. Without that choice the constraint demands all, so pip cannot take the package."""
     locked: Dict[str, Set[str]] = {}
-    for name, version in list_locked(lock, "\n".join(lines)):
+    text, names = "\n".join(lines), set(map(normalize_name, lines))
+    for name, version, source in list_locked(lock):
+        place = re.split(r"[?#]|\.git\b", source)[0]
+        if place and "://" not in place and os.path.normpath(place) in text:
+            continue  # a directory that requirements.txt names may have any version
+        if place and place not in text and normalize_name(name) not in names:
+            version = OTHER_SOURCE
         if version and name[0].isalnum():
             locked.setdefault(normalize_name(name), set()).add(version)
     for name, versions in locked.items():

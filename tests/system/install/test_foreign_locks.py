@@ -186,13 +186,30 @@ LOCKED = ("linter", 2), ("Fast", 1)  # no index has the first
     ("uv.lock", write_toml_lock(*LOCKED)),
     ("pylock.toml", write_toml_lock(*LOCKED, table="packages")),
     ("requirements.lock", "# rye\n-e file:.\nfast==1\n    # via a\n"),
+    ("requirements-lock.txt", "fast==1\n"),
     ("Pipfile.lock", json.dumps({"_meta": {"pipfile-spec": 6},
                                  "default": {"fast": {"hashes": ["x"], "version": "==1"}},
                                  "develop": {"linter": {"version": "==2"}}}))],
-    ids="poetry pdm uv pylock rye pipenv".split())
+    ids="poetry pdm uv pylock rye freeze pipenv".split())
 def test_an_indirect_dependency_has_the_version_of_the_lock(node, apply_list, lock, text):
     p = apply_list(TOP, {lock: text})
     assert p.returncode == 0 and call(node, "pinned") == "1\n", p
+
+
+GIT = "https://git.example/fast.git"
+FAST = write_toml_lock(("fast", 1))
+
+
+@pytest.mark.parametrize("lock, text", [
+    ("uv.lock", FAST + f'source = {{ git = "{GIT}?rev=v1#0a1b" }}'),
+    ("poetry.lock", FAST + '[package.source]\ntype = "directory"\nurl = "../ours"'),
+    ("pdm.lock", FAST + f'git = "{GIT}"'),
+    ("requirements.lock", f"fast @ git+{GIT}@0a1b"),
+    ("Pipfile.lock", json.dumps({"default": {"fast": {"git": GIT, "ref": "0a1b"}}}))],
+    ids="uv poetry pdm rye pipenv".split())
+def test_no_index_replaces_a_package_that_is_locked_to_another_source(apply_list, lock, text):
+    p = apply_list(TOP, {lock: text})
+    assert p.returncode == 1 and f"only the versions in {lock}".encode() in p.stderr, p
 
 
 def test_requirements_must_agree_with_the_lock(node, index, apply_list):
