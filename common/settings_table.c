@@ -589,8 +589,8 @@ static const struct conf_key keys[] = {
       .help = "Its private key (PEM, without a pass phrase). Not set: the key is in cert_file." },
     { AT(mqtt, session), .key = "session", .type = CONF_TEXT, .def = "agent",
       .help = "The prefix of the MQTT client ids. Use the same on all nodes of a cluster, because\n"
-              "they hand sessions over to each other. Clusters that share a broker need different\n"
-              "prefixes." },
+              "they hand sessions over to each other. A cluster that began as a copy of another\n"
+              "needs a different prefix." },
 
     /* --- callbacks --- */
     { AT(callbacks, allow_private), .key = "allow_private", .type = CONF_BOOL, .def = "no",

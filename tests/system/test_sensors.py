@@ -304,14 +304,36 @@ def test_a_broker_that_goes_and_comes_back(sensing, broker):
     ended_runs(sensing, "back", 1)
 
 
-def test_two_clusters_of_one_session_name(node_with_image, broker):
+def test_two_clusters_each_get_all_messages(node_with_image, broker):
+    """Also those that the broker has kept for one of them while the other began to listen."""
+    one, other = (node_with_image(mqtt__url=f"mqtt://127.0.0.1:{broker.port}") for _ in range(2))
+    put(one, "x", "cat", triggers={"sensors": [{"mqtt": "t"}]})
+    subscribed(one, "t")
+    one.stop()
+    broker.publish("t", 0)
+    put(other, "x", "cat", triggers={"sensors": [{"mqtt": "t"}]})
+    subscribed(other, "t")
+    one.start()
+    for i in range(1, 11):
+        broker.publish("t", i)
+    ended_runs(one, "x", 11)
+    ended_runs(other, "x", 10)
+
+
+def test_a_copy_of_a_node_needs_another_session_name(node_with_image, broker):
     """They take each other's messages away, until one gets a name of its own."""
     one, other = (node_with_image(mqtt__url=f"mqtt://127.0.0.1:{broker.port}") for _ in range(2))
+    put(one, "x", "cat", triggers={"sensors": [{"mqtt": "t"}]})
+    subscribed(one, "t")
     for node in one, other:
-        put(node, "x", "cat", triggers={"sensors": [{"mqtt": "t"}]})
-    wait_for(lambda: "another cluster may have the same mqtt.session" in one.log(), 60)
+        node.stop()
+    shutil.rmtree(other.data / "db")
+    subprocess.run(["cp", "-a", one.data / "db", other.data], check=True)
+    for node in one, other:
+        node.start()
+    wait_for(lambda: "may have the same mqtt.session" in one.log(), 60)
     assert b"mqtt.session" in one.cli("trigger", "ls").stdout
-    assert one.log().count("connected to the broker") < 6
+    assert one.log().count("connected to the broker") < 7
     other.settings["mqtt.session"] = "other"
     again(other, other.stop)
     wait_for(lambda: one.http("GET", "/v1/triggers").json()["triggers"][0].get("problem") is None,

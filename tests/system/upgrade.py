@@ -35,6 +35,7 @@ from small_runs import KINDS, LIMIT, Runs
 from test_auth import bearer, new_token
 from test_due import HOURLY, list_triggers
 from test_replicas import copies, ended
+from test_sensors import broker, subscribed  # noqa: F401 (a fixture)
 from test_tls import Authority
 from test_triggers import ended_runs, put, runs_of
 from upgrade_data import MARKED, Stored, StoredSince05, marks, run_marked
@@ -569,6 +570,39 @@ def test_the_previous_release_reads_a_failed_runs_data(make_node, image_tar):
     await_formed([new, old])
     answer = old.http("GET", f"/v1/runs/{run}/output")
     assert (answer.status, answer.body) == (200, b"part\n")
+
+
+def test_a_sensor_leaves_the_session_that_all_clusters_shared(make_node, image_tar, broker):
+    """The upgraded node gets what the broker has kept, and the other node is not left out."""
+    def read_payloads(node):
+        return {output(node, run["id"]).decode() for run in runs_of(node, "x")
+                if run["state"] == "succeeded"}
+
+    def publish_and_await(numbers, nodes):
+        for number in numbers:
+            broker.publish("t", number)
+        for node in nodes:
+            wait_for(lambda: read_payloads(node) >= set(map(str, numbers)))
+
+    ours, theirs = nodes = [node_of(PREVIOUS, make_node,
+                                    mqtt__url=f"mqtt://127.0.0.1:{broker.port}") for _ in range(2)]
+    for node in nodes:
+        node.cli("push", image_tar)
+        put(node, "x", "cat", triggers={"sensors": [{"mqtt": "t"}]})
+        subscribed(node, "t")
+        node.stop()
+    publish_and_await(range(40), [])
+    ours.binary = AGENT
+    ours.start()
+    wait_for(lambda: read_payloads(ours) == set(map(str, range(40))))
+    theirs.start()
+    wait_for(lambda: "the former session for 't' is deleted" in ours.log(), 90)
+    wait_for(lambda: broker.publish("t", "last") and "last" in read_payloads(theirs), 60)
+    publish_and_await(range(50, 70), nodes)
+    ours.stop()
+    publish_and_await(range(70, 80), [theirs])
+    ours.start()
+    wait_for(lambda: read_payloads(ours) >= set(map(str, range(70, 80))))
 
 
 def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):

@@ -317,7 +317,7 @@ static const char *explain_outage(const struct trigger_mqtt *m, bool is_denied, 
         return faults[fault];
     }
     if (m->shorts >= SHORT_MAX) {
-        return "it ends each connection soon: another cluster may have the same mqtt.session";
+        return "it ends each connection soon: a copy of this cluster may have the same mqtt.session";
     }
     return m->said && m->said_connected ? "the connection was lost"
            : m->said_why != NULL        ? m->said_why
@@ -438,7 +438,7 @@ static void begin_connect(struct trigger_mqtt *m)
     m->fault = FAULT_NONE;
     (void)pthread_mutex_unlock(&m->lock);
     c.keepAliveInterval = KEEP_ALIVE_S;
-    c.cleansession = 0;
+    c.cleansession = m->opt.is_clean;
     c.MQTTVersion = MQTTVERSION_3_1_1;
     c.onSuccess = on_connected;
     c.onFailure = on_connect_failure;

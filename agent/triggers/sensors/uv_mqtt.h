@@ -35,6 +35,7 @@ struct trigger_mqtt_options {
     struct loop *loop;
     const char *url; /* mqtt://HOST[:PORT], mqtts://HOST[:PORT] */
     const char *client_id;
+    bool is_clean;        /* connecting deletes the session at the broker */
     const char *username; /* "": none. Must outlive the connection, as must password */
     const char *password;
     /* outbound and the three file names must also outlive the connection. */

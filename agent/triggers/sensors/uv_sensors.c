@@ -5,7 +5,12 @@
  * client id that does not depend on the node. So after an owner dies, the next owner gets the
  * messages that the broker has kept, and if two nodes use a session for a moment, each message goes
  * to only one of them. A message is given only to the sensors of the session that received it, so
- * overlapping filters do not fire a sensor twice. */
+ * overlapping filters do not fire a sensor twice.
+ *
+ * When a filter gets another client id (uv_client_id.h), its former session is ended:
+ *
+ *   the new session has subscribed ─> the former unsubscribes ─> is read empty ─> is deleted
+ */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -13,6 +18,7 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/triggers/hooks/payload.h"
 #include "agent/triggers/sensors/sys_reading.h"
+#include "agent/triggers/sensors/uv_client_id.h"
 #include "agent/triggers/sensors/uv_firings.h"
 #include "agent/triggers/sensors/uv_mqtt.h"
 #include "agent/triggers/sensors/uv_streams.h"
@@ -33,8 +39,9 @@ enum {
     AT_ONCE_MAX = 16,    /* changes of state per tick that do not wait for the next tick */
     /* Sensors share a message's budget for conditions. Each has this much if others used it up. */
     OWN_BUDGET = 64 * 1024,
-    RETURN_TICKS = 3, /* see should_await_restarting_nodes() */
-    OLD_DAYS = 7,     /* days after which the row of a deleted sensor is removed */
+    RETURN_TICKS = 3,   /* see should_await_restarting_nodes() */
+    BACKLOG_TICKS = 60, /* after so long a session that is never silent counts as read empty */
+    OLD_DAYS = 7,       /* days after which the row of a deleted sensor is removed */
     OLD_BYTES = 1024 * 1024,
     PASSWORD_MAX = 4096,
     SESSIONS_MAX = 1024,         /* most topic filters on this node */
@@ -59,15 +66,21 @@ struct triggers_sensors {
     char password[PASSWORD_MAX];
 };
 
+enum session_stage { SESSION_IN_USE, SESSION_REPLACED, SESSION_UNSUBSCRIBED, SESSION_DELETING };
+
 /* A topic filter that this node owns, and its session at the broker. */
 struct filter {
     struct list link;
     struct triggers_sensors *s;
     struct trigger_mqtt *mqtt; /* NULL: closing */
-    bool ours, used;           /* ours: this node owns it; used: some job still has it */
-    bool leaving;              /* unsubscribed, and closed at the next tick */
-    const char *why;           /* why no messages can arrive; NULL: no known problem */
-    const char *loss;          /* why a message was last lost; NULL: none was */
+    uint64_t client_number;
+    enum session_stage stage;
+    bool was_connected;
+    unsigned connected_ticks; /* since the first connection, or since the stage began */
+    bool ours, used;          /* ours: this node owns it; used: some job still has it */
+    bool leaving;             /* unsubscribed, and closed at the next tick */
+    const char *why;          /* why no messages can arrive; NULL: no known problem */
+    const char *loss;         /* why a message was last lost; NULL: none was */
     uint64_t loss_ms;
     struct trigger_mqtt_counters counted; /* at the last tick */
     char text[TRIGGER_TOPIC_MAX + 1];
@@ -406,6 +419,22 @@ static void on_broker_state_changed(void *arg, bool connected, const char *why)
     struct filter *f = arg;
     const char *url = f->s->node->settings.mqtt.url;
 
+    f->was_connected |= connected;
+    if (f->stage == SESSION_DELETING && connected) {
+        log_info("the former session for '%s' is deleted", f->text);
+    }
+    if (f->stage != SESSION_IN_USE) {
+        return;
+    }
+    LIST_EACH (l, &f->s->filters) {
+        struct filter *former = LIST_ITEM(l, struct filter, link);
+        if (connected && former->stage == SESSION_REPLACED && former->mqtt != NULL &&
+            strcmp(former->text, f->text) == 0) {
+            trigger_mqtt_unsubscribe(former->mqtt, former->text);
+            former->stage = SESSION_UNSUBSCRIBED;
+            former->connected_ticks = 0;
+        }
+    }
     f->why = connected ? NULL : why;
     if (connected) {
         log_info("connected to the broker %s for '%s'", url, f->text);
@@ -449,7 +478,9 @@ static bool owns_topic_filter(const char *filter, const struct node *n, const ui
            first == n->id32;
 }
 
-static void open_mqtt_session(struct triggers_sensors *s, const char *text, unsigned qos)
+/* Returns NULL on failure. */
+static struct filter *connect_to_session(struct triggers_sensors *s, const char *text,
+                                         uint64_t client_number, enum session_stage stage)
 {
     const struct settings_mqtt *m = &s->node->settings.mqtt;
     char client_id[CLIENT_ID_CAP];
@@ -458,15 +489,18 @@ static void open_mqtt_session(struct triggers_sensors *s, const char *text, unsi
 
     if (f == NULL) {
         log_limit_reached(s, "topic filter", text, s->filters_len);
-        return; /* tried again at the next tick */
+        return NULL; /* tried again at the next tick */
     }
     (void)snprintf(client_id, sizeof client_id, "%s-%016llx", m->session,
-                   (unsigned long long)rendezvous_key(str_of(text)));
+                   (unsigned long long)client_number);
     (void)str_copy(f->text, sizeof f->text, str_of(text));
     f->s = s;
+    f->client_number = client_number;
+    f->stage = stage;
     struct trigger_mqtt_options opt = { .loop = s->node->loop,
                                         .url = m->url,
                                         .client_id = client_id,
+                                        .is_clean = stage == SESSION_DELETING,
                                         .username = m->username,
                                         .password = s->password,
                                         .ca_file = m->ca_file,
@@ -480,6 +514,21 @@ static void open_mqtt_session(struct triggers_sensors *s, const char *text, unsi
     if (rc != 0) {
         log_error("not subscribed to '%s': %s", text, err_text(&e));
         mem_free(f);
+        return NULL;
+    }
+    loop_hold(&s->node->owner);
+    list_init(&f->link);
+    list_push_back(&s->filters, &f->link);
+    s->filters_len++;
+    return f;
+}
+
+static void open_mqtt_session(struct triggers_sensors *s, const char *text, unsigned qos)
+{
+    struct filter *f =
+        connect_to_session(s, text, trigger_get_client_number(s->node, text), SESSION_IN_USE);
+
+    if (f == NULL) {
         return;
     }
     if (trigger_mqtt_subscribe(f->mqtt, text, qos) != 0) {
@@ -489,10 +538,6 @@ static void open_mqtt_session(struct triggers_sensors *s, const char *text, unsi
         base_out_of_memory("a subscription");
     }
     f->ours = f->used = s->newly = true;
-    loop_hold(&s->node->owner);
-    list_init(&f->link);
-    list_push_back(&s->filters, &f->link);
-    s->filters_len++;
     log_info("subscribed to '%s'", text);
 }
 
@@ -536,7 +581,8 @@ static size_t keep_members_with_broker(const struct node *n, uint32_t *ids, size
     return kept;
 }
 
-static void detect_lost_messages(struct filter *f)
+/* Call once a tick. Returns whether the messages that the broker had kept have been read. */
+static bool update_session_counters(struct filter *f)
 {
     const struct trigger_mqtt_counters before = f->counted;
 
@@ -546,6 +592,23 @@ static void detect_lost_messages(struct filter *f)
     } else if (f->counted.refused != before.refused) {
         record_message_loss(
             f, "messages were dropped, because they came faster than the node read them");
+    }
+    f->connected_ticks += f->was_connected;
+    return f->connected_ticks > (f->counted.received == before.received ? 1 : BACKLOG_TICKS);
+}
+
+/* A session that stayed at the broker without its subscription would leave another cluster that
+ * still shares it without messages. A deleted one makes that cluster subscribe again. */
+static void tick_former_session(struct filter *f)
+{
+    const bool is_empty = update_session_counters(f);
+
+    if (f->stage == SESSION_UNSUBSCRIBED && is_empty) {
+        close_mqtt_session(f);
+        (void)connect_to_session(f->s, f->text, f->client_number, SESSION_DELETING);
+    } else if (f->stage == SESSION_DELETING ? f->was_connected
+                                            : map_get(&f->s->mine, str_of(f->text)) == NULL) {
+        close_mqtt_session(f);
     }
 }
 
@@ -576,8 +639,16 @@ static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_
     if (f != NULL) {
         f->ours = own;
         f->used = true;
-        detect_lost_messages(f);
         (void)trigger_mqtt_subscribe(f->mqtt, g->text, qos);
+        if (update_session_counters(f) && own && f->counted.connected) {
+            trigger_assign_client_number(s->node, g);
+        }
+        if (own && f->client_number != trigger_get_client_number(s->node, g->text)) {
+            (void)map_remove(&s->mine, str_of(f->text));
+            f->stage = SESSION_REPLACED;
+            f->why = NULL;
+            open_mqtt_session(s, g->text, qos);
+        }
     } else if (own && !should_await_restarting_nodes(s)) {
         open_mqtt_session(s, g->text, qos);
     }
@@ -605,6 +676,10 @@ static void update_subscriptions(struct triggers_sensors *s)
     const size_t owned = s->mine.len;
     LIST_EACH_SAFE (l, &s->filters) {
         struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt != NULL && f->stage != SESSION_IN_USE) {
+            tick_former_session(f);
+            continue;
+        }
         if (f->mqtt == NULL || (f->used && f->ours && !f->leaving)) {
             continue;
         }
@@ -615,6 +690,7 @@ static void update_subscriptions(struct triggers_sensors *s)
             /* No job has the filter any more. Unsubscribe, so that the broker stops queueing for
              * it. */
             trigger_mqtt_unsubscribe(f->mqtt, f->text);
+            trigger_forget_client_number(s->node, f->text);
             f->leaving = true;
             log_info("no longer subscribed to '%s'", f->text);
             continue;
@@ -640,6 +716,22 @@ static bool has_mqtt_session(const struct triggers_sensors *s, const char *text)
     return false;
 }
 
+/* Has the change from `before` to `now` brought the group's filter into the cluster? */
+static bool is_new_filter(const struct trigger_group *g, const struct trigger_entry *before,
+                          const struct trigger_entry *now)
+{
+    bool is_new = true;
+
+    for (size_t i = 0; before != NULL && i < before->set->sensors_len; i++) {
+        is_new = is_new && strcmp(before->set->sensors[i].mqtt, g->text) != 0;
+    }
+    LIST_EACH (l, &g->refs) {
+        is_new =
+            is_new && strcmp(LIST_ITEM(l, struct trigger_ref, link)->entry->name, now->name) == 0;
+    }
+    return is_new;
+}
+
 /* Subscribes to new filters at once, because a user may publish right after applying the job. Other
  * changes wait for the next tick. */
 static void on_job_changed(struct node *n, const struct trigger_entry *before,
@@ -658,8 +750,15 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
     size_t len = keep_members_with_broker(n, ids, member_list_schedulable_ids(n, ids, MEMBERS_MAX));
     for (size_t i = 0; i < now->set->sensors_len; i++) {
         const char *filter = now->set->sensors[i].mqtt;
-        if (filter[0] != '\0' && !has_mqtt_session(s, filter)) {
-            subscribe_if_owner(s, triggers_find_group(n, TRIGGER_SENSORS, true, filter), ids, len);
+        if (filter[0] == '\0') {
+            continue;
+        }
+        const struct trigger_group *g = triggers_find_group(n, TRIGGER_SENSORS, true, filter);
+        if (is_new_filter(g, before, now) && owns_topic_filter(filter, n, ids, len)) {
+            trigger_assign_client_number(n, g);
+        }
+        if (!has_mqtt_session(s, filter)) {
+            subscribe_if_owner(s, g, ids, len);
         }
     }
     if (s->newly) {

@@ -1,0 +1,20 @@
+/*
+ * uv_client_id - the number in the MQTT client id of a topic filter's session. All nodes of a
+ * cluster use the same number, so that each can continue the session. Other clusters on the broker
+ * must use other numbers, so the number is in the shared table: a row of the type `sensor` with the
+ * key "mqtt-HASH" and a decimal number.
+ *
+ * A filter without a row is from 0.6.0. Its number is the filter's hash, in every cluster.
+ */
+#ifndef AGENT_TRIGGERS_SENSORS_UV_CLIENT_ID_H
+#define AGENT_TRIGGERS_SENSORS_UV_CLIENT_ID_H
+
+#include "agent/triggers/uv_triggers_internal.h"
+
+uint64_t trigger_get_client_number(const struct node *n, const char *filter);
+/* Gives the group's filter a number of this cluster's own. Does nothing if the filter has one, or
+ * while a member runs 0.6.0. */
+void trigger_assign_client_number(struct node *n, const struct trigger_group *g);
+void trigger_forget_client_number(struct node *n, const char *filter);
+
+#endif
