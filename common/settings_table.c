@@ -305,8 +305,9 @@ static const struct conf_key keys[] = {
       .max = 7, .reloadable = true,
       .help = "New runs are refused (503) while fewer than this many replica nodes are alive." },
     { AT(store, replicate_output_bytes), .key = "replicate_output_bytes", .type = CONF_SIZE,
-      .def = "1MiB", .max = GIB(1), .reloadable = true,
-      .help = "Output up to this size is replicated with the run's end." },
+      .def = "unlimited", .max = GIB(1), .most = "unlimited", .reloadable = true,
+      .help = "A run's output, log and files are replicated up to this size. Larger ones are lost\n"
+              "with their node's disk, unless an 'after' trigger reads them." },
     { AT(store, retention_ms), .key = "retention", .type = CONF_DURATION, .def = "7d", .min = 1000,
       .max = DAYS(3650), .reloadable = true,
       .help = "Ended runs, their payload and output are kept this long." },

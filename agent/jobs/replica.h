@@ -105,7 +105,7 @@ struct job_replica {
      * or our own unended record (our disk was restored from a backup). */
     bool own;
     bool gone; /* delete the replica, for example because the run was not accepted after all */
-    bool has_large_files; /* the run has ended with more output or results than are replicated */
+    bool has_large_files; /* the run has ended with output or results that a replica may lack */
     struct str spec;      /* the run's effective document, normalised */
     struct str payload;   /* only a small payload; a large one is kept in a file */
     /* the ended attempt's output, in the store's row format; empty: none was sent */

@@ -59,6 +59,13 @@ void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid 
  * cancel_asked set. The caller gets no response. */
 void runs_send_cancel_to_owner(struct node *n, const struct run *replica);
 
+/* No caller waits while a result above this size is copied to its replica nodes. */
+enum { RUNS_LARGE_RESULT = 1024 * 1024 };
+static inline bool runs_has_large_result(const struct run *r)
+{
+    return r->output_bytes + r->log_bytes + r->files_bytes > RUNS_LARGE_RESULT;
+}
+
 /* ---- uv_submit.c ---- */
 
 /* The arguments of a submit. The strings are borrowed from the caller; runs_submit_keep()

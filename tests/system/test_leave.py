@@ -14,7 +14,7 @@ from test_replicas import copies, ended, rows
 
 pytestmark = pytest.mark.fast_clock
 
-LARGE = 3_000_000  # above store.replicate_output_bytes
+LARGE = 3_000_000  # above 1 MiB
 
 
 def submit(node, script, **fields):
@@ -96,7 +96,7 @@ def test_a_stop_can_be_a_leave(cluster):  # noqa: F811
 
 
 def test_ended_runs_of_a_dead_node_get_an_owner_and_a_replica(cluster):  # noqa: F811
-    c = cluster(cluster__repair_after="1s")
+    c = cluster(cluster__repair_after="1s", store__replicate_output_bytes="1MiB")
     runs = [submit(c["gamma"], f"echo {i}") for i in range(8)]
     large = submit(c["gamma"], f"head -c {LARGE} /dev/zero", require=["node.name=gamma"])
     ended(c, [*runs, large])

@@ -1,10 +1,13 @@
 """What survives when nodes return after an outage. unit/test_recovery_sim.c has more orders."""
+import pytest
+
 import faults
 from conftest import wait_until
-from faults import shell
+from faults import PAUSE, shell
 from test_batches import ended
 from test_old_disks import names, set_life, table_of
 from test_power import ends as cut_power
+from test_replicas import copies
 from test_whole_input import EVAL, LARGE, start_map
 
 
@@ -36,8 +39,45 @@ def test_the_last_writes_before_a_long_shutdown_survive(make_cluster):
                lambda: [names(node, "jobs") for node in cluster] == [["kept", "newest"]] * 2)
 
 
+def has_lacking_replicas(node):
+    return b"replicas_lacking" in node.http("GET", "/v1/problems").body
+
+
+@pytest.mark.parametrize("executor", ["alpha", "gamma"])
+def test_a_large_result_survives_its_node(make_cluster, executor):
+    alpha, gamma = make_cluster(("alpha", "gamma"), cluster__repair_after="1s")
+    faults.put_job(gamma, "dump", shell("seq 300000 | tee /out/all", files="/out",
+                                        require=[f"node.name={executor}"]))
+    run = faults.trigger(gamma, "dump")
+    wait_until("the replica has the end",
+               lambda: copies(alpha).get(run, {}).get("state") == "succeeded")
+    gamma.kill()
+    numbers = b"".join(b"%d\n" % i for i in range(1, 300001))
+    wait_until("alpha serves the result", lambda: all(
+        alpha.http("GET", f"/v1/runs/{run}/{part}").body == numbers
+        for part in ("output", "files/all")), 40, 0.1)
+    assert alpha.run(run)["attempt"] == 1
+
+
+def test_a_large_result_lacks_a_replica_until_it_is_copied(make_cluster):
+    """A file in place of the replica's folder makes each upload fail."""
+    alpha, gamma = make_cluster(("alpha", "gamma"))
+    faults.put_job(gamma, "dump", shell(f"{PAUSE}; {LARGE}", require=["node.name=gamma"]))
+    run = faults.trigger(gamma, "dump")
+    obstacle = alpha.data / "db/outputs" / f"{run}.1"
+    obstacle.write_text("")
+    faults.go_on([gamma])
+    assert gamma.wait_run(run)["state"] == "succeeded"
+    wait_until("the status says so", lambda: has_lacking_replicas(gamma))
+    assert copies(alpha)[run]["state"] != "succeeded"
+    obstacle.unlink()
+    wait_until("the result is copied", lambda: not has_lacking_replicas(gamma))
+    assert copies(alpha)[run]["state"] == "succeeded"
+
+
 def test_large_outputs_and_files_return_with_their_node(make_cluster):
-    alpha, _, gamma = cluster = make_cluster(cluster__repair_after="1s")
+    alpha, _, gamma = cluster = make_cluster(cluster__repair_after="1s",
+                                             store__replicate_output_bytes="1MiB")
     faults.put_job(gamma, "dump", shell("seq 300000 | tee /out/all; echo said >&2", files="/out",
                                         require=["node.name=gamma"]))
     run = faults.trigger(gamma, "dump")
@@ -59,7 +99,7 @@ def test_large_outputs_and_files_return_with_their_node(make_cluster):
 
 
 def test_the_output_of_a_batch_says_that_a_node_is_missing(make_cluster):
-    alpha, _, gamma = make_cluster(cluster__repair_after="1s")
+    alpha, _, gamma = make_cluster(cluster__repair_after="1s", store__replicate_output_bytes="1MiB")
     faults.put_job(gamma, "map", shell(EVAL, require=["node.name=gamma"]))
     batches = [ended(gamma, start_map(gamma, *scripts))["id"]
                for scripts in ([LARGE], ["echo 1", LARGE])]

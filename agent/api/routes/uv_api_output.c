@@ -513,7 +513,7 @@ void api_fail_output_lost(struct api_call *c)
         }
     }
     api_fail(c, 410, "gone",
-             "output and files above store.replicate_output_bytes are only on the "
+             "this result has no replica (store.replicate_output_bytes), and is only on the "
              "run's last owner node: try again when it is back with its disk%s",
              buf_cstr(&missing));
 }

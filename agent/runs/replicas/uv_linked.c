@@ -1,7 +1,7 @@
 /*
- * An output that becomes the next run's payload is not sent to a node that has it.
+ * An output that is large, or becomes the next run's payload, is not sent to a node that has it.
  *
- *   executor: an attempt ends, and a job takes its output ─> a link in spool/ for KEEP_MS
+ *   executor: an attempt ends with such an output ─> a link in spool/ for KEEP_MS
  *   owner:    before it sends that output, or that payload, to a replica node
  *             POST /v1/peer/link ─┬─ 200: as if the file had been sent ahead of its record
  *                                 └─ anything else: the file is sent
@@ -69,7 +69,7 @@ static void cache_output_file(struct node *n, const struct run *run, uint32_t ow
     char dir[SANDBOX_DIR_CAP];
 
     if (bytes <= JOB_BODY_MAX || n->replicas->ahead.kept_outputs >= KEPT_MAX ||
-        !runs_is_output_read_by_follower(n, run, files)) {
+        (!runs_has_large_result(run) && !runs_is_output_read_by_follower(n, run, files))) {
         return;
     }
     sandbox_dir_name(run->id, run->attempt, dir);

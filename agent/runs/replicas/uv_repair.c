@@ -113,6 +113,19 @@ static void detect_stranded_end(struct node *n, struct runs_replication *c)
     }
 }
 
+/* The walk counts the runs that it moves. */
+static bool is_large_result_unsent(const struct node *n, const struct runs_replication *c)
+{
+    bool is_unsent = false;
+
+    for (unsigned i = 0; i < c->n && c->has_large_result && !c->moving; i++) {
+        const struct runs_replication_at *h = &c->to[i];
+        is_unsent |= runs_is_replica_node_in_record(h) && roster_is_valid_replica_node(n, h->id) &&
+                     !runs_replication_is_confirmed(n, c->id, h->id);
+    }
+    return is_unsent;
+}
+
 /* Adds replica nodes to unfinished runs that have too few. A missing replica node is not waited
  * for, because the run could not fail over meanwhile. */
 static void repair_unfinished_runs(struct node *n)
@@ -150,6 +163,10 @@ static void repair_unfinished_runs(struct node *n)
         size_t confirmed = 0;
         if (c->ended) {
             detect_stranded_end(n, c);
+            if (is_large_result_unsent(n, c)) {
+                r->unfinished++;
+                r->settled_members = 0;
+            }
             continue;
         }
         for (unsigned i = 0; i < c->n; i++) {
@@ -393,7 +410,7 @@ static void on_runs_moved(void *arg, const struct runs_moved *result)
                       continue_repair_scan, w);
 }
 
-/* Large files go one run at a time, because the payloads of new runs wait behind them. */
+/* Large files go one run at a time, because the results of new runs wait behind them. */
 static bool is_move_list_full(const struct runs_move *moves, size_t len)
 {
     return len == RUNS_MOVES_MAX || (len != 0 && moves[len - 1].kind == RUNS_MOVE_SEND_FILES);

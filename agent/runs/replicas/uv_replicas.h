@@ -39,11 +39,13 @@ size_t runs_count_replica_zones(const struct node *n, const uint32_t *ids, size_
 /* Gets the members that can take over this node's runs when it leaves. Draining members are
  * included only if there is no other. */
 size_t runs_list_possible_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
-/* Has the run ended with more output and results than every replica includes? */
+/* Has the run ended with output and results that a replica may lack? Up to 0.6.0 no large result
+ * was replicated by default. */
 static inline bool runs_has_large_files(const struct node *n, const struct run *r)
 {
-    return run_is_ended(r) && r->output_bytes + r->log_bytes + r->files_bytes >
-                                  n->settings.store.replicate_output_bytes;
+    return run_is_ended(r) &&
+           (runs_has_large_result(r) || r->output_bytes + r->log_bytes + r->files_bytes >
+                                            n->settings.store.replicate_output_bytes);
 }
 /* Has the run an output (or result files) that a follower reads? */
 static inline bool runs_is_output_read_by_follower(const struct node *n, const struct run *r,

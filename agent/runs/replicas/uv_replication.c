@@ -148,6 +148,7 @@ static void serialize_record(struct runs_replication *c, const struct run *run)
     c->output_bytes = run->output_bytes;
     c->log_bytes = run->log_bytes;
     c->files_bytes = run->files_bytes;
+    c->has_large_result = run_is_ended(run) && runs_has_large_result(run);
     c->epoch = run->epoch;
     c->attempt = run->attempt;
     c->ended_us = run->ended_us;

@@ -71,6 +71,7 @@ struct runs_replication {
     /* a follower reads the ended run's output or results, so they are replicated at any size */
     bool is_output_taken, are_files_taken;
     bool ended;
+    bool has_large_result;
     bool gone;   /* the run was refused after all, so its replicas are to be deleted */
     bool asking; /* the run's document is being read from the store */
     /* set only while the run is being accepted, until store and replica nodes have it */
@@ -280,7 +281,8 @@ bool runs_has_last_send_failed(const struct node *n, uint32_t replica_node);
 void runs_dequeue_replica_send(struct runs_replication_at *h);
 
 /* -- uv_linked.c -- */
-/* Keeps the large output of a remote attempt for a while, if a job takes it as its payload. */
+/* Keeps the output of a remote attempt for a while, if it is large or a job takes it as its
+ * payload. */
 void runs_cache_output_for_next_job(struct node *n, const struct run *run, const char *owner);
 /* Makes such an output the payload of an offered run, if it is still kept. */
 void runs_use_cached_output_as_payload(struct node *n, const struct peer_offer *offer,

@@ -2,7 +2,7 @@
  * One sender per replica node. While a message is in flight, further records wait in the sender's
  * queue and then go in one message. So messages grow with the load (group commit, as in the store).
  *
- *   marked ─> queue ─┬─ large files first (PUT /v1/peer/copy), one after the other ─> queue
+ *   marked ─> queue ─┬─ files first (PUT /v1/peer/copy), one at a time in each lane ─> queue
  *                    └─ POST /v1/peer/replicate ─> kept │ wanted: resend in full │ refused │ retry
  *   unchanged ─> checks ─> a hash list, to the same route ─> kept │ refused │ differs: queue
  */
@@ -30,6 +30,16 @@ enum {
     DOCUMENT_READS_MAX = 256,
 };
 
+/* Files for which a client waits do not queue behind large results and repairs. */
+enum lane { LANE_AWAITED, LANE_BULK, LANES };
+
+struct upload {
+    struct sender *sender;
+    bool is_active; /* a file is being uploaded or linked */
+    struct ulid run;
+    unsigned bit; /* as in runs_replication_at.files */
+};
+
 struct sender {
     struct list link;
     struct node *node;
@@ -44,9 +54,7 @@ struct sender {
     uint64_t backoff_ms; /* the end of the longer pause after them; 0: none */
     bool has_submit;     /* a client may wait for a run in `queue`, so timeouts slow nothing down */
     struct peer_call *call;
-    bool is_putting;     /* a file is being uploaded or linked */
-    struct ulid putting; /* the run whose file is being uploaded */
-    unsigned put_bit;
+    struct upload uploads[LANES];
     uint64_t not_before_ms;
     uint64_t asked_ms; /* when the last message was sent */
     /* duration of the last slow request; until when the node counts as slow */
@@ -256,6 +264,15 @@ static int open_file_to_send(struct sender *s, const struct runs_replication *c,
     return fd_take(&fd);
 }
 
+/* A payload that can be linked follows the output that it is. */
+static struct upload *choose_lane(struct sender *s, const struct runs_replication *c)
+{
+    const bool is_bulk = c->run != NULL ? c->linked != NULL && c->linked->bytes > RUNS_LARGE_RESULT
+                                        : !c->ended || c->moving || c->has_large_result;
+
+    return &s->uploads[is_bulk ? LANE_BULK : LANE_AWAITED];
+}
+
 /* Goes on with this run's files before those of later runs, whose payloads may be links to them. */
 static void move_to_queue_front(struct sender *s, struct runs_replication_at *h)
 {
@@ -266,11 +283,12 @@ static void move_to_queue_front(struct sender *s, struct runs_replication_at *h)
 
 static void on_file_sent(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
-    struct sender *s = arg;
+    struct upload *u = arg;
+    struct sender *s = u->sender;
     struct node *n = s->node;
 
-    s->is_putting = false;
-    struct runs_replication_at *h = find_replica_state(s, s->putting);
+    u->is_active = false;
+    struct runs_replication_at *h = find_replica_state(s, u->run);
     bool done = rc == 0 && status == 200;
     if (!done) {
         s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
@@ -279,7 +297,7 @@ static void on_file_sent(void *arg, struct http_call *call, int rc, int status, 
     }
     if (h != NULL && h->sending) {
         h->sending = false;
-        h->files |= done ? 1u << s->put_bit : 0;
+        h->files |= done ? 1u << u->bit : 0;
         if (done) {
             move_to_queue_front(s, h);
         } else {
@@ -291,13 +309,14 @@ static void on_file_sent(void *arg, struct http_call *call, int rc, int status, 
 
 static void on_file_link_response(void *arg, const struct peer_call_end *end)
 {
-    struct sender *s = arg;
-    struct runs_replication_at *h = find_replica_state(s, s->putting);
+    struct upload *u = arg;
+    struct sender *s = u->sender;
+    struct runs_replication_at *h = find_replica_state(s, u->run);
 
-    s->is_putting = false;
+    u->is_active = false;
     if (h != NULL && h->sending) {
         h->sending = false;
-        h->files |= end->rc == 0 ? 1u << s->put_bit : 0;
+        h->files |= end->rc == 0 ? 1u << u->bit : 0;
         move_to_queue_front(s, h);
     }
     schedule_sending(s->node);
@@ -314,7 +333,8 @@ static struct peer_link find_linkable_output(const struct runs_replication_at *h
     if (bit == 0 && c->linked != NULL) {
         return *c->linked;
     }
-    if (link.files ? c->are_files_taken : bit == 1 && c->is_output_taken) {
+    if (link.files ? c->are_files_taken || c->has_large_result
+                   : bit == 1 && (c->is_output_taken || c->has_large_result)) {
         link.ended_us = (uint64_t)c->ended_us;
         link.bytes = link.files ? c->files_bytes : c->output_bytes;
     }
@@ -334,12 +354,11 @@ static bool ask_replica_to_link_file(struct sender *s, struct runs_replication_a
     peer_write_file_link_request(&body, &link);
     h->link_asked |= (uint8_t)(1u << bit);
     h->sending = true;
-    s->putting = link.run;
-    s->put_bit = bit;
-    s->is_putting = true;
+    struct upload *u = choose_lane(s, h->copy);
+    *u = (struct upload){ s, true, link.run, bit };
     (void)peer_post(s->node, &s->node->scope, m->name, "/v1/peer/link", &body,
                     RUNS_REPLICATION_ANSWER_MS + link.bytes / SLOW_DISK_BYTES_PER_MS,
-                    on_file_link_response, s);
+                    on_file_link_response, u);
     return true;
 }
 
@@ -367,13 +386,13 @@ static void send_file(struct sender *s, struct runs_replication_at *h, const str
     (void)snprintf(target, sizeof(target), "/v1/peer/copy/%s?attempt=%u&file=%s",
                    base_id_text(h->copy->id, id), h->copy->attempt,
                    bit == 0 ? "payload" : files_output_names[bit - 1]);
+    struct upload *u = choose_lane(s, h->copy);
     const struct http_call_events events = { .on_done = on_file_sent,
-                                             .arg = s,
+                                             .arg = u,
                                              .scope = &n->scope };
-    s->putting = h->copy->id;
-    s->put_bit = bit;
+    *u = (struct upload){ s, .run = h->copy->id, .bit = bit };
     h->sending = true;
-    s->is_putting = peer_put_file(n, m->name, target, fd_take(&fd), bytes, &events) != NULL;
+    u->is_active = peer_put_file(n, m->name, target, fd_take(&fd), bytes, &events) != NULL;
 }
 
 /* ---- what goes into a message ---- */
@@ -680,24 +699,6 @@ static void on_records_response(void *arg, const struct peer_call_end *end)
     send_pending_records(s);
 }
 
-/* A client waits for the payload of a run that is being accepted, so that file passes those of a
- * repair. The record follows it at the queue's front, and then the repair sends its next file. */
-static void let_submit_pass_repair(struct sender *s)
-{
-    if (s->is_putting ||
-        !LIST_ITEM(s->queue.next, struct runs_replication_at, link)->copy->moving) {
-        return;
-    }
-    LIST_EACH (pos, &s->queue) {
-        const struct runs_replication_at *h = LIST_ITEM(pos, struct runs_replication_at, link);
-        if (h->copy->run != NULL && h->copy->linked == NULL && get_unsent_files(h) != 0) {
-            list_remove(pos);
-            list_push_front(&s->queue, pos);
-            return;
-        }
-    }
-}
-
 static void add_to_batch(struct sender *s, struct runs_replication_at *h)
 {
     h->dirty = false;
@@ -731,7 +732,6 @@ static void write_record_message(struct sender *s, const struct member *p, struc
     const size_t most = (size_t)PEER_REPLICA_BATCH_MAX >> count_backoff_steps(s);
     struct list later;
 
-    let_submit_pass_repair(s);
     peer_replica_begin_message(body);
     list_init(&later);
     while (!list_empty(&s->queue) && s->batch.len < most && body->len < PEER_REPLICA_BYTES_MAX) {
@@ -745,7 +745,7 @@ static void write_record_message(struct sender *s, const struct member *p, struc
         }
         unsigned ahead = get_unsent_files(h);
         list_remove(&h->link);
-        if (ahead != 0 && s->is_putting) {
+        if (ahead != 0 && choose_lane(s, h->copy)->is_active) {
             list_push_back(&later, &h->link);
         } else if (ahead != 0) {
             send_file(s, h, p, ahead);
@@ -854,7 +854,8 @@ void runs_senders_tick(struct node *n)
     LIST_EACH_SAFE (pos, &n->replicas->senders.list) {
         struct sender *s = LIST_ITEM(pos, struct sender, link);
         if (list_empty(&s->queue) && list_empty(&s->checks) && s->confirmed_len == 0 &&
-            s->call == NULL && !s->is_putting && member_get_name(n, s->id) == NULL) {
+            s->call == NULL && !s->uploads[LANE_AWAITED].is_active &&
+            !s->uploads[LANE_BULK].is_active && member_get_name(n, s->id) == NULL) {
             list_remove(&s->link);
             mem_free(s);
         }
