@@ -33,6 +33,7 @@ BOUNDED_BYTES = 5 * MIB
 IMAGE = "bench/busybox:1"
 CLONE_NEWNET = 0x40000000
 CLEANUP_S = 0.05  # replication of the end and removal of files go on after the response
+COPY_S = 5  # the same for the replica of the largest result
 
 
 @dataclass
@@ -44,9 +45,11 @@ class Case:
 
 
 CASES = [Case("one node", 1, "local", 3), Case("three nodes, local", 3, "local", 6),
+         Case("three nodes, local cat", 3, "result", 9),
          Case("forwarded cat", 3, "cat", 9), Case("a chain of two such", 3, "chain", 15)]
 FORWARDED_CAT = {"command": ["/bin/cat"], "require": ["node.name!=n0"]}
 JOBS = {"local": {"command": ["/bin/true"], "require": ["node.name=n0"]},
+        "result": {"command": ["/bin/cat"], "require": ["node.name=n0"]},
         "cat": FORWARDED_CAT,
         "chain": FORWARDED_CAT,
         "step": {**FORWARDED_CAT, "triggers": {"after": [{"job": "chain", "payload": "output"}]}}}
@@ -150,6 +153,8 @@ class Cluster(contextlib.ExitStack):
             run = self.wait_for(lambda: self.call("GET", steps)["runs"])[0]
         if run["state"] != "succeeded":
             sys.exit(f"a run of '{job}' did not succeed: {run}")
+        if len(payload) > BOUNDED_BYTES:
+            time.sleep(COPY_S)
 
     def list_processes(self) -> list[int]:
         """Launchers, agent processes and spawners: all that is not in a sandbox."""
