@@ -1,0 +1,445 @@
+#include "agent/triggers/sensors/uv_filters.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+
+#include "agent/cluster/uv_roster.h"
+#include "agent/triggers/sensors/uv_client_id.h"
+#include "common/loop/tls.h"
+#include "common/mem.h"
+#include "common/rendezvous.h"
+#include "common/sys/sys.h"
+#include "common/sys/sys_cert.h"
+#include "common/text.h"
+
+enum {
+    RETURN_TICKS = 3,   /* see should_await_restarting_nodes() */
+    BACKLOG_TICKS = 60, /* after so long a session that is never silent counts as read empty */
+    CLIENT_ID_CAP = SETTINGS_TEXT_MAX + 24,
+};
+
+static void on_broker_state_changed(void *arg, bool connected, const char *why)
+{
+    struct filter *f = arg;
+    const char *url = f->s->node->settings.mqtt.url;
+
+    f->was_connected |= connected;
+    if (f->stage == SESSION_DELETING && connected) {
+        log_info("the former session for '%s' is deleted", f->text);
+    }
+    if (f->stage != SESSION_IN_USE) {
+        return;
+    }
+    LIST_EACH (l, &f->s->filters) {
+        struct filter *former = LIST_ITEM(l, struct filter, link);
+        if (connected && former->stage == SESSION_REPLACED && former->mqtt != NULL &&
+            strcmp(former->text, f->text) == 0) {
+            trigger_mqtt_unsubscribe(former->mqtt, former->text);
+            former->stage = SESSION_UNSUBSCRIBED;
+            former->connected_ticks = 0;
+        }
+    }
+    f->why = connected ? NULL : why;
+    if (connected) {
+        log_info("connected to the broker %s for '%s'", url, f->text);
+    } else {
+        log_warn("broker %s, '%s': %s; trying again", url, f->text, why);
+    }
+}
+
+static void on_mqtt_session_closed(void *arg)
+{
+    struct filter *f = arg;
+    struct node *n = f->s->node;
+
+    list_remove(&f->link);
+    f->s->filters_len--;
+    mem_free(f);
+    loop_drop(&n->owner);
+}
+
+void trigger_close_mqtt_session(struct filter *f)
+{
+    struct trigger_mqtt *mqtt = f->mqtt;
+    struct trigger_mqtt_counters c;
+
+    trigger_mqtt_get_counters(mqtt, &c);
+    f->s->past.received += c.received;
+    f->s->past.dropped += c.dropped;
+    f->s->past.refused += c.refused;
+    f->mqtt = NULL;
+    trigger_mqtt_close(mqtt, on_mqtt_session_closed, f);
+}
+
+bool trigger_owns_topic_filter(const char *filter, const struct node *n, const uint32_t *ids,
+                               size_t len)
+{
+    uint32_t first = 0;
+
+    return rendezvous_pick(rendezvous_key(str_of(filter)), ids, len, &first, 1) == 1 &&
+           first == n->id32;
+}
+
+/* Returns NULL on failure. */
+static struct filter *connect_to_session(struct triggers_sensors *s, const char *text,
+                                         uint64_t client_number, enum session_stage stage)
+{
+    const struct settings_mqtt *m = &s->node->settings.mqtt;
+    char client_id[CLIENT_ID_CAP];
+    struct filter *f = s->filters_len < SESSIONS_MAX ? mem_zalloc(sizeof *f) : NULL;
+    struct err e = { 0 };
+
+    if (f == NULL) {
+        log_limit_reached(s, "topic filter", text, s->filters_len);
+        return NULL; /* tried again at the next tick */
+    }
+    (void)snprintf(client_id, sizeof client_id, "%s-%016llx", m->session,
+                   (unsigned long long)client_number);
+    (void)str_copy(f->text, sizeof f->text, str_of(text));
+    f->s = s;
+    f->client_number = client_number;
+    f->stage = stage;
+    struct trigger_mqtt_options opt = { .loop = s->node->loop,
+                                        .url = m->url,
+                                        .client_id = client_id,
+                                        .is_clean = stage == SESSION_DELETING,
+                                        .username = m->username,
+                                        .password = s->password,
+                                        .ca_file = m->ca_file,
+                                        .cert_file = m->cert_file,
+                                        .key_file = m->key_file,
+                                        .outbound = &s->node->settings.outbound,
+                                        .on_message = s->on_message,
+                                        .on_state = on_broker_state_changed,
+                                        .arg = f };
+    int rc = trigger_mqtt_start(&opt, &f->mqtt, &e);
+    if (rc != 0) {
+        log_error("not subscribed to '%s': %s", text, err_text(&e));
+        mem_free(f);
+        return NULL;
+    }
+    loop_hold(&s->node->owner);
+    list_init(&f->link);
+    list_push_back(&s->filters, &f->link);
+    s->filters_len++;
+    return f;
+}
+
+static void open_mqtt_session(struct triggers_sensors *s, const char *text, unsigned qos)
+{
+    struct filter *f =
+        connect_to_session(s, text, trigger_get_client_number(s->node, text), SESSION_IN_USE);
+
+    if (f == NULL) {
+        return;
+    }
+    if (trigger_mqtt_subscribe(f->mqtt, text, qos) != 0) {
+        base_out_of_memory("a subscription");
+    }
+    if (map_add(&s->mine, str_of(f->text), f) != 0) {
+        base_out_of_memory("a subscription");
+    }
+    f->ours = f->used = s->newly = true;
+    log_info("subscribed to '%s'", text);
+}
+
+bool triggers_is_mqtt_broker_down(const struct node *n)
+{
+    const struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
+
+    LIST_EACH (l, &s->filters) {
+        const struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt != NULL && f->why != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool triggers_sensors_have_broker(const struct node *n)
+{
+    bool heard = n->settings.mqtt.url[0] != '\0' && !base_is_runner(n);
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        heard = heard ||
+                (!m->is_runner && str_eqs(runs_get_member_fact(n, m->name, FACT_MQTT), "true"));
+    }
+    return heard;
+}
+
+size_t trigger_keep_members_with_broker(const struct node *n, uint32_t *ids, size_t len)
+{
+    size_t kept = 0;
+
+    for (size_t i = 0; i < len; i++) {
+        const char *name = member_get_name(n, ids[i]);
+        if (name == NULL || !str_eqs(runs_get_member_fact(n, name, FACT_MQTT), "false")) {
+            ids[kept++] = ids[i];
+        }
+    }
+    return kept;
+}
+
+/* Call once a tick. Returns whether the messages that the broker had kept have been read. */
+static bool update_session_counters(struct filter *f)
+{
+    const struct trigger_mqtt_counters before = f->counted;
+
+    trigger_mqtt_get_counters(f->mqtt, &f->counted);
+    if (f->counted.dropped != before.dropped) {
+        record_message_loss(f, "a message of more than 1 MiB was dropped");
+    } else if (f->counted.refused != before.refused) {
+        record_message_loss(
+            f, "messages were dropped, because they came faster than the node read them");
+    }
+    f->connected_ticks += f->was_connected;
+    return f->connected_ticks > (f->counted.received == before.received ? 1 : BACKLOG_TICKS);
+}
+
+/* A session that stayed at the broker without its subscription would leave another cluster that
+ * still shares it without messages. A deleted one makes that cluster subscribe again. */
+static void tick_former_session(struct filter *f)
+{
+    const bool is_empty = update_session_counters(f);
+
+    if (f->stage == SESSION_UNSUBSCRIBED && is_empty) {
+        trigger_close_mqtt_session(f);
+        (void)connect_to_session(f->s, f->text, f->client_number, SESSION_DELETING);
+    } else if (f->stage == SESSION_DELETING ? f->was_connected
+                                            : map_get(&f->s->mine, str_of(f->text)) == NULL) {
+        trigger_close_mqtt_session(f);
+    }
+}
+
+/* Nodes that return together do not see each other at once, so each would read a part of the
+ * messages that have queued up. A node therefore waits for the others, for a few ticks at most. */
+static bool should_await_restarting_nodes(const struct triggers_sensors *s)
+{
+    uint32_t ids[MEMBERS_MAX];
+
+    return s->duty_ticks <= RETURN_TICKS && member_list_schedulable_ids(s->node, ids, MEMBERS_MAX) <
+                                                roster_count_replica_nodes(s->node);
+}
+
+/* Decides whether this node owns the group's topic filter, and if so subscribes to it. ids: the
+ * members that could own it. */
+static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_group *g,
+                               const uint32_t *ids, size_t len)
+{
+    bool own = trigger_owns_topic_filter(g->text, s->node, ids, len);
+    struct filter *f = map_get(&s->mine, str_of(g->text));
+    unsigned qos = 0; /* the highest QoS that any sensor of the group asks for */
+
+    LIST_EACH (l, &g->refs) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        unsigned one = r->entry->set->sensors[r->i].qos;
+        qos = one > qos ? one : qos;
+    }
+    if (f != NULL) {
+        f->ours = own;
+        f->used = true;
+        (void)trigger_mqtt_subscribe(f->mqtt, g->text, qos);
+        if (update_session_counters(f) && own && f->counted.connected) {
+            trigger_assign_client_number(s->node, g);
+        }
+        if (own && f->client_number != trigger_get_client_number(s->node, g->text)) {
+            (void)map_remove(&s->mine, str_of(f->text));
+            f->stage = SESSION_REPLACED;
+            f->why = NULL;
+            open_mqtt_session(s, g->text, qos);
+        }
+    } else if (own && !should_await_restarting_nodes(s)) {
+        open_mqtt_session(s, g->text, qos);
+    }
+}
+
+bool trigger_update_subscriptions(struct triggers_sensors *s)
+{
+    uint32_t ids[MEMBERS_MAX];
+
+    if (fitness_get_own_state(s->node) == FITNESS_CATCHING_UP && !fitness_is_in_minority(s->node)) {
+        return false;
+    }
+    /* A minority owns no filter: it may still reach the broker, and would take the sessions, and so
+     * the messages, from the majority. */
+    const size_t candidates = fitness_is_in_minority(s->node)
+                                  ? 0
+                                  : member_list_schedulable_ids(s->node, ids, MEMBERS_MAX);
+    const size_t len = trigger_keep_members_with_broker(s->node, ids, candidates);
+    LIST_EACH (l, &s->filters) {
+        LIST_ITEM(l, struct filter, link)->used = false;
+    }
+    LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][true].all) {
+        subscribe_if_owner(s, LIST_ITEM(l, struct trigger_group, link), ids, len);
+    }
+    const size_t owned = s->mine.len;
+    LIST_EACH_SAFE (l, &s->filters) {
+        struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt != NULL && f->stage != SESSION_IN_USE) {
+            tick_former_session(f);
+            continue;
+        }
+        if (f->mqtt == NULL || (f->used && f->ours && !f->leaving)) {
+            continue;
+        }
+        if (!f->leaving) {
+            (void)map_remove(&s->mine, str_of(f->text));
+        }
+        if (!f->used && !f->leaving) {
+            /* No job has the filter any more. Unsubscribe, so that the broker stops queueing for
+             * it. */
+            trigger_mqtt_unsubscribe(f->mqtt, f->text);
+            trigger_forget_client_number(s->node, f->text);
+            f->leaving = true;
+            log_info("no longer subscribed to '%s'", f->text);
+            continue;
+        }
+        if (!f->leaving) {
+            log_info("no longer subscribed to '%s': another node has taken over the subscription",
+                     f->text);
+        }
+        trigger_close_mqtt_session(f);
+    }
+    return s->mine.len < owned;
+}
+
+static bool has_mqtt_session(const struct triggers_sensors *s, const char *text)
+{
+    LIST_EACH (l, &s->filters) {
+        if (strcmp(LIST_ITEM(l, struct filter, link)->text, text) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Has the change from `before` to `now` brought the group's filter into the cluster? */
+static bool is_new_filter(const struct trigger_group *g, const struct trigger_entry *before,
+                          const struct trigger_entry *now)
+{
+    bool is_new = true;
+
+    for (size_t i = 0; before != NULL && i < before->set->sensors_len; i++) {
+        is_new = is_new && strcmp(before->set->sensors[i].mqtt, g->text) != 0;
+    }
+    LIST_EACH (l, &g->refs) {
+        is_new =
+            is_new && strcmp(LIST_ITEM(l, struct trigger_ref, link)->entry->name, now->name) == 0;
+    }
+    return is_new;
+}
+
+void trigger_subscribe_to_new_filters(struct triggers_sensors *s,
+                                      const struct trigger_entry *before,
+                                      const struct trigger_entry *now)
+{
+    struct node *n = s->node;
+    uint32_t ids[MEMBERS_MAX];
+
+    if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
+        !fitness_is_active(n) || n->settings.mqtt.url[0] == '\0') {
+        return;
+    }
+    size_t len =
+        trigger_keep_members_with_broker(n, ids, member_list_schedulable_ids(n, ids, MEMBERS_MAX));
+    for (size_t i = 0; i < now->set->sensors_len; i++) {
+        const char *filter = now->set->sensors[i].mqtt;
+        if (filter[0] == '\0') {
+            continue;
+        }
+        const struct trigger_group *g = triggers_find_group(n, TRIGGER_SENSORS, true, filter);
+        if (is_new_filter(g, before, now) && trigger_owns_topic_filter(filter, n, ids, len)) {
+            trigger_assign_client_number(n, g);
+        }
+        if (!has_mqtt_session(s, filter)) {
+            subscribe_if_owner(s, g, ids, len);
+        }
+    }
+}
+
+/* ---- settings and metrics ---- */
+
+static int client_certificate_check(const struct settings_mqtt *m, struct err *e)
+{
+    AUTO_BUF struct buf cert = BUF_INIT(SYS_CERT_PEM_MAX);
+    AUTO_BUF struct buf key = BUF_INIT(SYS_CERT_PEM_MAX);
+    const char *key_file = m->key_file[0] != '\0' ? m->key_file : m->cert_file;
+    int rc = sys_read_file(AT_FDCWD, m->cert_file, SYS_CERT_PEM_MAX, &cert, e);
+
+    rc = rc == 0 ? sys_read_file(AT_FDCWD, key_file, SYS_CERT_PEM_MAX, &key, e) : rc;
+    if (rc == 0 && !sys_cert_matches(buf_str(&cert), buf_str(&key))) {
+        rc =
+            err_say(e, -EINVAL,
+                    "'%s' does not hold the certificate's private key (PEM, without a pass phrase)",
+                    key_file);
+    }
+    return rc != 0 ? err_prefix(e, "mqtt.cert_file '%s'", m->cert_file) : 0;
+}
+
+int trigger_load_mqtt_settings(struct triggers_sensors *s, struct err *e)
+{
+    const struct settings_mqtt *m = &s->node->settings.mqtt;
+    AUTO_BUF struct buf password = BUF_INIT(PASSWORD_MAX - 1);
+
+    if (m->url[0] == '\0') {
+        return 0;
+    }
+    if (m->password_file[0] != '\0') {
+        int rc = sys_read_file(AT_FDCWD, m->password_file, PASSWORD_MAX - 1, &password, e);
+        if (rc != 0) {
+            return err_prefix(e, "mqtt.password_file");
+        }
+        struct str rest = text_unmarked(buf_str(&password));
+        struct str first = STR("");
+        (void)str_split(&rest, '\n', &first);
+        (void)str_copy(s->password, sizeof s->password, str_trim(first));
+        buf_wipe(&password);
+    }
+    if (m->ca_file[0] != '\0') {
+        struct tls_context *unused = NULL;
+        int rc = tls_context_of_file(m->ca_file, &unused, e);
+        tls_context_unref(unused);
+        if (rc != 0) {
+            return err_prefix(e, "mqtt.ca_file '%s'", m->ca_file);
+        }
+    }
+    const int rc = m->cert_file[0] != '\0' ? client_certificate_check(m, e) : 0;
+    return rc == 0 ? trigger_mqtt_check_url(m->url, e) : rc;
+}
+
+void triggers_write_sensor_metrics(struct node *n, struct buf *out)
+{
+    struct trigger_mqtt_counters c;
+
+    if (n->settings.mqtt.url[0] == '\0') {
+        return;
+    }
+    const struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
+    c = s->past;
+    c.connected = true;
+    LIST_EACH (l, &s->filters) {
+        struct trigger_mqtt_counters one = { .connected = true };
+        const struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt != NULL) {
+            trigger_mqtt_get_counters(f->mqtt, &one);
+        }
+        c.connected = c.connected && one.connected;
+        c.received += one.received;
+        c.dropped += one.dropped;
+        c.refused += one.refused;
+    }
+    (void)buf_addf(
+        out,
+        "# HELP agent_mqtt_connected Is the broker reached for all topic filters of this node?\n"
+        "# TYPE agent_mqtt_connected gauge\nagent_mqtt_connected %d\n"
+        "# HELP agent_mqtt_messages_total Messages of the broker. dropped: too long; "
+        "refused: they came faster than they were looked at.\n"
+        "# TYPE agent_mqtt_messages_total counter\n"
+        "agent_mqtt_messages_total{result=\"received\"} %llu\n"
+        "agent_mqtt_messages_total{result=\"dropped\"} %llu\n"
+        "agent_mqtt_messages_total{result=\"refused\"} %llu\n",
+        c.connected, (unsigned long long)c.received, (unsigned long long)c.dropped,
+        (unsigned long long)c.refused);
+}
