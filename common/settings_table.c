@@ -528,7 +528,9 @@ static const struct conf_key keys[] = {
           "jobs=render-* backup: only jobs of these names. ids=server: no ids are mapped, as the NFS\n"
           "server gives all writers one. ids=host, with read-only: owners 0 to 65535 show as they are,\n"
           "and root in a job reads all their files. shared: the directory is on a file server or\n"
-          "another disk that outlives this machine; a runner offers no other writable volume." },
+          "another disk that outlives this machine; a runner offers no other writable volume.\n"
+          "per-node: each node has its own data under this name. Without it, runs that name no node\n"
+          "wait while the nodes' directories of a writable volume differ." },
 
     /* --- services --- */
     { AT(services, lines), .key = "NAME", .type = CONF_NAMED, .def = "", .reloadable = true,

@@ -31,6 +31,8 @@ static const char *word_take(struct str word, struct volume *v)
         v->read_only = true;
     } else if (str_eqs(word, "shared")) {
         v->is_shared = true;
+    } else if (str_eqs(word, VOLUME_PER_NODE)) {
+        v->is_per_node = true;
     } else if (str_eqs(word, "ids=server")) {
         v->server_ids = true;
     } else if (str_eqs(word, "ids=host")) {
@@ -44,7 +46,7 @@ static const char *word_take(struct str word, struct volume *v)
                    ? NULL
                    : "may be given only once, with up to 127 bytes of names separated by blanks";
     } else {
-        return "is not known: write read-only, shared, owner=UID:GID, jobs=NAME NAME*, ids=host or ids=server";
+        return "is not known: write read-only, shared, per-node, owner=UID:GID, jobs=NAME NAME*, ids=host or ids=server";
     }
     return NULL;
 }

@@ -12,6 +12,8 @@
 #include "common/err.h"
 #include "common/str.h"
 
+#define VOLUME_PER_NODE "per-node"
+
 enum { VOLUME_COUNT_MAX = 32, VOLUME_PATH_MAX = 1023, VOLUME_JOBS_MAX = 127 };
 
 /* A parsed line. The slices point into the line's text. */
@@ -20,9 +22,10 @@ struct volume {
     struct str path; /* absolute, without a trailing slash */
     struct str jobs; /* patterns for str_matches(); empty: all jobs, and one-off runs */
     bool read_only;
-    bool is_shared;  /* the directory outlives this machine, so a runner may offer it for writing */
-    bool server_ids; /* ids=server: user and group ids are not mapped */
-    bool host_ids;   /* jobs see the ids 0 to 65535 as they are on the host; needs read_only */
+    bool is_shared; /* the directory outlives this machine, so a runner may offer it for writing */
+    bool is_per_node; /* each node has its own data under this name, and that is intended */
+    bool server_ids;  /* ids=server: user and group ids are not mapped */
+    bool host_ids;    /* jobs see the ids 0 to 65535 as they are on the host; needs read_only */
     bool has_owner;
     uint32_t uid, gid;
 };

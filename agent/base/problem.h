@@ -42,11 +42,14 @@
     ROW(CERTIFICATE_ENDED, "certificate_ended", NODE, CRITICAL, "agent ca issue") \
     ROW(BROKER_UNREACHABLE, "broker_unreachable", NODE, WARNING, "agent trigger ls") \
     ROW(PROXY_UNUSABLE, "proxy_unusable", NODE, WARNING, PROBLEM_HELP_DOCTOR) \
+    ROW(VOLUME_UNAVAILABLE, "volume_unavailable", NODE, WARNING, "agent nodes {}") \
     ROW(INSECURE, "insecure", NODE, INFO, "agent init") \
     ROW(SANDBOX_LIMITED, "sandbox_limited", NODE, INFO, PROBLEM_HELP_DOCTOR) \
     ROW(COUNTS_INCOMPLETE, "counts_incomplete", NODE, INFO, "agent runs -j JOB") \
     ROW(REPLICAS_LACKING, "replicas_lacking", CLUSTER, CRITICAL, "agent nodes") \
     ROW(ROTATION_STALLED, "rotation_stalled", CLUSTER, WARNING, "agent key show") \
+    ROW(VOLUME_DIFFERS, "volume_differs", CLUSTER, WARNING, \
+        "keep one copy in [volumes], or add per-node to its line on each node") \
     ROW(IMAGE_OUTDATED, "image_outdated", CLUSTER, WARNING, \
         "check the registry and its login, then agent apply") \
     ROW(NOTIFY_REFUSED, "notify_refused", CLUSTER, WARNING, "agent notify test") \

@@ -25,10 +25,12 @@
 #include "agent/image/unpack.h"
 #include "agent/sandbox/sandbox.h"
 #include "common/digest.h"
+#include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_environment.h"
+#include "common/sys/sys_mounts.h"
 #include "common/sys/sys_outbound.h"
 #include "common/sys/sys_root_login.h"
 #include "common/sys/sys_settings.h"
@@ -191,6 +193,23 @@ static char **agent_argv(const struct daemon_options *opt)
 
 /* ---- the data directory ---- */
 
+/* Fails while a disk of the data directory is not mounted: the node would start empty, or forget
+ * its images. The error is not -EINVAL, so that systemd tries again. */
+static int data_dir_check_disks(const struct settings *s, struct err *e)
+{
+    static const char *const folders[] = { "", "/blobs", "/layers", "/disks" };
+    char path[SETTINGS_PATH_MAX + 8];
+
+    for (size_t i = 0; i < ARRAY_LEN(folders) && !s->is_rootless; i++) {
+        (void)snprintf(path, sizeof(path), "%s%s", s->node.data_dir, folders[i]);
+        if (sys_mounts_check(path, e) != 0) {
+            return err_prefix(e, "node.data_dir");
+        }
+        sys_mounts_mark(path);
+    }
+    return 0;
+}
+
 /* Creates the data directory and replaces node.data_dir by its real path. So two spellings of the
  * path mean the same node, and no database is opened through a symbolic link. */
 static int data_dir_resolve(struct settings *s, struct err *e)
@@ -204,7 +223,7 @@ static int data_dir_resolve(struct settings *s, struct err *e)
         if (n > 0) {
             target[n] = '\0';
             return err_say(
-                e, -EINVAL,
+                e, -ENODEV,
                 "'%s' (node.data_dir) is a link to '%s', which is not there: is its disk "
                 "mounted?",
                 said, target);
@@ -400,7 +419,8 @@ static int start(const struct daemon_options *opt, struct settings *s,
     }
     (void)str_copy(said, sizeof(said), str_of(s->node.data_dir));
     config->data_dir_said = said;
-    if ((rc = data_dir_resolve(s, e)) != 0 || (rc = data_dir_reach(s, e)) != 0) {
+    if ((rc = data_dir_check_disks(s, e)) != 0 || (rc = data_dir_resolve(s, e)) != 0 ||
+        (rc = data_dir_reach(s, e)) != 0) {
         return rc;
     }
     if ((rc = enrol(s, e)) != 0 || (rc = daemon_finder_start(s, e)) != 0) {

@@ -472,6 +472,11 @@ void inventory_recall(struct inventory *s, const struct route_fact *fact)
 {
     uint64_t value;
 
+    if (str_starts(fact->name, ROUTE_FACT_VOLUME_ID) && s->recalled_len < VOLUME_COUNT_MAX) {
+        const size_t at = s->recalled_len++;
+        (void)str_copy(s->recalled[at].name, sizeof s->recalled[at].name, fact->name);
+        (void)str_copy(s->recalled[at].value, sizeof s->recalled[at].value, fact->value);
+    }
     if (str_u64_in(fact->value, 0, UINT32_MAX, &value) != 0) {
         return;
     }

@@ -3,6 +3,7 @@
 #define AGENT_EXECUTOR_INVENTORY_INTERNAL_H
 
 #include "agent/executor/inventory.h"
+#include "common/volume.h"
 
 enum {
     UNITS_MAX = 256, /* reported devices, plus vanished ones that runs still hold */
@@ -44,6 +45,13 @@ struct inventory {
     size_t units_len, lessons_len;
     struct unit units[UNITS_MAX];
     struct lesson lessons[LESSONS_MAX];
+    /* The facts volume-id.NAME from before the restart. They stand until the first document, which
+     * a hung file server can delay. */
+    size_t recalled_len;
+    struct {
+        char name[sizeof ROUTE_FACT_VOLUME_ID + NEEDS_NAME_CAP];
+        char value[32];
+    } recalled[VOLUME_COUNT_MAX];
     char facts_text[FACTS_TEXT_MAX];
 };
 

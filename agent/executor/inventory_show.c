@@ -49,14 +49,22 @@ static const char *number(char dst[24], uint64_t n)
 }
 
 /* Adds a fact for each usable volume. A volume that is restricted to some jobs is added only if the
- * fact that lists those jobs fits too: without it, any job could get the volume. */
+ * fact that lists those jobs fits too: without it, any job could get the volume. The same
+ * holds for the id of its directory. */
 static void report_volumes(const struct inventory *s, struct telling *t)
 {
+    for (size_t i = 0; s->inventory == NULL && i < s->recalled_len; i++) {
+        (void)report(t, s->recalled[i].value, "%s", s->recalled[i].name);
+    }
     for (const struct json *v = json_at(inventory_part(s, "volumes"), 0); v != NULL; v = v->next) {
         const char *name = json_text(v, "name");
         const char *jobs = json_text(v, "jobs");
         const bool read_only = json_flag(v, "read_only");
-        if (json_get(v, "out") == NULL &&
+        const char *id = json_text(v, "id");
+        char copy[32];
+        (void)snprintf(copy, sizeof copy, "%s:%s", read_only ? "ro" : "rw", id);
+        if ((id[0] == '\0' || report(t, copy, ROUTE_FACT_VOLUME_ID "%s", name)) &&
+            json_get(v, "out") == NULL &&
             (jobs[0] == '\0' || report(t, jobs, ROUTE_FACT_VOLUME_JOBS "%s", name))) {
             (void)report(t, read_only ? "ro" : "rw", ROUTE_FACT_VOLUME "%s", name);
         }

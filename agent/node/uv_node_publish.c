@@ -307,7 +307,8 @@ static bool is_capability(struct str name, bool *ret_known)
                                        ROUTE_FACT_DISK,
                                        ROUTE_FACT_DISK_SPEED };
     static const char *const families[] = { ROUTE_FACT_VOLUME, ROUTE_FACT_VOLUME_JOBS,
-                                            ROUTE_FACT_DEVICE, ROUTE_FACT_CACHE };
+                                            ROUTE_FACT_VOLUME_ID, ROUTE_FACT_DEVICE,
+                                            ROUTE_FACT_CACHE };
     enum hardware_cap cap;
 
     *ret_known = true;

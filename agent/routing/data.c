@@ -131,6 +131,9 @@ void route_data_judge(const struct route_request *req, const struct route_candid
             lacks(v, ROUTE_NO_VOLUME, i);
         }
     }
+    if (req->differing_mount != 0) {
+        lacks(v, ROUTE_NO_VOLUME, req->differing_mount - 1);
+    }
     if (req->disk_bytes > c->disk_bytes) {
         lacks(v, ROUTE_TOO_MUCH_DISK, 0);
     }
@@ -145,6 +148,11 @@ bool route_data_lack(const struct route_request *req, const struct route_verdict
         (void)snprintf(dst, ROUTE_LACK_CAP, "has no %s of disk %s",
                        str_fmt_size(size, sizeof size, req->disk_bytes),
                        v->kind == ROUTE_DISK_TAKEN ? "free" : "for runs");
+    } else if (v->kind == ROUTE_NO_VOLUME && req->differing_mount != 0) {
+        (void)snprintf(dst, ROUTE_LACK_CAP,
+                       "has no volume '%s' that is the same directory on all nodes: name a node, "
+                       "or see 'agent status'",
+                       req->needs->mounts[v->require_index].name);
     } else if (v->kind == ROUTE_NO_VOLUME) {
         (void)snprintf(dst, ROUTE_LACK_CAP, "has no volume '%s'",
                        req->needs->mounts[v->require_index].name);

@@ -7,10 +7,11 @@
  *   node.disk-mib-per-second  how fast that disk was while runs kept it busy
  *   volume.NAME               "rw" or "ro"
  *   volume-jobs.NAME          patterns of the jobs that may mount the volume; absent: all jobs
- *   device.KIND               the number of usable devices of this kind
- *   device.KIND/NAME          how many of those have this name
- *   cache.JOB                 the job's caches are here: the milliseconds that they save a run, or
- *                             "true" until that is measured
+ *   volume-id.NAME            "rw:" or "ro:", then the id of its directory or "per-node"; also
+ * while the volume is unavailable. Absent: unknown, as at a node of 0.6.0 device.KIND the number of
+ * usable devices of this kind device.KIND/NAME          how many of those have this name cache.JOB
+ * the job's caches are here: the milliseconds that they save a run, or "true" until that is
+ * measured
  *
  * The part that is currently free is the node's inventory (struct route_stock). It changes with the
  * node's load.
@@ -24,6 +25,7 @@
 #define ROUTE_FACT_DISK_SPEED "node.disk-mib-per-second"
 #define ROUTE_FACT_VOLUME "volume."
 #define ROUTE_FACT_VOLUME_JOBS "volume-jobs."
+#define ROUTE_FACT_VOLUME_ID "volume-id."
 #define ROUTE_FACT_DEVICE "device."
 #define ROUTE_FACT_CACHE "cache."
 

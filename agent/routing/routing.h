@@ -180,9 +180,12 @@ struct route_request {
     struct str profile_key; /* for the record: which part of the job's profile counts; empty: all */
     struct str job;         /* whose volumes and caches; empty: a one-off */
     const struct needs *needs; /* NULL: no mounts, no devices */
-    uint64_t disk_bytes;       /* of its own on disk; 0: none */
-    uint64_t io_bytes;         /* that its runs read and write, as learned */
-    bool has_worker;           /* the job's runs are handed to workers (warm.h) */
+    /* 1 + the index of a mount whose volume is not one directory on the nodes that the run may use.
+     * No node takes the run then. 0: there is none. */
+    size_t differing_mount;
+    uint64_t disk_bytes; /* of its own on disk; 0: none */
+    uint64_t io_bytes;   /* that its runs read and write, as learned */
+    bool has_worker;     /* the job's runs are handed to workers (warm.h) */
 };
 
 enum route_verdict_kind {

@@ -301,6 +301,11 @@ void runs_explain_job_placement(struct node *n, struct str name, answer_text_fn 
  * missing. The processor features that the job's image needs are not checked. */
 bool runs_can_place_job(struct node *n, const struct job *job, char *why);
 
+/* ---- uv_volumes.c ---- */
+
+/* Reports each writable volume whose directories differ between the nodes. */
+void runs_report_differing_volumes(struct node *n, const struct problem_sink *sink);
+
 /* ---- where runs are ---- */
 
 /* Returns a fact that a member has published (agent/cluster/facts.h), or an empty string. The

@@ -113,6 +113,10 @@ void runs_process_job_event(struct node *n, struct job_event *ev);
 void runs_schedule_capacity_check(struct node *n);
 void runs_on_capacity_freed(struct node *n);
 
+/* -- uv_volumes.c -- */
+/* Sets request->differing_mount. Only requirements about node.name narrow the compared nodes. */
+void runs_mark_differing_volume(const struct node *n, struct route_request *request);
+
 /* -- uv_absent.c -- */
 /* Returns the name of a missing or departed node that could take such a run, or NULL. */
 const char *runs_find_fitting_absent_node(const struct node *n,

@@ -9,6 +9,7 @@
 #include "agent/sandbox/data/sandbox_ext4.h"
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/json.h"
+#include "common/volume.h"
 
 /* ---- file systems in files (sys_disk.c) ---- */
 
@@ -103,6 +104,33 @@ struct volume_host {
  * in w, as the member "volumes" of the node's inventory. */
 void sandbox_volume_scan(const char *lines, const struct volume_host *host, struct json_w *w);
 
+/* ---- a volume's mounts (sys_volume_mounts.c) and its id (sys_volume_id.c) ---- */
+
+enum { VOLUME_MOUNTS_BYTES = 192 * 1024 };
+
+struct volume_state {
+    struct json_doc *record; /* what the node remembers of the volume; NULL: nothing */
+    char id[17];             /* the same on the nodes that see the same directory; "": unknown */
+    struct buf mounts;       /* a JSON array of the mount points above, at and below it */
+    char source[256];        /* the device or export that the directory is on */
+    bool has_submounts;
+};
+/* Initializes *ret with what the node remembers of the volume, including its last id. */
+void sandbox_volume_recall(const struct volume *v, const char *data_dir, struct volume_state *ret);
+void sandbox_volume_release(struct volume_state *state);
+/* Lists the mounts of the volume, whose resolved path is `path`, in *state. Fails if one is missing
+ * that the node remembers or that /etc/fstab has, or if jobs cannot be given one. */
+int sandbox_volume_check_mounts(const struct volume *v, const char *path, const char *data_dir,
+                                struct volume_state *state, struct err *e);
+/* Sets state->id, after sandbox_volume_check_mounts(). */
+void sandbox_volume_identify(const struct volume *v, const char *path, struct volume_state *state);
+/* Stores the id and the mounts, if they have changed. */
+int sandbox_volume_remember(const struct volume *v, const char *data_dir,
+                            const struct volume_state *state, struct err *e);
+/* Returns one of the "mounts" of a record or an entry of the inventory that lies above, at or below
+ * `path`, and is now a plain directory; or NULL. */
+const char *sandbox_volume_find_unmounted(const struct json *volume, const char *path);
+
 /* ---- walking paths that a job or an image controls (sys_walk.c) ---- */
 
 /* Opens `path` below `root` as O_PATH. Links are followed as if root were "/", and no other mount
@@ -115,11 +143,11 @@ struct walk_rights {
     int userns;
     uint32_t uid, gid;
 };
-/* Like sandbox_walk_dir(), but with the permissions in `rights` in place of the caller's (root's).
- * -EACCES: they do not suffice. */
+/* Like sandbox_walk_dir(), but enters the mounts below a volume, and has the permissions in
+ * `rights` in place of the caller's (root's). -EACCES: they do not suffice. */
 int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *path, bool make);
 /* Like sandbox_walk_dir(), for a volume with ids=host, where a job can be any user up to 65535.
- * Creates no directories. */
+ * Enters the mounts below it, and creates no directories. */
 int sandbox_walk_dir_of_host(int root, const char *path);
 /* Opens the parent directory of `path` with sandbox_walk_dir(). *ret_name is the last component. */
 int sandbox_walk_above(int root, const char *path, const char **ret_name);
@@ -144,17 +172,18 @@ enum part_kind {
 struct attachments_part {
     enum part_kind kind;
     const char *at;
-    const char *source; /* path on the host; NULL for a cache */
-    const char *below;  /* PART_DATA: subdirectory of the source; "": the source itself */
-    const char *name;   /* for messages */
-    int fd;             /* a detached mount, or -1 */
+    const char *source;        /* path on the host; NULL for a cache */
+    const char *below;         /* PART_DATA: subdirectory of the source; "": the source itself */
+    const char *name;          /* for messages */
+    const struct json *volume; /* a volume's entry in the inventory, or NULL */
+    int fd;                    /* a detached mount, or -1 */
     enum mount_ids ids;
     uint32_t uid, gid; /* MOUNT_IDS_ONE: the owner on disk */
     dev_t device;
     bool read_only;
     bool no_read;   /* for PART_NODE only */
     bool no_exec;   /* for PART_MOUNT only */
-    bool recursive; /* PART_MOUNT: include the source's submounts */
+    bool recursive; /* include the source's submounts */
     bool gives_top; /* if the mount's top directory is empty, the job's user becomes its owner */
 };
 

@@ -207,7 +207,9 @@ def test_a_data_directory_that_cannot_be_reached(make_node):
     gone = node.dir / "gone"
     gone.symlink_to("/nonexistent/disk")
     node.settings["node.data_dir"] = gone
-    assert f"'{gone}' (node.data_dir) is a link to '/nonexistent/disk'" in refusal(node)
+    node.start(wait=False)
+    assert node.process.wait(20) == 1  # not 2: systemd tries again, and the disk may be there then
+    assert f"'{gone}' (node.data_dir) is a link to '/nonexistent/disk'" in node.log()
 
 
 # ---- images: whose registry is it? ----

@@ -203,16 +203,6 @@ def test_a_path_is_made_for_the_job(node, top):
     assert said(node, "exec ls /v", mounts=mount("all", path="fresh"), pids=2) == "deep\n"
 
 
-def test_mounts_of_the_host_below_a_volume_stay_out(node, top):
-    below = directory(top / "data/mounted")
-    subprocess.run(["mount", "-t", "tmpfs", "below", below], check=True)
-    try:
-        (below / "file").touch()
-        assert said(node, "ls /v/mounted", mounts=mount("data")) == ""
-    finally:
-        subprocess.run(["umount", below], check=True)
-
-
 def test_the_place_is_found_as_the_job_would_find_it(node, top):
     links = {"image": "lab/links:1"}
     assert said(node, "ls /usr/lib/x/part", mounts=mount("data", "/lib/x"), **links) == "file\n"

@@ -216,3 +216,18 @@ TEST_BETWEEN(only_a_job_that_moves_much_minds_a_slow_disk, begin, end)
     assert_true(inventory_learn_disk(stock, 400 << 20, 1000));
     assert_false(inventory_learn_disk(stock, 420 << 20, 1000));
 }
+
+TEST_BETWEEN(a_volumes_id_is_published_until_the_first_scan_has_ended, begin, end)
+{
+    const struct route_fact before = { STR(ROUTE_FACT_VOLUME_ID "gone"), STR("rw:0123") };
+    const struct str requirement = STR(ROUTE_FACT_VOLUME_ID "gone=rw:0123");
+
+    inventory_free(stock);
+    stock = inventory_new();
+    inventory_recall(stock, &before);
+    struct route_candidate c = candidate();
+    assert_true(route_require_holds(requirement, c.facts, c.facts_len));
+    set(inventory);
+    c = candidate();
+    assert_false(route_require_holds(requirement, c.facts, c.facts_len));
+}

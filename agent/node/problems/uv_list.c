@@ -188,6 +188,23 @@ static void report_foreign_memory(struct node *n, const struct problem_sink *sin
     }
 }
 
+/* A runner holds back its local volumes by design, which is no problem. */
+static void report_unavailable_volumes(struct node *n, const struct problem_sink *sink)
+{
+    const struct json_doc *doc = inventory_document(capacity_inventory(executor_capacity(n)));
+    const char *name = n->settings.node.name;
+
+    for (const struct json *v = doc != NULL ? json_first(json_root(doc), "volumes") : NULL;
+         v != NULL; v = v->next) {
+        if (json_get(v, "out") != NULL && !json_flag(v, "held_back")) {
+            struct problem p = make_node_problem(PROBLEM_VOLUME_UNAVAILABLE, name, 0);
+            p.part = json_slice(v, "name");
+            problem_report(sink, p, "%s: the volume '%s' is unavailable: %s", name,
+                           json_text(v, "name"), json_text(v, "out"));
+        }
+    }
+}
+
 static void report_paused_queues(struct node *n, const struct problem_sink *sink)
 {
     struct job_job_counts c;
@@ -322,7 +339,9 @@ static const struct {
     { report_mismatch, NODE_PROBLEMS_OWN },
     { report_proxy, NODE_PROBLEMS_OWN },
     { report_foreign_memory, NODE_PROBLEMS_OWN },
+    { report_unavailable_volumes, NODE_PROBLEMS_OWN },
     { node_risks_report, NODE_PROBLEMS_CLUSTER },
+    { runs_report_differing_volumes, NODE_PROBLEMS_CLUSTER },
     { report_rotation, NODE_PROBLEMS_CLUSTER },
     { node_notify_report, NODE_PROBLEMS_CLUSTER },
     { report_missing, NODE_PROBLEMS_CLUSTER },

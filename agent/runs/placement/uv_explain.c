@@ -50,6 +50,7 @@ static void preview_placement(struct node *n, const struct run *run, const struc
     struct json_w w;
 
     capacity_request_of(run, job, texts, &request);
+    runs_mark_differing_volume(n, &request);
     supply_programs_request(n, run, job, &request);
     runs_add_workers_to_placement(n, job, &request);
     request.batch_waiting = runs_batch_count_waiting(n, run);
@@ -130,6 +131,7 @@ static bool explain_wait_for_node(struct node *n, const struct run *run, const s
     struct route_verdict verdict;
 
     capacity_request_of(run, job, texts, &request);
+    runs_mark_differing_volume(n, &request);
     supply_programs_request(n, run, job, &request);
     if (runs_core_can_any_node_run(n->runs->core, &request, &verdict)) {
         return false;
@@ -320,6 +322,7 @@ bool runs_can_place_job(struct node *n, const struct job *job, char *why)
     job_make_run(job, id, sys_wall_us(), run);
     learn_size(n, run);
     capacity_request_of(run, job, texts, &request);
+    runs_mark_differing_volume(n, &request);
     bool possible = (runs_core_can_any_node_run(n->runs->core, &request, &verdict) &&
                      verdict.kind != ROUTE_NO_VOLUME && verdict.kind != ROUTE_NO_DEVICE) ||
                     job->wait_for_node || runs_may_have_undiscovered_nodes(n) ||

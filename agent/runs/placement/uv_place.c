@@ -260,6 +260,7 @@ static void decide_placement(struct runs_placing *p)
 
     size_run_again(p);
     capacity_request_of(&p->run, p->doc->job, texts, &ev.request);
+    runs_mark_differing_volume(n, &ev.request);
     supply_programs_request(n, &p->run, p->doc->job, &ev.request);
     runs_add_workers_to_placement(n, p->doc->job, &ev.request);
     ev.request.batch_waiting = runs_batch_count_waiting(n, &p->run);

@@ -239,6 +239,7 @@ static void write_waiting_kind(struct report *r, struct run *run, const struct j
 
     (void)learn_size_again(n, run); /* as its placement will */
     capacity_request_of(run, job, texts, &request);
+    runs_mark_differing_volume(n, &request);
     supply_programs_request(n, run, job, &request);
     route_failures_mark(learn_model(n), &failures, r->candidates, r->len);
     predict_times(n, run, request.absent, r->candidates, r->len);

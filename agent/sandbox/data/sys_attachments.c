@@ -145,6 +145,8 @@ static int gather_volume(struct sandbox_job *job, const struct needs_mount *m,
     }
     (void)json_bool(json_get(v, "read_only"), &read_only);
     p->source = json_text(v, "path");
+    p->volume = v;
+    p->recursive = true;
     p->below = m->path;
     p->uid = (uint32_t)json_count(v, "uid");
     p->gid = (uint32_t)json_count(v, "gid");
@@ -254,8 +256,8 @@ uint64_t sandbox_attachments_flags(const struct attachments_part *p)
            (p->no_exec ? MOUNT_ATTR_NOEXEC : 0);
 }
 
-/* Clones a directory with its submounts. Returns -1 on failure, as before Linux 5.12, which cannot
- * set flags on submounts. */
+/* Clones a directory with its submounts. Returns the descriptor or -Exxx; -ENOSYS before Linux
+ * 5.12, which cannot set flags on submounts. */
 static int clone_recursive(const struct attachments_part *p, int dir)
 {
     const unsigned how = AT_EMPTY_PATH | AT_RECURSIVE;
@@ -265,7 +267,7 @@ static int clone_recursive(const struct attachments_part *p, int dir)
 
     return tree >= 0 && sandbox_keyed_mount_setattr(tree, "", how, &a, sizeof(a)) == 0
                ? fd_take(&tree)
-               : -1;
+               : -errno;
 }
 
 /* Opens p->source on the host, and clones its mount into p->fd; for a device node it only reads the
@@ -286,12 +288,21 @@ static int host_open(const struct sandbox_job *job, struct attachments_part *p, 
     if (p->kind == PART_NODE) {
         return 0;
     }
+    const char *missing = sandbox_volume_find_unmounted(p->volume, p->source);
+    if (missing != NULL) {
+        return err_say(e, -ENODEV, "'%.60s' needs '%.150s', which is not mounted", p->name,
+                       missing);
+    }
     AUTO_FD int below = p->below[0] != '\0' ? open_below(job, p, top) : fd_take(&top);
     if (below < 0) {
         return err_set(e, below, "cannot open '%.120s' in the volume '%s'", p->below, p->name);
     }
     if (p->recursive && (p->fd = clone_recursive(p, below)) >= 0) {
         return 0;
+    }
+    /* Before Linux 5.12 the inventory has no volume with submounts. */
+    if (p->volume != NULL && p->fd != -ENOSYS) {
+        return err_set(e, p->fd, "cannot clone the mounts of '%s'", p->name);
     }
     p->fd = sandbox_keyed_open_tree(below, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
     return p->fd < 0 ? err_set(e, -errno, "cannot clone the mount of '%s'", p->name) : 0;

@@ -10,6 +10,7 @@
 
 #include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/sys_data.h"
+#include "common/log.h"
 #include "common/mem.h"
 #include "common/volume.h"
 
@@ -21,8 +22,10 @@ struct found {
     struct volume v;
     char path[PATH_MAX]; /* the resolved path; "": it does not exist */
     enum mount_ids ids;
-    struct err out;  /* why jobs cannot have the volume; code 0: they can */
-    bool is_exposed; /* the host's users could run a set-uid file that a job has left */
+    struct volume_state state;
+    struct err out;    /* why jobs cannot have the volume; code 0: they can */
+    bool is_held_back; /* out because this is a runner */
+    bool is_exposed;   /* the host's users could run a set-uid file that a job has left */
 };
 
 static bool is_storage(const struct volume_host *host, uint32_t id)
@@ -33,9 +36,9 @@ static bool is_storage(const struct volume_host *host, uint32_t id)
 static bool maps_ids(int dir, const struct volume_host *host)
 {
     struct mount_attr a = { .attr_set = MOUNT_ATTR_IDMAP, .userns_fd = (unsigned)host->userns };
-    AUTO_FD int tree =
-        sandbox_keyed_open_tree(dir, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
-    return tree >= 0 && sandbox_keyed_mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
+    const unsigned how = AT_EMPTY_PATH | AT_RECURSIVE;
+    AUTO_FD int tree = sandbox_keyed_open_tree(dir, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | how);
+    return tree >= 0 && sandbox_keyed_mount_setattr(tree, "", how, &a, sizeof(a)) == 0;
 }
 
 /* Opens a directory stream. Takes ownership of fd. */
@@ -69,8 +72,8 @@ static int find_socket(int dir, const struct volume_host *host, struct err *e)
             rc = err_say(e, -EPERM, "it holds the socket '%.60s', which jobs could connect to",
                          entry->d_name);
         } else if (S_ISDIR(st.st_mode) && at == 0) {
-            level[1] = list_of(sys_open_beneath(dirfd(level[0]), entry->d_name, flags, 0,
-                                                SYS_NO_SYMLINKS | SYS_NO_XDEV));
+            level[1] = list_of(
+                sys_open_beneath(dirfd(level[0]), entry->d_name, flags, 0, SYS_NO_SYMLINKS));
         }
     }
     for (size_t i = 0; i < 2; i++) {
@@ -79,6 +82,11 @@ static int find_socket(int dir, const struct volume_host *host, struct err *e)
         }
     }
     return rc;
+}
+
+static const char *name_submounts(const struct found *f)
+{
+    return f->state.has_submounts ? ", or one that is mounted below it," : "";
 }
 
 /* Falls back to unmapped host ids, for a file system without id mapping. Fails if jobs could not
@@ -90,8 +98,9 @@ static int choose_plain(struct found *f, const struct volume_host *host, bool al
         return 0;
     }
     return err_say(&f->out, -ENOTSUP,
-                   "its file system has no id-mapped mounts: add read-only, or ids=server for "
-                   "an NFS export that gives all writers one id");
+                   "its file system%s has no id-mapped mounts: add read-only, or ids=server for "
+                   "an NFS export that gives all writers one id",
+                   name_submounts(f));
 }
 
 static int choose_ids(struct found *f, int dir, const struct volume_host *host)
@@ -105,7 +114,8 @@ static int choose_ids(struct found *f, int dir, const struct volume_host *host)
         return maps_ids(dir, host)
                    ? 0
                    : err_say(&f->out, -ENOTSUP,
-                             "its file system has no id-mapped mounts, which ids=host needs");
+                             "its file system%s has no id-mapped mounts, which ids=host needs",
+                             name_submounts(f));
     }
     const bool all_ids = !f->v.has_owner && (!f->v.read_only || is_storage(host, st.st_uid));
     f->ids = all_ids ? MOUNT_IDS_ALL : MOUNT_IDS_ONE;
@@ -158,6 +168,7 @@ static void examine(struct found *all, size_t n, struct found *f, const struct v
         return;
     }
     if (host->is_runner && !f->v.read_only && !f->v.is_shared) {
+        f->is_held_back = true;
         err_say(&f->out, -EPERM,
                 "a runner's disk goes with its machine: add 'shared' if the directory outlives "
                 "it, or 'read-only'");
@@ -172,13 +183,25 @@ static void examine(struct found *all, size_t n, struct found *f, const struct v
             return;
         }
     }
+    if (sandbox_volume_check_mounts(&f->v, f->path, host->data_dir, &f->state, &f->out) != 0) {
+        return;
+    }
     AUTO_FD int dir = sys_open_dir(AT_FDCWD, f->path, true);
     if (dir < 0) {
         err_set(&f->out, dir, "cannot open '%.200s'", f->path);
     } else if (choose_ids(f, dir, host) == 0 && (f->ids == MOUNT_IDS_PLAIN || f->v.read_only)) {
         (void)find_socket(dir, host, &f->out);
     }
-    f->is_exposed = f->out.code == 0 && !f->v.read_only && is_exposed(f->path);
+    if (f->out.code != 0) {
+        return;
+    }
+    struct err why = { 0 };
+    f->is_exposed = !f->v.read_only && is_exposed(f->path);
+    sandbox_volume_identify(&f->v, f->path, &f->state);
+    if (sandbox_volume_remember(&f->v, host->data_dir, &f->state, &why) != 0) {
+        log_warn("cannot remember the mounts of the volume '%.*s': %s", STR_ARG(f->v.name),
+                 why.text);
+    }
 }
 
 static void resolve(struct found *f)
@@ -202,8 +225,15 @@ static void write_volume(struct json_w *w, const struct found *f)
     }
     if (f->out.code != 0) {
         json_kv_cstr(w, "out", f->out.text);
+        json_kv_bool(w, "held_back", f->is_held_back);
     } else {
         json_kv_cstr(w, "ids", sandbox_mount_ids_names[f->ids]);
+        json_w_key(w, "mounts");
+        json_w_raw(w, buf_str(&f->state.mounts));
+    }
+    /* Also of a volume that is out, so that another node's copy does not take its place. */
+    if (f->state.id[0] != '\0' && !f->is_held_back) {
+        json_kv_cstr(w, "id", f->v.is_per_node ? VOLUME_PER_NODE : f->state.id);
     }
     if (f->is_exposed) {
         json_kv_cstr(
@@ -231,10 +261,12 @@ void sandbox_volume_scan(const char *lines, const struct volume_host *host, stru
     }
     json_kv_arr(w, "volumes");
     for (size_t i = 0; i < n; i++) {
+        sandbox_volume_recall(&all[i].v, host->data_dir, &all[i].state);
         if (all[i].out.code == 0) {
             examine(all, n, &all[i], host);
         }
         write_volume(w, &all[i]);
+        sandbox_volume_release(&all[i].state);
     }
     json_w_end(w);
 }

@@ -15,10 +15,10 @@
 #include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/sys_data.h"
 
-static int open_dir(int root, const char *path)
+static int open_dir(int root, const char *path, unsigned rules)
 {
     return sys_open_beneath(root, path[0] != '\0' ? path : ".", O_PATH | O_DIRECTORY, 0,
-                            SYS_IN_ROOT | SYS_NO_XDEV);
+                            SYS_IN_ROOT | rules);
 }
 
 /* Creates a directory with its parent's owner. Otherwise a job could not write next to its
@@ -37,28 +37,33 @@ static int make_dir(int above, const char *name)
     return fd_take(&fd);
 }
 
-int sandbox_walk_dir(int root, const char *path, bool make)
+static int walk_dir(int root, const char *path, bool make, unsigned rules)
 {
     char part[PATH_MAX];
     const size_t n = strlen(path);
-    AUTO_FD int dir = open_dir(root, path);
+    AUTO_FD int dir = open_dir(root, path, rules);
 
     if (dir != -ENOENT || !make || n >= sizeof(part)) {
         return fd_take(&dir);
     }
-    dir = open_dir(root, "");
+    dir = open_dir(root, "", rules);
     for (size_t end = 1, begin = path[0] == '/' ? 1 : 0; dir >= 0 && end <= n; end++) {
         if (path[end] != '/' && path[end] != '\0') {
             continue;
         }
         (void)str_copy(part, sizeof(part), (struct str){ path, end });
-        int next = open_dir(root, part);
+        int next = open_dir(root, part, rules);
         next = next == -ENOENT ? make_dir(dir, part + begin) : next;
         fd_close(dir);
         dir = next;
         begin = end + 1;
     }
     return fd_take(&dir);
+}
+
+int sandbox_walk_dir(int root, const char *path, bool make)
+{
+    return walk_dir(root, path, make, SYS_NO_XDEV);
 }
 
 /* Gives the calling process the file permissions in `rights`. Uses raw system calls: the C
@@ -96,7 +101,7 @@ static int walk_main(void *arg)
     struct walk *w = arg;
     const int rc = take_rights(w->rights);
 
-    w->result = rc < 0 ? rc : sandbox_walk_dir(w->root, w->path, w->make);
+    w->result = rc < 0 ? rc : walk_dir(w->root, w->path, w->make, 0);
     return 0;
 }
 
@@ -132,7 +137,7 @@ static bool some_user_enters(const struct stat *st)
  * a job could enter each directory; -EACCES if not. */
 int sandbox_walk_dir_of_host(int root, const char *path)
 {
-    AUTO_FD int dir = open_dir(root, path);
+    AUTO_FD int dir = open_dir(root, path, 0);
     AUTO_FD int at = dir < 0 ? dir : fd_dup(dir, 3);
     struct stat top;
     struct stat st;

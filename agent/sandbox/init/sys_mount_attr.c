@@ -83,7 +83,8 @@ int sandbox_mount_place(int tree, uint64_t flags, int userns, int place)
                             .propagation = MS_PRIVATE,
                             .userns_fd = userns >= 0 ? (unsigned)userns : 0 };
     char path[32];
-    const bool set = sandbox_keyed_mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
+    const bool set =
+        sandbox_keyed_mount_setattr(tree, "", AT_EMPTY_PATH | AT_RECURSIVE, &a, sizeof(a)) == 0;
     if ((!set && (userns >= 0 || errno != ENOSYS)) ||
         sandbox_keyed_move_mount(tree, "", place, "",
                                  MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_EMPTY_PATH) < 0) {

@@ -15,8 +15,8 @@ int sandbox_mount_add(const char *path, uint64_t flags);
 /* Mounts the directory `from`, without its submounts, at `to`: read-only, nodev and nosuid. File
  * owners are mapped through userns, unless that is -1. */
 int sandbox_mount_attach(const char *from, int userns, const char *to, struct err *e);
-/* Attaches the detached mount `tree` on the descriptor `place`, as a private mount with these
- * MOUNT_ATTR_… flags. File owners are mapped through userns, unless that is -1. Needs /proc.
+/* Attaches the detached mount `tree` and its submounts on the descriptor `place`, private and with
+ * these MOUNT_ATTR_… flags. File owners are mapped through userns, unless that is -1. Needs /proc.
  * Returns 0 or -Exxx. */
 int sandbox_mount_place(int tree, uint64_t flags, int userns, int place);
 /* Makes the detached mount fd noexec and read-only. On older kernels this moves the caller into a
