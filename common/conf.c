@@ -159,8 +159,8 @@ static int parse_number(const struct conf_key *k, struct str value, uint64_t *re
         *ret = UINT64_MAX;
         return 0;
     }
-    if (k->inherited != NULL && str_eqs(value, k->inherited)) {
-        *ret = CONF_INHERITED;
+    if (k->also_most != NULL && str_eqs(value, k->also_most)) {
+        *ret = UINT64_MAX;
         return 0;
     }
     uint64_t v = 0;

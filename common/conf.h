@@ -29,9 +29,6 @@ enum {
     CONF_KEYS_MAX = 256,         /* rows of a table */
 };
 
-/* The value of a number that the program takes from elsewhere. */
-#define CONF_INHERITED (UINT64_MAX - 1)
-
 enum conf_type {
     CONF_TEXT,     /* char[size] */
     CONF_PATH,     /* char[size]: absolute path, or empty where the default is empty */
@@ -59,7 +56,7 @@ struct conf_key {
     uint64_t min, max;
     const char *zero;           /* numbers: the word that stands for 0 ("auto", "none"), or NULL */
     const char *most;           /* numbers: the word that stands for UINT64_MAX, or NULL */
-    const char *inherited;      /* numbers: the word that stands for CONF_INHERITED, or NULL */
+    const char *also_most;      /* numbers: another word for `most`, or NULL */
     const char *unit;           /* for people: "a size", … NULL takes the type's */
     bool reloadable;            /* SIGHUP applies it */
     bool secret;                /* the value is never printed */

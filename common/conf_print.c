@@ -93,8 +93,8 @@ void conf_allowed(const struct conf_key *k, struct buf *out)
     if (k->zero != NULL || k->most != NULL) {
         buf_addf(out, ", or '%s'", k->zero != NULL ? k->zero : k->most);
     }
-    if (k->inherited != NULL) {
-        buf_addf(out, " or '%s'", k->inherited);
+    if (k->also_most != NULL) {
+        buf_addf(out, " or '%s'", k->also_most);
     }
 }
 

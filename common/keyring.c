@@ -241,10 +241,6 @@ int keyring_file_write(struct buf *out, const struct keyring_file *f)
     }
     json_w_end(&w);
     json_kv_cstr(&w, "tokens", f->tokens);
-    if (f->minority_wait_ms != 0) {
-        json_kv_int(&w, "minority_wait_ms",
-                    f->minority_wait_ms < INT64_MAX ? (int64_t)f->minority_wait_ms : INT64_MAX);
-    }
     json_w_end(&w);
     return buf_error(out);
 }
@@ -323,17 +319,7 @@ int keyring_file_parse(struct str text, struct keyring_file *ret, struct err *e)
     }
     (void)text_read(root, "tokens", ret->tokens, sizeof ret->tokens);
     (void)text_read(root, "refused", ret->refused, sizeof ret->refused);
-    ret->minority_wait_ms = json_count(root, "minority_wait_ms");
-    ret->minority_wait_ms = ret->minority_wait_ms < INT64_MAX ? ret->minority_wait_ms : UINT64_MAX;
     return ring_read(root, &ret->ring) ? 0 : err_say(e, -EINVAL, "the keyring is damaged");
-}
-
-uint64_t keyring_choose_minority_wait_ms(const struct keyring_file *f, uint64_t setting_ms)
-{
-    if (setting_ms != CONF_INHERITED) {
-        return setting_ms;
-    }
-    return f != NULL ? f->minority_wait_ms : 0;
 }
 
 /* ---- join tokens ---- */

@@ -73,12 +73,7 @@ struct keyring_file {
     char tokens[1024];
     /* The pin of this node's authority, if the node has seen that authority's retirement notice. */
     char refused[KEYRING_PIN_CAP];
-    uint64_t minority_wait_ms; /* cluster.minority_wait of the member that admitted this node */
 };
-
-/* Returns the cluster.minority_wait that applies to a node with this setting: 0 for no wait, or
- * UINT64_MAX for no limit. f is NULL if the node has no keyring. */
-uint64_t keyring_choose_minority_wait_ms(const struct keyring_file *f, uint64_t setting_ms);
 
 /* Begins a key rotation: adds the new gossip key, secrets key and certificate authority to a STEADY
  * ring, which becomes STAGED. If authority is NULL, the current authority stays. */

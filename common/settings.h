@@ -87,7 +87,7 @@ struct settings_cluster {
     uint64_t certificate_ms;
     uint64_t lease_ms;
     uint64_t start_alone_after_ms; /* UINT64_MAX: never */
-    uint64_t minority_wait_ms;     /* read it with keyring_choose_minority_wait_ms() */
+    uint64_t minority_wait_ms;     /* 0: no wait; UINT64_MAX: no limit */
     uint64_t repair_after_ms;
     uint64_t repair_bytes_per_s;
     bool leave_on_stop;

@@ -220,12 +220,12 @@ static const struct conf_key keys[] = {
       .def = "5m", .min = SECONDS(1), .max = DAYS(365), .most = "never", .reloadable = true,
       .help = "How long a starting node waits for nodes that may have newer data. It then goes on\n"
               "alone, and may repeat runs that those nodes have ended." },
-    { AT(cluster, minority_wait_ms), .key = "minority_wait", .type = CONF_DURATION, .def = "auto",
-      .max = DAYS(365), .most = "never", .inherited = "auto", .reloadable = true,
+    { AT(cluster, minority_wait_ms), .key = "minority_wait", .type = CONF_DURATION, .def = "never",
+      .max = DAYS(365), .most = "never", .also_most = "auto", .reloadable = true,
       .help =
-          "How long a node that reaches fewer than half of the nodes starts no runs. It then goes\n"
-          "on alone, and may repeat the other nodes' runs. 0s: it does not wait. 'agent init' writes\n"
-          "1h. auto: the value of the member that admitted this node when it joined, or else 0s." },
+          "When a node that is cut off goes on without 'agent nodes activate', and may repeat the\n"
+          "other nodes' runs. Until then a minority starts no runs, and the second of two equal halves\n"
+          "none with a limit. 0s: at once. 'auto' is the same as 'never'." },
     { AT(cluster, repair_after_ms), .key = "repair_after", .type = CONF_DURATION, .def = "5m",
       .min = SECONDS(1), .max = DAYS(365), .reloadable = true,
       .help =

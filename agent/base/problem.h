@@ -23,6 +23,8 @@
     ROW(NODE_ALONE, "node_alone", NODE, CRITICAL, \
         "start the others; if all addresses have changed, " \
         "agent join with its address on the others") \
+    ROW(NODE_SECOND_HALF, "node_second_half", NODE, CRITICAL, \
+        "reconnect or start the other nodes; if they are down, agent nodes activate {}") \
     ROW(NODE_SILENT, "node_silent", NODE, WARNING, "agent members") \
     ROW(NODE_NOT_JOINED, "node_not_joined", NODE, CRITICAL, PROBLEM_HELP_LOG) \
     ROW(NODE_TWIN, "node_twin", NODE, CRITICAL, "agent members") \

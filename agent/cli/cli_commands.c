@@ -777,14 +777,16 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                    .words = CLI_NO_WORDS,
                    EXAMPLES(init_examples) },
     [CLI_JOIN] = { .name = "join",
-                   .usage = "ADDRESS --token TOKEN [--config FILE] [--section.key=value ...]",
+                   .usage =
+                       "ADDRESS --token TOKEN [--fresh] [--config FILE] [--section.key=value ...]",
                    .summary = "make this machine a node of a cluster",
-                   .text = "Gets the cluster's keys from the member at ADDRESS (HOST[:PORT] of "
-                           "its API, several separated by commas, or exec:PROGRAM), and writes "
-                           "conf.d/cluster.conf. The token identifies the cluster's certificate "
-                           "authority, so it is never sent to another server. Restarts the "
-                           "service, if there is one. Needs root. For unattended setup, give "
-                           "'agent serve' the variables AGENT_JOIN and AGENT_JOIN_TOKEN instead.",
+                   .text =
+                       "Gets the cluster's keys from the member at ADDRESS (HOST[:PORT] of "
+                       "its API, several separated by commas, or exec:PROGRAM), and writes "
+                       "conf.d/cluster.conf. The token identifies the cluster's certificate "
+                       "authority, so it is never sent to another server. A machine with jobs, secrets or tags of its own is refused if the cluster has some too. Restarts the "
+                       "service, if there is one. Needs root. For unattended setup, give "
+                       "'agent serve' the variables AGENT_JOIN and AGENT_JOIN_TOKEN instead.",
                    OPTIONS(join_options),
                    .args_min = 1,
                    .args_max = 1,

@@ -546,6 +546,7 @@ static const struct cli_example init_examples[] = {
 static const struct cli_option join_options[] = {
     { "token", 0, "TOKEN", false, "the join token (default: AGENT_JOIN_TOKEN)" },
     { "token-file", 0, "FILE", false, "read it from FILE; - is stdin" },
+    { "fresh", 0, NULL, false, "end this machine's jobs, set its data aside, and join empty" },
     { "config", 'c', "FILE", false,
       "the node's DIR/agent/agent.conf (default: /etc/agent/agent.conf)" },
 };

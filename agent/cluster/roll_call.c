@@ -25,7 +25,8 @@ static bool is_wait_over(const struct roll_call *c, const struct roll_call_input
 bool roll_call_advance_state(struct roll_call *c, const struct roll_call_input *in)
 {
     REQUIRE(in->answered <= in->voters && in->now_ms >= c->state_ms);
-    const bool has_half = 2 * in->answered >= in->voters;
+    const bool is_second_half = 2 * in->answered == in->voters && in->lacks_tie_break;
+    const bool has_half = 2 * in->answered >= in->voters && !is_second_half;
 
     if ((c->state == ROLL_CALL_IDLE && in->has_new_doubt) ||
         (c->state == ROLL_CALL_ASKING && in->has_stalled)) {
@@ -37,7 +38,7 @@ bool roll_call_advance_state(struct roll_call *c, const struct roll_call_input *
     }
     if (has_half) {
         c->confirmed_ms = roll_call_get_answer_start_ms(c, in->now_ms);
-        if (c->state == ROLL_CALL_MINORITY) {
+        if (c->state == ROLL_CALL_MINORITY || c->state == ROLL_CALL_SECOND_HALF) {
             enter_state(c, ROLL_CALL_REJOINING, in->now_ms);
         } else if (c->state == ROLL_CALL_ASKING || in->doubted == 0 ||
                    in->now_ms - c->state_ms >= ROLL_CALL_SETTLE_MS) {
@@ -48,10 +49,13 @@ bool roll_call_advance_state(struct roll_call *c, const struct roll_call_input *
     if (c->state == ROLL_CALL_ASKING && in->now_ms - c->state_ms < ROLL_CALL_MS) {
         return false;
     }
-    if (c->state != ROLL_CALL_MINORITY) {
-        enter_state(c, ROLL_CALL_MINORITY, in->now_ms);
+    const enum roll_call_state next = is_second_half ? ROLL_CALL_SECOND_HALF : ROLL_CALL_MINORITY;
+    if (c->state != next) {
+        enter_state(c, next, in->now_ms);
     }
-    c->inactive_ms = in->hears_active_node ? c->inactive_ms : in->now_ms;
+    if (is_second_half || !in->hears_active_node) {
+        c->inactive_ms = in->now_ms;
+    }
     if (!is_wait_over(c, in)) {
         return false;
     }

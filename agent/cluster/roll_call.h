@@ -9,6 +9,10 @@
  *                                    half have answered v    │ no longer
  *                                                      rejoining ── gossip has settled ─> idle
  *
+ * Of two equal halves, only that with the tie-break counts as having half above. The other is in
+ * the state "second half", which it enters and leaves like a minority. Its nodes stay active, but
+ * start no runs with limits.
+ *
  * Gossip's own count of live members would not do: a node that is cut off takes up to two minutes
  * to declare the others dead, and they take five seconds.
  */
@@ -27,7 +31,13 @@ enum {
     ROLL_CALL_FOLLOW_MS = 10000,
 };
 
-enum roll_call_state { ROLL_CALL_IDLE, ROLL_CALL_ASKING, ROLL_CALL_MINORITY, ROLL_CALL_REJOINING };
+enum roll_call_state {
+    ROLL_CALL_IDLE,
+    ROLL_CALL_ASKING,
+    ROLL_CALL_MINORITY,
+    ROLL_CALL_SECOND_HALF,
+    ROLL_CALL_REJOINING,
+};
 
 struct roll_call {
     enum roll_call_state state;
@@ -42,11 +52,12 @@ struct roll_call_input {
     size_t voters; /* including this node, if it is one */
     /* voters with an answer since roll_call_get_answer_start_ms(); this node needs none */
     size_t answered;
-    size_t doubted; /* voters that gossip does not call alive */
+    size_t doubted;       /* voters that gossip does not call alive */
+    bool lacks_tie_break; /* the voter that decides between equal halves has not answered */
     bool has_new_doubt;
     bool has_stalled; /* the process did not run since the last step, and so read no answers */
     bool hears_active_node; /* one of the voters that answered is active */
-    uint64_t wait_ms; /* the longest time in a minority; 0: give up the silent voters at once */
+    uint64_t wait_ms;       /* the longest wait; 0: give up the silent voters at once */
 };
 
 /* Returns the earliest time of an answer that counts now. */

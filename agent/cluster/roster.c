@@ -71,6 +71,7 @@ static const struct fields_row identity_fields[] = {
     IDENTITY(cluster, "cluster", TEXT, .flags = FIELDS_OMIT),
     IDENTITY(began_empty, "began_empty", BOOL),
     IDENTITY(restored_us, "restored_us", UINT, .flags = FIELDS_OMIT),
+    IDENTITY(origin, "origin", UINT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 

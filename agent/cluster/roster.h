@@ -64,6 +64,8 @@ struct roster_identity {
     /* Unix time at which the node found its data to be from a backup or a snapshot. 0: it is not,
      * or the unfinished runs from that data have been checked. */
     int64_t restored_us;
+    uint64_t
+        origin; /* a copy of the table's (common/origin.h), for the case that table.db is lost */
 };
 void roster_identity_write(struct buf *out, const struct roster_identity *id);
 int roster_identity_parse(struct str text, struct roster_identity *ret, struct err *e);

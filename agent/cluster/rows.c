@@ -606,19 +606,35 @@ static const struct fields_row revision_fields[] = {
     FIELDS_END,
 };
 
-void row_job_write(struct buf *out, const struct job *job)
+static void write_revision(struct json_w *w, const struct job *job, struct buf *out)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
-    struct json_w w;
 
     job_to_text(job, &text);
-    json_w_begin(&w, out);
-    fields_write(&w, revision_fields, job, FIELDS_INTERNAL);
-    json_kv_raw(&w, "document", buf_str(&text));
-    json_w_end(&w);
+    fields_write(w, revision_fields, job, FIELDS_INTERNAL);
+    json_kv_raw(w, "document", buf_str(&text));
     if (buf_error(&text) != 0 && out->error == 0) {
         out->error = buf_error(&text);
     }
+}
+
+void row_job_write_with_loser(struct buf *out, const struct job *job, const struct job *loser)
+{
+    struct json_w w;
+
+    json_w_begin(&w, out);
+    write_revision(&w, job, out);
+    if (loser != NULL) {
+        json_kv_obj(&w, "loser");
+        write_revision(&w, loser, out);
+        json_w_end(&w);
+    }
+    json_w_end(&w);
+}
+
+void row_job_write(struct buf *out, const struct job *job)
+{
+    row_job_write_with_loser(out, job, NULL);
 }
 
 int row_job_parse(struct str name, struct str text, struct job **ret, struct err *e)
@@ -666,6 +682,21 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
     memcpy(job->applied_by, head.applied_by, sizeof job->applied_by);
     *ret = job;
     return 0;
+}
+
+int row_job_parse_loser(struct str name, struct str text, struct job **ret)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_BUF struct buf row = BUF_INIT(2 * (size_t)JOB_TEXT_MAX);
+    struct json_w w;
+
+    if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
+        json_get(json_root(doc), "loser") == NULL) {
+        return -ENOENT;
+    }
+    json_w_init(&w, &row, false);
+    json_w_value(&w, json_get(json_root(doc), "loser"));
+    return row_job_parse(name, buf_str(&row), ret, NULL);
 }
 
 bool row_job_lacks_profile_key(struct str text)

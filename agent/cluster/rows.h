@@ -187,6 +187,10 @@ int row_parse_image_tag(struct str text, struct row_tag *ret, struct err *e); /*
 /* -- job -- */
 
 void row_job_write(struct buf *out, const struct job *job);
+/* The same with an earlier revision that has lost a merge, or NULL. */
+void row_job_write_with_loser(struct buf *out, const struct job *job, const struct job *loser);
+/* Reads that earlier revision, which the caller frees. -ENOENT: the row has none. */
+int row_job_parse_loser(struct str name, struct str text, struct job **ret);
 /* Parses the row of the job `name` into *ret, which the caller frees. Returns 0, -EINVAL or
  * -ENOMEM. */
 int row_job_parse(struct str name, struct str text, struct job **ret, struct err *e);

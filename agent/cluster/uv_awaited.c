@@ -149,11 +149,15 @@ static bool node_has_no_new_data(const struct node *n, struct awaited_node *node
     const bool is_active = fitness_is_active(n);
 
     if (listed == NULL) {
-        return node->was_in_roster || is_active;
+        const struct member *m = member_find(n, str_of(node->name));
+        return node->was_in_roster || is_active || (m != NULL && m->foreign);
     }
     node->was_in_roster = listed->has_row;
+    const bool is_dropped =
+        !listed->counts && (listed->row.dropped_us != 0 || listed->state >= ROSTER_LEAVING ||
+                            fitness_may_drop_voters(n));
     return listed->is_runner ||
-           (!listed->alive && (!listed->counts || (listed->said_goodbye && is_active)));
+           (!listed->alive && (is_dropped || (listed->said_goodbye && is_active)));
 }
 
 void fitness_update_awaited_nodes(struct node *n)

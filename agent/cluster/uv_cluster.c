@@ -284,7 +284,14 @@ static void tick_cluster(struct node *n)
         if (m->refused_ms != 0 && now >= m->refused_ms) {
             cluster_suspect_unreachable(n, m->name);
         }
+        /* Rows from other members may have shown that this one belongs to the cluster. */
+        struct gossip_view v;
+        if (m->has_other_origin && !cluster_refuses_origin(n, m) && n->cluster->gossip != NULL &&
+            gossip_find(n->cluster->gossip, str_of(m->name), &v)) {
+            cluster_on_member_changed(n, GOSSIP_UPDATED, &v);
+        }
     }
+    cluster_store_origin(n);
     cluster_check_secrets_decryptable(n);
 }
 
@@ -321,12 +328,13 @@ static void read_member_from_gossip(const struct node *n, struct member *m,
     m->is_runner = meta.is_runner;
     m->level = meta.level;
     m->outdated = meta.level < PROTOCOL_OLDEST;
-    m->foreign = meta.cluster != 0 && roster_hash_cluster_id(n) != 0 &&
-                 meta.cluster != roster_hash_cluster_id(n);
+    m->announced = meta.fitness;
+    m->has_other_origin = cluster_refuses_origin(n, m);
+    m->foreign = m->has_other_origin || (meta.cluster != 0 && roster_hash_cluster_id(n) != 0 &&
+                                         meta.cluster != roster_hash_cluster_id(n));
     /* A node with TLS sends nothing unencrypted, so a member without TLS gets no runs or replicas.
      */
     m->hidden = m->outdated || m->foreign || (n->tls != NULL && !m->tls);
-    m->announced = meta.fitness;
     m->fitness = decode_fitness_state(meta.fitness.state);
     m->fault = decode_fitness_state(meta.fitness.fault);
     m->is_cut_off = !m->hidden && m->alive && meta.fitness.is_cut_off;
@@ -342,6 +350,9 @@ void cluster_on_member_changed(struct node *n, enum gossip_change change,
         return;
     }
     read_member_from_gossip(n, &m, v);
+    if (m.alive && !m.foreign) {
+        cluster_adopt_origin(n, &m);
+    }
     /* Tell the shared table about the change, unless the member has only become suspect. A suspect
      * member counts as alive, and reporting it as UP again would make writes wait for a member that
      * the table has already found too slow to confirm them. */
@@ -357,7 +368,7 @@ void cluster_on_member_changed(struct node *n, enum gossip_change change,
         log_warn(MEMBER_OUTDATED_FORMAT, m.name);
     }
     if (m.foreign && m.alive && (known == NULL || !known->alive || !known->foreign)) {
-        log_warn("node '%s' is refused: its cluster.id differs from this node's", m.name);
+        log_warn("node '%s' is refused: %s", m.name, member_explain_foreign(&m));
     }
     if (change != GOSSIP_REAPED) {
         /* keep what the member's load row last said */
@@ -379,6 +390,8 @@ struct gossip_fitness cluster_set_fitness_callback(struct node *n, cluster_annou
 static bool is_same_fitness(const struct gossip_fitness *a, const struct gossip_fitness *b)
 {
     return a->state == b->state && a->fault == b->fault && a->is_cut_off == b->is_cut_off &&
+           a->is_in_second_half == b->is_in_second_half && a->is_exiting == b->is_exiting &&
+           a->origin == b->origin && a->disk == b->disk &&
            a->is_clock_synchronised == b->is_clock_synchronised &&
            a->is_clock_outvoted == b->is_clock_outvoted && a->clock_set_ms == b->clock_set_ms &&
            memcmp(a->unreached, b->unreached, sizeof a->unreached) == 0;

@@ -39,11 +39,12 @@ struct member {
     bool is_runner; /* the member only executes: it keeps no data, and has no duty and no vote */
     bool alive;
     bool draining;
-    bool hidden;         /* not an agent, or refused: the member gets no requests */
-    bool outdated;       /* hidden, because its release is older than the previous one */
-    bool foreign;        /* hidden, because its cluster.id differs from this node's */
-    uint64_t refused_ms; /* while hidden for a refused certificate: the next probe; else 0 */
-    uint64_t gone_ms;    /* when the member stopped being alive; 0 while it is alive */
+    bool hidden;           /* not an agent, or refused: the member gets no requests */
+    bool outdated;         /* hidden, because its release is older than the previous one */
+    bool foreign;          /* hidden, because its cluster.id or its origin differs */
+    bool has_other_origin; /* see origin.h */
+    uint64_t refused_ms;   /* while hidden for a refused certificate: the next probe; else 0 */
+    uint64_t gone_ms;      /* when the member stopped being alive; 0 while it is alive */
     struct gossip_fitness announced;
     enum fitness fitness, fault; /* from `announced`; see fitness_get_own_fault() */
     bool is_cut_off;             /* hidden, because it has announced that */
@@ -121,6 +122,11 @@ bool cluster_has_outdated_member(const struct node *n);
 
 /* Publishes a row of this node in the shared table. A failure is only logged. */
 void cluster_publish_node_row(struct node *n, unsigned type, struct str key, struct str value);
+
+/* ---- uv_origin.c ---- */
+
+/* Do this node and that one both have data, without ever having been one cluster? */
+bool cluster_is_other_origin(const struct node *n, struct str name, uint64_t origin, uint64_t disk);
 
 /* ---- uv_mismatch.c: settings with which nodes refuse each other ---- */
 

@@ -13,6 +13,9 @@ struct cluster {
     struct roster *roster;
     struct fitness_shell *fitness;
     struct gossip_fitness announced;
+    uint64_t origin; /* stored, or else taken from the first member that had one; 0: neither */
+    bool is_origin_stored;
+    bool began_alone_with_data; /* the roster had no other node when this process started */
     cluster_announce_fn *announce;
     void *announce_arg;
     struct http_client *http;        /* for short requests */
@@ -40,11 +43,23 @@ void member_hide_after_tls_refusal(struct node *n, struct str name, const char *
  * probe if a certificate is still refused, and otherwise lets the member get requests again. */
 void member_update_tls_refusal(struct node *n, struct str name, bool is_refused);
 
+/* Says why a member is `foreign`. */
+const char *member_explain_foreign(const struct member *m);
+
 void cluster_announce_fitness(struct node *n, const struct gossip_fitness *state);
 /* uv_reach.c: a request to the member may fail; a request as large as a probe has succeeded. */
 enum { CLUSTER_PROBE_BYTES = 2048 };
 void cluster_suspect_unreachable(struct node *n, const char *name);
 void cluster_mark_member_reachable(struct node *n, const char *name);
+
+/* uv_origin.c. cluster_load_origin() needs the roster. */
+int cluster_load_origin(struct node *n);
+uint64_t cluster_get_origin(const struct node *n);
+bool cluster_refuses_origin(const struct node *n, const struct member *m);
+/* A node without data takes the member's origin before any row, so that it cannot join two sides.
+ */
+void cluster_adopt_origin(struct node *n, const struct member *m);
+void cluster_store_origin(struct node *n);
 
 int peer_start_http_clients(struct node *n, struct err *e);
 int cluster_start_mismatch_checks(struct node *n);

@@ -245,7 +245,7 @@ const char *fitness_explain_state(const struct node *n, char dst[FITNESS_TEXT_CA
     if (fitness_is_unfit(state) || fitness_get_own_fault(n) != FITNESS_ACTIVE) {
         explain_fault(n, &out);
     } else if (fitness_is_in_minority(n)) {
-        fitness_explain_minority(n, &out);
+        fitness_explain_split(n, &out);
     } else if (state == FITNESS_CATCHING_UP) {
         explain_catch_up_wait(n, &out);
     }
@@ -407,6 +407,12 @@ static void request_table_versions(struct node *n)
 
 /* ---- steps ---- */
 
+static void add_origin(const struct node *n, struct gossip_fitness *to)
+{
+    to->origin = cluster_get_origin(n);
+    to->disk = to->origin != 0 ? roster_get_disk_id(n, n->id32) : 0;
+}
+
 static void announce_state(struct node *n)
 {
     const struct fitness_shell *f = get_fitness_state(n);
@@ -418,13 +424,22 @@ static void announce_state(struct node *n)
         .state = (uint8_t)(is_brief ? FITNESS_ACTIVE : state),
         .fault = (uint8_t)f->core.fault,
         .is_cut_off = state >= FITNESS_UNREACHABLE || (state == FITNESS_DISK && !f->is_disk_full),
+        .is_in_second_half = fitness_is_in_second_half(n),
+        .is_exiting = f->is_exiting,
         .is_clock_synchronised = f->is_clock_synchronised,
         .is_clock_outvoted = f->is_clock_outvoted,
         .clock_set_ms = f->clock_set_ms,
     };
 
+    add_origin(n, &next);
     fitness_send_due_probes(n, &next);
     cluster_announce_fitness(n, &next);
+}
+
+void fitness_announce_exit(struct node *n)
+{
+    get_fitness_state(n)->is_exiting = true;
+    announce_state(n);
 }
 
 static void enter_fitness_state(struct node *n, const struct fitness_core *before)
@@ -450,28 +465,34 @@ static void enter_fitness_state(struct node *n, const struct fitness_core *befor
     f->has_been_active |= f->core.state == FITNESS_ACTIVE;
 }
 
-/* Entering a minority and leaving it both begin the catching up anew. */
+/* Entering a minority and leaving it both begin the catching up anew. So does leaving a second
+ * half, whose waiting runs the other half may have executed. */
 static void apply_roll_call(struct node *n, bool has_stalled, struct fitness_input *in)
 {
+    AUTO_BUF struct buf why = BUF_INIT(4 * FITNESS_TEXT_CAP);
     struct fitness_shell *f = get_fitness_state(n);
     const bool was_in_minority = fitness_is_in_minority(n);
+    const bool was_in_second_half = fitness_is_in_second_half(n);
     const bool gives_up = fitness_update_roll_call(n, has_stalled);
-    char text[FITNESS_TEXT_CAP];
 
-    if (was_in_minority == fitness_is_in_minority(n)) {
+    if (was_in_minority == fitness_is_in_minority(n) &&
+        was_in_second_half == fitness_is_in_second_half(n)) {
         return;
     }
     if (gives_up) {
-        log_warn("this node ends its wait as a minority, and goes on without the silent nodes");
+        log_warn("this node ends its wait as a %s, and goes on without the silent nodes",
+                 was_in_minority ? "minority" : "second half");
         f->are_waits_ended |= f->has_been_active;
         return;
     }
-    in->was_away = true;
-    if (was_in_minority) {
-        in->has_rejoined = true;
+    if (was_in_minority || was_in_second_half) {
+        in->was_away = in->has_rejoined = true;
         f->waits_ms = in->now_ms;
-    } else {
-        log_warn("this node waits: %s", fitness_explain_state(n, text));
+    }
+    in->was_away |= fitness_is_in_minority(n);
+    if (fitness_is_in_minority(n) || fitness_is_in_second_half(n)) {
+        fitness_explain_split(n, &why);
+        log_warn("this node waits: %s", buf_cstr(&why));
     }
 }
 
@@ -589,6 +610,7 @@ static int start_fitness_checks(struct node *n, struct err *e)
     fitness_init_reachability(n);
     n->cluster->announced =
         (struct gossip_fitness){ .state = FITNESS_CATCHING_UP, .clock_set_ms = f->clock_set_ms };
+    add_origin(n, &n->cluster->announced);
     fitness_schedule_update(n);
     return 0;
 }

@@ -43,16 +43,23 @@ const char *fitness_explain_state(const struct node *n, char dst[FITNESS_TEXT_CA
 
 /* ---- minorities ---- */
 
-/* Returns cluster.minority_wait, or for `auto` the value that this node got when it joined. */
-uint64_t fitness_get_minority_wait_setting_ms(const struct node *n);
-/* Would this node wait if it reached fewer than half of the nodes? True if that setting is not 0,
- * the node has voters besides itself (roll_call.h), and no member runs an earlier release. */
+/* Would this node wait if it reached fewer than half of the nodes? True if cluster.minority_wait
+ * is not 0, and the node has voters besides itself (roll_call.h). */
 bool fitness_is_minority_wait_enabled(const struct node *n);
 /* Is this node waiting because it reaches fewer than half of the nodes? */
 bool fitness_is_in_minority(const struct node *n);
 /* Is this node waiting so, or finding out whether it has to? Then a member's silence may be this
  * node's own fault, and is no reason to replace that member. */
 bool fitness_may_be_cut_off(const struct node *n);
+/* Does this node reach exactly half of the nodes, while the other half may start runs with limits?
+ */
+bool fitness_is_in_second_half(const struct node *n);
+/* May this node stop counting the votes of missing nodes? Only one side of a split may. */
+bool fitness_may_drop_voters(const struct node *n);
+/* In a minority or a second half: says which nodes are silent, and what this node does not do. */
+void fitness_explain_split(const struct node *n, struct buf *out);
+/* Tells the members that this process exits without a good-bye, as its attempts go on. */
+void fitness_announce_exit(struct node *n);
 /* Returns true if half of the nodes have answered since that time of the loop, or if the wait is
  * not enabled. Otherwise begins a roll call, and the caller asks again later. */
 bool fitness_confirm_majority(struct node *n, uint64_t since_ms);

@@ -15,6 +15,7 @@ struct fitness_roll_call {
     bool is_enabled;    /* fitness_is_minority_wait_enabled() */
     bool is_requested;  /* by fitness_confirm_majority() */
     bool is_wait_ended; /* by fitness_stop_awaiting_nodes() */
+    bool has_met_voter; /* since this process started */
     bool has_given_up;  /* this node goes on without some voters */
 };
 
@@ -37,6 +38,7 @@ struct fitness_shell {
     bool has_been_active;
     bool is_returning; /* the last catching up began after the node had been active */
     bool is_disk_full;
+    bool is_exiting;                       /* by fitness_announce_exit() */
     bool are_waits_ended, ignores_refusal; /* by fitness_stop_awaiting_nodes() */
     struct fitness_awaited *awaited;
     struct fitness_reach *reach;
@@ -52,6 +54,7 @@ struct awaited_node {
     bool is_excused;    /* it was missing already when this process stalled or became unfit */
     bool was_in_roster; /* so its absence from the roster means a removal */
     bool is_given_up;   /* silent since an earlier roll call, so roll calls do not count the node */
+    bool has_exited;    /* its last announcement was fitness_announce_exit() */
     uint64_t asked_ms;  /* when a roll call last asked the node */
     enum gossip_state gossip_state; /* at the last step of the roll call */
     char name[RUN_NODE_CAP];
@@ -73,7 +76,6 @@ void fitness_note_awaited_node_heard(struct node *n, uint32_t id);
 
 /* Steps the roll call, and sends its queries. Returns true if it has given up the silent voters. */
 bool fitness_update_roll_call(struct node *n, bool has_stalled);
-void fitness_explain_minority(const struct node *n, struct buf *out);
 
 /* ---- uv_reach.c: members that gossip, but do not respond to requests ---- */
 

@@ -130,6 +130,16 @@ void roster_clear_restore_time(struct node *n)
 
 /* ---- finding the cluster ---- */
 
+void roster_record_origin(struct node *n, uint64_t origin)
+{
+    struct roster *r = n->cluster->roster;
+
+    if (r->found && r->identity.origin != origin) {
+        r->identity.origin = origin;
+        store_identity(n, &r->identity);
+    }
+}
+
 uint32_t roster_hash_cluster_id(const struct node *n)
 {
     const char *id = n->cluster->roster->identity.cluster;
@@ -144,7 +154,7 @@ static bool is_data_of_other_cluster(const struct node *n)
     return wanted[0] != '\0' && strcmp(wanted, n->cluster->roster->identity.cluster) != 0;
 }
 
-static bool join_list_excludes_self(const struct node *n)
+bool roster_joins_only_others(const struct node *n)
 {
     return n->cluster->gossip != NULL && n->settings.gossip.join[0] != '\0' &&
            !gossip_joins_self(n->cluster->gossip);
@@ -205,7 +215,7 @@ static bool is_cluster_found(const struct node *n, const char *address)
         return true;
     }
     if (is_first_start) {
-        return sizes.has_matched || !r->identity.began_empty || !join_list_excludes_self(n) ||
+        return sizes.has_matched || !r->identity.began_empty || !roster_joins_only_others(n) ||
                has_caught_up_with_member(n);
     }
     /* Members compare their shared tables only with the node that they know under this name, so a
@@ -246,7 +256,7 @@ enum roster_doubt roster_find_identity_problem(const struct node *n)
     if (is_data_of_other_cluster(n)) {
         return ROSTER_DISK_OF_OTHER_CLUSTER;
     }
-    if (join_list_excludes_self(n) && are_all_members_of_other_cluster(n)) {
+    if (roster_joins_only_others(n) && are_all_members_of_other_cluster(n)) {
         return ROSTER_JOINS_OTHER_CLUSTER;
     }
     if (n->cluster->roster->found) {
@@ -264,11 +274,12 @@ const char *roster_describe_identity_problem(enum roster_doubt doubt)
             "gossip.key_file and gossip.label",
         [ROSTER_TWIN] =
             "another node has this node's name or a copy of its data directory: correct node.name, and if this node is a copy, empty its node.data_dir",
-        [ROSTER_JOINS_OTHER_CLUSTER] = "the nodes of gossip.join belong to another cluster: their "
-                                       "cluster.id differs from this node's",
+        [ROSTER_JOINS_OTHER_CLUSTER] =
+            "the nodes that it joins have another cluster.id, or it has data from outside their "
+            "cluster: then use 'agent join --fresh', or stop it and move node.data_dir aside",
         [ROSTER_DISK_OF_OTHER_CLUSTER] =
             "the data directory belongs to another cluster than cluster.id names: empty it, or "
-            "delete its file db/identity to bring its data along",
+            "delete its file db/identity if only the cluster.id has changed",
     };
 
     return texts[doubt];

@@ -403,9 +403,7 @@ void cluster_keyring_watch(struct node *n, void (*on_change)(void *arg), void *a
 
 int cluster_keyring_export(const struct node *n, struct buf *out)
 {
-    AUTO_FILE struct keyring_file f = { .ring = n->cluster->keyring->file.ring,
-                                        .minority_wait_ms =
-                                            fitness_get_minority_wait_setting_ms(n) };
+    AUTO_FILE struct keyring_file f = { .ring = n->cluster->keyring->file.ring };
     char address[SETTINGS_TEXT_MAX];
 
     add_peer_address_by_name(n, &f, n->settings.node.name, cluster_get_own_address(n, address));

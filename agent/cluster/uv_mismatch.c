@@ -83,6 +83,18 @@ unsigned cluster_get_mismatch_warnings(const struct node *n)
     return bits | (n->cluster->has_foreign_secret ? ROW_WARN_SECRETS_KEY : 0);
 }
 
+const char *member_explain_foreign(const struct member *m)
+{
+    if (!m->has_other_origin) {
+        return "its cluster.id differs from this node's";
+    }
+    return m->level < PROTOCOL_0_7
+               ? "its release cannot show that its data and this node's are one cluster's; "
+                 "upgrade it, or move this node's node.data_dir aside"
+               : "both sides have data, and were never one cluster; on the one that joins, use "
+                 "'agent join --fresh', or stop it and move its node.data_dir aside";
+}
+
 /* Returns why this node cannot work with the member, or NULL if no setting prevents it. */
 static const char *explain_mismatch(const struct node *n, const struct member *m)
 {
@@ -90,7 +102,7 @@ static const char *explain_mismatch(const struct node *n, const struct member *m
         return NULL;
     }
     if (m->foreign) {
-        return "its cluster.id differs from this node's";
+        return member_explain_foreign(m);
     }
     if (m->tls != (n->tls != NULL)) {
         return m->tls ? "it has http.tls_cert, and this node has not"
@@ -103,7 +115,7 @@ static const char *explain_mismatch(const struct node *n, const struct member *m
 
 void cluster_write_member_mismatches(const struct node *n, struct json_w *w)
 {
-    char text[RUN_NODE_CAP + 192];
+    char text[RUN_NODE_CAP + 256];
     size_t found = 0;
 
     LIST_EACH (pos, member_list(n)) {

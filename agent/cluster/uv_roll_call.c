@@ -1,6 +1,7 @@
 /* Drives roll_call.h: asks the voters with the shared table's query, and counts their answers. */
+#include <string.h>
+
 #include "agent/cluster/uv_fitness_internal.h"
-#include "agent/cluster/uv_keyring.h"
 #include "common/code_probe.h"
 
 enum { ASK_MS = 500, DOUBT_MS = 1000, REPEATS_MAX = 8, NAMED_MAX = 3, MINUTE_MS = 60000 };
@@ -43,16 +44,10 @@ static bool has_answered(const struct node *n, const struct awaited_node *voter)
 
 /* ---- queries ---- */
 
-uint64_t fitness_get_minority_wait_setting_ms(const struct node *n)
-{
-    return keyring_choose_minority_wait_ms(cluster_get_keyring(n),
-                                           n->settings.cluster.minority_wait_ms);
-}
-
 bool fitness_is_minority_wait_enabled(const struct node *n)
 {
     /* A reload counts at once, not from the next step. */
-    return get_roll_call(n)->is_enabled && fitness_get_minority_wait_setting_ms(n) != 0;
+    return get_roll_call(n)->is_enabled && n->settings.cluster.minority_wait_ms != 0;
 }
 
 bool fitness_is_in_minority(const struct node *n)
@@ -60,9 +55,20 @@ bool fitness_is_in_minority(const struct node *n)
     return get_roll_call(n)->core.state == ROLL_CALL_MINORITY;
 }
 
+bool fitness_is_in_second_half(const struct node *n)
+{
+    return get_roll_call(n)->core.state == ROLL_CALL_SECOND_HALF;
+}
+
 bool fitness_may_be_cut_off(const struct node *n)
 {
-    return get_roll_call(n)->is_enabled && get_roll_call(n)->core.state != ROLL_CALL_IDLE;
+    return get_roll_call(n)->is_enabled && get_roll_call(n)->core.state != ROLL_CALL_IDLE &&
+           !fitness_is_in_second_half(n);
+}
+
+bool fitness_may_drop_voters(const struct node *n)
+{
+    return !fitness_may_be_cut_off(n) && !fitness_is_in_second_half(n);
 }
 
 bool fitness_has_kept_majority(const struct node *n)
@@ -94,10 +100,10 @@ bool fitness_speaks_for_minority(const struct node *n)
     return fitness_is_in_minority(n) && !base_is_runner(n);
 }
 
-void fitness_explain_minority(const struct node *n, struct buf *out)
+void fitness_explain_split(const struct node *n, struct buf *out)
 {
     const uint64_t waited_ms = loop_now_ms(n->loop) - get_roll_call(n)->core.state_ms;
-    const uint64_t wait_ms = fitness_get_minority_wait_setting_ms(n);
+    const uint64_t wait_ms = n->settings.cluster.minority_wait_ms;
     const struct awaited_node *voter;
     size_t voters = count_own_votes(n);
     size_t silent = 0;
@@ -111,8 +117,14 @@ void fitness_explain_minority(const struct node *n, struct buf *out)
     if (silent > NAMED_MAX) {
         (void)buf_addf(out, " and %zu more", silent - NAMED_MAX);
     }
-    (void)buf_addf(out, "%sas a minority (%zu of %zu nodes) it starts no runs",
-                   silent != 0 ? ", and " : "", voters - silent, voters);
+    (void)buf_adds(out, silent != 0 ? ", and " : "");
+    if (fitness_is_in_second_half(n)) {
+        (void)buf_adds(out, "as the second of two equal halves it starts no runs with a limit or "
+                            "with retries.max 0");
+    } else {
+        (void)buf_addf(out, "as a minority (%zu of %zu nodes) it starts no runs", voters - silent,
+                       voters);
+    }
     if (wait_ms != UINT64_MAX && wait_ms > waited_ms) {
         const uint64_t unit_ms = wait_ms - waited_ms > MINUTE_MS ? MINUTE_MS : 1000;
         const uint64_t left_ms = (wait_ms - waited_ms + unit_ms - 1) / unit_ms * unit_ms;
@@ -130,6 +142,10 @@ static bool note_gossip_state(const struct node *n, struct awaited_node *voter,
     const enum gossip_state was = voter->gossip_state;
 
     voter->gossip_state = m != NULL ? m->state : GOSSIP_DEAD;
+    if (m != NULL) {
+        voter->has_exited = m->announced.is_exiting;
+        get_roll_call(n)->has_met_voter |= m->state == GOSSIP_ALIVE && !voter->has_exited;
+    }
     return voter->gossip_state != GOSSIP_ALIVE && voter->gossip_state != was &&
            (was == GOSSIP_ALIVE || has_answered_since(n, voter, get_roll_call(n)->core.began_ms));
 }
@@ -159,6 +175,29 @@ static void count_voters(struct node *n, struct roll_call_input *in)
     }
 }
 
+/* The voter whose name sorts first decides between equal halves. One of two nodes that exits in
+ * order passes that right to the other, so a process has it only after it has met a voter. A runner
+ * follows its runs' owners instead. */
+static bool lacks_tie_break(const struct node *n, size_t voters)
+{
+    const struct awaited_node *first = NULL;
+    const struct awaited_node *voter;
+
+    if (base_is_runner(n) || !get_roll_call(n)->is_enabled) {
+        return false;
+    }
+    for (size_t pos = 0; (voter = get_next_voter(n, &pos)) != NULL;) {
+        if (first == NULL || strcmp(voter->name, first->name) < 0) {
+            first = voter;
+        }
+    }
+    if (first == NULL || strcmp(n->settings.node.name, first->name) < 0 ||
+        (voters == 2 && first->has_exited)) {
+        return !get_roll_call(n)->has_met_voter;
+    }
+    return !has_answered(n, first);
+}
+
 /* Has this roll call asked a voter that may be alive, and got no answer that still counts? */
 static bool is_voter_silent(const struct node *n, const struct awaited_node *voter)
 {
@@ -169,12 +208,14 @@ static bool is_voter_silent(const struct node *n, const struct awaited_node *vot
 /* Every node of the cluster hears of a suspicion, so the first round asks only as many voters as
  * are needed. A voter is asked again before its answer stops counting. Silent voters may be
  * overloaded, so they are asked again in turn, REPEATS_MAX in a round. */
-static void ask_voters(struct node *n, size_t voters)
+static void ask_voters(struct node *n, const struct roll_call_input *in)
 {
+    const size_t voters = in->voters;
     struct fitness_roll_call *r = get_roll_call(n);
     const uint64_t now = loop_now_ms(n->loop);
     const bool is_first_round = r->asked_ms < r->core.began_ms;
-    size_t left = is_first_round ? (voters + 1) / 2 - count_own_votes(n) : voters;
+    const size_t needed = in->lacks_tie_break ? voters / 2 + 1 : (voters + 1) / 2;
+    size_t left = is_first_round ? needed - count_own_votes(n) : voters;
     size_t repeats_left = REPEATS_MAX;
     size_t silent = 0;
     struct awaited_node *voter;
@@ -216,7 +257,7 @@ static void give_up_silent_voters(struct node *n, uint64_t answers_ms)
 bool fitness_update_roll_call(struct node *n, bool has_stalled)
 {
     struct fitness_roll_call *r = get_roll_call(n);
-    const uint64_t wait_ms = fitness_get_minority_wait_setting_ms(n);
+    const uint64_t wait_ms = n->settings.cluster.minority_wait_ms;
     struct roll_call_input in = { .now_ms = loop_now_ms(n->loop),
                                   .has_new_doubt = r->is_requested,
                                   .has_stalled = has_stalled,
@@ -229,6 +270,7 @@ bool fitness_update_roll_call(struct node *n, bool has_stalled)
         return false;
     }
     count_voters(n, &in);
+    in.lacks_tie_break = lacks_tie_break(n, in.voters);
     /* At the end of a split, the other side's gossip makes live voters suspects for a moment. */
     if (2 * in.doubted < in.voters) {
         r->whole_ms = in.now_ms;
@@ -242,7 +284,7 @@ bool fitness_update_roll_call(struct node *n, bool has_stalled)
         CODE_PROBE_IF(minority_wait_ends, wait_ms != 0);
         give_up_silent_voters(n, answers_ms);
     } else if (r->core.state != ROLL_CALL_IDLE) {
-        ask_voters(n, in.voters);
+        ask_voters(n, &in);
     }
     return gives_up;
 }

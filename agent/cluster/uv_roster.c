@@ -318,7 +318,7 @@ static struct roster_node *find_or_add_node(struct node *n, struct str name)
     node = base_new(sizeof *node, "a node of the roster");
     node->id = id;
     node->added_ms = loop_now_ms(n->loop);
-    node->alive = m != NULL && m->alive;
+    node->alive = m != NULL && m->alive && !m->foreign;
     node->is_runner = m != NULL && m->is_runner;
     (void)str_copy(node->name, sizeof node->name, name);
     for (size_t i = r->len++; i > at; i--) {
@@ -380,6 +380,15 @@ static void on_member_changed(struct node *n, const struct member_news *news)
                                    : roster_find_node(n, m->id);
 
     if (node == NULL || node == get_roster(n)->self) {
+        return;
+    }
+    if (m->foreign && !node->has_row) {
+        remove_node(get_roster(n), node); /* it had no data when it was first seen */
+        return;
+    }
+    if (m->foreign) {
+        node->alive = false; /* a stranger has the name of a missing node */
+        roster_update_node_state(n, node);
         return;
     }
     node->alive = m->alive;
@@ -526,7 +535,8 @@ static int init_roster(struct node *n, struct err *e)
     for (size_t i = 0; i < r->len; i++) {
         r->nodes[i]->first_disk = r->nodes[i]->row.disk;
     }
-    return table_watch(n->table, &n->scope, TABLE_ROSTER, on_roster_row_changed, n);
+    rc = cluster_load_origin(n);
+    return rc != 0 ? rc : table_watch(n->table, &n->scope, TABLE_ROSTER, on_roster_row_changed, n);
 }
 
 static void free_roster(struct node *n)

@@ -60,6 +60,9 @@ int roster_load_or_create_identity(struct node *n, struct err *e);
 /* Gives the data directory a new id if the table has found that it was reverted to a snapshot.
  * Returns true if it does. */
 bool roster_renew_reverted_identity(struct node *n);
+void roster_record_origin(struct node *n, uint64_t origin);
+/* Does gossip.join name other nodes, and not this one? */
+bool roster_joins_only_others(const struct node *n);
 /* Sets roster.found once this node has found its cluster and no clone of itself. */
 void roster_verify_identity(struct node *n);
 

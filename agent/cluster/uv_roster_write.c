@@ -200,6 +200,9 @@ static void write_absent_node_row(struct node *n, const struct roster_node *node
         node->missing_ms <= n->settings.cluster.repair_after_ms) {
         return; /* the node may still announce that it has stopped */
     }
+    if (row.dropped_us == 0 && node->state < ROSTER_LEAVING && !fitness_may_drop_voters(n)) {
+        return; /* a dropped node has no vote, even after a restart of this node */
+    }
     if (row.repaired_us != 0 && (now_us - row.repaired_us) / 1000 > KEEP_MS) {
         log_info("node '%s' is removed from the roster: it has been away for a day", node->name);
         (void)roster_remove_rows(n, node->name, NULL, NULL, NULL);

@@ -403,6 +403,7 @@ static int start(const struct daemon_options *opt, struct settings *s,
     sys_log_init((enum log_level)s->log.level, (enum log_format)s->log.format, "launcher");
     if (opt->config != NULL) {
         log_info("the settings come from %s", opt->config);
+        sys_settings_upgrade_file(opt->config);
     }
     sys_settings_doubts(opt->config, doubt);
     settings_obstacles_each(s, doubt);

@@ -265,6 +265,9 @@ static void on_quit(uv_signal_t *h, int signum)
     }
     log_info("%s: exiting; active runs continue, and the agent adopts them at its next start",
              signum == SIGQUIT ? "SIGQUIT" : "SIGUSR2");
+    if (!d->closing) {
+        fitness_announce_exit(d->node);
+    }
     close_all(d, 0, 0);
 }
 

@@ -33,7 +33,8 @@ static bool may_renew_lease(struct node *n)
     } else if (*since_ms == 0) {
         *since_ms = now_ms;
     }
-    return !fitness_is_in_minority(n) && !fitness_is_node_isolated(n) &&
+    return !fitness_is_in_minority(n) && !fitness_is_in_second_half(n) &&
+           !fitness_is_node_isolated(n) &&
            (*since_ms == 0 || now_ms - *since_ms >= MINORITY_KNOWN_MS);
 }
 
@@ -87,7 +88,7 @@ void attempt_note_confirmation(struct attempt *a)
 {
     const struct member *owner = member_find(a->node, str_of(a->owner));
 
-    if (owner != NULL && owner->fitness == FITNESS_ACTIVE) {
+    if (owner != NULL && owner->fitness == FITNESS_ACTIVE && !owner->announced.is_in_second_half) {
         a->confirmed_ms = sys_boot_ms();
     }
 }

@@ -33,7 +33,7 @@
 enum {
     GOSSIP_NAME_MAX = 128,                /* bytes of a name; longer ones are refused */
     GOSSIP_META_MAX = 512,                /* bytes of metadata accepted from other members */
-    GOSSIP_META_OWN_MAX = 96,             /* bytes of this node's metadata */
+    GOSSIP_META_OWN_MAX = 128,            /* bytes of this node's metadata */
     GOSSIP_PACKET_MAX = 1400,             /* bytes of a datagram with all its layers */
     GOSSIP_USER_PACKET_MAX = 1100,        /* a payload of this size always fits into a datagram */
     GOSSIP_USER_MAX = 4 * 1024 * 1024,    /* bytes of a payload that is sent over a stream */
@@ -69,13 +69,17 @@ int gossip_addr_parse(struct str s, struct gossip_addr *ret);
 
 enum { GOSSIP_UNREACHED_MAX = 3 };
 
-/* Whether a node may act (agent/cluster/fitness.h). */
+/* Whether a node may act (agent/cluster/fitness.h), and whose data it has. */
 struct gossip_fitness {
-    uint8_t state, fault; /* enum fitness */
-    bool is_cut_off;      /* the node is unfit in a way that makes requests to it useless */
+    uint8_t state, fault;   /* enum fitness */
+    bool is_cut_off;        /* the node is unfit in a way that makes requests to it useless */
+    bool is_in_second_half; /* of a split: the node starts no runs with limits */
+    bool is_exiting;        /* the process ends in order, and leaves its attempts running */
     bool is_clock_synchronised, is_clock_outvoted;
     uint64_t clock_set_ms; /* the node's Unix time at its start, or after its clock last jumped */
     uint32_t unreached[GOSSIP_UNREACHED_MAX]; /* ids of members that its requests do not reach */
+    uint64_t origin;                          /* common/origin.h */
+    uint64_t disk; /* the id of the data directory; 0 without an origin */
 };
 
 /* On the wire, metadata is two magic bytes and then fields of tag, length and value. Unknown tags

@@ -252,12 +252,20 @@ enum meta_tag {
     META_UNREACHED = 11,
     /* A runner's HTTP port. Release 0.5.0 finds no port, and so takes the runner for no agent. */
     META_RUNNER_PORT = 12,
+    META_ORIGIN = 13,
+    META_DISK = 14,
 };
 
 /* Bits of the field META_FEATURES. Do not reuse bits 1 to 9: releases 0.3 and 0.4 set them. */
 enum { FEATURE_TLS = 1, FEATURE_RUNNER = 0x8000 };
 /* Bits of the field META_FITNESS. */
-enum { FLAG_CUT_OFF = 1 << 16, FLAG_SYNCHRONISED = 1 << 17, FLAG_OUTVOTED = 1 << 18 };
+enum {
+    FLAG_CUT_OFF = 1 << 16,
+    FLAG_SYNCHRONISED = 1 << 17,
+    FLAG_OUTVOTED = 1 << 18,
+    FLAG_SECOND_HALF = 1 << 19,
+    FLAG_EXITING = 1 << 20,
+};
 
 static void put_number(struct buf *b, enum meta_tag tag, uint64_t v, unsigned bytes)
 {
@@ -273,12 +281,15 @@ static void put_number(struct buf *b, enum meta_tag tag, uint64_t v, unsigned by
 
 static void put_fitness(struct buf *b, const struct gossip_fitness *f)
 {
-    const unsigned flags = (f->is_cut_off ? FLAG_CUT_OFF : 0U) |
-                           (f->is_clock_synchronised ? FLAG_SYNCHRONISED : 0U) |
-                           (f->is_clock_outvoted ? FLAG_OUTVOTED : 0U);
+    const unsigned flags =
+        (f->is_cut_off ? FLAG_CUT_OFF : 0U) | (f->is_in_second_half ? FLAG_SECOND_HALF : 0U) |
+        (f->is_exiting ? FLAG_EXITING : 0U) | (f->is_clock_synchronised ? FLAG_SYNCHRONISED : 0U) |
+        (f->is_clock_outvoted ? FLAG_OUTVOTED : 0U);
 
     put_number(b, META_FITNESS, flags | (unsigned)f->fault << 8 | f->state, 3);
     put_number(b, META_CLOCK_SET, f->clock_set_ms, 6);
+    put_number(b, META_ORIGIN, f->origin, 6);
+    put_number(b, META_DISK, f->disk, 7);
     if (f->unreached[0] != 0) {
         (void)buf_add_u8(b, META_UNREACHED);
         (void)buf_add_u8(b, sizeof f->unreached);
@@ -357,8 +368,16 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
         m->fitness.state = (uint8_t)number_of(value);
         m->fitness.fault = (uint8_t)(number_of(value) >> 8);
         m->fitness.is_cut_off = (number_of(value) & FLAG_CUT_OFF) != 0;
+        m->fitness.is_in_second_half = (number_of(value) & FLAG_SECOND_HALF) != 0;
+        m->fitness.is_exiting = (number_of(value) & FLAG_EXITING) != 0;
         m->fitness.is_clock_synchronised = (number_of(value) & FLAG_SYNCHRONISED) != 0;
         m->fitness.is_clock_outvoted = (number_of(value) & FLAG_OUTVOTED) != 0;
+        break;
+    case META_ORIGIN:
+        m->fitness.origin = number_of(str_slice(value, 0, 6));
+        break;
+    case META_DISK:
+        m->fitness.disk = number_of(str_slice(value, 0, 7));
         break;
     case META_CLOCK_SET:
         m->fitness.clock_set_ms = number_of(str_slice(value, 0, 6));

@@ -304,6 +304,9 @@ int job_store_last_revision(struct job_store *s, struct scope *scope, struct str
  * times, and becomes the newest revision here, whatever was stored before. */
 int job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
                        job_store_job_fn *fn, void *arg);
+/* Stores an earlier revision of a job, and leaves the newest as it is. fn gets no job. */
+int job_store_add_revision(struct job_store *s, struct scope *scope, const struct job *job,
+                           job_store_job_fn *fn, void *arg);
 /* Reads a revision of a job; revision 0 means the newest. -ENOENT. A job's last JOB_STORE_REVISIONS
  * revisions stay readable. Older revisions, and those of a deleted job, stay only while a run
  * refers to them. */

@@ -73,9 +73,18 @@ static void on_taken(void *arg, int status, const struct job *job, bool created,
     applied(n);
 }
 
-static void take(struct node *n, const struct table_row_view *row)
+static void on_loser_stored(void *arg, int status, const struct job *job, bool created,
+                            bool changed)
+{
+    if (status != 0) {
+        node_follow_again(arg, status);
+    }
+}
+
+static void take(struct node *n, const struct table_row_view *row, const struct table_row_view *old)
 {
     struct job *job = NULL;
+    struct job *loser = NULL;
     struct err e = { .code = 0 };
 
     if (row_job_parse(row->key, row->value, &job, &e) != 0) {
@@ -83,8 +92,16 @@ static void take(struct node *n, const struct table_row_view *row)
                  STR_ARG(row->writer), err_text(&e));
         return;
     }
+    if (node_job_resolve_conflict(n, job, old)) {
+        job_free(job);
+        return;
+    }
     table_apply_begin(n->table);
     base_asked(job_store_take_job(n->store, &n->scope, job, on_taken, n));
+    if (row_job_parse_loser(row->key, row->value, &loser) == 0 && loser->revision < job->revision) {
+        base_asked(job_store_add_revision(n->store, &n->scope, loser, on_loser_stored, n));
+    }
+    job_free(loser);
     job_free(job);
 }
 
@@ -125,7 +142,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
         return;
     }
     if (row != NULL) {
-        take(n, row);
+        take(n, row, old);
     } else {
         drop(n, old->key);
     }
@@ -161,7 +178,7 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
     }
     while (table_next(table_core(n->table), &walk, &row)) {
         if (job_name_ok(row.key)) {
-            take(n, &row);
+            take(n, &row, NULL);
         }
     }
 }
@@ -210,7 +227,8 @@ static void release(struct node *n)
 /* Triggers and queues learn of a changed document only when the store has it. */
 static bool is_store_current(struct node *n)
 {
-    return !n->jobs->again_due && n->jobs->listings == 0 && !table_is_applying(n->table);
+    return !n->jobs->again_due && n->jobs->listings == 0 && n->jobs->conflicts == 0 &&
+           !table_is_applying(n->table);
 }
 
 const struct node_part jobs_part = {

@@ -17,7 +17,8 @@ struct jobs {
      * is ignored */
     bool writing;
     bool again_due;
-    unsigned listings; /* pending reads of the store's documents, to compare with the table */
+    unsigned listings;  /* pending reads of the store's documents, to compare with the table */
+    unsigned conflicts; /* rows that the store gets only after they are renumbered */
     struct scope_timer again; /* retries the update of the store after a failure */
     struct import *import;    /* NULL: no import is under way */
     struct list locks;        /* struct job_lock: this node's changes, the oldest first */
@@ -37,6 +38,12 @@ int node_job_write_row(struct node *n, const struct job *job, table_done_fn *don
                        struct err *e);
 /* Adds to a parsed document what an apply would: the triggers' ids, and its image_digest. */
 void node_job_inherit(struct node *n, struct job *job);
+
+/* -- uv_node_conflict.c -- */
+/* Call when the row of `winner` has replaced `old`, which may be NULL. Returns true if the two are
+ * rival changes. The row is then written again, and the store must not take this one. */
+bool node_job_resolve_conflict(struct node *n, const struct job *winner,
+                               const struct table_row_view *old);
 
 /* -- uv_node_lock.c: one change of a job at a time, in the whole cluster -- */
 

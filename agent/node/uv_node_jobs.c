@@ -275,13 +275,29 @@ static bool refuse_if_behind(const struct change *x, const struct node_locked *l
     return true;
 }
 
+/* Returns true after refusing a change that the majority could not see. */
+static bool refuse_in_minority(const struct change *x)
+{
+    if (!fitness_is_in_minority(x->query->node)) {
+        return false;
+    }
+    x->query->error = (struct answer_error){
+        .code = ANSWER_STARTING,
+        .detail = "this node reaches fewer than half of its cluster's nodes, and changes no job "
+                  "while it waits for them: use another node, or see 'agent status'",
+        .retry_after_s = 1,
+    };
+    refuse(x->query);
+    return true;
+}
+
 static void on_locked_to_put(void *arg, const struct node_locked *locked)
 {
     struct change *x = arg;
     struct query *q = x->query;
 
     x->locked = *locked;
-    if (refuse_if_behind(x, locked)) {
+    if (refuse_in_minority(x) || refuse_if_behind(x, locked)) {
         return;
     }
     base_asked(job_store_last_revision(q->node->store, scope_of(q), str_of(x->job->name),
@@ -424,7 +440,7 @@ static void on_locked_to_delete(void *arg, const struct node_locked *locked)
     struct change *x = arg;
 
     x->locked = *locked;
-    if (refuse_if_behind(x, locked)) {
+    if (refuse_in_minority(x) || refuse_if_behind(x, locked)) {
         return;
     }
     base_asked(job_store_get_job(x->query->node->store, scope_of(x->query), str_of(x->name), 0,

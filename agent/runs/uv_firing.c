@@ -1,5 +1,6 @@
 #include "agent/runs/uv_firing.h"
 
+#include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/uv_request.h"
 #include "common/sys/sys.h"
 
@@ -127,7 +128,13 @@ void runs_firing_postpone(struct runs_firing *f, const char *why)
 bool runs_firing_check_admission(struct runs_firing *f)
 {
     struct answer_error error;
+    struct lease_job job;
 
+    if (fitness_is_in_second_half(f->node) &&
+        runs_get_job_limits(f->node, f->job, NULL, &job) != 0) {
+        runs_firing_postpone(f, "it has a limit, and half of the nodes cannot be reached");
+        return false;
+    }
     if (runs_check_trigger_admission(f->node, f->source->trigger, &error) != ANSWER_OK) {
         runs_firing_postpone(f, error.detail);
     }

@@ -407,7 +407,9 @@ static struct runs_remote *find_reported_attempt(struct node *n, struct str from
 
 static void on_only_start_recorded(void *arg, bool may_begin)
 {
-    if (may_begin) {
+    const struct query *q = arg;
+
+    if (may_begin && !fitness_is_in_second_half(q->node)) {
         executor_say(arg, PEER_SAYS_KEPT);
     } else {
         query_refuse(arg, ANSWER_STARTING, "the attempt's start could not be recorded");

@@ -19,6 +19,8 @@
 
 #include "agent/base/files.h"
 #include "agent/jobs/job_key.h"
+#include "agent/runs/leases/uv_limits.h"
+#include "agent/runs/uv_firing.h"
 #include "agent/runs/uv_request.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -96,7 +98,9 @@ static void claim_idempotency_key(struct request *r)
         r->run.policy.retries_max = r->run.policy.retries_asked_max = 0;
         r->run.image_digest = no_image;
     }
-    if (r->key[0] != '\0' && fitness_is_in_minority(r->node)) {
+    if (r->key[0] != '\0' &&
+        (fitness_is_in_minority(r->node) ||
+         (runs_is_run_of_firing(&r->run) && runs_is_held_by_split(r->node, &r->run)))) {
         on_key_claimed(r, ANSWER_STARTING, NULL);
     } else if (r->key[0] == '\0' ||
                !runs_claim_key(r->node, scope_of(r), str_of(r->key), &r->run, on_key_claimed, r)) {

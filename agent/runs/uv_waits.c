@@ -108,6 +108,10 @@ static bool explain_node_wait(const struct node *n, const struct run *run, struc
         (void)buf_addf(out, "waits for node '%s', which is %s: %s", n->settings.node.name,
                        fitness_is_unfit(fitness_get_own_state(n)) ? "unfit" : "catching up",
                        fitness_explain_state(n, text));
+    } else if (runs_is_held_by_split(n, run)) {
+        (void)buf_addf(out, "waits for 'agent nodes activate %s', or for other nodes: ",
+                       n->settings.node.name);
+        fitness_explain_split(n, out);
     } else if (awaited != 0) {
         (void)buf_addf(out,
                        "waits for node '%s', which may have taken it over: 'agent nodes "

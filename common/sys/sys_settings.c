@@ -180,6 +180,48 @@ static int read_regular(int root, const char *path, struct buf *text, struct err
     }
 }
 
+static const char *find_text(const struct buf *text, const char *part)
+{
+    return memmem(text->data, text->len, part, strlen(part));
+}
+
+bool sys_settings_upgrade_text(struct buf *text)
+{
+    static const char line[] = "\nminority_wait = 1h\n";
+    static const char mark[] = "\n" SYS_SETTINGS_OWN_FORMAT;
+    _Static_assert(sizeof mark <= sizeof line, "the text does not grow");
+
+    if (!str_starts(buf_str(text), SYS_SETTINGS_OWN_MARK) || find_text(text, mark) != NULL ||
+        find_text(text, "\nmanaged = yes\n") == NULL || find_text(text, line) == NULL) {
+        return false;
+    }
+    const size_t at = (size_t)(find_text(text, line) - text->data);
+    const size_t rest = at + strlen(line);
+    memcpy(text->data + at, mark, strlen(mark));
+    memmove(text->data + at + strlen(mark), text->data + rest, text->len - rest);
+    text->len -= sizeof line - sizeof mark;
+    text->data[text->len] = '\0';
+    return true;
+}
+
+void sys_settings_upgrade_file(const char *path)
+{
+    AUTO_BUF struct buf text = BUF_INIT(CONF_FILE_MAX);
+    char main_path[PATH_MAX];
+    char own[PATH_MAX + sizeof SYS_SETTINGS_OWN_FILE];
+    struct stat st;
+
+    if (!beside_conf_d(path, main_path)) {
+        return;
+    }
+    (void)snprintf(own, sizeof own, "%.*s" SYS_SETTINGS_OWN_FILE,
+                   (int)(strlen(main_path) - strlen(MAIN_NAME)), main_path);
+    if (lstat(own, &st) == 0 && S_ISREG(st.st_mode) &&
+        read_regular(AT_FDCWD, own, &text, NULL) == 0 && sys_settings_upgrade_text(&text)) {
+        (void)sys_write_file_atomic(AT_FDCWD, own, text.data, text.len, st.st_mode & 0777, NULL);
+    }
+}
+
 static int files_read(int root, const char *path, struct files *f, struct err *e)
 {
     int r = files_add(f, path, e);
@@ -194,6 +236,7 @@ static int files_read(int root, const char *path, struct files *f, struct err *e
     }
     for (size_t i = 1; r == 0 && i < f->len; i++) {
         r = read_regular(root, f->paths[i], &f->texts[i], e);
+        (void)sys_settings_upgrade_text(&f->texts[i]);
     }
     return r;
 }

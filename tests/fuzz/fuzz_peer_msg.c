@@ -106,5 +106,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (row_job_parse(STR("j"), s, &job, NULL) == 0) {
         job_free(job);
     }
+    if (row_job_parse_loser(STR("j"), s, &job) == 0) {
+        job_free(job);
+    }
     return 0;
 }

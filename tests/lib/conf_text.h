@@ -58,8 +58,6 @@ static inline void conf_print(const struct conf_key *k, const void *obj, struct 
             buf_adds(out, k->zero);
         } else if (v == UINT64_MAX && k->most != NULL) {
             buf_adds(out, k->most);
-        } else if (v == CONF_INHERITED && k->inherited != NULL) {
-            buf_adds(out, k->inherited);
         } else {
             conf_print_number(k, v, out);
         }

@@ -310,6 +310,10 @@ static void drained(void *arg)
 
 void virtual_node_quit(struct virtual_host *h)
 {
+    struct virtual_host *was = virtual_be(h);
+
+    fitness_announce_exit(h->node);
+    (void)virtual_be(was);
     end(h);
 }
 

@@ -14,7 +14,7 @@
 
 #include "tests/lib/virtual.h"
 
-enum { VIRTUAL_MINORITY_WAIT_MS = 3600 * 1000 }; /* cluster.minority_wait after `agent init` */
+enum { VIRTUAL_MINORITY_WAIT_MS = 3600 * 1000 }; /* longer than any split of a world */
 
 /* Cuts these hosts (a bit for each) off from the others. They reach each other, but programs that
  * end there fail, as without their database. */

@@ -74,3 +74,17 @@ def test_start_and_sighup_read_conf_d(make_node, image_tar, conf, tmp_path, link
     (conf.parent / "conf.d/20.conf").write_text(f"[volumes]\nlate = {tmp_path}/late, read-only\n")
     n.reload()
     assert finish(n, run)["said"] == "later\nhere\n"
+
+
+@pytest.mark.parametrize("head, stays", [("[cluster]\nmanaged = yes\n", False),
+                                         ("# Format 2\n[cluster]\nmanaged = yes\n", True),
+                                         ("[cluster]\njoin = 127.0.0.1:1\n", True)])
+def test_only_the_wait_that_init_added_is_removed(conf, tmp_path, head, stays):
+    own = conf.parent / "conf.d/cluster.conf"
+    own.write_text(f"# Written by 'agent init' or 'agent join'.\n{head}"
+                   "[cluster]\nminority_wait = 1h\nlease = 2m\n")
+    data = f"--node.data_dir={tmp_path}/data"
+    said = agent("doctor", "--config", conf, data)[1]
+    assert f"a minority waits for {'1h' if stays else 'ever'}" in said
+    agent("serve", "--config", conf, data, "--node.user=nobody")  # it has no keys, and ends
+    assert ("minority_wait" in own.read_text()) == stays and "\nlease = 2m\n" in own.read_text()

@@ -1,5 +1,6 @@
 """`agent init` and `agent join`: a closed cluster from an address and a token."""
 import json
+import pathlib
 import re
 import shutil
 import time
@@ -25,7 +26,7 @@ def refused(machine, *args):
     return p.stderr.decode()
 
 
-def test_the_printed_lines_make_a_cluster_that_keeps_what_its_nodes_had(site, image_tar):
+def test_the_printed_lines_make_a_cluster_that_keeps_what_its_first_node_had(site, image_tar):
     a, b = site.machine(), site.machine()
     for m in (a, b):  # each has been a node by itself, as after the package's installation
         m.start(wait=False)
@@ -35,14 +36,18 @@ def test_the_printed_lines_make_a_cluster_that_keeps_what_its_nodes_had(site, im
         m.stop()
     printed = a.setup("init").stdout.decode()
     a.start()
-    b.setup(*re.search(r"sudo agent (join \S+ --token \S+)", printed)[1].split())
+    line = re.search(r"sudo agent (join \S+ --token \S+)", printed)[1].split()
+    assert b"agent join --fresh" in b.setup(*line, check=False).stderr
+    assert not (b.data / "db/keyring").exists() and not b.config.exists()
+    b.start(wait=False, env={"AGENT_JOIN": line[1], "AGENT_JOIN_TOKEN": line[3]})
+    assert b.process.wait(30) != 0 and "agent join --fresh" in b.log()
+    aside = re.search(r"'(.*)'", b.setup(*line, "--fresh").stderr.decode().split("now in")[1])[1]
+    assert pathlib.Path(aside, "db/table.db").exists()
     b.start()
     site.await_members([a, b])
     a.cli("push", image_tar, IMAGE)
-    wait_until("the first node has the second one's secret and key",
-               lambda: b"of-n2" in a.cli("secret", "ls").stdout
-               and a.keys()["secrets"] == b.keys()["secrets"])
-    assert [m.opens("of-n1", "of-n2") for m in (a, b)] == [b"n1n2"] * 2
+    assert b"of-n2" not in b.cli("secret", "ls").stdout
+    assert [m.opens("of-n1") for m in (a, b)] == [b"n1"] * 2
     assert {n["address"] for n in b.json("status")["nodes"]} == {a.addr, b.addr}
     login, token = re.search(r"agent (login \S+ --tls-pin \S+)\n +(\S+)", printed).groups()
     b.cli(*login.split(), "--name", "cluster", stdin=token.encode())
@@ -53,6 +58,43 @@ def test_the_printed_lines_make_a_cluster_that_keeps_what_its_nodes_had(site, im
     assert "in a cluster already" in a.setup("init", check=False).stderr.decode()
     settings = b.config.parent.joinpath("conf.d/cluster.conf").read_text()
     assert token not in a.log() + b.log() + settings
+
+
+def test_a_cluster_without_data_takes_the_secrets_of_a_machine(site, image_tar):
+    a, b = site.found(), site.machine()
+    b.start(wait=False)
+    alone = b.inside(b.binary, "secret", "set", "mine")
+    wait_until("it takes a secret", lambda: b.namespace.run(
+        *alone[4:], input="kept", env=site.env, check=False).returncode == 0)
+    join = ("join", a.ip, "--token", site.made["join_token"])
+    assert b"stop it" in b.setup(*join, "--fresh", check=False).stderr
+    b.setup(*join)
+    b.stop()
+    site.await_members([a, b.start()])
+    a.cli("push", image_tar, IMAGE)
+    wait_until("the first node has the secret and its key",
+               lambda: b"mine" in a.cli("secret", "ls").stdout
+               and a.keys()["secrets"] == b.keys()["secrets"])
+    assert a.opens("mine") == b"kept"
+
+
+@pytest.mark.parametrize("dialer", [0, 1])
+def test_nodes_with_data_of_their_own_refuse_each_other_in_gossip(make_node, dialer):
+    nodes = real, trial = [make_node(node__name=name) for name in ("real", "trial")]
+    for node in nodes:
+        for name in "db", "gone":
+            node.cli("secret", "set", name, stdin=b"x")
+    trial.cli("secret", "rm", "gone")
+    before = [node.cli("secret", "ls", "-o", "json").stdout for node in nodes]
+    nodes[dialer].stop()
+    nodes[dialer].settings["gossip.join"] = nodes[1 - dialer].settings["gossip.listen"]
+    nodes[dialer].start(wait=False)
+    for node in nodes:
+        wait_until("it refuses", lambda node=node: "were never one cluster" in node.log())
+    wait_until("the node that dials is not ready",
+               lambda: b"--fresh" in nodes[dialer].cli("status", check=False).stdout)
+    assert [node.cli("secret", "ls", "-o", "json").stdout for node in nodes] == before
+    assert b"node:trial" not in real.cli("table", "-t", "roster").stdout
 
 
 def test_a_bad_token_gets_one_sentence_and_leaves_nothing(site):

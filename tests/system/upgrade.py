@@ -49,6 +49,8 @@ LONG = "for i in $(seq 1 $N); do echo $AGENT_ATTEMPT.$i; sleep 0.1; done"
 class Member(Node):
     """Of a closed cluster: whoever asks it shows a token, over TLS."""
 
+    waits_in_splits = True
+
     def __init__(self, context, env, **settings):
         super().__init__(**settings)
         self.context, self.env, self.kept = context, env, threading.local()
@@ -519,6 +521,47 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
         wait_for(lambda: reader.http("GET", path).status == 200)
         assert Stored.document(reader, name) == Stored.document(writer, name)
         assert writer.wait_run(trigger(writer, name))["state"] == "succeeded"
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_small_cluster_is_upgraded_under_load(make_node, image_tar, count):
+    nodes = []
+    for name in NAMES[:count]:
+        join = {"gossip__join": nodes[0].settings["gossip.listen"]} if nodes else {}
+        nodes.append(node_of(PREVIOUS, make_node, node__name=name, **join))
+    await_formed(nodes)
+    nodes[0].cli("push", image_tar)
+    faults.put_job(nodes[0], "work", shell("cat", concurrency=4))
+    load = Load(nodes, "small")
+    load.start()
+    try:
+        for node in [*reversed(nodes), nodes[0]]:
+            goal = len(load.accepted) + 10
+            wait_until("more runs are accepted", lambda goal=goal: len(load.accepted) >= goal, 60)
+            leave(node)
+            node.binary, node.waits_in_splits = AGENT, True
+            node.start()
+            await_formed(nodes)
+    finally:
+        load.close()
+    for run, payload in load.accepted.items():
+        assert nodes[0].wait_run(run)["state"] == "succeeded"
+        assert output(nodes[0], run) == payload
+
+
+def test_a_used_node_takes_nothing_from_the_previous_release(make_node):
+    old, used = node_of(PREVIOUS, make_node, node__name="old"), make_node(node__name="used")
+    old.cli("secret", "set", "real", stdin=b"x")
+    used.cli("secret", "set", "trial", stdin=b"x")
+    used.stop()
+    used.settings["gossip.join"] = old.settings["gossip.listen"]
+    used.start(wait=False)
+    wait_until("it refuses", lambda: "node 'old' is refused" in used.log())
+    leave(old)
+    old.binary = AGENT
+    old.start()
+    wait_until("the upgraded node refuses", lambda: "were never one cluster" in old.log(), 60)
+    assert b"trial" not in old.cli("secret", "ls").stdout
 
 
 def test_a_node_of_the_previous_release_is_missed(make_node):

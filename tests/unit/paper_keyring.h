@@ -26,6 +26,11 @@ void cluster_keyring_status_write(const struct node *n, struct json_w *w)
     fail();
 }
 
+bool cluster_is_other_origin(const struct node *n, struct str name, uint64_t origin, uint64_t disk)
+{
+    return false;
+}
+
 bool fitness_is_in_minority(const struct node *n)
 {
     return false;

@@ -91,6 +91,7 @@ SCENARIO(a_key_holds_when_a_slow_arbiter_is_not_waited_for)
 SCENARIO(keys_hold_when_other_nodes_stand_in_for_dead_arbiters)
 {
     begin_cluster(5, 2);
+    script_set_minority_wait(0);
     for (size_t host = 2; host < 5; host++) {
         script_power_off(host);
     }

@@ -770,6 +770,7 @@ SCENARIO(a_node_leaves_with_a_surplus_replica_of_a_dead_owner)
 SCENARIO(a_real_end_replaces_the_false_loss_that_its_owner_has_on_a_new_disk)
 {
     begin_cluster(3, 3, ONLY_ON("n0") NO_RETRIES);
+    script_set_minority_wait(0);
     const struct ulid id = start_run().id;
     virtual_hosts[1].group = 1;
     script_intercept(0, 1, "replicate", VIRTUAL_HELD);

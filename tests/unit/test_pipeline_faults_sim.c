@@ -106,7 +106,7 @@ SCENARIO(a_retry_takes_back_a_cancel_that_stopped_no_step)
     script_intercept(0, 1, "replicate", VIRTUAL_HELD); /* the end waits for the replica */
     script_finish(0);
     script_pass(1);
-    assert_int_equal(cancel_pipeline(root), ANSWER_OK);
+    SCRIPT_AWAIT(cancel_pipeline(root) == ANSWER_OK); /* the first try begins a roll call */
     script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
     assert_int_equal(await_end(0, root), RUN_CANCELLED);
     assert_int_equal(retry_pipeline(root), ANSWER_OK);

@@ -96,6 +96,7 @@ static void begin(uint64_t replicas, const char *limits)
     settings_defaults(&cluster.settings);
     cluster.settings.store.replicas = replicas;
     cluster.settings.cluster.repair_after_ms = 30000;
+    cluster.settings.cluster.minority_wait_ms = 0; /* the leases alone have to keep the limits */
     cluster.seed = test_seed("silence");
     virtual_network = (struct virtual_network){ .delay_max_us = 1000 };
     virtual_jobs =

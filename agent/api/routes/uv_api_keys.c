@@ -148,11 +148,17 @@ static void join_body(void *arg, struct http_req *req, int status, struct str bo
         api_fail(c, 422, "invalid_document",
                  "name: node.name must have 1 to %d printable characters", RUN_NODE_CAP - 1);
     } else if (!json_flag(json_root(doc), "again") &&
-               (base_is_self(c->api->node, name) || (m != NULL && m->alive))) {
+               (base_is_self(c->api->node, name) || (m != NULL && m->alive && !m->foreign))) {
         api_fail(
             c, 409, "name_taken",
             "the cluster has a live node '%.*s' already: give this machine another host name, or set node.name",
             STR_ARG(name));
+    } else if (cluster_is_other_origin(c->api->node, name, json_count(json_root(doc), "origin"),
+                                       json_count(json_root(doc), "disk"))) {
+        api_fail(
+            c, 409, "conflict",
+            "this machine has jobs, secrets or tags of its own, which could replace the "
+            "cluster's: 'agent join --fresh' sets them aside. Then apply its jobs in the cluster");
     } else {
         log_info("audit: '%s' from %s: node '%.*s' gets the cluster's keys", http_req_user(req),
                  http_req_peer(req), STR_ARG(name));

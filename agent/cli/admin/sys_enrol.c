@@ -9,6 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "agent/cli/admin/sys_used.h"
 #include "agent/cli/cli.h"
 #include "agent/cli/sys_cli.h"
 #include "common/log.h"
@@ -88,7 +89,8 @@ int cli_keyring_store(const struct settings *s, const struct keyring_file *f, st
 struct attempt {
     const struct settings *settings;
     struct str token, pin;
-    bool is_again;    /* the node already has a keyring: it rejoins under its name */
+    bool is_again; /* the node already has a keyring: it rejoins under its name */
+    bool brings_data;
     struct err worst; /* the most informative failure so far */
 };
 
@@ -136,6 +138,9 @@ static int ask_address(const struct attempt *a, struct cli_ctx *ctx, struct buf 
     json_kv_cstr(&w, "name", a->settings->node.name);
     json_kv_bool(&w, "again", a->is_again);
     json_kv_bool(&w, "runner", a->settings->node.role == SETTINGS_ROLE_RUNNER);
+    if (a->brings_data) {
+        cli_used_write_origin(a->settings, &w);
+    }
     json_w_end(&w);
     const struct cli_request request = {
         .method = "POST", .target = "/v1/join", .type = "application/json", .body = buf_str(&body)
@@ -247,7 +252,7 @@ static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, s
 
 /* Fetches the cluster's keyring with the join token, and stores it. files is working space that the
  * caller wipes: [0] for the node's existing keyring, [1] for the new one. */
-static int enrol(const struct settings *s, struct str token, unsigned seconds,
+static int enrol(const struct settings *s, struct str token, unsigned seconds, struct buf *aside,
                  struct keyring_file files[2], struct err *e)
 {
     AUTO_BUF struct buf answer = BUF_INIT(KEYRING_TEXT_MAX);
@@ -256,7 +261,9 @@ static int enrol(const struct settings *s, struct str token, unsigned seconds,
     if (keyring_join_token_split(token, &a.token, &a.pin, e) != 0) {
         return e->code = -EINVAL;
     }
-    a.is_again = cli_keyring_read(s, &files[0], NULL) == 0;
+    a.is_again = cli_keyring_read(s, &files[0], NULL) == 0 &&
+                 (aside == NULL || keyring_has_had(&files[0].ring, a.pin));
+    a.brings_data = aside == NULL && !a.is_again;
     (void)buf_reserve(&answer, answer.max); /* no realloc, so one wipe erases the keys */
     int rc = ask_patiently(&a, seconds, &answer, e);
     rc = rc == 0 ? keyring_file_parse(buf_str(&answer), &files[1], e) : rc;
@@ -265,16 +272,17 @@ static int enrol(const struct settings *s, struct str token, unsigned seconds,
         !keyring_has_had(&files[1].ring, str_of(files[0].ring.authorities[0].pin))) {
         return err_say(e, -EINVAL,
                        "this node belongs to another cluster: first take it out of that one "
-                       "with 'agent leave', and empty '%s'",
-                       s->node.data_dir);
+                       "with 'agent leave', and then use 'agent join --fresh'");
     }
+    rc = rc == 0 && aside != NULL ? cli_used_set_aside(s, aside, e) : rc;
     return rc == 0 ? cli_keyring_store(s, &files[1], e) : rc;
 }
 
-int cli_enrol(const struct settings *s, struct str token, unsigned seconds, struct err *e)
+int cli_enrol(const struct settings *s, struct str token, unsigned seconds, struct buf *aside,
+              struct err *e)
 {
     struct keyring_file files[2] = { { .peers_len = 0 } };
-    const int rc = enrol(s, token, seconds, files, e);
+    const int rc = enrol(s, token, seconds, aside, files, e);
 
     mem_wipe(files, sizeof files);
     return rc;
@@ -295,7 +303,7 @@ int cli_enrol_if_needed(const struct settings *s, const char *token, struct err 
 
     mem_wipe(&own, sizeof own);
     if (is_needed && token[0] != '\0' && s->cluster.join[0] != '\0') {
-        return cli_enrol(s, str_of(token), 0, e);
+        return cli_enrol(s, str_of(token), 0, NULL, e);
     }
     return rc == -ENOENT
                ? err_say(

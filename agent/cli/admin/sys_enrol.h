@@ -14,7 +14,9 @@ int cli_keyring_store(const struct settings *s, const struct keyring_file *f, st
 
 /* Fetches the cluster's keys from an address in the setting cluster.join, using the join token, and
  * stores them. While no member responds, it retries for `seconds` (0: for ever). Returns -EINVAL if
- * the token is refused. Nothing is written on failure. */
-int cli_enrol(const struct settings *s, struct str token, unsigned seconds, struct err *e);
+ * the token is refused. Nothing is written on failure. With `aside`, the node's data is set aside
+ * once the keys have come, as cli_used_set_aside() does. */
+int cli_enrol(const struct settings *s, struct str token, unsigned seconds, struct buf *aside,
+              struct err *e);
 
 #endif

@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "agent/cli/admin/sys_enrol.h"
+#include "agent/cli/admin/sys_used.h"
 #include "agent/cli/sys_cli.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -18,8 +19,6 @@
 #include "common/sys/sys_keyring.h"
 #include "common/sys/sys_settings.h"
 
-#define OWN_FILE "conf.d/cluster.conf"
-#define OWN_MARK "# Written by 'agent init' or 'agent join'.\n"
 enum { JOIN_S = 5, TOKEN_HOURS = 24, WORD_CAP = SETTINGS_LIST_MAX + 32 };
 
 /* The state of `agent init` or `agent join`: the settings that it will write (overrides), the
@@ -68,9 +67,9 @@ static int setup_read(const struct cli_args *a, struct setup *s, struct err *e)
     }
     (void)str_copy(s->dir, sizeof s->dir,
                    str_slice(str_of(s->config), 0, strlen(s->config) - strlen("/agent.conf")));
-    (void)snprintf(path, sizeof path, "%s/" OWN_FILE, s->dir);
+    (void)snprintf(path, sizeof path, "%s/" SYS_SETTINGS_OWN_FILE, s->dir);
     if (sys_read_file(AT_FDCWD, path, had.max, &had, NULL) == 0 &&
-        !str_starts(buf_str(&had), OWN_MARK)) {
+        !str_starts(buf_str(&had), SYS_SETTINGS_OWN_MARK)) {
         return err_say(e, -EEXIST,
                        "'%s' was written by hand and would be replaced: rename it first", path);
     }
@@ -160,10 +159,11 @@ static int settings_write(const struct setup *s, struct err *e)
     if (rc == 0 && access(s->config, F_OK) != 0) {
         rc = sys_write_file_atomic(AT_FDCWD, s->config, "", 0, 0644, e);
     }
-    (void)snprintf(path, sizeof path, "%s/" OWN_FILE, s->dir);
+    (void)snprintf(path, sizeof path, "%s/" SYS_SETTINGS_OWN_FILE, s->dir);
     (void)sys_read_file(AT_FDCWD, path, had.max, &had, NULL);
     link_settings(s);
-    (void)buf_adds(&text, OWN_MARK);
+    (void)sys_settings_upgrade_text(&had);
+    (void)buf_adds(&text, SYS_SETTINGS_OWN_MARK SYS_SETTINGS_OWN_FORMAT);
     keep_lines(s, buf_str(&had), &text);
     for (size_t i = 0; i < s->overrides_len; i++) {
         struct str value = str_of(s->overrides[i] + 2);
@@ -225,6 +225,25 @@ static bool is_ipv6_cluster(const struct settings *s)
     return s->cluster.join[0] == '[' && s->gossip.advertise[0] == '\0';
 }
 
+/* A node that this command cannot start again is not stopped: it may be a container's first
+ * process.
+ */
+static int join(struct cli_ctx *ctx, struct setup *s, struct str token, struct err *e)
+{
+    AUTO_BUF struct buf aside = BUF_INIT(PATH_MAX);
+    const bool is_fresh = cli_args_has(&ctx->args, "fresh");
+
+    if (is_fresh && !has_service(s) && cli_used_find_node(&s->settings) != 0) {
+        return err_say(e, -EBUSY, "--fresh: a node runs on '%s': stop it with SIGTERM first",
+                       s->settings.node.data_dir);
+    }
+    const int rc = cli_enrol(&s->settings, token, JOIN_S, is_fresh ? &aside : NULL, e);
+    if (aside.len != 0) {
+        (void)cli_fail(0, "note: this machine's earlier data is now in '%s'", buf_cstr(&aside));
+    }
+    return rc == 0 ? settings_write(s, e) : rc;
+}
+
 int cli_cmd_join(struct cli_ctx *ctx)
 {
     AUTO_SETUP struct setup *s = mem_zalloc(sizeof *s);
@@ -252,7 +271,7 @@ int cli_cmd_join(struct cli_ctx *ctx)
     }
     if (setup_read(a, s, &e) != 0 ||
         (is_ipv6_cluster(&s->settings) && listen_on_ipv6(s, &e) != 0) ||
-        cli_enrol(&s->settings, token, JOIN_S, &e) != 0 || settings_write(s, &e) != 0) {
+        join(ctx, s, token, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     (void)buf_addf(&ctx->out, "Node '%s' has joined the cluster.\n", s->settings.node.name);
@@ -371,9 +390,6 @@ static int init(struct cli_ctx *ctx, struct setup *s, struct err *e)
         return err_say(
             e, -EEXIST,
             "this node is in a cluster already; 'agent token create --name NAME --scope join --expires 1d' makes a token for more nodes");
-    }
-    if (s->settings.cluster.minority_wait_ms == CONF_INHERITED) {
-        s->overrides[s->overrides_len++] = "--cluster.minority_wait=1h";
     }
     rc = rc == 0 ? own_address(ctx, &s->settings, e) : rc;
     rc = rc == 0 && strchr(ctx->host, ':') != NULL ? listen_on_ipv6(s, e) : rc;

@@ -93,7 +93,7 @@ static const struct {
                                 "install ca-certificates, or set SSL_CERT_FILE" },
     [CLI_CHECK_SPLITS] = { "network splits",
                            "a node that loses its network takes over the others' runs, and repeats them",
-                           "cluster.minority_wait = 1h on every node" },
+                           "remove the setting cluster.minority_wait" },
 };
 
 static const char *const verdicts[] = { "-", "ok", "warn", "FAIL" };

@@ -274,7 +274,7 @@ static void port_row(struct cli_doctor *d, const struct settings *s)
 static void check_minority_wait(struct cli_doctor *d, const struct settings *s)
 {
     AUTO_BUF struct buf awaited = BUF_INIT(1 << 20);
-    struct keyring_file keys = { .peers_len = 0 };
+    const uint64_t wait_ms = s->cluster.minority_wait_ms;
     char text[SETTINGS_PATH_MAX + 16];
     size_t nodes = 1;
 
@@ -283,15 +283,12 @@ static void check_minority_wait(struct cli_doctor *d, const struct settings *s)
     for (size_t i = 0; i < awaited.len; i++) {
         nodes += awaited.data[i] == '\n';
     }
-    const uint64_t wait_ms = keyring_choose_minority_wait_ms(
-        cli_keyring_read(s, &keys, NULL) == 0 ? &keys : NULL, s->cluster.minority_wait_ms);
-    mem_wipe(&keys, sizeof keys);
-    if (nodes == 2) {
+    if (wait_ms == 0) {
+        cli_doctor_note(d, CLI_CHECK_SPLITS, nodes > 1 ? CLI_WARN : CLI_OK,
+                        nodes > 1 ? "a minority does not wait" : "no other node is known");
+    } else if (nodes == 2) {
         cli_doctor_note(d, CLI_CHECK_SPLITS, CLI_OK,
-                        "both of two nodes go on; only with a third node can one side wait");
-    } else if (wait_ms == 0) {
-        cli_doctor_note(d, CLI_CHECK_SPLITS, nodes > 2 ? CLI_WARN : CLI_OK,
-                        nodes > 2 ? "a minority does not wait" : "no other node is known");
+                        "of two nodes, only the first by name goes on with jobs that have limits");
     } else {
         cli_doctor_note(d, CLI_CHECK_SPLITS, CLI_OK, "a minority waits for %s",
                         wait_ms == UINT64_MAX ? "ever"

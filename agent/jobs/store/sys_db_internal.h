@@ -408,6 +408,8 @@ struct job_db_version {
     int64_t created_us, updated_us;
     char applied_by[JOB_APPLIED_BY_CAP];
 };
+int job_db_add_revision(struct job_db *db, struct str name, const struct job_db_version *v,
+                        struct str document);
 int job_db_take_job(struct job_db *db, struct str key, const struct job_db_version *v,
                     struct str document, bool *ret_created, bool *ret_changed, struct job **ret);
 int job_db_get_job(struct job_db *db, struct str name, uint32_t revision, struct job **ret);

@@ -118,6 +118,14 @@ static int revision_put(struct job_db *db, struct str name, const struct job_db_
     return sys_sqlite_run(&u);
 }
 
+int job_db_add_revision(struct job_db *db, struct str name, const struct job_db_version *v,
+                        struct str document)
+{
+    const int r = copy_replaced_revision_to_runs(db, name, v->revision, document);
+
+    return r != 0 ? r : revision_put(db, name, v, document);
+}
+
 /* Sets *ret if `document` equals the text of the job's newest revision. */
 static int same_document(struct job_db *db, struct str name, struct str document, bool *ret)
 {
@@ -160,8 +168,7 @@ int job_db_take_job(struct job_db *db, struct str key, const struct job_db_versi
         h.created_us = v->created_us;
         h.updated_us = v->updated_us;
         r = job_put(db, key, &h);
-        r = r != 0 ? r : copy_replaced_revision_to_runs(db, key, v->revision, document);
-        r = r != 0 ? r : revision_put(db, key, v, document);
+        r = r != 0 ? r : job_db_add_revision(db, key, v, document);
     }
     return r != 0 ? r : job_db_get_job(db, key, 0, ret);
 }

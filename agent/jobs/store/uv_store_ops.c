@@ -563,11 +563,15 @@ static int take_job_work(struct job_db *db, struct store_request *q)
                            &q->job);
 }
 
-int job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
-                       job_store_job_fn *fn, void *arg)
+static int add_revision_work(struct job_db *db, struct store_request *q)
 {
-    struct store_request *q = job_store_request_new(scope, take_job_work, job_done, arg);
+    return job_db_add_revision(db, name_of(q), &q->version, buf_str(&q->text));
+}
 
+/* q may be NULL. */
+static int send_revision(struct job_store *s, struct store_request *q, const struct job *job,
+                         job_store_job_fn *fn)
+{
     if (q == NULL) {
         return -ENOMEM;
     }
@@ -578,6 +582,19 @@ int job_store_take_job(struct job_store *s, struct scope *scope, const struct jo
     memcpy(q->version.applied_by, job->applied_by, sizeof job->applied_by);
     q->fn.job = fn;
     return send_write(s, q);
+}
+
+int job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
+                       job_store_job_fn *fn, void *arg)
+{
+    return send_revision(s, job_store_request_new(scope, take_job_work, job_done, arg), job, fn);
+}
+
+int job_store_add_revision(struct job_store *s, struct scope *scope, const struct job *job,
+                           job_store_job_fn *fn, void *arg)
+{
+    return send_revision(s, job_store_request_new(scope, add_revision_work, job_done, arg), job,
+                         fn);
 }
 
 static int get_job_work(struct job_db *db, struct store_request *q)

@@ -108,6 +108,18 @@ static void report_own_fitness(struct node *n, const struct problem_sink *sink)
     report_fitness(n, NULL, sink);
 }
 
+static void report_second_half(struct node *n, const struct problem_sink *sink)
+{
+    AUTO_BUF struct buf why = BUF_INIT(4 * FITNESS_TEXT_CAP);
+    const char *name = n->settings.node.name;
+
+    if (fitness_is_in_second_half(n) && fitness_is_active(n)) {
+        fitness_explain_split(n, &why);
+        problem_report(sink, make_node_problem(PROBLEM_NODE_SECOND_HALF, name, 0), "%s: %s", name,
+                       buf_cstr(&why));
+    }
+}
+
 static void report_warnings(const struct node *n, const char *node, unsigned bits,
                             const struct problem_sink *sink)
 {
@@ -334,6 +346,7 @@ static const struct {
     enum node_problems_reach reach;
 } sources[] = {
     { report_own_fitness, NODE_PROBLEMS_OWN },
+    { report_second_half, NODE_PROBLEMS_OWN },
     { report_doubt, NODE_PROBLEMS_OWN },
     { report_own_warnings, NODE_PROBLEMS_OWN },
     { report_mismatch, NODE_PROBLEMS_OWN },
@@ -425,7 +438,7 @@ void node_problems_write(struct node *n, enum node_problems_reach reach, const c
 {
     struct json_w w;
 
-    if (n->ready && !n->closing && !fitness_is_active(n)) {
+    if (n->ready && !n->closing && (!fitness_is_active(n) || fitness_is_in_second_half(n))) {
         fitness_update(n); /* so that the effect of `agent nodes rm` shows at once */
     }
     json_w_begin(&w, out);

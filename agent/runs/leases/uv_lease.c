@@ -5,6 +5,7 @@
 #include <errno.h>
 
 #include "agent/cluster/uv_roster.h"
+#include "agent/jobs/job_retry.h"
 #include "agent/runs/leases/uv_limits.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -141,10 +142,21 @@ bool runs_has_permit_expired(struct node *n, struct ulid run, uint32_t attempt)
                                     (struct lease_id){ run, attempt });
 }
 
+bool runs_is_held_by_split(const struct node *n, const struct run *run)
+{
+    struct lease_job job;
+
+    return fitness_is_in_second_half(n) &&
+           (job_starts_once(&run->policy) || runs_get_job_limits(n, run->job, run, &job) != 0);
+}
+
 bool runs_lease_may_begin_attempt(struct node *n, const struct run *run, uint64_t taken_ms)
 {
     struct lease_job job;
 
+    if (runs_is_held_by_split(n, run)) {
+        return false;
+    }
     return taken_ms >= lease_get_stall_end_ms(get_lease_state_for_reading(n)) ||
            runs_get_job_limits(n, run->job, run, &job) == 0;
 }
@@ -311,6 +323,9 @@ static bool is_lease_core_ready(struct node *n)
         (fitness_has_process_stalled(n) ||
          loop_now_ms(n->loop) - fitness_get_state_start_ms(n) < FITNESS_FAILOVER_MS);
 
+    if (fitness_is_in_second_half(n)) {
+        return false; /* without this node's reports, its half grants nothing */
+    }
     return n->ready && !n->loading && n->runs->leases->knows_members &&
            n->runs->leases->has_loaded_turns && runs_limits_are_settled(n) && !is_catching_up &&
            (age_ms >= n->settings.cluster.lease_ms || !executor_has_strays(n));

@@ -99,8 +99,11 @@ void runs_count_adopted_run_in_rate_limits(struct node *n, const struct run *rep
 /* Has the permit of an unstarted attempt lapsed, because this process has stalled since it was
  * granted? */
 bool runs_has_permit_expired(struct node *n, struct ulid run, uint32_t attempt);
-/* May the executor begin an attempt that it accepted at taken_ms? Not if the job has limits and
- * this process has stalled or restarted since. */
+/* Does the run have a limit or start only once, while this node is in the second half of a split?
+ */
+bool runs_is_held_by_split(const struct node *n, const struct run *run);
+/* May the executor begin an attempt that it accepted at taken_ms? Not if a split holds the run, or
+ * if the job has limits and this process has stalled or restarted since. */
 bool runs_lease_may_begin_attempt(struct node *n, const struct run *run, uint64_t taken_ms);
 /* Does the run's job have a concurrency, a quota or an `overlap`? */
 bool runs_is_job_exclusive(const struct node *n, const struct run *run);

@@ -309,6 +309,18 @@ static void place_run(struct runs_placing *p)
     }
 }
 
+/* A run with limits gives its permit back, which the other half counts for one lease only. */
+static void hold_run_during_split(struct runs_placing *p)
+{
+    struct lease_job job;
+
+    if (runs_get_job_limits(p->node, p->run.job, &p->run, &job) != 0) {
+        requeue_run(p, (struct job_event){ .lapsed = true });
+    } else {
+        abandon_placement(p, JOB_EV_NO_ROOM, "");
+    }
+}
+
 static void try_placement(void *arg)
 {
     struct runs_placing *p = arg;
@@ -331,6 +343,8 @@ static void try_placement(void *arg)
         end_placement_with_event(p, JOB_EV_REFUSED, run_read_refusal(&p->run, why), why);
     } else if (runs_is_larger_than_quota(n, &p->run, why)) {
         end_placement_with_event(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
+    } else if (runs_is_held_by_split(n, &p->run)) {
+        hold_run_during_split(p);
     } else if (runs_is_batch_paused(n, &p->run)) {
         requeue_run(p, (struct job_event){ .paused = true });
     } else if (n->runs->above->must_await_turn(n, &p->run)) {

@@ -202,6 +202,8 @@ static void judge_run(struct runs_replication *c)
     const enum ownership_verdict verdict = ownership_decide_run(&f);
     if (verdict == OWNERSHIP_KEEP) {
         release_run(c);
+    } else if (verdict == OWNERSHIP_DROP && run_is_ended(&run)) {
+        c->hold = RUNS_HOLD_NONE; /* a failure is stored only when nothing holds its run */
     } else if (verdict == OWNERSHIP_DROP) {
         end_run_as_lost(n, &run);
     } else if (verdict == OWNERSHIP_ASK) {

@@ -11,6 +11,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/code_probe.h"
@@ -351,8 +352,9 @@ static void accept_or_refuse_run(struct runs_replication *c)
         refuse_run(c, -EHOSTUNREACH);
         return;
     }
-    if (have == 0 && runs_is_run_of_firing(c->run) && fitness_may_be_cut_off(n)) {
-        /* The majority knows no run for this firing, and makes its own. */
+    if (runs_is_run_of_firing(c->run) &&
+        ((have == 0 && fitness_may_be_cut_off(n)) || runs_is_held_by_split(n, c->run))) {
+        /* The other side knows no run for this firing, and makes its own. */
         refuse_run(c, -ENETUNREACH);
         return;
     }

@@ -1,5 +1,6 @@
 """Three machines from `agent init` and `agent join`, with default settings, of which one is cut off
 or is the only one left."""
+import datetime
 import itertools
 import json
 import signal
@@ -74,6 +75,7 @@ def test_a_pulled_cable_costs_the_other_machines_nothing(site):
     wait_until("the third machine waits", lambda: is_waiting(c), 60, 0.3)
     assert b"cannot be reached" in c.cli("submit", "--idempotency-key", "k", "charge",
                                          check=False).stderr
+    assert b"changes no job" in c.cli("jobs", "rm", "charge", check=False).stderr
     stored = submit_run(c, "charge")
     wait_until("it takes the others for dead", lambda: c.log().count(") died") >= 2, 120, 0.3)
     for run in delayed:
@@ -89,8 +91,15 @@ def test_a_pulled_cable_costs_the_other_machines_nothing(site):
     assert "has taken over" not in c.log()
 
 
+def stop_waiting(machine):
+    """A minority that waits refuses applies."""
+    (machine.config.parent / "conf.d/edge.conf").write_text("[cluster]\nminority_wait = 0s\n")
+    machine.reload()
+
+
 def test_a_rollback_at_a_machine_that_missed_the_deploy_stands(site):
     a, _, c = site.machines
+    stop_waiting(c)
     apply_job(a, "hello", "echo good", require=[f"node.name={c.name}"])
     a.cli("submit", "--wait", "hello")  # a rollback is refused where the image cannot be had
     site.switch.run("ip", "link", "set", c.name, "nomaster")
@@ -100,14 +109,16 @@ def test_a_rollback_at_a_machine_that_missed_the_deploy_stands(site):
 
     site.await_members(site.machines)
     wait_until("the rollback has arrived",
-               lambda: a.json("inspect", "hello")["revision"] == 1, 60, 0.3)
+               lambda: a.json("inspect", "hello")["revision"] == 4, 60, 0.3)
+    assert "echo bad" in c.cli("inspect", "hello", "--revision", "3", "-o", "json").stdout.decode()
     for machine in site.machines:
         assert machine.cli("submit", "--wait", "hello").stdout == b"good\n"
 
 
 def test_a_retry_keeps_the_document_of_a_deploy_that_lost_a_split(site):
-    """Both deploys get revision 2."""
+    """Both deploys get revision 2, and after the repair 3 and 4."""
     a, _, c = site.machines
+    stop_waiting(c)
 
     def deploy(machine, version):
         apply_job(machine, "hello", f"echo {version} $FROM $MINE; exit 1", env={"FROM": version})
@@ -132,7 +143,7 @@ def test_a_retry_keeps_the_document_of_a_deploy_that_lost_a_split(site):
     site.await_members(site.machines)
     wait_until("the later deploy has arrived",
                lambda: a.json("inspect", "hello")["env"] == {"FROM": "won"}, 60, 0.3)
-    assert a.json("inspect", "hello")["revision"] == 2
+    assert a.json("inspect", "hello")["revision"] == 4
     a.cli("resume", "hello")
     wait_until("the batch has ended", lambda: a.json("inspect", batch)["state"] == "failed", 60)
     item = a.cli("runs", "-q", "--batch", batch).stdout.decode().strip()
@@ -175,7 +186,7 @@ def test_the_survivor_tells_a_person_how_to_go_on(site, tmp_path):
     a.cli("notify", "set", stdin=f"http://{NET}.254:8080/".encode())
     apply_job(a, "hello", "echo hello", require=[f"node.name={c.name}"])
     assert c.cli("submit", "--wait", "hello").stdout == b"hello\n"
-    assert "a minority waits for 1h" in read_doctor_row(c)
+    assert "a minority waits for ever" in read_doctor_row(c)
     a.kill()
     b.kill()
 
@@ -198,6 +209,61 @@ def test_the_survivor_tells_a_person_how_to_go_on(site, tmp_path):
 
     (c.config.parent / "conf.d/edge.conf").write_text("[cluster]\nminority_wait = 0s\n")
     assert "a minority does not wait" in read_doctor_row(c)
+
+
+def test_of_two_machines_only_the_first_executes_a_schedule(image_tar, tmp_path):
+    repair_s = 5
+    site = Site()
+    try:
+        settings = {"cluster__repair_after": f"{repair_s}s", "cluster__lease": "2s",
+                    "callbacks__allow_private": "yes"}
+        a, b = site.found(**settings), site.join(**settings)
+        site.await_members(site.machines)
+        heard = tmp_path / "chat"
+        heard.touch()
+        site.switch.run("ip", "addr", "add", f"{NET}.254/24", "dev", "br0")
+        chat = site.switch.popen(sys.executable, "-c", CHAT, heard, stdout=subprocess.PIPE)
+        assert chat.stdout.readline() == b"ready\n"
+        a.cli("notify", "set", stdin=f"http://{NET}.254:8080/".encode())
+        a.cli("push", image_tar, IMAGE)
+        apply_job(a, "free", "echo free", require=[f"node.name={b.name}"])
+        b.cli("submit", "--wait", "free")
+        jobs = "bill", "mail", "sweep"  # so that each machine fires some
+        for job in jobs:
+            apply_job(a, job, "true",
+                      triggers={"schedules": [{"run_every": "2s", "overlap": "forbid"}]})
+        a.namespace.run("ip", "route", "add", "blackhole", b.ip)
+        b.namespace.run("ip", "route", "add", "blackhole", a.ip)
+        cut = datetime.datetime.now(datetime.timezone.utc)  # a run under way now may be repeated
+
+        def list_times(machine, job):
+            listed = machine.cli("runs", "-j", job, "-n", "500", "-o", "json", check=False).stdout
+            return [run["scheduled_at"] for run in json.loads(listed)["runs"] if run.get("started_at")
+                    and datetime.datetime.fromisoformat(run["scheduled_at"]) > cut]
+
+        wait_until("the first has fired for three times repair_after",
+                   lambda: all(2 * len(list_times(a, job)) > 3 * repair_s for job in jobs), 90, 1)
+        assert [list_times(b, job) for job in jobs] == [[]] * len(jobs)
+        assert b.cli("submit", "--wait", "free").stdout == b"free\n"
+        wait_until("the chat hears of it", lambda: "two equal halves" in heard.read_text(), 90, 0.3)
+        assert f"agent nodes activate {b.name}" in heard.read_text()
+        for machine, other in (a, b), (b, a):
+            machine.namespace.run("ip", "route", "del", "blackhole", other.ip)
+        site.await_members(site.machines)
+        wait_until("the second is back", lambda: b"node_second_half" not in b.cli(
+            "status", check=False).stdout)
+        for job in jobs:
+            times = list_times(b, job)
+            assert len(times) == len(set(times)) > 0
+            a.cli("jobs", "rm", job)
+
+        deaths = b.log().count(") died")
+        a.process.send_signal(signal.SIGQUIT)  # as a reboot does
+        wait_until("the first is missing", lambda: b.log().count(") died") > deaths, 60, 0.3)
+        apply_job(b, "once", "echo once", retries={"max": 0}, concurrency=1)
+        assert b.cli("submit", "--wait", "once").stdout == b"once\n"
+    finally:
+        site.close()
 
 
 def test_drained_nodes_that_are_stopped_leave_no_minority_behind(site):

@@ -363,6 +363,7 @@ SCENARIO(a_refused_run_does_not_start_when_its_replica_arrives_after_the_split)
     struct script_answer answer;
 
     script_begin(&(struct script_cluster){ test_seed("minority"), 3, 2, 2 });
+    script_set_minority_wait(NO_WAIT);
     script_apply(0, "");
     script_pass(20);
     virtual_split_begin(BIT(0));

@@ -47,6 +47,21 @@ TEST(a_side_waits_exactly_if_it_has_fewer_than_half)
     }
 }
 
+TEST(a_half_without_the_tie_break_waits_and_follows_no_active_node)
+{
+    enter_minority(4);
+    in.answered = 2;
+    in.lacks_tie_break = in.hears_active_node = true;
+    assert_int_equal(step_after(1), ROLL_CALL_SECOND_HALF);
+    assert_int_equal(step_after(WAIT_MS - 1), ROLL_CALL_SECOND_HALF);
+    in.answered = 3;
+    assert_int_equal(step_after(0), ROLL_CALL_REJOINING);
+    in.answered = 2;
+    assert_int_equal(step_after(1), ROLL_CALL_SECOND_HALF);
+    assert_int_equal(step_after(WAIT_MS), ROLL_CALL_IDLE);
+    assert_true(has_given_up);
+}
+
 TEST(only_recent_answers_to_the_present_roll_call_count)
 {
     begin_roll_call(3);

@@ -8,7 +8,7 @@
 #define OLD_VERSION ",\"env\":{\"VERSION\":\"old\"}"
 #define NEW_VERSION ",\"env\":{\"VERSION\":\"new\"}"
 
-enum { NODES = 3, CUT_OFF = 2, HOUR_S = 3600 };
+enum { NODES = 3, CUT_OFF = 2 };
 
 struct stored_job {
     bool came, is_old;
@@ -29,22 +29,27 @@ static void on_job(void *arg, const struct answer_error *error, const struct job
     };
 }
 
-static struct stored_job read_job(size_t host)
+static struct stored_job read_revision(size_t host, uint32_t revision)
 {
     struct virtual_host *was = virtual_be(&virtual_hosts[host]);
     struct stored_job job = { .came = false };
 
-    node_job_get(virtual_hosts[host].node, STR("job"), 0, on_job, &job);
+    node_job_get(virtual_hosts[host].node, STR("job"), revision, on_job, &job);
     (void)virtual_be(was);
     SCRIPT_AWAIT(job.came);
     return job;
+}
+
+static struct stored_job read_job(size_t host)
+{
+    return read_revision(host, 0);
 }
 
 static void begin_cluster(void)
 {
     script_begin(&(struct script_cluster){
         .seed = test_seed("split deploys"), .nodes = NODES, .replicas = NODES });
-    script_set_minority_wait(HOUR_S);
+    script_set_minority_wait(0); /* a minority that waits refuses changes */
     script_apply(0, OLD_VERSION);
 }
 
@@ -84,4 +89,51 @@ SCENARIO(a_rollback_undoes_a_deploy_of_the_other_side)
         assert_version_everywhere(false);
         virtual_cluster_stop();
     }
+}
+
+SCENARIO(the_revision_that_loses_is_the_previous_one_on_all_nodes)
+{
+    begin_cluster();
+    script_apply(0, "");
+    virtual_split_begin(BIT(CUT_OFF));
+    script_apply(0, OLD_VERSION);
+    script_pass(100);
+    script_apply(CUT_OFF, NEW_VERSION);
+    virtual_split_end();
+    SCRIPT_AWAIT(virtual_split_has_healed());
+    script_pass(20);
+    assert_version_everywhere(false);
+    for (size_t i = 0; i < NODES; i++) {
+        assert_int_equal(read_job(i).revision, 5);
+        assert_true(read_revision(i, 4).is_old);
+    }
+    virtual_cluster_stop();
+}
+
+static void on_change_refused(void *arg, const struct answer_error *error, const struct job *job,
+                              bool created, bool changed)
+{
+    assert_non_null(error);
+    assert_int_equal(error->code, ANSWER_STARTING);
+    ++*(unsigned *)arg;
+}
+
+SCENARIO(a_minority_changes_no_job)
+{
+    const struct caller caller = { .prefix = "" };
+    unsigned refusals = 0;
+
+    script_begin(&(struct script_cluster){ test_seed("split deploys"), NODES, NODES, 1 });
+    script_apply(0, OLD_VERSION);
+    virtual_split_begin(BIT(CUT_OFF));
+    struct node *n = virtual_hosts[CUT_OFF].node;
+    SCRIPT_AWAIT(fitness_is_in_minority(n));
+    struct virtual_host *was = virtual_be(&virtual_hosts[CUT_OFF]);
+    node_job_put(n, &caller, STR("job"), STR("{\"image\":\"other:1\"}"), 0, on_change_refused,
+                 &refusals);
+    node_job_delete(n, STR("job"), 0, on_change_refused, &refusals);
+    (void)virtual_be(was);
+    script_pass(10);
+    assert_int_equal(refusals, 2);
+    virtual_cluster_stop();
 }

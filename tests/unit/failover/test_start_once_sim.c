@@ -76,6 +76,7 @@ SCENARIO(the_program_waits_until_its_start_is_on_the_disk)
 SCENARIO(the_program_waits_until_the_successor_knows_of_its_start)
 {
     begin_cluster(2, ONCE);
+    script_set_minority_wait(0); /* the second of two nodes would start no such run */
     const struct ulid id = script_accept_delayed(0, 1).id;
     script_intercept(0, 1, "replicate", VIRTUAL_HELD);
     script_pass(3);
@@ -230,6 +231,7 @@ SCENARIO(an_attempt_that_waits_for_its_image_survives_its_executor)
 SCENARIO(an_attempt_that_waits_for_its_image_survives_its_owner)
 {
     begin_cluster(2, ONCE ONLY_ON("n1"));
+    script_set_minority_wait(0);
     virtual_hosts[1].unpack_delay_us = 1000000;
     const struct ulid id = script_accept(0, "").id;
     SCRIPT_AWAIT(script_record(1, id).state == RUN_PREPARING);

@@ -192,7 +192,7 @@ SCENARIO(restarts_of_one_node_and_of_all_end_no_attempt)
     virtual_cluster_stop();
 }
 
-SCENARIO(a_node_that_catches_up_for_long_beside_half_of_the_nodes_renews)
+SCENARIO(a_node_that_starts_beside_half_of_the_nodes_does_not_renew)
 {
     script_begin(
         &(struct script_cluster){ .seed = test_seed("sandbox lease"), .nodes = 2, .replicas = 2 });
@@ -204,7 +204,7 @@ SCENARIO(a_node_that_catches_up_for_long_beside_half_of_the_nodes_renews)
     virtual_node_start(&virtual_hosts[1]);
     script_pass(TWO_LEASES_S);
     assert_int_equal(fitness_get_own_state(virtual_hosts[1].node), FITNESS_CATCHING_UP);
-    assert_int_equal(count_programs(1), 1);
+    assert_int_equal(count_programs(1), 0); /* the other node may be running the job */
     virtual_cluster_stop();
 }
 
