@@ -8,10 +8,11 @@
  *   volume.NAME               "rw" or "ro"
  *   volume-jobs.NAME          patterns of the jobs that may mount the volume; absent: all jobs
  *   volume-id.NAME            "rw:" or "ro:", then the id of its directory or "per-node"; also
- * while the volume is unavailable. Absent: unknown, as at a node of 0.6.0 device.KIND the number of
- * usable devices of this kind device.KIND/NAME          how many of those have this name cache.JOB
- * the job's caches are here: the milliseconds that they save a run, or "true" until that is
- * measured
+ *                             while the volume is unavailable. Absent: unknown, as at 0.6.0
+ *   device.KIND               the number of usable devices of this kind
+ *   device.KIND/NAME          how many of those have this name
+ *   cache.JOB                 the job's caches are here: the milliseconds that they save a run, or
+ *                             "true" until that is measured
  *
  * The part that is currently free is the node's inventory (struct route_stock). It changes with the
  * node's load.
