@@ -111,8 +111,8 @@ class Node:
     there."""
 
     binary = AGENT  # a test may give a node another one, from its next start on
-    # Many tests kill most of their nodes, and go on with the rest. Those of splits name the setting,
-    # or use managed.py, whose nodes have the default.
+    # Many tests kill most of their nodes, and go on with the rest. Those of splits name the
+    # setting, or use managed.py, whose nodes have the default.
     waits_in_splits = False
 
     def __init__(self, namespace=None, **settings):

@@ -238,7 +238,8 @@ def test_of_two_machines_only_the_first_executes_a_schedule(image_tar, tmp_path)
 
         def list_times(machine, job):
             listed = machine.cli("runs", "-j", job, "-n", "500", "-o", "json", check=False).stdout
-            return [run["scheduled_at"] for run in json.loads(listed)["runs"] if run.get("started_at")
+            return [run["scheduled_at"] for run in json.loads(listed)["runs"]
+                    if run.get("started_at")
                     and datetime.datetime.fromisoformat(run["scheduled_at"]) > cut]
 
         wait_until("the first has fired for three times repair_after",
