@@ -1,6 +1,6 @@
 // Calls to the node, the token, and the tab's one stream.
 
-// What all parts share. app.js fills in `draw` and `update`.
+// What all parts share. app.js fills in `draw`, `update` and `refuse`.
 export const app = {me: null, trouble: '', skew: 0};
 export const now = () => Date.now() + app.skew;
 export const enc = encodeURIComponent;
@@ -14,9 +14,12 @@ export function query(members) {
 const tabs = new BroadcastChannel('agent');
 export const token = () => sessionStorage.getItem('agent.token');
 export function setToken(text, tell) {
+	const isSame = text === (token() ?? '');
 	sessionStorage.setItem('agent.token', text);
 	if (tell) tabs.postMessage(text);
-	app.update();
+	if (!app.hasData || isSame) app.update();
+	else if (text) location.reload();
+	else app.refuse();
 }
 tabs.onmessage = ({data}) => {
 	if (data === null) token() && tabs.postMessage(token());
@@ -25,16 +28,17 @@ tabs.onmessage = ({data}) => {
 tabs.postMessage(null);
 
 export async function call(path, options) {
-	const headers = {...options?.headers};
-	if (token()) headers.Authorization = `Bearer ${token()}`;
+	const headers = {...options?.headers}, sent = token();
+	if (sent) headers.Authorization = `Bearer ${sent}`;
 	const answer = await fetch(`v1/${path}`, {cache: 'no-store', ...options, headers});
 	const skew = Date.parse(answer.headers.get('Date')) - Date.now();
 	app.skew = Math.abs(skew) > 5000 ? skew : 0;
 	if (answer.ok) return answer;
 	const {detail = answer.statusText} = await answer.json().catch(() => ({}));
 	const wait = answer.headers.get('Retry-After');
-	throw Object.assign(Error(detail + (wait ? `. Try again in ${wait} s.` : '')),
-		{status: answer.status});
+	const error = Object.assign(Error(detail + (wait ? `. Try again in ${wait} s.` : '')), {status: answer.status});
+	if (error.status === 401 && sent === token()) app.refuse(error);
+	throw error;
 }
 
 export async function send(path, body, method = 'POST', type = 'application/octet-stream', headers = {}) {

@@ -17,7 +17,7 @@ const LISTS = {overview, runs, jobs, nodes, triggers, images, events,
 	more: () => () => [title('More'), h('nav.rows', {'aria-label': 'More'},
 		Object.keys(LISTS).slice(4, 7).map(name => link(name, capital(name))))]};
 const ONES = {runs: run, jobs: job, nodes, workers: worker};
-let view, timer, turn = 0, seen, due, input = Date.now(), drawn, refusal, proxied;
+let view, timer, turn = 0, seen, due, input = Date.now(), drawn, refusal, proxied, identity;
 
 function address() {
 	const [path, rest] = location.hash.replace(/^#(run|job|worker)\//, '#/$1s/').slice(2).split('?');
@@ -46,6 +46,23 @@ const proxyRefusal = e => () => [title(e.status === 401 ? 'Your login has ended'
 	e.status === 403 && `${capital(e.message)}.`),
 h('button.main', {onclick: () => location.reload()}, e.status === 401 ? 'Log in again' : 'Try again')];
 
+// Ends the sign-in, after the refusal `e` or at the user's wish. Once the page has had data, it shows and fetches
+// nothing more, and the next sign-in loads it anew: so no module's state can reach another user.
+function refuse(e) {
+	if (app.isOver) return;
+	const byProxy = e && !token() && (proxied || e.status === 403);
+	if (e && token()) refusal = explainRefusal(e);
+	sessionStorage.clear();
+	turn++;
+	clearTimeout(timer);
+	answers.clear();
+	Object.assign(app, {me: null, trouble: '', dialog: null, isOver: app.hasData});
+	$('dialog').close();
+	$('dialog').replaceChildren();
+	view = Object.assign(byProxy ? proxyRefusal(e) : signIn, {path: '?'});
+	draw();
+}
+
 function draw() {
 	const {page} = address();
 	app.stream = [];
@@ -71,18 +88,22 @@ function draw() {
 async function load({page, name, q}) {
 	const pages = name ? ONES : LISTS, sent = token();
 	try {
-		app.me = await get('me', 60);
-		proxied = !sent && !!app.me.name;
+		const me = await get('me', 10).catch(e => {
+			if (e.status === 403 && token() === sent) refuse(e);
+			throw e;
+		});
+		if (app.isOver || token() !== sent) throw Error('The sign-in has changed.');
+		if ((identity ??= me.name ?? '') !== (me.name ?? '')) { // a proxy has another user's login now
+			refuse({status: 401});
+			return location.reload();
+		}
+		Object.assign(app, {me, hasData: true});
+		proxied = !sent && !!me.name;
 		if (!Object.hasOwn(pages, page)) throw URIError('There is no such page');
 		return await pages[page](decodeURIComponent(name), q);
 	} catch (e) {
 		if (token() && token() !== sent) throw e; // a later update has the new token
-		if (!sent && (e.status === 401 && proxied || e.status === 403 && !app.me)) return proxyRefusal(e);
-		if (e.status === 401 || e.status === 403 && !app.me) {
-			if (token()) refusal = explainRefusal(e);
-			sessionStorage.clear();
-			return signIn;
-		}
+		if (e.status === 401) throw e; // call() has ended the sign-in
 		if (!(e.status < 429 || e instanceof URIError)) throw e;
 		const kind = page.slice(0, -1), unknown = e.status === 404 && name;
 		return () => [title(unknown ? `There is no ${kind} ${decodeURIComponent(name)}` : capital(e.message),
@@ -94,22 +115,23 @@ async function load({page, name, q}) {
 async function update() {
 	const mine = ++turn, at = address();
 	clearTimeout(timer);
-	if (document.hidden) return draw();
+	if (document.hidden || app.isOver) return draw();
 	const next = await load(at).catch(e => e);
 	if (mine !== turn) return;
 	const wait = Date.now() - input > 300000 ? 10000 : next instanceof Error ? 4000 : 2000;
 	due = Date.now() + wait;
-	if (next !== signIn) timer = setTimeout(update, wait);
+	timer = setTimeout(update, wait);
 	app.trouble = next instanceof Error && (next.status ? `${capital(next.message)}.`.replace('..', '.')
 		: `${location.host} does not answer.`);
 	if (!app.trouble) {
-		view = Object.assign(next, {path: next === signIn ? '?' : at.path});
+		view = Object.assign(next, {path: at.path});
 		seen = now();
 	}
 	draw();
 }
 
 app.draw = draw;
+app.refuse = refuse;
 app.update = () => (answers.clear(), app.me = token() ? app.me : null, update());
 onhashchange = () => {
 	shown.clear();

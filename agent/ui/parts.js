@@ -78,6 +78,7 @@ export function searchField(name, text, to, {hint = name, isLive} = {}) {
 }
 
 export function dialog(question, body) {
+	if (app.isOver) return;
 	const box = $('dialog');
 	app.dialog = () => patch(box, [h('h2', {id: 'question'}, question), body()]);
 	box.replaceChildren();

@@ -152,6 +152,12 @@ def test_a_token_that_may_only_read(node_modules, closed):
 
 
 @needs_browser
+@pytest.mark.parametrize("scenario", ["nothing_outlives_a_sign_in", "a_proxy_changes_the_login"])
+def test_a_change_of_identity(node_modules, closed, scenario):
+    visit(node_modules, scenario, f"https://{closed.nodes['alpha'].addr}", closed, closed.admin)
+
+
+@needs_browser
 def test_a_tenant(node_modules, closed):
     token = closed.api("POST", "tokens", {"name": "team", "scopes": ["read"], "prefix": "fail"})
     closed.api("PUT", "quotas/fail", {"runs": 4, "memory": "1GiB"})

@@ -309,6 +309,50 @@ export async function a_reader({ api, ask, audit, open, page, requests, sees, si
   await api("POST", `runs/${waits}/cancel`);
 }
 
+export async function nothing_outlives_a_sign_in({ api, ask, context, expected, heading, page, sees, signIn }) {
+  const isEmpty = async () => assert.doesNotMatch(await page.locator("body").textContent(), /echo|fails/);
+  const watchEvents = async (enter, job) => {
+    await Promise.all([page.waitForResponse(/v1\/events/), enter()]);
+    await ask("ran", job);
+    await page.locator("#events").getByText(job).first().waitFor();
+  };
+  const { token } = await api("POST", "tokens", { name: "passing", scopes: ["read"], prefix: "fail" });
+  await watchEvents(() => signIn("/events", "Events"), "echo");
+
+  expected.push(/ERR_/);
+  await context.route(/./, (route) => route.abort());
+  await page.getByRole("button", { name: "Sign out" }).click();
+  await heading("Sign in");
+  await isEmpty();
+  await context.unroute(/./);
+
+  await watchEvents(() => page.keyboard.type(`${token}\n`), "fails");
+  assert.doesNotMatch(await page.locator("body").textContent(), /echo/);
+  await page.keyboard.press("/");
+  await page.locator("dialog").getByText("fails").first().waitFor();
+  await api("DELETE", "tokens/passing");
+  await sees("The cluster does not know this token.");
+  await page.keyboard.press("Control+k");
+  await isEmpty();
+}
+
+export async function a_proxy_changes_the_login({ api, context, expected, heading, open, page, sees }) {
+  const create = async (name, scopes) => (await api("POST", "tokens", { name, scopes })).token;
+  const logIn = (token) => context.setExtraHTTPHeaders(token ? { Authorization: `Bearer ${token}` } : {});
+  expected.push(/403/);
+  await logIn(await create("first-visitor", ["read"]));
+  await open("/jobs", "job");
+  const second = await create("second-visitor", ["read"]);
+  await Promise.all([page.waitForEvent("load"), logIn(second)]);
+  await sees("second-visitor");
+  await logIn();
+  await heading("Your login has ended");
+  assert.doesNotMatch(await page.locator("body").textContent(), /echo|visitor/);
+  await logIn(await create("third-visitor", ["call"]));
+  await page.getByRole("button", { name: "Log in again" }).click();
+  await heading("Your login has no access");
+}
+
 export async function a_tenant({ expected, open, page, sees, signIn }) {
   expected.push(/403.*(history|advice|pools)/);
   await signIn("/", "One thing needs a look");
