@@ -16,6 +16,7 @@ static void try_rules(bool docker, struct str path, struct str file)
     cli_ignore_init(&ig, docker);
     if (cli_ignore_add(&ig, 0, file, NULL) == 0) {
         const bool ignored = cli_ignore_matches(&ig, path, false);
+        (void)cli_ignore_names_file(&ig, path);
         const ptrdiff_t slash = str_find(path, '/');
         const struct str dir = str_slice(path, 0, slash > 0 ? (size_t)slash : 0);
         if (docker && dir.n != 0 && cli_ignore_matches(&ig, dir, true) &&

@@ -215,16 +215,53 @@ def test_a_truncated_index_is_named(real, app, end):
     ("my rules", {".gitconfig": '[core]\n\texcludesfile = "~/my rules"\n'})])
 def test_a_file_that_is_sent_although_it_is_ignored_is_named(real, app, tmp_path, rules, more):
     git(app, "init")
-    fill(tmp_path, {rules: "**/.env\nbuild\n*.log\n", **more})
-    fill(app, {"z/.env": "", "build/a": "", "build/b": "", **{f"l{i}.log": "" for i in range(9)}})
+    fill(tmp_path, {rules: "**/notes\nbuild\n*.log\n", **more})
+    fill(app, {"a/notes": "", "build/a": "", "build/b": "", **{f"l{i}.log": "" for i in range(9)}})
     said = real.cli("push", "-q", app, "folder:1", "--from", IMAGE, env={
         "HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path / "xdg")}).stderr.decode()
     assert said.startswith("agent: warning: ") and said.count("\n") == 1
-    assert ": z/.env, build/, l0.log, l1.log, l2.log, l3.log and 5 more" in said
+    assert ": a/notes, build/, l0.log, l1.log, l2.log, l3.log and 5 more" in said
 
 
-def test_an_env_file_that_nothing_ignores_is_named(real, app):
-    assert ".env is sent" in report(real, fill(app, {".env": ""}))
+KEY = "-----BEGIN OPENSSH PRIVATE KEY-----\nAAAA\n-----END OPENSSH PRIVATE KEY-----\n"
+CREDENTIALS = {
+    ".env": "A=1", "api/.env.local": "A=1", ".ssh/id_ed25519": "k", ".aws/credentials": "k",
+    ".config/agent/contexts/a/token": "k", ".netrc": "k", "deploy_key": KEY, "tls/a.pem": KEY,
+    "account.json": json.dumps({"private_key": KEY}), ".npmrc": "//a.example/:_authToken=abc\n"}
+
+
+def test_an_apply_sends_no_untracked_credential(real, app):
+    harmless = {".env.example": "A=", "ca.pem": "-----BEGIN CERTIFICATE-----\n", "keys.py": KEY,
+                "web/.npmrc": "_authToken=${TOKEN}", "node_modules/a/test.key": KEY,
+                ".ssh/known_hosts": "", "web/.env/bin/activate": ""}
+    job = {"name": "leaks", "code": {"from": IMAGE}, "command": ["true"]}
+    fill(app, {**CREDENTIALS, **harmless, "job.json": json.dumps(job)})
+    before = uploaded(real)
+    p = real.cli("apply", "-f", app / "job.json", "--show-files", check=False)
+    assert p.returncode == 1 and b"'!PATH'" in p.stderr and b".aws/credentials, " in p.stderr
+    assert set(re.findall(r"refused: (.*)", p.stderr.decode())) == set(CREDENTIALS)
+    assert uploaded(real) == before and real.http("GET", "/v1/jobs/leaks").status == 404
+    fill(app, {".dockerignore": "\n".join(CREDENTIALS)})
+    assert files_sent(real, app) == {*harmless, "main.sh", "job.json", ".dockerignore"}
+
+
+@pytest.mark.parametrize("rules, is_sent", [
+    ({".gitignore": "!.env"}, True), ({".gitignore": ".env\n!/z/.env"}, True),
+    ({".dockerignore": "!z/.env"}, True), ({".dockerignore": "!**/.env"}, True),
+    ({".dockerignore": "!.env"}, False), ({".dockerignore": "*\n!z"}, False),
+    ({".gitignore": "!*"}, False), ({".gitignore": ".env", ".dockerignore": ""}, False)])
+def test_only_a_rule_that_names_a_credential_admits_it(real, app, rules, is_sent):
+    fill(app, {"z/.env": "A=1", **rules})
+    if is_sent:
+        assert "z/.env" in files_sent(real, app)
+    else:
+        assert refusal(real, app).endswith("to send it: z/.env\n")
+
+
+def test_a_credential_that_git_tracks_is_sent(real, app):
+    git(fill(app, {".env": "A=1"}), "init")
+    git(app, "add", ".")
+    assert files_sent(real, app) == {".env", "main.sh"}
 
 
 @pytest.mark.parametrize("name", [".gitignore", ".dockerignore"])

@@ -382,6 +382,25 @@ bool cli_ignore_matches(const struct cli_ignore *ig, struct str path, bool is_di
     return false;
 }
 
+bool cli_ignore_names_file(const struct cli_ignore *ig, struct str path)
+{
+    const struct str name = str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
+
+    for (size_t i = 0; i < rules_len(ig); i++) {
+        const struct rule *r = rule_at(ig, i);
+        const struct str pattern = pattern_of(ig, r);
+        const struct str last = str_slice(pattern, (size_t)(str_rfind(pattern, '/') + 1), SIZE_MAX);
+        if (!r->includes || r->dirs_only || last.n == 0 || str_find(last, '*') >= 0) {
+            continue;
+        }
+        if (is_well_formed(last, ig->docker) && matches(last, name, ig->docker) &&
+            (r->by_name || matches(pattern, str_slice(path, r->dir_len, SIZE_MAX), ig->docker))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool cli_ignore_may_include(const struct cli_ignore *ig, struct str dir)
 {
     for (size_t i = ig->docker ? rules_len(ig) : 0; i-- > 0;) {

@@ -39,6 +39,8 @@ void cli_ignore_leave(struct cli_ignore *ig, size_t dir_len);
 /* Is the path ignored? With git's rules, the caller must not pass a path below an ignored
  * directory. */
 bool cli_ignore_matches(const struct cli_ignore *ig, struct str path, bool is_dir);
+/* Does a "!" rule name this file, without a "*" in the file's own name? */
+bool cli_ignore_names_file(const struct cli_ignore *ig, struct str path);
 /* Could a "!" rule include a path below this ignored directory again? If so, the directory must
  * still be scanned. */
 bool cli_ignore_may_include(const struct cli_ignore *ig, struct str dir);

@@ -233,3 +233,9 @@ struct cli_verdict cli_filter_judge(const struct cli_filter *f, const struct cli
     v.may_have_included = v.is_left_out && is_dir && cli_ignore_may_include(&f->docker, inside);
     return v;
 }
+
+bool cli_filter_admits_file(const struct cli_filter *f)
+{
+    return f->has_dockerignore ? cli_ignore_names_file(&f->docker, str_of(f->path + f->top_len))
+                               : cli_ignore_names_file(&f->git, str_of(f->path));
+}

@@ -46,5 +46,7 @@ void cli_filter_leave(struct cli_filter *f, size_t dir_len);
 /* Judges the entry f->path, whose directory has the verdict *parent. */
 struct cli_verdict cli_filter_judge(const struct cli_filter *f, const struct cli_verdict *parent,
                                     bool is_dir);
+/* Does the deciding ignore file name the file f->path with "!"? */
+bool cli_filter_admits_file(const struct cli_filter *f);
 
 #endif

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "agent/cli/push/sys_credential.h"
 #include "agent/cli/push/sys_filter.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -166,7 +167,11 @@ static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name,
     if (rc != 0) {
         return rc;
     }
-    cli_folder_at(s->folder, cli_folder_len(s->folder) - 1)->is_hidden = v.is_hidden;
+    struct cli_entry *x = cli_folder_at(s->folder, cli_folder_len(s->folder) - 1);
+    x->is_refused = S_ISREG(st.st_mode) && !v.is_tracked &&
+                    cli_is_credential(dir, s->filter.path + s->filter.top_len, x->stamp.size) &&
+                    !cli_filter_admits_file(&s->filter);
+    x->is_hidden = v.is_hidden;
     return is_dir
                ? scan_subdir(s, dir, name, v.is_left_out || strcmp(name, "__pycache__") == 0, v, e)
                : 0;

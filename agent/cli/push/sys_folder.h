@@ -25,6 +25,8 @@ struct cli_file_stamp cli_file_stamp_of(const struct stat *st);
 
 /* ---- sys_folder_report.c ---- */
 
+/* Returns -EPERM, and names them, if the scan has found credentials that must not be sent. */
+int cli_folder_check_credentials(const struct cli_folder *f, struct err *e);
 /* Prints to stderr what the scan of `dir` has included and left out, and warns of hidden files. */
 void cli_folder_report(const struct cli_ctx *ctx, const struct cli_folder *f, const char *dir);
 

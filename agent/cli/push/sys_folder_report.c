@@ -1,4 +1,6 @@
 /* Tells the user which files of a folder go into the image, and which do not. */
+#include <errno.h>
+
 #include "agent/cli/push/sys_folder.h"
 
 enum { NAMED_MAX = 6, NAME_SHOWN_MAX = 60 };
@@ -26,26 +28,37 @@ static const char *finish_names(struct names *list)
     return buf_cstr(&list->text);
 }
 
-static bool is_env_file(struct str path)
+int cli_folder_check_credentials(const struct cli_folder *f, struct err *e)
 {
-    return str_starts(str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX), ".env");
+    struct names list = { .text = BUF_INIT(PATH_MAX) };
+    int rc = 0;
+
+    for (size_t i = 1; i < cli_folder_len(f); i++) {
+        if (cli_folder_at(f, i)->is_refused) {
+            add_name(&list, cli_folder_path(f, cli_folder_at(f, i)), false);
+        }
+    }
+    if (list.len != 0) {
+        rc = err_say(e, -EPERM,
+                     "whoever may read images could download these credentials; list each in %s "
+                     "and use a secret, or write '!PATH' there to send it: %s",
+                     f->ignore_file, finish_names(&list));
+    }
+    buf_release(&list.text);
+    return rc;
 }
 
-/* Names the entries that are sent although they are hidden. A directory stands for its files, and
- * .env files come first. */
+/* Names the entries that are sent although they are hidden. A directory stands for its files. */
 static void warn_of_hidden(const struct cli_folder *f, const char *dir)
 {
     struct names list = { .text = BUF_INIT(PATH_MAX) };
 
-    for (int pass = 0; pass < 2; pass++) {
-        for (size_t i = 1; i < cli_folder_len(f);) {
-            const struct cli_entry *x = cli_folder_at(f, i);
-            const struct str path = cli_folder_path(f, x);
-            if (x->is_hidden && is_env_file(path) == (pass == 0)) {
-                add_name(&list, path, x->type == USTAR_DIR);
-            }
-            i = x->is_hidden ? x->end : i + 1;
+    for (size_t i = 1; i < cli_folder_len(f);) {
+        const struct cli_entry *x = cli_folder_at(f, i);
+        if (x->is_hidden) {
+            add_name(&list, cli_folder_path(f, x), x->type == USTAR_DIR);
         }
+        i = x->is_hidden ? x->end : i + 1;
     }
     if (list.len != 0) {
         (void)cli_fail(
@@ -55,17 +68,6 @@ static void warn_of_hidden(const struct cli_folder *f, const char *dir)
             dir, finish_names(&list), f->ignore_file);
     }
     buf_release(&list.text);
-}
-
-/* A .env that no rule ignores may still have passwords. */
-static void note_env_file(const struct cli_folder *f, const char *dir)
-{
-    const struct cli_entry *x = cli_folder_find_at_top(f, ".env");
-
-    if (x != NULL && !x->is_hidden && x->type == USTAR_FILE) {
-        (void)cli_fail(0, "note: folder '%s': .env is sent; if it has passwords, list it in %s",
-                       dir, f->ignore_file);
-    }
 }
 
 void cli_folder_report(const struct cli_ctx *ctx, const struct cli_folder *f, const char *dir)
@@ -80,7 +82,9 @@ void cli_folder_report(const struct cli_ctx *ctx, const struct cli_folder *f, co
         const struct cli_entry *x = cli_folder_at(f, i);
         files += x->type != USTAR_DIR ? 1 : 0;
         bytes += x->stamp.size;
-        if (shows_all && x->type != USTAR_DIR) {
+        if (shows_all && x->is_refused) {
+            (void)cli_fail(0, "refused: %s", cli_folder_path(f, x).p);
+        } else if (shows_all && x->type != USTAR_DIR) {
             (void)cli_fail(0, "sent%s: %s", x->is_hidden ? " although ignored" : "",
                            cli_folder_path(f, x).p);
         }
@@ -97,6 +101,5 @@ void cli_folder_report(const struct cli_ctx *ctx, const struct cli_folder *f, co
                        left_out.len != 0 ? finish_names(&left_out) : "nothing");
     }
     buf_release(&left_out.text);
-    note_env_file(f, dir);
     warn_of_hidden(f, dir);
 }

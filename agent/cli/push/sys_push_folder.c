@@ -76,7 +76,13 @@ static int scan_folder(struct pushing *p, const struct cli_push_folder_args *arg
             p->bits[p->layers_len++] = UINT32_C(1) << bit;
         }
     }
-    cli_folder_report(p->to->ctx, &p->folder, args->dir);
+    const bool is_refused = cli_folder_check_credentials(&p->folder, e) != 0;
+    if (!is_refused || cli_args_has(&p->to->ctx->args, "show-files")) {
+        cli_folder_report(p->to->ctx, &p->folder, args->dir);
+    }
+    if (is_refused) {
+        return err_prefix(e, "folder '%s'", args->dir);
+    }
     if (args->suggests_install && (tool = cli_install_suggest_tool(&p->folder)) != NULL) {
         (void)cli_fail(
             0,
