@@ -15,6 +15,7 @@
 #include <sys/types.h>
 
 #include "agent/sandbox/sandbox_internal.h"
+#include "agent/sandbox/sandbox_mask.h"
 #include "common/sys/sys.h"
 
 enum { IDS_PER_SLOT = 65536, SLOT_LAYERS_MAX = 160 };
@@ -162,8 +163,9 @@ struct sandbox_job {
     int hostname_fd, hosts_fd, payload_in, payload_out;
     int secrets_fd;   /* the secrets directory; -1: the run has no secrets */
     void *secret_env; /* pages that hold the job's secret variables until its exec; NULL: none */
-    int retry_fd;     /* /run/agent/retry-after, which init reads at the end */
-    int dial_fd;      /* init's end of a SANDBOX_DOOR_DIALS or _TERMINAL socket, or -1 */
+    struct sandbox_mask *mask; /* for the log; NULL: there is no secret to find */
+    int retry_fd;              /* /run/agent/retry-after, which init reads at the end */
+    int dial_fd;               /* init's end of a SANDBOX_DOOR_DIALS or _TERMINAL socket, or -1 */
     struct sandbox_extensions extensions;
     /* When the job's process called exec. It records the time itself, since init may wake much
      * later. */
@@ -269,6 +271,9 @@ int sandbox_secrets_search(const struct sandbox_secret_parts *parts, int fd, uin
  * SANDBOX_SECRETS_MAX more entries. Their text is in *ret_pages until sandbox_secrets_forget(). */
 int sandbox_secrets_env(void **ret_pages, char **env, struct err *e);
 void sandbox_secrets_forget(void **pages);
+
+/* sys_secrets_mask.c: adds the run's secrets to *mask, as sandbox_mask_add() does. */
+int sandbox_secrets_make_mask(struct sandbox_mask **mask, struct err *e);
 
 /* What the job process reports through exec_pipe. */
 struct job_error {
@@ -387,8 +392,9 @@ struct pump_stream {
     int tail; /* the file stderr.tail; stderr only */
     enum sandbox_stream id;
     uint64_t total, kept;
-    uint64_t cap;           /* most bytes to keep; stdout only */
-    struct log_shape shape; /* stderr only */
+    uint64_t cap;              /* most bytes to keep; stdout only */
+    struct log_shape shape;    /* stderr only */
+    struct sandbox_mask *mask; /* stderr only; may be NULL */
     uint64_t marked_us;
     bool truncated;
     int error; /* the first write error; later bytes are dropped */
@@ -417,6 +423,8 @@ void sandbox_note_take(int exit_fd, enum sandbox_note_kind kind);
 /* Moves the pipe's waiting bytes to the file, a few MiB at most. Returns 1 if it moved any, else 0.
  * At end of file it sets s->pipe to -1. */
 int sandbox_pump_step(struct pump *p, struct pump_stream *s);
+/* Moves what is left in stderr's pipe, and what its mask has held back. */
+void sandbox_pump_drain_log(struct pump *p);
 /* Like sandbox_pump_step(), for bytes in memory that were written at wall_us. Returns s->error. */
 int sandbox_pump_put(struct pump *p, struct pump_stream *s, struct str bytes, int64_t wall_us);
 

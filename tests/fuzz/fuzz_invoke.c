@@ -18,8 +18,8 @@ static void as_answer(struct str text)
 
     (void)invoke_extension_events(text, &events);
     (void)invoke_route_of(STR("POST"), text, &id);
-    (void)invoke_trailer_error(text, STR("E"), detail, sizeof detail);
-    (void)invoke_error(text, str_slice(text, 0, text.n % 8), detail, sizeof detail);
+    (void)invoke_trailer_error(text, STR("E"), NULL, detail, sizeof detail);
+    (void)invoke_error(text, str_slice(text, 0, text.n % 8), NULL, detail, sizeof detail);
     if (!str_is_utf8(str_of(detail)) || strchr(detail, '\n') != NULL) {
         abort();
     }

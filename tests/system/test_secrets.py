@@ -3,10 +3,12 @@ import hashlib
 import json
 import os
 import pathlib
+import signal
 import time
 
 import pytest
 
+import worker_jobs
 from conftest import CORE_LIMIT_STAYS_0, children, wait_until
 from test_cluster import NAMES, own_cluster  # noqa: F401 (a fixture)
 from test_triggers import put
@@ -184,6 +186,29 @@ def test_a_secret_is_a_variable(seen, user):
         seen.cli("cancel", run)
         seen.wait_run(run)
     assert on_disk(seen) == [] and MARK not in seen.log()
+
+
+@pytest.mark.parametrize("user", ["0", "1000:1001"])
+def test_secrets_are_masked_in_the_log_and_not_in_the_output(seen, user):
+    seen.cli("secret", "set", "pin", stdin=b"1234567")
+    put(seen, "traces", 'cd $AGENT_SECRETS_DIR; echo $DB; (set -x; true $DB); exec >&2; '
+        'printf ${DB%-*}; sleep 0.1; echo -${DB##*-}; cat pin; echo; tail -1 tls-key; '
+        'printf " no line break"', user=user,
+        secrets={"db": {"env": "DB"}, "pin": "pin", "tls-key": "tls-key"})
+    run = run_of(seen, "traces")["id"]
+    assert seen.cli("logs", run).stdout == b"+ true ***\n***\n1234567\n*** no line break"
+    assert seen.cli("output", run).stdout == f"{MARK}\n".encode()
+
+
+def test_secrets_are_masked_in_a_workers_log_and_detail(node):
+    node.cli("secret", "set", "db", stdin=MARK.encode())
+    job = worker_jobs.Job(node, secrets=["db"], retries={"max": 0})
+    orders = {"lines": 2, "tag": MARK, "sleep": 0.2, "throw": f"no login with {MARK}"}
+    for _ in range(2):
+        run = job.call(**orders)
+        assert run.log == "*** 0\n*** 1\n" and run["detail"] == "Error: no login with ***"
+        assert MARK.encode() in run.output
+        worker_jobs.restart(node, lambda n: os.kill(n.agent_pid(), signal.SIGKILL))
 
 
 def test_what_no_variable_can_hold(seen):

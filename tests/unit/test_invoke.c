@@ -131,14 +131,14 @@ TEST(an_error_becomes_one_line)
     char detail[64];
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
-        assert_int_equal(
-            invoke_error(str_of(cases[i].body), str_of(cases[i].header), detail, sizeof detail),
-            cases[i].exit_code);
+        assert_int_equal(invoke_error(str_of(cases[i].body), str_of(cases[i].header), NULL, detail,
+                                      sizeof detail),
+                         cases[i].exit_code);
         assert_string_equal(detail, cases[i].detail);
     }
-    assert_int_equal(
-        invoke_trailer_error(STR("eyJlcnJvck1lc3NhZ2UiOiJ4In0="), STR("E"), detail, sizeof detail),
-        1);
+    assert_int_equal(invoke_trailer_error(STR("eyJlcnJvck1lc3NhZ2UiOiJ4In0="), STR("E"), NULL,
+                                          detail, sizeof detail),
+                     1);
     assert_string_equal(detail, "E: x");
 }
 

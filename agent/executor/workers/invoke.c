@@ -125,10 +125,11 @@ int invoke_extension_events(struct str body, uint8_t *ret)
     return 0;
 }
 
-int invoke_error(struct str body, struct str type, char *detail, size_t cap)
+int invoke_error(struct str body, struct str type, struct sandbox_mask *mask, char *detail,
+                 size_t cap)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    AUTO_BUF struct buf text = BUF_INIT(2 * cap + 2);
+    AUTO_BUF struct buf text = BUF_INIT(body.n + type.n + 2);
     struct str message = body; /* the fallback if the body is not the expected JSON */
 
     if (json_parse(body.p, body.n, NULL, &doc, NULL) == 0) {
@@ -138,9 +139,10 @@ int invoke_error(struct str body, struct str type, char *detail, size_t cap)
         }
     }
     const bool again = str_eqs(type, "Agent.Retry");
-    (void)buf_addstr(&text, str_slice(type, 0, cap));
+    /* The text is cut only afterwards, or the beginning of a secret could stay. */
+    sandbox_mask_text(mask, type, &text);
     (void)buf_adds(&text, type.n != 0 && message.n != 0 ? ": " : "");
-    (void)buf_addstr(&text, str_slice(message, 0, cap));
+    sandbox_mask_text(mask, message, &text);
     /* replace control characters: a run's detail must be one line */
     for (size_t i = 0; i < text.len; i++) {
         text.data[i] = (unsigned char)text.data[i] < ' ' ? ' ' : text.data[i];
@@ -150,7 +152,8 @@ int invoke_error(struct str body, struct str type, char *detail, size_t cap)
     return again ? INVOKE_AGAIN : 1;
 }
 
-int invoke_trailer_error(struct str body, struct str type, char *detail, size_t cap)
+int invoke_trailer_error(struct str body, struct str type, struct sandbox_mask *mask, char *detail,
+                         size_t cap)
 {
     char *bytes = mem_alloc(body.n + 1);
     size_t n = 0;
@@ -158,7 +161,7 @@ int invoke_trailer_error(struct str body, struct str type, char *detail, size_t 
     if (bytes == NULL || base64_read(body, bytes, body.n, &n) != 0) {
         n = 0;
     }
-    const int exit_code = invoke_error((struct str){ bytes, n }, type, detail, cap);
+    const int exit_code = invoke_error((struct str){ bytes, n }, type, mask, detail, cap);
     mem_free(bytes);
     return exit_code;
 }

@@ -6,6 +6,7 @@
 #define AGENT_EXECUTOR_WORKERS_INVOKE_H
 
 #include "agent/jobs/jobs.h"
+#include "agent/sandbox/sandbox_mask.h"
 #include "common/buf.h"
 
 enum {
@@ -43,10 +44,13 @@ enum invoke_route invoke_route_of(struct str method, struct str path, struct str
 int invoke_client_context(const struct run *run, const struct job *job, struct buf *out);
 
 /* Parses an error that a worker has posted; `type` is the value of the error-type header, if any.
- * Writes a text such as "TypeError: bad input" into detail, and returns the run's exit code. */
-int invoke_error(struct str body, struct str type, char *detail, size_t cap);
+ * Writes a text such as "TypeError: bad input" into detail, and returns the run's exit code.
+ * mask has the worker's secrets, or is NULL. */
+int invoke_error(struct str body, struct str type, struct sandbox_mask *mask, char *detail,
+                 size_t cap);
 /* Like invoke_error(), for the trailers of a streamed response, where the body is base64. */
-int invoke_trailer_error(struct str body, struct str type, char *detail, size_t cap);
+int invoke_trailer_error(struct str body, struct str type, struct sandbox_mask *mask, char *detail,
+                         size_t cap);
 
 /* Bits for the events that an extension registers for. Workers' note files store them: never
  * renumber. */

@@ -139,6 +139,9 @@ void invocation_hand(struct invocation *v, struct executor_worker *w)
      * that they stay out of its log. */
     w->rules.busy--;
     executor_worker_read_log(w);
+    if (w->rules.busy == 0) {
+        executor_worker_end_log_line(w);
+    }
     w->rules.busy++;
     join(v, w, 0);
     executor_worker_set_weight(w, a);
@@ -412,6 +415,9 @@ void invocation_end(struct invocation *v)
     const bool timed = v->result.reason == SANDBOX_EXIT && !v->resumed;
 
     executor_worker_read_log(w);
+    if (w->rules.busy == 1) {
+        executor_worker_end_log_line(w);
+    }
     if (v->end.has == 0) {
         executor_worker_measure_end(w, v->reads_whole || !timed || v->result.exit_code != 0,
                                     now - v->result.started_mono_us, &v->end);

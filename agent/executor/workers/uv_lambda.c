@@ -219,6 +219,7 @@ static void on_answer_data(void *arg, struct http_req *req, struct str data)
  * posting to the error route, or in the trailers of a streamed response. */
 static void answer_outcome(struct invocation *v, struct http_req *req)
 {
+    struct sandbox_mask *mask = executor_worker_get_mask(v->worker);
     static const char type_name[] = "Lambda-Runtime-Function-Error-Type";
     const struct str trailer = http_req_trailer(req, type_name);
     char detail[SANDBOX_TEXT_MAX] = "";
@@ -226,11 +227,11 @@ static void answer_outcome(struct invocation *v, struct http_req *req)
 
     if (v->is_error) {
         exit_code = invoke_error(buf_str(&v->error), http1_header(http_req_head(req), type_name),
-                                 detail, sizeof detail);
+                                 mask, detail, sizeof detail);
     } else if (trailer.n != 0) {
         exit_code =
             invoke_trailer_error(http_req_trailer(req, "Lambda-Runtime-Function-Error-Body"),
-                                 trailer, detail, sizeof detail);
+                                 trailer, mask, detail, sizeof detail);
     }
     invocation_answered(v, SANDBOX_EXIT, exit_code, detail, CLEAN_UP_US);
 }
@@ -305,7 +306,7 @@ static void on_init_error(void *arg, struct http_req *req, int status, struct st
     const struct http1_head *head = http_req_head(req);
     struct str type = http1_header(head, "Lambda-Runtime-Function-Error-Type");
     type = type.n != 0 ? type : http1_header(head, "Lambda-Extension-Function-Error-Type");
-    (void)invoke_error(body, type, r->text, sizeof r->text);
+    (void)invoke_error(body, type, executor_worker_get_mask(w), r->text, sizeof r->text);
     buf_reset(&w->starting.output);
     (void)buf_addstr(&w->starting.output, body);
     const uint64_t due = sys_mono_us() + INIT_ERROR_US;

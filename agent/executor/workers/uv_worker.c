@@ -34,7 +34,28 @@ static struct journal *journal_of(const struct executor_worker *w)
     return w->rules.busy == 1 && invocation_of(w) != NULL ? invocation_of(w)->journal : w->journal;
 }
 
-static void log_take(struct executor_worker *w, struct str bytes)
+static void make_mask(struct executor_worker *w, struct str secrets)
+{
+    w->is_mask_made = true;
+    if (sandbox_mask_add_encoded(&w->mask, secrets) != 0) {
+        base_out_of_memory("the mask of a worker's secrets");
+    }
+}
+
+/* A worker from before a restart gets the mask of its job's present secrets. */
+struct sandbox_mask *executor_worker_get_mask(struct executor_worker *w)
+{
+    AUTO_WIPED struct buf secrets = BUF_INIT(2 * SANDBOX_SECRETS_FILE_MAX);
+    struct err e = { .code = 0 };
+
+    if (!w->is_mask_made &&
+        cluster_collect_job_secrets(w->pool->node, w->pool->doc->job, NULL, 0, &secrets, &e) == 0) {
+        make_mask(w, buf_str(&secrets));
+    }
+    return w->mask;
+}
+
+static void log_store(struct executor_worker *w, struct str bytes)
 {
     struct buf *start = &w->starting.log;
 
@@ -46,6 +67,22 @@ static void log_take(struct executor_worker *w, struct str bytes)
         const size_t all = start->len + bytes.n - cut;
         buf_consume(start, all > START_LOG_MAX ? all - START_LOG_MAX : 0);
         (void)buf_addstr(start, str_slice(bytes, cut, SIZE_MAX));
+    }
+}
+
+static void log_take(struct executor_worker *w, struct str bytes)
+{
+    struct sandbox_mask *mask = executor_worker_get_mask(w);
+
+    log_store(w, mask != NULL ? sandbox_mask_feed(mask, bytes, false) : bytes);
+}
+
+void executor_worker_end_log_line(struct executor_worker *w)
+{
+    const struct str held = w->mask != NULL ? sandbox_mask_feed(w->mask, STR(""), true) : STR("");
+
+    if (held.n != 0) {
+        log_store(w, held);
     }
 }
 
@@ -108,9 +145,10 @@ void executor_worker_flush(struct executor_worker *w)
     } else {
         w->log_floods = w->log_bytes + journal_stop_pulling(j) >= LOG_CHUNK / 2;
         w->log_bytes = 0;
-        if (w->log_paused && j != w->journal && !w->log_floods) {
+        if (w->log_paused && j != w->journal && !w->log_floods &&
+            executor_worker_get_mask(w) == NULL) {
             /* Let the pool thread move the lines straight into the run's file, so that none is lost
-             * if the run outlives this process. */
+             * if the run outlives this process. Lines that need masking cannot go that way. */
             journal_pull(j, w->log_fd);
         } else if (w->log_paused) {
             executor_worker_read_log(w);
@@ -157,14 +195,14 @@ static void log_take_rest(struct executor_worker *w)
     size_t n = 0;
 
     executor_worker_read_log(w);
-    if (sandbox_output_open(w->pool->node->dirs.runs, w->facts.id, ATTEMPT, &o, NULL) != 0) {
-        return;
+    if (sandbox_output_open(w->pool->node->dirs.runs, w->facts.id, ATTEMPT, &o, NULL) == 0) {
+        while (sandbox_output_read(o, SANDBOX_STDERR, &pos, piece, sizeof piece, &n, NULL) == 0 &&
+               n != 0) {
+            log_take(w, (struct str){ piece, n });
+        }
+        sandbox_output_free(o);
     }
-    while (sandbox_output_read(o, SANDBOX_STDERR, &pos, piece, sizeof piece, &n, NULL) == 0 &&
-           n != 0) {
-        log_take(w, (struct str){ piece, n });
-    }
-    sandbox_output_free(o);
+    executor_worker_end_log_line(w);
 }
 
 /* ---- memory use ---- */
@@ -265,6 +303,7 @@ static void on_closed(struct loop_owner *o)
     fd_close(w->log_fd);
     fd_close(w->door_fd);
     lambda_extensions_free(w);
+    sandbox_mask_free(w->mask);
     buf_release(&w->starting.output);
     buf_release(&w->starting.log);
     mem_free(w);
@@ -404,6 +443,7 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
     if (rc == 0) {
         invoke_function_of(in.job, in.config->env.v, in.config->env.n,
                            invoke_variable(spec.env.v, spec.env.n, "_HANDLER"), &w->function);
+        make_mask(w, secrets);
         executor_note_write(w);
         w->lease.state = EXECUTOR_LEASE_NONE;
         rc = sandbox_client_run(n->launcher, &spec.spec, secrets, NULL, SANDBOX_NO_LEASE, e);

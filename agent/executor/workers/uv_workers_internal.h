@@ -95,6 +95,8 @@ struct executor_worker {
     int log_fd;
     uv_poll_t log_poll;
     bool log_paused, log_ended;
+    struct sandbox_mask *mask; /* see executor_worker_get_mask() */
+    bool is_mask_made;
     bool log_floods;                  /* it logged a lot before the last flush */
     size_t log_bytes;                 /* bytes logged since the last flush */
     struct journal *journal;          /* for log lines that belong to no run */
@@ -259,6 +261,11 @@ void executor_worker_yield_devices(struct executor_worker *w);
 void executor_worker_close(struct executor_worker *w);
 /* Reads all that is in the worker's log pipe into a journal. */
 void executor_worker_read_log(struct executor_worker *w);
+/* Stores the end of an unfinished line, which the mask has held back. Call it only while no run can
+ * continue that line. */
+void executor_worker_end_log_line(struct executor_worker *w);
+/* Returns the mask of the worker's secrets, or NULL if it has none. */
+struct sandbox_mask *executor_worker_get_mask(struct executor_worker *w);
 void executor_worker_resume_log(struct executor_worker *w);
 /* Flushes the worker's journal and those of its runs. */
 void executor_worker_flush(struct executor_worker *w);

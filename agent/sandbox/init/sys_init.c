@@ -679,8 +679,7 @@ static void init_drain(struct init *in)
     sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_RESPONSE);
     while (sandbox_pump_step(&in->pump, &in->pump.out) > 0) {
     }
-    while (sandbox_pump_step(&in->pump, &in->pump.err) > 0) {
-    }
+    sandbox_pump_drain_log(&in->pump);
     /* A run succeeds only if its whole output was stored. A write error is the node's fault, so the
      * run counts as lost and is retried, here or on another node. */
     const struct pump_stream *out = &in->pump.out;

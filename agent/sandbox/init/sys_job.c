@@ -557,6 +557,7 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
     }
     if (rc == 0 && job->spec.secrets) {
         rc = sandbox_secrets_env(&job->secret_env, env, &e);
+        rc = rc == 0 ? sandbox_secrets_make_mask(&job->mask, &e) : rc;
     }
     if (rc < 0 || env == NULL) {
         job_fail(125, &e);

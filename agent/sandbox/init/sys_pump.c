@@ -2,6 +2,7 @@
  * Copies stdout and stderr from their pipes to files with splice(), so that large outputs cost init
  * no memory. stdout is stored up to its limit; stderr is stored as a head and then a ring buffer.
  * Bytes that are not kept go to /dev/null, so that a job never blocks on its own output.
+ * The stderr of a run with secrets is not spliced: it passes through their mask.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -23,6 +24,7 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job)
                  .file = job->fd[SPAWN_FD_STDERR],
                  .tail = job->fd[SPAWN_FD_TAIL],
                  .id = SANDBOX_STDERR,
+                 .mask = job->mask,
                  .shape = sandbox_log_shape_of(job->spec.limits.log_bytes) },
         .index = job->fd[SPAWN_FD_INDEX],
         .null_fd = job->null_fd,
@@ -120,9 +122,26 @@ static ssize_t pump_move(struct pump *p, struct pump_stream *s, int to, uint64_t
     return n < 0 ? -errno : n;
 }
 
+static int pump_through_mask(struct pump *p, struct pump_stream *s)
+{
+    char piece[65536];
+    const ssize_t n = s->pipe >= 0 ? sys_read(s->pipe, piece, sizeof piece) : 0;
+
+    if (n > 0) {
+        const struct str bytes = { piece, (size_t)n };
+        (void)sandbox_pump_put(p, s, sandbox_mask_feed(s->mask, bytes, false), sys_wall_us());
+    } else if (n != -EAGAIN) {
+        s->pipe = fd_close(s->pipe);
+    }
+    return n > 0;
+}
+
 int sandbox_pump_step(struct pump *p, struct pump_stream *s)
 {
     int moved = 0;
+    if (s->mask != NULL) {
+        return pump_through_mask(p, s);
+    }
     for (int i = 0; i < STEPS_PER_CALL && s->pipe >= 0; i++) {
         uint64_t offset = 0;
         uint64_t max;
@@ -147,6 +166,17 @@ int sandbox_pump_step(struct pump *p, struct pump_stream *s)
         moved = 1;
     }
     return moved;
+}
+
+void sandbox_pump_drain_log(struct pump *p)
+{
+    struct pump_stream *s = &p->err;
+
+    while (sandbox_pump_step(p, s) > 0) {
+    }
+    if (s->mask != NULL) {
+        (void)sandbox_pump_put(p, s, sandbox_mask_feed(s->mask, STR(""), true), sys_wall_us());
+    }
 }
 
 int sandbox_pump_put(struct pump *p, struct pump_stream *s, struct str bytes, int64_t wall_us)

@@ -11,7 +11,7 @@
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/insist.h"
 
-enum { PART_MIN = 8 /* a shorter text would be found by chance */, PARTS_MAX = 256 };
+enum { PARTS_MAX = 256 };
 
 struct sandbox_secret_parts {
     struct {
@@ -27,32 +27,13 @@ struct sandbox_secret_parts {
 };
 
 /* Adds a part of the secret that was read last. */
-static void add_part(struct sandbox_secret_parts *x, struct str text)
+static void add_part(void *arg, struct str text)
 {
-    if (text.n >= PART_MIN && x->parts_len++ < PARTS_MAX) {
+    struct sandbox_secret_parts *x = arg;
+
+    if (text.n >= SANDBOX_MASK_MIN && x->parts_len++ < PARTS_MAX) {
         x->parts[x->parts_len - 1].text = text;
         x->parts[x->parts_len - 1].name = x->secrets[x->secrets_len - 1].name;
-    }
-}
-
-/* Adds the logins within a secret that is a URL or a file such as pip.conf, .npmrc or .netrc. */
-static void add_logins(struct sandbox_secret_parts *x, const char *secret)
-{
-    static const char *const keys[] = { "_authToken", "_auth", "password" };
-
-    for (const char *p = secret; (p = strstr(p, "://")) != NULL;) {
-        p += strlen("://");
-        const size_t n = strcspn(p, "@/ \t\r\n");
-        add_part(x, (struct str){ p, p[n] == '@' ? n + 1 : 0 });
-    }
-    for (size_t i = 0; i < ARRAY_LEN(keys); i++) {
-        for (const char *p = secret; (p = strstr(p, keys[i])) != NULL;) {
-            p += strlen(keys[i]);
-            const char *value = p + strspn(p, " \t=\"'");
-            if (value != p && *value != '$') { /* "${TOKEN}" is no login */
-                add_part(x, (struct str){ value, strcspn(value, " \t\r\n\"'") });
-            }
-        }
     }
 }
 
@@ -73,7 +54,7 @@ static int load_secret(struct sandbox_secret_parts *x, int dir, const char *file
         return rc;
     }
     add_part(x, str_trim(buf_str(text)));
-    add_logins(x, buf_cstr(text));
+    sandbox_mask_each_login(buf_str(text), add_part, x);
     return x->parts_len <= PARTS_MAX
                ? 0
                : err_say(
