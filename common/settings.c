@@ -176,6 +176,34 @@ static int check_exposure(const struct settings *s, struct err *e)
     return 0;
 }
 
+static int check_local_users(const struct settings *s, struct err *e)
+{
+    struct str word;
+    uint64_t uid;
+
+    for (struct str rest = str_of(s->auth.local_users); str_split(&rest, ',', &word);) {
+        if (str_u64_in(word, 0, UINT32_MAX - 1, &uid) != 0) {
+            return err_say(e, -EINVAL,
+                           "auth.local_users: '%.*s' is not a user's id; 'id -u NAME' prints it",
+                           STR_ARG(str_slice(word, 0, 64)));
+        }
+    }
+    return 0;
+}
+
+bool settings_has_local_user(const struct settings *s, uint32_t uid)
+{
+    struct str word;
+    uint64_t listed;
+
+    for (struct str rest = str_of(s->auth.local_users); str_split(&rest, ',', &word);) {
+        if (str_u64(word, &listed) == 0 && listed == uid) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static int check_limits(const struct settings *s, struct err *e)
 {
     const struct settings_sandbox *b = &s->sandbox;
@@ -347,6 +375,9 @@ int settings_check(const struct settings *s, struct err *e)
     }
     if (r == 0) {
         r = check_exposure(s, e);
+    }
+    if (r == 0) {
+        r = check_local_users(s, e);
     }
     if (r == 0) {
         r = check_network(&s->sandbox, e);

@@ -103,6 +103,7 @@ struct settings_shared_table {
 
 struct settings_auth {
     char tokens_file[SETTINGS_PATH_MAX];
+    char local_users[SETTINGS_LIST_MAX]; /* user ids, with commas between */
     bool insecure;
 };
 
@@ -306,6 +307,8 @@ int settings_parse_files(const struct settings_file *files, size_t files_len,
 /* What holds between keys: TLS key with certificate, replicas_min <= replicas, host network needs
  * tokens, no open API or gossip beyond loopback unless auth.insecure, … -EINVAL. */
 int settings_check(const struct settings *s, struct err *e);
+
+bool settings_has_local_user(const struct settings *s, uint32_t uid); /* in auth.local_users */
 
 /* Settings that settings_check() lets pass, but with which a node cannot work with other nodes. */
 enum settings_obstacle {

@@ -272,10 +272,15 @@ static const struct conf_key keys[] = {
           "File with hashed API tokens, one line each ('agent token new' prints it). node.user must be\n"
           "able to read it (root:agent, mode 640); SIGHUP reads it again. Not set: no token is asked\n"
           "for, which is allowed on loopback only." },
+    { AT(auth, local_users), .key = "local_users", .type = CONF_LIST, .def = "", .reloadable = true,
+      .help =
+          "The ids of this machine's users ('id -u NAME') who may use a node that asks for no token,\n"
+          "or gossips without a key. Each is its administrator, as are root, node.user and the user\n"
+          "who started it through sudo. Web hooks, health checks and /metrics are open to all." },
     { AT(auth, insecure), .key = "insecure", .type = CONF_BOOL, .def = "no",
       .help =
-          "yes: listen beyond loopback without TLS, tokens or gossip key. Anyone who reaches the ports\n"
-          "can then run programs on this machine." },
+          "yes: listen beyond loopback without TLS, tokens or gossip key. Anyone who reaches the ports,\n"
+          "and every local user, can then run programs on this machine." },
 
     /* --- issuers --- */
     { AT(issuers, lines), .key = "NAME", .type = CONF_NAMED, .def = "", .reloadable = true,

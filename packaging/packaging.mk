@@ -27,6 +27,7 @@ DOCS := $(B)/doc/agent.8 $(B)/doc/agent.conf.5 $(B)/doc/job.schema.json $(SHELLS
 install: $(B)/agent $(DOCS)
 	@packaging/install-settings packaging/agent.conf $(DESTDIR)$(SYSCONFDIR)/agent/agent.conf \
 		$(DESTDIR)/var/lib/agent $(DESTDIR)$(PREFIX)/bin/agent
+	@test -n "$(DESTDIR)" || packaging/admit-user $(SYSCONFDIR)/agent/agent.conf
 	install -D -m 755 $(B)/agent $(DESTDIR)$(PREFIX)/bin/agent
 	install -D -m 644 $(B)/doc/agent.8 $(DESTDIR)$(PREFIX)/share/man/man8/agent.8
 	install -D -m 644 $(B)/doc/agent.conf.5 $(DESTDIR)$(PREFIX)/share/man/man5/agent.conf.5

@@ -58,7 +58,10 @@ struct api_options {
     /* Looks up the hash of a token that `tokens` lacks among root's logins. `node` is the node
      * whose login counts; NULL: that of any member. May be NULL. */
     bool (*find_root)(void *arg, const uint8_t *hash, const char *node, struct token *ret);
-    void *arg; /* passed to iron, members, table, metrics, leave and find_root */
+    /* Does a node without tokens serve this local user? NULL: it serves everybody. */
+    bool (*admit_user)(void *arg, uint32_t uid);
+    int socket_diag; /* to find a client's user: common/sys/sys_socket_owner.h. Borrowed */
+    void *arg;       /* passed to iron, members, table, metrics, leave, find_root and admit_user */
     /* Write the audit trail into the node's data directory. Otherwise audit lines go only to the
      * log. */
     bool keeps_trail;

@@ -260,6 +260,9 @@ void api_terminal_ended(struct api *a, struct ulid run, int exit_code);
 
 /* -- uv_api_auth.c: authorization -- */
 
+/* A node without tokens serves only some of its machine's users. Returns false after sending a 403.
+ * route is the one that the request's path names, or NULL. */
+bool api_local_user_may(struct api_call *c, const struct api_route *route);
 /* Authorizes the request, or returns false after sending an error response. c->route and c->param
  * must be set if there is a route. */
 bool api_auth_may(struct api_call *c);

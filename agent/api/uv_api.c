@@ -211,14 +211,14 @@ void api_request(struct api *a, struct http_req *req, const struct api_socket *s
         return;
     }
     c->socket = socket;
-    if (!api_unwrap_forwarded(c)) {
+    const enum api_found found = api_route_find(c->head->method, c->head->path, &m);
+    if (!api_local_user_may(c, m.route) || !api_unwrap_forwarded(c)) {
         return;
     }
     if (c->socket == NULL && api_is_peer(c)) {
         api_peer(c);
         return;
     }
-    enum api_found found = api_route_find(c->head->method, c->head->path, &m);
     if (found == API_FOUND) {
         c->route = m.route;
         c->second = m.second;

@@ -4,6 +4,8 @@
  *   Origin (403) ─┬─ no tokens here, or an open route ─> Host (403) ──────────────┬─> handler
  *                 └─ otherwise ─> token (401) ─> scope (403) ─> prefix (403, 404) ┘
  *
+ * Before all that, a node without tokens checks which local user holds the client's socket (403).
+ *
  * Web hooks are sent to host names that a node does not know. So api_hook() checks Host only for
  * hooks without a signature: a page in a browser cannot sign. A hook's "origins" pass the check of
  * Origin.
@@ -71,6 +73,43 @@ static void refuse_token(struct api_call *c, bool given, const char *why)
                               : "Bearer realm=\"agent\"");
     }
     refuse(c, 401, "unauthorized", "%s", why);
+}
+
+/* -- local users -- */
+
+/* Without TLS, Agent-Node is all that a node's request needs: it could claim to be a runner's. */
+static bool is_open_to_all_users(const struct api_call *c, const struct api_route *route)
+{
+    return route != NULL && (route->scopes == 0 || strcmp(route->pattern, "/metrics") == 0) &&
+           http1_header(c->head, "Agent-Node").p == NULL;
+}
+
+bool api_local_user_may(struct api_call *c, const struct api_route *route)
+{
+    const struct api *a = c->api;
+    uint32_t uid = 0;
+
+    if (a->tokens != NULL || a->node->settings.auth.insecure || a->opt.admit_user == NULL) {
+        return true;
+    }
+    if (c->socket != NULL || http_req_is_inner(c->req) || is_open_to_all_users(c, route)) {
+        return true;
+    }
+    if (!http_req_find_owner(c->req, a->opt.socket_diag, &uid)) {
+        refuse(c, 403, "forbidden_user",
+               "this node serves only users of its own machine, and none of them holds this "
+               "connection; for other clients, set auth.tokens_file");
+        return false;
+    }
+    if (!a->opt.admit_user(a->opt.arg, uid)) {
+        refuse(c, 403, "forbidden_user",
+               "this node does not serve the local user %u: use sudo, or add %u to local_users in "
+               "the section [auth] of agent.conf and run 'sudo systemctl reload agent' (or start "
+               "the node with --auth.local_users=%u)",
+               uid, uid, uid);
+        return false;
+    }
+    return true;
 }
 
 /* -- host and origin -- */

@@ -176,6 +176,11 @@ struct node {
     struct status *status;
     struct successes *successes;
     struct token_uses *token_uses;
+    /* The local user whom the API or gossip has refused last. */
+    struct node_refused_user {
+        uint32_t uid;
+        int64_t at_us; /* 0: nobody was refused */
+    } refused_user;
 };
 
 extern const struct node_part base_part;

@@ -13,6 +13,7 @@
 #include "agent/cluster/uv_keyring.h"
 #include "agent/daemon/daemon.h"
 #include "agent/daemon/secrets.h"
+#include "agent/daemon/sys_local_users.h"
 #include "agent/daemon/sys_role.h"
 #include "agent/daemon/uv_root.h"
 #include "agent/gossip/uv_gossip.h"
@@ -29,6 +30,7 @@
 #include "common/sys/sys.h"
 #include "common/sys/sys_keyring.h"
 #include "common/sys/sys_settings.h"
+#include "common/sys/sys_socket_owner.h"
 #include "common/sys/sys_sqlite.h"
 #include "common/sys/sys_token.h"
 #include "common/version.h"
@@ -54,6 +56,7 @@ struct daemon {
     uv_signal_t term, intr, quit, hup, usr1, usr2;
     struct settings settings;
     struct daemon_root root;
+    int socket_diag;                /* common/sys/sys_socket_owner.h */
     struct buf gossip_keys;         /* kept until gossip starts */
     struct tls_context *tls_server; /* NULL: plain HTTP */
     struct tls_context *tls_client; /* for calls to other nodes; NULL with plain HTTP */
@@ -556,6 +559,17 @@ static bool find_root(void *arg, const uint8_t *hash, const char *node, struct t
     return daemon_root_find(&d->root, hash, node, ret);
 }
 
+static bool admit_user(void *arg, uint32_t uid)
+{
+    const struct daemon *d = arg;
+
+    if (daemon_serves_local_user(&d->settings, uid)) {
+        return true;
+    }
+    d->node->refused_user = (struct node_refused_user){ uid, sys_wall_us() };
+    return false;
+}
+
 static void tls_metrics(const struct daemon *d, struct buf *out)
 {
     if (d->tls_server == NULL) {
@@ -684,6 +698,7 @@ static int gossip_start(struct daemon *d, struct err *e)
                                   .on_member = on_member,
                                   .on_message = on_message,
                                   .on_mismatch = on_mismatch,
+                                  .socket_diag = d->socket_diag,
                                   .arg = d };
 
     if (d->settings.gossip.listen[0] == '\0') {
@@ -691,6 +706,9 @@ static int gossip_start(struct daemon *d, struct err *e)
     }
     (void)snprintf(dir, sizeof(dir), "%s/db", d->settings.node.data_dir);
     gossip_settings(d, &settings);
+    if (settings.key_file[0] == '\0' && !d->settings.auth.insecure) {
+        opt.admit_user = admit_user;
+    }
     http_place(&d->settings, &opt.meta);
     opt.meta.is_runner = base_is_runner(d->node);
     opt.meta.cluster = roster_hash_cluster_id(d->node);
@@ -756,6 +774,8 @@ static int start(struct daemon *d, struct err *e)
                                      .metrics = more_metrics,
                                      .leave = leave,
                                      .find_root = find_root,
+                                     .admit_user = admit_user,
+                                     .socket_diag = d->socket_diag,
                                      .arg = d,
                                      .tokens = tokens };
     rc = api_start(&api, &d->api, e);
@@ -790,6 +810,7 @@ int daemon_agent(int argc, char **argv)
     }
     sys_log_init((enum log_level)d.settings.log.level, (enum log_format)d.settings.log.format,
                  "agent");
+    d.socket_diag = sys_socket_owner_open(); /* the filter allows no new netlink socket */
     if (sandbox_agent_confine(&e) != 0) {
         log_error("%s", err_text(&e));
         return 1;

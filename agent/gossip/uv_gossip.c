@@ -423,6 +423,8 @@ static int shell_new(const struct gossip_options *opt, struct gossip_shell **ret
     s->on_message = opt->on_message;
     s->arg = opt->arg;
     s->on_mismatch = opt->on_mismatch;
+    s->admit_user = opt->admit_user;
+    s->socket_diag = opt->socket_diag;
     s->meta = opt->meta;
     if (s->meta.boot == 0) {
         s->meta.boot = (uint64_t)(sys_wall_us() / 1000) << 20 | (sys_random_u64() & 0xFFFFF);

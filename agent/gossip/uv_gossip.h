@@ -35,6 +35,10 @@ struct gossip_options {
     /* Called when a packet or stream was refused because a setting differs. It must not call the
      * shell. May be NULL. */
     void (*on_mismatch)(void *arg, enum gossip_mismatch why);
+    /* For gossip without a key on loopback: may this local user's sockets take part? It must not
+     * call the shell. NULL: the owners of sockets are not checked. */
+    bool (*admit_user)(void *arg, uint32_t uid);
+    int socket_diag; /* to find those owners: common/sys/sys_socket_owner.h. Borrowed */
     void *arg;
 };
 

@@ -59,6 +59,8 @@ struct gossip_shell {
     void (*on_member)(void *arg, enum gossip_change change, const struct gossip_view *m);
     void (*on_message)(void *arg, struct str from, uint8_t channel, struct str bytes);
     void (*on_mismatch)(void *arg, enum gossip_mismatch why);
+    bool (*admit_user)(void *arg, uint32_t uid);
+    int socket_diag;
     void *arg;
     void (*on_left)(void *arg);
     void *left_arg;

@@ -4,6 +4,7 @@
 
 #include "agent/gossip/sys_gossip.h"
 #include "agent/gossip/uv_gossip_internal.h"
+#include "common/sys/sys_socket_owner.h"
 
 enum { LISTEN_BACKLOG = 512 };
 
@@ -14,6 +15,35 @@ static void datagram_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
     buf->len = sizeof(s->datagrams);
 }
 
+/* Any local user can send a datagram from the address of somebody else's socket (IP_PKTINFO). So
+ * none counts that has our own address, or that comes before a stream has brought a member. */
+static bool is_sender_admitted(struct gossip_shell *s, const struct sockaddr *from,
+                               const struct gossip_addr *address)
+{
+    struct gossip_view m;
+    bool has_members = false;
+    bool is_member = false;
+    uv_os_fd_t fd = -1;
+    uint32_t uid = 0;
+
+    if (s->admit_user == NULL) {
+        return true;
+    }
+    for (uint32_t cursor = 0; gossip_next(s->core, &cursor, &m);) {
+        const bool is_sender = gossip_addr_same(&m.addr, address);
+        if (m.self && is_sender) {
+            return false;
+        }
+        has_members = has_members || !m.self;
+        is_member = is_member || is_sender;
+    }
+    (void)uv_fileno((uv_handle_t *)&s->udp, &fd);
+    if (!sys_socket_owner_of_sender(s->socket_diag, fd, from, &uid)) {
+        return is_member; /* it has announced that it leaves, and has exited */
+    }
+    return s->admit_user(s->arg, uid) && has_members;
+}
+
 static void datagram(uv_udp_t *udp, ssize_t n, const uv_buf_t *buf, const struct sockaddr *from,
                      unsigned flags)
 {
@@ -21,6 +51,9 @@ static void datagram(uv_udp_t *udp, ssize_t n, const uv_buf_t *buf, const struct
     struct gossip_event ev = { .type = GOSSIP_EV_PACKET };
 
     if (n <= 0 || from == NULL || s->closing || !gossip_sock_from(from, &ev.from)) {
+        return;
+    }
+    if (!is_sender_admitted(s, from, &ev.from)) {
         return;
     }
     if ((flags & UV_UDP_PARTIAL) != 0) {

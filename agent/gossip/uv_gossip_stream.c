@@ -12,6 +12,7 @@
 #include "agent/gossip/sys_gossip.h"
 #include "agent/gossip/uv_gossip_internal.h"
 #include "common/mem.h"
+#include "common/sys/sys_socket_owner.h"
 
 struct stream {
     struct loop_owner owner;
@@ -243,6 +244,17 @@ static void write_out(struct stream *st)
 
 /* --- incoming streams --- */
 
+static bool is_client_admitted(const struct stream *st)
+{
+    const struct gossip_shell *s = st->shell;
+    uv_os_fd_t fd = -1;
+    uint32_t uid = 0;
+
+    return s->admit_user == NULL ||
+           (uv_fileno((const uv_handle_t *)&st->tcp, &fd) == 0 &&
+            sys_socket_owner_of_client(s->socket_diag, fd, &uid) && s->admit_user(s->arg, uid));
+}
+
 void gossip_stream_accept(struct gossip_shell *s)
 {
     struct stream *st = stream_new(s, false);
@@ -257,7 +269,7 @@ void gossip_stream_accept(struct gossip_shell *s)
     if (uv_accept((uv_stream_t *)&s->listener, (uv_stream_t *)&st->tcp) != 0 ||
         s->in_len > GOSSIP_STREAMS_MAX || s->leaving ||
         uv_tcp_getpeername(&st->tcp, (struct sockaddr *)&sa, &n) != 0 ||
-        !gossip_sock_from((struct sockaddr *)&sa, &st->peer)) {
+        !gossip_sock_from((struct sockaddr *)&sa, &st->peer) || !is_client_admitted(st)) {
         s->stream_drops++;
         stream_end(st);
         return;
@@ -304,6 +316,19 @@ void gossip_stream_close(struct gossip_shell *s, uint32_t id)
 
 /* --- outgoing streams --- */
 
+/* Another user may have taken the port of a member that is down. */
+static bool is_server_admitted(const struct stream *st)
+{
+    const struct gossip_shell *s = st->shell;
+    struct sockaddr_storage sa;
+    uint32_t uid = 0;
+
+    return s->admit_user == NULL ||
+           (gossip_sock_to(&st->peer, s->family, &sa) == 0 &&
+            sys_socket_owner_of_listener(s->socket_diag, (const struct sockaddr *)&sa, &uid) &&
+            s->admit_user(s->arg, uid));
+}
+
 static void connected(uv_connect_t *req, int status)
 {
     struct stream *st = req->data;
@@ -313,6 +338,10 @@ static void connected(uv_connect_t *req, int status)
     }
     if (status != 0) {
         report_failed(st, failure_of(st, status));
+        return;
+    }
+    if (!is_server_admitted(st)) {
+        report_failed(st, GOSSIP_FAIL_REFUSED);
         return;
     }
     st->connected = true;

@@ -125,6 +125,9 @@ struct str http_req_trailer(const struct http_req *req, const char *name);
 const char *http_req_peer(const struct http_req *req);
 /* Replaces that address with the one that a trusted proxy names, unless that is too long. */
 void http_req_set_peer(struct http_req *req, struct str address);
+/* Finds the user of this machine who holds the client's socket; false if there is none. The answer
+ * is kept for the connection. diag: see common/sys/sys_socket_owner.h. */
+bool http_req_find_owner(struct http_req *req, int diag, uint32_t *ret_uid);
 bool http_req_is_inner(const struct http_req *req); /* it came by http_server_connect() */
 bool http_req_is_tls(const struct http_req *req);
 /* The first DNS name in the peer's certificate, verified against the context's authorities, still

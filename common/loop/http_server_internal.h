@@ -77,7 +77,9 @@ struct http_conn {
     size_t held;           /* queued response bytes: this connection's part of server->held */
     uint64_t body_at_ms;   /* start of the interval in which body_bytes are counted */
     uint64_t body_bytes;   /* body bytes read in that interval, for the rate check */
+    uint32_t owner;        /* the client's user, if has_owner: see http_req_find_owner() */
     uint8_t wait;          /* enum http_wait */
+    bool has_owner;
     bool in_pump;
     bool closing;  /* uv_close() was called */
     bool reading;  /* uv_read_start() is active */

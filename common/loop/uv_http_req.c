@@ -6,6 +6,7 @@
 
 #include "common/loop/http_server_internal.h"
 #include "common/mem.h"
+#include "common/sys/sys_socket_owner.h"
 
 /* -- creating and ending -- */
 
@@ -208,6 +209,20 @@ void http_req_set_peer(struct http_req *req, struct str address)
     if (address.n < sizeof(req->peer)) {
         (void)str_copy(req->peer, sizeof(req->peer), address);
     }
+}
+
+bool http_req_find_owner(struct http_req *req, int diag, uint32_t *ret_uid)
+{
+    struct http_conn *c = req->conn;
+    uv_os_fd_t fd = -1;
+
+    if (!c->has_owner && !c->inner && uv_fileno(&c->uv.handle, &fd) == 0) {
+        c->has_owner = sys_socket_owner_of_client(diag, fd, &c->owner);
+    }
+    if (c->has_owner) {
+        *ret_uid = c->owner;
+    }
+    return c->has_owner;
 }
 
 bool http_req_is_inner(const struct http_req *req)

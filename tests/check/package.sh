@@ -116,7 +116,7 @@ if [ "$(id -u)" -eq 0 ]; then
     mkdir -p "$root"/{bin,usr/bin,usr/sbin,etc,dev,proc,tmp,run} \
         "$root"/var/lib/dpkg/{info,updates}
     : >"$root/var/lib/dpkg/status"
-    for tool in sh rm rmdir cat mkdir chmod find sed; do
+    for tool in sh rm rmdir cat mkdir chmod find grep sed; do
         path=$(command -v "$tool")
         cp -L "$path" "$root/bin/$tool"
         ldd "$path" | grep -o '/[^ ]*' | while read -r lib; do
@@ -188,7 +188,8 @@ if [ "$(id -u)" -eq 0 ]; then
         grep -qx 'deb-systemd-helper --quiet was-enabled agent.service' "$root/calls" ||
         fail "the unit was not enabled"
     echo '# edited' >>"$root/etc/agent/agent.conf"
-    in_root -i "$deb"
+    SUDO_UID=4321 in_root -i "$deb"
+    grep -q '^local_users = ' "$root/etc/agent/agent.conf" || fail "sudo's user was not admitted"
     grep -qx '# edited' "$root/etc/agent/agent.conf" || fail "an upgrade lost the edited agent.conf"
     in_root -r agent
     [ -e "$root/usr/bin/agent" ] && fail "the binary is left after remove"

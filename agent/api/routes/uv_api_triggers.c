@@ -14,7 +14,6 @@
 #include "common/digest.h"
 #include "common/mem.h"
 #include "common/seal.h"
-#include "common/sys/sys_tcp_owner.h"
 #include "common/text.h"
 
 enum { HOOK_ORIGIN_MAX = 255, ECHO_MAX = 2048, QUERY_TIME_CAP = 64 };
@@ -270,12 +269,14 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
  * `agent dev` serves only its own user. Returns false after sending a 403. */
 static bool page_may(struct api_call *c)
 {
-    const struct settings *s = &c->api->node->settings;
+    uint32_t uid = 0;
 
     if (!find_rules(c).is_open) {
         return true;
     }
-    if (s->is_rootless && !sys_tcp_is_own_client(http_req_peer(c->req), s->http.listen)) {
+    /* In the user namespace of `agent dev`, its user has the id 0. */
+    if (c->api->node->settings.is_rootless &&
+        (!http_req_find_owner(c->req, c->api->opt.socket_diag, &uid) || uid != 0)) {
         api_fail(c, 403, "forbidden_host",
                  "only the user who started 'agent dev' can call its hooks without a signature");
         return false;

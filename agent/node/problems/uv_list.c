@@ -184,6 +184,20 @@ static void report_proxy(struct node *n, const struct problem_sink *sink)
     }
 }
 
+/* A refusal is listed for a day, so that that of a nightly script is seen. */
+static void report_refused_user(struct node *n, const struct problem_sink *sink)
+{
+    const int64_t listed_us = INT64_C(86400) * 1000000;
+    const struct node_refused_user *u = &n->refused_user;
+    const char *name = n->settings.node.name;
+
+    if (u->at_us != 0 && sink->now_us - u->at_us < listed_us &&
+        !settings_has_local_user(&n->settings, u->uid)) {
+        problem_report(sink, make_node_problem(PROBLEM_USER_REFUSED, name, u->at_us),
+                       "%s has refused the local user %u", name, u->uid);
+    }
+}
+
 /* Other programs are usual, so they are reported only when they use a quarter of the node. */
 static void report_foreign_memory(struct node *n, const struct problem_sink *sink)
 {
@@ -351,6 +365,7 @@ static const struct {
     { report_own_warnings, NODE_PROBLEMS_OWN },
     { report_mismatch, NODE_PROBLEMS_OWN },
     { report_proxy, NODE_PROBLEMS_OWN },
+    { report_refused_user, NODE_PROBLEMS_OWN },
     { report_foreign_memory, NODE_PROBLEMS_OWN },
     { report_unavailable_volumes, NODE_PROBLEMS_OWN },
     { node_risks_report, NODE_PROBLEMS_CLUSTER },

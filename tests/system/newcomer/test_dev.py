@@ -164,7 +164,7 @@ def test_layers_with_owners_and_deleted_files(user):
 
 
 def test_where_commands_go(network, user):
-    with contextlib.closing(Node(network, node__name="real")) as real:
+    with contextlib.closing(Node(network, node__name="real", auth__local_users=user.uid)) as real:
         real.start()
         user.sh(f"agent login {real.addr} --name prod")
         config = user.home / ".config"
