@@ -329,6 +329,9 @@ static void read_member_from_gossip(const struct node *n, struct member *m,
     m->level = meta.level;
     m->outdated = meta.level < PROTOCOL_OLDEST;
     m->announced = meta.fitness;
+    const struct member *known = find_member_by_name(n, v->name);
+    m->shares_table = cluster_get_origin(n) == 0 ||
+                      (known != NULL && known->boot == m->boot && known->shares_table);
     m->has_other_origin = cluster_refuses_origin(n, m);
     m->foreign = m->has_other_origin || (meta.cluster != 0 && roster_hash_cluster_id(n) != 0 &&
                                          meta.cluster != roster_hash_cluster_id(n));
@@ -376,6 +379,15 @@ void cluster_on_member_changed(struct node *n, enum gossip_change change,
         member_add_or_update(n, &m);
     } else if (known != NULL) {
         remove_member(n, known);
+    }
+}
+
+void member_note_table_message(struct node *n, struct str name)
+{
+    struct member *m = find_member_by_name(n, name);
+
+    if (m != NULL && !m->foreign) {
+        m->shares_table = true;
     }
 }
 

@@ -39,9 +39,12 @@ struct member {
     bool is_runner; /* the member only executes: it keeps no data, and has no duty and no vote */
     bool alive;
     bool draining;
-    bool hidden;           /* not an agent, or refused: the member gets no requests */
-    bool outdated;         /* hidden, because its release is older than the previous one */
-    bool foreign;          /* hidden, because its cluster.id or its origin differs */
+    bool hidden;   /* not an agent, or refused: the member gets no requests */
+    bool outdated; /* hidden, because its release is older than the previous one */
+    bool foreign;  /* hidden, because its cluster.id or its origin differs */
+    /* This node had no data when it met the member's process, or has taken a message of its table.
+     * Their origins may differ until the rows have spread, but they are one cluster. */
+    bool shares_table;
     bool has_other_origin; /* see origin.h */
     uint64_t refused_ms;   /* while hidden for a refused certificate: the next probe; else 0 */
     uint64_t gone_ms;      /* when the member stopped being alive; 0 while it is alive */

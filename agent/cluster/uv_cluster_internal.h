@@ -43,6 +43,7 @@ void member_hide_after_tls_refusal(struct node *n, struct str name, const char *
  * probe if a certificate is still refused, and otherwise lets the member get requests again. */
 void member_update_tls_refusal(struct node *n, struct str name, bool is_refused);
 
+void member_note_table_message(struct node *n, struct str name);
 /* Says why a member is `foreign`. */
 const char *member_explain_foreign(const struct member *m);
 

@@ -48,15 +48,20 @@ static uint64_t read_stored_origin(const struct node *n)
     return lowest;
 }
 
-uint64_t cluster_get_origin(const struct node *n)
+static uint64_t derive_origin(const struct node *n)
 {
     struct table_sizes sizes;
 
+    table_sizes(table_core(n->table), &sizes);
+    return origin_from_creation(sizes.created_ms);
+}
+
+uint64_t cluster_get_origin(const struct node *n)
+{
     if (n->cluster->origin != 0 || !has_users_rows(n)) {
         return n->cluster->origin;
     }
-    table_sizes(table_core(n->table), &sizes);
-    return origin_from_creation(sizes.created_ms);
+    return derive_origin(n);
 }
 
 bool cluster_is_other_origin(const struct node *n, struct str name, uint64_t origin, uint64_t disk)
@@ -64,7 +69,7 @@ bool cluster_is_other_origin(const struct node *n, struct str name, uint64_t ori
     const uint64_t own = cluster_get_origin(n);
     char key[KEY_CAP];
 
-    if (own == 0 || origin == 0 || origin == own ||
+    if (own == 0 || origin == 0 || origin == own || origin == derive_origin(n) ||
         table_get(table_core(n->table), TABLE_DECISION, STR(""), format_origin_key(origin, key),
                   NULL)) {
         return false;
@@ -79,7 +84,8 @@ bool cluster_refuses_origin(const struct node *n, const struct member *m)
     if (m->level < PROTOCOL_0_7) {
         return n->cluster->began_alone_with_data && roster_joins_only_others(n);
     }
-    return cluster_is_other_origin(n, str_of(m->name), m->announced.origin, m->announced.disk);
+    return !m->shares_table &&
+           cluster_is_other_origin(n, str_of(m->name), m->announced.origin, m->announced.disk);
 }
 
 void cluster_adopt_origin(struct node *n, const struct member *m)

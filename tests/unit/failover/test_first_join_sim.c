@@ -82,3 +82,34 @@ SCENARIO(a_member_returns_after_all_other_disks_were_replaced)
     SCRIPT_AWAIT(count_jobs(2) == 2);
     virtual_cluster_stop();
 }
+
+static bool has_refused_member(size_t host)
+{
+    LIST_EACH (pos, member_list(virtual_hosts[host].node)) {
+        if (LIST_ITEM(pos, struct member, link)->foreign) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* The job reaches the others before the origin's row and the roster's rows do. */
+SCENARIO(data_that_comes_in_a_clusters_first_moment_parts_no_nodes)
+{
+    for (uint64_t seed = 1; seed <= 8; seed++) {
+        script_begin(&(struct script_cluster){ .seed = seed, .nodes = 1, .replicas = 2 });
+        for (size_t i = 1; i < 3; i++) {
+            virtual_node_start(&virtual_hosts[i]);
+            for (unsigned ms = 0;
+                 ms < 9000 && !virtual_node_sees(&virtual_hosts[0], &virtual_hosts[i]); ms++) {
+                virtual_run(virtual_now_us() + 1000);
+            }
+        }
+        script_apply_named(0, "one", "");
+        for (unsigned step = 0; step < 300; step++) {
+            virtual_run(virtual_now_us() + 10000);
+            assert_false(has_refused_member(0) || has_refused_member(1) || has_refused_member(2));
+        }
+        virtual_cluster_stop();
+    }
+}
