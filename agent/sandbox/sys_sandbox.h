@@ -409,10 +409,17 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
 /* Updates r's disk peaks from the current usage of the sandbox's root file system. With `hits`,
  * also sets the enum sandbox_hit bits of file systems that are full. Runs inside the sandbox. */
 void sandbox_hits_check(struct sandbox_result *r, bool hits);
-/* These run in init, for the processes that have outlived the job's own. A reader is one whose
- * stdin is a pipe. A process is busy if it computes or waits for a disk, or if its stdin is a
- * closed pipe that no server has, and it has input left or a TCP connection. Returns 0 for none. */
-pid_t sandbox_find_busy_process(void);
+/* What the processes do that have outlived the job's own. A reader is a process whose stdin is a
+ * pipe. Here it counts only if that pipe is closed, and no server has it too. */
+struct sandbox_work {
+    /* A process that computes or waits for a disk, or a reader with input left or a TCP connection;
+     * or 0. */
+    pid_t busy;
+    pid_t reader;          /* any reader; or 0 */
+    uint64_t readers_hash; /* changes whenever a reader has run */
+};
+/* These run in init. */
+struct sandbox_work sandbox_find_work(void);
 void sandbox_kill_all_but_readers(void);
 /* Lets the launcher measure how full a live sandbox's file systems are, through its init's /proc
  * entry. Values that cannot be read stay 0. */

@@ -587,9 +587,15 @@ static void init_serve_terminal(struct init *in)
     }
 }
 
+/* A reader that has taken all its input may sleep between two lines. */
+struct reading {
+    uint64_t idle_us; /* after a sleep of this length it counts as idle */
+    uint64_t hash, changed_us;
+};
+
 /* Waits until no process works. Returns 0, or one that still does at until_us. One look is not
  * enough, because work may pass between processes during it. */
-static pid_t init_await_work(struct init *in, uint64_t until_us)
+static pid_t init_await_work(struct init *in, struct reading *seen, uint64_t until_us)
 {
     enum { IDLE_LOOKS = 3, BUSY_MS = 5 };
 
@@ -599,8 +605,14 @@ static pid_t init_await_work(struct init *in, uint64_t until_us)
             { .fd = in->pump.out.pipe, .events = POLLIN },
             { .fd = in->pump.err.pipe, .events = POLLIN },
         };
-        const pid_t busy = sandbox_find_busy_process();
-        if (busy != 0 && sys_mono_us() >= until_us) {
+        const struct sandbox_work work = sandbox_find_work();
+        const uint64_t now_us = sys_mono_us();
+        if (work.readers_hash != seen->hash) {
+            *seen = (struct reading){ seen->idle_us, work.readers_hash, now_us };
+        }
+        const pid_t reader = now_us - seen->changed_us < seen->idle_us ? work.reader : 0;
+        const pid_t busy = work.busy != 0 ? work.busy : reader;
+        if (busy != 0 && now_us >= until_us) {
             return busy;
         }
         idle = busy != 0 ? 0 : idle + 1;
@@ -618,18 +630,21 @@ static pid_t init_await_work(struct init *in, uint64_t until_us)
 static void init_await_rest(struct init *in)
 {
     enum { WAIT_MIN_MS = 1000 }; /* a process that was just started, or killed, is busy too */
+    enum { IDLE_MAX_MS = 5000 };
     const uint64_t grace_ms = in->job->spec.limits.grace_ms;
-    const uint64_t until_us =
-        sys_mono_us() + (grace_ms > WAIT_MIN_MS ? grace_ms : WAIT_MIN_MS) * 1000;
+    const uint64_t wait_ms = grace_ms > WAIT_MIN_MS ? grace_ms : WAIT_MIN_MS;
+    const uint64_t until_us = sys_mono_us() + wait_ms * 1000;
+    struct reading seen = { .idle_us =
+                                (wait_ms / 2 < IDLE_MAX_MS ? wait_ms / 2 : IDLE_MAX_MS) * 1000 };
     struct sys_proc_stat st = { .name = "" };
 
     in->deadline_us = 0;
     sandbox_seccomp_set_key(in->filter_key);
-    pid_t busy = init_await_work(in, until_us);
+    pid_t busy = init_await_work(in, &seen, until_us);
     if (busy == 0 && !in->alone && in->why == 0) {
         /* A server that was left running may keep a reader from seeing the end of its input. */
         sandbox_kill_all_but_readers();
-        busy = init_await_work(in, until_us + WAIT_MIN_MS * UINT64_C(1000));
+        busy = init_await_work(in, &seen, until_us + WAIT_MIN_MS * UINT64_C(1000));
     }
     if (busy != 0 && in->status == 0) {
         (void)sys_proc_read_stat(busy, &st);

@@ -183,7 +183,9 @@ LISTEN = "nc -l -p 8000 -e sh -c '{}' & until netstat -ltn | grep -q 8000; do sl
     LISTEN.format("read -r line; sleep 0.3; echo $line") +
     "exec > >(nc 127.0.0.1 8000); echo first",
     "exec > >(sort); sleep 9999 & echo first",
-], ids=["unread", "client", "held open"])
+    "echo first > >(read -r line; sleep 0.5; echo $line)",
+    "echo first > >(xargs sh -c 'sleep 0.5; echo $0')",
+], ids=["unread", "client", "held open", "all read", "child"])
 def test_a_reader_that_sleeps_finishes(node, user, script):
     put_job(node, "slow", {"image": IMAGE, "grace": "5m", "user": user,
                            "command": ["sh", "-c", script]})
@@ -206,8 +208,9 @@ def test_an_idle_process_with_a_pipe_is_left_running_and_killed(node, script):
     (LISTEN.format("sleep 9999") + "echo sent > >(exec nc 127.0.0.1 8000)", 1,
      b"was still at work"),
     ("echo unread > >(sleep 9999; cat)", 1, b"was still at work"),
+    ("seq 999 > >(for line in $(cat); do sleep 0.1; done)", 1, b"was still at work"),
     ("while :; do :; done & exit 3", 3, b""),
-], ids=["computes", "reads", "sends", "sleeps", "failed"])
+], ids=["computes", "reads", "sends", "sleeps", "has read", "failed"])
 def test_work_that_outlasts_the_grace_fails_the_run(node, script, exit_code, said):
     put_job(node, "stays", {"image": IMAGE, "grace": "100ms", "command": ["sh", "-c", script]})
     p = node.cli("submit", "--wait", "stays", check=False)
