@@ -29,7 +29,8 @@ static const struct cli_install_tool tools[] = {
               .inputs =
                   "pyproject.toml\nuv.toml\npdm.toml\n"
                   "uv.lock\npoetry.lock\npdm.lock\nPipfile.lock\nrequirements.lock\npylock.toml\n"
-                  "requirements-lock.txt\nrequirements_lock.txt\nrequirements.lock.txt",
+                  "requirements-lock.txt\nrequirements_lock.txt\nrequirements.lock.txt\n"
+                  "requirements.txt.lock",
               .locks = { "requirements.txt" },
               .script = FIND_PYTHON
               "if $python -c 'import sys; sys.exit(sys.version_info >= (3, 6))'; then\n"

@@ -39,6 +39,7 @@ static const struct foreign_lock {
     TEXT_LOCK("requirements-lock.txt"),
     TEXT_LOCK("requirements_lock.txt"),
     TEXT_LOCK("requirements.lock.txt"),
+    TEXT_LOCK("requirements.txt.lock"),
     { "pip uv", "pylock.toml",
       .cure = "export it as requirements.txt for the word pip, or " SET_COMMAND },
     { "pip uv", "pixi.lock", .cure = SET_COMMAND },

@@ -38,7 +38,7 @@ UV_EXPORT = "uv export --no-hashes --no-dev --no-emit-project --no-editable -o r
 POETRY_EXPORT = "poetry export --without-hashes -o requirements.txt" + MAKE_PATHS_RELATIVE
 PDM_EXPORT = "pdm export --prod --no-hashes -o requirements.txt" + MAKE_PATHS_RELATIVE
 TEXT_LOCKS = ("requirements.lock", "requirements-lock.txt", "requirements_lock.txt",
-              "requirements.lock.txt")
+              "requirements.lock.txt", "requirements.txt.lock")
 # The version of a package that is locked to git, a URL or a path. No index has it.
 OTHER_SOURCE = "0+locked.to.another.source"
 SOURCE_KEYS = ("source.git", "source.url", "source.path", "source.directory", "source.editable",
