@@ -27,20 +27,28 @@ uint64_t trigger_get_client_number(const struct node *n, const char *filter)
     return rendezvous_key(str_of(filter));
 }
 
-void trigger_assign_client_number(struct node *n, const struct trigger_group *g)
+uint64_t trigger_choose_client_number(const struct node *n, const struct trigger_group *g)
 {
     const struct trigger_entry *job = LIST_ITEM(g->refs.next, struct trigger_ref, link)->entry;
     /* Not random, because two nodes may take themselves for the filter's owner for a moment. */
     const uint64_t facts[] = { rendezvous_key(str_of(g->text)), (uint64_t)job->created_us,
                                roster_hash_cluster_id(n) };
+    const uint64_t stored = trigger_get_client_number(n, g->text);
+
+    return stored == facts[0] && cluster_supports_protocol(n, PROTOCOL_0_7)
+               ? rendezvous_key((struct str){ (const char *)facts, sizeof facts })
+               : stored;
+}
+
+void trigger_store_client_number(struct node *n, const char *filter, uint64_t number)
+{
+    const uint64_t shared = rendezvous_key(str_of(filter));
     char key[TEXT_CAP];
     char value[TEXT_CAP];
 
-    if (cluster_supports_protocol(n, PROTOCOL_0_7) &&
-        trigger_get_client_number(n, g->text) == facts[0]) {
-        (void)snprintf(value, sizeof value, "%" PRIu64,
-                       rendezvous_key((struct str){ (const char *)facts, sizeof facts }));
-        (void)table_write(n->table, TABLE_SENSOR, format_row_key(g->text, key), str_of(value), NULL,
+    if (number != shared && trigger_get_client_number(n, filter) == shared) {
+        (void)snprintf(value, sizeof value, "%" PRIu64, number);
+        (void)table_write(n->table, TABLE_SENSOR, format_row_key(filter, key), str_of(value), NULL,
                           NULL, NULL);
     }
 }

@@ -12,9 +12,11 @@
 #include "agent/triggers/uv_triggers_internal.h"
 
 uint64_t trigger_get_client_number(const struct node *n, const char *filter);
-/* Gives the group's filter a number of this cluster's own. Does nothing if the filter has one, or
- * while a member runs 0.6.0. */
-void trigger_assign_client_number(struct node *n, const struct trigger_group *g);
+/* Returns that number, or for a filter without one a number of this cluster's own, once no member
+ * runs 0.6.0. */
+uint64_t trigger_choose_client_number(const struct node *n, const struct trigger_group *g);
+/* Does nothing if the filter has a row. */
+void trigger_store_client_number(struct node *n, const char *filter, uint64_t number);
 void trigger_forget_client_number(struct node *n, const char *filter);
 
 #endif

@@ -31,6 +31,9 @@ static void on_broker_state_changed(void *arg, bool connected, const char *why)
     if (f->stage != SESSION_IN_USE) {
         return;
     }
+    if (connected && f->mqtt != NULL && !f->leaving) {
+        trigger_store_client_number(f->s->node, f->text, f->client_number);
+    }
     LIST_EACH (l, &f->s->filters) {
         struct filter *former = LIST_ITEM(l, struct filter, link);
         if (connected && former->stage == SESSION_REPLACED && former->mqtt != NULL &&
@@ -126,10 +129,10 @@ static struct filter *connect_to_session(struct triggers_sensors *s, const char 
     return f;
 }
 
-static void open_mqtt_session(struct triggers_sensors *s, const char *text, unsigned qos)
+static void open_mqtt_session(struct triggers_sensors *s, const char *text, uint64_t client_number,
+                              unsigned qos)
 {
-    struct filter *f =
-        connect_to_session(s, text, trigger_get_client_number(s->node, text), SESSION_IN_USE);
+    struct filter *f = connect_to_session(s, text, client_number, SESSION_IN_USE);
 
     if (f == NULL) {
         return;
@@ -241,17 +244,23 @@ static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_
         f->ours = own;
         f->used = true;
         (void)trigger_mqtt_subscribe(f->mqtt, g->text, qos);
-        if (update_session_counters(f) && own && f->counted.connected) {
-            trigger_assign_client_number(s->node, g);
-        }
-        if (own && f->client_number != trigger_get_client_number(s->node, g->text)) {
+        /* Another cluster on the same session keeps ending the connection. */
+        const bool may_move =
+            update_session_counters(f) || (f->was_connected && !f->counted.connected);
+        const uint64_t shared = rendezvous_key(str_of(g->text));
+        const uint64_t number = f->client_number == shared
+                                    ? trigger_choose_client_number(s->node, g)
+                                    : trigger_get_client_number(s->node, g->text);
+        if (own && may_move && number != f->client_number && number != shared) {
             (void)map_remove(&s->mine, str_of(f->text));
             f->stage = SESSION_REPLACED;
             f->why = NULL;
-            open_mqtt_session(s, g->text, qos);
+            open_mqtt_session(s, g->text, number, qos);
+        } else if (own && f->was_connected) { /* the table may have been full */
+            trigger_store_client_number(s->node, g->text, f->client_number);
         }
     } else if (own && !should_await_restarting_nodes(s)) {
-        open_mqtt_session(s, g->text, qos);
+        open_mqtt_session(s, g->text, trigger_get_client_number(s->node, g->text), qos);
     }
 }
 
@@ -351,7 +360,7 @@ void trigger_subscribe_to_new_filters(struct triggers_sensors *s,
         }
         const struct trigger_group *g = triggers_find_group(n, TRIGGER_SENSORS, true, filter);
         if (is_new_filter(g, before, now) && trigger_owns_topic_filter(filter, n, ids, len)) {
-            trigger_assign_client_number(n, g);
+            trigger_store_client_number(n, filter, trigger_choose_client_number(n, g));
         }
         if (!has_mqtt_session(s, filter)) {
             subscribe_if_owner(s, g, ids, len);
