@@ -89,7 +89,7 @@ void api_await_replicated_end(struct api_call *c, const struct run *run,
                               void (*send)(struct api_call *c, const struct run *run))
 {
     if (!run_is_ended(run) || (run->output_bytes == 0 && run->files_bytes == 0) ||
-        runs_has_large_result(run)) {
+        (run_is_of_batch(run) && runs_has_large_result(run))) {
         send(c, run);
         return;
     }

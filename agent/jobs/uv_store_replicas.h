@@ -22,7 +22,8 @@ struct job_placement {
     bool owner_lost_disk; /* a replica whose owner may not have the run any more */
     bool open_outbox;     /* a replica whose outbox still has waiting entries */
     bool open_root;    /* a step, or a run of an ended step, whose root's outbox has such entries */
-    bool unsent_files; /* a replica of a former own run, whose owner lacks the large files */
+    bool unsent_files; /* the owner of a former own run, or an own run's replicas, lack large files
+                        */
 };
 
 struct job_placements {
@@ -45,6 +46,8 @@ int job_store_placements(struct job_store *s, struct scope *scope, struct job_pl
 int job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const struct run *runs,
                                 size_t len, job_store_done_fn *fn, void *arg);
 
+/* In place of a node: an own run's replica nodes have not confirmed its large files. */
+#define JOB_FILES_UNREPLICATED UINT32_MAX
 /* Records that `node` has confirmed the large files (job_replica.has_large_files) of this run. */
 int job_store_note_files_sent(struct job_store *s, struct scope *scope, struct ulid id,
                               uint32_t node, job_store_done_fn *fn, void *arg);

@@ -90,6 +90,9 @@ static void store_final_record(void *arg)
 {
     struct writing *w = arg;
 
+    if (runs_has_large_result(w->run) && w->run->replica_nodes_len != 0) {
+        runs_note_result_replicated(w->node, w->id, false);
+    }
     w->node->runs->above->store_end(w->node, scope_of(w), w->run, on_final_record_written, w);
 }
 

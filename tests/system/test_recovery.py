@@ -49,8 +49,9 @@ def test_a_large_result_survives_its_node(make_cluster, executor):
     faults.put_job(gamma, "dump", shell("seq 300000 | tee /out/all", files="/out",
                                         require=[f"node.name={executor}"]))
     run = faults.trigger(gamma, "dump")
-    wait_until("the replica has the end",
-               lambda: copies(alpha).get(run, {}).get("state") == "succeeded")
+    results = alpha.data / "db/outputs" / f"{run}.1"
+    wait_until("the replica has the result",
+               lambda: all((results / name).exists() for name in ("stdout", "files")))
     gamma.kill()
     numbers = b"".join(b"%d\n" % i for i in range(1, 300001))
     wait_until("alpha serves the result", lambda: all(
@@ -59,7 +60,8 @@ def test_a_large_result_survives_its_node(make_cluster, executor):
     assert alpha.run(run)["attempt"] == 1
 
 
-def test_a_large_result_lacks_a_replica_until_it_is_copied(make_cluster):
+@pytest.mark.parametrize("crashes", [False, True])
+def test_a_large_result_lacks_a_replica_until_it_is_copied(make_cluster, crashes):
     """A file in place of the replica's folder makes each upload fail."""
     alpha, gamma = make_cluster(("alpha", "gamma"))
     faults.put_job(gamma, "dump", shell(f"{PAUSE}; {LARGE}", require=["node.name=gamma"]))
@@ -69,10 +71,14 @@ def test_a_large_result_lacks_a_replica_until_it_is_copied(make_cluster):
     faults.go_on([gamma])
     assert gamma.wait_run(run)["state"] == "succeeded"
     wait_until("the status says so", lambda: has_lacking_replicas(gamma))
-    assert copies(alpha)[run]["state"] != "succeeded"
+    assert copies(alpha)[run]["state"] == "succeeded"  # so no failover repeats the run
+    if crashes:
+        gamma.kill()
     obstacle.unlink()
-    wait_until("the result is copied", lambda: not has_lacking_replicas(gamma))
-    assert copies(alpha)[run]["state"] == "succeeded"
+    if crashes:
+        gamma.start()
+    wait_until("the result is copied", lambda: (obstacle / "stdout").exists())
+    wait_until("the status says so", lambda: not has_lacking_replicas(gamma))
 
 
 def test_large_outputs_and_files_return_with_their_node(make_cluster):

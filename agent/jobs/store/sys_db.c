@@ -249,7 +249,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_PLACEMENTS] =
         "SELECT owner, c.id, state, batch, holders, owner != 0 AND EXISTS (SELECT 1 FROM copy"
         " INDEXED BY copy_outbox WHERE outbox = 2 AND owner = c.owner AND id = c.id),"
-        " owner != 0 AND EXISTS (SELECT 1 FROM large_files WHERE id = c.id AND sent_to != c.owner),"
+        " EXISTS (SELECT 1 FROM large_files WHERE id = c.id AND" /* JOB_FILES_UNREPLICATED */
+        " CASE c.owner WHEN 0 THEN sent_to = 0xFFFFFFFF ELSE sent_to != c.owner END),"
         " s.root, CASE WHEN s.root IS NOT NULL THEN " ROOT_IS_OPEN
         " AND NOT EXISTS (SELECT 1 FROM copy WHERE id = s.id AND ended = 0) END,"
         " (SELECT owner FROM copy WHERE id = c.batch)"

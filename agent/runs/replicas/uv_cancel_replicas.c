@@ -34,7 +34,7 @@ static bool check_replicas_confirmed(const struct node *n, struct ulid id)
         if (member_find_live_by_id(n, c->to[i].id) == NULL) {
             continue;
         }
-        if (!c->to[i].dirty && !c->to[i].sending) {
+        if (c->to[i].has_end || (!c->to[i].dirty && !c->to[i].sending)) {
             return true;
         }
         if (c->to[i].dirty) {

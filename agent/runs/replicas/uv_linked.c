@@ -68,8 +68,11 @@ static void cache_output_file(struct node *n, const struct run *run, uint32_t ow
     struct removal removal = { .spool = n->dirs.spool };
     char dir[SANDBOX_DIR_CAP];
 
+    const bool is_for_replica =
+        runs_has_large_result(run) &&
+        runs_id_list_contains(run->replica_nodes, run->replica_nodes_len, n->id32);
     if (bytes <= JOB_BODY_MAX || n->replicas->ahead.kept_outputs >= KEPT_MAX ||
-        (!runs_has_large_result(run) && !runs_is_output_read_by_follower(n, run, files))) {
+        (!is_for_replica && !runs_is_output_read_by_follower(n, run, files))) {
         return;
     }
     sandbox_dir_name(run->id, run->attempt, dir);
@@ -128,6 +131,7 @@ struct link_job {
     int spool, outputs;
     struct peer_link link;
     bool may_use_replica;
+    bool is_last_use; /* no payload will be linked from the kept output */
     char kept[NAME_CAP];
     char temporary[NAME_CAP];
     int rc;
@@ -150,6 +154,9 @@ static void hard_link_output_file(void *p)
                       ? files_output_link(job->outputs, dir, job->link.files, job->link.bytes,
                                           job->spool, job->temporary)
                       : -ENOENT;
+    }
+    if (job->is_last_use) {
+        files_remove(job->spool, job->kept);
     }
     job->rc = job->rc != 0 ? job->rc : files_sync(job->spool, job->temporary);
 }
@@ -190,6 +197,8 @@ static void on_source_run_read(void *arg, int status, const struct run *run, boo
 
     x->job->may_use_replica = !ulid_eq(link->run, link->source) ||
                               (status == 0 && (uint64_t)run->ended_us == link->ended_us);
+    x->job->is_last_use = status == 0 && ulid_eq(link->run, link->source) && run_is_ended(run) &&
+                          !runs_is_output_read_by_follower(x->query->node, run, link->files);
     SCOPE_WORK(&x->job, hard_link_output_file, on_output_linked, x);
 }
 

@@ -250,8 +250,11 @@ static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job
         differs =
             differs || !runs_id_list_contains(p->replica_nodes, p->replica_nodes_len, ret->to[i]);
     }
-    w->lacking += have < ret->to_len ? 1 : 0;
-    return differs && (all_answer || have < ret->to_len || runs_is_in_local_queue(n, p->batch));
+    /* A restart has cut off the upload of its result. */
+    const bool lacks_result = p->unsent_files && c == NULL && ret->to_len != 0;
+    w->lacking += have < ret->to_len || lacks_result ? 1 : 0;
+    return lacks_result ||
+           (differs && (all_answer || have < ret->to_len || runs_is_in_local_queue(n, p->batch)));
 }
 
 static bool is_first_replica_node(const struct node *n, const struct job_placement *p)
@@ -311,7 +314,7 @@ static bool plan_run_repair(struct walk *w, struct view *v, const struct job_pla
                             struct runs_move *ret)
 {
     *ret = (struct runs_move){ .id = p->id, .kind = RUNS_MOVE_ADOPT };
-    if (p->unsent_files && !p->owner_lost_disk &&
+    if (p->unsent_files && p->owner != 0 && !p->owner_lost_disk &&
         contact_does_node_keep_runs(&runs_get_contact(w->node, p->owner)->core,
                                     loop_now_ms(w->node->loop))) {
         w->lacking++;

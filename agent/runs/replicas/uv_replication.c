@@ -11,6 +11,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
@@ -432,6 +433,20 @@ bool runs_is_acceptance_pending(const struct node *n, struct ulid id)
     return c != NULL && c->run != NULL;
 }
 
+static void on_result_mark_stored(void *arg, int status)
+{
+    if (status != 0 && base_may_warn(arg)) {
+        log_warn("cannot record whether a large result has its replicas: %s", err_name(status));
+    }
+}
+
+void runs_note_result_replicated(struct node *n, struct ulid id, bool is_replicated)
+{
+    base_asked(job_store_note_files_sent(n->store, &n->scope, id,
+                                         is_replicated ? n->id32 : JOB_FILES_UNREPLICATED,
+                                         on_result_mark_stored, n));
+}
+
 void runs_replication_on_ack(struct runs_replication_at *h)
 {
     struct runs_replication *c = h->copy;
@@ -441,6 +456,9 @@ void runs_replication_on_ack(struct runs_replication_at *h)
         accept_or_refuse_run(c);
     } else if (are_all_replicas_current(c)) {
         c->adopted = false;
+        if (c->owes_result && c->has_large_result && !c->gone) {
+            runs_note_result_replicated(c->node, c->id, true);
+        }
         if (c->ended) {
             runs_replication_free(c);
         } else {
@@ -584,8 +602,10 @@ void runs_replicate_changed_record(struct node *n, const struct run *run)
         /* keep only the payload's bit: output files that were sent belong to another attempt */
         c->to[i].files &= 1;
         c->to[i].link_asked &= 1;
+        c->to[i].has_end = false;
         c->to[i].whole = c->to[i].whole && ended;
     }
+    c->owes_result = ended;
     if (c->n != 0) {
         serialize_record(c, run);
         queue_send_to_all_replicas(c, ended);
@@ -785,6 +805,7 @@ bool runs_begin_replica_move(struct node *n, const struct run *run, const uint32
     }
     serialize_record(c, &next);
     c->moving = true;
+    c->owes_result |= !whole;
     for (size_t i = 0; i < len; i++) {
         const bool has = to[i] == run_owner(run) ||
                          runs_id_list_contains(run->replica_nodes, run->replica_nodes_len, to[i]);

@@ -45,6 +45,7 @@ struct runs_replication_at {
     unsigned files;
     uint8_t link_asked; /* bits as in `files`: the node was asked to link the file */
     bool has;           /* the node has the run's document and payload */
+    bool has_end;       /* the node has the end, and may still lack a large result */
     bool dirty;         /* the newest record is to be sent */
     bool sending;
     bool is_check;      /* the node probably has that record, so its hash is sent first */
@@ -72,8 +73,9 @@ struct runs_replication {
     bool is_output_taken, are_files_taken;
     bool ended;
     bool has_large_result;
-    bool gone;   /* the run was refused after all, so its replicas are to be deleted */
-    bool asking; /* the run's document is being read from the store */
+    bool owes_result; /* the store has the mark JOB_FILES_UNREPLICATED, or may have it */
+    bool gone;        /* the run was refused after all, so its replicas are to be deleted */
+    bool asking;      /* the run's document is being read from the store */
     /* set only while the run is being accepted, until store and replica nodes have it */
     struct run *run;
     struct peer_link *linked; /* the output that the payload is; NULL: none */
@@ -248,6 +250,9 @@ struct runs_replication_at *runs_replication_find_node(struct runs_replication *
 bool runs_replication_load_record(struct runs_replication *c);
 /* Returns the hash of the run's newest record, or 0 if the run is not in the queue. */
 uint64_t runs_replication_get_hash(struct runs_replication *c);
+/* Stores whether the replica nodes have a run's large result. If not, it is sent after a restart.
+ */
+void runs_note_result_replicated(struct node *n, struct ulid id, bool is_replicated);
 /* Call when the replica node has confirmed everything that it was sent. */
 void runs_replication_on_ack(struct runs_replication_at *h);
 /* Call when the replica node could not be reached, or has responded with an error. */

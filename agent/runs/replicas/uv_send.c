@@ -216,6 +216,16 @@ static bool needs_result_files(const struct runs_replication_at *h)
     return c->ended && c->files_bytes != 0 && c->files_bytes <= (out <= most ? most - out : most);
 }
 
+/* A large result follows its run's end, so that a failover during the upload does not repeat a
+ * success. A batch or a follower needs the result, and is better served by a repetition. */
+static bool is_end_sent_first(const struct runs_replication_at *h)
+{
+    const struct runs_replication *c = h->copy;
+
+    return c->has_large_result && !h->has_end && !h->whole && !c->moving && c->batch_index == 0 &&
+           !c->is_output_taken && !c->are_files_taken;
+}
+
 /* Returns the files that still have to be sent ahead of the record, as bits like those of
  * runs_replication_at.files. */
 static unsigned get_unsent_files(const struct runs_replication_at *h)
@@ -229,6 +239,9 @@ static unsigned get_unsent_files(const struct runs_replication_at *h)
     }
     if (!h->has && c->payload_bytes > PEER_REPLICA_PAYLOAD_MAX) {
         bits |= 1;
+    }
+    if (is_end_sent_first(h)) {
+        return bits & ~h->files;
     }
     if (c->ended && out > JOB_BODY_MAX && out <= get_output_limit(h)) {
         bits |= ((1u << OUTPUT_INSIDE) - 1) << 1;
@@ -583,7 +596,7 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
             s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
         }
         CODE_PROBE(replica_wanted_in_full);
-        h->has = false;
+        h->has = h->has_end = false;
         h->files = 0;
         runs_queue_replica_send(h, true);
         return;
@@ -599,6 +612,10 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
         }
     }
     set_confirmed_hash(h, a == NULL && !h->dirty && !h->copy->ended ? hash : 0);
+    if (!h->dirty && !has_lost && is_end_sent_first(h)) {
+        h->has = h->has_end = true;
+        h->dirty = get_unsent_files(h) != 0;
+    }
     if (h->dirty) {
         h->has = true;
         enqueue_replica(h, true);
