@@ -9,7 +9,7 @@
 #include "common/code_probe.h"
 #include "common/sys/sys.h"
 
-enum { PATH_CAP = SETTINGS_PATH_MAX + 16 };
+enum { PATH_CAP = SETTINGS_PATH_MAX + 32 };
 
 static bool table_is_empty(const struct node *n)
 {
@@ -22,6 +22,27 @@ static bool table_is_empty(const struct node *n)
 static void format_identity_path(const struct node *n, char dst[PATH_CAP])
 {
     (void)snprintf(dst, PATH_CAP, "%s/db/identity", n->settings.node.data_dir);
+}
+
+/* `agent restore` puts the backup's identity there, until the node has stored its own. */
+static void format_restored_path(const struct node *n, char dst[PATH_CAP])
+{
+    (void)snprintf(dst, PATH_CAP, "%s/db/identity.restored", n->settings.node.data_dir);
+}
+
+/* A node that is restored under another name counts as renamed. */
+static void read_name_of_backup(const struct node *n, struct roster_identity *id)
+{
+    AUTO_BUF struct buf text = BUF_INIT(ROSTER_ROW_BYTES);
+    struct roster_identity saved;
+    char path[PATH_CAP];
+
+    format_restored_path(n, path);
+    if (sys_read_file(AT_FDCWD, path, ROSTER_ROW_BYTES - 1, &text, NULL) == 0 &&
+        roster_identity_parse(buf_str(&text), &saved, NULL) == 0 &&
+        strcmp(saved.name, id->name) != 0) {
+        memcpy(id->former_name, saved.name, sizeof saved.name);
+    }
 }
 
 /* A failed write is only a warning, because a node has to start even on a full disk. At its next
@@ -43,7 +64,10 @@ static void store_identity(const struct node *n, const struct roster_identity *i
     }
     if (why.code != 0) {
         log_warn("cannot store the node's identity in its data directory: %s", err_text(&why));
+        return;
     }
+    format_restored_path(n, path);
+    (void)unlink(path);
 }
 
 static uint64_t draw_disk_id(struct roster *r)
@@ -75,6 +99,9 @@ int roster_load_or_create_identity(struct node *n, struct err *e)
         memcpy(id.former_name, id.name, sizeof id.name);
         (void)str_copy(id.name, sizeof id.name, name);
         id.disk = draw_disk_id(n->cluster->roster);
+    }
+    if (rc == -ENOENT) {
+        read_name_of_backup(n, &id);
     }
     if (id.cluster[0] == '\0') {
         (void)str_copy(id.cluster, sizeof id.cluster, str_of(n->settings.cluster.id));

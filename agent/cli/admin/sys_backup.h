@@ -25,6 +25,7 @@ enum { BACKUP_NAME_CAP = 256, BACKUP_BLOCK = 512, BACKUP_BUF = 1 << 16, BACKUP_D
 #define BACKUP_FIRST "agent-backup-1"
 #define BACKUP_CLUSTER_FIRST "agent-cluster-backup-1"
 #define BACKUP_LAST "SHA256"
+#define BACKUP_IDENTITY "db/identity.restored" /* what a restore makes of db/identity */
 
 struct backup_entry {
     char name[BACKUP_NAME_CAP];
@@ -47,6 +48,8 @@ int cli_restore_open_database(const char *data_dir, const char *name, struct sql
 /* Appends sentences about the runs and schedules that a node will start from this restored data
  * directory; nothing if there are none. */
 void cli_restore_describe_work(const char *data_dir, struct buf *out);
+/* Appends what to do about the other members that such a node will wait for, if there are any. */
+void cli_restore_describe_members(const char *data_dir, struct buf *out);
 
 /* ---- a backup of the cluster ---- */
 

@@ -50,11 +50,13 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
     const char *base = key ? name + 5 : name;
     char path[BACKUP_NAME_CAP];
     *ret_fd = -1;
-    /* db/identity is not restored. The restored data lacks everything written after the backup, so
-     * the cluster must see it as a new disk. */
-    if (dir < 0 || strcmp(name, "db/identity") == 0) {
+    if (dir < 0) {
         return 0;
     }
+    /* The restored data lacks everything written after the backup, so the cluster must see it as a
+     * new disk. Of the old identity the node takes only the name that it had. */
+    const bool is_identity = str_among(str_of(name), "db/identity " BACKUP_IDENTITY);
+    base = is_identity ? BACKUP_IDENTITY : base;
     (void)snprintf(path, sizeof(path), "%s", base);
     for (char *p = strchr(path, '/'); p != NULL; p = strchr(p + 1, '/')) {
         *p = '\0';
@@ -66,7 +68,7 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
         *p = '/';
     }
     int fd = openat(dir, base, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
-    if (fd < 0 && errno == EEXIST && strncmp(name, "db/outputs/", 11) == 0) {
+    if (fd < 0 && errno == EEXIST && (is_identity || strncmp(name, "db/outputs/", 11) == 0)) {
         /* Skip the second copy. The archive has an output twice if the attempt ran on this node for
          * another node, and that one also sent the output here. */
         return 0;
@@ -316,6 +318,7 @@ int cli_cmd_restore(struct cli_ctx *ctx)
                        r->keys_seen != 0 && r->keys < 0 ? "; its keys were left in the backup"
                                                         : "");
         cli_restore_describe_work(r->settings.node.data_dir, &ctx->out);
+        cli_restore_describe_members(r->settings.node.data_dir, &ctx->out);
     }
     (void)fd_close(r->in);
     (void)fd_close(r->keys);

@@ -11,6 +11,7 @@ import faults
 from conftest import AGENT, IMAGE, Node
 from managed import Site
 from members import key, key_file
+from test_backup import places
 from test_docs import blocks
 
 PAGE = "packaging/manual/backups.md"
@@ -58,6 +59,46 @@ def test_the_recipe_for_one_node(make_node: Callable[..., Node], image_tar: path
     assert b"have changed since: word\n" in run_on(new, f"{move}\n{restore}").stderr
     new.start()
     assert run_on(new, submit).stdout == b"sesame"
+
+
+def test_a_node_is_restored_under_another_name(node_with_image: Callable[..., Node],
+                                               make_node: Callable[..., Node],
+                                               tmp_path: pathlib.Path) -> None:
+    old, new = node_with_image(node__name="old"), make_node(start=False, node__name="new")
+    faults.put_job(old, "echo", faults.shell("cat"))
+    ended = old.wait_run(faults.trigger(old, "echo", b"ended"))["id"]
+    old.cli("pause", "echo")
+    queued = faults.trigger(old, "echo", b"queued")
+    old.cli("backup", tmp_path / "backup", *places(old))
+    old.stop()
+    assert b"will wait" not in new.cli("restore", tmp_path / "backup", *places(new)).stdout
+    for _ in "first start", "second start":
+        new.start().cli("resume", "echo")
+        assert [node["name"] for node in new.http("GET", "/v1/status").json()["nodes"]] == ["new"]
+        assert new.cli("submit", "echo", "--wait", stdin=b"new").stdout == b"new"
+        assert new.wait_run(queued)["state"] == "succeeded"
+        assert [new.cli("output", run).stdout for run in (ended, queued)] == [b"ended", b"queued"]
+        new.stop()
+    assert not (new.data / "db/identity.restored").exists()
+
+
+def test_one_member_of_a_lost_cluster_is_restored(nothing_left: None, image_tar: pathlib.Path,
+                                                  tmp_path: pathlib.Path) -> None:
+    with contextlib.closing(Site()) as site:
+        machines = first, _, last = site.found(), site.join(), site.join()
+        site.await_members(machines)
+        first.cli("push", image_tar, IMAGE)
+        last.cli("submit", IMAGE, "--wait", "--require", "node.name=n3", "--", "true")
+        last.setup("backup", tmp_path / "backup")
+        for machine in machines:
+            machine.stop()
+            shutil.rmtree(machine.data)
+        said = last.setup("restore", tmp_path / "backup").stdout
+        assert b"of its cluster: n1, n2. Start it, and run 'agent nodes rm NAME'" in said
+        last.start()
+        for name in "n1", "n2":
+            last.cli("nodes", "rm", name)
+        assert last.cli("submit", IMAGE, "--wait", "--", "echo", "hi").stdout == b"hi\n"
 
 
 def test_the_recipe_for_a_cluster(nothing_left: None, image_tar: pathlib.Path,
