@@ -108,6 +108,9 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
 /* Calls cli_connect() for the node that --node, the environment or a saved login names; by default
  * 127.0.0.1:7575. */
 int cli_use_node(struct cli_ctx *ctx, struct err *e);
+/* Connects to the node with these settings by root's login; without one, as cli_use_node(). */
+struct settings;
+int cli_use_local_node(struct cli_ctx *ctx, const struct settings *s, struct err *e);
 /* For commands that run for long: reads the token and the authorities again, and keeps the present
  * ones if that fails. */
 void cli_renew_login(struct cli_ctx *ctx);

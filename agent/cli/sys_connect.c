@@ -178,12 +178,26 @@ static int connect_as_root(struct cli_ctx *ctx, const struct sys_root_login *log
     return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
 }
 
-/* Sets ctx->http if this machine's node has a login for root. Having none is no error. */
+/* Sets ctx->http if the node with these settings has a login for root. Having none is no error. */
+static int try_login_of(struct cli_ctx *ctx, struct settings *s, struct err *e)
+{
+    struct sys_root_login login;
+    int rc = sys_root_login_read(s->node.data_dir, &login, e);
+
+    if (rc == 0) {
+        rc = connect_as_root(ctx, &login, s, e);
+    } else if (rc == -ENOENT || rc == -EACCES) {
+        rc = 0;
+    }
+    mem_wipe(&login, sizeof login);
+    return rc;
+}
+
+/* The same for this machine's node. */
 static int try_root_login(struct cli_ctx *ctx, struct err *e)
 {
     const char *given = cli_variable("AGENT_CONFIG");
     char linked[PATH_MAX];
-    struct sys_root_login login;
     struct settings s;
     const char *config = cli_settings_find(NULL, linked);
 
@@ -196,14 +210,7 @@ static int try_root_login(struct cli_ctx *ctx, struct err *e)
     if (rc != 0 && sys_settings_read(AT_FDCWD, NULL, NULL, 0, &s, NULL) != 0) {
         return 0;
     }
-    rc = sys_root_login_read(s.node.data_dir, &login, e);
-    if (rc == 0) {
-        rc = connect_as_root(ctx, &login, &s, e);
-    } else if (rc == -ENOENT || rc == -EACCES) {
-        rc = 0;
-    }
-    mem_wipe(&login, sizeof login);
-    return rc;
+    return try_login_of(ctx, &s, e);
 }
 
 static bool has_other_login(const struct cli_ctx *ctx)
@@ -228,6 +235,14 @@ int cli_use_node(struct cli_ctx *ctx, struct err *e)
     return given != NULL
                ? cli_connect(ctx, given, "--node", e)
                : cli_connect(ctx, saved[0] != '\0' ? saved : "127.0.0.1:7575", "AGENT_ADDR", e);
+}
+
+int cli_use_local_node(struct cli_ctx *ctx, const struct settings *s, struct err *e)
+{
+    struct settings copy = *s;
+    const int rc = try_login_of(ctx, &copy, e);
+
+    return rc != 0 || ctx->http != NULL ? rc : cli_use_node(ctx, e);
 }
 
 void cli_renew_login(struct cli_ctx *ctx)

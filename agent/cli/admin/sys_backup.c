@@ -203,6 +203,9 @@ static int put_database(struct backup *b, const char *path, const char *name, st
     rc = rc == SQLITE_OK ? sqlite3_busy_timeout(from, 5000) : rc;
     rc = rc == SQLITE_OK ? copy_pages(from, to) : rc;
     rc = rc == SQLITE_OK ? check_pages(to) : rc;
+    if (rc == SQLITE_OK && strcmp(name, "db/table.db") == 0) {
+        rc = cli_backup_name_lacking_images(to, b->settings.node.data_dir, &b->missing);
+    }
     int r = rc == SQLITE_OK ? 0 : sys_sqlite_error(to != NULL ? to : from, name, rc, e);
     r = r == -EBADMSG ? report_damage(name, e) : r;
     (void)sqlite3_close(to);
@@ -419,6 +422,9 @@ static int backup(struct backup *b, struct cli_ctx *ctx, struct err *e)
     rc = rc == 0 ? digest_ctx_new(DIGEST_SHA256, &b->hash) : rc;
     if (rc != 0) {
         return rc;
+    }
+    if (!b->of_cluster) {
+        cli_backup_fetch_images(ctx, &b->settings);
     }
     clean_on_signals();
     b->out = make_file(0, b->file, O_WRONLY);

@@ -99,6 +99,15 @@ int cli_backup_save_key(struct cli_ctx *ctx, const char *path, struct err *e);
  */
 int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e);
 
+/* ---- sys_backup_images.c ---- */
+
+/* Asks the running node to fetch the cluster's images that its data directory lacks, if there are
+ * any. Failures are only reported on stderr. */
+void cli_backup_fetch_images(struct cli_ctx *ctx, const struct settings *s);
+/* Reports the images that this copy of table.db names and the data directory lacks, and adds their
+ * number to *missing. Returns SQLite's result code. */
+int cli_backup_name_lacking_images(struct sqlite3 *table, const char *data_dir, unsigned *missing);
+
 /* ---- sys_restore_credentials.c ---- */
 
 /* Appends the name of the token in this line of a tokens file to a list, unless it has expired. */

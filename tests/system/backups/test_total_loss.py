@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Callable, Sequence
 
 import faults
-from conftest import AGENT, IMAGE, Node
+from conftest import AGENT, IMAGE, Node, wait_until
 from managed import Site
 from members import key, key_file
 from test_backup import places
@@ -26,6 +26,15 @@ def apply_report(node: Node, folder: pathlib.Path, image_tar: pathlib.Path) -> N
         "secrets": ["word"], "triggers": {"schedules": [{"name": "yearly", "cron": "@yearly"}]}}))
     node.cli("push", image_tar, IMAGE)
     node.cli("secret", "set", "word", stdin=b"sesame")
+    node.cli("apply", "-f", folder / "job.json")
+
+
+def apply_code(node: Node, folder: pathlib.Path) -> None:
+    """A job with an image of its own, which prints the folder's name."""
+    folder.mkdir()
+    (folder / "name").write_text(folder.name)
+    (folder / "job.json").write_text(json.dumps({
+        "name": folder.name, "code": {"from": IMAGE}, "command": ["busybox", "cat", "name"]}))
     node.cli("apply", "-f", folder / "job.json")
 
 
@@ -88,8 +97,17 @@ def test_one_member_of_a_lost_cluster_is_restored(nothing_left: None, image_tar:
         machines = first, _, last = site.found(), site.join(), site.join()
         site.await_members(machines)
         first.cli("push", image_tar, IMAGE)
-        last.cli("submit", IMAGE, "--wait", "--require", "node.name=n3", "--", "true")
-        last.setup("backup", tmp_path / "backup")
+        jobs = [f"job{i}" for i in range(12)]  # so many that `last` is no replica node of some
+        for job in jobs:
+            apply_code(first, tmp_path / job)
+        wait_until("it knows the jobs", lambda: len(last.json("jobs")["jobs"]) == len(jobs))
+        last.stop()
+        p = last.setup("backup", tmp_path / "of-a-stopped-node", check=False)
+        assert p.returncode == 1 and b"is left out: this node lacks it" in p.stderr
+        assert (tmp_path / "of-a-stopped-node").exists()
+        last.start()
+        site.await_members(machines)
+        assert last.setup("backup", tmp_path / "backup").stderr == b""
         for machine in machines:
             machine.stop()
             shutil.rmtree(machine.data)
@@ -98,7 +116,7 @@ def test_one_member_of_a_lost_cluster_is_restored(nothing_left: None, image_tar:
         last.start()
         for name in "n1", "n2":
             last.cli("nodes", "rm", name)
-        assert last.cli("submit", IMAGE, "--wait", "--", "echo", "hi").stdout == b"hi\n"
+        assert [last.cli("submit", job, "--wait").stdout.decode() for job in jobs] == jobs
 
 
 def test_the_recipe_for_a_cluster(nothing_left: None, image_tar: pathlib.Path,
