@@ -119,10 +119,23 @@ static void on_decision_changed(void *arg, const struct table_row_view *row,
     }
 }
 
+/* The origin follows the first data at once, because a backup without it would be a stranger's. */
+static void on_row_changed(void *arg, const struct table_row_view *row,
+                           const struct table_row_view *old)
+{
+    struct node *n = arg;
+
+    if (n->ready && !n->cluster->is_origin_stored && row != NULL && base_is_self(n, row->writer) &&
+        memchr(origin_row_types, (int)row->type, sizeof origin_row_types) != NULL) {
+        cluster_store_origin(n);
+    }
+}
+
 int cluster_load_origin(struct node *n)
 {
     n->cluster->origin = n->cluster->roster->identity.origin;
     on_decision_changed(n, NULL, NULL);
     n->cluster->began_alone_with_data = has_users_rows(n) && n->cluster->roster->len == 1;
-    return table_watch(n->table, &n->scope, TABLE_DECISION, on_decision_changed, n);
+    const int rc = table_watch(n->table, &n->scope, TABLE_DECISION, on_decision_changed, n);
+    return rc != 0 ? rc : table_watch(n->table, &n->scope, 0, on_row_changed, n);
 }
