@@ -329,6 +329,15 @@ static int put_payload(struct backup *b, int dirfd, const char *run, struct err 
     return fd < 0 ? 0 : put_file(b, name, fd, e);
 }
 
+/* Archives the mounts that the node has seen at a volume. */
+static int put_volume(struct backup *b, int dirfd, const char *volume, struct err *e)
+{
+    char name[BACKUP_NAME_CAP];
+    AUTO_FD int fd = openat(dirfd, volume, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
+    (void)snprintf(name, sizeof(name), "volumes/%.200s", volume);
+    return fd < 0 ? 0 : put_file(b, name, fd, e);
+}
+
 /* Calls put_run for each entry of the directory `name`. */
 static int put_runs(struct backup *b, int data, const char *name,
                     int (*put_run)(struct backup *b, int dirfd, const char *run, struct err *e),
@@ -379,6 +388,7 @@ static int put_node(struct backup *b, const struct cli_args *a, struct err *e)
     rc = rc == 0 ? put_runs(b, dir, "runs", put_output, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "db/answers", put_output, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "spool", put_payload, e) : rc;
+    rc = rc == 0 ? put_runs(b, dir, "volumes", put_volume, e) : rc;
     rc = rc == 0 ? put_tree(b, dir, "blobs", 0, e) : rc;
     return rc == 0 && cli_args_has(a, "keys") ? put_keys(b, e) : rc;
 }

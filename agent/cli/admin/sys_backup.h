@@ -1,9 +1,9 @@
 /*
  * sys_backup - what `agent backup` writes and `agent restore` reads: a ustar archive of regular
  * files that any tar can list and unpack. The first entry is "agent-backup-1": its name gives the
- * format's version, and its text names the node. Then come "db/...", "blobs/..." and
- * "keys/SECTION.KEY" (with --keys). The last entry is "SHA256", the hex digest of every byte
- * before it.
+ * format's version, and its text names the node. Then come "db/...", "spool/...",
+ * "volumes/NAME", "blobs/..." and "keys/SECTION.KEY" (with --keys). The last entry is "SHA256", the
+ * hex digest of every byte before it.
  *
  * A backup of the cluster begins with "agent-cluster-backup-1". It has "records/KIND/N", the pages
  * of GET /v1/backup/KIND from 0 on, and the images' "blobs/sha256/HEX", and ends the same way.

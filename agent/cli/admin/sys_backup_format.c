@@ -62,7 +62,7 @@ static bool name_ok(const char *name)
     }
     return s.n > 0 && s.p[s.n - 1] != '/' &&
            (str_starts(s, "db/") || str_starts(s, "spool/") || str_starts(s, "blobs/") ||
-            str_starts(s, "keys/") || str_starts(s, "records/"));
+            str_starts(s, "volumes/") || str_starts(s, "keys/") || str_starts(s, "records/"));
 }
 
 int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *ret, struct err *e)

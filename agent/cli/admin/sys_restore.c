@@ -57,12 +57,14 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
      * new disk. Of the old identity the node takes only the name that it had. */
     const bool is_identity = str_among(str_of(name), "db/identity " BACKUP_IDENTITY);
     base = is_identity ? BACKUP_IDENTITY : base;
+    /* The launcher reads and writes volumes/ as root, so node.user must not own it. */
+    const bool is_nodes = !key && strncmp(name, "volumes/", 8) != 0;
     (void)snprintf(path, sizeof(path), "%s", base);
     for (char *p = strchr(path, '/'); p != NULL; p = strchr(p + 1, '/')) {
         *p = '\0';
         bool made = mkdirat(dir, path, 0700) == 0;
         if ((!made && errno != EEXIST) ||
-            (made && fchownat(dir, path, r->uid, r->gid, AT_SYMLINK_NOFOLLOW) != 0)) {
+            (made && is_nodes && fchownat(dir, path, r->uid, r->gid, AT_SYMLINK_NOFOLLOW) != 0)) {
             return err_set(e, -errno, "cannot make '%s'", path);
         }
         *p = '/';
@@ -73,7 +75,7 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
          * another node, and that one also sent the output here. */
         return 0;
     }
-    if (fd < 0 || (!key && fchown(fd, r->uid, r->gid) != 0)) {
+    if (fd < 0 || (is_nodes && fchown(fd, r->uid, r->gid) != 0)) {
         int rc = err_set(e, -errno, "cannot make '%s'", base);
         (void)fd_close(fd);
         return rc;
@@ -226,6 +228,7 @@ static int move_up(int from, const char *data)
     AUTO_FD int to = sys_open_dir(AT_FDCWD, data, false);
     if (to < 0 || (renameat(from, "blobs", to, "blobs") != 0 && errno != ENOENT) ||
         (renameat(from, "spool", to, "spool") != 0 && errno != ENOENT) ||
+        (renameat(from, "volumes", to, "volumes") != 0 && errno != ENOENT) ||
         renameat(from, "db", to, "db") != 0) {
         return -1;
     }

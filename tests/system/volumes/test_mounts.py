@@ -11,6 +11,7 @@ import pytest
 from conftest import IMAGE, Node, let_in, wait_until
 from data_jobs import (await_log, await_placement, directory, finish, ids_are_mapped, ran, said,
                        start)
+from test_backup import places
 from test_old_kernel import OLD
 
 MOUNTS = [{"volume": "v", "at": "/v"}]
@@ -88,6 +89,25 @@ def test_no_job_finds_an_empty_mount_point(node_with_image: Callable[..., Node],
     (node.data / "volumes/v").unlink()
     node.reload()
     assert said(node, "ls /v/below", mounts=MOUNTS) == ""
+
+
+def test_a_restored_node_misses_a_mount_too(node_with_image: Callable[..., Node],
+                                            tmp_path: pathlib.Path) -> None:
+    point, disk = directory(tmp_path / "v"), directory(tmp_path / "disk")
+    (disk / "file").touch()
+    with mounted(point, "--bind", disk):
+        node = node_with_image(volumes__v=f"{point}, read-only")
+        assert said(node, "ls /v", mounts=MOUNTS) == "file\n"
+        node.cli("backup", tmp_path / "backup", *places(node))
+        node.stop()
+    node.data.rename(tmp_path / "lost")
+    node.cli("restore", tmp_path / "backup", *places(node))
+    assert [(node.data / path).stat().st_uid for path in ("volumes", "volumes/v")] == [0, 0]
+    await_problem(node.start(), f"'{point}' is not mounted")
+    run = start(node, "ls /v", mounts=MOUNTS)
+    with mounted(point, "--bind", disk):
+        node.reload()
+        assert finish(node, run)["said"] == "file\n"
 
 
 @pytest.mark.parametrize("point", ["disk", "disk/data", "disk/data/blobs"])
