@@ -112,6 +112,7 @@ struct volume_state {
     struct json_doc *record; /* what the node remembers of the volume; NULL: nothing */
     char id[17];             /* the same on the nodes that see the same directory; "": unknown */
     struct buf mounts;       /* a JSON array of the mount points above, at and below it */
+    struct buf submounts;    /* of each mount below it: its point and its source, each with a NUL */
     char source[256];        /* the device or export that the directory is on */
     bool has_submounts;
 };

@@ -3,7 +3,8 @@
  *
  * The first node writes a random number into an extended attribute of the directory; a file there
  * would keep programs such as initdb from using the directory. `cp -a` copies the attribute too, so
- * it also has the directory's time of birth, and the id includes the inode number.
+ * it also has the directory's time of birth, and the id includes the inode number. Jobs also
+ * see the mounts below the directory, so the id includes their places and their own ids.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -47,13 +48,14 @@ static bool provide_attribute(const char *path, bool may_write, uint64_t birth_u
     return read_attribute(path, birth_us, dst);
 }
 
-void sandbox_volume_identify(const struct volume *v, const char *path, struct volume_state *state)
+/* Returns false if the directory has no id. `source` is the device or export that it is on. */
+static bool identify_directory(const struct volume *v, const char *path, const char *source,
+                               uint64_t *ret)
 {
     char text[TEXT_CAP] = "";
     const char *origin = text;
     struct statx st = { .stx_mask = 0 };
 
-    state->id[0] = '\0';
     (void)statx(AT_FDCWD, path, 0, STATX_INO | STATX_BTIME, &st);
     const uint64_t birth_us =
         (st.stx_mask & STATX_BTIME) != 0
@@ -62,15 +64,52 @@ void sandbox_volume_identify(const struct volume *v, const char *path, struct vo
     uint64_t device = 0;
     if (!provide_attribute(path, !v->read_only, birth_us, text)) {
         if (v->is_shared) {
-            return; /* the operator's word is all that is known */
+            return false; /* the operator's word is all that is known */
         }
-        if (strchr(state->source, ':') != NULL || str_starts(str_of(state->source), "//")) {
-            origin = state->source; /* a file server's export */
+        if (strchr(source, ':') != NULL || str_starts(str_of(source), "//")) {
+            origin = source; /* a file server's export */
         } else {
             (void)sys_boot_id(text);
             device = (uint64_t)st.stx_dev_major << 32 | st.stx_dev_minor;
         }
     }
-    (void)snprintf(state->id, sizeof state->id, "%016" PRIx64,
-                   map_hash(st.stx_ino, device, origin, strlen(origin)));
+    *ret = map_hash(st.stx_ino, device, origin, strlen(origin));
+    return true;
+}
+
+/* Takes the first entry from volume_state.submounts. */
+static bool take_submount(struct str *rest, struct str *ret_point, struct str *ret_source)
+{
+    return rest->n != 0 && str_split(rest, '\0', ret_point) && str_split(rest, '\0', ret_source);
+}
+
+static bool has_mount_at(struct str submounts, struct str point)
+{
+    for (struct str other, source; take_submount(&submounts, &other, &source);) {
+        if (str_eq(other, point)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void sandbox_volume_identify(const struct volume *v, const char *path, struct volume_state *state)
+{
+    const size_t path_len = strlen(path);
+    struct str rest = buf_str(&state->submounts);
+    uint64_t id = 0;
+
+    state->id[0] = '\0';
+    if (!identify_directory(v, path, state->source, &id)) {
+        return;
+    }
+    /* A sum, because the nodes may have mounted in any order. */
+    for (struct str point, source; take_submount(&rest, &point, &source);) {
+        uint64_t below = 0;
+        if (!has_mount_at(rest, point)) { /* or else a later mount covers this one */
+            (void)identify_directory(v, point.p, source.p, &below);
+            id += map_hash(below, 0, point.p + path_len, point.n - path_len);
+        }
+    }
+    (void)snprintf(state->id, sizeof state->id, "%016" PRIx64, id);
 }

@@ -48,7 +48,8 @@ void sandbox_volume_recall(const struct volume *v, const char *data_dir, struct 
 {
     AUTO_BUF struct buf text = BUF_INIT(RECORD_MAX);
 
-    *ret = (struct volume_state){ .mounts = BUF_INIT(VOLUME_MOUNTS_BYTES) };
+    *ret = (struct volume_state){ .mounts = BUF_INIT(VOLUME_MOUNTS_BYTES),
+                                  .submounts = BUF_INIT(RECORD_MAX) };
     read_record(v, data_dir, &text);
     if (text.len == 0 || json_parse(text.data, text.len, NULL, &ret->record, NULL) != 0) {
         return;
@@ -65,6 +66,7 @@ void sandbox_volume_release(struct volume_state *state)
 {
     json_free(state->record);
     buf_release(&state->mounts);
+    buf_release(&state->submounts);
 }
 
 int sandbox_volume_remember(const struct volume *v, const char *data_dir,
@@ -105,7 +107,7 @@ const char *sandbox_volume_find_unmounted(const struct json *volume, const char 
     return NULL;
 }
 
-/* Fills in `mounts`, `source` and `has_submounts`. */
+/* Fills in `mounts`, `submounts`, `source` and `has_submounts`. */
 static int list_mounts(const char *path, struct volume_state *state, struct err *e)
 {
     FILE *table = setmntent("/proc/self/mounts", "re");
@@ -136,11 +138,15 @@ static int list_mounts(const char *path, struct volume_state *state, struct err 
                          m.mnt_type, m.mnt_dir);
         } else if (point.n > 1 && sys_mounts_inspect(m.mnt_dir) == SYS_MOUNTS_MOUNTED) {
             json_w_str(&w, point);
+            if (!is_above) {
+                (void)buf_add(&state->submounts, m.mnt_dir, point.n + 1);
+                (void)buf_add(&state->submounts, m.mnt_fsname, strlen(m.mnt_fsname) + 1);
+            }
         }
     }
     json_w_end(&w);
     (void)endmntent(table);
-    if (rc == 0 && buf_error(&state->mounts) != 0) {
+    if (rc == 0 && (buf_error(&state->mounts) != 0 || buf_error(&state->submounts) != 0)) {
         rc = err_say(e, -E2BIG, "there are too many mounts below it");
     }
     return rc;

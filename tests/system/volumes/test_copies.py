@@ -1,4 +1,5 @@
 """A volume's name means one set of data, on all nodes."""
+import contextlib
 import os
 import pathlib
 import subprocess
@@ -9,6 +10,7 @@ from cluster import Cluster
 from conftest import Node, wait_until
 from data_jobs import await_placement, directory, finish, said, start
 from test_cluster import own_cluster  # noqa: F401
+from test_mounts import mounted
 
 MOUNTS = [{"volume": "v", "at": "/v"}]
 COUNT = "echo >> /v/n; wc -l < /v/n"
@@ -77,6 +79,31 @@ def test_a_run_waits_while_the_directories_differ(
     assert [finish(c["a"], run)["state"] for run in waiting] == ["succeeded", "succeeded"]
     assert (first / "n").read_text() == "\n" * 4
     await_copies(c["a"], set())
+
+
+def test_the_mounts_below_a_directory_are_compared_too(
+        own_cluster: Callable[..., Cluster], image_tar: pathlib.Path,  # noqa: F811
+        tmp_path: pathlib.Path) -> None:
+    data, disk, other = (directory(tmp_path / name, 5000) for name in ("data", "disk", "other"))
+    directory(data / "below")
+    a, b = directory(tmp_path / "a"), directory(tmp_path / "b")
+    with contextlib.ExitStack() as mounts:
+        def bind(what: pathlib.Path, point: pathlib.Path) -> None:
+            mounts.enter_context(mounted(point, "--bind", "--make-private", what))
+        bind(data, a)
+        bind(data, b)
+        bind(disk, a / "below")
+        c = form(own_cluster([]), image_tar, a=f"{a}, owner=5000:5000", b=f"{b}, owner=5000:5000")
+        await_copies(c["a"], {"a", "b"})
+        run = start(c["a"], "touch /v/below/file", mounts=MOUNTS)
+        await_placement(c["a"], run, DIFFERS)
+        bind(other, b / "below")
+        c["b"].stop()
+        c["b"].start()
+        await_copies(c["b"], {"a", "b"})
+        bind(disk, b / "below")
+        c["b"].reload()
+        assert finish(c["a"], run)["state"] == "succeeded" and os.listdir(disk) == ["file"]
 
 
 def test_copies_that_are_intended(
