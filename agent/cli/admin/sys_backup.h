@@ -45,8 +45,8 @@ int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *re
  * beside it. Returns SQLite's result code. The caller closes *ret, also after a failure. */
 struct sqlite3;
 int cli_restore_open_database(const char *data_dir, const char *name, struct sqlite3 **ret);
-/* Appends sentences about the runs and schedules that a node will start from this restored data
- * directory; nothing if there are none. */
+/* Appends sentences about the runs, schedules and sensors that a node will start from this restored
+ * data directory; nothing if there are none. */
 void cli_restore_describe_work(const char *data_dir, struct buf *out);
 /* Appends what to do about the other members that such a node will wait for, if there are any. */
 void cli_restore_describe_members(const char *data_dir, struct buf *out);

@@ -20,6 +20,12 @@ enum { IDENTITY_MAX = 4096 };
     "SELECT count(*) FROM job j JOIN job_revision d ON d.name = j.name AND d.revision = j.revision," \
     " json_each(d.document, '$.triggers.schedules') s WHERE j.deleted = 0 AND s.type = 'object'" \
     " AND json_extract(s.value, '$.catch_up') IN ('one', 'all')"
+#define LIST_MQTT_JOBS \
+    "SELECT DISTINCT j.name FROM job j JOIN job_revision d ON d.name = j.name" \
+    " AND d.revision = j.revision, json_each(d.document, '$.triggers.sensors') s" \
+    " WHERE j.deleted = 0 AND s.type = 'object' AND json_extract(s.value, '$.mqtt') IS NOT NULL" \
+    " ORDER BY j.name"
+
 /* 23 is TABLE_ROSTER of agent/table/table.h. The parameter is the node's own name. */
 #define LIST_MEMBERS \
     "SELECT substr(CAST(key AS TEXT), 6) AS name FROM row WHERE type = 23 AND NOT deleted" \
@@ -57,9 +63,11 @@ static long long count_rows(sqlite3 *db, const char *sql)
 
 void cli_restore_describe_work(const char *data_dir, struct buf *out)
 {
+    AUTO_BUF struct buf listeners = BUF_INIT(CLI_ANSWER_MAX);
     sqlite3 *db = NULL;
 
     (void)cli_restore_open_database(data_dir, "agent.db", &db);
+    list_names(db, LIST_MQTT_JOBS, STR(""), &listeners);
     const long long runs = count_rows(db, COUNT_RUNS);
     const long long batched = count_rows(db, COUNT_BATCHED_RUNS);
     const long long schedules = count_rows(db, COUNT_SCHEDULES);
@@ -87,6 +95,13 @@ void cli_restore_describe_work(const char *data_dir, struct buf *out)
     if (runs > 0 || batched > 0 || schedules > 0) {
         (void)buf_adds(out, "If the node rejoins members that kept their data, it repeats nothing "
                             "that they know, and runs that they have forgotten end as lost.\n");
+    }
+    if (listeners.len != 0) {
+        (void)buf_addf(out,
+                       "These jobs have MQTT sensors: %s. If the node is a copy beside the running "
+                       "original, give it another mqtt.session before you start it, or it takes "
+                       "the original's messages.\n",
+                       buf_cstr(&listeners));
     }
 }
 

@@ -9,7 +9,7 @@ import time
 
 import faults
 import pytest
-from conftest import wait_until
+from conftest import free_port, wait_until
 from faults import put_job, shell, trigger
 from test_backup import agent, places
 
@@ -139,3 +139,14 @@ def test_a_restore_says_what_will_run_again(node_with_image, tmp_path):
     node.cli("resume", "charge")
     assert [node.wait_run(run)["state"] for run in runs] == ["succeeded"] * 3
     assert len(restore(node, tmp_path / "idle").splitlines()) == 1
+
+
+def test_a_restore_names_the_jobs_that_take_mqtt_messages(node_with_image, tmp_path):
+    node = node_with_image(mqtt__url=f"mqtt://127.0.0.1:{free_port()}")
+    for name in "door", "removed":
+        put_job(node, name, shell("true", triggers={"sensors": [{"mqtt": "a"}, {"mqtt": "b"}]}))
+    put_job(node, "plain", shell("true"))
+    node.http("DELETE", "/v1/jobs/removed")
+    back_up(node, tmp_path / "backup")
+    said = restore(node, tmp_path / "backup")
+    assert "MQTT sensors: door. " in said and "another mqtt.session" in said, said
