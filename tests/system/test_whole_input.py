@@ -128,7 +128,8 @@ def test_the_parts_that_a_reducer_reads_outlive_their_owner(make_cluster):
 
 @pytest.mark.parametrize("returns", [True, False])
 def test_a_reducer_waits_for_the_missing_node_that_has_a_part(make_cluster, returns):
-    a, b = c = make_cluster(("alpha", "beta"), gossip__profile="local")
+    a, b = c = make_cluster(("alpha", "beta"), gossip__profile="local",
+                            store__replicate_output_bytes="1MiB")
     put(b, "map", EVAL, require=["node.name=alpha"])
     c.knows("map")
     start_map(b, LARGE, "echo 1", LARGE, f"{faults.PAUSE}; echo 2")
