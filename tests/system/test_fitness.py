@@ -147,7 +147,8 @@ def test_a_boot_before_the_network_repeats_nothing(lab):
     wait_until("it waits for the others", lambda: late.log().count("serves on") == 2)
     new = submit_run(late, "new")
     assert read_readiness(late) == "catching_up"
-    assert "may have newer data" in read_run(late, new)["detail"]
+    why = read_run(late, new)["detail"]  # its wording changes when the roll call ends
+    assert "catching up" in why and "'n0'" in why and "'n1'" in why
     assert ("node_catching_up", "n2") in list_problems(late)
     for node in lab.nodes:
         lab.net.rules(node.i)
