@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "agent/sandbox/sandbox_internal.h"
+#include "common/digest.h"
 #include "common/insist.h"
 #include "common/map.h"
 #include "common/mem.h"
@@ -17,6 +18,7 @@ enum { PIECE_MAX = 32, SLOT_BITS = 13 };
 
 /* IronWorker's tasks get these among their secrets, but they are ordinary input. */
 #define INPUT_FILES "iron.config iron.payload"
+#define SECRET_NAMES "*pass* *pw* *secret* *token* *key* *auth* *cred* *salt*"
 
 struct position {
     size_t hidden_len; /* so many of the next bytes belong to a piece that was found */
@@ -89,9 +91,8 @@ void sandbox_mask_each_login(struct str secret, void (*fn)(void *arg, struct str
 }
 
 /* The last piece of a long text overlaps the one before it. */
-static void add_text(void *arg, struct str text)
+static void add_pieces(struct sandbox_mask *m, struct str text)
 {
-    struct sandbox_mask *m = arg;
     const size_t len = text.n < PIECE_MAX ? text.n : PIECE_MAX;
 
     for (size_t at = 0; len >= SANDBOX_MASK_MIN && at < text.n; at += len) {
@@ -99,6 +100,118 @@ static void add_text(void *arg, struct str text)
         const uint64_t hash = map_hash(0, 0, piece, len);
         m->lengths[compute_slot(piece)] |= UINT32_C(1) << (len - SANDBOX_MASK_MIN);
         (void)buf_add(&m->hashes, &hash, sizeof hash);
+    }
+}
+
+/* Adds the text with `spelling` in place of each single quote. */
+static void add_quoted(struct sandbox_mask *m, struct str text, struct str spelling)
+{
+    char window[4 * PIECE_MAX];
+    size_t len = 0;
+
+    for (size_t i = 0; i < text.n; i++) {
+        const bool is_quote = text.p[i] == '\'';
+        if (is_quote && (i == 0 || i + 1 == text.n)) { /* shells differ in how they end a word */
+            continue;
+        }
+        const struct str next = is_quote ? spelling : str_slice(text, i, 1);
+        if (len + next.n > sizeof window) {
+            add_pieces(m, (struct str){ window, len });
+            memmove(window, window + len - PIECE_MAX, PIECE_MAX);
+            len = PIECE_MAX;
+        }
+        memcpy(window + len, next.p, next.n);
+        len += next.n;
+    }
+    add_pieces(m, (struct str){ window, len });
+    mem_wipe(window, sizeof window);
+}
+
+/* Adds the text, also as `set -x` of bash and of BusyBox print it. */
+static void add_text(struct sandbox_mask *m, struct str text)
+{
+    add_pieces(m, text);
+    if (text.n >= SANDBOX_MASK_MIN && str_find(text, '\'') >= 0) {
+        add_quoted(m, text, STR("'\\''"));
+        add_quoted(m, text, STR("'\"'\"'"));
+    }
+}
+
+/* A plain word or host name, as in LOG_LEVEL=information, counts only if its name says so. */
+static void add_value(struct sandbox_mask *m, struct str name, struct str value)
+{
+    char lower[2 * PIECE_MAX];
+
+    name = str_slice(name, name.n > sizeof lower ? name.n - sizeof lower : 0, SIZE_MAX);
+    for (size_t i = 0; i < name.n; i++) {
+        lower[i] = (char)(name.p[i] | ('a' - 'A')); /* only letters are compared */
+    }
+    if (str_matches((struct str){ lower, name.n }, STR(SECRET_NAMES)) ||
+        find_byte(value, "abcdefghijklmnopqrstuvwxyz.-_/ ", false) < value.n) {
+        add_text(m, value);
+    }
+    mem_wipe(lower, sizeof lower);
+}
+
+/* Takes a quoted text or a word off *rest, and returns it without the quotes. */
+static struct str take_value(struct str *rest)
+{
+    const bool is_quoted = str_starts(*rest, "\"") || str_starts(*rest, "'");
+    size_t end = is_quoted ? 1 : find_byte(*rest, " \t,;&{}[", true);
+
+    while (is_quoted && end < rest->n && rest->p[end] != rest->p[0]) {
+        end += rest->p[0] == '"' && rest->p[end] == '\\' ? 2 : 1;
+    }
+    const struct str value = is_quoted ? str_slice(*rest, 1, end - 1) : str_slice(*rest, 0, end);
+    *rest = str_slice(*rest, is_quoted ? end + 1 : end, SIZE_MAX);
+    return value;
+}
+
+/* Adds the values of NAME=VALUE, NAME: VALUE and "NAME":VALUE in a line. */
+static void add_values(struct sandbox_mask *m, struct str line)
+{
+    bool is_first = true;
+
+    for (size_t at; (at = find_byte(line, "=:", true)) < line.n;) {
+        const struct str name = str_slice(line, 0, at);
+        const bool is_equals = line.p[at] == '=';
+        line = str_slice(line, at + 1, SIZE_MAX);
+        if (!is_equals && !str_ends(name, "\"") && !str_starts(line, " ")) {
+            continue;
+        }
+        line = str_trim(line);
+        if (is_first && find_byte(line, "\"'{[", true) != 0) { /* it may fill the line */
+            struct str comment = line;
+            const size_t cut = skip_past(&comment, " #") ? comment.n + 1 : 0;
+            add_value(m, name, str_trim(str_slice(line, 0, line.n - cut)));
+        }
+        add_value(m, name, take_value(&line));
+        is_first = false;
+    }
+}
+
+/* Adds the password of a line of .pgpass: HOST:PORT:DATABASE:USER:PASSWORD. */
+static void add_pgpass(struct sandbox_mask *m, struct str line)
+{
+    struct str fields[4];
+
+    for (size_t i = 0; i < ARRAY_LEN(fields); i++) {
+        if (!str_split(&line, ':', &fields[i])) {
+            return;
+        }
+    }
+    if (find_byte(fields[1], "0123456789*", false) == fields[1].n) {
+        add_text(m, line);
+    }
+}
+
+static void add_login(void *arg, struct str login)
+{
+    add_text(arg, login);
+    if (str_ends(login, "@")) { /* a URL's USER:PASSWORD@ or TOKEN@ */
+        login.n--;
+        const bool has_user = skip_past(&login, ":");
+        add_value(arg, has_user ? STR("password") : STR("user"), login);
     }
 }
 
@@ -121,12 +234,14 @@ int sandbox_mask_add(struct sandbox_mask **mask, struct str file, struct str sec
     for (struct str rest = secret; str_split(&rest, '\n', &line);) {
         line = str_trim(line);
         add_text(m, line);
+        add_values(m, line);
+        add_pgpass(m, line);
         has_short_line = has_short_line || line.n < SANDBOX_MASK_MIN;
     }
     if (has_short_line) { /* such a line is found together with its neighbours */
         add_text(m, secret);
     }
-    sandbox_mask_each_login(secret, add_text, m);
+    sandbox_mask_each_login(secret, add_login, m);
     m->is_sorted = false;
     return buf_error(&m->hashes);
 }

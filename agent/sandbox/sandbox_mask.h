@@ -1,8 +1,8 @@
 /*
  * sandbox_mask - replaces a run's secrets in its log with "***". Pure.
  *
- * It finds each line of a secret, and the logins in it, from SANDBOX_MASK_MIN bytes on. It keeps
- * only hashes of them, so the process that copies the log does not hold the secrets.
+ * It finds each line of a secret, and the values and logins in it, from SANDBOX_MASK_MIN bytes on.
+ * It keeps only hashes of them, so the process that copies the log does not hold the secrets.
  */
 #ifndef AGENT_SANDBOX_SANDBOX_MASK_H
 #define AGENT_SANDBOX_SANDBOX_MASK_H

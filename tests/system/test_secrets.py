@@ -200,6 +200,16 @@ def test_secrets_are_masked_in_the_log_and_not_in_the_output(seen, user):
     assert seen.cli("output", run).stdout == f"{MARK}\n".encode()
 
 
+def test_the_values_of_a_sourced_secret_are_masked(seen):
+    seen.cli("secret", "set", "vars", stdin=b'A=Zq8hunter2\nexport B="Zq8\'s-key"\nC=information\n')
+    put(seen, "sources", 'set -x; . $AGENT_SECRETS_DIR/vars; true "$A" "$B" $C; printf %s "$A"',
+        secrets=["vars"])
+    run = run_of(seen, "sources")["id"]
+    log = seen.cli("logs", run).stdout
+    assert b"Zq8" not in log and b"+ true *** '***' information\n" in log
+    assert seen.cli("output", run).stdout == b"Zq8hunter2"
+
+
 def test_secrets_are_masked_in_a_workers_log_and_detail(node):
     node.cli("secret", "set", "db", stdin=MARK.encode())
     job = worker_jobs.Job(node, secrets=["db"], retries={"max": 0})

@@ -19,6 +19,18 @@ TEST(a_secret_is_masked_wherever_the_log_is_cut)
         { "USER=somebody\r\nPASS=anything\r\n", "+ PASS=anything\n", "+ ***\n" },
         { "pg://me:hunter22@db/a", "pgsql://me:hunter22@db failed", "pgsql://***db failed" },
         { "machine a login b password hunter22", "with hunter22\n", "with ***\n" },
+        { "DB_PASSWORD=hunter2pass\nexport API_KEY=\"lowercase\"\nA='B 345678' # c\n",
+          "+ export 'API_KEY=lowercase' hunter2pass B 345678", "+ export 'API_KEY=***' *** ***" },
+        { "LOG_LEVEL=information\nHOST=db.internal\nSTRIPE=sk_1,2 34 # live\n",
+          "information db.internal sk_1,2 34", "information db.internal ***" },
+        { "{\"db\":{\"user\":\"somebody\",\"password\":\"hunter\\\"22\",\"pin\": 12345678}}",
+          "somebody hunter\\\"22 12345678", "somebody *** ***" },
+        { "db:\n  password: correct horse\n", "<correct horse>", "<***>" },
+        { "Server=a;Pwd=hunter22;Port=1", "<hunter22>", "<***>" },
+        { "postgres://somebody:password@db/a", "somebody, password", "somebody, ***" },
+        { "db:5432:app:somebody:hunter:22\n", "+ P=hunter:22", "+ P=***" },
+        { "it's-a-pw", "'it'\\''s-a-pw' 'it'\"'\"'s-a-pw' it's-a-pw", "'***' '***' ***" },
+        { LONG "'" LONG, "'" LONG "'\\''" LONG "'", "'***'" },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
