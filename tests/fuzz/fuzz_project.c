@@ -38,6 +38,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const int rc = cli_git_index_parse(text, CLI_GIT_SHA1, &index, NULL);
 
     INSIST(!cli_git_index_has(&index, STR("lib")) || rc == 0);
+    INSIST(cli_git_index_find(&index, STR("lib")).hash.n == 0 || rc == 0);
     cli_git_index_release(&index);
     INSIST(cli_git_config_get(text, "excludesFile", STR("")).n <= size);
     try_list("requirements.txt", text);

@@ -1,4 +1,5 @@
 """A folder on top of an image: `agent push --from`, and "code" in a job's document."""
+import hashlib
 import io
 import json
 import os
@@ -227,11 +228,15 @@ KEY = "-----BEGIN OPENSSH PRIVATE KEY-----\nAAAA\n-----END OPENSSH PRIVATE KEY--
 CREDENTIALS = {
     ".env": "A=1", "api/.env.local": "A=1", ".ssh/id_ed25519": "k", ".aws/credentials": "k",
     ".config/agent/contexts/a/token": "k", ".netrc": "k", "deploy_key": KEY, "tls/a.pem": KEY,
-    "account.json": json.dumps({"private_key": KEY}), ".npmrc": "//a.example/:_authToken=abc\n"}
+    "account.json": json.dumps({"private_key": KEY}), ".npmrc": "//a.example/:_authToken=abc\n",
+    **dict.fromkeys([".env~", ".env copy", "prod.env.bak", "kubeconfig"], "A=1"),
+    **dict.fromkeys(["AuthKey_X.p8", "key.pem.bak", "server.key.old", "privkey.PEM", "key.txt",
+                     "deploy_key.priv"], KEY)}
 
 
 def test_an_apply_sends_no_untracked_credential(real, app):
-    harmless = {".env.example": "A=", "ca.pem": "-----BEGIN CERTIFICATE-----\n", "keys.py": KEY,
+    harmless = {".env.example": "A=", "ca.pem": "-----BEGIN CERTIFICATE-----\n",
+                "keys.py": f"KEY = {KEY!r}", "kubeconfig.py": "", "vite.env.d.ts": "",
                 "web/.npmrc": "_authToken=${TOKEN}", "node_modules/a/test.key": KEY,
                 ".ssh/known_hosts": "", "web/.env/bin/activate": ""}
     job = {"name": "leaks", "code": {"from": IMAGE}, "command": ["true"]}
@@ -258,10 +263,30 @@ def test_only_a_rule_that_names_a_credential_admits_it(real, app, rules, is_sent
         assert refusal(real, app).endswith("to send it: z/.env\n")
 
 
-def test_a_credential_that_git_tracks_is_sent(real, app):
-    git(fill(app, {".env": "A=1"}), "init")
-    git(app, "add", ".")
-    assert files_sent(real, app) == {".env", "main.sh"}
+@pytest.mark.parametrize("hashes", ["sha1", "sha256"])
+def test_a_credential_that_git_tracks_is_sent(real, app, hashes):
+    files = {".env": "A=1", "empty.env": "", "crlf.env": "A=1\r\n", "key.txt": KEY, "a.p12": "k",
+             ".gitattributes": "crlf.env text eol=crlf\na.p12 filter=lfs\n"}
+    pointer = (r"version https://git-lfs.github.com/spec/v1\n"
+               rf"oid sha256:{hashlib.sha256(b'k').hexdigest()}\nsize 1\n")
+    git(fill(app, files), "init", f"--object-format={hashes}")
+    git(app, "-c", f"filter.lfs.clean=printf '{pointer}'", "add", ".")
+    assert files_sent(real, app) == {*files, "main.sh"}
+    git(app, "commit", "-m", "a")
+    git(app, "read-tree", "HEAD")  # the index now has no sizes
+    assert files_sent(real, app) == {*files, "main.sh"}
+
+
+def test_a_tracked_credential_with_other_content_is_refused(real, app):
+    git(fill(app, {"edited.env": "A=1", "skipped.env": "A=1", "crypt.env": "A=secret",
+                   ".gitattributes": "crypt.env filter=c\n", ".gitignore": "edited.env"}), "init")
+    git(app, "-c", "filter.c.clean=tr a-z b-za", "add", "-f", ".")
+    git(app, "update-index", "--skip-worktree", "skipped.env")
+    fill(app, {"edited.env": "A=2", "skipped.env": "A=secret", ".env": "A=1", "key.txt": KEY})
+    git(app, "add", "-N", ".env", "key.txt")
+    said = refusal(real, app)
+    assert said.endswith(": .env, crypt.env, edited.env, key.txt, skipped.env\n")
+    assert "git rm --cached" in said
 
 
 @pytest.mark.parametrize("name", [".gitignore", ".dockerignore"])

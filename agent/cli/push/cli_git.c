@@ -2,11 +2,13 @@
 
 #include <errno.h>
 #include <limits.h>
+#include <openssl/evp.h>
 #include <string.h>
 
 #include "common/cur.h"
+#include "common/digest.h"
 
-enum { STAT_BYTES = 40, FLAG_EXTENDED = 0x4000, ENTRY_ALIGN = 8, VARINT_MORE = 0x80 };
+enum { SIZE_AT = 36, FLAG_EXTENDED = 0x4000, ENTRY_ALIGN = 8, VARINT_MORE = 0x80 };
 
 struct parser {
     struct cur in;
@@ -14,6 +16,7 @@ struct parser {
     size_t hash_len;
     char path[PATH_MAX]; /* of the last entry */
     size_t path_len;
+    struct str size_and_hash; /* of the last entry */
 };
 
 /* An index of version 4 stores a path as the previous path, less n bytes at its end, plus a new
@@ -34,7 +37,8 @@ static bool read_entry(struct parser *p)
 {
     const size_t left_before = cur_left(&p->in);
 
-    cur_skip(&p->in, STAT_BYTES + p->hash_len);
+    cur_skip(&p->in, SIZE_AT);
+    p->size_and_hash = cur_bytes(&p->in, sizeof(uint32_t) + p->hash_len);
     if ((cur_be16(&p->in) & FLAG_EXTENDED) != 0) {
         (void)cur_be16(&p->in);
     }
@@ -82,6 +86,7 @@ static int read_index(struct parser *p, struct cli_git_index *ret, struct err *e
         }
         int rc = buf_add(&ret->offsets, &ret->text.len, sizeof ret->text.len);
         rc = rc != 0 ? rc : buf_add(&ret->text, p->path, p->path_len + 1);
+        rc = rc != 0 ? rc : buf_addstr(&ret->text, p->size_and_hash);
         if (rc != 0) {
             return err_set(e, rc, "cannot list its paths");
         }
@@ -94,7 +99,8 @@ int cli_git_index_parse(struct str file, size_t hash_len, struct cli_git_index *
     struct parser p = { .hash_len = hash_len };
 
     cur_init(&p.in, file.p, file.n);
-    *ret = (struct cli_git_index){ BUF_INIT(CLI_GIT_INDEX_MAX), BUF_INIT(CLI_GIT_INDEX_MAX) };
+    *ret = (struct cli_git_index){ BUF_INIT(CLI_GIT_INDEX_MAX), BUF_INIT(CLI_GIT_INDEX_MAX),
+                                   hash_len };
     const int rc = read_index(&p, ret, e);
     if (rc != 0) {
         cli_git_index_release(ret);
@@ -108,8 +114,8 @@ void cli_git_index_release(struct cli_git_index *index)
     buf_release(&index->offsets);
 }
 
-/* Is there a path that begins with `start` and then has the byte `next`? */
-static bool search_paths(const struct cli_git_index *index, struct str start, char next)
+/* Returns a path that begins with `start` and then has the byte `next`, or NULL. */
+static const char *search_paths(const struct cli_git_index *index, struct str start, char next)
 {
     const size_t *offsets = (const void *)index->offsets.data;
 
@@ -119,7 +125,7 @@ static bool search_paths(const struct cli_git_index *index, struct str start, ch
         int order = strncmp(path, start.p, start.n);
         order = order != 0 ? order : (unsigned char)path[start.n] - next;
         if (order == 0) {
-            return true;
+            return path;
         }
         if (order < 0) {
             low = middle + 1;
@@ -127,12 +133,58 @@ static bool search_paths(const struct cli_git_index *index, struct str start, ch
             high = middle;
         }
     }
-    return false;
+    return NULL;
 }
 
 bool cli_git_index_has(const struct cli_git_index *index, struct str path)
 {
-    return search_paths(index, path, '\0') || search_paths(index, path, '/');
+    return search_paths(index, path, '\0') != NULL || search_paths(index, path, '/') != NULL;
+}
+
+struct cli_git_file cli_git_index_find(const struct cli_git_index *index, struct str path)
+{
+    const char *found = search_paths(index, path, '\0');
+    struct cli_git_file file = { .size = 0 };
+    struct cur in;
+
+    if (found != NULL) {
+        cur_init(&in, found + path.n + 1, sizeof file.size + index->hash_len);
+        file.size = cur_be32(&in);
+        file.hash = cur_bytes(&in, index->hash_len);
+    }
+    return file;
+}
+
+static bool is_object_name(struct str hash, struct str content)
+{
+    AUTO_BUF struct buf blob = BUF_INIT(CLI_GIT_INDEX_MAX);
+    unsigned char own[EVP_MAX_MD_SIZE];
+    size_t len = 0;
+
+    (void)buf_addf(&blob, "blob %zu%c", content.n, '\0');
+    (void)buf_addstr(&blob, content);
+    return EVP_Q_digest(NULL, hash.n == CLI_GIT_SHA1 ? "SHA1" : "SHA256", NULL, blob.data, blob.len,
+                        own, &len) == 1 &&
+           str_eq(hash, (struct str){ (const char *)own, len });
+}
+
+bool cli_git_file_has_content(struct cli_git_file file, struct str content)
+{
+    AUTO_BUF struct buf with_lf = BUF_INIT(CLI_GIT_INDEX_MAX);
+    AUTO_BUF struct buf pointer = BUF_INIT(CLI_GIT_INDEX_MAX);
+    struct digest digest = { .algo = DIGEST_NONE };
+    char oid[DIGEST_TEXT_CAP];
+
+    for (size_t i = 0; i < content.n; i++) {
+        if (!str_starts(str_slice(content, i, 2), "\r\n")) {
+            (void)buf_addc(&with_lf, content.p[i]);
+        }
+    }
+    (void)digest_of(DIGEST_SHA256, content.p, content.n, &digest);
+    (void)buf_addf(&pointer, "version https://git-lfs.github.com/spec/v1\noid %s\nsize %zu\n",
+                   digest_format(&digest, oid), content.n);
+    return is_object_name(file.hash, content) || is_object_name(file.hash, buf_str(&with_lf)) ||
+           is_object_name(file.hash, buf_str(&pointer));
 }
 
 struct str cli_git_config_get(struct str file, const char *key, struct str otherwise)

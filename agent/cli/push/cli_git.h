@@ -15,8 +15,15 @@ enum { CLI_GIT_INDEX_MAX = 512 * 1024 * 1024, CLI_GIT_SHA1 = 20, CLI_GIT_SHA256 
 
 /* The paths that git tracks. A zeroed struct has none. */
 struct cli_git_index {
-    struct buf text;    /* the paths, each with a NUL */
+    struct buf text;    /* for each file its path, a NUL, its size and its object name */
     struct buf offsets; /* a size_t for each path, sorted by the paths' bytes */
+    size_t hash_len;
+};
+
+/* What the index says of a file. It points into the index. */
+struct cli_git_file {
+    uint32_t size;   /* in the work tree, when git last looked; it may be 0 instead */
+    struct str hash; /* the object name of its content; empty if git does not track it */
 };
 
 /* Parses an index of version 2, 3 or 4 (gitformat-index(5)). hash_len is the length of the
@@ -26,6 +33,9 @@ int cli_git_index_parse(struct str file, size_t hash_len, struct cli_git_index *
 void cli_git_index_release(struct cli_git_index *index);
 /* Does git track this path, or a path below it? */
 bool cli_git_index_has(const struct cli_git_index *index, struct str path);
+struct cli_git_file cli_git_index_find(const struct cli_git_index *index, struct str path);
+/* Has git stored this content for the file, as it is, with LF for CRLF, or through Git LFS? */
+bool cli_git_file_has_content(struct cli_git_file file, struct str content);
 
 /* Returns the last value of the key in a configuration file, in any section; or `otherwise`. */
 struct str cli_git_config_get(struct str file, const char *key, struct str otherwise);

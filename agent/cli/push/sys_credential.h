@@ -7,8 +7,10 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* Judges a regular file of `size` bytes in the open directory dir. path is its path within the
- * folder. It is read only if it is small and has a name that keys have. */
-bool cli_is_credential(int dir, const char *path, uint64_t size);
+#include "agent/cli/push/cli_git.h"
+
+/* Is this regular file of `size` bytes, in the open directory dir, a credential whose content git
+ * does not have? path is its path within the folder. Only small files are read. */
+bool cli_is_private_credential(int dir, const char *path, uint64_t size, struct cli_git_file git);
 
 #endif

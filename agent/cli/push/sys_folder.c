@@ -168,9 +168,12 @@ static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name,
         return rc;
     }
     struct cli_entry *x = cli_folder_at(s->folder, cli_folder_len(s->folder) - 1);
-    x->is_refused = S_ISREG(st.st_mode) && !v.is_tracked &&
-                    cli_is_credential(dir, s->filter.path + s->filter.top_len, x->stamp.size) &&
+    x->is_refused = S_ISREG(st.st_mode) &&
+                    cli_is_private_credential(
+                        dir, s->filter.path + s->filter.top_len, x->stamp.size,
+                        cli_git_index_find(v.index, str_of(s->filter.path + v.index_at))) &&
                     !cli_filter_admits_file(&s->filter);
+    x->is_tracked = v.is_tracked;
     x->is_hidden = v.is_hidden;
     return is_dir
                ? scan_subdir(s, dir, name, v.is_left_out || strcmp(name, "__pycache__") == 0, v, e)

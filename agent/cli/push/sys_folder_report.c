@@ -31,17 +31,22 @@ static const char *finish_names(struct names *list)
 int cli_folder_check_credentials(const struct cli_folder *f, struct err *e)
 {
     struct names list = { .text = BUF_INIT(PATH_MAX) };
+    bool has_tracked = false;
     int rc = 0;
 
     for (size_t i = 1; i < cli_folder_len(f); i++) {
         if (cli_folder_at(f, i)->is_refused) {
             add_name(&list, cli_folder_path(f, cli_folder_at(f, i)), false);
+            has_tracked = has_tracked || cli_folder_at(f, i)->is_tracked;
         }
     }
     if (list.len != 0) {
         rc = err_say(e, -EPERM,
-                     "whoever may read images could download these credentials; list each in %s "
+                     "whoever may read images could download these credentials%s; list each in %s "
                      "and use a secret, or write '!PATH' there to send it: %s",
+                     has_tracked ? " (git tracks some, but with other content: 'git rm --cached' "
+                                   "lets .gitignore leave those out)"
+                                 : "",
                      f->ignore_file, finish_names(&list));
     }
     buf_release(&list.text);
