@@ -84,6 +84,15 @@ static bool is_open_to_all_users(const struct api_call *c, const struct api_rout
            http1_header(c->head, "Agent-Node").p == NULL;
 }
 
+/* A client that has hung up never sees its refusal. That loses nothing if it only wanted to read,
+ * or if it is a node, which tries again. */
+static void note_unknown_user(const struct api_call *c)
+{
+    if (!str_among(c->head->method, "GET HEAD") && http1_header(c->head, "Agent-Node").p == NULL) {
+        c->api->node->refused_user = (struct node_refused_user){ NODE_USER_UNKNOWN, sys_wall_us() };
+    }
+}
+
 bool api_local_user_may(struct api_call *c, const struct api_route *route)
 {
     const struct api *a = c->api;
@@ -96,6 +105,7 @@ bool api_local_user_may(struct api_call *c, const struct api_route *route)
         return true;
     }
     if (!http_req_find_owner(c->req, a->opt.socket_diag, &uid)) {
+        note_unknown_user(c);
         refuse(c, 403, "forbidden_user",
                "this node serves only users of its own machine, and none of them holds this "
                "connection; for other clients, set auth.tokens_file");

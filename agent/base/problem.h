@@ -46,7 +46,7 @@
     ROW(PROXY_UNUSABLE, "proxy_unusable", NODE, WARNING, PROBLEM_HELP_DOCTOR) \
     ROW(VOLUME_UNAVAILABLE, "volume_unavailable", NODE, WARNING, "agent nodes {}") \
     ROW(USER_REFUSED, "user_refused", NODE, WARNING, \
-        "if the user may administer {}, add the id to auth.local_users there") \
+        "add a trusted user's id to auth.local_users on {}; let clients await the response") \
     ROW(INSECURE, "insecure", NODE, INFO, "agent init") \
     ROW(SANDBOX_LIMITED, "sandbox_limited", NODE, INFO, PROBLEM_HELP_DOCTOR) \
     ROW(COUNTS_INCOMPLETE, "counts_incomplete", NODE, INFO, "agent runs -j JOB") \

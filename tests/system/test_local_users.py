@@ -1,6 +1,7 @@
 """A node without tokens serves only its own users of the machine, by the API and by gossip."""
 import contextlib
 import os
+import signal
 import socket
 import subprocess
 
@@ -100,6 +101,29 @@ def test_the_refusal_names_a_cure_that_works(make_node, tmp_path):
     node.reload()
     wait_until("the user is served", lambda: ask(node, STRANGER, "GET /v1/jobs") == 200)
     assert list_refusals(node) == [] and ask(node, 4323, "GET /v1/jobs") == 403
+
+
+def test_a_request_whose_client_has_hung_up_is_listed(make_node):
+    node = make_node()
+
+    def send_and_hang_up(method):
+        pid = node.agent_pid()
+        before = members.metric(node, "agent_http_auth_refused_total")
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            with socket.create_connection((node.ip, node.port)) as s:
+                s.sendall(f"{method} /v1/jobs/a/runs HTTP/1.1\r\nHost: localhost\r\n"
+                          "Content-Length: 1\r\n\r\nx".encode())
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        wait_until("it is refused",
+                   lambda: members.metric(node, "agent_http_auth_refused_total") > before)
+
+    send_and_hang_up("GET")
+    assert list_refusals(node) == []
+    send_and_hang_up("POST")
+    [detail] = list_refusals(node)
+    assert detail.endswith("must keep it open until the response begins")
 
 
 def test_a_name_is_no_id(node):

@@ -191,8 +191,15 @@ static void report_refused_user(struct node *n, const struct problem_sink *sink)
     const struct node_refused_user *u = &n->refused_user;
     const char *name = n->settings.node.name;
 
-    if (u->at_us != 0 && sink->now_us - u->at_us < listed_us &&
-        !settings_has_local_user(&n->settings, u->uid)) {
+    if (u->at_us == 0 || sink->now_us - u->at_us >= listed_us) {
+        return;
+    }
+    if (u->uid == NODE_USER_UNKNOWN) {
+        problem_report(sink, make_node_problem(PROBLEM_USER_REFUSED, name, u->at_us),
+                       "%s has refused a request whose connection no local user held: a client "
+                       "must keep it open until the response begins",
+                       name);
+    } else if (!settings_has_local_user(&n->settings, u->uid)) {
         problem_report(sink, make_node_problem(PROBLEM_USER_REFUSED, name, u->at_us),
                        "%s has refused the local user %u", name, u->uid);
     }
