@@ -167,7 +167,8 @@ void fitness_update_awaited_nodes(struct node *n)
     struct awaited_node *node;
 
     for (size_t i = 0; i < r->len; i++) {
-        if (r->nodes[i] != r->self && r->nodes[i]->alive && !r->nodes[i]->is_runner) {
+        if (r->nodes[i] != r->self && r->nodes[i]->alive && !r->nodes[i]->is_runner &&
+            !fitness_refuses_voter(n, str_of(r->nodes[i]->name))) {
             add_awaited_node(a, r->nodes[i]->id, str_of(r->nodes[i]->name));
         }
     }
@@ -194,6 +195,11 @@ void fitness_await_only_live_nodes(struct node *n)
 struct awaited_node *fitness_get_next_known_node(const struct node *n, size_t *pos)
 {
     return map_next(&get_awaited_set(n)->nodes, pos);
+}
+
+bool fitness_is_known_node(const struct node *n, uint32_t id)
+{
+    return map_get(&get_awaited_set(n)->nodes, make_node_id_key(&id)) != NULL;
 }
 
 void fitness_note_awaited_node_heard(struct node *n, uint32_t id)

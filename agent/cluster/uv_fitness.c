@@ -575,6 +575,9 @@ void cluster_on_table_message(struct node *n, struct str from, struct str bytes)
     const enum fitness state = fitness_get_own_state(n);
     fitness_record_message_from_member(n, from);
     member_note_table_message(n, from);
+    if (fitness_refuses_voter(n, from)) {
+        return;
+    }
     if (get_fitness_state(n)->roll_call.has_given_up) {
         fitness_note_awaited_node_heard(n, cluster_hash_node_name(from));
     }

@@ -17,6 +17,10 @@ struct fitness_roll_call {
     bool is_wait_ended; /* by fitness_stop_awaiting_nodes() */
     bool has_met_voter; /* since this process started */
     bool has_given_up;  /* this node goes on without some voters */
+    size_t voters;      /* at the last step; 0 before the first */
+    /* Voters have gone since the silent half fell silent. That half still counts them, and waits.
+     */
+    bool has_outvoted_silent_half;
 };
 
 struct fitness_shell {
@@ -68,6 +72,7 @@ void fitness_await_only_live_nodes(struct node *n);
 /* Iterates over the names of the nodes that this node waits for. Start with *pos = 0. */
 const char *fitness_get_next_awaited_node(const struct node *n, size_t *pos);
 bool fitness_is_in_awaited_set(const struct node *n, uint32_t id);
+bool fitness_is_known_node(const struct node *n, uint32_t id); /* also if it is excused */
 /* Like fitness_get_next_awaited_node(), but includes the excused nodes. */
 struct awaited_node *fitness_get_next_known_node(const struct node *n, size_t *pos);
 void fitness_note_awaited_node_heard(struct node *n, uint32_t id);
@@ -76,6 +81,10 @@ void fitness_note_awaited_node_heard(struct node *n, uint32_t id);
 
 /* Steps the roll call, and sends its queries. Returns true if it has given up the silent voters. */
 bool fitness_update_roll_call(struct node *n, bool has_stalled);
+/* A side that waits takes no former voter back, because the other side does not count that node and
+ * may be going on. Is this member such a node? It then gets no vote here, and no answer that it
+ * could count. */
+bool fitness_refuses_voter(const struct node *n, struct str name);
 
 /* ---- uv_reach.c: members that gossip, but do not respond to requests ---- */
 

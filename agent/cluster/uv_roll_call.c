@@ -71,6 +71,27 @@ bool fitness_may_drop_voters(const struct node *n)
     return !fitness_may_be_cut_off(n) && !fitness_is_in_second_half(n);
 }
 
+bool fitness_refuses_voter(const struct node *n, struct str name)
+{
+    const struct fitness_roll_call *r = get_roll_call(n);
+    const bool has_half = r->core.state == ROLL_CALL_IDLE || r->core.state == ROLL_CALL_REJOINING;
+
+    if (!r->is_enabled || base_is_runner(n) || r->has_outvoted_silent_half ||
+        (has_half && r->voters != 0)) {
+        return false;
+    }
+    const struct member *m = member_find(n, name);
+    if (m == NULL || m->is_runner || fitness_is_known_node(n, m->id)) {
+        return false;
+    }
+    /* Nodes without data need the answers, or several of them would go on with none. */
+    if (m->announced.disk == 0 || m->announced.disk != roster_get_disk_id(n, m->id)) {
+        return false;
+    }
+    /* A member that goes on is of the other side. */
+    return m->fitness != FITNESS_ACTIVE || m->announced.is_in_second_half;
+}
+
 bool fitness_has_kept_majority(const struct node *n)
 {
     return loop_now_ms(n->loop) - get_roll_call(n)->halved_ms >= FITNESS_RETURN_MS;
@@ -271,9 +292,12 @@ bool fitness_update_roll_call(struct node *n, bool has_stalled)
     }
     count_voters(n, &in);
     in.lacks_tie_break = lacks_tie_break(n, in.voters);
+    r->has_outvoted_silent_half |= in.voters < r->voters && r->core.state == ROLL_CALL_IDLE;
+    r->voters = in.voters;
     /* At the end of a split, the other side's gossip makes live voters suspects for a moment. */
     if (2 * in.doubted < in.voters) {
         r->whole_ms = in.now_ms;
+        r->has_outvoted_silent_half = false;
     } else if (in.now_ms - r->whole_ms >= DOUBT_MS) {
         r->halved_ms = in.now_ms;
     }

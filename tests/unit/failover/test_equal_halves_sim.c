@@ -185,3 +185,57 @@ SCENARIO(a_first_node_that_stops_in_order_leaves_the_limits_to_the_other)
         virtual_cluster_stop();
     }
 }
+
+static void start_behind_split(size_t host)
+{
+    virtual_node_start(&virtual_hosts[host]);
+    SCRIPT_AWAIT(virtual_node_sees(&virtual_hosts[1], &virtual_hosts[host]));
+}
+
+/* The third node returns after a good-bye. The second may restart beside it. */
+SCENARIO(a_node_that_returns_to_the_second_half_brings_no_vote)
+{
+    for (unsigned i = 0; i < 2; i++) {
+        begin_cluster(3, ONCE ",\"triggers\":{\"schedules\":[{\"run_every\":\"5s\"}]}");
+        executed.len = executed.repeated = 0;
+        virtual_jobs.run_min_us = virtual_jobs.run_max_us = 100000;
+        virtual_program = record_planned_time;
+        virtual_node_leave(&virtual_hosts[2]);
+        script_pass(10);
+        virtual_split_begin(BIT(1) | BIT(2));
+        SCRIPT_AWAIT(is_second(1));
+        script_pass(15);
+        start_behind_split(2);
+        if (i == 1) {
+            script_pass(5);
+            restart(1);
+        }
+        script_pass(ALONE_S + REPAIR_S);
+        assert_int_equal(executed.repeated, 0);
+        assert_true(executed.len > ALONE_S / 5);
+        assert_true(is_second(1) && !is_second(0));
+        assert_true(fitness_is_in_minority(virtual_hosts[2].node));
+        heal_split();
+        assert_false(is_second(1) || is_second(2));
+        assert_int_equal(executed.repeated, 0);
+        virtual_program = NULL;
+        virtual_cluster_stop();
+    }
+}
+
+/* The first node has not heard the good-bye, so it would be a minority. */
+SCENARIO(a_node_that_stopped_after_a_crash_of_the_first_keeps_its_vote)
+{
+    begin_cluster(3, LIMITED);
+    script_power_off(0);
+    script_pass(15);
+    virtual_node_leave(&virtual_hosts[2]);
+    script_pass(2);
+    struct virtual_host *was = virtual_be(&virtual_hosts[1]);
+    (void)fitness_confirm_majority(virtual_hosts[1].node, UINT64_MAX);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(is_second(1));
+    virtual_node_start(&virtual_hosts[2]);
+    SCRIPT_AWAIT(!is_second(1) && fitness_is_active(virtual_hosts[2].node));
+    virtual_cluster_stop();
+}
