@@ -29,6 +29,7 @@ import test_roster as roster
 import test_tags as tags
 from cluster import await_formed
 from faults import output, shell, trigger
+from managed import Site
 from releases import (PREVIOUS, each_older_release, each_release, each_release_since_0_3,
                       each_release_since_0_4, node_of, require_binary)
 from small_runs import KINDS, LIMIT, Runs
@@ -562,6 +563,25 @@ def test_a_used_node_takes_nothing_from_the_previous_release(make_node):
     old.start()
     wait_until("the upgraded node refuses", lambda: "were never one cluster" in old.log(), 60)
     assert b"trial" not in old.cli("secret", "ls").stdout
+
+
+def test_the_previous_release_makes_no_first_join_but_returns():
+    with contextlib.closing(Site()) as site:
+        first, member = site.found(), site.join()
+        site.await_members([first, member])
+        first.cli("secret", "set", "real", stdin=b"x")
+        member.stop()
+
+        def join(machine):
+            return subprocess.run(machine.inside(
+                require_binary(PREVIOUS), "join", first.ip, "--token", site.made["join_token"],
+                "--config", machine.config, *machine.words), env=site.env, capture_output=True)
+
+        refused = join(site.machine())
+        assert refused.returncode != 0 and b"upgrade it first" in refused.stderr
+        returned = join(member)
+        assert returned.returncode == 0, returned.stderr
+        site.join()
 
 
 def test_a_node_of_the_previous_release_is_missed(make_node):

@@ -134,6 +134,15 @@ static bool is_node_name(struct str name)
     return name.n != 0 && name.n < RUN_NODE_CAP;
 }
 
+/* Release 0.6.0 does not say whether it has data. It passes for a node with data of its own, once
+ * no member runs that release. */
+static bool may_hide_data(const struct node *n, struct str name, const struct json *body)
+{
+    return json_get(body, "origin") == NULL && !json_flag(body, "again") &&
+           cluster_supports_protocol(n, PROTOCOL_0_7) &&
+           cluster_is_other_origin(n, name, UINT64_MAX, 0);
+}
+
 static void join_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
@@ -153,6 +162,10 @@ static void join_body(void *arg, struct http_req *req, int status, struct str bo
             c, 409, "name_taken",
             "the cluster has a live node '%.*s' already: give this machine another host name, or set node.name",
             STR_ARG(name));
+    } else if (may_hide_data(c->api->node, name, json_root(doc))) {
+        api_fail(c, 409, "conflict",
+                 "this machine runs a release before 0.7.0, which cannot show that it has no data "
+                 "that would replace the cluster's: upgrade it first");
     } else if (cluster_is_other_origin(c->api->node, name, json_count(json_root(doc), "origin"),
                                        json_count(json_root(doc), "disk"))) {
         api_fail(

@@ -138,8 +138,8 @@ static int ask_address(const struct attempt *a, struct cli_ctx *ctx, struct buf 
     json_kv_cstr(&w, "name", a->settings->node.name);
     json_kv_bool(&w, "again", a->is_again);
     json_kv_bool(&w, "runner", a->settings->node.role == SETTINGS_ROLE_RUNNER);
-    if (a->brings_data) {
-        cli_used_write_origin(a->settings, &w);
+    if (!a->brings_data || !cli_used_write_origin(a->settings, &w)) {
+        json_kv_u64(&w, "origin", 0);
     }
     json_w_end(&w);
     const struct cli_request request = {

@@ -43,7 +43,7 @@ static uint64_t read_origin(sqlite3 *db)
     return origin_from_creation((uint64_t)origin);
 }
 
-void cli_used_write_origin(const struct settings *s, struct json_w *w)
+bool cli_used_write_origin(const struct settings *s, struct json_w *w)
 {
     AUTO_BUF struct buf text = BUF_INIT(IDENTITY_MAX + 1);
     AUTO_JSON struct json_doc *identity = NULL;
@@ -55,12 +55,14 @@ void cli_used_write_origin(const struct settings *s, struct json_w *w)
         (void)json_parse(text.data, text.len, NULL, &identity, NULL);
     }
     (void)snprintf(path, sizeof path, "%s/db/table.db", s->node.data_dir);
-    if (sqlite3_open_v2(path, &db, SQLITE_OPEN_READWRITE, NULL) == SQLITE_OK &&
-        has_users_rows(db)) {
+    const bool has_data =
+        sqlite3_open_v2(path, &db, SQLITE_OPEN_READWRITE, NULL) == SQLITE_OK && has_users_rows(db);
+    if (has_data) {
         json_kv_u64(w, "origin", read_origin(db));
         json_kv_u64(w, "disk", identity != NULL ? json_count(json_root(identity), "disk") : 0);
     }
     (void)sqlite3_close(db);
+    return has_data;
 }
 
 /* ---- setting the data aside ---- */

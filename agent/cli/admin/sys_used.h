@@ -7,10 +7,10 @@
 #include "common/json.h"
 #include "common/settings.h"
 
-/* Adds the members `origin` (common/origin.h) and `disk` to a request to join. Adds nothing
- * if the data directory has no users' rows, or cannot be read: gossip checks the same again. Call
- * it as node.user. */
-void cli_used_write_origin(const struct settings *s, struct json_w *w);
+/* Adds the members `origin` (common/origin.h) and `disk` to a request to join. Adds nothing,
+ * and returns false, if the data directory has no users' rows, or cannot be read: gossip checks the
+ * same again. Call it as node.user. */
+bool cli_used_write_origin(const struct settings *s, struct json_w *w);
 
 /* Returns the process that serves the data directory, or 0. */
 pid_t cli_used_find_node(const struct settings *s);
