@@ -283,6 +283,8 @@ int cli_dev_check_listener(const struct cli_access *used, struct err *e);
  * (saved login) `name`, and makes it the current one (sys_login.c). */
 int cli_context_save(const struct cli_ctx *ctx, const char *name, struct str authorities,
                      struct err *e);
+/* Makes the named context the one that later commands use. With "", they use none. */
+int cli_context_make_current(const char *name, struct err *e);
 /* Generates a token: the text goes to `text` and its hash to *t (sys_token.c). Returns 0 or
  * -ENOMEM. */
 int cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP]);

@@ -60,6 +60,18 @@ def test_the_printed_lines_make_a_cluster_that_keeps_what_its_first_node_had(sit
     assert token not in a.log() + b.log() + settings
 
 
+def test_root_is_logged_in_after_a_fresh_join_of_a_machine_that_had_its_own_cluster(site):
+    a, b = site.found(), site.machine()
+    own = {"HOME": str(b.dir)}
+    b.cli("init", "--config", b.config, *b.words, env=own)
+    joined = b.cli("join", a.ip, "--token", site.made["join_token"], "--fresh",
+                   "--config", b.config, *b.words, env=own)
+    site.await_members([a, b.start()])
+    wait_until("root's command works", lambda: b.namespace.run(
+        b.binary, "jobs", env={**site.env, **own}, check=False).returncode == 0)
+    assert b"agent context rm cluster" in joined.stderr
+
+
 def test_a_cluster_without_data_takes_the_secrets_of_a_machine(site, image_tar):
     a, b = site.found(), site.machine()
     b.start(wait=False)

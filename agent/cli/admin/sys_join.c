@@ -19,6 +19,8 @@
 #include "common/sys/sys_keyring.h"
 #include "common/sys/sys_settings.h"
 
+#define INIT_CONTEXT "cluster"
+
 enum { JOIN_S = 5, TOKEN_HOURS = 24, WORD_CAP = SETTINGS_LIST_MAX + 32 };
 
 /* The state of `agent init` or `agent join`: the settings that it will write (overrides), the
@@ -225,6 +227,26 @@ static bool is_ipv6_cluster(const struct settings *s)
     return s->cluster.join[0] == '[' && s->gossip.advertise[0] == '\0';
 }
 
+/* The login that `agent init` has saved would hide root's login at the new cluster. It is kept,
+ * because its token was shown only once, and the former cluster may have other nodes. */
+static void unset_former_login(struct setup *s)
+{
+    AUTO_BUF struct buf pem = BUF_INIT(KEYRING_TEXT_MAX);
+    struct cli_access saved = { .addr = "" };
+    char current[CLI_CONTEXT_CAP];
+
+    cli_context_current(current);
+    if (strcmp(current, INIT_CONTEXT) == 0 && cli_context_read(current, &saved, NULL) == 0 &&
+        sys_read_file(AT_FDCWD, saved.ca, pem.max, &pem, NULL) == 0 &&
+        cli_keyring_read(&s->settings, &s->keys, NULL) == 0 &&
+        strstr(buf_cstr(&pem), s->keys.ring.authorities[0].cert) == NULL &&
+        cli_context_make_current("", NULL) == 0) {
+        (void)cli_fail(0, "note: the saved login '" INIT_CONTEXT "' is for another cluster, and is "
+                          "no longer current: 'agent context rm " INIT_CONTEXT "' removes it");
+    }
+    mem_wipe(&saved, sizeof saved);
+}
+
 /* A node that this command cannot start again is not stopped: it may be a container's first
  * process.
  */
@@ -240,6 +262,9 @@ static int join(struct cli_ctx *ctx, struct setup *s, struct str token, struct e
     const int rc = cli_enrol(&s->settings, token, JOIN_S, is_fresh ? &aside : NULL, e);
     if (aside.len != 0) {
         (void)cli_fail(0, "note: this machine's earlier data is now in '%s'", buf_cstr(&aside));
+    }
+    if (rc == 0 && is_fresh) {
+        unset_former_login(s);
     }
     return rc == 0 ? settings_write(s, e) : rc;
 }
@@ -418,7 +443,7 @@ int cli_cmd_init(struct cli_ctx *ctx)
         return cli_print(ctx,
                          cli_fail(CLI_EXIT_FAILED, "%s", s != NULL ? e.text : "out of memory"));
     }
-    if (cli_context_save(ctx, "cluster", str_of(s->keys.ring.authorities[0].cert), &e) != 0) {
+    if (cli_context_save(ctx, INIT_CONTEXT, str_of(s->keys.ring.authorities[0].cert), &e) != 0) {
         (void)cli_fail(0, "warning: root's login is not saved: %s", e.text);
     }
     const size_t shown = ctx->out.len;

@@ -27,8 +27,7 @@ static int open_dir(const char *context, int *ret_fd, struct err *e)
     return rc == 0 && *ret_fd < 0 ? err_set(e, *ret_fd, "cannot open '%s'", buf_cstr(&path)) : rc;
 }
 
-/* Makes the named context (saved login) the one that later commands use. With "", they use none. */
-static int make_current(const char *name, struct err *e)
+int cli_context_make_current(const char *name, struct err *e)
 {
     AUTO_FD int dir = -1;
     char line[CLI_CONTEXT_CAP];
@@ -114,7 +113,7 @@ int cli_context_save(const struct cli_ctx *ctx, const char *name, struct str aut
                    ctx->token);
     rc = rc == 0 ? sys_write_file_atomic(dir, "env", text, strlen(text), 0600, e) : rc;
     mem_wipe(text, sizeof text);
-    return rc == 0 ? make_current(name, e) : rc;
+    return rc == 0 ? cli_context_make_current(name, e) : rc;
 }
 
 static int save(const struct cli_ctx *ctx, const char *name, struct err *e)
@@ -285,7 +284,7 @@ static int use(struct cli_ctx *ctx, const char *name, struct err *e)
 {
     int rc = cli_context_read(name, &ctx->access, e);
 
-    rc = rc == 0 ? make_current(name, e) : rc;
+    rc = rc == 0 ? cli_context_make_current(name, e) : rc;
     if (rc == 0) {
         (void)buf_addf(&ctx->out, "context/%s is the current one\n", name);
         warn_of_variables(name);
@@ -304,7 +303,7 @@ static int forget(struct cli_ctx *ctx, const char *name, struct err *e)
         return err_say(e, -ENOENT, "there is no context '%s' (see 'agent context')", name);
     }
     cli_context_current(current);
-    rc = rc == 0 && strcmp(current, name) == 0 ? make_current("", e) : rc;
+    rc = rc == 0 && strcmp(current, name) == 0 ? cli_context_make_current("", e) : rc;
     buf_reset(&path);
     rc = rc == 0 ? cli_config_path(&path, "/contexts/.", NULL, e) : rc;
     dir = rc == 0 ? sys_open_dir(AT_FDCWD, buf_cstr(&path), false) : -1;
@@ -329,7 +328,7 @@ int cli_cmd_context(struct cli_ctx *ctx)
     } else if (strcmp(verb, "use") == 0 && a->pos_len == 2) {
         rc = use(ctx, a->pos[1], &e);
     } else if (strcmp(verb, "unset") == 0 && a->pos_len == 1) {
-        rc = make_current("", &e);
+        rc = cli_context_make_current("", &e);
     } else if (strcmp(verb, "rm") == 0 && a->pos_len >= 2) {
         for (size_t i = 1; rc == 0 && i < a->pos_len; i++) {
             rc = forget(ctx, a->pos[i], &e);
