@@ -196,7 +196,9 @@ static bool are_all_members_of_other_cluster(const struct node *n)
         if (m->alive && !m->hidden) {
             return false;
         }
-        foreign = foreign || (m->alive && m->foreign);
+        /* A former member that has come back with other data is the one that is new. */
+        const bool was_member = m->has_other_origin && roster_get_disk_id(n, m->id) != 0;
+        foreign = foreign || (m->alive && m->foreign && !was_member);
     }
     return foreign;
 }

@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+import test_roster as roster
 from conftest import IMAGE, wait_until
 from managed import NET, Site
 
@@ -107,6 +108,24 @@ def test_nodes_with_data_of_their_own_refuse_each_other_in_gossip(make_node, dia
                lambda: b"--fresh" in nodes[dialer].cli("status", check=False).stdout)
     assert [node.cli("secret", "ls", "-o", "json").stdout for node in nodes] == before
     assert b"node:trial" not in real.cli("table", "-t", "roster").stdout
+
+
+def test_a_member_goes_on_when_the_node_that_it_joins_is_wiped_and_gets_other_data(make_node):
+    first = make_node(node__name="first")
+    first.cli("secret", "set", "real", stdin=b"x")
+    member = make_node(node__name="member", gossip__join=first.settings["gossip.listen"],
+                       cluster__start_alone_after="2s")
+    for name in "first", "member":
+        roster.wait_rows(member, name)
+    wait_until("it has joined", lambda: member.http("GET", "/readyz").status == 200)
+    member.stop()
+    first.stop()
+    shutil.rmtree(first.data / "db")
+    first.start().cli("secret", "set", "other", stdin=b"x")
+    member.start(wait=False)
+    wait_until("it refuses", lambda: "node 'first' is refused" in member.log())
+    wait_until("it is ready", lambda: member.http("GET", "/readyz").status == 200)
+    assert b"other" not in member.cli("secret", "ls").stdout
 
 
 def test_a_bad_token_gets_one_sentence_and_leaves_nothing(site):
