@@ -135,11 +135,11 @@ static bool is_node_name(struct str name)
 }
 
 /* Release 0.6.0 does not say whether it has data. It passes for a node with data of its own, once
- * no member runs that release. */
+ * no member runs that release. A runner is admitted: it boots empty from its pool's image. */
 static bool may_hide_data(const struct node *n, struct str name, const struct json *body)
 {
     return json_get(body, "origin") == NULL && !json_flag(body, "again") &&
-           cluster_supports_protocol(n, PROTOCOL_0_7) &&
+           !json_flag(body, "runner") && cluster_supports_protocol(n, PROTOCOL_0_7) &&
            cluster_is_other_origin(n, name, UINT64_MAX, 0);
 }
 
