@@ -166,7 +166,7 @@ class Node:
                 r = self.http("GET", "/readyz", timeout=2)
                 # It serves already; a test that needs its cluster waits for that by itself.
                 return r.status == 200 or r.json()["code"] in ("not_joined", "unfit") or \
-                    (b"it waits for" in r.body and self.is_alone())
+                    (re.search(b"it waits for|as a minority", r.body) and self.is_alone())
             except OSError:
                 return False
         try:

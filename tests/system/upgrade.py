@@ -774,9 +774,9 @@ def test_a_running_node_is_refused(release, make_node, node_with_image, image_ta
     assert new.http("GET", "/v1/jobs/theirs").status == 404
     leave(old)
     old.binary = AGENT
-    old.start()
-    wait_for(lambda: new.http("GET", "/v1/status").json()["warnings"] == [])
-    wait_for(lambda: new.http("POST", "/v1/runs", shell("true", require=["node.name=old"])).status
-             == 202)
-    assert new.wait_run(pinned(new, "old", "true"))["state"] == "succeeded"
-    assert old.wait_run(theirs)["state"] == "succeeded"
+    old.start(wait=False)
+    wait_for(lambda: "were never one cluster" in new.log())
+    assert new.http("GET", "/v1/jobs/theirs").status == 404
+    old.stop()
+    del old.settings["gossip.join"]
+    assert old.start().wait_run(theirs)["state"] == "succeeded"
