@@ -18,7 +18,8 @@ from test_container import podman, pytestmark  # noqa: F401 (a fixture)
 @pytest.mark.timeout(3600)
 def test_the_dockerfile_yields_a_binary_and_a_node(podman, tmp_path):  # noqa: F811
     blocks = readme.list_blocks((TOP / "README.md").read_text())
-    *builds, run = map(shlex.split, blocks[-1].replace("\\\n", "").splitlines())
+    lines = blocks[-1].replace("\\\n", "").replace("$(id -u)", str(os.getuid()))
+    *builds, run = map(shlex.split, lines.splitlines())
     source, base = tmp_path / "source", tmp_path / "debian.tar"
     subprocess.run(["git", "clone", "-q", TOP, source], check=True)
     subprocess.run([TOP / "packaging/debian-root", "--variant=minbase", base], check=True,
