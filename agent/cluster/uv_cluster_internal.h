@@ -14,7 +14,7 @@ struct cluster {
     struct fitness_shell *fitness;
     struct gossip_fitness announced;
     uint64_t origin; /* stored, or else taken from the first member that had one; 0: neither */
-    bool is_origin_stored;
+    bool is_origin_stored, is_origin_adopted;
     bool began_alone_with_data; /* the roster had no other node when this process started */
     cluster_announce_fn *announce;
     void *announce_arg;
@@ -60,6 +60,8 @@ bool cluster_refuses_origin(const struct node *n, const struct member *m);
 /* A node without data takes the member's origin before any row, so that it cannot join two sides.
  */
 void cluster_adopt_origin(struct node *n, const struct member *m);
+/* Has this node met a member with data, and got none yet? */
+bool cluster_lacks_data(const struct node *n);
 void cluster_store_origin(struct node *n);
 
 int peer_start_http_clients(struct node *n, struct err *e);

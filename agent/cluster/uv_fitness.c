@@ -202,7 +202,7 @@ static void explain_catch_up_wait(const struct node *n, struct buf *out)
         (void)buf_addf(out, " and %zu more", len - NAMED_MAX);
     }
     (void)buf_adds(out, ", which may have newer data");
-    if (longest_ms != UINT64_MAX && longest_ms > waited_ms) {
+    if (longest_ms != UINT64_MAX && longest_ms > waited_ms && !cluster_lacks_data(n)) {
         const uint64_t left_s = (longest_ms - waited_ms + 999) / 1000;
         (void)buf_addf(out, ", for at most %s", str_put_duration(time, sizeof time, left_s * 1000));
     }
@@ -362,7 +362,9 @@ static void count_synced_members(struct node *n, struct fitness_input *in)
 
     in->is_runner = base_is_runner(n);
     in->is_loaded = n->ready && !cluster_is_gossip_closed(n);
-    in->may_be_cut_off = fitness_may_be_cut_off(n);
+    /* A side that waits gives new nodes no data. Several of those must not go on as a majority. */
+    in->may_be_cut_off = fitness_may_be_cut_off(n) ||
+                         (cluster_lacks_data(n) && !get_fitness_state(n)->are_waits_ended);
     in->alone_after_ms = get_longest_wait_ms(n);
     if (n->cluster->gossip == NULL) {
         return;
@@ -410,7 +412,7 @@ static void request_table_versions(struct node *n)
 static void add_origin(const struct node *n, struct gossip_fitness *to)
 {
     to->origin = cluster_get_origin(n);
-    to->disk = to->origin != 0 ? roster_get_disk_id(n, n->id32) : 0;
+    to->disk = to->origin != 0 && !cluster_lacks_data(n) ? roster_get_disk_id(n, n->id32) : 0;
 }
 
 static void announce_state(struct node *n)

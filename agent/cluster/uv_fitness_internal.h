@@ -81,8 +81,8 @@ void fitness_note_awaited_node_heard(struct node *n, uint32_t id);
 
 /* Steps the roll call, and sends its queries. Returns true if it has given up the silent voters. */
 bool fitness_update_roll_call(struct node *n, bool has_stalled);
-/* A side that waits takes no former voter back, because the other side does not count that node and
- * may be going on. Is this member such a node? It then gets no vote here, and no answer that it
+/* A side that waits takes no new or former voter, because the other side does not count that node
+ * and may be going on. Is this member such a node? It then gets no vote here, and no answer that it
  * could count. */
 bool fitness_refuses_voter(const struct node *n, struct str name);
 

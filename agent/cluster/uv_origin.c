@@ -92,7 +92,15 @@ void cluster_adopt_origin(struct node *n, const struct member *m)
 {
     if (cluster_get_origin(n) == 0) {
         n->cluster->origin = m->announced.origin;
+        n->cluster->is_origin_adopted = true;
     }
+}
+
+bool cluster_lacks_data(const struct node *n)
+{
+    const struct cluster *c = n->cluster;
+
+    return c->is_origin_adopted && c->origin != 0 && !c->is_origin_stored && !has_users_rows(n);
 }
 
 void cluster_store_origin(struct node *n)

@@ -84,12 +84,10 @@ bool fitness_refuses_voter(const struct node *n, struct str name)
     if (m == NULL || m->is_runner || fitness_is_known_node(n, m->id)) {
         return false;
     }
-    /* Nodes without data need the answers, or several of them would go on with none. */
-    if (m->announced.disk == 0 || m->announced.disk != roster_get_disk_id(n, m->id)) {
-        return false;
-    }
-    /* A member that goes on is of the other side. */
-    return m->fitness != FITNESS_ACTIVE || m->announced.is_in_second_half;
+    /* A member that goes on with the cluster's data is of the other side. */
+    const bool has_data = m->announced.disk != 0 || m->level < PROTOCOL_0_7;
+    return cluster_get_origin(n) != 0 &&
+           (m->fitness != FITNESS_ACTIVE || m->announced.is_in_second_half || !has_data);
 }
 
 bool fitness_has_kept_majority(const struct node *n)

@@ -79,7 +79,7 @@ struct gossip_fitness {
     uint64_t clock_set_ms; /* the node's Unix time at its start, or after its clock last jumped */
     uint32_t unreached[GOSSIP_UNREACHED_MAX]; /* ids of members that its requests do not reach */
     uint64_t origin;                          /* common/origin.h */
-    uint64_t disk; /* the id of the data directory; 0 without an origin */
+    uint64_t disk; /* the id of the data directory; 0 without its cluster's data */
 };
 
 /* On the wire, metadata is two magic bytes and then fields of tag, length and value. Unknown tags

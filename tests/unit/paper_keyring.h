@@ -31,6 +31,11 @@ bool cluster_is_other_origin(const struct node *n, struct str name, uint64_t ori
     return false;
 }
 
+bool fitness_is_in_second_half(const struct node *n)
+{
+    return false;
+}
+
 bool fitness_is_in_minority(const struct node *n)
 {
     return false;

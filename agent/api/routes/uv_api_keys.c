@@ -89,6 +89,14 @@ static bool has_fresh_token(const struct api_call *c)
     return t != NULL && t->created_us <= sys_wall_us() && t->created_us >= sys_wall_us() - up_us;
 }
 
+static void refuse_join_while_waiting(struct api_call *c)
+{
+    http_res_header(c->req, "Retry-After", "1");
+    api_fail(c, 503, "starting",
+             "this node reaches too few of its cluster's nodes, and admits no other node while it "
+             "waits for them; 'agent status' there says what to do");
+}
+
 bool api_join_may(struct api_call *c)
 {
     const struct node *n = c->api->node;
@@ -105,10 +113,7 @@ bool api_join_may(struct api_call *c)
         return false;
     }
     if (fitness_is_in_minority(n)) {
-        http_res_header(c->req, "Retry-After", "1");
-        api_fail(c, 503, "starting",
-                 "this node reaches fewer than half of its cluster's nodes, and admits no other "
-                 "node while it waits for them; 'agent status' there says what to do");
+        refuse_join_while_waiting(c);
         return false;
     }
     /* A node that is not in sync with its cluster may not have received the join token yet. Send a
@@ -162,6 +167,9 @@ static void join_body(void *arg, struct http_req *req, int status, struct str bo
             c, 409, "name_taken",
             "the cluster has a live node '%.*s' already: give this machine another host name, or set node.name",
             STR_ARG(name));
+    } else if (fitness_is_in_second_half(c->api->node) && !json_flag(json_root(doc), "again") &&
+               !json_flag(json_root(doc), "runner")) {
+        refuse_join_while_waiting(c);
     } else if (may_hide_data(c->api->node, name, json_root(doc))) {
         api_fail(c, 409, "conflict",
                  "this machine runs a release before 0.7.0, which cannot show that it has no data "

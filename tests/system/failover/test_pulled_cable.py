@@ -200,7 +200,7 @@ def test_the_survivor_tells_a_person_how_to_go_on(site, tmp_path):
     assert any(b"as a minority" in line for line in itertools.islice(waiter.stderr, 60))
     refusal = c.namespace.run("curl", "-s", "--noproxy", "*", "--cacert", site.ca_file(),
                               "-X", "POST", f"https://{c.addr}/v1/join").stdout
-    assert "fewer than half of its cluster's nodes" in refusal
+    assert "too few of its cluster's nodes" in refusal
     c.cli("nodes", "activate", c.name)
     assert waiter.communicate(timeout=120)[0] == b"hello\n" and waiter.returncode == 0
     wait_until("the chat hears the end",

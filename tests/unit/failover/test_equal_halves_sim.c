@@ -239,3 +239,51 @@ SCENARIO(a_node_that_stopped_after_a_crash_of_the_first_keeps_its_vote)
     SCRIPT_AWAIT(!is_second(1) && fitness_is_active(virtual_hosts[2].node));
     virtual_cluster_stop();
 }
+
+/* The first half does not count the new nodes. The second may die beside them. */
+SCENARIO(new_nodes_bring_the_second_half_no_vote)
+{
+    for (size_t added = 1; added <= 3; added++) {
+        begin_cluster(2, ONCE ",\"triggers\":{\"schedules\":[{\"run_every\":\"5s\"}]}");
+        executed.len = executed.repeated = 0;
+        virtual_jobs.run_min_us = virtual_jobs.run_max_us = 100000;
+        virtual_program = record_planned_time;
+        script_pass(10);
+        virtual_split_begin(BIT(1) | BIT(2) | BIT(3) | BIT(4));
+        SCRIPT_AWAIT(is_second(1));
+        for (size_t host = 2; host < 2 + added; host++) {
+            start_behind_split(host);
+        }
+        if (added == 3) {
+            script_power_off(1);
+            script_pass(ALONE_S);
+            virtual_node_start(&virtual_hosts[1]);
+        }
+        script_pass(ALONE_S + REPAIR_S);
+        assert_int_equal(executed.repeated, 0);
+        assert_true(is_second(1) && !is_second(0));
+        assert_false(fitness_is_active(virtual_hosts[2].node));
+        heal_split();
+        SCRIPT_AWAIT(!is_second(1) && fitness_is_active(virtual_hosts[1 + added].node));
+        assert_int_equal(executed.repeated, 0);
+        virtual_program = NULL;
+        virtual_cluster_stop();
+    }
+}
+
+SCENARIO(a_new_node_goes_on_with_the_second_half_once_that_is_activated)
+{
+    begin_cluster(2, LIMITED);
+    script_pass(10);
+    script_power_off(0);
+    SCRIPT_AWAIT(is_second(1));
+    start_behind_split(2);
+    script_pass(REPAIR_S);
+    struct virtual_host *was = virtual_be(&virtual_hosts[1]);
+    fitness_stop_awaiting_nodes(virtual_hosts[1].node);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(fitness_is_active(virtual_hosts[2].node));
+    (void)script_accept(2, "");
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    virtual_cluster_stop();
+}
