@@ -628,8 +628,8 @@ static const struct conf_key keys[] = {
     { AT(otlp, service_name), .key = "service_name", .type = CONF_TEXT, .def = "agent",
       .reloadable = true, .help = "The name under which the collector shows this cluster." },
     { AT(otlp, logs), .key = "logs", .type = CONF_BOOL, .def = "no", .reloadable = true,
-      .help = "Is the end of each attempt's log (stderr) sent, too? It goes as the job wrote it,\n"
-              "with any secret that the job has printed." },
+      .help = "Is the end of each attempt's log (stderr) sent, too? Only the run's own secrets\n"
+              "are masked in it." },
 
     /* --- iron --- */
     { AT(iron, network), .key = "network", .type = CONF_CHOICE, .def = "nat", .choices = networks,
