@@ -248,6 +248,10 @@ def test_of_two_machines_only_the_first_executes_a_schedule(image_tar, tmp_path)
         assert b.cli("submit", "--wait", "free").stdout == b"free\n"
         wait_until("the chat hears of it", lambda: "two equal halves" in heard.read_text(), 90, 0.3)
         assert f"agent nodes activate {b.name}" in heard.read_text()
+        assert "admits no other node" in b.namespace.run(
+            "curl", "-s", "--noproxy", "*", "--cacert", site.ca_file(), "--json", '{"name":"new"}',
+            "--oauth2-bearer", site.made["join_token"].partition(".")[0],
+            f"https://{b.addr}/v1/join").stdout
         for machine, other in (a, b), (b, a):
             machine.namespace.run("ip", "route", "del", "blackhole", other.ip)
         site.await_members(site.machines)
