@@ -90,7 +90,7 @@ const char *member_explain_foreign(const struct member *m)
     }
     return m->level < PROTOCOL_0_7
                ? "its release cannot show that its data and this node's are one cluster's; "
-                 "upgrade it, or move this node's node.data_dir aside"
+                 "upgrade it"
                : "both sides have data, and were never one cluster; on the new or reinstalled one, use "
                  "'agent join --fresh', or stop it and move its node.data_dir aside";
 }

@@ -78,11 +78,23 @@ bool cluster_is_other_origin(const struct node *n, struct str name, uint64_t ori
     return disk == 0 || disk != roster_get_disk_id(n, cluster_hash_node_name(name));
 }
 
-/* A member of 0.6.0 announces no origin, so the node that dials it has to assume data there. */
+/* Release 0.6.0 announces no origin, so it passes for a node with data: for a used node that dials
+ * it, and for a cluster in which it is new and no member runs that release. A runner is admitted:
+ * it boots empty from its pool's image. */
+static bool may_hide_data(const struct node *n, const struct member *m)
+{
+    if (n->cluster->began_alone_with_data && roster_joins_only_others(n)) {
+        return true;
+    }
+    return n->cluster->is_origin_stored && !m->is_runner &&
+           roster_get_disk_id(n, cluster_hash_node_name(str_of(m->name))) == 0 &&
+           cluster_supports_protocol(n, PROTOCOL_0_7);
+}
+
 bool cluster_refuses_origin(const struct node *n, const struct member *m)
 {
     if (m->level < PROTOCOL_0_7) {
-        return n->cluster->began_alone_with_data && roster_joins_only_others(n);
+        return may_hide_data(n, m);
     }
     return !m->shares_table &&
            cluster_is_other_origin(n, str_of(m->name), m->announced.origin, m->announced.disk);

@@ -389,9 +389,13 @@ def test_the_same_requests_work_for_the_owner(world):
 def test_a_node_of_the_previous_release_keeps_tenants_apart(world):
     binary = require_binary(PREVIOUS)
     old = world.node("old")
-    old.binary = binary
     plain = world.tenant("old-", ["read"], "old-plain", tenant=False)
     try:
+        tls_ready(old.start(wait=False), old.tls)
+        wait_until("it is in the roster",
+                   lambda: b'"node:old"' in world.admin.http("GET", "/v1/table?type=roster").body)
+        old.stop()
+        old.binary = binary  # as a member: that release makes no first join
         tls_ready(old.start(wait=False), old.tls)
         plain.nodes = [old]
         plain.everywhere("it has the cluster's tokens", "/v1/nodes")

@@ -490,8 +490,9 @@ def test_an_upgraded_store_is_read_whole_or_refused_unchanged(release, make_node
 
 
 def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_with_image):
-    new = node_with_image(node__name="new", callbacks__allow_private="yes")
-    old = node_of(PREVIOUS, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
+    old = node_of(PREVIOUS, make_node, node__name="old")
+    new = node_with_image(node__name="new", callbacks__allow_private="yes",
+                          gossip__join=old.settings["gossip.listen"])
     for node in (new, old):
         members.wait_states(node, {"new": "alive", "old": "alive"})
         faults.put_job(node, "j", shell("true", rate="1/s", shm="1MiB", nice=3, init=False,
@@ -565,6 +566,22 @@ def test_a_used_node_takes_nothing_from_the_previous_release(make_node):
     assert b"trial" not in old.cli("secret", "ls").stdout
 
 
+def test_a_used_node_of_the_previous_release_brings_nothing_by_gossip(make_node):
+    new, used = make_node(node__name="new"), node_of(PREVIOUS, make_node, node__name="used")
+    new.cli("secret", "set", "real", stdin=b"x")
+    used.cli("secret", "set", "trial", stdin=b"x")
+    used.stop()
+    used.settings["gossip.join"] = new.settings["gossip.listen"]
+    used.start(wait=False)
+    wait_until("they meet", lambda: "node 'used' is refused" in new.log()
+               or b"trial" in new.cli("secret", "ls").stdout)
+    assert b"upgrade it" in new.cli("status", check=False).stdout
+    new.stop()
+    new.start()
+    wait_until("they meet again", lambda: b"upgrade it" in new.cli("status", check=False).stdout, 60)
+    assert b"trial" not in new.cli("secret", "ls").stdout
+
+
 def test_the_previous_release_makes_no_first_join_but_returns():
     with contextlib.closing(Site()) as site:
         first, member = site.found(), site.join()
@@ -629,7 +646,11 @@ def test_the_previous_release_reads_a_failed_runs_data(make_node, image_tar):
     for args in ("output", run), ("files", run, "f"):
         assert subprocess.check_output([require_binary(PREVIOUS), *args],
                                        env={"AGENT_ADDR": new.addr}) == b"part\n"
-    old = node_of(PREVIOUS, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
+    old = make_node(node__name="old", gossip__join=new.settings["gossip.listen"])
+    await_formed([new, old])
+    leave(old)
+    old.binary = require_binary(PREVIOUS)  # as a member: that release makes no first join
+    old.start()
     await_formed([new, old])
     answer = old.http("GET", f"/v1/runs/{run}/output")
     assert (answer.status, answer.body) == (200, b"part\n")
