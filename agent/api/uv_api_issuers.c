@@ -184,7 +184,6 @@ static void get_document(struct fetch *f)
         scope_defer_post(scope_of(f), &f->end, end_fetch, f);
         return;
     }
-    http_call_header(call, "Accept", "application/json");
     http_call_deadline(call, REQUEST_MS);
     http_call_send(call);
 }

@@ -31,7 +31,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         body = json.dumps({"issuer": issuer.url, "jwks_uri": f"{issuer.url}/keys"}
                           if self.path == CONFIGURATION else
                           {"keys": [issuer.describe_key(kid) for kid in issuer.published]}).encode()
-        self.send_response(issuer.status)
+        # As kube-apiserver does, which has its keys only as application/jwk-set+json.
+        is_acceptable = self.path == CONFIGURATION or self.headers["Accept"] != "application/json"
+        self.send_response(issuer.status if is_acceptable else 406)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
