@@ -170,6 +170,30 @@ static bool request_admit(struct api_call *c)
     return false;
 }
 
+/* Tells a client that asks where it can go on when this node fails: at some full members, live ones
+ * first, and last at this node. */
+static void name_members(struct api_call *c)
+{
+    enum { NAMED_MAX = 4 };
+    const struct node *n = c->api->node;
+    AUTO_BUF struct buf names = BUF_INIT(4096);
+    char own[SETTINGS_TEXT_MAX];
+    size_t named = 0;
+
+    for (int pass = 0; pass < 2; pass++) {
+        LIST_EACH (pos, member_list(n)) {
+            const struct member *m = LIST_ITEM(pos, struct member, link);
+            if (m->alive == (pass == 0) && m->tls && !m->is_runner && !m->foreign &&
+                named++ < NAMED_MAX) {
+                (void)buf_addf(&names, strchr(m->host, ':') != NULL ? "[%s]:%u," : "%s:%u,",
+                               m->host, m->port);
+            }
+        }
+    }
+    http_res_headerf(c->req, "Agent-Members", "%s%s", buf_cstr(&names),
+                     cluster_get_own_address(n, own));
+}
+
 static void serve_call(struct api_call *c, enum api_found found, const struct api_match *m)
 {
     const struct api *a = c->api;
@@ -177,6 +201,10 @@ static void serve_call(struct api_call *c, enum api_found found, const struct ap
 
     if (!api_auth_may(c) || !request_admit(c)) {
         return;
+    }
+    if (c->socket == NULL && c->caller.name[0] != '\0' &&
+        http1_header(c->head, "Agent-Members").n != 0) {
+        name_members(c);
     }
     if (c->socket == NULL && api_is_registry(c) && a->opt.registry != NULL) {
         if (!api_tenant_may_tag(c)) {

@@ -14,13 +14,17 @@
 #include "common/http1.h"
 #include "common/loop/tls.h"
 #include "common/outbound.h"
+#include "common/settings.h"
 #include "common/token.h"
 
 enum {
     CLI_ANSWER_MAX = 64 * 1024 * 1024, /* bytes of a response that is held in memory */
     CLI_TARGET_MAX = 16 * 1024,        /* bytes of a path with its query */
     CLI_CONNECT_MS = 5000,             /* timeout to connect, and again for the TLS handshake */
+    CLI_SILENCE_MS = 10 * 1000, /* a waiting command then asks whether its node still answers */
+    CLI_LOST_MS = 30 * 1000, /* a waiting command gives up when no node has answered for so long */
     CLI_ADDR_CAP = 280,
+    CLI_MEMBERS_CAP = 1024,
     /* size for the name of a saved login (a "context"), a newline and the NUL */
     CLI_CONTEXT_CAP = STR_NAME_MAX + 2,
 };
@@ -31,7 +35,9 @@ struct cli_access {
     char addr[CLI_ADDR_CAP];
     char ca[PATH_MAX];
     char token[TOKEN_JWT_MAX + 1];
-    bool is_dev; /* they are those of the node of `agent dev` */
+    bool is_dev;                   /* they are those of the node of `agent dev` */
+    char members[CLI_MEMBERS_CAP]; /* "host:port,host:port" (sys_members.c) */
+    char context[CLI_CONTEXT_CAP]; /* the saved login that keeps the members; "": none */
 };
 
 #define CLI_CONFIG_DEFAULT "/etc/agent/agent.conf"
@@ -48,16 +54,20 @@ struct cli_ctx {
     struct tls_context *tls;       /* NULL: plain HTTP */
     const char *tls_name;          /* the name required in the node's certificate; NULL: host */
     char root_at[TLS_NAME_CAP];    /* the node whose login for root is in use; "": another login */
-    struct outbound outbound;      /* AGENT_PROXY and no_proxy; zeroed: no proxy */
-    unsigned answer_ms;            /* timeout for a response; 0: none */
-    struct cli_http *http; /* the connection for cli_call(); set if the command uses a node */
-    const char *ca;        /* path of the file of trusted CA certificates, or NULL */
-    struct buf out;        /* buffered output for stdout */
-    struct cli_view view;  /* writes to out */
-    cli_files_fn *files;   /* checks the files that settings name, for `agent config check` */
-    cli_scan_fn *scan;     /* probes disks and devices, for `agent doctor` */
-    bool yaml;             /* the JSON in out is printed as YAML */
-    size_t yaml_documents; /* the number of YAML documents printed so far */
+    char root_dir[SETTINGS_PATH_MAX]; /* that node's data directory */
+    bool has_own_authority; /* a pin or a CA file, which can prove that an address is a member's */
+    bool wants_members;     /* requests ask the node for them */
+    size_t members_used;    /* by cli_members_use_next() */
+    struct outbound outbound; /* AGENT_PROXY and no_proxy; zeroed: no proxy */
+    unsigned answer_ms;       /* timeout for a response; 0: none */
+    struct cli_http *http;    /* the connection for cli_call(); set if the command uses a node */
+    const char *ca;           /* path of the file of trusted CA certificates, or NULL */
+    struct buf out;           /* buffered output for stdout */
+    struct cli_view view;     /* writes to out */
+    cli_files_fn *files;      /* checks the files that settings name, for `agent config check` */
+    cli_scan_fn *scan;        /* probes disks and devices, for `agent doctor` */
+    bool yaml;                /* the JSON in out is printed as YAML */
+    size_t yaml_documents;    /* the number of YAML documents printed so far */
     bool tty_err;
     bool warned_of_outdated;
     bool has_partial_list; /* a list that the command has read lacks some node's part */
@@ -109,17 +119,50 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
  * 127.0.0.1:7575. */
 int cli_use_node(struct cli_ctx *ctx, struct err *e);
 /* Connects to the node with these settings by root's login; without one, as cli_use_node(). */
-struct settings;
 int cli_use_local_node(struct cli_ctx *ctx, const struct settings *s, struct err *e);
 /* For commands that run for long: reads the token and the authorities again, and keeps the present
  * ones if that fails. */
 void cli_renew_login(struct cli_ctx *ctx);
+/* Reads the file of --token-file, or root's login, again. Returns true if the token is another. */
+bool cli_renew_token(struct cli_ctx *ctx);
+/* Makes new connections go to that node. */
+void cli_use_address(struct cli_ctx *ctx, const char *host, uint16_t port);
 /* Sets the API token that requests send. Returns -EINVAL if the text is not a valid token; `from`
  * names its source in the error message. */
 int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e);
 /* Sets *ret to whether a progress line is shown, according to --progress ("auto", "always" or
  * "never"). Returns 0 or -EINVAL. */
 int cli_wants_progress(const struct cli_ctx *ctx, bool *ret, struct err *e);
+
+/* ---- going on at another member (sys_members.c) ---- */
+
+void cli_members_read(const char *context, char dst[CLI_MEMBERS_CAP]);
+void cli_members_save(const char *context, const char *members);
+bool cli_members_contain(const char *members, const char *addr);
+/* Takes the header Agent-Members of a response. */
+void cli_members_learn(struct cli_ctx *ctx, struct str members);
+/* Returns the number of members that this command may use, perhaps with the present one. */
+size_t cli_members_count(const struct cli_ctx *ctx);
+/* Makes new connections go to the next member in turn. Returns false if there is no other. */
+bool cli_members_use_next(struct cli_ctx *ctx);
+
+/* ---- a waiting command's contact with the cluster (sys_contact.c) ---- */
+
+struct cli_contact {
+    uint64_t heard_ms, polled_ms;
+    uint64_t failed_ms; /* when the first poll failed since heard_ms; 0: none has */
+    bool is_refused;
+    struct err why; /* of the last poll that failed */
+};
+
+/* Replaces *state by the document at `target`, if a node sends it. */
+void cli_contact_poll(struct cli_ctx *ctx, struct cli_contact *c, const char *target,
+                      struct json_doc **state);
+void cli_contact_note(struct cli_contact *c); /* a node has just sent something of use */
+/* Is it time for a poll although streams are open? A node that hangs keeps its connections. */
+bool cli_contact_is_due(const struct cli_contact *c);
+/* Should the command end, with the message in c->why? */
+bool cli_contact_is_lost(const struct cli_contact *c);
 
 /* ---- deciding whether stdin is a payload (sys_stdin.c) ---- */
 
@@ -186,7 +229,7 @@ int cli_settings_check_pool(const struct settings *s, struct err *e);
 /* ---- HTTP (uv_http.c, sys_dial.c) ---- */
 
 /* Connects to ctx->host or its proxy; blocks. The error message says what to do. */
-int cli_dial(const struct cli_ctx *ctx, int *ret_fd, struct err *e);
+int cli_dial(const struct cli_ctx *ctx, int timeout_ms, int *ret_fd, struct err *e);
 
 struct cli_http; /* a connection to the node; connects when it is needed */
 
@@ -206,10 +249,11 @@ struct cli_request {
     void *source_arg;
     bool has_length; /* the source's length is known; false: chunked encoding */
     uint64_t length;
+    int answer_ms; /* a node that takes longer to respond is given up; 0: five minutes */
 };
 
 /* Creates a connection object, but does not connect yet. Returns 0 or -ENOMEM. */
-int cli_http_new(const struct cli_ctx *ctx, struct cli_http **ret, struct err *e);
+int cli_http_new(struct cli_ctx *ctx, struct cli_http **ret, struct err *e);
 struct cli_http *cli_http_free(struct cli_http *h); /* returns NULL */
 static inline void cli_http_cleanup(struct cli_http **h)
 {
@@ -219,8 +263,10 @@ static inline void cli_http_cleanup(struct cli_http **h)
 
 /* Sends the request and reads the response's status and headers; after 0, see cli_http_status(). If
  * a kept-alive connection turns out to be closed, the request is sent again, unless its body is
- * streamed (req->source) or it is a POST without an idempotency key. Returns -ECONNREFUSED or
- * similar if no node is reachable, and -ECONNRESET or -EPIPE if the connection broke. */
+ * streamed (req->source) or it is a POST without an idempotency key. After a 401 it is sent again
+ * if the token has been renewed. A node that cannot be reached is replaced by another member.
+ * Returns -ECONNREFUSED or similar if no node is reachable, and -ECONNRESET or -EPIPE if the
+ * connection broke. */
 int cli_http_request(struct cli_http *h, const struct cli_request *req, struct err *e);
 /* Like cli_http_request(), but does not wait for the response. Call cli_http_pump() to receive it.
  */
@@ -229,6 +275,8 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
  * arrived. */
 int cli_http_status(const struct cli_http *h);
 struct str cli_http_location(const struct cli_http *h); /* the Location header; may be empty */
+/* Was the request sent to a node that the command has given up since? */
+bool cli_http_is_at_former_node(const struct cli_http *h);
 /* Makes every wait on this connection end with -EINTR as soon as fd is readable. */
 void cli_http_stop_on(struct cli_http *h, int fd);
 /* Returns the descriptor to poll(2) for more of the response. If cli_http_pending() is true, call

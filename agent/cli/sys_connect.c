@@ -2,6 +2,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "agent/cli/admin/sys_enrol.h"
@@ -52,6 +53,36 @@ static int set_token(struct cli_ctx *ctx, struct err *e)
     }
     const int rc = cli_read_token_file(file, &text, &line, e);
     return rc == 0 ? cli_use_token(ctx, line, file, e) : rc;
+}
+
+bool cli_renew_token(struct cli_ctx *ctx)
+{
+    const char *file = cli_args_value(&ctx->args, "token-file");
+    char before[sizeof ctx->token];
+    struct sys_root_login login;
+    struct stat st;
+    struct err e;
+
+    memcpy(before, ctx->token, sizeof before);
+    if (ctx->root_at[0] != '\0') {
+        if (sys_root_login_read(ctx->root_dir, &login, &e) == 0) {
+            (void)str_copy(ctx->token, sizeof ctx->token, str_of(login.token));
+        }
+        mem_wipe(&login, sizeof login);
+    } else if (file != NULL && strcmp(file, "-") != 0 && stat(file, &st) == 0 &&
+               S_ISREG(st.st_mode)) {
+        (void)set_token(ctx, &e); /* a file that is being written leaves the token as it is */
+    }
+    const bool is_new = strcmp(before, ctx->token) != 0;
+    mem_wipe(before, sizeof before);
+    return is_new;
+}
+
+void cli_use_address(struct cli_ctx *ctx, const char *host, uint16_t port)
+{
+    (void)str_copy(ctx->host, sizeof ctx->host, str_of(host));
+    ctx->port = port;
+    cli_addr_format(host, port, ctx->addr, sizeof ctx->addr);
 }
 
 /* Sets up TLS if the address has https://, or has no scheme and `ca` is given. The node's
@@ -130,7 +161,8 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
     int rc = has_pin ? set_pin(ctx, cli_args_value(&ctx->args, "tls-pin"), e)
                      : set_tls(ctx, ctx->ca, scheme, e);
     /* The cluster's own authority identifies a member, whichever name or address led to it. */
-    if (ctx->tls != NULL && (has_pin || ctx->ca != NULL)) {
+    ctx->has_own_authority = ctx->wants_members = ctx->tls != NULL && (has_pin || ctx->ca != NULL);
+    if (ctx->has_own_authority) {
         tls_context_accept_alias(ctx->tls, KEYRING_TLS_NAME);
     }
     rc = rc == 0 && !ctx->access.is_dev ? set_proxy(&ctx->outbound, e) : rc;
@@ -173,6 +205,7 @@ static int connect_as_root(struct cli_ctx *ctx, const struct sys_root_login *log
     cli_addr_format(ctx->host, ctx->port, ctx->addr, sizeof ctx->addr);
     (void)str_copy(ctx->token, sizeof ctx->token, str_of(login->token));
     (void)str_copy(ctx->root_at, sizeof ctx->root_at, str_of(login->node));
+    (void)str_copy(ctx->root_dir, sizeof ctx->root_dir, str_of(s->node.data_dir));
     ctx->tls_name = ctx->root_at;
     rc = rc == 0 ? tls_context_new(&tls, &ctx->tls, e) : rc;
     return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
@@ -231,6 +264,9 @@ int cli_use_node(struct cli_ctx *ctx, struct err *e)
     }
     if (rc != 0 || ctx->root_at[0] != '\0') {
         return rc;
+    }
+    if (given != NULL) { /* the first request is for that node only */
+        ctx->access.members[0] = ctx->access.context[0] = '\0';
     }
     return given != NULL
                ? cli_connect(ctx, given, "--node", e)

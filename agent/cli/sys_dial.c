@@ -14,7 +14,7 @@
 #include "common/insist.h"
 #include "common/sys/sys.h"
 
-static int connect_one(const struct addrinfo *a, int *ret_fd)
+static int connect_one(const struct addrinfo *a, int timeout_ms, int *ret_fd)
 {
     AUTO_FD int fd = socket(a->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0) {
@@ -24,7 +24,7 @@ static int connect_one(const struct addrinfo *a, int *ret_fd)
         if (errno != EINPROGRESS) {
             return -errno;
         }
-        int rc = poll(&(struct pollfd){ .fd = fd, .events = POLLOUT }, 1, CLI_CONNECT_MS);
+        int rc = poll(&(struct pollfd){ .fd = fd, .events = POLLOUT }, 1, timeout_ms);
         if (rc <= 0) {
             return rc == 0 ? -ETIMEDOUT : -errno;
         }
@@ -68,7 +68,7 @@ static int nobody(const struct cli_ctx *ctx, int code, const char *why, struct e
                    ctx->addr, why);
 }
 
-int cli_dial(const struct cli_ctx *ctx, int *ret_fd, struct err *e)
+int cli_dial(const struct cli_ctx *ctx, int timeout_ms, int *ret_fd, struct err *e)
 {
     const struct outbound_proxy *proxy = find_proxy(ctx);
     char port[8];
@@ -81,7 +81,7 @@ int cli_dial(const struct cli_ctx *ctx, int *ret_fd, struct err *e)
     }
     rc = -EHOSTUNREACH;
     for (const struct addrinfo *a = list; a != NULL && rc != 0; a = a->ai_next) {
-        rc = connect_one(a, ret_fd);
+        rc = connect_one(a, timeout_ms, ret_fd);
     }
     freeaddrinfo(list);
     if (ctx->access.is_dev && cli_dev_check_listener(&ctx->access, e) != 0) {

@@ -132,6 +132,10 @@ int cli_context_read(const char *name, struct cli_access *ret, struct err *e)
 {
     int rc = read_file(name, ret, e);
 
+    if (rc == 0) {
+        cli_members_read(name, ret->members);
+        (void)str_copy(ret->context, sizeof ret->context, str_of(name));
+    }
     return rc == -ENOENT ? err_say(e, rc, "there is no context '%s' (see 'agent context')", name)
                          : rc;
 }
@@ -210,7 +214,8 @@ int cli_access_find(const struct cli_args *a, struct cli_access *ret, struct err
         return rc == -ENOENT || rc == -ENOTDIR ? 0 : rc;
     }
     int rc = cli_context_read(current, ret, e);
-    if (rc == 0 && node != NULL && !cli_addr_same(node, ret->addr)) {
+    if (rc == 0 && node != NULL && !cli_addr_same(node, ret->addr) &&
+        !cli_members_contain(ret->members, node)) {
         mem_wipe(ret, sizeof *ret); /* --node may be in another cluster: do not send it the token */
     }
     return rc;

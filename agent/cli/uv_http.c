@@ -18,6 +18,7 @@
 enum {
     STALL_MS = 60 * 1000,   /* timeout for the node to accept a chunk of the request */
     ANSWER_MS = 300 * 1000, /* timeout for the head of a response */
+    NEXT_MEMBER_MS = 1500,  /* timeout to connect while there are further members to try */
     CHUNK_MAX = 128 * 1024,
     /* cli_http_pump() returns after this many bytes, so that its caller can check for signals even
      * if writing them out is slow. */
@@ -25,7 +26,8 @@ enum {
 };
 
 struct cli_http {
-    const struct cli_ctx *ctx;
+    struct cli_ctx *ctx;
+    char addr[CLI_ADDR_CAP]; /* the node of the latest request */
     uv_loop_t uv;
     struct loop loop;
     struct http_client *client;
@@ -34,6 +36,7 @@ struct cli_http {
     /* State of the latest request: */
     struct http_call *call; /* NULL once the request has ended */
     bool reused;            /* the request used a kept-alive connection */
+    bool is_unsent;         /* the request has failed before any of it left */
     int status;             /* 0 until the response's head has arrived */
     int rc;                 /* how the call ended */
     bool paused;
@@ -63,7 +66,30 @@ static int take_socket(void *arg)
     return h->dialed >= 0 ? fd_take(&h->dialed) : -ECONNRESET;
 }
 
-int cli_http_new(const struct cli_ctx *ctx, struct cli_http **ret, struct err *e)
+static int start_client(struct cli_http *h, struct err *e)
+{
+    const unsigned answer_ms = h->ctx->answer_ms != 0 ? h->ctx->answer_ms : UINT_MAX;
+    const struct http_client_options options = { .connect_timeout_ms = CLI_CONNECT_MS,
+                                                 .response_timeout_ms = answer_ms,
+                                                 .body_timeout_ms = answer_ms,
+                                                 .user_agent = "agent",
+                                                 .outbound = &h->ctx->outbound,
+                                                 .open = take_socket,
+                                                 .arg = h };
+
+    return http_client_start(&h->loop, &options, &h->client, e);
+}
+
+static void close_client(struct cli_http *h)
+{
+    h->call = http_call_cancel(h->call);
+    if (h->client != NULL) {
+        http_client_close(TAKE(h->client), NULL, NULL);
+        (void)uv_run(&h->uv, UV_RUN_DEFAULT);
+    }
+}
+
+int cli_http_new(struct cli_ctx *ctx, struct cli_http **ret, struct err *e)
 {
     struct cli_http *h = mem_zalloc(sizeof(*h));
     int rc = h != NULL ? uv_loop_init(&h->uv) : -ENOMEM;
@@ -71,33 +97,19 @@ int cli_http_new(const struct cli_ctx *ctx, struct cli_http **ret, struct err *e
         mem_free(h);
         return err_set(e, rc, "cannot open a connection to the node");
     }
-    const struct http_client_options options = {
-        .connect_timeout_ms = CLI_CONNECT_MS,
-        .response_timeout_ms = ctx->answer_ms != 0 ? ctx->answer_ms : UINT_MAX,
-        .body_timeout_ms = ctx->answer_ms != 0 ? ctx->answer_ms : UINT_MAX,
-        .user_agent = "agent",
-        .outbound = &ctx->outbound,
-        .open = take_socket,
-        .arg = h
-    };
     h->ctx = ctx;
     h->dialed = h->stop_fd = -1;
     buf_init(&h->location, CLI_TARGET_MAX);
     (void)loop_init(&h->loop, &h->uv);
-    rc = http_client_start(&h->loop, &options, &h->client, e);
-    *ret = rc == 0 ? h : cli_http_free(h);
-    return rc;
+    *ret = h;
+    return 0;
 }
 
 struct cli_http *cli_http_free(struct cli_http *h)
 {
     if (h != NULL) {
         IGNORE_SIGPIPE;
-        if (h->client != NULL) {
-            h->call = http_call_cancel(h->call);
-            http_client_close(h->client, NULL, NULL);
-            (void)uv_run(&h->uv, UV_RUN_DEFAULT);
-        }
+        close_client(h);
         loop_close(&h->loop);
         (void)uv_run(&h->uv, UV_RUN_DEFAULT);
         (void)uv_loop_close(&h->uv);
@@ -110,7 +122,7 @@ struct cli_http *cli_http_free(struct cli_http *h)
 
 static int lost(const struct cli_http *h, int code, struct err *e)
 {
-    return err_set(e, code, "the connection to the node at %s broke", h->ctx->addr);
+    return err_set(e, code, "the connection to the node at %s broke", h->addr);
 }
 
 static void warn_of_missing(struct str nodes)
@@ -131,6 +143,7 @@ static void on_head(void *arg, struct http_call *call, const struct http1_head *
     struct cli_http *h = arg;
     h->status = head->status;
     (void)buf_addstr(&h->location, http1_header(head, "Location"));
+    cli_members_learn(h->ctx, http1_header(head, "Agent-Members"));
     if (!h->warned) {
         const struct str missing = http1_header(head, "Agent-Missing");
         h->warned = missing.n != 0;
@@ -160,7 +173,7 @@ static void on_data(void *arg, struct http_call *call, struct str data)
 static void on_done(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct cli_http *h = arg;
-    const char *addr = h->ctx->addr;
+    const char *addr = h->addr;
     const char *colon = strstr(why, ": "); /* why is "host and stage: cause" */
     const char *cause = colon != NULL ? colon + 2 : why;
 
@@ -170,6 +183,7 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
     } else if (strstr(why, "request is too large") != NULL) {
         h->rc = err_say(&h->why, rc, "the request is too long");
     } else if (h->ctx->tls != NULL && !h->reused && !http_call_started(call)) {
+        h->is_unsent = true;
         h->rc = err_say(&h->why, rc, "TLS with the node at %s: %s%s", addr,
                         rc == -ETIMEDOUT    ? "it does not answer"
                         : rc == -ECONNRESET ? "the connection was cut"
@@ -218,7 +232,7 @@ enum goal { SENT, ANSWERED };
 
 /* Waits until the written data has been sent (SENT), or until the response's head has arrived. A
  * response ends either wait. */
-static int wait_until(struct cli_http *h, enum goal goal, struct err *e)
+static int wait_until(struct cli_http *h, enum goal goal, int timeout_ms, struct err *e)
 {
     int rc = 0;
     while (rc == 0) {
@@ -226,7 +240,7 @@ static int wait_until(struct cli_http *h, enum goal goal, struct err *e)
         if (cli_http_pending(h) || (goal == SENT && http_call_flushed(h->call))) {
             return outcome(h, e);
         }
-        rc = sleep_for_loop(h, goal == SENT ? STALL_MS : ANSWER_MS);
+        rc = sleep_for_loop(h, timeout_ms);
     }
     if (rc != -ETIMEDOUT) {
         return lost(h, rc, e);
@@ -242,7 +256,7 @@ static int stream_body(struct cli_http *h, const struct cli_request *req, uint64
                        struct err *e)
 {
     while (left != 0) {
-        const int rc = wait_until(h, SENT, e);
+        const int rc = wait_until(h, SENT, STALL_MS, e);
         if (rc != 0 || cli_http_pending(h)) {
             return rc;
         }
@@ -272,6 +286,9 @@ static int send_request(struct cli_http *h, const struct cli_request *req, struc
     if (h->ctx->token[0] != '\0') {
         http_call_headerf(h->call, "Authorization", "Bearer %s", h->ctx->token);
     }
+    if (h->ctx->wants_members) {
+        http_call_header(h->call, "Agent-Members", "?");
+    }
     if (req->type != NULL) {
         http_call_header(h->call, "Content-Type", req->type);
     }
@@ -283,10 +300,11 @@ static int send_request(struct cli_http *h, const struct cli_request *req, struc
     }
     http_call_send(h->call);
     const int rc = streamed ? stream_body(h, req, length, e) : 0;
-    return rc == 0 ? wait_until(h, SENT, e) : rc;
+    return rc == 0 ? wait_until(h, SENT, STALL_MS, e) : rc;
 }
 
-int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err *e)
+static int begin_at_node(struct cli_http *h, const struct cli_request *req, int connect_ms,
+                         struct err *e)
 {
     const struct http_target to = { h->ctx->host, h->ctx->port, h->ctx->tls, h->ctx->tls_name };
     const struct http_call_events events = {
@@ -298,8 +316,15 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
     h->dialed = fd_close(h->dialed);
     h->status = h->rc = 0;
     h->sink = NULL;
-    h->paused = false;
+    h->paused = h->is_unsent = false;
     buf_reset(&h->location);
+    if (h->client == NULL || cli_http_is_at_former_node(h)) {
+        close_client(h); /* with its idle connection */
+        (void)str_copy(h->addr, sizeof h->addr, str_of(h->ctx->addr));
+        if (start_client(h, e) != 0) {
+            return -ENOMEM;
+        }
+    }
     run_loop(h); /* detects a kept-alive connection that the node has closed */
     h->reused = http_client_stats(h->client)->idle != 0;
     /* Check the path and Content-Type, which are untrusted: they may come from an archive or an
@@ -309,7 +334,8 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
         return err_say(e, -EINVAL,
                        "the request's path or Content-Type has a character that HTTP forbids");
     }
-    int rc = h->reused ? 0 : cli_dial(h->ctx, &h->dialed, e);
+    int rc = h->reused ? 0 : cli_dial(h->ctx, connect_ms, &h->dialed, e);
+    h->is_unsent = rc != 0;
     if (rc == 0) {
         h->call = http_call_new(h->client, &to, req->method, req->target, UINT64_MAX, &events);
         rc = h->call != NULL ? send_request(h, req, e)
@@ -319,6 +345,37 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
         h->call = http_call_cancel(h->call);
     }
     return rc;
+}
+
+/* Tries the other members if the node cannot be reached. If none can, the first node gets the whole
+ * timeout, and the error is that node's. */
+int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err *e)
+{
+    struct cli_ctx *ctx = h->ctx;
+    const uint16_t port = ctx->port;
+    char host[sizeof ctx->host];
+    char addr[sizeof ctx->addr];
+
+    memcpy(host, ctx->host, sizeof host);
+    memcpy(addr, ctx->addr, sizeof addr);
+    if (req->source != NULL) {
+        (void)cli_renew_token(ctx); /* such a request cannot be repeated after a 401 */
+    }
+    const size_t count = cli_members_count(ctx);
+    const size_t others = count - (count != 0 && cli_members_contain(ctx->access.members, addr));
+    for (size_t i = 0; others != 0 && i <= others && (i == 0 || cli_members_use_next(ctx)); i++) {
+        const int rc = begin_at_node(h, req, NEXT_MEMBER_MS, e);
+        if (!h->is_unsent) {
+            if (i != 0) {
+                (void)cli_fail(0, "the node at %s does not answer; going on at %s", addr, h->addr);
+            }
+            return rc;
+        }
+    }
+    if (others != 0) {
+        cli_use_address(ctx, host, port);
+    }
+    return begin_at_node(h, req, CLI_CONNECT_MS, e);
 }
 
 /* May the request be resent? Not with a streamed body, nor as a POST without idempotency key. */
@@ -332,18 +389,32 @@ static bool is_repeatable(const struct cli_request *req)
 int cli_http_request(struct cli_http *h, const struct cli_request *req, struct err *e)
 {
     IGNORE_SIGPIPE;
-    for (;;) {
+    for (bool is_renewed = false;;) {
         int rc = cli_http_begin(h, req, e);
-        rc = rc == 0 ? wait_until(h, ANSWERED, e) : rc;
+        rc = rc == 0 ? wait_until(h, ANSWERED, req->answer_ms != 0 ? req->answer_ms : ANSWER_MS, e)
+                     : rc;
         if (rc != 0) {
             h->call = http_call_cancel(h->call);
         }
+        if (rc == 0 && h->status == 401 && !is_renewed && req->source == NULL &&
+            cli_renew_token(h->ctx)) {
+            is_renewed = true;
+            continue;
+        }
         /* A node may have closed a kept-alive connection as idle just before this request. That
-         * looks the same as a node that crashed after accepting the request. */
-        if (!h->reused || !is_repeatable(req) || (rc != -EPIPE && rc != -ECONNRESET)) {
+         * looks the same as a node that crashed after accepting the request. A node that hangs
+         * fails the handshake of a new connection, and is then replaced. */
+        const bool is_broken =
+            rc == -EPIPE || rc == -ECONNRESET || (rc == -ETIMEDOUT && req->answer_ms != 0);
+        if (!h->reused || !is_repeatable(req) || !is_broken) {
             return rc;
         }
     }
+}
+
+bool cli_http_is_at_former_node(const struct cli_http *h)
+{
+    return strcmp(h->addr, h->ctx->addr) != 0;
 }
 
 struct str cli_http_location(const struct cli_http *h)

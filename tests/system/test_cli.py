@@ -723,7 +723,7 @@ def test_wait_ends_when_the_node_has_gone(job):
     time.sleep(0.5)
     job.close()
     try:
-        assert p.wait(40) == 125 and b"does not answer any more" in p.stderr.read()
+        assert p.wait(40) == 125 and b"no node answers at" in p.stderr.read()
     finally:
         p.kill()
 

@@ -951,6 +951,11 @@ void peer_add_node_header(const struct node *node, struct http_call *call)
     http_call_header(call, "Agent-Node", "other");
 }
 
+const char *cluster_get_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX])
+{
+    return "127.0.0.1:7575";
+}
+
 const struct list *member_list(const struct node *node)
 {
     static struct member other = { .name = "other", .state = GOSSIP_ALIVE, .alive = true };

@@ -16,8 +16,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    AGAIN_MS = 500,      /* delay before a refused stream is requested again */
-    LOST_MS = 30 * 1000, /* give up after this long without a response from the node */
+    AGAIN_MS = 500, /* delay before a refused stream is requested again */
     STATE_MS = 500,
 };
 
@@ -31,7 +30,7 @@ struct batch {
     struct buf line;  /* the result line that is being received */
     bool *shown;      /* by the run's index: its result was printed */
     struct str *tags; /* by the run's index: its input line; NULL without --tag */
-    uint64_t contact_ms, state_ms;
+    struct cli_contact contact;
     int broken; /* -Exxx if a result could not be printed; else 0 */
     struct err why;
     unsigned shown_failed; /* they count even if a user has retried them since */
@@ -158,7 +157,7 @@ static int sink(void *arg, struct str data, struct err *e)
         data = str_slice(data, (size_t)end + 1, data.n);
     }
     (void)buf_addstr(&b->line, data);
-    b->contact_ms = sys_mono_ms();
+    cli_contact_note(&b->contact);
     return b->broken == 0 ? 0 : err_set(e, -ECANCELED, "cannot show the results");
 }
 
@@ -184,16 +183,9 @@ static double failed_of(const struct batch *b)
 static void look(struct batch *b)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    struct json_doc *doc = NULL;
-    struct err e;
 
     cli_target(&target, "/v1/batches/", str_of(b->id), "");
-    b->state_ms = sys_mono_ms() + STATE_MS;
-    if (cli_get(b->ctx, buf_cstr(&target), &doc, &e) == 0) {
-        b->contact_ms = sys_mono_ms();
-        (void)json_free(b->state);
-        b->state = doc;
-    }
+    cli_contact_poll(b->ctx, &b->contact, buf_cstr(&target), &b->state);
     if (b->progress->on && b->state != NULL && cli_progress_due(b->progress)) {
         AUTO_BUF struct buf line = BUF_INIT(512);
         double total = cli_json_num(json_root(b->state), "count");
@@ -244,7 +236,7 @@ static int turn(struct batch *b, bool *open)
     struct err e;
     struct pollfd p[2] = { { .fd = b->signals, .events = POLLIN }, { .events = POLLIN } };
 
-    if (!*open) {
+    if (!*open || cli_http_is_at_former_node(b->h)) {
         *open = open_outputs(b, &e) == 0;
     }
     p[1].fd = *open ? cli_http_fd(b->h) : -1;
@@ -265,11 +257,7 @@ static int turn(struct batch *b, bool *open)
     }
     if (rc != 0) {
         *open = false;
-        /* The response with the results has ended. If it was a 200, the node was reachable until
-         * now, even if it sent nothing. After an error response, pause before retrying. */
-        if (cli_http_status(b->h) == 200) {
-            b->contact_ms = sys_mono_ms();
-        } else {
+        if (cli_http_status(b->h) != 200) {
             sys_sleep_ms(AGAIN_MS);
         }
     }
@@ -283,19 +271,24 @@ static int wait(struct batch *b)
     bool open = false;
     int rc = cli_http_new(b->ctx, &b->h, &e);
 
-    b->contact_ms = sys_mono_ms();
+    cli_contact_note(&b->contact);
     while (rc == 0) {
         rc = turn(b, &open);
-        if (rc == 0 && sys_mono_ms() >= b->state_ms && (b->progress->on || !open)) {
+        const bool is_due = sys_mono_ms() >= b->contact.polled_ms + STATE_MS;
+        if (rc == 0 &&
+            ((is_due && (b->progress->on || !open)) || cli_contact_is_due(&b->contact))) {
             look(b);
         }
-        if (rc == 0 && !open && sys_mono_ms() - b->contact_ms > LOST_MS) {
+        if (rc == 0 && cli_contact_is_lost(&b->contact)) {
             rc = -EHOSTUNREACH;
         }
     }
     b->h = cli_http_free(b->h);
     cli_progress_clear(b->progress);
-    for (int i = 0; rc == 1 && !is_over(b) && i < LOST_MS / AGAIN_MS; i++) {
+    if (rc == 1) {
+        (void)err_say(&b->contact.why, -EAGAIN, "all results have come, but the batch goes on");
+    }
+    for (int i = 0; rc == 1 && !is_over(b) && i < CLI_LOST_MS / AGAIN_MS; i++) {
         look(b);
         if (!is_over(b)) {
             sys_sleep_ms(i == 0 ? 5 : AGAIN_MS / 10);
@@ -317,10 +310,7 @@ static int wait(struct batch *b)
                : b->broken == -EPIPE ? 128 + SIGPIPE
                                      : cli_fail(CLI_EXIT_AGENT, "%s", b->why.text);
     }
-    return cli_fail(
-        CLI_EXIT_AGENT,
-        "the node at %s does not answer any more; 'agent output -f %s' resumes following the batch",
-        b->ctx->addr, b->id);
+    return cli_fail(CLI_EXIT_AGENT, "%s; 'agent wait %s' waits again", b->contact.why.text, b->id);
 }
 
 int cli_wait_batch(struct cli_ctx *ctx, const char *id, struct str lines, int signals,

@@ -113,6 +113,9 @@ int cli_context_save(const struct cli_ctx *ctx, const char *name, struct str aut
                    ctx->token);
     rc = rc == 0 ? sys_write_file_atomic(dir, "env", text, strlen(text), 0600, e) : rc;
     mem_wipe(text, sizeof text);
+    if (rc == 0) {
+        cli_members_save(name, ctx->access.members);
+    }
     return rc == 0 ? cli_context_make_current(name, e) : rc;
 }
 

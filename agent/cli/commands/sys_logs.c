@@ -64,10 +64,9 @@ static int copy_counted_stream(struct cli_ctx *ctx, const char *target, bool res
         if (rc == 0) {
             return CLI_EXIT_OK;
         }
-        bool broken =
-            status == 0 || (status == 200 && !s->closed && (rc == -ECONNRESET || rc == -EPIPE));
+        bool broken = status == 0 || (status == 200 && !s->closed && rc != -EPROTO);
         tries = s->seen > before ? 0 : tries;
-        bool begun = s->seen > 0 || tries > 0;
+        bool begun = status == 200 || s->seen > 0 || tries > 0;
         if (!broken || !resume || !begun || tries >= TRIES_MAX) {
             return broken && status == 200 ? report_incomplete(s->seen)
                                            : cli_fail(CLI_EXIT_FAILED, "%s", e.text);

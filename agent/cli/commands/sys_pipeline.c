@@ -8,8 +8,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    AGAIN_MS = 250,      /* delay before a request is repeated */
-    LOST_MS = 30 * 1000, /* give up when requests have failed for this long */
+    AGAIN_MS = 250, /* delay before a request is repeated */
     TEXT_MAX = 1024 * 1024,
 };
 
@@ -109,7 +108,7 @@ static bool pause_for_retry(struct wait *w, int status)
         w->failing_since_ms = sys_mono_ms();
     }
     const bool is_final = status == 404 ? w->pipeline == NULL : status / 100 == 4 && status != 429;
-    if (is_final || sys_mono_ms() - w->failing_since_ms > LOST_MS) {
+    if (is_final || sys_mono_ms() - w->failing_since_ms > CLI_LOST_MS) {
         return false;
     }
     sys_sleep_ms(AGAIN_MS);
@@ -155,7 +154,9 @@ static int await_end(struct wait *w)
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
 
     cli_target(&target, "/v1/runs/", str_of(w->id), "/pipeline");
-    struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
+    struct cli_request req = { .method = "GET",
+                               .target = buf_cstr(&target),
+                               .answer_ms = 2 * CLI_SILENCE_MS };
     for (;;) {
         struct json_doc *doc = NULL;
         struct err e;
@@ -173,7 +174,7 @@ static int await_end(struct wait *w)
             if (req.headers != NULL && sys_mono_ms() - asked_ms < AGAIN_MS) {
                 sys_sleep_ms(AGAIN_MS); /* the node did not wait */
             }
-            req.headers = w->progress->on ? "Prefer: wait=1\r\n" : "Prefer: wait=20\r\n";
+            req.headers = w->progress->on ? "Prefer: wait=1\r\n" : "Prefer: wait=10\r\n";
         }
         const int number = take_signal(w);
         if (number != 0 && w->interrupted) {

@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <poll.h>
 #include <signal.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/signalfd.h>
 #include <unistd.h>
@@ -21,9 +22,8 @@ enum {
     TARGET_MAX = 256,
     RETRY_MIN_MS = 20, /* back-off range for reopening a stream */
     RETRY_MAX_MS = 500,
-    LOST_MS = 30 * 1000, /* give up after this long without a response from the node */
-    EXPLAIN_MS = 3000,   /* a shorter wait for a node is not worth a line */
-    STATE_MS = 500,      /* interval for polling the run's state */
+    EXPLAIN_MS = 3000, /* a shorter wait for a node is not worth a line */
+    STATE_MS = 500,    /* interval for polling the run's state */
 };
 
 enum follow_state { FOLLOW_IDLE, FOLLOW_OPEN, FOLLOW_DONE };
@@ -57,8 +57,7 @@ struct wait {
     bool has_asked_for_rest; /* stdout was too short at the end, and was requested once more */
     off_t stdout_mark;
     bool is_stdout_spoilt; /* stdout keeps a failed attempt's output */
-    uint64_t contact_ms;   /* when the node last responded */
-    uint64_t state_ms;     /* when to poll the state again */
+    struct cli_contact contact;
     unsigned end_pause_ms;
     struct json_doc *run;
 };
@@ -66,10 +65,10 @@ struct wait {
 static int write_stream(void *arg, struct str data, struct err *e)
 {
     struct follow *f = arg;
-    f->w->contact_ms = sys_mono_ms();
     if (cli_http_status(f->h) != 200) {
         return 0;
     }
+    cli_contact_note(&f->w->contact);
     if (f->skip >= data.n) {
         f->skip -= data.n;
         return 0;
@@ -117,22 +116,13 @@ static void follow_open(struct follow *f)
     }
 }
 
-/* Fetches the run's record into w->run. A failure is ignored here; LOST_MS limits the wait. */
+/* Fetches the run's record into w->run. */
 static void look(struct wait *w)
 {
-    struct err e;
-    struct json_doc *doc = NULL;
-    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
-    int status = 0;
-    (void)buf_addf(&target, "/v1/runs/%s", w->id);
-    int rc = cli_call(w->ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, &e);
-    w->state_ms = sys_mono_ms() + STATE_MS;
-    if (rc != 0) {
-        return;
-    }
-    w->contact_ms = sys_mono_ms();
-    w->run = json_free(w->run);
-    w->run = doc;
+    char target[TARGET_MAX];
+
+    (void)snprintf(target, sizeof target, "/v1/runs/%s", w->id);
+    cli_contact_poll(w->ctx, &w->contact, target, &w->run);
 }
 
 /* Switches to a new attempt. If stdout is a file, the failed attempt's output is truncated away.
@@ -182,13 +172,10 @@ static void follow_ended(struct follow *f, int rc)
         f->pause_ms = RETRY_MIN_MS;
         return;
     }
-    if (rc == 1 && f->after_end) {
+    if (rc == 1 && f->after_end && cli_http_status(f->h) != 401) {
         /* The node refused the stream of an ended run. is_over() requests stdout once more if the
          * run succeeded with more output than was copied. */
         return;
-    }
-    if (rc < 0 && cli_http_status(f->h) != 0) {
-        f->w->contact_ms = sys_mono_ms(); /* the node was connected until now */
     }
     look(f->w);
     follow_later(f); /* the stream broke, or the run has not started yet */
@@ -267,7 +254,7 @@ static void show_progress(struct wait *w)
 /* Returns how long poll() may sleep. */
 static int sleep_ms(const struct wait *w, uint64_t now)
 {
-    uint64_t until = now + 10 * 1000;
+    uint64_t until = now + CLI_SILENCE_MS / 2;
     if (w->streams[0].state == FOLLOW_DONE && w->streams[1].state == FOLLOW_DONE) {
         return 0; /* both streams are done, and is_over() has already slept */
     }
@@ -291,7 +278,8 @@ static void turn(struct wait *w)
     bool pending[2];
     for (size_t i = 0; i < 2; i++) {
         struct follow *f = &w->streams[i];
-        if (f->state == FOLLOW_IDLE && now >= f->retry_ms) {
+        if (f->state == FOLLOW_IDLE ? now >= f->retry_ms
+                                    : f->state == FOLLOW_OPEN && cli_http_is_at_former_node(f->h)) {
             follow_open(f);
         }
         p[i + 1] = (struct pollfd){ .fd = f->state == FOLLOW_OPEN ? cli_http_fd(f->h) : -1,
@@ -382,9 +370,10 @@ static int follow_to_end(struct wait *w)
             cli_progress_clear(w->progress);
             return leave(w);
         }
-        /* Open streams show that the node is alive. Otherwise its state has to be polled. */
-        bool waiting = w->streams[0].state != FOLLOW_OPEN || w->streams[1].state != FOLLOW_OPEN;
-        if ((w->progress->on || waiting) && now >= w->state_ms) {
+        const bool waiting =
+            w->streams[0].state != FOLLOW_OPEN || w->streams[1].state != FOLLOW_OPEN;
+        if (((w->progress->on || waiting) && now >= w->contact.polled_ms + STATE_MS) ||
+            cli_contact_is_due(&w->contact)) {
             look(w);
             (void)check_attempt(w);
         }
@@ -393,13 +382,10 @@ static int follow_to_end(struct wait *w)
             cli_progress_clear(w->progress);
             return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
         }
-        /* Read the clock again: look() may have just set contact_ms to a time after `now`. */
-        if (waiting && sys_mono_ms() - w->contact_ms > LOST_MS) {
+        if (cli_contact_is_lost(&w->contact)) {
             cli_progress_clear(w->progress);
-            return cli_fail(CLI_EXIT_AGENT,
-                            "the node at %s does not answer any more; 'agent output -f %s' resumes "
-                            "following the run",
-                            w->ctx->addr, w->id);
+            return cli_fail(CLI_EXIT_AGENT, "%s; 'agent wait %s' waits again", w->contact.why.text,
+                            w->id);
         }
         show_progress(w);
     }
@@ -478,7 +464,7 @@ int cli_wait_run(struct cli_ctx *ctx, const char *id, int signals, struct cli_pr
                       .streams = { { .w = &w }, { .w = &w } },
                       .signals = signals,
                       .stdout_mark = cli_mark_output(),
-                      .contact_ms = sys_mono_ms(),
+                      .contact.heard_ms = sys_mono_ms(),
                       .end_pause_ms = 1 };
     int rc = prepare(&w, &e);
     int code = rc == 0 ? follow_to_end(&w) : cli_fail(CLI_EXIT_AGENT, "%s", e.text);

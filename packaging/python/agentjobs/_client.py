@@ -26,14 +26,18 @@ class Client:
 
     def __init__(self, address: str | Sequence[str] | None = None, *, token: str | None = None,
                  pin: str | None = None, ca: str | os.PathLike[str] | None = None,
-                 context: str | None = None, retry_for: float = 120) -> None:
-        for name, value in ("address", address), ("pin", pin), ("ca", ca):
+                 context: str | None = None, retry_for: float = 120,
+                 token_file: str | os.PathLike[str] | None = None) -> None:
+        for name, value in (("address", address), ("pin", pin), ("ca", ca),
+                            ("token_file", token_file)):
             if value is not None and not value:
                 raise LoginError(f"the argument '{name}' is empty")
-        may_use_dev = token is None and not ca and not pin
+        may_use_dev = token is None and not (ca or pin or token_file)
         login = find_login(context, may_use_dev) if address is None or context else Login()
         if address is not None:
             login.addresses = address if isinstance(address, str) else ",".join(address)
+            login.members = ""
+        login.token_file = os.fspath(token_file or "")
         login.token = login.token if token is None else token
         login.ca, login.pin = os.fspath(ca or login.ca), (pin or "").strip().lower()
         self._transport = Transport(login, retry_for)

@@ -1,5 +1,6 @@
 """Finds the nodes' addresses, the CA file and the token, in the order of the `agent` command.
 Sources are never mixed, because a token is meant only for the nodes that are named with it."""
+import contextlib
 import os
 import pathlib
 import re
@@ -33,6 +34,8 @@ class Login:
     ca: str = ""
     token: str = field(default="", repr=False)
     pin: str = ""
+    token_file: str = ""
+    members: str = ""  # further addresses, which the `agent` command has saved
     dev_file: pathlib.Path | None = None  # set for the node of `agent dev`
 
     def has_ended(self) -> bool:
@@ -51,7 +54,16 @@ class Login:
             raise LoginError("a pin needs TLS: leave http:// out of the address")
         return found
 
+    def list_members(self) -> list[Address]:
+        return [parse_address(text, True) for text in self.members.split(",") if text and self.ca]
+
     def build_headers(self) -> dict[str, str]:
+        if self.token_file:
+            try:
+                with open(self.token_file, encoding="utf-8-sig") as file:
+                    self.token = file.readline()
+            except (OSError, ValueError) as error:
+                raise LoginError(f"cannot read the token file: {error}") from None
         if re.fullmatch(r"(?!agt_)[\w-]+\.[\w-]+\.[\w-]+", self.token.strip(), re.ASCII):  # a JWT
             return {"Authorization": f"Bearer {self.token.strip()}"}
         token = self.token.strip().partition(".")[0]  # a join token ends with a pin
@@ -91,6 +103,8 @@ def read_env_file(folder: pathlib.Path) -> Login:
         raise LoginError(f"{path} may set only {', '.join(VARIABLES)}")
     login = read_variables(values)
     login.ca = login.ca and str(folder / login.ca)
+    with contextlib.suppress(OSError):
+        login.members = (folder / "members").read_text("ascii").strip()
     return login
 
 

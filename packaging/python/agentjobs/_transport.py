@@ -88,10 +88,11 @@ def close_connections(idle: collections.deque[tuple[Address, int, HTTPConnection
 
 class Transport:
     def __init__(self, login: Login, retry_for: float) -> None:
-        self._given = self._addresses = login.list_addresses()
+        self._given = login.list_addresses()
+        self._addresses = list(dict.fromkeys(self._given + login.list_members()))
         self._current = self._given[0]
         self._headers = login.build_headers()
-        self._has_ended = login.has_ended
+        self._login = login
         self._trust = Trust(login.ca, login.pin)
         self._retry_for = retry_for
         self._was_answered = False
@@ -140,15 +141,27 @@ class Transport:
         try:
             nodes = self._ask_node(address, Request("GET", "/v1/nodes"), read_json)["nodes"]
         except ApiError as error:
-            if error.status != 403:  # a token that may not read uses only the given addresses
+            if error.status != 403:  # a token that may not read keeps the addresses that it has
                 raise
             nodes = []
         listed = [parse_address(node["address"], True) for node in nodes
                   if node.get("address") and node["state"] != "left"]
-        self._addresses = list(dict.fromkeys(self._given + listed))
+        if listed:
+            self._addresses = list(dict.fromkeys(self._given + listed))
         self._discover_at = time.monotonic() + DISCOVERY_S
 
     def _ask_node(self, address: Address, request: Request, read: Callable[[HTTPResponse], T]) -> T:
+        sent = self._headers
+        try:
+            return self._ask_once(address, request, read)
+        except ApiError as error:
+            if error.status == 401:  # the token file may have been renewed
+                self._headers = self._login.build_headers() or sent
+            if error.status != 401 or self._headers == sent:
+                raise
+        return self._ask_once(address, request, read)
+
+    def _ask_once(self, address: Address, request: Request, read: Callable[[HTTPResponse], T]) -> T:
         response = None
         if connection := self._take_idle(address):
             with contextlib.suppress(ConnectionError, ssl.SSLError):  # closed while it was idle
@@ -190,7 +203,7 @@ class Transport:
             connection.sock = self._trust.open_socket(address, CONNECT_S)
         else:
             connection.connect()
-            if self._has_ended():
+            if self._login.has_ended():
                 connection.close()
                 raise LoginError("the node of 'agent dev' has ended")
         connection.sock.settimeout(SILENCE_S)

@@ -1,0 +1,125 @@
+"""Commands with the login of `agent init` outlive their node and their token."""
+import json
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from conftest import AGENT, IMAGE, TOP, wait_until
+from managed import NET, Site
+
+GATED = "echo begun; until [ -e /gate/open ]; do sleep 0.1; done; echo ended"
+
+
+@pytest.fixture
+def site(image_tar):
+    """The job `gated` runs on the last machine until the test opens its gate."""
+    s = Site()
+    try:
+        s.found()
+        s.join()
+        last = s.machine()
+        s.gate = last.dir / "gate"
+        s.gate.mkdir(mode=0o755)
+        last.setup("join", s.made["address"], "--token", s.made["join_token"])
+        with open(last.config, "a") as config:
+            config.write(f"[volumes]\ngate = {s.gate}, read-only\n")
+        last.start()
+        s.await_members(s.machines)
+        s.switch.run("ip", "addr", "add", f"{NET}.254/24", "dev", "br0")
+        run_client(s, "push", image_tar, IMAGE)
+        job = {"name": "gated", "image": IMAGE, "command": ["sh", "-c", GATED],
+               "mounts": [{"volume": "gate", "at": "/gate"}]}
+        last.cli("apply", "-f", "-", stdin=json.dumps(job).encode())
+        yield s
+    finally:
+        for machine in s.machines:
+            signal_node(machine, signal.SIGCONT)
+        s.close()
+
+
+def signal_node(machine, number):
+    if machine.process is not None and machine.process.poll() is None:
+        pid = machine.process.pid
+        with open(f"/proc/{pid}/task/{pid}/children") as children:
+            for each in pid, *map(int, children.read().split()):
+                if os.readlink(f"/proc/{each}/ns/pid") == os.readlink(f"/proc/{pid}/ns/pid"):
+                    os.kill(each, number)
+
+
+def start_client(site, *args, program=AGENT):
+    return site.switch.popen(program, *args, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                             env=site.env)
+
+
+def run_client(site, *args, code=0):
+    """Returns stdout and stderr."""
+    ended_with, out, err = finish(start_client(site, *args))
+    assert ended_with == code, (args, err)
+    return out + err
+
+
+def finish(client):
+    out, err = client.communicate(timeout=120)
+    return client.returncode, out, err
+
+
+def count_running(machine):
+    return len(machine.cli("runs", "-q", "-s", "running", check=False).stdout.split())
+
+
+@pytest.mark.parametrize("fault", ["dies", "is cut off", "hangs"])
+def test_commands_go_on_at_another_member(site, fault):
+    first, second, _ = site.machines
+    runs = [second.cli("submit", *more, "gated").stdout.decode().strip()
+            for more in ([], ["--count", "1"], [])]
+    clients = [start_client(site, "wait", runs[0]), start_client(site, "wait", runs[1]),
+               start_client(site, "wait", "--pipeline", runs[2])]
+    assert clients[0].stdout.read(6) == b"begun\n"
+    wait_until("all have connected", lambda: len(site.switch.run(
+        "ss", "-Htn", "state", "established", "dst", first.addr).stdout.splitlines()) >= 6)
+    if fault == "dies":
+        first.kill()
+    elif fault == "hangs":
+        signal_node(first, signal.SIGSTOP)
+    else:
+        site.switch.run("ip", "link", "set", first.name, "nomaster")
+    (site.gate / "open").touch()
+
+    ends = [finish(client) for client in clients]
+    assert [end[:2] for end in ends] == [(0, b"ended\n")] + [(0, b"begun\nended\n")] * 2, ends
+    assert b"going on at" in ends[0][2]
+    assert run_client(site, "submit", "--wait", "gated").startswith(b"begun\nended\n")
+    assert b"gated" in run_client(site, "jobs", "--node", second.addr)
+    # Neither of these may act on another node.
+    assert first.addr.encode() in run_client(site, "leave", code=1)
+    assert first.addr.encode() in run_client(site, "jobs", "--node", first.addr, code=1)
+    site.env["PYTHONPATH"] = str(TOP / "packaging/python")
+    script = "import agentjobs; print(agentjobs.Client().job('gated', raw=True).call(b''))"
+    assert finish(start_client(site, "-c", script, program=sys.executable))[:2] == (
+        0, b"b'begun\\nended\\n'\n")
+
+
+def test_a_token_file_is_read_again_and_a_refused_token_ends_the_wait(site, tmp_path):
+    first = site.machines[0]
+    renewed, stale = tmp_path / "renewed", tmp_path / "stale"
+    old, new = (first.cli("token", "create", "--name", name, "--scope", "read,submit").stdout
+                for name in ("old", "new"))
+    renewed.write_bytes(old)
+    stale.write_bytes(old)
+    site.env["PYTHONPATH"] = str(TOP / "packaging/python")
+    script = (f"import agentjobs; client = agentjobs.Client(token_file='{renewed}');"
+              "print(client.job('gated', raw=True).call(b'').decode(), end='')")
+    lasting, ending = ([start_client(site, "submit", "--token-file", file, "--wait", *more, "gated")
+                        for more in ([], ["--count", "1"])] for file in (renewed, stale))
+    lasting.append(start_client(site, "-c", script, program=sys.executable))
+    wait_until("all runs have begun", lambda: count_running(first) == 5, 60)
+    renewed.write_bytes(new)
+    first.cli("token", "revoke", "old")
+
+    for code, _, err in map(finish, ending):
+        assert code == 125 and b"revoked" in err and b"waits again" in err, err
+    (site.gate / "open").touch()
+    assert [finish(client)[:2] for client in lasting] == [(0, b"begun\nended\n")] * 3
