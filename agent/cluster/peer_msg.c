@@ -458,6 +458,7 @@ static const struct fields_row about_fields[] = {
     FIELD(peer_about, outbox, "outbox", UINT, .flags = FIELDS_OMIT),
     FIELD(peer_about, open_round, "open_round", UINT, .flags = FIELDS_OMIT),
     FIELD(peer_about, is_unstarted, "unstarted", BOOL, .flags = FIELDS_OMIT),
+    FIELD(peer_about, is_refused, "refused", BOOL, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 

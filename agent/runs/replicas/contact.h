@@ -38,6 +38,9 @@ struct contact {
     uint64_t heard_ms;    /* when it last sent records */
     uint64_t reported_ms; /* when it had last answered about all replicas of its runs */
     uint64_t silent_since_ms, silent_last_ms;
+    /* It has sent records while it was not reachable, and has not been asked about them since. A
+     * split may have held them up until it had refused their runs. */
+    bool has_sent_late_records;
 };
 
 /* This node, as far as the functions below depend on it. */

@@ -40,6 +40,11 @@ void inquiry_add_answer(struct inquiry *q, enum inquiry_part part, uint32_t from
     }
 }
 
+bool inquiry_may_be_refused(const struct inquiry *q)
+{
+    return q->about.epoch == 1 && q->owner == ulid_node(q->about.id);
+}
+
 void inquiry_add_silence(struct inquiry *q, enum ownership_silence silence)
 {
     if (silence > q->answers.silence) {

@@ -29,6 +29,8 @@ struct inquiry inquiry_make_question(const struct run *run);
 struct peer_about inquiry_write_request(const struct inquiry *q, enum inquiry_part part,
                                         uint32_t to);
 void inquiry_add_answer(struct inquiry *q, enum inquiry_part part, uint32_t from, bool is_known);
+/* Could the owner have refused the run of this replica? Not once the run has had another owner. */
+bool inquiry_may_be_refused(const struct inquiry *q);
 void inquiry_add_silence(struct inquiry *q, enum ownership_silence silence);
 
 /* Does `have`, the record at the node `self`, count for a request from the node `asker`? is_own:

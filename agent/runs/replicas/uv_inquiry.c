@@ -2,12 +2,19 @@
  * Carries the question of inquiry.h, and answers it for other nodes. Its two parts travel side by
  * side: POST /v1/peer/copies asks for records, and POST /v1/peer/check for attempts, which the
  * executor answers. A node that has a record that counts also sends it to the asking node.
+ *
+ * An owner that has refused a run says so, and the asking node deletes its replica. For that, an
+ * owner is asked even if gossip calls it dead, provided that it has sent records since: when a
+ * split ends, TCP may deliver a replica many seconds before gossip finds the owner again.
  */
 #include <errno.h>
 
 #include "agent/cluster/uv_ask.h"
 #include "agent/runs/replicas/uv_ownership.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
+
+#define RECORDS_TARGET "/v1/peer/copies"
 
 enum { RECORDS_MS = 3000, ATTEMPTS_MS = 1000, ONLY_MS = 30 * 1000 };
 
@@ -50,6 +57,18 @@ static void add_silence(const struct part *p, enum ownership_silence silence)
     }
 }
 
+/* The refusal counts as a later record, so that the run is not taken over. */
+static void apply_refusal(struct node *n, struct inquiry *q, uint32_t from,
+                          const struct peer_about *said)
+{
+    if (said->is_refused && ulid_eq(said->id, q->about.id) && from == q->owner &&
+        inquiry_may_be_refused(q)) {
+        CODE_PROBE(late_replica_of_refused_run);
+        inquiry_add_answer(q, INQUIRY_RECORD, from, true);
+        runs_delete_replica(n, q->about.id);
+    }
+}
+
 static bool read_reply(void *arg, const struct cluster_reply *reply)
 {
     const struct part *p = arg;
@@ -69,8 +88,17 @@ static bool read_reply(void *arg, const struct cluster_reply *reply)
     for (size_t i = 0; i < len; i++) {
         inquiry_add_answer(p->v[i], p->kind, reply->id,
                            said[i].known && ulid_eq(said[i].id, p->v[i]->about.id));
+        apply_refusal(n, p->v[i], reply->id, &said[i]);
     }
     return true;
+}
+
+static void finish_if_last_request(struct asking *x)
+{
+    if (--x->pending == 0) {
+        (void)scope_end(scope_of(x));
+        x->fn(x->arg);
+    }
 }
 
 static void finish_part(void *arg, const struct cluster_tally *tally)
@@ -81,9 +109,58 @@ static void finish_part(void *arg, const struct cluster_tally *tally)
     if (x->only != 0 && tally->answered == 0) {
         add_silence(p, OWNERSHIP_NEW_SILENCE);
     }
-    if (--x->pending == 0) {
-        (void)scope_end(scope_of(x));
-        x->fn(x->arg);
+    finish_if_last_request(x);
+}
+
+struct absent_owner {
+    const struct part *part;
+    uint32_t id;
+};
+
+static void on_absent_owner_response(void *arg, const struct peer_call_end *end)
+{
+    const struct absent_owner *owner = arg;
+    const struct part *p = owner->part;
+    struct node *n = p->asking->node;
+    struct peer_about said[PEER_MSG_CHECK_MAX];
+    size_t len = 0;
+
+    if (end->rc == 0 && peer_parse_attempt_list(end->text, said, p->len, &len, NULL) == 0) {
+        for (size_t i = 0; i < len; i++) {
+            apply_refusal(n, p->v[i], owner->id, &said[i]);
+        }
+    } else {
+        /* The failover of its other runs does not wait for it again. */
+        runs_get_contact(n, owner->id)->core.has_sent_late_records = false;
+    }
+    finish_if_last_request(p->asking);
+}
+
+/* Sends the question to the owners that cluster_ask_nodes() leaves out, if they may have refused
+ * one of the runs. Only refusals count in their answers. */
+static void ask_absent_owners(struct part *p)
+{
+    struct asking *x = p->asking;
+    uint32_t asked[PEER_MSG_CHECK_MAX];
+    size_t asked_len = 0;
+
+    for (size_t i = 0; i < p->len; i++) {
+        AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+        const uint32_t id = p->v[i]->owner;
+        const char *name = member_get_name(x->node, id);
+        const struct member *m = name != NULL ? member_find(x->node, str_of(name)) : NULL;
+        if (m == NULL || member_takes_requests(m) || !inquiry_may_be_refused(p->v[i]) ||
+            !runs_get_contact(x->node, id)->core.has_sent_late_records ||
+            runs_id_list_contains(asked, asked_len, id)) {
+            continue;
+        }
+        struct absent_owner *owner = base_alloc(scope_of(x), sizeof *owner, NULL);
+        *owner = (struct absent_owner){ p, id };
+        asked[asked_len++] = id;
+        x->pending++;
+        (void)write_part(p, m, &body);
+        (void)peer_post(x->node, scope_of(x), name, RECORDS_TARGET, &body, RECORDS_MS,
+                        on_absent_owner_response, owner);
     }
 }
 
@@ -105,7 +182,7 @@ void runs_inquire_about_runs(struct node *n, struct scope *scope, uint32_t only,
         const bool is_record = kind == INQUIRY_RECORD;
         const uint64_t all_ms = is_record ? RECORDS_MS : ATTEMPTS_MS;
         const struct cluster_question question = {
-            .target = is_record ? "/v1/peer/copies" : "/v1/peer/check",
+            .target = is_record ? RECORDS_TARGET : "/v1/peer/check",
             .deadline_ms = only != 0 ? ONLY_MS : all_ms,
             .only = only,
             .write_request = write_part,
@@ -128,6 +205,7 @@ void runs_inquire_about_runs(struct node *n, struct scope *scope, uint32_t only,
         }
     }
     REQUIRE(x->pending != 0);
+    ask_absent_owners(&x->parts[INQUIRY_RECORD]);
 }
 
 /* ---- POST /v1/peer/copies ---- */
@@ -174,8 +252,11 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
     struct node *n = x->query->node;
     const struct runs_replication *c = runs_replication_find(n, one->about->id);
 
+    one->about->is_refused =
+        status == -ENOENT && (c == NULL || c->gone) && runs_was_run_refused(n, one->about->id);
     if (status == -ENOENT && c == NULL) {
-        one->about->known = runs_delete_refused_replica(n, one->about, x->asker);
+        /* Release 0.6.0 ignores is_refused, and takes over a run that its owner does not know. */
+        one->about->known = one->about->is_refused && one->about->epoch == 1;
     } else if (status != 0) {
         /* A read error, or a record that is still being written, is not reported as unknown. */
         one->about->known = status != -ENOENT || !c->ended || c->gone;

@@ -229,7 +229,9 @@ static void serve_records(struct node *n, struct query *q, struct str from, stru
                 : "another node sent invalid data: the replication request has no valid records");
         return;
     }
-    runs_get_contact(n, x->from)->core.heard_ms = loop_now_ms(n->loop);
+    struct contact *sender = &runs_get_contact(n, x->from)->core;
+    sender->heard_ms = loop_now_ms(n->loop);
+    sender->has_sent_late_records |= sender->state != CONTACT_REACHABLE;
     for (size_t i = 0; i < job->copies.n; i++) {
         struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;

@@ -307,14 +307,6 @@ void runs_replication_delete_run(struct runs_replication *c, const struct run *r
     }
 }
 
-void runs_replication_send_deletion(struct node *n, const struct run *run, uint32_t replica_node)
-{
-    struct run listed = *run;
-
-    run_set_replica_nodes(&listed, &replica_node, 1);
-    runs_replication_delete_run(runs_replication_new(n, &listed, true), &listed);
-}
-
 /* Refuses a run that is being accepted, and deletes it everywhere. No client was told that it is
  * accepted. */
 static void refuse_run(struct runs_replication *c, int status)

@@ -160,7 +160,7 @@ struct runs_replicas {
     /* uv_refused.c: the last runs that this node has refused, and whose records may still reach a
      * replica node. When the array is full, the oldest run is overwritten. */
     struct {
-        struct run *runs[256];
+        struct ulid ids[256];
         size_t count;
     } refused;
     struct scope_timer resume;        /* uv_events.c */
@@ -259,9 +259,6 @@ void runs_replication_on_ack(struct runs_replication_at *h);
 void runs_replication_on_failure(struct runs_replication_at *h);
 /* Deletes a run that has not started from the store and the replica nodes. May free c. */
 void runs_replication_delete_run(struct runs_replication *c, const struct run *run);
-/* Tells replica_node to delete its replica of a run that this node has refused. The run must have
- * no entry: runs_replication_find() returns NULL. */
-void runs_replication_send_deletion(struct node *n, const struct run *run, uint32_t replica_node);
 void runs_replication_free(struct runs_replication *c);
 
 /* -- uv_send.c -- */
@@ -312,10 +309,7 @@ bool runs_link_early_payload(const struct node_dirs *dirs, struct ulid id, uint6
 
 /* -- uv_refused.c -- */
 void runs_remember_refused_run(struct node *n, const struct run *run);
-/* Call when a replica node asks about a run of which this node has no record and no entry. Returns
- * true if this node has refused the run, and now deletes that replica. */
-bool runs_delete_refused_replica(struct node *n, const struct peer_about *asked,
-                                 uint32_t replica_node);
+bool runs_was_run_refused(const struct node *n, struct ulid id);
 
 /* -- uv_confirm.c -- */
 /* Calls fn from the loop: with true when the run is known to be this node's, or with false when

@@ -66,7 +66,9 @@ static void finish_check(struct check *x)
         runs_get_contact(n, x->witness)->asked_ms =
             pause_ms < CONTACT_ASK_MS ? now - CONTACT_ASK_MS + pause_ms : now;
     } else if (x->subject == UNFINISHED_AT_OWNER) {
-        runs_get_contact(n, x->witness)->core.reported_ms = now;
+        struct contact *owner = &runs_get_contact(n, x->witness)->core;
+        owner->reported_ms = now;
+        owner->has_sent_late_records &= owner->state != CONTACT_REACHABLE;
     } else if (x->subject == UNFINISHED_AT_SUCCESSOR && x->is_unsettled) {
         runs_schedule_replica_scan(n);
     }

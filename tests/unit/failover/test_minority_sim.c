@@ -357,28 +357,63 @@ SCENARIO(the_original_attempt_outlives_a_takeover)
     }
 }
 
-/* TCP delivers a request after the split although its sender has stopped waiting. */
-SCENARIO(a_refused_run_does_not_start_when_its_replica_arrives_after_the_split)
+/* Cuts n0 off, submits a run there, and ends the split so many seconds after all others have
+ * declared n0 dead. A replica that is there before that may be of an accepted run. TCP then
+ * delivers the replicas, although n0 has stopped waiting, and often before gossip has healed. */
+static void submit_in_split(const struct script_cluster *cluster, uint32_t seconds,
+                            struct script_answer *answer)
 {
-    struct script_answer answer;
-
-    script_begin(&(struct script_cluster){ test_seed("minority"), 3, 2, 2 });
-    script_set_minority_wait(NO_WAIT);
+    script_begin(cluster);
     script_apply(0, "");
     script_pass(20);
     virtual_split_begin(BIT(0));
-    script_submit(0, "", &answer);
-    SCRIPT_AWAIT(answer.came);
-    assert_int_not_equal(answer.code, ANSWER_OK);
-    /* A replica that is there when its owner is declared dead may be of an accepted run. */
-    SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[1], &virtual_hosts[0]) &&
-                 !virtual_node_sees(&virtual_hosts[2], &virtual_hosts[0]));
-    script_pass(1);
+    script_submit(0, "", answer);
+    SCRIPT_AWAIT(answer->came);
+    for (size_t i = 1; i < cluster->nodes; i++) {
+        SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[i], &virtual_hosts[0]));
+    }
+    script_pass(seconds);
     virtual_split_end();
-    script_pass(DEAD_S);
-    assert_int_equal(script_seen.starts, 0);
-    script_power_off(0); /* no replica is left that could fail over */
-    script_pass(DEAD_S);
-    assert_int_equal(script_seen.starts, 0);
-    virtual_cluster_stop();
+}
+
+SCENARIO(a_refused_run_does_not_start_when_its_replica_arrives_after_the_split)
+{
+    static const uint32_t seconds[] = { 1, 7, 20, 60 };
+
+    for (size_t i = 0; i < 2 * ARRAY_LEN(seconds); i++) {
+        const struct script_cluster cluster = { test_seed("minority"), i % 2 == 0 ? 3 : 5, 2, 2 };
+        struct script_answer answer;
+        submit_in_split(&cluster, seconds[i / 2], &answer);
+        assert_int_not_equal(answer.code, ANSWER_OK);
+        script_pass(DEAD_S);
+        assert_int_equal(script_seen.starts, 0);
+        script_power_off(0); /* no replica is left that could fail over */
+        script_pass(DEAD_S);
+        assert_int_equal(script_seen.starts, 0);
+        virtual_cluster_stop();
+    }
+}
+
+/* The owner stays, dies while the others cannot ask it, or returns without its disk. */
+SCENARIO(an_accepted_run_starts_when_its_replica_arrives_after_the_split)
+{
+    for (unsigned i = 0; i < 3; i++) {
+        struct script_answer answer;
+        submit_in_split(&(struct script_cluster){ test_seed("minority"), 3, 2, 1 }, 1, &answer);
+        assert_int_equal(answer.code, ANSWER_OK);
+        const struct ulid id = answer.run.id;
+        SCRIPT_AWAIT(script_record(1, id).epoch != 0 || script_record(2, id).epoch != 0);
+        if (i == 1) {
+            script_power_off(0);
+        } else if (i == 2) {
+            script_replace_disk(0);
+        }
+        script_pass(DEAD_S);
+        for (size_t host = i == 1; host < 3; host++) {
+            script_finish(host);
+        }
+        SCRIPT_AWAIT(script_record(1, id).state == RUN_SUCCEEDED ||
+                     script_record(2, id).state == RUN_SUCCEEDED);
+        virtual_cluster_stop();
+    }
 }
