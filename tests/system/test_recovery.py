@@ -1,4 +1,8 @@
 """What survives when nodes return after an outage. unit/test_recovery_sim.c has more orders."""
+import contextlib
+import shutil
+import sqlite3
+
 import pytest
 
 import faults
@@ -78,6 +82,26 @@ def test_a_large_result_lacks_a_replica_until_it_is_copied(make_cluster, crashes
     if crashes:
         gamma.start()
     wait_until("the result is copied", lambda: (obstacle / "stdout").exists())
+    wait_until("the status says so", lambda: not has_lacking_replicas(gamma))
+
+
+def test_a_large_result_from_before_the_upgrade_gets_its_replica(make_cluster):
+    """Release 0.6.0 replicated only the record of such a run, and left no mark."""
+    alpha, gamma = make_cluster(("alpha", "gamma"))
+    faults.put_job(gamma, "dump", shell(LARGE, require=["node.name=gamma"]))
+    run = faults.trigger(gamma, "dump")
+    results = alpha.data / "db/outputs" / f"{run}.1"
+    wait_until("the result is copied", lambda: (results / "stdout").exists())
+    assert gamma.stop() == 0
+    with contextlib.closing(sqlite3.connect(gamma.data / "db/agent.db")) as db, db:
+        db.execute("DELETE FROM large_files")
+        db.execute("DELETE FROM total WHERE name = 'large_results_marked'")
+    shutil.rmtree(results)
+    results.write_text("")  # makes each upload fail
+    gamma.start()
+    wait_until("the status says so", lambda: has_lacking_replicas(gamma))
+    results.unlink()
+    wait_until("the result is copied", lambda: (results / "stdout").exists())
     wait_until("the status says so", lambda: not has_lacking_replicas(gamma))
 
 

@@ -435,6 +435,9 @@ int job_db_open(const char *dir, bool writer, uint64_t max_bytes, struct job_db 
     r = r == 0 && writer ? job_db_index_rows_check(db) : r;
     r = r == 0 && writer ? job_db_count_jobs(db) : r;
     r = r == 0 && writer ? job_db_outbox_import(db, dir) : r;
+    if (r == 0 && writer) {
+        job_db_mark_old_large_results(db);
+    }
     if (r == 0 && max_bytes != 0) {
         char sql[64];
         (void)snprintf(sql, sizeof sql, "PRAGMA max_page_count=%llu",

@@ -372,6 +372,10 @@ int job_db_set_replica_nodes(struct job_db *db, const struct run *run);
 int job_db_note_files_sent(struct job_db *db, const struct ulid *id, uint32_t node);
 bool job_db_keeps_large_files(struct job_db *db, const struct ulid *id); /* true on an error */
 int job_db_forget_large_files(struct job_db *db, const struct ulid *id);
+/* Once for each file, marks the own runs with large results as JOB_FILES_UNREPLICATED: up to
+ * release 0.6.0 such results had no replicas by default. A failure is left to the next start,
+ * because a node has to start on a full disk too. */
+void job_db_mark_old_large_results(struct job_db *db);
 int job_db_forget_replica_node(struct job_db *db, uint32_t node);
 int job_db_note_disk(struct job_db *db, struct job_disk *disk);
 int job_db_note_adoption(struct job_db *db, uint32_t former_owner);

@@ -100,6 +100,25 @@ int job_db_note_files_sent(struct job_db *db, const struct ulid *id, uint32_t no
     return sys_sqlite_run(&u);
 }
 
+void job_db_mark_old_large_results(struct job_db *db)
+{
+    /* 1048576 is RUNS_LARGE_RESULT. The column `bytes` includes the result, and spares most records
+     * the parsing. */
+    static const char mark[] =
+        "BEGIN IMMEDIATE; INSERT OR REPLACE INTO large_files SELECT id, 0xFFFFFFFF FROM run"
+        " WHERE bytes > 1048576 AND CASE WHEN json_valid(record) THEN"
+        " (SELECT total(value) FROM json_each(record)"
+        "  WHERE key IN ('output_bytes', 'log_bytes', 'files_bytes')) > 1048576 END;"
+        " INSERT INTO total(name, value) VALUES('large_results_marked', 1); COMMIT";
+    static const char done[] = "SELECT 1 FROM total WHERE name = 'large_results_marked'";
+    int64_t is_done = 0;
+
+    (void)sys_sqlite_i64(db->sql.c, done, &is_done);
+    if (is_done == 0 && sys_sqlite_exec(&db->sql, mark) != 0 && job_db_in_transaction(db)) {
+        (void)sys_sqlite_exec(&db->sql, "ROLLBACK");
+    }
+}
+
 bool job_db_keeps_large_files(struct job_db *db, const struct ulid *id)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_LARGE_FILES_GET);

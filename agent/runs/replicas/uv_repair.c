@@ -250,8 +250,9 @@ static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job
         differs =
             differs || !runs_id_list_contains(p->replica_nodes, p->replica_nodes_len, ret->to[i]);
     }
-    /* A restart has cut off the upload of its result. */
+    /* A restart has cut off the upload of its result, or release 0.6.0 has stored the run. */
     const bool lacks_result = p->unsent_files && c == NULL && ret->to_len != 0;
+    ret->is_large = lacks_result;
     w->lacking += have < ret->to_len || lacks_result ? 1 : 0;
     return lacks_result ||
            (differs && (all_answer || have < ret->to_len || runs_is_in_local_queue(n, p->batch)));
@@ -319,6 +320,7 @@ static bool plan_run_repair(struct walk *w, struct view *v, const struct job_pla
                                     loop_now_ms(w->node->loop))) {
         w->lacking++;
         ret->kind = RUNS_MOVE_SEND_FILES;
+        ret->is_large = true;
         ret->to[ret->to_len++] = p->owner;
         return true;
     }
@@ -416,7 +418,7 @@ static void on_runs_moved(void *arg, const struct runs_moved *result)
 /* Large files go one run at a time, because the results of new runs wait behind them. */
 static bool is_move_list_full(const struct runs_move *moves, size_t len)
 {
-    return len == RUNS_MOVES_MAX || (len != 0 && moves[len - 1].kind == RUNS_MOVE_SEND_FILES);
+    return len == RUNS_MOVES_MAX || (len != 0 && moves[len - 1].is_large);
 }
 
 static void continue_repair_scan(void *arg)

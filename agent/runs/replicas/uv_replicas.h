@@ -88,7 +88,8 @@ struct runs_move {
     struct ulid id;
     uint32_t to[RUN_REPLICA_NODES_MAX];
     uint8_t to_len;
-    uint8_t kind; /* enum runs_move_kind */
+    uint8_t kind;  /* enum runs_move_kind */
+    bool is_large; /* the move is known to send large files */
 };
 struct runs_moved {
     size_t done;      /* moves that succeeded */
