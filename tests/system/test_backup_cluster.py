@@ -170,7 +170,7 @@ def test_pages_indexes_digests_and_an_image_that_is_gone(make_node, tmp_path):
         faults.put_job(old, f"large-{i}", faults.shell("true #" + "x" * 60_000, "app:live"))
     gone = push(old, "gone:1", "third")
     (old.data / "blobs/sha256" / gone[7:9] / gone[7:]).unlink()
-    p = old.cli("backup", "--cluster", tmp_path / "backup", check=False)
+    p = old.cli("backup", "--cluster", tmp_path / "backup", "--no-key", check=False)
     assert p.returncode == 1 and b"image gone:1@sha256:" in p.stderr and b"42 jobs" in p.stdout
     with tarfile.open(tmp_path / "backup") as tar:
         assert "records/jobs/1" in tar.getnames()
@@ -203,7 +203,7 @@ def test_a_schedule_keeps_what_it_has_used_of_run_times(make_node, tmp_path):
     apply_schedules(all=("1h", 1), some=("1h", 4), none=("1h", 2))
     left = count_next_times(old)
     assert left == {"all": 0, "some": 3, "none": 2}
-    old.cli("backup", "--cluster", tmp_path / "backup")
+    old.cli("backup", "--cluster", tmp_path / "backup", "--no-key")
     for _ in range(2):
         restore_and_resume(new, "backup")
         assert count_next_times(new) == left
@@ -224,6 +224,6 @@ def test_a_schedule_keeps_what_it_has_used_of_run_times(make_node, tmp_path):
 
 def test_a_node_that_has_not_joined_makes_no_empty_backup(make_node, tmp_path):
     node = make_node(gossip__join=f"127.0.0.1:{free_port()}")
-    p = node.cli("backup", "--cluster", tmp_path / "backup", check=False)
+    p = node.cli("backup", "--cluster", tmp_path / "backup", "--no-key", check=False)
     assert p.returncode == 1 and b"ask another node" in p.stderr, p.stderr
     assert not list(tmp_path.glob("backup*"))

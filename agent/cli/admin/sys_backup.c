@@ -34,7 +34,6 @@ struct backup {
     unsigned entries;
     bool own_key; /* the archive has db/secrets.key, which decrypts the secrets */
     bool of_cluster;
-    bool has_secrets;   /* a cluster backup has sealed secrets; their key is never in the archive */
     struct buf summary; /* the record counts of a cluster backup, as text */
     unsigned missing;   /* not 0: images or schedules were left out */
     char buf[BACKUP_BUF];
@@ -167,7 +166,8 @@ static int report_damage(const char *name, struct err *e)
 {
     return err_say(e, -EBADMSG,
                    "%s is damaged, so no backup was written: keep this node's earlier backups, "
-                   "and save jobs, images and secrets with 'agent backup --cluster FILE'",
+                   "and save jobs, images and secrets with 'agent backup --cluster FILE "
+                   "--key-to KEY'",
                    name);
 }
 
@@ -398,7 +398,7 @@ static int put_cluster(struct backup *b, struct cli_ctx *ctx, struct err *e)
     char text[128];
     (void)snprintf(text, sizeof(text), "agent %s\n", version_number);
     int rc = cli_backup_put_entry(b, BACKUP_CLUSTER_FIRST, str_of(text), e);
-    return rc == 0 ? cli_backup_cluster(ctx, b, &b->summary, &b->missing, &b->has_secrets, e) : rc;
+    return rc == 0 ? cli_backup_cluster(ctx, b, &b->summary, &b->missing, e) : rc;
 }
 
 static int write_all(struct backup *b, struct cli_ctx *ctx, struct err *e)
@@ -473,9 +473,10 @@ int cli_backup_check_options(const struct cli_args *a, bool of_cluster, struct e
                : 0;
 }
 
-/* Saves the key of a finished backup of the cluster. Returns false, after a message, if the backup
- * needs a key that is not saved, unless --no-key has asked for that. */
-static bool save_key(const struct backup *b, struct cli_ctx *ctx)
+/* Saves the key of a finished backup of the cluster. Returns false, after a message, if the key is
+ * not saved, unless --no-key has asked for that. A cluster without secrets is no exception: its
+ * backup script would begin to fail on the day of the first secret. */
+static bool save_key(struct cli_ctx *ctx)
 {
     const char *path = cli_args_value(&ctx->args, "key-to");
     struct err e = { .code = 0 };
@@ -485,10 +486,10 @@ static bool save_key(const struct backup *b, struct cli_ctx *ctx)
                        e.text);
         return false;
     }
-    if (path == NULL && b->has_secrets && !cli_args_has(&ctx->args, "no-key")) {
-        (void)cli_fail(0, "the backup is written, but its secrets are lost with the last node, "
-                          "which has their key: add --key-to FILE, or --no-key if you keep the "
-                          "key elsewhere");
+    if (path == NULL && !cli_args_has(&ctx->args, "no-key")) {
+        (void)cli_fail(0, "the backup is written, but without the key of the cluster's secrets, "
+                          "which is lost with the last node: add --key-to FILE, or --no-key if "
+                          "you keep the key elsewhere");
         return false;
     }
     return true;
@@ -512,7 +513,7 @@ int cli_cmd_backup(struct cli_ctx *ctx)
     b->of_cluster = of_cluster;
     buf_init(&b->summary, 1024);
     int rc = backup(b, ctx, &e);
-    const bool lacks_key = rc == 0 && of_cluster && !save_key(b, ctx);
+    const bool lacks_key = rc == 0 && of_cluster && !save_key(ctx);
     const int code = b->missing == 0 && !lacks_key ? CLI_EXIT_OK : CLI_EXIT_FAILED;
     if (rc == 0 && ctx->view.format == CLI_FORMAT_QUIET) {
         (void)buf_addf(&ctx->out, "%s\n", ctx->args.pos[0]);

@@ -92,7 +92,7 @@ struct cli_ctx;
  * An image that cannot be fetched is not an error: it is reported on stderr and counted in
  * *ret_missing. */
 int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *summary,
-                       unsigned *ret_missing, bool *ret_has_secrets, struct err *e);
+                       unsigned *ret_missing, struct err *e);
 /* Adds the keys of the cluster's secrets to the file at `path`, which is created if necessary. */
 int cli_backup_save_key(struct cli_ctx *ctx, const char *path, struct err *e);
 /* Restores a cluster backup whose checksum the caller has verified. Writes a summary to ctx->out.

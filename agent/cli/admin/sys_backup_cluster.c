@@ -288,7 +288,7 @@ static int save_kind(struct saving *s, const char *kind, size_t *ret_count, stru
 }
 
 int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *summary,
-                       unsigned *ret_missing, bool *ret_has_secrets, struct err *e)
+                       unsigned *ret_missing, struct err *e)
 {
     struct saving s = { .ctx = ctx, .file = file };
     size_t counts[BACKUP_KINDS] = { 0 };
@@ -304,7 +304,6 @@ int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *sum
     }
     counts[BACKUP_IMAGES] -= s.missing;
     cli_backup_summary(summary, counts);
-    *ret_has_secrets = counts[BACKUP_SECRETS] != 0;
     void *path;
     for (size_t at = 0; (path = map_next(&s.blobs, &at)) != NULL;) {
         mem_free(path);

@@ -15,7 +15,7 @@ def test_a_revoked_token_returns_only_on_request(nothing_left, tmp_path):
     with Cluster(tmp_path, 1) as cluster:
         for prefix in "kept-", "leaked-":
             cluster.tenant(prefix)
-        cluster.admin.cli("backup", "--cluster", tmp_path / "backup")
+        cluster.admin.cli("backup", "--cluster", tmp_path / "backup", "--no-key")
         restore = "restore", tmp_path / "backup"
         assert cluster.admin.cli(*restore, "--tokens").stderr == b""
         cluster.admin.cli("token", "revoke", "leaked-token")

@@ -139,10 +139,11 @@ def test_the_recipe_for_a_cluster(nothing_left: None, image_tar: pathlib.Path,
 def test_a_backup_takes_its_key_along_or_is_told_not_to(make_node: Callable[..., Node],
                                                         tmp_path: pathlib.Path) -> None:
     node = make_node()
-    node.cli("secret", "set", "word", stdin=b"sesame")
-    p = node.cli("backup", "--cluster", tmp_path / "neither", check=False)
-    assert p.returncode == 1 and b"add --key-to FILE, or --no-key" in p.stderr
-    node.cli("restore", tmp_path / "neither")
+    for name in "without-secrets", "with-a-secret":
+        p = node.cli("backup", "--cluster", tmp_path / name, check=False)
+        assert p.returncode == 1 and b"add --key-to FILE, or --no-key" in p.stderr
+        node.cli("restore", tmp_path / name)
+        node.cli("secret", "set", "word", stdin=b"sesame")
     assert node.cli("backup", "--cluster", tmp_path / "told", "--no-key").stderr == b""
     own = (node.data / "db/secrets.key").read_text().split()
     earlier = key()
@@ -164,7 +165,7 @@ def test_a_restore_undoes_no_change_of_a_secret(node_with_image: Callable[..., N
     faults.put_job(node, "tell", faults.shell("cat $AGENT_SECRETS_DIR/*", secrets=["changed"]))
     for name in "changed", "removed", "same":
         node.cli("secret", "set", name, stdin=b"old")
-    node.cli("backup", "--cluster", tmp_path / "backup", check=False)
+    node.cli("backup", "--cluster", tmp_path / "backup", "--no-key")
     node.cli("secret", "set", "changed", stdin=b"new")
     node.cli("secret", "rm", "removed")
     for more in [], ["--secrets-key", node.data / "db/secrets.key"]:

@@ -29,7 +29,7 @@ def test_learned_memory_survives_an_export_a_rollback_and_a_restore(node_with_im
     put_job(node, "j", shell("true", memory="64MiB"))
     node.cli("rollback", "j")
     assert is_learned(node)
-    node.cli("backup", "--cluster", tmp_path / "backup")
+    node.cli("backup", "--cluster", tmp_path / "backup", "--no-key")
     node.cli("jobs", "rm", "j")
     node.cli("restore", tmp_path / "backup")
     assert is_learned(node)

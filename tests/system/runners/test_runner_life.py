@@ -110,7 +110,7 @@ def test_runners_are_killed_at_once_under_load(fleet, image_tar, count):
         assert count_learned_runs(node, "large") >= learned
         assert node.cli("submit", "after", "--wait").stdout == b"after\n"
         assert b"All is well" in node.cli("status").stdout
-    full[0].cli("backup", "--cluster", full[0].dir / "backup")
+    full[0].cli("backup", "--cluster", full[0].dir / "backup", "--no-key")
     if count == 10:
         assert b"Pools of runners" in full[0].cli("key", "rotate", "--authority").stdout
 

@@ -326,7 +326,7 @@ def test_bad_input_is_refused_and_a_backup_has_the_maximums(node, make_node, tmp
         assert node.http("PUT", f"/v1/pools/p{i}", {"maximum": i}).status == 200
     assert b"limit of 64 pools" in node.cli("scale", "more", "--max", "1", check=False).stderr
     node.cli("scale", "p0", "--remove")
-    node.cli("backup", "--cluster", tmp_path / "backup.tar")
+    node.cli("backup", "--cluster", tmp_path / "backup.tar", "--no-key")
     other = make_node()
     other.cli("restore", tmp_path / "backup.tar")
     assert {name: p["maximum"] for name, p in get_pools(other).items()} == {
