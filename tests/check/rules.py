@@ -15,7 +15,7 @@ for i, part in enumerate(PARTS):
     MAY_SEE[part] = CORES + ["telemetry", "sandbox"] + PARTS[:i]
 MAY_SEE["api"] = PARTS + ["ui"]  # and what node.h itself includes
 MAY_SEE["iron"] = CORES + PARTS + ["api"]
-MAY_SEE["cli"] = ["image", "hardware", "jobs", "ui"]  # pure headers only
+MAY_SEE["cli"] = ["image", "hardware", "jobs", "table", "ui"]  # pure headers only
 MAY_SEE["ui"] = []
 MAY_SEE["daemon"] = list(MAY_SEE)
 

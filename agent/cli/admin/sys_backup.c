@@ -236,7 +236,8 @@ static int put_one(struct backup *b, int dirfd, const char *dir, const char *bas
         return errno == ENOENT ? 0 : err_set(e, -errno, "cannot read '%s'", name);
     }
     if (strcmp(name, "blobs/uploads") == 0) {
-        return 0; /* unfinished pushes, which a node discards at its start */
+        /* Layers of images that clients are still uploading. A node deletes them at its start. */
+        return 0;
     }
     if (S_ISDIR(st.st_mode)) {
         return put_tree(b, dirfd, name, depth, e);

@@ -25,7 +25,6 @@ enum { BACKUP_NAME_CAP = 256, BACKUP_BLOCK = 512, BACKUP_BUF = 1 << 16, BACKUP_D
 #define BACKUP_FIRST "agent-backup-1"
 #define BACKUP_CLUSTER_FIRST "agent-cluster-backup-1"
 #define BACKUP_LAST "SHA256"
-#define BACKUP_IDENTITY "db/identity.restored" /* what a restore makes of db/identity */
 
 struct backup_entry {
     char name[BACKUP_NAME_CAP];
@@ -41,10 +40,6 @@ int cli_backup_head(char block[BACKUP_BLOCK], const char *name, uint64_t size, s
  */
 int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *ret, struct err *e);
 
-/* Opens db/NAME of a restored data directory as immutable, so that SQLite leaves no files of root's
- * beside it. Returns SQLite's result code. The caller closes *ret, also after a failure. */
-struct sqlite3;
-int cli_restore_open_database(const char *data_dir, const char *name, struct sqlite3 **ret);
 /* Appends sentences about the runs, schedules and sensors that a node will start from this restored
  * data directory; nothing if there are none. */
 void cli_restore_describe_work(const char *data_dir, struct buf *out);
@@ -106,6 +101,7 @@ int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e);
 void cli_backup_fetch_images(struct cli_ctx *ctx, const struct settings *s);
 /* Reports the images that this copy of table.db names and the data directory lacks, and adds their
  * number to *missing. Returns SQLite's result code. */
+struct sqlite3;
 int cli_backup_name_lacking_images(struct sqlite3 *table, const char *data_dir, unsigned *missing);
 
 /* ---- sys_restore_credentials.c ---- */
@@ -117,8 +113,10 @@ void cli_restore_warn_of_tokens(const struct buf *names);
 /* Warns that the secrets in the list have got their values from the backup, if there are any. */
 void cli_restore_warn_of_secrets(const struct buf *names);
 /* Both warnings for a restored data directory, and for the directory of restored key files (NULL:
- * there is none). */
-void cli_restore_warn_of_node_credentials(const char *data_dir, const char *keys_dir);
+ * there is none). Fails if the tokens or secrets cannot be listed. */
+int cli_restore_warn_of_node_credentials(const char *data_dir, const char *keys_dir, struct err *e);
+/* Appends a name to a list that is separated by commas, in a form that is safe to print. */
+void cli_restore_add_name(struct buf *names, struct str name);
 /* Prints "agent: TEXT: NAMES" to stderr, unless the list is empty. */
 void cli_restore_print_names(const char *text, const struct buf *names);
 

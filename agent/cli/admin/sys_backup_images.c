@@ -1,22 +1,13 @@
 /* A member stores only some of the cluster's images, but its backup needs them all. This file finds
  * those that the data directory lacks, and has the running node fetch them. */
-#include <sqlite3.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
 #include "agent/cli/admin/sys_backup.h"
+#include "agent/cli/admin/sys_stored.h"
 #include "agent/cli/sys_cli.h"
 #include "agent/image/image.h"
-
-/* What tags name, unless an upstream registry has it, and what jobs name. 22 and 8 are TABLE_TAG
- * and TABLE_JOB of agent/table/table.h. */
-#define LIST_IMAGES \
-    "SELECT CAST(key AS TEXT) || '@' || json_extract(CAST(value AS TEXT), '$.digest') FROM row" \
-    " WHERE CASE WHEN type = 22 AND NOT deleted" \
-    " THEN json_extract(CAST(value AS TEXT), '$.pulled') IS NOT 1 END" \
-    " UNION SELECT json_extract(CAST(value AS TEXT), '$.document.image') FROM row" \
-    " WHERE type = 8 AND NOT deleted"
 
 /* The store writes a manifest after the blobs that it refers to. */
 static bool has_manifest(const char *data_dir, const struct digest *d)
@@ -30,24 +21,57 @@ static bool has_manifest(const char *data_dir, const struct digest *d)
     return access(path, F_OK) == 0;
 }
 
+struct lacking {
+    const char *data_dir;
+    struct buf *names; /* one on each line */
+};
+
+static void add_if_lacking(const struct lacking *l, struct str name)
+{
+    struct image_ref ref;
+    bool is_listed = false;
+
+    if (image_ref_parse(name, &ref, NULL) != 0 || ref.repository[0] == '\0' ||
+        ref.digest.algo == DIGEST_NONE || has_manifest(l->data_dir, &ref.digest)) {
+        return;
+    }
+    for (struct str rest = buf_str(l->names), line; !is_listed && str_split(&rest, '\n', &line);) {
+        is_listed = str_eq(line, name);
+    }
+    if (!is_listed) {
+        (void)buf_addf(l->names, "%.*s\n", STR_ARG(name));
+    }
+}
+
+/* An image that was pulled from another registry is left to that registry, unless a job needs it.
+ */
+static void check_image_of_tag(void *arg, struct str key, struct str value)
+{
+    AUTO_BUF struct buf name = BUF_INIT(IMAGE_REF_CAP);
+    AUTO_JSON struct json_doc *tag = cli_stored_parse_value(value);
+
+    if (tag != NULL && !json_flag(json_root(tag), "pulled") &&
+        buf_addf(&name, "%.*s@%s", STR_ARG(key), json_text(json_root(tag), "digest")) == 0) {
+        add_if_lacking(arg, buf_str(&name));
+    }
+}
+
+static void check_image_of_job(void *arg, struct str key, struct str value)
+{
+    AUTO_JSON struct json_doc *job = cli_stored_parse_value(value);
+
+    if (job != NULL) {
+        add_if_lacking(arg, json_slice(json_get(json_root(job), "document"), "image"));
+    }
+}
+
 /* Appends a line for each image that the data directory lacks. Returns SQLite's result code. */
 static int list_lacking(sqlite3 *table, const char *data_dir, struct buf *out)
 {
-    sqlite3_stmt *rows = NULL;
-    int rc = sqlite3_prepare_v2(table, LIST_IMAGES, -1, &rows, NULL);
+    struct lacking l = { data_dir, out };
+    const int rc = cli_stored_walk_rows(table, TABLE_TAG, check_image_of_tag, &l);
 
-    rc = rc == SQLITE_OK ? sqlite3_step(rows) : rc;
-    for (; rc == SQLITE_ROW; rc = sqlite3_step(rows)) {
-        const char *name = (const char *)sqlite3_column_text(rows, 0);
-        struct image_ref ref;
-        if (name != NULL && image_ref_parse(str_of(name), &ref, NULL) == 0 &&
-            ref.repository[0] != '\0' && ref.digest.algo != DIGEST_NONE &&
-            !has_manifest(data_dir, &ref.digest)) {
-            (void)buf_addf(out, "%s\n", name);
-        }
-    }
-    (void)sqlite3_finalize(rows);
-    return rc == SQLITE_DONE ? SQLITE_OK : rc;
+    return rc == SQLITE_OK ? cli_stored_walk_rows(table, TABLE_JOB, check_image_of_job, &l) : rc;
 }
 
 static void fetch_all(struct cli_ctx *ctx, const struct settings *s, struct str names)
@@ -73,12 +97,9 @@ static void fetch_all(struct cli_ctx *ctx, const struct settings *s, struct str 
 void cli_backup_fetch_images(struct cli_ctx *ctx, const struct settings *s)
 {
     AUTO_BUF struct buf names = BUF_INIT(CLI_ANSWER_MAX);
-    char path[SETTINGS_PATH_MAX + 16];
     sqlite3 *table = NULL;
 
-    (void)snprintf(path, sizeof path, "%s/db/table.db", s->node.data_dir);
-    if (sqlite3_open_v2(path, &table, SQLITE_OPEN_READWRITE, NULL) == SQLITE_OK) {
-        (void)sqlite3_busy_timeout(table, 5000);
+    if (cli_stored_open_live(s->node.data_dir, "table.db", &table) == SQLITE_OK) {
         (void)list_lacking(table, s->node.data_dir, &names);
     }
     (void)sqlite3_close(table);

@@ -252,8 +252,8 @@ static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, s
 
 /* Fetches the cluster's keyring with the join token, and stores it. files is working space that the
  * caller wipes: [0] for the node's existing keyring, [1] for the new one. */
-static int enrol(const struct settings *s, struct str token, unsigned seconds, struct buf *aside,
-                 struct keyring_file files[2], struct err *e)
+static int fetch_and_store_keyring(const struct settings *s, struct str token, unsigned seconds,
+                                   struct buf *aside, struct keyring_file files[2], struct err *e)
 {
     AUTO_BUF struct buf answer = BUF_INIT(KEYRING_TEXT_MAX);
     struct attempt a = { .settings = s };
@@ -282,7 +282,7 @@ int cli_enrol(const struct settings *s, struct str token, unsigned seconds, stru
               struct err *e)
 {
     struct keyring_file files[2] = { { .peers_len = 0 } };
-    const int rc = enrol(s, token, seconds, aside, files, e);
+    const int rc = fetch_and_store_keyring(s, token, seconds, aside, files, e);
 
     mem_wipe(files, sizeof files);
     return rc;

@@ -19,4 +19,9 @@ int cli_keyring_store(const struct settings *s, const struct keyring_file *f, st
 int cli_enrol(const struct settings *s, struct str token, unsigned seconds, struct buf *aside,
               struct err *e);
 
+/* Call when this machine's node has got the keyring of another cluster. The login that `agent init`
+ * has saved would hide root's login there, so it ceases to be the current context. It is kept,
+ * because its token was shown only once, and the former cluster may have other nodes. */
+void cli_unset_former_login(const struct settings *s);
+
 #endif

@@ -227,30 +227,30 @@ static bool is_ipv6_cluster(const struct settings *s)
     return s->cluster.join[0] == '[' && s->gossip.advertise[0] == '\0';
 }
 
-/* The login that `agent init` has saved would hide root's login at the new cluster. It is kept,
- * because its token was shown only once, and the former cluster may have other nodes. */
-static void unset_former_login(struct setup *s)
+void cli_unset_former_login(const struct settings *s)
 {
     AUTO_BUF struct buf pem = BUF_INIT(KEYRING_TEXT_MAX);
+    struct keyring_file keys = { .peers_len = 0 };
     struct cli_access saved = { .addr = "" };
     char current[CLI_CONTEXT_CAP];
 
     cli_context_current(current);
     if (strcmp(current, INIT_CONTEXT) == 0 && cli_context_read(current, &saved, NULL) == 0 &&
         sys_read_file(AT_FDCWD, saved.ca, pem.max, &pem, NULL) == 0 &&
-        cli_keyring_read(&s->settings, &s->keys, NULL) == 0 &&
-        strstr(buf_cstr(&pem), s->keys.ring.authorities[0].cert) == NULL &&
+        cli_keyring_read(s, &keys, NULL) == 0 &&
+        strstr(buf_cstr(&pem), keys.ring.authorities[0].cert) == NULL &&
         cli_context_make_current("", NULL) == 0) {
         (void)cli_fail(0, "note: the saved login '" INIT_CONTEXT "' is for another cluster, and is "
                           "no longer current: 'agent context rm " INIT_CONTEXT "' removes it");
     }
     mem_wipe(&saved, sizeof saved);
+    mem_wipe(&keys, sizeof keys);
 }
 
-/* A node that this command cannot start again is not stopped: it may be a container's first
- * process.
- */
-static int join(struct cli_ctx *ctx, struct setup *s, struct str token, struct err *e)
+/* --fresh stops only a node that this command can start again: another may be a container's first
+ * process. */
+static int enrol_and_write_settings(struct cli_ctx *ctx, struct setup *s, struct str token,
+                                    struct err *e)
 {
     AUTO_BUF struct buf aside = BUF_INIT(PATH_MAX);
     const bool is_fresh = cli_args_has(&ctx->args, "fresh");
@@ -264,7 +264,7 @@ static int join(struct cli_ctx *ctx, struct setup *s, struct str token, struct e
         (void)cli_fail(0, "note: this machine's earlier data is now in '%s'", buf_cstr(&aside));
     }
     if (rc == 0 && is_fresh) {
-        unset_former_login(s);
+        cli_unset_former_login(&s->settings);
     }
     return rc == 0 ? settings_write(s, e) : rc;
 }
@@ -296,7 +296,7 @@ int cli_cmd_join(struct cli_ctx *ctx)
     }
     if (setup_read(a, s, &e) != 0 ||
         (is_ipv6_cluster(&s->settings) && listen_on_ipv6(s, &e) != 0) ||
-        join(ctx, s, token, &e) != 0) {
+        enrol_and_write_settings(ctx, s, token, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     (void)buf_addf(&ctx->out, "Node '%s' has joined the cluster.\n", s->settings.node.name);

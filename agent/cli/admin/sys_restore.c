@@ -11,6 +11,8 @@
 #include <unistd.h>
 
 #include "agent/cli/admin/sys_backup.h"
+#include "agent/cli/admin/sys_enrol.h"
+#include "agent/cli/admin/sys_stored.h"
 #include "agent/cli/sys_cli.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -28,6 +30,7 @@ struct restore {
     gid_t gid;
     unsigned entries, keys_seen;
     bool of_cluster;
+    bool has_keyring; /* the backup is of a member of a managed cluster */
     char buf[BACKUP_BUF];
 };
 
@@ -55,8 +58,8 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
     }
     /* The restored data lacks everything written after the backup, so the cluster must see it as a
      * new disk. Of the old identity the node takes only the name that it had. */
-    const bool is_identity = str_among(str_of(name), "db/identity " BACKUP_IDENTITY);
-    base = is_identity ? BACKUP_IDENTITY : base;
+    const bool is_identity = str_among(str_of(name), STORED_IDENTITY " " STORED_RESTORED_IDENTITY);
+    base = is_identity ? STORED_RESTORED_IDENTITY : base;
     /* The launcher reads and writes volumes/ as root, so node.user must not own it. */
     const bool is_nodes = !key && strncmp(name, "volumes/", 8) != 0;
     (void)snprintf(path, sizeof(path), "%s", base);
@@ -109,6 +112,7 @@ static int take(struct restore *r, const struct backup_entry *entry, struct err 
     }
     r->entries++;
     r->keys_seen += key ? 1 : 0;
+    r->has_keyring |= strcmp(entry->name, "db/keyring") == 0;
     return rc;
 }
 
@@ -221,8 +225,8 @@ static int place_free(const char *data, bool *ret_disk, struct err *e)
                          *ret_disk ? "what it has" : "it");
 }
 
-/* Moves the unpacked folders from the directory `from` into the data directory. db goes last,
- * because its presence marks the node's data as complete. */
+/* Moves the unpacked folders from the directory `from` into the data directory. The folder db is
+ * moved last: a node that finds it takes its data for complete. */
 static int move_up(int from, const char *data)
 {
     AUTO_FD int to = sys_open_dir(AT_FDCWD, data, false);
@@ -277,10 +281,35 @@ static int load_settings(struct restore *r, const struct cli_args *a, struct err
     return cli_settings_load(config, a->pos + 1, a->pos_len - 1, &r->settings, e);
 }
 
+/* With the settings of `agent init`, a node starts only if it has a keyring. */
+static int check_cluster_settings(const struct restore *r, struct err *e)
+{
+    const struct settings_cluster *cluster = &r->settings.cluster;
+
+    return r->has_keyring || !cluster->managed || cluster->join[0] != '\0'
+               ? 0
+               : err_say(
+                     e, -EINVAL,
+                     "'agent init' has run here, but not on the node of this backup: delete " SYS_SETTINGS_OWN_FILE
+                     ", restore again, and then run "
+                     "'agent init'");
+}
+
+/* False for a restore into another directory, as in a drill. */
+static bool is_data_of_this_machine(const char *data_dir)
+{
+    char found[PATH_MAX];
+    struct settings own;
+
+    return sys_settings_read(AT_FDCWD, cli_settings_find(NULL, found), NULL, 0, &own, NULL) == 0 &&
+           strcmp(own.node.data_dir, data_dir) == 0;
+}
+
 static int restore_node(struct restore *r, const struct cli_args *a, struct err *e)
 {
     const char *keys = cli_args_value(a, "keys");
     int rc = load_settings(r, a, e);
+    rc = rc == 0 ? check_cluster_settings(r, e) : rc;
     rc = rc == 0 ? sys_user_find(r->settings.node.user, &r->uid, &r->gid, e) : rc;
     if (rc == 0 && keys != NULL) {
         r->keys = mkdir(keys, 0700) == 0 ? sys_open_dir(AT_FDCWD, keys, false) : -errno;
@@ -291,10 +320,10 @@ static int restore_node(struct restore *r, const struct cli_args *a, struct err 
         /* Remove the directory that we created for the keys, or mkdir() fails at the next try. */
         (void)sys_remove_tree(AT_FDCWD, keys, NULL);
     }
-    if (rc == 0) {
-        cli_restore_warn_of_node_credentials(r->settings.node.data_dir, keys);
+    if (rc == 0 && is_data_of_this_machine(r->settings.node.data_dir)) {
+        cli_unset_former_login(&r->settings);
     }
-    return rc;
+    return rc == 0 ? cli_restore_warn_of_node_credentials(r->settings.node.data_dir, keys, e) : rc;
 }
 
 int cli_cmd_restore(struct cli_ctx *ctx)

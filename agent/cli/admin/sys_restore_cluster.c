@@ -43,8 +43,7 @@ static int old_key_read(struct restoring *r, const char *path, struct err *e)
 static void note_name(const struct restoring *r, struct buf *names, const struct json *record)
 {
     if (!r->check_only) {
-        (void)buf_adds(names, names->len != 0 ? ", " : "");
-        cli_text_safe(names, cli_json_str(record, "name"));
+        cli_restore_add_name(names, cli_json_str(record, "name"));
     }
 }
 

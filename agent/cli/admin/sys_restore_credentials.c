@@ -1,26 +1,30 @@
 /* `agent restore` warns of the tokens and secrets that it brings back: a backup cannot know which
  * of them were revoked or changed after it was made. */
+#include <errno.h>
 #include <limits.h>
-#include <sqlite3.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "agent/cli/admin/sys_backup.h"
+#include "agent/cli/admin/sys_stored.h"
 #include "agent/cli/sys_cli.h"
 #include "common/sys/sys.h"
 #include "common/token.h"
 
 #define TOKENS_FILE "auth.tokens_file"
 
-/* TABLE_TOKEN and TABLE_SECRET of agent/table/table.h, whose numbers never change */
-enum { TOKEN_ROWS = 9, SECRET_ROWS = 10 };
+void cli_restore_add_name(struct buf *names, struct str name)
+{
+    (void)buf_adds(names, names->len != 0 ? ", " : "");
+    cli_text_safe(names, name);
+}
 
 void cli_restore_note_token(struct buf *names, struct str line)
 {
     struct token t;
 
     if (token_line_parse(str_trim(line), &t, NULL) == 0 && !token_expired(&t, sys_wall_us())) {
-        (void)buf_addf(names, "%s%s", names->len != 0 ? ", " : "", t.name);
+        cli_restore_add_name(names, str_of(t.name));
     }
 }
 
@@ -59,70 +63,60 @@ void cli_restore_warn_of_secrets(const struct buf *names)
                             names);
 }
 
-/* Returns false if table.db cannot be read. */
-static bool list_table_credentials(const char *data_dir, struct buf *tokens, struct buf *secrets)
+static void add_token(void *names, struct str key, struct str value)
 {
-    static const char query[] =
-        "SELECT type, key, value FROM row WHERE type IN (?, ?) AND NOT deleted ORDER BY key";
-    sqlite3_stmt *rows = NULL;
-    sqlite3 *db = NULL;
-
-    int rc = cli_restore_open_database(data_dir, "table.db", &db);
-    rc = rc == SQLITE_OK ? sqlite3_prepare_v2(db, query, -1, &rows, NULL) : rc;
-    rc = rc == SQLITE_OK ? sqlite3_bind_int(rows, 1, TOKEN_ROWS) : rc;
-    rc = rc == SQLITE_OK ? sqlite3_bind_int(rows, 2, SECRET_ROWS) : rc;
-    rc = rc == SQLITE_OK ? sqlite3_step(rows) : rc;
-    for (; rc == SQLITE_ROW; rc = sqlite3_step(rows)) {
-        const bool is_token = sqlite3_column_int(rows, 0) == TOKEN_ROWS;
-        const char *column = (const char *)sqlite3_column_text(rows, is_token ? 2 : 1);
-        const struct str text = str_of(column != NULL ? column : "");
-        if (is_token) {
-            cli_restore_note_token(tokens, text);
-        } else {
-            (void)buf_adds(secrets, secrets->len != 0 ? ", " : "");
-            cli_text_safe(secrets, text);
-        }
-    }
-    (void)sqlite3_finalize(rows);
-    (void)sqlite3_close(db);
-    return rc == SQLITE_DONE;
+    cli_restore_note_token(names, value);
 }
 
-static void warn_of_file_tokens(const char *keys_dir)
+static void add_secret(void *names, struct str key, struct str value)
+{
+    cli_restore_add_name(names, key);
+}
+
+static int warn_of_table_credentials(const char *data_dir, struct err *e)
+{
+    AUTO_BUF struct buf tokens = BUF_INIT(TOKEN_FILE_MAX);
+    AUTO_BUF struct buf secrets = BUF_INIT(CLI_ANSWER_MAX);
+    sqlite3 *table = NULL;
+    int rc = cli_stored_open_restored(data_dir, "table.db", &table);
+
+    rc = rc == SQLITE_OK ? cli_stored_walk_rows(table, TABLE_SECRET, add_secret, &secrets) : rc;
+    rc = rc == SQLITE_OK ? cli_stored_walk_rows(table, TABLE_TOKEN, add_token, &tokens) : rc;
+    (void)sqlite3_close(table);
+    cli_restore_warn_of_secrets(&secrets);
+    print_warning(
+        &tokens, "",
+        "when the node runs, check 'agent token ls', and run 'agent token revoke NAME' "
+        "for each such token. A node that rejoins its cluster learns of revocations by itself");
+    /* A node that has never started has no table.db. */
+    return rc == SQLITE_OK || rc == SQLITE_CANTOPEN
+               ? 0
+               : err_say(e, -EBADMSG, "db/table.db: %s", sqlite3_errstr(rc));
+}
+
+static int warn_of_file_tokens(const char *keys_dir, struct err *e)
 {
     AUTO_BUF struct buf names = BUF_INIT(TOKEN_FILE_MAX);
     AUTO_BUF struct buf text = BUF_INIT(TOKEN_FILE_MAX);
-    struct err e = { .code = 0 };
     char path[PATH_MAX];
     struct str line;
 
     (void)snprintf(path, sizeof path, "%s/" TOKENS_FILE, keys_dir);
-    if (cli_read_input(path, &text, &e) != 0) {
-        return; /* the backup has no such file */
-    }
+    const int rc = cli_read_input(path, &text, e);
     for (struct str rest = buf_str(&text); str_split(&rest, '\n', &line);) {
         cli_restore_note_token(&names, line);
     }
     print_warning(&names, " in the key file " TOKENS_FILE,
                   "remove its line before a node uses the file");
+    return rc == -ENOENT ? 0 : rc; /* the backup need not have such a file */
 }
 
-void cli_restore_warn_of_node_credentials(const char *data_dir, const char *keys_dir)
+int cli_restore_warn_of_node_credentials(const char *data_dir, const char *keys_dir, struct err *e)
 {
-    AUTO_BUF struct buf names = BUF_INIT(TOKEN_FILE_MAX);
-    AUTO_BUF struct buf secrets = BUF_INIT(CLI_ANSWER_MAX);
+    int rc = warn_of_table_credentials(data_dir, e);
 
-    if (!list_table_credentials(data_dir, &names, &secrets)) {
-        (void)cli_fail(0, "warning: the restored tokens and secrets cannot be listed, and old ones "
-                          "may be back: check 'agent token ls' and 'agent secret ls' when the "
-                          "node runs");
-    }
-    cli_restore_warn_of_secrets(&secrets);
-    print_warning(
-        &names, "",
-        "when the node runs, check 'agent token ls', and run 'agent token revoke NAME' "
-        "for each such token. A node that rejoins its cluster learns of revocations by itself");
-    if (keys_dir != NULL) {
-        warn_of_file_tokens(keys_dir);
-    }
+    rc = rc == 0 && keys_dir != NULL ? warn_of_file_tokens(keys_dir, e) : rc;
+    return rc == 0 ? 0
+                   : err_prefix(e, "the backup is unpacked, but its tokens and secrets cannot be "
+                                   "listed, so restore another one");
 }

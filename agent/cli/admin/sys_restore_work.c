@@ -1,14 +1,11 @@
 /* Tells the user of `agent restore` which work a restored node will do again, and what it will
  * wait for. */
-#include <fcntl.h>
-#include <sqlite3.h>
-#include <stdio.h>
+#include <string.h>
 
 #include "agent/cli/admin/sys_backup.h"
+#include "agent/cli/admin/sys_stored.h"
 #include "agent/cli/sys_cli.h"
-#include "common/sys/sys.h"
-
-enum { IDENTITY_MAX = 4096 };
+#include "common/sys/sys_sqlite.h"
 
 #define COUNT_RUNS \
     "SELECT count(*) FROM run WHERE ended = 0 AND json_type(record, '$.batch') IS NULL"
@@ -26,25 +23,14 @@ enum { IDENTITY_MAX = 4096 };
     " WHERE j.deleted = 0 AND s.type = 'object' AND json_extract(s.value, '$.mqtt') IS NOT NULL" \
     " ORDER BY j.name"
 
-/* 23 is TABLE_ROSTER of agent/table/table.h. The parameter is the node's own name. */
-#define LIST_MEMBERS \
-    "SELECT substr(CAST(key AS TEXT), 6) AS name FROM row WHERE type = 23 AND NOT deleted" \
-    " AND CASE WHEN CAST(key AS TEXT) GLOB 'node:*' THEN json_extract(CAST(value AS TEXT)," \
-    " '$.state') END IN ('serving', 'draining', 'leaving') AND name != ? ORDER BY name"
-
-/* Appends the first column of all rows to a list. `parameter` is bound if the query has one. */
-static void list_names(sqlite3 *db, const char *sql, struct str parameter, struct buf *names)
+static void list_mqtt_jobs(sqlite3 *db, struct buf *names)
 {
     sqlite3_stmt *st = NULL;
 
-    if (sqlite3_prepare_v2(db, sql, -1, &st, NULL) != SQLITE_OK) {
-        return;
-    }
-    (void)sqlite3_bind_text(st, 1, parameter.p, (int)parameter.n, SQLITE_STATIC);
-    while (sqlite3_step(st) == SQLITE_ROW) {
+    (void)sqlite3_prepare_v2(db, LIST_MQTT_JOBS, -1, &st, NULL);
+    while (st != NULL && sqlite3_step(st) == SQLITE_ROW) {
         const char *name = (const char *)sqlite3_column_text(st, 0);
-        (void)buf_adds(names, names->len != 0 ? ", " : "");
-        cli_text_safe(names, str_of(name != NULL ? name : ""));
+        cli_restore_add_name(names, str_of(name != NULL ? name : ""));
     }
     (void)sqlite3_finalize(st);
 }
@@ -52,12 +38,9 @@ static void list_names(sqlite3 *db, const char *sql, struct str parameter, struc
 /* Returns -1 if the query fails. */
 static long long count_rows(sqlite3 *db, const char *sql)
 {
-    sqlite3_stmt *st = NULL;
-    const bool has_row =
-        sqlite3_prepare_v2(db, sql, -1, &st, NULL) == SQLITE_OK && sqlite3_step(st) == SQLITE_ROW;
-    const long long count = has_row ? sqlite3_column_int64(st, 0) : -1;
+    int64_t count = -1;
 
-    (void)sqlite3_finalize(st);
+    (void)sys_sqlite_i64(db, sql, &count);
     return count;
 }
 
@@ -66,8 +49,8 @@ void cli_restore_describe_work(const char *data_dir, struct buf *out)
     AUTO_BUF struct buf listeners = BUF_INIT(CLI_ANSWER_MAX);
     sqlite3 *db = NULL;
 
-    (void)cli_restore_open_database(data_dir, "agent.db", &db);
-    list_names(db, LIST_MQTT_JOBS, STR(""), &listeners);
+    (void)cli_stored_open_restored(data_dir, "agent.db", &db);
+    list_mqtt_jobs(db, &listeners);
     const long long runs = count_rows(db, COUNT_RUNS);
     const long long batched = count_rows(db, COUNT_BATCHED_RUNS);
     const long long schedules = count_rows(db, COUNT_SCHEDULES);
@@ -105,22 +88,39 @@ void cli_restore_describe_work(const char *data_dir, struct buf *out)
     }
 }
 
+struct other_members {
+    struct str own_name;
+    struct buf *names;
+};
+
+/* The roster has a row "node:NAME" for each member, and keeps it for a member that is removed. */
+static void add_other_member(void *arg, struct str key, struct str value)
+{
+    const struct other_members *others = arg;
+    const struct str name = str_slice(key, strlen("node:"), key.n);
+    AUTO_JSON struct json_doc *row = cli_stored_parse_value(value);
+
+    if (str_starts(key, "node:") && !str_eq(name, others->own_name) && row != NULL &&
+        str_among(json_slice(json_root(row), "state"), "serving draining leaving")) {
+        cli_restore_add_name(others->names, name);
+    }
+}
+
 void cli_restore_describe_members(const char *data_dir, struct buf *out)
 {
-    AUTO_BUF struct buf text = BUF_INIT(IDENTITY_MAX + 1);
     AUTO_BUF struct buf names = BUF_INIT(CLI_ANSWER_MAX);
-    AUTO_JSON struct json_doc *identity = NULL;
-    char path[SETTINGS_PATH_MAX + sizeof BACKUP_IDENTITY + 1];
-    sqlite3 *db = NULL;
+    AUTO_JSON struct json_doc *identity =
+        cli_stored_read_identity(data_dir, STORED_RESTORED_IDENTITY);
+    sqlite3 *table = NULL;
 
-    (void)snprintf(path, sizeof path, "%s/" BACKUP_IDENTITY, data_dir);
-    if (sys_read_file(AT_FDCWD, path, IDENTITY_MAX, &text, NULL) != 0 ||
-        json_parse(text.data, text.len, NULL, &identity, NULL) != 0) {
+    if (identity == NULL) {
         return;
     }
-    (void)cli_restore_open_database(data_dir, "table.db", &db);
-    list_names(db, LIST_MEMBERS, json_slice(json_root(identity), "name"), &names);
-    (void)sqlite3_close(db);
+    struct other_members others = { json_slice(json_root(identity), "name"), &names };
+    if (cli_stored_open_restored(data_dir, "table.db", &table) == SQLITE_OK) {
+        (void)cli_stored_walk_rows(table, TABLE_ROSTER, add_other_member, &others);
+    }
+    (void)sqlite3_close(table);
     if (names.len != 0) {
         (void)buf_addf(out,
                        "The node will wait for the other members of its cluster: %s. Start it, "

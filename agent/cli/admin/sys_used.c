@@ -8,60 +8,59 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "agent/cli/admin/sys_stored.h"
+#include "common/insist.h"
 #include "common/origin.h"
 #include "common/sys/sys.h"
-#include "common/sys/sys_sqlite.h"
 
-enum { PATH_CAP = SETTINGS_PATH_MAX + 32, IDENTITY_MAX = 2048, STOP_MS = 30000, POLL_MS = 100 };
+enum { STOP_MS = 30000, POLL_MS = 100 };
 
 /* ---- the origin ---- */
 
-static bool has_users_rows(sqlite3 *db)
+static bool has_users_rows(sqlite3 *table)
 {
-    char sql[64];
-    int64_t count = 0;
+    bool has = false;
 
-    for (size_t i = 0; i < ARRAY_LEN(origin_row_types) && count == 0; i++) {
-        (void)snprintf(sql, sizeof sql, "SELECT count(*) FROM row WHERE type = %d",
-                       origin_row_types[i]);
-        (void)sys_sqlite_i64(db, sql, &count);
+    for (size_t i = 0; i < ARRAY_LEN(origin_row_types) && !has; i++) {
+        has = cli_stored_has_rows(table, origin_row_types[i]);
     }
-    return count != 0;
+    return has;
 }
 
-static uint64_t read_origin(sqlite3 *db)
+static void keep_earliest_origin(void *arg, struct str key, struct str value)
 {
-    char sql[256];
-    int64_t origin = 0;
+    uint64_t *earliest = arg;
+    uint64_t origin = 0;
 
-    (void)snprintf(sql, sizeof sql,
-                   "SELECT coalesce((SELECT min(CAST(substr(key, %zu) AS INTEGER)) FROM row"
-                   " WHERE type = %d AND CAST(key AS TEXT) LIKE '" ORIGIN_KEY "%%'),"
-                   " (SELECT value FROM life WHERE name = 'created_ms'), 0)",
-                   sizeof ORIGIN_KEY, ORIGIN_ROW_TYPE);
-    (void)sys_sqlite_i64(db, sql, &origin);
-    return origin_from_creation((uint64_t)origin);
+    if (str_starts(key, ORIGIN_KEY) &&
+        str_u64(str_slice(key, strlen(ORIGIN_KEY), key.n), &origin) == 0 &&
+        (*earliest == 0 || origin < *earliest)) {
+        *earliest = origin;
+    }
+}
+
+/* A table from release 0.6.0 has no row for its origin. */
+static uint64_t read_origin(sqlite3 *table)
+{
+    uint64_t origin = 0;
+
+    (void)cli_stored_walk_rows(table, TABLE_DECISION, keep_earliest_origin, &origin);
+    return origin != 0 ? origin : origin_from_creation(cli_stored_read_creation_ms(table));
 }
 
 bool cli_used_write_origin(const struct settings *s, struct json_w *w)
 {
-    AUTO_BUF struct buf text = BUF_INIT(IDENTITY_MAX + 1);
-    AUTO_JSON struct json_doc *identity = NULL;
-    char path[PATH_CAP];
-    sqlite3 *db = NULL;
-
-    (void)snprintf(path, sizeof path, "%s/db/identity", s->node.data_dir);
-    if (sys_read_file(AT_FDCWD, path, IDENTITY_MAX, &text, NULL) == 0) {
-        (void)json_parse(text.data, text.len, NULL, &identity, NULL);
-    }
-    (void)snprintf(path, sizeof path, "%s/db/table.db", s->node.data_dir);
+    const char *data_dir = s->node.data_dir;
+    AUTO_JSON struct json_doc *identity = cli_stored_read_identity(data_dir, STORED_IDENTITY);
+    sqlite3 *table = NULL;
     const bool has_data =
-        sqlite3_open_v2(path, &db, SQLITE_OPEN_READWRITE, NULL) == SQLITE_OK && has_users_rows(db);
+        cli_stored_open_live(data_dir, "table.db", &table) == SQLITE_OK && has_users_rows(table);
+
     if (has_data) {
-        json_kv_u64(w, "origin", read_origin(db));
+        json_kv_u64(w, "origin", read_origin(table));
         json_kv_u64(w, "disk", identity != NULL ? json_count(json_root(identity), "disk") : 0);
     }
-    (void)sqlite3_close(db);
+    (void)sqlite3_close(table);
     return has_data;
 }
 
@@ -95,7 +94,8 @@ static int stop_node(const struct settings *s, struct err *e)
 
 int cli_used_set_aside(const struct settings *s, struct buf *out, struct err *e)
 {
-    /* db goes last, so that the command can be repeated after a failure. */
+    /* The folder db is moved last. Its presence means that there is data to set aside, so after a
+     * failure the next try moves what is left. */
     static const char *const parts[] = { "runs",  "spool",  "blobs",      "layers",
                                          "disks", "recent", "root-login", "db" };
     AUTO_FD int dir = sys_open_dir(AT_FDCWD, s->node.data_dir, true);

@@ -1,8 +1,11 @@
 """A restore brings back no token or secret silently."""
+import hashlib
 import subprocess
+import tarfile
 
 from conftest import AGENT
 from tenants import Cluster
+from test_backup import places
 
 WARNING = b"agent: warning: the restore has brought back these tokens"
 
@@ -42,3 +45,19 @@ def test_a_node_backup_names_its_tokens(nothing_left, tmp_path):
     assert WARNING + b": a-token, b-token\n" in said and b"'agent token revoke NAME'" in said
     assert WARNING + b" in the key file auth.tokens_file: root\n" in said
     assert [path.name for path in (data / "db").glob("table.db*")] == ["table.db"]
+
+
+def test_a_restore_fails_if_it_cannot_name_them(node, tmp_path):
+    """Release 0.6.0 saved a damaged table.db without noticing."""
+    backup = tmp_path / "backup"
+    run_agent("backup", backup, *places(node))
+    with tarfile.open(backup) as tar:
+        table, checksum = tar.getmember("db/table.db"), tar.getmember("SHA256")
+    data = bytearray(backup.read_bytes())
+    data[table.offset_data:table.offset_data + table.size] = b"x" * table.size
+    digest = hashlib.sha256(data[:checksum.offset]).hexdigest().encode()
+    data[checksum.offset_data:checksum.offset_data + len(digest)] = digest
+    backup.write_bytes(data)
+    p = node.cli("restore", backup, "--node.user=nobody", f"--node.data_dir={tmp_path}/data",
+                 check=False)
+    assert p.returncode == 1 and b"its tokens and secrets cannot be listed" in p.stderr

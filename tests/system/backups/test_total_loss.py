@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 
 import faults
 from conftest import AGENT, IMAGE, Node, wait_until
-from managed import Site
+from managed import Machine, Site
 from members import key, key_file
 from test_backup import places
 from test_docs import blocks
@@ -117,6 +117,55 @@ def test_one_member_of_a_lost_cluster_is_restored(nothing_left: None, image_tar:
         for name in "n1", "n2":
             last.cli("nodes", "rm", name)
         assert [last.cli("submit", job, "--wait").stdout.decode() for job in jobs] == jobs
+
+
+def await_root_command(machine: Machine) -> None:
+    wait_until("root's command works", lambda: machine.namespace.run(
+        machine.binary, "jobs", env=machine.site.env, check=False).returncode == 0)
+
+
+def test_a_member_is_restored_on_a_machine_that_has_run_init(
+        nothing_left: None, image_tar: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    """`agent init` has saved a login, for a cluster that the restore replaces."""
+    _, recover = blocks(PAGE, "## One node", "## A cluster")
+    _, move, restore, _, submit = recover.replace("sudo ", "").strip().splitlines()
+    with contextlib.closing(Site()) as site:
+        old = site.found()
+        apply_report(old, tmp_path / "report", image_tar)
+        old.setup("backup", tmp_path / "node.bak")
+        old.stop()
+        new = site.found()
+        new.stop()
+        drill = f"agent restore node.bak --node.data_dir={tmp_path}/drill"
+        assert b"saved login" not in paste(drill, tmp_path, site.env, new.inside()).stderr
+        lines = f"{move}\n{restore}".replace("/var/lib/agent", str(new.data))
+        paste(lines, tmp_path, site.env, new.inside())
+        new.start(wait=False)
+        await_root_command(new)
+        assert paste(submit, tmp_path, site.env, new.inside()).stdout == b"sesame"
+        assert b"n2" in paste("agent status", tmp_path, site.env, new.inside()).stdout
+
+
+def test_a_single_node_is_not_restored_under_the_settings_of_init(
+        make_node: Callable[..., Node], image_tar: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    """The node would not start, for lack of a cluster's keys."""
+    old = make_node()
+    apply_report(old, tmp_path / "report", image_tar)
+    old.cli("backup", tmp_path / "node.bak", *places(old))
+    with contextlib.closing(Site()) as site:
+        new = site.found()
+        new.stop()
+        shutil.rmtree(new.data)
+        p = new.setup("restore", tmp_path / "node.bak", check=False)
+        assert p.returncode == 1 and not new.data.exists()
+        assert b"conf.d/cluster.conf, restore again, and then run 'agent init'" in p.stderr
+        (new.config.parent / "conf.d/cluster.conf").unlink()
+        new.setup("restore", tmp_path / "node.bak")
+        new.setup("init")
+        new.start(wait=False)
+        await_root_command(new)
+        assert paste("agent submit report --wait", tmp_path, site.env,
+                     new.inside()).stdout == b"sesame"
 
 
 def test_the_recipe_for_a_cluster(nothing_left: None, image_tar: pathlib.Path,
