@@ -5,9 +5,17 @@
 
 enum { NAME_MAX_BYTES = 99, NUMBER_BITS = 33, SUM_AT = 148, PAX_TYPE = 'x' };
 
+/* Fills a field of 12 bytes: in octal, or if that does not fit, in GNU tar's base 256. */
 static void put_number(char *dst, uint64_t v)
 {
-    (void)snprintf(dst, 12, "%011" PRIo64, v >> NUMBER_BITS == 0 ? v & 077777777777 : 0);
+    if (v >> NUMBER_BITS == 0) {
+        (void)snprintf(dst, 12, "%011" PRIo64, v & 077777777777);
+        return;
+    }
+    dst[0] = (char)0x80;
+    for (size_t i = 11; i > 0; i--, v >>= 8) {
+        dst[i] = (char)(v & 0xff);
+    }
 }
 
 static void block_of_type(const struct ustar_entry *entry, char type, char dst[USTAR_BLOCK])
@@ -20,7 +28,7 @@ static void block_of_type(const struct ustar_entry *entry, char type, char dst[U
     (void)snprintf(dst + 108, 8, "%07o", entry->uid);
     (void)snprintf(dst + 116, 8, "%07o", entry->gid);
     put_number(dst + 124, entry->size);
-    put_number(dst + 136, entry->mtime_s);
+    put_number(dst + 136, entry->mtime_s >> NUMBER_BITS == 0 ? entry->mtime_s : 0);
     memset(dst + SUM_AT, ' ', 8);
     dst[156] = type;
     (void)str_copy(dst + 157, NAME_MAX_BYTES + 1, str_slice(entry->link, 0, NAME_MAX_BYTES));

@@ -28,7 +28,8 @@ struct ustar_entry {
     uint64_t mtime_s;
 };
 
-/* Formats one header block. Names are truncated to 99 bytes; a size of 8 GiB or more becomes 0. */
+/* Formats one header block. Names are truncated to 99 bytes; a size of 8 GiB or more is written
+ * in base 256, an extension of GNU tar. */
 void ustar_block(const struct ustar_entry *entry, char dst[USTAR_BLOCK]);
 /* Appends the header block, preceded by a pax header if a name or the size does not fit in the
  * block. */

@@ -34,7 +34,7 @@ struct backup_entry {
 /* Returns the path of the nth key file that --keys includes: "" if its setting is not set, NULL
  * after the last one. *ret_name is the file's name in the archive. */
 const char *cli_backup_key(const struct settings *s, size_t nth, const char **ret_name);
-/* Writes a tar header. Returns -ENAMETOOLONG for a name over 99 bytes, -EFBIG for 8 GiB or more. */
+/* Writes a tar header. Returns -ENAMETOOLONG for a name over 99 bytes. */
 int cli_backup_head(char block[BACKUP_BLOCK], const char *name, uint64_t size, struct err *e);
 /* Parses a tar header. Returns 0, or -EBADMSG for any block that cli_backup_head() would not write.
  */

@@ -37,9 +37,6 @@ int cli_backup_head(char block[BACKUP_BLOCK], const char *name, uint64_t size, s
     if (strlen(name) > 99) {
         return err_say(e, -ENAMETOOLONG, "'%s' is too long a name", name);
     }
-    if (size >> 33 != 0) {
-        return err_say(e, -EFBIG, "'%s' has 8 GiB or more, which is too large for a backup", name);
-    }
     const struct ustar_entry file = {
         .type = USTAR_FILE, .name = str_of(name), .mode = 0600, .size = size
     };
@@ -69,8 +66,10 @@ int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *re
 {
     char again[BACKUP_BLOCK];
     uint64_t size = 0;
-    for (size_t i = 124; i < 135; i++) {
-        size = size << 3 | (uint64_t)(block[i] & 7);
+    const uint8_t *field = (const uint8_t *)block + 124;
+    const bool is_base_256 = field[0] == 0x80; /* see ustar_block() */
+    for (size_t i = 0; i < 11; i++) {
+        size = is_base_256 ? size << 8 | field[i + 1] : size << 3 | (field[i] & 7U);
     }
     if (memchr(block, 0, 100) == NULL || !name_ok(block) ||
         cli_backup_head(again, block, size, NULL) != 0 || memcmp(again, block, BACKUP_BLOCK) != 0) {
