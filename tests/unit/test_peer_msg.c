@@ -153,8 +153,8 @@ TEST(answers_and_questions_come_through)
     const struct peer_answer a = {
         .says = PEER_SAYS_BUSY, .slots_free = 3, .memory_free_bytes = 1000, .wait_us = 50
     };
-    const struct peer_about v[2] = { { { .b = { 1 } }, 1, 2, true, 0, 0, false },
-                                     { { .b = { 2 } }, 3, 4, false, 5, 6, true } };
+    const struct peer_about v[2] = { { { .b = { 1 } }, 1, 2, true, 0, 0, false, true },
+                                     { { .b = { 2 } }, 3, 4, false, 5, 6, true, false } };
     struct peer_answer got;
     struct peer_about back[2];
     size_t n = 0;
@@ -175,6 +175,7 @@ TEST(answers_and_questions_come_through)
     assert_int_equal(back[1].attempt, 4);
     assert_int_equal(back[1].open_round, 6);
     assert_true(back[1].is_unstarted);
+    assert_true(back[0].is_refused && !back[1].is_refused);
     assert_int_equal(peer_parse_attempt_list(buf_str(&text), back, 1, &n, &e), -E2BIG);
     assert_int_equal(peer_parse_attempt_list(STR("{\"runs\":[{\"id\":\"x\"}]}"), back, 2, &n, &e),
                      -EINVAL);
