@@ -8,11 +8,6 @@ static bool is_digit(char c)
     return c >= '0' && c <= '9';
 }
 
-static char lower(char c)
-{
-    return c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c;
-}
-
 /* Parses a decimal number without leading zeroes, at most max. */
 static int number(struct str s, uint64_t max, uint64_t *ret)
 {
@@ -203,7 +198,7 @@ int egress_name_parse(struct str text, char dst[EGRESS_NAME_CAP], struct err *e)
         return err_say(e, -EINVAL, "the host is not 1 to %d characters", EGRESS_NAME_CAP - 1);
     }
     for (size_t i = 0; i < text.n; i++) {
-        char c = lower(text.p[i]);
+        char c = str_lower_char(text.p[i]);
         bool edge = label == 0 || i + 1 == text.n || text.p[i + 1] == '.';
         if (c == '.'
                 ? label == 0

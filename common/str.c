@@ -31,15 +31,10 @@ bool str_eqs(struct str a, const char *b)
     return str_eq(a, str_of(b));
 }
 
-static char ascii_lower(char c)
-{
-    return c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c;
-}
-
 bool str_ieqs(struct str a, const char *b)
 {
     size_t i = 0;
-    while (i < a.n && b[i] != '\0' && ascii_lower(a.p[i]) == ascii_lower(b[i])) {
+    while (i < a.n && b[i] != '\0' && str_lower_char(a.p[i]) == str_lower_char(b[i])) {
         i++;
     }
     return i == a.n && b[i] == '\0';
@@ -99,6 +94,11 @@ ptrdiff_t str_rfind(struct str s, char c)
 {
     const char *at = s.n != 0 ? memrchr(s.p, c, s.n) : NULL;
     return at != NULL ? at - s.p : -1;
+}
+
+struct str str_base_name(struct str path)
+{
+    return str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
 }
 
 bool str_among(struct str word, const char *words)
@@ -205,7 +205,7 @@ static int hex_digit(char c)
     if (c >= '0' && c <= '9') {
         return c - '0';
     }
-    c = ascii_lower(c);
+    c = str_lower_char(c);
     return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
 }
 

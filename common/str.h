@@ -20,6 +20,12 @@ struct str {
 /* For printf("%.*s", STR_ARG(s)). */
 #define STR_ARG(s) (int)(s).n, ((s).n != 0 ? (s).p : "")
 
+/* Changes only the ASCII letters A to Z. */
+static inline char str_lower_char(char c)
+{
+    return c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c;
+}
+
 struct str str_of(const char *s);                          /* NULL gives an empty slice */
 struct str str_slice(struct str s, size_t from, size_t n); /* clamped */
 bool str_eq(struct str a, struct str b);
@@ -33,6 +39,8 @@ struct str str_trim(struct str s); /* spaces and tabs, CR, LF at both ends */
 /* Index of c, or -1. */
 ptrdiff_t str_find(struct str s, char c);
 ptrdiff_t str_rfind(struct str s, char c);
+/* The part after the last '/', or all of a path that has none. */
+struct str str_base_name(struct str path);
 /* Is it one of these words, which single blanks divide? */
 bool str_among(struct str word, const char *words);
 /* Takes the piece before the next `sep` off *rest. False when *rest was used up. "a,,b" gives three

@@ -362,9 +362,7 @@ static void hostname_make(struct ulid id, char dst[32])
 
     ulid_format(id, text);
     for (char *p = text; *p != '\0'; p++) {
-        if (*p >= 'A' && *p <= 'Z') {
-            *p = (char)(*p - 'A' + 'a');
-        }
+        *p = str_lower_char(*p);
     }
     (void)snprintf(dst, 32, "run-%s", text + ULID_TEXT_LEN - 12);
 }

@@ -38,11 +38,6 @@ bool hardware_cdi_clean(struct cdi_edits *d, const char *what, struct str path,
     return wrong == NULL;
 }
 
-struct str hardware_cdi_base_name(struct str path)
-{
-    return str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
-}
-
 size_t hardware_cdi_find(const struct cdi_pair *pairs, size_t len, const char *at)
 {
     size_t i = 0;
@@ -139,7 +134,7 @@ static void read_mount_options(struct cdi_edits *d, const struct json *mount, st
  * while its daemon runs, so a missing one can be recognized only by its name. */
 static bool is_missing_socket(const struct cdi_lookup *look)
 {
-    struct str name = hardware_cdi_base_name(str_of(look->path));
+    struct str name = str_base_name(str_of(look->path));
     return look->error == -ENOENT &&
            (str_eqs(name, "socket") || str_ends(name, ".sock") || str_ends(name, ".socket"));
 }

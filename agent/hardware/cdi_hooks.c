@@ -149,7 +149,7 @@ static void read_chmod(struct options *o)
 static void add_hook(struct cdi_edits *d, const struct json *hook)
 {
     struct str path = hardware_cdi_text(hook, "path");
-    struct str program = hardware_cdi_base_name(path);
+    struct str program = str_base_name(path);
     const struct json *arg = next_word(hardware_cdi_list(hook, "args")->child);
 
     if (str_eqs(program, "nvidia-ctk") && arg != NULL && str_eqs(arg->u.s, "hook")) {
@@ -195,7 +195,7 @@ static struct str folder_of(const char *path)
  * names no folder, every library counts. */
 static bool is_library(const struct cdi_edits *d, const struct cdi_pair *p)
 {
-    return strstr(hardware_cdi_base_name(str_of(p->at)).p, ".so") != NULL &&
+    return strstr(str_base_name(str_of(p->at)).p, ".so") != NULL &&
            (d->folders_len == 0 || has_folder(d, folder_of(p->at)));
 }
 
@@ -216,7 +216,7 @@ static void add_library(struct cdi_edits *d, struct str name, const char *path)
 static void add_by_soname(struct cdi_edits *d, const struct cdi_pair *mount,
                           struct cdi_lookups *looks)
 {
-    const struct str name = hardware_cdi_base_name(str_of(mount->at));
+    const struct str name = str_base_name(str_of(mount->at));
     const struct str soname = str_of(hardware_cdi_lookup_soname(looks, mount->from));
     struct cdi_pair p = { .no_write = false };
 
@@ -243,10 +243,10 @@ static void add_by_soname(struct cdi_edits *d, const struct cdi_pair *mount,
  * points to. */
 static void add_by_link(struct cdi_edits *d, const struct cdi_pair *link)
 {
-    const char *target = hardware_cdi_base_name(str_of(link->from)).p;
+    const char *target = str_base_name(str_of(link->from)).p;
     const size_t i = hardware_cdi_find(d->libraries, d->libraries_len, target);
 
-    add_library(d, hardware_cdi_base_name(str_of(link->at)),
+    add_library(d, str_base_name(str_of(link->at)),
                 i < d->libraries_len ? d->libraries[i].from : link->at);
 }
 
@@ -263,7 +263,7 @@ static void list_libraries(struct cdi_edits *d, struct cdi_lookups *looks)
     }
     for (const struct cdi_pair *m = d->mounts; m < end; m++) {
         if (is_library(d, m) && S_ISREG(hardware_cdi_lookup(looks, m->from)->mode)) {
-            add_library(d, hardware_cdi_base_name(str_of(m->at)), m->at);
+            add_library(d, str_base_name(str_of(m->at)), m->at);
         }
     }
     for (size_t i = 0; i < d->links_len; i++) {

@@ -211,6 +211,5 @@ size_t hardware_cdi_find(const struct cdi_pair *pairs, size_t len, const char *a
 /* Adds a pair, replacing an earlier pair with the same `at` path. */
 void hardware_cdi_put(struct cdi_edits *d, struct cdi_pair *pairs, size_t *len, size_t max,
                       const char *what, const struct cdi_pair *p);
-struct str hardware_cdi_base_name(struct str path);
 
 #endif

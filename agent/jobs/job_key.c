@@ -335,9 +335,9 @@ int job_key_read(const struct job *j, const struct job_key_args *payload, char d
         const bool is_wrapped = job_key_is_payload_wrapped(j);
         (void)str_copy(pointer, sizeof pointer, str_of(j->profile_key));
         if (is_wrapped && str_starts(str_of(pointer), "/headers/")) {
-            for (char *c = pointer; *c != '\0';
-                 c++) { /* as the event writes the names of headers */
-                *c = *c >= 'A' && *c <= 'Z' ? (char)(*c + ('a' - 'A')) : *c;
+            /* The event has the names of headers in lower case. */
+            for (char *c = pointer; *c != '\0'; c++) {
+                *c = str_lower_char(*c);
             }
         }
         json_find_init(&r->json, str_of(pointer));

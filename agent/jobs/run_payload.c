@@ -65,7 +65,7 @@ static size_t extension_at(struct str name)
 /* Copies the last component of the path to dst. Returns false if that is not a valid file name. */
 static bool name_take(struct str path, char dst[RUN_FILE_NAME_CAP])
 {
-    struct str name = str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
+    struct str name = str_base_name(path);
 
     name = str_slice(name, (size_t)(str_rfind(name, '\\') + 1), SIZE_MAX);
     if (name.n == 0 || str_among(name, ". ..") || !str_is_utf8(name) || has_control(name)) {

@@ -144,7 +144,7 @@ static void add_value(struct sandbox_mask *m, struct str name, struct str value)
 
     name = str_slice(name, name.n > sizeof lower ? name.n - sizeof lower : 0, SIZE_MAX);
     for (size_t i = 0; i < name.n; i++) {
-        lower[i] = (char)(name.p[i] | ('a' - 'A')); /* only letters are compared */
+        lower[i] = str_lower_char(name.p[i]);
     }
     if (str_matches((struct str){ lower, name.n }, STR(SECRET_NAMES)) ||
         find_byte(value, "abcdefghijklmnopqrstuvwxyz.-_/ ", false) < value.n) {

@@ -278,6 +278,24 @@ TEST(utf8)
     }
 }
 
+TEST(only_ascii_letters_become_lower_case)
+{
+    const char *upper = "@AZ[_az0\xc4";
+    const char *lower = "@az[_az0\xc4";
+
+    for (size_t i = 0; upper[i] != '\0'; i++) {
+        assert_int_equal(str_lower_char(upper[i]), lower[i]);
+    }
+}
+
+TEST(a_base_name_follows_the_last_slash)
+{
+    assert_true(str_eqs(str_base_name(STR("/a/b.c")), "b.c"));
+    assert_true(str_eqs(str_base_name(STR("b.c")), "b.c"));
+    assert_true(str_eqs(str_base_name(STR("a/")), ""));
+    assert_true(str_eqs(str_base_name(str_of(NULL)), ""));
+}
+
 TEST(the_nearer_name)
 {
     assert_null(str_nearer(STR("memry"), NULL, "priority"));

@@ -125,18 +125,12 @@ static uint32_t layer_new(struct division *d)
     return d->layers < CLI_FOLDER_LAYERS_MAX ? UINT32_C(1) << d->layers++ : 0;
 }
 
-static struct str name_of(const struct cli_folder *f, const struct cli_entry *x)
-{
-    const struct str path = cli_folder_path(f, x);
-    return str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
-}
-
 /* Finds or adds the group for a small entry's kind: its file extension, or "/" for a directory.
  * Returns NULL if all KINDS_MAX groups are taken by other kinds. */
 static struct group *group_of(const struct cli_folder *f, const struct cli_entry *x,
                               struct group groups[KINDS_MAX])
 {
-    const struct str name = name_of(f, x);
+    const struct str name = str_base_name(cli_folder_path(f, x));
     const ptrdiff_t dot = str_rfind(name, '.');
     const struct str kind = x->type == USTAR_DIR ? STR("/")
                             : dot > 0            ? str_slice(name, (size_t)dot, SIZE_MAX)
@@ -185,7 +179,7 @@ static void divide_large(struct division *d, size_t dir, enum ustar_type type)
     }
     EACH_CHILD (i, f, dir) {
         struct cli_entry *x = cli_folder_at(f, i);
-        const struct str name = name_of(f, x);
+        const struct str name = str_base_name(cli_folder_path(f, x));
         if (x->type != type || x->bytes < LARGE_BYTES) {
             continue;
         }

@@ -384,12 +384,12 @@ bool cli_ignore_matches(const struct cli_ignore *ig, struct str path, bool is_di
 
 bool cli_ignore_names_file(const struct cli_ignore *ig, struct str path)
 {
-    const struct str name = str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
+    const struct str name = str_base_name(path);
 
     for (size_t i = 0; i < rules_len(ig); i++) {
         const struct rule *r = rule_at(ig, i);
         const struct str pattern = pattern_of(ig, r);
-        const struct str last = str_slice(pattern, (size_t)(str_rfind(pattern, '/') + 1), SIZE_MAX);
+        const struct str last = str_base_name(pattern);
         if (!r->includes || r->dirs_only || last.n == 0 || str_find(last, '*') >= 0) {
             continue;
         }

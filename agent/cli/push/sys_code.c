@@ -53,8 +53,7 @@ static int names_read(const struct json *document, struct cli_code *ret, struct 
     }
     if (image == NULL) {
         for (size_t i = 0; i < name.n; i++) {
-            const char c = name.p[i];
-            ret->image.repository[i] = (char)(c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c);
+            ret->image.repository[i] = str_lower_char(name.p[i]);
         }
         return image_name_ok(str_of(ret->image.repository))
                    ? 0

@@ -22,16 +22,13 @@ enum { KEY_FILE_MAX = 32 * 1024, COMPARED_MAX = 16 * 1024 * 1024 };
 #define KEY_NAMES "*.pem *.key *.json *.asc id_*"
 #define COPY_ENDINGS ".bak .backup .old .orig .save .swp"
 
-static bool has_text(struct str content, const char *text)
-{
-    return content.n != 0 && memmem(content.p, content.n, text, strlen(text)) != NULL;
-}
-
 /* In JSON, as for a cloud's service account, the line break is escaped. */
 static bool has_private_key(struct str content)
 {
-    return has_text(content, "PRIVATE KEY-----\n") || has_text(content, "PRIVATE KEY-----\r") ||
-           has_text(content, "PRIVATE KEY-----\\n") || has_text(content, "PRIVATE KEY BLOCK-----");
+    return str_contains(content, "PRIVATE KEY-----\n") ||
+           str_contains(content, "PRIVATE KEY-----\r") ||
+           str_contains(content, "PRIVATE KEY-----\\n") ||
+           str_contains(content, "PRIVATE KEY BLOCK-----");
 }
 
 /* "_authToken=${TOKEN}" is no login. */
@@ -40,7 +37,7 @@ static bool has_npm_login(struct str content)
     struct str line;
 
     while (str_split(&content, '\n', &line)) {
-        if (str_matches(line, STR("*_auth*=* *_password*=*")) && !has_text(line, "${")) {
+        if (str_matches(line, STR("*_auth*=* *_password*=*")) && !str_contains(line, "${")) {
             return true;
         }
     }
@@ -103,7 +100,7 @@ static bool is_credential(int dir, const char *path, uint64_t size, bool seems_u
 bool cli_is_private_credential(int dir, const char *path, uint64_t size, struct cli_git_file git)
 {
     AUTO_BUF struct buf content = BUF_INIT(COMPARED_MAX + 1);
-    const char *name = path + (str_rfind(str_of(path), '/') + 1);
+    const char *name = str_base_name(str_of(path)).p;
     const bool is_tracked = git.hash.n != 0;
 
     if (!is_credential(dir, path, size, is_tracked && git.size == size)) {

@@ -84,7 +84,7 @@ static void start_record(struct listing *l, const struct image_tar_entry *t, str
     char name[IMAGE_PATH_MAX];
     char key[DIGITS + 1];
     const struct str path = find_in_folder(t->path, at, name);
-    const struct str base = str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
+    const struct str base = str_base_name(path);
     const struct str listed = shorten_path(path);
 
     finish_record(l);

@@ -91,7 +91,7 @@ static void alias_write(const struct image_url *url, char dst[IMAGE_HOST_MAX + 8
 {
     int n = snprintf(dst, IMAGE_HOST_MAX + 8, "%s_%u", url->host, url->port);
     for (int i = 0; i < n; i++) {
-        dst[i] = dst[i] >= 'A' && dst[i] <= 'Z' ? (char)(dst[i] | 0x20) : dst[i];
+        dst[i] = str_lower_char(dst[i]);
     }
 }
 

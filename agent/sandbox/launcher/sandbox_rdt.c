@@ -191,18 +191,13 @@ void sandbox_rdt_schemata_lift(const struct rdt_schemata *root, const struct rdt
 
 /* ---- errors from the kernel ---- */
 
-static char lower(char c)
-{
-    return c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c;
-}
-
 static bool holds(struct str text, const char *words)
 {
     size_t n = strlen(words);
 
     for (size_t at = 0; at + n <= text.n; at++) {
         size_t k = 0;
-        while (k < n && lower(text.p[at + k]) == words[k]) {
+        while (k < n && str_lower_char(text.p[at + k]) == words[k]) {
             k++;
         }
         if (k == n) {

@@ -242,7 +242,7 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
         char low[sizeof "ce-" + TRIGGER_EVENT_NAME_MAX + 1] = "";
         struct str name = headers[i].name;
         for (size_t k = 0; k < name.n && k + 1 < sizeof low; k++) {
-            low[k] = name.p[k] >= 'A' && name.p[k] <= 'Z' ? (char)(name.p[k] | 0x20) : name.p[k];
+            low[k] = str_lower_char(name.p[k]);
         }
         struct str lower = { low, name.n < sizeof low ? name.n : sizeof low - 1 };
         if (str_eqs(lower, "content-type")) {

@@ -12,16 +12,11 @@
 #include "common/ids.h"
 #include "common/insist.h"
 
-static char lowercase_char(char c)
-{
-    return c >= 'A' && c <= 'Z' ? (char)(c | 0x20) : c;
-}
-
 static struct str lowercase_text(struct str name, struct buf *out)
 {
     buf_reset(out);
     for (size_t i = 0; i < name.n; i++) {
-        (void)buf_addc(out, lowercase_char(name.p[i]));
+        (void)buf_addc(out, str_lower_char(name.p[i]));
     }
     return buf_str(out);
 }

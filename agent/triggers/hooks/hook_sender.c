@@ -100,7 +100,7 @@ void trigger_hook_write_headers_json(const struct trigger_hook_request *req, boo
         struct str name = str_slice(req->headers[i].name, 0, sizeof low - 1);
         bool again = false;
         for (size_t k = 0; k < name.n; k++) {
-            low[k] = name.p[k] >= 'A' && name.p[k] <= 'Z' ? (char)(name.p[k] | 0x20) : name.p[k];
+            low[k] = str_lower_char(name.p[k]);
         }
         for (size_t k = 0; k < i; k++) {
             again = again || str_ieqs(req->headers[k].name, low);

@@ -83,17 +83,12 @@ int trigger_cron_get_field_max(enum trigger_field f)
     return f == TRIGGER_WEEKDAY ? 6 : fields[f].max;
 }
 
-static char lowercase_char(char c)
-{
-    return c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c;
-}
-
 /* Parses the special days: L, L-3, LW and 15W as day of month; FRIL, 5L and FRI#2 as day of week.
  * Returns false if part is none of these. */
 static bool parse_special_day(enum trigger_field field, struct str part, struct trigger_cron *c)
 {
     const struct field *f = &fields[field];
-    const char last = part.n != 0 ? lowercase_char(part.p[part.n - 1]) : '\0';
+    const char last = part.n != 0 ? str_lower_char(part.p[part.n - 1]) : '\0';
     const struct str front = str_slice(part, 0, part.n - (part.n != 0));
     const ptrdiff_t sharp = str_find(part, '#');
     uint64_t n = 0;
@@ -113,7 +108,7 @@ static bool parse_special_day(enum trigger_field field, struct str part, struct 
         return false;
     }
     if (str_ieqs(part, "l") ||
-        (part.n > 2 && lowercase_char(part.p[0]) == 'l' && part.p[1] == '-' &&
+        (part.n > 2 && str_lower_char(part.p[0]) == 'l' && part.p[1] == '-' &&
          str_u64_in(str_slice(part, 2, part.n), 1, 30, &n) == 0)) {
         c->before_end |= BIT(n);
         return true;
@@ -262,7 +257,7 @@ static bool looks_like_crontab_command(struct str s)
     int unused;
 
     return strchr("/.~$\"'[(", s.p[0]) != NULL ||
-           (lowercase_char(s.p[0]) >= 'a' && lowercase_char(s.p[0]) <= 'z' && s.n > 1 &&
+           (str_lower_char(s.p[0]) >= 'a' && str_lower_char(s.p[0]) <= 'z' && s.n > 1 &&
             !parse_field_value(&fields[TRIGGER_WEEKDAY], str_slice(s, 0, 3), &unused) &&
             s.p[1] != '(' && s.p[1] != '/');
 }
