@@ -15,7 +15,8 @@ enum { TARGET_MAX = 8 * 1024, TRIES_MAX = 20, PAUSE_MS = 250 };
 /* The progress of copying a stream to stdout, so that a broken download can resume. */
 struct stream {
     uint64_t seen; /* bytes written so far */
-    uint32_t crc;  /* of those bytes */
+    uint32_t crc;  /* of those bytes, if needs_crc */
+    bool needs_crc;
     uint64_t skip; /* bytes at the start of this response that were already written */
     bool closed;   /* a write to stdout failed: do not retry */
 };
@@ -35,7 +36,9 @@ static int to_stdout(void *arg, struct str data, struct err *e)
         return err_set(e, rc, "cannot write to stdout");
     }
     s->seen += data.n;
-    s->crc = run_add_to_checksum(s->crc, data);
+    if (s->needs_crc) {
+        s->crc = run_add_to_checksum(s->crc, data);
+    }
     return 0;
 }
 
@@ -48,7 +51,7 @@ static int report_incomplete(uint64_t bytes)
         (unsigned long long)bytes);
 }
 
-/* Copies the response for target to stdout, and counts it in a zeroed *s. resume says that
+/* Copies the response for target to stdout, and counts it in a new *s. resume says that
  * a repeated request gives the same bytes, so a broken download can continue. Returns the exit
  * code. */
 static int copy_counted_stream(struct cli_ctx *ctx, const char *target, bool resume,
@@ -395,7 +398,7 @@ static int follow_output(struct cli_ctx *ctx, const char *run, const char *path,
     const off_t mark = cli_mark_output();
 
     for (;;) {
-        struct stream s = { .seen = 0 };
+        struct stream s = { .needs_crc = seen->is_batch };
         const int code = follow_attempt(ctx, run, path, *attempt, seen, &s);
         if (code == CLI_EXIT_OK && seen->is_batch && seen->attempt == *attempt &&
             strcmp(seen->state, "succeeded") == 0) {
