@@ -202,6 +202,10 @@ void runs_batch_add_progress_to_record(const struct node *n,
                                        struct run *run); /* adds the batch's progress to *run */
 
 /* -- uv_place.c -- */
+/* Describes what a node must have for the run: by its document, its volumes and its image. *ret
+ * points into `texts`, the run and the job. */
+void runs_make_route_request(struct node *n, const struct run *run, const struct job *job,
+                             struct str texts[CAPACITY_TEXTS_MAX], struct route_request *ret);
 /* Handles JOB_FX_PLACE. */
 void runs_place_run(struct node *n, const struct run *run);
 /* Handles JOB_FX_LAUNCH, which follows the decision to place the run on this node. */

@@ -49,9 +49,7 @@ static void preview_placement(struct node *n, const struct run *run, const struc
     struct route_request request;
     struct json_w w;
 
-    capacity_request_of(run, job, texts, &request);
-    runs_mark_differing_volume(n, &request);
-    supply_programs_request(n, run, job, &request);
+    runs_make_route_request(n, run, job, texts, &request);
     runs_add_workers_to_placement(n, job, &request);
     request.batch_waiting = runs_batch_count_waiting(n, run);
     request.size_is_usual = size_is_usual;
@@ -130,9 +128,7 @@ static bool explain_wait_for_node(struct node *n, const struct run *run, const s
     struct route_request request;
     struct route_verdict verdict;
 
-    capacity_request_of(run, job, texts, &request);
-    runs_mark_differing_volume(n, &request);
-    supply_programs_request(n, run, job, &request);
+    runs_make_route_request(n, run, job, texts, &request);
     if (runs_core_can_any_node_run(n->runs->core, &request, &verdict)) {
         return false;
     }

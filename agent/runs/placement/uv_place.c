@@ -247,6 +247,14 @@ static void size_run_again(struct runs_placing *p)
     }
 }
 
+void runs_make_route_request(struct node *n, const struct run *run, const struct job *job,
+                             struct str texts[CAPACITY_TEXTS_MAX], struct route_request *ret)
+{
+    capacity_request_of(run, job, texts, ret);
+    runs_mark_differing_volume(n, ret);
+    supply_programs_request(n, run, job, ret);
+}
+
 static void decide_placement(struct runs_placing *p)
 {
     struct node *n = p->node;
@@ -259,9 +267,7 @@ static void decide_placement(struct runs_placing *p)
                                                                   : RUNS_ABSENT_UNKNOWN };
 
     size_run_again(p);
-    capacity_request_of(&p->run, p->doc->job, texts, &ev.request);
-    runs_mark_differing_volume(n, &ev.request);
-    supply_programs_request(n, &p->run, p->doc->job, &ev.request);
+    runs_make_route_request(n, &p->run, p->doc->job, texts, &ev.request);
     runs_add_workers_to_placement(n, p->doc->job, &ev.request);
     ev.request.batch_waiting = runs_batch_count_waiting(n, &p->run);
     ev.request.image_bytes = supply_bytes(n, image);

@@ -134,9 +134,19 @@ static size_t judge_volume(const struct copy *v, size_t len, bool *ret_differs)
     return count;
 }
 
+static bool has_volume_mount(const struct needs *needs)
+{
+    for (size_t i = 0; needs != NULL && i < needs->mounts_len; i++) {
+        if (needs->mounts[i].cache_bytes == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void runs_mark_differing_volume(const struct node *n, struct route_request *request)
 {
-    if (request->needs == NULL || request->needs->mounts_len == 0) {
+    if (!has_volume_mount(request->needs)) {
         return;
     }
     struct search s = { .request = request, .copies = BUF_INIT(COPIES_BYTES_MAX) };

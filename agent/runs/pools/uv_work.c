@@ -238,9 +238,7 @@ static void write_waiting_kind(struct report *r, struct run *run, const struct j
                                                    .now_us = sys_wall_us() };
 
     (void)learn_size_again(n, run); /* as its placement will */
-    capacity_request_of(run, job, texts, &request);
-    runs_mark_differing_volume(n, &request);
-    supply_programs_request(n, run, job, &request);
+    runs_make_route_request(n, run, job, texts, &request);
     route_failures_mark(learn_model(n), &failures, r->candidates, r->len);
     predict_times(n, run, request.absent, r->candidates, r->len);
     json_w_obj(w);
