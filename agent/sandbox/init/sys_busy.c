@@ -48,12 +48,17 @@ static void visit_ids(const char *path, id_fn *fn, struct search *search)
     (void)closedir(dir);
 }
 
-/* Returns a copy of the process's stdin if that is a pipe, else -1. */
-static int copy_stdin_pipe(int pidfd, struct stat *ret)
+/* If the process's stdin is a pipe, returns a copy of it and sets *ret_inode. Otherwise -1. */
+static int copy_stdin_pipe(int pidfd, ino_t *ret_inode)
 {
     AUTO_FD int input = sandbox_keyed_pidfd_getfd(pidfd, STDIN_FILENO);
+    struct stat st;
 
-    return input >= 0 && fstat(input, ret) == 0 && S_ISFIFO(ret->st_mode) ? fd_take(&input) : -1;
+    if (input < 0 || fstat(input, &st) != 0 || !S_ISFIFO(st.st_mode)) {
+        return -1;
+    }
+    *ret_inode = st.st_ino;
+    return fd_take(&input);
 }
 
 static bool has_socket_with_option(int pidfd, int name, int wanted)
@@ -69,15 +74,31 @@ static bool has_socket_with_option(int pidfd, int name, int wanted)
     return false;
 }
 
+static bool is_server(int pidfd)
+{
+    return has_socket_with_option(pidfd, SO_ACCEPTCONN, 1);
+}
+
+static bool is_server_pipe(const struct search *search, ino_t inode)
+{
+    for (size_t i = 0; i < search->server_pipes_len; i++) {
+        if (search->server_pipes[i] == inode) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Adds the process's stdin to search->server_pipes, if it is a pipe and the process listens. */
 static void note_server_pipe(pid_t id, struct search *search)
 {
-    struct stat st;
+    ino_t inode = 0;
     AUTO_FD int pidfd = sys_pidfd_open(id);
-    AUTO_FD int input = copy_stdin_pipe(pidfd, &st);
+    AUTO_FD int input = copy_stdin_pipe(pidfd, &inode);
 
     if (input >= 0 && search->server_pipes_len < ARRAY_LEN(search->server_pipes) &&
-        has_socket_with_option(pidfd, SO_ACCEPTCONN, 1)) {
-        search->server_pipes[search->server_pipes_len++] = st.st_ino;
+        !is_server_pipe(search, inode) && is_server(pidfd)) {
+        search->server_pipes[search->server_pipes_len++] = inode;
     }
 }
 
@@ -94,24 +115,36 @@ static void check_thread(pid_t id, struct search *search)
  * writer and belongs to no server. */
 static int count_unread_bytes(pid_t id, const struct search *search)
 {
-    struct stat st;
+    ino_t inode = 0;
     AUTO_FD int pidfd = sys_pidfd_open(id);
-    AUTO_FD int input = copy_stdin_pipe(pidfd, &st);
-    struct pollfd p = { .fd = input };
+    AUTO_FD int input = copy_stdin_pipe(pidfd, &inode);
+    struct pollfd hangup = { .fd = input }; /* poll() reports POLLHUP without being asked */
     int unread = 0;
 
-    if (input < 0 || poll(&p, 1, 0) <= 0) {
+    if (input < 0 || is_server_pipe(search, inode) || poll(&hangup, 1, 0) <= 0) {
         return -1;
-    }
-    for (size_t i = 0; i < search->server_pipes_len; i++) {
-        if (search->server_pipes[i] == st.st_ino) {
-            return -1;
-        }
     }
     return ioctl(input, FIONREAD, &unread) == 0 ? unread : 0;
 }
 
-/* The file has the number of times that the process has slept. */
+/* The same for the process or else its nearest ancestor with such a pipe, because a reader's
+ * children work for it, as those of xargs do. */
+static int count_unread_bytes_upwards(pid_t id, const struct search *search)
+{
+    struct sys_proc_stat st;
+
+    for (int i = 0; i < ANCESTORS_CHECKED && id > 1; i++) {
+        const int unread = count_unread_bytes(id, search);
+        if (unread >= 0 || sys_proc_read_stat(id, &st) != 0) {
+            return unread;
+        }
+        id = st.parent;
+    }
+    return -1;
+}
+
+/* The hash changes whenever the process has run, because /proc/ID/status counts its context
+ * switches. */
 static uint64_t hash_status(pid_t id)
 {
     AUTO_BUF struct buf text = BUF_INIT(STATUS_MAX);
@@ -122,23 +155,18 @@ static uint64_t hash_status(pid_t id)
     return map_hash(0, 0, buf_cstr(&text), text.len);
 }
 
-/* A reader's children work for it, as those of xargs do. */
 static void check_process(pid_t id, struct search *search)
 {
-    AUTO_FD int pidfd = sys_pidfd_open(id);
-    struct sys_proc_stat st = { .parent = id };
     char path[32];
-    int unread = -1;
 
     (void)snprintf(path, sizeof path, "/proc/%d/task", id);
     visit_ids(path, check_thread, search);
-    for (int i = 0; i < ANCESTORS_CHECKED && st.parent > 1 && unread < 0; i++) {
-        unread = count_unread_bytes(st.parent, search);
-        if (sys_proc_read_stat(st.parent, &st) != 0) {
-            break;
-        }
+    const int unread = count_unread_bytes_upwards(id, search);
+    if (unread < 0) {
+        return;
     }
-    if (unread < 0 || has_socket_with_option(pidfd, SO_ACCEPTCONN, 1)) {
+    AUTO_FD int pidfd = sys_pidfd_open(id);
+    if (is_server(pidfd)) {
         return;
     }
     search->work.reader = id;
@@ -159,9 +187,9 @@ struct sandbox_work sandbox_find_work(void)
 
 static void kill_unless_reader(pid_t id, struct search *search)
 {
-    struct stat st;
+    ino_t inode = 0;
     AUTO_FD int pidfd = sys_pidfd_open(id);
-    AUTO_FD int input = copy_stdin_pipe(pidfd, &st);
+    AUTO_FD int input = copy_stdin_pipe(pidfd, &inode);
 
     if (input < 0) {
         (void)sys_pidfd_signal(pidfd, SIGKILL);
