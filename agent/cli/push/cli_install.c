@@ -14,6 +14,8 @@ __asm__(".pushsection .rodata\n"
         ".byte 0\n"
         ".popsection\n");
 
+#define NEXT_LINE(text) "\n" text
+#define TEXT_LOCK_LINES CLI_INSTALL_TEXT_LOCKS(NEXT_LINE)
 #define FIND_PYTHON "python=$(command -v python3 || echo python)\n"
 /* The program is run from /tmp, so that no module of the folder hides one that it imports. */
 #define RUN_PYTHON(tool) \
@@ -26,11 +28,8 @@ static const struct cli_install_tool tools[] = {
      * that has no lock beside it. */
     [PIP] = { .name = "pip",
               .lists = { "requirements.txt", "pyproject.toml" },
-              .inputs =
-                  "pyproject.toml\nuv.toml\npdm.toml\n"
-                  "uv.lock\npoetry.lock\npdm.lock\nPipfile.lock\nrequirements.lock\npylock.toml\n"
-                  "requirements-lock.txt\nrequirements_lock.txt\nrequirements.lock.txt\n"
-                  "requirements.txt.lock",
+              .inputs = "pyproject.toml\nuv.toml\npdm.toml\n"
+                        "uv.lock\npoetry.lock\npdm.lock\nPipfile.lock\npylock.toml" TEXT_LOCK_LINES,
               .locks = { "requirements.txt" },
               .script = FIND_PYTHON
               "if $python -c 'import sys; sys.exit(sys.version_info >= (3, 6))'; then\n"

@@ -8,6 +8,15 @@
 #include "agent/cli/push/cli_folder.h"
 #include "common/json.h"
 
+/* The names of lock files in the format of requirements.txt. install_python.py has the same list as
+ * TEXT_LOCKS. */
+#define CLI_INSTALL_TEXT_LOCKS(ROW) \
+    ROW("requirements.lock") \
+    ROW("requirements-lock.txt") \
+    ROW("requirements_lock.txt") \
+    ROW("requirements.lock.txt") \
+    ROW("requirements.txt.lock")
+
 /* A package manager that one word names. */
 struct cli_install_tool {
     const char *name;

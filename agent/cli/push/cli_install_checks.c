@@ -8,9 +8,7 @@
 enum { FILE_BYTES_MAX = 64 * 1024 * 1024, PARENTS_MAX = 8 };
 
 #define TEXT_LOCK(file) \
-    { \
-        "pip uv", file, .export = "grep -v '^-e file:.$' " file " > requirements.txt" \
-    }
+    { "pip uv", file, .export = "grep -v '^-e file:.$' " file " > requirements.txt" },
 #define MAKE_PATHS_RELATIVE " && sed -i \"s|.*file://$(pwd -P)|.|\" requirements.txt"
 #define SET_COMMAND "set code.install.command"
 /* As for the word npm, the script "prepare" is not run. */
@@ -35,11 +33,7 @@ static const struct foreign_lock {
     { "pip uv", "pdm.lock",
       .export = "pdm export --prod --no-hashes -o requirements.txt" MAKE_PATHS_RELATIVE },
     { "pip uv", "Pipfile.lock", .export = "pipenv requirements > requirements.txt" },
-    TEXT_LOCK("requirements.lock"),
-    TEXT_LOCK("requirements-lock.txt"),
-    TEXT_LOCK("requirements_lock.txt"),
-    TEXT_LOCK("requirements.lock.txt"),
-    TEXT_LOCK("requirements.txt.lock"),
+    CLI_INSTALL_TEXT_LOCKS(TEXT_LOCK) /* a row for each */
     { "pip uv", "pylock.toml",
       .cure = "export it as requirements.txt for the word pip, or " SET_COMMAND },
     { "pip uv", "pixi.lock", .cure = SET_COMMAND },
