@@ -178,10 +178,12 @@ struct node {
     struct token_uses *token_uses;
     /* The local user whom the API or gossip has refused last. */
     struct node_refused_user {
-        uint32_t uid;
+        uint32_t uid;  /* NODE_USER_UNKNOWN: no user held the client's socket */
         int64_t at_us; /* 0: nobody was refused */
     } refused_user;
 };
+
+#define NODE_USER_UNKNOWN UINT32_MAX
 
 extern const struct node_part base_part;
 

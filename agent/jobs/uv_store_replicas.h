@@ -21,9 +21,10 @@ struct job_placement {
     uint8_t replica_nodes_len;
     bool owner_lost_disk; /* a replica whose owner may not have the run any more */
     bool open_outbox;     /* a replica whose outbox still has waiting entries */
-    bool open_root;    /* a step, or a run of an ended step, whose root's outbox has such entries */
-    bool unsent_files; /* the owner of a former own run, or an own run's replicas, lack large files
-                        */
+    bool open_root; /* a step, or a run of an ended step, whose root's outbox has such entries */
+    /* Large files still have to be sent: of an own run to its replica nodes, or of a former own run
+     * to its new owner. */
+    bool unsent_files;
 };
 
 struct job_placements {

@@ -26,7 +26,8 @@ struct position {
 };
 
 struct sandbox_mask {
-    /* By the slot of a piece's first bytes: bit i says that a piece has SANDBOX_MASK_MIN + i. */
+    /* A filter, indexed by compute_slot() of a text's first bytes. Bit i is set if a piece in that
+     * slot has a length of SANDBOX_MASK_MIN + i. */
     uint32_t lengths[1 << SLOT_BITS];
     struct buf hashes; /* a uint64_t for each piece */
     bool is_sorted;
@@ -137,7 +138,9 @@ static void add_text(struct sandbox_mask *m, struct str text)
     }
 }
 
-/* A plain word or host name, as in LOG_LEVEL=information, counts only if its name says so. */
+/* Adds the value of NAME=VALUE. A value of only lower-case letters and ".-_/ ", such as
+ * "information" or a host name, would hide ordinary words in the log. So it is added only if NAME
+ * matches SECRET_NAMES. */
 static void add_value(struct sandbox_mask *m, struct str name, struct str value)
 {
     char lower[2 * PIECE_MAX];
@@ -180,7 +183,7 @@ static void add_values(struct sandbox_mask *m, struct str line)
             continue;
         }
         line = str_trim(line);
-        if (is_first && find_byte(line, "\"'{[", true) != 0) { /* it may fill the line */
+        if (is_first && find_byte(line, "\"'{[", true) != 0) { /* a value with blanks, unquoted */
             struct str comment = line;
             const size_t cut = skip_past(&comment, " #") ? comment.n + 1 : 0;
             add_value(m, name, str_trim(str_slice(line, 0, line.n - cut)));

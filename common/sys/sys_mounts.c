@@ -57,8 +57,8 @@ int sys_mounts_check_fstab(const char *path, bool also_below, struct err *e)
     return rc;
 }
 
-/* Cuts the last component off a path. Returns false if only the root would be left. */
-static bool go_up(char *path)
+/* Turns "/a/b" into "/a". Returns false, and changes nothing, for "/a" and "/". */
+static bool shorten_to_parent(char *path)
 {
     char *slash = strrchr(path, '/');
 
@@ -69,7 +69,7 @@ static bool go_up(char *path)
     return true;
 }
 
-static bool is_empty(const char *path)
+static bool is_empty_directory(const char *path)
 {
     DIR *dir = opendir(path);
     const struct dirent *entry = NULL;
@@ -83,8 +83,9 @@ static bool is_empty(const char *path)
     return entry == NULL;
 }
 
-/* A clone of the parent's mount has no submounts, so it shows the covered directory. One that has
- * files stays unmarked, because another mount namespace may be using it. */
+/* Marks the directory that the mount at `point` hides. A clone of the parent's mount has no
+ * submounts, and so shows that directory. A directory with files stays unmarked, because another
+ * mount namespace may be using it. */
 static void mark_covered_directory(const char *point)
 {
     const char *name = strrchr(point, '/') + 1;
@@ -93,7 +94,7 @@ static void mark_covered_directory(const char *point)
     (void)snprintf(path, sizeof path, "%.*s", (int)(name - point), point);
     AUTO_FD int tree = open_tree(AT_FDCWD, path, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC);
     (void)snprintf(path, sizeof path, "/proc/self/fd/%d/%.255s", tree, name);
-    if (tree >= 0 && is_empty(path)) {
+    if (tree >= 0 && is_empty_directory(path)) {
         (void)lsetxattr(path, MARK, "1", 1, XATTR_CREATE);
     }
 }
@@ -105,7 +106,7 @@ static bool resolve_existing(const char *path, char ret[PATH_MAX])
     bool more = str_copy(existing, sizeof existing, str_of(path)) == 0;
 
     while (more && realpath(existing, ret) == NULL) {
-        more = go_up(existing);
+        more = shorten_to_parent(existing);
     }
     return more;
 }
@@ -114,7 +115,7 @@ void sys_mounts_mark(const char *path)
 {
     char real[PATH_MAX];
 
-    for (bool more = resolve_existing(path, real); more; more = go_up(real)) {
+    for (bool more = resolve_existing(path, real); more; more = shorten_to_parent(real)) {
         if (sys_mounts_inspect(real) == SYS_MOUNTS_MOUNTED) {
             mark_covered_directory(real);
         }
@@ -130,7 +131,7 @@ int sys_mounts_check(const char *path, struct err *e)
         return rc;
     }
     rc = sys_mounts_check_fstab(real, false, e);
-    for (bool more = true; rc == 0 && more; more = go_up(real)) {
+    for (bool more = true; rc == 0 && more; more = shorten_to_parent(real)) {
         if (sys_mounts_inspect(real) == SYS_MOUNTS_UNMOUNTED && getxattr(real, MARK, NULL, 0) > 0) {
             rc = err_say(e, -ENODEV,
                          "'%.100s' is not mounted: mount it or, if its disk is gone for good, "

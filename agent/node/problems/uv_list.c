@@ -184,7 +184,7 @@ static void report_proxy(struct node *n, const struct problem_sink *sink)
     }
 }
 
-/* A refusal is listed for a day, so that that of a nightly script is seen. */
+/* A refusal is listed for a day, so that the operator also sees that of a nightly script. */
 static void report_refused_user(struct node *n, const struct problem_sink *sink)
 {
     const int64_t listed_us = INT64_C(86400) * 1000000;

@@ -30,7 +30,4 @@ void node_acknowledge_problem(struct node *n, struct str job, enum problem_code 
 /* Records that a request came with this token, which may have expired. */
 void node_note_token_use(struct node *n, const struct token *t);
 
-/* In node.refused_user: no user held the client's socket. */
-#define NODE_USER_UNKNOWN UINT32_MAX
-
 #endif

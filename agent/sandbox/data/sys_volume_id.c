@@ -33,8 +33,9 @@ static bool read_attribute(const char *path, uint64_t birth_us, char dst[TEXT_CA
            (made_for_us == birth_us || made_for_us == 0 || birth_us == 0);
 }
 
-static bool provide_attribute(const char *path, bool may_write, uint64_t birth_us,
-                              char dst[TEXT_CAP])
+/* Reads the attribute, after writing it if it is missing or was copied from another directory. */
+static bool read_or_create_attribute(const char *path, bool may_write, uint64_t birth_us,
+                                     char dst[TEXT_CAP])
 {
     if (read_attribute(path, birth_us, dst)) {
         return true;
@@ -62,9 +63,9 @@ static bool identify_directory(const struct volume *v, const char *path, const c
             ? (uint64_t)st.stx_btime.tv_sec * 1000000 + st.stx_btime.tv_nsec / 1000
             : 0;
     uint64_t device = 0;
-    if (!provide_attribute(path, !v->read_only, birth_us, text)) {
+    if (!read_or_create_attribute(path, !v->read_only, birth_us, text)) {
         if (v->is_shared) {
-            return false; /* the operator's word is all that is known */
+            return false; /* [volumes] says `shared`, and nothing here can check that */
         }
         if (strchr(source, ':') != NULL || str_starts(str_of(source), "//")) {
             origin = source; /* a file server's export */
@@ -103,7 +104,8 @@ void sandbox_volume_identify(const struct volume *v, const char *path, struct vo
     if (!identify_directory(v, path, state->source, &id)) {
         return;
     }
-    /* A sum, because the nodes may have mounted in any order. */
+    /* The submounts' hashes are added up, so that the id does not depend on the order in which a
+     * node has mounted them. */
     for (struct str point, source; take_submount(&rest, &point, &source);) {
         uint64_t below = 0;
         if (!has_mount_at(rest, point)) { /* or else a later mount covers this one */

@@ -57,8 +57,8 @@ void sandbox_volume_recall(const struct volume *v, const char *data_dir, struct 
     if (str_eq(json_slice(json_root(ret->record), "path"), v->path)) {
         (void)str_copy(ret->id, sizeof ret->id, json_slice(json_root(ret->record), "id"));
     } else {
-        ret->record =
-            json_free(ret->record); /* the operator has given the name to another directory */
+        /* The operator has given the name to another directory. */
+        ret->record = json_free(ret->record);
     }
 }
 

@@ -24,7 +24,7 @@ struct found {
     enum mount_ids ids;
     struct volume_state state;
     struct err out;    /* why jobs cannot have the volume; code 0: they can */
-    bool is_held_back; /* out because this is a runner */
+    bool is_held_back; /* `out` is set because a runner offers no writable local volume */
     bool is_exposed;   /* the host's users could run a set-uid file that a job has left */
 };
 
@@ -84,7 +84,8 @@ static int find_socket(int dir, const struct volume_host *host, struct err *e)
     return rc;
 }
 
-static const char *name_submounts(const struct found *f)
+/* Returns the words that follow "its file system" in a message. */
+static const char *mention_submounts(const struct found *f)
 {
     return f->state.has_submounts ? ", or one that is mounted below it," : "";
 }
@@ -100,7 +101,7 @@ static int choose_plain(struct found *f, const struct volume_host *host, bool al
     return err_say(&f->out, -ENOTSUP,
                    "its file system%s has no id-mapped mounts: add read-only, or ids=server for "
                    "an NFS export that gives all writers one id",
-                   name_submounts(f));
+                   mention_submounts(f));
 }
 
 static int choose_ids(struct found *f, int dir, const struct volume_host *host)
@@ -115,7 +116,7 @@ static int choose_ids(struct found *f, int dir, const struct volume_host *host)
                    ? 0
                    : err_say(&f->out, -ENOTSUP,
                              "its file system%s has no id-mapped mounts, which ids=host needs",
-                             name_submounts(f));
+                             mention_submounts(f));
     }
     const bool all_ids = !f->v.has_owner && (!f->v.read_only || is_storage(host, st.st_uid));
     f->ids = all_ids ? MOUNT_IDS_ALL : MOUNT_IDS_ONE;
@@ -231,7 +232,8 @@ static void write_volume(struct json_w *w, const struct found *f)
         json_w_key(w, "mounts");
         json_w_raw(w, buf_str(&f->state.mounts));
     }
-    /* Also of a volume that is out, so that another node's copy does not take its place. */
+    /* An unavailable volume keeps its id too. Otherwise its runs would go to another node that has
+     * a different directory under the same name. */
     if (f->state.id[0] != '\0' && !f->is_held_back) {
         json_kv_cstr(w, "id", f->v.is_per_node ? VOLUME_PER_NODE : f->state.id);
     }

@@ -587,10 +587,12 @@ static void init_serve_terminal(struct init *in)
     }
 }
 
-/* A reader that has taken all its input may sleep between two lines. */
+/* What init has seen of the readers (struct sandbox_work). A reader that has taken all its input
+ * may only be sleeping between two lines. */
 struct reading {
-    uint64_t idle_us; /* after a sleep of this length it counts as idle */
-    uint64_t hash, changed_us;
+    uint64_t idle_us; /* readers that have not run for so long count as idle */
+    uint64_t hash;    /* the last readers_hash */
+    uint64_t changed_us;
 };
 
 /* Waits until no process works. Returns 0, or one that still does at until_us. One look is not
