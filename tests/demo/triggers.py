@@ -259,7 +259,7 @@ def kinds(c, story):
     secret = os.urandom(8).hex()
     c[0].cli("secret", "set", "db", stdin=secret.encode())
     c.apply("reads", 'sha256sum < $AGENT_SECRETS_DIR/db; stat -c %a $AGENT_SECRETS_DIR/db; '
-            f'env | grep -c {secret[:8]}"{secret[8:]}"', secrets=["db"])
+            f'env | grep -c {secret[:8]}"{secret[8:]}" || true', secrets=["db"])
     run = faults.trigger(c[2], "reads")
     c.ended("reads")
     digest, mode, in_env = c.output(run).replace("  -", "").split()
@@ -385,10 +385,10 @@ def split(c, story):
                              if cut <= seconds_of(r["scheduled_at"]) <= healed)
     story.tell("a cut, n0 | n1 n2",
                f"each side holds the other dead after {cut - begin:.0f} s; in 10 s from then on "
-               f"n0 fires {by['n0']} times, n1 n2 {by['n1 n2']} times", len(by) == 2)
-    # At most once on each side, and no more of it after the healing.
+               f"n0 fires {by['n0']} times, n1 n2 {by['n1 n2']} times", set(by) == {"n1 n2"})
+    # At most once on each side, and only until n0 has noticed that it is a minority.
     most = max(collections.Counter(r["scheduled_at"] for r in runs.values()).values())
-    late = [t for t in doubled if t > healed + EVERY]
+    late = [t for t in doubled if t > cut]
     story.tell("the schedule's firings after healing",
                f"{n} planned, {len(missed)} missed, {len(doubled)} doubled"
                + (f" ({clock(doubled[0])} to {clock(doubled[-1])})" if doubled else "")
