@@ -111,9 +111,6 @@ class Node:
     there."""
 
     binary = AGENT  # a test may give a node another one, from its next start on
-    # Many tests kill most of their nodes, and go on with the rest. Those of splits name the
-    # setting, or use managed.py, whose nodes have the default.
-    waits_in_splits = False
 
     def __init__(self, namespace=None, **settings):
         self.namespace = namespace
@@ -135,9 +132,7 @@ class Node:
     # -- the daemon
 
     def start(self, wait=True, env=None):
-        goes_on = self.binary == AGENT and not self.waits_in_splits
-        settings = {**({"cluster.minority_wait": "0s"} if goes_on else {}), **self.settings}
-        args = self.inside(self.binary, "serve", *(f"--{k}={v}" for k, v in settings.items()))
+        args = self.inside(self.binary, "serve", *(f"--{k}={v}" for k, v in self.settings.items()))
         with open(self.log_path, "ab") as log:
             self.process = patience.Process(args, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                                             env={**os.environ, **(env or {})})

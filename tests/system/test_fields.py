@@ -206,6 +206,7 @@ def test_every_field_arrives_and_its_runs_outlive_their_owner(pair):
         runs[field] = once.json()["id"]
     faults.kill_both(a)
     wait_states(b, {"n0": "dead"})
+    b.cli("nodes", "activate", "n1")  # as the second of two, it starts no run with a limit
     if pathlib.Path("/proc/sys/net/ipv4/ip_forward").read_text() == "0\n":
         for run in runs.pop("network"), runs.pop("egress"):  # they wait for a node with nat
             wait_for(lambda: b.http("GET", f"/v1/runs/{run}").json().get("epoch") == 2)

@@ -189,6 +189,8 @@ def test_a_cluster_sends_once_and_outlives_its_sender(make_node, image_tar, rece
         assert len(find_lines(chat, part)) == 1
     await_notice(other, "callback_refused/a/0", open=True, differs_s=0)
     assert not find_lines(chat, f"Ended: `{name}")
+    # The second of two nodes starts no run with retries.max 0.
+    other.cli("nodes", "activate", other.settings["node.name"])
     run_job(other, "b")
     await_line(chat, "Ended: `b failed")
 

@@ -10,7 +10,7 @@ import pytest
 import faults
 from conftest import IMAGE, wait_for, wait_until
 from faults import shell, trigger
-from members import cluster, wait_states
+from members import cluster, wait_not_ready, wait_states
 
 MIB = 1024 * 1024
 
@@ -297,6 +297,8 @@ def test_what_was_learned_outlives_any_node(make_node, image_tar):
     wait_until("the restarted node knows what the dead one measured", lambda: told(a) == 8)
     wait_until("it has caught up", lambda: a.http("GET", "/readyz").status == 200)
     b.kill()
+    wait_not_ready(a, "catching_up")  # as a minority
+    a.cli("nodes", "activate", "n0")
     run = a.wait_run(trigger(a, "quick"))
     assert (run["state"], run["node"]) == ("succeeded", "n0")
     placement = json.loads(a.http("GET", f"/v1/runs/{run['id']}/placement").body)

@@ -33,13 +33,18 @@ def three(tmp_path_factory):
         c.close()
 
 
+def start_stopped_nodes(nodes):
+    """All at once, because the others wait for the node that stopped last."""
+    stopped = [node.start(wait=False) for node in nodes if node.process.poll() is not None]
+    for node in stopped:
+        node.wait_ready()
+    nodes.whole()
+
+
 @pytest.fixture
 def cluster(three):
     """It is whole again, whatever the last test did to it."""
-    for node in three:
-        if node.process.poll() is not None:
-            node.start()
-    three.whole()
+    start_stopped_nodes(three)
     return three
 
 
@@ -59,9 +64,7 @@ def job(cluster):
             "GET", f"/v1/jobs/{j.name}/placement").json().get("candidates", [])) == len(NAMES))
         return j
     yield make
-    for node in cluster:
-        if node.process.poll() is not None:
-            node.start()
+    start_stopped_nodes(cluster)
     for j in made:
         j.remove()
 

@@ -50,8 +50,6 @@ LONG = "for i in $(seq 1 $N); do echo $AGENT_ATTEMPT.$i; sleep 0.1; done"
 class Member(Node):
     """Of a closed cluster: whoever asks it shows a token, over TLS."""
 
-    waits_in_splits = True
-
     def __init__(self, context, env, **settings):
         super().__init__(**settings)
         self.context, self.env, self.kept = context, env, threading.local()
@@ -541,7 +539,7 @@ def test_a_small_cluster_is_upgraded_under_load(make_node, image_tar, count):
             goal = len(load.accepted) + 10
             wait_until("more runs are accepted", lambda goal=goal: len(load.accepted) >= goal, 60)
             leave(node)
-            node.binary, node.waits_in_splits = AGENT, True
+            node.binary = AGENT
             node.start()
             await_formed(nodes)
     finally:
