@@ -41,6 +41,7 @@ install: $(B)/agent $(DOCS)
 	@mkdir -p $(DESTDIR)$(PREFIX)/lib/systemd/system
 	sed 's,@PREFIX@,$(PREFIX),' packaging/agent.service.in \
 		> $(DESTDIR)$(PREFIX)/lib/systemd/system/agent.service
+	install -m 644 packaging/agent-shutdown.service $(DESTDIR)$(PREFIX)/lib/systemd/system
 	test -e $(DESTDIR)$(SYSCONFDIR)/agent/conf.d || install -d $(DESTDIR)$(SYSCONFDIR)/agent/conf.d
 	@# The part of a node that meets the network runs as this user. Packages make their own.
 	@test -n "$(DESTDIR)" || test "$$(id -u)" -ne 0 || id -u agent >/dev/null 2>&1 || \

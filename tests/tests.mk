@@ -11,6 +11,7 @@
 #   make system [K=expression] [FILES=paths] [PART=core|rest|heavy] [MARKS=expression]   pytest against build/agent
 #   make system SAN=address|thread     the same with a sanitized agent process
 #   make system-address system-thread  the part of that which stresses the event loop
+#   make systemd-root                  what tests/system/systemd boots; without it those tests skip (root)
 #   make upgrade                       a rolling upgrade from the release before, under load (root)
 #   make upgrade-old                   the data of the releases before that (root)
 #   make upgrade-all                   both, side by side (root)
@@ -307,6 +308,15 @@ $(B)/san/agent-process $(B)/tsan/agent-process: $(B)/%/agent-process: $(B)/%/age
 	@$(LINK_$*) -Wl,--wrap=sandbox_agent_confine,--wrap=syscall -o $@ $^ \
 		$(LIBS_mixed)
 	@chmod 755 $@
+
+# What tests/system/systemd boots: a root of Debian with systemd, and the package.
+.PHONY: systemd-root
+systemd-root: $(B)/systemd/root.tar deb
+	@cp $(B)/agent_*_$(ARCH).deb $(B)/systemd/agent.deb
+$(B)/systemd/root.tar:
+	@mkdir -p $(@D)
+	@packaging/debian-root --variant=essential --include=systemd,systemd-sysv,adduser \
+		--dpkgopt='path-exclude=/usr/share/locale/*' --dpkgopt='path-exclude=/usr/share/doc/*' $@
 
 # These tests mostly wait, so single tests run side by side.
 .PHONY: upgrade upgrade-old upgrade-all

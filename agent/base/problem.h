@@ -34,6 +34,8 @@
     ROW(MEMBER_OUTDATED, "member_outdated", NODE, WARNING, PROBLEM_HELP_LOG) \
     ROW(GOSSIP_MISMATCH, "gossip_mismatch", NODE, WARNING, PROBLEM_HELP_LOG) \
     ROW(SETTINGS_CONFLICT, "settings_conflict", NODE, CRITICAL, PROBLEM_HELP_DOCTOR) \
+    ROW(RELOAD_REFUSED, "reload_refused", NODE, CRITICAL, \
+        "mend the file, then systemctl reload agent on {}") \
     ROW(SECRETS_KEY, "secrets_key", NODE, CRITICAL, "agent secret ls") \
     ROW(DISK_FULL, "disk_full", NODE, CRITICAL, "agent images prune on {}") \
     ROW(MEMORY_TAKEN, "memory_taken", NODE, INFO, "top -o %MEM on {}") \

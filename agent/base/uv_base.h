@@ -134,6 +134,7 @@ struct node {
     const struct node_part *const *parts;
     uint64_t started_ms;
     struct log_limit warnings; /* the rate limit of base_may_warn() */
+    struct err refused_reload; /* why the last SIGHUP changed nothing; its code is 0 if it did */
     bool ready, draining, closing;
     bool loading; /* ready, but the triggers are still being read: clients get "starting" */
 

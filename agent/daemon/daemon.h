@@ -52,6 +52,10 @@ int daemon_finder_start(const struct settings *s, struct err *e);
  * (sys_pid1.c). */
 int daemon_leave_pid1(struct err *e);
 
+/* sys_owner.c: gives the files of a former node.user in the data directory to the present one. Does
+ * nothing while another node runs there. */
+int daemon_give_data_to_user(const struct settings *s, struct err *e);
+
 /* The main functions of `agent serve`, `agent dev` and the agent process. They return the exit
  * status. */
 int daemon_dev(const struct daemon_options *opt);

@@ -421,7 +421,8 @@ static int start(const struct daemon_options *opt, struct settings *s,
     (void)str_copy(said, sizeof(said), str_of(s->node.data_dir));
     config->data_dir_said = said;
     if ((rc = data_dir_check_disks(s, e)) != 0 || (rc = data_dir_resolve(s, e)) != 0 ||
-        (rc = data_dir_reach(s, e)) != 0) {
+        (rc = data_dir_reach(s, e)) != 0 ||
+        (!s->is_rootless && (rc = daemon_give_data_to_user(s, e)) != 0)) {
         return rc;
     }
     if ((rc = enrol(s, e)) != 0 || (rc = daemon_finder_start(s, e)) != 0) {

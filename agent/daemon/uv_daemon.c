@@ -53,7 +53,7 @@ struct daemon {
     uv_loop_t uv;
     struct loop loop;
     struct loop_owner owner;
-    uv_signal_t term, intr, quit, hup, usr1, usr2;
+    uv_signal_t term, intr, quit, hup, usr1, usr2, power;
     struct settings settings;
     struct daemon_root root;
     int socket_diag;                /* common/sys/sys_socket_owner.h */
@@ -100,6 +100,7 @@ static void node_closed(void *arg)
     loop_handle_close(&d->owner, (uv_handle_t *)&d->hup);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->usr1);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->usr2);
+    loop_handle_close(&d->owner, (uv_handle_t *)&d->power);
     /* Ignore the two signals from now on: without a handler they would kill the process during its
      * exit. */
     (void)signal(SIGHUP, SIG_IGN);
@@ -251,6 +252,17 @@ static void on_idle(void *arg)
     }
 }
 
+/* Exits without a good-bye, so the node keeps its vote. */
+static void exit_as_member(void *arg)
+{
+    struct daemon *d = arg;
+
+    if (!d->closing) {
+        fitness_announce_exit(d->node);
+    }
+    close_all(d, 0, 0);
+}
+
 /* Handles SIGQUIT, and SIGUSR2, which announces a restart and so never starts a leave. */
 static void on_quit(uv_signal_t *h, int signum)
 {
@@ -268,10 +280,26 @@ static void on_quit(uv_signal_t *h, int signum)
     }
     log_info("%s: exiting; active runs continue, and the agent adopts them at its next start",
              signum == SIGQUIT ? "SIGQUIT" : "SIGUSR2");
-    if (!d->closing) {
-        fitness_announce_exit(d->node);
+    exit_as_member(d);
+}
+
+/* Handles SIGPWR, which announces the machine's shutdown. The runs end as at SIGTERM. */
+static void on_power(uv_signal_t *h, int signum)
+{
+    struct daemon *d = h->data;
+
+    if (d->stopping || d->closing || leaves_on_stop(d)) {
+        return;
     }
-    close_all(d, 0, 0);
+    d->draining = d->stopping = true;
+    if (d->leaving) {
+        hand_over(d, d->settings.sandbox.grace_ms);
+        return;
+    }
+    log_info("SIGPWR: the machine shuts down; active runs get %llu ms to finish",
+             (unsigned long long)d->settings.sandbox.grace_ms);
+    runs_drain_node(d->node, d->settings.sandbox.grace_ms,
+                    runs_is_node_drained(d->node) ? on_drained : exit_as_member, d);
 }
 
 /* Loads the API tokens from auth.tokens_file. *ret is NULL if the node requires no tokens. With
@@ -443,8 +471,10 @@ static void on_hup(uv_signal_t *h, int signum)
     }
     if (reload(d, &taken, &kept, &tokens, &e) != 0) {
         log_error("SIGHUP: configuration and tokens were not reloaded: %s", err_text(&e));
+        d->node->refused_reload = e;
         return;
     }
+    d->node->refused_reload = (struct err){ .code = 0 };
     size_t known = tokens != NULL ? token_table_len(tokens) : 0;
     api_set_tokens(d->api, tokens);
     tokens = NULL;
@@ -845,6 +875,7 @@ int daemon_agent(int argc, char **argv)
     signal_on(&d, &d.hup, SIGHUP, on_hup);
     signal_on(&d, &d.usr1, SIGUSR1, on_usr1);
     signal_on(&d, &d.usr2, SIGUSR2, on_quit);
+    signal_on(&d, &d.power, SIGPWR, on_power);
     (void)uv_run(&d.uv, UV_RUN_DEFAULT);
     loop_close(&d.loop);
     (void)uv_run(&d.uv, UV_RUN_DEFAULT);

@@ -355,9 +355,10 @@ static int advertised(const struct gossip_shell *s, const struct gossip_addr *bo
     }
     if (gossip_sock_source(&to, ret) != 0 &&
         (bound->len != 16 || gossip_sock_source(&far_ipv6, ret) != 0)) {
-        *ret = (struct gossip_addr){ .ip = { 127, 0, 0, 1 }, .len = 4 };
-        log_warn("gossip: no address of this machine that others could reach: set "
-                 "gossip.advertise");
+        /* The start is repeated, and DHCP may have answered by then. */
+        return err_say(e, -ENETUNREACH,
+                       "this machine has no default route, and so no address for other nodes: wait "
+                       "for its network, or set gossip.advertise");
     }
     ret->port = bound->port;
     return 0;

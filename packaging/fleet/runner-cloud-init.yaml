@@ -29,8 +29,9 @@ write_files:
     permissions: "0755"
     content: |
       #!/bin/sh
-      # systemd runs this after each stop of the agent. 10 is the exit status of an idle runner.
-      [ "$EXIT_STATUS" = 10 ] || exit 0
+      # systemd runs this after each stop of the agent. An idle runner exits with 10, and one with a
+      # refused token or wrong settings with 2.
+      [ "$EXIT_STATUS" = 10 ] || [ "$EXIT_STATUS" = 2 ] || exit 0
       # Remove this machine and lower the group's size, or the group replaces the machine. Such as:
       # aws autoscaling terminate-instance-in-auto-scaling-group --should-decrement-desired-capacity --instance-id "$(cloud-init query v1.instance_id)"
       systemctl --no-block poweroff

@@ -65,6 +65,7 @@ while read -r wanted; do
 done <<'LIST'
 -rwxr-xr-x root/root ./usr/bin/agent
 -rw-r--r-- root/root ./lib/systemd/system/agent.service
+-rw-r--r-- root/root ./lib/systemd/system/agent-shutdown.service
 -rw-r--r-- root/root ./usr/share/agent/agent.conf
 -rw-r--r-- root/root ./usr/share/agent/job.schema.json
 -rw-r--r-- root/root ./usr/share/doc/agent/agent.conf.example

@@ -38,7 +38,7 @@ CHECK = Plan(
     second=[Step("unit", "unit PART=core", "unit.json")])
 
 MORE = Plan(
-    build=Step("build", "build-system previous-if-known"),
+    build=Step("build", "build-system previous-if-known systemd-root"),
     first=[
         Step("system", "system PART=rest MARKS='not speed'", "system.xml"),
         Step("speed", "system PART=rest MARKS=speed WORKERS=2", "system.xml"),

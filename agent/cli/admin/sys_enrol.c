@@ -231,6 +231,10 @@ static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, s
     struct err logged = { .code = 0 };
 
     for (unsigned pause_s = 1;; pause_s += pause_s < PAUSE_MAX_S ? 1 : 0) {
+        /* systemd would end a long start and repeat it, so that the idle time would never pass. */
+        if (seconds == 0 && a->settings->cluster.leave_when_idle_ms != UINT64_MAX) {
+            (void)sys_sd_notify("EXTEND_TIMEOUT_USEC=600000000");
+        }
         const int rc = sys_child_call(a->settings->node.user, ask_as_user, a, out, e);
         if (rc == -EINVAL || rc == -EACCES) {
             return e->code = -EINVAL;

@@ -120,6 +120,17 @@ static void report_second_half(struct node *n, const struct problem_sink *sink)
     }
 }
 
+static void report_refused_reload(struct node *n, const struct problem_sink *sink)
+{
+    const char *name = n->settings.node.name;
+
+    if (n->refused_reload.code != 0) {
+        problem_report(sink, make_node_problem(PROBLEM_RELOAD_REFUSED, name, 0),
+                       "%s keeps its former settings and tokens: %s", name,
+                       err_text(&n->refused_reload));
+    }
+}
+
 static void report_warnings(const struct node *n, const char *node, unsigned bits,
                             const struct problem_sink *sink)
 {
@@ -368,6 +379,7 @@ static const struct {
 } sources[] = {
     { report_own_fitness, NODE_PROBLEMS_OWN },
     { report_second_half, NODE_PROBLEMS_OWN },
+    { report_refused_reload, NODE_PROBLEMS_OWN },
     { report_doubt, NODE_PROBLEMS_OWN },
     { report_own_warnings, NODE_PROBLEMS_OWN },
     { report_mismatch, NODE_PROBLEMS_OWN },

@@ -27,11 +27,6 @@
 
 enum { PIPE_BYTES = 1 << 20, OOM_GRACE_US = 50000, JOB_STACK = 128 * 1024 };
 
-/* A machine shutdown sends SIGTERM to all processes. A job that ends within this time after that
- * is taken to have been ended by the shutdown, even with exit code 0: many programs save their
- * state at SIGTERM and report success. */
-enum { SHUTDOWN_US = 90 * 1000000 };
-
 /* init reports STARTED to the launcher this long after the job's exec, so that a very short run
  * needs only one message. */
 enum { REPORT_AFTER_US = 1000 };
@@ -58,7 +53,7 @@ struct init {
     uint64_t deadline_us; /* 0: none */
     uint64_t kill_us;     /* when SIGKILL follows the stop signal; 0: not stopping */
     uint64_t all_us;      /* when all remaining processes get the stop signal; 0: not pending */
-    uint64_t shutdown_us; /* when SIGTERM came from outside the sandbox; 0: never */
+    bool is_shutdown;     /* SIGTERM has come from outside the sandbox */
     struct sandbox_lease lease;
     bool is_stopped_for_lease; /* `why` is SANDBOX_LOST because the lease has expired */
     enum sandbox_reason why;   /* why init ended the job; 0: it ended by itself */
@@ -469,7 +464,8 @@ static void init_take_signals(struct init *in)
     struct signalfd_siginfo si;
     while (read(in->signals, &si, sizeof(si)) == (ssize_t)sizeof(si)) {
         if (si.ssi_signo == SIGTERM && si.ssi_pid == 0) { /* sent from outside the sandbox */
-            in->shutdown_us = sys_mono_us();
+            in->is_shutdown = true;
+            init_stop(in, in->why);
         }
         if ((int)si.ssi_signo != INIT_SIGNAL) {
             continue;
@@ -731,7 +727,9 @@ static void result_status(struct init *in, struct sandbox_result *r)
         r->exit_code = in->has_cut_work ? 1 : WEXITSTATUS(in->status);
         r->reason = SANDBOX_EXIT;
     }
-    if (in->why == 0 && in->shutdown_us != 0 && r->ended_mono_us - in->shutdown_us < SHUTDOWN_US) {
+    /* A machine's shutdown sends SIGTERM to all processes. That ends the attempt as lost even with
+     * exit code 0: many programs save their state at SIGTERM and report success. */
+    if (in->why == 0 && in->is_shutdown) {
         r->reason = SANDBOX_LOST;
         /* With SIGTERM the agent retries without charging the attempt, as in sys_adopt.c. */
         r->signal = SIGTERM;

@@ -16,23 +16,6 @@
 #include "agent/sandbox/network/sys_nat.h"
 #include "common/log.h"
 
-/* Was the job ended by a termination signal that we did not send? Exit code 143 counts too, because
- * some programs, such as Java's, handle SIGTERM by exiting with it. */
-static bool ended_from_outside(const struct sandbox_result *r)
-{
-    switch (r->reason == SANDBOX_SIGNAL ? r->signal : 0) {
-    case SIGTERM:
-    case SIGKILL:
-    case SIGHUP:
-    case SIGINT:
-    case SIGQUIT:
-    case SIGPWR:
-        return true;
-    default:
-        return r->reason == SANDBOX_EXIT && r->exit_code == 128 + SIGTERM;
-    }
-}
-
 /* Did the run end for lack of memory, although init did not know? cgroup v1 kills one process only.
  * A script may go on without that process and exit with any code, even 0, before the launcher's
  * order INIT_OOM arrives. */
@@ -49,8 +32,8 @@ static bool ran_out_of_memory(const struct sandbox_result *r, const struct sandb
 }
 
 /* Completes init's exit record, or makes one up if it could not be read (rc < 0). `shutdown`: the
- * machine was going down, which sends SIGTERM and then SIGKILL to all processes. Returns true if *r
- * needs rewriting. */
+ * machine may have been going down, which also stops the servers that a job uses. Returns true if
+ * *r needs rewriting. */
 static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usage *usage,
                      const struct sandbox_state *state, bool shutdown)
 {
@@ -76,7 +59,8 @@ static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usag
         snprintf(r->text, sizeof(r->text), "used more memory than its limit");
         changed = true;
     }
-    if (shutdown && ended_from_outside(r)) {
+    if (shutdown && r->exit_code != 0 &&
+        (r->reason == SANDBOX_EXIT || r->reason == SANDBOX_SIGNAL)) {
         r->reason = SANDBOX_LOST;
         r->signal = SIGTERM; /* tells the agent to retry without charging the attempt */
         snprintf(r->text, sizeof(r->text), "the machine was shut down");
@@ -153,10 +137,10 @@ void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_
         rc = 0;
     }
     /* Prefer the usage file that a launcher wrote when the run ended. Without that file, no
-     * launcher saw the run end. If the launcher is stopping, or the run is from an earlier boot,
-     * such a run is taken to have been ended by the machine's shutdown. */
+     * launcher saw the run end. If such a run is from an earlier boot, its failure is taken to
+     * have been caused by the machine's shutdown. */
     bool unseen = sandbox_rundir_usage_read(run_dir, &kept) < 0;
-    bool shutdown = unseen && (l->stopping || strcmp(state.boot_id, l->boot_id) != 0);
+    bool shutdown = unseen && strcmp(state.boot_id, l->boot_id) != 0;
     if (unseen) {
         kept = *usage;
         kept.hits |= hits_of(l, &state);
@@ -174,7 +158,7 @@ void sandbox_adopt_end_reported(struct launcher *l, const struct slot *s, struct
 {
     struct sandbox_usage kept = *usage;
     kept.hits |= r->exit_code != 0 ? sandbox_groups_hits(&s->file, &s->dirs) : 0;
-    if (complete(r, 0, &kept, &s->file, s->l->stopping)) {
+    if (complete(r, 0, &kept, &s->file, false)) {
         (void)sandbox_rundir_record_write(s->run_dir, r);
     }
     hand_over_output(l, s->run_dir, r);

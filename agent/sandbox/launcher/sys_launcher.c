@@ -280,7 +280,7 @@ static int host_descriptors(struct launcher *l, struct err *e)
 
 static int start_loop(struct launcher *l, struct err *e)
 {
-    static const int wanted[] = { SIGTERM, SIGINT, SIGQUIT, SIGUSR2, SIGHUP, SIGCHLD };
+    static const int wanted[] = { SIGTERM, SIGINT, SIGQUIT, SIGUSR2, SIGPWR, SIGHUP, SIGCHLD };
     sigset_t set;
     sigemptyset(&set);
     for (size_t i = 0; i < ARRAY_LEN(wanted); i++) {
@@ -406,7 +406,7 @@ static void on_signals(struct launcher *l)
                 (void)sys_sd_notify("READY=1");
             }
         } else if (si.ssi_signo == SIGTERM || si.ssi_signo == SIGINT || si.ssi_signo == SIGQUIT ||
-                   si.ssi_signo == SIGUSR2) {
+                   si.ssi_signo == SIGUSR2 || si.ssi_signo == SIGPWR) {
             if (!l->stopping) {
                 (void)sys_sd_notify("STOPPING=1");
             }
