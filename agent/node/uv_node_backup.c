@@ -58,6 +58,8 @@ static int text_of(const struct json *value, struct buf *out, struct err *e)
 
 /* ---- pauses: of a job's queue, of all its triggers, or of one trigger ---- */
 
+enum { PAUSE_CAP = 96 };
+
 /* Selects the rows that say "paused". Pauses of batches, whose keys begin with a slash, are left
  * out because a backup has no batches. */
 static bool pause_wanted(const struct table_row_view *row)
@@ -75,16 +77,28 @@ static int pause_write(struct json_w *w, const struct table_row_view *row)
     return 0;
 }
 
-static struct str pause_value(char dst[64])
+/* is_precaution: the backup has no such pause, and the user is told to resume the schedule. */
+static struct str pause_value(char dst[PAUSE_CAP], bool is_precaution)
 {
-    (void)snprintf(dst, 64, "{\"paused\":true,\"since_us\":%lld}", (long long)sys_wall_us());
+    (void)snprintf(dst, PAUSE_CAP, "{\"paused\":true,\"since_us\":%lld%s}",
+                   (long long)sys_wall_us(), is_precaution ? ",\"precaution\":true" : "");
     return str_of(dst);
+}
+
+static bool is_paused_by_user(const struct node *n, const char *key)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct table_row_view row;
+
+    return table_get(table_core(n->table), TABLE_PAUSE, STR(""), str_of(key), &row) &&
+           json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == 0 &&
+           json_flag(json_root(doc), "paused") && !json_flag(json_root(doc), "precaution");
 }
 
 static int pause_restore(const struct restoring *x, struct err *e)
 {
     const ptrdiff_t slash = str_find(x->name, '/');
-    char value[64];
+    char value[PAUSE_CAP];
 
     if (!job_name_ok(slash < 0 ? x->name : str_slice(x->name, 0, (size_t)slash))) {
         return err_say(e, -EINVAL, "name: does not begin with the name of a job");
@@ -92,7 +106,7 @@ static int pause_restore(const struct restoring *x, struct err *e)
     if (x->value->type != JSON_BOOL || !x->value->u.b) {
         return err_say(e, -EINVAL, "value: must be true");
     }
-    return write_row(x, TABLE_PAUSE, pause_value(value), e);
+    return write_row(x, TABLE_PAUSE, pause_value(value, false), e);
 }
 
 /* ---- jobs ---- */
@@ -161,14 +175,15 @@ static void assign_ids(const struct node *n, struct job *job)
     job_free(old);
 }
 
-/* Restores how often each schedule has fired. Pauses the schedules that the document itself does
- * not pause, and lists them in the response. */
+/* Restores how often each schedule has fired. Pauses the schedules that no user has
+ * paused, and lists them in the response. */
 static int restore_schedules(const struct restoring *x, const struct job *job, struct err *e)
 {
     struct query *q = x->query;
     struct trigger_set *set = NULL;
     char key[TABLE_KEY_MAX + 1];
-    char value[64];
+    char name[TABLE_KEY_MAX + 1];
+    char value[PAUSE_CAP];
     int rc = triggers_parse(job, &set, e);
 
     json_w_begin(&q->json, &q->text);
@@ -179,15 +194,16 @@ static int restore_schedules(const struct restoring *x, const struct job *job, s
             rc = triggers_restore_firing_count(q->node, job->name, t->id,
                                                json_count(x->fired, t->name), e);
         }
-        if (rc != 0 || t->paused_by_document) {
+        (void)snprintf(key, sizeof key, "%s/schedule/%s", job->name, t->id);
+        if (rc != 0 || t->paused_by_document || is_paused_by_user(q->node, job->name) ||
+            is_paused_by_user(q->node, key)) {
             continue;
         }
-        (void)snprintf(key, sizeof key, "%s/schedule/%s", job->name, t->name);
-        json_w_cstr(&q->json, key);
-        (void)snprintf(key, sizeof key, "%s/schedule/%s", job->name, t->id);
+        (void)snprintf(name, sizeof name, "%s/schedule/%s", job->name, t->name);
+        json_w_cstr(&q->json, name);
         if (!x->check_only) {
-            rc = table_write(q->node->table, TABLE_PAUSE, str_of(key), pause_value(value), NULL,
-                             NULL, e);
+            rc = table_write(q->node->table, TABLE_PAUSE, str_of(key), pause_value(value, true),
+                             NULL, NULL, e);
         }
     }
     json_w_end(&q->json);

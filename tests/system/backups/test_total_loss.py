@@ -175,6 +175,10 @@ def test_the_recipe_for_a_cluster(nothing_left: None, image_tar: pathlib.Path,
         old = site.found()
         apply_report(old, tmp_path / "report", image_tar)
         old.cli("token", "create", "--name", "ci", "--scope", "read")
+        held = {"name": "held", "image": IMAGE, "triggers": {"schedules": [{"run_every": "1h"}]}}
+        old.cli("push", image_tar, IMAGE)
+        old.cli("apply", "-f", "-", stdin=json.dumps(held).encode())
+        old.cli("trigger", "pause", "held")
         paste(save, tmp_path, site.env, old.inside())
         old.stop()
         shutil.rmtree(old.data)
@@ -182,7 +186,8 @@ def test_the_recipe_for_a_cluster(nothing_left: None, image_tar: pathlib.Path,
         p = paste(recover, tmp_path, site.env, new.inside())
         assert p.stdout.endswith(b"sesame") and b"have changed since: word\n" in p.stderr
         assert "ci" in new.cli("token", "ls", "-q").stdout.decode().split()
-        assert [t["paused"] for t in new.json("trigger", "ls")["triggers"]] == [False]
+        assert {t["job"]: t["paused"] for t in new.json("trigger", "ls")["triggers"]} == {
+            "held": True, "report": False}
 
 
 def test_a_backup_takes_its_key_along_or_is_told_not_to(make_node: Callable[..., Node],
