@@ -71,6 +71,7 @@ struct daemon {
     struct iron *iron;
     struct gossip_shell *gossip; /* NULL when gossip.listen is not set */
     struct scope_timer linger;
+    uint64_t drained_ms;
     struct scope_timer renewal; /* renews the certificate, if the node issues its own */
     int64_t issued_us;
     bool draining, closing;
@@ -151,16 +152,32 @@ static void on_left(void *arg)
     close_all(arg, 0, CLOSE_GRACE_MS);
 }
 
-static void on_drained(void *arg)
+/* The machine may never come back, so large results first get their replicas. */
+static void say_good_bye(void *arg)
 {
+    enum { COPY_MAX_MS = 5 * 60 * 1000, AGAIN_MS = 100 };
     struct daemon *d = arg;
 
-    log_info("the drain is complete: no run is active on this node");
-    if (d->gossip != NULL && !d->closing) {
+    if (!d->closing && runs_is_copying_large_result(d->node) &&
+        loop_now_ms(&d->loop) - d->drained_ms < COPY_MAX_MS) {
+        scope_timer_start(&d->node->scope, &d->linger, AGAIN_MS, 0, say_good_bye, d);
+    } else if (d->gossip != NULL && !d->closing) {
         gossip_shell_leave(d->gossip, on_left, d);
     } else {
         close_all(d, 0, CLOSE_GRACE_MS);
     }
+}
+
+static void on_drained(void *arg)
+{
+    struct daemon *d = arg;
+
+    log_info("the drain is complete: no run is active on this node%s",
+             !d->closing && runs_is_copying_large_result(d->node)
+                 ? "; waiting for the replicas of large results"
+                 : "");
+    d->drained_ms = loop_now_ms(&d->loop);
+    say_good_bye(d);
 }
 
 static void on_handed_over(void *arg)

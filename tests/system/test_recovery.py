@@ -2,6 +2,7 @@
 import contextlib
 import shutil
 import sqlite3
+import subprocess
 
 import pytest
 
@@ -83,6 +84,23 @@ def test_a_large_result_lacks_a_replica_until_it_is_copied(make_cluster, crashes
         gamma.start()
     wait_until("the result is copied", lambda: (obstacle / "stdout").exists())
     wait_until("the status says so", lambda: not has_lacking_replicas(gamma))
+
+
+def test_a_stop_waits_for_the_replica_of_a_large_result(make_cluster):
+    alpha, gamma = make_cluster(("alpha", "gamma"))
+    faults.put_job(gamma, "dump", shell(f"{PAUSE}; {LARGE}", require=["node.name=gamma"]))
+    run = faults.trigger(gamma, "dump")
+    obstacle = alpha.data / "db/outputs" / f"{run}.1"
+    obstacle.write_text("")
+    faults.go_on([gamma])
+    wait_until("the status says so", lambda: has_lacking_replicas(gamma))
+    gamma.process.terminate()
+    wait_until("it has drained", lambda: "the drain is complete" in gamma.log())
+    with pytest.raises(subprocess.TimeoutExpired):
+        gamma.process.wait(3)
+    obstacle.unlink()
+    assert gamma.process.wait(60) == 0
+    assert (obstacle / "stdout").exists()
 
 
 def test_a_large_result_from_before_the_upgrade_gets_its_replica(make_cluster):

@@ -513,7 +513,8 @@ void api_fail_output_lost(struct api_call *c)
         }
     }
     api_fail(c, 410, "gone",
-             "this result has no replica (store.replicate_output_bytes), and is only on the "
+             "this large result was not copied in time, or is above "
+             "store.replicate_output_bytes. It is only on the "
              "run's last owner node: try again when it is back with its disk%s",
              buf_cstr(&missing));
 }

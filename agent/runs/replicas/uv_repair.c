@@ -126,6 +126,20 @@ static bool is_large_result_unsent(const struct node *n, const struct runs_repli
     return is_unsent;
 }
 
+bool runs_is_copying_large_result(const struct node *n)
+{
+    LIST_EACH (pos, &n->replicas->list) {
+        const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
+        for (unsigned i = 0; i < c->n && c->ended && is_large_result_unsent(n, c); i++) {
+            if (member_find_live_by_id(n, c->to[i].id) != NULL &&
+                !runs_replication_is_confirmed(n, c->id, c->to[i].id)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 /* Adds replica nodes to unfinished runs that have too few. A missing replica node is not waited
  * for, because the run could not fail over meanwhile. */
 static void repair_unfinished_runs(struct node *n)
