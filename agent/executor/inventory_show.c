@@ -62,7 +62,8 @@ static void report_volumes(const struct inventory *s, struct telling *t)
         const bool read_only = json_flag(v, "read_only");
         const char *id = json_text(v, "id");
         char copy[32];
-        (void)snprintf(copy, sizeof copy, "%s:%s", read_only ? "ro" : "rw", id);
+        (void)snprintf(copy, sizeof copy, "%s:%s%s", read_only ? "ro" : "rw", id,
+                       json_flag(v, "empty") ? ROUTE_VOLUME_EMPTY : "");
         if ((id[0] == '\0' || report(t, copy, ROUTE_FACT_VOLUME_ID "%s", name)) &&
             json_get(v, "out") == NULL &&
             (jobs[0] == '\0' || report(t, jobs, ROUTE_FACT_VOLUME_JOBS "%s", name))) {

@@ -27,6 +27,7 @@
 #define ROUTE_FACT_VOLUME "volume."
 #define ROUTE_FACT_VOLUME_JOBS "volume-jobs."
 #define ROUTE_FACT_VOLUME_ID "volume-id."
+#define ROUTE_VOLUME_EMPTY ":empty" /* ends the value of such a fact if the directory is empty */
 #define ROUTE_FACT_DEVICE "device."
 #define ROUTE_FACT_CACHE "cache."
 

@@ -336,6 +336,7 @@ static void tick_runs_subsystem(struct node *n)
     runs_limits_tick(n);
     runs_lease_tick(n);
     runs_quota_tick(n);
+    runs_record_volume_homes(n);
     if (n->runs->drained) {
         runs_schedule_capacity_check(n);
     }

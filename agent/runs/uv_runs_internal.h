@@ -116,6 +116,10 @@ void runs_on_capacity_freed(struct node *n);
 /* -- uv_volumes.c -- */
 /* Sets request->differing_mount. Only requirements about node.name narrow the compared nodes. */
 void runs_mark_differing_volume(const struct node *n, struct route_request *request);
+/* Records in the shared table which of this node's writable volumes have data. */
+void runs_record_volume_homes(struct node *n);
+/* Copies the name of a writable volume whose data no other node has, or "". */
+void runs_find_sole_volume(const struct node *n, char dst[NEEDS_NAME_CAP]);
 
 /* -- uv_absent.c -- */
 /* Returns the name of a missing or departed node that could take such a run, or NULL. */

@@ -154,6 +154,7 @@ int sandbox_walk_dir_of_host(int root, const char *path);
 int sandbox_walk_above(int root, const char *path, const char **ret_name);
 /* Does the directory have a subdirectory whose name begins with a dot? */
 bool sandbox_walk_has_dot_dir(const char *path);
+bool sandbox_walk_is_empty(int dir);
 /* Changes the directory's owner if the directory is empty. Returns true if it did. */
 bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid);
 

@@ -370,6 +370,9 @@ void api_node_leave_get(struct api_call *c)
     json_kv_u64(&w, "ended_runs", p.ended_runs);
     json_kv_u64(&w, "replicas", p.replicas);
     json_kv_u64(&w, "images", p.images);
+    if (p.volume[0] != '\0') {
+        json_kv_cstr(&w, "volume", p.volume);
+    }
     if (audit->error.code != 0) {
         json_kv_cstr(&w, "audit_error", err_text(&audit->error));
     }

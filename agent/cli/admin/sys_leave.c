@@ -71,6 +71,14 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
         }
         if (str_eqs(state, "safe")) {
             await_stop(ctx, buf_cstr(&target), deadline_ms);
+            const struct str volume = cli_json_str(json_root(doc), "volume");
+            if (volume.n != 0) {
+                return cli_fail(
+                    CLI_EXIT_FAILED,
+                    "%.*s has left, but no other node has the volume '%.*s': copy its "
+                    "data before you delete the machine, then run 'agent nodes rm %.*s'",
+                    STR_ARG(node), STR_ARG(volume), STR_ARG(node));
+            }
             cli_text_safe(&ctx->out, node);
             (void)buf_adds(&ctx->out, " has left: nothing depends on it\n");
             return cli_print(ctx, CLI_EXIT_OK);

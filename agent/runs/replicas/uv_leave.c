@@ -302,6 +302,9 @@ void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *r
         ret->replicas = l->elsewhere;
         ret->images = images != UINT64_MAX ? images : 0;
     }
+    if (ret->ended) {
+        runs_find_sole_volume(n, ret->volume);
+    }
 }
 
 static void log_remaining_work(struct runs_leave *l, const char *what)

@@ -26,6 +26,7 @@ struct found {
     struct err out;    /* why jobs cannot have the volume; code 0: they can */
     bool is_held_back; /* `out` is set because a runner offers no writable local volume */
     bool is_exposed;   /* the host's users could run a set-uid file that a job has left */
+    bool is_empty;
 };
 
 static bool is_storage(const struct volume_host *host, uint32_t id)
@@ -198,6 +199,7 @@ static void examine(struct found *all, size_t n, struct found *f, const struct v
     }
     struct err why = { 0 };
     f->is_exposed = !f->v.read_only && is_exposed(f->path);
+    f->is_empty = sandbox_walk_is_empty(dir);
     sandbox_volume_identify(&f->v, f->path, &f->state);
     if (sandbox_volume_remember(&f->v, host->data_dir, &f->state, &why) != 0) {
         log_warn("cannot remember the mounts of the volume '%.*s': %s", STR_ARG(f->v.name),
@@ -236,6 +238,7 @@ static void write_volume(struct json_w *w, const struct found *f)
      * a different directory under the same name. */
     if (f->state.id[0] != '\0' && !f->is_held_back) {
         json_kv_cstr(w, "id", f->v.is_per_node ? VOLUME_PER_NODE : f->state.id);
+        json_kv_bool(w, "empty", f->is_empty && !f->v.is_per_node);
     }
     if (f->is_exposed) {
         json_kv_cstr(

@@ -182,7 +182,7 @@ bool sandbox_walk_has_dot_dir(const char *path)
     return found;
 }
 
-bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid)
+bool sandbox_walk_is_empty(int dir)
 {
     int fd = openat(dir, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
@@ -195,7 +195,11 @@ bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid)
     /* A newly made file system with only lost+found counts as empty. */
     while ((entry = readdir(d)) != NULL && str_among(str_of(entry->d_name), ". .. lost+found")) {
     }
-    const bool given = entry == NULL && fchown(fd, uid, gid) == 0;
     (void)closedir(d);
-    return given;
+    return entry == NULL;
+}
+
+bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid)
+{
+    return sandbox_walk_is_empty(dir) && fchownat(dir, ".", uid, gid, 0) == 0;
 }

@@ -128,3 +128,43 @@ def test_copies_that_are_intended(
     c["b"].start()
     assert finish(c["a"], run)["said"] == "1\n"
     await_copies(c["a"], set())
+
+
+def test_an_empty_directory_does_not_replace_one_with_data(
+        own_cluster: Callable[..., Cluster], image_tar: pathlib.Path,  # noqa: F811
+        tmp_path: pathlib.Path) -> None:
+    old, new = directory(tmp_path / "old"), directory(tmp_path / "new")
+    c = own_cluster([])
+    c.add("a")
+    c.add("b", volumes__v=old)
+    c.ready(image_tar, "ab")
+    assert said(c["a"], COUNT, "before", mounts=MOUNTS) == "1\n"
+    c["b"].reload()
+    wait_until("the data is known", lambda: b"volume:v" in c["a"].cli("table").stdout)
+    c.add("c", volumes__v=new)
+    c.ready(image_tar, "c")
+
+    left = c["a"].cli("leave", "b", "--wait", check=False)
+    assert left.returncode == 1 and b"no other node has the volume 'v'" in left.stderr
+    wait_until("b is removed", lambda: c["a"].cli("nodes", "rm", "b", check=False).returncode == 0)
+    run = start(c["a"], COUNT, mounts=MOUNTS, require=["node.name=c"])
+    await_placement(c["a"], run, DIFFERS)
+    assert "is empty on c, but had data on b" in list_details(c["a"], "volume_differs")[0]
+    subprocess.run(["cp", "-a", old / "n", new], check=True)
+    c["c"].reload()
+    assert finish(c["a"], run)["said"] == "2\n"
+    assert list_details(c["a"], "volume_differs") == []
+
+
+def test_an_empty_read_only_copy_is_no_copy(
+        own_cluster: Callable[..., Cluster], image_tar: pathlib.Path,  # noqa: F811
+        tmp_path: pathlib.Path) -> None:
+    full, empty = directory(tmp_path / "full"), directory(tmp_path / "empty")
+    (full / "model").touch()
+    c = form(own_cluster([]), image_tar, a=f"{full}, read-only", b=f"{empty}, read-only")
+    await_copies(c["a"], {"a", "b (empty)"})
+    run = start(c["b"], "ls /v", mounts=MOUNTS)
+    await_placement(c["b"], run, DIFFERS)
+    (empty / "model").touch()
+    c["b"].reload()
+    assert finish(c["b"], run)["said"] == "model\n"
