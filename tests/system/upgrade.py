@@ -576,7 +576,8 @@ def test_a_used_node_of_the_previous_release_brings_nothing_by_gossip(make_node)
     assert b"upgrade it" in new.cli("status", check=False).stdout
     new.stop()
     new.start()
-    wait_until("they meet again", lambda: b"upgrade it" in new.cli("status", check=False).stdout, 60)
+    wait_until("they meet again",
+               lambda: b"upgrade it" in new.cli("status", check=False).stdout, 60)
     assert b"trial" not in new.cli("secret", "ls").stdout
 
 
