@@ -219,6 +219,8 @@ const char *cli_settings_find_for_serve(const struct cli_args *a);
 /* If `config` ends in /agent/agent.conf and has an agent.env beside it, replaces the variables
  * `names` (separated by spaces) of this process with those of that file. */
 void cli_settings_use_variables(const char *config, const char *names);
+/* Fails if that agent.env has a line that systemd ignores. */
+int cli_settings_check_variables(const char *config, struct err *e);
 /* Calls sys_settings_load() with the variables of agent.env. If process 1 is `agent serve`, its
  * settings come before `overrides`. */
 int cli_settings_load(const char *config, const char *const *overrides, size_t overrides_len,

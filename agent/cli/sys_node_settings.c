@@ -105,6 +105,33 @@ static bool read_variables(const char *config, struct buf *text)
     return rc == 0;
 }
 
+int cli_settings_check_variables(const char *config, struct err *e)
+{
+    AUTO_WIPED struct buf file = BUF_INIT(FILE_MAX);
+    struct str text = read_variables(config, &file) ? buf_str(&file) : STR("");
+
+    for (struct str from = text, line; str_split(&text, '\n', &line); from = text) {
+        AUTO_WIPED struct buf value = BUF_INIT(FILE_MAX);
+        const struct str words = str_trim(line);
+        if (words.n == 0 || words.p[0] == '#' || words.p[0] == ';') {
+            continue;
+        }
+        const ptrdiff_t equals = str_find(line, '=');
+        const struct str name = str_trim(str_slice(line, 0, equals > 0 ? (size_t)equals : 0));
+        if (name.n == 0 || strcspn(name.p, " \t:") < name.n) {
+            /* The rest of the line may be a token. */
+            return err_say(e, -EINVAL,
+                           "agent.env: systemd ignores the line that begins with '%.*s': write "
+                           "NAME=VALUE, without 'export'",
+                           STR_ARG(str_slice(
+                               words, 0, strspn(words.p, "ABCDEFGHIJKLMNOPQRSTUVWXYZ_ export"))));
+        }
+        text = str_slice(from, (size_t)equals + 1, SIZE_MAX);
+        take_value(&text, &value);
+    }
+    return 0;
+}
+
 void cli_settings_use_variables(const char *config, const char *names)
 {
     AUTO_WIPED struct buf text = BUF_INIT(FILE_MAX);

@@ -88,3 +88,14 @@ def test_only_the_wait_that_init_added_is_removed(conf, tmp_path, head, stays):
     assert f"a minority waits for {'1h' if stays else 'ever'}" in said
     agent("serve", "--config", conf, data, "--node.user=nobody")  # it has no keys, and ends
     assert ("minority_wait" in own.read_text()) == stays and "\nlease = 2m\n" in own.read_text()
+
+
+@pytest.mark.parametrize("line, named", [
+    ("export AGENT_JOIN=10.0.0.1", "'export AGENT_JOIN'"),
+    ("AGENT_JOIN_TOKEN: agt_secret", "'AGENT_JOIN_TOKEN'"),
+    ("OTHER = 'two\nlines: here'\n  # a comment", None)])
+def test_config_check_names_a_line_that_systemd_ignores(conf, line, named):
+    conf.with_suffix(".env").write_text(f"# settings\n{line}\n")
+    p = subprocess.run([AGENT, "config", "check", conf], capture_output=True, text=True)
+    assert p.returncode == (1 if named else 0) and (named or "") in p.stderr, p.stderr
+    assert "secret" not in p.stderr

@@ -360,6 +360,7 @@ int cli_cmd_config(struct cli_ctx *ctx)
     int rc = s == NULL || overrides == NULL
                  ? err_set(&e, -ENOMEM, "cannot check the settings")
                  : cli_settings_load(file, overrides, overrides_len, s, &e);
+    rc = rc == 0 ? cli_settings_check_variables(file, &e) : rc;
     rc = rc == 0 ? cli_config_words(s, &e) : rc;
     rc = rc == 0 ? ctx->files(s, &e) : rc;
     if (rc == 0) {
