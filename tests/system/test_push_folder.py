@@ -225,20 +225,38 @@ def test_a_file_that_is_sent_although_it_is_ignored_is_named(real, app, tmp_path
 
 
 KEY = "-----BEGIN OPENSSH PRIVATE KEY-----\nAAAA\n-----END OPENSSH PRIVATE KEY-----\n"
+LONG_KEY = KEY.replace("AAAA", "A" * 64)
 CREDENTIALS = {
     ".env": "A=1", "api/.env.local": "A=1", ".ssh/id_ed25519": "k", ".aws/credentials": "k",
     ".config/agent/contexts/a/token": "k", ".netrc": "k", "deploy_key": KEY, "tls/a.pem": KEY,
     "account.json": json.dumps({"private_key": KEY}), ".npmrc": "//a.example/:_authToken=abc\n",
     **dict.fromkeys([".env~", ".env copy", "prod.env.bak", "kubeconfig"], "A=1"),
     **dict.fromkeys(["AuthKey_X.p8", "key.pem.bak", "server.key.old", "privkey.PEM", "key.txt",
-                     "deploy_key.priv"], KEY)}
+                     "deploy_key.priv"], KEY),
+    **dict.fromkeys([
+        "#.env#", "vendor/.env", "vendor/acme/.env", "terraform.tfstate.backup", ".vault-token",
+        "config/master.key", ".my.cnf", ".s3cfg", ".streamlit/secrets.toml", ".dev.vars",
+        ".config/gh/hosts.yml", ".cargo/credentials.toml"], "A=1"),
+    "vendor/id_ed25519": KEY, "secrets.yaml": "key: |\n  " + LONG_KEY.replace("\n", "\n  "),
+    "a.tfvars": f"key = {json.dumps(LONG_KEY)}", ".yarnrc.yml": "npmAuthToken: abc\n",
+    "server.key": bytes.fromhex("302e020100300506032b657004220420") + bytes(32),
+    "rsa.der": bytes.fromhex("3082010402010002") + bytes(256),
+    "token.json": '{"refresh_token": "abc"}', "up.git/config": "url = https://me:abc@a.example/x",
+    "down.git/config": f"url = https://{'a' * 40}@a.example/x"}
 
 
 def test_an_apply_sends_no_untracked_credential(real, app):
     harmless = {".env.example": "A=", "ca.pem": "-----BEGIN CERTIFICATE-----\n",
                 "keys.py": f"KEY = {KEY!r}", "kubeconfig.py": "", "vite.env.d.ts": "",
                 "web/.npmrc": "_authToken=${TOKEN}", "node_modules/a/test.key": KEY,
-                ".ssh/known_hosts": "", "web/.env/bin/activate": ""}
+                ".ssh/known_hosts": "", "web/.env/bin/activate": "",
+                "test_keys.py": f"KEY = {LONG_KEY!r}",
+                "values.yaml": "key: |\n" + KEY.replace("AAAA", "..."),
+                "vendor/a/test.key": KEY, "vendor/a/b/tests/.env": "A=1",
+                "web/.yarnrc.yml": "npmAuthToken: ${TOKEN}", "web/token.json": '{"red": 1}',
+                "ca.der": bytes.fromhex("308201043082010002") + bytes(255),
+                "a.git/config": "url = https://me@a.example:8443/x\nurl = ssh://git@a.example/x",
+                "a.zip.sha256": "A" * 43 + "=\n", "usage.txt": "AGENT_TOKEN=agt_" + "a" * 56}
     job = {"name": "leaks", "code": {"from": IMAGE}, "command": ["true"]}
     fill(app, {**CREDENTIALS, **harmless, "job.json": json.dumps(job)})
     before = uploaded(real)
@@ -248,6 +266,22 @@ def test_an_apply_sends_no_untracked_credential(real, app):
     assert uploaded(real) == before and real.http("GET", "/v1/jobs/leaks").status == 404
     fill(app, {".dockerignore": "\n".join(CREDENTIALS)})
     assert files_sent(real, app) == {*harmless, "main.sh", "job.json", ".dockerignore"}
+
+
+@pytest.mark.parametrize("is_staged", [False, True])
+def test_the_agents_own_credentials_are_refused_under_any_name(node_with_image, app, is_staged):
+    node = node_with_image()
+    node.cli("secret", "set", "a", stdin=b"12345678")
+    node.cli("backup", "--cluster", app / "a.1", "--key-to", app / "b.1")
+    node.cli("backup", app / "c.1", f"--node.data_dir={node.data}", "--node.user=nobody")
+    token = re.search(r"agt_\w+", node.cli("token", "new", "--name", "a", "--scope",
+                                           "read").stdout.decode())[0]
+    fill(app, {"d.1": node.cli("keygen").stdout, "e.1": token,
+               "f.1": f"agent join --token {token}.{'0' * 32} a.example\n"})
+    if is_staged:
+        git(app, "init")
+        git(app, "add", ".")
+    assert refusal(node, app).endswith(": a.1, b.1, c.1, d.1, e.1, f.1\n")
 
 
 @pytest.mark.parametrize("rules, is_sent", [
@@ -264,23 +298,39 @@ def test_only_a_rule_that_names_a_credential_admits_it(real, app, rules, is_sent
 
 
 @pytest.mark.parametrize("hashes", ["sha1", "sha256"])
-def test_a_credential_that_git_tracks_is_sent(real, app, hashes):
+def test_a_committed_credential_is_sent(real, app, hashes):
     files = {".env": "A=1", "empty.env": "", "crlf.env": "A=1\r\n", "key.txt": KEY, "a.p12": "k",
              ".gitattributes": "crlf.env text eol=crlf\na.p12 filter=lfs\n"}
     pointer = (r"version https://git-lfs.github.com/spec/v1\n"
                rf"oid sha256:{hashlib.sha256(b'k').hexdigest()}\nsize 1\n")
     git(fill(app, files), "init", f"--object-format={hashes}")
     git(app, "-c", f"filter.lfs.clean=printf '{pointer}'", "add", ".")
-    assert files_sent(real, app) == {*files, "main.sh"}
+    assert refusal(real, app).endswith(": .env, a.p12, crlf.env, empty.env, key.txt\n")
     git(app, "commit", "-m", "a")
-    git(app, "read-tree", "HEAD")  # the index now has no sizes
     assert files_sent(real, app) == {*files, "main.sh"}
+
+
+def test_a_credential_that_is_only_staged_is_refused(real, app):
+    git(fill(app, {"job/kept.env": "A=1", "job/edited.env": "A=1"}), "init")
+    git(app, "add", ".")
+    git(app, "commit", "-m", "a")
+    git(fill(app, {"job/.env": "A=1", "job/edited.env": "A=2"}), "add", ".")
+    fill(app, {".gitignore": ".env"})
+    assert refusal(real, app / "job").endswith(": .env, edited.env\n")
+
+
+def test_without_the_program_git_the_index_counts_as_committed(real, app):
+    git(fill(app, {".env": "A=1"}), "init")
+    git(app, "add", ".")
+    git(app, "commit", "-m", "a")
+    real.cli("push", app, "folder:1", "--from", IMAGE, env={"PATH": str(app)})
 
 
 def test_a_tracked_credential_with_other_content_is_refused(real, app):
     git(fill(app, {"edited.env": "A=1", "skipped.env": "A=1", "crypt.env": "A=secret",
                    ".gitattributes": "crypt.env filter=c\n", ".gitignore": "edited.env"}), "init")
     git(app, "-c", "filter.c.clean=tr a-z b-za", "add", "-f", ".")
+    git(app, "commit", "-m", "a")
     git(app, "update-index", "--skip-worktree", "skipped.env")
     fill(app, {"edited.env": "A=2", "skipped.env": "A=secret", ".env": "A=1", "key.txt": KEY})
     git(app, "add", "-N", ".env", "key.txt")

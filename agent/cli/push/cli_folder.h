@@ -26,7 +26,7 @@ struct cli_entry {
     enum ustar_type type;
     uint32_t mode;               /* the permission bits in the image */
     bool is_hidden;              /* git or .containerignore ignores it, which gives a warning */
-    bool is_refused;             /* a credential that git does not have, and no "!" admits */
+    bool is_refused;             /* a credential that is not committed, and no "!" admits */
     bool is_tracked;             /* by git */
     struct cli_file_stamp stamp; /* set for regular files only */
     /* the path's place in cli_folder.text; a NUL and a link's target follow it there */

@@ -8,7 +8,7 @@
 #include "common/cur.h"
 #include "common/digest.h"
 
-enum { SIZE_AT = 36, FLAG_EXTENDED = 0x4000, ENTRY_ALIGN = 8, VARINT_MORE = 0x80 };
+enum { HASH_AT = 40, FLAG_EXTENDED = 0x4000, ENTRY_ALIGN = 8, VARINT_MORE = 0x80 };
 
 struct parser {
     struct cur in;
@@ -16,7 +16,7 @@ struct parser {
     size_t hash_len;
     char path[PATH_MAX]; /* of the last entry */
     size_t path_len;
-    struct str size_and_hash; /* of the last entry */
+    struct str hash; /* of the last entry */
 };
 
 /* An index of version 4 stores a path as the previous path, less n bytes at its end, plus a new
@@ -37,8 +37,8 @@ static bool read_entry(struct parser *p)
 {
     const size_t left_before = cur_left(&p->in);
 
-    cur_skip(&p->in, SIZE_AT);
-    p->size_and_hash = cur_bytes(&p->in, sizeof(uint32_t) + p->hash_len);
+    cur_skip(&p->in, HASH_AT);
+    p->hash = cur_bytes(&p->in, p->hash_len);
     if ((cur_be16(&p->in) & FLAG_EXTENDED) != 0) {
         (void)cur_be16(&p->in);
     }
@@ -86,7 +86,7 @@ static int read_index(struct parser *p, struct cli_git_index *ret, struct err *e
         }
         int rc = buf_add(&ret->offsets, &ret->text.len, sizeof ret->text.len);
         rc = rc != 0 ? rc : buf_add(&ret->text, p->path, p->path_len + 1);
-        rc = rc != 0 ? rc : buf_addstr(&ret->text, p->size_and_hash);
+        rc = rc != 0 ? rc : buf_addstr(&ret->text, p->hash);
         if (rc != 0) {
             return err_set(e, rc, "cannot list its paths");
         }
@@ -144,15 +144,10 @@ bool cli_git_index_has(const struct cli_git_index *index, struct str path)
 struct cli_git_file cli_git_index_find(const struct cli_git_index *index, struct str path)
 {
     const char *found = search_paths(index, path, '\0');
-    struct cli_git_file file = { .size = 0 };
-    struct cur in;
 
-    if (found != NULL) {
-        cur_init(&in, found + path.n + 1, sizeof file.size + index->hash_len);
-        file.size = cur_be32(&in);
-        file.hash = cur_bytes(&in, index->hash_len);
-    }
-    return file;
+    return (struct cli_git_file){ found != NULL
+                                      ? (struct str){ found + path.n + 1, index->hash_len }
+                                      : STR("") };
 }
 
 static bool is_object_name(struct str hash, struct str content)

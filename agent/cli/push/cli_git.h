@@ -1,7 +1,7 @@
 /*
  * cli_git - reads the two files of git that a push needs besides ignore files. Pure.
  *
- * A push does not run git: CI containers often lack it, and under sudo it refuses the work tree.
+ * A push must work without git: CI containers often lack it, or it refuses the work tree.
  */
 #ifndef AGENT_CLI_PUSH_CLI_GIT_H
 #define AGENT_CLI_PUSH_CLI_GIT_H
@@ -15,14 +15,13 @@ enum { CLI_GIT_INDEX_MAX = 512 * 1024 * 1024, CLI_GIT_SHA1 = 20, CLI_GIT_SHA256 
 
 /* The paths that git tracks. A zeroed struct has none. */
 struct cli_git_index {
-    struct buf text;    /* for each file its path, a NUL, its size and its object name */
+    struct buf text;    /* for each file its path, a NUL and its object name */
     struct buf offsets; /* a size_t for each path, sorted by the paths' bytes */
     size_t hash_len;
 };
 
 /* What the index says of a file. It points into the index. */
 struct cli_git_file {
-    uint32_t size;   /* in the work tree, when git last looked; it may be 0 instead */
     struct str hash; /* the object name of its content; empty if git does not track it */
 };
 

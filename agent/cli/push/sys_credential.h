@@ -9,8 +9,8 @@
 
 #include "agent/cli/push/cli_git.h"
 
-/* Is this regular file of `size` bytes, in the open directory dir, a credential whose content git
- * does not have? path is its path within the folder. Only small files are read. */
+/* Is this regular file of `size` bytes, in the open directory dir, a credential whose content is
+ * not committed? path is its path within the folder. Of a large file only the beginning is read. */
 bool cli_is_private_credential(int dir, const char *path, uint64_t size, struct cli_git_file git);
 
 #endif

@@ -44,8 +44,8 @@ int cli_folder_check_credentials(const struct cli_folder *f, struct err *e)
         rc = err_say(e, -EPERM,
                      "whoever may read images could download these credentials%s; list each in %s "
                      "and use a secret, or write '!PATH' there to send it: %s",
-                     has_tracked ? " (git tracks some, but with other content: 'git rm --cached' "
-                                   "lets .gitignore leave those out)"
+                     has_tracked ? " (git tracks some, but they are not committed: "
+                                   "'git rm --cached' lets .gitignore leave those out)"
                                  : "",
                      f->ignore_file, finish_names(&list));
     }
