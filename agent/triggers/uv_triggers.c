@@ -256,6 +256,7 @@ static struct trigger_entry *create_job_triggers(const struct job *job)
     } else {
         (void)str_copy(x->name, sizeof x->name, str_of(job->name));
         x->created_us = job->created_us;
+        x->updated_us = job->updated_us;
         list_init(&x->behind);
     }
     mem_free(problems);

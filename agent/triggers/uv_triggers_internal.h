@@ -64,6 +64,7 @@ struct trigger_entry {
     char name[RUN_JOB_CAP]; /* the map's key */
     const char *circle; /* a job after which this one was not started because of a cycle; or NULL */
     int64_t created_us; /* of the job */
+    int64_t updated_us; /* of the job's revision */
     struct trigger_set *set;
     struct trigger_ref *refs;
     size_t refs_len;

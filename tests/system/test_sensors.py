@@ -9,6 +9,7 @@ import pytest
 
 from conftest import AGENT, free_port, wait_for, wait_until
 from faults import PAUSE, go_on, trigger
+from members import metric
 from test_triggers import ended_runs, put, runs_of
 
 pytestmark = pytest.mark.skipif(shutil.which("mosquitto") is None
@@ -35,6 +36,11 @@ class Broker:
     def stop(self):
         self.process.terminate()
         self.process.wait(10)
+
+    def read_sessions(self):
+        """The broker's database, which has the client ids of its sessions."""
+        self.stop()
+        return (self.directory / "mosquitto.db").read_bytes()
 
     def publish(self, topic, message, *flags, check=True, qos=1):
         p = subprocess.run(["mosquitto_pub", "-h", self.address, "-p", str(self.port), "-t", topic,
@@ -302,6 +308,78 @@ def test_a_broker_that_goes_and_comes_back(sensing, broker):
     time.sleep(0.5)
     broker.publish("back", 2)
     ended_runs(sensing, "back", 1)
+
+
+def listen(node, topic):
+    put(node, "x", "cat", triggers={"sensors": [{"name": "s", "mqtt": topic}]})
+
+
+def outputs_up_to_now(node, broker, topic):
+    """What the job x has got, once a further message has passed through the topic's session."""
+    def read():
+        return sorted(node.http("GET", f"/v1/runs/{r['id']}/output").body.decode()
+                      for r in runs_of(node, "x") if r["state"] == "succeeded")
+    wait_until("the topic is connected", lambda: [
+        x for x in node.log().splitlines() if f"'{topic}'" in x][-1].count("connected to the"), 40)
+    marks = read().count("mark")
+    broker.publish("p/mark", "mark")
+    wait_for(lambda: read().count("mark") > marks and len(read()) == len(runs_of(node, "x")))
+    return [x for x in read() if x != "mark"]
+
+
+def queue_during_an_outage(node, broker, messages):
+    """Leaves the broker stopped, with messages that it has kept for the running node."""
+    node.stop()
+    for topic, message in messages.items():
+        broker.publish(topic, message)
+    broker.stop()
+    node.start()
+    wait_for(lambda: "it cannot be reached" in node.log())
+
+
+def test_an_edited_topic_gets_the_messages_that_the_broker_has_kept(sensing, broker):
+    listen(sensing, "p/#")
+    subscribed(sensing, "p/#")
+    queue_during_an_outage(sensing, broker, {"p/a": "both", "p/a/b": "only the former"})
+    listen(sensing, "+/+")
+    listen(sensing, "p/+")
+    sensing.stop()
+    broker.start()
+    sensing.start()
+    assert outputs_up_to_now(sensing, broker, "p/+") == ["both"]
+    assert outputs_up_to_now(sensing, broker, "p/+") == ["both"]
+    sensing.stop()
+    broker.publish("p/a/b", "not subscribed")
+    sensing.start()
+    assert outputs_up_to_now(sensing, broker, "p/+") == ["both"]
+    assert metric(sensing, 'agent_mqtt_messages_total{result="received"}') == 1
+    listen(sensing, "p/#")
+    assert outputs_up_to_now(sensing, broker, "p/#") == ["both"]
+
+
+def test_a_sensor_that_was_removed_in_an_outage_gets_no_old_messages(sensing, broker):
+    listen(sensing, "p/#")
+    subscribed(sensing, "p/#")
+    queue_during_an_outage(sensing, broker, {})
+    put(sensing, "x", "cat")
+    wait_for(lambda: sensing.http("GET", "/v1/table?type=sensor").json()["rows"] == [])
+    sensing.stop()
+    broker.start()
+    broker.publish("p/a", "for no sensor")
+    sensing.start()
+    listen(sensing, "p/#")
+    assert outputs_up_to_now(sensing, broker, "p/#") == []
+
+
+def test_the_messages_of_a_pause_are_counted(sensing, broker):
+    listen(sensing, "p/#")
+    subscribed(sensing, "p/#")
+    sensing.cli("trigger", "pause", "x/s")
+    for i in range(3):
+        broker.publish("p/a", i)
+    wait_for(lambda: sensing.http("GET", "/v1/triggers").json()["triggers"][0].get("skipped") == 3)
+    sensing.cli("trigger", "resume", "x/s")
+    assert outputs_up_to_now(sensing, broker, "p/#") == []
 
 
 def test_two_clusters_each_get_all_messages(node_with_image, broker):

@@ -5,6 +5,7 @@ import hashlib
 import hmac
 import os
 import pathlib
+import re
 import shutil
 import signal
 import sqlite3
@@ -252,6 +253,30 @@ def test_a_fan_in_over_several_nodes(own_cluster):  # noqa: F811
     wait_for(lambda: started(2), 30)
     time.sleep(1)
     assert len(started(2)) == 2
+
+
+def test_an_edited_topic_keeps_its_session_on_any_node(image_tar, broker):  # noqa: F811
+    def count(text):
+        return sum(node.log().count(text) for node in c)
+
+    def received():
+        return sum(metric(node, 'agent_mqtt_messages_total{result="received"}') for node in c)
+
+    c = Cluster(mqtt__url=f"mqtt://127.0.0.1:{broker.port}")
+    try:
+        c.whole()
+        for node in c:
+            node.cli("push", image_tar)
+        for i, topic in enumerate(("t/#", "t/+", "+/1", "#", "+/+", "t/1", "+/#"), 1):
+            put(c["alpha"], "x", "cat", triggers={"sensors": [{"name": "s", "mqtt": topic}]})
+            wait_for(lambda t=topic: count(f"{broker.port} for '{t}'"), 20)
+            broker.publish("t/1", i)
+            wait_for(lambda i=i: count("has fired") >= i)
+        assert count("has fired") == received() == 7
+        wait_for(lambda: len(c["alpha"].http("GET", "/v1/table?type=sensor").json()["rows"]) == 1)
+    finally:
+        c.close()
+    assert len(set(re.findall(rb"agent-[0-9a-f]{16}", broker.read_sessions()))) == 1
 
 
 def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa: F811

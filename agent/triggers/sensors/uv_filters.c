@@ -19,6 +19,19 @@ enum {
     CLIENT_ID_CAP = SETTINGS_TEXT_MAX + 24,
 };
 
+/* Repeated at each connection, because no node knows whether the broker has been told. */
+static void unsubscribe_former_filters(struct filter *f)
+{
+    struct str rest = trigger_get_former_filters(f->s->node, f->text);
+    char text[TRIGGER_TOPIC_MAX + 1];
+
+    for (struct str line; str_split(&rest, '\n', &line);) {
+        if (str_copy(text, sizeof text, line) == 0) {
+            trigger_mqtt_unsubscribe(f->mqtt, text);
+        }
+    }
+}
+
 static void on_broker_state_changed(void *arg, bool connected, const char *why)
 {
     struct filter *f = arg;
@@ -33,6 +46,7 @@ static void on_broker_state_changed(void *arg, bool connected, const char *why)
     }
     if (connected && f->mqtt != NULL && !f->leaving) {
         trigger_store_client_number(f->s->node, f->text, f->client_number);
+        unsubscribe_former_filters(f);
     }
     LIST_EACH (l, &f->s->filters) {
         struct filter *former = LIST_ITEM(l, struct filter, link);
@@ -103,6 +117,7 @@ static struct filter *connect_to_session(struct triggers_sensors *s, const char 
     f->s = s;
     f->client_number = client_number;
     f->stage = stage;
+    f->is_inherited = trigger_get_former_filters(s->node, text).n != 0;
     struct trigger_mqtt_options opt = { .loop = s->node->loop,
                                         .url = m->url,
                                         .client_id = client_id,
@@ -340,6 +355,52 @@ static bool is_new_filter(const struct trigger_group *g, const struct trigger_en
     return is_new;
 }
 
+/* Is sensor i the first of the set that has its filter? */
+static bool is_first_with_filter(const struct trigger_set *set, size_t i)
+{
+    size_t first = 0;
+
+    while (strcmp(set->sensors[first].mqtt, set->sensors[i].mqtt) != 0) {
+        first++;
+    }
+    return first == i;
+}
+
+/* Returns the filter that sensor i of `now` had before, if no sensor has that filter any
+ * more; or NULL. A session has at most one successor. */
+static const char *find_replaced_filter(const struct node *n, const struct trigger_entry *before,
+                                        const struct trigger_entry *now, size_t i)
+{
+    for (size_t k = 0; before != NULL && k < before->set->sensors_len; k++) {
+        const struct trigger_sensor_def *old = &before->set->sensors[k];
+        if (strcmp(old->common.id, now->set->sensors[i].common.id) == 0 && old->mqtt[0] != '\0' &&
+            is_first_with_filter(before->set, k) && is_first_with_filter(now->set, i) &&
+            triggers_find_group(n, TRIGGER_SENSORS, true, old->mqtt) == NULL) {
+            return old->mqtt;
+        }
+    }
+    return NULL;
+}
+
+/* An edited filter continues the session of the filter that it replaces, which has the messages
+ * that were not read yet. Both filters' owners write that down, since either may be the first to
+ * learn of the edit. */
+static void pass_session_on(struct triggers_sensors *s, const char *from, const char *to,
+                            bool owns_successor)
+{
+    struct filter *f = map_get(&s->mine, str_of(from));
+    const bool has_session = f != NULL && f->client_number != rendezvous_key(str_of(from));
+
+    if (has_session) {
+        (void)map_remove(&s->mine, str_of(from));
+        log_info("no longer subscribed to '%s': its session goes on with '%s'", from, to);
+        trigger_close_mqtt_session(f);
+    }
+    if (has_session || owns_successor) {
+        trigger_move_client_number(s->node, from, to);
+    }
+}
+
 void trigger_subscribe_to_new_filters(struct triggers_sensors *s,
                                       const struct trigger_entry *before,
                                       const struct trigger_entry *now)
@@ -359,7 +420,13 @@ void trigger_subscribe_to_new_filters(struct triggers_sensors *s,
             continue;
         }
         const struct trigger_group *g = triggers_find_group(n, TRIGGER_SENSORS, true, filter);
-        if (is_new_filter(g, before, now) && trigger_owns_topic_filter(filter, n, ids, len)) {
+        const bool is_new = is_new_filter(g, before, now);
+        const bool is_owner = trigger_owns_topic_filter(filter, n, ids, len);
+        const char *replaced = is_new ? find_replaced_filter(n, before, now, i) : NULL;
+        if (replaced != NULL) {
+            pass_session_on(s, replaced, filter, is_owner);
+        }
+        if (is_new && is_owner) {
             trigger_store_client_number(n, filter, trigger_choose_client_number(n, g));
         }
         if (!has_mqtt_session(s, filter)) {

@@ -52,6 +52,7 @@ struct filter {
     struct trigger_mqtt *mqtt; /* NULL: closing */
     uint64_t client_number;
     enum session_stage stage;
+    bool is_inherited; /* the session may hold messages of another filter */
     bool was_connected;
     unsigned connected_ticks; /* since the first connection, or since the stage began */
     bool ours, used;          /* ours: this node owns it; used: some job still has it */

@@ -669,8 +669,8 @@ void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter)
     MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
     struct topic *t = topic_find(m, filter);
 
+    (void)MQTTAsync_unsubscribe(m->client, filter, &opt);
     if (t != NULL) {
-        (void)MQTTAsync_unsubscribe(m->client, filter, &opt);
         list_remove(&t->link);
         m->topics_len--;
         mem_free(t);

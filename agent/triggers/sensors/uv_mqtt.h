@@ -69,6 +69,8 @@ void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), vo
 /* Subscribes to a filter, now and after reconnects. Repeating a filter can only raise its QoS.
  * Returns 0, -ENOBUFS (too many filters) or -ENOMEM. */
 int trigger_mqtt_subscribe(struct trigger_mqtt *m, const char *filter, unsigned qos);
+/* The filter may be one that an earlier connection of the session has subscribed to. Without a
+ * connection the broker is not told. */
 void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter);
 void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret);
 

@@ -280,6 +280,8 @@ static void pass_message_to_sensor(const struct trigger_group *g, const struct p
                 triggers_check_message_parsable(&p->s->unparsable, p->s->node, r->entry->name, def,
                                                 p->place, p->values, &work);
             }
+        } else if (def->mqtt[0] != '\0' && !p->old) {
+            triggers_count_skipped_firing(p->s->node, r->entry->name, &def->common);
         }
     }
 }
@@ -322,7 +324,7 @@ static void on_mqtt_message(void *arg, struct str topic, struct str payload, boo
     const struct trigger_group *g = triggers_find_group(n, TRIGGER_SENSORS, true, f->text);
     struct heard h;
 
-    if (g != NULL) {
+    if (g != NULL && (!f->is_inherited || trigger_topic_matches(str_of(f->text), topic))) {
         build_message_variables(&h, n, topic, payload);
         const struct passing p = { .s = f->s,
                                    .place = topic,
