@@ -138,6 +138,23 @@ static void add_text(struct sandbox_mask *m, struct str text)
     }
 }
 
+/* Adds the second part of USER:PASSWORD, or of an HTTP authorization such as "Bearer TOKEN". */
+static void add_credential_part(struct sandbox_mask *m, struct str text)
+{
+    static const char *const schemes[] = { "bearer", "basic", "token", "apikey", "bot" };
+    const size_t at = find_byte(text, ": \t=\"'", true);
+    const struct str rest = str_slice(text, at + 1, SIZE_MAX);
+
+    if (at < text.n && text.p[at] == ':' && !str_starts(rest, " ") && !str_starts(rest, "//")) {
+        add_text(m, rest);
+    }
+    for (size_t i = 0; i < ARRAY_LEN(schemes); i++) {
+        if (str_ieqs(str_slice(text, 0, at), schemes[i]) && at < text.n && text.p[at] == ' ') {
+            add_text(m, str_trim(rest));
+        }
+    }
+}
+
 /* Adds the value of NAME=VALUE. A value of only lower-case letters and ".-_/ ", such as
  * "information" or a host name, would hide ordinary words in the log. So it is added only if NAME
  * matches SECRET_NAMES. */
@@ -153,6 +170,7 @@ static void add_value(struct sandbox_mask *m, struct str name, struct str value)
         find_byte(value, "abcdefghijklmnopqrstuvwxyz.-_/ ", false) < value.n) {
         add_text(m, value);
     }
+    add_credential_part(m, value);
     mem_wipe(lower, sizeof lower);
 }
 
@@ -238,6 +256,7 @@ int sandbox_mask_add(struct sandbox_mask **mask, struct str file, struct str sec
         line = str_trim(line);
         add_text(m, line);
         add_values(m, line);
+        add_credential_part(m, line);
         add_pgpass(m, line);
         has_short_line = has_short_line || line.n < SANDBOX_MASK_MIN;
     }

@@ -29,6 +29,12 @@ TEST(a_secret_is_masked_wherever_the_log_is_cut)
         { "Server=a;Pwd=hunter22;Port=1", "<hunter22>", "<***>" },
         { "postgres://somebody:password@db/a", "somebody, password", "somebody, ***" },
         { "db:5432:app:somebody:hunter:22\n", "+ P=hunter:22", "+ P=***" },
+        { "somebody:hunter:22\n", "somebody hunter:22", "somebody ***" },
+        { "LOGIN='somebody:password'\n", "somebody password", "somebody ***" },
+        { "Bearer abcdefgh\n", "Bearer: abcdefgh", "Bearer: ***" },
+        { "Authorization: basic abcdefgh\n", "<abcdefgh>", "<***>" },
+        { "https://example.org/a\nsome sentence\n", "//example.org/a sentence",
+          "//example.org/a sentence" },
         { "it's-a-pw", "'it'\\''s-a-pw' 'it'\"'\"'s-a-pw' it's-a-pw", "'***' '***' ***" },
         { LONG "'" LONG, "'" LONG "'\\''" LONG "'", "'***'" },
     };
