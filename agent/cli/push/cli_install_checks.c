@@ -41,7 +41,8 @@ static const struct foreign_lock {
     { "npm", "pnpm-lock.yaml", "lockfileVersion: '6.", .command = NPX "pnpm@8" PNPM_INSTALL,
       .files = PNPM_FILES },
     { "npm", "pnpm-lock.yaml",
-      .command = NPX "pnpm@10" PNPM_INSTALL " --config.manage-package-manager-versions=false",
+      .command = NPX "pnpm@10" PNPM_INSTALL " --config.manage-package-manager-versions=false"
+                     " --config.strict-dep-builds=true",
       .files = PNPM_FILES },
     { "npm", "yarn.lock", "\n__metadata:",
       .command = "export YARN_NODE_LINKER=node-modules YARN_GLOBAL_FOLDER=/tmp/yarn "

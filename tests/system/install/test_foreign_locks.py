@@ -93,6 +93,27 @@ def test_npm_runs_the_tool_of_the_lock(node, index, app, spec, command, files):
     assert call(node, "js") == "1.0.0\n"
 
 
+def test_pnpm_skips_no_build_script_silently(node, index, app):
+    def apply(**pnpm):
+        fill(app, {"package.json": json.dumps({"dependencies": {"native": "1"}, "pnpm": pnpm})})
+        run_in(app, f"npx -y -p {PNPM_10} pnpm install --lockfile-only", env)
+        return node.cli("apply", "-f", write_job(app, "native", {
+            "use": "npm", "services": ["index"], "env": env}, "node:20"), check=False)
+    try:
+        index.files |= package_index.list_npm_files(f"http://{index.addr}", [
+            npm_packages.fetch_archive(PNPM_10), package_index.make_npm_package({
+                "name": "native", "version": "1.0.0", "scripts": {"install": "echo yes >built"}})])
+    except npm_packages.Unavailable as e:
+        pytest.skip(str(e))
+    env = {**QUIET, "npm_config_registry": f"http://{index.addr}"}
+    fill(app, {"main.sh": "cat node_modules/native/built"})
+    p = apply()
+    assert p.returncode == 1 and b"pnpm approve-builds" in p.stderr, p.stderr.decode()
+    p = apply(onlyBuiltDependencies=["native"])
+    assert p.returncode == 0, p.stderr.decode()
+    assert call(node, "native") == "yes\n"
+
+
 def test_the_line_for_a_build(node, index, app):
     def apply(**install):
         return node.cli("apply", "-f", write_job(app, "built", {
