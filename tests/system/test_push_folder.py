@@ -264,7 +264,7 @@ def test_an_apply_sends_no_untracked_credential(real, app):
     assert p.returncode == 1 and b"'!PATH'" in p.stderr and b".aws/credentials, " in p.stderr
     assert set(re.findall(r"refused: (.*)", p.stderr.decode())) == set(CREDENTIALS)
     assert uploaded(real) == before and real.http("GET", "/v1/jobs/leaks").status == 404
-    fill(app, {".dockerignore": "\n".join(CREDENTIALS)})
+    fill(app, {".dockerignore": "".join(f"/{path}\n" for path in CREDENTIALS)})
     assert files_sent(real, app) == {*harmless, "main.sh", "job.json", ".dockerignore"}
 
 
