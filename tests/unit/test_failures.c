@@ -120,12 +120,14 @@ TEST(a_nightly_job_avoids_the_class_on_which_it_fails)
     struct cluster k = cluster_new();
     struct rng rng;
     unsigned failed = 0;
+    bool has_succeeded = false; /* until then no node looks better, and the choice is by chance */
 
     rng_init(&rng, test_seed(__func__));
     for (int night = 0; night < 100; night++) {
         const size_t node = place(&k, &rng);
         ends(&k, node, node == 0 ? ROUTE_OUTCOME_OK : ROUTE_OUTCOME_FAILED, 1);
-        failed += node != 0;
+        has_succeeded |= node == 0;
+        failed += has_succeeded && node != 0;
         k.now_us += 86400 * SECOND;
     }
     assert_in_range(failed, 1, 20); /* of 75, were they placed anywhere */
