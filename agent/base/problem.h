@@ -61,7 +61,7 @@
     ROW(NOTIFY_REFUSED, "notify_refused", CLUSTER, WARNING, "agent notify test") \
     ROW(MEMBERS_DRAINING, "members_draining", CLUSTER, WARNING, "agent drain NODE --resume") \
     ROW(POOL_LATE, "pool_late", CLUSTER, WARNING, \
-        "check the pool's machines, then agent scale {} --clear-orders") \
+        "check the pool's program and machines; to try again at once, agent scale {} --clear-orders") \
     ROW(POOL_UNSERVED, "pool_unserved", CLUSTER, WARNING, "agent scale") \
     ROW(POOL_IGNORED, "pool_ignored", CLUSTER, WARNING, "agent scale") \
     ROW(TOKEN_EXPIRES, "token_expires", CLUSTER, WARNING, PROBLEM_HELP_TOKEN) \

@@ -40,6 +40,26 @@ const struct member *member_find(const struct node *n, struct str name)
     return find_member_by_name(n, name);
 }
 
+void member_note_attempt(struct node *n, struct str name)
+{
+    struct member *m = find_member_by_name(n, name);
+
+    if (m != NULL) {
+        m->has_started_attempt = true;
+    }
+}
+
+bool member_take_attempt_note(struct node *n, struct str name)
+{
+    struct member *m = find_member_by_name(n, name);
+
+    if (m == NULL || !m->has_started_attempt) {
+        return false;
+    }
+    m->has_started_attempt = false;
+    return true;
+}
+
 static const struct member *find_member_by_id(const struct node *n, uint32_t id)
 {
     LIST_EACH (pos, &n->cluster->members) {
@@ -228,6 +248,7 @@ void member_add_or_update(struct node *n, const struct member *from)
     *m = *from;
     m->link = was.link;
     m->id = was.id;
+    m->has_started_attempt = was.has_started_attempt && !again;
     m->refused_ms = again || from->hidden || !from->alive ? 0 : was.refused_ms;
     m->hidden = from->hidden || m->refused_ms != 0;
     m->gone_ms = from->alive                     ? 0

@@ -52,7 +52,13 @@ struct member {
     enum fitness fitness, fault; /* from `announced`; see fitness_get_own_fault() */
     bool is_cut_off;             /* hidden, because it has announced that */
     uint64_t unfit_ms;           /* since when it is unfit; else 0 */
+    bool has_started_attempt;    /* see member_note_attempt() */
 };
+
+/* Notes that the member has started the program of a run that this node owns. */
+void member_note_attempt(struct node *n, struct str name);
+/* Returns whether that was noted since the previous call. */
+bool member_take_attempt_note(struct node *n, struct str name);
 
 /* Is the member a running node of this cluster? That includes a member that is hidden only for its
  * certificate, its release or its state. m may be NULL. */

@@ -28,7 +28,7 @@ struct route_scale_pool {
     struct str name;
     unsigned maximum; /* 0: the pool is never grown */
     unsigned ordered; /* machines that were ordered and have not joined */
-    bool is_late;     /* an order is overdue, so the pool gets no further demand */
+    bool is_late;     /* an order was not delivered, so the pool gets no further demand */
     bool is_seen;     /* false: no machine of the pool is remembered, and the rest is 0 */
     struct route_scale_size size;
     uint64_t price_milli; /* of one machine for an hour; 0: not set */

@@ -402,6 +402,9 @@ static struct runs_remote *find_reported_attempt(struct node *n, struct str from
         r->heard_ms = loop_now_ms(n->loop);
         r->is_adopting = false;
     }
+    if (r != NULL && run->started_us != 0) {
+        member_note_attempt(n, from);
+    }
     return r;
 }
 

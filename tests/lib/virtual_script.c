@@ -140,6 +140,12 @@ void script_set_leave_when_idle(uint64_t seconds)
     virtual_cluster_reload(&cluster.settings);
 }
 
+void script_set_order_timeout(uint64_t seconds)
+{
+    cluster.settings.cluster.order_timeout_ms = seconds * 1000;
+    virtual_cluster_reload(&cluster.settings);
+}
+
 void script_set_repair_after(uint64_t seconds)
 {
     cluster.settings.cluster.repair_after_ms = seconds * 1000;

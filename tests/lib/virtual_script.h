@@ -37,6 +37,7 @@ void script_begin_in_zones(const struct script_cluster *opt, uint32_t zones);
 /* Starts that host as a runner, and waits until host 0 sees it active. `labels` may be NULL. */
 void script_start_runner(size_t host, const char *labels);
 void script_set_leave_when_idle(uint64_t seconds); /* of all runners */
+void script_set_order_timeout(uint64_t seconds);
 void script_set_repair_after(uint64_t seconds);
 void script_set_minority_wait(uint64_t seconds);
 /* Set store.retention and store.retention_bytes (0: no limit), table.tombstone and node.labels. */

@@ -203,8 +203,8 @@ static void order_machines(struct scaler *s, const char *pool)
     (void)buf_addc(&s->ctx->out, '\n');
     (void)cli_print(s->ctx, CLI_EXIT_OK);
     if (run_program(s, pool, machines, &e) != 0) {
-        (void)cli_fail(0, "%s: '%s' %s; its order counts until 'agent scale %s --clear-orders'",
-                       pool, s->program, e.text, pool);
+        (void)cli_fail(0, "%s: '%s' %s; the pool is tried again after a pause", pool, s->program,
+                       e.text);
         (void)buf_addf(&target, "/%llu/fail",
                        (unsigned long long)json_count(json_root(order), "order"));
         json_free(call_node(s, "POST", buf_cstr(&target)));

@@ -2,6 +2,7 @@
 
 #include <string.h>
 
+#include "common/backoff.h"
 #include "common/fields.h"
 
 static const struct fields_row order_fields[] = {
@@ -9,6 +10,12 @@ static const struct fields_row order_fields[] = {
     FIELD(runs_order, machines, "machines", UINT, .min = 1, .max = RUNS_ORDERS_PRESENT_MAX,
           .flags = FIELDS_REQUIRED),
     FIELD(runs_order, has_failed, "failed", BOOL, .flags = FIELDS_OMIT),
+    FIELDS_END,
+};
+
+static const struct fields_row trial_fields[] = {
+    FIELD(runs_trial, id, "id", UINT),
+    FIELD(runs_trial, fit_s, "fit_s", UINT),
     FIELDS_END,
 };
 
@@ -53,6 +60,12 @@ static const struct fields_row orders_fields[] = {
     FIELD(runs_orders, v, "orders", LIST, FIELDS_LEN(runs_orders, v, len), .rows = order_fields),
     FIELD(runs_orders, present, "present", LIST, FIELDS_LEN(runs_orders, present, present_len)),
     FIELD_KEY("gone", CUSTOM, .write = write_gone, .read = read_gone),
+    FIELD(runs_orders, trials, "trials", LIST, FIELDS_LEN(runs_orders, trials, trials_len),
+          .rows = trial_fields),
+    FIELD(runs_orders, failures, "failures", UINT, .flags = FIELDS_OMIT),
+    FIELD(runs_orders, paused_ms, "paused_ms", UINT, .flags = FIELDS_OMIT),
+    FIELD(runs_orders, failure, "failure", UINT, .flags = FIELDS_OMIT),
+    FIELD(runs_orders, fitness, "fitness", UINT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 
@@ -88,16 +101,134 @@ bool runs_orders_fail(struct runs_orders *o, uint64_t id)
     return false;
 }
 
-static void settle_oldest_order(struct runs_orders *o, uint64_t since_ms)
+/* ---- failures and trials ---- */
+
+uint64_t runs_orders_get_pause_end_ms(const struct runs_orders *o, uint64_t timeout_ms)
+{
+    return o->paused_ms +
+           backoff_get_pause_ms(o->failures, timeout_ms, RUNS_ORDERS_PAUSE_MAX * timeout_ms);
+}
+
+static void count_failure(struct runs_orders *o, enum runs_order_failure failure, uint64_t at_ms,
+                          uint64_t timeout_ms)
+{
+    if (at_ms >= runs_orders_get_pause_end_ms(o, timeout_ms)) {
+        o->failures++;
+        o->paused_ms = at_ms;
+    }
+    o->failure = (uint8_t)failure;
+}
+
+static void forget_failures(struct runs_orders *o)
+{
+    o->failures = 0;
+    o->paused_ms = 0;
+    o->failure = o->fitness = 0;
+}
+
+void runs_orders_clear(struct runs_orders *o)
+{
+    o->len = o->trials_len = 0;
+    forget_failures(o);
+}
+
+void runs_orders_expire(struct runs_orders *o, uint64_t now_ms, uint64_t timeout_ms)
+{
+    while (o->len != 0 && o->v[0].at_ms + timeout_ms <= now_ms) {
+        if (o->v[0].has_failed) { /* the pool has paused since that order */
+            count_failure(o, RUNS_ORDER_PROGRAM_FAILED, o->v[0].at_ms, timeout_ms);
+        } else {
+            count_failure(o, RUNS_ORDER_NOT_JOINED, now_ms, timeout_ms);
+        }
+        memmove(&o->v[0], &o->v[1], --o->len * sizeof o->v[0]);
+    }
+}
+
+static struct runs_trial *find_trial(struct runs_orders *o, uint32_t id)
+{
+    for (size_t i = 0; i < o->trials_len; i++) {
+        if (o->trials[i].id == id) {
+            return &o->trials[i];
+        }
+    }
+    return NULL;
+}
+
+/* Accepts NULL. */
+static void end_trial(struct runs_orders *o, struct runs_trial *t)
+{
+    if (t != NULL) {
+        memmove(t, t + 1, (--o->trials_len - (size_t)(t - o->trials)) * sizeof *t);
+    }
+}
+
+static void begin_trial(struct runs_orders *o, uint32_t id, uint64_t now_ms)
+{
+    if (o->trials_len == RUNS_ORDERS_TRIALS_MAX) {
+        end_trial(o, o->trials);
+    }
+    o->trials[o->trials_len++] = (struct runs_trial){ id, (uint32_t)(now_ms / 1000) };
+}
+
+bool runs_orders_pass_trial(struct runs_orders *o, uint32_t id)
+{
+    struct runs_trial *t = find_trial(o, id);
+
+    if (t == NULL) {
+        return false;
+    }
+    end_trial(o, t);
+    forget_failures(o);
+    return true;
+}
+
+void runs_orders_note_fitness(struct runs_orders *o, uint32_t id, enum fitness fitness,
+                              uint64_t now_ms, uint64_t timeout_ms)
+{
+    struct runs_trial *t = find_trial(o, id);
+
+    if (t == NULL) {
+        return;
+    }
+    if (fitness_is_unfit(fitness)) {
+        if (t->fit_s != 0) {
+            count_failure(o, RUNS_ORDER_MACHINE_UNFIT, now_ms, timeout_ms);
+            o->fitness = (uint8_t)fitness;
+        }
+        t->fit_s = 0;
+    } else if (t->fit_s == 0) {
+        t->fit_s = (uint32_t)(now_ms / 1000);
+    } else if (fitness == FITNESS_ACTIVE &&
+               (uint64_t)t->fit_s + RUNS_ORDERS_TRIAL_S <= now_ms / 1000) {
+        (void)runs_orders_pass_trial(o, id);
+    }
+}
+
+void runs_orders_note_loss(struct runs_orders *o, uint32_t id, uint64_t now_ms, uint64_t timeout_ms)
+{
+    const struct runs_trial *t = find_trial(o, id);
+
+    if (t != NULL && t->fit_s != 0) { /* an unfit machine has been counted */
+        count_failure(o, RUNS_ORDER_MACHINE_GONE, now_ms, timeout_ms);
+    }
+}
+
+/* ---- machines ---- */
+
+static bool settle_oldest_order(struct runs_orders *o, uint64_t since_ms)
 {
     size_t i = 0;
 
     while (i < o->len && o->v[i].at_ms < since_ms) {
         i++;
     }
-    if (i < o->len && --o->v[i].machines == 0) {
+    if (i == o->len) {
+        return false;
+    }
+    if (--o->v[i].machines == 0) {
         memmove(&o->v[i], &o->v[i + 1], (--o->len - i) * sizeof o->v[0]);
     }
+    return true;
 }
 
 static void forget_machine(struct runs_orders *o, size_t i)
@@ -105,7 +236,7 @@ static void forget_machine(struct runs_orders *o, size_t i)
     memmove(&o->gone[i], &o->gone[i + 1], (--o->gone_len - i) * sizeof o->gone[0]);
 }
 
-void runs_orders_add_machine(struct runs_orders *o, uint32_t id)
+void runs_orders_add_machine(struct runs_orders *o, uint32_t id, uint64_t now_ms)
 {
     uint64_t since_ms = 0;
 
@@ -124,7 +255,9 @@ void runs_orders_add_machine(struct runs_orders *o, uint32_t id)
         }
     }
     o->present[o->present_len++] = id;
-    settle_oldest_order(o, since_ms);
+    if (settle_oldest_order(o, since_ms) || o->failures != 0) {
+        begin_trial(o, id, now_ms);
+    }
 }
 
 void runs_orders_remove_machine(struct runs_orders *o, size_t index, bool has_stopped,
@@ -136,6 +269,7 @@ void runs_orders_remove_machine(struct runs_orders *o, size_t index, bool has_st
     o->gone[o->gone_len++] = (struct runs_gone_machine){ .id = o->present[index],
                                                          .at_s = (uint32_t)(now_ms / 1000),
                                                          .has_stopped = has_stopped };
+    end_trial(o, find_trial(o, o->present[index]));
     o->present[index] = o->present[--o->present_len];
 }
 

@@ -59,6 +59,7 @@ static struct runs_census *list_machines(struct node *n)
 
     add_machine(n, census,
                 (struct runs_machine){ .id = hash_machine(n, n->id32),
+                                       .fitness = fitness_get_own_state(n),
                                        .takes_runs = !n->draining,
                                        .size = *capacity_size_of(executor_capacity(n)) },
                 n->settings.node.name, find_pool_label(self.facts, self.facts_len));
@@ -69,6 +70,7 @@ static struct runs_census *list_machines(struct node *n)
                 n, census,
                 (struct runs_machine){ .id = hash_machine(n, m->id),
                                        .is_runner = m->is_runner,
+                                       .fitness = m->fitness,
                                        .takes_runs = !m->draining && !fitness_is_unfit(m->fitness),
                                        .size = peer.size },
                 m->name, find_pool_label(peer.facts, peer.facts_len));
@@ -185,22 +187,45 @@ static void settle_orders(struct node *n, const struct runs_pool *pool,
 {
     AUTO_MEM struct runs_orders *orders = base_new(sizeof *orders, "a pool's orders");
     const uint64_t now_ms = runs_pools_get_wall_ms();
+    const uint64_t timeout_ms = n->settings.cluster.order_timeout_ms;
 
     *orders = pool->orders;
-    runs_orders_forget_machines(orders, now_ms - n->settings.cluster.order_timeout_ms -
-                                            RUNS_ORDERS_RESTART_S * UINT64_C(1000));
+    runs_orders_forget_machines(orders,
+                                now_ms - timeout_ms - RUNS_ORDERS_RESTART_S * UINT64_C(1000));
     for (size_t i = orders->present_len; i-- > 0;) {
         if (!is_machine_present(census, pool->name, orders->present[i])) {
+            if (pool->decision.wanted >= pool->decision.machines) {
+                runs_orders_note_loss(orders, orders->present[i], now_ms, timeout_ms);
+            }
             runs_orders_remove_machine(orders, i, has_machine_stopped(n, orders->present[i]),
                                        now_ms);
         }
     }
     for (size_t i = 0; i < census->len; i++) {
         if (strcmp(census->v[i].pool, pool->name) == 0) {
-            runs_orders_add_machine(orders, census->v[i].id);
+            runs_orders_add_machine(orders, census->v[i].id, now_ms);
+            runs_orders_note_fitness(orders, census->v[i].id, census->v[i].fitness, now_ms,
+                                     timeout_ms);
         }
     }
+    runs_orders_expire(orders, now_ms, timeout_ms);
     runs_pools_write_orders(n, pool->name, orders, NULL);
+}
+
+void runs_note_working_machine(struct node *n, const struct runs_census *census, struct str name)
+{
+    for (size_t i = 0; i < census->len; i++) {
+        const struct runs_machine *m = &census->v[i];
+        const struct runs_pool *pool =
+            str_eqs(name, m->name) ? runs_pools_find(n, str_of(m->pool)) : NULL;
+        if (pool != NULL && pool->orders.trials_len != 0) {
+            AUTO_MEM struct runs_orders *orders = base_new(sizeof *orders, "a pool's orders");
+            *orders = pool->orders;
+            if (runs_orders_pass_trial(orders, m->id)) {
+                runs_pools_write_orders(n, pool->name, orders, NULL);
+            }
+        }
+    }
 }
 
 struct runs_census *runs_take_census(struct node *n)
@@ -219,7 +244,7 @@ struct runs_census *runs_take_census(struct node *n)
     }
     for (size_t i = 0; i < n->pools->len; i++) {
         const struct runs_pool *pool = n->pools->v[i];
-        if (pool->maximum != 0 || pool->orders.len != 0) {
+        if (pool->maximum != 0 || pool->orders.len != 0 || pool->orders.trials_len != 0) {
             settle_orders(n, pool, census);
         }
     }

@@ -274,8 +274,11 @@ bool runs_is_surplus_runner(const struct node *n, const char *name)
 
 bool runs_pools_is_late(const struct node *n, const struct runs_pool *pool)
 {
-    return runs_orders_find_late(&pool->orders, runs_pools_get_wall_ms(),
-                                 n->settings.cluster.order_timeout_ms) != NULL;
+    const uint64_t now_ms = runs_pools_get_wall_ms();
+    const uint64_t timeout_ms = n->settings.cluster.order_timeout_ms;
+
+    return now_ms < runs_orders_get_pause_end_ms(&pool->orders, timeout_ms) ||
+           runs_orders_find_late(&pool->orders, now_ms, timeout_ms) != NULL;
 }
 
 struct route_candidate runs_describe_saved_machine(const char *name,

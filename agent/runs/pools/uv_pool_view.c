@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "agent/runs/pools/uv_pools_internal.h"
+#include "common/ids.h"
 
 enum { TIME_CAP = 32 };
 
@@ -41,21 +42,53 @@ static void describe_waiting_runs(const struct runs_scaling *s, const struct rou
     }
 }
 
+static void describe_failure(unsigned failure, enum fitness fitness, uint64_t timeout_ms,
+                             struct buf *out)
+{
+    char time[TIME_CAP];
+
+    if (failure == RUNS_ORDER_PROGRAM_FAILED) {
+        (void)buf_adds(out, "the program has failed to order machines");
+    } else if (failure == RUNS_ORDER_MACHINE_GONE) {
+        (void)buf_adds(out, "a new machine has gone before it started an attempt");
+    } else if (failure == RUNS_ORDER_MACHINE_UNFIT) {
+        const char *reason = fitness <= FITNESS_REFUSED ? fitness_get_reason_name(fitness) : NULL;
+        (void)buf_addf(out, "a new machine was unfit (%s)", reason != NULL ? reason : "unknown");
+    } else {
+        (void)buf_addf(out, "an ordered machine has not joined within %s",
+                       str_fmt_duration(time, sizeof time, timeout_ms * 1000));
+    }
+}
+
+/* Says why the pool's machines are not delivered, and when it is tried again. */
 static void describe_late_order(const struct node *n, const struct runs_pool *pool, struct buf *out)
 {
     const uint64_t timeout_ms = n->settings.cluster.order_timeout_ms;
-    const struct runs_order *late =
-        runs_orders_find_late(&pool->orders, runs_pools_get_wall_ms(), timeout_ms);
-    char time[TIME_CAP];
+    const uint64_t now_ms = runs_pools_get_wall_ms();
+    const uint64_t end_ms = runs_orders_get_pause_end_ms(&pool->orders, timeout_ms);
+    const struct runs_order *late = runs_orders_find_late(&pool->orders, now_ms, timeout_ms);
+    char time[TIME_TEXT_CAP];
 
     if (late != NULL && late->has_failed) {
         (void)buf_addf(out, "the program has failed to order %u machine%s", late->machines,
                        get_plural(late->machines));
-    } else if (late != NULL) {
-        (void)buf_addf(out, "%u ordered %s not joined within %s", late->machines,
-                       late->machines == 1 ? "machine has" : "machines have",
-                       str_fmt_duration(time, sizeof time, timeout_ms * 1000));
+        return;
     }
+    describe_failure(late != NULL ? RUNS_ORDER_NOT_JOINED : pool->orders.failure,
+                     (enum fitness)pool->orders.fitness, timeout_ms, out);
+    if (end_ms > now_ms) {
+        (void)time_format((int64_t)end_ms * 1000, time);
+        (void)buf_addf(out, "; orders pause until %.19sZ", time);
+    }
+}
+
+/* A failure stays listed during the next try, so that a lasting fault is one problem. */
+static bool is_failure_current(const struct runs_pool *pool)
+{
+    const struct runs_orders *o = &pool->orders;
+
+    return o->failures != 0 &&
+           (o->len != 0 || o->trials_len != 0 || pool->decision.unserved_ms != 0);
 }
 
 static const struct {
@@ -228,10 +261,10 @@ void runs_report_pool_problems(struct node *n, const struct problem_sink *sink)
     for (size_t i = 0; i < all->len; i++) {
         const struct str name = str_of(all->v[i]->name);
         AUTO_BUF struct buf why = BUF_INIT(256);
-        describe_late_order(n, all->v[i], &why);
-        if (why.len != 0) {
+        if (runs_pools_is_late(n, all->v[i]) || is_failure_current(all->v[i])) {
+            describe_late_order(n, all->v[i], &why);
             problem_report(sink, (struct problem){ PROBLEM_POOL_LATE, .part = name, .id = name },
-                           "pool '%s' gets no further orders: %s", name.p, buf_cstr(&why));
+                           "pool '%s' does not get its machines: %s", name.p, buf_cstr(&why));
         }
         report_unserved_pool(n, all->v[i], sink);
     }

@@ -165,7 +165,7 @@ void runs_clear_orders(struct node *n, const char *pool, answer_text_fn *fn, voi
     if (q != NULL) {
         struct runs_orders *orders = copy_orders(q, pool);
         (void)buf_addf(&q->text, "{\"cleared\":%u}", runs_orders_count_machines(orders));
-        orders->len = 0;
+        runs_orders_clear(orders);
         runs_pools_write_orders(n, pool, orders, q);
     }
 }

@@ -76,6 +76,7 @@ void runs_pools_free_rows(struct node *n);
 void runs_pools_update_largest_machine(struct node *n);
 /* The result is valid until the pool's rows are removed. NULL: there is no such pool. */
 const struct runs_pool *runs_pools_find(const struct node *n, struct str name);
+/* Does the pool get no orders now, because an order is late or was not delivered? */
 bool runs_pools_is_late(const struct node *n, const struct runs_pool *pool);
 /* These write a row, if it changes. With a query they respond to it with its text when the row is
  * durable, or with the error. */
@@ -103,6 +104,7 @@ struct runs_machine {
     char pool[RUNS_POOL_NAME_CAP]; /* "": none */
     uint32_t id;                   /* as in struct runs_orders; 0: not known yet */
     bool is_runner;
+    enum fitness fitness;
     bool takes_runs; /* or will when it has caught up */
     struct facts_size size;
 };
@@ -113,6 +115,8 @@ struct runs_census {
 /* Lists the live machines, remembers one of each pool, and settles the orders that they have
  * filled. The caller frees the result. Only for the coordinator. */
 struct runs_census *runs_take_census(struct node *n);
+/* Notes that the machine of this name has started an attempt, and so was delivered. */
+void runs_note_working_machine(struct node *n, const struct runs_census *census, struct str name);
 
 /* -- uv_work.c: an owner's report -- */
 

@@ -107,6 +107,11 @@ static bool add_report(struct runs_round *r, struct str text)
             m->left_us += get_number(json_at(v, 4));
         }
     }
+    for (const struct json *v = json_first(json_root(doc), "worked"); v != NULL; v = v->next) {
+        if (get_number(v) < r->machines_len && runs_is_pool_coordinator(r->node)) {
+            runs_note_working_machine(r->node, r->census, r->machines[get_number(v)].name);
+        }
+    }
     r->scaling.left_out += json_count(json_root(doc), "left_out");
     return true;
 }

@@ -325,6 +325,18 @@ static void write_active_runs(struct report *r, struct run *run, struct json_w *
     json_w_end(w);
 }
 
+/* Lists the machines that have started an attempt of this owner since its previous report. */
+static void write_working_machines(const struct report *r, struct json_w *w)
+{
+    json_kv_arr(w, "worked");
+    for (size_t i = r->pools_len; i < r->len; i++) {
+        if (member_take_attempt_note(r->query->node, r->candidates[i].node)) {
+            json_w_u64(w, i - r->pools_len);
+        }
+    }
+    json_w_end(w);
+}
+
 /* ---- the request ---- */
 
 static void send_report(struct report *r)
@@ -345,6 +357,7 @@ static void send_report(struct report *r)
     }
     json_w_end(&w);
     write_active_runs(r, run, &w);
+    write_working_machines(r, &w);
     json_kv_u64(&w, "left_out", r->kinds.left_out);
     json_w_end(&w);
     query_text(r->query);

@@ -92,11 +92,16 @@ struct problem_count {
     unsigned count;
 };
 
+static char problem_detail[512]; /* of the problem that was counted last */
+
 static void count_problem(void *arg, const struct problem *p)
 {
     struct problem_count *c = arg;
 
-    c->count += p->code == c->code;
+    if (p->code == c->code) {
+        c->count++;
+        (void)str_copy(problem_detail, sizeof problem_detail, str_of(p->detail));
+    }
 }
 
 static unsigned count_problems(size_t host, enum problem_code code)
@@ -195,14 +200,103 @@ SCENARIO(the_demand_of_a_pool_that_delivers_nothing_goes_to_the_next_pool)
     assert_int_equal(count_problems(2, PROBLEM_POOL_LATE), 0);
     script_pass(10);
     assert_int_equal(count_problems(2, PROBLEM_POOL_LATE), 1);
+    SCRIPT_AWAIT(count_ordered(2) == 0);
     set_maximum("dear", "{\"maximum\":5}");
     assert_int_equal(order_machines("spot"), 0);
     assert_int_equal(order_machines("dear"), 1);
     runs_clear_orders(await_coordinator(), "spot", keep_response, &r);
     SCRIPT_AWAIT(r.has_come);
-    assert_int_equal(read_number(&r, "cleared"), 1);
+    assert_int_equal(r.code, ANSWER_OK);
     assert_int_equal(count_problems(2, PROBLEM_POOL_LATE), 0);
     virtual_cluster_stop();
+}
+
+/* ---- faults that last ---- */
+
+enum { RUNNER = 3, SHORT_TIMEOUT_S = 60 };
+
+static void begin_with_waiting_run(void)
+{
+    script_begin(&(struct script_cluster){ .seed = test_seed("pools"), .nodes = 1, .replicas = 2 });
+    script_set_order_timeout(SHORT_TIMEOUT_S);
+    set_maximum("spot", "{\"maximum\":5}");
+    script_apply(0, IN_POOL);
+    submit_runs(0, 1);
+}
+
+/* A scaler asks for 20 timeouts, and `deliver` plays the cloud. Returns the ordered machines. */
+static uint64_t play_scaler(void (*deliver)(void))
+{
+    const uint64_t end_us = virtual_now_us() + UINT64_C(20) * SHORT_TIMEOUT_S * 1000000;
+    uint64_t ordered = 0;
+
+    while (virtual_now_us() < end_us) {
+        const uint64_t machines = order_machines("spot");
+        ordered += machines;
+        if (machines != 0 && deliver != NULL) {
+            deliver();
+        }
+        script_pass(5);
+    }
+    return ordered;
+}
+
+static void expect_problem_and_recovery(const char *cause)
+{
+    assert_int_equal(count_problems(0, PROBLEM_POOL_LATE), 1);
+    assert_non_null(strstr(problem_detail, cause));
+    for (unsigned s = 0; count_ordered(0) == 0 && order_machines("spot") == 0; s += 5) {
+        assert_true(s <= RUNS_ORDERS_PAUSE_MAX * SHORT_TIMEOUT_S);
+        script_pass(5);
+    }
+    script_start_runner(RUNNER + 1, "pool=spot");
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_pass(10);
+    assert_int_equal(count_problems(0, PROBLEM_POOL_LATE), 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(machines_that_never_come_are_ordered_again_at_a_falling_rate)
+{
+    begin_with_waiting_run();
+    assert_int_equal(play_scaler(NULL), 5); /* after 0, 2, 5, 10 and 17 timeouts */
+    expect_problem_and_recovery("has not joined");
+}
+
+static void fail_program(void)
+{
+    struct response r = { .has_come = false };
+
+    runs_fail_order(get_node(0), "spot", get_pool(0)->orders.v[0].at_ms, keep_response, &r);
+    SCRIPT_AWAIT(r.has_come);
+}
+
+SCENARIO(a_program_that_always_fails_is_run_again_at_a_falling_rate)
+{
+    begin_with_waiting_run();
+    assert_in_range(play_scaler(fail_program), 5, 6); /* after 0, 1, 3, 7, 13 and 19 timeouts */
+    SCRIPT_AWAIT(count_ordered(0) == 0);
+    expect_problem_and_recovery("program has failed");
+}
+
+static void deliver_machine_with_closed_port(void)
+{
+    struct virtual_host *h = &virtual_hosts[RUNNER];
+
+    h->firewall.in = VIRTUAL_API;
+    h->is_runner = true;
+    h->labels = "pool=spot";
+    virtual_node_start(h);
+    script_pass(30);
+    script_power_off(RUNNER);
+    virtual_node_lose_disk(h);
+}
+
+SCENARIO(unfit_machines_are_ordered_at_a_falling_rate)
+{
+    begin_with_waiting_run();
+    assert_in_range(play_scaler(deliver_machine_with_closed_port), 4, 6);
+    expect_problem_and_recovery("was unfit (unreachable)");
 }
 
 SCENARIO(machines_that_nobody_orders_are_a_problem)
