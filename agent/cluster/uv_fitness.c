@@ -224,6 +224,10 @@ static void explain_fault(const struct node *n, struct buf *out)
             f->clock_ahead_ms > 0 ? "ahead of" : "behind");
         return;
     case FITNESS_UNREACHABLE:
+        if (fitness_misses_runners_alone(n)) {
+            (void)buf_adds(out, "it alone cannot exchange requests with the runners");
+            return;
+        }
         (void)buf_addf(out, "other members cannot exchange requests with it at %s",
                        cluster_get_own_address(n, text));
         return;
@@ -598,6 +602,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
         f->has_joined |= !f->has_members && table_count(table_core(n->table), TABLE_JOB) == 0;
         cluster_suspect_unreachable(n, news->member->name);
     }
+    fitness_probe_runners_named_by(n, news->member);
     fitness_schedule_update(n);
 }
 

@@ -94,5 +94,10 @@ void fitness_record_message_from_member(struct node *n,
 /* Sends the probes that are due, and fills in ret->unreached. */
 void fitness_send_due_probes(struct node *n, struct gossip_fitness *ret);
 bool fitness_is_own_node_unreachable(const struct node *n);
+/* Is this the only full member that cannot use many of the runners? */
+bool fitness_misses_runners_alone(const struct node *n);
+/* If m announces a broken link between a runner and a full member, tests this node's own link to
+ * that runner. */
+void fitness_probe_runners_named_by(struct node *n, const struct member *m);
 
 #endif

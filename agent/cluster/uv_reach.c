@@ -8,6 +8,12 @@
  * gossips. So a member that is busy, stalled or dead is not named. All nodes see the
  * same metadata, from which fitness_is_node_unreachable() picks the node that steps back.
  *
+ * A link between a runner and a full member is judged by the other links of both:
+ *
+ *   two full members, or the only one, cannot use the runner    the runner steps back
+ *   one member alone cannot use half of the runners, or three   it steps back after LONE_MEMBER_MS
+ *   that member has not stepped back after LONE_RUNNER_MS       the runner steps back
+ *
  * A refused certificate is a response. It fails the requests of both nodes alike, so as a failure
  * it could make the node with the good certificate step back.
  */
@@ -26,8 +32,11 @@ enum {
     FAILURES_MIN = 3,
     /* Concurrent probes. A member for which there is no room gets its probe at a later failure. */
     PROBES_MAX = 16,
-    CONTROLS = 3, /* other members that are probed after a failure, to tell which side has failed */
+    CONTROLS = 3, /* others of a role that are probed after a failure, to tell which side failed */
     BREAKS_MAX = 1024, /* more say nothing new about a single node */
+    /* By then, the other full members have probed the same runners. */
+    LONE_MEMBER_MS = 2 * FAILURES_MIN * PROBE_MS,
+    LONE_RUNNER_MS = 2 * LONE_MEMBER_MS,
 };
 
 struct probe {
@@ -42,6 +51,7 @@ struct probe {
 
 struct fitness_reach {
     struct probe probes[PROBES_MAX];
+    uint64_t lone_ms; /* since when a link to a runner is broken at one full member only, or 0 */
 };
 
 void fitness_init_reachability(struct node *n)
@@ -119,13 +129,14 @@ void fitness_record_message_from_member(struct node *n, struct str name)
     }
 }
 
-static void probe_other_members(struct node *n)
+static void probe_other_members(struct node *n, bool are_runners)
 {
     unsigned left = CONTROLS;
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (left != 0 && m->alive && !m->hidden && find_probe(n, m->name) == NULL) {
+        if (left != 0 && member_takes_requests(m) && m->is_runner == are_runners &&
+            find_probe(n, m->name) == NULL) {
             cluster_suspect_unreachable(n, m->name);
             left--;
         }
@@ -164,7 +175,10 @@ static void on_probe_response(void *arg, struct http_call *call, int rc, int sta
         return;
     }
     if (++p->failures == 1) {
-        probe_other_members(n);
+        probe_other_members(n, false);
+        if (m->is_runner) {
+            probe_other_members(n, true);
+        }
     } else if (p->failures == FAILURES_MIN) {
         log_warn("member '%s' sends membership messages (gossip), but does not respond to "
                  "requests: %s",
@@ -264,18 +278,86 @@ static bool names_unreached_node(const struct gossip_fitness *said, uint32_t id)
     return false;
 }
 
-/* Runners have no vote, so a runner yields to any full member that the others still work with. */
-static bool is_runner_unreachable(const struct node *n)
+/* ---- links between runners and full members ---- */
+
+void fitness_probe_runners_named_by(struct node *n, const struct member *m)
 {
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (member_takes_requests(m) && !m->is_runner &&
-            (names_unreached_node(&m->announced, n->id32) ||
-             names_unreached_node(&n->cluster->announced, m->id))) {
-            return true;
+    for (size_t i = 0; i < GOSSIP_UNREACHED_MAX && m->announced.unreached[i] != 0; i++) {
+        const struct member *named = member_find_live_by_id(n, m->announced.unreached[i]);
+        if (!base_is_runner(n) && named != NULL && named->is_runner != m->is_runner) {
+            cluster_suspect_unreachable(n, m->is_runner ? m->name : named->name);
         }
     }
-    return false;
+}
+
+static bool is_own_link_broken(const struct node *n, const struct member *m)
+{
+    return names_unreached_node(&m->announced, n->id32) ||
+           names_unreached_node(&n->cluster->announced, m->id);
+}
+
+/* Returns whether `is_lone` has been true for delay_ms. A node that has stepped back does not wait
+ * again. */
+static bool has_lone_break_lasted(const struct node *n, bool is_lone, uint64_t delay_ms)
+{
+    struct fitness_reach *r = n->cluster->fitness->reach;
+    const uint64_t now_ms = loop_now_ms(n->loop);
+
+    r->lone_ms = !is_lone ? 0 : r->lone_ms != 0 ? r->lone_ms : now_ms;
+    return is_lone &&
+           (now_ms - r->lone_ms >= delay_ms || n->cluster->announced.state == FITNESS_UNREACHABLE);
+}
+
+static bool is_runner_unreachable(const struct node *n)
+{
+    size_t members = 0;
+    size_t broken = 0;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (member_takes_requests(m) && !m->is_runner) {
+            members++;
+            broken += is_own_link_broken(n, m);
+        }
+    }
+    return has_lone_break_lasted(n, broken != 0, broken == 1 && members > 1 ? LONE_RUNNER_MS : 0);
+}
+
+/* Is there another full member, and are the links of all others to the runner known to work? A
+ * member whose list is full may have left the runner out. */
+static bool do_others_reach_runner(const struct node *n, const struct member *runner)
+{
+    bool has_other = false;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (!member_is_alive(m) || m->is_runner) {
+            continue;
+        }
+        if (m->announced.unreached[GOSSIP_UNREACHED_MAX - 1] != 0 ||
+            names_unreached_node(&m->announced, runner->id) ||
+            names_unreached_node(&runner->announced, m->id)) {
+            return false;
+        }
+        has_other |= member_takes_requests(m);
+    }
+    return has_other;
+}
+
+bool fitness_misses_runners_alone(const struct node *n)
+{
+    size_t runners = 0;
+    size_t missed = 0;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (member_takes_requests(m) && m->is_runner) {
+            runners++;
+            missed += is_own_link_broken(n, m) && do_others_reach_runner(n, m);
+        }
+    }
+    return !base_is_runner(n) && missed != 0 &&
+           (2 * missed >= runners || missed >= GOSSIP_UNREACHED_MAX);
 }
 
 bool fitness_is_own_node_unreachable(const struct node *n)
@@ -284,6 +366,9 @@ bool fitness_is_own_node_unreachable(const struct node *n)
 
     if (base_is_runner(n)) {
         return is_runner_unreachable(n);
+    }
+    if (has_lone_break_lasted(n, fitness_misses_runners_alone(n), LONE_MEMBER_MS)) {
+        return true;
     }
     size_t len = add_broken_links(n, n->id32, &n->cluster->announced, v, 0);
 

@@ -91,6 +91,89 @@ SCENARIO(dead_members_that_gossip_has_not_suspected_yet_make_no_node_unreachable
     virtual_cluster_stop();
 }
 
+/* ---- broken links to runners ---- */
+
+/* The hosts after the full members are runners. */
+static void begin_with_runners(uint32_t members)
+{
+    script_begin(&(struct script_cluster){ test_seed("fitness"), members, 2, 1 });
+    for (size_t host = members; host < SCRIPT_HOSTS; host++) {
+        script_start_runner(host, "pool=spot");
+    }
+    script_apply(0, ",\"require\":[\"pool=spot\"],\"retries\":{\"max\":0}");
+    script_pass(5);
+}
+
+static void send_request(size_t from, size_t to)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[from]);
+
+    cluster_suspect_unreachable(virtual_hosts[from].node, virtual_hosts[to].name);
+    (void)virtual_be(was);
+}
+
+/* For five minutes no host but `unfit` is ever unfit, and that host is during the last four. */
+static void expect_only_unfit_host(size_t unfit)
+{
+    for (unsigned second = 0; second < 300; second++) {
+        script_pass(1);
+        for (size_t host = 0; host < SCRIPT_HOSTS; host++) {
+            assert_true(host == unfit ? second < 60 || read_state(host) == FITNESS_UNREACHABLE
+                                      : read_state(host) == FITNESS_ACTIVE);
+        }
+    }
+}
+
+static void close_runners_to_one_member(uint32_t members, unsigned ports)
+{
+    const size_t lone = members - 1;
+
+    begin_with_runners(members);
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    for (size_t host = members; host < SCRIPT_HOSTS; host++) {
+        virtual_hosts[host].firewall =
+            (struct virtual_firewall){ .in = ports, .peer = &virtual_hosts[lone] };
+    }
+    send_request(lone, SCRIPT_HOSTS - 1);
+    expect_only_unfit_host(lone);
+    for (size_t host = members; host < SCRIPT_HOSTS; host++) {
+        script_finish(host);
+    }
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_SUCCEEDED);
+    assert_int_equal(script_seen.starts, 1);
+    for (size_t host = members; host < SCRIPT_HOSTS; host++) {
+        virtual_hosts[host].firewall.in = 0;
+    }
+    SCRIPT_AWAIT(read_state(lone) == FITNESS_ACTIVE);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_member_that_alone_cannot_reach_the_runners_steps_back)
+{
+    close_runners_to_one_member(3, VIRTUAL_API);
+    close_runners_to_one_member(2, VIRTUAL_API);
+}
+
+SCENARIO(a_runner_that_no_member_reaches_steps_back_although_one_member_has_noticed)
+{
+    begin_with_runners(3);
+    virtual_hosts[4].firewall.in = VIRTUAL_API;
+    send_request(2, 4);
+    expect_only_unfit_host(4);
+    virtual_cluster_stop();
+}
+
+SCENARIO(one_of_several_runners_steps_back_for_its_broken_link_to_one_member)
+{
+    begin_with_runners(2);
+    virtual_hosts[4].firewall =
+        (struct virtual_firewall){ .in = VIRTUAL_API, .peer = &virtual_hosts[1] };
+    send_request(1, 4);
+    expect_only_unfit_host(4);
+    virtual_cluster_stop();
+}
+
 /* ---- refused certificates ---- */
 
 static void set_fate_of_host(size_t host, enum virtual_fate fate)
