@@ -76,6 +76,7 @@
     ROW(SCHEDULE_REPLACED, "schedule_replaced", JOB_EVENT, WARNING, "agent inspect {}") \
     ROW(SCHEDULE_MISSED, "schedule_missed", JOB_EVENT, WARNING, "agent retry {}") \
     ROW(FIRING_WAITS, "firing_waits", JOB, WARNING, "agent nodes, or agent quota ls") \
+    ROW(RUN_PREPARING, "run_preparing", JOB, WARNING, "agent inspect {}") \
     ROW(AFTER_UNKNOWN, "after_unknown", JOB, WARNING, "agent trigger ls") \
     ROW(AFTER_CIRCLE, "after_circle", JOB, WARNING, "agent trigger ls") \
     ROW(SENSOR_BLOCKED, "sensor_blocked", JOB, WARNING, "agent trigger ls") \

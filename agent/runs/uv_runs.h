@@ -169,6 +169,7 @@ int runs_check_protocol_level(const struct node *n, const struct job_level *need
 
 struct problem_sink;
 void runs_report_ended_twice(struct node *n, const struct problem_sink *sink);
+void runs_report_long_preparations(struct node *n, const struct problem_sink *sink);
 
 /* ---- uv_cancel.c ---- */
 

@@ -48,6 +48,8 @@ struct file_sender *file_sender_free(struct file_sender *s);
  * empty, and write nothing else to the stream meanwhile. `is_plain`: write() does not encrypt.
  * Returns 0 when all is written, -EAGAIN, -ENODATA if the file is too short, or another -Exxx. */
 int file_sender_flow(struct file_sender *s, uv_stream_t *stream, bool is_plain);
+/* Returns how many bytes of the file are not yet written. */
+uint64_t file_sender_count_unsent(const struct file_sender *s);
 /* Starts again at the first byte, for another stream. */
 void file_sender_rewind(struct file_sender *s);
 

@@ -200,6 +200,8 @@ void http_res_send_length(struct http_req *req, int status, const char *type, ui
  * The fd is taken over in every case. A file that turns out shorter breaks the connection. */
 void http_res_send_file(struct http_req *req, int status, const char *type, int fd, uint64_t offset,
                         uint64_t length);
+/* Returns how many bytes of that file the connection has not taken yet. */
+uint64_t http_res_count_unsent_file_bytes(const struct http_req *req);
 /* A stream of unknown length (chunked; close-delimited for HTTP/1.0). on_drain (may be NULL) fires
  * once after each write that answered false, when everything written so far has left. */
 void http_res_begin(struct http_req *req, int status, const char *type,

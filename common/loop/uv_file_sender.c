@@ -203,3 +203,8 @@ struct file_sender *file_sender_free(struct file_sender *s)
     }
     return NULL;
 }
+
+uint64_t file_sender_count_unsent(const struct file_sender *s)
+{
+    return s->length - s->sent;
+}

@@ -308,6 +308,11 @@ void http_res_flow_file(struct http_req *req)
     }
 }
 
+uint64_t http_res_count_unsent_file_bytes(const struct http_req *req)
+{
+    return req->file != NULL ? file_sender_count_unsent(req->file) : 0;
+}
+
 void http_res_send_file(struct http_req *req, int status, const char *type, int fd, uint64_t offset,
                         uint64_t length)
 {

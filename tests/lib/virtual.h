@@ -211,5 +211,7 @@ enum { VIRTUAL_PAYLOAD_SMALL = 100, VIRTUAL_PAYLOAD_LARGE = 100000 };
 void virtual_image_note(int data_dir);
 #define VIRTUAL_IMAGE "img:1"
 extern bool virtual_image_is_missing; /* on all nodes */
+/* On this host, a lookup of the image does not end. NULL: none. */
+extern const struct virtual_host *virtual_image_stalls_on;
 
 #endif

@@ -21,6 +21,7 @@
 enum { ANSWER_US = 50 };
 
 bool virtual_image_is_missing;
+const struct virtual_host *virtual_image_stalls_on;
 
 /* ---- answers that come from the loop ---- */
 
@@ -32,6 +33,7 @@ struct answer {
     image_pruned_fn *pruned;
     struct scope *scope;
     void *arg;
+    void *store;
 };
 
 static struct digest digest_named(const char *name)
@@ -69,6 +71,10 @@ static void answered(struct virtual_event *ev)
     const struct digest layer = digest_named("layer");
     const struct image_pruned nothing = { .images = 0 };
 
+    if (a.resolved != NULL && a.store == virtual_image_stalls_on && !scope_ended(a.scope)) {
+        virtual_in(ev, a.store, 1000000, answered);
+        return;
+    }
     mem_free(CONTAINER_OF(ev, struct answer, ev));
     scope_drop(a.scope);
     if (scope_ended(a.scope)) {
@@ -95,6 +101,7 @@ static int answer(void *store, const struct answer *what)
     struct answer *a = mem_dup(what, sizeof *what);
 
     INSIST(a != NULL);
+    a->store = store;
     scope_hold(a->scope);
     virtual_in(&a->ev, store, ANSWER_US, answered);
     return 0;

@@ -19,6 +19,7 @@
 #include <string.h>
 
 #include "agent/image/fetch/fetch_internal.h"
+#include "common/backoff.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -635,7 +636,7 @@ static void source_failed(struct image_fetch *t, int rc, uint64_t wait_ms)
         return;
     }
     uint64_t round = t->attempts / n;
-    uint64_t ms = round == 0 ? 0 : (uint64_t)IMAGE_FETCH_BACKOFF_MS << (round < 6 ? round - 1 : 5);
+    uint64_t ms = backoff_get_pause_ms(round, IMAGE_FETCH_BACKOFF_MS, IMAGE_FETCH_BACKOFF_MAX_MS);
     fetch_move(t, FETCH_RESTING);
     scope_timer_start(scope_of(t), &t->rest, round > 0 && ms < wait_ms ? wait_ms : ms, 0, rested,
                       t);

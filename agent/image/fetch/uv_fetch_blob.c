@@ -17,6 +17,9 @@
  *
  * A member that refuses because it is busy (spread.h) has the blob, so no failure is counted while
  * there is such a member. The transfer rests, lists the holders again, and asks each in turn.
+ *
+ * A transfer from a member is measured while it is ASKING. If it is slow, it continues at another
+ * member (spread.h). Each such move doubles the time until the next measurement.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -25,12 +28,14 @@
 
 #include "agent/image/fetch/fetch_internal.h"
 #include "agent/image/store/uv_blob_file.h"
+#include "common/backoff.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum {
     PROGRESS_BYTES = 4096,
+    RATE_MAX_MS = 30 * 1000,
     KEY_CAP = DIGEST_TEXT_CAP + 24,
 };
 
@@ -82,9 +87,13 @@ struct image_fetch_blob {
     uint32_t excluded; /* bit mask of sources that lack the blob or sent wrong bytes */
     uint32_t given;    /* bit mask of sources that sent the bytes so far */
     uint32_t busy;     /* bit mask of members whose latest response was a refusal */
-    uint64_t retry_ms[IMAGE_SOURCES_MAX]; /* while any is busy: when each may be asked again */
-    uint64_t listed_ms;                   /* when the holders were last listed again */
-    bool is_refused;                      /* the transfer counts in fetcher->refused */
+    uint64_t retry_ms[IMAGE_SOURCES_MAX];    /* while any is busy: when each may be asked again */
+    uint64_t listed_ms;                      /* when the holders were last listed again */
+    bool is_refused;                         /* the transfer counts in fetcher->refused */
+    uint64_t bytes_per_s[IMAGE_SOURCES_MAX]; /* of each source; 0: not measured */
+    uint64_t measured_ms, measured_bytes;    /* the start of the current measurement */
+    unsigned moves;                          /* away from slow sources */
+    int faster; /* the source to ask when the received bytes are written; -1: none */
     bool solo;
     unsigned attempts; /* consecutive attempts without progress */
     bool wrong;        /* a source has sent wrong content */
@@ -179,6 +188,7 @@ static void relist_sources(struct image_fetch_blob *b, size_t keep)
 {
     struct image_origins *fresh = image_origins_relist(b->fetcher, b->origins, keep);
     uint64_t retry_ms[IMAGE_SOURCES_MAX] = { 0 };
+    uint64_t bytes_per_s[IMAGE_SOURCES_MAX] = { 0 };
     uint32_t excluded = 0;
     uint32_t busy = 0;
     b->listed_ms = loop_now_ms(b->fetcher->loop);
@@ -189,12 +199,14 @@ static void relist_sources(struct image_fetch_blob *b, size_t keep)
         const int old = i == 0 ? (int)keep : image_origins_find(b->origins, &fresh->v[i].target);
         if (old >= 0) {
             retry_ms[i] = b->retry_ms[old];
+            bytes_per_s[i] = b->bytes_per_s[old];
             excluded |= (b->excluded >> old & 1U) << i;
             busy |= (b->busy >> old & 1U) << i;
         }
     }
     select_source(b, keep);
     memcpy(b->retry_ms, retry_ms, sizeof(retry_ms));
+    memcpy(b->bytes_per_s, bytes_per_s, sizeof(bytes_per_s));
     b->excluded = excluded;
     b->busy = busy;
     /* A sender may have left the list, so no single source is blamed for bytes of others. */
@@ -237,10 +249,7 @@ static void wait_for_holder(struct image_fetch_blob *b)
 static void rest(struct image_fetch_blob *b, uint64_t wait_ms)
 {
     unsigned round = b->attempts / (unsigned)b->origins->n;
-    uint64_t ms = round == 0 ? 0 : IMAGE_FETCH_BACKOFF_MS;
-    for (unsigned i = 1; i < round && ms < IMAGE_FETCH_BACKOFF_MAX_MS; i++) {
-        ms *= 2;
-    }
+    uint64_t ms = backoff_get_pause_ms(round, IMAGE_FETCH_BACKOFF_MS, IMAGE_FETCH_BACKOFF_MAX_MS);
     if (round > 0 && ms < wait_ms) {
         ms = wait_ms;
     }
@@ -285,6 +294,49 @@ static void source_failed(struct image_fetch_blob *b, int rc, uint64_t wait_ms)
         b->attempts++;
     }
     retry_or_fail(b, rc, wait_ms);
+}
+
+/* ---- slow sources ---- */
+
+static void check_rate(void *arg);
+
+static void begin_measurement(struct image_fetch_blob *b)
+{
+    b->measured_ms = loop_now_ms(b->fetcher->loop);
+    b->measured_bytes = b->bytes;
+    scope_timer_start(scope_of(b), &b->rest,
+                      backoff_get_pause_ms(b->moves + 1, IMAGE_RATE_MS, RATE_MAX_MS), 0, check_rate,
+                      b);
+}
+
+static int pick_faster_source(const struct image_fetch_blob *b)
+{
+    return image_spread_pick_faster_source(b->bytes_per_s, b->origins->n, b->current, b->excluded);
+}
+
+static void check_rate(void *arg)
+{
+    struct image_fetch_blob *b = arg;
+    const uint64_t ms = loop_now_ms(b->fetcher->loop) - b->measured_ms;
+    if (b->ask == NULL) {
+        return;
+    }
+    b->bytes_per_s[b->current] = (b->bytes - b->measured_bytes) * 1000 / (ms + 1) + 1;
+    /* A paused transfer waits for the disk, and with `solo` a move would discard its bytes. */
+    if (b->bytes_per_s[b->current] < IMAGE_SLOW_BYTES_PER_S && !b->paused && !b->solo) {
+        if (pick_faster_source(b) < 0) {
+            relist_sources(b, b->current);
+        }
+        b->faster = pick_faster_source(b);
+    }
+    if (b->faster < 0) {
+        begin_measurement(b);
+        return;
+    }
+    b->moves++;
+    b->ask = image_ask_cancel(b->ask);
+    b->over = true;
+    blob_pump(b);
 }
 
 /* ---- pool jobs ---- */
@@ -409,6 +461,7 @@ static void ask_source(void *arg)
     b->busy &= ~(1U << b->current);
     b->over = false;
     b->over_rc = 0;
+    b->faster = -1;
     b->paused = false;
     b->asked_at = b->file->size;
     /* The body limit is the blob's full size, because a source may ignore the Range header. */
@@ -418,6 +471,8 @@ static void ask_source(void *arg)
     if (b->ask == NULL) {
         err_say(&b->error, -ENOMEM, "out of memory");
         blob_end(b, -ENOMEM);
+    } else if (b->fetcher->opt.list_holders != NULL) {
+        begin_measurement(b);
     }
 }
 
@@ -445,6 +500,10 @@ static void blob_pump(struct image_fetch_blob *b)
     bool whole = b->file->size == b->size && rc != -EFBIG && rc != -ENOMEM;
     if (rc < 0 && !whole) {
         source_failed(b, rc, b->over_wait_ms);
+    } else if (b->file->size < b->size && b->faster >= 0) {
+        b->attempts = made_progress(b) ? 0 : b->attempts; /* the other source may be down */
+        select_source(b, (size_t)b->faster);
+        ask_source(b);
     } else if (b->file->size < b->size) {
         err_say(&b->error, -EPROTO, "%s sent %llu bytes of %llu", b->origins->v[b->current].host,
                 (unsigned long long)b->file->size, (unsigned long long)b->size);

@@ -37,8 +37,26 @@ uint64_t image_slots_begin_transfer(struct image_slots *s, uint64_t repository, 
             (struct image_slot){ .id = ++s->last_id, .repository = repository, .member = member };
     }
     slot->transfers++;
-    slot->until_ms = now_ms + IMAGE_SLOT_HOLD_MS;
+    slot->until_ms = now_ms + IMAGE_SLOT_CREDIT_MS;
+    slot->requested_ms = now_ms;
     return slot->id;
+}
+
+static uint64_t get_min(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+void image_slots_note_progress(struct image_slots *s, uint64_t id, uint64_t bytes, uint64_t now_ms)
+{
+    for (size_t i = 0; i < IMAGE_SLOTS_MAX; i++) {
+        struct image_slot *slot = &s->v[i];
+        if (slot->id == id && slot->until_ms > now_ms) {
+            slot->until_ms = get_min(
+                slot->until_ms + bytes * 1000 / IMAGE_SLOW_BYTES_PER_S,
+                get_min(now_ms + IMAGE_SLOT_CREDIT_MS, slot->requested_ms + IMAGE_SLOT_HOLD_MS));
+        }
+    }
 }
 
 void image_slots_end_transfer(struct image_slots *s, uint64_t id, bool is_complete, uint64_t now_ms)
@@ -66,4 +84,27 @@ int image_spread_pick_source(const uint64_t *retry_ms, size_t len, size_t curren
         }
     }
     return -1;
+}
+
+int image_spread_pick_faster_source(const uint64_t *bytes_per_s, size_t len, size_t current,
+                                    uint32_t excluded)
+{
+    enum { MUCH_FASTER = 4 };
+    uint64_t most = MUCH_FASTER * bytes_per_s[current];
+    int fastest = -1;
+
+    for (size_t k = 1; k < len && bytes_per_s[current] < IMAGE_SLOW_BYTES_PER_S; k++) {
+        const size_t i = (current + k) % len;
+        if ((excluded & (1U << i)) != 0) {
+            continue;
+        }
+        if (bytes_per_s[i] == 0) {
+            return (int)i;
+        }
+        if (bytes_per_s[i] > most) {
+            most = bytes_per_s[i];
+            fastest = (int)i;
+        }
+    }
+    return fastest;
 }

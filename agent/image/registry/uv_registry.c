@@ -311,7 +311,19 @@ static void blob_headers(struct http_req *req, const struct digest *d)
 struct slot_transfer {
     struct image_registry *registry;
     uint64_t slot;
+    const struct http_req *req;
+    uint64_t unsent_bytes;
+    struct scope_timer timer;
 };
+
+static void measure_slot_transfer(void *arg)
+{
+    struct slot_transfer *x = arg;
+    const uint64_t unsent_bytes = http_res_count_unsent_file_bytes(x->req);
+    image_slots_note_progress(&x->registry->slots, x->slot, x->unsent_bytes - unsent_bytes,
+                              loop_now_ms(x->registry->loop));
+    x->unsent_bytes = unsent_bytes;
+}
 
 static void end_slot_transfer(void *arg, bool aborted)
 {
@@ -356,6 +368,10 @@ static bool admit_download(struct image_reg_op *op, uint64_t len)
                              "this node is sending images to other members; ask another holder");
         return false;
     }
+    x->req = op->req;
+    x->unsent_bytes = len;
+    scope_timer_start(scope_of(x), &x->timer, IMAGE_RATE_MS, IMAGE_RATE_MS, measure_slot_transfer,
+                      x);
     http_req_set_arg(TAKE(op->req), x, end_slot_transfer);
     return true;
 }

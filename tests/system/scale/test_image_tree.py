@@ -4,6 +4,10 @@ import gzip
 import http.client
 import json
 import os
+import socket
+import socketserver
+import threading
+import time
 
 import lab_image
 import sandbox_client as sc
@@ -24,6 +28,26 @@ def begin_download(stack, node, blob, member=None):
     return link.getresponse().status
 
 
+@contextlib.contextmanager
+def keep_slots(node, blob, members):
+    """A stalled download loses its slot, so these members ask again and again."""
+    has_ended = threading.Event()
+
+    def ask():
+        with contextlib.ExitStack() as stack:
+            while not has_ended.wait(1):
+                for member in members:
+                    begin_download(stack, node, blob, member)
+
+    thread = threading.Thread(target=ask)
+    thread.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        thread.join()
+
+
 def sum_metric(node, name):
     return sum(float(line.split()[-1]) for line in
                node.http("GET", "/metrics").body.decode().splitlines()
@@ -39,7 +63,8 @@ def test_a_refused_member_gets_the_image_from_a_new_holder():
         assert [begin_download(stack, busy, large, m) for m in "abcd"] == [200, 200, 200, 429]
         assert begin_download(stack, busy, large) == 200, "docker pull, or an older member"
         assert begin_download(stack, busy, small, "d") == 200
-        sent, refusals = sum_metric(busy, SENT), sum_metric(busy, REFUSALS)
+        refusals = sum_metric(busy, REFUSALS)
+        stack.enter_context(keep_slots(busy, large, "abc"))
 
         run = busy.submit("--require", "node.name=waiting", "big:1", "--", "test", "-s", "/large")
         wait_until("the member was refused twice",
@@ -47,7 +72,66 @@ def test_a_refused_member_gets_the_image_from_a_new_holder():
         lab_image.push(new, "big:1", [small, large], blobs=[small, large])
         ended = busy.wait_run(run)
         assert (ended["state"], ended["attempt"]) == ("succeeded", 1), json.dumps(ended)
-        assert sum_metric(busy, SENT) - sent < len(large)
+        assert sum_metric(new, SENT) >= len(large)
+
+
+def test_stalled_receivers_lose_their_slots():
+    small, large = lab_image.base_layer(), layer(entry("file", "large", os.urandom(16 << 20)))
+    with contextlib.ExitStack() as stack:
+        holder, _ = stack.enter_context(
+            contextlib.closing(Cluster(("holder", "waiting"), store__replicas=1)))
+        lab_image.push(holder, "big:1", [small, large], blobs=[small, large])
+        assert [begin_download(stack, holder, large, m) for m in "abcd"] == [200, 200, 200, 429]
+        run = holder.submit("--require", "node.name=waiting", "big:1", "--", "test", "-s", "/large")
+        assert holder.wait_run(run)["state"] == "succeeded"
+        assert sum_metric(holder, REFUSALS) <= 15
+
+
+class SlowLine(socketserver.ThreadingTCPServer):
+    """Passes connections to the port `to`. The responses for `blob` flow at 50 kB/s."""
+    daemon_threads = True
+
+    def __init__(self, blob):
+        super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
+        self.to, self.path, self.slow_bytes = 0, f"/blobs/{sha(blob)}".encode(), 0
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def finish_request(self, request, client_address):
+        is_slow = threading.Event()
+
+        def pass_requests():
+            with contextlib.suppress(OSError):
+                while data := request.recv(65536):
+                    if self.path in data:
+                        is_slow.set()
+                    node.sendall(data)
+                node.shutdown(socket.SHUT_RDWR)
+
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.to)) as node:
+            threading.Thread(target=pass_requests, daemon=True).start()
+            while data := node.recv(5000):
+                request.sendall(data)
+                if is_slow.is_set():
+                    self.slow_bytes += len(data)
+                    time.sleep(0.1)
+
+
+def test_a_download_leaves_a_slow_holder():
+    small, large = lab_image.base_layer(), layer(entry("file", "large", os.urandom(16 << 20)))
+    with SlowLine(large) as line, contextlib.closing(
+            Cluster(("fast", "new"), store__replicas=1)) as cluster:
+        slow = cluster.add("slow", store__replicas=1,
+                           http__advertise=f"127.0.0.1:{line.server_address[1]}")
+        line.to = slow.port
+        cluster.whole()
+        lab_image.push(slow, "big:1", [small, large], blobs=[small, large])
+        run = slow.submit("--require", "node.name=new", "big:1", "--", "test", "-s", "/large")
+        wait_until("the download has begun", lambda: line.slow_bytes > 0)
+        lab_image.push(cluster["fast"], "big:1", [small, large], blobs=[small, large])
+        ended = slow.wait_run(run)
+        assert (ended["state"], ended["attempt"]) == ("succeeded", 1), json.dumps(ended)
+        assert line.slow_bytes < len(large) / 8
+        line.shutdown()
 
 
 def test_an_upstream_sends_one_copy():
