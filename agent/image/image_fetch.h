@@ -103,6 +103,7 @@ struct image_fetched {
     struct digest digest; /* the requested digest, or the one that the tag pointed to */
     uint64_t bytes;       /* bytes transferred for this fetch */
     unsigned blobs;       /* blobs transferred, without those already in the store */
+    bool is_rate_limited; /* the fetch has failed, and the last error response was a 429 */
 };
 
 /* rc is 0 when the image is in the store. Otherwise `why` is the error message, and rc is -ENOENT

@@ -132,11 +132,11 @@ def test_by_tag_and_digest(upstream, make_node, image_tar):
 
 
 def test_credentials_and_tls(upstream, certificate, make_node, image_tar, tmp_path):
-    # htpasswd of "joe", "secret" (bcrypt)
+    # htpasswd of "joe", "hunter2" (bcrypt)
     secret = "joe:" + bcrypt_of_secret(tmp_path) + "\n"
     u = upstream(tls=certificate, htpasswd=secret)
-    copy(image_tar, u.addr, "p/busybox:1", "--dest-creds", "joe:secret")
-    auth = base64.b64encode(b"joe:secret").decode()
+    copy(image_tar, u.addr, "p/busybox:1", "--dest-creds", "joe:hunter2")
+    auth = base64.b64encode(b"joe:hunter2").decode()
     good = tmp_path / "good.json"
     good.write_text(json.dumps({"auths": {u.addr: {"auth": auth}}}))
     wrong = tmp_path / "wrong.json"
@@ -154,13 +154,13 @@ def test_credentials_and_tls(upstream, certificate, make_node, image_tar, tmp_pa
         refused = make_node(**settings, **more)
         p = refused.cli("submit", "p/busybox:1", "--wait", check=False)
         assert p.returncode == 125, p.stdout
-        assert b"secret" not in p.stderr and b"secret" not in refused.log().encode()
+        assert b"hunter2" not in p.stderr and b"hunter2" not in refused.log().encode()
 
 
 def bcrypt_of_secret(tmp_path):
     """docker-registry takes bcrypt only."""
     import crypt
-    return crypt.crypt("secret", "$2b$05$" + "abcdefghijklmnopqrstuu")
+    return crypt.crypt("hunter2", "$2b$05$" + "abcdefghijklmnopqrstuu")
 
 
 @pytest.fixture
@@ -291,9 +291,19 @@ def test_a_pull_rate_limit(registry, make_node, form):
     text = pull(node, 1)
     assert patience.clock() - begun < 10 and len(registry.asked) < 4, registry.asked
     assert "answered 429: You have reached your pull rate limit. [2J; try again after 20" in text
-    assert "registry.credentials_file is not set" in text
+    assert "into the secret 'registry-127.0.0.1_" in text
     registry.refusal = None
     assert pull(node, 1) == ""
+
+
+def test_a_lasting_rate_limit_gets_growing_pauses(registry, make_node):
+    registry.refusal = (429, {"Retry-After": "3600"}, b"")  # so each pull is one request
+    node = make_node(registry__upstreams=f"hub=http://{registry.addr}")
+    for i in range(30):
+        assert "answered 429" in pull(node, 1 + i % 3)
+    assert len(registry.asked) <= 6, registry.asked
+    registry.refusal = None
+    wait_until("the pause has ended", lambda: pull(node, 1) == "")
 
 
 def test_mirrors(upstream, make_node, image_tar):

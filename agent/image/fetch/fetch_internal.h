@@ -41,7 +41,8 @@ struct image_origin {
 
 struct image_origins {
     unsigned refs;
-    struct digest image; /* the requested digest, for listing the image's holders again */
+    struct digest image;  /* the requested digest, for listing the image's holders again */
+    bool is_rate_limited; /* the latest error response of any of them was a 429 */
     size_t n;
     struct image_origin v[IMAGE_SOURCES_MAX];
 };

@@ -158,6 +158,7 @@ static void fetch_ended(void *arg)
 
 static void fetch_end(struct image_fetch *t, int rc)
 {
+    t->got.is_rate_limited = (rc == -EAGAIN || rc == -ETIME) && t->origins->is_rate_limited;
     scope_end(scope_of(t));
     if (t->fn != NULL) {
         t->fn(t->arg, rc, &t->got, rc == 0 ? "" : err_text(&t->error));

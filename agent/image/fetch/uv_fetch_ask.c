@@ -275,6 +275,7 @@ static void question_done(void *arg, struct http_call *call, int rc, int status,
     } else if (is_redirect(status) && a->location[0] != '\0') {
         follow(a);
     } else {
+        a->origins->is_rate_limited = status == 429;
         rc = image_ask_refusal(a->elsewhere ? NULL : a->origin, a->place.host, status,
                                buf_str(&a->refusal), a->wait_ms, &e);
         ask_end(a, a->is_busy ? -EBUSY : rc, err_text(&e));

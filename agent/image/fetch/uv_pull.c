@@ -9,15 +9,26 @@
 
 #include "agent/image/fetch/sys_logins.h"
 #include "agent/image/origin.h"
+#include "common/backoff.h"
 #include "common/insist.h"
 #include "common/list.h"
 #include "common/log.h"
 #include "common/loop/loop.h"
 #include "common/loop/tls.h"
 #include "common/mem.h"
+#include "common/rendezvous.h"
 #include "common/sys/sys.h"
 
 enum { PULLS_MAX = 256, WAITERS_MAX = 65536 };
+enum { LIMITS_MAX = 32, PAUSE_FIRST_MS = 5000, PAUSE_MAX_MS = 5 * 60 * 1000 };
+
+/* A registry that answers 429. During a pause its pulls fail with that error, without a request. */
+struct rate_limit {
+    uint64_t key;      /* see hash_rate_limit(); 0: unused */
+    uint64_t until_ms; /* the end of the pause */
+    unsigned failures; /* consecutive fetches that have ended with 429 */
+    struct err error;
+};
 
 /* The parsed configuration. */
 struct setup {
@@ -32,6 +43,7 @@ struct setup {
 };
 
 struct image_puller {
+    struct loop *loop;
     struct http_client *client;
     struct image_fetcher *fetcher;
     struct setup setup;
@@ -39,6 +51,7 @@ struct image_puller {
     void *secret_arg;
     struct list jobs; /* struct pull_job */
     unsigned waiters;
+    struct rate_limit limits[LIMITS_MAX];
     struct scope_hook ended;
 };
 
@@ -51,6 +64,9 @@ struct pull_job {
     bool digest_only;
     struct image_layer_hook on_layer;
     struct list waiters; /* struct image_pull */
+    uint64_t limit_key;
+    struct err refusal; /* of a job that fails during a pause */
+    struct scope_defer refuse;
 };
 
 struct image_pull {
@@ -213,6 +229,58 @@ static int secret_login(const struct image_puller *p, const struct image_url *ur
     return ret->user == NULL || ret->password == NULL ? -ENOMEM : 0;
 }
 
+/* ---- rate limits ---- */
+
+/* Registries limit each user separately, and Docker Hub does not limit lookups of digests. Of
+ * several mirrors, those that are not limited may have other repositories. */
+static uint64_t hash_rate_limit(const struct pull_job *job, const struct image_source *sources,
+                                size_t len)
+{
+    uint64_t key = len > 1 ? rendezvous_key(str_of(job->ref.repository)) : 0;
+
+    for (size_t i = 0; i < len; i++) {
+        const struct image_source *s = &sources[i];
+        key += rendezvous_weight(rendezvous_key(str_of(s->target.host)), s->target.port);
+        key += s->user != NULL ? rendezvous_key(str_of(s->user)) : s->identity != NULL;
+    }
+    return rendezvous_weight(key, job->digest_only) | 1;
+}
+
+/* Returns the entry with this key, or else the entry whose pause ends first. */
+static struct rate_limit *find_rate_limit(struct image_puller *p, uint64_t key)
+{
+    struct rate_limit *oldest = p->limits;
+
+    for (struct rate_limit *l = p->limits; l < p->limits + LIMITS_MAX; l++) {
+        if (l->key == key) {
+            return l;
+        }
+        oldest = l->until_ms < oldest->until_ms ? l : oldest;
+    }
+    return oldest;
+}
+
+/* The first 429 causes no pause, so that a person can repeat a pull at once. */
+static void update_rate_limit(const struct pull_job *job, int rc, bool is_limited, const char *why)
+{
+    struct rate_limit *l = find_rate_limit(job->puller, job->limit_key);
+    const uint64_t now_ms = loop_now_ms(job->puller->loop);
+
+    if (rc == 0 && l->key == job->limit_key) {
+        *l = (struct rate_limit){ .key = 0 };
+    } else if (is_limited && (l->key != job->limit_key || now_ms >= l->until_ms)) {
+        const unsigned before = l->key == job->limit_key ? l->failures : 0;
+        *l = (struct rate_limit){
+            .key = job->limit_key,
+            .until_ms = now_ms + backoff_get_pause_ms(before, PAUSE_FIRST_MS, PAUSE_MAX_MS),
+            .failures = before + 1,
+        };
+        (void)err_say(&l->error, rc, "%s", why);
+    }
+}
+
+/* ---- jobs ---- */
+
 static void job_free(struct pull_job *job)
 {
     list_remove(&job->link);
@@ -224,6 +292,7 @@ static void fetched(void *arg, int rc, const struct image_fetched *got, const ch
     struct pull_job *job = arg;
     struct image_puller *p = job->puller;
     job->fetch = NULL;
+    update_rate_limit(job, rc, got->is_rate_limited, why);
     /* Unlink the job first, so that a pull started from a callback begins a new fetch. */
     list_remove(&job->link);
     while (!list_empty(&job->waiters)) {
@@ -233,6 +302,29 @@ static void fetched(void *arg, int rc, const struct image_fetched *got, const ch
         w->fn(w->arg, rc, got, why);
     }
     job_free(job);
+}
+
+static void refuse_job(void *arg)
+{
+    struct pull_job *job = arg;
+
+    fetched(job, job->refusal.code, &(struct image_fetched){ .bytes = 0 }, err_text(&job->refusal));
+}
+
+/* Starts the fetch or, while its registry is paused, lets the job fail from the loop. */
+static int start_unless_paused(struct pull_job *job, const struct image_fetch_request *req,
+                               struct err *e)
+{
+    struct image_puller *p = job->puller;
+
+    job->limit_key = hash_rate_limit(job, req->sources, req->sources_len);
+    const struct rate_limit *l = find_rate_limit(p, job->limit_key);
+    if (l->key != job->limit_key || loop_now_ms(p->loop) >= l->until_ms) {
+        return image_fetch_start(p->fetcher, req, fetched, job, &job->fetch, e);
+    }
+    job->refusal = l->error;
+    scope_defer_post(scope_of(job), &job->refuse, refuse_job, job);
+    return 0;
 }
 
 static bool same_ref(const struct image_ref *a, const struct image_ref *b)
@@ -279,6 +371,10 @@ static int find_place(const struct image_puller *p, const struct image_upstream 
     if (r == 0 && place->login.user == NULL && place->login.identity == NULL) {
         r = secret_login(p, url, &place->login);
         place->nobody.code = place->login.user != NULL ? 0 : place->nobody.code;
+    }
+    char secret[IMAGE_LOGIN_NAME_CAP];
+    if (s->logins.file == NULL && place->nobody.code != 0 && image_login_name(url, secret)) {
+        (void)err_say(&place->nobody, -ENOENT, "put USER:PASSWORD into the secret '%s'", secret);
     }
     *ret = (struct image_source){
         .target = { .host = url->host, .port = url->port, .tls = url->https ? s->tls : NULL },
@@ -331,7 +427,7 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
         .on_layer = job->on_layer,
         .digest_only = job->digest_only,
     };
-    r = r == 0 ? image_fetch_start(p->fetcher, &req, fetched, job, &job->fetch, e) : r;
+    r = r == 0 ? start_unless_paused(job, &req, e) : r;
     for (size_t i = 0; i < u->mirrors_len; i++) {
         image_login_release(&places[i].login);
     }
@@ -430,7 +526,7 @@ void image_pull_cancel(struct image_pull *pull)
     list_remove(&pull->link);
     job->puller->waiters--;
     scope_free(pull);
-    /* job->fetch is NULL while fetched() calls the waiters; that function then frees the job. */
+    /* job->fetch is NULL while fetched() is due or calls the waiters; it then frees the job. */
     if (list_empty(&job->waiters) && job->fetch != NULL) {
         image_fetch_cancel(job->fetch);
         job_free(job);
@@ -467,6 +563,7 @@ int image_puller_new(struct loop *l, struct image_store *store,
     if (p == NULL) {
         return err_set(e, -ENOMEM, "cannot start pulling images");
     }
+    p->loop = l;
     list_init(&p->jobs);
     int r = setup_read(&p->setup, opt, e);
     if (r == 0) {
