@@ -10,13 +10,15 @@
 #include <errno.h>
 
 #include "agent/api/uv_api_login.h"
+#include "common/backoff.h"
 #include "common/login.h"
 #include "common/loop/tls.h"
 #include "common/sys/sys.h"
 
 enum {
     REFRESH_MS = 10 * 60 * 1000,
-    RETRY_MS = 30 * 1000,
+    RETRY_FIRST_MS = 5 * 1000,
+    RETRY_MAX_MS = 60 * 1000,
     /* the least time between two fetches that a JWT with an unknown key starts */
     DEMAND_PAUSE_MS = 10 * 1000,
     REQUEST_MS = 5000,
@@ -25,6 +27,7 @@ enum {
 
 struct api_issuers {
     struct list items; /* struct api_issuer */
+    struct scope_hook ended;
 };
 
 struct api_issuer {
@@ -36,6 +39,8 @@ struct api_issuer {
     struct jwks *keys; /* NULL: never fetched, or too old */
     uint64_t fetched_ms;
     uint64_t next_demand_ms;
+    unsigned failures;   /* consecutive fetches that have brought no usable key */
+    int64_t failing_us;  /* the Unix time of the first of them */
     struct err trouble;  /* of the last fetch */
     struct fetch *fetch; /* NULL: none is under way */
     struct scope_timer timer;
@@ -109,6 +114,22 @@ static void note_failure(struct api_issuer *issuer, const struct err *error)
     }
 }
 
+static bool has_keys(const struct api_issuer *issuer)
+{
+    return issuer->keys != NULL && jwks_count_keys(issuer->keys) != 0;
+}
+
+static void schedule_fetch(struct api_issuer *issuer)
+{
+    issuer->failures = issuer->trouble.code == 0 && has_keys(issuer) ? 0 : issuer->failures + 1;
+    if (issuer->failures == 1) {
+        issuer->failing_us = sys_wall_us();
+    }
+    const uint64_t pause_ms = backoff_get_pause_ms(issuer->failures, RETRY_FIRST_MS, RETRY_MAX_MS);
+    scope_timer_start(scope_of(issuer), &issuer->timer, pause_ms != 0 ? pause_ms : REFRESH_MS, 0,
+                      start_fetch, issuer);
+}
+
 static void end_fetch(void *arg)
 {
     struct fetch *f = arg;
@@ -121,8 +142,7 @@ static void end_fetch(void *arg)
     }
     issuer->trouble = f->error;
     issuer->fetch = NULL;
-    scope_timer_start(scope_of(issuer), &issuer->timer, f->error.code == 0 ? REFRESH_MS : RETRY_MS,
-                      0, start_fetch, issuer);
+    schedule_fetch(issuer);
     api_tokens_note_expiry(issuer->api, sys_wall_us()); /* a key may have been withdrawn */
     wake_calls(issuer);
     (void)scope_end(scope_of(f));
@@ -255,7 +275,7 @@ static void start_fetch(void *arg)
     if (f == NULL || f->authorities == NULL) {
         (void)scope_end(f != NULL ? scope_of(f) : NULL);
         (void)err_set(&issuer->trouble, -ENOMEM, "cannot begin");
-        scope_timer_start(scope_of(issuer), &issuer->timer, RETRY_MS, 0, start_fetch, issuer);
+        schedule_fetch(issuer);
         return;
     }
     f->issuer = issuer;
@@ -300,6 +320,29 @@ static void release_issuer(void *arg)
     (void)jwks_free(((struct api_issuer *)arg)->keys);
 }
 
+static void report_problems(const void *arg, const struct problem_sink *sink)
+{
+    const struct api_issuers *issuers = arg;
+
+    LIST_EACH (pos, &issuers->items) {
+        const struct api_issuer *issuer = LIST_ITEM(pos, struct api_issuer, link);
+        const char *node = issuer->api->node->settings.node.name;
+        const struct problem p = { PROBLEM_ISSUER_KEYS, .subject = str_of(node),
+                                   .part = str_of(issuer->name), .at_us = issuer->failing_us };
+        if (issuer->failures != 0 && !has_keys(issuer)) {
+            problem_report(sink, p, "%s has no key of the issuer '%s', and refuses its JWTs: %s",
+                           node, issuer->name,
+                           issuer->trouble.code != 0 ? err_text(&issuer->trouble)
+                                                     : "its key set has no usable key");
+        }
+    }
+}
+
+static void stop_reporting(void *node)
+{
+    ((struct node *)node)->api_problems.report = NULL;
+}
+
 /* Returns NULL when out of memory. */
 static struct api_issuer *add_issuer(struct api *a, const struct login_issuer *line)
 {
@@ -309,6 +352,8 @@ static struct api_issuer *add_issuer(struct api *a, const struct login_issuer *l
             return NULL;
         }
         list_init(&a->issuers->items);
+        a->node->api_problems = (struct node_api_problems){ report_problems, a->issuers };
+        scope_hook_add(scope_of(a->issuers), &a->issuers->ended, stop_reporting, a->node);
     }
     struct api_issuer *issuer = scope_open(scope_of(a->issuers), sizeof *issuer, release_issuer);
     if (issuer != NULL) {

@@ -46,6 +46,7 @@
     ROW(CERTIFICATE_ENDED, "certificate_ended", NODE, CRITICAL, "agent ca issue") \
     ROW(BROKER_UNREACHABLE, "broker_unreachable", NODE, WARNING, "agent trigger ls") \
     ROW(PROXY_UNUSABLE, "proxy_unusable", NODE, WARNING, PROBLEM_HELP_DOCTOR) \
+    ROW(ISSUER_KEYS, "issuer_keys", NODE, WARNING, "check the issuer, and its line in [issuers] on {}") \
     ROW(VOLUME_UNAVAILABLE, "volume_unavailable", NODE, WARNING, "agent nodes {}") \
     ROW(USER_REFUSED, "user_refused", NODE, WARNING, \
         "add a trusted user's id to auth.local_users on {}; let clients await the response") \

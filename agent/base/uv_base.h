@@ -15,6 +15,7 @@
 
 #include "agent/base/answer.h"
 #include "agent/base/caller.h"
+#include "agent/base/problem.h"
 #include "agent/hardware/hardware.h"
 #include "agent/telemetry/telemetry.h"
 #include "common/err.h"
@@ -144,6 +145,11 @@ struct node {
     const struct token_table *tokens;
     int (*tenant_check)(const struct node *n, const char *prefix, const struct job *job,
                         struct job_problems *problems, struct err *e);
+    /* Set by the API: reports the problems that only the API knows. `report` may be NULL. */
+    struct node_api_problems {
+        void (*report)(const void *arg, const struct problem_sink *sink);
+        const void *arg;
+    } api_problems;
 
     /* This machine's identity, hardware and metrics. */
     uint32_t id32; /* the node's id: a hash of its name (cluster_hash_node_name()) */

@@ -195,6 +195,13 @@ static void report_proxy(struct node *n, const struct problem_sink *sink)
     }
 }
 
+static void report_api_problems(struct node *n, const struct problem_sink *sink)
+{
+    if (n->api_problems.report != NULL) {
+        n->api_problems.report(n->api_problems.arg, sink);
+    }
+}
+
 /* A refusal is listed for a day, so that the operator also sees that of a nightly script. */
 static void report_refused_user(struct node *n, const struct problem_sink *sink)
 {
@@ -384,6 +391,7 @@ static const struct {
     { report_own_warnings, NODE_PROBLEMS_OWN },
     { report_mismatch, NODE_PROBLEMS_OWN },
     { report_proxy, NODE_PROBLEMS_OWN },
+    { report_api_problems, NODE_PROBLEMS_OWN },
     { report_refused_user, NODE_PROBLEMS_OWN },
     { report_foreign_memory, NODE_PROBLEMS_OWN },
     { report_unavailable_volumes, NODE_PROBLEMS_OWN },

@@ -237,6 +237,27 @@ def test_keys_are_cached_rotated_and_kept_while_the_issuer_is_down(
     assert node.stop() == 0
 
 
+def test_an_issuer_without_keys_is_a_problem_until_it_answers(
+        make_node: Callable[..., Node], issuer: Issuer) -> None:
+    def list_details() -> list[str]:
+        problems = node.http("GET", "/v1/problems", None, bearer(reader)).json()["problems"]
+        return [p["detail"] for p in problems if p["code"] == "issuer_keys"]
+
+    issuer.status = 403
+    node = start_node(make_node, issuer.list_settings())
+    reader, line = new_token("reader", "read")
+    pathlib.Path(node.settings["auth.tokens_file"]).write_text(line + "\n")
+    reload_node(node)
+    developer = issuer.sign(groups=["developers"])
+    assert {get_status(node, developer) for _ in range(30)} == {503}
+    (detail,) = list_details()
+    assert "'company'" in detail and "the answer is 403" in detail
+    assert len(issuer.requests) <= 6
+    issuer.status = 200
+    wait_until("the node has the keys", lambda: not list_details())
+    assert get_status(node, developer) == 200
+
+
 def test_a_reload_and_an_expiry_end_open_requests(
         make_node: Callable[..., Node], issuer: Issuer) -> None:
     settings = issuer.list_settings()
