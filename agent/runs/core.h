@@ -178,6 +178,8 @@ bool runs_core_get_peer_state(const struct runs_core *c, struct str name, struct
 /* Says whether the peer's pool needs the peer. Placement heeds that only for a peer that leaves
  * when idle. An unknown peer is ignored. */
 void runs_core_set_surplus(struct runs_core *c, struct str name, bool is_surplus);
+/* A runner beyond its pool's maximum counts as draining, if it leaves when idle. */
+void runs_core_set_excess(struct runs_core *c, struct str name, bool is_excess);
 size_t runs_core_count_peers(const struct runs_core *c);
 /* Iterates over the peers in the order of their names. Start with *pos = 0. */
 bool runs_core_get_next_peer(const struct runs_core *c, size_t *pos, struct runs_peer *ret);

@@ -21,6 +21,7 @@ struct runs_core_peer {
     /* a run of this node has freed disk or devices there since p.stock was published */
     bool inventory_stale;
     bool is_surplus;
+    bool is_excess;
     struct route_workers workers; /* as in the peer's load row */
     /* The peer's workers as seen since its last load row: in a response, or from the end of
      * a run on the peer. */

@@ -306,6 +306,15 @@ void runs_core_set_surplus(struct runs_core *c, struct str name, bool is_surplus
     }
 }
 
+void runs_core_set_excess(struct runs_core *c, struct str name, bool is_excess)
+{
+    struct runs_core_peer *p = runs_core_peer_find(c, name);
+
+    if (p != NULL) {
+        p->is_excess = is_excess;
+    }
+}
+
 static bool has_image(const struct runs_core_peer *p, uint64_t image)
 {
     return p->p.images_len != 0 &&
@@ -328,7 +337,8 @@ size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t i
         const struct runs_peer *load = probed ? &p->answered : &p->p;
         c->candidates[i + 1] = (struct route_candidate){
             .node = str_of(p->name),
-            .draining = p->p.state != RUNS_PEER_ALIVE,
+            .draining =
+                p->p.state != RUNS_PEER_ALIVE || (p->is_excess && p->class_of.leaves_when_idle),
             .is_surplus = p->is_surplus && p->class_of.leaves_when_idle,
             .leaves_when_idle = p->class_of.leaves_when_idle,
             .price_milli = p->p.price_milli,

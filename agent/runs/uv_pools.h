@@ -19,6 +19,8 @@ enum { RUNS_POOL_MACHINES_MAX = 1000 }; /* the highest maximum */
 
 /* Is that node, which may be this node, a runner beyond what its pool needs? */
 bool runs_is_surplus_runner(const struct node *n, const char *name);
+/* Is that node a runner beyond its pool's maximum? */
+bool runs_is_excess_runner(const struct node *n, const char *name);
 bool runs_has_any_pool(const struct node *n);
 bool runs_has_pool(const struct node *n, const char *name);
 /* Returns the name of the pools' coordinator, or NULL if that is this node or nobody. */

@@ -149,6 +149,7 @@ void runs_mark_surplus_runners(struct node *n)
         if (m->is_runner) {
             runs_core_set_surplus(n->runs->core, str_of(m->name),
                                   runs_is_surplus_runner(n, m->name));
+            runs_core_set_excess(n->runs->core, str_of(m->name), runs_is_excess_runner(n, m->name));
         }
     }
 }

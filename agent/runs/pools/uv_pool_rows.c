@@ -25,6 +25,8 @@ static const struct fields_row decision_fields[] = {
     FIELD(runs_pool_decision, unserved_ms, "unserved_ms", UINT),
     FIELD(runs_pool_decision, surplus, "surplus", LIST,
           FIELDS_LEN(runs_pool_decision, surplus, surplus_len)),
+    FIELD(runs_pool_decision, excess, "excess", LIST,
+          FIELDS_LEN(runs_pool_decision, excess, excess_len)),
     FIELDS_END,
 };
 
@@ -267,6 +269,19 @@ bool runs_is_surplus_runner(const struct node *n, const char *name)
         const uint32_t id = runs_pools_hash_name(name);
         if (bsearch(&id, d->surplus, d->surplus_len, sizeof id, compare_ids) != NULL) {
             return true;
+        }
+    }
+    return false;
+}
+
+bool runs_is_excess_runner(const struct node *n, const char *name)
+{
+    for (size_t i = 0; n->pools != NULL && i < n->pools->len; i++) {
+        const struct runs_pool_decision *d = &n->pools->v[i]->decision;
+        for (size_t k = 0; k < d->excess_len; k++) {
+            if (d->excess[k] == runs_pools_hash_name(name)) {
+                return true;
+            }
         }
     }
     return false;

@@ -13,6 +13,7 @@
 #define RUNS_POOL_LABEL "pool"
 
 enum { RUNS_POOL_NAME_CAP = STR_NAME_MAX + 1, RUNS_POOL_ROW_BYTES = 16 * 1024 };
+enum { RUNS_POOL_EXCESS_MAX = 64 }; /* further runners follow when these have left */
 
 /* A pool's rows, of the type TABLE_ROSTER. A pool exists while it has a maximum or a machine. */
 enum runs_pool_row {
@@ -31,6 +32,8 @@ struct runs_pool_decision {
     uint64_t unserved_ms;
     size_t surplus_len;
     uint32_t surplus[RUNS_POOL_MACHINES_MAX]; /* hashes of the runners' names, ascending */
+    size_t excess_len;
+    uint32_t excess[RUNS_POOL_EXCESS_MAX]; /* the same for runners beyond the maximum, unsorted */
 };
 
 struct runs_pool {

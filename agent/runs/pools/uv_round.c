@@ -181,6 +181,31 @@ static uint64_t find_unserved_since_ms(const struct runs_round *r, size_t index,
     return pool->decision.unserved_ms != 0 ? pool->decision.unserved_ms : runs_pools_get_wall_ms();
 }
 
+/* Chooses the runners beyond the maximum: first those chosen before, then idle runners. */
+static void choose_excess_runners(const struct runs_round *r, size_t index, unsigned maximum,
+                                  struct runs_pool_decision *d)
+{
+    enum { CHOSEN, IDLE, BUSY };
+    size_t staying = 0;
+
+    for (size_t i = 0; i < r->machines_len; i++) {
+        staying += r->machines[i].pool == index;
+    }
+    for (int turn = CHOSEN; turn <= BUSY && maximum != 0; turn++) {
+        for (size_t i = 0; i < r->machines_len && staying > maximum; i++) {
+            const struct route_scale_machine *m = &r->machines[i];
+            const int rank = runs_is_excess_runner(r->node, m->name.p) ? CHOSEN
+                             : m->runs == 0                            ? IDLE
+                                                                       : BUSY;
+            if (m->pool == index && m->may_leave && rank == turn &&
+                d->excess_len < ARRAY_LEN(d->excess)) {
+                d->excess[d->excess_len++] = runs_pools_hash_name(m->name.p);
+                staying--;
+            }
+        }
+    }
+}
+
 /* Without the runs of every owner, no number falls and no further runner becomes surplus. */
 static void store_decision(struct runs_round *r, size_t index, const bool *is_surplus)
 {
@@ -213,6 +238,7 @@ static void store_decision(struct runs_round *r, size_t index, const bool *is_su
             d->surplus[d->surplus_len++] = runs_pools_hash_name(m->name.p);
         }
     }
+    choose_excess_runners(r, index, pool->maximum, d);
     runs_pools_write_decision(r->node, outcome->name, d);
 }
 

@@ -299,6 +299,26 @@ SCENARIO(unfit_machines_are_ordered_at_a_falling_rate)
     expect_problem_and_recovery("was unfit (unreachable)");
 }
 
+SCENARIO(a_pool_above_its_maximum_frees_a_runner_although_runs_wait)
+{
+    script_begin(&(struct script_cluster){ .seed = test_seed("pools"), .nodes = 1, .replicas = 2 });
+    script_set_leave_when_idle(3600);
+    set_maximum("spot", "{\"maximum\":1}");
+    script_apply(0, IN_POOL);
+    script_start_runner(RUNNER, "pool=spot");
+    script_start_runner(RUNNER + 1, "pool=spot");
+    script_pass(10);
+    submit_runs(0, 40);
+    script_pass(60);
+    const unsigned on_one = script_seen.starts;
+    assert_true(on_one != 0);
+    assert_true(list_empty(&virtual_hosts[RUNNER].boxes) !=
+                list_empty(&virtual_hosts[RUNNER + 1].boxes));
+    set_maximum("spot", "{\"maximum\":2}");
+    SCRIPT_AWAIT(script_seen.starts == 2 * on_one);
+    virtual_cluster_stop();
+}
+
 SCENARIO(machines_that_nobody_orders_are_a_problem)
 {
     begin_cluster(IN_POOL, "{\"maximum\":5}");
