@@ -323,7 +323,8 @@ static const struct conf_key keys[] = {
     { AT(store, retention_bytes), .key = "retention_bytes", .type = CONF_SIZE, .def = "10GiB",
       .min = MIB(1), .max = TIB(64), .reloadable = true,
       .help =
-          "Ended runs may take this much of the disk, with their records; a bulky job's go first, then the oldest." },
+          "Ended runs may take this much of the disk, with their records, or less if the disk is\n"
+          "small. A bulky job's go first, then the oldest; unread results stay for an hour." },
     { AT(store, max_queued), .key = "max_queued", .type = CONF_INT, .def = "100000", .min = 1,
       .max = 10000000, .reloadable = true,
       .help =
@@ -332,7 +333,7 @@ static const struct conf_key keys[] = {
     { AT(store, min_free_bytes), .key = "min_free_bytes", .type = CONF_SIZE, .def = "256MiB",
       .max = TIB(1), .reloadable = true,
       .help = "New work is refused (507) while the data directory's disk has less free space than\n"
-              "this." },
+              "this. Outputs, replicas, images and caches leave it to the databases." },
 
     /* --- secrets --- */
     { AT(secrets, key_file), .key = "key_file", .type = CONF_PATH, .def = "",

@@ -135,10 +135,9 @@ static void buffer_bytes(struct receiver *r, struct str data)
  * length may be unknown, and others write to the disk too. */
 static int prepare_file(struct file *f)
 {
-    struct sys_space space;
-
-    if ((f->fd >= 0 || !f->is_last) && sys_space(f->dirfd, &space) == 0 &&
-        space.free_bytes < f->min_free_bytes) {
+    if ((f->fd >= 0 || !f->is_last) &&
+        disk_budget_compute_room(sys_read_disk_budget(f->dirfd, f->min_free_bytes)) == 0 &&
+        f->written >= f->allocated) {
         return -ENOSPC;
     }
     f->fd = f->fd >= 0 ? f->fd : files_new(f->dirfd, f->name);

@@ -47,6 +47,7 @@ static void limits_of(const struct sandbox_unpack_limits *in, struct image_limit
     image_limits_default(out);
     out->bytes_max = in->bytes;
     out->entries_max = in->entries;
+    out->disk_bytes = in->disk_bytes;
 }
 
 static int decompress(int in_fd, int out_fd, enum digest_algo algo,

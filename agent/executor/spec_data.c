@@ -164,6 +164,11 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
     }
 }
 
+bool spec_reports_no_space(struct str log_end)
+{
+    return str_contains(log_end, "o space left on device"); /* Go and Node.js write "no" */
+}
+
 void spec_explain_no_space(const struct run_limits *l, const struct settings *s, struct str log_end,
                            struct job_result *r)
 {
@@ -173,7 +178,7 @@ void spec_explain_no_space(const struct run_limits *l, const struct settings *s,
     const uint64_t in_memory = r->usage.memory_peak_bytes;
     const uint64_t written = in_memory + (l->on_disk ? r->usage.io_write_bytes : 0);
 
-    if (!str_contains(log_end, "o space left on device")) { /* Go and Node.js write "no" */
+    if (!spec_reports_no_space(log_end)) {
         return;
     }
     if (shm != 0 && str_contains(log_end, "/dev/shm") && in_memory >= shm) {

@@ -44,7 +44,8 @@ struct report {
     bool gathered; /* `files` holds the contents of those output files that are small */
     /* the file is small enough to go with the report, or has been uploaded */
     bool sent[OUTPUT_FILES];
-    size_t putting; /* index of the file that is being uploaded */
+    size_t putting;    /* index of the file that is being uploaded */
+    unsigned refusals; /* how often the owner had no room for a file */
 };
 
 /* What this process has told a sandbox's init about its lease (uv_sandbox_lease.c). */
@@ -327,6 +328,10 @@ void attempt_adopt_data(struct attempt *a);
  * reserve the devices and the disk. */
 void executor_devices_read(const struct node *n, struct ulid id, uint32_t attempt, struct buf *out);
 void attempt_hold_data(struct attempt *a, struct str devices);
+/* If a full cache has made the attempt fail, names the cache in the result and removes it, so that
+ * the next run gets an empty one. r->detail may point into `detail` afterwards. */
+void attempt_remove_full_cache(struct attempt *a, const struct sandbox_result *seen,
+                               struct str log_end, struct job_result *r, char detail[ERR_TEXT_MAX]);
 /* Adds the attempt's disk and devices to its result, and learns from them. r->detail may point into
  * `detail` afterwards. */
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,

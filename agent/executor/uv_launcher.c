@@ -205,6 +205,7 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
         spec_debug_result(ret, detail);
         return;
     }
+    attempt_remove_full_cache(a, r, log_end, ret, detail);
     attempt_end_data(a, s, elapsed, ret, detail);
     /* A program with an empty log may have printed its error to stdout. */
     if (spec_may_lack_network(&a->run.limits, ret) &&

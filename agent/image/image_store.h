@@ -34,6 +34,7 @@ struct image_store_options {
     struct image_platform
         platform;            /* selects images from indexes; os "" means image_platform_host() */
     uint64_t limit_bytes;    /* 0: no limit */
+    uint64_t min_free_bytes; /* store.min_free_bytes */
     uint64_t blob_bytes_max; /* size limit of one blob; 0: 64 GiB */
     unsigned uploads_max;    /* concurrent upload sessions; 0: 256 */
     uint64_t upload_age_ms;  /* an idle upload session expires after this; 0: one hour */
@@ -49,7 +50,8 @@ struct image_store_options {
  * fetchers, puller and registry. */
 int image_store_open(struct scope *parent, const struct image_store_options *opt,
                      struct image_store **ret, struct err *e);
-/* Applies limit_bytes, upload_age_ms, manifest_bytes_max and layers_max from *opt. */
+/* Applies limit_bytes, min_free_bytes, upload_age_ms, manifest_bytes_max and layers_max from *opt.
+ */
 void image_store_reload(struct image_store *s, const struct image_store_options *opt);
 
 /* -- resolving -- */

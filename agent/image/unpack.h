@@ -19,6 +19,7 @@ struct image_limits {
     uint64_t bytes_max;   /* limits the uncompressed stream, and the sum of the file sizes */
     uint64_t ratio_max;   /* compression ratio, checked after 64 MiB of output; 0: no limit */
     uint64_t entries_max; /* archive entries plus implicitly created directories */
+    uint64_t disk_bytes;  /* the files may take this much of the disk; UINT64_MAX by default */
     uint32_t id_max;      /* highest uid and gid; higher ids become nobody (65534) */
     unsigned depth_max;   /* components of a path */
 };

@@ -308,7 +308,10 @@ struct sandbox_result {
         retry_after[SANDBOX_RETRY_MAX]; /* what the job wrote to /run/agent/retry-after, as it is */
     uint8_t hits;                       /* enum sandbox_hit */
     uint8_t caches;                     /* enum sandbox_caches */
-    uint64_t disk_peak_bytes;           /* of its own file system, as init saw it each second */
+    /* Of its caches, the one that init saw fullest: the index in the spec's mounts, and how much
+     * of its bytes or files was used then. */
+    uint8_t fullest_cache, fullest_cache_percent;
+    uint64_t disk_peak_bytes; /* of its own file system, as init saw it each second */
     uint64_t disk_peak_files;
     uint64_t files_bytes; /* of the file `files`, a tar of its results; 0: it left none */
     uint64_t files_count;
@@ -465,7 +468,7 @@ struct sandbox_scribe;
 /* Makes dirfd/<RUNID>.<attempt>. Of one that a restart has cut off the log goes on, and the output
  * begins anew. log_bytes: as in struct sandbox_limits. */
 int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t log_bytes,
-                       struct sandbox_scribe **ret);
+                       uint64_t min_free_bytes, struct sandbox_scribe **ret);
 struct sandbox_scribe *sandbox_scribe_free(struct sandbox_scribe *s); /* NULL is fine */
 /* Appends what was written at wall_us. 0 or -Exxx. */
 int sandbox_scribe_add(struct sandbox_scribe *s, enum sandbox_stream stream, struct str bytes,
@@ -503,6 +506,7 @@ const struct json *sandbox_inventory_device(const struct json_doc *inventory, st
 struct sandbox_unpack_limits {
     uint64_t bytes; /* of the unpacked layer */
     uint64_t entries;
+    uint64_t disk_bytes; /* what the disk's budget allows */
 };
 
 /* What the confined children of an UNPACK run, injected by main.c (the code is image's). Both work

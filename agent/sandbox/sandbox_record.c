@@ -89,8 +89,14 @@ void sandbox_record_encode(const struct sandbox_result *r, uint8_t dst[SANDBOX_R
     };
     /* These fields occupy bytes that earlier releases fill with zeroes. */
     const uint64_t later[] = {
-        r->hits,        r->caches,      r->disk_peak_bytes, r->disk_peak_files,
-        r->files_bytes, r->files_count, r->read_bytes,      r->written_bytes,
+        r->hits | (unsigned)r->fullest_cache << 8 | (unsigned)r->fullest_cache_percent << 16,
+        r->caches,
+        r->disk_peak_bytes,
+        r->disk_peak_files,
+        r->files_bytes,
+        r->files_count,
+        r->read_bytes,
+        r->written_bytes,
     };
     memset(dst, 0, SANDBOX_RECORD_SIZE);
     sandbox_put_le(dst, RECORD_MAGIC, 8);
@@ -159,7 +165,10 @@ int sandbox_record_decode(const void *p, size_t n, struct sandbox_result *ret)
     /* The record of an older release has zeroes in place of retry_after and hits. */
     cur_copy(&c, r.retry_after, SANDBOX_RETRY_MAX);
     r.retry_after[SANDBOX_RETRY_MAX - 1] = '\0';
-    r.hits = (uint8_t)cur_le64(&c);
+    const uint64_t hits = cur_le64(&c);
+    r.hits = (uint8_t)hits;
+    r.fullest_cache = (uint8_t)(hits >> 8);
+    r.fullest_cache_percent = (uint8_t)(hits >> 16);
     r.caches = (uint8_t)cur_le64(&c);
     r.disk_peak_bytes = cur_le64(&c);
     r.disk_peak_files = cur_le64(&c);

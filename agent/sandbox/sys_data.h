@@ -13,8 +13,10 @@
 
 /* ---- file systems in files (sys_disk.c) ---- */
 
-/* Allocates the whole of an empty file and writes an empty ext4 into it. -ENOSPC, -Exxx. */
-int sandbox_disk_format(int file, const struct ext4_shape *shape, uint32_t owner, struct err *e);
+/* Allocates the whole of an empty file and writes an empty ext4 into it. -ENOSPC: it exceeds
+ * the disk's budget (common/disk_budget.h). -Exxx. */
+int sandbox_disk_format(int file, const struct ext4_shape *shape, uint32_t owner,
+                        uint64_t min_free_bytes, struct err *e);
 /* Mounts the ext4 in `file` and returns the detached mount, or -Exxx. The mount holds a loop
  * device, which holds the file open; both are released with the last mount. `durable`: written data
  * must survive a clean unmount. */
@@ -24,7 +26,8 @@ int sandbox_disk_mount(int file, bool durable, struct err *e);
 int sandbox_disk_mount_again(int file, const char *name, struct err *e);
 /* Creates a run's own disk in an unnamed file in `dir`. Returns its detached mount, or -Exxx such
  * as -ENOSPC. */
-int sandbox_disk_make(int dir, const struct ext4_shape *shape, uint32_t owner, struct err *e);
+int sandbox_disk_make(int dir, const struct ext4_shape *shape, uint32_t owner,
+                      uint64_t min_free_bytes, struct err *e);
 /* Closes a run's disk without writing dirty pages, and waits until its file is freed. Accepts -1,
  * and always returns -1. */
 int sandbox_disk_end(int mount);
@@ -53,8 +56,9 @@ struct cache_order {
     const char *job, *name;
     uint8_t tenant_len; /* as in struct sandbox_spec */
     uint64_t bytes;
-    uint32_t owner;      /* owner of a new cache's root directory */
-    uint64_t room_bytes; /* size limit of all caches together, including this one */
+    uint32_t owner;          /* owner of a new cache's root directory */
+    uint64_t room_bytes;     /* size limit of all caches together, including this one */
+    uint64_t min_free_bytes; /* store.min_free_bytes */
 };
 /* Mounts a cache, first creating it if it is missing or cannot be trusted. Returns a detached mount
  * that `h` keeps owning, or -Exxx (-ENOSPC: no space for the cache). */

@@ -77,11 +77,12 @@ enum spawn_fd {
 struct spawn_request {
     uint32_t kind;
     uint32_t ahead; /* BUILD: if set, the sandbox reports PREPARED before it waits for its run */
-    uint32_t payload_layer; /* BUILD: the payload is the topmost layer, at <dir>/in */
-    uint32_t has;           /* BUILD: one bit for each enum spawn_fd that is attached */
-    uint32_t freeing;       /* BUILD: the disk of an ended run is still being freed */
-    uint64_t disks_bytes;   /* BUILD: disk size of all live runs, including this one */
-    uint32_t proc_needless; /* BUILD: bit i is set if sandbox_masked_proc[i] needs no mask */
+    uint32_t payload_layer;  /* BUILD: the payload is the topmost layer, at <dir>/in */
+    uint32_t has;            /* BUILD: one bit for each enum spawn_fd that is attached */
+    uint32_t freeing;        /* BUILD: the disk of an ended run is still being freed */
+    uint64_t disks_bytes;    /* BUILD: disk size of all live runs, including this one */
+    uint64_t min_free_bytes; /* BUILD: store.min_free_bytes */
+    uint32_t proc_needless;  /* BUILD: bit i is set if sandbox_masked_proc[i] needs no mask */
     char dir[SANDBOX_DIR_CAP];
     char hostname[64];   /* BUILD: the host name; "": use the spec's */
     struct digest layer; /* FORGET: the layer to detach */
@@ -251,13 +252,13 @@ int sandbox_extensions_start(struct sandbox_job *job, char **env, int hosts, str
  * about its end to x->ended. */
 bool sandbox_extensions_ended(struct sandbox_extensions *x, pid_t pid, int status);
 
-/* sys_results.c: writes the folder's contents to `out` as a tar file, and stores their size and
- * count in *r. -E2BIG: the results exceed a limit. After any failure `out` is empty. */
-int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct sandbox_result *r,
-                         struct err *e);
+/* sys_results.c: writes the job's folder of results to SPAWN_FD_FILES as a tar file, and stores
+ * their size and count in *r. -E2BIG: the results exceed a limit. -ENOSPC: they exceed the disk's
+ * budget. After any failure the file is empty. */
+int sandbox_results_pack(const struct sandbox_job *job, struct sandbox_result *r, struct err *e);
 /* The same for the overlay's upper directory, as an image layer. Takes ownership of `upper`.
  * -EPERM: a file contains one of the run's secrets. */
-int sandbox_results_pack_layer(int upper, int out, uint64_t bytes_max, struct sandbox_result *r,
+int sandbox_results_pack_layer(const struct sandbox_job *job, int upper, struct sandbox_result *r,
                                struct err *e);
 
 /* sys_secrets_search.c: finds the text of the run's secrets in files. */
@@ -395,6 +396,7 @@ struct pump_stream {
     uint64_t cap;              /* most bytes to keep; stdout only */
     struct log_shape shape;    /* stderr only */
     struct sandbox_mask *mask; /* stderr only; may be NULL */
+    uint64_t admitted;         /* the disk's budget has allowed the stream this size */
     uint64_t marked_us;
     bool truncated;
     int error; /* the first write error; later bytes are dropped */
@@ -404,11 +406,15 @@ struct pump {
     int index;
     uint64_t index_len;
     int null_fd;
+    uint64_t min_free_bytes; /* store.min_free_bytes */
 };
+/* If stdout could not be stored, frees nearly all of its file. Sets r's reason and text too, unless
+ * the run has ended for another cause. */
+void sandbox_pump_give_up(struct pump *p, struct sandbox_result *r);
 void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
 /* Updates r's disk peaks from the current usage of the sandbox's root file system. With `hits`,
  * also sets the enum sandbox_hit bits of file systems that are full. Runs inside the sandbox. */
-void sandbox_hits_check(struct sandbox_result *r, bool hits);
+void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *r, bool hits);
 /* What the processes do that have outlived the job's own. A reader is a process whose stdin is a
  * pipe. Here it counts only if that pipe is closed, and no server has it too. */
 struct sandbox_work {

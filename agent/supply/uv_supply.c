@@ -9,6 +9,7 @@ static struct image_store_options options_of(const struct settings *s)
     return (struct image_store_options){
         .data_dir = s->node.data_dir,
         .limit_bytes = s->image.max_bytes,
+        .min_free_bytes = s->store.min_free_bytes,
         .upload_age_ms = s->image.upload_timeout_ms,
         .manifest_bytes_max = s->image.manifest_bytes,
         .layers_max = (unsigned)s->image.layers,

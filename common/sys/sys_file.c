@@ -252,3 +252,11 @@ int sys_space(int fd, struct sys_space *ret)
     };
     return 0;
 }
+
+struct disk_budget sys_read_disk_budget(int fd, uint64_t min_free_bytes)
+{
+    struct sys_space space = { 0 };
+
+    (void)sys_space(fd, &space);
+    return (struct disk_budget){ space.total_bytes, space.free_bytes, min_free_bytes };
+}

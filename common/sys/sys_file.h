@@ -10,6 +10,7 @@
 #include <sys/types.h>
 
 #include "common/buf.h"
+#include "common/disk_budget.h"
 #include "common/err.h"
 #include "common/str.h"
 
@@ -68,5 +69,7 @@ struct sys_space {
     uint64_t free_inodes;
 };
 int sys_space(int fd, struct sys_space *ret);
+/* The budget of the file system that fd is on. After an error its size is unknown. */
+struct disk_budget sys_read_disk_budget(int fd, uint64_t min_free_bytes);
 
 #endif

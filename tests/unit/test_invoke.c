@@ -232,7 +232,7 @@ TEST(a_scribe_keeps_both_ends_of_a_log_and_one_answer)
     assert_int_equal(mkdirat(dir, "01000000000000000000000000.1", 0700), 0);
     assert_int_equal(sandbox_output_open(dir, id, 1, &o, NULL), -ENOENT); /* it is being made */
     for (int life = 0; life < 2; life++) {
-        assert_int_equal(sandbox_scribe_new(dir, id, 1, 1024, &s), 0);
+        assert_int_equal(sandbox_scribe_new(dir, id, 1, 1024, 0, &s), 0);
         assert_int_equal(life == 0 ? sandbox_output_open(dir, id, 1, &o, NULL) : 0, 0);
         assert_int_equal(sandbox_scribe_add(s, SANDBOX_STDOUT, life ? STR("{}") : STR("{\"a"), 1),
                          0);

@@ -22,7 +22,7 @@ static void write_files(int dir, struct str pieces, uint64_t log_bytes, struct s
     struct sandbox_scribe *s = NULL;
     struct sandbox_piece piece;
 
-    assert_int_equal(sandbox_scribe_new(dir, id, 1, log_bytes, &s), 0);
+    assert_int_equal(sandbox_scribe_new(dir, id, 1, log_bytes, 0, &s), 0);
     while (sandbox_piece_next(&pieces, &piece)) {
         assert_int_equal(sandbox_scribe_add(s, piece.stream, piece.bytes, piece.wall_us), 0);
     }

@@ -22,7 +22,7 @@ struct write_job {
     int dir;
     struct ulid id;
     uint32_t attempt;
-    uint64_t log_bytes;
+    uint64_t log_bytes, min_free_bytes;
     struct buf pieces;
     struct pull *pull; /* NULL: this write does not read the pipe */
     bool last;         /* write the exit record after these chunks */
@@ -79,7 +79,8 @@ struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
     *j->job = (struct write_job){ .dir = n->dirs.answers,
                                   .id = id,
                                   .attempt = attempt,
-                                  .log_bytes = n->settings.sandbox.log_bytes };
+                                  .log_bytes = n->settings.sandbox.log_bytes,
+                                  .min_free_bytes = n->settings.store.min_free_bytes };
     return j;
 }
 
@@ -125,7 +126,8 @@ static void write_work(void *p)
     struct sandbox_piece piece;
 
     if (j->scribe == NULL && j->rc == 0) {
-        j->rc = sandbox_scribe_new(j->dir, j->id, j->attempt, j->log_bytes, &j->scribe);
+        j->rc = sandbox_scribe_new(j->dir, j->id, j->attempt, j->log_bytes, j->min_free_bytes,
+                                   &j->scribe);
     }
     while (j->scribe != NULL && sandbox_piece_next(&pieces, &piece)) {
         const int rc = sandbox_scribe_add(j->scribe, piece.stream, piece.bytes, piece.wall_us);

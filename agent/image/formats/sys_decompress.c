@@ -34,6 +34,7 @@ void image_limits_default(struct image_limits *ret)
         .bytes_max = 16ULL << 30,
         .ratio_max = 1200,
         .entries_max = 2000000,
+        .disk_bytes = UINT64_MAX,
         .id_max = 65535,
         .depth_max = 256,
     };

@@ -213,12 +213,17 @@ static int finish_file(struct unpack *u, struct err *e)
 
 static int unpack_file(struct unpack *u, const char *base, struct err *e)
 {
+    enum { HALF_BLOCK = 2048 };
     uint64_t size = u->entry->size;
     if (size > u->tree.limits->bytes_max - u->report.bytes) {
         return err_say(e, -E2BIG, "the layer's files are larger than %llu bytes",
                        (unsigned long long)u->tree.limits->bytes_max);
     }
     u->report.bytes += size;
+    /* On average a file leaves half of its last block unused. */
+    if (u->report.bytes + u->report.files * HALF_BLOCK > u->tree.limits->disk_bytes) {
+        return err_say(e, -ENOSPC, "the node's disk has no room for the layer's files");
+    }
     int r = make_or_replace(u, base, e);
     if (r < 0) {
         return r;

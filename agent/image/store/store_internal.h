@@ -101,6 +101,7 @@ struct image_store {
     struct digest *protected; /* sorted */
     size_t protected_len;
     struct image_store_stats stats;
+    uint64_t min_free_bytes; /* store.min_free_bytes */
 };
 
 /* ---- sys_store_memo.c; all with the lock held ---- */

@@ -23,6 +23,7 @@ void image_store_reload(struct image_store *s, const struct image_store_options 
     s->opt.layers_max = layers > 0 && layers < IMAGE_LAYERS_MAX ? layers : IMAGE_LAYERS_MAX;
     pthread_mutex_lock(&s->brief);
     s->stats.limit_bytes = opt->limit_bytes;
+    s->min_free_bytes = opt->min_free_bytes;
     pthread_mutex_unlock(&s->brief);
 }
 

@@ -15,7 +15,6 @@
 
 enum {
     BLOB_NAME_CAP = 16 + DIGEST_TEXT_CAP,
-    DISK_RESERVE = 64 << 20, /* disk bytes kept free for run records and logs */
 };
 
 /* Writes the blob's directory, "sha256/ab", and its path, "sha256/ab/<hex>". */
@@ -462,9 +461,10 @@ int image_store_share(struct image_store *s, const char *prefix, uint64_t n, str
 
 int image_store_room(struct image_store *s, uint64_t there, uint64_t n, struct err *e)
 {
-    struct sys_space space;
-    if (sys_space(s->blobs, &space) == 0 &&
-        (space.free_bytes < DISK_RESERVE || space.free_bytes - DISK_RESERVE < n)) {
+    pthread_mutex_lock(&s->brief);
+    const uint64_t min_free_bytes = s->min_free_bytes;
+    pthread_mutex_unlock(&s->brief);
+    if (n > disk_budget_compute_room(sys_read_disk_budget(s->blobs, min_free_bytes))) {
         return err_say(e, -ENOSPC, "the disk of the image store is full");
     }
     n += there;

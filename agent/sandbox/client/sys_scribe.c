@@ -45,7 +45,7 @@ static void scribe_resume(struct sandbox_scribe *s)
 }
 
 int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t log_bytes,
-                       struct sandbox_scribe **ret)
+                       uint64_t min_free_bytes, struct sandbox_scribe **ret)
 {
     char name[SANDBOX_DIR_CAP];
     sandbox_dir_name(run, attempt, name);
@@ -74,6 +74,7 @@ int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t lo
         .out = { .file = out, .tail = -1, .id = SANDBOX_STDOUT, .cap = UINT64_MAX },
         .err = { .file = err, .tail = tail, .id = SANDBOX_STDERR, .shape = shape },
         .index = index,
+        .min_free_bytes = min_free_bytes,
     };
     if (out < 0) {
         sandbox_scribe_free(s);
@@ -122,6 +123,7 @@ int sandbox_scribe_end(struct sandbox_scribe *s, struct sandbox_answer *a)
     r->stderr_bytes = s->pump.err.total;
     r->stderr_kept = s->pump.err.kept;
     r->stderr_truncated = s->pump.err.truncated || s->pump.err.error != 0;
+    sandbox_pump_give_up(&s->pump, r);
     sandbox_answer_encode(a, record);
     return sys_write_full(s->exit_file, record, sizeof(record));
 }

@@ -71,6 +71,7 @@ static int gather_disk(struct sandbox_job *job, struct cache_holds *caches, stru
     const struct timespec pause = { .tv_nsec = 50 * 1000 * 1000 };
     const struct sandbox_limits *l = &job->spec.limits;
     const int dir = job->fd[SPAWN_FD_DISKS];
+    const uint64_t min_free_bytes = job->request.min_free_bytes;
     const uint64_t until = sys_mono_ms() + (job->request.freeing ? FREEING_WAIT_MS : ROOM_WAIT_MS);
     struct ext4_shape shape;
 
@@ -79,12 +80,12 @@ static int gather_disk(struct sandbox_job *job, struct cache_holds *caches, stru
                        "the disk's size or number of files is too large for a file system");
     }
     (void)sandbox_cache_trim(dir, room_for_caches(job));
-    int disk = sandbox_disk_make(dir, &shape, job->box->root_id, e);
+    int disk = sandbox_disk_make(dir, &shape, job->box->root_id, min_free_bytes, e);
     while (disk == -ENOSPC && sys_mono_ms() < until) {
         (void)sandbox_cache_drop_one(dir);
         (void)sandbox_cache_check(caches);
         (void)nanosleep(&pause, NULL);
-        disk = sandbox_disk_make(dir, &shape, job->box->root_id, e);
+        disk = sandbox_disk_make(dir, &shape, job->box->root_id, min_free_bytes, e);
     }
     job->attachments->disk = disk < 0 ? -1 : disk;
     return disk < 0 ? disk : 0;
@@ -100,7 +101,8 @@ static void gather_cache(struct sandbox_job *job, const struct needs_mount *m,
                                        .tenant_len = job->spec.tenant_len,
                                        .bytes = m->cache_bytes,
                                        .owner = job->box->storage_id,
-                                       .room_bytes = room_for_caches(job) };
+                                       .room_bytes = room_for_caches(job),
+                                       .min_free_bytes = job->request.min_free_bytes };
     struct err e = { 0 };
     bool made = false;
     const int mount = sandbox_cache_open(job->fd[SPAWN_FD_DISKS], &order, caches, &made, &e);

@@ -326,7 +326,7 @@ static int cache_make(int dir, const char *name, const struct cache_order *o,
     (void)unlinkat(dir, making, 0);
     AUTO_FD int file = openat(dir, making, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     int rc = file < 0 ? err_set(e, -errno, "cannot create the cache's file")
-                      : sandbox_disk_format(file, shape, o->owner, e);
+                      : sandbox_disk_format(file, shape, o->owner, o->min_free_bytes, e);
     if (rc == 0 && (fdatasync(file) < 0 || renameat(dir, making, dir, name) < 0)) {
         rc = err_set(e, -errno, "cannot store the cache's file");
     }

@@ -44,13 +44,11 @@ static void write_in_place(int file)
 
 /* Allocates the whole file up front. With a sparse file on a full disk, writes would seem to
  * succeed but the data would be lost. */
-static int allocate(int file, uint64_t size, struct err *e)
+static int allocate(int file, uint64_t size, uint64_t min_free_bytes, struct err *e)
 {
-    struct sys_space space;
     char text[24];
     write_in_place(file);
-    /* Check first, because a failing fallocate() briefly takes all the free space. */
-    const bool fits = sys_space(file, &space) < 0 || space.free_bytes >= size;
+    const bool fits = size <= disk_budget_compute_room(sys_read_disk_budget(file, min_free_bytes));
     int rc = !fits ? -ENOSPC : fallocate(file, 0, 0, (off_t)size) < 0 ? -errno : 0;
     return rc == 0 ? 0
                    : err_set(e, rc == -EDQUOT || rc == -EFBIG ? -ENOSPC : rc,
@@ -58,14 +56,15 @@ static int allocate(int file, uint64_t size, struct err *e)
                              str_fmt_size(text, sizeof(text), size));
 }
 
-int sandbox_disk_format(int file, const struct ext4_shape *shape, uint32_t owner, struct err *e)
+int sandbox_disk_format(int file, const struct ext4_shape *shape, uint32_t owner,
+                        uint64_t min_free_bytes, struct err *e)
 {
     struct ext4_volume v = { .shape = *shape,
                              .owner = owner,
                              .now_s = (uint32_t)(sys_wall_us() / 1000000) };
     uint8_t block[EXT4_BLOCK];
     uint64_t at;
-    int rc = allocate(file, sandbox_ext4_size(shape), e);
+    int rc = allocate(file, sandbox_ext4_size(shape), min_free_bytes, e);
     if (rc < 0) {
         return rc;
     }
@@ -246,10 +245,11 @@ int sandbox_disk_mount_again(int file, const char *name, struct err *e)
     return rc;
 }
 
-int sandbox_disk_make(int dir, const struct ext4_shape *shape, uint32_t owner, struct err *e)
+int sandbox_disk_make(int dir, const struct ext4_shape *shape, uint32_t owner,
+                      uint64_t min_free_bytes, struct err *e)
 {
     AUTO_FD int file = unnamed_file(dir, e);
-    int rc = file < 0 ? file : sandbox_disk_format(file, shape, owner, e);
+    int rc = file < 0 ? file : sandbox_disk_format(file, shape, owner, min_free_bytes, e);
     return rc < 0 ? rc : sandbox_disk_mount(file, false, e);
 }
 
@@ -280,7 +280,7 @@ int sandbox_disk_try(int dir, struct err *e)
         return err_set(e, -errno, "cannot find ext4 in the kernel");
     }
     AUTO_FD int file = unnamed_file(dir, e);
-    int rc = file < 0 ? file : allocate(file, EXT4_BLOCK, e);
+    int rc = file < 0 ? file : allocate(file, EXT4_BLOCK, 0, e);
     return rc == -ENOSPC ? 0 : rc; /* a full disk is only a temporary problem */
 }
 

@@ -4,6 +4,7 @@
  * So init also checks whenever the program writes to stderr, where it would report the error. If
  * the program is quicker, spec_explain_no_space() finds the error in the log. */
 #include <fcntl.h>
+#include <linux/magic.h>
 #include <stdio.h>
 #include <sys/vfs.h>
 
@@ -17,12 +18,37 @@ static uint8_t hits_of(const struct statfs *s, uint8_t full)
                      (s->f_files != 0 && s->f_ffree == 0 ? SANDBOX_HIT_FILES : 0));
 }
 
-/* Updates r's disk peaks and, with `hits`, flags the file systems that are full. statfs() on the
- * overlay at "/" reports the file system of its upper, writable layer. */
-void sandbox_hits_check(struct sandbox_result *r, bool hits)
+static uint8_t percent_used(uint64_t all, uint64_t left)
+{
+    return (uint8_t)(all != 0 && left <= all ? (all - left) * 100 / all : 0);
+}
+
+static void note_fullest_cache(const struct sandbox_spec *spec, struct sandbox_result *r)
 {
     struct statfs s;
 
+    for (size_t i = 0; i < spec->mounts_len; i++) {
+        if (spec->mounts[i].cache_bytes == 0 || statfs(spec->mounts[i].at, &s) != 0 ||
+            s.f_type != EXT4_SUPER_MAGIC) { /* a missing cache is a directory of the overlay */
+            continue;
+        }
+        const uint8_t bytes = percent_used(s.f_blocks, s.f_bavail);
+        const uint8_t files = percent_used(s.f_files, s.f_ffree);
+        const uint8_t percent = bytes > files ? bytes : files;
+        if (percent > r->fullest_cache_percent) {
+            r->fullest_cache = (uint8_t)i;
+            r->fullest_cache_percent = percent;
+        }
+    }
+}
+
+/* Updates r's disk peaks and, with `hits`, flags the file systems that are full. statfs() on the
+ * overlay at "/" reports the file system of its upper, writable layer. */
+void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *r, bool hits)
+{
+    struct statfs s;
+
+    note_fullest_cache(spec, r);
     if (statfs("/", &s) == 0) {
         const uint64_t bytes = (s.f_blocks - s.f_bfree) * (uint64_t)s.f_bsize;
         const uint64_t files = s.f_files - s.f_ffree;
@@ -33,11 +59,6 @@ void sandbox_hits_check(struct sandbox_result *r, bool hits)
     if (hits && statfs("/dev/shm", &s) == 0) {
         r->hits |= hits_of(&s, SANDBOX_HIT_SHM);
     }
-}
-
-static uint8_t percent_used(uint64_t all, uint64_t left)
-{
-    return (uint8_t)(all != 0 && left <= all ? (all - left) * 100 / all : 0);
 }
 
 void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret)

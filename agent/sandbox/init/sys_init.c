@@ -537,7 +537,7 @@ static int init_timers(struct init *in)
     if (in->progress_us != 0 && now >= in->progress_us) {
         sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
         in->progress_us = now + PROGRESS_US;
-        sandbox_hits_check(&in->result, false);
+        sandbox_hits_check(&in->job->spec, &in->result, false);
     }
     uint64_t next =
         earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->report_us));
@@ -558,11 +558,13 @@ static void init_pump(struct init *in, short out_events)
         (void)sandbox_pump_step(&in->pump, out);
     }
     if (sandbox_pump_step(&in->pump, &in->pump.err) > 0) {
-        sandbox_hits_check(&in->result, true);
+        sandbox_hits_check(&in->job->spec, &in->result, true);
     }
     if (out->total > out->cap && !in->job->spec.limits.output_truncate &&
         in->why != SANDBOX_OUTPUT) {
         init_kill(in, SANDBOX_OUTPUT);
+    } else if (out->error != 0 && in->why == 0) {
+        init_kill(in, SANDBOX_OUTPUT); /* sandbox_pump_give_up() decides who is to blame */
     }
 }
 
@@ -684,7 +686,7 @@ static void init_serve(struct init *in)
 static void init_drain(struct init *in)
 {
     /* Full file systems are recorded only if the job failed. */
-    sandbox_hits_check(&in->result, in->status != 0);
+    sandbox_hits_check(&in->job->spec, &in->result, in->status != 0);
     if (!in->alone) {
         (void)kill(-1, SIGKILL);
     }
@@ -693,12 +695,10 @@ static void init_drain(struct init *in)
     while (sandbox_pump_step(&in->pump, &in->pump.out) > 0) {
     }
     sandbox_pump_drain_log(&in->pump);
-    /* A run succeeds only if its whole output was stored. A write error is the node's fault, so the
-     * run counts as lost and is retried, here or on another node. */
+    /* A run succeeds only if its whole output was stored. */
     const struct pump_stream *out = &in->pump.out;
-    if (in->why == 0 && out->error != 0) {
-        in->why = SANDBOX_LOST;
-    } else if (in->why == 0 && out->total > out->cap && !in->job->spec.limits.output_truncate) {
+    if (in->why == 0 &&
+        (out->error != 0 || (out->total > out->cap && !in->job->spec.limits.output_truncate))) {
         in->why = SANDBOX_OUTPUT;
     }
 }
@@ -794,11 +794,9 @@ static void result_files(struct init *in, struct sandbox_result *r)
     int rc = sandbox_job_enter(job->box->userns, &e);
     (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
     if (rc == 0 && in->upper < 0) {
-        rc = sandbox_results_pack(job->spec.files, job->fd[SPAWN_FD_FILES],
-                                  job->spec.limits.output_bytes, r, &e);
+        rc = sandbox_results_pack(job, r, &e);
     } else if (rc == 0 && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
-        rc = sandbox_results_pack_layer(fd_take(&in->upper), job->fd[SPAWN_FD_FILES],
-                                        job->spec.limits.output_bytes, r, &e);
+        rc = sandbox_results_pack_layer(job, fd_take(&in->upper), r, &e);
     }
     if (rc < 0 && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
         r->reason = rc == -ENOSPC || rc == -EDQUOT || rc == -EIO ? SANDBOX_LOST : SANDBOX_OUTPUT;
@@ -842,6 +840,7 @@ static void init_finish(struct init *in)
     }
     result_status(in, r);
     result_text(in, r);
+    sandbox_pump_give_up(&in->pump, r);
     result_retry(in, r);
     if (has_results(in)) {
         result_files(in, r);

@@ -2,6 +2,7 @@
  * Copies stdout and stderr from their pipes to files with splice(), so that large outputs cost init
  * no memory. stdout is stored up to its limit; stderr is stored as a head and then a ring buffer.
  * Bytes that are not kept go to /dev/null, so that a job never blocks on its own output.
+ * Both also end where the disk's budget does (common/disk_budget.h).
  * The stderr of a run with secrets is not spliced: it passes through their mask.
  */
 #include <errno.h>
@@ -10,7 +11,12 @@
 
 #include "agent/sandbox/sys_sandbox.h"
 
-enum { STEP_MAX = 1 << 20, STEPS_PER_CALL = 8 };
+enum {
+    STEP_MAX = 1 << 20,
+    STEPS_PER_CALL = 8,
+    UNCHECKED_BYTES = 64 * 1024, /* an output of this size needs no look at the disk's budget */
+    BLAMED_PART = 8, /* an output beyond this part of the disk is the job's fault, not the node's */
+};
 
 void sandbox_pump_init(struct pump *p, const struct sandbox_job *job)
 {
@@ -28,7 +34,52 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job)
                  .shape = sandbox_log_shape_of(job->spec.limits.log_bytes) },
         .index = job->fd[SPAWN_FD_INDEX],
         .null_fd = job->null_fd,
+        .min_free_bytes = job->request.min_free_bytes,
     };
+}
+
+/* Sets s->error if the stream has outgrown the disk's budget. The budget is read at each doubling
+ * of the stream, and at least for each STEP_MAX. */
+static void check_budget(const struct pump *p, struct pump_stream *s)
+{
+    if (s->error != 0 || s->kept <= UNCHECKED_BYTES || s->kept <= s->admitted) {
+        return;
+    }
+    const uint64_t step = s->kept < STEP_MAX ? s->kept : STEP_MAX;
+    if (disk_budget_compute_growth(sys_read_disk_budget(s->file, p->min_free_bytes), s->kept) !=
+        0) {
+        s->admitted = s->kept + step;
+    } else {
+        s->error = -ENOSPC;
+    }
+}
+
+void sandbox_pump_give_up(struct pump *p, struct sandbox_result *r)
+{
+    struct pump_stream *s = &p->out;
+    struct err e = { 0 };
+    char size[24];
+
+    if (s->error == 0) {
+        return;
+    }
+    const bool is_full = s->error == -ENOSPC || s->error == -EDQUOT;
+    const uint64_t disk_bytes = sys_read_disk_budget(s->file, 0).total_bytes;
+    if (is_full) {
+        (void)err_say(&e, s->error, "the node's disk has no room for the run's output, after %s",
+                      str_fmt_size(size, sizeof size, s->kept));
+    } else {
+        (void)err_set(&e, s->error, "the run's output could not be stored");
+    }
+    if (r->reason == SANDBOX_OUTPUT || (r->reason == SANDBOX_LOST && r->signal == 0)) {
+        sandbox_text(r->text, e.text);
+        r->reason = is_full && s->kept > disk_bytes / BLAMED_PART ? SANDBOX_OUTPUT : SANDBOX_LOST;
+    }
+    if (s->kept > UNCHECKED_BYTES && ftruncate(s->file, UNCHECKED_BYTES) == 0) {
+        s->kept = UNCHECKED_BYTES;
+    }
+    r->stdout_kept = s->kept;
+    r->stdout_truncated = true;
 }
 
 /* Returns the file for the stream's next bytes, with the offset and the most bytes to write there.
@@ -151,7 +202,7 @@ int sandbox_pump_step(struct pump *p, struct pump_stream *s)
             break;
         }
         if (n < 0 && to >= 0) {
-            s->error = (int)n; /* usually a full disk; the job keeps running */
+            s->error = (int)n; /* usually a full disk */
             s->truncated = true;
             continue;
         }
@@ -163,6 +214,7 @@ int sandbox_pump_step(struct pump *p, struct pump_stream *s)
             pump_mark(p, s, sys_mono_us(), sys_wall_us());
         }
         pump_count(s, (uint64_t)n, to >= 0);
+        check_budget(p, s);
         moved = 1;
     }
     return moved;
@@ -191,6 +243,7 @@ int sandbox_pump_put(struct pump *p, struct pump_stream *s, struct str bytes, in
             pump_mark(p, s, (uint64_t)wall_us, wall_us);
         }
         pump_count(s, n, s->error == 0);
+        check_budget(p, s);
         bytes = str_slice(bytes, n, SIZE_MAX);
     }
     return s->error;

@@ -53,6 +53,7 @@ struct inode {
 struct pack {
     int out;
     uint64_t bytes, bytes_max;
+    uint64_t min_free_bytes; /* store.min_free_bytes */
     uint64_t count;
     const char *folder;
     bool is_layer;
@@ -100,6 +101,10 @@ static int put_head(struct pack *p, enum ustar_type type, const struct stat *st,
         return err_say(p->e, -E2BIG, "left more than %s of files as results%s",
                        str_fmt_size(most, sizeof(most), p->bytes_max),
                        p->is_layer ? " (image.layer_bytes)" : "");
+    }
+    if (head.len + entry.size >
+        disk_budget_compute_growth(sys_read_disk_budget(p->out, p->min_free_bytes), p->bytes)) {
+        return err_say(p->e, -ENOSPC, "the node's disk has no room for the run's result files");
     }
     return put(p, head.data, head.len);
 }
@@ -380,10 +385,20 @@ static int pack_tree(struct pack *p, int dir, struct sandbox_result *r)
     return 0;
 }
 
-int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct sandbox_result *r,
-                         struct err *e)
+static void begin_pack(struct pack *p, const struct sandbox_job *job, const char *folder,
+                       struct err *e)
+{
+    *p = (struct pack){ .out = job->fd[SPAWN_FD_FILES],
+                        .bytes_max = job->spec.limits.output_bytes,
+                        .min_free_bytes = job->request.min_free_bytes,
+                        .folder = folder,
+                        .e = e };
+}
+
+int sandbox_results_pack(const struct sandbox_job *job, struct sandbox_result *r, struct err *e)
 {
     static struct pack p;
+    const char *folder = job->spec.files;
     struct statfs fs;
     AUTO_FD int root = sys_open_dir(AT_FDCWD, "/", true);
     const int dir = sys_open_beneath(root, folder, O_RDONLY | O_DIRECTORY, 0, SYS_IN_ROOT);
@@ -396,17 +411,18 @@ int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct
         fd_close(dir);
         return err_say(e, -EPERM, "made its folder of results a link into /proc or /sys");
     }
-    p = (struct pack){ .out = out, .bytes_max = bytes_max, .folder = folder, .e = e };
+    begin_pack(&p, job, folder, e);
     return pack_tree(&p, dir, r);
 }
 
-int sandbox_results_pack_layer(int upper, int out, uint64_t bytes_max, struct sandbox_result *r,
+int sandbox_results_pack_layer(const struct sandbox_job *job, int upper, struct sandbox_result *r,
                                struct err *e)
 {
     static struct pack p;
     AUTO_FD int dir = upper;
 
-    p = (struct pack){ .out = out, .bytes_max = bytes_max, .folder = "", .is_layer = true, .e = e };
+    begin_pack(&p, job, "", e);
+    p.is_layer = true;
     const int rc = sandbox_secrets_load_parts(&p.secrets, e);
     return rc < 0 ? rc : pack_tree(&p, fd_take(&dir), r);
 }

@@ -55,12 +55,11 @@ static uint64_t roughly(uint64_t bytes)
 }
 
 /* Writes the inventory's members "disk" and "caches". Unless node.disk sets a size, runs may have
- * nine tenths of the space that is free or already used by runs and caches, less
- * store.min_free_bytes. */
+ * nine tenths of the room that the disk's budget would have without runs' disks and caches. */
 static void scan_disk(const struct launcher *l, int dir, struct json_w *w)
 {
     const struct settings *s = l->scan.settings;
-    struct sys_space space = { 0 };
+    struct disk_budget space = sys_read_disk_budget(dir, s->store.min_free_bytes);
     struct err why = { 0 };
     struct stat st = { 0 };
     char said[SETTINGS_PATH_MAX + 8];
@@ -68,7 +67,6 @@ static void scan_disk(const struct launcher *l, int dir, struct json_w *w)
     uint64_t bytes = s->node.disk;
 
     snprintf(said, sizeof(said), "%s/" SANDBOX_DISKS, l->settings->node.data_dir);
-    (void)sys_space(dir, &space);
     (void)fstat(dir, &st);
     if (s->is_rootless) {
         bytes = 0;
@@ -78,9 +76,9 @@ static void scan_disk(const struct launcher *l, int dir, struct json_w *w)
     } else if (sandbox_disk_try(dir, &why) < 0) {
         bytes = 0;
     } else if (bytes == UINT64_MAX) {
-        bytes = space.free_bytes + sandbox_cache_bytes(dir) +
-                (realpath(said, path) != NULL ? sandbox_disk_live_bytes(path) : 0);
-        bytes = roughly((bytes - least(bytes, s->store.min_free_bytes)) / 10 * 9);
+        space.free_bytes += sandbox_cache_bytes(dir) +
+                            (realpath(said, path) != NULL ? sandbox_disk_live_bytes(path) : 0);
+        bytes = space.total_bytes != 0 ? roughly(disk_budget_compute_room(space) / 10 * 9) : 0;
     }
     json_kv_obj(w, "disk");
     json_kv_u64(w, "bytes", bytes);

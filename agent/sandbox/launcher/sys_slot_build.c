@@ -99,6 +99,7 @@ static int build_send(struct slot *s, const struct run_order *o, struct err *e)
 {
     int sock[2];
     struct spawn_request r = { .kind = SPAWN_BUILD,
+                               .min_free_bytes = s->l->scan.settings->store.min_free_bytes,
                                .proc_needless = proc_needless(s->l),
                                .ahead = s->tells_prepared ? 1 : 0,
                                .payload_layer = sandbox_slot_layered(o) ? 1 : 0 };

@@ -376,8 +376,11 @@ static int prepare(struct unpack *u, struct err *e)
     const struct settings_image *s = &u->l->settings->image;
     uint32_t id = (uint32_t)u->l->settings->sandbox.uid_base;
     char hex[DIGEST_TEXT_CAP];
-    u->limits =
-        (struct sandbox_unpack_limits){ .bytes = s->layer_bytes, .entries = s->layer_entries };
+    const struct disk_budget disk =
+        sys_read_disk_budget(u->l->layers, u->l->scan.settings->store.min_free_bytes);
+    u->limits = (struct sandbox_unpack_limits){ .bytes = s->layer_bytes,
+                                                .entries = s->layer_entries,
+                                                .disk_bytes = disk_budget_compute_growth(disk, 0) };
     snprintf(u->tmp, sizeof(u->tmp), SANDBOX_UNPACKING "%s", digest_hex(&u->diff_id, hex));
     u->result = memfd_create("result", MFD_CLOEXEC);
     u->opaque = memfd_create("opaque", MFD_CLOEXEC);
