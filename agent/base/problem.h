@@ -70,6 +70,7 @@
     ROW(LIST_INCOMPLETE, "list_incomplete", CLUSTER, WARNING, "agent nodes") \
     ROW(JOB_FAILED, "job_failed", JOB_EVENT, WARNING, "agent inspect {}") \
     ROW(RUN_ENDED_TWICE, "run_ended_twice", JOB_EVENT, WARNING, "agent inspect {}") \
+    ROW(RESULTS_FILL_DISK, "results_fill_disk", JOB, CRITICAL, "agent runs -j {}") \
     ROW(QUEUE_PAUSED, "queue_paused", JOB, INFO, "agent resume {}") \
     ROW(TRIGGER_PAUSED, "trigger_paused", JOB, INFO, "agent trigger resume {}") \
     ROW(SCHEDULE_REFUSED, "schedule_refused", JOB, WARNING, "agent trigger ls") \

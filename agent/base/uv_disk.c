@@ -33,7 +33,7 @@ const char *disk_explain_fault(const struct node *n, char *dst, size_t cap)
 {
     static const char *const remedies[] = {
         [DISK_OK] = "",
-        [DISK_FULL] = ": free some space, or lower store.retention_bytes",
+        [DISK_FULL] = ": free some space",
         [DISK_FAILING] = ": see 'dmesg', and repair or replace the disk",
         [DISK_HUNG] = ": see 'dmesg', and check whether the disk is frozen or detached",
         [DISK_DAMAGED] = "", /* the message has the remedy */

@@ -63,9 +63,12 @@ static int dirs_open(struct node *n, struct err *e)
 
 static struct job_retention retention_of(const struct settings_store *s)
 {
+    enum { UNREAD_MS = 3600 * 1000 };
+
     return (struct job_retention){ .age_ms = s->retention_ms,
                                    .failed_ms = s->retention_failed_ms,
-                                   .bytes = s->retention_bytes };
+                                   .bytes = s->retention_bytes,
+                                   .unread_ms = UNREAD_MS };
 }
 
 static int start(struct node *n, struct err *e)

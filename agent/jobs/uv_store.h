@@ -56,8 +56,9 @@ struct job_retention {
     /* The age limit for failed, timed_out and lost runs. A value below age_ms counts as age_ms. */
     uint64_t failed_ms;
     /* The limit on the payloads, outputs and logs of all ended runs together. The oldest runs are
-     * deleted first, whatever their state. 0: no limit. */
+     * deleted first, whatever their state. 0: only the disk's budget limits them. */
     uint64_t bytes;
+    uint64_t unread_ms;   /* those limits spare a result that nobody has read for this long */
     uint64_t expired_max; /* for tests; 0: JOB_STORE_EXPIRED_MAX */
 };
 
@@ -350,6 +351,23 @@ typedef void job_store_gone_fn(void *arg, int status, const struct job_store_gon
  * exceeded, the prefix with the most bytes loses runs: those of its bulkiest job, or its oldest. */
 int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, struct str tenants,
                      job_store_gone_fn *fn, void *arg);
+
+/* Notes that a client has read the run's output or files. The next job_store_retain() stores it. */
+void job_store_note_read(struct job_store *s, struct ulid id);
+bool job_store_has_unstored_reads(const struct job_store *s);
+
+/* The jobs that hold too much of the disk, in runs that the last job_store_retain() had to keep. */
+enum { JOB_STORE_OVERFLOWS_MAX = 16 };
+struct job_store_overflows {
+    size_t len;
+    struct job_store_overflow {
+        char job[RUN_JOB_CAP]; /* "": one-offs */
+        uint64_t bytes;
+        bool
+            is_unfinished; /* a batch or pipeline still needs the runs; otherwise they are unread */
+    } v[JOB_STORE_OVERFLOWS_MAX];
+};
+const struct job_store_overflows *job_store_get_overflows(const struct job_store *s);
 
 struct job_store_stats {
     uint64_t file_bytes; /* the database and its write-ahead log */

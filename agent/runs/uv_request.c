@@ -221,10 +221,15 @@ bool request_check_queue_limits(struct request *r, const char *job)
 {
     const char *tenant = find_tenant_over_queue_limit(r->node, job);
     char why[RUN_DETAIL_CAP];
+    char overflow[RUNS_OVERFLOW_TEXT_CAP];
 
     if (tenant != NULL) { /* Pool: the queue is shared between tenants by prefix. */
         request_fail(r, ANSWER_JOB_QUEUE_FULL, RETRY_AFTER_S, NULL,
                      "'%s' has used up its share of this node's queue (store.max_queued)", tenant);
+        return false;
+    }
+    if (runs_find_overflow(r->node, job, run_is_of_batch(&r->run), overflow)) {
+        request_fail(r, ANSWER_JOB_QUEUE_FULL, RETRY_AFTER_S, NULL, "%s", overflow);
         return false;
     }
     if (runs_quota_is_full(r->node, job, why)) {
@@ -237,7 +242,6 @@ bool request_check_queue_limits(struct request *r, const char *job)
 static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, bool passes_drain,
                                         struct answer_error *ret)
 {
-    struct sys_space space;
     struct answer_error e = { .code = ANSWER_OK };
     const size_t waiting = job_core_queue_len(get_run_queue(n));
     const enum roster_doubt doubt = roster_find_identity_problem(n);
@@ -279,8 +283,9 @@ static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, 
         (void)snprintf(e.detail, sizeof e.detail,
                        "fewer nodes are alive than store.replicas_min asks for");
     } else if (job_store_is_full(n->store) ||
-               (payload_bytes > 1024 * 1024 && sys_space(n->dirs.spool, &space) == 0 &&
-                space.free_bytes < payload_bytes + n->settings.store.min_free_bytes)) {
+               (payload_bytes > 1024 * 1024 &&
+                payload_bytes > disk_budget_compute_room(sys_read_disk_budget(
+                                    n->dirs.spool, n->settings.store.min_free_bytes)))) {
         e.code = ANSWER_DISK_FULL;
         (void)snprintf(e.detail, sizeof e.detail, "the disk of this node is full");
     }

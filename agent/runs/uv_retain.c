@@ -1,6 +1,7 @@
 /* Retention: deletes ended runs that are too old or too many, with all their files. */
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -13,6 +14,8 @@ enum {
     FIRST_MS = 2000, /* delay of the first check after the start */
     EVERY_MS = 1000,
     MINUTE_MS = 60000,
+    PASS_BYTES =
+        2 << 20, /* when runs of this size have ended, a pass does not wait for the timer */
     KEY_MS = JOB_STORE_KEY_HOURS * 3600 * 1000,
     SWEEP_ROUNDS = 60, /* minutes between two sweeps of unused image layers */
     /* interval for marking the images of waiting runs as used; the image store keeps a used image
@@ -26,6 +29,7 @@ struct runs_retention {
     struct scope_timer timer;
     bool asking;        /* a retention request to the store is in flight */
     bool more;          /* the store has more runs to delete */
+    uint64_t new_bytes; /* of the runs that have ended since the last pass began */
     uint64_t commits;   /* the store's commit count after the last retention pass */
     uint64_t busy_ms;   /* when the store was last seen with more commits than that */
     uint64_t minute_ms; /* when the once-a-minute work was last done */
@@ -160,6 +164,7 @@ static void request_expired_run_deletion(struct node *n)
     base_tenants_write(n, &tenants);
     n->runs->retention->asking = true;
     n->runs->retention->more = false;
+    n->runs->retention->new_bytes = 0;
     base_asked(
         job_store_retain(n->store, &n->scope, now_us, buf_str(&tenants), on_runs_deleted, n));
 }
@@ -168,22 +173,74 @@ static void request_expired_run_deletion(struct node *n)
  * previous ones are removed. So the list of removals stays short, and other work gets its turn. */
 void runs_delete_next_expired_runs(struct node *n)
 {
-    if (n->runs->retention->more && !n->runs->retention->asking && !executor_is_removing(n)) {
+    const struct runs_retention *x = n->runs->retention;
+
+    if ((x->more || x->new_bytes >= PASS_BYTES) && !x->asking && !executor_is_removing(n)) {
         request_expired_run_deletion(n);
     }
+}
+
+void runs_retention_on_run_ended(struct node *n, const struct run *run)
+{
+    n->runs->retention->new_bytes +=
+        run->payload_bytes + run->output_bytes + run->log_bytes + run->files_bytes;
+    if (n->ready && n->runs->retention->new_bytes >= PASS_BYTES) {
+        runs_delete_next_expired_runs(n);
+    }
+}
+
+void runs_note_result_read(struct node *n, struct ulid id)
+{
+    job_store_note_read(n->store, id);
+}
+
+static void describe_overflow(const struct node *n, const struct job_store_overflow *o,
+                              char dst[RUNS_OVERFLOW_TEXT_CAP])
+{
+    char size[24];
+
+    (void)snprintf(
+        dst, RUNS_OVERFLOW_TEXT_CAP, "%s refuses new %s%s%s, because %s of its disk are taken %s",
+        n->settings.node.name, o->job[0] != '\0' ? "runs of '" : "one-off runs", o->job,
+        o->job[0] != '\0' ? "'" : "", str_fmt_size(size, sizeof size, o->bytes),
+        o->is_unfinished ? "by an unfinished batch or pipeline: cancel that, or free disk space"
+                         : "by unread results: read or delete them, or wait up to an hour");
+}
+
+bool runs_find_overflow(const struct node *n, const char *job, bool is_of_batch,
+                        char why[RUNS_OVERFLOW_TEXT_CAP])
+{
+    const struct job_store_overflows *all = job_store_get_overflows(n->store);
+
+    for (size_t i = 0; i < all->len; i++) {
+        if (strcmp(all->v[i].job, job) == 0 && (!is_of_batch || all->v[i].is_unfinished)) {
+            describe_overflow(n, &all->v[i], why);
+            return true;
+        }
+    }
+    return false;
 }
 
 void runs_report_retention_over_limit(struct node *n, const struct problem_sink *sink)
 {
     const struct runs_retention *x = n->runs->retention;
+    const struct job_store_overflows *overflows = job_store_get_overflows(n->store);
     const char *name = n->settings.node.name;
     struct job_store_counters counters;
 
     job_store_counters(n->store, &counters);
-    if (counters.excess_bytes != 0) {
+    for (size_t i = 0; i < overflows->len; i++) {
+        char text[RUNS_OVERFLOW_TEXT_CAP];
+        describe_overflow(n, &overflows->v[i], text);
+        problem_report(
+            sink,
+            (struct problem){ PROBLEM_RESULTS_FILL_DISK, .subject = str_of(overflows->v[i].job) },
+            "%s", text);
+    }
+    if (counters.excess_bytes != 0 && overflows->len == 0) {
         problem_report(
             sink, (struct problem){ PROBLEM_RETENTION_EXCEEDED, .subject = str_of(name) },
-            "%s keeps %llu bytes beyond store.retention_bytes, for unfinished batches, pipelines and call-backs",
+            "%s keeps %llu bytes beyond store.retention_bytes or its disk's budget, for unfinished batches, pipelines and call-backs",
             name, (unsigned long long)counters.excess_bytes);
     }
     if (x->dropped_keys != 0 && loop_now_ms(n->loop) - x->dropped_keys_ms < KEY_MS) {
@@ -271,7 +328,8 @@ static void on_retention_timer(void *arg)
         x->busy_ms = now;
     }
     if (!x->asking && !executor_is_removing(n) &&
-        (minute || x->more || now - x->busy_ms < MINUTE_MS)) {
+        (minute || x->more || now - x->busy_ms < MINUTE_MS ||
+         job_store_has_unstored_reads(n->store) || job_store_get_overflows(n->store)->len != 0)) {
         request_expired_run_deletion(n);
     }
     if (minute) {

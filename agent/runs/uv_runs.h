@@ -399,7 +399,10 @@ struct runs_leave_progress {
 void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *ret);
 
 struct problem_sink;
-/* Reports it if this node keeps more than store.retention_bytes. */
+/* Notes that a client has the run's output or result files, so that retention may delete the run.
+ */
+void runs_note_result_read(struct node *n, struct ulid id);
+/* Reports it if this node keeps more ended runs than its limits allow. */
 void runs_report_retention_over_limit(struct node *n, const struct problem_sink *sink);
 
 #endif

@@ -371,6 +371,12 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
 /* -- uv_retain.c: ended runs beyond retention, and their files -- */
 void runs_retention_init(struct node *n);
 void runs_delete_next_expired_runs(struct node *n);
+void runs_retention_on_run_ended(struct node *n, const struct run *run);
+enum { RUNS_OVERFLOW_TEXT_CAP = 448 };
+/* Does the job hold so much of the disk that its new runs are refused? The runs of a batch that has
+ * been accepted are held up only if the disk cannot take them. */
+bool runs_find_overflow(const struct node *n, const char *job, bool is_of_batch,
+                        char why[RUNS_OVERFLOW_TEXT_CAP]);
 void runs_retention_remove_files(struct node *n, const struct job_store_gone *gone, size_t len);
 /* Removes the files of a replica that the store has dropped. */
 void runs_retention_drop_replica(struct node *n, const struct run *run);

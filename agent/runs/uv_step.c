@@ -189,6 +189,7 @@ static void announce_run_end(struct node *n, const struct run *run)
     char id[ULID_TEXT_CAP];
 
     runs_remote_on_run_ended(n, run);
+    runs_retention_on_run_ended(n, run);
     if (run->debug == RUN_DEBUG_NONE) {
         BASE_NOTIFY(n, run_ended, n, run);
     }

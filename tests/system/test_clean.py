@@ -141,6 +141,7 @@ def test_the_history_stays_at_its_limit_under_load(make_node, image_tar, limit):
         while not over.is_set():
             r = node.http("POST", "/v1/jobs/writes/runs", b"", {"Prefer": "wait=60"})
             assert r.status == 200, r.body
+            node.http("GET", f"/v1/runs/{r.json()['id']}/output")
             ended.append(patience.clock())
     clients = [threading.Thread(target=load) for _ in range(8)]
     for c in clients:

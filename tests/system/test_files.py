@@ -249,6 +249,7 @@ def test_too_many_bytes_and_forgetting(node_with_image):
 def test_they_count_as_kept_bytes(node_with_image):
     node = node_with_image(store__retention_bytes="3MiB")
     old, new = (ran(node, "head -c 2000000 /dev/zero > /out/big")["id"] for _ in range(2))
+    node.cli("files", old, "big")
     wait_until("the older run makes room", lambda: get(node, old).status == 404)
     assert list(listed(node, new)) == ["big"]
 

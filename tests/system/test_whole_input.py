@@ -32,7 +32,9 @@ def test_retention_spares_a_live_batch(node_with_image, limit):
     put(node, "reduce", "wc -c; exit 1", triggers=AFTER_MAP)  # a failed run is kept for longer
     start_map(node, LARGE, f"{faults.PAUSE}; true")
     wait_until("the last run has begun", lambda: faults.pausing([node]))
-    wait_deleted(node, node.submit("other"))
+    other = node.wait_run(node.submit("other"))["id"]
+    node.http("GET", f"/v1/runs/{other}/output")
+    wait_deleted(node, other)
     faults.go_on([node], 1)
     (run,) = ended_runs(node, "reduce", 1)
     assert faults.output(node, run["id"]) == b"2000000\n"

@@ -52,6 +52,10 @@ void supply_fetch(struct node *n, const struct image_ref *ref, answer_text_fn *f
     fail();
 }
 
+void runs_note_result_read(struct node *n, struct ulid id)
+{
+}
+
 void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *ret)
 {
     *ret = (struct runs_leave_progress){ .leaving = false };

@@ -235,6 +235,10 @@ static void was_read(void *arg)
         fail_response(o, o->job->rc);
         return;
     }
+    if (!o->job->more && (o->job->lines ? o->job->run.output_bytes <= LINE_STREAM_MAX
+                                        : o->wish.stream == SANDBOX_STDOUT)) {
+        runs_note_result_read(o->call->api->node, o->job->run.id);
+    }
     begin_response(o);
     if (o->job->text.len == 0 ||
         http_res_write(o->call->req, o->job->text.data, o->job->text.len)) {

@@ -75,6 +75,7 @@ static void was_read(void *arg)
     } else if (r->wanted == WANTED_LIST) {
         api_send_json(c, api_begin_result(c), &r->list);
     } else {
+        runs_note_result_read(c->api->node, r->id);
         api_send_slice(c, fd_take(&r->fd), r->at, r->bytes, "the file");
     }
 }

@@ -142,6 +142,7 @@ static void on_changed(struct api_call *c, const struct run *run)
         };
         r->of = of;
         r->is_empty = run->output_bytes == 0;
+        runs_note_result_read(c->api->node, run->id);
         api_output_read(&c->state, was_read, c);
     }
 }

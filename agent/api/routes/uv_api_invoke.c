@@ -265,6 +265,7 @@ static void on_changed(struct api_call *c, const struct run *run)
         o->wants_tail = v->wishes.tail;
         buf_init(&o->failure, ERROR_MAX + CHUNK);
         buf_init(&o->tail, (size_t)2 * TAIL_BYTES);
+        runs_note_result_read(c->api->node, run->id);
         api_output_read(&c->state, was_read, c);
     }
 }

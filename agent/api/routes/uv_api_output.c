@@ -324,8 +324,18 @@ static bool may_end(const struct follow *f)
     return !is_result(f) || (f->run_succeeded && f->sel.attempt == f->latest);
 }
 
+/* A followed attempt may end at its executor before this node knows how. */
+static void note_output_read(const struct follow *f)
+{
+    if (f->raw && (f->follow || f->run_succeeded) && f->sel.attempt == f->latest &&
+        !str_eqs(f->call->head->method, "HEAD")) {
+        runs_note_result_read(f->call->api->node, f->sel.id);
+    }
+}
+
 static void follow_end(struct follow *f)
 {
+    note_output_read(f);
     api_due_clear(f->call);
     f->call->on_stop = NULL;
     follow_begin(f);
@@ -497,6 +507,7 @@ static bool peer_ask(struct follow *f)
 
 static void file_send(struct follow *f)
 {
+    note_output_read(f);
     f->call->on_stop = NULL;
     api_send_body(f->call, sandbox_output_part(f->source->out, SANDBOX_PART_STDOUT), "the output");
 }

@@ -184,6 +184,9 @@ static void was_read(void *arg)
     int rc = job->rc;
     bool room = true;
 
+    if (rc == 0 && job->whole && job->at_end) {
+        runs_note_result_read(r->call->api->node, r->run.id);
+    }
     /* The attempt that we were reading failed, and the run is being retried: start over with the
      * new attempt, unless part of the old output has been sent. */
     if (job->from.attempt != r->run.attempt) {

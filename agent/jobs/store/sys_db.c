@@ -102,7 +102,9 @@ static const char beside[] =
     /* The runs whose large files this node keeps for another owner, and the node that has last
      * confirmed those files (0: none). */
     "CREATE TABLE IF NOT EXISTS large_files("
-    " id BLOB NOT NULL PRIMARY KEY, sent_to INTEGER NOT NULL) WITHOUT ROWID;";
+    " id BLOB NOT NULL PRIMARY KEY, sent_to INTEGER NOT NULL) WITHOUT ROWID;"
+    /* The own runs whose output or result files a client has read. */
+    "CREATE TABLE IF NOT EXISTS was_read(id BLOB NOT NULL PRIMARY KEY) WITHOUT ROWID;";
 
 /* Is the revision d of the job j no longer kept? The parameter is JOB_STORE_REVISIONS - 1. */
 #define REVISION_IS_OLD \
@@ -333,6 +335,23 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_RANGE_OPEN] =
         "SELECT 1 FROM run WHERE id BETWEEN ?1 AND ?2 AND (ended = 0 OR outbox = 2) UNION ALL"
         " SELECT 1 FROM copy WHERE id BETWEEN ?1 AND ?2 AND (ended = 0 OR outbox = 2)",
+    [JOB_ST_GROUP_ROOT] =
+        "SELECT coalesce(s.root, k.batch, (SELECT root FROM step WHERE root = k.id))"
+        " FROM card k LEFT JOIN step s ON s.id = coalesce(k.batch, k.id)"
+        " WHERE k.owner = 0 AND k.id = ?",
+    [JOB_ST_GROUP_UNITS] = "SELECT id FROM step WHERE root = ?1 AND id != ?1 UNION ALL SELECT ?1",
+    /* A call-back or a following job counts as a reader. A batch's own record has no result. */
+    [JOB_ST_GROUP_UNIT_RUNS] =
+        "SELECT r.id, r.attempt, r.id = ?1 OR k.batch = ?1, r.ended = 0 OR r.outbox = 2,"
+        " CASE WHEN r.ended > ?2 AND r.state = 'succeeded' AND r.outbox = 0 AND k.batch IS NOT r.id"
+        " AND NOT EXISTS (SELECT 1 FROM was_read WHERE id = r.id)"
+        " AND NOT EXISTS (SELECT 1 FROM card WHERE owner = 0 AND parent = ?1)"
+        " AND json_valid(r.record) THEN json_extract(r.record, '$.output_bytes') > 0"
+        " OR json_extract(r.record, '$.files_bytes') > 0 END" FROM_RUNS
+        " WHERE r.id >= ?1 ORDER BY r.id",
+    [JOB_ST_WAS_READ_GET] = "SELECT 1 FROM was_read WHERE id = ?",
+    [JOB_ST_WAS_READ_PUT] = "INSERT OR IGNORE INTO was_read SELECT id FROM run WHERE id = ?",
+    [JOB_ST_WAS_READ_DELETE] = "DELETE FROM was_read WHERE id = ?",
 #define AMONG(job) " instr(?1, ' ' || " job " || ' ')"
     [JOB_ST_STARTS_LIVE] =
         "SELECT record FROM run WHERE state = 'running' AND ended < ?2 AND" AMONG("job"),

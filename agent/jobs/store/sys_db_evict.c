@@ -1,5 +1,5 @@
 /*
- * Chooses the ended runs to delete: by age, and when they exceed store.retention_bytes.
+ * Chooses the ended runs to delete: by age, and when they exceed their limit of bytes.
  *
  * For the bytes, the tenant that holds the most gives up runs; all jobs without a tenant count as
  * one tenant. Its largest job loses its oldest runs, so that one job's bulk evicts no runs of
@@ -8,6 +8,10 @@
  *
  * The runs of a live batch or pipeline are spared, but count as deleted. Otherwise a large batch
  * would have all other runs deleted as soon as they end.
+ *
+ * Of own runs, a batch or a pipeline goes whole, and a recent result that nobody has read stays
+ * (sys_db_group.c). A job that has to give up runs and has only such results "overflows": the node
+ * refuses its new runs.
  *
  * The bytes of each job are counted when they are first needed or the tenants have changed, and
  * are then updated with each write. Own runs and replicas are two separate pools.
@@ -19,9 +23,10 @@
 #include "common/mem.h"
 
 enum {
-    RESCAN_MAX = 256, /* more skipped rows than this are not read again at each call */
-    BULKY_PART = 8,   /* a job is bulky if it holds more than this part of the limit */
-    STEP_PART = 1024, /* equal jobs or tenants take turns, each giving this part of the limit */
+    RESCAN_MAX = 256,  /* more skipped rows than this are not read again at each call */
+    UNREAD_MAX = 4096, /* after this many unread groups, a scan gives up */
+    BULKY_PART = 8,    /* a job is bulky if it holds more than this part of the limit */
+    STEP_PART = 1024,  /* equal jobs or tenants take turns, each giving this part of the limit */
 };
 
 /* What one job holds. */
@@ -33,6 +38,7 @@ struct share {
     int64_t passed_us;    /* its runs that ended after from_us and up to this time must stay */
     size_t skipped;       /* rows that were read since the first of those runs */
     int64_t spared_bytes; /* of those runs, as far as they are spared */
+    bool has_unread;      /* some of those runs are unread */
     bool is_stuck;        /* this job_db_evict() call found no run of the job that it may delete */
 };
 
@@ -132,6 +138,25 @@ void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool)
     }
 }
 
+static void rewind_share(struct share *v)
+{
+    v->passed_us = v->from_us;
+    v->skipped = 0;
+    v->spared_bytes = 0;
+    v->has_unread = false;
+}
+
+void job_db_rewind_share(struct job_db *db, struct str job)
+{
+    size_t index = 0;
+    struct share *v =
+        db->shares[JOB_DB_KEPT] != NULL ? find_share(db->shares[JOB_DB_KEPT], job, &index) : NULL;
+
+    if (v != NULL) {
+        rewind_share(v);
+    }
+}
+
 /* Makes the next scan reconsider the runs that had to stay, for each job that has skipped no more
  * than skipped_max rows. Drops the jobs that hold nothing. */
 static void rewind_shares(struct job_db_shares *s, size_t skipped_max)
@@ -141,9 +166,7 @@ static void rewind_shares(struct job_db_shares *s, size_t skipped_max)
     for (size_t i = 0; i < s->len; i++) {
         struct share v = s->v[i];
         if (v.skipped <= skipped_max) {
-            v.passed_us = v.from_us;
-            v.skipped = 0;
-            v.spared_bytes = 0;
+            rewind_share(&v);
         }
         v.is_stuck = false;
         s->v[len] = v;
@@ -312,24 +335,86 @@ static bool find_victim(struct job_db_shares *s, int64_t most, struct victim *re
 /* The runs that one job_db_evict() call has chosen for deletion. They stay in the table, and in the
  * jobs' byte counts, until that call has returned. */
 struct choice {
+    struct job_db *db;
+    enum job_db_total_name pool;
+    const struct job_db_eviction *how;
     struct job_store_gone *gone;
     size_t len, limit;
     int64_t over;
+    int64_t allowed;    /* the part of the limit that the overflowing jobs leave to the others */
     bool is_miscounted; /* a job has bytes, but no runs */
+    int rc;
+    size_t unread; /* the unread groups that the current scan has met */
+    /* the last group that was judged, for its other runs */
+    struct ulid root;
+    enum job_db_group_state state;
+    struct job_store_overflows overflows;
 };
 
-/* Adds the victim's run in the current row to c, or notes that it must stay. Returns the bytes that
+static bool is_deleting_group(const struct choice *c)
+{
+    return c->pool == JOB_DB_KEPT && c->db->is_deleting_group;
+}
+
+/* Adds the run to c, or begins the deletion of its batch or pipeline, if they may go. */
+static enum job_db_group_state take_group(struct choice *c, struct job_store_gone run,
+                                          bool must_wait)
+{
+    struct ulid root = run.id;
+    bool is_alone = true;
+
+    if (c->pool == JOB_DB_KEPT) {
+        c->rc = job_db_find_group(c->db, &run.id, &root, &is_alone);
+    }
+    if (c->pool == JOB_DB_KEPT && c->rc == 0 && !ulid_eq(root, c->root)) {
+        c->root = root;
+        c->rc = job_db_judge_group(c->db, &root, c->how->unread_after_us, &c->state);
+        c->unread += c->state == JOB_DB_GROUP_UNREAD ? 1 : 0;
+    }
+    if (c->rc != 0 || c->state != JOB_DB_GROUP_MAY_GO) {
+        return c->state;
+    }
+    if (must_wait) {
+        return JOB_DB_GROUP_OPEN;
+    }
+    if (is_alone) {
+        c->gone[c->len++] = run;
+    } else {
+        c->db->deleted_group = root;
+        c->db->is_deleting_group = true;
+    }
+    return JOB_DB_GROUP_MAY_GO;
+}
+
+/* A run with a large payload or log can exceed the limit by itself. It stays for some seconds, so
+ * that its caller can learn how it ended. */
+static bool is_fresh_and_bulky(struct sys_sqlite_use *u, const struct choice *c)
+{
+    struct ulid id;
+
+    memcpy(id.b, sys_sqlite_column(u, ID).p, sizeof id.b);
+    return c->pool == JOB_DB_KEPT && sqlite3_column_int64(u->st, ENDED) > c->how->fresh_after_us &&
+           (uint64_t)sqlite3_column_int64(u->st, BYTES) > c->how->bytes_max / 2 &&
+           !job_db_was_read(c->db, &id);
+}
+
+/* Chooses the victim's run in the current row, or notes that it must stay. Returns the bytes that
  * count as deleted. */
 static int64_t take_row(struct sys_sqlite_use *u, struct share *v, struct choice *c)
 {
     const struct str id = sys_sqlite_column(u, ID);
     const bool may_go = id.n == sizeof c->gone->id.b && sqlite3_column_int64(u->st, MAY_GO) != 0;
-    const int64_t bytes = may_go ? sqlite3_column_int64(u->st, BYTES) : 0;
+    int64_t bytes = may_go ? sqlite3_column_int64(u->st, BYTES) : 0;
 
     if (may_go && sqlite3_column_int64(u->st, IS_SPARED) == 0) {
-        memcpy(c->gone[c->len].id.b, id.p, id.n);
-        c->gone[c->len++].attempts = (uint32_t)sqlite3_column_int64(u->st, ATTEMPTS);
-        return bytes;
+        struct job_store_gone run = { .attempts = (uint32_t)sqlite3_column_int64(u->st, ATTEMPTS) };
+        memcpy(run.id.b, id.p, id.n);
+        const enum job_db_group_state state = take_group(c, run, is_fresh_and_bulky(u, c));
+        if (state == JOB_DB_GROUP_MAY_GO) {
+            return bytes;
+        }
+        v->has_unread = v->has_unread || state == JOB_DB_GROUP_UNREAD;
+        bytes = state == JOB_DB_GROUP_UNREAD ? 0 : bytes;
     }
     if (v->skipped == 0) {
         v->from_us = sqlite3_column_int64(u->st, ENDED) - 1;
@@ -339,11 +424,58 @@ static int64_t take_row(struct sys_sqlite_use *u, struct share *v, struct choice
     return bytes;
 }
 
-/* Adds the victim's oldest runs to c, and moves its jobs past the rows that were read. */
-static int choose_runs(struct job_db *db, enum job_db_total_name pool, const struct victim *of,
-                       struct choice *c)
+static void note_overflow(struct choice *c, const struct share *v, bool is_unfinished)
 {
-    struct job_db_shares *s = db->shares[pool];
+    if (c->overflows.len < ARRAY_LEN(c->overflows.v)) {
+        struct job_store_overflow *o = &c->overflows.v[c->overflows.len++];
+        *o = (struct job_store_overflow){ .bytes = (uint64_t)v->bytes,
+                                          .is_unfinished = is_unfinished };
+        memcpy(o->job, v->job, sizeof o->job);
+    }
+}
+
+/* The victim has no run that may go, and the other jobs do not have to make up for its bytes. But
+ * each overflowing job may take half of what the limit has left them, so that the sum of all stays
+ * below twice the limit. */
+static void excuse_victim(const struct victim *of, struct choice *c)
+{
+    struct job_db_shares *s = c->db->shares[c->pool];
+    struct share *largest = NULL;
+
+    for (size_t i = 0; i < s->len; i++) {
+        struct share *v = &s->v[i];
+        if (is_victim(of, v) && v->has_unread && (largest == NULL || v->bytes > largest->bytes)) {
+            largest = v;
+        }
+    }
+    if (largest != NULL) {
+        const int64_t bytes = count_open_bytes(largest);
+        const int64_t taken = (bytes < c->allowed ? bytes : c->allowed) / 2;
+        c->allowed -= taken;
+        c->over -= bytes - taken;
+        largest->is_stuck = true;
+        note_overflow(c, largest, false);
+        return;
+    }
+    for (size_t i = 0; i < s->len; i++) { /* the remaining runs have pending call-backs */
+        struct share *v = &s->v[i];
+        if (is_victim(of, v)) {
+            c->over -= count_open_bytes(v);
+            c->is_miscounted = c->is_miscounted || (v->skipped == 0 && v->bytes != 0);
+            v->is_stuck = true;
+        }
+    }
+}
+
+static bool may_scan_on(const struct choice *c)
+{
+    return c->rc == 0 && c->len < c->limit && c->unread < UNREAD_MAX && !is_deleting_group(c);
+}
+
+/* Adds the victim's oldest runs to c, and moves its jobs past the rows that were read. */
+static int choose_runs(const struct victim *of, struct choice *c)
+{
+    struct job_db_shares *s = c->db->shares[c->pool];
     const int64_t wanted = of->bytes < c->over ? of->bytes : c->over;
     int64_t at_us = INT64_MAX;
     int64_t given = 0;
@@ -352,8 +484,9 @@ static int choose_runs(struct job_db *db, enum job_db_total_name pool, const str
     for (size_t i = 0; i < s->len; i++) {
         at_us = is_victim(of, &s->v[i]) && s->v[i].passed_us < at_us ? s->v[i].passed_us : at_us;
     }
-    struct sys_sqlite_use u = ended_after(db, pool, at_us);
-    for (size_t index; given < wanted && c->len < c->limit && sys_sqlite_row(&u); rows++) {
+    c->unread = 0;
+    struct sys_sqlite_use u = ended_after(c->db, c->pool, at_us);
+    for (size_t index; given < wanted && may_scan_on(c) && sys_sqlite_row(&u); rows++) {
         struct share *v = find_share(s, sys_sqlite_column(&u, JOB), &index);
         at_us = sqlite3_column_int64(u.st, ENDED);
         given += v != NULL && is_victim(of, v) && at_us > v->passed_us ? take_row(&u, v, c) : 0;
@@ -369,50 +502,80 @@ static int choose_runs(struct job_db *db, enum job_db_total_name pool, const str
         } else if (at_us > v->passed_us) { /* further runs may have ended at the same time */
             v->passed_us = v->from_us = at_us - 1;
         }
-        /* The job's remaining runs have pending call-backs and must stay. The other jobs do not
-         * have to make up for those bytes. */
-        if (given == 0 && c->len == 0) {
-            c->over -= count_open_bytes(v);
-            c->is_miscounted = c->is_miscounted || (v->skipped == 0 && v->bytes != 0);
-            v->is_stuck = true;
-        }
+    }
+    if (given == 0 && c->len == 0) {
+        excuse_victim(of, c);
     }
     c->over -= given;
-    return sys_sqlite_end(&u);
+    const int ended = sys_sqlite_end(&u);
+    return c->rc != 0 ? c->rc : ended;
 }
 
-int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants,
-                 uint64_t bytes_max, struct job_store_gone *gone, size_t limit, size_t *ret_n)
+/* Lists the next runs of the batch or pipeline whose deletion has begun, if there is one. */
+static int continue_group(struct choice *c)
 {
-    int64_t total = 0;
-    int r = job_db_total(db, pool, &total);
-    struct victim of;
-
-    *ret_n = 0;
-    if (r != 0 || bytes_max == 0 || total <= 0 || (uint64_t)total <= bytes_max || limit == 0) {
-        return r;
+    if (!is_deleting_group(c) || c->len != 0) {
+        return 0;
     }
-    const int64_t most = (int64_t)bytes_max;
-    struct choice c = { .gone = gone, .limit = limit, .over = total - most };
-    struct job_db_shares *s = db->shares[pool];
+    const int r = job_db_list_group(c->db, &c->db->deleted_group, c->gone, c->limit, &c->len);
+    c->db->is_deleting_group = r != 0 || c->len != 0;
+    return r;
+}
+
+static int choose_beyond_limit(struct choice *c, int64_t total)
+{
+    const int64_t most = (int64_t)c->how->bytes_max;
+    struct job_db_shares *s = c->db->shares[c->pool];
+    struct victim of;
     /* A rolled-back transaction changes the jobs' byte counts in memory, but not the total in the
      * database. Recount if the two have drifted apart. */
-    const bool is_right = s != NULL && str_eqs(tenants, s->list) && s->total - total <= most / 16 &&
-                          total - s->total <= most / 16;
-    r = is_right ? 0 : count_shares(db, pool, tenants, total);
+    const bool is_right = s != NULL && str_eqs(c->how->tenants, s->list) &&
+                          s->total - total <= most / 16 && total - s->total <= most / 16;
+    int r = is_right ? 0 : count_shares(c->db, c->pool, c->how->tenants, total);
+
     if (r != 0) {
         return r;
     }
-    s = db->shares[pool];
+    s = c->db->shares[c->pool];
     rewind_shares(s, RESCAN_MAX);
+    c->allowed = most;
+    c->over = total - most;
     for (size_t i = 0; i < s->len; i++) {
-        c.over -= s->v[i].spared_bytes;
+        c->over -= s->v[i].spared_bytes;
     }
-    while (r == 0 && c.over > 0 && c.len == 0 && find_victim(s, most, &of)) {
-        r = choose_runs(db, pool, &of, &c);
+    while (r == 0 && c->over > 0 && c->len == 0 && !is_deleting_group(c) &&
+           find_victim(s, most, &of)) {
+        r = choose_runs(&of, c);
     }
-    if (c.is_miscounted) {
-        job_db_shares_forget(db, pool);
+    for (size_t i = 0; c->how->is_disk_short && i < s->len; i++) {
+        if (s->v[i].spared_bytes > most / BULKY_PART) {
+            note_overflow(c, &s->v[i], true);
+        }
+    }
+    if (c->is_miscounted) {
+        job_db_shares_forget(c->db, c->pool);
+    }
+    return r != 0 ? r : continue_group(c);
+}
+
+int job_db_evict(struct job_db *db, enum job_db_total_name pool, const struct job_db_eviction *how,
+                 struct job_store_gone *gone, size_t limit, size_t *ret_n)
+{
+    struct choice c = { .db = db, .pool = pool, .how = how, .gone = gone, .limit = limit };
+    int64_t total = 0;
+
+    *ret_n = 0;
+    if (limit == 0) {
+        return 0;
+    }
+    int r = continue_group(&c);
+    r = r != 0 ? r : job_db_total(db, pool, &total);
+    if (r == 0 && c.len == 0 && how->bytes_max != 0 && total > 0 &&
+        (uint64_t)total > how->bytes_max) {
+        r = choose_beyond_limit(&c, total);
+    }
+    if (r == 0 && c.len == 0 && pool == JOB_DB_KEPT) {
+        db->overflows = c.overflows;
     }
     *ret_n = c.len;
     return r;

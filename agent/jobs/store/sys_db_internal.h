@@ -8,6 +8,7 @@
  *   sys_db_body.c           small payloads, outputs and samples
  *   sys_db_job.c            job documents, statistics, retention
  *   sys_db_evict.c          which runs retention deletes first
+ *   sys_db_group.c          the pipelines and batches that it deletes whole; which runs were read
  *   sys_db_tombstone.c      runs that a user has deleted
  *   sys_db_expired.c        runs that retention has deleted while their keys hold
  *   sys_db_replica.c        replicas of other nodes' runs, claims of keys
@@ -33,6 +34,7 @@
 #include "agent/jobs/run.h"
 #include "agent/jobs/uv_store.h"
 #include "agent/jobs/uv_store_replicas.h"
+#include "common/disk_budget.h"
 #include "common/err.h"
 #include "common/log.h"
 #include "common/str.h"
@@ -145,6 +147,12 @@ enum job_db_statement {
     JOB_ST_EXPIRED_SURPLUS,
     JOB_ST_RANGE_ATTEMPTS,
     JOB_ST_RANGE_OPEN,
+    JOB_ST_GROUP_ROOT,
+    JOB_ST_GROUP_UNITS,
+    JOB_ST_GROUP_UNIT_RUNS,
+    JOB_ST_WAS_READ_GET,
+    JOB_ST_WAS_READ_PUT,
+    JOB_ST_WAS_READ_DELETE,
     JOB_ST_COUNT_
 };
 
@@ -192,6 +200,14 @@ struct job_db {
     int64_t spared_us[JOB_DB_TOTALS];
     uint64_t excess_bytes; /* see job_store_counters */
     uint64_t dropped_keys; /* by the last job_db_trim_expired_runs() */
+    struct job_store_overflows overflows;
+    /* The root of the group whose deletion has begun, if is_deleting_group. */
+    struct ulid deleted_group;
+    bool is_deleting_group;
+    /* The most that the disk's budget has allowed ended runs in the minute up to budget_until_us,
+     * and in the minute before. */
+    uint64_t budget_peaks[2];
+    int64_t budget_until_us;
     /* Bytes for each job (sys_db_evict.c); NULL: not counted yet. */
     struct job_db_shares *shares[JOB_DB_TOTALS];
 };
@@ -231,14 +247,41 @@ void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char
  */
 int job_db_find_oldest(struct job_db *db, enum job_db_total_name pool, int64_t until_us,
                        struct job_store_gone *gone, size_t limit, size_t *ret_n);
-/* If the own runs or the replicas (`pool`) exceed bytes_max (0: no limit), lists the next runs to
- * delete in `gone`. The caller must delete them, and calls again until none are listed. tenants: as
- * for job_store_retain(). For replicas, gone[].attempts is not filled in. */
-int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants,
-                 uint64_t bytes_max, struct job_store_gone *gone, size_t limit, size_t *ret_n);
+struct job_db_eviction {
+    struct str tenants;      /* as for job_store_retain() */
+    uint64_t bytes_max;      /* 0: no limit */
+    int64_t unread_after_us; /* unread own runs that ended later must stay */
+    int64_t fresh_after_us;  /* so must bulky ones, even without a result */
+    bool is_disk_short;      /* the disk's budget is nearly used up */
+};
+/* If the own runs or the replicas (`pool`) exceed the limit, lists the next runs to delete in
+ * `gone`. The caller must delete them, and calls again until none are listed. That last call for
+ * own runs sets db->overflows. For replicas, gone[].attempts is not filled in. */
+int job_db_evict(struct job_db *db, enum job_db_total_name pool, const struct job_db_eviction *how,
+                 struct job_store_gone *gone, size_t limit, size_t *ret_n);
+/* Like job_db_shares_rewind(), for the own runs of one job. */
+void job_db_rewind_share(struct job_db *db, struct str job);
 /* Makes the next eviction reconsider the runs that could not be deleted earlier. */
 void job_db_shares_rewind(struct job_db *db);
 void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool);
+
+/* --- sys_db_group.c: own runs only --- */
+
+enum job_db_group_state {
+    JOB_DB_GROUP_MAY_GO,
+    JOB_DB_GROUP_OPEN,   /* a run has not ended, or has an open outbox */
+    JOB_DB_GROUP_UNREAD, /* nobody has read a result that ended after unread_after_us */
+};
+int job_db_find_group(struct job_db *db, const struct ulid *id, struct ulid *ret_root,
+                      bool *ret_is_alone);
+int job_db_judge_group(struct job_db *db, const struct ulid *root, int64_t unread_after_us,
+                       enum job_db_group_state *ret);
+/* Lists the next runs of the group to delete, and none if it meets an open run. */
+int job_db_list_group(struct job_db *db, const struct ulid *root, struct job_store_gone *gone,
+                      size_t limit, size_t *ret_n);
+int job_db_note_read(struct job_db *db, const struct ulid *id);
+bool job_db_was_read(struct job_db *db, const struct ulid *id); /* false on an error */
+int job_db_forget_read(struct job_db *db, const struct ulid *id);
 
 /* --- sys_db_counters.c --- */
 
@@ -425,8 +468,8 @@ int job_db_list_revisions(struct job_db *db, struct str name, uint32_t below, si
                           struct job **jobs, size_t *ret_n, bool *ret_more);
 int job_db_delete_job(struct job_db *db, struct str name);
 int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention *keep,
-                  struct str tenants, struct job_store_gone *gone, size_t limit, size_t *ret_n,
-                  bool *ret_more);
+                  struct disk_budget disk, struct str tenants, struct job_store_gone *gone,
+                  size_t limit, size_t *ret_n, bool *ret_more);
 int job_db_stats(struct job_db *db, struct str wanted, size_t jobs_max,
                  struct job_store_stats *stats, struct job_store_job_stats *jobs, size_t *ret_n);
 

@@ -412,15 +412,70 @@ int job_db_delete_belongings(struct job_db *db, const struct job_store_gone *gon
         r = sys_sqlite_run(&u);
         r = r != 0 ? r : job_db_bodies_delete(db, &gone[i].id);
         r = r != 0 ? r : job_db_forget_large_files(db, &gone[i].id);
+        r = r != 0 ? r : job_db_forget_read(db, &gone[i].id);
     }
     return r;
 }
 
+/* Returns what the disk's budget allows ended runs and replicas together. While the disk has room,
+ * that is the peak of the last minute or two, so that a passing large file evicts no runs. */
+static uint64_t smooth_budget(struct job_db *db, int64_t now_us, uint64_t bytes, bool has_room)
+{
+    uint64_t *peaks = db->budget_peaks;
+
+    if (bytes == UINT64_MAX) {
+        return bytes;
+    }
+    if (!has_room) {
+        peaks[0] = peaks[1] = 0;
+    } else if (now_us >= db->budget_until_us || now_us < db->budget_until_us - REST_US) {
+        db->budget_until_us = now_us + REST_US;
+        peaks[1] = peaks[0];
+        peaks[0] = 0;
+    }
+    peaks[0] = bytes > peaks[0] ? bytes : peaks[0];
+    return peaks[0] > peaks[1] ? peaks[0] : peaks[1];
+}
+
+/* The limit of own runs or of replicas: half of the budget, or more if the other kind leaves it. */
+static uint64_t compute_pool_limit(uint64_t setting, uint64_t budget, int64_t other_bytes)
+{
+    const uint64_t other = other_bytes > 0 ? (uint64_t)other_bytes : 0;
+    const uint64_t most = budget - (other < budget / 2 ? other : budget / 2);
+
+    return budget == UINT64_MAX || (setting != 0 && setting < most) ? setting : most;
+}
+
+/* Fills in the limits that store.retention_bytes and the disk's budget set. */
+static int find_limits(struct job_db *db, int64_t now_us, const struct job_retention *keep,
+                       struct disk_budget disk, struct job_db_eviction *own,
+                       uint64_t *ret_replica_bytes)
+{
+    enum { SHORT_PART = 4, FRESH_MS = 10 * 1000 };
+    const uint64_t room = disk_budget_compute_room(disk);
+    int64_t kept = 0;
+    int64_t replicas = 0;
+    int r = job_db_total(db, JOB_DB_KEPT, &kept);
+
+    r = r != 0 ? r : job_db_total(db, JOB_DB_REPLICAS, &replicas);
+    const uint64_t now =
+        disk_budget_compute_history(disk, kept + replicas > 0 ? (uint64_t)(kept + replicas) : 0);
+    const uint64_t budget = smooth_budget(db, now_us, now, room != 0);
+    own->bytes_max = compute_pool_limit(keep->bytes, budget, replicas);
+    own->unread_after_us = keep->unread_ms != 0 ? before(now_us, keep->unread_ms) : INT64_MAX;
+    own->fresh_after_us = keep->unread_ms != 0 ? before(now_us, FRESH_MS) : INT64_MAX;
+    own->is_disk_short = room < now / SHORT_PART;
+    *ret_replica_bytes = compute_pool_limit(keep->bytes, budget, kept);
+    return r;
+}
+
 int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention *keep,
-                  struct str tenants, struct job_store_gone *gone, size_t limit, size_t *ret_n,
-                  bool *ret_more)
+                  struct disk_budget disk, struct str tenants, struct job_store_gone *gone,
+                  size_t limit, size_t *ret_n, bool *ret_more)
 {
     struct old old = { .cutoff = before(now_us, keep->age_ms) };
+    struct job_db_eviction own = { .tenants = tenants };
+    uint64_t replica_bytes = 0;
     int64_t kept = 0;
     size_t n = 0;
     size_t found = 0;
@@ -428,21 +483,20 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
     bool more = false;
 
     old.failed = keep->failed_ms > keep->age_ms ? before(now_us, keep->failed_ms) : old.cutoff;
-    int r = find_old(db, &old, gone, limit, &found, &more);
+    int r = find_limits(db, now_us, keep, disk, &own, &replica_bytes);
+    r = r != 0 ? r : find_old(db, &old, gone, limit, &found, &more);
     do {
         r = r != 0 ? r : delete_runs(db, gone + n, found, now_us);
         n += found;
-        r = r != 0
-                ? r
-                : job_db_evict(db, JOB_DB_KEPT, tenants, keep->bytes, gone + n, limit - n, &found);
+        r = r != 0 ? r : job_db_evict(db, JOB_DB_KEPT, &own, gone + n, limit - n, &found);
     } while (r == 0 && found != 0);
     if (r == 0 && n < limit) {
         r = job_db_total(db, JOB_DB_KEPT, &kept);
-        const bool is_over = keep->bytes != 0 && kept > 0 && keep->bytes < (uint64_t)kept;
-        db->excess_bytes = is_over ? (uint64_t)kept - keep->bytes : 0;
+        const bool is_over = own.bytes_max != 0 && kept > 0 && own.bytes_max < (uint64_t)kept;
+        db->excess_bytes = is_over ? (uint64_t)kept - own.bytes_max : 0;
     }
     r = r != 0 ? r
-               : job_db_retain_replicas(db, now_us, old.cutoff, keep->bytes, tenants, gone + n,
+               : job_db_retain_replicas(db, now_us, old.cutoff, replica_bytes, tenants, gone + n,
                                         limit - n, &copies);
     r = r != 0 ? r : job_db_delete_belongings(db, gone, n + copies);
     r = r != 0 ? r : delete_keys(db, JOB_ST_KEY_OLD, now_us, limit, &more);

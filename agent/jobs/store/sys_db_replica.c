@@ -549,6 +549,7 @@ int job_db_retain_replicas(struct job_db *db, int64_t now_us, int64_t cutoff_us,
                            struct str tenants, struct job_store_gone *gone, size_t limit,
                            size_t *ret_n)
 {
+    const struct job_db_eviction how = { .tenants = tenants, .bytes_max = bytes };
     size_t len = 0;
     size_t n = 0;
     int r = job_db_find_oldest(db, JOB_DB_REPLICAS, cutoff_us, gone, limit, &n);
@@ -556,8 +557,7 @@ int job_db_retain_replicas(struct job_db *db, int64_t now_us, int64_t cutoff_us,
     do {
         r = r != 0 ? r : expire_replicas(db, gone + len, n, now_us);
         len += n;
-        r = r != 0 ? r
-                   : job_db_evict(db, JOB_DB_REPLICAS, tenants, bytes, gone + len, limit - len, &n);
+        r = r != 0 ? r : job_db_evict(db, JOB_DB_REPLICAS, &how, gone + len, limit - len, &n);
     } while (r == 0 && n != 0);
     *ret_n = len;
     return r;

@@ -33,6 +33,7 @@ static void free_request(struct store_request *q)
     mem_free(q->starts.v);
     mem_free(q->entries);
     mem_free(q->job_stats);
+    mem_free(q->retention);
     buf_release(&q->text);
     body_release(&q->payload);
     if (q->scope != NULL) {
@@ -546,6 +547,7 @@ static void store_closed(struct loop_owner *o)
     }
     loop_defer_cancel(&s->fail_defer);
     map_release(&s->lazy_of);
+    buf_release(&s->reads);
     sys_sqlite_watch_release(&s->health.watch);
     job_store_bodies_close(s->bodies);
     for (size_t i = 0; i < ARRAY_LEN(s->lanes); i++) {
@@ -634,6 +636,7 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
     s->max_pending = cfg->max_pending != 0 ? cfg->max_pending : 65536;
     list_init(&s->failed);
     list_init(&s->lazy);
+    buf_init(&s->reads, STORE_READS_MAX * sizeof(struct ulid));
     map_init(&s->lazy_of, s->max_pending, sys_random_u64(), sys_random_u64());
     loop_defer_init(&s->fail_defer, failed_run);
     s->dirfd = sys_open_dir(AT_FDCWD, cfg->dir, false);

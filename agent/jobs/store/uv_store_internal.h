@@ -36,9 +36,20 @@ enum {
     STORE_CHUNK = 256,          /* runs per call of load_unfinished's each() */
     STORE_OUTBOXES = 64,        /* runs in one page of job_store_outboxes() */
     STORE_RETAIN_MAX = 128,     /* runs deleted by one request, which takes a few milliseconds */
+    STORE_READS_MAX = 65536,    /* runs that wait in job_store.reads; more stay unread */
     STORE_ATTEMPTS_MAX = 1000,
     STORE_STATS_JOBS_MAX = 1000,
     STORE_PAUSE_MS = 250, /* the longest that the searcher waits for a checkpoint */
+};
+
+/* The arguments and results that only job_store_retain() has. */
+struct store_retention {
+    int dirfd;
+    uint64_t min_free_bytes;
+    uint64_t excess_bytes, dropped_keys;
+    struct job_store_overflows overflows;
+    size_t reads_len;
+    struct ulid reads[]; /* of job_store_note_read() */
 };
 
 struct store_request;
@@ -128,7 +139,7 @@ struct store_request {
     struct job_store_batched *batched;
     struct job_store_job_stats *job_stats;
     struct job_store_stats stats;
-    uint64_t excess_bytes, dropped_keys;
+    struct store_retention *retention;
 };
 
 struct store_lane {
@@ -192,6 +203,8 @@ struct job_store {
     struct job_store_counters counters;
     struct job_store_counters lane_counters[2];
     struct store_health health;
+    struct buf reads; /* struct ulid: the runs of job_store_note_read() that are not stored yet */
+    struct job_store_overflows overflows;
     void (*on_closed)(void *arg);
     void *closed_arg;
 };

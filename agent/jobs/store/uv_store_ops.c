@@ -4,6 +4,7 @@
 #include "agent/jobs/store/uv_store_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/sys/sys_file.h"
 
 /* The store's operations. Each has X_work(), which runs on a store thread, X_done(), which runs on
  * the loop, and the public function that creates the request. */
@@ -689,11 +690,19 @@ int job_store_delete_job(struct job_store *s, struct scope *scope, struct str na
 
 static int retain_work(struct job_db *db, struct store_request *q)
 {
-    int r = job_db_retain(db, q->now_us, &q->keep, buf_str(&q->text), q->gone, q->limit, &q->n,
-                          &q->more);
+    struct store_retention *x = q->retention;
+    int r = 0;
 
-    q->excess_bytes = db->excess_bytes;
-    q->dropped_keys = db->dropped_keys;
+    for (size_t i = 0; r == 0 && i < x->reads_len; i++) {
+        r = job_db_note_read(db, &x->reads[i]);
+    }
+    r = r != 0 ? r
+               : job_db_retain(db, q->now_us, &q->keep,
+                               sys_read_disk_budget(x->dirfd, x->min_free_bytes), buf_str(&q->text),
+                               q->gone, q->limit, &q->n, &q->more);
+    x->excess_bytes = db->excess_bytes;
+    x->dropped_keys = db->dropped_keys;
+    x->overflows = db->overflows;
     return r != 0 ? r : job_db_index_rows_fill(db, &q->more);
 }
 
@@ -704,8 +713,12 @@ static void retain_done(struct job_store *s, struct store_request *q)
     for (size_t i = 0; ok && i < q->n; i++) {
         job_store_forget_bodies(s, q->gone[i].id, q->gone[i].attempts);
     }
-    s->counters.excess_bytes = q->excess_bytes;
-    s->counters.dropped_keys += ok ? q->dropped_keys : 0;
+    for (size_t i = 0; !ok && i < q->retention->reads_len; i++) {
+        job_store_note_read(s, q->retention->reads[i]);
+    }
+    s->counters.excess_bytes = q->retention->excess_bytes;
+    s->counters.dropped_keys += ok ? q->retention->dropped_keys : 0;
+    s->overflows = q->retention->overflows;
     q->fn.gone(q->arg, q->status, q->gone, ok ? q->n : 0, ok && q->more);
 }
 
@@ -714,15 +727,38 @@ int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, s
 {
     struct store_request *q = job_store_request_new(scope, retain_work, retain_done, arg);
 
-    if (q == NULL || (q->gone = mem_calloc(STORE_RETAIN_MAX, sizeof q->gone[0])) == NULL) {
+    if (q == NULL || (q->gone = mem_calloc(STORE_RETAIN_MAX, sizeof q->gone[0])) == NULL ||
+        (q->retention = mem_zalloc(sizeof *q->retention + s->reads.len)) == NULL) {
         return no_memory(q);
     }
+    q->retention->dirfd = s->dirfd;
+    q->retention->min_free_bytes = atomic_load(&s->min_free_bytes);
+    q->retention->reads_len = s->reads.len / sizeof(struct ulid);
+    if (s->reads.len != 0) {
+        memcpy(q->retention->reads, s->reads.data, s->reads.len);
+    }
+    buf_reset(&s->reads);
     q->limit = STORE_RETAIN_MAX;
     q->now_us = now_us;
     q->keep = s->cfg.retention;
     (void)buf_addstr(&q->text, tenants);
     q->fn.gone = fn;
     return send_write(s, q);
+}
+
+void job_store_note_read(struct job_store *s, struct ulid id)
+{
+    (void)buf_add(&s->reads, &id, sizeof id);
+}
+
+bool job_store_has_unstored_reads(const struct job_store *s)
+{
+    return s->reads.len != 0;
+}
+
+const struct job_store_overflows *job_store_get_overflows(const struct job_store *s)
+{
+    return &s->overflows;
 }
 
 static int stats_work(struct job_db *db, struct store_request *q)

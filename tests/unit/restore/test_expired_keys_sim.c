@@ -1,5 +1,6 @@
 /* Idempotency keys whose runs retention has deleted, on whole nodes (tests/lib/virtual_script.h).
  */
+#include "agent/runs/uv_runs.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
@@ -15,6 +16,7 @@ static struct ulid expire_keyed_run(uint32_t nodes, uint64_t age_s, uint64_t byt
     script_apply(0, "");
     const struct ulid id = script_accept(0, "key").id;
     script_pass(15); /* a younger claim is not taken from its run anyway */
+    runs_note_result_read(virtual_hosts[0].node, id);
     script_set_retention(age_s, bytes);
     for (size_t host = 0; host < nodes; host++) {
         SCRIPT_AWAIT(script_record(host, id).epoch == 0);

@@ -1,6 +1,7 @@
 /* A node returns with an earlier state of its disk (tests/lib/virtual_script.h). */
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/uv_runs.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
@@ -49,6 +50,10 @@ static void finish_and_forget(struct ulid id, size_t nodes)
 {
     await_success(script_host_of(ulid_node(id)), id);
     script_pass(15);
+    const size_t owner = script_host_of(ulid_node(id));
+    for (uint32_t i = 0; i <= script_record(owner, id).batch_len; i++) {
+        runs_note_result_read(virtual_hosts[owner].node, ulid_plus(id, i));
+    }
     script_set_retention(DAY_S, 1);
     for (size_t host = 0; host < nodes; host++) {
         SCRIPT_AWAIT(script_record(host, id).epoch == 0);
