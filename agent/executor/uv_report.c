@@ -17,6 +17,8 @@
 #include "common/sys/sys.h"
 
 enum { AGAIN_MS = 250, AGAIN_MAX_MS = 5000, STARTED_MS = 5000, END_MS = 30 * 1000 };
+/* An owner that has no room for a file is asked this often, while its retention may make room. */
+enum { REFUSALS_MAX = 4 };
 
 /* Returns how long a result is kept for an owner that is down; 0: without limit. A runner that
  * leaves when idle is paid for by the hour, and the owner starts a lost attempt again. */
@@ -221,6 +223,32 @@ static void gather_done(void *arg)
     report_end(a);
 }
 
+/* Goes on without the file that is being sent. A run that loses its result with it fails. */
+static void give_up_file(struct attempt *a)
+{
+    struct run *r = &a->run;
+    const bool is_stdout = a->report.putting == SANDBOX_PART_STDOUT;
+    uint64_t *bytes = is_stdout ? &r->output_bytes : &r->files_bytes;
+    char size[24];
+
+    a->report.sent[a->report.putting] = true;
+    if (!is_stdout && a->report.putting != OUTPUT_RESULTS) {
+        r->log_truncated = true;
+        return;
+    }
+    if (r->reason == RUN_REASON_EXIT && r->exit_code == 0) {
+        r->state = RUN_FAILED;
+        r->reason = RUN_REASON_OUTPUT;
+        (void)snprintf(r->detail, sizeof r->detail,
+                       "the disk of node %s has no room for the run's %s (%s)", a->owner,
+                       is_stdout ? "output" : "result files",
+                       str_fmt_size(size, sizeof size, *bytes));
+    }
+    *bytes = 0;
+    r->output_truncated = r->output_truncated || is_stdout;
+    r->files_count = r->files_bytes != 0 ? r->files_count : 0;
+}
+
 static void on_put(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct attempt *a = arg;
@@ -230,6 +258,9 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
         /* 409 means that the owner does not want the file. Go on: its response to the final report
          * says why. */
         a->report.sent[a->report.putting] = true;
+        report_end(a);
+    } else if (status == 413 && ++a->report.refusals >= REFUSALS_MAX) {
+        give_up_file(a);
         report_end(a);
     } else {
         again(a, rc != 0 && why != NULL ? why : "it was refused");

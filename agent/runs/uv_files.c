@@ -66,9 +66,22 @@ static uint64_t get_output_bytes_max(const struct settings *s, struct str file)
     return (layer > most ? layer : most) + 64 * 1024 * 1024;
 }
 
+/* May the file take up to 1/part of the disk's room? A small file is taken until the disk is full,
+ * like an output that comes inside a message. */
+static bool has_room_for_file(const struct node *n, uint64_t bytes, uint64_t part)
+{
+    enum { SMALL_BYTES = 128 * 1024 };
+    const struct disk_budget disk =
+        sys_read_disk_budget(n->dirs.spool, n->settings.store.min_free_bytes);
+
+    return bytes <= SMALL_BYTES || bytes <= disk_budget_compute_room(disk) / part;
+}
+
 enum answer_code runs_check_replica_upload(struct node *n, struct str file, uint64_t bytes,
                                            struct answer_error *ret)
 {
+    /* Retention may delete a larger result's replica at once, and the owner would not know. */
+    enum { KEPT_PART = 3 };
     const struct settings *s = &n->settings;
     bool payload = str_eqs(file, "payload");
     struct answer_error e = { .code = ANSWER_OK };
@@ -77,7 +90,8 @@ enum answer_code runs_check_replica_upload(struct node *n, struct str file, uint
         bytes > (payload ? s->http.max_body_bytes : get_output_bytes_max(s, file))) {
         e.code = ANSWER_CONFLICT;
         (void)snprintf(e.detail, sizeof(e.detail), "invalid file name, or file too large");
-    } else if (job_store_is_full(n->store)) {
+    } else if (job_store_is_full(n->store) ||
+               !has_room_for_file(n, bytes, payload ? 1 : KEPT_PART)) {
         e.code = ANSWER_DISK_FULL;
         (void)snprintf(e.detail, sizeof(e.detail), "the disk of this node is full");
     }
@@ -106,6 +120,10 @@ enum answer_code runs_check_output_upload(struct node *n, struct str from, struc
     } else if (job_store_is_full(n->store)) {
         e.code = ANSWER_DISK_FULL;
         (void)snprintf(e.detail, sizeof(e.detail), "the disk of this node is full");
+    } else if (!has_room_for_file(n, bytes, 1)) {
+        e.code = ANSWER_TOO_LARGE;
+        (void)snprintf(e.detail, sizeof(e.detail),
+                       "the disk of this node has no room for the file");
     }
     *ret = e;
     return e.code;

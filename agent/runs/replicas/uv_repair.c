@@ -114,13 +114,14 @@ static void detect_stranded_end(struct node *n, struct runs_replication *c)
 }
 
 /* The walk counts the runs that it moves. */
-static bool is_large_result_unsent(const struct node *n, const struct runs_replication *c)
+static bool is_result_unsent(const struct node *n, const struct runs_replication *c)
 {
     bool is_unsent = false;
 
-    for (unsigned i = 0; i < c->n && c->has_large_result && !c->moving; i++) {
+    for (unsigned i = 0; i < c->n && !c->moving; i++) {
         const struct runs_replication_at *h = &c->to[i];
-        is_unsent |= runs_is_replica_node_in_record(h) && roster_is_valid_replica_node(n, h->id) &&
+        is_unsent |= (c->has_large_result || h->lacks_room) && runs_is_replica_node_in_record(h) &&
+                     roster_is_valid_replica_node(n, h->id) &&
                      !runs_replication_is_confirmed(n, c->id, h->id);
     }
     return is_unsent;
@@ -177,7 +178,7 @@ static void repair_unfinished_runs(struct node *n)
         size_t confirmed = 0;
         if (c->ended) {
             detect_stranded_end(n, c);
-            if (is_large_result_unsent(n, c)) {
+            if (is_result_unsent(n, c)) {
                 r->unfinished++;
                 r->settled_members = 0;
             }

@@ -46,6 +46,7 @@ struct runs_replication_at {
     uint8_t link_asked; /* bits as in `files`: the node was asked to link the file */
     bool has;           /* the node has the run's document and payload */
     bool has_end;       /* the node has the end, and may still lack a large result */
+    bool lacks_room;    /* the node has refused a file for lack of room */
     bool dirty;         /* the newest record is to be sent */
     bool sending;
     bool is_check;      /* the node probably has that record, so its hash is sent first */

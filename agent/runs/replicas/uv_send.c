@@ -25,6 +25,8 @@ enum {
     BACKOFF_STEPS = 4,
     SWEEP_MS = 10 * 1000,    /* interval between two searches for senders that can be freed */
     SLOW_FOR_MS = 60 * 1000, /* a slow node is tried again after this time */
+    NO_ROOM_MS = 1000,       /* pause after a node had no room for a file; it doubles */
+    NO_ROOM_MAX_MS = 32 * 1000,
     SLOW_DISK_BYTES_PER_MS = 20 * 1000,
     /* Documents are read only this far ahead, or the cache would drop them before they are sent. */
     DOCUMENT_READS_MAX = 256,
@@ -38,6 +40,7 @@ struct upload {
     bool is_active; /* a file is being uploaded or linked */
     struct ulid run;
     unsigned bit; /* as in runs_replication_at.files */
+    uint64_t bytes;
 };
 
 struct sender {
@@ -55,6 +58,12 @@ struct sender {
     bool has_submit;     /* a client may wait for a run in `queue`, so timeouts slow nothing down */
     struct peer_call *call;
     struct upload uploads[LANES];
+    /* The node has refused a file of `bytes` bytes. Up to until_ms, the replicas that need such a
+     * file wait in `list`, so that they hold up no others. */
+    struct {
+        struct list list;
+        uint64_t bytes, until_ms, pause_ms;
+    } no_room;
     uint64_t not_before_ms;
     uint64_t asked_ms; /* when the last message was sent */
     /* duration of the last slow request; until when the node counts as slow */
@@ -77,6 +86,7 @@ static struct sender *find_or_add_sender(struct node *n, uint32_t id)
     s->id = id;
     list_init(&s->queue);
     list_init(&s->checks);
+    list_init(&s->no_room.list);
     list_push_back(&n->replicas->senders.list, &s->link);
     return s;
 }
@@ -294,6 +304,35 @@ static void move_to_queue_front(struct sender *s, struct runs_replication_at *h)
     list_push_front(&s->queue, &h->link);
 }
 
+static void mark_lack_of_room(struct runs_replication_at *h)
+{
+    h->lacks_room = true;
+    h->copy->node->replicas->are_entries_changed = true;
+}
+
+static void begin_pause_for_room(struct sender *s, uint64_t bytes)
+{
+    const uint64_t now_ms = loop_now_ms(s->node->loop);
+    const bool is_repeated =
+        s->no_room.pause_ms != 0 && now_ms < s->no_room.until_ms + s->no_room.pause_ms;
+
+    s->no_room.bytes = bytes;
+    if (now_ms >= s->no_room.until_ms) {
+        s->no_room.pause_ms = !is_repeated                           ? NO_ROOM_MS
+                              : s->no_room.pause_ms < NO_ROOM_MAX_MS ? 2 * s->no_room.pause_ms
+                                                                     : NO_ROOM_MAX_MS;
+        s->no_room.until_ms = now_ms + s->no_room.pause_ms;
+    }
+}
+
+static void resume_replicas_without_room(struct sender *s)
+{
+    LIST_EACH_SAFE (pos, &s->no_room.list) {
+        list_remove(pos);
+        runs_queue_replica_send(LIST_ITEM(pos, struct runs_replication_at, link), true);
+    }
+}
+
 static void on_file_sent(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct upload *u = arg;
@@ -303,7 +342,9 @@ static void on_file_sent(void *arg, struct http_call *call, int rc, int status, 
     u->is_active = false;
     struct runs_replication_at *h = find_replica_state(s, u->run);
     bool done = rc == 0 && status == 200;
-    if (!done) {
+    if (status == 507) {
+        begin_pause_for_room(s, u->bytes);
+    } else if (!done) {
         s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
         log_debug("cannot send a run's file to its replica node: %s (status %d)",
                   why != NULL ? why : "refused", status);
@@ -311,6 +352,9 @@ static void on_file_sent(void *arg, struct http_call *call, int rc, int status, 
     if (h != NULL && h->sending) {
         h->sending = false;
         h->files |= done ? 1u << u->bit : 0;
+        if (status == 507) {
+            mark_lack_of_room(h);
+        }
         if (done) {
             move_to_queue_front(s, h);
         } else {
@@ -368,7 +412,7 @@ static bool ask_replica_to_link_file(struct sender *s, struct runs_replication_a
     h->link_asked |= (uint8_t)(1u << bit);
     h->sending = true;
     struct upload *u = choose_lane(s, h->copy);
-    *u = (struct upload){ s, true, link.run, bit };
+    *u = (struct upload){ s, true, link.run, bit, link.bytes };
     (void)peer_post(s->node, &s->node->scope, m->name, "/v1/peer/link", &body,
                     RUNS_REPLICATION_ANSWER_MS + link.bytes / SLOW_DISK_BYTES_PER_MS,
                     on_file_link_response, u);
@@ -396,6 +440,12 @@ static void send_file(struct sender *s, struct runs_replication_at *h, const str
         move_to_queue_front(s, h);
         return;
     }
+    if (h->copy->run == NULL && bytes >= s->no_room.bytes &&
+        loop_now_ms(n->loop) < s->no_room.until_ms) {
+        mark_lack_of_room(h);
+        list_push_back(&s->no_room.list, &h->link);
+        return;
+    }
     (void)snprintf(target, sizeof(target), "/v1/peer/copy/%s?attempt=%u&file=%s",
                    base_id_text(h->copy->id, id), h->copy->attempt,
                    bit == 0 ? "payload" : files_output_names[bit - 1]);
@@ -403,7 +453,7 @@ static void send_file(struct sender *s, struct runs_replication_at *h, const str
     const struct http_call_events events = { .on_done = on_file_sent,
                                              .arg = u,
                                              .scope = &n->scope };
-    *u = (struct upload){ s, .run = h->copy->id, .bit = bit };
+    *u = (struct upload){ s, .run = h->copy->id, .bit = bit, .bytes = bytes };
     h->sending = true;
     u->is_active = peer_put_file(n, m->name, target, fd_take(&fd), bytes, &events) != NULL;
 }
@@ -850,7 +900,7 @@ void runs_resume_sending_to_node(struct node *n, uint32_t replica_node)
 {
     struct sender *s = find_or_add_sender(n, replica_node);
 
-    s->not_before_ms = s->backoff_ms = 0;
+    s->not_before_ms = s->backoff_ms = s->no_room.until_ms = 0;
     s->timeouts = 0;
     schedule_sending(n);
 }
@@ -863,6 +913,9 @@ void runs_senders_tick(struct node *n)
             s->backoff_ms = 0;
             schedule_sending(n);
         }
+        if (loop_now_ms(n->loop) >= s->no_room.until_ms) {
+            resume_replicas_without_room(s);
+        }
     }
     if (loop_now_ms(n->loop) < n->replicas->senders.sweep_ms) {
         return;
@@ -870,8 +923,8 @@ void runs_senders_tick(struct node *n)
     n->replicas->senders.sweep_ms = loop_now_ms(n->loop) + SWEEP_MS;
     LIST_EACH_SAFE (pos, &n->replicas->senders.list) {
         struct sender *s = LIST_ITEM(pos, struct sender, link);
-        if (list_empty(&s->queue) && list_empty(&s->checks) && s->confirmed_len == 0 &&
-            s->call == NULL && !s->uploads[LANE_AWAITED].is_active &&
+        if (list_empty(&s->queue) && list_empty(&s->checks) && list_empty(&s->no_room.list) &&
+            s->confirmed_len == 0 && s->call == NULL && !s->uploads[LANE_AWAITED].is_active &&
             !s->uploads[LANE_BULK].is_active && member_get_name(n, s->id) == NULL) {
             list_remove(&s->link);
             mem_free(s);

@@ -1,0 +1,266 @@
+"""One budget divides a node's disk: no job fills it, and what does not fit fails alone."""
+import concurrent.futures
+import contextlib
+import os
+import pathlib
+import sqlite3
+import subprocess
+import tempfile
+
+import pytest
+
+import faults
+from conftest import IMAGE, PREFIX, wait_until
+from data_jobs import needs_loop, ran
+from faults import put_job, shell
+from test_cluster import own_cluster  # noqa: F401
+from test_limits import image_of
+from test_replicas import rows
+
+pytestmark = needs_loop
+MB = 1000 * 1000
+RUNS = int(os.environ.get("DISK_BUDGET_RUNS", "400"))
+
+
+@pytest.fixture
+def make_disk(tmp_path):
+    """make_disk(): a directory that is 500 MB of ext4."""
+    mounted = []
+
+    def make():
+        image = tmp_path / f"disk{len(mounted)}"
+        place = pathlib.Path(tempfile.mkdtemp(prefix=PREFIX))
+        subprocess.run(["mkfs.ext4", "-q", "-b", "4096", image, str(500 * MB // 4096)], check=True)
+        subprocess.run(["mount", "-o", "loop", image, place], check=True)
+        mounted.append(place)
+        (place / "data").mkdir(mode=0o711)
+        return place / "data"
+    yield make
+    for place in mounted:
+        subprocess.run(["umount", "-l", place], check=True)
+        place.rmdir()
+
+
+@pytest.fixture
+def node(make_disk, node_with_image):
+    return node_with_image(node__data_dir=make_disk(), node__slots=4)
+
+
+def prints(count):
+    return f"head -c {count} /dev/zero"
+
+
+def submit(node, job):
+    return node.http("POST", f"/v1/jobs/{job}/runs", b"")
+
+
+def list_problems(node):
+    return {p["code"]: p for p in node.http("GET", "/v1/problems").json()["problems"]}
+
+
+def exists(node, run):
+    return node.http("GET", f"/v1/runs/{run}").status == 200
+
+
+def assert_was_never_full(node):
+    assert "min_free_bytes" not in node.log(), node.log()[-2000:]
+
+
+def test_a_job_that_prints_without_end_fails_alone(node):
+    earlier = ran(node, prints(MB), "other")["id"]
+    put_job(node, "flood", shell("cat /dev/zero"))
+    record = node.wait_run(faults.trigger(node, "flood"))
+    assert (record["state"], record["reason"], record["attempt"]) == ("failed", "output", 1)
+    assert "disk has no room" in record["detail"]
+    floods = [faults.trigger(node, "flood") for _ in range(3)]
+    assert len(ran(node, prints(MB), "other")["said"]) == MB
+    assert all("disk has no room" in node.wait_run(run)["detail"] for run in floods)
+    assert_was_never_full(node)
+    node.stop()
+    node.start()
+    assert len(faults.output(node, earlier)) == MB
+    assert ran(node, "echo hello", "other")["said"] == "hello\n"
+
+
+def test_a_log_that_does_not_fit_is_cut(make_disk, node_with_image):
+    node = node_with_image(node__data_dir=make_disk(), sandbox__log_bytes="1GiB")
+    put_job(node, "noisy", shell(f"{prints(450 * MB)} >&2"))
+    record = node.wait_run(faults.trigger(node, "noisy"))
+    assert record["state"] == "succeeded" and record["log_truncated"], record
+    assert_was_never_full(node)
+
+
+def test_an_image_that_does_not_fit_is_refused(node, tmp_path):
+    image_of(tmp_path / "big.tar", "lab/big:1", 170 * MB)
+    push = node.cli("push", tmp_path / "big.tar", check=False)
+    assert push.returncode != 0 and b"full" in push.stderr, push.stderr
+    assert_was_never_full(node)
+
+
+def test_a_layer_that_does_not_fit_unpacked_fails_its_run(node, tmp_path):
+    image_of(tmp_path / "big.tar", "lab/big:1", 85 * MB)
+    node.cli("push", tmp_path / "big.tar")
+    record = node.wait_run(node.submit("lab/big:1", "--", "/data"))
+    assert record["state"] != "succeeded" and "disk" in record["detail"], record
+    assert_was_never_full(node)
+
+
+def test_result_files_that_do_not_fit_fail_their_run(node):
+    record = ran(node, "truncate -s 300M /out/big", files="/out", retries={"max": 0})
+    assert record["state"] != "succeeded" and "disk has no room" in record["detail"], record
+    assert_was_never_full(node)
+
+
+def test_results_that_are_read_make_room(node):
+    report = ran(node, "echo report", "nightly")["id"]
+    put_job(node, "out", shell(prints(MB)))
+
+    def call(_):
+        r = node.http("POST", "/v1/jobs/out/runs", b"", {"Prefer": "wait=60"}, timeout=70)
+        assert r.status == 200, r.body
+        return len(faults.output(node, r.json()["id"]))
+    with concurrent.futures.ThreadPoolExecutor(4) as pool:
+        assert list(pool.map(call, range(RUNS))) == [MB] * RUNS
+    assert exists(node, report)
+    assert_was_never_full(node)
+
+
+def test_unread_results_stay_and_hold_up_only_their_job(node):
+    put_job(node, "out", shell(prints(20 * MB)))
+    runs = [node.wait_run(faults.trigger(node, "out"))["id"] for _ in range(2)]
+    put_job(node, "out", shell(prints(60 * MB)))
+    runs.append(node.wait_run(faults.trigger(node, "out"))["id"])
+    wait_until("the job is named", lambda: "results_fill_disk" in list_problems(node))
+    assert "'out'" in list_problems(node)["results_fill_disk"]["detail"]
+    refusal = submit(node, "out")
+    assert refusal.status == 429 and b"unread results" in refusal.body
+    assert ran(node, "echo hello", "other")["said"] == "hello\n"
+    assert all(exists(node, run) for run in runs)
+    assert [len(faults.output(node, run)) for run in runs[:2]] == [20 * MB] * 2
+    wait_until("the problem is gone", lambda: "results_fill_disk" not in list_problems(node))
+    assert not exists(node, runs[0]) and exists(node, runs[2])
+    assert submit(node, "out").status == 202
+
+
+def test_a_restart_remembers_what_was_read(node_with_image):
+    node = node_with_image()
+    unread, read = (node.wait_run(node.submit(IMAGE, "--", "sh", "-c", prints(2 * MB)))["id"]
+                    for _ in range(2))
+    faults.output(node, read)
+    wait_until("the read is stored", lambda: rows(node, "SELECT id FROM was_read"))
+    node.stop()
+    node.settings["store.retention_bytes"] = "1MiB"
+    node.start()
+    wait_until("the read run is deleted", lambda: not exists(node, read))
+    assert exists(node, unread)
+
+
+def test_results_from_before_the_table_of_reads_are_unread(node_with_image):
+    node = node_with_image()
+    run = ran(node, prints(2 * MB))["id"]
+    node.stop()
+    with contextlib.closing(sqlite3.connect(node.data / "db" / "agent.db")) as db:
+        db.execute("DROP TABLE was_read")  # as in release 0.6.0
+    node.settings["store.retention_bytes"] = "1MiB"
+    node.start()
+    wait_until("the job is named", lambda: "results_fill_disk" in list_problems(node))
+    assert len(faults.output(node, run)) == 2 * MB
+    wait_until("the run is deleted", lambda: not exists(node, run))
+
+
+def test_a_batch_stays_until_it_is_read_and_then_goes_whole(node_with_image):
+    node = node_with_image(store__retention_bytes="10MiB")
+    put_job(node, "map", shell(prints(100000)))
+    batch = node.cli("submit", "map", "--each", stdin=b"x\n" * 150).stdout.decode().strip()
+    assert node.wait_run(batch)["state"] == "succeeded"
+    wait_until("the job is named", lambda: "results_fill_disk" in list_problems(node))
+    assert len(faults.output(node, batch)) == 150 * 100000
+    wait_until("no run is left", lambda: not node.http("GET", "/v1/runs").json()["runs"])
+
+
+def test_a_pipeline_goes_whole(node_with_image):
+    node = node_with_image(store__retention_bytes="3MiB")
+    put_job(node, "make", shell(prints(2 * MB)))
+    put_job(node, "use", shell("wc -c", triggers={"after": [{"job": "make", "payload": "output"}]}))
+    root = faults.trigger(node, "make")
+    wait_until("the job is named", lambda: "results_fill_disk" in list_problems(node))
+    (step,) = node.http("GET", "/v1/runs?job=use").json()["runs"]
+    assert exists(node, root)
+    assert faults.output(node, step["id"]) == b"2000000\n"
+    wait_until("no run is left", lambda: not node.http("GET", "/v1/runs").json()["runs"])
+
+
+def test_a_batch_that_outgrows_the_disk_waits_alone(node):
+    put_job(node, "map", shell(prints(2 * MB)))
+    node.cli("submit", "map", "--each", stdin=b"x\n" * 300)
+    wait_until("the job is named", lambda: "results_fill_disk" in list_problems(node), 60)
+    assert "unfinished batch" in list_problems(node)["results_fill_disk"]["detail"]
+    assert ran(node, "echo hello", "other")["said"] == "hello\n"
+    assert_was_never_full(node)
+
+
+@pytest.mark.parametrize("fill", ["cat /dev/zero > /c/$RANDOM",
+                                  "cd /c; seq 100000 | xargs touch 2>/dev/null",
+                                  "head -c 10m /dev/zero > /c/a; e=$(cat /dev/zero 2>&1 > /c/b); "
+                                  "rm /c/b; echo $e >&2; exit 1"], ids=["bytes", "files", "tidy"])
+def test_a_full_cache_is_named_and_emptied(node_with_image, fill):
+    node = node_with_image()
+    mounts = [{"cache": name, "at": at, "size": "16MiB"}
+              for name, at in (("spare", "/s"), ("kept", "/c"))]
+    record = ran(node, f"echo x > /s/x; {fill}", mounts=mounts)
+    assert record["state"] == "failed" and "cache 'kept'" in record["detail"], record
+    assert ran(node, "cat /s/x; ls /c | grep -v lost; true", mounts=mounts)["said"] == "x\n"
+
+
+def test_an_output_that_its_owner_cannot_store_fails_the_run(make_disk, own_cluster):  # noqa: F811
+    c = own_cluster(names=("alpha",))
+    owner = c.add("beta", node__data_dir=make_disk())
+    c.whole()
+    put_job(owner, "big", shell(prints(200 * MB), require=["node.name=alpha"]))
+    record = owner.wait_run(faults.trigger(owner, "big"), 60)
+    assert (record["state"], record["reason"], record["attempt"]) == ("failed", "output", 1)
+    assert "disk of node beta has no room" in record["detail"]
+    assert_was_never_full(owner)
+
+
+def lacks_replicas(node):
+    return any(p["code"] == "replicas_lacking" and " run" in p["detail"]
+               for p in node.http("GET", "/v1/problems").json()["problems"])
+
+
+@pytest.mark.parametrize("size, room", [(15 * MB, 12 * MB), (900000, 2 * MB)])
+def test_a_replica_without_room_counts_as_lacking(make_disk, own_cluster, size, room):  # noqa: F811
+    c = own_cluster(names=("alpha",))
+    disk = make_disk()
+    owner, small = c["alpha"], c.add("beta", node__data_dir=disk)
+    c.whole()
+    put_job(owner, "there", shell("true", require=["node.name=beta"]))
+    owner.wait_run(faults.trigger(owner, "there"))  # beta gets the image
+    space = os.statvfs(disk)
+    reserve = (256 << 20) + space.f_blocks * space.f_frsize // 32
+    (disk.parent / "filler").write_bytes(bytes(space.f_bavail * space.f_frsize - reserve - room))
+
+    def has_replica(run):
+        return (disk / "db" / "outputs" / f"{run['id']}.1" / "stdout").exists()
+    big = ran(owner, prints(size), "big", require=["node.name=alpha"])
+    later = ran(owner, prints(200000), "later", require=["node.name=alpha"])
+    wait_until("a smaller result is copied", lambda: has_replica(later))
+    wait_until("the replica is missed", lambda: lacks_replicas(owner), 60)
+    assert big["state"] == "succeeded" and not has_replica(big)
+    assert_was_never_full(small)
+    (disk.parent / "filler").unlink()
+    wait_until("the replica is made", lambda: has_replica(big) and not lacks_replicas(owner), 60)
+
+
+@pytest.mark.parametrize("reader", ["alpha", "beta"])
+@pytest.mark.parametrize("follows", [False, True])
+def test_a_read_at_any_node_counts(own_cluster, reader, follows):  # noqa: F811
+    c = own_cluster(names=("alpha", "beta"), store__retention_bytes="1MiB")
+    owner = c["alpha"]
+    put_job(owner, "out", shell(f"{prints(2 * MB)}; sleep 1", require=["node.name=beta"]))
+    run = faults.trigger(owner, "out")
+    if not follows:
+        owner.wait_run(run)
+        faults.await_copied_ends(*c)
+    assert len(c[reader].cli("output", "-f", run).stdout) == 2 * MB
+    wait_until("the run is deleted", lambda: not exists(owner, run))
