@@ -382,7 +382,7 @@ void runs_write_claim_metrics(const struct node *n, struct buf *out);
  * grace_ms. fn is called when nothing runs here any more. Queued runs stay in the store for the
  * next start. */
 void runs_drain_node(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg);
-/* Does a live replica node still lack the large result of an ended run of this node? */
+/* Does a live replica node with room still lack the large result of an ended run of this node? */
 bool runs_is_copying_large_result(const struct node *n);
 /* Drains like runs_drain_node(), and hands every run and image over to other nodes. fn is called
  * when nothing depends on this node any more, or when no member is left that could take over. A

@@ -131,8 +131,8 @@ bool runs_is_copying_large_result(const struct node *n)
 {
     LIST_EACH (pos, &n->replicas->list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
-        for (unsigned i = 0; i < c->n && c->ended && is_large_result_unsent(n, c); i++) {
-            if (member_find_live_by_id(n, c->to[i].id) != NULL &&
+        for (unsigned i = 0; i < c->n && c->ended && is_result_unsent(n, c); i++) {
+            if (!c->to[i].lacks_room && member_find_live_by_id(n, c->to[i].id) != NULL &&
                 !runs_replication_is_confirmed(n, c->id, c->to[i].id)) {
                 return true;
             }
