@@ -371,17 +371,6 @@ def test_a_sensor_that_was_removed_in_an_outage_gets_no_old_messages(sensing, br
     assert outputs_up_to_now(sensing, broker, "p/#") == []
 
 
-def test_the_messages_of_a_pause_are_counted(sensing, broker):
-    listen(sensing, "p/#")
-    subscribed(sensing, "p/#")
-    sensing.cli("trigger", "pause", "x/s")
-    for i in range(3):
-        broker.publish("p/a", i)
-    wait_for(lambda: sensing.http("GET", "/v1/triggers").json()["triggers"][0].get("skipped") == 3)
-    sensing.cli("trigger", "resume", "x/s")
-    assert outputs_up_to_now(sensing, broker, "p/#") == []
-
-
 def test_two_clusters_each_get_all_messages(node_with_image, broker):
     """Also those that the broker has kept for one of them while the other began to listen."""
     one, other = (node_with_image(mqtt__url=f"mqtt://127.0.0.1:{broker.port}") for _ in range(2))

@@ -280,8 +280,6 @@ static void pass_message_to_sensor(const struct trigger_group *g, const struct p
                 triggers_check_message_parsable(&p->s->unparsable, p->s->node, r->entry->name, def,
                                                 p->place, p->values, &work);
             }
-        } else if (def->mqtt[0] != '\0' && !p->old) {
-            triggers_count_skipped_firing(p->s->node, r->entry->name, &def->common);
         }
     }
 }
