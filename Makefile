@@ -8,7 +8,7 @@
 # tests/tests.mk has the tests and checks, tests/bench/bench.mk the benchmarks and demos, and
 # packaging/packaging.mk installation and releases. Each lists its targets at its top.
 #
-# Variables: B (build directory), CC (gcc or clang), ARCH (amd64 or arm64), WERROR=1, VERSION,
+# Variables: B (build directory), CC (GCC 16 or clang 22), ARCH (amd64 or arm64), WERROR=1, VERSION,
 # OPTIMIZE (-O0 builds in less than half the time), SYMBOLS (-g1 leaves variables and types out of
 # agent.debug, which saves a seventh of the time and changes no instruction).
 
@@ -27,7 +27,7 @@ $(MAKECMDGOALS): under-sudo
 else
 
 VERSION := 0.7.0-dev
-# make ARCH=arm64 on an amd64 machine: another compiler (packaging/deps arm64), libraries in SYSROOT,
+# make ARCH=arm64 on an amd64 machine: another linker (packaging/deps arm64), libraries in SYSROOT,
 # and a build directory of its own. SYSROOT=/ where the libraries are installed as foreign packages.
 BUILDER := $(patsubst aarch64,arm64,$(patsubst x86_64,amd64,$(shell uname -m)))
 ARCH ?= $(BUILDER)
@@ -39,11 +39,14 @@ CROSS := aarch64-linux-gnu-
 endif
 B ?= build$(if $(CROSS),/$(ARCH))
 SYSROOT ?= $(abspath $(B))/sysroot
+CLANG ?= clang-22
+# The sources are C23, and need GCC 16. Debian 12 and 13 have no such GCC, also none for arm64, but
+# they have clang 22.
+COMPILER := $(shell packaging/compiler)
 ifeq ($(origin CC),default)
-CC := $(CROSS)gcc$(if $(CROSS), --sysroot=$(SYSROOT))
+CC := $(if $(CROSS),$(CLANG) --target=aarch64-linux-gnu --gcc-toolchain=/usr --sysroot=$(SYSROOT),$(COMPILER))
 endif
 MACHINE := $(shell $(CC) -dumpmachine 2>/dev/null)
-CLANG ?= clang
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 JOBS ?= $(shell nproc)
 
@@ -55,9 +58,9 @@ CALLBACKS := -Wno-unused-parameter # a call-back is given more than it may need
 WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes \
 	-Wmissing-prototypes -Wundef -Wvla -Wformat=2 -Wcast-qual -Wpointer-arith -Wwrite-strings \
 	-Wimplicit-fallthrough -Wswitch-enum -Wnull-dereference $(CALLBACKS)
-# Constants are enums here, and clang 19 warns of each that meets a double.
+# Constants are enums here, and clang warns of each that meets a double.
 CLANG_WARNINGS := -Wno-enum-float-conversion
-LANGUAGE := -std=c11 -D_GNU_SOURCE -fno-strict-aliasing -fno-common -ffp-contract=off
+LANGUAGE := -std=c23 -D_GNU_SOURCE -fno-strict-aliasing -fno-common -ffp-contract=off
 BRANCHES := $(if $(filter aarch64%,$(MACHINE)),-mbranch-protection=standard,-fcf-protection=full)
 HARDEN := -fstack-protector-strong -fstack-clash-protection $(BRANCHES) -D_FORTIFY_SOURCE=2 -fPIE
 # Paths of this checkout do not get into the binary: the same commit gives the same bytes anywhere.
@@ -129,7 +132,6 @@ $(B)/$1/.flags: FORCE | $(if $(CROSS),$(SYSROOT)/usr/include)
 $(B)/$1/%.o: %.c $(B)/$1/.flags
 	@mkdir -p $$(@D); echo "  CC $1  $$<"
 	@$$(CC_$1) $$(CFLAGS_$1) $$(if $$(filter agent/% common/%,$$<),$$(if $$(filter $$(BANNED_LATER),$$<),,$$(FIRST_$1))) -c -o $$@ $$<
-$(B)/$1/agent/cli/push/cli_install.o: agent/cli/push/install_python.py # which it embeds
 $(B)/$1/gen/%.o: $(B)/gen/%.c $(B)/$1/.flags
 	@mkdir -p $$(@D); echo "  CC $1  $$<"
 	@$$(CC_$1) $$(CFLAGS_$1) -c -o $$@ $$<
@@ -149,16 +151,14 @@ $(B)/gen/ui.c: packaging/gen-ui $(UI) $(B)/gen/.ui
 
 # The time zones of this machine's tzdata, for hosts that have none.
 ZONEINFO ?= /usr/share/zoneinfo
-HOSTCC ?= $(if $(CROSS),gcc,$(CC))
+HOSTCC ?= $(if $(CROSS),$(COMPILER),$(CC))
 $(B)/gen/gen-zoneinfo: packaging/gen-zoneinfo.c
-	@mkdir -p $(@D); $(HOSTCC) -std=gnu11 -O1 -Wall -Wextra -o $@ $< -lzstd
+	@mkdir -p $(@D); $(HOSTCC) -std=gnu23 -O1 -Wall -Wextra -o $@ $< -lzstd
 $(B)/gen/zoneinfo.bin: $(B)/gen/gen-zoneinfo
 	@$< $(ZONEINFO) $@
 $(B)/gen/zoneinfo.c: $(B)/gen/zoneinfo.bin
-	@printf '#include <stddef.h>\n#include <stdint.h>\n\n%s\n%s\n%s\n%s\n' \
-		'extern const uint8_t zoneinfo_pack[];' 'extern const size_t zoneinfo_pack_len;' \
-		'__asm__(".section .rodata\nzoneinfo_pack: .incbin \"$<\"\n.globl zoneinfo_pack\n.previous\n");' \
-		"const size_t zoneinfo_pack_len = $$(stat -c %s $<);" > $@
+	@printf '%s\n' '#include <stddef.h>' '#include <stdint.h>' '' 'const uint8_t zoneinfo_pack[] = {' \
+		'#embed "zoneinfo.bin"' '};' 'const size_t zoneinfo_pack_len = sizeof zoneinfo_pack;' > $@
 
 # The list of the files, so that a removed one is noticed too.
 $(B)/gen/.ui: FORCE

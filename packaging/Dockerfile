@@ -6,7 +6,7 @@ ARG BASE=docker.io/library/debian:12
 
 FROM $BASE AS build
 WORKDIR /src
-COPY packaging/deps packaging/deps
+COPY packaging/deps packaging/compiler packaging/
 RUN packaging/deps image
 COPY . .
 RUN make -j"$(nproc)" B=/build SYMBOLS=-g1 >/dev/null && \

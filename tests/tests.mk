@@ -50,12 +50,12 @@ CFLAGS_cov := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O0 --coverage
 CC_clang := $(CLANG)
 CFLAGS_clang := $(BASE) $(CLANG_WARNINGS) $(HARDEN) -O2
 # There are 200 test programs, and lld links them several times as fast as GNU ld.
-LINK_san := $(CLANG) -fuse-ld=lld $(SANITIZE)
-LINK_tsan := $(CLANG) -fuse-ld=lld -fsanitize=thread
+LINK_san := $(CLANG) -fuse-ld=lld-22 $(SANITIZE)
+LINK_tsan := $(CLANG) -fuse-ld=lld-22 -fsanitize=thread
 LIBS_mixed = -Wl,-Bstatic $(filter-out -lm,$(LIBS)) -Wl,-Bdynamic -lm -lpthread -ldl
 
 $(foreach f,san tsan cov clang,$(eval $(call flavour,$f)))
-# It calls functions of an enum as functions of unsigned. C allows that, and clang 19 reports it.
+# It calls functions of an enum as functions of unsigned. C allows that, and clang reports it.
 $(B)/san/common/fields.o: private CFLAGS_san += -fno-sanitize=function
 # Optimising these files saves more time in the tests than it costs the compiler. To renew the list,
 # run the programs of $(B)/san/unit under `perf record`, and take the files with a second or more.
@@ -256,7 +256,7 @@ $(DRIVERS): $(B)/%: $(B)/obj/tests/system/%.o $(B)/libagent.a packaging/link
 
 $(B)/probes/%: tests/system/probes/%.c tests/system/probes/probe.h
 	@mkdir -p $(@D); echo "  PROBE   $@"
-	@$(CC) -std=gnu11 -D_GNU_SOURCE -O1 -Wall -Wextra $(CALLBACKS) -static -o $@ $<
+	@$(CC) -std=gnu23 -D_GNU_SOURCE -O1 -Wall -Wextra $(CALLBACKS) -static -o $@ $<
 
 # The agent of the tests that are marked fast_clock.
 $(B)/fast/agent: $(B)/obj/tests/system/fast_clock.o $(B)/obj/agent/main.o $(B)/libagent.a packaging/link
@@ -376,7 +376,7 @@ check-lint:
 check-layers:
 	@$(CHECK)/layers.py
 check-headers:
-	@$(CHECK)/headers.py --compiler gcc --compiler $(CLANG) --jobs $(JOBS) \
+	@$(CHECK)/headers.py --compiler $(COMPILER) --compiler $(CLANG) --jobs $(JOBS) \
 		$(if $(ONLY),--only $(filter $(HDR),$(ONLY)))
 check-symbols: $(call objects,obj) $(patsubst %.c,$(B)/obj/%.o,$(wildcard agent/main.c))
 	@$(CHECK)/symbols.py --objects $(B)/obj
@@ -421,7 +421,7 @@ $(B)/agent.clang: $(CLANG_OBJ) $(B)/clang/gen/version.o $(B)/clang/gen/ui.o \
 $(TIDY_DIR)/%.ok: %.c .clang-tidy tests/check/model.h tests/check/model_cmocka.h
 	@mkdir -p $(@D); echo "  TIDY    $<"
 	@$(CLANG) $(LANGUAGE) -I. -MM -MP -MT $@ -MF $(@:.ok=.d) $<
-	@clang-tidy --quiet $< -- $(LANGUAGE) -I. $(TIDY_FLAGS_$(DEPTH)) $(TIDY_FLAGS) \
+	@clang-tidy-22 --quiet $< -- $(LANGUAGE) -I. $(TIDY_FLAGS_$(DEPTH)) $(TIDY_FLAGS) \
 		$(if $(filter common/err.c,$<),,-include tests/check/model.h) 2>$@.log || { cat $@.log; exit 1; }
 	@touch $@
 $(TIDY_DIR)/tests/unit/%.ok $(TIDY_DIR)/tests/lib/%.ok: TIDY_FLAGS := -include tests/check/model_cmocka.h

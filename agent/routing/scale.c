@@ -2,6 +2,7 @@
 #include "agent/routing/scale.h"
 
 #include <errno.h>
+#include <stdckdint.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -95,7 +96,7 @@ static uint64_t multiply_to_max(uint64_t a, uint64_t b)
 {
     uint64_t product = 0;
 
-    return __builtin_mul_overflow(a, b, &product) ? UINT64_MAX : product;
+    return ckd_mul(&product, a, b) ? UINT64_MAX : product;
 }
 
 static uint64_t divide_up(uint64_t a, uint64_t b)

@@ -10,7 +10,7 @@ import tempfile
 
 import rules
 
-FLAGS = ["-std=c11", "-D_GNU_SOURCE", "-Wall", "-Wextra", "-Wpedantic", "-Wundef", "-Werror",
+FLAGS = ["-std=c23", "-D_GNU_SOURCE", "-Wall", "-Wextra", "-Wpedantic", "-Wundef", "-Werror",
          "-fsyntax-only", "-x", "c"]
 
 

@@ -12,6 +12,8 @@ import changes
 import second_try
 
 HERE = os.path.dirname(os.path.abspath(__file__))
+COMPILER = subprocess.check_output([os.path.join(HERE, "../../packaging/compiler")],
+                                   text=True).strip()
 COMMON = os.path.join(HERE, "..", "..", "common", "banned.h")
 
 HEADER = "#ifndef %s_H\n#define %s_H\n%s\n#endif\n"
@@ -166,14 +168,14 @@ def write(root, files):
             f.write(text)
 
 
-def compile_all(root, cc="gcc", more=()):
+def compile_all(root, cc=COMPILER, more=()):
     for d, _, names in os.walk(root):
         for name in names:
             if name.endswith(".c"):
                 source = os.path.relpath(os.path.join(d, name), root)
                 out = os.path.join(root, "obj", source[:-2] + ".o")
                 os.makedirs(os.path.dirname(out), exist_ok=True)
-                p = subprocess.run([cc, "-std=c11", "-D_GNU_SOURCE", "-O1", "-fPIE", "-I.", *more,
+                p = subprocess.run([cc, "-std=c23", "-D_GNU_SOURCE", "-O1", "-fPIE", "-I.", *more,
                                     "-c", "-o", out, source], cwd=root, capture_output=True,
                                    text=True)
                 if p.returncode != 0:
@@ -183,11 +185,11 @@ def compile_all(root, cc="gcc", more=()):
 
 def run(check, root):
     if check.startswith("banned"):
-        cc = "clang" if check.endswith("clang") else "gcc"
+        cc = "clang-22" if check.endswith("clang") else COMPILER
         return compile_all(root, cc, ["-include", os.path.abspath(COMMON)])
     cmd = [sys.executable, os.path.join(HERE, check + ".py"), "--root", root]
     if check == "headers":
-        cmd += ["--compiler", "gcc"]
+        cmd += ["--compiler", COMPILER]
     if check == "symbols":
         code, text = compile_all(root)
         if code != 0:

@@ -8,11 +8,9 @@
 #define CONTENT_MEMBERS "secrets user"
 #define OTHER_MEMBERS "network egress services require memory cpus disk timeout"
 
-extern const char cli_install_python[];
-__asm__(".pushsection .rodata\n"
-        "cli_install_python: .incbin \"agent/cli/push/install_python.py\"\n"
-        ".byte 0\n"
-        ".popsection\n");
+static const char cli_install_python[] = {
+#embed "install_python.py" suffix(, 0)
+};
 
 #define NEXT_LINE(text) "\n" text
 #define TEXT_LOCK_LINES CLI_INSTALL_TEXT_LOCKS(NEXT_LINE)

@@ -1,5 +1,6 @@
 /* How the values of conditions compare. */
 #include <math.h>
+#include <stdckdint.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -45,8 +46,8 @@ static bool parse_plain_number(struct str s, struct number *ret)
             has_point = true;
             continue;
         }
-        if (digit > 9 || ++count > 20 || __builtin_mul_overflow(digits, 10U, &digits) ||
-            __builtin_add_overflow(digits, digit, &digits)) {
+        if (digit > 9 || ++count > 20 || ckd_mul(&digits, digits, 10U) ||
+            ckd_add(&digits, digits, digit)) {
             return false;
         }
         divisor *= has_point ? 10 : 1;

@@ -1,6 +1,7 @@
 #include "agent/triggers/plan.h"
 
 #include <errno.h>
+#include <stdckdint.h>
 #include <stdio.h>
 
 #include "common/heap.h"
@@ -66,7 +67,7 @@ static int64_t add_ms_saturating(int64_t t, uint64_t ms)
 {
     int64_t r;
 
-    return __builtin_add_overflow(t, (int64_t)(ms * 1000), &r) ? INT64_MAX : r;
+    return ckd_add(&r, t, (int64_t)(ms * 1000)) ? INT64_MAX : r;
 }
 
 int trigger_plan_new(const struct trigger_plan_config *cfg, struct trigger_plan **ret)
