@@ -103,8 +103,9 @@ static const char beside[] =
      * confirmed those files (0: none). */
     "CREATE TABLE IF NOT EXISTS large_files("
     " id BLOB NOT NULL PRIMARY KEY, sent_to INTEGER NOT NULL) WITHOUT ROWID;"
-    /* The own runs whose output or result files a client has read. */
-    "CREATE TABLE IF NOT EXISTS was_read(id BLOB NOT NULL PRIMARY KEY) WITHOUT ROWID;";
+    /* The own runs whose output or result files a client has read, and when last. */
+    "CREATE TABLE IF NOT EXISTS was_read("
+    " id BLOB NOT NULL PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;";
 
 /* Is the revision d of the job j no longer kept? The parameter is JOB_STORE_REVISIONS - 1. */
 #define REVISION_IS_OLD \
@@ -349,8 +350,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " AND json_valid(r.record) THEN json_extract(r.record, '$.output_bytes') > 0"
         " OR json_extract(r.record, '$.files_bytes') > 0 END" FROM_RUNS
         " WHERE r.id >= ?1 ORDER BY r.id",
-    [JOB_ST_WAS_READ_GET] = "SELECT 1 FROM was_read WHERE id = ?",
-    [JOB_ST_WAS_READ_PUT] = "INSERT OR IGNORE INTO was_read SELECT id FROM run WHERE id = ?",
+    [JOB_ST_WAS_READ_GET] = "SELECT 1 FROM was_read WHERE id = ? AND at > ?",
+    [JOB_ST_WAS_READ_PUT] = "INSERT OR REPLACE INTO was_read SELECT id, ?2 FROM run WHERE id = ?1",
     [JOB_ST_WAS_READ_DELETE] = "DELETE FROM was_read WHERE id = ?",
 #define AMONG(job) " instr(?1, ' ' || " job " || ' ')"
     [JOB_ST_STARTS_LIVE] =

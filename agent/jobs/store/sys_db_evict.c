@@ -386,16 +386,20 @@ static enum job_db_group_state take_group(struct choice *c, struct job_store_gon
     return JOB_DB_GROUP_MAY_GO;
 }
 
-/* A run with a large payload or log can exceed the limit by itself. It stays for some seconds, so
- * that its caller can learn how it ended. */
-static bool is_fresh_and_bulky(struct sys_sqlite_use *u, const struct choice *c)
+/* Some runs stay for a few seconds, so that their callers can learn how they ended: one that has
+ * just been read, and one whose payload or log exceeds half of the limit by itself. */
+static bool awaits_caller(struct sys_sqlite_use *u, const struct choice *c)
 {
     struct ulid id;
 
+    if (c->pool != JOB_DB_KEPT) {
+        return false;
+    }
     memcpy(id.b, sys_sqlite_column(u, ID).p, sizeof id.b);
-    return c->pool == JOB_DB_KEPT && sqlite3_column_int64(u->st, ENDED) > c->how->fresh_after_us &&
-           (uint64_t)sqlite3_column_int64(u->st, BYTES) > c->how->bytes_max / 2 &&
-           !job_db_was_read(c->db, &id);
+    return job_db_was_read(c->db, &id, c->how->read_after_us) ||
+           (sqlite3_column_int64(u->st, ENDED) > c->how->fresh_after_us &&
+            (uint64_t)sqlite3_column_int64(u->st, BYTES) > c->how->bytes_max / 2 &&
+            !job_db_was_read(c->db, &id, -1));
 }
 
 /* Chooses the victim's run in the current row, or notes that it must stay. Returns the bytes that
@@ -409,7 +413,7 @@ static int64_t take_row(struct sys_sqlite_use *u, struct share *v, struct choice
     if (may_go && sqlite3_column_int64(u->st, IS_SPARED) == 0) {
         struct job_store_gone run = { .attempts = (uint32_t)sqlite3_column_int64(u->st, ATTEMPTS) };
         memcpy(run.id.b, id.p, id.n);
-        const enum job_db_group_state state = take_group(c, run, is_fresh_and_bulky(u, c));
+        const enum job_db_group_state state = take_group(c, run, awaits_caller(u, c));
         if (state == JOB_DB_GROUP_MAY_GO) {
             return bytes;
         }

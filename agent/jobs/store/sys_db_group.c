@@ -111,11 +111,12 @@ int job_db_list_group(struct job_db *db, const struct ulid *root, struct job_sto
     return r;
 }
 
-int job_db_note_read(struct job_db *db, const struct ulid *id)
+int job_db_note_read(struct job_db *db, const struct ulid *id, int64_t now_us)
 {
     struct sys_sqlite_use u = use_with_id(db, JOB_ST_WAS_READ_PUT, id);
-    const int r = sys_sqlite_run(&u);
 
+    sys_sqlite_bind_i64(&u, now_us);
+    const int r = sys_sqlite_run(&u);
     if (r != 0 || db->overflows.len == 0 || sqlite3_changes(db->sql.c) == 0) {
         return r;
     }
@@ -126,11 +127,12 @@ int job_db_note_read(struct job_db *db, const struct ulid *id)
     return sys_sqlite_end(&u);
 }
 
-bool job_db_was_read(struct job_db *db, const struct ulid *id)
+bool job_db_was_read(struct job_db *db, const struct ulid *id, int64_t after_us)
 {
     struct sys_sqlite_use u = use_with_id(db, JOB_ST_WAS_READ_GET, id);
-    const bool has_row = sys_sqlite_row(&u);
 
+    sys_sqlite_bind_i64(&u, after_us);
+    const bool has_row = sys_sqlite_row(&u);
     return sys_sqlite_end(&u) == 0 && has_row;
 }
 

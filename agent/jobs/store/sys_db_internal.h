@@ -252,6 +252,7 @@ struct job_db_eviction {
     uint64_t bytes_max;      /* 0: no limit */
     int64_t unread_after_us; /* unread own runs that ended later must stay */
     int64_t fresh_after_us;  /* so must bulky ones, even without a result */
+    int64_t read_after_us;   /* and those that were read later */
     bool is_disk_short;      /* the disk's budget is nearly used up */
 };
 /* If the own runs or the replicas (`pool`) exceed the limit, lists the next runs to delete in
@@ -279,8 +280,9 @@ int job_db_judge_group(struct job_db *db, const struct ulid *root, int64_t unrea
 /* Lists the next runs of the group to delete, and none if it meets an open run. */
 int job_db_list_group(struct job_db *db, const struct ulid *root, struct job_store_gone *gone,
                       size_t limit, size_t *ret_n);
-int job_db_note_read(struct job_db *db, const struct ulid *id);
-bool job_db_was_read(struct job_db *db, const struct ulid *id); /* false on an error */
+int job_db_note_read(struct job_db *db, const struct ulid *id, int64_t now_us);
+/* Was the result read after that time? False on an error. */
+bool job_db_was_read(struct job_db *db, const struct ulid *id, int64_t after_us);
 int job_db_forget_read(struct job_db *db, const struct ulid *id);
 
 /* --- sys_db_counters.c --- */

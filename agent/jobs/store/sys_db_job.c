@@ -451,7 +451,7 @@ static int find_limits(struct job_db *db, int64_t now_us, const struct job_reten
                        struct disk_budget disk, struct job_db_eviction *own,
                        uint64_t *ret_replica_bytes)
 {
-    enum { SHORT_PART = 4, FRESH_MS = 10 * 1000 };
+    enum { SHORT_PART = 4, FRESH_MS = 10 * 1000, READ_MS = 3000 };
     const uint64_t room = disk_budget_compute_room(disk);
     int64_t kept = 0;
     int64_t replicas = 0;
@@ -465,6 +465,7 @@ static int find_limits(struct job_db *db, int64_t now_us, const struct job_reten
     own->unread_after_us = keep->unread_ms != 0 ? before(now_us, keep->unread_ms) : INT64_MAX;
     own->fresh_after_us = keep->unread_ms != 0 ? before(now_us, FRESH_MS) : INT64_MAX;
     own->is_disk_short = room < now / SHORT_PART;
+    own->read_after_us = own->is_disk_short ? INT64_MAX : before(now_us, READ_MS);
     *ret_replica_bytes = compute_pool_limit(keep->bytes, budget, kept);
     return r;
 }

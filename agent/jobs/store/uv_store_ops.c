@@ -694,7 +694,7 @@ static int retain_work(struct job_db *db, struct store_request *q)
     int r = 0;
 
     for (size_t i = 0; r == 0 && i < x->reads_len; i++) {
-        r = job_db_note_read(db, &x->reads[i]);
+        r = job_db_note_read(db, &x->reads[i], q->now_us);
     }
     r = r != 0 ? r
                : job_db_retain(db, q->now_us, &q->keep,
