@@ -20,7 +20,7 @@ import lab_image
 from members import metric
 
 DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
-TRIES = 5
+TRIES = 20  # so that one try has no periodic work of the node beside it, which adds 500 KiB
 
 
 @contextlib.contextmanager
