@@ -122,7 +122,7 @@ static void set_ticket_state(struct lease *l, struct ticket *t, unsigned state)
     l->asking |= shard->asking != 0 ? lease_get_shard_bit(t->job->shard) : 0;
     l->starts -= (t->state & LEASE_LINE_STARTED) != 0;
     l->starts += (state & LEASE_LINE_STARTED) != 0;
-    t->held_ms = (state & ~t->state & LEASE_LINE_HOLDS) != 0 ? l->now_ms : t->held_ms;
+    t->held_ms = (state & ~(unsigned)t->state & LEASE_LINE_HOLDS) != 0 ? l->now_ms : t->held_ms;
     t->state = (uint8_t)state;
 }
 

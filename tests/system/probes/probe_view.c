@@ -352,12 +352,6 @@ static void network(void)
     check(connect(c, (struct sockaddr *)&a, sizeof(a)) < 0 && errno == ENETUNREACH,
           "nothing beyond loopback", "%s", strerror(errno));
     slurp("/proc/net/dev");
-    char *line = text;
-    int interfaces = 0;
-    while ((line = strchr(line, ':')) != NULL) {
-        interfaces++;
-        line++;
-    }
     check(strstr(text, "eth") == NULL && strstr(text, "lo:") != NULL, "only loopback", "%s", text);
     slurp("/proc/net/unix");
     check(strstr(text, "@") == NULL && strstr(text, "/run") == NULL, "no sockets of the host (R17)",
