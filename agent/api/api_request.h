@@ -90,10 +90,10 @@ struct api_hosts {
 void api_hosts_init(struct api_hosts *h, const char *listen, const char *advertise);
 /* Checks the Host header against DNS rebinding. It accepts localhost, the node's own names, and IP
  * literals (of loopback only, unless any_ip is set). */
-bool api_host_ok(const struct api_hosts *h, struct str host);
-/* Returns true if host is in the comma-separated list http.names. Ports are ignored on both
+bool api_host_ok(const struct api_hosts *h, struct str text);
+/* Returns true if the host is in the comma-separated list http.names. Ports are ignored on both
  * sides. */
-bool api_host_named(const char *names, struct str host);
+bool api_host_named(const char *names, struct str text);
 /* Returns true if Origin is http(s)://HOST[:PORT] with the request's Host. "null" is refused. */
 bool api_origin_ok(struct str origin, struct str host);
 

@@ -125,7 +125,7 @@ void node_peer_asks(struct node *n, enum node_ask ask, struct str from, struct s
 /* What the shared table has of that member, as its part of a Status: an object with `nodes` and,
  * while it is alive, the counts that it tells. Asks nobody. false: not all of it is known (it has
  * just come, is of a version that does not tell it, or is no agent or not alive). */
-bool node_member_status(struct node *n, const struct member *m, struct buf *out);
+bool node_member_status(struct node *n, const struct member *p, struct buf *out);
 /* The same for a node of the roster that does not answer: `nodes` only. */
 void node_absent_status(struct node *n, const struct roster_absent *absent, struct buf *out);
 /* Where a member's API is: HOST:PORT. */

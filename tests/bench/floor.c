@@ -187,7 +187,7 @@ static void on_connection(struct server *s)
     message_need(fd >= 0 && fd < CONNS_MAX && c != NULL, "floor: accept");
     c->fd = fd;
     s->conns[fd] = c;
-    watch(s, fd);
+    watch(s, fd); /* NOLINT(clang-analyzer-unix.Malloc): c is in s->conns */
 }
 
 static void on_stored(struct server *s)

@@ -128,7 +128,7 @@ TEST(a_full_outbox_drops_finished_entries_first)
     struct run_outbox o = { .len = 0 };
     struct run_outbox_entry entry = { .kind = RUN_OUTBOX_CALLBACK };
 
-    for (entry.attempt = 1; entry.attempt <= RUN_OUTBOX_MAX + 1; entry.attempt++) {
+    for (entry.attempt = 1; entry.attempt <= (uint16_t)(RUN_OUTBOX_MAX + 1); entry.attempt++) {
         entry.state = entry.attempt == 2 ? RUN_OUTBOX_FAILED : RUN_OUTBOX_WAITING;
         assert_true(run_outbox_add(&o, &entry));
     }

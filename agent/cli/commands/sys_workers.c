@@ -83,7 +83,8 @@ int cli_cmd_workers(struct cli_ctx *ctx)
     if (!stops) {
         AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
         (void)buf_adds(&target, "/v1/workers");
-        cli_target_add(&target, "job", str_starts(str_of(word), "job/") ? word + 4 : word);
+        cli_target_add(&target, "job",
+                       word != NULL && str_starts(str_of(word), "job/") ? word + 4 : word);
         cli_target_add(&target, "node", cli_args_value(a, "on"));
         cli_target_add(&target, "all", cli_args_has(a, "all") ? "1" : NULL);
         return cli_show_items(ctx, buf_cstr(&target), cli_view_workers, "workers");

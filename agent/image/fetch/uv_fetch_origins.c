@@ -129,6 +129,7 @@ struct image_origins *image_origins_relist(const struct image_fetcher *f,
             sources[req.sources_len++].target = targets[i];
         }
     }
+    /* NOLINTNEXTLINE(clang-analyzer-core.StackAddressEscape): the headers are copied */
     return image_origins_new(&req, &fresh) == 0 ? fresh : NULL;
 }
 

@@ -298,7 +298,7 @@ bool image_layer_is_foreign(const struct image_descriptor *d)
            str_starts(t, "application/vnd.docker.image.rootfs.foreign.");
 }
 
-bool image_layer_type_ok(struct str t)
+bool image_layer_type_ok(struct str media_type)
 {
     static const char *const heads[] = {
         "application/vnd.oci.image.layer.v1.tar",
@@ -308,10 +308,10 @@ bool image_layer_type_ok(struct str t)
     };
     static const char *const tails[] = { "", "+gzip", "+zstd", ".gzip", ".zstd" };
     for (size_t i = 0; i < ARRAY_LEN(heads); i++) {
-        if (!str_starts(t, heads[i])) {
+        if (!str_starts(media_type, heads[i])) {
             continue;
         }
-        struct str tail = str_slice(t, strlen(heads[i]), t.n);
+        struct str tail = str_slice(media_type, strlen(heads[i]), media_type.n);
         for (size_t k = 0; k < ARRAY_LEN(tails); k++) {
             if (str_eqs(tail, tails[k])) {
                 return true;

@@ -230,7 +230,7 @@ int sandbox_disk_mount_again(int file, const char *name, struct err *e)
     }
     DIR *d = opendir("sys/block");
     int rc = -ENXIO;
-    for (const char *device; rc == -ENXIO && (device = loop_next(d, path)) != NULL;) {
+    for (const char *device; rc == -ENXIO && d != NULL && (device = loop_next(d, path)) != NULL;) {
         struct loop_info64 info;
         AUTO_FD int loop =
             str_ends(str_of(path), name) ? loop_open(nodes, dirfd(d), device, O_RDONLY) : -1;

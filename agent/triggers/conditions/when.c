@@ -1,6 +1,7 @@
 #include "agent/triggers/conditions/when.h"
 
 #include <errno.h>
+#include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -175,7 +176,7 @@ static uint16_t parse_number(struct parse *p)
         return make_literal(p, value);
     }
     double d = strtod(text, &stop);
-    if (*stop != '\0' || n == 0 || !(d - d == 0)) {
+    if (*stop != '\0' || n == 0 || !isfinite(d)) {
         return fail_parse(p, "not a number");
     }
     value = (struct json){ .type = JSON_REAL, .u.d = d };
