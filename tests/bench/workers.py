@@ -59,7 +59,7 @@ def nodejs(build: pathlib.Path) -> Language:
     files = task(HANDLERS / "once.js", HANDLERS / "sum.js")
     return Language("node", [lambda_images.node_layer(build), files],
                     ["/bin/node", "/var/task/once.js"],
-                    ["/bin/node", "/var/runtime/bin/index.mjs", "/var/task/sum.handler"])
+                    ["/bin/node", "/var/runtime/index.mjs", "sum.handler"])
 
 
 def cpp(build: pathlib.Path) -> Language:

@@ -92,8 +92,9 @@ class Cluster:
         path = self.dir / "image.tar"
         path.write_bytes(tiny_image.busybox_layer("/bin/busybox"))
         listed = subprocess.check_output(["ldd", *self.programs], text=True)
+        cache = "/etc/ld.so.cache"  # leads to libraries outside the loader's default folders
         with tarfile.open(path, "a", dereference=True) as tar:
-            for name in sorted({*self.programs, *re.findall(r"/[^\s:]+", listed)}):
+            for name in sorted({*self.programs, *re.findall(r"/[^\s:]+", listed), cache}):
                 tar.add(name)
             for name, text in self.scripts.items():
                 tiny_image.add(tar, name, text.encode(), 0o755)

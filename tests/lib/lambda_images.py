@@ -22,14 +22,15 @@ import tempfile
 
 import lab_image
 from debian_image import Unavailable
+from npm_packages import find_node
 
 TOP = pathlib.Path(__file__).resolve().parents[2]
 HANDLERS = TOP / "tests" / "system" / "workers"
 PYTHON = "/usr/bin/python3"
 PACKAGES = {
-    "aws-lambda-ric@3.3.0": "fb6cd346ec91301e6a02921e60bea1cc8d73cc7ec301191416b95f7d1295e09a",
-    "node-addon-api@6.1.0": "441ddeef9b009b74f79e840f3e4d469e89a29e1304c573b8f48b355c7d088086"}
-CXX = ["g++", "-std=c++17", "-O1", "-DNDEBUG", "-w", "-fPIC"]
+    "aws-lambda-ric@4.0.2": "28e042f42f6da655e72eef9190e4ab566141d2eccc5408429642a730b10b4646",
+    "node-addon-api@8.9.2": "4cd65698541b19a33f798f1dc25c02c6ed1c9d7749b8824b1a1ccecdd197c8ea"}
+CXX = ["g++", "-std=c++23", "-O1", "-DNDEBUG", "-w", "-fPIC"]
 
 
 # ---- the cache ----
@@ -77,7 +78,7 @@ def download(into):
         archive = into / (package.replace("@", "-") + ".tgz")
         assert hashlib.sha256(archive.read_bytes()).hexdigest() == digest, f"{package} differs"
         unpack(archive, into / package.split("@")[0])
-    unpack(next(into.glob("aws-lambda-ric/deps/aws-lambda-cpp-*.tar.gz")), into / "cpp")
+    unpack(into / "aws-lambda-ric/deps/aws-lambda-cpp.tar.xz", into / "cpp")
 
 
 def unpack(archive, into):
@@ -112,21 +113,25 @@ def cpp_handler(build, source=HANDLERS / "handler.cpp"):
 
 
 def node_addon(build):
-    headers = need("node").parents[1] / "include" / "node"
+    headers = find_node().parents[1] / "include" / "node"
     if not (headers / "node_api.h").exists():
-        raise Unavailable(f"the headers of Node.js are not in {headers} (Debian: libnode-dev)")
+        raise Unavailable(f"the headers of Node.js are not in {headers}")
     sources = library(build)
     return cached(build, "node", (sources.name, run("node", "--version")), lambda into: link(
         sources, "-shared", "-DNAPI_CPP_EXCEPTIONS", f"-I{headers}", f"-I{sources}/node-addon-api",
-        sources / "aws-lambda-ric/src/rapid-client.cc", "-o", into / "addon")) / "addon"
+        sources / "aws-lambda-ric/src/native/rapid-client.cc", "-o", into / "addon")) / "addon"
 
 
 # ---- layers ----
 
 def libraries(*programs):
-    """{path: path} of what these load."""
+    """{path: path} of what these load. Outside its default folders the loader finds a library
+    through its cache, such as the libstdc++ of a GCC that is not Debian's."""
     lines = [line for p in programs for line in run("ldd", p).splitlines()]
-    return {word: word for line in lines for word in line.split() if word.startswith("/")}
+    paths = [word for line in lines for word in line.split() if word.startswith("/")]
+    if not all(path.startswith(("/lib", "/usr/lib")) for path in paths):
+        paths.append("/etc/ld.so.cache")
+    return {path: path for path in paths}
 
 
 def layer_of(files):
@@ -180,14 +185,10 @@ boto3.client("sqs", "us-east-1", aws_access_key_id="none", aws_secret_access_key
 
 
 def node_layer(build):
-    node, addon, client = need("node"), node_addon(build), library(build) / "aws-lambda-ric"
-    # Debian's Node.js keeps some of its built-in modules in files.
-    shared = [f for name in ("cjs-module-lexer", "undici", "acorn", "acorn-walk")
-              for f in pathlib.Path("/usr/share/nodejs", name).rglob("*js") if f.is_file()]
-    return layer_of({"/bin/node": node, **libraries(node, addon), **{f: f for f in shared},
-                     "/var/runtime/bin/index.mjs": client / "bin/index.mjs",
-                     "/var/runtime/dist/index.mjs": client / "dist/index.mjs",
-                     "/var/runtime/dist/rapid-client.node": addon})
+    node, addon, client = find_node(), node_addon(build), library(build) / "aws-lambda-ric"
+    return layer_of({"/bin/node": node, **libraries(node, addon),
+                     "/var/runtime/index.mjs": client / "index.mjs",
+                     "/var/runtime/rapid-client.node": addon})
 
 
 def program_layer(name, program):

@@ -4,6 +4,7 @@
 """
 import fcntl
 import hashlib
+import json
 import pathlib
 import shutil
 import subprocess
@@ -14,6 +15,15 @@ from debian_image import Unavailable
 
 TOP = pathlib.Path(__file__).resolve().parents[2]
 LIST = TOP / "tests" / "package.json"
+
+
+def find_node():
+    """The path of the program `node`, if it is as new as tests/package.json requires."""
+    oldest = int(json.loads(LIST.read_bytes())["engines"]["node"].removeprefix(">="))
+    path = shutil.which("node")
+    if not path or int(subprocess.check_output([path, "--version"])[1:].split(b".")[0]) < oldest:
+        raise Unavailable(f"Node.js {oldest} or later is not on the PATH (see tests/README.md)")
+    return pathlib.Path(path).resolve()
 
 
 def run_npm(folder, *words):
@@ -34,8 +44,7 @@ def install(packages, into):
 def node_modules(packages=LIST):
     """The folder with the packages. Another list gives another folder, and a caller waits for
     whoever installs the same one beside it."""
-    if not shutil.which("node"):
-        raise Unavailable("node is not installed (packaging/deps test)")
+    find_node()
     top = TOP / "build" / "npm"
     top.mkdir(parents=True, exist_ok=True)
     done = top / hashlib.sha256(packages.read_bytes()).hexdigest()[:12]
@@ -51,7 +60,7 @@ def node_modules(packages=LIST):
 
 
 def fetch_archive(spec):
-    """The bytes of a package such as "zod@3.25.76", as a registry serves them."""
+    """The bytes of a package such as "zod@4.7.4", as a registry serves them."""
     done = TOP / "build/npm/archives" / spec.replace("/", "+")
     if not done.exists():
         done.parent.mkdir(parents=True, exist_ok=True)

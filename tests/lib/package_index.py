@@ -14,6 +14,7 @@ import zipfile
 
 import lab_image
 from lambda_images import PYTHON, libraries, need, run
+from npm_packages import find_node
 
 LOGIN = "reader:7f3a9c41d2e8"
 TOKEN = "npm-5b1e07c9aa42"
@@ -156,9 +157,7 @@ def push_python(node, name, with_uv=False):
 
 def pack_node():
     """Layers with node, npm and npx."""
-    program, npm = need("node"), need("npm")
-    # Debian's npm keeps its dependencies beside itself.
-    tree = npm.parents[2 if npm.is_relative_to("/usr/share/nodejs") else 1]
+    program, tree = find_node(), need("npm").parents[1]
     scripts = (lab_image.entry("file", f"bin/{name}",
                                f'#!/bin/sh\nexec node {need(name)} "$@"'.encode(), 0o755)
                for name in ("npm", "npx"))

@@ -5,6 +5,7 @@ import subprocess
 import tempfile
 
 from lambda_images import PYTHON, libraries, need, python_layer, run
+from npm_packages import find_node
 
 HOLD_JAVA = """public class Hold {
     public static void main(String[] args) throws Exception {
@@ -35,11 +36,8 @@ def java():
 
 
 def node():
-    program = need("node")
-    # Debian's Node.js keeps some of its built-in modules in files.
-    shared = [f for name in ("cjs-module-lexer", "undici", "acorn", "acorn-walk")
-              for f in pathlib.Path("/usr/share/nodejs", name).rglob("*js") if f.is_file()]
-    return tar_of({program, *libraries(program), *shared}), [
+    program = find_node()
+    return tar_of({program, *libraries(program)}), [
         str(program), "-e", "console.log(require('fs').readFileSync(0).toString('latin1').length)"]
 
 

@@ -10,6 +10,7 @@ directory of their own.
     node_with_image  the same, with IMAGE
     make_cluster make_cluster(names=("alpha", "beta", "gamma"), **settings): a cluster that has
                  formed, with IMAGE on every node (cluster.py)
+    nodejs       skips the test unless Node.js is there, and new enough
     node_modules the folder with the npm packages of tests/package.json
 """
 import contextlib
@@ -437,6 +438,14 @@ def make_cluster(image_tar):
 def image(shared_node, image_tar):
     shared_node.cli("push", image_tar)
     return IMAGE
+
+
+@pytest.fixture(scope="session")
+def nodejs():
+    try:
+        npm_packages.find_node()
+    except npm_packages.Unavailable as e:
+        pytest.skip(str(e))
 
 
 @pytest.fixture(scope="session")

@@ -99,8 +99,8 @@ def test_a_python_project_with_a_compiled_wheel(real, index, app):
     assert call(real, "py") == "1\n" and len(index.requests) == asked
 
 
-def test_a_node_project(real, index, app):
-    lab_image.push(real, "node:20", [  # without grep, which busybox's own sh would still find
+def test_a_node_project(nodejs, real, index, app):
+    lab_image.push(real, "node:26", [  # without grep, which busybox's own sh would still find
         *package_index.pack_node(), package_index.pack_paths({"/bin/sh": "/bin/dash"}),
         layer(entry("file", "bin/.wh.grep", b""))])
     real.cli("secret", "set", "npmrc",
@@ -112,7 +112,7 @@ def test_a_node_project(real, index, app):
                "libs/own/index.js": "exports.v = 'own'", "node_modules/pad/index.js": "of a Mac",
                "main.sh": "node_modules/.bin/pad; node -p 'require(\"own\").v'; cat package.json"})
     p = real.cli("apply", "-f", write_job(app, "js", {
-        "use": "npm", "services": ["index"], "secrets": {"npmrc": {"at": "~/.npmrc"}}}, "node:20"))
+        "use": "npm", "services": ["index"], "secrets": {"npmrc": {"at": "~/.npmrc"}}}, "node:26"))
     assert b"left out: job.json, node_modules/" in p.stderr and b"agent: warning" not in p.stderr
     assert call(real, "js") == "1.0.0\nown\n" + json.dumps(project)
     made = read_install_layer(real, "js")

@@ -2,7 +2,6 @@
 for registries."""
 import base64
 import os
-import shutil
 import stat
 import struct
 import subprocess
@@ -99,8 +98,7 @@ def test_zips_that_are_refused(iron):
     assert not [f for f in os.listdir(iron.node.data / "spool") if "zip" in f]
 
 
-@pytest.mark.skipif(not shutil.which("node"), reason="node encrypts the payloads")
-def test_encrypted_payloads(node_with_image):
+def test_encrypted_payloads(nodejs, node_with_image):
     def js(script, word, stdin=b""):
         return subprocess.run(["node", "-e", script, word], input=stdin, capture_output=True,
                               check=True).stdout

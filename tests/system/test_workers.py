@@ -83,11 +83,12 @@ def test_an_empty_payload_is_an_empty_object(job):
     assert job(env={"ECHO": "1"}).call(b"").output == b"{}"
 
 
-def test_node_fails_a_payload_that_is_no_json_and_goes_on(job):
+def test_node_fails_a_payload_that_is_no_json_and_is_replaced(job):
+    """AWS's client exits when it cannot parse the payload."""
     j = job("node")
     bad = j.call(b"no JSON")
-    assert bad.end == FAILED and bad["detail"].startswith("SyntaxError: "), bad
-    assert j.call(b"").answer["count"] == 1 and len(j.workers(ended=True)) == 1
+    assert bad.end == FAILED and "SyntaxError: " in bad.log, (bad, bad.log)
+    assert j.call(b"").answer["count"] == 1 and len(j.workers(ended=True)) == 2
 
 
 def test_the_environment(job):
@@ -836,8 +837,10 @@ def leave(node):
     *((kind, kill) for kind in AWS for kill in (faults.kill_agent, faults.kill_launcher)),
     ("python", leave)], ids=lambda word: getattr(word, "__name__", word))
 def test_workers_outlive_the_agent(job, host, kind, kill):
-    """One is idle, one is busy and one is starting."""
-    idle, busy, starting = job(kind), job(kind), job(kind, init={"pause": True})
+    """One is idle, one is busy and one is starting. libcurl repeats a request only on a connection
+    that it has used before, and AWS's Node.js client has a connection for each thread."""
+    idle = job(kind, env={"UV_THREADPOOL_SIZE": "1"})
+    busy, starting = job(kind), job(kind, init={"pause": True})
     worker = idle.call().worker
     runs = [busy.paused(n=1, lines=2)[0], starting.start(n=2)]
     await_pause([host], 2)
@@ -849,6 +852,16 @@ def test_workers_outlive_the_agent(job, host, kind, kill):
     after = idle.call(lines=1)
     assert (after.answer["count"], after["worker"], after.log) == \
         (2, {"id": worker, "run": 2}, "line 0\n")
+
+
+@pytest.mark.parametrize("kill", [faults.kill_agent, faults.kill_launcher])
+def test_an_idle_node_worker_that_exits_in_a_restart_costs_no_run(job, host, kill):
+    """With its default threads the client mostly waits on a new connection, and then exits."""
+    j = job("node")
+    j.call()
+    restart(host, kill)
+    after = j.call(n=2)
+    assert (after.answer["n"], after["attempt"]) == (2, 1)
 
 
 @pytest.mark.parametrize("kind", AWS)

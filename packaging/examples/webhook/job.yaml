@@ -1,5 +1,5 @@
 name: webhook
-code: { from: "node:22", install: npm }
+code: { from: "node:26", install: npm }
 command: [node, src/index.js]
 concurrency: 1
 triggers:

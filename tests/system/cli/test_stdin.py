@@ -154,9 +154,8 @@ def test_ssh(caller):
     ("execFile(agent, args, done).stdin.end('data')", [b"data"]),
     ("execFile(agent, args, done)", None),
     ("execFile(agent, [...args, '--wait'], done)", None)])
-def test_node(caller, call, payloads):
+def test_node(nodejs, caller, call, payloads):
     """Node gives a child a socket as stdin, and execFile() leaves it open."""
-    need("node")
     caller.check(caller.run("node", "-e", """
         const {execFile, execFileSync} = require('child_process');
         const [agent, ...args] = process.env.SUBMIT.split(' ');

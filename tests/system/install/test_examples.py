@@ -55,7 +55,7 @@ def test_the_nightly_report(installed_node, paste, tmp_path):
 
 def test_the_web_hook(installed_node, paste, tmp_path):
     try:
-        installed_node.namespace.add_node("node:22", [npm_packages.fetch_archive("zod@3.25.76")])
+        installed_node.namespace.add_node("node:26", [npm_packages.fetch_archive("zod@4.7.4")])
     except npm_packages.Unavailable as e:
         pytest.skip(str(e))
     shutil.copytree(TOP / "packaging/examples/webhook", tmp_path / "webhook")

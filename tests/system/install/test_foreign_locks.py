@@ -32,11 +32,11 @@ def index():
 
 
 @pytest.fixture(scope="module")
-def node(index, nothing_left):
+def node(nodejs, index, nothing_left):
     node = Node(services__index=index.addr).start()
     try:
         package_index.push_python(node, "python:3")
-        package_index.push_node(node, "node:20")
+        package_index.push_node(node, "node:26")
         yield node
     finally:
         node.close()
@@ -62,7 +62,7 @@ def read_line(p):
 def test_npm_runs_the_tool_of_the_lock(node, index, app, spec, command, files):
     def apply():
         return node.cli("apply", "-f", write_job(app, "js", {
-            "use": "npm", "services": ["index"], "env": env}, "node:20"), check=False)
+            "use": "npm", "services": ["index"], "env": env}, "node:26"), check=False)
 
     def write_manifests(version, **more):
         fill(app, {"own/package.json": json.dumps({
@@ -98,7 +98,7 @@ def test_pnpm_skips_no_build_script_silently(node, index, app):
         fill(app, {"package.json": json.dumps({"dependencies": {"native": "1"}, "pnpm": pnpm})})
         run_in(app, f"npx -y -p {PNPM_10} pnpm install --lockfile-only", env)
         return node.cli("apply", "-f", write_job(app, "native", {
-            "use": "npm", "services": ["index"], "env": env}, "node:20"), check=False)
+            "use": "npm", "services": ["index"], "env": env}, "node:26"), check=False)
     try:
         index.files |= package_index.list_npm_files(f"http://{index.addr}", [
             npm_packages.fetch_archive(PNPM_10), package_index.make_npm_package({
@@ -118,7 +118,7 @@ def test_the_line_for_a_build(node, index, app):
     def apply(**install):
         return node.cli("apply", "-f", write_job(app, "built", {
             "use": "npm", "services": ["index"], **install,
-            "env": {"npm_config_registry": f"http://{index.addr}"}}, "node:20"), check=False)
+            "env": {"npm_config_registry": f"http://{index.addr}"}}, "node:26"), check=False)
     fill(app, {"main.sh": "cat dist/main.js; ls node_modules", "package.json": json.dumps({
         "main": "./dist/main.js", "devDependencies": {"pad": "1"},
         "scripts": {"prepare": "husky", "build": "mkdir dist && pad >dist/main.js"}})})

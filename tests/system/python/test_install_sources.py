@@ -100,12 +100,12 @@ def test_sources_that_pip_has_or_does_not_need_are_accepted(apply_pip, real, ind
     assert p.returncode == 0 and call(real, "py") == "2\n", p
 
 
-def test_npm_gets_local_archives_and_refuses_what_is_outside(real, app):
+def test_npm_gets_local_archives_and_refuses_what_is_outside(nodejs, real, app):
     def apply(dependencies):
         fill(app, {"package.json": json.dumps({"dependencies": dependencies, "workspaces": ["w"],
                                                "devDependencies": {"lint": "file:../shared"}})})
-        return real.cli("apply", "-f", write_job(app, "js", {"use": "npm"}, "node:20"), check=False)
-    package_index.push_node(real, "node:20")
+        return real.cli("apply", "-f", write_job(app, "js", {"use": "npm"}, "node:26"), check=False)
+    package_index.push_node(real, "node:26")
     fill(app.parent, {"shared/package.json": '{"name": "shared"}'})
     fill(app, {"main.sh": "node -p 'require(\"a\").v + require(\"b\").v'",
                "w/package.json": '{"name": "w", "dependencies": {"b": "../vendor/b.tgz"}}',

@@ -1,4 +1,5 @@
 #!/bin/sh
 # It starts the Node.js client as AWS's images do: the only argument names the handler.
 [ $# -eq 1 ] || exit 142
-exec /bin/node /var/runtime/bin/index.mjs "$1"
+export _HANDLER="$1"
+exec /bin/node /var/runtime/index.mjs
