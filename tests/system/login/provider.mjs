@@ -12,7 +12,7 @@ const provider = new Provider(`https://127.0.0.1:${port}`, {
   clients: [{ client_id: "agent", client_secret: "CLIENT_SECRET", redirect_uris: [redirect] }],
   jwks: { keys: [privateKey.export({ format: "jwk" })] },
   cookies: { keys: ["for this test"] },
-  claims: { email: ["email", "email_verified"], groups: ["groups"] },
+  claims: { openid: ["sub", "groups"], email: ["email", "email_verified"] }, // no scope for groups
   conformIdTokenClaims: false,
   features: { devInteractions: { enabled: false } }, // its pages load a font from the internet
   renderError: (ctx, out) => { ctx.body = out; },
@@ -27,7 +27,7 @@ async function interact(request, response) {
     return response.end("<h1>The company</h1><form><input name=user></form>");
   }
   const grant = new provider.Grant({ accountId, clientId: "agent" });
-  grant.addOIDCScope("openid email groups");
+  grant.addOIDCScope("openid email");
   return provider.interactionFinished(request, response,
     { login: { accountId }, consent: { grantId: await grant.save() } });
 }
