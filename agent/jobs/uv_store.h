@@ -354,7 +354,6 @@ int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, s
 
 /* Notes that a client has read the run's output or files. The next job_store_retain() stores it. */
 void job_store_note_read(struct job_store *s, struct ulid id);
-bool job_store_has_unstored_reads(const struct job_store *s);
 
 /* The jobs that hold too much of the disk, in runs that the last job_store_retain() had to keep. */
 enum { JOB_STORE_OVERFLOWS_MAX = 16 };

@@ -182,6 +182,7 @@ void runs_delete_next_expired_runs(struct node *n)
 
 void runs_retention_on_run_ended(struct node *n, const struct run *run)
 {
+    n->runs->retention->busy_ms = loop_now_ms(n->loop);
     n->runs->retention->new_bytes +=
         run->payload_bytes + run->output_bytes + run->log_bytes + run->files_bytes;
     if (n->ready && n->runs->retention->new_bytes >= PASS_BYTES) {
@@ -192,6 +193,7 @@ void runs_retention_on_run_ended(struct node *n, const struct run *run)
 void runs_note_result_read(struct node *n, struct ulid id)
 {
     job_store_note_read(n->store, id);
+    n->runs->retention->busy_ms = loop_now_ms(n->loop); /* the run may go some seconds later */
 }
 
 static void describe_overflow(const struct node *n, const struct job_store_overflow *o,
@@ -329,7 +331,7 @@ static void on_retention_timer(void *arg)
     }
     if (!x->asking && !executor_is_removing(n) &&
         (minute || x->more || now - x->busy_ms < MINUTE_MS ||
-         job_store_has_unstored_reads(n->store) || job_store_get_overflows(n->store)->len != 0)) {
+         job_store_get_overflows(n->store)->len != 0)) {
         request_expired_run_deletion(n);
     }
     if (minute) {

@@ -751,11 +751,6 @@ void job_store_note_read(struct job_store *s, struct ulid id)
     (void)buf_add(&s->reads, &id, sizeof id);
 }
 
-bool job_store_has_unstored_reads(const struct job_store *s)
-{
-    return s->reads.len != 0;
-}
-
 const struct job_store_overflows *job_store_get_overflows(const struct job_store *s)
 {
     return &s->overflows;
