@@ -391,7 +391,8 @@ void cluster_on_member_changed(struct node *n, enum gossip_change change,
     if (m.outdated && m.alive && (known == NULL || !known->alive || !known->outdated)) {
         log_warn(MEMBER_OUTDATED_FORMAT, m.name);
     }
-    if (m.foreign && m.alive && (known == NULL || !known->alive || !known->foreign)) {
+    if (m.foreign && m.alive &&
+        (known == NULL || !known->alive || !known->foreign || known->level != m.level)) {
         log_warn("node '%s' is refused: %s", m.name, member_explain_foreign(&m));
     }
     if (change != GOSSIP_REAPED) {

@@ -86,7 +86,7 @@ static bool may_hide_data(const struct node *n, const struct member *m)
     if (n->cluster->began_alone_with_data && roster_joins_only_others(n)) {
         return true;
     }
-    return n->cluster->is_origin_stored && !m->is_runner &&
+    return n->cluster->is_origin_stored && !m->is_runner && !m->outdated &&
            roster_get_disk_id(n, cluster_hash_node_name(str_of(m->name))) == 0 &&
            cluster_supports_protocol(n, PROTOCOL_0_7);
 }
