@@ -189,9 +189,11 @@ def test_client_breaks_off(reg):
     data = os.urandom(2_000_000)
     where = start(reg, "broken")
     with socket.create_connection(("127.0.0.1", reg.port)) as s:
-        s.sendall(f"PATCH {where} HTTP/1.1\r\nHost: {reg.addr}\r\n"
-                  f"Content-Length: {len(data)}\r\n\r\n".encode()
-                  + data[:1_000_000])
+        s.sendall(f"PATCH {where} HTTP/1.1\r\nHost: {reg.addr}\r\nExpect: 100-continue\r\n"
+                  f"Content-Length: {len(data)}\r\n\r\n".encode())
+        # A node without tokens admits a client by its socket, which has to be open until then.
+        assert s.recv(1000).startswith(b"HTTP/1.1 100 ")
+        s.sendall(data[:1_000_000])
 
     def idle():
         """something came, and the session is idle again"""

@@ -138,7 +138,8 @@ def test_unread_results_stay_and_hold_up_only_their_job(node):
     assert all(exists(node, run) for run in runs)
     assert [len(faults.output(node, run)) for run in runs[:2]] == [20 * MB] * 2
     wait_until("the problem is gone", lambda: "results_fill_disk" not in list_problems(node))
-    assert not exists(node, runs[0]) and exists(node, runs[2])
+    wait_until("the oldest run is deleted", lambda: not exists(node, runs[0]))
+    assert exists(node, runs[2])
     assert submit(node, "out").status == 202
 
 
