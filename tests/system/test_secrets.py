@@ -221,6 +221,17 @@ def test_secrets_are_masked_in_a_workers_log_and_detail(node):
         worker_jobs.restart(node, lambda n: os.kill(n.agent_pid(), signal.SIGKILL))
 
 
+def test_a_worker_from_before_a_restart_masks_the_secrets_that_are_left(node):
+    node.cli("secret", "set", "db", stdin=MARK.encode())
+    node.cli("secret", "set", "gone", stdin=b"a former secret")
+    job = worker_jobs.Job(node, secrets=["gone", "db"])
+    run, _ = job.paused(throw=f"no login with {MARK}")
+    assert node.http("DELETE", "/v1/secrets/gone").status < 300
+    worker_jobs.restart(node, lambda n: os.kill(n.agent_pid(), signal.SIGKILL))
+    ended, = worker_jobs.finish([node], node, run)
+    assert ended["detail"] == "Error: no login with ***"
+
+
 def test_what_no_variable_can_hold(seen):
     seen.cli("secret", "set", "db", stdin=b"a\0b")
     put(seen, "reads", "true", secrets={"db": {"env": "DB"}})

@@ -42,16 +42,21 @@ static void make_mask(struct executor_worker *w, struct str secrets)
     }
 }
 
-/* A worker from before a restart gets the mask of its job's present secrets. */
+/* A worker from before a restart gets the mask of those of its job's secrets that exist now. */
 struct sandbox_mask *executor_worker_get_mask(struct executor_worker *w)
 {
-    AUTO_WIPED struct buf secrets = BUF_INIT(2 * SANDBOX_SECRETS_FILE_MAX);
-    struct err e = { .code = 0 };
+    const struct job *job = w->pool->doc->job;
 
-    if (!w->is_mask_made &&
-        cluster_collect_job_secrets(w->pool->node, w->pool->doc->job, NULL, 0, &secrets, &e) == 0) {
-        make_mask(w, buf_str(&secrets));
+    for (size_t i = 0; !w->is_mask_made && i < job->secrets.n; i++) {
+        AUTO_WIPED struct buf secret = BUF_INIT(2 * CLUSTER_SECRET_MAX);
+        struct str name;
+        const struct str file = job_secret_file(job->secrets.v[i], &name);
+        if (cluster_secret_get(w->pool->node, name, &secret, NULL) == 0 &&
+            sandbox_mask_add(&w->mask, file, buf_str(&secret)) != 0) {
+            base_out_of_memory("the mask of a worker's secrets");
+        }
     }
+    w->is_mask_made = true;
     return w->mask;
 }
 
