@@ -137,9 +137,12 @@ def conditions(world, others):
 
 def outputs(world, others):
     world.red.apply("red-big", **job("head -c 15000000 /dev/zero"))
-    first = [world.red.ended(world.red.submit("red-big"))["id"] for _ in range(3)][0]
+    runs = []
+    for _ in range(3):  # unread results would stay, and the job would be refused
+        runs.append(world.red.ended(world.red.submit("red-big"))["id"])
+        assert len(world.red.http("GET", f"/v1/runs/{runs[-1]}/output").body) == 15000000
     wait_until("retention has made room", lambda: all(
-        world.red.http("GET", f"/v1/runs/{first}", at=at).status == 404 for at in (0, 1)), 60)
+        world.red.http("GET", f"/v1/runs/{runs[0]}", at=at).status == 404 for at in (0, 1)), 60)
     others.go_on()
 
 
