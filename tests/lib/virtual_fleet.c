@@ -6,6 +6,7 @@
 
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
+#include "agent/cluster/uv_fitness.h"
 #include "agent/jobs/uv_store.h"
 #include "common/insist.h"
 #include "common/log.h"
@@ -515,9 +516,24 @@ static void note_disk_gone(const struct virtual_host *h)
     }
 }
 
+/* New machines bring a side that waits no vote, so the operator uses `agent nodes activate`. */
+static void activate_survivors(void)
+{
+    pass_seconds(15);
+    for (struct virtual_host *h = virtual_hosts; h < virtual_hosts + HOSTS; h++) {
+        struct virtual_host *was = virtual_be(h);
+        if (!virtual_node_is_down(h) && !fitness_may_drop_voters(h->node)) {
+            fitness_stop_awaiting_nodes(h->node);
+        }
+        (void)virtual_be(was);
+    }
+}
+
 /* The oldest machine, or all machines of its zone. */
 static void die(bool whole_zone)
 {
+    const uint32_t were_up = count_up();
+    uint32_t killed = 0;
     uint32_t first = 0;
 
     while (virtual_node_is_down(&virtual_hosts[first])) {
@@ -528,7 +544,11 @@ static void die(bool whole_zone)
             power_off(&virtual_hosts[i]);
             note_disk_gone(&virtual_hosts[i]);
             fleet.n->died++;
+            killed++;
         }
+    }
+    if (2 * killed >= were_up) {
+        activate_survivors();
     }
     pass_seconds(REPAIR_AFTER_S + REPAIRED_S);
 }
