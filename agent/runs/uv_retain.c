@@ -193,7 +193,8 @@ void runs_retention_on_run_ended(struct node *n, const struct run *run)
 void runs_note_result_read(struct node *n, struct ulid id)
 {
     job_store_note_read(n->store, id);
-    n->runs->retention->busy_ms = loop_now_ms(n->loop); /* the run may go some seconds later */
+    /* Retention spares the run for a few seconds, and has to look at it again after those. */
+    n->runs->retention->busy_ms = loop_now_ms(n->loop);
 }
 
 static void describe_overflow(const struct node *n, const struct job_store_overflow *o,

@@ -42,7 +42,8 @@ static void make_mask(struct executor_worker *w, struct str secrets)
     }
 }
 
-/* A worker from before a restart gets the mask of those of its job's secrets that exist now. */
+/* A restart of the agent loses the mask of a worker that goes on running. The mask is then made
+ * again from the job's present secrets, leaving out those that have been deleted since. */
 struct sandbox_mask *executor_worker_get_mask(struct executor_worker *w)
 {
     const struct job *job = w->pool->doc->job;

@@ -129,7 +129,8 @@ struct image_origins *image_origins_relist(const struct image_fetcher *f,
             sources[req.sources_len++].target = targets[i];
         }
     }
-    /* NOLINTNEXTLINE(clang-analyzer-core.StackAddressEscape): the headers are copied */
+    /* image_origins_new() copies the headers, so `fresh` does not point into this stack frame. */
+    /* NOLINTNEXTLINE(clang-analyzer-core.StackAddressEscape) */
     return image_origins_new(&req, &fresh) == 0 ? fresh : NULL;
 }
 

@@ -103,7 +103,8 @@ static const char beside[] =
      * confirmed those files (0: none). */
     "CREATE TABLE IF NOT EXISTS large_files("
     " id BLOB NOT NULL PRIMARY KEY, sent_to INTEGER NOT NULL) WITHOUT ROWID;"
-    /* The own runs whose output or result files a client has read, and when last. */
+    /* The own runs whose output or result files a client has read. `at` is the Unix time of the
+     * latest read, in microseconds. */
     "CREATE TABLE IF NOT EXISTS was_read("
     " id BLOB NOT NULL PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;";
 

@@ -252,7 +252,7 @@ struct job_db_eviction {
     uint64_t bytes_max;      /* 0: no limit */
     int64_t unread_after_us; /* unread own runs that ended later must stay */
     int64_t fresh_after_us;  /* so must bulky ones, even without a result */
-    int64_t read_after_us;   /* and those that were read later */
+    int64_t read_after_us;   /* own runs whose result was read later must stay */
     bool is_disk_short;      /* the disk's budget is nearly used up */
 };
 /* If the own runs or the replicas (`pool`) exceed the limit, lists the next runs to delete in
@@ -281,7 +281,7 @@ int job_db_judge_group(struct job_db *db, const struct ulid *root, int64_t unrea
 int job_db_list_group(struct job_db *db, const struct ulid *root, struct job_store_gone *gone,
                       size_t limit, size_t *ret_n);
 int job_db_note_read(struct job_db *db, const struct ulid *id, int64_t now_us);
-/* Was the result read after that time? False on an error. */
+/* Has a client read the run's output or files after after_us? With -1: ever. False on an error. */
 bool job_db_was_read(struct job_db *db, const struct ulid *id, int64_t after_us);
 int job_db_forget_read(struct job_db *db, const struct ulid *id);
 
