@@ -228,6 +228,19 @@ static int row_admit(const struct node *n, const struct change *x, struct err *e
     return base_rows_admit(n, x->caller.prefix, TABLE_JOB, str_of(x->job->name), row.len, e);
 }
 
+static int write_revision(struct change *x, struct err *e)
+{
+    struct node *n = x->query->node;
+    struct job *old = read_current(n, x->job->name);
+    struct trigger_edit edit;
+
+    triggers_begin_edit(n, old, x->job, &edit);
+    const int rc = node_job_write_row(n, x->job, change_step_done, x, e);
+    triggers_end_edit(n, &edit, rc == 0);
+    job_free(old);
+    return rc;
+}
+
 static void on_last_revision(void *arg, int status, uint32_t last_stored)
 {
     struct change *x = arg;
@@ -249,7 +262,7 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
     /* An unchanged document is written too, with its revision. Otherwise an earlier change on the
      * other side of a network split would replace it after the repair. */
     if (status == 0) {
-        status = node_job_write_row(n, x->job, change_step_done, x, &e);
+        status = write_revision(x, &e);
     }
     if (status != 0) {
         refuse_row(q, status, &e);

@@ -1,4 +1,5 @@
 """Sensors: a real mosquitto, and the node's own readings."""
+import contextlib
 import json
 import shutil
 import socket
@@ -36,6 +37,18 @@ class Broker:
     def stop(self):
         self.process.terminate()
         self.process.wait(10)
+
+    @contextlib.contextmanager
+    def hidden(self):
+        """Runs the stopped broker at a port that no node knows."""
+        port, conf = self.port, self.conf.read_text()
+        self.port = free_port()
+        self.conf.write_text(conf.replace(f"listener {port} ", f"listener {self.port} "))
+        self.start()
+        yield
+        self.stop()
+        self.port = port
+        self.conf.write_text(conf)
 
     def read_sessions(self):
         """The broker's database, which has the client ids of its sessions."""

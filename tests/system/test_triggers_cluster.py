@@ -279,6 +279,35 @@ def test_an_edited_topic_keeps_its_session_on_any_node(image_tar, broker):  # no
     assert len(set(re.findall(rb"agent-[0-9a-f]{16}", broker.read_sessions()))) == 1
 
 
+def test_edits_at_changing_nodes_lose_no_kept_message(image_tar, broker):  # noqa: F811
+    """The edits follow each other faster than gossip spreads a row."""
+    def listen(node, topic):
+        put(node, "x", "cat", triggers={"sensors": [{"name": "s", "mqtt": topic}]})
+
+    def count(text):
+        return sum(node.log().count(text) for node in c)
+
+    c = Cluster(mqtt__url=f"mqtt://127.0.0.1:{broker.port}")
+    try:
+        c.whole()
+        for node in c:
+            node.cli("push", image_tar)
+        listen(c["alpha"], "t/#")
+        wait_for(lambda: count(f"{broker.port} for 't/#'"), 20)
+        broker.stop()
+        with broker.hidden():
+            broker.publish("t/1", "kept")
+        for i, node in enumerate(list(c) * 8):
+            listen(node, f"t/{i % 10}/+")
+        listen(c["beta"], "t/+")
+        broker.start()
+        wait_for(lambda: count("has fired"), 20)
+        wait_for(lambda: len(c["alpha"].http("GET", "/v1/table?type=sensor").json()["rows"]) == 1)
+    finally:
+        c.close()
+    assert len(set(re.findall(rb"agent-[0-9a-f]{16}", broker.read_sessions()))) == 1
+
+
 def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa: F811
     c = Cluster(mqtt__url=f"mqtt://127.0.0.1:{broker.port}")
     try:

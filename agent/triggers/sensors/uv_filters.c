@@ -263,9 +263,11 @@ static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_
         const bool may_move =
             update_session_counters(f) || (f->was_connected && !f->counted.connected);
         const uint64_t shared = rendezvous_key(str_of(g->text));
-        const uint64_t number = f->client_number == shared
-                                    ? trigger_choose_client_number(s->node, g)
-                                    : trigger_get_client_number(s->node, g->text);
+        const struct trigger_entry *job = LIST_ITEM(g->refs.next, struct trigger_ref, link)->entry;
+        const uint64_t number =
+            f->client_number == shared
+                ? trigger_choose_client_number(s->node, g->text, job->updated_us)
+                : trigger_get_client_number(s->node, g->text);
         if (own && may_move && number != f->client_number && number != shared) {
             (void)map_remove(&s->mine, str_of(f->text));
             f->stage = SESSION_REPLACED;
@@ -339,65 +341,17 @@ static bool has_mqtt_session(const struct triggers_sensors *s, const char *text)
     return false;
 }
 
-/* Has the change from `before` to `now` brought the group's filter into the cluster? */
-static bool is_new_filter(const struct trigger_group *g, const struct trigger_entry *before,
-                          const struct trigger_entry *now)
+/* An edited filter continues the session of the filter that it replaces. The former filter's
+ * connection would take that session, and so its messages, back. */
+static void close_passed_sessions(struct triggers_sensors *s, const struct trigger_entry *before)
 {
-    bool is_new = true;
-
     for (size_t i = 0; before != NULL && i < before->set->sensors_len; i++) {
-        is_new = is_new && strcmp(before->set->sensors[i].mqtt, g->text) != 0;
-    }
-    LIST_EACH (l, &g->refs) {
-        is_new =
-            is_new && strcmp(LIST_ITEM(l, struct trigger_ref, link)->entry->name, now->name) == 0;
-    }
-    return is_new;
-}
-
-/* Is sensor i the first of the set that has its filter? */
-static bool is_first_with_filter(const struct trigger_set *set, size_t i)
-{
-    size_t first = 0;
-
-    while (strcmp(set->sensors[first].mqtt, set->sensors[i].mqtt) != 0) {
-        first++;
-    }
-    return first == i;
-}
-
-/* Returns the filter that sensor i of `now` had before, if no sensor has that filter any
- * more; or NULL. A session has at most one successor. */
-static const char *find_replaced_filter(const struct node *n, const struct trigger_entry *before,
-                                        const struct trigger_entry *now, size_t i)
-{
-    for (size_t k = 0; before != NULL && k < before->set->sensors_len; k++) {
-        const struct trigger_sensor_def *old = &before->set->sensors[k];
-        if (strcmp(old->common.id, now->set->sensors[i].common.id) == 0 && old->mqtt[0] != '\0' &&
-            is_first_with_filter(before->set, k) && is_first_with_filter(now->set, i) &&
-            triggers_find_group(n, TRIGGER_SENSORS, true, old->mqtt) == NULL) {
-            return old->mqtt;
+        struct filter *f = map_get(&s->mine, str_of(before->set->sensors[i].mqtt));
+        if (f != NULL && trigger_is_session_passed_on(s->node, f->text, f->client_number)) {
+            (void)map_remove(&s->mine, str_of(f->text));
+            log_info("no longer subscribed to '%s': an edited filter has its session", f->text);
+            trigger_close_mqtt_session(f);
         }
-    }
-    return NULL;
-}
-
-/* An edited filter continues the session of the filter that it replaces, which has the messages
- * that were not read yet. Both filters' owners write that down, since either may be the first to
- * learn of the edit. */
-static void pass_session_on(struct triggers_sensors *s, const char *from, const char *to,
-                            bool owns_successor)
-{
-    struct filter *f = map_get(&s->mine, str_of(from));
-    const bool has_session = f != NULL && f->client_number != rendezvous_key(str_of(from));
-
-    if (has_session) {
-        (void)map_remove(&s->mine, str_of(from));
-        log_info("no longer subscribed to '%s': its session goes on with '%s'", from, to);
-        trigger_close_mqtt_session(f);
-    }
-    if (has_session || owns_successor) {
-        trigger_move_client_number(s->node, from, to);
     }
 }
 
@@ -408,6 +362,7 @@ void trigger_subscribe_to_new_filters(struct triggers_sensors *s,
     struct node *n = s->node;
     uint32_t ids[MEMBERS_MAX];
 
+    close_passed_sessions(s, before);
     if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
         !fitness_is_active(n) || n->settings.mqtt.url[0] == '\0') {
         return;
@@ -416,21 +371,8 @@ void trigger_subscribe_to_new_filters(struct triggers_sensors *s,
         trigger_keep_members_with_broker(n, ids, member_list_schedulable_ids(n, ids, MEMBERS_MAX));
     for (size_t i = 0; i < now->set->sensors_len; i++) {
         const char *filter = now->set->sensors[i].mqtt;
-        if (filter[0] == '\0') {
-            continue;
-        }
-        const struct trigger_group *g = triggers_find_group(n, TRIGGER_SENSORS, true, filter);
-        const bool is_new = is_new_filter(g, before, now);
-        const bool is_owner = trigger_owns_topic_filter(filter, n, ids, len);
-        const char *replaced = is_new ? find_replaced_filter(n, before, now, i) : NULL;
-        if (replaced != NULL) {
-            pass_session_on(s, replaced, filter, is_owner);
-        }
-        if (is_new && is_owner) {
-            trigger_store_client_number(n, filter, trigger_choose_client_number(n, g));
-        }
-        if (!has_mqtt_session(s, filter)) {
-            subscribe_if_owner(s, g, ids, len);
+        if (filter[0] != '\0' && !has_mqtt_session(s, filter)) {
+            subscribe_if_owner(s, triggers_find_group(n, TRIGGER_SENSORS, true, filter), ids, len);
         }
     }
 }
