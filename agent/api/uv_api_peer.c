@@ -19,6 +19,7 @@
  *   POST /v1/peer/steps|pipeline               a pipeline's records; commands to their owners
  *   POST /v1/peer/claim                        which run has this idempotency key?
  *   POST /v1/peer/adopt|lacking|recheck        runs that change their owner (agent/runs/replicas)
+ *   POST /v1/peer/evicted                      runs that retention has deleted for their size
  *   POST /v1/peer/lease                        member to coordinator: permits, as bytes
  *   POST /v1/peer/audit                        from a leaving node: a chunk of its audit trail
  *   GET  /v1/peer/keyring                      a managed cluster's keys, for any node certificate
@@ -57,6 +58,7 @@ static const struct {
     { "adopt", NODE_ASK_ADOPT },
     { "lacking", NODE_ASK_LACKING },
     { "recheck", NODE_ASK_RECHECK },
+    { "evicted", NODE_ASK_EVICTED },
     { "hold", NODE_ASK_HOLD },
     { "steps", NODE_ASK_STEPS },
     { "pipeline", NODE_ASK_PIPELINE },

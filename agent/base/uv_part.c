@@ -68,6 +68,7 @@ static struct job_retention retention_of(const struct settings_store *s)
     return (struct job_retention){ .age_ms = s->retention_ms,
                                    .failed_ms = s->retention_failed_ms,
                                    .bytes = s->retention_bytes,
+                                   .copies = s->replicas,
                                    .unread_ms = UNREAD_MS };
 }
 

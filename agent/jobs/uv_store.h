@@ -58,6 +58,7 @@ struct job_retention {
     /* The limit on the payloads, outputs and logs of all ended runs together. The oldest runs are
      * deleted first, whatever their state. 0: only the disk's budget limits them. */
     uint64_t bytes;
+    uint64_t copies;      /* store.replicas: replicas may take so many times `bytes` */
     uint64_t unread_ms;   /* those limits spare a result that nobody has read for this long */
     uint64_t expired_max; /* for tests; 0: JOB_STORE_EXPIRED_MAX */
 };
@@ -400,7 +401,8 @@ struct job_store_counters {
     uint64_t commit_us;   /* total time spent in COMMIT */
     uint64_t commit_max_us;
     uint64_t excess_bytes; /* of own runs, which retention last had to keep beyond its limit */
-    uint64_t dropped_keys; /* tombstones of keys that went early, at JOB_STORE_EXPIRED_MAX */
+    uint64_t replica_room_bytes; /* what retention last found to fit for further replicas */
+    uint64_t dropped_keys;       /* tombstones of keys that went early, at JOB_STORE_EXPIRED_MAX */
     size_t pending;
 };
 void job_store_counters(const struct job_store *s, struct job_store_counters *ret);

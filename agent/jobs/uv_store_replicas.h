@@ -7,7 +7,7 @@
 #include "agent/jobs/replica_hash.h"
 #include "agent/jobs/uv_store.h"
 
-enum { JOB_PLACEMENTS_MAX = 512, JOB_REPLICA_HASHES_MAX = 512 };
+enum { JOB_PLACEMENTS_MAX = 512, JOB_REPLICA_HASHES_MAX = 512, JOB_EVICTIONS_MAX = 128 };
 
 /* The nodes that keep one ended run. It is read from the run's index row, so no record is parsed.
  */
@@ -68,6 +68,27 @@ int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_di
 /* Forgets that the node has confirmed replicas of this node's ended runs. */
 int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint32_t node,
                                   job_store_done_fn *fn, void *arg);
+
+/* Runs that retention has deleted for their size on one of two nodes: the owner, or a replica node.
+ */
+struct job_evictions {
+    uint32_t node; /* the other node */
+    size_t len;
+    struct ulid v[JOB_EVICTIONS_MAX];
+    /* Set by job_store_apply_evictions(): more than the size of the largest own run that has lost a
+     * replica; 0 if none has. */
+    uint64_t lacking_bytes;
+};
+/* Reads this node's evictions that the first node from page->node on has not heard of. The store
+ * keeps those, also over a restart, until they are forgotten or older than any run. */
+int job_store_list_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
+                             job_store_done_fn *fn, void *arg);
+int job_store_forget_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
+                               job_store_done_fn *fn, void *arg);
+/* Applies the evictions of page->node: own runs no longer list it as a replica node, and the
+ * replicas of its runs are deleted. fn gets those replicas, as from job_store_retain(). */
+int job_store_apply_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
+                              int64_t now_us, job_store_gone_fn *fn, void *arg);
 
 struct job_replica_hashes {
     uint32_t owner;

@@ -108,6 +108,7 @@ enum node_ask {
     NODE_ASK_LACKING,   /* how many of your runs lack a replica now that we leave? */
     NODE_ASK_JOB_LOCK,  /* may we change this job's document now? */
     NODE_ASK_RECHECK,   /* we adopted ended runs of yours while you were away */
+    NODE_ASK_EVICTED,   /* our retention has deleted these runs for their size */
     NODE_ASK_CLAIM,     /* a key for the whole cluster */
     NODE_ASK_LEASE,     /* these are our tickets: which get a permit? (agent/lease/lease_wire.h) */
     NODE_ASK_ROOM,      /* keep what becomes free for this run */

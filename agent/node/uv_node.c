@@ -168,6 +168,7 @@ static const struct {
     [NODE_ASK_LACKING] = { runs_serve_missing_replica_count, false },
     [NODE_ASK_JOB_LOCK] = { node_asked_for_job_lock, true },
     [NODE_ASK_RECHECK] = { runs_serve_replica_recheck, true },
+    [NODE_ASK_EVICTED] = { runs_serve_evictions, false },
     [NODE_ASK_CLAIM] = { runs_serve_key_claim, true },
     [NODE_ASK_LEASE] = { runs_serve_permit_report, false },
     [NODE_ASK_PROBLEMS] = { node_asked_for_problems, false },

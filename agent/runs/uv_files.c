@@ -80,7 +80,7 @@ static bool has_room_for_file(const struct node *n, uint64_t bytes, uint64_t par
 enum answer_code runs_check_replica_upload(struct node *n, struct str file, uint64_t bytes,
                                            struct answer_error *ret)
 {
-    /* Retention may delete a larger result's replica at once, and the owner would not know. */
+    /* Retention may delete a larger result's replica at once. */
     enum { KEPT_PART = 3 };
     const struct settings *s = &n->settings;
     bool payload = str_eqs(file, "payload");

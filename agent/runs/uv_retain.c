@@ -7,6 +7,7 @@
 
 #include "agent/base/files.h"
 #include "agent/base/problem.h"
+#include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/uv_claim.h"
 #include "common/sys/sys.h"
 
@@ -131,21 +132,30 @@ static void count_dropped_keys(struct node *n, uint64_t total)
     }
 }
 
+void runs_retention_clean_up(struct node *n, const struct job_store_gone *gone, size_t len)
+{
+    char id[ULID_TEXT_CAP];
+
+    for (size_t i = 0; i < len; i++) { /* a new tombstone is not at its arbiters yet */
+        runs_mark_key_for_move(n, JOB_STORE_EXPIRED, str_of(base_id_text(gone[i].id, id)));
+    }
+    runs_retention_remove_files(n, gone, len);
+}
+
 static void on_runs_deleted(void *arg, int status, const struct job_store_gone *gone, size_t len,
                             bool more)
 {
     struct node *n = arg;
     struct job_store_counters counters;
-    char id[ULID_TEXT_CAP];
 
     n->runs->retention->asking = false;
     if (status != 0) {
         return;
     }
-    for (size_t i = 0; i < len; i++) { /* a new tombstone is not at its arbiters yet */
-        runs_mark_key_for_move(n, JOB_STORE_EXPIRED, str_of(base_id_text(gone[i].id, id)));
+    runs_retention_clean_up(n, gone, len);
+    if (len != 0) {
+        runs_send_evictions_soon(n);
     }
-    runs_retention_remove_files(n, gone, len);
     job_store_counters(n->store, &counters);
     n->runs->retention->commits = counters.commits;
     n->runs->retention->more = more;

@@ -344,6 +344,7 @@ void runs_serve_run_location(struct node *n, struct query *q, struct str from, s
 void runs_serve_adoption_request(struct node *n, struct query *q, struct str from, struct str body);
 void runs_serve_missing_replica_count(struct node *n, struct query *q, struct str from,
                                       struct str body);
+void runs_serve_evictions(struct node *n, struct query *q, struct str from, struct str body);
 void runs_serve_replica_recheck(struct node *n, struct query *q, struct str from, struct str body);
 void runs_serve_key_claim(struct node *n, struct query *q, struct str from, struct str body);
 void runs_serve_permit_report(struct node *n, struct query *q, struct str from, struct str body);
@@ -404,5 +405,6 @@ struct problem_sink;
 void runs_note_result_read(struct node *n, struct ulid id);
 /* Reports it if this node keeps more ended runs than its limits allow. */
 void runs_report_retention_over_limit(struct node *n, const struct problem_sink *sink);
+void runs_report_nodes_without_room(struct node *n, const struct problem_sink *sink);
 
 #endif

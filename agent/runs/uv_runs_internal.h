@@ -378,6 +378,8 @@ enum { RUNS_OVERFLOW_TEXT_CAP = 448 };
 bool runs_find_overflow(const struct node *n, const char *job, bool is_of_batch,
                         char why[RUNS_OVERFLOW_TEXT_CAP]);
 void runs_retention_remove_files(struct node *n, const struct job_store_gone *gone, size_t len);
+/* The same for runs that retention has deleted, whose idempotency keys may still hold. */
+void runs_retention_clean_up(struct node *n, const struct job_store_gone *gone, size_t len);
 /* Removes the files of a replica that the store has dropped. */
 void runs_retention_drop_replica(struct node *n, const struct run *run);
 

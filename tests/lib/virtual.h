@@ -39,6 +39,7 @@ struct virtual_host {
     char name[16];      /* "n7" */
     bool is_runner;     /* node.role at its next start */
     const char *labels; /* node.labels at its next start; NULL: those of the cluster's settings */
+    uint64_t retention_bytes; /* store.retention_bytes; 0: that of the cluster's settings */
     struct node *node;
     struct gossip_shell *gossip; /* NULL once the process is ending */
     struct loop loop;

@@ -184,6 +184,9 @@ static const struct settings *settings_of(const struct virtual_host *h, bool ful
 
     s = all.opt.settings;
     s.store.min_free_bytes = full ? UINT64_MAX : 0;
+    if (h->retention_bytes != 0) {
+        s.store.retention_bytes = h->retention_bytes;
+    }
     s.node.role = h->is_runner ? SETTINGS_ROLE_RUNNER : SETTINGS_ROLE_FULL;
     (void)str_copy(s.node.name, sizeof s.node.name, str_of(h->name));
     (void)snprintf(s.node.data_dir, sizeof s.node.data_dir, "%s/%s", all.dir, h->name);

@@ -290,6 +290,7 @@ static void ask(struct exchange *x, struct str what)
         [NODE_ASK_JOB_LOCK] = "job-lock",
         [NODE_ASK_WORK] = "work",
         [NODE_ASK_RECHECK] = "recheck",
+        [NODE_ASK_EVICTED] = "evicted",
         [NODE_ASK_CLAIM] = "claim",
         [NODE_ASK_LEASE] = "lease",
         [NODE_ASK_ROOM] = "room",

@@ -106,7 +106,10 @@ static const char beside[] =
     /* The own runs whose output or result files a client has read. `at` is the Unix time of the
      * latest read, in microseconds. */
     "CREATE TABLE IF NOT EXISTS was_read("
-    " id BLOB NOT NULL PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;";
+    " id BLOB NOT NULL PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;"
+    /* `node` has yet to hear that retention deleted this run or replica (sys_db_evicted.c). */
+    "CREATE TABLE IF NOT EXISTS evicted(node INTEGER NOT NULL, id BLOB NOT NULL,"
+    " at INTEGER NOT NULL, PRIMARY KEY(node, id)) WITHOUT ROWID;";
 
 /* Is the revision d of the job j no longer kept? The parameter is JOB_STORE_REVISIONS - 1. */
 #define REVISION_IS_OLD \
@@ -127,15 +130,19 @@ static const char beside[] =
 #define HAS_FAILED " IN ('failed','timed_out','lost')"
 /* Does the index row k belong to a pipeline of which retention by age still keeps a run? The
  * parameters 2 and 3 are the cutoffs for all runs, and for failed runs. */
-#define PIPELINE_IS_KEPT \
-    "EXISTS (SELECT 1 FROM step s JOIN run m ON m.id IN (s.id, s.root) WHERE s.root = coalesce(" \
-    "(SELECT root FROM step WHERE id = coalesce(k.batch, k.id)), k.batch, k.id)" \
-    " AND (m.ended > ?2 OR m.ended > ?3 AND m.state" HAS_FAILED "))"
+#define PIPELINE_HAS_KEPT_RUN(runs, state) \
+    "EXISTS (SELECT 1 FROM step s JOIN " runs " m ON m.id IN (s.id, s.root) WHERE s.root = " \
+    "coalesce((SELECT root FROM step WHERE id = coalesce(k.batch, k.id)), k.batch, k.id)" \
+    " AND (m.ended > ?2 OR m.ended > ?3 AND " state HAS_FAILED "))"
+#define PIPELINE_IS_KEPT PIPELINE_HAS_KEPT_RUN("run", "m.state")
+#define REPLICA_PIPELINE_IS_KEPT \
+    PIPELINE_HAS_KEPT_RUN("copy", "(SELECT state FROM card WHERE owner = m.owner AND id = m.id)")
 /* The idempotency keys k whose run r, or its tombstone t or x, is in the store. */
 #define FROM_KEYS \
     " FROM request_key k LEFT JOIN run r ON r.id = k.run LEFT JOIN tombstone t ON t.id = k.run" \
     " LEFT JOIN expired x ON x.id = k.run WHERE coalesce(r.id, t.id, x.id) IS NOT NULL"
 #define FROM_RUNS " FROM run r LEFT JOIN card k ON k.owner = 0 AND k.id = r.id"
+#define FROM_REPLICAS " FROM copy c LEFT JOIN card k ON k.owner = c.owner AND k.id = c.id"
 
 static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_READ_BEGIN] = "BEGIN",
@@ -174,6 +181,10 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " AND ended > 0 AND ended <= ?2"
         " AND r.state NOT" HAS_FAILED " AND outbox != 2"
         " AND NOT " IS_SPARED " AND NOT " PIPELINE_IS_KEPT " ORDER BY ended LIMIT ?4",
+    [JOB_ST_REPLICA_OLD_GOOD] =
+        "SELECT c.id, 0" FROM_REPLICAS " WHERE c.ended > ?1 AND c.ended > 0 AND c.ended <= ?2"
+        " AND k.state NOT" HAS_FAILED " AND c.outbox != 2 AND NOT " IS_SPARED
+        " AND NOT " REPLICA_PIPELINE_IS_KEPT " ORDER BY c.ended LIMIT ?4",
     [JOB_ST_PIPELINE_IS_KEPT] =
         "SELECT 1 FROM card k WHERE k.owner = 0 AND k.id = ?1 AND " PIPELINE_IS_KEPT,
     [JOB_ST_ATTEMPT_PUT] = "INSERT OR REPLACE INTO run_attempt(id, attempt, record) VALUES(?,?,?)",
@@ -243,9 +254,9 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_RUN_ENDED] =
         "SELECT r.id, ended, bytes, attempt, r.job, outbox != 2," IS_SPARED FROM_RUNS
         " WHERE ended > ? AND ended > 0 ORDER BY ended",
-    [JOB_ST_REPLICA_ENDED] = "SELECT c.id, c.ended, c.bytes, 0, k.job, c.outbox != 2," IS_SPARED
-                             " FROM copy c LEFT JOIN card k ON k.owner = c.owner AND k.id = c.id"
-                             " WHERE c.ended > ? AND c.ended > 0 ORDER BY c.ended",
+    [JOB_ST_REPLICA_ENDED] =
+        "SELECT c.id, c.ended, c.bytes, 0, k.job, c.outbox != 2," IS_SPARED FROM_REPLICAS
+        " WHERE c.ended > ? AND c.ended > 0 ORDER BY c.ended",
     [JOB_ST_REPLICAS] =
         "SELECT record, id FROM copy WHERE ended = 0 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_REPLICAS_ALL] = "SELECT record FROM copy WHERE ended = 0 AND (owner, id) > (?, ?)"
@@ -351,6 +362,11 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " AND json_valid(r.record) THEN json_extract(r.record, '$.output_bytes') > 0"
         " OR json_extract(r.record, '$.files_bytes') > 0 END" FROM_RUNS
         " WHERE r.id >= ?1 ORDER BY r.id",
+    [JOB_ST_EVICTED_PUT] = "INSERT OR REPLACE INTO evicted VALUES(?,?,?)",
+    [JOB_ST_EVICTED_LIST] = "SELECT node, id FROM evicted"
+                            " WHERE node = (SELECT min(node) FROM evicted WHERE node >= ?)",
+    [JOB_ST_EVICTED_DELETE] = "DELETE FROM evicted WHERE node = ? AND id = ?",
+    [JOB_ST_EVICTED_OLD] = "DELETE FROM evicted WHERE at < ?",
     [JOB_ST_WAS_READ_GET] = "SELECT 1 FROM was_read WHERE id = ? AND at > ?",
     [JOB_ST_WAS_READ_PUT] = "INSERT OR REPLACE INTO was_read SELECT id, ?2 FROM run WHERE id = ?1",
     [JOB_ST_WAS_READ_DELETE] = "DELETE FROM was_read WHERE id = ?",

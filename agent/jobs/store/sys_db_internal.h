@@ -59,6 +59,7 @@ enum job_db_statement {
     JOB_ST_INDEX_ROW_OWNER,
     JOB_ST_RUN_DELETE,
     JOB_ST_RUN_OLD_GOOD,
+    JOB_ST_REPLICA_OLD_GOOD,
     JOB_ST_PIPELINE_IS_KEPT,
     JOB_ST_ATTEMPT_PUT,
     JOB_ST_ATTEMPTS,
@@ -150,6 +151,10 @@ enum job_db_statement {
     JOB_ST_GROUP_ROOT,
     JOB_ST_GROUP_UNITS,
     JOB_ST_GROUP_UNIT_RUNS,
+    JOB_ST_EVICTED_PUT,
+    JOB_ST_EVICTED_LIST,
+    JOB_ST_EVICTED_DELETE,
+    JOB_ST_EVICTED_OLD,
     JOB_ST_WAS_READ_GET,
     JOB_ST_WAS_READ_PUT,
     JOB_ST_WAS_READ_DELETE,
@@ -192,14 +197,15 @@ struct job_db {
     int64_t totals[JOB_DB_TOTALS];
     uint64_t counted; /* number of counter changes since opening, for job_db_changes() */
     /* State of retention (sys_db_job.c). */
-    int64_t rest_us;   /* when old revisions, deleted jobs and empty counters were last purged */
-    int64_t passed_us; /* all remaining runs that ended before this time failed or are spared */
-    bool has_shrunk;   /* pages were freed, so the next checkpoint shortens the file */
-    bool has_deleted;  /* the write-ahead log may hold data of a run that a user has deleted */
+    int64_t rest_us; /* when old revisions, deleted jobs and empty counters were last purged */
+    /* all remaining runs that ended before this time failed or are spared */
+    int64_t passed_us[JOB_DB_TOTALS];
+    bool has_shrunk;  /* pages were freed, so the next checkpoint shortens the file */
+    bool has_deleted; /* the write-ahead log may hold data of a run that a user has deleted */
     /* Up to this time job_db_find_oldest() skips spared runs, until job_db_shares_rewind(). */
     int64_t spared_us[JOB_DB_TOTALS];
-    uint64_t excess_bytes; /* see job_store_counters */
-    uint64_t dropped_keys; /* by the last job_db_trim_expired_runs() */
+    uint64_t excess_bytes, replica_room_bytes; /* see job_store_counters */
+    uint64_t dropped_keys;                     /* by the last job_db_trim_expired_runs() */
     struct job_store_overflows overflows;
     /* The root of the group whose deletion has begun, if is_deleting_group. */
     struct ulid deleted_group;
@@ -402,9 +408,21 @@ int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);
 int job_db_keys(struct job_db *db, enum job_db_statement which, struct str after, int64_t now_us,
                 struct buf *out);
 int job_db_read_key(struct job_db *db, const struct ulid *run, int64_t created_us, struct buf *out);
-int job_db_retain_replicas(struct job_db *db, int64_t now_us, int64_t cutoff_us, uint64_t bytes,
-                           struct str tenants, struct job_store_gone *gone, size_t limit,
-                           size_t *ret_n);
+int64_t job_db_count_replica_bytes(const struct run *r);
+/* Deletes the replicas, and fills in their attempts. Keys that still hold get tombstones. */
+int job_db_expire_replicas(struct job_db *db, struct job_store_gone *gone, size_t n,
+                           int64_t now_us);
+
+/* --- sys_db_evicted.c --- */
+
+/* Call it before these runs or replicas are deleted. */
+int job_db_note_evictions(struct job_db *db, enum job_db_total_name pool,
+                          const struct job_store_gone *gone, size_t n, int64_t now_us);
+int job_db_list_evictions(struct job_db *db, struct job_evictions *page);
+int job_db_forget_evictions(struct job_db *db, const struct job_evictions *page);
+/* `gone` has room for page->len replicas. */
+int job_db_apply_evictions(struct job_db *db, struct job_evictions *page, int64_t now_us,
+                           struct job_store_gone *gone, size_t *ret_n);
 
 /* --- sys_db_placement.c: uv_store_replicas.h describes these operations --- */
 

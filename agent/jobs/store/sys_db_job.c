@@ -298,17 +298,18 @@ static int take_old(struct sys_sqlite_use *u, struct job_store_gone *gone, size_
 
 /* Finds runs to delete: first the oldest of any state, then newer expired runs that did not fail.
  * Failed runs that stay are scanned only once a minute, because there may be many. */
-static int find_old(struct job_db *db, const struct old *o, struct job_store_gone *gone,
-                    size_t limit, size_t *ret_n, bool *ret_more)
+static int find_old(struct job_db *db, enum job_db_total_name pool, const struct old *o,
+                    struct job_store_gone *gone, size_t limit, size_t *ret_n, bool *ret_more)
 {
-    int64_t from = o->failed > db->passed_us ? o->failed : db->passed_us;
+    int64_t from = o->failed > db->passed_us[pool] ? o->failed : db->passed_us[pool];
 
-    int r = job_db_find_oldest(db, JOB_DB_KEPT, o->failed, gone, limit, ret_n);
+    int r = job_db_find_oldest(db, pool, o->failed, gone, limit, ret_n);
     *ret_more = *ret_n != 0;
     if (r != 0 || *ret_n != 0 || from >= o->cutoff) {
         return r;
     }
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_RUN_OLD_GOOD);
+    struct sys_sqlite_use u = sys_sqlite_use(
+        &db->sql, pool == JOB_DB_KEPT ? JOB_ST_RUN_OLD_GOOD : JOB_ST_REPLICA_OLD_GOOD);
     sys_sqlite_bind_i64(&u, from);
     sys_sqlite_bind_i64(&u, o->cutoff);
     sys_sqlite_bind_i64(&u, o->failed);
@@ -316,18 +317,23 @@ static int find_old(struct job_db *db, const struct old *o, struct job_store_gon
     r = take_old(&u, gone, limit, ret_n);
     *ret_more = *ret_n == limit;
     if (r == 0 && !*ret_more) {
-        db->passed_us = o->cutoff;
+        db->passed_us[pool] = o->cutoff;
     }
     return r;
 }
 
-static int delete_rest(struct job_db *db, int64_t now_us)
+static int delete_rest(struct job_db *db, int64_t now_us, const struct old *old)
 {
     struct sys_sqlite_use u;
     int r = job_db_settle(db);
 
     if (r == 0) {
         u = sys_sqlite_use(&db->sql, JOB_ST_COUNT_EMPTY);
+        r = sys_sqlite_run(&u);
+    }
+    if (r == 0) { /* by now the other node has deleted those runs for their age */
+        u = sys_sqlite_use(&db->sql, JOB_ST_EVICTED_OLD);
+        sys_sqlite_bind_i64(&u, old->failed);
         r = sys_sqlite_run(&u);
     }
     /* This comes first, so that job_db_list_gone_jobs() has every job for at least one pass. */
@@ -342,7 +348,7 @@ static int delete_rest(struct job_db *db, int64_t now_us)
         r = sys_sqlite_run(&u);
         db->rest_us = r == 0 && sqlite3_changes(db->sql.c) < REST_MANY ? now_us : 0;
     }
-    db->passed_us = 0;
+    memset(db->passed_us, 0, sizeof db->passed_us);
     job_db_shares_rewind(db);
     return r;
 }
@@ -399,6 +405,43 @@ static int delete_runs(struct job_db *db, const struct job_store_gone *gone, siz
         r = job_db_note_expired_run(db, JOB_ST_RUN_GET, &gone[i].id, now_us);
         r = r != 0 ? r : job_db_delete_run(db, &gone[i].id);
     }
+    return r;
+}
+
+/* Deletes own runs or replicas: first for their age, then for their size. */
+static int retain_pool(struct job_db *db, enum job_db_total_name pool, int64_t now_us,
+                       const struct old *old, const struct job_db_eviction *how,
+                       struct job_store_gone *gone, size_t limit, size_t *ret_n, bool *ret_more)
+{
+    size_t n = 0;
+    size_t found = 0;
+    bool more = false;
+    int r = limit != 0 ? find_old(db, pool, old, gone, limit, &found, &more) : 0;
+
+    while (r == 0) {
+        r = pool == JOB_DB_KEPT ? delete_runs(db, gone + n, found, now_us)
+                                : job_db_expire_replicas(db, gone + n, found, now_us);
+        n += found;
+        r = r != 0 ? r : job_db_evict(db, pool, how, gone + n, limit - n, &found);
+        if (r != 0 || found == 0) {
+            break;
+        }
+        r = job_db_note_evictions(db, pool, gone + n, found, now_us);
+    }
+    *ret_n = n;
+    *ret_more = *ret_more || more;
+    return r;
+}
+
+/* Leaves a quarter of the limit out, so that replicas which are sent again are not evicted again.
+ */
+static int measure_replica_room(struct job_db *db, uint64_t limit)
+{
+    const uint64_t most = limit == 0 || limit > INT64_MAX ? INT64_MAX : limit - limit / 4;
+    int64_t held = 0;
+    const int r = job_db_total(db, JOB_DB_REPLICAS, &held);
+
+    db->replica_room_bytes = held < (int64_t)most ? most - (uint64_t)(held > 0 ? held : 0) : 0;
     return r;
 }
 
@@ -466,7 +509,12 @@ static int find_limits(struct job_db *db, int64_t now_us, const struct job_reten
     own->fresh_after_us = keep->unread_ms != 0 ? before(now_us, FRESH_MS) : INT64_MAX;
     own->is_disk_short = room < now / SHORT_PART;
     own->read_after_us = own->is_disk_short ? INT64_MAX : before(now_us, READ_MS);
-    *ret_replica_bytes = compute_pool_limit(keep->bytes, budget, kept);
+    /* Replicas go when their owners evict the runs. They get more than their share of both limits,
+     * so that among equal nodes the owner is always the first to evict. */
+    const uint64_t copies = keep->copies != 0 ? keep->copies : 1;
+    *ret_replica_bytes =
+        compute_pool_limit(keep->bytes < UINT64_MAX / copies ? keep->bytes * copies : 0,
+                           budget < UINT64_MAX / 2 ? budget + budget / 4 : budget, kept);
     return r;
 }
 
@@ -476,36 +524,31 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
 {
     struct old old = { .cutoff = before(now_us, keep->age_ms) };
     struct job_db_eviction own = { .tenants = tenants };
-    uint64_t replica_bytes = 0;
+    struct job_db_eviction replicas = { .tenants = tenants };
     int64_t kept = 0;
     size_t n = 0;
-    size_t found = 0;
     size_t copies = 0;
     bool more = false;
 
     old.failed = keep->failed_ms > keep->age_ms ? before(now_us, keep->failed_ms) : old.cutoff;
-    int r = find_limits(db, now_us, keep, disk, &own, &replica_bytes);
-    r = r != 0 ? r : find_old(db, &old, gone, limit, &found, &more);
-    do {
-        r = r != 0 ? r : delete_runs(db, gone + n, found, now_us);
-        n += found;
-        r = r != 0 ? r : job_db_evict(db, JOB_DB_KEPT, &own, gone + n, limit - n, &found);
-    } while (r == 0 && found != 0);
+    int r = find_limits(db, now_us, keep, disk, &own, &replicas.bytes_max);
+    r = r != 0 ? r : retain_pool(db, JOB_DB_KEPT, now_us, &old, &own, gone, limit, &n, &more);
     if (r == 0 && n < limit) {
         r = job_db_total(db, JOB_DB_KEPT, &kept);
         const bool is_over = own.bytes_max != 0 && kept > 0 && own.bytes_max < (uint64_t)kept;
         db->excess_bytes = is_over ? (uint64_t)kept - own.bytes_max : 0;
     }
     r = r != 0 ? r
-               : job_db_retain_replicas(db, now_us, old.cutoff, replica_bytes, tenants, gone + n,
-                                        limit - n, &copies);
+               : retain_pool(db, JOB_DB_REPLICAS, now_us, &old, &replicas, gone + n, limit - n,
+                             &copies, &more);
+    r = r != 0 ? r : measure_replica_room(db, replicas.bytes_max);
     r = r != 0 ? r : job_db_delete_belongings(db, gone, n + copies);
     r = r != 0 ? r : delete_keys(db, JOB_ST_KEY_OLD, now_us, limit, &more);
     r = r != 0 ? r : delete_keys(db, JOB_ST_CLAIM_OLD, now_us, limit, &more);
     r = r != 0 ? r : job_db_trim_expired_runs(db, now_us, keep->expired_max, limit, &more);
     if (r == 0 && (now_us < db->rest_us || now_us - db->rest_us >= REST_US)) {
         r = job_db_bodies_retain(db, old.failed);
-        r = r != 0 ? r : delete_rest(db, now_us);
+        r = r != 0 ? r : delete_rest(db, now_us, &old);
     }
     r = r != 0 ? r : give_pages_back(db, &more);
     if (r == 0) {

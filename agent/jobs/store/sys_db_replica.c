@@ -7,7 +7,7 @@
 #include "agent/jobs/store/sys_db_internal.h"
 #include "common/mem.h"
 
-static int64_t bytes_of(const struct run *r)
+int64_t job_db_count_replica_bytes(const struct run *r)
 {
     return (int64_t)((r->payload_bytes + r->output_bytes + r->log_bytes + r->files_bytes) &
                      INT64_MAX);
@@ -41,7 +41,7 @@ static int replica_delete(struct job_db *db, const struct run *have)
     job_db_bind_id(&u, &have->id);
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_bytes(db, JOB_DB_REPLICAS, have->job, 0, -bytes_of(have));
+        job_db_add_bytes(db, JOB_DB_REPLICAS, have->job, 0, -job_db_count_replica_bytes(have));
     }
     r = r != 0 ? r : job_db_forget_large_files(db, &have->id);
     return r != 0 ? r : index_row_delete(db, have);
@@ -71,13 +71,14 @@ static int replica_add(struct job_db *db, const struct job_replica *v, struct st
     job_db_bind_id(&u, &v->run.id);
     sys_sqlite_bind_i64(&u, run_owner(&v->run));
     sys_sqlite_bind_i64(&u, run_is_ended(&v->run) ? v->run.ended_us : 0);
-    sys_sqlite_bind_i64(&u, bytes_of(&v->run));
+    sys_sqlite_bind_i64(&u, job_db_count_replica_bytes(&v->run));
     sys_sqlite_bind_text(&u, v->record);
     sys_sqlite_bind_text(&u, spec);
     sys_sqlite_bind_i64(&u, job_db_outbox_level(&v->run));
     int r = sys_sqlite_run(&u);
     if (r == 0) {
-        job_db_add_bytes(db, JOB_DB_REPLICAS, v->run.job, v->run.ended_us, bytes_of(&v->run));
+        job_db_add_bytes(db, JOB_DB_REPLICAS, v->run.job, v->run.ended_us,
+                         job_db_count_replica_bytes(&v->run));
     }
     r = r != 0 ? r : job_db_put_step(db, &v->run);
     return r != 0 ? r : job_db_index_row_put(db, run_owner(&v->run), &v->run);
@@ -92,14 +93,14 @@ static int replica_put(struct job_db *db, const struct run *have, const struct j
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REPLICA_PUT);
     sys_sqlite_bind_i64(&u, run_owner(&v->run));
     sys_sqlite_bind_i64(&u, run_is_ended(&v->run) ? v->run.ended_us : 0);
-    sys_sqlite_bind_i64(&u, bytes_of(&v->run));
+    sys_sqlite_bind_i64(&u, job_db_count_replica_bytes(&v->run));
     sys_sqlite_bind_text(&u, v->record);
     sys_sqlite_bind_i64(&u, job_db_outbox_level(&v->run));
     job_db_bind_id(&u, &v->run.id);
     int r = sys_sqlite_run(&u);
     if (r == 0) {
         job_db_add_bytes(db, JOB_DB_REPLICAS, v->run.job, v->run.ended_us,
-                         bytes_of(&v->run) - bytes_of(have));
+                         job_db_count_replica_bytes(&v->run) - job_db_count_replica_bytes(have));
         r = index_row_delete(db, have);
     }
     return r != 0 ? r : job_db_index_row_put(db, run_owner(&v->run), &v->run);
@@ -531,7 +532,7 @@ int job_db_claim(struct job_db *db, struct str key, struct job_claim *c)
 
 /* ---- retention ---- */
 
-static int expire_replicas(struct job_db *db, struct job_store_gone *gone, size_t n, int64_t now_us)
+int job_db_expire_replicas(struct job_db *db, struct job_store_gone *gone, size_t n, int64_t now_us)
 {
     int r = 0;
 
@@ -542,23 +543,5 @@ static int expire_replicas(struct job_db *db, struct job_store_gone *gone, size_
         r = r == 0 ? job_db_note_expired_run(db, JOB_ST_REPLICA_GET, &have.id, now_us) : r;
         r = r == 0 ? replica_delete(db, &have) : r;
     }
-    return r;
-}
-
-int job_db_retain_replicas(struct job_db *db, int64_t now_us, int64_t cutoff_us, uint64_t bytes,
-                           struct str tenants, struct job_store_gone *gone, size_t limit,
-                           size_t *ret_n)
-{
-    const struct job_db_eviction how = { .tenants = tenants, .bytes_max = bytes };
-    size_t len = 0;
-    size_t n = 0;
-    int r = job_db_find_oldest(db, JOB_DB_REPLICAS, cutoff_us, gone, limit, &n);
-
-    do {
-        r = r != 0 ? r : expire_replicas(db, gone + len, n, now_us);
-        len += n;
-        r = r != 0 ? r : job_db_evict(db, JOB_DB_REPLICAS, &how, gone + len, limit - len, &n);
-    } while (r == 0 && n != 0);
-    *ret_n = len;
     return r;
 }

@@ -707,6 +707,7 @@ void job_store_counters(const struct job_store *s, struct job_store_counters *re
     *ret = s->lane_counters[true];
     ret->requests = s->counters.requests;
     ret->excess_bytes = s->counters.excess_bytes;
+    ret->replica_room_bytes = s->counters.replica_room_bytes;
     ret->dropped_keys = s->counters.dropped_keys;
     ret->lazy_failed = s->counters.lazy_failed;
     ret->pending = s->pending;

@@ -46,7 +46,7 @@ enum {
 struct store_retention {
     int dirfd;
     uint64_t min_free_bytes;
-    uint64_t excess_bytes, dropped_keys;
+    uint64_t excess_bytes, replica_room_bytes, dropped_keys;
     struct job_store_overflows overflows;
     size_t reads_len;
     struct ulid reads[]; /* of job_store_note_read() */
@@ -111,6 +111,7 @@ struct store_request {
         struct job_disk *disks;
         struct job_replica_hashes *hashes;
         struct job_replica_check *check;
+        struct job_evictions *evictions;
     } replicas; /* owned by the caller */
     enum job_outbox_level level;
     enum job_outbox_change change;

@@ -701,6 +701,7 @@ static int retain_work(struct job_db *db, struct store_request *q)
                                sys_read_disk_budget(x->dirfd, x->min_free_bytes), buf_str(&q->text),
                                q->gone, q->limit, &q->n, &q->more);
     x->excess_bytes = db->excess_bytes;
+    x->replica_room_bytes = db->replica_room_bytes;
     x->dropped_keys = db->dropped_keys;
     x->overflows = db->overflows;
     return r != 0 ? r : job_db_index_rows_fill(db, &q->more);
@@ -717,6 +718,7 @@ static void retain_done(struct job_store *s, struct store_request *q)
         job_store_note_read(s, q->retention->reads[i]);
     }
     s->counters.excess_bytes = q->retention->excess_bytes;
+    s->counters.replica_room_bytes = q->retention->replica_room_bytes;
     s->counters.dropped_keys += ok ? q->retention->dropped_keys : 0;
     s->overflows = q->retention->overflows;
     q->fn.gone(q->arg, q->status, q->gone, ok ? q->n : 0, ok && q->more);

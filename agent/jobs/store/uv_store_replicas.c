@@ -4,6 +4,7 @@
 #include <errno.h>
 
 #include "agent/jobs/store/uv_store_internal.h"
+#include "common/mem.h"
 
 static void done(struct job_store *s, struct store_request *q)
 {
@@ -122,6 +123,72 @@ int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint
     q->owner = node;
     job_store_send(s, &s->lanes[STORE_WRITER], q);
     return 0;
+}
+
+static int send_evictions(struct job_store *s, int lane, struct store_request *q,
+                          struct job_evictions *page)
+{
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    q->replicas.evictions = page;
+    job_store_send(s, &s->lanes[lane], q);
+    return 0;
+}
+
+static int list_evictions_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_list_evictions(db, q->replicas.evictions);
+}
+
+int job_store_list_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
+                             job_store_done_fn *fn, void *arg)
+{
+    return send_evictions(s, STORE_READER, request(scope, list_evictions_work, 0, fn, arg), page);
+}
+
+static int forget_evictions_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_forget_evictions(db, q->replicas.evictions);
+}
+
+int job_store_forget_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
+                               job_store_done_fn *fn, void *arg)
+{
+    return send_evictions(s, STORE_WRITER, request(scope, forget_evictions_work, 0, fn, arg), page);
+}
+
+static int apply_evictions_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_apply_evictions(db, q->replicas.evictions, q->now_us, q->gone, &q->n);
+}
+
+static void report_evicted_replicas(struct job_store *s, struct store_request *q)
+{
+    const size_t len = q->status == 0 ? q->n : 0;
+
+    for (size_t i = 0; i < len; i++) {
+        job_store_forget_bodies(s, q->gone[i].id, q->gone[i].attempts);
+    }
+    q->fn.gone(q->arg, q->status, q->gone, len, false);
+}
+
+int job_store_apply_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
+                              int64_t now_us, job_store_gone_fn *fn, void *arg)
+{
+    struct job_store_gone *gone = mem_calloc(JOB_EVICTIONS_MAX, sizeof *gone);
+    struct store_request *q = gone != NULL ? job_store_request_new(scope, apply_evictions_work,
+                                                                   report_evicted_replicas, arg)
+                                           : NULL;
+
+    if (q == NULL) {
+        mem_free(gone);
+        return -ENOMEM;
+    }
+    q->gone = gone;
+    q->now_us = now_us;
+    q->fn.gone = fn;
+    return send_evictions(s, STORE_WRITER, q, page);
 }
 
 static int list_hashes_work(struct job_db *db, struct store_request *q)

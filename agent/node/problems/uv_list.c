@@ -411,6 +411,7 @@ static const struct {
     { triggers_report_unknown_jobs, NODE_PROBLEMS_CLUSTER },
     { triggers_report_missed_runs, NODE_PROBLEMS_CLUSTER },
     { runs_report_retention_over_limit, NODE_PROBLEMS_OWN },
+    { runs_report_nodes_without_room, NODE_PROBLEMS_OWN },
     { runs_report_ended_twice, NODE_PROBLEMS_OWN },
     { runs_report_overdue_firings, NODE_PROBLEMS_OWN },
     { runs_report_long_preparations, NODE_PROBLEMS_OWN },

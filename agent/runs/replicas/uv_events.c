@@ -23,6 +23,7 @@ void runs_init_replicas(struct node *n)
     runs_init_contacts(n);
     runs_failover_init(n);
     runs_repair_init(n);
+    runs_evictions_init(n);
     runs_init_old_disk_check(n);
     runs_early_payloads_init(n);
 }
@@ -46,6 +47,7 @@ void runs_tick_replicas(struct node *n)
     runs_replication_tick(n);
     runs_senders_tick(n);
     runs_repair_tick(n);
+    runs_evictions_tick(n);
     runs_leave_tick(n);
     runs_expire_early_payloads(n);
     runs_log_given_up_runs(n, false);
@@ -90,6 +92,7 @@ void runs_update_replicas_for_member(struct node *n, const struct member_news *n
     }
     if (news->came) {
         runs_note_member_arrival(n);
+        runs_send_evictions_soon(n);
         runs_replication_on_member_changed(n, m->id, true);
         runs_ask_owner_about_replicas(n, m->id);
         runs_ask_for_lost_placements(n, m->id);

@@ -44,6 +44,9 @@ struct runs_contact {
     uint64_t scanned_ms;     /* when the replicas of its runs were last scanned */
     bool has_undecided_runs; /* that scan has left runs for later, because a member was silent */
     uint64_t failed_over_ms; /* contact_get_failure_time_ms(), once its runs have failed over */
+    /* Not 0: it has evicted replicas of this node's runs, and gets no ended runs until it has so
+     * much room. */
+    uint64_t evicted_bytes;
 };
 void runs_init_contacts(struct node *n);
 void runs_free_contacts(struct node *n);

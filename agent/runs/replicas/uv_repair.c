@@ -33,7 +33,9 @@ struct runs_repair {
     uint64_t pause_ms;  /* how long after that the next may begin */
     /* since when walks have found runs without an owner; 0: the last found none */
     uint64_t orphans_ms;
-    uint64_t owned; /* the part of the last count of ended runs whose owner is present */
+    /* the parts of the last count of ended runs whose owner is present: those for which a node has
+     * room, and the others */
+    uint64_t owned, without_room;
     uint64_t ended, unfinished; /* counts of runs that lack replicas */
     bool counted;               /* `ended` is the result of a complete count */
     /* The last check of the unfinished runs found nothing to do under this hash of the usable
@@ -51,8 +53,10 @@ struct walk {
     struct node *node;
     bool moving;  /* false: this pass only counts */
     bool waiting; /* some run is left for later */
-    uint64_t lacking, todo, orphans, moved;
-    size_t at; /* index of the next run in `page` */
+    uint64_t lacking, todo, orphans, without_room, moved;
+    size_t at;                              /* index of the next run in `page` */
+    struct runs_move moves[RUNS_MOVES_MAX]; /* those under way */
+    size_t moves_len;
     struct scope_timer pause;
     struct job_disk *disks;
     size_t disks_len;
@@ -64,6 +68,7 @@ struct walk {
 struct view {
     bool leaving;
     bool may_adopt;
+    size_t want; /* the replicas that a run would have if all nodes had room */
     size_t len;
     /* from runs_list_replica_candidates(), or on a leaving node runs_list_possible_successors() */
     uint32_t ids[MEMBER_IDS_MAX + RUN_REPLICA_NODES_MAX];
@@ -225,6 +230,12 @@ static void snapshot_cluster_state(struct node *n, struct view *v)
             }
         }
     }
+    v->want = v->len < n->settings.store.replicas - 1 ? v->len : n->settings.store.replicas - 1;
+    for (size_t i = v->len; i > 0 && !v->leaving; i--) {
+        if (runs_get_contact(n, v->ids[i - 1])->evicted_bytes != 0) {
+            v->ids[i - 1] = v->ids[--v->len];
+        }
+    }
 }
 
 /* Returns true if an ended run of this node should get the replica nodes in *ret. A current replica
@@ -268,7 +279,12 @@ static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job
     /* A restart has cut off the upload of its result, or release 0.6.0 has stored the run. */
     const bool lacks_result = p->unsent_files && c == NULL && ret->to_len != 0;
     ret->is_large = lacks_result;
-    w->lacking += have < ret->to_len || lacks_result ? 1 : 0;
+    if (have < ret->to_len || lacks_result) {
+        w->lacking++;
+    } else if (have < v->want) {
+        w->lacking++;
+        w->without_room++;
+    }
     return lacks_result ||
            (differs && (all_answer || have < ret->to_len || runs_is_in_local_queue(n, p->batch)));
 }
@@ -397,7 +413,8 @@ static void finish_under_replicated_count(struct walk *w)
     log_debug("ended runs: %llu lack replicas, %llu are to move", (unsigned long long)w->lacking,
               (unsigned long long)w->todo);
     r->ended = w->lacking;
-    r->owned = w->lacking - w->orphans;
+    r->owned = w->lacking - w->orphans - w->without_room;
+    r->without_room = w->without_room;
     r->counted = !w->page.incomplete;
     r->unsettled = w->todo != 0 || w->waiting;
     r->orphans_ms = w->orphans == 0 ? 0 : r->orphans_ms != 0 ? r->orphans_ms : loop_now_ms(n->loop);
@@ -419,6 +436,7 @@ static void on_runs_moved(void *arg, const struct runs_moved *result)
     const uint64_t per_s = runs_is_node_leaving(n) ? 0 : n->settings.cluster.repair_bytes_per_s;
 
     runs_leave_note_hand_over(n);
+    w->moves_len = 0;
     w->moved += result->done;
     r->ended -= r->ended > result->done ? result->done : 0; /* an estimate until the next count */
     if (result->refused != 0) {
@@ -439,7 +457,7 @@ static bool is_move_list_full(const struct runs_move *moves, size_t len)
 static void continue_repair_scan(void *arg)
 {
     struct walk *w = arg;
-    struct runs_move moves[RUNS_MOVES_MAX];
+    struct runs_move *moves = w->moves;
     struct view view;
     size_t len = 0;
 
@@ -451,6 +469,7 @@ static void continue_repair_scan(void *arg)
         }
     }
     if (len != 0) {
+        w->moves_len = len;
         runs_move_ended_runs(w->node, moves, len, on_runs_moved, w);
     } else if (w->page.more) {
         read_placement_page(w);
@@ -546,6 +565,23 @@ uint64_t runs_get_last_under_replicated_count(const struct node *n)
 uint64_t runs_count_under_replicated_with_owner(const struct node *n)
 {
     return n->replicas->repair->owned + n->replicas->repair->unfinished;
+}
+
+bool runs_is_moving_ended_run(const struct node *n, struct ulid id)
+{
+    const struct walk *w = n->replicas->repair->walk;
+
+    for (size_t i = 0; w != NULL && i < w->moves_len; i++) {
+        if (ulid_eq(w->moves[i].id, id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+uint64_t runs_count_without_room(const struct node *n)
+{
+    return n->replicas->repair->without_room;
 }
 
 uint64_t runs_count_under_replicated(const struct node *n)

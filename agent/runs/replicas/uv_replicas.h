@@ -59,6 +59,13 @@ static inline bool runs_is_node_leaving(const struct node *n)
     return roster_get_node_state(n, n->id32) == ROSTER_LEAVING;
 }
 
+/* -- uv_evicted.c -- */
+
+void runs_evictions_init(struct node *n);
+void runs_evictions_tick(struct node *n);
+/* Call it when retention has deleted runs, or a member has come. */
+void runs_send_evictions_soon(struct node *n);
+
 /* -- uv_repair.c -- */
 
 void runs_repair_init(struct node *n);
@@ -69,8 +76,11 @@ uint64_t runs_count_under_replicated(const struct node *n);
 /* Like runs_count_under_replicated(), but returns the last count even if it is out of date. It is
  * used to show progress. */
 uint64_t runs_get_last_under_replicated_count(const struct node *n);
-/* The same without the replicas that wait for a new owner. */
+/* The same without the replicas that wait for a new owner, and the runs that fit nowhere. */
 uint64_t runs_count_under_replicated_with_owner(const struct node *n);
+/* The last count of own runs that lack a replica because no other node has room. */
+uint64_t runs_count_without_room(const struct node *n);
+bool runs_is_moving_ended_run(const struct node *n, struct ulid id);
 /* Makes a leaving node ask all members again whether they depend on it, because it has given one of
  * them a run. Does nothing on another node. */
 void runs_leave_note_hand_over(struct node *n);

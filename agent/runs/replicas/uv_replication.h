@@ -169,6 +169,7 @@ struct runs_replicas {
     struct list adoptions;            /* uv_adopt.c */
     uint64_t full_scan_ms;            /* when uv_failover.c next scans all replicas */
     struct runs_failovers *failovers; /* uv_failover.c */
+    struct runs_evictions *evictions; /* uv_evicted.c */
     struct runs_repair *repair;       /* uv_repair.c */
     struct runs_old_disk *old_disk;   /* uv_old_disk.c */
     struct runs_leave *leave;         /* uv_leave.c; NULL: the node is not leaving */

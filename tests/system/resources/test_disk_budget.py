@@ -253,6 +253,27 @@ def test_a_replica_without_room_counts_as_lacking(make_disk, own_cluster, size, 
     wait_until("the replica is made", lambda: has_replica(big) and not lacks_replicas(owner), 60)
 
 
+def test_replicas_that_a_small_disk_evicts_go_elsewhere(make_disk, own_cluster):  # noqa: F811
+    c = own_cluster(names=("alpha",))
+    disk = make_disk()
+    owner, small = c["alpha"], c.add("beta", node__data_dir=disk)
+    c.whole()
+    runs = [ran(owner, prints(10 * MB), "out", require=["node.name=alpha"])["id"]
+            for _ in range(20)]
+
+    def list_replicas(data):
+        return {run for run in runs if (data / "db" / "outputs" / f"{run}.1" / "stdout").exists()}
+    wait_until("the node is named", lambda: "replicas_do_not_fit" in list_problems(owner), 60)
+    assert list_problems(owner)["replicas_do_not_fit"]["detail"].startswith("beta has no room")
+    wait_until("the replicas are missed", lambda: lacks_replicas(small))
+    assert len(list_replicas(disk)) < len(runs)
+    large = c.add("gamma")
+    wait_until("each run has a replica", lambda: not lacks_replicas(owner)
+               and list_replicas(disk) | list_replicas(large.data) == set(runs), 60)
+    wait_until("the problem is gone", lambda: "replicas_do_not_fit" not in list_problems(owner))
+    assert_was_never_full(small)
+
+
 @pytest.mark.parametrize("reader", ["alpha", "beta"])
 @pytest.mark.parametrize("follows", [False, True])
 def test_a_read_at_any_node_counts(own_cluster, reader, follows):  # noqa: F811
