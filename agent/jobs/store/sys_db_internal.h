@@ -9,6 +9,7 @@
  *   sys_db_job.c            job documents, statistics, retention
  *   sys_db_evict.c          which runs retention deletes first
  *   sys_db_group.c          the pipelines and batches that it deletes whole; which runs were read
+ *   sys_db_evicted.c        which nodes have yet to hear of the runs that it has deleted
  *   sys_db_tombstone.c      runs that a user has deleted
  *   sys_db_expired.c        runs that retention has deleted while their keys hold
  *   sys_db_replica.c        replicas of other nodes' runs, claims of keys
