@@ -7,7 +7,7 @@
 
 #include "agent/base/files.h"
 #include "agent/base/problem.h"
-#include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "agent/runs/uv_claim.h"
 #include "common/sys/sys.h"
 
@@ -153,9 +153,7 @@ static void on_runs_deleted(void *arg, int status, const struct job_store_gone *
         return;
     }
     runs_retention_clean_up(n, gone, len);
-    if (len != 0) {
-        runs_send_evictions_soon(n);
-    }
+    n->replicas->has_evictions |= len != 0;
     job_store_counters(n->store, &counters);
     n->runs->retention->commits = counters.commits;
     n->runs->retention->more = more;

@@ -6,7 +6,8 @@
  *   sys_db_counters.c       counters: runs by state, and bytes that are kept
  *   sys_db_run.c            runs and idempotency keys
  *   sys_db_body.c           small payloads, outputs and samples
- *   sys_db_job.c            job documents, statistics, retention
+ *   sys_db_job.c            job documents, statistics
+ *   sys_db_retain.c         retention
  *   sys_db_evict.c          which runs retention deletes first
  *   sys_db_group.c          the pipelines and batches that it deletes whole; which runs were read
  *   sys_db_evicted.c        which nodes have yet to hear of the runs that it has deleted
@@ -197,7 +198,7 @@ struct job_db {
     size_t tallies_n;
     int64_t totals[JOB_DB_TOTALS];
     uint64_t counted; /* number of counter changes since opening, for job_db_changes() */
-    /* State of retention (sys_db_job.c). */
+    /* State of retention (sys_db_retain.c). */
     int64_t rest_us; /* when old revisions, deleted jobs and empty counters were last purged */
     /* all remaining runs that ended before this time failed or are spared */
     int64_t passed_us[JOB_DB_TOTALS];
@@ -335,6 +336,8 @@ int job_db_starts(struct job_db *db, struct str jobs, int64_t since_us, struct j
 int job_db_attempts(struct job_db *db, const struct ulid *id, size_t limit, struct run *runs,
                     size_t *ret_n);
 int job_db_delete_run(struct job_db *db, const struct ulid *id);
+/* Deletes the other rows of runs whose records were deleted. */
+int job_db_delete_belongings(struct job_db *db, const struct job_store_gone *gone, size_t n);
 /* Replaces *outbox (a run's pending call-backs and job starts) with the one in the run's stored
  * record, if that is newer. */
 int job_db_outbox_get(struct job_db *db, const struct ulid *id, struct run_outbox *outbox);
@@ -466,7 +469,7 @@ int job_db_open_replicas(struct job_db *db, uint32_t owner, const struct ulid *a
  */
 int job_db_outbox_import(struct job_db *db, const char *dir);
 
-/* --- sys_db_job.c --- */
+/* --- sys_db_job.c, sys_db_retain.c --- */
 
 int job_db_last_revision(struct job_db *db, struct str name, uint32_t *ret);
 /* A revision's metadata from the shared table. job_db_take_job() makes that revision the newest on
@@ -510,8 +513,6 @@ int job_db_refuse_deleted(struct job_db *db, const struct ulid *id);
 /* There may be more to delete if *ret_n is `limit`. A run may be listed twice. */
 int job_db_delete_covered(struct job_db *db, const struct run *tombstone,
                           struct job_store_gone *gone, size_t limit, size_t *ret_n);
-/* Deletes the other rows of runs whose records were deleted. */
-int job_db_delete_belongings(struct job_db *db, const struct job_store_gone *gone, size_t n);
 int job_db_find_open_run(struct job_db *db, const struct run *run, bool *ret_found);
 int job_db_expire_tombstones(struct job_db *db, int64_t before_us);
 

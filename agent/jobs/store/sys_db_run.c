@@ -400,3 +400,18 @@ int job_db_attempts(struct job_db *db, const struct ulid *id, size_t limit, stru
     sys_sqlite_bind_i64(&u, (int64_t)limit);
     return job_db_read_runs(&u, limit, runs, ret_n, NULL);
 }
+
+int job_db_delete_belongings(struct job_db *db, const struct job_store_gone *gone, size_t n)
+{
+    int r = 0;
+
+    for (size_t i = 0; r == 0 && i < n; i++) {
+        struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_MERGED_DELETE);
+        job_db_bind_id(&u, &gone[i].id);
+        r = sys_sqlite_run(&u);
+        r = r != 0 ? r : job_db_bodies_delete(db, &gone[i].id);
+        r = r != 0 ? r : job_db_forget_large_files(db, &gone[i].id);
+        r = r != 0 ? r : job_db_forget_read(db, &gone[i].id);
+    }
+    return r;
+}

@@ -92,7 +92,7 @@ void runs_update_replicas_for_member(struct node *n, const struct member_news *n
     }
     if (news->came) {
         runs_note_member_arrival(n);
-        runs_send_evictions_soon(n);
+        n->replicas->has_evictions = true;
         runs_replication_on_member_changed(n, m->id, true);
         runs_ask_owner_about_replicas(n, m->id);
         runs_ask_for_lost_placements(n, m->id);

@@ -25,7 +25,6 @@ enum {
 
 struct runs_evictions {
     struct node *node;
-    bool is_due;               /* the store may have notes for a live node */
     bool is_passing;           /* a pass is under way, and owns `page` */
     uint64_t pass_ms, room_ms; /* when the next pass, and the next questions, may begin */
     struct job_evictions page;
@@ -64,7 +63,7 @@ static void read_notes_of_next_node(struct runs_evictions *x)
 
 static void try_again_later(struct runs_evictions *x)
 {
-    x->is_due = true;
+    x->node->replicas->has_evictions = true;
     x->pass_ms = loop_now_ms(x->node->loop) + AGAIN_MS;
 }
 
@@ -237,18 +236,13 @@ void runs_serve_evictions(struct node *n, struct query *q, struct str from, stru
 
 /* ---- for the other files ---- */
 
-void runs_send_evictions_soon(struct node *n)
-{
-    n->replicas->evictions->is_due = true;
-}
-
 void runs_evictions_tick(struct node *n)
 {
     struct runs_evictions *x = n->replicas->evictions;
     const uint64_t now = loop_now_ms(n->loop);
 
-    if (x->is_due && !x->is_passing && now >= x->pass_ms) {
-        x->is_due = false;
+    if (n->replicas->has_evictions && !x->is_passing && now >= x->pass_ms) {
+        n->replicas->has_evictions = false;
         x->is_passing = true;
         x->pass_ms = now + PAUSE_MS;
         x->page.node = 0;

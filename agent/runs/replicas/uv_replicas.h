@@ -63,8 +63,6 @@ static inline bool runs_is_node_leaving(const struct node *n)
 
 void runs_evictions_init(struct node *n);
 void runs_evictions_tick(struct node *n);
-/* Call it when retention has deleted runs, or a member has come. */
-void runs_send_evictions_soon(struct node *n);
 
 /* -- uv_repair.c -- */
 
