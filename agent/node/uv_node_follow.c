@@ -9,6 +9,7 @@
 
 #include "agent/base/uv_feed.h"
 #include "agent/node/uv_node_internal.h"
+#include "agent/triggers/uv_triggers.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -52,13 +53,27 @@ void node_follow_again(struct node *n, int status)
     scope_timer_start(&n->scope, &n->jobs->again, AGAIN_MS, 0, follow_all, n);
 }
 
-/* Tells the table that the store has finished applying one changed row. n->table may be NULL here:
- * the table closes before the store has made its last call-backs. */
-static void applied(const struct node *n)
+/* Lets the table acknowledge the applied rows, once their sensors listen. n->table may be NULL
+ * here: the table closes before the store has made its last call-backs. */
+static void acknowledge_rows(void *arg)
 {
-    if (n->table != NULL) {
+    struct node *n = arg;
+
+    if (!n->closing && triggers_is_subscribing(n)) {
+        scope_timer_start(&n->scope, &n->jobs->subscribing, NODE_SUBSCRIBING_MS, 0,
+                          acknowledge_rows, n);
+        return;
+    }
+    for (; n->jobs->applied != 0 && n->table != NULL; n->jobs->applied--) {
         table_apply_end(n->table);
     }
+}
+
+/* The store has finished applying one changed row. */
+static void applied(struct node *n)
+{
+    n->jobs->applied++;
+    acknowledge_rows(n);
 }
 
 static void on_taken(void *arg, int status, const struct job *job, bool created, bool changed)

@@ -12,6 +12,8 @@ extern const struct node_part node_tokens_part;  /* problems/uv_tokens.c */
 
 struct status;
 
+enum { NODE_SUBSCRIBING_MS = 2 }; /* between two calls of triggers_is_subscribing() */
+
 struct jobs {
     /* this node is changing a job's row and updates the store itself, so the table's notification
      * is ignored */
@@ -20,8 +22,10 @@ struct jobs {
     unsigned listings;  /* pending reads of the store's documents, to compare with the table */
     unsigned conflicts; /* rows that the store gets only after they are renumbered */
     struct scope_timer again; /* retries the update of the store after a failure */
-    struct import *import;    /* NULL: no import is under way */
-    struct list locks;        /* struct job_lock: this node's changes, the oldest first */
+    unsigned applied;         /* rows whose acknowledgement waits for a sensor's subscription */
+    struct scope_timer subscribing;
+    struct import *import; /* NULL: no import is under way */
+    struct list locks;     /* struct job_lock: this node's changes, the oldest first */
     /* struct grant: lock requests that this node coordinates, the oldest first */
     struct list grants;
     size_t grants_len;

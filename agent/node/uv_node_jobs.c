@@ -52,6 +52,7 @@ struct change {
     struct node_locked locked;
     struct caller caller;
     struct node_change how;
+    struct scope_timer subscribing;
     int64_t began_us;
     bool created, changed;
     unsigned waits; /* pending writes: to the table and to the store */
@@ -73,13 +74,27 @@ static struct change *change_new(struct query *q, struct job *job)
     return x;
 }
 
+/* A user may publish a message right after the response, so this node's sensors have to listen. */
+static void answer_change(void *arg)
+{
+    struct change *x = arg;
+    const struct node *n = x->query->node;
+
+    if (!n->closing && triggers_is_subscribing(n)) {
+        scope_timer_start(scope_of(x->query), &x->subscribing, NODE_SUBSCRIBING_MS, 0,
+                          answer_change, x);
+    } else {
+        on_job(x->query, x->status, x->job, x->created, x->changed);
+    }
+}
+
 static void change_step_done(void *arg, int status)
 {
     struct change *x = arg;
 
     x->status = x->status != 0 ? x->status : status;
     if (--x->waits == 0) {
-        on_job(x->query, x->status, x->job, x->created, x->changed);
+        answer_change(x);
     }
 }
 

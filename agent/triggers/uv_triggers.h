@@ -96,6 +96,9 @@ bool triggers_next_schedule_refusal(const struct node *n, size_t *pos,
                                     struct triggers_refused *ret);
 /* Writes the MQTT metrics; nothing if no broker is configured. */
 void triggers_write_sensor_metrics(struct node *n, struct buf *out);
+/* Does a topic filter that a job's change has just brought still wait for the broker? That ends
+ * with the broker's answer, a failure, or after 1.5 s. */
+bool triggers_is_subscribing(const struct node *n);
 /* Is the connection to the MQTT broker down for any topic filter that this node owns? */
 bool triggers_is_mqtt_broker_down(const struct node *n);
 /* Is an MQTT broker configured on this node or on any known member? */

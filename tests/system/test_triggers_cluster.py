@@ -11,6 +11,7 @@ import signal
 import sqlite3
 import subprocess
 import tempfile
+import threading
 import time
 from collections import Counter
 from datetime import datetime, timedelta
@@ -279,33 +280,67 @@ def test_an_edited_topic_keeps_its_session_on_any_node(image_tar, broker):  # no
     assert len(set(re.findall(rb"agent-[0-9a-f]{16}", broker.read_sessions()))) == 1
 
 
-def test_edits_at_changing_nodes_lose_no_kept_message(image_tar, broker):  # noqa: F811
+@pytest.fixture
+def listening(make_cluster, image_tar, broker):  # noqa: F811
+    c = make_cluster(("alpha", "beta", "gamma"), mqtt__url=f"mqtt://127.0.0.1:{broker.port}")
+    for node in c:
+        node.cli("push", image_tar)
+    return c
+
+
+def listen(node, job, topic):
+    put(node, job, "true", triggers={"sensors": [{"name": "s", "mqtt": topic}]})
+
+
+def list_payloads(node, job):
+    return {node.http("GET", f"/v1/runs/{r['id']}/payload").body.decode()
+            for r in node.http("GET", f"/v1/runs?job={job}&limit=1000").json()["runs"]}
+
+
+def test_edits_at_changing_nodes_lose_no_kept_message(listening, broker):  # noqa: F811
     """The edits follow each other faster than gossip spreads a row."""
-    def listen(node, topic):
-        put(node, "x", "cat", triggers={"sensors": [{"name": "s", "mqtt": topic}]})
-
-    def count(text):
-        return sum(node.log().count(text) for node in c)
-
-    c = Cluster(mqtt__url=f"mqtt://127.0.0.1:{broker.port}")
-    try:
-        c.whole()
-        for node in c:
-            node.cli("push", image_tar)
-        listen(c["alpha"], "t/#")
-        wait_for(lambda: count(f"{broker.port} for 't/#'"), 20)
-        broker.stop()
-        with broker.hidden():
-            broker.publish("t/1", "kept")
-        for i, node in enumerate(list(c) * 8):
-            listen(node, f"t/{i % 10}/+")
-        listen(c["beta"], "t/+")
-        broker.start()
-        wait_for(lambda: count("has fired"), 20)
-        wait_for(lambda: len(c["alpha"].http("GET", "/v1/table?type=sensor").json()["rows"]) == 1)
-    finally:
-        c.close()
+    c = listening
+    listen(c["alpha"], "x", "t/#")
+    wait_for(lambda: any(f"{broker.port} for 't/#'" in node.log() for node in c))
+    broker.stop()
+    with broker.hidden():
+        broker.publish("t/1", "kept")
+    for i, node in enumerate(list(c) * 8):
+        listen(node, "x", f"t/{i % 10}/+")
+    listen(c["beta"], "x", "t/+")
+    broker.start()
+    wait_for(lambda: list_payloads(c["alpha"], "x") == {"kept"}, 40)
+    wait_for(lambda: len(c["alpha"].http("GET", "/v1/table?type=sensor").json()["rows"]) == 1)
     assert len(set(re.findall(rb"agent-[0-9a-f]{16}", broker.read_sessions()))) == 1
+
+
+@pytest.mark.speed  # an apply waits for 1.5 s at most
+def test_a_sensor_listens_when_its_apply_returns(listening, broker):  # noqa: F811
+    """A node's further connections share paho's thread with its first."""
+    node = listening["alpha"]
+    for i in range(9):
+        for topic in f"new/{i}", f"edited/{i}":
+            listen(node, f"x{i}", topic)
+            broker.publish(topic, topic)
+            wait_for(lambda i=i, t=topic: t in list_payloads(node, f"x{i}"))
+
+
+def test_an_edit_loses_no_message_on_its_way(listening, broker):  # noqa: F811
+    node = listening["alpha"]
+    listen(node, "x", "t/#")
+    wait_for(lambda: any(f"{broker.port} for 't/#'" in n.log() for n in listening))
+    sent = set()
+    with subprocess.Popen(["mosquitto_pub", "-h", broker.address, "-p", str(broker.port), "-q", "1",
+                           "-t", "t/1", "-l"], stdin=subprocess.PIPE, bufsize=0) as publisher:
+        for i, topic in enumerate(("t/+", "+/1", "#", "+/+", "t/1", "+/#") * 2):
+            edit = threading.Thread(target=listen, args=(node, "x", topic))
+            edit.start()
+            for k in range(20):
+                sent.add(f"{i}-{k}")
+                publisher.stdin.write(f"{i}-{k}\n".encode())
+                time.sleep(0.001)
+            edit.join()
+    wait_for(lambda: list_payloads(node, "x") == sent, 40, 0.5)
 
 
 def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa: F811

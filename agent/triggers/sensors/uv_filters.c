@@ -16,6 +16,7 @@
 enum {
     RETURN_TICKS = 3,   /* see should_await_restarting_nodes() */
     BACKLOG_TICKS = 60, /* after so long a session that is never silent counts as read empty */
+    AWAIT_MS = 1500,    /* an apply waits so long for a subscription, and 2 s for a member */
     CLIENT_ID_CAP = SETTINGS_TEXT_MAX + 24,
 };
 
@@ -38,6 +39,7 @@ static void on_broker_state_changed(void *arg, bool connected, const char *why)
     const char *url = f->s->node->settings.mqtt.url;
 
     f->was_connected |= connected;
+    f->awaited_ms = 0;
     if (f->stage == SESSION_DELETING && connected) {
         log_info("the former session for '%s' is deleted", f->text);
     }
@@ -331,26 +333,42 @@ bool trigger_update_subscriptions(struct triggers_sensors *s)
     return s->mine.len < owned;
 }
 
-static bool has_mqtt_session(const struct triggers_sensors *s, const char *text)
+/* A filter may return before its session of the last tick is closed. */
+static void close_leaving_session(struct triggers_sensors *s, const char *text)
 {
     LIST_EACH (l, &s->filters) {
-        if (strcmp(LIST_ITEM(l, struct filter, link)->text, text) == 0) {
-            return true;
+        struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt != NULL && f->leaving && strcmp(f->text, text) == 0) {
+            trigger_close_mqtt_session(f);
         }
     }
-    return false;
+}
+
+static const struct trigger_group *find_successor(const struct filter *f,
+                                                  const struct trigger_entry *now)
+{
+    for (size_t i = 0; now != NULL && i < now->set->sensors_len; i++) {
+        const char *filter = now->set->sensors[i].mqtt;
+        if (trigger_get_client_number(f->s->node, filter) == f->client_number) {
+            return triggers_find_group(f->s->node, TRIGGER_SENSORS, true, filter);
+        }
+    }
+    return NULL;
 }
 
 /* An edited filter continues the session of the filter that it replaces. The former filter's
  * connection would take that session, and so its messages, back. */
-static void close_passed_sessions(struct triggers_sensors *s, const struct trigger_entry *before)
+static void close_passed_sessions(struct triggers_sensors *s, const struct trigger_entry *before,
+                                  const struct trigger_entry *now)
 {
     for (size_t i = 0; before != NULL && i < before->set->sensors_len; i++) {
         struct filter *f = map_get(&s->mine, str_of(before->set->sensors[i].mqtt));
         if (f != NULL && trigger_is_session_passed_on(s->node, f->text, f->client_number)) {
             (void)map_remove(&s->mine, str_of(f->text));
             log_info("no longer subscribed to '%s': an edited filter has its session", f->text);
+            f->successor = find_successor(f, now);
             trigger_close_mqtt_session(f);
+            f->successor = NULL;
         }
     }
 }
@@ -362,7 +380,7 @@ void trigger_subscribe_to_new_filters(struct triggers_sensors *s,
     struct node *n = s->node;
     uint32_t ids[MEMBERS_MAX];
 
-    close_passed_sessions(s, before);
+    close_passed_sessions(s, before, now);
     if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
         !fitness_is_active(n) || n->settings.mqtt.url[0] == '\0') {
         return;
@@ -371,10 +389,29 @@ void trigger_subscribe_to_new_filters(struct triggers_sensors *s,
         trigger_keep_members_with_broker(n, ids, member_list_schedulable_ids(n, ids, MEMBERS_MAX));
     for (size_t i = 0; i < now->set->sensors_len; i++) {
         const char *filter = now->set->sensors[i].mqtt;
-        if (filter[0] != '\0' && !has_mqtt_session(s, filter)) {
-            subscribe_if_owner(s, triggers_find_group(n, TRIGGER_SENSORS, true, filter), ids, len);
+        if (filter[0] == '\0' || map_get(&s->mine, str_of(filter)) != NULL) {
+            continue;
+        }
+        close_leaving_session(s, filter);
+        subscribe_if_owner(s, triggers_find_group(n, TRIGGER_SENSORS, true, filter), ids, len);
+        struct filter *f = map_get(&s->mine, str_of(filter));
+        if (f != NULL) {
+            f->awaited_ms = loop_now_ms(n->loop) + AWAIT_MS;
         }
     }
+}
+
+bool triggers_is_subscribing(const struct node *n)
+{
+    const struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
+
+    LIST_EACH (l, &s->filters) {
+        const struct filter *f = LIST_ITEM(l, struct filter, link);
+        if (f->mqtt != NULL && loop_now_ms(n->loop) < f->awaited_ms) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* ---- settings and metrics ---- */

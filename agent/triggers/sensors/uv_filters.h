@@ -54,6 +54,9 @@ struct filter {
     enum session_stage stage;
     bool is_inherited; /* the session may hold messages of another filter */
     bool was_connected;
+    uint64_t awaited_ms; /* an apply waits for the subscription until this time at most */
+    /* While a session that was passed on closes: the sensors that get its last messages. */
+    const struct trigger_group *successor;
     unsigned connected_ticks; /* since the first connection, or since the stage began */
     bool ours, used;          /* ours: this node owns it; used: some job still has it */
     bool leaving;             /* unsubscribed, and closed at the next tick */

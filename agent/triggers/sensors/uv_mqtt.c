@@ -21,6 +21,7 @@ enum {
     STEADY_MS = 10 * 1000, /* a connection that lasts this long counts as stable */
     SHORT_MAX = 3,         /* this many short connections in a row suggest a duplicate client id */
     DISCONNECT_MS = 200,
+    PAHO_POLL_MS = 1000,
     WAIT_LIMIT_MS = 100,
     SUBACK_FAILURE = 0x80, /* MQTT 3.1.1, 3.9.3 */
     PACKETS_MAX = 256, /* packets remembered to detect resends; brokers usually have 20 in flight */
@@ -56,6 +57,9 @@ struct trigger_mqtt {
     uint64_t again_ms;
     struct loop_timer steady; /* fires when the connection has lasted STEADY_MS */
     unsigned shorts;          /* consecutive connections lost before STEADY_MS */
+    struct list link;         /* in `clients` */
+    struct loop_timer wake_paho;
+    uint64_t wake_paho_ms;
     uv_getaddrinfo_t lookup;
     bool looking, tls;
     char *host;       /* the host to connect to: the broker or the proxy */
@@ -246,6 +250,9 @@ static void on_connect_failure(void *arg, MQTTAsync_failureData *why)
 
 /* ---- on the loop ---- */
 
+/* All open connections. One thread of paho reads them. */
+static struct list clients = { .prev = &clients, .next = &clients };
+
 static void subscribe_topic(struct trigger_mqtt *m, const struct topic *t)
 {
     MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
@@ -398,6 +405,9 @@ static void on_loop_wakeup(uv_async_t *h)
         count_short_connections(m, fresh, over);
         is_connected = is_connected && m->shorts < SHORT_MAX;
     }
+    if ((fresh || over) && !m->owner.closing) {
+        loop_timer_stop(&m->wake_paho);
+    }
     if (over && !m->owner.closing) {
         loop_timer_start(&m->again, m->again_ms, 0);
         m->again_ms = m->again_ms * 2 < AGAIN_MAX_MS ? m->again_ms * 2 : AGAIN_MAX_MS;
@@ -430,6 +440,42 @@ static void on_client_closed(struct loop_owner *o)
     fn(arg);
 }
 
+static struct topic *topic_find(struct trigger_mqtt *m, const char *filter)
+{
+    LIST_EACH (l, &m->topics) {
+        struct topic *t = LIST_ITEM(l, struct topic, link);
+        if (strcmp(t->filter, filter) == 0) {
+            return t;
+        }
+    }
+    return NULL;
+}
+
+/* paho takes the next step of a connect only when another connection has input, or after a second.
+ * So another connection asks the broker for an answer: it unsubscribes from a filter that it does
+ * not have. That is repeated at growing intervals until the connect has ended. */
+static void wake_paho(struct loop_timer *t)
+{
+    struct trigger_mqtt *m = CONTAINER_OF(t, struct trigger_mqtt, wake_paho);
+    MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
+
+    if (list_empty(&m->topics)) {
+        return;
+    }
+    const char *filter = LIST_ITEM(m->topics.next, struct topic, link)->filter;
+    LIST_EACH (l, &clients) {
+        struct trigger_mqtt *other = LIST_ITEM(l, struct trigger_mqtt, link);
+        if (other->said_connected && topic_find(other, filter) == NULL) {
+            (void)MQTTAsync_unsubscribe(other->client, filter, &opt);
+            break;
+        }
+    }
+    m->wake_paho_ms *= 2;
+    if (m->wake_paho_ms < PAHO_POLL_MS) {
+        loop_timer_start(t, m->wake_paho_ms, 0);
+    }
+}
+
 static void begin_connect(struct trigger_mqtt *m)
 {
     MQTTAsync_connectOptions c = MQTTAsync_connectOptions_initializer;
@@ -458,6 +504,8 @@ static void begin_connect(struct trigger_mqtt *m)
         c.ssl = &m->ssl;
     }
     *(m->tls ? &c.httpsProxy : &c.httpProxy) = m->proxy.len != 0 ? buf_cstr(&m->proxy) : NULL;
+    m->wake_paho_ms = 1;
+    loop_timer_start(&m->wake_paho, m->wake_paho_ms, 0);
     if (MQTTAsync_connect(m->client, &c) != MQTTASYNC_SUCCESS) {
         set_connection_state(m, false);
     }
@@ -602,6 +650,9 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
     loop_timer_init(&m->again, &m->owner, resolve_host);
     loop_timer_start(&m->again, 0, 0);
     loop_timer_init(&m->steady, &m->owner, on_connection_stable);
+    loop_timer_init(&m->wake_paho, &m->owner, wake_paho);
+    list_init(&m->link);
+    list_push_back(&clients, &m->link);
     *ret = m;
     return 0;
 }
@@ -623,18 +674,9 @@ void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), vo
     }
     loop_timer_close(&m->again);
     loop_timer_close(&m->steady);
+    loop_timer_close(&m->wake_paho);
+    list_remove(&m->link);
     loop_handle_close(&m->owner, (uv_handle_t *)&m->wake);
-}
-
-static struct topic *topic_find(struct trigger_mqtt *m, const char *filter)
-{
-    LIST_EACH (l, &m->topics) {
-        struct topic *t = LIST_ITEM(l, struct topic, link);
-        if (strcmp(t->filter, filter) == 0) {
-            return t;
-        }
-    }
-    return NULL;
 }
 
 int trigger_mqtt_subscribe(struct trigger_mqtt *m, const char *filter, unsigned qos)

@@ -319,10 +319,13 @@ static void on_mqtt_message(void *arg, struct str topic, struct str payload, boo
 {
     struct filter *f = arg;
     struct node *n = f->s->node;
-    const struct trigger_group *g = triggers_find_group(n, TRIGGER_SENSORS, true, f->text);
+    const struct trigger_group *g = f->successor != NULL
+                                        ? f->successor
+                                        : triggers_find_group(n, TRIGGER_SENSORS, true, f->text);
+    const bool may_differ = f->is_inherited || f->successor != NULL;
     struct heard h;
 
-    if (g != NULL && (!f->is_inherited || trigger_topic_matches(str_of(f->text), topic))) {
+    if (g != NULL && (!may_differ || trigger_topic_matches(str_of(g->text), topic))) {
         build_message_variables(&h, n, topic, payload);
         const struct passing p = { .s = f->s,
                                    .place = topic,
