@@ -850,7 +850,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                          "documents, tags with their images, encrypted secrets, token hashes, "
                          "quotas, maximums of pools and pauses through any node. Runs are not included. An image "
                          "that no node can supply is reported and left out, and the exit code "
-                         "is 1. It is also 1 if there are secrets, and neither --key-to nor --no-key is given.",
+                         "is 1. It is also 1 if neither --key-to nor --no-key is given.\n"
+                         "Either backup names the secrets that its key does not open, and then exits with 1.",
                      .groups = CLI_HAS_NODE | CLI_HAS_QUIET,
                      OPTIONS(backup_options),
                      .args_min = 1,

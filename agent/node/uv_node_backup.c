@@ -263,6 +263,16 @@ static int secret_write(struct json_w *w, const struct table_row_view *row)
     return rc;
 }
 
+/* Adds the member "other_key" to a secret's record, if this node cannot open the secret. */
+static void mark_other_key(struct query *q, const char *secret)
+{
+    AUTO_WIPED struct buf plain = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
+
+    if (cluster_secret_get(q->node, str_of(secret), &plain, NULL) != 0) {
+        json_kv_bool(&q->json, "other_key", true);
+    }
+}
+
 static void on_record_put(void *arg, const struct answer_error *error, struct str text)
 {
     struct query *q = arg;
@@ -526,6 +536,9 @@ static int record_write(struct query *q, const struct node_backup_kind *kind, co
     }
     if (rc == 0 && kind->table == TABLE_JOB) {
         write_firings(q, name);
+    }
+    if (rc == 0 && kind->table == TABLE_SECRET) {
+        mark_other_key(q, name);
     }
     if (rc == 0) {
         json_w_end(&q->json);

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "agent/cli/admin/sys_backup.h"
+#include "agent/cli/admin/sys_stored.h"
 #include "agent/cli/sys_cli.h"
 #include "common/ids.h"
 #include "common/insist.h"
@@ -36,6 +37,7 @@ struct backup {
     bool of_cluster;
     struct buf summary; /* the record counts of a cluster backup, as text */
     unsigned missing;   /* not 0: images or schedules were left out */
+    struct backup_secrets secrets;
     char buf[BACKUP_BUF];
 };
 
@@ -171,18 +173,25 @@ static int report_damage(const char *name, struct err *e)
                    name);
 }
 
-/* Fails if db/keyring is damaged, or db/secrets.key on a node that starts from that file. */
-static int check_key_files(const struct settings *s, struct err *e)
+/* Reads the keys with which the node opens secrets; *ret stays empty if their file is missing.
+ * Fails if db/keyring is damaged, or db/secrets.key on a node that starts from that file. */
+static int read_node_keys(const struct settings *s, struct seal_keys *ret, struct err *e)
 {
     char path[SETTINGS_PATH_MAX + 24];
     struct keyring_file file;
-    struct seal_keys keys;
     int rc = sys_keyring_read(s->node.data_dir, &file, e);
 
-    if (rc == -ENOENT && s->secrets.key_file[0] == '\0') {
+    if (s->secrets.key_file[0] != '\0' && !s->cluster.managed) {
+        struct err why = { .code = 0 };
+        if (sys_keyring_read_seal_keys(s->secrets.key_file, ret, &why) != 0) {
+            (void)cli_fail(0, "secrets.key_file: %s", why.text);
+            ret->len = 0; /* the backup is written, and names all its secrets */
+        }
+    } else if (rc == 0) {
+        *ret = file.ring.secrets;
+    } else if (rc == -ENOENT) {
         (void)snprintf(path, sizeof path, "%s/db/secrets.key", s->node.data_dir);
-        rc = sys_keyring_read_seal_keys(path, &keys, e);
-        mem_wipe(&keys, sizeof keys);
+        rc = sys_keyring_read_seal_keys(path, ret, e);
     }
     mem_wipe(&file, sizeof file);
     return rc == 0 || rc == -ENOENT ? 0 : err_prefix(e, "no backup was written");
@@ -205,6 +214,9 @@ static int put_database(struct backup *b, const char *path, const char *name, st
     rc = rc == SQLITE_OK ? check_pages(to) : rc;
     if (rc == SQLITE_OK && strcmp(name, "db/table.db") == 0) {
         rc = cli_backup_name_lacking_images(to, b->settings.node.data_dir, &b->missing);
+        rc = rc == SQLITE_OK
+                 ? cli_stored_walk_rows(to, TABLE_SECRET, cli_backup_check_secret, &b->secrets)
+                 : rc;
     }
     int r = rc == SQLITE_OK ? 0 : sys_sqlite_error(to != NULL ? to : from, name, rc, e);
     r = r == -EBADMSG ? report_damage(name, e) : r;
@@ -384,7 +396,7 @@ static int put_node(struct backup *b, const struct cli_args *a, struct err *e)
     (void)snprintf(text, sizeof(text), "node %s\nagent %s\n", b->settings.node.name,
                    version_number);
     int rc = cli_backup_put_entry(b, BACKUP_FIRST, str_of(text), e);
-    rc = rc == 0 ? check_key_files(&b->settings, e) : rc;
+    rc = rc == 0 ? read_node_keys(&b->settings, &b->secrets.keys, e) : rc;
     rc = rc == 0 ? put_tree(b, dir, "db", 0, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "runs", put_output, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "db/answers", put_output, e) : rc;
@@ -474,15 +486,15 @@ int cli_backup_check_options(const struct cli_args *a, bool of_cluster, struct e
                : 0;
 }
 
-/* Saves the key of a finished backup of the cluster. Returns false, after a message, if the key is
- * not saved, unless --no-key has asked for that. A cluster without secrets is no exception: its
- * backup script would begin to fail on the day of the first secret. */
-static bool save_key(struct cli_ctx *ctx)
+/* Saves the key of a finished backup of the cluster, and checks the secrets. Returns false, after a
+ * message, if the key is not saved, unless --no-key has asked for that. A cluster without secrets
+ * is no exception: its backup script would begin to fail on the day of the first secret. */
+static bool save_key(struct cli_ctx *ctx, struct backup_secrets *secrets)
 {
     const char *path = cli_args_value(&ctx->args, "key-to");
     struct err e = { .code = 0 };
 
-    if (path != NULL && cli_backup_save_key(ctx, path, &e) != 0) {
+    if (path != NULL && cli_backup_save_key(ctx, path, &secrets->keys, &e) != 0) {
         (void)cli_fail(0, "the backup is written, but the key of its secrets is not saved: %s",
                        e.text);
         return false;
@@ -491,6 +503,10 @@ static bool save_key(struct cli_ctx *ctx)
         (void)cli_fail(0, "the backup is written, but without the key of the cluster's secrets, "
                           "which is lost with the last node: add --key-to FILE, or --no-key if "
                           "you keep the key elsewhere");
+        return false;
+    }
+    if (cli_backup_check_cluster_secrets(ctx->args.pos[0], secrets, &e) != 0) {
+        (void)cli_fail(0, "the backup is written, but its secrets cannot be checked: %s", e.text);
         return false;
     }
     return true;
@@ -513,8 +529,16 @@ int cli_cmd_backup(struct cli_ctx *ctx)
     b->out = -1;
     b->of_cluster = of_cluster;
     buf_init(&b->summary, 1024);
+    buf_init(&b->secrets.locked, CLI_ANSWER_MAX);
     int rc = backup(b, ctx, &e);
-    const bool lacks_key = rc == 0 && of_cluster && !save_key(ctx);
+    bool lacks_key = rc == 0 && of_cluster && !save_key(ctx, &b->secrets);
+    if (rc == 0 && b->secrets.locked.len != 0) {
+        cli_restore_print_names("the backup is written, but its key does not open these secrets "
+                                "(give every node the same secrets.key_file, set them again, and "
+                                "make a new backup)",
+                                &b->secrets.locked);
+        lacks_key = true;
+    }
     const int code = b->missing == 0 && !lacks_key ? CLI_EXIT_OK : CLI_EXIT_FAILED;
     if (rc == 0 && ctx->view.format == CLI_FORMAT_QUIET) {
         (void)buf_addf(&ctx->out, "%s\n", ctx->args.pos[0]);
@@ -531,6 +555,8 @@ int cli_cmd_backup(struct cli_ctx *ctx)
     (void)fd_close(b->out);
     (void)digest_ctx_free(b->hash);
     mem_wipe(b->buf, sizeof(b->buf));
+    mem_wipe(&b->secrets.keys, sizeof(b->secrets.keys));
+    buf_release(&b->secrets.locked);
     buf_release(&b->summary);
     mem_free(b);
     return rc == 0 ? cli_print(ctx, code) : cli_fail(CLI_EXIT_FAILED, "%s", e.text);

@@ -19,6 +19,7 @@
 #include "common/digest.h"
 #include "common/err.h"
 #include "common/json.h"
+#include "common/seal.h"
 #include "common/settings.h"
 
 enum { BACKUP_NAME_CAP = 256, BACKUP_BLOCK = 512, BACKUP_BUF = 1 << 16, BACKUP_DEPTH = 8 };
@@ -88,11 +89,26 @@ struct cli_ctx;
  * *ret_missing. */
 int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *summary,
                        unsigned *ret_missing, struct err *e);
-/* Adds the keys of the cluster's secrets to the file at `path`, which is created if necessary. */
-int cli_backup_save_key(struct cli_ctx *ctx, const char *path, struct err *e);
 /* Restores a cluster backup whose checksum the caller has verified. Writes a summary to ctx->out.
  */
 int cli_restore_cluster(struct cli_ctx *ctx, const char *file, struct err *e);
+
+/* ---- sys_backup_key.c ---- */
+
+/* The keys that go with a backup, and the secrets in it that none of them opens. */
+struct backup_secrets {
+    struct seal_keys keys;
+    struct buf locked; /* a list of names */
+};
+/* Adds the keys of the cluster's secrets to the file at `path`, which is created if necessary.
+ * *ret gets all keys of that file; the caller wipes it, also after a failure. */
+int cli_backup_save_key(struct cli_ctx *ctx, const char *path, struct seal_keys *ret,
+                        struct err *e);
+/* Adds the name to the list of `secrets`, a struct backup_secrets, if no key opens the secret. */
+void cli_backup_check_secret(void *secrets, struct str name, struct str sealed);
+/* Does so for each secret in a finished backup of the cluster. If s has no keys, it lists the
+ * secrets that the node could not open. */
+int cli_backup_check_cluster_secrets(const char *file, struct backup_secrets *s, struct err *e);
 
 /* ---- sys_backup_images.c ---- */
 
