@@ -75,6 +75,7 @@ struct job_evictions {
     uint32_t node; /* the other node */
     size_t len;
     struct ulid v[JOB_EVICTIONS_MAX];
+    uint64_t replicas; /* set by job_store_count_evicted_replicas() */
     /* Set by job_store_apply_evictions(): more than the size of the largest own run that has lost a
      * replica; 0 if none has. */
     uint64_t lacking_bytes;
@@ -83,6 +84,9 @@ struct job_evictions {
  * keeps those, also over a restart, until they are forgotten or older than any run. */
 int job_store_list_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
                              job_store_done_fn *fn, void *arg);
+/* Counts the replicas among all evictions that page->node has not heard of. */
+int job_store_count_evicted_replicas(struct job_store *s, struct scope *scope,
+                                     struct job_evictions *page, job_store_done_fn *fn, void *arg);
 int job_store_forget_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
                                job_store_done_fn *fn, void *arg);
 /* Applies the evictions of page->node: own runs no longer list it as a replica node, and the

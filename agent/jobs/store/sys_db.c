@@ -109,7 +109,7 @@ static const char beside[] =
     " id BLOB NOT NULL PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;"
     /* `node` has yet to hear that retention deleted this run or replica (sys_db_evicted.c). */
     "CREATE TABLE IF NOT EXISTS evicted(node INTEGER NOT NULL, id BLOB NOT NULL,"
-    " at INTEGER NOT NULL, PRIMARY KEY(node, id)) WITHOUT ROWID;";
+    " at INTEGER NOT NULL, is_replica INTEGER NOT NULL, PRIMARY KEY(node, id)) WITHOUT ROWID;";
 
 /* Is the revision d of the job j no longer kept? The parameter is JOB_STORE_REVISIONS - 1. */
 #define REVISION_IS_OLD \
@@ -362,9 +362,10 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " AND json_valid(r.record) THEN json_extract(r.record, '$.output_bytes') > 0"
         " OR json_extract(r.record, '$.files_bytes') > 0 END" FROM_RUNS
         " WHERE r.id >= ?1 ORDER BY r.id",
-    [JOB_ST_EVICTED_PUT] = "INSERT OR REPLACE INTO evicted VALUES(?,?,?)",
+    [JOB_ST_EVICTED_PUT] = "INSERT OR REPLACE INTO evicted VALUES(?,?,?,?)",
     [JOB_ST_EVICTED_LIST] = "SELECT node, id FROM evicted"
                             " WHERE node = (SELECT min(node) FROM evicted WHERE node >= ?)",
+    [JOB_ST_EVICTED_REPLICAS] = "SELECT count(*) FROM evicted WHERE node = ? AND is_replica",
     [JOB_ST_EVICTED_DELETE] = "DELETE FROM evicted WHERE node = ? AND id = ?",
     [JOB_ST_EVICTED_OLD] = "DELETE FROM evicted WHERE at < ?",
     [JOB_ST_WAS_READ_GET] = "SELECT 1 FROM was_read WHERE id = ? AND at > ?",

@@ -34,12 +34,13 @@ struct share {
     char job[RUN_JOB_CAP];
     size_t tenant; /* index in job_db_shares.tenants */
     int64_t bytes;
-    int64_t from_us;      /* the job has no run that ended up to this time */
-    int64_t passed_us;    /* its runs that ended after from_us and up to this time must stay */
-    size_t skipped;       /* rows that were read since the first of those runs */
-    int64_t spared_bytes; /* of those runs, as far as they are spared */
-    bool has_unread;      /* some of those runs are unread */
-    bool is_stuck;        /* this job_db_evict() call found no run of the job that it may delete */
+    int64_t from_us;       /* the job has no run that ended up to this time */
+    int64_t passed_us;     /* its runs that ended after from_us and up to this time must stay */
+    size_t skipped;        /* rows that were read since the first of those runs */
+    int64_t spared_bytes;  /* of those runs, as far as they are spared */
+    int64_t awaited_bytes; /* the part of those that only awaits_caller() spares */
+    bool has_unread;       /* some of those runs are unread */
+    bool is_stuck;         /* this job_db_evict() call found no run of the job that it may delete */
 };
 
 struct job_db_shares {
@@ -142,7 +143,7 @@ static void rewind_share(struct share *v)
 {
     v->passed_us = v->from_us;
     v->skipped = 0;
-    v->spared_bytes = 0;
+    v->spared_bytes = v->awaited_bytes = 0;
     v->has_unread = false;
 }
 
@@ -413,12 +414,14 @@ static int64_t take_row(struct sys_sqlite_use *u, struct share *v, struct choice
     if (may_go && sqlite3_column_int64(u->st, IS_SPARED) == 0) {
         struct job_store_gone run = { .attempts = (uint32_t)sqlite3_column_int64(u->st, ATTEMPTS) };
         memcpy(run.id.b, id.p, id.n);
-        const enum job_db_group_state state = take_group(c, run, awaits_caller(u, c));
+        const bool is_awaited = awaits_caller(u, c);
+        const enum job_db_group_state state = take_group(c, run, is_awaited);
         if (state == JOB_DB_GROUP_MAY_GO) {
             return bytes;
         }
         v->has_unread = v->has_unread || state == JOB_DB_GROUP_UNREAD;
         bytes = state == JOB_DB_GROUP_UNREAD ? 0 : bytes;
+        v->awaited_bytes += is_awaited ? bytes : 0;
     }
     if (v->skipped == 0) {
         v->from_us = sqlite3_column_int64(u->st, ENDED) - 1;
@@ -560,6 +563,17 @@ static int choose_beyond_limit(struct choice *c, int64_t total)
         job_db_shares_forget(c->db, c->pool);
     }
     return r != 0 ? r : continue_group(c);
+}
+
+int64_t job_db_count_awaited_bytes(const struct job_db *db)
+{
+    const struct job_db_shares *s = db->shares[JOB_DB_KEPT];
+    int64_t bytes = 0;
+
+    for (size_t i = 0; s != NULL && i < s->len; i++) {
+        bytes += s->v[i].awaited_bytes;
+    }
+    return bytes;
 }
 
 int job_db_evict(struct job_db *db, enum job_db_total_name pool, const struct job_db_eviction *how,

@@ -5,13 +5,15 @@
 
 #include "agent/jobs/store/sys_db_internal.h"
 
-static int add_notice(struct job_db *db, uint32_t node, const struct ulid *id, int64_t now_us)
+static int add_notice(struct job_db *db, uint32_t node, const struct ulid *id, int64_t now_us,
+                      bool is_replica)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_EVICTED_PUT);
 
     sys_sqlite_bind_i64(&u, node);
     job_db_bind_id(&u, id);
     sys_sqlite_bind_i64(&u, now_us);
+    sys_sqlite_bind_i64(&u, is_replica);
     return sys_sqlite_run(&u);
 }
 
@@ -26,10 +28,10 @@ static int note_eviction(struct job_db *db, enum job_db_total_name pool, const s
         return r == -EBADMSG ? 0 : r; /* a damaged record must not stop retention */
     }
     if (pool == JOB_DB_REPLICAS) {
-        return add_notice(db, run_owner(&run), id, now_us);
+        return add_notice(db, run_owner(&run), id, now_us, true);
     }
     for (size_t i = 0; r == 0 && i < run.replica_nodes_len; i++) {
-        r = add_notice(db, run.replica_nodes[i], id, now_us);
+        r = add_notice(db, run.replica_nodes[i], id, now_us, false);
     }
     return r;
 }
@@ -57,6 +59,15 @@ int job_db_list_evictions(struct job_db *db, struct job_evictions *page)
             memcpy(page->v[page->len++].b, id.p, id.n);
         }
     }
+    return sys_sqlite_end(&u);
+}
+
+int job_db_count_evicted_replicas(struct job_db *db, struct job_evictions *page)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_EVICTED_REPLICAS);
+
+    sys_sqlite_bind_i64(&u, page->node);
+    page->replicas = sys_sqlite_row(&u) ? (uint64_t)sqlite3_column_int64(u.st, 0) : 0;
     return sys_sqlite_end(&u);
 }
 

@@ -155,6 +155,7 @@ enum job_db_statement {
     JOB_ST_GROUP_UNIT_RUNS,
     JOB_ST_EVICTED_PUT,
     JOB_ST_EVICTED_LIST,
+    JOB_ST_EVICTED_REPLICAS,
     JOB_ST_EVICTED_DELETE,
     JOB_ST_EVICTED_OLD,
     JOB_ST_WAS_READ_GET,
@@ -273,6 +274,8 @@ void job_db_rewind_share(struct job_db *db, struct str job);
 /* Makes the next eviction reconsider the runs that could not be deleted earlier. */
 void job_db_shares_rewind(struct job_db *db);
 void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool);
+/* The bytes of own runs that job_db_evict() spares only for seconds, for their callers. */
+int64_t job_db_count_awaited_bytes(const struct job_db *db);
 
 /* --- sys_db_group.c: own runs only --- */
 
@@ -423,6 +426,7 @@ int job_db_expire_replicas(struct job_db *db, struct job_store_gone *gone, size_
 int job_db_note_evictions(struct job_db *db, enum job_db_total_name pool,
                           const struct job_store_gone *gone, size_t n, int64_t now_us);
 int job_db_list_evictions(struct job_db *db, struct job_evictions *page);
+int job_db_count_evicted_replicas(struct job_db *db, struct job_evictions *page);
 int job_db_forget_evictions(struct job_db *db, const struct job_evictions *page);
 /* `gone` has room for page->len replicas. */
 int job_db_apply_evictions(struct job_db *db, struct job_evictions *page, int64_t now_us,

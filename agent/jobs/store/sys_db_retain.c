@@ -261,6 +261,7 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
     r = r != 0 ? r : retain_pool(db, JOB_DB_KEPT, now_us, &old, &own, gone, limit, &n, &more);
     if (r == 0 && n < limit) {
         r = job_db_total(db, JOB_DB_KEPT, &kept);
+        kept -= job_db_count_awaited_bytes(db);
         const bool is_over = own.bytes_max != 0 && kept > 0 && own.bytes_max < (uint64_t)kept;
         db->excess_bytes = is_over ? (uint64_t)kept - own.bytes_max : 0;
     }

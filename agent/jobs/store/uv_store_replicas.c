@@ -147,6 +147,17 @@ int job_store_list_evictions(struct job_store *s, struct scope *scope, struct jo
     return send_evictions(s, STORE_READER, request(scope, list_evictions_work, 0, fn, arg), page);
 }
 
+static int count_evictions_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_count_evicted_replicas(db, q->replicas.evictions);
+}
+
+int job_store_count_evicted_replicas(struct job_store *s, struct scope *scope,
+                                     struct job_evictions *page, job_store_done_fn *fn, void *arg)
+{
+    return send_evictions(s, STORE_READER, request(scope, count_evictions_work, 0, fn, arg), page);
+}
+
 static int forget_evictions_work(struct job_db *db, struct store_request *q)
 {
     return job_db_forget_evictions(db, q->replicas.evictions);

@@ -27,6 +27,7 @@ struct runs_evictions {
     struct node *node;
     bool is_passing;           /* a pass is under way, and owns `page` */
     uint64_t pass_ms, room_ms; /* when the next pass, and the next questions, may begin */
+    uint64_t unreported;       /* this pass's count for runs_replicas.unreported_evictions */
     struct job_evictions page;
 };
 
@@ -97,6 +98,17 @@ static void on_notes_sent(void *arg, const struct peer_call_end *end)
     }
 }
 
+static void on_unreported_counted(void *arg, int status)
+{
+    struct runs_evictions *x = arg;
+
+    x->unreported += status == 0 ? x->page.replicas : 0;
+    if (status != 0 || x->page.replicas != 0) {
+        try_again_later(x); /* the count also ends when the owner is removed from the roster */
+    }
+    read_notes_of_next_node(x);
+}
+
 static void on_notes_read(void *arg, int status)
 {
     struct runs_evictions *x = arg;
@@ -105,11 +117,15 @@ static void on_notes_read(void *arg, int status)
         try_again_later(x);
     }
     if (status != 0 || x->page.len == 0) {
+        x->node->replicas->unreported_evictions = x->unreported;
         x->is_passing = false;
         return;
     }
     const struct member *m = member_find_live_by_id(x->node, x->page.node);
-    if (m == NULL || member_has_older_release(m, PROTOCOL_0_7)) {
+    if (m == NULL && roster_get_disk_id(x->node, x->page.node) != 0) {
+        base_asked(job_store_count_evicted_replicas(x->node->store, &x->node->scope, &x->page,
+                                                    on_unreported_counted, x));
+    } else if (m == NULL || member_has_older_release(m, PROTOCOL_0_7)) {
         read_notes_of_next_node(x); /* the node hears of them after its return or upgrade */
     } else {
         post_evictions(x->node, &x->node->scope, m->name, x->page.v, x->page.len, on_notes_sent, x);
@@ -246,6 +262,9 @@ void runs_evictions_tick(struct node *n)
         x->is_passing = true;
         x->pass_ms = now + PAUSE_MS;
         x->page.node = 0;
+        x->unreported = 0;
+        /* Retention may have deleted the runs that lacked replicas. */
+        n->replicas->changed |= runs_count_without_room(n) != 0;
         read_notes(x);
     }
     if (now >= x->room_ms) {

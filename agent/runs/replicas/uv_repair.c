@@ -604,8 +604,9 @@ void runs_repair_tick(struct node *n)
         repair_unfinished_runs(n);
     }
     if (r->counted) {
-        roster_record_missing_replicas(n, ROSTER_RUNS, r->version,
-                                       runs_get_last_under_replicated_count(n));
+        roster_record_missing_replicas(
+            n, ROSTER_RUNS, r->version,
+            runs_get_last_under_replicated_count(n) + n->replicas->unreported_evictions);
     }
     if (r->walk == NULL && (r->unsettled || !is_replica_count_current(n)) &&
         loop_now_ms(n->loop) >= r->walked_ms + r->pause_ms) {

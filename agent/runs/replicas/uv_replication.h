@@ -120,6 +120,7 @@ struct runs_replicas {
     bool changed;             /* uv_repair.c has to check the replicas of the stored runs again */
     bool are_entries_changed; /* the same for the unfinished runs in `list` */
     bool has_evictions;       /* uv_evicted.c may have something to tell a live node */
+    uint64_t unreported_evictions; /* of replicas whose owners are absent; they count as lacking */
     /* Replication does not call the queue or the failover directly. It uses these hooks.
      * on_event passes JOB_EV_STORED, JOB_EV_REPLICA_NODES and JOB_EV_MAY_BEGIN to the queue. */
     void (*on_event)(struct node *n, struct job_event *ev);

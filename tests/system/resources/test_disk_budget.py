@@ -156,6 +156,16 @@ def test_a_restart_remembers_what_was_read(node_with_image):
     assert exists(node, unread)
 
 
+def test_a_result_that_was_just_read_is_no_problem(node_with_image):
+    node = node_with_image(store__retention_bytes="1MiB")
+    run = ran(node, prints(2 * MB))["id"]
+    seen = set()
+    faults.output(node, run)
+    wait_until("the run is deleted",
+               lambda: seen.update(list_problems(node)) or not exists(node, run))
+    assert "retention_exceeded" not in seen
+
+
 def test_results_from_before_the_table_of_reads_are_unread(node_with_image):
     node = node_with_image()
     run = ran(node, prints(2 * MB))["id"]

@@ -1,4 +1,5 @@
 /* Retention on owners and replica nodes with different limits, on whole nodes. */
+#include "agent/cluster/uv_roster.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/uv_runs.h"
 #include "tests/lib/scenario.h"
@@ -123,6 +124,35 @@ SCENARIO(replicas_go_when_their_owner_evicts_the_runs)
         assert_int_equal(script_record(1, runs[i]).epoch, script_record(0, runs[i]).epoch);
     }
     assert_int_equal(count_lacking(), 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_run_that_its_owner_has_deleted_lacks_no_replica)
+{
+    run_all(2, 0);
+    limit_retention(1, SMALL_BYTES);
+    script_pass(70);
+    assert_in_range(count_lacking(), 1, RUNS);
+    limit_retention(0, SMALL_BYTES);
+    SCRIPT_AWAIT(count_records(0) <= 2);
+    script_pass(5);
+    assert_int_equal(count_lacking(), 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(the_evicted_replicas_of_an_absent_owner_count_as_lacking)
+{
+    run_all(3, 0);
+    const unsigned before = count_records(1);
+    script_power_off(0);
+    script_pass(30);
+    limit_retention(1, SMALL_BYTES);
+    script_pass(70);
+    assert_int_equal(roster_get_missing_replicas(virtual_hosts[1].node, ROSTER_RUNS),
+                     before - count_records(1));
+    virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(roster_get_missing_replicas(virtual_hosts[1].node, ROSTER_RUNS) == 0);
+    SCRIPT_AWAIT(count_records(1) + count_records(2) == RUNS);
     virtual_cluster_stop();
 }
 
