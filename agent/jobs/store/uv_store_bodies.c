@@ -190,6 +190,16 @@ void job_store_forget_bodies(struct job_store *s, struct ulid id, uint32_t attem
 
 /* ---- bodies that are written with a record ---- */
 
+size_t job_store_forget_deleted_runs(struct job_store *s, const struct store_request *q)
+{
+    const size_t len = q->status == 0 ? q->n : 0;
+
+    for (size_t i = 0; i < len; i++) {
+        job_store_forget_bodies(s, q->gone[i].id, q->gone[i].attempts);
+    }
+    return len;
+}
+
 bool job_store_has_staged(const struct job_store *s, const struct ulid *id)
 {
     LIST_EACH (pos, &s->bodies->staged) {

@@ -247,5 +247,7 @@ void job_store_flush_bodies(struct job_store *s, uint64_t until_ms);
 void job_store_bodies_due(struct loop_timer *t);
 /* Removes a run's bodies from memory, because its rows are deleted. */
 void job_store_forget_bodies(struct job_store *s, struct ulid id, uint32_t attempts);
+/* Does that for each run in q->gone, unless the request has failed. Returns the number of runs. */
+size_t job_store_forget_deleted_runs(struct job_store *s, const struct store_request *q);
 
 #endif

@@ -710,10 +710,8 @@ static int retain_work(struct job_db *db, struct store_request *q)
 static void retain_done(struct job_store *s, struct store_request *q)
 {
     bool ok = q->status == 0;
+    const size_t len = job_store_forget_deleted_runs(s, q);
 
-    for (size_t i = 0; ok && i < q->n; i++) {
-        job_store_forget_bodies(s, q->gone[i].id, q->gone[i].attempts);
-    }
     for (size_t i = 0; !ok && i < q->retention->reads_len; i++) {
         job_store_note_read(s, q->retention->reads[i]);
     }
@@ -721,7 +719,7 @@ static void retain_done(struct job_store *s, struct store_request *q)
     s->counters.replica_room_bytes = q->retention->replica_room_bytes;
     s->counters.dropped_keys += ok ? q->retention->dropped_keys : 0;
     s->overflows = q->retention->overflows;
-    q->fn.gone(q->arg, q->status, q->gone, ok ? q->n : 0, ok && q->more);
+    q->fn.gone(q->arg, q->status, q->gone, len, ok && q->more);
 }
 
 int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, struct str tenants,

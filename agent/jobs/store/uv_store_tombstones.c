@@ -27,11 +27,8 @@ static int delete_runs(struct job_db *db, struct store_request *q)
 
 static void report_deleted(struct job_store *s, struct store_request *q)
 {
-    const size_t len = q->status == 0 ? q->n : 0;
+    const size_t len = job_store_forget_deleted_runs(s, q);
 
-    for (size_t i = 0; i < len; i++) {
-        job_store_forget_bodies(s, q->gone[i].id, q->gone[i].attempts);
-    }
     q->fn.gone(q->arg, q->status, q->gone, len, len == STORE_RETAIN_MAX);
 }
 
