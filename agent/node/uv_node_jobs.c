@@ -243,29 +243,28 @@ static int row_admit(const struct node *n, const struct change *x, struct err *e
     return base_rows_admit(n, x->caller.prefix, TABLE_JOB, str_of(x->job->name), row.len, e);
 }
 
-static int write_revision(struct change *x, struct err *e)
+/* `old` is the job as the table has it, or NULL. */
+static int write_revision(struct change *x, const struct job *old, struct err *e)
 {
     struct node *n = x->query->node;
-    struct job *old = read_current(n, x->job->name);
     struct trigger_edit edit;
 
+    if (!x->changed) {
+        return node_job_write_row(n, x->job, change_step_done, x, e);
+    }
     triggers_begin_edit(n, old, x->job, &edit);
     const int rc = node_job_write_row(n, x->job, change_step_done, x, e);
     triggers_end_edit(n, &edit, rc == 0);
-    job_free(old);
     return rc;
 }
 
-static void on_last_revision(void *arg, int status, uint32_t last_stored)
+static void store_change(struct change *x, const struct job *now, uint32_t last_stored)
 {
-    struct change *x = arg;
     struct query *q = x->query;
     struct node *n = q->node;
-    struct job *now = read_current(n, x->job->name);
     struct err e = { .code = 0 };
+    int status = revision_choose(x, now, last_stored);
 
-    status = status == 0 ? revision_choose(x, now, last_stored) : status;
-    job_free(now);
     if (status != 0) {
         on_job(q, status, NULL, false, false);
         return;
@@ -277,7 +276,7 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
     /* An unchanged document is written too, with its revision. Otherwise an earlier change on the
      * other side of a network split would replace it after the repair. */
     if (status == 0) {
-        status = write_revision(x, &e);
+        status = write_revision(x, now, &e);
     }
     if (status != 0) {
         refuse_row(q, status, &e);
@@ -285,6 +284,19 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
     }
     x->waits = 2;
     base_asked(job_store_take_job(n->store, scope_of(q), x->job, on_stored, x));
+}
+
+static void on_last_revision(void *arg, int status, uint32_t last_stored)
+{
+    struct change *x = arg;
+
+    if (status != 0) {
+        on_job(x->query, status, NULL, false, false);
+        return;
+    }
+    struct job *now = read_current(x->query->node, x->job->name);
+    store_change(x, now, last_stored);
+    job_free(now);
 }
 
 /* If-Match cannot be checked while this node lacks the job's latest revision. Returns true after

@@ -356,6 +356,13 @@ static const struct trigger_group *find_successor(const struct filter *f,
     return NULL;
 }
 
+/* Does a sensor still have the session's filter, and the filter's row its client id? */
+static bool is_session_unchanged(const struct filter *f)
+{
+    return triggers_find_group(f->s->node, TRIGGER_SENSORS, true, f->text) != NULL &&
+           trigger_get_client_number(f->s->node, f->text) == f->client_number;
+}
+
 /* An edited filter continues the session of the filter that it replaces. The former filter's
  * connection would take that session, and so its messages, back. */
 static void close_passed_sessions(struct triggers_sensors *s, const struct trigger_entry *before,
@@ -363,7 +370,8 @@ static void close_passed_sessions(struct triggers_sensors *s, const struct trigg
 {
     for (size_t i = 0; before != NULL && i < before->set->sensors_len; i++) {
         struct filter *f = map_get(&s->mine, str_of(before->set->sensors[i].mqtt));
-        if (f != NULL && trigger_is_session_passed_on(s->node, f->text, f->client_number)) {
+        if (f != NULL && !is_session_unchanged(f) &&
+            trigger_is_session_passed_on(s->node, f->text, f->client_number)) {
             (void)map_remove(&s->mine, str_of(f->text));
             log_info("no longer subscribed to '%s': an edited filter has its session", f->text);
             f->successor = find_successor(f, now);
