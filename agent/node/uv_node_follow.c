@@ -70,7 +70,7 @@ static void acknowledge_rows(void *arg)
 }
 
 /* The store has finished applying one changed row. */
-static void applied(struct node *n)
+static void note_row_applied(struct node *n)
 {
     n->jobs->applied++;
     acknowledge_rows(n);
@@ -85,7 +85,7 @@ static void on_taken(void *arg, int status, const struct job *job, bool created,
     } else if (changed) {
         node_job_in_force(n, &(const struct job_news){ .job = job, .changed = true });
     }
-    applied(n);
+    note_row_applied(n);
 }
 
 static void on_loser_stored(void *arg, int status, const struct job *job, bool created,
@@ -134,7 +134,7 @@ static void on_dropped(void *arg, int status)
     } else if (status != -ENOENT) {
         node_follow_again(x->node, status);
     }
-    applied(x->node);
+    note_row_applied(x->node);
     (void)scope_end(scope_of(x));
 }
 

@@ -27,7 +27,8 @@ struct runs_evictions {
     struct node *node;
     bool is_passing;           /* a pass is under way, and owns `page` */
     uint64_t pass_ms, room_ms; /* when the next pass, and the next questions, may begin */
-    uint64_t unreported;       /* this pass's count for runs_replicas.unreported_evictions */
+    /* The evicted replicas of absent owners that the current pass has counted so far. */
+    uint64_t unreported;
     struct job_evictions page;
 };
 

@@ -68,7 +68,9 @@ struct walk {
 struct view {
     bool leaving;
     bool may_adopt;
-    size_t want; /* the replicas that a run would have if all nodes had room */
+    /* How many replicas an ended run should have. Nodes without room count here, but are not in
+     * `ids`. */
+    size_t want;
     size_t len;
     /* from runs_list_replica_candidates(), or on a leaving node runs_list_possible_successors() */
     uint32_t ids[MEMBER_IDS_MAX + RUN_REPLICA_NODES_MAX];

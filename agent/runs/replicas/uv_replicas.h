@@ -74,10 +74,12 @@ uint64_t runs_count_under_replicated(const struct node *n);
 /* Like runs_count_under_replicated(), but returns the last count even if it is out of date. It is
  * used to show progress. */
 uint64_t runs_get_last_under_replicated_count(const struct node *n);
-/* The same without the replicas that wait for a new owner, and the runs that fit nowhere. */
+/* The last count of runs that lack replicas, as far as a leaving node has to wait for them: without
+ * the replicas that wait for a new owner, and without the runs for which no node has room. */
 uint64_t runs_count_under_replicated_with_owner(const struct node *n);
 /* The last count of own runs that lack a replica because no other node has room. */
 uint64_t runs_count_without_room(const struct node *n);
+/* Is the replica loop changing this ended run's replica nodes or owner right now? */
 bool runs_is_moving_ended_run(const struct node *n, struct ulid id);
 /* Makes a leaving node ask all members again whether they depend on it, because it has given one of
  * them a run. Does nothing on another node. */

@@ -333,7 +333,8 @@ bool trigger_update_subscriptions(struct triggers_sensors *s)
     return s->mine.len < owned;
 }
 
-/* A filter may return before its session of the last tick is closed. */
+/* The connection of a removed filter stays open for a tick, to unsubscribe. If an apply brings the
+ * filter back meanwhile, that connection is closed before the new one opens. */
 static void close_leaving_session(struct triggers_sensors *s, const char *text)
 {
     LIST_EACH (l, &s->filters) {
