@@ -37,8 +37,8 @@ def coded(name, directory, base="up/base:1", **code):
 
 
 def list_stored(site):
-    return sorted(str(path) for node in site.nodes for path in node.data.rglob("*")
-                  if "blobs" in path.parts and path.is_file())
+    return sorted(str(path) for node in site.nodes for path in (node.data / "blobs").rglob("*")
+                  if path.is_file())
 
 
 def test_a_reader_sees_what_would_change(site, tmp_path):
