@@ -243,21 +243,6 @@ static int row_admit(const struct node *n, const struct change *x, struct err *e
     return base_rows_admit(n, x->caller.prefix, TABLE_JOB, str_of(x->job->name), row.len, e);
 }
 
-/* `old` is the job as the table has it, or NULL. */
-static int write_revision(struct change *x, const struct job *old, struct err *e)
-{
-    struct node *n = x->query->node;
-    struct trigger_edit edit;
-
-    if (!x->changed) {
-        return node_job_write_row(n, x->job, change_step_done, x, e);
-    }
-    triggers_begin_edit(n, old, x->job, &edit);
-    const int rc = node_job_write_row(n, x->job, change_step_done, x, e);
-    triggers_end_edit(n, &edit, rc == 0);
-    return rc;
-}
-
 static void store_change(struct change *x, const struct job *now, uint32_t last_stored)
 {
     struct query *q = x->query;
@@ -273,10 +258,13 @@ static void store_change(struct change *x, const struct job *now, uint32_t last_
         return;
     }
     status = x->changed ? row_admit(n, x, &e) : 0;
+    if (status == 0 && x->changed) {
+        triggers_prepare_sessions(n, x->job);
+    }
     /* An unchanged document is written too, with its revision. Otherwise an earlier change on the
      * other side of a network split would replace it after the repair. */
     if (status == 0) {
-        status = write_revision(x, now, &e);
+        status = node_job_write_row(n, x->job, change_step_done, x, &e);
     }
     if (status != 0) {
         refuse_row(q, status, &e);

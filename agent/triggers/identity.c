@@ -99,6 +99,11 @@ int trigger_ids_read(struct trigger_set *set, struct str job, const struct json 
         read_schedule_timestamps(&set->schedules[i], job, json_at(json_get(ids, "schedules"), i),
                                  applied_us);
     }
+    for (size_t i = 0; i < set->sensors_len; i++) {
+        struct trigger_sensor_def *s = &set->sensors[i];
+        const char *kept = json_text(json_at(json_get(ids, "sensors"), i), "session");
+        (void)str_copy(s->session, sizeof s->session, str_of(kept[0] != '\0' ? kept : s->mqtt));
+    }
     for (size_t i = 0; i < set->after_len; i++) {
         read_fan_in_row_numbers(&set->after[i], json_at(json_get(ids, "after"), i));
     }
@@ -250,6 +255,20 @@ static void write_fan_in_row_numbers(const struct trigger_after *old,
     json_w_end(w);
 }
 
+/* Two sessions have no common order, so a sensor that changed its session would miss or repeat
+ * messages. It keeps its session if that can hold a message for its new filter. */
+static void write_sensor_session(const struct trigger_sensor_def *old,
+                                 const struct trigger_sensor_def *now, struct json_w *w)
+{
+    char unused[TRIGGER_JOINED_CAP];
+
+    if (old->mqtt[0] != '\0' && now->mqtt[0] != '\0' && strcmp(old->session, now->mqtt) != 0 &&
+        (trigger_join_topic_filters(str_of(old->mqtt), str_of(now->mqtt), unused) ||
+         trigger_join_topic_filters(str_of(old->session), str_of(now->mqtt), unused))) {
+        json_kv_cstr(w, "session", old->session);
+    }
+}
+
 /* Writes a new trigger's id: its default id, or else a number that neither revision uses. */
 static void write_new_id(const struct trigger_set *old, const struct trigger_set *now, size_t kind,
                          const struct trigger *t, unsigned *number, struct json_w *w)
@@ -295,6 +314,9 @@ static int write_trigger_ids_of_kind(const struct trigger_revision *old,
         } else if (c->match != NULL && kind == TRIGGER_AFTER) {
             write_fan_in_row_numbers((const struct trigger_after *)c->match, &now->set->after[i],
                                      w);
+        } else if (c->match != NULL && kind == TRIGGER_SENSORS && now->can_keep_sessions) {
+            write_sensor_session((const struct trigger_sensor_def *)c->match, &now->set->sensors[i],
+                                 w);
         }
         json_w_end(w);
     }

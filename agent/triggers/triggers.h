@@ -25,8 +25,9 @@ enum {
     TRIGGER_NAME_MAX = 63,    /* length of the name of a trigger, secret or job */
     TRIGGER_PER_JOB_MAX = 64, /* triggers of each kind in one job */
     TRIGGER_TOPIC_MAX = 255,
-    TRIGGER_FILTER_MAX = 255, /* bytes of an event filter's text */
-    TRIGGER_HEADERS_MAX = 32, /* headers that a hook passes to its run */
+    TRIGGER_JOINED_CAP = 2 * TRIGGER_TOPIC_MAX + 4, /* a join can turn each empty level into '+' */
+    TRIGGER_FILTER_MAX = 255,                       /* bytes of an event filter's text */
+    TRIGGER_HEADERS_MAX = 32,                       /* headers that a hook passes to its run */
     TRIGGER_AFTER_JOBS_MAX = 16,
     TRIGGER_CATCH_UP_MAX = 100, /* most missed firings that catch_up "all" makes up for */
 };
@@ -86,9 +87,11 @@ struct trigger_sensor_def {
     struct trigger common;
     char name[TRIGGER_NAME_MAX + 1];
     char mqtt[TRIGGER_TOPIC_MAX + 1]; /* a topic filter, or "" */
-    char node[TRIGGER_NAME_MAX + 1];  /* name of a node's measurement, such as "load1", or "" */
-    struct trigger_when *when;        /* its variables: payload, value, topic, node */
-    struct trigger_when *rearm;       /* lets the sensor fire again; NULL: once `when` is false */
+    /* Names the sensor's session at the broker: `mqtt`, or a filter that it had before an edit. */
+    char session[TRIGGER_TOPIC_MAX + 1];
+    char node[TRIGGER_NAME_MAX + 1]; /* name of a node's measurement, such as "load1", or "" */
+    struct trigger_when *when;       /* its variables: payload, value, topic, node */
+    struct trigger_when *rearm;      /* lets the sensor fire again; NULL: once `when` is false */
     struct trigger_sensor_rule rule;
     unsigned qos; /* 0 or 1 */
 };
@@ -210,6 +213,8 @@ struct trigger_when *trigger_after_copy_condition(const struct trigger_after *a)
 /* Does the topic of a message match an MQTT topic filter ('+' one level, '#' the rest; topics that
  * begin with '$' only match filters that do)? */
 bool trigger_topic_matches(struct str filter, struct str topic);
+/* Can a topic match both filters? If so, dst gets the narrowest filter that covers both. */
+bool trigger_join_topic_filters(struct str a, struct str b, char dst[TRIGGER_JOINED_CAP]);
 /* For a topic that matches the filter, stores the parts of the topic that the filter's '+' and '#'
  * stand for. Returns their number, at most max. */
 size_t trigger_extract_topic_wildcards(struct str filter, struct str topic, struct str *ret,

@@ -100,7 +100,9 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
                                                  .job = job->name };
         const struct trigger_revision now = { .triggers = json_root(doc),
                                               .set = set,
-                                              .applied_us = job->updated_us };
+                                              .applied_us = job->updated_us,
+                                              .can_keep_sessions =
+                                                  cluster_supports_protocol(n, PROTOCOL_0_7) };
         trigger_ids_write(&before, &now, &ids);
         rc = buf_error(&ids) == 0 && (job->trigger_ids = buf_take(&ids)) != NULL ? 0 : -ENOMEM;
     }

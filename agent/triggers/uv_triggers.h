@@ -39,16 +39,9 @@ int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *
 /* Sets job->trigger_ids, by which the triggers of a new revision continue those of `old`, which
  * may be NULL. job->updated_us must be set. */
 void triggers_assign_ids(const struct node *n, const struct job *old, struct job *job);
-/* The node that applies a job calls these two around its write of the job's row, in one event of
- * the loop. They write which MQTT session each new topic filter has. A node's rows arrive in their
- * order, so every node that has the revision knows its sessions. old may be NULL. */
-struct trigger_edit {
-    const struct job *job;
-    struct trigger_set *before, *now; /* NULL: no triggers */
-};
-void triggers_begin_edit(struct node *n, const struct job *old, const struct job *job,
-                         struct trigger_edit *ret);
-void triggers_end_edit(struct node *n, struct trigger_edit *edit, bool is_written);
+/* Chooses the client ids of the job's new MQTT sessions. Call it before writing the job's row: a
+ * node's rows arrive in their order, so every node that has the revision then knows them. */
+void triggers_prepare_sessions(struct node *n, const struct job *job);
 /* triggers_update_job() installs the triggers of a job's newest revision; triggers_remove_job()
  * removes a job's triggers. */
 void triggers_update_job(struct node *n, const struct job *job);

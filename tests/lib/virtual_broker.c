@@ -156,18 +156,19 @@ void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), vo
     virtual_in(&m->ev, m->ev.host, CLOSE_US, free_client);
 }
 
-int trigger_mqtt_subscribe(struct trigger_mqtt *m, const char *filter, unsigned qos)
+void trigger_mqtt_set_subscriptions(struct trigger_mqtt *m, const struct trigger_subscription *v,
+                                    size_t len, struct str former)
 {
-    INSIST(str_copy(m->filter, sizeof m->filter, str_of(filter)) == 0);
+    REQUIRE(len <= 1);
+    INSIST(str_copy(m->filter, sizeof m->filter, str_of(len != 0 ? v->filter : "")) == 0);
     if (m->session->client == m) {
         memcpy(m->session->filter, m->filter, sizeof m->filter);
     }
-    return 0;
 }
 
-void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter)
+bool trigger_mqtt_is_subscribing(struct trigger_mqtt *m)
 {
-    (void)trigger_mqtt_subscribe(m, "", 0);
+    return m->session->client != m;
 }
 
 void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)

@@ -367,7 +367,31 @@ def test_an_edited_topic_gets_the_messages_that_the_broker_has_kept(sensing, bro
     assert outputs_up_to_now(sensing, broker, "p/+") == ["both"]
     assert metric(sensing, 'agent_mqtt_messages_total{result="received"}') == 1
     listen(sensing, "p/#")
+    again(sensing, sensing.stop)
     assert outputs_up_to_now(sensing, broker, "p/#") == ["both"]
+
+
+def test_sensors_of_one_session_each_get_their_own_topics(sensing, broker):
+    def list_outputs(job):
+        return sorted(sensing.http("GET", f"/v1/runs/{r['id']}/output").body.decode()
+                      for r in runs_of(sensing, job) if r["state"] == "succeeded")
+
+    put(sensing, "y", "cat", triggers={"sensors": [{"mqtt": "p/+/c"}]})
+    listen(sensing, "p/+/c")
+    subscribed(sensing, "p/+/c")
+    listen(sensing, "p/b/+")
+    wait_for(lambda: "subscribed to 'p/+/+'" in sensing.log())
+    again(sensing, sensing.stop)
+    for topic in "p/a/a", "p/a/c", "p/b/a", "p/b/c":
+        broker.publish(topic, topic)
+    wait_for(lambda: list_outputs("x") == ["p/b/a", "p/b/c"]
+             and list_outputs("y") == ["p/a/c", "p/b/c"])
+    put(sensing, "y", "cat")
+    again(sensing, sensing.stop)
+    for topic in "p/a/c", "p/b/d":
+        broker.publish(topic, topic)
+    wait_for(lambda: "p/b/d" in list_outputs("x"))
+    assert metric(sensing, 'agent_mqtt_messages_total{result="received"}') == 1
 
 
 def test_a_sensor_that_was_removed_in_an_outage_gets_no_old_messages(sensing, broker):

@@ -256,30 +256,6 @@ def test_a_fan_in_over_several_nodes(own_cluster):  # noqa: F811
     assert len(started(2)) == 2
 
 
-def test_an_edited_topic_keeps_its_session_on_any_node(image_tar, broker):  # noqa: F811
-    def count(text):
-        return sum(node.log().count(text) for node in c)
-
-    def received():
-        return sum(metric(node, 'agent_mqtt_messages_total{result="received"}') for node in c)
-
-    c = Cluster(mqtt__url=f"mqtt://127.0.0.1:{broker.port}")
-    try:
-        c.whole()
-        for node in c:
-            node.cli("push", image_tar)
-        for i, topic in enumerate(("t/#", "t/+", "+/1", "#", "+/+", "t/1", "+/#"), 1):
-            put(c["alpha"], "x", "cat", triggers={"sensors": [{"name": "s", "mqtt": topic}]})
-            wait_for(lambda t=topic: count(f"{broker.port} for '{t}'"), 20)
-            broker.publish("t/1", i)
-            wait_for(lambda i=i: count("has fired") >= i)
-        assert count("has fired") == received() == 7
-        wait_for(lambda: len(c["alpha"].http("GET", "/v1/table?type=sensor").json()["rows"]) == 1)
-    finally:
-        c.close()
-    assert len(set(re.findall(rb"agent-[0-9a-f]{16}", broker.read_sessions()))) == 1
-
-
 @pytest.fixture
 def listening(make_cluster, image_tar, broker):  # noqa: F811
     c = make_cluster(("alpha", "beta", "gamma"), mqtt__url=f"mqtt://127.0.0.1:{broker.port}")
@@ -293,14 +269,16 @@ def listen(node, job, topic):
 
 
 def list_payloads(node, job):
-    return {node.http("GET", f"/v1/runs/{r['id']}/payload").body.decode()
-            for r in node.http("GET", f"/v1/runs?job={job}&limit=1000").json()["runs"]}
+    return sorted(node.http("GET", f"/v1/runs/{r['id']}/payload").body.decode()
+                  for r in node.http("GET", f"/v1/runs?job={job}&limit=1000").json()["runs"])
 
 
-def test_edits_at_changing_nodes_lose_no_kept_message(listening, broker):  # noqa: F811
+@pytest.mark.parametrize("jobs", ["x", "xy"])
+def test_edits_at_changing_nodes_lose_no_kept_message(listening, broker, jobs):  # noqa: F811
     """The edits follow each other faster than gossip spreads a row."""
     c = listening
-    listen(c["alpha"], "x", "t/#")
+    for job in jobs:
+        listen(c["alpha"], job, "t/#")
     wait_for(lambda: any(f"{broker.port} for 't/#'" in node.log() for node in c))
     broker.stop()
     with broker.hidden():
@@ -309,7 +287,7 @@ def test_edits_at_changing_nodes_lose_no_kept_message(listening, broker):  # noq
         listen(node, "x", f"t/{i % 10}/+")
     listen(c["beta"], "x", "t/+")
     broker.start()
-    wait_for(lambda: list_payloads(c["alpha"], "x") == {"kept"}, 40)
+    wait_for(lambda: all(list_payloads(c["alpha"], job) == ["kept"] for job in jobs), 40)
     wait_for(lambda: len(c["alpha"].http("GET", "/v1/table?type=sensor").json()["rows"]) == 1)
     assert len(set(re.findall(rb"agent-[0-9a-f]{16}", broker.read_sessions()))) == 1
 
@@ -325,22 +303,26 @@ def test_a_sensor_listens_when_its_apply_returns(listening, broker):  # noqa: F8
             wait_for(lambda i=i, t=topic: t in list_payloads(node, f"x{i}"))
 
 
-def test_an_edit_loses_no_message_on_its_way(listening, broker):  # noqa: F811
+@pytest.mark.parametrize("others", [(), ("t/#", "+/1")])
+def test_an_edit_loses_and_doubles_no_message(listening, broker, others):  # noqa: F811
+    """Other jobs' sensors may have the former filter, or the new one."""
     node = listening["alpha"]
-    listen(node, "x", "t/#")
-    wait_for(lambda: any(f"{broker.port} for 't/#'" in n.log() for n in listening))
-    sent = set()
+    jobs = dict(zip("xyz", ("t/#", *others), strict=False))
+    for job, topic in jobs.items():
+        listen(node, job, topic)
+        wait_for(lambda t=topic: any(f"{broker.port} for '{t}'" in n.log() for n in listening))
+    sent = []
     with subprocess.Popen(["mosquitto_pub", "-h", broker.address, "-p", str(broker.port), "-q", "1",
                            "-t", "t/1", "-l"], stdin=subprocess.PIPE, bufsize=0) as publisher:
-        for i, topic in enumerate(("t/+", "+/1", "#", "+/+", "t/1", "+/#") * 2):
+        for i, topic in enumerate(("t/+", "+/1", "#", "t/#", "+/+", "t/1", "+/#", "t/#")):
             edit = threading.Thread(target=listen, args=(node, "x", topic))
             edit.start()
-            for k in range(20):
-                sent.add(f"{i}-{k}")
+            for k in range(15):
+                sent.append(f"{i}-{k}")
                 publisher.stdin.write(f"{i}-{k}\n".encode())
-                time.sleep(0.001)
+                time.sleep(0.002)
             edit.join()
-    wait_for(lambda: list_payloads(node, "x") == sent, 40, 0.5)
+    wait_for(lambda: all(list_payloads(node, job) == sorted(sent) for job in jobs), 40, 0.5)
 
 
 def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa: F811

@@ -518,6 +518,49 @@ TEST(wildcards_are_told)
     }
 }
 
+/* Writes the filter or topic with that number: its digits are the levels. */
+static struct str spell_levels(unsigned number, const char *const *levels, unsigned base,
+                               struct buf *b)
+{
+    buf_reset(b);
+    for (; number != 0; number = (number - 1) / base) {
+        (void)buf_addf(b, "%s%s", levels[(number - 1) % base], number > base ? "/" : "");
+    }
+    return str_of(buf_cstr(b));
+}
+
+/* All filters of up to three levels, with all topics of up to four. */
+TEST(a_join_exists_for_overlapping_filters_and_covers_both)
+{
+    static const char *const levels[] = { "a", "$b", "", "+", "#" };
+    AUTO_BUF struct buf x = BUF_INIT(64);
+    AUTO_BUF struct buf y = BUF_INIT(64);
+    AUTO_BUF struct buf z = BUF_INIT(64);
+    char joined[TRIGGER_JOINED_CAP];
+
+    for (unsigned i = 0; i < 155 * 155; i++) {
+        const struct str a = spell_levels(1 + i / 155, levels, 5, &x);
+        const struct str b = spell_levels(1 + i % 155, levels, 5, &y);
+        if (trigger_check_topic_filter(a, NULL) != 0 || trigger_check_topic_filter(b, NULL) != 0) {
+            continue;
+        }
+        const bool has_join = trigger_join_topic_filters(a, b, joined);
+        bool overlap = false;
+        for (unsigned k = 1; k <= 120; k++) {
+            const struct str topic = spell_levels(k, levels, 3, &z);
+            const int matches = trigger_topic_matches(a, topic) + trigger_topic_matches(b, topic);
+            overlap = overlap || matches == 2;
+            assert_true(!has_join || matches == 0 || trigger_topic_matches(str_of(joined), topic));
+        }
+        assert_true(has_join == overlap);
+    }
+    assert_true(trigger_join_topic_filters(STR("a/+/c"), STR("a/b/+"), joined));
+    assert_string_equal(joined, "a/+/+");
+    assert_true(trigger_join_topic_filters(STR("a/b"), STR("a/+"), joined));
+    assert_string_equal(joined, "a/+");
+    assert_false(trigger_join_topic_filters(STR("$share/g/a"), STR("$share/h/a"), joined));
+}
+
 TEST(topics_match)
 {
     static const struct {

@@ -1,12 +1,14 @@
 /* MQTT topic filters: their syntax, and the topics that they match (triggers.h). */
 #include <errno.h>
+#include <string.h>
 
 #include "agent/triggers/triggers.h"
 
-/* Strips the prefix of a shared subscription, "$share/GROUP/FILTER", and returns FILTER. */
+/* Strips the prefix of a shared subscription, "$share/GROUP/FILTER" or EMQX's "$queue/FILTER", and
+ * returns FILTER. */
 static struct str strip_mqtt_share_prefix(struct str filter)
 {
-    const size_t levels = str_starts(filter, "$share/") ? 2 : 0;
+    const size_t levels = str_starts(filter, "$share/") ? 2 : str_starts(filter, "$queue/");
     struct str unused;
 
     for (size_t i = 0; i < levels; i++) {
@@ -36,46 +38,66 @@ size_t trigger_extract_topic_wildcards(struct str filter, struct str topic, stru
     return n;
 }
 
+/* Takes the next level off *rest, whose p is NULL after the last. Unlike str_split(), it gives an
+ * empty last level too. */
+static bool take_level(struct str *rest, struct str *ret)
+{
+    if (rest->p == NULL) {
+        return false;
+    }
+    const char *slash = memchr(rest->p, '/', rest->n);
+    *ret = (struct str){ rest->p, slash != NULL ? (size_t)(slash - rest->p) : rest->n };
+    *rest = slash != NULL ? (struct str){ slash + 1, rest->n - ret->n - 1 } : (struct str){ 0 };
+    return true;
+}
+
 bool trigger_topic_matches(struct str filter, struct str topic)
 {
     struct str f;
     struct str t;
-    bool more;
 
     filter = strip_mqtt_share_prefix(filter);
     if (topic.n != 0 && topic.p[0] == '$' && (filter.n == 0 || filter.p[0] != '$')) {
         return false;
     }
-    /* Count the levels first: str_split() drops an empty last piece, which MQTT counts as a level.
-     */
-    size_t levels_f = 1;
-    size_t levels_t = 1;
-    for (size_t i = 0; i < filter.n; i++) {
-        levels_f += filter.p[i] == '/';
-    }
-    for (size_t i = 0; i < topic.n; i++) {
-        levels_t += topic.p[i] == '/';
-    }
-    for (; levels_f != 0; levels_f--) {
-        if (!str_split(&filter, '/', &f)) {
-            f = (struct str){ 0 };
-        }
+    while (take_level(&filter, &f)) {
         if (str_eqs(f, "#")) {
             return true;
         }
-        more = levels_t != 0;
-        if (!more) {
-            return false;
-        }
-        levels_t--;
-        if (!str_split(&topic, '/', &t)) {
-            t = (struct str){ 0 };
-        }
-        if (!str_eqs(f, "+") && !str_eq(f, t)) {
+        if (!take_level(&topic, &t) || (!str_eqs(f, "+") && !str_eq(f, t))) {
             return false;
         }
     }
-    return levels_t == 0;
+    return topic.p == NULL;
+}
+
+bool trigger_join_topic_filters(struct str a, struct str b, char dst[TRIGGER_JOINED_CAP])
+{
+    size_t len = 0;
+
+    if (str_starts(a, "$") != str_starts(b, "$")) {
+        return false;
+    }
+    for (;;) {
+        struct str x = STR("");
+        struct str y = STR("");
+        const bool has_x = take_level(&a, &x);
+        const bool has_y = take_level(&b, &y);
+        if (str_eqs(x, "#") || str_eqs(y, "#")) {
+            return str_copy(dst + len, TRIGGER_JOINED_CAP - len, STR("#")) == 0;
+        }
+        if (!has_x || !has_y) {
+            dst[len - (len != 0)] = '\0';
+            return has_x == has_y;
+        }
+        const struct str wider = str_eqs(x, "+") ? x : y;
+        if ((!str_eqs(wider, "+") && !str_eq(x, y)) ||
+            str_copy(dst + len, TRIGGER_JOINED_CAP - len - 1, wider) != 0) {
+            return false;
+        }
+        len += wider.n;
+        dst[len++] = '/';
+    }
 }
 
 int trigger_check_topic_filter(struct str filter, struct err *e)

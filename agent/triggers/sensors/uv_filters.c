@@ -17,20 +17,78 @@ enum {
     RETURN_TICKS = 3,   /* see should_await_restarting_nodes() */
     BACKLOG_TICKS = 60, /* after so long a session that is never silent counts as read empty */
     AWAIT_MS = 1500,    /* an apply waits so long for a subscription, and 2 s for a member */
+    LINES_MAX = 64 * 1024,
     CLIENT_ID_CAP = SETTINGS_TEXT_MAX + 24,
 };
 
-/* Repeated at each connection, because no node knows whether the broker has been told. */
-static void unsubscribe_former_filters(struct filter *f)
+static const struct trigger_sensor_def *get_sensor(struct list *l)
 {
-    struct str rest = trigger_get_former_filters(f->s->node, f->text);
-    char text[TRIGGER_TOPIC_MAX + 1];
+    const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
 
-    for (struct str line; str_split(&rest, '\n', &line);) {
-        if (str_copy(text, sizeof text, line) == 0) {
-            trigger_mqtt_unsubscribe(f->mqtt, text);
+    return &r->entry->set->sensors[r->i];
+}
+
+/* Fills v, which has room for all sensors of the group, and returns its length. No topic matches
+ * two of the subscriptions, because a broker may send a message once for each. */
+static size_t list_subscriptions(const struct trigger_group *g, struct trigger_subscription *v)
+{
+    size_t len = 0;
+
+    LIST_EACH (l, &g->refs) {
+        struct trigger_subscription next = { .qos = get_sensor(l)->qos };
+        (void)str_copy(next.filter, sizeof next.filter, str_of(get_sensor(l)->mqtt));
+        for (size_t i = 0; i < len;) {
+            struct trigger_subscription both = { .qos = v[i].qos > next.qos ? v[i].qos : next.qos };
+            if (trigger_join_topic_filters(str_of(v[i].filter), str_of(next.filter), both.filter)) {
+                next = both;
+                v[i] = v[--len];
+                i = 0;
+            } else {
+                i++;
+            }
         }
+        v[len++] = next;
     }
+    return len;
+}
+
+/* Subscribes the session to the filters of its sensors, and to no other. Its row lists the filters,
+ * so that the session's next owner can unsubscribe from those that no sensor has by then. */
+static void update_session_subscriptions(struct filter *f)
+{
+    struct node *n = f->s->node;
+    const struct trigger_group *g = triggers_find_group(n, TRIGGER_SENSORS, true, f->text);
+    AUTO_BUF struct buf lines = BUF_INIT(LINES_MAX);
+
+    if (g == NULL) {
+        return;
+    }
+    size_t sensors = 0;
+    LIST_EACH (l, &g->refs) {
+        sensors++;
+    }
+    struct trigger_subscription *v = mem_calloc(sensors, sizeof *v);
+    if (v == NULL) {
+        base_out_of_memory("a subscription");
+    }
+    const size_t len = list_subscriptions(g, v);
+    for (size_t i = 0; i < len; i++) {
+        (void)buf_addf(&lines, "%s\n", v[i].filter);
+    }
+    if (strcmp(f->shown, v[0].filter) != 0) {
+        (void)str_copy(f->shown, sizeof f->shown, str_of(v[0].filter));
+        log_info("subscribed to '%s'", f->shown);
+    }
+    f->is_edited = f->is_edited || len > 1 || strcmp(f->text, v[0].filter) != 0 ||
+                   trigger_get_session_filters(n, f->text).n != 0;
+    trigger_store_session(n, f->text, f->client_number, buf_str(&lines));
+    buf_reset(&lines);
+    if (f->is_edited) {
+        (void)buf_addf(&lines, "%s\n%.*s", f->text,
+                       STR_ARG(trigger_get_session_filters(n, f->text)));
+    }
+    trigger_mqtt_set_subscriptions(f->mqtt, v, len, buf_str(&lines));
+    mem_free(v);
 }
 
 static void on_broker_state_changed(void *arg, bool connected, const char *why)
@@ -39,7 +97,6 @@ static void on_broker_state_changed(void *arg, bool connected, const char *why)
     const char *url = f->s->node->settings.mqtt.url;
 
     f->was_connected |= connected;
-    f->awaited_ms = 0;
     if (f->stage == SESSION_DELETING && connected) {
         log_info("the former session for '%s' is deleted", f->text);
     }
@@ -47,23 +104,22 @@ static void on_broker_state_changed(void *arg, bool connected, const char *why)
         return;
     }
     if (connected && f->mqtt != NULL && !f->leaving) {
-        trigger_store_client_number(f->s->node, f->text, f->client_number);
-        unsubscribe_former_filters(f);
+        update_session_subscriptions(f); /* no node knows whether the broker has been told */
     }
     LIST_EACH (l, &f->s->filters) {
         struct filter *former = LIST_ITEM(l, struct filter, link);
         if (connected && former->stage == SESSION_REPLACED && former->mqtt != NULL &&
             strcmp(former->text, f->text) == 0) {
-            trigger_mqtt_unsubscribe(former->mqtt, former->text);
+            trigger_mqtt_set_subscriptions(former->mqtt, NULL, 0, STR(""));
             former->stage = SESSION_UNSUBSCRIBED;
             former->connected_ticks = 0;
         }
     }
     f->why = connected ? NULL : why;
     if (connected) {
-        log_info("connected to the broker %s for '%s'", url, f->text);
+        log_info("connected to the broker %s for '%s'", url, f->shown);
     } else {
-        log_warn("broker %s, '%s': %s; trying again", url, f->text, why);
+        log_warn("broker %s, '%s': %s; trying again", url, f->shown, why);
     }
 }
 
@@ -119,7 +175,6 @@ static struct filter *connect_to_session(struct triggers_sensors *s, const char 
     f->s = s;
     f->client_number = client_number;
     f->stage = stage;
-    f->is_inherited = trigger_get_former_filters(s->node, text).n != 0;
     struct trigger_mqtt_options opt = { .loop = s->node->loop,
                                         .url = m->url,
                                         .client_id = client_id,
@@ -146,22 +201,18 @@ static struct filter *connect_to_session(struct triggers_sensors *s, const char 
     return f;
 }
 
-static void open_mqtt_session(struct triggers_sensors *s, const char *text, uint64_t client_number,
-                              unsigned qos)
+static void open_mqtt_session(struct triggers_sensors *s, const char *text, uint64_t client_number)
 {
     struct filter *f = connect_to_session(s, text, client_number, SESSION_IN_USE);
 
     if (f == NULL) {
         return;
     }
-    if (trigger_mqtt_subscribe(f->mqtt, text, qos) != 0) {
-        base_out_of_memory("a subscription");
-    }
     if (map_add(&s->mine, str_of(f->text), f) != 0) {
         base_out_of_memory("a subscription");
     }
     f->ours = f->used = s->newly = true;
-    log_info("subscribed to '%s'", text);
+    update_session_subscriptions(f);
 }
 
 bool triggers_is_mqtt_broker_down(const struct node *n)
@@ -243,24 +294,17 @@ static bool should_await_restarting_nodes(const struct triggers_sensors *s)
                                                 roster_count_replica_nodes(s->node);
 }
 
-/* Decides whether this node owns the group's topic filter, and if so subscribes to it. ids: the
+/* Decides whether this node owns the group's session, and if so opens it. ids: the
  * members that could own it. */
 static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_group *g,
                                const uint32_t *ids, size_t len)
 {
     bool own = trigger_owns_topic_filter(g->text, s->node, ids, len);
     struct filter *f = map_get(&s->mine, str_of(g->text));
-    unsigned qos = 0; /* the highest QoS that any sensor of the group asks for */
 
-    LIST_EACH (l, &g->refs) {
-        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
-        unsigned one = r->entry->set->sensors[r->i].qos;
-        qos = one > qos ? one : qos;
-    }
     if (f != NULL) {
         f->ours = own;
         f->used = true;
-        (void)trigger_mqtt_subscribe(f->mqtt, g->text, qos);
         /* Another cluster on the same session keeps ending the connection. */
         const bool may_move =
             update_session_counters(f) || (f->was_connected && !f->counted.connected);
@@ -274,12 +318,12 @@ static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_
             (void)map_remove(&s->mine, str_of(f->text));
             f->stage = SESSION_REPLACED;
             f->why = NULL;
-            open_mqtt_session(s, g->text, number, qos);
+            open_mqtt_session(s, g->text, number);
         } else if (own && f->was_connected) { /* the table may have been full */
-            trigger_store_client_number(s->node, g->text, f->client_number);
+            trigger_store_session(s->node, g->text, f->client_number, STR(""));
         }
     } else if (own && !should_await_restarting_nodes(s)) {
-        open_mqtt_session(s, g->text, trigger_get_client_number(s->node, g->text), qos);
+        open_mqtt_session(s, g->text, trigger_get_client_number(s->node, g->text));
     }
 }
 
@@ -318,15 +362,15 @@ bool trigger_update_subscriptions(struct triggers_sensors *s)
         if (!f->used && !f->leaving) {
             /* No job has the filter any more. Unsubscribe, so that the broker stops queueing for
              * it. */
-            trigger_mqtt_unsubscribe(f->mqtt, f->text);
+            trigger_mqtt_set_subscriptions(f->mqtt, NULL, 0, STR(""));
             trigger_forget_client_number(s->node, f->text);
             f->leaving = true;
-            log_info("no longer subscribed to '%s'", f->text);
+            log_info("no longer subscribed to '%s'", f->shown);
             continue;
         }
         if (!f->leaving) {
             log_info("no longer subscribed to '%s': another node has taken over the subscription",
-                     f->text);
+                     f->shown);
         }
         trigger_close_mqtt_session(f);
     }
@@ -345,69 +389,45 @@ static void close_leaving_session(struct triggers_sensors *s, const char *text)
     }
 }
 
-static const struct trigger_group *find_successor(const struct filter *f,
-                                                  const struct trigger_entry *now)
+/* Updates those of the job's sessions that this node has. x may be NULL. */
+static void update_sessions_of_job(struct triggers_sensors *s, const struct trigger_entry *x)
 {
-    for (size_t i = 0; now != NULL && i < now->set->sensors_len; i++) {
-        const char *filter = now->set->sensors[i].mqtt;
-        if (trigger_get_client_number(f->s->node, filter) == f->client_number) {
-            return triggers_find_group(f->s->node, TRIGGER_SENSORS, true, filter);
-        }
-    }
-    return NULL;
-}
-
-/* Does a sensor still have the session's filter, and the filter's row its client id? */
-static bool is_session_unchanged(const struct filter *f)
-{
-    return triggers_find_group(f->s->node, TRIGGER_SENSORS, true, f->text) != NULL &&
-           trigger_get_client_number(f->s->node, f->text) == f->client_number;
-}
-
-/* An edited filter continues the session of the filter that it replaces. The former filter's
- * connection would take that session, and so its messages, back. */
-static void close_passed_sessions(struct triggers_sensors *s, const struct trigger_entry *before,
-                                  const struct trigger_entry *now)
-{
-    for (size_t i = 0; before != NULL && i < before->set->sensors_len; i++) {
-        struct filter *f = map_get(&s->mine, str_of(before->set->sensors[i].mqtt));
-        if (f != NULL && !is_session_unchanged(f) &&
-            trigger_is_session_passed_on(s->node, f->text, f->client_number)) {
-            (void)map_remove(&s->mine, str_of(f->text));
-            log_info("no longer subscribed to '%s': an edited filter has its session", f->text);
-            f->successor = find_successor(f, now);
-            trigger_close_mqtt_session(f);
-            f->successor = NULL;
+    for (size_t i = 0; x != NULL && i < x->set->sensors_len; i++) {
+        struct filter *f = map_get(&s->mine, str_of(x->set->sensors[i].session));
+        if (f != NULL) {
+            update_session_subscriptions(f);
+            f->awaited_ms = loop_now_ms(s->node->loop) + AWAIT_MS;
         }
     }
 }
 
-void trigger_subscribe_to_new_filters(struct triggers_sensors *s,
-                                      const struct trigger_entry *before,
-                                      const struct trigger_entry *now)
+static void open_new_sessions(struct triggers_sensors *s, const struct trigger_set *set)
 {
     struct node *n = s->node;
     uint32_t ids[MEMBERS_MAX];
-
-    close_passed_sessions(s, before, now);
-    if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
-        !fitness_is_active(n) || n->settings.mqtt.url[0] == '\0') {
-        return;
-    }
-    size_t len =
+    const size_t len =
         trigger_keep_members_with_broker(n, ids, member_list_schedulable_ids(n, ids, MEMBERS_MAX));
-    for (size_t i = 0; i < now->set->sensors_len; i++) {
-        const char *filter = now->set->sensors[i].mqtt;
-        if (filter[0] == '\0' || map_get(&s->mine, str_of(filter)) != NULL) {
-            continue;
-        }
-        close_leaving_session(s, filter);
-        subscribe_if_owner(s, triggers_find_group(n, TRIGGER_SENSORS, true, filter), ids, len);
-        struct filter *f = map_get(&s->mine, str_of(filter));
-        if (f != NULL) {
-            f->awaited_ms = loop_now_ms(n->loop) + AWAIT_MS;
+
+    for (size_t i = 0; i < set->sensors_len; i++) {
+        const char *session = set->sensors[i].session;
+        if (session[0] != '\0' && map_get(&s->mine, str_of(session)) == NULL) {
+            close_leaving_session(s, session);
+            subscribe_if_owner(s, triggers_find_group(n, TRIGGER_SENSORS, true, session), ids, len);
         }
     }
+}
+
+void trigger_follow_job_change(struct triggers_sensors *s, const struct trigger_entry *before,
+                               const struct trigger_entry *now)
+{
+    const struct node *n = s->node;
+
+    if (now != NULL && now->set->sensors_len != 0 && !n->closing && n->triggers->loaded &&
+        fitness_is_active(n) && n->settings.mqtt.url[0] != '\0') {
+        open_new_sessions(s, now->set);
+    }
+    update_sessions_of_job(s, before);
+    update_sessions_of_job(s, now);
 }
 
 bool triggers_is_subscribing(const struct node *n)
@@ -416,7 +436,8 @@ bool triggers_is_subscribing(const struct node *n)
 
     LIST_EACH (l, &s->filters) {
         const struct filter *f = LIST_ITEM(l, struct filter, link);
-        if (f->mqtt != NULL && loop_now_ms(n->loop) < f->awaited_ms) {
+        if (f->mqtt != NULL && loop_now_ms(n->loop) < f->awaited_ms &&
+            trigger_mqtt_is_subscribing(f->mqtt)) {
             return true;
         }
     }

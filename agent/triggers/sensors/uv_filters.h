@@ -2,12 +2,15 @@
  * uv_filters - the topic filters that this node owns, and their sessions at the broker. Only
  * uv_sensors.c uses this header.
  *
- * A topic filter is owned by one node, the first live member in rendezvous order of the filter.
- * Each filter has its own session, with a client id that does not depend on the node. So after an
+ * Sensors with the same topic filter share a session, which has that filter as its name. An edited
+ * sensor stays in its session (identity.c), whose subscriptions then differ from its name.
+ *
+ * A session is owned by one node, the first live member in rendezvous order of the session's name.
+ * Its client id does not depend on the node. So after an
  * owner dies, the next owner gets the messages that the broker has kept, and if two nodes use a
  * session for a moment, each message goes to only one of them.
  *
- * When a filter gets another client id (uv_client_id.h), its former session is ended:
+ * When a session of 0.6.0 gets another client id (uv_client_id.h), the former is ended:
  *
  *   the new session has subscribed ─> the former unsubscribes ─> is read empty ─> is deleted
  */
@@ -52,11 +55,9 @@ struct filter {
     struct trigger_mqtt *mqtt; /* NULL: closing */
     uint64_t client_number;
     enum session_stage stage;
-    bool is_inherited; /* the session may hold messages of another filter */
+    bool is_edited; /* the session has, or had, other filters than its name */
     bool was_connected;
-    uint64_t awaited_ms; /* an apply waits for the subscription until this time at most */
-    /* While a session that was passed on closes: the sensors that get its last messages. */
-    const struct trigger_group *successor;
+    uint64_t awaited_ms;      /* an apply waits for the subscription until this time at most */
     unsigned connected_ticks; /* since the first connection, or since the stage began */
     bool ours, used;          /* ours: this node owns it; used: some job still has it */
     bool leaving;             /* unsubscribed, and closed at the next tick */
@@ -64,7 +65,8 @@ struct filter {
     const char *loss;         /* why a message was last lost; NULL: none was */
     uint64_t loss_ms;
     struct trigger_mqtt_counters counted; /* at the last tick */
-    char text[TRIGGER_TOPIC_MAX + 1];
+    char text[TRIGGER_TOPIC_MAX + 1];     /* the session's name */
+    char shown[TRIGGER_JOINED_CAP];       /* its first subscription, for the log */
 };
 
 static inline void record_message_loss(struct filter *f, const char *why)
@@ -95,11 +97,10 @@ bool trigger_owns_topic_filter(const char *filter, const struct node *n, const u
                                size_t len);
 /* Call once a tick. Returns true if this node has given up a filter. */
 bool trigger_update_subscriptions(struct triggers_sensors *s);
-/* Subscribes to new filters at once, because a user may publish right after applying the job. Other
- * changes wait for the next tick. */
-void trigger_subscribe_to_new_filters(struct triggers_sensors *s,
-                                      const struct trigger_entry *before,
-                                      const struct trigger_entry *now);
+/* Subscribes to the job's filters at once, because a user may publish right after applying it. A
+ * session that no sensor has any more is closed at the next tick. */
+void trigger_follow_job_change(struct triggers_sensors *s, const struct trigger_entry *before,
+                               const struct trigger_entry *now);
 void trigger_close_mqtt_session(struct filter *f);
 
 #endif

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "common/backoff.h"
 #include "common/banned.h"
 #include "common/insist.h"
 #include "common/list.h"
@@ -24,6 +25,7 @@ enum {
     PAHO_POLL_MS = 1000,
     WAIT_LIMIT_MS = 100,
     SUBACK_FAILURE = 0x80, /* MQTT 3.1.1, 3.9.3 */
+    FORMER_MAX = 1024 * 1024,
     PACKETS_MAX = 256, /* packets remembered to detect resends; brokers usually have 20 in flight */
 };
 
@@ -43,18 +45,12 @@ struct message {
     char bytes[]; /* topic, then payload */
 };
 
-struct topic {
-    struct list link;
-    unsigned qos;
-    char filter[];
-};
-
 struct trigger_mqtt {
     struct loop_owner owner;
     struct trigger_mqtt_options opt;
     uv_async_t wake;
-    struct loop_timer again; /* fires for the next try to connect */
-    uint64_t again_ms;
+    struct loop_timer again;  /* fires for the next try to connect */
+    unsigned failures;        /* consecutive tries to connect */
     struct loop_timer steady; /* fires when the connection has lasted STEADY_MS */
     unsigned shorts;          /* consecutive connections lost before STEADY_MS */
     struct list link;         /* in `clients` */
@@ -67,10 +63,12 @@ struct trigger_mqtt {
     bool is_proxy_unusable;
     MQTTAsync client;
     MQTTAsync_SSLOptions ssl;
-    struct list topics; /* struct topic; used only on the loop */
+    struct trigger_subscription *topics; /* used only on the loop */
     size_t topics_len;
-    unsigned asked; /* subscribe requests sent by this process in the broker's current session */
-    bool renewed;   /* we have resubscribed to all topics because the broker lost the session */
+    struct buf former; /* filters to unsubscribe from, one on each line */
+    bool is_edited;    /* the session has had other filters, which another node may still use */
+    unsigned asked;    /* subscribe requests sent by this process in the broker's current session */
+    bool renewed;      /* we have resubscribed to all topics because the broker lost the session */
     bool said, said_connected;
     const char *said_why;
     void (*on_closed)(void *arg);
@@ -253,7 +251,7 @@ static void on_connect_failure(void *arg, MQTTAsync_failureData *why)
 /* All open connections. One thread of paho reads them. */
 static struct list clients = { .prev = &clients, .next = &clients };
 
-static void subscribe_topic(struct trigger_mqtt *m, const struct topic *t)
+static void subscribe_topic(struct trigger_mqtt *m, const struct trigger_subscription *t)
 {
     MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
 
@@ -268,22 +266,47 @@ static void subscribe_topic(struct trigger_mqtt *m, const struct topic *t)
 
 /* Subscribes to all filters after a connect. That makes the broker resend all retained messages
  * (MQTT 3.1.1, 3.8.4), so it is skipped if the broker kept the session and has granted all our
- * requests. */
+ * requests, and no other connection can have unsubscribed. */
 static void subscribe_all_topics(struct trigger_mqtt *m, bool session, unsigned granted_len)
 {
     bool whole = granted_len >= m->asked;
 
-    if (session && whole) {
+    if (session && whole && !m->is_edited) {
         return;
     }
-    m->renewed = whole && m->asked != 0;
+    m->renewed = !session && whole && m->asked != 0;
     m->asked = 0;
     (void)pthread_mutex_lock(&m->lock);
     m->granted = 0;
     (void)pthread_mutex_unlock(&m->lock);
-    LIST_EACH (l, &m->topics) {
-        subscribe_topic(m, LIST_ITEM(l, struct topic, link));
+    for (size_t i = 0; i < m->topics_len; i++) {
+        subscribe_topic(m, &m->topics[i]);
     }
+}
+
+static struct trigger_subscription *topic_find(const struct trigger_mqtt *m, const char *filter)
+{
+    for (size_t i = 0; i < m->topics_len; i++) {
+        if (strcmp(m->topics[i].filter, filter) == 0) {
+            return &m->topics[i];
+        }
+    }
+    return NULL;
+}
+
+static void unsubscribe_former_filters(struct trigger_mqtt *m)
+{
+    MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
+    char filter[TRIGGER_JOINED_CAP];
+    struct str line;
+
+    for (struct str rest = buf_str(&m->former); str_split(&rest, '\n', &line);) {
+        if (line.n != 0 && str_copy(filter, sizeof filter, line) == 0 &&
+            topic_find(m, filter) == NULL) {
+            (void)MQTTAsync_unsubscribe(m->client, filter, &opt);
+        }
+    }
+    buf_release(&m->former);
 }
 
 static bool awaits_suback(struct trigger_mqtt *m)
@@ -347,7 +370,7 @@ static void report_connection_state(struct trigger_mqtt *m, bool is_connected, c
 static void count_short_connections(struct trigger_mqtt *m, bool fresh, bool over)
 {
     if (fresh) {
-        m->again_ms = m->shorts < SHORT_MAX ? AGAIN_MIN_MS : m->again_ms;
+        m->failures = m->shorts < SHORT_MAX ? 0 : m->failures;
         loop_timer_start(&m->steady, STEADY_MS, 0);
     }
     if (over && loop_timer_active(&m->steady)) {
@@ -361,7 +384,7 @@ static void on_connection_stable(struct loop_timer *t)
     struct trigger_mqtt *m = CONTAINER_OF(t, struct trigger_mqtt, steady);
 
     m->shorts = 0;
-    m->again_ms = AGAIN_MIN_MS;
+    m->failures = 0;
     (void)uv_async_send(&m->wake);
 }
 
@@ -409,14 +432,17 @@ static void on_loop_wakeup(uv_async_t *h)
         loop_timer_stop(&m->wake_paho);
     }
     if (over && !m->owner.closing) {
-        loop_timer_start(&m->again, m->again_ms, 0);
-        m->again_ms = m->again_ms * 2 < AGAIN_MAX_MS ? m->again_ms * 2 : AGAIN_MAX_MS;
+        loop_timer_start(&m->again, backoff_get_pause_ms(++m->failures, AGAIN_MIN_MS, AGAIN_MAX_MS),
+                         0);
     }
     if (fresh && !m->owner.closing) {
         subscribe_all_topics(m, session, granted_len);
     }
     if (!m->owner.closing && !(is_connected && awaits_suback(m))) {
         report_connection_state(m, is_connected, explain_outage(m, is_denied, refusal, fault));
+    }
+    if (!m->owner.closing && is_connected && !awaits_suback(m)) {
+        unsubscribe_former_filters(m);
     }
     if (is_denied && !m->owner.closing && !loop_timer_active(&m->again)) {
         loop_timer_start(&m->again, AGAIN_MAX_MS, 0);
@@ -430,25 +456,13 @@ static void on_client_closed(struct loop_owner *o)
     void (*fn)(void *arg) = m->on_closed;
     void *arg = m->closed_arg;
 
-    LIST_EACH_SAFE (l, &m->topics) {
-        mem_free(LIST_ITEM(l, struct topic, link));
-    }
+    mem_free(m->topics);
+    buf_release(&m->former);
     (void)pthread_mutex_destroy(&m->lock);
     buf_release(&m->proxy);
     mem_free(m->host);
     mem_free(m);
     fn(arg);
-}
-
-static struct topic *topic_find(struct trigger_mqtt *m, const char *filter)
-{
-    LIST_EACH (l, &m->topics) {
-        struct topic *t = LIST_ITEM(l, struct topic, link);
-        if (strcmp(t->filter, filter) == 0) {
-            return t;
-        }
-    }
-    return NULL;
 }
 
 /* paho takes the next step of a connect only when another connection has input, or after a second.
@@ -459,10 +473,10 @@ static void wake_paho(struct loop_timer *t)
     struct trigger_mqtt *m = CONTAINER_OF(t, struct trigger_mqtt, wake_paho);
     MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
 
-    if (list_empty(&m->topics)) {
+    if (m->topics_len == 0) {
         return;
     }
-    const char *filter = LIST_ITEM(m->topics.next, struct topic, link)->filter;
+    const char *filter = m->topics[0].filter;
     LIST_EACH (l, &clients) {
         struct trigger_mqtt *other = LIST_ITEM(l, struct trigger_mqtt, link);
         if (other->said_connected && topic_find(other, filter) == NULL) {
@@ -619,10 +633,9 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
         return err_set(e, -ENOMEM, "cannot create the MQTT client");
     }
     m->opt = *opt;
-    m->again_ms = AGAIN_MIN_MS;
     m->wait_limit_ms = WAIT_LIMIT_MS;
     list_init(&m->queue);
-    list_init(&m->topics);
+    buf_init(&m->former, FORMER_MAX);
     (void)pthread_mutex_init(&m->lock, NULL);
     const char *host = strstr(url, "://") + 3;
     m->tls = strncmp(url, "ssl://", 6) == 0;
@@ -679,44 +692,43 @@ void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), vo
     loop_handle_close(&m->owner, (uv_handle_t *)&m->wake);
 }
 
-int trigger_mqtt_subscribe(struct trigger_mqtt *m, const char *filter, unsigned qos)
+void trigger_mqtt_set_subscriptions(struct trigger_mqtt *m, const struct trigger_subscription *v,
+                                    size_t len, struct str former)
 {
-    size_t n = strlen(filter) + 1;
-    struct topic *t = topic_find(m, filter);
+    struct trigger_subscription *topics = mem_calloc(len + 1, sizeof *topics);
 
-    if (t != NULL && t->qos >= qos) {
-        return 0;
-    }
-    if (t == NULL) {
-        if (m->topics_len == TRIGGER_MQTT_TOPICS_MAX) {
-            return -ENOBUFS;
+    INSIST(topics != NULL);
+    for (size_t i = 0; i < len; i++) {
+        struct trigger_subscription *had = topic_find(m, v[i].filter);
+        topics[i] = had != NULL && had->qos >= v[i].qos ? *had : v[i];
+        if (had == NULL || had->qos < v[i].qos) {
+            m->renewed = false;
+            subscribe_topic(m, &v[i]);
         }
-        t = mem_zalloc(sizeof *t + n);
-        if (t == NULL) {
-            return -ENOMEM;
+        if (had != NULL) {
+            had->filter[0] = '\0';
         }
-        memcpy(t->filter, filter, n);
-        list_init(&t->link);
-        list_push_back(&m->topics, &t->link);
-        m->topics_len++;
     }
-    t->qos = qos;
-    m->renewed = false;
-    subscribe_topic(m, t);
-    return 0;
+    for (size_t i = 0; i < m->topics_len; i++) {
+        if (m->topics[i].filter[0] != '\0') {
+            (void)buf_addf(&m->former, "%s\n", m->topics[i].filter);
+        }
+    }
+    if (former.n != 0) {
+        (void)buf_addf(&m->former, "%.*s\n", STR_ARG(former));
+    }
+    m->is_edited = m->is_edited || m->former.len != 0;
+    mem_free(m->topics);
+    m->topics = topics;
+    m->topics_len = len;
+    if (m->said_connected) {
+        (void)uv_async_send(&m->wake);
+    }
 }
 
-void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter)
+bool trigger_mqtt_is_subscribing(struct trigger_mqtt *m)
 {
-    MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
-    struct topic *t = topic_find(m, filter);
-
-    (void)MQTTAsync_unsubscribe(m->client, filter, &opt);
-    if (t != NULL) {
-        list_remove(&t->link);
-        m->topics_len--;
-        mem_free(t);
-    }
+    return !m->said || (m->said_connected && awaits_suback(m));
 }
 
 void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)

@@ -8,8 +8,9 @@
  *
  * The broker keeps the session (clean session off, a fixed client id). So messages published at
  * QoS 1 while disconnected arrive later, at whichever node next connects with this client id; the
- * broker then ends the older connection. While the broker has the session, no filter is subscribed
- * to twice, because that would resend all retained messages. The connection reconnects for ever.
+ * broker then ends the older connection. While the broker has the session, a filter is not
+ * subscribed to twice, because that would resend all retained messages. The connection reconnects
+ * for ever.
  */
 #ifndef AGENT_TRIGGERS_SENSORS_UV_MQTT_H
 #define AGENT_TRIGGERS_SENSORS_UV_MQTT_H
@@ -17,6 +18,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "agent/triggers/triggers.h"
 #include "common/err.h"
 #include "common/loop/loop.h"
 #include "common/outbound.h"
@@ -26,7 +28,6 @@ enum {
     TRIGGER_MQTT_QUEUE_MAX = 10000, /* messages that the loop has not taken yet */
     TRIGGER_MQTT_QUEUE_BYTES = 4 * 1024 * 1024,
     TRIGGER_MQTT_MESSAGE_MAX = 1024 * 1024, /* bytes of a payload; longer ones are dropped */
-    TRIGGER_MQTT_TOPICS_MAX = 16,
 };
 
 struct trigger_mqtt;
@@ -53,6 +54,11 @@ struct trigger_mqtt_options {
     void *arg;
 };
 
+struct trigger_subscription {
+    char filter[TRIGGER_JOINED_CAP];
+    unsigned qos;
+};
+
 struct trigger_mqtt_counters {
     uint64_t received, dropped, refused; /* dropped: too long; refused: queue full */
     bool connected;
@@ -66,12 +72,14 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
 /* Disconnects and frees m; the broker keeps the session. Blocks for some milliseconds, and calls
  * on_message for what has arrived. on_closed is called later from the loop. */
 void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), void *arg);
-/* Subscribes to a filter, now and after reconnects. Repeating a filter can only raise its QoS.
- * Returns 0, -ENOBUFS (too many filters) or -ENOMEM. */
-int trigger_mqtt_subscribe(struct trigger_mqtt *m, const char *filter, unsigned qos);
-/* The filter may be one that an earlier connection of the session has subscribed to. Without a
- * connection the broker is not told. */
-void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter);
+/* Sets the subscriptions, now and after reconnects. A filter that stays can only raise its QoS.
+ * `former` has filters, one on each line, that other connections of the session may have subscribed
+ * to. Those and this connection's former filters are unsubscribed when the broker has granted the
+ * new ones, so a topic that matches both misses no message. */
+void trigger_mqtt_set_subscriptions(struct trigger_mqtt *m, const struct trigger_subscription *v,
+                                    size_t len, struct str former);
+/* Is the first connect, or a subscription, waiting for the broker's answer? */
+bool trigger_mqtt_is_subscribing(struct trigger_mqtt *m);
 void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret);
 
 #endif

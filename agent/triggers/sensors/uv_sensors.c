@@ -73,7 +73,8 @@ struct passing {
     const struct json *const *values; /* payload, value, topic, node */
     unsigned unread;                  /* see struct trigger_when_work */
     bool has_text;
-    bool old; /* a retained message from before this node subscribed */
+    bool is_edited; /* see struct filter */
+    bool old;       /* a retained message from before this node subscribed */
 };
 
 static void apply_sensor_reading(struct str job, const struct trigger_sensor_def *def,
@@ -87,7 +88,7 @@ static void apply_sensor_reading(struct str job, const struct trigger_sensor_def
 
     if (x == NULL) {
         record_message_loss(
-            map_get(&s->mine, str_of(def->mqtt)),
+            map_get(&s->mine, str_of(def->session)),
             "a message was dropped, because its node tracks 100,000 topics already");
         return;
     }
@@ -97,7 +98,7 @@ static void apply_sensor_reading(struct str job, const struct trigger_sensor_def
     bool holds = trigger_eval_with_work(def->when, p->values, work, &missing);
     bool rearm = def->rearm != NULL && trigger_eval_with_work(def->rearm, p->values, work, &unused);
     if (work->budget < 0) {
-        record_message_loss(map_get(&s->mine, str_of(def->mqtt)),
+        record_message_loss(map_get(&s->mine, str_of(def->session)),
                             "a sensor missed a message, because its condition is too costly");
     }
     x->heard = true;
@@ -130,7 +131,7 @@ static void apply_sensor_reading(struct str job, const struct trigger_sensor_def
 static bool is_sensor_evaluated_locally(const struct triggers_sensors *s,
                                         const struct trigger_sensor_def *def, struct str place)
 {
-    return def->mqtt[0] != '\0' ? map_get(&s->mine, str_of(def->mqtt)) != NULL
+    return def->mqtt[0] != '\0' ? map_get(&s->mine, str_of(def->session)) != NULL
                                 : str_eqs(place, s->node->settings.node.name);
 }
 
@@ -266,6 +267,13 @@ static struct json make_json_string(struct str s)
     return (struct json){ .type = JSON_STRING, .u.s = s };
 }
 
+/* The broker has matched a topic only with the session's subscriptions. */
+static bool is_for_sensor(const struct passing *p, const struct trigger_sensor_def *def)
+{
+    return (!p->is_edited && strcmp(def->mqtt, def->session) == 0) ||
+           trigger_topic_matches(str_of(def->mqtt), p->place);
+}
+
 static void pass_message_to_sensor(const struct trigger_group *g, const struct passing *p)
 {
     AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
@@ -273,7 +281,7 @@ static void pass_message_to_sensor(const struct trigger_group *g, const struct p
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const struct trigger_sensor_def *def = &r->entry->set->sensors[r->i];
-        if (!def->common.paused) {
+        if (!def->common.paused && is_for_sensor(p, def)) {
             work.budget = work.budget > OWN_BUDGET ? work.budget : OWN_BUDGET;
             apply_sensor_reading(str_of(r->entry->name), def, p, &work);
             if (def->mqtt[0] != '\0') {
@@ -319,13 +327,10 @@ static void on_mqtt_message(void *arg, struct str topic, struct str payload, boo
 {
     struct filter *f = arg;
     struct node *n = f->s->node;
-    const struct trigger_group *g = f->successor != NULL
-                                        ? f->successor
-                                        : triggers_find_group(n, TRIGGER_SENSORS, true, f->text);
-    const bool may_differ = f->is_inherited || f->successor != NULL;
+    const struct trigger_group *g = triggers_find_group(n, TRIGGER_SENSORS, true, f->text);
     struct heard h;
 
-    if (g != NULL && (!may_differ || trigger_topic_matches(str_of(g->text), topic))) {
+    if (g != NULL) {
         build_message_variables(&h, n, topic, payload);
         const struct passing p = { .s = f->s,
                                    .place = topic,
@@ -333,6 +338,7 @@ static void on_mqtt_message(void *arg, struct str topic, struct str payload, boo
                                    .values = h.values,
                                    .unread = h.unread,
                                    .has_text = h.has_text,
+                                   .is_edited = f->is_edited,
                                    .old = old };
         pass_message_to_sensor(g, &p);
         json_free(h.doc);
@@ -347,7 +353,7 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
     if (before != NULL) {
         triggers_clear_parse_problems(&s->unparsable, n, before);
     }
-    trigger_subscribe_to_new_filters(s, before, now);
+    trigger_follow_job_change(s, before, now);
     if (s->newly) {
         load_published_states(s);
     }
@@ -498,7 +504,7 @@ static const char *get_trigger_index_key(const void *item, size_t k, bool *ret_p
     const struct trigger_sensor_def *def = item;
 
     *ret_pattern = def->mqtt[0] != '\0';
-    return k != 0 ? NULL : *ret_pattern ? def->mqtt : def->node;
+    return k != 0 ? NULL : *ret_pattern ? def->session : def->node;
 }
 
 /* Does this node own the topic filter without having a session left for it? */
@@ -517,7 +523,7 @@ static void describe_sensor(const struct triggers_one *t, struct json_w *w)
 {
     const struct triggers_sensors *s = t->node->triggers->own[TRIGGER_SENSORS];
     const struct trigger_sensor_def *def = t->item;
-    const struct filter *f = map_get(&s->mine, str_of(def->mqtt));
+    const struct filter *f = map_get(&s->mine, str_of(def->session));
     bool mqtt = def->mqtt[0] != '\0';
 
     json_kv_cstr(w, mqtt ? "mqtt" : "node", mqtt ? def->mqtt : def->node);
@@ -528,7 +534,7 @@ static void describe_sensor(const struct triggers_one *t, struct json_w *w)
     } else if (f != NULL && f->loss != NULL &&
                loop_now_ms(t->node->loop) - f->loss_ms < LOSS_SHOWN_MS) {
         json_kv_cstr(w, "problem", f->loss);
-    } else if (f == NULL && mqtt && is_over_mqtt_session_limit(s, def->mqtt)) {
+    } else if (f == NULL && mqtt && is_over_mqtt_session_limit(s, def->session)) {
         json_kv_cstr(w, "problem", "its node has 1,024 topic filters already");
     } else if (mqtt) {
         (void)triggers_write_parse_problem(t, w);
