@@ -48,6 +48,7 @@ struct virtual_host {
     int dir;             /* its disk; it outlives the process */
     uint64_t disk_us;    /* a write takes up to so long */
     enum virtual_disk disk;
+    uint64_t disk_room_bytes; /* the room that disk_budget.h finds on it; 0: that of /dev/shm */
     /* The process is ending because it was killed: so many of its writes still reach the disk. */
     bool dying;
     unsigned writes_left;

@@ -1,19 +1,30 @@
-/* A failing disk: SQLite's writes and every sync end with EIO. Reads come from the page cache. */
+/* A failing disk: SQLite's writes and every sync end with EIO. Reads come from the page cache.
+ * A small disk only reports little room, and no write fails. */
 #include <errno.h>
 #include <fcntl.h>
 #include <sqlite3.h>
 #include <stdarg.h>
+#include <sys/statfs.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
+#include "common/disk_budget.h"
 #include "common/insist.h"
 #include "common/sys/sys_sqlite.h"
 #include "tests/lib/virtual.h"
 
-static int check_disk(void)
+static const struct virtual_host *get_present_host(void)
 {
     struct virtual_host *h = virtual_be(NULL);
 
     (void)virtual_be(h);
+    return h;
+}
+
+static int check_disk(void)
+{
+    const struct virtual_host *h = get_present_host();
+
     if (h != NULL && h->disk == VIRTUAL_DISK_FAILS) {
         errno = EIO;
         return -1;
@@ -30,6 +41,28 @@ int fsync(int fd)
 int fdatasync(int fildes)
 {
     return check_disk();
+}
+
+int fstatvfs(int fildes, struct statvfs *buf)
+{
+    const struct virtual_host *h = get_present_host();
+    struct statfs fs;
+
+    if (fstatfs(fildes, &fs) != 0) {
+        return -1;
+    }
+    *buf = (struct statvfs){ .f_frsize = (unsigned long)fs.f_frsize,
+                             .f_blocks = fs.f_blocks,
+                             .f_bavail = fs.f_bavail,
+                             .f_files = fs.f_files,
+                             .f_favail = fs.f_ffree };
+    if (h != NULL && h->disk_room_bytes != 0) {
+        const struct disk_budget empty = { fs.f_blocks * buf->f_frsize,
+                                           fs.f_blocks * buf->f_frsize, 0 };
+        const uint64_t margin_bytes = empty.free_bytes - disk_budget_compute_room(empty);
+        buf->f_bavail = (margin_bytes + h->disk_room_bytes) / buf->f_frsize;
+    }
+    return 0;
 }
 
 static ssize_t write_page(int fd, const void *p, size_t n, off_t offset)

@@ -10,6 +10,7 @@ enum {
     POLL_MS = 200, /* short, because the node exits one second after it has handed its data over */
     SAY_MS = 2000, /* the interval between progress lines */
     SILENT_MS = 5 * 1000, /* the node counts as gone after this long without a response */
+    ROOM_MS = 30 * 1000,  /* how long it waits for room on another node */
     LEFT_CAP = 160,
 };
 
@@ -42,6 +43,7 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
     char left[LEFT_CAP] = "not known";
     uint64_t heard_ms = sys_mono_ms();
     uint64_t said_ms = heard_ms;
+    uint64_t room_ms = heard_ms; /* when something could last be handed over */
     struct err e = { .code = 0 };
 
     cli_target(&target, "/v1/nodes/", node, "/leave");
@@ -88,6 +90,17 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
                             str_eqs(state, "none") ? "it is being stopped, or was started again"
                                                    : "no other node is available to take its data",
                             left);
+        }
+        const double without_room = cli_json_num(json_root(doc), "runs_without_room");
+        if (without_room == 0 || without_room < cli_json_num(json_root(doc), "ended_runs")) {
+            room_ms = now;
+        } else if (now - room_ms >= ROOM_MS) {
+            return cli_fail(
+                CLI_EXIT_FAILED,
+                "keep %.*s running: no other node has room for %.0f of its runs. Free "
+                "disk space there, add a node, or delete those runs; the leave then goes "
+                "on by itself (left: %s)",
+                STR_ARG(node), without_room, left);
         }
         if (now - said_ms >= SAY_MS) {
             said_ms = now;

@@ -12,12 +12,14 @@
 #include "agent/base/problem.h"
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/replicas/uv_ownership.h"
+#include "common/backoff.h"
 #include "common/code_probe.h"
 #include "common/sys/sys.h"
 
 enum {
-    PAUSE_MS = 1000,     /* between two passes over the store's notes */
-    AGAIN_MS = 5000,     /* that pause after a request has failed */
+    PAUSE_MS = 1000, /* between two passes over the store's notes */
+    AGAIN_MS = 5000, /* that pause while a note cannot be delivered; it doubles */
+    AGAIN_MAX_MS = 20 * 1000,
     ROOM_MS = 30 * 1000, /* between two questions to a node without room */
     ANSWER_MS = 30 * 1000,
     BODY_MAX = 64 * 1024,
@@ -26,6 +28,8 @@ enum {
 struct runs_evictions {
     struct node *node;
     bool is_passing;           /* a pass is under way, and owns `page` */
+    bool has_failed;           /* the latest pass has left a note */
+    uint64_t failures;         /* consecutive passes before the latest that did so */
     uint64_t pass_ms, room_ms; /* when the next pass, and the next questions, may begin */
     /* The evicted replicas of absent owners that the current pass has counted so far. */
     uint64_t unreported;
@@ -66,7 +70,9 @@ static void read_notes_of_next_node(struct runs_evictions *x)
 static void try_again_later(struct runs_evictions *x)
 {
     x->node->replicas->has_evictions = true;
-    x->pass_ms = loop_now_ms(x->node->loop) + AGAIN_MS;
+    x->has_failed = true;
+    x->pass_ms =
+        loop_now_ms(x->node->loop) + backoff_get_pause_ms(x->failures + 1, AGAIN_MS, AGAIN_MAX_MS);
 }
 
 static void on_notes_forgotten(void *arg, int status)
@@ -173,13 +179,14 @@ void runs_report_nodes_without_room(struct node *n, const struct problem_sink *s
     if (runs_count_without_room(n) == 0) {
         return;
     }
-    LIST_EACH (pos, &n->replicas->contacts.list) {
-        const struct runs_contact *c = LIST_ITEM(pos, struct runs_contact, link);
-        const struct member *m = c->evicted_bytes != 0 ? member_find_live_by_id(n, c->id) : NULL;
-        if (m != NULL) {
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->is_runner &&
+            (runs_get_contact(n, m->id)->evicted_bytes != 0 ||
+             runs_has_node_refused_file(n, m->id))) {
             problem_report(
                 sink, (struct problem){ PROBLEM_REPLICAS_DO_NOT_FIT, .subject = str_of(m->name) },
-                "%s has no room for the replicas of older runs: give it more disk space "
+                "%s has no room for the replicas of some runs: give it more disk space "
                 "or a higher store.retention_bytes, or lower that on the other nodes",
                 m->name);
         }
@@ -261,6 +268,8 @@ void runs_evictions_tick(struct node *n)
     if (n->replicas->has_evictions && !x->is_passing && now >= x->pass_ms) {
         n->replicas->has_evictions = false;
         x->is_passing = true;
+        x->failures = x->has_failed ? x->failures + 1 : 0;
+        x->has_failed = false;
         x->pass_ms = now + PAUSE_MS;
         x->page.node = 0;
         x->unreported = 0;

@@ -37,6 +37,7 @@ struct runs_leave {
     uint64_t adding;  /* the sum for `elsewhere`, while the responses are still arriving */
     bool unconfirmed; /* some member has not yet responded that all its runs have enough replicas */
     bool has_rows;    /* some member had the same jobs, tags, secrets and tokens as this node */
+    uint64_t without_room; /* unfinished runs whose payload no successor has room for */
     uint64_t say_ms;
 };
 
@@ -99,11 +100,15 @@ static bool may_hand_over_run(struct node *n, const struct run *run, bool batche
 
 /* Chooses the run's next owner, preferring its existing replica nodes. Returns 0 while the chosen
  * node has not confirmed its replica. */
-static uint32_t choose_successor(struct node *n, const struct run *run, const uint32_t *successors,
-                                 size_t len)
+static uint32_t choose_successor(struct runs_leave *l, const struct run *run,
+                                 const uint32_t *candidates, size_t count)
 {
+    struct node *n = l->node;
+    uint32_t successors[MEMBER_IDS_MAX];
+    const size_t len = runs_keep_nodes_with_room(n, run->id, candidates, count, successors);
     uint32_t id = 0;
 
+    l->without_room += len == 0 && count != 0;
     for (size_t i = 0; i < run->replica_nodes_len && id == 0; i++) {
         id = runs_id_list_contains(successors, len, run->replica_nodes[i]) ? run->replica_nodes[i]
                                                                            : 0;
@@ -148,6 +153,7 @@ static void hand_over_unfinished_runs(struct runs_leave *l, const uint32_t *succ
     struct run run;
     size_t len = 0;
 
+    l->without_room = 0;
     LIST_EACH (pos, &n->replicas->list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (len < HAND_OVERS_MAX && !c->ended && c->run == NULL &&
@@ -157,7 +163,7 @@ static void hand_over_unfinished_runs(struct runs_leave *l, const uint32_t *succ
     }
     for (size_t i = 0; i < len; i++) {
         to[i] = job_core_run(get_run_queue(n), runs[i].id, &run)
-                    ? choose_successor(n, &run, successors, count)
+                    ? choose_successor(l, &run, successors, count)
                     : 0;
         struct runs_remote *remote = to[i] != 0 ? runs_find_remote_attempt(n, runs[i].id) : NULL;
         if (remote != NULL) {
@@ -299,6 +305,8 @@ void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *r
         ret->safe = l->safe;
         ret->unfinished_runs = count_unfinished_runs(n);
         ret->ended_runs = runs_get_last_under_replicated_count(n);
+        ret->without_room =
+            runs_count_without_room(n) + (ret->unfinished_runs != 0 ? l->without_room : 0);
         ret->replicas = l->elsewhere;
         ret->images = images != UINT64_MAX ? images : 0;
     }
@@ -336,7 +344,9 @@ static const char *explain_leave_wait(const struct runs_leave *l, size_t success
     struct node *n = l->node;
 
     return successors == 0 ? "the leave waits for a missing member"
-           : !l->drained   ? "the leave waits for the runs that are executing on this node"
+           : runs_count_without_room(n) + l->without_room != 0
+               ? "the leave waits for a member with room"
+           : !l->drained ? "the leave waits for the runs that are executing on this node"
            : !runs_failover_may_node_stop(n) ? "the leave waits for the runs of an absent owner"
            : !runs_are_claims_replicated(n)
                ? "the leave waits until other nodes have its idempotency keys"

@@ -196,8 +196,8 @@ static void hand_over_runs(struct moving *m, size_t first)
 /* ---- waiting for the confirmations ---- */
 
 /* Returns the first live node among the move's targets that has not confirmed its replica yet, or
- * 0. If a target is missing, the move is abandoned, unless that target already was a replica node
- * of the run. */
+ * 0. The move is abandoned if a target lacks room, or is missing and was no replica node of the run
+ * before. */
 static uint32_t find_unconfirmed_target(struct node *n, struct item *x)
 {
     for (size_t i = 0; i < x->move.to_len; i++) {
@@ -205,7 +205,9 @@ static uint32_t find_unconfirmed_target(struct node *n, struct item *x)
         if (runs_replication_is_confirmed(n, x->run.id, id)) {
             continue;
         }
-        if (member_find_live_by_id(n, id) != NULL) {
+        if (runs_replication_lacks_room(n, x->run.id, id)) {
+            x->active = false;
+        } else if (member_find_live_by_id(n, id) != NULL) {
             return id;
         }
         x->active = x->active && x->move.kind == RUNS_MOVE_REPLICATE &&

@@ -73,7 +73,7 @@ struct view {
     size_t want;
     size_t len;
     /* from runs_list_replica_candidates(), or on a leaving node runs_list_possible_successors() */
-    uint32_t ids[MEMBER_IDS_MAX + RUN_REPLICA_NODES_MAX];
+    uint32_t ids[MEMBER_IDS_MAX];
 };
 
 /* ---- unfinished runs ---- */
@@ -120,14 +120,14 @@ static void detect_stranded_end(struct node *n, struct runs_replication *c)
     }
 }
 
-/* The walk counts the runs that it moves. */
+/* The walk counts the runs that it moves, and those whose replica node lacks room. */
 static bool is_result_unsent(const struct node *n, const struct runs_replication *c)
 {
     bool is_unsent = false;
 
     for (unsigned i = 0; i < c->n && !c->moving; i++) {
         const struct runs_replication_at *h = &c->to[i];
-        is_unsent |= (c->has_large_result || h->lacks_room) && runs_is_replica_node_in_record(h) &&
+        is_unsent |= c->has_large_result && !h->lacks_room && runs_is_replica_node_in_record(h) &&
                      roster_is_valid_replica_node(n, h->id) &&
                      !runs_replication_is_confirmed(n, c->id, h->id);
     }
@@ -244,11 +244,12 @@ static void snapshot_cluster_state(struct node *n, struct view *v)
  * node stays eligible while roster_is_valid_replica_node() is true for it, even if it is missing or
  * draining. A run with enough replicas moves only when all its nodes are reachable: a missing node
  * could not be notified, and may have adopted the run. */
-static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job_placement *p,
+static bool plan_own_run_repair(struct walk *w, const struct view *v, const struct job_placement *p,
                                 struct runs_move *ret)
 {
     struct node *n = w->node;
-    size_t len = v->len;
+    uint32_t ids[MEMBER_IDS_MAX + RUN_REPLICA_NODES_MAX];
+    size_t len = runs_keep_nodes_with_room(n, p->id, v->ids, v->len, ids);
     size_t have = 0;
     bool differs = false;
     bool all_answer = true;
@@ -259,18 +260,19 @@ static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job
         const bool lacks_end = c != NULL && c->is_stranded &&
                                member_find_live_by_id(n, id) == NULL &&
                                !runs_replication_is_confirmed(n, p->id, id);
-        const bool counts = id != n->id32 && roster_is_valid_replica_node(n, id) && !lacks_end;
+        const bool counts = id != n->id32 && roster_is_valid_replica_node(n, id) && !lacks_end &&
+                            !runs_replication_lacks_room(n, p->id, id);
         have += counts ? 1 : 0;
         all_answer = all_answer && (!counts || member_find_live_by_id(n, id) != NULL);
-        if (counts && !runs_id_list_contains(v->ids, len, id)) {
-            v->ids[len++] = id;
+        if (counts && !runs_id_list_contains(ids, len, id)) {
+            ids[len++] = id;
         }
     }
     ret->kind = RUNS_MOVE_REPLICATE;
-    ret->to_len = (uint8_t)runs_get_replica_nodes(n, p->id, p->batch, p->pipeline, v->ids, len,
+    ret->to_len = (uint8_t)runs_get_replica_nodes(n, p->id, p->batch, p->pipeline, ids, len,
                                                   ret->to, (size_t)n->settings.store.replicas - 1);
     /* A batch that has failed over without this run looks it up in its new owner's store. */
-    if (runs_id_list_contains(v->ids, len, p->batch_owner) && ret->to_len < RUN_REPLICA_NODES_MAX &&
+    if (runs_id_list_contains(ids, len, p->batch_owner) && ret->to_len < RUN_REPLICA_NODES_MAX &&
         !runs_id_list_contains(ret->to, ret->to_len, p->batch_owner)) {
         ret->to[ret->to_len++] = p->batch_owner;
     }
@@ -344,18 +346,19 @@ static bool plan_replica_repair(struct walk *w, const struct view *v, const stru
 }
 
 /* Decides what one ended run needs. Returns true if the move in *ret is to be carried out. */
-static bool plan_run_repair(struct walk *w, struct view *v, const struct job_placement *p,
+static bool plan_run_repair(struct walk *w, const struct view *v, const struct job_placement *p,
                             struct runs_move *ret)
 {
     *ret = (struct runs_move){ .id = p->id, .kind = RUNS_MOVE_ADOPT };
     if (p->unsent_files && p->owner != 0 && !p->owner_lost_disk &&
         contact_does_node_keep_runs(&runs_get_contact(w->node, p->owner)->core,
                                     loop_now_ms(w->node->loop))) {
-        w->lacking++;
         ret->kind = RUNS_MOVE_SEND_FILES;
         ret->is_large = true;
-        ret->to[ret->to_len++] = p->owner;
-        return true;
+        ret->to_len = (uint8_t)runs_keep_nodes_with_room(w->node, p->id, &p->owner, 1, ret->to);
+        w->lacking++;
+        w->without_room += ret->to_len == 0;
+        return ret->to_len != 0;
     }
     if (p->owner != 0) {
         return plan_replica_repair(w, v, p);
@@ -363,11 +366,14 @@ static bool plan_run_repair(struct walk *w, struct view *v, const struct job_pla
     if (!v->leaving) {
         return plan_own_run_repair(w, v, p, ret);
     }
+    uint32_t ids[MEMBER_IDS_MAX];
+    const size_t len = runs_keep_nodes_with_room(w->node, p->id, v->ids, v->len, ids);
     w->lacking++;
+    w->without_room += len == 0 && v->len != 0;
     w->waiting = w->waiting || v->len == 0;
     ret->kind = RUNS_MOVE_HAND_OVER;
-    ret->to_len = (uint8_t)runs_get_replica_nodes(w->node, p->id, p->batch, p->pipeline, v->ids,
-                                                  v->len, ret->to, 1);
+    ret->to_len = (uint8_t)runs_get_replica_nodes(w->node, p->id, p->batch, p->pipeline, ids, len,
+                                                  ret->to, 1);
     return ret->to_len != 0;
 }
 

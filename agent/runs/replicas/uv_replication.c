@@ -122,6 +122,7 @@ void runs_replication_free(struct runs_replication *c)
 
     for (unsigned i = 0; i < c->n; i++) {
         runs_dequeue_replica_send(&c->to[i]);
+        n->replicas->changed |= c->to[i].lacks_room;
     }
     if (c->ended) {
         n->replicas->pending--;
@@ -444,6 +445,8 @@ void runs_replication_on_ack(struct runs_replication_at *h)
     struct runs_replication *c = h->copy;
 
     h->has = true;
+    c->node->replicas->changed |= h->lacks_room;
+    h->lacks_room = false;
     if (c->run != NULL) {
         accept_or_refuse_run(c);
     } else if (are_all_replicas_current(c)) {
@@ -737,7 +740,7 @@ size_t runs_replication_count_unsent(const struct node *n)
         bool untold = false;
         for (unsigned i = 0; i < c->n && c->run == NULL && !c->gone && !untold; i++) {
             const struct runs_replication_at *h = &c->to[i];
-            untold = (h->dirty || h->sending) && (c->adopted || !h->has) &&
+            untold = (h->dirty || h->sending) && (c->adopted || !h->has) && !h->lacks_room &&
                      member_find_live_by_id(n, h->id) != NULL;
         }
         len += untold ? 1 : 0;
@@ -829,6 +832,33 @@ bool runs_replication_is_confirmed(const struct node *n, struct ulid id, uint32_
         c != NULL ? runs_replication_find_node(c, replica_node) : NULL;
 
     return c == NULL || (h != NULL && h->has && !h->dirty && !h->sending && !h->drop);
+}
+
+static bool lacks_room(struct runs_replication *c, uint32_t replica_node)
+{
+    const struct runs_replication_at *h =
+        c != NULL ? runs_replication_find_node(c, replica_node) : NULL;
+
+    return h != NULL && h->lacks_room && !h->drop;
+}
+
+bool runs_replication_lacks_room(const struct node *n, struct ulid id, uint32_t replica_node)
+{
+    return lacks_room(runs_replication_find(n, id), replica_node);
+}
+
+size_t runs_keep_nodes_with_room(const struct node *n, struct ulid id, const uint32_t *ids,
+                                 size_t len, uint32_t *ret)
+{
+    struct runs_replication *c = runs_replication_find(n, id);
+    size_t kept = 0;
+
+    for (size_t i = 0; i < len; i++) {
+        if (!lacks_room(c, ids[i])) {
+            ret[kept++] = ids[i];
+        }
+    }
+    return kept;
 }
 
 void runs_drop_replica_on_node(struct node *n, const struct run *run, uint32_t replica_node)

@@ -240,6 +240,11 @@ bool runs_begin_replica_move(struct node *n, const struct run *run, const uint32
                              bool whole);
 void runs_end_replica_move(struct node *n, struct ulid id);
 bool runs_replication_is_confirmed(const struct node *n, struct ulid id, uint32_t replica_node);
+/* Has the node refused a file of the run for lack of room, and not taken it since? */
+bool runs_replication_lacks_room(const struct node *n, struct ulid id, uint32_t replica_node);
+/* Copies the nodes for which that is not so to ret, and returns their number. */
+size_t runs_keep_nodes_with_room(const struct node *n, struct ulid id, const uint32_t *ids,
+                                 size_t len, uint32_t *ret);
 /* Tells a former replica node of an ended run to drop its replica. */
 void runs_drop_replica_on_node(struct node *n, const struct run *run, uint32_t replica_node);
 void runs_replication_tick(struct node *n);
@@ -284,6 +289,8 @@ void runs_record_peer_latency(struct node *n, uint32_t replica_node, uint64_t si
  * the remaining, quick nodes. */
 size_t runs_sort_slow_nodes_last(const struct node *n, uint32_t *ids, size_t len, uint64_t most_ms);
 bool runs_has_last_send_failed(const struct node *n, uint32_t replica_node);
+/* Has the node refused a file for lack of room in the last minute or so? */
+bool runs_has_node_refused_file(struct node *n, uint32_t replica_node);
 void runs_dequeue_replica_send(struct runs_replication_at *h);
 
 /* -- uv_linked.c -- */

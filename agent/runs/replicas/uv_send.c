@@ -13,6 +13,7 @@
 
 #include "agent/base/uv_bodies.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "common/backoff.h"
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -62,7 +63,7 @@ struct sender {
      * file wait in `list`, so that they hold up no others. */
     struct {
         struct list list;
-        uint64_t bytes, until_ms, pause_ms;
+        uint64_t bytes, until_ms, pauses;
     } no_room;
     uint64_t not_before_ms;
     uint64_t asked_ms; /* when the last message was sent */
@@ -306,22 +307,32 @@ static void move_to_queue_front(struct sender *s, struct runs_replication_at *h)
 
 static void mark_lack_of_room(struct runs_replication_at *h)
 {
-    h->lacks_room = true;
-    h->copy->node->replicas->are_entries_changed = true;
+    struct runs_replicas *all = h->copy->node->replicas;
+
+    all->changed |= !h->lacks_room;
+    all->are_entries_changed = h->lacks_room = true;
+}
+
+static bool has_refused_file_lately(const struct sender *s)
+{
+    return s->no_room.pauses != 0 &&
+           loop_now_ms(s->node->loop) < s->no_room.until_ms + NO_ROOM_MAX_MS;
+}
+
+bool runs_has_node_refused_file(struct node *n, uint32_t replica_node)
+{
+    return has_refused_file_lately(find_or_add_sender(n, replica_node));
 }
 
 static void begin_pause_for_room(struct sender *s, uint64_t bytes)
 {
     const uint64_t now_ms = loop_now_ms(s->node->loop);
-    const bool is_repeated =
-        s->no_room.pause_ms != 0 && now_ms < s->no_room.until_ms + s->no_room.pause_ms;
 
     s->no_room.bytes = bytes;
     if (now_ms >= s->no_room.until_ms) {
-        s->no_room.pause_ms = !is_repeated                           ? NO_ROOM_MS
-                              : s->no_room.pause_ms < NO_ROOM_MAX_MS ? 2 * s->no_room.pause_ms
-                                                                     : NO_ROOM_MAX_MS;
-        s->no_room.until_ms = now_ms + s->no_room.pause_ms;
+        s->no_room.pauses = has_refused_file_lately(s) ? s->no_room.pauses + 1 : 1;
+        s->no_room.until_ms =
+            now_ms + backoff_get_pause_ms(s->no_room.pauses, NO_ROOM_MS, NO_ROOM_MAX_MS);
     }
 }
 

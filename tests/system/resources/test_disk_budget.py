@@ -239,6 +239,12 @@ def lacks_replicas(node):
                for p in node.http("GET", "/v1/problems").json()["problems"])
 
 
+def fill(disk, room):
+    space = os.statvfs(disk)
+    reserve = (256 << 20) + space.f_blocks * space.f_frsize // 32
+    (disk.parent / "filler").write_bytes(bytes(space.f_bavail * space.f_frsize - reserve - room))
+
+
 @pytest.mark.parametrize("size, room", [(15 * MB, 12 * MB), (900000, 2 * MB)])
 def test_a_replica_without_room_counts_as_lacking(make_disk, own_cluster, size, room):  # noqa: F811
     c = own_cluster(names=("alpha",))
@@ -247,9 +253,7 @@ def test_a_replica_without_room_counts_as_lacking(make_disk, own_cluster, size, 
     c.whole()
     put_job(owner, "there", shell("true", require=["node.name=beta"]))
     owner.wait_run(faults.trigger(owner, "there"))  # beta gets the image
-    space = os.statvfs(disk)
-    reserve = (256 << 20) + space.f_blocks * space.f_frsize // 32
-    (disk.parent / "filler").write_bytes(bytes(space.f_bavail * space.f_frsize - reserve - room))
+    fill(disk, room)
 
     def has_replica(run):
         return (disk / "db" / "outputs" / f"{run['id']}.1" / "stdout").exists()
@@ -261,6 +265,21 @@ def test_a_replica_without_room_counts_as_lacking(make_disk, own_cluster, size, 
     assert_was_never_full(small)
     (disk.parent / "filler").unlink()
     wait_until("the replica is made", lambda: has_replica(big) and not lacks_replicas(owner), 60)
+
+
+def test_a_leave_names_the_results_that_no_node_has_room_for(make_disk, own_cluster):  # noqa: F811
+    c = own_cluster(names=("alpha",))
+    disk = make_disk()
+    owner, small = c["alpha"], c.add("beta", node__data_dir=disk)
+    c.whole()
+    fill(disk, 12 * MB)
+    big = ran(owner, prints(15 * MB), "big", require=["node.name=alpha"])["id"]
+    leave = owner.cli("leave", "--wait", check=False, timeout=120)
+    assert leave.returncode == 1 and b"no other node has room for 1 of its runs" in leave.stderr
+    assert list_problems(owner)["replicas_do_not_fit"]["detail"].startswith("beta has no room")
+    (disk.parent / "filler").unlink()
+    wait_until("the leave ends", lambda: "everything is handed over" in owner.log(), 60)
+    assert len(faults.output(small, big)) == 15 * MB
 
 
 def test_replicas_that_a_small_disk_evicts_go_elsewhere(make_disk, own_cluster):  # noqa: F811
