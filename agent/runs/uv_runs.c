@@ -295,7 +295,7 @@ static int start_runs_subsystem(struct node *n, struct err *e)
     runs_init_placements(n);
     runs_requests_init(n);
     runs_firings_init(n);
-    runs_init_replicas(n);
+    int rc = runs_init_replicas(n);
     runs_claims_init(n);
     runs_lease_init(n);
     r->leases->on_event = runs_process_job_event;
@@ -306,7 +306,7 @@ static int start_runs_subsystem(struct node *n, struct err *e)
     runs_decisions_init(n);
     runs_retention_init(n);
     runs_batches_init(n);
-    int rc = runs_limits_start(n);
+    rc = rc == 0 ? runs_limits_start(n) : rc;
     rc = rc == 0 ? runs_core_new(&core, &r->core) : rc;
     if (rc != 0) {
         return err_set(e, rc, "cannot create the queue of runs");

@@ -1,11 +1,25 @@
 /* Passes the events of the node's life to the files of this folder. */
+#include "agent/cluster/rows.h"
 #include "agent/runs/replicas/uv_ownership.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum { RESUME_TICK_MS = 250 };
 
-void runs_init_replicas(struct node *n)
+/* A node's row with its counts of runs disappears when the node goes. */
+static void on_counts_row_changed(void *arg, const struct table_row_view *row,
+                                  const struct table_row_view *old)
+{
+    struct row_published last;
+
+    if (row == NULL && old != NULL && old->key.n == 0 &&
+        row_parse_node_stats(old->value, &last, NULL) == 0) {
+        runs_get_contact(arg, cluster_hash_node_name(old->owner))->lacked_replicas =
+            last.lacking[ROSTER_RUNS] != 0;
+    }
+}
+
+int runs_init_replicas(struct node *n)
 {
     struct runs_replicas *r = base_new(sizeof *r, "the state of replication");
 
@@ -26,6 +40,7 @@ void runs_init_replicas(struct node *n)
     runs_evictions_init(n);
     runs_init_old_disk_check(n);
     runs_early_payloads_init(n);
+    return table_watch(n->table, &n->scope, TABLE_RUNS, on_counts_row_changed, n);
 }
 
 void runs_free_replicas(struct node *n)

@@ -11,7 +11,7 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/executor/uv_executor.h"
 #include "agent/jobs/uv_store_tombstones.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
 #include "common/sys/sys.h"
 
@@ -31,6 +31,7 @@ struct locating {
     struct run run; /* the best record; without one, a member's tombstone if there is any */
     enum cluster_reply_kind entry; /* the reply of the run's entry node */
     bool is_being_accepted;
+    bool may_be_only_copy;      /* a missing node had runs without replicas */
     char unheard[RUN_NODE_CAP]; /* a silent or missing node; the entry node if it is one of them */
 };
 
@@ -93,6 +94,8 @@ static bool on_location_reply(void *arg, const struct cluster_reply *reply)
     if (!is_usable && (!is_missing || reply->counts) && (is_entry || x->unheard[0] == '\0')) {
         (void)str_copy(x->unheard, sizeof x->unheard, str_of(reply->name));
     }
+    x->may_be_only_copy |=
+        is_missing && reply->counts && runs_get_contact(x->node, reply->id)->lacked_replicas;
     return is_usable;
 }
 
@@ -136,7 +139,8 @@ static void on_members_asked(void *arg, const struct cluster_tally *tally)
                                (x->awaits_missing && may_run_be_out_of_reach(x, tally));
         report_location(x, may_exist ? x->unheard : NULL, NULL);
     } else {
-        const bool is_unsure = !x->run.is_deleted && may_run_be_out_of_reach(x, tally);
+        const bool is_unsure =
+            !x->run.is_deleted && (x->may_be_only_copy || may_run_be_out_of_reach(x, tally));
         report_location(x, is_unsure ? x->unheard : NULL, NULL);
     }
 }

@@ -22,7 +22,7 @@ static inline void runs_schedule_replica_scan(struct node *n)
 
 /* -- uv_events.c -- */
 
-void runs_init_replicas(struct node *n);
+int runs_init_replicas(struct node *n);
 void runs_free_replicas(struct node *n);
 void runs_tick_replicas(struct node *n);
 /* Call for each unfinished run that is loaded at the start. */
@@ -47,6 +47,7 @@ struct runs_contact {
     /* Not 0: it has evicted replicas of this node's runs, and gets no ended runs until it has so
      * much room. */
     uint64_t evicted_bytes;
+    bool lacked_replicas; /* some of its runs did, when it last went missing */
 };
 void runs_init_contacts(struct node *n);
 void runs_free_contacts(struct node *n);

@@ -10,19 +10,21 @@ enum { RUNS = 20, OUTPUT_BYTES = 100000, SMALL_BYTES = 2 * OUTPUT_BYTES, DAY_S =
 
 static struct ulid runs[RUNS];
 static int exit_code;
+static size_t outputs = 1; /* a run writes OUTPUT_BYTES so many times */
 
 static int write_output(const struct virtual_execution *x, struct str payload, struct buf *output)
 {
     static const char zeros[OUTPUT_BYTES];
 
-    assert_int_equal(buf_add(output, zeros, sizeof zeros), 0);
+    for (size_t i = 0; i < outputs; i++) {
+        assert_int_equal(buf_add(output, zeros, sizeof zeros), 0);
+    }
     return exit_code;
 }
 
 /* Host 0 owns and executes all runs. */
-static void run_all(uint32_t nodes, int code)
+static void run_on_first_host(int code)
 {
-    script_begin(&(struct script_cluster){ test_seed("evicted"), nodes, 2, 1 });
     script_apply(0, ",\"require\":[\"node.name=n0\"]");
     virtual_program = write_output;
     exit_code = code;
@@ -34,6 +36,24 @@ static void run_all(uint32_t nodes, int code)
         runs_note_result_read(virtual_hosts[0].node, runs[i]);
     }
     script_pass(5);
+}
+
+static void run_all(uint32_t nodes, int code)
+{
+    script_begin(&(struct script_cluster){ test_seed("evicted"), nodes, 2, 1 });
+    outputs = 1;
+    run_on_first_host(code);
+}
+
+/* The hosts from 1 to last_full refuse every output of these runs. */
+static void run_all_beside_full_disks(uint32_t nodes, size_t last_full)
+{
+    script_begin(&(struct script_cluster){ test_seed("evicted"), nodes, 2, 1 });
+    for (size_t i = 1; i <= last_full; i++) {
+        virtual_hosts[i].disk_room_bytes = 5 * OUTPUT_BYTES;
+    }
+    outputs = 3;
+    run_on_first_host(0);
 }
 
 static void limit_retention(size_t host, uint64_t bytes)
@@ -48,6 +68,16 @@ static unsigned count_records(size_t host)
 
     for (size_t i = 0; i < RUNS; i++) {
         count += script_record(host, runs[i]).epoch != 0;
+    }
+    return count;
+}
+
+static unsigned count_ends(size_t host)
+{
+    unsigned count = 0;
+
+    for (size_t i = 0; i < RUNS; i++) {
+        count += script_record(host, runs[i]).ended_us != 0;
     }
     return count;
 }
@@ -156,6 +186,28 @@ SCENARIO(the_evicted_replicas_of_an_absent_owner_count_as_lacking)
     virtual_cluster_stop();
 }
 
+static void note_answer(void *arg, const struct answer_error *error, const struct run *run,
+                        bool replayed)
+{
+    *(int *)arg = error != NULL ? answer_code_status(error->code) : 200;
+}
+
+SCENARIO(a_run_without_a_replica_may_be_on_its_absent_owner)
+{
+    static int status;
+
+    run_all(2, 0);
+    limit_retention(1, SMALL_BYTES);
+    script_pass(70);
+    script_power_off(0);
+    script_pass(100);
+    (void)virtual_be(&virtual_hosts[1]);
+    runs_get_record_from_any_node(virtual_hosts[1].node, runs[0], note_answer, &status);
+    script_pass(5);
+    assert_int_equal(status, 503);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_leave_does_not_wait_for_replicas_that_fit_nowhere)
 {
     run_all(3, 0);
@@ -164,6 +216,46 @@ SCENARIO(a_leave_does_not_wait_for_replicas_that_fit_nowhere)
     virtual_node_hand_over(&virtual_hosts[2]);
     SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[2]));
     SCRIPT_AWAIT(count_lacking() == RUNS - count_records(1));
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_refused_result_goes_to_a_node_with_room)
+{
+    run_all_beside_full_disks(3, 1);
+    SCRIPT_AWAIT(count_ends(2) == RUNS && count_lacking() == 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(refused_results_count_once_and_hold_up_no_other_nodes_leave)
+{
+    run_all_beside_full_disks(3, 2);
+    SCRIPT_AWAIT(count_lacking() == RUNS);
+    virtual_node_hand_over(&virtual_hosts[2]);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[2]));
+    SCRIPT_AWAIT(count_lacking() == RUNS);
+    virtual_reset_traffic();
+    script_pass(600);
+    assert_in_range(virtual_get_traffic("copy").requests, 1, 30);
+    virtual_hosts[1].disk_room_bytes = 0;
+    SCRIPT_AWAIT(count_ends(1) == RUNS && count_lacking() == 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_leave_hands_results_to_the_node_that_has_room)
+{
+    struct runs_leave_progress progress;
+
+    run_all_beside_full_disks(3, 2);
+    virtual_node_hand_over(&virtual_hosts[0]);
+    script_pass(20);
+    runs_get_leave_progress(virtual_hosts[0].node, &progress);
+    assert_false(progress.ended);
+    assert_int_equal(progress.without_room, RUNS);
+    virtual_hosts[2].disk_room_bytes = 0;
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[0]));
+    for (size_t i = 0; i < RUNS; i++) {
+        assert_true(script_owns_run(2, runs[i]));
+    }
     virtual_cluster_stop();
 }
 
