@@ -48,6 +48,8 @@
     ROW(BROKER_UNREACHABLE, "broker_unreachable", NODE, WARNING, "agent trigger ls") \
     ROW(PROXY_UNUSABLE, "proxy_unusable", NODE, WARNING, PROBLEM_HELP_DOCTOR) \
     ROW(ISSUER_KEYS, "issuer_keys", NODE, WARNING, "check the issuer, and its line in [issuers] on {}") \
+    ROW(REGISTRY_LIMITED, "registry_limited", NODE, WARNING, \
+        "give the node a login for that registry, or push the image to the cluster") \
     ROW(VOLUME_UNAVAILABLE, "volume_unavailable", NODE, WARNING, "agent nodes {}") \
     ROW(USER_REFUSED, "user_refused", NODE, WARNING, \
         "add a trusted user's id to auth.local_users on {}; let clients await the response") \

@@ -74,6 +74,9 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref,
 int image_pull_digest_of(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
                          void *arg, struct image_pull **ret, struct err *e);
 struct image_progress image_pull_get_progress(const struct image_pull *pull);
+/* Returns the error of a registry that keeps answering 429, or NULL. That lasts until a pull from
+ * the registry succeeds, or none was tried for a minute after its pause. */
+const char *image_puller_get_rate_limit(const struct image_puller *p);
 /* Returns true if another caller waits for the same fetch. */
 bool image_pull_shared(const struct image_pull *pull);
 /* Cancels this caller's pull; fn is not called. The fetch ends when its last waiter cancels.

@@ -136,6 +136,7 @@ static inline uint64_t supply_refresh_get_poll_ms(const struct supply_refresh_st
     return s->age_ms < 1000 ? 5 : 100;
 }
 void supply_refresh_report_problems(struct node *n, const struct problem_sink *sink);
+void supply_report_rate_limit(struct node *n, const struct problem_sink *sink);
 
 /* ---- uv_base_image.c ---- */
 

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/base/problem.h"
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
 #include "common/mem.h"
@@ -47,6 +48,17 @@ void supply_upstream_reload(struct node *n)
 
     if (image_puller_reload(n->supply->puller, &opt, &e) != 0) {
         log_error("upstream registries were not reloaded: %s", err_text(&e));
+    }
+}
+
+void supply_report_rate_limit(struct node *n, const struct problem_sink *sink)
+{
+    const char *name = n->settings.node.name;
+    const char *why = image_puller_get_rate_limit(n->supply->puller);
+
+    if (why != NULL) {
+        problem_report(sink, (struct problem){ PROBLEM_REGISTRY_LIMITED, .subject = str_of(name) },
+                       "%s pauses its pulls: %s", name, why);
     }
 }
 

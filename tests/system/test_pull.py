@@ -302,8 +302,10 @@ def test_a_lasting_rate_limit_gets_growing_pauses(registry, make_node):
     for i in range(30):
         assert "answered 429" in pull(node, 1 + i % 3)
     assert len(registry.asked) <= 6, registry.asked
+    assert b"answered 429" in node.cli("status", check=False).stdout
     registry.refusal = None
     wait_until("the pause has ended", lambda: pull(node, 1) == "")
+    assert b"answered 429" not in node.cli("status", check=False).stdout
 
 
 def test_mirrors(upstream, make_node, image_tar):

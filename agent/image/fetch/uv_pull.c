@@ -20,7 +20,7 @@
 #include "common/sys/sys.h"
 
 enum { PULLS_MAX = 256, WAITERS_MAX = 65536 };
-enum { LIMITS_MAX = 32, PAUSE_FIRST_MS = 5000, PAUSE_MAX_MS = 5 * 60 * 1000 };
+enum { LIMITS_MAX = 32, PAUSE_FIRST_MS = 5000, PAUSE_MAX_MS = 5 * 60 * 1000, LISTED_MS = 60000 };
 
 /* A registry that answers 429. During a pause its pulls fail with that error, without a request. */
 struct rate_limit {
@@ -277,6 +277,16 @@ static void update_rate_limit(const struct pull_job *job, int rc, bool is_limite
         };
         (void)err_say(&l->error, rc, "%s", why);
     }
+}
+
+const char *image_puller_get_rate_limit(const struct image_puller *p)
+{
+    for (const struct rate_limit *l = p->limits; l < p->limits + LIMITS_MAX; l++) {
+        if (l->failures > 1 && loop_now_ms(p->loop) < l->until_ms + LISTED_MS) {
+            return err_text(&l->error);
+        }
+    }
+    return NULL;
 }
 
 /* ---- jobs ---- */
