@@ -1,14 +1,14 @@
 /*
- * uv_filters - the topic filters that this node owns, and their sessions at the broker. Only
- * uv_sensors.c uses this header.
+ * uv_filters - the MQTT sessions that this node owns, and their topic filters. Only uv_sensors.c
+ * uses this header.
  *
  * Sensors with the same topic filter share a session, which has that filter as its name. An edited
  * sensor stays in its session (identity.c), whose subscriptions then differ from its name.
  *
  * A session is owned by one node, the first live member in rendezvous order of the session's name.
- * Its client id does not depend on the node. So after an
- * owner dies, the next owner gets the messages that the broker has kept, and if two nodes use a
- * session for a moment, each message goes to only one of them.
+ * Its client id does not depend on the node. So after an owner dies, the next owner gets the
+ * messages that the broker has kept, and if two nodes use a session for a moment, each message goes
+ * to only one of them.
  *
  * When a session of 0.6.0 gets another client id (uv_client_id.h), the former is ended:
  *
@@ -48,7 +48,7 @@ struct triggers_sensors {
 
 enum session_stage { SESSION_IN_USE, SESSION_REPLACED, SESSION_UNSUBSCRIBED, SESSION_DELETING };
 
-/* A topic filter that this node owns, and its session at the broker. */
+/* A session that this node owns. */
 struct filter {
     struct list link;
     struct triggers_sensors *s;
