@@ -132,7 +132,7 @@ class RegistryHandler(Handler):
         if self.path.startswith("/moved/"):
             self.answer(307, Location="../" + self.path[len("/moved/"):] + "#here")
             return
-        if self.path.startswith("/token"):
+        if self.path.startswith("/token") and r.refusal is None:
             basic = (self.headers["Authorization"] or "").removeprefix("Basic ")
             self.token(base64.b64decode(basic).decode())
             return

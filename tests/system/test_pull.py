@@ -296,14 +296,20 @@ def test_a_pull_rate_limit(registry, make_node, form):
     assert pull(node, 1) == ""
 
 
-def test_a_lasting_rate_limit_gets_growing_pauses(registry, make_node):
-    registry.refusal = (429, {"Retry-After": "3600"}, b"")  # so each pull is one request
+@pytest.mark.parametrize("limited", ["registry", "token service"])
+def test_a_lasting_rate_limit_gets_growing_pauses(registry, make_node, request, limited):
+    service = registry
+    if limited == "token service":
+        service = Registry()
+        request.addfinalizer(service.close)
+        registry.may, registry.realm = lambda who, name: True, f"http://{service.addr}/token"
+    service.refusal = (429, {"Retry-After": "3600"}, b"")  # so each pull is one request
     node = make_node(registry__upstreams=f"hub=http://{registry.addr}")
     for i in range(30):
         assert "answered 429" in pull(node, 1 + i % 3)
-    assert len(registry.asked) <= 6, registry.asked
+    assert len(service.asked) <= 6, service.asked
     assert b"answered 429" in node.cli("status", check=False).stdout
-    registry.refusal = None
+    service.refusal = None
     wait_until("the pause has ended", lambda: pull(node, 1) == "")
     assert b"answered 429" not in node.cli("status", check=False).stdout
 

@@ -124,9 +124,9 @@ int image_ask_refusal(const struct image_origin *o, const char *who, int status,
 struct image_token;
 
 /* Receives the result of image_token_start(). With rc 0 the Bearer token is stored in
- * image_origin.token. Errors are those of image_ask_events.on_done. The struct image_token is
- * already freed. */
-typedef void image_token_fn(void *arg, int rc, const char *why, uint64_t wait_ms);
+ * image_origin.token. Errors are those of image_ask_events.on_done. status is that of the service's
+ * last response, or 0. The struct image_token is already freed. */
+typedef void image_token_fn(void *arg, int rc, int status, const char *why, uint64_t wait_ms);
 
 /* Requests a Bearer token from the service named in c, the WWW-Authenticate challenge that the
  * registry at `from` has sent. fn is called from the loop. *o must outlive the request. Returns

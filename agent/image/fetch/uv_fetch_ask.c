@@ -84,12 +84,13 @@ static void end_refused(void *arg)
 
 /* ---- tokens ---- */
 
-static void token_came(void *arg, int rc, const char *why, uint64_t wait_ms)
+static void token_came(void *arg, int rc, int status, const char *why, uint64_t wait_ms)
 {
     struct image_ask *a = arg;
     a->token = NULL;
     if (rc < 0) {
         a->wait_ms = wait_ms;
+        a->origins->is_rate_limited = status == 429;
         ask_end(a, rc, why);
     } else {
         send_question(a);

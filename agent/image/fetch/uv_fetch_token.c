@@ -44,13 +44,13 @@ struct image_token *image_token_cancel(struct image_token *t)
     return NULL;
 }
 
-static void token_end(struct image_token *t, int rc, const struct err *e)
+static void token_end(struct image_token *t, int rc, int status, const struct err *e)
 {
     image_token_fn *fn = t->fn;
     void *arg = t->arg;
     uint64_t wait_ms = t->wait_ms;
     (void)image_token_cancel(t);
-    fn(arg, rc, err_text(e), wait_ms);
+    fn(arg, rc, status, err_text(e), wait_ms);
 }
 
 static void on_head(void *arg, struct http_call *call, const struct http1_head *head)
@@ -129,7 +129,7 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
         rc = image_ask_refusal(t->origin, who, status, buf_str(&t->answer), t->wait_ms, &e);
         rc = rc == -EAGAIN || rc == -ETIME ? rc : -EACCES;
     }
-    token_end(t, rc, &e);
+    token_end(t, rc, status, &e);
 }
 
 static int token_send(struct image_token *t, struct err *e)
