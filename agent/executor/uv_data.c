@@ -176,28 +176,30 @@ void attempt_adopt_data(struct attempt *a)
     attempt_hold_data(a, buf_str(&devices));
 }
 
-void attempt_remove_full_cache(struct attempt *a, const struct sandbox_result *seen,
-                               struct str log_end, struct job_result *r, char detail[ERR_TEXT_MAX])
+bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill fullest,
+                               bool reports_no_space, struct job_result *r,
+                               char detail[ERR_TEXT_MAX])
 {
     /* A program may delete its unfinished file before init looks. Then its log has to tell. */
-    enum { FULL_PERCENT = 99, SUSPECT_PERCENT = 50 };
+    enum { SUSPECT_PERCENT = 50 };
     const bool has_failed =
         r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
-    const bool is_logged = r->usage.hits == 0 && spec_reports_no_space(log_end);
+    const bool is_logged = r->usage.hits == 0 && reports_no_space;
     const struct needs *needs = a->doc != NULL ? a->doc->job->needs : NULL;
     char size[24];
 
-    if (!has_failed || needs == NULL || seen->fullest_cache >= needs->mounts_len ||
-        seen->fullest_cache_percent < (is_logged ? SUSPECT_PERCENT : FULL_PERCENT)) {
-        return;
+    if (!has_failed || needs == NULL || fullest.mount >= needs->mounts_len ||
+        fullest.percent < (is_logged ? SUSPECT_PERCENT : EXECUTOR_CACHE_FULL_PERCENT)) {
+        return false;
     }
-    const struct needs_mount *cache = &needs->mounts[seen->fullest_cache];
+    const struct needs_mount *cache = &needs->mounts[fullest.mount];
     (void)executor_forget_caches(a->node, str_of(a->run.job), str_of(cache->name));
     (void)snprintf(
         detail, ERR_TEXT_MAX,
         "its cache '%s' (%s) was full and has been emptied; a larger \"size\" lasts longer",
         cache->name, str_fmt_size(size, sizeof size, cache->cache_bytes));
     r->detail = detail;
+    return true;
 }
 
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,

@@ -251,9 +251,9 @@ void attempt_stop(struct attempt *a);
 
 /* -- uv_launcher.c -- */
 extern const struct sandbox_client_events executor_launcher_events;
-/* Does that stream, in the attempt's files in dirfd, end with a network error (no_network.h)? */
-bool attempt_has_network_error(const struct attempt *a, int dirfd, enum sandbox_stream stream,
-                               const struct sandbox_result *r);
+/* Returns what `test` says of the end of that stream, in the attempt's files in dirfd. */
+bool attempt_test_stream_end(const struct attempt *a, int dirfd, enum sandbox_stream stream,
+                             const struct sandbox_result *r, bool (*test)(struct str end));
 /* Finds the attempt that the launcher or a worker reports, or creates it from the queue's record of
  * the run. Returns NULL if this node has no use for it. `adopted` means that it began before a
  * restart, so the run's record may still have a lower attempt number. */
@@ -328,10 +328,12 @@ void attempt_adopt_data(struct attempt *a);
  * reserve the devices and the disk. */
 void executor_devices_read(const struct node *n, struct ulid id, uint32_t attempt, struct buf *out);
 void attempt_hold_data(struct attempt *a, struct str devices);
+enum { EXECUTOR_CACHE_FULL_PERCENT = 99 };
 /* If a full cache has made the attempt fail, names the cache in the result and removes it, so that
- * the next run gets an empty one. r->detail may point into `detail` afterwards. */
-void attempt_remove_full_cache(struct attempt *a, const struct sandbox_result *seen,
-                               struct str log_end, struct job_result *r, char detail[ERR_TEXT_MAX]);
+ * the next run gets an empty one. Returns true then, and r->detail points into `detail`. */
+bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill fullest,
+                               bool reports_no_space, struct job_result *r,
+                               char detail[ERR_TEXT_MAX]);
 /* Adds the attempt's disk and devices to its result, and learns from them. r->detail may point into
  * `detail` afterwards. */
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,

@@ -159,13 +159,13 @@ static struct str read_log_end(const struct attempt *a, const struct job_result 
                : STR("");
 }
 
-bool attempt_has_network_error(const struct attempt *a, int dirfd, enum sandbox_stream stream,
-                               const struct sandbox_result *r)
+bool attempt_test_stream_end(const struct attempt *a, int dirfd, enum sandbox_stream stream,
+                             const struct sandbox_result *r, bool (*test)(struct str end))
 {
     const uint64_t bytes = stream == SANDBOX_STDOUT ? r->stdout_bytes : r->stderr_bytes;
     char text[LOG_END_BYTES];
 
-    return spec_ends_with_network_error(read_stream_end(a, dirfd, stream, bytes, text));
+    return test(read_stream_end(a, dirfd, stream, bytes, text));
 }
 
 /* Builds the attempt's result from the launcher's report, and learns from it. */
@@ -205,12 +205,14 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
         spec_debug_result(ret, detail);
         return;
     }
-    attempt_remove_full_cache(a, r, log_end, ret, detail);
+    (void)attempt_remove_full_cache(a, r->fullest_cache, spec_reports_no_space(log_end), ret,
+                                    detail);
     attempt_end_data(a, s, elapsed, ret, detail);
     /* A program with an empty log may have printed its error to stdout. */
     if (spec_may_lack_network(&a->run.limits, ret) &&
-        attempt_has_network_error(a, n->dirs.runs,
-                                  r->stderr_bytes != 0 ? SANDBOX_STDERR : SANDBOX_STDOUT, r)) {
+        attempt_test_stream_end(a, n->dirs.runs,
+                                r->stderr_bytes != 0 ? SANDBOX_STDERR : SANDBOX_STDOUT, r,
+                                spec_ends_with_network_error)) {
         spec_explain_no_network(ret, detail);
     }
     if (s->usage.refused.count == 0) {

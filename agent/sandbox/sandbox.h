@@ -267,11 +267,17 @@ enum sandbox_hit {
     SANDBOX_HIT_ROOM = 16,
 };
 
+struct sandbox_cache_fill {
+    uint8_t mount;   /* the cache's index in the spec's mounts */
+    uint8_t percent; /* of its bytes or its files, whichever is higher; 0 also without a cache */
+};
+
 /* How near a live sandbox is to the limits of its file systems. */
 enum { SANDBOX_FILL_DISK, SANDBOX_FILL_FILES, SANDBOX_FILL_SHM, SANDBOX_FILLS };
 struct sandbox_fullness {
     uint8_t hits; /* enum sandbox_hit: what is full now; processes were refused since its start */
     uint8_t percent[SANDBOX_FILLS];
+    struct sandbox_cache_fill fullest_cache;
 };
 
 /* How a run found its caches; of several, the highest. Pinned: on disk. */
@@ -308,9 +314,8 @@ struct sandbox_result {
         retry_after[SANDBOX_RETRY_MAX]; /* what the job wrote to /run/agent/retry-after, as it is */
     uint8_t hits;                       /* enum sandbox_hit */
     uint8_t caches;                     /* enum sandbox_caches */
-    /* Of its caches, the one that init saw fullest: the index in the spec's mounts, and how much
-     * of its bytes or files was used then. */
-    uint8_t fullest_cache, fullest_cache_percent;
+    /* Of its caches, the one that init saw fullest at any time. */
+    struct sandbox_cache_fill fullest_cache;
     uint64_t disk_peak_bytes; /* of its own file system, as init saw it each second */
     uint64_t disk_peak_files;
     uint64_t files_bytes; /* of the file `files`, a tar of its results; 0: it left none */

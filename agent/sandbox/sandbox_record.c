@@ -89,7 +89,7 @@ void sandbox_record_encode(const struct sandbox_result *r, uint8_t dst[SANDBOX_R
     };
     /* These fields occupy bytes that earlier releases fill with zeroes. */
     const uint64_t later[] = {
-        r->hits | (unsigned)r->fullest_cache << 8 | (unsigned)r->fullest_cache_percent << 16,
+        r->hits | (unsigned)r->fullest_cache.mount << 8 | (unsigned)r->fullest_cache.percent << 16,
         r->caches,
         r->disk_peak_bytes,
         r->disk_peak_files,
@@ -167,8 +167,8 @@ int sandbox_record_decode(const void *p, size_t n, struct sandbox_result *ret)
     r.retry_after[SANDBOX_RETRY_MAX - 1] = '\0';
     const uint64_t hits = cur_le64(&c);
     r.hits = (uint8_t)hits;
-    r.fullest_cache = (uint8_t)(hits >> 8);
-    r.fullest_cache_percent = (uint8_t)(hits >> 16);
+    r.fullest_cache.mount = (uint8_t)(hits >> 8);
+    r.fullest_cache.percent = (uint8_t)(hits >> 16);
     r.caches = (uint8_t)cur_le64(&c);
     r.disk_peak_bytes = cur_le64(&c);
     r.disk_peak_files = cur_le64(&c);

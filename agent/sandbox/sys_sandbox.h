@@ -429,7 +429,9 @@ struct sandbox_work sandbox_find_work(void);
 void sandbox_kill_all_but_readers(void);
 /* Lets the launcher measure how full a live sandbox's file systems are, through its init's /proc
  * entry. Values that cannot be read stay 0. */
-void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret);
+/* `caches` has a path with its NUL for each of the spec's mounts; that of a volume is empty. */
+void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct str caches,
+                               struct sandbox_fullness *ret);
 /* Copies the job's progress or response file into the file `exit`, if its text has changed. Runs
  * inside the sandbox. */
 void sandbox_note_take(int exit_fd, enum sandbox_note_kind kind);

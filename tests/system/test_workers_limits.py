@@ -36,3 +36,19 @@ def test_what_a_worker_holds_since_its_first_run_is_no_reason(job):
     j = job(disk="16MiB")
     assert len({run.worker for run in (j.call(fill=14), j.call(sleep=0.1), j.call(sleep=0.1),
                                        j.call())}) == 1
+
+
+@needs_loop
+@pytest.mark.parametrize("kind, orders", [
+    ("python", {"fill": 20}), ("http", {"fill": 20}), ("python", {"files": 20000}),
+    ("python", {"fill": 10, "throw": "No space left on device"}),
+    ("python", {"files": 20000, "exit_when_full": True})],
+    ids=["bytes", "http", "files", "tidy", "exit"])
+def test_a_full_cache_is_named_and_emptied(job, kind, orders):
+    j = job(kind, memory="512MiB", mounts=[{"cache": name, "at": at, "size": "16MiB"}
+                                           for name, at in (("spare", "/s"), ("kept", "/c"))])
+    plain = j.call(fill=1, into="/s", throw="no limit")
+    full = j.call(into="/c", **orders)
+    assert "cache" not in plain["detail"] and plain.worker == full.worker
+    assert full["state"] == "failed" and "cache 'kept'" in full["detail"], full
+    assert j.call(fill=8, into="/c", read="/s/left-1").answer["count"] == 1

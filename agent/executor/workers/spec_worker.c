@@ -163,6 +163,7 @@ void spec_worker_failure(const struct sandbox_result *r, const char *said,
         (void)snprintf(f.text, sizeof f.text, "its worker ended before it could %s",
                        lambda ? "ask for a payload" : goal);
     }
+    f.fullest_cache = r->fullest_cache;
     *ret = f;
 }
 

@@ -291,16 +291,25 @@ void invocation_lost(struct invocation *v, const char *detail)
 
 /* ---- the end of an invocation ---- */
 
-static bool has_network_error(const struct invocation *v, enum sandbox_stream stream,
-                              const struct sandbox_result *r, bool is_row)
+static bool test_stream_end(const struct invocation *v, enum sandbox_stream stream,
+                            const struct sandbox_result *r, bool is_row,
+                            bool (*test)(struct str end))
 {
     AUTO_BUF struct buf text = BUF_INIT(SANDBOX_ROW_MAX);
 
     if (!is_row) {
-        return attempt_has_network_error(v->attempt, v->node->dirs.answers, stream, r);
+        return attempt_test_stream_end(v->attempt, v->node->dirs.answers, stream, r, test);
     }
     journal_read_row(v->journal, stream, &text);
-    return spec_ends_with_network_error(buf_str(&text));
+    return test(buf_str(&text));
+}
+
+/* The output of a failed run is the worker's error response, so it is read as well as the log. */
+static bool has_error(const struct invocation *v, const struct sandbox_result *r, bool is_row,
+                      bool (*test)(struct str end))
+{
+    return test_stream_end(v, SANDBOX_STDOUT, r, is_row, test) ||
+           test_stream_end(v, SANDBOX_STDERR, r, is_row, test);
 }
 
 static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
@@ -327,10 +336,12 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
     executor_used_end(a, &a->meter, &v->end, totals.oom_kills);
     spec_result_of(r, &totals, &result);
     (void)attempt_end_memory(a, &v->end, r->hits, STR(""), &result, detail);
-    /* The output of a failed run is the worker's error response. */
-    if (spec_may_lack_network(&a->run.limits, &result) &&
-        (has_network_error(v, SANDBOX_STDOUT, r, is_row) ||
-         has_network_error(v, SANDBOX_STDERR, r, is_row))) {
+    if (r->fullest_cache.percent != 0 &&
+        attempt_remove_full_cache(
+            a, r->fullest_cache, has_error(v, r, is_row, spec_reports_no_space), &result, detail)) {
+        executor_workers_retire_job(n, a->run.job);
+    } else if (spec_may_lack_network(&a->run.limits, &result) &&
+               has_error(v, r, is_row, spec_ends_with_network_error)) {
         spec_explain_no_network(&result, detail);
     }
     spec_explain_crowding(&a->run.limits, capacity_was_misjudged(n->executor->capacity, a->run.id),
@@ -454,8 +465,10 @@ void invocation_worker_ended(struct invocation *v, const struct sandbox_ended *s
         set_outcome(v, r->reason, r->exit_code, r->text);
         v->result.signal = r->signal;
         v->result.hits = r->hits;
+        v->result.fullest_cache = r->fullest_cache;
     } else if (v->due_after_limits_us != 0) {
         v->result.hits |= r->hits;
+        v->result.fullest_cache = r->fullest_cache;
     }
     invocation_end(v);
 }

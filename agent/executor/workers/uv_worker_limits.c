@@ -1,7 +1,7 @@
-/* A worker's limits other than memory: its disk, its files, /dev/shm and its processes. Only the
- * launcher can see into a sandbox, so it is asked after each failed run, and after each run for
- * which all counters were read (uv_worker_meter.c). A worker that has reached a limit, or is about
- * to, gets no more payloads. */
+/* A worker's limits other than memory: its disk, its files, /dev/shm, its caches and its processes.
+ * Only the launcher can see into a sandbox, so it is asked after each failed run, and after each
+ * run for which all counters were read (uv_worker_meter.c). A worker that has reached a limit, or
+ * is about to, gets no more payloads. */
 #include "agent/executor/workers/uv_workers_internal.h"
 #include "common/sys/sys.h"
 
@@ -60,17 +60,35 @@ void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sa
     }
     LIST_EACH (pos, &w->runs) {
         struct invocation *v = LIST_ITEM(pos, struct invocation, link);
-        v->result.hits |= v->due_after_limits_us != 0 ? f->hits : 0;
+        if (v->due_after_limits_us == 0) {
+            continue;
+        }
+        v->result.hits |= f->hits;
+        v->result.fullest_cache = f->fullest_cache;
+        if (f->fullest_cache.percent >= EXECUTOR_CACHE_FULL_PERCENT) {
+            worker_retire(&w->rules, WORKER_FULL); /* the end of this run removes the cache */
+        }
         /* A failed run waits until the launcher has answered all our requests, because an earlier
          * answer may predate the failure. With concurrent runs there may always be a request
          * outstanding, so any answer will do. */
-        if (v->due_after_limits_us != 0 && (w->fill.asked == 0 || v->reported.shared)) {
+        if (w->fill.asked == 0 || v->reported.shared) {
             v->due_us = v->due_after_limits_us;
             v->due_after_limits_us = 0;
         }
     }
     if (w->facts.speaks == JOB_SPEAKS_LAMBDA) {
         lambda_tick(w);
+    }
+    executor_workers_poke(n);
+}
+
+void executor_workers_retire_job(struct node *n, const char *job)
+{
+    LIST_EACH (pos, &workers_of(n)->live) {
+        struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, link);
+        if (str_eqs(str_of(w->facts.job), job)) {
+            worker_retire(&w->rules, WORKER_FULL);
+        }
     }
     executor_workers_poke(n);
 }

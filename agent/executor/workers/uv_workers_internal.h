@@ -292,6 +292,8 @@ void invocation_ask_limits(struct invocation *v);
  * counters. */
 void executor_worker_check_limits(struct executor_worker *w, const struct telemetry_reading *r);
 void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sandbox_fullness *f);
+/* Retires the job's workers after its cache was removed: each keeps the old cache mounted. */
+void executor_workers_retire_job(struct node *n, const char *job);
 
 /* -- uv_worker_notes.c: the note files that the next agent process needs -- */
 int executor_workers_load(struct node *n);

@@ -254,7 +254,11 @@ static void report_inventory(struct sandbox_client *c, int fd)
 
 static void report_fullness(struct sandbox_client *c, const struct sandbox_msg *m)
 {
-    struct sandbox_fullness f = { .hits = (uint8_t)m->number[SANDBOX_FILLS] };
+    struct sandbox_fullness f = {
+        .hits = (uint8_t)m->number[SANDBOX_FILLS],
+        .fullest_cache = { (uint8_t)m->number[SANDBOX_FILLS + 1],
+                           (uint8_t)m->number[SANDBOX_FILLS + 2] },
+    };
     for (size_t i = 0; i < SANDBOX_FILLS; i++) {
         f.percent[i] = (uint8_t)m->number[i];
     }

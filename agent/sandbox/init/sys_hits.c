@@ -23,22 +23,15 @@ static uint8_t percent_used(uint64_t all, uint64_t left)
     return (uint8_t)(all != 0 && left <= all ? (all - left) * 100 / all : 0);
 }
 
-static void note_fullest_cache(const struct sandbox_spec *spec, struct sandbox_result *r)
+static void note_cache(const struct statfs *s, size_t mount, struct sandbox_cache_fill *fullest)
 {
-    struct statfs s;
+    const uint8_t bytes = percent_used(s->f_blocks, s->f_bavail);
+    const uint8_t files = percent_used(s->f_files, s->f_ffree);
+    const uint8_t percent = bytes > files ? bytes : files;
 
-    for (size_t i = 0; i < spec->mounts_len; i++) {
-        if (spec->mounts[i].cache_bytes == 0 || statfs(spec->mounts[i].at, &s) != 0 ||
-            s.f_type != EXT4_SUPER_MAGIC) { /* a missing cache is a directory of the overlay */
-            continue;
-        }
-        const uint8_t bytes = percent_used(s.f_blocks, s.f_bavail);
-        const uint8_t files = percent_used(s.f_files, s.f_ffree);
-        const uint8_t percent = bytes > files ? bytes : files;
-        if (percent > r->fullest_cache_percent) {
-            r->fullest_cache = (uint8_t)i;
-            r->fullest_cache_percent = percent;
-        }
+    /* A missing cache is a directory of the overlay. */
+    if (s->f_type == EXT4_SUPER_MAGIC && percent > fullest->percent) {
+        *fullest = (struct sandbox_cache_fill){ (uint8_t)mount, percent };
     }
 }
 
@@ -48,7 +41,11 @@ void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *
 {
     struct statfs s;
 
-    note_fullest_cache(spec, r);
+    for (size_t i = 0; i < spec->mounts_len; i++) {
+        if (spec->mounts[i].cache_bytes != 0 && statfs(spec->mounts[i].at, &s) == 0) {
+            note_cache(&s, i, &r->fullest_cache);
+        }
+    }
     if (statfs("/", &s) == 0) {
         const uint64_t bytes = (s.f_blocks - s.f_bfree) * (uint64_t)s.f_bsize;
         const uint64_t files = s.f_files - s.f_ffree;
@@ -61,7 +58,25 @@ void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *
     }
 }
 
-void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret)
+static void note_caches_below(int root, struct str caches, struct sandbox_cache_fill *fullest)
+{
+    char path[NEEDS_PATH_CAP];
+    struct statfs s;
+    struct str at;
+
+    for (size_t i = 0; str_split(&caches, '\0', &at); i++) {
+        if (at.n == 0 || str_copy(path, sizeof path, at) != 0) {
+            continue;
+        }
+        AUTO_FD int dir = sys_open_beneath(root, path, O_PATH | O_DIRECTORY, 0, SYS_IN_ROOT);
+        if (dir >= 0 && fstatfs(dir, &s) == 0) {
+            note_cache(&s, i, fullest);
+        }
+    }
+}
+
+void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct str caches,
+                               struct sandbox_fullness *ret)
 {
     enum { CHUNK = 2 << 20 }; /* ext4 may refuse a write when less than this is free */
     char path[48];
@@ -78,6 +93,7 @@ void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fu
         ret->hits |= SANDBOX_HIT_DISK;
     }
     ret->percent[SANDBOX_FILL_FILES] = percent_used(s.f_files, s.f_ffree);
+    note_caches_below(root, caches, &ret->fullest_cache);
     AUTO_FD int shm = sys_open_beneath(root, "dev/shm", O_PATH | O_DIRECTORY, 0, SYS_IN_ROOT);
     if (shm >= 0 && fstatfs(shm, &s) == 0) {
         ret->hits |= hits_of(&s, SANDBOX_HIT_SHM);

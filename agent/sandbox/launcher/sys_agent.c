@@ -575,13 +575,17 @@ static void on_ask_fullness(struct launcher *l, const struct sandbox_msg *m)
                                   .attempt = m->attempt };
     struct sandbox_fullness f = { 0 };
     if (s != NULL && s->init.fd >= 0 && s->door >= 0) {
-        sandbox_hits_from_outside(s->file.pid, m->number[0] != 0, &f);
+        char text[RUNDIR_CACHES_MAX];
+        const struct str caches = sandbox_rundir_read_caches(s->run_dir, text);
+        sandbox_hits_from_outside(s->file.pid, m->number[0] != 0, caches, &f);
         f.hits |= sandbox_groups_hits(&s->file, &s->dirs);
     }
     for (size_t i = 0; i < SANDBOX_FILLS; i++) {
         answer.number[i] = f.percent[i];
     }
     answer.number[SANDBOX_FILLS] = f.hits;
+    answer.number[SANDBOX_FILLS + 1] = f.fullest_cache.mount;
+    answer.number[SANDBOX_FILLS + 2] = f.fullest_cache.percent;
     sandbox_agent_send(l, &answer, NULL, 0);
 }
 

@@ -475,6 +475,9 @@ int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec,
 void sandbox_rundir_undo(struct launcher *l, struct ulid run, uint32_t attempt);
 int sandbox_rundir_state_write(int dir, const struct sandbox_state *s);
 int sandbox_rundir_state_read(int dir, struct sandbox_state *ret);
+/* Returns where a worker's caches are mounted, as sandbox_hits_from_outside() takes that. */
+enum { RUNDIR_CACHES_MAX = NEEDS_MOUNTS_MAX * NEEDS_PATH_CAP };
+struct str sandbox_rundir_read_caches(int dir, char dst[RUNDIR_CACHES_MAX]);
 int sandbox_rundir_record_read(int dir, struct sandbox_result *ret);
 int sandbox_rundir_record_write(int dir, const struct sandbox_result *r);
 int sandbox_rundir_usage_write(int dir, const struct sandbox_usage *u);

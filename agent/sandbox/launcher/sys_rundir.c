@@ -87,6 +87,22 @@ int sandbox_rundir_payload_link(int dir, int payload, const char *named, struct 
     return 0;
 }
 
+/* The launcher keeps no spec, and may be restarted while the worker lives. */
+static int write_cache_paths(int dir, const struct sandbox_spec *spec)
+{
+    AUTO_BUF struct buf paths = BUF_INIT(RUNDIR_CACHES_MAX + 1);
+
+    for (size_t i = 0; i < spec->mounts_len; i++) {
+        (void)buf_adds(&paths, spec->mounts[i].cache_bytes != 0 ? spec->mounts[i].at : "");
+        (void)buf_addc(&paths, '\0');
+    }
+    if (paths.len == spec->mounts_len || buf_error(&paths) != 0) {
+        return buf_error(&paths);
+    }
+    AUTO_FD int fd = make_file(dir, "caches");
+    return fd < 0 ? fd : sys_write_full(fd, paths.data, paths.len);
+}
+
 int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec, struct err *e)
 {
     const struct str devices = str_of(spec->devices);
@@ -101,6 +117,7 @@ int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec,
     if (rc >= 0 && sandbox_door_is_workers(spec->door)) {
         rc = make_file(home->dir, SANDBOX_DOOR_FILE);
         fd_close(rc);
+        rc = rc < 0 ? rc : write_cache_paths(home->dir, spec);
     }
     return rc < 0 ? err_set(e, rc, "cannot create a run's file") : 0;
 }
@@ -316,6 +333,13 @@ static ssize_t read_whole(int dir, const char *name, void *dst, size_t cap)
 {
     AUTO_FD int fd = openat(dir, name, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
     return fd < 0 ? -errno : sys_pread_full(fd, dst, cap, 0);
+}
+
+struct str sandbox_rundir_read_caches(int dir, char dst[RUNDIR_CACHES_MAX])
+{
+    const ssize_t n = read_whole(dir, "caches", dst, RUNDIR_CACHES_MAX);
+
+    return (struct str){ dst, n < 0 ? 0 : (size_t)n };
 }
 
 int sandbox_rundir_state_read(int dir, struct sandbox_state *ret)

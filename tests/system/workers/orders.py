@@ -12,6 +12,7 @@
     leave            it leaves this name in /tmp
     fill, files      it leaves so many MiB in the folder `into` (/tmp), or so many empty files
     threads          it leaves so many threads; these three fail as `throw` does at a limit
+    exit_when_full   at such a limit it exits instead
     deaf             it ignores SIGTERM from now on
 
 Without bytes and echo the answer says what the worker knows. handler.js and handler.cpp follow the
@@ -58,6 +59,8 @@ def use_up(orders):
         for _ in range(orders.get("threads", 0)):
             threading.Thread(target=threading.Event().wait, daemon=True).start()
     except (OSError, RuntimeError) as e:
+        if orders.get("exit_when_full"):
+            os._exit(1)
         raise Failure(type(e).__name__, str(e)) from None
 
 
