@@ -362,6 +362,12 @@ int cli_call_as(struct cli_ctx *ctx, const struct cli_request *req, struct json_
  * message. *ret_status is 0 if no response arrived. */
 int cli_stream(struct cli_ctx *ctx, const struct cli_request *req, cli_sink_fn *sink, void *arg,
                int *ret_status, struct err *e);
+/* Like cli_stream() with a GET, for a stream of `run` that may be silent for long. Meanwhile the
+ * run is polled (sys_contact.c). Fails when the command has gone on at another member, or *c is
+ * lost. */
+int cli_contact_follow(struct cli_ctx *ctx, struct cli_contact *c, const char *run,
+                       const char *target, cli_sink_fn *sink, void *arg, int *ret_status,
+                       struct err *e);
 /* GETs the JSON at target and prints it with the function `view`. Returns the exit code. */
 int cli_show(struct cli_ctx *ctx, const char *target,
              void (*view)(struct cli_view *v, const struct json *root));

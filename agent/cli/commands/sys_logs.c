@@ -17,8 +17,9 @@ struct stream {
     uint64_t seen; /* bytes written so far */
     uint32_t crc;  /* of those bytes, if needs_crc */
     bool needs_crc;
-    uint64_t skip; /* bytes at the start of this response that were already written */
-    bool closed;   /* a write to stdout failed: do not retry */
+    const char *run; /* the run, if the stream is followed as it grows; else NULL */
+    uint64_t skip;   /* bytes at the start of this response that were already written */
+    bool closed;     /* a write to stdout failed: do not retry */
 };
 
 static int to_stdout(void *arg, struct str data, struct err *e)
@@ -58,18 +59,24 @@ static int copy_counted_stream(struct cli_ctx *ctx, const char *target, bool res
                                struct stream *s)
 {
     const struct cli_request req = { .method = "GET", .target = target };
+    struct cli_contact contact = { .heard_ms = sys_mono_ms() };
     struct err e;
     for (int tries = 0;; tries++) {
         uint64_t before = s->seen;
         int status = 0;
         s->skip = s->seen;
-        int rc = cli_stream(ctx, &req, to_stdout, s, &status, &e);
+        int rc = s->run != NULL
+                     ? cli_contact_follow(ctx, &contact, s->run, target, to_stdout, s, &status, &e)
+                     : cli_stream(ctx, &req, to_stdout, s, &status, &e);
         if (rc == 0) {
             return CLI_EXIT_OK;
         }
+        if (cli_contact_is_lost(&contact)) {
+            return cli_fail(CLI_EXIT_FAILED, "%s", contact.why.text);
+        }
         bool broken = status == 0 || (status == 200 && !s->closed && rc != -EPROTO);
         tries = s->seen > before ? 0 : tries;
-        bool begun = status == 200 || s->seen > 0 || tries > 0;
+        bool begun = status == 200 || s->seen > 0 || tries > 0 || s->run != NULL;
         if (!broken || !resume || !begun || tries >= TRIES_MAX) {
             return broken && status == 200 ? report_incomplete(s->seen)
                                            : cli_fail(CLI_EXIT_FAILED, "%s", e.text);
@@ -104,10 +111,14 @@ static int fetch_run_state(struct cli_ctx *ctx, const char *run, struct sighting
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     struct err e;
     (void)buf_addf(&target, "/v1/runs/%s", run);
+    const struct cli_request req = { .method = "GET",
+                                     .target = buf_cstr(&target),
+                                     .headers = "Accept: application/json\r\n",
+                                     .answer_ms = ret->state[0] != '\0' ? CLI_SILENCE_MS : 0 };
     for (int tries = 0;; tries++) {
         AUTO_JSON struct json_doc *doc = NULL;
         int status = 0;
-        int rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, &e);
+        int rc = cli_call_as(ctx, &req, &doc, &status, &e);
         if (rc == 0 && json_uint(json_get(json_root(doc), "attempt"), UINT32_MAX, &ret->attempt)) {
             ret->is_batch = cli_batch_counts(json_root(doc)) != NULL;
             ret->has_ended = cli_run_ended(json_root(doc));
@@ -132,6 +143,7 @@ static int follow_attempt(struct cli_ctx *ctx, const char *run, const char *path
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
 
     (void)buf_addf(&target, "%sfollow=1&attempt=%llu", path, (unsigned long long)attempt);
+    s->run = run;
     int code = copy_counted_stream(ctx, buf_cstr(&target), true, s);
     while (code == CLI_EXIT_OK && (code = fetch_run_state(ctx, run, seen)) == CLI_EXIT_OK &&
            !seen->has_ended && seen->attempt == attempt) {
@@ -220,7 +232,10 @@ static int print_logs(struct cli_ctx *ctx, const char *run, const char *stream, 
         (void)buf_adds(&target, "&since=");
         cli_escape_url(&target, str_of(cli_duration(since, duration)), false);
     }
-    return code != 0 ? code : copy_stream(ctx, buf_cstr(&target), whole, bytes);
+    struct stream s = { .run = cli_args_has(a, "follow") ? run : NULL };
+    code = code == 0 ? copy_counted_stream(ctx, buf_cstr(&target), whole, &s) : code;
+    *bytes += s.seen;
+    return code;
 }
 
 /* Is word a full id that the node knows no run for? It may then be a worker's id. cli_resolve_run()

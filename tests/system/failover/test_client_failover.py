@@ -77,9 +77,11 @@ def test_commands_go_on_at_another_member(site, fault):
             for more in ([], ["--count", "1"], [])]
     clients = [start_client(site, "wait", runs[0]), start_client(site, "wait", runs[1]),
                start_client(site, "wait", "--pipeline", runs[2])]
-    assert clients[0].stdout.read(6) == b"begun\n"
+    followers = [start_client(site, "output", "-f", runs[0]),
+                 start_client(site, "logs", "-f", "--stdout", runs[0])]
+    assert [client.stdout.read(6) for client in (clients[0], *followers)] == [b"begun\n"] * 3
     wait_until("all have connected", lambda: len(site.switch.run(
-        "ss", "-Htn", "state", "established", "dst", first.addr).stdout.splitlines()) >= 6)
+        "ss", "-Htn", "state", "established", "dst", first.addr).stdout.splitlines()) >= 8)
     if fault == "dies":
         first.kill()
     elif fault == "hangs":
@@ -91,6 +93,8 @@ def test_commands_go_on_at_another_member(site, fault):
     ends = [finish(client) for client in clients]
     assert [end[:2] for end in ends] == [(0, b"ended\n")] + [(0, b"begun\nended\n")] * 2, ends
     assert b"going on at" in ends[0][2]
+    ends = [finish(client) for client in followers]
+    assert [end[:2] for end in ends] == [(0, b"ended\n")] * 2, ends
     assert run_client(site, "submit", "--wait", "gated").startswith(b"begun\nended\n")
     assert b"gated" in run_client(site, "jobs", "--node", second.addr)
     # Neither of these may act on another node.
