@@ -39,6 +39,7 @@
     ROW(SECRETS_KEY, "secrets_key", NODE, CRITICAL, "agent secret ls") \
     ROW(DISK_FULL, "disk_full", NODE, CRITICAL, "agent images prune on {}") \
     ROW(MEMORY_TAKEN, "memory_taken", NODE, INFO, "top -o %MEM on {}") \
+    ROW(PARENTS_FILL_NODE, "parents_fill_node", NODE, WARNING, "agent runs -s running") \
     ROW(REPLICAS_DO_NOT_FIT, "replicas_do_not_fit", NODE, WARNING, "agent nodes {}") \
     ROW(RETENTION_EXCEEDED, "retention_exceeded", NODE, WARNING, "agent runs") \
     ROW(CALLBACK_BACKLOG, "callback_backlog", NODE, WARNING, "agent callback ls") \

@@ -139,6 +139,9 @@ struct route_candidate capacity_candidate_for(const struct capacity *r, const st
 /* Returns the claims of runs that have waited long for capacity here. A claim ends automatically
  * when its run gets a reservation. */
 struct capacity_claims *capacity_claims(struct capacity *r);
+/* If all attempts here can start other runs, and so may wait for them, returns since when a run has
+ * claimed the capacity that they hold. Otherwise returns 0. */
+int64_t capacity_find_wait_for_parents_us(const struct capacity *r);
 /* Creates, renews or ends a long-waiting run's claim on capacity, as capacity_claims_set() does.
  * Ignores a late renewal for a run that has a reservation already. */
 int capacity_claim(struct capacity *r, const struct peer_capacity *claim, bool own,

@@ -134,6 +134,18 @@ uint64_t capacity_claims_deadline_ms(const struct capacity_claims *c)
     return first;
 }
 
+int64_t capacity_claims_find_oldest_us(const struct capacity_claims *c)
+{
+    int64_t oldest_us = 0;
+
+    for (size_t i = 0; i < c->len; i++) {
+        if (!c->v[i]->is_for_share && (oldest_us == 0 || c->v[i]->since_us < oldest_us)) {
+            oldest_us = c->v[i]->since_us;
+        }
+    }
+    return oldest_us;
+}
+
 void capacity_claims_release(struct capacity_claims *c)
 {
     while (c->len != 0) {

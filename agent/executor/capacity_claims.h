@@ -39,6 +39,8 @@ bool capacity_claims_drop(struct capacity_claims *c, struct ulid run); /* false:
 /* Drops the claims whose lease has expired. Returns true if there were any. */
 bool capacity_claims_lapse(struct capacity_claims *c, uint64_t now_ms);
 uint64_t capacity_claims_deadline_ms(const struct capacity_claims *c);
+/* Returns the wall time of the oldest claim for more than a place in a share; 0: there is none. */
+int64_t capacity_claims_find_oldest_us(const struct capacity_claims *c);
 void capacity_claims_release(struct capacity_claims *c);
 
 /* Subtracts from the free resources in *node, which describes this machine, what is withheld for

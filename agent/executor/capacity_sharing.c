@@ -95,6 +95,11 @@ void capacity_describe_sharing(const struct capacity *r, struct route_candidate 
     uint64_t short_bytes = 0;
     bool has_priorities = false;
 
+    LIST_EACH (pos, &r->order) {
+        const struct hold *h = LIST_ITEM(pos, struct hold, link);
+        s->parents += h->turn.is_parent;
+        s->parents_bytes += h->turn.is_parent ? h->memory_bytes : 0;
+    }
     if (r->size.cpu_room_milli == 0 || r->slots_used == 0) {
         return;
     }
@@ -103,8 +108,6 @@ void capacity_describe_sharing(const struct capacity *r, struct route_candidate 
         s->presumed_milli += h->cores_milli - (uint32_t)pick_less(h->busy_milli, h->cores_milli);
         s->short_milli += h->turn.is_short ? h->cores_milli : 0;
         short_bytes += h->turn.is_short ? h->memory_bytes : 0;
-        s->parents += h->turn.is_parent;
-        s->parents_bytes += h->turn.is_parent ? h->memory_bytes : 0;
         has_priorities = has_priorities || h->turn.priority != 0;
     }
     if (has_priorities) {
@@ -118,6 +121,17 @@ void capacity_describe_sharing(const struct capacity *r, struct route_candidate 
     const unsigned light = c->slots - (unsigned)pick_less(c->slots, c->cpu_room_milli / 1000);
     s->kept_slots = c->slots_free;
     c->slots_free -= (unsigned)pick_less(c->slots_free, pick_less(light, c->slots / 8));
+}
+
+int64_t capacity_find_wait_for_parents_us(const struct capacity *r)
+{
+    LIST_EACH (pos, &r->order) {
+        const struct hold *h = LIST_ITEM(pos, struct hold, link);
+        if (!h->turn.is_parent && !h->turn.is_nested) {
+            return 0;
+        }
+    }
+    return r->slots_used != 0 ? capacity_claims_find_oldest_us(&r->claims) : 0;
 }
 
 uint32_t capacity_get_busy_milli(const struct capacity *r)

@@ -182,12 +182,15 @@ enum route_room route_judge_room(const struct route_request *req, const struct r
 {
     const bool fits = c->slots_free != 0 && req->memory_bytes <= c->memory_free_bytes;
 
+    if (has_too_many_parents(req, c)) {
+        return ROUTE_ROOM_TURN;
+    }
     if (c->cpu_room_milli == 0) {
         return fits ? ROUTE_ROOM_FREE : ROUTE_ROOM_NONE;
     }
     const struct route_share share = route_find_share(&c->sharing, req->turn.key);
     const uint32_t cores = route_get_cores_on(req, c);
-    if (is_share_full(req, c, &share, cores) || has_too_many_parents(req, c)) {
+    if (is_share_full(req, c, &share, cores)) {
         return ROUTE_ROOM_TURN;
     }
     if (may_pass(req, c)) {

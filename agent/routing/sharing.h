@@ -12,7 +12,7 @@
  *           runs that are known to be short, and but for the memory also for a higher priority.
  *   parents runs that can start other runs take at most half of the slots and of the memory.
  *
- * A node with a number in node.slots has no cpu_room_milli, and only its slots and memory count.
+ * A node with a number in node.slots has no cpu_room_milli, and only the rule for parents applies.
  */
 #ifndef AGENT_ROUTING_SHARING_H
 #define AGENT_ROUTING_SHARING_H

@@ -239,6 +239,23 @@ static void report_foreign_memory(struct node *n, const struct problem_sink *sin
     }
 }
 
+/* Placement keeps half of a node from such runs, but not a single slot, and not from their children
+ * that start further runs. */
+static void report_waiting_parents(struct node *n, const struct problem_sink *sink)
+{
+    enum { LONG_S = 120 };
+    const char *name = n->settings.node.name;
+    const int64_t since_us = capacity_find_wait_for_parents_us(executor_capacity(n));
+    const int64_t due_us = since_us + LONG_S * INT64_C(1000000);
+
+    if (since_us != 0 && sink->now_us >= due_us) {
+        problem_report(sink, make_node_problem(PROBLEM_PARENTS_FILL_NODE, name, due_us),
+                       "a run has waited over %d s for room on %s, where all runs are of jobs with "
+                       "\"submits\" and may be waiting for that run",
+                       LONG_S, name);
+    }
+}
+
 /* A runner holds back its local volumes by design, which is no problem. */
 static void report_unavailable_volumes(struct node *n, const struct problem_sink *sink)
 {
@@ -394,6 +411,7 @@ static const struct {
     { report_api_problems, NODE_PROBLEMS_OWN },
     { report_refused_user, NODE_PROBLEMS_OWN },
     { report_foreign_memory, NODE_PROBLEMS_OWN },
+    { report_waiting_parents, NODE_PROBLEMS_OWN },
     { report_unavailable_volumes, NODE_PROBLEMS_OWN },
     { supply_report_rate_limit, NODE_PROBLEMS_OWN },
     { node_risks_report, NODE_PROBLEMS_CLUSTER },

@@ -196,10 +196,10 @@ def test_a_run_that_shares_its_node_is_told_its_share(node_of):
     cancel_all(node, "busy")
 
 
-@pytest.mark.parametrize("child", ["child", "parent"])
-def test_runs_that_wait_for_their_children_do_not_block_them(node_of, child):
+@pytest.mark.parametrize("child, slots", [("child", "auto"), ("parent", "auto"), ("child", 8)])
+def test_runs_that_wait_for_their_children_do_not_block_them(node_of, child, slots):
     """More parents come than the node has room or memory for, and none ends before its child."""
-    node = node_of(1, node__memory="512MiB", sandbox__memory="64MiB")
+    node = node_of(1, node__memory="512MiB", sandbox__memory="64MiB", node__slots=slots)
     put_job(node, "child", shell("echo done"))
     put_job(node, "parent", shell(
         f'{API} [ "$(cat)" = top ] || exec echo done; {PAUSE}; '
