@@ -184,6 +184,9 @@ typedef void image_diff_ids_fn(void *arg, int status, const struct digest *diff_
 int image_store_diff_ids(struct image_store *s, struct scope *scope, image_diff_ids_fn *fn,
                          void *arg);
 
+/* An image with its unpacked layers takes about this many times its size. */
+enum { IMAGE_UNPACKED_FACTOR = 4 };
+
 struct image_store_stats {
     uint64_t blobs, bytes;      /* on disk, including manifests */
     uint64_t images;            /* the number of tags */
@@ -191,6 +194,9 @@ struct image_store_stats {
     uint64_t changes_total;     /* grows when manifests may have been added or removed */
     uint64_t limit_bytes;
     uint64_t uploads_bytes_total, downloads_bytes_total, pruned_bytes_total;
+    /* How often a blob has arrived that the disk might not hold once it is unpacked, and the room
+     * that the latest such blob needs. */
+    uint64_t shortages_total, shortage_bytes;
     unsigned uploads; /* open upload sessions */
     unsigned pins;
 };

@@ -125,8 +125,8 @@ static void unpin_idle(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->supply->images) {
         struct supply_image *img = LIST_ITEM(pos, struct supply_image, link);
-        bool busy = img->state == SUPPLY_UNPACKING || img->state == SUPPLY_READING;
-        if (img->refs == 0 && !busy) { /* including images that were only scanned */
+        if (img->refs == 0 &&
+            !supply_image_is_busy(img)) { /* including images that were only scanned */
             supply_forget(n, img);
         } else if (img->refs == 0 && img->pinned) {
             /* Keep the busy image cached: its scan still needs the result of the unpacking. */

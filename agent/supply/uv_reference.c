@@ -62,11 +62,6 @@ void supply_forget(struct node *n, struct supply_image *img)
     mem_free(img);
 }
 
-static bool is_busy(const struct supply_image *img)
-{
-    return img->state == SUPPLY_UNPACKING || img->state == SUPPLY_READING;
-}
-
 static void trim(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->supply->images) {
@@ -74,7 +69,7 @@ static void trim(struct node *n)
         if (n->supply->images_len < SUPPLY_IMAGES_MAX) {
             return;
         }
-        if (img->refs == 0 && !is_busy(img)) {
+        if (img->refs == 0 && !supply_image_is_busy(img)) {
             supply_forget(n, img);
         }
     }
@@ -106,6 +101,7 @@ static void let_image_go(struct supply_reference *w)
     if (w->image != NULL) {
         INSIST(w->image->refs > 0);
         w->image->refs--;
+        w->image->used_ms = loop_now_ms(w->node->loop);
         w->image = NULL;
     }
 }
@@ -249,6 +245,9 @@ void supply_unpacked(struct node *n, const struct digest *diff_id, int rc, const
         struct supply_image *img = LIST_ITEM(pos, struct supply_image, link);
         if (!layer_done(img, diff_id, rc == 0, index) || img->state != SUPPLY_UNPACKING) {
             continue;
+        }
+        if (rc == -ENOSPC) {
+            n->supply->no_room_bytes = img->resolved->size;
         }
         if (rc != 0) {
             struct digest d = img->resolved->digest;

@@ -12,9 +12,9 @@
 #include "common/sys/sys.h"
 
 enum {
+    EVICTED_MS = 60 * 60 * 1000, /* so long after an eviction, no optional replica is fetched */
     AGAIN_MIN_MS = 1000,
     AGAIN_DOUBLINGS_MAX = 7,
-    UNPACKED = 4, /* an image with its unpacked layers takes about this many times its size */
 };
 
 /* An image to fetch. Their number is bounded by the table's tags and jobs, with their platforms. */
@@ -160,13 +160,17 @@ static int check_room(struct node *n, const struct supply_repair_wish *wish, str
 
     if (sys_space(n->dirs.spool, &disk) == 0) {
         const uint64_t keep = disk.total_bytes / 10 + n->settings.store.min_free_bytes;
-        if (disk.free_bytes <= keep || bytes >= (disk.free_bytes - keep) / UNPACKED) {
+        if (disk.free_bytes <= keep || bytes >= (disk.free_bytes - keep) / IMAGE_UNPACKED_FACTOR) {
             return err_say(
                 e, -ENOSPC,
                 "too little disk space: at an estimated %d times its size, the unpacked "
                 "image would leave less than store.min_free_bytes plus a tenth of the disk",
-                UNPACKED);
+                IMAGE_UNPACKED_FACTOR);
         }
+    }
+    if (wish->is_optional && n->supply->evicted_ms != 0 &&
+        loop_now_ms(n->loop) - n->supply->evicted_ms < EVICTED_MS) {
+        return err_say(e, -ENOSPC, "images have been evicted for lack of disk space");
     }
     image_store_stats(n->images, &st);
     return !wish->is_optional || st.limit_bytes == 0 || st.bytes + bytes < st.limit_bytes / 4 * 3

@@ -12,7 +12,8 @@
  *   a replica lacks it                            -> one node that holds it counts it as lacking
  *
  * So a surplus copy may be evicted once all replica nodes have reported that they hold the image.
- * An image that was pulled from an upstream may always be evicted.
+ * An image that was pulled from an upstream may always be evicted. Both kinds are *spare*, and go
+ * when the disk lacks room (uv_evict.c).
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -46,9 +47,10 @@ struct item {
     } id;
     struct image_ref ref; /* with one of its tags, if it has any */
     /* the multi-platform index that this image is a platform of; else the item itself */
-    const struct item *index;
+    struct item *index;
     bool can_be_pulled; /* all of its tags were pulled from an upstream */
     bool here;
+    bool is_needed; /* the store has to keep this image, or one of its platforms */
 };
 
 struct walk {
@@ -69,7 +71,7 @@ static uint64_t place_of(const struct digest *d)
     return rendezvous_key((struct str){ (const char *)d->b, 16 });
 }
 
-static void item_add(struct walk *w, const struct image_ref *ref, const struct item *index,
+static void item_add(struct walk *w, const struct image_ref *ref, struct item *index,
                      bool can_be_pulled)
 {
     const struct item wanted = {
@@ -279,6 +281,52 @@ static bool visit(struct walk *w, const struct item *x)
     return x->here && !x->can_be_pulled && (v.is_replica || v.lacks);
 }
 
+static int order_digests(const void *a, const void *b)
+{
+    return digest_cmp(a, b);
+}
+
+/* Takes ownership of `spares`. An image that is new in the list counts as used now. */
+static void replace_spares(struct node *n, struct supply_spare *spares, size_t len)
+{
+    struct supply *s = n->supply;
+
+    qsort(spares, len, sizeof *spares, supply_held_order);
+    for (size_t i = 0, old = 0; i < len; i++) {
+        while (old < s->spares_len && s->spares[old].hash < spares[i].hash) {
+            old++;
+        }
+        const bool is_known = old < s->spares_len && s->spares[old].hash == spares[i].hash;
+        spares[i].used_ms = is_known ? s->spares[old].used_ms : loop_now_ms(n->loop);
+    }
+    mem_free(s->spares);
+    s->spares = spares;
+    s->spares_len = len;
+}
+
+/* The digests decide, because a platform of a spare index may be an image that a job names. */
+static void list_spares(struct walk *w, struct digest *kept, size_t kept_len, size_t held_len)
+{
+    struct supply_spare *spares = base_new((held_len + 1) * sizeof *spares, "the spare images");
+    size_t len = 0;
+
+    qsort(kept, kept_len, sizeof *kept, order_digests);
+    LIST_EACH (pos, &w->items) {
+        const struct item *x = LIST_ITEM(pos, struct item, link);
+        if (bsearch(&x->ref.digest, kept, kept_len, sizeof *kept, order_digests) != NULL) {
+            x->index->is_needed = true;
+        }
+    }
+    LIST_EACH (pos, &w->items) {
+        const struct item *x = LIST_ITEM(pos, struct item, link);
+        if (x->here && x->index == x && !x->is_needed) {
+            spares[len] = (struct supply_spare){ .hash = x->id.hash, .ref = x->ref };
+            spares[len++].ref.tag[0] = '\0';
+        }
+    }
+    replace_spares(w->node, spares, len);
+}
+
 static void visit_all(struct walk *w)
 {
     struct node *n = w->node;
@@ -300,6 +348,7 @@ static void visit_all(struct walk *w)
     if (image_store_protect(n->images, kept, kept_len) != 0) {
         base_out_of_memory("the replicas of images");
     }
+    list_spares(w, kept, kept_len, held_len);
     supply_held_publish(n, held, held_len);
     supply_repair_end(n);
 }
@@ -356,6 +405,11 @@ static void walk(struct node *n)
 static bool is_due(const struct node *n)
 {
     return n->supply->replicas_due || n->supply->replicas->version != roster_get_version(n);
+}
+
+bool supply_replicas_are_current(struct node *n)
+{
+    return supply_held_is_current(n) && !is_due(n);
 }
 
 static void walk_if_due(struct node *n)

@@ -30,6 +30,7 @@ static int start(struct node *n, struct err *e)
     s->replicas = supply_replicas_new(n);
     s->repair = supply_repair_new(n);
     s->sweep = supply_sweep_new(n);
+    s->evict = supply_evict_new(n);
     s->reported = supply_published_new();
     s->retags = supply_retags_new();
     /* The platform to pick from a multi-platform image. Its CPU level is the one that jobs see,
@@ -50,6 +51,7 @@ static void tick(struct node *n)
     supply_programs_tick(n);
     supply_retags_tick(n);
     supply_published_tick(n);
+    supply_evict_tick(n);
     supply_replicas_tick(n);
     supply_refresh_tick(n);
     supply_hub_tick(n);
@@ -91,6 +93,7 @@ static void release(struct node *n)
     supply_published_free(n);
     supply_retags_free(n);
     map_release(&n->supply->refreshes_by_key);
+    mem_free(n->supply->spares);
     n->supply = mem_free(n->supply);
 }
 

@@ -31,14 +31,28 @@ struct supply_image {
     /* Pinned in the store, because an attempt needed the image. An image that was only scanned is
      * not pinned, and may leave the store at any time. */
     bool pinned;
-    unsigned refs; /* how many struct supply_reference use it */
+    unsigned refs;    /* how many struct supply_reference use it */
+    uint64_t used_ms; /* when one of those last let it go */
 };
+
+static inline bool supply_image_is_busy(const struct supply_image *img)
+{
+    return img->state == SUPPLY_UNPACKING || img->state == SUPPLY_READING;
+}
 
 /* A cached image size, taken from the shared table. */
 struct supply_size {
     struct digest digest;
     uint64_t bytes;    /* 0: no member has published the size */
     uint64_t again_ms; /* if bytes is 0: do not search again before this time */
+};
+
+/* A stored image that this node could fetch again, and need not keep as a replica. */
+struct supply_spare {
+    uint64_t
+        hash; /* supply_held_hash(); the first member, so that supply_held_order() sorts these */
+    struct image_ref ref; /* by digest */
+    uint64_t used_ms;
 };
 
 struct supply {
@@ -50,6 +64,7 @@ struct supply {
     struct route_cold cold[ROUTE_COLD_KINDS]; /* measured costs of cold starts on this node */
     struct supply_size sizes[SUPPLY_SIZES_MAX];
     struct supply_sweep *sweep;        /* uv_sweep.c */
+    struct supply_evict *evict;        /* uv_evict.c */
     struct supply_kept *kept;          /* uv_warm.c */
     struct supply_programs *programs;  /* uv_programs.c */
     struct supply_held *held;          /* uv_held.c */
@@ -59,8 +74,12 @@ struct supply {
     struct supply_published *reported; /* uv_publish.c */
     struct list refreshes;             /* uv_refresh.c */
     struct map refreshes_by_key;
-    uint64_t hub_check_ms;  /* uv_hub.c: when the members' settings are read next */
-    uint64_t code_sweep_ms; /* uv_code_tags.c: when deleted jobs' tags are looked for next */
+    uint64_t hub_check_ms;       /* uv_hub.c: when the members' settings are read next */
+    uint64_t code_sweep_ms;      /* uv_code_tags.c: when deleted jobs' tags are looked for next */
+    struct supply_spare *spares; /* sorted by hash; uv_replicas.c lists them for uv_evict.c */
+    size_t spares_len;
+    uint64_t evicted_ms;    /* when one of those was last evicted; 0: never */
+    uint64_t no_room_bytes; /* the size of an image that has just lacked room to be unpacked */
     bool replicas_due; /* the tags, jobs, stores or members changed: check the replicas again */
 };
 
@@ -95,6 +114,10 @@ struct supply_sweep *supply_sweep_new(struct node *n); /* in the node's scope */
 /* Protects an unpacked layer from the sweep (the removal of unused layers) that is under way, and
  * from sweeps that begin within for_ms. A later call replaces that time. */
 void supply_sweep_spare(struct node *n, const struct digest *diff_id, uint64_t for_ms);
+
+/* -- uv_evict.c -- */
+struct supply_evict *supply_evict_new(struct node *n); /* in the node's scope */
+void supply_evict_tick(struct node *n);
 
 /* -- uv_pull.c -- */
 int supply_pull_start(struct node *n, struct err *e);
@@ -183,6 +206,8 @@ void supply_held_publish(struct node *n, uint64_t *hashes, size_t len); /* sorts
 /* -- uv_replicas.c: which images this node fetches, keeps and counts as lacking replicas -- */
 struct supply_replicas *supply_replicas_new(struct node *n); /* in the node's scope */
 void supply_replicas_tick(struct node *n);
+/* Has nothing changed since the replicas were last checked? */
+bool supply_replicas_are_current(struct node *n);
 /* Did the image with this supply_held_hash() have a pushed tag when the replicas were last checked?
  */
 bool supply_replicas_has_tagged(const struct node *n, uint64_t hash);

@@ -464,7 +464,15 @@ int image_store_room(struct image_store *s, uint64_t there, uint64_t n, struct e
     pthread_mutex_lock(&s->brief);
     const uint64_t min_free_bytes = s->min_free_bytes;
     pthread_mutex_unlock(&s->brief);
-    if (n > disk_budget_compute_room(sys_read_disk_budget(s->blobs, min_free_bytes))) {
+    const struct disk_budget disk = sys_read_disk_budget(s->blobs, min_free_bytes);
+    const uint64_t room = disk_budget_compute_room(disk);
+    if (n > room / IMAGE_UNPACKED_FACTOR && n < disk.total_bytes) {
+        pthread_mutex_lock(&s->brief);
+        s->stats.shortages_total++;
+        s->stats.shortage_bytes = n * IMAGE_UNPACKED_FACTOR;
+        pthread_mutex_unlock(&s->brief);
+    }
+    if (n > room) {
         return err_say(e, -ENOSPC, "the disk of the image store is full");
     }
     n += there;

@@ -10,9 +10,11 @@ import tempfile
 import pytest
 
 import faults
+import lab_image
 from conftest import IMAGE, PREFIX, wait_until
 from data_jobs import needs_loop, ran
 from faults import put_job, shell
+from mock_registry import Registry
 from test_cluster import own_cluster  # noqa: F401
 from test_limits import image_of
 from test_replicas import rows
@@ -103,6 +105,88 @@ def test_a_layer_that_does_not_fit_unpacked_fails_its_run(node, tmp_path):
     record = node.wait_run(node.submit("lab/big:1", "--", "/data"))
     assert record["state"] != "succeeded" and "disk" in record["detail"], record
     assert_was_never_full(node)
+
+
+def push_large(to, name, size=20 * MB):
+    data = lab_image.layer(lab_image.entry("file", "data", os.urandom(size)))
+    lab_image.push(to, name, [lab_image.base_layer(), data],
+                   blobs=[lab_image.compress_base_layer(), data])
+
+
+def runs_image(node, image):
+    return node.cli("submit", image, "--wait", "--", "true", check=False).returncode == 0
+
+
+def leave_room(disk, room):
+    """Another program takes the rest of the disk's room."""
+    space = os.statvfs(disk)
+    reserve = (256 << 20) + space.f_blocks * space.f_frsize // 32
+    with open(disk.parent / "filler", "wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, space.f_bavail * space.f_frsize - reserve - room)
+
+
+def count_large_blobs(data):
+    return int(subprocess.run(f"find {data}/blobs -size +9M -printf x | wc -c", shell=True,
+                              capture_output=True, check=True).stdout)
+
+
+@pytest.fixture
+def registry():
+    r = Registry()
+    yield r
+    r.close()
+
+
+def test_pulled_images_that_no_run_uses_make_room(make_disk, make_node, registry):
+    disk = make_disk()
+    node = make_node(node__data_dir=disk, registry__upstreams=f"hub=http://{registry.addr}")
+    push_large(node, "lab/own:1", 10 * MB)
+    for tag in "busy", "idle", "named":
+        push_large(registry, f"lab/large:{tag}", 10 * MB)
+    put_job(node, "busy", shell(f"{faults.PAUSE}; wc -c < /data", "hub/lab/large:busy"))
+    put_job(node, "named", shell("true", "hub/lab/large:named"))
+    busy = faults.trigger(node, "busy")
+    wait_until("it runs", lambda: faults.pausing([node]))
+    assert runs_image(node, "hub/lab/large:idle") and runs_image(node, "hub/lab/large:named")
+    assert count_large_blobs(disk) == 4
+    leave_room(disk, -25 * MB)  # below store.min_free_bytes
+    wait_until("two images have gone", lambda: count_large_blobs(disk) == 2)
+    wait_until("runs are accepted again", lambda: runs_image(node, "lab/own:1"))
+    faults.go_on([node])
+    assert node.wait_run(busy)["state"] == "succeeded"
+    assert faults.output(node, busy) == b"10000000\n"
+    (disk.parent / "filler").unlink()
+    assert node.wait_run(faults.trigger(node, "named"))["state"] == "succeeded"
+
+
+@pytest.mark.parametrize("room", [18 * MB, 30 * MB], ids=["blob", "unpacked"])
+def test_an_image_that_does_not_fit_takes_the_room_of_another(make_disk, make_node, registry, room):
+    disk = make_disk()
+    node = make_node(node__data_dir=disk, registry__upstreams=f"hub=http://{registry.addr}")
+    for tag in "12":
+        push_large(registry, f"lab/large:{tag}")
+    assert runs_image(node, "hub/lab/large:1")
+    leave_room(disk, room)
+    wait_until("the second image runs", lambda: runs_image(node, "hub/lab/large:2"), every=0.5)
+    assert_was_never_full(node)
+
+
+def test_only_a_copy_beyond_the_replicas_makes_room(make_disk, own_cluster):  # noqa: F811
+    disk = make_disk()
+    c = own_cluster(names=("alpha",), store__replicas=1, node__data_dir=disk)
+    (other := disk.parent / "other").mkdir(mode=0o711)
+    c.add("beta", store__replicas=1, node__data_dir=other)
+    c.whole()
+    push_large(c["alpha"], "lab/large:1")
+    put_job(c["alpha"], "there", shell("true", "lab/large:1", require=["node.name=beta"]))
+    assert c["alpha"].wait_run(faults.trigger(c["alpha"], "there"))["state"] == "succeeded"
+    assert count_large_blobs(disk) == count_large_blobs(other) == 1
+    leave_room(disk, 0)
+    wait_until("a copy is evicted", lambda: "evicting image lab/large" in
+               c["alpha"].log() + c["beta"].log())
+    wait_until("its blob has gone", lambda: count_large_blobs(disk) + count_large_blobs(other) == 1)
+    (disk.parent / "filler").unlink()
+    assert runs_image(c["alpha"], "lab/large:1") and runs_image(c["beta"], "lab/large:1")
 
 
 def test_result_files_that_do_not_fit_fail_their_run(node):
@@ -239,12 +323,6 @@ def lacks_replicas(node):
                for p in node.http("GET", "/v1/problems").json()["problems"])
 
 
-def fill(disk, room):
-    space = os.statvfs(disk)
-    reserve = (256 << 20) + space.f_blocks * space.f_frsize // 32
-    (disk.parent / "filler").write_bytes(bytes(space.f_bavail * space.f_frsize - reserve - room))
-
-
 @pytest.mark.parametrize("size, room", [(15 * MB, 12 * MB), (900000, 2 * MB)])
 def test_a_replica_without_room_counts_as_lacking(make_disk, own_cluster, size, room):  # noqa: F811
     c = own_cluster(names=("alpha",))
@@ -253,7 +331,7 @@ def test_a_replica_without_room_counts_as_lacking(make_disk, own_cluster, size, 
     c.whole()
     put_job(owner, "there", shell("true", require=["node.name=beta"]))
     owner.wait_run(faults.trigger(owner, "there"))  # beta gets the image
-    fill(disk, room)
+    leave_room(disk, room)
 
     def has_replica(run):
         return (disk / "db" / "outputs" / f"{run['id']}.1" / "stdout").exists()
@@ -272,7 +350,7 @@ def test_a_leave_names_the_results_that_no_node_has_room_for(make_disk, own_clus
     disk = make_disk()
     owner, small = c["alpha"], c.add("beta", node__data_dir=disk)
     c.whole()
-    fill(disk, 12 * MB)
+    leave_room(disk, 12 * MB)
     big = ran(owner, prints(15 * MB), "big", require=["node.name=alpha"])["id"]
     leave = owner.cli("leave", "--wait", check=False, timeout=120)
     assert leave.returncode == 1 and b"no other node has room for 1 of its runs" in leave.stderr

@@ -1,0 +1,164 @@
+/*
+ * Evicts images when the disk lacks room. Only *spare* images go: those that a registry or enough
+ * other nodes have (uv_replicas.c). None goes while an attempt uses it.
+ *
+ * The least recently used goes first. Then there is a pause, in which the launcher removes its
+ * unpacked layers. An image goes if the disk's room (common/disk_budget.h) is less than
+ *
+ *   a 32nd of the disk,
+ *   an eighth of the disk, and the image has not been used for ten minutes, or
+ *   what an arriving layer needs, and the image has not been used since that layer began to arrive.
+ */
+#include "agent/supply/uv_supply_internal.h"
+#include "common/log.h"
+#include "common/sys/sys_file.h"
+
+enum {
+    PAUSE_MS = 500,
+    IDLE_MS = 3000, /* an image stays between its pull and its run, and between runs in a row */
+    OLD_MS = 10 * 60 * 1000,
+    WANTED_MS = 30 * 1000,
+    IDLE_PART = 32,
+    OLD_PART = 8,
+};
+
+static const uint64_t disk_counted_max = UINT64_C(32) << 30; /* a larger disk needs no more room */
+
+struct supply_evict {
+    uint64_t shortages;               /* image_store_stats.shortages_total at the last tick */
+    uint64_t wanted_bytes, wanted_ms; /* the most that arriving layers need; when one last came */
+    uint64_t next_ms;                 /* UINT64_MAX while the store deletes an image */
+};
+
+struct supply_evict *supply_evict_new(struct node *n)
+{
+    return base_alloc(&n->scope, sizeof(struct supply_evict), NULL);
+}
+
+static struct disk_budget read_budget(const struct node *n)
+{
+    return sys_read_disk_budget(n->dirs.spool, n->settings.store.min_free_bytes);
+}
+
+static void want_room(struct node *n, uint64_t bytes)
+{
+    struct supply_evict *x = n->supply->evict;
+
+    x->wanted_bytes = bytes > x->wanted_bytes ? bytes : x->wanted_bytes;
+    x->wanted_ms = loop_now_ms(n->loop);
+}
+
+static struct supply_image *find_cached(const struct node *n, const struct supply_spare *s)
+{
+    LIST_EACH (pos, &n->supply->images) {
+        struct supply_image *img = LIST_ITEM(pos, struct supply_image, link);
+        if (digest_eq(&img->resolved->digest, &s->ref.digest)) {
+            return img;
+        }
+    }
+    return NULL;
+}
+
+/* Returns the least recently used spare image, if that was last used before before_ms. */
+static struct supply_spare *find_least_used(const struct node *n, uint64_t before_ms)
+{
+    const struct supply *x = n->supply;
+    struct supply_spare *least = NULL;
+
+    for (struct supply_spare *s = x->spares; s < x->spares + x->spares_len; s++) {
+        const struct supply_image *img = s->used_ms < before_ms ? find_cached(n, s) : NULL;
+        if (img != NULL && (img->refs != 0 || supply_image_is_busy(img))) {
+            s->used_ms = loop_now_ms(n->loop);
+        } else if (img != NULL && img->used_ms > s->used_ms) {
+            s->used_ms = img->used_ms;
+        }
+        if (s->used_ms < before_ms) {
+            least = s;
+            before_ms = s->used_ms;
+        }
+    }
+    return least;
+}
+
+/* Returns for how long an image must have been unused to go now; UINT64_MAX: there is room. */
+static uint64_t compute_idle_ms(struct node *n)
+{
+    struct supply_evict *x = n->supply->evict;
+    const struct disk_budget disk = read_budget(n);
+    const uint64_t room = disk_budget_compute_room(disk);
+    const uint64_t size = disk.total_bytes < disk_counted_max ? disk.total_bytes : disk_counted_max;
+
+    if (room >= x->wanted_bytes) {
+        x->wanted_bytes = 0;
+    }
+    if (room < size / IDLE_PART) {
+        return IDLE_MS;
+    }
+    if (x->wanted_bytes != 0) {
+        const uint64_t since_ms = loop_now_ms(n->loop) - x->wanted_ms;
+        return since_ms > IDLE_MS ? since_ms : IDLE_MS;
+    }
+    return room < size / OLD_PART ? OLD_MS : UINT64_MAX;
+}
+
+static void on_evicted(void *arg, int status, const struct image_pruned *pruned,
+                       const struct err *e)
+{
+    struct node *n = arg;
+
+    n->supply->evict->next_ms = loop_now_ms(n->loop) + PAUSE_MS;
+    if (status == 0) {
+        supply_sweep_layers(n);
+    } else if (base_may_warn(n)) {
+        log_warn("cannot evict an image: %s", err_text(e));
+    }
+}
+
+static void evict_image(struct node *n, struct supply_spare *s)
+{
+    struct supply_evict *x = n->supply->evict;
+    struct supply_image *img = find_cached(n, s);
+    char name[IMAGE_REF_CAP];
+
+    log_info("the disk lacks room: evicting image %s, which can be fetched again",
+             image_ref_format(&s->ref, name));
+    if (img != NULL) {
+        supply_forget(n, img);
+    }
+    supply_kept_deleted(n, &s->ref);
+    /* If the image stays, because a fetch has pinned it, the others come first. */
+    s->used_ms = n->supply->evicted_ms = loop_now_ms(n->loop);
+    if (image_store_delete(n->images, &n->scope, &s->ref, on_evicted, n) == 0) {
+        x->next_ms = UINT64_MAX;
+    }
+}
+
+void supply_evict_tick(struct node *n)
+{
+    struct supply_evict *x = n->supply->evict;
+    const uint64_t now_ms = loop_now_ms(n->loop);
+    struct image_store_stats st;
+
+    image_store_stats(n->images, &st);
+    if (now_ms - x->wanted_ms > WANTED_MS) {
+        x->wanted_bytes = 0;
+    }
+    if (st.shortages_total != x->shortages) {
+        x->shortages = st.shortages_total;
+        want_room(n, st.shortage_bytes);
+    }
+    if (n->supply->no_room_bytes != 0) {
+        want_room(n, disk_budget_compute_room(read_budget(n)) +
+                         n->supply->no_room_bytes * IMAGE_UNPACKED_FACTOR);
+        n->supply->no_room_bytes = 0;
+    }
+    if (n->supply->spares_len == 0 || now_ms < x->next_ms || !supply_replicas_are_current(n)) {
+        return;
+    }
+    x->next_ms = now_ms + PAUSE_MS;
+    const uint64_t idle_ms = compute_idle_ms(n);
+    struct supply_spare *s = idle_ms < now_ms ? find_least_used(n, now_ms - idle_ms) : NULL;
+    if (s != NULL) {
+        evict_image(n, s);
+    }
+}
