@@ -12,13 +12,14 @@
 
 #include "agent/daemon/daemon.h"
 #include "agent/gossip/gossip.h"
+#include "common/backoff.h"
 #include "common/log.h"
 #include "common/settings.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_child.h"
 #include "common/sys/sys_settings.h"
 
-enum { PAUSE_MAX_S = 30 };
+enum { PAUSE_FIRST_MS = 1000, PAUSE_MAX_MS = 30 * 1000 };
 
 /* Runs the program once and appends the addresses that it prints to out, one per line. hosts_only
  * drops their ports. That is for a program that the setting cluster.join names too: it prints API
@@ -51,7 +52,7 @@ static _Noreturn void find_for_ever(const struct settings *s, const char *progra
 
     (void)signal(SIGHUP, SIG_IGN);
     (void)snprintf(path, sizeof path, "%s/db/" GOSSIP_FOUND_FILE, s->node.data_dir);
-    for (unsigned pause_s = 1;; pause_s = 2 * pause_s < PAUSE_MAX_S ? 2 * pause_s : PAUSE_MAX_S) {
+    for (uint64_t round = 1;; round++) {
         AUTO_BUF struct buf found = BUF_INIT(2 * (size_t)SETTINGS_FOUND_MAX);
         AUTO_BUF struct buf before = BUF_INIT(2 * (size_t)SETTINGS_FOUND_MAX);
         struct err e = { .code = 0 };
@@ -64,7 +65,7 @@ static _Noreturn void find_for_ever(const struct settings *s, const char *progra
             log_warn("gossip.join: %s; retrying", err_text(&e));
         }
         has_failed = rc != 0;
-        sys_sleep_ms(pause_s * 1000);
+        sys_sleep_ms(backoff_get_pause_ms(round, PAUSE_FIRST_MS, PAUSE_MAX_MS));
     }
 }
 

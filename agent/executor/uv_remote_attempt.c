@@ -21,6 +21,7 @@
 #include "agent/jobs/uv_store.h"
 #include "agent/jobs/uv_store_health.h"
 #include "agent/jobs/uv_store_tombstones.h"
+#include "common/backoff.h"
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -320,7 +321,7 @@ static void on_payload(void *arg, int rc, const char *why)
         return;
     }
     attempt_move(a, ATTEMPT_WAITING);
-    due_in(a, (uint64_t)AGAIN_MS << a->tries);
+    due_in(a, backoff_get_pause_ms(a->tries + 1, AGAIN_MS, UINT64_MAX));
 }
 
 /* A power cut may have truncated the file. */

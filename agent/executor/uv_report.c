@@ -11,6 +11,7 @@
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "common/backoff.h"
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
@@ -35,7 +36,7 @@ static void again(struct attempt *a, const char *why)
 {
     struct node *n = a->node;
     uint64_t now = loop_now_ms(n->loop);
-    uint64_t wait = (uint64_t)AGAIN_MS << (a->tries < 5 ? a->tries : 5);
+    uint64_t wait = backoff_get_pause_ms(a->tries + 1, AGAIN_MS, 32 * AGAIN_MS);
     uint64_t keep = get_result_keep_ms(n);
     const struct member *p = member_find(n, str_of(a->owner));
     char id[ULID_TEXT_CAP];

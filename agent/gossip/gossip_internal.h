@@ -252,7 +252,7 @@ struct gossip {
     uint64_t probe_at, gossip_at, gossiped_ms, pull_at, reap_at;
     bool settling;
     uint32_t settle_stable;
-    uint64_t settle_at, settle_delay;
+    uint64_t settle_at, settle_pulls;
     uint32_t joined_since; /* members that have joined since our member list was last stable */
 
     struct gossip_lost *lost;

@@ -4,6 +4,7 @@
 #include <errno.h>
 
 #include "agent/gossip/gossip_internal.h"
+#include "common/backoff.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -255,7 +256,7 @@ static void gossip_settle(struct gossip *g, uint64_t within_ms)
     if (!g->settling) {
         g->settling = true;
         g->settle_stable = 0;
-        g->settle_delay = 2ULL * SETTLE_FIRST_MS;
+        g->settle_pulls = 0;
         g->settle_at = g->now + gossip_jitter(g, within_ms);
     }
 }
@@ -366,8 +367,9 @@ static void settle_due(struct gossip *g)
         g->joined_since = 0;
         return;
     }
-    g->settle_at = g->now + g->settle_delay + gossip_jitter(g, g->settle_delay / 4);
-    g->settle_delay = g->settle_delay * 2 < SETTLE_MAX_MS ? g->settle_delay * 2 : SETTLE_MAX_MS;
+    const uint64_t ms =
+        backoff_get_pause_ms(++g->settle_pulls, 2ULL * SETTLE_FIRST_MS, SETTLE_MAX_MS);
+    g->settle_at = g->now + ms + gossip_jitter(g, ms / 4);
 }
 
 static void periodic_due(struct gossip *g)

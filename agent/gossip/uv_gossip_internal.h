@@ -74,7 +74,7 @@ struct gossip_shell {
     uint64_t tick_at; /* when `tick` fires */
     struct loop_timer join_timer;
     char found_file[SETTINGS_PATH_MAX + 32];
-    uint64_t join_wait;
+    uint64_t join_tries;
     struct gossip_join joins[GOSSIP_JOINS_MAX];
     unsigned joins_len;
     bool closing, leaving, left;

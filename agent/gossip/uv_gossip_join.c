@@ -5,6 +5,7 @@
 
 #include "agent/gossip/sys_gossip.h"
 #include "agent/gossip/uv_gossip_internal.h"
+#include "common/backoff.h"
 #include "common/sys/sys_file.h"
 
 enum {
@@ -153,17 +154,13 @@ void gossip_join_fire(struct loop_timer *t)
     for (unsigned i = 0; i < s->joins_len; i++) {
         try_place(&s->joins[i]);
     }
-    if (!alone) {
-        s->join_wait = WAIT_JOINED_MS;
-    } else if (s->join_wait >= WAIT_MAX_MS) {
-        s->join_wait = WAIT_MAX_MS;
-    } else {
-        s->join_wait *= 2;
-        if (alone && s->join_wait == WAIT_SAID_MS) {
-            say_alone(s);
-        }
+    /* A node that is left alone after it has joined begins with the longest pause. */
+    s->join_tries = alone ? s->join_tries + 1 : UINT32_MAX;
+    const uint64_t wait_ms = backoff_get_pause_ms(s->join_tries, WAIT_FIRST_MS, WAIT_MAX_MS);
+    if (wait_ms == WAIT_SAID_MS) {
+        say_alone(s);
     }
-    loop_timer_start(t, s->join_wait, 0);
+    loop_timer_start(t, alone ? wait_ms : WAIT_JOINED_MS, 0);
 }
 
 void gossip_join_start(struct gossip_shell *s)
@@ -188,7 +185,7 @@ void gossip_join_start(struct gossip_shell *s)
         j->shell = s;
         s->joins_len++;
     }
-    s->join_wait = WAIT_FIRST_MS / 2;
+    s->join_tries = 0;
     if (s->joins_len > 0) {
         loop_timer_start(&s->join_timer, 0, 0);
     }

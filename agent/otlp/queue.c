@@ -1,6 +1,7 @@
 /* The queue of records for the collector. Only one batch is sent at a time, so records arrive in
  * order. */
 #include "agent/otlp/otlp.h"
+#include "common/backoff.h"
 #include "common/mem.h"
 
 struct item {
@@ -93,10 +94,9 @@ int otlp_queue_take(struct otlp_queue *q, struct buf *out)
  * that is used. */
 static uint64_t backoff_ms(unsigned failures, const struct otlp_answer *a)
 {
-    uint64_t most = (uint64_t)OTLP_BACKOFF_MIN_MS << (failures < 16 ? failures - 1 : 15);
+    const uint64_t most = backoff_get_pause_ms(failures, OTLP_BACKOFF_MIN_MS, OTLP_BACKOFF_MAX_MS);
     uint64_t asked = a->retry_after_ms;
 
-    most = most < OTLP_BACKOFF_MAX_MS ? most : OTLP_BACKOFF_MAX_MS;
     asked = asked < OTLP_RETRY_AFTER_MAX_MS ? asked : OTLP_RETRY_AFTER_MAX_MS;
     const uint64_t own = most - a->random % (most / 2 + 1);
     return own > asked ? own : asked;

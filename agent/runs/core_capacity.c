@@ -11,6 +11,7 @@
 #include <string.h>
 
 #include "agent/runs/core_internal.h"
+#include "common/backoff.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -20,7 +21,6 @@ enum {
      * back, and its claim on capacity ends. */
     GRANT_MS = 2 * JOB_NO_ROOM_MS + 500,
     PRIORITY_MAX = 100, /* the highest run_policy.priority */
-    MOVES_MAX = 16,     /* times that RUNS_CLAIM_MOVE_MS is doubled */
     /* A peer is preferred to this node only if its estimate_node_shortfall() is smaller by this
      * many thousandths.
      */
@@ -214,7 +214,7 @@ static size_t choose_claim_node(struct runs_core *c, struct runs_capacity_claim 
     if (other == len || c->candidates[other].fails > c->candidates[at].fails) {
         return at;
     }
-    claim->moves += claim->moves < MOVES_MAX ? 1 : 0;
+    claim->moves++;
     return other;
 }
 
@@ -272,7 +272,8 @@ void runs_core_update_unplaced_run_claim(struct runs_core *c, const struct run *
         fx->capacity_freed = (!is_new && withdraw_claim(c, claim)) || fx->capacity_freed;
         run_set_text(claim->peer, sizeof claim->peer, at == 0 ? STR("") : c->candidates[at].node);
         claim->renew_ms = c->now_ms;
-        claim->move_ms = c->now_ms + ((uint64_t)RUNS_CLAIM_MOVE_MS << claim->moves);
+        claim->move_ms =
+            c->now_ms + backoff_get_pause_ms(claim->moves + 1, RUNS_CLAIM_MOVE_MS, UINT32_MAX);
     }
 }
 

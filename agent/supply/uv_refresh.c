@@ -15,6 +15,7 @@
 #include <stdio.h>
 
 #include "agent/supply/uv_supply_internal.h"
+#include "common/backoff.h"
 #include "common/log.h"
 #include "common/sys/sys.h"
 
@@ -44,7 +45,7 @@ struct refresh {
     bool is_recorded;
     struct err failure; /* the latest; it stays during the next try */
     int64_t since_us;
-    uint64_t pause_ms;
+    uint64_t failures; /* since the tag was last wanted */
     struct scope_timer pause;
 };
 
@@ -156,8 +157,9 @@ static void fail_try(struct refresh *r, int rc, const char *why)
     (void)err_say(&r->failure, rc, "%s", why);
     record_refresh(r);
     r->step = PAUSED;
-    scope_timer_start(scope_of(r), &r->pause, r->pause_ms, 0, on_pause_over, r);
-    r->pause_ms = r->pause_ms < PAUSE_MAX_MS / 2 ? 2 * r->pause_ms : PAUSE_MAX_MS;
+    scope_timer_start(scope_of(r), &r->pause,
+                      backoff_get_pause_ms(++r->failures, PAUSE_FIRST_MS, PAUSE_MAX_MS), 0,
+                      on_pause_over, r);
 }
 
 static void on_confirmed(void *arg, const char *missing)
@@ -263,7 +265,7 @@ int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err
         }
     }
     r->wanted_ms = loop_now_ms(n->loop);
-    r->pause_ms = PAUSE_FIRST_MS;
+    r->failures = 0;
     r->is_wanted_again = true;
     if (r->step == PAUSED || is_answer_late(r)) {
         ask_upstream(r);

@@ -7,6 +7,7 @@
 
 #include "agent/cluster/uv_roster.h"
 #include "agent/supply/uv_supply_internal.h"
+#include "common/backoff.h"
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -14,7 +15,7 @@
 enum {
     EVICTED_MS = 60 * 60 * 1000, /* so long after an eviction, no optional replica is fetched */
     AGAIN_MIN_MS = 1000,
-    AGAIN_DOUBLINGS_MAX = 7,
+    AGAIN_MAX_MS = 128 * 1000,
 };
 
 /* An image to fetch. Their number is bounded by the table's tags and jobs, with their platforms. */
@@ -101,8 +102,8 @@ static void failed(struct node *n, struct wanted *x, const char *why)
         log_warn("cannot copy image %s to this node: %s", image_ref_format(&x->wish.ref, name),
                  why);
     }
-    x->again_ms = loop_now_ms(n->loop) + ((uint64_t)AGAIN_MIN_MS << x->failures);
-    x->failures += x->failures < AGAIN_DOUBLINGS_MAX;
+    x->again_ms =
+        loop_now_ms(n->loop) + backoff_get_pause_ms(++x->failures, AGAIN_MIN_MS, AGAIN_MAX_MS);
 }
 
 /* Unpacks a fetched replica, so that it can start at once and is published as ready. */

@@ -204,7 +204,6 @@ int table_new(const struct table_config *cfg, struct table **ret, struct err *e)
     memcpy(t->name, cfg->name.p, cfg->name.n);
     t->cfg.name = (struct str){ t->name, cfg->name.n };
     t->epoch = cfg->epoch;
-    t->sync_ms = TABLE_SYNC_MS;
     set_defaults(t);
     t->stale = t->cfg.is_new || t->cfg.absent_ms > t->cfg.tombstone_ms;
     rng_init(&t->rng, cfg->seed);

@@ -249,8 +249,8 @@ struct table {
     uint64_t busy_ms;  /* when publishing traffic was last high */
     uint64_t empty_ms; /* earliest time when a stream without rows can expire */
     uint64_t next_push_ms, last_push_ms, next_sync_ms, next_sweep_ms;
-    uint64_t differ_ms; /* when a difference was last seen */
-    uint64_t sync_ms;   /* the current interval between comparisons */
+    uint64_t differ_ms;  /* when a difference was last seen */
+    uint64_t idle_syncs; /* comparisons since the table became quiet; each lengthens the interval */
     uint64_t in_step_ms;
     uint64_t equal_ms; /* when a comparison last found no difference */
     bool is_rewriting; /* true while table_put_again() runs */

@@ -2,6 +2,7 @@
 #include <stdlib.h>
 
 #include "agent/table/table_internal.h"
+#include "common/backoff.h"
 #include "common/mem.h"
 
 /*
@@ -31,7 +32,7 @@ void table_differs(struct table *t)
 {
     t->differ_ms = t->now_ms;
     t->in_step_ms = 0;
-    t->sync_ms = TABLE_SYNC_MS;
+    t->idle_syncs = 0;
     if (t->next_sync_ms > t->now_ms + TABLE_SYNC_MS) {
         t->next_sync_ms = t->now_ms + rng_below(&t->rng, TABLE_SYNC_MS) + 1;
     }
@@ -99,10 +100,9 @@ void table_sync_tick(struct table *t)
     if (t->up_len == 0 || t->now_ms < t->next_sync_ms) {
         return;
     }
-    if (t->now_ms - t->differ_ms > TABLE_ACTIVE_MS) {
-        t->sync_ms = t->sync_ms * 2 < TABLE_SYNC_IDLE_MS ? t->sync_ms * 2 : TABLE_SYNC_IDLE_MS;
-    }
-    t->next_sync_ms = t->now_ms + t->sync_ms * 3 / 4 + rng_below(&t->rng, t->sync_ms / 2);
+    t->idle_syncs += t->now_ms - t->differ_ms > TABLE_ACTIVE_MS;
+    const uint64_t ms = backoff_get_pause_ms(t->idle_syncs + 1, TABLE_SYNC_MS, TABLE_SYNC_IDLE_MS);
+    t->next_sync_ms = t->now_ms + ms * 3 / 4 + rng_below(&t->rng, ms / 2);
     if (!may_compare(t, 0)) {
         return;
     }

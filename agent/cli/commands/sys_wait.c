@@ -16,6 +16,7 @@
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
+#include "common/backoff.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -40,8 +41,8 @@ struct follow {
     uint64_t seen; /* bytes of this attempt that have been written */
     uint64_t skip; /* bytes at the start of this response that were already written */
     uint64_t retry_ms;
-    unsigned pause_ms;
-    bool after_end; /* the run had already ended when the stream was requested */
+    unsigned failures; /* in a row */
+    bool after_end;    /* the run had already ended when the stream was requested */
 };
 
 struct wait {
@@ -58,7 +59,7 @@ struct wait {
     off_t stdout_mark;
     bool is_stdout_spoilt; /* stdout keeps a failed attempt's output */
     struct cli_contact contact;
-    unsigned end_pause_ms;
+    unsigned end_polls;
     struct json_doc *run;
 };
 
@@ -94,8 +95,7 @@ static int write_stream(void *arg, struct str data, struct err *e)
 static void follow_later(struct follow *f)
 {
     f->state = FOLLOW_IDLE;
-    f->retry_ms = sys_mono_ms() + f->pause_ms;
-    f->pause_ms = f->pause_ms * 2 > RETRY_MAX_MS ? RETRY_MAX_MS : f->pause_ms * 2;
+    f->retry_ms = sys_mono_ms() + backoff_get_pause_ms(++f->failures, RETRY_MIN_MS, RETRY_MAX_MS);
 }
 
 static void follow_open(struct follow *f)
@@ -169,7 +169,7 @@ static void follow_ended(struct follow *f, int rc)
         return;
     }
     if (rc == 1 && cli_http_status(f->h) == 200) {
-        f->pause_ms = RETRY_MIN_MS;
+        f->failures = 0;
         return;
     }
     if (rc == 1 && f->after_end && cli_http_status(f->h) != 401) {
@@ -333,8 +333,7 @@ static bool is_over(struct wait *w)
     if (w->run != NULL && cli_run_ended(json_root(w->run))) {
         return true;
     }
-    sys_sleep_ms(w->end_pause_ms);
-    w->end_pause_ms = w->end_pause_ms * 2 > RETRY_MAX_MS ? RETRY_MAX_MS : w->end_pause_ms * 2;
+    sys_sleep_ms(backoff_get_pause_ms(++w->end_polls, 1, RETRY_MAX_MS));
     return false;
 }
 
@@ -449,7 +448,6 @@ static int prepare(struct wait *w, struct err *e)
         struct follow *f = &w->streams[i];
         f->path = paths[i];
         f->fd = i == 0 ? STDOUT_FILENO : STDERR_FILENO;
-        f->pause_ms = RETRY_MIN_MS;
         rc = cli_http_new(w->ctx, &f->h, e);
     }
     return rc;
@@ -464,8 +462,7 @@ int cli_wait_run(struct cli_ctx *ctx, const char *id, int signals, struct cli_pr
                       .streams = { { .w = &w }, { .w = &w } },
                       .signals = signals,
                       .stdout_mark = cli_mark_output(),
-                      .contact.heard_ms = sys_mono_ms(),
-                      .end_pause_ms = 1 };
+                      .contact.heard_ms = sys_mono_ms() };
     int rc = prepare(&w, &e);
     int code = rc == 0 ? follow_to_end(&w) : cli_fail(CLI_EXIT_AGENT, "%s", e.text);
     for (size_t i = 0; i < 2; i++) {

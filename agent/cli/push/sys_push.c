@@ -12,6 +12,7 @@
 #include "agent/cli/push/sys_archive.h"
 #include "agent/cli/push/sys_push_folder.h"
 #include "agent/image/image.h"
+#include "common/backoff.h"
 #include "common/digest.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -106,13 +107,12 @@ static int facts_say(struct push *p, const struct json *facts, struct err *e)
  * reported if the token may only push, or the node takes too long. */
 static int await_look(struct push *p, const struct digest *d, struct err *e)
 {
-    enum { MOST_MS = 20000, PAUSE_MAX_MS = 500 };
+    enum { MOST_MS = 20000, PAUSE_FIRST_MS = 5, PAUSE_MAX_MS = 640 };
     char text[DIGEST_TEXT_CAP];
     uint64_t begun = sys_mono_ms();
 
     digest_format(d, text);
-    for (uint64_t pause = 5; p->to.ref.tag[0] != '\0' && sys_mono_ms() - begun < MOST_MS;
-         pause = pause < PAUSE_MAX_MS ? 2 * pause : pause) {
+    for (uint64_t tries = 1; p->to.ref.tag[0] != '\0' && sys_mono_ms() - begun < MOST_MS; tries++) {
         AUTO_JSON struct json_doc *doc = NULL;
         int rc = cli_get(p->to.ctx, "/v1/images", &doc, NULL);
         const struct json *image = rc == 0 ? image_of(json_root(doc), text) : NULL;
@@ -123,7 +123,7 @@ static int await_look(struct push *p, const struct digest *d, struct err *e)
         if (cli_progress_due(&p->to.progress)) {
             cli_progress_show(&p->to.progress, "the node unpacks it");
         }
-        sys_sleep_ms(pause);
+        sys_sleep_ms(backoff_get_pause_ms(tries, PAUSE_FIRST_MS, PAUSE_MAX_MS));
     }
     return 0;
 }

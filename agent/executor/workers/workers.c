@@ -1,11 +1,13 @@
 /* Records the events of pools, workers and waiting runs. decide.c derives the effects. */
 #include "agent/executor/workers/workers.h"
 
+#include "common/backoff.h"
 #include "common/insist.h"
 
 enum {
     SECOND_US = 1000000,
-    PAUSE_MAX_US = 60 * SECOND_US,
+    PAUSE_FIRST_MS = 1000,
+    PAUSE_MAX_MS = 60 * 1000,
     EARLY_US = 10 * SECOND_US, /* an exit this soon after the start counts as an early exit */
     NODE_RUN_US = 500,         /* about what a run costs the node itself */
     EARLY_EXITS = 3,
@@ -202,7 +204,7 @@ void worker_remove(struct worker *w, uint64_t now_us)
                                : 0;
     if (times != 0) {
         p->paused_until_us =
-            now_us + (times > 6 ? PAUSE_MAX_US : (uint64_t)SECOND_US << (times - 1));
+            now_us + 1000 * backoff_get_pause_ms(times, PAUSE_FIRST_MS, PAUSE_MAX_MS);
     }
     list_remove(&w->link);
     p->all->len--;

@@ -19,6 +19,7 @@
 #include "agent/sandbox/launcher/sys_launcher.h"
 #include "agent/sandbox/network/sys_nat.h"
 #include "agent/sandbox/sys_data.h"
+#include "common/backoff.h"
 #include "common/log.h"
 #include "common/map.h"
 #include "common/mem.h"
@@ -265,18 +266,16 @@ void sandbox_agent_on_exit(struct launcher *l)
         return;
     }
     bool lived = now - l->agent_started_ms >= LIVED_LONG_MS;
-    l->agent_backoff_ms =
-        lived || l->agent_backoff_ms == 0 ? BACKOFF_FIRST_MS : l->agent_backoff_ms * 2;
-    if (l->agent_backoff_ms > BACKOFF_MAX_MS) {
-        l->agent_backoff_ms = BACKOFF_MAX_MS;
-    }
-    l->agent_restart_ms = now + l->agent_backoff_ms;
+    l->agent_failures = lived ? 1 : l->agent_failures + 1;
+    const uint64_t pause_ms =
+        backoff_get_pause_ms(l->agent_failures, BACKOFF_FIRST_MS, BACKOFF_MAX_MS);
+    l->agent_restart_ms = now + pause_ms;
     /* Feed systemd's watchdog: no pings arrive until the next agent process is up. */
     (void)sys_sd_notify("WATCHDOG=1");
     log_error("the agent process ended (%s %d); restarting it in %llu ms",
               WIFSIGNALED(status) ? "signal" : "exit",
               WIFSIGNALED(status) ? WTERMSIG(status) : WEXITSTATUS(status),
-              (unsigned long long)l->agent_backoff_ms);
+              (unsigned long long)pause_ms);
 }
 
 bool sandbox_agent_send_room(const struct launcher *l)
@@ -638,7 +637,7 @@ static void on_ready(struct launcher *l, const struct sandbox_msg *m)
         return;
     }
     l->agent_ready = true;
-    l->agent_backoff_ms = 0;
+    l->agent_failures = 0;
     report_ready(m->text);
     if (l->config->on_ready != NULL) {
         l->config->on_ready(l->settings);

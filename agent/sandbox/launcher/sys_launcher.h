@@ -645,7 +645,7 @@ struct launcher {
     bool agent_ready;
     bool news; /* config->refresh() found a change that the agent process is not yet ready for */
     bool hup;  /* SIGHUP arrived before the agent process was ready */
-    uint64_t agent_started_ms, agent_restart_ms, agent_backoff_ms;
+    uint64_t agent_started_ms, agent_restart_ms, agent_failures;
     struct list queue; /* struct queued_msg */
     size_t queue_len;
     bool stopping;
