@@ -1,4 +1,5 @@
 """Secrets of runs: files in a tmpfs of the sandbox or variables, and nowhere else."""
+import contextlib
 import hashlib
 import json
 import os
@@ -25,10 +26,28 @@ LOOK = ('d=$AGENT_SECRETS_DIR; for f in $(ls $d); do stat -c "%n %a %u:%g" $d/$f
         'rm -f $d/db 2>/dev/null && echo RM; env | grep -c "xyzzy-plugh-704[1]"; true')
 
 
+def list_files(folder):
+    for entry in list(os.scandir(folder)):
+        if entry.is_dir(follow_symlinks=False):
+            yield from list_files(entry.path)
+        elif entry.is_file(follow_symlinks=False):
+            yield pathlib.Path(entry.path)
+
+
 def on_disk(node):
-    """Files that hold the mark."""
-    return [str(f) for f in node.data.rglob("*")
-            if f.is_file() and not f.is_symlink() and MARK.encode() in f.read_bytes()]
+    """Files that hold the mark. What vanishes during the walk may have been renamed, so the walk
+    then begins again."""
+    found = set()
+
+    def walk():
+        with contextlib.suppress(FileNotFoundError):
+            for f in list_files(node.data):
+                if MARK.encode() in f.read_bytes():
+                    found.add(str(f))
+            return True
+        return False
+    wait_until("a walk has read every file", walk)
+    return sorted(found)
 
 
 def in_answers(node, job, run):
