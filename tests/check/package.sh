@@ -117,7 +117,7 @@ if [ "$(id -u)" -eq 0 ]; then
     mkdir -p "$root"/{bin,usr/bin,usr/sbin,etc,dev,proc,tmp,run} \
         "$root"/var/lib/dpkg/{info,updates}
     : >"$root/var/lib/dpkg/status"
-    for tool in sh rm rmdir cat mkdir chmod find grep sed; do
+    for tool in sh rm rmdir cat mkdir chmod find grep sed sleep; do
         path=$(command -v "$tool")
         cp -L "$path" "$root/bin/$tool"
         ldd "$path" | grep -o '/[^ ]*' | while read -r lib; do
@@ -206,10 +206,16 @@ if [ "$(id -u)" -eq 0 ]; then
         mount -t proc none "$root/proc" || exit
         sleep infinity >"$run/stdout" &
         job=$!
+        group=$root/sys/fs/cgroup/agent-$(printf %04x%04x "$RANDOM" "$RANDOM")
+        mkdir -p "${group%/*}"
+        if mount -t cgroup2 none "${group%/*}" && mkdir -p "$group/slot-0"; then
+            echo "$job" >"$group/slot-0/cgroup.procs"
+        fi
         sleep infinity >"$dir/other" &
         in_root -P agent
         kill -0 "$!" || fail "purge ended a process that is no job"
         kill -0 "$job" && fail "purge left a job running"
+        [ -d "$group" ] && rmdir "$group/slot-0" "$group" && fail "purge left the cgroup of a job"
         exit "$failed"' 2>"$dir/log" || failed=1
     for left in etc/agent var/lib/agent usr/share/doc/agent lib/systemd; do
         [ -e "$root/$left" ] && fail "/$left is left after purge"
