@@ -191,6 +191,8 @@ int lease_mark_possibly_running(struct lease *l, const struct lease_use *use, ui
  * node, marks the attempt `id` in the same way and for as long. Does nothing unless both have
  * tickets. */
 void lease_copy_possibly_running_mark(struct lease *l, struct lease_id id, struct lease_id like);
+/* Removes those marks for `node`, which has shut down cleanly, and so will never report again. */
+void lease_clear_possibly_running_marks(struct lease *l, uint32_t node);
 /* Does the attempt hold an unused permit that was granted before this process last stalled? If so,
  * the caller must request a new permit. */
 bool lease_has_permit_expired(const struct lease *l, struct lease_id id);

@@ -313,6 +313,18 @@ void lease_copy_possibly_running_mark(struct lease *l, struct lease_id id, struc
     }
 }
 
+void lease_clear_possibly_running_marks(struct lease *l, uint32_t node)
+{
+    for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
+        LIST_EACH_SAFE (pos, &l->shards[shard].tickets) {
+            struct ticket *t = LIST_ITEM(pos, struct ticket, of_shard);
+            if ((t->state & LEASE_LINE_DOUBTS) != 0 && t->doubted == node) {
+                update_ticket(l, t, combine_state_bits(t, 0, LEASE_LINE_DOUBTS));
+            }
+        }
+    }
+}
+
 bool lease_has_permit_expired(const struct lease *l, struct lease_id id)
 {
     const struct ticket *t = find_ticket(l, &id);

@@ -354,6 +354,9 @@ static void on_member_changed(struct node *n, const struct member_news *news)
     struct runs_event ev = { .type = RUNS_EV_PEER,
                              .peer = { .name = m->name, .state = runs_find_peer_state(m) } };
 
+    if (news->went && m->state == GOSSIP_LEFT) {
+        lease_clear_possibly_running_marks(runs_get_lease_core(n), m->id);
+    }
     (void)runs_process_event(n, &ev);
     if (!m->alive && !fitness_may_be_cut_off(n)) {
         runs_remote_on_peer_gone(n, m->name);

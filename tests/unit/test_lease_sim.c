@@ -58,6 +58,31 @@ SCENARIO(a_start_counts_for_its_period_after_its_node_and_two_coordinators_have_
     virtual_cluster_stop();
 }
 
+/* The former owner counts the attempt for a lease, and tells each new session of that. */
+SCENARIO(an_ended_attempt_holds_no_permit_after_its_executor_has_left)
+{
+    static const char limit[] = "\"concurrency\":1";
+
+    script_begin(&(struct script_cluster){ test_seed("lease"), 3, 3, 1 });
+    script_pass(2);
+    const size_t executor = find_coordinator(0);
+    const size_t owner = (executor + 1) % 3;
+    const size_t successor = (executor + 2) % 3;
+    apply_on_host(executor, limit);
+    const struct ulid id = script_accept(owner, "").id;
+    SCRIPT_AWAIT(script_record(successor, id).state == RUN_RUNNING);
+    script_take_over(successor, id);
+    SCRIPT_AWAIT(!script_owns_run(owner, id));
+    script_finish(executor);
+    SCRIPT_AWAIT(script_record(successor, id).state == RUN_SUCCEEDED);
+    leave_cluster(executor);
+    apply_on_host(owner, limit);
+    (void)script_accept(owner, "");
+    script_pass(10);
+    assert_int_equal(script_seen.starts, 2);
+    virtual_cluster_stop();
+}
+
 SCENARIO(an_attempt_on_an_unreachable_node_keeps_its_permit_for_one_lease)
 {
     script_begin(&(struct script_cluster){ test_seed("lease"), 3, 2, 1 });
