@@ -449,6 +449,28 @@ static void activate_minority(struct virtual_host *const *hosts, uint32_t len)
     }
 }
 
+/* No machine waits for another: a node that stops may itself wait for a run's owner to return. */
+static void start_each_when_down(struct virtual_host *const *hosts, uint32_t len)
+{
+    const uint64_t until_us = in_seconds(DOWN_MAX_S);
+    uint32_t stopping = BIT(len) - 1;
+
+    for (;; pass_ticks(1)) {
+        for (uint32_t i = 0; i < len; i++) {
+            if ((stopping & BIT(i)) != 0 && virtual_node_is_down(hosts[i])) {
+                log_debug("%s starts", hosts[i]->name);
+                virtual_node_start(hosts[i]);
+                stopping &= ~BIT(i);
+            }
+            virtual_check((stopping & BIT(i)) == 0 || virtual_now_us() < until_us,
+                          "%s does not end", hosts[i]->name);
+        }
+        if (stopping == 0) {
+            return;
+        }
+    }
+}
+
 /* So many nodes are away together. */
 static void interrupt(struct virtual_host *const *hosts, uint32_t len, uint64_t seconds)
 {
@@ -459,10 +481,8 @@ static void interrupt(struct virtual_host *const *hosts, uint32_t len, uint64_t 
         silences[i] = silence(hosts[i], fault, seconds);
     }
     pass_seconds(seconds);
-    for (uint32_t i = 0; i < len && fault != STALL; i++) {
-        await_down(hosts[i]);
-        log_debug("%s starts", hosts[i]->name);
-        virtual_node_start(hosts[i]);
+    if (fault != STALL) {
+        start_each_when_down(hosts, len);
     }
     for (uint32_t i = 0; i < len; i++) {
         await_serving(hosts[i]);
