@@ -326,6 +326,9 @@ static bool is_lease_core_ready(struct node *n)
     if (fitness_is_in_second_half(n)) {
         return false; /* without this node's reports, its half grants nothing */
     }
+    if (fitness_is_node_isolated(n)) {
+        return false; /* the members would refuse every report */
+    }
     return n->ready && !n->loading && n->runs->leases->knows_members &&
            n->runs->leases->has_loaded_turns && runs_limits_are_settled(n) && !is_catching_up &&
            (age_ms >= n->settings.cluster.lease_ms || !executor_has_strays(n));
