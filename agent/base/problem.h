@@ -19,6 +19,7 @@
     ROW(NODE_UNREACHABLE, "node_unreachable", NODE, CRITICAL, \
         "open its ports, and check its address in agent nodes") \
     ROW(NODE_REFUSED, "node_refused", NODE, CRITICAL, "agent join ADDRESS --token TOKEN on {}") \
+    ROW(NODE_CRASHING, "node_crashing", NODE, CRITICAL, PROBLEM_HELP_LOG) \
     ROW(NODE_MISSING, "node_missing", NODE, WARNING, "start it, or agent nodes rm {}") \
     ROW(NODE_ALONE, "node_alone", NODE, CRITICAL, \
         "start the others; if all addresses have changed, " \

@@ -15,9 +15,10 @@ const char *fitness_get_reason_name(enum fitness f)
     static const char *const names[] = { [FITNESS_DISK] = "disk",
                                          [FITNESS_CLOCK] = "clock",
                                          [FITNESS_UNREACHABLE] = "unreachable",
-                                         [FITNESS_REFUSED] = "refused" };
+                                         [FITNESS_REFUSED] = "refused",
+                                         [FITNESS_CRASHING] = "crashing" };
 
-    REQUIRE(f <= FITNESS_REFUSED);
+    REQUIRE(f <= FITNESS_CRASHING);
     return names[f];
 }
 

@@ -10,7 +10,8 @@
  *
  * Only an active node fires triggers, starts attempts, coordinates limits and takes runs over. A
  * node becomes unfit only while a healthy member can take its duties, so a fault of all nodes stops
- * nothing by itself. The exception is a node that was thrown out of its cluster.
+ * nothing by itself. The exception is a node that was thrown out of its cluster. A node that keeps
+ * crashing starts as unfit, so that the members see it unfit without a break.
  */
 #ifndef AGENT_CLUSTER_FITNESS_H
 #define AGENT_CLUSTER_FITNESS_H
@@ -27,6 +28,7 @@ enum fitness {
     FITNESS_CLOCK,
     FITNESS_UNREACHABLE,
     FITNESS_REFUSED,
+    FITNESS_CRASHING,
 };
 
 enum {
@@ -40,6 +42,9 @@ enum {
     FITNESS_FAILOVER_MS = 5000, /* an unfit owner keeps its runs this long */
     FITNESS_RETURN_MS = 10000,  /* longer, so that a return does not race with that failover */
     FITNESS_SKEW_MS = 60000,    /* clocks that differ by no more than this agree */
+    /* A node keeps crashing if so many processes in a row have died within FITNESS_LIFE_MS. */
+    FITNESS_CRASHES = 5,
+    FITNESS_LIFE_MS = 10000,
 };
 
 static inline bool fitness_is_unfit(enum fitness f)

@@ -321,7 +321,7 @@ static void tick_cluster(struct node *n)
 /* A reason that only a newer release knows is shown as "unreachable". */
 static enum fitness decode_fitness_state(uint8_t announced)
 {
-    return announced <= FITNESS_REFUSED ? (enum fitness)announced : FITNESS_UNREACHABLE;
+    return announced <= FITNESS_CRASHING ? (enum fitness)announced : FITNESS_UNREACHABLE;
 }
 
 static void read_member_from_gossip(const struct node *n, struct member *m,

@@ -234,6 +234,10 @@ static void explain_fault(const struct node *n, struct buf *out)
     case FITNESS_REFUSED:
         (void)buf_adds(out, "its cluster has a new authority, and has not admitted it");
         return;
+    case FITNESS_CRASHING:
+        (void)buf_addf(out, "its last %d processes have each died within %d s of their start",
+                       FITNESS_CRASHES, FITNESS_LIFE_MS / 1000);
+        return;
     case FITNESS_ACTIVE:
     case FITNESS_CATCHING_UP:
         (void)buf_adds(out, "the fault is over, and it returns in a few seconds");
@@ -319,6 +323,9 @@ static enum fitness find_node_fault(struct node *n)
     if (cluster_keyring_is_refused(n) && !f->ignores_refusal) {
         return FITNESS_REFUSED;
     }
+    if (f->keeps_crashing) {
+        return FITNESS_CRASHING;
+    }
     if (disk != DISK_OK) {
         f->is_disk_full = disk == DISK_FULL;
     }
@@ -338,6 +345,8 @@ static void summarize_member_fitness(struct node *n, struct fitness_input *in)
 {
     struct fitness_shell *f = get_fitness_state(n);
 
+    /* Gossip needs a moment to find the members again. */
+    in->has_stand_in = f->core.state == FITNESS_CRASHING && !fitness_is_member_search_over(n);
     f->has_members = f->has_joined = false;
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
@@ -445,6 +454,7 @@ static void announce_state(struct node *n)
 void fitness_announce_exit(struct node *n)
 {
     get_fitness_state(n)->is_exiting = true;
+    fitness_forget_starts(n);
     announce_state(n);
 }
 
@@ -528,6 +538,9 @@ void fitness_update(struct node *n)
     struct fitness_input in = { .now_ms = loop_now_ms(n->loop), .was_away = was_node_absent(n) };
     const bool has_stalled = is_fitness_update_overdue(n) || has_clock_jumped(n);
 
+    if (in.now_ms - n->started_ms >= FITNESS_LIFE_MS) {
+        fitness_forget_starts(n);
+    }
     fitness_update_awaited_nodes(n);
     record_stall_or_clock_jump(n);
     apply_roll_call(n, has_stalled, &in);
@@ -619,8 +632,16 @@ static int start_fitness_checks(struct node *n, struct err *e)
     fitness_init(&f->core, f->began_ms);
     fitness_load_awaited_nodes(n);
     fitness_init_reachability(n);
-    n->cluster->announced =
-        (struct gossip_fitness){ .state = FITNESS_CATCHING_UP, .clock_set_ms = f->clock_set_ms };
+    fitness_count_start(n);
+    if (f->keeps_crashing && fitness_get_next_awaited_node(n, &(size_t){ 0 }) != NULL) {
+        char text[FITNESS_TEXT_CAP];
+        f->core.state = f->core.fault = FITNESS_CRASHING;
+        log_warn("this node starts as unfit: %s", fitness_explain_state(n, text));
+    }
+    n->cluster->announced = (struct gossip_fitness){ .state = (uint8_t)f->core.state,
+                                                     .fault = (uint8_t)f->core.fault,
+                                                     .is_cut_off = fitness_is_unfit(f->core.state),
+                                                     .clock_set_ms = f->clock_set_ms };
     add_origin(n, &n->cluster->announced);
     fitness_schedule_update(n);
     return 0;
@@ -636,5 +657,6 @@ const struct node_part fitness_part = {
     .ready = fitness_update,
     .tick = fitness_update,
     .member = on_member_changed,
+    .drained = fitness_forget_starts,
     .release = free_fitness_state,
 };

@@ -42,6 +42,7 @@ struct fitness_shell {
     bool has_been_active;
     bool is_returning; /* the last catching up began after the node had been active */
     bool is_disk_full;
+    bool is_start_counted, keeps_crashing; /* by uv_crashes.c */
     bool is_exiting;                       /* by fitness_announce_exit() */
     bool are_waits_ended, ignores_refusal; /* by fitness_stop_awaiting_nodes() */
     struct fitness_awaited *awaited;
@@ -50,6 +51,12 @@ struct fitness_shell {
 };
 
 void fitness_schedule_update(struct node *n);
+
+/* ---- uv_crashes.c: have this node's last processes all died soon after their start? ---- */
+
+void fitness_count_start(struct node *n);
+/* Call it when this process has lived for FITNESS_LIFE_MS, or ends in order. */
+void fitness_forget_starts(struct node *n);
 
 /* ---- uv_awaited.c: the nodes that may have newer data than this node ---- */
 

@@ -40,6 +40,44 @@ SCENARIO(a_rolling_restart_does_not_make_a_wrong_clock_right)
     restart_beside_wrong_clock(2);
 }
 
+/* Ends the host's process so many times, each five seconds after its start. */
+static void restart_often(size_t host, unsigned times, bool is_orderly)
+{
+    for (unsigned i = 0; i < times; i++) {
+        if (is_orderly) {
+            virtual_node_quit(&virtual_hosts[host]);
+        } else {
+            virtual_node_kill(&virtual_hosts[host], false);
+        }
+        SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[host]));
+        virtual_node_start(&virtual_hosts[host]);
+        script_pass(5);
+    }
+}
+
+SCENARIO(a_node_that_keeps_crashing_is_unfit_until_a_process_lasts)
+{
+    script_begin(&(struct script_cluster){ test_seed("fitness"), 3, 2, 1 });
+    restart_often(2, 2 * FITNESS_CRASHES, true);
+    restart_often(2, FITNESS_CRASHES - 1, false);
+    assert_int_equal(read_state(2), FITNESS_ACTIVE);
+    restart_often(2, 1, false);
+    assert_int_equal(read_state(2), FITNESS_CRASHING);
+    SCRIPT_AWAIT(read_state(2) == FITNESS_ACTIVE);
+    restart_often(2, 1, false);
+    assert_int_equal(read_state(2), FITNESS_ACTIVE);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_single_node_that_keeps_crashing_stays_active)
+{
+    script_begin(&(struct script_cluster){ test_seed("fitness"), 1, 2, 1 });
+    restart_often(0, 2 * FITNESS_CRASHES, false);
+    assert_int_equal(read_state(0), FITNESS_ACTIVE);
+    assert_int_equal(fitness_get_own_fault(virtual_hosts[0].node), FITNESS_CRASHING);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_recovered_run_waits_for_its_replica_node_while_its_owner_is_active)
 {
     script_begin(&(struct script_cluster){ test_seed("fitness"), 3, 2, 1 });

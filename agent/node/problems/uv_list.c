@@ -55,6 +55,7 @@ static const struct {
     [FITNESS_UNREACHABLE] = { PROBLEM_NODE_UNREACHABLE,
                               "other members cannot exchange requests with it" },
     [FITNESS_REFUSED] = { PROBLEM_NODE_REFUSED, "its cluster has not admitted it" },
+    [FITNESS_CRASHING] = { PROBLEM_NODE_CRASHING, "its process keeps dying soon after its start" },
 };
 
 /* Runners join all the time, so a runner itself reports its catching up, and only after a minute.

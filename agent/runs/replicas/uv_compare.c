@@ -61,6 +61,20 @@ bool runs_is_stored_run_held(const struct node *n, struct ulid id)
     return c != NULL && c->hold != RUNS_HOLD_NONE;
 }
 
+/* Each return of a node that keeps crashing can make this node catch up anew, which restarts the
+ * waits. So the wait for such a node has its own end. */
+static bool is_replica_node_awaited(const struct node *n, uint32_t id)
+{
+    const char *name = member_get_name(n, id);
+    const struct member *m = name != NULL ? member_find(n, str_of(name)) : NULL;
+
+    if (m != NULL && m->fitness == FITNESS_CRASHING &&
+        loop_now_ms(n->loop) - m->unfit_ms >= n->settings.cluster.lease_ms) {
+        return false;
+    }
+    return fitness_awaits_node(n, id);
+}
+
 uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id)
 {
     const struct runs_replication *c = runs_replication_find(n, id);
@@ -73,7 +87,8 @@ uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id)
     f.answers.has_later_record = c->refused_by != 0;
     f.age = c->hold != RUNS_HOLD_NONE ? OWNERSHIP_UNCHECKED : OWNERSHIP_CURRENT;
     for (unsigned i = 0; c->is_doubted && i < c->n; i++) {
-        if (c->to[i].comparison != RUNS_COMPARISON_NONE && fitness_awaits_node(n, c->to[i].id)) {
+        if (c->to[i].comparison != RUNS_COMPARISON_NONE &&
+            is_replica_node_awaited(n, c->to[i].id)) {
             f.witness = OWNERSHIP_WITNESS_AWAITED;
             awaited = c->to[i].id;
         }
