@@ -7,7 +7,7 @@
  *
  *   virtual_loop.c     common/loop/loop.h, clocks, entropy: everything happens at its virtual time
  *   virtual_store.c    agent/jobs/store/uv_store.c, with steps of the loop in place of its threads
- *   virtual_disk.c     syncs and SQLite's writes, which can fail
+ *   virtual_disk.c     syncs and SQLite's writes, which can fail; the disk's size
  *   virtual_wire.c     common/loop/http_client.h: calls arrive at the other node's node_peer_…(),
  *                      or at the receiver of call-backs
  *   virtual_gossip.c   gossip's datagrams and streams
@@ -156,6 +156,7 @@ extern void (*virtual_sent)(const struct virtual_host *from, const struct virtua
 extern int (*virtual_receive)(const char *webhook_id, struct str body);
 struct virtual_wire_counts {
     uint64_t calls, refused, broken, silent;
+    uint64_t gossip_bytes; /* of datagrams and streams */
 };
 extern struct virtual_wire_counts virtual_wire_counts;
 /* Requests between nodes, with the bytes of their bodies and of their responses' bodies. */

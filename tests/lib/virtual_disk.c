@@ -57,8 +57,8 @@ int fstatvfs(int fildes, struct statvfs *buf)
                              .f_files = fs.f_files,
                              .f_favail = fs.f_ffree };
     if (h != NULL && h->disk_room_bytes != 0) {
-        const struct disk_budget empty = { fs.f_blocks * buf->f_frsize,
-                                           fs.f_blocks * buf->f_frsize, 0 };
+        const struct disk_budget empty = { fs.f_blocks * buf->f_frsize, fs.f_blocks * buf->f_frsize,
+                                           0 };
         const uint64_t margin_bytes = empty.free_bytes - disk_budget_compute_room(empty);
         buf->f_bavail = (margin_bytes + h->disk_room_bytes) / buf->f_frsize;
     }

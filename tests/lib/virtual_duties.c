@@ -18,6 +18,7 @@ enum {
     WITHDRAWN = SCHEDULED + 6,
     LIMITED = WITHDRAWN + 6,
     PLAIN = LIMITED + 8,
+    FOR_RUNNERS,
     REVISED,
     JOBS,
     PERIOD_S = 15,
@@ -32,7 +33,7 @@ struct duty {
     const struct virtual_host *entry;
     unsigned job, delay_s;
     uint64_t earliest_us, due_us;
-    bool is_accepted, is_excused, is_executed;
+    bool is_accepted, is_excused, is_executed, is_ended;
     const char *withdrawn; /* how; NULL: it may be executed */
     unsigned copies;       /* of its record, which have to stay */
 };
@@ -49,7 +50,7 @@ static struct {
         uint64_t ended_us, withdrawn_us;
     } jobs[JOBS];
     uint64_t patience_us, excused_us;
-    uint32_t seconds, executions, revision;
+    uint32_t members, seconds, executions, revision;
     struct script_answer answer;
 } all;
 
@@ -66,6 +67,11 @@ static const char *name_run(const struct duty *d)
 static bool is_awake(const struct virtual_host *h)
 {
     return virtual_node_is_ready(h) && h->hung_until_us <= virtual_now_us();
+}
+
+bool duties_can_ask(const struct virtual_host *h)
+{
+    return h->i < all.members && is_awake(h) && (duties_excuses.crashing >> h->i & 1) == 0;
 }
 
 /* ---- executions ---- */
@@ -98,7 +104,7 @@ static unsigned check_execution(const struct virtual_execution *x, struct duty *
                   x->host->name, d->withdrawn != NULL ? d->withdrawn : "");
     virtual_check(duties_excuses.timing || x->began_us + SLACK_US >= d->earliest_us,
                   "%s starts on %s before its delay is over", name_run(d), x->host->name);
-    virtual_check(d->job == PLAIN || x->began_us >= all.jobs[d->job].ended_us,
+    virtual_check(d->job >= PLAIN || x->began_us >= all.jobs[d->job].ended_us,
                   "%s exceeds the job's concurrency on %s", name_run(d), x->host->name);
     d->is_executed = d->is_executed || x->completed;
     return d->job;
@@ -161,6 +167,8 @@ static bool apply_job(struct virtual_host *h, unsigned job, const char *argument
     if (job < LIMITED) {
         (void)snprintf(fields, sizeof fields,
                        "\"triggers\":{\"schedules\":[{\"cron\":\"@every %ds\"}]}", PERIOD_S);
+    } else if (job == FOR_RUNNERS) {
+        (void)snprintf(fields, sizeof fields, "\"require\":[\"" DUTIES_RUNNER_LABEL "\"]");
     } else {
         (void)snprintf(fields, sizeof fields, "\"concurrency\":%d", job < PLAIN);
     }
@@ -271,7 +279,7 @@ static struct duty *submit_run(struct virtual_host *h, unsigned job, unsigned de
 static void submit_anywhere(unsigned job, uint32_t runs)
 {
     for (uint32_t i = 0; i < runs; i++) {
-        struct virtual_host *h = &virtual_hosts[virtual_between(0, virtual_hosts_len - 1)];
+        struct virtual_host *h = &virtual_hosts[virtual_between(0, all.members - 1)];
         if (is_awake(h)) {
             (void)submit_run(h, job, 0);
         }
@@ -287,6 +295,13 @@ void duties_submit_limited(void)
 {
     for (unsigned job = LIMITED; job < PLAIN; job++) {
         submit_anywhere(job, 2);
+    }
+}
+
+void duties_submit_for_runners(uint32_t runs)
+{
+    for (uint32_t i = 0; i < runs * all.members; i++) {
+        (void)submit_run(&virtual_hosts[i % all.members], FOR_RUNNERS, 0);
     }
 }
 
@@ -306,7 +321,10 @@ static void check_progress(void)
     all.excused_us = duties_excuses.waiting ? virtual_now_us() : all.excused_us;
     for (struct duty *d = all.runs; d < all.runs + all.runs_len; d++) {
         d->is_excused = d->is_excused && duties_excuses.hosts != 0;
-        d->due_us = d->is_excused ? virtual_now_us() : d->due_us;
+        if (d->is_excused ||
+            (duties_excuses.second_half && d->job < PLAIN && d->due_us < virtual_now_us())) {
+            d->due_us = virtual_now_us();
+        }
         if (is_owed(d) && is_overdue(d->due_us)) {
             virtual_check(false, "%s does not start", name_run(d));
         }
@@ -320,6 +338,47 @@ static void check_progress(void)
         virtual_check(!is_overdue(last_us + (uint64_t)PERIOD_S * SECOND_US), "%s does not fire",
                       all.jobs[job].name);
     }
+}
+
+static bool has_any_record(const struct duty *d, bool must_be_ended)
+{
+    for (uint32_t i = 0; i < all.members; i++) {
+        if (duties_can_ask(&virtual_hosts[i])) {
+            const struct run run = script_record(i, d->id);
+            if (run.epoch != 0 && (!must_be_ended || run_is_ended(&run))) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+void duties_excuse_runs_without_replica(void)
+{
+    for (struct duty *d = all.runs; d < all.runs + all.runs_len; d++) {
+        d->is_excused = d->is_excused || (is_owed(d) && !has_any_record(d, false));
+    }
+}
+
+static bool is_late(const struct duty *d)
+{
+    const uint64_t allowed_us = all.patience_us + (uint64_t)duties_excuses.extra_s * SECOND_US;
+
+    return d->is_accepted && !d->is_ended && !(duties_excuses.timing && d->delay_s != 0) &&
+           virtual_now_us() > d->earliest_us + allowed_us;
+}
+
+const char *duties_find_late_run(void)
+{
+    for (struct duty *d = all.runs; d < all.runs + all.runs_len; d++) {
+        if (is_late(d)) {
+            d->is_ended = has_any_record(d, true);
+        }
+        if (is_late(d)) {
+            return name_run(d);
+        }
+    }
+    return NULL;
 }
 
 /* ---- copies ---- */
@@ -339,8 +398,8 @@ static unsigned count_copies(const struct duty *d)
 {
     unsigned copies = 0;
 
-    for (uint32_t i = 0; i < virtual_hosts_len; i++) {
-        if (is_awake(&virtual_hosts[i])) {
+    for (uint32_t i = 0; i < all.members; i++) {
+        if (duties_can_ask(&virtual_hosts[i])) {
             const struct run run = script_record(i, d->id);
             copies += run.state == RUN_SUCCEEDED && has_output(&virtual_hosts[i], &run) ? 1 : 0;
         } else {
@@ -364,7 +423,7 @@ void duties_check_copies(void)
 void duties_pass_second(void)
 {
     if (++all.seconds % SUBMIT_EVERY_S == 0) {
-        submit_anywhere(LIMITED + all.seconds / SUBMIT_EVERY_S % (REVISED - LIMITED), 2);
+        submit_anywhere(LIMITED + all.seconds / SUBMIT_EVERY_S % (FOR_RUNNERS - LIMITED), 2);
     }
     script_pass(1);
     check_progress();
@@ -376,7 +435,7 @@ void duties_prepare(struct virtual_host *h)
 
     virtual_jobs.write_permille = 1000;
     struct duty *d = submit_run(h, PLAIN, 0);
-    d->copies = virtual_hosts_len > 1 ? 2 : 1;
+    d->copies = all.members > 1 ? 2 : 1;
     SCRIPT_AWAIT(d->is_accepted && d->is_executed && count_copies(d) >= d->copies);
     d->withdrawn = "had ended";
     virtual_jobs.write_permille = 0;
@@ -390,7 +449,7 @@ void duties_prepare(struct virtual_host *h)
 /* Only the run's owner takes a cancel. */
 static void try_cancel(struct duty *d)
 {
-    for (uint32_t i = 0; i < virtual_hosts_len && is_owed(d); i++) {
+    for (uint32_t i = 0; i < all.members && is_owed(d); i++) {
         if (is_awake(&virtual_hosts[i]) && script_owns_run(i, d->id)) {
             script_cancel(i, d->id, &all.answer);
             d->withdrawn =
@@ -422,6 +481,7 @@ void duties_expire(void)
 {
     for (struct duty *d = all.runs; d < all.runs + all.runs_len; d++) {
         d->copies = 0;
+        d->is_ended = !is_owed(d);
         d->earliest_us = d->due_us = virtual_now_us();
     }
 }
@@ -442,7 +502,7 @@ void duties_settle(void)
     }
 }
 
-void duties_start(void)
+void duties_start(uint32_t members)
 {
     static const struct {
         unsigned end;
@@ -454,6 +514,7 @@ void duties_start(void)
     struct virtual_host *h = &virtual_hosts[0];
 
     memset(&all, 0, sizeof all);
+    all.members = members;
     duties_excuses = (struct duties_excuses){ .hosts = 0 };
     all.excused_us = virtual_now_us();
     all.patience_us = (h->node->settings.cluster.lease_ms + DUTIES_MARGIN_S * 1000ULL) * 1000;

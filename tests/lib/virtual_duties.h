@@ -14,14 +14,17 @@
 #include "tests/lib/virtual_cluster.h"
 
 enum { DUTIES_MARGIN_S = 30, DUTIES_DELAY_S = 20 };
+#define DUTIES_RUNNER_LABEL "pool=spot"
 
 /* What the present fault excuses. */
 struct duties_excuses {
     unsigned hosts; /* a bit for each: runs that it accepts now are due when the fault has ended */
-    bool waiting;   /* there is no healthy majority, so nothing is due */
-    uint32_t extra_s; /* the fault takes so much longer to detect */
-    bool split;       /* two nodes cannot agree on keys, so both may fire a schedule */
-    bool timing;      /* no node knows the time, so runs may start early */
+    unsigned crashing; /* a bit for each host whose process may be killed at any moment */
+    bool waiting;      /* there is no healthy majority, so nothing is due */
+    bool second_half;  /* the first of two nodes is silent, so runs with limits are not due */
+    uint32_t extra_s;  /* the fault takes so much longer to detect */
+    bool split;        /* two nodes cannot agree on keys, so both may fire a schedule */
+    bool timing;       /* no node knows the time, so runs may start early */
     /* A single node whose clock was ahead has fired these times already, and fires each once. */
     struct duties_period {
         uint64_t from_us, to_us;
@@ -30,12 +33,21 @@ struct duties_excuses {
 };
 extern struct duties_excuses duties_excuses;
 
-/* Registers the jobs in a cluster that has formed. */
-void duties_start(void);
+/* Registers the jobs in a cluster that has formed. The hosts after the members are runners. */
+void duties_start(uint32_t members);
 /* Lets a second pass, in which clients may submit. */
 void duties_pass_second(void);
 void duties_submit_limited(void); /* two runs of each limited job */
 void duties_submit_burst(uint32_t runs);
+/* Each member gets so many runs that only a runner with DUTIES_RUNNER_LABEL may execute. */
+void duties_submit_for_runners(uint32_t runs);
+/* Is this a full member that would answer a client? */
+bool duties_can_ask(const struct virtual_host *h);
+/* Describes an accepted run that is overdue, and whose end no member has stored; NULL if there is
+ * none. Only `extra_s` and `timing` excuse a run here. */
+const char *duties_find_late_run(void);
+/* Excuses the unfinished runs of which no member that can be asked has a record. */
+void duties_excuse_runs_without_replica(void);
 /* Gives that node something to lose: an ended run, and delayed runs. */
 void duties_prepare(struct virtual_host *h);
 /* Each of these ended runs must still have all copies of its record and output. */

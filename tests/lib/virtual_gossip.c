@@ -56,6 +56,7 @@ static struct message *message_new(struct gossip_shell *s, const struct gossip_a
     m->to = &virtual_hosts[host];
     buf_init(&m->bytes, GOSSIP_STREAM_MAX);
     INSIST(buf_addstr(&m->bytes, bytes) == 0);
+    virtual_wire_counts.gossip_bytes += bytes.n;
     return m;
 }
 
@@ -155,6 +156,7 @@ static void receive_request(struct virtual_event *ev)
     }
     buf_release(&m->bytes);
     m->bytes = reply;
+    virtual_wire_counts.gossip_bytes += reply.len;
     m->failure = m->to->gossip != NULL ? GOSSIP_FAIL_SILENT : GOSSIP_FAIL_REFUSED;
     virtual_in(ev, m->from, virtual_delay_us(), receive_reply);
 }

@@ -7,7 +7,7 @@
 #ifndef TESTS_LIB_VIRTUAL_SICK_H
 #define TESTS_LIB_VIRTUAL_SICK_H
 
-#include <stdint.h>
+#include "tests/lib/virtual_lasting.h"
 
 enum sick_fault {
     SICK_DISK_FAILS,
@@ -27,6 +27,10 @@ enum sick_fault {
     SICK_MONTHS,     /* all nodes are off for months; it stops last and returns last */
     SICK_OVERLOAD,   /* all nodes have slow disks, loops and links, and too many runs */
     SICK_CABLE,      /* it has no network */
+    SICK_CRASHES,    /* its process is killed within seconds of each start */
+    SICK_CRASHES_MISSING, /* the same, while the next node is off */
+    SICK_SMALL_DISK,      /* the runners' outputs do not fit on its disk */
+    SICK_RUNNERS,         /* it alone cannot reach the runners */
     SICK_FAULTS
 };
 
@@ -41,10 +45,14 @@ struct sick_episode {
 };
 
 const char *sick_fault_name(enum sick_fault fault);
-uint32_t sick_fault_nodes_min(enum sick_fault fault);
+uint32_t sick_fault_nodes_min(enum sick_fault fault, bool lasts);
+bool sick_fault_only_lasts(enum sick_fault fault); /* sick_play() does not take it */
 void sick_begin(uint64_t seed, uint32_t nodes);
 /* Brings the fault about, ends it, and waits until the cluster has recovered. */
 void sick_play(const struct sick_episode *e);
+/* Brings the fault about for good, with the checks of virtual_lasting.h. e->seconds is ignored.
+ * Only sick_end() may follow. */
+struct lasting_figures sick_play_lasting(const struct sick_episode *e);
 uint32_t sick_end(void); /* returns the number of executions */
 
 #endif

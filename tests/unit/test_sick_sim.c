@@ -123,3 +123,34 @@ SCENARIO(overload_makes_no_node_unfit)
 {
     play_fault(3, SICK_OVERLOAD, SICK_LONG_S, 0);
 }
+
+/* ---- faults that never end ---- */
+
+static struct lasting_figures play_for_good(uint32_t nodes, enum sick_fault fault, uint32_t host)
+{
+    sick_begin(test_seed("sick"), nodes);
+    const struct lasting_figures figures =
+        sick_play_lasting(&(struct sick_episode){ .fault = fault, .host = host });
+    (void)sick_end();
+    return figures;
+}
+
+SCENARIO(the_runs_of_an_owner_that_keeps_crashing_end_on_the_other_node)
+{
+    assert_false(play_for_good(2, SICK_CRASHES, 0).has_late_run);
+}
+
+SCENARIO(limited_jobs_start_although_one_node_keeps_crashing_and_another_is_missing)
+{
+    (void)play_for_good(5, SICK_CRASHES_MISSING, 4);
+}
+
+SCENARIO(a_node_that_is_cut_off_for_good_stops_reporting_its_permits)
+{
+    assert_false(play_for_good(3, SICK_DISK_FAILS, 2).has_late_run);
+}
+
+SCENARIO(runs_end_although_their_outputs_never_fit_on_the_disk_of_their_owner)
+{
+    assert_false(play_for_good(2, SICK_SMALL_DISK, 1).has_late_run);
+}
