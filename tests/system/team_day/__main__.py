@@ -13,6 +13,7 @@ from conftest import ENDED  # noqa: E402
 
 from team_day import judge, load, projects, receivers  # noqa: E402
 from team_day.day import Day  # noqa: E402
+from team_day.lasting import CrashingRunner  # noqa: E402
 from team_day.machines import OFFICE_IP, GaveUp, Office  # noqa: E402
 from team_day.outages import Outages  # noqa: E402
 from team_day.record import Record, read_ledger  # noqa: E402
@@ -54,12 +55,11 @@ def await_open_work(day: Day) -> None:
             time.sleep(5 if state in ENDED else 1)
 
 
-def play_day(office: Office, seed: int, seconds: float) -> None:
-    made = set_up_cluster(office)
-    day = Day(office, seed, seconds)
+def play_work(day: Day, made: dict[str, projects.Project], runner: CrashingRunner) -> None:
     users = Users(day, made)
     for project in made.values():
         users.deploy_version(project)
+    runner.await_problem()
     began = time.time()
     day.start_thread(users.retry_failed_runs)
     loads = [day.start_thread(act, day)
@@ -74,7 +74,19 @@ def play_day(office: Office, seed: int, seconds: float) -> None:
         thread.join()
     day.log_event("the load has ended")
     await_open_work(day)
-    day.closes.set()
+    runner.record_outcome()
+
+
+def play_day(office: Office, seed: int, seconds: float) -> None:
+    made = set_up_cluster(office)
+    day = Day(office, seed, seconds)
+    runner = CrashingRunner(day)
+    crashes = day.start_thread(runner.keep_crashing)
+    try:
+        play_work(day, made, runner)
+    finally:
+        day.closes.set()
+        crashes.join()
     for machine in office.listed:
         if machine.process.poll() is not None:
             day.record.complaints.append(f"the node {machine.name} is not running")
@@ -93,6 +105,8 @@ def count_events(record: Record) -> dict[str, object]:
         "retries by users": len(record.retried),
         "faults of full members": format_counts(f.kind for f in record.faults if not f.is_runner),
         "faults of runners": format_counts(f.kind for f in record.faults if f.is_runner),
+        "runs that need the crashing runner": format_counts(
+            a.state for a in record.answers if record.lasting and a.run in record.lasting.runs),
         "messages in the chat": len(record.chat),
         "seconds until the chat had each lasting failure": " ".join(f"{d:.0f}" for d in delays),
     }

@@ -8,6 +8,8 @@ import re
 import time
 from collections.abc import Iterator
 
+from conftest import ENDED
+
 from team_day import results
 from team_day.record import Answer, Execution, Failure, Fault, Message, Record, Request
 
@@ -17,6 +19,7 @@ CHAT_S = 120
 NEAR_S = 10
 REUNION_S = 15  # the sides of a split find each other within this time after the repair
 LOST_RETRIES = 3
+UNFINISHED = ("queued", "preparing", "running")
 STEPS = ("receipt", "traffic-count", "traffic-errors", "traffic-report")
 
 
@@ -275,6 +278,20 @@ def find_untold_failures(record: Record) -> Iterator[str]:
                    + ("never named it" if delay == math.inf else f"named it after {delay:.0f} s"))
 
 
+def find_unexplained_waits(record: Record) -> Iterator[str]:
+    """While a fault lasts, each run ends, or every full member names its node or its job."""
+    fault, states = record.lasting, {answer.run: answer.state for answer in record.answers}
+    for run in fault.runs if fault else ():
+        state = states.get(run, "never read")
+        if state in ENDED:
+            continue
+        if state not in UNFINISHED:
+            yield f"{fault.job} {run} was accepted, and then was {state}"
+        for member, subjects in fault.subjects.items():
+            if not {fault.node, fault.job} & set(subjects):
+                yield f"{fault.job} {run} is {state}, and no problem at {member} explains that"
+
+
 CHECKS = {
     "work not done": find_undone_work,
     "lost results": find_lost_results,
@@ -287,6 +304,7 @@ CHECKS = {
     "failed without a cause": find_causeless_failures,
     "missing call-backs": find_missing_call_backs,
     "late or missing in the chat": find_untold_failures,
+    "waiting without a problem": find_unexplained_waits,
     "commands and nodes that failed": lambda record: record.complaints,
 }
 

@@ -76,6 +76,16 @@ class Failure:
 
 
 @dataclass
+class LastingFault:
+    """A node that is never mended, and the runs of the job that needs it."""
+    node: str
+    job: str
+    runs: list[str] = field(default_factory=list)
+    # The nodes and jobs that each full member's problems named when the day ended.
+    subjects: dict[str, list[str]] = field(default_factory=dict)
+
+
+@dataclass
 class Message:
     at: float
     text: str
@@ -90,6 +100,7 @@ class Record:
     answers: list[Answer] = field(default_factory=list)
     failed_runs: list[Answer] = field(default_factory=list)  # as the list of runs showed them
     failures: list[Failure] = field(default_factory=list)
+    lasting: LastingFault | None = None
     chat: list[Message] = field(default_factory=list)
     batches: dict[str, list[str]] = field(default_factory=dict)  # the keys of each one's lines
     called_back: list[str] = field(default_factory=list)  # the runs whose success was delivered

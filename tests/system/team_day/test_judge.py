@@ -5,8 +5,8 @@ import json
 import pytest
 
 from team_day import judge
-from team_day.record import (Answer, Deploy, Execution, Failure, Fault, Message, Record, Request,
-                             read_ledger)
+from team_day.record import (Answer, Deploy, Execution, Failure, Fault, LastingFault, Message,
+                             Record, Request, read_ledger)
 
 ORDER, TASK = {"key": "call-1", "number": 7}, {"key": "line-1", "number": 1}
 PRICE = '{"key": "call-1", "price": 701}\n'
@@ -195,3 +195,12 @@ def test_the_ledger_pairs_starts_and_ends(tmp_path):
     (tmp_path / "lines").write_text("".join(json.dumps(line) + "\n" for line in lines) + '{"id')
     assert [(e.ended, e.output) for e in read_ledger(tmp_path / "lines")] == [
         (None, None), (2, "x")]
+
+
+@pytest.mark.parametrize("state, subjects, passes", [
+    ("queued", ["n9"], True), ("queued", ["pinned"], True), ("failed", [], True),
+    ("queued", ["n2"], False), ("answered with 404", ["n9"], False)])
+def test_during_a_lasting_fault_a_run_ends_or_each_member_explains_it(day, state, subjects, passes):
+    day.lasting = LastingFault("n9", "pinned", ["P"], {"n1": ["n9"], "n2": subjects})
+    day.answers.append(Answer("P", "pinned", 200, state))
+    assert list_failed_checks(day) == ([] if passes else ["waiting without a problem"])
