@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "agent/base/uv_bodies.h"
+#include "agent/node/problems/uv_list.h"
 #include "agent/node/uv_node.h"
 #include "common/insist.h"
 #include "common/log.h"
@@ -33,6 +34,7 @@ struct duty {
     const struct virtual_host *entry;
     unsigned job, delay_s;
     uint64_t earliest_us, due_us;
+    uint64_t promised_us; /* due_us without excuses */
     bool is_accepted, is_excused, is_executed, is_ended;
     const char *withdrawn; /* how; NULL: it may be executed */
     unsigned copies;       /* of its record, which have to stay */
@@ -251,7 +253,7 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
         d->id = run->id;
         d->is_accepted = true;
         d->is_excused = (duties_excuses.hosts >> d->entry->i & 1) != 0;
-        d->due_us = virtual_now_us() + (uint64_t)d->delay_s * SECOND_US;
+        d->due_us = d->promised_us = virtual_now_us() + (uint64_t)d->delay_s * SECOND_US;
         log_debug("%s has a delay of %u s", name_run(d), d->delay_s);
     }
 }
@@ -316,8 +318,29 @@ static bool is_overdue(uint64_t due_us)
                                   all.patience_us + (uint64_t)duties_excuses.extra_s * SECOND_US;
 }
 
+static void note_refused_job(void *arg, const struct problem *p)
+{
+    for (unsigned job = SCHEDULED; job < WITHDRAWN && p->code == PROBLEM_RESULTS_FILL_DISK; job++) {
+        if (str_eqs(p->subject, all.jobs[job].name)) {
+            all.jobs[job].ended_us = virtual_now_us();
+        }
+    }
+}
+
+static void excuse_refused_schedules(void)
+{
+    for (struct virtual_host *h = virtual_hosts; h < virtual_hosts + all.members; h++) {
+        struct virtual_host *was = virtual_be(h);
+        node_problems_each_own(h->node, note_refused_job, NULL);
+        (void)virtual_be(was);
+    }
+}
+
 static void check_progress(void)
 {
+    if (duties_excuses.small_disk) {
+        excuse_refused_schedules();
+    }
     all.excused_us = duties_excuses.waiting ? virtual_now_us() : all.excused_us;
     for (struct duty *d = all.runs; d < all.runs + all.runs_len; d++) {
         d->is_excused = d->is_excused && duties_excuses.hosts != 0;
@@ -338,6 +361,24 @@ static void check_progress(void)
         virtual_check(!is_overdue(last_us + (uint64_t)PERIOD_S * SECOND_US), "%s does not fire",
                       all.jobs[job].name);
     }
+}
+
+/* Retention may delete a run before anybody looks for its record. */
+static void on_run_changed(void *arg, const struct run *run)
+{
+    const struct virtual_host *h = arg;
+
+    if (!run_is_ended(run) || run_owner(run) != h->node->id32 || h->dying) {
+        return;
+    }
+    for (struct duty *d = all.runs; d < all.runs + all.runs_len; d++) {
+        d->is_ended = d->is_ended || ulid_eq(d->id, run->id);
+    }
+}
+
+void duties_watch_node(struct virtual_host *h)
+{
+    INSIST(watch_run(h->node, NULL, on_run_changed, h) != NULL);
 }
 
 static bool has_any_record(const struct duty *d, bool must_be_ended)
@@ -365,7 +406,7 @@ static bool is_late(const struct duty *d)
     const uint64_t allowed_us = all.patience_us + (uint64_t)duties_excuses.extra_s * SECOND_US;
 
     return d->is_accepted && !d->is_ended && !(duties_excuses.timing && d->delay_s != 0) &&
-           virtual_now_us() > d->earliest_us + allowed_us;
+           virtual_now_us() > d->promised_us + allowed_us;
 }
 
 const char *duties_find_late_run(void)
@@ -412,7 +453,7 @@ static unsigned count_copies(const struct duty *d)
 void duties_check_copies(void)
 {
     for (const struct duty *d = all.runs; d < all.runs + all.runs_len; d++) {
-        if (d->copies != 0 && count_copies(d) < d->copies) {
+        if (d->copies != 0 && !duties_excuses.small_disk && count_copies(d) < d->copies) {
             virtual_check(false, "%s has lost a copy of its record or output", name_run(d));
         }
     }
@@ -482,7 +523,7 @@ void duties_expire(void)
     for (struct duty *d = all.runs; d < all.runs + all.runs_len; d++) {
         d->copies = 0;
         d->is_ended = !is_owed(d);
-        d->earliest_us = d->due_us = virtual_now_us();
+        d->earliest_us = d->due_us = d->promised_us = virtual_now_us();
     }
 }
 

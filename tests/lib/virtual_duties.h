@@ -24,6 +24,7 @@ struct duties_excuses {
     bool second_half;  /* the first of two nodes is silent, so runs with limits are not due */
     uint32_t extra_s;  /* the fault takes so much longer to detect */
     bool split;        /* two nodes cannot agree on keys, so both may fire a schedule */
+    bool small_disk;   /* retention may delete runs, and a job in results_fill_disk need not fire */
     bool timing;       /* no node knows the time, so runs may start early */
     /* A single node whose clock was ahead has fired these times already, and fires each once. */
     struct duties_period {
@@ -35,6 +36,7 @@ extern struct duties_excuses duties_excuses;
 
 /* Registers the jobs in a cluster that has formed. The hosts after the members are runners. */
 void duties_start(uint32_t members);
+void duties_watch_node(struct virtual_host *h); /* call it at each start of a node */
 /* Lets a second pass, in which clients may submit. */
 void duties_pass_second(void);
 void duties_submit_limited(void); /* two runs of each limited job */
@@ -43,8 +45,8 @@ void duties_submit_burst(uint32_t runs);
 void duties_submit_for_runners(uint32_t runs);
 /* Is this a full member that would answer a client? */
 bool duties_can_ask(const struct virtual_host *h);
-/* Describes an accepted run that is overdue, and whose end no member has stored; NULL if there is
- * none. Only `extra_s` and `timing` excuse a run here. */
+/* Describes an accepted run that is overdue, and whose end no member has reported or stored; NULL
+ * if there is none. Only `extra_s` and `timing` excuse a run here. */
 const char *duties_find_late_run(void);
 /* Excuses the unfinished runs of which no member that can be asked has a record. */
 void duties_excuse_runs_without_replica(void);

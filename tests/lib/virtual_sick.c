@@ -440,6 +440,7 @@ static void play_small_disk(const struct sick_episode *e)
 {
     duties_excuses.hosts = 0;
     duties_excuses.waiting = false;
+    duties_excuses.small_disk = true;
     get_host(e, 0)->disk_room_bytes = SMALL_ROOM_BYTES;
     virtual_program = print_large_output;
     start_runners();
@@ -558,18 +559,15 @@ void sick_play(const struct sick_episode *e)
     duties_check_copies();
 }
 
-static void on_start(struct virtual_host *h)
-{
-}
-
 void sick_begin(uint64_t seed, uint32_t nodes)
 {
     static struct virtual_cluster cluster;
 
     members = nodes;
     is_lasting = false;
-    cluster =
-        (struct virtual_cluster){ .seed = seed, .nodes = nodes + RUNNERS, .on_start = on_start };
+    cluster = (struct virtual_cluster){ .seed = seed,
+                                        .nodes = nodes + RUNNERS,
+                                        .on_start = duties_watch_node };
     cluster.has_splits = true;
     settings_defaults(&cluster.settings);
     cluster.settings.cluster.minority_wait_ms = VIRTUAL_MINORITY_WAIT_MS;
