@@ -286,6 +286,11 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref,
     return err_say(e, -ENOENT, "no upstream has it");
 }
 
+const char *image_puller_get_rate_limit(const struct image_puller *p)
+{
+    return NULL;
+}
+
 struct image_progress image_pull_get_progress(const struct image_pull *pull)
 {
     return (struct image_progress){ 0, 0 };
