@@ -217,6 +217,7 @@ struct job_db {
      * and in the minute before. */
     uint64_t budget_peaks[2];
     int64_t budget_until_us;
+    int64_t no_room_us; /* since when the disk has had no room; 0: it has */
     /* Bytes for each job (sys_db_evict.c); NULL: not counted yet. */
     struct job_db_shares *shares[JOB_DB_TOTALS];
 };

@@ -186,16 +186,21 @@ static int measure_replica_room(struct job_db *db, uint64_t limit)
     return r;
 }
 
-/* Returns what the disk's budget allows ended runs and replicas together. While the disk has room,
- * that is the peak of the last minute or two, so that a passing large file evicts no runs. */
+/* Returns what the disk's budget allows ended runs and replicas together. That is the peak of the
+ * last minute or two, so that a passing large file evicts no runs, unless the disk has had no room
+ * for a few seconds. A run that prints without end is stopped sooner. */
 static uint64_t smooth_budget(struct job_db *db, int64_t now_us, uint64_t bytes, bool has_room)
 {
+    enum { NO_ROOM_MS = 4000 };
     uint64_t *peaks = db->budget_peaks;
 
     if (bytes == UINT64_MAX) {
         return bytes;
     }
-    if (!has_room) {
+    if (has_room || db->no_room_us == 0 || now_us < db->no_room_us) {
+        db->no_room_us = has_room ? 0 : now_us;
+    }
+    if (!has_room && db->no_room_us <= before(now_us, NO_ROOM_MS)) {
         peaks[0] = peaks[1] = 0;
     } else if (now_us >= db->budget_until_us || now_us < db->budget_until_us - REST_US) {
         db->budget_until_us = now_us + REST_US;

@@ -259,6 +259,21 @@ SCENARIO(a_leave_hands_results_to_the_node_that_has_room)
     virtual_cluster_stop();
 }
 
+/* A run that prints without end takes all room, until it is stopped. */
+SCENARIO(only_a_lasting_lack_of_room_evicts_runs_at_once)
+{
+    run_all(1, 0);
+    virtual_hosts[0].disk_room_bytes = 1;
+    script_pass(2);
+    virtual_hosts[0].disk_room_bytes = 0;
+    script_pass(5);
+    assert_int_equal(count_records(0), RUNS);
+    virtual_hosts[0].disk_room_bytes = 1;
+    script_pass(10);
+    assert_in_range(count_records(0), 0, RUNS - 1);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_failed_run_keeps_its_replica_beyond_the_retention_of_successes)
 {
     run_all(2, 1);
