@@ -11,8 +11,13 @@ static bool do_saved_capabilities_fit(const struct node *n, const struct route_r
                                       const char *name)
 {
     AUTO_MEM struct row_capability *offer = base_new(sizeof *offer, "a node's capabilities");
+    struct table_row_view row;
 
-    if (row_capability_parse(roster_get_capabilities(n, name), offer, NULL) != 0) {
+    /* The roster saves only those of full members. */
+    if (!table_get(table_core(n->table), TABLE_CAPABILITY, str_of(name), STR(""), &row)) {
+        row.value = roster_get_capabilities(n, name);
+    }
+    if (row_capability_parse(row.value, offer, NULL) != 0) {
         return false;
     }
     const struct route_candidate candidate = runs_describe_saved_machine(name, offer);

@@ -52,7 +52,7 @@ static void describe_failure(unsigned failure, enum fitness fitness, uint64_t ti
     } else if (failure == RUNS_ORDER_MACHINE_GONE) {
         (void)buf_adds(out, "a new machine has gone before it started an attempt");
     } else if (failure == RUNS_ORDER_MACHINE_UNFIT) {
-        const char *reason = fitness <= FITNESS_REFUSED ? fitness_get_reason_name(fitness) : NULL;
+        const char *reason = fitness <= FITNESS_CRASHING ? fitness_get_reason_name(fitness) : NULL;
         (void)buf_addf(out, "a new machine was unfit (%s)", reason != NULL ? reason : "unknown");
     } else {
         (void)buf_addf(out, "an ordered machine has not joined within %s",

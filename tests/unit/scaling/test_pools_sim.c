@@ -299,6 +299,22 @@ SCENARIO(unfit_machines_are_ordered_at_a_falling_rate)
     expect_problem_and_recovery("was unfit (unreachable)");
 }
 
+SCENARIO(a_run_waits_for_an_unfit_runner_outside_any_pool)
+{
+    script_begin(&(struct script_cluster){ .seed = test_seed("pools"), .nodes = 1, .replicas = 2 });
+    script_apply(0, ",\"require\":[\"kind=special\"]");
+    script_start_runner(RUNNER, "kind=special");
+    virtual_hosts[RUNNER].firewall.in = VIRTUAL_API;
+    submit_runs(0, 1); /* its offer shows the fault */
+    script_pass(120);
+    assert_true(member_find(get_node(0), str_of(virtual_hosts[RUNNER].name))->is_cut_off);
+    submit_runs(0, 1);
+    script_pass(120);
+    virtual_hosts[RUNNER].firewall.in = 0;
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_pool_above_its_maximum_frees_a_runner_although_runs_wait)
 {
     script_begin(&(struct script_cluster){ .seed = test_seed("pools"), .nodes = 1, .replicas = 2 });
