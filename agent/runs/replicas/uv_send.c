@@ -713,13 +713,15 @@ static unsigned count_backoff_steps(const struct sender *s)
     return s->has_submit || s->timeouts == 0 ? 0 : s->timeouts - 1;
 }
 
-/* A node that times out is probably overloaded, and the same load again would keep it so. */
-static void back_off_after_timeout(struct sender *s)
+/* A node that times out is probably overloaded, and the same load again would keep it so. A full
+ * disk is not mended soon either. */
+static void back_off(struct sender *s)
 {
     s->timeouts += s->timeouts <= BACKOFF_STEPS;
     if (s->timeouts > 1) {
         CODE_PROBE(replica_sender_backs_off);
-        s->backoff_ms = loop_now_ms(s->node->loop) + ((uint64_t)AGAIN_MS << (s->timeouts - 1));
+        s->backoff_ms = loop_now_ms(s->node->loop) +
+                        backoff_get_pause_ms(s->timeouts, AGAIN_MS, AGAIN_MS << BACKOFF_STEPS);
         /* A node that is catching up does not wait for one more timeout for each message of its
          * backlog. These runs wait by themselves: see runs_find_awaited_replica(). */
         fail_queued_comparisons(&s->queue);
@@ -740,8 +742,8 @@ static void on_records_response(void *arg, const struct peer_call_end *end)
     runs_record_peer_latency(n, s->id, s->asked_ms);
     rc = rc == 0 ? peer_replica_answer_parse(end->text, PEER_REPLICA_BATCH_MAX, &v, &len, &e) : rc;
     s->has_failed = rc != 0;
-    if (rc == -ETIMEDOUT) {
-        back_off_after_timeout(s);
+    if (rc == -ETIMEDOUT || end->status == 507) {
+        back_off(s);
     } else {
         s->timeouts -= s->timeouts != 0;
         s->backoff_ms = 0;
