@@ -42,8 +42,9 @@ def test_what_a_worker_holds_since_its_first_run_is_no_reason(job):
 @pytest.mark.parametrize("kind, orders", [
     ("python", {"fill": 20}), ("http", {"fill": 20}), ("python", {"files": 20000}),
     ("python", {"fill": 10, "throw": "No space left on device"}),
-    ("python", {"files": 20000, "exit_when_full": True})],
-    ids=["bytes", "http", "files", "tidy", "exit"])
+    ("python", {"files": 20000, "exit_when_full": True}),
+    ("python", {"fill": 20, "exit_when_full": True})],
+    ids=["bytes", "http", "files", "tidy", "exit-files", "exit-bytes"])
 def test_a_full_cache_is_named_and_emptied(job, kind, orders):
     j = job(kind, memory="512MiB", mounts=[{"cache": name, "at": at, "size": "16MiB"}
                                            for name, at in (("spare", "/s"), ("kept", "/c"))])

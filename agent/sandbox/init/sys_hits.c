@@ -23,9 +23,17 @@ static uint8_t percent_used(uint64_t all, uint64_t left)
     return (uint8_t)(all != 0 && left <= all ? (all - left) * 100 / all : 0);
 }
 
+/* ext4 may refuse a write before its last blocks are used. */
+static bool is_ext4_full(const struct statfs *s)
+{
+    enum { CHUNK = 2 << 20 };
+
+    return s->f_bavail < s->f_blocks / 2 && s->f_bavail * (uint64_t)s->f_bsize < CHUNK;
+}
+
 static void note_cache(const struct statfs *s, size_t mount, struct sandbox_cache_fill *fullest)
 {
-    const uint8_t bytes = percent_used(s->f_blocks, s->f_bavail);
+    const uint8_t bytes = is_ext4_full(s) ? 100 : percent_used(s->f_blocks, s->f_bavail);
     const uint8_t files = percent_used(s->f_files, s->f_ffree);
     const uint8_t percent = bytes > files ? bytes : files;
 
@@ -78,7 +86,6 @@ static void note_caches_below(int root, struct str caches, struct sandbox_cache_
 void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct str caches,
                                struct sandbox_fullness *ret)
 {
-    enum { CHUNK = 2 << 20 }; /* ext4 may refuse a write when less than this is free */
     char path[48];
     struct statfs s;
 
@@ -89,7 +96,7 @@ void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct str caches
     }
     ret->hits |= hits_of(&s, SANDBOX_HIT_DISK);
     ret->percent[SANDBOX_FILL_DISK] = percent_used(s.f_blocks, s.f_bavail);
-    if (on_disk && s.f_bavail < s.f_blocks / 2 && s.f_bavail * (uint64_t)s.f_bsize < CHUNK) {
+    if (on_disk && is_ext4_full(&s)) {
         ret->hits |= SANDBOX_HIT_DISK;
     }
     ret->percent[SANDBOX_FILL_FILES] = percent_used(s.f_files, s.f_ffree);
