@@ -37,6 +37,19 @@ static void await_stop(struct cli_ctx *ctx, const char *target, uint64_t deadlin
     }
 }
 
+static int report_left(struct cli_ctx *ctx, struct str node, struct str volume)
+{
+    if (volume.n != 0) {
+        return cli_fail(CLI_EXIT_FAILED,
+                        "%.*s has left, but no other node has the volume '%.*s': copy its "
+                        "data before you delete the machine, then run 'agent nodes rm %.*s'",
+                        STR_ARG(node), STR_ARG(volume), STR_ARG(node));
+    }
+    cli_text_safe(&ctx->out, node);
+    (void)buf_adds(&ctx->out, " has left: nothing depends on it\n");
+    return cli_print(ctx, CLI_EXIT_OK);
+}
+
 static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -73,17 +86,7 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
         }
         if (str_eqs(state, "safe")) {
             await_stop(ctx, buf_cstr(&target), deadline_ms);
-            const struct str volume = cli_json_str(json_root(doc), "volume");
-            if (volume.n != 0) {
-                return cli_fail(
-                    CLI_EXIT_FAILED,
-                    "%.*s has left, but no other node has the volume '%.*s': copy its "
-                    "data before you delete the machine, then run 'agent nodes rm %.*s'",
-                    STR_ARG(node), STR_ARG(volume), STR_ARG(node));
-            }
-            cli_text_safe(&ctx->out, node);
-            (void)buf_adds(&ctx->out, " has left: nothing depends on it\n");
-            return cli_print(ctx, CLI_EXIT_OK);
+            return report_left(ctx, node, cli_json_str(json_root(doc), "volume"));
         }
         if (!str_eqs(state, "leaving")) {
             return cli_fail(CLI_EXIT_FAILED, "keep the disk of %.*s: %s (left: %s)", STR_ARG(node),
