@@ -21,11 +21,6 @@ enum {
      * proposes too. */
     PROPOSALS_BURST = 8,
     PROPOSALS_INTERVAL_MS = 4000,
-    /* No proposal for this long after a repeated fallback has begun. If both were false alarms, the
-     * member may be overloaded, and a connection for each message would add to that. A single false
-     * alarm is common, as when a member starts. */
-    AFTER_FALLBACK_MS = 60000,
-    REPEATED_WITHIN_MS = 2 * AFTER_FALLBACK_MS,
     /* A member compares with its peers in turn, in a new order each round. So this time, times the
      * number of peers, is more than the gap between two of its messages. */
     PEER_SILENCE_MS = 3 * TABLE_SYNC_IDLE_MS,
@@ -77,16 +72,6 @@ void table_check_datagrams(struct table *t, struct table_peer *p)
     }
 }
 
-static void begin_fallback(const struct table *t, struct table_peer *p)
-{
-    if (!p->uses_tcp) {
-        p->is_fallback_repeated =
-            p->fallback_ms != 0 && t->now_ms - p->fallback_ms < REPEATED_WITHIN_MS;
-        p->fallback_ms = t->now_ms;
-        p->uses_tcp = true;
-    }
-}
-
 void table_on_fallback(struct table *t, struct table_peer *from, struct cur *c)
 {
     const unsigned signal = cur_u8(c);
@@ -95,13 +80,11 @@ void table_on_fallback(struct table *t, struct table_peer *from, struct cur *c)
         send_signal(t, from, ACCEPT);
     }
     if (signal == PROPOSE || signal == ACCEPT) {
-        begin_fallback(t, from);
+        from->uses_tcp = true;
         send_signal(t, from, PING);
     } else if (signal == PING) {
         send_signal(t, from, PONG);
     } else if (signal == PONG) {
         from->uses_tcp = false;
-        from->next_proposal_ms =
-            from->is_fallback_repeated ? from->fallback_ms + AFTER_FALLBACK_MS : t->now_ms;
     }
 }

@@ -153,12 +153,10 @@ struct table_peer {
     uint64_t heard_ms;     /* of its last message, or when it came up */
     uint64_t requested_ms; /* of the oldest confirm or query that it has not responded to, or 0 */
     uint64_t next_proposal_ms;
-    uint64_t fallback_ms; /* when uses_tcp last became true */
     /* The Unix time when the peer's long absence began, or 0 if unknown. Valid if is_stale. */
     uint64_t down_ms;
     bool is_stale; /* the peer has reported that it may have missed deletes */
     bool uses_tcp;
-    bool is_fallback_repeated; /* the last fallback began soon after the one before */
     bool was_current, is_current;
     bool awaited; /* our confirmation round waits for this peer's ack */
     bool unasked; /* awaited, but not asked yet because table_round.window was full */

@@ -66,15 +66,17 @@ SCENARIO(a_node_catches_up_in_a_network_without_udp)
     play_fault(3, SICK_NO_UDP, 25, 0);
 }
 
-SCENARIO(writes_spread_when_udp_fails_soon_after_a_short_fallback_to_tcp)
+SCENARIO(writes_spread_when_udp_fails_soon_after_short_fallbacks_to_tcp)
 {
     const struct sick_episode e = { .fault = SICK_NO_UDP, .host = 1, .seconds = 25 };
 
     sick_begin(test_seed("sick"), 2);
-    virtual_hosts[1].firewall.in = VIRTUAL_GOSSIP_UDP;
-    assert_true(duties_revise(&virtual_hosts[0]));
-    virtual_hosts[1].firewall.in = 0;
-    script_pass(6);
+    for (unsigned i = 0; i < 2; i++) {
+        virtual_hosts[1].firewall.in = VIRTUAL_GOSSIP_UDP;
+        assert_true(duties_revise(&virtual_hosts[0]));
+        virtual_hosts[1].firewall.in = 0;
+        script_pass(6);
+    }
     sick_play(&e);
     (void)sick_end();
 }
