@@ -191,6 +191,11 @@ static void await_packet(struct world *w)
     }
 }
 
+static void subscribe(struct world *w, struct trigger_subscription only)
+{
+    trigger_mqtt_set_subscriptions(w->mqtt, &only, 1, STR(""));
+}
+
 static void grant_subscription(struct world *w)
 {
     uint8_t packet[64];
@@ -229,7 +234,7 @@ TEST(it_subscribes_as_often_as_it_has_to)
     struct world w;
 
     begin(&w);
-    assert_int_equal(trigger_mqtt_subscribe(w.mqtt, "t", 1), 0);
+    subscribe(&w, (struct trigger_subscription){ "t", 1 });
     grant_subscription(&w);
     hears(&w, true, true);
     hears(&w, false, false);
@@ -242,7 +247,7 @@ TEST(it_subscribes_as_often_as_it_has_to)
     grant_subscription(&w);
     hears(&w, true, false);
     /* Another quality is another subscription, and its retained messages are no news again. */
-    assert_int_equal(trigger_mqtt_subscribe(w.mqtt, "t", 2), 0);
+    subscribe(&w, (struct trigger_subscription){ "t", 2 });
     grant_subscription(&w);
     hears(&w, true, true);
     end(&w);
@@ -255,12 +260,35 @@ TEST(a_connection_is_reported_when_its_subscription_is_granted)
 
     begin(&w);
     cut(&w);
-    assert_int_equal(trigger_mqtt_subscribe(w.mqtt, "t", 1), 0);
+    subscribe(&w, (struct trigger_subscription){ "t", 1 });
     take_connection(&w, false);
     await_packet(&w);
     assert_false(w.connected);
     grant_subscription(&w);
     await_connected(&w);
+    end(&w);
+}
+
+/* The broker may refuse the new filter, and other sensors may need the former. */
+TEST(a_former_filter_stays_until_the_new_one_is_granted)
+{
+    uint8_t packet[64];
+    struct world w;
+
+    begin(&w);
+    subscribe(&w, (struct trigger_subscription){ "t", 1 });
+    grant_subscription(&w);
+    subscribe(&w, (struct trigger_subscription){ "#", 1 });
+    await_packet(&w);
+    assert_int_equal(read(w.fd, packet, sizeof packet), 8);
+    assert_false(sends_soon(&w));
+    assert_true(trigger_mqtt_is_subscribing(w.mqtt));
+    const uint8_t suback[] = { 0x90, 3, packet[2], packet[3], 1 };
+    assert_int_equal(write(w.fd, suback, sizeof suback), sizeof suback);
+    await_packet(&w);
+    assert_int_equal(read(w.fd, packet, sizeof packet), 7);
+    assert_true(packet[0] == 0xa2 && packet[6] == 't');
+    assert_false(trigger_mqtt_is_subscribing(w.mqtt));
     end(&w);
 }
 
@@ -316,7 +344,7 @@ TEST(what_the_broker_refuses_is_said)
     struct world w;
 
     begin(&w);
-    assert_int_equal(trigger_mqtt_subscribe(w.mqtt, "t", 1), 0);
+    subscribe(&w, (struct trigger_subscription){ "t", 1 });
     while (read(w.fd, packet, sizeof packet) <= 4) {
         peer_turn(&w.peer, 1);
     }
