@@ -494,7 +494,7 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
     b->grace_us = spec->limits.grace_ms * 1000;
     set_lease(b, lease);
     buf_init(&b->payload, PROGRAM_BYTES_MAX);
-    buf_init(&b->output, PROGRAM_BYTES_MAX);
+    buf_init(&b->output, 2 * PROGRAM_BYTES_MAX);
     if (spec->payload && virtual_program != NULL) {
         read_payload(b, payload);
     } else if (spec->payload) {

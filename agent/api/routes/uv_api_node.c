@@ -368,7 +368,7 @@ void api_node_leave_get(struct api_call *c)
                             : "unsafe");
     json_kv_u64(&w, "unfinished_runs", p.unfinished_runs);
     json_kv_u64(&w, "ended_runs", p.ended_runs);
-    json_kv_u64(&w, "runs_without_room", p.without_room);
+    json_kv_bool(&w, "awaits_room", p.awaits_room);
     json_kv_u64(&w, "replicas", p.replicas);
     json_kv_u64(&w, "images", p.images);
     if (p.volume[0] != '\0') {

@@ -94,16 +94,14 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
                                                    : "no other node is available to take its data",
                             left);
         }
-        const double without_room = cli_json_num(json_root(doc), "runs_without_room");
-        if (without_room == 0 || without_room < cli_json_num(json_root(doc), "ended_runs")) {
+        if (!json_flag(json_root(doc), "awaits_room")) {
             room_ms = now;
         } else if (now - room_ms >= ROOM_MS) {
             return cli_fail(
                 CLI_EXIT_FAILED,
-                "keep %.*s running: no other node has room for %.0f of its runs. Free "
-                "disk space there, add a node, or delete those runs; the leave then goes "
-                "on by itself (left: %s)",
-                STR_ARG(node), without_room, left);
+                "keep %.*s running: no other node has room for its data (left: %s). Free "
+                "disk space there, or add a node; the leave then goes on by itself",
+                STR_ARG(node), left);
         }
         if (now - said_ms >= SAY_MS) {
             said_ms = now;

@@ -279,25 +279,31 @@ static size_t count_unfinished_runs(const struct node *n)
     return counts.live;
 }
 
-/* Is there a missing node that the roster has not given up yet (roster_is_valid_replica_node()),
- * and that could take everything over when it returns? */
-static bool should_await_missing_member(const struct node *n)
+enum awaited { AWAITS_NOBODY, AWAITS_RETURN, AWAITS_ROOM };
+
+/* Is there a missing or unfit node that the roster has not given up yet
+ * (roster_is_valid_replica_node()), and that could take everything over later? */
+static enum awaited find_awaited_member(const struct node *n)
 {
     uint32_t ids[MEMBER_IDS_MAX];
     const size_t len = roster_choose_replica_nodes(n, 0, n->id32, ids, MEMBER_IDS_MAX);
+    enum awaited found = AWAITS_NOBODY;
 
     for (size_t i = 0; i < len; i++) {
-        if (member_find_live_by_id(n, ids[i]) == NULL) {
-            return true;
+        const struct member *m = member_find_live_by_id(n, ids[i]);
+        if (m != NULL && m->fault == FITNESS_DISK) {
+            return AWAITS_ROOM;
         }
+        found = m == NULL || fitness_is_unfit(m->fitness) ? AWAITS_RETURN : found;
     }
-    return false;
+    return found;
 }
 
 void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *ret)
 {
     const struct runs_leave *l = n->replicas->leave;
     const uint64_t images = roster_get_missing_replicas(n, ROSTER_IMAGES);
+    uint32_t successors[MEMBER_IDS_MAX];
 
     *ret = (struct runs_leave_progress){ .leaving = l != NULL };
     if (l != NULL) {
@@ -305,8 +311,12 @@ void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *r
         ret->safe = l->safe;
         ret->unfinished_runs = count_unfinished_runs(n);
         ret->ended_runs = runs_get_last_under_replicated_count(n);
-        ret->without_room =
-            runs_count_without_room(n) + (ret->unfinished_runs != 0 ? l->without_room : 0);
+        const uint64_t refused = runs_count_without_room(n);
+        ret->awaits_room =
+            runs_list_possible_successors(n, successors) == 0
+                ? find_awaited_member(n) == AWAITS_ROOM
+                : refused >= ret->ended_runs &&
+                      (refused != 0 || (ret->unfinished_runs != 0 && l->without_room != 0));
         ret->replicas = l->elsewhere;
         ret->images = images != UINT64_MAX ? images : 0;
     }
@@ -343,7 +353,7 @@ static const char *explain_leave_wait(const struct runs_leave *l, size_t success
 {
     struct node *n = l->node;
 
-    return successors == 0 ? "the leave waits for a missing member"
+    return successors == 0 ? "the leave waits for a missing or unfit member"
            : runs_count_without_room(n) + l->without_room != 0
                ? "the leave waits for a member with room"
            : !l->drained ? "the leave waits for the runs that are executing on this node"
@@ -379,7 +389,7 @@ void runs_leave_tick(struct node *n)
     if (loop_now_ms(n->loop) >= l->say_ms) {
         log_remaining_work(l, explain_leave_wait(l, count));
     }
-    if (count == 0 && !should_await_missing_member(n)) {
+    if (count == 0 && find_awaited_member(n) == AWAITS_NOBODY) {
         if (l->drained && ended != UINT64_MAX && images != UINT64_MAX) {
             finish_leave(l, false); /* not safe: at least the jobs and secrets exist only here */
         }

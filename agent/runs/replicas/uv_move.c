@@ -196,8 +196,8 @@ static void hand_over_runs(struct moving *m, size_t first)
 /* ---- waiting for the confirmations ---- */
 
 /* Returns the first live node among the move's targets that has not confirmed its replica yet, or
- * 0. The move is abandoned if a target lacks room, or is missing and was no replica node of the run
- * before. */
+ * 0. If a target is missing, the move is abandoned, unless that target already was a replica node
+ * of the run. */
 static uint32_t find_unconfirmed_target(struct node *n, struct item *x)
 {
     for (size_t i = 0; i < x->move.to_len; i++) {
@@ -205,9 +205,7 @@ static uint32_t find_unconfirmed_target(struct node *n, struct item *x)
         if (runs_replication_is_confirmed(n, x->run.id, id)) {
             continue;
         }
-        if (runs_replication_lacks_room(n, x->run.id, id)) {
-            x->active = false;
-        } else if (member_find_live_by_id(n, id) != NULL) {
+        if (member_find_live_by_id(n, id) != NULL) {
             return id;
         }
         x->active = x->active && x->move.kind == RUNS_MOVE_REPLICATE &&
@@ -228,11 +226,16 @@ static void poll_replica_acks(void *arg)
             continue;
         }
         const uint32_t slow = find_unconfirmed_target(m->node, x);
-        if (slow != 0 && is_late) {
+        const bool lacks_room = slow != 0 && runs_replication_lacks_room(m->node, x->run.id, slow);
+        if (lacks_room) {
+            x->active = false;
+        } else if (slow != 0 && is_late) {
             m->result.refused = slow;
             x->active = false;
         }
-        if (!x->active) {
+        if (!x->active && lacks_room) {
+            runs_abandon_replica_move(m->node, &x->run);
+        } else if (!x->active) {
             runs_end_replica_move(m->node, x->run.id);
         }
         waits = waits || (x->active && slow != 0);

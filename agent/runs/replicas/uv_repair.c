@@ -253,6 +253,7 @@ static bool plan_own_run_repair(struct walk *w, const struct view *v, const stru
     size_t have = 0;
     bool differs = false;
     bool all_answer = true;
+    bool has_full_node = false;
     const struct runs_replication *c = runs_replication_find(n, p->id);
 
     for (size_t i = 0; i < p->replica_nodes_len; i++) {
@@ -262,6 +263,7 @@ static bool plan_own_run_repair(struct walk *w, const struct view *v, const stru
                                !runs_replication_is_confirmed(n, p->id, id);
         const bool counts = id != n->id32 && roster_is_valid_replica_node(n, id) && !lacks_end &&
                             !runs_replication_lacks_room(n, p->id, id);
+        has_full_node = has_full_node || runs_replication_lacks_room(n, p->id, id);
         have += counts ? 1 : 0;
         all_answer = all_answer && (!counts || member_find_live_by_id(n, id) != NULL);
         if (counts && !runs_id_list_contains(ids, len, id)) {
@@ -289,7 +291,7 @@ static bool plan_own_run_repair(struct walk *w, const struct view *v, const stru
         w->lacking++;
         w->without_room++;
     }
-    return lacks_result ||
+    return lacks_result || (has_full_node && ret->to_len != 0) ||
            (differs && (all_answer || have < ret->to_len || runs_is_in_local_queue(n, p->batch)));
 }
 

@@ -688,6 +688,16 @@ void runs_replicate_adopted_run(struct node *n, const struct run *run)
     }
 }
 
+/* A former replica node must hear of that at once. If it has the end without the result, it would
+ * otherwise take the run over from the node that has both. */
+static void skip_refused_files(struct runs_replication_at *h)
+{
+    if (h->lacks_room && h->has && !h->sending) {
+        h->files = ~0U;
+        runs_dequeue_replica_send(h);
+    }
+}
+
 void runs_replication_send_record(struct node *n, const struct run *run, uint32_t replica_node)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
@@ -703,6 +713,9 @@ void runs_replication_send_record(struct node *n, const struct run *run, uint32_
     }
     if (h != NULL && c->run == NULL && (c->record.len != 0 || !c->ended)) {
         struct run now;
+        if (!runs_id_list_contains(run->replica_nodes, run->replica_nodes_len, replica_node)) {
+            skip_refused_files(h);
+        }
         if (!c->ended && get_current_record(n, c->id, &now)) {
             serialize_record(c, &now);
         }
@@ -825,6 +838,16 @@ void runs_end_replica_move(struct node *n, struct ulid id)
     }
 }
 
+void runs_abandon_replica_move(struct node *n, const struct run *run)
+{
+    struct runs_replication *c = runs_replication_find(n, run->id);
+
+    if (c != NULL && c->moving && c->ended && !c->gone && c->epoch == run->epoch) {
+        serialize_record(c, run);
+    }
+    runs_end_replica_move(n, run->id);
+}
+
 bool runs_replication_is_confirmed(const struct node *n, struct ulid id, uint32_t replica_node)
 {
     struct runs_replication *c = runs_replication_find(n, id);
@@ -875,6 +898,7 @@ void runs_drop_replica_on_node(struct node *n, const struct run *run, uint32_t r
         find_or_add_replica_node(c, replica_node, true, run->replica_nodes, run->replica_nodes_len);
     if (h != NULL) {
         h->has = h->drop = true;
+        skip_refused_files(h);
         runs_queue_replica_send(h, true);
     }
 }

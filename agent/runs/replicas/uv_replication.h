@@ -239,6 +239,8 @@ void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_
 bool runs_begin_replica_move(struct node *n, const struct run *run, const uint32_t *to, size_t len,
                              bool whole);
 void runs_end_replica_move(struct node *n, struct ulid id);
+/* The same for a move that has failed: what is still to be sent names the stored replica nodes. */
+void runs_abandon_replica_move(struct node *n, const struct run *run);
 bool runs_replication_is_confirmed(const struct node *n, struct ulid id, uint32_t replica_node);
 /* Has the node refused a file of the run for lack of room, and not taken it since? */
 bool runs_replication_lacks_room(const struct node *n, struct ulid id, uint32_t replica_node);

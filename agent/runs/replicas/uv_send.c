@@ -228,13 +228,15 @@ static bool needs_result_files(const struct runs_replication_at *h)
 }
 
 /* A large result follows its run's end, so that a failover during the upload does not repeat a
- * success. A batch or a follower needs the result, and is better served by a repetition. */
+ * success. A batch or a follower needs the result, and is better served by a repetition. A node
+ * without room that is no replica node yet gets nothing: it would take the run over without the
+ * result. */
 static bool is_end_sent_first(const struct runs_replication_at *h)
 {
     const struct runs_replication *c = h->copy;
 
     return c->has_large_result && !h->has_end && !h->whole && !c->moving && c->batch_index == 0 &&
-           !c->is_output_taken && !c->are_files_taken;
+           !c->is_output_taken && !c->are_files_taken && (h->is_listed || !h->lacks_room);
 }
 
 /* Returns the files that still have to be sent ahead of the record, as bits like those of

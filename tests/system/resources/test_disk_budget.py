@@ -353,7 +353,7 @@ def test_a_leave_names_the_results_that_no_node_has_room_for(make_disk, own_clus
     leave_room(disk, 12 * MB)
     big = ran(owner, prints(15 * MB), "big", require=["node.name=alpha"])["id"]
     leave = owner.cli("leave", "--wait", check=False, timeout=120)
-    assert leave.returncode == 1 and b"no other node has room for 1 of its runs" in leave.stderr
+    assert leave.returncode == 1 and b"no other node has room for its data" in leave.stderr
     assert list_problems(owner)["replicas_do_not_fit"]["detail"].startswith("beta has no room")
     (disk.parent / "filler").unlink()
     wait_until("the leave ends", lambda: "everything is handed over" in owner.log(), 60)

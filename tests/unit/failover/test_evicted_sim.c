@@ -52,7 +52,7 @@ static void run_all_beside_full_disks(uint32_t nodes, size_t last_full)
     for (size_t i = 1; i <= last_full; i++) {
         virtual_hosts[i].disk_room_bytes = 5 * OUTPUT_BYTES;
     }
-    outputs = 3;
+    outputs = 12; /* so much that it follows the end */
     run_on_first_host(0);
 }
 
@@ -223,6 +223,22 @@ SCENARIO(a_refused_result_goes_to_a_node_with_room)
 {
     run_all_beside_full_disks(3, 1);
     SCRIPT_AWAIT(count_ends(2) == RUNS && count_lacking() == 0);
+    script_pass(1);
+    assert_int_equal(count_records(1), 0); /* it would take runs over without their results */
+    virtual_cluster_stop();
+}
+
+SCENARIO(only_the_node_that_has_found_room_keeps_a_record)
+{
+    run_all_beside_full_disks(3, 2);
+    script_pass(70);
+    virtual_hosts[2].disk_room_bytes = 0;
+    SCRIPT_AWAIT(count_lacking() == 0);
+    script_pass(1);
+    assert_int_equal(count_records(1), 0);
+    for (size_t i = 0; i < RUNS; i++) {
+        assert_int_equal(script_host_of(script_record(2, runs[i]).replica_nodes[0]), 2);
+    }
     virtual_cluster_stop();
 }
 
@@ -250,12 +266,30 @@ SCENARIO(a_leave_hands_results_to_the_node_that_has_room)
     script_pass(20);
     runs_get_leave_progress(virtual_hosts[0].node, &progress);
     assert_false(progress.ended);
-    assert_int_equal(progress.without_room, RUNS);
+    assert_true(progress.awaits_room && progress.ended_runs == RUNS);
     virtual_hosts[2].disk_room_bytes = 0;
     SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[0]));
     for (size_t i = 0; i < RUNS; i++) {
         assert_true(script_owns_run(2, runs[i]));
     }
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_leave_waits_for_the_only_other_node_while_its_disk_is_full)
+{
+    struct runs_leave_progress progress;
+
+    run_all(2, 0);
+    virtual_node_fill_disk(&virtual_hosts[1], true);
+    script_pass(30);
+    virtual_node_hand_over(&virtual_hosts[0]);
+    script_pass(60);
+    assert_false(virtual_node_is_down(&virtual_hosts[0]));
+    runs_get_leave_progress(virtual_hosts[0].node, &progress);
+    assert_true(progress.awaits_room);
+    virtual_node_fill_disk(&virtual_hosts[1], false);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[0]));
+    assert_true(script_owns_run(1, runs[0]));
     virtual_cluster_stop();
 }
 
