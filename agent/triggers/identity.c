@@ -5,6 +5,7 @@
 
 #include "agent/triggers/options.h"
 #include "common/map.h"
+#include "common/mem.h"
 
 enum { ID_CAP = TRIGGER_NAME_MAX + 1, TEXT_MAX = 1024 * 1024 };
 
@@ -74,6 +75,25 @@ static void read_fan_in_row_numbers(struct trigger_after *a, const struct json *
     }
 }
 
+static int read_sensor_sessions(struct trigger_sensor_def *s, const struct json *stored)
+{
+    const char *kept = json_text(stored, "session");
+
+    (void)str_copy(s->session, sizeof s->session, str_of(kept[0] != '\0' ? kept : s->mqtt));
+    for (const struct json *v = json_first(stored, "merged"); v != NULL; v = v->next) {
+        struct trigger_sensor_source *all =
+            mem_realloc(s->merged, (s->merged_len + 1) * sizeof *all);
+        if (all == NULL) {
+            return -ENOMEM;
+        }
+        s->merged = all;
+        struct trigger_sensor_source *one = &all[s->merged_len++];
+        (void)str_copy(one->filter, sizeof one->filter, json_slice(v, "filter"));
+        (void)str_copy(one->session, sizeof one->session, json_slice(v, "session"));
+    }
+    return 0;
+}
+
 int trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
                      int64_t created_us, int64_t applied_us)
 {
@@ -100,9 +120,9 @@ int trigger_ids_read(struct trigger_set *set, struct str job, const struct json 
                                  applied_us);
     }
     for (size_t i = 0; i < set->sensors_len; i++) {
-        struct trigger_sensor_def *s = &set->sensors[i];
-        const char *kept = json_text(json_at(json_get(ids, "sensors"), i), "session");
-        (void)str_copy(s->session, sizeof s->session, str_of(kept[0] != '\0' ? kept : s->mqtt));
+        if (read_sensor_sessions(&set->sensors[i], json_at(json_get(ids, "sensors"), i)) != 0) {
+            return -ENOMEM;
+        }
     }
     for (size_t i = 0; i < set->after_len; i++) {
         read_fan_in_row_numbers(&set->after[i], json_at(json_get(ids, "after"), i));
@@ -255,18 +275,84 @@ static void write_fan_in_row_numbers(const struct trigger_after *old,
     json_w_end(w);
 }
 
-/* Two sessions have no common order, so a sensor that changed its session would miss or repeat
- * messages. It keeps its session if that can hold a message for its new filter. */
-static void write_sensor_session(const struct trigger_sensor_def *old,
-                                 const struct trigger_sensor_def *now, struct json_w *w)
+static bool do_filters_overlap(const char *a, const char *b)
 {
     char unused[TRIGGER_JOINED_CAP];
 
-    if (old->mqtt[0] != '\0' && now->mqtt[0] != '\0' && strcmp(old->session, now->mqtt) != 0 &&
-        (trigger_join_topic_filters(str_of(old->mqtt), str_of(now->mqtt), unused) ||
-         trigger_join_topic_filters(str_of(old->session), str_of(now->mqtt), unused))) {
-        json_kv_cstr(w, "session", old->session);
+    return a[0] != '\0' && b[0] != '\0' && trigger_join_topic_filters(str_of(a), str_of(b), unused);
+}
+
+/* Returns the old sensor whose session can hold a message for the new sensor's filter: its match
+ * (which may be NULL), or else another, as after a split or a rename; or NULL. */
+static const struct trigger_sensor_def *find_former_sensor(const struct trigger_set *old,
+                                                           const struct trigger_sensor_def *match,
+                                                           const struct trigger_sensor_def *now)
+{
+    const struct trigger_sensor_def *from =
+        match != NULL && do_filters_overlap(match->mqtt, now->mqtt) ? match : NULL;
+
+    for (size_t i = 0; i < old->sensors_len && from == NULL && now->mqtt[0] != '\0'; i++) {
+        from = strcmp(old->sensors[i].mqtt, now->mqtt) == 0 ? &old->sensors[i] : NULL;
     }
+    for (size_t i = 0; i < old->sensors_len && from == NULL; i++) {
+        from = do_filters_overlap(old->sensors[i].mqtt, now->mqtt) ? &old->sensors[i] : NULL;
+    }
+    return from == NULL && match != NULL && do_filters_overlap(match->session, now->mqtt) ? match
+                                                                                          : from;
+}
+
+static void write_source(const char *filter, const char *session,
+                         const struct trigger_sensor_def *now, struct json_w *w)
+{
+    if (do_filters_overlap(filter, now->mqtt)) {
+        json_w_obj(w);
+        json_kv_cstr(w, "filter", filter);
+        json_kv_cstr(w, "session", session);
+        json_w_end(w);
+    }
+}
+
+static void write_merged_sources(const struct trigger_sensor_def *old,
+                                 const struct trigger_sensor_def *now, struct json_w *w)
+{
+    for (size_t i = 0; i < old->merged_len; i++) {
+        write_source(old->merged[i].filter, old->merged[i].session, now, w);
+    }
+}
+
+/* Two sessions have no common order, so a topic that changed its session would miss or repeat
+ * messages. So a sensor keeps a session of the old revision. If its filter now covers the topics of
+ * sensors that the edit removes, it keeps their sessions for those topics. */
+static void write_sensor_sessions(const struct trigger_set *old, const struct candidates *before,
+                                  const struct candidate *c, struct json_w *w)
+{
+    const struct trigger_sensor_def *now = (const struct trigger_sensor_def *)c->trigger;
+    const struct trigger_sensor_def *from =
+        find_former_sensor(old, (const struct trigger_sensor_def *)c->match, now);
+    bool is_first = true;
+
+    if (from == NULL) {
+        return;
+    }
+    if (strcmp(from->session, now->mqtt) != 0) {
+        json_kv_cstr(w, "session", from->session);
+    }
+    json_kv_arr(w, "merged");
+    write_merged_sources(from, now, w);
+    for (size_t i = 0; i < old->sensors_len && strcmp(from->mqtt, now->mqtt) != 0; i++) {
+        const struct trigger_sensor_def *gone = &old->sensors[i];
+        if (before->v[i].match != NULL || gone == from ||
+            !do_filters_overlap(gone->mqtt, now->mqtt)) {
+            continue;
+        }
+        if (is_first) {
+            write_source(from->mqtt, from->session, now, w);
+        }
+        is_first = false;
+        write_merged_sources(gone, now, w);
+        write_source(gone->mqtt, gone->session, now, w);
+    }
+    json_w_end(w);
 }
 
 /* Writes a new trigger's id: its default id, or else a number that neither revision uses. */
@@ -314,9 +400,8 @@ static int write_trigger_ids_of_kind(const struct trigger_revision *old,
         } else if (c->match != NULL && kind == TRIGGER_AFTER) {
             write_fan_in_row_numbers((const struct trigger_after *)c->match, &now->set->after[i],
                                      w);
-        } else if (c->match != NULL && kind == TRIGGER_SENSORS && now->can_keep_sessions) {
-            write_sensor_session((const struct trigger_sensor_def *)c->match, &now->set->sensors[i],
-                                 w);
+        } else if (kind == TRIGGER_SENSORS && now->can_keep_sessions) {
+            write_sensor_sessions(old->set, &before, c, w);
         }
         json_w_end(w);
     }

@@ -539,6 +539,7 @@ void trigger_free_sensor_fields(void *item)
 
     trigger_free_condition(s->when);
     trigger_free_condition(s->rearm);
+    mem_free(s->merged);
 }
 
 /* ---- events, after ---- */

@@ -83,12 +83,21 @@ struct trigger_hook {
     size_t headers_len;
 };
 
+/* The topics of a filter, and the MQTT session that has them. */
+struct trigger_sensor_source {
+    char filter[TRIGGER_TOPIC_MAX + 1];
+    char session[TRIGGER_TOPIC_MAX + 1];
+};
+
 struct trigger_sensor_def {
     struct trigger common;
     char name[TRIGGER_NAME_MAX + 1];
     char mqtt[TRIGGER_TOPIC_MAX + 1]; /* a topic filter, or "" */
     /* Names the sensor's session at the broker: `mqtt`, or a filter that it had before an edit. */
     char session[TRIGGER_TOPIC_MAX + 1];
+    /* After an edit has merged sensors: a topic comes from the first of these that matches it. */
+    struct trigger_sensor_source *merged;
+    size_t merged_len;
     char node[TRIGGER_NAME_MAX + 1]; /* name of a node's measurement, such as "load1", or "" */
     struct trigger_when *when;       /* its variables: payload, value, topic, node */
     struct trigger_when *rearm;      /* lets the sensor fire again; NULL: once `when` is false */
@@ -213,6 +222,10 @@ struct trigger_when *trigger_after_copy_condition(const struct trigger_after *a)
 /* Does the topic of a message match an MQTT topic filter ('+' one level, '#' the rest; topics that
  * begin with '$' only match filters that do)? */
 bool trigger_topic_matches(struct str filter, struct str topic);
+/* Returns the session from which the sensor takes that topic's messages. */
+const char *trigger_find_topic_session(const struct trigger_sensor_def *s, struct str topic);
+/* Returns the sensor's sessions for k = 0, 1, …, and then NULL. A session may come twice. */
+const char *trigger_get_sensor_session(const struct trigger_sensor_def *s, size_t k);
 /* Can a topic match both filters? If so, dst gets the narrowest filter that covers both. */
 bool trigger_join_topic_filters(struct str a, struct str b, char dst[TRIGGER_JOINED_CAP]);
 /* For a topic that matches the filter, stores the parts of the topic that the filter's '+' and '#'

@@ -166,6 +166,11 @@ void trigger_mqtt_set_subscriptions(struct trigger_mqtt *m, const struct trigger
     }
 }
 
+bool trigger_mqtt_holds_messages(struct trigger_mqtt *m)
+{
+    return false;
+}
+
 bool trigger_mqtt_is_subscribing(struct trigger_mqtt *m)
 {
     return m->session->client != m;

@@ -394,6 +394,52 @@ def test_sensors_of_one_session_each_get_their_own_topics(sensing, broker):
     assert metric(sensing, 'agent_mqtt_messages_total{result="received"}') == 1
 
 
+@pytest.mark.parametrize("before, after", [
+    ({"a": "p/a", "b": "p/b"}, {"a": "p/+"}), ({"a": "p/a", "b": "p/b"}, {"c": "p/+"}),
+    ({"a": "p/+"}, {"b": "p/a", "c": "p/b"}), ({"a": "p/+"}, {"b": "p/#"})],
+    ids=["merge", "merge-anew", "split", "rename"])
+def test_reshaped_sensors_get_each_kept_message_once(sensing, broker, before, after):
+    def apply(filters):
+        put(sensing, "x", "cat", triggers={"sensors": [
+            {"name": name, "mqtt": topic} for name, topic in filters.items()]})
+
+    def list_outputs():
+        return sorted(sensing.http("GET", f"/v1/runs/{r['id']}/output").body.decode()
+                      for r in runs_of(sensing, "x"))
+
+    apply(before)
+    for topic in before.values():
+        subscribed(sensing, topic)
+    queue_during_an_outage(sensing, broker, {"p/a": 1, "p/b": 2})
+    apply(after)
+    apply({**after, "other": "q"})
+    broker.start()
+    wait_for(lambda: list_outputs() == ["1", "2"], 40)
+    broker.publish("p/b", 3)
+    broker.publish("p/a", 4)
+    wait_for(lambda: list_outputs() == ["1", "2", "3", "4"])
+
+
+def test_an_edit_ends_the_states_that_it_makes_wrong(sensing, broker):
+    def apply(topic, limit):
+        put(sensing, "x", "cat", triggers={"sensors": [
+            {"name": "spent", "mqtt": f"a/{topic}", "when": "value > 80"},
+            {"name": "moved", "mqtt": f"b/{topic}", "when": "value > 80", "for": "1h"},
+            {"name": "raised", "mqtt": "c", "when": f"value > {limit}", "for": "1h"}]})
+
+    def count_states():
+        return sum(not row["key"].startswith("mqtt-")
+                   for row in sensing.http("GET", "/v1/table?type=sensor").json()["rows"])
+
+    apply("+", 80)
+    for topic in "a/+", "b/+", "c":
+        subscribed(sensing, topic)
+        broker.publish(topic.replace("+", "1"), 90)
+    wait_for(lambda: count_states() == 3)
+    apply("2", 100)
+    wait_for(lambda: count_states() == 0)
+
+
 def test_a_sensor_that_was_removed_in_an_outage_gets_no_old_messages(sensing, broker):
     listen(sensing, "p/#")
     subscribed(sensing, "p/#")

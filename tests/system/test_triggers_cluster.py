@@ -325,6 +325,24 @@ def test_an_edit_loses_and_doubles_no_message(listening, broker, others):  # noq
     wait_for(lambda: all(list_payloads(node, job) == sorted(sent) for job in jobs), 40, 0.5)
 
 
+def test_a_listener_that_wakes_repeats_no_message(listening, broker):  # noqa: F811
+    listen(listening["alpha"], "x", "t/#")
+    (listener,) = wait_for(lambda: [n for n in listening if f"{broker.port} for 't/#'" in n.log()])
+    other = next(n for n in listening if n is not listener)
+    pid = listener.agent_pid()
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        broker.publish("t/1", "during")
+        wait_for(lambda: any("has fired" in n.log() for n in listening), 60)
+        time.sleep(3)  # what counts as a stall
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    wait_for(lambda: listener.log().count(f"{broker.port} for 't/#'") > 1, 60)
+    broker.publish("t/1", "later")
+    wait_for(lambda: "later" in list_payloads(other, "x"))
+    assert list_payloads(other, "x") == ["during", "later"]
+
+
 def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa: F811
     c = Cluster(mqtt__url=f"mqtt://127.0.0.1:{broker.port}")
     try:

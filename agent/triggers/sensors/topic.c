@@ -71,6 +71,24 @@ bool trigger_topic_matches(struct str filter, struct str topic)
     return topic.p == NULL;
 }
 
+const char *trigger_find_topic_session(const struct trigger_sensor_def *s, struct str topic)
+{
+    for (size_t i = 0; i < s->merged_len; i++) {
+        if (trigger_topic_matches(str_of(s->merged[i].filter), topic)) {
+            return s->merged[i].session;
+        }
+    }
+    return s->session;
+}
+
+const char *trigger_get_sensor_session(const struct trigger_sensor_def *s, size_t k)
+{
+    if (s->mqtt[0] == '\0' || k > s->merged_len) {
+        return NULL;
+    }
+    return k == 0 ? s->session : s->merged[k - 1].session;
+}
+
 bool trigger_join_topic_filters(struct str a, struct str b, char dst[TRIGGER_JOINED_CAP])
 {
     size_t len = 0;

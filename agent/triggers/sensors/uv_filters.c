@@ -28,28 +28,51 @@ static const struct trigger_sensor_def *get_sensor(struct list *l)
     return &r->entry->set->sensors[r->i];
 }
 
-/* Fills v, which has room for all sensors of the group, and returns its length. No topic matches
- * two of the subscriptions, because a broker may send a message once for each. */
-static size_t list_subscriptions(const struct trigger_group *g, struct trigger_subscription *v)
+/* Adds a subscription to the *len in v. No topic matches two of them afterwards, because a broker
+ * may send a message once for each. */
+static void add_subscription(struct trigger_subscription *v, size_t *len, const char *filter,
+                             unsigned qos)
 {
-    size_t len = 0;
+    struct trigger_subscription next = { .qos = qos };
+
+    (void)str_copy(next.filter, sizeof next.filter, str_of(filter));
+    for (size_t i = 0; i < *len;) {
+        struct trigger_subscription both = { .qos = v[i].qos > next.qos ? v[i].qos : next.qos };
+        if (trigger_join_topic_filters(str_of(v[i].filter), str_of(next.filter), both.filter)) {
+            next = both;
+            v[i] = v[--*len];
+            i = 0;
+        } else {
+            i++;
+        }
+    }
+    v[(*len)++] = next;
+}
+
+/* Returns the subscriptions of the group's session, which the caller frees. */
+static struct trigger_subscription *list_subscriptions(const struct trigger_group *g,
+                                                       size_t *ret_len)
+{
+    size_t most = 0;
 
     LIST_EACH (l, &g->refs) {
-        struct trigger_subscription next = { .qos = get_sensor(l)->qos };
-        (void)str_copy(next.filter, sizeof next.filter, str_of(get_sensor(l)->mqtt));
-        for (size_t i = 0; i < len;) {
-            struct trigger_subscription both = { .qos = v[i].qos > next.qos ? v[i].qos : next.qos };
-            if (trigger_join_topic_filters(str_of(v[i].filter), str_of(next.filter), both.filter)) {
-                next = both;
-                v[i] = v[--len];
-                i = 0;
-            } else {
-                i++;
+        most += 1 + get_sensor(l)->merged_len;
+    }
+    struct trigger_subscription *v = base_new(most * sizeof *v, "a session's subscriptions");
+    *ret_len = 0;
+    LIST_EACH (l, &g->refs) {
+        const struct trigger_sensor_def *s = get_sensor(l);
+        if (strcmp(s->session, g->text) == 0) {
+            add_subscription(v, ret_len, s->mqtt, s->qos);
+            continue;
+        }
+        for (size_t i = 0; i < s->merged_len; i++) {
+            if (strcmp(s->merged[i].session, g->text) == 0) {
+                add_subscription(v, ret_len, s->merged[i].filter, s->qos);
             }
         }
-        v[len++] = next;
     }
-    return len;
+    return v;
 }
 
 /* Subscribes the session to the filters of its sensors, and to no other. Its row lists the filters,
@@ -61,17 +84,12 @@ static void update_session_subscriptions(struct filter *f)
     AUTO_BUF struct buf lines = BUF_INIT(LINES_MAX);
 
     if (g == NULL) {
+        /* Not only at the next tick: the node may stop before that. */
+        trigger_forget_client_number(n, f->text);
         return;
     }
-    size_t sensors = 0;
-    LIST_EACH (l, &g->refs) {
-        sensors++;
-    }
-    struct trigger_subscription *v = mem_calloc(sensors, sizeof *v);
-    if (v == NULL) {
-        base_out_of_memory("a subscription");
-    }
-    const size_t len = list_subscriptions(g, v);
+    size_t len = 0;
+    struct trigger_subscription *v = list_subscriptions(g, &len);
     for (size_t i = 0; i < len; i++) {
         (void)buf_addf(&lines, "%s\n", v[i].filter);
     }
@@ -353,7 +371,8 @@ bool trigger_update_subscriptions(struct triggers_sensors *s)
             tick_former_session(f);
             continue;
         }
-        if (f->mqtt == NULL || (f->used && f->ours && !f->leaving)) {
+        if (f->mqtt == NULL || (f->used && f->ours && !f->leaving) ||
+            trigger_mqtt_holds_messages(f->mqtt)) {
             continue;
         }
         if (!f->leaving) {
@@ -393,10 +412,14 @@ static void close_leaving_session(struct triggers_sensors *s, const char *text)
 static void update_sessions_of_job(struct triggers_sensors *s, const struct trigger_entry *x)
 {
     for (size_t i = 0; x != NULL && i < x->set->sensors_len; i++) {
-        struct filter *f = map_get(&s->mine, str_of(x->set->sensors[i].session));
-        if (f != NULL) {
-            update_session_subscriptions(f);
-            f->awaited_ms = loop_now_ms(s->node->loop) + AWAIT_MS;
+        const char *session;
+        for (size_t k = 0; (session = trigger_get_sensor_session(&x->set->sensors[i], k)) != NULL;
+             k++) {
+            struct filter *f = map_get(&s->mine, str_of(session));
+            if (f != NULL) {
+                update_session_subscriptions(f);
+                f->awaited_ms = loop_now_ms(s->node->loop) + AWAIT_MS;
+            }
         }
     }
 }

@@ -41,6 +41,7 @@ struct triggers_sensors {
     struct map unparsable;             /* see uv_unparsable.c */
     struct log_limit limit;
     bool newly; /* this node has gained filters, and has to load their sensors' published states */
+    uint64_t tick_ms;    /* of the last tick */
     unsigned published;  /* at once, since the last tick */
     unsigned duty_ticks; /* since this node has started, or ended a drain */
     char password[PASSWORD_MAX];

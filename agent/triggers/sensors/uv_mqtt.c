@@ -13,6 +13,7 @@
 #include "common/log.h"
 #include "common/map.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
 enum {
     URL_CAP = 1024,
@@ -24,6 +25,9 @@ enum {
     DISCONNECT_MS = 200,
     PAHO_POLL_MS = 1000,
     WAIT_LIMIT_MS = 100,
+    PULSE_MS = 1000,
+    WAKING_MS = 500, /* paho's thread may resume so long before the loop */
+    PROBE_MS = 5000,
     SUBACK_FAILURE = 0x80, /* MQTT 3.1.1, 3.9.3 */
     FORMER_MAX = 1024 * 1024,
     PACKETS_MAX = 256, /* packets remembered to detect resends; brokers usually have 20 in flight */
@@ -41,6 +45,7 @@ enum fault { FAULT_NONE, FAULT_TLS, FAULT_CERTIFICATE, FAULT_CLIENT };
 struct message {
     struct list link;
     bool retained;
+    uint64_t arrived_ms; /* 0 at QoS 0 */
     size_t topic_n, payload_n;
     char bytes[]; /* topic, then payload */
 };
@@ -56,6 +61,10 @@ struct trigger_mqtt {
     struct list link;         /* in `clients` */
     struct loop_timer wake_paho;
     uint64_t wake_paho_ms;
+    struct loop_timer pulse; /* fires each second */
+    uint64_t pulse_ms;
+    uint64_t
+        stall_end_ms; /* not 0: messages wait, because the connection may have ended in a stall */
     uv_getaddrinfo_t lookup;
     bool looking, tls;
     char *host;       /* the host to connect to: the broker or the proxy */
@@ -82,6 +91,7 @@ struct trigger_mqtt {
     bool connected, fresh, over; /* fresh: just connected; over: needs a reconnect */
     bool session;                /* the broker still had our session at the last connect */
     unsigned granted;            /* subscribe requests that the broker granted */
+    bool has_answered;           /* the broker has answered since stall_end_ms */
     bool denied;                 /* the broker refused a subscription */
     int refusal;                 /* CONNACK's return code, or paho's */
     enum fault fault;            /* from the last try to connect */
@@ -141,6 +151,7 @@ static int on_message_arrived(void *arg, char *topic, int topic_len, MQTTAsync_m
 
     if (copy != NULL) {
         copy->retained = msg->retained != 0;
+        copy->arrived_ms = msg->qos != 0 ? sys_mono_ms() : 0;
         copy->topic_n = topic_n;
         copy->payload_n = payload_n;
         memcpy(copy->bytes, topic, topic_n);
@@ -208,6 +219,16 @@ static void on_subscribe_failure(void *arg, MQTTAsync_failureData *why)
 
     (void)pthread_mutex_lock(&m->lock);
     m->denied = m->denied || (why != NULL && why->code == SUBACK_FAILURE);
+    (void)pthread_mutex_unlock(&m->lock);
+    (void)uv_async_send(&m->wake);
+}
+
+static void on_probe_answered(void *arg, MQTTAsync_successData *how)
+{
+    struct trigger_mqtt *m = arg;
+
+    (void)pthread_mutex_lock(&m->lock);
+    m->has_answered = true;
     (void)pthread_mutex_unlock(&m->lock);
     (void)uv_async_send(&m->wake);
 }
@@ -402,16 +423,74 @@ static void deliver_messages(struct trigger_mqtt *m, struct list *messages)
     list_init(messages);
 }
 
+/* After a stall of the process, the socket may hold messages that the broker has since given to
+ * another node. So messages wait until the broker has answered a request, or the connection ends.
+ */
+static void detect_stall(struct trigger_mqtt *m)
+{
+    MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
+    const uint64_t now_ms = sys_mono_ms();
+
+    if (m->said_connected && m->stall_end_ms == 0 && now_ms - m->pulse_ms > TRIGGER_MQTT_STALL_MS) {
+        m->stall_end_ms = now_ms;
+        opt.onSuccess = on_probe_answered;
+        opt.context = m;
+        (void)MQTTAsync_unsubscribe(m->client, "agent/unused", &opt);
+    }
+    m->pulse_ms = now_ms;
+}
+
+static void on_pulse(struct loop_timer *t)
+{
+    struct trigger_mqtt *m = CONTAINER_OF(t, struct trigger_mqtt, pulse);
+
+    detect_stall(m);
+    if (m->stall_end_ms != 0) {
+        (void)uv_async_send(&m->wake);
+    }
+}
+
+/* Drops the messages that were read after the stall. The broker has missed their acknowledgements,
+ * and sends them again. The lock must be held. */
+static void drop_unacknowledged_messages(struct trigger_mqtt *m)
+{
+    LIST_EACH_SAFE (l, &m->queue) {
+        struct message *x = LIST_ITEM(l, struct message, link);
+        if (x->arrived_ms + WAKING_MS >= m->stall_end_ms) {
+            list_remove(l);
+            mem_free(x);
+        }
+    }
+    m->packets_len = 0;
+}
+
+/* Moves the queue's messages to `taken`, unless they have to wait. The lock must be held. */
+static void take_messages(struct trigger_mqtt *m, struct list *taken)
+{
+    if (m->stall_end_ms != 0 && !m->has_answered && !m->connected) {
+        drop_unacknowledged_messages(m);
+    } else if (m->stall_end_ms != 0 && !m->has_answered &&
+               sys_mono_ms() - m->stall_end_ms < PROBE_MS) {
+        return;
+    }
+    m->stall_end_ms = 0;
+    m->has_answered = false;
+    list_move_all(taken, &m->queue);
+    m->queue_len = 0;
+    m->queue_bytes = 0;
+}
+
 static void on_loop_wakeup(uv_async_t *h)
 {
     struct trigger_mqtt *m = CONTAINER_OF(h, struct trigger_mqtt, wake);
     struct list taken;
 
     list_init(&taken);
+    if (!m->owner.closing) {
+        detect_stall(m);
+    }
     (void)pthread_mutex_lock(&m->lock);
-    list_move_all(&taken, &m->queue);
-    m->queue_len = 0;
-    m->queue_bytes = 0;
+    take_messages(m, &taken);
     m->wait_limit_ms = WAIT_LIMIT_MS;
     bool is_denied = m->denied && m->connected;
     bool is_connected = m->connected && !is_denied;
@@ -663,6 +742,8 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
     loop_timer_init(&m->again, &m->owner, resolve_host);
     loop_timer_start(&m->again, 0, 0);
     loop_timer_init(&m->steady, &m->owner, on_connection_stable);
+    loop_timer_init(&m->pulse, &m->owner, on_pulse);
+    loop_timer_start(&m->pulse, PULSE_MS, PULSE_MS);
     loop_timer_init(&m->wake_paho, &m->owner, wake_paho);
     list_init(&m->link);
     list_push_back(&clients, &m->link);
@@ -687,6 +768,7 @@ void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), vo
     }
     loop_timer_close(&m->again);
     loop_timer_close(&m->steady);
+    loop_timer_close(&m->pulse);
     loop_timer_close(&m->wake_paho);
     list_remove(&m->link);
     loop_handle_close(&m->owner, (uv_handle_t *)&m->wake);
@@ -729,6 +811,12 @@ void trigger_mqtt_set_subscriptions(struct trigger_mqtt *m, const struct trigger
 bool trigger_mqtt_is_subscribing(struct trigger_mqtt *m)
 {
     return !m->said || (m->said_connected && awaits_suback(m));
+}
+
+bool trigger_mqtt_holds_messages(struct trigger_mqtt *m)
+{
+    detect_stall(m);
+    return m->stall_end_ms != 0;
 }
 
 void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)

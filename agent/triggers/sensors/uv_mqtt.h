@@ -25,6 +25,7 @@
 #include "common/str.h"
 
 enum {
+    TRIGGER_MQTT_STALL_MS = 3000,   /* after so long a stall another node may have the session */
     TRIGGER_MQTT_QUEUE_MAX = 10000, /* messages that the loop has not taken yet */
     TRIGGER_MQTT_QUEUE_BYTES = 4 * 1024 * 1024,
     TRIGGER_MQTT_MESSAGE_MAX = 1024 * 1024, /* bytes of a payload; longer ones are dropped */
@@ -80,6 +81,9 @@ void trigger_mqtt_set_subscriptions(struct trigger_mqtt *m, const struct trigger
                                     size_t len, struct str former);
 /* Is the first connect, or a subscription, waiting for the broker's answer? */
 bool trigger_mqtt_is_subscribing(struct trigger_mqtt *m);
+/* True for up to 5 s after a stall, until it is known whether the messages that were read since
+ * then are this connection's. A close would deliver them. */
+bool trigger_mqtt_holds_messages(struct trigger_mqtt *m);
 void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret);
 
 #endif

@@ -131,8 +131,9 @@ static void apply_sensor_reading(struct str job, const struct trigger_sensor_def
 static bool is_sensor_evaluated_locally(const struct triggers_sensors *s,
                                         const struct trigger_sensor_def *def, struct str place)
 {
-    return def->mqtt[0] != '\0' ? map_get(&s->mine, str_of(def->session)) != NULL
-                                : str_eqs(place, s->node->settings.node.name);
+    return def->mqtt[0] != '\0'
+               ? map_get(&s->mine, str_of(trigger_find_topic_session(def, place))) != NULL
+               : str_eqs(place, s->node->settings.node.name);
 }
 
 /* Does the periodic work for one sensor's state on one topic or node (a "stream"): fires it if its
@@ -268,9 +269,13 @@ static struct json make_json_string(struct str s)
 }
 
 /* The broker has matched a topic only with the session's subscriptions. */
-static bool is_for_sensor(const struct passing *p, const struct trigger_sensor_def *def)
+static bool is_for_sensor(const struct trigger_group *g, const struct passing *p,
+                          const struct trigger_sensor_def *def)
 {
-    return (!p->is_edited && strcmp(def->mqtt, def->session) == 0) ||
+    if (def->merged_len != 0 && strcmp(trigger_find_topic_session(def, p->place), g->text) != 0) {
+        return false;
+    }
+    return (!p->is_edited && (def->mqtt[0] == '\0' || strcmp(def->mqtt, g->text) == 0)) ||
            trigger_topic_matches(str_of(def->mqtt), p->place);
 }
 
@@ -281,7 +286,7 @@ static void pass_message_to_sensor(const struct trigger_group *g, const struct p
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const struct trigger_sensor_def *def = &r->entry->set->sensors[r->i];
-        if (!def->common.paused && is_for_sensor(p, def)) {
+        if (!def->common.paused && is_for_sensor(g, p, def)) {
             work.budget = work.budget > OWN_BUDGET ? work.budget : OWN_BUDGET;
             apply_sensor_reading(str_of(r->entry->name), def, p, &work);
             if (def->mqtt[0] != '\0') {
@@ -345,6 +350,49 @@ static void on_mqtt_message(void *arg, struct str topic, struct str payload, boo
     }
 }
 
+/* Does the sensor's condition still hold for the reading that it waits with? */
+static bool does_pending_reading_hold(const struct node *n, const struct trigger_stream *x,
+                                      const struct trigger_sensor_def *def)
+{
+    AUTO_WHEN_WORK struct trigger_when_work work = trigger_begin_work();
+    bool missing = false;
+    struct heard h;
+
+    build_message_variables(&h, n, x->place, buf_str(&x->last));
+    work.unread = h.unread;
+    work.has_text = h.has_text;
+    const bool holds = trigger_eval_with_work(def->when, h.values, &work, &missing);
+    json_free(h.doc);
+    return holds;
+}
+
+/* Forgets the states of topics that an edit has taken from their sensor, since no message corrects
+ * them any more, and ends the waits for conditions that no longer hold. */
+static void follow_edited_sensors(struct triggers_sensors *s, const struct trigger_entry *before)
+{
+    LIST_EACH_SAFE (l, &s->streams.all) {
+        struct trigger_stream *x = LIST_ITEM(l, struct trigger_stream, link);
+        if (strcmp(x->job, before->name) != 0) {
+            continue;
+        }
+        const struct trigger_sensor_def *def = find_sensor_definition(s, x->job, x->sensor);
+        const struct trigger_sensor_def *old =
+            (const struct trigger_sensor_def *)trigger_find_by_id(before->set, TRIGGER_SENSORS,
+                                                                  str_of(x->sensor));
+        if (def == NULL || old == NULL || old->mqtt[0] == '\0') {
+            continue;
+        }
+        if (strcmp(old->mqtt, def->mqtt) != 0 &&
+            !trigger_topic_matches(str_of(def->mqtt), x->place)) {
+            (void)trigger_stream_publish_state(&s->streams, x, NULL);
+            trigger_stream_free(&s->streams, x);
+        } else if (x->state.state == TRIGGER_SENSOR_PENDING && x->last.len != 0 &&
+                   !does_pending_reading_hold(s->node, x, def)) {
+            trigger_sensor_update_without_firing(&x->state, &def->rule, false, false, false);
+        }
+    }
+}
+
 static void on_job_changed(struct node *n, const struct trigger_entry *before,
                            const struct trigger_entry *now)
 {
@@ -352,6 +400,9 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
 
     if (before != NULL) {
         triggers_clear_parse_problems(&s->unparsable, n, before);
+    }
+    if (before != NULL && before->set->sensors_len != 0) {
+        follow_edited_sensors(s, before);
     }
     trigger_follow_job_change(s, before, now);
     if (s->newly) {
@@ -407,6 +458,19 @@ static void poll_node_metric(struct triggers_sensors *s, const struct trigger_gr
     pass_message_to_sensor(g, &p);
 }
 
+/* Another node may have listened during a stall, so its published states count again. */
+static void distrust_states_after_stall(struct triggers_sensors *s)
+{
+    const uint64_t now_ms = loop_now_ms(s->node->loop);
+
+    if (s->tick_ms != 0 && now_ms - s->tick_ms > TRIGGER_MQTT_STALL_MS) {
+        LIST_EACH (l, &s->streams.all) {
+            LIST_ITEM(l, struct trigger_stream, link)->heard = false;
+        }
+    }
+    s->tick_ms = now_ms;
+}
+
 static void on_poll_timer(void *arg)
 {
     struct triggers_sensors *s = arg;
@@ -414,6 +478,7 @@ static void on_poll_timer(void *arg)
     if (!s->node->triggers->loaded) {
         return;
     }
+    distrust_states_after_stall(s);
     LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][false].all) {
         poll_node_metric(s, LIST_ITEM(l, struct trigger_group, link));
     }
@@ -504,7 +569,10 @@ static const char *get_trigger_index_key(const void *item, size_t k, bool *ret_p
     const struct trigger_sensor_def *def = item;
 
     *ret_pattern = def->mqtt[0] != '\0';
-    return k != 0 ? NULL : *ret_pattern ? def->session : def->node;
+    if (*ret_pattern) {
+        return trigger_get_sensor_session(def, k);
+    }
+    return k == 0 ? def->node : NULL;
 }
 
 /* Does this node own the topic filter without having a session left for it? */
