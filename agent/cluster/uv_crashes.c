@@ -33,6 +33,23 @@ void fitness_count_start(struct node *n)
     }
 }
 
+static void remove_file_in_thread(void *path)
+{
+    (void)unlink(path);
+}
+
+void fitness_note_long_life(struct node *n)
+{
+    struct fitness_shell *f = n->cluster->fitness;
+
+    if (f->is_start_counted) { /* not on the loop, because the disk may hang */
+        char *path = base_open(&n->scope, PATH_CAP, NULL);
+        (void)format_starts_path(n, path);
+        scope_work_last(path, remove_file_in_thread);
+    }
+    f->is_start_counted = f->keeps_crashing = false;
+}
+
 void fitness_forget_starts(struct node *n)
 {
     struct fitness_shell *f = n->cluster->fitness;

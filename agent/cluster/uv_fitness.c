@@ -539,7 +539,7 @@ void fitness_update(struct node *n)
     const bool has_stalled = is_fitness_update_overdue(n) || has_clock_jumped(n);
 
     if (in.now_ms - n->started_ms >= FITNESS_LIFE_MS) {
-        fitness_forget_starts(n);
+        fitness_note_long_life(n);
     }
     fitness_update_awaited_nodes(n);
     record_stall_or_clock_jump(n);

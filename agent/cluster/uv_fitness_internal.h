@@ -55,8 +55,8 @@ void fitness_schedule_update(struct node *n);
 /* ---- uv_crashes.c: have this node's last processes all died soon after their start? ---- */
 
 void fitness_count_start(struct node *n);
-/* Call it when this process has lived for FITNESS_LIFE_MS, or ends in order. */
-void fitness_forget_starts(struct node *n);
+void fitness_note_long_life(struct node *n); /* this process has lived for FITNESS_LIFE_MS */
+void fitness_forget_starts(struct node *n);  /* this process ends in order */
 
 /* ---- uv_awaited.c: the nodes that may have newer data than this node ---- */
 
