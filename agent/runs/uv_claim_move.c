@@ -371,7 +371,9 @@ void runs_rebalance_claims(struct node *n)
         scope_timer_stop(&c->walk->pause);
         read_next_claim_page(c->walk);
     }
-    if (c->is_due && c->walk == NULL && loop_now_ms(n->loop) >= c->next_ms) {
+    /* A node that keeps crashing would send all its keys at each start. */
+    if (c->is_due && c->walk == NULL && loop_now_ms(n->loop) >= c->next_ms &&
+        fitness_get_own_state(n) != FITNESS_CRASHING) {
         c->is_due = c->are_placed = c->has_skipped = false;
         c->next_ms = UINT64_MAX;
         begin_claim_walk(n);
