@@ -432,6 +432,7 @@ export async function nodes_come_and_go({ ask, audit, expected, heading, open, p
   await audit("the flow");
 
   expected.push(/502|CONNECTION_RE|EMPTY_RESPONSE/);
+  expected.push(/503.*pools/); // until a member has replaced their dead coordinator
   await ask("kill", 2);
   await sees("2 of 3 nodes are up");
   await heading("One thing needs a look");
