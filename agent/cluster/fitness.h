@@ -42,7 +42,8 @@ enum {
     FITNESS_FAILOVER_MS = 5000, /* an unfit owner keeps its runs this long */
     FITNESS_RETURN_MS = 10000,  /* longer, so that a return does not race with that failover */
     FITNESS_SKEW_MS = 60000,    /* clocks that differ by no more than this agree */
-    /* A node keeps crashing if so many processes in a row have died within FITNESS_LIFE_MS. */
+    /* A node keeps crashing if FITNESS_CRASHES processes in a row have each died within
+     * FITNESS_LIFE_MS of their start. */
     FITNESS_CRASHES = 5,
     FITNESS_LIFE_MS = 10000,
 };

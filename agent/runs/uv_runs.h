@@ -394,7 +394,7 @@ struct runs_leave_progress {
     bool ended; /* the call-back of runs_leave_cluster() was called */
     bool safe;  /* the leave has ended, and nothing depends on this node */
     uint64_t unfinished_runs, ended_runs, images;
-    bool awaits_room;            /* no other node has room for what is left */
+    bool awaits_room;            /* no other node has disk space for the remaining runs */
     uint64_t replicas;           /* replicas of other nodes' runs that have no replacement yet */
     char volume[NEEDS_NAME_CAP]; /* after the end: a volume whose data no other node has, or "" */
 };

@@ -32,7 +32,7 @@ struct supply_image {
      * not pinned, and may leave the store at any time. */
     bool pinned;
     unsigned refs;    /* how many struct supply_reference use it */
-    uint64_t used_ms; /* when one of those last let it go */
+    uint64_t used_ms; /* when a supply_reference last released the image */
 };
 
 static inline bool supply_image_is_busy(const struct supply_image *img)
@@ -78,7 +78,7 @@ struct supply {
     uint64_t code_sweep_ms;      /* uv_code_tags.c: when deleted jobs' tags are looked for next */
     struct supply_spare *spares; /* sorted by hash; uv_replicas.c lists them for uv_evict.c */
     size_t spares_len;
-    uint64_t evicted_ms;    /* when one of those was last evicted; 0: never */
+    uint64_t evicted_ms;    /* when a spare image was last evicted; 0: never */
     uint64_t no_room_bytes; /* the size of an image that has just lacked room to be unpacked */
     bool replicas_due; /* the tags, jobs, stores or members changed: check the replicas again */
 };

@@ -24,7 +24,7 @@ struct trigger_revision {
     const struct json *triggers;   /* the member "triggers" of the document */
     const struct trigger_set *set; /* the same, parsed, with options and ids */
     int64_t applied_us;
-    bool can_keep_sessions; /* of edited sensors: false while a member runs 0.6.0 */
+    bool can_keep_sessions; /* edited sensors keep their MQTT sessions; 0.6.0 would not follow */
     /* Counts all times at which a schedule of the old revision was due. May be NULL. */
     uint64_t (*count_times)(const struct node *n, const char *job, const struct trigger_schedule *s,
                             int64_t until_us);

@@ -93,7 +93,8 @@ struct trigger_sensor_def {
     struct trigger common;
     char name[TRIGGER_NAME_MAX + 1];
     char mqtt[TRIGGER_TOPIC_MAX + 1]; /* a topic filter, or "" */
-    /* Names the sensor's session at the broker: `mqtt`, or a filter that it had before an edit. */
+    /* The name of the sensor's MQTT session, which is a topic filter: the sensor's own, or one that
+     * its job had before an edit. */
     char session[TRIGGER_TOPIC_MAX + 1];
     /* After an edit has merged sensors: a topic comes from the first of these that matches it. */
     struct trigger_sensor_source *merged;

@@ -10,7 +10,7 @@ enum {
     POLL_MS = 200, /* short, because the node exits one second after it has handed its data over */
     SAY_MS = 2000, /* the interval between progress lines */
     SILENT_MS = 5 * 1000, /* the node counts as gone after this long without a response */
-    ROOM_MS = 30 * 1000,  /* how long it waits for room on another node */
+    ROOM_MS = 30 * 1000,  /* --wait fails if no other node has had room for this long */
     LEFT_CAP = 160,
 };
 

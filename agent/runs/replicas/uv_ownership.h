@@ -47,7 +47,7 @@ struct runs_contact {
     /* Not 0: it has evicted replicas of this node's runs, and gets no ended runs until it has so
      * much room. */
     uint64_t evicted_bytes;
-    bool lacked_replicas; /* some of its runs did, when it last went missing */
+    bool lacked_replicas; /* the node had runs without replicas when it last went missing */
 };
 void runs_init_contacts(struct node *n);
 void runs_free_contacts(struct node *n);

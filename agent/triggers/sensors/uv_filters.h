@@ -56,7 +56,7 @@ struct filter {
     struct trigger_mqtt *mqtt; /* NULL: closing */
     uint64_t client_number;
     enum session_stage stage;
-    bool is_edited; /* the session has, or had, other filters than its name */
+    bool is_edited; /* the session has subscribed to a topic filter other than `text` */
     bool was_connected;
     uint64_t awaited_ms;      /* an apply waits for the subscription until this time at most */
     unsigned connected_ticks; /* since the first connection, or since the stage began */
