@@ -232,6 +232,8 @@ static const struct row_warning_view warnings[] = {
       "all jobs run under the same user ids: this kernel or file system has no id-mapped mounts" },
     { ROW_WARN_BROKER, PROBLEM_BROKER_UNREACHABLE, "",
       "the MQTT broker lets no messages through: 'agent trigger ls' and the log say why" },
+    { ROW_WARN_BROKER_ALONE, PROBLEM_BROKER_UNREACHABLE, "alone",
+      "this node cannot reach the MQTT broker, so others listen in its place: its log says why" },
     { ROW_WARN_OUTDATED, PROBLEM_MEMBER_OUTDATED, "",
       "a node of a release before " PROTOCOL_OLDEST_RELEASE
       " is refused: upgrade it (the log has its name)" },

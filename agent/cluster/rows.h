@@ -91,6 +91,7 @@ enum row_warning {
     ROW_WARN_GOSSIP_KEY = 1 << 16,
     ROW_WARN_GOSSIP_LABEL = 1 << 17,
     ROW_WARN_GOSSIP_VSN = 1 << 18,
+    ROW_WARN_BROKER_ALONE = 1 << 19,
 };
 /* Returns the warning bits for those settings that keep a node from working in a cluster. For
  * has_members, see settings_has_obstacle(). */

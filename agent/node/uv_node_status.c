@@ -125,6 +125,7 @@ unsigned node_warnings(const struct node *n)
     bits |= cluster_has_duplicate_name(n) ? ROW_WARN_NAME : 0;
     bits |= executor_hello(n)->shared_ids ? ROW_WARN_SHARED_IDS : 0;
     bits |= triggers_is_mqtt_broker_down(n) ? ROW_WARN_BROKER : 0;
+    bits |= triggers_has_stepped_back_from_broker(n) ? ROW_WARN_BROKER_ALONE : 0;
     bits |= cluster_has_outdated_member(n) ? ROW_WARN_OUTDATED : 0;
     bits |= learn_is_broken(n) ? ROW_WARN_BROKEN : 0;
     bits |= certificate_warning(n);

@@ -94,6 +94,8 @@ void triggers_write_sensor_metrics(struct node *n, struct buf *out);
 bool triggers_is_subscribing(const struct node *n);
 /* Is the connection to the MQTT broker down for any topic filter that this node owns? */
 bool triggers_is_mqtt_broker_down(const struct node *n);
+/* Do other nodes listen in this node's place, because it alone cannot reach the broker? */
+bool triggers_has_stepped_back_from_broker(const struct node *n);
 /* Is an MQTT broker configured on this node or on any known member? */
 bool triggers_sensors_have_broker(const struct node *n);
 /* Can this node take the measurement that a sensor names, such as "load1"? */

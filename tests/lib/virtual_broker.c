@@ -4,16 +4,18 @@
 
 #include "agent/triggers/sensors/uv_mqtt.h"
 #include "agent/triggers/triggers.h"
+#include "common/backoff.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
-enum { SESSIONS_MAX = 128, RECONNECT_US = 1000000, CLOSE_US = 50 };
+enum { SESSIONS_MAX = 128, RECONNECT_MIN_MS = 1000, RECONNECT_MAX_MS = 30000, CLOSE_US = 50 };
 
 struct session {
     char client_id[128];
     char filter[TRIGGER_TOPIC_MAX + 1]; /* "": not subscribed */
     struct list queue;
-    struct trigger_mqtt *client; /* NULL: nobody is connected */
+    struct trigger_mqtt *client;     /* NULL: nobody is connected */
+    const struct virtual_host *host; /* of the latest client */
 };
 
 struct trigger_mqtt {
@@ -22,16 +24,21 @@ struct trigger_mqtt {
     struct session *session;
     char filter[TRIGGER_TOPIC_MAX + 1];
     uint64_t received;
+    unsigned failures; /* consecutive tries to connect */
     void (*on_closed)(void *arg);
     void *closed_arg;
 };
 
 static struct session sessions[SESSIONS_MAX];
 static size_t sessions_len;
+static unsigned cut_hosts;
+unsigned virtual_broker_moves;
 
 void virtual_broker_reset(void)
 {
     sessions_len = 0;
+    cut_hosts = 0;
+    virtual_broker_moves = 0;
 }
 
 static struct session *open_session(const char *client_id)
@@ -41,8 +48,12 @@ static struct session *open_session(const char *client_id)
             return &sessions[i];
         }
     }
-    INSIST(sessions_len < SESSIONS_MAX);
-    struct session *s = &sessions[sessions_len++];
+    struct session *s = sessions;
+    while (s < sessions + sessions_len && s->client_id[0] != '\0') {
+        s++;
+    }
+    INSIST(s < sessions + SESSIONS_MAX);
+    sessions_len += s == sessions + sessions_len;
     *s = (struct session){ .client = NULL };
     INSIST(str_copy(s->client_id, sizeof s->client_id, str_of(client_id)) == 0);
     list_init(&s->queue);
@@ -80,9 +91,11 @@ static void connect_client(struct virtual_event *ev);
 
 static void report_disconnect(struct virtual_event *ev)
 {
-    const struct trigger_mqtt *c = CONTAINER_OF(ev, struct trigger_mqtt, ev);
+    struct trigger_mqtt *c = CONTAINER_OF(ev, struct trigger_mqtt, ev);
+    const uint64_t pause_ms =
+        backoff_get_pause_ms(++c->failures, RECONNECT_MIN_MS, RECONNECT_MAX_MS);
 
-    virtual_in(ev, ev->host, RECONNECT_US, connect_client);
+    virtual_in(ev, ev->host, pause_ms * 1000, connect_client);
     c->opt.on_state(c->opt.arg, false, "the connection is lost");
 }
 
@@ -91,13 +104,31 @@ static void connect_client(struct virtual_event *ev)
     struct trigger_mqtt *c = CONTAINER_OF(ev, struct trigger_mqtt, ev);
     struct trigger_mqtt *older = c->session->client;
 
+    if ((cut_hosts & BIT(ev->host->i)) != 0) {
+        report_disconnect(ev);
+        return;
+    }
     if (older != NULL) {
         virtual_in(&older->ev, older->ev.host, virtual_delay_us(), report_disconnect);
     }
+    virtual_broker_moves += c->session->host != NULL && c->session->host != ev->host;
+    c->session->host = ev->host;
     c->session->client = c;
+    c->failures = 0;
     memcpy(c->session->filter, c->filter, sizeof c->filter);
     virtual_in(ev, ev->host, virtual_delay_us(), deliver_message);
     c->opt.on_state(c->opt.arg, true, "");
+}
+
+void virtual_broker_cut(unsigned hosts)
+{
+    cut_hosts = hosts;
+    for (struct session *s = sessions; s < sessions + sessions_len; s++) {
+        if (s->client != NULL && (hosts & BIT(s->host->i)) != 0) {
+            virtual_in(&s->client->ev, s->client->ev.host, virtual_delay_us(), report_disconnect);
+            s->client = NULL;
+        }
+    }
 }
 
 bool virtual_broker_has_subscriber(const char *topic)
@@ -150,6 +181,9 @@ void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), vo
 {
     if (m->session->client == m) {
         m->session->client = NULL;
+    }
+    if (m->opt.is_clean && m->session->filter[0] == '\0') {
+        m->session->client_id[0] = '\0';
     }
     m->on_closed = on_closed;
     m->closed_arg = arg;

@@ -20,7 +20,9 @@ struct virtual_message {
     bool was_reader_offline; /* cut off from the other nodes */
 };
 
-void virtual_broker_reset(void); /* forgets all sessions; no node may be connected */
+void virtual_broker_reset(void);         /* forgets all sessions; no node may be connected */
+void virtual_broker_cut(unsigned hosts); /* a bit for each host that cannot connect from now on */
+extern unsigned virtual_broker_moves;    /* how often a session has changed its host */
 bool virtual_broker_has_subscriber(const char *topic);
 void virtual_broker_publish(struct virtual_message *m); /* its topic must have a subscriber */
 

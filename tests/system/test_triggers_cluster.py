@@ -18,7 +18,7 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from conftest import wait_for, wait_until
+from conftest import free_port, wait_for, wait_until
 from faults import PAUSE, go_on, output
 from members import metric
 from test_cluster import Cluster, own_cluster  # noqa: F401 (a fixture)
@@ -341,6 +341,24 @@ def test_a_listener_that_wakes_repeats_no_message(listening, broker):  # noqa: F
     broker.publish("t/1", "later")
     wait_for(lambda: "later" in list_payloads(other, "x"))
     assert list_payloads(other, "x") == ["during", "later"]
+
+
+def test_a_listener_that_alone_misses_the_broker_steps_back(listening, broker):  # noqa: F811
+    listen(listening["alpha"], "x", "t/#")
+    connected = f"{broker.port} for 't/#'"
+    (listener,) = wait_for(lambda: [n for n in listening if connected in n.log()])
+    other = next(n for n in listening if n is not listener)
+    listener.stop()
+    listener.settings["mqtt.url"] = f"mqtt://127.0.0.1:{free_port()}"
+    listener.start()
+    wait_for(lambda: "'t/#': it cannot be reached" in listener.log(), 30)
+    wait_for(lambda: "others listen in its place" in other.http("GET", "/v1/problems").body.decode(),
+             40)
+    broker.publish("t/1", "heard")
+    wait_for(lambda: list_payloads(other, "x") == ["heard"], 20)
+    assert "\nagent_mqtt_connected 0\n" in listener.http("GET", "/metrics").body.decode()
+    assert len(set(re.findall(rb"agent-[0-9a-f]{16}", broker.read_sessions()))) == 1
+    broker.start()
 
 
 def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa: F811

@@ -390,6 +390,65 @@ SCENARIO(a_node_that_stops_hands_on_what_its_sensors_have_fired)
     }
 }
 
+/* ---- the broker cannot be reached ---- */
+
+/* Publishes four readings, of which two fire. Returns the host that has read them `seconds` later.
+ */
+static uint32_t find_listener(struct due_trigger *t, unsigned seconds)
+{
+    publish_readings(t, 4);
+    script_pass(seconds);
+    const struct virtual_host *reader = t->readings[t->inputs - 1].message.reader;
+    assert_non_null(reader);
+    return reader->i;
+}
+
+SCENARIO(nodes_that_alone_miss_the_broker_step_back_and_return)
+{
+    firing_begin(test_seed("firing"), 3, 0);
+    struct due_trigger *t = apply_trigger(&sensor);
+    const uint32_t first = find_listener(t, 2);
+    virtual_broker_cut(BIT(first));
+    const uint32_t second = find_listener(t, 15);
+    script_pass(600);
+    assert_int_equal(virtual_broker_moves, 1);
+    assert_true(triggers_has_stepped_back_from_broker(virtual_hosts[first].node));
+    virtual_broker_cut(BIT(first) | BIT(second));
+    assert_int_equal(find_listener(t, 15), 3 - first - second);
+    virtual_broker_cut(0);
+    script_pass(60);
+    assert_int_equal(find_listener(t, 2), first);
+    assert_false(triggers_has_stepped_back_from_broker(virtual_hosts[second].node));
+    assert_int_equal(firing_end().runs, 8);
+}
+
+SCENARIO(a_node_that_has_stepped_back_listens_when_only_it_reaches_the_broker)
+{
+    firing_begin(test_seed("firing"), 2, 0);
+    struct due_trigger *t = apply_trigger(&sensor);
+    const uint32_t first = find_listener(t, 2);
+    virtual_broker_cut(BIT(first));
+    assert_int_equal(find_listener(t, 15), 1 - first);
+    virtual_broker_cut(BIT(1 - first));
+    assert_int_equal(find_listener(t, 15), first);
+    assert_int_equal(firing_end().runs, 6);
+}
+
+SCENARIO(no_session_moves_while_the_broker_is_down_for_all_nodes)
+{
+    for (unsigned seconds = 1; seconds < 200; seconds += 1 + seconds / 2) {
+        firing_begin(test_seed("firing") + seconds, 3, 0);
+        struct due_trigger *t = apply_trigger(&sensor);
+        virtual_broker_cut(FIRING_ALL_HOSTS);
+        publish_readings(t, 4);
+        script_pass(seconds);
+        virtual_broker_cut(0);
+        (void)find_listener(t, 40);
+        assert_int_equal(virtual_broker_moves, 0);
+        assert_int_equal(firing_end().runs, 4);
+    }
+}
+
 SCENARIO(a_new_sensor_does_not_fire_for_the_reading_of_a_deleted_one)
 {
     for (unsigned restarts = 0; restarts < 2; restarts++) {

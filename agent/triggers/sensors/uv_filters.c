@@ -174,45 +174,55 @@ bool trigger_owns_topic_filter(const char *filter, const struct node *n, const u
            first == n->id32;
 }
 
+struct trigger_mqtt *trigger_connect_to_broker(struct triggers_sensors *s, uint64_t client_number,
+                                               struct trigger_mqtt_options opt)
+{
+    const struct settings_mqtt *m = &s->node->settings.mqtt;
+    char client_id[CLIENT_ID_CAP];
+    struct trigger_mqtt *mqtt = NULL;
+    struct err e = { 0 };
+
+    (void)snprintf(client_id, sizeof client_id, "%s-%016llx", m->session,
+                   (unsigned long long)client_number);
+    opt.loop = s->node->loop;
+    opt.url = m->url;
+    opt.client_id = client_id;
+    opt.username = m->username;
+    opt.password = s->password;
+    opt.ca_file = m->ca_file;
+    opt.cert_file = m->cert_file;
+    opt.key_file = m->key_file;
+    opt.outbound = &s->node->settings.outbound;
+    if (trigger_mqtt_start(&opt, &mqtt, &e) != 0) {
+        log_error("%s", err_text(&e));
+        return NULL;
+    }
+    loop_hold(&s->node->owner);
+    return mqtt;
+}
+
 /* Returns NULL on failure. */
 static struct filter *connect_to_session(struct triggers_sensors *s, const char *text,
                                          uint64_t client_number, enum session_stage stage)
 {
-    const struct settings_mqtt *m = &s->node->settings.mqtt;
-    char client_id[CLIENT_ID_CAP];
     struct filter *f = s->filters_len < SESSIONS_MAX ? mem_zalloc(sizeof *f) : NULL;
-    struct err e = { 0 };
 
     if (f == NULL) {
         log_limit_reached(s, "topic filter", text, s->filters_len);
         return NULL; /* tried again at the next tick */
     }
-    (void)snprintf(client_id, sizeof client_id, "%s-%016llx", m->session,
-                   (unsigned long long)client_number);
     (void)str_copy(f->text, sizeof f->text, str_of(text));
     f->s = s;
     f->client_number = client_number;
     f->stage = stage;
-    struct trigger_mqtt_options opt = { .loop = s->node->loop,
-                                        .url = m->url,
-                                        .client_id = client_id,
-                                        .is_clean = stage == SESSION_DELETING,
-                                        .username = m->username,
-                                        .password = s->password,
-                                        .ca_file = m->ca_file,
-                                        .cert_file = m->cert_file,
-                                        .key_file = m->key_file,
-                                        .outbound = &s->node->settings.outbound,
-                                        .on_message = s->on_message,
-                                        .on_state = on_broker_state_changed,
-                                        .arg = f };
-    int rc = trigger_mqtt_start(&opt, &f->mqtt, &e);
-    if (rc != 0) {
-        log_error("not subscribed to '%s': %s", text, err_text(&e));
-        mem_free(f);
-        return NULL;
+    const struct trigger_mqtt_options opt = { .is_clean = stage == SESSION_DELETING,
+                                              .on_message = s->on_message,
+                                              .on_state = on_broker_state_changed,
+                                              .arg = f };
+    f->mqtt = trigger_connect_to_broker(s, client_number, opt);
+    if (f->mqtt == NULL) {
+        return mem_free(f);
     }
-    loop_hold(&s->node->owner);
     list_init(&f->link);
     list_push_back(&s->filters, &f->link);
     s->filters_len++;
@@ -258,13 +268,19 @@ bool triggers_sensors_have_broker(const struct node *n)
     return heard;
 }
 
-size_t trigger_keep_members_with_broker(const struct node *n, uint32_t *ids, size_t len)
+size_t trigger_list_session_owners(const struct node *n, uint32_t ids[MEMBERS_MAX])
 {
+    /* A minority owns no filter: it may still reach the broker, and would take the sessions, and so
+     * the messages, from the majority. */
+    const size_t len =
+        fitness_is_in_minority(n) ? 0 : member_list_schedulable_ids(n, ids, MEMBERS_MAX);
     size_t kept = 0;
 
     for (size_t i = 0; i < len; i++) {
         const char *name = member_get_name(n, ids[i]);
-        if (name == NULL || !str_eqs(runs_get_member_fact(n, name, FACT_MQTT), "false")) {
+        const bool has_broker =
+            name == NULL || !str_eqs(runs_get_member_fact(n, name, FACT_MQTT), "false");
+        if (has_broker && !trigger_has_member_stepped_back(n, ids[i])) {
             ids[kept++] = ids[i];
         }
     }
@@ -352,12 +368,8 @@ bool trigger_update_subscriptions(struct triggers_sensors *s)
     if (fitness_get_own_state(s->node) == FITNESS_CATCHING_UP && !fitness_is_in_minority(s->node)) {
         return false;
     }
-    /* A minority owns no filter: it may still reach the broker, and would take the sessions, and so
-     * the messages, from the majority. */
-    const size_t candidates = fitness_is_in_minority(s->node)
-                                  ? 0
-                                  : member_list_schedulable_ids(s->node, ids, MEMBERS_MAX);
-    const size_t len = trigger_keep_members_with_broker(s->node, ids, candidates);
+    trigger_update_probe(s);
+    const size_t len = trigger_list_session_owners(s->node, ids);
     LIST_EACH (l, &s->filters) {
         LIST_ITEM(l, struct filter, link)->used = false;
     }
@@ -428,8 +440,7 @@ static void open_new_sessions(struct triggers_sensors *s, const struct trigger_s
 {
     struct node *n = s->node;
     uint32_t ids[MEMBERS_MAX];
-    const size_t len =
-        trigger_keep_members_with_broker(n, ids, member_list_schedulable_ids(n, ids, MEMBERS_MAX));
+    const size_t len = trigger_list_session_owners(n, ids);
 
     for (size_t i = 0; i < set->sensors_len; i++) {
         const char *session = set->sensors[i].session;
@@ -526,7 +537,7 @@ void triggers_write_sensor_metrics(struct node *n, struct buf *out)
     }
     const struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
     c = s->past;
-    c.connected = true;
+    c.connected = !s->probe.has_stepped_back;
     LIST_EACH (l, &s->filters) {
         struct trigger_mqtt_counters one = { .connected = true };
         const struct filter *f = LIST_ITEM(l, struct filter, link);
@@ -540,7 +551,7 @@ void triggers_write_sensor_metrics(struct node *n, struct buf *out)
     }
     (void)buf_addf(
         out,
-        "# HELP agent_mqtt_connected Is the broker reached for all topic filters of this node?\n"
+        "# HELP agent_mqtt_connected Does this node reach the broker for its topic filters?\n"
         "# TYPE agent_mqtt_connected gauge\nagent_mqtt_connected %d\n"
         "# HELP agent_mqtt_messages_total Messages of the broker. dropped: too long; "
         "refused: they came faster than they were looked at.\n"

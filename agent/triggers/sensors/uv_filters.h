@@ -5,10 +5,10 @@
  * Sensors with the same topic filter share a session, which has that filter as its name. An edited
  * sensor stays in its session (identity.c), whose subscriptions then differ from its name.
  *
- * A session is owned by one node, the first live member in rendezvous order of the session's name.
- * Its client id does not depend on the node. So after an owner dies, the next owner gets the
- * messages that the broker has kept, and if two nodes use a session for a moment, each message goes
- * to only one of them.
+ * A session is owned by one node, the first live member in rendezvous order of the session's name
+ * that has not stepped back (uv_step_back.h). Its client id does not depend on the node. So after
+ * an owner dies, the next owner gets the messages that the broker has kept, and if two nodes use a
+ * session for a moment, each message goes to only one of them.
  *
  * When a session of 0.6.0 gets another client id (uv_client_id.h), the former is ended:
  *
@@ -19,6 +19,7 @@
 
 #include "agent/triggers/sensors/uv_firings.h"
 #include "agent/triggers/sensors/uv_mqtt.h"
+#include "agent/triggers/sensors/uv_step_back.h"
 #include "agent/triggers/sensors/uv_streams.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/log.h"
@@ -39,6 +40,7 @@ struct triggers_sensors {
     struct trigger_mqtt_counters past; /* totals of the sessions that were closed */
     struct map mine;                   /* struct filter by text, except those that are leaving */
     struct map unparsable;             /* see uv_unparsable.c */
+    struct trigger_probe probe;
     struct log_limit limit;
     bool newly; /* this node has gained filters, and has to load their sensors' published states */
     uint64_t tick_ms;    /* of the last tick */
@@ -91,9 +93,13 @@ static inline void log_limit_reached(struct triggers_sensors *s, const char *wha
 
 /* Reads the broker's password file, and checks the TLS files and the URL. */
 int trigger_load_mqtt_settings(struct triggers_sensors *s, struct err *e);
-/* Removes the members without an MQTT broker from ids, because they could be given a topic filter
- * but would receive nothing. Returns the new length. */
-size_t trigger_keep_members_with_broker(const struct node *n, uint32_t *ids, size_t len);
+/* Completes opt from the settings, and begins to connect. The connection holds the node, which its
+ * on_closed must drop. Returns NULL on failure. */
+struct trigger_mqtt *trigger_connect_to_broker(struct triggers_sensors *s, uint64_t client_number,
+                                               struct trigger_mqtt_options opt);
+/* Lists the members that can own a session: those that have a broker, and have not stepped back
+ * from it. Returns their number. */
+size_t trigger_list_session_owners(const struct node *n, uint32_t ids[MEMBERS_MAX]);
 bool trigger_owns_topic_filter(const char *filter, const struct node *n, const uint32_t *ids,
                                size_t len);
 /* Call once a tick. Returns true if this node has given up a filter. */

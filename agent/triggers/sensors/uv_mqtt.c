@@ -17,7 +17,7 @@
 
 enum {
     URL_CAP = 1024,
-    KEEP_ALIVE_S = 30,
+    KEEP_ALIVE_S = 10, /* a silent broker is noticed after two of these */
     AGAIN_MIN_MS = 1000,
     AGAIN_MAX_MS = 30 * 1000,
     STEADY_MS = 10 * 1000, /* a connection that lasts this long counts as stable */

@@ -538,6 +538,7 @@ static void close_mqtt_sessions(void *own)
             trigger_close_mqtt_session(f);
         }
     }
+    trigger_close_probe(s);
     trigger_sensor_firings_store(&s->firings, true);
     LIST_EACH (l, &s->streams.all) {
         struct trigger_stream *x = LIST_ITEM(l, struct trigger_stream, link);
@@ -581,10 +582,8 @@ static bool is_over_mqtt_session_limit(const struct triggers_sensors *s, const c
     uint32_t ids[MEMBERS_MAX];
 
     return s->filters_len >= SESSIONS_MAX &&
-           trigger_owns_topic_filter(
-               filter, s->node, ids,
-               trigger_keep_members_with_broker(
-                   s->node, ids, member_list_schedulable_ids(s->node, ids, MEMBERS_MAX)));
+           trigger_owns_topic_filter(filter, s->node, ids,
+                                     trigger_list_session_owners(s->node, ids));
 }
 
 static void describe_sensor(const struct triggers_one *t, struct json_w *w)
