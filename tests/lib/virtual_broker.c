@@ -210,6 +210,10 @@ bool trigger_mqtt_is_subscribing(struct trigger_mqtt *m)
     return m->session->client != m;
 }
 
+void trigger_mqtt_write_seen(struct trigger_mqtt *m, struct buf *out)
+{
+}
+
 void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)
 {
     *ret = (struct trigger_mqtt_counters){ .received = m->received,

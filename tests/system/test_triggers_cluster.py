@@ -6,8 +6,10 @@ import hmac
 import os
 import pathlib
 import re
+import select
 import shutil
 import signal
+import socket
 import sqlite3
 import subprocess
 import tempfile
@@ -18,7 +20,7 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from conftest import free_port, wait_for, wait_until
+from conftest import wait_for, wait_until
 from faults import PAUSE, go_on, output
 from members import metric
 from test_cluster import Cluster, own_cluster  # noqa: F401 (a fixture)
@@ -343,22 +345,56 @@ def test_a_listener_that_wakes_repeats_no_message(listening, broker):  # noqa: F
     assert list_payloads(other, "x") == ["during", "later"]
 
 
+class BrokerRelay:
+    """Passes one connection on to the broker until the block ends, and refuses all others."""
+
+    def __init__(self, target):
+        self.target = target
+        self.drops_requests = self.is_ended = False
+        self.socket = socket.create_server(("127.0.0.1", 0))
+        self.port = self.socket.getsockname()[1]
+
+    def __enter__(self):
+        threading.Thread(target=self.relay, daemon=True).start()
+        return self
+
+    def __exit__(self, *exception):
+        self.is_ended = True
+
+    def relay(self):
+        with self.socket:
+            client = self.socket.accept()[0]
+        with client, socket.create_connection((self.target.address, self.target.port)) as server:
+            while not self.is_ended:
+                for side in select.select([client, server], [], [], 0.05)[0]:
+                    if not (data := side.recv(65536)):
+                        return
+                    if side is server:
+                        client.sendall(data)
+                    elif not self.drops_requests:
+                        server.sendall(data)
+
+
 def test_a_listener_that_alone_misses_the_broker_steps_back(listening, broker):  # noqa: F811
+    """The broker misses the listener's last acknowledgement, and resends that message."""
     listen(listening["alpha"], "x", "t/#")
-    connected = f"{broker.port} for 't/#'"
-    (listener,) = wait_for(lambda: [n for n in listening if connected in n.log()])
+    (listener,) = wait_for(lambda: [n for n in listening if f"{broker.port} for 't/#'" in n.log()])
     other = next(n for n in listening if n is not listener)
     listener.stop()
-    listener.settings["mqtt.url"] = f"mqtt://127.0.0.1:{free_port()}"
-    listener.start()
-    wait_for(lambda: "'t/#': it cannot be reached" in listener.log(), 30)
-    wait_for(lambda: "others listen in its place" in other.http("GET", "/v1/problems").body.decode(),
-             40)
-    broker.publish("t/1", "heard")
-    wait_for(lambda: list_payloads(other, "x") == ["heard"], 20)
+    with BrokerRelay(broker) as relay:
+        listener.settings["mqtt.url"] = f"mqtt://127.0.0.1:{relay.port}"
+        listener.start()
+        wait_for(lambda: f"{relay.port} for 't/#'" in listener.log(), 30)
+        relay.drops_requests = True
+        broker.publish("t/1", "before")
+        wait_for(lambda: list_payloads(other, "x") == ["before"], 20)
+    broker.publish("t/1", "later")
+    wait_for(lambda: "later" in list_payloads(other, "x"), 40)
+    assert list_payloads(other, "x") == ["before", "later"]
+    wait_for(lambda: b"others listen in its place" in other.http("GET", "/v1/problems").body)
     assert "\nagent_mqtt_connected 0\n" in listener.http("GET", "/metrics").body.decode()
+    wait_for(lambda: len(other.http("GET", "/v1/table?type=sensor").json()["rows"]) == 1)
     assert len(set(re.findall(rb"agent-[0-9a-f]{16}", broker.read_sessions()))) == 1
-    broker.start()
 
 
 def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa: F811

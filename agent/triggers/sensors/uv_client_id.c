@@ -14,16 +14,19 @@ static struct str format_row_key(const char *session, char dst[TEXT_CAP])
     return str_of(dst);
 }
 
-/* Returns the value of the session's row; empty if it has none. */
-static struct str read_row(const struct node *n, const char *session)
+/* Returns the value of a row; empty if there is none. */
+static struct str read_value(const struct node *n, struct str key)
 {
     struct table_row_view row;
+
+    return table_get(table_core(n->table), TABLE_SENSOR, STR(""), key, &row) ? row.value : STR("");
+}
+
+static struct str read_row(const struct node *n, const char *session)
+{
     char key[TEXT_CAP];
 
-    return table_get(table_core(n->table), TABLE_SENSOR, STR(""), format_row_key(session, key),
-                     &row)
-               ? row.value
-               : STR("");
+    return read_value(n, format_row_key(session, key));
 }
 
 static bool parse_number(struct str row, uint64_t *ret)
@@ -100,10 +103,39 @@ void trigger_store_session(struct node *n, const char *session, uint64_t number,
     }
 }
 
+static struct str format_seen_key(const char *session, char dst[TEXT_CAP])
+{
+    (void)snprintf(dst, TEXT_CAP, "seen-%016" PRIx64, rendezvous_key(str_of(session)));
+    return str_of(dst);
+}
+
+struct str trigger_get_seen_messages(const struct node *n, const char *session)
+{
+    char key[TEXT_CAP];
+
+    return read_value(n, format_seen_key(session, key));
+}
+
+void trigger_store_seen_messages(struct node *n, const char *session, struct str seen)
+{
+    char key[TEXT_CAP];
+
+    if (str_eq(seen, trigger_get_seen_messages(n, session))) {
+        return;
+    }
+    if (seen.n != 0) {
+        (void)table_write(n->table, TABLE_SENSOR, format_seen_key(session, key), seen, NULL, NULL,
+                          NULL);
+    } else {
+        (void)table_remove(n->table, TABLE_SENSOR, format_seen_key(session, key), NULL, NULL, NULL);
+    }
+}
+
 void trigger_forget_client_number(struct node *n, const char *session)
 {
     char key[TEXT_CAP];
 
+    trigger_store_seen_messages(n, session, STR(""));
     (void)table_remove(n->table, TABLE_SENSOR, format_row_key(session, key), NULL, NULL, NULL);
 }
 

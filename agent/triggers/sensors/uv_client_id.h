@@ -26,6 +26,10 @@ uint64_t trigger_choose_client_number(const struct node *n, const char *session,
  * has another number. */
 void trigger_store_session(struct node *n, const char *session, uint64_t number,
                            struct str filters);
+/* A session whose connection is lost has a second row, with the text of trigger_mqtt_write_seen().
+ * An empty text removes that row. */
+void trigger_store_seen_messages(struct node *n, const char *session, struct str seen);
+struct str trigger_get_seen_messages(const struct node *n, const char *session);
 void trigger_forget_client_number(struct node *n, const char *session);
 
 #endif

@@ -109,6 +109,15 @@ static void update_session_subscriptions(struct filter *f)
     mem_free(v);
 }
 
+/* The broker may have missed the last acknowledgements, and another node may connect next. */
+static void store_seen_messages(struct filter *f)
+{
+    AUTO_BUF struct buf seen = BUF_INIT(LINES_MAX);
+
+    trigger_mqtt_write_seen(f->mqtt, &seen);
+    trigger_store_seen_messages(f->s->node, f->text, buf_str(&seen));
+}
+
 static void on_broker_state_changed(void *arg, bool connected, const char *why)
 {
     struct filter *f = arg;
@@ -132,6 +141,9 @@ static void on_broker_state_changed(void *arg, bool connected, const char *why)
             former->stage = SESSION_UNSUBSCRIBED;
             former->connected_ticks = 0;
         }
+    }
+    if (!connected && f->why == NULL && f->was_connected && f->mqtt != NULL && !f->leaving) {
+        store_seen_messages(f);
     }
     f->why = connected ? NULL : why;
     if (connected) {
@@ -216,6 +228,7 @@ static struct filter *connect_to_session(struct triggers_sensors *s, const char 
     f->client_number = client_number;
     f->stage = stage;
     const struct trigger_mqtt_options opt = { .is_clean = stage == SESSION_DELETING,
+                                              .seen = trigger_get_seen_messages(s->node, text),
                                               .on_message = s->on_message,
                                               .on_state = on_broker_state_changed,
                                               .arg = f };
@@ -342,6 +355,9 @@ static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_
         /* Another cluster on the same session keeps ending the connection. */
         const bool may_move =
             update_session_counters(f) || (f->was_connected && !f->counted.connected);
+        if (f->counted.connected && f->why == NULL) {
+            trigger_store_seen_messages(s->node, g->text, STR(""));
+        }
         const uint64_t shared = rendezvous_key(str_of(g->text));
         const struct trigger_entry *job = LIST_ITEM(g->refs.next, struct trigger_ref, link)->entry;
         const uint64_t number =

@@ -31,12 +31,7 @@ enum {
     SUBACK_FAILURE = 0x80, /* MQTT 3.1.1, 3.9.3 */
     FORMER_MAX = 1024 * 1024,
     PACKETS_MAX = 256, /* packets remembered to detect resends; brokers usually have 20 in flight */
-};
-
-/* Identifies a received QoS 1 message: its packet id, and a hash of topic and payload. */
-struct packet {
-    int id;
-    uint64_t hash;
+    SEEN_MAX = 64,     /* of those, so many are passed to the session's next connection */
 };
 
 /* The TLS reason why a connect failed, for when the broker gave no reason itself. */
@@ -96,8 +91,8 @@ struct trigger_mqtt {
     int refusal;                 /* CONNACK's return code, or paho's */
     enum fault fault;            /* from the last try to connect */
     struct trigger_mqtt_counters counters;
-    struct packet packets[PACKETS_MAX]; /* ring buffer of the latest packets */
-    size_t packets_len;                 /* total number ever added to the ring */
+    uint32_t packets[PACKETS_MAX]; /* ring buffer of the latest QoS 1 messages' fingerprints */
+    size_t packets_len;            /* total number ever added to the ring */
 };
 
 /* ---- on paho's threads ---- */
@@ -126,14 +121,13 @@ static bool wait_for_queue_space(struct trigger_mqtt *m, size_t payload_n)
 static bool is_duplicate_message(struct trigger_mqtt *m, const MQTTAsync_message *msg,
                                  const char *topic, size_t topic_n, size_t payload_n)
 {
-    struct packet p = { .id = msg->msgid };
-
     if (msg->qos == 0) {
         return false;
     }
-    p.hash = map_hash(map_hash(0, 0, topic, topic_n), 0, msg->payload, payload_n);
+    const uint32_t p = (uint32_t)map_hash(map_hash(0, 0, topic, topic_n), (uint64_t)msg->msgid,
+                                          msg->payload, payload_n);
     for (size_t i = 0; msg->dup && i < m->packets_len && i < PACKETS_MAX; i++) {
-        if (m->packets[i].id == p.id && m->packets[i].hash == p.hash) {
+        if (m->packets[i] == p) {
             return true;
         }
     }
@@ -713,6 +707,11 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
     }
     m->opt = *opt;
     m->wait_limit_ms = WAIT_LIMIT_MS;
+    uint64_t seen = 0;
+    for (struct str rest = opt->seen, word;
+         str_split(&rest, ' ', &word) && str_u64(word, &seen) == 0;) {
+        m->packets[m->packets_len++ % PACKETS_MAX] = (uint32_t)seen;
+    }
     list_init(&m->queue);
     buf_init(&m->former, FORMER_MAX);
     (void)pthread_mutex_init(&m->lock, NULL);
@@ -817,6 +816,15 @@ bool trigger_mqtt_holds_messages(struct trigger_mqtt *m)
 {
     detect_stall(m);
     return m->stall_end_ms != 0;
+}
+
+void trigger_mqtt_write_seen(struct trigger_mqtt *m, struct buf *out)
+{
+    (void)pthread_mutex_lock(&m->lock);
+    for (size_t i = 0; i < m->packets_len && i < SEEN_MAX; i++) {
+        (void)buf_addf(out, "%u ", (unsigned)m->packets[(m->packets_len - 1 - i) % PACKETS_MAX]);
+    }
+    (void)pthread_mutex_unlock(&m->lock);
 }
 
 void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)

@@ -19,6 +19,7 @@
 #include <stdint.h>
 
 #include "agent/triggers/triggers.h"
+#include "common/buf.h"
 #include "common/err.h"
 #include "common/loop/loop.h"
 #include "common/outbound.h"
@@ -38,6 +39,7 @@ struct trigger_mqtt_options {
     const char *url; /* mqtt://HOST[:PORT], mqtts://HOST[:PORT] */
     const char *client_id;
     bool is_clean;        /* connecting deletes the session at the broker */
+    struct str seen;      /* from trigger_mqtt_write_seen() of the session's former connection */
     const char *username; /* "": none. Must outlive the connection, as must password */
     const char *password;
     /* outbound and the three file names must also outlive the connection. */
@@ -84,6 +86,9 @@ bool trigger_mqtt_is_subscribing(struct trigger_mqtt *m);
 /* True for up to 5 s after a stall, until it is known whether the messages that were read since
  * then are this connection's. A close would deliver them. */
 bool trigger_mqtt_holds_messages(struct trigger_mqtt *m);
+/* Appends fingerprints of the latest QoS 1 messages, as text of under 1 KiB. A broker that has
+ * missed their acknowledgements resends those messages, and a connection with `seen` drops them. */
+void trigger_mqtt_write_seen(struct trigger_mqtt *m, struct buf *out);
 void trigger_mqtt_get_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret);
 
 #endif
