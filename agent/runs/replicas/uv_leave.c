@@ -299,11 +299,25 @@ static enum awaited find_awaited_member(const struct node *n)
     return found;
 }
 
+/* Is all that is left waiting for disk space on other nodes? */
+static bool is_leave_awaiting_room(const struct node *n, const struct runs_leave_progress *left)
+{
+    const uint64_t refused = runs_count_without_room(n);
+    uint32_t successors[MEMBER_IDS_MAX];
+
+    if (runs_list_possible_successors(n, successors) == 0) {
+        return find_awaited_member(n) == AWAITS_ROOM;
+    }
+    if (refused < left->ended_runs) {
+        return false; /* some ended runs are still being copied */
+    }
+    return refused != 0 || (left->unfinished_runs != 0 && n->replicas->leave->without_room != 0);
+}
+
 void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *ret)
 {
     const struct runs_leave *l = n->replicas->leave;
     const uint64_t images = roster_get_missing_replicas(n, ROSTER_IMAGES);
-    uint32_t successors[MEMBER_IDS_MAX];
 
     *ret = (struct runs_leave_progress){ .leaving = l != NULL };
     if (l != NULL) {
@@ -311,12 +325,7 @@ void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *r
         ret->safe = l->safe;
         ret->unfinished_runs = count_unfinished_runs(n);
         ret->ended_runs = runs_get_last_under_replicated_count(n);
-        const uint64_t refused = runs_count_without_room(n);
-        ret->awaits_room =
-            runs_list_possible_successors(n, successors) == 0
-                ? find_awaited_member(n) == AWAITS_ROOM
-                : refused >= ret->ended_runs &&
-                      (refused != 0 || (ret->unfinished_runs != 0 && l->without_room != 0));
+        ret->awaits_room = is_leave_awaiting_room(n, ret);
         ret->replicas = l->elsewhere;
         ret->images = images != UINT64_MAX ? images : 0;
     }

@@ -226,16 +226,12 @@ static void poll_replica_acks(void *arg)
             continue;
         }
         const uint32_t slow = find_unconfirmed_target(m->node, x);
-        const bool lacks_room = slow != 0 && runs_replication_lacks_room(m->node, x->run.id, slow);
-        if (lacks_room) {
+        if (slow != 0 && runs_replication_lacks_room(m->node, x->run.id, slow)) {
             x->active = false;
+            runs_abandon_replica_move(m->node, &x->run);
         } else if (slow != 0 && is_late) {
             m->result.refused = slow;
             x->active = false;
-        }
-        if (!x->active && lacks_room) {
-            runs_abandon_replica_move(m->node, &x->run);
-        } else if (!x->active) {
             runs_end_replica_move(m->node, x->run.id);
         }
         waits = waits || (x->active && slow != 0);

@@ -261,9 +261,10 @@ static bool plan_own_run_repair(struct walk *w, const struct view *v, const stru
         const bool lacks_end = c != NULL && c->is_stranded &&
                                member_find_live_by_id(n, id) == NULL &&
                                !runs_replication_is_confirmed(n, p->id, id);
-        const bool counts = id != n->id32 && roster_is_valid_replica_node(n, id) && !lacks_end &&
-                            !runs_replication_lacks_room(n, p->id, id);
-        has_full_node = has_full_node || runs_replication_lacks_room(n, p->id, id);
+        const bool is_full = runs_replication_lacks_room(n, p->id, id);
+        const bool counts =
+            id != n->id32 && roster_is_valid_replica_node(n, id) && !lacks_end && !is_full;
+        has_full_node = has_full_node || is_full;
         have += counts ? 1 : 0;
         all_answer = all_answer && (!counts || member_find_live_by_id(n, id) != NULL);
         if (counts && !runs_id_list_contains(ids, len, id)) {
