@@ -1,4 +1,4 @@
-/* The variables that tell a run how many threads to use. OpenMP, OpenBLAS and Python count the
+/* The variables that tell a run how many threads to use. OpenMP, OpenBLAS, Python and R count the
  * machine's processors and not the run's share of them, and more threads than that share spend it
  * on waiting for each other. */
 #include <inttypes.h>
@@ -32,6 +32,9 @@ void spec_add_thread_variables(const struct spec_input *in, struct buf *out)
     }
     if (!is_set_by_user(in, "PYTHON_CPU_COUNT=")) {
         (void)buf_addf(out, "PYTHON_CPU_COUNT=%" PRIu64 "%c", threads, '\0');
+    }
+    if (!is_set_by_user(in, "MC_CORES=")) {
+        (void)buf_addf(out, "MC_CORES=%" PRIu64 "%c", threads, '\0');
     }
     if (is_set_by_user(in, "OMP_")) {
         return;

@@ -173,6 +173,13 @@ def test_a_node_that_joins_takes_only_its_share(image_tar):
         cancel_all(c["a"], "busy")
 
 
+@pytest.mark.parametrize("env,expected", [({}, b"1\n"), ({"MC_CORES": "7"}, b"7\n")])
+def test_r_is_told_its_threads(node_of, env, expected):
+    node = node_of(2)
+    put_job(node, "r", shell('echo "$MC_CORES"', cpus=1, env=env))
+    assert output(node, run_to_success(node, "r")["id"]) == expected
+
+
 def test_a_run_that_shares_its_node_is_told_its_share(node_of):
     node = node_of(2)
     put_job(node, "says", shell(SAY_THREADS))
