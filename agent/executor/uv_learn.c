@@ -350,6 +350,7 @@ void learn_size(struct node *n, struct run *run)
         known->own_memory_runs = round(known->memory.total);
     }
     ask.size_bytes = learn_size_bytes(run);
+    ask.has_no_retry = run->policy.retries_asked_max == 0;
     route_size_decide(any ? known : NULL, &ask, &size);
     /* Use no learned CPU need for a run without a job: earlier such runs of the image may have run
      * other commands. */

@@ -27,6 +27,7 @@ static struct route_size_ask ask_next(const struct node *n, struct str name)
     struct route_size_ask ask =
         learn_ask(n, known != NULL ? &known->limits : NULL, !job_name_ok(name));
 
+    ask.has_no_retry = known != NULL && known->policy.retries_asked_max == 0;
     job_free(known);
     return ask;
 }

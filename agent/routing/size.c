@@ -11,7 +11,6 @@ enum {
     RESERVE_RUNS_MIN = 20,
 };
 
-static const double margin = 0.15;
 static const double mib = 1024 * 1024;
 /* Runs needed to fit a line of memory over size, and runs needed to rely on that line. */
 static const double line_runs_min = 3.5;
@@ -83,14 +82,43 @@ static uint64_t quantile_bytes(const struct route_dense *d, double q)
     return route_memory_bucket_top(route_dense_quantile(d, q));
 }
 
-static void memory_learned(const struct route_totals *known, const struct route_size_ask *ask,
-                           uint64_t first_bytes, struct route_size *s)
+/* d: the histogram that the reservation comes from. The constants keep under 1 % of the runs above
+ * their reservation in each row of the benchmark's memory table. */
+static double choose_margin(const struct route_size_ask *ask, const struct route_dense *d,
+                            double runs)
+{
+    const double n = fmax(1, runs);
+
+    if (ask->has_no_retry || ask->fixed_bytes != 0) {
+        /* No attempt with more memory can follow. */
+        return 1.15 * (1 + 1 / n) - 1;
+    }
+    /* A bucket is 5 % wide, and a constant need at its edge has a variance of a quarter. */
+    const double spread = 0.05 * sqrt(fmax(0, variance_of(d) - 0.25));
+    return round(1000 * (0.85 + 8 * fmin(spread, 0.2)) / n) / 1000;
+}
+
+/* The ratios lack a job's first runs, for which there was no line yet. So the line is raised until
+ * it also covers p99_bytes, at the largest size. */
+static uint64_t predict_need_by_size(const struct route_totals *known, uint64_t size_bytes,
+                                     uint64_t p99_bytes)
+{
+    const double ratio = (double)quantile_bytes(&known->memory_ratio, 0.99) / ROUTE_RATIO_ONE;
+    const uint64_t top_bytes = line_at(&known->memory_line, known->largest_size_bytes);
+
+    return grown_by(line_at(&known->memory_line, size_bytes),
+                    fmax(ratio, (double)p99_bytes / (double)top_bytes));
+}
+
+/* Returns the need without its margin; 0: nothing is known. */
+static uint64_t memory_learned(const struct route_totals *known, const struct route_size_ask *ask,
+                               uint64_t first_bytes, struct route_size *s)
 {
     const struct route_dense *d = &known->memory;
     const struct route_dense *ratio = &known->memory_ratio;
 
     if (d->total <= 0) {
-        return;
+        return 0;
     }
     s->runs = d->total;
     s->p50_bytes = quantile_bytes(d, 0.50);
@@ -100,8 +128,7 @@ static void memory_learned(const struct route_totals *known, const struct route_
                  known->memory_line.n > 0 && variance_of(ratio) < variance_of(d) / 2 - 0.25;
     uint64_t need = s->p99_bytes;
     if (s->by_size) {
-        need = grown_by(line_at(&known->memory_line, ask->size_bytes),
-                        (double)quantile_bytes(ratio, 0.99) / ROUTE_RATIO_ONE);
+        need = predict_need_by_size(known, ask->size_bytes, s->p99_bytes);
     } else if (d->total < line_runs_trusted && known->largest_size_bytes != 0) {
         /* For an input larger than any before, scale the need in proportion to the size, up to a
          * bound. */
@@ -111,10 +138,12 @@ static void memory_learned(const struct route_totals *known, const struct route_
             route_exp(route_size_x(ask->size_bytes) - route_size_x(known->largest_size_bytes));
         need = grown_by(1, fmax((double)need, fmin(scaled, most)));
     }
-    s->learned_bytes = grown_by(need, (1 + margin) * (1 + 1 / fmax(1, d->total)));
+    s->margin = choose_margin(ask, s->by_size ? ratio : d, d->total);
+    s->learned_bytes = grown_by(need, 1 + s->margin);
     if (s->learned_bytes < ROUTE_MEMORY_FLOOR) {
         s->learned_bytes = ROUTE_MEMORY_FLOOR;
     }
+    return need;
 }
 
 static void cpu_learned(const struct route_totals *known, struct route_size *s)
@@ -131,18 +160,18 @@ void route_size_decide(const struct route_totals *known, const struct route_size
                        struct route_size *ret)
 {
     const uint64_t first = ask->first_bytes != 0 ? ask->first_bytes : ROUTE_MEMORY_FIRST;
-    struct route_size s = { .basis = ROUTE_SIZE_FIRST, .limit_bytes = first, .margin = margin };
+    struct route_size s = { .basis = ROUTE_SIZE_FIRST, .limit_bytes = first };
     uint64_t max = ask->node_max_bytes;
+    uint64_t need = 0;
 
     if (known != NULL) {
-        memory_learned(known, ask, first, &s);
+        need = memory_learned(known, ask, first, &s);
         cpu_learned(known, &s);
         s.needs_disk = known->files_killed;
     }
     /* Allow more memory than this node can give, up to the largest node's maximum, only if the need
-     * itself exceeds this node's maximum. `bare` is the need without its safety margin. */
-    const uint64_t bare = grown_by(s.learned_bytes, 1 / ((1 + margin) * (1 + 1 / fmax(1, s.runs))));
-    if (max != 0 && (s.by_size ? bare : s.p99_bytes) > max && ask->largest_bytes > max) {
+     * itself exceeds this node's maximum. */
+    if (max != 0 && (s.by_size ? need : s.p99_bytes) > max && ask->largest_bytes > max) {
         max = ask->largest_bytes;
     }
     if (ask->fixed_bytes != 0) {

@@ -2,9 +2,10 @@
  * size - how much memory and how many processors a run gets.
  *
  * Pure rules over what was measured (learn.h). The learned value is the *reservation*: the memory
- * that placement counts on. It is p99 * (1 + margin) * (1 + 1/n), where p99 comes from the job's
- * decayed histogram of memory needs over n runs. If the run's size explains most of their spread,
- * p99 comes from the needs relative to a fitted line a + b * size. Learning never lowers the
+ * that placement counts on. It is p99 * (1 + margin), where p99 comes from the job's decayed
+ * histogram of memory needs. If the run's size explains most of their spread, p99 comes from the
+ * needs relative to a fitted line a + b * size. The margin falls as 1/n over n runs: a run above
+ * its reservation is killed only on a full node, and is then tried again. Learning never lowers the
  * *limit*, because a program may size its heap by it. A limit that the user set always wins.
  */
 #ifndef AGENT_ROUTING_SIZE_H
@@ -31,6 +32,7 @@ struct route_size_ask {
     uint64_t first_bytes; /* the smallest limit, and a first run's reservation; 0: 512 MiB */
     uint64_t size_bytes;  /* the input's size as the caller stated it, or else the payload's size */
     bool one_off;         /* the run is a one-off, so earlier runs had other commands */
+    bool has_no_retry;    /* a run that is killed for memory is not tried again */
     uint64_t node_max_bytes; /* the most memory that a run can have on this node; 0: no bound */
     uint64_t largest_bytes;  /* the same on the largest node, used if the job needs more; 0: none */
 };

@@ -142,7 +142,7 @@ static void memory_row(const char *title, struct rsim_memory *m, double slack_go
 
     (void)printf("  %-48s%7.0f%7.0f%24.1f", title, slack, slack_goal,
                  1000 * (double)m->above / (double)m->runs);
-    verdict(meets(slack, slack_goal));
+    verdict(meets(slack, slack_goal) && m->above < m->runs / 100);
     rsim_memory_release(m);
 }
 
@@ -154,22 +154,22 @@ static void memory(const struct options *o)
                  "goal", "above it in 1,000 runs");
     rsim_memory_init(&m);
     rsim_memory_draw(&m, 200, 30, 20, 3);
-    memory_row("need follows the payload, 30 runs", &m, 36);
+    memory_row("need follows the payload, 30 runs", &m, 28);
     rsim_memory_init(&m);
     rsim_memory_draw(&m, 10, 1000, 20, 3);
-    memory_row("the same, 1,000 runs", &m, 25);
+    memory_row("the same, 1,000 runs", &m, 14);
     rsim_memory_init(&m);
     rsim_memory_draw(&m, 200, 30, 100, 0);
-    memory_row("constant need, 30 runs", &m, 52);
+    memory_row("constant need, 30 runs", &m, 46);
     rsim_memory_init(&m);
     if (o->data != NULL && bench_trace_workflows(o->data, &m)) {
-        memory_row("WfInstances, real runs", &m, 23);
+        memory_row("WfInstances, real runs", &m, 12);
         rsim_memory_init(&m);
     } else {
         (void)printf("  WfInstances: left out, DATA has no wfinstances/runs.csv\n");
     }
     if (o->data != NULL && bench_trace_azure(o->data, 1000, &m)) {
-        memory_row("Azure Functions 2019, 1,000 runs of each", &m, 40);
+        memory_row("Azure Functions 2019, 1,000 runs of each", &m, 21);
     } else {
         (void)printf("  Azure Functions 2019: left out, DATA has no azure2019/100/memory.csv\n");
     }

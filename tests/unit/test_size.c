@@ -40,10 +40,10 @@ TEST(the_reservation_follows_what_was_used)
     memory_runs(l, 1, 100 * MIB);
     s = size_of(l, 0, 0);
     assert_int_equal(s.basis, ROUTE_SIZE_LEARNED);
-    assert_true(s.reserve_bytes > 200ULL * MIB); /* one run: twice */
+    assert_in_range(s.reserve_bytes, 185ULL * MIB, 195ULL * MIB); /* one run is little evidence */
     memory_runs(l, 200, 100 * MIB);
     s = size_of(l, 0, 0);
-    assert_true(s.reserve_bytes > 110ULL * MIB && s.reserve_bytes < 126ULL * MIB);
+    assert_in_range(s.reserve_bytes, 100ULL * MIB, 106ULL * MIB);
     assert_int_equal(s.limit_bytes, 512ULL * MIB); /* a JVM sizes its heap by it */
     assert_int_equal(s.cores_milli, 1000);
     /* A user's limit wins; what was learned is shown, and counts for admission. */
@@ -132,9 +132,9 @@ TEST(in_the_first_runs_a_larger_payload_reserves_in_proportion)
 
     o.size_bytes = 2;
     learners_observe(tiny, "j", 1, &o);
-    assert_in_range(size_of(tiny, 0, 20).reserve_bytes, 80ULL * MIB, 100ULL * MIB); /* as for 2 */
+    assert_in_range(size_of(tiny, 0, 20).reserve_bytes, 70ULL * MIB, 85ULL * MIB); /* as for 2 */
     sized_run(large, 1, 10, 40);
-    assert_in_range(size_of(large, 0, 30 * MIB).reserve_bytes, 270ULL * MIB, 290ULL * MIB);
+    assert_in_range(size_of(large, 0, 30 * MIB).reserve_bytes, 220ULL * MIB, 235ULL * MIB);
     route_learn_free(tiny);
     route_learn_free(large);
 }
@@ -147,7 +147,7 @@ TEST(a_new_variant_begins_with_what_the_others_needed)
     for (uint32_t variant = 2; variant < 32; variant++) {
         sized_run(l, variant, 0, 100);
     }
-    assert_in_range(size_of(l, 0, 0).reserve_bytes, 110ULL * MIB, 130ULL * MIB);
+    assert_in_range(size_of(l, 0, 0).reserve_bytes, 104ULL * MIB, 115ULL * MIB);
     assert_int_equal(size_of(l, 1024ULL * MIB, 0).reserve_bytes, 1024ULL * MIB);
     memory_runs(l, 25, 30 * MIB);
     assert_in_range(size_of(l, 1024ULL * MIB, 0).reserve_bytes, 33ULL * MIB, 40ULL * MIB);
@@ -209,4 +209,36 @@ TEST(page_cache_is_not_need)
     /* Filled to the limit by page cache. */
     assert_int_equal(route_memory_need(1000, 200, 50, 1000), 250);
     assert_int_equal(route_memory_need(400, 200, 50, 1000), 300);
+}
+
+TEST(a_large_run_counts_whenever_it_came)
+{
+    for (uint64_t growth = 0; growth < 2; growth++) {
+        for (uint64_t large = 0; large < 10; large++) {
+            struct route_learn *l = learners_new("a", "c", 0);
+            for (uint64_t i = 0; i < 10; i++) {
+                sized_run(l, 1, 1 + growth * i, i == large ? 400 : 10 + growth * i);
+            }
+            assert_in_range(size_of(l, 0, (1 + growth * 9) * MIB).reserve_bytes, 400ULL * MIB,
+                            1000ULL * MIB);
+            route_learn_free(l);
+        }
+    }
+}
+
+TEST(the_margin_shrinks_unless_a_killed_run_gets_no_more_memory)
+{
+    for (uint64_t need = 20 * MIB; need < 2000ULL * MIB; need += need / 37) {
+        struct route_learn *l = learners_new("a", "c", 0);
+        struct route_totals t;
+        struct route_size once;
+        memory_runs(l, 10, need);
+        memory_runs(l, 10, need + need / 500);
+        assert_in_range(size_of(l, 0, 0).reserve_bytes, need, need + need / 10);
+        assert_true(size_of(l, 4096ULL * MIB, 0).learned_bytes > need + need / 5);
+        assert_true(route_learn_totals(l, STR("j"), 1, &t));
+        route_size_decide(&t, &(struct route_size_ask){ .has_no_retry = true }, &once);
+        assert_true(once.reserve_bytes > need + need / 5);
+        route_learn_free(l);
+    }
 }
