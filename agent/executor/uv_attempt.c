@@ -118,6 +118,12 @@ void attempt_release_reservation(struct attempt *a)
     }
 }
 
+bool attempt_is_uncharged(const struct attempt *a, enum run_reason reason)
+{
+    return reason == RUN_REASON_QUOTA || reason == RUN_REASON_NODE_LOST ||
+           (reason == RUN_REASON_IMAGE && a->may_get_image_later);
+}
+
 /* ---- deferred callbacks to this node's queue ---- */
 
 /* After a failover to this node: tells the local queue that the attempt is running or has ended. */
@@ -155,9 +161,7 @@ static void notify_queue(void *arg)
     const struct job_result result = {
         .reason = a->reason,
         .exit_code = -1,
-        /* These failures do not count against the run's retries: nothing has run, and the next
-         * attempt may fare better. */
-        .uncharged = a->reason == RUN_REASON_QUOTA || a->reason == RUN_REASON_NODE_LOST,
+        .uncharged = attempt_is_uncharged(a, a->reason),
         .detail = why,
     };
 
@@ -407,13 +411,13 @@ static void on_image(void *arg, int rc, const char *why)
 
     if (rc == 0) {
         verify_payload(a);
+    } else if (rc == -EAGAIN) {
+        attempt_not_started(a, RUN_REASON_NONE, why);
+    } else if (rc == -ENOSPC || rc == -EDQUOT) {
+        attempt_not_started(a, RUN_REASON_QUOTA, why);
     } else {
-        /* A full disk is this node's fault; any other error is the image's. */
-        attempt_not_started(a,
-                            rc == -EAGAIN                    ? RUN_REASON_NONE
-                            : rc == -ENOSPC || rc == -EDQUOT ? RUN_REASON_QUOTA
-                                                             : RUN_REASON_IMAGE,
-                            why);
+        a->may_get_image_later = rc == -EBUSY;
+        attempt_not_started(a, RUN_REASON_IMAGE, why);
     }
 }
 

@@ -81,6 +81,7 @@ struct attempt {
     /* Why the attempt did not start, for the deferred callback to the queue. NONE: queue it
      * again. */
     enum run_reason reason;
+    bool may_get_image_later; /* it lacks its image, but the next attempt may get that */
     /* It failed to start although capacity was free, so releasing its reservation must not wake the
      * queue. */
     bool slotless;
@@ -243,6 +244,9 @@ void attempt_prepare(struct attempt *a);
 void attempt_announced(void *arg, bool is_confirmed);
 /* Reports that the attempt did not start. With RUN_REASON_NONE it is tried again later. */
 void attempt_not_started(struct attempt *a, enum run_reason reason, const char *why);
+/* Is a failure to start for this reason free of charge, because the next attempt may fare better?
+ */
+bool attempt_is_uncharged(const struct attempt *a, enum run_reason reason);
 /* Like attempt_not_started(), when the launcher has refused the attempt with the error rc. */
 void attempt_refused(struct attempt *a, int rc, const char *why);
 void attempt_release_reservation(struct attempt *a);

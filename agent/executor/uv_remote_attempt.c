@@ -270,7 +270,7 @@ void remote_attempt_not_started(struct attempt *a, enum run_reason reason, const
 
     (void)snprintf(detail, sizeof detail, "%s", why);
     if (reason != RUN_REASON_NONE) {
-        end_as(a, reason, reason == RUN_REASON_QUOTA || reason == RUN_REASON_NODE_LOST, detail);
+        end_as(a, reason, attempt_is_uncharged(a, reason), detail);
     } else if (++a->tries < SLOT_TRIES) {
         attempt_move(a, ATTEMPT_WAITING);
         due_in(a, AGAIN_MS);

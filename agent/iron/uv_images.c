@@ -25,7 +25,8 @@ static void fetched(void *arg, int rc, const char *why)
     struct iron_wanted *x = arg;
 
     if (rc != 0) {
-        iron_say(x->call, rc == -EAGAIN ? 503 : 400, "image '%s': %s", x->run.image, why);
+        iron_say(x->call, rc == -EAGAIN || rc == -EBUSY ? 503 : 400, "image '%s': %s", x->run.image,
+                 why);
     } else {
         resolve(x);
     }

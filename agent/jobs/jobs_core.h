@@ -163,11 +163,11 @@ struct job_result {
     int signal;             /* 0: none */
     bool output_truncated;
     bool log_truncated;
-    /* The failure was not the run's fault. If `reason` is NODE_LOST, the run is retried without
-     * using up a retry. If it is QUOTA, the node's disk was full before the run began, and the run
-     * is retried as after a lost node. If it is OOM, see job_result_is_bystander(). If it is
-     * TIMEOUT, too many of the job's runs were started, and the run is retried with its processors
-     * unknown. */
+    /* The failure was not the run's fault. If `reason` is NODE_LOST, or IMAGE (the node could
+     * not get the image for now), the run is retried without using up a retry. If it is QUOTA, the
+     * node's disk was full before the run began, and the run is retried as after a lost node. If it
+     * is OOM, see job_result_is_bystander(). If it is TIMEOUT, too many of the job's runs were
+     * started, and the run is retried with its processors unknown. */
     bool uncharged;
     /* With NODE_LOST: the executor is gone or its machine has restarted, so a started_us of 0 does
      * not prove that the program has not begun. */
@@ -280,6 +280,7 @@ struct job_effect {
     uint64_t rank; /* orders runs by priority, then by age; the lowest rank goes first */
     bool yields;   /* the job finds no capacity, so other jobs of its quota should go first */
     bool accept;
+    bool awaits_image; /* for JOB_FX_STORE: `former` could not get its image for now */
     uint64_t seq;
     uint64_t token;
     int status;
@@ -372,6 +373,9 @@ enum run_waits job_core_waits_for(const struct job_core *c, struct ulid id);
 bool job_core_run(const struct job_core *c, struct ulid id, struct run *ret);
 /* Is the run being placed, placed, preparing or running? */
 bool job_core_is_active(const struct job_core *c, struct ulid id);
+uint32_t job_hash_image(const struct digest *d);
+/* Does a run that has not started have an image with the same hash as d? Visits every run. */
+bool job_core_needs_image(const struct job_core *c, const struct digest *d);
 bool job_core_draining(const struct job_core *c);
 /* Returns the time since this attempt first found no capacity; 0 if that has not happened. */
 uint64_t job_core_missed_ms(const struct job_core *c, struct ulid id, uint64_t now_ms);

@@ -48,6 +48,7 @@ void runs_report_long_preparations(struct node *n, const struct problem_sink *si
 
     l->node = n;
     l->sink = sink;
+    runs_report_image_waits(n, sink, &l->run);
     for (const void *pos = NULL; executor_each_attempt(n, &pos, &here);) {
         if (!here.running) {
             report_run(l, here.run->id);

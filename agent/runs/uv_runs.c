@@ -295,6 +295,7 @@ static int start_runs_subsystem(struct node *n, struct err *e)
     runs_init_placements(n);
     runs_requests_init(n);
     runs_firings_init(n);
+    runs_image_waits_init(n, k0, k1);
     int rc = runs_init_replicas(n);
     runs_claims_init(n);
     runs_lease_init(n);
@@ -336,6 +337,7 @@ static void tick_runs_subsystem(struct node *n)
     runs_limits_tick(n);
     runs_lease_tick(n);
     runs_quota_tick(n);
+    runs_image_waits_tick(n);
     runs_record_volume_homes(n);
     if (n->runs->drained) {
         runs_schedule_capacity_check(n);

@@ -70,9 +70,10 @@ struct runs {
         struct list end_waits;
         uint64_t check_ms; /* when the peers are next asked about their attempts */
     } remotes;
-    struct runs_decisions *decisions; /* uv_explain.c */
-    struct runs_retention *retention; /* uv_retain.c */
-    struct {                          /* uv_replaced.c */
+    struct runs_image_waits *image_waits; /* uv_image_waits.c */
+    struct runs_decisions *decisions;     /* uv_explain.c */
+    struct runs_retention *retention;     /* uv_retain.c */
+    struct {                              /* uv_replaced.c */
         struct list list;
         size_t len;
     } replaced;
@@ -339,6 +340,18 @@ void runs_claims_on_member_joined(struct node *n);
 /* Has every claimed key that this node knows reached its arbiters, the nodes that the current
  * roster names to record that key? */
 bool runs_are_claims_replicated(struct node *n);
+
+/* -- uv_image_waits.c -- */
+void runs_image_waits_init(struct node *n, uint64_t k0, uint64_t k1);
+void runs_image_waits_tick(struct node *n);
+/* Records an attempt that could not get its image, and is retried for free. */
+void runs_note_image_failure(struct node *n, const struct run *attempt);
+void runs_end_image_wait(struct node *n, const struct run *run); /* the run has got its image */
+/* Must the run wait before it is placed? If so, it becomes the run that the problem names. */
+bool runs_hold_for_image(struct node *n, const struct run *run);
+/* Returns true, with a sentence, if the run is being held back. */
+bool runs_explain_image_wait(const struct node *n, const struct run *run, struct buf *out);
+void runs_report_image_waits(struct node *n, const struct problem_sink *sink, struct run *scratch);
 
 /* -- uv_waits.c -- */
 /* Returns what a queued run waits for. If that is a limit, dst gets a sentence; otherwise "". */

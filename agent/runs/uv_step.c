@@ -157,6 +157,11 @@ static void store_run(struct node *n, const struct job_effect *fx)
         runs_store_and_replicate_new_run(n, fx);
         return;
     }
+    if (fx->awaits_image) {
+        runs_note_image_failure(n, fx->former);
+    } else if (fx->run->started_us != 0) {
+        runs_end_image_wait(n, fx->run);
+    }
     if (!is_final) {
         runs_replicate_changed_record(n, fx->run);
     }

@@ -250,8 +250,7 @@ static bool should_repeat_after_pull(const struct request *r, int status)
     if (r->run.trigger == RUN_TRIGGER_HOOK || r->run.trigger == RUN_TRIGGER_EVENT) {
         return true;
     }
-    return status != -EACCES && status != -EINVAL && status != -ENOTSUP && status != -EBADMSG &&
-           status != -EFBIG && status != -E2BIG;
+    return !supply_is_error_permanent(status);
 }
 
 /* status and e are those of an image_resolve_fn, or of an image_fetch_fn if there was a pull. */

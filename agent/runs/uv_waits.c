@@ -120,6 +120,8 @@ static bool explain_node_wait(const struct node *n, const struct run *run, struc
     } else if (supply_awaits_missing_node(n, run)) {
         (void)buf_adds(out, "waits for its image, which no live node has: start the missing nodes, "
                             "or push the image again");
+    } else {
+        return runs_explain_image_wait(n, run, out);
     }
     return out->len != 0;
 }

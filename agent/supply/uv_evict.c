@@ -8,6 +8,8 @@
  *   a 32nd of the disk,
  *   an eighth of the disk, and the image has not been used for ten minutes, or
  *   what an arriving layer needs, and the image has not been used since that layer began to arrive.
+ *
+ * Images that this node's waiting runs need go last, and never by the second rule.
  */
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
@@ -28,11 +30,17 @@ struct supply_evict {
     uint64_t shortages;               /* image_store_stats.shortages_total at the last tick */
     uint64_t wanted_bytes, wanted_ms; /* the most that arriving layers need; when one last came */
     uint64_t next_ms;                 /* UINT64_MAX while the store deletes an image */
+    supply_awaited_fn *is_awaited;
 };
 
 struct supply_evict *supply_evict_new(struct node *n)
 {
     return base_alloc(&n->scope, sizeof(struct supply_evict), NULL);
+}
+
+void supply_set_awaited_fn(struct node *n, supply_awaited_fn *fn)
+{
+    n->supply->evict->is_awaited = fn;
 }
 
 static struct disk_budget read_budget(const struct node *n)
@@ -59,8 +67,10 @@ static struct supply_image *find_cached(const struct node *n, const struct suppl
     return NULL;
 }
 
-/* Returns the least recently used spare image, if that was last used before before_ms. */
-static struct supply_spare *find_least_used(const struct node *n, uint64_t before_ms)
+/* Returns the least recently used of the spare images that waiting runs need (`is_awaited`) or do
+ * not need, if that image was last used before before_ms. */
+static struct supply_spare *find_least_used(const struct node *n, uint64_t before_ms,
+                                            bool is_awaited)
 {
     const struct supply *x = n->supply;
     struct supply_spare *least = NULL;
@@ -72,7 +82,7 @@ static struct supply_spare *find_least_used(const struct node *n, uint64_t befor
         } else if (img != NULL && img->used_ms > s->used_ms) {
             s->used_ms = img->used_ms;
         }
-        if (s->used_ms < before_ms) {
+        if (s->used_ms < before_ms && x->evict->is_awaited(n, &s->ref.digest) == is_awaited) {
             least = s;
             before_ms = s->used_ms;
         }
@@ -157,7 +167,14 @@ void supply_evict_tick(struct node *n)
     }
     x->next_ms = now_ms + PAUSE_MS;
     const uint64_t idle_ms = compute_idle_ms(n);
-    struct supply_spare *s = idle_ms < now_ms ? find_least_used(n, now_ms - idle_ms) : NULL;
+    if (idle_ms >= now_ms) {
+        return;
+    }
+    struct supply_spare *s = find_least_used(n, now_ms - idle_ms, false);
+    /* An image that was used a moment ago can go soon, and so still comes before an awaited one. */
+    if (s == NULL && idle_ms != OLD_MS && find_least_used(n, now_ms, false) == NULL) {
+        s = find_least_used(n, now_ms - idle_ms, true);
+    }
     if (s != NULL) {
         evict_image(n, s);
     }

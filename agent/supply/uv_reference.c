@@ -291,14 +291,36 @@ static int use(struct supply_reference *w, struct supply_image *img)
 
 static void resolve(struct supply_reference *w);
 
+/* Reports a failed lookup or fetch. */
+static void say_failure(struct supply_reference *w, int rc, const char *why)
+{
+    say(w, supply_is_error_permanent(rc) ? rc : -EBUSY, why);
+}
+
+/* Was the image's upstream left out, because a member still reports the image? */
+static bool was_upstream_skipped(const struct supply_reference *w)
+{
+    struct image_ref ref;
+    struct digest theirs;
+
+    if (image_ref_parse(str_of(w->name), &ref, NULL) != 0) {
+        return false;
+    }
+    ref.digest = w->digest;
+    return supply_has_upstream(w->node, ref.repository) &&
+           supply_in_cluster(w->node, &ref, &theirs);
+}
+
 /* The members did not provide the image. Turns to the upstream if that was deferred, or fails. */
 static void pull_or_fail(struct supply_reference *w, int rc, const char *why)
 {
     if (w->is_pull_deferred) {
         w->is_pull_deferred = false;
         resolve(w);
+    } else if (rc == -ENOENT && was_upstream_skipped(w)) {
+        say(w, -EBUSY, why); /* the member has just evicted the image, and will say so */
     } else {
-        say(w, rc, why);
+        say_failure(w, rc, why);
     }
 }
 
@@ -307,7 +329,7 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     struct supply_reference *w = arg;
 
     if (rc != 0) {
-        pull_or_fail(w, rc == -EAGAIN ? -EIO : rc, why);
+        pull_or_fail(w, rc, why);
         return;
     }
     struct image_ref ref;
@@ -340,21 +362,22 @@ static void fetch(struct supply_reference *w, const struct err *missing)
 static void on_resolved(void *arg, int status, struct image_resolved *image, const struct err *e)
 {
     struct supply_reference *w = arg;
-    struct supply_image *img = NULL;
 
     if (status == -ENOENT && !w->fetched) {
         fetch(w, e);
         return;
     }
-    if (status == 0 && image->layers_len != 0) {
-        img = supply_find(w->node, &image->digest);
-    }
-    if (status != 0 || image->layers_len == 0) {
+    if (status != 0) {
         image_resolved_free(image);
-        say(w, status == 0 || status == -EAGAIN ? -ENOEXEC : status,
-            status == 0 ? "the image has no layers" : err_text(e));
+        say_failure(w, status, err_text(e));
         return;
     }
+    if (image->layers_len == 0) {
+        image_resolved_free(image);
+        say(w, -ENOEXEC, "the image has no layers");
+        return;
+    }
+    struct supply_image *img = supply_find(w->node, &image->digest);
     if (img != NULL) {
         image_resolved_free(image);
     } else {

@@ -24,8 +24,9 @@ extern const struct node_part supply_part;
 
 struct supply_reference;
 /* Reports the result of supply_reference_new(), never from inside that call. rc 0: the image is
- * ready to start. -EAGAIN: too busy, try again. -ENOSPC, -EDQUOT: this node's disk is full. Any
- * other error is the image's fault, and `why` describes it. */
+ * ready to start. -EAGAIN: too busy, try again. -EBUSY: the image's source fails for now. -ENOSPC,
+ * -EDQUOT: this node's disk is full. Any other error is the image's fault, and `why` describes it.
+ */
 typedef void supply_reference_fn(void *arg, int rc, const char *why);
 /* Takes a reference to the run's image, and fetches and unpacks the image as needed. For a fetch,
  * the member `first` ("": none) is tried first if it has the image. If *ret_ready is set, the image
@@ -71,6 +72,8 @@ int supply_lookup(struct node *n, struct scope *scope, const struct image_ref *r
  * the scope ends. */
 int supply_resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
                    image_resolve_fn *fn, void *arg);
+/* Would a lookup or fetch that has failed with rc fail again, until a person mends the cause? */
+bool supply_is_error_permanent(int rc);
 /* Like image_store_known(), but returns true with *ret set on success, and false also when the
  * cluster's tag names another image. */
 bool supply_known(struct node *n, const struct image_ref *ref, struct digest *ret);
@@ -188,6 +191,10 @@ void supply_keep_first(struct node *n, const struct job *job);
 /* Marks the image of a waiting run as used, and fetches it if it is not here, because no other node
  * knows that the run needs it. */
 void supply_keep_for(struct node *n, const struct run *run);
+
+/* Sets the function that says whether waiting runs need an image. Such images are evicted last. */
+typedef bool supply_awaited_fn(const struct node *n, const struct digest *d);
+void supply_set_awaited_fn(struct node *n, supply_awaited_fn *fn);
 
 /* Returns a number that changes whenever the set of images that this node publishes changes. */
 uint64_t supply_stamp(const struct node *n);

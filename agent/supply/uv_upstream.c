@@ -308,6 +308,12 @@ int supply_resolve(struct node *n, struct scope *scope, const struct image_ref *
     return resolve(n, scope, ref, true, fn, arg);
 }
 
+bool supply_is_error_permanent(int rc)
+{
+    return rc == -ENOENT || rc == -EACCES || rc == -EINVAL || rc == -ENOTSUP || rc == -EBADMSG ||
+           rc == -EFBIG || rc == -E2BIG || rc == -ERANGE;
+}
+
 bool supply_known(struct node *n, const struct image_ref *ref, struct digest *ret)
 {
     struct image_resolved here = { .tagged_us = 0 };

@@ -168,12 +168,17 @@ static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, 
         delay = FREE_DELAY_MS; /* avoids a busy loop with a node that fails every attempt */
     }
     r->retry_at_us = delay != 0 ? c->now_us + (int64_t)(delay * 1000) : 0;
-    e->queue_deadline_ms = r->policy.queue_timeout_ms != 0
-                               ? c->now_ms + delay + r->policy.queue_timeout_ms
-                               : UINT64_MAX;
+    /* A run that could not get its image continues the same wait, with the same deadline. */
+    const bool awaits_image = is_free && former->reason == RUN_REASON_IMAGE;
+    if (!awaits_image) {
+        e->queue_deadline_ms = r->policy.queue_timeout_ms != 0
+                                   ? c->now_ms + delay + r->policy.queue_timeout_ms
+                                   : UINT64_MAX;
+    }
     job_core_pack(e, r);
     struct job_effect *fx = job_core_fx(c, JOB_FX_STORE, e, r);
     fx->former = former;
+    fx->awaits_image = awaits_image;
     changed(c, e, r);
     e->passed = 0;
     e->missed_ms = 0;
@@ -588,7 +593,9 @@ static void on_no_room(struct job_core *c, const struct job_event *ev)
     back_to_queue(c, e, job_core_unpack(c, e));
     if (is_phase(e, JOB_PH_WAITING) && ev->paused) {
         job_core_delay(c, e, JOB_NO_ROOM_MS);
-        e->waits_for = ev->waits_for == RUN_WAITS_OVERLAP ? RUN_WAITS_OVERLAP : RUN_WAITS_PAUSE;
+        if (ev->waits_for == RUN_WAITS_OVERLAP || ev->waits_for == RUN_WAITS_NODE) {
+            e->waits_for = (uint8_t)ev->waits_for;
+        }
     } else if (is_phase(e, JOB_PH_WAITING) && !ev->lapsed) {
         e->waits_for = ev->waits_for == RUN_WAITS_NODE ? RUN_WAITS_NODE : RUN_WAITS_ROOM;
         e->queue->awaits_own = ev->awaits_own;

@@ -89,8 +89,12 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
             return JOB_AGAIN_FREE;
         }
         break;
-    case RUN_REASON_SIGNAL:
     case RUN_REASON_IMAGE:
+        if (res->uncharged) {
+            return JOB_AGAIN_FREE; /* the program never began, so also with "max": 0 */
+        }
+        break;
+    case RUN_REASON_SIGNAL:
     case RUN_REASON_SANDBOX:
         break;
     case RUN_REASON_NODE_LOST:

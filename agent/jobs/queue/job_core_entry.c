@@ -311,6 +311,7 @@ int job_core_enter(struct job_core *c, const struct run *r, struct job_entry **r
     }
     e->queue = q;
     e->key = job_core_key(c, r);
+    e->image = job_hash_image(&r->image_digest);
     e->wait.key = job_core_rank(r);
     e->wait.tie = e->timer.tie = c->next_tie++;
     list_init(&e->link);

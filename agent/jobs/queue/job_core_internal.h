@@ -128,18 +128,20 @@ struct job_entry {
     uint64_t answer_seq;
     uint64_t tokens[JOB_ASKERS_MAX];
     uint32_t attempt;
+    uint32_t image; /* job_hash_image() */
     /* How often the run found no capacity on this node. At exactly JOB_PASSED_MAX it goes before
      * other jobs' runs; the count returns to that value after every JOB_PASSED_MAX further
      * failures. */
     uint16_t passed;
     uint8_t phase; /* enum job_phase */
     uint8_t priority;
-    uint8_t askers;     /* used elements of `tokens` */
-    bool cancel_stored; /* the cancel request is durable */
-    bool stop_sent; /* STOP was sent, because of a drain or because the run overran its timeout */
-    bool overtime;
-    bool elsewhere;   /* LAUNCHING or RUNNING on another node */
-    bool other_class; /* a node with a different kind of processor could take the attempt */
+    uint8_t askers;         /* used elements of `tokens` */
+    bool cancel_stored : 1; /* the cancel request is durable */
+    bool stop_sent : 1; /* STOP was sent, because of a drain or because the run overran its timeout
+                         */
+    bool overtime : 1;
+    bool elsewhere : 1;   /* LAUNCHING or RUNNING on another node */
+    bool other_class : 1; /* a node with a different kind of processor could take the attempt */
     /* The entry waits in job_key.beside, behind runs with the same profile_key value, and is in no
      * heap of its queue. */
     bool beside_key : 1;

@@ -364,7 +364,8 @@ enum run_waits job_core_waits_for(const struct job_core *c, struct ulid id)
         return RUN_WAITS_PAUSE;
     }
     if (e->phase == JOB_PH_DELAYED) {
-        const bool is_held = e->waits_for == RUN_WAITS_PAUSE || e->waits_for == RUN_WAITS_OVERLAP;
+        const bool is_held = e->waits_for == RUN_WAITS_PAUSE || e->waits_for == RUN_WAITS_OVERLAP ||
+                             e->waits_for == RUN_WAITS_NODE;
         return is_held ? (enum run_waits)e->waits_for : RUN_WAITS_DELAY;
     }
     if (e->phase == JOB_PH_PLACING || e->permit == JOB_ASKED) {

@@ -145,6 +145,24 @@ bool job_core_run(const struct job_core *c, struct ulid id, struct run *ret)
     return true;
 }
 
+uint32_t job_hash_image(const struct digest *d)
+{
+    return (uint32_t)map_hash(0, 0, d->b, digest_len(d->algo));
+}
+
+bool job_core_needs_image(const struct job_core *c, const struct digest *d)
+{
+    const uint32_t image = job_hash_image(d);
+    const struct job_entry *e;
+
+    for (size_t i = 0; (e = map_next(&c->entries, &i)) != NULL;) {
+        if (e->image == image && e->phase < JOB_PH_RUNNING) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool job_core_draining(const struct job_core *c)
 {
     return c->draining;

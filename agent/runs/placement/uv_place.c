@@ -355,6 +355,8 @@ static void try_placement(void *arg)
         requeue_run(p, (struct job_event){ .paused = true });
     } else if (n->runs->above->must_await_turn(n, &p->run)) {
         requeue_run(p, (struct job_event){ .paused = true, .waits_for = RUN_WAITS_OVERLAP });
+    } else if (runs_hold_for_image(n, &p->run)) {
+        requeue_run(p, (struct job_event){ .paused = true, .waits_for = RUN_WAITS_NODE });
     } else if (supply_awaits_missing_node(n, &p->run)) {
         abandon_placement(p, JOB_EV_NO_ROOM, "");
     } else {
