@@ -189,7 +189,7 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
     char size[24];
 
     if (!has_failed || needs == NULL || fullest.mount >= needs->mounts_len ||
-        fullest.percent < (is_logged ? SUSPECT_PERCENT : EXECUTOR_CACHE_FULL_PERCENT)) {
+        fullest.percent < (is_logged ? SUSPECT_PERCENT : SANDBOX_CACHE_FULL_PERCENT)) {
         return false;
     }
     const struct needs_mount *cache = &needs->mounts[fullest.mount];

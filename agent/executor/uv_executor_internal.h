@@ -332,7 +332,6 @@ void attempt_adopt_data(struct attempt *a);
  * reserve the devices and the disk. */
 void executor_devices_read(const struct node *n, struct ulid id, uint32_t attempt, struct buf *out);
 void attempt_hold_data(struct attempt *a, struct str devices);
-enum { EXECUTOR_CACHE_FULL_PERCENT = 99 };
 /* If a full cache has made the attempt fail, names the cache in the result and removes it, so that
  * the next run gets an empty one. Returns true then, and r->detail points into `detail`. */
 bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill fullest,

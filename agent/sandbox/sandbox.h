@@ -271,6 +271,7 @@ struct sandbox_cache_fill {
     uint8_t mount;   /* the cache's index in the spec's mounts */
     uint8_t percent; /* of its bytes or its files, whichever is higher; 0 also without a cache */
 };
+enum { SANDBOX_CACHE_FULL_PERCENT = 99 };
 
 /* How near a live sandbox is to the limits of its file systems. */
 enum { SANDBOX_FILL_DISK, SANDBOX_FILL_FILES, SANDBOX_FILL_SHM, SANDBOX_FILLS };

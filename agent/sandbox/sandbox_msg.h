@@ -34,7 +34,7 @@ enum sandbox_msg_type {
     SANDBOX_MSG_WEIGHT = 15,          /* run, attempt, number: its processor weight */
     SANDBOX_MSG_SET_LEASE = 16,       /* run, attempt, number: a lease */
     SANDBOX_MSG_RENEW_LEASES = 17,    /* number: a lease */
-    SANDBOX_MSG_ASK_FULLNESS = 20,    /* run, attempt, number: 1 if its files are on disk */
+    SANDBOX_MSG_ASK_FULLNESS = 20,    /* run, attempt, number: on_disk, since_mono_us */
     SANDBOX_MSG_HELLO = 32,           /* number: SANDBOX_H_… */
     SANDBOX_MSG_STARTED = 33,         /* run, attempt, number, base; fds: telemetry */
     SANDBOX_MSG_ENDED = 34,           /* run, attempt, value: adopted, record, number, base, end */

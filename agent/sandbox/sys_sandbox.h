@@ -415,6 +415,14 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
 /* Updates r's disk peaks from the current usage of the sandbox's root file system. With `hits`,
  * also sets the enum sandbox_hit bits of file systems that are full. Runs inside the sandbox. */
 void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *r, bool hits);
+/* For a worker's init. After sandbox_hits_watch_log(), each write to the log raises SIGIO if the
+ * worker has a cache. sandbox_hits_note_full_cache() then updates r's fullest cache, and records
+ * in the file `exit` when a cache was last full. */
+void sandbox_hits_watch_log(const struct sandbox_job *job);
+void sandbox_hits_note_full_cache(const struct sandbox_job *job, struct sandbox_result *r);
+/* For the launcher: sets *fullest if init has recorded a full cache since since_mono_us. */
+void sandbox_hits_recall_full_cache(int run_dir, uint64_t since_mono_us,
+                                    struct sandbox_cache_fill *fullest);
 /* What the processes do that have outlived the job's own. A reader is a process whose stdin is a
  * pipe. Here it counts only if that pipe is closed, and no server has it too. */
 struct sandbox_work {

@@ -137,9 +137,10 @@ int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, ui
 /* Changes sandbox_limits.cpu_weight of a live sandbox. There is no response. */
 int sandbox_client_set_weight(struct sandbox_client *c, struct ulid run, uint32_t attempt,
                               uint64_t weight);
-/* Of a worker: one `fullness`. on_disk: as in its limits. */
+/* Of a worker: one `fullness`. on_disk: as in its limits. A cache also counts as full if init has
+ * found it full since since_mono_us. */
 int sandbox_client_ask_fullness(struct sandbox_client *c, struct ulid run, uint32_t attempt,
-                                bool on_disk);
+                                bool on_disk, uint64_t since_mono_us);
 /* Single addresses (n of 1 to SANDBOX_MSG_NETS) that a live run may reach too: one egress_set. */
 int sandbox_client_egress(struct sandbox_client *c, struct ulid run, uint32_t attempt,
                           const struct egress_net *nets, size_t n);

@@ -595,7 +595,7 @@ int sandbox_client_set_weight(struct sandbox_client *c, struct ulid run, uint32_
 
 /* Virtual sandboxes have no file systems. */
 int sandbox_client_ask_fullness(struct sandbox_client *c, struct ulid run, uint32_t attempt,
-                                bool on_disk)
+                                bool on_disk, uint64_t since_mono_us)
 {
     return -ENOTSUP;
 }

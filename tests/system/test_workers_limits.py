@@ -42,9 +42,10 @@ def test_what_a_worker_holds_since_its_first_run_is_no_reason(job):
 @pytest.mark.parametrize("kind, orders", [
     ("python", {"fill": 20}), ("http", {"fill": 20}), ("python", {"files": 20000}),
     ("python", {"fill": 10, "throw": "No space left on device"}),
+    ("python", {"fill": 20, "tidy": "throw"}), ("http", {"fill": 20, "tidy": "throw"}),
     ("python", {"files": 20000, "exit_when_full": True}),
     ("python", {"fill": 20, "exit_when_full": True})],
-    ids=["bytes", "http", "files", "tidy", "exit-files", "exit-bytes"])
+    ids=["bytes", "http", "files", "tidy", "removed", "http-removed", "exit-files", "exit-bytes"])
 def test_a_full_cache_is_named_and_emptied(job, kind, orders):
     j = job(kind, memory="512MiB", mounts=[{"cache": name, "at": at, "size": "16MiB"}
                                            for name, at in (("spare", "/s"), ("kept", "/c"))])
@@ -53,3 +54,11 @@ def test_a_full_cache_is_named_and_emptied(job, kind, orders):
     assert "cache" not in plain["detail"] and plain.worker == full.worker
     assert full["state"] == "failed" and "cache 'kept'" in full["detail"], full
     assert j.call(fill=8, into="/c", read="/s/left-1").answer["count"] == 1
+
+
+@needs_loop
+def test_a_cache_that_was_full_in_an_earlier_run_is_kept(job):
+    j = job(memory="512MiB", mounts=[{"cache": "c", "at": "/c", "size": "16MiB"}])
+    coped, failed = j.call(fill=20, into="/c", tidy="go on"), j.call(throw="no limit")
+    assert (coped["state"], failed["state"]) == ("succeeded", "failed")
+    assert "cache" not in failed["detail"] and j.call().worker == coped.worker

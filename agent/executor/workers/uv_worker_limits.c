@@ -7,11 +7,12 @@
 
 enum { ANSWER_US = 1000 * 1000 }; /* how long a failed run waits for the launcher */
 
-static bool ask(struct executor_worker *w)
+/* A cache that has been full since since_us counts as full. */
+static bool ask(struct executor_worker *w, uint64_t since_us)
 {
     const bool asked = w->rules.state == WORKER_READY &&
                        sandbox_client_ask_fullness(w->pool->node->launcher, w->facts.id, 1,
-                                                   w->limits.on_disk) == 0;
+                                                   w->limits.on_disk, since_us) == 0;
 
     w->fill.asked += asked;
     return asked;
@@ -19,7 +20,7 @@ static bool ask(struct executor_worker *w)
 
 void invocation_ask_limits(struct invocation *v)
 {
-    if (ask(v->worker)) {
+    if (ask(v->worker, v->result.started_mono_us)) {
         v->due_after_limits_us = v->due_us;
         v->due_us = sys_mono_us() + ANSWER_US;
     }
@@ -37,7 +38,7 @@ void executor_worker_check_limits(struct executor_worker *w, const struct teleme
         w->fill.pids_known = true;
     }
     if (w->rules.reason == WORKER_LIVES && w->rules.busy == 1) {
-        (void)ask(w);
+        (void)ask(w, UINT64_MAX);
     }
 }
 
@@ -64,8 +65,10 @@ void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sa
             continue;
         }
         v->result.hits |= f->hits;
-        v->result.fullest_cache = f->fullest_cache;
-        if (f->fullest_cache.percent >= EXECUTOR_CACHE_FULL_PERCENT) {
+        if (f->fullest_cache.percent > v->result.fullest_cache.percent) {
+            v->result.fullest_cache = f->fullest_cache;
+        }
+        if (f->fullest_cache.percent >= SANDBOX_CACHE_FULL_PERCENT) {
             worker_retire(&w->rules, WORKER_FULL); /* the end of this run removes the cache */
         }
         /* A failed run waits until the launcher has answered all our requests, because an earlier

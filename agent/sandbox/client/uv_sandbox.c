@@ -575,11 +575,12 @@ int sandbox_client_set_weight(struct sandbox_client *c, struct ulid run, uint32_
 }
 
 int sandbox_client_ask_fullness(struct sandbox_client *c, struct ulid run, uint32_t attempt,
-                                bool on_disk)
+                                bool on_disk, uint64_t since_mono_us)
 {
-    const struct sandbox_msg m = {
-        .type = SANDBOX_MSG_ASK_FULLNESS, .run = run, .attempt = attempt, .number = { on_disk }
-    };
+    const struct sandbox_msg m = { .type = SANDBOX_MSG_ASK_FULLNESS,
+                                   .run = run,
+                                   .attempt = attempt,
+                                   .number = { on_disk, since_mono_us } };
     return client_send(c, &m, -1);
 }
 

@@ -2,13 +2,25 @@
  *
  * A write to a full file system just fails, and the program may delete its files before it exits.
  * So init also checks whenever the program writes to stderr, where it would report the error. If
- * the program is quicker, spec_explain_no_space() finds the error in the log. */
+ * the program is quicker, spec_explain_no_space() finds the error in the log.
+ *
+ * A worker's init reports only at the worker's end. So it leaves a note about a full cache, which
+ * the launcher reads after a failed run. */
 #include <fcntl.h>
 #include <linux/magic.h>
 #include <stdio.h>
 #include <sys/vfs.h>
+#include <unistd.h>
 
 #include "agent/sandbox/sys_sandbox.h"
+
+struct full_cache_note {
+    uint64_t mono_us;
+    uint64_t mount;
+};
+
+/* The note's place in the file `exit`, between the progress and the response (sys_notes.c). */
+enum { NOTE_AT = SANDBOX_RESPONSE_AT - sizeof(struct full_cache_note) };
 
 static uint8_t hits_of(const struct statfs *s, uint8_t full)
 {
@@ -43,17 +55,24 @@ static void note_cache(const struct statfs *s, size_t mount, struct sandbox_cach
     }
 }
 
+static void note_caches(const struct sandbox_spec *spec, struct sandbox_cache_fill *fullest)
+{
+    struct statfs s;
+
+    for (size_t i = 0; i < spec->mounts_len; i++) {
+        if (spec->mounts[i].cache_bytes != 0 && statfs(spec->mounts[i].at, &s) == 0) {
+            note_cache(&s, i, fullest);
+        }
+    }
+}
+
 /* Updates r's disk peaks and, with `hits`, flags the file systems that are full. statfs() on the
  * overlay at "/" reports the file system of its upper, writable layer. */
 void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *r, bool hits)
 {
     struct statfs s;
 
-    for (size_t i = 0; i < spec->mounts_len; i++) {
-        if (spec->mounts[i].cache_bytes != 0 && statfs(spec->mounts[i].at, &s) == 0) {
-            note_cache(&s, i, &r->fullest_cache);
-        }
-    }
+    note_caches(spec, &r->fullest_cache);
     if (statfs("/", &s) == 0) {
         const uint64_t bytes = (s.f_blocks - s.f_bfree) * (uint64_t)s.f_bsize;
         const uint64_t files = s.f_files - s.f_ffree;
@@ -63,6 +82,44 @@ void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *
     }
     if (hits && statfs("/dev/shm", &s) == 0) {
         r->hits |= hits_of(&s, SANDBOX_HIT_SHM);
+    }
+}
+
+/* The agent process reads a worker's log, and may empty the pipe before a poll() sees the data. */
+void sandbox_hits_watch_log(const struct sandbox_job *job)
+{
+    const int log = job->err_pipe[0];
+    bool has_cache = false;
+
+    for (size_t i = 0; i < job->spec.mounts_len; i++) {
+        has_cache = has_cache || job->spec.mounts[i].cache_bytes != 0;
+    }
+    if (has_cache && fcntl(log, F_SETOWN, getpid()) == 0) {
+        (void)fcntl(log, F_SETFL, fcntl(log, F_GETFL) | O_ASYNC);
+    }
+}
+
+void sandbox_hits_note_full_cache(const struct sandbox_job *job, struct sandbox_result *r)
+{
+    struct sandbox_cache_fill fullest = { 0, 0 };
+
+    note_caches(&job->spec, &fullest);
+    if (fullest.percent >= SANDBOX_CACHE_FULL_PERCENT) {
+        const struct full_cache_note note = { sys_mono_us(), fullest.mount };
+        (void)sys_pwrite_full(job->fd[SPAWN_FD_EXIT], &note, sizeof note, NOTE_AT);
+        r->fullest_cache = fullest;
+    }
+}
+
+void sandbox_hits_recall_full_cache(int run_dir, uint64_t since_mono_us,
+                                    struct sandbox_cache_fill *fullest)
+{
+    AUTO_FD int fd = openat(run_dir, "exit", O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
+    struct full_cache_note note;
+
+    if (fd >= 0 && sys_pread_full(fd, &note, sizeof note, NOTE_AT) == (ssize_t)sizeof note &&
+        note.mono_us > since_mono_us) {
+        *fullest = (struct sandbox_cache_fill){ (uint8_t)note.mount, 100 };
     }
 }
 

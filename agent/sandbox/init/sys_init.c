@@ -467,6 +467,9 @@ static void init_take_signals(struct init *in)
             in->is_shutdown = true;
             init_stop(in, in->why);
         }
+        if (si.ssi_signo == SIGIO) {
+            sandbox_hits_note_full_cache(in->job, &in->result);
+        }
         if ((int)si.ssi_signo != INIT_SIGNAL) {
             continue;
         }
@@ -660,6 +663,9 @@ static void init_serve(struct init *in)
 {
     const bool pumps =
         !sandbox_door_is_workers(in->job->spec.door); /* the agent reads a worker's log */
+    if (!pumps) {
+        sandbox_hits_watch_log(in->job);
+    }
     while (in->child > 0 || in->rest) {
         struct pollfd p[] = {
             { .fd = in->signals, .events = POLLIN },
@@ -864,6 +870,7 @@ static int init_open_signals(struct init *in, struct err *e)
     sigemptyset(&wanted);
     sigaddset(&wanted, SIGCHLD);
     sigaddset(&wanted, SIGTERM);
+    sigaddset(&wanted, SIGIO);
     sigaddset(&wanted, INIT_SIGNAL);
     sigprocmask(SIG_SETMASK, &all, NULL);
     in->signals = signalfd(-1, &wanted, SFD_CLOEXEC | SFD_NONBLOCK);

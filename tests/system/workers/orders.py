@@ -13,6 +13,7 @@
     fill, files      it leaves so many MiB in the folder `into` (/tmp), or so many empty files
     threads          it leaves so many threads; these three fail as `throw` does at a limit
     exit_when_full   at such a limit it exits instead
+    tidy             at such a limit it logs a line, removes its file, and fails ("throw") or goes on
     deaf             it ignores SIGTERM from now on
 
 Without bytes and echo the answer says what the worker knows. handler.js and handler.cpp follow the
@@ -61,6 +62,13 @@ def use_up(orders):
     except (OSError, RuntimeError) as e:
         if orders.get("exit_when_full"):
             os._exit(1)
+        if orders.get("tidy"):
+            print("cannot write", file=sys.stderr, flush=True)
+            time.sleep(0.5)  # for the sandbox's init on a busy machine
+            os.unlink(name)
+            if orders["tidy"] == "throw":
+                raise Failure("Error", "cannot write") from None
+            return
         raise Failure(type(e).__name__, str(e)) from None
 
 
