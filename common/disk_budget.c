@@ -21,6 +21,12 @@ uint64_t disk_budget_compute_room(struct disk_budget b)
                                          part < MARGIN_MAX ? part : MARGIN_MAX);
 }
 
+uint64_t disk_budget_compute_largest_room(struct disk_budget b)
+{
+    b.free_bytes = b.total_bytes;
+    return disk_budget_compute_room(b);
+}
+
 uint64_t disk_budget_compute_growth(struct disk_budget b, uint64_t held)
 {
     const uint64_t room = disk_budget_compute_room(b);

@@ -21,6 +21,8 @@ struct disk_budget {
 
 /* The bytes that may still be written. */
 uint64_t disk_budget_compute_room(struct disk_budget b);
+/* The room that the disk would have if it were empty. */
+uint64_t disk_budget_compute_largest_room(struct disk_budget b);
 /* The bytes by which a file that an accepted run needs may grow, if it has `held` bytes. Without
  * room, a file may grow while it is small beside the free space. So the largest writer fails first,
  * and small runs finish. */

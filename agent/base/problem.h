@@ -39,6 +39,7 @@
         "mend the file, then systemctl reload agent on {}") \
     ROW(SECRETS_KEY, "secrets_key", NODE, CRITICAL, "agent secret ls") \
     ROW(DISK_FULL, "disk_full", NODE, CRITICAL, "agent images prune on {}") \
+    ROW(EVICTION_FAILED, "eviction_failed", NODE, WARNING, PROBLEM_HELP_LOG) \
     ROW(MEMORY_TAKEN, "memory_taken", NODE, INFO, "top -o %MEM on {}") \
     ROW(PARENTS_FILL_NODE, "parents_fill_node", NODE, WARNING, "agent runs -s running") \
     ROW(REPLICAS_DO_NOT_FIT, "replicas_do_not_fit", NODE, WARNING, "agent nodes {}") \

@@ -12,7 +12,8 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { SECRET_TRIES = 20 }; /* tries to find a missing secret, 250 ms apart */
+enum { SECRET_TRIES = 20 };   /* tries to find a missing secret, 250 ms apart */
+enum { TOO_LARGE_TRIES = 4 }; /* in a cluster: attempts with an image that their node cannot hold */
 
 /* ---- stages ---- */
 
@@ -413,10 +414,10 @@ static void on_image(void *arg, int rc, const char *why)
         verify_payload(a);
     } else if (rc == -EAGAIN) {
         attempt_not_started(a, RUN_REASON_NONE, why);
-    } else if (rc == -ENOSPC || rc == -EDQUOT) {
-        attempt_not_started(a, RUN_REASON_QUOTA, why);
     } else {
-        a->may_get_image_later = rc == -EBUSY;
+        const bool may_fit_elsewhere =
+            rc == -EFBIG && member_count(a->node) != 0 && a->run.attempt < TOO_LARGE_TRIES;
+        a->may_get_image_later = rc == -EBUSY || may_fit_elsewhere;
         attempt_not_started(a, RUN_REASON_IMAGE, why);
     }
 }

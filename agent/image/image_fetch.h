@@ -35,6 +35,14 @@ enum { IMAGE_SOURCES_MAX = 16, IMAGE_SOURCE_HEADERS_MAX = 8 };
 typedef size_t image_holders_fn(void *arg, const char *repository, const struct digest *d,
                                 struct http_target ret[IMAGE_SOURCES_MAX]);
 
+/* Decides about a blob of `bytes` for which the store lacks room. fn returns -EAGAIN if room may
+ * soon be made: the transfer then waits, for half a minute at most. Otherwise it returns the
+ * transfer's error, and may replace the message in e. */
+struct image_room_hook {
+    int (*fn)(void *arg, uint64_t bytes, struct err *e); /* NULL: the transfer fails */
+    void *arg;
+};
+
 struct image_fetcher_options {
     unsigned fetches_max;     /* concurrent fetches; more fail with -EAGAIN. 0: 256 */
     unsigned blobs_max;       /* concurrent blob transfers over all fetches; 0: 6 */
@@ -44,6 +52,7 @@ struct image_fetcher_options {
      * may refuse a large blob (spread.h). The fetch then waits for one of them without a limit. */
     image_holders_fn *list_holders;
     void *holders_arg;
+    struct image_room_hook on_no_room;
 };
 
 /* Creates a fetcher, which runs all image downloads. It is freed when the store closes, and no

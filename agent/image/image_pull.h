@@ -28,6 +28,7 @@ struct image_puller_options {
     /* May Docker Hub be asked now for a repository that `upstreams` does not cover? NULL: never. */
     bool (*hub_allows)(void *arg, const char *repository);
     void *hub_arg;
+    struct image_room_hook on_no_room; /* a reload does not change it */
 };
 
 /* Creates a puller and reads its files, which blocks briefly. Returns -EINVAL for a bad

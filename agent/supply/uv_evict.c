@@ -11,9 +11,10 @@
  *
  * Images that this node's waiting runs need go last, and never by the second rule.
  */
+#include <errno.h>
+
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
-#include "common/sys/sys_file.h"
 
 enum {
     PAUSE_MS = 500,
@@ -26,13 +27,6 @@ enum {
 
 static const uint64_t disk_counted_max = UINT64_C(32) << 30; /* a larger disk needs no more room */
 
-struct supply_evict {
-    uint64_t shortages;               /* image_store_stats.shortages_total at the last tick */
-    uint64_t wanted_bytes, wanted_ms; /* the most that arriving layers need; when one last came */
-    uint64_t next_ms;                 /* UINT64_MAX while the store deletes an image */
-    supply_awaited_fn *is_awaited;
-};
-
 struct supply_evict *supply_evict_new(struct node *n)
 {
     return base_alloc(&n->scope, sizeof(struct supply_evict), NULL);
@@ -41,30 +35,6 @@ struct supply_evict *supply_evict_new(struct node *n)
 void supply_set_awaited_fn(struct node *n, supply_awaited_fn *fn)
 {
     n->supply->evict->is_awaited = fn;
-}
-
-static struct disk_budget read_budget(const struct node *n)
-{
-    return sys_read_disk_budget(n->dirs.spool, n->settings.store.min_free_bytes);
-}
-
-static void want_room(struct node *n, uint64_t bytes)
-{
-    struct supply_evict *x = n->supply->evict;
-
-    x->wanted_bytes = bytes > x->wanted_bytes ? bytes : x->wanted_bytes;
-    x->wanted_ms = loop_now_ms(n->loop);
-}
-
-static struct supply_image *find_cached(const struct node *n, const struct supply_spare *s)
-{
-    LIST_EACH (pos, &n->supply->images) {
-        struct supply_image *img = LIST_ITEM(pos, struct supply_image, link);
-        if (digest_eq(&img->resolved->digest, &s->ref.digest)) {
-            return img;
-        }
-    }
-    return NULL;
 }
 
 /* Returns the least recently used of the spare images that waiting runs need (`is_awaited`) or do
@@ -76,7 +46,8 @@ static struct supply_spare *find_least_used(const struct node *n, uint64_t befor
     struct supply_spare *least = NULL;
 
     for (struct supply_spare *s = x->spares; s < x->spares + x->spares_len; s++) {
-        const struct supply_image *img = s->used_ms < before_ms ? find_cached(n, s) : NULL;
+        const struct supply_image *img =
+            s->used_ms < before_ms ? supply_room_find_cached(n, s) : NULL;
         if (img != NULL && (img->refs != 0 || supply_image_is_busy(img))) {
             s->used_ms = loop_now_ms(n->loop);
         } else if (img != NULL && img->used_ms > s->used_ms) {
@@ -94,7 +65,7 @@ static struct supply_spare *find_least_used(const struct node *n, uint64_t befor
 static uint64_t compute_idle_ms(struct node *n)
 {
     struct supply_evict *x = n->supply->evict;
-    const struct disk_budget disk = read_budget(n);
+    const struct disk_budget disk = supply_room_read_budget(n);
     const uint64_t room = disk_budget_compute_room(disk);
     const uint64_t size = disk.total_bytes < disk_counted_max ? disk.total_bytes : disk_counted_max;
 
@@ -115,11 +86,16 @@ static void on_evicted(void *arg, int status, const struct image_pruned *pruned,
                        const struct err *e)
 {
     struct node *n = arg;
+    struct supply_evict *x = n->supply->evict;
 
-    n->supply->evict->next_ms = loop_now_ms(n->loop) + PAUSE_MS;
-    if (status == 0) {
+    x->next_ms = loop_now_ms(n->loop) + PAUSE_MS;
+    x->failure = (struct err){ 0 };
+    if (status == 0 || status == -ENOENT) {
         supply_sweep_layers(n);
-    } else if (base_may_warn(n)) {
+        return;
+    }
+    (void)err_say(&x->failure, status, "%s", err_text(e));
+    if (base_may_warn(n)) {
         log_warn("cannot evict an image: %s", err_text(e));
     }
 }
@@ -127,7 +103,7 @@ static void on_evicted(void *arg, int status, const struct image_pruned *pruned,
 static void evict_image(struct node *n, struct supply_spare *s)
 {
     struct supply_evict *x = n->supply->evict;
-    struct supply_image *img = find_cached(n, s);
+    struct supply_image *img = supply_room_find_cached(n, s);
     char name[IMAGE_REF_CAP];
 
     log_info("the disk lacks room: evicting image %s, which can be fetched again",
@@ -155,12 +131,10 @@ void supply_evict_tick(struct node *n)
     }
     if (st.shortages_total != x->shortages) {
         x->shortages = st.shortages_total;
-        want_room(n, st.shortage_bytes);
+        supply_room_want(n, st.shortage_bytes);
     }
-    if (n->supply->no_room_bytes != 0) {
-        want_room(n, disk_budget_compute_room(read_budget(n)) +
-                         n->supply->no_room_bytes * IMAGE_UNPACKED_FACTOR);
-        n->supply->no_room_bytes = 0;
+    if (x->failure.code != 0 && (n->supply->spares_len == 0 || compute_idle_ms(n) == UINT64_MAX)) {
+        x->failure = (struct err){ 0 };
     }
     if (n->supply->spares_len == 0 || now_ms < x->next_ms || !supply_replicas_are_current(n)) {
         return;

@@ -124,7 +124,9 @@ static size_t list_holders(void *node, const char *repository, const struct dige
 
 int supply_pull_start(struct node *n, struct err *e)
 {
-    const struct image_fetcher_options opt = { .list_holders = list_holders, .holders_arg = n };
+    const struct image_fetcher_options opt = { .list_holders = list_holders,
+                                               .holders_arg = n,
+                                               .on_no_room = { supply_room_judge_blob, n } };
 
     return image_fetcher_new(n->loop, n->images, peer_get_stream_client(n), &opt,
                              &n->supply->fetcher, e);

@@ -36,6 +36,7 @@ struct supply_reference {
     /* The image has an upstream, but the members are tried before it. The run's owner has probably
      * just pulled the image, and its offer is faster than the row that says so. */
     bool is_pull_deferred;
+    bool has_awaited_room; /* for the image's files; a reference waits for evictions only once */
     int rc;
     char why[ERR_TEXT_MAX];
     struct loop_defer later;
@@ -236,6 +237,41 @@ static bool layer_done(struct supply_image *img, const struct digest *diff_id, b
     return here;
 }
 
+/* Handles an image whose files lack room. Its references wait for evictions, or get an error. */
+static void await_room_or_fail(struct node *n, const struct supply_image *img)
+{
+    struct err e = { 0 };
+    bool is_wanted = false;
+    bool may_wait = true;
+
+    LIST_EACH (pos, &n->supply->wants) {
+        struct supply_reference *w = LIST_ITEM(pos, struct supply_reference, link);
+        if (w->image == img) {
+            is_wanted = true;
+            may_wait = may_wait && !w->has_awaited_room;
+        }
+    }
+    if (!is_wanted) {
+        return; /* it was unpacked only to be scanned */
+    }
+    const int rc = supply_room_judge_layers(n, img->resolved->size, may_wait, &e);
+    if (rc != -EAGAIN) {
+        report(n, img, rc == -EFBIG ? rc : -EBUSY, err_text(&e));
+    }
+}
+
+void supply_unpack_tick(struct node *n)
+{
+    LIST_EACH (pos, &n->supply->wants) {
+        struct supply_reference *w = LIST_ITEM(pos, struct supply_reference, link);
+        if (w->image->state == SUPPLY_COLD && !supply_room_is_coming(n)) {
+            w->has_awaited_room = true;
+            supply_unpack(n, w->image); /* this may change the list */
+            return;
+        }
+    }
+}
+
 void supply_unpacked(struct node *n, const struct digest *diff_id, int rc, const char *text,
                      int index_fd)
 {
@@ -246,13 +282,14 @@ void supply_unpacked(struct node *n, const struct digest *diff_id, int rc, const
         if (!layer_done(img, diff_id, rc == 0, index) || img->state != SUPPLY_UNPACKING) {
             continue;
         }
-        if (rc == -ENOSPC) {
-            n->supply->no_room_bytes = img->resolved->size;
-        }
         if (rc != 0) {
             struct digest d = img->resolved->digest;
             img->state = SUPPLY_COLD;
-            report(n, img, rc, text);
+            if (rc == -ENOSPC || rc == -EDQUOT) {
+                await_room_or_fail(n, img);
+            } else {
+                report(n, img, rc, text);
+            }
             supply_programs_unpack_failed(n, &d);
         } else if (all_done(img)) {
             img->state = SUPPLY_READING;

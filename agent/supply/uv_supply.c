@@ -52,6 +52,7 @@ static void tick(struct node *n)
     supply_retags_tick(n);
     supply_published_tick(n);
     supply_evict_tick(n);
+    supply_unpack_tick(n);
     supply_replicas_tick(n);
     supply_refresh_tick(n);
     supply_hub_tick(n);

@@ -24,9 +24,9 @@ extern const struct node_part supply_part;
 
 struct supply_reference;
 /* Reports the result of supply_reference_new(), never from inside that call. rc 0: the image is
- * ready to start. -EAGAIN: too busy, try again. -EBUSY: the image's source fails for now. -ENOSPC,
- * -EDQUOT: this node's disk is full. Any other error is the image's fault, and `why` describes it.
- */
+ * ready to start. -EAGAIN: too busy, try again. -EBUSY: the image's source fails, or the disk lacks
+ * room, for now. -EFBIG: the image is too large for this node. Any other error is the image's
+ * fault. `why` describes the error. */
 typedef void supply_reference_fn(void *arg, int rc, const char *why);
 /* Takes a reference to the run's image, and fetches and unpacks the image as needed. For a fetch,
  * the member `first` ("": none) is tried first if it has the image. If *ret_ready is set, the image
@@ -139,7 +139,8 @@ static inline uint64_t supply_refresh_get_poll_ms(const struct supply_refresh_st
     return s->age_ms < 1000 ? 5 : 100;
 }
 void supply_refresh_report_problems(struct node *n, const struct problem_sink *sink);
-void supply_report_rate_limit(struct node *n, const struct problem_sink *sink);
+/* Reports a registry that limits this node, and an eviction that fails. */
+void supply_report_own_problems(struct node *n, const struct problem_sink *sink);
 
 /* ---- uv_base_image.c ---- */
 

@@ -9,6 +9,7 @@
 #include "agent/sandbox/uv_sandbox.h"
 #include "agent/supply/tag_state.h"
 #include "agent/supply/uv_supply.h"
+#include "common/disk_budget.h"
 #include "common/map.h"
 
 enum {
@@ -55,6 +56,15 @@ struct supply_spare {
     uint64_t used_ms;
 };
 
+/* Shared by uv_evict.c and uv_room.c. */
+struct supply_evict {
+    uint64_t shortages;               /* image_store_stats.shortages_total at the last tick */
+    uint64_t wanted_bytes, wanted_ms; /* the most that arriving layers need; when one last came */
+    uint64_t next_ms;                 /* UINT64_MAX while the store deletes an image */
+    supply_awaited_fn *is_awaited;
+    struct err failure; /* of the latest eviction, while room is lacking */
+};
+
 struct supply {
     struct image_puller *puller;   /* from upstream registries */
     struct image_fetcher *fetcher; /* from members */
@@ -78,9 +88,8 @@ struct supply {
     uint64_t code_sweep_ms;      /* uv_code_tags.c: when deleted jobs' tags are looked for next */
     struct supply_spare *spares; /* sorted by hash; uv_replicas.c lists them for uv_evict.c */
     size_t spares_len;
-    uint64_t evicted_ms;    /* when a spare image was last evicted; 0: never */
-    uint64_t no_room_bytes; /* the size of an image that has just lacked room to be unpacked */
-    bool replicas_due; /* the tags, jobs, stores or members changed: check the replicas again */
+    uint64_t evicted_ms; /* when a spare image was last evicted; 0: never */
+    bool replicas_due;   /* the tags, jobs, stores or members changed: check the replicas again */
 };
 
 /* -- uv_reference.c -- */
@@ -96,6 +105,8 @@ void supply_unpack(struct node *n, struct supply_image *img);
  * fetched. */
 void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id,
                          bool is_verified);
+/* Unpacks those images again that have waited for evictions. */
+void supply_unpack_tick(struct node *n);
 /* Marks an unpacked and scanned image as ready, and notifies the references that wait for it. */
 void supply_ready(struct node *n, struct supply_image *img);
 
@@ -118,6 +129,20 @@ void supply_sweep_spare(struct node *n, const struct digest *diff_id, uint64_t f
 /* -- uv_evict.c -- */
 struct supply_evict *supply_evict_new(struct node *n); /* in the node's scope */
 void supply_evict_tick(struct node *n);
+
+/* -- uv_room.c -- */
+struct disk_budget supply_room_read_budget(const struct node *n);
+void supply_room_want(struct node *n, uint64_t bytes); /* images go until the room is `bytes` */
+/* Like supply_find(), but does not mark the image as used. */
+struct supply_image *supply_room_find_cached(const struct node *n, const struct supply_spare *s);
+/* The function of an image_room_hook, with the node as arg. Returns -EAGAIN, -ENOSPC, or -EFBIG if
+ * the blob can never fit. */
+int supply_room_judge_blob(void *node, uint64_t bytes, struct err *e);
+/* Decides about a stored image of `bytes` whose layers lack room. If `may_wait` and evictions may
+ * make that room, starts them and returns -EAGAIN. Otherwise sets e, and returns -EFBIG if the
+ * image is too large for this disk, or else -ENOSPC. */
+int supply_room_judge_layers(struct node *n, uint64_t bytes, bool may_wait, struct err *e);
+bool supply_room_is_coming(struct node *n); /* for arriving blobs or layers */
 
 /* -- uv_pull.c -- */
 int supply_pull_start(struct node *n, struct err *e);

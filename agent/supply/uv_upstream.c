@@ -17,6 +17,7 @@ static struct image_puller_options options(struct node *n)
         .upstreams = s->upstreams,
         .hub_allows = s->docker_hub != SETTINGS_HUB_NO ? supply_hub_allows_repository : NULL,
         .hub_arg = n,
+        .on_no_room = { supply_room_judge_blob, n },
         .credentials_file = s->credentials_file,
         .ca_file = s->ca_file,
         .outbound = &n->settings.outbound,
@@ -51,14 +52,20 @@ void supply_upstream_reload(struct node *n)
     }
 }
 
-void supply_report_rate_limit(struct node *n, const struct problem_sink *sink)
+void supply_report_own_problems(struct node *n, const struct problem_sink *sink)
 {
     const char *name = n->settings.node.name;
     const char *why = image_puller_get_rate_limit(n->supply->puller);
+    const struct err *eviction = &n->supply->evict->failure;
 
     if (why != NULL) {
         problem_report(sink, (struct problem){ PROBLEM_REGISTRY_LIMITED, .subject = str_of(name) },
                        "%s pauses its pulls: %s", name, why);
+    }
+    if (eviction->code != 0) {
+        problem_report(sink, (struct problem){ PROBLEM_EVICTION_FAILED, .subject = str_of(name) },
+                       "%s lacks disk space, and cannot evict an image: %s", name,
+                       err_text(eviction));
     }
 }
 

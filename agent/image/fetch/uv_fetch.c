@@ -796,6 +796,7 @@ int image_fetcher_new(struct loop *l, struct image_store *store, struct http_cli
     f->opt.image_bytes_max = opt->image_bytes_max > 0 ? opt->image_bytes_max : 64ULL << 30;
     f->opt.list_holders = opt->list_holders;
     f->opt.holders_arg = opt->holders_arg;
+    f->opt.on_no_room = opt->on_no_room;
     sys_random(key, sizeof(key));
     map_init(&f->blobs, (size_t)f->opt.fetches_max * IMAGE_FETCH_BLOBS_MAX, key[0], key[1]);
     list_init(&f->waiting);

@@ -11,6 +11,8 @@
  * WAITING waits until fewer than blobs_max transfers are active, OPENING and FINISHING wait for the
  * disk, ASKING for the source and the disk, and RESTING for the backoff timer.
  *
+ * If the disk lacks room, OPENING and ASKING repeat their pool job while room may be made.
+ *
  * If the digest is wrong and one source sent all the bytes, that source is excluded. After any
  * wrong digest, bytes from different sources are no longer combined (`solo`), so the bad one can be
  * found.
@@ -36,6 +38,8 @@
 enum {
     PROGRESS_BYTES = 4096,
     RATE_MAX_MS = 30 * 1000,
+    ROOM_POLL_MS = 250,
+    ROOM_POLLS_MAX = 120,
     KEY_CAP = DIGEST_TEXT_CAP + 24,
 };
 
@@ -63,7 +67,12 @@ struct image_fetch_blob {
     struct list place; /* links the blob into fetcher->waiting */
     struct scope_timer rest;
     struct scope_hook ended;
-    struct image_blob_file *file; /* NULL while a pool job uses the file */
+    struct image_blob_file *file; /* NULL while a pool job uses the file, or waits for room */
+    struct {
+        struct image_blob_file *file;
+        struct scope_timer timer;
+        unsigned polls;
+    } room;
     enum blob_state state;
     bool placed; /* the transfer has started, and counts in fetcher->active */
     /* The key in fetcher->blobs: digest and size, because a manifest may give a wrong size. */
@@ -341,6 +350,38 @@ static void check_rate(void *arg)
 
 /* ---- pool jobs ---- */
 
+static void open_done(void *b);
+static void write_done(void *b);
+
+static void repeat_job(void *arg)
+{
+    struct image_fetch_blob *b = arg;
+    b->file = TAKE(b->room.file);
+    b->file->error = (struct err){ 0 };
+    if (b->state == BLOB_OPENING) {
+        b->file->need = b->size;
+        SCOPE_WORK(&b->file, image_blob_file_open, open_done, b);
+    } else {
+        SCOPE_WORK(&b->file, image_blob_file_write, write_done, b);
+    }
+}
+
+/* If the pool job has lacked room that may soon be made, schedules it again and returns true. */
+static bool await_room(struct image_fetch_blob *b)
+{
+    const struct image_room_hook *hook = &b->fetcher->opt.on_no_room;
+    if (b->file->rc != -ENOSPC || hook->fn == NULL || b->room.polls++ >= ROOM_POLLS_MAX) {
+        return false;
+    }
+    b->file->rc = hook->fn(hook->arg, b->size, &b->file->error);
+    if (b->file->rc != -EAGAIN) {
+        return false;
+    }
+    b->room.file = TAKE(b->file);
+    scope_timer_start(scope_of(b), &b->room.timer, ROOM_POLL_MS, 0, repeat_job, b);
+    return true;
+}
+
 /* If the pool job has failed, ends the transfer with its error and returns true. */
 static bool job_failed(struct image_fetch_blob *b)
 {
@@ -354,7 +395,7 @@ static bool job_failed(struct image_fetch_blob *b)
 
 static void write_done(void *b)
 {
-    if (!job_failed(b)) {
+    if (!await_room(b) && !job_failed(b)) {
         blob_pump(b);
     }
 }
@@ -524,7 +565,7 @@ static void blob_pump(struct image_fetch_blob *b)
 
 static void open_done(void *b)
 {
-    if (!job_failed(b)) {
+    if (!await_room(b) && !job_failed(b)) {
         ask_source(b);
     }
 }

@@ -568,7 +568,8 @@ int image_puller_new(struct loop *l, struct image_store *store,
 {
     const struct http_client_options client = { .user_agent = opt->user_agent,
                                                 .outbound = opt->outbound };
-    const struct image_fetcher_options fetcher = { .fetches_max = PULLS_MAX };
+    const struct image_fetcher_options fetcher = { .fetches_max = PULLS_MAX,
+                                                   .on_no_room = opt->on_no_room };
     struct image_puller *p = scope_open(scope_of(store), sizeof(*p), puller_release);
     if (p == NULL) {
         return err_set(e, -ENOMEM, "cannot start pulling images");

@@ -466,7 +466,8 @@ int image_store_room(struct image_store *s, uint64_t there, uint64_t n, struct e
     pthread_mutex_unlock(&s->brief);
     const struct disk_budget disk = sys_read_disk_budget(s->blobs, min_free_bytes);
     const uint64_t room = disk_budget_compute_room(disk);
-    if (n > room / IMAGE_UNPACKED_FACTOR && n < disk.total_bytes) {
+    /* Nothing is evicted for a blob that could never fit beside its unpacked files. */
+    if (n > room / IMAGE_UNPACKED_FACTOR && n <= disk_budget_compute_largest_room(disk) / 2) {
         pthread_mutex_lock(&s->brief);
         s->stats.shortages_total++;
         s->stats.shortage_bytes = n * IMAGE_UNPACKED_FACTOR;

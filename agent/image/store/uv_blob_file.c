@@ -86,7 +86,10 @@ void image_blob_file_write(void *file)
 {
     struct image_blob_file *f = file;
     f->rc = find_room(f);
-    if (f->rc == 0 && f->chunk.len > 0) {
+    if (f->rc < 0) {
+        return; /* the chunk stays, so that the job can be repeated */
+    }
+    if (f->chunk.len > 0) {
         f->rc = sys_pwrite_full(f->fd, f->chunk.data, f->chunk.len, f->size);
         if (f->rc < 0) {
             err_set(&f->error, f->rc, "cannot write a blob of an image to disk");

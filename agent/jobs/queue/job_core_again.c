@@ -47,6 +47,12 @@ static bool is_sigill_retry_free(const struct job_entry *e, const struct run *r,
            job_exit_means(&r->policy, r->exit_code) != RUN_EXIT_FAILS;
 }
 
+/* Could the node not get the image for now? The program never began, so "max": 0 is no bar. */
+static bool is_image_retry_free(const struct run *r, const struct job_result *res)
+{
+    return r->reason == RUN_REASON_IMAGE && res->uncharged;
+}
+
 /* An entry in limbo has an attempt from before a restart or a failover. */
 static bool may_have_begun(const struct job_entry *e, const struct run *r,
                            const struct job_result *res)
@@ -63,7 +69,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     if (r->attempt >= RUN_ATTEMPT_MAX) {
         return JOB_AGAIN_NO;
     }
-    if (is_sigill_retry_free(e, r, res)) {
+    if (is_sigill_retry_free(e, r, res) || is_image_retry_free(r, res)) {
         return JOB_AGAIN_FREE;
     }
     switch ((enum run_reason)r->reason) {
@@ -89,12 +95,8 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
             return JOB_AGAIN_FREE;
         }
         break;
-    case RUN_REASON_IMAGE:
-        if (res->uncharged) {
-            return JOB_AGAIN_FREE; /* the program never began, so also with "max": 0 */
-        }
-        break;
     case RUN_REASON_SIGNAL:
+    case RUN_REASON_IMAGE:
     case RUN_REASON_SANDBOX:
         break;
     case RUN_REASON_NODE_LOST:

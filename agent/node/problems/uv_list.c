@@ -414,7 +414,7 @@ static const struct {
     { report_foreign_memory, NODE_PROBLEMS_OWN },
     { report_waiting_parents, NODE_PROBLEMS_OWN },
     { report_unavailable_volumes, NODE_PROBLEMS_OWN },
-    { supply_report_rate_limit, NODE_PROBLEMS_OWN },
+    { supply_report_own_problems, NODE_PROBLEMS_OWN },
     { node_risks_report, NODE_PROBLEMS_CLUSTER },
     { runs_report_differing_volumes, NODE_PROBLEMS_CLUSTER },
     { report_rotation, NODE_PROBLEMS_CLUSTER },

@@ -13,7 +13,7 @@
     fill, files      it leaves so many MiB in the folder `into` (/tmp), or so many empty files
     threads          it leaves so many threads; these three fail as `throw` does at a limit
     exit_when_full   at such a limit it exits instead
-    tidy             at such a limit it logs a line, removes its file, and fails ("throw") or goes on
+    tidy             at such a limit it logs, removes its file, and fails ("throw") or goes on
     deaf             it ignores SIGTERM from now on
 
 Without bytes and echo the answer says what the worker knows. handler.js and handler.cpp follow the
