@@ -176,28 +176,45 @@ void attempt_adopt_data(struct attempt *a)
     attempt_hold_data(a, buf_str(&devices));
 }
 
+/* Returns how many attempts of the run's job have failed on this node since its last success. */
+static uint32_t count_failures_in_a_row(const struct attempt *a)
+{
+    char name[ROUTE_JOB_CAP];
+    const struct route_row *row = route_learn_own(
+        learn_model(a->node), learn_name(&a->run, false, name), learn_variant(&a->run));
+
+    return row != NULL ? row->streak : 0;
+}
+
 bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill fullest,
                                bool reports_no_space, struct job_result *r,
                                char detail[ERR_TEXT_MAX])
 {
-    /* A program may delete its unfinished file before init looks. Then its log has to tell. */
-    enum { SUSPECT_PERCENT = 50 };
+    /* A program may delete its unfinished file before init looks. Then its log has to tell, or else
+     * its repeated failures. */
+    enum { LOGGED_PERCENT = 50, REPEATED_PERCENT = 75, EARLIER_FAILURES = 2 };
     const bool has_failed =
         r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
     const bool is_logged = r->usage.hits == 0 && reports_no_space;
     const struct needs *needs = a->doc != NULL ? a->doc->job->needs : NULL;
     char size[24];
 
-    if (!has_failed || needs == NULL || fullest.mount >= needs->mounts_len ||
-        fullest.percent < (is_logged ? SUSPECT_PERCENT : SANDBOX_CACHE_FULL_PERCENT)) {
+    if (!has_failed || needs == NULL || fullest.mount >= needs->mounts_len) {
+        return false;
+    }
+    const bool was_full =
+        fullest.percent >= (is_logged ? LOGGED_PERCENT : SANDBOX_CACHE_FULL_PERCENT);
+    if (!was_full && (fullest.percent < REPEATED_PERCENT || r->usage.hits != 0 ||
+                      count_failures_in_a_row(a) < EARLIER_FAILURES)) {
         return false;
     }
     const struct needs_mount *cache = &needs->mounts[fullest.mount];
     (void)executor_forget_caches(a->node, str_of(a->run.job), str_of(cache->name));
     (void)snprintf(
         detail, ERR_TEXT_MAX,
-        "its cache '%s' (%s) was full and has been emptied; a larger \"size\" lasts longer",
-        cache->name, str_fmt_size(size, sizeof size, cache->cache_bytes));
+        "its cache '%s' (%s) was %s and has been emptied; a larger \"size\" lasts longer",
+        cache->name, str_fmt_size(size, sizeof size, cache->cache_bytes),
+        was_full ? "full" : "nearly full, which may be why the job keeps failing,");
     r->detail = detail;
     return true;
 }

@@ -307,6 +307,17 @@ def test_a_full_cache_is_named_and_emptied(node_with_image, fill):
     assert ran(node, "cat /s/x; ls /c | grep -v lost; true", mounts=mounts)["said"] == "x\n"
 
 
+@pytest.mark.parametrize("used_mib,is_emptied", [(13, True), (11, False)])
+def test_a_cache_heals_also_if_the_program_hides_the_error(node_with_image, used_mib, is_emptied):
+    node = node_with_image()
+    put_job(node, "j", shell(f"test -e /c/a && exit 1; head -c {used_mib}m /dev/zero > /c/a",
+                             mounts=[{"cache": "kept", "at": "/c", "size": "16MiB"}]))
+    records = [node.wait_run(faults.trigger(node, "j")) for _ in range(5)]
+    assert ["cache 'kept'" in (r["detail"] or "") for r in records[:4]] == [
+        False, False, False, is_emptied]
+    assert records[4]["state"] == ("succeeded" if is_emptied else "failed")
+
+
 def test_an_output_that_its_owner_cannot_store_fails_the_run(make_disk, own_cluster):  # noqa: F811
     c = own_cluster(names=("alpha",))
     owner = c.add("beta", node__data_dir=make_disk())
