@@ -70,6 +70,9 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
                  "run '%.64s' does not exist, or was not started by job '%s'", c->param,
                  c->socket->job);
     } else {
+        const struct api_socket *s = c->socket;
+        const struct runs_parent parent = { s->caller.run, s->job, s->is_worker };
+        runs_note_waiting_parent(c->api->node, scope_of(c), &parent, run);
         aim_at(c, run->job);
         if (!api_proxy_run(c)) {
             api_call_go(c);

@@ -86,6 +86,7 @@
     ROW(FIRING_WAITS, "firing_waits", JOB, WARNING, "agent nodes, or agent quota ls") \
     ROW(RUN_PREPARING, "run_preparing", JOB, WARNING, "agent inspect {}") \
     ROW(IMAGE_UNAVAILABLE, "image_unavailable", JOB, WARNING, "agent inspect {}") \
+    ROW(PARENTS_FILL_LIMIT, "parents_fill_limit", JOB, WARNING, "agent inspect {}") \
     ROW(AFTER_UNKNOWN, "after_unknown", JOB, WARNING, "agent trigger ls") \
     ROW(AFTER_CIRCLE, "after_circle", JOB, WARNING, "agent trigger ls") \
     ROW(SENSOR_BLOCKED, "sensor_blocked", JOB, WARNING, "agent trigger ls") \

@@ -306,6 +306,7 @@ static int start_runs_subsystem(struct node *n, struct err *e)
     runs_init_replaced_attempts(n);
     runs_decisions_init(n);
     runs_retention_init(n);
+    runs_deadlocks_init(n);
     runs_batches_init(n);
     rc = rc == 0 ? runs_limits_start(n) : rc;
     rc = rc == 0 ? runs_core_new(&core, &r->core) : rc;
@@ -338,6 +339,7 @@ static void tick_runs_subsystem(struct node *n)
     runs_lease_tick(n);
     runs_quota_tick(n);
     runs_image_waits_tick(n);
+    runs_deadlocks_tick(n);
     runs_record_volume_homes(n);
     if (n->runs->drained) {
         runs_schedule_capacity_check(n);

@@ -171,6 +171,18 @@ struct problem_sink;
 void runs_report_ended_twice(struct node *n, const struct problem_sink *sink);
 void runs_report_long_preparations(struct node *n, const struct problem_sink *sink);
 
+/* ---- uv_deadlock.c ---- */
+
+struct runs_parent {
+    struct ulid id; /* of a run, or of a worker */
+    const char *job;
+    bool is_worker;
+};
+/* Notes that the parent asks about a run that it has started, for as long as `request` lasts. */
+void runs_note_waiting_parent(struct node *n, struct scope *request,
+                              const struct runs_parent *parent, const struct run *child);
+void runs_report_deadlocks(struct node *n, const struct problem_sink *sink);
+
 /* ---- uv_cancel.c ---- */
 
 /* Cancels those unfinished runs and batches of a job that this node owns. When that is durable it

@@ -86,6 +86,7 @@ struct runs {
     struct runs_limits *limits;           /* uv_limits.c */
     struct runs_leases *leases;           /* uv_limits.h */
     struct runs_quotas *quotas;           /* uv_quota.c */
+    struct runs_deadlocks *deadlocks;     /* uv_deadlock.c */
     struct runs_tombstones *tombstones;   /* uv_tombstones.c */
     struct runs_ended_twice *ended_twice; /* uv_ended_twice.c; NULL until a run has */
 

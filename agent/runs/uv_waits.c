@@ -180,6 +180,9 @@ enum run_waits runs_explain_wait(const struct node *n, const struct run *run,
     case RUN_WAITS_COUNT:
         break;
     }
+    if (runs_is_limit_full_of_parents(n, run, waits)) {
+        (void)buf_adds(&out, "; the limit is " RUNS_HELD_BY_PARENTS);
+    }
     run_set_text(dst, RUN_DETAIL_CAP, buf_str(&out));
     return waits;
 }

@@ -59,7 +59,7 @@ enum table_type {
     TABLE_HISTORY = 17,   /* cluster-owned: what each node did, day by day */
     TABLE_FIRED = 18,     /* cluster-owned: the last run of each trigger */
     TABLE_QUOTA = 19,     /* cluster-owned: joint limits of the jobs with a prefix */
-    /* node-owned: how much of each quota the node's runs use; changes all the time */
+    /* node-owned: the node's use of each quota, and its parents that wait; changes all the time */
     TABLE_QUOTA_USE = 20,
     TABLE_IRON = 21,   /* cluster-owned: schedules created through IronWorker's API (/2) */
     TABLE_TAG = 22,    /* cluster-owned: the digest that a tag names, or when the tag was deleted */

@@ -56,6 +56,11 @@ void runs_note_result_read(struct node *n, struct ulid id)
 {
 }
 
+void runs_note_waiting_parent(struct node *n, struct scope *request,
+                              const struct runs_parent *parent, const struct run *child)
+{
+}
+
 void runs_get_leave_progress(const struct node *n, struct runs_leave_progress *ret)
 {
     *ret = (struct runs_leave_progress){ .leaving = false };

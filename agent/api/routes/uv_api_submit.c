@@ -92,6 +92,19 @@ static void wait_changed(struct api_call *c, const struct run *run)
     }
 }
 
+/* A submit without a wait ends at once, so it counts only if the parent keeps repeating it. */
+static void note_parent(const struct submit *s, const struct run *run)
+{
+    const struct api_socket *socket = s->call->socket;
+    const bool is_worker = socket != NULL && socket->is_worker;
+    const struct runs_parent parent = { is_worker ? socket->caller.run : s->parent, s->parent_job,
+                                        is_worker };
+
+    if (!ulid_is_zero(parent.id)) {
+        runs_note_waiting_parent(s->call->api->node, scope_of(s->call), &parent, run);
+    }
+}
+
 static void submitted(void *arg, const struct answer_error *error, const struct run *run,
                       bool replayed)
 {
@@ -104,6 +117,7 @@ static void submitted(void *arg, const struct answer_error *error, const struct 
     if (replayed) {
         http_res_header(c->req, "Idempotency-Replayed", "true");
     }
+    note_parent(s, run);
     if (s->on_accepted != NULL) {
         s->on_accepted(c, run, replayed, s->hash);
         return;

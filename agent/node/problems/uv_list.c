@@ -435,6 +435,7 @@ static const struct {
     { runs_report_ended_twice, NODE_PROBLEMS_OWN },
     { runs_report_overdue_firings, NODE_PROBLEMS_OWN },
     { runs_report_long_preparations, NODE_PROBLEMS_OWN },
+    { runs_report_deadlocks, NODE_PROBLEMS_OWN },
     { triggers_report_cycles, NODE_PROBLEMS_OWN },
     { triggers_report_sensor_problems, NODE_PROBLEMS_OWN },
     { triggers_report_refused_rows, NODE_PROBLEMS_OWN },

@@ -6,6 +6,7 @@
  *   uv_lease.c       drives agent/lease: members, messages, and the queue's permits
  *   uv_overlap.c     a schedule's `overlap`
  *   uv_replaced.c    attempts that were given up while their node was unreachable
+ *   uv_deadlock.c    limits that are full of runs which wait for their children
  *   ../uv_waits.c    explains what a run waits for
  */
 #ifndef AGENT_RUNS_LEASES_UV_LIMITS_H
@@ -118,6 +119,14 @@ static inline void runs_lease_abort_if_no_memory(int rc)
         base_out_of_memory("a permit");
     }
 }
+
+/* -- uv_deadlock.c -- */
+#define RUNS_HELD_BY_PARENTS "held by runs that wait for the runs they started"
+void runs_deadlocks_init(struct node *n);
+void runs_deadlocks_tick(struct node *n);
+/* Does the queued run, which waits for `waits`, need a place that no holder will ever give up? */
+bool runs_is_limit_full_of_parents(const struct node *n, const struct run *run,
+                                   enum run_waits waits);
 
 /* -- uv_overlap.c -- */
 void runs_overlap_handle_verdict(struct node *n, struct lease_id id, enum lease_verdict verdict);
