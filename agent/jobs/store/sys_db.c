@@ -104,7 +104,8 @@ static const char beside[] =
     "CREATE TABLE IF NOT EXISTS large_files("
     " id BLOB NOT NULL PRIMARY KEY, sent_to INTEGER NOT NULL) WITHOUT ROWID;"
     /* The own runs whose output or result files a client has read. `at` is the Unix time of the
-     * latest read, in microseconds. */
+     * latest read, in microseconds, or 0: the run had ended at a former owner, where a client may
+     * have read it. */
     "CREATE TABLE IF NOT EXISTS was_read("
     " id BLOB NOT NULL PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;"
     /* `node` has yet to hear that retention deleted this run or replica (sys_db_evicted.c). */
@@ -357,10 +358,11 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_GROUP_UNIT_RUNS] =
         "SELECT r.id, r.attempt, r.id = ?1 OR k.batch = ?1, r.ended = 0 OR r.outbox = 2,"
         " CASE WHEN r.ended > ?2 AND r.state = 'succeeded' AND r.outbox = 0 AND k.batch IS NOT r.id"
-        " AND NOT EXISTS (SELECT 1 FROM was_read WHERE id = r.id)"
+        " AND NOT EXISTS (SELECT 1 FROM was_read WHERE id = r.id AND at != 0)"
         " AND NOT EXISTS (SELECT 1 FROM card WHERE owner = 0 AND parent = ?1)"
         " AND json_valid(r.record) THEN json_extract(r.record, '$.output_bytes') > 0"
-        " OR json_extract(r.record, '$.files_bytes') > 0 END" FROM_RUNS
+        " OR json_extract(r.record, '$.files_bytes') > 0 END,"
+        " EXISTS (SELECT 1 FROM was_read WHERE id = r.id AND at = 0)" FROM_RUNS
         " WHERE r.id >= ?1 ORDER BY r.id",
     [JOB_ST_EVICTED_PUT] = "INSERT OR REPLACE INTO evicted VALUES(?,?,?,?)",
     [JOB_ST_EVICTED_LIST] = "SELECT node, id FROM evicted"
@@ -370,6 +372,7 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_EVICTED_OLD] = "DELETE FROM evicted WHERE at < ?",
     [JOB_ST_WAS_READ_GET] = "SELECT 1 FROM was_read WHERE id = ? AND at > ?",
     [JOB_ST_WAS_READ_PUT] = "INSERT OR REPLACE INTO was_read SELECT id, ?2 FROM run WHERE id = ?1",
+    [JOB_ST_WAS_READ_UNKNOWN] = "INSERT OR IGNORE INTO was_read VALUES(?, 0)",
     [JOB_ST_WAS_READ_DELETE] = "DELETE FROM was_read WHERE id = ?",
 #define AMONG(job) " instr(?1, ' ' || " job " || ' ')"
     [JOB_ST_STARTS_LIVE] =

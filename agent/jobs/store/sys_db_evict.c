@@ -11,7 +11,8 @@
  *
  * Of own runs, a batch or a pipeline goes whole, and a recent result that nobody has read stays
  * (sys_db_group.c). A job that has to give up runs and has only such results "overflows": the node
- * refuses its new runs.
+ * refuses its new runs. Reads are not replicated, so a result that was adopted from another owner
+ * may have been read. It stays too, but counts as deleted unless the disk is short.
  *
  * The bytes of each job are counted when they are first needed or the tenants have changed, and
  * are then updated with each write. Own runs and replicas are two separate pools.
@@ -38,7 +39,7 @@ struct share {
     int64_t passed_us;     /* its runs that ended after from_us and up to this time must stay */
     size_t skipped;        /* rows that were read since the first of those runs */
     int64_t spared_bytes;  /* of those runs, as far as they are spared */
-    int64_t awaited_bytes; /* the part of those that only awaits_caller() spares */
+    int64_t awaited_bytes; /* the part of those that awaits_caller() or an adoption spares */
     bool has_unread;       /* some of those runs are unread */
     bool is_stuck;         /* this job_db_evict() call found no run of the job that it may delete */
 };
@@ -370,6 +371,9 @@ static enum job_db_group_state take_group(struct choice *c, struct job_store_gon
     if (c->pool == JOB_DB_KEPT && c->rc == 0 && !ulid_eq(root, c->root)) {
         c->root = root;
         c->rc = job_db_judge_group(c->db, &root, c->how->unread_after_us, &c->state);
+        if (c->state == JOB_DB_GROUP_ADOPTED && c->how->is_disk_short) {
+            c->state = JOB_DB_GROUP_UNREAD;
+        }
         c->unread += c->state == JOB_DB_GROUP_UNREAD ? 1 : 0;
     }
     if (c->rc != 0 || c->state != JOB_DB_GROUP_MAY_GO) {
@@ -400,7 +404,7 @@ static bool awaits_caller(struct sys_sqlite_use *u, const struct choice *c)
     return job_db_was_read(c->db, &id, c->how->read_after_us) ||
            (sqlite3_column_int64(u->st, ENDED) > c->how->fresh_after_us &&
             (uint64_t)sqlite3_column_int64(u->st, BYTES) > c->how->bytes_max / 2 &&
-            !job_db_was_read(c->db, &id, -1));
+            !job_db_was_read(c->db, &id, 0));
 }
 
 /* Chooses the victim's run in the current row, or notes that it must stay. Returns the bytes that
@@ -421,7 +425,7 @@ static int64_t take_row(struct sys_sqlite_use *u, struct share *v, struct choice
         }
         v->has_unread = v->has_unread || state == JOB_DB_GROUP_UNREAD;
         bytes = state == JOB_DB_GROUP_UNREAD ? 0 : bytes;
-        v->awaited_bytes += is_awaited ? bytes : 0;
+        v->awaited_bytes += is_awaited || state == JOB_DB_GROUP_ADOPTED ? bytes : 0;
     }
     if (v->skipped == 0) {
         v->from_us = sqlite3_column_int64(u->st, ENDED) - 1;

@@ -7,7 +7,7 @@
 
 #include "agent/jobs/store/sys_db_internal.h"
 
-enum { ID, ATTEMPTS, IS_IN_UNIT, IS_OPEN, IS_UNREAD };
+enum { ID, ATTEMPTS, IS_IN_UNIT, IS_OPEN, IS_UNREAD, IS_ADOPTED };
 
 static bool read_id(struct sys_sqlite_use *u, int column, struct ulid *ret)
 {
@@ -42,6 +42,7 @@ int job_db_find_group(struct job_db *db, const struct ulid *id, struct ulid *ret
 struct walk {
     int64_t unread_after_us;
     enum job_db_group_state state;
+    bool has_adopted; /* it has passed a result that may have been read at a former owner */
     struct job_store_gone *gone; /* NULL: the runs are not listed */
     size_t len, limit;
 };
@@ -63,6 +64,9 @@ static int walk_unit(struct job_db *db, const struct ulid *unit, struct walk *w)
         struct job_store_gone run = { .attempts = (uint32_t)sqlite3_column_int64(u.st, ATTEMPTS) };
         if (sqlite3_column_int64(u.st, IS_OPEN) != 0 || !read_id(&u, ID, &run.id)) {
             w->state = JOB_DB_GROUP_OPEN;
+        } else if (sqlite3_column_int64(u.st, IS_UNREAD) != 0 &&
+                   sqlite3_column_int64(u.st, IS_ADOPTED) != 0) {
+            w->has_adopted = true;
         } else if (sqlite3_column_int64(u.st, IS_UNREAD) != 0) {
             w->state = JOB_DB_GROUP_UNREAD;
         } else if (ulid_eq(run.id, *unit)) {
@@ -97,7 +101,7 @@ int job_db_judge_group(struct job_db *db, const struct ulid *root, int64_t unrea
     struct walk w = { .unread_after_us = unread_after_us };
     const int r = walk_group(db, root, &w);
 
-    *ret = w.state;
+    *ret = w.state == JOB_DB_GROUP_MAY_GO && w.has_adopted ? JOB_DB_GROUP_ADOPTED : w.state;
     return r;
 }
 
@@ -134,6 +138,13 @@ bool job_db_was_read(struct job_db *db, const struct ulid *id, int64_t after_us)
     sys_sqlite_bind_i64(&u, after_us);
     const bool has_row = sys_sqlite_row(&u);
     return sys_sqlite_end(&u) == 0 && has_row;
+}
+
+int job_db_note_unknown_read(struct job_db *db, const struct ulid *id)
+{
+    struct sys_sqlite_use u = use_with_id(db, JOB_ST_WAS_READ_UNKNOWN, id);
+
+    return sys_sqlite_run(&u);
 }
 
 int job_db_forget_read(struct job_db *db, const struct ulid *id)

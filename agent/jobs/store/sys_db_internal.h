@@ -160,6 +160,7 @@ enum job_db_statement {
     JOB_ST_EVICTED_OLD,
     JOB_ST_WAS_READ_GET,
     JOB_ST_WAS_READ_PUT,
+    JOB_ST_WAS_READ_UNKNOWN,
     JOB_ST_WAS_READ_DELETE,
     JOB_ST_COUNT_
 };
@@ -275,15 +276,17 @@ void job_db_rewind_share(struct job_db *db, struct str job);
 /* Makes the next eviction reconsider the runs that could not be deleted earlier. */
 void job_db_shares_rewind(struct job_db *db);
 void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool);
-/* The bytes of own runs that job_db_evict() spares only for seconds, for their callers. */
+/* The bytes of own runs that job_db_evict() spares for callers that may yet come: for seconds, or
+ * for up to an hour after an adoption. */
 int64_t job_db_count_awaited_bytes(const struct job_db *db);
 
 /* --- sys_db_group.c: own runs only --- */
 
 enum job_db_group_state {
     JOB_DB_GROUP_MAY_GO,
-    JOB_DB_GROUP_OPEN,   /* a run has not ended, or has an open outbox */
-    JOB_DB_GROUP_UNREAD, /* nobody has read a result that ended after unread_after_us */
+    JOB_DB_GROUP_OPEN,    /* a run has not ended, or has an open outbox */
+    JOB_DB_GROUP_UNREAD,  /* nobody has read a result that ended after unread_after_us */
+    JOB_DB_GROUP_ADOPTED, /* only a former owner could know whether such a result was read */
 };
 int job_db_find_group(struct job_db *db, const struct ulid *id, struct ulid *ret_root,
                       bool *ret_is_alone);
@@ -293,8 +296,10 @@ int job_db_judge_group(struct job_db *db, const struct ulid *root, int64_t unrea
 int job_db_list_group(struct job_db *db, const struct ulid *root, struct job_store_gone *gone,
                       size_t limit, size_t *ret_n);
 int job_db_note_read(struct job_db *db, const struct ulid *id, int64_t now_us);
-/* Has a client read the run's output or files after after_us? With -1: ever. False on an error. */
+/* Has a client read the run's output or files after after_us? With 0: ever. False on an error. */
 bool job_db_was_read(struct job_db *db, const struct ulid *id, int64_t after_us);
+/* Notes that a former owner of the run may have seen a read. */
+int job_db_note_unknown_read(struct job_db *db, const struct ulid *id);
 int job_db_forget_read(struct job_db *db, const struct ulid *id);
 
 /* --- sys_db_counters.c --- */

@@ -391,6 +391,9 @@ int job_db_adopt(struct job_db *db, const struct run *run)
     }
     bool replayed = false;
     r = r != 0 || !run_is_ended(run) ? r : job_db_note_adoption(db, run_owner(&have));
+    if (r == 0 && run->state == RUN_SUCCEEDED) {
+        r = job_db_note_unknown_read(db, &run->id);
+    }
     r = r != 0 ? r : replica_delete(db, &have);
     return r != 0 ? r : job_db_accept(db, run, buf_str(&spec), STR(""), &replayed, &have);
 }

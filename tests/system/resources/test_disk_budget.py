@@ -16,6 +16,7 @@ from data_jobs import needs_loop, ran
 from faults import put_job, shell
 from mock_registry import Registry
 from test_cluster import own_cluster  # noqa: F401
+from test_leave import owned
 from test_limits import image_of
 from test_replicas import rows
 
@@ -404,3 +405,34 @@ def test_a_read_at_any_node_counts(own_cluster, reader, follows):  # noqa: F811
         faults.await_copied_ends(*c)
     assert len(c[reader].cli("output", "-f", run).stdout) == 2 * MB
     wait_until("the run is deleted", lambda: not exists(owner, run))
+
+
+@pytest.mark.parametrize("goes", ["dies", "leaves"])
+def test_results_of_a_former_owner_stay_and_hold_up_no_job(own_cluster, goes):  # noqa: F811
+    """The new owner does not know which of them were read."""
+    c = own_cluster(names=("alpha", "beta"), store__retention_bytes="5MiB")
+    heir, former = c["alpha"], c["beta"]
+    former.stop()
+    former.settings["store.retention_bytes"] = "1GiB"
+    former.start()
+    c.whole()
+    put_job(former, "out", shell(prints(2 * MB)))
+    runs = [former.wait_run(faults.trigger(former, "out"))["id"] for _ in range(3)]
+    assert [len(faults.output(former, run)) for run in runs[1:]] == [2 * MB] * 2
+    faults.await_copied_ends(*c)
+    if goes == "dies":
+        c.kill("beta")
+        wait_until("the node is removed",
+                   lambda: heir.cli("nodes", "rm", "beta", check=False).returncode == 0, 60)
+    else:
+        heir.cli("leave", "beta", "--wait")
+    wait_until("the runs are taken over", lambda: all(run in owned(heir) for run in runs), 60)
+
+    put_job(heir, "out", shell(prints(6 * MB)))
+    own = heir.wait_run(faults.trigger(heir, "out", tries=1))["id"]
+    faults.output(heir, own)
+    wait_until("retention has deleted the new run", lambda: not exists(heir, own))
+    assert not {"results_fill_disk", "retention_exceeded"} & set(list_problems(heir))
+    assert submit(heir, "out").status == 202
+    assert [len(faults.output(heir, run)) for run in runs] == [2 * MB] * 3
+    wait_until("a read here frees a run", lambda: not all(exists(heir, run) for run in runs))
