@@ -29,6 +29,7 @@ static const char *const request_headers[] = {
     "User-Agent"
 };
 static const char *const answer_headers[] = { "Location",
+                                              "Content-Location",
                                               "ETag",
                                               "Agent-Missing",
                                               "Agent-Run",

@@ -152,7 +152,8 @@ struct cli_contact {
     uint64_t heard_ms, polled_ms;
     uint64_t failed_ms; /* when the first poll failed since heard_ms; 0: none has */
     bool is_refused;
-    struct err why; /* of the last poll that failed */
+    bool is_repeatable; /* see cli_contact_follow() */
+    struct err why;     /* of the last poll that failed */
 };
 
 /* Replaces *state by the document at `target`, if a node sends it. */
@@ -276,7 +277,7 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
 /* Returns the response's status, even if the connection has broken since; 0 until the head has
  * arrived. */
 int cli_http_status(const struct cli_http *h);
-struct str cli_http_location(const struct cli_http *h); /* the Location header; may be empty */
+struct str cli_http_location(const struct cli_http *h); /* or Content-Location; may be empty */
 /* Was the request sent to a node that the command has given up since? */
 bool cli_http_is_at_former_node(const struct cli_http *h);
 /* Makes every wait on this connection end with -EINTR as soon as fd is readable. */
@@ -364,9 +365,10 @@ int cli_stream(struct cli_ctx *ctx, const struct cli_request *req, cli_sink_fn *
                int *ret_status, struct err *e);
 /* Like cli_stream() with a GET, for a stream of `run` that may be silent for long. Meanwhile the
  * run is polled (sys_contact.c). Fails when the command has gone on at another member, or *c is
- * lost. */
+ * lost. If the node names a target that gives the same bytes again, that replaces `target`, and
+ * c->is_repeatable is set. */
 int cli_contact_follow(struct cli_ctx *ctx, struct cli_contact *c, const char *run,
-                       const char *target, cli_sink_fn *sink, void *arg, int *ret_status,
+                       struct buf *target, cli_sink_fn *sink, void *arg, int *ret_status,
                        struct err *e);
 /* GETs the JSON at target and prints it with the function `view`. Returns the exit code. */
 int cli_show(struct cli_ctx *ctx, const char *target,
@@ -416,7 +418,8 @@ int cli_read_limit(const struct cli_ctx *ctx, uint64_t standard, uint64_t *ret);
 int cli_target_runs(struct cli_ctx *ctx, const char *job, struct buf *target, struct err *e);
 /* Returns the name of a given option that selects runs, except --job and --since; or NULL. */
 const char *cli_find_run_filter(const struct cli_args *args);
-/* logs --all. `query` selects the stream and lines of each log. Returns the exit code. */
+/* logs --all. `query` selects the stream and lines of each log, and ends with '&'. Returns the
+ * exit code. */
 int cli_print_all_logs(struct cli_ctx *ctx, const char *query);
 
 /* ---- long lists (sys_pages.c) ---- */

@@ -89,10 +89,10 @@ static int pump_and_poll(struct cli_ctx *ctx, struct followed *f, const char *ru
 }
 
 int cli_contact_follow(struct cli_ctx *ctx, struct cli_contact *c, const char *run,
-                       const char *target, cli_sink_fn *sink, void *arg, int *ret_status,
+                       struct buf *target, cli_sink_fn *sink, void *arg, int *ret_status,
                        struct err *e)
 {
-    const struct cli_request req = { .method = "GET", .target = target };
+    const struct cli_request req = { .method = "GET", .target = buf_cstr(target) };
     AUTO_BUF struct buf refusal = BUF_INIT(CLI_ANSWER_MAX);
     AUTO_HTTP struct cli_http *h = NULL;
 
@@ -101,6 +101,12 @@ int cli_contact_follow(struct cli_ctx *ctx, struct cli_contact *c, const char *r
     rc = rc == 0 ? cli_http_begin(h, &req, e) : rc;
     rc = rc == 0 ? pump_and_poll(ctx, &(struct followed){ h, c, sink, arg, &refusal }, run, e) : rc;
     *ret_status = h != NULL ? cli_http_status(h) : 0;
+    const struct str location = *ret_status == 200 ? cli_http_location(h) : STR("");
+    if (str_starts(location, "/v1/runs/") && str_is_printable(location) &&
+        str_find(location, ' ') < 0) {
+        buf_reset(target);
+        c->is_repeatable = buf_addstr(target, location) == 0;
+    }
     return rc != 0 || *ret_status == 200 ? rc
                                          : cli_problem(*ret_status, buf_str(&refusal), NULL, e);
 }

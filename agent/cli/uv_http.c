@@ -142,7 +142,9 @@ static void on_head(void *arg, struct http_call *call, const struct http1_head *
 {
     struct cli_http *h = arg;
     h->status = head->status;
-    (void)buf_addstr(&h->location, http1_header(head, "Location"));
+    const struct str location = http1_header(head, "Location");
+    (void)buf_addstr(&h->location,
+                     location.n != 0 ? location : http1_header(head, "Content-Location"));
     cli_members_learn(h->ctx, http1_header(head, "Agent-Members"));
     if (!h->warned) {
         const struct str missing = http1_header(head, "Agent-Missing");

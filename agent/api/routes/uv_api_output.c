@@ -11,6 +11,9 @@
  * restarted, say), a following client waits for the peer or the files, and gets the rest. If the
  * position to resume from is unknown, the client's connection is broken instead.
  *
+ * A followed /logs that names its attempt has a Content-Location: a request that gives the same
+ * bytes at any later time and node. There `since` is a time, and `tail` has become a position.
+ *
  * A followed /output that names no attempt is the run's result. It has the bytes of one attempt,
  * and its connection is broken unless that attempt succeeds. For one that is not followed, see
  * api_check_result().
@@ -27,6 +30,8 @@ enum {
     CHUNK = 32 * 1024,
     WAIT_MS = 250, /* poll interval while an attempt has no files yet */
     TAIL_MAX = 1000000,
+    TARGET_MAX = 1024,
+    SETTLE_US = 200 * 1000, /* after this time, a piece of the merged streams no longer grows */
 };
 
 /* Which part of a run's output or log the client has asked for. */
@@ -38,6 +43,8 @@ struct selection {
     bool times; /* each line begins with its time */
     int64_t since_us;
     uint64_t tail; /* lines; UINT64_MAX: all */
+    /* Where a tail was found to begin: so many lines after a position in the stream. */
+    uint64_t from, skip_lines;
 };
 
 /* The thread-pool job that opens the output and reads it chunk by chunk. */
@@ -49,6 +56,7 @@ struct source {
     uint64_t pos;
     struct sandbox_merge merge;
     uint64_t skip_lines;
+    bool may_grow; /* the client follows a run that has not ended */
     uint64_t left; /* most bytes still to send to a client that does not follow */
     size_t n;
     int64_t chunk_us; /* when the chunk in `piece` was written */
@@ -187,14 +195,16 @@ static int source_open(struct source *f)
     }
     struct sandbox_output_stat other = { 0 };
     f->pos = 0;
-    f->skip_lines = 0;
+    f->skip_lines = f->sel.skip_lines;
     f->merge = (struct sandbox_merge){ 0 };
     rc = sandbox_output_stat(f->out, f->sel.stream, &f->stat, NULL);
     if (rc == 0 && f->sel.both) {
         rc = sandbox_output_stat(f->out, SANDBOX_STDOUT, &other, NULL);
     }
     f->left = f->stat.readable + other.readable;
-    if (rc == 0 && f->sel.since_us != 0 && !f->sel.both) {
+    if (f->sel.from != 0 && !f->sel.both) {
+        f->pos = f->sel.from;
+    } else if (rc == 0 && f->sel.since_us != 0 && !f->sel.both) {
         rc = sandbox_output_seek(f->out, f->sel.stream, f->sel.since_us, &f->pos, NULL);
     }
     if (rc == 0 && f->sel.tail != UINT64_MAX) {
@@ -222,6 +232,16 @@ static void lines_skip(struct source *f)
     f->n -= at;
 }
 
+/* A stream's latest piece may grow after the other stream has begun a piece. A follower that read
+ * on at once would get the bytes in another order than a later reader, and could not resume. */
+static bool is_piece_unsettled(const struct source *f)
+{
+    const int64_t age_us = sys_wall_us() - f->chunk_us;
+
+    return f->sel.both && f->may_grow && !f->stat.ended && age_us > -SETTLE_US &&
+           age_us < SETTLE_US;
+}
+
 static void work_read(void *job)
 {
     struct source *f = job;
@@ -229,9 +249,14 @@ static void work_read(void *job)
      * complete. */
     f->rc = sandbox_output_stat(f->out, f->sel.stream, &f->stat, NULL);
     for (;;) {
+        const struct sandbox_merge before = f->merge;
         f->n = 0;
         if (f->rc == 0) {
             f->rc = source_read(f, &f->pos, &f->merge, &f->n);
+        }
+        if (is_piece_unsettled(f)) {
+            f->merge = before;
+            f->n = 0;
         }
         if (f->rc != 0 || f->n == 0 || f->skip_lines == 0) {
             return;
@@ -257,6 +282,7 @@ static void open_now(struct follow *f)
 
 static void read_now(struct follow *f)
 {
+    f->source->may_grow = f->follow && !f->run_ended;
     f->job_is_stale = false;
     SCOPE_WORK(&f->source, work_read, was_read, f);
 }
@@ -303,11 +329,52 @@ static void follow_drained(void *arg, struct http_req *req)
     }
 }
 
+/* Writes the path and query that ask for the selection. */
+static void write_target(const struct follow *f, struct buf *out)
+{
+    static const char *const streams[] = {
+        [SANDBOX_STDOUT] = "stdout", [SANDBOX_STDERR] = "stderr"
+    };
+    const struct selection *sel = &f->sel;
+    char id[ULID_TEXT_CAP];
+    char since[TIME_TEXT_CAP];
+
+    (void)buf_addf(out, "/v1/runs/%s/%s?attempt=%u%s", base_id_text(sel->id, id),
+                   f->raw ? "output" : "logs", sel->attempt, f->follow ? "&follow=1" : "");
+    if (f->raw) {
+        return;
+    }
+    (void)buf_addf(out, "&stream=%s%s", sel->both ? "both" : streams[sel->stream],
+                   sel->times ? "&times=1" : "");
+    if (sel->since_us != 0) {
+        (void)buf_addf(out, "&since=%s", time_format(sel->since_us, since));
+    }
+    if (sel->tail != UINT64_MAX) {
+        (void)buf_addf(out, "&tail=%llu", (unsigned long long)sel->tail);
+    }
+    if (sel->from != 0 || sel->skip_lines != 0) {
+        (void)buf_addf(out, "&from=%llu&skip_lines=%llu", (unsigned long long)sel->from,
+                       (unsigned long long)sel->skip_lines);
+    }
+}
+
+static int parse_start(struct str query, struct selection *sel, struct err *e)
+{
+    const int rc = api_query_u64(query, "from", 0, INT64_MAX, 0, &sel->from, e);
+
+    return rc != 0 ? rc : api_query_u64(query, "skip_lines", 0, INT64_MAX, 0, &sel->skip_lines, e);
+}
+
 static void follow_begin(struct follow *f)
 {
     struct api_call *c = f->call;
     if (!http_res_started(c->req)) {
         api_headers(c);
+        if (!f->raw && f->follow && f->attempt_given && f->sel.tail == UINT64_MAX) {
+            AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+            write_target(f, &target);
+            http_res_header(c->req, "Content-Location", buf_cstr(&target));
+        }
         http_res_header(c->req, "X-Accel-Buffering", "no");
         http_res_begin(c->req, api_begin_result(c), follow_type(f), follow_drained, f);
     }
@@ -377,6 +444,7 @@ static void follow_next(struct follow *f)
         f->passed = 0;
         f->skip = 0;
         f->sel.since_us = 0;
+        f->sel.from = f->sel.skip_lines = 0;
         f->sel.tail = UINT64_MAX;
         open_now(f);
     } else if (!f->follow || f->attempt_given || ended) {
@@ -404,10 +472,16 @@ static void poll_end(struct api_call *c)
 static void peer_head(void *arg, struct http_call *up, const struct http1_head *head)
 {
     struct follow *f = arg;
+    const struct str location = http1_header(head, "Content-Location");
     f->refused = head->status != 200;
-    if (!f->refused) {
-        follow_begin(f);
+    if (f->refused) {
+        return;
     }
+    /* The peer says where the tail begins, unless it has release 0.6.0. */
+    if (location.n != 0 && parse_start(location, &f->sel, NULL) == 0) {
+        f->sel.tail = UINT64_MAX;
+    }
+    follow_begin(f);
 }
 
 static void peer_data(void *arg, struct http_call *up, struct str data)
@@ -427,7 +501,7 @@ static void peer_data(void *arg, struct http_call *up, struct str data)
 /* Returns true if a new request would give the same bytes, so that the response can be resumed. */
 static bool resumes(const struct follow *f)
 {
-    return f->passed == 0 || (!f->sel.both && f->sel.since_us == 0 && f->sel.tail == UINT64_MAX);
+    return f->passed == 0 || f->sel.tail == UINT64_MAX;
 }
 
 static void peer_done(void *arg, struct http_call *up, int rc, int status, const char *why)
@@ -459,9 +533,6 @@ static void peer_done(void *arg, struct http_call *up, int rc, int status, const
 /* If the attempt runs on a peer, requests the output from there and returns true. */
 static bool peer_ask(struct follow *f)
 {
-    static const char *const streams[] = {
-        [SANDBOX_STDOUT] = "stdout", [SANDBOX_STDERR] = "stderr"
-    };
     const struct http_call_events events = { .on_head = peer_head,
                                              .on_data = peer_data,
                                              .on_done = peer_done,
@@ -469,31 +540,14 @@ static bool peer_ask(struct follow *f)
                                              .scope = scope_of(f) };
     struct api_call *c = f->call;
     char peer[RUN_NODE_CAP];
-    char id[ULID_TEXT_CAP];
-    char since[TIME_TEXT_CAP];
     struct http_target to;
-    AUTO_BUF struct buf target = BUF_INIT(1024);
+    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     if (f->remote_attempt ||
         !runs_is_attempt_on_other_node(c->api->node, f->sel.id, f->sel.attempt, peer) ||
         !peer_find_address(c->api->node, str_of(peer), &to)) {
         return false;
     }
-    ulid_format(f->sel.id, id);
-    (void)buf_addf(&target, "/v1/runs/%s/%s?attempt=%u", id, f->raw ? "output" : "logs",
-                   f->sel.attempt);
-    if (f->follow) {
-        (void)buf_adds(&target, "&follow=1");
-    }
-    if (!f->raw) {
-        (void)buf_addf(&target, "&stream=%s", f->sel.both ? "both" : streams[f->sel.stream]);
-        (void)buf_adds(&target, f->sel.times ? "&times=1" : "");
-        if (f->sel.since_us != 0) {
-            (void)buf_addf(&target, "&since=%s", time_format(f->sel.since_us, since));
-        }
-        if (f->sel.tail != UINT64_MAX) {
-            (void)buf_addf(&target, "&tail=%llu", (unsigned long long)f->sel.tail);
-        }
-    }
+    write_target(f, &target);
     f->up = http_call_new(peer_get_stream_client(c->api->node), &to, "GET", buf_cstr(&target),
                           UINT64_MAX, &events);
     if (f->up == NULL) {
@@ -557,6 +611,7 @@ static void opened(void *arg)
         follow_begin(f);
         follow_next(f); /* this attempt wrote nothing, but a later one may */
     } else if (rc == -ENOENT && f->follow && may_files_appear(f)) {
+        f->sel.tail = UINT64_MAX; /* all lines are yet to come */
         follow_begin(f); /* send the headers now, so that the client knows that the run exists */
         open_later(f);
     } else if (rc == -ENOENT &&
@@ -573,6 +628,11 @@ static void opened(void *arg)
                !http_res_started(f->call->req)) {
         file_send(f);
     } else {
+        if (f->sel.tail != UINT64_MAX) {
+            f->sel.tail = UINT64_MAX;
+            f->sel.from = f->source->pos;
+            f->sel.skip_lines = f->source->skip_lines;
+        }
         follow_begin(f);
         if (str_eqs(f->call->head->method, "HEAD")) {
             follow_end(f);
@@ -761,8 +821,8 @@ void api_run_output(struct api_call *c)
 
 void api_run_logs(struct api_call *c)
 {
-    static const char *const names[] = { "follow", "attempt", "stream", "since",
-                                         "tail",   "times",   NULL };
+    static const char *const names[] = { "follow", "attempt", "stream",     "since", "tail",
+                                         "times",  "from",    "skip_lines", NULL };
     struct follow *f = api_query_known(c, names) ? follow_new(c) : NULL;
     char stream[16] = "stderr";
     struct err e;
@@ -778,6 +838,7 @@ void api_run_logs(struct api_call *c)
         return;
     }
     if (api_query_since(c->head->query, sys_wall_us(), &f->sel.since_us, &e) != 0 ||
+        parse_start(c->head->query, &f->sel, &e) != 0 ||
         api_query_flag(c->head->query, "times", &f->sel.times, &e) != 0 ||
         api_query_u64(c->head->query, "tail", 0, TAIL_MAX, UINT64_MAX, &f->sel.tail, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);

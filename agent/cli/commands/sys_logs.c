@@ -17,6 +17,7 @@ struct stream {
     uint64_t seen; /* bytes written so far */
     uint32_t crc;  /* of those bytes, if needs_crc */
     bool needs_crc;
+    bool may_differ; /* a repeated request may give other bytes, as with --tail */
     const char *run; /* the run, if the stream is followed as it grows; else NULL */
     uint64_t skip;   /* bytes at the start of this response that were already written */
     bool closed;     /* a write to stdout failed: do not retry */
@@ -53,21 +54,23 @@ static int report_incomplete(uint64_t bytes)
 }
 
 /* Copies the response for target to stdout, and counts it in a new *s. resume says that
- * a repeated request gives the same bytes, so a broken download can continue. Returns the exit
- * code. */
+ * a repeated request gives the same bytes, so a broken download can continue. A followed stream
+ * also continues if the node has named such a request. Returns the exit code. */
 static int copy_counted_stream(struct cli_ctx *ctx, const char *target, bool resume,
                                struct stream *s)
 {
     const struct cli_request req = { .method = "GET", .target = target };
     struct cli_contact contact = { .heard_ms = sys_mono_ms() };
+    AUTO_BUF struct buf followed = BUF_INIT(TARGET_MAX);
     struct err e;
+    (void)buf_adds(&followed, target);
     for (int tries = 0;; tries++) {
         uint64_t before = s->seen;
         int status = 0;
         s->skip = s->seen;
-        int rc = s->run != NULL
-                     ? cli_contact_follow(ctx, &contact, s->run, target, to_stdout, s, &status, &e)
-                     : cli_stream(ctx, &req, to_stdout, s, &status, &e);
+        int rc = s->run != NULL ? cli_contact_follow(ctx, &contact, s->run, &followed, to_stdout, s,
+                                                     &status, &e)
+                                : cli_stream(ctx, &req, to_stdout, s, &status, &e);
         if (rc == 0) {
             return CLI_EXIT_OK;
         }
@@ -77,7 +80,8 @@ static int copy_counted_stream(struct cli_ctx *ctx, const char *target, bool res
         bool broken = status == 0 || (status == 200 && !s->closed && rc != -EPROTO);
         tries = s->seen > before ? 0 : tries;
         bool begun = status == 200 || s->seen > 0 || tries > 0 || s->run != NULL;
-        if (!broken || !resume || !begun || tries >= TRIES_MAX) {
+        const bool may_resume = resume || contact.is_repeatable || (s->run != NULL && s->seen == 0);
+        if (!broken || !may_resume || !begun || tries >= TRIES_MAX) {
             return broken && status == 200 ? report_incomplete(s->seen)
                                            : cli_fail(CLI_EXIT_FAILED, "%s", e.text);
         }
@@ -144,7 +148,7 @@ static int follow_attempt(struct cli_ctx *ctx, const char *run, const char *path
 
     (void)buf_addf(&target, "%sfollow=1&attempt=%llu", path, (unsigned long long)attempt);
     s->run = run;
-    int code = copy_counted_stream(ctx, buf_cstr(&target), true, s);
+    int code = copy_counted_stream(ctx, buf_cstr(&target), !s->may_differ, s);
     while (code == CLI_EXIT_OK && (code = fetch_run_state(ctx, run, seen)) == CLI_EXIT_OK &&
            !seen->has_ended && seen->attempt == attempt) {
         sys_sleep_ms(PAUSE_MS);
@@ -152,17 +156,21 @@ static int follow_attempt(struct cli_ctx *ctx, const char *run, const char *path
     return code;
 }
 
-/* Copies the logs of the run's current and later attempts, until the run ends. */
-static int follow_logs(struct cli_ctx *ctx, const char *run, const char *path, uint64_t *bytes)
+/* Copies the logs of the run's current and later attempts, until the run ends. The URL `first`
+ * selects a part of the current attempt's log. */
+static int follow_logs(struct cli_ctx *ctx, const char *run, const char *first, const char *later,
+                       bool is_whole, uint64_t *bytes)
 {
     struct sighting seen = { .attempt = 0 };
     int code = fetch_run_state(ctx, run, &seen);
+    const char *path = first;
 
     for (uint64_t attempt = seen.attempt; code == CLI_EXIT_OK && attempt <= seen.attempt;
          attempt++) {
-        struct stream s = { .seen = 0 };
+        struct stream s = { .may_differ = !is_whole && !seen.is_batch };
         code = follow_attempt(ctx, run, path, attempt, &seen, &s);
         *bytes += s.seen;
+        path = later;
     }
     return code;
 }
@@ -184,7 +192,7 @@ static int add_number(const struct cli_ctx *ctx, const char *option, struct buf 
     if (str_u64(str_of(value), &n) != 0) {
         return cli_fail(CLI_EXIT_USAGE, "'--%s %s': expected a number", option, value);
     }
-    (void)buf_addf(target, "&%s=%llu", option, (unsigned long long)n);
+    (void)buf_addf(target, "%s=%llu&", option, (unsigned long long)n);
     return 0;
 }
 
@@ -215,25 +223,31 @@ static void say_more(struct cli_ctx *ctx, const char *run, bool nothing)
 static int print_logs(struct cli_ctx *ctx, const char *run, const char *stream, uint64_t *bytes)
 {
     const struct cli_args *a = &ctx->args;
+    AUTO_BUF struct buf path = BUF_INIT(TARGET_MAX);
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     const char *since = cli_args_value(a, "since");
-    bool one = cli_args_has(a, "attempt");
+    const bool follows = cli_args_has(a, "follow");
     bool whole = since == NULL && !cli_args_has(a, "tail") && strcmp(stream, "both") != 0;
-    (void)buf_addf(&target, "/v1/runs/%s/logs?stream=%s&%s", run, stream,
+    (void)buf_addf(&path, "/v1/runs/%s/logs?stream=%s&%s", run, stream,
                    cli_args_has(a, "times") ? "times=1&" : "");
-    if (whole && !one && cli_args_has(a, "follow")) {
-        return follow_logs(ctx, run, buf_cstr(&target), bytes);
-    }
-    (void)buf_addf(&target, "follow=%d", cli_args_has(a, "follow") ? 1 : 0);
+    (void)buf_addstr(&target, buf_str(&path));
     int code = add_number(ctx, "tail", &target);
     code = code == 0 ? add_number(ctx, "attempt", &target) : code;
+    if (code != 0) {
+        return code;
+    }
     if (since != NULL) {
         char duration[CLI_DURATION_CAP];
-        (void)buf_adds(&target, "&since=");
+        (void)buf_adds(&target, "since=");
         cli_escape_url(&target, str_of(cli_duration(since, duration)), false);
+        (void)buf_adds(&target, "&");
     }
-    struct stream s = { .run = cli_args_has(a, "follow") ? run : NULL };
-    code = code == 0 ? copy_counted_stream(ctx, buf_cstr(&target), whole, &s) : code;
+    if (follows && !cli_args_has(a, "attempt")) {
+        return follow_logs(ctx, run, buf_cstr(&target), buf_cstr(&path), whole, bytes);
+    }
+    (void)buf_addf(&target, "follow=%d", follows ? 1 : 0);
+    struct stream s = { .run = follows ? run : NULL };
+    code = copy_counted_stream(ctx, buf_cstr(&target), whole, &s);
     *bytes += s.seen;
     return code;
 }
@@ -277,8 +291,8 @@ static int print_all_logs(struct cli_ctx *ctx, const char *stream)
         return cli_fail(CLI_EXIT_USAGE,
                         "'--follow' and '--attempt' are for one run, not for '--all'");
     }
-    (void)buf_addf(&query, "stream=%s%s", stream,
-                   cli_args_has(&ctx->args, "times") ? "&times=1" : "");
+    (void)buf_addf(&query, "stream=%s&%s", stream,
+                   cli_args_has(&ctx->args, "times") ? "times=1&" : "");
     const int code = add_number(ctx, "tail", &query);
     return code != 0 ? code : cli_print_all_logs(ctx, buf_cstr(&query));
 }

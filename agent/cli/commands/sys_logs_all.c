@@ -106,7 +106,7 @@ static bool print_attempt(struct cli_ctx *ctx, struct printing *p, uint32_t atte
     struct err e;
     int status = 0;
 
-    (void)buf_addf(&target, "/v1/runs/%s/logs?%s&attempt=%u", p->run, p->query, attempt);
+    (void)buf_addf(&target, "/v1/runs/%s/logs?%sattempt=%u", p->run, p->query, attempt);
     const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
     const int rc = cli_stream(ctx, &req, print_lines, p, &status, &e);
     if (p->is_in_line && !p->is_closed) {

@@ -106,6 +106,40 @@ def test_commands_go_on_at_another_member(site, fault):
         0, b"b'begun\\nended\\n'\n")
 
 
+@pytest.mark.parametrize("fault", ["dies", "hangs"])
+def test_a_followed_part_of_a_log_goes_on_at_another_member(site, fault):
+    """Both streams are written all the time, so the fault cuts them at an arbitrary place."""
+    first, second, last = site.machines
+    script = ("i=0; until [ -e /gate/open ]; do i=$((i + 1)); echo out $i; echo err $i >&2;"
+              "usleep 2000; done; echo out end; echo err end >&2")
+    last.cli("apply", "-f", "-", stdin=json.dumps(
+        {"name": "counts", "image": IMAGE, "command": ["sh", "-c", script],
+         "mounts": [{"volume": "gate", "at": "/gate"}]}).encode())
+    run = second.cli("submit", "counts").stdout.decode().strip()
+    wait_until("the run has begun", lambda: count_running(second) == 1, 60)
+    wait_until("the log is long", lambda: b"err 900\n" in second.cli("logs", run).stdout, 60)
+    options = [("--tail", "3"), ("--since", "1s"), ("--both",), ("--both", "--tail", "3"),
+               ("--both", "--since", "1s"), ("--tail", "3", "--attempt", "1", "--stdout")]
+    followers = [start_client(site, "logs", "-f", *more, run) for more in options]
+    heads = [os.read(client.stdout.fileno(), 1) for client in followers]
+    if fault == "dies":
+        first.kill()
+    else:
+        signal_node(first, signal.SIGSTOP)
+    count = len(last.cli("logs", "--attempt", "1", run).stdout.splitlines())
+    wait_until("the log has grown", lambda: len(second.cli("logs", run).stdout.splitlines()) >
+               count + 500, 60)
+    (site.gate / "open").touch()
+
+    ends = [finish(client) for client in followers]
+    assert [end[0] for end in ends] == [0] * len(options), [end[2] for end in ends]
+    for more, head, (_, out, err) in zip(options, heads, ends):
+        whole = second.cli("logs", *{"--both", "--stdout"} & set(more), run).stdout
+        assert b"going on at" in err and b" end\n" in out, more
+        assert whole.endswith(head + out), more
+        assert (whole == head + out) == (more == ("--both",)), more
+
+
 def test_a_token_file_is_read_again_and_a_refused_token_ends_the_wait(site, tmp_path):
     first = site.machines[0]
     renewed, stale = tmp_path / "renewed", tmp_path / "stale"
