@@ -119,6 +119,14 @@ bool fitness_speaks_for_minority(const struct node *n)
     return fitness_is_in_minority(n) && !base_is_runner(n);
 }
 
+/* A live voter gives no answer while it waits itself, to a node that it does not count. */
+static bool is_waiting_too(const struct node *n, const struct awaited_node *voter)
+{
+    const struct member *m = member_find_live_by_id(n, voter->id);
+
+    return m != NULL && (m->fitness == FITNESS_CATCHING_UP || m->announced.is_in_second_half);
+}
+
 void fitness_explain_split(const struct node *n, struct buf *out)
 {
     const uint64_t waited_ms = loop_now_ms(n->loop) - get_roll_call(n)->core.state_ms;
@@ -126,10 +134,16 @@ void fitness_explain_split(const struct node *n, struct buf *out)
     const struct awaited_node *voter;
     size_t voters = count_own_votes(n);
     size_t silent = 0;
+    size_t waiting = 0;
     char time[32];
 
     for (size_t pos = 0; (voter = get_next_voter(n, &pos)) != NULL; voters++) {
-        if (!has_answered(n, voter) && silent++ < NAMED_MAX) {
+        if (has_answered(n, voter)) {
+            continue;
+        }
+        if (is_waiting_too(n, voter)) {
+            waiting++;
+        } else if (silent++ < NAMED_MAX) {
             (void)buf_addf(out, "%s'%s'", silent == 1 ? "it does not reach " : ", ", voter->name);
         }
     }
@@ -137,12 +151,16 @@ void fitness_explain_split(const struct node *n, struct buf *out)
         (void)buf_addf(out, " and %zu more", silent - NAMED_MAX);
     }
     (void)buf_adds(out, silent != 0 ? ", and " : "");
+    if (waiting != 0) {
+        (void)buf_addf(out, "it gets no vote from %zu waiting node%s, and ", waiting,
+                       waiting == 1 ? "" : "s");
+    }
     if (fitness_is_in_second_half(n)) {
         (void)buf_adds(out, "as the second of two equal halves it starts no runs with a limit or "
                             "with retries.max 0");
     } else {
-        (void)buf_addf(out, "as a minority (%zu of %zu nodes) it starts no runs", voters - silent,
-                       voters);
+        (void)buf_addf(out, "as a minority (%zu of %zu nodes) it starts no runs",
+                       voters - silent - waiting, voters);
     }
     if (wait_ms != UINT64_MAX && wait_ms > waited_ms) {
         const uint64_t unit_ms = wait_ms - waited_ms > MINUTE_MS ? MINUTE_MS : 1000;
