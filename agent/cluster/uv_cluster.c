@@ -168,6 +168,24 @@ size_t member_list_schedulable_ids(const struct node *n, uint32_t *ids, size_t c
     return len;
 }
 
+size_t member_list_active_ids(const struct node *n, uint32_t *ids, size_t cap)
+{
+    size_t len = 0;
+
+    REQUIRE(cap > 0);
+    if (!base_is_runner(n) && n->cluster->announced.state == FITNESS_ACTIVE) {
+        ids[len++] = n->id32;
+    }
+    LIST_EACH (pos, &n->cluster->members) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (len < cap && m->alive && !m->hidden && !m->is_runner &&
+            m->announced.state == FITNESS_ACTIVE) {
+            ids[len++] = m->id;
+        }
+    }
+    return len;
+}
+
 /* ---- changes ---- */
 
 static void report_member_change(struct node *n, const struct member *m, const struct member *was)

@@ -98,6 +98,8 @@ void member_add_or_update(struct node *n, const struct member *m);
  * including this node. Members that see each other get the same set, so rendezvous hashing picks
  * the same node on all of them. Returns how many ids there are. `cap` must be above 0. */
 size_t member_list_schedulable_ids(const struct node *n, uint32_t *ids, size_t cap);
+/* The same, but with those that drain. */
+size_t member_list_active_ids(const struct node *n, uint32_t *ids, size_t cap);
 /* Returns a node's id: the first four bytes of the SHA-256 of its name. A run's id contains the id
  * of the node that accepted the run (its entry node). */
 uint32_t cluster_hash_node_name(struct str name);

@@ -304,9 +304,7 @@ enum answer_code runs_check_admission(struct node *n, uint64_t payload_bytes,
 enum answer_code runs_check_trigger_admission(struct node *n, enum run_trigger trigger,
                                               struct answer_error *ret)
 {
-    return check_admission(
-        n, 0, trigger == RUN_TRIGGER_AFTER && !n->runs->stopping && n->replicas->leave == NULL,
-        ret);
+    return check_admission(n, 0, trigger == RUN_TRIGGER_AFTER && !runs_is_node_ending(n), ret);
 }
 
 /* ---- results from the queue ---- */

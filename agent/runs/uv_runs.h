@@ -388,6 +388,8 @@ struct job_core *runs_get_queue(const struct node *n); /* for read-only use */
 void runs_set_draining(struct node *n, bool draining);
 /* Is this node draining, and has it no active run left? */
 bool runs_is_node_drained(struct node *n);
+/* Does the node drain in order to stop or to leave? */
+bool runs_is_node_ending(const struct node *n);
 /* These append metrics: the demand gauges for autoscalers, and the counter for claims of keys. */
 void runs_write_demand_metrics(struct node *n, struct buf *out);
 void runs_write_claim_metrics(const struct node *n, struct buf *out);

@@ -323,6 +323,18 @@ def test_a_broker_that_goes_and_comes_back(sensing, broker):
     ended_runs(sensing, "back", 1)
 
 
+def test_a_drained_node_listens_if_no_other_can(sensing, broker):
+    put(sensing, "x", "cat", triggers={"sensors": [{"name": "s", "mqtt": "t"}]})
+    name = sensing.http("GET", "/v1/status").json()["nodes"][0]["name"]
+    sensing.cli("drain", name)
+    time.sleep(2.5)  # a node looks at its filters once a second
+    broker.publish("t", "kept by nobody else", qos=0)
+    wait_for(lambda: "has fired" in sensing.log())
+    assert runs_of(sensing, "x") == []
+    sensing.cli("drain", "--resume", name)
+    ended_runs(sensing, "x", 1)
+
+
 def listen(node, topic):
     put(node, "x", "cat", triggers={"sensors": [{"name": "s", "mqtt": topic}]})
 

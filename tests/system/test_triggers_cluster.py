@@ -10,6 +10,7 @@ import select
 import shutil
 import signal
 import socket
+import socketserver
 import sqlite3
 import subprocess
 import tempfile
@@ -345,26 +346,22 @@ def test_a_listener_that_wakes_repeats_no_message(listening, broker):  # noqa: F
     assert list_payloads(other, "x") == ["during", "later"]
 
 
-class BrokerRelay:
-    """Passes one connection on to the broker until the block ends, and refuses all others."""
+class BrokerRelay(socketserver.ThreadingTCPServer):
+    """Passes connections on to the broker until the block ends."""
 
     def __init__(self, target):
-        self.target = target
+        super().__init__(("127.0.0.1", 0), None)
+        self.target, self.port = target, self.server_address[1]
         self.drops_requests = self.is_ended = False
-        self.socket = socket.create_server(("127.0.0.1", 0))
-        self.port = self.socket.getsockname()[1]
-
-    def __enter__(self):
-        threading.Thread(target=self.relay, daemon=True).start()
-        return self
+        threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *exception):
+        self.shutdown()
         self.is_ended = True
+        self.server_close()
 
-    def relay(self):
-        with self.socket:
-            client = self.socket.accept()[0]
-        with client, socket.create_connection((self.target.address, self.target.port)) as server:
+    def finish_request(self, client, _):
+        with socket.create_connection((self.target.address, self.target.port)) as server:
             while not self.is_ended:
                 for side in select.select([client, server], [], [], 0.05)[0]:
                     if not (data := side.recv(65536)):

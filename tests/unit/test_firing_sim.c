@@ -397,6 +397,7 @@ SCENARIO(a_node_that_stops_hands_on_what_its_sensors_have_fired)
 static uint32_t find_listener(struct due_trigger *t, unsigned seconds)
 {
     publish_readings(t, 4);
+    assert_int_not_equal(t->inputs, 0);
     script_pass(seconds);
     const struct virtual_host *reader = t->readings[t->inputs - 1].message.reader;
     assert_non_null(reader);
@@ -432,6 +433,17 @@ SCENARIO(a_node_that_has_stepped_back_listens_when_only_it_reaches_the_broker)
     virtual_broker_cut(BIT(1 - first));
     assert_int_equal(find_listener(t, 15), first);
     assert_int_equal(firing_end().runs, 6);
+}
+
+SCENARIO(a_new_sensor_goes_to_a_node_that_reaches_the_broker)
+{
+    for (unsigned host = 0; host < 2; host++) {
+        firing_begin(test_seed("firing"), 2, 0);
+        virtual_broker_cut(BIT(host));
+        script_pass(15);
+        assert_int_equal(find_listener(apply_trigger(&sensor), 1), 1 - host);
+        assert_int_equal(firing_end().runs, 2);
+    }
 }
 
 SCENARIO(no_session_moves_while_the_broker_is_down_for_all_nodes)

@@ -281,19 +281,47 @@ bool triggers_sensors_have_broker(const struct node *n)
     return heard;
 }
 
-size_t trigger_list_session_owners(const struct node *n, uint32_t ids[MEMBERS_MAX])
+size_t trigger_list_members_with_broker(const struct node *n, uint32_t ids[MEMBERS_MAX])
 {
     /* A minority owns no filter: it may still reach the broker, and would take the sessions, and so
      * the messages, from the majority. */
-    const size_t len =
-        fitness_is_in_minority(n) ? 0 : member_list_schedulable_ids(n, ids, MEMBERS_MAX);
+    const size_t len = fitness_is_in_minority(n) ? 0 : member_list_active_ids(n, ids, MEMBERS_MAX);
     size_t kept = 0;
 
     for (size_t i = 0; i < len; i++) {
         const char *name = member_get_name(n, ids[i]);
-        const bool has_broker =
-            name == NULL || !str_eqs(runs_get_member_fact(n, name, FACT_MQTT), "false");
-        if (has_broker && !trigger_has_member_stepped_back(n, ids[i])) {
+        if (name == NULL || !str_eqs(runs_get_member_fact(n, name, FACT_MQTT), "false")) {
+            ids[kept++] = ids[i];
+        }
+    }
+    return kept;
+}
+
+/* Returns 0 for a member that may own sessions, 1 for one that may only if no other does, and 2 for
+ * one that may not. A drained node can listen, because its firings wait in the shared table. */
+static unsigned rank_session_owner(const struct node *n, uint32_t id)
+{
+    const bool is_self = id == n->id32;
+
+    if (trigger_has_member_stepped_back(n, id) || (is_self && runs_is_node_ending(n))) {
+        return 2;
+    }
+    return member_can_take_work(n, is_self ? NULL : member_find_live_by_id(n, id)) ? 0 : 1;
+}
+
+size_t trigger_list_session_owners(const struct node *n, uint32_t ids[MEMBERS_MAX])
+{
+    const size_t len = trigger_list_members_with_broker(n, ids);
+    unsigned best = 1;
+    size_t kept = 0;
+
+    for (size_t i = 0; i < len; i++) {
+        const unsigned rank = rank_session_owner(n, ids[i]);
+        if (rank < best) {
+            best = rank;
+            kept = 0;
+        }
+        if (rank == best) {
             ids[kept++] = ids[i];
         }
     }
@@ -418,6 +446,9 @@ bool trigger_update_subscriptions(struct triggers_sensors *s)
         if (!f->leaving) {
             log_info("no longer subscribed to '%s': another node has taken over the subscription",
                      f->shown);
+        }
+        if (!f->leaving && s->probe.has_stepped_back) {
+            store_seen_messages(f); /* the connection may not know yet that it is lost */
         }
         trigger_close_mqtt_session(f);
     }

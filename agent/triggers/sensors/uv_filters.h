@@ -45,7 +45,7 @@ struct triggers_sensors {
     bool newly; /* this node has gained filters, and has to load their sensors' published states */
     uint64_t tick_ms;    /* of the last tick */
     unsigned published;  /* at once, since the last tick */
-    unsigned duty_ticks; /* since this node has started, or ended a drain */
+    unsigned duty_ticks; /* since this node has become active */
     char password[PASSWORD_MAX];
 };
 
@@ -97,8 +97,10 @@ int trigger_load_mqtt_settings(struct triggers_sensors *s, struct err *e);
  * on_closed must drop. Returns NULL on failure. */
 struct trigger_mqtt *trigger_connect_to_broker(struct triggers_sensors *s, uint64_t client_number,
                                                struct trigger_mqtt_options opt);
-/* Lists the members that can own a session: those that have a broker, and have not stepped back
- * from it. Returns their number. */
+/* Lists the active full members that have `mqtt.url`, and returns their number. */
+size_t trigger_list_members_with_broker(const struct node *n, uint32_t ids[MEMBERS_MAX]);
+/* Lists those of them that can own a session: not those that have stepped back, and those that
+ * drain only if no other is left. */
 size_t trigger_list_session_owners(const struct node *n, uint32_t ids[MEMBERS_MAX]);
 bool trigger_owns_topic_filter(const char *filter, const struct node *n, const uint32_t *ids,
                                size_t len);

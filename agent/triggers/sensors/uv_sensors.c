@@ -487,7 +487,8 @@ static void on_poll_timer(void *arg)
         trigger_sensor_firings_adopt(&s->firings);
     }
     s->published = 0;
-    s->duty_ticks = member_can_take_work(s->node, NULL) ? s->duty_ticks + 1 : 0;
+    s->duty_ticks =
+        fitness_is_active(s->node) && !runs_is_node_ending(s->node) ? s->duty_ticks + 1 : 0;
     trigger_sensor_firings_store(&s->firings, false);
     if (s->node->settings.mqtt.url[0] != '\0' && trigger_update_subscriptions(s)) {
         free_states_of_other_nodes(s);

@@ -8,12 +8,12 @@
 #define ROW_KEY "broker"
 
 enum {
-    ALONE_TICKS = 5,   /* a connect with TLS can take some seconds */
+    SILENT_TICKS = 5,  /* a connect with TLS can take some seconds */
     STEADY_TICKS = 10, /* a node that keeps losing the broker does not return each time */
 };
 
-/* The row's value is the sum of these, in decimal. */
-enum { STATE_DOWN = 1, STATE_REACHES = 2, STATE_STEPPED_BACK = 4 };
+/* The row's value, in decimal. */
+enum { STATE_NONE, STATE_REACHES, STATE_STEPPED_BACK };
 
 static uint64_t read_member_state(const struct node *n, uint32_t id)
 {
@@ -28,16 +28,19 @@ static uint64_t read_member_state(const struct node *n, uint32_t id)
     return state;
 }
 
-bool trigger_has_member_stepped_back(const struct node *n, uint32_t id)
-{
-    return (read_member_state(n, id) & STATE_STEPPED_BACK) != 0;
-}
-
 bool triggers_has_stepped_back_from_broker(const struct node *n)
 {
     const struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
 
     return s->probe.has_stepped_back;
+}
+
+/* This node's row follows its decision, so it leaves before the others come, and returns after they
+ * have been told. */
+bool trigger_has_member_stepped_back(const struct node *n, uint32_t id)
+{
+    return read_member_state(n, id) == STATE_STEPPED_BACK ||
+           (id == n->id32 && triggers_has_stepped_back_from_broker(n));
 }
 
 static void ignore_message(void *arg, struct str topic, struct str payload, bool old)
@@ -48,6 +51,7 @@ static void on_probe_state(void *arg, bool connected, const char *why)
 {
     struct trigger_probe *p = arg;
 
+    p->why = connected ? NULL : why;
     p->is_connected = connected;
     p->connected_ticks = 0;
 }
@@ -76,6 +80,7 @@ void trigger_close_probe(struct triggers_sensors *s)
         trigger_mqtt_close(p->mqtt, on_probe_closed, s->node);
     }
     p->mqtt = NULL;
+    p->why = NULL;
     p->is_connected = false;
     p->connected_ticks = 0;
 }
@@ -84,28 +89,28 @@ static void step_back_or_return(struct triggers_sensors *s, bool other_reaches)
 {
     struct trigger_probe *p = &s->probe;
     const char *url = s->node->settings.mqtt.url;
+    const bool has_fresh_probe_failed = p->alone_ticks > (p->why != NULL ? 1 : SILENT_TICKS);
 
-    if (!p->has_stepped_back && p->alone_ticks > ALONE_TICKS) {
+    if (!p->has_stepped_back && has_fresh_probe_failed) {
         p->has_stepped_back = true;
-        log_warn("other nodes reach the broker %s, and take over this node's topic filters", url);
+        log_warn("broker %s: %s; other nodes reach it, and listen in this node's place", url,
+                 p->why != NULL ? p->why : "it does not answer");
     } else if (p->has_stepped_back && (!other_reaches || p->connected_ticks > STEADY_TICKS)) {
         p->has_stepped_back = false;
         log_info("this node takes its topic filters at the broker %s back", url);
     }
 }
 
-static void publish_state(struct triggers_sensors *s, bool is_down)
+static void publish_state(struct triggers_sensors *s)
 {
-    uint64_t state = is_down ? STATE_DOWN : 0;
+    unsigned state = s->probe.is_connected ? STATE_REACHES : STATE_NONE;
     char text[8];
 
     if (s->probe.has_stepped_back) {
-        state = STATE_DOWN | STATE_STEPPED_BACK;
-    } else if (s->probe.is_connected) {
-        state |= STATE_REACHES;
+        state = STATE_STEPPED_BACK;
     }
     if (state != read_member_state(s->node, s->node->id32)) {
-        (void)snprintf(text, sizeof text, "%u", (unsigned)state);
+        (void)snprintf(text, sizeof text, "%u", state);
         cluster_publish_node_row(s->node, TABLE_RUNS, STR(ROW_KEY), str_of(text));
     }
 }
@@ -113,20 +118,19 @@ static void publish_state(struct triggers_sensors *s, bool is_down)
 void trigger_update_probe(struct triggers_sensors *s)
 {
     struct trigger_probe *p = &s->probe;
-    const bool is_down = triggers_is_mqtt_broker_down(s->node);
     uint32_t ids[MEMBERS_MAX];
-    const size_t len = member_list_schedulable_ids(s->node, ids, MEMBERS_MAX);
-    uint64_t others = 0;
+    const size_t len = trigger_list_members_with_broker(s->node, ids);
+    const bool needs_probe = len > 1 && !base_is_runner(s->node);
+    bool other_reaches = false;
 
-    for (size_t i = 0; i < len; i++) {
-        others |= ids[i] != s->node->id32 ? read_member_state(s->node, ids[i]) : 0;
+    for (size_t i = 0; needs_probe && i < len && !other_reaches; i++) {
+        other_reaches =
+            ids[i] != s->node->id32 && read_member_state(s->node, ids[i]) == STATE_REACHES;
     }
-    const bool other_reaches = (others & STATE_REACHES) != 0;
-    const bool is_in_doubt = is_down && other_reaches;
+    publish_state(s);
     p->connected_ticks += p->is_connected;
-    p->alone_ticks = is_in_doubt && !p->is_connected ? p->alone_ticks + 1 : 0;
+    p->alone_ticks = other_reaches && !p->is_connected ? p->alone_ticks + 1 : 0;
     step_back_or_return(s, other_reaches);
-    const bool needs_probe = is_in_doubt || p->has_stepped_back || (others & STATE_DOWN) != 0;
     /* An older probe may be pausing between two tries, although the broker is back. */
     if (!needs_probe || p->alone_ticks == 1) {
         trigger_close_probe(s);
@@ -134,5 +138,4 @@ void trigger_update_probe(struct triggers_sensors *s)
     if (needs_probe && p->mqtt == NULL) {
         open_probe(s);
     }
-    publish_state(s, is_down);
 }
