@@ -78,7 +78,8 @@ struct api_options {
  * error. */
 int api_start(const struct api_options *opt, struct api **ret, struct err *e);
 /* Replaces the tokens that come from auth.tokens_file, and takes ownership of `tokens`. Open
- * requests that were made with a removed token are ended. */
+ * requests that were made with a removed token, or by a user whom admit_user now refuses, are
+ * ended. */
 void api_set_tokens(struct api *a, struct token_table *tokens);
 /* Applies the connection timeouts from the node's reloaded settings. */
 void api_reload(struct api *a);

@@ -394,6 +394,8 @@ void api_tokens_renew(struct api *a);
 void api_tokens_note_expiry(struct api *a, int64_t at_us);
 /* Returns true if this node requires tokens, and otherwise sends an error response. */
 bool api_tokens_in_use(struct api_call *c);
+/* Does the node admit clients by their local user, in place of tokens? */
+bool api_checks_local_users(const struct api *a);
 /* Restores one token from a backup, and responds. An existing token with that name or hash is left
  * unchanged. */
 void api_token_restore(struct api_call *c, struct str name, const struct json *value,

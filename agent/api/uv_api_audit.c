@@ -184,13 +184,13 @@ static void act_done(struct api *a, const struct http_req *req, int status, stru
 {
     const struct http1_head *head = http_req_head(req);
     const char *user = http_req_user(req);
+    const bool has_token = a->tokens != NULL && http_req_credential(req) != NULL;
 
     /* Skip requests that only serve another request, which has its own record: in-process requests
      * on behalf of IronWorker's API (unless a task called that on its sandbox's socket), and reads
      * that a member makes with its certificate. */
     if (http_req_is_inner(req) ? strcmp(user, "task") != 0
-                               : http_req_credential(req) == NULL && strcmp(user, "peer") == 0 &&
-                                     is_read(head->method)) {
+                               : !has_token && strcmp(user, "peer") == 0 && is_read(head->method)) {
         return;
     }
     record(a, req, status, made);

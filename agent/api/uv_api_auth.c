@@ -98,7 +98,7 @@ bool api_local_user_may(struct api_call *c, const struct api_route *route)
     const struct api *a = c->api;
     uint32_t uid = 0;
 
-    if (a->tokens != NULL || a->node->settings.auth.insecure || a->opt.admit_user == NULL) {
+    if (!api_checks_local_users(a)) {
         return true;
     }
     if (c->socket != NULL || http_req_is_inner(c->req) || is_open_to_all_users(c, route)) {
@@ -119,6 +119,8 @@ bool api_local_user_may(struct api_call *c, const struct api_route *route)
                uid, uid, uid);
         return false;
     }
+    /* Requests with a credential are checked again at a reload. This one is no token's hash. */
+    http_req_set_credential(c->req, (const uint8_t[HTTP_CREDENTIAL_BYTES]){ 0 });
     return true;
 }
 

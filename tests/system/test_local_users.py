@@ -103,6 +103,42 @@ def test_the_refusal_names_a_cure_that_works(make_node, tmp_path):
     assert list_refusals(node) == [] and ask(node, 4323, "GET /v1/jobs") == 403
 
 
+def test_a_reload_ends_the_open_requests_of_a_removed_user(make_node, image_tar):
+    node = make_node(start=False)
+    conf = node.settings["config"] = node.dir / "agent.conf"
+    conf.write_text(f"[auth]\nlocal_users = {STRANGER}, {FRIEND}\n")
+    node.start().cli("push", image_tar)
+    faults.put_job(node, "j", faults.shell("echo begun >&2; sleep 600"))
+    run = faults.trigger(node, "j")
+    wait_until("it runs", lambda: node.run(run)["state"] == "running")
+
+    def read_until(s, words):
+        received = b""
+        while words not in received and (more := s.recv(4096)):
+            received += more
+        return words in received
+
+    with contextlib.ExitStack() as stack:
+        def get(uid, path, header=""):
+            s = stack.enter_context(open_socket(uid, node.ip))
+            s.connect((node.ip, node.port))
+            s.sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n".encode())
+            return s
+        waiting = get(STRANGER, f"/v1/runs/{run}", "Prefer: wait=60\r\n")
+        *removed, kept = streams = [get(STRANGER, f"/v1/runs/{run}/logs?follow=true"),
+                                    get(STRANGER, "/v1/events"), get(FRIEND, "/v1/events")]
+        assert all(read_until(s, b"200 OK") for s in streams)
+        conf.write_text(f"[auth]\nlocal_users = {FRIEND}\n")
+        node.reload()
+        assert read_until(waiting, b"401 Unauthorized")
+        for s in removed:  # it is broken off, without the last chunk of a complete response
+            with contextlib.suppress(ConnectionResetError):
+                assert not read_until(s, b"\r\n0\r\n\r\n")
+        node.cli("cancel", run)
+        assert read_until(kept, b"agent.run.cancelled")
+    assert ask(node, FRIEND, "GET /v1/me") == 200
+
+
 def test_a_request_whose_client_has_hung_up_is_listed(make_node):
     node = make_node()
 

@@ -69,27 +69,52 @@ static int tokens_gather(struct api *a, struct token_table **ret)
     return 0;
 }
 
-/* -- ending open requests whose token was revoked or has expired -- */
+/* -- ending open requests whose token or local user no longer counts -- */
 
 _Static_assert((int)HTTP_CREDENTIAL_BYTES == (int)TOKEN_HASH_BYTES,
                "a credential is a token's hash");
 
-static void request_check(void *arg, struct http_req *req)
+bool api_checks_local_users(const struct api *a)
 {
-    struct api *a = arg;
+    return a->tokens == NULL && !a->node->settings.auth.insecure && a->opt.admit_user != NULL;
+}
+
+static bool is_local_user_removed(const struct api *a, struct http_req *req)
+{
+    uint32_t uid = 0;
+
+    return api_checks_local_users(a) && http_req_find_owner(req, a->opt.socket_diag, &uid) &&
+           !a->opt.admit_user(a->opt.arg, uid);
+}
+
+/* Returns why the request must end, or NULL if it may go on. */
+static const char *find_reason_to_end(struct api *a, struct http_req *req)
+{
+    if (a->tokens == NULL) {
+        return is_local_user_removed(a, req) ? "the user is no longer in auth.local_users" : NULL;
+    }
     const struct token *t = token_table_find(a->tokens, http_req_credential(req));
-    const struct http1_head *head = http_req_head(req);
-    const struct str path = str_slice(head->path, 0, 300);
-    unsigned dropped = 0;
     struct token login;
     if (t == NULL && api_login_find_rights(a, req, &login)) {
         t = &login;
     }
     if (t != NULL && !token_expired(t, sys_wall_us())) {
         api_tokens_note_expiry(a, t->expires_us);
+        return NULL;
+    }
+    return t == NULL ? "the token was revoked" : "the token has expired";
+}
+
+static void request_check(void *arg, struct http_req *req)
+{
+    struct api *a = arg;
+    const struct http1_head *head = http_req_head(req);
+    const struct str path = str_slice(head->path, 0, 300);
+    const char *why = find_reason_to_end(a, req);
+    unsigned dropped = 0;
+    if (why == NULL) {
         return;
     }
-    const char *why = t == NULL ? "the token was revoked" : "the token has expired";
     a->auth_refused_total++;
     if (log_limit_ok(&a->refused_limit, loop_now_ms(a->loop), &dropped)) {
         log_warn("audit: ended a request of '%s' from %s: %.*s %.*s: %s (%u more were not logged)",
@@ -139,17 +164,15 @@ static void expiry_find(struct api *a)
     expiry_wait(a);
 }
 
-/* Ends the open requests whose token is revoked or has expired. It looks for the next expiry before
- * it does so, so that no token can expire unnoticed between the two steps. */
+/* Ends the open requests whose token or local user no longer counts. It looks for the next expiry
+ * before it does so, so that no token can expire unnoticed between the two steps. */
 static void requests_check(struct api *a)
 {
     if (a->server == NULL) {
         return; /* the server has closed */
     }
     expiry_find(a);
-    if (a->tokens != NULL) {
-        http_server_each_credential(a->server, request_check, a);
-    }
+    http_server_each_credential(a->server, request_check, a);
 }
 
 static void expiry_fired(void *arg)
@@ -500,7 +523,7 @@ void api_token_revoke(struct api_call *c)
 void api_me(struct api_call *c)
 {
     struct token admin = { .scopes = TOKEN_ADMIN }; /* root's login, or anyone at an open node */
-    const uint8_t *hash = http_req_credential(c->req);
+    const uint8_t *hash = c->api->tokens != NULL ? http_req_credential(c->req) : NULL;
     const struct token *t = hash != NULL ? token_table_find(c->api->tokens, hash) : NULL;
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
