@@ -164,7 +164,7 @@ static bool is_agent_backup(struct str content)
 /* As a pattern: the names without an extension. No name has a slash. */
 #define NO_EXTENSION "/"
 
-/* A file is a credential if one row fits. */
+/* A file is a credential if one row fits. Names and paths are compared in lower case. */
 static const struct kind {
     const char *names;               /* patterns for the file's name; or */
     const char *paths;               /* for its path, which begins with "/" */
@@ -174,6 +174,8 @@ static const struct kind {
     { .names = ".env .env.* .env-* .env_* .envrc *.env .dev.vars .dev.vars.* .netrc .pgpass "
                ".my.cnf .pypirc .s3cfg .vault-token .git-credentials *.p12 *.pfx *.ppk *.tfstate "
                "kubeconfig kubeconfig.yaml kubeconfig.yml *.kubeconfig" },
+    /* The histories of shells, database clients and REPLs have the passwords that were typed. */
+    { .names = ".*history* .histfile .dbshell fish_history consolehost_history.txt" },
     { .paths = "*/.ssh/* */.aws/* */.gnupg/* */.config/agent/* */.config/gcloud/* "
                "*/.config/gh/hosts.yml */.docker/config.json */.kube/config */.cargo/credentials* "
                "*/.streamlit/secrets.toml */config/master.key */config/credentials/*.key" },
@@ -219,11 +221,15 @@ static bool is_named(const struct kind *k, struct str name, struct str path)
 static bool is_credential(int dir, const char *path, uint64_t size)
 {
     char rooted[CLI_IGNORE_PATH_MAX + 2];
+    char lower[sizeof rooted] = "";
     char bytes[KEY_FILE_MAX];
 
     (void)snprintf(rooted, sizeof rooted, "/%s", path);
+    for (size_t i = 0; rooted[i] != '\0'; i++) {
+        lower[i] = str_lower_char(rooted[i]);
+    }
     const char *file = strrchr(rooted, '/') + 1;
-    const struct str name = find_original(str_of(file));
+    const struct str name = find_original(str_base_name(str_of(lower)));
     if (str_matches(str_of(rooted), STR(PACKAGE_PATHS)) || str_matches(name, STR(HARMLESS_NAMES))) {
         return false;
     }
@@ -234,7 +240,7 @@ static bool is_credential(int dir, const char *path, uint64_t size)
     const ssize_t len = fd >= 0 ? sys_read_full(fd, bytes, is_small ? size : BACKUP_BLOCK) : 0;
     for (size_t i = 0; i < ARRAY_LEN(kinds); i++) {
         const struct kind *k = &kinds[i];
-        if (is_named(k, name, str_of(rooted)) &&
+        if (is_named(k, name, str_of(lower)) &&
             (k->has == NULL || (len > 0 && (is_small || k->is_any_size) &&
                                 k->has((struct str){ bytes, (size_t)len })))) {
             return true;
