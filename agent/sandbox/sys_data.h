@@ -110,7 +110,7 @@ void sandbox_volume_scan(const char *lines, const struct volume_host *host, stru
 
 /* ---- a volume's mounts (sys_volume_mounts.c) and its id (sys_volume_id.c) ---- */
 
-enum { VOLUME_MOUNTS_BYTES = 192 * 1024 };
+enum { VOLUME_MOUNTS_BYTES = 192 * 1024, VOLUME_INODE_CAP = 48 };
 
 struct volume_state {
     struct json_doc *record; /* what the node remembers of the volume; NULL: nothing */
@@ -118,7 +118,10 @@ struct volume_state {
     struct buf mounts;       /* a JSON array of the mount points above, at and below it */
     struct buf submounts;    /* of each mount below it: its point and its source, each with a NUL */
     char source[256];        /* the device or export that the directory is on */
+    char inode[VOLUME_INODE_CAP]; /* see sandbox_volume_format_inode() */
+    char tmpfs[17];               /* the id of the tmpfs that the directory is on, or "" */
     bool has_submounts;
+    bool is_empty;
 };
 /* Initializes *ret with what the node remembers of the volume, including its last id. */
 void sandbox_volume_recall(const struct volume *v, const char *data_dir, struct volume_state *ret);
@@ -129,7 +132,10 @@ int sandbox_volume_check_mounts(const struct volume *v, const char *path, const 
                                 struct volume_state *state, struct err *e);
 /* Sets state->id, after sandbox_volume_check_mounts(). */
 void sandbox_volume_identify(const struct volume *v, const char *path, struct volume_state *state);
-/* Stores the id and the mounts, if they have changed. */
+/* Writes the inode's number and time of birth, which tell an open directory from another one that
+ * takes its path. */
+void sandbox_volume_format_inode(int dir, char dst[VOLUME_INODE_CAP]);
+/* Stores the id, the mounts and the inode that has data, if they have changed. */
 int sandbox_volume_remember(const struct volume *v, const char *data_dir,
                             const struct volume_state *state, struct err *e);
 /* Returns one of the "mounts" of a record or an entry of the inventory that lies above, at or below

@@ -272,6 +272,15 @@ static int clone_recursive(const struct attachments_part *p, int dir)
                : -errno;
 }
 
+/* Is the open directory the one that the last scan found for this entry of the inventory? */
+static bool is_scanned_directory(const struct json *volume, int dir)
+{
+    char inode[VOLUME_INODE_CAP];
+
+    sandbox_volume_format_inode(dir, inode);
+    return strcmp(inode, json_text(volume, "inode")) == 0;
+}
+
 /* Opens p->source on the host, and clones its mount into p->fd; for a device node it only reads the
  * device number. The inventory has a volume's resolved path, so a symbolic link in that path is
  * new, and is refused. */
@@ -294,6 +303,10 @@ static int host_open(const struct sandbox_job *job, struct attachments_part *p, 
     if (missing != NULL) {
         return err_say(e, -ENODEV, "'%.60s' needs '%.150s', which is not mounted", p->name,
                        missing);
+    }
+    if (p->volume != NULL && !is_scanned_directory(p->volume, top)) {
+        return err_say(e, -ENODEV, "'%.60s' needs '%.150s', which has just been replaced", p->name,
+                       p->source);
     }
     AUTO_FD int below = p->below[0] != '\0' ? open_below(job, p, top) : fd_take(&top);
     if (below < 0) {

@@ -49,6 +49,25 @@ static bool read_or_create_attribute(const char *path, bool may_write, uint64_t 
     return read_attribute(path, birth_us, dst);
 }
 
+/* Returns 0 if the file system does not tell. */
+static uint64_t get_birth_us(const struct statx *st)
+{
+    if ((st->stx_mask & STATX_BTIME) == 0) {
+        return 0;
+    }
+    return (uint64_t)st->stx_btime.tv_sec * 1000000 + st->stx_btime.tv_nsec / 1000;
+}
+
+/* The device's number is left out, because it may change with each mount. */
+void sandbox_volume_format_inode(int dir, char dst[VOLUME_INODE_CAP])
+{
+    struct statx st = { .stx_mask = 0 };
+
+    (void)statx(dir, "", AT_EMPTY_PATH, STATX_INO | STATX_BTIME, &st);
+    (void)snprintf(dst, VOLUME_INODE_CAP, "%" PRIu64 " %" PRIu64, (uint64_t)st.stx_ino,
+                   get_birth_us(&st));
+}
+
 /* Returns false if the directory has no id. `source` is the device or export that it is on. */
 static bool identify_directory(const struct volume *v, const char *path, const char *source,
                                uint64_t *ret)
@@ -58,12 +77,8 @@ static bool identify_directory(const struct volume *v, const char *path, const c
     struct statx st = { .stx_mask = 0 };
 
     (void)statx(AT_FDCWD, path, 0, STATX_INO | STATX_BTIME, &st);
-    const uint64_t birth_us =
-        (st.stx_mask & STATX_BTIME) != 0
-            ? (uint64_t)st.stx_btime.tv_sec * 1000000 + st.stx_btime.tv_nsec / 1000
-            : 0;
     uint64_t device = 0;
-    if (!read_or_create_attribute(path, !v->read_only, birth_us, text)) {
+    if (!read_or_create_attribute(path, !v->read_only, get_birth_us(&st), text)) {
         if (v->is_shared) {
             return false; /* [volumes] says `shared`, and nothing here can check that */
         }

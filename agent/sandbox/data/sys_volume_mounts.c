@@ -80,6 +80,8 @@ int sandbox_volume_remember(const struct volume *v, const char *data_dir,
     json_w_begin(&w, &text);
     json_kv_str(&w, "path", v->path);
     json_kv_cstr(&w, "id", state->id);
+    json_kv_cstr(&w, "inode_with_data", state->is_empty ? "" : state->inode);
+    json_kv_cstr(&w, "tmpfs", state->tmpfs);
     json_w_key(&w, "mounts");
     json_w_raw(&w, buf_str(&state->mounts));
     json_w_end(&w);

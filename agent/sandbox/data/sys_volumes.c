@@ -3,9 +3,12 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/magic.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <sys/statvfs.h>
 
 #include "agent/sandbox/init/sys_keyed.h"
@@ -26,7 +29,6 @@ struct found {
     struct err out;    /* why jobs cannot have the volume; code 0: they can */
     bool is_held_back; /* `out` is set because a runner offers no writable local volume */
     bool is_exposed;   /* the host's users could run a set-uid file that a job has left */
-    bool is_empty;
 };
 
 static bool is_storage(const struct volume_host *host, uint32_t id)
@@ -159,6 +161,43 @@ static bool is_exposed(const char *path)
     return true;
 }
 
+/* Sets s->tmpfs. Returns true if the directory is on a tmpfs that was mounted since the last scan,
+ * or on one to which an old kernel gives no id. */
+static bool identify_tmpfs(int dir, struct volume_state *s)
+{
+    struct statfs fs;
+
+    if (fstatfs(dir, &fs) != 0 || fs.f_type != TMPFS_MAGIC) {
+        return false;
+    }
+    str_hex(s->tmpfs, &fs.f_fsid, sizeof s->tmpfs / 2);
+    return strcmp(s->tmpfs, "0000000000000000") == 0 || s->record == NULL ||
+           strcmp(s->tmpfs, json_text(json_root(s->record), "tmpfs")) != 0;
+}
+
+/* Fails if the directory is empty, and is not the one that had data at the last scan. A tmpfs is
+ * new at each boot, and so may a node's own scratch space be. */
+static int check_not_replaced(struct found *f, int dir, const struct volume_host *host)
+{
+    struct volume_state *s = &f->state;
+    const char *before =
+        s->record != NULL ? json_text(json_root(s->record), "inode_with_data") : "";
+    const bool is_new_tmpfs = identify_tmpfs(dir, s);
+
+    sandbox_volume_format_inode(dir, s->inode);
+    if (!sandbox_walk_is_empty(dir)) {
+        return 0;
+    }
+    if (!is_new_tmpfs && !f->v.is_per_node && before[0] != '\0' && strcmp(before, s->inode) != 0) {
+        return err_say(&f->out, -ENODEV,
+                       "an empty directory has replaced the one with its data: restore the data "
+                       "or, to begin anew, delete %s/volumes/%.*s",
+                       host->data_dir, STR_ARG(f->v.name));
+    }
+    s->is_empty = true;
+    return 0;
+}
+
 static void examine(struct found *all, size_t n, struct found *f, const struct volume_host *host)
 {
     const struct str path = str_of(f->path);
@@ -194,12 +233,11 @@ static void examine(struct found *all, size_t n, struct found *f, const struct v
     } else if (choose_ids(f, dir, host) == 0 && (f->ids == MOUNT_IDS_PLAIN || f->v.read_only)) {
         (void)find_socket(dir, host, &f->out);
     }
-    if (f->out.code != 0) {
+    if (f->out.code != 0 || check_not_replaced(f, dir, host) != 0) {
         return;
     }
     struct err why = { 0 };
     f->is_exposed = !f->v.read_only && is_exposed(f->path);
-    f->is_empty = sandbox_walk_is_empty(dir);
     sandbox_volume_identify(&f->v, f->path, &f->state);
     if (sandbox_volume_remember(&f->v, host->data_dir, &f->state, &why) != 0) {
         log_warn("cannot remember the mounts of the volume '%.*s': %s", STR_ARG(f->v.name),
@@ -231,6 +269,7 @@ static void write_volume(struct json_w *w, const struct found *f)
         json_kv_bool(w, "held_back", f->is_held_back);
     } else {
         json_kv_cstr(w, "ids", sandbox_mount_ids_names[f->ids]);
+        json_kv_cstr(w, "inode", f->state.inode);
         json_w_key(w, "mounts");
         json_w_raw(w, buf_str(&f->state.mounts));
     }
@@ -238,7 +277,7 @@ static void write_volume(struct json_w *w, const struct found *f)
      * a different directory under the same name. */
     if (f->state.id[0] != '\0' && !f->is_held_back) {
         json_kv_cstr(w, "id", f->v.is_per_node ? VOLUME_PER_NODE : f->state.id);
-        json_kv_bool(w, "empty", f->is_empty && !f->v.is_per_node);
+        json_kv_bool(w, "empty", f->state.is_empty && !f->v.is_per_node);
     }
     if (f->is_exposed) {
         json_kv_cstr(

@@ -91,6 +91,71 @@ def test_no_job_finds_an_empty_mount_point(node_with_image: Callable[..., Node],
     assert said(node, "ls /v/below", mounts=MOUNTS) == ""
 
 
+@pytest.mark.parametrize("words", ["owner=5000:5000", "read-only"])
+def test_no_job_finds_an_empty_directory_in_place_of_the_data(
+        node_with_image: Callable[..., Node], tmp_path: pathlib.Path, words: str) -> None:
+    data = directory(tmp_path / "v", 5000)
+    (data / "file").touch()
+    node = node_with_image(volumes__v=f"{data}, {words}")
+
+    def swap_and_start(away: str) -> str:
+        node.stop()
+        node.start()  # from now on nothing asks for another look at the volume
+        data.rename(tmp_path / away)
+        directory(data, 5000)
+        run = start(node, "ls /v", mounts=MOUNTS)
+        await_placement(node, run, "has no volume 'v'")
+        return run
+
+    run = swap_and_start("first")
+    node.stop()
+    await_problem(node.start(), "an empty directory has replaced")
+    (data / "restored").touch()
+    node.reload()
+    assert finish(node, run)["said"] == "restored\n"
+
+    run = swap_and_start("second")
+    await_problem(node, f"delete {node.data}/volumes/v")
+    (node.data / "volumes/v").unlink()
+    node.reload()
+    record = finish(node, run)
+    assert (record["state"], record["said"]) == ("succeeded", "")
+
+
+@pytest.mark.parametrize("is_per_node", [False, True])
+def test_a_volume_may_be_emptied_and_scratch_space_replaced(
+        node_with_image: Callable[..., Node], tmp_path: pathlib.Path, is_per_node: bool) -> None:
+    data = directory(tmp_path / "v", 5000)
+    (data / "file").touch()
+    node = node_with_image(volumes__v=f"{data}, owner=5000:5000{', per-node' * is_per_node}")
+    if is_per_node:
+        data.rename(tmp_path / "away")
+        directory(data, 5000)
+    else:
+        (data / "file").unlink()
+        node.stop()
+        node.start()
+    assert said(node, "ls /v", mounts=MOUNTS) == ""
+
+
+def test_only_a_new_tmpfs_may_replace_the_data(node_with_image: Callable[..., Node],
+                                               tmp_path: pathlib.Path) -> None:
+    top = directory(tmp_path / "top")
+    with mounted(top, "-t", "tmpfs", "top"):
+        if os.statvfs(top).f_fsid == 0:
+            pytest.skip("this kernel gives a tmpfs no id")
+        (directory(top / "v") / "file").touch()
+        node = node_with_image(volumes__v=f"{top}/v, read-only")
+        (top / "v").rename(top / "away")
+        directory(top / "v")
+        run = start(node, "ls /v", mounts=MOUNTS)
+        await_problem(node, "an empty directory has replaced")
+        node.stop()
+    with mounted(top, "-t", "tmpfs", "top"):
+        directory(top / "v")
+        assert finish(node.start(), run)["state"] == "succeeded"
+
+
 def test_a_restored_node_misses_a_mount_too(node_with_image: Callable[..., Node],
                                             tmp_path: pathlib.Path) -> None:
     point, disk = directory(tmp_path / "v"), directory(tmp_path / "disk")
