@@ -193,8 +193,8 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
     /* A program may delete its unfinished file before init looks. Then its log has to tell, or else
      * its repeated failures. */
     enum { LOGGED_PERCENT = 50, REPEATED_PERCENT = 75, EARLIER_FAILURES = 2 };
-    const bool has_failed =
-        r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
+    const bool has_failed = r->reason == RUN_REASON_SIGNAL || r->reason == RUN_REASON_TIMEOUT ||
+                            (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
     const bool is_logged = r->usage.hits == 0 && reports_no_space;
     const struct needs *needs = a->doc != NULL ? a->doc->job->needs : NULL;
     char size[24];

@@ -308,6 +308,12 @@ def test_a_full_cache_is_named_and_emptied(node_with_image, fill):
     assert ran(node, "cat /s/x; ls /c | grep -v lost; true", mounts=mounts)["said"] == "x\n"
 
 
+def test_a_full_cache_is_emptied_after_a_timeout(node_with_image):
+    record = ran(node_with_image(), "cat /dev/zero > /c/a; sleep 60", timeout="2s",
+                 mounts=[{"cache": "kept", "at": "/c", "size": "16MiB"}])
+    assert record["state"] == "timed_out" and "cache 'kept'" in record["detail"], record
+
+
 @pytest.mark.parametrize("used_mib,is_emptied", [(13, True), (11, False)])
 def test_a_cache_heals_also_if_the_program_hides_the_error(node_with_image, used_mib, is_emptied):
     node = node_with_image()
