@@ -53,6 +53,20 @@ static int report_incomplete(uint64_t bytes)
         (unsigned long long)bytes);
 }
 
+/* Pauses if the status says that the run's owner does not answer, until another node has had time
+ * to take the run over. Returns whether to ask again. *until_ms begins as 0. */
+static bool await_new_owner(int status, uint64_t *until_ms)
+{
+    if (status != 502 && status != 504 && (status != 503 || *until_ms == 0)) {
+        return false;
+    }
+    if (*until_ms == 0) {
+        *until_ms = sys_mono_ms() + 2 * (uint64_t)CLI_LOST_MS;
+    }
+    sys_sleep_ms(PAUSE_MS);
+    return sys_mono_ms() < *until_ms;
+}
+
 /* Copies the response for target to stdout, and counts it in a new *s. resume says that
  * a repeated request gives the same bytes, so a broken download can continue. A followed stream
  * also continues if the node has named such a request. Returns the exit code. */
@@ -62,6 +76,7 @@ static int copy_counted_stream(struct cli_ctx *ctx, const char *target, bool res
     const struct cli_request req = { .method = "GET", .target = target };
     struct cli_contact contact = { .heard_ms = sys_mono_ms() };
     AUTO_BUF struct buf followed = BUF_INIT(TARGET_MAX);
+    uint64_t owner_ms = 0;
     struct err e;
     (void)buf_adds(&followed, target);
     for (int tries = 0;; tries++) {
@@ -76,6 +91,11 @@ static int copy_counted_stream(struct cli_ctx *ctx, const char *target, bool res
         }
         if (cli_contact_is_lost(&contact)) {
             return cli_fail(CLI_EXIT_FAILED, "%s", contact.why.text);
+        }
+        owner_ms = s->seen > before ? 0 : owner_ms;
+        if (s->run != NULL && await_new_owner(status, &owner_ms)) {
+            tries = 0;
+            continue;
         }
         bool broken = status == 0 || (status == 200 && !s->closed && rc != -EPROTO);
         tries = s->seen > before ? 0 : tries;
@@ -119,6 +139,7 @@ static int fetch_run_state(struct cli_ctx *ctx, const char *run, struct sighting
                                      .target = buf_cstr(&target),
                                      .headers = "Accept: application/json\r\n",
                                      .answer_ms = ret->state[0] != '\0' ? CLI_SILENCE_MS : 0 };
+    uint64_t owner_ms = 0;
     for (int tries = 0;; tries++) {
         AUTO_JSON struct json_doc *doc = NULL;
         int status = 0;
@@ -128,6 +149,9 @@ static int fetch_run_state(struct cli_ctx *ctx, const char *run, struct sighting
             ret->has_ended = cli_run_ended(json_root(doc));
             (void)str_copy(ret->state, sizeof ret->state, cli_json_str(json_root(doc), "state"));
             return CLI_EXIT_OK;
+        }
+        if (await_new_owner(status, &owner_ms)) {
+            continue;
         }
         /* A node that has never answered is not waited for. */
         if (status != 0 || tries >= TRIES_MAX || ret->state[0] == '\0') {

@@ -107,6 +107,22 @@ def test_commands_go_on_at_another_member(site, fault):
 
 
 @pytest.mark.parametrize("fault", ["dies", "hangs"])
+def test_a_follower_outlives_the_runs_owner(site, fault):
+    first, second, _ = site.machines
+    run = second.cli("submit", "gated").stdout.decode().strip()
+    wait_until("the run has begun", lambda: count_running(first) == 1, 60)
+    follower = start_client(site, "logs", "-f", "--stdout", run)
+    assert os.read(follower.stdout.fileno(), 6) == b"begun\n"
+    if fault == "dies":
+        second.kill()
+    else:
+        signal_node(second, signal.SIGSTOP)
+    (site.gate / "open").touch()
+    code, out, err = finish(follower)
+    assert (code, out) == (0, b"ended\n"), err
+
+
+@pytest.mark.parametrize("fault", ["dies", "hangs"])
 def test_a_followed_part_of_a_log_goes_on_at_another_member(site, fault):
     """Both streams are written all the time, so the fault cuts them at an arbitrary place."""
     first, second, last = site.machines
