@@ -301,6 +301,11 @@ enum answer_code runs_check_admission(struct node *n, uint64_t payload_bytes,
     return check_admission(n, payload_bytes, false, ret);
 }
 
+bool runs_is_node_ending(const struct node *n)
+{
+    return n->runs->stopping || n->replicas->leave != NULL;
+}
+
 enum answer_code runs_check_trigger_admission(struct node *n, enum run_trigger trigger,
                                               struct answer_error *ret)
 {

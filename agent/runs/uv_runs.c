@@ -252,11 +252,6 @@ bool runs_is_node_drained(struct node *n)
     return n->draining && n->runs->drained && executor_is_drained(n);
 }
 
-bool runs_is_node_ending(const struct node *n)
-{
-    return n->runs->stopping || n->replicas->leave != NULL;
-}
-
 void runs_drain_node(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *arg)
 {
     struct job_event ev = { .type = JOB_EV_DRAIN, .drain_ms = grace_ms };
