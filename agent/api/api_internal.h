@@ -109,6 +109,7 @@ struct api_call {
     const struct http1_head *head;
     const struct api_route *route;   /* NULL: an unknown path, or one of the registry */
     const struct api_socket *socket; /* NULL: the request came to the node's own port */
+    struct run *step; /* the step that a run asks about, while the pipeline's root is read */
     struct list link;
     struct scope_timer due;
     struct scope_defer due_now;

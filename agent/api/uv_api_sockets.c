@@ -58,6 +58,60 @@ static bool was_started_by(const struct run *run, const char *job)
            run->debug == RUN_DEBUG_NONE;
 }
 
+static void refuse_unknown_run(struct api_call *c)
+{
+    api_fail(c, 404, "unknown_run", "run '%.64s' does not exist, or was not started by job '%s'",
+             c->param, c->socket->job);
+}
+
+static void refuse_unlisted_job(struct api_call *c, const char *job)
+{
+    api_fail(c, 403, "forbidden", "job '%s' does not list '%.64s' in \"submits\"", c->socket->job,
+             job);
+}
+
+static void serve_run(struct api_call *c, const struct run *run)
+{
+    const struct api_socket *s = c->socket;
+    const struct runs_parent parent = { s->caller.run, s->job, s->is_worker };
+
+    runs_note_waiting_parent(c->api->node, scope_of(c), &parent, run);
+    aim_at(c, run->job);
+    if (!api_proxy_run(c)) {
+        api_call_go(c);
+    }
+}
+
+/* Decides whether the calling run may read c->step. It gets a 403 only for a step that it can see
+ * in the root's pipeline anyway. */
+static void on_root_read(void *arg, const struct answer_error *error, const struct run *root,
+                         bool replayed)
+{
+    struct api_call *c = arg;
+    const struct str job = str_of(c->step->job);
+    const bool is_foreign = !str_starts(job, c->caller.prefix);
+
+    if (error != NULL && error->code != ANSWER_UNKNOWN_RUN) {
+        api_fail_node(c, error);
+    } else if (error != NULL || !was_started_by(root, c->socket->job) ||
+               (is_foreign && str_starts(str_of(root->job), c->caller.prefix))) {
+        refuse_unknown_run(c);
+    } else if (is_foreign) {
+        api_fail(c, 403, "forbidden", "job '%s' cannot read a step outside its tenant '%s'",
+                 c->socket->job, c->caller.prefix);
+    } else if (!str_matches(job, str_of(c->socket->submits))) {
+        refuse_unlisted_job(c, c->step->job);
+    } else {
+        serve_run(c, c->step);
+    }
+}
+
+/* A step's payload is the output of an earlier step, whose job need not be in "submits". */
+static bool is_route_open_for_steps(const struct api_route *route)
+{
+    return strcmp(route->method, "GET") == 0 && !str_ends(str_of(route->pattern), "/payload");
+}
+
 static void run_came(void *arg, const struct answer_error *error, const struct run *run,
                      bool replayed)
 {
@@ -65,18 +119,14 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
 
     if (error != NULL && error->code != ANSWER_UNKNOWN_RUN) {
         api_fail_node(c, error);
-    } else if (error != NULL || !was_started_by(run, c->socket->job)) {
-        api_fail(c, 404, "unknown_run",
-                 "run '%.64s' does not exist, or was not started by job '%s'", c->param,
-                 c->socket->job);
+    } else if (error == NULL && was_started_by(run, c->socket->job)) {
+        serve_run(c, run);
+    } else if (error == NULL && run_is_step(run) && is_route_open_for_steps(c->route)) {
+        c->step = base_alloc(scope_of(c), sizeof *c->step, NULL);
+        *c->step = *run;
+        runs_get_record_from_any_node(c->api->node, run_get_pipeline(run), on_root_read, c);
     } else {
-        const struct api_socket *s = c->socket;
-        const struct runs_parent parent = { s->caller.run, s->job, s->is_worker };
-        runs_note_waiting_parent(c->api->node, scope_of(c), &parent, run);
-        aim_at(c, run->job);
-        if (!api_proxy_run(c)) {
-            api_call_go(c);
-        }
+        refuse_unknown_run(c);
     }
 }
 
@@ -90,8 +140,7 @@ void api_socket_go(struct api_call *c)
     struct ulid id;
 
     if (starts && !str_matches(str_of(c->param), str_of(c->socket->submits))) {
-        api_fail(c, 403, "forbidden", "job '%s' does not list '%.64s' in \"submits\"",
-                 c->socket->job, c->param);
+        refuse_unlisted_job(c, c->param);
     } else if (starts && http1_header(c->head, "X-Callback-Url").p != NULL) {
         api_fail(c, 403, "forbidden",
                  "a run cannot ask for a call-back when it submits a job: put \"callbacks\" "

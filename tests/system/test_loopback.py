@@ -60,12 +60,16 @@ def node(server, image_tar):
 
 # ---- submits ----
 
-@pytest.mark.not_sanitized("the image holds the static binary")
-def test_a_job_fans_out_with_the_client(node):
+def push_client(node):
     with open(AGENT, "rb") as binary:
         layers = [lab_image.base_layer(),
                   lab_image.layer(entry("file", "bin/agent", binary.read(), mode=0o755))]
     lab_image.push(node, "lab/client:1", layers, blobs=layers)
+
+
+@pytest.mark.not_sanitized("the image holds the static binary")
+def test_a_job_fans_out_with_the_client(node):
+    push_client(node)
     put(node, "part-upper", "tr a-z A-Z; echo")
     end = ran(node, "printf one | agent submit part-upper --wait && printf 'a\\nb\\nc\\n' | "
               "agent submit part-upper --each --wait", "fan", image="lab/client:1",
@@ -73,6 +77,53 @@ def test_a_job_fans_out_with_the_client(node):
     assert end["said"] == "ONE\nA\nB\nC\n", end
     assert {(r["cause"]["run"], r["cause"]["token"]) for r in runs_of(node, "part-upper")} == {
         (end["id"], f"run:{end['id']}")}
+
+
+@pytest.mark.not_sanitized("the image holds the static binary")
+def test_a_job_gets_the_output_of_its_pipelines_listed_step(node):
+    push_client(node)
+    put(node, "head", "echo one")
+    put(node, "tail", "tr a-z A-Z", triggers={"after": [{"job": "head", "payload": "output"}]})
+    script = "agent submit head --wait --pipeline -d x"
+    end = ran(node, script, "lists", image="lab/client:1", submits=["head", "tail"])
+    assert (end["state"], end["said"]) == ("succeeded", "ONE\n"), end["log"]
+    (step,) = (r["id"] for r in runs_of(node, "tail"))
+
+    end = ran(node, script, "omits", image="lab/client:1", submits=["head"])
+    assert (end["exit_code"], end["said"]) == (125, "")
+    assert """job 'omits' does not list 'tail' in "submits" (403)""" in end["log"]
+
+    # The payload is the output of an earlier step, which need not be listed.
+    script = CALL + (f"status GET /v1/runs/{step}; status GET /v1/runs/{step}/payload; "
+                     f"status POST /v1/runs/{step}/cancel")
+    assert said(node, script, "lists", submits=["tail"]).split() == ["200", "404", "404"]
+    assert said(node, script, "stranger", submits=["*"]).split() == ["404"] * 3
+
+
+def test_a_run_reads_no_step_outside_its_tenant(tmp_path):
+    with guards.site(tmp_path) as world:
+        def apply(name, script="true", **fields):
+            world.admin.apply(name, **guards.job(script, **fields))
+
+        def run_parent(script, node):
+            apply("red-a", CALL + script, submits=["*"], require=[f"node.name={node}"])
+            run = world.admin.ended(world.admin.submit("red-a"))["id"]
+            return world.admin.http("GET", f"/v1/runs/{run}/output").body.decode().split()
+
+        def find_step(job):
+            (run,) = wait_until("the step exists", lambda: runs_of(world.admin, job))
+            return world.admin.ended(run["id"])["id"]
+
+        apply("red-first")
+        apply("common")
+        after = {"red-next": "red-first", "blue-hidden": "red-first", "blue-shown": "common"}
+        for job, prior in after.items():
+            apply(job, triggers={"after": [{"job": prior}]})
+        assert run_parent("status POST /v1/jobs/red-first/runs; status POST /v1/jobs/common/runs",
+                          "n0") == ["202", "202"]
+        script = "".join(f"status GET /v1/runs/{find_step(job)}/output\n" for job in after)
+        for node in "n0", "n1":
+            assert run_parent(script, node) == ["200", "404", "403"]
 
 
 def test_a_run_may_do_nothing_else(node):
