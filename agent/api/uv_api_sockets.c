@@ -9,6 +9,7 @@
 #include <stdio.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/triggers/uv_pipelines.h"
 #include "common/mem.h"
 #include "common/sys/sys_fd.h"
 
@@ -70,15 +71,47 @@ static void refuse_unlisted_job(struct api_call *c, const char *job)
              job);
 }
 
-static void serve_run(struct api_call *c, const struct run *run)
+static void note_wait(struct api_call *c, const struct run *child)
 {
     const struct api_socket *s = c->socket;
     const struct runs_parent parent = { s->caller.run, s->job, s->is_worker };
 
-    runs_note_waiting_parent(c->api->node, scope_of(c), &parent, run);
-    aim_at(c, run->job);
+    runs_note_waiting_parent(c->api->node, scope_of(c), &parent, child);
+}
+
+static void dispatch_request(struct api_call *c)
+{
     if (!api_proxy_run(c)) {
         api_call_go(c);
+    }
+}
+
+/* A run that asks about a pipeline waits for each of its steps. The route's handler reports errors.
+ */
+static void on_pipeline_read(void *arg, const struct answer_error *error, struct str text)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct run step;
+
+    if (error == NULL && json_parse(text.p, text.n, NULL, &doc, NULL) == 0) {
+        for (const struct json *v = json_first(json_root(doc), "steps"); v != NULL; v = v->next) {
+            const struct json *record = json_get(v, "run");
+            if (record != NULL && run_from_json(record, &step, NULL) == 0) {
+                note_wait(arg, &step);
+            }
+        }
+    }
+    dispatch_request(arg);
+}
+
+static void serve_run(struct api_call *c, const struct run *run)
+{
+    note_wait(c, run);
+    aim_at(c, run->job);
+    if (str_ends(str_of(c->route->pattern), "/pipeline")) {
+        pipelines_get(c->api->node, CALLER_NODE, run->id, 0, on_pipeline_read, c);
+    } else {
+        dispatch_request(c);
     }
 }
 

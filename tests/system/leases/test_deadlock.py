@@ -15,6 +15,9 @@ call() { until submit $1/runs --header 'Prefer: wait=300' --post-data "$2" | gre
   do sleep 1; done; }
 poll() { id=$(submit $1/$2 --header 'Content-Type: text/plain' --post-data "$3" | cut -d '"' -f 4)
   until api $AGENT_ADDR/v1/runs/$id | grep -q '"state": *"succeeded"'; do sleep 1; done; }
+pipeline() { id=$(submit $1/runs --post-data x | cut -d '"' -f 4)
+  until api --header 'Prefer: wait=5' $AGENT_ADDR/v1/runs/$id/pipeline | cut -d '[' -f 1 |
+    grep -q '"succeeded"'; do sleep 1; done; }
 """
 KEYED_LEAF = """'{"k": "a", "leaf": 1}'"""
 
@@ -82,6 +85,29 @@ def test_each_limit_that_waiting_parents_fill_is_named(node_with_image):
     put_quota(node, "q-", runs=2)
     assert node.wait_run(parents["q-parent"])["state"] == "succeeded"
     wait_until("two are cured", lambda: set(list_named(node)) == stuck - {"own", "q-child"})
+
+
+def test_a_later_step_that_needs_the_waiting_parents_place_is_named(node_with_image):
+    node = node_with_image(node__slots=16)
+    put_quota(node, "q-", runs=1)
+    for first in "a", "b", "c":
+        put_job(node, first, shell("echo leaf", memory="32MiB"))
+    # This parent asks only about the first run, so the step is not what it waits for.
+    put_parent(node, "polls", f"poll a runs x; {PAUSE}", concurrency=1,
+               triggers={"after": [{"job": "a"}]})
+    put_parent(node, "q-step", "", triggers={"after": [{"job": "b"}]})
+    put_parent(node, "q-parent", "pipeline b")
+    put_parent(node, "own", "pipeline c", concurrency=1,
+               triggers={"after": [{"job": "c", "payload": "output"}]})
+    parents = {job: faults.trigger(node, job, b"x") for job in ("polls", "q-parent", "own")}
+    wait_until("the steps are named", lambda: set(list_named(node)) >= {"q-step", "own"}, 60)
+    assert set(list_named(node)) == {"q-step", "own"} and find_queued(node, "polls")
+    assert "raise the quota of 'q-'" in list_named(node)["q-step"]["detail"]
+    assert CAUSE in find_queued(node, "own")[0]["detail"]
+
+    put_quota(node, "q-", runs=2)
+    assert node.wait_run(parents["q-parent"])["state"] == "succeeded"
+    wait_until("one is cured", lambda: set(list_named(node)) == {"own"})
 
 
 def test_parents_on_several_nodes_are_named(own_cluster):  # noqa: F811
