@@ -116,7 +116,7 @@ struct image_fetched {
 };
 
 /* rc is 0 when the image is in the store. Otherwise `why` is the error message, and rc is -ENOENT
- * (no source has the image), -EBADMSG (the content does not match the digest), -EINVAL or -ENOTSUP
+ * (no source has the image), -EBADMSG (a response is not what was requested), -EINVAL or -ENOTSUP
  * (not an image for this node), -EACCES (access refused), -ENOSPC or -EFBIG (too large),
  * -ETIMEDOUT, or the last source's error. *got counts the transfers in both cases. The pointers are
  * valid only during the call. */

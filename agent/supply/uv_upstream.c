@@ -317,8 +317,9 @@ int supply_resolve(struct node *n, struct scope *scope, const struct image_ref *
 
 bool supply_is_error_permanent(int rc)
 {
-    return rc == -ENOENT || rc == -EACCES || rc == -EINVAL || rc == -ENOTSUP || rc == -EBADMSG ||
-           rc == -EFBIG || rc == -E2BIG || rc == -ERANGE;
+    /* A wrong response (-EBADMSG, -ERANGE) is the fault of the source, and not of the image. */
+    return rc == -ENOENT || rc == -EACCES || rc == -EINVAL || rc == -ENOTSUP || rc == -EFBIG ||
+           rc == -E2BIG;
 }
 
 bool supply_known(struct node *n, const struct image_ref *ref, struct digest *ret)

@@ -603,12 +603,12 @@ TEST_WITH_FETCHER(too_little_too_much)
     struct fixture *f = *state;
     struct digest d = offer_image(f, "l", NULL, "length");
     f->servers[0].mode = SHORT;
-    assert_int_equal(fetch(f, "l", &d, NULL, 1), -EFBIG);
+    assert_int_equal(fetch(f, "l", &d, NULL, 1), -EBADMSG);
     f->servers[0].mode = LONG;
-    assert_int_equal(fetch(f, "l", &d, NULL, 1), -EFBIG);
+    assert_int_equal(fetch(f, "l", &d, NULL, 1), -EBADMSG);
     assert_true(f->got.bytes < 2 * BIG);
     f->servers[0].mode = LOOP;
-    assert_int_equal(fetch(f, "l", &d, NULL, 1), -EOPNOTSUPP);
+    assert_int_equal(fetch(f, "l", &d, NULL, 1), -EBADMSG);
     f->servers[0].mode = ABSENT;
     assert_int_equal(fetch(f, "l", &d, NULL, 1), -ENOENT);
     assert_int_equal(uploads_left(f), 0);

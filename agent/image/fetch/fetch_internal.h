@@ -83,9 +83,9 @@ struct image_ask_events {
     void (*on_data)(void *arg, struct str data);
     /* Called last; the request is already freed. rc is 0, the error of on_head or of the
      * connection, or follows from the status: -ENOENT (404), -EACCES (401, 403), -ERANGE (416),
-     * -EBUSY (a member is sending to others), -EAGAIN (other 429 and 5xx: a retry may work),
-     * -ETIME (the same, but only after a long wait), -EOPNOTSUPP (others). wait_ms is the source's
-     * Retry-After, or 0. */
+     * -EBUSY (a member is sending to others), -EAGAIN (408, 425, other 429 and 5xx: a retry may
+     * work), -ETIME (the same, but only after a long wait), -EBADMSG (redirects that lead nowhere),
+     * -EOPNOTSUPP (others). wait_ms is the source's Retry-After, or 0. */
     void (*on_done)(void *arg, int rc, const char *why, uint64_t wait_ms);
     void *arg;
 };

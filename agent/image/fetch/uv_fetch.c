@@ -535,7 +535,7 @@ static int answer_head(void *arg, const struct http1_head *head)
     type = str_trim(semicolon < 0 ? type : str_slice(type, 0, (size_t)semicolon));
     t->job->said = (struct digest){ 0 };
     if (head->status != 200 || str_copy(t->job->type, sizeof(t->job->type), type) < 0) {
-        return -EOPNOTSUPP;
+        return -EBADMSG;
     }
     if (head->has_length && head->length > IMAGE_MANIFEST_MAX) {
         return -EFBIG;
@@ -560,7 +560,8 @@ static void answer_done(void *arg, int rc, const char *why, uint64_t wait_ms)
         fetch_end(t, 0);
         return;
     }
-    if (t->by_head && (rc == 0 || rc == -EOPNOTSUPP)) { /* HEAD gave no digest: repeat with GET */
+    if (t->by_head && (rc == 0 || rc == -EOPNOTSUPP || rc == -EBADMSG)) {
+        /* HEAD gave no digest: repeat with GET. */
         t->by_head = false;
         fetch_move(t, FETCH_RESTING);
         ask_document(t);

@@ -173,8 +173,8 @@ static void question_data(void *arg, struct http_call *call, struct str data)
     }
 }
 
-/* Maps an HTTP status to an error. 429 and 5xx give -EAGAIN (retry), but -ETIME if the Retry-After
- * (wait_ms) is above IMAGE_FETCH_WAIT_MAX_MS. */
+/* Maps an HTTP status to an error. 408, 425, 429 and 5xx give -EAGAIN (retry), but -ETIME if the
+ * Retry-After (wait_ms) is above IMAGE_FETCH_WAIT_MAX_MS. */
 static int status_error(int status, uint64_t wait_ms)
 {
     int later = wait_ms <= IMAGE_FETCH_WAIT_MAX_MS ? -EAGAIN : -ETIME;
@@ -186,9 +186,14 @@ static int status_error(int status, uint64_t wait_ms)
         return -EACCES;
     case 416:
         return -ERANGE;
+    case 408:
+    case 425:
     case 429:
         return later;
     default:
+        if (status < 400) {
+            return -EBADMSG; /* such as a redirect without a Location */
+        }
         return status >= 500 ? later : -EOPNOTSUPP;
     }
 }
@@ -243,11 +248,12 @@ static void follow(struct image_ask *a)
     struct err e = { 0 };
     int r = image_url_follow(&a->place, str_of(a->location), &to, &e);
     if (r == 0 && ++a->redirects > REDIRECTS_MAX) {
-        r = err_say(&e, -EOPNOTSUPP, "more than %d redirects", REDIRECTS_MAX);
+        r = err_say(&e, -EBADMSG, "%s redirects more than %d times", a->origin->host,
+                    REDIRECTS_MAX);
     }
     r = r == 0 ? image_ask_may_lead(a->origin, &a->place, &to, &e) : r;
     if (r < 0) {
-        ask_end(a, -EOPNOTSUPP, err_text(&e));
+        ask_end(a, r == -EOPNOTSUPP ? r : -EBADMSG, err_text(&e));
         return;
     }
     a->elsewhere = a->elsewhere || !image_url_same(&a->place, &to);

@@ -292,6 +292,9 @@ static void source_failed(struct image_fetch_blob *b, int rc, uint64_t wait_ms)
         blob_end(b, rc);
         return;
     }
+    if (rc == -EFBIG) {
+        rc = -EBADMSG; /* the response has another length than the blob */
+    }
     if (rc == -EBUSY) {
         b->busy |= 1U << b->current;
     } else if (image_ask_is_final(rc)) {
@@ -442,12 +445,12 @@ static int answer_head(void *arg, const struct http1_head *head)
             str_u64(str_slice(range, 6, (size_t)dash - 6), &from) < 0 || from != b->asked_at ||
             (str_u64(str_slice(range, (size_t)slash + 1, range.n), &total) == 0 &&
              total != b->size)) {
-            return -EOPNOTSUPP;
+            return -EBADMSG;
         }
     } else if (head->status == 200) {
         b->skip = b->asked_at;
     } else {
-        return -EOPNOTSUPP;
+        return -EBADMSG;
     }
     uint64_t want = b->size - (head->status == 206 ? b->asked_at : 0);
     return head->has_length && head->length != want ? -EFBIG : 0;

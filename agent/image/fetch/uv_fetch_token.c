@@ -75,7 +75,8 @@ static int follow(struct image_token *t, struct err *e)
     struct image_url to;
     int r = image_url_follow(&t->place, str_of(t->location), &to, e);
     if (r == 0 && ++t->redirects > REDIRECTS_MAX) {
-        r = err_say(e, -EOPNOTSUPP, "more than %d redirects", REDIRECTS_MAX);
+        return err_say(e, -EBADMSG, "the token service of %s redirects more than %d times",
+                       t->origin->host, REDIRECTS_MAX);
     }
     r = r == 0 ? image_ask_may_lead(t->origin, &t->place, &to, e) : r;
     if (r < 0) {
@@ -101,7 +102,7 @@ static int take(struct image_token *t, struct err *e)
     char *copy = r < 0 ? NULL : mem_strdup(token);
     if (copy == NULL) {
         return r == 0 || r == -ENOMEM ? err_set(e, -ENOMEM, "cannot read a token from the registry")
-                                      : -EACCES;
+                                      : -EBADMSG;
     }
     mem_free(t->origin->token);
     t->origin->token = copy;

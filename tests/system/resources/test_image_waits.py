@@ -65,6 +65,36 @@ def test_runs_wait_while_the_registry_fails(small, registry, status):  # noqa: F
     assert "image_unavailable" not in list_problems(small)
 
 
+PAGE = (200, {"Content_Type": "text/html"}, b"<html>Back soon</html>")
+LATER = {"Retry-After": "3600"}
+WRONG_ANSWERS = {
+    "408": ("/v2/", lambda path: (408, LATER, b"")),
+    "425": ("/v2/", lambda path: (425, LATER, b"")),
+    "page": ("/v2/", lambda path: PAGE),
+    "page-for-blobs": ("/blobs/", lambda path: PAGE),
+    "page-for-tokens": ("/page", lambda path: PAGE),
+    "redirect-loop": ("/v2/", lambda path: (302, {"Location": path}, b"")),
+    "no-content": ("/v2/", lambda path: (204, {}, b"")),
+}
+
+
+@pytest.mark.parametrize("kind", WRONG_ANSWERS)
+def test_runs_wait_while_the_registry_answers_wrongly(small, registry, kind):  # noqa: F811
+    where, answer = WRONG_ANSWERS[kind]
+    push_large(registry, "lab/large:1")
+    (run,) = queue_paused_runs(small, "j", "hub/lab/large:1", 1, retries={"max": 0})
+    evict_all(small)
+    registry.gate = lambda method, path: answer(path) if where in path else None
+    if kind == "page-for-tokens":
+        registry.may, registry.realm = lambda who, name: True, f"http://{registry.addr}/page"
+    small.cli("resume", "j")
+    wait_until("the job is named, or its run has failed",
+               lambda: {"image_unavailable", "job_failed"} & set(list_problems(small)))
+    assert "image_unavailable" in list_problems(small), small.run(run)["detail"]
+    registry.gate = registry.may = None
+    assert small.wait_run(run)["state"] == "succeeded"
+
+
 def test_a_wait_for_an_unreachable_registry_ends_at_queue_timeout(small, registry):  # noqa: F811
     push_large(registry, "lab/large:1")
     put_job(small, "j", shell("true", "hub/lab/large:1", queue_timeout="6s"))
