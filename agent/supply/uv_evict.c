@@ -9,7 +9,8 @@
  *   an eighth of the disk, and the image has not been used for ten minutes, or
  *   what an arriving layer needs, and the image has not been used since that layer began to arrive.
  *
- * Images that this node's waiting runs need go last, and never by the second rule.
+ * Images that this node's waiting runs need go last, and never by the second rule. The idle workers
+ * of an image end before it goes, and only if a layer waits for room or the disk has none.
  */
 #include <errno.h>
 
@@ -37,10 +38,23 @@ void supply_set_awaited_fn(struct node *n, supply_awaited_fn *fn)
     n->supply->evict->is_awaited = fn;
 }
 
+void supply_set_worker_hooks(struct node *n, const struct supply_worker_hooks *hooks)
+{
+    n->supply->evict->workers = hooks;
+}
+
+static bool is_in_use(const struct node *n, const struct supply_image *img, bool may_end_workers)
+{
+    if (supply_image_is_busy(img)) {
+        return true;
+    }
+    return may_end_workers ? !supply_room_is_image_idle(n, img) : img->refs != 0;
+}
+
 /* Returns the least recently used of the spare images that waiting runs need (`is_awaited`) or do
  * not need, if that image was last used before before_ms. */
 static struct supply_spare *find_least_used(const struct node *n, uint64_t before_ms,
-                                            bool is_awaited)
+                                            bool is_awaited, bool may_end_workers)
 {
     const struct supply *x = n->supply;
     struct supply_spare *least = NULL;
@@ -48,7 +62,7 @@ static struct supply_spare *find_least_used(const struct node *n, uint64_t befor
     for (struct supply_spare *s = x->spares; s < x->spares + x->spares_len; s++) {
         const struct supply_image *img =
             s->used_ms < before_ms ? supply_room_find_cached(n, s) : NULL;
-        if (img != NULL && (img->refs != 0 || supply_image_is_busy(img))) {
+        if (img != NULL && is_in_use(n, img, may_end_workers)) {
             s->used_ms = loop_now_ms(n->loop);
         } else if (img != NULL && img->used_ms > s->used_ms) {
             s->used_ms = img->used_ms;
@@ -106,6 +120,11 @@ static void evict_image(struct node *n, struct supply_spare *s)
     struct supply_image *img = supply_room_find_cached(n, s);
     char name[IMAGE_REF_CAP];
 
+    if (img != NULL && img->refs != 0) {
+        img->is_leaving = true;
+        x->workers->retire_idle(n, &img->resolved->digest);
+        return; /* a later tick finds the image without references */
+    }
     log_info("the disk lacks room: evicting image %s, which can be fetched again",
              image_ref_format(&s->ref, name));
     if (img != NULL) {
@@ -144,10 +163,13 @@ void supply_evict_tick(struct node *n)
     if (idle_ms >= now_ms) {
         return;
     }
-    struct supply_spare *s = find_least_used(n, now_ms - idle_ms, false);
+    const bool may_end_workers =
+        x->wanted_bytes != 0 || disk_budget_compute_room(supply_room_read_budget(n)) == 0;
+    struct supply_spare *s = find_least_used(n, now_ms - idle_ms, false, may_end_workers);
     /* An image that was used a moment ago can go soon, and so still comes before an awaited one. */
-    if (s == NULL && idle_ms != OLD_MS && find_least_used(n, now_ms, false) == NULL) {
-        s = find_least_used(n, now_ms - idle_ms, true);
+    if (s == NULL && idle_ms != OLD_MS &&
+        find_least_used(n, now_ms, false, may_end_workers) == NULL) {
+        s = find_least_used(n, now_ms - idle_ms, true, may_end_workers);
     }
     if (s != NULL) {
         evict_image(n, s);

@@ -102,7 +102,9 @@ static void let_image_go(struct supply_reference *w)
     if (w->image != NULL) {
         INSIST(w->image->refs > 0);
         w->image->refs--;
-        w->image->used_ms = loop_now_ms(w->node->loop);
+        if (!w->image->is_leaving) {
+            w->image->used_ms = loop_now_ms(w->node->loop);
+        }
         w->image = NULL;
     }
 }
@@ -313,6 +315,7 @@ static int use(struct supply_reference *w, struct supply_image *img)
     let_image_go(w);
     w->image = img;
     img->refs++;
+    img->is_leaving = false;
     if (img->state == SUPPLY_READY) {
         return 1;
     }

@@ -39,13 +39,19 @@ static bool has_just_evicted(const struct node *n)
            (s->evicted_ms != 0 && loop_now_ms(n->loop) - s->evicted_ms < SETTLE_MS);
 }
 
+bool supply_room_is_image_idle(const struct node *n, const struct supply_image *img)
+{
+    return img->refs == 0 ||
+           img->refs == n->supply->evict->workers->count_idle(n, &img->resolved->digest);
+}
+
 static bool has_unused_spare(const struct node *n)
 {
     const struct supply *x = n->supply;
 
     for (const struct supply_spare *s = x->spares; s < x->spares + x->spares_len; s++) {
         const struct supply_image *img = supply_room_find_cached(n, s);
-        if (img == NULL || img->refs == 0) {
+        if (img == NULL || supply_room_is_image_idle(n, img)) {
             return true;
         }
     }

@@ -197,6 +197,13 @@ void supply_keep_for(struct node *n, const struct run *run);
 typedef bool supply_awaited_fn(const struct node *n, const struct digest *d);
 void supply_set_awaited_fn(struct node *n, supply_awaited_fn *fn);
 
+/* Idle workers hold references to their images, and give way when the disk lacks room. */
+struct supply_worker_hooks {
+    unsigned (*count_idle)(const struct node *n, const struct digest *image);
+    void (*retire_idle)(struct node *n, const struct digest *image); /* they end later */
+};
+void supply_set_worker_hooks(struct node *n, const struct supply_worker_hooks *hooks);
+
 /* Returns a number that changes whenever the set of images that this node publishes changes. */
 uint64_t supply_stamp(const struct node *n);
 /* Returns some of the pushed tags whose images no live node has, each after a space; or "". */

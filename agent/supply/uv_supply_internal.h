@@ -32,6 +32,8 @@ struct supply_image {
     /* Pinned in the store, because an attempt needed the image. An image that was only scanned is
      * not pinned, and may leave the store at any time. */
     bool pinned;
+    /* Its idle workers are ending so that it can be evicted. Their ends do not count as a use. */
+    bool is_leaving;
     unsigned refs;    /* how many struct supply_reference use it */
     uint64_t used_ms; /* when a supply_reference last released the image */
 };
@@ -62,6 +64,7 @@ struct supply_evict {
     uint64_t wanted_bytes, wanted_ms; /* the most that arriving layers need; when one last came */
     uint64_t next_ms;                 /* UINT64_MAX while the store deletes an image */
     supply_awaited_fn *is_awaited;
+    const struct supply_worker_hooks *workers;
     struct err failure; /* of the latest eviction, while room is lacking */
 };
 
@@ -135,6 +138,8 @@ struct disk_budget supply_room_read_budget(const struct node *n);
 void supply_room_want(struct node *n, uint64_t bytes); /* images go until the room is `bytes` */
 /* Like supply_find(), but does not mark the image as used. */
 struct supply_image *supply_room_find_cached(const struct node *n, const struct supply_spare *s);
+/* Do only idle workers, if any, have references to the image? */
+bool supply_room_is_image_idle(const struct node *n, const struct supply_image *img);
 /* The function of an image_room_hook, with the node as arg. Returns -EAGAIN, -ENOSPC, or -EFBIG if
  * the blob can never fit. */
 int supply_room_judge_blob(void *node, uint64_t bytes, struct err *e);

@@ -110,6 +110,38 @@ static const struct executor_workers_hooks hooks = {
     .knows = executor_worker_is_known,
 };
 
+static bool is_idle_with_image(const struct executor_worker *w, const struct digest *image)
+{
+    return w->image != NULL && w->rules.state != WORKER_STARTING && w->rules.busy == 0 &&
+           digest_eq(&w->pool->run.image_digest, image);
+}
+
+static unsigned count_idle_workers(const struct node *n, const struct digest *image)
+{
+    unsigned count = 0;
+
+    LIST_EACH (pos, &n->executor->workers->live) {
+        count += is_idle_with_image(LIST_ITEM(pos, struct executor_worker, link), image);
+    }
+    return count;
+}
+
+static void retire_idle_workers(struct node *n, const struct digest *image)
+{
+    LIST_EACH (pos, &workers_of(n)->live) {
+        struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, link);
+        if (is_idle_with_image(w, image)) {
+            worker_retire(&w->rules, WORKER_ROOM);
+        }
+    }
+    executor_workers_poke(n);
+}
+
+static const struct supply_worker_hooks supply_hooks = {
+    .count_idle = count_idle_workers,
+    .retire_idle = retire_idle_workers,
+};
+
 static int start(struct node *n, struct err *e)
 {
     struct executor_workers *all = base_new(sizeof *all, "the workers");
@@ -123,6 +155,7 @@ static int start(struct node *n, struct err *e)
     map_init(&all->pools, SIZE_MAX, keyed->k0, keyed->k1);
     list_init(&all->live);
     buf_init(&all->recovered, SIZE_MAX / 2);
+    supply_set_worker_hooks(n, &supply_hooks);
     return 0;
 }
 

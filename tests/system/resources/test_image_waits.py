@@ -11,6 +11,7 @@ from faults import put_job, shell
 from test_cluster import own_cluster  # noqa: F401
 from test_disk_budget import (MB, count_large_blobs, leave_room, list_problems,  # noqa: F401
                               make_disk, push_large, registry, runs_image)
+from test_placement import WORKER
 
 pytestmark = needs_loop
 
@@ -159,6 +160,30 @@ def test_a_pull_waits_for_an_eviction(small, registry, room):  # noqa: F811
     leave_room(small.disk, room)
     record = small.wait_run(small.submit("hub/lab/large:2", "--", "true"))
     assert (record["state"], record["attempt"]) == ("succeeded", 1), record
+
+
+def start_idle_worker(node, registry):  # noqa: F811
+    """The registry gets lab/large:1, which the worker uses, and lab/large:2."""
+    for tag in "12":
+        push_large(registry, f"lab/large:{tag}")
+    put_job(node, "w", shell(WORKER, "hub/lab/large:1", worker="lambda"))
+    assert node.wait_run(faults.trigger(node, "w", b"x"))["state"] == "succeeded"
+
+
+@pytest.mark.parametrize("room", [18 * MB, 30 * MB], ids=["blob", "unpacked"])
+def test_an_idle_worker_gives_way_to_a_pull(small, registry, room):  # noqa: F811
+    start_idle_worker(small, registry)
+    leave_room(small.disk, room)
+    assert runs_image(small, "hub/lab/large:2")
+    assert small.http("GET", "/v1/workers").json()["workers"] == []
+
+
+def test_an_idle_worker_stays_while_nothing_waits_for_room(small, registry):  # noqa: F811
+    start_idle_worker(small, registry)
+    assert runs_image(small, "hub/lab/large:2")
+    leave_room(small.disk, 4 * MB)
+    wait_until("the newer image is evicted", lambda: count_large_blobs(small.disk) == 1)
+    assert [w["state"] for w in small.http("GET", "/v1/workers").json()["workers"]] == ["idle"]
 
 
 def test_layers_that_fit_only_singly_wait_for_an_eviction(small, registry):  # noqa: F811
