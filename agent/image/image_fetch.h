@@ -132,6 +132,9 @@ struct image_progress {
     uint64_t bytes, total_bytes;
 };
 struct image_progress image_fetch_get_progress(const struct image_fetch *fetch);
+/* From now on, the fetch does not try a source again after a request to it has timed out without
+ * progress. For a caller that retries by itself. */
+void image_fetch_limit_silence(struct image_fetch *fetch);
 /* Cancels the fetch; its callback is not called. Partial blobs are discarded, and complete blobs
  * stay for image_store_options.grace_ms. Accepts NULL. */
 void image_fetch_cancel(struct image_fetch *fetch);

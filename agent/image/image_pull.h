@@ -74,6 +74,8 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref,
  * those of image_pull_start(). */
 int image_pull_digest_of(struct image_puller *p, const struct image_ref *ref, image_fetch_fn *fn,
                          void *arg, struct image_pull **ret, struct err *e);
+/* Calls image_fetch_limit_silence() for the pull's fetch, which other callers may share. */
+void image_pull_limit_silence(struct image_pull *pull);
 struct image_progress image_pull_get_progress(const struct image_pull *pull);
 /* Returns the error of a registry that keeps answering 429, or NULL. That lasts until a pull from
  * the registry succeeds, or none was tried for a minute after its pause. */

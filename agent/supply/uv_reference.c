@@ -446,8 +446,9 @@ static void resolve(struct supply_reference *w)
     if (w->is_new) {
         w->is_pull_deferred = w->first[0] != '\0' && supply_has_upstream(w->node, ref.repository);
     }
-    const int rc = w->is_pull_deferred ? supply_lookup(w->node, w->scope, &ref, on_resolved, w)
-                                       : supply_resolve(w->node, w->scope, &ref, on_resolved, w);
+    const int rc = w->is_pull_deferred
+                       ? supply_lookup(w->node, w->scope, &ref, on_resolved, w)
+                       : supply_resolve_for_attempt(w->node, w->scope, &ref, on_resolved, w);
     if (rc != 0) {
         say(w, -EAGAIN, "the image store is busy");
     }

@@ -189,6 +189,9 @@ void supply_programs_list(struct node *n, struct str list, struct buf *out);
 /* -- uv_upstream.c, uv_warm.c -- */
 int supply_upstream_start(struct node *n, struct err *e);
 void supply_upstream_reload(struct node *n);
+/* Like supply_resolve(), but the pull fails at a silent registry's first timeout. */
+int supply_resolve_for_attempt(struct node *n, struct scope *scope, const struct image_ref *ref,
+                               image_resolve_fn *fn, void *arg);
 struct supply_kept *supply_kept_new(struct node *n);
 void supply_kept_job(struct node *n, const struct job_news *news);
 void supply_kept_job_gone(struct node *n, const char *job);

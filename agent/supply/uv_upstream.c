@@ -152,13 +152,15 @@ int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], 
 
 /* ---- resolving ---- */
 
+enum pulling { PULL_NEVER, PULL_PATIENTLY, PULL_UNLESS_SILENT };
+
 struct resolving {
     struct node *node;
     struct image_ref ref;
     image_resolve_fn *fn; /* NULL: the caller's scope has ended */
     void *arg;
     struct scope_hook caller_gone;
-    bool may_pull;
+    enum pulling pulling;
     bool by_digest; /* this is the second lookup, by the digest that the cluster's tag names */
 };
 
@@ -270,7 +272,7 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
     }
     /* Do not pull an image that a member has: the executor fetches it from that member, which is
      * nearer. */
-    if (status != -ENOENT || !x->may_pull ||
+    if (status != -ENOENT || x->pulling == PULL_NEVER ||
         !image_puller_knows(n->supply->puller, x->ref.repository) ||
         supply_in_cluster(n, &x->ref, &theirs)) {
         resolving_end(x, status, image, e);
@@ -278,22 +280,25 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
     }
     why = (struct err){ 0 };
     const struct image_layer_hook on_layer = { supply_unpack_early, n };
-    int rc = image_pull_start(n->supply->puller, &x->ref, &on_layer, on_pulled, x, NULL, &why);
+    struct image_pull *pull = NULL;
+    int rc = image_pull_start(n->supply->puller, &x->ref, &on_layer, on_pulled, x, &pull, &why);
     if (rc != 0) {
         /* -EAGAIN is left to a registry that asks for a retry. */
         resolve_failed(x, rc == -EAGAIN ? -EBUSY : rc, err_text(&why));
+    } else if (x->pulling == PULL_UNLESS_SILENT) {
+        image_pull_limit_silence(pull);
     }
 }
 
-static int resolve(struct node *n, struct scope *scope, const struct image_ref *ref, bool may_pull,
-                   image_resolve_fn *fn, void *arg)
+static int resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
+                   enum pulling pulling, image_resolve_fn *fn, void *arg)
 {
     struct resolving *x = scope_open(&n->scope, sizeof *x, resolving_release);
 
     if (x == NULL) {
         return -ENOMEM;
     }
-    *x = (struct resolving){ .node = n, .ref = *ref, .fn = fn, .arg = arg, .may_pull = may_pull };
+    *x = (struct resolving){ .node = n, .ref = *ref, .fn = fn, .arg = arg, .pulling = pulling };
     int rc = image_store_resolve(n->images, scope_of(x), ref, on_looked, x);
     if (rc != 0) {
         (void)scope_end(scope_of(x));
@@ -306,13 +311,19 @@ static int resolve(struct node *n, struct scope *scope, const struct image_ref *
 int supply_lookup(struct node *n, struct scope *scope, const struct image_ref *ref,
                   image_resolve_fn *fn, void *arg)
 {
-    return resolve(n, scope, ref, false, fn, arg);
+    return resolve(n, scope, ref, PULL_NEVER, fn, arg);
 }
 
 int supply_resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
                    image_resolve_fn *fn, void *arg)
 {
-    return resolve(n, scope, ref, true, fn, arg);
+    return resolve(n, scope, ref, PULL_PATIENTLY, fn, arg);
+}
+
+int supply_resolve_for_attempt(struct node *n, struct scope *scope, const struct image_ref *ref,
+                               image_resolve_fn *fn, void *arg)
+{
+    return resolve(n, scope, ref, PULL_UNLESS_SILENT, fn, arg);
 }
 
 bool supply_is_error_permanent(int rc)

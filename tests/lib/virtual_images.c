@@ -286,6 +286,10 @@ int image_pull_start(struct image_puller *p, const struct image_ref *ref,
     return err_say(e, -ENOENT, "no upstream has it");
 }
 
+void image_pull_limit_silence(struct image_pull *pull)
+{
+}
+
 const char *image_puller_get_rate_limit(const struct image_puller *p)
 {
     return NULL;

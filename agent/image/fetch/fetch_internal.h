@@ -41,8 +41,9 @@ struct image_origin {
 
 struct image_origins {
     unsigned refs;
-    struct digest image;  /* the requested digest, for listing the image's holders again */
-    bool is_rate_limited; /* the latest error response of any of them was a 429 */
+    struct digest image;   /* the requested digest, for listing the image's holders again */
+    bool is_rate_limited;  /* the latest error response of any of them was a 429 */
+    bool is_timeout_final; /* see image_fetch_limit_silence() */
     size_t n;
     struct image_origin v[IMAGE_SOURCES_MAX];
 };

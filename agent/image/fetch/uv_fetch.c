@@ -630,7 +630,8 @@ static void source_failed(struct image_fetch *t, int rc, uint64_t wait_ms)
     size_t n = t->origins->n;
     uint64_t now = loop_now_ms(t->fetcher->loop);
     bool late = t->until_ms != 0 && now + wait_ms >= t->until_ms;
-    bool final = late || image_ask_is_final(rc);
+    bool final =
+        late || image_ask_is_final(rc) || (rc == -ETIMEDOUT && t->origins->is_timeout_final);
     t->attempts += !final;
     t->excluded |= final ? 1U << t->current : 0;
     if (rc == -ENOMEM || t->attempts >= t->fetcher->opt.attempts_max + n - 1 || !next_source(t)) {
@@ -749,6 +750,11 @@ int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request 
         *ret = t;
     }
     return 0;
+}
+
+void image_fetch_limit_silence(struct image_fetch *fetch)
+{
+    fetch->origins->is_timeout_final = true;
 }
 
 struct image_progress image_fetch_get_progress(const struct image_fetch *fetch)

@@ -295,9 +295,10 @@ static void source_failed(struct image_fetch_blob *b, int rc, uint64_t wait_ms)
     if (rc == -EFBIG) {
         rc = -EBADMSG; /* the response has another length than the blob */
     }
+    const bool is_silent = rc == -ETIMEDOUT && !made_progress(b);
     if (rc == -EBUSY) {
         b->busy |= 1U << b->current;
-    } else if (image_ask_is_final(rc)) {
+    } else if (image_ask_is_final(rc) || (is_silent && b->origins->is_timeout_final)) {
         b->excluded |= 1U << b->current;
     } else if (made_progress(b)) {
         b->attempts = 0;

@@ -515,6 +515,13 @@ int image_pull_digest_of(struct image_puller *p, const struct image_ref *ref, im
     return pull_start(p, ref, true, NULL, fn, arg, ret, e);
 }
 
+void image_pull_limit_silence(struct image_pull *pull)
+{
+    if (pull->job->fetch != NULL) {
+        image_fetch_limit_silence(pull->job->fetch);
+    }
+}
+
 struct image_progress image_pull_get_progress(const struct image_pull *pull)
 {
     const struct image_fetch *fetch = pull->job->fetch;

@@ -1,5 +1,6 @@
 """Runs and pulls wait for an image's source, and for the room that evictions make."""
 import subprocess
+import threading
 
 import pytest
 
@@ -37,8 +38,8 @@ def queue_paused_runs(node, job, image, count, **fields):
     return [faults.trigger(node, job) for _ in range(count)]
 
 
-def evict_all(node):
-    leave_room(node.disk, 0)
+def evict_all(node, room=0):
+    leave_room(node.disk, room)
     wait_until("the image is evicted", lambda: count_large_blobs(node.disk) == 0)
     (node.disk.parent / "filler").unlink()
 
@@ -94,6 +95,34 @@ def test_runs_wait_while_the_registry_answers_wrongly(small, registry, kind):  #
     assert "image_unavailable" in list_problems(small), small.run(run)["detail"]
     registry.gate = registry.may = None
     assert small.wait_run(run)["state"] == "succeeded"
+
+
+def test_runs_return_to_the_queue_while_the_registry_is_silent(small, registry):  # noqa: F811
+    """One job gets no manifest, and the other no blob. Both wait out the same 30 seconds."""
+    runs = []
+    for job in "manifests", "blobs":
+        push_large(registry, f"lab/no-{job}:1")
+        runs += queue_paused_runs(small, job, f"hub/lab/no-{job}:1", 1, retries={"max": 0})
+    evict_all(small, -50 * MB)
+    over, held = threading.Event(), []
+
+    def hold(method, path):
+        if "/no-manifests/manifests/" in path or "/no-blobs/blobs/" in path:
+            held.append(path)
+            over.wait(120)
+
+    registry.gate = hold
+    for job in "manifests", "blobs":
+        small.cli("resume", job)
+    try:
+        wait_until("each is asked for again", lambda: len(held) == 2 * len(set(held)) > 0, 60)
+        assert [small.run(run)["attempt"] for run in runs] == [2, 2]
+        registry.gate, registry.refusal = None, (503, LATER, b"")
+    finally:
+        over.set()
+    wait_until("a job is named", lambda: "image_unavailable" in list_problems(small))
+    registry.refusal = None
+    assert [small.wait_run(run)["state"] for run in runs] == ["succeeded"] * 2
 
 
 def test_a_wait_for_an_unreachable_registry_ends_at_queue_timeout(small, registry):  # noqa: F811
