@@ -170,6 +170,7 @@ static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, 
     r->retry_at_us = delay != 0 ? c->now_us + (int64_t)(delay * 1000) : 0;
     /* A run that could not get its image continues the same wait, with the same deadline. */
     const bool awaits_image = is_free && former->reason == RUN_REASON_IMAGE;
+    job_core_track_image_wait(e, former);
     if (!awaits_image) {
         e->queue_deadline_ms = r->policy.queue_timeout_ms != 0
                                    ? c->now_ms + delay + r->policy.queue_timeout_ms
@@ -643,6 +644,7 @@ static void run_started(struct job_core *c, struct job_entry *e, const struct jo
         (void)job_core_store(c, e, r, false);
         changed(c, e, r);
     }
+    job_core_track_image_wait(e, r);
     job_core_permit_notify(c, e, JOB_PERMIT_STARTED);
     e->phase = JOB_PH_RUNNING;
     c->n_running++;
@@ -905,7 +907,7 @@ static void on_timer(struct job_core *c, struct job_entry *e)
         /* Another node may have started the run, or the wall clock may be wrong. */
         job_core_set_timer(c, e, c->now_ms + JOB_NO_ROOM_MS);
     } else if (e->queue_deadline_ms <= c->now_ms) {
-        end_waiting(c, e, RUN_REASON_DEADLINE, "it waited longer than its queue_timeout");
+        end_waiting(c, e, RUN_REASON_DEADLINE, job_core_explain_deadline(e));
     } else {
         INSIST(is_phase(e, JOB_PH_DELAYED));
         struct run *r = job_core_unpack(c, e);

@@ -109,6 +109,10 @@ struct job_queue {
     struct list asking;   /* in job_core.asking */
     struct list in_quota; /* in job_core.in_quota */
     struct job_queue_demand demand;
+    /* The image that an attempt could not get last (job_hash_image()), and the detail for its runs
+     * that reach their queue_timeout; "": none. */
+    uint32_t awaited_image;
+    char image_detail[RUN_DETAIL_CAP];
     char name[RUN_JOB_CAP];
 };
 
@@ -327,6 +331,10 @@ void job_core_wait(struct job_core *c, struct job_entry *e, const struct run *r)
 void job_core_delay(struct job_core *c, struct job_entry *e, uint64_t ms);
 /* Takes the entry out of WAITING or DELAYED, and gives its permit back. */
 void job_core_unwait(struct job_core *c, struct job_entry *e);
+/* Remembers why an attempt could not get its image, until another attempt has got that image. */
+void job_core_track_image_wait(const struct job_entry *e, const struct run *attempt);
+/* Returns the detail for a run that has reached its queue_timeout. */
+const char *job_core_explain_deadline(const struct job_entry *e);
 void job_core_set_timer(struct job_core *c, struct job_entry *e, uint64_t at_ms);
 /* Adds the queue to job_core.ready if it may place a run, and removes it otherwise. */
 void job_core_ready(struct job_core *c, struct job_queue *q);

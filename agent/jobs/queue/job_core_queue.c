@@ -1,4 +1,5 @@
 /* Decides which waiting run goes next, and keeps the timers of delays and deadlines. */
+#include <stdio.h>
 #include <string.h>
 
 #include "agent/jobs/queue/job_core_internal.h"
@@ -383,4 +384,27 @@ void job_core_dispatch(struct job_core *c)
 uint64_t job_core_dispatch_ms(const struct job_core *c)
 {
     return may_place(c) ? c->place_ms + JOB_PLACE_SLOW_MS : UINT64_MAX;
+}
+
+void job_core_track_image_wait(const struct job_entry *e, const struct run *attempt)
+{
+    struct job_queue *q = e->queue;
+
+    if (attempt->reason == RUN_REASON_IMAGE) {
+        q->awaited_image = e->image;
+        (void)snprintf(
+            q->image_detail, sizeof q->image_detail,
+            "it waited longer than its queue_timeout; a node could not get its image: %.180s",
+            attempt->detail);
+    } else if (attempt->started_us != 0 && q->awaited_image == e->image) {
+        q->image_detail[0] = '\0';
+    }
+}
+
+const char *job_core_explain_deadline(const struct job_entry *e)
+{
+    if (e->queue->image_detail[0] != '\0' && e->queue->awaited_image == e->image) {
+        return e->queue->image_detail;
+    }
+    return "it waited longer than its queue_timeout";
 }

@@ -135,6 +135,7 @@ def test_a_wait_for_an_unreachable_registry_ends_at_queue_timeout(small, registr
     small.start()
     record = small.wait_run(run)
     assert record["reason"] == "deadline" and record["attempt"] > 1, record
+    assert "image" in record["detail"] and registry.addr in record["detail"], record["detail"]
 
 
 @pytest.mark.parametrize("status", [401, 404])
