@@ -36,6 +36,7 @@ struct duty {
     uint64_t earliest_us, due_us;
     uint64_t promised_us; /* due_us without excuses */
     bool is_accepted, is_excused, is_executed, is_ended;
+    bool may_lack_replica; /* its entry node was cut off when it accepted the run */
     const char *withdrawn; /* how; NULL: it may be executed */
     unsigned copies;       /* of its record, which have to stay */
 };
@@ -108,7 +109,9 @@ static unsigned check_execution(const struct virtual_execution *x, struct duty *
                   "%s starts on %s before its delay is over", name_run(d), x->host->name);
     virtual_check(d->job >= PLAIN || x->began_us >= all.jobs[d->job].ended_us,
                   "%s exceeds the job's concurrency on %s", name_run(d), x->host->name);
-    d->is_executed = d->is_executed || x->completed;
+    /* If such a program fails for lack of a network, no other node can run it again. */
+    const bool is_failure_final = d->may_lack_replica && x->host == d->entry && x->host->is_offline;
+    d->is_executed = d->is_executed || x->completed || is_failure_final;
     return d->job;
 }
 
@@ -252,6 +255,7 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
     } else if (!d->entry->dying) {
         d->id = run->id;
         d->is_accepted = true;
+        d->may_lack_replica = d->entry->is_offline;
         d->is_excused = (duties_excuses.hosts >> d->entry->i & 1) != 0;
         d->due_us = d->promised_us = virtual_now_us() + (uint64_t)d->delay_s * SECOND_US;
         log_debug("%s has a delay of %u s", name_run(d), d->delay_s);
