@@ -153,6 +153,10 @@ struct table_peer {
     uint64_t heard_ms;     /* of its last message, or when it came up */
     uint64_t requested_ms; /* of the oldest confirm or query that it has not responded to, or 0 */
     uint64_t next_proposal_ms;
+    /* Hashes of where the last large deltas to this peer began, the latest first. */
+    uint32_t large_deltas[4];
+    unsigned large_repeats; /* of those deltas, since the last new one */
+    uint64_t next_large_ms; /* until then it gets deltas only as datagrams */
     /* The Unix time when the peer's long absence began, or 0 if unknown. Valid if is_stale. */
     uint64_t down_ms;
     bool is_stale; /* the peer has reported that it may have missed deletes */

@@ -129,6 +129,8 @@ int table_peer_up(struct table *t, struct str name, bool speaks)
     p->up_at = at;
     p->heard_ms = t->now_ms;
     p->requested_ms = 0;
+    p->large_repeats = 0;
+    p->next_large_ms = 0;
     p->is_stale = false;
     t->up_len++;
     table_differs(t);

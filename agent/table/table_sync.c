@@ -26,6 +26,8 @@ enum {
     FEW_BUCKETS = 4,
     FAR_BYTES = 32 * 1024, /* a member that lacks this much is far behind, and gets large chunks */
     WANTS_MAX = 4096,
+    FREE_REPEATS = 3, /* a member may ask again while a large delta is on its way */
+    REPEAT_PAUSE_MAX_MS = 10 * 1000,
 };
 
 void table_differs(struct table *t)
@@ -553,17 +555,29 @@ static bool put_rows(struct buf *b, struct table_stream *s, uint64_t from, size_
     return whole;
 }
 
-/* Returns the size limit of a response: one datagram, or a bulk message over a connection. */
-static size_t answer_room(const struct table *t, bool bulk)
+/* A member that keeps asking for the same rows does not get them, as when its TCP port is closed.
+ * So the pause before the next large delta grows. `first` is where this delta begins. */
+static void pace_large_deltas(const struct table *t, struct table_peer *to,
+                              const struct table_entry *first)
 {
-    if (bulk && t->bulk.left > 0) {
-        return TABLE_REPLY_BYTES;
+    const uint32_t hash = (uint32_t)map_hash(first->id, first->version, "", 0);
+    bool is_repeat = false;
+
+    for (size_t i = 0; i < ARRAY_LEN(to->large_deltas); i++) {
+        is_repeat = is_repeat || to->large_deltas[i] == hash;
     }
-    return TABLE_DIRECT_ROOM;
+    if (!is_repeat) {
+        memmove(to->large_deltas + 1, to->large_deltas, sizeof to->large_deltas - sizeof hash);
+        to->large_deltas[0] = hash;
+        to->large_repeats = 0;
+    } else if (++to->large_repeats > FREE_REPEATS) {
+        to->next_large_ms = t->now_ms + backoff_get_pause_ms(to->large_repeats - FREE_REPEATS,
+                                                             TABLE_SYNC_MS, REPEAT_PAUSE_MAX_MS);
+    }
 }
 
 static size_t put_sections(struct table *t, struct buf *b, struct order *o, size_t n, size_t room,
-                           bool *ret_whole)
+                           bool may_be_large, bool *ret_whole)
 {
     size_t sections = 0;
 
@@ -579,7 +593,7 @@ static size_t put_sections(struct table *t, struct buf *b, struct order *o, size
             break;
         }
         /* The first row is sent whatever its size; a large message goes over a connection. */
-        bool any = sections == 0 && t->bulk.left > 0;
+        bool any = sections == 0 && may_be_large;
         bool whole = put_rows(b, s, o[i].entry.version, room - used, any);
         sections += b->len != used;
         if (!whole) {
@@ -608,7 +622,9 @@ static void give(struct table *t, struct table_peer *to, struct wants *w, bool b
     }
     qsort(o, w->n, sizeof *o, most_behind);
     bulk = bulk || lacks(t, w) >= FAR_BYTES;
-    size_t n = put_sections(t, &sections, o, w->n, answer_room(t, bulk), &whole);
+    const bool may_be_large = t->bulk.left > 0 && t->now_ms >= to->next_large_ms;
+    const size_t room = bulk && may_be_large ? TABLE_REPLY_BYTES : TABLE_DIRECT_ROOM;
+    size_t n = put_sections(t, &sections, o, w->n, room, may_be_large, &whole);
     if (n == 0) {
         return;
     }
@@ -619,6 +635,9 @@ static void give(struct table *t, struct table_peer *to, struct wants *w, bool b
     table_part_add(&message, TABLE_PART_DELTA, &body);
     if (!whole && (bulk || message.len > TABLE_DIRECT_MAX)) {
         table_put_buckets(t, &message, plane);
+    }
+    if (message.len > TABLE_DIRECT_MAX) {
+        pace_large_deltas(t, to, &o[0].entry);
     }
     table_send(t, table_peer_name(to), &message, false);
 }

@@ -197,7 +197,7 @@ static void send(struct world *w, size_t from, const struct table_effect *fx)
     INSIST(fx->bytes.n <= TABLE_MESSAGE_MAX && to < w->cfg.nodes);
     w->sent++;
     count_sent(w, &w->nodes[from], fx->bytes.n, fx->reliable);
-    if (!fx->reliable && rng_below(&w->rng, 1000) < w->cfg.loss_permille) {
+    if (fx->reliable ? w->nodes[to].drops_tcp : rng_below(&w->rng, 1000) < w->cfg.loss_permille) {
         w->lost++;
         return;
     }

@@ -38,6 +38,7 @@ struct world_node {
     char name[24];
     unsigned group;
     bool is_inactive; /* its node is catching up or unfit */
+    bool drops_tcp;   /* only datagrams reach it */
     uint64_t epoch;
     uint64_t began_ms;
     int64_t wall_offset_ms;

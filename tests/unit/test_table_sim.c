@@ -269,6 +269,24 @@ SCENARIO(the_later_of_two_keys_with_one_version_stands)
     reuse_version("c");
 }
 
+SCENARIO(large_rows_are_resent_rarely_to_a_member_that_gets_only_datagrams)
+{
+    static char large[12 * 1024];
+    struct world *w = world_three((struct world_config){ .seed = test_seed("table_sim") });
+
+    memset(large, 'x', sizeof large - 1);
+    w->nodes[2].drops_tcp = true;
+    assert_int_equal(world_put(w, 0, TABLE_JOB, "a", large), 0);
+    assert_int_equal(world_put(w, 1, TABLE_JOB, "b", large), 0);
+    world_run(w, MINUTE);
+    const uint64_t before = world_counters(w, 0).sent_reliable;
+    world_run(w, 5 * MINUTE);
+    assert_in_range(world_counters(w, 0).sent_reliable - before, 1, 5 * 6 + 1);
+    w->nodes[2].drops_tcp = false;
+    assert_int_not_equal(world_run_until(w, 15000, world_converged, NULL), UINT64_MAX);
+    world_free(w);
+}
+
 TEST(worlds)
 {
     const char *text = getenv("TABLE_SIM_WORLDS");
