@@ -106,6 +106,13 @@ static void on_pipeline_read(void *arg, const struct answer_error *error, struct
 
 static void serve_run(struct api_call *c, const struct run *run)
 {
+    /* Without its prefix, the caller would reach the steps of other tenants. */
+    if (!str_starts(str_of(run->job), c->caller.prefix) &&
+        strstr(c->route->pattern, "/pipeline") != NULL) {
+        api_fail(c, 403, "forbidden", "job '%s' cannot follow a pipeline outside its tenant '%s'",
+                 c->socket->job, c->caller.prefix);
+        return;
+    }
     note_wait(c, run);
     aim_at(c, run->job);
     if (str_ends(str_of(c->route->pattern), "/pipeline")) {
@@ -122,16 +129,12 @@ static void on_root_read(void *arg, const struct answer_error *error, const stru
 {
     struct api_call *c = arg;
     const struct str job = str_of(c->step->job);
-    const bool is_foreign = !str_starts(job, c->caller.prefix);
 
     if (error != NULL && error->code != ANSWER_UNKNOWN_RUN) {
         api_fail_node(c, error);
     } else if (error != NULL || !was_started_by(root, c->socket->job) ||
-               (is_foreign && str_starts(str_of(root->job), c->caller.prefix))) {
+               !str_starts(job, c->caller.prefix)) {
         refuse_unknown_run(c);
-    } else if (is_foreign) {
-        api_fail(c, 403, "forbidden", "job '%s' cannot read a step outside its tenant '%s'",
-                 c->socket->job, c->caller.prefix);
     } else if (!str_matches(job, str_of(c->socket->submits))) {
         refuse_unlisted_job(c, c->step->job);
     } else {

@@ -122,8 +122,11 @@ def test_a_run_reads_no_step_outside_its_tenant(tmp_path):
         assert run_parent("status POST /v1/jobs/red-first/runs; status POST /v1/jobs/common/runs",
                           "n0") == ["202", "202"]
         script = "".join(f"status GET /v1/runs/{find_step(job)}/output\n" for job in after)
+        common = find_step("common")
+        script += (f"status GET /v1/runs/{common}; status GET /v1/runs/{common}/pipeline;"
+                   f"status POST /v1/runs/{common}/pipeline/cancel")
         for node in "n0", "n1":
-            assert run_parent(script, node) == ["200", "404", "403"]
+            assert run_parent(script, node) == ["200", "404", "404", "200", "403", "403"]
 
 
 def test_a_run_may_do_nothing_else(node):
