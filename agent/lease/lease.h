@@ -129,6 +129,7 @@ struct lease_member {
     /* Coordinators wait for this member's reports. Stays true after the member is lost, until its
      * runs have failed over. */
     bool present;
+    bool is_silent;    /* it is dead or cut off, so it does not become present during its lease */
     bool draining;     /* the member coordinates only if all members are draining */
     bool said_goodbye; /* the member shut down cleanly, so it starts nothing more */
     bool is_awaited;   /* the member may have been working when this process started */

@@ -218,7 +218,10 @@ int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
             rc = -ENOMEM;
         }
         if (link != NULL) {
-            lost += update_member_presence(l, link, &v[i]);
+            struct lease_member m = v[i];
+            /* A member that was cut off may then die, again and again if it keeps crashing. */
+            m.present = m.present && !(m.is_silent && link->has_lease);
+            lost += update_member_presence(l, link, &m);
             link->named = true;
             hint = link->link.next;
         }

@@ -147,6 +147,29 @@ SCENARIO(a_permit_that_waited_for_room_lapses_in_a_stall)
     }
 }
 
+SCENARIO(the_lease_of_a_node_that_is_cut_off_does_not_begin_again_when_it_dies)
+{
+    for (size_t i = 0; i < NODES; i++) {
+        begin(2, ",\"concurrency\":1");
+        struct virtual_host *sick = &virtual_hosts[i];
+        struct virtual_host *other = &virtual_hosts[(i + 1) % NODES];
+        submit(sick, "job", "");
+        await_starts(1);
+        assert_ptr_equal(seen.started_at, sick);
+        virtual_boxes_prolong(sick, 600 * (uint64_t)SECOND_US);
+        virtual_disk_set(sick, VIRTUAL_DISK_FAILS);
+        SCRIPT_AWAIT(member_find(other->node, str_of(sick->name))->is_cut_off);
+        submit(other, "job", "");
+        pass_seconds(40);
+        virtual_node_kill(sick, true);
+        pass_seconds(15);
+        assert_int_equal(seen.starts, 1);
+        pass_seconds(25);
+        assert_true(seen.starts > 1);
+        virtual_cluster_stop();
+    }
+}
+
 TEST(an_executor_reports_a_start_that_its_dead_owner_never_heard_of)
 {
     for (size_t i = 0; i < NODES; i++) {

@@ -403,6 +403,7 @@ static struct lease_member make_lease_member(struct node *n, const struct member
     return (struct lease_member){
         .id = m->id,
         .present = is_silent ? !n->runs->leases->has_failed_over(n, m) : !m->hidden,
+        .is_silent = is_silent,
         .draining = !member_can_take_work(n, m),
         .said_goodbye = m->state == GOSSIP_LEFT || m->level < PROTOCOL_OLDEST ||
                         roster_get_node_state(n, m->id) == ROSTER_REMOVED,
