@@ -141,6 +141,12 @@ static void on_began(const struct virtual_host *h, struct ulid run, uint32_t att
     }
 }
 
+/* A run that allows no retry is lost with its machine, or when it outlasts a stop's grace. */
+static bool is_loss_expected(const struct tracked *x)
+{
+    return x->may_be_lost && (x->exposed || x->interrupted != 0);
+}
+
 static void count_interruption(const struct virtual_execution *x)
 {
     if (!x->completed && x->host == fleet.churn.host && fleet.churn.is_stop) {
@@ -203,7 +209,7 @@ static int on_callback(const char *webhook_id, struct str body)
     const bool succeeded = str_eqs(type, "agent.run.succeeded");
     (void)snprintf(end, sizeof end, "%s at %.*s", webhook_id, STR_ARG(time));
     log_debug("the receiver hears %.*s: %s", STR_ARG(type), end);
-    virtual_check(succeeded || (str_eqs(type, "agent.run.lost") && x->may_be_lost && x->exposed),
+    virtual_check(succeeded || (str_eqs(type, "agent.run.lost") && is_loss_expected(x)),
                   "the receiver hears %.*s of run %s", STR_ARG(type), name_of(x));
     if (succeeded && x->end[0] == '\0') {
         memcpy(x->end, end, sizeof end);
@@ -835,7 +841,7 @@ static void on_record(void *arg, int status, const struct run *run, bool own)
         fleet.why = "has not ended";
         return;
     }
-    const bool is_lost = run->state == RUN_LOST && x->may_be_lost && x->exposed;
+    const bool is_lost = run->state == RUN_LOST && is_loss_expected(x);
     virtual_check(run->state == RUN_SUCCEEDED || is_lost, "run %s ended as %s: %s", name_of(x),
                   run_state_name((enum run_state)run->state), run->detail);
     if (is_lost && x->success_at != NULL) {
