@@ -17,7 +17,8 @@
 enum {
     USER_MAGIC = 0x41,
     REFUSALS_MIN = 5,
-    SERF_LEAVE = 0, /* Serf's message type for a leave intent */
+    REFUSAL_GAP_MS = 10 * 1000, /* the shared table pauses between its tries, in any profile */
+    SERF_LEAVE = 0,             /* Serf's message type for a leave intent */
     SERF_DELEGATE_MIN = 2,
 };
 
@@ -184,7 +185,9 @@ void gossip_on_user(struct gossip *g, struct str bytes)
 
 static bool has_recent_refusal(const struct gossip *g, const struct gossip_peer *p)
 {
-    return p->refusals != 0 && g->now - p->last_refusal_ms < g->p.stream_timeout_ms;
+    const uint64_t gap_ms = g->now - p->last_refusal_ms;
+
+    return p->refusals != 0 && (gap_ms < g->p.stream_timeout_ms || gap_ms < REFUSAL_GAP_MS);
 }
 
 void gossip_note_refusal(struct gossip *g, const struct gossip_addr *addr)

@@ -27,7 +27,8 @@ enum {
     FAR_BYTES = 32 * 1024, /* a member that lacks this much is far behind, and gets large chunks */
     WANTS_MAX = 4096,
     FREE_REPEATS = 3, /* a member may ask again while a large delta is on its way */
-    REPEAT_PAUSE_MAX_MS = 10 * 1000,
+    /* Gossip takes a TCP port for closed only while connects fail at least every 10 s. */
+    REPEAT_PAUSE_MAX_MS = 4000,
 };
 
 void table_differs(struct table *t)

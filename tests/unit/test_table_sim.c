@@ -281,7 +281,7 @@ SCENARIO(large_rows_are_resent_rarely_to_a_member_that_gets_only_datagrams)
     world_run(w, MINUTE);
     const uint64_t before = world_counters(w, 0).sent_reliable;
     world_run(w, 5 * MINUTE);
-    assert_in_range(world_counters(w, 0).sent_reliable - before, 1, 5 * 6 + 1);
+    assert_in_range(world_counters(w, 0).sent_reliable - before, 1, 5 * MINUTE / 4000 + 1);
     w->nodes[2].drops_tcp = false;
     assert_int_not_equal(world_run_until(w, 15000, world_converged, NULL), UINT64_MAX);
     world_free(w);
