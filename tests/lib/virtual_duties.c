@@ -13,7 +13,7 @@
 enum {
     SECOND_US = 1000000,
     RUNS_MAX = 1024,
-    FIRINGS_MAX = 2048,
+    FIRINGS_MAX = 8192, /* each fault of a world may last for `cluster.minority_wait`, an hour */
     /* Jobs by number. There are several of each kind, so that each node is in charge of some. */
     SCHEDULED = 0,
     WITHDRAWN = SCHEDULED + 6,
