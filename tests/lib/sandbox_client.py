@@ -155,6 +155,7 @@ class Launcher:
         self.socket_path = str(self.dir / "sock")
         self.settings = {"node.data_dir": self.data, "node.user": "65534:65534"}
         self.settings.update({k.replace("__", "."): v for k, v in settings.items()})
+        self.uid_base = self.settings.get("sandbox.uid_base", UID_BASE)
         self.process = None
         self.sock = None
         self.events = []
@@ -276,7 +277,7 @@ class Launcher:
         fill(root)
         for path in [root, *root.rglob("*")]:
             st = path.lstat()
-            os.lchown(path, UID_BASE + st.st_uid, UID_BASE + st.st_gid)
+            os.lchown(path, self.uid_base + st.st_uid, self.uid_base + st.st_gid)
             if not path.is_symlink():
                 os.chmod(path, st.st_mode & 0o7777)
         return digest

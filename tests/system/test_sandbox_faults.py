@@ -54,7 +54,8 @@ def test_a_layer_that_comes_again(fresh):
 def test_full_queues(fresh):
     """What a job takes of the kernel's queues is its own: another one has as much, and both can be
     stopped. Few signals may wait, as on a small machine."""
-    box = fresh(enter=["prlimit", "--sigpending=2000"])
+    # The kernel counts by user id, and the launchers of tests beside this one fill queues too.
+    box = fresh(enter=["prlimit", "--sigpending=2000"], sandbox__uid_base=sc.UID_BASE // 2)
     runs = [box.run(box.image, ["probe_abuse", "queues"], timeout_ms=20000) for _ in range(2)]
     for r in runs:
         box.wait_started(r)
