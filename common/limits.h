@@ -71,8 +71,8 @@
     OTHER(uint8_t, on_disk, .record = "disk_on", .kind = LIMITS_WORD, \
           .words = { "memory", "disk" }, .max = 1, .optional = true) \
     OTHER(uint64_t, disk_files, .record = "disk_files", .max = 1000000000, .optional = true) \
-    /* An earlier run of the job was killed because its files filled its memory, so this run gets \
-     * a disk if the node has one free. on_disk then says whether it got one. */ \
+    /* The files of an earlier run or attempt have filled its memory or its disk, so this run gets \
+     * a disk of up to disk_bytes. on_disk then says whether it got one. */ \
     OTHER(uint8_t, disk_learned, .record = "disk_basis", .kind = LIMITS_WORD, \
           .words = { "asked", "learned" }, .max = 1, .optional = true)
 

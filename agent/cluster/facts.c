@@ -40,8 +40,6 @@ void facts_read_machine_class(const struct route_fact *facts, size_t n, struct f
             c.features.ghz = (float)parse_bounded_number(f->value, 100000) / 1000;
         } else if (str_eqs(f->name, ROUTE_FACT_DISK)) {
             c.disk_bytes = parse_bounded_number(f->value, INT64_MAX);
-        } else if (str_eqs(f->name, ROUTE_FACT_DISK_SPEED)) {
-            c.disk_mib_per_s = (uint32_t)parse_bounded_number(f->value, UINT32_MAX);
         } else if (str_eqs(f->name, FACT_LEAVES)) {
             c.leaves_when_idle = str_eqs(f->value, "true");
         } else if (str_starts(f->name, ROUTE_FACT_DEVICE)) {
@@ -64,7 +62,6 @@ void facts_copy_class_to_candidate(const struct facts_class *from, struct route_
     to->isa = from->isa;
     to->arch = from->arch;
     to->disk_bytes = from->disk_bytes;
-    to->disk_mib_per_s = from->disk_mib_per_s;
     to->has_devices = from->has_devices;
 }
 
@@ -115,6 +112,47 @@ static int read_shares(struct fields_reader *r, const struct json *list, void *p
     return 0;
 }
 
+/* The shares' disk time follows in a list of its own, as pairs with the key: 0.6.0 reads the list
+ * above in fives. */
+static bool holds_disk(const void *p)
+{
+    const struct route_sharing *s = p;
+
+    return s->disk_milli != 0;
+}
+
+static void write_disk_shares(struct json_w *w, const struct fields_row *f, const void *p)
+{
+    const struct route_sharing *s = p;
+
+    if (w->out->len + SHARE_TEXT_MAX >= w->out->max) {
+        return;
+    }
+    json_kv_arr(w, f->name.p);
+    for (size_t i = 0; i < s->len && w->out->len + SHARE_TEXT_MAX / 2 < w->out->max; i++) {
+        if (s->shares[i].disk_milli != 0) {
+            json_w_u64(w, s->shares[i].key);
+            json_w_u64(w, s->shares[i].disk_milli);
+        }
+    }
+    json_w_end(w);
+}
+
+static int read_disk_shares(struct fields_reader *r, const struct json *list, void *p)
+{
+    uint64_t key;
+    uint64_t milli;
+
+    for (const struct json *v = json_at(list, 0);
+         json_uint(v, UINT32_MAX, &key) && json_uint(v->next, UINT32_MAX, &milli);
+         v = v->next->next) {
+        struct route_share share = route_find_share(p, (uint32_t)key);
+        share.disk_milli = (uint32_t)milli;
+        route_list_share(p, &share);
+    }
+    return 0;
+}
+
 #define SHARING(member, key, ...) \
     FIELD(route_sharing, member, key, __VA_ARGS__, .flags = FIELDS_OMIT)
 const struct fields_row facts_sharing_fields[] = {
@@ -125,7 +163,12 @@ const struct fields_row facts_sharing_fields[] = {
     SHARING(full_priority, "prio", UINT),
     SHARING(parents, "par", UINT),
     SHARING(parents_bytes, "parmem", UINT),
+    SHARING(disk_milli, "io", UINT),
+    SHARING(disk_width, "iow", UINT),
+    SHARING(disk_ways, "ion", UINT),
     SHARING(len, "jobs", CUSTOM, .write = write_shares, .read = read_shares),
+    SHARING(len, "ios", CUSTOM, .write = write_disk_shares, .read = read_disk_shares,
+            .has = holds_disk),
     FIELDS_END,
 };
 

@@ -72,7 +72,6 @@ struct facts_class {
     uint8_t isa; /* x86-64 level; 0: not known */
     /* Not part of the node class, but every placement decision needs these. */
     uint64_t disk_bytes;
-    uint32_t disk_mib_per_s;
     bool has_devices;
     bool leaves_when_idle;
 };

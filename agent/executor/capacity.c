@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "agent/executor/capacity_internal.h"
+#include "agent/routing/disk_time.h"
 #include "agent/sandbox/sandbox.h"
 #include "common/insist.h"
 #include "common/map.h"
@@ -155,6 +156,8 @@ static int add_hold(struct capacity *r, struct ulid run, uint32_t attempt,
     r->memory_used += memory_bytes;
     r->cpu_held_milli += cores_milli;
     r->cache_used[cache]++;
+    h->turn.disk_milli = req->turn.disk_milli < 1000 ? req->turn.disk_milli : 1000;
+    capacity_set_disk_hold(r, h, route_get_first_disk_hold(&h->turn), 0);
     return 0;
 }
 
@@ -225,6 +228,13 @@ int capacity_hold_for(struct capacity *r, struct ulid run, uint32_t attempt,
     return rc;
 }
 
+uint64_t capacity_get_held_disk(const struct capacity *r, struct ulid run)
+{
+    const struct hold *h = map_get(&r->holds, ulid_key(&run));
+
+    return h != NULL ? h->disk_bytes : 0;
+}
+
 const char *capacity_devices_of(const struct capacity *r, struct ulid run)
 {
     const struct hold *h = map_get(&r->holds, ulid_key(&run));
@@ -260,6 +270,10 @@ bool capacity_release(struct capacity *r, struct ulid run, uint32_t attempt)
     r->memory_used -= h->memory_bytes;
     r->cpu_held_milli -= h->cores_milli;
     r->cache_used[h->cache]--;
+    if (h->disk.milli != 0 || h->turn.disk_milli != 0) {
+        disk_gauge_count_end(&r->gauge, h->turn.disk_milli % 1000 == 0);
+    }
+    capacity_set_disk_hold(r, h, 0, 0);
     hold_unequip(r, h);
     mem_free(h);
     note_large_claims(r);

@@ -17,6 +17,7 @@
 
 #include "agent/cluster/facts.h"
 #include "agent/executor/capacity_claims.h"
+#include "agent/executor/disk_gauge.h"
 #include "agent/executor/inventory.h"
 #include "agent/jobs/jobs.h"
 #include "common/ids.h"
@@ -80,6 +81,7 @@ int capacity_equip(struct capacity *r, struct ulid run, uint64_t disk_bytes,
  * those that the run had before a restart. -ENOMEM. */
 int capacity_adopt_data(struct capacity *r, struct ulid run, uint64_t disk_bytes,
                         struct str devices);
+uint64_t capacity_get_held_disk(const struct capacity *r, struct ulid run);
 const char *capacity_devices_of(const struct capacity *r, struct ulid run); /* NULL: none */
 /* Changes the memory of an attempt's reservation, whether or not that much is free. */
 void capacity_set_memory(struct capacity *r, struct ulid run, uint32_t attempt,
@@ -88,6 +90,21 @@ void capacity_set_memory(struct capacity *r, struct ulid run, uint32_t attempt,
  * Returns true if that may have made room for another run. */
 bool capacity_follow_demand(struct capacity *r, struct ulid run, uint32_t demand_milli,
                             uint64_t age_us);
+
+/* The same for its disk time: it has waited for I/O for wait_us since the last call. */
+bool capacity_follow_disk(struct capacity *r, struct ulid run, uint64_t age_us, uint64_t wait_us);
+/* Tells the gauge what the disks have done while runs waited, in elapsed_us since the last call; 0
+ * if that was long ago. Returns true if there is room for more runs now. */
+bool capacity_gauge_disks(struct capacity *r, uint64_t elapsed_us, struct diskstats_work work);
+/* How long a run has waited for disks so far: as it would have alone, and longer than that.
+ * `is_late`: it has reached its timeout. */
+struct capacity_disk_time {
+    uint64_t alone_us, delayed_us;
+};
+struct capacity_disk_time capacity_get_disk_time(const struct capacity *r, struct ulid run,
+                                                 bool is_late);
+/* The run has timed out because of other runs on the disks, so fewer are admitted. */
+void capacity_retreat_on_disk(struct capacity *r, struct ulid run);
 
 /* Was the run admitted as much less busy than it is, so that its job has far exceeded its share? */
 bool capacity_was_misjudged(const struct capacity *r, struct ulid run);

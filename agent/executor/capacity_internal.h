@@ -29,6 +29,14 @@ struct hold {
     uint64_t expected_us; /* its time with those threads; 0: not known */
     uint64_t age_us,
         grown_us; /* its age when it was last measured, and when its memory last grew */
+    struct {
+        uint32_t milli;              /* the disk time that it holds */
+        uint32_t waiting_milli;      /* the part of its last reading in which it waited */
+        uint64_t age_us;             /* at that reading */
+        double recent;               /* the part in which it would have waited alone, of late */
+        double crowd, most_crowd;    /* runs that waited at that reading, and at any */
+        double alone_us, delayed_us; /* struct capacity_disk_time */
+    } disk;
     enum run_cache cache;
     uint64_t disk_bytes;
     char *devices; /* NULL: none */
@@ -48,6 +56,12 @@ struct capacity {
     uint64_t memory_used;
     uint64_t memory_foreign; /* the part of size.memory_bytes that other programs use */
     uint64_t cpu_held_milli;
+    uint32_t disk_milli, disk_waiting_milli; /* sums over the holds */
+    struct disk_gauge gauge;
+    double disk_crowd; /* runs that waited for a disk when the gauge was last fed */
+    /* Runs that wait for I/O now wait for something else, such as NFS. They hold nothing, because
+     * the gauge could not widen for them. */
+    bool are_disks_idle;
     unsigned cache_used[RUN_CACHE_COUNT]; /* slots_used, split by CPU cache class */
     struct capacity_queue queue;
     struct inventory *stock;
@@ -68,6 +82,9 @@ uint32_t capacity_guess_busy(const struct capacity *r, const struct route_reques
                              const struct route_share *share, uint32_t held_milli);
 /* Returns capacity_threads.count for a run that is about to get its hold. */
 uint32_t capacity_choose_threads(const struct capacity *r, const struct route_request *req);
+
+/* -- capacity_disk.c -- */
+void capacity_set_disk_hold(struct capacity *r, struct hold *h, uint32_t milli, double waiting);
 
 /* For tests: returns NULL, or the first inconsistency in the state (common/recount.h). */
 const char *capacity_recount(const struct capacity *r);

@@ -32,6 +32,7 @@ static void add_to_share(struct route_share *share, const struct hold *h)
     share->runs++;
     share->busy_milli += h->busy_milli;
     share->held_milli += h->cores_milli;
+    share->disk_milli += h->disk.milli;
     share->priority = (uint32_t)pick_more(share->priority, h->turn.priority);
 }
 
@@ -100,6 +101,9 @@ void capacity_describe_sharing(const struct capacity *r, struct route_candidate 
         s->parents += h->turn.is_parent;
         s->parents_bytes += h->turn.is_parent ? h->memory_bytes : 0;
     }
+    s->disk_milli = r->disk_milli;
+    s->disk_width = r->gauge.width > 1 ? r->gauge.width : 0;
+    s->disk_ways = r->gauge.ways > 1 ? r->gauge.ways : 0;
     if (r->size.cpu_room_milli == 0 || r->slots_used == 0) {
         return;
     }

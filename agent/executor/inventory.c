@@ -484,19 +484,5 @@ void inventory_recall(struct inventory *s, const struct route_fact *fact)
         struct lesson *l = lesson_of(s, str_slice(fact->name, strlen(ROUTE_FACT_CACHE), SIZE_MAX));
         l->saved_ms = value;
         l->measured = true;
-    } else if (str_eqs(fact->name, ROUTE_FACT_DISK_SPEED)) {
-        s->disk_mib_per_s = value;
     }
-}
-
-bool inventory_learn_disk(struct inventory *s, uint64_t bytes, uint64_t busy_ms)
-{
-    enum { TELLS_BYTES = 16 << 20, KEPT_PART = 16 };
-
-    if (bytes < TELLS_BYTES || busy_ms == 0) {
-        return false; /* small requests measure latency, not throughput */
-    }
-    s->disk_moved_bytes += bytes - s->disk_moved_bytes / KEPT_PART;
-    s->disk_busy_ms += busy_ms - s->disk_busy_ms / KEPT_PART;
-    return retell(&s->disk_mib_per_s, (s->disk_moved_bytes >> 20) * 1000 / s->disk_busy_ms + 1);
 }

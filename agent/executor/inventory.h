@@ -58,11 +58,9 @@ bool inventory_wake(struct inventory *s, uint64_t now_ms);
 /* Records the duration of a run that created the job's cache directories (`made`) or found them, to
  * learn how much time they save. elapsed_us is 0 if the run failed. */
 bool inventory_learn_caches(struct inventory *s, struct str job, bool made, uint64_t elapsed_us);
-/* Restores a cache or disk-speed measurement, or a volume's id, from a fact that this node
+/* Restores a cache's saving, or a volume's id, from a fact that this node
  * published before a restart. */
 void inventory_recall(struct inventory *s, const struct route_fact *fact);
-/* Records that the disk transferred `bytes` while it was busy for busy_ms. */
-bool inventory_learn_disk(struct inventory *s, uint64_t bytes, uint64_t busy_ms);
 
 /* ---- reporting ---- */
 

@@ -39,8 +39,6 @@ struct inventory {
     struct json_doc *inventory;
     struct route_stock free;
     uint64_t disk_held_bytes;
-    uint64_t disk_moved_bytes, disk_busy_ms; /* decaying sums: recent readings weigh most */
-    uint64_t disk_mib_per_s;                 /* the speed that was last published; 0: not known */
     uint64_t clock;
     size_t units_len, lessons_len;
     struct unit units[UNITS_MAX];

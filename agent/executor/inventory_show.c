@@ -130,9 +130,6 @@ void inventory_facts(struct inventory *s, struct facts *to)
     if (c.disk_bytes != 0) {
         (void)report(&t, number(n, c.disk_bytes), ROUTE_FACT_DISK);
     }
-    if (c.disk_bytes != 0 && s->disk_mib_per_s != 0) {
-        (void)report(&t, number(n, s->disk_mib_per_s), ROUTE_FACT_DISK_SPEED);
-    }
     for (size_t i = 0; i < c.kinds_len; i++) {
         (void)report(&t, number(n, c.kinds[i].usable), ROUTE_FACT_DEVICE "%.*s",
                      STR_ARG(c.kinds[i].name));
@@ -212,9 +209,6 @@ void inventory_to_json(const struct inventory *s, struct json_w *w)
     json_kv_u64(w, "reserved_bytes", c.disk_held_bytes);
     json_kv_u64(w, "cache_bytes", c.cache_bytes);
     json_kv_u64(w, "cache_limit_bytes", json_count(inventory_part(s, "caches"), "limit_bytes"));
-    if (s->disk_mib_per_s != 0) {
-        json_kv_u64(w, "mib_per_second", s->disk_mib_per_s);
-    }
     copy_members(w, inventory_part(s, "disk"), "out");
     json_w_end(w);
     copy_list(w, s, "volumes", "name read_only jobs out warning");

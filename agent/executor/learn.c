@@ -71,6 +71,9 @@ static enum route_outcome outcome_of(const struct run *run, const struct job_res
     /* ROUTE_OUTCOME_ILLEGAL only for a named job: runs without a job share their image's profile
      * but are different programs, so an illegal instruction in one says nothing about the others.
      */
+    if (job_result_needs_disk(r)) {
+        return ROUTE_OUTCOME_CUT;
+    }
     if (job_result_is_illegal(r)) {
         return run->job[0] != '\0' ? ROUTE_OUTCOME_ILLEGAL : ROUTE_OUTCOME_FAILED;
     }
@@ -106,6 +109,20 @@ static uint64_t alone_us(const struct run *run, const struct job_result *r, uint
     return us < elapsed_us ? us : elapsed_us;
 }
 
+static uint64_t get_disk_need(const struct run *run, const struct job_result *r)
+{
+    const uint64_t by_bytes = r->usage.counts[RUN_DISK_PEAK_BYTES];
+    const uint64_t by_files = r->usage.counts[RUN_DISK_PEAK_FILES] * NEEDS_DISK_BYTES_A_FILE;
+    const uint64_t size = r->disk_bytes != 0 ? r->disk_bytes : run->limits.disk_bytes;
+    const uint64_t peak = by_bytes > by_files ? by_bytes : by_files;
+
+    /* The tmpfs of a run that was killed for memory tells only that the job needs some disk. */
+    if (!r->disk_learned || r->files_killed) {
+        return 0;
+    }
+    return job_result_needs_disk(r) && size > peak ? size : peak;
+}
+
 static uint64_t image_id(const struct digest *d)
 {
     struct cur c;
@@ -127,6 +144,7 @@ void learn_observation_of(const struct run *run, const struct job_result *r,
          * so loaded its imports: it says nothing about the machine's speed. */
         .untimed = r->usage.caches > RUN_CACHES_FOUND || (t == NULL && r->usage.worker.number == 1),
         .files_killed = r->files_killed,
+        .disk_need_bytes = get_disk_need(run, r),
         .revision = run->revision,
         .image = image_id(&run->image_digest),
         .created_us = run->created_us > 0 ? run->created_us : 0,
@@ -151,6 +169,7 @@ void learn_observation_of(const struct run *run, const struct job_result *r,
         o.bandwidth_bytes = t->mbm_bytes;
     }
     if (t != NULL) {
+        o.disk_wait_us = t->disk_alone_us;
         o.memory_need_bytes = t->mem_peak_bytes != 0
                                   ? route_memory_need(t->mem_peak_bytes, t->mem_fixed_peak_bytes,
                                                       t->samples, run->limits.memory_bytes)

@@ -44,7 +44,13 @@ void capacity_request_of(const struct run *run, const struct job *job,
                                    .profile_key = str_of(run->profile),
                                    .job = str_of(run->job),
                                    .needs = job->needs,
+                                   .disk_default_bytes = job->limits.disk_bytes,
+                                   .disk_max_bytes = NEEDS_DISK_MAX,
                                    .disk_bytes = capacity_disk_of(&run->limits) };
+    if (run->limits.disk_learned && !run->limits.on_disk &&
+        run->limits.disk_bytes > job->limits.disk_bytes) {
+        ret->disk_learned_bytes = run->limits.disk_bytes;
+    }
     for (size_t i = 0; i < job->require.n && i < JOB_REQUIRE_MAX; i++) {
         texts[i] = str_of(job->require.v[i]);
         ret->require_len = i + 1;

@@ -124,6 +124,10 @@ void spec_data_env(const struct spec_input *in, struct buf *out);
 /* Returns true if the limits have the default disk, because the job document sets nothing about it.
  */
 bool spec_disk_is_unsaid(const struct run_limits *l, const struct settings *s);
+/* For a disk that nobody declared: returns true if the attempt has filled it. Many programs ignore
+ * a failed write, so an exit with 0 then becomes a failure, whose detail points into dst. */
+bool spec_fail_on_full_disk(const struct run_limits *l, struct job_result *r,
+                            char dst[ERR_TEXT_MAX]);
 struct spec_data_end {
     uint64_t in_memory_max; /* disks up to this size are a tmpfs, and so count as memory */
     uint64_t shared_bytes;  /* what the kernel counted in the run's tmpfs and shared memory */
@@ -134,8 +138,9 @@ struct spec_data_end {
 void spec_data_explain(const struct run_limits *l, const struct spec_data_end *end,
                        struct job_result *r, char dst[ERR_TEXT_MAX]);
 /* If a run timed out and lost a quarter of its time waiting for a processor, adds that to
- * r->detail, which then points into dst. With capacity_was_misjudged() the attempt is uncharged. */
-void spec_explain_crowding(const struct run_limits *l, bool was_misjudged, struct job_result *r,
+ * r->detail, which then points into dst. With capacity_was_misjudged() the attempt is uncharged.
+ * So are its first few after a wait for a disk, for which the function returns true. */
+bool spec_explain_crowding(const struct run *run, bool was_misjudged, struct job_result *r,
                            char dst[ERR_TEXT_MAX]);
 bool spec_reports_no_space(struct str log_end);
 /* Names the full file system of a failed run that deleted its files before the sandbox's init saw

@@ -6,8 +6,6 @@
 #include "agent/executor/spec.h"
 #include "agent/sandbox/sandbox_libraries.h"
 
-enum { BYTES_A_FILE = 16384 };
-
 static const char library_path[] = "LD_LIBRARY_PATH=";
 
 void spec_data_make(const struct spec_input *in, struct sandbox_spec *s)
@@ -23,8 +21,8 @@ void spec_data_make(const struct spec_input *in, struct sandbox_spec *s)
     s->files = in->job->files;
     if (l->disk_files != 0) {
         l->disk_inodes = l->disk_files;
-    } else if (l->on_disk && l->disk_bytes / BYTES_A_FILE > l->disk_inodes) {
-        l->disk_inodes = l->disk_bytes / BYTES_A_FILE;
+    } else if (l->on_disk && l->disk_bytes / NEEDS_DISK_BYTES_A_FILE > l->disk_inodes) {
+        l->disk_inodes = l->disk_bytes / NEEDS_DISK_BYTES_A_FILE;
     }
 }
 
@@ -162,6 +160,33 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
                        str_fmt_size(limit, sizeof limit, l->disk_bytes));
         r->detail = dst;
     }
+}
+
+bool spec_fail_on_full_disk(const struct run_limits *l, struct job_result *r,
+                            char dst[ERR_TEXT_MAX])
+{
+    const uint64_t peak = r->usage.counts[RUN_DISK_PEAK_BYTES];
+    char size[24];
+
+    if (r->reason != RUN_REASON_EXIT && r->reason != RUN_REASON_SIGNAL &&
+        r->reason != RUN_REASON_TIMEOUT) {
+        return false;
+    }
+    if (l->on_disk ? is_full(peak, l->disk_bytes) : peak >= l->disk_bytes) {
+        r->usage.hits |= RUN_HIT_DISK;
+    }
+    if ((r->usage.hits & (RUN_HIT_DISK | RUN_HIT_FILES)) == 0) {
+        return false;
+    }
+    if (r->reason == RUN_REASON_EXIT && r->exit_code == 0) {
+        r->reason = RUN_REASON_QUOTA;
+        r->exit_code = -1;
+        (void)snprintf(dst, ERR_TEXT_MAX,
+                       "it exited with 0, but its disk was full (%s), so files may be incomplete",
+                       str_fmt_size(size, sizeof size, l->disk_bytes));
+        r->detail = dst;
+    }
+    return true;
 }
 
 bool spec_reports_no_space(struct str log_end)

@@ -40,29 +40,34 @@ void spec_refused_explain(struct job_result *r, char dst[ERR_TEXT_MAX])
     }
 }
 
-void spec_explain_crowding(const struct run_limits *l, bool was_misjudged, struct job_result *r,
+bool spec_explain_crowding(const struct run *run, bool was_misjudged, struct job_result *r,
                            char dst[ERR_TEXT_MAX])
 {
-    enum { NOTICEABLE_US = 500 * 1000 };
+    enum { NOTICEABLE_US = 500 * 1000, DISK_TRIES_MAX = 4 };
     const uint64_t delayed_us = r->usage.counts[RUN_DELAYED_US];
+    const bool is_disk = r->usage.counts[RUN_DISK_DELAYED_US] > delayed_us / 2;
     char before[RUN_DETAIL_CAP];
     char delay[32];
 
     if (r->reason != RUN_REASON_TIMEOUT || delayed_us < NOTICEABLE_US ||
-        delayed_us < l->timeout_ms * 1000 / 4) {
-        return;
+        delayed_us < run->limits.timeout_ms * 1000 / 4) {
+        return false;
     }
     run_set_text(before, sizeof before, str_of(r->detail)); /* the detail may be in dst */
     const char *cause = "other work on its node";
-    if (r->usage.cpu_throttled_us >= delayed_us / 2) {
+    if (is_disk) {
+        r->uncharged = run->attempt < run->retries + DISK_TRIES_MAX;
+    } else if (r->usage.cpu_throttled_us >= delayed_us / 2) {
         cause = "its \"cpus\" limit";
     } else if (was_misjudged) {
         cause = "its job's other runs, which were busier than the earlier ones";
         r->uncharged = true;
     }
-    (void)snprintf(dst, ERR_TEXT_MAX, "%s; it waited about %s for a processor, because of %s",
-                   before, str_fmt_duration(delay, sizeof delay, delayed_us), cause);
+    (void)snprintf(dst, ERR_TEXT_MAX, "%s; it waited about %s for a %s, because of %s", before,
+                   str_fmt_duration(delay, sizeof delay, delayed_us),
+                   is_disk ? "disk" : "processor", cause);
     r->detail = dst;
+    return is_disk;
 }
 
 void spec_debug_result(struct job_result *r, char dst[ERR_TEXT_MAX])

@@ -1,7 +1,7 @@
 /* Connects inventory.h to the node: launcher reports, attempts' disks and devices, and metrics. */
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "agent/base/files.h"
 #include "agent/cluster/rows.h"
@@ -80,7 +80,7 @@ void executor_on_inventory(void *arg, struct json_doc *inventory)
     facts_changed(n);
 }
 
-/* Restores the measured disk speed and cache savings from the facts that this node published in the
+/* Restores the measured cache savings from the facts that this node published in the
  * shared table before its restart. */
 void executor_data_start(struct node *n)
 {
@@ -110,28 +110,55 @@ void executor_devices_read(const struct node *n, struct ulid id, uint32_t attemp
     (void)sys_read_file(n->dirs.runs, path, SANDBOX_DEVICES_MAX, out, NULL);
 }
 
-/* Returns true if the attempt may get a disk that its document did not request. A quota counts only
- * requested disks, so a job under a disk quota never does. */
-static bool may_have_disk(const struct attempt *a, uint64_t free_bytes)
+bool executor_has_disk_quota(const struct node *n, const char *job)
 {
-    const struct node *n = a->node;
-
-    return spec_disk_is_unsaid(a->doc != NULL ? &a->doc->job->limits : &a->run.limits,
-                               &n->settings) &&
-           a->run.limits.disk_bytes <= free_bytes &&
-           n->executor->owner->quota(n, a->run.job).disk_bytes == UINT64_MAX;
+    return n->executor->owner->quota(n, job).disk_bytes != UINT64_MAX;
 }
 
-/* Returns the disk for an install that asks for none. It has room for the largest layer and its
- * downloads, but leaves two thirds free: the layer is stored again, as a result and in an image. */
-static uint64_t size_install_disk(const struct settings *s, uint64_t free_bytes)
+uint64_t executor_get_disk_max(const struct node *n)
 {
-    const uint64_t most = s->sandbox.disk_max != 0 ? s->sandbox.disk_max : NEEDS_DISK_MAX;
-    uint64_t bytes = 2 * s->image.layer_bytes;
+    return n->settings.sandbox.disk_max != 0 ? n->settings.sandbox.disk_max : NEEDS_DISK_MAX;
+}
 
-    bytes = bytes < most ? bytes : most;
-    bytes = bytes < free_bytes / 3 ? bytes : free_bytes / 3;
-    return bytes - bytes % NEEDS_DISK_MIN;
+static bool is_disk_unsaid(const struct attempt *a)
+{
+    return spec_disk_is_unsaid(a->doc != NULL ? &a->doc->job->limits : &a->run.limits,
+                               &a->node->settings) ||
+           a->run.limits.disk_learned;
+}
+
+/* Returns true if the attempt may get a disk that its document did not request. A quota counts only
+ * requested disks, so a job under a disk quota never does. */
+static bool may_have_disk(const struct attempt *a)
+{
+    return is_disk_unsaid(a) && !executor_has_disk_quota(a->node, a->run.job);
+}
+
+static bool is_install(const struct attempt *a)
+{
+    return a->doc != NULL && str_eqs(str_of(a->doc->job->files), NEEDS_FILES_LAYER);
+}
+
+/* Returns the disk that an attempt gets which asks for none, or 0. `held_bytes` is what its owner
+ * has had reserved for it. */
+static uint64_t size_disk(const struct attempt *a, uint64_t held_bytes)
+{
+    const struct settings *s = &a->node->settings;
+    const uint64_t least = a->doc->job->limits.disk_bytes;
+    const uint64_t free_bytes = inventory_free_now(inventory_of(a->node))->disk_bytes + held_bytes;
+    struct inventory_counts stock;
+
+    inventory_count(inventory_of(a->node), &stock);
+    uint64_t bytes = MIN(a->run.limits.disk_bytes, route_get_learned_disk_max(stock.disk_bytes));
+    bytes = held_bytes != 0 ? held_bytes : MIN(bytes, free_bytes);
+    if (is_install(a)) {
+        /* Room for the largest layer and its downloads, with two thirds left free: the layer is
+         * stored again, as a result and in an image. */
+        bytes = MAX(bytes, MIN(2 * s->image.layer_bytes, free_bytes / 3));
+    }
+    bytes = MIN(bytes, executor_get_disk_max(a->node));
+    bytes -= bytes % NEEDS_DISK_MIN;
+    return bytes > least ? bytes : a->run.limits.disk_learned && least <= free_bytes ? least : 0;
 }
 
 void attempt_choose_disk(struct attempt *a)
@@ -139,21 +166,14 @@ void attempt_choose_disk(struct attempt *a)
     struct capacity *capacity = a->node->executor->capacity;
     struct run_limits *l = &a->run.limits;
     AUTO_BUF struct buf devices = BUF_INIT(SANDBOX_DEVICES_MAX);
-    const bool is_install = str_eqs(str_of(a->doc->job->files), NEEDS_FILES_LAYER);
 
-    if (!(l->disk_learned || is_install) || l->on_disk) {
+    if (!(l->disk_learned || is_install(a)) || l->on_disk || !may_have_disk(a)) {
         return;
     }
-    const uint64_t free_bytes = inventory_free_now(inventory_of(a->node))->disk_bytes;
-    const uint64_t offered = is_install ? size_install_disk(&a->node->settings, free_bytes) : 0;
-    const bool is_larger = offered > l->disk_bytes;
-    if (!(l->disk_learned || is_larger) || !may_have_disk(a, free_bytes)) {
-        return;
-    }
-    const uint64_t bytes = is_larger ? offered : l->disk_bytes;
+    const uint64_t bytes = size_disk(a, capacity_get_held_disk(capacity, a->run.id));
     /* Reserve the disk here: capacity_equip() skips an attempt that already has its devices. */
     (void)buf_addstr(&devices, str_of(capacity_devices_of(capacity, a->run.id)));
-    l->on_disk = buf_error(&devices) == 0 &&
+    l->on_disk = bytes != 0 && buf_error(&devices) == 0 &&
                  capacity_adopt_data(capacity, a->run.id, bytes, buf_str(&devices)) == 0;
     l->disk_bytes = l->on_disk ? bytes : l->disk_bytes;
 }
@@ -225,13 +245,12 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
     struct node *n = a->node;
     AUTO_BUF struct buf resting = BUF_INIT(ERR_TEXT_MAX);
     const struct str devices = str_of(capacity_devices_of(n->executor->capacity, a->run.id));
-    const bool good = r->reason == RUN_REASON_EXIT && r->exit_code == 0;
-    const bool failed = !good && (r->reason == RUN_REASON_EXIT || r->reason == RUN_REASON_SIGNAL);
     struct inventory_counts stock;
     bool changed = false;
 
     inventory_count(inventory_of(n), &stock);
-    const bool may_learn = may_have_disk(a, stock.disk_bytes);
+    const bool may_learn =
+        may_have_disk(a) && a->doc != NULL && a->doc->job->limits.disk_bytes <= stock.disk_bytes;
     const struct spec_data_end end = {
         .in_memory_max = n->settings.sandbox.disk_bytes,
         .shared_bytes = s->usage.end.mem_shmem,
@@ -239,7 +258,12 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
                            n->settings.routing.policy == SETTINGS_POLICY_LEARNED,
     };
     spec_data_explain(&a->run.limits, &end, r, detail);
-    r->disk_learned = a->run.limits.disk_learned || (r->files_killed && may_learn);
+    const bool is_cut = is_disk_unsaid(a) && spec_fail_on_full_disk(&a->run.limits, r, detail);
+    const bool good = r->reason == RUN_REASON_EXIT && r->exit_code == 0;
+    const bool failed =
+        !good && !is_cut && (r->reason == RUN_REASON_EXIT || r->reason == RUN_REASON_SIGNAL);
+    r->disk_learned = a->run.limits.disk_learned || (r->files_killed && may_learn) ||
+                      (is_cut && may_have_disk(a) && !is_install(a));
     r->disk_bytes = capacity_disk_of(&a->run.limits);
     memcpy(r->usage.devices, a->run.usage.devices, sizeof r->usage.devices);
     if (devices.n != 0 && (good || failed) &&
@@ -267,52 +291,9 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
 
 /* ---- each second ---- */
 
-/* Reads the bytes transferred and the busy time from /sys/dev/block/M:m/stat. Returns false if the
- * data directory is not on such a device (btrfs, a network share). */
-static bool disk_counters(const struct node *n, struct disk_reading *ret)
-{
-    enum { SECTORS_READ = 2, SECTORS_WRITTEN = 6, BUSY_MS = 9 };
-    const struct json *disk = json_get(json_root(inventory_document(inventory_of(n))), "disk");
-    uint64_t v[BUSY_MS + 1];
-    char path[64];
-    char text[512];
-    struct str word;
-    size_t len = 0;
-
-    (void)snprintf(path, sizeof path, "/sys/dev/block/%.24s/stat", json_text(disk, "device"));
-    struct str rest = sys_read_text(AT_FDCWD, path, text, sizeof text) > 0 ? str_of(text) : STR("");
-    while (len <= BUSY_MS && str_split(&rest, ' ', &word)) {
-        len += str_u64(word, &v[len]) == 0 ? 1 : 0;
-    }
-    if (len > BUSY_MS) {
-        *ret = (struct disk_reading){ (v[SECTORS_READ] + v[SECTORS_WRITTEN]) * 512, v[BUSY_MS] };
-    }
-    return len > BUSY_MS;
-}
-
-/* Measures the disk's speed while runs use it. Returns true if the published speed has changed. */
-static bool check_disk(struct node *n, const struct inventory_counts *c)
-{
-    const struct disk_reading before = n->executor->disk;
-    struct disk_reading *now = &n->executor->disk;
-
-    if (c->disk_held_bytes == 0 || inventory_document(inventory_of(n)) == NULL ||
-        !disk_counters(n, now)) {
-        *now = (struct disk_reading){ 0, 0 };
-        return false;
-    }
-    return before.bytes != 0 && now->bytes > before.bytes && now->busy_ms > before.busy_ms &&
-           inventory_learn_disk(inventory_of(n), now->bytes - before.bytes,
-                                now->busy_ms - before.busy_ms);
-}
-
 void executor_data_tick(struct node *n)
 {
-    struct inventory_counts c;
-
-    inventory_count(inventory_of(n), &c);
-    const bool faster = check_disk(n, &c);
-    if (inventory_wake(inventory_of(n), loop_now_ms(n->loop)) || faster) {
+    if (inventory_wake(inventory_of(n), loop_now_ms(n->loop))) {
         facts_changed(n);
     }
 }

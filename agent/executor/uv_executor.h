@@ -142,6 +142,7 @@ void executor_data_json(const struct node *n, struct json_w *w);
 /* Deletes the job's cache `name` (empty: all its caches) on this node. Returns how many matching
  * caches were known, or -Exxx if the request could not be sent to the launcher. */
 int executor_forget_caches(struct node *n, struct str job, struct str name);
+uint64_t executor_get_disk_max(const struct node *n); /* the largest disk of a run */
 
 /* Returns the descriptor of the parent of an attempt's directory `name` ("<RUNID>.<attempt>"):
  * db/answers if it exists there (a worker ran the attempt), else the launcher's directory.

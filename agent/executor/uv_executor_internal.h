@@ -95,6 +95,7 @@ struct attempt {
     uint32_t threads;     /* as its sandbox was told: spec_input.threads */
     struct telemetry_meter meter;
     struct telemetry_delay delay;
+    uint64_t io_wait_us; /* its cgroup's pressure of I/O at the last reading of `delay` */
     struct telemetry_series series;
     struct executor_memory memory;
     bool over_quota; /* executor_kill_grown() has killed it */
@@ -116,12 +117,6 @@ struct attempt {
     struct peer_call *call; /* the `started` or `end` report in flight */
     struct http_call *put;
     struct query *asks; /* the offer request that waits for its response */
-};
-
-/* I/O counters of the data directory's disk, read once a second while runs use it; otherwise all 0.
- */
-struct disk_reading {
-    uint64_t bytes, busy_ms;
 };
 
 /* Callbacks through which the executor informs the workers' code about attempts and the launcher.
@@ -161,7 +156,8 @@ struct executor {
     struct capacity *capacity;
     struct facts facts;
     size_t own_facts; /* count of the node's fixed facts; service and inventory facts follow */
-    struct disk_reading disk;
+    struct diskstats diskstats;
+    uint64_t diskstats_us; /* when that was read */
     struct learn *learn;
     struct executor_workers *workers;
     const struct executor_workers_hooks *hooks;
@@ -322,6 +318,8 @@ void remote_attempt_let_go(struct attempt *a);
 void executor_data_start(struct node *n);
 void executor_on_inventory(void *arg, struct json_doc *inventory);
 void executor_data_tick(struct node *n); /* once a second */
+/* Does a quota limit the job's disks? */
+bool executor_has_disk_quota(const struct node *n, const char *job);
 /* If earlier runs of the job have shown that it needs a real disk and not a tmpfs (disk_learned),
  * or the run is an install, reserves one for the attempt, if there is space. Call it before
  * capacity_equip(). */
@@ -408,7 +406,9 @@ void executor_sample_all(void *arg);
 /* In uv_delay.c: measures how long an attempt is delayed by other load. Begin after the attempt's
  * meter is initialized. */
 void executor_delay_begin(struct attempt *a);
-void executor_delay_end(const struct attempt *a, const struct telemetry_reading *end,
+/* Says in the detail of a timeout which crowd caused it, if any (spec_explain_crowding()). */
+void attempt_explain_timeout(struct attempt *a, struct job_result *r, char detail[ERR_TEXT_MAX]);
+void executor_delay_end(struct attempt *a, const struct telemetry_reading *end,
                         struct telemetry_totals *totals);
 /* These start counting an attempt's resource use in the metrics, and add the rest at its end. */
 void executor_used_begin(struct attempt *a, bool adopted);

@@ -153,8 +153,11 @@ static struct str read_log_end(const struct attempt *a, const struct job_result 
 {
     const bool failed =
         r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
+    /* A program may also report a full disk, delete its files and exit with 0. */
+    const bool may_be_cut =
+        r->usage.memory_peak_bytes + r->usage.io_write_bytes > a->run.limits.disk_bytes / 2;
 
-    return failed && str_of(r->detail).n == 0
+    return (failed || (may_be_cut && r->reason == RUN_REASON_EXIT)) && str_of(r->detail).n == 0
                ? read_stream_end(a, a->node->dirs.runs, SANDBOX_STDERR, r->log_bytes, text)
                : STR("");
 }
@@ -300,8 +303,7 @@ static void on_ended(void *arg, const struct sandbox_ended *s)
     result_of(a, s, &result, detail);
     add_refusals(a, s, &of_services, &result);
     spec_refused_explain(&result, detail);
-    spec_explain_crowding(&a->run.limits, capacity_was_misjudged(n->executor->capacity, a->run.id),
-                          &result, detail);
+    attempt_explain_timeout(a, &result, detail);
     attempt_finish(a, &result);
 }
 

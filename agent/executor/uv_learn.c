@@ -321,6 +321,19 @@ static uint8_t cache_of(const struct route_totals *known)
     return use.class == ROUTE_CACHE_POLLUTER ? RUN_CACHE_POLLUTER : RUN_CACHE_DEFAULT;
 }
 
+static void size_disk(const struct node *n, struct run *run, bool needs_disk, uint64_t bytes)
+{
+    struct run_limits *l = &run->limits;
+
+    if (needs_disk && (l->disk_learned || spec_disk_is_unsaid(l, &n->settings))) {
+        l->disk_learned = 1;
+        bytes = bytes < executor_get_disk_max(n) ? bytes : executor_get_disk_max(n);
+        if (bytes > l->disk_bytes && !executor_has_disk_quota(n, run->job)) {
+            l->disk_bytes = bytes;
+        }
+    }
+}
+
 void learn_size(struct node *n, struct run *run)
 {
     struct route_size_ask ask = learn_ask(n, &run->limits, run->job[0] == '\0');
@@ -358,8 +371,7 @@ void learn_size(struct node *n, struct run *run)
     if (cpus != 0 && (run->limits.cores_milli == 0 || run->limits.cores_milli > cpus)) {
         run->limits.cores_milli = (uint32_t)cpus;
     }
-    run->limits.disk_learned =
-        size.needs_disk && !ask.one_off && spec_disk_is_unsaid(&run->limits, &n->settings);
+    size_disk(n, run, size.needs_disk && !ask.one_off, size.disk_bytes);
     run->limits.memory_reserve_bytes =
         size.reserve_bytes < size.limit_bytes ? size.reserve_bytes : 0;
     if (ask.fixed_bytes != 0) {
@@ -373,7 +385,7 @@ void learn_size(struct node *n, struct run *run)
     mem_free(known);
 }
 
-bool learn_size_again(struct node *n, struct run *run)
+bool learn_size_again(struct node *n, struct run *run, const struct job *job)
 {
     const struct run_limits before = run->limits;
     struct run_limits *l = &run->limits;
@@ -383,9 +395,10 @@ bool learn_size_again(struct node *n, struct run *run)
     }
     l->memory_said = !l->memory_learned; /* the record does not have this member */
     l->memory_bytes = l->memory_learned ? n->settings.sandbox.memory : l->memory_bytes;
+    l->disk_said = job->limits.disk_said; /* nor this one */
     learn_size(n, run);
-    l->disk_learned = before.disk_learned; /* nor does it say whether the document chose a disk */
-    return l->memory_bytes != before.memory_bytes ||
+    return l->memory_bytes != before.memory_bytes || l->disk_bytes != before.disk_bytes ||
+           l->disk_learned != before.disk_learned ||
            l->memory_reserve_bytes != before.memory_reserve_bytes ||
            l->cores_milli != before.cores_milli;
 }

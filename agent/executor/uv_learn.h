@@ -20,7 +20,7 @@ void learn_set_cluster(struct node *n, size_t nodes, uint64_t largest_bytes);
 void learn_size(struct node *n, struct run *run);
 /* Sizes the first attempt of a job's run anew, by what is known now. Returns true if that
  * has changed its limits. */
-bool learn_size_again(struct node *n, struct run *run);
+bool learn_size_again(struct node *n, struct run *run, const struct job *job);
 /* Runs are learned separately for each run->profile. Clears it if the job has too many values
  * already, unless limits or workers depend on it. */
 void learn_limit_profiles(struct node *n, const struct job *job, struct run *run);

@@ -198,6 +198,8 @@ bool job_result_is_illegal(const struct job_result *r);
 /* Was the attempt killed within its own memory, because its machine ran out? Such an end says
  * nothing about the job. */
 bool job_result_is_bystander(const struct job_result *r);
+/* Did the attempt fail on a full disk that nobody declared? */
+bool job_result_needs_disk(const struct job_result *r);
 
 /* Moves the run forward through placed, preparing and running, until `to` is a legal next state. */
 void job_run_advance(struct run *r, enum run_state to, int64_t now_us);
@@ -393,7 +395,9 @@ void job_core_put_first(struct job_core *c, struct ulid id);
 bool job_core_wants_room(const struct job_core *c);
 
 /* Records whether a node with a different kind of processor could take the attempt that is being
- * placed. If so, an attempt that dies of SIGILL is retried at once, without using up a retry. */
-void job_core_set_other_class(struct job_core *c, struct ulid id, bool other_class);
+ * placed. If so, an attempt that dies of SIGILL is retried at once, without using up a retry. So
+ * is one that fills a disk which nobody declared, if some node would give it a larger disk. */
+void job_core_set_alternatives(struct job_core *c, struct ulid id, bool other_class,
+                               bool larger_disk);
 
 #endif

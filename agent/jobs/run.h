@@ -203,8 +203,9 @@ enum run_count {
     RUN_CACHE_MISSES,
     RUN_DISK_PEAK_BYTES, /* of the run's own file system, in memory or on disk, without mounts */
     RUN_DISK_PEAK_FILES,
-    RUN_DELAYED_US, /* time that the run lost to other runs and to its `cpus` limit */
-    RUN_THREADS,    /* that the run was told to use, because it shared its node */
+    RUN_DELAYED_US,      /* time that the run lost to other runs and to its `cpus` limit */
+    RUN_THREADS,         /* that the run was told to use, because it shared its node */
+    RUN_DISK_DELAYED_US, /* the part of RUN_DELAYED_US in which a disk served other runs */
     RUN_COUNTS
 };
 

@@ -135,6 +135,7 @@ static const struct fields_row usage_fields[] = {
     COUNT(RUN_DISK_PEAK_BYTES, "disk_peak_bytes"),
     COUNT(RUN_DISK_PEAK_FILES, "disk_peak_files"),
     COUNT(RUN_DELAYED_US, "delayed_us"),
+    COUNT(RUN_DISK_DELAYED_US, "disk_delayed_us"),
     COUNT(RUN_THREADS, "thread_share"),
     USAGE(hits, "limits_hit", BITS, .words = hit_names, .flags = FIELDS_OMIT | FIELDS_LENIENT),
     USAGE(refused, "refused", OBJECT, .rows = refused_fields, .flags = FIELDS_OMIT,

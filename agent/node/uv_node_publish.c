@@ -304,8 +304,7 @@ static bool is_capability(struct str name, bool *ret_known)
                                        FACT_MQTT,
                                        FACT_HUB,
                                        FACT_NAT,
-                                       ROUTE_FACT_DISK,
-                                       ROUTE_FACT_DISK_SPEED };
+                                       ROUTE_FACT_DISK };
     static const char *const families[] = { ROUTE_FACT_VOLUME, ROUTE_FACT_VOLUME_JOBS,
                                             ROUTE_FACT_VOLUME_ID, ROUTE_FACT_DEVICE,
                                             ROUTE_FACT_CACHE };

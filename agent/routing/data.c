@@ -7,7 +7,6 @@
 
 enum {
     CACHE_GUESS_US = 1000000, /* assumed saving of a cache until a run has measured it */
-    IO_HEAVY_BYTES = 32 << 20,
     /* The penalty for placing a run that needs no devices on a node that has some, where it may
      * delay runs that need them: DEVICES_US plus 1 / DEVICES_PART of the run's time. */
     DEVICES_US = 5000,
@@ -171,6 +170,31 @@ bool route_data_lack(const struct route_request *req, const struct route_verdict
     return true;
 }
 
+/* ---- a disk that nobody declared ---- */
+
+uint64_t route_get_learned_disk_max(uint64_t node_bytes)
+{
+    return node_bytes / 2 / NEEDS_DISK_MIN * NEEDS_DISK_MIN;
+}
+
+void route_reserve_learned_disk(struct route_request *req, const struct route_candidate *c,
+                                size_t n)
+{
+    uint64_t bytes = 0;
+
+    if (req->disk_learned_bytes == 0) {
+        return;
+    }
+    req->disk_bytes = 0;
+    for (size_t i = 0; i < n; i++) {
+        const uint64_t most = route_get_learned_disk_max(c[i].disk_bytes);
+        bytes = most > bytes && route_could_take(req, &c[i]) ? most : bytes;
+    }
+    bytes = bytes < req->disk_learned_bytes ? bytes : req->disk_learned_bytes;
+    bytes = bytes < req->disk_max_bytes ? bytes : req->disk_max_bytes;
+    req->disk_bytes = req->turn.disk_bytes = bytes > req->disk_default_bytes ? bytes : 0;
+}
+
 /* ---- the cost of a run's data on a node ---- */
 
 /* Marks each candidate's caches as warm or cold. Returns the most time that the job's caches save
@@ -190,27 +214,16 @@ static uint64_t mark_caches(const struct route_request *req, const struct route_
     return most_us;
 }
 
-/* Returns the time to transfer `bytes`, or 0 if the speed is unknown. */
-static uint64_t io_us(uint64_t bytes, uint32_t mib_per_s)
-{
-    return mib_per_s != 0 ? (bytes >> 20) * 1000000 / mib_per_s : 0;
-}
-
-/* Sets each candidate's data_us, the time that cold caches, a slower disk and the use of a node
- * with devices add to its score. A disk of unknown speed is assumed to be as fast as the fastest
- * disk. */
+/* Sets each candidate's data_us, the time that cold caches and the use of a node with devices add
+ * to its score. */
 void route_data_weigh(const struct route_request *req, const struct route_candidate *c, size_t n,
                       struct route_verdict *v)
 {
     const bool has_cache = needs_has_cache(req->needs);
-    const bool heavy = req->io_bytes >= IO_HEAVY_BYTES && (req->disk_bytes != 0 || has_cache);
     const uint64_t cache_us = has_cache ? mark_caches(req, c, n, v) : 0;
     bool spare_devices = false;
-    uint32_t fastest = 0;
 
     for (size_t i = 0; i < n; i++) {
-        fastest =
-            route_is_scored(&v[i]) && c[i].disk_mib_per_s > fastest ? c[i].disk_mib_per_s : fastest;
         spare_devices = spare_devices || (route_is_scored(&v[i]) && !c[i].has_devices);
     }
     for (size_t i = 0; i < n; i++) {
@@ -218,10 +231,6 @@ void route_data_weigh(const struct route_request *req, const struct route_candid
             continue;
         }
         v[i].data_us = v[i].cache == ROUTE_CACHES_COLD ? cache_us : 0;
-        if (heavy && c[i].disk_mib_per_s != 0) {
-            v[i].data_us +=
-                io_us(req->io_bytes, c[i].disk_mib_per_s) - io_us(req->io_bytes, fastest);
-        }
         if (spare_devices && c[i].has_devices) { /* never true for a run that needs devices */
             v[i].data_us += DEVICES_US + c[i].learned.mean_us / DEVICES_PART;
         }

@@ -4,7 +4,6 @@
  * A node publishes what it has as facts, so jobs can also use them in "require" and "prefer":
  *
  *   node.disk-bytes           how much of its disk runs may reserve
- *   node.disk-mib-per-second  how fast that disk was while runs kept it busy
  *   volume.NAME               "rw" or "ro"
  *   volume-jobs.NAME          patterns of the jobs that may mount the volume; absent: all jobs
  *   volume-id.NAME            "rw:" or "ro:", then the id of its directory or "per-node"; also
@@ -23,7 +22,6 @@
 #include "agent/routing/routing.h"
 
 #define ROUTE_FACT_DISK "node.disk-bytes"
-#define ROUTE_FACT_DISK_SPEED "node.disk-mib-per-second"
 #define ROUTE_FACT_VOLUME "volume."
 #define ROUTE_FACT_VOLUME_JOBS "volume-jobs."
 #define ROUTE_FACT_VOLUME_ID "volume-id."
@@ -36,12 +34,19 @@ uint32_t route_kind_hash(struct str kind);
 /* Is more disk space, or are more devices of any kind, free than before? */
 bool route_stock_grew(const struct route_stock *before, const struct route_stock *now);
 
+/* Returns the largest disk that a run gets without asking, on a node with so much for runs. */
+uint64_t route_get_learned_disk_max(uint64_t node_bytes);
+/* Makes req->disk_learned_bytes the disk that is reserved, as far as some candidate that could take
+ * the run gives that much. So no run is refused for what was learned. */
+void route_reserve_learned_disk(struct route_request *req, const struct route_candidate *c,
+                                size_t n);
+
 /* Checks that the candidate node has the disk space, volumes and devices that the run needs. If
  * not, replaces the ROUTE_FIT or ROUTE_BUSY in *v with what is lacking. Each optional volume that
  * the node has counts as a met preference. */
 void route_data_judge(const struct route_request *req, const struct route_candidate *c,
                       struct route_verdict *v);
-/* Estimates the time that cold caches, a slower disk or occupying a node with devices would cost
+/* Estimates the time that cold caches or occupying a node with devices would cost
  * the run on each candidate. Fills in `data_us` and `cache` of each verdict that is ROUTE_FIT or
  * ROUTE_BUSY. */
 void route_data_weigh(const struct route_request *req, const struct route_candidate *c, size_t n,

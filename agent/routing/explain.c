@@ -2,6 +2,7 @@
 #include <errno.h>
 
 #include "agent/routing/data.h"
+#include "agent/routing/disk_time.h"
 #include "agent/routing/real.h"
 #include "agent/routing/routing.h"
 #include "common/insist.h"
@@ -181,6 +182,9 @@ static void write_score(struct json_w *w, const struct route_request *req,
     }
     if (v->job_full) {
         json_kv_bool(w, "job_full", true);
+    }
+    if (v->job_full && route_is_disk_busy(req, c)) {
+        json_kv_bool(w, "disk_busy", true);
     }
     if (v->job_full && req->batch_waiting != 0) {
         json_kv_bool(w, "batch_full", true);

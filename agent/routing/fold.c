@@ -84,8 +84,10 @@ static void add_failures(struct route_row *to, const struct route_row *r)
 {
     to->oom += r->oom;
     to->files_killed = to->files_killed || r->files_killed;
+    to->disk_need_bytes = fmaxf(to->disk_need_bytes, r->disk_need_bytes);
     to->tries += r->tries;
     to->fails += r->fails;
+    to->disk_time += r->disk_time;
     to->stuck_tries += r->stuck_tries;
     to->stuck_fails += r->stuck_fails;
     to->illegal += MIN(r->illegal, UINT32_MAX - to->illegal);

@@ -115,6 +115,10 @@ bool route_learn_fits(const struct route_learn *l, struct str name, uint32_t rev
 
 /* ---- what is known of one variant ---- */
 
+/* Returns the disk time that a run holds (disk_time.h). A variant that has not run yet is taken to
+ * be like the job's newest. */
+uint32_t route_learn_disk_milli(const struct route_learn *l, struct str job, uint32_t variant);
+
 /* What the runs of one variant of a job (image, command and environment) used, summed over all
  * nodes. Older runs are decayed up to the variant's latest attempt. */
 struct route_totals {
@@ -122,6 +126,8 @@ struct route_totals {
     double weight;      /* measured runs, decayed */
     double cpu_s, read_bytes, write_bytes, io_ops;
     double cache_weight, cache_mean, cache_max, bandwidth;
+    double disk_need_bytes; /* of the newest variant that has any */
+    uint32_t disk_milli;    /* as from route_learn_disk_milli() */
     bool files_killed; /* in any variant, a run was killed because its files filled its memory */
     /* While the variant has few runs, the members below are topped up with runs of other variants.
      */

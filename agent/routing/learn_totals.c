@@ -2,6 +2,7 @@
 #include <math.h>
 #include <string.h>
 
+#include "agent/routing/disk_time.h"
 #include "agent/routing/learn_internal.h"
 
 /* A variant with few runs borrows memory needs from other variants, up to this many runs in total.
@@ -63,6 +64,48 @@ static void add_needs(struct route_totals *t, const struct route_profile *p, dou
     }
 }
 
+static void add_disk_need(struct route_totals *t, const struct route_profile *p)
+{
+    const bool is_known = t->disk_need_bytes > 0;
+
+    for (size_t i = 0; i < p->len; i++) {
+        const struct route_row *r = &p->rows[i]->row;
+        t->files_killed = t->files_killed || r->files_killed;
+        if (!is_known && r->disk_need_bytes > 0) {
+            t->disk_need_bytes =
+                fmax(t->disk_need_bytes, hist_decay(r, p->tick) * (double)r->disk_need_bytes);
+        }
+    }
+}
+
+static uint32_t compute_disk_milli(const struct route_profile *p)
+{
+    double tries = 0;
+    double disk_time = 0;
+
+    for (size_t i = 0; p != NULL && i < p->len; i++) {
+        const struct route_row *r = &p->rows[i]->row;
+        disk_time += r->disk_time > 0 ? route_row_decay(r, p->tick) * (double)r->disk_time : 0;
+    }
+    for (size_t i = 0; disk_time > 0 && i < p->len; i++) {
+        tries += route_row_decay(&p->rows[i]->row, p->tick) * (double)p->rows[i]->row.tries;
+    }
+    return tries > 0 ? route_round_disk_milli(disk_time / tries) : 0;
+}
+
+static const struct route_profile *get_newest(const struct route_relatives *all)
+{
+    return all->v[all->v[0].profile == NULL && all->len > 1].profile;
+}
+
+uint32_t route_learn_disk_milli(const struct route_learn *l, struct str job, uint32_t variant)
+{
+    struct route_relatives all;
+
+    route_learn_relatives(l, job, variant, &all);
+    return compute_disk_milli(get_newest(&all));
+}
+
 bool route_learn_totals(const struct route_learn *l, struct str job, uint32_t variant,
                         struct route_totals *ret)
 {
@@ -71,12 +114,13 @@ bool route_learn_totals(const struct route_learn *l, struct str job, uint32_t va
 
     route_learn_relatives(l, job, variant, &all);
     const struct route_profile *own = all.v[0].profile;
-    const struct route_profile *newest = own != NULL || all.len == 1 ? own : all.v[1].profile;
+    const struct route_profile *newest = get_newest(&all);
     if (newest == NULL) {
         return false;
     }
     memset(ret, 0, sizeof *ret);
     add_usage(ret, newest);
+    ret->disk_milli = compute_disk_milli(newest);
     if (own == NULL) {
         ret->runs = ret->oom = 0;
     }
@@ -85,9 +129,7 @@ bool route_learn_totals(const struct route_learn *l, struct str job, uint32_t va
         if (p == NULL) {
             continue;
         }
-        for (size_t k = 0; k < p->len; k++) {
-            ret->files_killed = ret->files_killed || p->rows[k]->row.files_killed;
-        }
+        add_disk_need(ret, p);
         const double known = missing > 0 ? needs_known(p) : 0;
         if (known > 0) {
             add_needs(ret, p, p == own ? 1 : fmin(1, missing / known));

@@ -3,6 +3,7 @@
 
 #include <math.h>
 
+#include "agent/routing/disk_time.h"
 #include "agent/routing/real.h"
 
 /* The most that one attempt may add, so that a faulty counter does limited harm. */
@@ -90,12 +91,14 @@ void route_row_scale(struct route_row *r, double factor, double hist_factor)
     r->bandwidth *= ff;
     r->tries *= ff;
     r->fails *= ff;
+    r->disk_time *= ff;
     r->stuck_tries *= ff;
     r->stuck_fails *= ff;
     route_hist_scale(&r->memory, hist_factor);
     sums_scale(&r->memory_line, hist_factor);
     route_hist_scale(&r->memory_ratio, hist_factor);
     route_hist_scale(&r->cores, hist_factor);
+    r->disk_need_bytes *= (float)hist_factor;
 }
 
 void route_row_age(struct route_row *r, uint64_t tick)
@@ -239,6 +242,8 @@ void route_row_add(struct route_row *r, const struct route_observation *o, uint6
     r->sized = true;
     r->runs++;
     r->files_killed = r->files_killed || o->files_killed;
+    r->disk_need_bytes =
+        (float)fmax((double)r->disk_need_bytes, held((double)o->disk_need_bytes, 0, bytes_max));
     r->ended_us = o->ended_us > r->ended_us ? o->ended_us : r->ended_us;
     if (o->created_us >= r->created_us) {
         r->created_us = o->created_us;
@@ -258,6 +263,10 @@ void route_row_add(struct route_row *r, const struct route_observation *o, uint6
         return;
     }
     add_cores(r, o);
+    if (o->disk_wait_us >= ROUTE_DISK_WAIT_MIN_US) {
+        r->disk_time +=
+            (float)route_round_disk_milli((double)o->disk_wait_us / (double)o->elapsed_us) / 1000;
+    }
     if (o->outcome != ROUTE_OUTCOME_TIMEOUT) {
         add_usage(r, o);
         add_memory(r, o->size_bytes, o->memory_need_bytes, expected->memory_bytes);

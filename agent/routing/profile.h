@@ -47,6 +47,8 @@ enum {
     /* The processor use of a shorter run is not learned, because its set-up takes more than the run
      * itself. */
     ROUTE_CORES_MIN_US = 10000,
+    /* A shorter wait for a disk is not learned: any program may have to be read first. */
+    ROUTE_DISK_WAIT_MIN_US = 100000,
 
     /* The histogram route_row.memory_ratio holds ratios in buckets that are meant for bytes: a
      * ratio of 1 is stored as this many bytes. */
@@ -128,6 +130,7 @@ struct route_row {
     double free_cpu_s;
 
     float tries, fails;   /* attempts that succeeded or failed; attempts that failed */
+    float disk_time;      /* the sum, over `tries`, of the parts of their time spent on a disk */
     uint32_t illegal;     /* all attempts that died of SIGILL, not decayed */
     uint32_t streak;      /* failures since the last success */
     int64_t streak_us;    /* when the first of those failures ended */
@@ -145,6 +148,8 @@ struct route_row {
     struct route_hist memory_ratio;
     /* input size and memory need of the run with the largest input */
     uint64_t largest_size_bytes, largest_need_bytes;
+    /* The most that a run wrote to a disk that nobody declared. It decays as the histograms do. */
+    float disk_need_bytes;
     /* Processors used (processor time / time alone), for runs of at least ROUTE_CORES_MIN_US. */
     struct route_hist cores;
 };
@@ -155,7 +160,7 @@ enum route_outcome {
     ROUTE_OUTCOME_ILLEGAL, /* a failure by SIGILL */
     ROUTE_OUTCOME_TIMEOUT, /* a failure; the measured time is a lower bound */
     ROUTE_OUTCOME_OOM,     /* killed for lack of memory: the run needs more than it had */
-    ROUTE_OUTCOME_CUT,     /* cancelled or lost: only the attempt itself is counted */
+    ROUTE_OUTCOME_CUT, /* cancelled, lost, or out of disk: its time and its failure do not count */
 };
 
 /* One attempt that ended. */
@@ -172,11 +177,13 @@ struct route_observation {
     int64_t created_us, ended_us;
     uint64_t size_bytes; /* the input's size as the caller stated it, or else the payload's size */
     uint64_t output_bytes; /* output, log and result files */
-    uint64_t elapsed_us;   /* from exec to exit, minus waiting for a processor; 0: never started */
+    uint64_t elapsed_us;   /* from exec to exit, minus waiting for other runs; 0: never started */
     uint64_t cpu_us;       /* user plus system time */
     uint64_t memory_need_bytes; /* from route_memory_need(); 0: not measured */
     uint64_t memory_limit_bytes;
     uint64_t read_bytes, write_bytes, io_ops;
+    uint64_t disk_need_bytes; /* for route_row.disk_need_bytes; 0: its disk was not learned */
+    uint64_t disk_wait_us;    /* the part of elapsed_us in which it waited for a disk */
     bool has_cache;
     uint64_t cache_mean_bytes, cache_max_bytes, bandwidth_bytes;
 };
@@ -233,9 +240,9 @@ double route_observed_excess(const struct route_observation *o, const struct rou
 /* ---- encoding ---- */
 
 /* Appends the row's value, without its key: little-endian, at most ROUTE_VALUE_MAX bytes. It has
- * version 3, which release 0.5.0 reads, unless `skipped` is set. */
+ * the lowest version from 3 on that holds the row, so that older members read most rows. */
 void route_row_encode(const struct route_row *r, struct buf *out);
-/* Decodes a value of version 1 to 4 into *ret, and keeps the key fields of *ret. Returns -EINVAL,
+/* Decodes a value of version 1 to 5 into *ret, and keeps the key fields of *ret. Returns -EINVAL,
  * with *ret unchanged, for another version, a truncated value, trailing bytes, or numbers that are
  * not finite or cannot be sums of measurements. */
 int route_row_decode(struct str value, struct route_row *ret, struct err *e);

@@ -17,8 +17,9 @@
  *               yy); u8 files_killed, u32 revision, u64 image, created_us, ended_us, free_runs,
  *               f64 free_cpu_s, f32 tries, fails, u32 illegal, streak, u64 streak_us, failed_us,
  *               failed_tick, largest_size_bytes, largest_need_bytes; the histogram memory_ratio
- *   version 4   as version 3, then u64 skipped */
-enum { VERSION = 4, V1_UNUSED_BYTES = 12, V2_UNUSED_BYTES = 52, FEATURE_BITS_ALL = 15 };
+ *   version 4   as version 3, then u64 skipped
+ *   version 5   as version 4, then f32 disk_time, disk_need_bytes */
+enum { VERSION = 5, V1_UNUSED_BYTES = 12, V2_UNUSED_BYTES = 52, FEATURE_BITS_ALL = 15 };
 
 /* The largest decayed weight is 1 / (1 - 0.998) = 500. This adds a margin for rounding. */
 static const double weight_max = 520;
@@ -92,7 +93,10 @@ void route_row_encode(const struct route_row *r, struct buf *out)
                             r->write_bytes, r->io_ops,    r->cache_weight,
                             r->cache_mean,  r->cache_max, r->bandwidth };
 
-    (void)buf_add_u8(out, r->skipped != 0 ? 4 : 3);
+    const bool has_disk = r->disk_time > r->tries / 100 || r->disk_need_bytes >= 1;
+    const uint8_t version = has_disk ? 5 : r->skipped != 0 ? 4 : 3;
+
+    (void)buf_add_u8(out, version);
     (void)buf_add_u8(out, r->features.bits);
     add_f32(out, r->features.llc_mib);
     add_f32(out, r->features.ghz);
@@ -106,8 +110,12 @@ void route_row_encode(const struct route_row *r, struct buf *out)
         add_f32(out, usage[i]);
     }
     add_version_3(out, r);
-    if (r->skipped != 0) {
+    if (version >= 4) {
         (void)buf_add_le64(out, r->skipped);
+    }
+    if (version >= 5) {
+        add_f32(out, r->disk_time);
+        add_f32(out, r->disk_need_bytes);
     }
     add_hist(out, &r->memory);
     add_hist(out, &r->cores);
@@ -287,7 +295,9 @@ int route_row_decode(struct str value, struct route_row *ret, struct err *e)
     get_usage(&c, &r);
     if (version >= 3) {
         get_version_3(&c, &r);
-        r.skipped = version == 4 ? get_count(&c, count_max) : 0;
+        r.skipped = version >= 4 ? get_count(&c, count_max) : 0;
+        r.disk_time = version >= 5 ? get_f32(&c, 0, weight_max) : 0;
+        r.disk_need_bytes = version >= 5 ? get_f32(&c, 0, 1e16) : 0;
     } else {
         cur_skip(&c, version == 1 ? V1_UNUSED_BYTES : V2_UNUSED_BYTES);
     }

@@ -129,7 +129,7 @@ static struct route_verdict judge(const struct route_request *req, const struct 
     return v;
 }
 
-static bool is_equipped(const struct route_verdict *v)
+bool route_is_equipped(const struct route_verdict *v)
 {
     /* One that refused has room again some day. */
     return route_is_scored(v) || v->kind == ROUTE_REFUSED || v->kind == ROUTE_DISK_TAKEN ||
@@ -140,7 +140,7 @@ bool route_could_take(const struct route_request *req, const struct route_candid
 {
     const struct route_verdict v = judge(req, c);
 
-    return is_equipped(&v);
+    return route_is_equipped(&v);
 }
 
 static bool eligible(const struct route_verdict *v)
@@ -410,7 +410,7 @@ void route_decide(const struct route_request *req, const struct route_candidate 
         const enum route_verdict_kind kind = verdicts[i].kind;
         required = required || kind == ROUTE_REQUIREMENT || kind == ROUTE_NO_VOLUME ||
                    kind == ROUTE_NO_DEVICE;
-        d.equipped = d.equipped || is_equipped(&verdicts[i]);
+        d.equipped = d.equipped || route_is_equipped(&verdicts[i]);
         d.possible = d.possible || d.equipped || kind == ROUTE_NO_VOLUME || kind == ROUTE_NO_DEVICE;
     }
     route_exclude_slow_runners(req, candidates, candidates_len, verdicts);

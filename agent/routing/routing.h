@@ -119,18 +119,17 @@ struct route_candidate {
     struct str class_id; /* node class; empty: nothing can be learned of it */
     struct route_features features;
     struct route_learned learned;
-    unsigned polluters;      /* runs there that take much cache and bandwidth */
-    uint64_t wait_us;        /* expected until a slot is free; 0 of a busy node: it does not say */
-    uint64_t forward_us;     /* what sending the run there costs */
-    uint64_t cold_us;        /* expected for pull and unpack when not warm */
-    uint32_t cold_runs;      /* cold starts there that cold_us was learned from; 0: it is a guess */
-    uint64_t run_us;         /* expected service time, perhaps a draw of it; 0: not known */
-    uint64_t age_us;         /* how old this description is */
-    uint64_t disk_bytes;     /* what the node can give to runs' disks in all */
-    uint32_t disk_mib_per_s; /* 0: not known */
-    bool has_devices;        /* usable ones */
-    uint8_t devices_taken;   /* 1 and the index of the run's kind that is in use there; 0: go by the
-                                stock */
+    unsigned polluters;    /* runs there that take much cache and bandwidth */
+    uint64_t wait_us;      /* expected until a slot is free; 0 of a busy node: it does not say */
+    uint64_t forward_us;   /* what sending the run there costs */
+    uint64_t cold_us;      /* expected for pull and unpack when not warm */
+    uint32_t cold_runs;    /* cold starts there that cold_us was learned from; 0: it is a guess */
+    uint64_t run_us;       /* expected service time, perhaps a draw of it; 0: not known */
+    uint64_t age_us;       /* how old this description is */
+    uint64_t disk_bytes;   /* what the node can give to runs' disks in all */
+    bool has_devices;      /* usable ones */
+    uint8_t devices_taken; /* 1 and the index of the run's kind that is in use there; 0: go by the
+                              stock */
     const struct route_stock *stock;     /* NULL: not known; the node says no when it is asked */
     const struct route_workers *workers; /* NULL: it names none */
     const struct route_fact *facts;
@@ -184,8 +183,10 @@ struct route_request {
      * No node takes the run then. 0: there is none. */
     size_t differing_mount;
     uint64_t disk_bytes; /* of its own on disk; 0: none */
-    uint64_t io_bytes;   /* that its runs read and write, as learned */
-    bool has_worker;     /* the job's runs are handed to workers (warm.h) */
+    /* A disk that was learned, or 0; the smaller one that the run gets without it; the largest that
+     * any run may have. */
+    uint64_t disk_learned_bytes, disk_default_bytes, disk_max_bytes;
+    bool has_worker; /* the job's runs are handed to workers (warm.h) */
 };
 
 enum route_verdict_kind {
@@ -244,7 +245,7 @@ struct route_verdict {
     unsigned preferred;     /* preferences that hold */
     bool trial;             /* its class is due for a try, so it scores as if it were the fastest */
     uint64_t tie;           /* drawn, if there is a generator */
-    uint64_t data_us;       /* of the score: cold caches, a slower disk, devices kept from others */
+    uint64_t data_us;       /* of the score: cold caches, devices kept from others */
     enum route_caches cache;
     struct route_warmth warmth;
     struct route_times expected; /* only under the learned policy */
@@ -313,6 +314,8 @@ bool route_needs(const struct route_request *req, const struct route_candidate *
 void route_decide(const struct route_request *req, const struct route_candidate *candidates,
                   size_t candidates_len, struct route_verdict *verdicts,
                   struct route_decision *ret);
+/* Has the node what the run needs, by this verdict? */
+bool route_is_equipped(const struct route_verdict *v);
 /* Has the node what the run needs, whether it has room now or not? */
 bool route_could_take(const struct route_request *req, const struct route_candidate *c);
 

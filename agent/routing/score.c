@@ -3,6 +3,7 @@
 
 #include <math.h>
 
+#include "agent/routing/disk_time.h"
 #include "agent/routing/real.h"
 #include "agent/routing/warm.h"
 
@@ -77,7 +78,8 @@ static double compute_crowding(const struct route_request *req, const struct rou
     if (c->cpu_milli == 0) {
         return 1;
     }
-    return route_cores_of(req) / own * compute_slowdown(own, wanted_milli / c->cpu_milli);
+    return route_cores_of(req) / own * compute_slowdown(own, wanted_milli / c->cpu_milli) +
+           route_estimate_disk_crowding(req, c).slowdown - 1;
 }
 
 double route_crowding(const struct route_request *req, const struct route_candidate *c)
@@ -127,7 +129,8 @@ static void score_times(const struct route_request *req, const struct route_cand
 {
     const double others_milli = sum_others_milli(req, c);
     const double crowding = compute_crowding(req, c, others_milli);
-    const double harm = estimate_harm(req, c, others_milli);
+    const double harm =
+        estimate_harm(req, c, others_milli) + route_estimate_disk_crowding(req, c).harm;
     const double cold_us = c->image_warm ? 0 : (double)c->cold_us;
     const double ready_us = (double)v->data_us + (double)v->warmth.wait_us;
     struct route_times *t = &v->expected;

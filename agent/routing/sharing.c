@@ -3,6 +3,7 @@
 
 #include <math.h>
 
+#include "agent/routing/disk_time.h"
 #include "agent/routing/real.h"
 #include "agent/routing/routing.h"
 
@@ -45,6 +46,7 @@ void route_add_learned_turn(struct route_request *req, const struct route_learne
         turn->key = ~turn->key; /* short calls do not wait for the job's long runs or batches */
     }
     turn->alone_us = fastest->variant_runs > 0 ? fastest->mean_us : 0;
+    turn->has_waited_long = req->waited_us > 2 * (ROUTE_LONG_US + turn->alone_us);
     if (turn->alone_us != 0 && timeout_ms != 0) {
         const double part = (double)turn->alone_us / 1000 / (double)timeout_ms;
         const double threads = ceil(route_cores_of(req) / 1000.0 * fmin(part / timeout_share, 1));
@@ -190,7 +192,7 @@ enum route_room route_judge_room(const struct route_request *req, const struct r
     }
     const struct route_share share = route_find_share(&c->sharing, req->turn.key);
     const uint32_t cores = route_get_cores_on(req, c);
-    if (is_share_full(req, c, &share, cores)) {
+    if (is_share_full(req, c, &share, cores) || route_is_disk_busy(req, c)) {
         return ROUTE_ROOM_TURN;
     }
     if (may_pass(req, c)) {
@@ -227,6 +229,11 @@ struct route_share route_find_share(const struct route_sharing *s, uint32_t key)
     return i < s->len ? s->shares[i] : (struct route_share){ .key = key };
 }
 
+static uint64_t get_size(const struct route_share *share)
+{
+    return (uint64_t)share->held_milli + share->disk_milli;
+}
+
 void route_list_share(struct route_sharing *s, const struct route_share *share)
 {
     size_t at = find_share_index(s, share->key);
@@ -240,9 +247,9 @@ void route_list_share(struct route_sharing *s, const struct route_share *share)
     if (at == ROUTE_SHARES_MAX) {
         at = 0;
         for (size_t i = 1; i < s->len; i++) {
-            at = s->shares[i].held_milli < s->shares[at].held_milli ? i : at;
+            at = get_size(&s->shares[i]) < get_size(&s->shares[at]) ? i : at;
         }
-        if (s->shares[at].held_milli > share->held_milli) {
+        if (get_size(&s->shares[at]) > get_size(share)) {
             return;
         }
     }
@@ -261,7 +268,8 @@ bool route_sharing_has_eased(const struct route_sharing *before, const struct ro
     }
     return now->presumed_milli > before->presumed_milli || now->short_milli < before->short_milli ||
            now->kept_slots > before->kept_slots || now->full_priority < before->full_priority ||
-           now->parents < before->parents;
+           now->parents < before->parents || now->disk_milli < before->disk_milli ||
+           now->disk_width > before->disk_width;
 }
 
 void route_sharing_add(struct route_sharing *s, const struct route_request *req,
@@ -274,6 +282,8 @@ void route_sharing_add(struct route_sharing *s, const struct route_request *req,
     share.runs++;
     share.busy_milli = add_milli(share.busy_milli, busy);
     share.held_milli = add_milli(share.held_milli, held_milli);
+    share.disk_milli = add_milli(share.disk_milli, route_get_first_disk_hold(turn));
+    s->disk_milli = add_milli(s->disk_milli, route_get_first_disk_hold(turn));
     share.priority = turn->priority > share.priority ? turn->priority : share.priority;
     route_list_share(s, &share);
     s->presumed_milli = add_milli(s->presumed_milli, subtract_milli(held_milli, busy));
@@ -290,7 +300,10 @@ void route_sharing_remove(struct route_sharing *s, const struct route_turn *turn
     if (share.runs != 0) { /* what this run was measured to need is not known here: take the mean */
         const uint32_t busy = share.busy_milli / share.runs;
         const uint32_t held = share.held_milli / share.runs;
+        const uint32_t disk = share.disk_milli / share.runs;
         share.runs--;
+        share.disk_milli -= disk;
+        s->disk_milli = subtract_milli(s->disk_milli, disk);
         share.busy_milli -= busy;
         share.held_milli -= held;
         route_list_share(s, &share);

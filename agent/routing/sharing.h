@@ -12,6 +12,8 @@
  *           runs that are known to be short, and but for the memory also for a higher priority.
  *   parents runs that can start other runs take at most half of the slots and of the memory.
  *
+ * disk_time.h has the like rule for runs that wait for a disk.
+ *
  * A node with a number in node.slots has no cpu_room_milli, and only the rule for parents applies.
  */
 #ifndef AGENT_ROUTING_SHARING_H
@@ -36,6 +38,9 @@ struct route_turn {
     uint32_t starting;      /* runs of the job that could start now, with this run; 0: as 1 */
     uint32_t cluster_milli; /* processors of the nodes among which those runs are divided */
     uint32_t threads_min;   /* with fewer threads the run would risk its timeout */
+    uint64_t disk_bytes;    /* the learned disk that is reserved for it (data.h); 0: none */
+    uint32_t disk_milli;    /* the part of its time alone in which it waits for a disk */
+    bool has_waited_long;   /* it waits for no other job's turn on a disk any more */
     bool is_short;
     bool is_of_batch;
     bool is_parent; /* the run can start other runs, and may wait for them */
@@ -51,6 +56,7 @@ struct route_share {
     uint32_t busy_milli; /* processors that they use or wait for */
     uint32_t held_milli; /* processors that they have reserved, of cpu_room_milli */
     uint32_t priority;   /* the highest */
+    uint32_t disk_milli; /* disk time that they hold */
 };
 
 /* How a node is shared now. All zero for a node that holds nothing, or does not say. */
@@ -62,6 +68,8 @@ struct route_sharing {
     uint32_t full_priority;     /* a run needs a higher priority to pass */
     uint32_t parents;
     uint64_t parents_bytes;
+    uint32_t disk_milli;            /* disk time that all runs hold */
+    uint32_t disk_width, disk_ways; /* disk_time.h; 0 stands for 1 */
     size_t len;
     struct route_share shares[ROUTE_SHARES_MAX];
 };
@@ -77,13 +85,13 @@ struct route_request;
 struct route_candidate;
 struct route_learned;
 
-/* Applies the rule to slots, memory and processors. */
+/* Applies the rule to slots, memory, processors and disk time. */
 enum route_room route_judge_room(const struct route_request *req, const struct route_candidate *c);
 bool route_has_room(const struct route_request *req, const struct route_candidate *c);
 /* Returns the processors that are kept for runs that pass, on a node with this room. */
 uint32_t route_get_kept_milli(uint32_t cpu_room_milli);
 
-/* Sets is_short, is_urgent, alone_us and threads_min in req->turn, from the run's predicted time on
+/* Sets the members of req->turn that follow from the run's predicted time on
  * the fastest node. A short call also gets a key of its own, which a second call would undo. */
 void route_add_learned_turn(struct route_request *req, const struct route_learned *fastest,
                             uint64_t timeout_ms);

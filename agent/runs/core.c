@@ -373,7 +373,7 @@ static void record_placement_choice(struct runs_core *c, const struct run *run,
     if (req->turn.alone_us != 0 && c->candidates[chosen].learned.mean_us != 0) {
         req->turn.alone_us = c->candidates[chosen].learned.mean_us;
     }
-    runs_core_record_chosen_node(c, run, chosen, fx->candidates_len);
+    runs_core_record_chosen_node(c, run, req, chosen, fx->candidates_len);
     if (req->batch_waiting != 0 || chosen != 0) {
         runs_core_record_placement(c, run, req, chosen);
     }

@@ -119,8 +119,8 @@ void runs_core_describe_turn(struct runs_core *c, const struct run *run, struct 
 void runs_core_predict_wait(struct runs_core *c, const struct run *run,
                             const struct route_request *req, size_t len);
 /* Records that the last decision, among `len` candidates, sends the run to candidates[chosen]. */
-void runs_core_record_chosen_node(struct runs_core *c, const struct run *run, size_t chosen,
-                                  size_t len);
+void runs_core_record_chosen_node(struct runs_core *c, const struct run *run,
+                                  const struct route_request *req, size_t chosen, size_t len);
 /* Adds the measurements of an attempt that has ended on a peer to what was learned about its job,
  * without waiting until the peer publishes them in the shared table. */
 void runs_core_record_peer_measurements(struct runs_core *c, const struct run *run,

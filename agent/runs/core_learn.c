@@ -1,5 +1,6 @@
 /* Connects placement to what was learned: node classes, run times and failures. */
 #include "agent/executor/learn.h"
+#include "agent/routing/data.h"
 #include "agent/routing/failures.h"
 #include "agent/runs/core_internal.h"
 
@@ -16,19 +17,6 @@ void runs_core_set_policy(struct runs_core *c, enum route_policy policy)
 void runs_core_set_workers(struct runs_core *c, const struct route_workers *workers)
 {
     c->workers = *workers;
-}
-
-/* Returns the mean number of bytes that a run of this job reads and writes. */
-static uint64_t get_mean_io_bytes(const struct runs_core *c, const struct route_query *q)
-{
-    static const double most = 1e15;
-    struct route_totals t;
-
-    if (!route_learn_totals(c->learn, q->job, q->variant, &t) || !(t.weight > 0)) {
-        return 0;
-    }
-    const double bytes = (t.read_bytes + t.write_bytes) / t.weight;
-    return bytes < most ? (uint64_t)bytes : (uint64_t)most;
 }
 
 /* Fills in the candidates' node classes and, if there is a run, its predicted cost on each. */
@@ -58,23 +46,29 @@ void runs_core_predict_costs(struct runs_core *c, const struct run *run, struct 
                                        .absent = req->absent,
                                        .rng = &c->rng };
         route_learn_predict(c->learn, &q, c->candidates, len);
-        req->io_bytes = req->disk_bytes != 0 || req->needs != NULL ? get_mean_io_bytes(c, &q) : 0;
     }
 }
 
-void runs_core_record_chosen_node(struct runs_core *c, const struct run *run, size_t chosen,
-                                  size_t len)
+void runs_core_record_chosen_node(struct runs_core *c, const struct run *run,
+                                  const struct route_request *req, size_t chosen, size_t len)
 {
     const struct route_candidate *there = &c->candidates[chosen];
     char name[ROUTE_JOB_CAP];
     bool other_class = false;
+    uint64_t disk_bytes = 0;
 
     for (size_t i = 0; i < len; i++) {
         other_class =
             other_class || (route_is_scored(&c->verdicts[i]) && !c->candidates[i].illegal_there &&
                             !str_eq(c->candidates[i].class_id, there->class_id));
+        if (route_is_equipped(&c->verdicts[i]) && c->candidates[i].disk_bytes > disk_bytes) {
+            disk_bytes = c->candidates[i].disk_bytes;
+        }
     }
-    job_core_set_other_class(c->jobs, run->id, other_class && run->job[0] != '\0');
+    const uint64_t has = req->disk_bytes != 0 ? req->disk_bytes : req->disk_default_bytes;
+    job_core_set_alternatives(c->jobs, run->id, other_class && run->job[0] != '\0',
+                              route_get_learned_disk_max(disk_bytes) > has &&
+                                  has < req->disk_max_bytes);
     if (c->learn != NULL && c->verdicts[chosen].trial) {
         route_learn_trying(c->learn, learn_name(run, true, name), there->class_id);
     }

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "agent/executor/learn.h"
+#include "agent/routing/data.h"
 #include "agent/runs/core_internal.h"
 #include "common/mem.h"
 
@@ -56,6 +57,16 @@ void runs_core_describe_turn(struct runs_core *c, const struct run *run, struct 
     /* The one-offs of an image have one profile, but different programs have nothing in common. */
     if (run->job[0] != '\0' || fastest.variant_runs > 0) {
         route_add_learned_turn(req, &fastest, run->limits.timeout_ms);
+        if (c->learn != NULL && fastest.runs > 0) {
+            char name[ROUTE_JOB_CAP];
+            req->turn.disk_milli =
+                route_learn_disk_milli(c->learn, learn_name(run, true, name), learn_variant(run));
+        }
+    }
+    /* A first attempt may need less than the earlier runs, so it waits for their disk only a while.
+     */
+    if (run->attempt > 1 || !req->turn.has_waited_long) {
+        route_reserve_learned_disk(req, c->candidates, len);
     }
     req->turn.starting = starting < UINT32_MAX ? (uint32_t)starting : UINT32_MAX;
     req->turn.cluster_milli = starting > 1 ? sum_processors(c, req, len) : 0;

@@ -108,7 +108,7 @@ static bool is_wanted(enum telemetry_file f, enum telemetry_depth depth)
 {
     if (depth == TELEMETRY_CPU) {
         return f == TELEMETRY_V2_CPU_STAT || f == TELEMETRY_V1_CPUACCT_USAGE ||
-               f == TELEMETRY_CPU_PRESSURE;
+               f == TELEMETRY_CPU_PRESSURE || f == TELEMETRY_IO_PRESSURE;
     }
     if (depth == TELEMETRY_BRIEF) {
         return f == TELEMETRY_V2_CPU_STAT || f == TELEMETRY_V1_CPUACCT_USAGE ||

@@ -180,7 +180,7 @@ void telemetry_fds_close(struct telemetry_fds *fds);
 void telemetry_disks_below(int root);
 
 enum telemetry_depth {
-    TELEMETRY_CPU,   /* what telemetry_delay_add() needs */
+    TELEMETRY_CPU,   /* what telemetry_delay_add() needs, and the wait for I/O */
     TELEMETRY_BRIEF, /* processor time, memory and its peak */
     TELEMETRY_CHEAP, /* the figures of a sample */
     TELEMETRY_ALL    /* also peak, OOM, pressure */
@@ -266,6 +266,9 @@ struct telemetry_totals {
     /* With TELEMETRY_HAS_DELAY: the part of elapsed_us that the run would not have needed alone on
      * this node and without a quota. */
     uint64_t delayed_us;
+    /* The part of delayed_us that was lost on disks, and the wait for disks without it. The meter
+     * leaves both 0: the executor knows the other runs. */
+    uint64_t disk_delayed_us, disk_alone_us;
     uint64_t cpu_user_us, cpu_system_us, cpu_total_us;
     uint64_t throttled_us, nr_throttled;
     uint64_t mem_peak_bytes;       /* upper bound of the memory needed: includes page cache */

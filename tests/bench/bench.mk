@@ -2,7 +2,7 @@
 #
 #   make bench [QUICK=1]
 #   make bench-limits [QUICK=1] [AGENT=program]   of that, only limits and applies, on 1 and 3 nodes
-#   make bench-sharing [QUICK=1] [AGENT=program] [PARTS='xz openmp waits calls'] [NODES='1 3']
+#   make bench-sharing [QUICK=1] [AGENT=program] [PARTS='xz openmp waits readers calls'] [NODES='1 3']
 #                                     of that, only long runs beside GNU parallel, and calls among them
 #   make bench-triggers [QUICK=1]     schedules, web hooks, messages: what they cost a node
 #   make bench-scale [QUICK=1]        costs at a size and at ten times it; a million runs in the history

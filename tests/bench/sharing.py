@@ -23,15 +23,16 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 
 import bench
 import compare
 import lab_image
 import lambda_images
+import slow_disk
 import workers
 
-PARTS = ["xz", "openmp", "waits", "calls"]
+PARTS = ["xz", "openmp", "waits", "readers", "calls"]
 SIZES = [1, 3]
 PROCESSORS = sorted(os.sched_getaffinity(0))
 MIB = 1 << 20
@@ -42,6 +43,8 @@ JSON = "Content-Type: application/json\r\n"
 NEW_BOUNDS, KNOWN_BOUNDS = (1.5, None), (1.1, 1.15)
 GIVE_UP_RATIO = 3  # a batch is cancelled after so many times the rival's time
 P99_RATIO, P99_FLOOR_MS = 5, 50
+
+DISK_MIB_PER_SECOND, READERS, READERS_TIMEOUT = 10, 8, 3.5  # the last in times of a run alone
 
 FILLERS = ["xz", "openmp", "xz", "openmp", "xz"]
 CALLS = {"warm": {"command": [f"{IMAGE_TOP}/echo"], "worker": "lambda"},
@@ -55,6 +58,7 @@ class Scale:
     input_mib: int
     stencil_steps: int
     naps: int
+    read_mib: int
     busy_runs: int  # in a batch, for each processor
     waiting_runs: int  # likewise
     single_runs: int
@@ -62,9 +66,9 @@ class Scale:
     grace_seconds: int  # for the last calls' answers, before the batches beside them are cancelled
 
 
-FULL = Scale(input_mib=5, stencil_steps=6000, naps=4, busy_runs=4, waiting_runs=16, single_runs=3,
+FULL = Scale(input_mib=5, stencil_steps=6000, naps=4, read_mib=20, busy_runs=4, waiting_runs=16, single_runs=3,
              calls=200, grace_seconds=15)
-QUICK = Scale(input_mib=2, stencil_steps=2500, naps=1, busy_runs=2, waiting_runs=8, single_runs=2,
+QUICK = Scale(input_mib=2, stencil_steps=2500, naps=1, read_mib=8, busy_runs=2, waiting_runs=8, single_runs=2,
               calls=25, grace_seconds=3)
 
 
@@ -73,6 +77,7 @@ class Workload:
     command: list[str]  # {top} stands for the directory of the programs and their input
     runs: int
     tries: list[tuple[int, int]]  # the rival's -j and threads
+    fields: dict[str, object] = field(default_factory=dict)  # of its jobs
 
     def make_command(self, top: object) -> list[str]:
         return [word.format(top=top) for word in self.command]
@@ -85,6 +90,7 @@ class Setup:
     top: pathlib.Path
     layers: list[bytes]
     workloads: dict[str, Workload]
+    disk: pathlib.Path  # a slow one, which every node has as a volume
 
 
 @dataclass
@@ -97,7 +103,7 @@ class Figures:
 
 # ---- programs ----
 
-def define_workloads(scale: Scale) -> dict[str, Workload]:
+def define_workloads(scale: Scale, disk: pathlib.Path) -> dict[str, Workload]:
     cpus = len(PROCESSORS)
     busy, waiting = scale.busy_runs * cpus, scale.waiting_runs * cpus
     # Half of the processors can be best where two of them are one core.
@@ -109,10 +115,15 @@ def define_workloads(scale: Scale) -> dict[str, Workload]:
             "openmp": Workload(["{top}/stencil", str(scale.stencil_steps)], busy,
                                single + threaded),
             "waits": Workload(["/bin/busybox", "sh", "-ec", poll], waiting,
-                              [(waiting, 1), (waiting // 2, 1)])}
+                              [(waiting, 1), (waiting // 2, 1)]),
+            "readers": Workload(
+                ["/bin/busybox", "sh", "-c", slow_disk.read_script(disk, scale.read_mib)], READERS,
+                [(1, 1), (2, 1), (READERS, 1)],
+                {"mounts": [{"volume": "disk", "at": str(disk)}],
+                 "timeout": READERS_TIMEOUT * scale.read_mib / DISK_MIB_PER_SECOND})}
 
 
-def prepare_setup(args: argparse.Namespace, top: pathlib.Path) -> Setup:
+def prepare_setup(args: argparse.Namespace, top: pathlib.Path, disk: pathlib.Path) -> Setup:
     """Fills `top` for the rival, and makes an image of the same files."""
     scale = QUICK if args.quick else FULL
     programs = [lambda_images.need("xz"), *(pathlib.Path(args.bin, p) for p in ("stencil", "echo"))]
@@ -124,7 +135,7 @@ def prepare_setup(args: argparse.Namespace, top: pathlib.Path) -> Setup:
     files = {f"{IMAGE_TOP}/{path.name}": path for path in top.iterdir()}
     files.update(lambda_images.libraries(top / "xz", top / "stencil"))
     return Setup(args.agent, scale, top, [lab_image.base_layer(), lambda_images.layer_of(files)],
-                 define_workloads(scale))
+                 define_workloads(scale, disk), disk)
 
 
 # ---- the rival ----
@@ -171,7 +182,8 @@ def start_cluster(setup: Setup, size: int) -> Iterator[list[workers.Agent]]:
     with contextlib.ExitStack() as stack:
         agents = []
         for i, own in enumerate(divide_processors(size)):
-            settings = {"node.name": f"n{i}", "gossip.join" if i else "gossip.listen": seed}
+            settings = {"node.name": f"n{i}", "gossip.join" if i else "gossip.listen": seed,
+                        "volumes.disk": f"{setup.disk}, read-only, shared"}
             os.sched_setaffinity(0, own or PROCESSORS)
             try:
                 agent = workers.Agent(setup.agent, **settings)
@@ -264,6 +276,8 @@ def run_batch(agents: list[workers.Agent], job: str, count: int, output_bytes: i
     done = [run for run in list_runs(entry, f"batch={batch}") if run["state"] == "succeeded"]
     if (ended and len(done) != count) or any(run["output_bytes"] != output_bytes for run in done):
         sys.exit(f"{job}: not {count} outputs of {output_bytes} bytes: {done}")
+    if any(run["attempt"] > 1 for run in done):
+        print(f"{job}: runs that were repeated: {sum(run['attempt'] > 1 for run in done)}")
     unfinished = count - len(done)
     ends = [parse_time(run["ended_at"]) - began for run in done] + [last] * unfinished
     return Figures(last, statistics.mean(ends), cpu, unfinished)
@@ -276,7 +290,7 @@ def measure_batches(setup: Setup, workload: Workload, size: int, output_bytes: i
             return run_batch(agents, job, workload.runs, output_bytes, give_up_seconds)
 
         for job in "batched", "single":
-            put_job(agents[0], job, command=workload.make_command(IMAGE_TOP))
+            put_job(agents[0], job, command=workload.make_command(IMAGE_TOP), **workload.fields)
         got = {"new": run_job("batched"), "known by a batch": run_job("batched")}
         for _ in range(setup.scale.single_runs):
             time_call(agents[0].node.addr, "single")
@@ -428,8 +442,9 @@ def bench_sharing(args: argparse.Namespace, parts: list[str] = PARTS,
     for size, text in clusters.items():
         print(f"{size} node{'s' * (size > 1)}: {text}")
     result: dict = {"processors": len(PROCESSORS), "quick": args.quick, "clusters": clusters}
-    with tempfile.TemporaryDirectory(prefix="agent-bench-", dir="/var/tmp") as top:
-        setup = prepare_setup(args, pathlib.Path(top))
+    with (tempfile.TemporaryDirectory(prefix="agent-bench-", dir="/var/tmp") as top,
+          slow_disk.mounted(DISK_MIB_PER_SECOND) as disk):
+        setup = prepare_setup(args, pathlib.Path(top), disk)
         for part in parts:
             result[part] = (compare_calls(setup, sizes) if part == "calls" else
                             compare_batches(setup, part, sizes))

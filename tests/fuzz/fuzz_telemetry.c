@@ -1,8 +1,10 @@
-/* Any bytes as any cgroup file: the first byte picks the kind. A run's counters never fall. */
+/* Any bytes as /proc/diskstats, and as any cgroup file: the first byte picks the kind. A run's
+ * counters never fall. */
 #include <stddef.h>
 #include <stdint.h>
 #include <stdlib.h>
 
+#include "agent/telemetry/diskstats.h"
 #include "agent/telemetry/telemetry.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n);
@@ -13,6 +15,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
     struct telemetry_meter m;
     struct telemetry_totals a;
     struct telemetry_totals b;
+    struct diskstats disks = { 0 };
     struct str rest;
     struct str piece;
 
@@ -24,6 +27,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
     /* '~' parts several files. */
     for (unsigned i = data[0]; str_split(&rest, '~', &piece); i++) {
         (void)telemetry_parse((enum telemetry_file)(i % TELEMETRY_FILE_COUNT), piece, &r);
+        (void)diskstats_add(&disks, piece, data[0]);
         telemetry_meter_end(&m, &r, i, &a);
         telemetry_meter_add(&m, &r, i, NULL);
         telemetry_meter_end(&m, NULL, i, &b);

@@ -102,18 +102,13 @@ class Server:
                 pass
 
 
-def main():
-    mountpoint, image, log, position = sys.argv[1:]
+def serve(mountpoint, make_server):
+    """Mounts the file system and answers, until SIGTERM."""
     fd = os.open("/dev/fuse", os.O_RDWR | os.O_CLOEXEC)
     options = f"fd={fd},rootmode=40000,user_id=0,group_id=0"
     if fuse.libc.mount(b"volatile", os.fsencode(mountpoint), b"fuse", 6, options.encode()) != 0:
         sys.exit(f"volatile_disk: mount: {os.strerror(ctypes.get_errno())}")
-    with open(position, "r+b") as f:
-        mapped = mmap.mmap(f.fileno(), 8)
-    with open(image, "rb") as f:  # private: the image stays as it is
-        content = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, mmap.PROT_READ | mmap.PROT_WRITE)
-    server = threading.Thread(daemon=True,
-                              target=Server(fd, content, open(log, "ab"), mapped).serve)
+    server = threading.Thread(daemon=True, target=make_server(fd).serve)
 
     def end(*_):
         fuse.libc.umount2(os.fsencode(mountpoint), 2)
@@ -123,6 +118,15 @@ def main():
     print("ready", flush=True)
     server.join()
     fuse.libc.umount2(os.fsencode(mountpoint), 2)
+
+
+def main():
+    mountpoint, image, log, position = sys.argv[1:]
+    with open(position, "r+b") as f:
+        mapped = mmap.mmap(f.fileno(), 8)
+    with open(image, "rb") as f:  # private: the image stays as it is
+        content = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, mmap.PROT_READ | mmap.PROT_WRITE)
+    serve(mountpoint, lambda fd: Server(fd, content, open(log, "ab"), mapped))
 
 
 def unmount(place, seconds=20):

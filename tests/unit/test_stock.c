@@ -174,12 +174,11 @@ TEST_BETWEEN(a_device_rests_ten_minutes_after_three_jobs_failed_in_a_row, begin,
 }
 
 /* What the run's data costs on a node without anything, beyond what it costs on this one. */
-static uint64_t elsewhere_costs_us(struct route_request req, uint32_t here_mib, uint32_t there_mib)
+static uint64_t elsewhere_costs_us(struct route_request req)
 {
-    struct route_candidate c[2] = { candidate(), { .disk_mib_per_s = there_mib } };
+    struct route_candidate c[2] = { candidate(), { .local = false } };
     struct route_verdict v[2] = { { .kind = ROUTE_FIT }, { .kind = ROUTE_FIT } };
 
-    c[0].disk_mib_per_s = here_mib;
     req.needs = &needs;
     route_data_weigh(&req, c, 2, v);
     assert_int_equal(v[0].data_us, 0);
@@ -192,29 +191,16 @@ TEST_BETWEEN(a_warm_cache_is_worth_what_it_has_saved, begin, end)
 
     needs.mounts_len = 1;
     needs.mounts[0] = (struct needs_mount){ .name = "cc", .cache_bytes = 1 << 20 };
-    assert_true(elsewhere_costs_us(req, 0, 0) > 0); /* a guess, until it is measured */
+    assert_true(elsewhere_costs_us(req) > 0); /* a guess, until it is measured */
     assert_false(inventory_learn_caches(stock, req.job, true, 50000000));
     assert_true(inventory_learn_caches(stock, req.job, false, 8000000));
-    assert_int_equal(elsewhere_costs_us(req, 0, 0), 42000000);
+    assert_int_equal(elsewhere_costs_us(req), 42000000);
     assert_false(
         inventory_learn_caches(stock, req.job, false, 9000000)); /* too little to tell all */
     for (int i = 0; i < 80; i++) {
         (void)inventory_learn_caches(stock, req.job, false, 51000000);
     }
-    assert_int_equal(elsewhere_costs_us(req, 0, 0), 0);
-}
-
-TEST_BETWEEN(only_a_job_that_moves_much_minds_a_slow_disk, begin, end)
-{
-    struct route_request req = { .disk_bytes = GIB, .io_bytes = 1000 << 20 };
-
-    assert_int_equal(elsewhere_costs_us(req, 1000, 100), 9000000);
-    assert_int_equal(elsewhere_costs_us(req, 1000, 0), 0); /* an unknown disk gets its chance */
-    req.io_bytes = 1 << 20;
-    assert_int_equal(elsewhere_costs_us(req, 1000, 100), 0);
-    assert_false(inventory_learn_disk(stock, 1 << 20, 1000));
-    assert_true(inventory_learn_disk(stock, 400 << 20, 1000));
-    assert_false(inventory_learn_disk(stock, 420 << 20, 1000));
+    assert_int_equal(elsewhere_costs_us(req), 0);
 }
 
 TEST_BETWEEN(a_volumes_id_is_published_until_the_first_scan_has_ended, begin, end)

@@ -278,7 +278,9 @@ static void add_load_notes(struct buf *b, const struct json *c)
     if (json_flag(c, "surplus")) {
         (void)buf_adds(b, ", surplus in its pool");
     }
-    if (json_flag(c, "batch_full")) {
+    if (json_flag(c, "disk_busy")) {
+        (void)buf_adds(b, ", waits for its turn on the disk");
+    } else if (json_flag(c, "batch_full")) {
         (void)buf_adds(b, ", full with this batch");
     } else if (json_flag(c, "job_full")) {
         (void)buf_adds(b, ", full with this job");

@@ -441,7 +441,7 @@ static void run_io(struct cli_view *v, const struct json *r)
     row(v, "block I/O", buf_str(&b));
 }
 
-/* Prints the time that the run lost waiting for a processor, if that is a hundredth or more. */
+/* Prints the time that the run lost to other runs, if that is a hundredth or more. */
 static void run_delay(struct cli_view *v, const struct json *run, const struct json *resources)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
@@ -453,7 +453,9 @@ static void run_delay(struct cli_view *v, const struct json *run, const struct j
     }
     (void)buf_adds(&b, "about ");
     cli_text_seconds(&b, delayed_us / 1e6);
-    (void)buf_addf(&b, " waiting for a processor, %.0f%% of its time",
+    (void)buf_addf(&b, " waiting for a %s, %.0f%% of its time",
+                   cli_json_num(resources, "disk_delayed_us") > delayed_us / 2 ? "disk"
+                                                                               : "processor",
                    delayed_us < (double)elapsed_us ? delayed_us * 100 / (double)elapsed_us : 100);
     row(v, "slowed by", buf_str(&b));
 }
@@ -849,9 +851,6 @@ static void node_disk(struct cli_view *v, const struct json *disk)
     (void)buf_adds(&b, " (at most ");
     cli_text_bytes(&b, cli_json_num(disk, "cache_limit_bytes"));
     (void)buf_addc(&b, ')');
-    if (!cli_json_null(disk, "mib_per_second")) {
-        (void)buf_addf(&b, ", %.0f MiB/s", cli_json_num(disk, "mib_per_second"));
-    }
     row(v, "disk", buf_str(&b));
 }
 

@@ -344,8 +344,7 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
                has_error(v, r, is_row, spec_ends_with_network_error)) {
         spec_explain_no_network(&result, detail);
     }
-    spec_explain_crowding(&a->run.limits, capacity_was_misjudged(n->executor->capacity, a->run.id),
-                          &result, detail);
+    attempt_explain_timeout(a, &result, detail);
     result.usage.cache_class = a->cache;
     result.usage.counts[RUN_THREADS] = a->threads;
     result.usage.worker = v->reported;

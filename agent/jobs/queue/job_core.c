@@ -145,20 +145,12 @@ static void end_waiting(struct job_core *c, struct job_entry *e, enum run_reason
 static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, bool is_free,
                         const struct job_result *res)
 {
-    uint64_t grow_bytes = res->grow_bytes;
     struct run *former = job_core_scratch(c);
 
     *former = *r;
     run_move(r, RUN_QUEUED, c->now_us);
     r->attempt++;
-    if (former->reason == RUN_REASON_OOM && grow_bytes != 0) {
-        const bool within = grow_bytes < r->limits.memory_bytes;
-        r->limits.memory_reserve_bytes = within ? grow_bytes : 0;
-        r->limits.memory_bytes = within ? r->limits.memory_bytes : grow_bytes;
-    }
-    if (former->reason == RUN_REASON_TIMEOUT && res->uncharged) {
-        r->limits.cores_milli = 0;
-    }
+    job_core_size_again(e, former, res, &r->limits);
     uint64_t delay = 0;
     if (!is_free) {
         r->retries++;

@@ -1,11 +1,16 @@
 /* Decides whether an attempt that has ended is retried. */
+#include <sys/param.h>
+
 #include "agent/jobs/queue/job_core_internal.h"
+#include "common/needs.h"
 
 enum {
     SIGNAL_ILLEGAL = 4,
     SHELL_SIGNAL_BASE = 128,
     CLASSES_TRIED_MAX = 4,
-    BYSTANDER_TRIES_MAX = 5
+    BYSTANDER_TRIES_MAX = 5,
+    DISK_GROWTH = 4,
+    DISK_TRIES_MAX = 10,
 };
 
 bool job_result_is_illegal(const struct job_result *r)
@@ -29,12 +34,46 @@ static bool is_oom_retry_free(const struct run *r, const struct job_result *res)
             (job_result_is_bystander(res) && r->attempt <= r->retries + BYSTANDER_TRIES_MAX));
 }
 
-void job_core_set_other_class(struct job_core *c, struct ulid id, bool other_class)
+void job_core_set_alternatives(struct job_core *c, struct ulid id, bool other_class,
+                               bool larger_disk)
 {
     struct job_entry *e = map_get(&c->entries, ulid_key(&id));
 
     if (e != NULL) {
         e->other_class = other_class;
+        e->has_largest_disk = !larger_disk;
+    }
+}
+
+bool job_result_needs_disk(const struct job_result *r)
+{
+    return r->disk_learned && (r->usage.hits & (RUN_HIT_DISK | RUN_HIT_FILES)) != 0 &&
+           (r->reason == RUN_REASON_SIGNAL || r->reason == RUN_REASON_TIMEOUT ||
+            r->reason == RUN_REASON_QUOTA || (r->reason == RUN_REASON_EXIT && r->exit_code != 0));
+}
+
+/* Has the attempt filled a disk which nobody declared, and could the next one get a larger disk? */
+static bool may_grow_disk(const struct job_entry *e, const struct run *r,
+                          const struct job_result *res)
+{
+    return job_result_needs_disk(res) && r->reason == res->reason && !e->has_largest_disk &&
+           r->attempt <= r->retries + DISK_TRIES_MAX;
+}
+
+void job_core_size_again(const struct job_entry *e, const struct run *former,
+                         const struct job_result *res, struct run_limits *l)
+{
+    if (former->reason == RUN_REASON_OOM && res->grow_bytes != 0) {
+        const bool within = res->grow_bytes < l->memory_bytes;
+        l->memory_reserve_bytes = within ? res->grow_bytes : 0;
+        l->memory_bytes = within ? l->memory_bytes : res->grow_bytes;
+    }
+    if (former->reason == RUN_REASON_TIMEOUT && res->uncharged) {
+        l->cores_milli = 0;
+    }
+    if (may_grow_disk(e, former,
+                      res)) { /* an attempt repeats all its writing, so steps are large */
+        l->disk_bytes = MIN(DISK_GROWTH * l->disk_bytes, NEEDS_DISK_MAX);
     }
 }
 
@@ -69,7 +108,8 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     if (r->attempt >= RUN_ATTEMPT_MAX) {
         return JOB_AGAIN_NO;
     }
-    if (is_sigill_retry_free(e, r, res) || is_image_retry_free(r, res)) {
+    if (is_sigill_retry_free(e, r, res) || is_image_retry_free(r, res) ||
+        (r->policy.retries_asked_max != 0 && may_grow_disk(e, r, res))) {
         return JOB_AGAIN_FREE;
     }
     switch ((enum run_reason)r->reason) {

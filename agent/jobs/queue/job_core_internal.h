@@ -144,7 +144,8 @@ struct job_entry {
     bool stop_sent : 1; /* STOP was sent, because of a drain or because the run overran its timeout
                          */
     bool overtime : 1;
-    bool elsewhere : 1;   /* LAUNCHING or RUNNING on another node */
+    bool elsewhere : 1;        /* LAUNCHING or RUNNING on another node */
+    bool has_largest_disk : 1; /* no node would give a next attempt a larger one */
     bool other_class : 1; /* a node with a different kind of processor could take the attempt */
     /* The entry waits in job_key.beside, behind runs with the same profile_key value, and is in no
      * heap of its queue. */
@@ -357,6 +358,9 @@ void job_core_dispatch(struct job_core *c);
 enum job_again { JOB_AGAIN_NO, JOB_AGAIN_RETRY, JOB_AGAIN_FREE };
 enum job_again job_core_again(struct job_core *c, const struct job_entry *e, struct run *r,
                               const struct job_result *res);
+/* Changes the limits for the attempt after `former`, by what that one has lacked. */
+void job_core_size_again(const struct job_entry *e, const struct run *former,
+                         const struct job_result *res, struct run_limits *l);
 
 /* --- job_core_recount.c --- */
 

@@ -40,11 +40,10 @@ void job_run_end(struct run *r, enum run_reason why, const struct job_result *re
     if (res->disk_learned) {
         r->limits.disk_learned = 1;
         r->limits.on_disk = res->disk_bytes != 0;
-    }
-    if (res->disk_bytes > r->limits.disk_bytes) { /* the executor chose an install's disk */
+        r->limits.disk_bytes = res->disk_bytes != 0 ? res->disk_bytes : r->limits.disk_bytes;
+    } else if (res->disk_bytes > r->limits.disk_bytes) { /* the executor chose an install's disk */
         r->limits.disk_bytes = res->disk_bytes;
         r->limits.on_disk = 1;
-        r->limits.disk_learned = 0;
     }
     r->start = ulid_is_zero(res->usage.worker.id) ? r->start : RUN_START_WORKER;
     if (res->progress.at_us >= r->progress.at_us) {

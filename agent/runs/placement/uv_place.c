@@ -241,7 +241,7 @@ static void size_run_again(struct runs_placing *p)
 
     if (sys_wall_us() - p->run.created_us >= SIZED_FOR_US &&
         (runs_get_job_limits(p->node, p->run.job, &p->run, &unused) & JOB_LIMITED_BY_QUOTA) == 0 &&
-        learn_size_again(p->node, &p->run)) {
+        learn_size_again(p->node, &p->run, p->doc->job)) {
         struct job_event ev = { .type = JOB_EV_SIZED, .id = p->run.id, .run = &p->run };
         runs_process_job_event(p->node, &ev);
     }
@@ -251,6 +251,7 @@ void runs_make_route_request(struct node *n, const struct run *run, const struct
                              struct str texts[CAPACITY_TEXTS_MAX], struct route_request *ret)
 {
     capacity_request_of(run, job, texts, ret);
+    ret->disk_max_bytes = executor_get_disk_max(n);
     runs_mark_differing_volume(n, ret);
     supply_programs_request(n, run, job, ret);
 }

@@ -82,10 +82,10 @@ static struct runs_census *list_machines(struct node *n)
 
 /* ---- the remembered machine ---- */
 
-/* Does the fact differ among machines of one kind? */
+/* Does the fact differ among machines of one kind? Only 0.6.0 publishes the disk's speed. */
 static bool is_incidental(struct str fact)
 {
-    return str_among(fact, "zone " ROUTE_FACT_DISK " " ROUTE_FACT_DISK_SPEED " " FACT_MHZ);
+    return str_among(fact, "zone " ROUTE_FACT_DISK " node.disk-mib-per-second " FACT_MHZ);
 }
 
 static uint64_t hash_facts(const struct row_capability *c)

@@ -237,8 +237,9 @@ static void write_waiting_kind(struct report *r, struct run *run, const struct j
                                                    .variant = learn_variant(run),
                                                    .now_us = sys_wall_us() };
 
-    (void)learn_size_again(n, run); /* as its placement will */
+    (void)learn_size_again(n, run, job); /* as its placement will */
     runs_make_route_request(n, run, job, texts, &request);
+    route_reserve_learned_disk(&request, r->candidates, r->len);
     route_failures_mark(learn_model(n), &failures, r->candidates, r->len);
     predict_times(n, run, request.absent, r->candidates, r->len);
     json_w_obj(w);

@@ -692,7 +692,7 @@ static void init_serve(struct init *in)
 static void init_drain(struct init *in)
 {
     /* Full file systems are recorded only if the job failed. */
-    sandbox_hits_check(&in->job->spec, &in->result, in->status != 0);
+    sandbox_hits_check(&in->job->spec, &in->result, true);
     if (!in->alone) {
         (void)kill(-1, SIGKILL);
     }

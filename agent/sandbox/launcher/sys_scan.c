@@ -15,7 +15,6 @@
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
-#include <sys/sysmacros.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -61,13 +60,11 @@ static void scan_disk(const struct launcher *l, int dir, struct json_w *w)
     const struct settings *s = l->scan.settings;
     struct disk_budget space = sys_read_disk_budget(dir, s->store.min_free_bytes);
     struct err why = { 0 };
-    struct stat st = { 0 };
     char said[SETTINGS_PATH_MAX + 8];
     char path[PATH_MAX];
     uint64_t bytes = s->node.disk;
 
     snprintf(said, sizeof(said), "%s/" SANDBOX_DISKS, l->settings->node.data_dir);
-    (void)fstat(dir, &st);
     if (s->is_rootless) {
         bytes = 0;
         err_say(&why, -EPERM, "'agent dev' has no disks, which need root");
@@ -82,8 +79,6 @@ static void scan_disk(const struct launcher *l, int dir, struct json_w *w)
     }
     json_kv_obj(w, "disk");
     json_kv_u64(w, "bytes", bytes);
-    snprintf(said, sizeof(said), "%u:%u", major(st.st_dev), minor(st.st_dev));
-    json_kv_cstr(w, "device", said);
     if (why.code != 0) {
         json_kv_cstr(w, "out", why.text);
     }

@@ -314,6 +314,23 @@ TEST(the_list_stays_short_and_old_rows_still_count_once)
     route_learn_free(l);
 }
 
+TEST(rows_have_version_5_only_for_what_was_learned_of_disks)
+{
+    struct route_row row = run_machine(0, "fast", 1, ROUTE_OUTCOME_OK);
+
+    for (int i = 0; i < 2; i++) {
+        AUTO_BUF struct buf value = BUF_INIT(ROUTE_VALUE_MAX);
+        struct route_row back = { .variant = 0 };
+        row.disk_time = (float)i;
+        row.disk_need_bytes = i == 0 ? 1 << 30 : 0;
+        route_row_encode(&row, &value);
+        assert_int_equal(value.data[0], 5);
+        assert_int_equal(route_row_decode(buf_str(&value), &back, NULL), 0);
+        assert_int_equal(back.disk_time, i);
+        assert_int_equal(back.disk_need_bytes, row.disk_need_bytes);
+    }
+}
+
 TEST(rows_keep_version_3_unless_a_fold_has_a_part_of_them)
 {
     struct route_row row = run_machine(0, "fast", 1, ROUTE_OUTCOME_OK);

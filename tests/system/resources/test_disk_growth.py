@@ -1,0 +1,78 @@
+"""A run that fills a disk which nobody declared runs again with a larger one, and its job learns."""
+import contextlib
+
+import pytest
+
+from cluster import Cluster
+from faults import output, put_job, shell, trigger
+
+MIB = 1 << 20
+SMALL = {"sandbox__disk_bytes": "8MiB", "node__disk": "400MiB"}
+FILL = "fill() { dd if=/dev/zero bs=1M count=$MIB; }; MIB=$(cat); "
+
+
+@pytest.fixture
+def node(node_with_image):
+    return node_with_image(**SMALL)
+
+
+def run(node, job, mib):
+    return node.wait_run(trigger(node, job, str(mib).encode()), 60)
+
+
+def summarize(r):
+    return r["state"], r["attempt"], r["limits"]["disk_bytes"] // MIB
+
+
+@pytest.mark.parametrize("script", [
+    "fill > /tmp/f && wc -c < /tmp/f",
+    "fill > /tmp/f 2> /dev/null; wc -c < /tmp/f",  # hides the error, and exits with 0
+    "fill > /tmp/f; wc -c < /tmp/f; rm /tmp/f"])
+def test_a_run_never_succeeds_on_a_cut_file_and_the_next_gets_its_disk_at_once(node, script):
+    put_job(node, "scratch", shell(FILL + script))
+    first = run(node, "scratch", 40)
+    assert summarize(first) == ("succeeded", 3, 128)
+    second = run(node, "scratch", 40)
+    assert summarize(second)[:2] == ("succeeded", 1) and 40 < summarize(second)[2] <= 64
+    assert second["limits"]["disk_basis"] == "learned"
+    assert {output(node, r["id"]).strip() for r in (first, second)} == {str(40 * MIB).encode()}
+
+
+def test_a_one_off_grows_too(node):
+    said = node.cli("submit", "--wait", "lab/busybox:1", "--", "sh", "-c",
+                    "dd if=/dev/zero bs=1M count=20 > /tmp/f 2>/dev/null; echo done >&2")
+    assert node.http("GET", "/v1/runs").json()["runs"][0]["attempt"] == 2, said
+
+
+def test_the_disk_grows_to_half_of_the_nodes_and_no_further(node):
+    put_job(node, "endless", shell(FILL + "fill > /tmp/f; true"))
+    ended = run(node, "endless", 1000)
+    assert summarize(ended) == ("failed", 4, 200)
+    assert ended["reason"] == "quota" and "its disk was full (200 MiB)" in ended["detail"]
+    assert summarize(run(node, "endless", 1)) == ("succeeded", 1, 200)  # not refused for 300 MiB
+
+
+def test_a_run_without_retries_fails_and_still_teaches(node):
+    put_job(node, "once", shell(FILL + "fill > /tmp/f; true", retries={"max": 0}))
+    assert summarize(run(node, "once", 10)) == ("failed", 1, 8)
+    assert summarize(run(node, "once", 10)) == ("succeeded", 1, 15)
+
+
+@pytest.mark.parametrize("disk", ["4MiB", {"on": "memory"}])
+def test_a_declared_disk_is_a_limit_that_a_program_may_reach(node, disk):
+    put_job(node, "declared", shell(FILL + "fill > /tmp/f; true", disk=disk))
+    assert summarize(run(node, "declared", 40))[:2] == ("succeeded", 1)
+
+
+def test_the_next_attempt_goes_to_the_node_with_a_disk_that_is_large_enough(image_tar):
+    with contextlib.closing(Cluster(names=())) as c:
+        for name, disk in ("a", "0"), ("b", "400MiB"):
+            c.add(name, **{**SMALL, "node__disk": disk}).cli("push", image_tar)
+        c.whole()
+        c.settled(c["a"], "node.disk-bytes>=1")
+        put_job(c["a"], "scratch", shell(FILL + "fill > /tmp/f", prefer=["node.name=a"]))
+        for attempts in 3, 1:
+            ended = run(c["a"], "scratch", 40)
+            assert (ended["state"], ended["attempt"], ended["node"]) == ("succeeded", attempts, "b")
+        put_job(c["a"], "scratch", shell(FILL + "fill > /tmp/f", require=["node.name=a"]))
+        assert run(c["a"], "scratch", 1)["state"] == "succeeded"  # what was learned refuses nothing
