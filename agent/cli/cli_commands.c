@@ -252,7 +252,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      .usage = "",
                      .summary = "show what the jobs cost on each node class",
                      .text = "Compares node classes using this cluster's own runs: CPU time at "
-                             "equal input size, and its cost according to the setting node.price. "
+                             "equal input size, and the part of node.price that a run holds. "
                              "Suggests which class to add or retire, and lists jobs that request "
                              "far more than they use. Ranges are 95 % intervals. Results that the "
                              "runs do not clearly support are left out.",

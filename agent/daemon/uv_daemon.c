@@ -257,13 +257,17 @@ static void leave(void *arg, const uint64_t *grace_ms, uint64_t deadline_ms)
     }
 }
 
-static void on_idle(void *arg)
+static void on_idle(void *arg, bool is_replaced)
 {
     struct daemon *d = arg;
 
     if (!d->stopping && !d->closing && !d->leaving) {
-        log_info("this runner has had no work for %llu s (cluster.leave_when_idle)",
-                 (unsigned long long)(d->settings.cluster.leave_when_idle_ms / 1000));
+        if (is_replaced) {
+            log_info("this runner leaves, because another pool has taken over its work");
+        } else {
+            log_info("this runner has had no work for %llu s (cluster.leave_when_idle)",
+                     (unsigned long long)(d->settings.cluster.leave_when_idle_ms / 1000));
+        }
         d->leaving = d->is_idle = true;
         hand_over(d, UINT64_MAX);
     }

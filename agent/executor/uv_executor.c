@@ -253,12 +253,12 @@ static int start(struct node *n, struct err *e)
     return rc;
 }
 
-bool executor_is_idle_too_long(const struct node *n)
+bool executor_is_idle_too_long(const struct node *n, uint64_t limit_ms)
 {
     const struct executor *x = n->executor;
 
     return base_is_runner(n) && list_empty(&x->attempts) &&
-           loop_now_ms(n->loop) - x->last_attempt_ms >= n->settings.cluster.leave_when_idle_ms;
+           loop_now_ms(n->loop) - x->last_attempt_ms >= limit_ms;
 }
 
 void executor_set_deadline(struct node *n, uint64_t in_ms)

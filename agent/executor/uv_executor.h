@@ -218,9 +218,9 @@ void executor_set_deadline(struct node *n, uint64_t in_ms);
 /* Returns true when no remote attempt runs, their owners have the results or the wait for them has
  * timed out, and no worker is left. */
 bool executor_is_drained(struct node *n);
-/* Has this runner had no work for cluster.leave_when_idle, and run for as long? Work is an attempt,
+/* Has this runner had no work for limit_ms, and run for as long? Work is an attempt,
  * from its offer until its owner has accepted the result. Idle workers are no work. */
-bool executor_is_idle_too_long(const struct node *n);
+bool executor_is_idle_too_long(const struct node *n, uint64_t limit_ms);
 /* Returns true if a sandbox was made for the attempt on this machine, perhaps by an earlier agent
  * process. */
 bool executor_has_launched(const struct node *n, struct ulid run, uint32_t attempt);

@@ -31,15 +31,19 @@ static struct fleet fleet_of(const struct node *n)
         if (lives && row_capability_parse(row.value, c, NULL) == 0) {
             struct facts_class class;
             facts_read_machine_class(c->facts, c->facts_len, &class);
+            const struct route_candidate machine = { .slots = c->size.slots,
+                                                     .cpu_milli = c->size.cpu_milli,
+                                                     .memory_bytes = c->size.memory_bytes,
+                                                     .disk_bytes = class.disk_bytes,
+                                                     .facts = c->facts,
+                                                     .facts_len = c->facts_len };
             f.nodes[f.len++] = (struct route_advice_node){ .name = row.owner,
                                                            .class_id = c->class_id,
                                                            .brand = c->brand,
-                                                           .cpu_milli = c->size.cpu_milli,
-                                                           .memory_bytes = c->size.memory_bytes,
+                                                           .size = route_measure_machine(&machine),
                                                            .price_milli = c->price_milli,
                                                            .facts = c->facts,
                                                            .facts_len = c->facts_len,
-                                                           .slots = c->size.slots,
                                                            .arch = class.arch,
                                                            .isa = class.isa };
         }
@@ -68,6 +72,8 @@ static void add_job(const struct node *n, struct route_advice *advice, struct st
         .cpus_milli = cpus_milli != n->settings.sandbox.cpus_milli ? cpus_milli : 0,
         .require = require,
         .needs_more = job->needs != NULL || job->limits.isolate,
+        .needs = job->needs,
+        .disk_bytes = capacity_disk_of(&job->limits),
     };
 
     for (; asks.require_len < job->require.n && asks.require_len < ARRAY_LEN(require);

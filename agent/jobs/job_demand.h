@@ -52,6 +52,9 @@ struct job_demand {
 /* Adds `runs` runs with the size and requirement of r, or subtracts one such run. */
 void job_demand_add(struct job_demand *d, const struct run *r, uint64_t runs);
 void job_demand_subtract(struct job_demand *d, const struct run *r);
+/* Returns the index of the kind of r, which is added without runs if it is new. Returns
+ * JOB_DEMAND_KINDS_MAX if it is new and there is no room. */
+size_t job_demand_index_kind(struct job_demand_kinds *kinds, const struct run *r);
 /* Adds runs that wait for a limit to the kind of r, if d has that kind. */
 void job_demand_hold_back(struct job_demand *d, const struct run *r, uint64_t runs);
 

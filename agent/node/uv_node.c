@@ -37,11 +37,24 @@ static const struct node_part *const parts[] = {
 struct whole {
     struct node node;
     struct scope_timer tick;
-    void (*on_idle)(void *arg); /* NULL once it was called */
-    size_t closing;             /* the number of parts that are still to be closed */
+    void (*on_idle)(void *arg, bool is_replaced); /* NULL once it was called */
+    size_t closing; /* the number of parts that are still to be closed */
     void (*on_closed)(void *arg);
     void *closed_arg;
 };
+
+/* A replaced runner gets no further runs, so it waits only for offers that are on their way. */
+static uint64_t choose_idle_limit_ms(const struct node *n)
+{
+    enum { REPLACED_IDLE_MS = 2000 };
+    const uint64_t limit_ms = n->settings.cluster.leave_when_idle_ms;
+
+    if (limit_ms != UINT64_MAX && limit_ms > REPLACED_IDLE_MS &&
+        runs_is_replaced_runner(n, n->settings.node.name)) {
+        return REPLACED_IDLE_MS;
+    }
+    return limit_ms;
+}
 
 /* ---- start ---- */
 
@@ -54,8 +67,8 @@ static void on_look(void *arg)
         return;
     }
     BASE_NOTIFY(n, tick, n);
-    if (w->on_idle != NULL && executor_is_idle_too_long(n)) {
-        w->on_idle(n->arg);
+    if (w->on_idle != NULL && executor_is_idle_too_long(n, choose_idle_limit_ms(n))) {
+        w->on_idle(n->arg, runs_is_replaced_runner(n, n->settings.node.name));
         w->on_idle = NULL;
     }
 }

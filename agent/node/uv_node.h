@@ -18,9 +18,10 @@ struct node_options {
     /* Called when the launcher is gone or the node cannot continue. The process should exit:
      * running attempts continue, and the next agent process adopts them. */
     void (*on_broken)(void *arg, const char *why);
-    /* Called once, when this runner has had no work for cluster.leave_when_idle. The caller makes
-     * the node leave before it returns, so that no offer is accepted in between. */
-    void (*on_idle)(void *arg);
+    /* Called once, when this runner has had no work for cluster.leave_when_idle, or is replaced and
+     * has no work left. The caller makes the node leave before it returns, so that no offer is
+     * accepted in between. */
+    void (*on_idle)(void *arg, bool is_replaced);
     void *arg;
 };
 

@@ -70,16 +70,17 @@ int route_advice_new(const struct route_learn *l, const struct route_advice_node
         }
         c->first = str_cmp(n->name, c->first->name) < 0 ? n : c->first;
         c->nodes++;
-        c->processors += n->cpu_milli / 1000.0;
-        if (n->price_milli != 0 && n->cpu_milli != 0) {
+        c->processors += (double)n->size.cpu_milli / 1000;
+        if (n->price_milli != 0 && n->size.cpu_milli != 0) {
             c->priced_nodes++;
-            c->priced_processors += n->cpu_milli / 1000.0;
+            c->priced_processors += (double)n->size.cpu_milli / 1000;
             c->price += (double)n->price_milli / 1000;
         }
     }
     for (size_t k = 0; k < a->classes; k++) {
         route_fleet_add(&a->cost.fleet, str_of(a->class[k].id), 1); /* no spread is asked for */
     }
+    a->held.fleet = a->cost.fleet;
     *ret = a;
     return 0;
 }
@@ -91,32 +92,86 @@ struct route_advice *route_advice_free(struct route_advice *a)
 
 /* ---- the load ---- */
 
-static void add_load(struct route_advice *a, const struct route_known *known,
-                     const struct route_totals *t, const struct route_size *size)
+/* The reservation is that for an empty payload, so a usual run may need more. */
+static struct route_amount measure_job(const struct route_advice_job *job,
+                                       const struct route_totals *t, const struct route_size *size)
 {
-    const double processors = t->cores.total > 0 ? (double)route_cores_mean(&t->cores) / 1000 : 1;
-    /* The reservation is that for an empty payload. */
-    const double bytes = fmax((double)size->reserve_bytes, (double)size->p50_bytes);
+    return route_measure_run(&(struct route_request){
+        .cores_milli = (uint32_t)route_cores_mean(&t->cores),
+        .memory_bytes =
+            size->reserve_bytes > size->p50_bytes ? size->reserve_bytes : size->p50_bytes,
+        .disk_bytes = job->disk_bytes,
+        .needs = job->needs,
+    });
+}
 
-    for (size_t v = 0; t->weight > 0 && processors > 0 && v < known->len; v++) {
-        const double cpu_s = (double)known->profiles[v]->tick * t->cpu_s / t->weight;
-        a->busy_cpu_s += cpu_s;
-        a->busy_s += cpu_s / processors;
-        a->busy_byte_s += cpu_s / processors * bytes;
+/* Computes how many processors a run's part of a node of class k is worth, as a mean over the nodes
+ * that have room for the run. If none has, it counts as a whole node. */
+static double compute_held_processors(const struct route_advice *a, size_t k,
+                                      const struct route_amount *run)
+{
+    struct route_amount reserved = *run;
+    double processors = 0;
+    double nodes = 0;
+
+    reserved.cpu_milli = reserved.disk_time_milli = 0;
+    for (const struct route_advice_node *n = a->nodes; n < a->nodes + a->nodes_len; n++) {
+        if (str_eqs(n->class_id, a->class[k].id) && route_count_places(&reserved, &n->size) != 0) {
+            processors +=
+                fmin(1, route_measure_part(run, &n->size)) * (double)n->size.cpu_milli / 1000;
+            nodes++;
+        }
+    }
+    return fmax(0.001, nodes > 0 ? processors / nodes
+                                 : a->class[k].processors / (double)a->class[k].nodes);
+}
+
+/* Processor time is measured more exactly than elapsed time, so it stands for the held time of a
+ * job whose largest part is that of the processors on every class. */
+static void add_cost(struct route_advice *a, struct str job, const struct route_amount *run)
+{
+    double held[ROUTE_ADVICE_CLASSES] = { 0 };
+    bool holds_more = false;
+
+    for (size_t k = 0; k < a->classes; k++) {
+        held[k] = compute_held_processors(a, k, run);
+        holds_more = holds_more || held[k] * 1000 > (double)run->cpu_milli + 0.5;
+    }
+    route_cost_add(&a->cost, a->learn, job);
+    route_cost_add_held(&a->held, a->learn, job, holds_more ? held : NULL);
+}
+
+static void add_load(struct route_advice *a, const struct route_known *known,
+                     const struct route_totals *t, const struct route_amount *run)
+{
+    /* A run that names its devices counts as holding one of them. */
+    struct route_amount more = route_measure_run_on(run, &(struct route_amount){ 0 });
+    double seconds = 0;
+
+    for (size_t v = 0; t->weight > 0 && v < known->len; v++) {
+        seconds +=
+            (double)known->profiles[v]->tick * t->cpu_s / t->weight * 1000 / (double)run->cpu_milli;
+    }
+    if (seconds > 0) {
+        a->busy_s += seconds;
+        route_amount_scale(&a->mix, 1 - seconds / a->busy_s);
+        route_amount_scale(&more, ROUTE_ADVICE_MIX * seconds / a->busy_s);
+        route_amount_add(&a->mix, &more);
     }
 }
 
 double route_advice_capacity(const struct route_advice *a, size_t k)
 {
     const double speed = a->cost.cpu_s / route_cost_on(&a->cost, k).value;
+    struct route_amount mix = a->mix;
     double runs = 0;
 
+    /* A run that mostly waits frees all but its processors no sooner on a faster node. */
+    mix.cpu_milli = (uint64_t)((double)mix.cpu_milli / fmax(1, speed));
     for (const struct route_advice_node *n = a->nodes; n < a->nodes + a->nodes_len; n++) {
-        if (a->busy_s > 0 && str_eqs(n->class_id, a->class[k].id)) {
-            const double by_cpu = n->cpu_milli / 1000.0 * a->busy_s / a->busy_cpu_s;
-            const double by_memory = (double)n->memory_bytes * a->busy_s / fmax(1, a->busy_byte_s);
-            /* A run that mostly waits frees its slot and memory no sooner on a faster node. */
-            runs += fmin(speed * by_cpu, fmin(1, speed) * fmin(n->slots, by_memory));
+        const double part = route_measure_part(&mix, &n->size) / ROUTE_ADVICE_MIX;
+        if (part > 0 && str_eqs(n->class_id, a->class[k].id)) {
+            runs += fmin(1, speed) / part;
         }
     }
     return runs;
@@ -151,7 +206,7 @@ static enum record record_on(const struct route_known *known, const char *class_
 static bool node_suits(const struct route_advice_node *n, const struct route_advice_job *job,
                        uint64_t memory_bytes)
 {
-    bool suits = n->memory_bytes >= memory_bytes && n->cpu_milli >= job->cpus_milli;
+    bool suits = n->size.memory_bytes >= memory_bytes && n->size.cpu_milli >= job->cpus_milli;
 
     for (size_t i = 0; suits && i < job->require_len; i++) {
         suits = route_require_holds(job->require[i], n->facts, n->facts_len);
@@ -232,8 +287,8 @@ static void add_oversized(struct route_advice *a, struct str job, struct route_o
     }
 }
 
-/* Adds the job to the load, and to the oversized list if it asks for too much. Returns the memory
- * that its runs need, or 0 if that is unknown. */
+/* Adds the job to the costs and the load, and to the oversized list if it asks for too much.
+ * Returns the memory that its runs need, or 0 if that is unknown. */
 static uint64_t add_sizes(struct route_advice *a, const struct route_advice_job *job,
                           const struct route_profile *newest)
 {
@@ -245,7 +300,9 @@ static uint64_t add_sizes(struct route_advice *a, const struct route_advice_job 
         return 0;
     }
     route_size_decide(&t, &ask, &size);
-    add_load(a, newest->job, &t, &size);
+    const struct route_amount run = measure_job(job, &t, &size);
+    add_cost(a, job->name, &run);
+    add_load(a, newest->job, &t, &run);
     /* Do not judge a job with few runs, or one whose document was changed since its latest run:
      * that may describe another program. */
     if (newest->revision != job->revision || t.runs < ROUTE_ADVICE_RUNS) {
@@ -269,7 +326,6 @@ void route_advice_add(struct route_advice *a, const struct route_advice_job *job
     uint64_t need_bytes = 0;
 
     if (known != NULL) {
-        route_cost_add(&a->cost, a->learn, job->name);
         need_bytes = add_sizes(a, job, known->profiles[known->len - 1]);
     }
     add_stranded(a, job, known, job->memory_bytes != 0 ? job->memory_bytes : need_bytes);

@@ -8,6 +8,7 @@
 #define AGENT_ROUTING_ADVISE_H
 
 #include "agent/routing/learn.h"
+#include "agent/routing/measure.h"
 #include "common/json.h"
 
 enum {
@@ -18,12 +19,10 @@ enum {
 
 struct route_advice_node {
     struct str name, class_id, brand;
-    uint32_t cpu_milli;
-    uint64_t memory_bytes;
+    struct route_amount size;
     uint64_t price_milli; /* price of one hour, in thousandths; 0: not set */
     const struct route_fact *facts;
     size_t facts_len;
-    unsigned slots; /* the most runs at a time */
     struct str arch;
     uint8_t isa; /* x86-64 level; 0: not known */
 };
@@ -39,6 +38,8 @@ struct route_advice_job {
     /* The job needs mounts, devices or isolation, so only a successful run shows that a class of
      * nodes suits it. */
     bool needs_more;
+    const struct needs *needs; /* NULL: no devices */
+    uint64_t disk_bytes;       /* that a run reserves on a disk */
 };
 
 struct route_advice;

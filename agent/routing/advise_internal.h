@@ -5,6 +5,8 @@
 #include "agent/routing/advise.h"
 #include "agent/routing/cost.h"
 
+enum { ROUTE_ADVICE_MIX = 1 << 20 }; /* so many that rounding does not matter */
+
 struct route_advice_class {
     char id[ROUTE_CLASS_CAP];
     const struct route_advice_node *first; /* the class's first node in the order of names */
@@ -34,11 +36,13 @@ struct route_advice {
     size_t classes;
     struct route_advice_class class[ROUTE_ADVICE_CLASSES]; /* ascending by id */
     struct route_advice_pair pair[ROUTE_ADVICE_CLASSES][ROUTE_ADVICE_CLASSES];
-    struct route_cost cost; /* its classes are in the order of `class` */
+    /* The processor time that the runs take, and the processor time that their parts of the nodes
+     * are worth (measure.h), which is what they cost. Both have the classes of `class`. */
+    struct route_cost cost, held;
     double peak_runs;
-    /* The seconds for which the jobs' runs held a slot, and the same times the processors and the
-     * bytes of memory that they held. */
-    double busy_s, busy_cpu_s, busy_byte_s;
+    double busy_s; /* for which the jobs' runs held a slot */
+    /* ROUTE_ADVICE_MIX runs of the jobs, each job in proportion to its part of busy_s. */
+    struct route_amount mix;
     /* jobs that ask for far more than they use, the largest ratio of asked to used first */
     struct route_oversized oversized[ROUTE_ADVICE_OVERSIZED];
     size_t oversized_len;

@@ -11,9 +11,9 @@ static const double dearer_min = 1.1;
 static const double load_max = 0.8;
 enum { TEXT_MAX = 2048 };
 
-static double coverage(const struct route_advice *a, size_t k)
+static double coverage(const struct route_cost *c, size_t k)
 {
-    return a->cost.runs >= ROUTE_COST_RUNS ? 1 - a->cost.class[k].untried.sum / a->cost.cpu_s : 0;
+    return c->runs >= ROUTE_COST_RUNS ? 1 - c->class[k].untried.sum / c->cpu_s : 0;
 }
 
 /* Returns the price of one processor for one hour, or 0 if no node of the class has a price. */
@@ -28,16 +28,16 @@ static double combine_factors(double a, double b)
     return route_exp(sqrt(route_ln(a) * route_ln(a) + route_ln(b) * route_ln(b)));
 }
 
-/* Computes the processor time on class k divided by that on `other`, times `factor`, with its 95 %
+/* Computes the time on class k divided by that on `other`, times `factor`, with its 95 %
  * interval. Returns false if too little ran on either. */
-static bool cpu_ratio(const struct route_advice *a, size_t k, size_t other, double factor,
-                      struct route_range *ret)
+static bool time_ratio(const struct route_cost *c, size_t k, size_t other, double factor,
+                       struct route_range *ret)
 {
-    if (coverage(a, k) < coverage_min || coverage(a, other) < coverage_min) {
+    if (coverage(c, k) < coverage_min || coverage(c, other) < coverage_min) {
         return false;
     }
-    const struct route_range here = route_cost_on(&a->cost, k);
-    const struct route_range there = route_cost_on(&a->cost, other);
+    const struct route_range here = route_cost_on(c, k);
+    const struct route_range there = route_cost_on(c, other);
     const double value = factor * here.value / there.value;
     *ret = (struct route_range){ value, value, value };
     if (k != other) {
@@ -53,7 +53,7 @@ static bool cost_ratio(const struct route_advice *a, size_t k, size_t other,
     const double here = price_of(&a->class[k]);
     const double there = price_of(&a->class[other]);
 
-    return here > 0 && there > 0 && cpu_ratio(a, k, other, here / there, ret);
+    return here > 0 && there > 0 && time_ratio(&a->held, k, other, here / there, ret);
 }
 
 /* Returns the cost on class k divided by the cost on `other`, or 0 unless k is clearly more
@@ -82,7 +82,7 @@ static size_t reference_of(const struct route_advice *a)
     size_t best = a->classes;
 
     for (size_t k = 0; k < a->classes; k++) {
-        if (coverage(a, k) >= coverage_min &&
+        if (coverage(&a->cost, k) >= coverage_min &&
             (best == a->classes || a->cost.class[k].cpu_s > a->cost.class[best].cpu_s)) {
             best = k;
         }
@@ -96,7 +96,7 @@ static bool class_to_json(const struct route_advice *a, size_t k, size_t referen
 {
     const struct route_advice_class *c = &a->class[k];
     struct route_range r;
-    const bool known = reference < a->classes && cpu_ratio(a, k, reference, 1, &r);
+    const bool known = reference < a->classes && time_ratio(&a->cost, k, reference, 1, &r);
 
     json_w_obj(w);
     json_kv_cstr(w, "class", c->id);
@@ -109,11 +109,12 @@ static bool class_to_json(const struct route_advice *a, size_t k, size_t referen
     }
     if (known) {
         const double run_s = route_cost_on(&a->cost, k).value / (double)a->cost.runs;
-        json_kv_real(w, "coverage", coverage(a, k), 3);
+        json_kv_real(w, "coverage", coverage(&a->cost, k), 3);
         json_kv_real(w, "cpu_seconds", run_s, 6);
         ratio_to_json(w, "cpu_ratio", &r);
-        if (price_of(c) > 0) {
-            json_kv_real(w, "cost_per_1000_runs", 1000 * run_s / 3600 * price_of(c), 9);
+        if (price_of(c) > 0 && coverage(&a->held, k) >= coverage_min) {
+            const double held_s = route_cost_on(&a->held, k).value / (double)a->held.runs;
+            json_kv_real(w, "cost_per_1000_runs", 1000 * held_s / 3600 * price_of(c), 9);
         }
         if (cost_ratio(a, k, reference, &r)) {
             ratio_to_json(w, "cost_ratio", &r);

@@ -53,6 +53,7 @@ void route_fleet_add(struct route_fleet *f, struct str class_id, uint64_t slots)
 /* ---- one job ---- */
 
 struct job {
+    const double *held; /* as in route_cost_add_held(); NULL: processor time counts */
     struct job_class {
         double cpu_s, free_cpu_s; /* cpu_s is 0 if the job never succeeded on the class */
         uint64_t runs;
@@ -68,6 +69,20 @@ struct job {
     struct route_sums within; /* the scatter of runs around their variant's mean on their class */
 };
 
+/* Returns what all runs of a row on class k took. Elapsed times are taken to be log-normal. */
+static double sum_seconds(const struct job *j, size_t k, const struct route_row *r)
+{
+    if (j->held == NULL) {
+        return r->weight > 0 ? (double)r->runs * (double)r->cpu_s / (double)r->weight : 0;
+    }
+    if (r->time.n <= 0) {
+        return 0;
+    }
+    const double mean = r->time.y / r->time.n;
+    const double variance = fmin(2, fmax(0, r->time.yy / r->time.n - mean * mean));
+    return (double)r->runs * j->held[k] * route_exp(mean + variance / 2);
+}
+
 static void count_row(struct job *j, const struct route_fleet *f, const struct route_row *r)
 {
     const size_t k = find_class(f, str_of(r->class_id));
@@ -76,7 +91,7 @@ static void count_row(struct job *j, const struct route_fleet *f, const struct r
         return;
     }
     struct job_class *c = &j->class[k];
-    const double cpu_s = r->weight > 0 ? (double)r->runs * (double)r->cpu_s / (double)r->weight : 0;
+    const double cpu_s = sum_seconds(j, k, r);
     c->failed = c->failed || r->fails > 0;
     if (r->cpu.n > 0 && cpu_s > 0) {
         j->classes_tried += c->runs == 0;
@@ -113,7 +128,8 @@ static struct route_sums subtract_means(const struct route_sums *a, const struct
 static void add_variant(struct job *j, const struct route_fleet *f, const struct route_profile *p)
 {
     struct route_cell cells[ROUTE_COST_CLASSES];
-    const size_t len = route_profile_cells(p, ROUTE_CPU, cells, ARRAY_LEN(cells));
+    const size_t len =
+        route_profile_cells(p, j->held != NULL ? ROUTE_TIME : ROUTE_CPU, cells, ARRAY_LEN(cells));
     size_t base = 0;
 
     while (base < len && find_class(f, str_of(cells[base].class_id)) != j->base) {
@@ -242,10 +258,10 @@ static void add_to_sums(struct route_cost *c, const struct job *j)
 
 /* Adds the runs of a job, or of one of its profile_key values. known may be NULL. */
 static void add_runs(struct route_cost *c, const struct route_learn *l,
-                     const struct route_known *known)
+                     const struct route_known *known, const double *held)
 {
     const size_t variants = known != NULL ? known->len : 0;
-    struct job j = { .runs = 0 };
+    struct job j = { .held = held };
 
     for (size_t v = 0; v < variants; v++) {
         for (size_t i = 0; i < known->profiles[v]->len; i++) {
@@ -264,6 +280,10 @@ static void add_runs(struct route_cost *c, const struct route_learn *l,
         const bool compared = k != j.base && j.class[k].means.n > 0 && j.class[j.base].means.n > 0;
         j.class[k].ratio =
             compared ? compare_class(&j, &j.class[k]) : (struct route_range){ 1, 1, 1 };
+        const double parts = held != NULL ? held[k] / held[j.base] : 1;
+        j.class[k].ratio.value *= parts;
+        j.class[k].ratio.low *= parts;
+        j.class[k].ratio.high *= parts;
         widen_for_change(&j.class[k].ratio,
                          read_speed_change(l, known, c->fleet.v[k].class_id) / base_change);
     }
@@ -287,7 +307,8 @@ static uint64_t count_attempts(const struct route_known *known)
 /* Placement gives each class another mix of a job's profile_key values, so the classes are compared
  * within each value. The whole job stands in if most of its runs have no value with a profile,
  * or if the values have far more runs: those are left from variants that the job has dropped. */
-void route_cost_add(struct route_cost *c, const struct route_learn *l, struct str job)
+void route_cost_add_held(struct route_cost *c, const struct route_learn *l, struct str job,
+                         const double *held)
 {
     const struct route_known *whole = map_get(&l->by_name, job);
     const uint64_t attempts = count_attempts(whole);
@@ -299,14 +320,19 @@ void route_cost_add(struct route_cost *c, const struct route_learn *l, struct st
         with_value += count_attempts(map_get(&l->by_name, name));
     }
     if (with_value <= attempts / 2 || with_value > attempts + attempts / 2) {
-        add_runs(c, l, whole);
+        add_runs(c, l, whole, held);
     } else {
         for (struct str name = job; route_learn_next_part(l, job, &name);) {
-            add_runs(c, l, map_get(&l->by_name, name));
+            add_runs(c, l, map_get(&l->by_name, name), held);
         }
     }
     c->jobs += c->runs != runs;
     c->free_jobs += c->free_runs != free_runs;
+}
+
+void route_cost_add(struct route_cost *c, const struct route_learn *l, struct str job)
+{
+    route_cost_add_held(c, l, job, NULL);
 }
 
 /* Adds jobs that never ran on class k. They are expected to fare there as the other jobs do. */

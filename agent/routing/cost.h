@@ -56,6 +56,10 @@ struct route_cost {
 };
 
 void route_cost_add(struct route_cost *c, const struct route_learn *l, struct str job);
+/* The same for a job that holds more of a machine than the processors that it uses. Its elapsed
+ * time counts, times held[k]: the processors that its part of a node of class k is worth. */
+void route_cost_add_held(struct route_cost *c, const struct route_learn *l, struct str job,
+                         const double *held);
 /* Estimates the processor seconds of all runs, had they been on class k of the fleet. */
 struct route_range route_cost_on(const struct route_cost *c, size_t k);
 /* Estimates the processor seconds of the free runs, had they been spread by slots. */

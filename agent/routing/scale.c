@@ -2,6 +2,7 @@
 #include "agent/routing/scale.h"
 
 #include <errno.h>
+#include <math.h>
 #include <stdckdint.h>
 #include <stdlib.h>
 #include <string.h>
@@ -23,14 +24,14 @@ enum {
     GROUPS,
     /* An unmeasured pool is not tried if it is expected to cost this many times the best pool. */
     TRIAL_COST_FACTOR = 4,
-    COSTLY_DIVISOR = 10, /* a pool's runners are replaced if a run costs a tenth more there */
 };
 
 struct host {
     const struct route_scale_machine *machine;
     size_t index, group;
-    uint64_t unused; /* of WHOLE */
-    bool is_taken;   /* its runs hold all processors for the whole horizon */
+    uint64_t load_ppm; /* the part of the machine that its runs take, in millionths */
+    uint64_t unused;   /* of WHOLE */
+    bool is_taken;     /* it is replaced, or its runs hold all processors for the whole horizon */
     bool is_needed;
 };
 
@@ -58,7 +59,6 @@ struct demand {
     const struct plan *plan;
     const struct route_scale_work *work;
     uint64_t runs;          /* that no machine has yet */
-    uint64_t costly_runs;   /* that runners of a much costlier pool have */
     struct option *options; /* the best first */
     size_t options_len;
     bool is_new_job;
@@ -117,28 +117,18 @@ static int compare_keys(const uint64_t (*keys)[2], size_t n)
 
 /* ---------------------------------------------------------------- what a machine can start */
 
-/* Processors are rounded to the nearest run, since a measured 1.02 cores still fit twice into 2. */
-static uint64_t count_places(const struct route_scale_work *w, struct route_scale_size room)
+static struct route_amount get_room(const struct route_scale_machine *m)
 {
-    const uint64_t cores_milli = w->cores_milli != 0 ? w->cores_milli : 1000;
-    const uint64_t places = get_min(room.slots, (room.cpu_milli + cores_milli / 2) / cores_milli);
+    struct route_amount room = m->size;
 
-    return w->memory_bytes != 0 ? get_min(places, room.memory_bytes / w->memory_bytes) : places;
+    route_amount_subtract(&room, &m->held);
+    return room;
 }
 
-static struct route_scale_size get_room(const struct route_scale_machine *m)
-{
-    return (struct route_scale_size){
-        .cpu_milli = (uint32_t)subtract_to_zero(m->size.cpu_milli, m->held_cpu_milli),
-        .memory_bytes = subtract_to_zero(m->size.memory_bytes, m->held_memory_bytes),
-        .slots = (unsigned)subtract_to_zero(m->size.slots, m->runs),
-    };
-}
-
-static bool can_take(const struct route_scale_work *w, struct route_scale_size size,
+static bool can_take(const struct route_scale_work *w, const struct route_amount *size,
                      uint64_t time_us)
 {
-    return time_us != ROUTE_SCALE_UNFIT && w->memory_bytes <= size.memory_bytes;
+    return time_us != ROUTE_SCALE_UNFIT && w->each.memory_bytes <= size->memory_bytes;
 }
 
 /* How many runs start within `span_us` in `places` that are free at its beginning. */
@@ -159,12 +149,14 @@ static uint64_t count_host_starts(const struct demand *d, const struct host *h)
     const uint64_t horizon_us = d->plan->horizon_us;
     uint64_t time_us = d->work->machine_us[h->index];
 
-    if (!can_take(d->work, m->size, time_us)) {
+    if (!can_take(d->work, &m->size, time_us)) {
         return 0;
     }
     time_us = time_us != 0 ? time_us : horizon_us;
-    const uint64_t places = get_max(1, count_places(d->work, m->size));
-    const uint64_t free_now = m->runs == 0 ? places : count_places(d->work, get_room(m));
+    const struct route_amount *each = &d->work->each;
+    const struct route_amount room = get_room(m);
+    const uint64_t places = get_max(1, route_count_places(each, &m->size));
+    const uint64_t free_now = m->held.slots == 0 ? places : route_count_places(each, &room);
     const uint64_t later_us = compute_later_us(d->plan, m);
 
     return get_min(STARTS_MAX, count_starts(free_now, horizon_us, time_us) +
@@ -189,11 +181,10 @@ static int compare_hosts(const void *left, const void *right)
     const struct route_scale_machine *a = g->machine, *b = h->machine;
     const uint64_t keys[][2] = {
         { g->group, h->group },
-        { a->runs == 0, b->runs == 0 },
+        { a->held.slots == 0, b->held.slots == 0 },
         { a->was_surplus, b->was_surplus },
-        { b->held_cpu_milli, a->held_cpu_milli },
-        { b->runs, a->runs },
-        { b->held_memory_bytes, a->held_memory_bytes },
+        { h->load_ppm, g->load_ppm },
+        { b->held.slots, a->held.slots },
     };
     const int order = compare_keys(keys, ARRAY_LEN(keys));
 
@@ -225,8 +216,9 @@ static int compare_demands(const void *left, const void *right)
         { d->is_new_job, e->is_new_job },
         { d->options_len != 0 ? d->options[0].starts : 0,
           e->options_len != 0 ? e->options[0].starts : 0 },
-        { b->memory_bytes, a->memory_bytes },
-        { b->cores_milli, a->cores_milli },
+        { b->each.memory_bytes, a->each.memory_bytes },
+        { b->each.cpu_milli, a->each.cpu_milli },
+        { b->each.disk_bytes, a->each.disk_bytes },
         { b->runs, a->runs },
         { a->measured_pools, b->measured_pools },
     };
@@ -259,8 +251,10 @@ static void list_hosts(struct plan *p)
             .machine = m,
             .index = i,
             .group = group,
+            .load_ppm = (uint64_t)(1e6 * fmin(1e6, route_measure_part(&m->held, &m->size))),
             .unused = WHOLE,
-            .is_taken = m->runs != 0 && get_room(m).cpu_milli == 0 && compute_later_us(p, m) == 0,
+            .is_taken = m->is_replaced || (m->held.slots != 0 && get_room(m).cpu_milli == 0 &&
+                                           compute_later_us(p, m) == 0),
             .is_needed = !m->may_leave,
         };
         p->group_start[group + 1]++;
@@ -298,14 +292,14 @@ static void list_options(struct demand *d)
         struct option o = { .pool = pool, .index = i, .evidence = UNSEEN, .time_us = least_us };
         uint64_t places = 1;
 
-        if (pool->is_seen ? !can_take(w, pool->size, w->pool_us[i])
+        if (pool->is_seen ? !can_take(w, &pool->size, w->pool_us[i])
                           : w->pool_us[i] == ROUTE_SCALE_UNFIT || pool->maximum == 0) {
             continue;
         }
         if (pool->is_seen) {
             o.time_us = w->pool_us[i];
             o.evidence = o.time_us != 0 && (w->measured_pools >> i & 1) ? MEASURED : UNMEASURED;
-            places = get_max(1, count_places(w, pool->size));
+            places = get_max(1, route_count_places(&w->each, &pool->size));
         }
         o.time_us = o.time_us != 0 ? o.time_us : p->horizon_us;
         o.starts = count_starts(places, p->horizon_us, o.time_us);
@@ -321,7 +315,7 @@ static bool fits_nowhere(const struct demand *d)
     const struct plan *p = d->plan;
 
     for (size_t i = 0; d->options_len == 0 && i < p->machines_len; i++) {
-        if (can_take(d->work, p->machines[i].size, d->work->machine_us[i])) {
+        if (can_take(d->work, &p->machines[i].size, d->work->machine_us[i])) {
             return false;
         }
     }
@@ -345,7 +339,7 @@ static void fill_hosts(struct plan *p, struct demand *d, size_t group)
 /* The reasons are declared in the order in which they override each other, but for a trial. */
 static void give_reason(struct supply *s, enum route_scale_reason reason)
 {
-    if (reason == ROUTE_SCALE_TRIAL ? s->reason <= ROUTE_SCALE_RUNNING
+    if (reason == ROUTE_SCALE_TRIAL ? s->reason <= ROUTE_SCALE_REPLACING
                                     : reason > s->reason || s->reason == ROUTE_SCALE_TRIAL) {
         s->reason = reason;
     }
@@ -450,38 +444,15 @@ static void grow_pools(struct plan *p, struct demand *d)
     }
 }
 
-static bool is_costly(const struct option *o, const struct option *best)
-{
-    return o->evidence == MEASURED && is_comparable(o, best) &&
-           o->cost - best->cost > best->cost / COSTLY_DIVISOR;
-}
-
-/* A free processor gets a waiting run at any cost, so a runner leaves only after the queue has been
- * empty. A pool that grows anyway therefore also gets the runs of the costlier pools' runners. */
-static void replace_costly_runners(struct plan *p, struct demand *d)
-{
-    struct option *best = d->options;
-
-    if (d->costly_runs != 0 &&
-        divide_up(p->supply[best->index].used, WHOLE) > best->pool->ordered) {
-        d->runs = d->costly_runs;
-        fill_pool(p, d, best,
-                  subtract_to_zero(best->pool->maximum, p->result->pools[best->index].machines));
-    }
-}
-
 static void fill_other_hosts(struct plan *p, struct demand *d)
 {
     uint64_t filled = 0;
 
     for (size_t i = 0; i < d->options_len; i++) {
-        const uint64_t runs = d->runs;
-
         filled |= UINT64_C(1) << d->options[i].index;
         if (i != 0) {
             fill_hosts(p, d, d->options[i].index);
         }
-        d->costly_runs += is_costly(&d->options[i], d->options) ? runs - d->runs : 0;
     }
     /* A runner can fit although the remembered machine of its pool does not. */
     for (size_t i = 0; i < p->pools_len; i++) {
@@ -504,6 +475,21 @@ static void fill_own_orders(struct plan *p, struct demand *d, enum evidence wors
         fill_pool(p, d, o, o->pool->ordered);
         if (coming < o->pool->maximum && !o->pool->is_late) {
             return;
+        }
+    }
+}
+
+/* These machines will have the running work of other runners, so no waiting run counts for them. */
+static void reserve_replacements(struct plan *p)
+{
+    for (size_t i = 0; i < p->pools_len; i++) {
+        const struct route_scale_pool *pool = &p->pools[i];
+        const uint64_t allowed = subtract_to_zero(pool->maximum, p->result->pools[i].machines);
+        const uint64_t machines = pool->is_late ? 0 : get_min(pool->replacements, allowed);
+
+        if (machines != 0) {
+            p->supply[i].used = get_min(machines, MACHINES_MAX) * WHOLE;
+            p->supply[i].reason = ROUTE_SCALE_REPLACING;
         }
     }
 }
@@ -537,81 +523,66 @@ static void place_demands(struct plan *p, struct demand *demands)
     for (struct demand *d = demands; d < end; d++) {
         grow_pools(p, d);
     }
-    for (struct demand *d = demands; d < end; d++) {
-        replace_costly_runners(p, d);
-    }
 }
 
 /* ---------------------------------------------------------------- surplus runners */
 
-enum { CPU, MEMORY, SLOTS, RESOURCES };
-
-/* Memory is counted in KiB, so that no sum overflows. */
-static void add_load(uint64_t sum[RESOURCES], const struct route_scale_machine *m)
-{
-    sum[CPU] += m->held_cpu_milli;
-    sum[MEMORY] += m->held_memory_bytes >> 10;
-    sum[SLOTS] += m->runs;
-}
-
-/* Room counts only if no waiting run will take it, and if a run like those there fits into it. */
-static void add_room(uint64_t sum[RESOURCES], const struct host *h)
+/* Room counts only if no waiting run will take it, and if a run like those there fits into it.
+ * Devices are whole, so their remainder is never too small to be used. */
+static void add_room(struct route_amount *sum, const struct host *h)
 {
     const struct route_scale_machine *m = h->machine;
-    const struct route_scale_size room = get_room(m);
-    const uint64_t runs = get_max(1, m->runs);
+    const struct route_amount room = get_room(m);
+    struct route_amount mean = m->held;
 
-    if (h->unused == WHOLE && room.slots != 0 && room.cpu_milli >= m->held_cpu_milli / runs / 2 &&
-        room.memory_bytes >= m->held_memory_bytes / runs) {
-        sum[CPU] += room.cpu_milli;
-        sum[MEMORY] += room.memory_bytes >> 10;
-        sum[SLOTS] += room.slots;
+    route_amount_scale(&mean, 1 / (double)get_max(1, m->held.slots));
+    mean.slots = 1;
+    mean.kinds_len = 0;
+    if (h->unused == WHOLE && route_count_places(&mean, &room) != 0) {
+        route_amount_add(sum, &room);
     }
 }
 
 /* Keeps runners of the group until the load of the others would fit into the room of those kept,
  * and of the full members. That load is then taken from `full_room`. */
-static void keep_runners(struct plan *p, size_t group, uint64_t full_room[RESOURCES])
+static void keep_runners(struct plan *p, size_t group, struct route_amount *full_room)
 {
     struct host *const first = p->hosts + p->group_start[group];
     struct host *const end = p->hosts + p->group_start[group + 1];
-    uint64_t load[RESOURCES] = { 0 }, room[RESOURCES] = { 0 };
+    struct route_amount load = { 0 }, room = { 0 };
 
     for (struct host *h = first; h < end; h++) {
-        if (!h->is_needed) {
-            add_load(load, h->machine);
+        if (!h->is_needed && !h->machine->is_replaced) {
+            route_amount_add(&load, &h->machine->held);
         }
     }
     for (struct host *h = first; h < end; h++) {
-        bool fits = true;
+        struct route_amount all_room = room;
 
-        for (size_t r = 0; r < RESOURCES; r++) {
-            fits &= load[r] <= room[r] + full_room[r];
-        }
-        if (!fits && !h->is_needed) {
+        route_amount_add(&all_room, full_room);
+        if (!h->is_needed && !h->machine->is_replaced && !route_amount_fits(&load, &all_room)) {
             h->is_needed = true;
-            add_load(room, h->machine); /* its own load has room where it is */
-            add_room(room, h);
+            route_amount_add(&room, &h->machine->held); /* its own load has room where it is */
+            add_room(&room, h);
         }
     }
-    for (size_t r = 0; r < RESOURCES; r++) {
-        full_room[r] = subtract_to_zero(full_room[r], subtract_to_zero(load[r], room[r]));
-    }
+    route_amount_subtract(&load, &room);
+    route_amount_subtract(full_room, &load);
 }
 
 static void mark_surplus(struct plan *p)
 {
-    uint64_t full_room[RESOURCES] = { 0 };
+    struct route_amount full_room = { 0 };
 
     for (size_t i = p->group_start[GROUP_FULL]; i < p->machines_len; i++) {
-        add_room(full_room, &p->hosts[i]);
+        add_room(&full_room, &p->hosts[i]);
     }
     for (size_t group = 0; group < GROUP_FULL; group++) {
-        keep_runners(p, group, full_room);
+        keep_runners(p, group, &full_room);
     }
     for (const struct host *h = p->hosts; h < p->hosts + p->machines_len; h++) {
         const struct route_scale_machine *m = h->machine;
-        const bool is_staying = m->runs != 0 || !m->may_leave;
+        const bool is_staying = m->held.slots != 0 || !m->may_leave;
 
         p->result->is_surplus[h->index] = !h->is_needed;
         if (m->pool == ROUTE_SCALE_NO_POOL) {
@@ -619,7 +590,8 @@ static void mark_surplus(struct plan *p)
         }
         p->supply[m->pool].staying += is_staying;
         p->supply[m->pool].needed += is_staying || h->is_needed;
-        if (p->supply[m->pool].reason == ROUTE_SCALE_IDLE && (m->runs != 0 || h->unused != WHOLE)) {
+        if (p->supply[m->pool].reason == ROUTE_SCALE_IDLE &&
+            (m->held.slots != 0 || h->unused != WHOLE)) {
             p->supply[m->pool].reason = ROUTE_SCALE_RUNNING;
         }
     }
@@ -663,6 +635,7 @@ int route_scale_decide(const struct route_scale_args *args, const struct route_s
         ret->pools[i] = (struct route_scale_verdict){ 0 };
     }
     list_hosts(&p);
+    reserve_replacements(&p);
     for (size_t i = 0; i < args->work_len; i++) {
         demands[i] = (struct demand){ .plan = &p,
                                       .work = &args->work[i],

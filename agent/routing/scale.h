@@ -11,26 +11,22 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "agent/routing/measure.h"
 #include "common/str.h"
 
 enum { ROUTE_SCALE_POOLS_MAX = 64 };
 #define ROUTE_SCALE_NO_POOL SIZE_MAX
 #define ROUTE_SCALE_UNFIT UINT64_MAX /* as a time: the runs cannot go there */
 
-/* What a machine offers to runs in all. */
-struct route_scale_size {
-    uint32_t cpu_milli;
-    uint64_t memory_bytes;
-    unsigned slots;
-};
-
 struct route_scale_pool {
     struct str name;
     unsigned maximum; /* 0: the pool is never grown */
     unsigned ordered; /* machines that were ordered and have not joined */
-    bool is_late;     /* an order was not delivered, so the pool gets no further demand */
-    bool is_seen;     /* false: no machine of the pool is remembered, and the rest is 0 */
-    struct route_scale_size size;
+    /* Ordered or further machines that are to replace runners (replace.h). */
+    unsigned replacements;
+    bool is_late; /* an order was not delivered, so the pool gets no further demand */
+    bool is_seen; /* false: no machine of the pool is remembered, and the rest is 0 */
+    struct route_amount size;
     uint64_t price_milli; /* of one machine for an hour; 0: not set */
 };
 
@@ -39,21 +35,19 @@ struct route_scale_machine {
     struct str name;
     size_t pool;    /* an index, or ROUTE_SCALE_NO_POOL */
     bool may_leave; /* a runner; a full member stays */
-    struct route_scale_size size;
-    /* What runs there now. */
-    unsigned runs;
-    uint32_t held_cpu_milli;
-    uint64_t held_memory_bytes;
-    uint64_t left_us; /* the mean time that those runs still need; 0: not known */
-    bool was_surplus; /* by the previous decision */
+    bool leaves_when_idle;
+    bool is_replaced; /* it gets no further runs, and leaves when its runs have ended */
+    struct route_amount size;
+    struct route_amount held; /* by the runs that are there now; each has one slot */
+    uint64_t left_us;         /* the mean time that those runs still need; 0: not known */
+    bool was_surplus;         /* by the previous decision */
 };
 
 /* Waiting runs that are alike, and could start now if there were room. */
 struct route_scale_work {
     struct str job;
     uint64_t runs;
-    uint32_t cores_milli;  /* processors that a run keeps busy; 0: not known, counts as one */
-    uint64_t memory_bytes; /* that a run reserves */
+    struct route_amount each; /* what one run holds */
     /* The expected time of one run, for each pool and for each machine. 0: the job has never run.
      * For a pool that was never seen it is 0, unless a requirement on `pool` rules that pool out.
      */
@@ -76,6 +70,7 @@ struct route_scale_args {
 enum route_scale_reason {
     ROUTE_SCALE_IDLE,       /* no work needs a machine of the pool */
     ROUTE_SCALE_RUNNING,    /* its machines are busy, and enough for the waiting work */
+    ROUTE_SCALE_REPLACING,  /* running work would cost less there than on another pool's runner */
     ROUTE_SCALE_WAITING,    /* waiting runs need more machines */
     ROUTE_SCALE_NEW_JOB,    /* the same, but a job that never ran at most doubles the pool */
     ROUTE_SCALE_TRIAL,      /* one machine, because the pool was never seen or measured */

@@ -19,8 +19,10 @@ enum { RUNS_POOL_MACHINES_MAX = 1000 }; /* the highest maximum */
 
 /* Is that node, which may be this node, a runner beyond what its pool needs? */
 bool runs_is_surplus_runner(const struct node *n, const char *name);
-/* Is that node a runner beyond its pool's maximum? */
+/* Is that node a runner that gets no runs, because it is beyond its pool's maximum or replaced? */
 bool runs_is_excess_runner(const struct node *n, const char *name);
+/* Has a machine of a better pool taken over from that runner (routing/replace.h)? */
+bool runs_is_replaced_runner(const struct node *n, const char *name);
 bool runs_has_any_pool(const struct node *n);
 bool runs_has_pool(const struct node *n, const char *name);
 /* Returns the name of the pools' coordinator, or NULL if that is this node or nobody. */

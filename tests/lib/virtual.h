@@ -36,9 +36,10 @@ enum virtual_port { VIRTUAL_API = 1, VIRTUAL_GOSSIP_UDP = 2, VIRTUAL_GOSSIP_TCP 
 /* One machine. Its process is there while node is not NULL. */
 struct virtual_host {
     uint32_t i;
-    char name[16];      /* "n7" */
-    bool is_runner;     /* node.role at its next start */
-    const char *labels; /* node.labels at its next start; NULL: those of the cluster's settings */
+    char name[16];        /* "n7" */
+    bool is_runner;       /* node.role at its next start */
+    const char *labels;   /* node.labels at its next start; NULL: those of the cluster's settings */
+    uint64_t price_milli; /* node.price at its next start */
     uint64_t retention_bytes; /* store.retention_bytes; 0: that of the cluster's settings */
     struct node *node;
     struct gossip_shell *gossip; /* NULL once the process is ending */

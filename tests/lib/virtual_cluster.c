@@ -155,7 +155,7 @@ static void on_broken(void *arg, const char *why)
     virtual_check(false, "%s leaves: %s", h->name, why);
 }
 
-static void on_idle(void *arg)
+static void on_idle(void *arg, bool is_replaced)
 {
     virtual_node_hand_over(arg);
 }
@@ -193,6 +193,7 @@ static const struct settings *settings_of(const struct virtual_host *h, bool ful
     (void)str_copy(s.gossip.join, sizeof s.gossip.join, str_of(all.seats[h->i].join));
     (void)snprintf(s.gossip.advertise, sizeof s.gossip.advertise, "10.0.%u.%u:7946", h->i >> 8,
                    h->i & 0xff);
+    s.node.price_milli = h->price_milli;
     if (h->labels != NULL) {
         (void)str_copy(s.node.labels, sizeof s.node.labels, str_of(h->labels));
     } else if (all.opt.zones != 0) {

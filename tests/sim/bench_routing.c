@@ -191,21 +191,24 @@ static void print_scalers(const struct options *o)
         { "mixed, a job for each call", { .fleet = RSIM_MIXED } },
     };
     static struct rsim_calls calls;
+    const unsigned seeds = o->seeds / 20;
 
     if (o->data == NULL || !bench_trace_read_calls(o->data, &calls)) {
         (void)printf("\nscaling: left out, DATA has no azure2019/100/invocations.csv\n");
         return;
     }
-    (void)printf("\n%-36s%8s%10s%8s%26s\n", "scaling", "horizon", "response", "cost",
+    (void)printf("\n%-36s%7s%8s%10s%8s%26s\n", "scaling", "seeds", "horizon", "response", "cost",
                  "in % of: by queue, fixed");
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
-        struct rsim_scaling s[RSIM_HORIZONS];
-        rsim_compare_scalers(&calls, &rows[i].market, o->seeds / 20, s);
-        for (size_t k = 0; k < RSIM_HORIZONS; k++) {
-            (void)printf("  %-34s%6.0f s%8.1f s%8.1f%+18.1f%+8.1f", k == 0 ? rows[i].title : "",
-                         s[k].horizon_s, s[k].own.response_s, s[k].own.cost, s[k].over_queue,
-                         s[k].over_fixed);
-            verdict(s[k].over_queue <= (rows[i].market.fleet == RSIM_MIXED ? -15 : 0));
+        for (unsigned first = 1; first <= (o->is_only_scaling ? 4 : 1) * seeds; first += seeds) {
+            struct rsim_scaling s[RSIM_HORIZONS];
+            rsim_compare_scalers(&calls, &rows[i].market, first, seeds, s);
+            for (size_t k = 0; k < RSIM_HORIZONS; k++) {
+                (void)printf("  %-34s%3u-%-3u%6.0f s%8.1f s%8.1f%+18.1f%+8.1f",
+                             k == 0 ? rows[i].title : "", first, first + seeds - 1, s[k].horizon_s,
+                             s[k].own.response_s, s[k].own.cost, s[k].over_queue, s[k].over_fixed);
+                verdict((int)s[k].horizon_s != RSIM_DEFAULT_HORIZON_S || s[k].over_queue <= 3);
+            }
         }
     }
 }

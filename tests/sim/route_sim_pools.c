@@ -2,7 +2,7 @@
 
 #include <math.h>
 
-#include "agent/routing/scale.h"
+#include "agent/routing/replace.h"
 #include "agent/routing/score.h"
 #include "agent/routing/surplus.h"
 #include "common/insist.h"
@@ -27,7 +27,7 @@ struct run {
 
 struct machine {
     unsigned number, pool;
-    bool has_joined, is_surplus;
+    bool has_joined, is_surplus, is_replaced;
     double ordered_s, idle_since_s;
     double progress, progress_at_s; /* processor seconds that each run there has had, and when */
     double next_end_s;
@@ -53,6 +53,7 @@ struct world {
     size_t *next, head[JOBS], tail[JOBS], waiting[JOBS], all_waiting;
     size_t ended;
     struct rsim_bill bill;
+    struct route_replacer replacer;
 };
 
 static double get_smaller(double a, double b)
@@ -106,7 +107,7 @@ static void plan_next_end(const struct world *w, struct machine *m)
 
 static bool has_room(const struct machine *m, size_t job)
 {
-    return m->has_joined && m->runs < PLACES && m->job_runs[job] < PROCESSORS;
+    return m->has_joined && !m->is_replaced && m->runs < PLACES && m->job_runs[job] < PROCESSORS;
 }
 
 static struct route_effort estimate_effort(const struct world *w, size_t job, unsigned pool)
@@ -131,7 +132,7 @@ static bool is_slow_runner(const struct world *w, const struct machine *m,
         if (other->is_surplus && has_room(other, a->job)) {
             return false;
         }
-        if (other->has_joined) {
+        if (other->has_joined && !other->is_replaced) {
             route_add_effort(&best, estimate_effort(w, a->job, other->pool));
         }
     }
@@ -278,7 +279,7 @@ static uint64_t convert_to_us(double seconds)
     return seconds > 0 ? (uint64_t)(seconds * 1e6) + 1 : 0;
 }
 
-static const struct route_scale_size machine_size = { PROCESSORS * 1000, 16ULL << 30, 112 };
+static const struct route_amount machine_size = { .slots = 112, .cpu_milli = PROCESSORS * 1000 };
 
 static struct route_scale_machine describe_machine(struct world *w, struct machine *m, char name[8])
 {
@@ -298,9 +299,10 @@ static struct route_scale_machine describe_machine(struct world *w, struct machi
         .name = { name, 8 },
         .pool = m->pool,
         .may_leave = true,
+        .leaves_when_idle = true,
+        .is_replaced = m->is_replaced,
         .size = machine_size,
-        .runs = m->runs,
-        .held_cpu_milli = m->runs * 1000,
+        .held = { .slots = m->runs, .cpu_milli = m->runs * UINT64_C(1000) },
         .left_us = m->runs != 0 ? left_us / m->runs + 1 : 0,
         .was_surplus = m->is_surplus,
     };
@@ -315,6 +317,7 @@ static struct route_scale_work describe_work(const struct world *w, size_t job,
     struct route_scale_work work = {
         .job = { &names[job], 1 },
         .runs = w->waiting[job],
+        .each = { .slots = 1, .cpu_milli = 1000 },
         .pool_us = times,
         .machine_us = times + POOLS,
     };
@@ -327,6 +330,29 @@ static struct route_scale_work describe_work(const struct world *w, size_t job,
         times[POOLS + i] = times[w->machine[i].pool];
     }
     return work;
+}
+
+static void replace_runners(struct world *w, const struct route_scale_args *scale,
+                            struct route_scale_pool *pools, struct route_scale_machine *machines)
+{
+    struct route_scale_work work[JOBS];
+    uint64_t times[JOBS][POOLS + MACHINES];
+    struct route_running running[MACHINES * PLACES];
+    struct route_replace_args args = { convert_to_us(w->now_s), scale, running, 0 };
+
+    for (size_t job = 0; job < JOBS; job++) {
+        work[job] = describe_work(w, job, times[job]);
+        for (size_t i = 0; i < scale->machines_len; i++) {
+            const unsigned runs = w->machine[i].job_runs[job];
+            if (runs != 0) {
+                running[args.running_len++] = (struct route_running){ i, runs, &work[job] };
+            }
+        }
+    }
+    INSIST(route_replacer_step(&w->replacer, &args, pools, machines) == 0);
+    for (size_t i = 0; i < scale->machines_len; i++) {
+        w->machine[i].is_replaced = machines[i].is_replaced;
+    }
 }
 
 /* All machines boot equally long, so those that have joined come first. */
@@ -364,6 +390,7 @@ static void scale_by_product(struct world *w)
             work[args.work_len++] = describe_work(w, job, times[job]);
         }
     }
+    replace_runners(w, &args, pools, machines);
     const struct route_scale_result result = { verdicts, is_surplus, fits_nowhere };
     INSIST(route_scale_decide(&args, &result) == 0);
     for (size_t i = 0; i < args.machines_len; i++) {
@@ -395,7 +422,8 @@ static void change_fleet(struct world *w)
             m->has_joined = true;
             m->idle_since_s = w->now_s;
         }
-        if (!is_fixed && m->has_joined && m->runs == 0 && w->now_s >= m->idle_since_s + IDLE_S) {
+        if (!is_fixed && m->has_joined && m->runs == 0 &&
+            (m->is_replaced || w->now_s >= m->idle_since_s + IDLE_S)) {
             pay_machine(w, m);
         } else if (&w->machine[kept++] != m) {
             w->machine[kept - 1] = *m;
@@ -445,5 +473,6 @@ struct rsim_bill rsim_play_scaler(const struct rsim_demand *d, struct rsim_scale
     for (unsigned i = 0; i < w->machines; i++) {
         pay_machine(w, &w->machine[i]);
     }
+    route_replacer_release(&w->replacer);
     return w->bill;
 }

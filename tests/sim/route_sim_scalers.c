@@ -103,9 +103,10 @@ static double find_least_cost(const struct rival *r, double response_s)
 }
 
 void rsim_compare_scalers(const struct rsim_calls *calls, const struct rsim_market *market,
-                          unsigned seeds, struct rsim_scaling ret[RSIM_HORIZONS])
+                          unsigned first_seed, unsigned seeds,
+                          struct rsim_scaling ret[RSIM_HORIZONS])
 {
-    static const double horizons_s[RSIM_HORIZONS] = { 300, 60, 10 };
+    static const double horizons_s[RSIM_HORIZONS] = { 300, RSIM_DEFAULT_HORIZON_S, 10 };
     static const double runs_for_a_machine[] = { 4, 8, 16, 32, 128, 512, 2048 };
     static const double fixed_factors[] = { 0.9, 1, 1.1, 1.25, 1.5, 2.5 };
     struct rsim_demand d;
@@ -113,7 +114,7 @@ void rsim_compare_scalers(const struct rsim_calls *calls, const struct rsim_mark
     for (size_t k = 0; k < RSIM_HORIZONS; k++) {
         ret[k] = (struct rsim_scaling){ .horizon_s = horizons_s[k] };
     }
-    for (unsigned seed = 1; seed <= seeds; seed++) {
+    for (unsigned seed = first_seed; seed < first_seed + seeds; seed++) {
         struct rival queue = { .len = 0 };
         struct rival fixed = { .len = 0 };
         double machines = 0;

@@ -4,7 +4,7 @@
 
 #include "tests/sim/route_sim_pools.h"
 
-enum { RSIM_FUNCTIONS = 100, RSIM_MINUTES = 480, RSIM_HORIZONS = 3 };
+enum { RSIM_FUNCTIONS = 100, RSIM_MINUTES = 480, RSIM_HORIZONS = 3, RSIM_DEFAULT_HORIZON_S = 60 };
 
 /* How often each function is called in each minute. */
 struct rsim_calls {
@@ -25,9 +25,10 @@ struct rsim_scaling {
     /* The cost, in percent more than the least cost at which the rival responds as soon. */
     double over_queue, over_fixed;
 };
-/* The first horizon is the default. The rivals get the pool in which the whole work costs least,
- * and for each seed and horizon their best setting. */
+/* Plays `seeds` seeds from `first_seed` on. The rivals get the pool in which the whole work costs
+ * least, and for each seed and horizon their best setting. */
 void rsim_compare_scalers(const struct rsim_calls *calls, const struct rsim_market *market,
-                          unsigned seeds, struct rsim_scaling ret[RSIM_HORIZONS]);
+                          unsigned first_seed, unsigned seeds,
+                          struct rsim_scaling ret[RSIM_HORIZONS]);
 
 #endif

@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "agent/routing/advise.h"
+#include "agent/routing/data.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/learners.h"
 
@@ -26,10 +27,24 @@ static struct lab lab_of(uint64_t price_a, uint64_t price_b, uint64_t seed)
 {
     struct lab lab = {
         .learn = { learners_new("a", A, ROUTE_HAS_AES), learners_new("b", B, 0) },
-        .nodes = { { STR("a"), STR(A), STR(""), 4000, MIB(8192), price_a * 1000, NULL, 0, 128,
-                     STR("amd64"), 3 },
-                   { STR("b"), STR(B), STR(""), 4000, MIB(16384), price_b * 1000, zone, 1, 128,
-                     STR("amd64"), 3 } },
+        .nodes = { { STR("a"),
+                     STR(A),
+                     STR(""),
+                     { .slots = 128, .cpu_milli = 4000, .memory_bytes = MIB(8192) },
+                     price_a * 1000,
+                     NULL,
+                     0,
+                     STR("amd64"),
+                     3 },
+                   { STR("b"),
+                     STR(B),
+                     STR(""),
+                     { .slots = 128, .cpu_milli = 4000, .memory_bytes = MIB(16384) },
+                     price_b * 1000,
+                     zone,
+                     1,
+                     STR("amd64"),
+                     3 } },
         .nodes_len = 2,
     };
 
@@ -125,9 +140,9 @@ TEST(cost_is_processor_time_times_the_price_of_a_processor)
     const struct json *a = item(root, "classes", 0);
     assert_true(fabs(number(a, "cost_per_1000_runs") - number(a, "cpu_seconds") / 3.6) < 1e-3);
 
-    lab.nodes[1].cpu_milli *= 2; /* half as fast at half the price */
+    lab.nodes[1].size.cpu_milli *= 2; /* half as fast at half the price */
     assert_null(item(advise(&lab, &job, 1), "changes", 0));
-    lab.nodes[1].cpu_milli *= 2;
+    lab.nodes[1].size.cpu_milli *= 2;
     assert_true(says(item(advise(&lab, &job, 1), "changes", 0), "action", "retire"));
 
     lab.nodes[1].price_milli = 0;
@@ -136,6 +151,53 @@ TEST(cost_is_processor_time_times_the_price_of_a_processor)
     assert_non_null(json_get(item(root, "classes", 1), "cpu_ratio"));
     assert_null(json_get(item(root, "classes", 1), "cost_per_1000_runs"));
     assert_non_null(item(root, "notes", 0));
+    lab_release(&lab);
+}
+
+/* Runs that hardly compute, and take 0.5 s on a and 1.5 s on b. Each node has one card and 3 GiB of
+ * disk, and costs 1 an hour. */
+static struct lab run_idle_job(void)
+{
+    const struct route_amount equipment = { .disk_bytes = MIB(3072),
+                                            .kinds_len = 1,
+                                            .devices = { { route_kind_hash(STR("a.b/gpu")), 1 } } };
+    struct lab lab = lab_of(1, 1, 1);
+
+    for (size_t at = 0; at < 2; at++) {
+        struct route_observation o = learners_took(at == 0 ? 500000 : 1500000);
+        o.cpu_us = 3000;
+        for (int i = 0; i < 30; i++) {
+            ended(&lab, at, "j", &o);
+        }
+        route_amount_add(&lab.nodes[at].size, &equipment);
+    }
+    return lab;
+}
+
+static void assert_costs(const struct json *root, double part)
+{
+    for (size_t at = 0; at < 2; at++) {
+        const double truth = part * (at == 0 ? 0.5 : 1.5) / 3.6;
+        const struct json *c = item(root, "classes", at);
+        assert_true(fabs(number(c, "cost_per_1000_runs") / truth - 1) < 0.03);
+        assert_true(fabs(number(c, "cpu_seconds") - 0.003) < 1e-4);
+    }
+}
+
+TEST(a_run_costs_the_time_for_which_it_holds_its_card_or_its_part_of_the_disk)
+{
+    static const struct needs card = { .devices_len = 1, .devices = { { "a.b/gpu", 1, "" } } };
+    const struct route_advice_job with_card = { JOB("j"), .needs = &card };
+    const struct route_advice_job with_disk = { JOB("j"), .disk_bytes = MIB(1536) };
+    struct lab lab = run_idle_job();
+
+    assert_costs(advise(&lab, &with_disk, 1), 0.5);
+    assert_costs(advise(&lab, &with_card, 1), 1);
+    assert_true(says(item(json_root(lab.doc), "changes", 1), "action", "retire"));
+    lab.peak_runs = 1; /* the one card that would remain */
+    assert_true(says(item(advise(&lab, &with_card, 1), "changes", 1), "action", "keep"));
+    lab.nodes[1].size.devices[0].count = 6; /* three times as slow, on a sixth of the node */
+    assert_true(says(item(advise(&lab, &with_card, 1), "changes", 1), "action", "add"));
     lab_release(&lab);
 }
 
@@ -249,8 +311,8 @@ TEST(a_class_that_the_load_needs_is_not_retired)
         ran(&lab, 0, "j", 30, cases[i].seconds_on_a, 1);
         ran(&lab, 1, "j", 60, 1, 1);
         lab.peak_runs = cases[i].peak_runs;
-        lab.nodes[0].slots = cases[i].slots;
-        lab.nodes[0].memory_bytes = MIB(cases[i].memory_mib);
+        lab.nodes[0].size.slots = cases[i].slots;
+        lab.nodes[0].size.memory_bytes = MIB(cases[i].memory_mib);
         const struct json *change = item(advise(&lab, &job, 1), "changes", 1);
         assert_true(says(change, "action", cases[i].action));
         assert_true((number(change, "remaining_load") > 0.8) == says(change, "action", "keep"));

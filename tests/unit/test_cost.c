@@ -194,11 +194,13 @@ static struct json_doc *ask_advice(const struct fleet *f)
     struct json_w w;
 
     for (size_t i = 0; i < f->nodes; i++) {
-        nodes[i] = (struct route_advice_node){ .name = str_of(names[i]),
-                                               .class_id = str_of(class_ids[i % f->classes]),
-                                               .brand = STR(""),
-                                               .cpu_milli = PROCESSORS * 1000,
-                                               .price_milli = (uint64_t)f->price[i % f->classes] };
+        nodes[i] = (struct route_advice_node){
+            .name = str_of(names[i]),
+            .class_id = str_of(class_ids[i % f->classes]),
+            .brand = STR(""),
+            .size = { .slots = 112, .cpu_milli = PROCESSORS * 1000, .memory_bytes = 16ULL << 30 },
+            .price_milli = (uint64_t)f->price[i % f->classes]
+        };
     }
     assert_int_equal(route_advice_new(f->learn, nodes, f->nodes, 0, &a), 0);
     for (size_t j = 0; j < f->jobs; j++) {

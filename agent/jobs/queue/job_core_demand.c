@@ -292,6 +292,15 @@ void job_demand_subtract(struct job_demand *d, const struct run *r)
     }
 }
 
+size_t job_demand_index_kind(struct job_demand_kinds *kinds, const struct run *r)
+{
+    const uint64_t hash = hash_kind(r);
+
+    add_kind(kinds, (struct job_demand_kind){ hash, 0, 0, r->id });
+    const struct job_demand_kind *kind = find_kind(kinds, hash);
+    return kind != NULL ? (size_t)(kind - kinds->v) : JOB_DEMAND_KINDS_MAX;
+}
+
 void job_demand_hold_back(struct job_demand *d, const struct run *r, uint64_t runs)
 {
     struct job_demand_kind *kind = d->kinds != NULL ? find_kind(d->kinds, hash_kind(r)) : NULL;

@@ -60,20 +60,18 @@ static struct runs_census *list_machines(struct node *n)
     add_machine(n, census,
                 (struct runs_machine){ .id = hash_machine(n, n->id32),
                                        .fitness = fitness_get_own_state(n),
-                                       .takes_runs = !n->draining,
-                                       .size = *capacity_size_of(executor_capacity(n)) },
+                                       .takes_runs = !n->draining },
                 n->settings.node.name, find_pool_label(self.facts, self.facts_len));
     for (size_t pos = 0; runs_core_get_next_peer(n->runs->core, &pos, &peer);) {
         const struct member *m = member_find(n, str_of(peer.name));
         if (m != NULL && peer.facts_len != 0) {
-            add_machine(
-                n, census,
-                (struct runs_machine){ .id = hash_machine(n, m->id),
-                                       .is_runner = m->is_runner,
-                                       .fitness = m->fitness,
-                                       .takes_runs = !m->draining && !fitness_is_unfit(m->fitness),
-                                       .size = peer.size },
-                m->name, find_pool_label(peer.facts, peer.facts_len));
+            add_machine(n, census,
+                        (struct runs_machine){ .id = hash_machine(n, m->id),
+                                               .is_runner = m->is_runner,
+                                               .fitness = m->fitness,
+                                               .takes_runs =
+                                                   !m->draining && !fitness_is_unfit(m->fitness) },
+                        m->name, find_pool_label(peer.facts, peer.facts_len));
         }
     }
     qsort(census->v, census->len, sizeof census->v[0], compare_machines);

@@ -27,6 +27,8 @@ static const struct fields_row decision_fields[] = {
           FIELDS_LEN(runs_pool_decision, surplus, surplus_len)),
     FIELD(runs_pool_decision, excess, "excess", LIST,
           FIELDS_LEN(runs_pool_decision, excess, excess_len)),
+    FIELD(runs_pool_decision, replaced, "replaced", LIST,
+          FIELDS_LEN(runs_pool_decision, replaced, replaced_len)),
     FIELDS_END,
 };
 
@@ -280,6 +282,19 @@ bool runs_is_excess_runner(const struct node *n, const char *name)
         const struct runs_pool_decision *d = &n->pools->v[i]->decision;
         for (size_t k = 0; k < d->excess_len; k++) {
             if (d->excess[k] == runs_pools_hash_name(name)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+bool runs_is_replaced_runner(const struct node *n, const char *name)
+{
+    for (size_t i = 0; n->pools != NULL && i < n->pools->len; i++) {
+        const struct runs_pool_decision *d = &n->pools->v[i]->decision;
+        for (size_t k = 0; k < d->replaced_len; k++) {
+            if (d->replaced[k] == runs_pools_hash_name(name)) {
                 return true;
             }
         }

@@ -97,6 +97,8 @@ static const struct {
 } reasons[] = {
     [ROUTE_SCALE_IDLE] = { "idle", "no work needs a machine" },
     [ROUTE_SCALE_RUNNING] = { "running", "its machines are enough for the work" },
+    [ROUTE_SCALE_REPLACING] = { "replacing",
+                                "the work of another pool's runner may cost less here" },
     [ROUTE_SCALE_WAITING] = { "waiting", "" },
     [ROUTE_SCALE_NEW_JOB] = { "new_job", "; a job that never ran at most doubles the pool" },
     [ROUTE_SCALE_TRIAL] = { "trial", "; one machine first, to measure the pool" },
@@ -120,7 +122,7 @@ void runs_write_pool_reason(const struct node *n, const struct runs_scaling *sca
         (void)buf_adds(&why, "as before, until all members have reported");
     } else {
         json_kv_cstr(w, "reason", reasons[reason].name);
-        if (reason != ROUTE_SCALE_IDLE && reason != ROUTE_SCALE_RUNNING) {
+        if (reason >= ROUTE_SCALE_WAITING) {
             describe_waiting_runs(scaling, &of->verdict, &why);
         }
         (void)buf_adds(&why, reasons[reason].text);
@@ -176,7 +178,7 @@ static void write_unfit_jobs(const struct runs_scaling *s, struct json_w *w)
         for (size_t k = 0; k < s->work_len && is_first; k++) {
             if (s->fits_nowhere[k] && strcmp(s->work[k].job, s->work[i].job) == 0) {
                 is_first = k >= i;
-                runs += s->work[k].runs;
+                runs += s->work[k].scale.runs;
             }
         }
         if (is_first) {

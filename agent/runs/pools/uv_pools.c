@@ -238,6 +238,7 @@ static void tick_pools(struct node *n)
         runs_start_round(n);
     } else {
         all->ignored_node[0] = '\0';
+        route_replacer_release(&all->replacer);
         all->decided_ms = loop_now_ms(n->loop);
     }
 }
@@ -281,6 +282,7 @@ static void release_pools(struct node *n)
 {
     if (n->pools != NULL) {
         runs_pools_free_rows(n);
+        route_replacer_release(&n->pools->replacer);
         n->pools = mem_free(n->pools);
     }
 }

@@ -3,7 +3,7 @@
 #define AGENT_RUNS_POOLS_UV_POOLS_INTERNAL_H
 
 #include "agent/cluster/rows.h"
-#include "agent/routing/scale.h"
+#include "agent/routing/replace.h"
 #include "agent/runs/pools/orders.h"
 #include "agent/runs/uv_pools.h"
 #include "agent/runs/uv_runs_internal.h"
@@ -34,6 +34,9 @@ struct runs_pool_decision {
     uint32_t surplus[RUNS_POOL_MACHINES_MAX]; /* hashes of the runners' names, ascending */
     size_t excess_len;
     uint32_t excess[RUNS_POOL_EXCESS_MAX]; /* the same for runners beyond the maximum, unsorted */
+    /* The same for replaced runners. They are in `excess` too, which keeps runs away from them. */
+    size_t replaced_len;
+    uint32_t replaced[RUNS_POOL_EXCESS_MAX];
 };
 
 struct runs_pool {
@@ -59,6 +62,7 @@ struct runs_pools {
     struct runs_round *round;        /* NULL: no decision is under way */
     bool has_met_machines; /* a census since the start was as large as the stored decisions */
     uint64_t decided_ms;
+    struct route_replacer replacer;
     struct list requests; /* struct runs_pool_request that wait for the next round */
 };
 
@@ -109,7 +113,6 @@ struct runs_machine {
     bool is_runner;
     enum fitness fitness;
     bool takes_runs; /* or will when it has caught up */
-    struct facts_size size;
 };
 struct runs_census {
     size_t len;
@@ -123,6 +126,8 @@ void runs_note_working_machine(struct node *n, const struct runs_census *census,
 
 /* -- uv_work.c: an owner's report -- */
 
+/* Describes a live machine to placement, without its load. The result lasts for one event. */
+struct route_candidate runs_describe_live_machine(struct node *n, struct str name, struct str pool);
 /* Appends the request of POST /v1/peer/work, for the pools and the machines that take runs. */
 void runs_write_work_request(const struct node *n, const struct runs_census *census,
                              struct buf *out);
@@ -131,12 +136,8 @@ void runs_write_work_request(const struct node *n, const struct runs_census *cen
 
 /* Runs that are alike, at one owner. */
 struct runs_work {
-    char job[RUN_JOB_CAP]; /* "": one-offs */
-    uint64_t runs;
-    uint32_t cores_milli;
-    uint64_t memory_bytes;
-    uint64_t *times_us; /* for each pool, then for each machine */
-    uint64_t measured_pools;
+    char job[RUN_JOB_CAP];         /* "": one-offs */
+    struct route_scale_work scale; /* without the name of the job */
 };
 
 struct runs_pool_outcome {

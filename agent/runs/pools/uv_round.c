@@ -32,6 +32,9 @@ struct runs_round {
     struct runs_work *work;
     struct route_scale_machine *machines; /* their left_us is a sum until all have reported */
     size_t machines_len;
+    struct route_running *running;
+    size_t running_len, running_cap;
+    size_t running_kinds;
 };
 
 /* ---- reports ---- */
@@ -59,13 +62,84 @@ static void read_times(const struct json *report, uint64_t *times_us, size_t len
     }
 }
 
-static void add_work(struct runs_round *r, const struct json *report)
+static struct route_amount read_amount(const struct json *kind)
+{
+    const uint64_t cores_milli = get_number(json_get(kind, "cores_milli"));
+    struct route_amount a = { .slots = 1,
+                              .cpu_milli = cores_milli != 0 ? cores_milli : 1000,
+                              .memory_bytes = get_number(json_get(kind, "memory_bytes")),
+                              .disk_bytes = get_number(json_get(kind, "disk_bytes")),
+                              .disk_time_milli = get_number(json_get(kind, "disk_time_milli")) };
+
+    for (const struct json *v = json_first(kind, "devices");
+         v != NULL && a.kinds_len < ARRAY_LEN(a.devices); v = v->next) {
+        const uint64_t count = get_number(json_at(v, 1));
+        a.devices[a.kinds_len++] = (struct route_devices){ (uint32_t)get_number(json_at(v, 0)),
+                                                           count != 0 ? count : ROUTE_DEVICES_ALL };
+    }
+    return a;
+}
+
+/* The result lasts as long as the round. */
+static struct route_scale_work *read_kind(struct runs_round *r, const struct json *kind)
 {
     const size_t len = r->scaling.pools_len + r->machines_len;
-    const uint64_t runs = get_number(json_get(report, "runs"));
+    struct route_scale_work *work = base_alloc(scope_of(r), sizeof *work, NULL);
+    uint64_t *times_us = base_alloc(scope_of(r), (len + 1) * sizeof *times_us, NULL);
 
+    *work = (struct route_scale_work){ .runs = get_number(json_get(kind, "runs")),
+                                       .each = read_amount(kind),
+                                       .pool_us = times_us,
+                                       .machine_us = times_us + r->scaling.pools_len };
+    for (const struct json *v = json_first(kind, "measured"); v != NULL; v = v->next) {
+        work->measured_pools |= UINT64_C(1) << get_number(v) % ROUTE_SCALE_POOLS_MAX;
+    }
+    read_times(kind, times_us, len);
+    return work;
+}
+
+static void list_running(struct runs_round *r, struct route_running running)
+{
+    if (r->running_len == r->running_cap) {
+        r->running_cap = 2 * r->running_cap + 16;
+        struct route_running *more = mem_realloc(r->running, r->running_cap * sizeof *more);
+        if (more == NULL) {
+            base_out_of_memory("running work");
+        }
+        r->running = more;
+    }
+    r->running[r->running_len++] = running;
+}
+
+/* The report's "active" has the slots, processors and memory of these runs. A job that prefers
+ * some nodes is not listed, so the runners that have its runs are not replaced. */
+static void add_running(struct runs_round *r, const struct json *kind,
+                        const struct route_scale_work *work)
+{
+    for (const struct json *v = json_first(kind, "on"); v != NULL; v = v->next) {
+        const struct route_running running = { .machine = get_number(json_at(v, 0)),
+                                               .runs = get_number(json_at(v, 1)),
+                                               .work = work };
+
+        if (running.machine >= r->machines_len) {
+            continue;
+        }
+        struct route_scale_machine *m = &r->machines[running.machine];
+        struct route_amount held = route_measure_run_on(&work->each, &m->size);
+
+        held.slots = held.cpu_milli = held.memory_bytes = 0;
+        route_amount_scale(&held, (double)running.runs);
+        route_amount_add(&m->held, &held);
+        if (!json_flag(kind, "prefers")) {
+            list_running(r, running);
+        }
+    }
+}
+
+static void add_work(struct runs_round *r, const struct json *kind)
+{
     if (r->scaling.work_len == WORK_MAX) {
-        r->scaling.left_out += runs;
+        r->scaling.left_out += get_number(json_get(kind, "runs"));
         return;
     }
     struct runs_work *more = mem_realloc(r->work, (r->scaling.work_len + 1) * sizeof *more);
@@ -74,17 +148,11 @@ static void add_work(struct runs_round *r, const struct json *report)
     }
     r->work = more;
     struct runs_work *work = &more[r->scaling.work_len++];
-    *work = (struct runs_work){
-        .runs = runs,
-        .cores_milli = (uint32_t)get_number(json_get(report, "cores_milli")),
-        .memory_bytes = get_number(json_get(report, "memory_bytes")),
-        .times_us = base_alloc(scope_of(r), (len + 1) * sizeof(uint64_t), NULL),
-    };
-    run_set_text(work->job, sizeof work->job, json_slice(report, "job"));
-    for (const struct json *v = json_first(report, "measured"); v != NULL; v = v->next) {
-        work->measured_pools |= UINT64_C(1) << get_number(v) % ROUTE_SCALE_POOLS_MAX;
-    }
-    read_times(report, work->times_us, len);
+    const struct route_scale_work *scale = read_kind(r, kind);
+
+    *work = (struct runs_work){ .scale = *scale };
+    run_set_text(work->job, sizeof work->job, json_slice(kind, "job"));
+    add_running(r, kind, scale);
 }
 
 static bool add_report(struct runs_round *r, struct str text)
@@ -98,12 +166,16 @@ static bool add_report(struct runs_round *r, struct str text)
     for (const struct json *v = json_first(json_root(doc), "waiting"); v != NULL; v = v->next) {
         add_work(r, v);
     }
+    for (const struct json *v = json_first(json_root(doc), "running");
+         v != NULL && r->running_kinds < WORK_MAX; v = v->next, r->running_kinds++) {
+        add_running(r, v, read_kind(r, v));
+    }
     for (const struct json *v = json_first(json_root(doc), "active"); v != NULL; v = v->next) {
         if (get_number(json_at(v, 0)) < r->machines_len) {
             struct route_scale_machine *m = &r->machines[get_number(json_at(v, 0))];
-            m->runs += (unsigned)get_number(json_at(v, 1));
-            m->held_cpu_milli += (uint32_t)get_number(json_at(v, 2));
-            m->held_memory_bytes += get_number(json_at(v, 3));
+            m->held.slots += get_number(json_at(v, 1));
+            m->held.cpu_milli += get_number(json_at(v, 2));
+            m->held.memory_bytes += get_number(json_at(v, 3));
             m->left_us += get_number(json_at(v, 4));
         }
     }
@@ -123,11 +195,6 @@ static void note_unreported_owner(struct runs_round *r, const char *name)
 
 /* ---- the decision ---- */
 
-static struct route_scale_size convert_size(const struct facts_size *size)
-{
-    return (struct route_scale_size){ size->cpu_milli, size->memory_bytes, size->slots };
-}
-
 static struct route_scale_pool describe_pool(const struct node *n, const char *name)
 {
     const struct runs_pool *pool = runs_pools_find(n, str_of(name));
@@ -139,8 +206,9 @@ static struct route_scale_pool describe_pool(const struct node *n, const char *n
         ret.is_late = runs_pools_is_late(n, pool);
     }
     if (pool != NULL && pool->machine != NULL) {
+        const struct route_candidate machine = runs_describe_saved_machine("", pool->machine);
         ret.is_seen = true;
-        ret.size = convert_size(&pool->machine->size);
+        ret.size = route_measure_machine(&machine);
         ret.price_milli = pool->machine->price_milli;
     }
     return ret;
@@ -150,12 +218,12 @@ static struct route_scale_pool describe_pool(const struct node *n, const char *n
 static bool does_work_depend_on_pool(const struct runs_round *r, size_t index)
 {
     for (size_t w = 0; w < r->scaling.work_len; w++) {
-        const uint64_t *machine_us = r->work[w].times_us + r->scaling.pools_len;
+        const uint64_t *machine_us = r->work[w].scale.machine_us;
         size_t i = 0;
         while (i < r->machines_len && machine_us[i] == ROUTE_SCALE_UNFIT) {
             i++;
         }
-        if (i == r->machines_len && r->work[w].times_us[index] != ROUTE_SCALE_UNFIT) {
+        if (i == r->machines_len && r->work[w].scale.pool_us[index] != ROUTE_SCALE_UNFIT) {
             return true;
         }
     }
@@ -169,7 +237,8 @@ static uint64_t find_unserved_since_ms(const struct runs_round *r, size_t index,
 {
     const struct runs_pool_outcome *outcome = &r->scaling.pools[index];
 
-    if (pool->orders.len != 0 || outcome->machines > pool->decision.machines) {
+    if (pool->orders.len != 0 || outcome->machines > pool->decision.machines ||
+        outcome->verdict.reason == ROUTE_SCALE_REPLACING) {
         return 0;
     }
     const bool is_lacking =
@@ -181,7 +250,8 @@ static uint64_t find_unserved_since_ms(const struct runs_round *r, size_t index,
     return pool->decision.unserved_ms != 0 ? pool->decision.unserved_ms : runs_pools_get_wall_ms();
 }
 
-/* Chooses the runners beyond the maximum: first those chosen before, then idle runners. */
+/* Lists the replaced runners. Of the others, chooses those beyond the maximum: first those chosen
+ * before, then idle runners. */
 static void choose_excess_runners(const struct runs_round *r, size_t index, unsigned maximum,
                                   struct runs_pool_decision *d)
 {
@@ -189,15 +259,20 @@ static void choose_excess_runners(const struct runs_round *r, size_t index, unsi
     size_t staying = 0;
 
     for (size_t i = 0; i < r->machines_len; i++) {
-        staying += r->machines[i].pool == index;
+        const struct route_scale_machine *m = &r->machines[i];
+        staying += m->pool == index && !m->is_replaced;
+        if (m->pool == index && m->is_replaced && d->excess_len < ARRAY_LEN(d->excess)) {
+            d->excess[d->excess_len++] = runs_pools_hash_name(m->name.p);
+            d->replaced[d->replaced_len++] = runs_pools_hash_name(m->name.p);
+        }
     }
     for (int turn = CHOSEN; turn <= BUSY && maximum != 0; turn++) {
         for (size_t i = 0; i < r->machines_len && staying > maximum; i++) {
             const struct route_scale_machine *m = &r->machines[i];
             const int rank = runs_is_excess_runner(r->node, m->name.p) ? CHOSEN
-                             : m->runs == 0                            ? IDLE
+                             : m->held.slots == 0                      ? IDLE
                                                                        : BUSY;
-            if (m->pool == index && m->may_leave && rank == turn &&
+            if (m->pool == index && m->may_leave && !m->is_replaced && rank == turn &&
                 d->excess_len < ARRAY_LEN(d->excess)) {
                 d->excess[d->excess_len++] = runs_pools_hash_name(m->name.p);
                 staying--;
@@ -276,17 +351,11 @@ static void decide(struct runs_round *r)
     }
     for (size_t i = 0; i < r->machines_len; i++) {
         struct route_scale_machine *m = &r->machines[i];
-        m->left_us = m->runs != 0 ? m->left_us / m->runs + 1 : 0;
+        m->left_us = m->held.slots != 0 ? m->left_us / m->held.slots + 1 : 0;
     }
     for (size_t i = 0; i < s->work_len; i++) {
-        const struct runs_work *w = &r->work[i];
-        work[i] = (struct route_scale_work){ .job = str_of(w->job),
-                                             .runs = w->runs,
-                                             .cores_milli = w->cores_milli,
-                                             .memory_bytes = w->memory_bytes,
-                                             .pool_us = w->times_us,
-                                             .machine_us = w->times_us + s->pools_len,
-                                             .measured_pools = w->measured_pools };
+        work[i] = r->work[i].scale;
+        work[i].job = str_of(r->work[i].job);
     }
     const struct route_scale_args args = {
         .horizon_us = r->node->settings.cluster.scale_horizon_ms * 1000,
@@ -297,7 +366,14 @@ static void decide(struct runs_round *r)
         .work = work,
         .work_len = s->work_len,
     };
-    if (route_scale_decide(&args, &result) != 0) {
+    /* A silent owner may have runs on any machine, so no machine is judged. */
+    const struct route_replace_args running = { .now_us = loop_now_ms(r->node->loop) * 1000,
+                                                .scale = &args,
+                                                .running = r->running,
+                                                .running_len =
+                                                    r->partial.len == 0 ? r->running_len : 0 };
+    if (route_replacer_step(&r->node->pools->replacer, &running, pools, r->machines) != 0 ||
+        route_scale_decide(&args, &result) != 0) {
         base_out_of_memory("a decision about pools");
     }
     if (!is_search_for_machines_over(r)) {
@@ -404,11 +480,15 @@ static void describe_machines(struct runs_round *r)
             r->scaling.pools[pool].machines++;
         }
         if (m->takes_runs) {
+            const struct route_candidate live =
+                runs_describe_live_machine(r->node, str_of(m->name), str_of(m->pool));
             r->machines[r->machines_len++] = (struct route_scale_machine){
                 .name = str_of(m->name),
                 .pool = pool < all->len ? pool : ROUTE_SCALE_NO_POOL,
                 .may_leave = m->is_runner,
-                .size = convert_size(&m->size),
+                .leaves_when_idle = m->is_runner && live.leaves_when_idle,
+                .is_replaced = runs_is_replaced_runner(r->node, m->name),
+                .size = route_measure_machine(&live),
                 .was_surplus = runs_is_surplus_runner(r->node, m->name),
             };
         }
@@ -424,6 +504,7 @@ static void free_round(void *arg)
     }
     mem_free(r->census);
     mem_free(r->work);
+    mem_free(r->running);
     buf_release(&r->request);
     buf_release(&r->partial);
 }

@@ -3,11 +3,15 @@
  * documents, so it works out where the runs fit and how long they take.
  *
  *   request   {"pools": [NAME], "machines": [[NAME, POOL]]}
- *   response  {"waiting": [{"job", "runs", "cores_milli", "memory_bytes", "measured", "times"}],
+ *   response  {"waiting": [KIND], "running": [KIND],
  *              "active": [[MACHINE, RUNS, CPU_MILLI, MEMORY_BYTES, LEFT_US]], "left_out": RUNS}
+ *   KIND      {"job", "runs", "cores_milli", "memory_bytes", "disk_bytes", "disk_time_milli",
+ *              "devices": [[HASH, COUNT]], "prefers", "measured", "times", "on": [[MACHINE, RUNS]]}
  *
  * "times" is for the pools and then the machines, as pairs of a count and a time that is repeated
- * so often; null means that the runs do not fit. "measured" and MACHINE are indexes.
+ * so often; null means that the runs do not fit. "measured" and MACHINE are indexes. "runs" wait,
+ * and those in "on" are active. "running" has the kinds of which no run waits. A COUNT of null is
+ * all devices of the kind. Release 0.6.0 neither sends nor reads "running", "on", disks or devices.
  */
 #include <errno.h>
 #include <string.h>
@@ -35,6 +39,7 @@ struct report {
     struct route_candidate *candidates;
     const struct runs_pool *pools[ROUTE_SCALE_POOLS_MAX];
     struct active *active;
+    unsigned *on[JOB_DEMAND_KINDS_MAX]; /* active runs of the kind, as `active`; NULL: none */
 };
 
 void runs_write_work_request(const struct node *n, const struct runs_census *census,
@@ -71,6 +76,7 @@ static struct str get_text(const struct json *v)
     return text;
 }
 
+/* Every time and fit that is asked of a pool is asked of this candidate. */
 static struct route_candidate describe_pool(const struct runs_pool *pool)
 {
     return pool != NULL && pool->machine != NULL ? runs_describe_saved_machine("", pool->machine)
@@ -78,7 +84,7 @@ static struct route_candidate describe_pool(const struct runs_pool *pool)
 }
 
 /* A machine that this node does not know yet is taken to be like its pool's. */
-static struct route_candidate describe_machine(struct node *n, struct str name, struct str pool)
+struct route_candidate runs_describe_live_machine(struct node *n, struct str name, struct str pool)
 {
     struct route_candidate machine = describe_pool(runs_pools_find(n, pool));
     struct facts_class class_of;
@@ -95,6 +101,7 @@ static struct route_candidate describe_machine(struct node *n, struct str name, 
                                             .facts_len = peer.facts_len };
         facts_read_machine_class(peer.facts, peer.facts_len, &class_of);
         facts_copy_class_to_candidate(&class_of, &machine);
+        machine.leaves_when_idle = class_of.leaves_when_idle;
     }
     machine.node = name;
     return machine;
@@ -111,7 +118,8 @@ static void describe_candidates(struct report *r)
         r->candidates[i] = describe_pool(r->pools[i]);
     }
     for (const struct json *v = json_first(root, "machines"); v != NULL; v = v->next, i++) {
-        r->candidates[i] = describe_machine(n, get_text(json_at(v, 0)), get_text(json_at(v, 1)));
+        r->candidates[i] =
+            runs_describe_live_machine(n, get_text(json_at(v, 0)), get_text(json_at(v, 1)));
     }
 }
 
@@ -135,7 +143,7 @@ static void predict_times(const struct node *n, const struct run *run, unsigned 
     }
 }
 
-/* ---- waiting runs ---- */
+/* ---- kinds of runs ---- */
 
 /* A pool has no node's name, so its failures are those of its class. */
 static uint64_t get_time_us(const struct report *r, size_t i, const struct route_request *request)
@@ -226,27 +234,68 @@ static uint64_t count_startable_runs(const struct report *r, const struct run *r
                    at_once * (longest_us != 0 ? (horizon_ms * 1000 - 1) / longest_us + 1 : 1));
 }
 
-static void write_waiting_kind(struct report *r, struct run *run, const struct job *job,
-                               const struct job_demand_kind *kind, struct json_w *w)
+static void write_amount(const struct route_amount *a, struct json_w *w)
+{
+    json_kv_u64(w, "cores_milli", a->cpu_milli);
+    json_kv_u64(w, "memory_bytes", a->memory_bytes);
+    json_kv_u64(w, "disk_bytes", a->disk_bytes);
+    json_kv_u64(w, "disk_time_milli", a->disk_time_milli);
+    json_kv_arr(w, "devices");
+    for (const struct route_devices *d = a->devices; d < a->devices + a->kinds_len; d++) {
+        json_w_arr(w);
+        json_w_u64(w, d->kind);
+        if (d->count == ROUTE_DEVICES_ALL) {
+            json_w_null(w);
+        } else {
+            json_w_u64(w, d->count);
+        }
+        json_w_end(w);
+    }
+    json_w_end(w);
+}
+
+static void write_machines_of_kind(const struct report *r, const unsigned *on, struct json_w *w)
+{
+    json_kv_arr(w, "on");
+    for (size_t i = r->pools_len; on != NULL && i < r->len; i++) {
+        if (on[i] != 0) {
+            json_w_arr(w);
+            json_w_u64(w, i - r->pools_len);
+            json_w_u64(w, on[i]);
+            json_w_end(w);
+        }
+    }
+    json_w_end(w);
+}
+
+static void write_kind(struct report *r, size_t index, struct json_w *w)
 {
     struct node *n = r->query->node;
+    const struct job_demand_kind *kind = &r->kinds.v[index];
+    struct run *run = &r->samples[index];
     struct str texts[CAPACITY_TEXTS_MAX];
     struct route_request request;
     char name[ROUTE_JOB_CAP];
+    char part[ROUTE_JOB_CAP];
     const struct route_failures_query failures = { .job = learn_name(run, false, name),
                                                    .variant = learn_variant(run),
                                                    .now_us = sys_wall_us() };
 
-    (void)learn_size_again(n, run, job); /* as its placement will */
-    runs_make_route_request(n, run, job, texts, &request);
+    if (kind->runs != 0) {
+        (void)learn_size_again(n, run, r->docs[index]->job); /* as its placement will */
+    }
+    runs_make_route_request(n, run, r->docs[index]->job, texts, &request);
     route_reserve_learned_disk(&request, r->candidates, r->len);
+    request.turn.disk_milli =
+        route_learn_disk_milli(learn_model(n), learn_name(run, true, part), failures.variant);
+    const struct route_amount each = route_measure_run(&request);
     route_failures_mark(learn_model(n), &failures, r->candidates, r->len);
     predict_times(n, run, request.absent, r->candidates, r->len);
     json_w_obj(w);
     json_kv_cstr(w, "job", run->job);
-    json_kv_u64(w, "runs", count_startable_runs(r, run, kind));
-    json_kv_u64(w, "cores_milli", request.cores_milli);
-    json_kv_u64(w, "memory_bytes", request.memory_bytes);
+    json_kv_u64(w, "runs", kind->runs != 0 ? count_startable_runs(r, run, kind) : 0);
+    write_amount(&each, w);
+    json_kv_bool(w, "prefers", request.prefer_len != 0);
     json_kv_arr(w, "measured");
     for (size_t i = 0; i < r->pools_len; i++) {
         if (r->candidates[i].learned.class_runs > 0) {
@@ -255,6 +304,7 @@ static void write_waiting_kind(struct report *r, struct run *run, const struct j
     }
     json_w_end(w);
     write_times(r, &request, w);
+    write_machines_of_kind(r, r->on[index], w);
     json_w_end(w);
 }
 
@@ -273,6 +323,22 @@ static uint64_t estimate_left_us(const struct node *n, uint64_t mean_us, uint64_
     return get_min(route_estimate_left_us(mean_us, age_us), horizon_us);
 }
 
+static void count_active_kind(struct report *r, const struct run *run, size_t machine)
+{
+    const size_t k = job_demand_index_kind(&r->kinds, run);
+
+    if (k == JOB_DEMAND_KINDS_MAX) {
+        return;
+    }
+    if (r->on[k] == NULL) {
+        r->on[k] = base_alloc(scope_of(r), r->len * sizeof *r->on[k], NULL);
+    }
+    if (r->kinds.v[k].runs == 0) {
+        r->kinds.v[k].sample = run->id;
+    }
+    r->on[k][machine]++;
+}
+
 static void count_active_run(struct report *r, const struct run *run)
 {
     struct node *n = r->query->node;
@@ -287,14 +353,16 @@ static void count_active_run(struct report *r, const struct run *run)
     }
     predict_times(n, run, 0, &r->candidates[i], 1);
     const uint64_t mean_us = r->candidates[i].learned.mean_us;
+    count_active_kind(r, run, i);
     r->active[i].runs++;
     r->active[i].cpu_milli += capacity_cores_of(&run->limits);
     r->active[i].memory_bytes += capacity_reserve_of(&run->limits);
     r->active[i].left_us += estimate_left_us(n, mean_us, age_us > 0 ? (uint64_t)age_us : 0);
 }
 
-static void write_active_runs(struct report *r, struct run *run, struct json_w *w)
+static void gather_active_runs(struct report *r)
 {
+    AUTO_MEM struct run *run = base_new(sizeof *run, "a report");
     struct node *n = r->query->node;
     struct executor_attempt here;
     const void *pos = NULL;
@@ -310,6 +378,10 @@ static void write_active_runs(struct report *r, struct run *run, struct json_w *
             count_active_run(r, run);
         }
     }
+}
+
+static void write_active_runs(const struct report *r, struct json_w *w)
+{
     json_kv_arr(w, "active");
     for (size_t i = r->pools_len; i < r->len; i++) {
         const struct active *a = &r->active[i];
@@ -342,22 +414,27 @@ static void write_working_machines(const struct report *r, struct json_w *w)
 
 static void send_report(struct report *r)
 {
-    AUTO_MEM struct run *run = base_new(sizeof *run, "a report");
     struct json_w w;
 
     describe_candidates(r);
     json_w_begin(&w, &r->query->text);
     json_kv_arr(&w, "waiting");
     for (size_t i = 0; i < r->kinds.len; i++) {
-        if (r->docs[i] != NULL) {
-            *run = r->samples[i];
-            write_waiting_kind(r, run, r->docs[i]->job, &r->kinds.v[i], &w);
-        } else {
+        if (r->docs[i] == NULL) {
             r->kinds.left_out += r->kinds.v[i].runs;
+        } else if (r->kinds.v[i].runs != 0) {
+            write_kind(r, i, &w);
         }
     }
     json_w_end(&w);
-    write_active_runs(r, run, &w);
+    json_kv_arr(&w, "running");
+    for (size_t i = 0; i < r->kinds.len; i++) {
+        if (r->docs[i] != NULL && r->kinds.v[i].runs == 0) {
+            write_kind(r, i, &w);
+        }
+    }
+    json_w_end(&w);
+    write_active_runs(r, &w);
     write_working_machines(r, &w);
     json_kv_u64(&w, "left_out", r->kinds.left_out);
     json_w_end(&w);
@@ -381,7 +458,7 @@ static void read_documents(struct report *r)
 
     for (; r->next < r->kinds.len; r->next++) {
         const struct job_demand_kind *kind = &r->kinds.v[r->next];
-        if (kind->runs != 0 &&
+        if ((kind->runs != 0 || r->on[r->next] != NULL) &&
             (r->docs[r->next] = runs_get_cached_document(n, kind->sample)) == NULL) {
             base_asked(job_store_get_run(n->store, scope_of(r), kind->sample, on_document_read, r));
             return;
@@ -398,10 +475,13 @@ static void gather_kinds(struct node *n, struct report *r)
     job_core_demand(get_run_queue(n), demand);
     runs_add_placement_demand(n, demand);
     runs_add_batch_resource_demand(n, demand);
+    describe_candidates(r);
+    gather_active_runs(r);
     r->samples = base_alloc(scope_of(r), (r->kinds.len + 1) * sizeof *r->samples, NULL);
     for (size_t i = 0; i < r->kinds.len; i++) {
         if (!job_core_run(get_run_queue(n), r->kinds.v[i].sample, &r->samples[i])) {
             r->kinds.v[i].runs = 0; /* it was cancelled during its placement */
+            r->on[i] = NULL;
         }
     }
 }

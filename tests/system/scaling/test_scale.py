@@ -192,6 +192,33 @@ def test_learned_runs_want_machines_by_their_time_and_memory(node_with_image, ma
     await_pool(head, "spot", wanted=5)
 
 
+def test_a_pool_grows_for_cards_and_disks_and_advice_prices_them(node_with_image, tmp_path):
+    (tmp_path / "cdi").mkdir()
+    (tmp_path / "cdi" / "card.json").write_text(json.dumps({
+        "cdiVersion": "0.6.0", "kind": "example.com/gpu",
+        "devices": [{"name": "0", "containerEdits": {"env": ["CARD=0"]}}]}))
+    head = node_with_image(node__labels="pool=p", node__price="3600", node__disk="3GiB",
+                           devices__dirs=tmp_path / "cdi", cluster__scale_horizon="1s", **LOCAL)
+    head.cli("scale", "p", "--max", "50")
+    card = {"devices": {"example.com/gpu": 1}}
+
+    # A second of the node costs 1, and a run holds the whole node.
+    apply(head, "brief", "sleep 0.2", **card)
+    runs = [head.wait_run(submit(head, "brief")) for _ in range(20)]
+    assert {run["state"] for run in runs} == {"succeeded"}
+    assert head.http("GET", "/v1/advice").json()["classes"][0]["cost_per_1000_runs"] >= 180
+
+    for job, needs in {"card": card, "disk": {"disk": "2GiB"}}.items():
+        apply(head, job, 'sleep "$(cat)"', grace="0s", **needs)
+        first = head.http("POST", f"/v1/jobs/{job}/runs", b"1.2").json()["id"]
+        assert head.wait_run(first)["state"] == "succeeded"
+        for _ in range(21):
+            assert head.http("POST", f"/v1/jobs/{job}/runs", b"900").status == 202
+        await_pool(head, "p", wanted=21, reason="waiting")
+        assert head.http("POST", f"/v1/jobs/{job}/cancel").status == 200
+        await_pool(head, "p", wanted=1, reason="idle")
+
+
 def test_a_job_that_needs_a_larger_machine_waits_for_its_pool(head, add_runner):
     runner = add_runner("large-1", "large")
     apply(head, "fixed", "true", memory="300MiB")

@@ -335,6 +335,76 @@ SCENARIO(a_pool_above_its_maximum_frees_a_runner_although_runs_wait)
     virtual_cluster_stop();
 }
 
+enum { DEAR = 1, CHEAP = 2, RUN_S = 10 };
+
+/* Runs one run on the dear runner. No run waits meanwhile. */
+static void run_on_dear_runner(void)
+{
+    const unsigned starts = script_seen.starts;
+
+    submit_runs(0, 1);
+    SCRIPT_AWAIT(script_seen.starts > starts);
+    script_pass(RUN_S);
+    script_finish(DEAR);
+    script_pass(1);
+}
+
+/* A run costs four times as much in the pool `dear`. Ends with
+ * one long run on the dear runner, and with that runner replaced. */
+static struct run replace_dear_runner(void)
+{
+    script_begin(&(struct script_cluster){ .seed = test_seed("pools"), .nodes = 1, .replicas = 2 });
+    script_set_leave_when_idle(3600);
+    set_maximum("spot", "{\"maximum\":1}");
+    set_maximum("dear", "{\"maximum\":1}");
+    virtual_hosts[DEAR].price_milli = 4000;
+    virtual_hosts[CHEAP].price_milli = virtual_hosts[CHEAP + 1].price_milli = 1000;
+    script_apply(0, IN_ANY_POOL);
+    script_start_runner(CHEAP + 1, "pool=spot");
+    SCRIPT_AWAIT(get_pool(0)->machine != NULL);
+    virtual_node_hand_over(&virtual_hosts[CHEAP + 1]);
+    SCRIPT_AWAIT(get_pool(0)->decision.machines == 0);
+    script_start_runner(DEAR, "pool=dear");
+    run_on_dear_runner();
+    assert_int_equal(order_machines("spot"), 0);
+    for (int i = 0; i < 200 && get_pool(0)->decision.wanted == 0; i++) {
+        run_on_dear_runner();
+    }
+    assert_int_equal(order_machines("spot"), 1);
+    const struct run last = script_accept(0, "");
+    script_pass(60);
+    assert_int_equal(order_machines("spot"), 0);
+    assert_false(runs_is_excess_runner(get_node(0), virtual_hosts[DEAR].name));
+    script_start_runner(CHEAP, "pool=spot");
+    SCRIPT_AWAIT(runs_is_replaced_runner(get_node(0), virtual_hosts[DEAR].name));
+    script_pass(2); /* placement reads the decision at its next tick */
+    return last;
+}
+
+SCENARIO(a_dear_runner_is_replaced_although_nothing_waits_and_leaves_when_its_run_has_ended)
+{
+    const struct run last = replace_dear_runner();
+
+    submit_runs(0, 20);
+    script_pass(300);
+    assert_int_equal(virtual_boxes_len(&virtual_hosts[DEAR], true), 1);
+    assert_true(virtual_boxes_len(&virtual_hosts[CHEAP], true) != 0);
+    script_finish(DEAR);
+    SCRIPT_AWAIT(virtual_hosts[DEAR].has_left);
+    assert_int_equal(script_record(0, last.id).state, RUN_SUCCEEDED);
+    assert_int_equal(script_record(0, last.id).attempt, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_replaced_runner_takes_a_run_that_fits_no_other_machine)
+{
+    (void)replace_dear_runner();
+    script_apply(0, ",\"require\":[\"pool=dear\"]");
+    submit_runs(0, 1);
+    SCRIPT_AWAIT(virtual_boxes_len(&virtual_hosts[DEAR], true) == 2);
+    virtual_cluster_stop();
+}
+
 SCENARIO(machines_that_nobody_orders_are_a_problem)
 {
     begin_cluster(IN_POOL, "{\"maximum\":5}");

@@ -2,6 +2,7 @@
 #include <errno.h>
 
 #include "agent/routing/scale.h"
+#include "common/insist.h"
 #include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
@@ -25,7 +26,9 @@ struct scene {
     bool is_surplus[MACHINES], fits_nowhere[WORKS];
 };
 
-static const struct route_scale_size two_processors = { 2000, MIB(2048), 56 };
+static const struct route_amount two_processors = { .slots = 56,
+                                                    .cpu_milli = 2000,
+                                                    .memory_bytes = MIB(2048) };
 
 static struct str get_name(size_t i)
 {
@@ -52,12 +55,12 @@ static void forget_machine(struct scene *s, size_t pool)
 /* Each of its runs holds a processor. A machine outside the pools is a full member. */
 static struct route_scale_machine *add_machine(struct scene *s, size_t pool, unsigned runs)
 {
-    s->machine[s->machines] = (struct route_scale_machine){ .name = get_name(s->machines),
-                                                            .pool = pool,
-                                                            .may_leave = pool != NO_POOL,
-                                                            .size = two_processors,
-                                                            .runs = runs,
-                                                            .held_cpu_milli = runs * 1000 };
+    s->machine[s->machines] =
+        (struct route_scale_machine){ .name = get_name(s->machines),
+                                      .pool = pool,
+                                      .may_leave = pool != NO_POOL,
+                                      .size = two_processors,
+                                      .held = { .slots = runs, .cpu_milli = runs * 1000 } };
     return &s->machine[s->machines++];
 }
 
@@ -67,10 +70,12 @@ static struct route_scale_work *add_work(struct scene *s, uint64_t runs, uint64_
         s->pool_us[s->works][i] = s->pool[i].is_seen ? time_us : 0;
     }
     s->outside_us[s->works] = time_us;
-    s->work[s->works] = (struct route_scale_work){ .job = get_name(s->works),
-                                                   .runs = runs,
-                                                   .memory_bytes = MIB(64),
-                                                   .measured_pools = time_us != 0 ? 7 : 0 };
+    s->work[s->works] = (struct route_scale_work){
+        .job = get_name(s->works),
+        .runs = runs,
+        .each = { .slots = 1, .cpu_milli = 1000, .memory_bytes = MIB(64) },
+        .measured_pools = time_us != 0 ? 7 : 0
+    };
     return &s->work[s->works++];
 }
 
@@ -159,11 +164,53 @@ TEST(runs_that_fill_the_memory_want_a_machine_each)
     struct route_scale_machine *m = add_machine(&s, 0, 1);
     struct route_scale_work *w = add_work(&s, 20, SECONDS(300));
 
-    m->held_cpu_milli = w->cores_milli = 100;
-    m->held_memory_bytes = w->memory_bytes = MIB(1500);
+    m->held.cpu_milli = w->each.cpu_milli = 100;
+    m->held.memory_bytes = w->each.memory_bytes = MIB(1500);
     assert_pool(&s, 0, 21, 20, WAITING);
     s.pool_us[0][0] = NEVER_RAN;
     assert_pool(&s, 0, 2, 1, NEW_JOB);
+}
+
+/* What a machine has in all, of each resource that is neither processors nor memory. */
+static const struct route_amount scarce[] = {
+    { .disk_bytes = MIB(3000) },
+    { .disk_time_milli = ROUTE_DISK_TIME_MILLI },
+    { .kinds_len = 1, .devices = { { 7, 1 } } },
+};
+
+/* Its one run has all of `resource`, and hardly computes. */
+static void add_filled_machine(struct scene *s, const struct route_amount *resource)
+{
+    struct route_scale_machine *m = add_machine(s, 0, 1);
+
+    m->held.cpu_milli = 5;
+    route_amount_add(&m->size, resource);
+    route_amount_add(&m->held, resource);
+}
+
+TEST(runs_that_fill_the_disk_or_hold_the_card_want_a_machine_each)
+{
+    for (size_t i = 0; i < ARRAY_LEN(scarce); i++) {
+        struct scene s = make_scene(1);
+
+        route_amount_add(&s.pool[0].size, &scarce[i]);
+        add_filled_machine(&s, &scarce[i]);
+        add_work(&s, 20, SECONDS(300))->each = s.machine[0].held;
+        assert_pool(&s, 0, 21, 20, WAITING);
+    }
+}
+
+TEST(runners_whose_disk_or_card_is_taken_are_not_surplus)
+{
+    for (size_t i = 0; i < ARRAY_LEN(scarce); i++) {
+        struct scene s = make_scene(1);
+
+        add_machine(&s, NO_POOL, 0);
+        for (int k = 0; k < 3; k++) {
+            add_filled_machine(&s, &scarce[i]);
+        }
+        assert_int_equal(count_surplus(&s), 0);
+    }
 }
 
 TEST(a_run_that_fits_no_machine_wants_none_and_says_so)
@@ -171,7 +218,7 @@ TEST(a_run_that_fits_no_machine_wants_none_and_says_so)
     struct scene s = make_scene(1);
 
     add_machine(&s, 0, 0);
-    add_work(&s, 1, NEVER_RAN)->memory_bytes = MIB(8192);
+    add_work(&s, 1, NEVER_RAN)->each.memory_bytes = MIB(8192);
     add_work(&s, 1, UNFIT);
     assert_pool(&s, 0, 0, 0, IDLE);
     assert_true(s.fits_nowhere[0] && s.fits_nowhere[1]);
@@ -199,9 +246,9 @@ TEST(a_run_is_not_split)
     assert_pool(&s, 0, 4, 4, WAITING);
     s.pool_us[0][0] = SECONDS(86400);
     assert_pool(&s, 0, 4, 4, WAITING);
-    w->cores_milli = 1020;
+    w->each.cpu_milli = 1020;
     assert_pool(&s, 0, 4, 4, WAITING);
-    w->cores_milli = 64000;
+    w->each.cpu_milli = 64000;
     assert_pool(&s, 0, 8, 8, WAITING);
 }
 
@@ -210,8 +257,8 @@ TEST(runs_that_only_wait_are_bound_by_slots)
     struct scene s = make_scene(1);
     struct route_scale_work *w = add_work(&s, 112, SECONDS(300));
 
-    w->cores_milli = 1;
-    w->memory_bytes = MIB(1);
+    w->each.cpu_milli = 1;
+    w->each.memory_bytes = MIB(1);
     assert_pool(&s, 0, 2, 2, WAITING);
 }
 
@@ -326,7 +373,7 @@ TEST(a_run_pays_for_its_share_of_a_machine)
     s.pool[1].size.cpu_milli = 8000;
     add_work(&s, 16, SECONDS(300));
     assert_pool(&s, 1, 2, 2, WAITING);
-    s.work[0].memory_bytes = MIB(1024);
+    s.work[0].each.memory_bytes = MIB(1024);
     assert_pool(&s, 0, 8, 8, WAITING);
 }
 
@@ -375,22 +422,31 @@ TEST(a_few_runs_too_many_of_two_jobs_add_one_machine)
     assert_int_equal(s.v[0].to_order + s.v[1].to_order, 1);
 }
 
-TEST(a_pool_that_grows_anyway_replaces_the_runners_of_a_costlier_pool)
+TEST(a_replacement_is_ordered_once_and_within_the_maximum)
 {
     struct scene s = make_scene(2);
 
-    add_machine(&s, 1, 0);
-    add_machine(&s, 1, 0);
-    add_work(&s, 4, SECONDS(300));
-    s.pool_us[0][1] = SECONDS(400);
-    assert_pool(&s, 0, 0, 0, IDLE);
-    s.work[0].runs = 6;
-    assert_pool(&s, 0, 3, 3, WAITING);
-    s.pool[0].maximum = 2;
-    assert_pool(&s, 0, 2, 2, WAITING);
-    assert_pool(&s, 1, 2, 0, RUNNING);
-    s.pool_us[0][1] = SECONDS(310);
-    assert_pool(&s, 0, 1, 1, WAITING);
+    add_machine(&s, 1, 2);
+    s.pool[0].replacements = 1;
+    assert_pool(&s, 0, 1, 1, REPLACING);
+    s.pool[0].ordered = 1;
+    assert_pool(&s, 0, 1, 0, REPLACING);
+    add_work(&s, 2, SECONDS(300));
+    assert_pool(&s, 0, 2, 1, WAITING);
+    s.pool[0].maximum = 1;
+    s.pool[0].replacements = 3;
+    assert_pool(&s, 0, 1, 0, AT_MAXIMUM);
+}
+
+TEST(a_replaced_runner_takes_no_waiting_run_and_is_wanted_only_while_it_is_busy)
+{
+    struct scene s = make_scene(1);
+
+    add_machine(&s, 0, 1)->is_replaced = true;
+    add_machine(&s, 0, 0)->is_replaced = true;
+    assert_pool(&s, 0, 1, 0, RUNNING);
+    add_work(&s, 1, SECONDS(300));
+    assert_pool(&s, 0, 3, 1, WAITING);
 }
 
 TEST(a_lowered_maximum_orders_nothing_and_keeps_busy_machines)
@@ -432,7 +488,7 @@ TEST(a_pool_that_was_never_seen_gets_one_machine_for_runs_that_fit_nowhere_else)
     forget_machine(&s, 1);
     forget_machine(&s, 2);
     assert_pool(&s, 1, 0, 0, IDLE);
-    add_work(&s, 1, SECONDS(300))->memory_bytes = MIB(8192);
+    add_work(&s, 1, SECONDS(300))->each.memory_bytes = MIB(8192);
     assert_pool(&s, 1, 1, 1, TRIAL);
     assert_pool(&s, 2, 0, 0, IDLE);
     assert_false(s.fits_nowhere[0]);
@@ -498,7 +554,7 @@ TEST(a_trickle_collapses_onto_few_runners_and_then_onto_a_full_member)
     struct scene s = make_scene(1);
 
     for (int i = 0; i < 10; i++) {
-        add_machine(&s, 0, 1)->held_cpu_milli = i == 7 ? 500 : 300;
+        add_machine(&s, 0, 1)->held.cpu_milli = i == 7 ? 500 : 300;
     }
     assert_int_equal(count_surplus(&s), 8);
     assert_false(s.is_surplus[7]);
@@ -513,7 +569,7 @@ TEST(a_busy_runner_that_was_surplus_stays_so)
     struct scene s = make_scene(1);
 
     add_machine(&s, 0, 1)->was_surplus = true;
-    add_machine(&s, 0, 1)->held_cpu_milli = 500;
+    add_machine(&s, 0, 1)->held.cpu_milli = 500;
     assert_int_equal(count_surplus(&s), 1);
     assert_true(s.is_surplus[0]);
 }
@@ -524,13 +580,13 @@ TEST(runners_that_are_full_or_awaited_are_not_surplus)
 
     for (int i = 0; i < 6; i++) {
         struct route_scale_machine *m = add_machine(&s, 0, 1);
-        m->held_cpu_milli = 100;
-        m->held_memory_bytes = MIB(1500);
+        m->held.cpu_milli = 100;
+        m->held.memory_bytes = MIB(1500);
     }
     assert_int_equal(count_surplus(&s), 0);
     add_machine(&s, 0, 0);
     add_machine(&s, 0, 0);
-    add_work(&s, 1, SECONDS(300))->memory_bytes = MIB(1500);
+    add_work(&s, 1, SECONDS(300))->each.memory_bytes = MIB(1500);
     assert_int_equal(count_surplus(&s), 1);
     assert_pool(&s, 0, 7, 0, RUNNING);
 }
@@ -594,8 +650,8 @@ static struct scene draw_scene(struct rng *r)
     for (size_t w = 0, n = rng_below(r, WORKS); w < n; w++) {
         const bool is_new = rng_below(r, 4) == 0;
         add_work(&s, 1 + rng_below(r, 1U << rng_below(r, 10)), is_new ? NEVER_RAN : draw_time(r));
-        s.work[w].cores_milli = 500 * (uint32_t)rng_below(r, 5);
-        s.work[w].memory_bytes = MIB(700) * rng_below(r, 4);
+        s.work[w].each.cpu_milli = 500 * (1 + rng_below(r, 4));
+        s.work[w].each.memory_bytes = MIB(700) * rng_below(r, 4);
         s.work[w].measured_pools &= rng_below(r, 8);
         for (size_t i = 0; i < s.pools && !is_new; i++) {
             s.pool_us[w][i] = s.pool[i].is_seen ? draw_time(r) : 0;
@@ -615,7 +671,7 @@ static void check_limits(const struct scene *s)
         unsigned staying = 0;
 
         for (const struct route_scale_machine *m = s->machine; m < s->machine + s->machines; m++) {
-            staying += m->pool == i && (m->runs != 0 || !m->may_leave);
+            staying += m->pool == i && (m->held.slots != 0 || !m->may_leave);
             assert_true(m->may_leave || !s->is_surplus[m - s->machine]);
         }
         assert_true(v->wanted >= staying);

@@ -51,6 +51,27 @@ TEST(bursts_of_two_measured_jobs_cost_15_percent_less_than_in_the_best_single_po
     assert_true(as_quick > 0);
 }
 
+/* One run every 6 s for eight hours, which one machine of any pool starts at once. */
+TEST(steady_work_ends_up_in_its_best_pool_whichever_pool_it_starts_in)
+{
+    static struct rsim_demand d;
+
+    make_bursts(&d);
+    d.arrivals_len = 4800;
+    for (size_t i = 0; i < d.arrivals_len; i++) {
+        arrivals[i] = (struct rsim_arrival){ .at_s = 6 * (double)i, .job = PACK };
+    }
+    for (size_t best = 0; best < RSIM_CLASSES; best++) {
+        for (size_t k = 0; k < RSIM_CLASSES; k++) {
+            d.price[k] = 1;
+            d.workload.input[PACK][0].seconds[k] = k == best ? 5 : 15;
+        }
+        const struct rsim_scaler product = { RSIM_PRODUCT, RSIM_DEFAULT_HORIZON_S, 0 };
+        const struct rsim_bill bill = rsim_play_scaler(&d, product);
+        assert_true(bill.response_s < 9 && bill.cost < 1.15 * 8); /* on the virtual clock */
+    }
+}
+
 TEST(a_wave_costs_less_than_with_a_fixed_fleet_and_the_horizon_bounds_the_response)
 {
     static struct rsim_calls calls = { .functions = 1, .minutes = 90 };
@@ -59,7 +80,7 @@ TEST(a_wave_costs_less_than_with_a_fixed_fleet_and_the_horizon_bounds_the_respon
     for (size_t i = 0; i < calls.minutes; i++) {
         calls.count[0][i] = i >= 30 && i < 45 ? 600 : 40;
     }
-    rsim_compare_scalers(&calls, &(struct rsim_market){ .fleet = RSIM_TRACE }, 1, s);
+    rsim_compare_scalers(&calls, &(struct rsim_market){ .fleet = RSIM_TRACE }, 1, 1, s);
     for (size_t k = 0; k < RSIM_HORIZONS; k++) {
         assert_true(s[k].over_fixed < 0);
         assert_true(s[k].own.response_s < s[k].horizon_s);
