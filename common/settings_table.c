@@ -244,7 +244,7 @@ static const struct conf_key keys[] = {
       .def = "never", .min = SECONDS(1), .max = DAYS(365), .most = "never", .reloadable = true,
       .help = "A runner that has had no work for this long leaves the cluster, and exits with\n"
               "status 10. Only with node.role = runner." },
-    { AT(cluster, scale_horizon_ms), .key = "scale_horizon", .type = CONF_DURATION, .def = "5m",
+    { AT(cluster, scale_horizon_ms), .key = "scale_horizon", .type = CONF_DURATION, .def = "1m",
       .min = SECONDS(1), .max = DAYS(1), .reloadable = true,
       .help = "'agent scale' wants no machine for the runs that the present machines will start\n"
               "within this time. The same on all full members." },
