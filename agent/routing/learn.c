@@ -22,10 +22,11 @@ int route_learn_new(const struct route_learn_config *cfg, struct route_learn **r
     (void)str_copy(l->class_id, sizeof l->class_id, str_of(cfg->class_id));
     l->features = cfg->features;
     l->rows_max = cfg->rows_max != 0 ? cfg->rows_max : ROWS_DEFAULT;
-    map_init(&l->rows, l->rows_max, cfg->k0, cfg->k1);
+    map_init(&l->rows, l->rows_max + ROUTE_STEP_ROWS_MAX, cfg->k0, cfg->k1);
     list_init(&l->others);
+    list_init(&l->other_steps);
     list_init(&l->unpublished);
-    map_init(&l->by_name, l->rows_max, cfg->k0, cfg->k1);
+    map_init(&l->by_name, l->rows_max + ROUTE_STEP_ROWS_MAX, cfg->k0, cfg->k1);
     map_init(&l->health, ROUTE_HEALTH_MAX, cfg->k0, cfg->k1);
     l->nodes = 1;
     *ret = l;
@@ -174,14 +175,26 @@ static int row_order(const struct route_row *a, const struct route_row *b)
     return c != 0 ? c : strcmp(a->origin, b->origin);
 }
 
-/* Drops the least recently updated row of another node if the learner is full. New jobs keep
- * coming, so old rows must go. */
-static void make_room(struct route_learn *l)
+bool route_is_step(struct str name)
 {
-    if (l->rows.len >= l->rows_max && !list_empty(&l->others)) {
-        const struct route_entry *e = LIST_ITEM(l->others.next, struct route_entry, link);
-        route_learn_remove(l, (struct str){ e->key, e->key_len });
+    return name.n != 0 && name.p[0] == ROUTE_STEP_MARK;
+}
+
+/* Drops the least recently updated row of another node if the learner is full. New jobs keep
+ * coming, so old rows must go. Returns false if there is no room. */
+static bool make_room(struct route_learn *l, bool is_step)
+{
+    const struct list *others = is_step ? &l->other_steps : &l->others;
+
+    if (is_step ? l->step_rows < ROUTE_STEP_ROWS_MAX : l->rows.len - l->step_rows < l->rows_max) {
+        return true;
     }
+    if (list_empty(others)) {
+        return false;
+    }
+    const struct route_entry *e = LIST_ITEM(others->next, struct route_entry, link);
+    route_learn_remove(l, (struct str){ e->key, e->key_len });
+    return true;
 }
 
 /* Creates an empty row with the job, variant, class and origin of `keyed`. */
@@ -193,8 +206,7 @@ static int entry_make(struct route_learn *l, const struct route_row *keyed,
     struct route_profile *p = NULL;
     int rc = -ENOMEM;
 
-    make_room(l);
-    if (l->rows.len >= l->rows_max) {
+    if (!make_room(l, route_is_step(str_of(keyed->job)))) {
         mem_free(e);
         return -ENOBUFS;
     }
@@ -236,6 +248,7 @@ static int entry_make(struct route_learn *l, const struct route_row *keyed,
         mem_free(e);
         return rc;
     }
+    l->step_rows += route_is_step(str_of(keyed->job));
     *ret = e;
     return 0;
 }
@@ -334,7 +347,7 @@ void route_learn_changed(struct route_learn *l, struct route_entry *e)
 
     if (strcmp(e->row.origin, l->node) != 0 && e->fold == NULL) {
         list_remove(&e->link);
-        list_push_back(&l->others, &e->link);
+        list_push_back(route_is_step(str_of(j->name)) ? &l->other_steps : &l->others, &e->link);
     }
     if (j->trial_left != 0) {
         j->trial_left = strcmp(j->trial_class, e->row.class_id) == 0 ? 0 : j->trial_left - 1;
@@ -404,6 +417,7 @@ void route_learn_remove(struct route_learn *l, struct str key)
     }
     memmove(&p->rows[at], &p->rows[at + 1], (p->len - at - 1) * sizeof(void *));
     p->len--;
+    l->step_rows -= route_is_step(str_of(p->job->name));
     list_remove(&e->link);
     mem_free(e->fold);
     mem_free(e);
@@ -416,6 +430,27 @@ void route_learn_remove(struct route_learn *l, struct str key)
 size_t route_learn_rows(const struct route_learn *l)
 {
     return l->rows.len;
+}
+
+/* Like route_learn_surplus(), for this node's rows of all workflow steps but `kept`. */
+static size_t find_surplus_step(const struct route_learn *l, const struct route_known *kept,
+                                char key[ROUTE_KEY_MAX])
+{
+    const struct route_row *oldest = NULL;
+    size_t count = 0;
+
+    for (size_t at = 0; at < l->jobs_len; at++) {
+        const struct route_known *j = l->jobs[at];
+        for (size_t i = 0; route_is_step(str_of(j->name)) && i < j->len; i++) {
+            const struct route_row *r =
+                route_learn_own(l, str_of(j->name), j->profiles[i]->variant);
+            count += r != NULL;
+            if (r != NULL && j != kept && (oldest == NULL || r->ended_us < oldest->ended_us)) {
+                oldest = r;
+            }
+        }
+    }
+    return oldest != NULL && count > ROUTE_OWN_STEP_ROWS_MAX ? route_row_key(oldest, key) : 0;
 }
 
 size_t route_learn_surplus(const struct route_learn *l, struct str job, char key[ROUTE_KEY_MAX])
@@ -433,7 +468,10 @@ size_t route_learn_surplus(const struct route_learn *l, struct str job, char key
             }
         }
     }
-    return oldest != NULL && count > ROUTE_VARIANTS_MAX ? route_row_key(oldest, key) : 0;
+    if (oldest != NULL && count > ROUTE_VARIANTS_MAX) {
+        return route_row_key(oldest, key);
+    }
+    return route_is_step(job) ? find_surplus_step(l, j, key) : 0;
 }
 
 struct route_profile *route_learn_find(const struct route_learn *l, struct str job,

@@ -62,8 +62,13 @@ const struct route_row *route_learn_own(const struct route_learn *l, struct str 
 /* A node keeps its own measurements for at most this many variants (image, command and environment)
  * of a job. */
 enum { ROUTE_VARIANTS_MAX = 12 };
-/* If this node has too many rows for the job, writes the key of the oldest and returns the key's
- * length; otherwise returns 0. The caller removes that row from l and from the shared table. */
+/* The profile of a workflow step has a name that begins with ROUTE_STEP_MARK. Callers invent such
+ * names freely, so their rows have limits of their own, and do not count in rows_max. */
+enum { ROUTE_STEP_MARK = '@', ROUTE_OWN_STEP_ROWS_MAX = 256, ROUTE_STEP_ROWS_MAX = 4096 };
+bool route_is_step(struct str name);
+/* If this node has too many rows for the job, or for all workflow steps, writes the key of the
+ * oldest and returns the key's length; otherwise returns 0. The caller removes that row from l and
+ * from the shared table. */
 size_t route_learn_surplus(const struct route_learn *l, struct str job, char key[ROUTE_KEY_MAX]);
 
 /* ---- health ----

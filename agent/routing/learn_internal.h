@@ -71,6 +71,8 @@ struct route_learn {
     size_t rows_max;
     struct map rows;           /* struct route_entry by key */
     struct list others;        /* other nodes' rows, the least recently updated first */
+    struct list other_steps;   /* like `others`, for the rows of workflow steps */
+    size_t step_rows;          /* of all nodes */
     struct list unpublished;   /* this node's changed rows; those with news first */
     struct map by_name;        /* struct route_known by name */
     struct route_known **jobs; /* ascending by name */

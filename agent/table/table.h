@@ -82,6 +82,8 @@ enum {
     TABLE_MESSAGE_MAX = 1 << 20, /* bytes of a message at most; longer ones are refused */
     TABLE_PEERS_MAX = 4096,      /* most members */
     TABLE_STREAMS_MAX = 65536,
+    /* the part of a node's budget for TABLE_PROFILE that workflow steps may use */
+    TABLE_STEP_PROFILES_BYTES = 256 * 1024,
     TABLE_CONFIRM_MS = 2000,   /* how long a write waits for a member to acknowledge it */
     TABLE_CONFIRM_WINDOW = 64, /* members that are asked to acknowledge at the same time */
 };

@@ -124,7 +124,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                         .ownership = TABLE_PER_ORIGIN,
                         .is_volatile = true,
                         .value_max = 2 * KIB,
-                        .rows_bytes = 512 * KIB,
+                        .rows_bytes = 512 * KIB + TABLE_STEP_PROFILES_BYTES,
                         .interval_ms = 10 * 1000,
                         .forgets = true },
 };

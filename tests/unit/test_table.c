@@ -287,9 +287,9 @@ TEST(profiles_make_room)
                              0);
         }
     }
-    assert_in_range(table_count(t, TABLE_PROFILE), 1000, 1300);
+    assert_in_range(table_count(t, TABLE_PROFILE), 1500, 1950);
     assert_int_equal(table_flush(t, w->now_ms, 1790000000000, &fx), 0);
-    assert_in_range(table_count(t, TABLE_PROFILE), 1000, 1300);
+    assert_in_range(table_count(t, TABLE_PROFILE), 1500, 1950);
     assert_true(table_get(t, TABLE_PROFILE, t->cfg.name, STR("profile-2999"), NULL));
     assert_false(table_get(t, TABLE_PROFILE, t->cfg.name, STR("profile-0"), NULL));
     /* That they were deleted is remembered for days, and takes room: it never takes all. */
@@ -300,7 +300,7 @@ TEST(profiles_make_room)
                             (struct str){ value, sizeof value }, &fx, &e);
     }
     assert_int_equal(rc, -EDQUOT);
-    assert_in_range(table_count(t, TABLE_PROFILE), 600, 700);
+    assert_in_range(table_count(t, TABLE_PROFILE), 900, 1050);
     world_free(w);
 }
 
