@@ -8,7 +8,7 @@ static const struct {
     const char *words;
     const char *hint;
 } hints[] = {
-    { "-v --volume --mount volumes volume volumeMounts",
+    { "-v --mount volumes volume volumeMounts",
       "a job's document names a node's volume: \"mounts\": [{\"volume\": \"data\", \"at\": "
       "\"/data\"}]" },
     { "-P --publish --publish-all --expose ports port expose",

@@ -13,6 +13,8 @@
 #include "common/str.h"
 
 #define VOLUME_PER_NODE "per-node"
+/* The extended attribute of a volume's directory: "RANDOM BIRTH", where a birth of 0 is unknown. */
+#define VOLUME_ATTRIBUTE "user.agent.volume"
 
 enum { VOLUME_COUNT_MAX = 32, VOLUME_PATH_MAX = 1023, VOLUME_JOBS_MAX = 127 };
 

@@ -94,6 +94,9 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                          "run's stdout and stderr are passed through. Ctrl-C cancels the run; "
                          "a second Ctrl-C exits at once. --payload and --data take precedence "
                          "over stdin.\n"
+                         "--step implies --wait, but reads no stdin. The step runs in the current "
+                         "directory, which must lie in a --volume; workflows.md in the manual has "
+                         "more.\n"
                          "Exit code with --wait: the run's own; 124 timed out, 125 the "
                          "agent's side failed, 126 not executable, 127 not found, 128+n ended "
                          "by signal n.",

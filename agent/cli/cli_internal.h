@@ -459,9 +459,13 @@ enum {
  * else the HTTP status. Sets e and returns -EREMOTEIO. code (64 bytes, or NULL) receives the
  * error's name from the body, e.g. "unknown_job". */
 int cli_problem(int status, struct str body, char *code, struct err *e);
-/* Writes the job document of a one-off run from the options of `agent submit IMAGE`. Returns
- * -EINVAL for a bad option. */
-int cli_submit_document(const struct cli_args *a, struct buf *out, struct err *e);
+/* Writes the job document of a one-off run from the options of `agent submit IMAGE`. step_dir is
+ * the working directory of a step without --workdir, or "". Returns -EINVAL for a bad option. */
+int cli_submit_document(const struct cli_args *a, const char *step_dir, struct buf *out,
+                        struct err *e);
+/* Splits the value of --volume; the results point into it. Returns 0 or -EINVAL. */
+int cli_submit_split_volume(const char *value, struct str *ret_name, const char **ret_dir,
+                            struct err *e);
 /* Writes the per-run options of `agent submit JOB` as JSON, or nothing if none were given. Returns
  * -EINVAL for a bad option. */
 int cli_submit_run_options(const struct cli_args *a, struct buf *out, struct err *e);

@@ -75,6 +75,9 @@ static const struct cli_option submit_options[] = {
     { "at", 0, "TIME", false, "begin at this time: 2027-01-01T08:00Z" },
     { "entrypoint", 0, "PROGRAM", false, "image: run this instead of the image's entrypoint" },
     { "workdir", 'C', "DIR", false, "image: working directory" },
+    { "volume", 0, "NAME:DIR", true, "image: mount the nodes' volume NAME at DIR" },
+    { "step", 0, "NAME", false,
+      "image: a workflow's step, learned under NAME; runs in this directory, and waits" },
     { "user", 'u', "USER[:GROUP]", false, "image: user, by name or number" },
     { "hostname", 0, "NAME", false, "image: the host name inside the sandbox" },
     { "files", 0, "DIR", false,
@@ -89,6 +92,8 @@ static const struct cli_example submit_examples[] = {
     { "ls *.jpg | agent submit --each resize -- {} -w 800",
       "each line replaces {} in the arguments" },
     { "agent submit team/tools:1 --wait -- sha256sum < file", "one run of an image" },
+    { "agent submit --step sort --volume flow:/srv/flow tools:1 -- sort -o b a",
+      "a workflow's step" },
 };
 
 static const struct cli_option jobs_options[] = {

@@ -89,9 +89,9 @@ int cli_problem(int status, struct str body, char *code, struct err *e)
 /* ---- the job document of a one-off run, and the options of a job's run ---- */
 
 /* Options that only `agent submit IMAGE` accepts, in addition to the limits in common/limits.h. */
-static const char *const image_flags[] = { "workdir",     "user",       "retries",
-                                           "retry-delay", "entrypoint", "egress",
-                                           "no-init",     "files",      "hostname" };
+static const char *const image_flags[] = { "workdir",    "user",   "retries", "retry-delay",
+                                           "entrypoint", "egress", "no-init", "files",
+                                           "hostname",   "volume", "step" };
 /* The limits that a single run of a job may override. */
 static const char *const run_limits[] = { "memory", "cpus", "timeout" };
 
@@ -193,6 +193,7 @@ static int write_members(struct json_w *w, const struct cli_args *a, struct err 
     rc = rc == 0 ? write_member(w, a, "user", LIMITS_WORD, e) : rc;
     rc = rc == 0 ? write_member(w, a, "files", LIMITS_WORD, e) : rc;
     rc = rc == 0 ? write_member(w, a, "hostname", LIMITS_WORD, e) : rc;
+    rc = rc == 0 ? write_member(w, a, "step", LIMITS_WORD, e) : rc;
     for (const struct limits_row *r = limits_table; rc == 0 && r->size != 0; r++) {
         if (r->kind == LIMITS_SWITCH && cli_args_has(a, r->document)) {
             json_kv_bool(w, r->document, true);
@@ -307,6 +308,51 @@ static void write_lists(struct json_w *w, const struct cli_args *a)
     write_repeated(w, a, "egress");
 }
 
+int cli_submit_split_volume(const char *value, struct str *ret_name, const char **ret_dir,
+                            struct err *e)
+{
+    struct str dir = str_of(value);
+    struct str name = { NULL, 0 };
+
+    if (!str_split(&dir, ':', &name) || !str_is_name(name) || !str_starts(dir, "/")) {
+        return err_say(e, -EINVAL,
+                       "'--volume %s': expected the name of a volume in the nodes' agent.conf and "
+                       "an absolute path, such as flow:/srv/flow",
+                       value);
+    }
+    if (str_ends(dir, ":ro") || str_ends(dir, ":rw")) {
+        return err_say(e, -EINVAL, "'--volume %s': agent.conf says whether a volume is read-only",
+                       value);
+    }
+    *ret_name = name;
+    *ret_dir = dir.p;
+    return 0;
+}
+
+static int write_mounts(struct json_w *w, const struct cli_args *a, struct err *e)
+{
+    const char *value;
+
+    if (!cli_args_has(a, "volume")) {
+        return 0;
+    }
+    json_kv_arr(w, "mounts");
+    for (size_t i = 0; (value = cli_args_next(a, "volume", &i)) != NULL;) {
+        struct str name = { NULL, 0 };
+        const char *dir = "";
+        const int rc = cli_submit_split_volume(value, &name, &dir, e);
+        if (rc != 0) {
+            return rc;
+        }
+        json_w_obj(w);
+        json_kv_str(w, "volume", name);
+        json_kv_cstr(w, "at", dir);
+        json_w_end(w);
+    }
+    json_w_end(w);
+    return 0;
+}
+
 int cli_submit_run_options(const struct cli_args *a, struct buf *out, struct err *e)
 {
     struct json_w w;
@@ -336,7 +382,8 @@ int cli_submit_run_options(const struct cli_args *a, struct buf *out, struct err
     return 0;
 }
 
-int cli_submit_document(const struct cli_args *a, struct buf *out, struct err *e)
+int cli_submit_document(const struct cli_args *a, const char *step_dir, struct buf *out,
+                        struct err *e)
 {
     struct image_ref ref;
     AUTO_BUF struct buf image = BUF_INIT(2 * IMAGE_REF_CAP);
@@ -348,8 +395,11 @@ int cli_submit_document(const struct cli_args *a, struct buf *out, struct err *e
     json_w_begin(&w, out);
     cli_image_format(&image, str_of(a->pos[0]), &ref);
     json_kv_str(&w, "image", buf_str(&image));
-    if ((rc = write_members(&w, a, e)) != 0) {
+    if ((rc = write_members(&w, a, e)) != 0 || (rc = write_mounts(&w, a, e)) != 0) {
         return rc;
+    }
+    if (step_dir[0] != '\0') {
+        json_kv_cstr(&w, "workdir", step_dir);
     }
     write_lists(&w, a);
     if ((rc = write_pairs(&w, a, "env", "env", e)) != 0 ||

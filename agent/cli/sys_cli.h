@@ -554,5 +554,8 @@ int cli_wait_batch(struct cli_ctx *ctx, const char *id, struct str lines, int si
                    struct cli_progress *progress);
 /* Implements `submit --each` and `submit --count` (sys_batch.c). Returns the exit code. */
 int cli_submit_batch(struct cli_ctx *ctx, bool waits, struct cli_progress *progress);
+/* For `submit --step` without --workdir: stores the current directory in dst, which is otherwise
+ * left as it is. -EINVAL: it lies in no --volume, or an argument is not UTF-8 (sys_step.c). */
+int cli_prepare_step(const struct cli_args *a, char dst[PATH_MAX], struct err *e);
 
 #endif

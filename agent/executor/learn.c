@@ -1,6 +1,7 @@
 /* Converts runs and their results into observations for routing's model. */
 #include "agent/executor/learn.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -12,9 +13,42 @@
 
 _Static_assert(RUN_JOB_CAP + 1 + RUN_PROFILE_CAP <= ROUTE_JOB_CAP, "a part's name fits");
 
+bool learn_is_named(const struct run *run)
+{
+    return run->job[0] != '\0' || run->step[0] != '\0';
+}
+
+/* Writes "@STEP@IMAGE". A name that is too long, or whose step has characters that profile names
+ * reserve or that are not ASCII, is changed to fit and ends with a hash of the original. */
+static void format_step_name(const struct run *run, char dst[ROUTE_JOB_CAP])
+{
+    enum { HASH_LEN = 17 };
+    char whole[2 + RUN_STEP_CAP + RUN_IMAGE_CAP];
+    const size_t step_len = strlen(run->step);
+    bool is_changed = false;
+
+    (void)snprintf(whole, sizeof whole, "%c%s@%s", ROUTE_STEP_MARK, run->step, run->image);
+    const size_t len = strlen(whole);
+    const uint64_t hash = map_hash(step_len, 0, whole, len);
+    for (char *c = whole + 1; c <= whole + step_len; c++) {
+        if (*c == '#' || *c == '@' || (unsigned char)*c >= 0x80) {
+            *c = '_';
+            is_changed = true;
+        }
+    }
+    if (is_changed || len >= ROUTE_JOB_CAP) {
+        (void)snprintf(dst, ROUTE_JOB_CAP, "%.*s~%016" PRIx64, ROUTE_JOB_CAP - 1 - HASH_LEN, whole,
+                       hash);
+    } else {
+        memcpy(dst, whole, len + 1);
+    }
+}
+
 struct str learn_name(const struct run *run, bool part, char dst[ROUTE_JOB_CAP])
 {
-    if (run->job[0] == '\0') {
+    if (run->step[0] != '\0') {
+        format_step_name(run, dst);
+    } else if (run->job[0] == '\0') {
         (void)str_copy(dst, ROUTE_JOB_CAP, str_slice(str_of(run->image), 0, ROUTE_JOB_CAP - 1));
     } else if (part && run->profile[0] != '\0') {
         (void)snprintf(dst, ROUTE_JOB_CAP, "%s#%s", run->job, run->profile);
@@ -31,7 +65,7 @@ uint32_t learn_hash_program(const struct run *run)
     struct str flag;
     struct str script;
 
-    if (run->job[0] != '\0' || run->command[0] == '\0' ||
+    if (learn_is_named(run) || run->command[0] == '\0' ||
         json_parse(run->command, strlen(run->command), NULL, &doc, NULL) != 0) {
         return 0;
     }
@@ -68,14 +102,14 @@ bool learn_has_part(const struct route_learn *l, const struct run *run)
 
 static enum route_outcome outcome_of(const struct run *run, const struct job_result *r)
 {
-    /* ROUTE_OUTCOME_ILLEGAL only for a named job: runs without a job share their image's profile
+    /* ROUTE_OUTCOME_ILLEGAL only for a job or a step: other runs share their image's profile
      * but are different programs, so an illegal instruction in one says nothing about the others.
      */
     if (job_result_needs_disk(r)) {
         return ROUTE_OUTCOME_CUT;
     }
     if (job_result_is_illegal(r)) {
-        return run->job[0] != '\0' ? ROUTE_OUTCOME_ILLEGAL : ROUTE_OUTCOME_FAILED;
+        return learn_is_named(run) ? ROUTE_OUTCOME_ILLEGAL : ROUTE_OUTCOME_FAILED;
     }
     if (r->reason == RUN_REASON_EXIT) {
         return r->exit_code == 0 ? ROUTE_OUTCOME_OK : ROUTE_OUTCOME_FAILED;

@@ -8,12 +8,15 @@
 #include "agent/routing/learn.h"
 #include "agent/telemetry/telemetry.h"
 
-/* Returns the name of the profile that a run's measurements go to: the job's name, or the image of
- * a one-off run, which has no job. With `part`, a run that has a value for its job's profile_key
- * gets "JOB#VALUE". The text is stored in dst. */
+/* Does the run belong to a job or a workflow step? Then the earlier runs in its profile did the
+ * same work. The other one-offs of an image share a profile, whatever their commands. */
+bool learn_is_named(const struct run *run);
+/* Returns the name of the profile that a run's measurements go to: the job's name, "@STEP@IMAGE"
+ * for a workflow step, or the image of any other one-off. With `part`, a run that has a value for
+ * its job's profile_key gets "JOB#VALUE". The text is stored in dst. */
 struct str learn_name(const struct run *run, bool part, char dst[ROUTE_JOB_CAP]);
 /* Returns a hash of the program that a one-off runs: the command's first word, and for a shell the
- * first word of its script. Returns 0 for a job's run and for the image's own command. */
+ * first word of its script. Returns 0 if learn_is_named(), and for the image's own command. */
 uint32_t learn_hash_program(const struct run *run);
 /* Returns a hash that identifies the run's program: its image, command and environment, or a
  * one-off's image and program. Profiles are learned separately for each such variant of a job

@@ -254,7 +254,7 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
     const struct spec_data_end end = {
         .in_memory_max = n->settings.sandbox.disk_bytes,
         .shared_bytes = s->usage.end.mem_shmem,
-        .job_learns_disk = may_learn && a->run.job[0] != '\0' &&
+        .job_learns_disk = may_learn && learn_is_named(&a->run) &&
                            n->settings.routing.policy == SETTINGS_POLICY_LEARNED,
     };
     spec_data_explain(&a->run.limits, &end, r, detail);

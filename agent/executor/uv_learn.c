@@ -160,12 +160,38 @@ void learn_release(struct node *n)
     n->executor->learn = mem_free(n->executor->learn);
 }
 
+/* May this node write a workflow step's row? Those rows and their tombstones stay within their part
+ * of the table's budget, so that the table never evicts a job's row for them. */
+static bool has_room_for_step_row(const struct node *n, struct str key)
+{
+    /* The table delays a row that changes often, and such rows are not counted yet. */
+    enum { DELAYED_BYTES = 32 * 1024 };
+    struct table_walk walk = { .type = TABLE_PROFILE,
+                               .owner = str_of(n->settings.node.name),
+                               .with_deleted = true };
+    struct table_row_view row;
+    struct route_row keyed;
+    size_t bytes = key.n + ROUTE_VALUE_MAX;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (!str_eq(row.key, key) && route_row_key_parse(row.key, &keyed) == 0 &&
+            route_is_step(str_of(keyed.job))) {
+            bytes += row.key.n + row.value.n;
+        }
+    }
+    return bytes + DELAYED_BYTES <= TABLE_STEP_PROFILES_BYTES;
+}
+
 static void publish(struct node *n, const struct route_row *row)
 {
     AUTO_BUF struct buf value = BUF_INIT(ROUTE_VALUE_MAX);
     char key[ROUTE_KEY_MAX];
     size_t len = route_row_key(row, key);
 
+    if (route_is_step(str_of(row->job)) && !has_room_for_step_row(n, (struct str){ key, len })) {
+        telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("profile"), 1);
+        return;
+    }
     route_row_encode(row, &value);
     if (buf_error(&value) == 0) { /* otherwise the next run publishes the row */
         write_row(n, (struct str){ key, len }, buf_str(&value));
@@ -336,7 +362,7 @@ static void size_disk(const struct node *n, struct run *run, bool needs_disk, ui
 
 void learn_size(struct node *n, struct run *run)
 {
-    struct route_size_ask ask = learn_ask(n, &run->limits, run->job[0] == '\0');
+    struct route_size_ask ask = learn_ask(n, &run->limits, !learn_is_named(run));
     char name[ROUTE_JOB_CAP];
     struct route_totals *known;
     struct route_size size;
@@ -390,7 +416,7 @@ bool learn_size_again(struct node *n, struct run *run, const struct job *job)
     const struct run_limits before = run->limits;
     struct run_limits *l = &run->limits;
 
-    if (run->attempt != 1 || run->job[0] == '\0') {
+    if (run->attempt != 1 || !learn_is_named(run)) {
         return false;
     }
     l->memory_said = !l->memory_learned; /* the record does not have this member */

@@ -12,7 +12,7 @@
 enum { PROFILE_DECIMALS = 4 };
 
 /* Builds the input with which route_size_decide() would size the next run of a profile. `name` is a
- * job's name, perhaps with "#" and a value of its profile_key, or an image. */
+ * job's name, perhaps with "#" and a value of its profile_key, a workflow step or an image. */
 static struct route_size_ask ask_next(const struct node *n, struct str name)
 {
     struct table_row_view row;
@@ -24,8 +24,8 @@ static struct route_size_ask ask_next(const struct node *n, struct str name)
     if (table_get(table_core(n->table), TABLE_JOB, STR(""), name, &row)) {
         (void)row_job_parse(row.key, row.value, &known, NULL);
     }
-    struct route_size_ask ask =
-        learn_ask(n, known != NULL ? &known->limits : NULL, !job_name_ok(name));
+    const bool is_image = !job_name_ok(name) && !route_is_step(name);
+    struct route_size_ask ask = learn_ask(n, known != NULL ? &known->limits : NULL, is_image);
 
     ask.has_no_retry = known != NULL && known->policy.retries_asked_max == 0;
     job_free(known);
@@ -80,6 +80,23 @@ void learn_savings(const struct node *n, struct route_savings *ret)
     route_savings_of(learn_model(n), &fleet, ret);
 }
 
+/* Steps through the profiles' names. Workflow steps come last, so that they push no job off a list
+ * that is cut short. */
+static bool next_listed_name(const struct route_learn *l, struct str *name)
+{
+    static const char steps[] = { ROUTE_STEP_MARK, '\0' };
+
+    if (!route_is_step(*name)) {
+        while (route_learn_next(l, *name, name)) {
+            if (!route_is_step(*name)) {
+                return true;
+            }
+        }
+        *name = str_of(steps);
+    }
+    return route_learn_next(l, *name, name) && route_is_step(*name);
+}
+
 void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct json_w *w)
 {
     struct route_brands brands = { .len = 0 };
@@ -93,7 +110,7 @@ void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct
     json_w_obj(w);
     json_kv_arr(w, "profiles");
     size_t shown = 0;
-    while (route_learn_next(learn_model(n), name, &name)) {
+    while (next_listed_name(learn_model(n), &name)) {
         if (!run_filter_has_job(wanted, name)) {
             continue;
         }

@@ -32,6 +32,7 @@ enum {
      * with the run. */
     JOB_TEXT_MAX = 4 * JOB_DOCUMENT_MAX,
     JOB_ARGS_MAX = 1024,       /* elements of entrypoint, and of command */
+    JOB_STEP_ARGS_MAX = 4000,  /* elements of a workflow step's command */
     JOB_ARG_BYTES_MAX = 65536, /* bytes of one argument, or of one NAME=value */
     JOB_ENV_MAX = 512,
     JOB_REQUIRE_MAX = 16,
@@ -104,8 +105,9 @@ struct job {
      * change it. 0 in a one-off (a run without a registered job). Together with the image's digest,
      * it tells the job's profile whether two runs executed the same program. */
     uint32_t variant;
-    char name[RUN_JOB_CAP]; /* "" in a one-off */
-    char *description;      /* text for people, which may have several lines; NULL: none */
+    char name[RUN_JOB_CAP];  /* "" in a one-off */
+    char step[RUN_STEP_CAP]; /* the name that a one-off is learned under; "": none */
+    char *description;       /* text for people, which may have several lines; NULL: none */
     char image[RUN_IMAGE_CAP];
     /* What the image's tag named when this revision was applied, if that is known. Only a rollback
      * reads it: runs follow the tag. */

@@ -54,6 +54,7 @@ enum {
     RUN_REPLICA_NODES_MAX = 6, /* nodes besides the owner that keep a replica */
     RUN_DEVICES_CAP = 512,
     RUN_REQUIREMENT_CAP = 192,
+    RUN_STEP_CAP = 128, /* the name of a workflow step and its NUL */
 };
 
 /* The longest delay that may be requested for a run's start. */
@@ -449,6 +450,7 @@ struct run {
     char labels[RUN_LABELS_CAP]; /* JSON object; "": none */
     /* the profile_key value, which selects a part of the job's profile; "": none */
     char profile[RUN_PROFILE_CAP];
+    char step[RUN_STEP_CAP];   /* the name that a one-off is learned under; "": none */
     char cause[RUN_CAUSE_CAP]; /* JSON object from run_cause_text(); "": a plain API call */
     /* The document's `require`, services and kinds of devices, joined by commas. job_demand.h
      * groups waiting runs by this text. Not shown to clients. */

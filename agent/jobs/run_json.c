@@ -520,6 +520,7 @@ const struct fields_row run_fields[] = {
         FIELDS_IF(run, usage.measured, 1)),
     RUN(labels, "labels", JSON_OBJECT),
     RUN(profile, "profile_key", TEXT, .flags = FIELDS_OMIT),
+    RUN(step, "step", TEXT, .flags = FIELDS_OMIT, .label = "step"),
     RUN(request_hash, "request_hash", HEX, .flags = FIELDS_INTERNAL),
     RUN(owner, "owner", UINT, .flags = FIELDS_INTERNAL),
     RUN(variant, "variant", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),

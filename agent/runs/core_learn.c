@@ -66,7 +66,7 @@ void runs_core_record_chosen_node(struct runs_core *c, const struct run *run,
         }
     }
     const uint64_t has = req->disk_bytes != 0 ? req->disk_bytes : req->disk_default_bytes;
-    job_core_set_alternatives(c->jobs, run->id, other_class && run->job[0] != '\0',
+    job_core_set_alternatives(c->jobs, run->id, other_class && learn_is_named(run),
                               route_get_learned_disk_max(disk_bytes) > has &&
                                   has < req->disk_max_bytes);
     if (c->learn != NULL && c->verdicts[chosen].trial) {

@@ -55,7 +55,7 @@ void runs_core_describe_turn(struct runs_core *c, const struct run *run, struct 
         fastest.variant_runs = 0; /* the profile may have misjudged the last attempt */
     }
     /* The one-offs of an image have one profile, but different programs have nothing in common. */
-    if (run->job[0] != '\0' || fastest.variant_runs > 0) {
+    if (learn_is_named(run) || fastest.variant_runs > 0) {
         route_add_learned_turn(req, &fastest, run->limits.timeout_ms);
         if (c->learn != NULL && fastest.runs > 0) {
             char name[ROUTE_JOB_CAP];

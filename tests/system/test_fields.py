@@ -112,7 +112,8 @@ def test_no_field_is_forgotten_here():
     fields = known("job_fields") | {r["document"]: "M_ALL" for r in limits() if r["document"]}
     submitted = {f for f, modes in fields.items() if modes == "M_RUN"}
     assert submitted == set(SUBMITTED) | set(WHEN)
-    assert set(fields) - submitted == set(REGISTERED) | {"args", "worker"}
+    assert set(fields) - submitted == set(REGISTERED) | {"args", "worker", "step"}
+    assert fields["step"] == "M_ONCE"  # workflows/test_steps.py
     assert fields["args"] == "M_OVER" and set(known("job_worker_fields")) == set(WORKER)
     assert set(known("job_retries_fields")) == set(REGISTERED["retries"][0])
 

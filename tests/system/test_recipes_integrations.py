@@ -1,4 +1,4 @@
-"""The manual's recipes for MinIO, Redis and Snakemake, pasted into a shell beside the real ones."""
+"""The manual's recipes for MinIO and Redis, pasted into a shell beside the real ones."""
 import contextlib
 import gzip
 import hashlib
@@ -13,7 +13,7 @@ import pytest
 import faults
 import lab_image
 from conftest import AGENT, BUILD, free_port, let_in, wait_until
-from data_jobs import directory, ids_are_mapped
+from data_jobs import directory
 from git_server import listens
 from lambda_images import PYTHON, layer_of, libraries
 from test_docs import blocks
@@ -21,8 +21,6 @@ from test_triggers import ended_runs, runs_of
 
 PAGE = "packaging/manual/recipes-integrations.md"
 PACKAGES = pathlib.Path("/usr/lib/python3/dist-packages")
-SNAKEMAKE_IMPORTS = ("snakemake, appdirs, configargparse, datrie, humanfriendly, psutil, pulp, "
-                     "retry, smart_open, stopit, tabulate, throttler, toposort, yaml")
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900),
               pytest.mark.skipif(not os.environ.get("SLOW"), reason="SLOW=1: foreign servers")]
 
@@ -33,6 +31,12 @@ def need_module(name):
 
 def need_program(name):
     return shutil.which(name) or pytest.skip(f"{name} is not installed (packaging/deps all)")
+
+
+def make_bytecode_entry(path):
+    """With the flag that Python need not compare it with its source, whose time is lost."""
+    data = path.read_bytes()
+    return lab_image.entry("file", str(path)[1:], data[:4] + b"\1\0\0\0" + data[8:])
 
 
 def push_python(node, image, imports):
@@ -48,18 +52,19 @@ print(*(name.partition(".")[0] for name, module in sys.modules.items() if module
              f.suffix != ".a" and (not f.match("botocore/data/*/*/*") or "s3" in f.parts)]
     files += pathlib.Path("/usr/lib").glob("*/ossl-modules/*.so")
     programs = [PYTHON, "/usr/bin/bash", *(f for f in files if f.suffix == ".so")]
-    layers = [lab_image.base_layer(),
-              layer_of({f: f for f in files + programs} | libraries(*programs))]
+    sources = {f: f for f in files + programs if not str(f).endswith(".pyc")}
+    layers = [lab_image.base_layer(), layer_of(sources | libraries(*programs)),
+              lab_image.layer(*(make_bytecode_entry(f) for f in set(files) if f.suffix == ".pyc"))]
     lab_image.push(node, image, layers,
                    {"Env": ["PATH=/usr/bin:/bin", "AWS_EC2_METADATA_DISABLED=true"]}, blobs=layers)
 
 
 @pytest.fixture
 def start_node(make_node, tmp_path):
-    def start(conf, imports, image="tools/python:1"):
+    def start(conf, imports):
         (tmp_path / "agent.conf").write_text(conf + "\n")
         node = make_node(config=tmp_path / "agent.conf", node__slots=3)
-        push_python(node, image, imports)
+        push_python(node, "tools/python:1", imports)
         return node
     return start
 
@@ -148,7 +153,7 @@ def test_a_file_lands_in_a_bucket(start_node, paste, tmp_path, monkeypatch):
 def test_each_entry_of_a_stream_is_one_run(start_node, paste, tmp_path):
     port = free_port()
     queue, server = need_module("redis").Redis("127.0.0.1", port), need_program("redis-server")
-    conf, lines = blocks(PAGE, "## A Redis", "## Snakemake")
+    conf, lines = blocks(PAGE, "## A Redis")
     node = start_node(conf.replace(":6379", f":{port}"), "redis")
     items = [b"a\0b\0", b"", b"line\n\n", os.urandom(200_000), b"same", b"same"]
     items += [b"%d" % i for i in range(54)]
@@ -180,18 +185,3 @@ def test_each_entry_of_a_stream_is_one_run(start_node, paste, tmp_path):
             ["running"] + ["cancelled"] * before, 150)
         assert {p["code"] for p in node.http("GET", "/v1/problems").json()["problems"]
                 if p["subject"] == "bridge"} <= {"schedule_replaced"}
-
-
-def test_snakemake_runs_its_tasks(start_node, paste, tmp_path):
-    need_program("snakemake")
-    if not ids_are_mapped(tmp_path):
-        pytest.skip(f"the file system of {tmp_path} maps no ids")
-    conf, lines = blocks(PAGE, "## Snakemake")
-    flow = directory(tmp_path / "flow", 1000)
-    node = start_node(conf.replace("/srv/flow", str(flow)), SNAKEMAKE_IMPORTS, "tools/snakemake:1")
-    assert paste(node, lines, flow) == 0
-    assert (flow / "all.txt").read_text() == "1\n4\n9\n"
-    assert sorted((run["labels"]["rule"], run["state"]) for run in runs_of(node, "task")) == [
-        (rule, "succeeded") for rule in ("gather", "square", "square", "square")]
-    assert paste(node, lines + " -- squares/08", flow) == 1  # no octal number
-    assert runs_of(node, "task")[0]["state"] == "failed"

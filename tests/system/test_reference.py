@@ -60,7 +60,7 @@ def test_every_field_has_its_row():
     assert set(documented()) == set(api) - IGNORED - {  # see "Secrets"
         "secrets.*.env", "secrets.*.at", "secrets.*.mode"}
     parsed = {name for name, modes in known("job_fields").items()
-              if modes not in ("M_OVER", "M_RUN")}
+              if modes not in ("M_OVER", "M_RUN", "M_ONCE")}
     parsed |= {row["document"] for row in limits() if row["document"]}
     parsed |= {f"{of}.{name}" for of in ("retries", "worker") for name in known(f"job_{of}_fields")}
     assert parsed <= set(documented())

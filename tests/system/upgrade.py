@@ -614,6 +614,21 @@ def test_a_node_of_the_previous_release_is_missed(make_node):
     assert "old is missing" in roster.head(new)
 
 
+def test_a_step_is_refused_until_the_previous_release_is_gone(make_node, node_with_image):
+    old = node_of(PREVIOUS, make_node, node__name="old")
+    new = node_with_image(node__name="new", gossip__join=old.settings["gossip.listen"])
+    step = shell("true", step="sort")
+    for node in (new, old):
+        members.wait_states(node, {"new": "alive", "old": "alive"})
+    refusal = new.http("POST", "/v1/runs", step)
+    assert refusal.status == 409 and b"upgrade old" in refusal.body
+    assert old.http("POST", "/v1/runs", step).status == 422
+    old.stop()
+    old.binary = AGENT
+    old.start()
+    wait_until("the step is accepted", lambda: new.http("POST", "/v1/runs", step).status == 202)
+
+
 def test_lists_beside_a_node_of_the_previous_release(make_node, image_tar):
     new = make_node(node__name="new")
     old = make_node(start=False, node__name="old", gossip__join=new.settings["gossip.listen"])

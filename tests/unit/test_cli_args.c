@@ -132,7 +132,7 @@ TEST(docker_options_teach)
     } cases[] = {
         { "agent submit -v /data:/data a:1", "'-v': a job's document names" },
         { "agent submit -v/data:/data a:1", "'-v': a job's document names" },
-        { "agent submit --volume=/data:/data a:1", "'--volume': a job's document names" },
+        { "agent submit --mount=/data:/data a:1", "'--mount': a job's document names" },
         { "agent submit --rm a:1", "a run's files go when it ends" },
         { "agent submit --name x a:1", "a name belongs to a job" },
         { "agent submit -it a:1 sh", "runs have no terminal" },

@@ -145,6 +145,9 @@ static int open_payload(const struct cli_ctx *ctx, bool wait, struct payload *lo
     if (data != NULL) {
         file = data + 1;
     }
+    if (file == NULL && cli_args_has(&ctx->args, "step")) {
+        return 0; /* a workflow tool passes its own stdin on to all of its steps */
+    }
     if (file == NULL) {
         enum cli_stdin input = CLI_STDIN_NONE;
         const int refused = cli_stdin_classify(wait, &input, e);
@@ -213,7 +216,9 @@ static int address(struct cli_ctx *ctx, bool has_payload, struct buf *target, st
         }
         return bad;
     }
-    int rc = cli_submit_document(&ctx->args, document, e);
+    char step_dir[PATH_MAX] = "";
+    int rc = cli_prepare_step(&ctx->args, step_dir, e);
+    rc = rc == 0 ? cli_submit_document(&ctx->args, step_dir, document, e) : rc;
     if (rc != 0) {
         return rc;
     }
@@ -353,11 +358,16 @@ static int submit(struct cli_ctx *ctx, bool wait, struct cli_progress *progress,
     return rc;
 }
 
+static bool should_wait(const struct cli_args *a)
+{
+    return cli_args_has(a, "wait") || cli_args_has(a, "step");
+}
+
 /* Returns the exit code for options that are misplaced or exclude each other, or CLI_EXIT_OK. */
 static int check_options(struct cli_ctx *ctx)
 {
     const struct cli_args *a = &ctx->args;
-    const bool wait = cli_args_has(a, "wait");
+    const bool wait = should_wait(a);
 
     if (a->passed_option.n != 0) {
         const struct str option =
@@ -365,6 +375,10 @@ static int check_options(struct cli_ctx *ctx)
         if (option.n != 0) {
             return cli_refuse_passed_option(a, option);
         }
+    }
+    if (cli_args_has(a, "step") &&
+        (cli_args_has(a, "detach") || cli_args_has(a, "each") || cli_args_has(a, "count"))) {
+        return cli_fail(CLI_EXIT_USAGE, "'--step' excludes '--detach', '--each' and '--count'");
     }
     if (wait && cli_args_has(a, "detach")) {
         return cli_fail(CLI_EXIT_USAGE, "'--wait' and '--detach' exclude each other");
@@ -394,6 +408,7 @@ static int await_result(struct cli_ctx *ctx, const char *id, struct cli_progress
     if (cli_args_has(&ctx->args, "pipeline")) {
         return cli_wait_pipeline(ctx, id, signals, progress);
     }
+    ctx->is_stdout_log = cli_args_has(&ctx->args, "step"); /* a step's results are its files */
     const int code = cli_wait_run(ctx, id, signals, progress);
     if (code != CLI_EXIT_OK || dir == NULL) {
         return code;
@@ -415,7 +430,7 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     AUTO_JSON struct json_doc *doc = NULL;
     struct cli_progress progress;
     bool shown = false;
-    bool wait = cli_args_has(&ctx->args, "wait");
+    bool wait = should_wait(&ctx->args);
     if (check_options(ctx) != CLI_EXIT_OK) {
         return CLI_EXIT_USAGE;
     }

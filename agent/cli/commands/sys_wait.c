@@ -212,13 +212,21 @@ static void on_signal(struct wait *w)
 static void explain_wait_once(struct wait *w, const struct json *run)
 {
     const struct str detail = cli_json_str(run, "detail");
+    const bool is_step = cli_json_str(run, "step").n != 0;
 
-    if (!w->has_explained_wait && detail.n != 0 &&
-        str_eqs(cli_json_str(run, "waits_for"), "node") &&
-        sys_wall_us() - cli_json_time(run, "created_at") > EXPLAIN_MS * 1000) {
-        w->has_explained_wait = true;
-        cli_progress_clear(w->progress);
+    /* A workflow tool gives its steps no terminal, and shows their stderr. */
+    if (w->has_explained_wait || !(is_step || (w->progress->on && detail.n != 0)) ||
+        !str_eqs(cli_json_str(run, "waits_for"), "node") ||
+        sys_wall_us() - cli_json_time(run, "created_at") <= EXPLAIN_MS * 1000) {
+        return;
+    }
+    w->has_explained_wait = true;
+    cli_progress_clear(w->progress);
+    if (detail.n != 0) {
         (void)cli_fail(0, "run %s %.*s", w->id, STR_ARG(detail));
+    } else {
+        (void)cli_fail(0, "no node can take run %s now, so it waits: 'agent explain %s' says why",
+                       w->id, w->id);
     }
 }
 
@@ -232,7 +240,6 @@ static void show_progress(struct wait *w)
     struct str state = cli_json_str(run, "state");
     int64_t started = cli_json_time(run, "started_at");
     int64_t since = started > 0 ? started : cli_json_time(run, "created_at");
-    explain_wait_once(w, run);
     cli_text_safe(&b, state);
     (void)buf_addc(&b, ' ');
     cli_text_age(&b, sys_wall_us(), since);
@@ -385,6 +392,9 @@ static int follow_to_end(struct wait *w)
             cli_progress_clear(w->progress);
             return cli_fail(CLI_EXIT_AGENT, "%s; 'agent wait %s' waits again", w->contact.why.text,
                             w->id);
+        }
+        if (w->run != NULL) {
+            explain_wait_once(w, json_root(w->run));
         }
         show_progress(w);
     }

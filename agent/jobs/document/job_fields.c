@@ -187,6 +187,7 @@ const struct job_field job_fields[] = {
     { JOB(wait_for_node, "wait_for_node", BOOL, .flags = FIELDS_OMIT), .modes = M_DEFINES },
     { JOB(labels, "labels", JSON_OBJECT), M_ALL, .read = job_parse_labels, IN_RUN(labels) },
     { STRING(profile_key, "profile_key"), M_JOB, .read = job_parse_profile },
+    { JOB(step, "step", TEXT, .flags = FIELDS_OMIT), M_ONCE, IN_RUN(step), .since = PROTOCOL_0_7 },
     { JSON(triggers, "triggers"), M_JOB, .read = job_parse_triggers },
     { JSON(trigger_options, "trigger_options"), M_JOB, .read = job_parse_trigger_options },
     { LIST_IF(callers, "callers", has_callers), M_JOB, .read = job_parse_callers },

@@ -329,6 +329,20 @@ bool job_is_reported_member(struct str member)
                      "revision created_at updated_at queue_paused applied_by image_digest $schema");
 }
 
+static const char *explain_wrong_mode(const struct job_field *f, enum job_mode mode)
+{
+    if (f->modes == M_ONCE) {
+        return "is only for a one-off run: a job is learned under its own name";
+    }
+    if (mode == JOB_OVERRIDE) {
+        return "cannot be changed for one run of a registered job";
+    }
+    if (mode == JOB_ONE_OFF) {
+        return "is only for a registered job, not for a one-off run";
+    }
+    return "is an option of a single run: pass it with the submit, not in the job's document";
+}
+
 void job_parse_fields(struct job_parse *p, const struct json *o, const struct job_field *table)
 {
     JSON_EACH (v, o) {
@@ -341,13 +355,7 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct jo
         } else if (f->modes != 0 && (f->modes & BIT(p->mode)) == 0) {
             char name[64];
             run_set_text(name, sizeof name, v->key);
-            job_parse_bad(
-                p, name, "%s",
-                p->mode == JOB_OVERRIDE ? "cannot be changed for one run of a registered job"
-                : p->mode == JOB_ONE_OFF
-                    ? "is only for a registered job, not for a one-off run"
-                    : "is an option of a single run: pass it with the submit, not in the job's "
-                      "document");
+            job_parse_bad(p, name, "%s", explain_wrong_mode(f, p->mode));
         } else if (v->type == JSON_NULL || p->r != 0) {
             continue; /* null counts as absent */
         } else if (f->read != NULL) {
@@ -435,11 +443,23 @@ static int check_length(const struct job *j, struct err *e)
                                  : err_set(e, buf_error(&text), "cannot process the job document");
 }
 
+/* Sets the defaults in which a workflow step differs from other one-offs. */
+static void prepare_step(struct job_parse *p, const struct json *root)
+{
+    struct str name;
+
+    p->is_step = p->mode == JOB_ONE_OFF && json_str(json_get(root, "step"), &name);
+    if (p->is_step && p->most.timeout_ms != 0) {
+        p->j->limits.timeout_ms = p->most.timeout_ms; /* the step's caller waits, and can cancel */
+    }
+}
+
 static int parse_tree(struct job_parse *p, const struct json *root, struct err *e)
 {
     if (root->type != JSON_OBJECT) {
         job_parse_bad(p, "", "a job document is an object, not %s", json_type_name(root->type));
     } else {
+        prepare_step(p, root);
         job_parse_fields(p, root, job_fields);
         job_parse_add_args(p);
         job_parse_check_data(p);

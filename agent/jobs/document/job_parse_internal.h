@@ -29,6 +29,7 @@ struct job_parse {
     const char *bound;   /* names the setting that bounds the value being read; NULL: none does */
     uint64_t disk_max;   /* sandbox.disk_max; most.disk_bytes is the bound for a disk in memory */
     uint64_t cache_max;  /* caches.max_bytes */
+    bool is_step;        /* the document has "step", perhaps after the field that is being read */
     bool disk_in_memory; /* the document explicitly says "on": "memory" */
     /* an override's "args"; appended to the command after all fields are read */
     struct job_list args;

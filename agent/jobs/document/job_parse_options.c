@@ -16,7 +16,7 @@ void job_parse_add_args(struct job_parse *p)
     struct job_list *command = &p->j->command;
     size_t all = command->n + p->args.n;
 
-    if (all > JOB_ARGS_MAX) {
+    if (p->args.n != 0 && all > JOB_ARGS_MAX) {
         job_parse_bad(p, "args",
                       "together with the command there are %zu arguments; the limit is %d", all,
                       JOB_ARGS_MAX);

@@ -42,7 +42,9 @@ void job_parse_entrypoint(struct job_parse *p, const struct json *v)
 
 void job_parse_command(struct job_parse *p, const struct json *v)
 {
-    if (job_parse_list(p, "command", v, JOB_ARGS_MAX, JOB_ARG_BYTES_MAX, &p->j->command)) {
+    const size_t max = p->is_step ? JOB_STEP_ARGS_MAX : JOB_ARGS_MAX;
+
+    if (job_parse_list(p, "command", v, max, JOB_ARG_BYTES_MAX, &p->j->command)) {
         p->j->has_command = true;
     }
 }

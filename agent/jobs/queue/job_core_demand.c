@@ -67,7 +67,7 @@ static uint64_t mix_number(uint64_t hash, uint64_t value)
 static uint64_t hash_kind(const struct run *r)
 {
     const struct run_limits *l = &r->limits;
-    const char *const texts[] = { r->job, r->image, r->requirement, r->profile };
+    const char *const texts[] = { r->job, r->image, r->requirement, r->profile, r->step };
     const uint64_t size = r->size != 0 ? r->size : r->payload_bytes;
     uint64_t hash = mix_number(r->revision, size < 1024 && r->size == 0 ? 0 : round_down(size, 2));
 

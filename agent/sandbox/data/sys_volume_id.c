@@ -16,14 +16,13 @@
 
 #include "agent/sandbox/sys_data.h"
 #include "common/map.h"
-
-#define ATTRIBUTE "user.agent.volume" /* "RANDOM BIRTH", where a birth of 0 is unknown */
+#include "common/volume.h"
 
 enum { TEXT_CAP = 64 };
 
 static bool read_attribute(const char *path, uint64_t birth_us, char dst[TEXT_CAP])
 {
-    const ssize_t len = getxattr(path, ATTRIBUTE, dst, TEXT_CAP - 1);
+    const ssize_t len = getxattr(path, VOLUME_ATTRIBUTE, dst, TEXT_CAP - 1);
     struct str rest = { dst, len > 0 ? (size_t)len : 0 };
     struct str number;
     uint64_t made_for_us = 0;
@@ -44,7 +43,7 @@ static bool read_or_create_attribute(const char *path, bool may_write, uint64_t 
         /* Of two nodes that create it at once, one fails and reads the other's. */
         const int how = dst[0] == '\0' ? XATTR_CREATE : XATTR_REPLACE;
         (void)snprintf(dst, TEXT_CAP, "%016" PRIx64 " %" PRIu64, sys_random_u64(), birth_us);
-        (void)setxattr(path, ATTRIBUTE, dst, strlen(dst), how);
+        (void)setxattr(path, VOLUME_ATTRIBUTE, dst, strlen(dst), how);
     }
     return read_attribute(path, birth_us, dst);
 }

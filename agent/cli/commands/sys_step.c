@@ -1,0 +1,95 @@
+/* `agent submit --step`: finds the caller's directory in the volumes that the step mounts. A step
+ * that ran anywhere else would write files that its workflow tool never sees. */
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/xattr.h>
+#include <unistd.h>
+
+#include "agent/cli/sys_cli.h"
+#include "common/needs.h"
+#include "common/volume.h"
+
+static bool has_volume_mark(const char *dir)
+{
+    return getxattr(dir, VOLUME_ATTRIBUTE, NULL, 0) > 0;
+}
+
+/* Refuses a directory that lies below the one which a node has marked as a volume. */
+static int check_top_of_volume(struct str name, const char *dir, struct err *e)
+{
+    char above[PATH_MAX];
+
+    if (has_volume_mark(dir) || str_copy(above, sizeof above, str_of(dir)) != 0) {
+        return 0;
+    }
+    for (char *slash; (slash = strrchr(above, '/')) != NULL && slash != above;) {
+        *slash = '\0';
+        if (has_volume_mark(above)) {
+            return err_say(e, -EINVAL,
+                           "'%s' lies inside a volume, and '--volume' needs the volume's own "
+                           "directory: %.*s:%s",
+                           dir, STR_ARG(name), above);
+        }
+    }
+    return 0;
+}
+
+/* Returns 1 if the value of --volume contains cwd, 0 if it does not, or -EINVAL. */
+static int contains_dir(const char *value, const char *cwd, struct err *e)
+{
+    struct str name = { NULL, 0 };
+    const char *dir = "";
+    char real[PATH_MAX];
+    int rc = cli_submit_split_volume(value, &name, &dir, e);
+
+    if (rc != 0 || realpath(dir, real) == NULL || !needs_path_within(str_of(cwd), str_of(real))) {
+        return rc;
+    }
+    struct str given = str_of(dir);
+    given.n -= str_ends(given, "/") ? 1 : 0;
+    if (!str_eqs(given, real)) {
+        return err_say(e, -EINVAL,
+                       "'%s' is a symbolic link or leads through one, and '--volume' needs the "
+                       "real path: %.*s:%s",
+                       dir, STR_ARG(name), real);
+    }
+    rc = check_top_of_volume(name, real, e);
+    return rc != 0 ? rc : 1;
+}
+
+static int find_dir(const struct cli_args *a, char dst[PATH_MAX], struct err *e)
+{
+    const char *value;
+
+    if (getcwd(dst, PATH_MAX) == NULL) {
+        return err_set(e, -errno, "cannot find the current directory");
+    }
+    if (!str_is_utf8(str_of(dst))) {
+        return err_say(e, -EINVAL, "the path of the current directory is not UTF-8");
+    }
+    for (size_t i = 0; (value = cli_args_next(a, "volume", &i)) != NULL;) {
+        const int rc = contains_dir(value, dst, e);
+        if (rc != 0) {
+            return rc < 0 ? rc : 0;
+        }
+    }
+    return err_say(e, -EINVAL,
+                   "a step runs in the current directory, whose real path '%s' lies in no "
+                   "'--volume NAME:DIR': change to a directory in a volume, or give '--workdir'",
+                   dst);
+}
+
+int cli_prepare_step(const struct cli_args *a, char dst[PATH_MAX], struct err *e)
+{
+    if (!cli_args_has(a, "step")) {
+        return 0;
+    }
+    /* JSON would replace such bytes, and the step would then name another file. */
+    for (size_t i = 0; i < a->rest_len; i++) {
+        if (!str_is_utf8(str_of(a->rest[i]))) {
+            return err_say(e, -EINVAL, "the step's argument %zu is not UTF-8", i + 1);
+        }
+    }
+    return cli_args_has(a, "workdir") ? 0 : find_dir(a, dst, e);
+}

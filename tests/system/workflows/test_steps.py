@@ -1,0 +1,301 @@
+"""`agent submit --step`, and the manual's page for workflow tools, pasted beside the real ones."""
+import concurrent.futures
+import os
+import shutil
+import signal
+import subprocess
+import urllib.parse
+
+import pytest
+
+import lab_image
+from conftest import AGENT, let_in, wait_until
+from data_jobs import MIB, directory, ids_are_mapped
+from faults import PAUSE, put_job, shell, trigger
+from resources.test_sharing import SPIN_FOR, count_most_at_once, only_processors
+from test_auth import Keys, bearer
+from test_docs import blocks
+from test_recipes_integrations import push_python
+
+PAGE = "packaging/manual/workflows.md"
+IMAGE = "busybox:1"
+USER = 1000
+SNAKEMAKE_IMPORTS = ("snakemake, appdirs, configargparse, datrie, humanfriendly, psutil, pulp, "
+                     "retry, smart_open, stopit, tabulate, throttler, toposort, yaml")
+
+
+class Flow:
+    """A node with the page's volume, and the user who owns that."""
+
+    def __init__(self, make_node, tmp_path, more_volumes="", **settings):
+        self.dir = directory(tmp_path / "flow", USER)
+        self.bin = directory(let_in(tmp_path) / "bin")
+        shutil.copy(AGENT, self.bin / "agent")
+        conf, = blocks(PAGE, "## The volume", "## Snakemake")
+        (tmp_path / "agent.conf").write_text(f"{self.localize(conf)}\n{more_volumes}\n")
+        self.node = make_node(config=tmp_path / "agent.conf", **settings)
+        lab_image.push(self.node, IMAGE, [lab_image.base_layer()])
+
+    def localize(self, text):
+        return text.replace("/srv/flow", str(self.dir))
+
+    def start(self, command, cwd=None, stdin=subprocess.DEVNULL):
+        # With CI=true Snakemake looks at its steps every second instead of every ten.
+        return subprocess.Popen(
+            command, cwd=cwd or self.dir, user=USER, group=USER, stdin=stdin, text=True,
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True,
+            env={"PATH": f"{self.bin}:/usr/bin:/bin", "HOME": self.dir, "CI": "true",
+                 "LANG": "C.UTF-8", "AGENT_ADDR": self.node.addr})
+
+    def run(self, command, **options):
+        with self.start(command, **options) as p:
+            out, err = p.communicate()
+        return p.returncode, out, err
+
+    def paste(self, lines):
+        code, out, err = self.run(["bash", "-ec", self.localize(lines)])
+        assert code == 0, out + err
+        return out
+
+    def command(self, name, *words, image=IMAGE, volume=None):
+        return ["agent", "submit", "--step", name, "--volume", volume or f"flow:{self.dir}", image,
+                "--", *words]
+
+    def step(self, name, *words, **options):
+        """The record of a step that must succeed."""
+        code, _, err = self.run(self.command(name, *words, **options))
+        assert code == 0, err
+        return self.list_runs(name)[0]
+
+    def list_runs(self, name):
+        """Newest first."""
+        return [r for r in self.node.http("GET", "/v1/runs?limit=500").json()["runs"]
+                if r.get("step") == name]
+
+    def list_profiles(self):
+        return [p["job"] for p in self.node.http("GET", "/v1/profiles").json()["profiles"]]
+
+
+@pytest.fixture
+def make_flow(make_node, tmp_path):
+    if not ids_are_mapped(tmp_path):
+        pytest.skip(f"the file system of {tmp_path} maps no ids")
+    return lambda *args, **settings: Flow(make_node, tmp_path, *args, **settings)
+
+
+def get_reserved_mib(run):
+    return run["limits"].get("memory_reserved_bytes", run["limits"]["memory_bytes"]) / MIB
+
+
+def hold(mib):
+    return ["dd", "if=/dev/zero", "of=/dev/null", f"bs={mib}M", "count=8"]
+
+
+def test_snakemake_gives_each_rule_its_own_reservation(make_flow):
+    if not shutil.which("snakemake"):
+        pytest.skip("snakemake is not installed (packaging/deps test)")
+    with only_processors(2):
+        flow = make_flow()
+    push_python(flow.node, "tools/snakemake:1", SNAKEMAKE_IMPORTS)
+    lines, = blocks(PAGE, "## Snakemake", "## GNU make")
+    flow.paste(lines)
+    flow.paste(lines.replace("--jobs", "--forceall --jobs"))
+    assert (flow.dir / "all.txt").read_text() == "700000000\n" + "799999980000000\n" * 4
+    runs = [flow.list_runs(rule) for rule in ("small", "large", "threaded")]
+    assert [[r["state"] for r in of_rule] for of_rule in runs] == [["succeeded"] * 2] * 3
+    assert [get_reserved_mib(first) for _, first in runs[::2]] == [512, 512]
+    small, large, threaded = (second for second, _ in runs)
+    print([(get_reserved_mib(r), r["limits"]["cpus_reserved"]) for r in (small, large, threaded)])
+    assert max(map(get_reserved_mib, (small, threaded))) < 400 and get_reserved_mib(large) > 667
+    assert threaded["limits"]["cpus_reserved"] > max(
+        r["limits"]["cpus_reserved"] for r in (small, large))
+
+
+def test_make_runs_its_recipes(make_flow):
+    flow = make_flow()
+    lines, = blocks(PAGE, "## GNU make", "## Cromwell")
+    flow.paste(lines)
+    assert (flow.dir / "sums.txt").read_text() == "a.gz 100000\nb.gz 100000\nc.gz 100000\n"
+    assert flow.list_profiles() == [f"@compress@{IMAGE}", f"@make@{IMAGE}"]
+    flow.paste("rm a.gz; make")
+    assert [len(flow.list_runs(name)) for name in ("compress", "make")] == [4, 2]
+    assert all(get_reserved_mib(flow.list_runs(name)[0]) < 100 for name in ("compress", "make"))
+    flow.paste(r"printf 'bad:\n> echo half > $@; exit 3\n' >> Makefile")
+    code, _, err = flow.run(["make", "bad"])
+    assert code == 2 and "Error 3" in err and not (flow.dir / "bad").exists()
+
+
+def test_a_step_is_a_command_in_the_callers_directory(make_flow):
+    flow = make_flow(sandbox__timeout="1s")
+    flow.paste("printf 'b\\na\\n' > words.txt; chmod 600 words.txt; mkdir 'a b'\n" +
+               "\n".join(blocks(PAGE, "# Workflow tools", "## The volume")))
+    assert (flow.dir / "sorted.txt").read_text() == "a\nb\n"
+    script = "pwd; cat; echo oh >&2; mkdir d; touch d/f; sleep 1.2; exit 7"
+    read_end, write_end = os.pipe()  # never closed, as under a CI runner
+    assert flow.run(flow.command("s", "sh", "-c", script), cwd=flow.dir / "a b",
+                    stdin=read_end) == (7, f"{flow.dir}/a b\n", "oh\n")
+    os.close(read_end)
+    os.close(write_end)
+    assert (flow.dir / "a b/d/f").stat().st_uid == USER
+    flow.paste("rm -r 'a b'")
+    assert "step" in flow.node.cli("inspect", "last").stdout.decode()
+
+    urls = [f"https://example.org/samples/{i:020}.bam" for i in range(3996)]
+    count = flow.command("s", "sh", "-c", "echo $#", "sh", *urls)
+    assert flow.run(count) == (0, "3996\n", "")
+    for refused, words in ((count + ["one more"], "4000"),
+                           (flow.command("s", *["x" * 60000] * 5), "262144"),
+                           (flow.command("n" * 128, "true"), "127 bytes"),
+                           (flow.command("a\nb", "true"), "control characters")):
+        code, _, err = flow.run(refused)
+        assert code == 125 and words in err, err
+
+    with flow.start(flow.command("paused", *PAUSE.split())) as p:
+        wait_until("it runs", lambda: [r["state"] for r in flow.list_runs("paused")] == ["running"])
+        os.killpg(p.pid, signal.SIGINT)
+        p.communicate()
+    assert p.returncode == 143 and flow.list_runs("paused")[0]["state"] == "cancelled"
+
+
+def test_a_step_that_ran_again_succeeds_although_it_had_printed(make_flow):
+    flow = make_flow()
+    command = flow.command("s", "sh", "-c", "echo $AGENT_ATTEMPT; [ $AGENT_ATTEMPT = 2 ] || "
+                                            "{ sleep 0.5; exit 75; }")
+    command[2:2] = "--retries", "1", "--retry-delay", "100ms"
+    assert flow.run(command)[:2] == (0, "1\n2\n")
+
+
+def test_a_step_says_that_no_node_takes_it(make_flow):
+    flow = make_flow()
+    with flow.start(flow.command("s", "true", volume=f"misspelt:{flow.dir}")) as p:
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            try:
+                line = pool.submit(p.stderr.readline).result(timeout=60)
+            finally:
+                p.terminate()
+    assert f"'agent explain {flow.list_runs('s')[0]['id']}' says why" in line
+
+
+def test_a_step_outside_its_volume_is_refused(make_flow, tmp_path):
+    flow = make_flow()
+    inner = directory(flow.dir / "inner", USER)
+    (tmp_path / "link").symlink_to(flow.dir)
+    (flow.dir / "out").symlink_to(flow.bin)
+    assert flow.run(flow.command("s", "pwd"), cwd=tmp_path / "link/inner")[1] == f"{inner}\n"
+    for cwd, volume, words in (
+            (tmp_path, None, f"real path '{tmp_path}' lies in no '--volume"),
+            (flow.dir / "out", None, f"real path '{flow.bin}' lies in no '--volume"),
+            (inner, f"flow:{tmp_path}/link", f"needs the real path: flow:{flow.dir}"),
+            (inner, f"flow:{inner}", f"needs the volume's own directory: flow:{flow.dir}"),
+            (inner, f"{flow.dir}:{flow.dir}", "expected the name of a volume"),
+            (inner, f"flow:{flow.dir}:ro", "agent.conf says whether")):
+        code, _, err = flow.run(flow.command("refused", "true", volume=volume), cwd=cwd)
+        assert code == 2 and words in err, err
+    code, _, err = flow.run(flow.command("refused", "cat", "größe".encode("latin-1")))
+    assert code == 2 and "argument 2 is not UTF-8" in err, err
+    assert flow.list_runs("refused") == []
+
+
+def test_steps_are_learned_by_name_and_image_and_apart_from_jobs(make_flow):
+    flow = make_flow(sandbox__memory="64MiB")
+    node = flow.node
+    lab_image.push(node, "busybox:2", [lab_image.base_layer()])
+    put_job(node, "align", shell("true", image=IMAGE))
+    node.wait_run(trigger(node, "align"))
+    before = node.http("GET", "/v1/profiles/align").json()
+    assert flow.step("align", *hold(200))["attempt"] == 1  # it has grown
+    assert get_reserved_mib(flow.step("align", "true", image="busybox:2")) == 64
+    assert get_reserved_mib(flow.step("align", "echo", image="busybox:2")) < 64
+    assert get_reserved_mib(flow.step("align", "echo", "another", "program")) > 200
+    after = node.http("GET", "/v1/profiles/align").json()
+    assert (after["runs"], after["limits"]) == (before["runs"], before["limits"])
+
+    odd = ["align#x", "align@x", "align_x", "größe", "grüße", "../a b/%2F?<i>'\"", "-x",
+           "n" * 126 + "1", "n" * 126 + "2"]
+    for name in odd:
+        assert get_reserved_mib(flow.step(name, "true")) == 64
+    profiles = flow.list_profiles()
+    assert profiles[0] == "align" and len(profiles) == 3 + len(odd)
+    for name in profiles:
+        assert node.http("GET", f"/v1/profiles/{urllib.parse.quote(name, safe='')}").status == 200
+    node.stop()
+    node.start()
+    assert flow.list_profiles() == profiles
+
+
+def test_parallel_steps_of_one_name_take_turns(make_flow):
+    with only_processors(1):
+        flow = make_flow()
+    spin = SPIN_FOR % 1
+    with concurrent.futures.ThreadPoolExecutor(3) as pool:
+        list(pool.map(lambda first: flow.step("busy", "sh", "-c", f"{first} x; {spin}"),
+                      ("echo", "true", "test")))
+    assert count_most_at_once(flow.list_runs("busy")) == 1
+
+
+@pytest.mark.slow
+def test_the_names_of_steps_are_bounded(node_with_image):
+    """With SLOW=1, the tombstones of the forgotten names would fill the table's budget."""
+    count = 5000 if os.environ.get("SLOW") else 270
+    node = node_with_image()
+
+    def list_names():
+        return [p["job"] for p in node.http("GET", "/v1/profiles").json()["profiles"]]
+    put_job(node, "old", shell("true"))
+    node.wait_run(trigger(node, "old"))
+    for first in range(0, count, 10):
+        for run in [node.http("POST", "/v1/runs", shell("true", step=f"{i:0110}")).json()["id"]
+                    for i in range(first, first + 10)]:
+            node.wait_run(run)
+    names = list_names()
+    assert names[0] == "old" and len(names) == 1 + 256
+    assert all(int(name[1:111]) >= count - 260 for name in names[1:])
+    later = [f"then-{i}" for i in range(10)]
+    for job in later:
+        put_job(node, job, shell("true"))
+        node.wait_run(trigger(node, job))
+    node.stop()
+    node.start()
+    assert list_names()[:11] == ["old", *later]
+    if count == 270:
+        assert list_names()[11:] == names[1:]
+
+
+def test_a_step_gains_no_right(make_flow, tmp_path):
+    keys = Keys(tmp_path / "tokens")
+    for name, scope, *more in (("submit", "submit"), ("call", "call"), ("admin", "admin"),
+                               ("tenant", "submit,apply", "--prefix", "lab-")):
+        keys.add(name, scope, *more)
+    kept = directory(tmp_path / "kept", USER)
+    flow = make_flow(f"kept = {kept}, owner=1000:1000, jobs=lab-sort")
+    node = flow.node
+    node.stop()
+    node.settings["auth.tokens_file"] = keys.path
+    node.start()
+
+    def submit(token, volume):
+        step = shell("true", IMAGE, step="lab-sort", mounts=[{"volume": volume, "at": "/v"}])
+        return node.http("POST", "/v1/runs", step, bearer(keys.text[token]))
+    assert [submit(token, "flow").status for token in ("submit", "call", "tenant")] == [
+        202, 403, 403]
+    waiting = submit("admin", "kept").json()["id"]  # as for a volume that no node has yet
+    wait_until("no node admits it", lambda: b"has no volume 'kept'" in node.cli(
+        "explain", waiting, env={"AGENT_TOKEN": keys.text["admin"]}).stdout)
+    refusal = node.http("PUT", "/v1/jobs/j", shell("true", step="s"), bearer(keys.text["admin"]))
+    assert refusal.status == 422 and b"only for a one-off" in refusal.body
+
+
+def test_a_registered_job_stands_in_for_a_step(make_flow):
+    flow = make_flow()
+    lab_image.push(flow.node, "lab-tools:1", [lab_image.base_layer()])
+    lines, = blocks(PAGE, "## Tenants")
+    flow.paste("printf 'b\\na\\n' > words.txt\n" + lines.replace("lab-flow", "flow"))
+    assert (flow.dir / "sorted.txt").read_text() == "a\nb\n"
+
+
+def test_a_step_is_learned_on_the_node_that_it_was_sent_to(make_cluster):
+    first, second = make_cluster(("alpha", "beta"))
+    there = shell("true", step="s", require=["node.name=beta"])
+    first.wait_run(first.http("POST", "/v1/runs", there).json()["id"])
+    run = second.wait_run(second.http("POST", "/v1/runs", shell("echo", step="s")).json()["id"])
+    assert get_reserved_mib(run) < 100
