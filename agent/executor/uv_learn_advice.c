@@ -12,6 +12,17 @@ struct fleet {
     size_t len;
 };
 
+static struct route_sharing read_sharing(const struct node *n, struct str name)
+{
+    struct table_row_view row;
+    struct row_load load;
+
+    return table_get(table_core(n->table), TABLE_LOAD, name, STR(""), &row) &&
+                   row_parse_node_load(row.value, &load, NULL) == 0
+               ? load.cpu.sharing
+               : (struct route_sharing){ .len = 0 };
+}
+
 static struct fleet fleet_of(const struct node *n)
 {
     struct table_walk walk = { .type = TABLE_CAPABILITY };
@@ -35,6 +46,7 @@ static struct fleet fleet_of(const struct node *n)
                                                      .cpu_milli = c->size.cpu_milli,
                                                      .memory_bytes = c->size.memory_bytes,
                                                      .disk_bytes = class.disk_bytes,
+                                                     .sharing = read_sharing(n, row.owner),
                                                      .facts = c->facts,
                                                      .facts_len = c->facts_len };
             f.nodes[f.len++] = (struct route_advice_node){ .name = row.owner,

@@ -100,7 +100,8 @@ static struct route_amount measure_job(const struct route_advice_job *job,
         .cores_milli = (uint32_t)route_cores_mean(&t->cores),
         .memory_bytes =
             size->reserve_bytes > size->p50_bytes ? size->reserve_bytes : size->p50_bytes,
-        .disk_bytes = job->disk_bytes,
+        .disk_bytes = job->disk_bytes == 0 && size->needs_disk ? size->disk_bytes : job->disk_bytes,
+        .turn.disk_milli = t->disk_milli,
         .needs = job->needs,
     });
 }

@@ -76,7 +76,8 @@ struct route_amount route_measure_run(const struct route_request *req)
     struct route_amount a = { .slots = 1,
                               .cpu_milli = route_cores_of(req),
                               .memory_bytes = req->memory_bytes,
-                              .disk_bytes = req->disk_bytes };
+                              .disk_bytes = req->disk_bytes,
+                              .disk_time_milli = req->turn.disk_milli };
 
     for (size_t i = 0; req->needs != NULL && i < req->needs->devices_len; i++) {
         const struct needs_device *d = &req->needs->devices[i];
@@ -105,7 +106,9 @@ struct route_amount route_measure_machine(const struct route_candidate *c)
                               .cpu_milli = c->cpu_milli,
                               .memory_bytes = c->memory_bytes,
                               .disk_bytes = c->disk_bytes,
-                              .disk_time_milli = ROUTE_DISK_TIME_MILLI };
+                              .disk_time_milli =
+                                  ROUTE_DISK_TIME_MILLI *
+                                  (c->sharing.disk_ways > 1 ? c->sharing.disk_ways : UINT64_C(1)) };
 
     for (size_t i = 0; i < c->facts_len && a.kinds_len < NEEDS_KINDS_MAX; i++) {
         const struct str name = c->facts[i].name;

@@ -10,7 +10,7 @@
 
 #include "agent/routing/routing.h"
 
-enum { ROUTE_DISK_TIME_MILLI = 1000 }; /* the disk time that one machine has */
+enum { ROUTE_DISK_TIME_MILLI = 1000 }; /* the disk time of each of a machine's ways (disk_time.h) */
 /* As a run's count of devices: all that the machine has of the kind. */
 #define ROUTE_DEVICES_ALL UINT64_MAX
 
@@ -20,7 +20,7 @@ struct route_amount {
     uint64_t cpu_milli;
     uint64_t memory_bytes;
     uint64_t disk_bytes;
-    uint64_t disk_time_milli; /* thousandths of one machine's disk that are kept busy */
+    uint64_t disk_time_milli; /* in thousandths of a pure reader */
     size_t kinds_len;
     struct route_devices {
         uint32_t kind; /* route_kind_hash() */
@@ -35,7 +35,7 @@ struct route_amount route_measure_run(const struct route_request *req);
  */
 struct route_amount route_measure_run_on(const struct route_amount *run,
                                          const struct route_amount *machine);
-/* What a machine offers. Reads the candidate's slots, processors, memory, disk and facts. */
+/* What a machine offers. Reads the candidate's slots, processors, memory, disk, ways and facts. */
 struct route_amount route_measure_machine(const struct route_candidate *c);
 
 /* Returns the part of `machine` that `run` takes, which may exceed 1. Resources that the machine

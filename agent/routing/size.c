@@ -171,7 +171,6 @@ void route_size_decide(const struct route_totals *known, const struct route_size
         /* A run's disk is sampled only once a second, and ext4 counts as full 2 MiB early. */
         s.disk_bytes =
             ((uint64_t)(known->disk_need_bytes * 1.5) / NEEDS_DISK_MIN + 3) * NEEDS_DISK_MIN;
-        s.disk_time_milli = known->disk_milli;
     }
     /* Allow more memory than this node can give, up to the largest node's maximum, only if the need
      * itself exceeds this node's maximum. */

@@ -40,12 +40,11 @@ struct route_size_ask {
 struct route_size {
     enum route_size_basis basis;
     uint64_t limit_bytes;
-    uint64_t reserve_bytes;   /* the memory that admission reserves for the run */
-    uint64_t learned_bytes;   /* what the run is expected to need at most; 0: nothing is known */
-    bool by_size;             /* learned_bytes depends on the run's size */
-    bool needs_disk;          /* the files of a run of the job have filled its memory or its disk */
-    uint64_t disk_bytes;      /* with needs_disk: its size, if that is above the default */
-    uint32_t disk_time_milli; /* route_turn.disk_milli */
+    uint64_t reserve_bytes; /* the memory that admission reserves for the run */
+    uint64_t learned_bytes; /* what the run is expected to need at most; 0: nothing is known */
+    bool by_size;           /* learned_bytes depends on the run's size */
+    bool needs_disk;        /* the files of a run of the job have filled its memory or its disk */
+    uint64_t disk_bytes;    /* with needs_disk: its size, if that is above the default */
     uint64_t p50_bytes, p95_bytes, p99_bytes;
     double margin;
     double runs; /* the decayed number of runs behind the quantiles */

@@ -352,6 +352,11 @@ static void decide(struct runs_round *r)
     for (size_t i = 0; i < r->machines_len; i++) {
         struct route_scale_machine *m = &r->machines[i];
         m->left_us = m->held.slots != 0 ? m->left_us / m->held.slots + 1 : 0;
+        /* Only a machine at work finds out how many readers its disks serve. */
+        if (m->pool < s->pools_len &&
+            m->size.disk_time_milli > pools[m->pool].size.disk_time_milli) {
+            pools[m->pool].size.disk_time_milli = m->size.disk_time_milli;
+        }
     }
     for (size_t i = 0; i < s->work_len; i++) {
         work[i] = r->work[i].scale;

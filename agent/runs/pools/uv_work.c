@@ -97,6 +97,7 @@ struct route_candidate runs_describe_live_machine(struct node *n, struct str nam
         machine = (struct route_candidate){ .memory_bytes = peer.size.memory_bytes,
                                             .cpu_milli = peer.size.cpu_milli,
                                             .slots = peer.size.slots,
+                                            .sharing = peer.cpu.sharing,
                                             .facts = peer.facts,
                                             .facts_len = peer.facts_len };
         facts_read_machine_class(peer.facts, peer.facts_len, &class_of);
