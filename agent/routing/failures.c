@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "agent/routing/learn_internal.h"
+#include "common/insist.h"
 
 enum {
     STREAK_COUNTED = 64, /* a longer streak adds no more evidence */
@@ -13,6 +14,9 @@ enum {
     RUNS_PER_FAILURE = 6, /* runs elsewhere, for each failure, before a node is tried again */
     SCATTERED_MAX = 8,    /* the most non-consecutive failures that count for RUNS_PER_FAILURE */
     BROKEN_JOBS = 3,
+    /* runs of later variants, for each failure up to ROUTE_STREAK_MIN, before a class is tried
+       again */
+    LATER_RUNS_PER_FAILURE = 32,
 };
 #define SECOND_US INT64_C(1000000)
 static const int64_t pause_min_us = 10 * SECOND_US;
@@ -222,6 +226,85 @@ static void mark_newest(const struct route_profile *p, struct route_candidate *c
     }
 }
 
+/* Sums the attempts of p on one class. */
+static struct tally tally_class(const struct route_profile *p, const char *class_id,
+                                uint64_t *ret_failed_tick)
+{
+    struct tally here = { .tries = 0 };
+
+    *ret_failed_tick = 0;
+    for (size_t i = 0; i < p->len; i++) {
+        const struct route_row *r = &p->rows[i]->row;
+        if (strcmp(r->class_id, class_id) == 0) {
+            counters_add(&here, r, p->tick, 1);
+            *ret_failed_tick =
+                r->failed_tick > *ret_failed_tick ? r->failed_tick : *ret_failed_tick;
+        }
+    }
+    return here;
+}
+
+/* Have the latest variants that ran on a class only failed there, while they succeeded elsewhere?
+ * The queried variant, all->v[0], does not suffice: judge_class() decides on that. */
+static bool has_failed_before(const struct route_relatives *all, const char *class_id)
+{
+    double fails = 0;
+    double runs_since = 0;
+    bool is_earlier = false;
+
+    for (size_t i = 0; i < all->len; i++) {
+        const struct route_profile *p = all->v[i].profile;
+        uint64_t failed_tick;
+        if (p == NULL) {
+            continue;
+        }
+        const struct tally here = tally_class(p, class_id, &failed_tick);
+        if (has_success(&here)) {
+            break;
+        }
+        const struct evidence e = evidence_of(p);
+        const bool is_blamed = here.fails > 0 && has_success(&e.all);
+        if (fails <= 0) {
+            runs_since += (double)p->tick - (is_blamed ? (double)failed_tick : 0);
+        }
+        fails += is_blamed ? here.fails : 0;
+        is_earlier = is_earlier || (is_blamed && i != 0);
+    }
+    return is_earlier && runs_since < LATER_RUNS_PER_FAILURE * fmin(ceil(fails), ROUTE_STREAK_MIN);
+}
+
+/* Lets the classes on which earlier variants only failed go last. A candidate without a name stands
+ * for a pool, and is left alone: the edit may have cured the job, and no other pool may be left. */
+static void mark_earlier_failures(const struct route_learn *l, const struct route_failures_query *q,
+                                  struct route_candidate *candidates, size_t len)
+{
+    const char *judged[ROUTE_MODEL_CLASSES];
+    size_t judged_len = 0;
+    struct route_relatives all;
+
+    route_learn_relatives(l, q->job, q->variant, &all);
+    for (size_t v = 1; v < all.len; v++) {
+        const struct route_profile *p = all.v[v].profile;
+        for (size_t i = 0; p->failed && i < p->len && judged_len < ARRAY_LEN(judged); i++) {
+            const struct route_row *r = &p->rows[i]->row;
+            size_t at = 0;
+            while (at < judged_len && strcmp(judged[at], r->class_id) != 0) {
+                at++;
+            }
+            if (r->fails < r->tries || r->fails <= 0 || at < judged_len) {
+                continue;
+            }
+            judged[judged_len++] = r->class_id;
+            const bool has_failed = has_failed_before(&all, r->class_id);
+            for (size_t k = 0; has_failed && k < len; k++) {
+                if (candidates[k].node.n != 0 && str_eqs(candidates[k].class_id, r->class_id)) {
+                    mark(&candidates[k], ROUTE_FAILS_SOME);
+                }
+            }
+        }
+    }
+}
+
 void route_failures_mark(const struct route_learn *l, const struct route_failures_query *q,
                          struct route_candidate *candidates, size_t candidates_len)
 {
@@ -233,6 +316,7 @@ void route_failures_mark(const struct route_learn *l, const struct route_failure
         candidates[i].failed_last = false;
         candidates[i].only_failed = false;
     }
+    mark_earlier_failures(l, q, candidates, candidates_len);
     if (p == NULL || !p->failed) {
         return;
     }

@@ -3,7 +3,8 @@
  *
  * A node that fails every run has free capacity again at once, so without this check it would keep
  * attracting runs. The evidence is in the rows of the job's variant (profile.h), so it is shared
- * and durable, and a new image starts with a clean record. README.md has the rules.
+ * and durable. A new variant is barred from no node, but the classes on which earlier variants only
+ * failed go last. README.md has the rules.
  */
 #ifndef AGENT_ROUTING_FAILURES_H
 #define AGENT_ROUTING_FAILURES_H

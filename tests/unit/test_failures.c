@@ -94,6 +94,41 @@ TEST(one_illegal_instruction_bars_the_class_until_the_next_image)
     cluster_free(&k);
 }
 
+TEST(a_class_goes_last_if_the_latest_variant_that_ran_there_only_failed)
+{
+    struct cluster k = cluster_new();
+    struct route_candidate pool = learners_at("", "old", 0);
+
+    ends(&k, 1, ROUTE_OUTCOME_FAILED, 3);
+    ends(&k, 0, ROUTE_OUTCOME_OK, 5);
+    for (int edit = 0; edit < 3; edit++) {
+        k.variant++;
+        assert_string_equal(marks(&k), ".sss");
+        ends(&k, 0, ROUTE_OUTCOME_OK, 8);
+    }
+    route_failures_mark(
+        k.l[0], &(struct route_failures_query){ .job = STR("j"), .variant = k.variant }, &pool, 1);
+    assert_int_equal(pool.fails, ROUTE_FAILS_NONE);
+    ends(&k, 0, ROUTE_OUTCOME_OK, 100);
+    assert_string_equal(marks(&k), "....");
+    ends(&k, 2, ROUTE_OUTCOME_FAILED, 1); /* one run shows that nothing has changed */
+    assert_string_equal(marks(&k), ".sss");
+    ends(&k, 3, ROUTE_OUTCOME_OK, 1);
+    k.variant++;
+    assert_string_equal(marks(&k), "....");
+    cluster_free(&k);
+}
+
+TEST(a_variant_that_never_succeeded_leaves_no_mark_on_the_next)
+{
+    struct cluster k = cluster_new();
+
+    ends(&k, 1, ROUTE_OUTCOME_FAILED, 3);
+    k.variant++;
+    assert_string_equal(marks(&k), "....");
+    cluster_free(&k);
+}
+
 TEST(a_node_that_keeps_failing_is_avoided_and_tried_again_later)
 {
     struct cluster k = cluster_new();
