@@ -22,12 +22,28 @@ static uint64_t parse_bounded_number(struct str value, uint64_t max)
     return str_u64(value, &v) == 0 && v <= max ? v : 0;
 }
 
+/* Returns a fact's part of the machine's kind, or 0. The parts are added, so their order does not
+ * matter. Single devices are left out, because their names are often serial numbers. */
+static uint32_t hash_kind_fact(const struct route_fact *f)
+{
+    if (str_eqs(f->name, FACT_CPUS) || str_eqs(f->name, FACT_POOL)) {
+        return route_kind_hash(f->name) ^ route_kind_hash(f->value);
+    }
+    if (!str_starts(f->name, ROUTE_FACT_DEVICE)) {
+        return 0;
+    }
+    const struct str after_vendor =
+        str_slice(f->name, (size_t)(str_find(f->name, '/') + 1), f->name.n);
+    return str_find(after_vendor, '/') < 0 ? route_kind_hash(f->name) : 0;
+}
+
 void facts_read_machine_class(const struct route_fact *facts, size_t n, struct facts_class *ret)
 {
     struct facts_class c = { .isa = 0 };
 
     for (size_t i = 0; i < n; i++) {
         const struct route_fact *f = &facts[i];
+        c.kind += hash_kind_fact(f);
         if (str_eqs(f->name, "node.class") && f->value.n < ROUTE_CLASS_CAP) {
             c.class_id = f->value;
         } else if (str_eqs(f->name, "kubernetes.io/arch")) {
@@ -58,6 +74,7 @@ void facts_read_machine_class(const struct route_fact *facts, size_t n, struct f
 void facts_copy_class_to_candidate(const struct facts_class *from, struct route_candidate *to)
 {
     to->class_id = from->class_id;
+    to->kind = from->kind;
     to->features = from->features;
     to->isa = from->isa;
     to->arch = from->arch;
@@ -207,7 +224,7 @@ void facts_build_for_node(const struct settings *s, const struct hardware_facts 
     (void)snprintf(ret->level, sizeof ret->level, "%u", machine->microarch_level);
     facts_add(ret, STR("node.name"), str_of(s->node.name));
     facts_add(ret, STR("node.class"), str_of(class_id));
-    facts_add(ret, STR("node.cpus"), str_of(ret->cpus));
+    facts_add(ret, STR(FACT_CPUS), str_of(ret->cpus));
     facts_add(ret, STR(FACT_MQTT), s->mqtt.url[0] != '\0' ? STR("true") : STR("false"));
     facts_add(ret, STR("kubernetes.io/arch"),
               machine->arch == HARDWARE_ARCH_ARM64 ? STR("arm64") : STR("amd64"));

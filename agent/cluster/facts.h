@@ -24,6 +24,8 @@ enum { FACTS_MAX = 320 }; /* per node */
 /* "false" if the node cannot give runs the network "nat"; otherwise the fact is absent. */
 #define FACT_NAT "node.nat"
 #define FACT_NAT_REQUIREMENT FACT_NAT "!=false"
+#define FACT_CPUS "node.cpus"
+#define FACT_POOL "pool" /* a label */
 /* "true" on a runner with cluster.leave_when_idle; otherwise the fact is absent. */
 #define FACT_LEAVES "node.leaves-when-idle"
 
@@ -67,6 +69,7 @@ void facts_add(struct facts *f, struct str name, struct str value);
 /* The properties that decide how fast a node's runs are. The strings point into the facts. */
 struct facts_class {
     struct str class_id; /* empty: the node has not published a class */
+    uint32_t kind;       /* route_candidate.kind */
     struct str arch;
     struct route_features features;
     uint8_t isa; /* x86-64 level; 0: not known */

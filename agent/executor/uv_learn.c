@@ -15,7 +15,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* A node's health is the logarithm of how much slower it is than others of its class. */
+/* A node's health is the logarithm of how much slower it is than usual. */
 static const char health_key[] = "health";
 
 /* How long a row with little news waits to be published. A runner's waiting rows die with it. */

@@ -1,5 +1,5 @@
 /*
- * Estimates how much slower than its class this node is, with a Kalman filter over a value that
+ * Estimates how much slower than usual this node is, with a Kalman filter over a value that
  * drifts back to 0.
  *
  * The drift is driven by the runs of the whole cluster. So the estimate for an avoided node fades
@@ -9,7 +9,6 @@
 #include <string.h>
 
 #include "agent/routing/learn_internal.h"
-#include "common/mem.h"
 
 static const double prior_sd = 0.25;
 static const double fade_per_round = 0.02; /* a round is as many runs as there are nodes */
@@ -70,27 +69,28 @@ void route_learn_health_put(struct route_learn *l, struct str node, double healt
         l->health_self = l->health_measured ? l->health_self : h;
         return;
     }
-    struct route_health *e = map_get(&l->health, node);
-    if (e == NULL) {
-        e = mem_zalloc(sizeof *e);
-        if (e == NULL || str_copy(e->node, sizeof e->node, node) != 0 ||
-            map_add(&l->health, str_of(e->node), e) != 0) {
-            mem_free(e); /* a node with unknown health counts as normal */
-            return;
-        }
+    struct route_node *known = l->by_node.len < ROUTE_HEALTH_MAX ? route_learn_add_node(l, node)
+                                                                 : map_get(&l->by_node, node);
+    if (known != NULL) { /* a node with unknown health counts as normal */
+        known->health = h;
+        route_learn_prune_node(l, known);
     }
-    e->h = h;
+}
+
+double route_health_of_node(const struct route_learn *l, struct str name,
+                            const struct route_node *node)
+{
+    double h = node != NULL ? node->health : 0;
+
+    if (str_eqs(name, l->node)) {
+        h = l->health_self;
+    }
+    return fabs(h) < dead_zone ? 0 : h;
 }
 
 double route_learn_health(const struct route_learn *l, struct str node)
 {
-    double h = l->health_self;
-
-    if (!str_eqs(node, l->node)) {
-        const struct route_health *e = map_get(&l->health, node);
-        h = e != NULL ? e->h : 0;
-    }
-    return fabs(h) < dead_zone ? 0 : h;
+    return route_health_of_node(l, node, map_get(&l->by_node, node));
 }
 
 double route_health_of_class(const struct route_learn *l, const struct route_known *job,

@@ -27,7 +27,7 @@ int route_learn_new(const struct route_learn_config *cfg, struct route_learn **r
     list_init(&l->other_steps);
     list_init(&l->unpublished);
     map_init(&l->by_name, l->rows_max + ROUTE_STEP_ROWS_MAX, cfg->k0, cfg->k1);
-    map_init(&l->health, ROUTE_HEALTH_MAX, cfg->k0, cfg->k1);
+    map_init(&l->by_node, l->rows_max + ROUTE_STEP_ROWS_MAX + ROUTE_HEALTH_MAX, cfg->k0, cfg->k1);
     l->nodes = 1;
     *ret = l;
     return 0;
@@ -44,7 +44,7 @@ struct route_learn *route_learn_free(struct route_learn *l)
         mem_free(((struct route_entry *)v)->fold);
         mem_free(v);
     }
-    for (size_t i = 0; (v = map_next(&l->health, &i)) != NULL;) {
+    for (size_t i = 0; (v = map_next(&l->by_node, &i)) != NULL;) {
         mem_free(v);
     }
     for (size_t i = 0; i < l->jobs_len; i++) {
@@ -52,14 +52,41 @@ struct route_learn *route_learn_free(struct route_learn *l)
             mem_free(l->jobs[i]->profiles[k]->rows);
             mem_free(l->jobs[i]->profiles[k]);
         }
+        route_offsets_release(&l->jobs[i]->offsets);
         mem_free(l->jobs[i]->profiles);
         mem_free(l->jobs[i]);
     }
     mem_free(l->jobs);
     map_release(&l->rows);
     map_release(&l->by_name);
-    map_release(&l->health);
+    map_release(&l->by_node);
+    route_offsets_release(&l->stranger.offsets);
     return mem_free(l);
+}
+
+/* ---- nodes ---- */
+
+struct route_node *route_learn_add_node(struct route_learn *l, struct str name)
+{
+    struct route_node *node = map_get(&l->by_node, name);
+
+    if (node != NULL) {
+        return node;
+    }
+    node = mem_zalloc(sizeof *node);
+    if (node == NULL || str_copy(node->name, sizeof node->name, name) != 0 ||
+        map_add(&l->by_node, str_of(node->name), node) != 0) {
+        return mem_free(node);
+    }
+    return node;
+}
+
+void route_learn_prune_node(struct route_learn *l, struct route_node *node)
+{
+    if (node != NULL && node->rows == 0 && node->health == 0) {
+        (void)map_remove(&l->by_node, str_of(node->name));
+        mem_free(node);
+    }
 }
 
 /* ---- the tree: jobs, variants, rows ---- */
@@ -163,6 +190,7 @@ static void profile_drop(struct route_learn *l, struct route_profile *p)
         memmove(&l->jobs[at], &l->jobs[at + 1], (l->jobs_len - at - 1) * sizeof(void *));
         l->jobs_len--;
         (void)map_remove(&l->by_name, str_of(j->name));
+        route_offsets_release(&j->offsets);
         mem_free(j->profiles);
         mem_free(j);
     }
@@ -216,7 +244,8 @@ static int entry_make(struct route_learn *l, const struct route_row *keyed,
     e->row = *keyed;
     e->key_len = route_row_key(keyed, e->key);
     list_init(&e->link);
-    j = job_make(l, str_of(keyed->job));
+    e->node = route_learn_add_node(l, str_of(keyed->origin));
+    j = e->node != NULL ? job_make(l, str_of(keyed->job)) : NULL;
     if (j != NULL) {
         p = profile_make(j, keyed->variant);
     }
@@ -245,10 +274,12 @@ static int entry_make(struct route_learn *l, const struct route_row *keyed,
             mem_free(j->profiles);
             mem_free(j);
         }
+        route_learn_prune_node(l, e->node);
         mem_free(e);
         return rc;
     }
     l->step_rows += route_is_step(str_of(keyed->job));
+    e->node->rows++;
     *ret = e;
     return 0;
 }
@@ -350,16 +381,16 @@ void route_learn_changed(struct route_learn *l, struct route_entry *e)
         list_push_back(route_is_step(str_of(j->name)) ? &l->other_steps : &l->others, &e->link);
     }
     if (j->trial_left != 0) {
-        j->trial_left = strcmp(j->trial_class, e->row.class_id) == 0 ? 0 : j->trial_left - 1;
+        j->trial_left = strcmp(j->trial_node, e->row.origin) == 0 ? 0 : j->trial_left - 1;
     }
     profile_changed(l, e->profile);
 }
 
-void route_learn_trying(struct route_learn *l, struct str job, struct str class_id)
+void route_learn_trying(struct route_learn *l, struct str job, struct str node)
 {
     struct route_known *j = map_get(&l->by_name, job);
 
-    if (j != NULL && str_copy(j->trial_class, sizeof j->trial_class, class_id) == 0) {
+    if (j != NULL && str_copy(j->trial_node, sizeof j->trial_node, node) == 0) {
         j->trial_left = TRIAL_CHANGES;
     }
 }
@@ -419,6 +450,8 @@ void route_learn_remove(struct route_learn *l, struct str key)
     p->len--;
     l->step_rows -= route_is_step(str_of(p->job->name));
     list_remove(&e->link);
+    e->node->rows--;
+    route_learn_prune_node(l, e->node);
     mem_free(e->fold);
     mem_free(e);
     profile_changed(l, p);

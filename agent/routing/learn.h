@@ -73,14 +73,14 @@ size_t route_learn_surplus(const struct route_learn *l, struct str job, char key
 
 /* ---- health ----
  *
- * A node's health is one number for all jobs: the logarithm of how much slower than its class the
+ * A node's health is one number for all jobs: the logarithm of how much slower than usual the
  * node currently is. Each node estimates its own health (health.c) and publishes it in the table.
  */
 
 /* Stores the health that a node has published, for at most 4,096 nodes. NaN and absurd values count
  * as 0. A value for this node is used only until this process has measured its own. */
 void route_learn_health_put(struct route_learn *l, struct str node, double health);
-/* Returns ln of how much slower than its class a node is, or 0 if the magnitude is below 0.05. */
+/* Returns ln of how much slower than usual a node is, or 0 if the magnitude is below 0.05. */
 double route_learn_health(const struct route_learn *l, struct str node);
 /* Returns this node's own health, to be published. The value also fades as runs end on other nodes.
  */
@@ -100,12 +100,14 @@ struct route_query {
     unsigned absent; /* enum route_feature_bit: instruction sets that the image does not use */
     struct rng *rng; /* for Thompson sampling; NULL: predict the mean */
 };
-/* Fills in `run_us` and `learned` for every candidate that has a class_id. */
+/* Fills in `run_us` and `learned` for every candidate that has a class_id. A candidate without a
+ * node's name stands for any machine of its class and kind. Rows do not say their kind, so l
+ * remembers the kind of each named candidate. */
 void route_learn_predict(struct route_learn *l, const struct route_query *q,
                          struct route_candidate *candidates, size_t candidates_len);
-/* Records that a run was sent to this node class as a trial, to find out how fast the job is there
+/* Records that a run was sent to this node as a trial, to find out how fast the job is there
  * (route_verdict.trial). The job gets no further trial until an attempt has ended there. */
-void route_learn_trying(struct route_learn *l, struct str job, struct str class_id);
+void route_learn_trying(struct route_learn *l, struct str job, struct str node);
 
 /* ---- parts of a profile ----
  *

@@ -49,6 +49,7 @@ int route_learn_put_fold(struct route_learn *l, struct str key, struct str value
         struct route_entry *other = p->rows[i];
         if (other != entry && strcmp(other->row.class_id, f.sum.class_id) == 0 &&
             !route_fold_trim_row(&f, &other->row)) {
+            route_offsets_keep_departed(other);
             route_learn_remove(l, (struct str){ other->key, other->key_len });
         }
     }

@@ -6,17 +6,19 @@
 
 /* Bounds the influence of one node's measurements. If three or more nodes have rows for a class,
  * each mean is clamped to within this distance (in ln seconds) of their median, plus what different
- * input sizes can explain. Times are already corrected for slow nodes, so correct nodes of a class
- * agree. */
+ * input sizes can explain. The model needs no such bound, because it gives such a node an offset.
+ */
 static const double origin_slack = 1.0;
 static const double slope_max = 2;
+/* The nodes of so many candidates are looked up only once in a prediction. */
+enum { NODES_AT_HAND = 256 };
 enum { ORIGINS_MIN = 3, ORIGINS_MAX = 256 };
 /* A profile_key value with more measured runs than this is predicted from its own runs alone. */
 static const double first_guess_runs = 1.5;
 
 static const struct route_sums *sums_of(const struct route_row *r, enum route_response response)
 {
-    return response == ROUTE_TIME ? &r->time : &r->cpu;
+    return response == ROUTE_CPU ? &r->cpu : &r->time;
 }
 
 /* Returns the sums of the row whose mean time is the median of the rows (the lower one for an even
@@ -41,15 +43,19 @@ static const struct route_sums *median_of(struct route_entry *const *rows, size_
     return k >= ORIGINS_MIN ? v[(k - 1) / 2] : NULL;
 }
 
+void route_shift_sums(struct route_sums *s, double shift)
+{
+    s->yy += 2 * shift * s->y + s->n * shift * shift;
+    s->xy += shift * s->x;
+    s->y += shift * s->n;
+}
+
 static void pull_in(struct route_sums *s, const struct route_sums *median)
 {
     const double slack = origin_slack + slope_max * fabs(s->x / s->n - median->x / median->n);
     const double distance = s->y / s->n - median->y / median->n;
-    const double shift = fmax(-slack, fmin(slack, distance)) - distance;
 
-    s->yy += 2 * shift * s->y + s->n * shift * shift;
-    s->xy += shift * s->x;
-    s->y += shift * s->n;
+    route_shift_sums(s, fmax(-slack, fmin(slack, distance)) - distance);
 }
 
 void route_pull_in_row(struct route_entry *const *rows, size_t n, struct route_row *r)
@@ -65,24 +71,28 @@ void route_pull_in_row(struct route_entry *const *rows, size_t n, struct route_r
     }
 }
 
-/* Adds up the rows of all nodes of one class, pulling outliers towards their median. */
+/* Adds up the rows of all nodes of one class, without their offsets or with outliers pulled
+ * towards their median. */
 static struct route_cell cell_of(struct route_entry *const *rows, size_t n, uint64_t tick,
                                  enum route_response response)
 {
-    const struct route_sums *median = median_of(rows, n, response);
+    const struct route_sums *median =
+        response != ROUTE_CLASS_TIME ? median_of(rows, n, response) : NULL;
     struct route_cell c = { .class_id = rows[0]->row.class_id,
                             .features = rows[0]->row.features,
                             .sized = true };
 
     for (size_t i = 0; i < n; i++) {
         const struct route_row *r = &rows[i]->row;
-        const double f = route_row_decay(r, tick);
+        const double f = response == ROUTE_CLASS_TIME ? rows[i]->decay : route_row_decay(r, tick);
         struct route_sums s = *sums_of(r, response);
         c.tries += f * ((double)r->fails + s.n);
         if (s.n <= 0) {
             continue;
         }
-        if (median != NULL) {
+        if (response == ROUTE_CLASS_TIME) {
+            route_shift_sums(&s, -rows[i]->offset);
+        } else if (median != NULL) {
             pull_in(&s, median);
         }
         c.sized = c.sized && r->sized;
@@ -109,18 +119,40 @@ size_t route_profile_cells(const struct route_profile *p, enum route_response re
     return len;
 }
 
-static bool fit(const struct route_learn *l, struct str job, uint32_t variant, unsigned absent,
-                struct route_posterior *ret)
+/* Appends a span for each class of p. Returns the measured runs in them. */
+static double add_spans(const struct route_profile *p, double factor, unsigned level,
+                        struct route_span spans[ROUTE_CELLS_MAX], size_t *len)
+{
+    double runs = 0;
+
+    for (size_t from = 0, to = 0; from < p->len && *len < ROUTE_CELLS_MAX; from = to) {
+        while (to < p->len && strcmp(p->rows[from]->row.class_id, p->rows[to]->row.class_id) == 0) {
+            runs += p->rows[to++]->row.time.n;
+        }
+        spans[(*len)++] = (struct route_span){ .rows = &p->rows[from],
+                                               .len = to - from,
+                                               .tick = p->tick,
+                                               .departed = p->departed,
+                                               .factor = factor,
+                                               .level = level };
+    }
+    return runs * factor;
+}
+
+static bool fit(struct route_learn *l, struct str job, uint32_t variant, unsigned absent,
+                struct route_known *ret)
 {
     /* Lighter cells are left out: a row's margin for rounding lets their mean have any value. */
     static const double weight_min = 1e-6;
+    struct route_span spans[ROUTE_CELLS_MAX];
     struct route_cell cells[ROUTE_CELLS_MAX];
     struct route_relatives all;
+    size_t spans_len = 0;
     size_t len = 0;
     double runs = 0;
 
     route_learn_relatives(l, job, variant, &all);
-    for (size_t i = 0; i < all.len; i++) {
+    for (unsigned i = 0; i < all.len; i++) {
         if (all.v[i].profile == NULL) {
             continue;
         }
@@ -129,36 +161,43 @@ static bool fit(const struct route_learn *l, struct str job, uint32_t variant, u
         if (runs > first_guess_runs && !str_eqs(job, all.v[i].profile->job->name)) {
             break;
         }
-        const size_t end = len + route_profile_cells(all.v[i].profile, ROUTE_TIME, &cells[len],
-                                                     ROUTE_CELLS_MAX - len);
-        for (; len < end; len++) {
-            struct route_sums aged = { .n = 0 };
-            if (cells[len].sums.n >= weight_min) {
-                route_sums_add(&aged, &cells[len].sums, all.v[i].factor);
-            }
-            cells[len].sums = aged;
-            runs += aged.n;
-            cells[len].tries *= all.v[i].factor;
-            cells[len].level = (unsigned)i;
-        }
+        runs += add_spans(all.v[i].profile, all.v[i].factor, i, spans, &spans_len);
     }
-    return route_posterior_make(cells, len, absent, ret) == 0;
+    if (!route_offsets_fit(l, spans, spans_len, &ret->offsets)) {
+        return false;
+    }
+    for (const struct route_span *s = spans; s < spans + spans_len; s++) {
+        struct route_cell c = cell_of(s->rows, s->len, s->tick, ROUTE_CLASS_TIME);
+        struct route_sums aged = { .n = 0 };
+        if (c.sums.n >= weight_min) {
+            route_sums_add(&aged, &c.sums, s->factor);
+        }
+        c.sums = aged;
+        c.tries *= s->factor;
+        c.level = s->level;
+        cells[len] = c;
+        len += c.tries > 0;
+    }
+    return route_posterior_make(cells, len, absent, &ret->model) == 0;
 }
 
-static const struct route_posterior *model_without(struct route_learn *l, struct str job,
-                                                   uint32_t variant, unsigned absent)
+/* Returns the job with its model and offsets fitted, or NULL if they cannot be. */
+static const struct route_known *fit_job(struct route_learn *l, struct str job, uint32_t variant,
+                                         unsigned absent)
 {
     struct route_known *j = map_get(&l->by_name, job);
 
     if (j == NULL) {
         return fit(l, job, variant, absent, &l->stranger) ? &l->stranger : NULL;
     }
-    if (!j->fresh || j->model_variant != variant || j->absent != absent) {
-        j->fresh = fit(l, job, variant, absent, &j->model);
+    if (!j->fresh || j->model_variant != variant || j->absent != absent ||
+        j->kinds_version != l->kinds_version) {
+        j->fresh = fit(l, job, variant, absent, j);
         j->model_variant = variant;
         j->absent = (uint8_t)absent;
+        j->kinds_version = l->kinds_version;
     }
-    return j->fresh ? &j->model : NULL;
+    return j->fresh ? j : NULL;
 }
 
 const struct route_posterior *route_learn_model(struct route_learn *l, struct str job,
@@ -166,7 +205,8 @@ const struct route_posterior *route_learn_model(struct route_learn *l, struct st
 {
     const struct route_known *j = map_get(&l->by_name, job);
 
-    return model_without(l, job, variant, j != NULL ? j->absent : 0);
+    j = fit_job(l, job, variant, j != NULL ? j->absent : 0);
+    return j != NULL ? &j->model : NULL;
 }
 
 static double count_variant_runs(const struct route_posterior *p)
@@ -209,9 +249,12 @@ struct memo {
     double drawn; /* the time by Thompson sampling's random draw, divided by the mean time */
     const struct route_model_class *seen;
     double tries;
+    const struct route_kind_offset *kinds; /* those of the class on which the job ran */
+    size_t kinds_len;
 };
 struct prediction {
     const struct route_posterior *model;
+    const struct route_offsets *offsets;
     struct rng *rng;
     double x;
     struct route_point draw;
@@ -241,6 +284,11 @@ static const struct memo *class_predict(struct prediction *p, const struct route
                         .seen = route_posterior_class(p->model, id) };
     m->seconds = route_exp(m->y.mean);
     m->tries = count_tries(p->model, m->seen, p->rng);
+    for (size_t i = 0; i < p->offsets->kinds_len; i++) {
+        if (strcmp(p->offsets->kinds[i].class_id, id) == 0 && m->kinds_len++ == 0) {
+            m->kinds = &p->offsets->kinds[i];
+        }
+    }
     return m;
 }
 
@@ -272,56 +320,146 @@ static uint64_t to_us(double seconds)
     return us >= 1e15 ? 1000000000000000U : us >= 1 ? (uint64_t)llround(us) : 1;
 }
 
-void route_learn_predict(struct route_learn *l, const struct route_query *q,
-                         struct route_candidate *candidates, size_t candidates_len)
+/* Remembers the kinds of the candidates' nodes. nodes[i] gets the node of candidate i, or NULL. */
+static void note_kinds(struct route_learn *l, const struct route_candidate *candidates, size_t len,
+                       const struct route_node *nodes[NODES_AT_HAND])
 {
-    const struct route_known *j = map_get(&l->by_name, q->job);
-    struct prediction p = { .model = model_without(l, q->job, q->variant, q->absent),
-                            .rng = q->rng,
-                            .x = route_size_x(q->size_bytes) };
+    for (size_t i = 0; i < len; i++) {
+        struct route_node *node = map_get(&l->by_node, candidates[i].node);
+        if (node != NULL && candidates[i].kind != 0 && node->kind != candidates[i].kind) {
+            node->kind = candidates[i].kind;
+            l->kinds_version++;
+        }
+        if (i < NODES_AT_HAND) {
+            nodes[i] = node;
+        }
+    }
+}
+
+static void index_nodes(struct route_learn *l, const struct route_offsets *offsets)
+{
+    l->stamp++;
+    for (size_t i = 0; i < offsets->nodes_len; i++) {
+        struct route_node *node = offsets->nodes[i].node;
+        if (node != NULL) {
+            node->stamp = l->stamp;
+            node->slot = i;
+        }
+    }
+}
+
+/* Returns the offset of a node as one of this kind, or NULL if the job has not run there. */
+static const struct route_node_offset *find_node_offset(const struct route_learn *l,
+                                                        const struct route_offsets *offsets,
+                                                        const struct route_node *node,
+                                                        const struct route_kind_offset *kind)
+{
+    if (node == NULL || node->stamp != l->stamp) {
+        return NULL;
+    }
+    /* Only a node whose class has changed has an earlier entry too. */
+    for (size_t i = node->slot + 1; i-- > 0;) {
+        if (offsets->nodes[i].node == node && offsets->nodes[i].group == kind) {
+            return &offsets->nodes[i];
+        }
+    }
+    return NULL;
+}
+
+/* Fills in c->learned.kind and .node, and returns the sum of their offsets. */
+static double read_offsets(const struct route_learn *l, const struct route_offsets *offsets,
+                           const struct memo *m, const struct route_node *node,
+                           struct route_candidate *c)
+{
+    const uint32_t wanted = node != NULL && c->kind == 0 ? node->kind : c->kind;
+    size_t k = 0;
+
+    while (k < m->kinds_len && m->kinds[k].kind != wanted) {
+        k++;
+    }
+    if (k == m->kinds_len) {
+        c->learned.kind.sharers = (uint32_t)m->kinds_len;
+        return 0;
+    }
+    c->learned.kind = m->kinds[k].tried;
+    const struct route_node_offset *own = find_node_offset(l, offsets, node, &m->kinds[k]);
+    if (own != NULL) {
+        c->learned.node = own->tried;
+    }
+    if (c->learned.node.tries < 0.5F) {
+        c->learned.node.sharers = offsets->nodes_tried;
+    } else if (own != NULL && own->is_in_doubt) {
+        c->learned.node.sharers = offsets->nodes_in_doubt;
+    }
+    return m->kinds[k].offset + (own != NULL ? own->offset : 0);
+}
+
+/* Predicts each class of the candidates, and returns the fastest. */
+static struct memo predict_classes(struct prediction *p, const struct route_candidate *candidates,
+                                   size_t len)
+{
     struct memo fastest = { .y = { .mean = INFINITY }, .drawn = 1 };
 
-    if (p.model == NULL) {
-        return;
+    if (p->rng != NULL) {
+        route_posterior_draw(p->model, p->rng, &p->draw);
     }
-    if (q->rng != NULL) {
-        route_posterior_draw(p.model, q->rng, &p.draw);
-    }
-    for (size_t i = 0; i < candidates_len; i++) {
+    for (size_t i = 0; i < len; i++) {
         if (candidates[i].class_id.n != 0) {
-            const struct memo *m = class_predict(&p, &candidates[i]);
+            const struct memo *m = class_predict(p, &candidates[i]);
             if (m->y.mean < fastest.y.mean) {
                 fastest = *m;
             }
         }
     }
-    compare_classes(&p, &fastest);
+    compare_classes(p, &fastest);
+    return fastest;
+}
+
+void route_learn_predict(struct route_learn *l, const struct route_query *q,
+                         struct route_candidate *candidates, size_t candidates_len)
+{
+    const struct route_node *nodes[NODES_AT_HAND];
+
+    note_kinds(l, candidates, candidates_len, nodes);
+    const struct route_known *j = fit_job(l, q->job, q->variant, q->absent);
+    if (j == NULL) {
+        return;
+    }
+    struct prediction p = {
+        .model = &j->model, .offsets = &j->offsets, .rng = q->rng, .x = route_size_x(q->size_bytes)
+    };
+    const struct memo fastest = predict_classes(&p, candidates, candidates_len);
     const double variant_runs = count_variant_runs(p.model);
-    const uint64_t output_bytes = j != NULL ? predict_output_bytes(j, q->size_bytes) : 0;
-    for (struct route_candidate *c = candidates; c < candidates + candidates_len; c++) {
+    const double noise = sqrt(p.model->noise_var);
+    const uint64_t output_bytes = predict_output_bytes(j, q->size_bytes);
+    index_nodes(l, p.offsets);
+    for (size_t i = 0; i < candidates_len; i++) {
+        struct route_candidate *c = &candidates[i];
         if (c->class_id.n == 0) {
             continue;
         }
         const struct memo *m = class_predict(&p, c);
-        const double h = route_learn_health(l, c->node);
-        const double seconds = h != 0 ? m->seconds * route_exp(h) : m->seconds;
-        /* Scale the mean by the random draw for this class, relative to the draw for the fastest
-         * class. Only differences between classes are worth exploring; a common factor would change
-         * no choice. */
-        c->run_us = to_us(seconds * (m->drawn / fastest.drawn));
+        const struct route_node *node =
+            i < NODES_AT_HAND ? nodes[i] : map_get(&l->by_node, c->node);
         c->learned = (struct route_learned){
-            .mean_us = to_us(seconds),
             .spread = m->y.sd,
             .ratio_spread = m->ratio_sd,
             .output_bytes = output_bytes,
-            .noise = sqrt(p.model->noise_var),
+            .noise = noise,
             .runs = p.model->n,
             .class_runs = m->seen != NULL ? m->seen->runs : 0,
             .variant_runs = variant_runs,
             .class_tries = m->tries,
-            .health = h,
-            .may_try = q->rng != NULL && j != NULL && j->trial_left == 0 &&
+            .health = route_health_of_node(l, c->node, node),
+            .may_try = q->rng != NULL && j != &l->stranger && j->trial_left == 0 &&
                        (m->seen != NULL || p.model->classes < ROUTE_MODEL_CLASSES),
         };
+        const double slower = c->learned.health + read_offsets(l, p.offsets, m, node, c);
+        const double seconds = slower != 0 ? m->seconds * route_exp(slower) : m->seconds;
+        c->learned.mean_us = to_us(seconds);
+        /* Scale the mean by the random draw for this class, relative to the draw for the fastest
+         * class. Only differences between classes are worth exploring; a common factor would change
+         * no choice. */
+        c->run_us = to_us(seconds * (m->drawn / fastest.drawn));
     }
 }

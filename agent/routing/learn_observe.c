@@ -7,8 +7,13 @@
 
 /* runs that a job needs before its times are used to judge how fast this node is */
 static const double health_runs = 8;
-/* runs of a variant on a node class after which a far-off time counts as an outlier */
+/* runs of a variant on a node after which a far-off time counts as an outlier */
 static const double settled_runs = 3;
+/* A change of speed has lasted if so many of the node's runs show it, over so many runs of the
+ * variant on all nodes. Until then it is left to the node's health, which recovers sooner. */
+enum { LASTING_RUNS = 3, LASTING_TICKS = 150 };
+static const double change_min = 0.2;
+static const double change_sds = 2;
 
 /* decayed runs of a variant on a node class after which another ordinary run is little news */
 static const double known_runs = 64;
@@ -52,24 +57,46 @@ const struct route_row *route_learn_own(const struct route_learn *l, struct str 
     return e != NULL ? &e->row : NULL;
 }
 
+/* Returns what the row's own runs say of ln(seconds) at the size x. */
+static double expect_from_row(const struct route_posterior *p, const struct route_row *r, double x)
+{
+    struct route_point larger = { .unseen = 0 };
+
+    route_point_add(&larger, p, r->class_id, &r->features, x, 1);
+    route_point_add(&larger, p, r->class_id, &r->features, r->sized ? r->time.x / r->time.n : x,
+                    -1);
+    return r->time.y / r->time.n + route_posterior_at(p, &larger).mean;
+}
+
 /* Returns what the model expected of the attempt. *ret_runs gets the number of runs behind that
  * expectation. */
-static struct route_expected expect(struct route_learn *l, const struct route_row *r,
+static struct route_expected expect(struct route_learn *l, const struct route_entry *entry,
                                     const struct route_observation *o, double *ret_runs)
 {
+    const struct route_row *r = &entry->row;
     const struct route_posterior *p = route_learn_model(l, str_of(r->job), r->variant);
     struct route_expected e = { .health = route_learn_health(l, str_of(r->origin)) };
     struct route_totals known;
 
     *ret_runs = p != NULL ? p->n : 0;
     if (p != NULL && p->n > 0) {
-        const struct route_model_class *class = route_posterior_class(p, r->class_id);
+        const double x = route_size_x(o->size_bytes);
         struct route_point at = { .unseen = 0 };
-        route_point_add(&at, p, r->class_id, &r->features, route_size_x(o->size_bytes), 1);
+        route_point_add(&at, p, r->class_id, &r->features, x, 1);
         const struct route_estimate y = route_posterior_at(p, &at);
-        e.y = y.mean;
+        e.y = y.mean + entry->offset;
         e.sd = sqrt(y.sd * y.sd + p->noise_var);
-        e.settled = class != NULL && class->own_runs >= settled_runs - 0.5;
+        e.settled = r->time.n >= settled_runs - 0.5;
+    }
+    if (e.settled) {
+        /* A run surprises only as far as neither the model nor the node's own runs explain it. So
+         * a node that has always differed for this job gets an offset, and keeps its health. */
+        const double own = expect_from_row(p, r, route_size_x(o->size_bytes));
+        const double seen = route_observed_y(o->elapsed_us);
+        e.y = fmax(fmin(e.y, own), fmin(fmax(e.y, own), seen));
+        if (fabs(e.health) > change_min && fabs(seen - e.y) < fabs(e.health) / 2) {
+            e.health = 0; /* the node has recovered, or its change does not concern this job */
+        }
     }
     const uint64_t need_bytes = route_observed_need(o);
     if (need_bytes != 0 && route_learn_totals(l, str_of(r->job), r->variant, &known)) {
@@ -157,6 +184,39 @@ static void learn_output(struct route_known *j, const struct route_observation *
     }
 }
 
+/* Follows the runs that differ from the row in one direction. Returns true if that has lasted. */
+static bool follow_change(struct route_entry *e, double excess, double sd)
+{
+    struct route_change *c = &e->change;
+
+    if (c->runs != 0 && fabs(excess - c->mean) > fmax(change_sds * sd, fabs(c->mean) / 2)) {
+        c->runs = 0;
+    }
+    if (c->runs == 0) {
+        *c = (struct route_change){ .first_tick = e->profile->tick };
+    }
+    c->mean += (excess - c->mean) / ++c->runs;
+    if (fabs(c->mean) < fmax(change_min, change_sds * sd / sqrt(c->runs))) {
+        c->runs = 0;
+    }
+    return c->runs >= LASTING_RUNS && e->profile->tick >= c->first_tick + LASTING_TICKS;
+}
+
+/* Moves the row's time to where the latest runs were. It keeps the weight of only a few runs, so
+ * that trials can show the next change. */
+static void accept_change(struct route_learn *l, struct route_entry *e)
+{
+    struct route_sums time = { .n = 0 };
+
+    route_row_age(&e->row, e->profile->tick);
+    route_sums_add(&time, &e->row.time, settled_runs / fmax(settled_runs, e->row.time.n));
+    route_shift_sums(&time, e->change.mean);
+    e->row.time = time;
+    e->change.runs = 0;
+    mark_unpublished(l, e, true);
+    route_learn_changed(l, e);
+}
+
 static int add_end(struct route_learn *l, struct str job, uint32_t variant,
                    const struct route_candidate *at, const struct route_observation *o,
                    struct route_entry **ret)
@@ -180,7 +240,12 @@ static int add_end(struct route_learn *l, struct str job, uint32_t variant,
         return 0;
     }
     e->row.features = at->features;
-    const struct route_expected expected = expect(l, &e->row, o, &runs);
+    struct route_expected expected = expect(l, e, o, &runs);
+    if (here && route_observed_time(o) && expected.settled &&
+        follow_change(e, route_observed_excess(o, &expected) + expected.health, expected.sd)) {
+        accept_change(l, e);
+        expected = expect(l, e, o, &runs);
+    }
     if (here) {
         mark_unpublished(l, e, e->is_news || is_news(l, e, o, &expected));
     }

@@ -16,9 +16,8 @@
  *
  * No single report or origin can do much harm. Values are clipped. A row's weight is bounded by its
  * decay (at most 1 / (1 - 0.998) = 500 runs). One origin's ticks decay the other rows to no less
- * than 1/32. Where three or more origins have rows for a class, a row that is far from their median
- * is pulled towards it (see learn_model.c). The decoder refuses text and numbers that no correct
- * node writes.
+ * than 1/32. A row that is far from the median of its class changes only what is expected of its
+ * own node (learn_offsets.c). The decoder refuses text and numbers that no correct node writes.
  */
 #ifndef AGENT_ROUTING_PROFILE_H
 #define AGENT_ROUTING_PROFILE_H
@@ -113,7 +112,7 @@ struct route_row {
      * histograms of memory and cores, with every 200. In the next two sums, x is route_size_x() of
      * the run's input size. */
     /* y = ln(seconds that the run would take alone on the node), corrected for how much slower than
-     * its class the node was */
+     * usual the node was */
     struct route_sums time;
     struct route_sums cpu; /* y = ln(processor seconds) */
     /* Decayed sums over all attempts that were measured to their end. `weight` is their number. */
@@ -190,9 +189,9 @@ struct route_observation {
 
 /* What the model expected of an attempt before it ended. All zero: there is no expectation. */
 struct route_expected {
-    double y;     /* expected ln(seconds) for the attempt's class and size */
+    double y;     /* expected ln(seconds) for the attempt's node and size */
     double sd;    /* standard deviation of one run around y; 0: y is unknown */
-    bool settled; /* the class has enough runs to treat a time far from y as an outlier */
+    bool settled; /* the node has enough runs to treat a time far from y as an outlier */
     double health;
     uint64_t memory_bytes; /* the need predicted from the size; 0: there is no prediction yet */
 };

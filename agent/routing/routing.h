@@ -43,18 +43,27 @@ struct route_fact {
     struct str value; /* "true" for a capability */
 };
 
+/* What a job's runs have shown of a kind of machine, or of a single node. */
+struct route_tried {
+    float runs;  /* measured there, decayed */
+    float tries; /* attempts there that make another trial less worth while */
+    /* How many kinds or nodes share the budget for such a trial; 0: none is wanted there. */
+    uint32_t sharers;
+};
+
 /* What learn.h says of one candidate, for the record; run_us is what decides. */
 struct route_learned {
-    uint64_t mean_us;      /* expected time, without the draw; 0: nothing was asked */
-    double spread;         /* standard deviation of ln(mean_us): how sure that is */
-    double ratio_spread;   /* the same of ln(mean_us / that of the fastest class) */
-    double noise;          /* standard deviation of ln(one run's time) */
-    double runs;           /* runs of the job that count, decayed */
-    double class_runs;     /* of them on this class */
-    double variant_runs;   /* of them with this image, command and environment, on any class */
-    double class_tries;    /* attempts there that make another trial less worth while */
-    bool may_try;          /* no trial of the job is under way */
-    double health;         /* ln(how much slower than its class the node is) */
+    uint64_t mean_us;    /* expected time, without the draw; 0: nothing was asked */
+    double spread;       /* standard deviation of ln(mean_us): how sure that is */
+    double ratio_spread; /* the same of ln(mean_us / that of the fastest class) */
+    double noise;        /* standard deviation of ln(one run's time) */
+    double runs;         /* runs of the job that count, decayed */
+    double class_runs;   /* of them on this class */
+    double variant_runs; /* of them with this image, command and environment, on any class */
+    double class_tries;  /* attempts there that make another trial less worth while */
+    bool may_try;        /* no trial of the job is under way */
+    double health;       /* ln(how much slower than usual the node is now) */
+    struct route_tried kind, node;
     uint64_t output_bytes; /* expected of this run: output, log and result files */
 };
 
@@ -117,6 +126,8 @@ struct route_candidate {
     struct str arch;     /* "x86_64", "arm64"; empty: not known, never filtered */
     uint8_t isa;         /* x86-64 level that programs can use, 1 to 4; 0: not known */
     struct str class_id; /* node class; empty: nothing can be learned of it */
+    uint32_t
+        kind; /* of machine, within the class: a hash of size, pool and devices; 0: not known */
     struct route_features features;
     struct route_learned learned;
     unsigned polluters;    /* runs there that take much cache and bandwidth */

@@ -11,6 +11,10 @@
 static const double trial_budget = 0.05;
 static const double trial_loss_min = 0.1;
 static const double trial_health_min = 0.2;
+/* See weigh_node_trials(). */
+static const uint64_t trial_io_bytes = 1 << 20;
+static const uint64_t plain_trial_min_us = 100000;
+static const double plain_trial_share = 0.1;
 /* Runs of a job that share the cost of one cold start. */
 static const double cold_shared_by = 16;
 /* The longest cold start that a run waits for only to save the forwarding of later runs. */
@@ -184,6 +188,31 @@ static bool is_warm_but_unknown(const struct route_candidate *c, size_t n,
     return warm;
 }
 
+/* Is a kind or a node due for a trial? There may be many, so they share one budget. A first run
+ * there may as well gain as lose, so its loss counts little while few have been tried. */
+static bool is_due(const struct route_tried *t, double loss, double runs)
+{
+    static const double few = 8;
+    const double tries = (double)t->tries + 1;
+    const double cost =
+        t->tries < 0.5F ? fmax(trial_loss_min, loss * fmin(1, t->sharers / few)) : loss;
+
+    return t->sharers != 0 && cost * t->sharers * tries * tries * tries < trial_budget * runs;
+}
+
+/* Nodes of one kind mostly differ in their disks and devices. So a job that uses neither tries
+ * other nodes less often, and not at all if forwarding would take much of its time. */
+static double weigh_node_trials(const struct route_request *req, const struct route_candidate *c)
+{
+    const bool has_volume = req->needs != NULL && !needs_has_cache(req->needs);
+
+    if (req->io_bytes >= trial_io_bytes || has_volume ||
+        (req->needs != NULL && req->needs->devices_len != 0)) {
+        return 1;
+    }
+    return c->learned.mean_us >= plain_trial_min_us ? plain_trial_share : 0;
+}
+
 /* A class gets a run when the expected loss is small beside the job's time so far, and ever more
  * rarely: draws alone never try a class that the first runs or the prior have written off. A node
  * that would be the fastest but for its health gets a run now and then, within the same budget. */
@@ -193,7 +222,7 @@ static bool is_trial(const struct route_request *req, const struct route_candida
     const struct route_learned *l = &c->learned;
     const double tries = l->class_tries + 1;
 
-    if (!l->may_try || c->is_surplus || v->kind != ROUTE_FIT || l->mean_us <= mean_min_us ||
+    if (!l->may_try || c->is_surplus || v->kind != ROUTE_FIT || l->mean_us == 0 ||
         mean_min_us == 0) {
         return false;
     }
@@ -201,6 +230,13 @@ static bool is_trial(const struct route_request *req, const struct route_candida
     const double loss = fmax(ratio - 1, trial_loss_min);
     if (req->batch_waiting != 0 && l->class_tries >= 0.5 && loss > trial_loss_min) {
         return false; /* the whole batch would wait for the trial */
+    }
+    if (req->batch_waiting == 0 && (is_due(&l->kind, loss, l->runs) ||
+                                    is_due(&l->node, loss, l->runs * weigh_node_trials(req, c)))) {
+        return true;
+    }
+    if (l->mean_us <= mean_min_us) {
+        return false;
     }
     if (loss * tries * tries * tries < trial_budget * l->runs) {
         return true;

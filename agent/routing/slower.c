@@ -41,8 +41,9 @@ static enum verdict compare(const struct route_posterior *m, const struct route_
 {
     struct route_cell now[ROUTE_MODEL_CLASSES];
     struct route_cell before[ROUTE_MODEL_CLASSES];
-    const size_t now_len = route_profile_cells(newer, ROUTE_TIME, now, ROUTE_MODEL_CLASSES);
-    const size_t before_len = route_profile_cells(older, ROUTE_TIME, before, ROUTE_MODEL_CLASSES);
+    const size_t now_len = route_profile_cells(newer, ROUTE_CLASS_TIME, now, ROUTE_MODEL_CLASSES);
+    const size_t before_len =
+        route_profile_cells(older, ROUTE_CLASS_TIME, before, ROUTE_MODEL_CLASSES);
     struct route_slower s = { .image = newer->image, .previous_image = older->image };
     struct route_point sizes = { .unseen = 0 };
     double weight = 0;

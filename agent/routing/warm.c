@@ -198,10 +198,11 @@ static double estimate_gain_us(const struct route_candidate *c, const struct rou
 }
 
 static bool has_warm_node(const struct route_candidate *c, size_t n, const struct route_verdict *v,
-                          struct str class_id)
+                          const struct route_candidate *like)
 {
     for (size_t i = 0; i < n; i++) {
-        if (route_is_warm(&v[i]) && str_eq(c[i].class_id, class_id)) {
+        if (route_is_warm(&v[i]) && str_eq(c[i].class_id, like->class_id) &&
+            c[i].kind == like->kind) {
             return true;
         }
     }
@@ -230,7 +231,7 @@ ptrdiff_t route_warm_find_better(const struct route_request *req, const struct r
         /* Ties go by name, so that all decisions name the same node while its worker starts. */
         const bool wins = profit_us > most_us || (best >= 0 && profit_us >= most_us &&
                                                   str_cmp(c[i].node, c[best].node) < 0);
-        if (wins && !has_warm_node(c, n, v, c[i].class_id)) {
+        if (wins && !has_warm_node(c, n, v, &c[i])) {
             most_us = profit_us;
             best = (ptrdiff_t)i;
         }

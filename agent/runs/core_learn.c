@@ -70,7 +70,7 @@ void runs_core_record_chosen_node(struct runs_core *c, const struct run *run,
                               route_get_learned_disk_max(disk_bytes) > has &&
                                   has < req->disk_max_bytes);
     if (c->learn != NULL && c->verdicts[chosen].trial) {
-        route_learn_trying(c->learn, learn_name(run, true, name), there->class_id);
+        route_learn_trying(c->learn, learn_name(run, true, name), there->node);
     }
 }
 

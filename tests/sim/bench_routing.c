@@ -10,6 +10,7 @@
 #include "common/insist.h"
 #include "tests/sim/bench_trace.h"
 #include "tests/sim/route_sim_cases.h"
+#include "tests/sim/route_sim_machines.h"
 #include "tests/sim/route_sim_rivals.h"
 
 struct options {
@@ -103,6 +104,35 @@ static void print_rivals(const struct options *o)
                     c.learned.response < c.fastest_free.response + (fleet == RSIM_MIXED ? 0 : 5));
         }
     }
+}
+
+static void print_machines(const struct options *o)
+{
+    (void)printf("\n%-54s%10s%10s\n", "one class: response against least-loaded, in %", "learned",
+                 "oracle");
+    for (const struct rsim_mix *m = rsim_mixes; m < rsim_mixes + rsim_mixes_len; m++) {
+        for (int percent = 30; percent <= 90; percent += 30) {
+            const struct rsim_responses r =
+                rsim_compare_responses(m, percent / 100.0, o->seeds / 20);
+            (void)printf("  %-40sat %d %% load%+10.1f%+10.1f", m->title, percent, r.learned,
+                         r.oracle);
+            verdict(r.learned <= r.oracle + m->goal_points);
+        }
+    }
+    (void)printf("\n%-50s%12s%12s\n", "runs 21-40 on the better machine, in %", "one entry",
+                 "any entry");
+    for (const struct rsim_find *f = rsim_finds; f < rsim_finds + rsim_finds_len; f++) {
+        const double one = 100 * rsim_count_found(f, true, o->seeds / 2);
+        const double any = 100 * rsim_count_found(f, false, o->seeds / 2);
+        (void)printf("  %-48s%12.0f%12.0f", f->title, one, any);
+        verdict(one >= 80 && any >= 80);
+    }
+    (void)printf("\nof a sleeping job's runs, %.0f %% leave their entry node for a fast disk\n",
+                 100 * rsim_count_drawn_sleepers(o->seeds / 5));
+    (void)printf("regret in runs 1-100 on a hundred nodes of four classes: %.1f %%\n",
+                 100 * rsim_measure_large_regret(o->seeds / 5));
+    (void)printf("regret in runs 301-1,000 after the best class has slowed down: %.1f %%\n",
+                 100 * rsim_measure_lasting_regret(o->seeds / 10));
 }
 
 static void print_batches(const struct options *o)
@@ -300,6 +330,7 @@ int main(int argc, char **argv)
     if (!o.is_only_scaling) {
         (void)printf("%d nodes of %d processors, %u seeds\n", RSIM_NODES, RSIM_PROCESSORS, o.seeds);
         print_rivals(&o);
+        print_machines(&o);
         regrets(&o);
         slowdowns(&o);
         print_batches(&o);

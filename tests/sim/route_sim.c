@@ -57,9 +57,9 @@ struct rsim_state {
     size_t waiting_len;
     uint32_t batch_waiting;
     char job_name[RSIM_JOBS][8];
-    struct outgoing row[RSIM_NODES][RSIM_JOBS];
-    struct outgoing health_row[RSIM_NODES];
-    double health[RSIM_NODES]; /* the value that each node has written last */
+    struct outgoing row[RSIM_NODES_MAX][RSIM_JOBS];
+    struct outgoing health_row[RSIM_NODES_MAX];
+    double health[RSIM_NODES_MAX]; /* the value that each node has written last */
 };
 
 static double cpu_seconds_on(const struct rsim *s, const struct run *r, unsigned node)
@@ -73,9 +73,30 @@ static double cpu_seconds_on(const struct rsim *s, const struct run *r, unsigned
     return (j->fixed_seconds + by_size) * j->level * s->node[node].slow * r->luck;
 }
 
-static double seconds_alone(const struct rsim_job *j, double cpu_seconds)
+static double count_threads(const struct rsim_job *j, const struct rsim_node *n)
 {
-    return cpu_seconds / fmin(j->threads, RSIM_PROCESSORS) + j->sleep_seconds;
+    return j->fits_threads ? fmin(j->threads, n->processors) : j->threads;
+}
+
+static double waiting_seconds_on(const struct rsim *s, const struct run *r, unsigned node)
+{
+    const struct rsim_job *j = &s->job[r->job];
+
+    return j->sleep_seconds + j->part_seconds[s->node[node].part] * r->luck;
+}
+
+static double seconds_alone(const struct rsim *s, const struct run *r, unsigned node,
+                            double cpu_seconds)
+{
+    return cpu_seconds / count_threads(&s->job[r->job], &s->node[node]) +
+           waiting_seconds_on(s, r, node);
+}
+
+double rsim_get_usual_seconds(const struct rsim *s, unsigned job, unsigned node)
+{
+    const struct run usual = { .job = job, .bytes = 1e6, .luck = 1 };
+
+    return seconds_alone(s, &usual, node, cpu_seconds_on(s, &usual, node));
 }
 
 static struct str job_name(const struct rsim *s, unsigned job)
@@ -107,7 +128,7 @@ static void write_health(struct rsim *s, unsigned node)
 static void send_health(struct rsim *s, unsigned node)
 {
     s->state->health_row[node].waits = false;
-    for (unsigned i = 0; i < RSIM_NODES; i++) {
+    for (unsigned i = 0; i < s->nodes; i++) {
         route_learn_health_put(s->node[i].learn, str_of(s->node[node].name),
                                s->state->health[node]);
     }
@@ -127,7 +148,7 @@ static void row_send(struct rsim *s, unsigned node, unsigned job)
     }
     const struct str name = { key, route_row_key(row, key) };
     route_row_encode(row, &value);
-    for (unsigned i = 0; i < RSIM_NODES; i++) {
+    for (unsigned i = 0; i < s->nodes; i++) {
         INSIST(route_learn_put(s->node[i].learn, name, buf_str(&value), NULL) == 0);
         write_health(s, i);
     }
@@ -148,7 +169,7 @@ static void row_written(struct rsim *s, const struct run *r)
     queue_value(out, w->now);
     write_health(s, r->node);
     const size_t len = route_learn_surplus(s->node[r->node].learn, job_name(s, r->job), key);
-    for (unsigned i = 0; len != 0 && i < RSIM_NODES; i++) {
+    for (unsigned i = 0; len != 0 && i < s->nodes; i++) {
         route_learn_remove(s->node[i].learn, (struct str){ key, len });
     }
 }
@@ -157,7 +178,7 @@ static void rows_arrive(struct rsim *s)
 {
     struct rsim_state *w = s->state;
 
-    for (unsigned node = 0; node < RSIM_NODES; node++) {
+    for (unsigned node = 0; node < s->nodes; node++) {
         for (unsigned job = 0; job < RSIM_JOBS; job++) {
             if (w->row[node][job].waits && w->row[node][job].due <= w->now) {
                 row_send(s, node, job);
@@ -182,8 +203,9 @@ static struct route_candidate candidate_of(const struct rsim *s, unsigned node)
                                      .cpu_milli = n->processors * 1000,
                                      .cpu_room_milli =
                                          n->processors < 2 ? 8000 : n->processors * 4000,
-                                     .slots = SLOTS,
-                                     .slots_free = SLOTS,
+                                     .slots = n->slots,
+                                     .slots_free = n->slots,
+                                     .kind = n->kind,
                                      .class_id = str_of(class_ids[n->class]),
                                      .features = n->features };
 }
@@ -195,11 +217,36 @@ static ptrdiff_t place_as_told(const struct rsim *s, const struct run *r,
     double least = INFINITY;
     ptrdiff_t best = -1;
 
-    for (unsigned i = 0; i < RSIM_NODES; i++) {
+    for (unsigned i = 0; i < s->nodes; i++) {
         const double demand = (c[i].cpu_held_milli + 1000.0) / c[i].cpu_milli;
         const double cost =
             s->job[r->job].told_seconds[s->node[i].class] * (demand <= 1 ? 1 : crowded * demand);
         if (!route_lacks_cpu(&c[i], 1000) && cost < least) {
+            least = cost;
+            best = i;
+        }
+    }
+    return best;
+}
+
+static ptrdiff_t place_as_oracle(const struct rsim *s, const struct run *r,
+                                 const struct route_candidate *c)
+{
+    double busy[RSIM_NODES_MAX] = { 0 };
+    double least = INFINITY;
+    ptrdiff_t best = -1;
+
+    for (const struct run *o = s->state->live; o < s->state->live + s->state->live_len; o++) {
+        const double cpu_seconds = cpu_seconds_on(s, o, o->node);
+        busy[o->node] += cpu_seconds / seconds_alone(s, o, o->node, cpu_seconds);
+    }
+    for (unsigned i = 0; i < s->nodes; i++) {
+        const double processors = s->node[i].processors;
+        const double own = count_threads(&s->job[r->job], &s->node[i]);
+        const double excess = fmax(0, busy[i] + own - processors) / processors;
+        const double harm = excess * busy[i] / (busy[i] + own);
+        const double cost = rsim_get_usual_seconds(s, r->job, i) * (1 + excess + harm);
+        if (c[i].slots_free != 0 && cost < least) {
             least = cost;
             best = i;
         }
@@ -214,7 +261,7 @@ static void describe_turn(const struct rsim *s, const struct run *r, struct rout
     const struct rsim_state *w = s->state;
     const struct route_learned *fastest = &c[0].learned;
 
-    for (unsigned i = 0; i < RSIM_NODES; i++) {
+    for (unsigned i = 0; i < s->nodes; i++) {
         fastest = c[i].learned.mean_us < fastest->mean_us ? &c[i].learned : fastest;
         c[i].sharing.kept_slots = c[i].slots_free;
     }
@@ -249,13 +296,15 @@ static ptrdiff_t place(struct rsim *s, struct run *r)
 {
     struct rsim_state *w = s->state;
     struct route_learn *learn = s->node[r->entry].learn;
-    struct route_candidate c[RSIM_NODES];
-    struct route_verdict v[RSIM_NODES];
+    struct route_candidate c[RSIM_NODES_MAX];
+    struct route_verdict v[RSIM_NODES_MAX];
     struct route_decision d;
+    const bool is_reader = s->job[r->job].part_seconds[0] > 0;
     r->cores_milli = r->cores_milli != 0 ? r->cores_milli : find_learned_cores(s, r);
     struct route_request req = { .policy = w->policy,
                                  .rng = &w->dice,
                                  .cores_milli = r->cores_milli,
+                                 .io_bytes = is_reader ? 100 << 20 : 0,
                                  .batch_waiting = r->is_of_batch ? w->batch_waiting : 0,
                                  .waited_us = (uint64_t)((w->now - r->came) * 1e6) };
     const struct route_query q = { .job = job_name(s, r->job),
@@ -264,7 +313,7 @@ static ptrdiff_t place(struct rsim *s, struct run *r)
                                    .absent = s->job[r->job].absent,
                                    .rng = &w->dice };
 
-    for (unsigned i = 0; i < RSIM_NODES; i++) {
+    for (unsigned i = 0; i < s->nodes; i++) {
         c[i] = candidate_of(s, i);
         c[i].local = i == r->entry;
         c[i].forward_us = c[i].local ? 0 : route_forward_us(r->input != NULL ? 0 : q.size_bytes);
@@ -273,11 +322,14 @@ static ptrdiff_t place(struct rsim *s, struct run *r)
         c[other->node].slots_free--;
         c[other->node].cpu_held_milli += other->cores_milli != 0 ? other->cores_milli : 1000;
     }
+    if (s->is_oracle) {
+        return place_as_oracle(s, r, c);
+    }
     if (s->is_told) {
         return place_as_told(s, r, c);
     }
     if (w->policy == ROUTE_LEARNED) {
-        route_learn_predict(learn, &q, c, RSIM_NODES);
+        route_learn_predict(learn, &q, c, s->nodes);
         describe_turn(s, r, &req, c);
         r->turn = req.turn;
     }
@@ -287,9 +339,9 @@ static ptrdiff_t place(struct rsim *s, struct run *r)
             route_batch_count_run(&c[other->node], (uint64_t)((w->now - other->began) * 1e6));
         }
     }
-    route_decide(&req, c, RSIM_NODES, v, &d);
+    route_decide(&req, c, s->nodes, v, &d);
     if (d.chosen >= 0 && v[d.chosen].trial) {
-        route_learn_trying(learn, q.job, c[d.chosen].class_id);
+        route_learn_trying(learn, q.job, c[d.chosen].node);
     }
     return d.chosen;
 }
@@ -303,12 +355,13 @@ static void begin(struct rsim *s, struct run r, unsigned node)
     w->batch_waiting -= r.is_of_batch;
     r.node = node;
     r.began = w->now;
-    r.wakes = w->now + s->job[r.job].sleep_seconds;
+    r.wakes = w->now + waiting_seconds_on(s, &r, node);
     r.cpu_left = cpu_seconds_on(s, &r, node);
     *o = (struct rsim_outcome){ .cpu_seconds = r.cpu_left,
                                 .least_cpu_seconds = r.cpu_left,
-                                .forwarded = node != r.entry };
-    for (unsigned i = 0; i < RSIM_NODES; i++) {
+                                .forwarded = node != r.entry,
+                                .node = node };
+    for (unsigned i = 0; i < s->nodes; i++) {
         if (!s->node[i].down) {
             o->least_cpu_seconds = fmin(o->least_cpu_seconds, cpu_seconds_on(s, &r, i));
             o->mean_cpu_seconds += cpu_seconds_on(s, &r, i);
@@ -382,13 +435,14 @@ static void end(struct rsim *s, const struct run *r)
     struct rsim_state *w = s->state;
     const struct rsim_job *j = &s->job[r->job];
     struct rsim_outcome *outcome = &s->outcome[r->number];
-    const double alone = seconds_alone(j, outcome->cpu_seconds);
+    const double alone = seconds_alone(s, r, r->node, outcome->cpu_seconds);
     const double waited = fmax(0, w->now - r->began - alone);
     const struct route_candidate there = candidate_of(s, r->node);
     const struct route_row *row;
 
     outcome->response_seconds = w->now - r->came;
-    outcome->slowdown = outcome->response_seconds / seconds_alone(j, outcome->least_cpu_seconds);
+    outcome->slowdown =
+        outcome->response_seconds / seconds_alone(s, r, r->node, outcome->least_cpu_seconds);
     if (w->policy != ROUTE_LEARNED) {
         return;
     }
@@ -411,14 +465,14 @@ static void end(struct rsim *s, const struct run *r)
 static bool step(struct rsim *s, double until)
 {
     struct rsim_state *w = s->state;
-    double demand[RSIM_NODES] = { 0 };
+    double demand[RSIM_NODES_MAX] = { 0 };
     double rate[LIVE_MAX];
     double seconds = until - w->now;
     struct run *first = NULL;
 
     for (size_t i = 0; i < w->live_len; i++) {
         const struct run *r = &w->live[i];
-        rate[i] = r->wakes <= w->now ? s->job[r->job].threads : 0;
+        rate[i] = r->wakes <= w->now ? count_threads(&s->job[r->job], &s->node[r->node]) : 0;
         demand[r->node] += rate[i];
     }
     for (size_t i = 0; i < w->live_len; i++) {
@@ -475,21 +529,29 @@ void rsim_set_machine(struct rsim *s, unsigned node, unsigned processors,
     n->features = features;
     route_learn_free(n->learn);
     INSIST(route_learn_new(&cfg, &n->learn) == 0);
-    route_learn_set_nodes(n->learn, RSIM_NODES);
+    route_learn_set_nodes(n->learn, s->nodes);
 }
 
 struct rsim *rsim_new(enum route_policy policy, uint64_t seed, unsigned classes)
 {
+    return rsim_new_fleet(policy, seed, classes, RSIM_NODES);
+}
+
+struct rsim *rsim_new_fleet(enum route_policy policy, uint64_t seed, unsigned classes,
+                            unsigned nodes)
+{
     struct rsim *s = mem_zalloc(sizeof *s);
 
     INSIST(s != NULL && (s->state = mem_zalloc(sizeof *s->state)) != NULL);
+    REQUIRE(nodes <= RSIM_NODES_MAX);
+    s->nodes = nodes;
     s->state->policy = policy;
     s->state->now = 1000;
     rng_init(&s->rng, seed);
     rng_init(&s->state->dice, seed + 7777);
-    for (unsigned i = 0; i < RSIM_NODES; i++) {
+    for (unsigned i = 0; i < s->nodes; i++) {
         struct rsim_node *n = &s->node[i];
-        *n = (struct rsim_node){ .class = i % classes, .slow = 1 };
+        *n = (struct rsim_node){ .class = i % classes, .slots = SLOTS, .slow = 1 };
         (void)snprintf(n->name, sizeof n->name, "n%u", i);
         rsim_set_machine(s, i, RSIM_PROCESSORS, class_features[n->class]);
     }
@@ -507,7 +569,7 @@ struct rsim *rsim_new(enum route_policy policy, uint64_t seed, unsigned classes)
 
 void rsim_free(struct rsim *s)
 {
-    for (unsigned i = 0; i < RSIM_NODES; i++) {
+    for (unsigned i = 0; i < s->nodes; i++) {
         route_learn_free(s->node[i].learn);
     }
     mem_free(s->state);
@@ -517,7 +579,7 @@ void rsim_free(struct rsim *s)
 unsigned rsim_any_node(struct rsim *s)
 {
     for (;;) {
-        const unsigned i = (unsigned)rng_below(&s->rng, RSIM_NODES);
+        const unsigned i = (unsigned)rng_below(&s->rng, s->nodes);
         if (!s->node[i].down) {
             return i;
         }
@@ -531,7 +593,7 @@ double rsim_saving_shown(struct rsim *s)
 
     rsim_pass(s, 2 * publish_seconds);
     rows_arrive(s);
-    for (unsigned i = 0; i < RSIM_NODES; i++) {
+    for (unsigned i = 0; i < s->nodes; i++) {
         route_fleet_add(&fleet, str_of(class_ids[s->node[i].class]), SLOTS);
     }
     route_savings_of(s->node[0].learn, &fleet, &shown);

@@ -224,7 +224,7 @@ TEST(a_job_has_one_trial_at_a_time)
         route_decide(&(struct route_request){ .rng = &rng }, p.c, 2, v, &d);
         if (v[d.chosen].trial) {
             assert_int_equal(d.basis, ROUTE_BASIS_EXPLORE);
-            route_learn_trying(p.a, q.job, p.c[d.chosen].class_id);
+            route_learn_trying(p.a, q.job, p.c[d.chosen].node);
             trials++;
         }
     }

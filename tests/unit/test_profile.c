@@ -550,7 +550,7 @@ TEST(health_is_learned_and_taken_off)
     }
     learners_pass_on(l, &other);
     for (int i = 0; i < 200; i++) {
-        struct route_observation o = learners_took(200000);
+        struct route_observation o = learners_took(i < 100 ? 100000 : 200000);
         learners_observe(l, "j", 1, &o);
     }
     double h = route_learn_health(l, STR("slow"));

@@ -4,6 +4,7 @@
 
 #include "tests/lib/cases.h"
 #include "tests/sim/route_sim_cases.h"
+#include "tests/sim/route_sim_machines.h"
 #include "tests/sim/route_sim_memory.h"
 #include "tests/sim/route_sim_rivals.h"
 
@@ -130,6 +131,42 @@ TEST(the_entry_nodes_do_not_all_repeat_the_trial_after_an_edit)
         rsim_free(s);
     }
     assert_in_range(trials, SEEDS, 3 * SEEDS);
+}
+
+TEST(a_job_finds_the_better_disk_card_or_size_from_any_entry_node)
+{
+    for (const struct rsim_find *f = rsim_finds; f < rsim_finds + rsim_finds_len; f++) {
+        const double one = rsim_count_found(f, true, 4);
+        const double any = rsim_count_found(f, false, 4);
+        if (one < 0.8 || any < 0.8) {
+            fail_msg("%s: %.2f and %.2f", f->title, one, any);
+        }
+    }
+}
+
+TEST(among_disks_cards_and_sizes_the_response_is_near_the_oracle)
+{
+    for (const struct rsim_mix *m = rsim_mixes; m < rsim_mixes + rsim_mixes_len; m++) {
+        const struct rsim_responses r = rsim_compare_responses(m, 0.6, 1);
+        if (r.learned > r.oracle + m->goal_points) {
+            fail_msg("%s: %.1f against %.1f", m->title, r.learned, r.oracle);
+        }
+    }
+}
+
+TEST(a_fast_disk_does_not_draw_a_job_that_only_sleeps)
+{
+    assert_true(rsim_count_drawn_sleepers(4) < 0.05);
+}
+
+TEST(like_nodes_learn_together)
+{
+    assert_true(rsim_measure_large_regret(4) < 0.06);
+}
+
+TEST(a_lasting_change_of_speed_is_learned)
+{
+    assert_true(rsim_measure_lasting_regret(2) < 0.03);
 }
 
 TEST(the_same_seed_is_the_same_trace)
