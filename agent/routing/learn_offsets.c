@@ -53,6 +53,28 @@ static double sum_squares(const struct scatter *s, double slope)
     return fmax(0, s->yy - 2 * slope * s->xy + slope * slope * s->xx);
 }
 
+static bool is_of_span(const struct route_departed *d, const struct route_span *s)
+{
+    return d->time.n > 0 && strcmp(d->class_id, s->rows[0]->row.class_id) == 0;
+}
+
+static double decay_since(uint64_t then, uint64_t tick)
+{
+    return route_decay(tick > then ? tick - then : 0);
+}
+
+/* A fold mixes kinds, so the times that were kept of each kind stand in for its scatter. */
+static void add_departed_scatter(struct scatter *to, const struct route_span *s)
+{
+    for (const struct route_departed *d = s->departed; d < s->departed + ROUTE_DEPARTED_MAX; d++) {
+        if (is_of_span(d, s)) {
+            struct route_sums aged = { .n = 0 };
+            route_sums_add(&aged, &d->time, decay_since(d->tick, s->tick) * s->factor);
+            add_scatter(to, &aged);
+        }
+    }
+}
+
 /* The runs of one node show the noise and the effect of size, whatever the nodes' offsets are.
  * While each node has few runs, those of a whole class have to stand in. */
 static void fit_scatter(const struct route_span *spans, size_t len, struct fitting *f)
@@ -72,9 +94,12 @@ static void fit_scatter(const struct route_span *spans, size_t len, struct fitti
             if (e->row.sized) {
                 route_sums_add(&aged, &e->row.time, e->decay * s->factor);
                 route_sums_add(&class, &aged, 1);
+            }
+            if (e->fold == NULL) {
                 add_scatter(&nodes, &aged);
             }
         }
+        add_departed_scatter(&nodes, s);
         add_scatter(&classes, &class);
         route_sums_add(&all, &class, 1);
     }
@@ -182,8 +207,8 @@ static void add_span(struct fitting *f, const struct route_span *s, double *leve
         o->tried.tries += (float)(s->level == 0 ? tries : s->factor * fmin(tries, 1));
     }
     for (const struct route_departed *d = s->departed; d < s->departed + ROUTE_DEPARTED_MAX; d++) {
-        if (d->time.n > 0 && strcmp(d->class_id, s->rows[0]->row.class_id) == 0) {
-            const double decay = route_decay(s->tick > d->tick ? s->tick - d->tick : 0);
+        if (is_of_span(d, s)) {
+            const double decay = decay_since(d->tick, s->tick);
             const struct route_mean m = read_mean(f, &d->time, true, decay * factor, extra_var);
             struct route_node_offset *o = add_node(f, NULL, d->kind);
             add_mean(&o->mean, m.y - *level, m.weight);
@@ -385,8 +410,7 @@ void route_offsets_keep_departed(const struct route_entry *e)
     struct route_departed sum = { .kind = e->node->kind, .tick = p->tick };
     memcpy(sum.class_id, e->row.class_id, sizeof sum.class_id);
     if (to->kind == sum.kind && strcmp(to->class_id, sum.class_id) == 0) {
-        route_sums_add(&sum.time, &to->time,
-                       route_decay(p->tick > to->tick ? p->tick - to->tick : 0));
+        route_sums_add(&sum.time, &to->time, decay_since(to->tick, p->tick));
     }
     route_sums_add(&sum.time, &e->row.time, route_row_decay(&e->row, p->tick));
     *to = sum;
