@@ -73,6 +73,7 @@ void route_learn_health_put(struct route_learn *l, struct str node, double healt
                                                                  : map_get(&l->by_node, node);
     if (known != NULL) { /* a node with unknown health counts as normal */
         known->health = h;
+        known->health_factor = route_exp(h);
         route_learn_prune_node(l, known);
     }
 }

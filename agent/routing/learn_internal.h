@@ -17,8 +17,9 @@ enum {
 /* A node that has rows or a health. */
 struct route_node {
     char name[ROUTE_NODE_CAP];
-    double health; /* of another node; see route_learn.health_self */
-    uint32_t kind; /* as its latest candidate said */
+    double health;        /* of another node; see route_learn.health_self */
+    double health_factor; /* e to the power of `health`, which every prediction needs */
+    uint32_t kind;        /* as its latest candidate said */
     size_t rows;
     /* While `stamp` equals route_learn.stamp, `slot` is the node's index in the route_offsets that
      * are being fitted or read. */

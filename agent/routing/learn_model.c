@@ -90,7 +90,7 @@ static struct route_cell cell_of(struct route_entry *const *rows, size_t n, uint
         if (s.n <= 0) {
             continue;
         }
-        if (response == ROUTE_CLASS_TIME) {
+        if (response == ROUTE_CLASS_TIME && rows[i]->offset != 0) {
             route_shift_sums(&s, -rows[i]->offset);
         } else if (median != NULL) {
             pull_in(&s, median);
@@ -317,7 +317,7 @@ static uint64_t to_us(double seconds)
 {
     const double us = seconds * 1e6;
 
-    return us >= 1e15 ? 1000000000000000U : us >= 1 ? (uint64_t)llround(us) : 1;
+    return us >= 1e15 ? 1000000000000000U : us >= 1 ? (uint64_t)(int64_t)(us + 0.5) : 1;
 }
 
 /* Remembers the kinds of the candidates' nodes. nodes[i] gets the node of candidate i, or NULL. */
@@ -394,6 +394,15 @@ static double read_offsets(const struct route_learn *l, const struct route_offse
     return m->kinds[k].offset + (own != NULL ? own->offset : 0);
 }
 
+/* Returns e to the power of `slower`, which is mostly 0 or the node's health. */
+static double compute_factor(const struct route_node *node, double slower)
+{
+    if (slower == 0) {
+        return 1;
+    }
+    return node != NULL && slower == node->health ? node->health_factor : route_exp(slower);
+}
+
 /* Predicts each class of the candidates, and returns the fastest. */
 static struct memo predict_classes(struct prediction *p, const struct route_candidate *candidates,
                                    size_t len)
@@ -454,8 +463,8 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
             .may_try = q->rng != NULL && j != &l->stranger && j->trial_left == 0 &&
                        (m->seen != NULL || p.model->classes < ROUTE_MODEL_CLASSES),
         };
-        const double slower = c->learned.health + read_offsets(l, p.offsets, m, node, c);
-        const double seconds = slower != 0 ? m->seconds * route_exp(slower) : m->seconds;
+        const double offset = read_offsets(l, p.offsets, m, node, c);
+        const double seconds = m->seconds * compute_factor(node, c->learned.health + offset);
         c->learned.mean_us = to_us(seconds);
         /* Scale the mean by the random draw for this class, relative to the draw for the fastest
          * class. Only differences between classes are worth exploring; a common factor would change

@@ -38,13 +38,14 @@ struct fitting {
     size_t first; /* the index in out->nodes at which the present class begins */
 };
 
-static void add_scatter(struct scatter *to, const struct route_sums *s)
+static void add_scatter(struct scatter *to, const struct route_sums *s, double factor)
 {
-    if (s->n > weight_min) {
-        to->xx += s->xx - s->x * s->x / s->n;
-        to->xy += s->xy - s->x * s->y / s->n;
-        to->yy += s->yy - s->y * s->y / s->n;
-        to->freedom += s->n > 1 ? s->n - 1 : 0;
+    if (s->n * factor > weight_min) {
+        const double per_run = 1 / s->n;
+        to->xx += factor * (s->xx - s->x * s->x * per_run);
+        to->xy += factor * (s->xy - s->x * s->y * per_run);
+        to->yy += factor * (s->yy - s->y * s->y * per_run);
+        to->freedom += s->n * factor > 1 ? s->n * factor - 1 : 0;
     }
 }
 
@@ -68,9 +69,7 @@ static void add_departed_scatter(struct scatter *to, const struct route_span *s)
 {
     for (const struct route_departed *d = s->departed; d < s->departed + ROUTE_DEPARTED_MAX; d++) {
         if (is_of_span(d, s)) {
-            struct route_sums aged = { .n = 0 };
-            route_sums_add(&aged, &d->time, decay_since(d->tick, s->tick) * s->factor);
-            add_scatter(to, &aged);
+            add_scatter(to, &d->time, decay_since(d->tick, s->tick) * s->factor);
         }
     }
 }
@@ -89,18 +88,16 @@ static void fit_scatter(const struct route_span *spans, size_t len, struct fitti
         struct route_sums class = { .n = 0 };
         for (size_t i = 0; i < s->len; i++) {
             struct route_entry *e = s->rows[i];
-            struct route_sums aged = { .n = 0 };
             e->decay = route_row_decay(&e->row, s->tick);
             if (e->row.sized) {
-                route_sums_add(&aged, &e->row.time, e->decay * s->factor);
-                route_sums_add(&class, &aged, 1);
+                route_sums_add(&class, &e->row.time, e->decay * s->factor);
             }
-            if (e->fold == NULL) {
-                add_scatter(&nodes, &aged);
+            if (e->row.sized && e->fold == NULL) {
+                add_scatter(&nodes, &e->row.time, e->decay * s->factor);
             }
         }
         add_departed_scatter(&nodes, s);
-        add_scatter(&classes, &class);
+        add_scatter(&classes, &class, 1);
         route_sums_add(&all, &class, 1);
     }
     const double xx = fmax(0, nodes.xx + class_share * (classes.xx - nodes.xx)) + guess_xx;
@@ -237,6 +234,12 @@ static void insert_mean(struct means *all, struct route_mean m)
     all->v[at] = m;
 }
 
+/* A shortcut for most nodes: is the distance too small to count, however many runs there are? */
+static bool is_negligible(double distance, double sds)
+{
+    return fabs(distance) <= sds * alike_sd;
+}
+
 static double sum_variances(struct route_mean a, struct route_mean b)
 {
     return 1 / a.weight + 1 / b.weight + alike_sd * alike_sd;
@@ -246,15 +249,19 @@ static double sum_variances(struct route_mean a, struct route_mean b)
  * even number. */
 static struct route_mean find_centre(const struct means *all, double sds)
 {
-    struct route_mean centre = { .weight = 0 };
+    double sum = 0;
+    double weight = 0;
 
     for (const struct route_mean *m = all->v; m < all->v + all->len; m++) {
         const struct route_mean median = all->v[(all->len - 1) / 2];
-        if ((m->y - median.y) * (m->y - median.y) <= sds * sds * sum_variances(*m, median)) {
-            add_mean(&centre, m->y, m->weight);
+        const double distance = m->y - median.y;
+        if (is_negligible(distance, sds) ||
+            distance * distance <= sds * sds * sum_variances(*m, median)) {
+            sum += m->weight * m->y;
+            weight += m->weight;
         }
     }
-    return centre;
+    return (struct route_mean){ weight > 0 ? sum / weight : 0, weight };
 }
 
 /* Returns m's distance from the centre: nothing of it up to `sds` standard errors, and 94 % at
@@ -263,7 +270,7 @@ static double shrink_distance(struct route_mean m, struct route_mean centre, dou
 {
     const double distance = m.y - centre.y;
 
-    if (m.weight <= 0 || centre.weight <= 0) {
+    if (m.weight <= 0 || centre.weight <= 0 || is_negligible(distance, sds)) {
         return 0;
     }
     const double least = sds * sds * sum_variances(m, centre);

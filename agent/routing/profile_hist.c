@@ -172,7 +172,8 @@ static double decay(uint64_t ticks, uint64_t half_life, double per_tick)
         return 1.0 / 32;
     }
     for (; ticks != 0; ticks /= 2) {
-        factor *= ticks % 2 != 0 ? per_tick : 1;
+        const double by_bit[] = { 1, per_tick }; /* a branch here would be mispredicted */
+        factor *= by_bit[ticks % 2];
         per_tick *= per_tick;
     }
     return factor;

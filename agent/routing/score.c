@@ -26,7 +26,8 @@ static const double score_max = 9e18;
 
 static uint64_t round_us(double us)
 {
-    return (uint64_t)(fmin(us, score_max) + 0.5);
+    /* This runs six times for each candidate, and fmin() is a call. */
+    return (uint64_t)(int64_t)((us < score_max ? us : score_max) + 0.5);
 }
 
 /* The bytes cross the network and are written to a disk: about 250 MB/s. */
@@ -48,7 +49,7 @@ uint64_t route_forward_us(uint64_t payload_bytes)
  * only in the part of its time in which it computes. */
 static double compute_slowdown(double cores_milli, double crowding)
 {
-    return 1 + fmin(cores_milli / 1000, 1) * fmax(0, crowding - 1);
+    return crowding > 1 ? 1 + fmin(cores_milli / 1000, 1) * (crowding - 1) : 1;
 }
 
 uint64_t route_stretch_us(uint64_t alone_us, uint32_t cores_milli, double crowding)
@@ -97,9 +98,12 @@ static double estimate_harm(const struct route_request *req, const struct route_
                             double others_milli)
 {
     const double own = route_get_cores_on(req, c);
-    const double taken = fmin(fmin(own, 1000), own + others_milli - c->cpu_milli);
+    const double excess = own + others_milli - c->cpu_milli;
 
-    return c->cpu_milli != 0 && taken > 0 ? taken / 1000 * others_milli / c->cpu_milli : 0;
+    if (c->cpu_milli == 0 || excess <= 0) {
+        return 0;
+    }
+    return fmin(fmin(own, 1000), excess) / 1000 * others_milli / c->cpu_milli;
 }
 
 double route_estimate_error_us(const struct route_candidate *a, const struct route_candidate *b)
@@ -193,11 +197,15 @@ static bool is_warm_but_unknown(const struct route_candidate *c, size_t n,
 static bool is_due(const struct route_tried *t, double loss, double runs)
 {
     static const double few = 8;
+
+    if (t->sharers == 0) {
+        return false;
+    }
     const double tries = (double)t->tries + 1;
     const double cost =
         t->tries < 0.5F ? fmax(trial_loss_min, loss * fmin(1, t->sharers / few)) : loss;
 
-    return t->sharers != 0 && cost * t->sharers * tries * tries * tries < trial_budget * runs;
+    return cost * t->sharers * tries * tries * tries < trial_budget * runs;
 }
 
 /* Nodes of one kind mostly differ in their disks and devices. So a job that uses neither tries
