@@ -369,7 +369,7 @@ bool route_offsets_fit(struct route_learn *l, struct route_span *spans, size_t l
                        struct route_offsets *out)
 {
     struct fitting f = { .out = out, .stamp = &l->stamp };
-    size_t most = 0;
+    size_t most = 1; /* so that a job without rows has arrays too */
 
     for (const struct route_span *s = spans; s < spans + len; s++) {
         most += s->len;
@@ -377,7 +377,7 @@ bool route_offsets_fit(struct route_learn *l, struct route_span *spans, size_t l
             most++;
         }
     }
-    if (most > out->cap) {
+    if (out->nodes == NULL || out->kinds == NULL || most > out->cap) {
         route_offsets_release(out);
         out->nodes = mem_calloc(most, sizeof *out->nodes);
         out->kinds = mem_calloc(most, sizeof *out->kinds);
