@@ -12,7 +12,6 @@ static const double trial_budget = 0.05;
 static const double trial_loss_min = 0.1;
 static const double trial_health_min = 0.2;
 /* See weigh_node_trials(). */
-static const uint64_t trial_io_bytes = 1 << 20;
 static const uint64_t plain_trial_min_us = 100000;
 static const double plain_trial_share = 0.1;
 /* Runs of a job that share the cost of one cold start. */
@@ -214,7 +213,7 @@ static double weigh_node_trials(const struct route_request *req, const struct ro
 {
     const bool has_volume = req->needs != NULL && !needs_has_cache(req->needs);
 
-    if (req->io_bytes >= trial_io_bytes || has_volume ||
+    if (req->turn.disk_milli != 0 || has_volume ||
         (req->needs != NULL && req->needs->devices_len != 0)) {
         return 1;
     }

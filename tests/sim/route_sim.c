@@ -304,7 +304,7 @@ static ptrdiff_t place(struct rsim *s, struct run *r)
     struct route_request req = { .policy = w->policy,
                                  .rng = &w->dice,
                                  .cores_milli = r->cores_milli,
-                                 .io_bytes = is_reader ? 100 << 20 : 0,
+                                 .turn.disk_milli = is_reader ? 1000 : 0,
                                  .batch_waiting = r->is_of_batch ? w->batch_waiting : 0,
                                  .waited_us = (uint64_t)((w->now - r->came) * 1e6) };
     const struct route_query q = { .job = job_name(s, r->job),

@@ -299,7 +299,7 @@ static void write_kind(struct report *r, size_t index, struct json_w *w)
     json_kv_bool(w, "prefers", request.prefer_len != 0);
     json_kv_arr(w, "measured");
     for (size_t i = 0; i < r->pools_len; i++) {
-        if (r->candidates[i].learned.class_runs > 0) {
+        if (r->candidates[i].learned.kind.runs > 0) {
             json_w_u64(w, i);
         }
     }

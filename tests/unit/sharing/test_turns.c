@@ -399,6 +399,40 @@ TEST_ON_NODE(a_short_call_weighs_as_much_as_the_long_runs_on_a_processor)
 
 /* ---- what peers see ---- */
 
+TEST(the_load_row_of_a_large_and_full_machine_fits)
+{
+    AUTO_BUF struct buf out = BUF_INIT(ROW_LOAD_BYTES);
+    const uint64_t bytes = UINT64_C(4) << 40;
+    struct row_load load = { .slots_free = 4000,
+                             .memory_free_bytes = bytes,
+                             .memory_foreign_bytes = bytes / 9,
+                             .wait_us = hour_us,
+                             .running = 4000,
+                             .active = 4000,
+                             .queued = 1000000,
+                             .stock = { .disk_bytes = 4 * bytes, .kinds_len = NEEDS_KINDS_MAX },
+                             .cpu = { .held_milli = 2048000,
+                                      .light_slots = 1000,
+                                      .sharing = { .presumed_milli = 100000,
+                                                   .short_milli = 100000,
+                                                   .kept_slots = 4000,
+                                                   .kept_memory_bytes = bytes / 16,
+                                                   .disk_milli = 128000,
+                                                   .disk_width = 128,
+                                                   .disk_ways = 64 } } };
+
+    for (uint32_t i = 0; i < NEEDS_KINDS_MAX; i++) {
+        load.stock.kinds[i].hash = UINT32_MAX - i;
+        load.stock.kinds[i].free = 8;
+        route_list_share(&load.cpu.sharing,
+                         &(struct route_share){ UINT32_MAX - i, 100, 100000, 100000, 100, 100000 });
+    }
+    row_write_node_load(&out, &load);
+    assert_int_equal(buf_error(&out), 0);
+    assert_int_equal(row_parse_node_load(buf_str(&out), &load, NULL), 0);
+    assert_int_equal(load.cpu.sharing.disk_width, 128);
+}
+
 TEST_ON_NODE(the_load_row_has_the_shares)
 {
     struct scene *s = *state;
