@@ -271,7 +271,7 @@ bool capacity_release(struct capacity *r, struct ulid run, uint32_t attempt)
     r->cpu_held_milli -= h->cores_milli;
     r->cache_used[h->cache]--;
     if (h->disk.milli != 0 || h->turn.disk_milli != 0) {
-        disk_gauge_count_end(&r->gauge, h->turn.disk_milli % 1000 == 0);
+        capacity_gauge_count_end(&r->gauge, h->turn.disk_milli % 1000 == 0);
     }
     capacity_set_disk_hold(r, h, 0, 0);
     hold_unequip(r, h);

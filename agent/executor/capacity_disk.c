@@ -13,7 +13,7 @@ enum {
 void capacity_set_disk_hold(struct capacity *r, struct hold *h, uint32_t milli, double waiting)
 {
     if (r->disk_milli == 0 && milli != 0) {
-        disk_gauge_begin(&r->gauge, h->turn.key);
+        capacity_gauge_begin(&r->gauge, h->turn.key);
     }
     r->disk_milli = r->disk_milli - h->disk.milli + milli;
     r->disk_waiting_milli -= h->disk.waiting_milli;
@@ -60,7 +60,7 @@ bool capacity_follow_disk(struct capacity *r, struct ulid run, uint64_t age_us, 
     const double crowd = fmax(h->disk.crowd, r->disk_waiting_milli / 1000.0);
     h->disk.crowd = r->disk_waiting_milli / 1000.0;
     h->disk.most_crowd = fmax(h->disk.most_crowd, waiting > 0 ? crowd : 0);
-    const double alone = waiting / disk_gauge_estimate_slowdown(&r->gauge, crowd);
+    const double alone = waiting / capacity_gauge_estimate_slowdown(&r->gauge, crowd);
     h->disk.alone_us += alone * elapsed_us;
     h->disk.delayed_us += (waiting - alone) * elapsed_us;
     h->disk.recent += (alone / (1 - waiting + alone) - h->disk.recent) *
@@ -69,14 +69,14 @@ bool capacity_follow_disk(struct capacity *r, struct ulid run, uint64_t age_us, 
     return h->disk.milli < held;
 }
 
-bool capacity_gauge_disks(struct capacity *r, uint64_t elapsed_us, struct diskstats_work work)
+bool capacity_measure_disks(struct capacity *r, uint64_t elapsed_us, struct diskstats_work work)
 {
     const uint32_t width = r->gauge.width > 1 ? r->gauge.width : 1;
     const double crowd = r->disk_waiting_milli / 1000.0;
 
     r->are_disks_idle = elapsed_us != 0 && work.devices == 0;
     if (elapsed_us != 0 && r->disk_milli != 0 && fmin(r->disk_crowd, crowd) > 0) {
-        disk_gauge_add(&r->gauge, r->disk_crowd, crowd, elapsed_us, work);
+        capacity_gauge_add(&r->gauge, r->disk_crowd, crowd, elapsed_us, work);
     }
     r->disk_crowd = crowd;
     return r->gauge.width > width;
@@ -106,6 +106,6 @@ void capacity_retreat_on_disk(struct capacity *r, struct ulid run)
     const struct hold *h = map_get(&r->holds, ulid_key(&run));
 
     if (h != NULL) {
-        disk_gauge_retreat(&r->gauge, h->disk.most_crowd);
+        capacity_gauge_retreat(&r->gauge, h->disk.most_crowd);
     }
 }

@@ -70,7 +70,7 @@ static void forget_levels(struct disk_gauge *g, unsigned first)
     g->settled_us = 0;
 }
 
-void disk_gauge_begin(struct disk_gauge *g, uint32_t key)
+void capacity_gauge_begin(struct disk_gauge *g, uint32_t key)
 {
     if (key != g->key) {
         g->key = key;
@@ -80,8 +80,8 @@ void disk_gauge_begin(struct disk_gauge *g, uint32_t key)
     }
 }
 
-void disk_gauge_add(struct disk_gauge *g, double crowd_before, double crowd, uint64_t elapsed_us,
-                    struct diskstats_work work)
+void capacity_gauge_add(struct disk_gauge *g, double crowd_before, double crowd,
+                        uint64_t elapsed_us, struct diskstats_work work)
 {
     const unsigned level = find_level(crowd);
     struct disk_level *l = &g->levels[level];
@@ -101,7 +101,7 @@ void disk_gauge_add(struct disk_gauge *g, double crowd_before, double crowd, uin
     }
 }
 
-double disk_gauge_estimate_slowdown(const struct disk_gauge *g, double crowd)
+double capacity_gauge_estimate_slowdown(const struct disk_gauge *g, double crowd)
 {
     const double alone = get_throughput(&g->levels[0]);
     const double together = get_throughput(&g->levels[find_level(crowd)]);
@@ -113,13 +113,13 @@ double disk_gauge_estimate_slowdown(const struct disk_gauge *g, double crowd)
     return alone > 0 && together > 0 ? fmin(fmax(1, crowd * alone / together), crowd) : sqrt(crowd);
 }
 
-void disk_gauge_count_end(struct disk_gauge *g, bool only_reads)
+void capacity_gauge_count_end(struct disk_gauge *g, bool only_reads)
 {
     g->cap_ends -= g->cap_ends != 0;
     g->ends += !only_reads && g->ends < UINT32_MAX;
 }
 
-void disk_gauge_retreat(struct disk_gauge *g, double crowd)
+void capacity_gauge_retreat(struct disk_gauge *g, double crowd)
 {
     forget_levels(g, 0);
     g->was_saturated = true;

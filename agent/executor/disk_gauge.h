@@ -34,16 +34,16 @@ struct disk_gauge {
 };
 
 /* A run of this job begins to hold disk time, and no other run holds any. */
-void disk_gauge_begin(struct disk_gauge *g, uint32_t key);
+void capacity_gauge_begin(struct disk_gauge *g, uint32_t key);
 /* The disks have done `work` in elapsed_us. A *crowd* is the mean number of runs that wait for a
  * disk; here at the start of that time and at its end. */
-void disk_gauge_add(struct disk_gauge *g, double crowd_before, double crowd, uint64_t elapsed_us,
-                    struct diskstats_work work);
+void capacity_gauge_add(struct disk_gauge *g, double crowd_before, double crowd,
+                        uint64_t elapsed_us, struct diskstats_work work);
 /* Returns how many times as long a run waits in this crowd as it would alone. */
-double disk_gauge_estimate_slowdown(const struct disk_gauge *g, double crowd);
+double capacity_gauge_estimate_slowdown(const struct disk_gauge *g, double crowd);
 /* A run that waited for a disk has ended. `only_reads`: it did little else. */
-void disk_gauge_count_end(struct disk_gauge *g, bool only_reads);
+void capacity_gauge_count_end(struct disk_gauge *g, bool only_reads);
 /* A run has timed out because of this crowd. */
-void disk_gauge_retreat(struct disk_gauge *g, double crowd);
+void capacity_gauge_retreat(struct disk_gauge *g, double crowd);
 
 #endif

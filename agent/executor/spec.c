@@ -581,7 +581,6 @@ static void usage_of(const struct sandbox_result *r, const struct telemetry_tota
     u->counts[RUN_SWITCHES] = r->switches_voluntary;
     u->counts[RUN_SWITCHES_FORCED] = r->switches_involuntary;
     u->counts[RUN_DELAYED_US] = t->delayed_us;
-    u->counts[RUN_DISK_DELAYED_US] = t->disk_delayed_us;
     u->counts[RUN_WAITED_CPU_US] = t->psi_cpu_us;
     u->counts[RUN_WAITED_MEMORY_US] = t->psi_memory_us;
     u->counts[RUN_WAITED_IO_US] = t->psi_io_us;
@@ -651,5 +650,6 @@ void spec_result_of(const struct sandbox_result *r, const struct telemetry_total
     };
 
     usage_of(r, t, &res.usage);
+    res.usage.counts[RUN_DISK_DELAYED_US] = t->disk_delayed_us;
     *ret = res;
 }

@@ -64,8 +64,8 @@ static bool gauge_disks(struct executor *x, double waiting, uint64_t now_us)
     (void)sys_read_file(AT_FDCWD, "/proc/diskstats", text.max, &text, NULL); /* else none is busy */
     x->diskstats_us = now_us;
     const uint64_t busy_ms = (uint64_t)((double)elapsed_us / 1000 * waiting / 2);
-    return capacity_gauge_disks(x->capacity, elapsed_us < PAUSE_MAX_US ? elapsed_us : 0,
-                                diskstats_add(&x->diskstats, buf_str(&text), busy_ms));
+    return capacity_measure_disks(x->capacity, elapsed_us < PAUSE_MAX_US ? elapsed_us : 0,
+                                  telemetry_diskstats_add(&x->diskstats, buf_str(&text), busy_ms));
 }
 
 /* Adds a reading of the attempt, and raises *waiting to the part of the time since its last reading

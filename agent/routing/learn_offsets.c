@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "agent/routing/learn_internal.h"
+#include "common/insist.h"
 #include "common/mem.h"
 
 /* A difference counts from so many standard errors on. */
@@ -353,6 +354,7 @@ static void fit_class(struct fitting *f, struct route_span *spans, size_t last)
     for (const struct route_span *s = spans; s <= spans + last; s++) {
         for (size_t i = 0; s->class_of == last + 1 && i < s->len; i++) {
             const struct route_node_offset *o = find_node(f, s->rows[i]->node);
+            INSIST(o != NULL); /* add_span() has added the node of each row */
             s->rows[i]->offset = o->group->offset + o->offset;
         }
     }

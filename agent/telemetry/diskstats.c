@@ -20,7 +20,8 @@ static struct diskstats_device parse_line(struct str line)
                                       .busy_ms = v[BUSY_MS] };
 }
 
-struct diskstats_work diskstats_add(struct diskstats *s, struct str text, uint64_t busy_ms)
+struct diskstats_work telemetry_diskstats_add(struct diskstats *s, struct str text,
+                                              uint64_t busy_ms)
 {
     struct diskstats_work sum = { .devices = 0 };
     struct str line;

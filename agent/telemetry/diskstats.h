@@ -27,6 +27,7 @@ struct diskstats_work {
 };
 
 /* Returns the sum over the devices that were busy for busy_ms or more since the last reading. */
-struct diskstats_work diskstats_add(struct diskstats *s, struct str text, uint64_t busy_ms);
+struct diskstats_work telemetry_diskstats_add(struct diskstats *s, struct str text,
+                                              uint64_t busy_ms);
 
 #endif

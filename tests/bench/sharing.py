@@ -66,10 +66,10 @@ class Scale:
     grace_seconds: int  # for the last calls' answers, before the batches beside them are cancelled
 
 
-FULL = Scale(input_mib=5, stencil_steps=6000, naps=4, read_mib=20, busy_runs=4, waiting_runs=16, single_runs=3,
-             calls=200, grace_seconds=15)
-QUICK = Scale(input_mib=2, stencil_steps=2500, naps=1, read_mib=8, busy_runs=2, waiting_runs=8, single_runs=2,
-              calls=25, grace_seconds=3)
+FULL = Scale(input_mib=5, stencil_steps=6000, naps=4, read_mib=20, busy_runs=4, waiting_runs=16,
+             single_runs=3, calls=200, grace_seconds=15)
+QUICK = Scale(input_mib=2, stencil_steps=2500, naps=1, read_mib=8, busy_runs=2, waiting_runs=8,
+              single_runs=2, calls=25, grace_seconds=3)
 
 
 @dataclass

@@ -31,7 +31,8 @@ class Server(volatile_disk.Server):
         out = super().answer(op, node, body)
         if op == fuse.READ:
             now = time.monotonic()  # the time between two reads of one reader is not lost
-            self.due = (self.due if self.due > now - 0.02 else now) + len(out) / self.bytes_per_second
+            self.due = self.due if self.due > now - 0.02 else now
+            self.due += len(out) / self.bytes_per_second
             time.sleep(max(0, self.due - now))
         return out
 

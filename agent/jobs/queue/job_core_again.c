@@ -1,6 +1,4 @@
 /* Decides whether an attempt that has ended is retried. */
-#include <sys/param.h>
-
 #include "agent/jobs/queue/job_core_internal.h"
 #include "common/needs.h"
 
@@ -73,7 +71,8 @@ void job_core_size_again(const struct job_entry *e, const struct run *former,
     }
     if (may_grow_disk(e, former,
                       res)) { /* an attempt repeats all its writing, so steps are large */
-        l->disk_bytes = MIN(DISK_GROWTH * l->disk_bytes, NEEDS_DISK_MAX);
+        l->disk_bytes = l->disk_bytes < NEEDS_DISK_MAX / DISK_GROWTH ? DISK_GROWTH * l->disk_bytes
+                                                                     : NEEDS_DISK_MAX;
     }
 }
 

@@ -1,4 +1,4 @@
-"""A run that fills a disk which nobody declared runs again with a larger one, and its job learns."""
+"""A run that fills a disk which nobody declared runs again with more, and its job learns that."""
 import contextlib
 
 import pytest

@@ -19,7 +19,8 @@ pytestmark = pytest.mark.skipif(
 
 
 def reader(mib, **fields):
-    return shell(slow_disk.read_script("/data", mib), mounts=[{"volume": "data", "at": "/data"}], **fields)
+    return shell(slow_disk.read_script("/data", mib), mounts=[{"volume": "data", "at": "/data"}],
+                 **fields)
 
 
 @pytest.fixture
@@ -71,12 +72,11 @@ def test_two_jobs_choose_different_disks(image_tar):
             c.add(name, node__slots="auto",
                   volumes__data=f"{disk}, read-only, per-node").cli("push", image_tar)
         c.whole()
-        c.settled(c["a"], "volume.data")
         for job in "xy":
             put_job(c["a"], job, reader(8))
             run_to_success(c["a"], job)
-        wait_until("a knows b's volume", lambda: all(
-            "verdict" in n and n["verdict"] == "fit"
-            for n in c["a"].http("GET", "/v1/jobs/x/placement").json()["candidates"]))
+        wait_until("both nodes could take a run", lambda: [
+            n["verdict"] for n in c["a"].http("GET", "/v1/jobs/x/placement").json()["candidates"]
+        ] == ["fit"] * 2)
         runs = [c["a"].wait_run(r) for r in [trigger(c["a"], job) for job in "xy"]]
         assert {r["node"] for r in runs} == {"a", "b"}

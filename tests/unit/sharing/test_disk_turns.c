@@ -109,8 +109,8 @@ static void step(struct sim *s, struct outcome *o)
     }
     if (readers > 0) {
         const uint64_t bytes = b->ways != 0 ? (uint64_t)(served * STEP_US * BYTES_PER_US) : 0;
-        (void)capacity_gauge_disks(s->room, STEP_US,
-                                   (struct diskstats_work){ bytes, bytes >> 18, bytes != 0 });
+        (void)capacity_measure_disks(s->room, STEP_US,
+                                     (struct diskstats_work){ bytes, bytes >> 18, bytes != 0 });
     }
 }
 
@@ -247,9 +247,9 @@ TEST(only_busy_devices_count)
 {
     static struct diskstats s;
 
-    (void)diskstats_add(
+    (void)telemetry_diskstats_add(
         &s, STR("   8  0 sda 10 0 100 0 1 0 8 0 0 500 0\n 7 0 loop0 1 0 8 0 0 0 0 0 0 4 0\n"), 25);
-    const struct diskstats_work work = diskstats_add(
+    const struct diskstats_work work = telemetry_diskstats_add(
         &s, STR("   8  0 sda 14 0 300 0 2 0 16 0 0 548 0\n 7 0 loop0 9 0 99 0 0 0 0 0 0 8 0\n"),
         25);
     assert_int_equal(work.devices, 1);
