@@ -48,7 +48,10 @@ struct usage {
 /* Lives only during route_replacer_step(). */
 struct step {
     struct route_replacer *replacer;
-    const struct route_replace_args *args;
+    uint64_t now_us;
+    const struct route_scale_work *work;
+    const struct route_running *running;
+    size_t work_len, running_len;
     struct route_scale_pool *pools;
     struct route_scale_machine *machines;
     size_t pools_len, machines_len;
@@ -170,8 +173,8 @@ static void add_move(const struct step *s, const struct route_running *running, 
 
 static void sum_moves(struct step *s)
 {
-    for (size_t i = 0; i < s->args->running_len; i++) {
-        const struct route_running *running = &s->args->running[i];
+    for (size_t i = 0; i < s->running_len; i++) {
+        const struct route_running *running = &s->running[i];
         REQUIRE(running->machine < s->machines_len);
         const uint64_t time_us = running->work->machine_us[running->machine];
         struct usage *u = &s->usage[running->machine];
@@ -245,7 +248,7 @@ static void count_arrival(struct step *s, size_t pool)
     if (first != NULL && --first->awaited == 0) {
         s->machines[first->index].is_replaced = true;
         s->spare[pool] = fmax(0, s->spare[pool] - 1);
-        r->boot_us[pool] = s->args->now_us - first->began_us;
+        r->boot_us[pool] = s->now_us - first->began_us;
     }
 }
 
@@ -322,7 +325,7 @@ static void begin_replacement(struct step *s)
         return;
     }
     worst->target = to;
-    worst->began_us = s->args->now_us;
+    worst->began_us = s->now_us;
     worst->awaited = count_lacking(s, worst, to);
     s->machines[worst->index].is_replaced = worst->awaited == 0;
     s->pools[to].replacements += worst->awaited;
@@ -356,7 +359,7 @@ static void update_runners(struct step *s)
 {
     struct route_replacer *r = s->replacer;
     struct route_runner *const end = r->runners + r->runners_len;
-    const double elapsed_us = fmin(STEP_MAX_US, (double)(s->args->now_us - r->stepped_us));
+    const double elapsed_us = fmin(STEP_MAX_US, (double)(s->now_us - r->stepped_us));
     size_t under_way = 0;
 
     for (struct route_runner *runner = r->runners; runner < end; runner++) {
@@ -378,10 +381,10 @@ static void update_runners(struct step *s)
     if (under_way == 0 || under_way < s->machines_len / MACHINES_PER_REPLACEMENT) {
         begin_replacement(s);
     }
-    for (size_t i = 0; i < s->args->scale->work_len; i++) {
-        recall_runners(s, &s->args->scale->work[i]);
+    for (size_t i = 0; i < s->work_len; i++) {
+        recall_runners(s, &s->work[i]);
     }
-    r->stepped_us = s->args->now_us;
+    r->stepped_us = s->now_us;
 }
 
 int route_replacer_step(struct route_replacer *r, const struct route_replace_args *args,
@@ -395,7 +398,11 @@ int route_replacer_step(struct route_replacer *r, const struct route_replace_arg
         mem_calloc(scale->machines_len * scale->pools_len + 1, sizeof *moves);
     struct route_runner *runners = mem_calloc(scale->machines_len + 1, sizeof *runners);
     struct step s = { .replacer = r,
-                      .args = args,
+                      .now_us = args->now_us,
+                      .work = scale->work,
+                      .work_len = scale->work_len,
+                      .running = args->running,
+                      .running_len = args->running_len,
                       .pools = pools,
                       .machines = machines,
                       .pools_len = scale->pools_len,
