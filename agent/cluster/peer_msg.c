@@ -167,11 +167,22 @@ static const struct fields_row link_fields[] = {
 
 #define TURN(member, type) FIELD(route_turn, member, #member, type, .flags = FIELDS_OMIT)
 static const struct fields_row turn_fields[] = {
-    TURN(key, UINT),        TURN(priority, UINT),        TURN(alone_us, UINT),
-    TURN(starting, UINT),   TURN(cluster_milli, UINT),   TURN(threads_min, UINT),
-    TURN(is_short, BOOL),   TURN(is_of_batch, BOOL),     TURN(is_parent, BOOL),
-    TURN(is_nested, BOOL),  TURN(is_last, BOOL),         TURN(disk_bytes, UINT),
-    TURN(disk_milli, UINT), TURN(has_waited_long, BOOL), FIELDS_END,
+    TURN(key, UINT),
+    TURN(priority, UINT),
+    TURN(alone_us, UINT),
+    TURN(starting, UINT),
+    TURN(cluster_milli, UINT),
+    TURN(threads_min, UINT),
+    TURN(is_short, BOOL),
+    TURN(is_of_batch, BOOL),
+    TURN(is_parent, BOOL),
+    TURN(is_nested, BOOL),
+    TURN(is_last, BOOL),
+    TURN(is_urgent, BOOL),
+    TURN(disk_bytes, UINT),
+    TURN(disk_milli, UINT),
+    TURN(has_waited_long, BOOL),
+    FIELDS_END,
 };
 
 void peer_write_run_offer(struct buf *out, const struct run *run, const struct job *job,

@@ -5,7 +5,6 @@
 #include <string.h>
 
 #include "agent/executor/capacity_internal.h"
-#include "agent/routing/disk_time.h"
 #include "agent/sandbox/sandbox.h"
 #include "common/insist.h"
 #include "common/map.h"
@@ -156,8 +155,7 @@ static int add_hold(struct capacity *r, struct ulid run, uint32_t attempt,
     r->memory_used += memory_bytes;
     r->cpu_held_milli += cores_milli;
     r->cache_used[cache]++;
-    h->turn.disk_milli = req->turn.disk_milli < 1000 ? req->turn.disk_milli : 1000;
-    capacity_set_disk_hold(r, h, route_get_first_disk_hold(&h->turn), 0);
+    capacity_hold_disk_time(r, h, req->needs);
     return 0;
 }
 
@@ -169,7 +167,8 @@ int capacity_hold_again(struct capacity *r, const struct run *run, const struct 
     const struct route_request req = { .memory_bytes = capacity_reserve_of(&run->limits),
                                        .cpu_milli = (uint32_t)run->limits.cpus_milli,
                                        .cores_milli = run->limits.cores_milli,
-                                       .turn = capacity_describe_turn(run, job) };
+                                       .turn = capacity_describe_turn(run, job),
+                                       .needs = job != NULL ? job->needs : NULL };
     const uint8_t cache = run->limits.cache;
     return add_hold(r, run->id, run->attempt, &req, 0,
                     cache < RUN_CACHE_COUNT ? (enum run_cache)cache : RUN_CACHE_DEFAULT);
@@ -270,10 +269,7 @@ bool capacity_release(struct capacity *r, struct ulid run, uint32_t attempt)
     r->memory_used -= h->memory_bytes;
     r->cpu_held_milli -= h->cores_milli;
     r->cache_used[h->cache]--;
-    if (h->disk.milli != 0 || h->turn.disk_milli != 0) {
-        capacity_gauge_count_end(&r->gauge, h->turn.disk_milli % 1000 == 0);
-    }
-    capacity_set_disk_hold(r, h, 0, 0);
+    capacity_release_disk_time(h);
     hold_unequip(r, h);
     mem_free(h);
     note_large_claims(r);
@@ -359,6 +355,7 @@ void capacity_fit_candidate(const struct capacity *r, const struct ulid *run,
     if (req != NULL) {
         const struct route_share share = capacity_sum_share(r, req->turn.key);
         route_list_share(&c->sharing, &share);
+        capacity_describe_disk(r, req, &c->sharing);
     }
     if (req != NULL && req->needs != NULL) {
         c->devices_taken = (uint8_t)inventory_choose(r->stock, req->needs, req->job, NULL);

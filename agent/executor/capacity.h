@@ -95,7 +95,7 @@ bool capacity_follow_demand(struct capacity *r, struct ulid run, uint32_t demand
 bool capacity_follow_disk(struct capacity *r, struct ulid run, uint64_t age_us, uint64_t wait_us);
 /* Tells the gauge what the disks have done while runs waited, in elapsed_us since the last call; 0
  * if that was long ago. Returns true if there is room for more runs now. */
-bool capacity_measure_disks(struct capacity *r, uint64_t elapsed_us, struct diskstats_work work);
+bool capacity_measure_disks(struct capacity *r, uint64_t elapsed_us, const struct diskstats *stats);
 /* How long a run has waited for disks so far: as it would have alone, and longer than that.
  * `is_late`: it has reached its timeout. */
 struct capacity_disk_time {

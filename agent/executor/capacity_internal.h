@@ -6,7 +6,18 @@
 #include "common/list.h"
 #include "common/map.h"
 
-enum { CAPACITY_LAST_DEMANDS = 64 };
+enum { CAPACITY_LAST_DEMANDS = 64, CAPACITY_DISKS = 16 };
+
+/* The runs whose volumes are on one block device. capacity.disks[0] has all other runs, and counts
+ * all busy devices together. */
+struct capacity_disk {
+    uint64_t device;                     /* inventory_find_block_device() */
+    uint32_t runs, milli, waiting_milli; /* sums over the holds */
+    double crowd;                        /* runs that waited when the gauge was last fed */
+    double most_waiting; /* since then, the largest part of a reading in which a run waited */
+    uint64_t idle_us;    /* for how long the device has done nothing although runs waited for I/O */
+    struct disk_gauge gauge;
+};
 
 struct hold {
     struct ulid run; /* the map's key */
@@ -30,6 +41,7 @@ struct hold {
     uint64_t age_us,
         grown_us; /* its age when it was last measured, and when its memory last grew */
     struct {
+        struct capacity_disk *on;
         uint32_t milli;              /* the disk time that it holds */
         uint32_t waiting_milli;      /* the part of its last reading in which it waited */
         uint64_t age_us;             /* at that reading */
@@ -56,12 +68,7 @@ struct capacity {
     uint64_t memory_used;
     uint64_t memory_foreign; /* the part of size.memory_bytes that other programs use */
     uint64_t cpu_held_milli;
-    uint32_t disk_milli, disk_waiting_milli; /* sums over the holds */
-    struct disk_gauge gauge;
-    double disk_crowd; /* runs that waited for a disk when the gauge was last fed */
-    /* Runs that wait for I/O now wait for something else, such as NFS. They hold nothing, because
-     * the gauge could not widen for them. */
-    bool are_disks_idle;
+    struct capacity_disk disks[CAPACITY_DISKS];
     unsigned cache_used[RUN_CACHE_COUNT]; /* slots_used, split by CPU cache class */
     struct capacity_queue queue;
     struct inventory *stock;
@@ -84,7 +91,11 @@ uint32_t capacity_guess_busy(const struct capacity *r, const struct route_reques
 uint32_t capacity_choose_threads(const struct capacity *r, const struct route_request *req);
 
 /* -- capacity_disk.c -- */
-void capacity_set_disk_hold(struct capacity *r, struct hold *h, uint32_t milli, double waiting);
+void capacity_hold_disk_time(struct capacity *r, struct hold *h, const struct needs *needs);
+void capacity_release_disk_time(struct hold *h);
+/* Sets the disk's figures in s: those of the disk of a run with `req`, or else of the busiest. */
+void capacity_describe_disk(const struct capacity *r, const struct route_request *req,
+                            struct route_sharing *s);
 
 /* For tests: returns NULL, or the first inconsistency in the state (common/recount.h). */
 const char *capacity_recount(const struct capacity *r);

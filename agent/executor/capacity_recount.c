@@ -24,8 +24,7 @@ const char *capacity_recount(const struct capacity *r)
     uint64_t memory_bytes = 0;
     uint64_t cores_milli = 0;
     uint64_t disk_bytes = 0;
-    uint32_t disk_milli = 0;
-    uint32_t waiting_milli = 0;
+    uint32_t disk_sums[CAPACITY_DISKS][3] = { 0 };
     const struct hold *h;
 
     for (size_t i = 0; r->holds.len != 0 && (h = map_next(&r->holds, &i)) != NULL;) {
@@ -33,15 +32,21 @@ const char *capacity_recount(const struct capacity *r)
         memory_bytes += h->memory_bytes;
         cores_milli += h->cores_milli;
         disk_bytes += h->disk_bytes;
-        disk_milli += h->disk.milli;
-        waiting_milli += h->disk.waiting_milli;
+        uint32_t *sums = disk_sums[h->disk.on - r->disks];
+        sums[0]++;
+        sums[1] += h->disk.milli;
+        sums[2] += h->disk.waiting_milli;
         cache_used[h->cache]++;
     }
     RECOUNT(r->slots_used == r->holds.len);
     RECOUNT(recount_list(&r->order) == r->holds.len);
     RECOUNT(r->memory_used == memory_bytes);
     RECOUNT(r->cpu_held_milli == cores_milli);
-    RECOUNT(r->disk_milli == disk_milli && r->disk_waiting_milli == waiting_milli);
+    for (size_t i = 0; i < CAPACITY_DISKS; i++) {
+        const struct capacity_disk *d = &r->disks[i];
+        RECOUNT(d->runs == disk_sums[i][0] && d->milli == disk_sums[i][1] &&
+                d->waiting_milli == disk_sums[i][2]);
+    }
     RECOUNT(r->stock->disk_held_bytes == disk_bytes);
     RECOUNT(memcmp(r->cache_used, cache_used, sizeof cache_used) == 0);
     for (size_t i = 0; i < r->stock->units_len; i++) {

@@ -101,9 +101,7 @@ void capacity_describe_sharing(const struct capacity *r, struct route_candidate 
         s->parents += h->turn.is_parent;
         s->parents_bytes += h->turn.is_parent ? h->memory_bytes : 0;
     }
-    s->disk_milli = r->disk_milli;
-    s->disk_width = r->gauge.width > 1 ? r->gauge.width : 0;
-    s->disk_ways = r->gauge.ways > 1 ? r->gauge.ways : 0;
+    capacity_describe_disk(r, NULL, s);
     if (r->size.cpu_room_milli == 0 || r->slots_used == 0) {
         return;
     }

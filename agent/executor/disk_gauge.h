@@ -1,5 +1,5 @@
 /*
- * disk_gauge - finds out how many runs a node's disks serve at once. Pure.
+ * disk_gauge - finds out how many runs a disk serves at once. Pure.
  *
  * No file of the kernel says that: a hard disk is fastest with one reader, and an NVMe disk with
  * dozens. So the gauge records the throughput for each *level* of concurrency: 1, 2, 4, ...
@@ -7,7 +7,7 @@
  * width is that level, or a neighbour of it that has not been measured yet.
  *
  * Jobs differ in what a byte costs them, so the levels are forgotten when another job finds the
- * disks idle. Those above the best are forgotten after a while, and so are tried again.
+ * disk idle. Those above the best are forgotten after a while, and so are tried again.
  */
 #ifndef AGENT_EXECUTOR_DISK_GAUGE_H
 #define AGENT_EXECUTOR_DISK_GAUGE_H

@@ -2,6 +2,7 @@
 #include <stdio.h>
 
 #include "agent/executor/inventory_internal.h"
+#include "agent/telemetry/diskstats.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -485,4 +486,25 @@ void inventory_recall(struct inventory *s, const struct route_fact *fact)
         l->saved_ms = value;
         l->measured = true;
     }
+}
+
+uint64_t inventory_find_block_device(const struct inventory *s, const struct needs *n)
+{
+    uint64_t found = 0;
+
+    for (size_t i = 0; n != NULL && i < n->mounts_len; i++) {
+        const struct json *v = json_at(inventory_part(s, "volumes"), 0);
+        while (v != NULL && strcmp(json_text(v, "name"), n->mounts[i].name) != 0) {
+            v = v->next;
+        }
+        if (v == NULL || n->mounts[i].cache_bytes != 0) {
+            continue;
+        }
+        const uint64_t device = DISKSTATS_DEVICE(json_count(v, "major"), json_count(v, "minor"));
+        if (json_count(v, "major") == 0 || (found != 0 && found != device)) {
+            return 0;
+        }
+        found = device;
+    }
+    return found;
 }

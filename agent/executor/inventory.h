@@ -30,6 +30,10 @@ void inventory_facts(struct inventory *s, struct facts *to);
 /* Returns the free disk and devices. The result is valid until s changes. */
 const struct route_stock *inventory_free_now(const struct inventory *s);
 
+/* Returns the block device of a run's volumes, as DISKSTATS_DEVICE(). It is 0 if there is no one
+ * such device: for a run without volumes, or with volumes on several, or on btrfs or NFS. */
+uint64_t inventory_find_block_device(const struct inventory *s, const struct needs *n);
+
 /* ---- reservations ---- */
 
 /* Chooses free devices that satisfy n, and appends their ids to ret, which may be NULL. It prefers

@@ -100,6 +100,20 @@ bool learn_has_part(const struct route_learn *l, const struct run *run)
            route_learn_fits(l, learn_name(run, true, name), run->revision);
 }
 
+bool learn_should_wait_for_disk(const struct route_learn *l, const struct run *run,
+                                const struct route_request *req)
+{
+    char name[ROUTE_JOB_CAP];
+
+    if (run->attempt > 1 || l == NULL) {
+        return true;
+    }
+    return !req->turn.has_waited_long &&
+           (run->policy.retries_asked_max == 0 ||
+            route_learn_last_disk_bytes(l, learn_name(run, true, name), learn_variant(run)) >
+                0.9 * (double)req->disk_default_bytes);
+}
+
 static enum route_outcome outcome_of(const struct run *run, const struct job_result *r)
 {
     /* ROUTE_OUTCOME_ILLEGAL only for a job or a step: other runs share their image's profile
@@ -150,11 +164,14 @@ static uint64_t get_disk_need(const struct run *run, const struct job_result *r)
     const uint64_t size = r->disk_bytes != 0 ? r->disk_bytes : run->limits.disk_bytes;
     const uint64_t peak = by_bytes > by_files ? by_bytes : by_files;
 
-    /* The tmpfs of a run that was killed for memory tells only that the job needs some disk. */
-    if (!r->disk_learned || r->files_killed) {
+    if (!r->disk_learned) {
         return 0;
     }
-    return job_result_needs_disk(r) && size > peak ? size : peak;
+    /* A run that fills disk after disk may write without end, so only its success tells. */
+    if (job_result_needs_disk(r) && run->policy.retries_asked_max == 0) {
+        return size > peak ? size : peak;
+    }
+    return r->reason == RUN_REASON_EXIT && r->exit_code == 0 ? peak + 1 : 0;
 }
 
 static uint64_t image_id(const struct digest *d)

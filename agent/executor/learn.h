@@ -31,5 +31,10 @@ void learn_observation_of(const struct run *run, const struct job_result *r,
 /* Returns true if the run is also learned in a separate profile "JOB#VALUE", for its value of the
  * job's profile_key. */
 bool learn_has_part(const struct route_learn *l, const struct run *run);
+/* Is the run's learned disk reserved, or does the run take what is free? A first attempt may need
+ * far less than the job's largest run. So it waits only if the latest run was large too, or if it
+ * cannot be repeated, and only for a while. `l` may be NULL. */
+bool learn_should_wait_for_disk(const struct route_learn *l, const struct run *run,
+                                const struct route_request *req);
 
 #endif

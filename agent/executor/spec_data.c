@@ -162,9 +162,10 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
     }
 }
 
-bool spec_fail_on_full_disk(const struct run_limits *l, struct job_result *r,
+bool spec_fail_on_full_disk(const struct run *run, bool reports_no_space, struct job_result *r,
                             char dst[ERR_TEXT_MAX])
 {
+    const struct run_limits *l = &run->limits;
     const uint64_t peak = r->usage.counts[RUN_DISK_PEAK_BYTES];
     char size[24];
 
@@ -172,7 +173,13 @@ bool spec_fail_on_full_disk(const struct run_limits *l, struct job_result *r,
         r->reason != RUN_REASON_TIMEOUT) {
         return false;
     }
-    if (l->on_disk ? is_full(peak, l->disk_bytes) : peak >= l->disk_bytes) {
+    /* A run that has only come near the limit is better repeated, but must not fail for that. */
+    const bool may_be_full =
+        run->policy.retries_asked_max != 0 && sandbox_is_nearly_full(peak, l->disk_bytes);
+    /* A refused fallocate() writes nothing. */
+    const bool was_refused = reports_no_space && r->usage.hits == 0 && r->exit_code != 0;
+    if (may_be_full || was_refused ||
+        (l->on_disk ? is_full(peak, l->disk_bytes) : peak >= l->disk_bytes)) {
         r->usage.hits |= RUN_HIT_DISK;
     }
     if ((r->usage.hits & (RUN_HIT_DISK | RUN_HIT_FILES)) == 0) {

@@ -239,8 +239,20 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
     return true;
 }
 
+static bool has_writable_mount(const struct attempt *a)
+{
+    const struct needs *n = a->doc != NULL ? a->doc->job->needs : NULL;
+
+    for (size_t i = 0; n != NULL && i < n->mounts_len; i++) {
+        if (!n->mounts[i].read_only) {
+            return true;
+        }
+    }
+    return a->doc == NULL;
+}
+
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
-                      struct job_result *r, char detail[ERR_TEXT_MAX])
+                      bool reports_no_space, struct job_result *r, char detail[ERR_TEXT_MAX])
 {
     struct node *n = a->node;
     AUTO_BUF struct buf resting = BUF_INIT(ERR_TEXT_MAX);
@@ -258,7 +270,9 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
                            n->settings.routing.policy == SETTINGS_POLICY_LEARNED,
     };
     spec_data_explain(&a->run.limits, &end, r, detail);
-    const bool is_cut = is_disk_unsaid(a) && spec_fail_on_full_disk(&a->run.limits, r, detail);
+    const bool is_cut =
+        is_disk_unsaid(a) &&
+        spec_fail_on_full_disk(&a->run, reports_no_space && !has_writable_mount(a), r, detail);
     const bool good = r->reason == RUN_REASON_EXIT && r->exit_code == 0;
     const bool failed =
         !good && !is_cut && (r->reason == RUN_REASON_EXIT || r->reason == RUN_REASON_SIGNAL);

@@ -1,7 +1,6 @@
 /* Measures how long other load delays running attempts, from their counters of CPU and I/O. An
  * attempt's counters are read often only while it is being delayed, or waits for a disk. */
 #include <fcntl.h>
-#include <math.h>
 #include <sys/param.h>
 
 #include "agent/executor/spec.h"
@@ -51,9 +50,8 @@ static bool follow_disk(struct attempt *a, const struct telemetry_reading *now, 
            capacity_follow_disk(a->node->executor->capacity, a->run.id, at_us, wait_us);
 }
 
-/* Reads what the disks do while a run waits for I/O, for the part `waiting` of its time. Returns
- * true if that has made room. */
-static bool gauge_disks(struct executor *x, double waiting, uint64_t now_us)
+/* Reads what the disks do while a run waits for I/O. Returns true if that has made room. */
+static bool gauge_disks(struct executor *x, uint64_t now_us)
 {
     AUTO_BUF struct buf text = BUF_INIT(DISKSTATS_DEVICES * 1024);
     const uint64_t elapsed_us = now_us - x->diskstats_us;
@@ -63,15 +61,15 @@ static bool gauge_disks(struct executor *x, double waiting, uint64_t now_us)
     }
     (void)sys_read_file(AT_FDCWD, "/proc/diskstats", text.max, &text, NULL); /* else none is busy */
     x->diskstats_us = now_us;
-    const uint64_t busy_ms = (uint64_t)((double)elapsed_us / 1000 * waiting / 2);
+    telemetry_diskstats_add(&x->diskstats, buf_str(&text));
     return capacity_measure_disks(x->capacity, elapsed_us < PAUSE_MAX_US ? elapsed_us : 0,
-                                  telemetry_diskstats_add(&x->diskstats, buf_str(&text), busy_ms));
+                                  &x->diskstats);
 }
 
-/* Adds a reading of the attempt, and raises *waiting to the part of the time since its last reading
- * in which it has waited for I/O. Returns true if that may have made room. */
+/* Adds a reading of the attempt, and sets *has_waited if it has waited for I/O since its last
+ * reading. Returns true if that may have made room. */
 static bool add_reading(struct attempt *a, const struct telemetry_reading *now, uint32_t busy_milli,
-                        double *waiting)
+                        bool *has_waited)
 {
     const uint64_t at_us = sys_mono_us() - a->started_us;
     const double part =
@@ -79,7 +77,7 @@ static bool add_reading(struct attempt *a, const struct telemetry_reading *now, 
 
     telemetry_delay_add(&a->delay, now, at_us, busy_milli);
     if (part > waiting_min) {
-        *waiting = fmax(*waiting, fmin(part, 1));
+        *has_waited = true;
         a->delay.due_us = MIN(a->delay.due_us, at_us + DISK_INTERVAL_US);
     }
     return follow_disk(a, now, at_us);
@@ -91,7 +89,7 @@ static void read_all(void *arg)
     uint64_t next = UINT64_MAX;
     uint64_t readings = 0;
     bool is_freed = false;
-    double waiting = 0;
+    bool has_waited = false;
     /* duration of the fastest reading; slower ones only show that this process was preempted */
     uint64_t fastest = UINT64_MAX;
     uint64_t now = sys_mono_us();
@@ -108,7 +106,7 @@ static void read_all(void *arg)
             if (telemetry_read(&a->fds, TELEMETRY_CPU, &reading) != 0) {
                 continue;
             }
-            is_freed |= add_reading(a, &reading, busy_milli, &waiting);
+            is_freed |= add_reading(a, &reading, busy_milli, &has_waited);
             now = sys_mono_us();
             fastest = now - before < fastest ? now - before : fastest;
             readings++;
@@ -121,7 +119,7 @@ static void read_all(void *arg)
         pause = pause < PAUSE_MIN_US ? PAUSE_MIN_US : pause > PAUSE_MAX_US ? PAUSE_MAX_US : pause;
         read_at(x, next > now + pause ? next : now + pause, now);
     }
-    if ((waiting > 0 && gauge_disks(x, waiting, now)) || is_freed) {
+    if ((has_waited && gauge_disks(x, now)) || is_freed) {
         x->owner->capacity(x->node);
     }
 }

@@ -338,7 +338,7 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
 /* Adds the attempt's disk and devices to its result, and learns from them. r->detail may point into
  * `detail` afterwards. */
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
-                      struct job_result *r, char detail[ERR_TEXT_MAX]);
+                      bool reports_no_space, struct job_result *r, char detail[ERR_TEXT_MAX]);
 
 /* -- uv_memory.c -- */
 /* Returns the memory limit that the kernel enforces for a sandbox of this job. */

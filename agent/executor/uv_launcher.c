@@ -210,8 +210,13 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     }
     (void)attempt_remove_full_cache(a, r->fullest_cache, spec_reports_no_space(log_end), ret,
                                     detail);
-    attempt_end_data(a, s, elapsed, ret, detail);
     /* A program with an empty log may have printed its error to stdout. */
+    attempt_end_data(
+        a, s, elapsed,
+        r->stderr_bytes != 0 || ret->exit_code == 0
+            ? spec_reports_no_space(log_end) && !str_contains(log_end, "/dev/")
+            : attempt_test_stream_end(a, n->dirs.runs, SANDBOX_STDOUT, r, spec_reports_no_space),
+        ret, detail);
     if (spec_may_lack_network(&a->run.limits, ret) &&
         attempt_test_stream_end(a, n->dirs.runs,
                                 r->stderr_bytes != 0 ? SANDBOX_STDERR : SANDBOX_STDOUT, r,

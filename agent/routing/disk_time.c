@@ -39,10 +39,12 @@ bool route_is_disk_busy(const struct route_request *req, const struct route_cand
     const double own = guess_own_milli(req, &share);
     const double width = 1000 * fmax(1, s->disk_width);
     const double shares = turn->priority > share.priority ? 2 : 1;
-    const bool passes = turn->is_short || turn->priority != 0 || turn->has_waited_long;
+    /* A peer publishes the figures of its busiest disk, which may not be the run's. */
+    const bool passes = !c->local || turn->is_short || turn->priority != 0 || turn->has_waited_long;
+    const double room = turn->is_urgent ? 2000 * fmax(1, s->disk_ways) + 1000 : 2 * width + 2000;
 
     return share.disk_milli + own * idle_part > shares * width + overlap_milli ||
-           (own >= ROUTE_DISK_MILLI_MIN && !passes && s->disk_milli + own > 2 * width + 2000);
+           (own >= ROUTE_DISK_MILLI_MIN && !passes && s->disk_milli + own > fmax(room, width));
 }
 
 struct route_disk_crowding route_estimate_disk_crowding(const struct route_request *req,

@@ -3,12 +3,13 @@
  * processors (sharing.h). Pure.
  *
  * A run holds the part of its time in which it would wait for a disk if it were alone, so a pure
- * reader holds 1000. A node measures two figures of its disks (agent/executor/disk_gauge.h): their
- * *ways*, the readers that they serve without slowing each other, and their *width* W, the readers
+ * reader holds 1000. A node measures two figures of each disk (agent/executor/disk_gauge.h): its
+ * *ways*, the readers that it serves without slowing each other, and its *width* W, the readers
  * that it lets a job have.
  *
  *   share   one job's runs hold at most W.
- *   room    all runs together hold at most 2 W + 2. A short run passes, as does a run with a
+ *   room    all runs together hold at most 2 W + 2, or less for a run whose timeout is near. A
+ *           short run passes, as does a run with a
  *           priority, and a run that has waited long: other jobs may read for days.
  */
 #ifndef AGENT_ROUTING_DISK_TIME_H

@@ -301,6 +301,9 @@ static void write_outcome(struct json_w *w, const struct route_request *req,
     if (decision->waits_for_job) {
         json_kv_bool(w, "waits_for_job", true);
     }
+    if (decision->waits_for_job && route_is_disk_busy(req, &candidates[decision->hold])) {
+        json_kv_bool(w, "waits_for_disk", true);
+    }
     if (decision->waits_for_job && req->batch_waiting != 0) {
         json_kv_bool(w, "waits_for_batch", true);
     }

@@ -85,6 +85,7 @@ static void add_failures(struct route_row *to, const struct route_row *r)
     to->oom += r->oom;
     to->files_killed = to->files_killed || r->files_killed;
     to->disk_need_bytes = MAX(to->disk_need_bytes, r->disk_need_bytes);
+    to->disk_last_bytes = MAX(to->disk_last_bytes, r->disk_last_bytes);
     to->tries += r->tries;
     to->fails += r->fails;
     to->disk_time += r->disk_time;

@@ -126,6 +126,9 @@ bool route_learn_fits(const struct route_learn *l, struct str name, uint32_t rev
  * be like the job's newest. */
 uint32_t route_learn_disk_milli(const struct route_learn *l, struct str job, uint32_t variant);
 
+/* Returns what the job's latest run with a learned disk wrote to it, or 0. */
+double route_learn_last_disk_bytes(const struct route_learn *l, struct str job, uint32_t variant);
+
 /* What the runs of one variant of a job (image, command and environment) used, summed over all
  * nodes. Older runs are decayed up to the variant's latest attempt. */
 struct route_totals {

@@ -117,7 +117,7 @@ static bool is_news(struct route_learn *l, const struct route_entry *e,
 
     if (class == NULL || class->own_runs < known_runs || e->unpublished + 1 >= NEWS_RUNS ||
         (o->outcome != ROUTE_OUTCOME_OK && o->outcome != ROUTE_OUTCOME_CUT) || r->streak != 0 ||
-        (o->outcome == ROUTE_OUTCOME_CUT && o->disk_need_bytes != 0) ||
+        (double)o->disk_need_bytes > 1.25 * (double)r->disk_last_bytes ||
         o->revision != e->profile->revision ||
         e->profile != e->profile->job->profiles[e->profile->job->len - 1]) {
         return true;

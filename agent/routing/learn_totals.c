@@ -106,6 +106,23 @@ uint32_t route_learn_disk_milli(const struct route_learn *l, struct str job, uin
     return compute_disk_milli(get_newest(&all));
 }
 
+double route_learn_last_disk_bytes(const struct route_learn *l, struct str job, uint32_t variant)
+{
+    const struct route_row *last = NULL;
+    struct route_relatives all;
+
+    route_learn_relatives(l, job, variant, &all);
+    for (size_t i = 0; i < all.len && last == NULL; i++) {
+        const struct route_profile *p = all.v[i].profile;
+        for (size_t k = 0; p != NULL && k < p->len; k++) {
+            const struct route_row *r = &p->rows[k]->row;
+            last =
+                r->disk_last_bytes > 0 && (last == NULL || r->ended_us > last->ended_us) ? r : last;
+        }
+    }
+    return last != NULL ? (double)last->disk_last_bytes : 0;
+}
+
 bool route_learn_totals(const struct route_learn *l, struct str job, uint32_t variant,
                         struct route_totals *ret)
 {

@@ -244,6 +244,9 @@ void route_row_add(struct route_row *r, const struct route_observation *o, uint6
     r->files_killed = r->files_killed || o->files_killed;
     r->disk_need_bytes =
         (float)fmax((double)r->disk_need_bytes, held((double)o->disk_need_bytes, 0, bytes_max));
+    if (o->disk_need_bytes != 0) {
+        r->disk_last_bytes = (float)held((double)o->disk_need_bytes, 0, bytes_max);
+    }
     r->ended_us = o->ended_us > r->ended_us ? o->ended_us : r->ended_us;
     if (o->created_us >= r->created_us) {
         r->created_us = o->created_us;

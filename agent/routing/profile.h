@@ -149,6 +149,7 @@ struct route_row {
     uint64_t largest_size_bytes, largest_need_bytes;
     /* The most that a run wrote to a disk that nobody declared. It decays as the histograms do. */
     float disk_need_bytes;
+    float disk_last_bytes; /* what the latest such run wrote */
     /* Processors used (processor time / time alone), for runs of at least ROUTE_CORES_MIN_US. */
     struct route_hist cores;
 };

@@ -18,7 +18,7 @@
  *               f64 free_cpu_s, f32 tries, fails, u32 illegal, streak, u64 streak_us, failed_us,
  *               failed_tick, largest_size_bytes, largest_need_bytes; the histogram memory_ratio
  *   version 4   as version 3, then u64 skipped
- *   version 5   as version 4, then f32 disk_time, disk_need_bytes */
+ *   version 5   as version 4, then f32 disk_time, disk_need_bytes, disk_last_bytes */
 enum { VERSION = 5, V1_UNUSED_BYTES = 12, V2_UNUSED_BYTES = 52, FEATURE_BITS_ALL = 15 };
 
 /* The largest decayed weight is 1 / (1 - 0.998) = 500. This adds a margin for rounding. */
@@ -116,6 +116,7 @@ void route_row_encode(const struct route_row *r, struct buf *out)
     if (version >= 5) {
         add_f32(out, r->disk_time);
         add_f32(out, r->disk_need_bytes);
+        add_f32(out, r->disk_last_bytes);
     }
     add_hist(out, &r->memory);
     add_hist(out, &r->cores);
@@ -298,6 +299,7 @@ int route_row_decode(struct str value, struct route_row *ret, struct err *e)
         r.skipped = version >= 4 ? get_count(&c, count_max) : 0;
         r.disk_time = version >= 5 ? get_f32(&c, 0, weight_max) : 0;
         r.disk_need_bytes = version >= 5 ? get_f32(&c, 0, 1e16) : 0;
+        r.disk_last_bytes = version >= 5 ? get_f32(&c, 0, 1e16) : 0;
     } else {
         cur_skip(&c, version == 1 ? V1_UNUSED_BYTES : V2_UNUSED_BYTES);
     }

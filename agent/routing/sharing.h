@@ -68,7 +68,7 @@ struct route_sharing {
     uint32_t full_priority;     /* a run needs a higher priority to pass */
     uint32_t parents;
     uint64_t parents_bytes;
-    uint32_t disk_milli;            /* disk time that all runs hold */
+    uint32_t disk_milli; /* disk time that all runs hold on the run's disk, or on the busiest */
     uint32_t disk_width, disk_ways; /* disk_time.h; 0 stands for 1 */
     size_t len;
     struct route_share shares[ROUTE_SHARES_MAX];

@@ -168,7 +168,7 @@ void route_size_decide(const struct route_totals *known, const struct route_size
         need = memory_learned(known, ask, first, &s);
         cpu_learned(known, &s);
         s.needs_disk = known->files_killed || known->disk_need_bytes > 0;
-        /* A run's disk is sampled only once a second, and ext4 counts as full 2 MiB early. */
+        /* A run's disk is only sampled, and ext4 counts as full 2 MiB early. */
         s.disk_bytes =
             ((uint64_t)(known->disk_need_bytes * 1.5) / NEEDS_DISK_MIN + 3) * NEEDS_DISK_MIN;
     }
@@ -248,6 +248,9 @@ void route_size_to_json(struct json_w *w, const struct route_size *s)
     json_kv_u64(w, "memory_learned_bytes", s->learned_bytes);
     json_kv_bool(w, "memory_follows_size", s->by_size);
     json_kv_real(w, "memory_margin", s->margin, 3);
+    if (s->needs_disk) {
+        json_kv_u64(w, "disk_learned_bytes", s->disk_bytes);
+    }
     json_kv_real(w, "runs", s->runs, 1);
     json_w_end(w);
 }

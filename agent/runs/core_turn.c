@@ -5,6 +5,7 @@
 
 #include "agent/executor/learn.h"
 #include "agent/routing/data.h"
+#include "agent/routing/disk_time.h"
 #include "agent/runs/core_internal.h"
 #include "common/mem.h"
 
@@ -63,9 +64,7 @@ void runs_core_describe_turn(struct runs_core *c, const struct run *run, struct 
                 route_learn_disk_milli(c->learn, learn_name(run, true, name), learn_variant(run));
         }
     }
-    /* A first attempt may need less than the earlier runs, so it waits for their disk only a while.
-     */
-    if (run->attempt > 1 || !req->turn.has_waited_long) {
+    if (req->disk_learned_bytes != 0 && learn_should_wait_for_disk(c->learn, run, req)) {
         route_reserve_learned_disk(req, c->candidates, len);
     }
     req->turn.starting = starting < UINT32_MAX ? (uint32_t)starting : UINT32_MAX;
@@ -137,7 +136,9 @@ void runs_core_predict_wait(struct runs_core *c, const struct run *run,
         /* The runs ahead of this run take the places of the active runs, in the order of their
          * ends. Without active runs, the job first has to get the place of another job's run. */
         const uint64_t run_us = estimate_run_us(req, at);
-        const size_t places = (size_t)fmax(1, (double)at->cpu_milli / route_get_cores_on(req, at));
+        const size_t places = (size_t)fmax(
+            1, route_is_disk_busy(req, at) ? at->sharing.disk_ways
+                                           : (double)at->cpu_milli / route_get_cores_on(req, at));
         if (active != 0) {
             at->wait_us = ends[ahead % active] + ahead / active * run_us;
         } else if (room == ROUTE_ROOM_TURN) {

@@ -592,4 +592,13 @@ int sandbox_cgroup_try(const struct settings *s, struct err *e);
  * server (sys_agent_filter.c). Needs no_new_privs. -Exxx: not confined. */
 int sandbox_agent_confine(struct err *e);
 
+/* Is a sampled peak so near the disk's size that the disk may have been full between two samples?
+ */
+static inline bool sandbox_is_nearly_full(uint64_t peak_bytes, uint64_t size_bytes)
+{
+    const uint64_t most = 16 << 20;
+
+    return peak_bytes + (size_bytes / 64 < most ? size_bytes / 64 : most) >= size_bytes;
+}
+
 #endif

@@ -14,29 +14,48 @@ static struct diskstats_device parse_line(struct str line)
             (void)str_u64(word, &v[len++]);
         }
     }
-    return (struct diskstats_device){ .number = v[MAJOR] << 32 | v[MINOR],
-                                      .operations = v[READS] + v[WRITES],
-                                      .sectors = v[SECTORS_READ] + v[SECTORS_WRITTEN],
-                                      .busy_ms = v[BUSY_MS] };
+    return (struct diskstats_device){
+        .number = DISKSTATS_DEVICE(v[MAJOR], v[MINOR]),
+        .total = { .bytes = (v[SECTORS_READ] + v[SECTORS_WRITTEN]) * SECTOR_BYTES,
+                   .operations = v[READS] + v[WRITES],
+                   .busy_ms = v[BUSY_MS] },
+    };
 }
 
-struct diskstats_work telemetry_diskstats_add(struct diskstats *s, struct str text,
-                                              uint64_t busy_ms)
+static uint64_t since(uint64_t before, uint64_t now)
 {
-    struct diskstats_work sum = { .devices = 0 };
+    return now > before ? now - before : 0;
+}
+
+void telemetry_diskstats_add(struct diskstats *s, struct str text)
+{
     struct str line;
 
-    for (size_t i = 0; i < DISKSTATS_DEVICES && str_split(&text, '\n', &line); i++) {
-        const struct diskstats_device now = parse_line(line);
-        const struct diskstats_device before = s->devices[i];
-        s->devices[i] = now;
+    for (s->len = 0; s->len < DISKSTATS_DEVICES && str_split(&text, '\n', &line); s->len++) {
+        struct diskstats_device now = parse_line(line);
+        const struct diskstats_device *before = &s->devices[s->len];
         /* A device that has come or gone moves the lines after it, which then miss one reading. */
-        if (now.number == before.number && now.busy_ms > before.busy_ms &&
-            now.busy_ms - before.busy_ms >= busy_ms && now.sectors >= before.sectors &&
-            now.operations >= before.operations) {
-            sum.bytes += (now.sectors - before.sectors) * SECTOR_BYTES;
-            sum.operations += now.operations - before.operations;
-            sum.devices++;
+        if (now.number == before->number) {
+            now.added = (struct diskstats_work){
+                .bytes = since(before->total.bytes, now.total.bytes),
+                .operations = since(before->total.operations, now.total.operations),
+                .busy_ms = since(before->total.busy_ms, now.total.busy_ms),
+            };
+        }
+        s->devices[s->len] = now;
+    }
+}
+
+struct diskstats_work telemetry_diskstats_sum(const struct diskstats *s, uint64_t device,
+                                              uint64_t busy_ms)
+{
+    struct diskstats_work sum = { .bytes = 0 };
+
+    for (const struct diskstats_device *d = s->devices; d < s->devices + s->len; d++) {
+        if (device != 0 ? d->number == device : d->added.busy_ms >= busy_ms) {
+            sum.bytes += d->added.bytes;
+            sum.operations += d->added.operations;
+            sum.busy_ms += d->added.busy_ms;
         }
     }
     return sum;

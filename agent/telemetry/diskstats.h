@@ -1,33 +1,38 @@
 /*
- * diskstats - what a machine's busy block devices do, from /proc/diskstats. Pure.
+ * diskstats - what a machine's block devices do, from /proc/diskstats. Pure.
  *
  * A run's own counters cannot tell that: cgroup v1 has none for write-back, and on recent kernels
- * none at all for a device without a throttle. Stacked devices and partitions count an access
- * several times, so the figures are good only for comparisons.
+ * none at all for a device without a throttle.
  */
 #ifndef AGENT_TELEMETRY_DISKSTATS_H
 #define AGENT_TELEMETRY_DISKSTATS_H
 
+#include <stddef.h>
 #include <stdint.h>
 
 #include "common/str.h"
 
 enum { DISKSTATS_DEVICES = 1024 };
-
-/* The counters of the last reading. All zero: there was none. */
-struct diskstats {
-    struct diskstats_device {
-        uint64_t number, operations, sectors, busy_ms;
-    } devices[DISKSTATS_DEVICES]; /* in the order of the lines */
-};
+#define DISKSTATS_DEVICE(major, minor) ((uint64_t)(major) << 32 | (minor))
 
 struct diskstats_work {
-    uint64_t bytes, operations;
-    unsigned devices;
+    uint64_t bytes, operations, busy_ms;
 };
 
-/* Returns the sum over the devices that were busy for busy_ms or more since the last reading. */
-struct diskstats_work telemetry_diskstats_add(struct diskstats *s, struct str text,
+/* All zero: there was no reading. */
+struct diskstats {
+    size_t len;
+    struct diskstats_device {
+        uint64_t number;                    /* DISKSTATS_DEVICE() */
+        struct diskstats_work total, added; /* at the last reading, and since the one before */
+    } devices[DISKSTATS_DEVICES];           /* in the order of the lines */
+};
+
+void telemetry_diskstats_add(struct diskstats *s, struct str text);
+/* Returns what the device has done between the last two readings. Device 0 stands for all that were
+ * busy for busy_ms or more. That sum counts an access to stacked devices and partitions several
+ * times, so it is good only for comparisons. */
+struct diskstats_work telemetry_diskstats_sum(const struct diskstats *s, uint64_t device,
                                               uint64_t busy_ms);
 
 #endif

@@ -27,7 +27,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
     /* '~' parts several files. */
     for (unsigned i = data[0]; str_split(&rest, '~', &piece); i++) {
         (void)telemetry_parse((enum telemetry_file)(i % TELEMETRY_FILE_COUNT), piece, &r);
-        (void)telemetry_diskstats_add(&disks, piece, data[0]);
+        telemetry_diskstats_add(&disks, piece);
+        (void)telemetry_diskstats_sum(&disks, 0, data[0]);
         telemetry_meter_end(&m, &r, i, &a);
         telemetry_meter_add(&m, &r, i, NULL);
         telemetry_meter_end(&m, NULL, i, &b);

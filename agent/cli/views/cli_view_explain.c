@@ -185,6 +185,9 @@ static const char *describe_basis(const struct json *root)
         { "forgotten", " took the run, too long ago to know why." },
     };
 
+    if (json_flag(root, "waits_for_disk")) {
+        return " has other runs on the same disk, and the run waits for its turn.";
+    }
     if (json_flag(root, "waits_for_batch")) {
         return " is busy with the same batch, and the run waits until one of those runs has ended.";
     }

@@ -280,6 +280,9 @@ static void limits(struct cli_view *v, const struct json *root)
     if (json_bool(json_get(l, "memory_follows_size"), &by_size) && by_size) {
         add_bytes(v->out, " at a size of ", root, "usual_size_bytes");
     }
+    if (!cli_json_null(l, "disk_learned_bytes")) {
+        add_bytes(v->out, "\ndisk    learned ", l, "disk_learned_bytes");
+    }
     (void)buf_adds(v->out, "\ncpu     mean ");
     cli_text_seconds(v->out, cli_json_num(json_get(root, "cpu"), "seconds"));
     (void)buf_addf(v->out, " over all sizes and nodes\n        p95 of %.2f processors\n",

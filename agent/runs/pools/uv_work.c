@@ -286,7 +286,9 @@ static void write_kind(struct report *r, size_t index, struct json_w *w)
         (void)learn_size_again(n, run, r->docs[index]->job); /* as its placement will */
     }
     runs_make_route_request(n, run, r->docs[index]->job, texts, &request);
-    route_reserve_learned_disk(&request, r->candidates, r->len);
+    if (learn_should_wait_for_disk(learn_model(n), run, &request)) {
+        route_reserve_learned_disk(&request, r->candidates, r->len);
+    }
     request.turn.disk_milli =
         route_learn_disk_milli(learn_model(n), learn_name(run, true, part), failures.variant);
     const struct route_amount each = route_measure_run(&request);

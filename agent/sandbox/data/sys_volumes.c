@@ -10,6 +10,7 @@
 #include <sys/stat.h>
 #include <sys/statfs.h>
 #include <sys/statvfs.h>
+#include <sys/sysmacros.h>
 
 #include "agent/sandbox/init/sys_keyed.h"
 #include "agent/sandbox/sys_data.h"
@@ -28,7 +29,8 @@ struct found {
     struct volume_state state;
     struct err out;    /* why jobs cannot have the volume; code 0: they can */
     bool is_held_back; /* `out` is set because a runner offers no writable local volume */
-    bool is_exposed;   /* the host's users could run a set-uid file that a job has left */
+    dev_t device;
+    bool is_exposed; /* the host's users could run a set-uid file that a job has left */
 };
 
 static bool is_storage(const struct volume_host *host, uint32_t id)
@@ -237,6 +239,8 @@ static void examine(struct found *all, size_t n, struct found *f, const struct v
         return;
     }
     struct err why = { 0 };
+    struct stat st;
+    f->device = fstat(dir, &st) == 0 ? st.st_dev : 0;
     f->is_exposed = !f->v.read_only && is_exposed(f->path);
     sandbox_volume_identify(&f->v, f->path, &f->state);
     if (sandbox_volume_remember(&f->v, host->data_dir, &f->state, &why) != 0) {
@@ -270,6 +274,8 @@ static void write_volume(struct json_w *w, const struct found *f)
     } else {
         json_kv_cstr(w, "ids", sandbox_mount_ids_names[f->ids]);
         json_kv_cstr(w, "inode", f->state.inode);
+        json_kv_u64(w, "major", major(f->device));
+        json_kv_u64(w, "minor", minor(f->device));
         json_w_key(w, "mounts");
         json_w_raw(w, buf_str(&f->state.mounts));
     }

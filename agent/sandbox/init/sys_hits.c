@@ -66,23 +66,51 @@ static void note_caches(const struct sandbox_spec *spec, struct sandbox_cache_fi
     }
 }
 
-/* Updates r's disk peaks and, with `hits`, flags the file systems that are full. statfs() on the
- * overlay at "/" reports the file system of its upper, writable layer. */
+/* Updates r's disk peaks. statfs() on the overlay at "/" reports the file system of its upper,
+ * writable layer. */
+static bool read_root(struct sandbox_result *r, struct statfs *s)
+{
+    if (statfs("/", s) != 0) {
+        return false;
+    }
+    const uint64_t bytes = (s->f_blocks - s->f_bfree) * (uint64_t)s->f_bsize;
+    const uint64_t files = s->f_files - s->f_ffree;
+    r->disk_peak_bytes = bytes > r->disk_peak_bytes ? bytes : r->disk_peak_bytes;
+    r->disk_peak_files = files > r->disk_peak_files ? files : r->disk_peak_files;
+    return true;
+}
+
+/* Updates r's peaks and, with `hits`, flags the file systems that are full. */
 void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *r, bool hits)
 {
     struct statfs s;
 
     note_caches(spec, &r->fullest_cache);
-    if (statfs("/", &s) == 0) {
-        const uint64_t bytes = (s.f_blocks - s.f_bfree) * (uint64_t)s.f_bsize;
-        const uint64_t files = s.f_files - s.f_ffree;
-        r->disk_peak_bytes = bytes > r->disk_peak_bytes ? bytes : r->disk_peak_bytes;
-        r->disk_peak_files = files > r->disk_peak_files ? files : r->disk_peak_files;
-        r->hits |= hits ? hits_of(&s, SANDBOX_HIT_DISK) : 0;
+    if (read_root(r, &s) && hits) {
+        r->hits |= hits_of(&s, SANDBOX_HIT_DISK);
     }
     if (hits && statfs("/dev/shm", &s) == 0) {
         r->hits |= hits_of(&s, SANDBOX_HIT_SHM);
     }
+}
+
+/* A program may fill its disk, ignore a short write and exit, all within a second. So the disk is
+ * sampled again before the fastest writer could have filled it. */
+uint64_t sandbox_hits_sample_disk(struct sandbox_result *r)
+{
+    enum { BYTES_PER_US = 4000, PAUSE_MIN_US = 2000, PAUSE_MAX_US = 1000000, SMALL = 256 << 20 };
+    struct statfs s;
+
+    if (!read_root(r, &s)) {
+        return PAUSE_MAX_US;
+    }
+    const uint64_t size = s.f_blocks * (uint64_t)s.f_bsize;
+    const uint64_t pause_us = s.f_bfree * (uint64_t)s.f_bsize / BYTES_PER_US;
+    if (size < SMALL || pause_us > PAUSE_MAX_US ||
+        sandbox_is_nearly_full(r->disk_peak_bytes, size)) {
+        return PAUSE_MAX_US;
+    }
+    return pause_us > PAUSE_MIN_US ? pause_us : PAUSE_MIN_US;
 }
 
 /* The agent process reads a worker's log, and may empty the pipe before a poll() sees the data. */

@@ -50,6 +50,7 @@ struct init {
     int status;           /* the wait status of `child` */
     uint64_t report_us;   /* when to report STARTED; 0: already reported */
     uint64_t progress_us; /* when to read the job's progress file next; 0: never */
+    uint64_t disk_us;     /* when the run's disk is sampled next; 0: never */
     uint64_t deadline_us; /* 0: none */
     uint64_t kill_us;     /* when SIGKILL follows the stop signal; 0: not stopping */
     uint64_t all_us;      /* when all remaining processes get the stop signal; 0: not pending */
@@ -355,6 +356,7 @@ static void init_started(struct init *in)
     in->lease = in->job->start.lease;
     /* A worker's progress file is not polled, so that an idle worker's init never wakes. */
     in->progress_us = !sandbox_door_is_workers(in->job->spec.door) ? at + PROGRESS_US / 4 : 0;
+    in->disk_us = in->progress_us;
     if (in->job->spec.limits.timeout_ms != 0) {
         in->deadline_us = at + in->job->spec.limits.timeout_ms * 1000;
     }
@@ -542,9 +544,12 @@ static int init_timers(struct init *in)
         in->progress_us = now + PROGRESS_US;
         sandbox_hits_check(&in->job->spec, &in->result, false);
     }
+    if (in->disk_us != 0 && now >= in->disk_us) {
+        in->disk_us = now + sandbox_hits_sample_disk(&in->result);
+    }
     uint64_t next =
         earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->report_us));
-    next = earlier(next, earlier(in->progress_us, lease_us));
+    next = earlier(next, earlier(earlier(in->progress_us, in->disk_us), lease_us));
     return next == 0 ? -1 : (int)((next - now + 999) / 1000);
 }
 
@@ -691,7 +696,6 @@ static void init_serve(struct init *in)
  * without waiting for the pipes to be closed. */
 static void init_drain(struct init *in)
 {
-    /* Full file systems are recorded only if the job failed. */
     sandbox_hits_check(&in->job->spec, &in->result, true);
     if (!in->alone) {
         (void)kill(-1, SIGKILL);

@@ -4,6 +4,7 @@ import contextlib
 import pytest
 
 from cluster import Cluster
+from conftest import wait_until
 from faults import output, put_job, shell, trigger
 
 MIB = 1 << 20
@@ -49,7 +50,31 @@ def test_the_disk_grows_to_half_of_the_nodes_and_no_further(node):
     ended = run(node, "endless", 1000)
     assert summarize(ended) == ("failed", 4, 200)
     assert ended["reason"] == "quota" and "its disk was full (200 MiB)" in ended["detail"]
-    assert summarize(run(node, "endless", 1)) == ("succeeded", 1, 200)  # not refused for 300 MiB
+    assert summarize(run(node, "endless", 1)) == ("succeeded", 1, 8)  # the failure taught nothing
+    assert summarize(run(node, "endless", 180)) == ("succeeded", 4, 200)
+    assert summarize(run(node, "endless", 1)) == ("succeeded", 1, 200)  # not refused for 270 MiB
+
+
+def test_small_runs_do_not_wait_for_the_disk_of_one_large_run(node):
+    put_job(node, "mixed", shell(FILL + "fill > /tmp/f; [ $MIB != 2 ] || sleep 600"))
+    for mib in 120, 1:
+        assert run(node, "mixed", mib)["state"] == "succeeded"
+    assert b"disk    learned 18" in node.cli("profile", "mixed").stdout
+    ids = [trigger(node, "mixed", b"2") for _ in range(4)]
+    wait_until("all run", lambda: all(node.run(r)["state"] == "running" for r in ids))
+    node.cli("cancel", *ids)
+
+
+def test_a_program_that_preallocates_gets_its_disk(node):
+    put_job(node, "sparse", shell("fallocate -l 20M /tmp/f 2>&1"))
+    assert summarize(run(node, "sparse", 0)) == ("succeeded", 2, 32)
+
+
+def test_a_disk_that_is_full_only_for_a_moment_is_seen(node_with_image):
+    node = node_with_image(sandbox__disk_bytes="256MiB", node__disk="2GiB")
+    put_job(node, "quick", shell(
+        FILL + "sleep 0.3; exec 3> /tmp/f; rm /tmp/f; fill >&3 2> /dev/null; exec 3>&-"))
+    assert summarize(run(node, "quick", 260)) == ("succeeded", 2, 1024)
 
 
 def test_a_run_without_retries_fails_and_still_teaches(node):

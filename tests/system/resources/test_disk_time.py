@@ -18,8 +18,8 @@ pytestmark = pytest.mark.skipif(
     reason="needs FUSE, loop devices and the kernel's pressure figures")
 
 
-def reader(mib, **fields):
-    return shell(slow_disk.read_script("/data", mib), mounts=[{"volume": "data", "at": "/data"}],
+def reader(mib, volume="data", **fields):
+    return shell(slow_disk.read_script("/data", mib), mounts=[{"volume": volume, "at": "/data"}],
                  **fields)
 
 
@@ -42,7 +42,7 @@ def test_a_known_jobs_readers_take_turns_and_say_so(node):
     assert b"waits for its turn on the disk" in node.cli("explain", ids[-1]).stdout
     runs = [node.wait_run(r, 60) for r in ids]
     assert [r["state"] for r in runs] == ["succeeded"] * 8
-    assert count_most_at_once(runs) <= 4  # 2, unless other programs' I/O looks like a gain
+    assert count_most_at_once(runs) <= 2
 
 
 def test_a_new_jobs_runs_that_time_out_on_one_disk_run_again_in_turns(node):
@@ -54,6 +54,21 @@ def test_a_new_jobs_runs_that_time_out_on_one_disk_run_again_in_turns(node):
     assert count_most_at_once(runs) == 1
     first = runs[0]["attempts"][0]
     assert "for a disk, because of other work on its node" in first["detail"]
+
+
+def test_a_reader_of_an_idle_disk_passes_the_readers_of_another(disk, node_with_image):
+    with slow_disk.mounted(40) as other:
+        node = node_with_image(volumes__data=f"{disk}, read-only",
+                               volumes__other=f"{other}, read-only")
+        for job, volume in zip("abcdefo", ["data"] * 6 + ["other"]):
+            put_job(node, job, reader(8, volume))
+        for job in "ao":
+            run_to_success(node, job)
+        crowd = [trigger(node, job) for job in "abcdef"]
+        wait_until("the crowd reads", lambda: all(node.run(r)["started_at"] for r in crowd))
+        passed = run_to_success(node, "o")
+        assert passed["started_at"] < min(node.wait_run(r)["ended_at"] for r in crowd)
+        assert "disk_delayed_us" not in passed["resources"]
 
 
 def test_inspect_names_the_wait_for_a_disk(node):

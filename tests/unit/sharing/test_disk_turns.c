@@ -109,8 +109,10 @@ static void step(struct sim *s, struct outcome *o)
     }
     if (readers > 0) {
         const uint64_t bytes = b->ways != 0 ? (uint64_t)(served * STEP_US * BYTES_PER_US) : 0;
-        (void)capacity_measure_disks(s->room, STEP_US,
-                                     (struct diskstats_work){ bytes, bytes >> 18, bytes != 0 });
+        static struct diskstats stats = { .len = 1 };
+        stats.devices[0].added =
+            (struct diskstats_work){ bytes, bytes >> 18, bytes != 0 ? STEP_US / 1000 : 0 };
+        (void)capacity_measure_disks(s->room, STEP_US, &stats);
     }
 }
 
@@ -212,7 +214,9 @@ TEST(sleepers_and_readers_of_a_network_share_start_together)
 TEST(other_jobs_readers_hold_a_run_back_only_for_a_while)
 {
     const struct route_learned learned = { .mean_us = 2e6, .runs = 9, .variant_runs = 9 };
-    const struct route_candidate full = { .cpu_room_milli = 8000, .sharing.disk_milli = 4000 };
+    const struct route_candidate full = { .local = true,
+                                          .cpu_room_milli = 8000,
+                                          .sharing.disk_milli = 4000 };
     struct route_request req = { .turn = { .key = 1, .disk_milli = 1000 } };
 
     route_add_learned_turn(&req, &learned, 0);
@@ -243,16 +247,15 @@ TEST(an_owner_reads_a_peers_disk_time)
     assert_int_equal(route_find_share(&got, 8).disk_milli, 2500);
 }
 
-TEST(only_busy_devices_count)
+TEST(a_device_counts_by_itself_or_if_it_is_busy)
 {
     static struct diskstats s;
 
-    (void)telemetry_diskstats_add(
-        &s, STR("   8  0 sda 10 0 100 0 1 0 8 0 0 500 0\n 7 0 loop0 1 0 8 0 0 0 0 0 0 4 0\n"), 25);
-    const struct diskstats_work work = telemetry_diskstats_add(
-        &s, STR("   8  0 sda 14 0 300 0 2 0 16 0 0 548 0\n 7 0 loop0 9 0 99 0 0 0 0 0 0 8 0\n"),
-        25);
-    assert_int_equal(work.devices, 1);
-    assert_int_equal(work.operations, 5);
-    assert_int_equal(work.bytes, 208 * 512);
+    telemetry_diskstats_add(
+        &s, STR("   8  0 sda 10 0 100 0 1 0 8 0 0 500 0\n 7 0 loop0 1 0 8 0 0 0 0 0 0 4 0\n"));
+    telemetry_diskstats_add(
+        &s, STR("   8  0 sda 14 0 300 0 2 0 16 0 0 548 0\n 7 0 loop0 9 0 99 0 0 0 0 0 0 8 0\n"));
+    assert_int_equal(telemetry_diskstats_sum(&s, 0, 25).operations, 5);
+    assert_int_equal(telemetry_diskstats_sum(&s, 0, 25).bytes, 208 * 512);
+    assert_int_equal(telemetry_diskstats_sum(&s, DISKSTATS_DEVICE(7, 0), 25).operations, 8);
 }
